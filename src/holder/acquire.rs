@@ -3,7 +3,7 @@
 //! 1. [`begin`](Acquire::begin) adds a [`Tenure`] to its holder, and tries the table once. Most requests are granted
 //!    here, or refused if they do not wait.
 //! 2. [`poll_turn`](Acquire::poll_turn) asks again, and queues if the resource is held. Later polls look whether it is
-//!    the request's turn. With a [grantor elsewhere](super::remote), this is the first message.
+//!    the request's turn. With a [grantor elsewhere](super::backend::remote), this is the first message.
 //! 3. [`hold`](Acquire::hold) makes a [`Lease`] of the grant.
 //!
 //! If the future is dropped on the way, it leaves the queue, and what it was granted goes to the next request.
@@ -15,18 +15,18 @@ use core::pin::{Pin, pin};
 use core::task::{Context, Poll, Waker};
 use core::time::Duration;
 
-use super::any_table::{QueuePlace, RemoteRequest, Turn, acquire_error};
+use super::backend::{QueuePlace, Request, Turn, acquire_error};
 use super::error::{AcquireError, Cause};
 use super::lease::Lease;
-use super::shared::{HolderState, Tenure};
-use super::sleep::Sleep;
-use super::wakers::block_until;
+use super::state::{HolderState, Tenure};
+use super::time::sleep::Sleep;
 use crate::error::TryAcquireError;
 use crate::id::HolderId;
 use crate::store::handle::Handle;
 use crate::store::key::Key;
 use crate::sync::std_arc::Arc;
 use crate::sync::time;
+use crate::sync::wakers::block_until;
 
 /// A request for a lease: await it in a task, or [wait](Self::wait) for it in a thread. Made by
 /// [`Holder::acquire`](crate::Holder::acquire).
@@ -235,7 +235,7 @@ impl<K: Key> Acquire<K> {
         let (table, terms) = (&own.holder.table, &own.holder.terms);
         // If it is over already, that cause stays.
         let _ = former.end(Cause::Taken);
-        table.reacquire(&own.key, by, id, terms.granted).or_else(|_| {
+        table.base().reacquire(&own.key, by, id, terms.granted).or_else(|_| {
             // It is being revoked, or has ended.
             table.release(former.lease());
             table.try_acquire(&own.key, id, terms.granted)
@@ -302,12 +302,9 @@ impl<K: Key> Acquire<K> {
     ) -> Result<Turn<K>, AcquireError> {
         let Tenure { holder, key, .. } = tenure;
         let term = holder.terms.granted;
-        let Some(remote) = holder.table.remote() else {
-            return holder.table.ask(key, id, term, waker);
-        };
         let (queues, takes_over) = (self.queues && !self.is_single(), self.takes_over);
-        let (margin, holder) = (holder.terms.margin, &holder.name);
-        remote.ask(RemoteRequest { key, id, holder, term, margin, queues, takes_over }, waker)
+        let (table, margin, holder) = (&holder.table, holder.terms.margin, &holder.name);
+        table.ask(Request { key, id, holder, term, margin, queues, takes_over }, waker)
     }
 
     /// Returns the longest time to wait. A single attempt ends by its answer.

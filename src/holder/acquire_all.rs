@@ -11,12 +11,12 @@ use core::time::Duration;
 use super::acquire::Acquire;
 use super::error::{AcquireError, Lost};
 use super::lease::{Lease, renew_all_until};
-use super::shared::HolderState;
-use super::sleep::Sleep;
-use super::wakers::block_until;
+use super::state::HolderState;
+use super::time::sleep::Sleep;
 use crate::store::key::Key;
 use crate::sync::std_arc::Arc;
 use crate::sync::time;
+use crate::sync::wakers::block_until;
 
 type Granted<K> = Result<Vec<Lease<K>>, AcquireError>;
 type Boxed<T> = Pin<Box<dyn Future<Output = T> + Send>>;

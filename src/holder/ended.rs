@@ -7,10 +7,10 @@ use core::task::{Context, Poll};
 use core::time::Duration;
 
 use super::error::{Cause, Lost};
-use super::shared::Tenure;
-use super::wakers::block_on;
+use super::state::Tenure;
 use crate::store::key::Key;
 use crate::sync::std_arc::Arc;
+use crate::sync::wakers::block_on;
 
 /// Waits for the end of a lease, and returns its cause. Made by [`Lease::ended`](crate::Lease::ended).
 ///

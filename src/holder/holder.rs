@@ -4,10 +4,10 @@ use core::fmt;
 
 use super::acquire::Acquire;
 use super::acquire_all::AcquireAll;
-use super::any_table::acquire_error;
+use super::backend::acquire_error;
 use super::error::AcquireError;
 use super::lease::Lease;
-use super::shared::{HolderState, Tenure};
+use super::state::{HolderState, Tenure};
 use crate::id::Token;
 use crate::store::handle::Handle;
 use crate::store::into_key::IntoKey;
@@ -78,7 +78,7 @@ impl<K: Key> Holder<K> {
         holder.leases.start_sweeper()?;
         // The user's code may take long, and the term counts from the grant.
         let key = key.clone();
-        let state = holder.table.grant_unshared(holder.terms.granted, holder.table.now());
+        let state = holder.table.grant_unshared(holder.terms.granted, holder.table.base().now());
         let lease = Handle::unshared(token, state.map_err(acquire_error)?);
         Ok(Lease::new(Tenure::unshared(holder.clone(), key, lease)))
     }
@@ -93,7 +93,7 @@ impl<K: Key> Holder<K> {
         now: u64,
     ) -> Option<Lease<K>> {
         let holder = &self.state;
-        if key.is_none() || !holder.table.is_swept() {
+        if key.is_none() || !holder.table.base().is_swept() {
             return None;
         }
         let state = holder.table.grant_unshared(holder.terms.granted, now).ok()?;

@@ -14,7 +14,7 @@ use std::task::Wake;
 
 use super::ended::Ended;
 use super::error::{Cause, Lost};
-use super::shared::Tenure;
+use super::state::Tenure;
 use super::watch::Watch;
 use crate::id::Token;
 use crate::store::key::Key;

@@ -4,17 +4,17 @@ use core::fmt;
 use core::hash::BuildHasher;
 use core::time::Duration;
 
-use super::any_table::{self, AnyTable};
-use super::deadlock::Deadlock;
+use super::backend::remote;
+use super::backend::unshared;
+use super::backend::{AnyTable, local};
 use super::ended::Over;
-use super::ends::Ends;
 use super::error::{AcquireError, RevokeError, Unreachable};
 use super::holder::Holder;
-use super::remote;
 use super::reply::Reply;
-use super::shared::{HolderState, LeasesState, Tenure};
-use super::sleep::Sleep;
-use super::unshared;
+use super::report::deadlock::Deadlock;
+use super::report::ends::Ends;
+use super::state::{HolderState, LeasesState, Tenure};
+use super::time::sleep::Sleep;
 use crate::clock::{Clock, TickRate};
 use crate::grantor::Grantor;
 use crate::id::Token;
@@ -106,7 +106,7 @@ where
     C: Clock,
 {
     fn from(table: LeaseTable<K, S, C>) -> Self {
-        Self { state: LeasesState::new(any_table::of(&table)) }
+        Self { state: LeasesState::new(local::of(&table)) }
     }
 }
 
@@ -239,7 +239,7 @@ impl<K: Key> Leases<K> {
     #[must_use]
     pub fn deadlocks(&self) -> Vec<Deadlock<K>> {
         let state = &self.state;
-        let circles = state.table.circles(&|id| state.main_id(id));
+        let circles = state.table.base().circles(&|id| state.main_id(id));
         let named = circles.into_iter().map(|circle| {
             let name = |id| Some(state.holder(id)?.0.name.clone());
             let waits = circle.links.into_iter().map(|link| Some((name(link.waiter)?, link.key)));
@@ -284,7 +284,7 @@ impl<K: Key> Leases<K> {
             return remote.revoke(key, None, grace);
         }
         loop {
-            let Some(found) = table.inspect(&key) else {
+            let Some(found) = table.base().inspect(&key) else {
                 return Reply::new(async { Err(RevokeError::NotHeld) });
             };
             let tenure = found.holder.and_then(|id| self.state.tenure(id));
@@ -293,7 +293,7 @@ impl<K: Key> Leases<K> {
             let is_revoked = match &tenure {
                 Some(tenure) => tenure.revoke(grace),
                 None => {
-                    let is_revoked = table.revoke(&key, found.token, grace).is_some();
+                    let is_revoked = table.base().revoke(&key, found.token, grace).is_some();
                     // Its request may be about to return the lease: the work is to learn of it at once, too.
                     let tenure = found.holder.and_then(|id| self.state.tenure(id));
                     tenure.iter().filter(|_| is_revoked).for_each(Tenure::report_end);
@@ -475,11 +475,11 @@ impl<K: Key> Leases<K> {
     /// Returns the present tick of that clock.
     #[inline]
     pub(crate) fn now(&self) -> u64 {
-        self.state.table.now()
+        self.state.table.base().now()
     }
 
     pub(crate) fn rate(&self) -> TickRate {
-        self.state.table.rate()
+        self.state.table.base().rate()
     }
 
     /// Panics if a grantor elsewhere grants these leases. A pattern calls this if other processes could change what it
@@ -499,7 +499,7 @@ impl<K: Key> Leases<K> {
     /// Returns the present time of that clock, counted from an arbitrary moment.
     pub(crate) fn time(&self) -> Duration {
         let table = &self.state.table;
-        table.rate().duration_floor(table.now())
+        table.base().rate().duration_floor(table.base().now())
     }
 
     /// Returns how many leases had expired before their holders released or dropped them. Each is work that may have
@@ -538,7 +538,7 @@ async fn over<K: Key>(
     key: K,
     token: Token,
 ) -> Result<(), RevokeError> {
-    while let Some(found) = table.inspect(&key).filter(|found| found.token == token) {
+    while let Some(found) = table.base().inspect(&key).filter(|found| found.token == token) {
         Sleep::new(table.clone(), found.remaining / 8).await;
     }
     Ok(())

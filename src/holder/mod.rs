@@ -16,53 +16,35 @@
 
 mod acquire;
 mod acquire_all;
-mod any_table;
-mod deadlock;
-mod end_watch;
+mod backend;
 mod ended;
-mod ends;
 mod error;
 #[expect(
     clippy::module_inception,
     reason = "a folder for the holder's side, and a file for the holder"
 )]
 mod holder;
-mod holder_state;
-mod holdings;
 mod lease;
-mod lease_cell;
 mod leases;
-mod recorder;
-mod recordings;
-mod reminder;
-mod remote;
-mod renewal;
-mod renewals;
 mod reply;
-mod roster;
-mod shared;
-mod sleep;
-mod tenure;
-mod tenure_state;
-#[cfg(feature = "tracing")]
-mod trace;
-mod unshared;
-mod wakers;
+mod report;
+mod state;
+mod time;
 mod watch;
 
-pub(crate) use reminder::Reminder;
-pub(crate) use sleep::Sleep;
-pub(crate) use wakers::{Wakers, block_on, block_until, wake_all};
+pub(crate) use crate::sync::wakers::{Wakers, block_on, block_until, wake_all};
+pub(crate) use time::reminder::Reminder;
+pub(crate) use time::sleep::Sleep;
 
 pub use acquire::Acquire;
 pub use acquire_all::AcquireAll;
-pub use deadlock::Deadlock;
 pub use ended::Ended;
-pub use ends::{End, Ends};
 pub use error::{AcquireError, Cause, Lost, RevokeError, Unreachable};
 pub use holder::Holder;
-pub use holdings::Holding;
 pub use lease::Lease;
 pub use leases::Leases;
 pub use reply::Reply;
+pub use report::deadlock::Deadlock;
+pub use report::ends::{End, Ends};
+pub use report::holdings::Holding;
 pub use watch::Watch;

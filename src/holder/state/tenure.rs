@@ -14,17 +14,16 @@
 use core::fmt;
 use core::time::Duration;
 
-use super::any_table::QueuePlace;
-use super::ends::End;
-use super::error::{AcquireError, Cause};
 use super::lease_cell::LeaseCell;
-use super::shared::{Extras, HolderState, Tenure, UNLISTED};
 use super::tenure_state::{
     ASKING, AWAITED_BY_READERS, GRANTED, HAS_CLEANUP, HELD, PHASE, RENEWED_IN_BACKGROUND,
     REPORTS_END, REVOKED, cause_in, ended,
 };
-use super::wakers::wake_all;
+use super::{Extras, HolderState, Tenure, UNLISTED};
 use crate::error::RenewError;
+use crate::holder::backend::QueuePlace;
+use crate::holder::error::{AcquireError, Cause};
+use crate::holder::report::ends::End;
 use crate::id::HolderId;
 use crate::store::handle::Handle;
 use crate::store::key::Key;
@@ -33,10 +32,11 @@ use crate::sync::atomic::{AtomicU64, Ordering};
 use crate::sync::std_arc::Arc;
 use crate::sync::std_atomic::AtomicU64 as Count;
 use crate::sync::std_once::OnceLock;
+use crate::sync::wakers::wake_all;
 
 impl<K: Key> Tenure<K> {
     /// Adds a request to its holder's list. Returns it with the id that it has in the table.
-    pub(super) fn begin(
+    pub(crate) fn begin(
         holder: Arc<HolderState<K>>,
         key: K,
     ) -> Result<(Arc<Self>, HolderId), AcquireError> {
@@ -80,10 +80,10 @@ impl<K: Key> Tenure<K> {
         }
     }
 
-    /// Returns the tenure of a lease that [nothing else can want](super::unshared), and so needed no request. Its
+    /// Returns the tenure of a lease that [nothing else can want](crate::holder::backend::unshared), and so needed no request. Its
     /// holder does not list it: the caller [ends](Self::end_for_holder) it with the holder.
     #[inline]
-    pub(super) fn unshared(holder: Arc<HolderState<K>>, key: K, lease: Handle<K>) -> Arc<Self> {
+    pub(crate) fn unshared(holder: Arc<HolderState<K>>, key: K, lease: Handle<K>) -> Arc<Self> {
         Self::in_place(|| Self {
             holder,
             key,
@@ -96,7 +96,7 @@ impl<K: Key> Tenure<K> {
     }
 
     /// Returns the extras, and makes them if there are none.
-    pub(super) fn extras(&self) -> &Lock<Extras> {
+    pub(crate) fn extras(&self) -> &Lock<Extras> {
         self.extras.get_or_init(|| Box::new(Lock::new(Extras::default())))
     }
 
@@ -108,7 +108,7 @@ impl<K: Key> Tenure<K> {
 
     /// Returns the lease in the table. `None`: it was not granted yet.
     #[inline]
-    pub(super) fn granted(&self) -> Option<&Handle<K>> {
+    pub(crate) fn granted(&self) -> Option<&Handle<K>> {
         self.granted_in(self.state())
     }
 
@@ -121,23 +121,23 @@ impl<K: Key> Tenure<K> {
 
     /// Returns the lease in the table. The caller knows that it was granted.
     #[inline]
-    pub(super) fn lease(&self) -> &Handle<K> {
+    pub(crate) fn lease(&self) -> &Handle<K> {
         self.granted().expect("a lease is made of a grant")
     }
 
     /// Returns the tick at which the lease was granted. `None`: it was not granted, or is over.
-    pub(super) fn began(&self) -> Option<u64> {
+    pub(crate) fn began(&self) -> Option<u64> {
         // Relaxed: a figure, on which nothing rests.
         if let Some(began) = self.began.load(Ordering::Relaxed).checked_sub(1) {
             return Some(began);
         }
         let table = &self.holder.table;
-        table.began(self.granted()?, table.rate().ticks_floor(self.holder.terms.granted))
+        table.began(self.granted()?, table.base().rate().ticks_floor(self.holder.terms.granted))
     }
 
     /// Moves the deadline in the table. Before the first time, this stores when the lease was granted, which only the
     /// first deadline says.
-    pub(super) fn renew_in_table(&self, granted_for: Duration) -> Result<(), RenewError> {
+    pub(crate) fn renew_in_table(&self, granted_for: Duration) -> Result<(), RenewError> {
         // Relaxed, both: as in `began`.
         if self.began.load(Ordering::Relaxed) == 0 {
             let began = self.began().map_or(0, |began| began + 1);
@@ -152,38 +152,38 @@ impl<K: Key> Tenure<K> {
 
     /// Returns the lease, if it is held, is not being revoked, and only its work renews it.
     #[inline]
-    pub(super) fn plainly_held(&self) -> Option<&Handle<K>> {
+    pub(crate) fn plainly_held(&self) -> Option<&Handle<K>> {
         let state = self.state();
         self.granted_in(state).filter(|_| state & (PHASE | RENEWED_IN_BACKGROUND | REVOKED) == HELD)
     }
 
     /// Returns the lease, if it is held.
     #[inline]
-    pub(super) fn held(&self) -> Option<&Handle<K>> {
+    pub(crate) fn held(&self) -> Option<&Handle<K>> {
         let state = self.state();
         self.granted_in(state).filter(|_| state & PHASE == HELD)
     }
 
     /// Returns the phase and the marks.
     #[inline]
-    pub(super) fn state(&self) -> u64 {
+    pub(crate) fn state(&self) -> u64 {
         // Acquire: pairs with `end`. A thread that finds the cause finds what was done before the end.
         self.state.load(Ordering::Acquire)
     }
 
     /// Returns why the request or its lease is over, if it is known to be.
-    pub(super) fn cause(&self) -> Option<Cause> {
+    pub(crate) fn cause(&self) -> Option<Cause> {
         cause_in(self.state())
     }
 
     /// Returns whether the request was neither granted nor ended.
-    pub(super) fn is_asking(&self) -> bool {
+    pub(crate) fn is_asking(&self) -> bool {
         self.state() & PHASE == ASKING
     }
 
     /// Stores where the request queues. `false`: it was ended or the leases were closed meanwhile, and the caller must
     /// leave the queue.
-    pub(super) fn queue(&self, place: QueuePlace) -> bool {
+    pub(crate) fn queue(&self, place: QueuePlace) -> bool {
         let mut extras = self.extras().lock();
         // The thread that ends the request changes the state first, and then looks under the lock where it queues.
         // Relaxed: as in `LeasesState::close`.
@@ -200,7 +200,7 @@ impl<K: Key> Tenure<K> {
 
     /// Stores the lease that the request was granted. If the request was ended meanwhile, this releases the lease and
     /// returns the cause.
-    pub(super) fn hold(&self, lease: Handle<K>) -> Result<(), Cause> {
+    pub(crate) fn hold(&self, lease: Handle<K>) -> Result<(), Cause> {
         // SAFETY: only the request's own future comes here, once, and others read it when the state says so.
         let lease = unsafe { self.lease.set(lease) };
         let held = |state| (state & PHASE == ASKING).then_some(state & !PHASE | HELD | GRANTED);
@@ -214,17 +214,17 @@ impl<K: Key> Tenure<K> {
 
     /// Ends the request or the lease for its holder. The caller releases it in the table. `Err`: it was over before,
     /// and that cause stays.
-    pub(super) fn end(&self, cause: Cause) -> Result<(), Cause> {
+    pub(crate) fn end(&self, cause: Cause) -> Result<(), Cause> {
         self.end_from(cause, |_| true)
     }
 
     /// Ends the request, unless it was granted.
-    pub(super) fn end_if_asking(&self, cause: Cause) -> Result<(), Cause> {
+    pub(crate) fn end_if_asking(&self, cause: Cause) -> Result<(), Cause> {
         self.end_from(cause, |state| state & PHASE == ASKING)
     }
 
     /// Ends the request or the lease because its holder is ended, and releases it in the table.
-    pub(super) fn end_for_holder(&self) {
+    pub(crate) fn end_for_holder(&self) {
         /// Releases the lease also if the code of a key panics, of which readers of ends are sent a clone.
         struct Release<'a, K: Key>(&'a Tenure<K>);
         impl<K: Key> Drop for Release<'_, K> {
@@ -281,7 +281,7 @@ impl<K: Key> Tenure<K> {
 
     /// Takes a request that waits out of its queue, so that nothing is left of it in the table. Returns whether it was
     /// taken out, now or by an earlier call. If its future is polled again, it asks again.
-    pub(super) fn leave_queue(&self) -> bool {
+    pub(crate) fn leave_queue(&self) -> bool {
         if !self.is_asking() {
             return false;
         }
@@ -298,7 +298,7 @@ impl<K: Key> Tenure<K> {
     }
 
     /// Marks the tenure, so that the readers of ends wait for its end. After closing there are no later ones.
-    pub(super) fn mark_awaited(&self) {
+    pub(crate) fn mark_awaited(&self) {
         let pending = self.holder.leases.readers.add_pending();
         // AcqRel: as in `state`. If it is over, its end was sent, or is counted.
         let state = self.state.fetch_or(AWAITED_BY_READERS, Ordering::AcqRel);
@@ -317,10 +317,10 @@ impl<K: Key> Tenure<K> {
         drop(extras);
         wake_all(wakers);
         if let Some(renewal) = renewal {
-            self.holder.table.cancel_renewal(renewal);
+            self.holder.table.base().cancel_renewal(renewal);
         }
         if let Some(timer) = timer {
-            self.holder.table.forget(timer);
+            self.holder.table.base().forget(timer);
         }
         if let Some(lease) = place.and_then(|place| self.holder.table.leave(place)) {
             // Granted, and not returned yet: the next request is to have it.
@@ -329,13 +329,13 @@ impl<K: Key> Tenure<K> {
     }
 
     /// Wakes the futures that wait for the end. They look at the state again.
-    pub(super) fn wake_watchers(&self) {
+    pub(crate) fn wake_watchers(&self) {
         let wakers = self.extras().lock().wakers.take();
         wake_all(wakers);
     }
 
     /// Removes the request from the holder's list. By now nothing is left of it in the table.
-    pub(super) fn leave(&self) {
+    pub(crate) fn leave(&self) {
         // Relaxed: as in `begin`.
         if self.roster_index.load(Ordering::Relaxed) != UNLISTED {
             let own = self.holder.roster.lock().remove(self.roster_index());
@@ -347,7 +347,7 @@ impl<K: Key> Tenure<K> {
     }
 
     /// Writes a handle of the lease, with the name of its type.
-    pub(super) fn fmt_as(&self, name: &str, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+    pub(crate) fn fmt_as(&self, name: &str, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.debug_struct(name)
             .field("holder", &self.holder.name)
             .field("token", &self.granted().map(Handle::token))
@@ -356,7 +356,7 @@ impl<K: Key> Tenure<K> {
     }
 
     /// Returns whether it is on the holder's list.
-    pub(super) fn is_listed(&self) -> bool {
+    pub(crate) fn is_listed(&self) -> bool {
         let roster = self.holder.roster.lock();
         roster.get(self.roster_index()).is_some_and(|own| core::ptr::eq(Arc::as_ptr(own), self))
     }

@@ -5,9 +5,9 @@
 
 use core::time::Duration;
 
-use super::error::Cause;
-use super::leases::Leases;
-use super::shared::Tenure;
+use crate::holder::error::Cause;
+use crate::holder::leases::Leases;
+use crate::holder::state::Tenure;
 use crate::monitor::recording::Recording;
 use crate::monitor::recording::log::{EXPIRED, Log, RELEASED, What};
 use crate::store::key::Key;
@@ -27,7 +27,10 @@ impl<K: Key> Leases<K> {
     pub fn record(&self, capacity: usize) -> Recording<K> {
         let leases = self.state();
         let table = leases.table.clone();
-        let log = Log::new(capacity, Box::new(move || table.rate().duration_floor(table.now())));
+        let log = Log::new(
+            capacity,
+            Box::new(move || table.base().rate().duration_floor(table.base().now())),
+        );
         let log = Arc::new(log);
         leases.recordings.add(&log, &leases.readers);
         for tenure in leases.tenures() {
@@ -66,15 +69,15 @@ impl<K: Key> Tenure<K> {
 
     /// Records that the request waits.
     #[cold]
-    pub(super) fn record_wait(&self) {
+    pub(crate) fn record_wait(&self) {
         self.record_begin(What::Wait, || None);
     }
 
     /// Records the lease, if it was granted.
     #[cold]
-    pub(super) fn record_grant(&self) {
+    pub(crate) fn record_grant(&self) {
         if let Some(lease) = self.held() {
-            let rate = self.holder.table.rate();
+            let rate = self.holder.table.base().rate();
             let began = || self.began().map(|tick| rate.duration_floor(tick));
             self.record_begin(What::Lease(lease.token()), began);
         }
@@ -82,13 +85,13 @@ impl<K: Key> Tenure<K> {
 
     /// Records that the lease was renewed.
     #[cold]
-    pub(super) fn record_renewal(&self) {
+    pub(crate) fn record_renewal(&self) {
         self.record(|log, number| log.renew(number));
     }
 
     /// Records how the request or its lease ended, if it has.
     #[cold]
-    pub(super) fn record_end(&self) {
+    pub(crate) fn record_end(&self) {
         let Some(cause) = self.cause() else { return };
         let how = match cause {
             Cause::Released if self.granted().is_none() => "gave up",

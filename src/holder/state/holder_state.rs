@@ -5,12 +5,12 @@
 use core::time::Duration;
 use std::panic::{AssertUnwindSafe, catch_unwind, resume_unwind};
 
-use super::any_table::AnyTable;
-use super::ends::Readers;
-use super::error::{AcquireError, Cause};
-use super::recordings::Recordings;
 use super::roster::Roster;
-use super::shared::{HolderState, Ids, LeasesState, Tenure, Terms};
+use super::{HolderState, Ids, LeasesState, Tenure, Terms};
+use crate::holder::backend::AnyTable;
+use crate::holder::error::{AcquireError, Cause};
+use crate::holder::report::ends::Readers;
+use crate::holder::report::recordings::Recordings;
 use crate::id::HolderId;
 use crate::store::key::Key;
 use crate::sync::Lock;
@@ -20,7 +20,7 @@ use crate::sync::std_atomic::{AtomicBool, AtomicU64 as Count};
 
 impl<K: Key> LeasesState<K> {
     /// Returns the state of new `Leases`, which are granted by a table.
-    pub(super) fn new(table: Arc<dyn AnyTable<K>>) -> Arc<Self> {
+    pub(crate) fn new(table: Arc<dyn AnyTable<K>>) -> Arc<Self> {
         let (ids, readers, overruns) = (Lock::new(Ids::new()), Readers::new(), Count::new(0));
         let (is_closed, recordings) = (AtomicBool::new(false), Recordings::default());
         let leases = Self { table, ids, readers, overruns, is_closed, recordings };
@@ -33,26 +33,26 @@ impl<K: Key> LeasesState<K> {
     }
 
     /// Returns the holder that uses an id, and the index of the request for which it does.
-    pub(super) fn holder(&self, id: HolderId) -> Option<(Arc<HolderState<K>>, usize)> {
+    pub(crate) fn holder(&self, id: HolderId) -> Option<(Arc<HolderState<K>>, usize)> {
         let found = self.ids.lock().get(&id).cloned();
         // It may be the last reference, so it is made and dropped under no lock.
         found.and_then(|(holder, index)| Some((holder.upgrade()?, index)))
     }
 
     /// Returns one id for all ids of a holder: that of its first request.
-    pub(super) fn main_id(&self, id: HolderId) -> HolderId {
+    pub(crate) fn main_id(&self, id: HolderId) -> HolderId {
         let holder = self.holder(id);
         holder.map_or(id, |(holder, _)| holder.roster.lock().ids()[0])
     }
 
     /// Returns the name of the holder that has a resource.
-    pub(super) fn owner(&self, key: &K) -> Option<Arc<str>> {
-        let (holder, _) = self.holder(self.table.inspect(key)?.holder?)?;
+    pub(crate) fn owner(&self, key: &K) -> Option<Arc<str>> {
+        let (holder, _) = self.holder(self.table.base().inspect(key)?.holder?)?;
         Some(holder.name.clone())
     }
 
     /// Returns the request or the lease that has an id.
-    pub(super) fn tenure(&self, id: HolderId) -> Option<Arc<Tenure<K>>> {
+    pub(crate) fn tenure(&self, id: HolderId) -> Option<Arc<Tenure<K>>> {
         let (holder, index) = self.holder(id)?;
         let roster = holder.roster.lock();
         let tenure = roster.get(index).cloned();
@@ -62,8 +62,8 @@ impl<K: Key> LeasesState<K> {
 
     /// Starts the thread that ends expired leases and hands them over, unless it runs or the table is swept by hand.
     #[inline]
-    pub(super) fn start_sweeper(&self) -> Result<(), AcquireError> {
-        if self.table.is_swept() { Ok(()) } else { self.start_sweeper_now() }
+    pub(crate) fn start_sweeper(&self) -> Result<(), AcquireError> {
+        if self.table.base().is_swept() { Ok(()) } else { self.start_sweeper_now() }
     }
 
     #[cold]
@@ -75,7 +75,7 @@ impl<K: Key> LeasesState<K> {
     }
 
     /// Returns the requests and leases of all holders.
-    pub(super) fn tenures(&self) -> Vec<Arc<Tenure<K>>> {
+    pub(crate) fn tenures(&self) -> Vec<Arc<Tenure<K>>> {
         let firsts: Vec<_> = {
             let ids = self.ids.lock();
             let firsts = ids.values().filter(|(_, index)| *index == 0);
@@ -87,7 +87,7 @@ impl<K: Key> LeasesState<K> {
 
     /// Closes the table, which grants no more leases. Returns the leases that are held, and the requests that are being
     /// refused at this moment.
-    pub(super) fn close(&self) -> Vec<Arc<Tenure<K>>> {
+    pub(crate) fn close(&self) -> Vec<Arc<Tenure<K>>> {
         self.table.close();
         // Relaxed: a request that queues finds this, or `leave_queue` finds where it queues, by the same lock.
         let is_first = !self.is_closed.swap(true, Ordering::Relaxed);
@@ -106,8 +106,8 @@ impl<K: Key> LeasesState<K> {
 
 impl<K: Key> HolderState<K> {
     /// Returns the state of a new holder.
-    pub(super) fn new(leases: Arc<LeasesState<K>>, name: Arc<str>, term: Duration) -> Arc<Self> {
-        let rate = leases.table.rate();
+    pub(crate) fn new(leases: Arc<LeasesState<K>>, name: Arc<str>, term: Duration) -> Arc<Self> {
+        let rate = leases.table.base().rate();
         let margin = rate.ticks_floor(term / 8);
         let terms = Terms {
             granted: term.saturating_add(term / 4),
@@ -126,12 +126,12 @@ impl<K: Key> HolderState<K> {
     }
 
     /// Returns the holder's requests and leases.
-    pub(super) fn tenures(&self) -> Vec<Arc<Tenure<K>>> {
+    pub(crate) fn tenures(&self) -> Vec<Arc<Tenure<K>>> {
         self.roster.lock().iter().cloned().collect()
     }
 
     /// Refuses the requests that wait, and changes neither leases nor later requests.
-    pub(super) fn refuse_waiting(&self) {
+    pub(crate) fn refuse_waiting(&self) {
         for tenure in self.tenures().iter().filter(|tenure| tenure.is_asking()) {
             // If it was granted or has failed meanwhile, that is as well.
             let _ = tenure.end_if_asking(Cause::HolderEnded);
@@ -139,7 +139,7 @@ impl<K: Key> HolderState<K> {
     }
 
     /// Refuses all requests from now on, then those that wait, and then ends all leases.
-    pub(super) fn end(&self) {
+    pub(crate) fn end(&self) {
         self.roster.lock().close();
         self.refuse_waiting();
         let mut panic = None;

@@ -11,9 +11,9 @@
 use core::task::{Poll, Waker};
 use std::task::Wake;
 
-use super::error::Cause;
-use super::shared::{Extras, Tenure};
 use super::tenure_state::{HAS_CLEANUP, RENEWED_IN_BACKGROUND, REPORTS_END, cause_in};
+use super::{Extras, Tenure};
+use crate::holder::error::Cause;
 use crate::store::key::Key;
 use crate::sync::atomic::Ordering;
 use crate::sync::std_arc::{Arc, Weak};
@@ -21,7 +21,7 @@ use crate::sync::std_arc::{Arc, Weak};
 impl<K: Key> Tenure<K> {
     /// Schedules a check for the end of a lease that was just granted, if anything waits for it already.
     #[inline]
-    pub(super) fn begin_lease(self: &Arc<Self>) {
+    pub(crate) fn begin_lease(self: &Arc<Self>) {
         if self.state() & (HAS_CLEANUP | REPORTS_END) != 0 {
             self.record_grant();
             self.report_end();
@@ -29,7 +29,7 @@ impl<K: Key> Tenure<K> {
     }
 
     /// Marks the lease, so that its end is found in time and sent to the readers of ends, also if the worker hangs.
-    pub(super) fn report_end(self: &Arc<Self>) {
+    pub(crate) fn report_end(self: &Arc<Self>) {
         // Release: a thread that ends the lease after this finds the reader for which it is marked. If the lease is
         // granted after this, `begin_lease` finds the mark.
         self.state.fetch_or(REPORTS_END, Ordering::Release);
@@ -40,23 +40,23 @@ impl<K: Key> Tenure<K> {
     fn schedule_end_check(self: &Arc<Self>) {
         if self.granted().is_some() {
             if let Ok(left) = self.left() {
-                self.schedule_check(self.holder.table.now().saturating_add(left));
+                self.schedule_check(self.holder.table.base().now().saturating_add(left));
             }
         }
     }
 
     /// Sets a timer by which the sweeper checks the lease at a tick, or before.
-    pub(super) fn schedule_check(self: &Arc<Self>, tick: u64) {
+    pub(crate) fn schedule_check(self: &Arc<Self>, tick: u64) {
         let Some(reserved) = self.extras().lock().check.reserve(tick) else { return };
         let table = &self.holder.table;
-        let timer = table.wake_at(tick, waker(self, Self::run_check));
+        let timer = table.base().wake_at(tick, waker(self, Self::run_check));
         let mut extras = self.extras().lock();
         // It is not needed if the lease has ended.
         let unneeded =
             if self.mark_cleanup() { extras.check.keep(reserved, timer) } else { Some(timer) };
         drop(extras);
         if let Some(timer) = unneeded {
-            table.forget(timer);
+            table.base().forget(timer);
         }
     }
 
@@ -76,14 +76,14 @@ impl<K: Key> Tenure<K> {
     // ---- the mark for what the end cleans up: the caller has the lock of the extras ------------
 
     /// Marks that the end has something to clean up. Returns `false` if the lease is over.
-    pub(super) fn mark_cleanup(&self) -> bool {
+    pub(crate) fn mark_cleanup(&self) -> bool {
         // Relaxed: all changes of the state have one order, so a thread that ends the lease after this finds the mark.
         // The lock has what it cleans up.
         cause_in(self.state.fetch_or(HAS_CLEANUP, Ordering::Relaxed)).is_none()
     }
 
     /// Removes the mark if there is nothing to clean up.
-    pub(super) fn unmark_if_clean(&self, extras: &Extras) {
+    pub(crate) fn unmark_if_clean(&self, extras: &Extras) {
         if extras.wakers.is_empty() && !extras.check.is_set() && !extras.renewal.is_set() {
             // Relaxed: as in `mark_cleanup`.
             self.state.fetch_and(!HAS_CLEANUP, Ordering::Relaxed);
@@ -93,7 +93,7 @@ impl<K: Key> Tenure<K> {
     // ---- waiting for the end -------------------------------------------------------------------
 
     /// Registers a future, which is woken when the lease is revoked and when it ends. Returns the state after that.
-    pub(super) fn watch(self: &Arc<Self>, waker_index: &mut Option<usize>, waker: &Waker) -> u64 {
+    pub(crate) fn watch(self: &Arc<Self>, waker_index: &mut Option<usize>, waker: &Waker) -> u64 {
         if self.extras().lock().wakers.has(*waker_index, waker) {
             return self.state();
         }
@@ -112,7 +112,7 @@ impl<K: Key> Tenure<K> {
 
     /// Removes a future that was registered.
     #[inline]
-    pub(super) fn unwatch(&self, waker_index: &mut Option<usize>) {
+    pub(crate) fn unwatch(&self, waker_index: &mut Option<usize>) {
         if waker_index.is_some() {
             let mut extras = self.extras().lock();
             let waker = extras.wakers.leave(waker_index);
@@ -123,7 +123,7 @@ impl<K: Key> Tenure<K> {
     }
 
     /// Returns the cause of the end, or registers a future for it.
-    pub(super) fn poll_end(
+    pub(crate) fn poll_end(
         self: &Arc<Self>,
         waker_index: &mut Option<usize>,
         waker: &Waker,
@@ -137,7 +137,7 @@ impl<K: Key> Tenure<K> {
 
     /// Returns whether the next request can be granted, or registers a future for that. After a release this waits
     /// until the table has it.
-    pub(super) fn poll_over(
+    pub(crate) fn poll_over(
         self: &Arc<Self>,
         waker_index: &mut Option<usize>,
         waker: &Waker,
@@ -159,7 +159,7 @@ struct Task<K: Key> {
 }
 
 /// Returns a waker that calls a method of a tenure.
-pub(super) fn waker<K: Key>(tenure: &Arc<Tenure<K>>, act: fn(&Arc<Tenure<K>>)) -> Waker {
+pub(crate) fn waker<K: Key>(tenure: &Arc<Tenure<K>>, act: fn(&Arc<Tenure<K>>)) -> Waker {
     Waker::from(Arc::new(Task { tenure: Arc::downgrade(tenure), act }))
 }
 

@@ -1,27 +1,27 @@
 //! The state of a request and its lease, in one word.
 //!
-//! The lowest three bits are the phase. It goes from *asking* to *held*, and from either of them to the cause of the
+//! The lowest four bits are the phase. It goes from *asking* to *held*, and from either of them to the cause of the
 //! end, which then stays. The other bits are marks. They say what else the thread that ends the lease has to do:
 //! nothing, for most leases.
 
-use super::error::Cause;
+use crate::holder::error::Cause;
 
 /// The bits of the phase: [`HELD`], [`ASKING`], or one more than the code of the cause of its end.
-pub(super) const PHASE: u64 = 0b111;
-pub(super) const HELD: u64 = 0;
-pub(super) const ASKING: u64 = 7;
+pub(crate) const PHASE: u64 = 0b1111;
+pub(crate) const HELD: u64 = 0;
+pub(crate) const ASKING: u64 = PHASE;
 /// The lease is renewed in the background.
-pub(super) const RENEWED_IN_BACKGROUND: u64 = 1 << 3;
+pub(crate) const RENEWED_IN_BACKGROUND: u64 = 1 << 9;
 /// The end has something to clean up: a future to wake, or a timer to cancel.
-pub(super) const HAS_CLEANUP: u64 = 1 << 4;
+pub(crate) const HAS_CLEANUP: u64 = 1 << 4;
 /// The lease is being revoked.
-pub(super) const REVOKED: u64 = 1 << 5;
+pub(crate) const REVOKED: u64 = 1 << 5;
 /// The end is found in time, also if the worker hangs, and is sent to the readers of ends and to recordings.
-pub(super) const REPORTS_END: u64 = 1 << 6;
+pub(crate) const REPORTS_END: u64 = 1 << 6;
 /// The request was granted: there is a lease, held or over.
-pub(super) const GRANTED: u64 = 1 << 7;
+pub(crate) const GRANTED: u64 = 1 << 7;
 /// The leases were closed, and the readers of ends wait for the end of this one.
-pub(super) const AWAITED_BY_READERS: u64 = 1 << 8;
+pub(crate) const AWAITED_BY_READERS: u64 = 1 << 8;
 
 /// In the order of their codes, which is that of their declaration.
 const CAUSES: [Cause; 6] = [
@@ -35,13 +35,13 @@ const CAUSES: [Cause; 6] = [
 
 /// Returns why the request or its lease is over, if the state says that it is.
 #[inline]
-pub(super) fn cause_in(state: u64) -> Option<Cause> {
+pub(crate) fn cause_in(state: u64) -> Option<Cause> {
     CAUSES.get((state & PHASE).wrapping_sub(1) as usize).copied()
 }
 
 /// Returns the state after an end, and the cause that it has. If a lease is being revoked when its time is over, the
 /// cause is the revocation.
-pub(super) fn ended(state: u64, cause: Cause) -> (u64, Cause) {
+pub(crate) fn ended(state: u64, cause: Cause) -> (u64, Cause) {
     let revoked = cause == Cause::Expired && state & REVOKED != 0;
     let cause = if revoked { Cause::Revoked } else { cause };
     (state & !PHASE | (cause as u64 + 1), cause)

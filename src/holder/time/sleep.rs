@@ -5,7 +5,7 @@ use core::pin::Pin;
 use core::task::{Context, Poll, Waker};
 use core::time::Duration;
 
-use super::any_table::AnyTable;
+use crate::holder::backend::AnyTable;
 use crate::sync::std_arc::Arc;
 use crate::waiting::timers::Timer;
 
@@ -18,14 +18,14 @@ pub(crate) struct Sleep<K> {
 
 impl<K> Sleep<K> {
     /// Waits until some time has passed.
-    pub(super) fn new(table: Arc<dyn AnyTable<K>>, time: Duration) -> Self {
-        let ticks = table.rate().ticks_floor(time).saturating_add(1);
-        let tick = table.now().saturating_add(ticks);
+    pub(in crate::holder) fn new(table: Arc<dyn AnyTable<K>>, time: Duration) -> Self {
+        let ticks = table.base().rate().ticks_floor(time).saturating_add(1);
+        let tick = table.base().now().saturating_add(ticks);
         Self::until(table, tick)
     }
 
     /// Waits until a tick.
-    pub(super) fn until(table: Arc<dyn AnyTable<K>>, tick: u64) -> Self {
+    pub(in crate::holder) fn until(table: Arc<dyn AnyTable<K>>, tick: u64) -> Self {
         Self { table, tick, timer: None }
     }
 
@@ -33,18 +33,18 @@ impl<K> Sleep<K> {
     /// callers that do not await the future.
     pub(crate) fn set_waker(&mut self, waker: &Waker) {
         self.clear();
-        if !self.table.is_swept() {
+        if !self.table.base().is_swept() {
             // Nothing else may have started the thread yet. If the system refuses it, the next request for a lease says
             // so.
             let _ = self.table.clone().start_sweeper();
         }
-        self.timer = Some(self.table.wake_at(self.tick, waker.clone()));
+        self.timer = Some(self.table.base().wake_at(self.tick, waker.clone()));
     }
 
     /// Cancels the timer, if there is one.
     fn clear(&mut self) {
         if let Some(timer) = self.timer.take() {
-            self.table.forget(timer);
+            self.table.base().forget(timer);
         }
     }
 }
@@ -55,7 +55,7 @@ impl<K> Future for Sleep<K> {
     fn poll(self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<()> {
         let this = self.get_mut();
         this.clear();
-        if this.table.now() >= this.tick {
+        if this.table.base().now() >= this.tick {
             return Poll::Ready(());
         }
         this.set_waker(cx.waker());

@@ -5,19 +5,19 @@
 //!
 //! While the work makes a long call or waits for an event, another thread renews the lease, three times in a term.
 //! There is one such thread for the process, and it runs no code of the user's that might delay it: see
-//! [`renewals`](super::renewals). If a table is swept by hand, [`LeaseTable::sweep`] does its work, and tests can move
+//! [`renewals`](crate::holder::time::renewal_thread). If a table is swept by hand, [`LeaseTable::sweep`] does its work, and tests can move
 //! the clock.
 //!
 //! [`LeaseTable::sweep`]: crate::table::LeaseTable::sweep
 
 use core::time::Duration;
 
+use super::Tenure;
 use super::end_watch::waker;
-use super::error::{Cause, Lost};
-use super::shared::Tenure;
 use super::tenure_state::{HAS_CLEANUP, RENEWED_IN_BACKGROUND, REVOKED, cause_in};
 use crate::error::Lost as TableLost;
 use crate::error::RenewError;
+use crate::holder::error::{Cause, Lost};
 use crate::id::Token;
 use crate::store::key::Key;
 use crate::sync::atomic::Ordering;
@@ -27,7 +27,7 @@ use crate::sync::std_atomic::AtomicBool;
 impl<K: Key> Tenure<K> {
     /// Renews the lease for the next step of the work, and ends the renewals in the background.
     #[inline]
-    pub(super) fn renew(&self) -> Result<Token, Lost> {
+    pub(crate) fn renew(&self) -> Result<Token, Lost> {
         if let Some(lease) = self.plainly_held() {
             if self.holder.table.renewable_for(lease) >= self.holder.terms.enough {
                 return Ok(lease.token());
@@ -47,7 +47,7 @@ impl<K: Key> Tenure<K> {
     }
 
     /// Moves the deadline, if needed, so that the lease is valid for a term at least.
-    pub(super) fn extend(&self) -> Result<Token, Lost> {
+    pub(crate) fn extend(&self) -> Result<Token, Lost> {
         if let Some(cause) = cause_in(self.state()) {
             return Err(self.lost(cause, Duration::ZERO));
         }
@@ -70,7 +70,7 @@ impl<K: Key> Tenure<K> {
 
     /// Returns the token if the lease is valid.
     #[inline]
-    pub(super) fn check(&self) -> Result<Token, Lost> {
+    pub(crate) fn check(&self) -> Result<Token, Lost> {
         if let Some(lease) = self.held() {
             if self.holder.table.valid_for(lease) > self.holder.terms.margin {
                 return Ok(lease.token());
@@ -80,7 +80,7 @@ impl<K: Key> Tenure<K> {
     }
 
     /// Returns for how many ticks the lease is valid for its holder. If it is over, this records the end.
-    pub(super) fn left(&self) -> Result<u64, Lost> {
+    pub(crate) fn left(&self) -> Result<u64, Lost> {
         if let Some(cause) = cause_in(self.state()) {
             return Err(self.lost(cause, Duration::ZERO));
         }
@@ -93,8 +93,9 @@ impl<K: Key> Tenure<K> {
     }
 
     /// Returns how long the lease is valid for its holder; zero if it is over.
-    pub(super) fn remaining(&self) -> Duration {
-        self.left().map_or(Duration::ZERO, |ticks| self.holder.table.rate().duration_floor(ticks))
+    pub(crate) fn remaining(&self) -> Duration {
+        self.left()
+            .map_or(Duration::ZERO, |ticks| self.holder.table.base().rate().duration_floor(ticks))
     }
 
     /// Records the end of a lease that the table reports as lost, and returns the error for it.
@@ -107,12 +108,12 @@ impl<K: Key> Tenure<K> {
 
     /// Returns the error for a lease that is over, or ends after `left`.
     #[cold]
-    pub(super) fn lost(&self, cause: Cause, left: Duration) -> Lost {
+    pub(crate) fn lost(&self, cause: Cause, left: Duration) -> Lost {
         Lost::new(cause, left, &self.holder.name, self.lease().token())
     }
 
     /// Records that the lease is being revoked, and wakes the futures that wait for its end or for an event.
-    pub(super) fn note_revocation(&self) {
+    pub(crate) fn note_revocation(&self) {
         // Relaxed: all changes of the state have one order. So a future that does not find this has marked the state
         // before, and is woken.
         let state = self.state.fetch_or(REVOKED, Ordering::Relaxed);
@@ -122,7 +123,7 @@ impl<K: Key> Tenure<K> {
     }
 
     /// Revokes this lease, and no later one on the resource. `false`: it is over.
-    pub(super) fn revoke(self: &Arc<Self>, grace: Duration) -> bool {
+    pub(crate) fn revoke(self: &Arc<Self>, grace: Duration) -> bool {
         let (table, terms, lease) = (&self.holder.table, &self.holder.terms, self.lease());
         // The table ends the lease later by the margin, so that the holder has all of the grace.
         let granted = grace.saturating_add(terms.margin_time);
@@ -139,24 +140,24 @@ impl<K: Key> Tenure<K> {
     }
 
     /// Returns whether the lease is being revoked, or was.
-    pub(super) fn is_revoked(&self) -> bool {
+    pub(crate) fn is_revoked(&self) -> bool {
         self.state() & REVOKED != 0
     }
 
     // ---- renewals in the background ------------------------------------------------------------
 
     /// Renews the lease in the background until `limit` has passed.
-    pub(super) fn renew_in_background(self: &Arc<Self>, limit: Duration) {
+    pub(crate) fn renew_in_background(self: &Arc<Self>, limit: Duration) {
         let table = &self.holder.table;
-        let limit = table.rate().ticks_floor(limit);
-        self.set_renewed_until(table.now().saturating_add(limit));
+        let limit = table.base().rate().ticks_floor(limit);
+        self.set_renewed_until(table.base().now().saturating_add(limit));
         self.schedule_renewal();
     }
 
     /// Limits the renewals in the background to one more, after which the lease is valid for another term. Does nothing
     /// if the wait for the event is over: by now the lease may be renewed for a long call.
-    pub(super) fn renew_once_more(&self, is_over: &AtomicBool) {
-        let soon = self.holder.table.now().saturating_add(self.holder.terms.third);
+    pub(crate) fn renew_once_more(&self, is_over: &AtomicBool) {
+        let soon = self.holder.table.base().now().saturating_add(self.holder.terms.third);
         let mut extras = self.extras().lock();
         // Relaxed: it is set before the lock is taken for the renewals of a later call.
         if !is_over.load(Ordering::Relaxed) {
@@ -185,7 +186,8 @@ impl<K: Key> Tenure<K> {
         let Some(reserved) = extras.renewal.reserve(()) else { return };
         drop(extras);
         let table = &self.holder.table;
-        let renewal = table.renew_after(self.holder.terms.third, waker(self, Self::run_renewal));
+        let renewal =
+            table.base().renew_after(self.holder.terms.third, waker(self, Self::run_renewal));
         let mut extras = self.extras().lock();
         // It is not needed if the lease has ended.
         let unneeded = if self.mark_cleanup() {
@@ -195,7 +197,7 @@ impl<K: Key> Tenure<K> {
         };
         drop(extras);
         if let Some(renewal) = unneeded {
-            table.cancel_renewal(renewal);
+            table.base().cancel_renewal(renewal);
         }
     }
 
@@ -203,7 +205,7 @@ impl<K: Key> Tenure<K> {
     /// user's, which could keep this thread from renewing other leases. The sweeper does that.
     fn run_renewal(self: &Arc<Self>) {
         let (table, terms) = (&self.holder.table, &self.holder.terms);
-        let now = table.now();
+        let now = table.base().now();
         let mut extras = self.extras().lock();
         extras.renewal.clear();
         let is_wanted = extras.renewed_until > now && cause_in(self.state()).is_none();

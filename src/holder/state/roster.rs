@@ -6,7 +6,7 @@ use crate::id::HolderId;
 
 /// The requests of a holder, and the leases that it has. This is plain data under a lock: the caller drops what is
 /// taken out when the lock is free.
-pub(super) struct Roster<T> {
+pub(crate) struct Roster<T> {
     requests: Slab<T>,
     /// The ids of the requests, by their indices. Two requests that exist at the same time have different ids, so the
     /// table never takes one for the other. When a request is over, the next one with its index has its id.
@@ -16,17 +16,17 @@ pub(super) struct Roster<T> {
 }
 
 impl<T: Clone> Roster<T> {
-    pub(super) fn new() -> Self {
+    pub(crate) fn new() -> Self {
         Self { requests: Slab::new(), ids: Vec::new(), is_closed: false }
     }
 
     /// Adds a request, and returns its index. `None`: the roster is closed.
-    pub(super) fn add(&mut self, request: T) -> Option<usize> {
+    pub(crate) fn add(&mut self, request: T) -> Option<usize> {
         (!self.is_closed).then(|| self.requests.insert(request))
     }
 
     /// Returns the id for an index, and whether it is new.
-    pub(super) fn id(&mut self, index: usize) -> (HolderId, bool) {
+    pub(crate) fn id(&mut self, index: usize) -> (HolderId, bool) {
         let is_new = index == self.ids.len();
         if is_new {
             self.ids.push(HolderId::mint());
@@ -35,25 +35,25 @@ impl<T: Clone> Roster<T> {
     }
 
     /// Removes a request. The caller drops it when the lock is free.
-    pub(super) fn remove(&mut self, index: usize) -> T {
+    pub(crate) fn remove(&mut self, index: usize) -> T {
         self.requests.remove(index)
     }
 
-    pub(super) fn get(&self, index: usize) -> Option<&T> {
+    pub(crate) fn get(&self, index: usize) -> Option<&T> {
         self.requests.get(index)
     }
 
-    pub(super) fn iter(&self) -> impl Iterator<Item = &T> {
+    pub(crate) fn iter(&self) -> impl Iterator<Item = &T> {
         self.requests.iter().map(|(_, request)| request)
     }
 
     /// Closes the roster: no requests are added from now on.
-    pub(super) fn close(&mut self) {
+    pub(crate) fn close(&mut self) {
         self.is_closed = true;
     }
 
     /// Returns the ids, by the indices of the requests that use them.
-    pub(super) fn ids(&self) -> &[HolderId] {
+    pub(crate) fn ids(&self) -> &[HolderId] {
         &self.ids
     }
 }

@@ -23,10 +23,10 @@ use crate::clock::TickRate;
 use crate::grantor::message::{Answer, Message};
 use crate::grantor::{Find, Release, Request, RequestId, Revoke};
 use crate::holder::error::{AcquireError, Cause};
-use crate::holder::wakers::Wakers;
 use crate::id::{HolderId, Token};
 use crate::store::handle::GrantId;
 use crate::sync::std_arc::Arc;
+use crate::sync::wakers::Wakers;
 
 /// What is looked at when its time has come.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash)]

@@ -32,7 +32,7 @@
 //! - this file: the table, and the threads
 //!
 //! Answers arrive on the grantor's threads, and what is due is done on the thread that [renews
-//! leases](super::renewals). Neither runs code of the user's: wakers and reports of ends run on the thread that sweeps
+//! leases](crate::holder::time::renewal_thread). Neither runs code of the user's: wakers and reports of ends run on the thread that sweeps
 //! the table, so that one that blocks costs no other holder its lease.
 //!
 //! The grantor is called when no lock is held, as it may answer at once.
@@ -53,30 +53,31 @@ use std::task::Wake;
 use self::call::{RemoteCall, SendContext, TimingTicks};
 use self::state::{Change, Effects, Found, RemoteState, end};
 use self::tenure::{RemoteTenure, Stage};
-use super::any_table::{
-    AnyTable, QueuePlace, RemoteRequest, RemoteTable, RenewalTimer, Turn, acquire_error,
+use super::{
+    AnyTable, BaseTable, QueuePlace, RemoteTable, RenewalTimer, Request, Turn, acquire_error,
 };
-use super::error::{AcquireError, Cause, RevokeError, Unreachable};
-use super::reminder::Reminder;
-use super::reply::Reply;
-use super::shared::LeasesState;
-use super::wakers::wake_all;
 use crate::clock::Clock;
 use crate::engine::inspect::{LeaseInfo, Revoke};
 use crate::engine::state::Engine;
 use crate::error::{Held, Lost as TableLost, RenewError, TryAcquireError};
 use crate::grantor::message::{Answer, Client, Message};
 use crate::grantor::{Grantor, RequestId};
+use crate::holder::error::{AcquireError, Cause, RevokeError, Unreachable};
+use crate::holder::reply::Reply;
+use crate::holder::state::LeasesState;
+use crate::holder::time::reminder::Reminder;
 use crate::id::{HolderId, Token};
+use crate::monitor::stats::Stats;
 use crate::store::handle::{Handle, Valid};
 use crate::store::key::Key;
 use crate::sync::Lock;
 use crate::sync::std_arc::{Arc, Weak};
 use crate::sync::std_once::OnceLock;
+use crate::sync::wakers::wake_all;
 use crate::table::lease_table::LeaseTable;
 
 /// A table whose leases are granted elsewhere.
-pub(super) struct Remote<K: Key, S, C> {
+pub(crate) struct Remote<K: Key, S, C> {
     local: Arc<Engine<K, S, C>>,
     grantor: Box<dyn Grantor<K>>,
     timing: TimingTicks,
@@ -88,7 +89,7 @@ pub(super) struct Remote<K: Key, S, C> {
 }
 
 /// Returns the state of `Leases` that a grantor grants, with a table of this process for what it has granted.
-pub(super) fn leases_state<K: Key, S, C>(
+pub(crate) fn leases_state<K: Key, S, C>(
     table: &LeaseTable<K, S, C>,
     grantor: Box<dyn Grantor<K>>,
 ) -> Arc<LeasesState<K>>
@@ -443,40 +444,6 @@ where
     S: BuildHasher + Send + Sync + 'static,
     C: Clock,
 {
-    fn ask(&self, request: RemoteRequest<'_, K>, waker: &Waker) -> Result<Turn<K>, AcquireError> {
-        // It is not allowed here either, and the grantor need not be asked to find that out.
-        let term = self.local.term_ticks(request.term).map_err(acquire_error)?;
-        let tenure = RemoteTenure {
-            call: RemoteCall::new(Arc::new(request.key.clone()), Some(request.id)),
-            holder: request.holder.clone(),
-            queues: request.queues,
-            takes_over: request.takes_over,
-            stage: Stage::Asked,
-            waker: None,
-            term,
-            margin: request.margin,
-            began: 0,
-            work_until: 0,
-            promised_until: 0,
-            is_revoked: false,
-            over: None,
-            is_released: false,
-        };
-        let mut refused = None;
-        self.update(|state, ctx| {
-            // `close` may have refused already what was in the state.
-            if self.local.is_closed() {
-                refused = Some(tenure);
-                return Effects::new();
-            }
-            state.ask(request.id, tenure, ctx)
-        });
-        if refused.is_some() {
-            return Err(AcquireError::Closed);
-        }
-        self.turn(QueuePlace::Remote(request.id), waker)
-    }
-
     fn owner(&self, key: K) -> Reply<Result<Option<Arc<str>>, Unreachable>> {
         let answered = self.question(key, None, (None, None));
         Reply::new(async {
@@ -523,7 +490,7 @@ where
     S: BuildHasher + Send + Sync + 'static,
     C: Clock,
 {
-    fn base(&self) -> &dyn AnyTable<K> {
+    fn base(&self) -> &dyn BaseTable<K> {
         &*self.local
     }
 
@@ -552,18 +519,38 @@ where
         }))
     }
 
-    fn reacquire(
-        &self,
-        key: &K,
-        _: HolderId,
-        id: HolderId,
-        term: Duration,
-    ) -> Result<Handle<K>, TryAcquireError> {
-        self.try_acquire(key, id, term)
-    }
-
-    fn ask(&self, _: &K, _: HolderId, _: Duration, _: &Waker) -> Result<Turn<K>, AcquireError> {
-        unreachable!("requests are sent by `RemoteTable::ask`")
+    fn ask(&self, request: Request<'_, K>, waker: &Waker) -> Result<Turn<K>, AcquireError> {
+        // It is not allowed here either, and the grantor need not be asked to find that out.
+        let term = self.local.term_ticks(request.term).map_err(acquire_error)?;
+        let tenure = RemoteTenure {
+            call: RemoteCall::new(Arc::new(request.key.clone()), Some(request.id)),
+            holder: request.holder.clone(),
+            queues: request.queues,
+            takes_over: request.takes_over,
+            stage: Stage::Asked,
+            waker: None,
+            term,
+            margin: request.margin,
+            began: 0,
+            work_until: 0,
+            promised_until: 0,
+            is_revoked: false,
+            over: None,
+            is_released: false,
+        };
+        let mut refused = None;
+        self.update(|state, ctx| {
+            // `close` may have refused already what was in the state.
+            if self.local.is_closed() {
+                refused = Some(tenure);
+                return Effects::new();
+            }
+            state.ask(request.id, tenure, ctx)
+        });
+        if refused.is_some() {
+            return Err(AcquireError::Closed);
+        }
+        self.turn(QueuePlace::Remote(request.id), waker)
     }
 
     fn turn(&self, place: QueuePlace, waker: &Waker) -> Result<Turn<K>, AcquireError> {
@@ -601,6 +588,14 @@ where
         }
         self.release_tenure(id);
         None
+    }
+
+    fn valid_for(&self, lease: &Handle<K>) -> u64 {
+        self.local.valid_for(lease)
+    }
+
+    fn renewable_for(&self, lease: &Handle<K>) -> u64 {
+        self.local.renewable_for(lease)
     }
 
     fn excludes_for(&self, lease: &Handle<K>) -> u64 {
@@ -648,15 +643,14 @@ where
         });
     }
 
-    /// Revokes nothing: the table has only leases of the grantor.
-    fn revoke(&self, _: &K, _: Token, _: Duration) -> Option<LeaseInfo> {
-        None
-    }
-
     /// Asks the grantor to revoke the lease. The holder learns of it by the grantor's notice.
     fn revoke_own(&self, lease: &Handle<K>, key: &K, grace: Duration) -> bool {
         drop(self.question(key.clone(), Some(grace), (Some(lease.token()), None)));
         false
+    }
+
+    fn stats(&self) -> Stats {
+        self.local.read_stats()
     }
 
     fn close(&self) {

@@ -22,10 +22,10 @@ use std::task::Wake;
 
 use futures_core::Stream;
 
-use super::error::Cause;
-use super::shared::{LeasesState, Tenure};
 use crate::events::ended::{EndCause, EndEvent};
 use crate::events::subscription::Subscription;
+use crate::holder::error::Cause;
+use crate::holder::state::{LeasesState, Tenure};
 use crate::monitor::waiting::Link;
 use crate::store::key::Key;
 use crate::sync::Lock;
@@ -64,8 +64,8 @@ impl<K: Key> Wake for Expirations<K> {
 
 impl<K: Key> LeasesState<K> {
     /// Subscribes to the leases that expire, to emit an event for each.
-    pub(super) fn trace_expirations(self: &Arc<Self>) {
-        let (leases, reports) = (Arc::downgrade(self), Lock::new(self.table.expirations()));
+    pub(crate) fn trace_expirations(self: &Arc<Self>) {
+        let (leases, reports) = (Arc::downgrade(self), Lock::new(self.table.base().expirations()));
         Arc::new(Expirations { leases, reports }).receive();
     }
 
@@ -90,7 +90,7 @@ impl<K: Key> LeasesState<K> {
 impl<K: Key> Tenure<K> {
     /// Emits an event for the end of a lease that was neither released nor expired. The table reports those that
     /// expire, if it has them.
-    pub(super) fn trace_loss(&self, cause: Cause) {
+    pub(crate) fn trace_loss(&self, cause: Cause) {
         if cause == Cause::Expired && self.holder.table.is_unshared() {
             tracing::warn!(
                 holder = &*self.holder.name,
@@ -110,7 +110,7 @@ impl<K: Key> Tenure<K> {
     }
 
     /// Emits an event for a lease that expired during the work.
-    pub(super) fn trace_overrun(&self) {
+    pub(crate) fn trace_overrun(&self) {
         tracing::warn!(
             holder = &*self.holder.name,
             key = text_of(&self.key),
@@ -120,7 +120,7 @@ impl<K: Key> Tenure<K> {
     }
 
     /// Emits an event for the beginning of a revocation.
-    pub(super) fn trace_revocation(&self, grace: Duration) {
+    pub(crate) fn trace_revocation(&self, grace: Duration) {
         tracing::info!(
             holder = &*self.holder.name,
             key = text_of(&self.key),
@@ -133,7 +133,7 @@ impl<K: Key> Tenure<K> {
 
 impl<K: Key> Tenure<K> {
     /// Emits an event if this request, which begins to wait, closes a circle of holders that wait for each other.
-    pub(super) fn trace_deadlock(&self) {
+    pub(crate) fn trace_deadlock(&self) {
         // No one waits for a holder that has nothing.
         let is_holding = || self.holder.tenures().iter().any(|tenure| tenure.held().is_some());
         if !tracing::enabled!(tracing::Level::WARN) || !is_holding() {
@@ -144,7 +144,7 @@ impl<K: Key> Tenure<K> {
             let holder = leases.holder(link.waiter);
             holder.is_some_and(|(holder, _)| Arc::ptr_eq(&holder, &self.holder))
         };
-        for mut circle in leases.table.circles(&|id| leases.main_id(id)) {
+        for mut circle in leases.table.base().circles(&|id| leases.main_id(id)) {
             if let Some(own) = circle.links.iter().position(is_own) {
                 circle.links.rotate_left(own);
                 let texts: Vec<_> = circle.links.iter().map(|link| leases.text_of(link)).collect();

@@ -18,12 +18,12 @@ use std::collections::VecDeque;
 
 use futures_core::Stream;
 
-use super::error::Cause;
-use super::wakers::{block_on, block_until, wake_all};
 use crate::events::subscription::RecvTimeoutError;
+use crate::holder::error::Cause;
 use crate::id::Token;
 use crate::sync::atomic::{AtomicU64, Ordering};
 use crate::sync::std_arc::Arc;
+use crate::sync::wakers::{block_on, block_until, wake_all};
 use crate::sync::{Lock, time};
 
 /// A lease that ended. Received from [`Ends`].
@@ -97,7 +97,7 @@ const READ: u64 = 1;
 const RECORDED: u64 = 2;
 
 /// The readers of the ends of leases, and the count of ends that may still be sent to them.
-pub(super) struct Readers<K> {
+pub(in crate::holder) struct Readers<K> {
     outboxes: Lock<Outboxes<K>>,
     /// A bit each for readers and for recordings, if there are any.
     is_any: AtomicU64,
@@ -106,17 +106,17 @@ pub(super) struct Readers<K> {
 }
 
 /// One that is counted as pending, until this is dropped. The drop of the last one closes the outboxes.
-pub(super) struct PendingEnd<'a, K>(&'a Readers<K>);
+pub(in crate::holder) struct PendingEnd<'a, K>(&'a Readers<K>);
 
 impl<K> Readers<K> {
-    pub(super) fn new() -> Self {
+    pub(in crate::holder) fn new() -> Self {
         let outboxes = Lock::new(Outboxes { list: Vec::new(), is_over: false });
         Self { outboxes, is_any: AtomicU64::new(0), pending: AtomicU64::new(1) }
     }
 
     /// Adds a reader. The caller then marks each request and lease that there is. Later ones are marked if
     /// [`is_any`](Self::is_any) says so.
-    pub(super) fn add(&self) -> Ends<K> {
+    pub(in crate::holder) fn add(&self) -> Ends<K> {
         let mut outboxes = self.outboxes.lock();
         let outbox = Outbox::new(outboxes.is_over);
         // Those of readers that are gone.
@@ -128,7 +128,7 @@ impl<K> Readers<K> {
     }
 
     /// Stores whether leases are recorded. The caller then marks them as for a reader.
-    pub(super) fn set_recorded(&self, is_recorded: bool) {
+    pub(in crate::holder) fn set_recorded(&self, is_recorded: bool) {
         // Relaxed, both: as in `add`.
         if is_recorded {
             self.is_any.fetch_or(RECORDED, Ordering::Relaxed);
@@ -138,20 +138,20 @@ impl<K> Readers<K> {
     }
 
     /// Returns whether leases are recorded.
-    pub(super) fn is_recorded(&self) -> bool {
+    pub(in crate::holder) fn is_recorded(&self) -> bool {
         // Relaxed: as in `add`.
         self.is_any.load(Ordering::Relaxed) & RECORDED != 0
     }
 
     /// Returns whether leases are marked because a reader or a recording needs their ends.
     #[inline]
-    pub(super) fn is_any(&self) -> bool {
+    pub(in crate::holder) fn is_any(&self) -> bool {
         // Relaxed: as in `add`.
         self.is_any.load(Ordering::Relaxed) != 0
     }
 
     /// Counts one more end as pending.
-    pub(super) fn add_pending(&self) -> PendingEnd<'_, K> {
+    pub(in crate::holder) fn add_pending(&self) -> PendingEnd<'_, K> {
         // Relaxed: the caller ends or marks a lease after this. If closing finds that lease over, it subtracts its own
         // one after this addition.
         self.pending.fetch_add(1, Ordering::Relaxed);
@@ -159,7 +159,7 @@ impl<K> Readers<K> {
     }
 
     /// Returns one that was counted before, and [kept](PendingEnd::keep). Its drop subtracts it.
-    pub(super) fn take_pending(&self) -> PendingEnd<'_, K> {
+    pub(in crate::holder) fn take_pending(&self) -> PendingEnd<'_, K> {
         PendingEnd(self)
     }
 
@@ -176,14 +176,14 @@ impl<K> Readers<K> {
 
 impl<K> PendingEnd<'_, K> {
     /// Leaves the end counted as pending.
-    pub(super) fn keep(self) {
+    pub(in crate::holder) fn keep(self) {
         mem::forget(self);
     }
 }
 
 impl<K: Clone> PendingEnd<'_, K> {
     /// Adds the end to the outbox of each reader.
-    pub(super) fn send(&self, end: &End<K>) {
+    pub(in crate::holder) fn send(&self, end: &End<K>) {
         let list = self.0.outboxes.lock().list.clone();
         let gone: Vec<_> = list.iter().filter(|outbox| !outbox.send(end.clone())).collect();
         if !gone.is_empty() {

@@ -3,8 +3,8 @@
 use core::time::Duration;
 use std::collections::HashMap;
 
-use super::leases::Leases;
-use super::shared::{LeasesState, Tenure};
+use crate::holder::leases::Leases;
+use crate::holder::state::{LeasesState, Tenure};
 use crate::id::{HolderId, Token};
 use crate::monitor::stats::Stats;
 use crate::store::key::Key;
@@ -57,7 +57,7 @@ impl<K: Key> Leases<K> {
     #[must_use]
     pub fn holdings(&self) -> Vec<Holding<K>> {
         let leases = self.state();
-        let waiting = leases.table.waiting().into_iter();
+        let waiting = leases.table.base().waiting().into_iter();
         let mut waiting: HashMap<K, _> = waiting.map(|it| (it.key, it.waiters)).collect();
         let mut holdings: Vec<_> = leases.tenures().iter().filter_map(|it| it.holding()).collect();
         for holding in &mut holdings {
@@ -114,7 +114,7 @@ impl<K: Key> Tenure<K> {
     fn held_for(&self) -> Option<Duration> {
         let began = self.held().and_then(|_| self.began())?;
         let table = &self.holder.table;
-        Some(table.rate().duration_floor(table.now().saturating_sub(began)))
+        Some(table.base().rate().duration_floor(table.base().now().saturating_sub(began)))
     }
 
     /// Returns the lease as users see it, without the holders that wait; `None` if it is not held.

@@ -9,14 +9,18 @@
 //! returned 0 for the lease before. From then on that lease cannot be renewed.
 
 use core::hash::BuildHasher;
+use core::task::Waker;
 use core::time::Duration;
 use std::io;
 
-use super::any_table::AnyTable;
-use super::shared::LeasesState;
+use super::{AnyTable, BaseTable, QueuePlace, Request, Turn};
 use crate::clock::Clock;
 use crate::engine::state::Engine;
 use crate::error::{Lost as TableLost, RenewError, TryAcquireError};
+use crate::holder::error::AcquireError;
+use crate::holder::state::LeasesState;
+use crate::id::HolderId;
+use crate::monitor::stats::Stats;
 use crate::store::handle::{Handle, Valid};
 use crate::store::key::Key;
 use crate::sync::atomic::Ordering;
@@ -32,7 +36,7 @@ struct Unshared<K, S, C> {
 }
 
 /// Returns the state of `Leases` for resources that nothing else can want, with the clock and the thread of a table.
-pub(super) fn leases_state<K: Key, S, C>(table: &LeaseTable<K, S, C>) -> Arc<LeasesState<K>>
+pub(crate) fn leases_state<K: Key, S, C>(table: &LeaseTable<K, S, C>) -> Arc<LeasesState<K>>
 where
     S: BuildHasher + Send + Sync + 'static,
     C: Clock,
@@ -130,7 +134,7 @@ where
     S: BuildHasher + Send + Sync + 'static,
     C: Clock,
 {
-    fn base(&self) -> &dyn AnyTable<K> {
+    fn base(&self) -> &dyn BaseTable<K> {
         &*self.table
     }
 
@@ -144,6 +148,35 @@ where
 
     fn grant_unshared(&self, term: Duration, now: u64) -> Result<u64, TryAcquireError> {
         Ok(Deadline::at(self.time(now) + self.table.term_ticks(term)?).0)
+    }
+
+    fn try_acquire(
+        &self,
+        key: &K,
+        id: HolderId,
+        term: Duration,
+    ) -> Result<Handle<K>, TryAcquireError> {
+        self.table.try_acquire(key, id, term)
+    }
+
+    fn ask(&self, request: Request<'_, K>, waker: &Waker) -> Result<Turn<K>, AcquireError> {
+        self.table.ask(request, waker)
+    }
+
+    fn turn(&self, place: QueuePlace, waker: &Waker) -> Result<Turn<K>, AcquireError> {
+        self.table.turn(place, waker)
+    }
+
+    fn leave(&self, place: QueuePlace) -> Option<Handle<K>> {
+        AnyTable::leave(&*self.table, place)
+    }
+
+    fn stats(&self) -> Stats {
+        self.table.read_stats()
+    }
+
+    fn close(&self) {
+        self.table.close();
     }
 
     fn valid_for(&self, lease: &Handle<K>) -> u64 {

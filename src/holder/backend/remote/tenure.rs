@@ -27,7 +27,7 @@ pub(super) enum Stage {
 }
 
 /// One request to a grantor, and the lease that it is granted. Its holder has a
-/// [`Tenure`](crate::holder::shared::Tenure) for the same request.
+/// [`Tenure`](crate::holder::state::Tenure) for the same request.
 pub(super) struct RemoteTenure<K> {
     /// The message that is sent at present: at first the request, and then the renewals of its grant.
     pub(super) call: RemoteCall<K>,

@@ -59,7 +59,7 @@ impl<At: Copy + Ord, Timer> Reminder<At, Timer> {
 
 #[cfg(test)]
 mod tests {
-    use super::Reminder;
+    use crate::holder::Reminder;
 
     #[test]
     fn a_timer_that_fired_before_it_was_kept_does_not_replace_a_later_one() {

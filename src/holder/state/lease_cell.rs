@@ -7,17 +7,17 @@ use crate::sync::UnsafeCell;
 
 /// The lease of a request. The request's future writes it once, and all threads that share it read it. A reader knows
 /// from the [state](super::tenure_state) that it was written, so this is faster than a `OnceLock`.
-pub(super) struct LeaseCell<K>(UnsafeCell<MaybeUninit<Handle<K>>>);
+pub(crate) struct LeaseCell<K>(UnsafeCell<MaybeUninit<Handle<K>>>);
 
 // SAFETY: by the contracts of `set` and `get`, it is written before others read it; what is in it may be shared.
 unsafe impl<K> Sync for LeaseCell<K> where Handle<K>: Send + Sync {}
 
 impl<K> LeaseCell<K> {
-    pub(super) fn new() -> Self {
+    pub(crate) fn new() -> Self {
         Self(UnsafeCell::new(MaybeUninit::uninit()))
     }
 
-    pub(super) fn with(lease: Handle<K>) -> Self {
+    pub(crate) fn with(lease: Handle<K>) -> Self {
         Self(UnsafeCell::new(MaybeUninit::new(lease)))
     }
 
@@ -26,7 +26,7 @@ impl<K> LeaseCell<K> {
     /// # Safety
     ///
     /// It was not written before, and no thread reads it until it learns, by an acquiring read, that this is done.
-    pub(super) unsafe fn set(&self, lease: Handle<K>) -> &Handle<K> {
+    pub(crate) unsafe fn set(&self, lease: Handle<K>) -> &Handle<K> {
         // SAFETY: by the contract, this thread alone uses the cell.
         self.0.with_mut(|cell| unsafe { (*cell).write(lease) })
     }
@@ -37,7 +37,7 @@ impl<K> LeaseCell<K> {
     ///
     /// It was written before.
     #[inline(always)]
-    pub(super) unsafe fn get(&self) -> &Handle<K> {
+    pub(crate) unsafe fn get(&self) -> &Handle<K> {
         // SAFETY: by the contract. It is not written again.
         self.0.with(|cell| unsafe { (*cell).assume_init_ref() })
     }

@@ -13,18 +13,18 @@ use std::collections::BTreeMap;
 use std::process;
 use std::time::Instant;
 
-use super::wakers::wake_all;
 use crate::sync::std_once::OnceLock;
 use crate::sync::thread::{self, Thread};
+use crate::sync::wakers::wake_all;
 use crate::sync::{Mutex, fork, time};
 
 /// A timer of this thread: when it fires, a number of its own, and the process in which it was set.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
-pub(super) struct ThreadTimer(Instant, u64, u32);
+pub(crate) struct ThreadTimer(Instant, u64, u32);
 
 impl ThreadTimer {
     /// Returns whether it was set in this process, and not before a fork.
-    pub(super) fn is_of_this_process(self) -> bool {
+    pub(crate) fn is_of_this_process(self) -> bool {
         self.2 == process::id()
     }
 }
@@ -63,7 +63,7 @@ fn schedule() -> &'static Mutex<Schedule> {
 
 /// Sets a timer that wakes a waker on the thread when some time has passed. `None`: the system refused to start the
 /// thread.
-pub(super) fn set(after: Duration, waker: &Waker) -> Option<ThreadTimer> {
+pub(crate) fn set(after: Duration, waker: &Waker) -> Option<ThreadTimer> {
     let process = process::id();
     let mut schedule = schedule().lock();
     if schedule.process != Some(process) {
@@ -83,7 +83,7 @@ pub(super) fn set(after: Duration, waker: &Waker) -> Option<ThreadTimer> {
 }
 
 /// Cancels a timer, unless it has fired.
-pub(super) fn cancel(timer: ThreadTimer) {
+pub(crate) fn cancel(timer: ThreadTimer) {
     let waker = schedule().lock().due.remove(&timer);
     drop(waker);
 }

@@ -1,0 +1,271 @@
+//! What the holder's side needs of a lease table, whatever the table's hasher and clock are. The other files of this
+//! folder know the table by way of this one.
+//!
+//! A holder looks at its leases *ahead* of time: a lease counts as expired for its holder some ticks before its
+//! deadline in the table. What the holder began in time may last for as long, before another holder is granted the
+//! resource.
+
+pub(super) mod local;
+pub(super) mod remote;
+pub(super) mod unshared;
+
+use core::task::Waker;
+use core::time::Duration;
+use std::io;
+
+use super::error::{AcquireError, Cause, RevokeError, Unreachable};
+use super::reply::Reply;
+use super::time::renewal_thread::ThreadTimer;
+use crate::clock::TickRate;
+use crate::engine::inspect::LeaseInfo;
+use crate::error::{Lost as TableLost, RenewError, TryAcquireError};
+#[cfg(feature = "tracing")]
+use crate::events::subscription::Subscription;
+use crate::id::{HolderId, Token};
+use crate::monitor::stats::Stats;
+use crate::monitor::waiting::{Circle, Waiting};
+use crate::store::handle::Handle;
+use crate::store::handle::Valid;
+use crate::store::hash::Hash;
+use crate::sync::std_arc::Arc;
+use crate::waiting::queues::Ticket;
+use crate::waiting::timers::Timer;
+
+/// Where a request waits for a resource. Over when the request was granted or has left the queue.
+#[derive(Clone, Copy)]
+pub(crate) enum QueuePlace {
+    /// In a queue of the table.
+    Queue { hash: Hash, ticket: Ticket },
+    /// In a queue of the grantor elsewhere. [`RemoteState`](super::backend::remote) knows the request by this id.
+    Remote(HolderId),
+}
+
+impl QueuePlace {
+    /// Returns the place in a queue of the table.
+    fn in_queue(self) -> (Hash, Ticket) {
+        match self {
+            Self::Queue { hash, ticket } => (hash, ticket),
+            Self::Remote(_) => unreachable!("a table that grants by itself has queues"),
+        }
+    }
+}
+
+/// A timer for the next renewal of a lease.
+#[derive(Clone, Copy)]
+pub(crate) enum RenewalTimer {
+    BySweep(Timer),
+    ByThread(ThreadTimer),
+}
+
+impl RenewalTimer {
+    /// Returns whether the timer will fire, and was not lost in a fork.
+    pub(crate) fn will_fire(self) -> bool {
+        match self {
+            Self::BySweep(_) => true,
+            Self::ByThread(timer) => timer.is_of_this_process(),
+        }
+    }
+}
+
+/// What became of a request that may wait.
+pub(crate) enum Turn<K> {
+    Granted(Handle<K>),
+    Waits(QueuePlace),
+    /// The queue was given up: ask again.
+    Again,
+}
+
+/// A request that may have to wait: in a queue, or for a remote grantor.
+pub(crate) struct Request<'a, K> {
+    pub(crate) key: &'a K,
+    /// Of the request in the table.
+    pub(crate) id: HolderId,
+    pub(crate) holder: &'a Arc<str>,
+    /// For how long the table grants and renews.
+    pub(crate) term: Duration,
+    /// A lease is valid for its holder until so many ticks before its deadline in the table.
+    pub(crate) margin: u64,
+    pub(crate) queues: bool,
+    pub(crate) takes_over: bool,
+}
+
+/// A table whose leases are granted by a grantor elsewhere: what it asks of the grantor.
+pub(crate) trait RemoteTable<K> {
+    /// Asks the grantor who holds a resource.
+    fn owner(&self, key: K) -> Reply<Result<Option<Arc<str>>, Unreachable>>;
+
+    /// Asks the grantor to revoke the lease with this token, or the present one on the resource. The reply is ready
+    /// when the lease is over.
+    fn revoke(
+        &self,
+        key: K,
+        token: Option<Token>,
+        grace: Duration,
+    ) -> Reply<Result<(), RevokeError>>;
+
+    /// Waits until the grantor has confirmed all releases.
+    fn settled(&self) -> Reply<Result<(), Unreachable>>;
+
+    /// Returns how many requests were not answered in time.
+    fn unanswered(&self) -> u64;
+}
+
+/// A lease table, without its hasher and clock in the type.
+///
+/// There are three: a table that grants by itself, one [for a grantor elsewhere](super::backend::remote), and one for leases
+/// that [nothing else can want](super::backend::unshared). The last two are made of a table of the first kind.
+/// That [`BaseTable`] has their clock and timers.
+pub(crate) trait AnyTable<K>: Send + Sync {
+    /// Returns the table that this one is made of. A table of the first kind returns itself.
+    fn base(&self) -> &dyn BaseTable<K>;
+
+    /// Returns the table as one that asks a grantor elsewhere, if it is one.
+    fn remote(&self) -> Option<&dyn RemoteTable<K>> {
+        None
+    }
+
+    /// Returns whether the table is one for leases that nothing else can want.
+    fn is_unshared(&self) -> bool {
+        false
+    }
+
+    /// Grants a lease that nothing else can want, from a tick on, and returns its state. Runs no code of the user's.
+    fn grant_unshared(&self, _term: Duration, _now: u64) -> Result<u64, TryAcquireError> {
+        unreachable!("the table is for leases that others want, too")
+    }
+
+    /// Returns why a lease ended that the table does not have any more.
+    fn cause(&self, _lease: &Handle<K>, lost: TableLost) -> Cause {
+        match lost {
+            TableLost::Revoked => Cause::Revoked,
+            TableLost::Released => Cause::Released,
+            // Another holder was granted the resource after the term, or the table has forgotten it.
+            TableLost::Expired | TableLost::GrantedAgain { .. } | TableLost::Gone => Cause::Expired,
+        }
+    }
+
+    /// Starts the thread that ends expired leases and hands them over.
+    fn start_sweeper(self: Arc<Self>) -> io::Result<()>;
+
+    /// Grants a free resource, or returns the lease in the way.
+    fn try_acquire(
+        &self,
+        key: &K,
+        id: HolderId,
+        term: Duration,
+    ) -> Result<Handle<K>, TryAcquireError>;
+
+    /// Grants a resource, or queues for it.
+    fn ask(&self, request: Request<'_, K>, waker: &Waker) -> Result<Turn<K>, AcquireError>;
+
+    /// Returns whether it is the turn of a request that waits. If not, the waker is woken when it is.
+    fn turn(&self, place: QueuePlace, waker: &Waker) -> Result<Turn<K>, AcquireError>;
+
+    /// Leaves a queue. Returns the lease if it was granted by then.
+    fn leave(&self, place: QueuePlace) -> Option<Handle<K>>;
+
+    /// Returns for how many ticks a lease is valid in the table. 0: it is over, or this quick look does not find it.
+    fn valid_for(&self, lease: &Handle<K>) -> u64;
+
+    /// Returns for how many ticks a lease can still be renewed: as [`valid_for`](Self::valid_for), but 0 if it is being
+    /// revoked.
+    fn renewable_for(&self, lease: &Handle<K>) -> u64;
+
+    /// Returns for how many ticks a lease keeps others from its resource, valid or not.
+    fn excludes_for(&self, lease: &Handle<K>) -> u64;
+
+    /// Checks a lease as of `ahead` ticks from now, and marks it as expired if it is over by then.
+    fn check(&self, lease: &Handle<K>, ahead: u64) -> Result<Valid, TableLost>;
+
+    /// Returns when a lease was granted that was not renewed since, for so many ticks. `None`: it is over.
+    fn began(&self, lease: &Handle<K>, granted_for: u64) -> Option<u64> {
+        let remaining = match self.valid_for(lease) {
+            0 => self.check(lease, 0).ok()?.remaining,
+            remaining => remaining,
+        };
+        Some((self.base().now() + remaining).saturating_sub(granted_for))
+    }
+
+    /// Renews a lease that is still valid `ahead` ticks from now. A term that is too long is shortened.
+    fn renew(&self, lease: &Handle<K>, term: Duration, ahead: u64) -> Result<(), RenewError>;
+
+    /// Ends a lease, unless it is over.
+    fn release(&self, lease: &Handle<K>);
+
+    /// Ends the lease of a holder of this process after a grace. `false`: it is over, or its holder is notified later.
+    fn revoke_own(&self, lease: &Handle<K>, key: &K, grace: Duration) -> bool {
+        self.base().revoke(key, lease.token(), grace).is_some()
+    }
+
+    /// Returns the figures of the table.
+    fn stats(&self) -> Stats;
+
+    /// Closes the table: from now on it grants nothing, and requests that wait fail.
+    fn close(&self);
+}
+
+/// The in-process table under every backend: its clock, its timers and its contents. Only the engine implements it.
+pub(crate) trait BaseTable<K>: Send + Sync {
+    /// Returns the present tick.
+    fn now(&self) -> u64;
+
+    /// Returns the rate of the clock.
+    fn rate(&self) -> TickRate;
+
+    /// Returns whether a thread ends expired leases and hands them over, or the table is swept by hand.
+    fn is_swept(&self) -> bool;
+
+    /// Returns the present lease on a resource.
+    fn inspect(&self, key: &K) -> Option<LeaseInfo>;
+
+    /// Grants a resource that is free, or that the holder `former` has. In that case its lease ends, even while others
+    /// wait.
+    fn reacquire(
+        &self,
+        key: &K,
+        former: HolderId,
+        id: HolderId,
+        term: Duration,
+    ) -> Result<Handle<K>, TryAcquireError>;
+
+    /// Ends the lease with this token after a grace. `None`: it is over, and a later lease stays as it is.
+    fn revoke(&self, key: &K, token: Token, grace: Duration) -> Option<LeaseInfo>;
+
+    /// Returns all resources that requests wait for.
+    fn waiting(&self) -> Vec<Waiting<K>>;
+
+    /// Returns circles of holders that wait for each other. `main_id` returns the same for all ids of a holder.
+    fn circles(&self, main_id: &dyn Fn(HolderId) -> HolderId) -> Vec<Circle<K>>;
+
+    /// Subscribes to the leases that expire.
+    #[cfg(feature = "tracing")]
+    fn expirations(&self) -> Subscription<K>;
+
+    /// Wakes a task when the clock has reached a tick.
+    fn wake_at(&self, tick: u64, waker: Waker) -> Timer;
+
+    /// Cancels a timer of [`wake_at`](Self::wake_at).
+    fn forget(&self, timer: Timer);
+
+    /// Sets a timer that wakes a waker in so many ticks, to renew a lease. The waker must run no code of the user's.
+    fn renew_after(&self, ticks: u64, waker: Waker) -> RenewalTimer;
+
+    /// Cancels a timer of [`renew_after`](Self::renew_after).
+    fn cancel_renewal(&self, renewal: RenewalTimer);
+}
+
+/// Returns the error for a refusal for which the request need not wait.
+pub(crate) fn acquire_error(refusal: TryAcquireError) -> AcquireError {
+    match refusal {
+        TryAcquireError::Closed => AcquireError::Closed,
+        TryAcquireError::TermTooLong { max, .. } => {
+            // The table's term includes the margins, a quarter.
+            let max = max - max / 5;
+            AcquireError::Failed(format!("the holder's term is longer than {max:?}").into())
+        }
+        TryAcquireError::TermZero => AcquireError::Failed(
+            "the holder's term is zero, or next to it: make a holder with one that is longer than a step of its work".into(),
+        ),
+        other => AcquireError::Failed(other.to_string().into()),
+    }
+}

@@ -1,0 +1,5 @@
+//! Timers on the clock of the leases, and the thread that renews leases in the background.
+
+pub(super) mod reminder;
+pub(super) mod renewal_thread;
+pub(super) mod sleep;
