@@ -48,5 +48,5 @@ page!(places, "../docs/places.md");
 page!(grantors, "../docs/grantors.md");
 page!(limits, "../docs/limits.md");
 page!(performance, "../docs/performance.md");
-page!(protocol, "../docs/protocol.md");
-page!(orderings, "../docs/orderings.md");
+page!(protocol, "../docs/internals/protocol.md");
+page!(orderings, "../docs/internals/orderings.md");

@@ -54,7 +54,7 @@
 )]
 
 // The layers, from above. A file imports from its own folder or from a lower layer, and modules of one layer do not
-// know each other. `tests/tidy` checks it. Where to begin: `engine/grant.rs`, with `docs/protocol.md` beside it.
+// know each other. `tests/tidy` checks it. Where to begin: `engine/grant.rs`, with `docs/internals/protocol.md` beside it.
 //
 //  11  testing/    for tests: a cluster, a faulty network, a store, and a checker of histories
 //  10  patterns/   claims, leadership, a registry, shards and read leases, built on the holder

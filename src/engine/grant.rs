@@ -7,7 +7,7 @@
 //! - *Everything else*, under a pin: [`grant`](Engine::grant), which ends a lease that has expired, hands the resource
 //!   to the first waiter, or sends the caller to another slot.
 //!
-//! The steps are those of the section "Grant" in `docs/protocol.md`.
+//! The steps are those of the section "Grant" in `docs/internals/protocol.md`.
 
 use core::hash::BuildHasher;
 

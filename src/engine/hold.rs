@@ -9,7 +9,7 @@
 //!   finds, and stores the new slot and word in the handle. This happens if the lease is over, if its page was
 //!   replaced, if it was renewed or closed through another handle, and if others wait for the resource.
 //!
-//! See "Handles that know their word" in `docs/protocol.md`.
+//! See "Handles that know their word" in `docs/internals/protocol.md`.
 
 use core::hash::BuildHasher;
 use core::time::Duration;

@@ -10,7 +10,7 @@
 //! 5. Publish the slot, and clear the announcement.
 //!
 //! The insertion takes effect at step 4. Any thread may do step 5, so no thread waits for another. "Insertion in five
-//! steps" in `docs/protocol.md` shows why two threads that insert one key end in one slot.
+//! steps" in `docs/internals/protocol.md` shows why two threads that insert one key end in one slot.
 
 use core::borrow::Borrow;
 use core::hash::BuildHasher;

@@ -2,7 +2,7 @@
 //!
 //! A holder that has lost its guard, by a crash of the worker for example, gets the resource back without waiting for
 //! the deadline. The old lease ends, and the new one has a larger token. See "The rules of a grant" in
-//! `docs/protocol.md`.
+//! `docs/internals/protocol.md`.
 
 use core::borrow::Borrow;
 use core::hash::BuildHasher;

@@ -8,7 +8,7 @@
 //! 4. Open the successors and move the directory's entries to them. Then the winner of step 3 retires the old page.
 //!
 //! Any thread may take any step, so no thread waits for another. The steps are those of the section "Page replacement"
-//! in `docs/protocol.md`.
+//! in `docs/internals/protocol.md`.
 
 use core::hash::BuildHasher;
 use core::ptr::NonNull;

@@ -11,7 +11,7 @@
 //!
 //! The sweeper schedules *ranges of hashes*, not leases, and keeps no pointer to a page. A visit looks up the range in
 //! the directory, and finds the page that has it now. So a page can be replaced at any time: the thread that opens the
-//! successors puts them on the stack. See "Expiry" in `docs/protocol.md`.
+//! successors puts them on the stack. See "Expiry" in `docs/internals/protocol.md`.
 
 use core::cmp::Reverse;
 use core::hash::BuildHasher;

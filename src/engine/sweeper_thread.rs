@@ -1,7 +1,7 @@
 //! The sweeper of a table: it sweeps, so that the program need not do it.
 //!
 //! It sweeps, computes until when it may sleep, and sleeps until then or until its alarm rings. A grant that is due
-//! earlier rings the alarm, and so does the drop of the table. Invariant P13 in `docs/protocol.md` says why it does not
+//! earlier rings the alarm, and so does the drop of the table. Invariant P13 in `docs/internals/protocol.md` says why it does not
 //! oversleep.
 //!
 //! The sweepers of most tables are jobs of one [shared thread](crate::sync::shared_thread). A table has a thread of its

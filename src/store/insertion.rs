@@ -1,4 +1,4 @@
-//! The word by which the insertions into a page are ordered. `docs/protocol.md` has the five steps of an insertion.
+//! The word by which the insertions into a page are ordered. `docs/internals/protocol.md` has the five steps of an insertion.
 
 /// `[version 56 | announced slot + 1: 7 | frozen 1]`.
 ///

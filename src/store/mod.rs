@@ -1,7 +1,7 @@
 //! The lock-free store: from a key to the 64-bit word that is its lease.
 //!
 //! The store does not know when a lease may be granted, which requests wait, or which ends are reported: the engine
-//! decides that. The terms of the code, such as *stamp*, *incarnation* and *life*, are defined in `docs/protocol.md`,
+//! decides that. The terms of the code, such as *stamp*, *incarnation* and *life*, are defined in `docs/internals/protocol.md`,
 //! in the section "The data". From the bottom up:
 //!
 //! - [`word`]: one lease in 64 bits, and the rules by which it changes

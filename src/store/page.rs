@@ -12,7 +12,7 @@
 //!    [`announce`](Page::announce).
 //! 2. *Replacement*: [`freeze`](Page::freeze), [`publish_successors`](Page::publish_successors).
 //!
-//! The steps and the invariants are numbered in `docs/protocol.md`.
+//! The steps and the invariants are numbered in `docs/internals/protocol.md`.
 
 #[cfg(leasehold_loom)]
 pub(crate) mod modelled;

@@ -3,7 +3,7 @@
 //! - Functions have fewer than 60 lines of code, without comments.
 //! - Imports run down the layers, and no files import each other.
 //! - In `src`, synchronisation comes through `sync`, so that loom sees it.
-//! - In `src`, each atomic operation has a comment with its orderings and the reason, and is in `docs/orderings.md`.
+//! - In `src`, each atomic operation has a comment with its orderings and the reason, and is in `docs/internals/orderings.md`.
 //! - No note says that something is still to be done.
 //! - Each line of `tests/INVARIANTS.md` has a test.
 //! - Files, invariants and models that documents and comments name exist. Links of pages work everywhere.
@@ -228,7 +228,7 @@ fn files_that_are_referred_to_exist() {
     // Not in tests, because they invent names.
     let sources = all(&["src", "examples", "benches", "tools"]).into_iter().chain(documents());
     assert_none(sources.flat_map(|source| dangling_paths(&source, &root())).collect());
-    let text = "See `docs/protocol.md`, [x](docs/nothing.md), src/lib.rs and `docs/*.md`.";
+    let text = "See `docs/internals/protocol.md`, [x](docs/nothing.md), src/lib.rs and `docs/*.md`.";
     assert_eq!(dangling_paths(&Source::of("a.md", text), &root()).len(), 1);
 }
 
@@ -276,7 +276,7 @@ fn links_work_on_github_and_in_rustdoc() {
     let linked: Vec<&str> = on_docs_rs.filter_map(|rest| rest.split('/').next()).collect();
     assert_eq!(linked.len(), pages().len());
     assert!(
-        linked.iter().all(|page| root().join(format!("docs/{page}.md")).exists()),
+        linked.iter().all(|name| pages().iter().any(|page| page.path.contains(name))),
         "{linked:?}"
     );
     let page = |text: &str| dead_links(&Source::of("a.md", text), &known).len();
@@ -336,7 +336,7 @@ fn wrong_protocol_invariants(source: &Source, protocol: &str) -> Vec<String> {
 
 #[test]
 fn the_protocols_invariants_exist() {
-    let protocol = Source::read("docs/protocol.md").text;
+    let protocol = Source::read("docs/internals/protocol.md").text;
     assert_none(
         library().flat_map(|source| wrong_protocol_invariants(&source, &protocol)).collect(),
     );
@@ -353,7 +353,7 @@ fn models_in(text: &str) -> Vec<&str> {
 
 #[test]
 fn models_that_the_orderings_name_exist() {
-    let orderings = Source::read("docs/orderings.md").text;
+    let orderings = Source::read("docs/internals/orderings.md").text;
     let tests = all(&["tests"]);
     let is_there = |model: &str| {
         let function = format!("fn {model}(");

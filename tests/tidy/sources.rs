@@ -71,7 +71,8 @@ fn relative(path: &Path) -> String {
 
 /// Returns the pages below `docs`.
 pub(crate) fn pages() -> Vec<Source> {
-    let files = fs::read_dir(root().join("docs")).expect("the pages are there");
+    let list = |folder| fs::read_dir(root().join(folder)).expect("the pages are there");
+    let files = list("docs").chain(list("docs/internals"));
     let paths = files.map(|file| relative(&file.expect("it can be read").path()));
     paths.filter(|path| path.ends_with(".md")).map(|path| Source::read(&path)).collect()
 }

@@ -1,5 +1,5 @@
 //! Finds out which loom model fails without which ordering, and writes that into `docs/orderings.txt` and the tables of
-//! `docs/orderings.md`.
+//! `docs/internals/orderings.md`.
 //!
 //! Each ordering of `src` is weakened alone, and the models that make the operation run until one fails: the fastest
 //! first, on two threads. Every result is written at once. So the program can be stopped, and goes on the next time.
@@ -36,7 +36,7 @@ cargo run -p orderings -- [OPTIONS]
   --secs N       how long each model may run [5]; orderings that no model needed in less are tried again
   --again        try again what is known already
   --sample       only check some known results, which change with the commit, for half a minute
-  --page         only write the tables of docs/orderings.md
+  --page         only write the tables of docs/internals/orderings.md
 ";
 /// How many models run at a time.
 const THREADS: usize = 2;

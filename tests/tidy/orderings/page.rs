@@ -1,11 +1,11 @@
-//! The tables of `docs/orderings.md`.
+//! The tables of `docs/internals/orderings.md`.
 
 use std::fmt::Write;
 
 use super::results::{Results, Verdict};
 use super::sites::Site;
 
-pub(crate) const PATH: &str = "docs/orderings.md";
+pub(crate) const PATH: &str = "docs/internals/orderings.md";
 /// The tables are between these lines.
 const BEGIN: &str = "<!-- `cargo run -p orderings -- --page` writes what follows. -->\n";
 const END: &str = "<!-- Until here. -->\n";
