@@ -198,7 +198,7 @@ impl fmt::Display for TryAcquireError {
             }
             Self::Crowded => ResourceError::Crowded.fmt(f),
             Self::Exhausted => ResourceError::Exhausted.fmt(f),
-            Self::Closed => f.write_str("the table was closed and grants no leases: stop"),
+            Self::Closed => f.write_str("the table is closed and no longer grants leases"),
         }
     }
 }
@@ -273,20 +273,22 @@ impl fmt::Display for Lost {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
             Self::Expired => {
-                f.write_str("the lease has expired: stop, and acquire the resource again")
+                f.write_str("the lease has expired: acquire it again before using the resource")
             }
-            Self::Revoked => f.write_str("the lease was revoked: stop"),
-            Self::Released => f.write_str("the lease was released through another handle: stop"),
+            Self::Revoked => f.write_str("the lease was revoked: stop using the resource"),
+            Self::Released => f.write_str(
+                "the lease was released through another handle: stop using the resource",
+            ),
             Self::GrantedAgain { holder, token: Some(token) } => {
                 let holder = HolderName(*holder);
-                write!(f, "the resource was granted to {holder} with token {token}: stop")
+                write!(f, "the resource was granted to {holder} with token {token}: stop using it")
             }
             Self::GrantedAgain { holder, token: None } => {
                 let holder = HolderName(*holder);
-                write!(f, "the resource was granted to {holder}: stop")
+                write!(f, "the resource was granted to {holder}: stop using it")
             }
             Self::Gone => f.write_str(
-                "the table has no record of the lease: stop, and acquire the resource again",
+                "the table has no record of the lease: acquire it again before using the resource",
             ),
         }
     }

@@ -156,6 +156,7 @@ impl fmt::Debug for Fence {
 /// assert_eq!(balance.read(|b| *b), 50);
 /// # Ok::<(), leasehold::StaleToken>(())
 /// ```
+#[doc(alias("fencing", "split brain"))]
 pub struct Fenced<T> {
     inner: Mutex<Inner<T>>,
 }
@@ -328,10 +329,7 @@ pub struct StaleToken {
 impl fmt::Display for StaleToken {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         let Self { offered, highest } = self;
-        write!(
-            f,
-            "token {offered} is stale, as token {highest} was admitted: stop, the lease is over"
-        )
+        write!(f, "fencing token {offered} is stale: a newer holder has presented token {highest}")
     }
 }
 

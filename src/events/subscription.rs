@@ -87,8 +87,8 @@ pub enum RecvTimeoutError {
 impl fmt::Display for RecvTimeoutError {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.write_str(match self {
-            Self::Timeout => "nothing came in that time",
-            Self::Closed => "everything was received, and nothing more will come",
+            Self::Timeout => "timed out waiting for an event",
+            Self::Closed => "the event stream is empty and closed",
         })
     }
 }

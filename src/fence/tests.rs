@@ -130,7 +130,7 @@ fn debug_shows_tokens_and_never_waits() {
     assert_eq!(format!("{value:?}"), "Fenced { highest: Some(Token(3)), value: 'x' }");
     assert_eq!(
         stale(1, 2).to_string(),
-        "token 1 is stale, as token 2 was admitted: stop, the lease is over"
+        "fencing token 1 is stale: a newer holder has presented token 2"
     );
 }
 

@@ -92,6 +92,7 @@ pub use timing::{Timing, TimingError};
 /// # let _ = leasehold::Leases::on(connection);
 /// # Ok::<(), leasehold::grantor::TimingError>(())
 /// ```
+#[doc(alias("backend"))]
 pub trait Grantor<K>: Send + Sync + 'static {
     /// Takes a request, and does not block. The answer is given by the request's own methods, before this returns or
     /// later, on any thread.

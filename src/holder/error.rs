@@ -51,9 +51,9 @@ impl fmt::Display for AcquireError {
         match self {
             Self::Held { by: Some(name) } => write!(f, "the lease is held by {name}"),
             Self::Held { by: None } => f.write_str("the lease is held by another holder"),
-            Self::TimedOut => f.write_str("the lease was not granted in time"),
-            Self::HolderEnded => f.write_str("the holder was ended: make a new one"),
-            Self::Closed => f.write_str("the leases were closed: no more are granted"),
+            Self::TimedOut => f.write_str("timed out waiting for the lease"),
+            Self::HolderEnded => f.write_str("the holder was ended: create a new one"),
+            Self::Closed => f.write_str("the lease table is closed and no longer grants leases"),
             Self::Unreachable => Unreachable.fmt(f),
             Self::Failed(reason) => f.write_str(reason),
         }
@@ -128,7 +128,7 @@ impl fmt::Display for Cause {
 /// let lost = lease.renew().unwrap_err();
 /// assert_eq!(lost.cause, Cause::Revoked);
 /// assert!(!lost.left().is_zero() && lease.check().is_ok()); // It can still write its last results.
-/// println!("{}: {lost}", lease.key()); // report: ann loses the lease with token 3145730, as it was revoked: finish within 2s
+/// println!("{}: {lost}", lease.key()); // report: ann is losing the lease with token 3145730 because it was revoked: finish within 2s
 /// # Ok::<(), leasehold::AcquireError>(())
 /// ```
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -160,11 +160,14 @@ impl fmt::Display for Lost {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         let Self { cause, holder, token, left } = self;
         if left.is_zero() {
-            write!(f, "{holder} has lost the lease with token {token}, as {cause}: stop")
+            write!(
+                f,
+                "{holder} lost the lease with token {token} because {cause}: stop using the resource"
+            )
         } else {
             write!(
                 f,
-                "{holder} loses the lease with token {token}, as {cause}: finish within {left:?}"
+                "{holder} is losing the lease with token {token} because {cause}: finish within {left:?}"
             )
         }
     }

@@ -62,6 +62,7 @@ pub use super::registry::FindError;
 /// # drop((index, mail));
 /// # Ok::<(), leasehold::AcquireError>(())
 /// ```
+#[doc(alias("leader election"))]
 pub struct Election<V: Send + Sync + 'static = ()> {
     /// The leader is the owner of its only key.
     registry: Registry<(), V>,

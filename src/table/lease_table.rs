@@ -55,6 +55,7 @@ use crate::table::resource::Resource;
 /// assert!(table.try_acquire("report.pdf", you, term).is_ok());
 /// # Ok::<(), Box<dyn std::error::Error>>(())
 /// ```
+#[doc(alias("lock table"))]
 pub struct LeaseTable<K, S = DefaultHashBuilder, C = QuantaClock> {
     pub(crate) engine: Arc<Engine<K, S, C>>,
 }

@@ -228,7 +228,8 @@ fn files_that_are_referred_to_exist() {
     // Not in tests, because they invent names.
     let sources = all(&["src", "examples", "benches", "tools"]).into_iter().chain(documents());
     assert_none(sources.flat_map(|source| dangling_paths(&source, &root())).collect());
-    let text = "See `docs/internals/protocol.md`, [x](docs/nothing.md), src/lib.rs and `docs/*.md`.";
+    let text =
+        "See `docs/internals/protocol.md`, [x](docs/nothing.md), src/lib.rs and `docs/*.md`.";
     assert_eq!(dangling_paths(&Source::of("a.md", text), &root()).len(), 1);
 }
 

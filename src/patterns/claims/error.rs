@@ -101,9 +101,9 @@ pub enum NextError {
 impl fmt::Display for NextError {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
-            Self::TimedOut => f.write_str("no item was ready in time"),
+            Self::TimedOut => f.write_str("timed out waiting for an item"),
             Self::Closed => f.write_str("the queue is closed, and has no more items for workers"),
-            Self::WorkerEnded => f.write_str("the worker was ended: make a new one"),
+            Self::WorkerEnded => f.write_str("the worker was ended: create a new one"),
             Self::Failed(reason) => f.write_str(reason),
         }
     }

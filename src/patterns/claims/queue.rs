@@ -43,6 +43,7 @@ const MAX_ATTEMPTS: u32 = 5;
 /// assert_eq!(jobs.stats().ready, 0);
 /// # Ok::<(), Box<dyn std::error::Error>>(())
 /// ```
+#[doc(alias("job queue", "work queue", "visibility timeout", "dead letter"))]
 pub struct Claims<K: Key, T> {
     owner: Arc<Owner<K, T>>,
 }

@@ -137,8 +137,8 @@ pub enum FindError {
 impl fmt::Display for FindError {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.write_str(match self {
-            Self::TimedOut => "there was no owner in time",
-            Self::Closed => "there is no owner, and there will be none: no more are admitted",
+            Self::TimedOut => "timed out waiting for an owner",
+            Self::Closed => "there is no owner, and the registry or election is closed",
         })
     }
 }

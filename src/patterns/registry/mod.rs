@@ -68,6 +68,7 @@ pub use provider::{Provider, Register, Registration};
 /// # drop(account);
 /// # Ok::<(), Box<dyn std::error::Error>>(())
 /// ```
+#[doc(alias("service discovery"))]
 pub struct Registry<K: Key, V: Send + Sync + 'static> {
     owners: Arc<Owners<K, V>>,
 }

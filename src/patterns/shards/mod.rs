@@ -58,6 +58,7 @@ const MOST: u64 = 1 << 20;
 /// # Ok::<(), leasehold::Unreachable>(())
 /// ```
 #[derive(Clone)]
+#[doc(alias("rebalance", "consumer group", "partition"))]
 pub struct Shards {
     group: Arc<Group>,
 }
