@@ -17,12 +17,13 @@ use tokio_postgres::{Config, NoTls, Socket};
 
 use crate::claims::{self, Claims};
 use crate::connection::Connection;
+use crate::driver::exchange::Exchange;
+use crate::driver::exit;
+use crate::driver::worker::Worker;
 use crate::error::{ConnectError, server};
-use crate::exchange::{Exchange, exchange};
-use crate::exit;
+use crate::leases::exchange;
 use crate::link::{Address, Dial, dial};
 use crate::schema::{DEFAULT, Schema};
-use crate::worker::Worker;
 
 /// Connects to a database, and returns leases that all programs share which do the same. Await the result, or call
 /// [`wait`](Connect::wait) in a thread.

@@ -7,8 +7,8 @@ use leasehold::Key;
 use leasehold::grantor::{Grantor, Request, Timing};
 use tokio::sync::mpsc::UnboundedSender;
 
-use crate::queue::Entry;
-use crate::worker::Event;
+use crate::driver::event::Event;
+use crate::driver::queue::Entry;
 
 /// Longer ones do not fit into an index.
 const LONGEST_KEY: usize = 2_000;

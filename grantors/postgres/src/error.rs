@@ -4,7 +4,6 @@ use std::error::Error;
 use std::fmt;
 use std::time::Duration;
 
-use leasehold::{Lost, Token};
 use tokio_postgres::Config;
 use tokio_postgres::config::Host;
 use tokio_postgres::error::SqlState;
@@ -160,45 +159,5 @@ pub(crate) fn reason(error: &tokio_postgres::Error) -> String {
     match error.source() {
         Some(cause) => cause.to_string(),
         None => error.to_string(),
-    }
-}
-
-/// Why [`guard`](crate::guard) does not let a transaction go on. Roll it back.
-#[derive(Debug)]
-#[non_exhaustive]
-pub enum GuardError {
-    /// The lease is over for its holder.
-    Lost(Lost),
-    /// The lease is over for the database, and another holder may have the resource.
-    Over {
-        /// The token of the lease.
-        token: Token,
-    },
-    /// The database has not answered, or refuses the statement.
-    Database(tokio_postgres::Error),
-}
-
-impl fmt::Display for GuardError {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        match self {
-            Self::Lost(lost) => lost.fmt(f),
-            Self::Over { token } => {
-                write!(
-                    f,
-                    "the lease with token {token} is over: roll the transaction back, and stop"
-                )
-            }
-            Self::Database(error) => write!(f, "the lease could not be checked: {}", reason(error)),
-        }
-    }
-}
-
-impl Error for GuardError {
-    fn source(&self) -> Option<&(dyn Error + 'static)> {
-        match self {
-            Self::Lost(lost) => Some(lost),
-            Self::Over { .. } => None,
-            Self::Database(error) => Some(error),
-        }
     }
 }

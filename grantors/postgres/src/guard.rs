@@ -1,15 +1,16 @@
 //! A lease that is checked in the transaction that it protects.
 
+use std::error::Error;
 use std::fmt;
 use std::future::{Future, IntoFuture};
 use std::pin::Pin;
 
-use leasehold::{Key, Lease};
+use leasehold::{Key, Lease, Lost, Token};
 use tokio_postgres::Transaction;
 use tokio_postgres::error::SqlState;
 use tokio_postgres::types::{ToSql, Type};
 
-use crate::error::GuardError;
+use crate::error::reason;
 use crate::schema::{DEFAULT, Schema};
 
 /// Lets a transaction go on only if the lease is valid, as the database knows it. Until the transaction ends, no other
@@ -108,5 +109,45 @@ impl<'a, K: Key + fmt::Display> IntoFuture for Guard<'a, K> {
 impl<K: Key> fmt::Debug for Guard<'_, K> {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.debug_struct("Guard").field("schema", &self.schema).finish_non_exhaustive()
+    }
+}
+
+/// Why [`guard`](crate::guard) does not let a transaction go on. Roll it back.
+#[derive(Debug)]
+#[non_exhaustive]
+pub enum GuardError {
+    /// The lease is over for its holder.
+    Lost(Lost),
+    /// The lease is over for the database, and another holder may have the resource.
+    Over {
+        /// The token of the lease.
+        token: Token,
+    },
+    /// The database has not answered, or refuses the statement.
+    Database(tokio_postgres::Error),
+}
+
+impl fmt::Display for GuardError {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        match self {
+            Self::Lost(lost) => lost.fmt(f),
+            Self::Over { token } => {
+                write!(
+                    f,
+                    "the lease with token {token} is over: roll the transaction back, and stop"
+                )
+            }
+            Self::Database(error) => write!(f, "the lease could not be checked: {}", reason(error)),
+        }
+    }
+}
+
+impl Error for GuardError {
+    fn source(&self) -> Option<&(dyn Error + 'static)> {
+        match self {
+            Self::Lost(lost) => Some(lost),
+            Self::Over { .. } => None,
+            Self::Database(error) => Some(error),
+        }
     }
 }

@@ -7,13 +7,13 @@ use std::sync::Arc;
 use std::thread;
 use std::time::Duration;
 
-use leasehold::{Lease, Reply, Watch};
+use leasehold::{Lease, Leases, Reply, Watch};
 use tokio_postgres::Transaction;
 
 use super::error::EndError;
 use super::item::{Content, Item, Outcome};
-use super::worker::Place;
 use crate::guard::Guard;
+use crate::schema::Schema;
 
 /// An item that a worker has claimed, with its lease. Made by [`Worker::next`](super::Worker::next).
 ///
@@ -46,6 +46,14 @@ pub struct Claim {
     lease: Lease<Item>,
     content: Arc<Content>,
     place: Place,
+}
+
+/// What a claim needs of its queue.
+#[derive(Clone)]
+pub(super) struct Place {
+    /// Keeps the connection until the end of the claim has arrived.
+    pub(super) _leases: Leases<Item>,
+    pub(super) schema: Arc<Schema>,
 }
 
 impl Claim {

@@ -5,7 +5,7 @@ use std::fmt;
 
 use leasehold::{Lost, Token};
 
-use crate::call::CallError;
+use crate::driver::call::CallError;
 use crate::error::reason;
 
 /// Why an item was not pushed.

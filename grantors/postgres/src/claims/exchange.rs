@@ -8,8 +8,10 @@ use tokio_postgres::types::{ToSql, Type};
 use tokio_postgres::{Client, Error, Row};
 
 use super::item::{Content, Item, Outcome};
-use crate::exchange::{Answer, Answers, Failure, Setting, micros, patience, transact};
-use crate::queue::Entry;
+use crate::driver::exchange::{
+    Answer, Answers, Failure, Setting, Verdict, micros, patience, transact,
+};
+use crate::driver::queue::Entry;
 
 /// Sends messages, and returns their answers in the same order. To the worker of the connection, an item is a resource as
 /// any other: that the database chooses it, and what becomes of it, is known here only.
@@ -121,10 +123,10 @@ async fn send(
 
 /// Notes on the item what the database answers, and returns what the worker of the connection has to know.
 fn answer(request: &Request<Item>, row: &Row) -> Result<Answer, Error> {
-    let (item, id, what) = (request.key(), request.id().get(), row.try_get::<_, String>(1)?);
+    let (item, id, what) = (request.key(), request.id().get(), row.try_get(1)?);
     let mut answer = Answer { what, ..Answer::default() };
-    match (request, &*answer.what) {
-        (Request::Ask(_), "granted") => {
+    match (request, answer.what) {
+        (Request::Ask(_), Verdict::Granted) => {
             answer.token = Token::new(row.try_get::<_, i64>(2)? as u64);
             answer.has_more = true;
             if let Some(token) = answer.token {
@@ -134,14 +136,14 @@ fn answer(request: &Request<Item>, row: &Row) -> Result<Answer, Error> {
                 item.give(id, token, Content { key, value: value.into(), attempt, last_error });
             }
         }
-        (Request::Ask(_), "waits") => {
+        (Request::Ask(_), Verdict::Waits) => {
             // When the next item is due that has a delay, or may be lost.
             let rest: Option<i64> = row.try_get(3)?;
             answer.rest = rest.map(|micros| Duration::from_micros(micros.max(0) as u64));
         }
-        (Request::Release(_), "ended" | "over") => {
-            item.end(id, answer.what == "ended");
-            answer.what = "released".into();
+        (Request::Release(_), Verdict::Ended | Verdict::Over) => {
+            item.end(id, answer.what == Verdict::Ended);
+            answer.what = Verdict::Released;
         }
         _ => {}
     }

@@ -13,11 +13,11 @@ use tokio_postgres::{Row, Transaction};
 use super::error::{PushError, QueueError};
 use super::item::Item;
 use super::worker::Worker;
-use crate::call::{CallError, Value, borrowed, call};
 use crate::connection::Connection;
-use crate::exchange::micros;
+use crate::driver::call::{CallError, Value, borrowed, call};
+use crate::driver::event::Event;
+use crate::driver::exchange::micros;
 use crate::schema::Schema;
-use crate::worker::Event;
 
 /// A queue of items with unique keys, which the workers of several programs claim. Clones are the same queue. Made by
 /// [`Connect::claims`](crate::Connect::claims).
@@ -288,7 +288,7 @@ impl Claims {
     }
 
     fn call(&self, statement: &str, values: Vec<Value>) -> Reply<Result<Vec<Row>, CallError>> {
-        call(&self.events, self.schema.fill(statement), values)
+        call(|call| drop(self.events.send(Event::Call(call))), self.schema.fill(statement), values)
     }
 
     /// Calls a function whose first argument is the name of the queue, and reads its rows.

@@ -11,7 +11,7 @@ use futures_util::future::{JoinAll, join_all};
 use leasehold::claims::NextError;
 use leasehold::{Acquire, AcquireError, Holder, Lease, Leases};
 
-use super::claim::Claim;
+use super::claim::{Claim, Place};
 use super::item::Item;
 use crate::schema::Schema;
 
@@ -27,14 +27,6 @@ use crate::schema::Schema;
 pub struct Worker {
     holder: Holder<Item>,
     place: Place,
-}
-
-/// What a claim needs of its queue.
-#[derive(Clone)]
-pub(super) struct Place {
-    /// Keeps the connection until the end of the claim has arrived.
-    _leases: Leases<Item>,
-    pub(super) schema: Arc<Schema>,
 }
 
 impl Worker {

@@ -7,16 +7,14 @@ use futures_util::StreamExt;
 use futures_util::stream::FuturesUnordered;
 use leasehold::Reply;
 use leasehold::grantor::Timing;
-use tokio::sync::mpsc::UnboundedSender;
 use tokio::sync::oneshot;
 use tokio::time::{Instant, timeout_at};
 use tokio_postgres::error::SqlState;
 use tokio_postgres::types::{ToSql, Type};
 use tokio_postgres::{Client, Error, Row};
 
-use crate::exchange::{is_read_only, transact};
-use crate::exit::Unconfirmed;
-use crate::worker::Event;
+use super::exchange::{is_read_only, transact};
+use super::exit::Unconfirmed;
 
 /// How many leave together at most. Renewals wait meanwhile.
 const MOST: usize = 50;
@@ -56,8 +54,8 @@ fn is_lost(error: &Error) -> bool {
 }
 
 /// Has a statement made, and returns its rows.
-pub(crate) fn call<K: Send + 'static>(
-    events: &UnboundedSender<Event<K>>,
+pub(crate) fn call(
+    send: impl FnOnce(Call),
     statement: String,
     values: Vec<Value>,
 ) -> Reply<Result<Vec<Row>, CallError>> {
@@ -67,7 +65,7 @@ pub(crate) fn call<K: Send + 'static>(
     let call =
         Call { statement, values, answer, next: now, until: now, was_sent: false, _unconfirmed };
     // If the worker is gone, the call is dropped with its sender.
-    let _ = events.send(Event::Call(call));
+    send(call);
     Reply::new(async { rows.await.unwrap_or(Err(CallError::Unanswered)) })
 }
 

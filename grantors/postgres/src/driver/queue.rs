@@ -8,7 +8,7 @@ use std::time::Duration;
 use leasehold::grantor::Request;
 use tokio::time::Instant;
 
-use crate::exit::Unconfirmed;
+use super::exit::Unconfirmed;
 
 /// A request that has no answer yet.
 pub(crate) struct Entry<K> {

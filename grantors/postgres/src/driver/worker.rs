@@ -16,11 +16,12 @@ use log::Level;
 use tokio::sync::mpsc::{UnboundedReceiver, UnboundedSender};
 use tokio::time::{Instant, timeout, timeout_at};
 
-use crate::call::{Call, Calls};
+use super::call::Calls;
+use super::event::Event;
+use super::exchange::{Answer, Exchange, Failure, Setting, Verdict, sweep};
+use super::queue::{Entry, Queue};
 use crate::error::{ConnectError, reason};
-use crate::exchange::{Answer, Exchange, Failure, Setting, sweep};
 use crate::link::{Address, Link, News};
-use crate::queue::{Entry, Queue};
 
 /// How many requests one statement has at most. It then takes some tens of milliseconds.
 const BATCH: usize = 1_000;
@@ -34,15 +35,6 @@ const FIRST_LOOK: Duration = Duration::from_millis(20);
 const SWEEP: Duration = Duration::from_secs(600);
 /// The time between the first attempt to connect again and the second one.
 const FIRST_PAUSE: Duration = Duration::from_millis(50);
-
-/// What the thread waits for.
-pub(crate) enum Event<K> {
-    Request(Entry<K>),
-    Call(Call),
-    News(News),
-    /// The leases are gone.
-    Close,
-}
 
 pub(crate) struct Worker<K> {
     address: Address,
@@ -291,15 +283,15 @@ impl<K: Key> Worker<K> {
     fn answer(&mut self, mut entry: Entry<K>, answer: Answer) {
         let id = entry.request.id().get();
         let promise = self.timing.promise();
-        let busy = entry.note_busy(answer.what == "busy");
-        match &*answer.what {
-            "busy" => {
+        let busy = entry.note_busy(answer.what == Verdict::Busy);
+        match answer.what {
+            Verdict::Busy => {
                 // Several processes that ask for one resource do not ask in step.
                 let pause =
                     (busy / 8).clamp(BUSY, LONG_BUSY) + Duration::from_micros((id % 4_096) as u64);
                 return self.queue.put_back(entry, pause);
             }
-            "waits" => {
+            Verdict::Waits => {
                 let is_notified = self.link.as_ref().is_some_and(|link| link.is_notified);
                 let longest = promise / if is_notified { 10 } else { 50 };
                 // A release that crosses the request on its way finds no request to notify. So the first looks come soon.
@@ -312,16 +304,16 @@ impl<K: Key> Worker<K> {
                     _ => self.queue.put_back(entry, pause),
                 };
             }
-            "granted" => {
+            Verdict::Granted => {
                 if let Request::Ask(ask) = &entry.request {
                     // Before the answer: the holder may run, and release the lease, while it is given.
                     self.notices.insert(id, ask.notice());
                 }
             }
-            "released" | "taken" | "over" => drop(self.notices.remove(&id)),
+            Verdict::Released | Verdict::Taken | Verdict::Over => drop(self.notices.remove(&id)),
             _ => {}
         }
-        if answer.what == "released" || answer.has_more {
+        if answer.what == Verdict::Released || answer.has_more {
             self.queue.hurry(&entry.key);
         }
         let timing = self.timing;
@@ -332,23 +324,23 @@ impl<K: Key> Worker<K> {
 /// Gives an answer of the database to the one who asked.
 fn reply<K>(request: Request<K>, answer: Answer, timing: Timing) {
     let Answer { what, token, holder, rest, .. } = answer;
-    match (request, &*what) {
-        (Request::Ask(ask), "granted") => {
+    match (request, what) {
+        (Request::Ask(ask), Verdict::Granted) => {
             // A grant that is being revoked is not renewed.
             let keeps = rest.map_or(timing.keeps(), |rest| rest.saturating_sub(timing.margin()));
             if let Some(token) = token {
                 ask.granted(token, keeps);
             }
         }
-        (Request::Ask(ask), "held") => ask.held(holder.as_deref()),
-        (Request::Renew(renew), "kept") => renew.kept(timing.keeps()),
-        (Request::Renew(renew), "revoked") => renew.revoked(rest.unwrap_or_default()),
-        (Request::Renew(renew), "taken") => renew.taken(),
-        (Request::Renew(renew), "over") => renew.over(),
-        (Request::Release(release), "released") => release.released(),
-        (Request::Revoke(revoke), "over") => revoke.over(),
-        (Request::Find(find), "free") => find.not_held(),
-        (Request::Find(find), "held") => match (holder, token) {
+        (Request::Ask(ask), Verdict::Held) => ask.held(holder.as_deref()),
+        (Request::Renew(renew), Verdict::Kept) => renew.kept(timing.keeps()),
+        (Request::Renew(renew), Verdict::Revoked) => renew.revoked(rest.unwrap_or_default()),
+        (Request::Renew(renew), Verdict::Taken) => renew.taken(),
+        (Request::Renew(renew), Verdict::Over) => renew.over(),
+        (Request::Release(release), Verdict::Released) => release.released(),
+        (Request::Revoke(revoke), Verdict::Over) => revoke.over(),
+        (Request::Find(find), Verdict::Free) => find.not_held(),
+        (Request::Find(find), Verdict::Held) => match (holder, token) {
             (Some(holder), Some(token)) => find.held(&holder, token),
             _ => find.not_held(),
         },

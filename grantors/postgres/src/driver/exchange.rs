@@ -6,13 +6,13 @@ use std::time::Duration;
 
 use futures_util::future::join4;
 use leasehold::Token;
-use leasehold::grantor::{Request, Timing};
+use leasehold::grantor::Timing;
 use tokio_postgres::error::SqlState;
-use tokio_postgres::types::{ToSql, Type};
+use tokio_postgres::types::{FromSql, ToSql, Type};
 use tokio_postgres::{Client, Error, Row, SimpleQueryMessage};
 
+use super::queue::Entry;
 use crate::error::reason;
-use crate::queue::Entry;
 use crate::schema::Schema;
 
 /// The settings of a connection that its statements need.
@@ -28,14 +28,67 @@ pub(crate) struct Setting<'a> {
 
 pub(crate) type Answers<'a> = Pin<Box<dyn Future<Output = Result<Vec<Answer>, Failure>> + 'a>>;
 
-/// Sends requests, and returns their answers in the same order: [`exchange`], or that of work claims.
+/// Sends requests, and returns their answers in the same order: for leases, or for job queues.
 pub(crate) type Exchange<K> =
     for<'a> fn(&'a Client, Setting<'a>, &'a mut [Entry<K>]) -> Answers<'a>;
+
+/// The `answer` column of the SQL functions.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub(crate) enum Verdict {
+    /// The resource is granted.
+    Granted,
+    /// Another holder has the resource.
+    Held,
+    /// Nobody has the resource.
+    Free,
+    /// The request is queued, and must be sent again.
+    Waits,
+    /// Another transaction has locked the row: retry soon.
+    Busy,
+    /// The grant is renewed.
+    Kept,
+    /// The grant is being revoked.
+    Revoked,
+    /// A holder with the same name has taken the grant over.
+    Taken,
+    /// The grant had already ended.
+    Over,
+    /// The grant or request is released.
+    Released,
+    /// The claim has ended as requested.
+    Ended,
+    /// An answer of a newer schema. The request is dropped, which tells its sender that the outcome is unknown.
+    #[default]
+    Unknown,
+}
+
+impl FromSql<'_> for Verdict {
+    fn from_sql(_: &Type, raw: &[u8]) -> Result<Self, Box<dyn std::error::Error + Sync + Send>> {
+        Ok(match raw {
+            b"granted" => Self::Granted,
+            b"held" => Self::Held,
+            b"free" => Self::Free,
+            b"waits" => Self::Waits,
+            b"busy" => Self::Busy,
+            b"kept" => Self::Kept,
+            b"revoked" => Self::Revoked,
+            b"taken" => Self::Taken,
+            b"over" => Self::Over,
+            b"released" => Self::Released,
+            b"ended" => Self::Ended,
+            _ => Self::Unknown,
+        })
+    }
+
+    fn accepts(kind: &Type) -> bool {
+        *kind == Type::TEXT
+    }
+}
 
 /// What the database answers to one request.
 #[derive(Default)]
 pub(crate) struct Answer {
-    pub(crate) what: String,
+    pub(crate) what: Verdict,
     pub(crate) token: Option<Token>,
     pub(crate) holder: Option<String>,
     /// How long the grant is kept, or the rest of the grace.
@@ -80,56 +133,6 @@ pub(crate) fn is_read_only(error: &Error) -> bool {
     error.code().is_some_and(|code| codes.contains(code))
 }
 
-/// The requests by columns, as the database takes them.
-#[derive(Default)]
-struct Columns<'a> {
-    kinds: Vec<&'static str>,
-    keys: Vec<&'a str>,
-    ids: Vec<String>,
-    holders: Vec<Option<String>>,
-    queues: Vec<bool>,
-    takes_over: Vec<bool>,
-    tokens: Vec<Option<i64>>,
-    graces: Vec<Option<i64>>,
-}
-
-impl<'a> Columns<'a> {
-    fn of<K>(batch: &'a mut [Entry<K>]) -> Self {
-        let mut columns = Self::default();
-        for Entry { key, request, .. } in batch {
-            let (mut holder, mut queues, mut takes_over, mut token, mut grace) =
-                (None, false, false, None, None);
-            columns.kinds.push(match request {
-                Request::Ask(ask) => {
-                    // It may have waited, and the time of the grant counts from here.
-                    ask.sending();
-                    // A text of the database cannot have this character.
-                    holder = Some(ask.holder().replace('\0', " "));
-                    (queues, takes_over) = (ask.queues(), ask.takes_over());
-                    "ask"
-                }
-                Request::Renew(_) => "renew",
-                Request::Release(_) => "release",
-                Request::Revoke(revoke) => {
-                    token = Some(revoke.token().get() as i64);
-                    grace = Some(micros(revoke.grace()));
-                    "revoke"
-                }
-                // There may be more kinds later. The worker drops them.
-                _ => "find",
-            });
-            columns.keys.push(key);
-            columns.ids.push(request.id().to_string());
-            columns.holders.push(holder);
-            columns.queues.push(queues);
-            columns.takes_over.push(takes_over);
-            columns.tokens.push(token);
-            columns.graces.push(grace);
-        }
-        columns
-    }
-}
-
 /// Returns a time as the database takes it, and a year for a longer one.
 pub(crate) fn micros(time: Duration) -> i64 {
     const YEAR: i64 = 365 * 86_400 * 1_000_000;
@@ -167,59 +170,6 @@ pub(crate) async fn transact(
         (Ok(rows), begun) => reset.and(committed).map(|()| (rows, begun)),
         (Err(error), begun) => Err(begun.unwrap_or(error)),
     }
-}
-
-/// Sends requests for leases, and returns their answers in the same order.
-pub(crate) async fn exchange<K>(
-    client: &Client,
-    Setting { schema, space, timing, process }: Setting<'_>,
-    batch: &mut [Entry<K>],
-) -> Result<Vec<Answer>, Failure> {
-    let statement = schema
-        .fill("SELECT * FROM {schema}.exchange($1, $2, $3, $4, $5, $6, $7, $8, $9, $10, $11, $12)");
-    let columns = Columns::of(batch);
-    let (promise, margin) = (micros(timing.promise()), micros(timing.margin()));
-    let values: [(&(dyn ToSql + Sync), Type); 12] = [
-        (&space, Type::TEXT),
-        (&process, Type::INT8),
-        (&promise, Type::INT8),
-        (&margin, Type::INT8),
-        (&columns.kinds, Type::TEXT_ARRAY),
-        (&columns.keys, Type::TEXT_ARRAY),
-        (&columns.ids, Type::TEXT_ARRAY),
-        (&columns.holders, Type::TEXT_ARRAY),
-        (&columns.queues, Type::BOOL_ARRAY),
-        (&columns.takes_over, Type::BOOL_ARRAY),
-        (&columns.tokens, Type::INT8_ARRAY),
-        (&columns.graces, Type::INT8_ARRAY),
-    ];
-    let limit = patience(timing);
-    let done = transact(client, (limit, limit, limit), &statement, &values).await;
-    // What was done without BEGIN is found when the requests are repeated.
-    let rows = done.and_then(|(rows, error)| error.map_or(Ok(rows), Err));
-    let rows = rows.map_err(|error| Failure::of(&error))?;
-    let mut answers = Vec::with_capacity(rows.len());
-    for row in rows {
-        let answer = || {
-            let token: Option<i64> = row.try_get(2)?;
-            let rest: Option<i64> = row.try_get(4)?;
-            let token = token.and_then(|token| Token::new(token as u64));
-            let rest = rest.map(|micros| Duration::from_micros(micros.max(0) as u64));
-            Ok((
-                row.try_get::<_, i64>(0)?,
-                Answer {
-                    what: row.try_get(1)?,
-                    token,
-                    holder: row.try_get(3)?,
-                    rest,
-                    has_more: false,
-                },
-            ))
-        };
-        answers.push(answer().map_err(|error: Error| Failure::of(&error))?);
-    }
-    answers.sort_by_key(|(number, _)| *number);
-    Ok(answers.into_iter().map(|(_, answer)| answer).collect())
 }
 
 /// Returns how long a statement may take. The server gives up before the client does, which would close the connection.

@@ -19,7 +19,8 @@ use tokio_postgres::tls::{MakeTlsConnect, TlsConnect};
 use tokio_postgres::{AsyncMessage, Client, Config, Error, Socket};
 
 use crate::error::ConnectError;
-use crate::schema::{Schema, VERSION};
+use crate::migration::{self, Installed};
+use crate::schema::Schema;
 
 /// What a connection reports by itself.
 pub(crate) enum News {
@@ -73,6 +74,7 @@ pub(crate) struct Link {
     pub(crate) number: u64,
     /// The server reports when a resource is free.
     pub(crate) is_notified: bool,
+    pub(crate) installed: Installed,
     driver: AbortHandle,
 }
 
@@ -84,23 +86,10 @@ impl Drop for Link {
 
 /// The time to connect, if the URL does not set it.
 const PATIENCE: Duration = Duration::from_secs(10);
-/// The time to make the tables. Another program may be about to do the same.
-const MIGRATION: Duration = Duration::from_secs(60);
 /// How long a host may be silent before the next one is asked, too.
 const TURN: Duration = Duration::from_secs(1);
 /// Says that the session is this client's own. A pooler refuses the parameter, or ignores it.
 const IS_DIRECT: &str = "-c leasehold.direct=on";
-/// Waits for other programs that make the tables. Fails if one has done so: its version may be newer.
-const IS_FIRST: &str = "SELECT pg_advisory_xact_lock(hashtext('leasehold.migrate'));
-DO $leasehold$
-BEGIN
-    IF to_regprocedure('{schema}.version()') IS NOT NULL THEN
-        IF {schema}.version() >= {version} THEN
-            RAISE EXCEPTION 'the tables are there' USING ERRCODE = 'LH002';
-        END IF;
-    END IF;
-END
-$leasehold$;";
 
 impl Address {
     /// Opens a connection, and sends what it reports to the worker.
@@ -118,24 +107,26 @@ impl Address {
             };
             let (client, driver) = self.connect(limit, (number, &report)).await?;
             let driver = tokio::spawn(driver).abort_handle();
-            let mut link = Link { client, number, is_notified: false, driver };
-            let asked =
-                "SELECT {schema}.version(), current_setting('leasehold.direct', true) = 'on'";
-            let row = link.client.query_typed_one(&self.schema.fill(asked), &[]).await?;
+            let mut link = Link {
+                client,
+                number,
+                is_notified: false,
+                installed: Installed::default(),
+                driver,
+            };
+            link.installed = Installed::read(&link.client, &self.schema).await?;
+            let asked = "SELECT current_setting('leasehold.direct', true) = 'on'";
+            let row = link.client.query_typed_one(asked, &[]).await?;
             // Behind a pooler, the session that listens would be another one than that of the next statement.
-            if row.try_get::<_, Option<bool>>(1)? == Some(true) {
+            if row.try_get::<_, Option<bool>>(0)? == Some(true) {
                 link.client.batch_execute(&self.schema.fill("LISTEN {schema}")).await?;
                 link.is_notified = true;
             }
-            Ok((link, row.try_get(0)?))
+            Ok(link)
         };
-        match self.answer(limit, opening).await? {
-            (link, VERSION) => Ok(link),
-            (_, found) => {
-                let schema = self.schema.name().into();
-                Err(ConnectError::WrongVersion { schema, found, needed: VERSION })
-            }
-        }
+        let link = self.answer(limit, opening).await?;
+        link.installed.check(&self.schema)?;
+        Ok(link)
     }
 
     /// Returns how long the first connection may take.
@@ -257,30 +248,16 @@ impl Address {
             let unheard = || Box::new(|_| ()) as Report;
             let (client, driver) = self.connect(limit, (0, &unheard)).await?;
             let driver = tokio::spawn(driver).abort_handle();
-            let link = Link { client, number: 0, is_notified: false, driver };
-            let asked = self.schema.fill("SELECT {schema}.version()");
-            let found = link.client.query_typed_one(&asked, &[]).await;
-            Ok((link, found.and_then(|row| row.try_get::<_, i32>(0)).ok()))
+            Ok(Link {
+                client,
+                number: 0,
+                is_notified: false,
+                installed: Installed::default(),
+                driver,
+            })
         };
-        let (link, found) = self.answer(limit, opening).await?;
-        // A newer version stays. To connect then fails, and says why.
-        if found.is_some_and(|found| found >= VERSION) {
-            return Ok(());
-        }
-        // One transaction, as it is one message. The user's own limits may be too short for it.
-        let begin = format!(
-            "SET LOCAL statement_timeout = {}; SET LOCAL lock_timeout = 0;",
-            MIGRATION.as_millis()
-        );
-        let statements = [&begin, IS_FIRST, include_str!("schema.sql")].join("\n");
-        let statements = self.schema.fill(&statements).replace("{version}", &VERSION.to_string());
-        let made = async {
-            match link.client.batch_execute(&statements).await {
-                Err(error) if error.code() == Some(&SqlState::from_code("LH002")) => Ok(()),
-                made => made,
-            }
-        };
-        self.answer(MIGRATION, made).await
+        let link = self.answer(limit, opening).await?;
+        self.answer(migration::TIMEOUT, migration::run(&link.client, &self.schema)).await
     }
 }
 

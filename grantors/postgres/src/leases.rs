@@ -1,0 +1,114 @@
+//! The statement that carries a batch of lease requests.
+
+use std::time::Duration;
+
+use leasehold::Token;
+use leasehold::grantor::Request;
+use tokio_postgres::types::{ToSql, Type};
+use tokio_postgres::{Client, Error};
+
+use crate::driver::exchange::{Answer, Failure, Setting, micros, patience, transact};
+use crate::driver::queue::Entry;
+
+/// The requests by columns, as the database takes them.
+#[derive(Default)]
+struct Columns<'a> {
+    kinds: Vec<&'static str>,
+    keys: Vec<&'a str>,
+    ids: Vec<String>,
+    holders: Vec<Option<String>>,
+    queues: Vec<bool>,
+    takes_over: Vec<bool>,
+    tokens: Vec<Option<i64>>,
+    graces: Vec<Option<i64>>,
+}
+
+impl<'a> Columns<'a> {
+    fn of<K>(batch: &'a mut [Entry<K>]) -> Self {
+        let mut columns = Self::default();
+        for Entry { key, request, .. } in batch {
+            let (mut holder, mut queues, mut takes_over, mut token, mut grace) =
+                (None, false, false, None, None);
+            columns.kinds.push(match request {
+                Request::Ask(ask) => {
+                    // It may have waited, and the time of the grant counts from here.
+                    ask.sending();
+                    // A text of the database cannot have this character.
+                    holder = Some(ask.holder().replace('\0', " "));
+                    (queues, takes_over) = (ask.queues(), ask.takes_over());
+                    "ask"
+                }
+                Request::Renew(_) => "renew",
+                Request::Release(_) => "release",
+                Request::Revoke(revoke) => {
+                    token = Some(revoke.token().get() as i64);
+                    grace = Some(micros(revoke.grace()));
+                    "revoke"
+                }
+                // There may be more kinds later. The worker drops them.
+                _ => "find",
+            });
+            columns.keys.push(key);
+            columns.ids.push(request.id().to_string());
+            columns.holders.push(holder);
+            columns.queues.push(queues);
+            columns.takes_over.push(takes_over);
+            columns.tokens.push(token);
+            columns.graces.push(grace);
+        }
+        columns
+    }
+}
+
+/// Sends requests for leases, and returns their answers in the same order.
+pub(crate) async fn exchange<K>(
+    client: &Client,
+    Setting { schema, space, timing, process }: Setting<'_>,
+    batch: &mut [Entry<K>],
+) -> Result<Vec<Answer>, Failure> {
+    let statement = schema
+        .fill("SELECT * FROM {schema}.exchange($1, $2, $3, $4, $5, $6, $7, $8, $9, $10, $11, $12)");
+    let columns = Columns::of(batch);
+    let (promise, margin) = (micros(timing.promise()), micros(timing.margin()));
+    let values: [(&(dyn ToSql + Sync), Type); 12] = [
+        (&space, Type::TEXT),
+        (&process, Type::INT8),
+        (&promise, Type::INT8),
+        (&margin, Type::INT8),
+        (&columns.kinds, Type::TEXT_ARRAY),
+        (&columns.keys, Type::TEXT_ARRAY),
+        (&columns.ids, Type::TEXT_ARRAY),
+        (&columns.holders, Type::TEXT_ARRAY),
+        (&columns.queues, Type::BOOL_ARRAY),
+        (&columns.takes_over, Type::BOOL_ARRAY),
+        (&columns.tokens, Type::INT8_ARRAY),
+        (&columns.graces, Type::INT8_ARRAY),
+    ];
+    let limit = patience(timing);
+    let done = transact(client, (limit, limit, limit), &statement, &values).await;
+    // What was done without BEGIN is found when the requests are repeated.
+    let rows = done.and_then(|(rows, error)| error.map_or(Ok(rows), Err));
+    let rows = rows.map_err(|error| Failure::of(&error))?;
+    let mut answers = Vec::with_capacity(rows.len());
+    for row in rows {
+        let answer = || {
+            let token: Option<i64> = row.try_get(2)?;
+            let rest: Option<i64> = row.try_get(4)?;
+            let token = token.and_then(|token| Token::new(token as u64));
+            let rest = rest.map(|micros| Duration::from_micros(micros.max(0) as u64));
+            Ok((
+                row.try_get::<_, i64>(0)?,
+                Answer {
+                    what: row.try_get(1)?,
+                    token,
+                    holder: row.try_get(3)?,
+                    rest,
+                    has_more: false,
+                },
+            ))
+        };
+        answers.push(answer().map_err(|error: Error| Failure::of(&error))?);
+    }
+    answers.sort_by_key(|(number, _)| *number);
+    Ok(answers.into_iter().map(|(_, answer)| answer).collect())
+}

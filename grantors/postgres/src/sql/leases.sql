@@ -1,0 +1,316 @@
+-- One row for each resource. All that decides who has it is in this row.
+CREATE TABLE IF NOT EXISTS {schema}.lease (
+    key text COLLATE "C" NOT NULL,
+    space text COLLATE "C" NOT NULL,
+    -- Of the last grant.
+    token bigint NOT NULL,
+    -- Of the grant. NULL: it was released.
+    id uuid,
+    holder text,
+    -- When the last promise is over.
+    expires timestamptz NOT NULL,
+    -- For how long the holder may go on when it learns that its grant is being revoked.
+    grace interval,
+    -- When that time is over, if the holder knows.
+    grace_ends timestamptz,
+    -- The last grants that were taken over by a holder with the same name.
+    taken uuid[] NOT NULL DEFAULT '{}',
+    PRIMARY KEY (key, space)
+) WITH (fillfactor = 70);
+
+-- The requests that wait, in their order.
+CREATE TABLE IF NOT EXISTS {schema}.waiter (
+    id uuid PRIMARY KEY,
+    key text COLLATE "C" NOT NULL,
+    space text COLLATE "C" NOT NULL,
+    place bigint GENERATED ALWAYS AS IDENTITY,
+    -- When its turn passes to the next one, if its process does not ask again.
+    expires timestamptz NOT NULL,
+    UNIQUE (key, space, place)
+);
+
+-- Answers a request for a resource: 'granted'; 'held'; 'waits', and is to be asked again; 'busy', at once.
+CREATE OR REPLACE FUNCTION {schema}.ask(
+    of_space text, of_key text, of_id uuid, of_holder text, queues boolean, takes_over boolean, promise interval,
+    OUT answer text, OUT new_token bigint, OUT held_by text, OUT rest interval
+) LANGUAGE plpgsql AS $leasehold$
+DECLARE
+    lease {schema}.lease;
+    at timestamptz;
+    own record;
+    is_held boolean;
+    is_next boolean;
+    is_locked boolean := false;
+BEGIN
+    SELECT w.place, w.expires INTO own FROM {schema}.waiter w WHERE w.id = of_id;
+    LOOP
+        -- 1. Look at the resource, without a lock at first: a request that is refused waits for no other statement.
+        IF is_locked THEN
+            SELECT l.* INTO lease FROM {schema}.lease l WHERE l.key = of_key AND l.space = of_space
+                FOR NO KEY UPDATE SKIP LOCKED;
+            IF NOT FOUND THEN
+                answer := 'busy';
+                RETURN;
+            END IF;
+        ELSE
+            SELECT l.* INTO lease FROM {schema}.lease l WHERE l.key = of_key AND l.space = of_space;
+        END IF;
+        at := clock_timestamp();
+        is_held := lease.id IS NOT NULL AND lease.expires > at;
+        IF is_held THEN
+            is_next := lease.id = of_id OR (takes_over AND lease.holder = of_holder AND lease.grace IS NULL);
+        ELSE
+            is_next := NOT EXISTS (
+                SELECT FROM {schema}.waiter w WHERE w.key = of_key AND w.space = of_space AND w.expires > at
+                    AND w.place < coalesce(own.place, 9223372036854775807)
+            );
+        END IF;
+        EXIT WHEN is_locked OR NOT is_next;
+        -- 2. It can be granted. Lock it, and look again.
+        IF lease.key IS NULL THEN
+            INSERT INTO {schema}.lease (key, space, token, expires)
+                VALUES (of_key, of_space, nextval('{schema}.token'), '-infinity') ON CONFLICT DO NOTHING;
+        END IF;
+        is_locked := true;
+    END LOOP;
+
+    -- 3. A request that was repeated finds its own grant. One that is being revoked is not renewed.
+    IF is_held AND lease.id = of_id THEN
+        IF lease.grace IS NULL THEN
+            UPDATE {schema}.lease l SET expires = greatest(l.expires, at + promise)
+                WHERE l.key = of_key AND l.space = of_space;
+        ELSE
+            rest := lease.expires - at;
+        END IF;
+        answer := 'granted';
+        new_token := lease.token;
+        RETURN;
+    END IF;
+
+    -- 4. Grant it, unless a transaction is not over that has shown the former token to `guard`. This lock conflicts with
+    -- that of `guard`, and the others do not. A transaction that still sees the row as it was cannot lock it any more.
+    IF is_next THEN
+        PERFORM FROM {schema}.lease l WHERE l.key = of_key AND l.space = of_space FOR UPDATE SKIP LOCKED;
+        IF FOUND THEN
+            -- The token is drawn when the row is locked: the later grant has the larger one.
+            UPDATE {schema}.lease l SET
+                token = {schema}.next_token(l.token), id = of_id, holder = of_holder,
+                expires = clock_timestamp() + promise, grace = NULL, grace_ends = NULL,
+                taken = CASE WHEN is_held THEN (lease.id || l.taken)[1:8] ELSE l.taken END
+                WHERE l.key = of_key AND l.space = of_space
+                RETURNING l.token INTO new_token;
+            DELETE FROM {schema}.waiter w WHERE w.id IN (
+                SELECT o.id FROM {schema}.waiter o
+                    WHERE o.key = of_key AND o.space = of_space AND (o.id = of_id OR o.expires < at)
+                    FOR UPDATE SKIP LOCKED
+            );
+            IF is_held THEN
+                PERFORM pg_notify('{channel}', lease.id::text);
+            END IF;
+            answer := 'granted';
+            RETURN;
+        END IF;
+    END IF;
+
+    -- 5. Refuse it, or give it a place in the queue.
+    IF NOT queues THEN
+        answer := 'held';
+        held_by := CASE WHEN is_held OR is_next THEN lease.holder END;
+        RETURN;
+    END IF;
+    IF own.place IS NULL THEN
+        INSERT INTO {schema}.waiter (id, key, space, expires) VALUES (of_id, of_key, of_space, at + promise)
+            ON CONFLICT (id) DO NOTHING;
+    ELSIF own.expires < at + promise * 0.75 THEN
+        UPDATE {schema}.waiter w SET expires = at + promise WHERE w.id = of_id;
+    END IF;
+    answer := 'waits';
+    rest := CASE WHEN is_held THEN lease.expires - at END;
+END
+$leasehold$;
+
+-- Answers a renewal: 'kept'; 'revoked', with the rest of the grace; 'taken'; 'over'; 'busy'.
+CREATE OR REPLACE FUNCTION {schema}.renew(
+    of_space text, of_key text, of_id uuid, promise interval, margin interval, OUT answer text, OUT rest interval
+) LANGUAGE plpgsql AS $leasehold$
+DECLARE
+    lease {schema}.lease;
+    at timestamptz;
+BEGIN
+    SELECT l.* INTO lease FROM {schema}.lease l WHERE l.key = of_key AND l.space = of_space
+        FOR NO KEY UPDATE SKIP LOCKED;
+    at := clock_timestamp();
+    IF NOT FOUND THEN
+        PERFORM FROM {schema}.lease l WHERE l.key = of_key AND l.space = of_space;
+        answer := CASE WHEN FOUND THEN 'busy' ELSE 'over' END;
+    ELSIF lease.id = of_id AND lease.expires > at AND lease.grace IS NULL THEN
+        UPDATE {schema}.lease l SET expires = greatest(l.expires, at + promise)
+            WHERE l.key = of_key AND l.space = of_space;
+        answer := 'kept';
+    ELSIF lease.id = of_id AND lease.expires > at THEN
+        -- The grace begins when the holder learns of it. The resource is kept for as long.
+        lease.grace_ends := coalesce(lease.grace_ends, at + lease.grace);
+        UPDATE {schema}.lease l SET
+            grace_ends = lease.grace_ends, expires = greatest(l.expires, lease.grace_ends + margin)
+            WHERE l.key = of_key AND l.space = of_space;
+        answer := 'revoked';
+        rest := greatest(lease.grace_ends - at, interval '0');
+    ELSE
+        answer := CASE WHEN of_id = ANY (lease.taken) THEN 'taken' ELSE 'over' END;
+    END IF;
+END
+$leasehold$;
+
+-- Ends the grant or the request with an id, and wakes the next one that waits: 'released'; 'busy'.
+CREATE OR REPLACE FUNCTION {schema}.release(of_space text, of_key text, of_id uuid, OUT answer text)
+LANGUAGE plpgsql AS $leasehold$
+DECLARE
+    lease {schema}.lease;
+    following uuid;
+BEGIN
+    SELECT l.* INTO lease FROM {schema}.lease l WHERE l.key = of_key AND l.space = of_space
+        FOR NO KEY UPDATE SKIP LOCKED;
+    IF NOT FOUND THEN
+        PERFORM FROM {schema}.lease l WHERE l.key = of_key AND l.space = of_space;
+        IF FOUND THEN
+            answer := 'busy';
+            RETURN;
+        END IF;
+    END IF;
+    IF lease.id = of_id THEN
+        UPDATE {schema}.lease l SET id = NULL, expires = clock_timestamp(), grace = NULL, grace_ends = NULL
+            WHERE l.key = of_key AND l.space = of_space;
+        lease.id := NULL;
+    END IF;
+    DELETE FROM {schema}.waiter w WHERE w.id = of_id;
+    IF lease.id IS NULL OR lease.expires <= clock_timestamp() THEN
+        -- A notification takes a lock of the whole server when the transaction ends: only if another request waits.
+        SELECT w.id INTO following FROM {schema}.waiter w
+            WHERE w.key = of_key AND w.space = of_space AND w.expires > clock_timestamp() ORDER BY w.place LIMIT 1;
+        IF FOUND THEN
+            PERFORM pg_notify('{channel}', following::text);
+        END IF;
+    END IF;
+    answer := 'released';
+END
+$leasehold$;
+
+-- Revokes the grant with a token: 'waits' until it is over, and is to be asked again; 'over'; 'busy'.
+CREATE OR REPLACE FUNCTION {schema}.revoke(
+    of_space text, of_key text, of_token bigint, new_grace interval, OUT answer text, OUT rest interval
+) LANGUAGE plpgsql AS $leasehold$
+DECLARE
+    lease {schema}.lease;
+    at timestamptz;
+BEGIN
+    SELECT l.* INTO lease FROM {schema}.lease l WHERE l.key = of_key AND l.space = of_space
+        FOR NO KEY UPDATE SKIP LOCKED;
+    at := clock_timestamp();
+    IF NOT FOUND THEN
+        PERFORM FROM {schema}.lease l WHERE l.key = of_key AND l.space = of_space;
+        answer := CASE WHEN FOUND THEN 'busy' ELSE 'over' END;
+    ELSIF lease.token <> of_token THEN
+        answer := 'over';
+    ELSIF lease.id IS NOT NULL AND lease.expires > at THEN
+        -- The promise stays as it is. A second revocation can shorten the grace, and not lengthen it.
+        IF lease.grace IS NULL OR new_grace < lease.grace OR at + new_grace < lease.grace_ends THEN
+            UPDATE {schema}.lease l SET
+                grace = least(l.grace, new_grace),
+                grace_ends = CASE WHEN l.grace_ends IS NOT NULL THEN least(l.grace_ends, at + new_grace) END
+                WHERE l.key = of_key AND l.space = of_space;
+            PERFORM pg_notify('{channel}', lease.id::text);
+        END IF;
+        answer := 'waits';
+        rest := lease.expires - at;
+    ELSE
+        -- A transaction of the former holder may not be over.
+        PERFORM FROM {schema}.lease l WHERE l.key = of_key AND l.space = of_space FOR UPDATE SKIP LOCKED;
+        answer := CASE WHEN FOUND THEN 'over' ELSE 'waits' END;
+    END IF;
+END
+$leasehold$;
+
+-- Answers many messages. Rows are locked in the order of the keys. `process` is a number of the program, also when its
+-- connection was lost and made again. Times are in microseconds.
+CREATE OR REPLACE FUNCTION {schema}.exchange(
+    of_space text, process bigint, promise_us bigint, margin_us bigint, kinds text[], keys text[], ids text[],
+    holders text[], queues boolean[], takes_over boolean[], tokens bigint[], graces_us bigint[]
+) RETURNS TABLE (number bigint, answer text, found_token bigint, held_by text, rest_us bigint)
+LANGUAGE plpgsql AS $leasehold$
+DECLARE
+    promise interval := promise_us * interval '1 microsecond';
+    margin interval := margin_us * interval '1 microsecond';
+    rest interval;
+    m record;
+BEGIN
+    PERFORM {schema}.durable();
+    -- The session keeps the plans that it makes while a table is small. They must be good for many rows, too.
+    PERFORM set_config('enable_seqscan', 'off', true);
+    -- The last transaction of the lost connection may not be committed yet. A release would not see what it has granted.
+    IF NOT pg_try_advisory_xact_lock(process) THEN
+        RETURN QUERY SELECT k.number, 'busy', NULL::bigint, NULL, NULL::bigint
+            FROM unnest(kinds) WITH ORDINALITY AS k (kind, number);
+        RETURN;
+    END IF;
+    FOR m IN
+        SELECT * FROM unnest(kinds, keys, ids::uuid[], holders, queues, takes_over, tokens, graces_us)
+            WITH ORDINALITY AS t (kind, key, id, holder, queues, takes_over, token, grace_us, number)
+            ORDER BY t.key COLLATE "C", t.number
+    LOOP
+        number := m.number;
+        found_token := NULL;
+        held_by := NULL;
+        rest := NULL;
+        CASE m.kind
+            WHEN 'ask' THEN
+                SELECT a.* INTO answer, found_token, held_by, rest FROM {schema}.ask(
+                    of_space, m.key, m.id, m.holder, m.queues, m.takes_over, promise) a;
+            WHEN 'renew' THEN
+                SELECT a.* INTO answer, rest FROM {schema}.renew(of_space, m.key, m.id, promise, margin) a;
+            WHEN 'release' THEN
+                answer := {schema}.release(of_space, m.key, m.id);
+            WHEN 'revoke' THEN
+                SELECT a.* INTO answer, rest FROM {schema}.revoke(
+                    of_space, m.key, m.token, m.grace_us * interval '1 microsecond') a;
+            WHEN 'find' THEN
+                SELECT 'held', l.token, l.holder INTO answer, found_token, held_by FROM {schema}.lease l
+                    WHERE l.key = m.key AND l.space = of_space AND l.id IS NOT NULL AND l.expires > clock_timestamp();
+                answer := coalesce(answer, 'free');
+        END CASE;
+        rest_us := extract(epoch FROM rest) * 1000000;
+        RETURN NEXT;
+    END LOOP;
+END
+$leasehold$;
+
+-- Lets a transaction go on only if it acts under the current lease of a resource, or the current claim of an item.
+-- Until the transaction ends, no other holder is granted the resource. Call it first, and write afterwards.
+CREATE OR REPLACE FUNCTION {schema}.guard(of_key text, of_token bigint) RETURNS void
+LANGUAGE plpgsql AS $leasehold$
+DECLARE
+    ends timestamptz;
+    rest interval;
+    idle interval := current_setting('idle_in_transaction_session_timeout')::interval;
+BEGIN
+    SELECT l.expires INTO ends FROM {schema}.lease l
+        WHERE l.key = of_key AND l.token = of_token AND l.id IS NOT NULL AND l.expires > clock_timestamp()
+        FOR KEY SHARE;
+    IF NOT FOUND THEN
+        SELECT i.due INTO ends FROM {schema}.item i
+            WHERE i.key = of_key AND i.token = of_token AND i.claim IS NOT NULL AND i.due > clock_timestamp()
+            FOR KEY SHARE;
+    END IF;
+    -- It may have waited for the lock.
+    rest := ends - clock_timestamp();
+    IF rest IS NULL OR rest <= interval '0' THEN
+        RAISE EXCEPTION 'the lease on "%" with token % is over', of_key, of_token
+            USING ERRCODE = 'LH001', HINT = 'Roll back, and stop: another holder may have the resource.';
+    END IF;
+    -- If the program hangs in the transaction, others do not wait for it any longer than for its lease. The setting can be
+    -- 24 days at most.
+    IF idle = interval '0' OR idle > rest THEN
+        PERFORM set_config(
+            'idle_in_transaction_session_timeout', least(ceil(extract(epoch FROM rest) * 1000), 2147483647)::text, true);
+    END IF;
+END
+$leasehold$;
