@@ -6,6 +6,7 @@ use core::time::Duration;
 use std::hash::RandomState;
 use std::process;
 
+use super::listed::Listed;
 use crate::id::{HolderId, Token};
 use crate::sync::std_arc::{Arc, Weak};
 use crate::sync::std_atomic::{AtomicU64, Ordering};
@@ -79,6 +80,7 @@ pub(crate) enum Answer {
     /// There is no grant on the resource.
     NotHeld,
     Released,
+    Listed(Arc<[Listed]>),
 }
 
 /// The side that sends requests to a grantor and receives its answers.

@@ -30,6 +30,16 @@
 //!    late renewal does not bring the grant back.
 //! 8. **A grant expires by its own promise**, and not by the settings of the process that looks.
 //!
+//! # Values and listing
+//!
+//! Leader election, registries and shards need two more rules. A grantor with text keys opts in with
+//! [`Grantor::lists`]; other grantors never receive a value or a [`List`].
+//!
+//! 9. **A value lives and ends with its grant.** Store [`Ask::value`] atomically with the grant, and [`Renew::value`]
+//!    before responding, even during the grace of a revocation. The highest version wins.
+//! 10. **A listing is one linearizable snapshot** of the live grants under a prefix. It reflects every response that
+//!     any process received before the request was sent, so never serve it from a cache or an asynchronous replica.
+//!
 //! # Time
 //!
 //! A grantor says for how long a grant is kept, and not until when: clocks of two machines differ. The holder counts
@@ -38,12 +48,14 @@
 //! is paused; otherwise the [fence](crate::Fence) refuses its writes. [`Timing`] has the settings, and takes a margin
 //! off the promise.
 
+mod listed;
 pub(crate) mod message;
 mod request;
 mod timing;
 
+pub use listed::{Listed, Payload};
 pub use message::RequestId;
-pub use request::{Ask, Find, Release, Renew, Request, Revoke};
+pub use request::{Ask, Find, List, Release, Renew, Request, Revoke};
 pub use timing::{Timing, TimingError};
 
 /// Grants leases to the processes that are connected to it. See the [rules](self#the-rules).
@@ -102,4 +114,11 @@ pub trait Grantor<K>: Send + Sync + 'static {
 
     /// Returns the settings of the connection.
     fn timing(&self) -> Timing;
+
+    /// Returns whether the grantor supports [values and listing](self#values-and-listing). Default: `false`.
+    ///
+    /// A grantor that wraps another one should forward this.
+    fn lists(&self) -> bool {
+        false
+    }
 }

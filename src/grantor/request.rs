@@ -5,6 +5,7 @@ use core::task::Waker;
 use core::time::Duration;
 use std::task::Wake;
 
+use super::listed::{Listed, Payload};
 use super::message::{Answer, Message, RequestId};
 use crate::id::Token;
 use crate::sync::std_arc::Arc;
@@ -25,6 +26,8 @@ pub enum Request<K> {
     Revoke(Revoke<K>),
     /// Asks who holds a resource.
     Find(Find<K>),
+    /// Lists the grants under a prefix. Sent only to a grantor that [lists](super::Grantor::lists).
+    List(List<K>),
 }
 
 macro_rules! request {
@@ -68,9 +71,10 @@ pub struct Ask<K> {
     pub(crate) holder: Arc<str>,
     pub(crate) queues: bool,
     pub(crate) takes_over: bool,
+    pub(crate) value: Option<Payload>,
 }
 
-request!(Ask, holder, queues, takes_over);
+request!(Ask, holder, queues, takes_over, value);
 
 impl<K> Ask<K> {
     /// Returns the id of the request, and of the grant that it gets.
@@ -97,6 +101,12 @@ impl<K> Ask<K> {
     #[must_use]
     pub fn takes_over(&self) -> bool {
         self.takes_over
+    }
+
+    /// Returns the value to store atomically with the grant, unless the grant already has a higher version.
+    #[must_use]
+    pub fn value(&self) -> Option<&Payload> {
+        self.value.as_ref()
     }
 
     /// Returns a waker that makes the holder renew its grant at once. Wake it when the grant is revoked or taken over,
@@ -153,9 +163,10 @@ impl<K: Send + Sync> Wake for NoticeWaker<K> {
 pub struct Renew<K> {
     pub(crate) message: Message<K>,
     pub(crate) token: Token,
+    pub(crate) value: Option<Payload>,
 }
 
-request!(Renew, token);
+request!(Renew, token, value);
 
 impl<K> Renew<K> {
     /// Returns the id of the grant.
@@ -168,6 +179,13 @@ impl<K> Renew<K> {
     #[must_use]
     pub fn token(&self) -> Token {
         self.token
+    }
+
+    /// Returns a new value for the grant. Unless the grant has a higher version, store it before responding with
+    /// [`kept`](Self::kept) or [`revoked`](Self::revoked). `None` leaves the stored value unchanged.
+    #[must_use]
+    pub fn value(&self) -> Option<&Payload> {
+        self.value.as_ref()
     }
 
     /// Answers that the resource is kept for so long from when this was sent.
@@ -269,6 +287,34 @@ impl<K> Find<K> {
     }
 }
 
+/// Lists the live grants of all processes whose keys start with [`key`](Self::key). The prefix is literal text, and may
+/// be empty.
+pub struct List<K> {
+    pub(crate) message: Message<K>,
+    pub(crate) notice: Option<Waker>,
+}
+
+request!(List, notice);
+
+impl<K> List<K> {
+    /// Returns a waker that makes the process list again, if it is watching the prefix.
+    ///
+    /// Register it before taking the snapshot. Wake it once, when a grant with a value begins, changes its value or is
+    /// released under the prefix; drop it if that has not happened within a promise. Waking does not block.
+    ///
+    /// This only reduces latency: the process also polls, so a notice may be lost or spurious.
+    #[must_use]
+    pub fn notice(&self) -> Option<Waker> {
+        self.notice.clone()
+    }
+
+    /// Responds with the grants, in any order. Include those that have no value or are being revoked. Exclude waiting
+    /// requests, and grants that were released or have expired.
+    pub fn listed(self, grants: Vec<Listed>) {
+        self.message.answer(Answer::Listed(grants.into()));
+    }
+}
+
 impl<K> Request<K> {
     /// Returns the resource.
     #[must_use]
@@ -290,6 +336,7 @@ impl<K> Request<K> {
             | Self::Renew(Renew { message, .. })
             | Self::Release(Release { message })
             | Self::Revoke(Revoke { message, .. })
+            | Self::List(List { message, .. })
             | Self::Find(Find { message }) => message,
         }
     }
@@ -303,6 +350,7 @@ impl<K> Request<K> {
             | Self::Renew(Renew { message, .. })
             | Self::Release(Release { message })
             | Self::Revoke(Revoke { message, .. })
+            | Self::List(List { message, .. })
             | Self::Find(Find { message }) => message.needs_answer = false,
         }
     }
@@ -315,6 +363,7 @@ impl<K> Request<K> {
             Self::Release(it) => it.map(&copy).into(),
             Self::Revoke(it) => it.map(&copy).into(),
             Self::Find(it) => it.map(&copy).into(),
+            Self::List(it) => it.map(&copy).into(),
         }
     }
 }
@@ -327,6 +376,7 @@ impl<K> fmt::Debug for Request<K> {
             Self::Release(it) => it.fmt(f),
             Self::Revoke(it) => it.fmt(f),
             Self::Find(it) => it.fmt(f),
+            Self::List(it) => it.fmt(f),
         }
     }
 }

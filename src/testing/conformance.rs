@@ -45,10 +45,16 @@ pub enum Rule {
     TakesOver,
     /// A question for the holder is answered with its name and token.
     FindsHolders,
+    /// A listing has exactly the live grants under a literal prefix, each with its id, holder and token.
+    ListsLiveGrants,
+    /// A value is stored unchanged with its grant, even if the request had to wait, and ends with the grant.
+    StoresValues,
+    /// The highest version of a value wins, even during the grace of a revocation.
+    KeepsTheNewestValue,
 }
 
 impl Rule {
-    /// All rules.
+    /// The rules for every grantor.
     pub const ALL: [Self; 14] = [
         Self::DoesNotBlock,
         Self::FindsItsOwnGrant,
@@ -65,6 +71,10 @@ impl Rule {
         Self::TakesOver,
         Self::FindsHolders,
     ];
+
+    /// The additional rules for a grantor that [lists](Grantor::lists).
+    pub const LISTING: &[Self] =
+        &[Self::ListsLiveGrants, Self::StoresValues, Self::KeepsTheNewestValue];
 }
 
 /// A rule that a grantor breaks.
@@ -83,7 +93,7 @@ impl fmt::Display for Broken {
     }
 }
 
-/// Tests a grantor with text keys against all [rules](Rule).
+/// Tests a grantor with text keys against all [rules](Rule) that apply to it.
 ///
 /// # Example
 ///
@@ -155,7 +165,9 @@ impl<G: Grantor<String>> Conformance<G> {
         let timing = Timing::new(self.promise);
         let timing = timing.unwrap_or_else(|error: TimingError| panic!("{error}"));
         let bench = Bench::new(&*self.connect, self.pass.as_deref(), timing);
-        let found = Rule::ALL.into_iter().map(|rule| (rule, checks::check(rule, &bench)));
+        let listing = if (self.connect)(timing).lists() { Rule::LISTING } else { &[] };
+        let found =
+            Rule::ALL.iter().chain(listing).map(|&rule| (rule, checks::check(rule, &bench)));
         found.filter_map(|(rule, found)| Some(Broken { rule, found: found.err()? })).collect()
     }
 

@@ -323,7 +323,7 @@ impl<K: Send + Sync + 'static> Faults<K> {
 }
 
 impl<K: Send + Sync + 'static> Grantor<K> for Faults<K> {
-    fn submit(&self, request: Request<K>) {
+    fn submit(&self, mut request: Request<K>) {
         let now = self.network.clock.now();
         let own: Weak<dyn Client<K>> = self.network.own.clone();
         let mut state = self.network.state.lock();
@@ -332,6 +332,10 @@ impl<K: Send + Sync + 'static> Grantor<K> for Faults<K> {
             state.holders.insert(ask.id(), ask.holder.clone());
         }
         let trouble = state.trouble_of(request.message().id);
+        if let Request::List(list) = &mut request {
+            // Notices are lost as often as responses.
+            list.notice.take_if(|_| state.random.happens(trouble.lose_answers));
+        }
         let fate = state.fate(trouble, trouble.lose_requests, self.network.ticks(trouble.delay));
         if let Fate::Arrives(delays) = &fate {
             for delay in delays {
@@ -348,6 +352,10 @@ impl<K: Send + Sync + 'static> Grantor<K> for Faults<K> {
 
     fn timing(&self) -> Timing {
         self.network.grantor.timing()
+    }
+
+    fn lists(&self) -> bool {
+        self.network.grantor.lists()
     }
 }
 

@@ -4,6 +4,7 @@
 //! database with one transaction at a time; answers are given when it is free. Keys are hashed and compared under the
 //! lock.
 
+use core::any::{Any, TypeId};
 use core::fmt;
 use core::task::Waker;
 use core::time::Duration;
@@ -13,7 +14,9 @@ use foldhash::fast::FixedState;
 
 use super::conformance::Rule;
 use crate::clock::{Clock, ManualClock, StdClock};
-use crate::grantor::{Ask, Grantor, Release, Renew, Request, RequestId, Revoke, Timing};
+use crate::grantor::{
+    Ask, Grantor, List, Listed, Payload, Release, Renew, Request, RequestId, Revoke, Timing,
+};
 use crate::id::Token;
 use crate::store::key::Key;
 use crate::sync::Mutex;
@@ -64,6 +67,14 @@ type HashMap<K, V> = std::collections::HashMap<K, V, FixedState>;
 struct Rows<K> {
     rows: HashMap<K, Row<K>>,
     last_token: u64,
+    watchers: Vec<Watcher>,
+}
+
+/// A process that wants a notice of the next change under a prefix.
+struct Watcher {
+    prefix: String,
+    notice: Waker,
+    until: u64,
 }
 
 /// What the store knows of one resource.
@@ -81,6 +92,8 @@ struct Waiting<K> {
 
 struct Grant<K> {
     id: RequestId,
+    key: Arc<K>,
+    value: Option<Payload>,
     holder: String,
     token: Token,
     notice: Waker,
@@ -106,6 +119,7 @@ struct Look<'a, K: Key> {
     store: &'a Shared<K>,
     now: u64,
     last_token: &'a mut u64,
+    watchers: &'a mut Vec<Watcher>,
     answers: &'a mut Vec<Answer>,
 }
 
@@ -150,6 +164,7 @@ impl<K: Key> Look<'_, K> {
     /// Ends the grant of a resource, and answers the requests that revoke it.
     fn end(&mut self, row: &mut Row<K>) {
         if let Some(grant) = row.grant.take() {
+            self.notify(&grant);
             self.answers.extend(grant.revokers.into_values().map(answer(Revoke::over)));
         }
     }
@@ -160,8 +175,10 @@ impl<K: Key> Look<'_, K> {
         ask.sending();
         *self.last_token += u64::from(!self.breaks(Rule::TokensRise) || *self.last_token == 0);
         let token = Token::new(*self.last_token).expect("it was raised");
-        row.grant = Some(Grant {
+        let grant = row.grant.insert(Grant {
             id: ask.id(),
+            key: ask.message.key.clone(),
+            value: None,
             holder: ask.holder().to_owned(),
             token,
             // Before the answer: the holder may run, and lose the lease, while it is given.
@@ -172,6 +189,7 @@ impl<K: Key> Look<'_, K> {
             grace_until: None,
             revokers: BTreeMap::new(),
         });
+        self.store_value(grant, ask.value());
         self.answers.push(Box::new(move || ask.granted(token, timing.keeps())));
     }
 
@@ -235,6 +253,7 @@ impl<K: Key> Look<'_, K> {
             });
             return;
         };
+        self.store_value(grant, renew.value());
         let grace = grant.grace.filter(|_| self.store.flaw != Some(Rule::Revokes));
         let Some(grace) = grace else {
             (grant.since, grant.until) = (self.now, grant.until.max(until));
@@ -285,14 +304,65 @@ impl<K: Key> Look<'_, K> {
         }));
     }
 
-    /// Handles a request about one resource.
-    fn submit(&mut self, row: &mut Row<K>, request: Request<K>, timing: Timing) {
+    /// Stores a value with a grant, unless the grant has a newer one.
+    fn store_value(&mut self, grant: &mut Grant<K>, value: Option<&Payload>) {
+        let Some(value) = value.filter(|_| !self.breaks(Rule::StoresValues)) else { return };
+        let is_newer = grant.value.as_ref().is_none_or(|old| old.version() < value.version());
+        if is_newer || self.breaks(Rule::KeepsTheNewestValue) {
+            grant.value = Some(value.clone());
+            self.notify(grant);
+        }
+    }
+
+    /// Tells the watchers of a grant that it has changed, if it has a value.
+    fn notify(&mut self, grant: &Grant<K>) {
+        let Some(key) = text(&*grant.key).filter(|_| grant.value.is_some()) else { return };
+        self.watchers.retain(|watcher| {
+            let is_affected = key.starts_with(&watcher.prefix);
+            if is_affected {
+                self.answers.push(answer(Waker::wake)(watcher.notice.clone()));
+            }
+            !is_affected
+        });
+    }
+
+    /// Responds with the live grants under a prefix.
+    fn list(&mut self, rows: &HashMap<K, Row<K>>, list: List<K>, timing: Timing) {
+        let prefix = text(list.key()).unwrap_or_default();
+        let until = self.promise(timing);
+        self.watchers.retain(|watcher| watcher.until > self.now);
+        let watcher = |notice| Watcher { prefix: prefix.to_owned(), notice, until };
+        self.watchers.extend(list.notice().map(watcher));
+        let is_wanted = |key: &&str| key.starts_with(prefix) || self.breaks(Rule::ListsLiveGrants);
+        let grants = rows.values().filter_map(|row| {
+            let grant = row.grant.as_ref().filter(|grant| grant.until > self.now)?;
+            let key = text(&*grant.key).filter(is_wanted)?.to_owned();
+            let listed = Listed::new(grant.id.get(), key, &grant.holder, grant.token);
+            Some(match &grant.value {
+                Some(value) => listed.with_value(value.bytes()),
+                None => listed,
+            })
+        });
+        let grants = grants.collect();
+        self.answers.push(Box::new(move || list.listed(grants)));
+    }
+
+    /// Handles a request about `key`.
+    fn submit(
+        &mut self,
+        rows: &mut HashMap<K, Row<K>>,
+        key: K,
+        request: Request<K>,
+        timing: Timing,
+    ) {
+        let row = rows.entry(key).or_insert_with(Row::new);
         self.bring_up_to_date(row);
         match request {
             Request::Ask(ask) => self.ask(row, ask, timing),
             Request::Renew(renew) => self.renew(row, renew, timing),
             Request::Release(release) => self.release(row, release),
             Request::Revoke(revoke) => self.revoke(row, revoke),
+            Request::List(list) => return self.list(rows, list, timing),
             Request::Find(find) => {
                 let grant = row.grant.as_ref().filter(|_| !self.breaks(Rule::FindsHolders));
                 let held = grant.map(|grant| (grant.holder.clone(), grant.token));
@@ -304,6 +374,11 @@ impl<K: Key> Look<'_, K> {
         }
         self.bring_up_to_date(row);
     }
+}
+
+/// Returns a key as text, if the store has text keys.
+fn text(key: &dyn Any) -> Option<&str> {
+    key.downcast_ref().map(String::as_str)
 }
 
 /// Returns a function that makes an [`Answer`] of a request.
@@ -318,9 +393,10 @@ impl<K: Key> Shared<K> {
     fn with<R>(&self, act: impl FnOnce(&mut Look<'_, K>, &mut HashMap<K, Row<K>>) -> R) -> R {
         let mut answers = Vec::new();
         let mut guard = self.rows.lock();
-        let Rows { rows, last_token } = &mut *guard;
+        let Rows { rows, last_token, watchers } = &mut *guard;
         let now = self.clock.now();
-        let done = act(&mut Look { store: self, now, last_token, answers: &mut answers }, rows);
+        let done =
+            act(&mut Look { store: self, now, last_token, watchers, answers: &mut answers }, rows);
         drop(guard);
         answers.into_iter().for_each(|answer| answer());
         done
@@ -391,7 +467,8 @@ impl<K: Key> Store<K> {
     }
 
     fn shared(clock: Arc<dyn Clock>, job: Option<JobId>, flaw: Option<Rule>) -> Shared<K> {
-        let rows = Mutex::new(Rows { rows: HashMap::default(), last_token: 0 });
+        let rows =
+            Mutex::new(Rows { rows: HashMap::default(), last_token: 0, watchers: Vec::new() });
         Shared { clock, rows, job, flaw }
     }
 
@@ -433,10 +510,7 @@ pub struct Connection<K: Key = String> {
 impl<K: Key> Grantor<K> for Connection<K> {
     fn submit(&self, request: Request<K>) {
         let key = request.key().clone();
-        self.store.with(|look, rows| {
-            let row = rows.entry(key).or_insert_with(Row::new);
-            look.submit(row, request, self.timing);
-        });
+        self.store.with(|look, rows| look.submit(rows, key, request, self.timing));
         if let Some(job) = &self.store.job {
             job.wake();
         }
@@ -444,6 +518,10 @@ impl<K: Key> Grantor<K> for Connection<K> {
 
     fn timing(&self) -> Timing {
         self.timing
+    }
+
+    fn lists(&self) -> bool {
+        TypeId::of::<K>() == TypeId::of::<String>()
     }
 }
 

@@ -6,7 +6,7 @@ use std::time::Instant;
 use super::Rule;
 use super::probe::{Bench, Checked, Process, Sent};
 use crate::grantor::message::Answer;
-use crate::grantor::{Grantor, RequestId, Timing};
+use crate::grantor::{Grantor, Listed, Payload, RequestId, Timing};
 
 /// Checks a rule.
 pub(super) fn check<G: Grantor<String>>(rule: Rule, bench: &Bench<'_, G>) -> Checked {
@@ -25,6 +25,9 @@ pub(super) fn check<G: Grantor<String>>(rule: Rule, bench: &Bench<'_, G>) -> Che
         Rule::RevokesGently => revokes_gently(bench),
         Rule::TakesOver => takes_over(bench),
         Rule::FindsHolders => finds_holders(bench),
+        Rule::ListsLiveGrants => lists_live_grants(bench),
+        Rule::StoresValues => stores_values(bench),
+        Rule::KeepsTheNewestValue => keeps_the_newest_value(bench),
     }
 }
 
@@ -268,4 +271,85 @@ fn finds_holders<G: Grantor<String>>(bench: &Bench<'_, G>) -> Checked {
     ensure(found == Answer::HeldBy("ann".into(), token), || {
         format!("ann holds the resource with token {token}, and the answer was {found:?}")
     })
+}
+
+fn lists_live_grants<G: Grantor<String>>(bench: &Bench<'_, G>) -> Checked {
+    let (one, two, stem) = (bench.process(), bench.process(), bench.key());
+    // The last two keys match only if the prefix is read as a pattern, or without regard to case.
+    let prefix = format!("{stem}/a_%");
+    let keys = ["a_%", "a_%/~", "abc", "A_%"].map(|rest| format!("{stem}/{rest}"));
+    let asks = keys.each_ref().map(|key| one.ask("ann", key));
+    let mut held = Vec::new();
+    for (key, ask) in keys.iter().zip(&asks) {
+        held.push(Listed::new(ask.id.get(), key.clone(), "ann", bench.token(ask)?));
+    }
+    let expect = |expected: &[Listed], when: &str| {
+        let found = bench.list(&two, &prefix)?;
+        ensure(found == expected, || format!("{when}, expected {expected:?}, but listed {found:?}"))
+    };
+    let waiting = two.ask("bob", &keys[0]);
+    expect(&held[..2], "with two grants and a waiter")?;
+    bench.answer(&two.release(&waiting))?;
+    bench.answer(&one.release(&asks[1]))?;
+    expect(&held[..1], "after a release")?;
+    bench.pass(bench.timing.promise() * 3 / 2);
+    expect(&[], "after the promise expired")
+}
+
+/// Checks that `key` is listed with a value.
+fn ensure_value<G: Grantor<String>>(
+    bench: &Bench<'_, G>,
+    process: &Process<G>,
+    key: &str,
+    expected: Option<&[u8]>,
+) -> Checked {
+    let listed = bench.list(process, key)?;
+    let found = listed.iter().find(|grant| grant.key == key).ok_or("a grant is not listed")?;
+    let brief = |value: Option<&[u8]>| match value {
+        Some(bytes) => format!("{} bytes ({:.32})", bytes.len(), bytes.escape_ascii().to_string()),
+        None => "no value".to_owned(),
+    };
+    let found = found.value.as_deref();
+    ensure(found == expected, || {
+        format!("expected {}, but listed {}", brief(expected), brief(found))
+    })
+}
+
+fn stores_values<G: Grantor<String>>(bench: &Bench<'_, G>) -> Checked {
+    let (one, two, key) = (bench.process(), bench.process(), bench.key());
+    let longest: Vec<u8> = (0..=u8::MAX).cycle().take(Payload::MAX_LEN).collect();
+    let first = one.ask_with("ann", &key, &longest);
+    bench.token(&first)?;
+    let second = two.ask_with("bob", &key, b"");
+    ensure_value(bench, &two, &key, Some(&longest))?;
+    one.release(&first);
+    bench.token(&second)?;
+    ensure_value(bench, &one, &key, Some(b""))?;
+    bench.token(&one.take_over("bob", &key))?;
+    ensure_value(bench, &two, &key, None)
+}
+
+fn keeps_the_newest_value<G: Grantor<String>>(bench: &Bench<'_, G>) -> Checked {
+    let (one, two, key) = (bench.process(), bench.process(), bench.key());
+    let first = one.ask_with("ann", &key, b"version 1");
+    let token = bench.token(&first)?;
+    let set = |version: u64| {
+        let value = Payload::new(version, format!("version {version}").into_bytes());
+        bench.answer(&one.renew_with(&first, token, value))
+    };
+    set(3)?;
+    set(2)?;
+    bench.answer(&one.renew(&first, token))?;
+    first.repeat();
+    bench.token(&first)?;
+    ensure_value(bench, &two, &key, Some(b"version 3"))?;
+    two.revoke(&key, token, bench.timing.promise() * 4);
+    bench.pass(bench.timing.promise() / 10);
+    set(4)?;
+    ensure_value(bench, &two, &key, Some(b"version 4"))?;
+    // Versions count per grant, and a late renewal must not write to the next grant.
+    one.release(&first);
+    bench.token(&two.ask_with("bob", &key, b"next grant"))?;
+    set(5)?;
+    ensure_value(bench, &two, &key, Some(b"next grant"))
 }

@@ -5,7 +5,9 @@ use core::time::Duration;
 use std::time::Instant;
 
 use crate::grantor::message::{Answer, Client, Message};
-use crate::grantor::{Ask, Find, Grantor, Release, Renew, Request, RequestId, Revoke, Timing};
+use crate::grantor::{
+    Ask, Find, Grantor, List, Listed, Payload, Release, Renew, Request, RequestId, Revoke, Timing,
+};
 use crate::id::Token;
 use crate::sync::std_arc::{Arc, Weak};
 use crate::sync::std_atomic::{AtomicU64, Ordering};
@@ -80,6 +82,18 @@ impl<'a, G: Grantor<String>> Bench<'a, G> {
             std::thread::sleep(Duration::from_millis(1));
             sent.repeat_if_dropped();
         }
+    }
+
+    /// Returns the grants under a prefix, sorted by key.
+    pub(super) fn list(&self, process: &Process<G>, prefix: &str) -> Checked<Vec<Listed>> {
+        let write = |message| List { message, notice: None }.into();
+        let sent = process.send((RequestId::mint(), prefix), "a listing".into(), write);
+        let mut grants = match self.answer(&sent)? {
+            Answer::Listed(grants) => grants.to_vec(),
+            other => return Err(format!("a listing was answered {other:?}")),
+        };
+        grants.sort_by(|a, b| a.key.cmp(&b.key));
+        Ok(grants)
     }
 
     /// Waits for a grant.
@@ -174,13 +188,35 @@ impl<G: Grantor<String>> Process<G> {
     ) -> Sent<'_, G> {
         let name: Arc<str> = holder.into();
         self.send(about, format!("the request of {holder}"), move |message| {
-            Ask { message, holder: name.clone(), queues, takes_over }.into()
+            Ask { message, holder: name.clone(), queues, takes_over, value: None }.into()
         })
     }
 
     pub(super) fn renew(&self, grant: &Sent<'_, G>, token: Token) -> Sent<'_, G> {
         let what = format!("a renewal after {}", grant.what);
-        self.send((grant.id, &grant.key), what, move |message| Renew { message, token }.into())
+        self.send((grant.id, &grant.key), what, move |message| {
+            Renew { message, token, value: None }.into()
+        })
+    }
+
+    /// Asks for a resource with the first version of a value, and waits if it is held.
+    pub(super) fn ask_with(&self, holder: &str, key: &str, value: &[u8]) -> Sent<'_, G> {
+        let (name, value) = (Arc::<str>::from(holder), Payload::new(1, value));
+        self.send((RequestId::mint(), key), format!("the request of {holder}"), move |message| {
+            let (holder, value) = (name.clone(), Some(value.clone()));
+            Ask { message, holder, queues: true, takes_over: false, value }.into()
+        })
+    }
+
+    pub(super) fn renew_with(
+        &self,
+        grant: &Sent<'_, G>,
+        token: Token,
+        value: Payload,
+    ) -> Sent<'_, G> {
+        self.send((grant.id, &grant.key), "a renewal with a value".into(), move |message| {
+            Renew { message, token, value: Some(value.clone()) }.into()
+        })
     }
 
     pub(super) fn release(&self, grant: &Sent<'_, G>) -> Sent<'_, G> {

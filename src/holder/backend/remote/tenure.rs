@@ -105,12 +105,20 @@ impl<K> RemoteTenure<K> {
         let ticks = if self.queues { ctx.timing.promise } else { ctx.timing.attempt };
         let message = self.call.next_message(ctx, ticks);
         let Self { holder, queues, takes_over, .. } = self;
-        Ask { message, holder: holder.clone(), queues: *queues, takes_over: *takes_over }.into()
+        Ask {
+            message,
+            holder: holder.clone(),
+            queues: *queues,
+            takes_over: *takes_over,
+            value: None,
+        }
+        .into()
     }
 
     /// Returns the next message that renews the grant.
     pub(super) fn renew(&mut self, token: Token, ctx: &SendContext<K>) -> Request<K> {
-        Renew { message: self.call.next_message(ctx, ctx.timing.attempt), token }.into()
+        Renew { message: self.call.next_message(ctx, ctx.timing.attempt), token, value: None }
+            .into()
     }
 
     /// Extends the lease, as the grantor has promised to keep it for `keeps` ticks from when the message was sent.
