@@ -113,18 +113,15 @@ fn a_request_says_why_it_fails_if_the_tables_are_gone() {
     assert!(reason.contains("dropped"), "{reason}");
 }
 
-#[test]
-fn a_key_that_the_database_cannot_store_fails_alone() {
-    execute(
-        "CREATE DATABASE latin ENCODING 'LATIN1' LC_COLLATE 'C' LC_CTYPE 'C' TEMPLATE template0",
-    );
-    let leases =
-        connect(&server().url().replace("/postgres?", "/latin?")).migrate().wait().unwrap();
+#[tokio::test]
+async fn a_key_that_the_database_cannot_store_fails_alone() {
+    let url = server().database("latin", "ENCODING 'LATIN1'").await;
+    let leases = connect(&url).migrate().await.unwrap();
     let me = leases.holder("ann", PROMISE);
     for key in ["鍵", "a\0b", &"long".repeat(1_000)] {
         // They are sent together.
         let both = join(me.acquire(key).into_future(), me.acquire("a").into_future());
-        let (bad, good) = pollster::block_on(both);
+        let (bad, good) = both.await;
         assert!(matches!(bad, Err(AcquireError::Failed(_))), "{bad:?}");
         assert!(good.is_ok());
     }

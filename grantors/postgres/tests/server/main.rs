@@ -4,6 +4,7 @@
 mod claims;
 mod conformance;
 mod errors;
+mod failover;
 mod faults;
 mod guarding;
 mod hosts;

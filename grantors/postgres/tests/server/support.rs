@@ -1,24 +1,48 @@
 //! A server of PostgreSQL for the tests, which ends with them.
 
-use std::net::TcpListener;
+use std::net::UdpSocket;
 use std::path::{Path, PathBuf};
 use std::process::{Child, Command, Stdio};
-use std::sync::OnceLock;
 use std::sync::atomic::{AtomicU32, Ordering};
-use std::time::{Duration, SystemTime};
+use std::sync::{Mutex, OnceLock};
+use std::time::{Duration, Instant, SystemTime};
 use std::{env, fs, process};
 
 use leasehold::Leases;
 use leasehold::grantor::Timing;
 use leasehold_postgres::{Connect, connect, tokio_postgres};
+use tokio::net::TcpSocket;
 use tokio_postgres::{Client, NoTls};
 
 use crate::logged;
 
 pub(crate) const PASSWORD: &str = "s3cret of the tests";
+/// The SCRAM verifier of `PASSWORD` with 2 iterations. The usual 4,096 make each login slow in a debug build.
+const VERIFIER: &str = "SCRAM-SHA-256$2:bGVhc2Vob2xk$VTEZiV5ankZb4a+pqTZvZwPkuk1yxe9R8vOqBmY87gc=:\
+    LcxJh47rDt6xWkKqoGZEQFARCfYHVTFZikLuL95hNnQ=";
+/// A promise or term so long that nothing is renewed, and nothing expires, while a test runs.
+pub(crate) const LONG: Duration = Duration::from_secs(1_000);
+/// How long a test waits for something that must happen.
+pub(crate) const DEADLINE: Duration = Duration::from_secs(90);
 
-/// Returns the path of a program of the server.
+/// Commits are asynchronous unless a transaction asks otherwise, so a crash loses them. The machine does not crash, so
+/// `fsync` is not needed.
+const SETTINGS: &str = "listen_addresses = '127.0.0.1'
+unix_socket_directories = '.'
+max_connections = 300
+shared_buffers = 32MB
+synchronous_commit = off
+wal_writer_delay = 10s
+wal_level = logical
+max_wal_size = 1GB
+fsync = off
+";
+
+/// Returns the path of a server binary. `LEASEHOLD_POSTGRES_BIN` selects the folder of PostgreSQL's.
 pub(crate) fn program(name: &str) -> PathBuf {
+    if let Some(folder) = env::var_os("LEASEHOLD_POSTGRES_BIN").filter(|_| name != "pgbouncer") {
+        return Path::new(&folder).join(name);
+    }
     let installed = fs::read_dir("/usr/lib/postgresql").into_iter().flatten().flatten();
     let mut folders: Vec<_> = installed.map(|version| version.path().join("bin")).collect();
     folders.sort();
@@ -58,7 +82,10 @@ fn user() -> Option<u32> {
         let output = Command::new("id").args(args).output().ok()?;
         String::from_utf8(output.stdout).ok()?.trim().parse::<u32>().ok()
     };
-    (id(&["-u"]) == Some(0)).then(|| id(&["-u", "postgres"]).expect("the user `postgres`"))
+    static USER: OnceLock<Option<u32>> = OnceLock::new();
+    *USER.get_or_init(|| {
+        (id(&["-u"]) == Some(0)).then(|| id(&["-u", "postgres"]).expect("the user `postgres`"))
+    })
 }
 
 /// Writes a file that the server's user can read.
@@ -73,18 +100,84 @@ fn give(path: &Path) {
     std::os::unix::fs::chown(path, user(), None).unwrap();
 }
 
-fn run(command: &mut Command) {
+pub(crate) fn run(command: &mut Command) {
     let output = command.output().unwrap_or_else(|error| panic!("{command:?}: {error}"));
     let texts = (String::from_utf8_lossy(&output.stdout), String::from_utf8_lossy(&output.stderr));
     assert!(output.status.success(), "{command:?}: {texts:?}");
 }
 
+/// Reserves a port until the process ends, also while its server is stopped.
+///
+/// It lies below the ephemeral range, so no outgoing connection takes it. A UDP socket with the same number keeps other
+/// test processes away.
 pub(crate) fn free_port() -> u16 {
-    TcpListener::bind("127.0.0.1:0").unwrap().local_addr().unwrap().port()
+    static RESERVED: Mutex<Vec<UdpSocket>> = Mutex::new(Vec::new());
+    let reserve = |port| {
+        let socket = UdpSocket::bind(("127.0.0.1", port)).ok()?;
+        // Bound without listening: a child that is forked right now would keep a listener alive until its `exec`.
+        let probe = TcpSocket::new_v4().unwrap();
+        probe.set_reuseaddr(true).unwrap();
+        probe.bind(([127, 0, 0, 1], port).into()).ok()?;
+        RESERVED.lock().unwrap().push(socket);
+        Some(port)
+    };
+    (12_000 + (process::id() % 100) as u16 * 150..32_000).find_map(reserve).expect("a free port")
+}
+
+/// Waits until a condition holds.
+pub(crate) async fn eventually(what: &str, mut holds: impl AsyncFnMut() -> bool) {
+    let begun = Instant::now();
+    while !holds().await {
+        assert!(begun.elapsed() < DEADLINE, "timed out waiting for: {what}");
+        tokio::time::sleep(Duration::from_millis(10)).await;
+    }
+}
+
+/// Waits until a query returns a row.
+pub(crate) async fn until(client: &Client, query: &str) {
+    eventually(query, async || !client.query(query, &[]).await.unwrap().is_empty()).await;
+}
+
+/// Returns a client for statements of the test.
+pub(crate) async fn client(url: &str) -> Client {
+    let (client, connection) = tokio_postgres::connect(url, NoTls).await.unwrap();
+    tokio::spawn(connection);
+    client
 }
 
 impl Server {
+    /// Starts a server on a copy of an empty cluster. `initdb` runs once per process.
     pub(crate) fn start() -> Self {
+        static TEMPLATE: OnceLock<Server> = OnceLock::new();
+        let template = TEMPLATE.get_or_init(|| {
+            let template = Self::without_data();
+            write(&template.folder.join("password"), VERIFIER);
+            // Without the locale of the environment, which may not be installed.
+            let options = "-D data -U postgres -A scram-sha-256 --pwfile password -N --no-locale -E UTF8 --wal-segsize 1";
+            run(command(&program("initdb"), &template.folder).args(options.split(' ')));
+            write(&template.folder.join("data/postgresql.conf"), SETTINGS);
+            template
+        });
+        let server = Self::without_data();
+        run(command(Path::new("cp"), &server.folder)
+            .arg("-Rp")
+            .arg(template.folder.join("data"))
+            .arg("data"));
+        server.control("start");
+        server
+    }
+
+    /// Starts an asynchronous standby of this server.
+    pub(crate) fn standby(&self) -> Self {
+        let standby = Self::without_data();
+        let options = ["-D", "data", "-R", "-N", "-c", "fast", "-d", &self.url()];
+        run(command(&program("pg_basebackup"), &standby.folder).args(options));
+        standby.control("start");
+        standby
+    }
+
+    /// Creates a server's folder, which is deleted with it.
+    fn without_data() -> Self {
         logged::start();
         static NUMBER: AtomicU32 = AtomicU32::new(0);
         // Relaxed: it matters only that no two servers have the same number.
@@ -95,12 +188,6 @@ impl Server {
         let folder = temporary.join(format!("leasehold-{}-{number}-{now}", process::id()));
         fs::create_dir(&folder).unwrap();
         give(&folder);
-        write(&folder.join("password"), PASSWORD);
-        let initdb =
-            ["-D", "data", "-U", "postgres", "-A", "scram-sha-256", "--pwfile", "password", "-N"];
-        // Without the locale of the environment, which may not be installed.
-        let plain = ["--no-locale", "-E", "UTF8"];
-        run(command(&program("initdb"), &folder).args(initdb).args(plain));
         let port = free_port();
         let keeper = command(Path::new("sh"), &folder)
             .args([
@@ -112,20 +199,12 @@ impl Server {
             .stdout(Stdio::null())
             .stderr(Stdio::null())
             .spawn();
-        let server = Self { folder, port, _keeper: keeper.unwrap() };
-        server.control("start");
-        server
+        Self { folder, port, _keeper: keeper.unwrap() }
     }
 
-    /// Starts the server, or stops it as a crash does.
+    /// Runs `pg_ctl`: `start`, `promote`, or `stop` and `restart`, which crash the server.
     pub(crate) fn control(&self, what: &str) {
-        // Commits are not waited for, unless a transaction wants that: a crash of the server loses what it has not written.
-        // The disk may be slow. It need not have what was written, as the machine does not crash.
-        let options = format!(
-            "-p {} -k . -c listen_addresses=127.0.0.1 -c max_connections=300 -c synchronous_commit=off \
-             -c wal_writer_delay=10s -c fsync=off",
-            self.port
-        );
+        let options = format!("-p {}", self.port);
         let args = ["-D", "data", "-w", "-m", "immediate", "-l", "log", "-o", &options, what];
         let mut command = command(&program("pg_ctl"), &self.folder);
         // The server would keep the pipes open.
@@ -159,9 +238,14 @@ impl Server {
 
     /// Returns a client for statements of the test.
     pub(crate) async fn client(&self) -> Client {
-        let (client, connection) = tokio_postgres::connect(&self.url(), NoTls).await.unwrap();
-        tokio::spawn(connection);
-        client
+        client(&self.url()).await
+    }
+
+    /// Creates a database with options such as `ENCODING 'LATIN1'`, and returns its URL.
+    pub(crate) async fn database(&self, name: &str, options: &str) -> String {
+        let create = format!("CREATE DATABASE {name} TEMPLATE template0 {options}");
+        self.client().await.batch_execute(&create).await.unwrap();
+        self.url().replace("/postgres?", &format!("/{name}?"))
     }
 }
 
