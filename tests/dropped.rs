@@ -2,13 +2,13 @@
 //! and run one after another, because they measure the memory of the whole process.
 #![cfg(not(leasehold_loom))]
 
-mod common;
+mod support;
 
 use std::alloc::{GlobalAlloc, Layout, System};
 use std::sync::atomic::{AtomicUsize, Ordering::SeqCst};
 use std::sync::{Mutex, MutexGuard, PoisonError};
 
-use common::*;
+use crate::support::table::*;
 use leasehold::clock::ManualClock;
 use leasehold::table::Causes;
 

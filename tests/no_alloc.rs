@@ -2,12 +2,12 @@
 //! is filed with the sweeper each time.
 #![cfg(not(any(leasehold_tiny, leasehold_loom)))] // Tiny pages are replaced every few grants, and that allocates.
 
-mod common;
+mod support;
 
 use std::alloc::{GlobalAlloc, Layout, System};
 use std::cell::Cell;
 
-use common::*;
+use crate::support::table::*;
 use leasehold::table::{Causes, EndCause, Revoke};
 use leasehold::wheel::Wheel;
 
@@ -97,7 +97,7 @@ fn nor_by_resource_or_as_a_value() {
 
 #[test]
 fn nor_for_a_key_in_a_borrowed_form() {
-    let (table, _clock) = common::table::<String>();
+    let (table, _clock) = crate::support::table::table::<String>();
     table.try_acquire("printer", holder(1), TERM).unwrap().release().unwrap();
     let allocations = allocations_in(10_000, || {
         drop(table.try_acquire("printer", holder(1), TERM).unwrap());

@@ -31,19 +31,13 @@ pub(crate) const SUITES: [Suite; 4] = [
     Suite {
         name: "loom",
         cfg: "leasehold_loom",
-        targets: &[
-            "--release",
-            "--test=loom_table",
-            "--test=loom_events",
-            "--test=loom_holder",
-            "--test=loom_fence",
-        ],
+        targets: &["--release", "--test=loom"],
         are_models: true,
     },
     Suite {
         name: "shuttle",
         cfg: "leasehold_shuttle",
-        targets: &["--release", "--test=shuttle_waiting"],
+        targets: &["--release", "--test=shuttle"],
         are_models: true,
     },
 ];
@@ -141,7 +135,7 @@ impl Suite {
             return Err(io::Error::other(text.into_owned()));
         }
         let program = |line: &str| {
-            // For example `  Executable tests/races.rs (target/debug/deps/races-1234)`.
+            // For example `  Executable tests/dropped.rs (target/debug/deps/dropped-1234)`.
             let (_, file) = line.trim().strip_prefix("Executable ")?.rsplit_once(" (")?;
             let file = copy.join(file.trim_end_matches(')'));
             let (name, _) = file.file_name()?.to_str()?.rsplit_once('-')?;

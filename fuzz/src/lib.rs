@@ -4,6 +4,8 @@
 mod choice;
 pub mod clock;
 pub mod packing;
+#[path = "../../tests/support/mod.rs"]
+mod support;
 pub mod table;
 pub mod waiting;
 pub mod wheel;

@@ -1,9 +1,5 @@
 //! Keys, items and wakers whose code panics, or uses the queue that calls it.
 
-#[path = "../common/keys.rs"]
-#[expect(dead_code, reason = "the tests of the table use more of it")]
-mod keys;
-
 use std::panic::{AssertUnwindSafe, catch_unwind, resume_unwind};
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering::SeqCst};
 use std::sync::{Arc, Mutex};
@@ -14,9 +10,9 @@ use leasehold::claims::{Claim, Claims, PushOptions};
 use leasehold::clock::ManualClock;
 use leasehold::table::{DefaultHashBuilder, LeaseTable};
 
+use crate::support::keys::{Census, OPS, Odd, planned_panic};
 use crate::support::{TERM, Task};
 use crate::{Queue, claim};
-use keys::{Census, OPS, Odd, planned_panic};
 
 struct World {
     clock: ManualClock,

@@ -10,8 +10,7 @@ mod reports;
 #[cfg(not(leasehold_tiny))]
 mod runtimes;
 mod simulation;
-#[path = "../holder/support.rs"]
-#[expect(dead_code, reason = "the tests of the holder's side use more of it")]
+#[path = "../support/mod.rs"]
 mod support;
 mod threads;
 mod workers;

@@ -1,34 +1,24 @@
-//! Ten thousand schedules of workers that claim, finish, fail, hang, panic and end, of revocations, jumps of the clock,
+//! Random schedules of workers that claim, finish, fail, hang, panic and end, of revocations, jumps of the clock,
 //! closing and draining, each compared with a plain model after every step. A failure names its seed.
 
 use std::mem;
 use std::panic::{AssertUnwindSafe, catch_unwind, resume_unwind};
 use std::time::Duration;
 
+use fastrand::Rng;
 use leasehold::Reply;
 use leasehold::claims::{Claim, NextError, PushOptions, Unfinished, Worker};
 
 use crate::model::{Answer, MAX_ATTEMPTS, Model, Stage, TERM};
 use crate::support::Task;
+use crate::support::schedules::for_each_seed;
 use crate::{Jobs, Queue};
 
-const SCHEDULES: u64 = if cfg!(leasehold_tiny) { 1_000 } else { 10_000 };
 const STEPS: usize = 60;
 const KEYS: usize = 6;
 
 fn ticks(ticks: u64) -> Duration {
     Duration::from_micros(ticks)
-}
-
-struct Random(u64);
-
-impl Random {
-    fn below(&mut self, limit: usize) -> usize {
-        self.0 = self.0.wrapping_add(0x9E37_79B9_7F4A_7C15);
-        let mixed = (self.0 ^ self.0 >> 30).wrapping_mul(0xBF58_476D_1CE4_E5B9);
-        let mixed = (mixed ^ mixed >> 27).wrapping_mul(0x94D0_49BB_1331_11EB);
-        ((mixed ^ mixed >> 31) % limit as u64) as usize
-    }
 }
 
 type Request = Task<'static, Result<Claim<u64, u64>, NextError>>;
@@ -39,7 +29,7 @@ struct Simulation {
     is_shared: bool,
     jobs: Jobs,
     model: Model,
-    random: Random,
+    random: Rng,
     /// Workers, and their numbers in the model.
     workers: Vec<(Worker<u64, u64>, usize)>,
     /// With the worker's number.
@@ -59,7 +49,7 @@ impl Simulation {
             queue,
             is_shared,
             model: Model::default(),
-            random: Random(seed),
+            random: Rng::with_seed(seed),
             workers: Vec::new(),
             requests: Vec::new(),
             claims: Vec::new(),
@@ -79,13 +69,13 @@ impl Simulation {
     }
 
     fn time(&mut self, limit: u64) -> u64 {
-        self.random.below(limit as usize) as u64
+        self.random.usize(..limit as usize) as u64
     }
 
     fn push(&mut self) {
-        let (key, priority) = (self.random.below(KEYS) as u64, self.random.below(2) as u8);
-        let delay = if self.random.below(3) == 0 { self.time(2 * TERM) } else { 0 };
-        let term = [None, None, Some(TERM / 2), Some(TERM * 3)][self.random.below(4)];
+        let (key, priority) = (self.random.usize(..KEYS) as u64, self.random.usize(..2) as u8);
+        let delay = if self.random.usize(..3) == 0 { self.time(2 * TERM) } else { 0 };
+        let term = [None, None, Some(TERM / 2), Some(TERM * 3)][self.random.usize(..4)];
         let mut options = PushOptions::new().priority(priority).delay(ticks(delay));
         if let Some(term) = term {
             options = options.term(ticks(term));
@@ -95,9 +85,9 @@ impl Simulation {
     }
 
     fn ask(&mut self) {
-        let (worker, number) = &self.workers[self.random.below(3)];
+        let (worker, number) = &self.workers[self.random.usize(..3)];
         let request = worker.next();
-        let waits = self.random.below(3) > 0;
+        let waits = self.random.usize(..3) > 0;
         let request = if waits { request } else { request.timeout(Duration::ZERO) };
         let mut task = Task::new(request);
         match task.poll() {
@@ -150,13 +140,13 @@ impl Simulation {
     /// Takes one of the claims that the program still has.
     fn any_claim(&mut self) -> Option<(usize, Claim<u64, u64>)> {
         let held: Vec<_> = (0..self.claims.len()).filter(|&it| self.claims[it].is_some()).collect();
-        let number = *held.get(self.random.below(held.len().max(1)))?;
+        let number = *held.get(self.random.usize(..held.len().max(1)))?;
         self.claims[number].take().map(|claim| (number, claim))
     }
 
     fn work(&mut self) {
         let Some((number, mut claim)) = self.any_claim() else { return };
-        match self.random.below(12) {
+        match self.random.usize(..12) {
             0..3 => {
                 assert_eq!(claim.renew().is_ok(), self.model.renew(number));
                 self.claims[number] = Some(claim);
@@ -167,7 +157,7 @@ impl Simulation {
                 assert_eq!(finished.is_ok_and(|result| result == 7), self.model.finish(number));
             }
             6 | 7 => {
-                let delay = if self.random.below(2) == 0 { 0 } else { self.time(TERM) };
+                let delay = if self.random.usize(..2) == 0 { 0 } else { self.time(TERM) };
                 let failed = claim.retry_in(ticks(delay), "it failed");
                 assert_eq!(failed.is_ok(), self.model.fail(number, "it failed", Some(delay)));
             }
@@ -195,8 +185,8 @@ impl Simulation {
     }
 
     fn interfere(&mut self) {
-        let key = self.random.below(KEYS) as u64;
-        match self.random.below(16) {
+        let key = self.random.usize(..KEYS) as u64;
+        match self.random.usize(..16) {
             0..4 if !self.is_shared => {}
             0..4 if !self.model.is_unnoticed(key) => {
                 let grace = self.time(2 * TERM);
@@ -204,12 +194,12 @@ impl Simulation {
                 self.model.revoke(key, grace);
             }
             4..7 => {
-                let number = self.random.below(3);
+                let number = self.random.usize(..3);
                 self.workers[number].0.end();
                 self.model.end_worker(self.workers[number].1);
             }
             7..10 => {
-                let number = self.random.below(3);
+                let number = self.random.usize(..3);
                 self.workers[number] = self.new_worker();
             }
             10..12 => {
@@ -244,7 +234,7 @@ impl Simulation {
     }
 
     fn cancel(&mut self) {
-        let request = self.random.below(self.requests.len().max(1));
+        let request = self.random.usize(..self.requests.len().max(1));
         if self.requests.get_mut(request).is_some_and(|(task, _)| task.take().is_some()) {
             self.model.waiting.retain(|(other, _)| *other != request);
         }
@@ -257,7 +247,7 @@ impl Simulation {
 
     fn step(&mut self) {
         self.model.step += 1;
-        match self.random.below(20) {
+        match self.random.usize(..20) {
             0..4 => self.push(),
             4..9 => self.ask(),
             9..14 => self.work(),
@@ -335,10 +325,6 @@ impl Simulation {
 }
 
 #[test]
-fn ten_thousand_schedules_go_as_in_a_plain_model() {
-    let one = std::env::var("LEASEHOLD_SEED").ok().and_then(|seed| seed.parse().ok());
-    for seed in one.map_or(0..SCHEDULES, |seed: u64| seed..seed + 1) {
-        let run = catch_unwind(AssertUnwindSafe(|| Simulation::new(seed).run()));
-        assert!(run.is_ok(), "run it again with LEASEHOLD_SEED={seed}");
-    }
+fn random_schedules_go_as_in_a_plain_model() {
+    for_each_seed(|seed| Simulation::new(seed).run());
 }

@@ -3,7 +3,6 @@
 
 mod recorder;
 mod serialising;
-#[allow(dead_code, reason = "the tests of the holder's side use the rest")]
-#[path = "../holder/support.rs"]
+#[path = "../support/mod.rs"]
 mod support;
 mod tracing;

@@ -14,7 +14,7 @@ use leasehold::table::HolderId;
 use leasehold::testing::store::Store;
 use leasehold::{AcquireError, Cause, Leases};
 
-use crate::support::World;
+use crate::World;
 
 const TERM: Duration = Duration::from_secs(60);
 

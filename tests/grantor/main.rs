@@ -9,9 +9,6 @@ mod attacks;
 mod conformance;
 #[path = "../holder/ends.rs"]
 mod ends;
-#[path = "../holder/support.rs"]
-#[expect(dead_code, reason = "its leases are of this process")]
-mod here;
 mod invariants;
 mod leases;
 mod messages;
@@ -20,9 +17,11 @@ mod requests;
 #[path = "../holder/shutdown.rs"]
 mod shutdown;
 mod simulation;
-#[path = "../holder/slow_key.rs"]
-mod slow_key;
+#[path = "../support/mod.rs"]
 mod support;
 mod suspended;
 #[path = "../holder/waits.rs"]
 mod waits;
+mod world;
+
+use world::World;

@@ -1,18 +1,18 @@
-//! Ten thousand schedules of processes that work, hang, restart and are cut off, on a network that delays, loses,
+//! Random schedules of processes that work, hang, restart and are cut off, on a network that delays, loses,
 //! repeats and reorders messages. After every step, a plain model says what may be true. A failure names its seed.
 
 use std::collections::BTreeSet;
-use std::panic::{AssertUnwindSafe, catch_unwind};
 use std::time::Duration;
 
+use fastrand::Rng;
 use leasehold::grantor::Timing;
 use leasehold::testing::cluster::{Cluster, Process};
 use leasehold::testing::faults::Trouble;
 use leasehold::{AcquireError, Cause, Ends, Holder, Lease};
 
 use crate::support::Task;
+use crate::support::schedules::{Draw, for_each_seed};
 
-const SCHEDULES: u64 = if cfg!(leasehold_tiny) { 1_000 } else { 10_000 };
 const STEPS: usize = 40;
 const PROCESSES: usize = 3;
 const KEYS: usize = 2;
@@ -20,21 +20,6 @@ const PROMISE: Duration = Duration::from_secs(10);
 const TERM: Duration = Duration::from_secs(8);
 /// The holder's limit.
 const LIMIT: Duration = Duration::from_secs(9);
-
-struct Random(u64);
-
-impl Random {
-    fn below(&mut self, limit: usize) -> usize {
-        self.0 = self.0.wrapping_add(0x9E37_79B9_7F4A_7C15);
-        let mixed = (self.0 ^ self.0 >> 30).wrapping_mul(0xBF58_476D_1CE4_E5B9);
-        let mixed = (mixed ^ mixed >> 27).wrapping_mul(0x94D0_49BB_1331_11EB);
-        ((mixed ^ mixed >> 31) % limit as u64) as usize
-    }
-
-    fn up_to(&mut self, time: Duration) -> Duration {
-        Duration::from_micros(self.below(time.as_micros() as usize) as u64)
-    }
-}
 
 /// What the model knows about a lease.
 struct Record {
@@ -95,7 +80,7 @@ fn name_in(process: usize) -> &'static str {
 
 struct Simulation {
     cluster: Cluster<u64>,
-    random: Random,
+    random: Rng,
     now: Duration,
     nodes: Vec<Node>,
     /// The last one of each process is its present holder.
@@ -118,7 +103,7 @@ impl Simulation {
         let mut simulation = Self {
             nodes: (0..PROCESSES).map(|_| node(cluster.process())).collect(),
             cluster,
-            random: Random(seed),
+            random: Rng::with_seed(seed),
             now: Duration::ZERO,
             members: Vec::new(),
             requests: Vec::new(),
@@ -152,14 +137,14 @@ impl Simulation {
     // ---- steps ---------------------------------------------------------------------------------
 
     fn ask(&mut self) {
-        let process = self.random.below(PROCESSES);
+        let process = self.random.usize(..PROCESSES);
         let holder = self.present(process);
         if !self.runs(holder) {
             return;
         }
-        let key = self.random.below(KEYS);
+        let key = self.random.usize(..KEYS);
         let member = &self.members[holder].holder;
-        let request = match self.random.below(8) {
+        let request = match self.random.usize(..8) {
             0 => {
                 self.resources[key].takers.insert(process);
                 member.reacquire(key as u64)
@@ -200,9 +185,9 @@ impl Simulation {
         if held.is_empty() {
             return;
         }
-        let record = &mut self.records[held[self.random.below(held.len())]];
+        let record = &mut self.records[held[self.random.usize(..held.len())]];
         let lease = record.lease.as_mut().unwrap();
-        match self.random.below(8) {
+        match self.random.usize(..8) {
             0..4 => {
                 let is_renewed = lease.renew().is_ok();
                 if is_renewed {
@@ -222,7 +207,7 @@ impl Simulation {
     }
 
     fn disturb(&mut self, process: usize) {
-        let trouble = match self.random.below(5) {
+        let trouble = match self.random.usize(..5) {
             0 => Trouble::blocked(),
             1 => Trouble::none().delay(self.random.up_to(PROMISE / 4)).repeat(30),
             2 => Trouble::none().lose_requests(40).lose_answers(40).repeat(30),
@@ -251,12 +236,12 @@ impl Simulation {
     }
 
     fn interfere(&mut self) {
-        let process = self.random.below(PROCESSES);
-        match self.random.below(10) {
+        let process = self.random.usize(..PROCESSES);
+        match self.random.usize(..10) {
             0..4 => self.disturb(process),
             4 => self.pause_or_resume(process),
             5 if !self.requests.is_empty() => {
-                let request = self.random.below(self.requests.len());
+                let request = self.random.usize(..self.requests.len());
                 if self.runs(self.requests[request].holder) {
                     self.cluster.run(); // Wakes those that were answered just now.
                     assert_eq!(self.requests.swap_remove(request).task.cancel(), 0);
@@ -264,7 +249,7 @@ impl Simulation {
             }
             _ if self.nodes[process].is_paused => {}
             6 | 7 => {
-                let (key, grace) = (self.random.below(KEYS), self.random.up_to(PROMISE * 2));
+                let (key, grace) = (self.random.usize(..KEYS), self.random.up_to(PROMISE * 2));
                 self.resources[key].is_revoked = true;
                 drop(self.nodes[process].process.leases().revoke(key as u64, grace));
             }
@@ -291,7 +276,7 @@ impl Simulation {
     }
 
     fn step(&mut self) {
-        match self.random.below(16) {
+        match self.random.usize(..16) {
             0..4 => self.ask(),
             4..9 => self.work(),
             9..12 => self.interfere(),
@@ -403,14 +388,10 @@ impl Simulation {
 }
 
 #[test]
-fn ten_thousand_schedules_with_faults_go_as_a_plain_model_allows() {
-    let one = std::env::var("LEASEHOLD_SEED").ok().and_then(|seed| seed.parse().ok());
-    for seed in one.map_or(0..SCHEDULES, |seed: u64| seed..seed + 1) {
-        let run = catch_unwind(AssertUnwindSafe(|| {
-            let mut simulation = Simulation::new(seed);
-            (0..STEPS).for_each(|_| simulation.step());
-            simulation.finish();
-        }));
-        assert!(run.is_ok(), "run it again with LEASEHOLD_SEED={seed}");
-    }
+fn random_schedules_with_faults_go_as_a_plain_model_allows() {
+    for_each_seed(|seed| {
+        let mut simulation = Simulation::new(seed);
+        (0..STEPS).for_each(|_| simulation.step());
+        simulation.finish();
+    });
 }

@@ -5,7 +5,8 @@ use std::time::Duration;
 
 use leasehold::{Cause, Leases};
 
-use crate::support::{LIMIT, RECLAIMED, TERM, TICK, Task, World};
+use crate::World;
+use crate::support::{LIMIT, RECLAIMED, TERM, TICK, Task};
 
 #[test]
 fn a_leader_that_hangs_is_replaced_though_its_flusher_goes_on() {

@@ -11,7 +11,8 @@ use leasehold::clock::ManualClock;
 use leasehold::table::{DefaultHashBuilder, LeaseTable};
 use leasehold::{Cause, Ended, Leases, RecvTimeoutError, Watch};
 
-use crate::support::{LIMIT, RECLAIMED, TERM, TICK, Task, World};
+use crate::World;
+use crate::support::{LIMIT, RECLAIMED, TERM, TICK, Task};
 
 type Table = LeaseTable<u64, DefaultHashBuilder, ManualClock>;
 

@@ -99,7 +99,7 @@ fn inv_47_a_loss_is_reported_once_and_after_the_lease_shows_it() {
 
 #[test]
 fn inv_48_a_renewal_in_flight_never_revives_a_lease_that_is_over() {
-    // Its races are modelled in `loom_holder`.
+    // Its races are modelled in `tests/loom/holder.rs`.
     for cause in [Cause::Released, Cause::Revoked, Cause::Expired, Cause::HolderEnded] {
         let world = World::new();
         let ann = world.holder("ann");

@@ -5,19 +5,19 @@ mod attacks;
 mod ends;
 mod holders;
 mod invariants;
-mod model;
 mod requests;
 mod revoking;
 // That build has no other crates.
 #[cfg(not(leasehold_tiny))]
 mod runtimes;
-#[path = "../common/schedules.rs"]
-mod schedules;
 mod several;
 mod shutdown;
 mod simulation;
-mod slow_key;
+#[path = "../support/mod.rs"]
 mod support;
 mod terms;
 mod threads;
 mod waits;
+
+// Modules that import `crate::World` also run in `tests/grantor`, against remote leases.
+use support::World;

@@ -7,8 +7,9 @@ use std::time::Duration;
 use leasehold::table::LeaseTable;
 use leasehold::{AcquireError, Leases};
 
-use crate::slow_key::SlowKey;
-use crate::support::{RECLAIMED, TERM, TICK, Task, World};
+use crate::World;
+use crate::support::slow_key::SlowKey;
+use crate::support::{RECLAIMED, TERM, TICK, Task};
 
 #[test]
 fn two_requests_exclude_each_other_also_of_one_holder() {

@@ -5,7 +5,7 @@ use std::time::Duration;
 use leasehold::table::{HolderId, Revoke};
 use leasehold::{Cause, Leases, RevokeError};
 
-use crate::slow_key::SlowKey;
+use crate::support::slow_key::SlowKey;
 use crate::support::{RECLAIMED, TERM, TICK, Task, World};
 
 #[test]

@@ -117,11 +117,8 @@ fn random_subsets_are_no_deadlock() {
             for thread in 0..4_u64 {
                 let (inside, me) = (&inside, leases.holder("clerk", Duration::from_secs(600)));
                 scope.spawn(move || {
-                    let mut state = 1 + thread;
-                    let mut below = |end: u64| {
-                        state = state.wrapping_mul(6_364_136_223_846_793_005).wrapping_add(1);
-                        (state >> 33) % end
-                    };
+                    let mut rng = fastrand::Rng::with_seed(thread);
+                    let mut below = |end: u64| rng.u64(..end);
                     for _ in 0..300 {
                         let wanted: Vec<u64> = (0..1 + below(4)).map(|_| below(keys)).collect();
                         let distinct: HashSet<u64> = wanted.iter().copied().collect();

@@ -4,7 +4,8 @@ use std::thread;
 
 use leasehold::{AcquireError, Cause, Leases};
 
-use crate::support::{LIMIT, RECLAIMED, TERM, TICK, Task, World};
+use crate::World;
+use crate::support::{LIMIT, RECLAIMED, TERM, TICK, Task};
 
 #[test]
 fn closing_ends_waits_and_lets_holders_finish() {

@@ -1,12 +1,13 @@
-//! Ten thousand schedules of holders that work, hang, panic, end and come back, of revocations, jumps of the clock and
+//! Random schedules of holders that work, hang, panic, end and come back, of revocations, jumps of the clock and
 //! closing, each compared with a plain model after every step. A failure names its seed.
 
 use std::panic::{AssertUnwindSafe, catch_unwind, resume_unwind};
 
+use fastrand::Rng;
 use leasehold::{AcquireError, Holder, Lease, Reply, Unreachable};
 
-use crate::model::{Answer, KEYS, Model, TERM};
-use crate::schedules::{Random, for_each_seed, ticks};
+use crate::support::model::{Answer, KEYS, Model, TERM};
+use crate::support::schedules::{for_each_seed, ticks};
 use crate::support::{Task, World};
 
 const STEPS: usize = 60;
@@ -17,7 +18,7 @@ type Request = Task<'static, Result<Lease<u64>, AcquireError>>;
 struct Simulation {
     world: World,
     model: Model,
-    random: Random,
+    random: Rng,
     /// The holder that has each name at present, and its number in the model.
     holders: Vec<(Holder<u64>, usize)>,
     /// By the holder's number.
@@ -34,7 +35,7 @@ impl Simulation {
         let mut simulation = Self {
             world: World::new(),
             model: Model::default(),
-            random: Random(seed),
+            random: Rng::with_seed(seed),
             holders: Vec::new(),
             names: Vec::new(),
             requests: Vec::new(),
@@ -57,13 +58,13 @@ impl Simulation {
     /// Returns one of the leases that the program still has.
     fn any_lease(&mut self) -> Option<usize> {
         let held: Vec<_> = (0..self.leases.len()).filter(|&it| self.leases[it].is_some()).collect();
-        (!held.is_empty()).then(|| held[self.random.below(held.len())])
+        (!held.is_empty()).then(|| held[self.random.usize(..held.len())])
     }
 
     fn ask(&mut self) {
-        let (key, name) = (self.random.below(KEYS), self.random.below(NAMES.len()));
+        let (key, name) = (self.random.usize(..KEYS), self.random.usize(..NAMES.len()));
         let (holder, number) = &self.holders[name];
-        let (waits, takes_over) = (self.random.below(4) > 0, self.random.below(4) == 0);
+        let (waits, takes_over) = (self.random.usize(..4) > 0, self.random.usize(..4) == 0);
         // Every third grant of a tiny slot is its last. After that one, requests that wait come first.
         let takes_over = takes_over && !cfg!(leasehold_tiny);
         let request = match takes_over {
@@ -108,14 +109,14 @@ impl Simulation {
     fn work(&mut self) {
         let Some(number) = self.any_lease() else { return };
         let lease = self.leases[number].as_mut().unwrap();
-        match self.random.below(8) {
+        match self.random.usize(..8) {
             0..4 => {
                 self.model.renew(number);
                 let held = &self.model.leases[number];
                 assert_eq!(lease.renew().is_ok(), held.ended.is_none() && !held.revoked);
             }
             4 => {
-                let limit = self.random.below(5 * TERM as usize) as u64;
+                let limit = self.random.usize(..5 * TERM as usize) as u64;
                 self.model.renew(number);
                 if lease.renew_for(ticks(limit)).is_ok() {
                     self.model.leases[number].keep_until = self.model.now + limit;
@@ -139,20 +140,21 @@ impl Simulation {
     }
 
     fn interfere(&mut self) {
-        match self.random.below(12) {
+        match self.random.usize(..12) {
             0..5 => {
-                let (key, grace) = (self.random.below(KEYS), self.random.below(2 * TERM as usize));
+                let (key, grace) =
+                    (self.random.usize(..KEYS), self.random.usize(..2 * TERM as usize));
                 drop(self.world.leases.revoke(key as u64, ticks(grace as u64)));
                 self.model.revoke(key, grace as u64);
             }
             5..8 => {
-                let name = self.random.below(NAMES.len());
+                let name = self.random.usize(..NAMES.len());
                 self.holders[name].0.end();
                 self.model.end_holder(self.holders[name].1);
             }
             8..11 => {
                 // It comes back under its old name.
-                let name = self.random.below(NAMES.len());
+                let name = self.random.usize(..NAMES.len());
                 self.holders[name] = self.new_holder(name);
             }
             _ => {
@@ -164,7 +166,7 @@ impl Simulation {
     }
 
     fn cancel(&mut self) {
-        let request = self.random.below(self.requests.len().max(1));
+        let request = self.random.usize(..self.requests.len().max(1));
         if self.requests.get_mut(request).is_some_and(|request| request.take().is_some()) {
             self.model.cancel(request);
         }
@@ -187,17 +189,17 @@ impl Simulation {
     }
 
     fn step(&mut self) {
-        match self.random.below(16) {
+        match self.random.usize(..16) {
             0..5 => self.ask(),
             5..10 => self.work(),
             10 => self.interfere(),
             11 => self.cancel(),
             12 => {
-                let jump = self.random.below(4 * TERM as usize) as u64;
+                let jump = self.random.usize(..4 * TERM as usize) as u64;
                 self.pass(jump);
             }
             _ => {
-                let time = self.random.below(TERM as usize / 3) as u64;
+                let time = self.random.usize(..TERM as usize / 3) as u64;
                 self.pass(time);
             }
         }
@@ -239,6 +241,6 @@ impl Simulation {
 }
 
 #[test]
-fn ten_thousand_schedules_go_as_in_a_plain_model() {
+fn random_schedules_go_as_in_a_plain_model() {
     for_each_seed(|seed| Simulation::new(seed).run());
 }

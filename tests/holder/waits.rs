@@ -7,7 +7,8 @@ use std::time::Duration;
 
 use leasehold::{Cause, Lost};
 
-use crate::support::{LIMIT, RECLAIMED, TERM, TICK, Task, World};
+use crate::World;
+use crate::support::{LIMIT, RECLAIMED, TERM, TICK, Task};
 
 #[test]
 fn a_long_call_keeps_its_lease_until_the_limit() {

@@ -2,9 +2,9 @@
 
 use leasehold::table::{Grant, Revoke};
 
-use super::common::ends::sweep_all;
 use super::wakers::{Op, odd};
 use super::*;
+use crate::support::ends::sweep_all;
 
 /// What happens to the lease in between. A waker does it when it is cloned, which is just then.
 #[derive(Clone, Copy, Debug)]

@@ -5,8 +5,8 @@ use std::time::Instant;
 use leasehold::table::{LeaseTable, Revoke};
 use leasehold::{AcquireError, Leases};
 
-use super::common::ends::sweep_all;
 use super::*;
+use crate::support::ends::sweep_all;
 
 /// The table's clock stands still all the time, and no sweep runs.
 #[test]

@@ -5,10 +5,10 @@ use std::cell::RefCell;
 use leasehold::AcquireError;
 use leasehold::table::{LeaseTable, Lost, Revoke, Sweeper, TryAcquireError};
 
-use super::common::ends::sweep_all;
-use super::common::owned::QueuedOwned;
 use super::reports::Hooked;
 use super::*;
+use crate::support::ends::sweep_all;
+use crate::support::owned::QueuedOwned;
 
 type Real = LeaseTable<u64>;
 
@@ -225,7 +225,7 @@ fn inv_37_a_panic_under_a_lease_passes_it_on() {
         let mut dropped = table.queued(&1, holder(3), TERM);
         is_pending(&mut dropped);
         is_pending(&mut wait);
-        common::keys::planned_panic();
+        crate::support::keys::planned_panic();
     }));
     assert!(unwinds.is_err());
     assert_eq!(granted(&mut wait).holder(), holder(2));

@@ -2,8 +2,8 @@
 
 use leasehold::table::{Revoke, TryAcquireError};
 
-use super::common::ends::sweep_all;
 use super::*;
+use crate::support::ends::sweep_all;
 
 /// A waker that calls `run` the first time that it is woken.
 pub(super) struct On(std::sync::Mutex<Option<Box<dyn FnOnce() + Send>>>);

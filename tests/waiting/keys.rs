@@ -5,9 +5,9 @@ use std::sync::Mutex;
 
 use leasehold::table::Revoke;
 
-use super::common::ends::sweep_all;
-use super::common::keys::{Census, OPS, Odd, Op, planned_panic};
 use super::*;
+use crate::support::ends::sweep_all;
+use crate::support::keys::{Census, OPS, Odd, Op, planned_panic};
 
 type Waits<'t> = Vec<(
     u64,

@@ -13,10 +13,11 @@
 //! - `reports`: reports of waiters and of deadlocks.
 //! - `between`: a lease changes between the request's look at it and the entry in its queue.
 //! - `executors`: the futures under several executors.
+//! - `simulation`: 45: random schedules against a model.
 #![cfg(not(leasehold_loom))]
 
-#[path = "../common/mod.rs"]
-mod common;
+#[path = "../support/mod.rs"]
+mod support;
 
 mod between;
 mod blocking;
@@ -28,6 +29,7 @@ mod keys;
 mod order;
 mod pages;
 mod reports;
+mod simulation;
 mod wakers;
 
 use std::future::Future;
@@ -37,7 +39,7 @@ use std::sync::{Arc, mpsc};
 use std::task::{Context, Poll, Wake, Waker};
 use std::time::{Duration, Instant};
 
-use common::*;
+use crate::support::table::*;
 use leasehold::Leases;
 use leasehold::clock::ManualClock;
 use leasehold::table::{HolderId, LeaseGuard, LeaseTable, TryAcquireError};

@@ -2,8 +2,8 @@
 
 use leasehold::table::{Causes, EndCause, Lost, Revoke};
 
-use super::common::ends::{received, sweep_all};
 use super::*;
+use crate::support::ends::{received, sweep_all};
 
 /// How the lease that is waited for ends.
 const ENDS: [fn(&Table, &ManualClock, Guard<'_>); 6] = [

@@ -2,8 +2,8 @@
 
 use leasehold::table::{Causes, EndCause, TryAcquireError};
 
-use super::common::ends::{received, sweep_all};
 use super::*;
+use crate::support::ends::{received, sweep_all};
 
 /// Pages are replaced and split while requests wait.
 #[test]
@@ -214,6 +214,7 @@ fn inv_15_waiters_that_have_left_do_not_keep_their_resource() {
 /// The lists of waiters are freed, too.
 #[test]
 fn inv_43_waiting_keeps_no_memory() {
+    crate::support::own_process!();
     let (table, clock) = by_hand();
     let lease = table.try_acquire(&1, holder(1), TERM_MAX).unwrap();
     let empty = table.memory_bytes();

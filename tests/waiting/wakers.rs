@@ -7,9 +7,9 @@ use std::task::{RawWaker, RawWakerVTable};
 
 use leasehold::table::Revoke;
 
-use super::common::ends::sweep_all;
-use super::common::keys::planned_panic;
 use super::*;
+use crate::support::ends::sweep_all;
+use crate::support::keys::planned_panic;
 
 /// An operation on a waker.
 #[derive(Clone, Copy, Debug, PartialEq)]

@@ -4,7 +4,6 @@
 mod elsewhere;
 mod figures;
 mod recording;
-#[allow(dead_code, reason = "the tests of the holder's side use the rest")]
-#[path = "../holder/support.rs"]
+#[path = "../support/mod.rs"]
 mod support;
 mod text;

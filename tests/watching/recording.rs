@@ -238,13 +238,8 @@ impl Model {
 #[test]
 fn random_runs_are_recorded_as_they_were() {
     for seed in 1..=200u64 {
-        let mut state = seed.wrapping_mul(0x9E37_79B9_7F4A_7C15);
-        let mut random = |below: u64| {
-            state ^= state << 13;
-            state ^= state >> 7;
-            state ^= state << 17;
-            state % below
-        };
+        let mut rng = fastrand::Rng::with_seed(seed);
+        let mut random = |below: u64| rng.u64(..below);
         let world = World::new();
         let recording = world.leases.record(1_000);
         // The first entry is where a trace begins.

@@ -40,7 +40,7 @@ pub(crate) fn build(seconds: u64) -> io::Result<(Vec<PathBuf>, u64)> {
     let mut cargo = Command::new(env!("CARGO"));
     let flags = "--cfg leasehold_loom";
     cargo.args(["test", "--release", "--locked", "--no-run", "--message-format=json"]);
-    cargo.args(["--target-dir", "target/loom", "--test", "loom_*"]);
+    cargo.args(["--target-dir", "target/loom", "--test", "loom"]);
     let built =
         cargo.current_dir(root()).env("RUSTFLAGS", flags).stderr(Stdio::inherit()).output()?;
     if !built.status.success() {

@@ -2,9 +2,9 @@
 
 use arbitrary::Arbitrary;
 
-use super::common::{HOUR, SLOTS};
 use super::driver::{Op, Settings};
 use crate::choice::choice;
+use crate::support::table::{HOUR, SLOTS};
 
 /// The largest number of resources, without those of [`Op::Churn`].
 const KEYS_MAX: usize = 8;

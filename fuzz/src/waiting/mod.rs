@@ -5,11 +5,9 @@
 
 mod input;
 
-#[path = "../../../tests/common/mod.rs"]
-mod common;
-#[path = "../../../tests/waiting_model/driver/mod.rs"]
+#[path = "../../../tests/waiting/simulation/driver/mod.rs"]
 mod driver;
-#[path = "../../../tests/waiting_model/model.rs"]
+#[path = "../../../tests/waiting/simulation/model.rs"]
 #[allow(unreachable_pub, dead_code, reason = "it is written for a test")]
 mod model;
 

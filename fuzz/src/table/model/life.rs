@@ -236,7 +236,9 @@ impl Life {
             State::Vacant(Ended::Expired) => lost == Lost::Expired,
             State::Vacant(Ended::Revoked) => lost == Lost::Revoked,
             State::Vacant(Ended::Taken) => lost == superseded,
-            State::Vacant(Ended::ExpiredOrSuperseded) => lost == superseded || lost == Lost::Expired,
+            State::Vacant(Ended::ExpiredOrSuperseded) => {
+                lost == superseded || lost == Lost::Expired
+            }
             State::Vacant(Ended::ExpiredOrReleased) => {
                 lost == Lost::Released || lost == Lost::Expired
             }

@@ -1,0 +1,307 @@
+//! Loom models of the holder's side: the real code, under every schedule that loom explores within its bound on
+//! preemptions. Run with `RUSTFLAGS="--cfg leasehold_loom"`, in release.
+
+use std::future::{Future, poll_fn};
+use std::task::{Context, Poll, Waker};
+use std::time::Duration;
+
+use leasehold::clock::ManualClock;
+use leasehold::table::LeaseTable;
+use leasehold::{AcquireError, Cause, Holder, Leases};
+use loom::sync::Arc;
+use loom::sync::atomic::{AtomicU64, Ordering::Relaxed};
+use loom::thread;
+
+use crate::support::{Identity, explore};
+
+const TERM: Duration = Duration::from_millis(8);
+const LIMIT: Duration = Duration::from_millis(9);
+
+struct World {
+    clock: ManualClock,
+    table: LeaseTable<u64, Identity, ManualClock>,
+    leases: Leases<u64>,
+}
+
+impl World {
+    fn new() -> Self {
+        let clock = ManualClock::new();
+        let table = LeaseTable::builder().shards(1).hasher(Identity).clock(clock.clone());
+        let table = table.sweep_by_hand().build().unwrap();
+        Self { clock, leases: table.clone().into(), table }
+    }
+
+    fn holder(&self, name: &str) -> Holder<u64> {
+        self.leases.holder(name, TERM)
+    }
+
+    fn assert_free(&self) {
+        assert!(self.holder("next").acquire(1).if_free().wait().is_ok(), "it is free");
+    }
+}
+
+/// The work renews at the last moment, while a watcher finds the term over: they agree.
+#[test]
+fn renewal_against_the_end_of_the_term() {
+    explore(3, &["renewed", "expired"], |outcomes| {
+        let world = World::new();
+        let mut lease = world.holder("ann").acquire(1).wait().unwrap();
+        world.clock.advance(LIMIT - Duration::from_micros(1));
+        let (watch, clock) = (lease.watch(), world.clock.clone());
+        let watcher = thread::spawn(move || {
+            clock.advance_ticks(1);
+            watch.check()
+        });
+        let renewed = lease.renew();
+        let seen = watcher.join().unwrap();
+        assert_eq!(seen.is_ok(), renewed.is_ok());
+        assert_eq!(lease.check().is_ok(), renewed.is_ok());
+        outcomes.reach(if renewed.is_ok() { "renewed" } else { "expired" });
+    });
+}
+
+/// The work releases its lease, while the sweeper renews it: the resource is free.
+#[test]
+fn release_against_a_renewal_in_the_background() {
+    explore(2, &["renewed before", "released before"], |outcomes| {
+        let world = World::new();
+        let mut lease = world.holder("ann").acquire(1).wait().unwrap();
+        lease.renew_for(Duration::MAX).unwrap();
+        world.clock.advance(TERM / 2);
+        // Loom does not see the sweeper's timers: by this it finds that the order of the two matters.
+        let order = Arc::new(AtomicU64::new(0));
+        let (table, first) = (world.table.clone(), order.clone());
+        let sweeper = thread::spawn(move || {
+            first.store(1, Relaxed);
+            let _swept = table.sweep(1).unwrap();
+        });
+        order.load(Relaxed);
+        assert_eq!(lease.release(), Ok(()));
+        sweeper.join().unwrap();
+        let renewed = world.table.stats().renewals == 1;
+        outcomes.reach(if renewed { "renewed before" } else { "released before" });
+        world.assert_free();
+    });
+}
+
+/// An event comes when the work has given up its wait, and makes a long call: the call keeps its lease.
+#[test]
+fn a_late_event_against_a_long_call() {
+    explore(2, &["kept"], |outcomes| {
+        let world = World::new();
+        let mut lease = world.holder("ann").acquire(1).wait().unwrap();
+        let mut event = None;
+        let mut wait = Box::pin(lease.renew_until(poll_fn(|cx| {
+            event = Some(cx.waker().clone());
+            Poll::<()>::Pending
+        })));
+        assert!(wait.as_mut().poll(&mut Context::from_waker(Waker::noop())).is_pending());
+        drop(wait);
+        let sender = thread::spawn(move || event.unwrap().wake());
+        lease.renew_for(Duration::MAX).unwrap();
+        sender.join().unwrap();
+        for _ in 0..3 {
+            world.clock.advance(TERM / 2);
+            let _swept = world.table.sweep(1).unwrap();
+        }
+        assert!(lease.check().is_ok());
+        outcomes.reach("kept");
+    });
+}
+
+/// A holder ends, while a request of it is granted: it holds nothing.
+#[test]
+fn the_end_of_a_holder_against_a_grant() {
+    explore(2, &["refused", "granted, and ended"], |outcomes| {
+        let world = World::new();
+        let ann = world.holder("ann");
+        let request = thread::spawn({
+            let ann = ann.clone();
+            move || ann.acquire(1).wait()
+        });
+        ann.end();
+        match request.join().unwrap() {
+            Ok(lease) => {
+                assert_eq!(lease.check().unwrap_err().cause, Cause::HolderEnded);
+                outcomes.reach("granted, and ended");
+                world.assert_free();
+            }
+            Err(error) => {
+                assert_eq!(error, AcquireError::HolderEnded);
+                outcomes.reach("refused");
+            }
+        }
+        world.assert_free();
+    });
+}
+
+/// The same for a request that waits, while the lease that it waits for is released, too.
+#[test]
+fn the_end_of_a_holder_against_a_hand_over() {
+    explore(2, &["refused", "granted, and ended"], |outcomes| {
+        let world = World::new();
+        let ann = world.holder("ann");
+        let lease = world.holder("bob").acquire(1).wait().unwrap();
+        let request = thread::spawn({
+            let ann = ann.clone();
+            move || ann.acquire(1).wait().map(drop)
+        });
+        drop(lease);
+        ann.end();
+        let refused = request.join().unwrap().is_err();
+        outcomes.reach(if refused { "refused" } else { "granted, and ended" });
+        world.assert_free();
+    });
+}
+
+/// A time limit that ends while the lease is handed over: the request has the lease, or the next one can have it.
+#[test]
+fn time_out_against_hand_over() {
+    explore(2, &["granted", "timed out"], |outcomes| {
+        let world = World::new();
+        let lease = world.holder("bob").acquire(1).wait().unwrap();
+        let request = world.holder("ann").acquire(1).timeout(Duration::from_secs(60));
+        // The time passes when the thread parks.
+        let request = thread::spawn(move || request.wait());
+        drop(lease);
+        match request.join().unwrap() {
+            Ok(lease) => {
+                assert!(lease.check().is_ok());
+                outcomes.reach("granted");
+            }
+            Err(error) => {
+                assert_eq!(error, AcquireError::TimedOut);
+                outcomes.reach("timed out");
+            }
+        }
+        assert!(world.table.waiting().is_empty());
+        world.assert_free();
+    });
+}
+
+/// A thread that waits for the end of a lease is woken, and so is one that waits until the release has arrived.
+#[test]
+fn the_end_of_a_lease_against_threads_that_wait_for_it() {
+    explore(2, &["closed"], |outcomes| {
+        let world = World::new();
+        let lease = world.holder("ann").acquire(1).wait().unwrap();
+        let ended = lease.ended();
+        let work = thread::spawn(move || drop(lease));
+        assert_eq!(world.leases.close().wait(), Ok(()));
+        assert!(world.table.is_empty());
+        assert_eq!(ended.wait(), Cause::Released);
+        work.join().unwrap();
+        outcomes.reach("closed");
+    });
+}
+
+/// A restarted holder takes its lease over, while its former self releases it and another request waits.
+#[test]
+fn a_restart_against_the_release_of_the_former_lease() {
+    explore(2, &["taken over", "released before"], |outcomes| {
+        let world = World::new();
+        let old = world.holder("ann").acquire(1).wait().unwrap();
+        let (watch, first) = (old.watch(), old.token());
+        let restarted = thread::spawn({
+            let ann = world.holder("ann");
+            move || ann.reacquire(1).wait().unwrap()
+        });
+        let released = old.release();
+        let new = restarted.join().unwrap();
+        assert!(new.token() > first && new.check().is_ok() && watch.check().is_err());
+        match released {
+            Ok(()) => outcomes.reach("released before"),
+            Err(lost) => {
+                assert_eq!(lost.cause, Cause::Taken);
+                outcomes.reach("taken over");
+            }
+        }
+        drop(new);
+        world.assert_free();
+    });
+}
+
+/// A thread ends a lease while another one closes: a reader receives the end, and then learns that there are no more.
+#[test]
+fn closing_against_the_end_of_a_lease() {
+    explore(2, &["received"], |outcomes| {
+        let world = World::new();
+        let mut ends = world.leases.ends();
+        let lease = world.holder("ann").acquire(1).wait().unwrap();
+        let work = thread::spawn(move || drop(lease));
+        drop(world.leases.close());
+        assert_eq!(ends.recv().map(|end| end.cause), Some(Cause::Released));
+        assert_eq!(ends.recv(), None);
+        work.join().unwrap();
+        outcomes.reach("received");
+    });
+}
+
+/// The first reader comes while a lease ends. It receives the end if the lease was valid afterwards, and comes to an
+/// end in any case.
+#[test]
+fn the_first_reader_against_the_end_of_a_lease() {
+    explore(2, &["received", "ended before"], |outcomes| {
+        let world = World::new();
+        let lease = world.holder("ann").acquire(1).wait().unwrap();
+        let watch = lease.watch();
+        let work = thread::spawn(move || drop(lease));
+        let mut ends = world.leases.ends();
+        let was_valid = watch.check().is_ok();
+        drop(world.leases.close());
+        let received = ends.recv().is_some();
+        assert!(received || !was_valid);
+        assert!(!received || ends.recv().is_none());
+        work.join().unwrap();
+        outcomes.reach(if received { "received" } else { "ended before" });
+    });
+}
+
+/// A request is granted while the leases are closed. Its lease is refused, or a reader receives its end.
+#[test]
+fn closing_against_a_grant() {
+    explore(2, &["refused", "granted"], |outcomes| {
+        let world = World::new();
+        let mut ends = world.leases.ends();
+        // By this loom finds that the order of the two matters, as in the second model.
+        let order = Arc::new(AtomicU64::new(0));
+        let request = thread::spawn({
+            let (ann, first) = (world.holder("ann"), order.clone());
+            move || {
+                first.store(1, Relaxed);
+                ann.acquire(1).wait().map(drop)
+            }
+        });
+        order.load(Relaxed);
+        drop(world.leases.close());
+        let received = std::iter::from_fn(|| ends.recv()).count();
+        match request.join().unwrap() {
+            Ok(()) => {
+                assert_eq!(received, 1);
+                outcomes.reach("granted");
+            }
+            Err(error) => {
+                assert_eq!((error, received), (AcquireError::Closed, 0));
+                outcomes.reach("refused");
+            }
+        }
+    });
+}
+
+/// A lease is released to a request that is no longer polled, while the leases are closed: nothing is left of either.
+#[test]
+fn closing_against_a_hand_over() {
+    explore(2, &["closed"], |outcomes| {
+        let world = World::new();
+        let lease = world.holder("bob").acquire(1).wait().unwrap();
+        let mut waits = Box::pin(world.holder("ann").acquire(1));
+        assert!(waits.as_mut().poll(&mut Context::from_waker(Waker::noop())).is_pending());
+        let work = thread::spawn(move || drop(lease));
+        assert_eq!(world.leases.close().wait(), Ok(()));
+        assert!(world.table.is_empty());
+        work.join().unwrap();
+        let refused = waits.as_mut().poll(&mut Context::from_waker(Waker::noop()));
+        assert!(matches!(refused, Poll::Ready(Err(AcquireError::Closed))));
+        outcomes.reach("closed");
+    });
+}

@@ -1,0 +1,98 @@
+//! Loom models of leadership: the real code, under every schedule that loom explores within its bound on preemptions.
+//! Run with `RUSTFLAGS="--cfg leasehold_loom"`, in release.
+
+use std::time::Duration;
+
+use leasehold::clock::ManualClock;
+use leasehold::leadership::{Change, Changes, Election};
+use leasehold::table::LeaseTable;
+use leasehold::{Cause, Fence, Leases};
+use loom::sync::Arc;
+use loom::thread;
+
+use crate::support::explore;
+
+const TERM: Duration = Duration::from_millis(8);
+const RECLAIMED: Duration = Duration::from_micros(10_001);
+
+fn election() -> (ManualClock, Election<u64>) {
+    let clock = ManualClock::new();
+    let table = LeaseTable::builder().shards(1).clock(clock.clone()).sweep_by_hand();
+    (clock, Leases::from(table.build().unwrap()).into())
+}
+
+/// Reads all changes up to the last: the values of the leaders, and `None` where there is none.
+fn all(mut changes: Changes<Change<u64>>) -> Vec<Option<u64>> {
+    let changes = changes.iter().enumerate().map(|(number, change)| {
+        assert_eq!((change.number, change.missed), (number as u64, 0));
+        change.leader.map(|leader| *leader.value())
+    });
+    changes.collect()
+}
+
+/// Two candidates race for the leadership, while an observer looks on: it sees one leader after the other.
+#[test]
+fn two_candidates_race_while_an_observer_looks_on() {
+    explore(1, &["one, two", "two, one"], |outcomes| {
+        let (_clock, election) = election();
+        let changes = election.observe();
+        let race = |value| {
+            let candidate = election.candidate("a node", TERM);
+            thread::spawn(move || candidate.campaign(value).wait().unwrap().resign().unwrap())
+        };
+        let (one, two) = (race(1), race(2));
+        drop(election);
+        let seen = all(changes);
+        one.join().unwrap();
+        two.join().unwrap();
+        let is_first = seen[1] == Some(1);
+        let (first, second) = if is_first { (1, 2) } else { (2, 1) };
+        assert_eq!(seen, [None, Some(first), None, Some(second), None]);
+        outcomes.reach(if is_first { "one, two" } else { "two, one" });
+    });
+}
+
+/// A leader is paused between the check of its lease and its write, until the next one leads: the fence refuses one of
+/// them only if the later leader was there before.
+#[test]
+fn a_leader_that_pauses_before_its_write_against_the_next_leader() {
+    explore(3, &["written before", "refused"], |outcomes| {
+        let (clock, election) = election();
+        let fence = Arc::new(Fence::new());
+        let mut paused = election.candidate("paused", TERM).campaign(1).wait().unwrap();
+        let token = paused.renew().unwrap();
+        clock.advance(RECLAIMED);
+        let write = thread::spawn({
+            let fence = fence.clone();
+            move || {
+                let written = fence.admit(token).is_ok();
+                assert_eq!(paused.resign().unwrap_err().cause, Cause::Expired);
+                written
+            }
+        });
+        let mut lead = election.candidate("next", TERM).campaign(2).if_free().wait().unwrap();
+        fence.admit(lead.renew().unwrap()).unwrap();
+        let before = write.join().unwrap();
+        assert_eq!(election.leader().unwrap().value(), &2);
+        assert!(fence.admit(token).is_err());
+        outcomes.reach(if before { "written before" } else { "refused" });
+    });
+}
+
+/// A leader is asked to step down while it resigns: the request is answered, and the next candidate can lead.
+#[test]
+fn a_request_to_step_down_against_the_resignation() {
+    explore(1, &["stepped down", "resigned before"], |outcomes| {
+        let (_clock, election) = election();
+        let mut changes = election.observe();
+        let lead = election.candidate("one", TERM).campaign(1).wait().unwrap();
+        let resign = thread::spawn(move || lead.resign().unwrap());
+        let asked = election.revoke(TERM);
+        resign.join().unwrap();
+        outcomes.reach(if asked.wait().is_ok() { "stepped down" } else { "resigned before" });
+        drop(election.candidate("two", TERM).campaign(2).if_free().wait().unwrap());
+        drop(election);
+        let seen = changes.iter().map(|change| change.leader.map(|leader| *leader.value()));
+        assert!(seen.eq([None, Some(1), None, Some(2), None]));
+    });
+}

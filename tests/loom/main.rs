@@ -1,0 +1,17 @@
+//! Loom models of the real code. Run with `RUSTFLAGS="--cfg leasehold_loom"`.
+#![cfg(leasehold_loom)]
+
+mod claims;
+mod events;
+mod fence;
+mod grantor;
+mod holder;
+mod leadership;
+#[path = "../support/owned.rs"]
+#[allow(dead_code, reason = "the models use a part")]
+mod owned;
+mod reads;
+mod registry;
+mod shards;
+mod support;
+mod table;

@@ -1,0 +1,201 @@
+//! Loom models of the registry: the real code, under every schedule that loom explores within its bound on preemptions.
+//! Run with `RUSTFLAGS="--cfg leasehold_loom"`, in release.
+
+use std::time::Duration;
+
+use leasehold::clock::ManualClock;
+use leasehold::registry::{Change, Changes, Event, Provider, Registry};
+use leasehold::table::LeaseTable;
+use leasehold::{AcquireError, Cause, Leases};
+use loom::sync::Arc;
+use loom::sync::atomic::{AtomicU64, Ordering::Relaxed};
+use loom::thread;
+
+use crate::support::{Identity, explore};
+
+const TERM: Duration = Duration::from_millis(8);
+const RECLAIMED: Duration = Duration::from_micros(10_001);
+
+struct World {
+    clock: ManualClock,
+    registry: Registry<u64, u64>,
+}
+
+impl World {
+    fn new() -> Self {
+        let clock = ManualClock::new();
+        let table = LeaseTable::builder().shards(1).hasher(Identity).clock(clock.clone());
+        let table = table.sweep_by_hand().build().unwrap();
+        let registry = Registry::from(Leases::from(table)).keep_overdue(Duration::ZERO);
+        Self { clock, registry }
+    }
+
+    fn provider(&self, name: &str) -> Provider<u64, u64> {
+        self.registry.provider(name, TERM)
+    }
+}
+
+/// Reads all changes up to the last, and describes them. Checks that none is left out, and that owners come in order.
+fn all(mut changes: Changes<Change<u64, u64>>) -> Vec<String> {
+    let (mut number, mut token) = (0, None);
+    let events = changes.iter().map(|change| {
+        assert!(change.number == number + 1 || matches!(change.event, Event::Snapshot { .. }));
+        number = change.number;
+        match change.event {
+            Event::Snapshot { entries, missed: 0 } => format!("{}", entries.len()),
+            Event::Set(entry) => {
+                assert!(token <= Some(entry.lease().token()), "a former owner comes back");
+                token = Some(entry.lease().token());
+                format!("set {}", entry.value())
+            }
+            Event::Removed(entry, Cause::Released) => format!("removed {}", entry.value()),
+            Event::Removed(entry, cause) => format!("removed {}: {cause:?}", entry.value()),
+            other => panic!("{other:?}"),
+        }
+    });
+    events.collect()
+}
+
+/// Two threads race for one key, while a watcher looks on: it sees one owner after the other.
+#[test]
+fn two_owners_race_for_a_key_while_a_watcher_looks_on() {
+    explore(1, &["one, two", "two, one"], |outcomes| {
+        let world = World::new();
+        let changes = world.registry.watch();
+        let race = |name: &str, value| {
+            let provider = world.provider(name);
+            thread::spawn(move || drop(provider.register(1, value).wait().unwrap()))
+        };
+        let (one, two) = (race("one", 1), race("two", 2));
+        drop(world);
+        let seen = all(changes);
+        one.join().unwrap();
+        two.join().unwrap();
+        if seen[1] == "set 1" {
+            assert_eq!(seen, ["0", "set 1", "removed 1", "set 2", "removed 2"]);
+            outcomes.reach("one, two");
+        } else {
+            assert_eq!(seen, ["0", "set 2", "removed 2", "set 1", "removed 1"]);
+            outcomes.reach("two, one");
+        }
+    });
+}
+
+/// An owner whose lease has expired replaces its value and lets go, while the next one registers: nothing of the former
+/// owner comes after that.
+#[test]
+fn a_late_act_of_a_former_owner_against_the_next_registration() {
+    explore(3, &["expired"], |outcomes| {
+        let world = World::new();
+        let changes = world.registry.watch();
+        let former = world.provider("former").register(1, 1).wait().unwrap();
+        world.clock.advance(RECLAIMED);
+        let next = world.provider("next");
+        let late = thread::spawn(move || {
+            assert_eq!(former.set(9).unwrap_err().cause, Cause::Expired);
+            drop(former);
+        });
+        let owned = next.register(1, 2).if_free().wait().unwrap();
+        assert_eq!(world.registry.get(&1).unwrap().value(), &2);
+        late.join().unwrap();
+        assert_eq!(world.registry.get(&1).unwrap().value(), &2);
+        drop((owned, next, world));
+        assert_eq!(all(changes), ["0", "set 1", "removed 1: Expired", "set 2", "removed 2"]);
+        outcomes.reach("expired");
+    });
+}
+
+/// An owner replaces its value, while its provider ends: the change comes before the end, or not at all.
+#[test]
+fn a_new_value_against_the_end_of_its_owner() {
+    explore(3, &["replaced", "refused"], |outcomes| {
+        let world = World::new();
+        let changes = world.registry.watch();
+        let provider = world.provider("one");
+        let owned = provider.register(1, 1).wait().unwrap();
+        let end = thread::spawn(move || provider.end());
+        let replaced = owned.set(2).is_ok();
+        end.join().unwrap();
+        assert!(world.registry.get(&1).is_none());
+        drop((owned, world));
+        if replaced {
+            assert_eq!(all(changes), ["0", "set 1", "set 2", "removed 2: HolderEnded"]);
+            outcomes.reach("replaced");
+        } else {
+            assert_eq!(all(changes), ["0", "set 1", "removed 1: HolderEnded"]);
+            outcomes.reach("refused");
+        }
+    });
+}
+
+/// A thread waits for a key, while it is registered: it is woken.
+#[test]
+fn a_search_against_the_registration() {
+    explore(3, &["found"], |outcomes| {
+        let world = World::new();
+        let search = world.registry.find(1);
+        let search = thread::spawn(move || *search.wait().unwrap().value());
+        let owned = world.provider("one").register(1, 1).wait().unwrap();
+        assert_eq!(search.join().unwrap(), 1);
+        drop(owned);
+        outcomes.reach("found");
+    });
+}
+
+/// The registry closes, while a value is registered. The value is refused; or the changes end after it; or its lease was
+/// granted just before the end, and is revoked at once: then the value was never there.
+#[test]
+fn closing_against_a_registration() {
+    explore(3, &["registered", "refused", "revoked"], |outcomes| {
+        let world = World::new();
+        let changes = world.registry.watch();
+        let provider = world.provider("one");
+        // Loom does not see that the table is closed: by this it finds that the order of the two matters.
+        let order = Arc::new(AtomicU64::new(0));
+        let first = order.clone();
+        let register = thread::spawn(move || {
+            first.store(1, Relaxed);
+            provider.register(1, 1).wait().map(|entry| entry.check().is_ok())
+        });
+        order.load(Relaxed);
+        assert_eq!(world.registry.close().wait(), Ok(()));
+        match register.join().unwrap() {
+            Ok(false) => {
+                assert_eq!(all(changes), ["0"]);
+                outcomes.reach("revoked");
+            }
+            Ok(true) => {
+                assert_eq!(all(changes), ["0", "set 1", "removed 1"]);
+                outcomes.reach("registered");
+            }
+            Err(error) => {
+                assert_eq!((error, all(changes).len()), (AcquireError::Closed, 1));
+                outcomes.reach("refused");
+            }
+        }
+    });
+}
+
+/// A lease expires just before its value is entered, and the next owner registers: the former value neither replaces the
+/// next one nor comes after it.
+#[test]
+fn a_value_that_is_entered_late_against_the_next_owner() {
+    for stays in [false, true] {
+        explore(1, &["done"], move |outcomes| {
+            let world = World::new();
+            let changes = world.registry.watch();
+            let (clock, next) = (world.clock.clone(), world.provider("next"));
+            let next = thread::spawn(move || {
+                clock.advance(RECLAIMED);
+                next.register(1, 2).if_free().wait().ok().filter(|_| stays)
+            });
+            let late = world.provider("late").register(1, 1).if_free().wait();
+            let owned = next.join().unwrap();
+            let shown = world.registry.get(&1).map(|entry| *entry.value());
+            assert!(owned.is_none() || shown == Some(2));
+            drop((late, owned, world));
+            assert_eq!(all(changes)[0], "0"); // `all` checks the order of the owners.
+            outcomes.reach("done");
+        });
+    }
+}

@@ -1,0 +1,17 @@
+//! Loom models of the table: the real code, with pages of two slots and stamps of two bits, under every schedule that
+//! loom explores within its limit for preemptions.
+//!
+//! Each model asserts what must hold in every execution. Over all executions, it also asserts that the expected
+//! outcomes were reached. Run with `RUSTFLAGS="--cfg leasehold_loom"`, in release.
+
+mod hand_overs;
+mod leases;
+mod orphans;
+mod page_lives;
+mod pages;
+mod reuse;
+mod shared_thread;
+mod sweeper;
+mod sweeps;
+mod waiters;
+mod waiting;

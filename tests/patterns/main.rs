@@ -1,0 +1,9 @@
+//! Leader election, read leases, the registry and shards.
+#![cfg(not(any(leasehold_loom, leasehold_shuttle)))]
+
+mod leadership;
+mod reads;
+mod registry;
+mod shards;
+#[path = "../support/mod.rs"]
+mod support;

@@ -1,0 +1,8 @@
+//! The registry: each rule of `docs/registry.md`, with a clock that the tests move.
+
+mod changes;
+mod entries;
+mod overdue;
+mod reported;
+mod simulation;
+mod watchers;

@@ -1,0 +1,291 @@
+//! Members that join, leave, hang and come back.
+
+use std::hash::{BuildHasher, DefaultHasher};
+use std::sync::{Arc, Mutex};
+use std::time::Duration;
+
+use leasehold::clock::ManualClock;
+use leasehold::shards::Shards;
+use leasehold::table::LeaseTable;
+use leasehold::{Cause, Lease, RecvTimeoutError};
+
+use super::group::{DRAIN, Group, Mine, asked, receive};
+use crate::support::{RECLAIMED, TERM, TICK, Task};
+
+#[test]
+fn an_owner_is_asked_before_a_shard_moves_and_may_finish() {
+    let group = Group::new(10);
+    let (mut members, mut mine) = group.members(1);
+    let (mut joined, mut new) = (group.member(1), Mine::new());
+    assert_eq!(receive(&mut joined, &mut new), 0);
+    assert_eq!(asked(&mut mine[0]), 5);
+
+    // The worker writes its last results, and lets go. Only then the next owner begins.
+    let is_asked = |(number, shard): (&u64, &mut Lease<u64>)| shard.renew().err().map(|_| *number);
+    let moving = mine[0].iter_mut().find_map(is_asked).unwrap();
+    let old = mine[0].remove(&moving).unwrap();
+    assert!(old.check().is_ok() && receive(&mut joined, &mut new) == 0);
+    let token = old.token();
+    drop(old);
+    assert_eq!(receive(&mut joined, &mut new), 1);
+    assert!(new[&moving].token() > token);
+    assert_eq!(receive(&mut members[0], &mut mine[0]), 0);
+}
+
+#[test]
+fn a_worker_that_does_not_let_go_loses_its_shard_at_the_limit() {
+    let group = Group::new(2);
+    let (_members, mut mine) = group.members(1);
+    let (mut joined, mut new) = (group.member(1), Mine::new());
+    receive(&mut joined, &mut new);
+    assert_eq!(asked(&mut mine[0]), 1);
+    group.world.jump(DRAIN - TICK);
+    assert!(mine[0].values().all(|shard| shard.check().is_ok()));
+    group.world.jump(TICK);
+    let lost = mine[0].values().filter_map(|shard| shard.check().err());
+    assert!(lost.map(|lost| lost.cause).eq([Cause::Revoked]));
+    group.world.jump(TERM / 8 + TICK);
+    assert_eq!(receive(&mut joined, &mut new), 1);
+}
+
+#[test]
+fn a_member_that_hangs_loses_its_shards_and_only_these_move() {
+    let group = Group::new(100);
+    let (mut members, mut mine) = group.members(10);
+    let tokens: Vec<Vec<_>> =
+        mine.iter().map(|mine| mine.values().map(|it| it.token()).collect()).collect();
+    let (hung, its) = (members.remove(3), mine.remove(3));
+    for _ in 0..8 {
+        group.world.jump(RECLAIMED / 6);
+        for (member, mine) in members.iter_mut().zip(&mut mine) {
+            receive(member, mine);
+            assert_eq!(asked(mine), 0);
+        }
+    }
+    assert!(its.values().all(|shard| shard.check().is_err()));
+    group.settle(&mut members, &mut mine);
+    let former = tokens.iter().enumerate().filter(|(number, _)| *number != 3);
+    for ((_, tokens), mine) in former.zip(&mine) {
+        let kept = tokens.iter().filter(|token| mine.values().any(|it| it.token() == **token));
+        assert_eq!(kept.count(), tokens.len());
+    }
+    drop(hung);
+}
+
+#[test]
+fn a_shard_whose_worker_hangs_comes_again() {
+    let group = Group::new(2);
+    let (mut members, mut mine) = group.members(1);
+    let hung = mine[0].remove(&0).unwrap();
+    for _ in 0..6 {
+        assert_eq!(receive(&mut members[0], &mut mine[0]), 0);
+        assert_eq!(asked(&mut mine[0]), 0);
+        group.world.jump(RECLAIMED / 6);
+    }
+    group.world.jump(TICK);
+    assert_eq!(receive(&mut members[0], &mut mine[0]), 1);
+    assert!(mine[0][&0].token() > hung.token());
+}
+
+#[test]
+fn a_member_that_was_away_for_too_long_joins_again() {
+    let group = Group::new(6);
+    let (mut members, mut mine) = group.members(2);
+    // Its workers go on, and it does not receive.
+    for _ in 0..4 {
+        group.world.jump(TERM / 3);
+        receive(&mut members[1], &mut mine[1]);
+        for shard in mine.iter_mut().flat_map(|mine| mine.values_mut()) {
+            // Some fail, as the other member asks for them.
+            let _ = shard.renew();
+        }
+    }
+    assert_eq!(asked(&mut mine[0]), 3, "the other member has asked for its shards");
+    group.settle(&mut members, &mut mine);
+    assert_eq!(mine.iter().map(Mine::len).collect::<Vec<_>>(), [3, 3]);
+}
+
+#[test]
+fn a_member_that_comes_back_does_not_disturb_its_own_workers() {
+    let group = Group::new(6);
+    let (mut members, mut mine) = group.members(1);
+    for _ in 0..4 {
+        group.world.jump(TERM / 3);
+        assert_eq!(asked(&mut mine[0]), 0);
+    }
+    assert_eq!(receive(&mut members[0], &mut mine[0]) + asked(&mut mine[0]), 0);
+    drop(mine[0].remove(&3));
+    assert_eq!(receive(&mut members[0], &mut mine[0]), 1);
+}
+
+#[test]
+fn a_member_keeps_its_membership_while_it_waits() {
+    let group = Group::new(4);
+    let (mut members, mut mine) = group.members(2);
+    let (waits, other) = members.split_at_mut(1);
+    let mut waiting = Task::waiting(waits[0].recv_async());
+    for _ in 0..12 {
+        group.world.pass(TERM / 3);
+        assert!(waiting.run().is_none());
+        assert_eq!(receive(&mut other[0], &mut mine[1]), 0);
+        assert_eq!(asked(&mut mine[0]) + asked(&mut mine[1]), 0);
+    }
+}
+
+#[test]
+fn a_member_that_is_dropped_ends_no_lease_and_its_shards_move_when_asked() {
+    let group = Group::new(6);
+    let (mut members, mut mine) = group.members(2);
+    drop(members.remove(1));
+    assert!(mine[1].values_mut().all(|shard| shard.renew().is_ok()));
+    assert_eq!(receive(&mut members[0], &mut mine[0]), 0);
+    assert_eq!(asked(&mut mine[1]), 3);
+    drop(mine.remove(1));
+    assert_eq!(receive(&mut members[0], &mut mine[0]), 3);
+}
+
+#[test]
+fn a_member_that_is_ended_loses_all_at_once() {
+    let group = Group::new(6);
+    let (mut members, mut mine) = group.members(2);
+    members[1].end();
+    assert!(mine[1].values().all(|it| it.check().unwrap_err().cause == Cause::HolderEnded));
+    assert_eq!(members[1].recv_timeout(TERM).unwrap_err(), RecvTimeoutError::Closed);
+    assert_eq!(receive(&mut members[0], &mut mine[0]), 3);
+}
+
+#[test]
+fn closing_asks_all_workers_and_waits_for_them() {
+    let group = Group::new(6);
+    let (mut members, mut mine) = group.members(2);
+    let mut closed = Task::waiting(group.shards.close());
+    assert!(members.iter_mut().all(|member| member.recv().is_none()));
+    assert_eq!(asked(&mut mine[0]) + asked(&mut mine[1]), 6);
+    drop(mine.remove(0));
+    assert!(closed.run().is_none());
+    // The others hang.
+    group.world.jump(DRAIN);
+    assert!(closed.run().is_some());
+    assert!(group.member(7).recv().is_none());
+}
+
+#[test]
+fn inv_60_an_owner_that_vanishes_while_it_drains_blocks_no_other() {
+    let group = Group::new(4);
+    let (mut members, mut mine) = group.members(1);
+    let (mut joined, mut new) = (group.member(1), Mine::new());
+    receive(&mut joined, &mut new);
+    assert_eq!(asked(&mut mine[0]), 2);
+    // The former owner forgets what it drains. The next one is granted the shards, and hangs before it receives them.
+    std::mem::forget(std::mem::take(&mut mine[0]));
+    std::mem::forget(members.remove(0));
+    group.world.jump(DRAIN + TERM / 8 + TICK);
+    std::mem::forget(joined);
+    let (mut third, mut its) = (group.member(2), Mine::new());
+    for _ in 0..5 {
+        receive(&mut third, &mut its);
+        assert!(its.values_mut().all(|shard| shard.renew().is_ok()));
+        group.world.jump(TERM / 3);
+    }
+    assert_eq!(receive(&mut third, &mut its) + its.len(), 4 + its.len().saturating_sub(4));
+    assert_eq!(its.len(), 4);
+}
+
+#[test]
+fn inv_62_a_former_owner_changes_nothing_for_the_present_one() {
+    let group = Group::new(4);
+    let (mut members, mut mine) = group.members(1);
+    group.world.jump(RECLAIMED + TICK);
+    let (mut next, mut its) = (group.member(1), Mine::new());
+    assert_eq!(receive(&mut next, &mut its), 4, "also the place of the former member is free");
+    // Late, it looks for shards, releases what it had, and leaves.
+    assert!(mine[0].values_mut().all(|shard| shard.renew().is_err()));
+    drop(mine.remove(0));
+    drop(members.remove(0));
+    assert_eq!(asked(&mut its), 0);
+    assert!(its.values_mut().all(|shard| shard.renew().is_ok()));
+    assert_eq!(receive(&mut next, &mut its), 0);
+    assert_eq!(group.shards.owner(0).wait().unwrap().as_deref(), Some("node 1"));
+    drop(its.remove(&0));
+    assert_eq!(receive(&mut next, &mut its), 1, "it still owns all shards");
+}
+
+#[test]
+fn a_receive_that_is_cancelled_loses_no_shard_and_leaves_no_waker() {
+    let group = Group::new(4);
+    let (_members, mut mine) = group.members(1);
+    let mut joined = group.member(1);
+    for _ in 0..3 {
+        assert_eq!(Task::waiting(joined.recv_async()).cancel(), 0);
+    }
+    assert_eq!(asked(&mut mine[0]), 2);
+    mine[0].retain(|_, shard| shard.renew().is_ok());
+    drop(Task::new(joined.recv_async()));
+    let mut new = Mine::new();
+    assert_eq!(receive(&mut joined, &mut new), 2);
+}
+
+#[test]
+fn thousands_of_shards_and_hundreds_of_members() {
+    let group = Group::new(3_000);
+    let (mut members, mut mine) = group.members(100);
+    let most = mine.iter().map(Mine::len).max().unwrap();
+    assert!(most <= 40, "{most} of 30");
+    members.truncate(50);
+    mine.truncate(50);
+    group.settle(&mut members, &mut mine);
+}
+
+#[test]
+fn keys_are_spread_over_all_shards() {
+    let group = Group::new(16);
+    let mut counts = [0; 16];
+    (0..16_000_u32).for_each(|key| counts[group.shards.shard_of(&key) as usize] += 1);
+    assert!(counts.iter().all(|count| (800..1_200).contains(count)), "{counts:?}");
+    assert_eq!(group.shards.shard_of("ab"), group.shards.shard_of(&String::from("ab")));
+    assert_ne!(group.shards.shard_of(&("a", "b", 1)), group.shards.shard_of(&("a", "b", 2)));
+    assert_eq!(group.shards.owner(1 << 40).wait(), Ok(None));
+}
+
+#[test]
+#[should_panic(expected = "a group has 1 to 1048576 shards, and not 0")]
+fn a_group_without_shards_is_refused() {
+    drop(Group::new(0));
+}
+
+#[test]
+#[should_panic(expected = "cannot be a member")]
+fn a_term_that_no_lease_can_have_is_reported() {
+    let _shard = Group::new(1).shards.member("ann", Duration::ZERO).recv();
+}
+
+type Pause = Box<dyn FnOnce() + Send>;
+
+/// Runs a closure at the next hash of a key.
+#[derive(Clone, Default)]
+struct Pauses(Arc<Mutex<Option<Pause>>>);
+
+impl BuildHasher for Pauses {
+    type Hasher = DefaultHasher;
+
+    fn build_hasher(&self) -> DefaultHasher {
+        let pause = self.0.lock().unwrap().take();
+        pause.into_iter().for_each(|pause| pause());
+        DefaultHasher::new()
+    }
+}
+
+#[test]
+fn a_place_that_another_member_has_just_lost_can_be_taken() {
+    let (clock, pauses) = (ManualClock::new(), Pauses::default());
+    let table = LeaseTable::builder().shards(1).hasher(pauses.clone()).clock(clock.clone());
+    let shards = Shards::with_leases(1, table.sweep_by_hand().build().unwrap().into());
+    let (mut hangs, mut late) = (shards.member("hangs", TERM), shards.member("late", TERM));
+    // The late member has found the first place free, and is suspended before it asks for the lease.
+    *pauses.0.lock().unwrap() = Some(Box::new(move || {
+        std::mem::forget(hangs.recv().unwrap());
+        std::mem::forget(hangs);
+        clock.advance(RECLAIMED + TICK);
+    }));
+    assert!(late.recv_timeout(Duration::ZERO).is_ok());
+}

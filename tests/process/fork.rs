@@ -1,0 +1,117 @@
+//! A process that forks. The child has a copy of the table, and only the thread that forked.
+#![cfg(target_os = "linux")]
+
+use std::panic::{AssertUnwindSafe, catch_unwind};
+use std::sync::OnceLock;
+use std::sync::mpsc::sync_channel;
+use std::time::{Duration, Instant};
+
+use crate::support::own_process;
+use leasehold::Leases;
+use leasehold::table::{Causes, EndCause, HolderId, LeaseTable, Sweeper};
+
+const LONG: Duration = Duration::from_secs(30);
+const SHORT: Duration = Duration::from_millis(50);
+
+/// Runs `f` in a child process. Returns false if it panicked or took too long.
+fn succeeds_in_child(f: impl FnOnce()) -> bool {
+    // SAFETY: no other thread uses the table, and the C library handles its own locks. The child does not return.
+    let child = unsafe { libc::fork() };
+    assert!(child >= 0, "no child process");
+    if child == 0 {
+        let done = catch_unwind(AssertUnwindSafe(f)).is_ok();
+        // SAFETY: it ends the process without running what the parent has registered.
+        unsafe { libc::_exit(i32::from(!done)) };
+    }
+    let give_up = Instant::now() + LONG;
+    let mut status = 0;
+    // SAFETY: the child belongs to this function, which waits for it once.
+    while unsafe { libc::waitpid(child, &raw mut status, libc::WNOHANG) } == 0 {
+        if Instant::now() > give_up {
+            // SAFETY: the child still exists, because it was not waited for successfully.
+            unsafe { libc::kill(child, libc::SIGKILL) };
+        }
+        std::thread::sleep(Duration::from_millis(1));
+    }
+    libc::WIFEXITED(status) && libc::WEXITSTATUS(status) == 0
+}
+
+/// Waits for a lease that is not released, but expires.
+fn wait_for_expiration(table: &LeaseTable<u64>, key: u64) {
+    std::mem::forget(table.try_acquire(&key, HolderId::mint(), SHORT).unwrap());
+    drop(Leases::from(table.clone()).holder("child", SHORT).acquire(key).wait().unwrap());
+}
+
+#[test]
+fn a_child_waits_for_leases_that_expire() {
+    own_process!();
+    let table = LeaseTable::new();
+    // The parent's sweeper has not started yet.
+    assert!(succeeds_in_child(|| wait_for_expiration(&table, 1)));
+    wait_for_expiration(&table, 1);
+    // Until the parent's sweeper sleeps: it would leave its locks to the child.
+    std::thread::sleep(SHORT);
+    assert!(succeeds_in_child(|| {
+        wait_for_expiration(&table, 2);
+        assert!(succeeds_in_child(|| wait_for_expiration(&table, 3)), "in the child's child");
+    }));
+    wait_for_expiration(&table, 4);
+}
+
+/// The thread that renews leases stays with the parent.
+#[test]
+fn a_child_renews_its_leases_in_the_background() {
+    own_process!();
+    let me = Leases::<u64>::default().holder("ann", Duration::from_secs(3));
+    let renew = |key| {
+        let mut lease = me.acquire(key).wait().unwrap();
+        lease.renew_for(LONG).unwrap();
+        let give_up = Instant::now() + LONG;
+        let mut before = lease.remaining();
+        while lease.remaining() <= before {
+            assert!(Instant::now() < give_up, "nothing renews the lease");
+            if lease.check().is_err() {
+                // The machine has stood still for longer than the term.
+                lease = me.acquire(key).wait().unwrap();
+                lease.renew_for(LONG).unwrap();
+            }
+            before = lease.remaining();
+            std::thread::sleep(Duration::from_millis(5));
+        }
+    };
+    renew(1);
+    assert!(succeeds_in_child(|| renew(2)));
+}
+
+/// The sweeper's own thread forks, in a listener. So the child is in the middle of a sweep that it does not finish.
+#[test]
+fn a_child_that_was_forked_in_a_sweep_waits_for_leases_that_expire() {
+    static TABLE: OnceLock<LeaseTable<u64>> = OnceLock::new();
+    own_process!();
+    let (send, receive) = sync_channel(1);
+    let table = LeaseTable::<u64>::builder()
+        .events(Causes::of(EndCause::Expired))
+        .sweeper(Sweeper::new())
+        .listener(move |ended| {
+            if ended.key == 1 {
+                let table = TABLE.get().unwrap();
+                let _ = send.send(succeeds_in_child(|| {
+                    // This lease was granted before the fork, and the next one after it.
+                    drop(
+                        Leases::from(table.clone())
+                            .holder("child", SHORT)
+                            .acquire(2)
+                            .wait()
+                            .unwrap(),
+                    );
+                    wait_for_expiration(table, 3);
+                }));
+            }
+        })
+        .build()
+        .unwrap();
+    let table = TABLE.get_or_init(|| table);
+    std::mem::forget(table.try_acquire(&2, HolderId::mint(), 10 * SHORT).unwrap());
+    std::mem::forget(table.try_acquire(&1, HolderId::mint(), SHORT).unwrap());
+    assert!(receive.recv_timeout(2 * LONG).unwrap());
+}

@@ -1,0 +1,65 @@
+//! A large table asks for huge pages, unless it was built without them. Each test has its own process,
+//! because it measures the memory of the whole process.
+#![cfg(target_os = "linux")]
+
+use std::fs;
+
+use crate::support::own_process;
+use leasehold::clock::ManualClock;
+use leasehold::table::LeaseTable;
+
+/// Room for some twenty megabytes.
+const KEYS: usize = 400_000;
+
+/// Returns how many bytes of this process's memory are advised to be huge pages: `VmFlags` of `proc_pid_smaps(5)`.
+/// Returns `None` if the system has no huge pages.
+fn advised() -> Option<usize> {
+    if !fs::exists("/sys/kernel/mm/transparent_hugepage").unwrap() {
+        return None;
+    }
+    let maps =
+        fs::read_to_string("/proc/self/smaps").expect("a system with huge pages has this file");
+    let (mut size, mut advised, mut has_flags) = (0, 0, false);
+    for line in maps.lines() {
+        let mut words = line.split_whitespace();
+        match words.next() {
+            Some("Size:") => size = words.next()?.parse::<usize>().ok()? * 1024,
+            Some("VmFlags:") => {
+                has_flags = true;
+                advised += if words.any(|flag| flag == "hg") { size } else { 0 };
+            }
+            _ => {}
+        }
+    }
+    assert!(has_flags, "/proc/self/smaps has no flags");
+    Some(advised)
+}
+
+fn table(huge_pages: bool) -> LeaseTable<u64, leasehold::table::DefaultHashBuilder, ManualClock> {
+    let builder = LeaseTable::builder().capacity(KEYS).huge_pages(huge_pages);
+    builder.clock(ManualClock::new()).build().unwrap()
+}
+
+#[test]
+fn a_large_table_asks_for_huge_pages_unless_it_is_built_without() {
+    own_process!();
+    let Some(before) = advised() else {
+        println!("this system has no huge pages");
+        return;
+    };
+    let declined = table(false);
+    assert_eq!(advised().unwrap(), before);
+    let asked = table(true);
+    let more = advised().unwrap() - before;
+    assert!(more > asked.memory_bytes() / 2, "{more} of {} bytes", asked.memory_bytes());
+    assert!(declined.memory_bytes() <= asked.memory_bytes());
+}
+
+#[test]
+fn a_small_table_does_not() {
+    own_process!();
+    let before = advised();
+    let small = LeaseTable::<u64>::builder().capacity(1000).build().unwrap();
+    assert_eq!(advised(), before);
+    assert!(small.memory_bytes() < 1 << 20, "{} bytes", small.memory_bytes());
+}

@@ -1,0 +1,12 @@
+//! Tests that measure or disturb the whole process. Each one runs in a child process.
+#![cfg(not(any(leasehold_loom, leasehold_shuttle)))]
+
+mod fork;
+mod huge_pages;
+mod memory;
+mod page_lives;
+mod pauses;
+mod pinned;
+mod shared_sweeper;
+#[path = "../support/mod.rs"]
+mod support;

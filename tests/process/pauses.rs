@@ -1,0 +1,100 @@
+//! A process that is stopped and continued: what it measures, and what becomes of its leases.
+#![cfg(target_os = "linux")]
+
+use std::io::{BufRead, BufReader, Write};
+use std::process::Stdio;
+use std::time::{Duration, Instant};
+use std::{io, ptr, thread};
+
+use leasehold::clock::{Clock, CoarseClock};
+use leasehold::table::LeaseTable;
+use leasehold::{AcquireError, Cause, Fenced, Leases, PauseMonitor};
+
+use crate::support::process::{is_child, this_test};
+
+/// Runs the calling test in a process of its own, and stops that process when it is [`ready`]. Returns what the
+/// process [answers](answer) after the pause.
+fn answer_after(pause: Duration) -> String {
+    let mut child = this_test().stdin(Stdio::piped()).stdout(Stdio::piped()).spawn().unwrap();
+    let mut lines = BufReader::new(child.stdout.take().unwrap()).lines().map(Result::unwrap);
+    assert!(lines.any(|line| line == "ready"));
+    let id = libc::pid_t::try_from(child.id()).unwrap();
+    // SAFETY: the process is this function's child, and was not waited for. With `WUNTRACED` the call returns when the
+    // child has stopped, and leaves it to be waited for.
+    unsafe {
+        assert_eq!(libc::kill(id, libc::SIGSTOP), 0);
+        assert_eq!(libc::waitpid(id, ptr::null_mut(), libc::WUNTRACED), id);
+    }
+    thread::sleep(pause);
+    // SAFETY: as above.
+    assert_eq!(unsafe { libc::kill(id, libc::SIGCONT) }, 0);
+    child.stdin.take().unwrap().write_all(b"\n").unwrap();
+    let answer = lines.find_map(|line| line.strip_prefix("answer ").map(str::to_owned));
+    assert!(child.wait().unwrap().success());
+    answer.unwrap()
+}
+
+/// In the child: lets the parent stop this process. Returns after the pause.
+fn ready() {
+    println!("\nready");
+    io::stdin().lock().read_line(&mut String::new()).unwrap();
+}
+
+/// In the child: returns an answer to the parent.
+fn answer(answer: &str) {
+    println!("\nanswer {answer}");
+}
+
+#[test]
+fn a_stopped_process_has_a_pause() {
+    const PAUSE: Duration = Duration::from_millis(300);
+    if !is_child() {
+        assert_eq!(answer_after(PAUSE), "measured");
+        return;
+    }
+    let pauses = PauseMonitor::start().unwrap();
+    ready();
+    let give_up = Instant::now() + Duration::from_secs(30);
+    while pauses.longer_than(PAUSE / 2) == 0 && Instant::now() < give_up {
+        thread::sleep(Duration::from_millis(1));
+    }
+    answer(if pauses.longest() > PAUSE / 2 { "measured" } else { "not measured" });
+}
+
+/// Long enough that the time for which the child runs, and the part of the pause that counts, take little of it.
+const TERM: Duration = Duration::from_secs(1);
+
+/// By the clock that leaves out pauses, the holder keeps its lease. By the default clock the next holder has the resource
+/// after the pause, and the fence refuses the former one.
+#[test]
+fn a_stopped_process_keeps_its_leases_by_the_clock_that_leaves_out_pauses() {
+    if !is_child() {
+        // A busy machine may run the child so slowly that the lease expires while it runs. It hardly does so each time.
+        assert!((0..5).any(|_| answer_after(3 * TERM) == "kept"));
+        return;
+    }
+    let clock = CoarseClock::new().unwrap();
+    let without_pauses = LeaseTable::builder().clock(clock.clone()).build().unwrap().into();
+    let by_default = Leases::new();
+    let report = Fenced::new("");
+    let acquire =
+        |leases: &Leases, name| leases.holder(name, TERM).acquire("report").if_free().wait();
+    let mut lost = acquire(&by_default, "first").unwrap();
+    let mut kept = acquire(&without_pauses, "first").unwrap();
+    ready();
+
+    let next = acquire(&by_default, "next").unwrap();
+    report.write(next.token(), |text| *text = "next").unwrap();
+    assert!(report.write(lost.token(), |text| *text = "late").is_err(), "the fence refuses it");
+    assert_eq!(lost.renew().unwrap_err().cause, Cause::Expired);
+    assert_eq!(report.into_inner(), "next");
+
+    // The thread of the clock may not have run since the pause.
+    let resumed = clock.now();
+    while clock.now() < resumed + 2 {
+        thread::sleep(Duration::from_millis(1));
+    }
+    let next = acquire(&without_pauses, "next");
+    let is_held = matches!(&next, Err(AcquireError::Held { by }) if by.as_deref() == Some("first"));
+    answer(if is_held && kept.renew().is_ok() { "kept" } else { "lost" });
+}

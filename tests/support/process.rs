@@ -1,0 +1,40 @@
+//! Runs a test in a child process.
+
+use std::process::Command;
+use std::{env, thread};
+
+const CHILD: &str = "LEASEHOLD_TEST_CHILD";
+
+/// Runs the rest of the calling test in a process of its own.
+///
+/// Use it in tests that count threads or expect pages to be reused: all tables share one epoch, so a concurrent test
+/// can delay reclamation for any length of time.
+macro_rules! own_process {
+    () => {
+        if !$crate::support::process::is_child() {
+            return $crate::support::process::assert_child_passes();
+        }
+    };
+}
+pub(crate) use own_process;
+
+pub(crate) fn is_child() -> bool {
+    env::var_os(CHILD).is_some()
+}
+
+/// Returns a command that runs only the calling test.
+pub(crate) fn this_test() -> Command {
+    let thread = thread::current();
+    let name = thread.name().expect("the harness names each thread after its test");
+    let mut command = Command::new(env::current_exe().unwrap());
+    command.args(["--exact", name, "--nocapture"]).env(CHILD, "1");
+    command
+}
+
+pub(crate) fn assert_child_passes() {
+    let output = this_test().output().unwrap();
+    let stdout = String::from_utf8_lossy(&output.stdout);
+    print!("{stdout}{}", String::from_utf8_lossy(&output.stderr));
+    assert!(output.status.success(), "the child process failed: {}", output.status);
+    assert!(stdout.contains(" 1 passed"), "the child process ran no test");
+}

@@ -1,0 +1,60 @@
+//! Seeds and random choices for simulations.
+
+use std::env;
+use std::panic::{AssertUnwindSafe, catch_unwind};
+use std::time::Duration;
+
+/// Returns whether `LEASEHOLD_FULL=1` selects the long runs.
+pub(crate) fn full() -> bool {
+    env::var_os("LEASEHOLD_FULL").is_some_and(|value| value == "1")
+}
+
+/// Runs a short schedule with 1,000 seeds, or 100,000 in a long run.
+pub(crate) fn for_each_seed(schedule: impl Fn(u64)) {
+    for_seeds(if full() { 100_000 } else { 1_000 }, schedule);
+}
+
+/// Runs a schedule with `count` seeds, or only with `LEASEHOLD_SEED`. A failure names its seed.
+pub(crate) fn for_seeds(count: u64, schedule: impl Fn(u64)) {
+    let only =
+        env::var("LEASEHOLD_SEED").ok().map(|seed| seed.parse().expect("a seed is a number"));
+    for seed in only.map_or(0..count, |seed: u64| seed..seed + 1) {
+        let run = catch_unwind(AssertUnwindSafe(|| schedule(seed)));
+        assert!(run.is_ok(), "run it again with LEASEHOLD_SEED={seed}");
+    }
+}
+
+/// Returns the time of so many ticks of the manual clock.
+pub(crate) fn ticks(ticks: u64) -> Duration {
+    Duration::from_micros(ticks)
+}
+
+/// Distributions that `fastrand` lacks.
+pub(crate) trait Draw {
+    /// Returns a positive number of up to `bits` bits. All lengths are equally likely.
+    fn of_bits(&mut self, bits: u64) -> u64;
+    /// Returns `true` once in `n` calls, on average.
+    fn one_in(&mut self, n: u64) -> bool;
+    /// Returns a whole number of ticks below `time`.
+    fn up_to(&mut self, time: Duration) -> Duration;
+    fn pick<'a, T>(&mut self, from: &'a [T]) -> &'a T;
+}
+
+impl Draw for fastrand::Rng {
+    fn of_bits(&mut self, bits: u64) -> u64 {
+        let magnitude = self.u64(..bits);
+        self.u64(1..=1 << magnitude)
+    }
+
+    fn one_in(&mut self, n: u64) -> bool {
+        self.u64(..n) == 0
+    }
+
+    fn up_to(&mut self, time: Duration) -> Duration {
+        ticks(self.u64(..time.as_micros() as u64))
+    }
+
+    fn pick<'a, T>(&mut self, from: &'a [T]) -> &'a T {
+        &from[self.usize(..from.len())]
+    }
+}

@@ -1,0 +1,102 @@
+//! Keys that are given in a borrowed form.
+
+use std::borrow::Borrow;
+use std::ffi::{OsStr, OsString};
+use std::fmt::Debug;
+use std::hash::Hash;
+use std::path::{Path, PathBuf};
+use std::sync::Arc;
+
+use crate::support::table::*;
+use leasehold::table::LeaseTable;
+use leasehold::{IntoKey, Key, Leases};
+
+/// Checks that `LeaseTable` and `Leases` accept the same borrowed forms, and find one resource by all of them.
+fn assert_found<K, Q>(borrowed: &Q, key: &K)
+where
+    K: Key + Borrow<Q> + Debug,
+    Q: Hash + Eq + ?Sized,
+    for<'k> &'k Q: IntoKey<K>,
+{
+    let table: LeaseTable<K> = LeaseTable::new();
+    let lease = table.try_acquire(borrowed, holder(1), HOUR).unwrap();
+    assert!(table.try_acquire::<K>(key, holder(2), HOUR).is_err());
+    assert_eq!(table.resource(borrowed).unwrap().key(), key);
+    assert_eq!(table.inspect(borrowed).unwrap().token, lease.token());
+    assert_eq!(table.resource_count(), 1);
+    drop(lease);
+    let ann = Leases::from(table).holder("ann", SEC);
+    assert!(ann.acquire(borrowed).wait().unwrap().key() == key);
+}
+
+#[test]
+fn a_key_is_found_by_its_borrowed_form() {
+    assert_found::<String, str>("job", &"job".into());
+    assert_found::<Arc<str>, str>("job", &"job".into());
+    assert_found::<Box<str>, str>("job", &"job".into());
+    assert_found::<PathBuf, Path>(Path::new("/a"), &"/a".into());
+    assert_found::<Arc<Path>, Path>(Path::new("/a"), &Path::new("/a").into());
+    assert_found::<OsString, OsStr>(OsStr::new("a"), &"a".into());
+    assert_found::<Vec<u8>, [u8]>(&[1, 2], &vec![1, 2]);
+    assert_found::<Arc<[u8]>, [u8]>(&[1, 2], &[1, 2].into());
+    assert_found::<u64, u64>(&1, &1);
+    assert_found::<(u32, String), _>(&(1, "a".to_owned()), &(1, "a".to_owned()));
+}
+
+#[derive(Clone, PartialEq, Eq, Hash, Debug)]
+struct Name(String);
+
+#[derive(PartialEq, Eq, Hash)]
+#[repr(transparent)]
+struct Borrowed(str);
+
+impl Borrowed {
+    fn new(name: &str) -> &Self {
+        // SAFETY: the two have the same layout.
+        unsafe { &*(std::ptr::from_ref(name) as *const Self) }
+    }
+}
+
+impl Borrow<Borrowed> for Name {
+    fn borrow(&self) -> &Borrowed {
+        Borrowed::new(&self.0)
+    }
+}
+
+impl IntoKey<Name> for &Borrowed {
+    fn into_key(self) -> Name {
+        Name(self.0.into())
+    }
+}
+
+#[test]
+fn a_key_type_may_have_a_borrowed_form_of_its_own() {
+    assert_found::<Name, Borrowed>(Borrowed::new("job"), &Name("job".into()));
+}
+
+/// Checks that no call needs a type annotation.
+#[test]
+fn the_types_are_inferred() {
+    let by_name: LeaseTable<Arc<str>> = LeaseTable::new();
+    drop(by_name.try_acquire("job", holder(1), SEC).unwrap());
+    let by_text: LeaseTable<String> = LeaseTable::new();
+    drop(by_text.try_acquire("job", holder(1), SEC).unwrap());
+    drop(by_text.try_acquire(&String::from("job"), holder(1), SEC).unwrap());
+    let by_number: LeaseTable<u64> = LeaseTable::new();
+    drop(by_number.try_acquire(&1, holder(1), SEC).unwrap());
+}
+
+/// Checks that items of iterators and pairs are accepted as they are.
+#[test]
+fn holders_take_text_in_pairs_and_from_iterators() {
+    let by_name = Leases::new().holder("ann", SEC);
+    assert_eq!(by_name.acquire_all(["a", "b"].iter()).wait().unwrap().len(), 2);
+    let by_pair = Leases::<(String, u32)>::default().holder("ann", SEC);
+    assert_eq!(by_pair.acquire(("a", 3)).wait().unwrap().key(), &("a".to_owned(), 3));
+    let by_pair = Leases::<(u32, String)>::default().holder("ann", SEC);
+    assert_eq!(by_pair.acquire((3, "a")).wait().unwrap().key(), &(3, "a".to_owned()));
+    let by_names = Leases::<(String, String)>::default().holder("ann", SEC);
+    assert_eq!(by_names.acquire(("a", "b")).wait().unwrap().key().1, "b");
+    let by_static = Leases::<(&'static str, u32)>::default().holder("ann", SEC);
+    assert_eq!(by_static.acquire(("a", 3)).wait().unwrap().key(), &("a", 3));
+}

@@ -1,0 +1,27 @@
+//! The low-level table, its clocks and timer wheel, and the history checker.
+#![cfg(not(any(leasehold_loom, leasehold_shuttle)))]
+
+mod auto_traits;
+mod borrowed_keys;
+mod bounds;
+mod clocks;
+mod deadlines;
+mod events;
+mod guards;
+mod history;
+mod races;
+mod receiving;
+mod recorded;
+mod regressions;
+mod revoking;
+mod simulation;
+mod stress;
+mod subscribing;
+#[path = "../support/mod.rs"]
+mod support;
+mod sweeper;
+mod sweeping;
+mod sweeping_pages;
+mod tokens;
+mod views;
+mod wheel;
