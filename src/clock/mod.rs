@@ -1,11 +1,14 @@
 //! Clocks for tables: the [`Clock`] trait, its implementations, and the rate of their ticks.
 
+mod boot;
+mod calibration;
 mod coarse;
 mod manual;
 mod quanta;
 mod rate;
 mod std_clock;
 
+pub use self::boot::BootClock;
 pub use self::coarse::{CoarseClock, CoarseClockError};
 pub use self::manual::{ManualClock, Skew};
 pub use self::quanta::QuantaClock;
@@ -37,6 +40,8 @@ use crate::sync::std_arc::Arc;
 /// | process stopped | time goes on | time goes on | time stops | nothing |
 /// | steps back | when a hypervisor or a resume moves the counter | never | never | when the test says so |
 /// | across cores | as well as the counters are synchronised | as well as the system makes it | one number for all | one number for all, and a skew for a thread that asks |
+///
+/// [`BootClock`], which remote leases use, behaves like `StdClock` but also counts the time in suspend.
 ///
 /// Changes of the wall clock (by hand, by NTP, for a leap second) move none of them. NTP also trims
 /// the speed of the system's monotonic clock, and so of `StdClock` and `CoarseClock`, by at most 500
@@ -114,7 +119,8 @@ mod tests {
 
     #[test]
     fn every_clock_starts_in_the_lower_half() {
-        let clocks: [Arc<dyn Clock>; 4] = [
+        let clocks: [Arc<dyn Clock>; 5] = [
+            Arc::new(BootClock::new()),
             Arc::new(QuantaClock::new()),
             Arc::new(StdClock::new()),
             Arc::new(CoarseClock::new().unwrap()),

@@ -2,17 +2,21 @@
 
 use core::fmt;
 use core::ops::RangeInclusive;
+use core::time::Duration;
+use std::time::Instant;
 
+use super::calibration::{Clocks, SPAN, verify};
 use super::{Clock, TickRate};
+use crate::sync::std_once::OnceLock;
 
 /// The processor's cycle counter, read as it is and cut to ticks of 0.55 to 1.1 µs.
 ///
 /// # What is not promised
 ///
-/// - **An exact rate.** The counter is calibrated once in a process against the system's monotonic clock, for at most
-///   200 ms. On a quiet machine the rate is right within some parts in 100 000. If the calibration was interrupted, the
-///   error can be a few per cent. The rate is the same for every table of the process, and is not corrected later. A
-///   result that no counter can have (below 10 kHz, above 128 GHz) is taken for 1 GHz.
+/// - **An exact rate.** The counter is calibrated once per process and then checked against the OS clock, in a way that
+///   preemption cannot distort. The error is at most 0.05%, unless the OS clock is too coarse to show that. The rate is
+///   the same for every table of the process, and is not corrected later. A result that no counter can have (below
+///   10 kHz, above 128 GHz) is taken for 1 GHz.
 /// - **Time in suspend.** Some hardware stops the counter, some goes on, and some starts again from zero. After a
 ///   restart from zero, leases that were granted before last longer, by as much as the counter fell.
 /// - **Never a step back.** This clock returns what the counter says. A virtual machine that is moved or restored may
@@ -23,7 +27,7 @@ use super::{Clock, TickRate};
 ///   ends early or late by as much, depending on the core that looks.
 ///
 /// If any of this matters (on a laptop, or on a machine whose kernel prefers another clock source), use
-/// [`StdClock`](super::StdClock). Reading it takes two to three times as long.
+/// [`StdClock`](super::StdClock) or [`BootClock`](super::BootClock). Reading them takes two to three times as long.
 ///
 /// Without a counter that runs at a constant rate, this clock reads the system's monotonic clock instead, in ticks of
 /// 1.024 µs.
@@ -48,7 +52,8 @@ pub struct QuantaClock {
 impl QuantaClock {
     /// Makes a clock on the best counter of this machine.
     ///
-    /// The first call in a process calibrates the counter, which takes up to 200 ms.
+    /// The first call in a process calibrates the counter, which takes up to 200 ms, and checks the result, which
+    /// normally takes 1 ms.
     ///
     /// # Example
     ///
@@ -60,8 +65,10 @@ impl QuantaClock {
     /// ```
     #[must_use]
     pub fn new() -> Self {
+        static PLAN: OnceLock<(u32, TickRate)> = OnceLock::new();
         let counter = ::quanta::Clock::new();
-        let (shift, rate) = plan(counter.delta_as_nanos(0, 1 << SPAN));
+        let (shift, rate) = *PLAN
+            .get_or_init(|| plan(checked_rate(&counter, counter.delta_as_nanos(0, 1 << SPAN))));
         Self { counter, shift, rate }
     }
 }
@@ -90,11 +97,27 @@ impl fmt::Debug for QuantaClock {
     }
 }
 
-/// The binary logarithm of the counts over which quanta is asked for its ratio.
-///
-/// quanta scales by `factor / 2^s`, where 2^s is about the number of counts that it calibrated over
-/// (below 2^30 in 200 ms). Asked for 2^40 counts at once it answers without rounding.
-const SPAN: u32 = 40;
+/// Returns the nanoseconds in 2^[`SPAN`] counts: quanta's result, unless the OS clock contradicts it.
+fn checked_rate(counter: &::quanta::Clock, claimed: u64) -> u64 {
+    struct Real<'a>(&'a ::quanta::Clock, Instant);
+
+    impl Clocks for Real<'_> {
+        fn counter(&mut self) -> u64 {
+            self.0.raw()
+        }
+
+        fn os_time(&mut self) -> Duration {
+            self.1.elapsed()
+        }
+
+        fn sleep(&mut self, time: Duration) {
+            std::thread::sleep(time);
+        }
+    }
+
+    // Exactly 1 ns per count: quanta has found no usable counter, and reads the OS clock itself.
+    if claimed == 1 << SPAN { claimed } else { verify(claimed, &mut Real(counter, Instant::now())) }
+}
 
 /// The longest tick in nanoseconds, where the counter is that fine.
 const TICK_MAX_NANOS: u64 = 1100;
@@ -118,9 +141,6 @@ fn plan(nanos: u64) -> (u32, TickRate) {
 
 #[cfg(all(test, not(any(leasehold_loom, leasehold_shuttle))))]
 mod tests {
-    use core::time::Duration;
-    use std::time::Instant;
-
     use super::*;
 
     /// Nanoseconds in 2^40 counts of a counter at `hz`.
@@ -182,15 +202,13 @@ mod tests {
     }
 
     #[test]
-    fn the_rate_is_that_of_the_calibration() {
-        let clock = QuantaClock::new();
-        for ticks in (0..24).map(|bit| (1 << bit) + 1) {
-            let nanos = clock.counter.delta_as_nanos(0, ticks << clock.shift);
-            assert_eq!(clock.rate.duration_floor(ticks), Duration::from_nanos(nanos));
-        }
+    fn a_miscalibration_of_the_real_counter_is_corrected() {
+        let counter = ::quanta::Clock::new();
+        let claimed = counter.delta_as_nanos(0, 1 << SPAN);
+        let [slow, fast] = [claimed / 7, claimed * 11].map(|wrong| checked_rate(&counter, wrong));
+        assert!(slow.abs_diff(fast) < slow / 100, "{slow} and {fast}");
     }
 
-    /// Finds a wrong shift, not a bad calibration: a busy machine calibrates badly.
     #[test]
     fn ticks_take_about_their_time() {
         let clock = QuantaClock::default();
@@ -199,7 +217,7 @@ mod tests {
         let inner = Instant::now();
         std::thread::sleep(Duration::from_millis(30));
         let (most, end, least) = (inner.elapsed(), clock.now(), outer.elapsed());
-        let (shortest, longest) = (most.mul_f64(0.7), least.mul_f64(1.3));
+        let (shortest, longest) = (most.mul_f64(0.98), least.mul_f64(1.02));
         let measured = clock.rate().duration_floor(end - start);
         assert!(shortest <= measured && measured <= longest, "{measured:?} for {most:?}");
     }

@@ -1,6 +1,6 @@
 //! The system's monotonic clock.
 
-use std::time::Instant;
+use std::time::{Duration, Instant};
 
 use super::{Clock, TickRate};
 
@@ -9,7 +9,7 @@ use super::{Clock, TickRate};
 /// # What is not promised
 ///
 /// - **Time in suspend.** Linux and macOS do not count it, so a lease is still valid when a laptop is opened again.
-///   Windows counts it.
+///   Windows counts it. [`BootClock`](super::BootClock) counts it on all three.
 /// - **Speed.** A reading takes two to three times as long as one of [`QuantaClock`](super::QuantaClock). If the system
 ///   has no fast path for it, it takes a system call.
 ///
@@ -36,10 +36,16 @@ pub struct StdClock {
 /// The binary logarithm of a tick in nanoseconds: a shift is cheaper than a division by 1000.
 const TICK_LOG2: u32 = 10;
 
-const RATE: TickRate = match TickRate::from_nanos(1 << TICK_LOG2) {
+pub(super) const RATE: TickRate = match TickRate::from_nanos(1 << TICK_LOG2) {
     Ok(rate) => rate,
     Err(_) => panic!("1024 ns is within the limits of a tick"),
 };
+
+/// Converts a reading of an OS clock to ticks.
+#[inline]
+pub(super) fn ticks(time: Duration) -> u64 {
+    (time.as_nanos() >> TICK_LOG2) as u64
+}
 
 impl StdClock {
     /// Makes a clock whose tick 0 is now.
@@ -67,7 +73,7 @@ impl Default for StdClock {
 impl Clock for StdClock {
     #[inline]
     fn now(&self) -> u64 {
-        (self.origin.elapsed().as_nanos() >> TICK_LOG2) as u64
+        ticks(self.origin.elapsed())
     }
 
     #[inline]
@@ -78,8 +84,6 @@ impl Clock for StdClock {
 
 #[cfg(all(test, not(any(leasehold_loom, leasehold_shuttle))))]
 mod tests {
-    use core::time::Duration;
-
     use super::*;
 
     #[test]
