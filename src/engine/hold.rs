@@ -244,12 +244,12 @@ impl<K: Key, S: BuildHasher, C: Clock> Engine<K, S, C> {
         handle: Option<&Handle<K>>,
         ahead: u64,
     ) -> Result<(), RenewError> {
-        self.count_renewal(self.try_renew(id, |_| ticks, handle, ahead))
+        self.count_renewal(self.try_renew::<true>(id, |_| ticks, handle, ahead))
     }
 
     /// Renews a lease until a tick of the clock, also if this thread is suspended meanwhile: the lease is not valid for
     /// longer than that, unless it was before. Like every lease, it is valid for the longest term at most. `ahead` is
-    /// the holder's margin, as in [`check_ahead`](Self::check_ahead).
+    /// the holder's margin, as in [`check_ahead`](Self::check_ahead). The metrics do not count this.
     pub(crate) fn renew_until(
         &self,
         id: GrantId,
@@ -259,7 +259,7 @@ impl<K: Key, S: BuildHasher, C: Clock> Engine<K, S, C> {
     ) -> Result<(), RenewError> {
         let most = self.limits.max_term;
         let ticks_left = |now: u64| tick.saturating_sub(now).min(most);
-        self.count_renewal(self.try_renew(id, ticks_left, handle, ahead))
+        self.try_renew::<false>(id, ticks_left, handle, ahead)
     }
 
     fn count_renewal(&self, done: Result<(), RenewError>) -> Result<(), RenewError> {
@@ -272,7 +272,7 @@ impl<K: Key, S: BuildHasher, C: Clock> Engine<K, S, C> {
     }
 
     /// Renews a lease. `ticks` returns for how long, by the present tick of the clock.
-    fn try_renew(
+    fn try_renew<const MEASURED: bool>(
         &self,
         id: GrantId,
         ticks: impl Fn(u64) -> u64,
@@ -301,7 +301,9 @@ impl<K: Key, S: BuildHasher, C: Clock> Engine<K, S, C> {
                 RenewStep::Renew(next) => {
                     page.raise_top(deadline);
                     if slot.transition(word, next).is_ok() {
-                        self.stripes.measure(Measure::RenewalRemaining, || word.tick() - then);
+                        if MEASURED {
+                            self.stripes.measure(Measure::RenewalRemaining, || word.tick() - then);
+                        }
                         Self::record_holder_late(slot, word, id);
                         if let Some(handle) = handle {
                             handle.follow(&found, next, time);

@@ -91,6 +91,9 @@ pub(crate) trait Client<K>: Send + Sync {
     /// Handles an answer. A message may be answered more than once, if it was duplicated on its way.
     fn receive(&self, message: &Message<K>, answer: Answer);
 
+    /// Notes, for the metrics, that the request of a message waits in the grantor's queue.
+    fn queued(&self, _message: &Message<K>) {}
+
     /// Renews the grant of a message at once: it was revoked or taken over, and the answer says so.
     fn renew_now(&self, message: &Message<K>);
 }
@@ -123,6 +126,13 @@ impl<K> Message<K> {
     pub(crate) fn deliver(&self, answer: Answer) {
         if let Some(client) = self.client.upgrade() {
             client.receive(self, answer);
+        }
+    }
+
+    /// Tells the client that the request waits in the grantor's queue.
+    pub(crate) fn queued(&self) {
+        if let Some(client) = self.client.upgrade() {
+            client.queued(self);
         }
     }
 

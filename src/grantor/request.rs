@@ -127,6 +127,12 @@ impl<K> Ask<K> {
         self.message.mark_sent();
     }
 
+    /// Reports that the resource is held and the request now waits for it. This is not an answer, and may be repeated.
+    /// Without it, the request is missing from the wait [metrics](crate::metrics::Stats).
+    pub fn queued(&self) {
+        self.message.queued();
+    }
+
     /// Answers that the resource was granted to this request, and is kept for so long from when the request was sent:
     /// see [`Timing::keeps`](super::Timing::keeps).
     pub fn granted(self, token: Token, keeps: Duration) {

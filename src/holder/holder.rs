@@ -137,6 +137,11 @@ impl<K: Key> Holder<K> {
     ///
     /// Two workers that run at the same time must have different names, or they take their leases from each other.
     ///
+    /// With [remote leases](crate::Leases::on), this does not wait for the former holder to find out. If that process is
+    /// alive but cut off, its checks succeed and its [read leases](crate::reads) keep serving for up to
+    /// [`Timing::keeps`](crate::grantor::Timing::keeps). Fencing tokens still protect writes. Use `acquire` if stale
+    /// reads are not acceptable.
+    ///
     /// # Example
     ///
     /// ```

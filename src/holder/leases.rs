@@ -15,7 +15,7 @@ use super::report::deadlock::Deadlock;
 use super::report::ends::Ends;
 use super::state::{HolderState, LeasesState, Tenure};
 use super::time::sleep::Sleep;
-use crate::clock::{Clock, TickRate};
+use crate::clock::{BootClock, Clock, TickRate};
 use crate::grantor::Grantor;
 use crate::id::Token;
 use crate::store::into_key::IntoKey;
@@ -133,15 +133,17 @@ impl<K: Key> Leases<K> {
     /// # drop(lease);
     /// # Ok::<(), Box<dyn std::error::Error>>(())
     /// ```
+    #[expect(clippy::missing_panics_doc, reason = "the default settings are valid")]
     pub fn on(grantor: impl Grantor<K>) -> Self {
-        Self::with_table(grantor, LeaseTable::new())
+        let table = LeaseTable::builder().clock(BootClock::new()).build();
+        Self::with_table(grantor, table.expect("the default settings are valid"))
     }
 
     /// Returns leases that a grantor elsewhere grants, as [`on`](Self::on) does, with a table of your own for the
     /// leases of this process. This is for tests that move the time by hand. Use the table for nothing else.
     ///
-    /// Its clock must go on while the process is paused. With a [`CoarseClock`](crate::clock::CoarseClock) a holder
-    /// would go on after a pause, although the grantor has granted the resource to another process.
+    /// Outside tests, give the table a [`BootClock`], as `on` does. The other clocks can stop while the machine is
+    /// suspended, and a holder would then resume with a lease that the grantor has given to another process.
     ///
     /// # Example
     ///

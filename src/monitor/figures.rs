@@ -38,46 +38,81 @@ pub enum Value<'a> {
     Histogram(&'a Histogram),
 }
 
-/// The counters in the order of [`Stats::iter`]: name, cause, unit and description.
-const COUNTERS: [(&str, Option<&str>, &str, &str); 13] = [
-    ("leasehold.grants", None, "{lease}", "Leases that were granted."),
-    ("leasehold.ends", Some("released"), "{lease}", "Leases that ended, by cause."),
-    ("leasehold.ends", Some("expired"), "{lease}", "Leases that ended, by cause."),
-    ("leasehold.ends", Some("revoked"), "{lease}", "Leases that ended, by cause."),
-    ("leasehold.ends", Some("taken"), "{lease}", "Leases that ended, by cause."),
-    (
-        "leasehold.revocations",
-        None,
-        "{lease}",
-        "Leases that were revoked, at once or with a grace.",
-    ),
-    (
-        "leasehold.overruns",
-        None,
-        "{lease}",
-        "Leases that had expired before their holders released them.",
-    ),
-    (
-        "leasehold.renewals",
-        None,
-        "{renewal}",
-        "Renewals that moved the end of a lease. Most renewals find enough time left, and move nothing.",
-    ),
-    (
-        "leasehold.stale_calls",
-        None,
-        "{call}",
-        "Renewals and releases that failed as the lease was over.",
-    ),
-    (
-        "leasehold.refusals",
-        None,
-        "{request}",
-        "Requests that were refused as the resource was held.",
-    ),
-    ("leasehold.waits", None, "{request}", "Requests that waited in a queue."),
-    ("leasehold.hand_overs", None, "{lease}", "Leases that went directly to the next waiter."),
-    ("leasehold.evictions", None, "{resource}", "Idle resources that were evicted."),
+/// A row of a metrics table: how one value of a snapshot `S` is exported.
+pub(crate) struct Metric<S> {
+    name: &'static str,
+    cause: Option<&'static str>,
+    unit: &'static str,
+    description: &'static str,
+    read: fn(&S) -> Value<'_>,
+}
+
+impl<S> Metric<S> {
+    pub(crate) const fn new(
+        name: &'static str,
+        unit: &'static str,
+        read: fn(&S) -> Value<'_>,
+        description: &'static str,
+    ) -> Self {
+        Self { name, cause: None, unit, description, read }
+    }
+
+    /// Sets the `cause` label. Rows of one name must be adjacent.
+    pub(crate) const fn cause(self, cause: &'static str) -> Self {
+        Self { cause: Some(cause), ..self }
+    }
+
+    /// Reads the metric from a snapshot.
+    pub(crate) fn of<'a>(&self, snapshot: &'a S) -> Figure<'a> {
+        let Self { name, cause, unit, description, read } = *self;
+        Figure { name, cause, unit, description, value: read(snapshot) }
+    }
+}
+
+const fn ends(cause: &'static str, read: fn(&Stats) -> Value<'_>) -> Metric<Stats> {
+    Metric::new("leasehold.ends", "{lease}", read, "Leases that ended, by cause.").cause(cause)
+}
+
+/// Every metric of [`Stats`], in export order.
+#[rustfmt::skip]
+const METRICS: &[Metric<Stats>] = &[
+    Metric::new("leasehold.grants", "{lease}", |s| Value::Counter(s.grants),
+        "Leases that were granted."),
+    ends("released", |s| Value::Counter(s.releases)),
+    ends("expired", |s| Value::Counter(s.expirations)),
+    ends("revoked", |s| Value::Counter(s.revocations)),
+    ends("taken", |s| Value::Counter(s.takeovers)),
+    ends("unreachable", |s| Value::Counter(s.unreachable)),
+    Metric::new("leasehold.revocations", "{lease}", |s| Value::Counter(s.revocations + s.notices),
+        "Leases that were revoked, at once or with a grace."),
+    Metric::new("leasehold.overruns", "{lease}", |s| Value::Counter(s.overruns),
+        "Leases that had expired before their holders released them."),
+    Metric::new("leasehold.renewals", "{renewal}", |s| Value::Counter(s.renewals),
+        "Renewals that moved the end of a lease. Most renewals find enough time left, and move nothing."),
+    Metric::new("leasehold.stale_calls", "{call}", |s| Value::Counter(s.stale),
+        "Renewals and releases that failed as the lease was over."),
+    Metric::new("leasehold.refusals", "{request}", |s| Value::Counter(s.refusals),
+        "Requests that were refused as the resource was held."),
+    Metric::new("leasehold.waits", "{request}", |s| Value::Counter(s.waits),
+        "Requests that waited in a queue."),
+    Metric::new("leasehold.hand_overs", "{lease}", |s| Value::Counter(s.hand_overs),
+        "Leases that went directly to the next waiter."),
+    Metric::new("leasehold.evictions", "{resource}", |s| Value::Counter(s.evictions),
+        "Idle resources that were evicted."),
+    Metric::new("leasehold.unanswered", "{request}", |s| Value::Counter(s.unanswered),
+        "Requests to a remote backend that failed or timed out."),
+    Metric::new("leasehold.held", "{lease}", |s| Value::Gauge(s.held as f64),
+        "Leases that are held."),
+    Metric::new("leasehold.waiting", "{request}", |s| Value::Gauge(s.waiting as f64),
+        "Requests that wait in a queue."),
+    Metric::new("leasehold.held.longest", "s", |s| Value::Gauge(s.longest_held.unwrap_or_default().as_secs_f64()),
+        "For how long the oldest lease has been held."),
+    Metric::new("leasehold.wait.duration", "s", |s| Value::Histogram(&s.wait_duration),
+        "How long requests waited in a queue until they were granted."),
+    Metric::new("leasehold.expiration.delay", "s", |s| Value::Histogram(&s.expiration_delay),
+        "How long after their deadlines expired leases were ended."),
+    Metric::new("leasehold.renewal.remaining", "s", |s| Value::Histogram(&s.renewal_remaining),
+        "How long leases were still valid when they were renewed."),
 ];
 
 impl Stats {
@@ -98,71 +133,7 @@ impl Stats {
     /// }
     /// ```
     pub fn iter(&self) -> std::vec::IntoIter<Figure<'_>> {
-        let mut figures = Vec::with_capacity(24);
-        self.add_counters(&mut figures);
-        self.add_gauges(&mut figures);
-        self.add_histograms(&mut figures);
-        figures.into_iter()
-    }
-
-    fn add_counters<'a>(&self, figures: &mut Vec<Figure<'a>>) {
-        let revoked = self.revocations + self.notices;
-        let rest = [
-            revoked,
-            self.overruns,
-            self.renewals,
-            self.stale,
-            self.refusals,
-            self.waits,
-            self.hand_overs,
-            self.evictions,
-        ];
-        let ends = [self.releases, self.expirations, self.revocations, self.takeovers];
-        let counts = [self.grants].into_iter().chain(ends).chain(rest);
-        figures.extend(COUNTERS.into_iter().zip(counts).map(|(counter, count)| {
-            let (name, cause, unit, description) = counter;
-            Figure { name, cause, unit, description, value: Value::Counter(count) }
-        }));
-    }
-
-    fn add_gauges<'a>(&self, figures: &mut Vec<Figure<'a>>) {
-        let mut add = |name, unit, now, description| {
-            let value = Value::Gauge(now);
-            figures.push(Figure { name, cause: None, unit, description, value });
-        };
-        add("leasehold.held", "{lease}", self.held as f64, "Leases that are held.");
-        add(
-            "leasehold.waiting",
-            "{request}",
-            self.waiting as f64,
-            "Requests that wait in a queue.",
-        );
-        let longest = self.longest_held.unwrap_or_default().as_secs_f64();
-        add("leasehold.held.longest", "s", longest, "For how long the oldest lease has been held.");
-    }
-
-    fn add_histograms<'a>(&'a self, figures: &mut Vec<Figure<'a>>) {
-        let all = [
-            (
-                "leasehold.wait.duration",
-                &self.wait_duration,
-                "How long requests waited in a queue until they were granted.",
-            ),
-            (
-                "leasehold.expiration.delay",
-                &self.expiration_delay,
-                "How long after their deadlines expired leases were ended.",
-            ),
-            (
-                "leasehold.renewal.remaining",
-                &self.renewal_remaining,
-                "How long leases were still valid when they were renewed.",
-            ),
-        ];
-        figures.extend(all.map(|(name, histogram, description)| {
-            let value = Value::Histogram(histogram);
-            Figure { name, cause: None, unit: "s", description, value }
-        }));
+        METRICS.iter().map(|metric| metric.of(self)).collect::<Vec<_>>().into_iter()
     }
 }
 

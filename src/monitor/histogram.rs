@@ -37,6 +37,12 @@ impl Histogram {
         Self { counts, sum: rate.duration_floor(ticks) }
     }
 
+    /// Adds a duration.
+    pub(crate) fn record(&mut self, time: Duration) {
+        self.counts[BOUNDS.partition_point(|bound| *bound < time)] += 1;
+        self.sum = self.sum.saturating_add(time);
+    }
+
     /// Returns the number of durations in each bucket.
     #[cfg(feature = "metrics")]
     pub(crate) fn counts(&self) -> [u64; BUCKETS] {

@@ -83,6 +83,10 @@ pub struct Stats {
     /// How long leases were still valid when they were renewed. A renewal in the lowest buckets was a near miss: a
     /// pause of the process that long would have cost the lease.
     pub renewal_remaining: Histogram,
+    /// Remote leases that were lost because the backend did not confirm a renewal in time.
+    pub unreachable: u64,
+    /// Requests to a remote backend that failed or timed out. This rises before the first lease is lost to an outage.
+    pub unanswered: u64,
 }
 
 impl Stats {
@@ -108,16 +112,14 @@ impl Stats {
             notices: stripes.sum(Counter::Notice),
             takeovers,
             stale: stripes.sum(Counter::Stale),
-            overruns: 0,
             evictions: stripes.sum(Counter::Eviction),
             waits: stripes.sum(Counter::Wait),
             hand_overs: stripes.sum(Counter::HandOver),
             held: grants.saturating_sub(releases + expirations + revocations + takeovers),
-            waiting: 0,
-            longest_held: None,
             wait_duration: histogram(Measure::WaitDuration),
             expiration_delay: histogram(Measure::ExpirationDelay),
             renewal_remaining: histogram(Measure::RenewalRemaining),
+            ..Self::default()
         }
     }
 }

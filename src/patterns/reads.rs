@@ -118,6 +118,10 @@ impl<T, K: Key> ReadLease<T, K> {
     ///
     /// A read that begins after this returns gets the new value.
     ///
+    /// If another process takes a remote lease over with [`reacquire`](crate::Holder::reacquire), reads here succeed
+    /// until this process finds out: if it is cut off, for up to [`Timing::keeps`](crate::grantor::Timing::keeps). A
+    /// successor that uses `acquire` never overlaps with them.
+    ///
     /// # Errors
     ///
     /// [`Lost`]: the lease is over. What a later holder serves stays as it is.

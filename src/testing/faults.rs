@@ -251,6 +251,14 @@ impl<K: Send + Sync + 'static> Client<K> for Network<K> {
         self.run();
     }
 
+    // Bypasses the simulated network: it only feeds metrics, and must not consume the seed's random numbers.
+    fn queued(&self, message: &Message<K>) {
+        let client = self.state.lock().client.clone();
+        if let Some(client) = client.and_then(|client| client.upgrade()) {
+            client.queued(message);
+        }
+    }
+
     fn renew_now(&self, message: &Message<K>) {
         let state = self.state.lock();
         let is_heard = !state.is_paused && !state.trouble_of(message.id).is_blocked;

@@ -231,6 +231,10 @@ impl<K: Key> Look<'_, K> {
             if self.breaks(Rule::DoesNotBlock) {
                 std::thread::sleep(timing.attempt());
             }
+            // `Ask::queued`, deferred like an answer until the lock is free.
+            let mut message = ask.message.copy_for(ask.message.client.clone());
+            message.needs_answer = false;
+            self.answers.push(Box::new(move || message.queued()));
             row.queue.push_back(Waiting { ask, timing });
         } else {
             let holder = grant.holder.clone();

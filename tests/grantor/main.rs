@@ -12,6 +12,7 @@ mod ends;
 mod invariants;
 mod leases;
 mod messages;
+mod metrics;
 #[path = "../holder/requests.rs"]
 mod requests;
 #[path = "../holder/shutdown.rs"]

@@ -120,6 +120,11 @@ where
         self.renew_ahead(lease.id(), ticks, Some(lease), ahead)
     }
 
+    fn extend_for_grace(&self, lease: &Handle<K>, term: Duration, ahead: u64) {
+        let until = self.clock.now().saturating_add(self.rate.ticks_floor(term));
+        let _ = self.renew_until(lease.id(), until, Some(lease), ahead);
+    }
+
     fn release(&self, lease: &Handle<K>) {
         // Lost already: then there is nothing to release.
         let _ = Engine::release(self, lease);

@@ -189,6 +189,11 @@ pub(crate) trait AnyTable<K>: Send + Sync {
     /// Renews a lease that is still valid `ahead` ticks from now. A term that is too long is shortened.
     fn renew(&self, lease: &Handle<K>, term: Duration, ahead: u64) -> Result<(), RenewError>;
 
+    /// Extends a lease so that it outlasts the grace of a revocation. The metrics do not count this as a renewal.
+    fn extend_for_grace(&self, lease: &Handle<K>, term: Duration, ahead: u64) {
+        let _ = self.renew(lease, term, ahead);
+    }
+
     /// Ends a lease, unless it is over.
     fn release(&self, lease: &Handle<K>);
 

@@ -128,7 +128,8 @@ impl<K: Key> Tenure<K> {
         // The table ends the lease later by the margin, so that the holder has all of the grace.
         let granted = grace.saturating_add(terms.margin_time);
         // Makes the lease long enough. If it is over or being revoked already, it stays as it is.
-        let _ = self.renew_in_table(granted);
+        self.keep_began();
+        table.extend_for_grace(lease, granted, terms.margin);
         let is_revoked = table.revoke_own(lease, &self.key, granted);
         if is_revoked {
             #[cfg(feature = "tracing")]

@@ -135,14 +135,18 @@ impl<K: Key> Tenure<K> {
         table.began(self.granted()?, table.base().rate().ticks_floor(self.holder.terms.granted))
     }
 
-    /// Moves the deadline in the table. Before the first time, this stores when the lease was granted, which only the
-    /// first deadline says.
-    pub(crate) fn renew_in_table(&self, granted_for: Duration) -> Result<(), RenewError> {
+    /// Stores when the lease was granted, before the first deadline, from which that follows, is moved.
+    pub(crate) fn keep_began(&self) {
         // Relaxed, both: as in `began`.
         if self.began.load(Ordering::Relaxed) == 0 {
             let began = self.began().map_or(0, |began| began + 1);
             self.began.store(began, Ordering::Relaxed);
         }
+    }
+
+    /// Moves the deadline in the table.
+    pub(crate) fn renew_in_table(&self, granted_for: Duration) -> Result<(), RenewError> {
+        self.keep_began();
         self.holder.table.renew(self.lease(), granted_for, self.holder.terms.margin)?;
         if self.state() & REPORTS_END != 0 {
             self.record_renewal();

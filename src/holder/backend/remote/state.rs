@@ -18,12 +18,14 @@ use std::collections::BTreeMap;
 
 use super::call::{RemoteCall, SendContext};
 use super::due_queue::DueQueue;
+use super::metrics::Metrics;
 use super::tenure::{RemoteTenure, Stage};
 use crate::clock::TickRate;
 use crate::grantor::message::{Answer, Message};
 use crate::grantor::{Find, Release, Request, RequestId, Revoke};
 use crate::holder::error::{AcquireError, Cause};
 use crate::id::{HolderId, Token};
+use crate::monitor::stats::Stats;
 use crate::store::handle::GrantId;
 use crate::sync::std_arc::Arc;
 use crate::sync::wakers::Wakers;
@@ -108,8 +110,7 @@ pub(super) struct RemoteState<K> {
     questions: BTreeMap<RequestId, Question<K>>,
     due_queue: DueQueue<DueItem>,
     rate: TickRate,
-    /// How many messages were dropped or not answered in time.
-    pub(super) unanswered: u64,
+    pub(super) metrics: Metrics,
     /// A release was not confirmed before the promise was over.
     pub(super) has_lost_release: bool,
     /// Of the futures that wait until all releases are confirmed.
@@ -126,7 +127,7 @@ impl<K> RemoteState<K> {
             questions: BTreeMap::new(),
             due_queue: DueQueue::new(),
             rate,
-            unanswered: 0,
+            metrics: Metrics::new(rate),
             has_lost_release: false,
             settling: Wakers::default(),
         }
@@ -143,6 +144,11 @@ impl<K> RemoteState<K> {
             matches!(tenure.stage, Stage::Granted(_) | Stage::Held(..)) && !tenure.is_released
         };
         self.releases.is_empty() && !self.tenures.values().any(is_held)
+    }
+
+    pub(super) fn stats(&self) -> Stats {
+        let waits = |it: &&RemoteTenure<K>| it.has_queued && matches!(it.stage, Stage::Asked);
+        Stats { waiting: self.tenures.values().filter(waits).count() as u64, ..self.metrics.stats }
     }
 
     /// Adds a request, and asks the grantor for its resource.
@@ -162,7 +168,8 @@ impl<K> RemoteState<K> {
 
     /// Removes a request, and releases its grant at the grantor.
     pub(super) fn release(&mut self, id: HolderId, ctx: &SendContext<K>, effects: &mut Effects<K>) {
-        let Some(tenure) = self.tenures.remove(&id) else { return };
+        let Some(mut tenure) = self.tenures.remove(&id) else { return };
+        self.metrics.ended(&mut tenure, ctx.now);
         self.due_queue.remove(DueItem::Tenure(id));
         if !tenure.is_released {
             self.send_release(tenure.call.with_same_id(), tenure.promised_until, ctx, effects);
@@ -313,7 +320,7 @@ impl<K> RemoteState<K> {
         let is_due = tenure.call.next <= ctx.now.saturating_add(ctx.timing.pause);
         match tenure.stage {
             Stage::Asked if tenure.call.next <= ctx.now => {
-                self.unanswered += u64::from(!tenure.queues);
+                self.metrics.stats.unanswered += u64::from(!tenure.queues);
                 if !tenure.queues && tenure.call.unanswered >= ctx.timing.attempts {
                     tenure.stage = Stage::Refused(AcquireError::Unreachable);
                     effects.wakers.extend(tenure.waker.take());
@@ -324,6 +331,7 @@ impl<K> RemoteState<K> {
             Stage::Granted(_) | Stage::Held(..) if tenure.free_at(ctx) <= ctx.now => {
                 // The time of the work is over, or the promise. The holder may not have noticed, as it hangs.
                 (tenure.over, tenure.is_released) = (Some(tenure.cause()), true);
+                self.metrics.ended(tenure, ctx.now);
                 effects.notices.push(id);
                 let (call, promised_until) = (tenure.call.with_same_id(), tenure.promised_until);
                 self.send_release(call, promised_until, ctx, effects);
@@ -332,7 +340,7 @@ impl<K> RemoteState<K> {
             Stage::Granted(token) | Stage::Held(token, _)
                 if is_due && !tenure.is_revoked && !tenure.is_over(ctx.now) =>
             {
-                self.unanswered += u64::from(tenure.call.unanswered > 0);
+                self.metrics.stats.unanswered += u64::from(tenure.call.unanswered > 0);
                 effects.requests.push(tenure.renew(token, ctx));
             }
             _ => {}
@@ -348,7 +356,7 @@ impl<K> RemoteState<K> {
         if release.call.next > ctx.now {
             return self.due_queue.set(DueItem::Release(id), release.call.next);
         }
-        self.unanswered += 1;
+        self.metrics.stats.unanswered += u64::from(release.call.unanswered > 0);
         if release.until <= ctx.now {
             self.has_lost_release = true;
             self.forget_release(id, effects);
@@ -372,7 +380,7 @@ impl<K> RemoteState<K> {
             return self.due_queue.set(DueItem::Question(id), question.call.next);
         }
         let has_failed = question.call.unanswered > 0 && question.token.is_none();
-        self.unanswered += u64::from(has_failed);
+        self.metrics.stats.unanswered += u64::from(has_failed);
         let is_given_up = match question.token {
             None => question.call.unanswered >= ctx.timing.attempts,
             Some(_) => question.until <= ctx.now,
@@ -432,12 +440,21 @@ impl<K> RemoteState<K> {
                 // release.
                 Answer::Granted { .. } => {
                     (release.first_valid, release.call.next) = (release.call.number + 1, ctx.now);
+                    // The previous message has not failed: it is only superseded.
+                    release.call.unanswered = 0;
                     self.due_queue.set(DueItem::Release(id), ctx.now);
                 }
                 _ => {}
             }
         } else if let Some((sender, tenure)) = tenure.filter(|(_, tenure)| tenure.call.id == id) {
-            receive_for_tenure(tenure, sender, (message, answer), (ctx, self.rate), &mut effects);
+            receive_for_tenure(
+                tenure,
+                sender,
+                (message, answer),
+                (ctx, self.rate),
+                &mut self.metrics,
+                &mut effects,
+            );
             match tenure.due(ctx) {
                 Some(due) => self.due_queue.set(DueItem::Tenure(sender), due),
                 None => self.due_queue.remove(DueItem::Tenure(sender)),
@@ -450,6 +467,14 @@ impl<K> RemoteState<K> {
             self.send_release(call, ctx.now, ctx, &mut effects);
         }
         effects
+    }
+
+    /// Records that the grantor has queued a request.
+    pub(super) fn queued(&mut self, message: &Message<K>) {
+        let tenure = message.sender.and_then(|sender| self.tenures.get_mut(&sender));
+        if let Some(tenure) = tenure.filter(|tenure| tenure.call.id == message.id) {
+            self.metrics.queued(tenure);
+        }
     }
 
     /// Renews a grant now, as it was revoked or taken over.
@@ -506,29 +531,20 @@ fn receive_for_tenure<K>(
     sender: HolderId,
     (message, answer): (&Message<K>, Answer),
     (ctx, rate): (&SendContext<K>, TickRate),
+    metrics: &mut Metrics,
     effects: &mut Effects<K>,
 ) {
     let now = ctx.now;
     match (answer, &tenure.stage) {
         (Answer::Unknown, _) => tenure.call.retry(message, ctx),
         (Answer::Granted { token, keeps }, Stage::Asked) => {
-            let keeps = rate.ticks_floor(keeps);
-            let until = message.sent.saturating_add(keeps);
-            if until < now.saturating_add(keeps / 2) {
-                // The answer took long, and the promise may be over soon: ask again, and find the same grant.
-                tenure.call.next = now;
-                return;
+            if tenure.grant(token, message, rate.ticks_floor(keeps), ctx) {
+                metrics.granted(tenure, now);
+                effects.wakers.extend(tenure.waker.take());
             }
-            tenure.stage = Stage::Granted(token);
-            (tenure.began, tenure.promised_until) = (now, until);
-            tenure.work_until = now.saturating_add(tenure.term);
-            // The next message was to ask again, a promise later. If more than a third has passed, the first renewal is
-            // due.
-            tenure.call.next = now;
-            tenure.extend(message, keeps, ctx);
-            effects.wakers.extend(tenure.waker.take());
         }
         (Answer::Held(by), Stage::Asked) => {
+            metrics.stats.refusals += 1;
             (tenure.stage, tenure.is_released) = (Stage::Refused(AcquireError::Held { by }), true);
             effects.wakers.extend(tenure.waker.take());
         }
@@ -550,6 +566,7 @@ fn receive_for_tenure<K>(
             }
         }
         (Answer::Revoked(left), Stage::Granted(_) | Stage::Held(..)) if !tenure.is_over(now) => {
+            metrics.stats.notices += u64::from(!tenure.is_revoked);
             revoke(tenure, message.sent.saturating_add(rate.ticks_floor(left)), effects);
             effects.notices.push(sender);
         }
@@ -557,6 +574,7 @@ fn receive_for_tenure<K>(
             // If the grantor has ended a grant before its time, that is a revocation without a grace.
             let cause = if answer == Answer::Taken { Cause::Taken } else { Cause::Revoked };
             end(tenure, cause, now, effects);
+            metrics.ended(tenure, now);
             tenure.is_released = true;
             effects.notices.push(sender);
         }

@@ -51,6 +51,12 @@ pub(super) struct RemoteTenure<K> {
     pub(super) over: Option<Cause>,
     /// The grantor has nothing of it any more, or was asked to end it.
     pub(super) is_released: bool,
+    /// When the request was first sent.
+    pub(super) asked_at: u64,
+    /// The grantor has reported that the request waits behind another holder.
+    pub(super) has_queued: bool,
+    /// When the metrics counted the grant or its last renewal. `None` before the grant and after the end.
+    pub(super) counted_at: Option<u64>,
 }
 
 impl<K> RemoteTenure<K> {
@@ -119,6 +125,31 @@ impl<K> RemoteTenure<K> {
     pub(super) fn renew(&mut self, token: Token, ctx: &SendContext<K>) -> Request<K> {
         Renew { message: self.call.next_message(ctx, ctx.timing.attempt), token, value: None }
             .into()
+    }
+
+    /// Accepts a grant that is kept for `keeps` ticks from when the message was sent. Returns `false` if it is too old.
+    pub(super) fn grant(
+        &mut self,
+        token: Token,
+        message: &Message<K>,
+        keeps: u64,
+        ctx: &SendContext<K>,
+    ) -> bool {
+        let now = ctx.now;
+        let until = message.sent.saturating_add(keeps);
+        if until < now.saturating_add(keeps / 2) {
+            // The answer took long, and the promise may be over soon: ask again, and find the same grant.
+            self.call.next = now;
+            return false;
+        }
+        self.stage = Stage::Granted(token);
+        (self.began, self.promised_until) = (now, until);
+        self.work_until = now.saturating_add(self.term);
+        // The next message was to ask again, a promise later. If more than a third has passed, the first renewal is
+        // due.
+        self.call.next = now;
+        self.extend(message, keeps, ctx);
+        true
     }
 
     /// Extends the lease, as the grantor has promised to keep it for `keeps` ticks from when the message was sent.

@@ -1,0 +1,192 @@
+//! Drives the state: applies responses and timers to it under its lock, and performs the effects outside the lock.
+
+use core::hash::BuildHasher;
+use core::task::Waker;
+use std::task::Wake;
+
+use super::call::{SendContext, TimingTicks};
+use super::state::{Change, Effects, RemoteState};
+use crate::clock::Clock;
+use crate::engine::state::Engine;
+use crate::grantor::Grantor;
+use crate::grantor::message::{Answer, Client, Message};
+use crate::holder::backend::{BaseTable, RenewalTimer};
+use crate::holder::state::LeasesState;
+use crate::holder::time::reminder::Reminder;
+use crate::id::HolderId;
+use crate::store::key::Key;
+use crate::sync::Lock;
+use crate::sync::std_arc::{Arc, Weak};
+use crate::sync::std_once::OnceLock;
+use crate::sync::wakers::wake_all;
+
+/// A table whose leases are granted elsewhere.
+pub(super) struct Remote<K: Key, S, C> {
+    pub(super) local: Arc<Engine<K, S, C>>,
+    grantor: Box<dyn Grantor<K>>,
+    timing: TimingTicks,
+    pub(super) own: Weak<Self>,
+    pub(super) leases: OnceLock<Weak<LeasesState<K>>>,
+    pub(super) state: Lock<RemoteState<K>>,
+    /// When [`run`](Self::run) is called next.
+    next_run: Lock<Reminder<u64, RenewalTimer>>,
+}
+
+impl<K: Key, S, C> Remote<K, S, C>
+where
+    S: BuildHasher + Send + Sync + 'static,
+    C: Clock,
+{
+    pub(super) fn new(local: Arc<Engine<K, S, C>>, grantor: Box<dyn Grantor<K>>) -> Arc<Self> {
+        Arc::new_cyclic(|own| Self {
+            state: Lock::new(RemoteState::new(local.rate)),
+            timing: TimingTicks::new(grantor.timing(), local.rate),
+            local,
+            grantor,
+            own: own.clone(),
+            leases: OnceLock::new(),
+            next_run: Lock::new(Reminder::default()),
+        })
+    }
+
+    /// Returns a waker that tells a holder that its lease was revoked or has ended.
+    pub(super) fn end_notice(&self, id: HolderId) -> Waker {
+        Waker::from(Arc::new(EndNotice { id, leases: self.leases.get().cloned() }))
+    }
+
+    /// Returns what messages are made with at present.
+    pub(super) fn ctx(&self) -> SendContext<K> {
+        SendContext { client: self.own.clone(), now: self.local.clock.now(), timing: self.timing }
+    }
+
+    /// Changes the state under its lock, and then performs the effects.
+    pub(super) fn update(
+        &self,
+        change: impl FnOnce(&mut RemoteState<K>, &SendContext<K>) -> Effects<K>,
+    ) {
+        let ctx = self.ctx();
+        let mut state = self.state.lock();
+        let mut effects = change(&mut state, &ctx);
+        if !state.settling.is_empty() && state.is_settled() {
+            effects.wakers.extend(state.settling.take());
+        }
+        let next = state.next();
+        drop(state);
+        self.perform(effects);
+        if let Some(next) = next {
+            self.run_at(next);
+        }
+    }
+
+    /// Changes the leases in the table, wakes tasks, and sends messages.
+    fn perform(&self, effects: Effects<K>) {
+        let Effects { changes, requests, wakers, notices, dropped } = effects;
+        for (grant, change) in changes {
+            // A lease that is over by now stays so.
+            match change {
+                Change::Extend { until, ahead } => {
+                    let _ = self.local.renew_until(grant, until, None, ahead);
+                }
+                Change::Revoke(until) => self.local.revoke_grant(grant, until),
+                Change::End => {
+                    let _ = self.local.release_slow(grant, None);
+                }
+            }
+        }
+        wakers.into_iter().for_each(|waker| self.wake(waker));
+        for id in notices {
+            self.wake(self.end_notice(id));
+        }
+        drop(dropped);
+        requests.into_iter().for_each(|request| self.grantor.submit(request));
+    }
+
+    /// Wakes a task on the thread that sweeps the table. If there is none, this thread wakes it.
+    fn wake(&self, waker: Waker) {
+        let sweeper = &self.local.sweeper_thread;
+        if sweeper.is_started() && !sweeper.is_by_hand() {
+            self.local.timers.set(0, waker);
+        } else {
+            wake_all(vec![waker]);
+        }
+    }
+
+    /// Sets a timer that calls [`run`](Self::run) at a tick, or before.
+    fn run_at(&self, tick: u64) {
+        let mut next_run = self.next_run.lock();
+        if next_run.timer().is_some_and(|renewal| !renewal.will_fire()) {
+            next_run.clear();
+        }
+        let Some(reserved) = next_run.reserve(tick) else { return };
+        drop(next_run);
+        let ticks = tick.saturating_sub(self.local.clock.now());
+        let renewal = self.local.renew_after(ticks, Waker::from(Arc::new(Run(self.own.clone()))));
+        let unneeded = self.next_run.lock().keep(reserved, renewal);
+        if let Some(renewal) = unneeded {
+            self.local.cancel_renewal(renewal);
+        }
+    }
+
+    /// Sends the messages that are due, and ends the leases that are over.
+    fn run(&self) {
+        self.next_run.lock().clear();
+        self.update(RemoteState::run);
+    }
+}
+
+/// Calls [`Remote::run`] when it is woken.
+struct Run<K: Key, S, C>(Weak<Remote<K, S, C>>);
+
+impl<K: Key, S, C> Wake for Run<K, S, C>
+where
+    S: BuildHasher + Send + Sync + 'static,
+    C: Clock,
+{
+    fn wake(self: Arc<Self>) {
+        if let Some(remote) = self.0.upgrade() {
+            remote.run();
+        }
+    }
+}
+
+/// Notifies a holder that its lease was revoked or is over, when it is woken.
+struct EndNotice<K: Key> {
+    id: HolderId,
+    leases: Option<Weak<LeasesState<K>>>,
+}
+
+impl<K: Key> Wake for EndNotice<K> {
+    fn wake(self: Arc<Self>) {
+        let leases = self.leases.as_ref().and_then(Weak::upgrade);
+        let tenure = leases.and_then(|leases| leases.tenure(self.id));
+        if let Some(tenure) = tenure.filter(|tenure| tenure.granted().is_some()) {
+            // If it is over, this ends the tenure, and wakes the futures that wait for its end.
+            if tenure.left().is_ok() {
+                // It is being revoked, and ends earlier.
+                tenure.report_end();
+            }
+        }
+    }
+}
+
+impl<K: Key, S, C> Client<K> for Remote<K, S, C>
+where
+    S: BuildHasher + Send + Sync + 'static,
+    C: Clock,
+{
+    fn now(&self) -> u64 {
+        self.local.clock.now()
+    }
+
+    fn receive(&self, message: &Message<K>, answer: Answer) {
+        self.update(|state, ctx| state.receive(message, answer, ctx));
+    }
+
+    fn queued(&self, message: &Message<K>) {
+        self.state.lock().queued(message);
+    }
+
+    fn renew_now(&self, message: &Message<K>) {
+        self.update(|state, ctx| state.renew_now(message, ctx));
+    }
+}
