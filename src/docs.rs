@@ -1,25 +1,24 @@
-//! Pages on how to use leases, why the table is right, and what it costs.
+//! The manual. Its sources are in `docs/`.
 //!
-//! | page | |
+//! | Page | Contents |
 //! |---|---|
-//! | [`guide`] | leases, tokens, patterns, tests; what is promised, and what is not |
-//! | [`holding`] | how work keeps its lease: threads, tasks, actors |
-//! | [`terms`] | how long a lease should last, and how to measure it |
-//! | [`watching`] | figures, alerts, and a picture of what happened |
-//! | [`mistakes`] | what goes wrong: a checklist, with the code that avoids it |
-//! | [`claims`] | a queue whose items are worked on under a lease |
-//! | [`leadership`] | one leader, and observers that see every change |
-//! | [`registry`] | values that live as long as their owner's lease |
-//! | [`shards`] | a fixed number of shards, shared out among the members |
-//! | [`reads`] | serving reads locally while a lease is safely held |
-//! | [`places`] | leases for several processes |
-//! | [`grantors`] | how to write a grantor for them |
-//! | [`limits`] | every number, and what happens at it |
-//! | [`performance`] | what is measured, and how |
-//! | [`protocol`] | how the table works, and why it is right: for changes of its code |
-//! | [`orderings`] | each atomic operation, its ordering, and the reason |
+//! | [`guide`] | glossary, fencing, testing, guarantees |
+//! | [`holding`] | renewing a lease (heartbeats), waiting, shutdown |
+//! | [`terms`] | choosing a term (TTL) |
+//! | [`mistakes`] | failure modes and pitfalls |
+//! | [`watching`] | metrics and tracing |
+//! | [`claims`] | job queue |
+//! | [`leadership`] | leader election |
+//! | [`registry`] | service discovery |
+//! | [`shards`] | shard assignment and rebalancing |
+//! | [`reads`] | read leases |
+//! | [`places`] | distributed leases |
+//! | [`grantors`] | implementing a backend |
+//! | [`limits`] | bounds, clocks, memory, forks |
+//! | [`performance`] | benchmarks and results |
 //!
-//! In the repository they are `docs/*.md`.
+//! For contributors, [`protocol`] explains and proves the table's algorithm, and [`orderings`] justifies each atomic
+//! operation.
 
 /// Makes a module of a page.
 ///

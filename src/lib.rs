@@ -1,52 +1,57 @@
-//! Leases for threads, tasks and actors: one worker at a time has each resource, as long as it makes progress.
+//! Leases for threads and async tasks: keyed locks with a TTL and fencing tokens, built on a lock-free table.
 //!
-//! If a worker hangs with a lock, the others wait until the program is restarted. A lease ends by itself: it lasts for
-//! one *term* after the work last renewed it, and then the next worker gets it. Every lease has a *fencing token*,
-//! larger than that of every earlier lease on the same resource. What the lease protects refuses a smaller token, and
-//! with it the late write of a worker that was only slow.
+//! A worker that hangs while holding a mutex blocks the others forever. A lease expires one *term* (its TTL) after the
+//! last renewal (its heartbeat), and passes to the next waiter. Each lease carries a *fencing token* larger than all
+//! earlier ones for its resource, so the resource can reject a slow worker's late write once a successor has presented
+//! its token.
 //!
 //! ```
 //! use leasehold::{Fenced, Leases};
 //! use std::time::Duration;
 //!
 //! let leases = Leases::new();
-//! let report = Fenced::new(String::new()); // Refuses the write of a holder that comes too late.
+//! let report = Fenced::new(String::new()); // Checks the token of every write.
 //!
-//! let me = leases.holder("worker 7", Duration::from_secs(30)); // Who holds, and for which term.
-//! let mut lease = me.acquire("report").wait()?; // In a task: `.await?`
+//! let me = leases.holder("worker 7", Duration::from_secs(30));
+//! let mut lease = me.acquire("report").wait()?; // In async code: `.await?`
 //! for part in ["one ", "two "] {
-//!     report.write(lease.renew()?, |text| text.push_str(part))?; // Another term, and the token; or stop.
+//!     let token = lease.renew()?; // Fails if the lease was lost.
+//!     report.write(token, |text| text.push_str(part))?;
 //! }
 //! assert_eq!(report.into_inner(), "one two ");
 //! # Ok::<(), Box<dyn std::error::Error>>(())
 //! ```
 //!
-//! | to | use |
+//! | For | See |
 //! |---|---|
-//! | get a lease, keep it, and learn why it ended | [`Leases`], [`Holder`], [`Lease`] |
-//! | look at a lease from another thread or task | [`Watch`], [`Ended`], [`Ends`] |
-//! | refuse the writes of late holders | [`Fence`], [`Fenced`] |
-//! | choose a term | [`PauseMonitor`] |
-//! | see who holds what, how near leases are to being lost, and what happened | [`Leases::holdings`], [`Leases::stats`], [`Recording`] |
-//! | use the table of leases directly on hot paths, or with your own clock and hasher | [`table`] |
-//! | share leases with other processes | [`Leases::on`], [`grantor`] |
-//! | move the time in tests | [`ManualClock`](clock::ManualClock) |
+//! | Acquiring and renewing leases | [`Leases`], [`Holder`], [`Lease`] |
+//! | Observing a lease from another thread or task | [`Watch`], [`Ended`], [`Ends`] |
+//! | Rejecting late writes | [`Fenced`], [`Fence`] |
+//! | Job queues | [`claims`] |
+//! | Leader election | [`leadership`] |
+//! | Service discovery | [`registry`] |
+//! | Shard assignment | [`shards`] |
+//! | Read leases | [`reads`] |
+//! | Distributed locks | [`Leases::on`], [`grantor`] |
+//! | Choosing a term | [`PauseMonitor`] |
+//! | Metrics and diagnostics | [`Leases::stats`], [`Leases::holdings`], [`Recording`] |
+//! | Hot paths, custom clocks and hashers | [`table`] |
+//! | Testing without sleeping | [`ManualClock`](clock::ManualClock) |
 //!
-//! Begin with the [guide](docs::guide), [keeping a lease](docs::holding) and [what goes wrong](docs::mistakes).
-//! [All pages](docs).
+//! Start with the [guide](docs::guide), the first page of the [manual](docs).
 //!
-//! # Features
+//! # Feature flags
 //!
-//! | feature | |
+//! | Feature | Provides |
 //! |---|---|
-//! | `tracing` | events when leases expire, are revoked or are taken over |
-//! | `metrics` | figures for the recorder of the `metrics` crate |
-//! | `serde` | ids, figures and reports can be serialised |
+//! | `tracing` | events for expired, revoked and taken-over leases |
+//! | `metrics` | an exporter for the `metrics` crate |
+//! | `serde` | serialisation of ids, statistics and reports |
 //!
-//! # What is not promised
+//! # Limits
 //!
-//! If a worker is suspended and its lease ends meanwhile, nothing can prevent the worker from going on when it resumes.
-//! The token makes that harmless, if what the lease protects checks it. Leases are shared within one process, unless a [`grantor`] elsewhere grants them.
+//! No lease can stop a paused worker from resuming after it expires, so safety depends on the protected resource
+//! [checking tokens](docs::guide#fencing). Leases are local to one process unless you use a [backend](docs::places).
 #![cfg_attr(docsrs, feature(doc_cfg))]
 #![cfg_attr(
     leasehold_shuttle,

@@ -8,6 +8,16 @@
 //! cargo run --release --example claims -- --crash 5 --hang 5 --forget 5 DIR
 //! ```
 //!
+//! `DIR` defaults to the crate sources that cargo has downloaded; `--help` lists the options. In the report:
+//!
+//! | Field | Meaning |
+//! |---|---|
+//! | `stale_rejected` | late commits rejected by their token |
+//! | `late_admitted` | late commits accepted because no successor had opened the file yet |
+//! | `grant_p999_ns` | tail latency: after a lease expires, the next request waits another 1/8 term |
+//! | `lost_files`, `committed_twice` | must be 0, or the exit status is 1 |
+//! | `digest`, `sequential_digest` | must be equal, or the exit status is 1 |
+//!
 //! The use of leases is in `worker.rs`, that of fencing tokens in `store.rs`, and that of the ends of leases in
 //! `lost.rs`.
 

@@ -51,7 +51,7 @@ pub enum Status {
 ///
 /// All methods take `&self`, and the guard is `Sync`: one thread may renew the lease while another works under it. The
 /// methods are lock-free and never block, with one exception. If a request
-/// [waits](crate::docs::holding#waiting-in-line) for the resource, to release or drop the guard takes the lock of the
+/// [waits](crate::docs::holding#waiting-for-a-lease) for the resource, to release or drop the guard takes the lock of the
 /// shard's queues, and wakes the next waiter.
 ///
 /// # Example

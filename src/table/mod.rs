@@ -3,8 +3,8 @@
 //! Most programs use [`Leases`](crate::Leases), which waits, renews in the background, and reports how a lease ended.
 //! Use the table if you need
 //!
-//! - a fast lease: [`try_acquire`](LeaseTable::try_acquire), or a [`Resource`] that was looked up once. A grant and a
-//!   release together take 17 ns for an integer key in the processor's cache, and about 110 ns among a million keys;
+//! - a fast lease: [`try_acquire`](LeaseTable::try_acquire), or a [`Resource`] that was looked up once
+//!   (see [performance](crate::docs::performance));
 //! - to [look up](LeaseTable::inspect), [iterate](LeaseTable::iter) or [revoke](LeaseTable::revoke) leases;
 //! - settings: [`Builder`] has the table's capacity, clock, hasher, sweeper and listener. `Leases::from(table)` then
 //!   grants the leases of that table;
