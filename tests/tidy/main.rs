@@ -238,6 +238,11 @@ fn links_in(text: &str) -> impl Iterator<Item = (&str, &str)> {
     text.lines().filter_map(|line| line.strip_prefix('[')?.split_once("]: "))
 }
 
+/// Returns the targets of the inline links in a text.
+fn inline_links(text: &str) -> impl Iterator<Item = &str> {
+    text.split("](").skip(1).filter_map(|rest| rest.split(')').next())
+}
+
 /// Returns whether a link of the repository leads to the same place as one of rustdoc, as `limits.md#x` does to
 /// `crate::docs::limits#x`, and `https://…/struct.Lease.html#method.renew` to `crate::Lease::renew`.
 fn is_same_place(link: &str, path: &str) -> bool {
@@ -257,7 +262,7 @@ fn is_same_place(link: &str, path: &str) -> bool {
 
 /// Returns links that are dead on GitHub or in rustdoc. `known` are those of rustdoc.
 fn dead_links(page: &Source, known: &Source) -> Vec<String> {
-    let inline = page.text.split("](").skip(1).filter_map(|rest| rest.split(')').next());
+    let inline = inline_links(&page.text);
     let inline = inline.filter(|link| !link.starts_with('#') && !link.starts_with("https://"));
     let is_known = |(name, link): &(&str, &str)| {
         links_in(&known.text).any(|(other, path)| other == *name && is_same_place(link, path))
@@ -270,22 +275,53 @@ fn dead_links(page: &Source, known: &Source) -> Vec<String> {
 fn links_work_on_github_and_in_rustdoc() {
     let known = Source::read("src/links.md");
     assert_none(pages().iter().flat_map(|page| dead_links(page, &known)).collect());
-    // The README is shown on crates.io, too, where files of the repository are not.
-    let readme = Source::read("README.md");
-    assert_none(dead_links(&readme, &Source::of("none", "")));
-    let on_docs_rs = readme.text.split("leasehold/docs/").skip(1);
-    let linked: Vec<&str> = on_docs_rs.filter_map(|rest| rest.split('/').next()).collect();
-    assert_eq!(linked.len(), pages().len());
-    assert!(
-        linked.iter().all(|name| pages().iter().any(|page| page.path.contains(name))),
-        "{linked:?}"
-    );
     let page = |text: &str| dead_links(&Source::of("a.md", text), &known).len();
     let docs = "https://docs.rs/leasehold/latest/leasehold";
     assert_eq!(page("[a](#b), [c](https://d.e)\n[guide]: guide.md"), 0);
     assert_eq!(page("[a](crate::Lease), [b](limits.md)\n[guide]: limits.md\n[x]: guide.md"), 4);
     assert_eq!(page(&format!("[`renew`]: {docs}/struct.Lease.html#method.renew")), 0);
     assert_eq!(page(&format!("[`renew`]: {docs}/struct.Lease.html#method.release")), 1);
+}
+
+/// Returns the anchors of a page's headings.
+fn anchors(text: &str) -> impl Iterator<Item = String> {
+    let prose = text.split("```").step_by(2).flat_map(str::lines);
+    prose.filter(|line| line.starts_with('#')).map(|heading| {
+        let title = heading.trim_start_matches(['#', ' ']).to_lowercase().replace(' ', "-");
+        title.replace(|c: char| !c.is_alphanumeric() && !"-_".contains(c), "")
+    })
+}
+
+/// Returns the relative links of a document whose file or heading does not exist.
+fn unresolved_links(document: &Source) -> Vec<String> {
+    let resolves = |link: &str| {
+        let (file, anchor) = link.split_once('#').unwrap_or((link, ""));
+        let own = root().join(&document.path);
+        let target = if file.is_empty() { own } else { own.with_file_name(file) };
+        let has_anchor = |text: String| anchors(&text).any(|found| found == anchor);
+        target.exists()
+            && (anchor.is_empty() || std::fs::read_to_string(target).is_ok_and(has_anchor))
+    };
+    inline_links(&document.text)
+        .chain(links_in(&document.text).map(|(_, link)| link))
+        .filter(|link| !link.starts_with("https://") && !resolves(link))
+        .map(|link| format!("{}: {link} does not exist", document.path))
+        .collect()
+}
+
+#[test]
+fn relative_links_resolve() {
+    assert_none(documents().flat_map(|document| unresolved_links(&document)).collect());
+    let count = |text| unresolved_links(&Source::of("docs/guide.md", text)).len();
+    assert_eq!(count("[a](#fencing), [b](../README.md)\n[c]: guide.md#low-level-api"), 0);
+    assert_eq!(count("[a](#nothing), [b](README.md)\n[c]: limits.md#fencing"), 3);
+}
+
+#[test]
+fn the_readme_links_to_every_page() {
+    let readme = Source::read("README.md").text;
+    let is_unlinked = |page: &Source| inline_links(&readme).all(|link| link != page.path);
+    assert_none(pages().into_iter().filter(is_unlinked).map(|page| page.path).collect());
 }
 
 /// Returns the numbers that follow a prefix in a text.
