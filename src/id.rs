@@ -92,9 +92,20 @@ impl HolderId {
     /// ```
     #[must_use]
     pub fn mint() -> Self {
-        let n = process::next_holder();
-        let id = Self::FIRST_MINTED.checked_add(n).and_then(|id| Self::new(id).ok());
+        Self::mint_many(1)
+    }
+
+    /// Mints `count` consecutive ids, and returns the first.
+    pub(crate) fn mint_many(count: usize) -> Self {
+        let first = Self::FIRST_MINTED + process::next_holders(count as u64);
+        let id = Self::new(first + (count as u64 - 1)).and(Self::new(first));
         id.expect("2^45 holder ids were minted: mint one for each worker, not for each task")
+    }
+
+    /// Returns a later id of the same call of [`mint_many`](Self::mint_many).
+    #[inline]
+    pub(crate) fn plus(self, offset: usize) -> Self {
+        Self(self.0.saturating_add(offset as u64))
     }
 
     /// Returns the number.
@@ -195,6 +206,7 @@ impl core::error::Error for InvalidHolder {}
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash)]
 #[cfg_attr(feature = "serde", derive(serde::Serialize, serde::Deserialize))]
 #[cfg_attr(feature = "serde", serde(transparent))]
+#[doc(alias = "fencing token")]
 pub struct Token(NonZeroU64);
 
 impl Token {

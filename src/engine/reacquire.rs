@@ -6,7 +6,6 @@
 
 use core::borrow::Borrow;
 use core::hash::BuildHasher;
-use core::time::Duration;
 
 use crate::clock::Clock;
 use crate::engine::grant::{Attempt, PendingReport};
@@ -32,14 +31,13 @@ impl<K: Key, S: BuildHasher, C: Clock> Engine<K, S, C> {
         key: &Q,
         former: HolderId,
         holder: HolderId,
-        term: Duration,
+        ticks: u64,
     ) -> Result<Handle<K>, TryAcquireError>
     where
         K: Borrow<Q>,
         Q: std::hash::Hash + Eq + ?Sized,
         for<'k> &'k Q: IntoKey<K>,
     {
-        let ticks = self.term_ticks(term)?;
         let pinned = pin::pin();
         loop {
             let found = self.find_or_insert(hash, key, &self.ctx(self.clock.now(), &pinned))?;

@@ -15,12 +15,12 @@ use core::pin::{Pin, pin};
 use core::task::{Context, Poll, Waker};
 use core::time::Duration;
 
-use super::backend::{QueuePlace, Request, Turn, acquire_error};
+use super::backend::{FirstTry, QueuePlace, Request, Turn, acquire_error};
 use super::error::{AcquireError, Cause};
 use super::lease::Lease;
 use super::state::{HolderState, Tenure};
 use super::time::sleep::Sleep;
-use crate::error::TryAcquireError;
+use crate::error::{Held, TryAcquireError};
 use crate::id::HolderId;
 use crate::store::handle::Handle;
 use crate::store::key::Key;
@@ -61,7 +61,7 @@ use crate::sync::wakers::block_until;
 #[must_use = "a request is sent when it is awaited or waited for"]
 pub struct Acquire<K: Key = String> {
     stage: Stage<K>,
-    /// The index of its waker, which is woken when the holder ends.
+    /// The index of its waker, which is woken when the holder ends. Only remote requests need one.
     waker_index: Option<usize>,
     sleep: Option<Box<Sleep<K>>>,
     limit: Option<Duration>,
@@ -71,14 +71,14 @@ pub struct Acquire<K: Key = String> {
 
 enum Stage<K: Key> {
     New(Arc<HolderState<K>>, K),
-    /// With the id that it has in the table.
-    Sent(Arc<Tenure<K>>, HolderId),
+    Sent(Tenure<K>),
     Done,
 }
 
 type Granted<K> = Result<Lease<K>, AcquireError>;
 
 impl<K: Key> Acquire<K> {
+    #[inline]
     pub(super) fn new(holder: Arc<HolderState<K>>, key: K, takes_over: bool) -> Self {
         let stage = Stage::New(holder, key);
         Self { stage, waker_index: None, sleep: None, limit: None, queues: true, takes_over }
@@ -150,46 +150,69 @@ impl<K: Key> Acquire<K> {
     /// assert!(lease.check().is_ok());
     /// # Ok::<(), leasehold::AcquireError>(())
     /// ```
+    #[inline]
     pub fn wait(mut self) -> Granted<K> {
-        if let Some(done) = self.begin() {
-            return done;
+        match self.begin() {
+            Some(done) => done,
+            None => self.park(),
         }
+    }
+
+    #[cold]
+    fn park(&mut self) -> Granted<K> {
         // By the system's clock alone: the table's may stand still, or jump.
         let limit = self.limit.take_if(|limit| !limit.is_zero());
         let until = limit.and_then(|limit| time::now().checked_add(limit));
-        block_until(pin!(&mut self), until).unwrap_or_else(|| self.give_up())
+        block_until(Pin::new(&mut *self), until).unwrap_or_else(|| self.give_up())
     }
 
     /// Sends the request, unless it was sent. `None`: the resource is held, and the request may wait.
+    #[inline(always)]
     fn begin(&mut self) -> Option<Granted<K>> {
-        let (holder, key) = match mem::replace(&mut self.stage, Stage::Done) {
-            Stage::New(holder, key) => (holder, key),
-            stage => {
-                self.stage = stage;
-                return None;
-            }
+        if !matches!(self.stage, Stage::New(..)) {
+            return None;
+        }
+        let Stage::New(holder, key) = mem::replace(&mut self.stage, Stage::Done) else {
+            unreachable!("it is new")
         };
-        if let Err(error) = holder.leases.start_sweeper() {
-            return Some(Err(error));
+        let (tenure, id) = Tenure::begin(holder, key);
+        // Before the key is used: its code may panic, and then the request ends with this future. `Done` owns nothing.
+        mem::forget(mem::replace(&mut self.stage, Stage::Sent(tenure)));
+        let tenure = self.sent();
+        if let Err(error) = tenure.admit() {
+            return Some(self.fail(error));
         }
-        match Tenure::begin(holder, key) {
-            // Before the key is used: its code may panic, and then the request ends with this future.
-            Ok((tenure, id)) => self.stage = Stage::Sent(tenure, id),
-            Err(error) => return Some(Err(error)),
+        // SAFETY: the request is new.
+        match unsafe { tenure.first_try(id) } {
+            // SAFETY: the attempt has stored the lease.
+            FirstTry::Granted => Some(unsafe { self.hold_stored() }),
+            FirstTry::Rejected(refusal) => self.handle_refusal(refusal),
+            FirstTry::NoSweeper => self.start_sweeper(),
         }
-        let (tenure, id) = self.sent();
-        let holder = &tenure.holder;
-        match holder.table.try_acquire(&tenure.key, id, holder.terms.granted) {
+    }
+
+    /// Starts the sweeper for the first request of a table, and then tries the table.
+    #[cold]
+    fn start_sweeper(&mut self) -> Option<Granted<K>> {
+        if let Err(error) = self.sent().holder.leases.start_sweeper() {
+            return Some(self.fail(error));
+        }
+        match self.try_table() {
             Ok(lease) => Some(self.hold(lease)),
             Err(refusal) => self.handle_refusal(refusal),
         }
+    }
+
+    fn try_table(&self) -> Result<Handle<K>, TryAcquireError> {
+        let tenure = self.sent();
+        tenure.holder.table().try_acquire(&tenure.key, tenure.id(), tenure.holder.terms.granted)
     }
 
     /// Decides what follows from a refusal of the table: takes the lease over, ends the request, or returns `None` if
     /// the request is to wait.
     #[cold]
     fn handle_refusal(&mut self, mut refusal: TryAcquireError) -> Option<Granted<K>> {
-        if self.sent().0.holder.table.remote().is_some() {
+        if self.sent().holder.table().remote().is_some() {
             // The table has nothing to grant by itself. `ask` sends the request to the grantor.
             return None;
         }
@@ -203,25 +226,45 @@ impl<K: Key> Acquire<K> {
             return Some(self.fail(acquire_error(refusal)));
         };
         if !self.queues {
-            let by = held.holder.and_then(|id| self.sent().0.holder.leases.holder(id));
-            let by = by.map(|(holder, _)| holder.name.clone());
-            return Some(self.fail(AcquireError::Held { by }));
+            return Some(self.fail_as_held(held));
         }
         self.is_single().then(|| self.fail(AcquireError::TimedOut))
     }
 
-    /// Returns the request and its id in the table. Panics if it was polled after it was ready.
-    fn sent(&self) -> (&Arc<Tenure<K>>, HolderId) {
+    /// Ends a request that does not wait, with the name of the holder in its way.
+    fn fail_as_held(&mut self, mut held: Held) -> Granted<K> {
+        loop {
+            let (leases, key) = (&self.sent().holder.leases, &self.sent().key);
+            let by = held.holder.and_then(|id| leases.name(id, key));
+            // A lease of the raw table has no name.
+            let is_held =
+                || leases.table.base().inspect(key).is_some_and(|it| it.token == held.token);
+            if by.is_some() || is_held() {
+                return self.fail(AcquireError::Held { by });
+            }
+            // It has ended since, and its name is gone with it.
+            match self.try_table() {
+                Ok(lease) => return self.hold(lease),
+                Err(TryAcquireError::Held(next)) if next.token != held.token => held = next,
+                Err(TryAcquireError::Held(_)) => return self.fail(AcquireError::Held { by }),
+                Err(refusal) => return self.fail(acquire_error(refusal)),
+            }
+        }
+    }
+
+    /// Returns the request. Panics if it was polled after it was ready.
+    #[inline(always)]
+    fn sent(&self) -> &Tenure<K> {
         match &self.stage {
-            Stage::Sent(tenure, id) => (tenure, *id),
+            Stage::Sent(tenure) => tenure,
             _ => panic!("a request was polled after it was ready"),
         }
     }
 
     /// Returns the lease that refuses this request and the id of its holder, if it is to be taken over.
-    fn former(&self, refusal: &TryAcquireError) -> Option<(Arc<Tenure<K>>, HolderId)> {
+    fn former(&self, refusal: &TryAcquireError) -> Option<(Tenure<K>, HolderId)> {
         let TryAcquireError::Held(held) = refusal else { return None };
-        let own = self.sent().0;
+        let own = self.sent();
         let by = held.holder.filter(|_| self.takes_over)?;
         let former = own.holder.leases.tenure(by)?;
         // The id may belong to another request by now.
@@ -231,37 +274,57 @@ impl<K: Key> Acquire<K> {
 
     /// Takes over the lease of a holder with the same name.
     fn take_over(&self, former: &Tenure<K>, by: HolderId) -> Result<Handle<K>, TryAcquireError> {
-        let (own, id) = self.sent();
-        let (table, terms) = (&own.holder.table, &own.holder.terms);
+        let (own, id) = (self.sent(), self.sent().id());
+        let (table, terms) = (own.holder.table(), &own.holder.terms);
         // If it is over already, that cause stays.
         let _ = former.end(Cause::Taken);
         table.base().reacquire(&own.key, by, id, terms.granted).or_else(|_| {
             // It is being revoked, or has ended.
             table.release(former.lease());
-            table.try_acquire(&own.key, id, terms.granted)
+            self.try_table()
         })
     }
 
     /// Makes a lease of a grant.
     fn hold(&mut self, lease: Handle<K>) -> Granted<K> {
-        let Stage::Sent(tenure, _) = mem::replace(&mut self.stage, Stage::Done) else {
+        let mut waker_index = self.waker_index.take();
+        self.sent().unwatch(&mut waker_index);
+        // SAFETY: a request gets a grant only before it queues, or after it has taken back its place.
+        unsafe {
+            self.sent().store(lease);
+            self.hold_stored()
+        }
+    }
+
+    /// # Safety
+    ///
+    /// The lease was just stored in the tenure.
+    #[inline(always)]
+    unsafe fn hold_stored(&mut self) -> Granted<K> {
+        // SAFETY: by the contract.
+        let Some(is_reported) = (unsafe { self.sent().hold() }) else {
+            return self.fail(AcquireError::HolderEnded);
+        };
+        let Stage::Sent(tenure) = mem::replace(&mut self.stage, Stage::Done) else {
             unreachable!("it was granted to this request")
         };
-        tenure.unwatch(&mut self.waker_index);
-        if tenure.hold(lease).is_err() {
-            tenure.leave();
-            return Err(AcquireError::HolderEnded);
+        // First: the report clones the key, and if that panics, the lease is released.
+        let lease = Lease::new(tenure);
+        if is_reported {
+            lease.tenure().report_grant();
         }
-        tenure.begin_lease();
-        Ok(Lease::new(tenure))
+        Ok(lease)
     }
 
     /// Makes a lease of a grant for which the request has waited, and renews it for a whole term from now. `None`: it
     /// was granted too long ago, and the request must ask again.
     fn hold_late(&mut self, lease: Handle<K>) -> Option<Granted<K>> {
-        let holder = &self.sent().0.holder;
-        if holder.table.check(&lease, holder.terms.margin).is_err() {
-            holder.table.release(&lease);
+        let holder = &self.sent().holder;
+        if holder.table().renewable_for(&lease) >= holder.terms.enough {
+            return Some(self.hold(lease));
+        }
+        if holder.table().check(&lease, holder.terms.margin).is_err() {
+            holder.table().release(&lease);
             return None;
         }
         let mut done = self.hold(lease);
@@ -275,7 +338,7 @@ impl<K: Key> Acquire<K> {
     /// Ends the request, which was not granted.
     #[cold]
     fn fail(&mut self, error: AcquireError) -> Granted<K> {
-        if let Stage::Sent(tenure, _) = mem::replace(&mut self.stage, Stage::Done) {
+        if let Stage::Sent(tenure) = mem::replace(&mut self.stage, Stage::Done) {
             tenure.unwatch(&mut self.waker_index);
             // If its holder was ended, that cause stays.
             let _ = tenure.end(Cause::Released);
@@ -286,24 +349,20 @@ impl<K: Key> Acquire<K> {
 
     /// Ends the request because its timeout has passed, unless it was granted just now.
     fn give_up(&mut self) -> Granted<K> {
-        let tenure = self.sent().0;
-        let place = tenure.extras().lock().queued_at.take();
-        let lease = place.and_then(|place| tenure.holder.table.leave(place));
+        let tenure = self.sent();
+        // SAFETY: this is the request's future.
+        let place = unsafe { tenure.take_place() }.ok().flatten();
+        let lease = place.and_then(|place| tenure.holder.table().leave(place));
         let done = lease.and_then(|lease| self.hold_late(lease));
         done.unwrap_or_else(|| self.fail(AcquireError::TimedOut))
     }
 
     /// Asks for the resource, to wait for it if it is held.
-    fn ask(
-        &self,
-        tenure: &Tenure<K>,
-        id: HolderId,
-        waker: &Waker,
-    ) -> Result<Turn<K>, AcquireError> {
-        let Tenure { holder, key, .. } = tenure;
+    fn ask(&self, tenure: &Tenure<K>, waker: &Waker) -> Result<Turn<K>, AcquireError> {
+        let (holder, key, id) = (&tenure.holder, &tenure.key, tenure.id());
         let term = holder.terms.granted;
         let (queues, takes_over) = (self.queues && !self.is_single(), self.takes_over);
-        let (table, margin, holder) = (&holder.table, holder.terms.margin, &holder.name);
+        let (table, margin, holder) = (holder.table(), holder.terms.margin, &holder.name);
         table.ask(Request { key, id, holder, term, margin, queues, takes_over }, waker)
     }
 
@@ -320,29 +379,34 @@ impl<K: Key> Acquire<K> {
     /// Asks for the resource, or finds out whether it is this request's turn.
     fn poll_turn(&mut self, cx: &mut Context<'_>) -> Poll<Granted<K>> {
         loop {
-            let Stage::Sent(tenure, id) = &self.stage else {
+            let Stage::Sent(tenure) = &self.stage else {
                 panic!("a request was polled after it was ready")
             };
             let holder = &tenure.holder;
-            tenure.watch(&mut self.waker_index, cx.waker());
             // While the place is taken out, only this request may leave the queue.
-            let place = tenure.extras().lock().queued_at.take();
+            // SAFETY: this is the request's future.
+            let place = match unsafe { tenure.take_place() } {
+                Ok(place) => place,
+                Err(error) => return Poll::Ready(self.fail(error)),
+            };
             #[cfg(feature = "tracing")]
             let is_new = place.is_none();
             let queued = place.map(|place| Queued { holder, place });
-            if tenure.cause().is_some() {
-                drop(queued);
-                return Poll::Ready(self.fail(AcquireError::HolderEnded));
-            }
             let turn = match &queued {
-                Some(queued) => holder.table.turn(queued.place, cx.waker()),
-                None => self.ask(tenure, *id, cx.waker()),
+                Some(queued) => holder.table().turn(queued.place, cx.waker()),
+                None => self.ask(tenure, cx.waker()),
             };
             // Whatever became of the request, its place in the queue is over, or is in `turn`.
             mem::forget(queued);
             match turn {
                 Ok(Turn::Waits(place)) => {
-                    if tenure.queue(place) {
+                    if let QueuePlace::Remote(_) = place {
+                        let queued = Queued { holder, place };
+                        tenure.watch(&mut self.waker_index, cx.waker());
+                        mem::forget(queued);
+                    }
+                    // SAFETY: `take_place` found the request neither queued nor dismissed.
+                    if unsafe { tenure.queue(place) } {
                         #[cfg(feature = "tracing")]
                         if is_new {
                             tenure.trace_deadlock();
@@ -375,8 +439,8 @@ struct Queued<'a, K: Key> {
 
 impl<K: Key> Drop for Queued<'_, K> {
     fn drop(&mut self) {
-        if let Some(lease) = self.holder.table.leave(self.place) {
-            self.holder.table.release(&lease);
+        if let Some(lease) = self.holder.table().leave(self.place) {
+            self.holder.table().release(&lease);
         }
     }
 }
@@ -396,7 +460,7 @@ impl<K: Key> Future for Acquire<K> {
             return Poll::Ready(done);
         }
         if let Some(limit) = this.time_limit() {
-            let table = this.sent().0.holder.table.clone();
+            let table = this.sent().holder.leases.table.clone();
             let sleep = this.sleep.get_or_insert_with(|| Box::new(Sleep::new(table, limit)));
             if pin!(sleep).poll(cx).is_ready() {
                 return Poll::Ready(this.give_up());
@@ -407,6 +471,7 @@ impl<K: Key> Future for Acquire<K> {
 }
 
 impl<K: Key> Drop for Acquire<K> {
+    #[inline]
     fn drop(&mut self) {
         if let Stage::Sent(..) = self.stage {
             // Leaves the queue, and passes on what it was granted.
@@ -419,7 +484,7 @@ impl<K: Key> fmt::Debug for Acquire<K> {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         let holder = match &self.stage {
             Stage::New(holder, _) => Some(&holder.name),
-            Stage::Sent(tenure, _) => Some(&tenure.holder.name),
+            Stage::Sent(tenure) => Some(&tenure.holder.name),
             Stage::Done => None,
         };
         f.debug_struct("Acquire").field("holder", &holder).finish_non_exhaustive()

@@ -140,7 +140,7 @@ impl<K: Key> Future for AcquireAll<K> {
             return Poll::Ready(granted);
         }
         if let Some(limit) = this.limit {
-            let table = &this.holder.table;
+            let table = &this.holder.leases.table;
             let sleep = this.sleep.get_or_insert_with(|| Sleep::new(table.clone(), limit));
             if pin!(sleep).poll(cx).is_ready() {
                 // Gives back what it has.

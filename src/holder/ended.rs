@@ -9,7 +9,6 @@ use core::time::Duration;
 use super::error::{Cause, Lost};
 use super::state::Tenure;
 use crate::store::key::Key;
-use crate::sync::std_arc::Arc;
 use crate::sync::wakers::block_on;
 
 /// Waits for the end of a lease, and returns its cause. Made by [`Lease::ended`](crate::Lease::ended).
@@ -36,13 +35,13 @@ use crate::sync::wakers::block_on;
 /// ```
 #[must_use = "a future does nothing unless it is polled or waited for"]
 pub struct Ended<K: Key = String> {
-    tenure: Arc<Tenure<K>>,
+    tenure: Tenure<K>,
     /// The index of its waker, which is woken when the lease ends.
     waker_index: Option<usize>,
 }
 
 impl<K: Key> Ended<K> {
-    pub(super) fn new(tenure: Arc<Tenure<K>>) -> Self {
+    pub(super) fn new(tenure: Tenure<K>) -> Self {
         Self { tenure, waker_index: None }
     }
 
@@ -86,12 +85,12 @@ impl<K: Key> fmt::Debug for Ended<K> {
 
 /// Waits until the next request can be granted what a lease held.
 pub(super) struct Over<K: Key> {
-    tenure: Arc<Tenure<K>>,
+    tenure: Tenure<K>,
     waker_index: Option<usize>,
 }
 
 impl<K: Key> Over<K> {
-    pub(super) fn new(tenure: Arc<Tenure<K>>) -> Self {
+    pub(super) fn new(tenure: Tenure<K>) -> Self {
         Self { tenure, waker_index: None }
     }
 }

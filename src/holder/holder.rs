@@ -64,23 +64,25 @@ impl<K: Key> Holder<K> {
     /// # })?;
     /// # Ok::<(), Box<dyn std::error::Error>>(())
     /// ```
+    #[inline]
     pub fn acquire(&self, key: impl IntoKey<K>) -> Acquire<K> {
-        Acquire::new(self.state.clone(), key.into_key(), false)
+        Acquire::new(self.state.lane(), key.into_key(), false)
     }
 
     /// Acquires a resource if it is free. If [nothing else](crate::Leases::unshared) can want it, this makes no
     /// request, and the lease has the token that the caller gives it.
     pub(crate) fn claim(&self, key: &K, token: Token) -> Result<Lease<K>, AcquireError> {
         let holder = &self.state;
-        if !holder.table.is_unshared() {
+        if !holder.table().is_unshared() {
             return self.acquire(key.clone()).if_free().wait();
         }
         holder.leases.start_sweeper()?;
         // The user's code may take long, and the term counts from the grant.
         let key = key.clone();
-        let state = holder.table.grant_unshared(holder.terms.granted, holder.table.base().now());
+        let state =
+            holder.table().grant_unshared(holder.terms.granted, holder.table().base().now());
         let lease = Handle::unshared(token, state.map_err(acquire_error)?);
-        Ok(Lease::new(Tenure::unshared(holder.clone(), key, lease)))
+        Ok(Lease::new(Tenure::unshared(holder.lane(), key, lease)))
     }
 
     /// Acquires a resource that [nothing else](crate::Leases::unshared) can want, at a tick, and takes the key. This
@@ -93,12 +95,12 @@ impl<K: Key> Holder<K> {
         now: u64,
     ) -> Option<Lease<K>> {
         let holder = &self.state;
-        if key.is_none() || !holder.table.base().is_swept() {
+        if key.is_none() || !holder.table().base().is_swept() {
             return None;
         }
-        let state = holder.table.grant_unshared(holder.terms.granted, now).ok()?;
+        let state = holder.table().grant_unshared(holder.terms.granted, now).ok()?;
         let lease = Handle::unshared(token, state);
-        Some(Lease::new(Tenure::unshared(holder.clone(), key.take()?, lease)))
+        Some(Lease::new(Tenure::unshared(holder.lane(), key.take()?, lease)))
     }
 
     /// Returns a request for leases on several resources: all of them, or none. They come in the order of the keys, and
@@ -156,7 +158,7 @@ impl<K: Key> Holder<K> {
     /// # Ok::<(), leasehold::AcquireError>(())
     /// ```
     pub fn reacquire(&self, key: impl IntoKey<K>) -> Acquire<K> {
-        Acquire::new(self.state.clone(), key.into_key(), true)
+        Acquire::new(self.state.lane(), key.into_key(), true)
     }
 
     /// Ends the holder. Its requests that wait fail, and so do all later ones. Then all its leases end, with

@@ -6,6 +6,7 @@
 
 use core::fmt;
 use core::future::{Future, poll_fn};
+use core::mem::ManuallyDrop;
 use core::pin::pin;
 use core::slice;
 use core::task::{Context, Poll, Waker};
@@ -14,11 +15,11 @@ use std::task::Wake;
 
 use super::ended::Ended;
 use super::error::{Cause, Lost};
-use super::state::Tenure;
+use super::state::{Tenure, WeakTenure};
 use super::watch::Watch;
 use crate::id::Token;
 use crate::store::key::Key;
-use crate::sync::std_arc::{Arc, Weak};
+use crate::sync::std_arc::Arc;
 use crate::sync::std_atomic::{AtomicBool, Ordering};
 
 /// A lease on a resource. It lasts for one term after its work last renewed it, and is released when it is dropped.
@@ -53,12 +54,17 @@ use crate::sync::std_atomic::{AtomicBool, Ordering};
 /// ```
 #[must_use = "a lease that is dropped at once is released at once"]
 pub struct Lease<K: Key = String> {
-    tenure: Arc<Tenure<K>>,
+    tenure: ManuallyDrop<Tenure<K>>,
 }
 
 impl<K: Key> Lease<K> {
-    pub(super) fn new(tenure: Arc<Tenure<K>>) -> Self {
-        Self { tenure }
+    pub(super) fn new(tenure: Tenure<K>) -> Self {
+        Self { tenure: ManuallyDrop::new(tenure) }
+    }
+
+    #[inline]
+    pub(super) fn tenure(&self) -> &Tenure<K> {
+        &self.tenure
     }
 
     /// Renews the lease before a step of the work, and returns its fencing token. From now on the lease is valid for at
@@ -82,6 +88,7 @@ impl<K: Key> Lease<K> {
     /// # Ok::<(), Box<dyn std::error::Error>>(())
     /// ```
     #[inline]
+    #[doc(alias("heartbeat", "keepalive"))]
     pub fn renew(&mut self) -> Result<Token, Lost> {
         self.tenure.renew()
     }
@@ -185,7 +192,7 @@ impl<K: Key> Lease<K> {
     /// See [`Watch`].
     #[must_use]
     pub fn watch(&self) -> Watch<K> {
-        Watch::new(self.tenure.clone())
+        Watch::new(Tenure::clone(&self.tenure))
     }
 
     /// Returns a future for the end of the lease, which a thread can [wait](Ended::wait) for, too.
@@ -194,7 +201,7 @@ impl<K: Key> Lease<K> {
     ///
     /// See [`Ended`].
     pub fn ended(&self) -> Ended<K> {
-        Ended::new(self.tenure.clone())
+        Ended::new(Tenure::clone(&self.tenure))
     }
 
     /// Returns the fencing token: larger than that of every earlier lease on the resource. What the lease protects
@@ -316,42 +323,65 @@ impl<K: Key> Lease<K> {
     /// # Ok::<(), leasehold::AcquireError>(())
     /// ```
     pub fn release(self) -> Result<(), Lost> {
-        match self.give_up() {
+        if self.tenure.end_plainly().is_some() {
+            return Ok(());
+        }
+        match give_up(&self.tenure) {
             None | Some(Cause::Released) => Ok(()),
             Some(cause) => Err(self.tenure.lost(cause, Duration::ZERO)),
         }
         // The drop passes the release on to the table.
     }
+}
 
-    /// Ends the lease for its holder. Returns why it was over before, if it was.
-    fn give_up(&self) -> Option<Cause> {
-        self.tenure.cause().or_else(|| match self.tenure.check() {
-            Ok(_) => self.tenure.end(Cause::Released).err(),
-            Err(lost) => Some(lost.cause),
-        })
-    }
+/// Ends a lease as released. Returns the cause if it had ended before.
+fn give_up<K: Key>(tenure: &Tenure<K>) -> Option<Cause> {
+    tenure.cause().or_else(|| match tenure.check() {
+        Ok(_) => tenure.end(Cause::Released).err(),
+        Err(lost) => Some(lost.cause),
+    })
 }
 
 impl<K: Key> Drop for Lease<K> {
     fn drop(&mut self) {
-        // Also if the code of a key panics, which a reader of ends is sent.
-        let _release = Release(&self.tenure);
-        if self.give_up() == Some(Cause::Expired) {
-            // Relaxed: a figure, on which nothing rests.
-            self.tenure.holder.leases.overruns.fetch_add(1, Ordering::Relaxed);
-            #[cfg(feature = "tracing")]
-            self.tenure.trace_overrun();
+        let leave = Leave(&mut self.tenure);
+        match leave.0.end_plainly() {
+            Some(lease) => leave.0.holder.table().release(lease),
+            None => release_slow(leave.0),
         }
     }
 }
 
-/// Releases a lease in the table, and takes it off its holder's list.
+/// Releases a lease that is watched, has moved in the table, or has ended.
+#[inline(never)]
+fn release_slow<K: Key>(tenure: &Tenure<K>) {
+    // Also if the code of a key panics, which a reader of ends is sent.
+    let _release = Release(tenure);
+    if give_up(tenure) == Some(Cause::Expired) {
+        // Relaxed: a metric, on which nothing rests.
+        tenure.holder.leases.overruns.fetch_add(1, Ordering::Relaxed);
+        #[cfg(feature = "tracing")]
+        tenure.trace_overrun();
+    }
+}
+
+/// Releases a lease in the table when it is dropped.
 struct Release<'a, K: Key>(&'a Tenure<K>);
 
 impl<K: Key> Drop for Release<'_, K> {
     fn drop(&mut self) {
-        self.0.holder.table.release(self.0.lease());
-        self.0.leave();
+        self.0.holder.table().release(self.0.lease());
+    }
+}
+
+/// Gives up the reference of a lease that is being dropped, also if its release panics.
+struct Leave<'a, K: Key>(&'a mut ManuallyDrop<Tenure<K>>);
+
+impl<K: Key> Drop for Leave<'_, K> {
+    #[inline(always)]
+    fn drop(&mut self) {
+        // SAFETY: the lease is being dropped, and does not use the field again.
+        unsafe { ManuallyDrop::take(self.0) }.leave();
     }
 }
 
@@ -401,7 +431,7 @@ impl<'a, K: Key> Renewed<'a, K> {
     fn renew(&mut self, waker: &Waker) -> Result<&Waker, Lost> {
         if !self.event.as_ref().is_some_and(|(event, _)| event.waker.will_wake(waker)) {
             self.end_event();
-            let tenures = self.leases.iter().map(|(lease, _)| Arc::downgrade(&lease.tenure));
+            let tenures = self.leases.iter().map(|(lease, _)| lease.tenure.downgrade());
             let (tenures, is_over) = (tenures.collect(), AtomicBool::new(false));
             let event = Arc::new(EventWaker { tenures, waker: waker.clone(), is_over });
             self.event = Some((event.clone(), event.into()));
@@ -426,7 +456,7 @@ impl<'a, K: Key> Renewed<'a, K> {
 /// Wakes the task for an event, and ends the renewals in the background: from now on the task has to run within a term,
 /// or it loses its leases.
 struct EventWaker<K: Key> {
-    tenures: Vec<Weak<Tenure<K>>>,
+    tenures: Vec<WeakTenure<K>>,
     waker: Waker,
     /// The task does not wait with this waker any more. A channel may keep it, and wake it much later.
     is_over: AtomicBool,
@@ -438,7 +468,7 @@ impl<K: Key> Wake for EventWaker<K> {
     }
 
     fn wake_by_ref(self: &Arc<Self>) {
-        let tenures = self.tenures.iter().filter_map(Weak::upgrade);
+        let tenures = self.tenures.iter().filter_map(WeakTenure::upgrade);
         tenures.for_each(|tenure| tenure.renew_once_more(&self.is_over));
         self.waker.wake_by_ref();
     }

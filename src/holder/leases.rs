@@ -1,4 +1,4 @@
-//! `Leases`, where a program begins: it makes holders, revokes leases, and closes. The data is in `shared`.
+//! `Leases`, where a program begins: it makes holders, revokes leases, and closes. The data is in `state`.
 
 use core::fmt;
 use core::hash::BuildHasher;
@@ -18,6 +18,8 @@ use super::time::sleep::Sleep;
 use crate::clock::{BootClock, Clock, TickRate};
 use crate::grantor::Grantor;
 use crate::id::Token;
+use crate::monitor::recording::Recording;
+use crate::monitor::recording::log::Log;
 use crate::store::into_key::IntoKey;
 use crate::store::key::Key;
 use crate::sync::std_arc::Arc;
@@ -44,6 +46,7 @@ use crate::table::lease_table::LeaseTable;
 /// # drop(lease);
 /// # Ok::<(), leasehold::AcquireError>(())
 /// ```
+#[doc(alias("keyed lock", "named lock"))]
 pub struct Leases<K: Key = String> {
     state: Arc<LeasesState<K>>,
 }
@@ -134,6 +137,7 @@ impl<K: Key> Leases<K> {
     /// # Ok::<(), Box<dyn std::error::Error>>(())
     /// ```
     #[expect(clippy::missing_panics_doc, reason = "the default settings are valid")]
+    #[doc(alias = "distributed lock")]
     pub fn on(grantor: impl Grantor<K>) -> Self {
         let table = LeaseTable::builder().clock(BootClock::new()).build();
         Self::with_table(grantor, table.expect("the default settings are valid"))
@@ -178,6 +182,7 @@ impl<K: Key> Leases<K> {
     /// assert_eq!(worker.name(), "worker 7");
     /// ```
     #[must_use]
+    #[doc(alias = "ttl")]
     pub fn holder(&self, name: impl Into<Arc<str>>, term: Duration) -> Holder<K> {
         Holder::new(HolderState::new(self.state.clone(), name.into(), term))
     }
@@ -240,15 +245,9 @@ impl<K: Key> Leases<K> {
     /// ```
     #[must_use]
     pub fn deadlocks(&self) -> Vec<Deadlock<K>> {
-        let state = &self.state;
-        let circles = state.table.base().circles(&|id| state.main_id(id));
-        let named = circles.into_iter().map(|circle| {
-            let name = |id| Some(state.holder(id)?.0.name.clone());
-            let waits = circle.links.into_iter().map(|link| Some((name(link.waiter)?, link.key)));
-            Some(Deadlock { waits: waits.collect::<Option<_>>()? })
-        });
-        // A holder that is gone by now waits no more.
-        named.flatten().collect()
+        let named = |(holder, key): (Arc<HolderState<K>>, K)| (holder.name.clone(), key);
+        let cycles = self.state.deadlocks().into_iter();
+        cycles.map(|cycle| Deadlock { waits: cycle.into_iter().map(named).collect() }).collect()
     }
 
     /// Takes a lease from its holder, which has the time of `grace` to finish. The request is sent when this returns.
@@ -290,8 +289,9 @@ impl<K: Key> Leases<K> {
                 return Reply::new(async { Err(RevokeError::NotHeld) });
             };
             let tenure = found.holder.and_then(|id| self.state.tenure(id));
-            let tenure =
-                tenure.filter(|it| it.granted().is_some_and(|it| it.token() == found.token));
+            let tenure = tenure.filter(|it| {
+                it.key == key && it.granted().is_some_and(|it| it.token() == found.token)
+            });
             let is_revoked = match &tenure {
                 Some(tenure) => tenure.revoke(grace),
                 None => {
@@ -342,7 +342,7 @@ impl<K: Key> Leases<K> {
     /// ```
     pub fn revoke_all(&self, grace: Duration) -> Reply<Result<(), Unreachable>> {
         let remote = self.state.table.remote();
-        let revoke = |tenure: Arc<Tenure<K>>| {
+        let revoke = |tenure: Tenure<K>| {
             // By its token: another holder may have the resource by now.
             let token = tenure.held()?.token();
             match remote {
@@ -389,6 +389,35 @@ impl<K: Key> Leases<K> {
         let ends = self.state.readers.add();
         self.state.tenures().iter().for_each(|tenure| tenure.report_end());
         ends
+    }
+
+    /// Begins to record who holds what, who waits, and how leases end. The recording keeps the newest `capacity`
+    /// entries, of some 200 bytes each, and as many of leases and requests that go on.
+    ///
+    /// While it lasts, each lease takes about two microseconds longer. Leases that were acquired from the
+    /// [table](crate::table) directly are not recorded.
+    ///
+    /// # Example
+    ///
+    /// See [`Recording`].
+    #[must_use = "the recording ends when it is dropped"]
+    pub fn record(&self, capacity: usize) -> Recording<K> {
+        let leases = self.state();
+        let table = leases.table.clone();
+        let log = Log::new(
+            capacity,
+            Box::new(move || table.base().rate().duration_floor(table.base().now())),
+        );
+        let log = Arc::new(log);
+        leases.recordings.add(&log, &leases.readers);
+        for tenure in leases.tenures() {
+            tenure.report_end();
+            if tenure.granted().is_none() {
+                tenure.record_wait();
+            }
+            tenure.record_grant();
+        }
+        Recording::new(log)
     }
 
     /// Closes the leases: no more are granted. Requests that wait fail with [`AcquireError::Closed`], and so do all
@@ -529,7 +558,7 @@ impl<K: Key> Leases<K> {
 }
 
 /// Waits for the end of a lease that is being revoked.
-async fn end_of<K: Key>(tenure: Arc<Tenure<K>>) -> Result<(), RevokeError> {
+async fn end_of<K: Key>(tenure: Tenure<K>) -> Result<(), RevokeError> {
     Over::new(tenure).await;
     Ok(())
 }

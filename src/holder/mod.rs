@@ -1,18 +1,13 @@
 //! What most users see: `Leases` grant, a `Holder` requests, and its work keeps a `Lease`.
 //!
-//! Begin with `shared`, which has the data. Then follow a lease: `acquire` requests it, `renewal` keeps it, and
-//! `tenure` ends it.
+//! The files here are the public handles. To follow a lease, read `acquire`, then `state/renewal` and `state/tenure`.
 //!
-//! | files | what is in them |
+//! | folder | what is in it |
 //! |---|---|
-//! | `leases`, `holder`, `acquire`, `acquire_all`, `lease`, `watch`, `ended`, `reply` | the handles of users |
-//! | `shared` | the data behind the handles |
-//! | `tenure_state`, `roster`, `lease_cell`, `wakers`, `reminder` | the parts of that data |
-//! | `holder_state`, `tenure`, `renewal`, `end_watch` | its methods |
-//! | `ends`, `recorder`, `recordings`, `trace`, `holdings`, `deadlock` | what is reported of leases |
-//! | `any_table` | what this folder needs of a lease table, whatever its hasher and clock are |
-//! | `remote`, `unshared` | tables for leases of a grantor elsewhere, and for leases that nothing else can want |
-//! | `renewals`, `sleep` | the thread that renews leases in the background, and waiting by the clock of the leases |
+//! | `state` | the data behind the handles, and its lock-free pool |
+//! | `backend` | what grants the leases: the table, a remote grantor, or nothing if they are unshared |
+//! | `report` | ends, holdings, deadlocks and recordings |
+//! | `time` | timers, and the thread that renews leases in the background |
 
 mod acquire;
 mod acquire_all;

@@ -38,7 +38,7 @@ use crate::sync::std_arc::Arc;
 /// # Ok::<(), leasehold::AcquireError>(())
 /// ```
 pub struct Watch<K: Key = String> {
-    tenure: Arc<Tenure<K>>,
+    tenure: Tenure<K>,
 }
 
 impl<K: Key> Clone for Watch<K> {
@@ -48,7 +48,7 @@ impl<K: Key> Clone for Watch<K> {
 }
 
 impl<K: Key> Watch<K> {
-    pub(super) fn new(tenure: Arc<Tenure<K>>) -> Self {
+    pub(super) fn new(tenure: Tenure<K>) -> Self {
         Self { tenure }
     }
 
@@ -81,7 +81,7 @@ impl<K: Key> Watch<K> {
     /// Returns for how many ticks the lease keeps others from its resource, if it is not renewed: up to an eighth of
     /// the term longer than it is valid. 0: the next request can be granted.
     pub(crate) fn excludes_for(&self) -> u64 {
-        self.tenure.holder.table.excludes_for(self.tenure.lease())
+        self.tenure.holder.table().excludes_for(self.tenure.lease())
     }
 
     /// Returns the lease's fencing token, whether or not it is valid.

@@ -13,6 +13,7 @@ compile_error!(
 pub(crate) mod alarm;
 pub(crate) mod block_on;
 pub(crate) mod fork;
+pub(crate) mod once_box;
 pub(crate) mod panics;
 pub(crate) mod pin;
 pub(crate) mod prefetch;
@@ -74,6 +75,10 @@ impl<T> Lock<T> {
 
     pub(crate) fn lock(&self) -> model::sync::MutexGuard<'_, T> {
         self.0.lock().expect("a model ends when a thread panics")
+    }
+
+    pub(crate) fn try_lock(&self) -> Option<model::sync::MutexGuard<'_, T>> {
+        self.0.try_lock().ok()
     }
 
     pub(crate) fn get_mut(&mut self) -> &mut T {
@@ -237,10 +242,10 @@ pub(crate) mod process {
     static HOLDERS: AtomicU64 = AtomicU64::new(0);
     static TABLES: AtomicU64 = AtomicU64::new(0);
 
-    /// Returns the next number for a minted holder id. The first is 0.
-    pub(crate) fn next_holder() -> u64 {
+    /// Returns the first of `count` consecutive numbers for minted holder ids. The first is 0.
+    pub(crate) fn next_holders(count: u64) -> u64 {
         // Relaxed: no two calls may get the same number, and any read-modify-write ensures that.
-        HOLDERS.fetch_add(1, Ordering::Relaxed)
+        HOLDERS.fetch_add(count, Ordering::Relaxed)
     }
 
     /// Returns the next number for a table. The first is 0.

@@ -267,3 +267,9 @@ atomics! {
     AtomicPtr<T>: *mut T { swap }
     AtomicU64: u64 { swap fetch_add fetch_sub fetch_and fetch_or fetch_max }
 }
+
+impl AtomicU64 {
+    pub(crate) fn into_inner(self) -> u64 {
+        self.0.into_inner()
+    }
+}

@@ -165,7 +165,8 @@ impl<K: Key, S: BuildHasher, C: Clock> LeaseTable<K, S, C> {
         for<'k> &'k Q: IntoKey<K>,
     {
         let hash = crate::store::hash::Hash::of(&self.engine.hasher, key);
-        let handle = self.engine.reacquire(hash, key, holder, holder, term)?;
+        let ticks = self.engine.term_ticks(term)?;
+        let handle = self.engine.reacquire(hash, key, holder, holder, ticks)?;
         Ok(LeaseGuard::new(&self.engine, handle))
     }
 

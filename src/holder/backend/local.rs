@@ -26,6 +26,7 @@ use crate::store::hash::Hash;
 use crate::store::key::Key;
 use crate::sync::std_arc::Arc;
 use crate::table::lease_table::LeaseTable;
+use crate::waiting::queues::Ticket;
 use crate::waiting::timers::Timer;
 use crate::waiting::waiters::NotGranted;
 
@@ -45,6 +46,7 @@ where
     S: BuildHasher + Send + Sync + 'static,
     C: Clock,
 {
+    #[inline(always)]
     fn base(&self) -> &dyn BaseTable<K> {
         self
     }
@@ -53,6 +55,7 @@ where
         self.ensure_sweeper()
     }
 
+    #[inline(always)]
     fn try_acquire(
         &self,
         key: &K,
@@ -152,6 +155,7 @@ where
         self.rate
     }
 
+    #[inline(always)]
     fn is_swept(&self) -> bool {
         self.sweeper_thread.is_started()
     }
@@ -167,11 +171,23 @@ where
         id: HolderId,
         term: Duration,
     ) -> Result<Handle<K>, TryAcquireError> {
-        Engine::reacquire(self, Hash::of(&self.hasher, key), key, former, id, term)
+        Engine::reacquire(
+            self,
+            Hash::of(&self.hasher, key),
+            key,
+            former,
+            id,
+            self.rate.ticks_floor(term),
+        )
     }
 
     fn revoke(&self, key: &K, token: Token, grace: Duration) -> Option<LeaseInfo> {
         self.revoke_if(key, Revoke::After(grace), |found| found.token == token).ok()
+    }
+
+    fn dismiss(&self, hash: Hash, ticket: Ticket) -> (Option<Handle<K>>, Option<Waker>) {
+        let (outcome, waker) = self.shard(hash).queues.lock().remove(ticket);
+        (outcome.ok(), waker)
     }
 
     fn waiting(&self) -> Vec<Waiting<K>> {

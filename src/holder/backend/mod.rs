@@ -9,6 +9,7 @@ pub(super) mod local;
 pub(super) mod remote;
 pub(super) mod unshared;
 
+use core::mem::MaybeUninit;
 use core::task::Waker;
 use core::time::Duration;
 use std::io;
@@ -65,6 +66,15 @@ impl RenewalTimer {
             Self::ByThread(timer) => timer.is_of_this_process(),
         }
     }
+}
+
+/// The result of a request's first attempt.
+pub(crate) enum FirstTry {
+    /// The lease was written to the caller's cell.
+    Granted,
+    Rejected(TryAcquireError),
+    /// Nothing was tried: the caller must start the sweeper first.
+    NoSweeper,
 }
 
 /// What became of a request that may wait.
@@ -155,6 +165,27 @@ pub(crate) trait AnyTable<K>: Send + Sync {
         term: Duration,
     ) -> Result<Handle<K>, TryAcquireError>;
 
+    /// Does all that an uncontended request needs of the table in one dynamic call, and writes the lease in place.
+    /// Backends do not override it.
+    fn first_try(
+        &self,
+        key: &K,
+        id: HolderId,
+        term: Duration,
+        cell: &mut MaybeUninit<Handle<K>>,
+    ) -> FirstTry {
+        if !self.base().is_swept() {
+            return FirstTry::NoSweeper;
+        }
+        match self.try_acquire(key, id, term) {
+            Ok(lease) => {
+                cell.write(lease);
+                FirstTry::Granted
+            }
+            Err(refusal) => FirstTry::Rejected(refusal),
+        }
+    }
+
     /// Grants a resource, or queues for it.
     fn ask(&self, request: Request<'_, K>, waker: &Waker) -> Result<Turn<K>, AcquireError>;
 
@@ -224,7 +255,7 @@ pub(crate) trait BaseTable<K>: Send + Sync {
     fn inspect(&self, key: &K) -> Option<LeaseInfo>;
 
     /// Grants a resource that is free, or that the holder `former` has. In that case its lease ends, even while others
-    /// wait.
+    /// wait. The table has accepted the request and its term before, so closing since then does not stop it.
     fn reacquire(
         &self,
         key: &K,
@@ -235,6 +266,9 @@ pub(crate) trait BaseTable<K>: Send + Sync {
 
     /// Ends the lease with this token after a grace. `None`: it is over, and a later lease stays as it is.
     fn revoke(&self, key: &K, token: Token, grace: Duration) -> Option<LeaseInfo>;
+
+    /// Takes a waiter out of its queue. Returns its lease if it was granted one, and its waker if it was not woken.
+    fn dismiss(&self, hash: Hash, ticket: Ticket) -> (Option<Handle<K>>, Option<Waker>);
 
     /// Returns all resources that requests wait for.
     fn waiting(&self) -> Vec<Waiting<K>>;
@@ -269,7 +303,7 @@ pub(crate) fn acquire_error(refusal: TryAcquireError) -> AcquireError {
             AcquireError::Failed(format!("the holder's term is longer than {max:?}").into())
         }
         TryAcquireError::TermZero => AcquireError::Failed(
-            "the holder's term is zero, or next to it: make a holder with one that is longer than a step of its work".into(),
+            "the holder's term is zero or shorter than one clock tick: create the holder with a longer term".into(),
         ),
         other => AcquireError::Failed(other.to_string().into()),
     }

@@ -122,7 +122,7 @@ impl<K> Readers<K> {
         // Those of readers that are gone.
         outboxes.list.retain(|outbox| Arc::strong_count(outbox) > 1);
         outboxes.list.push(outbox.clone());
-        // Relaxed: the locks of the lists order it, in which the caller finds the requests that do not see it.
+        // Relaxed: the caller then scans for the requests that do not see it, which begins with a fence.
         self.is_any.fetch_or(READ, Ordering::Relaxed);
         Ends { outbox }
     }
@@ -146,8 +146,8 @@ impl<K> Readers<K> {
     /// Returns whether leases are marked because a reader or a recording needs their ends.
     #[inline]
     pub(in crate::holder) fn is_any(&self) -> bool {
-        // Relaxed: as in `add`.
-        self.is_any.load(Ordering::Relaxed) != 0
+        // SeqCst: a new request sees the reader, or the scan after `add` sees the request.
+        self.is_any.load(Ordering::SeqCst) != 0
     }
 
     /// Counts one more end as pending.

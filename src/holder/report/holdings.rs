@@ -4,8 +4,8 @@ use core::time::Duration;
 use std::collections::HashMap;
 
 use crate::holder::leases::Leases;
-use crate::holder::state::{LeasesState, Tenure};
-use crate::id::{HolderId, Token};
+use crate::holder::state::Tenure;
+use crate::id::Token;
 use crate::monitor::stats::Stats;
 use crate::store::key::Key;
 use crate::sync::std_arc::Arc;
@@ -62,7 +62,8 @@ impl<K: Key> Leases<K> {
         let mut holdings: Vec<_> = leases.tenures().iter().filter_map(|it| it.holding()).collect();
         for holding in &mut holdings {
             let waiters = waiting.remove(&holding.key).unwrap_or_default();
-            let names = waiters.iter().filter_map(|waiter| leases.name(waiter.holder));
+            let names =
+                waiters.iter().filter_map(|waiter| leases.name(waiter.holder, &holding.key));
             holding.waiting = names.collect();
         }
         holdings.sort_by_key(|holding| core::cmp::Reverse(holding.held_for));
@@ -102,18 +103,11 @@ impl<K: Key> Leases<K> {
     }
 }
 
-impl<K: Key> LeasesState<K> {
-    /// Returns the name of the holder that uses an id.
-    fn name(&self, id: HolderId) -> Option<Arc<str>> {
-        self.holder(id).map(|(holder, _)| holder.name.clone())
-    }
-}
-
 impl<K: Key> Tenure<K> {
     /// Returns for how long the lease has been held; `None` if it is not held.
     fn held_for(&self) -> Option<Duration> {
         let began = self.held().and_then(|_| self.began())?;
-        let table = &self.holder.table;
+        let table = self.holder.table();
         Some(table.base().rate().duration_floor(table.base().now().saturating_sub(began)))
     }
 

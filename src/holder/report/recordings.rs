@@ -16,7 +16,7 @@ impl<K> Default for Recordings<K> {
 
 impl<K> Recordings<K> {
     /// Adds the log of a new recording. From now on new leases are marked, so that they report to it.
-    pub(crate) fn add(&self, log: &Arc<Log<K>>, readers: &Readers<K>) {
+    pub(in crate::holder) fn add(&self, log: &Arc<Log<K>>, readers: &Readers<K>) {
         let mut logs = self.0.lock();
         logs.push(Arc::downgrade(log));
         // Under the lock, as in `logs`: so the last one to change the list decides.
@@ -24,7 +24,7 @@ impl<K> Recordings<K> {
     }
 
     /// Returns the logs that the program still has. If there are none, leases need not be marked any more.
-    pub(crate) fn logs(&self, readers: &Readers<K>) -> Vec<Arc<Log<K>>> {
+    pub(in crate::holder) fn logs(&self, readers: &Readers<K>) -> Vec<Arc<Log<K>>> {
         let mut logs = self.0.lock();
         let live: Vec<_> = logs.iter().filter_map(Weak::upgrade).collect();
         if live.len() < logs.len() {

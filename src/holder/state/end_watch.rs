@@ -11,44 +11,45 @@
 use core::task::{Poll, Waker};
 use std::task::Wake;
 
-use super::tenure_state::{HAS_CLEANUP, RENEWED_IN_BACKGROUND, REPORTS_END, cause_in};
-use super::{Extras, Tenure};
+use super::tenure::{Extras, Tenure, WeakTenure};
+use super::tenure_state::{
+    HAS_CLEANUP, RENEWED_IN_BACKGROUND, REPORTS_END, SETTLED, UNLISTED, cause_in,
+};
 use crate::holder::error::Cause;
 use crate::store::key::Key;
 use crate::sync::atomic::Ordering;
-use crate::sync::std_arc::{Arc, Weak};
+use crate::sync::std_arc::Arc;
 
 impl<K: Key> Tenure<K> {
-    /// Schedules a check for the end of a lease that was just granted, if anything waits for it already.
-    #[inline]
-    pub(crate) fn begin_lease(self: &Arc<Self>) {
-        if self.state() & (HAS_CLEANUP | REPORTS_END) != 0 {
-            self.record_grant();
-            self.report_end();
-        }
+    /// Reports a lease that was just granted, for whose end something waits already.
+    #[cold]
+    pub(crate) fn report_grant(&self) {
+        self.record_grant();
+        self.report_end();
     }
 
     /// Marks the lease, so that its end is found in time and sent to the readers of ends, also if the worker hangs.
-    pub(crate) fn report_end(self: &Arc<Self>) {
+    #[cold]
+    pub(crate) fn report_end(&self) {
         // Release: a thread that ends the lease after this finds the reader for which it is marked. If the lease is
-        // granted after this, `begin_lease` finds the mark.
+        // granted after this, `hold` finds the mark.
         self.state.fetch_or(REPORTS_END, Ordering::Release);
         self.schedule_end_check();
     }
 
     /// Sets a timer by which the sweeper checks the lease when its term is over, or before.
-    fn schedule_end_check(self: &Arc<Self>) {
+    fn schedule_end_check(&self) {
         if self.granted().is_some() {
             if let Ok(left) = self.left() {
-                self.schedule_check(self.holder.table.base().now().saturating_add(left));
+                self.schedule_check(self.holder.table().base().now().saturating_add(left));
             }
         }
     }
 
     /// Sets a timer by which the sweeper checks the lease at a tick, or before.
-    pub(crate) fn schedule_check(self: &Arc<Self>, tick: u64) {
+    pub(crate) fn schedule_check(&self, tick: u64) {
         let Some(reserved) = self.extras().lock().check.reserve(tick) else { return };
-        let table = &self.holder.table;
+        let table = self.holder.table();
         let timer = table.base().wake_at(tick, waker(self, Self::run_check));
         let mut extras = self.extras().lock();
         // It is not needed if the lease has ended.
@@ -62,7 +63,7 @@ impl<K: Key> Tenure<K> {
 
     /// Checks the lease when the timer fires, on the sweeper's thread. If it is over, this ends it and wakes the
     /// futures.
-    fn run_check(self: &Arc<Self>) {
+    fn run_check(&self) {
         let mut extras = self.extras().lock();
         extras.check.clear();
         let is_watched = !extras.wakers.is_empty();
@@ -93,7 +94,7 @@ impl<K: Key> Tenure<K> {
     // ---- waiting for the end -------------------------------------------------------------------
 
     /// Registers a future, which is woken when the lease is revoked and when it ends. Returns the state after that.
-    pub(crate) fn watch(self: &Arc<Self>, waker_index: &mut Option<usize>, waker: &Waker) -> u64 {
+    pub(crate) fn watch(&self, waker_index: &mut Option<usize>, waker: &Waker) -> u64 {
         if self.extras().lock().wakers.has(*waker_index, waker) {
             return self.state();
         }
@@ -123,11 +124,7 @@ impl<K: Key> Tenure<K> {
     }
 
     /// Returns the cause of the end, or registers a future for it.
-    pub(crate) fn poll_end(
-        self: &Arc<Self>,
-        waker_index: &mut Option<usize>,
-        waker: &Waker,
-    ) -> Poll<Cause> {
+    pub(crate) fn poll_end(&self, waker_index: &mut Option<usize>, waker: &Waker) -> Poll<Cause> {
         let cause = cause_in(self.state()).or_else(|| cause_in(self.watch(waker_index, waker)));
         if cause.is_some() {
             self.unwatch(waker_index);
@@ -135,16 +132,16 @@ impl<K: Key> Tenure<K> {
         cause.map_or(Poll::Pending, Poll::Ready)
     }
 
-    /// Returns whether the next request can be granted, or registers a future for that. After a release this waits
-    /// until the table has it.
-    pub(crate) fn poll_over(
-        self: &Arc<Self>,
-        waker_index: &mut Option<usize>,
-        waker: &Waker,
-    ) -> Poll<()> {
-        match cause_in(self.watch(waker_index, waker)) {
+    /// Returns whether the next request can be granted, or registers a future for that. After a release or the end of
+    /// the holder, this waits until the table has the release.
+    pub(crate) fn poll_over(&self, waker_index: &mut Option<usize>, waker: &Waker) -> Poll<()> {
+        let state = self.watch(waker_index, waker);
+        match cause_in(state) {
+            _ if state & SETTLED != 0 => {}
             None => return Poll::Pending,
-            Some(Cause::Released) if self.is_listed() => return Poll::Pending,
+            Some(Cause::Released | Cause::HolderEnded) if state & UNLISTED == 0 => {
+                return Poll::Pending;
+            }
             Some(_) => {}
         }
         self.unwatch(waker_index);
@@ -154,13 +151,13 @@ impl<K: Key> Tenure<K> {
 
 /// Calls a method of a tenure when it is woken, unless the tenure was dropped.
 struct Task<K: Key> {
-    tenure: Weak<Tenure<K>>,
-    act: fn(&Arc<Tenure<K>>),
+    tenure: WeakTenure<K>,
+    act: fn(&Tenure<K>),
 }
 
 /// Returns a waker that calls a method of a tenure.
-pub(crate) fn waker<K: Key>(tenure: &Arc<Tenure<K>>, act: fn(&Arc<Tenure<K>>)) -> Waker {
-    Waker::from(Arc::new(Task { tenure: Arc::downgrade(tenure), act }))
+pub(crate) fn waker<K: Key>(tenure: &Tenure<K>, act: fn(&Tenure<K>)) -> Waker {
+    Waker::from(Arc::new(Task { tenure: tenure.downgrade(), act }))
 }
 
 impl<K: Key> Wake for Task<K> {

@@ -1,44 +1,71 @@
-//! A cell that is written once, when a request is granted its lease.
+//! The cell in which a tenure stores its place in a queue, and later its lease.
 
-use core::mem::MaybeUninit;
+use core::mem::{ManuallyDrop, MaybeUninit};
 
+use crate::holder::backend::QueuePlace;
 use crate::store::handle::Handle;
 use crate::sync::UnsafeCell;
 
-/// The lease of a request. The request's future writes it once, and all threads that share it read it. A reader knows
-/// from the [state](super::tenure_state) that it was written, so this is faster than a `OnceLock`.
-pub(crate) struct LeaseCell<K>(UnsafeCell<MaybeUninit<Handle<K>>>);
+/// Only the request's future writes it. The tenure's [state](super::tenure_state) says what it has, and who may read
+/// that.
+pub(crate) struct LeaseCell<K>(UnsafeCell<MaybeUninit<Content<K>>>);
 
-// SAFETY: by the contracts of `set` and `get`, it is written before others read it; what is in it may be shared.
+#[repr(C)]
+union Content<K> {
+    place: QueuePlace,
+    lease: ManuallyDrop<Handle<K>>,
+}
+
+// SAFETY: by the contracts of the methods, it is written before others read it; what is in it may be shared.
 unsafe impl<K> Sync for LeaseCell<K> where Handle<K>: Send + Sync {}
 
 impl<K> LeaseCell<K> {
-    pub(crate) fn new() -> Self {
+    #[inline(always)]
+    pub(super) fn new() -> Self {
         Self(UnsafeCell::new(MaybeUninit::uninit()))
     }
 
-    pub(crate) fn with(lease: Handle<K>) -> Self {
-        Self(UnsafeCell::new(MaybeUninit::new(lease)))
-    }
-
-    /// Writes the lease, and returns it.
-    ///
-    /// # Safety
-    ///
-    /// It was not written before, and no thread reads it until it learns, by an acquiring read, that this is done.
-    pub(crate) unsafe fn set(&self, lease: Handle<K>) -> &Handle<K> {
-        // SAFETY: by the contract, this thread alone uses the cell.
-        self.0.with_mut(|cell| unsafe { (*cell).write(lease) })
-    }
-
-    /// Returns the lease.
-    ///
-    /// # Safety
-    ///
-    /// It was written before.
     #[inline(always)]
-    pub(crate) unsafe fn get(&self) -> &Handle<K> {
-        // SAFETY: by the contract. It is not written again.
-        self.0.with(|cell| unsafe { (*cell).assume_init_ref() })
+    pub(super) fn with(lease: Handle<K>) -> Self {
+        Self(UnsafeCell::new(MaybeUninit::new(Content { lease: ManuallyDrop::new(lease) })))
+    }
+
+    /// Lets `write` store a lease in place.
+    ///
+    /// # Safety
+    ///
+    /// No other thread uses the cell.
+    #[inline(always)]
+    pub(super) unsafe fn write<R>(
+        &self,
+        write: impl FnOnce(&mut MaybeUninit<Handle<K>>) -> R,
+    ) -> R {
+        // SAFETY: by the contract. The lease is at the start of the union.
+        self.0.with_mut(|cell| write(unsafe { &mut *cell.cast() }))
+    }
+
+    /// # Safety
+    ///
+    /// A lease was written before, and nothing is written after it.
+    #[inline(always)]
+    pub(super) unsafe fn get(&self) -> &Handle<K> {
+        // SAFETY: by the contract.
+        self.0.with(|cell| unsafe { &*(*cell).assume_init_ref().lease })
+    }
+
+    /// # Safety
+    ///
+    /// No other thread uses the cell.
+    pub(super) unsafe fn set_place(&self, place: QueuePlace) {
+        // SAFETY: by the contract.
+        self.0.with_mut(|cell| unsafe { cell.write(MaybeUninit::new(Content { place })) });
+    }
+
+    /// # Safety
+    ///
+    /// A place was written last, and no thread writes meanwhile.
+    pub(super) unsafe fn place(&self) -> QueuePlace {
+        // SAFETY: by the contract.
+        self.0.with(|cell| unsafe { (*cell).assume_init_ref().place })
     }
 }

@@ -21,7 +21,6 @@ use crate::holder::error::{Cause, Lost};
 use crate::id::Token;
 use crate::store::key::Key;
 use crate::sync::atomic::Ordering;
-use crate::sync::std_arc::Arc;
 use crate::sync::std_atomic::AtomicBool;
 
 impl<K: Key> Tenure<K> {
@@ -29,7 +28,7 @@ impl<K: Key> Tenure<K> {
     #[inline]
     pub(crate) fn renew(&self) -> Result<Token, Lost> {
         if let Some(lease) = self.plainly_held() {
-            if self.holder.table.renewable_for(lease) >= self.holder.terms.enough {
+            if self.holder.table().renewable_for(lease) >= self.holder.terms.enough {
                 return Ok(lease.token());
             }
         }
@@ -52,7 +51,7 @@ impl<K: Key> Tenure<K> {
             return Err(self.lost(cause, Duration::ZERO));
         }
         let (lease, terms) = (self.lease(), &self.holder.terms);
-        if self.holder.table.renewable_for(lease) >= terms.enough {
+        if self.holder.table().renewable_for(lease) >= terms.enough {
             return Ok(lease.token());
         }
         match self.renew_in_table(terms.granted) {
@@ -72,7 +71,7 @@ impl<K: Key> Tenure<K> {
     #[inline]
     pub(crate) fn check(&self) -> Result<Token, Lost> {
         if let Some(lease) = self.held() {
-            if self.holder.table.valid_for(lease) > self.holder.terms.margin {
+            if self.holder.table().valid_for(lease) > self.holder.terms.margin {
                 return Ok(lease.token());
             }
         }
@@ -84,7 +83,7 @@ impl<K: Key> Tenure<K> {
         if let Some(cause) = cause_in(self.state()) {
             return Err(self.lost(cause, Duration::ZERO));
         }
-        let checked = self.holder.table.check(self.lease(), self.holder.terms.margin);
+        let checked = self.holder.table().check(self.lease(), self.holder.terms.margin);
         let valid = checked.map_err(|lost| self.end_as(lost))?;
         if valid.closing {
             self.note_revocation();
@@ -95,12 +94,12 @@ impl<K: Key> Tenure<K> {
     /// Returns how long the lease is valid for its holder; zero if it is over.
     pub(crate) fn remaining(&self) -> Duration {
         self.left()
-            .map_or(Duration::ZERO, |ticks| self.holder.table.base().rate().duration_floor(ticks))
+            .map_or(Duration::ZERO, |ticks| self.holder.table().base().rate().duration_floor(ticks))
     }
 
     /// Records the end of a lease that the table reports as lost, and returns the error for it.
     fn end_as(&self, lost: TableLost) -> Lost {
-        let cause = self.holder.table.cause(self.lease(), lost);
+        let cause = self.holder.table().cause(self.lease(), lost);
         // If it was over before, the first cause stays.
         let _ = self.end(cause);
         self.lost(cause_in(self.state()).unwrap_or(cause), Duration::ZERO)
@@ -123,8 +122,8 @@ impl<K: Key> Tenure<K> {
     }
 
     /// Revokes this lease, and no later one on the resource. `false`: it is over.
-    pub(crate) fn revoke(self: &Arc<Self>, grace: Duration) -> bool {
-        let (table, terms, lease) = (&self.holder.table, &self.holder.terms, self.lease());
+    pub(crate) fn revoke(&self, grace: Duration) -> bool {
+        let (table, terms, lease) = (self.holder.table(), &self.holder.terms, self.lease());
         // The table ends the lease later by the margin, so that the holder has all of the grace.
         let granted = grace.saturating_add(terms.margin_time);
         // Makes the lease long enough. If it is over or being revoked already, it stays as it is.
@@ -148,8 +147,8 @@ impl<K: Key> Tenure<K> {
     // ---- renewals in the background ------------------------------------------------------------
 
     /// Renews the lease in the background until `limit` has passed.
-    pub(crate) fn renew_in_background(self: &Arc<Self>, limit: Duration) {
-        let table = &self.holder.table;
+    pub(crate) fn renew_in_background(&self, limit: Duration) {
+        let table = self.holder.table();
         let limit = table.base().rate().ticks_floor(limit);
         self.set_renewed_until(table.base().now().saturating_add(limit));
         self.schedule_renewal();
@@ -158,7 +157,7 @@ impl<K: Key> Tenure<K> {
     /// Limits the renewals in the background to one more, after which the lease is valid for another term. Does nothing
     /// if the wait for the event is over: by now the lease may be renewed for a long call.
     pub(crate) fn renew_once_more(&self, is_over: &AtomicBool) {
-        let soon = self.holder.table.base().now().saturating_add(self.holder.terms.third);
+        let soon = self.holder.table().base().now().saturating_add(self.holder.terms.third);
         let mut extras = self.extras().lock();
         // Relaxed: it is set before the lock is taken for the renewals of a later call.
         if !is_over.load(Ordering::Relaxed) {
@@ -179,14 +178,14 @@ impl<K: Key> Tenure<K> {
     }
 
     /// Sets the timer for the next renewal in the background, a third of the term from now, unless there is one.
-    fn schedule_renewal(self: &Arc<Self>) {
+    fn schedule_renewal(&self) {
         let mut extras = self.extras().lock();
         if extras.renewal.timer().is_some_and(|renewal| !renewal.will_fire()) {
             extras.renewal.clear();
         }
         let Some(reserved) = extras.renewal.reserve(()) else { return };
         drop(extras);
-        let table = &self.holder.table;
+        let table = self.holder.table();
         let renewal =
             table.base().renew_after(self.holder.terms.third, waker(self, Self::run_renewal));
         let mut extras = self.extras().lock();
@@ -204,8 +203,8 @@ impl<K: Key> Tenure<K> {
 
     /// Renews the lease when the timer fires, if that is still wanted. This wakes no future, as that runs code of the
     /// user's, which could keep this thread from renewing other leases. The sweeper does that.
-    fn run_renewal(self: &Arc<Self>) {
-        let (table, terms) = (&self.holder.table, &self.holder.terms);
+    fn run_renewal(&self) {
+        let (table, terms) = (self.holder.table(), &self.holder.terms);
         let now = table.base().now();
         let mut extras = self.extras().lock();
         extras.renewal.clear();

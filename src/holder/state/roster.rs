@@ -1,59 +1,390 @@
-//! The list of a holder's requests and leases, with an id for each.
+//! A lock-free slab of reference-counted values: the requests and leases of one holder.
+//!
+//! An `Arc` per lease costs an allocation, and a list of them costs a mutex. A roster replaces both. Its slots never
+//! move and live as long as the roster, so any thread may try to take a reference to whatever a slot has. Each slot
+//! has a fixed [`HolderId`], under which the table knows its request.
+//!
+//! One header word per slot drives its life:
+//!
+//! ```text
+//! free --claim (CAS)--> private --publish--> shared by n --last reference--> private --> free
+//! ```
+//!
+//! Slot 0 is inline and is tried first, so a holder with one lease at a time needs nothing else. Further slots are in
+//! segments that double in size, and the free ones form a Treiber stack. The stack only suggests a slot; the CAS on the
+//! header decides who gets it. So if a paused thread survives a wrap-around of the stack's tag, free slots may go
+//! unused, but none is handed out twice.
+//!
+//! # Inserting against scanning
+//!
+//! A request publishes itself and then reads flags such as "the holder has ended". The other side sets a flag and then
+//! [scans](Roster::entries). All four steps are sequentially consistent, so at least one side sees the other.
 
-use slab::Slab;
+use core::alloc::Layout;
+use core::marker::PhantomData;
+use core::mem::{ManuallyDrop, MaybeUninit};
+use core::ops::Deref;
+use core::ptr::{self, NonNull};
+use std::alloc::{alloc_zeroed, handle_alloc_error};
 
 use crate::id::HolderId;
+use crate::sync::atomic::{AtomicU64, Ordering, fence};
+use crate::sync::once_box::OnceBox;
+use crate::sync::{UnsafeCell, seq_cst};
 
-/// The requests of a holder, and the leases that it has. This is plain data under a lock: the caller drops what is
-/// taken out when the lock is free.
-pub(crate) struct Roster<T> {
-    requests: Slab<T>,
-    /// The ids of the requests, by their indices. Two requests that exist at the same time have different ids, so the
-    /// table never takes one for the other. When a request is over, the next one with its index has its id.
-    ids: Vec<HolderId>,
-    /// No requests are added from now on.
-    is_closed: bool,
+/// A header has the slot's index from this bit on, and the top of the stack has its tag there.
+const HIGH: u32 = 32;
+const FREE: u64 = 1 << 31;
+/// The reference count of a slot; or in a free slot and the top of the stack, the next free index, with 0 for none.
+const LOW: u64 = FREE - 1;
+/// Segment `n` has the indices from `2^n` to `2^(n+1) - 1`.
+const SEGMENTS: usize = if cfg!(leasehold_loom) { 5 } else { 31 };
+
+/// A value that lives in a [`Roster`].
+///
+/// # Safety
+///
+/// [`roster`](Self::roster) returns the roster that the value was inserted into, and the value keeps it alive. Outside
+/// of models, zeroed memory is a valid `Notes`.
+pub(crate) unsafe trait Pooled: Sized {
+    /// Data that few values use. It is stored apart, in memory that stays untouched until then.
+    type Notes: Default + Send + Sync;
+
+    fn roster(&self) -> &Roster<Self>;
+
+    /// Resets the notes, calls `free`, and only then drops the value, which may run the user's code.
+    ///
+    /// # Safety
+    ///
+    /// The value was moved out of slot `index` after its last reference was dropped.
+    unsafe fn discard(self, index: usize, free: impl FnOnce(&Roster<Self>));
 }
 
-impl<T: Clone> Roster<T> {
-    pub(crate) fn new() -> Self {
-        Self { requests: Slab::new(), ids: Vec::new(), is_closed: false }
+struct Slot<T> {
+    header: AtomicU64,
+    value: UnsafeCell<MaybeUninit<T>>,
+}
+
+// SAFETY: the header admits either one writer or any number of readers to the value.
+unsafe impl<T: Send + Sync> Sync for Slot<T> {}
+
+impl<T> Slot<T> {
+    fn new(header: u64) -> Self {
+        Self { header: AtomicU64::new(header), value: UnsafeCell::new(MaybeUninit::uninit()) }
     }
 
-    /// Adds a request, and returns its index. `None`: the roster is closed.
-    pub(crate) fn add(&mut self, request: T) -> Option<usize> {
-        (!self.is_closed).then(|| self.requests.insert(request))
+    #[inline(always)]
+    fn header(&self) -> u64 {
+        // Relaxed: a CAS confirms whatever is decided by it, and the index never changes.
+        self.header.load(Ordering::Relaxed)
     }
 
-    /// Returns the id for an index, and whether it is new.
-    pub(crate) fn id(&mut self, index: usize) -> (HolderId, bool) {
-        let is_new = index == self.ids.len();
-        if is_new {
-            self.ids.push(HolderId::mint());
+    /// Makes a free slot private to the caller.
+    #[inline(always)]
+    fn claim(&self, header: u64) -> bool {
+        // Acquire: pairs with `Roster::free`, which follows the last use of the value. Relaxed on failure.
+        self.header.compare_exchange(header, 0, Ordering::Acquire, Ordering::Relaxed).is_ok()
+    }
+}
+
+struct Segment<T: Pooled> {
+    first_id: HolderId,
+    slots: Box<[Slot<T>]>,
+    notes: Box<[T::Notes]>,
+}
+
+/// Returns `len` values without touching their memory, so that a large segment becomes resident only as it is used.
+///
+/// # Safety
+///
+/// Outside of models, zeroed memory is a valid `T`.
+unsafe fn zeroed<T>(len: usize, zero: fn() -> T) -> Box<[T]> {
+    let layout = Layout::array::<T>(len).expect("a segment fits into the address space");
+    if cfg!(any(leasehold_loom, leasehold_shuttle)) || layout.size() == 0 {
+        return (0..len).map(|_| zero()).collect();
+    }
+    // SAFETY: the layout is not empty and is that of the slice, whose values are valid by the contract.
+    unsafe {
+        let start =
+            NonNull::new(alloc_zeroed(layout)).unwrap_or_else(|| handle_alloc_error(layout));
+        Box::from_raw(ptr::slice_from_raw_parts_mut(start.as_ptr().cast(), len))
+    }
+}
+
+/// The slab. It is aligned so that the rosters of two threads share no cache line.
+#[repr(align(64))]
+pub(crate) struct Roster<T: Pooled> {
+    first: Slot<T>,
+    first_id: HolderId,
+    /// The top of the stack of free slots, with a tag that every pop increments.
+    top: AtomicU64,
+    /// The number of slots that were ever handed out.
+    len: AtomicU64,
+    segments: OnceBox<[OnceBox<Segment<T>>; SEGMENTS]>,
+    first_notes: T::Notes,
+}
+
+impl<T: Pooled> Roster<T> {
+    pub(super) fn new(first_id: HolderId) -> Self {
+        Self {
+            first: Slot::new(FREE),
+            first_id,
+            top: AtomicU64::new(0),
+            len: AtomicU64::new(1),
+            segments: OnceBox::default(),
+            first_notes: T::Notes::default(),
         }
-        (self.ids[index], is_new)
     }
 
-    /// Removes a request. The caller drops it when the lock is free.
-    pub(crate) fn remove(&mut self, index: usize) -> T {
-        self.requests.remove(index)
+    /// Claims a free slot, if there is one. Calls `collided` whenever another thread wins a race for it.
+    #[inline(always)]
+    pub(super) fn claim(&self, collided: impl Fn()) -> Option<Vacancy<T>> {
+        if self.first.header() == FREE {
+            if self.first.claim(FREE) {
+                return Some(Vacancy { slot: NonNull::from(&self.first), index: 0 });
+            }
+            collided();
+        }
+        self.pop(collided)
     }
 
-    pub(crate) fn get(&self, index: usize) -> Option<&T> {
-        self.requests.get(index)
+    #[inline(never)]
+    fn pop(&self, collided: impl Fn()) -> Option<Vacancy<T>> {
+        loop {
+            // Acquire: pairs with `push`, so the slot's segment and link are visible.
+            let top = self.top.load(Ordering::Acquire);
+            let index = (top & LOW) as usize;
+            let (segment, offset) = self.segment(index)?;
+            let slot = &segment.slots[offset];
+            let header = slot.header();
+            // If the slot is in use, `top` is stale and the CAS fails.
+            let is_free = header & FREE != 0;
+            let next =
+                (top & !LOW).wrapping_add(1 << HIGH) | if is_free { header & LOW } else { 0 };
+            // Relaxed, both: a CAS continues the release sequences of earlier pushes.
+            let popped = self.top.compare_exchange(top, next, Ordering::Relaxed, Ordering::Relaxed);
+            if popped.is_ok() && is_free && slot.claim(header) {
+                return Some(Vacancy { slot: NonNull::from(slot), index });
+            }
+            collided();
+        }
     }
 
-    pub(crate) fn iter(&self) -> impl Iterator<Item = &T> {
-        self.requests.iter().map(|(_, request)| request)
+    /// Claims a slot that was never used. If it needs a new segment, this calls `lock`, and then `register` with the
+    /// segment's first index, which is also its length. That returns the segment's first id.
+    #[cold]
+    pub(super) fn grow<G>(
+        &self,
+        lock: impl FnOnce() -> G,
+        register: impl FnOnce(&mut G, usize) -> HolderId,
+    ) -> Vacancy<T> {
+        // Relaxed: any read-modify-write gives each caller its own index.
+        let index = self.len.fetch_add(1, Ordering::Relaxed) as usize;
+        let number = index.ilog2() as usize;
+        let segments = self.segments.get_or_init(Default::default);
+        let segment = segments.get(number).expect("a holder has fewer than 2^31 leases");
+        let len = 1 << number;
+        let segment = segment.get().unwrap_or_else(|| {
+            // SAFETY: a zeroed slot is private and has no value. `Pooled` vouches for the notes.
+            let (slots, notes) =
+                unsafe { (zeroed(len, || Slot::new(0)), zeroed(len, T::Notes::default)) };
+            let mut guard = lock();
+            segment.get_or_init(|| Segment { first_id: register(&mut guard, len), slots, notes })
+        });
+        // SeqCst: a scan that misses the new length or segment has set its flag before the caller reads it.
+        fence(Ordering::SeqCst);
+        Vacancy { slot: NonNull::from(&segment.slots[index - len]), index }
     }
 
-    /// Closes the roster: no requests are added from now on.
-    pub(crate) fn close(&mut self) {
-        self.is_closed = true;
+    /// Frees a private slot.
+    #[inline(always)]
+    fn free(&self, slot: &Slot<T>, index: usize) {
+        // Relaxed: `push` confirms it by a CAS.
+        let top = if index == 0 { 0 } else { self.top.load(Ordering::Relaxed) };
+        // Release: pairs with `Slot::claim`.
+        slot.header.store(FREE | top & LOW, Ordering::Release);
+        if index != 0 {
+            self.push(slot, index, top);
+        }
     }
 
-    /// Returns the ids, by the indices of the requests that use them.
-    pub(crate) fn ids(&self) -> &[HolderId] {
-        &self.ids
+    /// Pushes a free slot that links to `top`.
+    fn push(&self, slot: &Slot<T>, index: usize, mut top: u64) {
+        loop {
+            let new = top & !LOW | index as u64;
+            // Release: pairs with the load in `pop`. Relaxed on failure.
+            let pushed = self.top.compare_exchange(top, new, Ordering::Release, Ordering::Relaxed);
+            let Err(found) = pushed else { return };
+            let (old, new) = (FREE | top & LOW, FREE | found & LOW);
+            // Relaxed, both: the next push releases the link. It fails only after a wrap-around of the tag.
+            if slot.header.compare_exchange(old, new, Ordering::Relaxed, Ordering::Relaxed).is_err()
+            {
+                return;
+            }
+            top = found;
+        }
+    }
+
+    /// Returns the segment of an index and the offset in it. Slot 0 has none.
+    #[inline(always)]
+    fn segment(&self, index: usize) -> Option<(&Segment<T>, usize)> {
+        let number = index.checked_ilog2()?;
+        Some((self.segments.get()?.get(number as usize)?.get()?, index - (1 << number)))
+    }
+
+    /// Returns the id of a slot that the caller has claimed or refers to.
+    #[inline(always)]
+    pub(super) fn id(&self, index: usize) -> HolderId {
+        self.segment(index).map_or(self.first_id, |(segment, offset)| segment.first_id.plus(offset))
+    }
+
+    /// Returns the notes of a slot that the caller has claimed or refers to.
+    pub(super) fn notes(&self, index: usize) -> &T::Notes {
+        self.segment(index).map_or(&self.first_notes, |(segment, offset)| &segment.notes[offset])
+    }
+
+    /// Returns the first id of slot 0 and of each segment.
+    pub(super) fn first_ids(&self) -> impl Iterator<Item = HolderId> {
+        let segments = self.segments.get().into_iter().flatten().filter_map(OnceBox::get);
+        segments.map(|segment| segment.first_id).chain([self.first_id])
+    }
+
+    /// Returns the number of slots, free or not.
+    #[inline]
+    pub(super) fn len(&self) -> usize {
+        // Relaxed: the fences of `grow` and `entries` order it.
+        self.len.load(Ordering::Relaxed) as usize
+    }
+
+    /// Returns a reference to the value in a slot, if it has one.
+    pub(super) fn get(&self, index: usize) -> Option<Entry<T>> {
+        let slot = match index {
+            0 => &self.first,
+            _ => self.segment(index).map(|(segment, offset)| &segment.slots[offset])?,
+        };
+        let share = |header| (header & FREE == 0 && header & LOW != 0).then(|| counted(header) + 1);
+        // Acquire: pairs with `Vacancy::publish`. Acquire on failure: the release of a lease that is gone is visible.
+        slot.header.fetch_update(Ordering::Acquire, Ordering::Acquire, share).ok()?;
+        Some(Entry(NonNull::from(slot), PhantomData))
+    }
+
+    /// Returns all values. One that is missed sees every flag that the caller has set before.
+    pub(super) fn entries(&self) -> impl Iterator<Item = Entry<T>> {
+        // SeqCst: orders the caller's flag before the scan; pairs with `Vacancy::publish`.
+        fence(Ordering::SeqCst);
+        (0..self.len()).filter_map(|index| self.get(index))
+    }
+}
+
+/// Aborts, as `Arc` does, before leaked references can overflow the count.
+#[inline(always)]
+fn counted(header: u64) -> u64 {
+    if header & LOW > LOW / 2 {
+        std::process::abort();
+    }
+    header
+}
+
+/// A claimed slot without a value.
+pub(super) struct Vacancy<T> {
+    slot: NonNull<Slot<T>>,
+    pub(super) index: usize,
+}
+
+impl<T: Pooled> Vacancy<T> {
+    /// Stores a value, and lets other threads find it.
+    ///
+    /// # Safety
+    ///
+    /// The slot was claimed from the value's roster.
+    #[inline(always)]
+    pub(super) unsafe fn publish(self, value: T) -> Entry<T> {
+        // SAFETY: the value keeps the roster alive.
+        let slot = unsafe { self.slot.as_ref() };
+        // SAFETY: the slot is private.
+        slot.value.with_mut(|cell| unsafe { cell.cast::<T>().write(value) });
+        // SeqCst: releases the value, and comes before the caller reads the flags; pairs with `Roster::entries`.
+        slot.header.store((self.index as u64) << HIGH | 1, Ordering::SeqCst);
+        seq_cst();
+        Entry(self.slot, PhantomData)
+    }
+}
+
+/// A counted reference to a value in a roster, like an `Arc`.
+pub(crate) struct Entry<T: Pooled>(NonNull<Slot<T>>, PhantomData<Box<T>>);
+
+// SAFETY: as for `Arc`.
+unsafe impl<T: Pooled + Send + Sync> Send for Entry<T> {}
+// SAFETY: as for `Arc`.
+unsafe impl<T: Pooled + Send + Sync> Sync for Entry<T> {}
+
+impl<T: Pooled> Entry<T> {
+    #[inline(always)]
+    fn slot(&self) -> &Slot<T> {
+        // SAFETY: this reference keeps the value alive, and the value its roster.
+        unsafe { self.0.as_ref() }
+    }
+
+    pub(super) fn index(&self) -> usize {
+        (self.slot().header() >> HIGH) as usize
+    }
+
+    /// Drops the value if this is its only reference, and otherwise returns the reference.
+    #[inline(always)]
+    pub(super) fn drop_if_unique(self) -> Option<Self> {
+        let slot = self.slot();
+        let unique = slot.header() & !LOW | 1;
+        // AcqRel: as in `drop`. Relaxed on failure.
+        if slot.header.compare_exchange(unique, 0, Ordering::AcqRel, Ordering::Relaxed).is_err() {
+            return Some(self);
+        }
+        // SAFETY: the CAS made the slot private.
+        unsafe { Self::discard(ManuallyDrop::new(self).0, unique) };
+        None
+    }
+
+    /// Frees a slot and drops its value. It takes a pointer, as dropping the value may deallocate the slot.
+    ///
+    /// # Safety
+    ///
+    /// The caller has dropped the last reference, which had this header.
+    #[inline(always)]
+    unsafe fn discard(slot: NonNull<Slot<T>>, header: u64) {
+        let index = (header >> HIGH) as usize;
+        // SAFETY: the slot is private and has a value, which keeps the roster alive until after `free`.
+        unsafe {
+            let value = slot.as_ref().value.with_mut(|cell| (*cell).assume_init_read());
+            value.discard(index, move |roster| roster.free(slot.as_ref(), index));
+        }
+    }
+}
+
+impl<T: Pooled> Deref for Entry<T> {
+    type Target = T;
+
+    #[inline(always)]
+    fn deref(&self) -> &T {
+        // SAFETY: a slot with references has a value, and no thread writes it.
+        self.slot().value.with(|cell| unsafe { (*cell).assume_init_ref() })
+    }
+}
+
+impl<T: Pooled> Clone for Entry<T> {
+    #[inline]
+    fn clone(&self) -> Self {
+        // Relaxed: the existing reference keeps the value alive.
+        counted(self.slot().header.fetch_add(1, Ordering::Relaxed));
+        Self(self.0, PhantomData)
+    }
+}
+
+impl<T: Pooled> Drop for Entry<T> {
+    fn drop(&mut self) {
+        // AcqRel: every use of the value comes before the last reference drops it.
+        let header = self.slot().header.fetch_sub(1, Ordering::AcqRel);
+        if header & LOW == 1 {
+            // SAFETY: this was the last reference.
+            unsafe { Self::discard(self.0, header) };
+        }
     }
 }

@@ -1,4 +1,4 @@
-//! The methods of [`Tenure`]: one request and its lease, from the first poll to the end.
+//! One request and its lease, from the first poll to the end.
 //!
 //! A tenure begins before its request is sent, and is over when the request has failed or its lease was dropped.
 //!
@@ -14,96 +14,177 @@
 use core::fmt;
 use core::time::Duration;
 
+use super::holder::HolderState;
 use super::lease_cell::LeaseCell;
+use super::roster::{Entry, Pooled, Roster};
 use super::tenure_state::{
-    ASKING, AWAITED_BY_READERS, GRANTED, HAS_CLEANUP, HELD, PHASE, RENEWED_IN_BACKGROUND,
-    REPORTS_END, REVOKED, cause_in, ended,
+    ASKING, AWAITED_BY_READERS, DISMISSED, GRANTED, HAS_CLEANUP, HAS_NOTES, HELD, PHASE, QUEUED,
+    RENEWED_IN_BACKGROUND, REPORTS_END, REVOKED, SETTLED, UNLISTED, cause_in, dismissed, ended,
 };
-use super::{Extras, HolderState, Tenure, UNLISTED};
 use crate::error::RenewError;
-use crate::holder::backend::QueuePlace;
-use crate::holder::error::{AcquireError, Cause};
+use crate::holder::backend::RenewalTimer;
+use crate::holder::error::Cause;
 use crate::holder::report::ends::End;
+use crate::holder::time::reminder::Reminder;
 use crate::id::HolderId;
 use crate::store::handle::Handle;
 use crate::store::key::Key;
 use crate::sync::Lock;
 use crate::sync::atomic::{AtomicU64, Ordering};
-use crate::sync::std_arc::Arc;
+use crate::sync::once_box::OnceBox;
+use crate::sync::std_arc::{Arc, Weak};
 use crate::sync::std_atomic::AtomicU64 as Count;
-use crate::sync::std_once::OnceLock;
-use crate::sync::wakers::wake_all;
+use crate::sync::wakers::{Wakers, wake_all};
+use crate::waiting::timers::Timer;
+
+/// One request of a holder, and the lease that it is granted. Each handle of the lease has a clone.
+pub(crate) type Tenure<K> = Entry<TenureData<K>>;
+
+pub(crate) struct TenureData<K: Key> {
+    pub(crate) holder: Arc<HolderState<K>>,
+    pub(crate) key: K,
+    pub(super) lease: LeaseCell<K>,
+    /// The phase and the marks: see [`tenure_state`](super::tenure_state).
+    pub(super) state: AtomicU64,
+}
+
+/// The parts of a tenure that a short lease never touches.
+#[derive(Default)]
+pub(crate) struct Notes {
+    /// One more than the tick of the grant. 0: the lease was not renewed yet, so its deadline says when that was.
+    began: Count,
+    /// Tells a [`WeakTenure`] whether the slot has been reused.
+    generation: Count,
+    extras: OnceBox<Lock<Extras>>,
+}
+
+/// What watchers and background renewals need. It is cleaned up at the end.
+#[derive(Default)]
+pub(crate) struct Extras {
+    /// Of futures that wait for the end of the lease, or for its revocation.
+    pub(crate) wakers: Wakers,
+    /// The lease is renewed in the background until this tick.
+    pub(crate) renewed_until: u64,
+    /// The timer for the next renewal in the background.
+    pub(crate) renewal: Reminder<(), RenewalTimer>,
+    /// The timer by which the table's sweeper checks whether the lease is over.
+    pub(crate) check: Reminder<u64, Timer>,
+}
+
+// SAFETY: `Tenure::insert` uses the roster of `holder`. Zeroed notes are two zeros and an empty box.
+unsafe impl<K: Key> Pooled for TenureData<K> {
+    type Notes = Notes;
+
+    #[inline(always)]
+    fn roster(&self) -> &Roster<Self> {
+        &self.holder.roster
+    }
+
+    #[inline(always)]
+    unsafe fn discard(self, index: usize, free: impl FnOnce(&Roster<Self>)) {
+        let Self { holder, key, state, .. } = self;
+        let mut extras = None;
+        if state.into_inner() & HAS_NOTES != 0 {
+            let notes = holder.roster.notes(index);
+            // Relaxed, both: freeing the slot releases them.
+            notes.began.store(0, Ordering::Relaxed);
+            notes.generation.fetch_add(1, Ordering::Relaxed);
+            // SAFETY: only references to the tenure use its notes, and none is left.
+            extras = unsafe { notes.extras.take() };
+        }
+        free(&holder.roster);
+        if let Some(extras) = extras {
+            drop(extras);
+        }
+        drop(key);
+    }
+}
+
+/// A reference that does not keep a tenure alive, for timers and wakers.
+pub(crate) struct WeakTenure<K: Key> {
+    holder: Weak<HolderState<K>>,
+    index: usize,
+    generation: u64,
+}
+
+impl<K: Key> WeakTenure<K> {
+    pub(crate) fn upgrade(&self) -> Option<Tenure<K>> {
+        let tenure = self.holder.upgrade()?.roster.get(self.index)?;
+        (tenure.generation() == self.generation).then_some(tenure)
+    }
+}
+
+/// [Settles](Tenure::settle) a tenure when it is dropped, also if the code of a key panics.
+pub(super) struct Settle<'a, K: Key>(pub(super) &'a Tenure<K>);
+
+impl<K: Key> Drop for Settle<'_, K> {
+    fn drop(&mut self) {
+        self.0.settle();
+    }
+}
 
 impl<K: Key> Tenure<K> {
-    /// Adds a request to its holder's list. Returns it with the id that it has in the table.
-    pub(crate) fn begin(
+    /// Adds a request to its holder's roster, and returns it with its id in the table. The caller
+    /// [admits](Self::admit) it next.
+    #[inline(always)]
+    pub(crate) fn begin(holder: Arc<HolderState<K>>, key: K) -> (Self, HolderId) {
+        Self::insert(holder, key, LeaseCell::new, ASKING)
+    }
+
+    /// Returns the tenure of a lease that [nothing else can want](crate::holder::backend::unshared), and so needed no
+    /// request. Its holder does not list it: the caller [ends](Self::end_for_holder) it with the holder.
+    #[inline]
+    pub(crate) fn unshared(holder: Arc<HolderState<K>>, key: K, lease: Handle<K>) -> Self {
+        Self::insert(holder, key, || LeaseCell::with(lease), HELD | GRANTED | UNLISTED).0
+    }
+
+    #[inline(always)]
+    fn insert(
         holder: Arc<HolderState<K>>,
         key: K,
-    ) -> Result<(Arc<Self>, HolderId), AcquireError> {
-        let tenure = Arc::new(Self {
-            holder,
-            key,
-            roster_index: Count::new(0),
-            began: Count::new(0),
-            lease: LeaseCell::new(),
-            state: AtomicU64::new(ASKING),
-            extras: OnceLock::new(),
-        });
-        let holder = &tenure.holder;
-        let mut roster = holder.roster.lock();
-        let Some(index) = roster.add(tenure.clone()) else {
-            drop(roster);
-            return Err(AcquireError::HolderEnded);
-        };
-        // Relaxed: a thread that finds the tenure in the list finds its index, by the lock.
-        tenure.roster_index.store(index as u64, Ordering::Relaxed);
-        let (id, is_new) = roster.id(index);
-        if is_new {
-            holder.leases.ids.lock().insert(id, (Arc::downgrade(holder), index));
-        }
-        if holder.leases.readers.is_any() {
-            // Relaxed: other threads find the request when the list is unlocked.
-            tenure.state.fetch_or(REPORTS_END, Ordering::Relaxed);
-        }
-        drop(roster);
-        Ok((tenure, id))
+        lease: impl FnOnce() -> LeaseCell<K>,
+        state: u64,
+    ) -> (Self, HolderId) {
+        let vacancy = holder.vacancy();
+        let id = holder.roster.id(vacancy.index);
+        let data = TenureData { holder, key, lease: lease(), state: AtomicU64::new(state) };
+        // SAFETY: the slot is of this holder's roster.
+        (unsafe { vacancy.publish(data) }, id)
     }
 
-    /// Makes a tenure on the heap. `Arc::new` makes it on the stack, and the processor waits until it can be moved.
-    #[inline(always)]
-    fn in_place(make: impl FnOnce() -> Self) -> Arc<Self> {
-        let new = Arc::<Self>::new_uninit();
-        // SAFETY: nothing else refers to it yet, and it is written before it counts as initialised.
-        unsafe {
-            Arc::as_ptr(&new).cast::<Self>().cast_mut().write(make());
-            new.assume_init()
-        }
+    /// Returns the request's id in the table.
+    pub(crate) fn id(&self) -> HolderId {
+        self.roster().id(self.index())
     }
 
-    /// Returns the tenure of a lease that [nothing else can want](crate::holder::backend::unshared), and so needed no request. Its
-    /// holder does not list it: the caller [ends](Self::end_for_holder) it with the holder.
-    #[inline]
-    pub(crate) fn unshared(holder: Arc<HolderState<K>>, key: K, lease: Handle<K>) -> Arc<Self> {
-        Self::in_place(|| Self {
-            holder,
-            key,
-            roster_index: Count::new(UNLISTED),
-            began: Count::new(0),
-            lease: LeaseCell::with(lease),
-            state: AtomicU64::new(HELD | GRANTED),
-            extras: OnceLock::new(),
-        })
+    pub(crate) fn downgrade(&self) -> WeakTenure<K> {
+        self.use_notes();
+        let holder = Arc::downgrade(&self.holder);
+        WeakTenure { holder, index: self.index(), generation: self.generation() }
+    }
+
+    fn generation(&self) -> u64 {
+        // Relaxed: it changes only while the slot is private.
+        self.notes().generation.load(Ordering::Relaxed)
+    }
+
+    fn notes(&self) -> &Notes {
+        self.roster().notes(self.index())
+    }
+
+    /// Returns the notes for writing, so they are reset with the slot.
+    fn use_notes(&self) -> &Notes {
+        // Relaxed: only the thread that drops the last reference reads the mark.
+        self.state.fetch_or(HAS_NOTES, Ordering::Relaxed);
+        self.notes()
     }
 
     /// Returns the extras, and makes them if there are none.
-    pub(crate) fn extras(&self) -> &Lock<Extras> {
-        self.extras.get_or_init(|| Box::new(Lock::new(Extras::default())))
-    }
-
-    /// Returns the index in the holder's list.
-    fn roster_index(&self) -> usize {
-        // Relaxed: as in `begin`.
-        self.roster_index.load(Ordering::Relaxed) as usize
+    pub(super) fn extras(&self) -> &Lock<Extras> {
+        self.notes().extras.get_or_init(|| {
+            self.use_notes();
+            Lock::new(Extras::default())
+        })
     }
 
     /// Returns the lease in the table. `None`: it was not granted yet.
@@ -128,26 +209,26 @@ impl<K: Key> Tenure<K> {
     /// Returns the tick at which the lease was granted. `None`: it was not granted, or is over.
     pub(crate) fn began(&self) -> Option<u64> {
         // Relaxed: a figure, on which nothing rests.
-        if let Some(began) = self.began.load(Ordering::Relaxed).checked_sub(1) {
+        if let Some(began) = self.notes().began.load(Ordering::Relaxed).checked_sub(1) {
             return Some(began);
         }
-        let table = &self.holder.table;
+        let table = self.holder.table();
         table.began(self.granted()?, table.base().rate().ticks_floor(self.holder.terms.granted))
     }
 
     /// Stores when the lease was granted, before the first deadline, from which that follows, is moved.
     pub(crate) fn keep_began(&self) {
         // Relaxed, both: as in `began`.
-        if self.began.load(Ordering::Relaxed) == 0 {
+        if self.notes().began.load(Ordering::Relaxed) == 0 {
             let began = self.began().map_or(0, |began| began + 1);
-            self.began.store(began, Ordering::Relaxed);
+            self.use_notes().began.store(began, Ordering::Relaxed);
         }
     }
 
     /// Moves the deadline in the table.
     pub(crate) fn renew_in_table(&self, granted_for: Duration) -> Result<(), RenewError> {
         self.keep_began();
-        self.holder.table.renew(self.lease(), granted_for, self.holder.terms.margin)?;
+        self.holder.table().renew(self.lease(), granted_for, self.holder.terms.margin)?;
         if self.state() & REPORTS_END != 0 {
             self.record_renewal();
         }
@@ -185,41 +266,27 @@ impl<K: Key> Tenure<K> {
         self.state() & PHASE == ASKING
     }
 
-    /// Stores where the request queues. `false`: it was ended or the leases were closed meanwhile, and the caller must
-    /// leave the queue.
-    pub(crate) fn queue(&self, place: QueuePlace) -> bool {
-        let mut extras = self.extras().lock();
-        // The thread that ends the request changes the state first, and then looks under the lock where it queues.
-        // Relaxed: as in `LeasesState::close`.
-        let waits = self.is_asking() && !self.holder.leases.is_closed.load(Ordering::Relaxed);
-        if waits {
-            extras.queued_at = Some(place);
-        }
-        drop(extras);
-        if self.state() & REPORTS_END != 0 {
-            self.record_wait();
-        }
-        waits
-    }
-
-    /// Stores the lease that the request was granted. If the request was ended meanwhile, this releases the lease and
-    /// returns the cause.
-    pub(crate) fn hold(&self, lease: Handle<K>) -> Result<(), Cause> {
-        // SAFETY: only the request's own future comes here, once, and others read it when the state says so.
-        let lease = unsafe { self.lease.set(lease) };
-        let held = |state| (state & PHASE == ASKING).then_some(state & !PHASE | HELD | GRANTED);
-        // AcqRel, Acquire: a thread that finds it held finds the lease; and as in `state`.
-        let done = self.state.fetch_update(Ordering::AcqRel, Ordering::Acquire, held);
-        done.map(drop).map_err(|state| {
-            self.holder.table.release(lease);
-            cause_in(state).expect("only its own future has it held")
-        })
-    }
-
     /// Ends the request or the lease for its holder. The caller releases it in the table. `Err`: it was over before,
     /// and that cause stays.
     pub(crate) fn end(&self, cause: Cause) -> Result<(), Cause> {
         self.end_from(cause, |_| true)
+    }
+
+    /// Ends a valid lease as released with one CAS, if nothing watches it. Returns the lease, which the caller releases
+    /// in the table. `None`: nothing has changed, and the caller uses [`end`](Self::end).
+    #[inline(always)]
+    pub(crate) fn end_plainly(&self) -> Option<&Handle<K>> {
+        let state = self.state();
+        if state & !(HAS_NOTES | UNLISTED) != HELD | GRANTED {
+            return None;
+        }
+        let lease = self.granted_in(state)?;
+        let released = ended(state, Cause::Released).0;
+        let is_valid = self.holder.table().valid_for(lease) > self.holder.terms.margin;
+        // Release: as in `state`. Relaxed on failure: the caller starts again.
+        let end =
+            || self.state.compare_exchange(state, released, Ordering::Release, Ordering::Relaxed);
+        (is_valid && end().is_ok()).then_some(lease)
     }
 
     /// Ends the request, unless it was granted.
@@ -234,7 +301,8 @@ impl<K: Key> Tenure<K> {
         impl<K: Key> Drop for Release<'_, K> {
             fn drop(&mut self) {
                 if let Some(lease) = self.0.granted() {
-                    self.0.holder.table.release(lease);
+                    let _settle = Settle(self.0);
+                    self.0.holder.table().release(lease);
                 }
             }
         }
@@ -255,7 +323,7 @@ impl<K: Key> Tenure<K> {
                 // Counted before the end, so that closing waits for it.
                 sending = Some(readers.add_pending());
             }
-            (cause_in(state).is_none() && may(state)).then(|| ended(state, cause).0)
+            (cause_in(state).is_none() && may(state)).then(|| dismissed(ended(state, cause).0))
         };
         // AcqRel, Acquire: as in `state`.
         let done = self.state.fetch_update(Ordering::AcqRel, Ordering::Acquire, end);
@@ -263,8 +331,14 @@ impl<K: Key> Tenure<K> {
             // Dropped after the end was sent, also if the code of a key panics.
             let _last = (state & AWAITED_BY_READERS != 0).then(|| readers.take_pending());
             // 2. Wake the futures that wait for the end.
-            if state & HAS_CLEANUP != 0 || state & PHASE == ASKING {
+            if state & HAS_CLEANUP != 0 {
                 self.clean_up();
+            }
+            if state & QUEUED != 0 {
+                // SAFETY: this thread dismissed it.
+                let waker = unsafe { self.leave_queue() };
+                // A future that gives up needs no wake-up.
+                wake_all(waker.filter(|_| cause != Cause::Released).into_iter().collect());
             }
             #[cfg(feature = "tracing")]
             if state & PHASE == HELD {
@@ -283,52 +357,19 @@ impl<K: Key> Tenure<K> {
         done.map(drop).map_err(|state| cause_in(state).unwrap_or(cause))
     }
 
-    /// Takes a request that waits out of its queue, so that nothing is left of it in the table. Returns whether it was
-    /// taken out, now or by an earlier call. If its future is polled again, it asks again.
-    pub(crate) fn leave_queue(&self) -> bool {
-        if !self.is_asking() {
-            return false;
-        }
-        let mut extras = self.extras().lock();
-        let place = extras.queued_at.take();
-        extras.has_left |= place.is_some();
-        let has_left = extras.has_left;
-        drop(extras);
-        if let Some(lease) = place.and_then(|place| self.holder.table.leave(place)) {
-            // Granted, and not returned yet.
-            self.holder.table.release(&lease);
-        }
-        has_left
-    }
-
-    /// Marks the tenure, so that the readers of ends wait for its end. After closing there are no later ones.
-    pub(crate) fn mark_awaited(&self) {
-        let pending = self.holder.leases.readers.add_pending();
-        // AcqRel: as in `state`. If it is over, its end was sent, or is counted.
-        let state = self.state.fetch_or(AWAITED_BY_READERS, Ordering::AcqRel);
-        if state & AWAITED_BY_READERS == 0 && cause_in(state).is_none() {
-            pending.keep();
-        }
-    }
-
-    /// Cleans up the extras: wakes the futures that wait for the end, cancels the timers, and leaves the queue.
+    /// Cleans up the extras: wakes the futures that wait for the end, and cancels the timers.
     #[cold]
     fn clean_up(&self) {
         let mut extras = self.extras().lock();
-        let (place, timer, wakers) =
-            (extras.queued_at.take(), extras.check.clear(), extras.wakers.take());
+        let (timer, wakers) = (extras.check.clear(), extras.wakers.take());
         let renewal = extras.renewal.clear();
         drop(extras);
         wake_all(wakers);
         if let Some(renewal) = renewal {
-            self.holder.table.base().cancel_renewal(renewal);
+            self.holder.table().base().cancel_renewal(renewal);
         }
         if let Some(timer) = timer {
-            self.holder.table.base().forget(timer);
-        }
-        if let Some(lease) = place.and_then(|place| self.holder.table.leave(place)) {
-            // Granted, and not returned yet: the next request is to have it.
-            self.holder.table.release(&lease);
+            self.holder.table().base().forget(timer);
         }
     }
 
@@ -338,16 +379,33 @@ impl<K: Key> Tenure<K> {
         wake_all(wakers);
     }
 
-    /// Removes the request from the holder's list. By now nothing is left of it in the table.
-    pub(crate) fn leave(&self) {
-        // Relaxed: as in `begin`.
-        if self.roster_index.load(Ordering::Relaxed) != UNLISTED {
-            let own = self.holder.roster.lock().remove(self.roster_index());
-            drop(own);
+    /// Drops the reference of the request's future or of the lease, which has left nothing in the table.
+    #[inline(always)]
+    pub(crate) fn leave(self) {
+        if let Some(shared) = self.drop_if_unique() {
+            shared.leave_shared();
         }
-        if self.state() & HAS_CLEANUP != 0 {
+    }
+
+    #[inline(never)]
+    fn leave_shared(self) {
+        // The thread that dismissed a request may still be releasing its grant, and settles it then.
+        if self.state() & DISMISSED == 0 {
+            self.settle();
+        }
+    }
+
+    /// Records that nothing is left of the tenure in the table, and wakes the futures that wait for that.
+    fn settle(&self) {
+        // Release: a thread that finds the mark finds the resource released.
+        if self.state.fetch_or(SETTLED, Ordering::Release) & HAS_CLEANUP != 0 {
             self.wake_watchers();
         }
+    }
+
+    /// Returns whether the tenure counts among the requests and leases of its holder.
+    pub(super) fn is_listed(&self) -> bool {
+        self.state() & (UNLISTED | SETTLED) == 0
     }
 
     /// Writes a handle of the lease, with the name of its type.
@@ -357,11 +415,5 @@ impl<K: Key> Tenure<K> {
             .field("token", &self.granted().map(Handle::token))
             .field("ended", &self.cause())
             .finish_non_exhaustive()
-    }
-
-    /// Returns whether it is on the holder's list.
-    pub(crate) fn is_listed(&self) -> bool {
-        let roster = self.holder.roster.lock();
-        roster.get(self.roster_index()).is_some_and(|own| core::ptr::eq(Arc::as_ptr(own), self))
     }
 }

@@ -6,7 +6,7 @@
 
 use crate::holder::error::Cause;
 
-/// The bits of the phase: [`HELD`], [`ASKING`], or one more than the code of the cause of its end.
+/// The bits of the phase: [`HELD`], [`ASKING`], or the cause of its end.
 pub(crate) const PHASE: u64 = 0b1111;
 pub(crate) const HELD: u64 = 0;
 pub(crate) const ASKING: u64 = PHASE;
@@ -23,28 +23,62 @@ pub(crate) const GRANTED: u64 = 1 << 7;
 /// The leases were closed, and the readers of ends wait for the end of this one.
 pub(crate) const AWAITED_BY_READERS: u64 = 1 << 8;
 
-/// In the order of their codes, which is that of their declaration.
-const CAUSES: [Cause; 6] = [
-    Cause::Released,
-    Cause::Expired,
-    Cause::Revoked,
-    Cause::Taken,
-    Cause::Unreachable,
-    Cause::HolderEnded,
-];
+/// The request waits in a queue, and its cell has the place: see [`request`](super::request).
+pub(crate) const QUEUED: u64 = 1 << 10;
+/// The request is taken out of its queue for good.
+pub(crate) const DISMISSED: u64 = 1 << 11;
+/// Nothing is left of the request or its lease in the table.
+pub(crate) const SETTLED: u64 = 1 << 12;
+/// The lease is in no table, and its holder does not list it.
+pub(crate) const UNLISTED: u64 = 1 << 13;
+/// The notes of the slot must be reset.
+pub(crate) const HAS_NOTES: u64 = 1 << 14;
 
-/// Returns why the request or its lease is over, if the state says that it is.
+/// Defines both directions of the encoding from one list, which the compiler checks for completeness.
+macro_rules! causes {
+    ($($cause:ident = $phase:literal,)*) => {
+        const _: () = assert!($(HELD < $phase && $phase < ASKING)&&*);
+
+        #[inline]
+        fn phase_of(cause: Cause) -> u64 {
+            match cause {
+                $(Cause::$cause => $phase,)*
+            }
+        }
+
+        /// Returns why the request or its lease has ended, if the state says that it has.
+        #[inline]
+        pub(crate) fn cause_in(state: u64) -> Option<Cause> {
+            match state & PHASE {
+                $($phase => Some(Cause::$cause),)*
+                _ => None,
+            }
+        }
+    };
+}
+
+causes! {
+    Released = 1,
+    Expired = 2,
+    Revoked = 3,
+    Taken = 4,
+    Unreachable = 5,
+    HolderEnded = 6,
+}
+
+/// Returns the state after the request's place in a queue was taken from it, if it has one.
 #[inline]
-pub(crate) fn cause_in(state: u64) -> Option<Cause> {
-    CAUSES.get((state & PHASE).wrapping_sub(1) as usize).copied()
+pub(crate) fn dismissed(state: u64) -> u64 {
+    if state & QUEUED == 0 { state } else { state & !QUEUED | DISMISSED }
 }
 
 /// Returns the state after an end, and the cause that it has. If a lease is being revoked when its time is over, the
 /// cause is the revocation.
+#[inline]
 pub(crate) fn ended(state: u64, cause: Cause) -> (u64, Cause) {
     let revoked = cause == Cause::Expired && state & REVOKED != 0;
     let cause = if revoked { Cause::Revoked } else { cause };
-    (state & !PHASE | (cause as u64 + 1), cause)
+    (state & !PHASE | phase_of(cause), cause)
 }
 
 #[cfg(all(test, not(any(leasehold_loom, leasehold_shuttle))))]
@@ -53,7 +87,7 @@ mod tests {
 
     #[test]
     fn a_state_keeps_its_cause() {
-        for cause in CAUSES {
+        for cause in (0..=PHASE).filter_map(cause_in) {
             let (state, same) = ended(HELD | GRANTED | RENEWED_IN_BACKGROUND, cause);
             assert_eq!((cause_in(state), same), (Some(cause), cause));
             assert_eq!(state & !PHASE, GRANTED | RENEWED_IN_BACKGROUND);

@@ -22,11 +22,10 @@ use std::task::Wake;
 
 use futures_core::Stream;
 
+use super::{LeasesState, Tenure};
 use crate::events::ended::{EndCause, EndEvent};
 use crate::events::subscription::Subscription;
 use crate::holder::error::Cause;
-use crate::holder::state::{LeasesState, Tenure};
-use crate::monitor::waiting::Link;
 use crate::store::key::Key;
 use crate::sync::Lock;
 use crate::sync::std_arc::{Arc, Weak};
@@ -71,7 +70,7 @@ impl<K: Key> LeasesState<K> {
 
     /// Emits an event for a lease that expired, unless it was revoked before.
     fn trace_expiration(&self, ended: &EndEvent<K>) {
-        let holder = ended.holder.and_then(|id| self.holder(id)).map(|(holder, _)| holder);
+        let holder = ended.holder.and_then(|id| self.name(id, &ended.key));
         let tenure = ended.holder.and_then(|id| self.tenure(id));
         let granted = tenure.as_ref().filter(|it| it.is_revoked()).and_then(|it| it.granted());
         if granted.is_some_and(|lease| lease.token() == ended.token) {
@@ -79,7 +78,7 @@ impl<K: Key> LeasesState<K> {
             return;
         }
         tracing::warn!(
-            holder = holder.as_ref().map(|holder| &*holder.name),
+            holder = holder.as_deref(),
             key = text_of(&ended.key),
             token = ended.token.get(),
             "a lease expired"
@@ -91,7 +90,7 @@ impl<K: Key> Tenure<K> {
     /// Emits an event for the end of a lease that was neither released nor expired. The table reports those that
     /// expire, if it has them.
     pub(crate) fn trace_loss(&self, cause: Cause) {
-        if cause == Cause::Expired && self.holder.table.is_unshared() {
+        if cause == Cause::Expired && self.holder.table().is_unshared() {
             tracing::warn!(
                 holder = &*self.holder.name,
                 key = text_of(&self.key),
@@ -135,33 +134,21 @@ impl<K: Key> Tenure<K> {
     /// Emits an event if this request, which begins to wait, closes a circle of holders that wait for each other.
     pub(crate) fn trace_deadlock(&self) {
         // No one waits for a holder that has nothing.
-        let is_holding = || self.holder.tenures().iter().any(|tenure| tenure.held().is_some());
-        if !tracing::enabled!(tracing::Level::WARN) || !is_holding() {
+        if !tracing::enabled!(tracing::Level::WARN) || !self.holder.may_hold() {
             return;
         }
-        let leases = &self.holder.leases;
-        let is_own = |link: &Link<K>| {
-            let holder = leases.holder(link.waiter);
-            holder.is_some_and(|(holder, _)| Arc::ptr_eq(&holder, &self.holder))
-        };
-        for mut circle in leases.table.base().circles(&|id| leases.main_id(id)) {
-            if let Some(own) = circle.links.iter().position(is_own) {
-                circle.links.rotate_left(own);
-                let texts: Vec<_> = circle.links.iter().map(|link| leases.text_of(link)).collect();
-                let circle = texts.join("; ");
-                tracing::warn!(holder = &*self.holder.name, circle, "holders wait for each other");
-            }
+        for mut cycle in self.holder.leases.deadlocks() {
+            let own = cycle.iter().position(|(it, _)| it.identity() == self.holder.identity());
+            let Some(own) = own else { continue };
+            cycle.rotate_left(own);
+            let steps = cycle.iter().zip(cycle.iter().cycle().skip(1));
+            let texts = steps.map(|((waiter, key), (holder, _))| {
+                let key = text_of(key).unwrap_or_else(|| "a resource".to_owned());
+                format!("{} waits for {key}, which {} has", waiter.name, holder.name)
+            });
+            let circle = texts.collect::<Vec<_>>().join("; ");
+            tracing::warn!(holder = &*self.holder.name, circle, "holders wait for each other");
         }
-    }
-}
-
-impl<K: Key> LeasesState<K> {
-    /// Returns a step of a circle as text.
-    fn text_of(&self, link: &Link<K>) -> String {
-        let name = |id| self.holder(id).map(|(holder, _)| holder.name.clone());
-        let [waiter, holder] = [link.waiter, link.holder].map(|id| name(id).unwrap_or_default());
-        let key = text_of(&link.key).unwrap_or_else(|| "a resource".to_owned());
-        format!("{waiter} waits for {key}, which {holder} has")
     }
 }
 

@@ -5,44 +5,10 @@
 
 use core::time::Duration;
 
+use super::Tenure;
 use crate::holder::error::Cause;
-use crate::holder::leases::Leases;
-use crate::holder::state::Tenure;
-use crate::monitor::recording::Recording;
 use crate::monitor::recording::log::{EXPIRED, Log, RELEASED, What};
 use crate::store::key::Key;
-use crate::sync::std_arc::Arc;
-
-impl<K: Key> Leases<K> {
-    /// Begins to record who holds what, who waits, and how leases end. The recording keeps the newest `capacity`
-    /// entries, of some 200 bytes each, and as many of leases and requests that go on.
-    ///
-    /// While it lasts, each lease takes about two microseconds longer. Leases that were acquired from the
-    /// [table](crate::table) directly are not recorded.
-    ///
-    /// # Example
-    ///
-    /// See [`Recording`].
-    #[must_use = "the recording ends when it is dropped"]
-    pub fn record(&self, capacity: usize) -> Recording<K> {
-        let leases = self.state();
-        let table = leases.table.clone();
-        let log = Log::new(
-            capacity,
-            Box::new(move || table.base().rate().duration_floor(table.base().now())),
-        );
-        let log = Arc::new(log);
-        leases.recordings.add(&log, &leases.readers);
-        for tenure in leases.tenures() {
-            tenure.report_end();
-            if tenure.granted().is_none() {
-                tenure.record_wait();
-            }
-            tenure.record_grant();
-        }
-        Recording::new(log)
-    }
-}
 
 impl<K: Key> Tenure<K> {
     /// Reports something to each recording, with a number that no other request has at the same time.
@@ -51,7 +17,7 @@ impl<K: Key> Tenure<K> {
         if !leases.readers.is_recorded() {
             return;
         }
-        let number = core::ptr::from_ref(self).addr();
+        let number = core::ptr::from_ref(&**self).addr();
         let logs = leases.recordings.logs(&leases.readers);
         logs.iter().for_each(|log| report(log, number));
     }
@@ -77,7 +43,7 @@ impl<K: Key> Tenure<K> {
     #[cold]
     pub(crate) fn record_grant(&self) {
         if let Some(lease) = self.held() {
-            let rate = self.holder.table.base().rate();
+            let rate = self.holder.table().base().rate();
             let began = || self.began().map(|tick| rate.duration_floor(tick));
             self.record_begin(What::Lease(lease.token()), began);
         }

@@ -1,0 +1,199 @@
+//! The state of a `Holder`: its terms, its roster, and ending all its leases.
+//!
+//! Every request writes its holder's reference count and roster. When two threads collide there, the holder splits
+//! into *lanes*: copies of itself with their own count and roster, among which threads choose by their number.
+
+use core::iter;
+use core::mem::{ManuallyDrop, MaybeUninit};
+use core::ptr::{self, NonNull};
+use core::time::Duration;
+use std::panic::{AssertUnwindSafe, catch_unwind, resume_unwind};
+
+use super::leases::LeasesState;
+use super::roster::{Roster, Vacancy};
+use super::tenure::{Tenure, TenureData};
+use crate::holder::backend::AnyTable;
+use crate::holder::error::Cause;
+use crate::id::HolderId;
+use crate::store::key::Key;
+use crate::sync::atomic::{AtomicBool, Ordering};
+use crate::sync::once_box::OnceBox;
+use crate::sync::std_arc::{Arc, Weak};
+use crate::sync::thread_number;
+
+const LANES: usize = if cfg!(any(leasehold_loom, leasehold_shuttle)) { 2 } else { 32 };
+
+/// The times that follow from a holder's term.
+#[derive(Clone, Copy)]
+pub(crate) struct Terms {
+    /// For how long the table grants and renews: ten eighths of the term.
+    pub(crate) granted: Duration,
+    /// A lease is valid for its holder until so many ticks before its deadline in the table: an eighth of the term.
+    pub(crate) margin: u64,
+    /// The margin as a duration.
+    pub(crate) margin_time: Duration,
+    /// A renewal moves the deadline if fewer ticks than this are left until it: the term and the margin.
+    pub(crate) enough: u64,
+    /// The time between two renewals in the background: a third of the term.
+    pub(crate) third: u64,
+}
+
+/// What the clones of a `Holder` and its requests and leases share.
+#[repr(C)]
+pub(crate) struct HolderState<K: Key> {
+    /// The table of `leases`, without the indirection.
+    table: NonNull<dyn AnyTable<K>>,
+    pub(crate) leases: Arc<LeasesState<K>>,
+    pub(super) roster: ManuallyDrop<Arc<Roster<TenureData<K>>>>,
+    pub(crate) terms: Terms,
+    is_ended: AtomicBool,
+    /// Set by the first collision, or to none by [`end`](Self::end), so that no lane appears after it.
+    lanes: OnceBox<Vec<Arc<Self>>>,
+    pub(crate) name: Arc<str>,
+    /// The holder of which this is a lane.
+    root: Option<Weak<Self>>,
+    /// With the two cold fields, keeps the next holder's reference count off the cache lines of the hot ones.
+    _padding: MaybeUninit<[u8; 32]>,
+}
+
+// SAFETY: `table` stands for a reference to an `AnyTable`, which is `Send + Sync` like the other fields.
+unsafe impl<K: Key> Send for HolderState<K> {}
+// SAFETY: as for `Send`.
+unsafe impl<K: Key> Sync for HolderState<K> {}
+
+impl<K: Key> HolderState<K> {
+    /// Returns the state of a new holder.
+    #[inline]
+    pub(crate) fn new(leases: Arc<LeasesState<K>>, name: Arc<str>, term: Duration) -> Arc<Self> {
+        let rate = leases.table.base().rate();
+        let margin = rate.ticks_floor(term / 8);
+        let terms = Terms {
+            granted: term.saturating_add(term / 4),
+            margin,
+            margin_time: term / 8,
+            enough: rate.ticks_floor(term).saturating_add(margin),
+            third: (rate.ticks_floor(term) / 3).max(1),
+        };
+        Self::with(leases, name, terms, None)
+    }
+
+    #[inline(always)]
+    fn with(
+        leases: Arc<LeasesState<K>>,
+        name: Arc<str>,
+        terms: Terms,
+        root: Option<Weak<Self>>,
+    ) -> Arc<Self> {
+        Arc::new(Self {
+            table: NonNull::from(&*leases.table),
+            roster: ManuallyDrop::new(leases.rosters.take()),
+            leases,
+            terms,
+            is_ended: AtomicBool::new(false),
+            lanes: OnceBox::default(),
+            name,
+            root,
+            _padding: MaybeUninit::uninit(),
+        })
+    }
+
+    #[inline(always)]
+    pub(crate) fn table(&self) -> &dyn AnyTable<K> {
+        // SAFETY: `leases` keeps the table alive.
+        unsafe { self.table.as_ref() }
+    }
+
+    /// Returns the lane for a request of the calling thread: the holder itself, unless it is contended.
+    #[inline(always)]
+    pub(crate) fn lane(self: &Arc<Self>) -> Arc<Self> {
+        let lane = self.lanes.get().and_then(|lanes| lanes.get(thread_number::number() % LANES));
+        lane.unwrap_or(self).clone()
+    }
+
+    /// Claims a slot for a request.
+    #[inline(always)]
+    pub(super) fn vacancy(self: &Arc<Self>) -> Vacancy<TenureData<K>> {
+        self.roster.claim(|| self.split()).unwrap_or_else(|| self.leases.rosters.grow(&self.roster))
+    }
+
+    #[cold]
+    #[inline(never)]
+    fn split(self: &Arc<Self>) {
+        if self.root.is_none() {
+            let root = || Some(Arc::downgrade(self));
+            let lane = |_| Self::with(self.leases.clone(), self.name.clone(), self.terms, root());
+            self.lanes.get_or_init(|| (0..LANES).map(lane).collect());
+        }
+    }
+
+    /// Returns a number that the lanes of a holder share, and no other living holder has.
+    pub(super) fn identity(&self) -> usize {
+        self.root.as_ref().map_or(ptr::from_ref(self), Weak::as_ptr).addr()
+    }
+
+    pub(super) fn first_id(&self) -> HolderId {
+        self.roster.id(0)
+    }
+
+    /// Returns the holder's requests and leases, in all its lanes.
+    fn tenures(&self) -> impl Iterator<Item = Tenure<K>> {
+        let lanes = self.lanes.get().into_iter().flatten().map(|lane| &**lane);
+        iter::once(self)
+            .chain(lanes)
+            .flat_map(|lane| lane.roster.entries())
+            .filter(Tenure::is_listed)
+    }
+
+    /// Returns `false` only if the holder has no lease.
+    #[cfg(feature = "tracing")]
+    pub(super) fn may_hold(&self) -> bool {
+        match &self.root {
+            Some(root) => root.upgrade().is_none_or(|root| root.may_hold()),
+            None => self.tenures().any(|tenure| tenure.held().is_some()),
+        }
+    }
+
+    #[inline(always)]
+    pub(super) fn is_ended(&self) -> bool {
+        // SeqCst: a new request sees the flag, or the scan in `end` sees the request.
+        self.is_ended.load(Ordering::SeqCst)
+    }
+
+    /// Refuses the requests that wait, and changes neither leases nor later requests.
+    pub(crate) fn refuse_waiting(&self) {
+        for tenure in self.tenures().filter(Tenure::is_asking).collect::<Vec<_>>() {
+            // If it was granted or has failed meanwhile, that is as well.
+            let _ = tenure.end_if_asking(Cause::HolderEnded);
+        }
+    }
+
+    /// Refuses all requests from now on, then those that wait, and then ends all leases.
+    pub(crate) fn end(&self) {
+        let lanes = self.lanes.get_or_init(Vec::new).iter().map(|lane| &**lane);
+        for lane in iter::once(self).chain(lanes) {
+            // Relaxed: the scan begins with a fence.
+            lane.is_ended.store(true, Ordering::Relaxed);
+        }
+        self.refuse_waiting();
+        let mut panic = None;
+        for tenure in self.tenures() {
+            // Readers of ends are sent a clone of the key, whose code may panic. The other leases must end all the
+            // same.
+            let ended = catch_unwind(AssertUnwindSafe(move || tenure.end_for_holder()));
+            panic = panic.or(ended.err());
+        }
+        if let Some(panic) = panic {
+            resume_unwind(panic);
+        }
+    }
+}
+
+impl<K: Key> Drop for HolderState<K> {
+    #[inline]
+    fn drop(&mut self) {
+        // SAFETY: the field is not used again.
+        let roster = unsafe { ManuallyDrop::take(&mut self.roster) };
+        // It is empty, as each tenure keeps its holder alive.
+        self.leases.rosters.give_back(roster);
+    }
+}

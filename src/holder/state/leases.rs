@@ -1,0 +1,145 @@
+//! The state of a `Leases`: finding requests by id, and closing.
+
+use core::cell::RefCell;
+use std::collections::HashMap;
+
+use super::holder::HolderState;
+use super::rosters::Rosters;
+use super::tenure::{Tenure, TenureData};
+use crate::holder::backend::AnyTable;
+use crate::holder::error::AcquireError;
+use crate::holder::report::ends::Readers;
+use crate::holder::report::recordings::Recordings;
+use crate::id::HolderId;
+use crate::monitor::waiting::Circle;
+use crate::store::key::Key;
+use crate::sync::atomic::{AtomicBool, Ordering};
+use crate::sync::std_arc::Arc;
+use crate::sync::std_atomic::AtomicU64 as Count;
+
+/// What the clones of a `Leases` and all its holders share. The alignment keeps it off the cache line of its reference
+/// count, which every new holder writes.
+#[repr(align(64))]
+pub(crate) struct LeasesState<K: Key> {
+    pub(crate) table: Arc<dyn AnyTable<K>>,
+    pub(super) rosters: Rosters<TenureData<K>>,
+    /// The readers of [`Leases::ends`](crate::Leases::ends).
+    pub(in crate::holder) readers: Readers<K>,
+    /// How many leases had expired before their holders dropped them.
+    pub(crate) overruns: Count,
+    is_closed: AtomicBool,
+    /// The recordings that [`Leases::record`](crate::Leases::record) has begun.
+    pub(crate) recordings: Recordings<K>,
+}
+
+/// A deadlock: each holder waits for a key that the next one has.
+type Cycle<K> = Vec<(Arc<HolderState<K>>, K)>;
+
+impl<K: Key> LeasesState<K> {
+    /// Returns the state of new `Leases`, which are granted by a table.
+    pub(crate) fn new(table: Arc<dyn AnyTable<K>>) -> Arc<Self> {
+        let leases = Arc::new(Self {
+            table,
+            rosters: Rosters::new(),
+            readers: Readers::new(),
+            overruns: Count::new(0),
+            is_closed: AtomicBool::new(false),
+            recordings: Recordings::default(),
+        });
+        #[cfg(feature = "tracing")]
+        if !leases.table.is_unshared() {
+            leases.trace_expirations();
+        }
+        leases
+    }
+
+    /// Returns the request or the lease that has an id now. An id that was read earlier may have been reused.
+    pub(crate) fn tenure(&self, id: HolderId) -> Option<Tenure<K>> {
+        self.rosters.get(id).filter(Tenure::is_listed)
+    }
+
+    /// Returns the requests and leases of all holders.
+    pub(crate) fn tenures(&self) -> Vec<Tenure<K>> {
+        let mut tenures = self.rosters.entries();
+        tenures.retain(Tenure::is_listed);
+        tenures
+    }
+
+    /// Returns the name of the holder that uses an id for this key.
+    pub(crate) fn name(&self, id: HolderId, key: &K) -> Option<Arc<str>> {
+        let tenure = self.rosters.get(id).filter(|tenure| tenure.key == *key)?;
+        Some(tenure.holder.name.clone())
+    }
+
+    /// Returns the name of the holder that has a resource.
+    pub(crate) fn owner(&self, key: &K) -> Option<Arc<str>> {
+        let mut found = self.table.base().inspect(key)?;
+        loop {
+            let name = self.name(found.holder?, key);
+            // If the lease is still there, its id was not reused in between.
+            let again = self.table.base().inspect(key)?;
+            if again.token == found.token {
+                return name;
+            }
+            found = again;
+        }
+    }
+
+    /// Returns the cycles of holders that wait for each other.
+    pub(crate) fn deadlocks(&self) -> Vec<Cycle<K>> {
+        // One id stands for all requests of a holder. Keeping the holders alive keeps their ids and addresses unique.
+        let holders = RefCell::new(HashMap::new());
+        let circles = self.table.base().circles(&|id| {
+            let Some(tenure) = self.tenure(id) else { return id };
+            let mut holders = holders.borrow_mut();
+            holders
+                .entry(tenure.holder.identity())
+                .or_insert_with(|| tenure.holder.clone())
+                .first_id()
+        });
+        let holders = holders.into_inner().into_values();
+        let holders: HashMap<_, _> = holders.map(|holder| (holder.first_id(), holder)).collect();
+        // A holder that is gone by now waits no more.
+        let cycle = |circle: Circle<K>| {
+            let links = circle.links.into_iter();
+            links.map(|link| Some((holders.get(&link.waiter)?.clone(), link.key))).collect()
+        };
+        circles.into_iter().filter_map(cycle).collect()
+    }
+
+    /// Starts the thread that ends expired leases and hands them over, unless it runs or the table is swept by hand.
+    #[inline]
+    pub(crate) fn start_sweeper(&self) -> Result<(), AcquireError> {
+        if self.table.base().is_swept() { Ok(()) } else { self.start_sweeper_now() }
+    }
+
+    #[cold]
+    fn start_sweeper_now(&self) -> Result<(), AcquireError> {
+        self.table.clone().start_sweeper().map_err(|error| {
+            let reason = format!("the thread that looks after leases did not start: {error}");
+            AcquireError::Failed(reason.into())
+        })
+    }
+
+    #[inline(always)]
+    pub(super) fn is_closed(&self) -> bool {
+        // SeqCst: a new request sees the flag, or the scan in `close` sees the request.
+        self.is_closed.load(Ordering::SeqCst)
+    }
+
+    /// Closes the table, which grants no more leases. Returns the tenures that may still be in it.
+    pub(crate) fn close(&self) -> Vec<Tenure<K>> {
+        self.table.close();
+        // Relaxed: the scan begins with a fence.
+        let is_first = !self.is_closed.swap(true, Ordering::Relaxed);
+        // What is granted from now on was asked for before, and is among them.
+        let mut tenures = self.tenures();
+        tenures.iter().for_each(Tenure::close);
+        tenures.retain(Tenure::is_listed);
+        // Only the first call subtracts what stands for leases that are not closed.
+        if is_first {
+            drop(self.readers.take_pending());
+        }
+        tenures
+    }
+}

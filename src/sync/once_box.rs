@@ -1,0 +1,72 @@
+//! A box that is set at most once, without blocking.
+
+use core::marker::PhantomData;
+use core::ptr;
+
+use crate::sync::atomic::{AtomicPtr, Ordering};
+
+/// Like `OnceLock<Box<T>>`, but one word large and lock-free: racing threads each build a value, and the first CAS
+/// wins. Outside of models, zeroed memory is an empty box.
+pub(crate) struct OnceBox<T>(AtomicPtr<T>, PhantomData<Box<T>>);
+
+// SAFETY: any thread may set the value, read it, or drop it.
+unsafe impl<T: Send + Sync> Sync for OnceBox<T> {}
+
+impl<T> Default for OnceBox<T> {
+    #[inline]
+    fn default() -> Self {
+        Self(AtomicPtr::new(ptr::null_mut()), PhantomData)
+    }
+}
+
+impl<T> OnceBox<T> {
+    #[inline]
+    pub(crate) fn get(&self) -> Option<&T> {
+        // Acquire: pairs with the CAS in `init`.
+        let value = self.0.load(Ordering::Acquire);
+        // SAFETY: it is null, or a box that lives until `take`.
+        unsafe { value.as_ref() }
+    }
+
+    #[inline]
+    pub(crate) fn get_or_init(&self, make: impl FnOnce() -> T) -> &T {
+        self.get().unwrap_or_else(|| self.init(make))
+    }
+
+    #[cold]
+    fn init(&self, make: impl FnOnce() -> T) -> &T {
+        let new = Box::into_raw(Box::new(make()));
+        // Release, Acquire: the winner publishes its value, and the loser reads it.
+        match self.0.compare_exchange(ptr::null_mut(), new, Ordering::Release, Ordering::Acquire) {
+            // SAFETY: as in `get`.
+            Ok(_) => unsafe { &*new },
+            // SAFETY: `new` was never shared, and `winner` lives as in `get`.
+            Err(winner) => unsafe {
+                drop(Box::from_raw(new));
+                &*winner
+            },
+        }
+    }
+
+    /// Empties the box.
+    ///
+    /// # Safety
+    ///
+    /// The caller has exclusive access, and no reference to the value is left.
+    #[inline]
+    pub(crate) unsafe fn take(&self) -> Option<Box<T>> {
+        // Relaxed, both: the caller has exclusive access.
+        let value = self.0.load(Ordering::Relaxed);
+        self.0.store(ptr::null_mut(), Ordering::Relaxed);
+        // SAFETY: it is the box of `init`, and by the contract nothing refers to it.
+        (!value.is_null()).then(|| unsafe { Box::from_raw(value) })
+    }
+}
+
+impl<T> Drop for OnceBox<T> {
+    #[inline]
+    fn drop(&mut self) {
+        // SAFETY: `self` is borrowed mutably.
+        drop(unsafe { self.take() });
+    }
+}
