@@ -79,6 +79,7 @@
 //   2  id.rs       HolderId, Token, TableId
 //   1  sync/       atomics, locks, grace periods, parking, wakers: real ones or a model's
 pub mod clock;
+mod compat;
 pub mod docs;
 mod engine;
 mod error;
@@ -101,6 +102,8 @@ mod waiting;
 #[doc(hidden)]
 pub mod wheel;
 
+#[doc(hidden)]
+pub use compat::*;
 pub use events::subscription::RecvTimeoutError;
 pub use fence::{Fence, Fenced, StaleToken};
 pub use holder::{

@@ -5,6 +5,7 @@ mod auto_traits;
 mod borrowed_keys;
 mod bounds;
 mod clocks;
+mod compat;
 mod deadlines;
 mod events;
 mod guards;

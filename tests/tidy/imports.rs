@@ -21,7 +21,7 @@ const LAYERS: [&[&str]; 11] = [
     &["testing"],
 ];
 /// These are above all layers, and nothing imports from them.
-const ABOVE: [&str; 3] = ["src/lib.rs", "src/docs.rs", "src/fuzzing.rs"];
+const ABOVE: [&str; 4] = ["src/lib.rs", "src/compat.rs", "src/docs.rs", "src/fuzzing.rs"];
 
 type Module = Vec<String>;
 
