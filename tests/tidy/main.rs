@@ -158,7 +158,7 @@ fn gaps_in_table(sources: &[Source], results: &str, page: &str) -> Vec<String> {
     let mut problems = found.problems;
     if known.to_text() != results || page::with_tables(page, &found.sites, &known) != page {
         problems.push(
-            "the tables are not those of the source: `cargo run -p orderings -- --page`".into(),
+            "the tables are not those of the source: `cargo run -p tools --bin orderings -- --page`".into(),
         );
     }
     let reason = "no model fails without it: write one, or the reason into";

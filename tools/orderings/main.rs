@@ -1,4 +1,4 @@
-//! Finds out which loom model fails without which ordering, and writes that into `docs/orderings.txt` and the tables of
+//! Finds out which loom model fails without which ordering, and writes that into `tools/orderings/results.txt` and the tables of
 //! `docs/internals/orderings.md`.
 //!
 //! Each ordering of `src` is weakened alone, and the models that make the operation run until one fails: the fastest
@@ -14,8 +14,7 @@ mod orderings;
 #[allow(dead_code, reason = "`tests/tidy` uses more of it")]
 mod sources;
 
-use std::hash::{DefaultHasher, Hash, Hasher};
-use std::process::{Command, ExitCode};
+use std::process::ExitCode;
 use std::sync::Mutex;
 use std::time::Instant;
 use std::{fs, io, thread};
@@ -29,28 +28,30 @@ use sources::{all, root};
 const HELP: &str = "\
 Finds out which loom model fails without which ordering.
 
-cargo run -p orderings -- [OPTIONS]
+cargo run -p tools --bin orderings -- [OPTIONS]
 
   --plan         only print what would be done
   --only TEXT    only operations whose file or name contains this, such as `hub.rs` or `Slot::claim`; may be repeated
   --secs N       how long each model may run [5]; orderings that no model needed in less are tried again
   --again        try again what is known already
-  --sample       only check some known results, which change with the commit, for half a minute
+  --sample       only verify the first recorded failure of each source file
+  --verify       only verify every recorded failure
   --page         only write the tables of docs/internals/orderings.md
 ";
 /// How many models run at a time.
 const THREADS: usize = 2;
-/// How long a sample begins further checks.
-const SAMPLE_SECS: u64 = 30;
-/// How long a model of a sample may run: it has failed in a few seconds before.
-const SAMPLE_MODEL_SECS: u64 = 15;
+/// The limit for reproducing a recorded failure. Loom explores in a fixed order and found it within seconds, so only
+/// a result that no longer holds takes this long.
+const VERIFY_SECS: u64 = 120;
 
+#[derive(Default)]
 struct Args {
     plan: bool,
     only: Vec<String>,
     secs: u64,
     again: bool,
     sample: bool,
+    verify: bool,
     page: bool,
 }
 
@@ -58,9 +59,7 @@ impl Args {
     fn read() -> Result<Self, lexopt::Error> {
         use lexopt::prelude::*;
 
-        let only = Vec::new();
-        let mut args =
-            Self { plan: false, only, secs: 5, again: false, sample: false, page: false };
+        let mut args = Self { secs: 5, ..Self::default() };
         let mut parser = lexopt::Parser::from_env();
         while let Some(arg) = parser.next()? {
             match arg {
@@ -69,6 +68,7 @@ impl Args {
                 Long("secs") => args.secs = parser.value()?.parse()?,
                 Long("again") => args.again = true,
                 Long("sample") => args.sample = true,
+                Long("verify") => args.verify = true,
                 Long("page") => args.page = true,
                 Long("help") | Short('h') => {
                     print!("{HELP}");
@@ -78,6 +78,11 @@ impl Args {
             }
         }
         Ok(args)
+    }
+
+    fn selects(&self, site: &Site) -> bool {
+        let name = format!("{} {}", site.file, site.name);
+        self.only.is_empty() || self.only.iter().any(|text| name.contains(text))
     }
 }
 
@@ -108,8 +113,8 @@ fn run(args: &Args) -> io::Result<bool> {
     for program in programs {
         models.extend(models::list(&program)?);
     }
-    if args.sample {
-        return check_sample(&sites, &results, &models);
+    if args.sample || args.verify {
+        return verify(&sites, &results, &models, args);
     }
     explore(&mut models, number, args)?;
     let plan = Plan::new(&sites, &results, &models, args);
@@ -189,10 +194,6 @@ impl<'a> Plan<'a> {
             Some(_) => true,
             None => false,
         };
-        let is_asked_for = |site: &&Site| {
-            let name = format!("{} {}", site.file, site.name);
-            args.only.is_empty() || args.only.iter().any(|text| name.contains(text))
-        };
         let task = |site: &'a Site| {
             let mut parts = site.parts();
             parts.retain(|part| args.again || is_open(site, part));
@@ -201,7 +202,7 @@ impl<'a> Plan<'a> {
             models.sort_by(|a, b| a.seconds.total_cmp(&b.seconds));
             (!parts.is_empty()).then_some(Task { site, parts, models })
         };
-        Self(sites.iter().filter(is_asked_for).filter_map(task).collect())
+        Self(sites.iter().filter(|site| args.selects(site)).filter_map(task).collect())
     }
 
     fn print(&self, args: &Args) {
@@ -278,38 +279,41 @@ fn print_unexplained(results: &Results) {
     results.unexplained().for_each(|open| println!("{open}"));
 }
 
-// ---- the sample ------------------------------------------------------------------------------------
+// ---- verifying -------------------------------------------------------------------------------------
 
-/// Checks some results, in an order that changes with the commit. Returns whether they still hold.
-fn check_sample(sites: &[Site], results: &Results, models: &[Model]) -> io::Result<bool> {
-    let commit = Command::new("git").args(["rev-parse", "HEAD"]).current_dir(root()).output();
-    let commit = commit.map(|output| output.stdout).unwrap_or_default();
-    let mut known = Vec::new();
-    for site in sites {
-        for part in site.parts() {
-            if let Some(Outcome { verdict: Verdict::Fails(name), .. }) = results.get(site, part) {
-                let mut hasher = DefaultHasher::new();
-                (&commit, &site.name, part).hash(&mut hasher);
-                let model = models.iter().find(|model| model.short_name() == name);
-                known.push((hasher.finish(), site, part, name, model));
+/// Returns whether a model of that name fails with a weakening. A timeout is no failure.
+fn reproduces(models: &[Model], name: &str, weakening: &str) -> io::Result<bool> {
+    // A race divides its time among its starting threads. A short run reaches the later ones sooner.
+    for secs in [2, 15, VERIFY_SECS] {
+        for model in models.iter().filter(|model| model.short_name() == name) {
+            if model.run_weakened(weakening, secs)?.failed {
+                return Ok(true);
             }
         }
     }
-    known.sort_by_key(|(order, ..)| *order);
-    let (began, wrong) = (Instant::now(), Mutex::new(0));
-    let in_time = known.into_iter().take_while(|_| began.elapsed().as_secs() < SAMPLE_SECS);
-    for_each(in_time, |(_, site, part, name, model)| {
-        let weakening = format!("{part} {}", place(site));
-        let run =
-            model.map(|model| model.run_weakened(&weakening, SAMPLE_MODEL_SECS)).transpose()?;
-        let (verdict, is_wrong) = match run {
-            Some(run) if run.failed => ("fails", false),
-            // On a slow machine the schedule that fails may come later.
-            Some(run) if run.seconds > 0.9 * SAMPLE_MODEL_SECS as f64 => {
-                ("has not failed yet", false)
+    Ok(false)
+}
+
+/// Returns whether recorded failures still occur. The selection depends only on the source and the results.
+fn verify(sites: &[Site], results: &Results, models: &[Model], args: &Args) -> io::Result<bool> {
+    let mut known = Vec::new();
+    for site in sites.iter().filter(|site| args.selects(site)) {
+        for part in site.parts() {
+            if let Some(Outcome { verdict: Verdict::Fails(name), .. }) = results.get(site, part) {
+                known.push((site, part, name));
             }
-            _ => ("DOES NOT FAIL", true),
-        };
+        }
+    }
+    if known.is_empty() {
+        return Err(io::Error::other("no recorded failure to verify"));
+    }
+    if args.sample {
+        known.dedup_by_key(|(site, ..)| &site.file);
+    }
+    let wrong = Mutex::new(0);
+    for_each(known.into_iter(), |(site, part, name)| {
+        let is_wrong = !reproduces(models, name, &format!("{part} {}", place(site)))?;
+        let verdict = if is_wrong { "DOES NOT FAIL" } else { "fails" };
         println!("{} {} without {part}: {name} {verdict}", site.file, site.name);
         *wrong.lock().expect("no thread panicked") += u32::from(is_wrong);
         Ok(())
@@ -317,7 +321,7 @@ fn check_sample(sites: &[Site], results: &Results, models: &[Model]) -> io::Resu
     let wrong = wrong.into_inner().expect("no thread panicked");
     if wrong > 0 {
         println!(
-            "{wrong} results do not hold any more: run `cargo run -p orderings -- --again --only NAME`"
+            "{wrong} results do not hold any more: run `cargo run -p tools --bin orderings -- --again --only NAME`"
         );
     }
     Ok(wrong == 0)

@@ -39,8 +39,8 @@ fn folder() -> PathBuf {
 pub(crate) fn build(seconds: u64) -> io::Result<(Vec<PathBuf>, u64)> {
     let mut cargo = Command::new(env!("CARGO"));
     let flags = "--cfg leasehold_loom";
-    cargo.args(["test", "--release", "--locked", "--no-run", "--message-format=json"]);
-    cargo.args(["--target-dir", "target/loom", "--test", "loom"]);
+    cargo.args(["test", "--profile=model", "--locked", "--no-run", "--message-format=json"]);
+    cargo.args(["-p", "leasehold", "--target-dir", "target/loom", "--test", "loom"]);
     let built =
         cargo.current_dir(root()).env("RUSTFLAGS", flags).stderr(Stdio::inherit()).output()?;
     if !built.status.success() {

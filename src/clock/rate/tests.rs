@@ -5,24 +5,13 @@
 //! 3. all are monotone, and no time grows by going to ticks and back;
 //! 4. a rate outside the limits is refused.
 
+use fastrand::Rng;
+
 use super::*;
 
-/// SplitMix64 (Steele, Lea and Flood, OOPSLA 2014): reproducible numbers without a dependency.
-struct SplitMix(u64);
-
-impl SplitMix {
-    fn next(&mut self) -> u64 {
-        self.0 = self.0.wrapping_add(0x9e37_79b9_7f4a_7c15);
-        let z = (self.0 ^ (self.0 >> 30)).wrapping_mul(0xbf58_476d_1ce4_e5b9);
-        let z = (z ^ (z >> 27)).wrapping_mul(0x94d0_49bb_1331_11eb);
-        z ^ (z >> 31)
-    }
-
-    /// Returns a number of any magnitude: small ones are as likely as large ones.
-    fn any(&mut self) -> u64 {
-        let bits = self.next() % 64;
-        self.next() >> bits
-    }
+/// Returns a number of any magnitude: small ones are as likely as large ones.
+fn any(random: &mut Rng) -> u64 {
+    random.u64(..) >> random.u32(..64)
 }
 
 /// A rate and the ratio it was made of.
@@ -40,7 +29,7 @@ fn made(nanos: u64, log2: u32) -> Option<Made> {
 
 /// Returns the limits, whole nanoseconds, ratios of real counters, and random rates. All of them are exact.
 fn rates() -> Vec<Made> {
-    let mut random = SplitMix(1);
+    let mut random = Rng::with_seed(1);
     let whole = [1, 2, 3, 7, 999, 1000, 1024, 1100, 999_999_999, 1_000_000_000];
     let ratios = [(1 << 34, 34), ((1 << 34) + 1, 34), (1_000_000_000 << 34, 34), (3, 1)];
     let counters = [(366_503_875_925, 29), (1 << 40, 30), (45_812_984_490_667, 34)];
@@ -48,7 +37,7 @@ fn rates() -> Vec<Made> {
     rates.extend(ratios.iter().chain(&counters).filter_map(|&(nanos, log2)| made(nanos, log2)));
     assert_eq!(rates.len(), whole.len() + ratios.len() + counters.len());
     while rates.len() < 200 {
-        rates.extend(made(random.any(), (random.next() % 35) as u32));
+        rates.extend(made(any(&mut random), (random.u64(..) % 35) as u32));
     }
     rates
 }
@@ -92,7 +81,7 @@ fn check_duration(made: Made, ticks: u64) {
 
 #[test]
 fn ticks_are_the_exact_floor() {
-    let mut random = SplitMix(2);
+    let mut random = Rng::with_seed(2);
     for made in rates() {
         for edge in edges() {
             check_ticks(made, Duration::from_nanos(edge));
@@ -100,18 +89,21 @@ fn ticks_are_the_exact_floor() {
             check_ticks(made, Duration::new(edge, 999_999_999));
         }
         for _ in 0..500 {
-            check_ticks(made, Duration::from_nanos(random.any()));
-            check_ticks(made, Duration::new(random.any(), (random.next() % 1_000_000_000) as u32));
+            check_ticks(made, Duration::from_nanos(any(&mut random)));
+            check_ticks(
+                made,
+                Duration::new(any(&mut random), (random.u64(..) % 1_000_000_000) as u32),
+            );
         }
     }
 }
 
 #[test]
 fn ticks_are_exact_beside_each_whole_tick() {
-    let mut random = SplitMix(3);
+    let mut random = Rng::with_seed(3);
     for made in rates() {
         for _ in 0..500 {
-            let nanos = (u128::from(random.any()) * made.nanos) >> made.log2;
+            let nanos = (u128::from(any(&mut random)) * made.nanos) >> made.log2;
             for beside in [nanos.saturating_sub(1), nanos, nanos + 1] {
                 check_ticks(made, time_of(beside));
             }
@@ -121,10 +113,10 @@ fn ticks_are_exact_beside_each_whole_tick() {
 
 #[test]
 fn durations_enclose_the_exact_length() {
-    let mut random = SplitMix(4);
+    let mut random = Rng::with_seed(4);
     for made in rates() {
         edges().for_each(|ticks| check_duration(made, ticks));
-        (0..500).for_each(|_| check_duration(made, random.any()));
+        (0..500).for_each(|_| check_duration(made, any(&mut random)));
     }
 }
 

@@ -7,7 +7,8 @@ use super::sites::Site;
 
 pub(crate) const PATH: &str = "docs/internals/orderings.md";
 /// The tables are between these lines.
-const BEGIN: &str = "<!-- `cargo run -p orderings -- --page` writes what follows. -->\n";
+const BEGIN: &str =
+    "<!-- `cargo run -p tools --bin orderings -- --page` writes what follows. -->\n";
 const END: &str = "<!-- Until here. -->\n";
 
 /// Returns the page with new tables.

@@ -6,14 +6,14 @@
 //!   Slot::identity identity.load, acquire: refusal_against_reuse
 //! ```
 //!
-//! People add the text after a semicolon: why no model can show the ordering.
+//! The text after a semicolon is not generated. It says why no model can show the ordering.
 
 use std::collections::BTreeMap;
 use std::fmt::Write;
 
 use super::sites::Site;
 
-pub(crate) const PATH: &str = "docs/orderings.txt";
+pub(crate) const PATH: &str = "tools/orderings/results.txt";
 
 /// File, operation, and the part that is left out.
 pub(crate) type Weakening = (String, String, String);

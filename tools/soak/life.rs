@@ -6,6 +6,7 @@ use std::sync::atomic::{AtomicBool, AtomicU64, Ordering::Relaxed};
 use std::time::{Duration, Instant};
 
 use async_executor::Executor;
+use fastrand::Rng;
 use leasehold::Leases;
 use leasehold::clock::{Clock, ManualClock};
 use leasehold::metrics::Stats;
@@ -13,7 +14,6 @@ use leasehold::table::Subscription;
 use leasehold::testing::history::Recorder;
 
 use crate::plan::{End, Plan, Table};
-use crate::random::Random;
 use crate::{history, holders};
 
 /// For how long the sweeps of a table that is not used may find more to do.
@@ -51,7 +51,7 @@ impl fmt::Display for Totals {
 
 /// Makes a table as planned, uses it, and ends it.
 pub(crate) fn live(plan: &Plan) -> Totals {
-    let mut random = Random::new(!plan.seed);
+    let mut random = Rng::with_seed(!plan.seed);
     let clock = ManualClock::new();
     let heard = Arc::new(AtomicU64::new(0));
     let setup = plan.setup(&clock);
@@ -87,7 +87,7 @@ fn wait_for_threads() {
 }
 
 /// Has all threads and tasks use the table until they are done. Returns the number of grants in the history.
-fn use_table(table: &Table, clock: &ManualClock, plan: &Plan, random: &mut Random) -> u64 {
+fn use_table(table: &Table, clock: &ManualClock, plan: &Plan, random: &mut Rng) -> u64 {
     let ticks = clock.clone();
     let recorder = Recorder::new(move || ticks.now());
     let (leases, tokens) = (Leases::from(table.clone()), holders::Tokens::new(plan));
@@ -130,31 +130,31 @@ fn move_time(
     table: &Table,
     clock: &ManualClock,
     plan: &Plan,
-    mut random: Random,
+    mut random: Rng,
     is_over: &AtomicBool,
 ) {
     // The number of rounds until the clock has caught up after a large step back.
     let mut behind = 0;
     while !is_over.load(Relaxed) {
-        clock.advance_ticks(random.below(2 + plan.term_max / 4));
+        clock.advance_ticks(random.u64(..2 + plan.term_max / 4));
         if behind > 0 {
             behind -= 1;
             if behind == 0 {
                 clock.advance(plan.jump);
             }
-        } else if random.one_in(300) {
+        } else if random.u32(..300) == 0 {
             if plan.steps_back {
                 clock.step_back(plan.jump);
-                behind = 1 + random.below(50);
+                behind = 1 + random.u64(..50);
             } else {
                 clock.advance(plan.jump);
             }
         }
-        if plan.steps_back && random.one_in(10) {
-            clock.step_back_ticks(1 + random.below(1 + plan.term_max / 4));
+        if plan.steps_back && random.u32(..10) == 0 {
+            clock.step_back_ticks(1 + random.u64(..1 + plan.term_max / 4));
         }
         // Waiters depend on sweeps, and the sweeper's thread goes by the system's clock.
-        let _ = table.sweep(random.pick(&[1, 3, 1000]));
+        let _ = table.sweep(random.choice([1, 3, 1000]).unwrap());
         std::thread::yield_now();
     }
     if behind > 0 {

@@ -2,10 +2,9 @@
 
 use std::time::Duration;
 
+use fastrand::Rng;
 use leasehold::clock::ManualClock;
 use leasehold::table::{Builder, Causes, DefaultHashBuilder, LeaseTable, Sweeper};
-
-use crate::random::Random;
 
 pub(crate) type Table = LeaseTable<u64, DefaultHashBuilder, ManualClock>;
 type Setup = Builder<u64, DefaultHashBuilder, ManualClock>;
@@ -58,32 +57,32 @@ pub(crate) struct Plan {
 
 impl Plan {
     pub(crate) fn of(seed: u64) -> Self {
-        let mut random = Random::new(seed);
+        let mut random = Rng::with_seed(seed);
         let (millis, secs) = (Duration::from_millis, Duration::from_secs);
         let intervals = [0, 0, 1, 20].map(millis);
-        let swept_by = match random.below(4) {
+        let swept_by = match random.u64(..4) {
             0 => SweptBy::Hand,
             1 => SweptBy::SharedThread,
-            _ => SweptBy::OwnThread(random.pick(&intervals)),
+            _ => SweptBy::OwnThread(random.choice(intervals).unwrap()),
         };
-        let keys = random.pick(&[1, 2, 3, 8, 60]);
-        let max_capacity = random.pick(&[None, None, Some(2), Some(6), Some(40)]);
+        let keys = random.choice([1, 2, 3, 8, 60]).unwrap();
+        let max_capacity = random.choice([None, None, Some(2), Some(6), Some(40)]).unwrap();
         Self {
             seed,
-            threads: 1 + random.below(4),
-            tasks: random.below(5),
+            threads: 1 + random.u64(..4),
+            tasks: random.u64(..5),
             keys,
-            steps: random.pick(&[100, 500, 2000]),
-            term_max: random.pick(&[20, 2_000, 5_000_000]),
-            jump: random.pick(&[secs(1), secs(3000), secs(400_000)]),
-            steps_back: random.one_in(4),
-            shards: random.pick(&[1, 1, 2, 8]),
-            small: random.one_in(3),
+            steps: random.choice([100, 500, 2000]).unwrap(),
+            term_max: random.choice([20, 2_000, 5_000_000]).unwrap(),
+            jump: random.choice([secs(1), secs(3000), secs(400_000)]).unwrap(),
+            steps_back: random.u32(..4) == 0,
+            shards: random.choice([1, 1, 2, 8]).unwrap(),
+            small: random.u32(..3) == 0,
             max_capacity,
-            retention: random.pick(&[Duration::ZERO, millis(1), secs(1), secs(10)]),
+            retention: random.choice([Duration::ZERO, millis(1), secs(1), secs(10)]).unwrap(),
             swept_by,
-            has_listener: random.one_in(3),
-            end: random.pick(&[End::Settled, End::Settled, End::Closed, End::Dropped]),
+            has_listener: random.u32(..3) == 0,
+            end: random.choice([End::Settled, End::Settled, End::Closed, End::Dropped]).unwrap(),
         }
     }
 

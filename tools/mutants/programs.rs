@@ -31,13 +31,13 @@ pub(crate) const SUITES: [Suite; 4] = [
     Suite {
         name: "loom",
         cfg: "leasehold_loom",
-        targets: &["--release", "--test=loom"],
+        targets: &["--profile=model", "--test=loom"],
         are_models: true,
     },
     Suite {
         name: "shuttle",
         cfg: "leasehold_shuttle",
-        targets: &["--release", "--test=shuttle"],
+        targets: &["--profile=model", "--test=shuttle"],
         are_models: true,
     },
 ];
@@ -119,7 +119,7 @@ impl Suite {
     ) -> io::Result<Vec<Program>> {
         let mut cargo = cargo(copy, &target.join(self.name), self.cfg);
         cargo.args(["test", "--no-run", "--locked", "-p", "leasehold"]);
-        let is_program = |target: &&&str| **target != "--release";
+        let is_program = |target: &&&str| **target != "--profile=model";
         if only.is_empty() {
             cargo.args(self.targets);
         } else {

@@ -7,6 +7,7 @@ use std::sync::Mutex;
 use std::task::{Context, Poll, Waker};
 use std::time::Duration;
 
+use fastrand::Rng;
 use leasehold::Token;
 use leasehold::clock::{Clock, ManualClock};
 use leasehold::table::{
@@ -15,7 +16,6 @@ use leasehold::table::{
 use leasehold::testing::history::{Call, Checker, Event, Log, Outcome, Summary, Violation};
 
 use crate::plan::{Plan, Table};
-use crate::random::Random;
 
 type Guard<'t> = LeaseGuard<'t, u64, DefaultHashBuilder, ManualClock>;
 type Request<'t> = Queued<'t, u64, DefaultHashBuilder, ManualClock>;
@@ -39,7 +39,7 @@ pub(crate) struct Worker<'t> {
     table: &'t Table,
     plan: &'t Plan,
     since: &'t Since,
-    random: Random,
+    random: Rng,
     log: Log,
     leases: Vec<(u64, Guard<'t>)>,
     waiting: Vec<Waiting<'t>>,
@@ -52,7 +52,7 @@ pub(crate) struct Worker<'t> {
 impl<'t> Worker<'t> {
     pub(crate) fn new(
         (table, plan, since): (&'t Table, &'t Plan, &'t Since),
-        random: Random,
+        random: Rng,
         log: Log,
         number: u64,
     ) -> Self {
@@ -82,7 +82,7 @@ impl<'t> Worker<'t> {
     }
 
     fn step(&mut self) {
-        match self.random.below(64) {
+        match self.random.u64(..64) {
             0..=15 => self.acquire(),
             16..=17 => self.wait(),
             18..=21 => self.begin_to_wait(),
@@ -95,15 +95,15 @@ impl<'t> Worker<'t> {
             53..=54 => self.reacquire(),
             55..=59 => self.churn(),
             60 => drop((self.table.iter().count(), self.table.waiting())),
-            61 => drop(self.table.subscribe(1 + self.random.below(20) as usize)),
-            62 => drop(self.table.sweep(1 + self.random.below(50) as usize)),
+            61 => drop(self.table.subscribe(1 + self.random.u64(..20) as usize)),
+            62 => drop(self.table.sweep(1 + self.random.u64(..50) as usize)),
             _ => std::thread::yield_now(),
         }
     }
 
     /// Returns a resource and a term.
     fn draw(&mut self) -> (u64, u64) {
-        (self.random.below(self.plan.keys), 1 + self.random.below(self.plan.term_max))
+        (self.random.u64(..self.plan.keys), 1 + self.random.u64(..self.plan.term_max))
     }
 
     /// Keeps a lease that was granted.
@@ -197,7 +197,7 @@ impl<'t> Worker<'t> {
     fn end(&mut self) {
         let Some((key, lease)) = self.leases.pop() else { return };
         let (call, token) = (self.log.begin(key, lease.holder()), lease.token());
-        match self.random.below(8) {
+        match self.random.u64(..8) {
             // It expires.
             0 => _ = lease.into_grant(),
             1 => {
@@ -214,7 +214,7 @@ impl<'t> Worker<'t> {
 
     fn revoke(&mut self) {
         let (key, grace_ticks) = self.draw();
-        let at_once = self.random.one_in(2);
+        let at_once = self.random.u32(..2) == 0;
         let grace = Revoke::After(Duration::from_micros(grace_ticks));
         let call = self.log.begin(key, HolderId::mint());
         if let Ok(info) = self.table.revoke(&key, if at_once { Revoke::Now } else { grace }) {
@@ -250,11 +250,11 @@ impl<'t> Worker<'t> {
 
     /// Uses new resources, so that pages fill, and are replaced and split.
     fn churn(&mut self) {
-        for _ in 0..self.random.below(30) {
+        for _ in 0..self.random.u64(..30) {
             self.own_key += 1;
-            let term = Duration::from_micros(1 + self.random.below(self.plan.term_max));
+            let term = Duration::from_micros(1 + self.random.u64(..self.plan.term_max));
             match self.table.try_acquire(&self.own_key, HolderId::mint(), term) {
-                Ok(lease) if self.random.one_in(4) => _ = lease.into_grant(),
+                Ok(lease) if self.random.u32(..4) == 0 => _ = lease.into_grant(),
                 Ok(_) | Err(TryAcquireError::Full { .. } | TryAcquireError::Closed) => {}
                 Err(other) => panic!("{other}"),
             }

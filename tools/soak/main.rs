@@ -1,9 +1,9 @@
 //! A soak: everything that a lease table can do, at the same time, for as long as you like.
 //!
 //! ```sh
-//! cargo run --release -p leasehold-checks --bin soak                                   # a minute
-//! cargo run --release -p leasehold-checks --bin soak -- --minutes 600
-//! RUSTFLAGS="--cfg leasehold_tiny" cargo run --release --target-dir target/tiny -p leasehold-checks --bin soak
+//! cargo run --release -p tools --bin soak                                   # a minute
+//! cargo run --release -p tools --bin soak -- --minutes 600
+//! RUSTFLAGS="--cfg leasehold_tiny" cargo run --release --target-dir target/tiny -p tools --bin soak
 //! ```
 //!
 //! It makes one table after another. The seed chooses the settings of a table, and what its threads and tasks do: acquire,
@@ -21,7 +21,6 @@ mod history;
 mod holders;
 mod life;
 mod plan;
-mod random;
 
 use std::process::exit;
 use std::sync::atomic::{AtomicU64, Ordering::Relaxed};

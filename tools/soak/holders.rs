@@ -3,10 +3,10 @@
 use std::sync::atomic::{AtomicU64, Ordering::Relaxed};
 use std::time::Duration;
 
+use fastrand::Rng;
 use leasehold::{AcquireError, Lease, Leases, Token};
 
 use crate::plan::Plan;
-use crate::random::Random;
 
 /// The keys of these leases begin here. The threads of a history use smaller ones.
 const FIRST_KEY: u64 = 1_000_000;
@@ -35,34 +35,34 @@ pub(crate) struct Worker<'a> {
     pub(crate) leases: &'a Leases<u64>,
     pub(crate) plan: &'a Plan,
     pub(crate) tokens: &'a Tokens,
-    pub(crate) random: Random,
+    pub(crate) random: Rng,
     /// Leases whose work hangs until the end.
     pub(crate) hung: Vec<Lease<u64>>,
 }
 
 impl Worker<'_> {
     fn key(&mut self) -> u64 {
-        FIRST_KEY + self.random.below(self.plan.keys)
+        FIRST_KEY + self.random.u64(..self.plan.keys)
     }
 
     pub(crate) async fn run(mut self) {
         let mut number = 0;
         while number < self.plan.steps / 10 {
             // The margins of a holder's term need some ticks.
-            let term = Duration::from_micros(1000 + self.random.below(self.plan.term_max));
+            let term = Duration::from_micros(1000 + self.random.u64(..self.plan.term_max));
             let holder = self.leases.holder(["ann", "bob", "cid"][number as usize % 3], term);
             let mut ends = self.leases.ends();
-            for _ in 0..self.random.below(20) {
+            for _ in 0..self.random.u64(..20) {
                 number += 1;
                 let key = self.key();
                 let before = self.tokens.of(key).load(Relaxed);
-                let request = match self.random.below(4) {
+                let request = match self.random.u64(..4) {
                     0 => holder.acquire(key).if_free(),
                     1 => holder.reacquire(key).timeout(Duration::from_millis(1)),
-                    _ => holder.acquire(key).timeout(Duration::from_millis(self.random.below(5))),
+                    _ => holder.acquire(key).timeout(Duration::from_millis(self.random.u64(..5))),
                 };
                 // A thread blocks, and a task is awaited. Both wait in one queue.
-                let answer = if self.random.one_in(8) { request.wait() } else { request.await };
+                let answer = if self.random.u32(..8) == 0 { request.wait() } else { request.await };
                 match answer {
                     Ok(lease) => {
                         self.tokens.check(key, before, lease.token());
@@ -73,7 +73,7 @@ impl Worker<'_> {
                 }
             }
             while ends.try_recv().is_some() {}
-            if self.random.one_in(4) {
+            if self.random.u32(..4) == 0 {
                 holder.end();
             }
         }
@@ -81,19 +81,19 @@ impl Worker<'_> {
 
     async fn work(&mut self, mut lease: Lease<u64>) {
         let (token, watch, ended) = (lease.token(), lease.watch(), lease.ended());
-        for _ in 0..self.random.below(4) {
-            let renewed = match self.random.below(3) {
+        for _ in 0..self.random.u64(..4) {
+            let renewed = match self.random.u64(..3) {
                 0 => lease.renew_for(Duration::from_millis(1)),
                 _ => lease.renew(),
             };
             let Ok(renewed) = renewed else { break };
             assert_eq!(renewed, token);
         }
-        match self.random.below(8) {
+        match self.random.u64(..8) {
             0 => {
                 let key = *lease.key();
                 let _ =
-                    self.leases.revoke(key, Duration::from_micros(self.random.below(1000))).await;
+                    self.leases.revoke(key, Duration::from_micros(self.random.u64(..1000))).await;
             }
             // It expires, as soon as the clock has moved far enough.
             1 => self.hung.push(lease),

@@ -1,9 +1,9 @@
 //! Mutation tests: small changes of the library's core, and the tests that notice them.
 //!
 //! ```sh
-//! cargo run --release -p leasehold-checks --bin mutants                          # a hundred, by seed 1
-//! cargo run --release -p leasehold-checks --bin mutants -- --seed 7 --count 20
-//! cargo run --release -p leasehold-checks --bin mutants -- --at src/sync/alarm.rs:72
+//! cargo run --release -p tools --bin mutants                          # a hundred, by seed 1
+//! cargo run --release -p tools --bin mutants -- --seed 7 --count 20
+//! cargo run --release -p tools --bin mutants -- --at src/sync/alarm.rs:72
 //! ```
 //!
 //! 1. The seed draws mutants from all places where an operator, a condition or a result can be changed, or a statement
