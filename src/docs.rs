@@ -47,5 +47,6 @@ page!(places, "../docs/places.md");
 page!(grantors, "../docs/grantors.md");
 page!(limits, "../docs/limits.md");
 page!(performance, "../docs/performance.md");
+page!(upgrading, "../docs/upgrading.md");
 page!(protocol, "../docs/internals/protocol.md");
 page!(orderings, "../docs/internals/orderings.md");
