@@ -114,7 +114,7 @@ pub use id::Token;
 pub use monitor::metrics;
 pub use monitor::pauses::PauseMonitor;
 pub use monitor::recording::Recording;
-pub use patterns::{claims, leadership, reads, registry, shards};
+pub use patterns::{claims, leadership, reads, registry, runner, shards};
 #[cfg(leasehold_loom)]
 #[doc(hidden)]
 pub use store::directory::modelled::ShortcutModel;

@@ -6,7 +6,7 @@ use core::time::Duration;
 
 use super::backend::remote;
 use super::backend::unshared;
-use super::backend::{AnyTable, local};
+use super::backend::{AnyTable, acquire_error, local};
 use super::ended::Over;
 use super::error::{AcquireError, RevokeError, Unreachable};
 use super::holder::Holder;
@@ -511,6 +511,11 @@ impl<K: Key> Leases<K> {
 
     pub(crate) fn rate(&self) -> TickRate {
         self.state.table.base().rate()
+    }
+
+    /// Checks that a holder with this term could be granted leases. The table's term is a quarter longer.
+    pub(crate) fn check_term(&self, term: Duration) -> Result<(), AcquireError> {
+        self.state.table.base().check_term(term.saturating_add(term / 4)).map_err(acquire_error)
     }
 
     /// Panics if a grantor elsewhere grants these leases. A pattern calls this if other processes could change what it

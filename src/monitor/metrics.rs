@@ -8,7 +8,8 @@
 
 pub use crate::monitor::figures::{Figure, Value};
 pub use crate::monitor::histogram::Histogram;
+pub use crate::monitor::queue::QueueMetrics;
 #[cfg(feature = "metrics")]
 pub use crate::monitor::reporter::Reporter;
 pub use crate::monitor::stats::Stats;
-pub use crate::monitor::text::{Format, to_text};
+pub use crate::monitor::text::{Format, to_text, to_text_with_queues};

@@ -2,6 +2,7 @@
 //!
 //! - `stats`, `histogram`, `figures`: what has happened so far, in numbers; `text`, `reporter`: their export to
 //!   monitoring
+//! - `queue`: the metrics of a job queue
 //! - `recording`: who held what and when, as a picture
 //! - `waiting`: who waits for whom, and deadlocks
 //! - `pauses`: how long the process did not run, for choosing a term
@@ -10,6 +11,7 @@ pub(crate) mod figures;
 pub(crate) mod histogram;
 pub mod metrics;
 pub(crate) mod pauses;
+pub(crate) mod queue;
 pub(crate) mod recording;
 #[cfg(feature = "metrics")]
 pub(crate) mod reporter;

@@ -8,6 +8,7 @@ use ::metrics::{
 
 use crate::monitor::figures::{Figure, Value};
 use crate::monitor::histogram::Histogram;
+use crate::monitor::queue::QueueMetrics;
 use crate::monitor::stats::Stats;
 use crate::store::measures::{BOUNDS, BUCKETS};
 
@@ -71,21 +72,34 @@ impl Reporter {
         for figure in stats {
             let mut labels = vec![Label::new("leases", self.leases.clone())];
             labels.extend(figure.cause.map(|cause| Label::new("cause", cause)));
-            let Figure { name, description, .. } = figure;
-            let unit = if figure.unit == "s" { Unit::Seconds } else { Unit::Count };
-            match figure.value {
-                Value::Counter(count) => {
-                    describe_counter!(name, unit, description);
-                    counter!(name, labels).absolute(count);
-                }
-                Value::Gauge(now) => {
-                    describe_gauge!(name, unit, description);
-                    gauge!(name, labels).set(now);
-                }
-                Value::Histogram(durations) => {
-                    describe_histogram!(name, unit, description);
-                    self.add(name, labels, durations);
-                }
+            self.set(figure, labels);
+        }
+    }
+
+    /// Sets the metrics of a job queue in the recorder, with this reporter's name as the label `queue`.
+    pub fn report_queue(&mut self, metrics: &QueueMetrics) {
+        for (state, figure) in metrics.figures() {
+            let mut labels = vec![Label::new("queue", self.leases.clone())];
+            labels.extend(state.map(|state| Label::new("state", state)));
+            self.set(figure, labels);
+        }
+    }
+
+    fn set(&mut self, figure: Figure<'_>, labels: Vec<Label>) {
+        let Figure { name, description, .. } = figure;
+        let unit = if figure.unit == "s" { Unit::Seconds } else { Unit::Count };
+        match figure.value {
+            Value::Counter(count) => {
+                describe_counter!(name, unit, description);
+                counter!(name, labels).absolute(count);
+            }
+            Value::Gauge(now) => {
+                describe_gauge!(name, unit, description);
+                gauge!(name, labels).set(now);
+            }
+            Value::Histogram(durations) => {
+                describe_histogram!(name, unit, description);
+                self.add(name, labels, durations);
             }
         }
     }

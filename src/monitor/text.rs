@@ -5,6 +5,7 @@ use core::time::Duration;
 
 use crate::monitor::figures::{Figure, Value};
 use crate::monitor::histogram::Histogram;
+use crate::monitor::queue::QueueMetrics;
 use crate::monitor::stats::Stats;
 
 /// The text in which a scraper reads figures.
@@ -53,7 +54,7 @@ impl Stats {
     /// ```
     #[must_use]
     pub fn to_text(&self, format: Format) -> String {
-        write_all(format, &[(None, self)])
+        write_all(format, lease_samples(None, self).collect())
     }
 }
 
@@ -72,14 +73,66 @@ impl Stats {
 /// ```
 #[must_use]
 pub fn to_text<'a>(format: Format, stats: impl IntoIterator<Item = (&'a str, Stats)>) -> String {
-    let stats: Vec<_> = stats.into_iter().collect();
-    let named: Vec<_> = stats.iter().map(|(name, stats)| (Some(*name), stats)).collect();
-    write_all(format, &named)
+    to_text_with_queues(format, stats, [])
 }
 
-fn write_all(format: Format, stats: &[(Option<&str>, &Stats)]) -> String {
-    let figures = stats.iter().flat_map(|(name, stats)| stats.iter().map(|it| (*name, it)));
-    let mut figures: Vec<_> = figures.collect();
+/// Writes the metrics of named leases and job queues as one text. Separate texts cannot be concatenated in general, as
+/// each metric may be described only once.
+///
+/// # Example
+///
+/// ```
+/// use leasehold::metrics::{Format, to_text_with_queues};
+/// use leasehold::{Leases, claims::Claims};
+///
+/// let (files, mails) = (Leases::new(), Claims::<String, ()>::new());
+/// let text = to_text_with_queues(Format::OpenMetrics, [("files", files.stats())], [("mails", mails.metrics())]);
+/// assert!(text.contains(r#"leasehold_queue_retries_total{queue="mails"} 0"#));
+/// ```
+#[must_use]
+pub fn to_text_with_queues<'a>(
+    format: Format,
+    leases: impl IntoIterator<Item = (&'a str, Stats)>,
+    queues: impl IntoIterator<Item = (&'a str, QueueMetrics)>,
+) -> String {
+    let leases: Vec<_> = leases.into_iter().collect();
+    let mut samples: Vec<_> =
+        leases.iter().flat_map(|(name, stats)| lease_samples(Some(name), stats)).collect();
+    for (name, metrics) in queues {
+        let labels = |state| Labels([("queue", Some(name)), ("state", state)]);
+        samples.extend(metrics.figures().map(|(state, figure)| (labels(state), figure)));
+    }
+    write_all(format, samples)
+}
+
+impl QueueMetrics {
+    /// Writes the metrics as text for Prometheus, with `queue` as a label. For several queues, or together with leases,
+    /// use [`to_text_with_queues`].
+    ///
+    /// # Example
+    ///
+    /// ```
+    /// use leasehold::{claims::Claims, metrics::Format};
+    ///
+    /// let mails = Claims::new();
+    /// mails.push("welcome", ())?;
+    /// let text = mails.metrics().to_text(Format::Prometheus, "mails");
+    /// assert!(text.contains(r#"leasehold_queue_jobs{queue="mails",state="ready"} 1"#));
+    /// # Ok::<(), Box<dyn std::error::Error>>(())
+    /// ```
+    #[must_use]
+    pub fn to_text(&self, format: Format, queue: &str) -> String {
+        to_text_with_queues(format, [], [(queue, *self)])
+    }
+}
+
+type Sample<'a> = (Labels<'a>, Figure<'a>);
+
+fn lease_samples<'a>(name: Option<&'a str>, stats: &'a Stats) -> impl Iterator<Item = Sample<'a>> {
+    stats.iter().map(move |figure| (Labels([("leases", name), ("cause", figure.cause)]), figure))
+}
+
+fn write_all(format: Format, mut figures: Vec<Sample<'_>>) -> String {
     let mut text = String::new();
     // All samples of a name must follow its description, so they are taken out name by name.
     while let Some(&(_, first)) = figures.first() {
@@ -95,11 +148,7 @@ fn write_all(format: Format, stats: &[(Option<&str>, &Stats)]) -> String {
 }
 
 /// Writes the description of a name, and all its samples.
-fn write_family(
-    text: &mut String,
-    format: Format,
-    figures: &[(Option<&str>, Figure<'_>)],
-) -> fmt::Result {
+fn write_family(text: &mut String, format: Format, figures: &[Sample<'_>]) -> fmt::Result {
     let Some((_, Figure { name, unit, description, value, .. })) = figures.first() else {
         return Ok(());
     };
@@ -117,12 +166,11 @@ fn write_family(
         writeln!(text, "# UNIT {family} seconds")?;
     }
     writeln!(text, "# HELP {family}{described} {description}")?;
-    for (leases, figure) in figures {
-        let labels = Labels { leases: *leases, cause: figure.cause };
+    for (labels, figure) in figures {
         match figure.value {
             Value::Counter(count) => writeln!(text, "{family}{suffix}{} {count}", labels.braced())?,
             Value::Gauge(now) => writeln!(text, "{family}{} {now}", labels.braced())?,
-            Value::Histogram(durations) => write_histogram(text, &family, &labels, durations)?,
+            Value::Histogram(durations) => write_histogram(text, &family, labels, durations)?,
         }
     }
     Ok(())
@@ -146,20 +194,16 @@ fn write_histogram(
     writeln!(text, "{family}_count{} {}", labels.braced(), durations.count())
 }
 
-/// The labels of a sample.
-struct Labels<'a> {
-    leases: Option<&'a str>,
-    cause: Option<&'static str>,
-}
+/// The names and values of a sample's labels. A label without a value is omitted.
+struct Labels<'a>([(&'static str, Option<&'a str>); 2]);
 
 impl Labels<'_> {
     /// Returns the labels, each with a comma behind it.
     fn listed(&self) -> String {
         let escape =
             |text: &str| text.replace('\\', "\\\\").replace('"', "\\\"").replace('\n', "\\n");
-        let leases = self.leases.map(|leases| format!("leases=\"{}\",", escape(leases)));
-        let cause = self.cause.map(|cause| format!("cause=\"{cause}\","));
-        leases.into_iter().chain(cause).collect()
+        let labels = self.0.into_iter();
+        labels.filter_map(|(name, value)| Some(format!("{name}=\"{}\",", escape(value?)))).collect()
     }
 
     /// Returns the labels in braces, or nothing if there are none.

@@ -3,6 +3,8 @@
 mod changes;
 pub mod claims;
 pub mod leadership;
+mod next_error;
 pub mod reads;
 pub mod registry;
+pub mod runner;
 pub mod shards;

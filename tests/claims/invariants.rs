@@ -143,8 +143,8 @@ fn inv_59_an_attempt_is_counted_when_work_was_lost_and_not_when_it_was_given_bac
     let queue = Queue::with(1);
     let ann = queue.worker("ann");
     for _ in 0..100 {
-        let job = claim(&ann);
-        assert_eq!(job.attempt(), 1);
+        assert_eq!(claim(&ann).attempt(), 1);
+        queue.world.jump(LIMIT); // Repeated drops back off.
     }
     mem::forget(claim(&ann));
     queue.world.jump(RECLAIMED + TICK);

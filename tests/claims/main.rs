@@ -3,9 +3,12 @@
 
 mod hostile;
 mod invariants;
+mod isolation;
 mod model;
+mod producers;
 mod queue;
 mod reports;
+mod runner;
 // That build has no other crates.
 #[cfg(not(leasehold_tiny))]
 mod runtimes;
@@ -70,6 +73,6 @@ fn try_claim<T>(worker: &Worker<u64, T>) -> Result<Claim<u64, T>, NextError> {
 
 /// The keys of the items that are ready, in their order. They are given back.
 fn ready<T>(worker: &Worker<u64, T>) -> Vec<u64> {
-    let all = worker.next_batch(usize::MAX).timeout(Duration::ZERO).wait().unwrap_or_default();
+    let all: Vec<_> = std::iter::from_fn(|| try_claim(worker).ok()).collect();
     all.iter().map(|claim| *claim.key()).collect()
 }

@@ -1,8 +1,9 @@
 //! What a queue of claims is to do, as plainly as it can be said: one thread, and no time but a number.
 
-use std::collections::{BTreeMap, VecDeque};
+use std::collections::{BTreeMap, BTreeSet, VecDeque};
 
 use leasehold::Cause;
+use leasehold::claims::PushError;
 
 /// In ticks, as are all times here.
 pub(crate) const TERM: u64 = 2400;
@@ -20,6 +21,8 @@ pub(crate) enum Stage {
 
 #[derive(Clone, Debug)]
 pub(crate) struct Item {
+    pub(crate) value: u64,
+    drops: u32,
     pub(crate) priority: u8,
     pub(crate) term: Option<u64>,
     pub(crate) attempts: u32,
@@ -46,6 +49,7 @@ pub(crate) struct Claim {
 #[derive(Clone, Copy, Debug, PartialEq)]
 pub(crate) enum Answer {
     Item,
+    Empty,
     Closed,
     WorkerEnded,
 }
@@ -55,6 +59,10 @@ pub(crate) struct Model {
     pub(crate) now: u64,
     pub(crate) step: u64,
     pub(crate) items: BTreeMap<u64, Item>,
+    reruns: BTreeMap<u64, Item>,
+    pub(crate) capacity: usize,
+    /// The workers whose requests fail when the queue is empty.
+    pub(crate) until_empty: BTreeSet<usize>,
     pub(crate) claims: Vec<Claim>,
     /// Requests that wait, and their workers.
     pub(crate) waiting: VecDeque<(usize, usize)>,
@@ -65,14 +73,49 @@ pub(crate) struct Model {
 }
 
 impl Model {
-    pub(crate) fn push(&mut self, key: u64, priority: u8, delay: u64, term: Option<u64>) -> bool {
-        let is_new = !self.is_closed && !self.items.contains_key(&key);
-        if is_new {
-            let stage = self.after(delay);
-            let item = Item { priority, term, attempts: 0, last_error: None, stage };
+    /// Pushes the number of the step.
+    pub(crate) fn push(
+        &mut self,
+        key: u64,
+        priority: u8,
+        delay: u64,
+        term: Option<u64>,
+        rerun: bool,
+    ) -> Result<(), PushError<u64>> {
+        let (value, stage) = (self.step, self.after(delay));
+        let mut item =
+            Item { value, drops: 0, priority, term, attempts: 0, last_error: None, stage };
+        match self.items.get(&key).map(|old| (&old.stage, old.priority)) {
+            _ if self.is_closed => return Err(PushError::Closed(value)),
+            Some(_) if !rerun => return Err(PushError::Exists(value)),
+            None | Some((Stage::Buried, _)) if self.len() >= self.capacity => {
+                return Err(PushError::Full(value));
+            }
+            Some((Stage::Claimed(_), _)) => {
+                self.reruns.insert(key, item);
+                return Ok(());
+            }
+            Some((&Stage::Ready(step), old)) if old == priority && delay == 0 => {
+                item.stage = Stage::Ready(step)
+            }
+            _ => {}
+        }
+        self.items.insert(key, item);
+        Ok(())
+    }
+
+    fn len(&self) -> usize {
+        self.items.values().filter(|item| item.stage != Stage::Buried).count()
+    }
+
+    /// Replaces the item of a claim that has just ended, if a rerun was pushed.
+    fn start_rerun(&mut self, claim: usize) {
+        if let Some((key, mut item)) = self.reruns.remove_entry(&self.claims[claim].key) {
+            if !matches!(item.stage, Stage::Delayed(until) if until > self.now) {
+                item.stage = self.after(0);
+            }
             self.items.insert(key, item);
         }
-        is_new
     }
 
     fn after(&self, delay: u64) -> Stage {
@@ -92,8 +135,7 @@ impl Model {
     }
 
     fn is_over(&self) -> bool {
-        let is_open = |item: &Item| item.stage != Stage::Buried;
-        self.is_drained || self.is_closed && !self.items.values().any(is_open)
+        self.is_drained || self.is_closed && self.len() == 0
     }
 
     /// Returns what the request that is first in line gets now, if it gets anything.
@@ -105,6 +147,10 @@ impl Model {
         let answer = match () {
             () if self.is_over() => Answer::Closed,
             () if self.is_any_ready() => Answer::Item,
+            () if self.len() == 0 => {
+                let at = self.waiting.iter().position(|it| self.until_empty.contains(&it.1))?;
+                return self.waiting.remove(at).map(|(request, _)| (request, Answer::Empty));
+            }
             () => return None,
         };
         self.waiting.pop_front().map(|(request, _)| (request, answer))
@@ -151,6 +197,7 @@ impl Model {
         let is_current = self.claims[claim].ended.is_none() && self.is_current(claim);
         if is_current {
             self.items.remove(&self.claims[claim].key);
+            self.start_rerun(claim);
             self.claims[claim].ended = Some(Cause::Released);
         } else {
             self.drop_claim(claim);
@@ -177,6 +224,8 @@ impl Model {
         item.last_error = Some(error);
         let again = stage.filter(|_| item.attempts < MAX_ATTEMPTS);
         item.stage = again.unwrap_or(Stage::Buried);
+        item.drops = 0;
+        self.start_rerun(claim);
     }
 
     pub(crate) fn drop_claim(&mut self, claim: usize) {
@@ -184,8 +233,12 @@ impl Model {
             return self.lose(claim);
         }
         self.claims[claim].ended = Some(Cause::Released);
-        let stage = self.after(0);
-        self.items.get_mut(&self.claims[claim].key).unwrap().stage = stage;
+        let key = self.claims[claim].key;
+        let drops = self.items[&key].drops + 1;
+        let stage = self.after(if drops < 4 { 0 } else { (10_000 << (drops - 4)).min(1_000_000) });
+        let item = self.items.get_mut(&key).unwrap();
+        (item.stage, item.drops) = (stage, drops);
+        self.start_rerun(claim);
     }
 
     /// The claim is over, and the next worker can have the item.

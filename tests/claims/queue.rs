@@ -238,20 +238,13 @@ fn a_drained_queue_gives_a_returned_item_to_no_worker() {
 fn a_clock_that_steps_back_keeps_no_thread() {
     let queue = Queue::with(1);
     let job = claim(&queue.worker("ann"));
+    queue.jobs.push(2, 2).unwrap();
+    let long = claim(&queue.jobs.worker("bob", 2 * HOUR));
     queue.world.clock.advance(HOUR);
-    queue.jobs.push(2, 2).unwrap(); // The queue learns the time.
+    drop(long); // The queue learns the time, and checks no other claim.
     queue.world.clock.step_back(HOUR);
     assert_eq!(queue.jobs.stats().ready, 1);
     drop(job);
-}
-
-#[test]
-fn an_item_with_a_term_that_is_not_allowed_is_tried_now_and_then() {
-    let jobs = Claims::<u64, ()>::default().max_attempts(u32::MAX);
-    jobs.push_with(1, (), PushOptions::new().term(Duration::MAX)).unwrap();
-    let request = jobs.worker("ann", HOUR).next().timeout(Duration::from_millis(20));
-    assert_eq!(request.wait().unwrap_err(), NextError::TimedOut);
-    assert_eq!(jobs.stats().delayed, 1);
 }
 
 /// Looks for lost claims while a worker finishes one: its lease is released by then.

@@ -3,6 +3,7 @@
 use std::time::Duration;
 
 use leasehold::claims::PushOptions;
+use leasehold::metrics::{Format, to_text_with_queues};
 
 use crate::support::{RECLAIMED, TERM, TICK};
 use crate::{Queue, claim, try_claim};
@@ -97,4 +98,33 @@ fn river_1290_a_shutdown_costs_no_attempt() {
         queue = restarted;
     }
     claim(&queue.worker("ann")).finish().unwrap();
+}
+
+#[test]
+fn metrics_show_depth_age_retries_and_dead_letters() {
+    let queue = Queue::with(15);
+    let ann = queue.worker("ann");
+    claim(&ann).finish().unwrap();
+    (0..2).for_each(|_| claim(&ann).retry_in(TERM * 2, "failed").unwrap());
+    (0..3).for_each(|_| claim(&ann).bury("invalid").unwrap());
+    let _running = ann.next_batch(4).wait().unwrap();
+    queue.world.jump(TERM);
+    let queues = [("a\"b", queue.jobs.metrics()), ("idle", Default::default())];
+    let text =
+        to_text_with_queues(Format::OpenMetrics, [("c", queue.world.leases.stats())], queues);
+    let samples: Vec<_> = text.lines().filter(|line| line.contains(r#"a\"b"#)).collect();
+    let expected = [
+        r#"leasehold_queue_jobs{queue="a\"b",state="ready"} 5"#,
+        r#"leasehold_queue_jobs{queue="a\"b",state="claimed"} 4"#,
+        r#"leasehold_queue_jobs{queue="a\"b",state="delayed"} 2"#,
+        r#"leasehold_queue_jobs{queue="a\"b",state="buried"} 3"#,
+        r#"leasehold_queue_oldest_age_seconds{queue="a\"b"} 24"#,
+        r#"leasehold_queue_finished_total{queue="a\"b"} 1"#,
+        r#"leasehold_queue_retries_total{queue="a\"b"} 2"#,
+        r#"leasehold_queue_dead_letters_total{queue="a\"b"} 3"#,
+    ];
+    assert_eq!(samples, expected);
+    for once in ["# TYPE leasehold_queue_jobs gauge", "# TYPE leasehold_grants counter", "# EOF"] {
+        assert_eq!(text.matches(once).count(), 1, "{once}");
+    }
 }

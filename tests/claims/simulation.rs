@@ -44,8 +44,9 @@ impl Simulation {
     fn new(seed: u64) -> Self {
         let is_shared = seed % 2 == 1;
         let queue = if is_shared { Queue::of_leases() } else { Queue::new() };
+        let capacity = 2 + (seed / 2) as usize % KEYS;
         let mut simulation = Self {
-            jobs: queue.jobs.clone().max_attempts(MAX_ATTEMPTS),
+            jobs: queue.jobs.clone().max_attempts(MAX_ATTEMPTS).max_capacity(capacity),
             queue,
             is_shared,
             model: Model::default(),
@@ -56,6 +57,8 @@ impl Simulation {
             tokens: [0; KEYS],
             left: None,
         };
+        simulation.model.capacity = capacity;
+        simulation.model.until_empty = [2, 4].into();
         for _ in 0..3 {
             let worker = simulation.new_worker();
             simulation.workers.push(worker);
@@ -80,13 +83,16 @@ impl Simulation {
         if let Some(term) = term {
             options = options.term(ticks(term));
         }
-        let pushed = self.jobs.push_with(key, key, options);
-        assert_eq!(pushed.is_ok(), self.model.push(key, priority, delay, term));
+        let rerun = self.random.bool();
+        let options = if rerun { options.rerun() } else { options };
+        let pushed = self.jobs.push_with(key, self.model.step, options);
+        assert_eq!(pushed, self.model.push(key, priority, delay, term, rerun));
     }
 
     fn ask(&mut self) {
         let (worker, number) = &self.workers[self.random.usize(..3)];
-        let request = worker.next();
+        let until_empty = self.model.until_empty.contains(number);
+        let request = if until_empty { worker.next().until_empty() } else { worker.next() };
         let waits = self.random.usize(..3) > 0;
         let request = if waits { request } else { request.timeout(Duration::ZERO) };
         let mut task = Task::new(request);
@@ -122,7 +128,7 @@ impl Simulation {
         match (answer, expected) {
             (Ok(claim), Answer::Item) => {
                 let item = &self.model.items[claim.key()];
-                assert_eq!(claim.attempt(), item.attempts + 1);
+                assert_eq!((*claim.item(), claim.attempt()), (item.value, item.attempts + 1));
                 assert_eq!(claim.last_error(), item.last_error.as_deref());
                 let (token, last) = (claim.token().get(), &mut self.tokens[*claim.key() as usize]);
                 assert!(token > *last, "tokens rise");
@@ -132,6 +138,7 @@ impl Simulation {
                 self.claims[number] = Some(claim);
             }
             (Err(NextError::Closed), Answer::Closed) => {}
+            (Err(NextError::Empty), Answer::Empty) => {}
             (Err(NextError::WorkerEnded), Answer::WorkerEnded) => {}
             (answer, expected) => panic!("{answer:?}, and not {expected:?}"),
         }

@@ -156,6 +156,13 @@ where
     }
 
     #[inline(always)]
+    fn check_term(&self, term: Duration) -> Result<(), TryAcquireError> {
+        match self.term_ticks(term) {
+            Ok(_) | Err(TryAcquireError::Closed) => Ok(()),
+            Err(error) => Err(error),
+        }
+    }
+
     fn is_swept(&self) -> bool {
         self.sweeper_thread.is_started()
     }

@@ -248,6 +248,9 @@ pub(crate) trait BaseTable<K>: Send + Sync {
     /// Returns the rate of the clock.
     fn rate(&self) -> TickRate;
 
+    /// Checks that a term is neither zero nor too long.
+    fn check_term(&self, term: Duration) -> Result<(), TryAcquireError>;
+
     /// Returns whether a thread ends expired leases and hands them over, or the table is swept by hand.
     fn is_swept(&self) -> bool;
 

@@ -5,8 +5,8 @@ use core::ops::{Deref, DerefMut};
 use core::time::Duration;
 use std::thread;
 
+use super::entry::{ClaimId, Failures, Item, Outcome};
 use super::shared::WorkerState;
-use super::state::{ClaimId, Failures, Item, Outcome};
 use crate::holder::{Cause, Lease, Lost};
 use crate::id::Token;
 use crate::store::key::Key;
@@ -23,7 +23,7 @@ use crate::sync::std_arc::Arc;
 /// | calls [`finish`](Self::finish) | is gone | |
 /// | calls [`retry_in`](Self::retry_in) | is ready after the delay | yes |
 /// | calls [`bury`](Self::bury) | is not tried again | yes |
-/// | drops the claim | is ready at once | no |
+/// | drops the claim | is ready at once; from the fourth drop in a row, after 10 ms doubling to 1 s | no |
 /// | panics | is ready at once | yes |
 /// | hangs, or forgets the claim | is ready when the lease is over | yes |
 ///
@@ -197,8 +197,17 @@ impl<K: Key, T> Claim<K, T> {
         self.end(Outcome::Buried(reason.to_string().into()))
     }
 
+    pub(super) fn id(&self) -> ClaimId {
+        self.hold.id
+    }
+
+    /// Sets the retry delay that applies if the lease is lost.
+    pub(super) fn delay_if_lost(&self, delay: Duration) {
+        self.hold.worker.shared.change(|state| state.delay_if_lost(self.hold.id, delay));
+    }
+
     /// Releases the lease, and then ends the claim with an outcome.
-    fn end(self, outcome: Outcome) -> Result<(), Lost> {
+    pub(super) fn end(self, outcome: Outcome) -> Result<(), Lost> {
         let Self { hold, lease } = self;
         let token = lease.token();
         lease.release()?;
@@ -248,6 +257,11 @@ impl<K: Key, T> Hold<K, T> {
     /// Finishes the item, after the lease with this token was released.
     fn finish(mut self, token: Token) -> Result<(), Lost> {
         let mut state = self.worker.shared.lock();
+        if state.has_rerun(self.id) {
+            drop(state);
+            // The rerun is ready from now on, and the usual path does not read the clock.
+            return self.end(Outcome::Finished, token);
+        }
         let finished = state.finish(self.id);
         self.worker.shared.unlock(state);
         self.id = ClaimId::NONE;
@@ -255,7 +269,7 @@ impl<K: Key, T> Hold<K, T> {
         if finished.is_some() { Ok(()) } else { Err(self.lost(token)) }
     }
 
-    /// Ends the claim with an outcome other than success.
+    /// Ends the claim and keeps its entry.
     fn end(mut self, outcome: Outcome, token: Token) -> Result<(), Lost> {
         self.give_back(outcome).then_some(()).ok_or_else(|| self.lost(token))
     }
@@ -283,11 +297,13 @@ impl<K: Key, T> Drop for Hold<K, T> {
         let id = self.id;
         let ended = self.worker.shared.change_now(|state| {
             let outcome = match state.cause(id) {
+                // The key's `Clone` or `Hash` panicked. At the front it would do so for every worker.
+                None if is_panicking => Outcome::Dropped,
                 None => Outcome::NotClaimed,
                 Some((Cause::Released, false)) if is_panicking => {
-                    Outcome::Failed("the worker panicked".into(), Duration::ZERO)
+                    Outcome::Crashed("the worker panicked".into())
                 }
-                Some((Cause::Released, _)) => Outcome::GivenBack,
+                Some((Cause::Released, _)) => Outcome::Dropped,
                 // The worker lost its lease before. It may still keep others out for a moment.
                 Some(_) => {
                     state.look_at_now(id);

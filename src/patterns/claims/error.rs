@@ -1,9 +1,7 @@
-//! Why an item was not pushed, and why a worker was given none.
+//! Why an item was not pushed.
 
 use core::error::Error;
 use core::fmt;
-
-use crate::sync::std_arc::Arc;
 
 /// Why an item was not pushed. Has the item.
 ///
@@ -23,10 +21,14 @@ use crate::sync::std_arc::Arc;
 #[derive(Clone, Copy, PartialEq, Eq)]
 #[non_exhaustive]
 pub enum PushError<T> {
-    /// The queue has an item with this key, which is not finished yet.
+    /// The queue has an item with this key, which is not finished yet. See [`rerun`](super::PushOptions::rerun).
     Exists(T),
     /// The queue was [closed](super::Claims::close) or [drained](super::Claims::drain).
     Closed(T),
+    /// The queue is at its [capacity](super::Claims::max_capacity).
+    Full(T),
+    /// The item's [term](super::PushOptions::term) is zero or longer than the [limit](crate::docs::limits).
+    InvalidTerm(T),
 }
 
 impl<T> PushError<T> {
@@ -43,7 +45,10 @@ impl<T> PushError<T> {
     /// ```
     pub fn into_inner(self) -> T {
         match self {
-            Self::Exists(item) | Self::Closed(item) => item,
+            Self::Exists(item)
+            | Self::Closed(item)
+            | Self::Full(item)
+            | Self::InvalidTerm(item) => item,
         }
     }
 }
@@ -53,6 +58,8 @@ impl<T> fmt::Debug for PushError<T> {
         f.write_str(match self {
             Self::Exists(_) => "Exists(..)",
             Self::Closed(_) => "Closed(..)",
+            Self::Full(_) => "Full(..)",
+            Self::InvalidTerm(_) => "InvalidTerm(..)",
         })
     }
 }
@@ -64,49 +71,10 @@ impl<T> fmt::Display for PushError<T> {
                 "an item with this key is not finished yet: push it later, or under another key"
             }
             Self::Closed(_) => "the queue was closed: it takes no more items",
+            Self::Full(_) => "the queue is full: retry later, or use `push_waiting`",
+            Self::InvalidTerm(_) => "the item's term is zero or longer than the maximum term",
         })
     }
 }
 
 impl<T> Error for PushError<T> {}
-
-/// Why a worker was given no item.
-///
-/// # Example
-///
-/// ```
-/// use leasehold::claims::{Claims, NextError};
-/// use std::time::Duration;
-///
-/// let jobs = Claims::<u32, &str>::default();
-/// let me = jobs.worker("worker 7", Duration::from_secs(30));
-/// assert_eq!(me.next().timeout(Duration::ZERO).wait().unwrap_err(), NextError::TimedOut);
-/// jobs.close();
-/// assert_eq!(me.next().wait().unwrap_err(), NextError::Closed);
-/// ```
-#[derive(Clone, Debug, PartialEq, Eq)]
-#[non_exhaustive]
-pub enum NextError {
-    /// The [timeout](super::Next::timeout) passed before there was an item.
-    TimedOut,
-    /// The queue is closed and all its items are finished or buried, or it was [drained](super::Claims::drain).
-    Closed,
-    /// The worker was [ended](super::Worker::end).
-    WorkerEnded,
-    /// No item can be claimed: the worker's term is zero or too long, there is no room for another lease, or the system
-    /// refused to start a thread. The text says which.
-    Failed(Arc<str>),
-}
-
-impl fmt::Display for NextError {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        match self {
-            Self::TimedOut => f.write_str("timed out waiting for an item"),
-            Self::Closed => f.write_str("the queue is closed, and has no more items for workers"),
-            Self::WorkerEnded => f.write_str("the worker was ended: create a new one"),
-            Self::Failed(reason) => f.write_str(reason),
-        }
-    }
-}
-
-impl Error for NextError {}

@@ -29,13 +29,14 @@ pub struct PushOptions {
     pub(super) delay: Duration,
     pub(super) priority: u8,
     pub(super) term: Option<Duration>,
+    pub(super) rerun: bool,
 }
 
 impl PushOptions {
     /// Returns the options of [`push`](super::Claims::push): no delay, priority 0, and the worker's term.
     #[must_use]
     pub const fn new() -> Self {
-        Self { delay: Duration::ZERO, priority: 0, term: None }
+        Self { delay: Duration::ZERO, priority: 0, term: None, rerun: false }
     }
 
     /// Sets the time after which the item can be claimed (default: at once).
@@ -60,6 +61,35 @@ impl PushOptions {
         self.term = Some(term);
         self
     }
+
+    /// Replaces an item with the same key instead of failing with [`Exists`](super::PushError::Exists), so that a run
+    /// which starts after this push sees this item or a newer one.
+    ///
+    /// If the key is claimed, the replacement happens when the claim ends, whether it succeeds or fails: the key runs
+    /// once more, with the last item pushed. Otherwise it happens now. The new item has its own options and all its
+    /// attempts. It keeps the place of a ready item if it has the same priority and no delay.
+    ///
+    /// # Example
+    ///
+    /// ```
+    /// use leasehold::claims::{Claims, PushOptions};
+    /// use std::time::Duration;
+    ///
+    /// let jobs = Claims::new();
+    /// let me = jobs.worker("indexer", Duration::from_secs(30));
+    /// jobs.push("page", 1)?;
+    /// let running = me.next().wait()?;
+    /// jobs.push_with("page", 2, PushOptions::new().rerun())?;
+    /// running.finish()?;
+    /// assert_eq!(*me.next().wait()?.item(), 2);
+    /// # Ok::<(), Box<dyn std::error::Error>>(())
+    /// ```
+    #[must_use]
+    #[doc(alias("replace", "upsert", "debounce"))]
+    pub const fn rerun(mut self) -> Self {
+        self.rerun = true;
+        self
+    }
 }
 
 /// An item that no worker has finished. Returned by [`Claims::buried`](super::Claims::buried) and
@@ -74,6 +104,8 @@ pub struct Unfinished<K, T> {
     pub attempts: u32,
     /// Why the last of them failed.
     pub last_error: Option<Arc<str>>,
+    /// The cursor for the next page.
+    pub(super) place: u64,
 }
 
 impl<K: Clone, T> Clone for Unfinished<K, T> {
@@ -83,6 +115,7 @@ impl<K: Clone, T> Clone for Unfinished<K, T> {
             item: self.item.clone(),
             attempts: self.attempts,
             last_error: self.last_error.clone(),
+            place: self.place,
         }
     }
 }

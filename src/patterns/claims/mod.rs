@@ -22,6 +22,8 @@
 //! | to | use |
 //! |---|---|
 //! | add items, with a delay, a priority or a term | [`Claims::push`], [`PushOptions`] |
+//! | run a handler for each item, with retries and shutdown | [`Claims::runner`] |
+//! | slow down producers | [`Claims::max_capacity`], [`Claims::push_waiting`] |
 //! | claim one item, or several | [`Worker::next`], [`Worker::next_batch`] |
 //! | end a claim: the work is done, is to be tried again, or makes no sense | [`Claim`] |
 //! | look after items that cannot be processed | [`Claims::buried`], [`Claims::unbury`] |
@@ -29,18 +31,26 @@
 //!
 //! [The page on claims](crate::docs::claims) says what happens when workers fail.
 
+mod backend;
 mod claim;
+mod dues;
+mod entry;
 mod error;
 mod item;
+mod line;
 mod next;
+mod push;
 mod queue;
+mod ready;
 mod shared;
 mod state;
 mod worker;
 
+pub use super::next_error::NextError;
 pub use claim::Claim;
-pub use error::{NextError, PushError};
+pub use error::PushError;
 pub use item::{PushOptions, Stats, Unfinished};
 pub use next::{Next, NextBatch};
+pub use push::Push;
 pub use queue::Claims;
 pub use worker::Worker;

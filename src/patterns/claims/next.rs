@@ -13,11 +13,12 @@ use core::time::Duration;
 use std::thread;
 
 use super::claim::{Claim, Hold};
-use super::error::NextError;
+use super::entry::{Asker, Outcome, Reserved};
 use super::shared::WorkerState;
-use super::state::{Asker, NoItem, Outcome, Reserved, State};
+use super::state::{NoItem, State};
 use crate::holder::{AcquireError, Lease, Sleep, block_until};
 use crate::id::Token;
+use crate::patterns::next_error::NextError;
 use crate::store::key::Key;
 use crate::sync::std_arc::Arc;
 use crate::sync::std_atomic::Ordering;
@@ -52,11 +53,6 @@ impl<K: Key, T> Hold<K, T> {
             AcquireError::Held { .. } => {
                 NotLeased::Item(Outcome::KeyHeld(term.unwrap_or(worker.term) / 8))
             }
-            // The term of the item may be the reason, and other items can be claimed.
-            AcquireError::Failed(reason) if own.is_some() => {
-                let later = (worker.term / 8).max(Duration::from_millis(1));
-                NotLeased::Item(Outcome::Failed(reason, later))
-            }
             AcquireError::HolderEnded => NotLeased::Worker(NextError::WorkerEnded),
             AcquireError::Closed => NotLeased::Worker(NextError::Closed),
             error => NotLeased::Worker(NextError::Failed(error.to_string().into())),
@@ -73,7 +69,8 @@ impl<K: Key, T> Hold<K, T> {
 /// A request for the next item: await it in a task, or [wait](Self::wait) for it in a thread. Made by
 /// [`Worker::next`](super::Worker::next).
 ///
-/// Workers that wait are served in the order in which they began to wait, threads and tasks alike.
+/// Workers that wait are served in the order in which they began to wait, threads and tasks alike. An awaited
+/// request occasionally yields to the executor although an item is ready, unless its timeout is zero.
 ///
 /// # Cancel safety
 ///
@@ -102,6 +99,7 @@ pub struct Next<K: Key, T> {
     /// The place in the line of requests that wait.
     ticket: Option<u64>,
     limit: Option<Duration>,
+    until_empty: bool,
     sleep: Option<Box<Sleep<K>>>,
 }
 
@@ -109,7 +107,7 @@ const OVER: &str = "a request was polled after it was ready";
 
 impl<K: Key, T> Next<K, T> {
     pub(super) fn new(worker: Arc<WorkerState<K, T>>) -> Self {
-        Self { worker: Some(worker), ticket: None, limit: None, sleep: None }
+        Self { worker: Some(worker), ticket: None, limit: None, until_empty: false, sleep: None }
     }
 
     fn worker(&self) -> &Arc<WorkerState<K, T>> {
@@ -129,6 +127,30 @@ impl<K: Key, T> Next<K, T> {
         self
     }
 
+    /// Makes the request fail with [`NextError::Empty`] once no item is ready, delayed or claimed. Buried items do not
+    /// count, and the queue stays open.
+    ///
+    /// A claimed item may come back, so the request waits for all claims, including this worker's own.
+    ///
+    /// # Example
+    ///
+    /// ```
+    /// use leasehold::claims::Claims;
+    /// use std::time::Duration;
+    ///
+    /// let jobs = Claims::new();
+    /// jobs.push("report", ())?;
+    /// let me = jobs.worker("worker 7", Duration::from_secs(30));
+    /// while let Ok(job) = me.next().until_empty().wait() {
+    ///     job.finish()?;
+    /// }
+    /// # Ok::<(), Box<dyn std::error::Error>>(())
+    /// ```
+    pub fn until_empty(mut self) -> Self {
+        self.until_empty = true;
+        self
+    }
+
     /// Parks the thread until there is an item.
     ///
     /// # Errors
@@ -140,7 +162,7 @@ impl<K: Key, T> Next<K, T> {
     ///
     /// See [`Worker::next`](super::Worker::next).
     pub fn wait(mut self) -> Result<Claim<K, T>, NextError> {
-        if let Some(done) = self.begin() {
+        if let Some(done) = self.begin(|_| true) {
             return done;
         }
         // By the system's clock alone: that of the leases may stand still, or jump.
@@ -150,25 +172,38 @@ impl<K: Key, T> Next<K, T> {
 
     /// Asks for an item, and does not wait. `None`: there is none, and the request may wait.
     #[inline(always)]
-    fn begin(&mut self) -> Option<Result<Claim<K, T>, NextError>> {
+    fn begin(
+        &mut self,
+        may_ask: impl FnMut(&mut State<K, T>) -> bool,
+    ) -> Option<Result<Claim<K, T>, NextError>> {
         if self.ticket.is_some() || self.sleep.is_some() {
             return None;
         }
-        match self.ask(&mut None) {
+        match self.ask(&mut None, may_ask) {
             Poll::Ready(done) => Some(done),
             Poll::Pending if self.limit == Some(Duration::ZERO) => Some(Err(NextError::TimedOut)),
             Poll::Pending => None,
         }
     }
 
-    /// Asks for an item. With a waker, the request waits in line if there is none.
+    /// Asks for an item. With a waker, the request waits in line if there is none. `may_ask` runs first under the same
+    /// lock, and leaves the request pending by returning `false`.
     #[inline(always)]
-    fn ask(&mut self, waker: &mut Option<Waker>) -> Poll<Result<Claim<K, T>, NextError>> {
+    fn ask(
+        &mut self,
+        waker: &mut Option<Waker>,
+        mut may_ask: impl FnMut(&mut State<K, T>) -> bool,
+    ) -> Poll<Result<Claim<K, T>, NextError>> {
         loop {
             // The ticket may change, so this is not `self.worker()`.
             let worker = self.worker.as_ref().expect(OVER);
             let mut state = worker.shared.lock_now();
-            let no_item = match state.ask(worker.asker(), &mut self.ticket, waker) {
+            if !may_ask(&mut state) {
+                worker.shared.unlock(state);
+                return Poll::Pending;
+            }
+            let no_item = match state.ask(worker.asker(), self.until_empty, &mut self.ticket, waker)
+            {
                 Ok((id, number)) => {
                     let reserved = state.reserved(id, number, Some(&worker.holder));
                     worker.shared.unlock(state);
@@ -183,6 +218,7 @@ impl<K: Key, T> Next<K, T> {
             match no_item {
                 NoItem::ClaimDue => worker.shared.end_lost_claims(),
                 NoItem::NotReady => return Poll::Pending,
+                NoItem::Empty => return Poll::Ready(Err(NextError::Empty)),
                 NoItem::Closed => return Poll::Ready(Err(NextError::Closed)),
                 NoItem::WorkerEnded => return Poll::Ready(Err(NextError::WorkerEnded)),
             }
@@ -242,14 +278,23 @@ impl<K: Key, T> Future for Next<K, T> {
 
     fn poll(self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<Self::Output> {
         let this = self.get_mut();
-        if let Some(done) = this.begin() {
+        let (may_yield, mut yields) = (this.limit != Some(Duration::ZERO), false);
+        let begun = this.begin(|state| {
+            yields = may_yield && state.should_yield();
+            !yields
+        });
+        if let Some(done) = begun {
             return Poll::Ready(done);
+        }
+        if yields {
+            cx.waker().wake_by_ref();
+            return Poll::Pending;
         }
         // A delay and the end of a claim are noticed by the thread that looks after leases.
         if let Err(error) = this.worker().shared.leases.start_sweeper() {
             return Poll::Ready(Err(NextError::Failed(error.to_string().into())));
         }
-        if let Poll::Ready(done) = this.ask(&mut Some(cx.waker().clone())) {
+        if let Poll::Ready(done) = this.ask(&mut Some(cx.waker().clone()), |_| true) {
             return Poll::Ready(done);
         }
         if let Some(limit) = this.limit {
@@ -309,6 +354,12 @@ impl<K: Key, T> NextBatch<K, T> {
         self
     }
 
+    /// Makes the request fail once the queue is empty, as [`Next::until_empty`] does.
+    pub fn until_empty(mut self) -> Self {
+        self.first = self.first.until_empty();
+        self
+    }
+
     /// Parks the thread until there is an item, and returns it with the others that are ready.
     ///
     /// # Errors
@@ -321,7 +372,7 @@ impl<K: Key, T> NextBatch<K, T> {
     }
 }
 
-/// Claims more items, as long as some are ready.
+/// Claims more items, as long as some are ready that may share a batch.
 fn and_more<K: Key, T>(
     worker: &Arc<WorkerState<K, T>>,
     first: Claim<K, T>,
@@ -330,9 +381,13 @@ fn and_more<K: Key, T>(
     let mut claims = vec![first];
     while claims.len() < max {
         // An error comes again with the next request.
-        let next = Next::new(worker.clone()).ask(&mut None);
+        let next =
+            Next::new(worker.clone()).ask(&mut None, |state| state.may_join_batch(claims[0].id()));
         let Poll::Ready(Ok(claim)) = next else { break };
         claims.push(claim);
+    }
+    if claims.len() > 1 {
+        worker.shared.change(|state| state.mark_batch(claims.iter().map(Claim::id)));
     }
     claims
 }

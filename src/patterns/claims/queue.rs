@@ -4,13 +4,18 @@ use core::fmt;
 use core::hash::BuildHasher;
 use core::time::Duration;
 
+use super::backend::InProcess;
+use super::entry::{Entry, Failures, Item};
 use super::error::PushError;
 use super::item::{PushOptions, Stats, Unfinished};
-use super::shared::Shared;
-use super::state::{Entry, Failures, Item, State};
+use super::push::{Push, try_push};
+use super::shared::{Owner, Shared};
+use super::state::State;
 use super::worker::Worker;
 use crate::clock::Clock;
 use crate::holder::{Leases, Reply};
+use crate::monitor::queue::QueueMetrics;
+use crate::patterns::runner::Runner;
 use crate::store::into_key::IntoKey;
 use crate::store::key::Key;
 use crate::sync::std_arc::Arc;
@@ -46,15 +51,6 @@ const MAX_ATTEMPTS: u32 = 5;
 #[doc(alias("job queue", "work queue", "visibility timeout", "dead letter"))]
 pub struct Claims<K: Key, T> {
     owner: Arc<Owner<K, T>>,
-}
-
-/// Closes the queue when no handle is left that could push an item.
-struct Owner<K: Key, T>(Arc<Shared<K, T>>);
-
-impl<K: Key, T> Drop for Owner<K, T> {
-    fn drop(&mut self) {
-        self.0.change(State::close);
-    }
 }
 
 impl<K: Key, T> Clone for Claims<K, T> {
@@ -128,7 +124,7 @@ impl<K: Key, T: Send + Sync + 'static> From<Leases<K>> for Claims<K, T> {
 
 impl<K: Key, T: Send + Sync + 'static> Claims<K, T> {
     /// Sets how often an item is tried (default: 5). When that many attempts have failed, the item is
-    /// [buried](Self::buried).
+    /// [buried](Self::buried). Every item is tried at least once, so 0 also means no retries.
     ///
     /// # Example
     ///
@@ -145,7 +141,28 @@ impl<K: Key, T: Send + Sync + 'static> Claims<K, T> {
     /// ```
     #[must_use = "this returns the queue"]
     pub fn max_attempts(self, attempts: u32) -> Self {
-        self.shared().change(|state| state.max_attempts = attempts);
+        self.shared().change_current(|state| state.max_attempts = attempts);
+        self
+    }
+
+    /// Sets how many items may be ready, delayed or claimed (default: no limit). At the limit [`push`](Self::push) fails
+    /// and [`push_waiting`](Self::push_waiting) waits.
+    ///
+    /// Buried items do not count, so bad items cannot block the queue. [`unbury`](Self::unbury) ignores the limit.
+    ///
+    /// # Panics
+    ///
+    /// Panics if `items` is zero.
+    ///
+    /// # Example
+    ///
+    /// See [`push_waiting`](Self::push_waiting).
+    #[must_use = "this returns the queue"]
+    #[doc(alias("backpressure", "bounded", "capacity"))]
+    #[track_caller]
+    pub fn max_capacity(self, items: usize) -> Self {
+        assert!(items > 0, "the capacity of a queue must be at least 1");
+        self.shared().change(|state| state.producers.capacity = items);
         self
     }
 
@@ -153,7 +170,7 @@ impl<K: Key, T: Send + Sync + 'static> Claims<K, T> {
     ///
     /// # Errors
     ///
-    /// [`PushError`], with the item: there is an item with this key that is not finished yet, or the queue is closed.
+    /// Returns the item in a [`PushError`] if an unfinished item has this key, or the queue is full or closed.
     ///
     /// # Example
     ///
@@ -166,7 +183,8 @@ impl<K: Key, T: Send + Sync + 'static> Claims<K, T> {
     ///
     /// # Errors
     ///
-    /// [`PushError`], with the item: there is an item with this key that is not finished yet, or the queue is closed.
+    /// Returns the item in a [`PushError`] if an unfinished item has this key and this is no
+    /// [rerun](PushOptions::rerun), the term is invalid, or the queue is full or closed.
     ///
     /// # Example
     ///
@@ -177,34 +195,43 @@ impl<K: Key, T: Send + Sync + 'static> Claims<K, T> {
         item: T,
         options: PushOptions,
     ) -> Result<(), PushError<T>> {
-        let key = key.into_key();
-        let hash = self.shared().hash(&key);
-        let mut lease_key = self.shared().leases.is_unshared().then(|| key.clone());
-        let new = Arc::new(Item { key, hash, value: Arc::new(item), options });
-        // Keys are compared when the lock is free. Those whose hashes are equal are found under the lock, and the item
-        // is added if all of them were compared.
-        let mut compared: Vec<Arc<Item<K, T>>> = Vec::new();
-        loop {
-            let alike = self.shared().change_now(|state| {
-                if state.is_closed() {
-                    return None;
-                }
-                let mut alike = state.alike(hash);
-                alike.retain(|item| !compared.iter().any(|other| Arc::ptr_eq(item, other)));
-                if alike.is_empty() {
-                    state.insert(new.clone(), lease_key.take());
-                }
-                Some(alike)
-            });
-            match alike {
-                None => return Err(PushError::Closed(into_value(new))),
-                Some(alike) if alike.is_empty() => return Ok(()),
-                Some(alike) if alike.iter().any(|item| item.key == new.key) => {
-                    return Err(PushError::Exists(into_value(new)));
-                }
-                Some(alike) => compared.extend(alike),
-            }
-        }
+        try_push(self.shared(), (key.into_key(), item), options, &mut None, None)
+            .map_err(|(_, error)| error)
+    }
+
+    /// Returns a push that waits while the queue is [full](Self::max_capacity): await it, or [wait](Push::wait) for it.
+    ///
+    /// A running job occupies capacity, so handlers that wait to push to their own queue can deadlock.
+    ///
+    /// # Example
+    ///
+    /// ```
+    /// use leasehold::claims::{Claims, PushError};
+    /// use std::{thread, time::Duration};
+    ///
+    /// let jobs = Claims::new().max_capacity(1);
+    /// jobs.push("one", 1)?;
+    /// assert_eq!(jobs.push("two", 2), Err(PushError::Full(2)));
+    ///
+    /// let job = jobs.worker("worker 7", Duration::from_secs(30)).next().wait()?;
+    /// thread::spawn(|| job.finish());
+    /// jobs.push_waiting("two", 2).wait()?; // In a task: `.await?`
+    /// # Ok::<(), Box<dyn std::error::Error>>(())
+    /// ```
+    pub fn push_waiting(&self, key: impl IntoKey<K>, item: T) -> Push<K, T> {
+        Push::new(self.owner.clone(), key.into_key(), item)
+    }
+
+    /// Returns a [`Runner`], which calls a handler for each item and takes care of retries, hung jobs and shutdown.
+    ///
+    /// A handler that neither returns nor [renews](crate::runner::Job::renew) within `term` counts as hung. The name
+    /// appears in errors and traces. The runner does not keep the queue open.
+    ///
+    /// # Example
+    ///
+    /// See [`runner`](crate::runner).
+    pub fn runner(&self, name: impl Into<Arc<str>>, term: Duration) -> Runner<T, K> {
+        Runner::new(InProcess(self.worker(name, term)), &self.shared().leases, term)
     }
 
     /// Returns a new worker, whose claims last for one `term` after the work last renewed them. If your work makes one
@@ -245,11 +272,33 @@ impl<K: Key, T: Send + Sync + 'static> Claims<K, T> {
     /// ```
     #[must_use]
     pub fn buried(&self) -> Vec<Unfinished<K, T>> {
-        let buried = self.shared().change(|state| {
-            let copy = |entry: &Entry<K, T>| (entry.item.clone(), entry.failures.clone());
-            state.buried().map(copy).collect::<Vec<_>>()
+        self.buried_page(None, usize::MAX)
+    }
+
+    /// Returns up to `limit` of the [buried](Self::buried) items that follow `after`, the last item of the previous page.
+    /// An empty page is the end. Items may be removed or unburied between pages.
+    ///
+    /// # Example
+    ///
+    /// ```
+    /// # let jobs = leasehold::claims::Claims::<String, ()>::new();
+    /// let mut page = jobs.buried_page(None, 100);
+    /// while !page.is_empty() {
+    ///     println!("{page:?}");
+    ///     page = jobs.buried_page(page.last(), 100);
+    /// }
+    /// ```
+    #[must_use]
+    pub fn buried_page(
+        &self,
+        after: Option<&Unfinished<K, T>>,
+        limit: usize,
+    ) -> Vec<Unfinished<K, T>> {
+        let page: Vec<_> = self.shared().change_current(|state| {
+            let copy = |it: &Entry<K, T>| (it.item.clone(), it.failures.clone(), it.place);
+            state.buried_after(after.map_or(0, |last| last.place)).take(limit).map(copy).collect()
         });
-        buried.into_iter().map(|(item, failures)| unfinished(&item, failures)).collect()
+        page.into_iter().map(|(item, failures, place)| unfinished(&item, failures, place)).collect()
     }
 
     /// Makes a buried item ready again. Its failed attempts count from zero. Returns whether there was one with this key.
@@ -258,8 +307,9 @@ impl<K: Key, T: Send + Sync + 'static> Claims<K, T> {
     ///
     /// See [`buried`](Self::buried).
     pub fn unbury(&self, key: impl IntoKey<K>) -> bool {
-        let found = self.shared().find(&key.into_key());
-        found.is_some_and(|item| self.shared().change_now(|state| state.unbury(&item)))
+        let (shared, key) = (self.shared(), key.into_key());
+        shared
+            .change_key(&key, shared.hash(&key), |state, id| id.is_some_and(|id| state.unbury(id)))
     }
 
     /// Removes an item that is ready, delayed or buried, and returns it. Returns `None` if there is none, or if a
@@ -277,9 +327,10 @@ impl<K: Key, T: Send + Sync + 'static> Claims<K, T> {
     /// # Ok::<(), leasehold::claims::PushError<u32>>(())
     /// ```
     pub fn remove(&self, key: impl IntoKey<K>) -> Option<Arc<T>> {
-        let item = self.shared().find(&key.into_key())?;
-        let removed = self.shared().change(|state| state.remove_unclaimed(&item));
-        removed.map(|_| item.value.clone())
+        let (shared, key) = (self.shared(), key.into_key());
+        let removed =
+            shared.change_key(&key, shared.hash(&key), |state, id| state.remove_unclaimed(id?));
+        removed.map(|entry| entry.item.value.clone())
     }
 
     /// Returns how many items there are, by what they wait for.
@@ -299,12 +350,23 @@ impl<K: Key, T: Send + Sync + 'static> Claims<K, T> {
     /// ```
     #[must_use]
     pub fn stats(&self) -> Stats {
-        self.shared().end_lost_claims();
-        self.shared().change_now(|state| state.stats())
+        self.shared().change_current(|state| state.stats())
+    }
+
+    /// Returns the [stats](Self::stats) together with the totals of finished jobs, retries and dead letters.
+    ///
+    /// # Example
+    ///
+    /// See [`QueueMetrics::to_text`].
+    #[must_use]
+    pub fn metrics(&self) -> QueueMetrics {
+        self.shared().change_current(|state| state.metrics())
     }
 
     /// Closes the queue: it takes no more items. Workers go on until all are finished or buried. From then on their
     /// requests fail with [`NextError::Closed`](super::NextError::Closed).
+    ///
+    /// To work off the items in a way that also applies to PostgreSQL, use [`until_empty`](super::Next::until_empty).
     ///
     /// # Example
     ///
@@ -340,7 +402,7 @@ impl<K: Key, T: Send + Sync + 'static> Claims<K, T> {
         let rest = self.shared().clone().rest();
         Reply::new(async {
             let rest = rest.await.into_iter();
-            rest.map(|entry| unfinished(&entry.item, entry.failures)).collect()
+            rest.map(|entry| unfinished(&entry.item, entry.failures, entry.place)).collect()
         })
     }
 
@@ -350,25 +412,24 @@ impl<K: Key, T: Send + Sync + 'static> Claims<K, T> {
 }
 
 /// Returns an item that no worker has finished, as users see it.
-fn unfinished<K: Key, T>(item: &Item<K, T>, failures: Option<Arc<Failures>>) -> Unfinished<K, T> {
+fn unfinished<K: Key, T>(
+    item: &Item<K, T>,
+    failures: Option<Arc<Failures>>,
+    place: u64,
+) -> Unfinished<K, T> {
     Unfinished {
         key: item.key.clone(),
         item: item.value.clone(),
         attempts: failures.as_ref().map_or(0, |failures| failures.count),
         last_error: failures.map(|failures| failures.last_error.clone()),
+        place,
     }
-}
-
-/// Returns the value of an item that was not added.
-fn into_value<K, T>(item: Arc<Item<K, T>>) -> T {
-    let value = Arc::into_inner(item).map(|item| item.value);
-    value.and_then(Arc::into_inner).expect("no other thread has seen it")
 }
 
 impl<K: Key, T> fmt::Debug for Claims<K, T> {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.debug_struct("Claims")
-            .field("stats", &self.owner.0.change(|state| state.stats()))
+            .field("stats", &self.owner.0.change_current(|state| state.stats()))
             .finish()
     }
 }

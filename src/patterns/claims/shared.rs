@@ -1,8 +1,7 @@
 //! What the handles of a queue share: its state, its leases, and a timer.
 //!
-//! A claim is over when its lease is. The queue finds that out in two ways. Each worker that asks for an item looks at
-//! the claims that are due by then. As long as workers wait, a timer on the leases' clock does the same, so it needs
-//! no thread of its own.
+//! A claim is over when its lease is. The queue finds that out in two ways. Every query and command first checks the
+//! claims that are due by then. A timer on the leases' clock does the same, so the queue needs no thread of its own.
 
 use core::ops::DerefMut;
 use core::pin::Pin;
@@ -11,13 +10,14 @@ use core::time::Duration;
 use std::hash::{BuildHasher, Hash};
 use std::task::Wake;
 
-use super::state::{Entry, Item, State};
+use super::entry::{Entry, Item};
+use super::state::State;
 use crate::holder::{Cause, Holder, Leases, wake_all};
 use crate::store::hasher::DefaultHashBuilder;
 use crate::store::key::Key;
-use crate::sync::Lock;
 use crate::sync::std_arc::{Arc, Weak};
 use crate::sync::std_atomic::AtomicBool;
+use crate::sync::{Lock, panics};
 
 pub(super) struct Shared<K: Key, T> {
     pub(super) leases: Leases<K>,
@@ -25,6 +25,15 @@ pub(super) struct Shared<K: Key, T> {
     state: Lock<State<K, T>>,
     /// Is woken by the timer.
     on_timer: Waker,
+}
+
+/// Closes the queue when no handle is left that could push an item.
+pub(super) struct Owner<K: Key, T>(pub(super) Arc<Shared<K, T>>);
+
+impl<K: Key, T> Drop for Owner<K, T> {
+    fn drop(&mut self) {
+        self.0.change(State::close);
+    }
 }
 
 /// A worker, as its clones and requests share it.
@@ -98,7 +107,7 @@ impl<K: Key, T> Shared<K, T> {
     #[inline(never)]
     fn serve(&self, mut state: impl DerefMut<Target = State<K, T>>) {
         state.serve();
-        let (wakes, timer) = (state.take_wakes(), state.next_timer());
+        let ((wakes, replaced), timer) = (state.take_deferred(), state.next_timer());
         drop(state);
         // First, as a waker may block.
         if let Some((at, reserved)) = timer {
@@ -106,6 +115,10 @@ impl<K: Key, T> Shared<K, T> {
         }
         if !wakes.is_empty() {
             wake_all(wakes);
+        }
+        for item in replaced {
+            // This thread may be claiming an unrelated item.
+            panics::catch(|| drop(item));
         }
     }
 
@@ -115,6 +128,52 @@ impl<K: Key, T> Shared<K, T> {
         let result = change(&mut state);
         self.unlock(state);
         result
+    }
+
+    /// Changes the state at the present time, after ending the claims that have expired.
+    pub(super) fn change_current<R>(&self, change: impl FnOnce(&mut State<K, T>) -> R) -> R {
+        let mut state = self.lock_now();
+        if state.is_claim_due() {
+            self.unlock(state);
+            self.end_lost_claims();
+            state = self.lock_now();
+        }
+        let result = change(&mut state);
+        self.unlock(state);
+        result
+    }
+
+    /// Calls `change` once on the current state, with the entry that has `key`.
+    ///
+    /// `Eq` is user code, so the items with this hash are compared without the lock, until a pass finds no new ones.
+    pub(super) fn change_key<R>(
+        &self,
+        key: &K,
+        hash: u64,
+        mut change: impl FnMut(&mut State<K, T>, Option<usize>) -> R,
+    ) -> R {
+        // Sorted by address, with whether the key is equal.
+        let mut compared: Vec<(Arc<Item<K, T>>, bool)> = Vec::new();
+        loop {
+            let pass = self.change_current(|state| {
+                let (mut found, mut new) = (None, Vec::new());
+                for (id, item) in state.alike(hash) {
+                    match compared.binary_search_by_key(&Arc::as_ptr(item), |it| Arc::as_ptr(&it.0))
+                    {
+                        Ok(at) => found = found.or(compared[at].1.then_some(id)),
+                        Err(_) => new.push(item.clone()),
+                    }
+                }
+                if new.is_empty() { Ok(change(state, found)) } else { Err(new) }
+            });
+            match pass {
+                Ok(result) => return result,
+                Err(new) => {
+                    compared.extend(new.iter().map(|item| (item.clone(), item.key == *key)))
+                }
+            }
+            compared.sort_unstable_by_key(|it| Arc::as_ptr(&it.0));
+        }
     }
 
     /// Sets a timer for what is due next.
@@ -128,12 +187,12 @@ impl<K: Key, T> Shared<K, T> {
 
     /// Ends the claims whose leases are over, and offers their items again.
     pub(super) fn end_lost_claims(&self) {
-        while let Some((id, watch)) = self.change_now(State::next_due_claim) {
+        while let Some((id, watch, due)) = self.change_now(State::next_due_claim) {
             let left = watch.excludes_for();
             let ended = if left == 0 {
                 // The worker may not have noticed yet that its lease is over. This records it.
                 let cause = watch.check().err().map(|lost| lost.cause);
-                if cause == Some(Cause::Released) && self.change(|state| state.is_ending(id)) {
+                if cause == Some(Cause::Released) && self.change(|state| state.is_ending(id, due)) {
                     // Its worker is about to end the claim.
                     continue;
                 }
@@ -141,20 +200,13 @@ impl<K: Key, T> Shared<K, T> {
                     Some(cause) => format!("the worker lost its lease: {cause}"),
                     None => "the worker lost its lease".to_owned(),
                 };
-                self.change_now(|state| state.end_lost(id, error.into()))
+                self.change_now(|state| state.end_lost(id, error.into(), due))
             } else {
                 self.change(|state| state.look_at_after(id, left));
                 None
             };
             drop(ended);
         }
-    }
-
-    /// Returns the item with a key, if it is in the queue.
-    pub(super) fn find(&self, key: &K) -> Option<Arc<Item<K, T>>> {
-        let hash = self.hash(key);
-        let alike = self.change(|state| state.alike(hash));
-        alike.into_iter().find(|item| item.key == *key)
     }
 
     /// Waits until no item is claimed, and returns those that no worker has finished.
@@ -169,7 +221,7 @@ struct OnTimer<K: Key, T>(Weak<Shared<K, T>>);
 impl<K: Key, T: Send + Sync + 'static> Wake for OnTimer<K, T> {
     fn wake(self: Arc<Self>) {
         if let Some(shared) = self.0.upgrade() {
-            let timer = shared.state.lock().timer.clear();
+            let timer = shared.state.lock().clear_timer();
             drop(timer);
             shared.end_lost_claims();
         }

@@ -13,121 +13,37 @@
 //! for the worker that has waited longest. From then on the item counts as claimed. A worker that does not come for it
 //! within its term loses it, as a worker does that hangs later.
 //!
-//! Each stage lists its items in their order. Ready items are in a queue, and claimed ones in a heap: they nearly
-//! always leave at the front. An item that leaves from elsewhere stays listed, and its entry is *stale*. A list is
-//! cleaned when half of it is stale.
-//!
 //! No code of the user's runs here. Keys, items, leases and wakers that leave the state are returned, and the caller
 //! drops them when the lock is free.
 //!
 //! Times are in ticks of the leases' clock.
 
-use core::cmp::Reverse;
-use core::mem;
 use core::task::Waker;
 use core::time::Duration;
-use std::collections::{BTreeMap, BTreeSet, BinaryHeap, HashMap, VecDeque};
+use core::{iter, mem};
+use std::collections::{BTreeMap, BTreeSet, HashMap};
 
 use slab::Slab;
 
-use super::item::{PushOptions, Stats};
+use super::dues::Dues;
+use super::entry::{Asker, ClaimId, Claimed, Entry, Failures, Item, Outcome, Reserved, Stage};
+use super::item::Stats;
+use super::line::{ProducerLine, WorkerLine};
+use super::ready::Ready;
 use crate::clock::TickRate;
-use crate::holder::{Cause, Holder, Lease, Reminder, Sleep, Wakers, Watch};
+use crate::holder::{Cause, Holder, Reminder, Sleep, Wakers, Watch};
 use crate::id::Token;
+use crate::monitor::queue::QueueMetrics;
 use crate::store::hasher::DefaultHashBuilder;
 use crate::store::key::Key;
 use crate::sync::std_arc::Arc;
 
-/// What does not change while an item is in the queue.
-pub(super) struct Item<K, T> {
-    pub(super) key: K,
-    pub(super) hash: u64,
-    pub(super) value: Arc<T>,
-    pub(super) options: PushOptions,
-}
-
-/// The attempts at an item that have failed.
-pub(super) struct Failures {
-    pub(super) count: u32,
-    pub(super) last_error: Arc<str>,
-}
-
-pub(super) struct Entry<K: Key, T> {
-    pub(super) item: Arc<Item<K, T>>,
-    /// `None`: none has failed yet.
-    pub(super) failures: Option<Arc<Failures>>,
-    /// For the lease of the first claim, if that is granted here: a key cannot be cloned under the lock.
-    lease_key: Option<K>,
-    stage: Stage<K>,
-    /// Orders the items of a stage. A reserved item keeps the place that it had.
-    place: u64,
-    /// When the item became ready.
-    since: u64,
-    /// Another item whose key has the same hash.
-    next_alike: Option<usize>,
-}
-
-pub(super) enum Stage<K: Key> {
-    Ready,
-    Delayed(u64),
-    Claimed(Claimed<K>),
-    Buried,
-}
-
-/// A claim, or a reservation for a worker that was not given its lease yet.
-pub(super) struct Claimed<K: Key> {
-    /// No other claim of this queue has this number.
-    number: u64,
-    worker: u64,
-    /// When to look whether the lease is over. [`u64::MAX`]: never, as the result is being handed on.
-    due: u64,
-    term: u64,
-    /// The thread was panicking when it claimed the item, so a panic says nothing about the work.
-    was_panicking: bool,
-    /// The lease was found released, and so the worker is about to end the claim.
-    is_ending: bool,
-    lease: Option<Watch<K>>,
-}
-
-/// Names a claim. It is valid as long as the item has the claim with this number.
-#[derive(Clone, Copy)]
-pub(super) struct ClaimId {
-    entry: usize,
-    number: u64,
-}
-
-impl ClaimId {
-    /// Names no claim.
-    pub(super) const NONE: Self = Self { entry: 0, number: 0 };
-
-    pub(super) fn is_none(self) -> bool {
-        self.number == 0
-    }
-}
-
-/// An item that was reserved for a worker.
-pub(super) struct Reserved<K: Key, T> {
-    pub(super) id: ClaimId,
-    pub(super) item: Arc<Item<K, T>>,
-    pub(super) failures: Option<Arc<Failures>>,
-    /// For the lease: larger than those of all earlier claims.
-    pub(super) token: Token,
-    /// The lease, if it was granted already.
-    pub(super) lease: Option<Lease<K>>,
-}
-
-/// A worker that asks for an item.
-#[derive(Clone, Copy)]
-pub(super) struct Asker {
-    pub(super) worker: u64,
-    pub(super) term: u64,
-    pub(super) is_ended: bool,
-    pub(super) is_panicking: bool,
-}
-
-struct Waiter {
-    asker: Asker,
-    waker: Option<Waker>,
+/// Why an item is not added.
+#[derive(PartialEq)]
+pub(super) enum Rejected {
+    Closed,
+    Exists,
+    Full,
 }
 
 /// Why a worker that asks gets no item.
@@ -136,6 +52,7 @@ pub(super) enum NoItem {
     NotReady,
     /// First the caller must [look](State::next_due_claim) at claims that may be over.
     ClaimDue,
+    Empty,
     Closed,
     WorkerEnded,
 }
@@ -143,53 +60,38 @@ pub(super) enum NoItem {
 /// What is left of an item that was finished, for the caller to drop.
 type Finished<K, T> = (Arc<Item<K, T>>, Option<Watch<K>>, Option<K>);
 
-/// What becomes of an item whose claim ends.
-pub(super) enum Outcome {
-    /// The worker never had it. It goes back to its place.
-    NotClaimed,
-    /// It cannot be claimed now, as its key is leased to another holder.
-    KeyHeld(Duration),
-    GivenBack,
-    Failed(Arc<str>, Duration),
-    Buried(Arc<str>),
-}
-
-/// With traces, lost claims are looked for also if nothing waits, since each has an event.
-const TRACES: bool = cfg!(feature = "tracing");
-
-/// A list is cleaned if more than half of it and this many entries are stale.
-const STALE_MIN: usize = 64;
-
-/// The ready items of one priority.
-struct Level {
-    priority: u8,
-    /// Places and items, in the order of their places. An item that has another place by now is stale here.
-    items: VecDeque<(u64, usize)>,
-    /// How many are not stale.
-    count: usize,
-}
+/// One in this many async requests yields although an item is ready.
+const YIELD_INTERVAL: u8 = 128;
 
 pub(super) struct State<K: Key, T> {
     entries: Slab<Entry<K, T>>,
     /// The first item for each hash of a key. [`Entry::next_alike`] leads to the others.
     by_hash: HashMap<u64, usize, DefaultHashBuilder>,
-    /// The highest priority comes first.
-    ready: Vec<Level>,
-    ready_count: usize,
+    ready: Ready,
     delayed: BTreeSet<(u64, u64, usize)>,
     claimed_count: usize,
-    /// When to look at claims, with their numbers and items. The earliest comes first.
-    dues: BinaryHeap<Reverse<(u64, u64, usize)>>,
+    dues: Dues,
     buried: BTreeMap<u64, usize>,
-    /// By the tickets that they drew, so the first has waited longest.
-    waiting: BTreeMap<u64, Waiter>,
+    /// By entry: the item that replaces a claimed one when the claim ends, and when it is ready.
+    reruns: BTreeMap<usize, (Arc<Item<K, T>>, u64)>,
+    waiting: WorkerLine,
+    pub(super) producers: ProducerLine,
     /// Items that are reserved for workers that waited, by their tickets.
     offers: BTreeMap<u64, usize>,
     /// Of the futures that wait until no item is claimed.
     drains: Wakers,
     /// To be woken when the lock is free.
     wakes: Vec<Waker>,
+    /// Items that a rerun has replaced, to be dropped when the lock is free.
+    replaced: Vec<Arc<Item<K, T>>>,
+    /// Nothing waits, and there is nothing to wake, drop or schedule: a change ends by just releasing the lock.
+    is_quiet: bool,
     pub(super) timer: Reminder<u64, Sleep<K>>,
+    /// When the timer fires, or [`u64::MAX`].
+    timer_at: u64,
+    /// Only the counters are kept up to date.
+    totals: QueueMetrics,
+    requests_since_yield: u8,
     rate: TickRate,
     /// The latest time that was read.
     now: u64,
@@ -207,17 +109,23 @@ impl<K: Key, T> State<K, T> {
         Self {
             entries: Slab::new(),
             by_hash: HashMap::default(),
-            ready: Vec::new(),
-            ready_count: 0,
+            ready: Ready::default(),
             delayed: BTreeSet::new(),
             claimed_count: 0,
-            dues: BinaryHeap::new(),
+            dues: Dues::default(),
             buried: BTreeMap::new(),
-            waiting: BTreeMap::new(),
+            reruns: BTreeMap::new(),
+            waiting: WorkerLine::default(),
+            producers: ProducerLine::new(),
             offers: BTreeMap::new(),
             drains: Wakers::default(),
             wakes: Vec::new(),
+            replaced: Vec::new(),
+            is_quiet: true,
             timer: Reminder::default(),
+            timer_at: u64::MAX,
+            totals: QueueMetrics::default(),
+            requests_since_yield: 0,
             rate,
             now: 0,
             read: 0,
@@ -237,108 +145,160 @@ impl<K: Key, T> State<K, T> {
     // ---- the end of each change ----------------------------------------------------------------
 
     /// Moves the time on before a change. Items whose delay is over become ready, and workers that wait get them.
+    #[inline]
     pub(super) fn advance(&mut self, now: u64) {
         self.now = self.now.max(now);
         self.read = now;
-        while let Some(&(until, _, id)) = self.delayed.first() {
-            if until > self.now {
-                break;
-            }
-            self.delayed.pop_first();
-            self.make_ready(id);
+        if !self.delayed.is_empty() {
+            self.end_delays();
         }
-        if !self.is_quiet() {
+        if !self.is_quiet {
             self.serve();
         }
     }
 
-    /// Returns whether no worker and no future waits, so that a change needs no more than the change itself.
-    #[inline]
-    pub(super) fn is_quiet(&self) -> bool {
-        let is_traced = TRACES && self.claimed_count > 0;
-        self.waiting.is_empty() && self.drains.is_empty() && self.wakes.is_empty() && !is_traced
+    fn end_delays(&mut self) {
+        // A claim that expired earlier goes first. The caller of `next_due_claim` advances again after each one.
+        let limit = self.dues.first(&self.entries, self.now).map_or(self.now, |(due, _)| due);
+        while let Some(&(until, _, id)) = self.delayed.first().filter(|first| first.0 <= limit) {
+            self.delayed.pop_first();
+            self.schedule(id, until);
+        }
     }
 
-    /// Reserves ready items for the workers that wait, and wakes those that have nothing to wait for any more.
+    #[inline]
+    pub(super) fn is_quiet(&self) -> bool {
+        self.is_quiet
+    }
+
+    /// Reserves ready items and free capacity for those that wait, and wakes those that have nothing to wait for.
     pub(super) fn serve(&mut self) {
-        while self.ready_count > 0 && !self.is_drained {
-            let Some((ticket, waiter)) = self.waiting.pop_first() else { break };
-            let id = self.reserve_first(ticket, waiter.asker);
+        while self.ready.len() > 0 && !self.is_drained {
+            let Some((ticket, asker, waker)) = self.waiting.pop() else { break };
+            let id = self.reserve_first(ticket, asker);
             self.offers.insert(ticket, id);
-            self.wakes.extend(waiter.waker);
+            self.wakes.push(waker);
         }
         if self.is_over() {
-            let gone = mem::take(&mut self.waiting);
-            self.wakes.extend(gone.into_values().filter_map(|waiter| waiter.waker));
+            self.wakes.extend(iter::from_fn(|| self.waiting.pop()).map(|(_, _, waker)| waker));
+        } else if self.len() == 0 {
+            self.wakes.extend(iter::from_fn(|| self.waiting.pop_until_empty()));
         }
+        self.producers.admit(self.len(), &mut self.wakes);
         if self.claimed_count == 0 && !self.drains.is_empty() {
             self.wakes.append(&mut self.drains.take());
         }
     }
 
-    /// Takes the wakers that are to be woken.
-    pub(super) fn take_wakes(&mut self) -> Vec<Waker> {
-        mem::take(&mut self.wakes)
+    /// Takes the wakers to wake and the items to drop. The caller also sets the [next timer](Self::next_timer).
+    pub(super) fn take_deferred(&mut self) -> (Vec<Waker>, Vec<Arc<Item<K, T>>>) {
+        self.is_quiet =
+            self.waiting.is_empty() && self.producers.is_empty() && self.drains.is_empty();
+        (mem::take(&mut self.wakes), mem::take(&mut self.replaced))
+    }
+
+    /// Returns the number of items that are ready, delayed or claimed.
+    fn len(&self) -> usize {
+        self.entries.len() - self.buried.len()
     }
 
     /// Returns whether no worker is given an item any more.
     fn is_over(&self) -> bool {
-        let is_empty = self.ready_count == 0 && self.delayed.is_empty() && self.claimed_count == 0;
-        self.is_drained || self.is_closed && is_empty
+        self.is_drained || self.is_closed && self.len() == 0
     }
 
-    /// Returns the tick for which a timer has to be set, if any, and the number of its reservation. There is none as
-    /// long as nothing waits: then the next worker that asks finds out what is due.
+    /// Returns the tick for which a timer has to be set, if any, and the number of its reservation.
+    ///
+    /// Delays need one only while workers wait. Claims always do: the queue does not see renewals, so it could not tell
+    /// afterwards when a lease had expired.
     pub(super) fn next_timer(&mut self) -> Option<(u64, u64)> {
-        if self.waiting.is_empty() && self.drains.is_empty() && !TRACES {
-            return None;
-        }
-        // If that claim has ended, the timer fires for nothing, and another one is set.
-        let claim = self.dues.peek().map(|Reverse((due, _, _))| *due);
-        let delayed = self.delayed.first().map(|(until, _, _)| *until);
-        let at = claim.into_iter().chain(delayed).min().filter(|at| *at < u64::MAX)?;
+        let claim = self.dues.first(&self.entries, self.timer_at).map(|(due, _)| due);
+        let delayed =
+            self.delayed.first().filter(|_| !self.waiting.is_empty()).map(|first| first.0);
+        let at = claim.into_iter().chain(delayed).min().filter(|at| *at < self.timer_at)?;
+        self.timer_at = at;
         self.timer.reserve(at).map(|reserved| (at, reserved))
+    }
+
+    /// Notes that the timer has fired, so that the next change sets another.
+    pub(super) fn clear_timer(&mut self) -> Option<Sleep<K>> {
+        (self.timer_at, self.is_quiet) = (u64::MAX, false);
+        self.timer.clear()
     }
 
     // ---- items by key --------------------------------------------------------------------------
 
     /// Returns the items whose keys have a hash. The caller compares the keys when the lock is free.
-    pub(super) fn alike(&self, hash: u64) -> Vec<Arc<Item<K, T>>> {
-        let mut alike = Vec::new();
-        let mut next = self.by_hash.get(&hash).copied();
-        while let Some(id) = next {
-            alike.push(self.entries[id].item.clone());
-            next = self.entries[id].next_alike;
-        }
-        alike
+    pub(super) fn alike(&self, hash: u64) -> impl Iterator<Item = (usize, &Arc<Item<K, T>>)> {
+        let ids =
+            iter::successors(self.by_hash.get(&hash).copied(), |id| self.entries[*id].next_alike);
+        ids.map(|id| (id, &self.entries[id].item))
     }
 
-    /// Returns the place of an item that is still in the queue.
-    fn find(&self, item: &Arc<Item<K, T>>) -> Option<usize> {
-        let mut next = self.by_hash.get(&item.hash).copied();
-        while let Some(id) = next {
-            if Arc::ptr_eq(&self.entries[id].item, item) {
-                return next;
+    /// Adds an item. `existing` is the entry that has its key, and `ticket` the producer's place in line.
+    pub(super) fn push(
+        &mut self,
+        item: &Arc<Item<K, T>>,
+        existing: Option<usize>,
+        lease_key: &mut Option<K>,
+        ticket: Option<u64>,
+    ) -> Result<(), Rejected> {
+        if self.is_closed {
+            return Err(Rejected::Closed);
+        }
+        if existing.is_some() && !item.options.rerun {
+            return Err(Rejected::Exists);
+        }
+        let needs_room = existing.is_none_or(|id| matches!(self.entries[id].stage, Stage::Buried));
+        if needs_room && !self.producers.has_room(self.len(), ticket) {
+            return Err(Rejected::Full);
+        }
+        let ready_at = self.after(item.options.delay);
+        if let Some(id) = existing {
+            self.rerun(id, item.clone(), ready_at);
+        } else {
+            let id = self.entries.insert(Entry::new(item.clone(), lease_key.take()));
+            self.entries[id].next_alike = self.by_hash.insert(item.hash, id);
+            self.schedule(id, ready_at);
+        }
+        Ok(())
+    }
+
+    /// Queues a producer. Returns the waker that it waited with before.
+    pub(super) fn wait_for_room(
+        &mut self,
+        ticket: &mut Option<u64>,
+        waker: Waker,
+    ) -> Option<Waker> {
+        let ticket = *ticket.get_or_insert_with(|| self.number());
+        self.is_quiet = false;
+        self.producers.join(ticket, waker)
+    }
+
+    /// Replaces the item of an entry, now or when its claim ends.
+    fn rerun(&mut self, id: usize, item: Arc<Item<K, T>>, ready_at: u64) {
+        let entry = &self.entries[id];
+        let has_same_priority = entry.item.options.priority == item.options.priority;
+        match entry.stage {
+            Stage::Claimed(_) => {
+                self.replaced.extend(self.reruns.insert(id, (item, ready_at)).map(|(old, _)| old));
+                self.is_quiet = false;
             }
-            next = self.entries[id].next_alike;
+            // It keeps its place. Otherwise a key that is updated often would never reach the front.
+            Stage::Ready if has_same_priority && ready_at <= self.now => self.replace(id, item),
+            _ => {
+                self.leave_stage(id);
+                self.replace(id, item);
+                self.schedule(id, ready_at);
+            }
         }
-        None
     }
 
-    /// Adds an item. The caller knows that no other has its key.
-    pub(super) fn insert(&mut self, item: Arc<Item<K, T>>, lease_key: Option<K>) {
-        let (hash, delay) = (item.hash, item.options.delay);
-        let id = self.entries.insert(Entry {
-            item,
-            failures: None,
-            lease_key,
-            stage: Stage::Ready,
-            place: 0,
-            since: self.now,
-            next_alike: None,
-        });
-        self.entries[id].next_alike = self.by_hash.insert(hash, id);
-        self.delay(id, delay);
+    fn replace(&mut self, id: usize, item: Arc<Item<K, T>>) {
+        let entry = &mut self.entries[id];
+        (entry.failures, entry.drops) = (None, 0);
+        self.replaced.push(mem::replace(&mut entry.item, item));
+        self.is_quiet = false;
     }
 
     /// Removes an item that is in no stage any more.
@@ -361,8 +321,7 @@ impl<K: Key, T> State<K, T> {
     }
 
     /// Removes an item that no worker has.
-    pub(super) fn remove_unclaimed(&mut self, item: &Arc<Item<K, T>>) -> Option<Entry<K, T>> {
-        let id = self.find(item)?;
+    pub(super) fn remove_unclaimed(&mut self, id: usize) -> Option<Entry<K, T>> {
         if let Stage::Claimed(_) = self.entries[id].stage {
             return None;
         }
@@ -371,17 +330,17 @@ impl<K: Key, T> State<K, T> {
     }
 
     /// Makes a buried item ready again, with no failed attempts. `false`: it is not buried.
-    pub(super) fn unbury(&mut self, item: &Arc<Item<K, T>>) -> bool {
-        let found = self.find(item).filter(|&id| matches!(self.entries[id].stage, Stage::Buried));
-        if let Some(id) = found {
+    pub(super) fn unbury(&mut self, id: usize) -> bool {
+        let is_buried = matches!(self.entries[id].stage, Stage::Buried);
+        if is_buried {
             self.leave_stage(id);
             let failures = &mut self.entries[id].failures;
             *failures = failures.take().map(|failures| {
                 Arc::new(Failures { count: 0, last_error: failures.last_error.clone() })
             });
-            self.make_ready(id);
+            self.schedule(id, self.now);
         }
-        found.is_some()
+        is_buried
     }
 
     // ---- stages --------------------------------------------------------------------------------
@@ -391,102 +350,15 @@ impl<K: Key, T> State<K, T> {
         let entry = &mut self.entries[id];
         let stage = mem::replace(&mut entry.stage, Stage::Ready);
         match &stage {
-            Stage::Ready => {
-                // From now on the place is that of no ready item.
-                let priority = entry.item.options.priority;
-                entry.place = 0;
-                self.ready_count -= 1;
-                self.clean_level(priority);
-            }
-            Stage::Delayed(until) => _ = self.delayed.remove(&(*until, entry.place, id)),
+            Stage::Ready => self.ready.remove(entry.item.options.priority, entry.place),
+            Stage::Delayed => _ = self.delayed.remove(&(entry.since, entry.place, id)),
             Stage::Claimed(_) => {
                 self.claimed_count -= 1;
-                self.clean_dues();
+                self.dues.clean(&self.entries, self.claimed_count);
             }
             Stage::Buried => _ = self.buried.remove(&entry.place),
         }
         stage
-    }
-
-    /// Returns the ready items of a priority.
-    fn level(ready: &mut Vec<Level>, priority: u8) -> &mut Level {
-        let found = ready.binary_search_by_key(&Reverse(priority), |it| Reverse(it.priority));
-        let at = found.unwrap_or_else(|at| {
-            ready.insert(at, Level { priority, items: VecDeque::new(), count: 0 });
-            at
-        });
-        &mut ready[at]
-    }
-
-    /// Makes an item ready, behind those of its priority that are.
-    fn make_ready(&mut self, id: usize) {
-        let place = self.number();
-        let entry = &mut self.entries[id];
-        (entry.stage, entry.place, entry.since) = (Stage::Ready, place, self.now);
-        let level = Self::level(&mut self.ready, entry.item.options.priority);
-        level.items.push_back((place, id));
-        level.count += 1;
-        self.ready_count += 1;
-    }
-
-    /// Puts an item that was reserved back to its place.
-    fn restore(&mut self, id: usize) {
-        let entry = &self.entries[id];
-        let level = Self::level(&mut self.ready, entry.item.options.priority);
-        let at = level.items.partition_point(|(place, _)| *place < entry.place);
-        level.items.insert(at, (entry.place, id));
-        level.count += 1;
-        self.ready_count += 1;
-    }
-
-    /// Returns whether an item is ready and has this place, so that its entry in a [`Level`] is not stale.
-    fn is_ready_at(entries: &Slab<Entry<K, T>>, (place, id): (u64, usize)) -> bool {
-        entries.get(id).is_some_and(|it| it.place == place && matches!(it.stage, Stage::Ready))
-    }
-
-    /// Notes that an item has left its level from any place.
-    fn clean_level(&mut self, priority: u8) {
-        let level = Self::level(&mut self.ready, priority);
-        level.count -= 1;
-        if level.items.len() > 2 * level.count + STALE_MIN {
-            level.items.retain(|item| Self::is_ready_at(&self.entries, *item));
-        }
-    }
-
-    /// Takes the first ready item out.
-    fn pop_ready(&mut self) -> Option<usize> {
-        let level = self.ready.iter_mut().find(|level| level.count > 0)?;
-        loop {
-            let item = level.items.pop_front()?;
-            if Self::is_ready_at(&self.entries, item) {
-                level.count -= 1;
-                self.ready_count -= 1;
-                return Some(item.1);
-            }
-        }
-    }
-
-    /// Returns whether an item has this claim and is looked at at this tick, so that its entry in the heap is not
-    /// stale.
-    fn is_due_at(entries: &Slab<Entry<K, T>>, (due, number, id): (u64, u64, usize)) -> bool {
-        let stage = entries.get(id).map(|entry| &entry.stage);
-        matches!(stage, Some(Stage::Claimed(it)) if it.number == number && it.due == due)
-    }
-
-    /// Notes that a claim has ended.
-    fn clean_dues(&mut self) {
-        if self.dues.len() > 2 * self.claimed_count + STALE_MIN {
-            self.dues.retain(|Reverse(due)| Self::is_due_at(&self.entries, *due));
-        }
-    }
-
-    /// Returns the claims that are looked at, which are all but those whose results are being handed on.
-    fn claims(&self) -> impl Iterator<Item = (ClaimId, &Claimed<K>)> {
-        let dues = self.dues.iter().filter(|Reverse(due)| Self::is_due_at(&self.entries, *due));
-        dues.filter_map(|Reverse((_, number, entry))| match &self.entries[*entry].stage {
-            Stage::Claimed(claimed) => Some((ClaimId { entry: *entry, number: *number }, claimed)),
-            _ => None,
-        })
     }
 
     /// Returns a time in ticks, rounded up, so that nothing comes early.
@@ -495,15 +367,23 @@ impl<K: Key, T> State<K, T> {
         ticks.saturating_add(u64::from(self.rate.duration_floor(ticks) < time))
     }
 
-    /// Makes an item ready after a delay.
-    fn delay(&mut self, id: usize, delay: Duration) {
-        if delay.is_zero() {
-            return self.make_ready(id);
-        }
-        let (until, place) = (self.now.saturating_add(self.ticks(delay)), self.number());
+    /// Returns the tick at which a delay ends that starts now.
+    fn after(&self, delay: Duration) -> u64 {
+        if delay.is_zero() { self.now } else { self.now.saturating_add(self.ticks(delay)) }
+    }
+
+    /// Makes an item ready from a past or future tick on, behind the ready items of its priority.
+    fn schedule(&mut self, id: usize, at: u64) {
+        let place = self.number();
         let entry = &mut self.entries[id];
-        (entry.stage, entry.place) = (Stage::Delayed(until), place);
-        self.delayed.insert((until, place, id));
+        (entry.place, entry.since) = (place, at);
+        if at <= self.now {
+            entry.stage = Stage::Ready;
+            self.ready.push(entry.item.options.priority, place, id);
+        } else {
+            entry.stage = Stage::Delayed;
+            self.delayed.insert((at, place, id));
+        }
     }
 
     /// Buries an item: it is not tried again.
@@ -512,25 +392,36 @@ impl<K: Key, T> State<K, T> {
         let entry = &mut self.entries[id];
         (entry.stage, entry.place) = (Stage::Buried, place);
         self.buried.insert(place, id);
+        self.totals.dead_letters += 1;
     }
 
     // ---- claims --------------------------------------------------------------------------------
 
     /// Reserves the first ready item.
     fn reserve_first(&mut self, number: u64, asker: Asker) -> usize {
-        let id = self.pop_ready().expect("the caller found a ready item");
+        let id = self.ready.pop().expect("the caller found a ready item");
         let own_term = self.entries[id].item.options.term;
         let term = own_term.map_or(asker.term, |term| self.ticks(term));
         // When a lease expires that is granted now and not renewed. If it is granted later, the look comes too early,
         // and there is another one.
         let due = self.now.saturating_add(term).saturating_add(term / 4);
         let Asker { worker, is_panicking: was_panicking, .. } = asker;
-        let claimed =
-            Claimed { number, worker, due, term, was_panicking, is_ending: false, lease: None };
+        let claimed = Claimed {
+            number,
+            worker,
+            due,
+            term,
+            was_panicking,
+            is_ending: false,
+            is_in_batch: false,
+            delay_if_lost: 0,
+            lease: None,
+        };
         // A ready stage has nothing to drop. If it were dropped, the new one would be made elsewhere and moved.
         mem::forget(mem::replace(&mut self.entries[id].stage, Stage::Claimed(claimed)));
         self.claimed_count += 1;
-        self.dues.push(Reverse((due, number, id)));
+        self.dues.push(due, ClaimId { number, entry: id }, worker);
+        self.is_quiet &= due >= self.timer_at;
         id
     }
 
@@ -565,6 +456,7 @@ impl<K: Key, T> State<K, T> {
     pub(super) fn ask(
         &mut self,
         asker: Asker,
+        until_empty: bool,
         ticket: &mut Option<u64>,
         waker: &mut Option<Waker>,
     ) -> Result<(usize, u64), NoItem> {
@@ -582,8 +474,9 @@ impl<K: Key, T> State<K, T> {
                 }
                 return Ok((id, number));
             }
-            if let Some(waiter) = self.waiting.get_mut(&number) {
-                mem::swap(&mut waiter.waker, waker);
+            if let Some(former) = self.waiting.leave(number) {
+                let waker = waker.replace(former).expect("a request with a ticket is being polled");
+                self.waiting.join(number, asker, until_empty, waker);
                 return Err(NoItem::NotReady);
             }
             // The worker did not come for its item in time, or there is nothing to wait for.
@@ -592,23 +485,59 @@ impl<K: Key, T> State<K, T> {
         if self.is_over() {
             return Err(NoItem::Closed);
         }
-        if self.ready_count > 0 {
+        if self.ready.len() > 0 {
             let number = self.number();
             return Ok((self.reserve_first(number, asker), number));
         }
-        if waker.is_some() {
+        if until_empty && self.len() == 0 {
+            return Err(NoItem::Empty);
+        }
+        if let Some(waker) = waker.take() {
             let number = self.number();
-            self.waiting.insert(number, Waiter { asker, waker: waker.take() });
+            self.waiting.join(number, asker, until_empty, waker);
+            self.is_quiet = false;
             *ticket = Some(number);
         }
         Err(NoItem::NotReady)
+    }
+
+    /// Returns whether an async request should yield first, so that a backlog does not starve the thread's other tasks.
+    pub(super) fn should_yield(&mut self) -> bool {
+        if self.ready.len() == 0 {
+            return false;
+        }
+        self.requests_since_yield = (self.requests_since_yield + 1) % YIELD_INTERVAL;
+        self.requests_since_yield == 0
+    }
+
+    /// Returns whether the next ready item may join the batch that starts with the claim `first`.
+    pub(super) fn may_join_batch(&mut self, first: ClaimId) -> bool {
+        let Some(next) = self.ready.firsts().next() else { return false };
+        self.claimed(first).is_some()
+            && !self.entries[first.entry].is_suspect()
+            && !self.entries[next].is_suspect()
+    }
+
+    pub(super) fn mark_batch(&mut self, claims: impl Iterator<Item = ClaimId>) {
+        for id in claims {
+            if let Some(claimed) = self.claimed(id) {
+                claimed.is_in_batch = true;
+            }
+        }
+    }
+
+    pub(super) fn delay_if_lost(&mut self, id: ClaimId, delay: Duration) {
+        let delay = self.ticks(delay);
+        if let Some(claimed) = self.claimed(id) {
+            claimed.delay_if_lost = delay;
+        }
     }
 
     /// Takes a worker out of the line. Returns the item that was reserved for it meanwhile, or its waker.
     pub(super) fn leave(&mut self, ticket: u64) -> Result<Reserved<K, T>, Option<Waker>> {
         match self.offers.remove(&ticket) {
             Some(id) => Ok(self.reserved(id, ticket, None)),
-            None => Err(self.waiting.remove(&ticket).and_then(|waiter| waiter.waker)),
+            None => Err(self.waiting.leave(ticket)),
         }
     }
 
@@ -631,9 +560,11 @@ impl<K: Key, T> State<K, T> {
         let Some(claimed) = self.claimed(id) else { return false };
         claimed.due = due;
         if due < u64::MAX {
-            self.dues.push(Reverse((due, id.number, id.entry)));
+            let worker = claimed.worker;
+            self.dues.push(due, id, worker);
+            self.is_quiet &= due >= self.timer_at;
         }
-        self.clean_dues();
+        self.dues.clean(&self.entries, self.claimed_count);
         true
     }
 
@@ -648,8 +579,12 @@ impl<K: Key, T> State<K, T> {
 
     /// Returns whether the worker of a claim, which has released its lease, may still be about to end the claim. It has
     /// a term for that, from the first call on.
-    pub(super) fn is_ending(&mut self, id: ClaimId) -> bool {
+    pub(super) fn is_ending(&mut self, id: ClaimId, found_due: u64) -> bool {
         let Some(claimed) = self.claimed(id) else { return false };
+        if claimed.due != found_due {
+            // Another thread has checked the same claim meanwhile.
+            return true;
+        }
         let was_ending = mem::replace(&mut claimed.is_ending, true);
         let term = claimed.term;
         if !was_ending {
@@ -660,55 +595,84 @@ impl<K: Key, T> State<K, T> {
 
     /// Ends a claim whose lease is over, unless its result is being handed on: the worker may have begun that since the
     /// caller looked.
-    pub(super) fn end_lost(&mut self, id: ClaimId, error: Arc<str>) -> Option<Stage<K>> {
+    pub(super) fn end_lost(&mut self, id: ClaimId, error: Arc<str>, at: u64) -> Option<Stage<K>> {
         self.claimed(id).filter(|claimed| claimed.due < u64::MAX)?;
-        self.end(id, Outcome::Failed(error, Duration::ZERO))
+        self.end_at(id, Outcome::Crashed(error), at)
     }
 
     /// Schedules a look at a claim as soon as the lock is free, if it is the current one.
     pub(super) fn look_at_now(&mut self, id: ClaimId) {
-        self.look_at(id, self.now);
+        let now = self.now;
+        if self.claimed(id).is_some_and(|claimed| claimed.due > now) {
+            self.look_at(id, now);
+        }
     }
 
-    /// Finishes an item. `None`: the claim is not the current one.
+    /// Finishes an item that has no rerun. `None`: the claim is not the current one.
     #[inline(always)]
     pub(super) fn finish(&mut self, id: ClaimId) -> Option<Finished<K, T>> {
         self.claimed(id)?;
+        self.totals.finished += 1;
         let Entry { item, lease_key, stage, .. } = self.remove(id.entry);
         self.claimed_count -= 1;
-        self.clean_dues();
+        self.dues.clean(&self.entries, self.claimed_count);
         let Stage::Claimed(Claimed { lease, .. }) = stage else { unreachable!("it was claimed") };
         Some((item, lease, lease_key))
     }
 
-    /// Ends a claim whose item is not finished. `None`: it is not the current one, and nothing changes.
+    #[inline(always)]
+    pub(super) fn has_rerun(&self, id: ClaimId) -> bool {
+        !self.reruns.is_empty() && self.reruns.contains_key(&id.entry)
+    }
+
+    /// Ends a claim and keeps its entry. `None`: it is not the current one, and nothing changes.
     pub(super) fn end(&mut self, id: ClaimId, outcome: Outcome) -> Option<Stage<K>> {
-        self.claimed(id)?;
-        let stage = self.leave_stage(id.entry);
-        let (error, delay) = match outcome {
-            Outcome::NotClaimed => {
-                self.restore(id.entry);
-                return Some(stage);
+        self.end_at(id, outcome, self.now)
+    }
+
+    /// Ends a claim as of the tick `at`, which is in the past if its lease expired unnoticed.
+    fn end_at(&mut self, id: ClaimId, outcome: Outcome, at: u64) -> Option<Stage<K>> {
+        let Claimed { is_in_batch, delay_if_lost, .. } = *self.claimed(id)?;
+        let (stage, id) = (self.leave_stage(id.entry), id.entry);
+        if let Some((item, ready_at)) = self.reruns.remove(&id) {
+            self.totals.finished += u64::from(matches!(outcome, Outcome::Finished));
+            // The newer item supersedes this one, whatever the outcome.
+            self.replace(id, item);
+            self.schedule(id, ready_at.max(at));
+            return Some(stage);
+        }
+        let entry = &mut self.entries[id];
+        let has_attempts = entry.attempts().saturating_add(1) < self.max_attempts;
+        match outcome {
+            Outcome::Finished => unreachable!("a rerun stays until its claim ends"),
+            Outcome::NotClaimed => self.ready.restore(entry.item.options.priority, entry.place, id),
+            Outcome::KeyHeld(delay) => self.schedule(id, self.after(delay)),
+            Outcome::Dropped => {
+                let backoff = entry.count_drop();
+                self.schedule(id, self.after(backoff));
             }
-            Outcome::KeyHeld(delay) => {
-                self.delay(id.entry, delay);
-                return Some(stage);
+            Outcome::Failed(error, delay) => {
+                self.fail(id, error, has_attempts.then_some(self.after(delay)))
             }
-            Outcome::GivenBack => {
-                self.make_ready(id.entry);
-                return Some(stage);
+            Outcome::Crashed(error) => {
+                let retry_at =
+                    if delay_if_lost == 0 { at } else { self.now.saturating_add(delay_if_lost) };
+                // Any item of a batch may have caused the crash, so each one is tried alone before it is buried.
+                self.fail(id, error, (has_attempts || is_in_batch).then_some(retry_at));
             }
-            Outcome::Failed(error, delay) => (error, Some(delay)),
-            Outcome::Buried(error) => (error, None),
-        };
-        let failures = self.entries[id.entry].failures.as_ref();
-        let count = failures.map_or(0, |failures| failures.count).saturating_add(1);
-        self.entries[id.entry].failures = Some(Arc::new(Failures { count, last_error: error }));
-        match delay.filter(|_| count < self.max_attempts) {
-            Some(delay) => self.delay(id.entry, delay),
-            None => self.bury(id.entry),
+            Outcome::Buried(error) => self.fail(id, error, None),
         }
         Some(stage)
+    }
+
+    /// Counts a failed attempt. Buries the item unless there is a tick for its retry.
+    fn fail(&mut self, id: usize, last_error: Arc<str>, retry_at: Option<u64>) {
+        let entry = &mut self.entries[id];
+        let count = entry.attempts().saturating_add(1);
+        (entry.failures, entry.drops) = (Some(Arc::new(Failures { count, last_error })), 0);
+        let Some(retry_at) = retry_at else { return self.bury(id) };
+        self.totals.retries += 1;
+        self.schedule(id, retry_at);
     }
 
     /// Returns how the lease of a claim ended, which its worker has dropped, and whether the worker was panicking when
@@ -720,74 +684,59 @@ impl<K: Key, T> State<K, T> {
 
     // ---- claims that may be over ---------------------------------------------------------------
 
-    /// Returns whether there is a claim whose lease may be over by now. Removes stale entries before it.
+    /// Returns whether there is a claim whose lease may be over by now.
     pub(super) fn is_claim_due(&mut self) -> bool {
-        while let Some(&Reverse(first)) = self.dues.peek() {
-            if first.0 > self.now {
-                break;
-            }
-            if Self::is_due_at(&self.entries, first) {
-                return true;
-            }
-            self.dues.pop();
-        }
-        false
+        self.dues.first(&self.entries, self.now).is_some()
     }
 
-    /// Returns the next claim whose lease may be over. The caller looks at the lease when the lock is free. Until it
-    /// has done so, no other thread looks.
-    pub(super) fn next_due_claim(&mut self) -> Option<(ClaimId, Watch<K>)> {
-        while self.is_claim_due() {
-            let Reverse((_, number, entry)) = self.dues.pop()?;
-            let Stage::Claimed(claimed) = &self.entries[entry].stage else {
-                unreachable!("it is claimed, as it is due")
-            };
-            let id = ClaimId { entry, number };
-            if let Some(watch) = claimed.lease.clone() {
-                // If the caller panics, there is another look.
-                let later = (claimed.term / 8).max(1);
-                self.look_at(id, self.now.saturating_add(later));
-                return Some((id, watch));
+    /// Returns the next claim whose lease may be over, and since when. The caller checks the lease when the lock is
+    /// free, and then ends or reschedules the claim. Until then it stays due, so that no other thread mistakes it for
+    /// valid.
+    pub(super) fn next_due_claim(&mut self) -> Option<(ClaimId, Watch<K>, u64)> {
+        loop {
+            let (due, id) = self.dues.first(&self.entries, self.now)?;
+            if let Some(watch) = self.claimed(id)?.lease.clone() {
+                return Some((id, watch, due));
             }
             // The worker did not come for the item.
             self.offers.remove(&id.number);
             self.end(id, Outcome::NotClaimed);
+            self.end_delays();
         }
-        None
     }
 
     /// Ends the waits of a worker. Returns its leases.
     pub(super) fn end_worker(&mut self, worker: u64) -> Vec<Watch<K>> {
-        let waits = self.waiting.iter().filter(|(_, waiter)| waiter.asker.worker == worker);
-        for ticket in waits.map(|(ticket, _)| *ticket).collect::<Vec<_>>() {
-            let waiter = self.waiting.remove(&ticket);
-            self.wakes.extend(waiter.and_then(|waiter| waiter.waker));
-        }
-        let own = self.claims().filter(|(_, claimed)| claimed.worker == worker);
-        own.filter_map(|(_, claimed)| claimed.lease.clone()).collect()
+        self.wakes.extend(iter::from_fn(|| self.waiting.pop_of_worker(worker)));
+        let own = self.claims_of(worker).into_iter();
+        own.filter_map(|id| self.claimed(id)?.lease.clone()).collect()
     }
 
     /// Schedules a look at the claims of a worker as soon as the lock is free.
     pub(super) fn look_at_worker(&mut self, worker: u64) {
-        let own = self.claims().filter(|(_, claimed)| claimed.worker == worker);
-        for id in own.map(|(id, _)| id).collect::<Vec<_>>() {
+        for id in self.claims_of(worker) {
             self.look_at_now(id);
         }
     }
 
-    // ---- the whole queue -----------------------------------------------------------------------
-
-    pub(super) fn is_closed(&self) -> bool {
-        self.is_closed
+    /// Returns the claims of a worker, except those whose results are being handed on.
+    fn claims_of(&mut self, worker: u64) -> Vec<ClaimId> {
+        let mut own = self.dues.of_worker(&self.entries, worker);
+        own.retain(|id| self.claimed(*id).is_some_and(|claimed| claimed.due < u64::MAX));
+        own
     }
+
+    // ---- the whole queue -----------------------------------------------------------------------
 
     pub(super) fn close(&mut self) {
         self.is_closed = true;
+        self.producers.admit_all(&mut self.wakes);
     }
 
     /// Gives no item to a worker any more. Items that are reserved for workers that waited are taken back.
     pub(super) fn drain(&mut self) {
-        (self.is_closed, self.is_drained) = (true, true);
+        self.close();
+        self.is_drained = true;
         for (number, entry) in mem::take(&mut self.offers) {
             self.end(ClaimId { entry, number }, Outcome::NotClaimed);
         }
@@ -802,12 +751,10 @@ impl<K: Key, T> State<K, T> {
     ) -> Option<Vec<Entry<K, T>>> {
         if self.claimed_count > 0 {
             *waker = waker.take().and_then(|waker| self.drains.keep(waker_index, waker));
+            self.is_quiet = false;
             return None;
         }
-        self.ready_count = 0;
-        let ready = mem::take(&mut self.ready).into_iter().flat_map(|level| level.items);
-        let entries = &self.entries;
-        let ready = ready.filter(|item| Self::is_ready_at(entries, *item)).map(|(_, id)| id);
+        let ready = iter::from_fn(|| self.ready.pop());
         let delayed = mem::take(&mut self.delayed).into_iter().map(|(_, _, id)| id);
         let rest: Vec<usize> = ready.chain(delayed).collect();
         Some(rest.into_iter().map(|id| self.remove(id)).collect())
@@ -818,51 +765,26 @@ impl<K: Key, T> State<K, T> {
         self.drains.leave(waker_index)
     }
 
-    pub(super) fn buried(&self) -> impl Iterator<Item = &Entry<K, T>> {
-        self.buried.values().map(|id| &self.entries[*id])
+    /// Returns the buried items whose places come after `place`.
+    pub(super) fn buried_after(&self, place: u64) -> impl Iterator<Item = &Entry<K, T>> {
+        self.buried.range(place + 1..).map(|(_, id)| &self.entries[*id])
     }
 
     pub(super) fn stats(&self) -> Stats {
+        let oldest = self.ready.firsts().map(|id| self.entries[id].since).min();
         Stats {
-            ready: self.ready_count,
+            ready: self.ready.len(),
             claimed: self.claimed_count,
             delayed: self.delayed.len(),
             buried: self.buried.len(),
-            oldest: self.oldest().map(|since| self.rate.duration_floor(self.now - since)),
+            oldest: oldest.map(|since| self.rate.duration_floor(self.now - since)),
         }
     }
 
-    /// Returns since when the oldest ready item is ready: it is the first of its priority.
-    fn oldest(&self) -> Option<u64> {
-        let is_ready = |item: &&(u64, usize)| Self::is_ready_at(&self.entries, **item);
-        let firsts = self.ready.iter().filter_map(|level| level.items.iter().find(is_ready));
-        firsts.map(|(_, id)| self.entries[*id].since).min()
-    }
-}
-
-#[cfg(all(test, not(any(leasehold_loom, leasehold_shuttle))))]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn lists_keep_little_of_what_has_left_them() {
-        let mut state = State::<u64, ()>::new(TickRate::from_nanos(1_000).unwrap(), 5);
-        let options = PushOptions::new();
-        let item = |key: u64| Arc::new(Item { key, hash: key, value: Arc::new(()), options });
-        let asker = Asker { worker: 1, term: 1_000_000, is_ended: false, is_panicking: false };
-        for key in 1..1_000 {
-            state.insert(item(key), None);
-            let claimed = state.ask(asker, &mut None, &mut None);
-            let (entry, number) = claimed.ok().expect("an item is ready");
-            assert!(state.finish(ClaimId { entry, number }).is_some());
-        }
-        state.insert(item(0), None); // Stays, as no worker comes.
-        for key in 1..1_000 {
-            let removed = item(key);
-            state.insert(removed.clone(), None);
-            assert!(state.remove_unclaimed(&removed).is_some());
-        }
-        let kept = [state.dues.len(), state.ready[0].items.len()];
-        assert!(kept.iter().all(|kept| *kept <= 2 + STALE_MIN), "{kept:?}");
+    pub(super) fn metrics(&self) -> QueueMetrics {
+        let Stats { ready, claimed, delayed, buried, oldest } = self.stats();
+        let [ready, claimed, delayed, buried] =
+            [ready, claimed, delayed, buried].map(|it| it as u64);
+        QueueMetrics { ready, claimed, delayed, buried, oldest, ..self.totals }
     }
 }

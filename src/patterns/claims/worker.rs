@@ -93,6 +93,10 @@ impl<K: Key, T> Worker<K, T> {
     ///
     /// Each item has a lease of its own, which the worker must renew, also while it works on another one.
     ///
+    /// One bad item cannot take the others down. An item that has failed an attempt, or was dropped four times in a row,
+    /// is delivered alone. A panic or a hang counts an attempt for the whole batch, but buries none of it: even with
+    /// `max_attempts(1)` each item then runs once alone.
+    ///
     /// # Example
     ///
     /// ```

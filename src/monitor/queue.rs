@@ -1,0 +1,58 @@
+//! The metrics of a job queue.
+
+use core::time::Duration;
+
+use crate::monitor::figures::{Figure, Value};
+
+/// A snapshot of a job queue, in process or on PostgreSQL. Returned by the queue's
+/// [`metrics`](crate::claims::Claims::metrics) method, and exported by [`to_text`](Self::to_text).
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+#[cfg_attr(feature = "serde", derive(serde::Serialize))]
+#[non_exhaustive]
+pub struct QueueMetrics {
+    /// Jobs that can be claimed now.
+    pub ready: u64,
+    /// Jobs that workers are running.
+    pub claimed: u64,
+    /// Jobs that wait for their delay or for a retry.
+    pub delayed: u64,
+    /// Jobs that are buried now.
+    pub buried: u64,
+    /// How long the oldest ready job has been ready.
+    pub oldest: Option<Duration>,
+    /// The total number of finished jobs.
+    pub finished: u64,
+    /// The total number of failed attempts after which a retry was scheduled.
+    pub retries: u64,
+    /// The total number of times that a job was buried.
+    pub dead_letters: u64,
+}
+
+impl QueueMetrics {
+    /// Returns each metric with the value of its `state` label.
+    pub(crate) fn figures(&self) -> [(Option<&'static str>, Figure<'static>); 8] {
+        let figure =
+            |name, unit, value, description| Figure { name, cause: None, unit, description, value };
+        let depth = |state, jobs: u64| {
+            let jobs = Value::Gauge(jobs as f64);
+            (
+                Some(state),
+                figure("leasehold.queue.jobs", "{job}", jobs, "Jobs in the queue, by state."),
+            )
+        };
+        let counter = |name, count, description| {
+            (None, figure(name, "{job}", Value::Counter(count), description))
+        };
+        let age = Value::Gauge(self.oldest.unwrap_or_default().as_secs_f64());
+        [
+            depth("ready", self.ready),
+            depth("claimed", self.claimed),
+            depth("delayed", self.delayed),
+            depth("buried", self.buried),
+            (None, figure("leasehold.queue.oldest.age", "s", age, "Age of the oldest ready job.")),
+            counter("leasehold.queue.finished", self.finished, "Jobs that were finished."),
+            counter("leasehold.queue.retries", self.retries, "Retries after failed attempts."),
+            counter("leasehold.queue.dead_letters", self.dead_letters, "Jobs that were buried."),
+        ]
+    }
+}

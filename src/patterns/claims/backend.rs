@@ -1,0 +1,51 @@
+//! The in-process queue as a backend of the runner.
+
+use core::future::ready;
+use core::time::Duration;
+
+use super::claim::Claim;
+use super::entry;
+use super::worker::Worker;
+use crate::holder::{Lease, Reply};
+use crate::patterns::next_error::NextError;
+use crate::patterns::runner::backend::{Backend, BackendClaim, Delivery, Outcome};
+use crate::store::key::Key;
+
+/// Wraps a worker or a claim, to keep the backend methods off the public types.
+pub(super) struct InProcess<X>(pub(super) X);
+
+impl<K: Key, T: Send + Sync + 'static> Backend for InProcess<Worker<K, T>> {
+    type Key = K;
+    type Item = T;
+    type Claim = InProcess<Claim<K, T>>;
+
+    async fn next(&self, until_empty: bool) -> Result<Delivery<K, T, Self::Claim>, NextError> {
+        let next = self.0.next();
+        let claim = if until_empty { next.until_empty() } else { next }.await?;
+        let (attempt, last_error) = (claim.attempt(), claim.last_error().map(str::to_owned));
+        let delivery = Delivery::new(claim.key().clone(), claim.item(), InProcess(claim));
+        Ok(delivery.attempt(attempt, last_error.as_deref()))
+    }
+}
+
+impl<K: Key, T: Send + Sync + 'static> BackendClaim for InProcess<Claim<K, T>> {
+    type LeaseKey = K;
+
+    fn lease(&mut self) -> &mut Lease<K> {
+        &mut self.0
+    }
+
+    fn delay_if_lost(&mut self, delay: Duration) {
+        self.0.delay_if_lost(delay);
+    }
+
+    fn end(self, outcome: Outcome) -> Reply<Result<(), String>> {
+        let ended = match outcome {
+            Outcome::Finish => self.0.finish(),
+            Outcome::Retry { delay, error } => self.0.retry_in(delay, error),
+            Outcome::Bury { error } => self.0.bury(error),
+            Outcome::Return => self.0.end(entry::Outcome::NotClaimed),
+        };
+        Reply::new(ready(ended.map_err(|lost| lost.to_string())))
+    }
+}

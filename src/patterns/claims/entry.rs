@@ -1,0 +1,155 @@
+//! What the queue stores for each item and each claim. Times are in ticks of the leases' clock.
+
+use core::time::Duration;
+
+use super::item::PushOptions;
+use crate::holder::{Lease, Watch};
+use crate::id::Token;
+use crate::store::key::Key;
+use crate::sync::std_arc::Arc;
+
+/// How often in a row an item can be dropped before it backs off.
+const FREE_DROPS: u8 = 3;
+const DROP_BACKOFF_MIN: Duration = Duration::from_millis(10);
+const DROP_BACKOFF_MAX: Duration = Duration::from_secs(1);
+
+/// What does not change while an item is in the queue.
+pub(super) struct Item<K, T> {
+    pub(super) key: K,
+    pub(super) hash: u64,
+    pub(super) value: Arc<T>,
+    pub(super) options: PushOptions,
+}
+
+/// The attempts at an item that have failed.
+pub(super) struct Failures {
+    pub(super) count: u32,
+    pub(super) last_error: Arc<str>,
+}
+
+pub(super) struct Entry<K: Key, T> {
+    pub(super) item: Arc<Item<K, T>>,
+    /// `None`: none has failed yet.
+    pub(super) failures: Option<Arc<Failures>>,
+    /// Claims that were dropped since the last failed attempt.
+    pub(super) drops: u8,
+    /// For the lease of the first claim, if that is granted here: a key cannot be cloned under the lock.
+    pub(super) lease_key: Option<K>,
+    pub(super) stage: Stage<K>,
+    /// Orders the items of a stage. A reserved item keeps the place that it had.
+    pub(super) place: u64,
+    /// When the item became ready, or will.
+    pub(super) since: u64,
+    /// Another item whose key has the same hash.
+    pub(super) next_alike: Option<usize>,
+}
+
+impl<K: Key, T> Entry<K, T> {
+    pub(super) fn new(item: Arc<Item<K, T>>, lease_key: Option<K>) -> Self {
+        Self {
+            item,
+            failures: None,
+            drops: 0,
+            lease_key,
+            stage: Stage::Ready,
+            place: 0,
+            since: 0,
+            next_alike: None,
+        }
+    }
+
+    /// Returns the number of failed attempts.
+    pub(super) fn attempts(&self) -> u32 {
+        self.failures.as_ref().map_or(0, |failures| failures.count)
+    }
+
+    /// Returns whether the item may be what makes workers fail, so that it must not share a batch.
+    pub(super) fn is_suspect(&self) -> bool {
+        self.attempts() > 0 || self.drops > FREE_DROPS
+    }
+
+    /// Counts a dropped claim, and returns the delay before the next delivery.
+    pub(super) fn count_drop(&mut self) -> Duration {
+        let doublings = self.drops.checked_sub(FREE_DROPS);
+        self.drops = self.drops.saturating_add(1);
+        let factor = doublings.map_or(0, |doublings| 2_u32.saturating_pow(doublings.into()));
+        (DROP_BACKOFF_MIN * factor).min(DROP_BACKOFF_MAX)
+    }
+}
+
+pub(super) enum Stage<K: Key> {
+    Ready,
+    Delayed,
+    Claimed(Claimed<K>),
+    Buried,
+}
+
+/// A claim, or a reservation for a worker that was not given its lease yet.
+pub(super) struct Claimed<K: Key> {
+    /// No other claim of this queue has this number.
+    pub(super) number: u64,
+    pub(super) worker: u64,
+    /// When to look whether the lease is over. [`u64::MAX`]: never, as the result is being handed on.
+    pub(super) due: u64,
+    pub(super) term: u64,
+    /// The thread was panicking when it claimed the item, so a panic says nothing about the work.
+    pub(super) was_panicking: bool,
+    /// The lease was found released, and so the worker is about to end the claim.
+    pub(super) is_ending: bool,
+    /// It was delivered with other items.
+    pub(super) is_in_batch: bool,
+    /// The retry delay if the lease is lost.
+    pub(super) delay_if_lost: u64,
+    pub(super) lease: Option<Watch<K>>,
+}
+
+/// Names a claim. It is valid as long as the item has the claim with this number.
+#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+pub(super) struct ClaimId {
+    pub(super) number: u64,
+    pub(super) entry: usize,
+}
+
+impl ClaimId {
+    /// Names no claim.
+    pub(super) const NONE: Self = Self { entry: 0, number: 0 };
+
+    pub(super) fn is_none(self) -> bool {
+        self.number == 0
+    }
+}
+
+/// An item that was reserved for a worker.
+pub(super) struct Reserved<K: Key, T> {
+    pub(super) id: ClaimId,
+    pub(super) item: Arc<Item<K, T>>,
+    pub(super) failures: Option<Arc<Failures>>,
+    /// For the lease: larger than those of all earlier claims.
+    pub(super) token: Token,
+    /// The lease, if it was granted already.
+    pub(super) lease: Option<Lease<K>>,
+}
+
+/// A worker that asks for an item.
+#[derive(Clone, Copy)]
+pub(super) struct Asker {
+    pub(super) worker: u64,
+    pub(super) term: u64,
+    pub(super) is_ended: bool,
+    pub(super) is_panicking: bool,
+}
+
+/// What becomes of an item whose claim ends.
+pub(super) enum Outcome {
+    /// The worker never had it, or was shut down. It goes back to its place.
+    NotClaimed,
+    /// It is finished, and its rerun takes over the entry.
+    Finished,
+    /// It cannot be claimed now, as its key is leased to another holder.
+    KeyHeld(Duration),
+    Dropped,
+    /// The worker panicked or lost its lease.
+    Crashed(Arc<str>),
+    Failed(Arc<str>, Duration),
+    Buried(Arc<str>),
+}

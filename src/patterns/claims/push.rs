@@ -1,0 +1,151 @@
+//! Adding an item, and waiting for capacity.
+
+use core::fmt;
+use core::pin::{Pin, pin};
+use core::task::{Context, Poll, Waker};
+use core::time::Duration;
+
+use super::entry::Item;
+use super::error::PushError;
+use super::item::PushOptions;
+use super::shared::{Owner, Shared};
+use super::state::Rejected;
+use crate::holder::{Sleep, block_until};
+use crate::store::key::Key;
+use crate::sync::std_arc::Arc;
+use crate::sync::time;
+
+/// Tries to add an item. With a waker, the producer waits in line if the queue is full; otherwise it leaves the line.
+pub(super) fn try_push<K: Key, T>(
+    shared: &Shared<K, T>,
+    (key, value): (K, T),
+    options: PushOptions,
+    ticket: &mut Option<u64>,
+    mut waker: Option<Waker>,
+) -> Result<(), (K, PushError<T>)> {
+    if options.term.is_some_and(|term| shared.leases.check_term(term).is_err()) {
+        return Err((key, PushError::InvalidTerm(value)));
+    }
+    let hash = shared.hash(&key);
+    let mut lease_key = shared.leases.is_unshared().then(|| key.clone());
+    let new = Arc::new(Item { key, hash, value: Arc::new(value), options });
+    let pushed = shared.change_key(&new.key, hash, |state, existing| {
+        let pushed = state.push(&new, existing, &mut lease_key, *ticket);
+        let replaced = match waker.take_if(|_| pushed == Err(Rejected::Full)) {
+            Some(waker) => state.wait_for_room(ticket, waker),
+            None => ticket.take().and_then(|ticket| state.producers.leave(ticket)),
+        };
+        (pushed, replaced)
+    });
+    // Now, because a destructor that panics during the return would leak the result.
+    drop(lease_key);
+    pushed.0.map_err(|rejected| {
+        let Item { key, value, .. } = Arc::into_inner(new).expect("the queue did not keep it");
+        let value = Arc::into_inner(value).expect("the queue did not keep it");
+        let error = match rejected {
+            Rejected::Closed => PushError::Closed(value),
+            Rejected::Exists => PushError::Exists(value),
+            Rejected::Full => PushError::Full(value),
+        };
+        (key, error)
+    })
+}
+
+/// A push that waits while the queue is full: await it in a task, or [wait](Self::wait) for it in a thread. Created by
+/// [`Claims::push_waiting`](super::Claims::push_waiting).
+///
+/// Waiting producers are given capacity in FIFO order, and later pushes cannot take it from them.
+///
+/// # Cancel safety
+///
+/// If it is dropped before it completes, the item is dropped and was not pushed. Use [`timeout`](Self::timeout) to get
+/// the item back.
+///
+/// # Panics
+///
+/// Panics if it is polled after it has completed.
+#[must_use = "the item is pushed only when this is awaited or waited for"]
+pub struct Push<K: Key, T> {
+    queue: Arc<Owner<K, T>>,
+    item: Option<(K, T)>,
+    options: PushOptions,
+    ticket: Option<u64>,
+    limit: Option<Duration>,
+    sleep: Option<Sleep<K>>,
+}
+
+impl<K: Key, T> Push<K, T> {
+    pub(super) fn new(queue: Arc<Owner<K, T>>, key: K, item: T) -> Self {
+        let (item, options) = (Some((key, item)), PushOptions::new());
+        Self { queue, item, options, ticket: None, limit: None, sleep: None }
+    }
+
+    /// Sets the options of the item. A delay counts from when the item enters the queue.
+    pub fn options(mut self, options: PushOptions) -> Self {
+        self.options = options;
+        self
+    }
+
+    /// Sets the longest time to wait (default: no limit), after which the push fails with [`PushError::Full`].
+    pub fn timeout(mut self, limit: Duration) -> Self {
+        self.limit = Some(limit);
+        self
+    }
+
+    /// Blocks until the item is in the queue.
+    ///
+    /// # Errors
+    ///
+    /// Returns the item in a [`PushError`] if its key exists, its term is invalid, the queue is closed, or the timeout
+    /// passes.
+    pub fn wait(mut self) -> Result<(), PushError<T>> {
+        // The system clock, as in `Next::wait`.
+        let until = self.limit.take().and_then(|limit| time::now().checked_add(limit));
+        block_until(pin!(&mut self), until).unwrap_or_else(|| self.give_up())
+    }
+
+    fn try_push(&mut self, waker: Option<Waker>) -> Result<(), (K, PushError<T>)> {
+        let item = self.item.take().expect("a push was polled after it completed");
+        try_push(&self.queue.0, item, self.options, &mut self.ticket, waker)
+    }
+
+    /// Tries one last time, and leaves the line.
+    fn give_up(&mut self) -> Result<(), PushError<T>> {
+        self.try_push(None).map_err(|(_, error)| error)
+    }
+}
+
+// The item is moved, never pinned.
+impl<K: Key, T> Unpin for Push<K, T> {}
+
+impl<K: Key, T> Future for Push<K, T> {
+    type Output = Result<(), PushError<T>>;
+
+    fn poll(self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<Self::Output> {
+        let this = self.get_mut();
+        match this.try_push(Some(cx.waker().clone())) {
+            Err((key, PushError::Full(item))) => this.item = Some((key, item)),
+            done => return Poll::Ready(done.map_err(|(_, error)| error)),
+        }
+        let Some(limit) = this.limit else { return Poll::Pending };
+        let sleep = this.sleep.get_or_insert_with(|| this.queue.0.leases.sleep(limit));
+        if limit.is_zero() || Pin::new(sleep).poll(cx).is_ready() {
+            return Poll::Ready(this.give_up());
+        }
+        Poll::Pending
+    }
+}
+
+impl<K: Key, T> Drop for Push<K, T> {
+    fn drop(&mut self) {
+        if let Some(ticket) = self.ticket {
+            drop(self.queue.0.change(|state| state.producers.leave(ticket)));
+        }
+    }
+}
+
+impl<K: Key, T> fmt::Debug for Push<K, T> {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.debug_struct("Push").field("options", &self.options).finish_non_exhaustive()
+    }
+}

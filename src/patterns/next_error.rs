@@ -1,0 +1,50 @@
+//! The error of a request for a job, shared by the queues and the runner.
+
+use core::error::Error;
+use core::fmt;
+
+use crate::sync::std_arc::Arc;
+
+/// Why a worker was given no item.
+///
+/// # Example
+///
+/// ```
+/// use leasehold::claims::{Claims, NextError};
+/// use std::time::Duration;
+///
+/// let jobs = Claims::<u32, &str>::default();
+/// let me = jobs.worker("worker 7", Duration::from_secs(30));
+/// assert_eq!(me.next().timeout(Duration::ZERO).wait().unwrap_err(), NextError::TimedOut);
+/// jobs.close();
+/// assert_eq!(me.next().wait().unwrap_err(), NextError::Closed);
+/// ```
+#[derive(Clone, Debug, PartialEq, Eq)]
+#[non_exhaustive]
+pub enum NextError {
+    /// The [timeout](crate::claims::Next::timeout) passed before there was an item.
+    TimedOut,
+    /// The queue is closed and all its items are finished or buried, or it was [drained](crate::claims::Claims::drain).
+    Closed,
+    /// The worker was [ended](crate::claims::Worker::end).
+    WorkerEnded,
+    /// No item can be claimed: the worker's term is zero or too long, there is no room for another lease, or the system
+    /// refused to start a thread. The text says which.
+    Failed(Arc<str>),
+    /// No item is ready, delayed or claimed, and the request was made [`until_empty`](crate::claims::Next::until_empty).
+    Empty,
+}
+
+impl fmt::Display for NextError {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        match self {
+            Self::TimedOut => f.write_str("timed out waiting for an item"),
+            Self::Closed => f.write_str("the queue is closed, and has no more items for workers"),
+            Self::WorkerEnded => f.write_str("the worker was ended: create a new one"),
+            Self::Failed(reason) => f.write_str(reason),
+            Self::Empty => f.write_str("the queue is empty"),
+        }
+    }
+}
+
+impl Error for NextError {}

@@ -1,0 +1,122 @@
+//! The traits that a queue implements to be served by a [`Runner`](super::Runner). Applications do not need them.
+
+use core::any::Any;
+use core::fmt;
+use core::time::Duration;
+
+use crate::holder::{Lease, Reply};
+use crate::patterns::next_error::NextError;
+use crate::store::key::Key;
+use crate::sync::std_arc::Arc;
+
+/// A source of jobs for [`Runner::new`](super::Runner::new). The runner drops it when it stops claiming.
+pub trait Backend: Send + Sync + 'static {
+    /// The key of a job.
+    type Key: Key;
+    /// The payload of a job.
+    type Item: Send + Sync + 'static;
+    /// The claim on a job.
+    type Claim: BackendClaim;
+
+    /// Waits for a job and claims it. The runner makes one concurrent call per idle worker.
+    ///
+    /// # Errors
+    ///
+    /// With `until_empty`, returns [`NextError::Empty`] once no job is ready, delayed or claimed. `Empty`, `Closed` and
+    /// `WorkerEnded` stop the runner. It reports other errors and retries, unless it runs until empty.
+    ///
+    /// # Cancel safety
+    ///
+    /// Dropping the future must neither lose a job nor count an attempt.
+    #[expect(clippy::type_complexity, reason = "implementers have to spell this type")]
+    fn next(
+        &self,
+        until_empty: bool,
+    ) -> impl Future<Output = Result<Delivery<Self::Key, Self::Item, Self::Claim>, NextError>> + Send;
+}
+
+/// A claim on a job. The runner either [ends](Self::end) it, or drops it after its lease was lost, which must count a
+/// failed attempt.
+pub trait BackendClaim: Send + 'static {
+    /// The key type of the lease.
+    type LeaseKey: Key;
+
+    /// Returns the lease that the handler renews.
+    fn lease(&mut self) -> &mut Lease<Self::LeaseKey>;
+
+    /// Sets how long the job waits for its next attempt if the lease is lost.
+    fn delay_if_lost(&mut self, delay: Duration);
+
+    /// Returns whether the handler may have finished the job itself, in a database transaction for example. The end of
+    /// the lease then does not indicate a hang, and the handler gets one more term to return.
+    fn may_be_finished(&self) -> bool {
+        false
+    }
+
+    /// Ends the claim. This must take effect even if the reply is dropped.
+    ///
+    /// # Errors
+    ///
+    /// The reply says why the outcome was not recorded, or may not have been.
+    fn end(self, outcome: Outcome) -> Reply<Result<(), String>>;
+}
+
+/// What a backend does with a job when the runner ends its claim.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub enum Outcome {
+    /// Remove the job.
+    Finish,
+    /// Count a failed attempt. Deliver the job again, or bury it if no attempts remain.
+    Retry {
+        /// The time until the next attempt.
+        delay: Duration,
+        /// Why this attempt failed.
+        error: String,
+    },
+    /// Count a failed attempt and bury the job.
+    Bury {
+        /// Why this attempt failed.
+        error: String,
+    },
+    /// Make the job ready at once, without counting an attempt.
+    Return,
+}
+
+/// A claimed job, as [`Backend::next`] returns it.
+#[must_use]
+pub struct Delivery<K, T, C> {
+    pub(super) key: K,
+    pub(super) item: Arc<T>,
+    pub(super) attempt: u32,
+    pub(super) last_error: Option<Box<str>>,
+    pub(super) context: Option<Arc<dyn Any + Send + Sync>>,
+    pub(super) claim: C,
+}
+
+impl<K, T, C> Delivery<K, T, C> {
+    /// Returns the delivery of a first attempt.
+    pub fn new(key: K, item: Arc<T>, claim: C) -> Self {
+        Self { key, item, attempt: 1, last_error: None, context: None, claim }
+    }
+
+    /// Sets the number of this attempt, starting at 1, and the error of the previous one.
+    pub fn attempt(self, attempt: u32, last_error: Option<&str>) -> Self {
+        Self { attempt, last_error: last_error.map(Box::from), ..self }
+    }
+
+    /// Attaches a value that the backend's extension methods read with [`Job::context`](super::Job::context).
+    pub fn context(self, context: Arc<dyn Any + Send + Sync>) -> Self {
+        Self { context: Some(context), ..self }
+    }
+
+    pub(super) fn map_claim<D>(self, map: impl FnOnce(C) -> D) -> Delivery<K, T, D> {
+        let Self { key, item, attempt, last_error, context, claim } = self;
+        Delivery { key, item, attempt, last_error, context, claim: map(claim) }
+    }
+}
+
+impl<K, T, C> fmt::Debug for Delivery<K, T, C> {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.debug_struct("Delivery").field("attempt", &self.attempt).finish_non_exhaustive()
+    }
+}

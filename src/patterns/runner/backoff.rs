@@ -1,0 +1,49 @@
+//! Exponential backoff with jitter.
+
+use core::hash::BuildHasher;
+use core::time::Duration;
+
+use foldhash::quality::FixedState;
+
+use crate::id::Token;
+
+#[derive(Debug)]
+pub(super) struct Backoff {
+    pub(super) min: Duration,
+    pub(super) max: Duration,
+    /// A reading of the queue's clock: it differs between processes, and repeats in tests on a manual clock.
+    pub(super) seed: u64,
+}
+
+impl Backoff {
+    /// Returns the delay after a failed attempt. Each attempt has its own token, which selects the jitter.
+    pub(super) fn delay(&self, attempt: u32, token: Token) -> Duration {
+        // 94 doublings take a nanosecond to `Duration::MAX`.
+        let base = (1..attempt.min(96)).fold(self.min, |delay, _| delay.saturating_mul(2));
+        // At the maximum the range extends downwards, so that retries stay spread out.
+        let high = base.saturating_add(base / 2).min(self.max);
+        let low = (high - high / 3).max(self.min);
+        let random = FixedState::with_seed(self.seed).hash_one(token) as u8;
+        low + (high - low) / 256 * u32::from(random)
+    }
+}
+
+#[cfg(all(test, not(any(leasehold_loom, leasehold_shuttle))))]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn delays_stay_within_extreme_bounds() {
+        let bounds =
+            [Duration::ZERO, Duration::from_nanos(1), Duration::from_secs(1), Duration::MAX];
+        for (index, &min) in bounds.iter().enumerate() {
+            for &max in &bounds[index..] {
+                for attempt in [0, 1, 2, 33, 65, u32::MAX] {
+                    let delay =
+                        Backoff { min, max, seed: 1 }.delay(attempt, Token::new(7).unwrap());
+                    assert!((min..=max).contains(&delay), "{min:?} {max:?} {attempt}");
+                }
+            }
+        }
+    }
+}

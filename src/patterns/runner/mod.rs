@@ -1,0 +1,55 @@
+//! A job runner: you write a handler, and it takes care of concurrency, retries, hung jobs and shutdown.
+//!
+//! The same runner and the same handler work on the [in-process queue](crate::claims::Claims::runner) and on the
+//! PostgreSQL queue of `leasehold-postgres`, with threads or with tasks on any executor.
+//!
+//! ```
+//! use leasehold::claims::Claims;
+//! use leasehold::runner::Job;
+//! use std::{error::Error, time::Duration};
+//!
+//! async fn resize(job: Job<String>) -> Result<(), Box<dyn Error>> {
+//!     let width: u32 = job.item().parse().map_err(|error| job.permanent(error))?;
+//!     job.renew()?; // A heartbeat before each long step.
+//!     println!("resizing {} to {width} pixels", job.key());
+//!     Ok(())
+//! }
+//!
+//! # #[tokio::main] async fn main() -> Result<(), Box<dyn Error>> {
+//! let images = Claims::new();
+//! images.push("cat.png", "640".to_owned())?;
+//! images.push("dog.png", "wide".to_owned())?;
+//!
+//! let runner = images.runner("resizer", Duration::from_secs(30)).concurrency(8);
+//! let summary = runner.until_empty().spawn_tasks(tokio::spawn, resize)?.await?;
+//! assert_eq!(summary.finished, 1);
+//! assert_eq!(images.buried()[0].key, "dog.png");
+//! # Ok(()) }
+//! ```
+//!
+//! | The handler | The job | Counts an attempt |
+//! |---|---|---|
+//! | returns `Ok` | is finished | |
+//! | returns `Err`, or panics | is retried after a [backoff](Runner::backoff) | yes |
+//! | hangs: neither returns nor [renews](Job::renew) within the term | is retried after a backoff | yes |
+//! | returns a [permanent](Job::permanent) error | is buried (dead-lettered) | yes |
+//! | is still running at the [shutdown](Running::shutdown) deadline | goes back to the queue | no |
+//!
+//! A job that has used all its attempts is buried. Delivery is at least once, so make the handler idempotent or fence
+//! its writes with [`Job::token`].
+
+pub mod backend;
+mod backoff;
+mod builder;
+mod claim_cell;
+mod job;
+mod pool;
+mod report;
+mod running;
+mod supervisor;
+mod worker;
+
+pub use builder::{Runner, Task};
+pub use job::Job;
+pub use report::{Failure, RunError, Summary};
+pub use running::Running;

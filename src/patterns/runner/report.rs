@@ -1,0 +1,78 @@
+//! What a runner reports: failures while it runs, and its result.
+
+use core::error::Error;
+use core::fmt;
+
+use crate::sync::std_arc::Arc;
+
+/// What a runner did between its start and its end.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+#[non_exhaustive]
+pub struct Summary {
+    /// Jobs that were finished.
+    pub finished: u64,
+    /// Attempts that failed, whether the job was then retried or buried.
+    pub failed: u64,
+    /// Jobs that were interrupted at the shutdown deadline and returned to the queue.
+    pub returned: u64,
+}
+
+/// A failure that the runner handles itself. Passed to [`Runner::on_failure`](super::Runner::on_failure).
+#[derive(Debug)]
+#[non_exhaustive]
+pub enum Failure<'a, K = String> {
+    /// A handler returned an error, panicked or hung, or its success could not be recorded.
+    #[non_exhaustive]
+    Attempt {
+        /// The key of the job.
+        key: &'a K,
+        /// The number of the attempt, starting at 1.
+        attempt: u32,
+        /// What went wrong.
+        error: &'a str,
+    },
+    /// The runner could not claim a job or start a thread. It tries again after a second.
+    #[non_exhaustive]
+    Runner {
+        /// What went wrong.
+        error: &'a str,
+    },
+}
+
+impl<K: fmt::Debug> fmt::Display for Failure<'_, K> {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        match self {
+            Self::Attempt { key, attempt, error } => {
+                write!(f, "attempt {attempt} at job {key:?} failed: {error}")
+            }
+            Self::Runner { error } => write!(f, "the job runner will retry: {error}"),
+        }
+    }
+}
+
+/// Why a runner did not start, or stopped early. Jobs that it did not finish stay in the queue.
+#[derive(Clone, Debug, PartialEq, Eq)]
+#[non_exhaustive]
+pub enum RunError {
+    /// A setting is invalid. The text says which.
+    Invalid(Arc<str>),
+    /// The system refused to start the first thread, or the queue failed while running
+    /// [until empty](super::Runner::until_empty). The text has the cause.
+    Failed(Arc<str>),
+    /// The executor dropped one of the runner's tasks.
+    Cancelled,
+}
+
+impl fmt::Display for RunError {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        match self {
+            Self::Invalid(reason) => write!(f, "invalid job runner setting: {reason}"),
+            Self::Failed(reason) => write!(f, "the job runner failed: {reason}"),
+            Self::Cancelled => f.write_str(
+                "a task of the job runner was dropped: keep the executor running, and detach spawned tasks",
+            ),
+        }
+    }
+}
+
+impl Error for RunError {}

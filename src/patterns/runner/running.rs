@@ -1,0 +1,108 @@
+//! The handle of a started runner.
+
+use core::pin::{Pin, pin};
+use core::task::{Context, Poll};
+use core::time::Duration;
+use core::{fmt, mem};
+
+use super::pool::Pool;
+use super::report::{RunError, Summary};
+use crate::holder::{Reply, block_on};
+use crate::store::key::Key;
+use crate::sync::std_arc::Arc;
+
+/// A started [`Runner`](super::Runner). Await it or [wait](Self::wait) for it, or [shut it down](Self::shutdown).
+///
+/// It completes when the queue is closed and has no more jobs for it, or, with
+/// [`until_empty`](super::Runner::until_empty), when the queue is empty.
+///
+/// # Cancel safety
+///
+/// `&mut Running` can be used in `select!`. Dropping the handle detaches the runner, which keeps running.
+#[must_use = "keep the handle to wait for the runner or to shut it down"]
+pub struct Running(pub(super) Arc<dyn Control>);
+
+impl Running {
+    /// Blocks until the runner has stopped.
+    ///
+    /// # Errors
+    ///
+    /// Returns [`RunError`] if the queue failed while running until empty, or the executor dropped a task.
+    pub fn wait(self) -> Result<Summary, RunError> {
+        block_on(pin!(self))
+    }
+
+    /// Stops claiming jobs, and gives running handlers `grace` to return. The queue stays open.
+    ///
+    /// Jobs that are still running at the deadline go back to the queue without counting an attempt. Their tasks are
+    /// cancelled. A thread cannot be: its next [`renew`](super::Job::renew) fails, and its result is ignored.
+    ///
+    /// The shutdown proceeds even if the reply is dropped. If the database does not respond or a task blocks its
+    /// thread, the reply comes up to two seconds after the deadline.
+    ///
+    /// # Errors
+    ///
+    /// The reply is [`RunError`] if the queue failed while running until empty, or the executor dropped a task.
+    ///
+    /// # Example
+    ///
+    /// ```
+    /// use leasehold::claims::Claims;
+    /// use std::time::Duration;
+    ///
+    /// let jobs = Claims::<u32, String>::default();
+    /// let runner = jobs.runner("parser", Duration::from_secs(30));
+    /// let running = runner.spawn_threads(|job| job.item().parse::<f64>().map(drop))?;
+    /// let summary = running.shutdown(Duration::from_secs(10)).wait()?; // In a task: `.await?`
+    /// assert_eq!(summary.returned, 0);
+    /// # Ok::<(), leasehold::runner::RunError>(())
+    /// ```
+    #[must_use = "wait for the reply before the process exits"]
+    pub fn shutdown(self, grace: Duration) -> Reply<Result<Summary, RunError>> {
+        self.0.shutdown(grace);
+        Reply::new(self)
+    }
+}
+
+impl Future for Running {
+    type Output = Result<Summary, RunError>;
+
+    fn poll(self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<Self::Output> {
+        self.0.poll_done(cx)
+    }
+}
+
+impl fmt::Debug for Running {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.debug_struct("Running").finish_non_exhaustive()
+    }
+}
+
+/// A [`Pool`] of any key and item type.
+pub(super) trait Control: Send + Sync {
+    fn shutdown(&self, grace: Duration);
+    fn poll_done(&self, cx: &Context<'_>) -> Poll<Result<Summary, RunError>>;
+}
+
+impl<T: Send + Sync + 'static, K: Key> Control for Pool<T, K> {
+    fn shutdown(&self, grace: Duration) {
+        // A timer waits for the next tick at least, which a manual clock may never reach.
+        let deadline = if grace.is_zero() { Reply::new(async {}) } else { self.sleep(grace) };
+        self.stop(None);
+        self.change(|state| {
+            state.deadline = Some(deadline);
+            state.wake_supervisor();
+        });
+    }
+
+    fn poll_done(&self, cx: &Context<'_>) -> Poll<Result<Summary, RunError>> {
+        let mut waker = Some(cx.waker().clone());
+        self.change(|state| {
+            if state.is_done {
+                return Poll::Ready(state.error.clone().map_or(Ok(state.summary), Err));
+            }
+            mem::swap(&mut state.handle, &mut waker);
+            Poll::Pending
+        })
+    }
+}

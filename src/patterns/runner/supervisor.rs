@@ -1,0 +1,149 @@
+//! Keeps the pool at its size, takes jobs from hung workers, and enforces the shutdown deadline.
+
+use core::future::poll_fn;
+use core::mem;
+use core::pin::{Pin, pin};
+use core::task::{Context, Poll};
+use core::time::Duration;
+use std::io;
+
+use super::backend::Outcome;
+use super::job::Job;
+use super::pool::{Pool, RETRY_PAUSE, State, Workers};
+use super::report::{Failure, RunError};
+use super::worker::Worker;
+use crate::holder::Reply;
+use crate::store::key::Key;
+use crate::sync::panics;
+use crate::sync::std_arc::Arc;
+
+/// How long a stopping runner waits for the queue's confirmations and for cancelled tasks to be dropped.
+const CLEANUP_LIMIT: Duration = Duration::from_secs(2);
+
+type Confirmation = Reply<Result<(), String>>;
+
+/// Publishes the runner's result when it is dropped.
+pub(super) struct Supervisor<T: Send + Sync + 'static, K: Key> {
+    pool: Arc<Pool<T, K>>,
+    deadline: Option<Reply<()>>,
+    /// Runs after a thread could not be started.
+    pause: Option<Reply<()>>,
+    /// Distinguishes a normal exit from a task that the executor dropped.
+    has_exited: bool,
+}
+
+impl<T: Send + Sync + 'static, K: Key> Supervisor<T, K> {
+    pub(super) fn new(pool: Arc<Pool<T, K>>) -> Self {
+        Self { pool, deadline: None, pause: None, has_exited: false }
+    }
+
+    pub(super) async fn run(mut self, spawn: impl Fn(Worker<T, K>) -> io::Result<()>) {
+        poll_fn(|cx| self.poll_stopped(cx, &spawn)).await;
+        self.clean_up().await;
+        self.has_exited = true;
+    }
+
+    /// Supervises until the runner has stopped, and either its handlers have returned or the deadline has passed.
+    fn poll_stopped(
+        &mut self,
+        cx: &mut Context<'_>,
+        spawn: &impl Fn(Worker<T, K>) -> io::Result<()>,
+    ) -> Poll<()> {
+        let (alarms, deadline) =
+            self.listen(cx, |state| (mem::take(&mut state.alarms), state.deadline.take()));
+        self.deadline = self.deadline.take().or(deadline);
+        for slot in alarms {
+            // This may run the destructor of an item.
+            panics::catch(|| self.check_lease(slot));
+        }
+        while self.pause.as_mut().is_none_or(|pause| has_passed(pause, cx)) {
+            self.pause = None;
+            let Some(slot) = self.pool.add_slot() else { break };
+            if let Err(error) = spawn(Worker::new(self.pool.clone(), slot)) {
+                self.pool
+                    .report(Failure::Runner { error: &format!("cannot start a thread: {error}") });
+                self.pause = Some(self.pool.sleep(RETRY_PAUSE));
+            }
+        }
+        let is_idle = self.pool.change(|state| state.source.is_none() && state.active() == 0);
+        ready_if(is_idle || self.deadline.as_mut().is_some_and(|deadline| has_passed(deadline, cx)))
+    }
+
+    /// Abandons the worker in a slot if its lease is lost.
+    fn check_lease(&self, slot: usize) {
+        let pool = &self.pool;
+        let Some(job) = pool.change(|state| state.slots.get(slot)?.job.clone()) else { return };
+        let (alarm, overtime) = (pool.alarm(slot), || pool.sleep(pool.settings.term));
+        let lost = job.claim().poll_lost(&mut Context::from_waker(&alarm), &overtime);
+        let Poll::Ready(cause) = lost else { return };
+        let taken = pool.change(|state| {
+            // The handler may have returned meanwhile, and the worker may be running its next job.
+            let current = state.slots.get(slot)?.job.as_ref()?;
+            if Arc::ptr_eq(&current.0, &job.0) { state.abandon(slot) } else { None }
+        });
+        if taken.is_some() {
+            job.claim().discard();
+            pool.attempt_failed(&job, &format!("the worker lost its lease: {cause}"));
+        }
+    }
+
+    /// Returns the running jobs to the queue, and waits a limited time for that to take effect.
+    async fn clean_up(&mut self) {
+        let (pool, replies) = (self.pool.clone(), self.return_jobs());
+        let mut limit = pool.sleep(CLEANUP_LIMIT);
+        let mut cleaned = pin!(async {
+            for (job, reply) in replies {
+                match reply.await {
+                    Ok(()) => pool.change(|state| state.summary.returned += 1),
+                    Err(error) => pool.attempt_failed(&job, &error),
+                }
+                panics::catch(|| drop(job));
+            }
+            let have_exited = |state: &mut State<T, K>| match pool.workers {
+                Workers::Threads => state.active() == 0,
+                Workers::Tasks => state.slots.is_empty(),
+            };
+            poll_fn(|cx| ready_if(self.listen(cx, have_exited))).await;
+        });
+        poll_fn(|cx| ready_if(cleaned.as_mut().poll(cx).is_ready() || has_passed(&mut limit, cx)))
+            .await;
+    }
+
+    fn return_jobs(&self) -> Vec<(Job<T, K>, Confirmation)> {
+        let jobs: Vec<_> = self.pool.change(|state| {
+            let slots: Vec<_> = state.slots.iter().map(|(slot, _)| slot).collect();
+            slots.into_iter().filter_map(|slot| state.abandon(slot)).collect()
+        });
+        jobs.iter().map(|job| (job.clone(), job.claim().end(Outcome::Return))).collect()
+    }
+
+    /// Reads the state and registers for its next change in one step, so that no wakeup is lost.
+    fn listen<R>(&mut self, cx: &Context<'_>, read: impl FnOnce(&mut State<T, K>) -> R) -> R {
+        let mut waker = Some(cx.waker().clone());
+        self.pool.change(|state| {
+            mem::swap(&mut state.supervisor, &mut waker);
+            read(state)
+        })
+    }
+}
+
+impl<T: Send + Sync + 'static, K: Key> Drop for Supervisor<T, K> {
+    fn drop(&mut self) {
+        if !self.has_exited {
+            self.pool.stop(Some(RunError::Cancelled));
+            self.return_jobs();
+        }
+        self.pool.change(|state| {
+            state.is_done = true;
+            state.wakes.extend(state.handle.take());
+        });
+    }
+}
+
+fn has_passed(timer: &mut Reply<()>, cx: &mut Context<'_>) -> bool {
+    Pin::new(timer).poll(cx).is_ready()
+}
+
+fn ready_if(is_ready: bool) -> Poll<()> {
+    if is_ready { Poll::Ready(()) } else { Poll::Pending }
+}

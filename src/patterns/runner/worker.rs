@@ -1,0 +1,159 @@
+//! The loop of one worker. A thread blocks on the same future that a task runs.
+
+use core::fmt::Display;
+use core::future::poll_fn;
+use core::mem;
+use core::pin::pin;
+use core::task::{Context, Poll, Waker};
+use std::panic::{AssertUnwindSafe, catch_unwind};
+
+use super::backend::Outcome;
+use super::job::Job;
+use super::pool::{Pool, RETRY_PAUSE, Source, State, Workers};
+use super::report::{Failure, RunError};
+use crate::patterns::next_error::NextError;
+use crate::store::key::Key;
+use crate::sync::panics;
+use crate::sync::std_arc::Arc;
+
+/// Owns a slot of the pool until it is dropped.
+pub(super) struct Worker<T: Send + Sync + 'static, K: Key> {
+    pool: Arc<Pool<T, K>>,
+    slot: usize,
+    alarm: Waker,
+    /// Distinguishes a normal exit from a task that the executor dropped.
+    has_exited: bool,
+}
+
+impl<T: Send + Sync + 'static, K: Key> Worker<T, K> {
+    pub(super) fn new(pool: Arc<Pool<T, K>>, slot: usize) -> Self {
+        Self { alarm: pool.alarm(slot), pool, slot, has_exited: false }
+    }
+
+    /// Runs jobs until the runner stops or abandons this worker.
+    pub(super) async fn run<F, E>(mut self, handler: impl Fn(Job<T, K>) -> F)
+    where
+        F: Future<Output = Result<(), E>>,
+        E: Display,
+    {
+        while let Some(source) = self.source() {
+            if let Some(job) = self.claim(source).await {
+                // The destructor of an item or of a cancelled handler may panic. The job's outcome is decided by then.
+                let _ = catch_panic(self.attempt(job, &handler)).await;
+            }
+        }
+        self.has_exited = true;
+    }
+
+    fn source(&self) -> Option<Source<T, K>> {
+        self.pool
+            .change(|state| state.source.clone().filter(|_| !state.slots[self.slot].is_abandoned))
+    }
+
+    /// Waits for a job. Returns `None` if the runner stops first, or the queue fails.
+    async fn claim(&self, source: Source<T, K>) -> Option<Job<T, K>> {
+        let is_stopped = |state: &State<T, K>| state.source.is_none();
+        let until_empty = self.pool.settings.until_empty;
+        let error = match self.unless(is_stopped, catch_panic(source(until_empty))).await? {
+            Ok(Ok(job)) => return Some(job),
+            Ok(Err(NextError::Empty | NextError::Closed | NextError::WorkerEnded)) => {
+                self.pool.stop(None);
+                return None;
+            }
+            Ok(Err(error)) => format!("cannot claim a job: {error}"),
+            Err(panic) => format!("claiming a job panicked: {panic}"),
+        };
+        if until_empty {
+            self.pool.stop(Some(RunError::Failed(error.into())));
+        } else {
+            // A service reads the runner's result only at shutdown, so stopping here would go unnoticed.
+            self.pool.report(Failure::Runner { error: &error });
+            self.unless(is_stopped, self.pool.sleep(RETRY_PAUSE)).await;
+        }
+        None
+    }
+
+    /// Runs the handler and records its result, unless the supervisor takes the job first.
+    async fn attempt<F, E>(&self, job: Job<T, K>, handler: &impl Fn(Job<T, K>) -> F)
+    where
+        F: Future<Output = Result<(), E>>,
+        E: Display,
+    {
+        let (pool, claim) = (&self.pool, job.claim());
+        if !pool.begin_job(self.slot, &job) {
+            let _ = claim.end(Outcome::Return).await;
+            return;
+        }
+        let delay = pool.settings.backoff.delay(job.attempt(), job.token());
+        claim.delay_if_lost(delay);
+        let overtime = || pool.sleep(pool.settings.term);
+        if claim.poll_lost(&mut Context::from_waker(&self.alarm), &overtime).is_ready() {
+            self.alarm.wake_by_ref();
+        }
+
+        // The alternate form prints the causes of an `anyhow` or `eyre` error.
+        let work = async { handler(job.clone()).await.map_err(|error| format!("{error:#}")) };
+        let is_abandoned = |state: &State<T, K>| state.slots[self.slot].is_abandoned;
+        let Some(result) = self.unless(is_abandoned, catch_panic(work)).await else { return };
+        if pool.change(|state| state.take_job(self.slot)).is_none() {
+            return;
+        }
+
+        let result = result.unwrap_or_else(|panic| Err(format!("the handler panicked: {panic}")));
+        let outcome = match result.clone() {
+            Ok(()) => Outcome::Finish,
+            Err(error) if claim.is_permanent() => Outcome::Bury { error },
+            Err(error) => Outcome::Retry { delay, error },
+        };
+        match result.and(claim.end(outcome).await) {
+            Ok(()) => pool.change(|state| state.summary.finished += 1),
+            Err(error) => pool.attempt_failed(&job, &error),
+        }
+    }
+
+    /// Awaits `future`, or drops it and returns `None` once `is_interrupted` holds.
+    async fn unless<F: Future>(
+        &self,
+        is_interrupted: impl Fn(&State<T, K>) -> bool,
+        future: F,
+    ) -> Option<F::Output> {
+        let mut future = pin!(future);
+        poll_fn(|cx| {
+            let mut waker = Some(cx.waker().clone());
+            let is_interrupted = self.pool.change(|state| {
+                mem::swap(&mut state.slots[self.slot].waker, &mut waker);
+                is_interrupted(state)
+            });
+            if is_interrupted { Poll::Ready(None) } else { future.as_mut().poll(cx).map(Some) }
+        })
+        .await
+    }
+}
+
+impl<T: Send + Sync + 'static, K: Key> Drop for Worker<T, K> {
+    fn drop(&mut self) {
+        if !self.has_exited && self.pool.workers == Workers::Tasks {
+            self.pool.stop(Some(RunError::Cancelled));
+        }
+        // Before the slot is removed, which may let the runner report that it is done.
+        let job = self.pool.change(|state| state.take_job(self.slot));
+        panics::catch(|| job.map(|job| job.claim().end(Outcome::Return)));
+        drop(self.pool.change(|state| state.remove(self.slot)));
+    }
+}
+
+/// Awaits `future`, and returns the message of its panic as an error.
+async fn catch_panic<F: Future>(future: F) -> Result<F::Output, String> {
+    let mut future = pin!(future);
+    poll_fn(|cx| match catch_unwind(AssertUnwindSafe(|| future.as_mut().poll(cx))) {
+        Ok(poll) => poll.map(Ok),
+        Err(payload) => {
+            let formatted = payload.downcast_ref::<String>().map(String::as_str);
+            let message = formatted.or(payload.downcast_ref::<&str>().copied());
+            let message = message.unwrap_or("no message").to_owned();
+            panics::catch(|| drop(payload));
+            Poll::Ready(Err(message))
+        }
+    })
+    .await
+}

@@ -1,0 +1,146 @@
+//! Settings, reports, and failures of the executor and the backend.
+
+use std::future::{pending, ready};
+use std::sync::atomic::{AtomicU64, Ordering::SeqCst};
+use std::sync::{Arc, mpsc};
+use std::time::Duration;
+
+use leasehold::claims::NextError;
+use leasehold::runner::backend::{Backend, BackendClaim, Delivery, Outcome};
+use leasehold::runner::{RunError, Runner};
+use leasehold::{Holder, Lease, Reply};
+
+use super::{Executor, Job};
+use crate::Queue;
+use crate::support::{LIMIT, TERM, TICK, Task, World};
+
+const SECOND: Duration = Duration::from_secs(1);
+
+async fn hang(_: Job) -> Result<(), String> {
+    pending().await
+}
+
+#[test]
+fn invalid_settings_are_rejected_at_the_start() {
+    let queue = Queue::with(1);
+    let runner = |term| queue.jobs.runner("ann", term);
+    for (runner, named) in [
+        (runner(Duration::ZERO), "term"),
+        (runner(Duration::MAX), "term"),
+        (runner(TERM).concurrency(0), "concurrency"),
+        (runner(TERM).backoff(TERM..=SECOND), "backoff"),
+    ] {
+        let error = runner.spawn_tasks(Executor::new(0).spawner(), hang).unwrap_err();
+        assert!(matches!(&error, RunError::Invalid(text) if text.contains(named)), "{error}");
+    }
+}
+
+#[test]
+fn retries_double_up_to_the_limit_and_are_spread_out() {
+    let (queue, mut executor) = (Queue::with(100), Executor::new(0));
+    let runner = queue.jobs.runner("ann", TERM).backoff(2 * SECOND..=9 * SECOND);
+    let _running = runner.spawn_tasks(executor.spawner(), |_| ready(Err("failed"))).unwrap();
+    for (low, high) in [(2, 3), (4, 6), (6, 9), (6, 9)] {
+        executor.settle();
+        let half = SECOND * (high - low) / 2;
+        let due = [SECOND * low - TICK, half, half + TICK].map(|time| {
+            queue.world.jump(time);
+            100 - queue.jobs.stats().delayed
+        });
+        assert!(matches!(due, [0, 25..75, 100]), "{due:?}");
+    }
+}
+
+#[test]
+fn the_pool_grows_on_demand_and_a_shutdown_returns_its_jobs() {
+    for (limit, running_jobs) in [(100, 100), (usize::MAX, 300)] {
+        let (queue, mut executor) = (Queue::with(300), Executor::new(0));
+        let runner = queue.jobs.runner("ann", TERM).concurrency(limit);
+        let running = runner.spawn_tasks(executor.spawner(), hang).unwrap();
+        executor.settle();
+        let mut done = Task::waiting(running.shutdown(SECOND));
+        for (time, claimed) in [(SECOND, running_jobs), (TICK, 0)] {
+            queue.world.jump(time);
+            executor.settle();
+            assert_eq!(queue.jobs.metrics().claimed, claimed);
+        }
+        assert_eq!(done.run().unwrap().unwrap().returned, running_jobs);
+        assert_eq!(queue.jobs.metrics().retries, 0);
+        assert!(crate::ready(&queue.worker("bob")).into_iter().eq(1..=300));
+    }
+}
+
+#[test]
+fn a_dropped_task_stops_the_runner_and_costs_no_attempt() {
+    for task in 0..2 {
+        let (queue, mut executor) = (Queue::with(1), Executor::new(0));
+        let running = queue.jobs.runner("ann", TERM).spawn_tasks(executor.spawner(), hang);
+        let mut done = Task::waiting(running.unwrap());
+        executor.settle();
+        executor.tasks.remove(task);
+        executor.settle();
+        assert_eq!(done.run(), Some(Err(RunError::Cancelled)));
+        assert_eq!((queue.jobs.stats().ready, queue.jobs.metrics().retries), (1, 0));
+    }
+}
+
+/// A backend that fails its first request, and never confirms an outcome.
+struct Unreliable(Holder<u64>, AtomicU64);
+struct Unconfirmed(Lease<u64>);
+
+impl Backend for Unreliable {
+    type Key = u64;
+    type Item = u64;
+    type Claim = Unconfirmed;
+
+    async fn next(&self, _: bool) -> Result<Delivery<u64, u64, Unconfirmed>, NextError> {
+        let key = self.1.fetch_add(1, SeqCst);
+        if key == 0 {
+            return Err(NextError::Failed("disk full".into()));
+        }
+        Ok(Delivery::new(key, Arc::new(key), Unconfirmed(self.0.acquire(key).await.unwrap())))
+    }
+}
+
+impl BackendClaim for Unconfirmed {
+    type LeaseKey = u64;
+
+    fn lease(&mut self) -> &mut Lease<u64> {
+        &mut self.0
+    }
+
+    fn delay_if_lost(&mut self, _: Duration) {}
+
+    fn may_be_finished(&self) -> bool {
+        true
+    }
+
+    fn end(self, _: Outcome) -> Reply<Result<(), String>> {
+        Reply::new(pending())
+    }
+}
+
+#[test]
+fn an_unreliable_backend_stops_a_batch_run_but_not_a_service_or_its_shutdown() {
+    let (world, mut executor) = (World::new(), Executor::new(0));
+    let runner = || Runner::new(Unreliable(world.holder("ann"), 0.into()), &world.leases, TERM);
+    let batch = runner().until_empty().spawn_tasks(executor.spawner(), hang).unwrap();
+    let (report, reports) = mpsc::channel();
+    let service = runner().on_failure(move |failure| report.send(failure.to_string()).unwrap());
+    let service = service.spawn_tasks(executor.spawner(), hang).unwrap();
+    let mut pass = |time| {
+        world.jump(time + TICK);
+        executor.settle();
+        reports.try_iter().collect::<String>()
+    };
+    assert!(pass(TICK).contains("disk full"));
+    assert!(matches!(Task::new(batch).poll(), Some(Err(RunError::Failed(_)))));
+    assert_eq!(pass(SECOND) + &pass(LIMIT), "", "a job that may be finished gets another term");
+    assert!(pass(TERM).starts_with("attempt 1 at job 1 failed: the worker lost its lease"));
+
+    let mut done = Task::waiting(service.shutdown(Duration::ZERO));
+    pass(TICK);
+    assert_eq!(done.run(), None);
+    pass(2 * SECOND);
+    assert_eq!(done.run().unwrap().unwrap().returned, 0);
+}

@@ -1,0 +1,70 @@
+//! Handlers that block real threads.
+
+use std::panic::resume_unwind;
+use std::sync::mpsc::{Receiver, Sender, channel};
+use std::time::Duration;
+
+use leasehold::runner::{Runner, Running};
+
+use super::Job;
+use crate::support::{RECLAIMED, TERM, TICK};
+use crate::{Queue, claim};
+
+/// Starts handlers that send their job to the test, and succeed when it drops the sender that comes with it.
+fn start(runner: Runner<u64, u64>) -> (Running, Receiver<(Job, Sender<()>)>) {
+    let (started, starts) = channel();
+    let running = runner.spawn_threads(move |job| {
+        let (release, released) = channel();
+        started.send((job, release)).map(|()| _ = released.recv())
+    });
+    (running.unwrap(), starts)
+}
+
+#[test]
+fn hung_threads_are_replaced_up_to_the_limit() {
+    let queue = Queue::with(3);
+    let (report, reports) = channel();
+    let runner = queue.jobs.clone().max_attempts(1).runner("ann", TERM).max_hung_threads(1);
+    let (running, starts) = start(runner.until_empty().on_failure(move |_| _ = report.send(())));
+    let [first, _second] = [(); 2].map(|()| {
+        let hung = starts.recv().unwrap();
+        queue.world.jump(RECLAIMED + TICK);
+        reports.recv().unwrap();
+        hung
+    });
+    assert!(starts.recv_timeout(Duration::from_millis(50)).is_err(), "a third thread");
+    drop(first);
+    assert_eq!(*starts.recv().unwrap().0.key(), 3);
+    let summary = running.wait().unwrap();
+    assert_eq!((summary.finished, summary.failed), (1, 2));
+}
+
+#[test]
+fn a_shutdown_takes_the_job_from_a_blocked_thread() {
+    let queue = Queue::with(1);
+    let (running, starts) = start(queue.jobs.runner("ann", TERM));
+    let (job, release) = starts.recv().unwrap();
+    job.renew_for(10 * TERM).unwrap();
+    queue.world.pass(3 * TERM);
+    assert_eq!(running.shutdown(Duration::ZERO).wait().unwrap().returned, 1);
+    assert!(job.renew().is_err() && job.check().is_err());
+    drop(release);
+    assert!(starts.recv().is_err(), "the thread exits and drops the handler");
+    assert_eq!(claim(&queue.worker("bob")).attempt(), 1);
+}
+
+#[test]
+fn a_bounded_queue_is_worked_off_despite_panics() {
+    let jobs = Queue::<u64>::new().jobs.max_capacity(4);
+    let runner = jobs.runner("ann", TERM).concurrency(3).backoff(Duration::ZERO..=Duration::ZERO);
+    let runner = runner.on_failure(|_| resume_unwind(Box::new("a broken logger")));
+    let running = runner.spawn_threads(|job| match job.last_error() {
+        None => resume_unwind(Box::new("a bug")),
+        Some("the handler panicked: a bug") => Ok(()),
+        Some(_) => Err("the wrong message"),
+    });
+    (0..200).for_each(|key| jobs.push_waiting(key, key).wait().unwrap());
+    drop(jobs);
+    let summary = running.unwrap().wait().unwrap();
+    assert_eq!((summary.finished, summary.failed), (200, 200));
+}
