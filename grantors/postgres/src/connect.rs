@@ -11,28 +11,23 @@ use leasehold::grantor::Timing;
 use leasehold::{Key, Leases, Reply};
 use tokio::runtime::Builder;
 use tokio::sync::{mpsc, oneshot};
-use tokio_postgres::config::SslMode;
+use tokio_postgres::Socket;
 use tokio_postgres::tls::{MakeTlsConnect, TlsConnect};
-use tokio_postgres::{Config, NoTls, Socket};
 
 use crate::claims::{self, Claims};
 use crate::connection::Connection;
 use crate::driver::exchange::Exchange;
 use crate::driver::exit;
 use crate::driver::worker::Worker;
-use crate::error::{ConnectError, server};
+use crate::error::ConnectError;
 use crate::leases::exchange;
-use crate::link::{Address, Dial, dial};
+use crate::link::{Address, Dial, Settings, dial};
 use crate::schema::{DEFAULT, Schema};
 
 /// Connects to a database, and returns leases that all programs share which do the same. Await the result, or call
 /// [`wait`](Connect::wait) in a thread.
 ///
-/// The URL has the form that all clients of PostgreSQL know, such as `postgres://user:password@host/database`. With
-/// several hosts, the one is used that accepts writes. If a host or an address of its name is silent, the next one is
-/// asked after a second at most.
-///
-/// The connection has a thread of its own, and needs no runtime of the program. It is made again if it is lost.
+#[doc = include_str!("../docs/connecting.md")]
 ///
 /// # Errors
 ///
@@ -53,18 +48,9 @@ use crate::schema::{DEFAULT, Schema};
 /// ```
 #[expect(clippy::missing_panics_doc, reason = "the default promise is long enough")]
 pub fn connect(url: &str) -> Connect {
-    // An @ in the password would make the rest of it a host, whose name errors show.
-    let is_clear = !url.contains("://") || url.matches('@').count() < 2;
-    let is_complete = |config: &Config| {
-        let (hosts, ports) = (config.get_hosts().len(), config.get_ports().len());
-        let addresses = config.get_hostaddrs().len();
-        hosts > 0 && (ports <= 1 || ports == hosts) && (addresses == 0 || addresses == hosts)
-    };
-    let config = url.parse::<Config>().ok().filter(|config| is_clear && is_complete(config));
     Connect {
-        config,
-        dial: dial(NoTls),
-        has_tls: false,
+        settings: Settings::new(url, &|name| std::env::var_os(name)),
+        connector: None,
         schema: DEFAULT.into(),
         space: String::new(),
         timing: Timing::new(Duration::from_secs(10)).expect("10 s are long enough"),
@@ -76,10 +62,8 @@ pub fn connect(url: &str) -> Connect {
 /// The settings of a connection, which is made when this is awaited. [`connect`] returns it.
 #[must_use = "the connection is made when this is awaited"]
 pub struct Connect<K = String> {
-    /// `None`: the URL is not valid.
-    config: Option<Config>,
-    dial: Dial,
-    has_tls: bool,
+    settings: Result<Settings, ConnectError>,
+    connector: Option<Dial>,
     schema: String,
     space: String,
     timing: Timing,
@@ -113,8 +97,10 @@ impl<K: Key + fmt::Display> Connect<K> {
         Self { timing, ..self }
     }
 
-    /// Sets the connector for TLS, such as that of `tokio-postgres-rustls` or `postgres-native-tls`. Default: none, and
-    /// the connection is not encrypted.
+    /// Replaces the built-in TLS with a connector, such as that of `postgres-native-tls` or `postgres-openssl`.
+    ///
+    /// `sslmode` still decides whether to use TLS, but the connector alone verifies the server: `verify-ca` and
+    /// `verify-full` act as `require`, and `sslrootcert` and the other certificate parameters are not used.
     pub fn tls<T>(self, connector: T) -> Self
     where
         T: MakeTlsConnect<Socket> + Clone + Send + Sync + 'static,
@@ -122,7 +108,7 @@ impl<K: Key + fmt::Display> Connect<K> {
         T::TlsConnect: Send,
         <T::TlsConnect as TlsConnect<Socket>>::Future: Send,
     {
-        Self { dial: dial(connector), has_tls: true, ..self }
+        Self { connector: Some(dial(connector)), ..self }
     }
 
     /// Sets the type of the keys. The database has their texts, so those of two keys must differ. Default: `String`.
@@ -136,8 +122,8 @@ impl<K: Key + fmt::Display> Connect<K> {
     /// # }
     /// ```
     pub fn keys<L: Key + fmt::Display>(self) -> Connect<L> {
-        let Self { config, dial, has_tls, schema, space, timing, migrates, .. } = self;
-        Connect { config, dial, has_tls, schema, space, timing, migrates, keys: PhantomData }
+        let Self { settings, connector, schema, space, timing, migrates, .. } = self;
+        Connect { settings, connector, schema, space, timing, migrates, keys: PhantomData }
     }
 
     /// Parks the thread until there is a connection, and returns the leases.
@@ -159,11 +145,8 @@ impl<K: Key + fmt::Display> Connect<K> {
     }
 
     async fn open(self, exchange: Exchange<K>) -> Result<Connection<K>, ConnectError> {
-        let config = self.config.clone().ok_or(ConnectError::Url)?;
-        let schema = Schema::new(&self.schema)?;
-        if config.get_ssl_mode() == SslMode::Require && !self.has_tls {
-            return Err(ConnectError::NoTls { server: server(&config) });
-        }
+        let (settings, schema) = (self.settings.clone()?, Schema::new(&self.schema)?);
+        let address = Address::new(settings, self.connector.clone(), schema, self.timing.attempt());
         let (started, result) = oneshot::channel();
         let run = move || {
             let runtime = match Builder::new_current_thread().enable_all().build() {
@@ -171,11 +154,7 @@ impl<K: Key + fmt::Display> Connect<K> {
                 // The sender is dropped, which the caller notices.
                 Err(_) => return,
             };
-            runtime.block_on(self.run(
-                Address { config, dial: self.dial.clone(), schema },
-                exchange,
-                started,
-            ));
+            runtime.block_on(self.run(address, exchange, started));
         };
         let thread = thread::Builder::new().name("leasehold-postgres".into()).spawn(run);
         thread.map_err(|_| ConnectError::NoThread)?;
@@ -185,21 +164,10 @@ impl<K: Key + fmt::Display> Connect<K> {
     /// Connects, returns the connection to the caller, and works for it.
     async fn run(
         &self,
-        mut address: Address,
+        address: Address,
         exchange: Exchange<K>,
         started: oneshot::Sender<Result<Connection<K>, ConnectError>>,
     ) {
-        if address.config.get_application_name().is_none() {
-            address.config.application_name("leasehold");
-        }
-        if address.config.get_tcp_user_timeout().is_none() {
-            // What is not received by then is sent again, and must not arrive after that.
-            address.config.tcp_user_timeout(self.timing.attempt());
-        }
-        // The driver's default is longer than routers remember a silent connection.
-        if address.config.get_keepalives_idle() == Duration::from_secs(7_200) {
-            address.config.keepalives_idle(Duration::from_secs(60));
-        }
         let (sender, events) = mpsc::unbounded_channel();
         let connection = Connection { events: sender.clone(), timing: self.timing };
         let starting = async {

@@ -1,11 +1,10 @@
 //! What can go wrong, and what to do about it. No message has a password.
 
 use std::error::Error;
-use std::fmt;
+use std::io::{self, ErrorKind};
 use std::time::Duration;
+use std::{fmt, iter};
 
-use tokio_postgres::Config;
-use tokio_postgres::config::Host;
 use tokio_postgres::error::SqlState;
 
 /// Why [`connect`](crate::connect) has no leases to return.
@@ -22,7 +21,7 @@ use tokio_postgres::error::SqlState;
 #[derive(Clone, Debug, PartialEq, Eq)]
 #[non_exhaustive]
 pub enum ConnectError {
-    /// The URL has a form that PostgreSQL's clients do not know.
+    /// The connection string is malformed.
     Url,
     /// The name of the schema has other characters than letters, digits and `_`, or more than 63.
     Schema {
@@ -36,7 +35,7 @@ pub enum ConnectError {
         /// What the system reports.
         reason: String,
     },
-    /// The URL demands TLS, and no connector was set.
+    /// TLS is required, but the server does not offer it, or there is neither the `rustls` feature nor a connector.
     NoTls {
         /// The address.
         server: String,
@@ -64,6 +63,25 @@ pub enum ConnectError {
     },
     /// The system refuses to start a thread.
     NoThread,
+    /// A connection parameter is unsupported or has an invalid value.
+    Parameter {
+        /// The parameter, or the environment variable that set it.
+        name: String,
+        /// What is wrong with it.
+        reason: String,
+    },
+    /// The server's certificate was rejected, the handshake failed, or a certificate file is unusable.
+    Tls {
+        /// The address.
+        server: String,
+        /// The cause.
+        reason: String,
+    },
+    /// The server is a standby, or the database is read-only. During a failover, a retry may succeed.
+    ReadOnly {
+        /// The address.
+        server: String,
+    },
 }
 
 impl fmt::Display for ConnectError {
@@ -74,15 +92,24 @@ impl fmt::Display for ConnectError {
                  password",
             ),
             Self::Schema { schema } => {
-                write!(f, "{schema:?} is no name for a schema: use up to 63 letters, digits and _")
+                write!(f, "invalid schema name {schema:?}: use up to 63 letters, digits and _")
             }
             Self::Unreachable { server, reason } => write!(
                 f,
-                "PostgreSQL at {server} cannot be reached: {reason}. Look whether it runs, and whether the address is \
-                 right"
+                "PostgreSQL at {server} cannot be reached: {reason}. Check the address, and that the server is running"
             ),
-            Self::NoTls { server } => {
-                write!(f, "PostgreSQL at {server} is to be reached by TLS: set a connector with `tls`")
+            Self::NoTls { server } if cfg!(feature = "rustls") => {
+                write!(f, "PostgreSQL at {server} does not offer TLS, which sslmode requires")
+            }
+            Self::NoTls { server } => write!(
+                f,
+                "sslmode requires TLS to PostgreSQL at {server}: the server must offer it, and the client needs the \
+                 `rustls` feature or a connector set with `tls`"
+            ),
+            Self::Parameter { name, reason } => write!(f, "connection parameter `{name}` {reason}"),
+            Self::Tls { server, reason } => write!(f, "TLS to PostgreSQL at {server} failed: {reason}"),
+            Self::ReadOnly { server } => {
+                write!(f, "PostgreSQL at {server} is read-only: leases need a primary that allows writes")
             }
             Self::Refused { server, reason } => write!(f, "PostgreSQL at {server} refuses: {reason}"),
             Self::NotMigrated { schema } => write!(
@@ -107,48 +134,89 @@ impl fmt::Display for ConnectError {
 
 impl Error for ConnectError {}
 
+/// PgBouncer reports every error as a protocol violation. These texts mark the ones that a retry does not fix.
+const POOLER_REJECTIONS: &[&str] = &[
+    "authentication failed",
+    "login rejected",
+    "no such ",
+    "not allowed",
+    " required",
+    "unsupported startup",
+    "wrong password",
+];
+
 impl ConnectError {
-    /// Returns what an error means that came while the connection was made.
-    pub(crate) fn of(error: &tokio_postgres::Error, config: &Config, schema: &str) -> Self {
-        let (server, reason) = (server(config), reason(error));
-        let Some(code) = error.code() else {
-            return Self::Unreachable { server, reason };
-        };
-        match *code {
-            SqlState::INVALID_SCHEMA_NAME
-            | SqlState::UNDEFINED_FUNCTION
-            | SqlState::UNDEFINED_TABLE => Self::NotMigrated { schema: schema.into() },
-            // It starts or stops, or has too many connections.
-            _ if ["57", "53", "08"].contains(&&code.code()[..2]) => {
-                Self::Unreachable { server, reason }
-            }
-            _ => Self::Refused { server, reason },
+    /// Classifies the error of a statement that sets up a connection.
+    pub(crate) fn of(error: &tokio_postgres::Error, server: String, schema: &str) -> Self {
+        match error.code() {
+            Some(
+                &SqlState::INVALID_SCHEMA_NAME
+                | &SqlState::UNDEFINED_FUNCTION
+                | &SqlState::UNDEFINED_TABLE,
+            ) => Self::NotMigrated { schema: schema.into() },
+            _ => Self::of_login(error, server),
         }
+    }
+
+    /// Classifies the error of a login. The driver exposes the kinds of its own errors only as text.
+    pub(crate) fn of_login(error: &tokio_postgres::Error, server: String) -> Self {
+        let reason = reason(error);
+        let io = iter::successors(error.source(), |it| (*it).source())
+            .find_map(|cause| cause.downcast_ref().map(io::Error::kind));
+        let is_temporary = match error.code().map(SqlState::code) {
+            Some("08P01") => !POOLER_REJECTIONS.iter().any(|text| reason.contains(text)),
+            // The server is starting or stopping, or has too many connections.
+            Some(code) => ["57", "53", "08"].iter().any(|class| code.starts_with(class)),
+            None if reason == "database does not allow writes" => return Self::ReadOnly { server },
+            None if reason == "server does not support TLS" => return Self::NoTls { server },
+            // In TLS 1.3, the server rejects a client certificate after the client has finished the handshake.
+            None if is_handshake(error) || reason.contains("fatal alert") => match io {
+                Some(ErrorKind::InvalidData | ErrorKind::InvalidInput) => {
+                    return Self::Tls { server, reason };
+                }
+                // Other TLS libraries report a closed connection without an I/O error, too.
+                None if reason.contains("certificate") => return Self::Tls { server, reason },
+                _ => true,
+            },
+            None => {
+                !["authentication error", "invalid configuration"].contains(&&*error.to_string())
+            }
+        };
+        if is_temporary {
+            Self::Unreachable { server, reason }
+        } else {
+            Self::Refused { server, reason }
+        }
+    }
+
+    /// Combines the errors of all hosts, of which at least one is temporary.
+    pub(crate) fn of_hosts(mut errors: Vec<Self>, server: String) -> Self {
+        if errors.iter().all(|error| matches!(error, Self::ReadOnly { .. })) {
+            return Self::ReadOnly { server };
+        } else if errors.len() == 1 {
+            return errors.remove(0);
+        }
+        let reasons = errors.iter().map(|error| match error {
+            Self::Unreachable { server, reason } => format!("{server}: {reason}"),
+            other => other.to_string(),
+        });
+        Self::Unreachable { server, reason: reasons.collect::<Vec<_>>().join("; ") }
     }
 
     /// Returns the error for a server that has not answered in time.
-    pub(crate) fn silent(config: &Config, limit: Duration) -> Self {
-        Self::Unreachable { server: server(config), reason: format!("no answer within {limit:?}") }
+    pub(crate) fn silent(server: String, limit: Duration) -> Self {
+        Self::Unreachable { server, reason: format!("no answer within {limit:?}") }
     }
 
-    /// Returns whether it may be over soon, and without a change by people.
+    /// Returns whether a retry may succeed without an operator's help. A standby may be about to be promoted.
     pub(crate) fn is_temporary(&self) -> bool {
-        matches!(self, Self::Unreachable { .. })
+        matches!(self, Self::Unreachable { .. } | Self::ReadOnly { .. })
     }
 }
 
-/// Returns the addresses of a configuration.
-pub(crate) fn server(config: &Config) -> String {
-    let hosts = config.get_hosts().iter().enumerate().map(|(number, host)| {
-        let ports = config.get_ports();
-        let port = ports.get(number).or(ports.first()).copied().unwrap_or(5432);
-        match host {
-            Host::Tcp(name) => format!("{name}:{port}"),
-            #[cfg(unix)]
-            Host::Unix(path) => format!("{}/.s.PGSQL.{port}", path.display()),
-        }
-    });
-    hosts.collect::<Vec<_>>().join(", ")
+/// Returns whether an error occurred in the TLS handshake.
+pub(crate) fn is_handshake(error: &tokio_postgres::Error) -> bool {
+    error.to_string().starts_with("error performing TLS handshake")
 }
 
 /// Returns the text of an error with its cause, which has what the driver leaves out.

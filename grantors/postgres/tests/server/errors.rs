@@ -96,7 +96,7 @@ fn no_error_and_no_line_of_the_log_has_the_password() {
 }
 
 #[test]
-fn a_missing_connector_for_tls_and_a_wrong_password_are_different_errors() {
+fn a_server_without_tls_and_a_wrong_password_are_different_errors() {
     let url = server().url();
     assert!(matches!(error(&format!("{url}&sslmode=require")), ConnectError::NoTls { .. }));
     let refused = error(&url.replace("s3cret", "wrong"));

@@ -54,7 +54,10 @@ fn a_pooler_is_found_although_other_addresses_of_its_name_are_silent_and_the_las
 
 #[test]
 fn a_pooler_that_refuses_options_is_good_enough() {
-    to(without_options(server().port()), Duration::from_secs(10)).wait().unwrap();
+    // The proxies of Amazon RDS and Neon.
+    for code in ["0A000", "XX000"] {
+        to(without_options(server().port(), code), Duration::from_secs(10)).wait().unwrap();
+    }
 }
 
 #[tokio::test]

@@ -10,6 +10,7 @@ mod guarding;
 mod hosts;
 mod invariants;
 mod logged;
+mod login;
 mod patience;
 mod pooler;
 mod processes;
@@ -17,4 +18,6 @@ mod proxy;
 mod sharing;
 mod slow;
 mod support;
+#[cfg(feature = "rustls")]
+mod tls;
 mod upgrade;

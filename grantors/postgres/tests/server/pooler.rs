@@ -22,10 +22,14 @@ fn servers_start_here() {
 
 impl Pooler {
     pub(crate) fn start(server: &Server) -> Self {
+        Self::with_auth(server, "auth_type = any")
+    }
+
+    pub(crate) fn with_auth(server: &Server, auth: &str) -> Self {
         let port = free_port();
         let settings = format!(
             "[databases]\npostgres = host=127.0.0.1 port={} user=postgres password='{PASSWORD}'\n[pgbouncer]\n\
-             listen_addr = 127.0.0.1\nlisten_port = {port}\nunix_socket_dir =\nauth_type = any\npool_mode = transaction\n\
+             listen_addr = 127.0.0.1\nlisten_port = {port}\nunix_socket_dir =\n{auth}\npool_mode = transaction\n\
              default_pool_size = 3\n",
             server.port()
         );

@@ -39,6 +39,11 @@ impl Proxy {
         Self { port, state }
     }
 
+    /// Returns how many connections were accepted since the last cut.
+    pub(crate) fn accepted(&self) -> usize {
+        self.state.streams.lock().unwrap().len() / 2
+    }
+
     /// Closes all connections.
     pub(crate) fn cut(&self) {
         for stream in self.state.streams.lock().unwrap().drain(..) {
@@ -53,18 +58,23 @@ impl Proxy {
     }
 }
 
-/// Starts a pooler that refuses each session with options, as the proxy of Amazon RDS does. Returns its port.
-pub(crate) fn without_options(server: u16) -> u16 {
+/// Starts a pooler that refuses each session with options, with an SQLSTATE. Returns its port.
+pub(crate) fn without_options(server: u16, code: &'static str) -> u16 {
     let listener = TcpListener::bind("127.0.0.1:0").unwrap();
     let port = listener.local_addr().unwrap().port();
     spawn(move || {
         for mut client in listener.incoming().flatten() {
             let mut first = [0; 1_024];
-            let Ok(length) = client.read(&mut first) else { continue };
+            let Ok(mut length) = client.read(&mut first) else { continue };
+            if length == 8 {
+                // An SSLRequest.
+                client.write_all(b"N").unwrap();
+                length = client.read(&mut first).unwrap();
+            }
             if first.windows(8).any(|bytes| bytes == b"options\0") {
-                let fields = b"SFATAL\0C0A000\0Mno options\0\0";
+                let fields = format!("SFATAL\0C{code}\0Mno options\0\0");
                 let length = (fields.len() as u32 + 4).to_be_bytes();
-                client.write_all(&[b"E", &length[..], fields].concat()).unwrap();
+                client.write_all(&[b"E", &length[..], fields.as_bytes()].concat()).unwrap();
                 continue;
             }
             let mut server = TcpStream::connect(("127.0.0.1", server)).unwrap();

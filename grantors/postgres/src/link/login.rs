@@ -1,0 +1,196 @@
+//! Finds the host that accepts writes, negotiates TLS with it, and logs in.
+
+use std::collections::BTreeMap;
+use std::future::Future;
+use std::hash::{BuildHasher, RandomState};
+use std::sync::Arc;
+use std::time::Duration;
+
+use futures_util::future::BoxFuture;
+use futures_util::stream::{self, BoxStream, FuturesUnordered};
+use futures_util::{FutureExt, StreamExt};
+use tokio::net::lookup_host;
+use tokio::time::timeout;
+use tokio_postgres::config::SslMode as Wire;
+use tokio_postgres::error::SqlState;
+use tokio_postgres::tls::{MakeTlsConnect, TlsConnect};
+use tokio_postgres::{AsyncMessage, Client, Config, Error, NoTls, Socket};
+
+use super::settings::{Host, Settings, SslMode};
+use crate::error::{ConnectError, is_handshake, reason};
+
+/// A client that has logged in. It works while the stream is polled.
+pub(super) type Session = (Client, BoxStream<'static, Result<AsyncMessage, Error>>);
+
+/// Opens a session with a TLS connector, whose types it hides.
+pub(crate) type Dial =
+    Arc<dyn Fn(Config) -> BoxFuture<'static, Result<Session, Error>> + Send + Sync>;
+
+pub(crate) fn dial<T>(tls: T) -> Dial
+where
+    T: MakeTlsConnect<Socket> + Clone + Send + Sync + 'static,
+    T::Stream: Send + 'static,
+    T::TlsConnect: Send,
+    <T::TlsConnect as TlsConnect<Socket>>::Future: Send,
+{
+    Arc::new(move |config| {
+        let tls = tls.clone();
+        Box::pin(async move {
+            let (client, mut connection) = config.connect(tls).await?;
+            Ok((client, stream::poll_fn(move |cx| connection.poll_message(cx)).boxed()))
+        })
+    })
+}
+
+/// How long a host may be silent before the next one is tried as well.
+const TURN: Duration = Duration::from_secs(1);
+/// Marks the session as this client's own. A pooler rejects the parameter, or ignores it.
+const IS_DIRECT: &str = "-c leasehold.direct=on";
+
+pub(super) struct Login {
+    pub(super) settings: Settings,
+    /// The user's TLS connector, which replaces the built-in one.
+    pub(super) connector: Option<Dial>,
+}
+
+impl Login {
+    /// Logs in to the host that accepts writes. When reconnecting, `retry` is the time after which the caller tries again.
+    pub(super) async fn run(
+        self: Arc<Self>,
+        retry: Option<Duration>,
+    ) -> Result<Session, ConnectError> {
+        let Settings { hosts, timeout, .. } = &self.settings;
+        // The last host has at least half of the time.
+        let turn = (retry.unwrap_or(*timeout) / 2 / hosts.len() as u32).min(TURN);
+        let limit = retry.unwrap_or_default().max(*timeout);
+        let open = |index: usize| self.host(&hosts[index], turn, limit);
+        self.race(hosts.len(), turn, open).await.map_err(|mut errors| {
+            // During a failover, one host's rejection must not fail requests that another host will soon serve.
+            let may_recover = retry.is_some() && errors.iter().any(ConnectError::is_temporary);
+            match errors.iter().position(|error| !error.is_temporary()) {
+                Some(index) if !may_recover => errors.swap_remove(index),
+                _ => ConnectError::of_hosts(errors, self.settings.servers()),
+            }
+        })
+    }
+
+    /// Logs in to one host, and tries all its addresses within its turn.
+    async fn host(
+        &self,
+        host: &Host,
+        turn: Duration,
+        limit: Duration,
+    ) -> Result<Session, ConnectError> {
+        let silent = |_| ConnectError::silent(host.server(), limit);
+        let mut addresses = Vec::from_iter(host.address);
+        if addresses.is_empty() && !host.is_socket() {
+            // If the name does not resolve, the driver reports why.
+            let found = timeout(limit, lookup_host((&*host.name, 0))).await.map_err(silent)?;
+            addresses.extend(found.into_iter().flatten().map(|address| address.ip()));
+        }
+        let open = |index: usize| {
+            let mut config = self.settings.config_for(host);
+            addresses.get(index).map(|address| config.hostaddr(*address));
+            timeout(limit, self.negotiate(host, config)).map(|opened| opened.map_err(silent)?)
+        };
+        let count = addresses.len().max(1);
+        self.race(count, turn / count as u32, open).await.map_err(|errors| {
+            // The server often listens on only one of the addresses, and that one knows the cause.
+            let is_vague = |it: &ConnectError| matches!(it, ConnectError::Unreachable { .. });
+            errors.into_iter().min_by_key(is_vague).expect("there was an attempt")
+        })
+    }
+
+    /// Returns the first of several attempts that succeeds, or all errors in order.
+    ///
+    /// A host may drop all packets, or accept the connection and never respond. So the next attempt starts as soon as
+    /// the previous one has failed, or has been silent for a turn.
+    async fn race<F: Future<Output = Result<Session, ConnectError>>>(
+        &self,
+        count: usize,
+        turn: Duration,
+        open: impl Fn(usize) -> F,
+    ) -> Result<Session, Vec<ConnectError>> {
+        let random = self.settings.balances_load.then(|| RandomState::new().hash_one(()) as usize);
+        let first = random.unwrap_or(0) % count;
+        let mut order = (first..count).chain(0..first);
+        let (mut opening, mut errors) = (FuturesUnordered::new(), BTreeMap::new());
+        loop {
+            if let Some(index) = order.next() {
+                opening.push(open(index).map(move |opened| (index, opened)));
+            }
+            match timeout(turn, opening.next()).await {
+                Ok(Some((_, Ok(session)))) => return Ok(session),
+                Ok(Some((index, Err(error)))) => drop(errors.insert(index, error)),
+                Ok(None) => return Err(errors.into_values().collect()),
+                Err(_silent) => {}
+            }
+        }
+    }
+
+    /// Logs in to one address, with or without TLS as `sslmode` says.
+    async fn negotiate(&self, host: &Host, config: Config) -> Result<Session, ConnectError> {
+        // As in libpq, a Unix socket is never encrypted.
+        let mode = if host.is_socket() { SslMode::Disable } else { self.settings.tls.mode };
+        let wire = match mode {
+            SslMode::Disable | SslMode::Allow => Wire::Disable,
+            SslMode::Prefer => Wire::Prefer,
+            SslMode::Require | SslMode::VerifyCa | SslMode::VerifyFull => Wire::Require,
+        };
+        let first = match start(self.dial(host, wire)?, config.clone(), wire).await {
+            Ok(session) => return Ok(session),
+            Err(error) => error,
+        };
+        let is_by_hba = first.code() == Some(&SqlState::INVALID_AUTHORIZATION_SPECIFICATION);
+        // If the user's own connector rejects a certificate, plaintext is not what the user wants.
+        let is_built_in = cfg!(feature = "rustls") && self.connector.is_none();
+        let failed = ConnectError::of_login(&first, host.server());
+        let wire = match mode {
+            SslMode::Allow if matches!(failed, ConnectError::Refused { .. }) => Wire::Prefer,
+            SslMode::Prefer if is_built_in && (is_by_hba || is_handshake(&first)) => Wire::Disable,
+            _ => return Err(failed),
+        };
+        let second = start(self.dial(host, wire)?, config, wire).await;
+        if second.is_ok() && wire == Wire::Disable {
+            log::warn!("connected to {} without TLS: {}", host.server(), reason(&first));
+        }
+        second.map_err(|second| match ConnectError::of_login(&second, host.server()) {
+            // The handshake was only interrupted, and the server accepts nothing but TLS.
+            _ if failed.is_temporary() => failed,
+            ConnectError::Refused { server, reason: then } if then != reason(&first) => {
+                ConnectError::Refused { server, reason: format!("{}; then {then}", reason(&first)) }
+            }
+            second => second,
+        })
+    }
+
+    fn dial(&self, host: &Host, wire: Wire) -> Result<Dial, ConnectError> {
+        match &self.connector {
+            _ if wire == Wire::Disable => Ok(dial(NoTls)),
+            Some(connector) => Ok(connector.clone()),
+            #[cfg(feature = "rustls")]
+            None => super::tls::connector(&self.settings.tls).map(dial).map_err(|error| {
+                ConnectError::Tls { server: host.server(), reason: error.to_string() }
+            }),
+            #[cfg(not(feature = "rustls"))]
+            None if wire == Wire::Require => Err(ConnectError::NoTls { server: host.server() }),
+            #[cfg(not(feature = "rustls"))]
+            None => Ok(dial(NoTls)),
+        }
+    }
+}
+
+/// Starts a session that is marked as direct, or an unmarked one if a pooler rejects the mark.
+async fn start(dial: Dial, mut config: Config, wire: Wire) -> Result<Session, Error> {
+    let mut direct = config.ssl_mode(wire).clone();
+    direct.options(format!("{} {IS_DIRECT}", config.get_options().unwrap_or_default()));
+    // The codes of PgBouncer, Amazon RDS Proxy and Neon's proxy.
+    let rejections =
+        [SqlState::PROTOCOL_VIOLATION, SqlState::FEATURE_NOT_SUPPORTED, SqlState::INTERNAL_ERROR];
+    match dial(direct).await {
+        Err(error) if error.code().is_some_and(|code| rejections.contains(code)) => {
+            dial(config).await
+        }
+        opened => opened,
+    }
+}

@@ -1,0 +1,350 @@
+//! Combines a connection string, a service file and the environment, in libpq's order of precedence.
+
+use std::ffi::OsString;
+use std::fs;
+use std::net::IpAddr;
+use std::path::{Path, PathBuf};
+use std::str::{self, FromStr};
+use std::time::Duration;
+
+use tokio_postgres::Config;
+use tokio_postgres::config::{ChannelBinding, SslNegotiation, TargetSessionAttrs};
+
+use super::conninfo::{self, PARAMETERS, ParseError, Values};
+use crate::error::ConnectError;
+
+/// Looks up an environment variable.
+type Env<'a> = &'a dyn Fn(&str) -> Option<OsString>;
+
+/// Where to connect, and how.
+#[derive(Clone)]
+pub(crate) struct Settings {
+    /// Never empty.
+    pub(super) hosts: Vec<Host>,
+    /// What all hosts share.
+    pub(super) config: Config,
+    pub(super) tls: Tls,
+    /// How long a login may take.
+    pub(super) timeout: Duration,
+    pub(super) balances_load: bool,
+    passfile: Option<PathBuf>,
+}
+
+#[derive(Clone)]
+pub(super) struct Host {
+    /// A host name, an IP address, or the directory of a Unix socket.
+    pub(super) name: String,
+    pub(super) address: Option<IpAddr>,
+    pub(super) port: u16,
+}
+
+/// From the weakest to the strongest.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub(super) enum SslMode {
+    Disable,
+    Allow,
+    Prefer,
+    Require,
+    VerifyCa,
+    VerifyFull,
+}
+
+#[derive(Clone)]
+#[cfg_attr(not(feature = "rustls"), expect(dead_code, reason = "a connector has its own settings"))]
+pub(super) struct Tls {
+    pub(super) mode: SslMode,
+    /// `None`: the system's roots with `verify-full`, and otherwise no verification.
+    pub(super) roots: Option<PathBuf>,
+    pub(super) crl: Option<PathBuf>,
+    /// The client's certificate and key.
+    pub(super) identity: Option<(PathBuf, PathBuf)>,
+    pub(super) sends_sni: bool,
+    /// The allowed minor versions of TLS 1.
+    pub(super) versions: std::ops::RangeInclusive<u8>,
+}
+
+impl Settings {
+    pub(crate) fn new(text: &str, env: Env<'_>) -> Result<Self, ConnectError> {
+        let all = Parameters::gather(text, env)?;
+        // Ignoring these would be less secure than what the user asked for.
+        for name in ["require_auth", "requirepeer", "sslcrldir", "sslpassword"] {
+            if all.values.contains_key(name) {
+                return Err(all.invalid(name, "is not supported"));
+            }
+        }
+        all.choice("gssencmode", &[("disable", ()), ("prefer", ())])?;
+        // Leases always need the primary, but the application may use the same string for its reads.
+        let targets = ["any", "read-write", "read-only", "primary", "standby", "prefer-standby"];
+        all.choice("target_session_attrs", &targets.map(|name| (name, ())))?;
+        let (config, tls) = (all.config()?, all.tls()?);
+        if config.get_ssl_negotiation() == SslNegotiation::Direct && tls.mode < SslMode::Require {
+            return Err(all.invalid("sslnegotiation", "needs sslmode=require or stronger"));
+        }
+        let balances = all.choice("load_balance_hosts", &[("disable", false), ("random", true)])?;
+        Ok(Self {
+            hosts: all.hosts()?,
+            config,
+            tls,
+            timeout: Duration::from_secs(all.positive("connect_timeout")?.unwrap_or(10).into()),
+            balances_load: balances.unwrap_or(false),
+            passfile: all.get("passfile")?.or_else(|| user_file(env, ".pgpass", "pgpass.conf")),
+        })
+    }
+
+    /// Returns the addresses of all hosts, for errors.
+    pub(super) fn servers(&self) -> String {
+        self.hosts.iter().map(Host::server).collect::<Vec<_>>().join(", ")
+    }
+
+    /// Returns the driver's settings for one host. Reads the password file anew, as passwords get rotated.
+    pub(super) fn config_for(&self, host: &Host) -> Config {
+        let mut config = self.config.clone();
+        config.host(&host.name).port(host.port);
+        if config.get_password().is_none() {
+            self.password_for(host).map(|password| config.password(password));
+        }
+        config
+    }
+
+    fn password_for(&self, host: &Host) -> Option<Vec<u8>> {
+        let path = self.passfile.as_ref().filter(|path| path.is_file())?;
+        #[cfg(unix)]
+        if std::os::unix::fs::MetadataExt::mode(&path.metadata().ok()?) & 0o077 != 0 {
+            log::warn!("ignoring the password file {}: its mode must be 0600", path.display());
+            return None;
+        }
+        let user = self.config.get_user().map(String::from).or_else(|| whoami::username().ok())?;
+        let name = if host.name == default_host() { "localhost" } else { &host.name };
+        let dbname = self.config.get_dbname().unwrap_or(&user);
+        conninfo::password(&fs::read(path).ok()?, [name, &host.port.to_string(), dbname, &user])
+    }
+}
+
+impl Host {
+    pub(super) fn is_socket(&self) -> bool {
+        cfg!(unix) && self.address.is_none() && self.name.starts_with('/')
+    }
+
+    /// Returns the address as errors show it.
+    pub(super) fn server(&self) -> String {
+        let Self { name, port, .. } = self;
+        if self.is_socket() {
+            format!("{name}/.s.PGSQL.{port}")
+        } else if name.contains(':') {
+            format!("[{name}]:{port}")
+        } else {
+            format!("{name}:{port}")
+        }
+    }
+}
+
+/// Returns what libpq's default probably is here. Linux distributions change it when they compile it.
+fn default_host() -> &'static str {
+    let mut directories = ["/var/run/postgresql", "/tmp"].into_iter();
+    directories.find(|it| cfg!(unix) && Path::new(it).is_dir()).unwrap_or("localhost")
+}
+
+/// Returns the default path of one of the user's files.
+fn user_file(env: Env<'_>, unix: &str, windows: &str) -> Option<PathBuf> {
+    Some(if cfg!(windows) {
+        Path::new(&env("APPDATA")?).join("postgresql").join(windows)
+    } else {
+        Path::new(&env("HOME")?).join(unix)
+    })
+}
+
+/// The values from all sources. None is empty. Errors never quote one, as it may be a misplaced password.
+struct Parameters<'a> {
+    values: Values,
+    /// The parameters that came from the environment, with their variables.
+    variables: Vec<(&'static str, &'static str)>,
+    env: Env<'a>,
+}
+
+impl<'a> Parameters<'a> {
+    fn gather(text: &str, env: Env<'a>) -> Result<Self, ConnectError> {
+        let mut all = Self { values: Values::new(), variables: Vec::new(), env };
+        all.fill(conninfo::parse(text).map_err(rejected)?);
+        all.fill_from_env("service", "PGSERVICE");
+        if let Some(name) = all.get::<String>("service")? {
+            all.fill(all.service(&name)?);
+        }
+        for &(name, variable) in PARAMETERS {
+            variable.inspect(|variable| all.fill_from_env(name, variable));
+        }
+        if env("PGREQUIRESSL").is_some_and(|value| value == "1") {
+            all.fill([("sslmode", b"require".into())]);
+        }
+        Ok(all)
+    }
+
+    /// Adds the values of parameters that have none yet.
+    fn fill(&mut self, values: impl IntoIterator<Item = (&'static str, Vec<u8>)>) {
+        for (name, value) in values.into_iter().filter(|(_, value)| !value.is_empty()) {
+            self.values.entry(name).or_insert(value);
+        }
+    }
+
+    fn fill_from_env(&mut self, name: &'static str, variable: &'static str) {
+        if let Some(value) = (self.env)(variable).filter(|_| !self.values.contains_key(name)) {
+            self.fill([(name, value.into_encoded_bytes())]);
+            self.variables.push((name, variable));
+        }
+    }
+
+    fn service(&self, name: &str) -> Result<Values, ConnectError> {
+        let own = (self.env)("PGSERVICEFILE").map(PathBuf::from);
+        let own = own.or_else(|| user_file(self.env, ".pg_service.conf", ".pg_service.conf"));
+        let system = (self.env)("PGSYSCONFDIR").map(|it| Path::new(&it).join("pg_service.conf"));
+        let mut files = own.into_iter().chain(system).flat_map(fs::read_to_string);
+        match files.find_map(|file| conninfo::service(&file, name)) {
+            Some(Ok(values)) => Ok(values),
+            Some(Err(unknown @ ParseError::Unknown(_))) => Err(rejected(unknown)),
+            Some(Err(_)) => Err(self.invalid("service", "has an invalid line in its service file")),
+            None => Err(self.invalid("service", "is not defined in any service file")),
+        }
+    }
+
+    fn invalid(&self, name: &str, reason: &str) -> ConnectError {
+        let variable = self.variables.iter().find(|(of, _)| *of == name);
+        let name = variable.map_or(name, |(_, variable)| variable);
+        ConnectError::Parameter { name: name.into(), reason: reason.into() }
+    }
+
+    fn convert<T: FromStr>(&self, name: &str, value: &[u8]) -> Result<T, ConnectError> {
+        let text = str::from_utf8(value).ok().filter(|text| !text.contains('\0'));
+        text.and_then(|it| it.parse().ok())
+            .ok_or_else(|| self.invalid(name, "has an invalid value"))
+    }
+
+    fn get<T: FromStr>(&self, name: &str) -> Result<Option<T>, ConnectError> {
+        self.values.get(name).map(|value| self.convert(name, value)).transpose()
+    }
+
+    /// Returns a number. Zero and less select the default.
+    fn positive(&self, name: &str) -> Result<Option<u32>, ConnectError> {
+        let number = self.get::<i64>(name)?.filter(|number| *number > 0);
+        Ok(number.map(|number| number.try_into().unwrap_or(u32::MAX)))
+    }
+
+    /// Returns the items of a comma-separated list. An empty item selects the default.
+    fn list<T: FromStr>(&self, name: &str) -> Result<Vec<Option<T>>, ConnectError> {
+        let items = self.values.get(name).into_iter().flat_map(|it| it.split(|c| *c == b','));
+        items.map(|item| (!item.is_empty()).then(|| self.convert(name, item)).transpose()).collect()
+    }
+
+    fn choice<T: Copy>(
+        &self,
+        name: &str,
+        choices: &[(&str, T)],
+    ) -> Result<Option<T>, ConnectError> {
+        let Some(value) = self.values.get(name) else { return Ok(None) };
+        let chosen = choices.iter().find(|(text, _)| text.as_bytes().eq_ignore_ascii_case(value));
+        chosen.map(|(_, chosen)| Some(*chosen)).ok_or_else(|| {
+            let texts: Vec<_> = choices.iter().map(|(text, _)| *text).collect();
+            self.invalid(name, &format!("must be one of {}", texts.join(", ")))
+        })
+    }
+
+    fn hosts(&self) -> Result<Vec<Host>, ConnectError> {
+        let (names, addresses) = (self.list::<String>("host")?, self.list::<IpAddr>("hostaddr")?);
+        let (ports, count) = (self.list("port")?, names.len().max(addresses.len()).max(1));
+        if !names.is_empty() && !addresses.is_empty() && names.len() != addresses.len() {
+            return Err(self.invalid("hostaddr", "must have one entry per host"));
+        }
+        if ports.len() > 1 && ports.len() != count {
+            return Err(self.invalid("port", "must have one entry, or one per host"));
+        }
+        let host = |index: usize| {
+            let address: Option<IpAddr> = addresses.get(index).copied().flatten();
+            let name = names.get(index).cloned().flatten().or(address.map(|it| it.to_string()));
+            let port = ports.get(index).or(ports.first()).copied().flatten().unwrap_or(5432);
+            Host { name: name.unwrap_or_else(|| default_host().into()), address, port }
+        };
+        Ok((0..count).map(host).collect())
+    }
+
+    fn config(&self) -> Result<Config, ConnectError> {
+        let mut config = Config::new();
+        config.target_session_attrs(TargetSessionAttrs::ReadWrite);
+        self.get::<String>("user")?.map(|user| config.user(user));
+        self.values.get("password").map(|password| config.password(password));
+        self.get::<String>("dbname")?.map(|name| config.dbname(name));
+        self.get::<String>("options")?.map(|options| config.options(options));
+        let name = self.get("application_name")?.or(self.get("fallback_application_name")?);
+        config.application_name(name.unwrap_or_else(|| String::from("leasehold")));
+
+        let (second, milli) = (Duration::from_secs(1), Duration::from_millis(1));
+        config.keepalives(self.get::<i64>("keepalives")? != Some(0));
+        // The usual two hours are longer than routers remember an idle connection.
+        config.keepalives_idle(self.positive("keepalives_idle")?.unwrap_or(60) * second);
+        self.positive("keepalives_interval")?.map(|it| config.keepalives_interval(it * second));
+        self.positive("keepalives_count")?.map(|count| config.keepalives_retries(count));
+        self.positive("tcp_user_timeout")?.map(|it| config.tcp_user_timeout(it * milli));
+
+        let bindings = [
+            ("disable", ChannelBinding::Disable),
+            ("prefer", ChannelBinding::Prefer),
+            ("require", ChannelBinding::Require),
+        ];
+        self.choice("channel_binding", &bindings)?.map(|it| config.channel_binding(it));
+        let ways = [("postgres", SslNegotiation::Postgres), ("direct", SslNegotiation::Direct)];
+        self.choice("sslnegotiation", &ways)?.map(|way| config.ssl_negotiation(way));
+        Ok(config)
+    }
+
+    fn tls(&self) -> Result<Tls, ConnectError> {
+        let modes = [
+            ("disable", SslMode::Disable),
+            ("allow", SslMode::Allow),
+            ("prefer", SslMode::Prefer),
+            ("require", SslMode::Require),
+            ("verify-ca", SslMode::VerifyCa),
+            ("verify-full", SslMode::VerifyFull),
+        ];
+        let roots = self.tls_file("sslrootcert", "root.crt")?;
+        let (mode, roots) = match (self.choice("sslmode", &modes)?, roots) {
+            (mode, roots) if roots != Some("system".into()) => {
+                (mode.unwrap_or(SslMode::Prefer), roots)
+            }
+            (None | Some(SslMode::VerifyFull), _) => (SslMode::VerifyFull, None),
+            // Anybody can get a certificate from a public CA, so only the name proves anything.
+            _ => return Err(self.invalid("sslmode", "must be verify-full with sslrootcert=system")),
+        };
+        let sends = self.choice("sslcertmode", &[("disable", false), ("allow", true)])?;
+        let cert = self.tls_file("sslcert", "postgresql.crt")?.filter(|_| sends != Some(false));
+        let key = self.tls_file("sslkey", "postgresql.key")?.or(cert.clone());
+        let versions = [("TLSv1", 0_u8), ("TLSv1.1", 1), ("TLSv1.2", 2), ("TLSv1.3", 3)];
+        let oldest = self.choice("ssl_min_protocol_version", &versions)?.unwrap_or(2);
+        let newest =
+            self.choice("ssl_max_protocol_version", &versions[usize::from(oldest).max(2)..])?;
+        Ok(Tls {
+            mode,
+            roots,
+            crl: self.tls_file("sslcrl", "root.crl")?,
+            identity: cert.zip(key),
+            sends_sni: self.get::<i64>("sslsni")? != Some(0),
+            versions: oldest..=newest.unwrap_or(3),
+        })
+    }
+
+    /// Returns the file that a parameter names, or else the default file if it exists.
+    fn tls_file(&self, name: &str, default: &str) -> Result<Option<PathBuf>, ConnectError> {
+        let default = user_file(self.env, &format!(".postgresql/{default}"), default);
+        Ok(self.get(name)?.or(default.filter(|path| path.exists())))
+    }
+}
+
+fn rejected(error: ParseError) -> ConnectError {
+    let (name, reason) = match error {
+        ParseError::Malformed => return ConnectError::Url,
+        ParseError::Unknown(name) => (name, "is not supported"),
+        ParseError::UnknownInPassword => {
+            ("password".into(), "needs escaping, or is followed by an unsupported parameter")
+        }
+    };
+    ConnectError::Parameter { name, reason: reason.into() }
+}
+
+#[cfg(test)]
+mod tests;

@@ -1,0 +1,83 @@
+use super::*;
+
+fn settings(text: &str, env: &str) -> Result<Settings, ConnectError> {
+    let variables = || env.split(' ').filter_map(|pair| pair.split_once('='));
+    Settings::new(text, &|name| variables().find(|it| it.0 == name).map(|it| it.1.into()))
+}
+
+/// Returns the servers, user, password, database and mode.
+fn summary(text: &str, env: &str) -> String {
+    let settings = settings(text, env).unwrap_or_else(|error| panic!("{text}: {error}"));
+    let Settings { config, tls, .. } = &settings;
+    let [user, dbname] = [config.get_user(), config.get_dbname()].map(|it| it.unwrap_or("-"));
+    let password = config.get_password().unwrap_or(b"-").escape_ascii();
+    format!("{} {user} {password} {dbname} {:?}", settings.servers(), tls.mode)
+}
+
+#[test]
+fn connection_strings_are_read_as_intended() {
+    for (text, expected) in [
+        ("postgres://u:p@h/d\n", "h:5432 u p d Prefer"),
+        ("postgresql://a:1,[::1]:2,c?ssl=true", "a:1, [::1]:2, c:5432 - - - Require"),
+        ("postgres://h?sslmode=verify-ca&ssl=true", "h:5432 - - - VerifyCa"),
+        ("postgres://h?sslrootcert=system", "h:5432 - - - VerifyFull"),
+        ("postgres://h:1/d?user=u&password=top@secret", "h:1 u top@secret d Prefer"),
+        ("postgres://h:1?user=me@box", "h:1 me@box - - Prefer"),
+        ("postgres://u:p@h/d?application_name=me@box", "h:5432 u p d Prefer"),
+        ("postgres://u:a#?:&+%zz%FF@h", "h:5432 u a#?:&+%zz\\xff - Prefer"),
+        ("postgres://u:12/a+b==@h/d", "h:5432 u 12/a+b== d Prefer"),
+        ("postgres://h/d@e", "h:5432 - - d@e Prefer"),
+        ("postgres://a:1/d?host=b&port=2&dbname=e", "b:2 - - e Prefer"),
+        ("host=a port=1 host=b port=2", "a:1, b:2 - - - Prefer"),
+        ("host=a,b port=1 port=2", "a:2, b:2 - - - Prefer"),
+        ("hostaddr=127.0.0.1 sslmode=allow", "127.0.0.1:5432 - - - Allow"),
+        #[cfg(unix)]
+        ("postgres://%2Frun/d", "/run/.s.PGSQL.5432 - - d Prefer"),
+    ] {
+        assert_eq!(summary(text, ""), expected, "{text}");
+    }
+}
+
+#[test]
+fn the_environment_supplies_only_what_the_string_omits() {
+    let env = "PGHOST=H PGPORT=9 PGUSER=U PGPASSWORD=P PGDATABASE=D PGSSLMODE=require";
+    assert_eq!(summary("", env), "H:9 U P D Require");
+    assert_eq!(summary("postgres://u@h?sslmode=", env), "h:9 u P D Require");
+    assert_eq!(summary("postgres://u:p@h:1/d?sslmode=prefer", env), "h:1 u p d Prefer");
+    assert_eq!(summary("host=h", "PGREQUIRESSL=1 PGPORT="), "h:5432 - - - Require");
+}
+
+#[test]
+fn the_drivers_parameters_reach_it() {
+    let text = "host=h port=1 user=u password=p dbname=d options='-c a=b' application_name=n keepalives=0 \
+        keepalives_idle=1 keepalives_interval=2 keepalives_retries=3 tcp_user_timeout=4 channel_binding=require \
+        target_session_attrs=read-write sslnegotiation=direct";
+    let settings = settings(text, "PGSSLMODE=require").unwrap();
+    assert_eq!(settings.config_for(&settings.hosts[0]), text.parse().unwrap());
+}
+
+#[test]
+fn errors_name_the_parameter_and_never_a_value() {
+    for (text, env, expected) in [
+        ("postgres://u:secret@h?pgbouncer=true", "", "`pgbouncer` is not supported"),
+        ("sslmode=secret", "PGSSLMODE=require", "`sslmode` must be one of disable, allow,"),
+        ("", "PGSSLMODE=secret", "`PGSSLMODE` must be one of"),
+        ("", "PGREQUIREAUTH=md5", "`PGREQUIREAUTH` is not supported"),
+        ("gssencmode=require", "", "`gssencmode` must be one of disable, prefer"),
+        ("sslrootcert=system sslmode=require", "", "must be verify-full"),
+        ("sslnegotiation=direct", "", "needs sslmode=require"),
+        ("port=secret", "", "`port` has an invalid value"),
+        ("host=a port=1,2", "", "`port` must have"),
+        ("host=a,b hostaddr=::1", "", "`hostaddr` must have"),
+        ("service=secret", "", "`service` is not defined"),
+        ("password=top secret=1", "", "`password` needs escaping"),
+        ("postgres://h:1/d?pasword=top@secret", "", "`password` needs escaping"),
+        ("postgres://u:top@secret@h", "", "%40"),
+        ("host= password=secret", "", "%40"),
+        ("postgres://h/d&password=secret", "", "%40"),
+        ("password='secret", "", "%40"),
+    ] {
+        let error = settings(text, env).err().expect(text).to_string();
+        assert!(error.contains(expected) && !error.contains("secret"), "{text}: {error}");
+    }
+}

@@ -1,0 +1,161 @@
+//! TLS against a real server. Where libpq's rules apply, `psql` must get the same result.
+
+use std::path::Path;
+
+use leasehold_postgres::{ConnectError, connect};
+use rustls::pki_types::pem::PemObject;
+use rustls::{ClientConfig, RootCertStore};
+use tokio_postgres_rustls::MakeRustlsConnect;
+
+use crate::support::{LONG, PASSWORD, Server, command, program, run, write};
+
+/// Creates all certificates. The CAs have their own keys, and the rest share `key`.
+const CERTIFICATES: &str = r"set -e; umask 077
+printf '[req]\ndistinguished_name=dn\n[dn]\n[ca]\ndefault_ca=own\n[own]\ndatabase=index\nserial=serial\n' >cnf
+printf 'crlnumber=serial\ndefault_md=sha256\nnew_certs_dir=.\npolicy=any\n[any]\ncommonName=supplied\n' >>cnf
+export OPENSSL_CONF=cnf; touch index; echo 10 >serial
+for key in key ca.key other.key; do openssl ecparam -name prime256v1 -genkey -noout -out $key; done
+root() { openssl req -x509 -key $2 -subj /CN=$3 -addext basicConstraints=CA:TRUE -out $1; }
+request() { openssl req -new -key key -subj /CN=$1; }
+sign() { openssl x509 -req -CA ca -CAkey ca.key -CAcreateserial $@; }
+root ca ca.key ca; root other other.key other; root self key localhost
+echo subjectAltName=DNS:localhost,IP:127.0.0.1 >names; request alias | sign -extfile names -out signed
+request localhost | sign -out bare; request certified | sign -out client
+request localhost >csr
+openssl ca -batch -selfsign -keyfile key -in csr -startdate 200101000000Z -enddate 200102000000Z -notext -out expired
+openssl ca -cert ca -keyfile ca.key -gencrl -crldays 9 -out empty.crl
+openssl ca -cert ca -keyfile ca.key -revoke signed
+openssl ca -cert ca -keyfile ca.key -gencrl -crldays 9 -out revoked.crl";
+
+const HBA: &str = "hostssl all certified all cert
+hostssl all encrypted all trust
+hostnossl all plain all trust
+host all postgres all scram-sha-256
+local all all trust
+";
+
+/// Whether the session is encrypted, or a part of the error.
+type Outcome = Result<bool, &'static str>;
+
+/// The server's certificate, the client's parameters, and the outcome. `~` is the folder of the certificates.
+#[rustfmt::skip]
+const AS_PSQL: &[(&str, &[(&str, Outcome)])] = &[
+    ("self", &[
+        ("sslmode=verify-full sslrootcert=~/self", Ok(true)),
+        ("sslmode=verify-full sslrootcert=~/self host=alias", Err("not valid for name")),
+        ("sslmode=verify-ca sslrootcert=~/ca", Err("invalid peer certificate")),
+    ]),
+    ("expired", &[("sslmode=verify-ca sslrootcert=~/expired", Err("Expired"))]),
+    ("bare", &[("sslmode=require", Ok(true))]),
+    ("signed", &[
+        ("gssencmode=disable client_encoding=utf8 keepalives_count=3", Ok(true)),
+        ("sslmode=disable", Ok(false)),
+        ("sslmode=allow", Ok(false)),
+        ("sslmode=allow user=encrypted", Ok(true)),
+        ("sslmode=prefer user=plain", Ok(false)),
+        ("sslmode=prefer sslrootcert=~/other", Ok(false)),
+        ("sslmode=prefer sslrootcert=~/other user=encrypted", Err("UnknownIssuer; then no pg_hba.conf")),
+        ("sslmode=require", Ok(true)),
+        ("sslmode=require user=plain", Err("no pg_hba.conf entry")),
+        ("sslmode=require sslrootcert=~/other", Err("failed: invalid peer certificate: UnknownIssuer")),
+        ("sslmode=require hostaddr='' host=~/data", Ok(false)),
+        ("sslmode=verify-ca", Err("needs sslrootcert")),
+        ("sslmode=verify-ca sslrootcert=~/ca host=alias", Ok(true)),
+        ("sslmode=verify-ca sslrootcert=~/other host=alias", Err("UnknownIssuer")),
+        ("sslmode=verify-full", Err("TLS to PostgreSQL")),
+        ("sslmode=verify-full sslrootcert=~/ca", Ok(true)),
+        ("sslmode=verify-full sslrootcert=~/ca host=alias", Err("not valid for name")),
+        ("sslmode=verify-full sslrootcert=~/missing", Err("cannot read sslrootcert")),
+        ("sslmode=verify-full sslrootcert=~/ca sslcrl=~/empty.crl", Ok(true)),
+        ("sslmode=verify-full sslrootcert=~/ca sslcrl=~/revoked.crl", Err("Revoked")),
+        ("sslmode=require user=certified sslcert=~/client sslkey=~/key", Ok(true)),
+        ("sslmode=require user=certified", Err("requires a valid client certificate")),
+    ]),
+];
+
+/// Cases that `psql` lacks, at least in older versions.
+const BEYOND_PSQL: &[(&str, Outcome)] = &[
+    ("channel_binding=require target_session_attrs=primary", Ok(true)),
+    ("channel_binding=require sslmode=disable", Err("refuses: server did not use channel binding")),
+    ("ssl=true ssl_max_protocol_version=TLSv1.2", Ok(true)),
+    ("sslmode=verify-full sslrootcert=~/ca host=''", Ok(true)),
+];
+
+/// Returns a connection string. It has `hostaddr`, so the host is only the name to verify.
+fn conninfo(server: &Server, parameters: &str) -> String {
+    let host = if parameters.contains("host=") { "" } else { "host=localhost" };
+    format!(
+        "{host} hostaddr=127.0.0.1 port={} dbname=postgres user=postgres password='{PASSWORD}' connect_timeout=90 {}",
+        server.port(),
+        parameters.replace('~', server.folder().to_str().unwrap())
+    )
+}
+
+fn present(server: &Server, certificate: &str) {
+    let settings = format!(
+        "ssl=on\nssl_cert_file='../{certificate}'\nssl_key_file='../key'\nssl_ca_file='../ca'\n"
+    );
+    write(&server.folder().join("data/postgresql.auto.conf"), &settings);
+    server.control("reload");
+}
+
+async fn check(server: &Server, parameters: &str, expected: Outcome) {
+    let name = format!("tls{}", fastrand::u64(..));
+    let text = format!("{} application_name={name}", conninfo(server, parameters));
+    match (connect(&text).await, expected) {
+        (Ok(leases), Ok(is_encrypted)) => {
+            let _lease = leases.holder("ann", LONG).acquire(&*name).await.unwrap();
+            let query = "SELECT ssl FROM pg_stat_ssl JOIN pg_stat_activity USING (pid) WHERE application_name = $1";
+            let rows = server.client().await.query(query, &[&name]).await.unwrap();
+            assert_eq!(rows[0].get::<_, bool>(0), is_encrypted, "{parameters}");
+        }
+        (Err(error), Err(text)) if error.to_string().contains(text) => {}
+        (outcome, _) => panic!("{parameters}: expected {expected:?}, got {outcome:?}"),
+    }
+}
+
+fn psql(server: &Server, parameters: &str) -> Option<bool> {
+    let query = "SELECT ssl FROM pg_stat_ssl WHERE pid = pg_backend_pid()";
+    let mut psql = command(&program("psql"), server.folder());
+    psql.env("HOME", server.folder()).args(["-XAtwc", query, &conninfo(server, parameters)]);
+    let output = psql.output().unwrap();
+    output.status.success().then(|| output.stdout == b"t\n")
+}
+
+fn connector(root: &Path) -> MakeRustlsConnect {
+    let mut roots = RootCertStore::empty();
+    roots.add(PemObject::from_pem_file(root).unwrap()).unwrap();
+    MakeRustlsConnect::new(
+        ClientConfig::builder().with_root_certificates(roots).with_no_client_auth(),
+    )
+}
+
+#[tokio::test]
+async fn every_sslmode_encrypts_and_verifies_as_libpq_does() {
+    let server = Server::start();
+    run(command(Path::new("sh"), server.folder()).args(["-c", CERTIFICATES]));
+    let users =
+        ["certified", "encrypted", "plain"].map(|it| format!("CREATE USER {it} SUPERUSER;"));
+    server.client().await.batch_execute(&users.concat()).await.unwrap();
+    server.connect(LONG).await.unwrap();
+    write(&server.folder().join("data/pg_hba.conf"), HBA);
+
+    for &(certificate, cases) in AS_PSQL {
+        present(&server, certificate);
+        for &(parameters, expected) in cases {
+            check(&server, parameters, expected).await;
+            assert_eq!(psql(&server, parameters), expected.ok(), "psql: {parameters}");
+        }
+    }
+    for &(parameters, expected) in BEYOND_PSQL {
+        check(&server, parameters, expected).await;
+    }
+
+    // The user's connector decides whom to trust, and its rejection never leads to plaintext.
+    let with = |parameters, root| {
+        connect(&conninfo(&server, parameters)).tls(connector(&server.folder().join(root)))
+    };
+    with("sslmode=verify-full user=encrypted", "ca").await.unwrap();
+    let rejected = with("sslmode=prefer", "other").await;
+    assert!(matches!(rejected, Err(ConnectError::Tls { .. })), "{rejected:?}");
+}
