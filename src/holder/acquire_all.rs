@@ -1,25 +1,28 @@
-//! A request for several leases, all or none: it acquires them one by one, in an order that is the same for all
-//! holders, and renews those that it has meanwhile.
+//! A request for several leases, all or none. It acquires them in an order that is the same for all holders, and
+//! [keeps](Kept) the earlier ones while it waits for the next.
 
 use core::fmt;
 use core::future::{Future, poll_fn};
 use core::mem;
-use core::pin::{Pin, pin};
-use core::task::{Context, Poll};
+use core::pin::Pin;
+use core::task::{Context, Poll, Waker};
 use core::time::Duration;
 
 use super::acquire::Acquire;
 use super::error::{AcquireError, Lost};
-use super::lease::{Lease, renew_all_until};
+use super::kept::Kept;
+use super::lease::Lease;
 use super::state::HolderState;
-use super::time::sleep::Sleep;
+use super::time::timeout::Timeout;
 use crate::store::key::Key;
 use crate::sync::std_arc::Arc;
-use crate::sync::time;
-use crate::sync::wakers::block_until;
 
 type Granted<K> = Result<Vec<Lease<K>>, AcquireError>;
-type Boxed<T> = Pin<Box<dyn Future<Output = T> + Send>>;
+
+/// The most requests that are in flight to a remote grantor.
+const WINDOW_MAX: usize = 256;
+/// A request without a timeout fails after so many consecutive attempts that lost a lease without ever waiting.
+const OVERRUNS_MAX: u32 = 16;
 
 /// A request for several leases, all or none: await it in a task, or [wait](Self::wait) for it in a thread. Made by
 /// [`Holder::acquire_all`](crate::Holder::acquire_all).
@@ -34,20 +37,25 @@ type Boxed<T> = Pin<Box<dyn Future<Output = T> + Send>>;
 #[must_use = "a request is sent when it is awaited or waited for"]
 pub struct AcquireAll<K: Key = String> {
     holder: Arc<HolderState<K>>,
-    granted: Boxed<Granted<K>>,
+    /// Sorted and distinct, each with its first position in the caller's list.
+    keys: Vec<(K, usize)>,
     limit: Option<Duration>,
-    sleep: Option<Sleep<K>>,
+    sent: Option<Timeout<K, Vec<Lease<K>>>>,
 }
 
 impl<K: Key + Ord> AcquireAll<K> {
     pub(super) fn new(holder: Arc<HolderState<K>>, keys: Vec<K>) -> Self {
-        let granted = Box::pin(acquire_all(holder.clone(), keys));
-        Self { holder, granted, limit: None, sleep: None }
+        let mut keys: Vec<_> = keys.into_iter().zip(0..).collect();
+        keys.sort_unstable();
+        keys.dedup_by(|later, first| later.0 == first.0);
+        Self { holder, keys, limit: None, sent: None }
     }
 }
 
 impl<K: Key> AcquireAll<K> {
     /// Sets the longest time to wait for all of them, from the first poll on. Default: no limit.
+    ///
+    /// With zero, the request tries each key once and never queues. It still waits for a remote backend to respond.
     ///
     /// # Example
     ///
@@ -73,37 +81,107 @@ impl<K: Key> AcquireAll<K> {
     ///
     /// # Errors
     ///
-    /// [`AcquireError`]: the timeout has passed, the holder was ended, the leases were closed, or one of the requests
-    /// can never be granted. Then none of the leases is held.
+    /// [`AcquireError`]: the timeout has passed, the holder was ended, the leases were closed, one of the requests
+    /// can never be granted, or the term is too short to renew this many leases. Then none of the leases is held.
     pub fn wait(mut self) -> Granted<K> {
-        // By the system's clock alone: the table's may stand still, or jump.
-        let until = self.limit.take().and_then(|limit| time::now().checked_add(limit));
-        block_until(pin!(&mut self), until).unwrap_or(Err(AcquireError::TimedOut))
+        let limit = self.limit;
+        self.send().wait(limit)
+    }
+
+    fn send(&mut self) -> &mut Timeout<K, Vec<Lease<K>>> {
+        self.sent.get_or_insert_with(|| {
+            let all = acquire_all(self.holder.clone(), mem::take(&mut self.keys), self.limit);
+            Timeout::new(self.holder.leases.table.clone(), all)
+        })
     }
 }
 
-/// Acquires the resources one by one, in an order that is the same for all.
-async fn acquire_all<K: Key + Ord>(holder: Arc<HolderState<K>>, keys: Vec<K>) -> Granted<K> {
-    let mut order = keys.clone();
-    order.sort_unstable();
-    order.dedup();
-    loop {
-        let Ok(granted) = acquire_each(&holder, &order).await else {
-            // A lease was lost while the others were waited for: begin again, with the next poll. Otherwise one poll
-            // might never return, if the terms are very short.
-            yield_once().await;
+/// Makes attempts until one ends without losing a lease.
+async fn acquire_all<K: Key>(
+    holder: Arc<HolderState<K>>,
+    keys: Vec<(K, usize)>,
+    limit: Option<Duration>,
+) -> Granted<K> {
+    let queues = limit != Some(Duration::ZERO);
+    let mut overruns = 0;
+    while limit.is_some() || overruns < OVERRUNS_MAX {
+        let mut kept = Kept::new(&holder);
+        if let Ok(granted) = attempt(&holder, &keys, queues, &mut kept).await {
+            let mut placed: Vec<_> = keys.iter().map(|key| key.1).zip(granted?).collect();
+            placed.sort_unstable_by_key(|(place, _)| *place);
+            // Last, so that the terms start now. If even this is slow, the first leases are about to expire.
+            let clock = holder.table().base();
+            let too_late = clock.now().saturating_add(2 * holder.terms.third);
+            if placed.iter_mut().all(|(_, lease)| lease.renew().is_ok())
+                && (clock.now() < too_late || keys.is_empty())
+            {
+                return Ok(placed.into_iter().map(|(_, lease)| lease).collect());
+            }
+        }
+        if !queues {
+            return Err(AcquireError::TimedOut);
+        }
+        overruns = if kept.has_waited() { 0 } else { overruns + 1 };
+        drop(kept);
+        // Lets the timeout and other tasks run.
+        yield_once().await;
+    }
+    let reason = format!("the holder's term is too short to acquire {} leases at once", keys.len());
+    Err(AcquireError::Failed(reason.into()))
+}
+
+/// Acquires the keys in order. Fails with `Lost` if an earlier lease ends meanwhile.
+///
+/// To save round trips, remote requests go out in windows that double while the keys are free. Requests in a window do
+/// not queue, and those after a held key are dropped. So nothing is held out of order during a wait, which could deadlock.
+async fn attempt<K: Key>(
+    holder: &Arc<HolderState<K>>,
+    keys: &[(K, usize)],
+    queues: bool,
+    kept: &mut Kept<'_, K>,
+) -> Result<Granted<K>, Lost> {
+    let request = |(key, _): &(K, usize)| Acquire::new(holder.clone(), key.clone(), false);
+    let window_max = if holder.table().remote().is_some() { WINDOW_MAX } else { 1 };
+    let mut streak_start = 0;
+    while kept.len() < keys.len() {
+        let rest = &keys[kept.len()..];
+        let window = (kept.len() - streak_start).min(window_max).min(rest.len());
+        if window <= 1 {
+            let next = request(&rest[0]);
+            match kept.during(if queues { next } else { next.timeout(Duration::ZERO) }).await? {
+                Ok(lease) => kept.push(lease)?,
+                Err(error) => return Ok(Err(error)),
+            }
             continue;
-        };
-        let mut granted = granted?;
-        // In the order of the caller, which may name a resource twice.
-        let place = |key: &K| keys.iter().position(|other| other == key);
-        granted.sort_by_key(|lease| place(lease.key()));
-        return Ok(granted);
+        }
+        let sent: Vec<_> = rest[..window].iter().map(|key| send(request(key).if_free())).collect();
+        for response in sent {
+            let Ok(lease) = kept.during(response).await? else {
+                // The next request repeats this one alone, and waits or reports the error.
+                streak_start = kept.len();
+                break;
+            };
+            kept.push(lease)?;
+        }
+    }
+    Ok(Ok(kept.take()))
+}
+
+/// Sends a request now, and returns a future for its result.
+pub(super) fn send<K: Key>(
+    mut request: Acquire<K>,
+) -> impl Future<Output = Result<Lease<K>, AcquireError>> {
+    let first = Pin::new(&mut request).poll(&mut Context::from_waker(Waker::noop()));
+    async move {
+        match first {
+            Poll::Ready(result) => result,
+            Poll::Pending => request.await,
+        }
     }
 }
 
 /// Lets other tasks run: it is ready at the second poll, for which it wakes its task.
-async fn yield_once() {
+pub(super) async fn yield_once() {
     let mut has_yielded = false;
     poll_fn(|cx| {
         if mem::replace(&mut has_yielded, true) {
@@ -115,41 +193,15 @@ async fn yield_once() {
     .await;
 }
 
-/// Acquires the resources in this order, and keeps those that it has meanwhile. `Err`: one was lost.
-async fn acquire_each<K: Key>(
-    holder: &Arc<HolderState<K>>,
-    keys: &[K],
-) -> Result<Granted<K>, Lost> {
-    let mut leases = Vec::with_capacity(keys.len());
-    for key in keys {
-        let request = Acquire::new(holder.clone(), key.clone(), false);
-        match renew_all_until(&mut leases, request).await? {
-            Ok(lease) => leases.push(lease),
-            Err(error) => return Ok(Err(error)),
-        }
-    }
-    Ok(Ok(leases))
-}
+// The keys are never pinned.
+impl<K: Key> Unpin for AcquireAll<K> {}
 
 impl<K: Key> Future for AcquireAll<K> {
     type Output = Granted<K>;
 
     fn poll(self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<Granted<K>> {
-        let this = self.get_mut();
-        if let Poll::Ready(granted) = this.granted.as_mut().poll(cx) {
-            return Poll::Ready(granted);
-        }
-        if let Some(limit) = this.limit {
-            let table = &this.holder.leases.table;
-            let sleep = this.sleep.get_or_insert_with(|| Sleep::new(table.clone(), limit));
-            if pin!(sleep).poll(cx).is_ready() {
-                // Gives back what it has.
-                this.granted =
-                    Box::pin(async { panic!("a request was polled after it was ready") });
-                return Poll::Ready(Err(AcquireError::TimedOut));
-            }
-        }
-        Poll::Pending
+        let limit = self.limit;
+        self.get_mut().send().poll(limit, cx)
     }
 }
 

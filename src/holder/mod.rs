@@ -19,6 +19,7 @@ mod error;
     reason = "a folder for the holder's side, and a file for the holder"
 )]
 mod holder;
+mod kept;
 mod lease;
 mod leases;
 mod reply;

@@ -15,6 +15,7 @@ mod messages;
 mod metrics;
 #[path = "../holder/requests.rs"]
 mod requests;
+mod several;
 #[path = "../holder/shutdown.rs"]
 mod shutdown;
 mod simulation;

@@ -4,6 +4,7 @@ use std::collections::HashSet;
 use std::sync::atomic::{AtomicU64, Ordering::SeqCst};
 use std::time::{Duration, Instant};
 
+use leasehold::clock::{Clock, ManualClock, TickRate};
 use leasehold::table::{LeaseTable, Revoke};
 use leasehold::{AcquireError, Leases};
 
@@ -192,4 +193,92 @@ fn a_request_that_is_kept_after_its_time_out_gives_back_what_it_has() {
     world.jump(TERM / 2 + TICK);
     assert_eq!(wait.run().unwrap().unwrap_err(), AcquireError::TimedOut);
     assert!(world.is_free(1));
+}
+
+/// Each grant takes time here, so the first leases would expire before the last is granted.
+#[test]
+fn leases_are_valid_even_if_acquiring_them_takes_several_terms() {
+    let world = World::new();
+    let me = world.holder("ann");
+    let mut blockers: Vec<_> = (0..200).map(|key| world.acquire("bob", key)).collect();
+    blockers.iter_mut().for_each(|lease| drop(lease.renew_for(Duration::MAX)));
+    let mut all = Task::waiting(me.acquire_all((0..200).rev()));
+    for blocker in blockers {
+        assert!(all.run().is_none());
+        world.pass(TERM / 48);
+        drop(blocker);
+    }
+    let leases = all.run().unwrap().unwrap();
+    assert!(leases.iter().all(|lease| lease.remaining() >= TERM));
+    assert_eq!(world.leases.stats().grants, 400, "it never started over");
+    world.pass(RECLAIMED);
+    assert!(leases.iter().all(|lease| lease.check().is_err()), "background renewal has stopped");
+}
+
+#[test]
+fn a_task_that_is_woken_but_never_runs_loses_what_it_has() {
+    for resumes in [false, true] {
+        let world = World::new();
+        let [second, mut third] = [2, 3].map(|key| world.acquire("ann", key));
+        third.renew_for(Duration::MAX).unwrap();
+        let mut all = Task::waiting(world.holder("bob").acquire_all([1, 2, 3]));
+        drop(second);
+        world.pass(TERM / 2);
+        assert!(!resumes || all.run().is_none());
+        world.pass(RECLAIMED * 2);
+        assert_eq!(world.is_free(1), !resumes);
+    }
+}
+
+/// A clock that advances with every reading, so that it measures work.
+#[derive(Clone)]
+struct Busy(ManualClock);
+
+impl Clock for Busy {
+    fn now(&self) -> u64 {
+        self.0.advance(TICK);
+        self.0.now()
+    }
+
+    fn rate(&self) -> TickRate {
+        self.0.rate()
+    }
+}
+
+fn busy_leases() -> (Busy, Leases<u64>) {
+    let clock = Busy(ManualClock::new());
+    let table = LeaseTable::builder().shards(1).clock(clock.clone()).sweep_by_hand();
+    (clock, table.build().unwrap().into())
+}
+
+#[test]
+fn the_work_per_key_is_constant_even_if_every_key_is_held() {
+    let work = |keys: u64, held: u64| {
+        let (clock, leases) = busy_leases();
+        let me = leases.holder("ann", TERM);
+        let blockers = me.acquire_all(0..held).wait().unwrap();
+        let mut all = Task::new(me.acquire_all((0..keys).rev()));
+        for blocker in blockers {
+            assert!(all.poll().is_none());
+            drop(blocker);
+        }
+        assert_eq!(all.poll().unwrap().unwrap().len() as u64, keys);
+        clock.now()
+    };
+    assert!(work(1_000, 0) < 12 * work(100, 0));
+    assert!(work(1_000, 1_000) < 12 * work(100, 100));
+}
+
+#[test]
+fn a_short_term_yields_valid_leases_or_an_error() {
+    let granted = [20, 100, 200, 400, 800, 1_600, 3_200].map(|term| {
+        match busy_leases().1.holder("ann", TICK * term).acquire_all(0..200).wait() {
+            Ok(leases) => leases[0].check().and(leases[199].check()).map(|_| true).unwrap(),
+            Err(error) => {
+                assert!(error.to_string().contains("too short to acquire 200 leases"), "{error}");
+                false
+            }
+        }
+    });
+    assert_eq!((granted[0], granted[6]), (false, true));
 }

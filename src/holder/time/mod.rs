@@ -3,3 +3,4 @@
 pub(super) mod reminder;
 pub(super) mod renewal_thread;
 pub(super) mod sleep;
+pub(super) mod timeout;

@@ -1,0 +1,60 @@
+//! The timeout of a request that consists of several others.
+
+use core::future::Future;
+use core::pin::Pin;
+use core::task::{Context, Poll, ready};
+use core::time::Duration;
+
+use super::sleep::Sleep;
+use crate::holder::backend::AnyTable;
+use crate::holder::error::AcquireError;
+use crate::sync::std_arc::Arc;
+use crate::sync::time;
+use crate::sync::wakers::block_until;
+
+type Request<T> = Pin<Box<dyn Future<Output = Result<T, AcquireError>> + Send>>;
+
+/// Runs a request and drops it at its time limit. A limit of zero sets no timer: such a request does not queue, and
+/// ends with the backend's response.
+pub(in crate::holder) struct Timeout<K, T> {
+    table: Arc<dyn AnyTable<K>>,
+    request: Option<Request<T>>,
+    sleep: Option<Sleep<K>>,
+}
+
+impl<K, T> Timeout<K, T> {
+    pub(in crate::holder) fn new(
+        table: Arc<dyn AnyTable<K>>,
+        request: impl Future<Output = Result<T, AcquireError>> + Send + 'static,
+    ) -> Self {
+        Self { table, request: Some(Box::pin(request)), sleep: None }
+    }
+
+    /// Blocks the thread. Uses the system clock, because the table's may stand still or jump.
+    pub(in crate::holder) fn wait(&mut self, limit: Option<Duration>) -> Result<T, AcquireError> {
+        let mut request = self.request.take().expect("a request was polled after it was ready");
+        let until = limit.filter(|it| !it.is_zero()).and_then(|it| time::now().checked_add(it));
+        block_until(request.as_mut(), until).unwrap_or(Err(AcquireError::TimedOut))
+    }
+
+    /// Polls the request. Uses the table's clock.
+    pub(in crate::holder) fn poll(
+        &mut self,
+        limit: Option<Duration>,
+        cx: &mut Context<'_>,
+    ) -> Poll<Result<T, AcquireError>> {
+        let request = self.request.as_mut().expect("a request was polled after it was ready");
+        let result = match (request.as_mut().poll(cx), limit) {
+            (Poll::Ready(result), _) => result,
+            (Poll::Pending, None | Some(Duration::ZERO)) => return Poll::Pending,
+            (Poll::Pending, Some(limit)) => {
+                let sleep = self.sleep.get_or_insert_with(|| Sleep::new(self.table.clone(), limit));
+                ready!(Pin::new(sleep).poll(cx));
+                Err(AcquireError::TimedOut)
+            }
+        };
+        // Releases what the request holds, even if the caller keeps the future.
+        (self.request, self.sleep) = (None, None);
+        Poll::Ready(result)
+    }
+}
