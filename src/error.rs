@@ -169,7 +169,8 @@ pub enum Lost {
         /// The token of the newest grant, if that is known.
         token: Option<Token>,
     },
-    /// The table has no record of the lease. Usually it ended long ago. It may also have been the last that its
+    /// The table has no record of the lease. Usually it ended long ago, or it was released and its key was evicted (see
+    /// [`retention`](crate::table::Builder::retention)). It may also have been the last that its
     /// [slot](crate::docs::limits) could be granted, or be a [`Grant`](crate::table::Grant) of another table.
     Gone,
 }

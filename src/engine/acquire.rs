@@ -4,27 +4,30 @@
 //!
 //! 1. [`acquire`](Engine::acquire), [`acquire_at`](Engine::acquire_at): look at the slot without a pin. If it is
 //!    vacant, or has a valid lease of any holder, that is the answer.
-//! 2. [`acquire_pinned`](Engine::acquire_pinned): pin the page, search it, and grant a vacant slot.
+//! 2. [`acquire_pinned`](Engine::acquire_pinned): pin the page, search it, and grant a vacant slot. A new key is
+//!    inserted where that search ended ([`acquire_new`](Engine::acquire_new)).
 //! 3. [`acquire_found`](Engine::acquire_found): the slot is there, but not simply vacant: [`grant`](Engine::grant)
 //!    decides.
-//! 4. [`acquire_slow`](Engine::acquire_slow): the key has no slot, or it has moved: make one, replace pages, and
-//!    repeat.
+//! 4. [`acquire_slow`](Engine::acquire_slow): the page is full, or the slot has moved: replace pages, insert the key,
+//!    and repeat.
 
 use core::borrow::Borrow;
 use core::hash::BuildHasher;
 use core::time::Duration;
 
 use crate::clock::Clock;
-use crate::engine::insert::NoSlot;
+use crate::engine::insert::{NewKey, NoSlot};
 use crate::engine::shard::{Ctx, Shard};
 use crate::engine::state::Engine;
 use crate::error::{ResourceError, TryAcquireError};
 use crate::id::HolderId;
+use crate::store::cloning::cloning;
 use crate::store::handle::Handle;
 use crate::store::hash::Hash;
+use crate::store::insertion::InsertionWord;
 use crate::store::into_key::IntoKey;
 use crate::store::key::Key;
-use crate::store::page::Page;
+use crate::store::page::{Miss, Page, SLOTS};
 use crate::store::slot::{Slot, cold_path};
 use crate::store::slot_ref::{AtomicSlotPtr, CachedSlot, SlotPtr, SlotRef};
 use crate::store::stripes::Counter;
@@ -32,6 +35,10 @@ use crate::store::word::{State, Word};
 use crate::sync::atomic::{AtomicU64, Ordering};
 use crate::sync::pin::{self, Pinned};
 use crate::waiting::waiters::Request;
+
+/// While one-off keys are being evicted, a page is replaced after this many insertions. Filling the remaining slots
+/// would double the average probe length.
+const CHURN_INSERTIONS_MAX: usize = SLOTS - SLOTS / 6;
 
 impl<K: Key, S: BuildHasher, C: Clock> Engine<K, S, C> {
     /// Grants a resource by key.
@@ -91,22 +98,82 @@ impl<K: Key, S: BuildHasher, C: Clock> Engine<K, S, C> {
     {
         let pinned = pin::pin();
         let page = self.shard(hash).page(hash, &self.limits, &pinned);
-        let found = page.search(hash, key, &pinned);
+        let seen = page.insertion();
+        let (index, word) = match page.search_to_insert(hash, key, &pinned) {
+            Ok(found) => found,
+            Err(miss) => {
+                return self.acquire_new(
+                    (page, seen, miss),
+                    hash,
+                    key,
+                    (holder, ticks),
+                    now,
+                    &pinned,
+                );
+            }
+        };
         // The term counts from the grant, not from before keys were compared. Integers take no time to compare, so
         // their callers have read the clock already.
         let now = now.unwrap_or_else(|| self.clock.now());
         let request = Request { holder, ticks, now };
-        let Some((index, word)) = found else {
-            return self.acquire_slow(hash, key, request, &pinned);
-        };
-        let found = SlotRef::new(page, index, word);
-        if found.slot.is_grantable(word) {
+        self.acquire_slot(SlotRef::new(page, index, word), hash, key, request, &pinned)
+    }
+
+    /// Inserts a key that a search has just missed, and grants it, with no second search or clock read.
+    #[inline(never)]
+    fn acquire_new<Q>(
+        &self,
+        (page, seen, miss): (&Page<K>, InsertionWord, Miss),
+        hash: Hash,
+        key: &Q,
+        (holder, ticks): (HolderId, u64),
+        now: Option<u64>,
+        pinned: &Pinned,
+    ) -> Result<Handle<K>, TryAcquireError>
+    where
+        K: Borrow<Q>,
+        Q: std::hash::Hash + Eq + ?Sized,
+        for<'k> &'k Q: IntoKey<K>,
+    {
+        let free = miss.free.filter(|_| !seen.is_frozen() && !miss.is_worn);
+        if seen.count() >= CHURN_INSERTIONS_MAX && self.admission.is_evicting() {
+            self.shard(hash).replace_page(page, &self.ctx(self.clock.now(), pinned), false);
+        } else if let Some((free, reserved)) =
+            free.and_then(|free| Some((free, self.capacity.reserve()?)))
+        {
+            let new = NewKey { page, free, hash, key: cloning(|| key.into_key()), reserved };
+            // The term counts from the grant, not from before the key was cloned.
+            let now = now.unwrap_or_else(|| self.clock.now());
+            if let Some(found) = self.shard(hash).try_insert(seen, new, key, &self.ctx(now, pinned))
+            {
+                return self.acquire_slot(found, hash, key, Request { holder, ticks, now }, pinned);
+            }
+        }
+        self.acquire_slow(hash, key, holder, ticks, pinned)
+    }
+
+    /// Grants or rejects a slot that was found under a pin.
+    #[inline(always)]
+    fn acquire_slot<Q>(
+        &self,
+        found: SlotRef<'_, K>,
+        hash: Hash,
+        key: &Q,
+        request: Request,
+        pinned: &Pinned,
+    ) -> Result<Handle<K>, TryAcquireError>
+    where
+        K: Borrow<Q>,
+        Q: std::hash::Hash + Eq + ?Sized,
+        for<'k> &'k Q: IntoKey<K>,
+    {
+        if found.slot.is_grantable(found.word) {
             if let Some(won) = self.grant_vacant(found, request) {
                 self.stripes.add(Counter::Grant, 1);
                 return Ok(self.finish_grant(found, hash, won, request));
             }
         }
-        self.acquire_found(&found, hash, key, request, &pinned)
+        self.acquire_found(&{ found }, hash, key, request, pinned)
     }
 
     /// Goes on from a slot that is not simply vacant.
@@ -126,7 +193,7 @@ impl<K: Key, S: BuildHasher, C: Clock> Engine<K, S, C> {
     {
         match self.grant(found, hash, request, pinned) {
             Some(done) => done,
-            None => self.acquire_slow(hash, key, request, pinned),
+            None => self.acquire_slow(hash, key, request.holder, request.ticks, pinned),
         }
     }
 
@@ -137,7 +204,8 @@ impl<K: Key, S: BuildHasher, C: Clock> Engine<K, S, C> {
         &self,
         hash: Hash,
         key: &Q,
-        mut request: Request,
+        holder: HolderId,
+        ticks: u64,
         pinned: &Pinned,
     ) -> Result<Handle<K>, TryAcquireError>
     where
@@ -148,7 +216,7 @@ impl<K: Key, S: BuildHasher, C: Clock> Engine<K, S, C> {
         loop {
             let found = self.find_or_insert(hash, key, &self.ctx(self.clock.now(), pinned))?;
             // The term counts from the grant, not from before a page was replaced or a key was cloned.
-            request.now = self.clock.now();
+            let request = Request { holder, ticks, now: self.clock.now() };
             if let Some(done) = self.grant(&found, hash, request, pinned) {
                 return done;
             }

@@ -19,6 +19,7 @@ use crate::engine::shard::{Ctx, Shard};
 use crate::store::capacity::Reservation;
 use crate::store::cloning::cloning;
 use crate::store::hash::Hash;
+use crate::store::insertion::InsertionWord;
 use crate::store::into_key::IntoKey;
 use crate::store::page::Page;
 use crate::store::slot_ref::SlotRef;
@@ -152,7 +153,7 @@ where
     {
         loop {
             let page = self.page(hash, ctx.limits, ctx.pinned);
-            match self.insert_into(page, hash, key, ctx) {
+            match self.insert_into(page, hash, key, None, ctx) {
                 Insertion::Found(found) => return Ok(found),
                 Insertion::No(why) => return Err(why),
                 Insertion::Frozen | Insertion::OutOfRange | Insertion::Worn => {
@@ -166,21 +167,62 @@ where
         }
     }
 
-    /// Makes sure that the sweeper looks at a new resource after two retentions. If it is idle by then, it is
-    /// evicted.
-    fn schedule_eviction<S>(&self, page: &Page<K>, ctx: &Ctx<'_, K, S>) {
-        let tick = past(page.time(ctx.now) + 2 * ctx.limits.retention);
+    /// Takes steps 3 to 5 for a caller that has taken steps 1 and 2 and cloned the key, without running the key's code.
+    /// Returns `None` if anything interferes: the caller continues with [`find_or_insert`](Self::find_or_insert).
+    #[inline(always)]
+    pub(crate) fn try_insert<'g, Q, S>(
+        &self,
+        seen: InsertionWord,
+        new: NewKey<'g, K>,
+        key: &Q,
+        ctx: &Ctx<'g, K, S>,
+    ) -> Option<SlotRef<'g, K>>
+    where
+        K: Borrow<Q>,
+        Q: Eq + ?Sized,
+        for<'k> &'k Q: IntoKey<K>,
+        S: BuildHasher,
+    {
+        let NewKey { page, hash, .. } = new;
+        let time = claim_time(page, ctx.now)?;
+        let identity = hash.identity(self.incarnation()?);
+        let claimed = new.claim(identity, time, self.queues.has_orphans())?;
+        if page.announce(seen, claimed.index) {
+            return Some(self.finish_insertion(claimed, hash, time, ctx));
+        }
+        // Retry with the same slot. Giving it back would use up a stamp, and its next key would skip probation.
+        self.insert_into(page, hash, key, Some(claimed), &{ *ctx });
+        None
+    }
+
+    /// Hands an announced slot to the table, and schedules a sweep that evicts the key if it is idle after two
+    /// retentions. `time` is the page's time.
+    #[inline(always)]
+    fn finish_insertion<'g, S>(
+        &self,
+        claimed: ClaimedSlot<'g, K>,
+        hash: Hash,
+        time: u64,
+        ctx: &Ctx<'g, K, S>,
+    ) -> SlotRef<'g, K> {
+        let (page, index) = (claimed.page, claimed.announced());
+        let tick = past(time + 2 * ctx.limits.retention);
         if page.due.is_after(tick) {
             self.due_pages.add(page, tick);
         }
+        ctx.admission.record_insertion(hash, ctx.now);
+        SlotRef::new(page, index, page.slot(index).word())
     }
 
-    /// Finds a key in a page, or inserts it. The steps are those of this file's head.
+    /// Finds a key in a page, or inserts it, by the steps in the module documentation. `claim` is the slot of an
+    /// earlier attempt whose announcement failed.
+    #[inline(never)]
     fn insert_into<'g, Q, S>(
         &self,
         page: &'g Page<K>,
         hash: Hash,
         key: &Q,
+        mut claim: Option<ClaimedSlot<'g, K>>,
         ctx: &Ctx<'g, K, S>,
     ) -> Insertion<'g, K>
     where
@@ -189,7 +231,6 @@ where
         for<'k> &'k Q: IntoKey<K>,
         S: BuildHasher,
     {
-        let mut claim: Option<ClaimedSlot<'_, K>> = None;
         loop {
             // 1. Load `insert`. This publishes what another thread has announced.
             let seen = page.insertion();
@@ -197,16 +238,13 @@ where
                 return Insertion::Frozen;
             }
             // 2. Search for the key.
-            if let Some((index, word)) = page.search(hash, key, ctx.pinned) {
-                if word.is_frozen() {
-                    return Insertion::Frozen;
-                }
-                return Insertion::Found(SlotRef::new(page, index, word));
-            }
-            if page.time(ctx.now) > DEADLINE_MAX - TICK_SLACK {
-                return Insertion::OutOfRange;
-            }
-            if page.is_worn(hash) {
+            let miss = match page.search_to_insert(hash, key, ctx.pinned) {
+                Ok((_, word)) if word.is_frozen() => return Insertion::Frozen,
+                Ok((index, word)) => return Insertion::Found(SlotRef::new(page, index, word)),
+                Err(miss) => miss,
+            };
+            let Some(time) = claim_time(page, ctx.now) else { return Insertion::OutOfRange };
+            if miss.is_worn {
                 return Insertion::Worn;
             }
             // 3. Claim a slot. Each try draws an incarnation after step 1. An earlier slot of this key was announced
@@ -225,8 +263,10 @@ where
                     let Some(reserved) = ctx.capacity.reserve() else {
                         return Insertion::No(NoSlot::Full);
                     };
-                    let owned = cloning(|| key.into_key());
-                    match ClaimedSlot::new(page, (hash, waited), identity, owned, reserved, ctx) {
+                    let Some(free) = miss.free else { return Insertion::PageFull };
+                    let key = cloning(|| key.into_key());
+                    let new = NewKey { page, free, hash, key, reserved };
+                    match new.claim(identity, time, waited) {
                         Some(claimed) => claimed,
                         None => return Insertion::PageFull,
                     }
@@ -234,12 +274,38 @@ where
             };
             // 4. Announce the slot, and 5. publish it.
             if page.announce(seen, claimed.index) {
-                let index = claimed.announced();
-                self.schedule_eviction(page, ctx);
-                return Insertion::Found(SlotRef::new(page, index, page.slot(index).word()));
+                return Insertion::Found(self.finish_insertion(claimed, hash, time, ctx));
             }
             claim = Some(claimed);
         }
+    }
+}
+
+/// Returns the page's time at the clock tick `now`, or `None` if that is too late for a new word.
+#[inline]
+fn claim_time<K>(page: &Page<K>, now: u64) -> Option<u64> {
+    Some(page.time(now)).filter(|&time| time <= DEADLINE_MAX - TICK_SLACK)
+}
+
+/// A key that a search missed, and for which the table has room.
+pub(crate) struct NewKey<'g, K> {
+    pub(crate) page: &'g Page<K>,
+    /// The first slot that may be free.
+    pub(crate) free: usize,
+    pub(crate) hash: Hash,
+    pub(crate) key: K,
+    pub(crate) reserved: Reservation<'g>,
+}
+
+impl<'g, K: 'static> NewKey<'g, K> {
+    /// Claims a free slot and writes the key into it. Returns `None` if the page is full.
+    #[inline(always)]
+    fn claim(self, identity: u64, time: u64, waited: bool) -> Option<ClaimedSlot<'g, K>> {
+        let Self { page, free, hash, key, reserved } = self;
+        let index = page.claim(hash, free, time, waited)?;
+        // SAFETY: this thread has just claimed the slot, and a free slot has no key.
+        unsafe { page.slot(index).write_key(identity, key) };
+        Some(ClaimedSlot { page, index, reserved })
     }
 }
 
@@ -250,22 +316,7 @@ struct ClaimedSlot<'g, K> {
     reserved: Reservation<'g>,
 }
 
-impl<'g, K: 'static> ClaimedSlot<'g, K> {
-    /// Claims a free slot of a page and writes the key into it. Returns `None` if the page is full.
-    fn new<S>(
-        page: &'g Page<K>,
-        (hash, waited): (Hash, bool),
-        identity: u64,
-        key: K,
-        reserved: Reservation<'g>,
-        ctx: &Ctx<'g, K, S>,
-    ) -> Option<Self> {
-        let index = page.claim(hash, page.time(ctx.now), waited)?;
-        // SAFETY: this thread has just claimed the slot, and a free slot has no key.
-        unsafe { page.slot(index).write_key(identity, key) };
-        Some(Self { page, index, reserved })
-    }
-
+impl<K> ClaimedSlot<'_, K> {
     /// Gives the slot a new identity for another try.
     fn renewed(self, identity: u64, waited: bool) -> Self {
         let slot = self.page.slot(self.index);

@@ -3,7 +3,7 @@
 //!
 //! 1. Freeze insertion, then every word. From here on the contents of the page do not change.
 //! 2. Build the successors privately: one page, or one for each half of the hashes. Copy the resources that are held or
-//!    were used within the retention.
+//!    were used within the retention, except those that the [admission policy](crate::store::admission) evicts.
 //! 3. Publish the successors by one compare-exchange. A thread that loses gives its own pages back.
 //! 4. Open the successors and move the directory's entries to them. Then the winner of step 3 retires the old page.
 //!
@@ -27,11 +27,18 @@ use crate::store::word::{DEADLINE_MAX, Word, past};
 
 /// A page that would keep more than this many slots is split.
 const KEEP_MAX: usize = SLOTS * 3 / 4;
+/// The same limit for a page that evicts keys on probation. One-off keys will fill it again, and this leaves room for
+/// at least one insertion per copied key.
+const KEEP_MAX_UNDER_CHURN: usize = SLOTS / 2;
 
 /// The decision which slots of a page are copied to its successors.
 struct ReplacementPlan<K> {
-    keep: [bool; SLOTS],
-    kept: usize,
+    /// One bit for each slot that is copied.
+    keep: u64,
+    /// The bits of `keep` whose keys are on probation.
+    on_probation: u64,
+    /// The page is split if more slots than this are copied.
+    keep_max: usize,
     /// The number of slots with a key that are left behind, dead ones included: their resources are evicted.
     evicted: u64,
     /// The number of expired leases among them. The replacement ends them.
@@ -45,17 +52,25 @@ struct ReplacementPlan<K> {
 impl<K: Clone> ReplacementPlan<K> {
     /// Decides for each slot whether it is copied. With `force`, only resources that are in use are.
     fn of<S>(page: &Page<K>, ctx: &Ctx<'_, K, S>, force: bool) -> Self {
-        let keep = [false; SLOTS];
-        let mut plan =
-            Self { keep, kept: 0, evicted: 0, expired: 0, ended: Vec::new(), deadlines: None };
+        let mut plan = Self {
+            keep: 0,
+            on_probation: 0,
+            keep_max: KEEP_MAX,
+            evicted: 0,
+            expired: 0,
+            ended: Vec::new(),
+            deadlines: None,
+        };
+        let (time, retention) = (page.time(ctx.now), ctx.limits.retention);
         for (index, slot) in page.slots().iter().enumerate() {
             let word = slot.word();
             if !word.is_published() {
                 // The slot has no key, or one that was not announced.
-            } else if is_kept(page, word, ctx, force) || may_have_waiters(word) {
-                plan.keep[index] = true;
-                plan.kept += 1;
-                if word.is_leased() {
+            } else if is_kept(word, time, retention, force) || may_have_waiters(word) {
+                plan.keep |= 1 << index;
+                if word.is_on_probation() {
+                    plan.on_probation |= 1 << index;
+                } else if word.is_leased() {
                     let deadline = page.clock_tick_from(word.tick(), ctx.now);
                     let (first, last) = plan.deadlines.unwrap_or((deadline, deadline));
                     plan.deadlines = Some((first.min(deadline), last.max(deadline)));
@@ -68,12 +83,30 @@ impl<K: Clone> ReplacementPlan<K> {
         plan
     }
 
+    fn kept(&self) -> usize {
+        self.keep.count_ones() as usize
+    }
+
+    fn keeps(&self, index: usize) -> bool {
+        self.keep >> index & 1 != 0
+    }
+
+    fn needs_split(&self) -> bool {
+        self.kept() > self.keep_max
+    }
+
+    fn evict_on_probation(&mut self) {
+        self.keep &= !self.on_probation;
+        self.evicted += u64::from(self.on_probation.count_ones());
+        self.keep_max = KEEP_MAX_UNDER_CHURN;
+    }
+
     /// Adds the reports of the expired leases that are left behind. The page must be frozen, so that they are final.
     fn with_ends<S>(mut self, page: &Page<K>, ctx: &Ctx<'_, K, S>) -> Self {
         if self.expired > 0 && ctx.events.emits(EndCause::Expired) {
             let slots = page.slots().iter().map(Slot::word).enumerate();
             let ended = slots
-                .filter(|&(index, word)| word.is_leased() && !self.keep[index])
+                .filter(|&(index, word)| word.is_leased() && !self.keeps(index))
                 .filter_map(|(index, word)| ctx.report(page, index, word, EndCause::Expired));
             self.ended = ended.collect();
         }
@@ -84,9 +117,9 @@ impl<K: Clone> ReplacementPlan<K> {
 /// Returns whether a resource is copied because it is in use: it is held, or was within the retention.
 ///
 /// An expired lease counts as a use that ended at its deadline. With `force`, a recent use does not count.
-fn is_kept<K, S>(page: &Page<K>, word: Word, ctx: &Ctx<'_, K, S>, force: bool) -> bool {
-    let time = page.time(ctx.now);
-    let recent = time <= word.tick().saturating_add(ctx.limits.retention);
+#[inline]
+fn is_kept(word: Word, time: u64, retention: u64, force: bool) -> bool {
+    let recent = time.saturating_sub(retention) <= word.tick();
     if word.is_leased() {
         !word.is_reclaimable(time) || recent && !force
     } else {
@@ -127,8 +160,17 @@ where
 {
     /// Returns whether the replacement of a full page makes room: a slot is left behind, or the page can be split.
     pub(crate) fn can_replace<S>(&self, page: &Page<K>, ctx: &Ctx<'_, K, S>) -> bool {
-        ReplacementPlan::of(page, ctx, false).kept < SLOTS
-            || page.hash_range().depth < self.depth_limit()
+        page.hash_range().depth < self.depth_limit() || self.plan(page, ctx, false).kept() < SLOTS
+    }
+
+    /// Decides which slots are copied, by the retention and then by the admission policy.
+    fn plan<S>(&self, page: &Page<K>, ctx: &Ctx<'_, K, S>, force: bool) -> ReplacementPlan<K> {
+        let mut plan = ReplacementPlan::of(page, ctx, force);
+        if plan.needs_split() && plan.on_probation != 0 && !ctx.admission.admits(self.page_count())
+        {
+            plan.evict_on_probation();
+        }
+        plan
     }
 
     /// Replaces a page, or finishes a replacement that another thread began. When it returns, the directory leads to
@@ -163,14 +205,16 @@ where
         force: bool,
     ) -> bool {
         // 2. Build the successors privately.
-        let plan = ReplacementPlan::of(page, ctx, force).with_ends(page, ctx);
+        let plan = self.plan(page, ctx, force).with_ends(page, ctx);
         let draft = self.build_draft(page, &plan, ctx);
         // 3. Publish them. This exchange chooses which resources are left behind, so only its winner counts and
         //    reports.
         if page.publish_successors(Box::new(draft.successors())).is_err() {
             return false;
         }
-        self.add_pages(u64::from(draft.high.is_some()));
+        if draft.high.is_some() {
+            self.add_page();
+        }
         draft.published();
         ctx.capacity.release(plan.evicted);
         ctx.stripes.add(Counter::Eviction, plan.evicted);
@@ -193,9 +237,9 @@ where
         if let Some((earliest, latest)) = plan.deadlines {
             window = window.covering_from(earliest).covering_until(latest);
         }
-        let split = plan.kept > KEEP_MAX && range.depth < self.depth_limit();
+        let split = plan.needs_split() && range.depth < self.depth_limit();
         let draft = self.take_blanks(range, split, window, ctx);
-        let kept = (0..SLOTS).filter(|&index| plan.keep[index]);
+        let kept = (plan.keep.trailing_zeros() as usize..SLOTS).filter(|&index| plan.keeps(index));
         // One guard for all keys, not `Slot::clone_key` for each.
         cloning(|| {
             for index in kept {

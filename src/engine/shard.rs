@@ -7,6 +7,7 @@ use crossbeam_utils::CachePadded;
 use crate::clock::Clock;
 use crate::events::ended::{EndCause, EndEvent};
 use crate::events::hub::Hub;
+use crate::store::admission::Admission;
 use crate::store::capacity::Capacity;
 use crate::store::directory::shortcut::Shortcut;
 use crate::store::directory::{DEPTH_MAX, Directory};
@@ -42,6 +43,7 @@ pub(crate) struct Ctx<'a, K, S> {
     pub(crate) hasher: &'a S,
     pub(crate) limits: &'a Limits,
     pub(crate) capacity: &'a Capacity,
+    pub(crate) admission: &'a Admission,
     pub(crate) stripes: &'a Stripes,
     pub(crate) events: &'a Hub<K>,
     pub(crate) pinned: &'a Pinned,
@@ -94,8 +96,8 @@ pub(crate) struct Shard<K> {
     pub(crate) due_pages: Arc<DuePages<K>>,
     /// The last incarnation that was drawn. Each shard counts from its own number in steps of `shards`, so no two keys
     /// of a table have the same incarnation: pages go from shard to shard, and a stale handle knows its lease by the
-    /// incarnation.
-    incarnations: AtomicU64,
+    /// incarnation. Padded, because every insertion writes it and every lookup reads `directory`.
+    incarnations: Box<CachePadded<AtomicU64>>,
     /// The number of shards of the table.
     shards: u64,
     /// The number of pages in use.
@@ -139,38 +141,42 @@ impl<K> Shard<K> {
             directory: Directory::new(pages, shortcut),
             arena: arena.clone(),
             due_pages: due_pages.clone(),
-            incarnations: AtomicU64::new(number),
+            incarnations: Box::new(AtomicU64::new(number).into()),
             shards,
             pages: AtomicU64::new(pages.len() as u64),
             queues: Box::default(),
         }
     }
 
-    /// Counts further pages.
-    pub(crate) fn add_pages(&self, more: u64) {
-        // Relaxed: the number is used for `depth_limit` only.
-        self.pages.fetch_add(more, Ordering::Relaxed);
+    /// Counts the page that a split has added.
+    pub(crate) fn add_page(&self) {
+        // Relaxed: the number only limits growth.
+        self.pages.fetch_add(1, Ordering::Relaxed);
+    }
+
+    /// Returns the number of pages in use.
+    pub(crate) fn page_count(&self) -> u64 {
+        // Relaxed: a limit that is slightly out of date does no harm.
+        self.pages.load(Ordering::Relaxed)
     }
 
     /// Returns how often a range of hashes may be halved: up to this depth, a page can be split.
     pub(crate) fn depth_limit(&self) -> u32 {
-        // Relaxed: a limit that is slightly out of date does no harm.
-        let pages = self.pages.load(Ordering::Relaxed);
-        (pages.ilog2() + DEPTH_SLACK).min(DEPTH_MAX)
+        (self.page_count().ilog2() + DEPTH_SLACK).min(DEPTH_MAX)
     }
 
     /// Draws the next incarnation: larger than that of every slot that was announced before the call (invariant P9).
     /// Returns `None` if they are used up.
     pub(crate) fn incarnation(&self) -> Option<u64> {
-        // Relaxed, both: the caller has seen earlier announcements through the `insert` word of their page. Its Release
+        // Relaxed: the caller has seen earlier announcements through the `insert` word of their page. Its Release
         // and Acquire order their draws before this one, and draws of one counter rise in their order.
-        let last = self.incarnations.load(Ordering::Relaxed);
-        if last > INCARNATION_MAX - self.shards {
+        let next = self.incarnations.fetch_add(self.shards, Ordering::Relaxed) + self.shards;
+        if next > INCARNATION_MAX {
+            // Relaxed: every later draw fails too. This only keeps failed draws from wrapping the counter.
+            self.incarnations.store(INCARNATION_MAX, Ordering::Relaxed);
             return None;
         }
-        let next = self.incarnations.fetch_add(self.shards, Ordering::Relaxed) + self.shards;
-        // Threads that draw at the same time may pass the end. The counter has 64 bits, so it does not wrap.
-        (next <= INCARNATION_MAX).then_some(next)
+        Some(next)
     }
 
     #[cfg(all(test, not(any(leasehold_loom, leasehold_shuttle))))]

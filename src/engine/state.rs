@@ -12,6 +12,7 @@ use crate::events::hub::Hub;
 use crate::expiry::sweep_state::SweepState;
 use crate::expiry::sweeper::{StopSweeper, SweeperThread};
 use crate::id::TableId;
+use crate::store::admission::Admission;
 use crate::store::capacity::Capacity;
 use crate::store::directory::shortcut::Shortcut;
 use crate::store::due_pages::DuePages;
@@ -34,6 +35,7 @@ pub(crate) struct Engine<K, S, C> {
     pub(crate) hasher: S,
     pub(crate) limits: Limits,
     pub(crate) capacity: Capacity,
+    pub(crate) admission: Admission,
     pub(crate) stripes: Stripes,
     pub(crate) shards: Box<[CachePadded<Shard<K>>]>,
     pub(crate) shortcut: Shortcut<K>,
@@ -98,8 +100,8 @@ impl<K, S, C> Engine<K, S, C> {
     where
         C: Clock,
     {
-        let Self { hasher, limits, capacity, stripes, events, clock, .. } = self;
-        Ctx { hasher, limits, capacity, stripes, events, pinned, clock, now }
+        let Self { hasher, limits, capacity, admission, stripes, events, clock, .. } = self;
+        Ctx { hasher, limits, capacity, admission, stripes, events, pinned, clock, now }
     }
 }
 

@@ -19,6 +19,7 @@ impl Capacity {
     }
 
     /// Reserves room for one more resource. Returns `None` if there is none.
+    #[inline]
     pub(crate) fn reserve(&self) -> Option<Reservation<'_>> {
         if self.is_bounded() {
             // Relaxed, both: only the sum counts. It never exceeds the bound, not even for a moment, as another thread
@@ -30,6 +31,7 @@ impl Capacity {
     }
 
     /// Gives back the room of `slots` resources.
+    #[inline]
     pub(crate) fn release(&self, slots: u64) {
         if self.is_bounded() && slots > 0 {
             // Relaxed: only the sum counts, as in `reserve`.
@@ -46,12 +48,14 @@ pub(crate) struct Reservation<'a> {
 
 impl Reservation<'_> {
     /// Keeps the room reserved: the resource was inserted.
+    #[inline]
     pub(crate) fn keep(mut self) {
         self.slots = 0;
     }
 }
 
 impl Drop for Reservation<'_> {
+    #[inline]
     fn drop(&mut self) {
         self.capacity.release(self.slots);
     }

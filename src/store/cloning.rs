@@ -20,9 +20,11 @@ locals! {
 /// # Panics
 ///
 /// If the thread is in [`NESTED_MAX`] calls of this function already.
+#[inline]
 pub(crate) fn cloning<T>(clone: impl FnOnce() -> T) -> T {
     struct Leave;
     impl Drop for Leave {
+        #[inline]
         fn drop(&mut self) {
             DEPTH.with(|depth| depth.set(depth.get() - 1));
         }

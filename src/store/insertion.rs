@@ -17,6 +17,11 @@ impl InsertionWord {
         self.0 & Self::FROZEN != 0
     }
 
+    /// Returns the number of keys inserted in this life of the page. Copies do not count.
+    pub(crate) fn count(self) -> usize {
+        (self.0 / Self::VERSION) as usize
+    }
+
     /// Returns the announced slot.
     pub(crate) fn announced(self) -> Option<usize> {
         let slot = (self.0 & Self::ANNOUNCED) >> Self::ANNOUNCED_SHIFT;

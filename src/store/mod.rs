@@ -14,6 +14,7 @@
 //! - [`stripes`]: what each thread counts, and the page that it protects while it grants without a pin
 //! - [`measures`]: how long things took, for tables that measure it
 
+pub(crate) mod admission;
 pub(crate) mod capacity;
 pub(crate) mod cloning;
 pub(crate) mod directory;

@@ -25,7 +25,7 @@ use crate::store::hash::Hash;
 use crate::store::hash_range::HashRange;
 use crate::store::insertion::InsertionWord;
 use crate::store::slot::Slot;
-use crate::store::word::{DEADLINE_MAX, TICK_SLACK, Word};
+use crate::store::word::{DEADLINE_MAX, TICK_SLACK, Word, identity_incarnation};
 use crate::sync::atomic::{AtomicPtr, AtomicU64, Ordering};
 use crate::sync::epoch::Guard;
 use crate::sync::prefetch::prefetch;
@@ -44,7 +44,7 @@ pub(crate) const SLOTS: usize = if cfg!(any(leasehold_loom, leasehold_shuttle)) 
 /// first. The bit makes the page's time later than any tick, so that a thread that finds a copy of a lease there takes
 /// the lease for expired, and does not act on it (invariant P7).
 const DRAFT: u64 = 1 << 62;
-/// If a search passes more dead slots than this, the page is replaced. A slot dies after so many grants that a
+/// If a key has more dead slots than this in a page, the page is replaced. A slot dies after so many grants that a
 /// replacement costs next to nothing beside them, and keys that are granted equally often lose their slots at about the
 /// same time: so one dead slot is reason enough. Small pages keep some, so that models and the stress build have dead
 /// slots.
@@ -105,6 +105,15 @@ pub(crate) struct Page<K> {
 pub(crate) struct Successors<K> {
     pub(crate) low: *const Page<K>,
     pub(crate) high: *const Page<K>,
+}
+
+/// The result of a search that did not find its key, for the insertion that follows.
+#[derive(Clone, Copy)]
+pub(crate) struct Miss {
+    /// The first slot in search order that may be free; `None` if the page is full.
+    pub(crate) free: Option<usize>,
+    /// Whether the key has left more than [`DEAD_MAX`] dead slots in the page.
+    pub(crate) is_worn: bool,
 }
 
 impl<K> Page<K> {
@@ -301,13 +310,25 @@ impl<K> Page<K> {
     /// at both slots of a line; first at the left one if the home is a left one, and else at the right one.
     #[inline(always)]
     fn probe(&self, hash: Hash) -> impl Iterator<Item = (usize, &Slot<K>)> {
-        let (mut next, odd) = (hash.home() & !1, hash.home() & 1);
+        self.probe_from(hash, hash.home())
+    }
+
+    /// Returns all slots in the order of [`probe`](Self::probe), starting at the index `first`.
+    #[inline(always)]
+    fn probe_from(&self, hash: Hash, first: usize) -> impl Iterator<Item = (usize, &Slot<K>)> {
+        assert!(first < SLOTS);
+        let odd = hash.home() & 1;
+        let mut next = first ^ odd;
         let mut left = SLOTS;
         core::iter::from_fn(move || {
-            left = left.checked_sub(1)?;
+            if left == 0 {
+                return None;
+            }
+            left -= 1;
             let index = next ^ odd;
             next = if next + 1 == SLOTS { 0 } else { next + 1 };
-            Some((index, &self.slots[index]))
+            // SAFETY: `next` stays below `SLOTS`, which is even, so flipping the lowest bit stays below it too.
+            Some((index, unsafe { self.slot_at(index) }))
         })
     }
 
@@ -322,6 +343,43 @@ impl<K> Page<K> {
     {
         // SAFETY: `search_by` calls this for published slots only, and the caller is pinned.
         self.search_by(hash, |slot| unsafe { slot.with_key(|k| k.borrow() == key) })
+    }
+
+    /// Searches like [`search`](Self::search), and on a miss also returns where to insert the key. This is step 2 of
+    /// an insertion.
+    #[inline(always)]
+    pub(crate) fn search_to_insert<Q>(
+        &self,
+        hash: Hash,
+        key: &Q,
+        _pinned: &Guard,
+    ) -> Result<(usize, Word), Miss>
+    where
+        K: Borrow<Q>,
+        Q: Eq + ?Sized,
+    {
+        let (mut free, mut dead) = (None, 0);
+        for (index, slot) in self.probe(hash) {
+            let identity = slot.identity();
+            if identity_incarnation(identity) == 0 {
+                // The slot is unused, was given back, or is just being claimed. Only the first case ends the search.
+                free = free.or(Some(index));
+                if slot.word().is_never_used() {
+                    break;
+                }
+            } else if hash.is_tag_of(identity) {
+                let word = slot.word();
+                if word.is_dead() {
+                    dead += 1;
+                    continue;
+                }
+                // SAFETY: the slot is published, and the caller is pinned.
+                if word.is_published() && unsafe { slot.with_key(|k| k.borrow() == key) } {
+                    return Ok((index, word));
+                }
+            }
+        }
+        Err(Miss { free, is_worn: dead > DEAD_MAX })
     }
 
     /// Searches for a key without a pin, and returns the index of its slot, the slot, and its word. The caller has
@@ -393,13 +451,6 @@ impl<K> Page<K> {
         None
     }
 
-    /// Returns whether a search for this hash passes too many dead slots.
-    pub(crate) fn is_worn(&self, hash: Hash) -> bool {
-        let words = self.probe(hash).map(|(_, slot)| slot.word());
-        words.take_while(|word| !word.is_never_used()).filter(|word| word.is_dead()).count()
-            > DEAD_MAX
-    }
-
     /// Returns the slot for a copy, in a private page that has room.
     pub(crate) fn first_never_used(&self, hash: Hash) -> (usize, &Slot<K>) {
         self.probe(hash)
@@ -411,6 +462,7 @@ impl<K> Page<K> {
 
     /// Returns the insertion word, with no slot announced. If one is, publishes it first. This is step 1 of an
     /// insertion.
+    #[inline]
     pub(crate) fn insertion(&self) -> InsertionWord {
         loop {
             // Acquire: pairs with the Release of each announcement, so that the search that follows finds every key
@@ -423,11 +475,14 @@ impl<K> Page<K> {
         }
     }
 
-    /// Claims the first free slot in the order of the search. Returns `None` if the page is full. This is step 3 of an
-    /// insertion.
-    pub(crate) fn claim(&self, hash: Hash, now: u64, waited: bool) -> Option<usize> {
+    /// Claims the first free slot in search order, starting at the [`Miss::free`] of step 2. Returns `None` if the page
+    /// is full. This is step 3 of an insertion.
+    #[inline]
+    pub(crate) fn claim(&self, hash: Hash, free: usize, now: u64, waited: bool) -> Option<usize> {
         self.raise_top(now + TICK_SLACK);
-        self.probe(hash).find(|(_, slot)| slot.claim(now, waited)).map(|(index, _)| index)
+        self.probe_from(hash, free)
+            .find(|(_, slot)| slot.claim(now, waited))
+            .map(|(index, _)| index)
     }
 
     /// Announces a claimed slot, and publishes it. Returns `false` if another slot was announced, or the page was
@@ -435,6 +490,7 @@ impl<K> Page<K> {
     /// an insertion.
     ///
     /// The insertion takes effect with the announcement (invariant P5).
+    #[inline]
     pub(crate) fn announce(&self, seen: InsertionWord, slot: usize) -> bool {
         let announced = seen.announce(slot);
         // Release: hands over the key and the identity. What was announced before was acquired with `seen`. Relaxed on
@@ -451,6 +507,7 @@ impl<K> Page<K> {
 
     /// Publishes the announced slot, and clears the announcement. Any thread may do this, which is step 5 of an
     /// insertion.
+    #[inline]
     fn publish(&self, announced: InsertionWord, slot: usize) {
         self.slots[slot].publish();
         // Release: a thread that finds the announcement cleared finds the slot published. Relaxed on failure: another

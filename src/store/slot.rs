@@ -87,6 +87,7 @@ impl<K> Slot<K> {
     /// Claims a free slot. Returns whether that succeeded: then only the caller may use the identity and the key.
     ///
     /// `waited` is set if the key may have waiters already, in a queue whose slot was buried.
+    #[inline]
     pub(crate) fn claim(&self, now: u64, waited: bool) -> bool {
         let mut seen = self.word();
         while let Some(claimed) = seen.claimed(now) {
@@ -126,6 +127,7 @@ impl<K> Slot<K> {
     }
 
     /// Publishes an announced slot, unless another thread has done so.
+    #[inline]
     pub(crate) fn publish(&self) {
         let seen = self.word();
         if seen.state() == State::Claimed {

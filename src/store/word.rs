@@ -274,6 +274,13 @@ impl Word {
         self.0 & (CAUSE_MASK << TICK_SHIFT | STATE_MASK) == State::Vacant as u64
     }
 
+    /// Returns whether the key was granted exactly once, and released: the claim took stamp 1, and the grant stamp 2.
+    /// A lease that expired or was revoked does not count, because its holder may still ask why it ended.
+    #[inline]
+    pub(crate) fn is_on_probation(self) -> bool {
+        self.is_released() && self.stamp() == 2
+    }
+
     /// Returns whether there is a lease in the word, and the word is neither frozen nor waited.
     #[inline(always)]
     pub(crate) fn is_plainly_leased(self) -> bool {
@@ -294,8 +301,10 @@ impl Word {
 impl Word {
     /// Claims a slot (`Free → Claimed`): one thread may now write a key. Returns `None` if the slot is in use or
     /// frozen, or has no stamps left for a claim and a grant.
+    #[inline]
     pub(crate) fn claimed(self, now: u64) -> Option<Self> {
-        let open = self.state() == State::Free && !self.is_frozen() && self.stamp() < STAMP_MAX - 1;
+        let open =
+            self.0 & (STATE_MASK | FROZEN) == State::Free as u64 && self.stamp() < STAMP_MAX - 1;
         let tick = now & !CAUSE_MASK;
         open.then(|| Self::new(tick, self.stamp() + 1, State::Claimed))
     }
@@ -398,6 +407,7 @@ impl Word {
     }
 
     /// Returns the word for a copy of the page, which has another base: `tick` is this word's tick there.
+    #[inline]
     pub(crate) fn rebased(self, tick: u64) -> Self {
         let tick = match self.state() {
             State::Vacant => tick & !CAUSE_MASK | self.tick() & CAUSE_MASK,

@@ -15,14 +15,14 @@ pub(crate) struct Pinned {
     guard: Guard,
     /// The last one that was added. There is rarely more than one.
     wake: Cell<Option<Wake>>,
-    /// Those that were added before it.
-    wakes: Cell<Vec<Wake>>,
+    /// Those that were added before it. `None` is cheaper to drop than an empty list.
+    wakes: Cell<Option<Vec<Wake>>>,
 }
 
 /// Pins the calling thread.
 #[inline]
 pub(crate) fn pin() -> Pinned {
-    Pinned { guard: epoch::pin(), wake: Cell::new(None), wakes: Cell::new(Vec::new()) }
+    Pinned { guard: epoch::pin(), wake: Cell::new(None), wakes: Cell::new(None) }
 }
 
 impl Pinned {
@@ -36,9 +36,9 @@ impl Pinned {
 
     #[cold]
     fn push_wake(&self, wake: Wake) {
-        let mut wakes = self.wakes.take();
+        let mut wakes = self.wakes.take().unwrap_or_default();
         wakes.push(wake);
-        self.wakes.set(wakes);
+        self.wakes.set(Some(wakes));
     }
 }
 

@@ -15,6 +15,7 @@ use crate::engine::state::Engine;
 use crate::expiry::sweep_state::SweepState;
 use crate::expiry::sweeper::{StopSweeper, SweeperThread};
 use crate::id::TableId;
+use crate::store::admission::Admission;
 use crate::store::capacity::Capacity;
 use crate::store::due_pages::DuePages;
 use crate::store::hasher::DefaultHashBuilder;
@@ -38,6 +39,8 @@ const DAY: Duration = Duration::from_secs(24 * 3600);
 const TERM_TICKS_MAX: u64 = 1 << (TICK_BITS - 1);
 /// The longest term. It is below `TERM_TICKS_MAX` for every rate of a `QuantaClock`, so it is the same on all machines.
 const TERM_MAX: Duration = DAY.saturating_mul(13);
+/// The default retention of keys that were reused.
+const RETENTION_DEFAULT: Duration = Duration::from_secs(10);
 /// The longest retention, in ticks.
 const RETENTION_TICKS_MAX: u64 = 1 << (TICK_BITS - 3);
 /// The longest retention.
@@ -83,7 +86,7 @@ struct Settings {
     max_capacity: Option<usize>,
     shards: Option<usize>,
     max_term: Option<Duration>,
-    retention: Duration,
+    retention: Option<Duration>,
     huge_pages: bool,
     small: bool,
     measured: bool,
@@ -128,7 +131,7 @@ impl Settings {
 
     fn checked_retention(&self, rate: TickRate) -> Result<u64, BuildError> {
         let max = rate.duration_floor(RETENTION_TICKS_MAX).min(RETENTION_MAX);
-        let requested = self.retention;
+        let requested = self.retention.unwrap_or(RETENTION_DEFAULT);
         let fits = requested <= max;
         let ticks = rate.ticks_floor(requested);
         if fits { Ok(ticks) } else { Err(BuildError::RetentionTooLong { requested, max }) }
@@ -161,7 +164,7 @@ impl<K: Key> Builder<K> {
                 max_capacity: None,
                 shards: None,
                 max_term: None,
-                retention: Duration::from_secs(10),
+                retention: None,
                 huge_pages: true,
                 small: false,
                 measured: false,
@@ -308,8 +311,13 @@ impl<K: Key, S: BuildHasher, C: Clock> Builder<K, S, C> {
         self
     }
 
-    /// Sets how long the table remembers a resource that is not in use (default: 10 s; maximum: 3 days, or 2^39 ticks
-    /// if the clock's ticks are shorter than 0.55 µs).
+    /// Sets how long the table retains every idle resource (maximum: 3 days, or 2^39 ticks if the clock's ticks are
+    /// shorter than 0.55 µs).
+    ///
+    /// By default the retention is 10 s, and a key earns it by being reused: a table of more than a few thousand keys
+    /// (or its [`capacity`](Self::capacity)) evicts keys that were acquired and released only once, rather than grow.
+    /// So request ids and other one-off keys do not accumulate. If evicted keys keep returning, the table grows to fit
+    /// them. Setting a retention turns this policy off.
     ///
     /// Sweeps evict the resource after one to two of these times. A full table evicts it at once, to make room. After
     /// an eviction, the next request adds the resource again, which takes longer than a grant. Tokens go on rising.
@@ -325,7 +333,7 @@ impl<K: Key, S: BuildHasher, C: Clock> Builder<K, S, C> {
     /// # Ok::<(), leasehold::table::BuildError>(())
     /// ```
     pub fn retention(mut self, retention: Duration) -> Self {
-        self.settings.retention = retention;
+        self.settings.retention = Some(retention);
         self
     }
 
@@ -432,6 +440,10 @@ impl<K: Key, S: BuildHasher, C: Clock> Builder<K, S, C> {
         let limits = Limits { shard_bits, max_term: term_ticks, retention, reach };
         let window = TickWindow { now: clock.now(), reach, max_term: term_ticks };
         let depth = initial_depth(self.settings.capacity, shards);
+        let admission = match self.settings.retention {
+            Some(_) => Admission::unconditional(),
+            None => Admission::by_reuse(shards, depth, retention),
+        };
         let pinned = epoch::pin();
         let stripes = if self.settings.small { Stripes::small() } else { Stripes::new(processors) };
         if self.settings.measured {
@@ -447,6 +459,7 @@ impl<K: Key, S: BuildHasher, C: Clock> Builder<K, S, C> {
             rate,
             limits,
             capacity: Capacity::new(self.settings.max_capacity),
+            admission,
             shards,
             shortcut,
             arena: TableArena(arena),

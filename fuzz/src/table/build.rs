@@ -36,6 +36,8 @@ struct Resolved {
     max_capacity: Option<usize>,
     max_term: Option<Duration>,
     retention: Duration,
+    /// Whether the retention is left at its default, so that new keys are on probation.
+    probation: bool,
     /// `None`: the default.
     causes: Option<Causes>,
     listener: bool,
@@ -69,9 +71,10 @@ impl Resolved {
             retention: match settings.retention {
                 Retention::Zero => Duration::ZERO,
                 Retention::Ticks(ticks) => rate.duration_ceil(ticks.into()),
-                Retention::Usual => Duration::from_secs(10),
+                Retention::Default | Retention::TenSeconds => Duration::from_secs(10),
                 Retention::LongestBy(by) => near(longest_retention(rate), by),
             },
+            probation: matches!(settings.retention, Retention::Default),
             causes: causes_of(settings.causes),
             listener: matches!(settings.listener, Listener::Some),
         }
@@ -118,6 +121,7 @@ impl Resolved {
             max_term,
             term_ticks: self.rate.ticks_floor(max_term),
             retention: self.rate.ticks_floor(self.retention),
+            probation: self.probation,
             max_capacity: self.max_capacity,
             hash: Box::new(move |key| spread.hash_one(K::new(key))),
             causes: self.told(),
@@ -172,7 +176,8 @@ fn builder<K: Subject>(
 ) -> Builder<K, Spread, Paced> {
     let Resolved { shards, capacity, max_capacity, max_term, retention, .. } = *resolved;
     let builder = LeaseTable::builder().hasher(spread).clock(clock).sweep_by_hand();
-    let builder = builder.shards(shards).capacity(capacity).retention(retention);
+    let builder = builder.shards(shards).capacity(capacity);
+    let builder = if resolved.probation { builder } else { builder.retention(retention) };
     let builder = match max_capacity {
         Some(max_capacity) => builder.max_capacity(max_capacity),
         None => builder,

@@ -88,8 +88,9 @@ choice! {
     pub(super) enum Retention {
         Zero,
         Ticks(u8),
-        /// The default: ten seconds.
-        Usual,
+        /// Not set: ten seconds, for keys that are reused.
+        Default,
+        TenSeconds,
         LongestBy(i8),
     }
 

@@ -11,6 +11,7 @@
 //! whole range.
 
 use core::ptr::{self, NonNull};
+use std::collections::VecDeque;
 
 use crate::store::hash_range::HashRange;
 use crate::store::memory::chunk::{Chunk, ChunkPolicy};
@@ -80,9 +81,9 @@ pub(crate) struct Arena<K> {
     ready: AtomicPtr<Page<K>>,
     /// The newest chunk, which leads to all others.
     chunks: AtomicPtr<Chunk<K>>,
-    /// Pages that have used up their range of ticks, each with the tick of the clock at which it can begin again. No
-    /// thread waits for this lock.
-    resting: Mutex<Vec<(u64, NonNull<Page<K>>)>>,
+    /// Pages that have used up their range of ticks, each with the tick of the clock at which it can begin again,
+    /// oldest first. No thread waits for this lock.
+    resting: Mutex<VecDeque<(u64, NonNull<Page<K>>)>>,
     /// The memory of all chunks.
     bytes: AtomicU64,
     /// The number of replaced pages that were retired.
@@ -101,7 +102,7 @@ impl<K> Arena<K> {
             policy,
             ready: AtomicPtr::new(ptr::null_mut()),
             chunks: AtomicPtr::new(ptr::null_mut()),
-            resting: Mutex::new(Vec::new()),
+            resting: Mutex::new(VecDeque::new()),
             bytes: AtomicU64::new(0),
             retired: AtomicU64::new(0),
         }
@@ -251,8 +252,8 @@ impl<K> Arena<K> {
     /// through a whole range of ticks.
     fn rested(&self, now: u64) -> Option<NonNull<Page<K>>> {
         let mut resting = self.resting.try_lock()?;
-        let index = resting.iter().position(|(until, _)| *until <= now)?;
-        let (_, page) = resting.swap_remove(index);
+        resting.front().filter(|(until, _)| *until <= now)?;
+        let (_, page) = resting.pop_front()?;
         // SAFETY: pages live as long as the arena.
         unsafe { page.as_ref() }.restart();
         Some(page)
@@ -261,7 +262,9 @@ impl<K> Arena<K> {
     /// Lets a page rest until the clock has gone through a whole range of ticks.
     fn rest(self: &Arc<Self>, blank: Blank<K>, now: u64) {
         match self.resting.try_lock() {
-            Some(mut resting) => resting.push((now.saturating_add(TICK_MAX), blank.into_page())),
+            Some(mut resting) => {
+                resting.push_back((now.saturating_add(TICK_MAX), blank.into_page()))
+            }
             // Another thread has the lock. The page goes back to the stack, and rests when it is taken the next time.
             None => drop(blank),
         }

@@ -111,7 +111,7 @@ impl PageModel {
         page.clear_draft();
         for left in (0..tries).rev() {
             let seen = page.insertion();
-            let index = page.claim(HASH, now, false).expect("it is free");
+            let index = page.claim(HASH, HASH.home(), now, false).expect("it is free");
             // SAFETY: this thread has claimed the slot. Integers need not be taken out.
             unsafe { slot.write_key(HASH.identity(life), life) };
             if left > 0 {

@@ -96,9 +96,28 @@ fn a_page_with_many_dead_slots_is_replaced() {
     let first = core::ptr::from_ref(page());
     for _ in 0..6 * STAMP_MAX {
         let _lease = table.try_acquire(&1, me, TERM).unwrap();
-        assert!(!page().is_worn(hash));
+        // Another key with this hash passes the same slots.
+        assert!(!page().search_to_insert(hash, &2, &pinned).unwrap_err().is_worn);
     }
     assert_ne!(first, core::ptr::from_ref(page()));
+}
+
+/// A key that is resolved but never granted has only its claim to raise `top`. If that fell short, the page's next
+/// life could repeat the word (invariants P2 and P10).
+#[test]
+fn a_claim_raises_top_to_its_tick() {
+    // `top` rises in steps, so only a tick just past a step shows a shortfall.
+    for time in (1 << 30) - 8..(1 << 30) + 8 {
+        let clock = ManualClock::new();
+        let table = LeaseTable::<u64>::builder().small().clock(clock.clone()).build().unwrap();
+        let (engine, pinned) = (table.engine(), pin::pin());
+        let hash = Hash::of(&engine.hasher, &1_u64);
+        let page = engine.shards[0].page(hash, &engine.limits, &pinned);
+        clock.advance_ticks(time - page.time(clock.now()));
+        drop(table.resource(&1).unwrap());
+        let (_, word) = page.search(hash, &1, &pinned).unwrap();
+        assert!(page.top() >= word.tick(), "top is {} below {word:?}", page.top());
+    }
 }
 
 /// What is known of where pages lie leads look-ups to those that the directory leads to.

@@ -116,8 +116,11 @@ impl Life {
 
     /// Returns whether all tokens of this life were used.
     pub(super) fn is_spent(&self) -> bool {
-        let stamp = |(token, _): (Token, _)| token.get() & ((1 << STAMP_BITS) - 1);
-        self.newest.map(stamp) == Some(STAMP_MAX)
+        self.stamp() == Some(STAMP_MAX)
+    }
+
+    fn stamp(&self) -> Option<u64> {
+        self.newest.map(|(token, _)| token.get() & ((1 << STAMP_BITS) - 1))
     }
 
     /// Returns whether this life only answers the holders of its old leases. The resource goes on in another life.
@@ -154,6 +157,12 @@ impl Life {
     /// needs their room.
     fn may_be_forgotten(&self, terms: &Terms, time: &Time) -> bool {
         match self.state {
+            // The first grant of a life has stamp 2.
+            State::Vacant(Ended::Released | Ended::ExpiredOrReleased)
+                if terms.probation && self.stamp() == Some(2) =>
+            {
+                true
+            }
             State::Vacant(_) => {
                 let kept_until = self.used.lo + terms.retention - terms.drift;
                 self.is_dead() || terms.bounded || time.range().hi > kept_until
@@ -253,6 +262,8 @@ pub(super) struct Terms {
     pub(super) retention: Ticks,
     /// Whether it has a `max_capacity`.
     pub(super) bounded: bool,
+    /// Whether a key must be reused to earn the retention.
+    pub(super) probation: bool,
     /// The error of the time of last use, in ticks: it loses its two lowest bits whenever its page is replaced.
     pub(super) drift: Ticks,
 }

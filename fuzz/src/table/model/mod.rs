@@ -6,6 +6,7 @@
 //!
 //! - what nobody holds may be forgotten after its retention, and by a bounded table at any time. Old
 //!   handles of it then find `Lost::Gone`, and it begins another life with higher tokens;
+//! - with the default retention, so may a key that was granted and released only once;
 //! - a clock that steps back further than the retention is read as a later time (see [`time`]).
 
 mod acquire;
@@ -35,6 +36,7 @@ pub(super) struct Limits {
     pub(super) max_term: Duration,
     pub(super) term_ticks: u64,
     pub(super) retention: u64,
+    pub(super) probation: bool,
     pub(super) max_capacity: Option<usize>,
     /// A key's hash: those with equal ones share a page.
     pub(super) hash: Box<dyn Fn(u8) -> u64>,
@@ -88,9 +90,9 @@ impl Known {
 
 impl Model {
     pub(super) fn new(limits: Limits, now: u64) -> Self {
-        let retention = limits.retention;
+        let Limits { retention, probation, .. } = limits;
         let bounded = limits.max_capacity.is_some();
-        let terms = Terms { retention: retention.into(), bounded, drift: 0 };
+        let terms = Terms { retention: retention.into(), bounded, probation, drift: 0 };
         let time = Time::new(now, retention.next_multiple_of(4));
         let ends = Ends::new(limits.causes);
         let (known, tally, swept_to) = (BTreeMap::new(), Tally::default(), 0);
