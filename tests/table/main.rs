@@ -1,6 +1,7 @@
 //! The low-level table, its clocks and timer wheel, and the history checker.
 #![cfg(not(any(leasehold_loom, leasehold_shuttle)))]
 
+mod admission;
 mod auto_traits;
 mod borrowed_keys;
 mod bounds;

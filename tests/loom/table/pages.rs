@@ -441,3 +441,26 @@ fn full_table_against_a_replacement() {
         outcomes.reach("granted");
     });
 }
+
+/// With the default retention, a full page evicts a key on probation while another thread reuses that key.
+#[test]
+fn probation_against_reuse() {
+    explore(1, &["evicted", "retained"], |outcomes| {
+        let builder = LeaseTable::builder().shards(1).hasher(Identity);
+        let table = builder.clock(ManualClock::new()).build().unwrap();
+        let first = table.try_acquire(&1, holder(1), TERM).unwrap().token();
+        touch(&table, 2);
+        assert_full(&table, [1, 2]);
+        let acquire = |key| {
+            let table = table.clone();
+            let acquire = move || table.try_acquire(&key, holder(key), TERM).unwrap().into_grant();
+            Box::new(acquire) as Racer<_>
+        };
+        let [reused, new] = outcomes.race([acquire(1), acquire(3)]);
+        assert!(reused.token() > first);
+        assert!(table.check(reused).is_ok() && table.check(new).is_ok(), "a lease was evicted");
+        assert_eq!(table.resource_count(), 2, "the one-off key is gone");
+        let is_same_slot = reused.token().get() == first.get() + 1;
+        outcomes.reach(if is_same_slot { "retained" } else { "evicted" });
+    });
+}
