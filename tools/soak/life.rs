@@ -10,7 +10,7 @@ use fastrand::Rng;
 use leasehold::Leases;
 use leasehold::clock::{Clock, ManualClock};
 use leasehold::metrics::Stats;
-use leasehold::table::Subscription;
+use leasehold::table::{HolderId, Subscription};
 use leasehold::testing::history::Recorder;
 
 use crate::plan::{End, Plan, Table};
@@ -63,6 +63,9 @@ pub(crate) fn live(plan: &Plan) -> Totals {
     };
     let table = setup.build().unwrap_or_else(|error| panic!("{error}"));
     let ends = table.subscribe(100).expect("it has room");
+    if plan.retention.is_none() {
+        start_probation(&table);
+    }
     let recorded = use_table(&table, &clock, plan, &mut random);
     let stats = table.stats();
     if plan.end == End::Dropped {
@@ -73,6 +76,15 @@ pub(crate) fn live(plan: &Plan) -> Totals {
     }
     wait_for_threads();
     Totals { stats, recorded }
+}
+
+/// Grows a table until it evicts one-off keys. The clock stands still, so none is evicted for its age.
+fn start_probation(table: &Table) {
+    let holder = HolderId::mint();
+    for key in u64::MAX - 4_000..u64::MAX {
+        drop(table.try_acquire(&key, holder, Duration::from_secs(1)));
+    }
+    assert!(table.stats().evictions > 0, "one-off keys were retained");
 }
 
 /// Waits until the threads of the table have ended, as they do when it is dropped. Only Linux shows them.

@@ -49,7 +49,8 @@ pub(crate) struct Plan {
     pub(crate) shards: usize,
     pub(crate) small: bool,
     pub(crate) max_capacity: Option<usize>,
-    pub(crate) retention: Duration,
+    /// `None` selects the default admission policy.
+    pub(crate) retention: Option<Duration>,
     pub(crate) swept_by: SweptBy,
     pub(crate) has_listener: bool,
     pub(crate) end: End,
@@ -65,6 +66,7 @@ impl Plan {
             1 => SweptBy::SharedThread,
             _ => SweptBy::OwnThread(random.choice(intervals).unwrap()),
         };
+        let retentions = [Duration::ZERO, millis(1), secs(1), secs(10)];
         let keys = random.choice([1, 2, 3, 8, 60]).unwrap();
         let max_capacity = random.choice([None, None, Some(2), Some(6), Some(40)]).unwrap();
         Self {
@@ -79,7 +81,7 @@ impl Plan {
             shards: random.choice([1, 1, 2, 8]).unwrap(),
             small: random.u32(..3) == 0,
             max_capacity,
-            retention: random.choice([Duration::ZERO, millis(1), secs(1), secs(10)]).unwrap(),
+            retention: random.choice(retentions).filter(|_| random.bool()),
             swept_by,
             has_listener: random.u32(..3) == 0,
             end: random.choice([End::Settled, End::Settled, End::Closed, End::Dropped]).unwrap(),
@@ -88,7 +90,11 @@ impl Plan {
 
     /// Returns the settings of the table, without the listener.
     pub(crate) fn setup(&self, clock: &ManualClock) -> Setup {
-        let setup = LeaseTable::builder().clock(clock.clone()).retention(self.retention);
+        let setup = LeaseTable::builder().clock(clock.clone());
+        let setup = match self.retention {
+            Some(retention) => setup.retention(retention),
+            None => setup,
+        };
         let setup = setup.shards(self.shards).events(Causes::ALL);
         let setup = if self.small { setup.small() } else { setup };
         let setup = match self.max_capacity {

@@ -275,7 +275,7 @@ fn a_claimed_slot_without_a_key_ends_no_search() {
     let (engine, pinned) = (table.engine(), pin::pin());
     let hash = Hash::of(&engine.hasher, &1_u64);
     let page = engine.shards[0].page(hash, &engine.limits, &pinned);
-    assert_eq!(page.claim(hash, page.time(0), false), Some(hash.home()));
+    assert_eq!(page.claim(hash, hash.home(), page.time(0), false), Some(hash.home()));
     let grant = table.try_acquire(&1, HolderId::new(1).unwrap(), TERM).unwrap().into_grant();
     assert_eq!(table.check(grant), Ok(grant.token()));
     assert!(table.inspect(&1).is_some());
