@@ -94,15 +94,15 @@ pub(crate) struct Shard<K> {
     pub(crate) directory: Directory<K>,
     pub(crate) arena: Arc<Arena<K>>,
     pub(crate) due_pages: Arc<DuePages<K>>,
-    /// The last incarnation that was drawn. Each shard counts from its own number in steps of `shards`, so no two keys
-    /// of a table have the same incarnation: pages go from shard to shard, and a stale handle knows its lease by the
-    /// incarnation. Padded, because every insertion writes it and every lookup reads `directory`.
-    incarnations: Box<CachePadded<AtomicU64>>,
     /// The number of shards of the table.
     shards: u64,
     /// The number of pages in use.
     pages: AtomicU64,
     pub(crate) queues: Box<CachePadded<LockedQueues<K>>>,
+    /// The last incarnation that was drawn. Each shard counts from its own number in steps of `shards`, so no two keys
+    /// of a table have the same incarnation: pages go from shard to shard, and a stale handle knows its lease by the
+    /// incarnation. Padded, because every insertion writes it and every lookup reads `directory`.
+    incarnations: CachePadded<AtomicU64>,
 }
 
 impl<K> Shard<K> {
@@ -141,7 +141,7 @@ impl<K> Shard<K> {
             directory: Directory::new(pages, shortcut),
             arena: arena.clone(),
             due_pages: due_pages.clone(),
-            incarnations: Box::new(AtomicU64::new(number).into()),
+            incarnations: CachePadded::new(AtomicU64::new(number)),
             shards,
             pages: AtomicU64::new(pages.len() as u64),
             queues: Box::default(),

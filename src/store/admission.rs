@@ -86,7 +86,7 @@ impl Admission {
 
     /// Returns whether keys on probation have been evicted, and few of them return.
     pub(crate) fn is_evicting(&self) -> bool {
-        // Relaxed: a hint.
+        // Relaxed: a stale score only changes which idle keys are retained.
         self.history
             .get()
             .is_some_and(|history| history.score.load(Ordering::Relaxed) < SCORE_ADMIT)
@@ -106,7 +106,7 @@ impl Admission {
         let Some(history) = self.history.get() else { return };
         let index = ((hash.bits() >> STAMP_BITS) / SAMPLE) as usize % FINGERPRINTS;
         let fingerprint = hash.bits().wrapping_add(now / self.period) as u16;
-        // Relaxed, both: hints.
+        // Relaxed, both: a lost update only skews the sample.
         let previous = history.fingerprints[index].swap(fingerprint, Ordering::Relaxed);
         let score = history.score.load(Ordering::Relaxed);
         let next = match fingerprint.wrapping_sub(previous) {

@@ -97,6 +97,13 @@ impl Settings {
         ChunkPolicy { layout, pages, huge: self.huge_pages }
     }
 
+    fn admission(&self, shards: usize, depth: u32, retention_ticks: u64) -> Admission {
+        match self.retention {
+            Some(_) => Admission::unconditional(),
+            None => Admission::by_reuse(shards, depth, retention_ticks),
+        }
+    }
+
     fn checked_shards(&self, processors: usize) -> Result<usize, BuildError> {
         let many = (processors * 4).next_power_of_two().min(SHARDS_MAX);
         let default = if self.small { 1 } else { many };
@@ -436,14 +443,10 @@ impl<K: Key, S: BuildHasher, C: Clock> Builder<K, S, C> {
         let (max_term, term_ticks) = self.settings.checked_max_term(rate)?;
         let retention = self.settings.checked_retention(rate)?;
         let reach = retention.next_multiple_of(4);
-        let shard_bits = shards.ilog2();
-        let limits = Limits { shard_bits, max_term: term_ticks, retention, reach };
+        let limits = Limits { shard_bits: shards.ilog2(), max_term: term_ticks, retention, reach };
         let window = TickWindow { now: clock.now(), reach, max_term: term_ticks };
         let depth = initial_depth(self.settings.capacity, shards);
-        let admission = match self.settings.retention {
-            Some(_) => Admission::unconditional(),
-            None => Admission::by_reuse(shards, depth, retention),
-        };
+        let admission = self.settings.admission(shards, depth, retention);
         let pinned = epoch::pin();
         let stripes = if self.settings.small { Stripes::small() } else { Stripes::new(processors) };
         if self.settings.measured {
