@@ -195,6 +195,8 @@ fn inv_15_idle_resources_go_after_one_to_two_retentions_and_held_ones_stay() {
             (0..20).map(|key| table.try_acquire(&key, holder(1), DAY).unwrap()).collect();
         let mut used: Vec<(u64, Grant)> = Vec::new();
         for key in 1000..2000 {
+            // The second use earns the default retention.
+            churn(&table, key, 1);
             let grant = hold(&table, key, 1 + rng.u64(..1000));
             table.release(grant).unwrap();
             used.push((elapsed(&clock), grant));

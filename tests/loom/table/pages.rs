@@ -7,7 +7,7 @@ use std::time::Duration;
 
 use leasehold::ShortcutModel;
 use leasehold::clock::ManualClock;
-use leasehold::table::{LeaseTable, Revoke, TryAcquireError};
+use leasehold::table::{Grant, LeaseTable, Revoke, TryAcquireError};
 use loom::sync::{Arc, Mutex};
 use loom::thread;
 
@@ -454,7 +454,7 @@ fn probation_against_reuse() {
         let acquire = |key| {
             let table = table.clone();
             let acquire = move || table.try_acquire(&key, holder(key), TERM).unwrap().into_grant();
-            Box::new(acquire) as Racer<_>
+            Box::new(acquire) as Racer<Grant>
         };
         let [reused, new] = outcomes.race([acquire(1), acquire(3)]);
         assert!(reused.token() > first);
