@@ -21,6 +21,7 @@ use crate::driver::exit;
 use crate::driver::worker::Worker;
 use crate::error::ConnectError;
 use crate::leases::exchange;
+use crate::limits::check_settings;
 use crate::link::{Address, Dial, Settings, dial};
 use crate::schema::{DEFAULT, Schema};
 
@@ -146,6 +147,7 @@ impl<K: Key + fmt::Display> Connect<K> {
 
     async fn open(self, exchange: Exchange<K>) -> Result<Connection<K>, ConnectError> {
         let (settings, schema) = (self.settings.clone()?, Schema::new(&self.schema)?);
+        check_settings(&self.space, self.timing)?;
         let address = Address::new(settings, self.connector.clone(), schema, self.timing.attempt());
         let (started, result) = oneshot::channel();
         let run = move || {
@@ -169,7 +171,8 @@ impl<K: Key + fmt::Display> Connect<K> {
         started: oneshot::Sender<Result<Connection<K>, ConnectError>>,
     ) {
         let (sender, events) = mpsc::unbounded_channel();
-        let connection = Connection { events: sender.clone(), timing: self.timing };
+        let mut connection =
+            Connection { events: sender.clone(), timing: self.timing, lists: false };
         let starting = async {
             if self.migrates {
                 address.migrate().await?;
@@ -179,6 +182,7 @@ impl<K: Key + fmt::Display> Connect<K> {
         };
         match starting.await {
             Ok(worker) => {
+                connection.lists = worker.lists();
                 exit::wait_for_releases();
                 // If the caller does not wait any more, the connection is dropped, and closes.
                 let _ = started.send(Ok(connection));

@@ -9,9 +9,7 @@ use tokio::sync::mpsc::UnboundedSender;
 
 use crate::driver::event::Event;
 use crate::driver::queue::Entry;
-
-/// Longer ones do not fit into an index.
-const LONGEST_KEY: usize = 2_000;
+use crate::limits::{MAX_HOLDER, MAX_KEY, check_text};
 
 /// The connection of a process to the database: a [`Grantor`]. Its drop closes it when the releases have left.
 ///
@@ -35,21 +33,40 @@ const LONGEST_KEY: usize = 2_000;
 pub struct Connection<K: Key = String> {
     pub(crate) events: UnboundedSender<Event<K>>,
     pub(crate) timing: Timing,
+    /// The schema had values and listing when this connected.
+    pub(crate) lists: bool,
 }
 
 impl<K: Key + fmt::Display> Grantor<K> for Connection<K> {
     fn submit(&self, request: Request<K>) {
-        let key = request.key().to_string();
-        // What was granted has a key that can be stored. That of an item may be longer than that of a lease.
-        let is_new = matches!(request, Request::Ask(_) | Request::Find(_));
-        if !is_new || key.len() <= LONGEST_KEY && !key.contains('\0') {
-            // If the worker is gone, the request is dropped: that means "unknown".
-            let _ = self.events.send(Event::Request(Entry::new(Arc::from(key), request)));
-        } else if let Request::Ask(ask) = request {
-            ask.failed("the key is longer than 2000 bytes, or has a character 0: PostgreSQL cannot store it");
-        } else if let Request::Find(find) = request {
-            find.not_held();
+        let key = Arc::from(request.key().to_string());
+        let mut storable = check_text("key", &key, MAX_KEY);
+        if let Request::Ask(ask) = &request {
+            storable = storable.and(check_text("holder's name", ask.holder(), MAX_HOLDER));
         }
+        let event = match (request, storable) {
+            (Request::Ask(ask), Err(reason)) => return ask.failed(&*reason),
+            (Request::Find(find), Err(_)) => return find.not_held(),
+            (Request::Release(release), Err(_)) if key.contains('\0') => return release.released(),
+            (Request::List(list), Err(_)) => return list.listed(Vec::new()),
+            (Request::List(list), Ok(())) => Event::List(key, list),
+            (
+                request @ (Request::Ask(_)
+                | Request::Renew(_)
+                | Request::Release(_)
+                | Request::Revoke(_)
+                | Request::Find(_)),
+                _,
+            ) => Event::Request(Entry::new(key, request)),
+            // A kind from a newer `leasehold`. Dropping a request tells its sender that the outcome is unknown.
+            _ => return,
+        };
+        // The same holds if the driver is gone.
+        let _ = self.events.send(event);
+    }
+
+    fn lists(&self) -> bool {
+        self.lists
     }
 
     fn timing(&self) -> Timing {

@@ -82,6 +82,11 @@ pub enum ConnectError {
         /// The address.
         server: String,
     },
+    /// The name space or the promise is beyond what the database can store.
+    Limit {
+        /// The setting and its limit.
+        reason: String,
+    },
 }
 
 impl fmt::Display for ConnectError {
@@ -127,6 +132,7 @@ impl fmt::Display for ConnectError {
                 "the tables in the schema {schema} have version {found}, and this program only knows {needed}: use a \
                  newer `leasehold-postgres`"
             ),
+            Self::Limit { reason } => f.write_str(reason),
             Self::NoThread => f.write_str("the system refuses to start a thread for the connection"),
         }
     }

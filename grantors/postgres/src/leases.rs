@@ -3,11 +3,13 @@
 use std::time::Duration;
 
 use leasehold::Token;
-use leasehold::grantor::Request;
+use leasehold::grantor::{Payload, Request};
 use tokio_postgres::types::{ToSql, Type};
 use tokio_postgres::{Client, Error};
 
-use crate::driver::exchange::{Answer, Failure, Setting, micros, patience, transact};
+use crate::driver::exchange::{
+    Answer, Failure, Setting, Verdict, is_unencodable, micros, patience, transact,
+};
 use crate::driver::queue::Entry;
 
 /// The requests by columns, as the database takes them.
@@ -21,6 +23,7 @@ struct Columns<'a> {
     takes_over: Vec<bool>,
     tokens: Vec<Option<i64>>,
     graces: Vec<Option<i64>>,
+    values: Vec<Option<Payload>>,
 }
 
 impl<'a> Columns<'a> {
@@ -33,8 +36,7 @@ impl<'a> Columns<'a> {
                 Request::Ask(ask) => {
                     // It may have waited, and the time of the grant counts from here.
                     ask.sending();
-                    // A text of the database cannot have this character.
-                    holder = Some(ask.holder().replace('\0', " "));
+                    holder = Some(ask.holder().to_owned());
                     (queues, takes_over) = (ask.queues(), ask.takes_over());
                     "ask"
                 }
@@ -45,8 +47,13 @@ impl<'a> Columns<'a> {
                     grace = Some(micros(revoke.grace()));
                     "revoke"
                 }
-                // There may be more kinds later. The worker drops them.
-                _ => "find",
+                Request::Find(_) => "find",
+                _ => unreachable!("`Connection::submit` queues no other kind"),
+            });
+            columns.values.push(match request {
+                Request::Ask(ask) => ask.value().cloned(),
+                Request::Renew(renew) => renew.value().cloned(),
+                _ => None,
             });
             columns.keys.push(key);
             columns.ids.push(request.id().to_string());
@@ -66,11 +73,13 @@ pub(crate) async fn exchange<K>(
     Setting { schema, space, timing, process }: Setting<'_>,
     batch: &mut [Entry<K>],
 ) -> Result<Vec<Answer>, Failure> {
-    let statement = schema
-        .fill("SELECT * FROM {schema}.exchange($1, $2, $3, $4, $5, $6, $7, $8, $9, $10, $11, $12)");
     let columns = Columns::of(batch);
     let (promise, margin) = (micros(timing.promise()), micros(timing.margin()));
-    let values: [(&(dyn ToSql + Sync), Type); 12] = [
+    let payloads = columns.values.iter().map(Option::as_ref);
+    let (versions, bytes): (Vec<_>, Vec<_>) = payloads
+        .map(|value| value.map(|value| (value.version() as i64, value.bytes())).unzip())
+        .unzip();
+    let values: [(&(dyn ToSql + Sync), Type); 14] = [
         (&space, Type::TEXT),
         (&process, Type::INT8),
         (&promise, Type::INT8),
@@ -83,11 +92,32 @@ pub(crate) async fn exchange<K>(
         (&columns.takes_over, Type::BOOL_ARRAY),
         (&columns.tokens, Type::INT8_ARRAY),
         (&columns.graces, Type::INT8_ARRAY),
+        (&versions, Type::INT8_ARRAY),
+        (&bytes, Type::BYTEA_ARRAY),
     ];
+    // Without values the batch needs nothing that schema 4 lacks.
+    let (function, values) = if versions.iter().any(Option::is_some) {
+        (
+            "exchange_values($1, $2, $3, $4, $5, $6, $7, $8, $9, $10, $11, $12, $13, $14)",
+            &values[..],
+        )
+    } else {
+        ("exchange($1, $2, $3, $4, $5, $6, $7, $8, $9, $10, $11, $12)", &values[..12])
+    };
+    let statement = schema.fill("SELECT * FROM {schema}.") + function;
     let limit = patience(timing);
-    let done = transact(client, (limit, limit, limit), &statement, &values).await;
+    let done = transact(client, (limit, limit, limit), &statement, values).await;
     // What was done without BEGIN is found when the requests are repeated.
     let rows = done.and_then(|(rows, error)| error.map_or(Ok(rows), Err));
+    if rows.as_ref().is_err_and(is_unencodable) {
+        // Nobody holds a key that cannot be stored. The driver splits a batch until the culprit is alone.
+        let only = |what| Ok(vec![Answer { what, ..Answer::default() }]);
+        match batch {
+            [Entry { request: Request::Find(_), .. }] => return only(Verdict::Free),
+            [Entry { request: Request::Release(_), .. }] => return only(Verdict::Released),
+            _ => {}
+        }
+    }
     let rows = rows.map_err(|error| Failure::of(&error))?;
     let mut answers = Vec::with_capacity(rows.len());
     for row in rows {

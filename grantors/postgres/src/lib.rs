@@ -8,6 +8,7 @@ mod driver;
 mod error;
 mod guard;
 mod leases;
+mod limits;
 mod link;
 mod migration;
 mod schema;

@@ -1,5 +1,9 @@
 //! The input of the driver thread.
 
+use std::sync::Arc;
+
+use leasehold::grantor::List;
+
 use super::call::Call;
 use super::queue::Entry;
 use crate::link::News;
@@ -8,6 +12,8 @@ use crate::link::News;
 pub(crate) enum Event<K> {
     Request(Entry<K>),
     Call(Call),
+    /// A request for a listing, with its prefix.
+    List(Arc<str>, List<K>),
     News(News),
     /// The leases are gone.
     Close,

@@ -133,10 +133,14 @@ pub(crate) fn is_read_only(error: &Error) -> bool {
     error.code().is_some_and(|code| codes.contains(code))
 }
 
-/// Returns a time as the database takes it, and a year for a longer one.
+/// Returns whether a text has a character that the database's encoding lacks.
+pub(crate) fn is_unencodable(error: &Error) -> bool {
+    error.code() == Some(&SqlState::UNTRANSLATABLE_CHARACTER)
+}
+
+/// Returns a duration in microseconds. It saturates at 1,000 years, so that `Duration::MAX` overflows no timestamp.
 pub(crate) fn micros(time: Duration) -> i64 {
-    const YEAR: i64 = 365 * 86_400 * 1_000_000;
-    i64::try_from(time.as_micros()).map_or(YEAR, |micros| micros.min(YEAR))
+    time.min(Duration::from_secs(1_000 * 366 * 86_400)).as_micros() as i64
 }
 
 /// Runs a statement in a transaction of its own. It fails if the statement takes longer than `limit`, or waits longer than
@@ -152,7 +156,8 @@ pub(crate) async fn transact(
     statement: &str,
     values: &[(&(dyn ToSql + Sync), Type)],
 ) -> Result<(Vec<Row>, Option<Error>), Error> {
-    let [limit, lock, commit] = [limit, lock, commit].map(|time| time.as_millis().max(1));
+    let [limit, lock, commit] =
+        [limit, lock, commit].map(|time| time.as_millis().clamp(1, i32::MAX as u128));
     // No settings of the session: behind a pooler, other clients get it next.
     let begin = format!(
         "BEGIN ISOLATION LEVEL READ COMMITTED, READ WRITE; SET LOCAL statement_timeout = {limit}; \

@@ -6,5 +6,6 @@ pub(crate) mod call;
 pub(crate) mod event;
 pub(crate) mod exchange;
 pub(crate) mod exit;
+mod listings;
 pub(crate) mod queue;
 pub(crate) mod worker;

@@ -19,6 +19,7 @@ use tokio::time::{Instant, timeout, timeout_at};
 use super::call::Calls;
 use super::event::Event;
 use super::exchange::{Answer, Exchange, Failure, Setting, Verdict, sweep};
+use super::listings::Listings;
 use super::queue::{Entry, Queue};
 use crate::error::{ConnectError, reason};
 use crate::link::{Address, Link, News};
@@ -54,6 +55,7 @@ pub(crate) struct Worker<K> {
     calls: Calls,
     /// By which holders learn at once that their grants were revoked or taken over. By ids.
     notices: HashMap<u128, Waker>,
+    listings: Listings<K>,
     /// How many requests the next statement has at most.
     batch: usize,
     /// When to try to connect again, and the time after that attempt.
@@ -87,6 +89,7 @@ impl<K: Key> Worker<K> {
             queue: Queue::new(),
             calls: Calls::default(),
             notices: HashMap::new(),
+            listings: Listings::new(),
             batch: BATCH,
             retry: (Instant::now(), FIRST_PAUSE),
             sweep,
@@ -111,6 +114,7 @@ impl<K: Key> Worker<K> {
                 }
             }
             self.call().await;
+            self.list().await;
             self.sweep().await;
         }
     }
@@ -123,9 +127,9 @@ impl<K: Key> Worker<K> {
     /// Waits until there is something to do.
     async fn wait(&mut self) {
         let next = match self.link {
-            Some(_) => {
+            Some(ref link) => {
                 let next = self.queue.next().into_iter().chain(self.calls.next());
-                next.fold(self.sweep, Instant::min)
+                next.chain(self.listings.next(link)).fold(self.sweep, Instant::min)
             }
             None => self.retry.0,
         };
@@ -144,6 +148,14 @@ impl<K: Key> Worker<K> {
                 shielded(|| drop(older));
             }
             Event::Call(call) => self.calls.add(call, self.timing.promise()),
+            Event::List(prefix, list) => self.listings.add(prefix, list, self.timing),
+            // `*name space*key`: a value has changed.
+            Event::News(News::Notification(text)) if text.starts_with('*') => {
+                let rest = text[1..].strip_prefix(&self.space);
+                if let Some(key) = rest.and_then(|rest| rest.strip_prefix('*')) {
+                    self.listings.changed(key);
+                }
+            }
             Event::News(News::Notification(id)) => {
                 let Ok(id) = u128::from_str_radix(&id.replace('-', ""), 16) else { return };
                 match self.notices.get(&id) {
@@ -251,7 +263,11 @@ impl<K: Key> Worker<K> {
                 return None;
             }
             Ok(Err(failure)) => failure,
-            Err(_) => Failure::Lost("a statement has no answer".into()),
+            Err(_) => {
+                // The network may be too slow for so many keys and values.
+                self.batch = (batch.len() / 2).max(1);
+                Failure::Lost("a statement has no answer".into())
+            }
         };
         match failure {
             Failure::Lost(reason) => {
@@ -274,6 +290,27 @@ impl<K: Key> Worker<K> {
             }
         }
         None
+    }
+
+    /// Returns whether the schema supports values and listing.
+    pub(crate) fn lists(&self) -> bool {
+        self.link.as_ref().is_some_and(|link| link.installed.is_current())
+    }
+
+    async fn list(&mut self) {
+        let Some(link) = &self.link else { return };
+        let (schema, timing) = (&self.address.schema, self.timing);
+        let setting = Setting { schema, space: &self.space, timing, process: self.number };
+        match timeout(timing.attempt(), self.listings.run(link, setting)).await {
+            Ok(Ok(())) => {}
+            Ok(Err(Failure::Lost(reason))) => self.lose(&reason),
+            Ok(Err(
+                Failure::Temporary(reason) | Failure::Value(reason) | Failure::Refused(reason),
+            )) => {
+                log::warn!("listing leases failed: {reason}");
+            }
+            Err(_) => self.lose("a listing timed out"),
+        }
     }
 
     fn put_back(&mut self, batch: Vec<Entry<K>>, pause: Duration) {
@@ -299,8 +336,11 @@ impl<K: Key> Worker<K> {
                 // When the promise is over, the resource is free without a notification.
                 let pause =
                     answer.rest.map_or(pause, |rest| pause.min(rest + Duration::from_millis(1)));
-                return match entry.request {
-                    Request::Ask(_) => self.queue.wait(entry, pause, promise / 3),
+                return match &entry.request {
+                    Request::Ask(ask) => {
+                        ask.queued();
+                        self.queue.wait(entry, pause, promise / 3);
+                    }
                     _ => self.queue.put_back(entry, pause),
                 };
             }

@@ -29,6 +29,24 @@ CREATE TABLE IF NOT EXISTS {schema}.waiter (
     UNIQUE (key, space, place)
 );
 
+-- The holder behind each row of `waiter`, for operators.
+CREATE TABLE IF NOT EXISTS {schema}.lease_request (id uuid PRIMARY KEY, holder text);
+
+-- The value of a lease, such as a leader's address. It counts only while the lease has the same token, and is written only
+-- while the lease row is locked.
+CREATE TABLE IF NOT EXISTS {schema}.lease_value (
+    key text COLLATE "C" NOT NULL,
+    space text COLLATE "C" NOT NULL,
+    token bigint NOT NULL,
+    version bigint NOT NULL,
+    bytes bytea NOT NULL,
+    PRIMARY KEY (key, space)
+);
+
+-- Notifies observers that a value has appeared, changed or gone. Other notifications are ids, which have no `*`.
+CREATE OR REPLACE FUNCTION {schema}.announce_value(of_space text, of_key text) RETURNS void LANGUAGE sql AS
+    $leasehold$ SELECT pg_notify('{channel}', '*' || of_space || '*' || of_key) $leasehold$;
+
 -- Answers a request for a resource: 'granted'; 'held'; 'waits', and is to be asked again; 'busy', at once.
 CREATE OR REPLACE FUNCTION {schema}.ask(
     of_space text, of_key text, of_id uuid, of_holder text, queues boolean, takes_over boolean, promise interval,
@@ -104,6 +122,9 @@ BEGIN
                     WHERE o.key = of_key AND o.space = of_space AND (o.id = of_id OR o.expires < at)
                     FOR UPDATE SKIP LOCKED
             );
+            IF own.place IS NOT NULL THEN
+                DELETE FROM {schema}.lease_request r WHERE r.id = of_id;
+            END IF;
             IF is_held THEN
                 PERFORM pg_notify('{channel}', lease.id::text);
             END IF;
@@ -121,6 +142,7 @@ BEGIN
     IF own.place IS NULL THEN
         INSERT INTO {schema}.waiter (id, key, space, expires) VALUES (of_id, of_key, of_space, at + promise)
             ON CONFLICT (id) DO NOTHING;
+        INSERT INTO {schema}.lease_request (id, holder) VALUES (of_id, of_holder) ON CONFLICT DO NOTHING;
     ELSIF own.expires < at + promise * 0.75 THEN
         UPDATE {schema}.waiter w SET expires = at + promise WHERE w.id = of_id;
     END IF;
@@ -181,8 +203,15 @@ BEGIN
         UPDATE {schema}.lease l SET id = NULL, expires = clock_timestamp(), grace = NULL, grace_ends = NULL
             WHERE l.key = of_key AND l.space = of_space;
         lease.id := NULL;
+        DELETE FROM {schema}.lease_value v WHERE v.key = of_key AND v.space = of_space;
+        IF FOUND THEN
+            PERFORM {schema}.announce_value(of_space, of_key);
+        END IF;
     END IF;
     DELETE FROM {schema}.waiter w WHERE w.id = of_id;
+    IF FOUND THEN
+        DELETE FROM {schema}.lease_request r WHERE r.id = of_id;
+    END IF;
     IF lease.id IS NULL OR lease.expires <= clock_timestamp() THEN
         -- A notification takes a lock of the whole server when the transaction ends: only if another request waits.
         SELECT w.id INTO following FROM {schema}.waiter w
@@ -280,37 +309,5 @@ BEGIN
         rest_us := extract(epoch FROM rest) * 1000000;
         RETURN NEXT;
     END LOOP;
-END
-$leasehold$;
-
--- Lets a transaction go on only if it acts under the current lease of a resource, or the current claim of an item.
--- Until the transaction ends, no other holder is granted the resource. Call it first, and write afterwards.
-CREATE OR REPLACE FUNCTION {schema}.guard(of_key text, of_token bigint) RETURNS void
-LANGUAGE plpgsql AS $leasehold$
-DECLARE
-    ends timestamptz;
-    rest interval;
-    idle interval := current_setting('idle_in_transaction_session_timeout')::interval;
-BEGIN
-    SELECT l.expires INTO ends FROM {schema}.lease l
-        WHERE l.key = of_key AND l.token = of_token AND l.id IS NOT NULL AND l.expires > clock_timestamp()
-        FOR KEY SHARE;
-    IF NOT FOUND THEN
-        SELECT i.due INTO ends FROM {schema}.item i
-            WHERE i.key = of_key AND i.token = of_token AND i.claim IS NOT NULL AND i.due > clock_timestamp()
-            FOR KEY SHARE;
-    END IF;
-    -- It may have waited for the lock.
-    rest := ends - clock_timestamp();
-    IF rest IS NULL OR rest <= interval '0' THEN
-        RAISE EXCEPTION 'the lease on "%" with token % is over', of_key, of_token
-            USING ERRCODE = 'LH001', HINT = 'Roll back, and stop: another holder may have the resource.';
-    END IF;
-    -- If the program hangs in the transaction, others do not wait for it any longer than for its lease. The setting can be
-    -- 24 days at most.
-    IF idle = interval '0' OR idle > rest THEN
-        PERFORM set_config(
-            'idle_in_transaction_session_timeout', least(ceil(extract(epoch FROM rest) * 1000), 2147483647)::text, true);
-    END IF;
 END
 $leasehold$;

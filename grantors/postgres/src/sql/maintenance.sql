@@ -11,11 +11,19 @@ BEGIN
         SELECT w.id FROM {schema}.idle w WHERE w.expires < clock_timestamp() - interval '1 hour'
             LIMIT 1000 FOR UPDATE SKIP LOCKED
     );
-    DELETE FROM {schema}.lease WHERE (key, space) IN (
-        SELECT l.key, l.space FROM {schema}.lease l WHERE l.expires < clock_timestamp() - interval '1 hour'
+    DELETE FROM {schema}.lease_request WHERE id IN (
+        SELECT r.id FROM {schema}.lease_request r WHERE NOT EXISTS (SELECT FROM {schema}.waiter w WHERE w.id = r.id)
             LIMIT 1000 FOR UPDATE SKIP LOCKED
     );
-    GET DIAGNOSTICS deleted = ROW_COUNT;
+    WITH swept AS (
+        DELETE FROM {schema}.lease WHERE (key, space) IN (
+            SELECT l.key, l.space FROM {schema}.lease l WHERE l.expires < clock_timestamp() - interval '1 hour'
+                LIMIT 1000 FOR UPDATE SKIP LOCKED
+        ) RETURNING key, space
+    ), swept_values AS (
+        DELETE FROM {schema}.lease_value v USING swept s WHERE v.key = s.key AND v.space = s.space
+    )
+    SELECT count(*) INTO deleted FROM swept;
     RETURN deleted = 1000;
 END
 $leasehold$;

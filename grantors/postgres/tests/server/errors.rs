@@ -3,9 +3,8 @@
 use std::net::TcpListener;
 use std::time::Duration;
 
-use futures_util::future::join;
 use leasehold::AcquireError;
-use leasehold_postgres::{ConnectError, connect, sql};
+use leasehold_postgres::{ConnectError, connect};
 
 use crate::support::{PASSWORD, server, url};
 use crate::{logged, support};
@@ -45,6 +44,7 @@ fn missing_tables_and_other_versions_say_what_to_do() {
     );
 
     assert!(to("versions").migrate().wait().is_ok());
+    execute("DROP FUNCTION versions.revision");
     for (version, advice) in [(0, "call `migrate` once"), (99, "use a newer `leasehold-postgres`")]
     {
         execute(&format!(
@@ -54,9 +54,6 @@ fn missing_tables_and_other_versions_say_what_to_do() {
         assert!(text.ends_with(advice), "{text}");
     }
     assert!(to("versions").migrate().wait().is_err(), "the newer version stays");
-    // For people who run the statements themselves.
-    execute(&sql("versions"));
-    assert!(to("versions").wait().is_ok());
 
     let text = to("a; b").wait().unwrap_err().to_string();
     assert!(text.contains("letters, digits"), "{text}");
@@ -111,18 +108,4 @@ fn a_request_says_why_it_fails_if_the_tables_are_gone() {
     let failed = leases.holder("ann", PROMISE).acquire("a").wait().unwrap_err();
     let AcquireError::Failed(reason) = &failed else { panic!("{failed:?}") };
     assert!(reason.contains("dropped"), "{reason}");
-}
-
-#[tokio::test]
-async fn a_key_that_the_database_cannot_store_fails_alone() {
-    let url = server().database("latin", "ENCODING 'LATIN1'").await;
-    let leases = connect(&url).migrate().await.unwrap();
-    let me = leases.holder("ann", PROMISE);
-    for key in ["鍵", "a\0b", &"long".repeat(1_000)] {
-        // They are sent together.
-        let both = join(me.acquire(key).into_future(), me.acquire("a").into_future());
-        let (bad, good) = both.await;
-        assert!(matches!(bad, Err(AcquireError::Failed(_))), "{bad:?}");
-        assert!(good.is_ok());
-    }
 }

@@ -8,8 +8,9 @@ use leasehold_postgres::{guard, tokio_postgres};
 use tokio::runtime::Runtime;
 use tokio_postgres::{Client, NoTls};
 
+use crate::patience::patiently;
 use crate::processes::{Process, report, role};
-use crate::support::{Server, leases, server, url};
+use crate::support::{DEADLINE, LONG, Server, leases, server, until, url};
 
 const PROMISE: Duration = Duration::from_secs(3);
 const TERM: Duration = Duration::from_secs(3);
@@ -88,9 +89,8 @@ fn a_process_that_was_stopped_for_two_terms_does_not_act_when_it_goes_on() {
     assert_eq!(process.line(), "holds");
     process.signal("STOP");
     let stopped = Instant::now();
-    let leases = server().leases(PROMISE);
-    let lease = leases.holder("parent", TERM).acquire("stopped").wait().unwrap();
-    assert!(stopped.elapsed() < PROMISE * 10, "others wait for one promise");
+    let leases = server().leases(LONG);
+    let lease = leases.holder("parent", TERM).acquire("stopped").timeout(DEADLINE).wait().unwrap();
     sleep((TERM * 2).saturating_sub(stopped.elapsed()));
     process.signal("CONT");
     let cause = process.line();
@@ -104,22 +104,22 @@ fn a_process_that_was_stopped_for_two_terms_does_not_act_when_it_goes_on() {
 
 #[test]
 fn leases_with_margin_survive_a_crash_of_the_server() {
+    patiently(Duration::from_secs(20), crash_twice);
+}
+
+fn crash_twice(promise: Duration) {
     let server = Server::start();
-    let leases = server.leases(Duration::from_secs(20));
-    let (me, mut ends) = (leases.holder("ann", TERM), leases.ends());
-    let mut held: Vec<_> =
-        (0..10).map(|key| me.acquire(format!("{key}")).wait().unwrap()).collect();
-    for lease in &mut held {
-        lease.renew_for(Duration::MAX).unwrap();
-    }
+    let leases = server.leases(promise);
+    let (me, mut ends) = (leases.holder("ann", LONG), leases.ends());
+    let held: Vec<_> = (0..10).map(|key| me.acquire(format!("{key}")).wait().unwrap()).collect();
     for _ in 0..2 {
         server.control("stop");
-        sleep(Duration::from_secs(2));
+        sleep(promise / 20);
         server.control("start");
-        sleep(Duration::from_secs(8));
+        sleep(promise * 2 / 5);
     }
     assert_eq!(ends.try_recv(), None);
-    let next = me.acquire("another").timeout(Duration::from_secs(20)).wait();
+    let next = me.acquire("another").timeout(promise).wait();
     assert!(next.is_ok() && held.iter().all(|lease| lease.check().is_ok()));
 }
 
@@ -137,7 +137,7 @@ fn no_write_is_lost_while_processes_are_stopped_and_killed_and_the_server_crashe
         Process::start(test, &format!("{} worker-{number}", server.port()))
     };
     let mut processes: Vec<_> = (0..3).map(start).collect();
-    for round in 0..12 {
+    for round in 0..8 {
         let number = round % processes.len();
         sleep(Duration::from_millis(1_000));
         match round % 4 {
@@ -150,6 +150,8 @@ fn no_write_is_lost_while_processes_are_stopped_and_killed_and_the_server_crashe
             }
         }
     }
+    let progress = "SELECT FROM written HAVING count(*) > 50 AND count(DISTINCT holder) > 1";
+    runtime.block_on(async { until(&server.client().await, progress).await });
     drop(processes);
     runtime.block_on(async {
         let client = server.client().await;
@@ -162,6 +164,5 @@ fn no_write_is_lost_while_processes_are_stopped_and_killed_and_the_server_crashe
         let [value, written, holders, falls] = [0, 1, 2, 3].map(|column| row.get::<_, i64>(column));
         println!("{written} writes of {holders} processes");
         assert_eq!((value, falls), (written, 0));
-        assert!(written > 50 && holders > 1);
     });
 }

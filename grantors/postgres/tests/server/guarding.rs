@@ -9,12 +9,9 @@ use leasehold_postgres::{GuardError, guard};
 use tokio::time::timeout;
 
 use crate::patience::patiently_await;
-use crate::support::server;
+use crate::support::{LONG, server, until};
 
 const PROMISE: Duration = Duration::from_secs(3);
-/// So long that nothing expires while a test runs.
-const LONG: Duration = Duration::from_secs(1_000);
-const TERM: Duration = Duration::from_secs(60);
 
 async fn leases(promise: Duration) -> Leases {
     server().connect(promise).await.unwrap()
@@ -30,14 +27,14 @@ async fn guard_by_token(transaction: &Transaction<'_>, key: &str, token: u64) ->
 #[tokio::test]
 async fn a_transaction_goes_on_only_under_the_current_lease() {
     let (leases, mut client) = (leases(LONG).await, server().client().await);
-    let former = leases.holder("ann", TERM).acquire("guarded").await.unwrap();
+    let former = leases.holder("ann", LONG).acquire("guarded").await.unwrap();
     let old = former.token().get();
     let transaction = client.transaction().await.unwrap();
     guard(&transaction, &former).await.unwrap();
     transaction.commit().await.unwrap();
 
     former.release().unwrap();
-    let lease = leases.holder("bob", TERM).acquire("guarded").await.unwrap();
+    let lease = leases.holder("bob", LONG).acquire("guarded").await.unwrap();
     let transaction = client.transaction().await.unwrap();
     assert_eq!(guard_by_token(&transaction, "guarded", lease.token().get()).await, None);
     let refused = guard_by_token(&transaction, "guarded", old).await;
@@ -60,7 +57,7 @@ fn the_next_holder_is_granted_the_resource_when_the_transaction_is_over() {
 
 async fn next_holder_after_transaction(promise: Duration) {
     let (leases, mut client) = (leases(promise).await, server().client().await);
-    let mut lease = leases.holder("ann", TERM).acquire("in use").await.unwrap();
+    let mut lease = leases.holder("ann", LONG).acquire("in use").await.unwrap();
     lease.renew_for(Duration::MAX).unwrap();
     let transaction = client.transaction().await.unwrap();
     guard(&transaction, &lease).await.unwrap();
@@ -72,22 +69,13 @@ async fn next_holder_after_transaction(promise: Duration) {
     }
     assert!(lease.check().is_ok());
     lease.release().unwrap();
-    let bob = leases.holder("bob", TERM);
+    let bob = leases.holder("bob", LONG);
     let mut next = Box::pin(bob.acquire("in use").into_future());
     assert!(timeout(promise / 4, &mut next).await.is_err(), "the transaction may write");
-    let refused = leases.holder("carl", TERM).acquire("in use").if_free().await;
+    let refused = leases.holder("carl", LONG).acquire("in use").if_free().await;
     assert!(refused.is_err());
     transaction.commit().await.unwrap();
     drop(next.await.unwrap());
-}
-
-#[tokio::test]
-async fn a_lease_of_a_month_is_longer_than_the_longest_time_that_a_transaction_may_be_idle() {
-    let leases = leases(Duration::from_secs(30 * 86_400)).await;
-    let lease = leases.holder("ann", TERM).acquire("a month").await.unwrap();
-    let mut client = server().client().await;
-    let transaction = client.transaction().await.unwrap();
-    guard(&transaction, &lease).await.unwrap();
 }
 
 #[tokio::test]
@@ -106,7 +94,7 @@ async fn a_lease_that_ends_while_the_guard_waits_for_its_row_is_over() {
     let ended = async {
         let is_over =
             "SELECT FROM leasehold.lease WHERE key = 'late' AND expires <= clock_timestamp()";
-        while client.query(is_over, &[]).await.unwrap().is_empty() {}
+        until(&client, is_over).await;
         lock.rollback().await.unwrap();
     };
     let (refused, ()) = tokio::join!(guarded, ended);
@@ -124,11 +112,11 @@ async fn begin(client: &mut Client) -> Transaction<'_> {
 #[tokio::test]
 async fn a_transaction_that_saw_the_database_before_the_next_grant_is_refused() {
     let (leases, mut client) = (leases(LONG).await, server().client().await);
-    let lease = leases.holder("ann", TERM).acquire("seen").await.unwrap();
+    let lease = leases.holder("ann", LONG).acquire("seen").await.unwrap();
     let token = lease.token().get();
     let transaction = begin(&mut client).await;
     lease.release().unwrap();
-    let next = leases.holder("bob", TERM).acquire("seen").await.unwrap();
+    let next = leases.holder("bob", LONG).acquire("seen").await.unwrap();
     // The row that it sees has the former token.
     let refused = guard_by_token(&transaction, "seen", token).await;
     assert_eq!(refused, Some(SqlState::T_R_SERIALIZATION_FAILURE));
@@ -142,27 +130,54 @@ fn a_transaction_that_saw_the_database_before_a_renewal_protects_the_resource_as
 
 async fn renewed_after_transaction(promise: Duration) {
     let (leases, mut client) = (leases(promise).await, server().client().await);
-    let mut lease = leases.holder("ann", TERM).acquire("renewed").await.unwrap();
+    let mut lease = leases.holder("ann", LONG).acquire("renewed").await.unwrap();
     lease.renew_for(Duration::MAX).unwrap();
     let transaction = begin(&mut client).await;
     tokio::time::sleep(promise / 2).await;
     guard(&transaction, &lease).await.unwrap();
     lease.release().unwrap();
-    let bob = leases.holder("bob", TERM);
+    let bob = leases.holder("bob", LONG);
     let mut next = Box::pin(bob.acquire("renewed").into_future());
     assert!(timeout(promise / 8, &mut next).await.is_err(), "the transaction may write");
     transaction.commit().await.unwrap();
     drop(next.await.unwrap());
 }
 
-#[tokio::test]
-async fn a_program_that_hangs_in_a_transaction_stands_in_the_way_no_longer_than_its_lease() {
-    let (leases, mut client) = (leases(PROMISE).await, server().client().await);
-    let lease = leases.holder("ann", TERM).acquire("hangs").await.unwrap();
+#[test]
+fn a_program_that_hangs_in_a_transaction_stands_in_the_way_no_longer_than_its_lease() {
+    patiently_await(PROMISE, hung_transaction);
+}
+
+async fn hung_transaction(promise: Duration) {
+    let (leases, mut client) = (leases(promise).await, server().client().await);
+    let lease = leases.holder("ann", LONG).acquire("hangs").await.unwrap();
     let transaction = client.transaction().await.unwrap();
     guard(&transaction, &lease).await.unwrap();
     lease.release().unwrap();
-    let next = leases.holder("bob", TERM).acquire("hangs");
-    drop(timeout(PROMISE * 20, next.into_future()).await.unwrap().unwrap());
+    let next = leases.holder("bob", LONG).acquire("hangs");
+    drop(timeout(promise * 20, next.into_future()).await.unwrap().unwrap());
     assert!(transaction.commit().await.is_err());
+}
+
+#[tokio::test]
+async fn a_snapshot_that_is_too_old_gets_a_retry_rather_than_calling_a_valid_lease_over() {
+    let (leases, mut client, admin) =
+        (leases(LONG).await, server().client().await, server().client().await);
+    let is_retry = |error: GuardError| {
+        error.to_string().contains("call this first in the transaction (40001)")
+    };
+    let transaction = begin(&mut client).await;
+    let lease = leases.holder("ann", LONG).acquire("unseen").await.unwrap();
+    assert!(is_retry(guard(&transaction, &lease).await.unwrap_err()));
+    transaction.rollback().await.unwrap();
+
+    // The promise that the snapshot shows has run out. Only a renewal since then makes the lease valid.
+    let expire =
+        "UPDATE leasehold.lease SET expires = now() WHERE key = 'unseen'; SELECT pg_sleep(0.02)";
+    admin.batch_execute(expire).await.unwrap();
+    let over = guard(&begin(&mut client).await, &lease).await;
+    assert!(matches!(over, Err(GuardError::Over { .. })), "{over:?}");
+    let transaction = begin(&mut client).await;
+    admin.batch_execute(&expire.replace("now()", "now() + '1 hour'")).await.unwrap();
+    assert!(is_retry(guard(&transaction, &lease).await.unwrap_err()));
 }

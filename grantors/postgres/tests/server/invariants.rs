@@ -8,10 +8,9 @@ use leasehold_postgres::tokio_postgres::Client;
 
 use crate::patience::patiently;
 use crate::proxy::Proxy;
-use crate::support::{Server, leases, server};
+use crate::support::{LONG, Server, leases, server, until};
 
 const PROMISE: Duration = Duration::from_secs(4);
-const TERM: Duration = Duration::from_secs(60);
 
 /// Asks for a resource as the leases of a process do.
 async fn ask(client: &Client, key: &str, id: u32, promise: &str) -> (String, Option<i64>) {
@@ -43,7 +42,7 @@ async fn ask_across(server: &Server, key: &str, promise: &str) -> [(String, Opti
     let late = async {
         let waiting =
             "SELECT FROM pg_locks WHERE locktype = 'advisory' AND objid = 64 AND NOT granted";
-        while gate.query(waiting, &[]).await.unwrap().is_empty() {}
+        until(&gate, waiting).await;
         let late = ask(&one, key, 1, promise).await;
         gate.execute("SELECT pg_advisory_unlock(64)", &[]).await.unwrap();
         late
@@ -63,8 +62,8 @@ async fn inv_63_tokens_rise_also_when_two_grants_waited_for_the_same_row_and_ove
     assert!(early > late, "{early:?} was granted after {late:?}");
 
     // The server loses what is not on the disk, and it does not hurry to write.
-    let leases = server.connect(PROMISE * 10).await.unwrap();
-    let lease = leases.holder("ann", TERM).acquire("b").await.unwrap();
+    let leases = server.connect(LONG).await.unwrap();
+    let lease = leases.holder("ann", LONG).acquire("b").await.unwrap();
     server.control("restart");
     let client = server.client().await;
     assert_eq!(ask(&client, "b", 3, "1 s").await.0, "held", "the crash has lost a grant");
@@ -102,9 +101,13 @@ async fn a_release_does_not_miss_what_the_lost_connection_was_granted_and_has_no
 
 #[test]
 fn inv_65_no_reply_is_reported_as_unknown_never_as_refused_or_granted() {
+    patiently(PROMISE, lost_replies);
+}
+
+fn lost_replies(promise: Duration) {
     let proxy = Proxy::to(server().port());
-    let (here, there) = (leases(proxy.port, PROMISE), server().leases(PROMISE));
-    let (ann, bob) = (here.holder("ann", TERM), there.holder("bob", TERM));
+    let (here, there) = (leases(proxy.port, promise), server().leases(LONG));
+    let (ann, bob) = (here.holder("ann", LONG), there.holder("bob", LONG));
     let held = bob.acquire("held").wait().unwrap();
     proxy.silence(true);
     for key in ["held", "free"] {
@@ -113,12 +116,12 @@ fn inv_65_no_reply_is_reported_as_unknown_never_as_refused_or_granted() {
     }
     // The database may have granted it all the same. It is given back.
     proxy.silence(false);
-    assert!(bob.acquire("free").timeout(PROMISE * 3).wait().is_ok());
-    assert!(held.check().is_ok() || held.remaining().is_zero());
+    assert!(bob.acquire("free").timeout(promise * 3).wait().is_ok());
+    assert!(held.check().is_ok());
 }
 
 fn acquire_all(leases: &Leases, keys: impl Iterator<Item = u32>) -> Vec<leasehold::Lease> {
-    let me = leases.holder("ann", TERM);
+    let me = leases.holder("ann", LONG);
     keys.map(|key| me.acquire(format!("many {key}")).wait().unwrap()).collect()
 }
 
@@ -142,7 +145,7 @@ fn overlapping_batches(promise: Duration) {
         for worker in 0..4 {
             let there = &there;
             scope.spawn(move || {
-                let me = there.holder(format!("worker {worker}"), TERM);
+                let me = there.holder(format!("worker {worker}"), LONG);
                 for number in 0..400 {
                     let key = format!("many {}", (number * (2 * worker + 1)) % 60);
                     if let Ok(lease) = me.acquire(key).if_free().wait() {

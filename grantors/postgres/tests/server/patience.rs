@@ -13,8 +13,8 @@ use crate::support::server;
 /// Runs a test whose times are parts of a promise. If it fails and the machine was too slow for it, this says nothing about
 /// leases, and the test runs again with a longer promise.
 pub(crate) fn patiently(mut promise: Duration, test: impl Fn(Duration)) {
-    for is_last in [false, false, false, true] {
-        let watch = Watch::start();
+    for is_last in [false, false, false, false, true] {
+        let watch = Watch::start(promise / 200);
         let result = catch_unwind(AssertUnwindSafe(|| test(promise)));
         let slowest = watch.stop();
         let Err(panic) = result else { return };
@@ -42,7 +42,7 @@ struct Watch {
 }
 
 impl Watch {
-    fn start() -> Self {
+    fn start(pause: Duration) -> Self {
         let is_over = Arc::new(AtomicBool::new(false));
         let stop = is_over.clone();
         let runtime = Runtime::new().unwrap();
@@ -55,7 +55,7 @@ impl Watch {
         let thread = spawn(move || {
             let mut slowest = Duration::ZERO;
             loop {
-                sleep(Duration::from_millis(5));
+                sleep(pause);
                 runtime.block_on(client.batch_execute(statement)).unwrap();
                 slowest = slowest.max(last.elapsed());
                 last = Instant::now();

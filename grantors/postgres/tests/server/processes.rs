@@ -1,7 +1,7 @@
 //! Tests that run in several processes. A test starts its own program again, and finds by its role which one it is.
 
 use std::env;
-use std::io::{BufRead, BufReader};
+use std::io::{BufRead, BufReader, Write};
 use std::process::{Child, Command, Stdio};
 use std::sync::mpsc::{Receiver, channel};
 use std::thread::spawn;
@@ -29,8 +29,11 @@ impl Process {
     /// Starts a test in a process of its own, with a role.
     pub(crate) fn start(test: &str, role: &str) -> Self {
         let mut command = Command::new(env::current_exe().unwrap());
-        command.args([test, "--exact", "--nocapture"]).env(ROLE, role).stdout(Stdio::piped());
-        let mut child = command.spawn().unwrap();
+        Self::spawn(command.args([test, "--exact", "--nocapture"]).env(ROLE, role))
+    }
+
+    pub(crate) fn spawn(command: &mut Command) -> Self {
+        let mut child = command.stdin(Stdio::piped()).stdout(Stdio::piped()).spawn().unwrap();
         let output = BufReader::new(child.stdout.take().unwrap());
         let (sender, lines) = channel();
         spawn(move || {
@@ -46,6 +49,12 @@ impl Process {
     /// Returns the next line that the process reports.
     pub(crate) fn line(&self) -> String {
         self.lines.recv_timeout(Duration::from_secs(60)).expect("the process reports something")
+    }
+
+    /// Sends a line to the process, and returns its response.
+    pub(crate) fn ask(&mut self, line: &str) -> String {
+        writeln!(self.child.stdin.as_mut().unwrap(), "{line}").unwrap();
+        self.line()
     }
 
     /// Sends a signal, such as `STOP`.

@@ -4,13 +4,11 @@ use std::time::Duration;
 
 use leasehold::AcquireError;
 use leasehold_postgres::tokio_postgres::Client;
-use leasehold_postgres::{ConnectError, connect};
+use leasehold_postgres::{ConnectError, connect, sql};
 
-use crate::support::{PASSWORD, server};
+use crate::support::{LONG, PASSWORD, client, server, until};
 
 const TERM: Duration = Duration::from_secs(60);
-/// So long that nothing expires while a test runs.
-const LONG: Duration = Duration::from_secs(1_000);
 
 /// Sends a request for a lease as a program with version 3 does, and returns the answer and the token.
 async fn ask_3(client: &Client, kind: &str, key: &str, id: u32) -> (String, Option<i64>) {
@@ -70,20 +68,85 @@ async fn tables_of_version_3_are_brought_up_to_date_and_keep_all_that_they_have(
     assert_eq!(ask_claim_3(&client, "finish", 103).await, "ended");
 }
 
+/// Returns what the migration of a future release does to the version functions.
+fn future(schema: &str, oldest_client: i32) -> String {
+    format!(
+        "CREATE OR REPLACE FUNCTION {schema}.version() RETURNS int LANGUAGE sql AS 'SELECT 5';
+        CREATE OR REPLACE FUNCTION {schema}.revision(OUT revision int, OUT oldest_client int, OUT is_intact boolean)
+            LANGUAGE sql AS 'SELECT 99, {oldest_client}, true'"
+    )
+}
+
 #[tokio::test]
-async fn a_newer_version_stays_that_another_program_makes_at_the_same_time() {
-    let (client, mut other) = (server().client().await, server().client().await);
-    let transaction = other.transaction().await.unwrap();
-    let newer = "SELECT pg_advisory_xact_lock(hashtext('leasehold.migrate')); CREATE SCHEMA newer;
-        CREATE FUNCTION newer.version() RETURNS int LANGUAGE sql AS 'SELECT 99'";
-    transaction.batch_execute(newer).await.unwrap();
-    let connected = tokio::spawn(server().connect(LONG).schema("newer").into_future());
-    let waiting =
-        "SELECT FROM pg_stat_activity WHERE wait_event = 'advisory' AND query LIKE '%\"newer\"%'";
-    while client.query(waiting, &[]).await.unwrap().is_empty() {}
-    transaction.commit().await.unwrap();
+async fn an_incompatible_schema_that_is_installed_concurrently_is_left_alone() {
+    // The lock stops all migrations in its database.
+    let url = server().database("newer", "").await;
+    let (watcher, other) = (client(&url).await, client(&url).await);
+    other
+        .batch_execute(&format!("BEGIN; {}{}", sql("leasehold"), future("leasehold", 99)))
+        .await
+        .unwrap();
+    let connected = tokio::spawn(connect(&url).migrate().into_future());
+    until(
+        &watcher,
+        "SELECT FROM pg_stat_activity WHERE wait_event = 'advisory' AND datname = 'newer'",
+    )
+    .await;
+    other.batch_execute("COMMIT").await.unwrap();
     let refused = connected.await.unwrap().unwrap_err();
     assert!(matches!(refused, ConnectError::WrongVersion { found: 99, .. }), "{refused}");
+}
+
+#[tokio::test]
+async fn a_compatible_newer_schema_is_used_and_never_downgraded() {
+    let admin = server().client().await;
+    admin.batch_execute(&(sql("future").repeat(2) + &future("future", 5))).await.unwrap();
+    let leases = server().connect(LONG).schema("future").await.unwrap();
+    drop(leases.holder("ann", TERM).acquire("a").await.unwrap());
+    let refused = admin.batch_execute(&sql("future")).await.unwrap_err();
+    assert_eq!(refused.code().unwrap().code(), "LH002");
+}
+
+#[tokio::test]
+async fn migrate_names_a_conflicting_object_and_changes_nothing() {
+    let admin = server().client().await;
+    let objects = async || -> Vec<String> {
+        let all = "SELECT ARRAY(SELECT relname::text FROM pg_class WHERE relnamespace = 'mine'::regnamespace
+            UNION SELECT prosrc FROM pg_proc WHERE pronamespace = 'mine'::regnamespace ORDER BY 1)";
+        admin.query_one(all, &[]).await.unwrap().get(0)
+    };
+    let schema_3 = include_str!("version_3.sql").replace("{schema}", "mine");
+    for (name, create) in [
+        (": lease.", "CREATE TABLE mine.lease (tenant text)"),
+        (": token.", "CREATE TABLE mine.token (secret text)"),
+        (
+            ": item_due.",
+            "CREATE TABLE mine.bill (due date); CREATE INDEX item_due ON mine.bill (due)",
+        ),
+        (": live_leases.", &(schema_3 + "CREATE VIEW mine.live_leases AS SELECT 1")),
+        ("sweep()", "CREATE FUNCTION mine.sweep() RETURNS boolean LANGUAGE sql AS 'SELECT true'"),
+        ("version()", "CREATE FUNCTION mine.version() RETURNS int LANGUAGE sql AS 'SELECT 7'"),
+        ("revision()", "CREATE FUNCTION mine.revision() RETURNS int LANGUAGE sql AS 'SELECT 7'"),
+    ] {
+        admin.batch_execute(&format!("CREATE SCHEMA mine; {create}")).await.unwrap();
+        let before = objects().await;
+        let error = server().connect(LONG).schema("mine").await.unwrap_err().to_string();
+        assert!(error.contains("unrelated") && error.contains(name), "{error}");
+        assert_eq!(objects().await, before);
+        admin.batch_execute("DROP SCHEMA mine CASCADE").await.unwrap();
+    }
+    let overload =
+        "CREATE SCHEMA mine; CREATE FUNCTION mine.finish() RETURNS int LANGUAGE sql AS 'SELECT 1'";
+    admin.batch_execute(overload).await.unwrap();
+    server().connect(LONG).schema("mine").await.unwrap();
+}
+
+#[tokio::test]
+async fn a_schema_may_be_named_like_a_keyword_or_a_variable() {
+    for schema in ["Select", "1", "lease", "token", "added"] {
+        let leases = server().connect(LONG).schema(schema).await.unwrap();
+        drop(leases.holder("ann", TERM).acquire("a").await.unwrap());
+    }
 }
 
 #[tokio::test]

@@ -1,0 +1,46 @@
+-- Lets a transaction go on only if it acts under the current lease of a resource, or the current claim of an item.
+-- Until the transaction ends, no other holder is granted the resource. Call it first, and write afterwards.
+CREATE OR REPLACE FUNCTION {schema}.guard(of_key text, of_token bigint) RETURNS void
+LANGUAGE plpgsql AS $leasehold$
+DECLARE
+    ends timestamptz;
+    rest interval;
+    idle interval := current_setting('idle_in_transaction_session_timeout')::interval;
+BEGIN
+    SELECT l.expires INTO ends FROM {schema}.lease l
+        WHERE l.key = of_key AND l.token = of_token AND l.id IS NOT NULL AND l.expires > clock_timestamp()
+        FOR KEY SHARE;
+    IF NOT FOUND THEN
+        SELECT i.due INTO ends FROM {schema}.item i
+            WHERE i.key = of_key AND i.token = of_token AND i.claim IS NOT NULL AND i.due > clock_timestamp()
+            FOR KEY SHARE;
+    END IF;
+    -- It may have waited for the lock.
+    rest := ends - clock_timestamp();
+    IF rest IS NULL OR rest <= interval '0' THEN
+        -- An old snapshot shows neither later renewals nor later grants, so the lease may well be valid.
+        IF current_setting('transaction_isolation') IN ('repeatable read', 'serializable') THEN
+            BEGIN
+                -- These fail if the row has changed since the snapshot.
+                PERFORM FROM {schema}.lease l WHERE l.key = of_key AND l.token = of_token AND l.id IS NOT NULL FOR SHARE;
+                PERFORM FROM {schema}.item i WHERE i.key = of_key AND i.token = of_token AND i.claim IS NOT NULL FOR SHARE;
+                -- A token tells the time of its grant: see `next_token`.
+                IF of_token / 1e6 BETWEEN date_part('epoch', now()) - 0.01 AND date_part('epoch', clock_timestamp()) THEN
+                    RAISE serialization_failure;
+                END IF;
+            EXCEPTION WHEN serialization_failure THEN
+                RAISE 'the snapshot is too old to check the lease on "%": retry, and call this first in the transaction',
+                    of_key USING ERRCODE = 'serialization_failure';
+            END;
+        END IF;
+        RAISE EXCEPTION 'the lease on "%" with token % is over', of_key, of_token
+            USING ERRCODE = 'LH001', HINT = 'Roll back, and stop: another holder may have the resource.';
+    END IF;
+    -- If the program hangs in the transaction, others do not wait for it any longer than for its lease. The setting can be
+    -- 24 days at most.
+    IF idle = interval '0' OR idle > rest THEN
+        PERFORM set_config(
+            'idle_in_transaction_session_timeout', least(ceil(extract(epoch FROM rest) * 1000), 2147483647)::text, true);
+    END IF;
+END
+$leasehold$;

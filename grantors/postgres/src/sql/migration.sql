@@ -1,0 +1,103 @@
+-- Installs or upgrades the tables and functions of `leasehold-postgres`. It is one statement, so it applies entirely or not
+-- at all. It can be run again, keeps all leases and jobs, and does not block running clients.
+DO $migration$
+DECLARE
+    -- The names that this script creates.
+    own_relations name[] := '{{relations}}';
+    own_functions name[] := '{{functions}}';
+    -- The names that an earlier run has created. Anything else in the schema belongs to the user.
+    known_names name[] := '{}';
+    schema_id oid;
+    old_relations oid[];
+    old_functions oid[];
+    foreign_sources jsonb;
+    conflicts text;
+    found_revision int;
+    found_intact boolean;
+    added record;
+    granted record;
+BEGIN
+    PERFORM pg_advisory_xact_lock(hashtext('leasehold.migrate'));
+    SELECT n.oid INTO schema_id FROM pg_namespace n WHERE n.nspname = '{channel}';
+
+    -- 1. Find out what is installed, and refuse to downgrade it.
+    IF EXISTS ({has_revision}) THEN
+        SELECT r.revision, r.is_intact INTO found_revision, found_intact FROM {schema}.revision() r;
+        known_names := own_relations || own_functions;
+    ELSIF EXISTS (
+        SELECT FROM pg_proc p WHERE p.pronamespace = schema_id AND p.proname = 'ask' AND 'takes_over' = ANY (p.proargnames)
+    ) THEN
+        IF to_regprocedure('{schema}.version()') IS NOT NULL THEN
+            found_revision := {schema}.version();
+        END IF;
+        known_names := '{token, lease, waiter, item, idle, item_due, item_claim, idle_expires, ask, renew, release, revoke,
+            exchange, guard, wake, push, finish, renew_claim, end_claim, lost, claim, exchange_claims, bury_lost, figures,
+            buried, remove, unbury, sweep, version}';
+    END IF;
+    IF found_revision > {revision} OR (found_revision = {revision} AND found_intact IS NULL) THEN
+        RAISE 'schema {schema} was installed by a newer leasehold-postgres: refusing to downgrade it' USING ERRCODE = 'LH002';
+    END IF;
+    -- Of many clients that start together, only the first has work to do.
+    IF found_revision = {revision} AND found_intact AND current_setting('leasehold.if_outdated', true) = 'on' THEN
+        RETURN;
+    END IF;
+
+    -- 2. Look for name conflicts. A function of the user's may be a harmless overload, so step 4 decides about those.
+    SELECT array_agg(c.oid), string_agg(c.relname, ', ' ORDER BY c.relname) FILTER (WHERE c.relname <> ALL (known_names))
+        INTO old_relations, conflicts
+        FROM pg_class c WHERE c.relnamespace = schema_id AND c.relname = ANY (own_relations);
+    SELECT array_agg(p.oid), jsonb_object_agg(p.oid::text, p.prosrc) FILTER (WHERE p.proname <> ALL (known_names))
+        INTO old_functions, foreign_sources
+        FROM pg_proc p WHERE p.pronamespace = schema_id AND p.proname = ANY (own_functions);
+
+    -- 3. Create everything. CREATE SCHEMA IF NOT EXISTS would need the privilege even if the schema exists.
+    IF schema_id IS NULL THEN
+        CREATE SCHEMA {schema};
+    END IF;
+    IF conflicts IS NULL THEN
+        BEGIN
+
+{objects}
+            -- 4. Roll back if that has replaced a function of the user's, or has tried to.
+            SELECT string_agg(p.oid::regprocedure::text, ', ') INTO conflicts
+                FROM jsonb_each_text(foreign_sources) f JOIN pg_proc p ON p.oid = f.key::oid WHERE p.prosrc <> f.value;
+        EXCEPTION WHEN invalid_function_definition THEN
+            SELECT string_agg(f::oid::regprocedure::text, ', ') INTO conflicts FROM jsonb_object_keys(foreign_sources) f;
+            IF conflicts IS NULL THEN
+                RAISE;
+            END IF;
+        END;
+    END IF;
+    IF conflicts IS NOT NULL THEN
+        RAISE 'schema {schema} has unrelated objects with names that leasehold needs: %. Rename them, or use another schema',
+            conflicts USING ERRCODE = 'duplicate_object';
+    END IF;
+
+    -- 5. Running clients reach the added objects through the functions they already call. So an upgrade gives those
+    -- objects the owner and the privileges of their existing counterparts.
+    FOR added IN
+        SELECT 'TABLE ' || c.oid::regclass AS name, c.relkind = 'v' AS is_view,
+                coalesce(o.relacl, acldefault('r', o.relowner)) AS acl
+            FROM pg_class c JOIN pg_class o
+                ON o.oid = ANY (old_relations) AND o.relname = CASE WHEN c.relname ~ 'lease' THEN 'lease' ELSE 'item' END
+            WHERE c.relnamespace = schema_id AND c.relname = ANY (own_relations) AND c.relkind IN ('r', 'v')
+                AND c.oid <> ALL (old_relations)
+        UNION ALL
+        SELECT 'FUNCTION ' || p.oid::regprocedure, false, ARRAY (
+                SELECT unnest(coalesce(o.proacl, acldefault('f', o.proowner))) FROM pg_proc o
+                    WHERE o.oid = ANY (old_functions) AND o.proname = ANY (known_names))
+            FROM pg_proc p
+            WHERE p.pronamespace = schema_id AND p.proname = ANY (own_functions) AND p.oid <> ALL (old_functions)
+                AND known_names <> '{}'
+    LOOP
+        EXECUTE format('ALTER %s OWNER TO %s; REVOKE ALL ON %1$s FROM PUBLIC', added.name,
+            (SELECT c.relowner::regrole FROM pg_class c WHERE c.relnamespace = schema_id AND c.relname = 'lease'));
+        FOR granted IN
+            SELECT DISTINCT a.privilege_type, coalesce(nullif(a.grantee, 0)::regrole::text, 'PUBLIC') AS grantee
+                FROM aclexplode(added.acl) a WHERE a.privilege_type = 'SELECT' OR NOT added.is_view
+        LOOP
+            EXECUTE format('GRANT %s ON %s TO %s', granted.privilege_type, added.name, granted.grantee);
+        END LOOP;
+    END LOOP;
+END
+$migration$;

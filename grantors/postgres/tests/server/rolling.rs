@@ -1,0 +1,170 @@
+//! A rolling upgrade, with a real client of schema 4 that is built from the repository's history.
+
+use std::fs;
+use std::path::{Path, PathBuf};
+use std::process::Command;
+use std::sync::OnceLock;
+use std::time::Duration;
+
+use leasehold::AcquireError;
+use leasehold_postgres::tokio_postgres::Client;
+use leasehold_postgres::{connect, guard};
+
+use crate::patience::patiently_await;
+use crate::processes::Process;
+use crate::support::{LONG, PASSWORD, client, run, server, until};
+
+/// The last commit with schema 4.
+const RELEASE: &str = "d84cfbe";
+const OK: &str = "Ok(())";
+
+/// The privileges that the README lists, in a database that grants nothing to PUBLIC.
+const GRANTS: &str = "GRANT USAGE ON SCHEMA leasehold TO app;
+GRANT SELECT, INSERT, UPDATE, DELETE ON ALL TABLES IN SCHEMA leasehold TO app;
+GRANT USAGE ON ALL SEQUENCES IN SCHEMA leasehold TO app;
+GRANT EXECUTE ON ALL FUNCTIONS IN SCHEMA leasehold TO app;";
+
+/// Builds the old client. Later runs reuse the build.
+fn old_client() -> Command {
+    static BINARY: OnceLock<PathBuf> = OnceLock::new();
+    Command::new(BINARY.get_or_init(|| {
+        let root = Path::new(env!("CARGO_MANIFEST_DIR")).join("../..");
+        let folder = Path::new(env!("CARGO_TARGET_TMPDIR")).join(RELEASE);
+        let (main, source) =
+            (folder.join("grantors/postgres/src/main.rs"), include_str!("schema_4_client.rs"));
+        if fs::read_to_string(&main).ok().as_deref() != Some(source) {
+            fs::create_dir_all(&folder).unwrap();
+            run(Command::new("git")
+                .current_dir(&root)
+                .args(["archive", RELEASE, "-o"])
+                .arg(folder.join("tar")));
+            run(Command::new("tar").current_dir(&folder).args(["-xf", "tar"]));
+            // These versions of the dependencies are already downloaded.
+            fs::copy(root.join("Cargo.lock"), folder.join("Cargo.lock")).unwrap();
+            fs::write(main, source).unwrap();
+        }
+        // With a low priority, because other tests are running.
+        let build = [env!("CARGO"), "build", "-p", "leasehold-postgres", "--target-dir", "target"];
+        run(Command::new("nice").args(build).current_dir(&folder).env_remove("RUSTFLAGS"));
+        folder.join("target/debug/leasehold-postgres")
+    }))
+}
+
+async fn install_schema_4(admin: &Client) {
+    let sql = String::from_utf8(old_client().output().unwrap().stdout).unwrap();
+    admin.batch_execute(&sql).await.unwrap();
+}
+
+/// Creates a database with schema 4, and returns the URLs of its owner and of an application's role.
+async fn database(name: &str) -> (String, String) {
+    let url = server().database(name, "").await;
+    let admin = client(&url).await;
+    let role = format!(
+        "ALTER DEFAULT PRIVILEGES REVOKE EXECUTE ON FUNCTIONS FROM PUBLIC; CREATE ROLE {name} LOGIN PASSWORD '{PASSWORD}'"
+    );
+    admin.batch_execute(&role).await.unwrap();
+    install_schema_4(&admin).await;
+    assert!(include_str!("../../README.md").contains(GRANTS));
+    admin.batch_execute(&GRANTS.replace("app", name)).await.unwrap();
+    let app = url.replace("//postgres:", &format!("//{name}:"));
+    (url, app)
+}
+
+#[test]
+fn an_old_client_keeps_its_leases_and_jobs_while_a_new_one_migrates() {
+    old_client();
+    patiently_await(Duration::from_secs(10), rolling_upgrade);
+}
+
+async fn rolling_upgrade(promise: Duration) {
+    let (owner, app) = database(&format!("rolling_{}", promise.as_secs())).await;
+    let admin = client(&owner).await;
+    let start = || Process::spawn(old_client().arg(&app).arg(promise.as_secs().to_string()));
+    let mut old = start();
+    let token: u64 = old.ask("acquire kept").parse().unwrap();
+    for key in ["buried", "claimed"] {
+        assert_eq!([old.ask(&format!("push {key}")), old.ask("next")], [OK, key]);
+    }
+    assert_eq!(old.ask("bury buried"), OK);
+
+    // The old client works before, during and after the migration, which waits for no open transaction.
+    let open = "BEGIN; SELECT leasehold.push('jobs', 'ready', 'from psql');
+        LOCK leasehold.lease, leasehold.waiter, leasehold.idle IN ROW EXCLUSIVE MODE";
+    admin.batch_execute(open).await.unwrap();
+    let migration = tokio::spawn(connect(&owner).migrate().into_future());
+    let mut is_migrated = false;
+    while !is_migrated {
+        is_migrated = migration.is_finished();
+        assert_eq!(
+            ["push during", "next", "finish during"].map(|line| old.ask(line)),
+            [OK, "during", OK]
+        );
+    }
+    migration.await.unwrap().unwrap();
+    admin.batch_execute("COMMIT").await.unwrap();
+
+    // It reconnects, and renews its lease and its claim.
+    let cut =
+        "SELECT pg_terminate_backend(pid) FROM pg_stat_activity WHERE usename = current_database();
+        CREATE TABLE cut AS SELECT clock_timestamp() AS at";
+    admin.batch_execute(cut).await.unwrap();
+    let renewed = format!(
+        "SELECT FROM leasehold.lease, leasehold.item, cut
+            WHERE claim IS NOT NULL AND least(expires, due) > at + interval '{promise:?}'"
+    );
+    until(&admin, &renewed).await;
+
+    // The two exclude each other, and tokens rise in both directions.
+    let leases = connect(&app).await.unwrap();
+    let new = leases.holder("new", LONG);
+    let refused = new.acquire("kept").if_free().await.unwrap_err();
+    assert_eq!(refused, AcquireError::Held { by: Some("old".into()) });
+    assert_eq!(old.ask("release kept"), OK);
+    let lease = new.acquire("kept").await.unwrap();
+    assert_eq!(old.ask("acquire kept"), r#"Held { by: Some("new") }"#);
+    let next = lease.token().get();
+    drop(lease);
+    leases.close().await.unwrap();
+    let restarted: u64 = start().ask("acquire kept").parse().unwrap();
+    assert!(token < next && next < restarted);
+
+    // They share the queue, which has lost nothing.
+    let jobs = connect(&app).name_space("jobs").claims().await.unwrap();
+    let job = jobs.worker("new", LONG).next().await.unwrap();
+    assert_eq!((job.key(), &*job.item()), ("ready", "from psql"));
+    jobs.push("new", "").await.unwrap();
+    assert_eq!(["next", "finish new", "finish claimed"].map(|line| old.ask(line)), ["new", OK, OK]);
+    job.finish().await.unwrap();
+    let buried = &jobs.buried().await.unwrap()[0];
+    assert_eq!((&*buried.item, buried.last_error.as_deref()), ("from old", Some("bad")));
+}
+
+#[tokio::test]
+async fn a_new_client_that_may_not_migrate_works_on_schema_4() {
+    let (_, app) = database("unmigrated").await;
+    let timing = leasehold::grantor::Timing::new(LONG).unwrap();
+    let leases = connect(&app).timing(timing).migrate().await.unwrap();
+    let lease = leases.holder("new", LONG).acquire("a").await.unwrap();
+    guard(&client(&app).await.transaction().await.unwrap(), &lease).await.unwrap();
+
+    let jobs = connect(&app).timing(timing).claims().await.unwrap();
+    jobs.push("a", "").await.unwrap();
+    jobs.worker("new", LONG).next().await.unwrap().finish().await.unwrap();
+}
+
+#[tokio::test]
+async fn migrate_repairs_a_downgrade_by_an_old_script() {
+    let (owner, _) = database("downgraded").await;
+    let admin = client(&owner).await;
+    let functions = async || -> String {
+        let all = "SELECT md5(string_agg(prosrc, '' ORDER BY oid)) FROM pg_proc WHERE pronamespace = 'leasehold'::regnamespace";
+        admin.query_one(all, &[]).await.unwrap().get(0)
+    };
+    connect(&owner).migrate().await.unwrap();
+    let current = functions().await;
+    install_schema_4(&admin).await;
+    assert_ne!(functions().await, current);
+    drop(connect(&owner).await.unwrap().holder("new", LONG).acquire("a").await.unwrap());
+    connect(&owner).migrate().await.unwrap();
+    assert_eq!(functions().await, current);
+}

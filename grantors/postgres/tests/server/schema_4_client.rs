@@ -1,0 +1,39 @@
+//! A client that `rolling.rs` builds against the release of schema 4. It answers one command per line.
+
+use std::collections::HashMap;
+use std::time::Duration;
+use std::{env, io};
+
+use leasehold::grantor::Timing;
+
+const TERM: Duration = Duration::from_secs(1_000);
+
+fn main() {
+    let args: Vec<_> = env::args().skip(1).collect();
+    let [url, promise] = &args[..] else { return print!("{}", leasehold_postgres::sql("leasehold")) };
+    let timing = Timing::new(Duration::from_secs(promise.parse().unwrap())).unwrap();
+    let connect = || leasehold_postgres::connect(url).migrate().timing(timing);
+    let leases = connect().wait().unwrap();
+    let jobs = connect().name_space("jobs").claims().wait().unwrap();
+    let (holder, worker) = (leases.holder("old", TERM), jobs.worker("old", TERM));
+    let (mut held, mut claimed) = (HashMap::new(), HashMap::new());
+    for line in io::stdin().lines().map(Result::unwrap) {
+        let (command, key) = line.split_once(' ').unwrap_or((&line, ""));
+        let answer = match command {
+            "acquire" => match holder.acquire(key).if_free().wait() {
+                Ok(lease) => held.entry(key.to_owned()).or_insert(lease).token().to_string(),
+                Err(error) => format!("{error:?}"),
+            },
+            "release" => format!("{:?}", held.remove(key).unwrap().release()),
+            "push" => format!("{:?}", jobs.push(key, "from old").wait()),
+            "next" => {
+                let job = worker.next().wait().unwrap();
+                claimed.entry(job.key().to_owned()).or_insert(job).key().to_owned()
+            }
+            "finish" => format!("{:?}", claimed.remove(key).unwrap().finish().wait()),
+            "bury" => format!("{:?}", claimed.remove(key).unwrap().bury("bad").wait()),
+            _ => panic!("unknown command: {line}"),
+        };
+        println!("> {answer}");
+    }
+}
