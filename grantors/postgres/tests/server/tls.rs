@@ -122,6 +122,7 @@ fn psql(server: &Server, parameters: &str) -> Option<bool> {
     output.status.success().then(|| output.stdout == b"t\n")
 }
 
+#[allow(deprecated, reason = "the tests have one provider, which rustls picks")]
 fn connector(root: &Path) -> MakeRustlsConnect {
     let mut roots = RootCertStore::empty();
     roots.add(PemObject::from_pem_file(root).unwrap()).unwrap();
