@@ -47,6 +47,7 @@
 //! | `tracing` | events for expired, revoked and taken-over leases |
 //! | `metrics` | an exporter for the `metrics` crate |
 //! | `serde` | serialisation of ids, statistics and reports |
+//! | `tokio` | `Leases::on_tokio`, for tests with a paused clock. Using leases from tokio needs no feature |
 //!
 //! # Limits
 //!

@@ -7,6 +7,8 @@ mod manual;
 mod quanta;
 mod rate;
 mod std_clock;
+#[cfg(feature = "tokio")]
+mod tokio;
 
 pub use self::boot::BootClock;
 pub use self::coarse::{CoarseClock, CoarseClockError};
@@ -14,6 +16,8 @@ pub use self::manual::{ManualClock, Skew};
 pub use self::quanta::QuantaClock;
 pub use self::rate::{InvalidRate, TickRate};
 pub use self::std_clock::StdClock;
+#[cfg(feature = "tokio")]
+pub use self::tokio::TokioClock;
 
 use crate::sync::std_arc::Arc;
 

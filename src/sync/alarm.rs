@@ -17,11 +17,13 @@ use crate::sync::{Mutex, seq_cst};
 /// Stands for the tick if the sweeper is awake, or if there is none.
 const AWAKE: u64 = 0;
 
-/// What sweeps the table: a thread of its own, or a job of the thread that many tables share.
+/// What sweeps the table: a thread of its own, a job of the thread that many tables share, or a task.
 #[derive(Clone)]
 pub(crate) enum Sleeper {
     Thread(Thread),
     Job(JobId),
+    #[cfg(feature = "tokio")]
+    Task(core::task::Waker),
 }
 
 pub(crate) struct Alarm {
@@ -64,6 +66,8 @@ impl Alarm {
         match sleeper {
             Some(Sleeper::Thread(thread)) => thread.unpark(),
             Some(Sleeper::Job(job)) => job.wake(),
+            #[cfg(feature = "tokio")]
+            Some(Sleeper::Task(task)) => task.wake(),
             None => {}
         }
     }
@@ -74,6 +78,8 @@ impl Alarm {
         match sleeper {
             Some(Sleeper::Thread(thread)) => thread.unpark(),
             Some(Sleeper::Job(job)) => job.remove(),
+            #[cfg(feature = "tokio")]
+            Some(Sleeper::Task(task)) => task.wake(),
             None => {}
         }
     }

@@ -5,6 +5,8 @@ mod expiry;
 pub(crate) mod expiry_settings;
 #[cfg(all(test, not(any(leasehold_loom, leasehold_shuttle, leasehold_tiny))))]
 mod tests;
+#[cfg(feature = "tokio")]
+mod tokio;
 
 use core::hash::BuildHasher;
 use core::time::Duration;

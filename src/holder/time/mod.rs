@@ -4,3 +4,5 @@ pub(super) mod reminder;
 pub(super) mod renewal_thread;
 pub(super) mod sleep;
 pub(super) mod timeout;
+#[cfg(feature = "tokio")]
+mod tokio;

@@ -1,0 +1,87 @@
+//! Leases on tokio's paused clock.
+
+use std::thread;
+
+use leasehold::claims::{Claims, PushOptions};
+use leasehold::{AcquireError, Cause, Lease, Leases};
+use tokio::runtime::Handle;
+use tokio::time::{Duration, Instant, advance, sleep, timeout};
+
+const TERM: Duration = Duration::from_secs(32);
+const HOUR: Duration = Duration::from_secs(3600);
+
+async fn held() -> (Leases<u64>, Lease<u64>) {
+    let leases = Leases::on_tokio();
+    // The sweeper has nothing to do yet, and must be woken for what follows.
+    sleep(HOUR).await;
+    let lease = leases.holder("ann", TERM).acquire(1).await.unwrap();
+    (leases, lease)
+}
+
+/// Asserts that a future takes `time` on tokio's clock.
+async fn takes<T>(time: Duration, future: impl Future<Output = T>) -> T {
+    let (start, slack) = (Instant::now(), Duration::from_millis(5));
+    let output = timeout(time + HOUR, future).await.expect("it is never ready");
+    assert!(start.elapsed().abs_diff(time) <= slack, "{:?} for {time:?}", start.elapsed());
+    output
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_hung_holder_is_told_and_replaced() {
+    let (leases, mut hung) = held().await;
+    let next = leases.holder("bob", TERM).acquire(1);
+    let (_, next) = tokio::join!(takes(TERM * 9 / 8, hung.ended()), takes(TERM * 5 / 4, next));
+    assert!(next.unwrap().token() > hung.token());
+    assert_eq!(hung.renew().unwrap_err().cause, Cause::Expired);
+}
+
+#[tokio::test(start_paused = true)]
+async fn background_renewal_outlasts_a_waiters_timeout() {
+    let (leases, mut lease) = held().await;
+    let waiter = takes(HOUR, leases.holder("bob", TERM).acquire(1).timeout(HOUR));
+    assert_eq!(lease.renew_until(waiter).await.unwrap().unwrap_err(), AcquireError::TimedOut);
+
+    lease.renew_for(HOUR).unwrap();
+    sleep(HOUR).await;
+    lease.check().unwrap();
+    sleep(2 * TERM).await;
+    lease.check().unwrap_err();
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_jump_is_a_pause_that_other_threads_see_too() {
+    let (_leases, mut lease) = held().await;
+    lease.renew_for(2 * HOUR).unwrap();
+    let remaining =
+        |lease: &Lease<u64>| thread::scope(|it| it.spawn(|| lease.remaining()).join().unwrap());
+    assert_eq!(remaining(&lease), TERM * 9 / 8);
+    advance(HOUR).await;
+    assert_eq!(remaining(&lease), Duration::ZERO);
+}
+
+#[tokio::test(start_paused = true)]
+async fn jobs_are_delayed_and_redelivered() {
+    let (jobs, year) = (Claims::<u64, ()>::from(Leases::on_tokio()), 365 * 24 * HOUR);
+    jobs.push_with(1, (), PushOptions::new().delay(year)).unwrap();
+    let (ann, bob) = (jobs.worker("ann", TERM), jobs.worker("bob", TERM));
+    let _hung = takes(year, ann.next()).await.unwrap();
+    takes(TERM * 5 / 4, bob.next()).await.unwrap().finish().unwrap();
+}
+
+#[tokio::test(start_paused = true)]
+async fn an_idle_sweeper_leaves_the_clock_alone_and_ends_with_its_table() {
+    let tasks = || Handle::current().metrics().num_alive_tasks();
+    let (leases, (sender, event)) = (Leases::<u64>::on_tokio(), tokio::sync::oneshot::channel());
+    thread::spawn(move || {
+        // Real time, in which the runtime would jump to any timer.
+        thread::sleep(Duration::from_millis(20));
+        sender.send(())
+    });
+    let start = Instant::now();
+    event.await.unwrap();
+    assert!(start.elapsed() < TERM);
+    assert_eq!(tasks(), 1);
+    drop(leases);
+    sleep(TERM).await;
+    assert_eq!(tasks(), 0);
+}
