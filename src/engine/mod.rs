@@ -19,6 +19,7 @@
 //! 14. [`wait`]: joining a queue, checking whether the resource was granted, leaving
 
 pub(crate) mod acquire;
+pub(crate) mod first_try;
 pub(crate) mod grant;
 pub(crate) mod hand_over;
 pub(crate) mod hold;

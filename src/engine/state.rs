@@ -111,11 +111,17 @@ impl<K: Key, S: BuildHasher, C: Clock> Engine<K, S, C> {
     #[inline]
     pub(crate) fn term_ticks(&self, term: Duration) -> Result<u64, TryAcquireError> {
         let ticks = self.rate.ticks_floor(term);
-        // Relaxed: a thread that has learned of the closing from another one finds 0 here. No other order matters.
-        if ticks.wrapping_sub(1) >= self.gate.load(Ordering::Relaxed) {
+        if !self.passes_gate(ticks) {
             self.check_term_and_closed(term)?;
         }
         Ok(ticks)
+    }
+
+    /// Returns whether the table is open, and a term of so many ticks needs no further check.
+    #[inline(always)]
+    pub(crate) fn passes_gate(&self, ticks: u64) -> bool {
+        // Relaxed: a thread that has learned of the closing from another one finds 0 here. No other order matters.
+        ticks.wrapping_sub(1) < self.gate.load(Ordering::Relaxed)
     }
 
     /// Checks a term that the gate did not let through: it is very short or very long, or the table is closed.
@@ -167,13 +173,13 @@ impl<K: Key, S: BuildHasher, C: Clock> Engine<K, S, C> {
     }
 
     pub(crate) fn is_closed(&self) -> bool {
-        // Relaxed: as in `term_ticks`.
+        // Relaxed: as in `passes_gate`.
         self.closed.load(Ordering::Relaxed)
     }
 
     /// Refuses all grants from now on, and ends all waiting with an error.
     pub(crate) fn close(&self) {
-        // Relaxed, both: as in `term_ticks`. A thread that finds the gate shut and the table still open is ordered
+        // Relaxed, both: as in `passes_gate`. A thread that finds the gate shut and the table still open is ordered
         // before the closing, and is granted.
         self.closed.store(true, Ordering::Relaxed);
         self.gate.store(0, Ordering::Relaxed);

@@ -15,11 +15,12 @@ use core::pin::{Pin, pin};
 use core::task::{Context, Poll, Waker};
 use core::time::Duration;
 
-use super::backend::{FirstTry, QueuePlace, Request, Turn, acquire_error};
+use super::backend::{QueuePlace, Request, Turn, acquire_error};
 use super::error::{AcquireError, Cause};
 use super::lease::Lease;
 use super::state::{HolderState, Tenure};
 use super::time::sleep::Sleep;
+use crate::engine::first_try::FirstTry;
 use crate::error::{Held, TryAcquireError};
 use crate::id::HolderId;
 use crate::store::handle::Handle;
@@ -60,7 +61,10 @@ use crate::sync::wakers::block_until;
 /// ```
 #[must_use = "a request is sent when it is awaited or waited for"]
 pub struct Acquire<K: Key = String> {
-    stage: Stage<K>,
+    /// The holder and the key, until the first poll.
+    unsent: Option<(Arc<HolderState<K>>, K)>,
+    /// The request from then on, until it is ready.
+    sent: Option<Tenure<K>>,
     /// The index of its waker, which is woken when the holder ends. Only remote requests need one.
     waker_index: Option<usize>,
     sleep: Option<Box<Sleep<K>>>,
@@ -69,19 +73,21 @@ pub struct Acquire<K: Key = String> {
     takes_over: bool,
 }
 
-enum Stage<K: Key> {
-    New(Arc<HolderState<K>>, K),
-    Sent(Tenure<K>),
-    Done,
-}
-
 type Granted<K> = Result<Lease<K>, AcquireError>;
 
 impl<K: Key> Acquire<K> {
     #[inline]
     pub(super) fn new(holder: Arc<HolderState<K>>, key: K, takes_over: bool) -> Self {
-        let stage = Stage::New(holder, key);
-        Self { stage, waker_index: None, sleep: None, limit: None, queues: true, takes_over }
+        let unsent = Some((holder, key));
+        Self {
+            unsent,
+            sent: None,
+            waker_index: None,
+            sleep: None,
+            limit: None,
+            queues: true,
+            takes_over,
+        }
     }
 
     /// Sets the longest time to wait, from the first poll on. Default: no limit.
@@ -150,11 +156,16 @@ impl<K: Key> Acquire<K> {
     /// assert!(lease.check().is_ok());
     /// # Ok::<(), leasehold::AcquireError>(())
     /// ```
-    #[inline]
+    #[inline(always)]
     pub fn wait(mut self) -> Granted<K> {
-        match self.begin() {
-            Some(done) => done,
-            None => self.park(),
+        let Some((holder, key)) = self.unsent.take() else { return self.park() };
+        match Tenure::start(holder, key) {
+            Ok(held) => {
+                // A request that was never polled owns nothing else, and its destructor is a tenth of the cost.
+                mem::forget(self);
+                Ok(Lease::new(held))
+            }
+            Err((tenure, tried)) => self.resume(tenure, tried).unwrap_or_else(|| self.park()),
         }
     }
 
@@ -169,33 +180,38 @@ impl<K: Key> Acquire<K> {
     /// Sends the request, unless it was sent. `None`: the resource is held, and the request may wait.
     #[inline(always)]
     fn begin(&mut self) -> Option<Granted<K>> {
-        if !matches!(self.stage, Stage::New(..)) {
-            return None;
-        }
-        let Stage::New(holder, key) = mem::replace(&mut self.stage, Stage::Done) else {
-            unreachable!("it is new")
-        };
-        let (tenure, id) = Tenure::begin(holder, key);
-        // Before the key is used: its code may panic, and then the request ends with this future. `Done` owns nothing.
-        mem::forget(mem::replace(&mut self.stage, Stage::Sent(tenure)));
-        let tenure = self.sent();
-        if let Err(error) = tenure.admit() {
-            return Some(self.fail(error));
-        }
-        // SAFETY: the request is new.
-        match unsafe { tenure.first_try(id) } {
-            // SAFETY: the attempt has stored the lease.
-            FirstTry::Granted => Some(unsafe { self.hold_stored() }),
-            FirstTry::Rejected(refusal) => self.handle_refusal(refusal),
-            FirstTry::NoSweeper => self.start_sweeper(),
+        let (holder, key) = self.unsent.take()?;
+        match Tenure::start(holder, key) {
+            Ok(held) => Some(Ok(Lease::new(held))),
+            Err((tenure, tried)) => self.resume(tenure, tried),
         }
     }
 
-    /// Starts the sweeper for the first request of a table, and then tries the table.
-    #[cold]
-    fn start_sweeper(&mut self) -> Option<Granted<K>> {
-        if let Err(error) = self.sent().holder.leases.start_sweeper() {
-            return Some(self.fail(error));
+    /// Continues a request that its first attempt has not completed. Returns as [`begin`](Self::begin) does.
+    #[inline(never)]
+    fn resume(&mut self, tenure: Tenure<K>, tried: FirstTry) -> Option<Granted<K>> {
+        let waits = self.queues && !self.takes_over && !self.is_single();
+        let tenure = &*self.sent.insert(tenure);
+        match tried {
+            // SAFETY: the attempt has stored the lease.
+            FirstTry::Granted => return Some(unsafe { self.hold_stored() }),
+            FirstTry::Rejected => {
+                // SAFETY: the attempt has stored the error.
+                let refusal = unsafe { tenure.rejection() };
+                return self.handle_refusal(refusal);
+            }
+            FirstTry::Busy if waits => {
+                tenure.holder.table().base().count_refusal();
+                return None;
+            }
+            FirstTry::Busy => {}
+            FirstTry::Skipped => {
+                if let Err(error) =
+                    tenure.holder.leases.start_sweeper().and_then(|()| tenure.admit())
+                {
+                    return Some(self.fail(error));
+                }
+            }
         }
         match self.try_table() {
             Ok(lease) => Some(self.hold(lease)),
@@ -255,10 +271,7 @@ impl<K: Key> Acquire<K> {
     /// Returns the request. Panics if it was polled after it was ready.
     #[inline(always)]
     fn sent(&self) -> &Tenure<K> {
-        match &self.stage {
-            Stage::Sent(tenure) => tenure,
-            _ => panic!("a request was polled after it was ready"),
-        }
+        self.sent.as_ref().expect("a request was polled after it was ready")
     }
 
     /// Returns the lease that refuses this request and the id of its holder, if it is to be taken over.
@@ -305,9 +318,7 @@ impl<K: Key> Acquire<K> {
         let Some(is_reported) = (unsafe { self.sent().hold() }) else {
             return self.fail(AcquireError::HolderEnded);
         };
-        let Stage::Sent(tenure) = mem::replace(&mut self.stage, Stage::Done) else {
-            unreachable!("it was granted to this request")
-        };
+        let tenure = self.sent.take().expect("it was granted to this request");
         // First: the report clones the key, and if that panics, the lease is released.
         let lease = Lease::new(tenure);
         if is_reported {
@@ -338,7 +349,7 @@ impl<K: Key> Acquire<K> {
     /// Ends the request, which was not granted.
     #[cold]
     fn fail(&mut self, error: AcquireError) -> Granted<K> {
-        if let Stage::Sent(tenure) = mem::replace(&mut self.stage, Stage::Done) {
+        if let Some(tenure) = self.sent.take() {
             tenure.unwatch(&mut self.waker_index);
             // If its holder was ended, that cause stays.
             let _ = tenure.end(Cause::Released);
@@ -379,9 +390,7 @@ impl<K: Key> Acquire<K> {
     /// Asks for the resource, or finds out whether it is this request's turn.
     fn poll_turn(&mut self, cx: &mut Context<'_>) -> Poll<Granted<K>> {
         loop {
-            let Stage::Sent(tenure) = &self.stage else {
-                panic!("a request was polled after it was ready")
-            };
+            let tenure = self.sent.as_ref().expect("a request was polled after it was ready");
             let holder = &tenure.holder;
             // While the place is taken out, only this request may leave the queue.
             // SAFETY: this is the request's future.
@@ -473,7 +482,7 @@ impl<K: Key> Future for Acquire<K> {
 impl<K: Key> Drop for Acquire<K> {
     #[inline]
     fn drop(&mut self) {
-        if let Stage::Sent(..) = self.stage {
+        if self.sent.is_some() {
             // Leaves the queue, and passes on what it was granted.
             let _ = self.fail(AcquireError::TimedOut);
         }
@@ -482,11 +491,8 @@ impl<K: Key> Drop for Acquire<K> {
 
 impl<K: Key> fmt::Debug for Acquire<K> {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let holder = match &self.stage {
-            Stage::New(holder, _) => Some(&holder.name),
-            Stage::Sent(tenure) => Some(&tenure.holder.name),
-            Stage::Done => None,
-        };
+        let unsent = self.unsent.as_ref().map(|(holder, _)| holder);
+        let holder = unsent.or(self.sent.as_ref().map(|it| &it.holder)).map(|it| &it.name);
         f.debug_struct("Acquire").field("holder", &holder).finish_non_exhaustive()
     }
 }

@@ -349,6 +349,9 @@ impl<K: Key> Drop for Lease<K> {
             Some(lease) => leave.0.holder.table().release(lease),
             None => release_slow(leave.0),
         }
+        // By hand, as the compiler does not inline a destructor that unwinding needs too.
+        // SAFETY: as in `Leave`, which is disarmed.
+        unsafe { ManuallyDrop::take(ManuallyDrop::new(leave).0) }.leave();
     }
 }
 
@@ -374,11 +377,11 @@ impl<K: Key> Drop for Release<'_, K> {
     }
 }
 
-/// Gives up the reference of a lease that is being dropped, also if its release panics.
+/// Gives up the reference of a lease that is being dropped, if its release panics.
 struct Leave<'a, K: Key>(&'a mut ManuallyDrop<Tenure<K>>);
 
 impl<K: Key> Drop for Leave<'_, K> {
-    #[inline(always)]
+    #[cold]
     fn drop(&mut self) {
         // SAFETY: the lease is being dropped, and does not use the field again.
         unsafe { ManuallyDrop::take(self.0) }.leave();

@@ -365,7 +365,7 @@ impl<K: Key> Leases<K> {
     /// them. An end is reported also if the worker hangs.
     ///
     /// While there is a reader, each lease also sets a timer, under a lock that all leases share, and clones its key.
-    /// Ends that are not read are kept without limit.
+    /// Ends that are not read are kept without limit: use [`ends_bounded`](Self::ends_bounded) if the reader may stall.
     ///
     /// # Example
     ///
@@ -386,7 +386,30 @@ impl<K: Key> Leases<K> {
     /// ```
     #[must_use]
     pub fn ends(&self) -> Ends<K> {
-        let ends = self.state.readers.add();
+        self.ends_bounded(usize::MAX)
+    }
+
+    /// Returns a reader as [`ends`](Self::ends) does, which keeps only the newest `capacity` unread ends.
+    /// [`Ends::missed`] counts the others. With a capacity of 0, it only counts.
+    ///
+    /// # Example
+    ///
+    /// ```
+    /// use leasehold::Leases;
+    /// use std::time::Duration;
+    ///
+    /// let leases = Leases::new();
+    /// let mut ends = leases.ends_bounded(1);
+    /// let me = leases.holder("worker", Duration::from_secs(30));
+    /// drop(me.acquire("first").wait()?);
+    /// drop(me.acquire("second").wait()?);
+    /// assert_eq!(ends.try_recv().unwrap().key, "second");
+    /// assert_eq!(ends.missed(), 1);
+    /// # Ok::<(), leasehold::AcquireError>(())
+    /// ```
+    #[must_use]
+    pub fn ends_bounded(&self, capacity: usize) -> Ends<K> {
+        let ends = self.state.readers.add(capacity);
         self.state.tenures().iter().for_each(|tenure| tenure.report_end());
         ends
     }

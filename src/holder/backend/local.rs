@@ -1,12 +1,14 @@
 //! The backend for in-process leases: the lease table itself.
 
 use core::hash::BuildHasher;
+use core::mem::MaybeUninit;
 use core::task::Waker;
 use core::time::Duration;
 use std::io;
 
 use super::{AnyTable, BaseTable, QueuePlace, RenewalTimer, Request, Turn, acquire_error};
 use crate::clock::{Clock, TickRate};
+use crate::engine::first_try::{Answer, FirstTry};
 use crate::engine::inspect::{LeaseInfo, Revoke};
 use crate::engine::state::Engine;
 use crate::engine::wait::GrantedOrQueued;
@@ -24,6 +26,7 @@ use crate::store::handle::Handle;
 use crate::store::handle::Valid;
 use crate::store::hash::Hash;
 use crate::store::key::Key;
+use crate::store::stripes::Counter;
 use crate::sync::std_arc::Arc;
 use crate::table::lease_table::LeaseTable;
 use crate::waiting::queues::Ticket;
@@ -46,7 +49,6 @@ where
     S: BuildHasher + Send + Sync + 'static,
     C: Clock,
 {
-    #[inline(always)]
     fn base(&self) -> &dyn BaseTable<K> {
         self
     }
@@ -55,7 +57,16 @@ where
         self.ensure_sweeper()
     }
 
-    #[inline(always)]
+    fn first_try(
+        &self,
+        key: &K,
+        id: HolderId,
+        ticks: u64,
+        cell: &mut MaybeUninit<Answer<K>>,
+    ) -> FirstTry {
+        Engine::first_try(self, key, id, ticks, cell)
+    }
+
     fn try_acquire(
         &self,
         key: &K,
@@ -155,7 +166,6 @@ where
         self.rate
     }
 
-    #[inline(always)]
     fn check_term(&self, term: Duration) -> Result<(), TryAcquireError> {
         match self.term_ticks(term) {
             Ok(_) | Err(TryAcquireError::Closed) => Ok(()),
@@ -190,6 +200,10 @@ where
 
     fn revoke(&self, key: &K, token: Token, grace: Duration) -> Option<LeaseInfo> {
         self.revoke_if(key, Revoke::After(grace), |found| found.token == token).ok()
+    }
+
+    fn count_refusal(&self) {
+        self.stripes.add(Counter::Refusal, 1);
     }
 
     fn dismiss(&self, hash: Hash, ticket: Ticket) -> (Option<Handle<K>>, Option<Waker>) {

@@ -18,6 +18,7 @@ use super::error::{AcquireError, Cause, RevokeError, Unreachable};
 use super::reply::Reply;
 use super::time::renewal_thread::ThreadTimer;
 use crate::clock::TickRate;
+use crate::engine::first_try::{Answer, FirstTry};
 use crate::engine::inspect::LeaseInfo;
 use crate::error::{Lost as TableLost, RenewError, TryAcquireError};
 #[cfg(feature = "tracing")]
@@ -66,15 +67,6 @@ impl RenewalTimer {
             Self::ByThread(timer) => timer.is_of_this_process(),
         }
     }
-}
-
-/// The result of a request's first attempt.
-pub(crate) enum FirstTry {
-    /// The lease was written to the caller's cell.
-    Granted,
-    Rejected(TryAcquireError),
-    /// Nothing was tried: the caller must start the sweeper first.
-    NoSweeper,
 }
 
 /// What became of a request that may wait.
@@ -165,25 +157,15 @@ pub(crate) trait AnyTable<K>: Send + Sync {
         term: Duration,
     ) -> Result<Handle<K>, TryAcquireError>;
 
-    /// Does all that an uncontended request needs of the table in one dynamic call, and writes the lease in place.
-    /// Backends do not override it.
+    /// Does all that an uncontended request needs of the table in one dynamic call, if the backend can.
     fn first_try(
         &self,
-        key: &K,
-        id: HolderId,
-        term: Duration,
-        cell: &mut MaybeUninit<Handle<K>>,
+        _key: &K,
+        _id: HolderId,
+        _ticks: u64,
+        _cell: &mut MaybeUninit<Answer<K>>,
     ) -> FirstTry {
-        if !self.base().is_swept() {
-            return FirstTry::NoSweeper;
-        }
-        match self.try_acquire(key, id, term) {
-            Ok(lease) => {
-                cell.write(lease);
-                FirstTry::Granted
-            }
-            Err(refusal) => FirstTry::Rejected(refusal),
-        }
+        FirstTry::Skipped
     }
 
     /// Grants a resource, or queues for it.
@@ -269,6 +251,9 @@ pub(crate) trait BaseTable<K>: Send + Sync {
 
     /// Ends the lease with this token after a grace. `None`: it is over, and a later lease stays as it is.
     fn revoke(&self, key: &K, token: Token, grace: Duration) -> Option<LeaseInfo>;
+
+    /// Counts a rejection for a request that queues after [`FirstTry::Busy`].
+    fn count_refusal(&self);
 
     /// Takes a waiter out of its queue. Returns its lease if it was granted one, and its waker if it was not woken.
     fn dismiss(&self, hash: Hash, ticket: Ticket) -> (Option<Handle<K>>, Option<Waker>);

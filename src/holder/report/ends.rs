@@ -46,6 +46,9 @@ struct Outbox<K>(Lock<Queue<K>>);
 
 struct Queue<K> {
     ends: VecDeque<End<K>>,
+    /// The most ends that are kept, and how many were discarded because of that.
+    capacity: usize,
+    missed: u64,
     /// Of the reader, while it waits.
     waker: Option<Waker>,
     /// There are no more ends.
@@ -55,9 +58,16 @@ struct Queue<K> {
 }
 
 impl<K> Outbox<K> {
-    fn new(is_over: bool) -> Arc<Self> {
+    fn new(capacity: usize, is_over: bool) -> Arc<Self> {
         let ends = VecDeque::new();
-        Arc::new(Self(Lock::new(Queue { ends, waker: None, is_over, is_abandoned: false })))
+        Arc::new(Self(Lock::new(Queue {
+            ends,
+            capacity,
+            missed: 0,
+            waker: None,
+            is_over,
+            is_abandoned: false,
+        })))
     }
 
     /// Adds an end. `false`: the reader is gone.
@@ -68,6 +78,10 @@ impl<K> Outbox<K> {
             return false;
         }
         queue.ends.push_back(end);
+        // Dropped last, when the lock is free.
+        let discarded =
+            if queue.ends.len() > queue.capacity { queue.ends.pop_front() } else { None };
+        queue.missed += u64::from(discarded.is_some());
         let waker = queue.waker.take();
         drop(queue);
         wake_all(Vec::from_iter(waker));
@@ -91,16 +105,18 @@ struct Outboxes<K> {
     is_over: bool,
 }
 
-/// The bit of [`Readers::is_any`] that is set if there are readers.
+/// The bit of [`Readers::flags`] that is set if there are readers.
 const READ: u64 = 1;
-/// The bit of [`Readers::is_any`] that is set if leases are recorded.
+/// The bit of [`Readers::flags`] that is set if leases are recorded.
 const RECORDED: u64 = 2;
+/// The leases are closed.
+const CLOSED: u64 = 4;
 
 /// The readers of the ends of leases, and the count of ends that may still be sent to them.
 pub(in crate::holder) struct Readers<K> {
     outboxes: Lock<Outboxes<K>>,
     /// A bit each for readers and for recordings, if there are any.
-    is_any: AtomicU64,
+    flags: AtomicU64,
     /// The number of pending ends: see the head of this file.
     pending: AtomicU64,
 }
@@ -111,19 +127,19 @@ pub(in crate::holder) struct PendingEnd<'a, K>(&'a Readers<K>);
 impl<K> Readers<K> {
     pub(in crate::holder) fn new() -> Self {
         let outboxes = Lock::new(Outboxes { list: Vec::new(), is_over: false });
-        Self { outboxes, is_any: AtomicU64::new(0), pending: AtomicU64::new(1) }
+        Self { outboxes, flags: AtomicU64::new(0), pending: AtomicU64::new(1) }
     }
 
     /// Adds a reader. The caller then marks each request and lease that there is. Later ones are marked if
-    /// [`is_any`](Self::is_any) says so.
-    pub(in crate::holder) fn add(&self) -> Ends<K> {
+    /// [`flags`](Self::flags) says so.
+    pub(in crate::holder) fn add(&self, capacity: usize) -> Ends<K> {
         let mut outboxes = self.outboxes.lock();
-        let outbox = Outbox::new(outboxes.is_over);
+        let outbox = Outbox::new(capacity, outboxes.is_over);
         // Those of readers that are gone.
         outboxes.list.retain(|outbox| Arc::strong_count(outbox) > 1);
         outboxes.list.push(outbox.clone());
         // Relaxed: the caller then scans for the requests that do not see it, which begins with a fence.
-        self.is_any.fetch_or(READ, Ordering::Relaxed);
+        self.flags.fetch_or(READ, Ordering::Relaxed);
         Ends { outbox }
     }
 
@@ -131,23 +147,34 @@ impl<K> Readers<K> {
     pub(in crate::holder) fn set_recorded(&self, is_recorded: bool) {
         // Relaxed, both: as in `add`.
         if is_recorded {
-            self.is_any.fetch_or(RECORDED, Ordering::Relaxed);
+            self.flags.fetch_or(RECORDED, Ordering::Relaxed);
         } else {
-            self.is_any.fetch_and(!RECORDED, Ordering::Relaxed);
+            self.flags.fetch_and(!RECORDED, Ordering::Relaxed);
         }
     }
 
     /// Returns whether leases are recorded.
     pub(in crate::holder) fn is_recorded(&self) -> bool {
         // Relaxed: as in `add`.
-        self.is_any.load(Ordering::Relaxed) & RECORDED != 0
+        self.flags.load(Ordering::Relaxed) & RECORDED != 0
     }
 
-    /// Returns whether leases are marked because a reader or a recording needs their ends.
+    /// Records that the leases are closed. Returns whether this is the first call.
+    pub(in crate::holder) fn set_closed(&self) -> bool {
+        // Relaxed: as in `add`.
+        self.flags.fetch_or(CLOSED, Ordering::Relaxed) & CLOSED == 0
+    }
+
+    pub(in crate::holder) fn is_closed(&self) -> bool {
+        // Relaxed: the caller has just read the word in `is_watched_or_closed`.
+        self.flags.load(Ordering::Relaxed) & CLOSED != 0
+    }
+
+    /// Returns whether a new request must report its end, or must fail.
     #[inline]
-    pub(in crate::holder) fn is_any(&self) -> bool {
-        // SeqCst: a new request sees the reader, or the scan after `add` sees the request.
-        self.is_any.load(Ordering::SeqCst) != 0
+    pub(in crate::holder) fn is_watched_or_closed(&self) -> bool {
+        // SeqCst: a new request sees a flag, or the scan that follows the flag sees the request.
+        self.flags.load(Ordering::SeqCst) != 0
     }
 
     /// Counts one more end as pending.
@@ -191,7 +218,7 @@ impl<K: Clone> PendingEnd<'_, K> {
             outboxes.list.retain(|outbox| !gone.iter().any(|other| Arc::ptr_eq(other, outbox)));
             if outboxes.list.is_empty() {
                 // Relaxed: as in `add`.
-                self.0.is_any.fetch_and(!READ, Ordering::Relaxed);
+                self.0.flags.fetch_and(!READ, Ordering::Relaxed);
             }
         }
     }
@@ -215,7 +242,8 @@ impl<K> Drop for Readers<K> {
 /// Receives the ends of leases. Made by [`Leases::ends`](crate::Leases::ends).
 ///
 /// Threads call [`recv`](Self::recv) or [`iter`](Self::iter), and tasks [`recv_async`](Self::recv_async) or the methods
-/// of a [`Stream`]. Each end is kept until it is received.
+/// of a [`Stream`]. Each end is kept until it is received, unless the reader is
+/// [bounded](crate::Leases::ends_bounded).
 ///
 /// `None` means that the last lease has ended and that there can be no other: the leases were
 /// [closed](crate::Leases::close), or the `Leases` and all their holders were dropped. A [`Watch`](crate::Watch), an
@@ -337,6 +365,12 @@ impl<K> Ends<K> {
     /// ```
     pub fn iter(&mut self) -> impl Iterator<Item = End<K>> {
         iter::from_fn(|| self.recv())
+    }
+
+    /// Returns how many ends a [bounded](crate::Leases::ends_bounded) reader has discarded because it fell behind.
+    #[must_use]
+    pub fn missed(&self) -> u64 {
+        self.outbox.0.lock().missed
     }
 }
 

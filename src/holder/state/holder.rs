@@ -28,6 +28,8 @@ const LANES: usize = if cfg!(any(leasehold_loom, leasehold_shuttle)) { 2 } else 
 pub(crate) struct Terms {
     /// For how long the table grants and renews: ten eighths of the term.
     pub(crate) granted: Duration,
+    /// The same in ticks.
+    pub(crate) granted_ticks: u64,
     /// A lease is valid for its holder until so many ticks before its deadline in the table: an eighth of the term.
     pub(crate) margin: u64,
     /// The margin as a duration.
@@ -67,12 +69,14 @@ impl<K: Key> HolderState<K> {
     pub(crate) fn new(leases: Arc<LeasesState<K>>, name: Arc<str>, term: Duration) -> Arc<Self> {
         let rate = leases.table.base().rate();
         let margin = rate.ticks_floor(term / 8);
+        let (granted, ticks) = (term.saturating_add(term / 4), rate.ticks_floor(term));
         let terms = Terms {
-            granted: term.saturating_add(term / 4),
+            granted,
+            granted_ticks: rate.ticks_floor(granted),
             margin,
             margin_time: term / 8,
-            enough: rate.ticks_floor(term).saturating_add(margin),
-            third: (rate.ticks_floor(term) / 3).max(1),
+            enough: ticks.saturating_add(margin),
+            third: (ticks / 3).max(1),
         };
         Self::with(leases, name, terms, None)
     }
@@ -84,9 +88,12 @@ impl<K: Key> HolderState<K> {
         terms: Terms,
         root: Option<Weak<Self>>,
     ) -> Arc<Self> {
-        Arc::new(Self {
+        let roster = ManuallyDrop::new(leases.rosters.take());
+        // `Arc::new` would build it on the stack, and stall on copying it.
+        let new = Arc::<Self>::new_uninit();
+        let state = Self {
             table: NonNull::from(&*leases.table),
-            roster: ManuallyDrop::new(leases.rosters.take()),
+            roster,
             leases,
             terms,
             is_ended: AtomicBool::new(false),
@@ -94,7 +101,12 @@ impl<K: Key> HolderState<K> {
             name,
             root,
             _padding: MaybeUninit::uninit(),
-        })
+        };
+        // SAFETY: nothing else refers to it yet, and it is written before it counts as initialised.
+        unsafe {
+            Arc::as_ptr(&new).cast::<Self>().cast_mut().write(state);
+            new.assume_init()
+        }
     }
 
     #[inline(always)]
@@ -113,7 +125,12 @@ impl<K: Key> HolderState<K> {
     /// Claims a slot for a request.
     #[inline(always)]
     pub(super) fn vacancy(self: &Arc<Self>) -> Vacancy<TenureData<K>> {
-        self.roster.claim(|| self.split()).unwrap_or_else(|| self.leases.rosters.grow(&self.roster))
+        self.roster.claim_first(|| self.split()).unwrap_or_else(|| self.further_vacancy())
+    }
+
+    #[inline(never)]
+    fn further_vacancy(self: &Arc<Self>) -> Vacancy<TenureData<K>> {
+        self.roster.pop(|| self.split()).unwrap_or_else(|| self.leases.rosters.grow(&self.roster))
     }
 
     #[cold]

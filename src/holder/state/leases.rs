@@ -13,7 +13,6 @@ use crate::holder::report::recordings::Recordings;
 use crate::id::HolderId;
 use crate::monitor::waiting::Circle;
 use crate::store::key::Key;
-use crate::sync::atomic::{AtomicBool, Ordering};
 use crate::sync::std_arc::Arc;
 use crate::sync::std_atomic::AtomicU64 as Count;
 
@@ -27,7 +26,6 @@ pub(crate) struct LeasesState<K: Key> {
     pub(in crate::holder) readers: Readers<K>,
     /// How many leases had expired before their holders dropped them.
     pub(crate) overruns: Count,
-    is_closed: AtomicBool,
     /// The recordings that [`Leases::record`](crate::Leases::record) has begun.
     pub(crate) recordings: Recordings<K>,
 }
@@ -43,7 +41,6 @@ impl<K: Key> LeasesState<K> {
             rosters: Rosters::new(),
             readers: Readers::new(),
             overruns: Count::new(0),
-            is_closed: AtomicBool::new(false),
             recordings: Recordings::default(),
         });
         #[cfg(feature = "tracing")]
@@ -121,17 +118,10 @@ impl<K: Key> LeasesState<K> {
         })
     }
 
-    #[inline(always)]
-    pub(super) fn is_closed(&self) -> bool {
-        // SeqCst: a new request sees the flag, or the scan in `close` sees the request.
-        self.is_closed.load(Ordering::SeqCst)
-    }
-
     /// Closes the table, which grants no more leases. Returns the tenures that may still be in it.
     pub(crate) fn close(&self) -> Vec<Tenure<K>> {
         self.table.close();
-        // Relaxed: the scan begins with a fence.
-        let is_first = !self.is_closed.swap(true, Ordering::Relaxed);
+        let is_first = self.readers.set_closed();
         // What is granted from now on was asked for before, and is among them.
         let mut tenures = self.tenures();
         tenures.iter().for_each(Tenure::close);

@@ -4,49 +4,86 @@
 //! queue. The [`QUEUED`] mark passes the place between threads: the one that clears it owns the place. The future does
 //! so for each poll. Any other thread also sets [`DISMISSED`], after which the future only fails.
 
-use core::mem::MaybeUninit;
+use core::mem::{self, ManuallyDrop, MaybeUninit};
 use core::task::Waker;
 
+use super::holder::HolderState;
 use super::tenure::{Settle, Tenure};
 use super::tenure_state::{
     ASKING, AWAITED_BY_READERS, DISMISSED, GRANTED, HAS_CLEANUP, HELD, PHASE, QUEUED, REPORTS_END,
     cause_in, dismissed,
 };
-use crate::holder::backend::{FirstTry, QueuePlace};
-use crate::holder::error::AcquireError;
-use crate::id::HolderId;
+use crate::engine::first_try::{Answer, FirstTry};
+use crate::error::TryAcquireError;
+use crate::holder::backend::QueuePlace;
+use crate::holder::error::{AcquireError, Cause};
 use crate::store::handle::Handle;
 use crate::store::key::Key;
 use crate::sync::atomic::Ordering;
+use crate::sync::std_arc::Arc;
 use crate::sync::wake::Wake;
+
+/// Ends a request that has nothing in the table when it is dropped.
+struct GiveUp<'a, K: Key>(&'a Tenure<K>);
+
+impl<K: Key> Drop for GiveUp<'_, K> {
+    #[cold]
+    fn drop(&mut self) {
+        let _settle = Settle(self.0);
+        let _ = self.0.end(Cause::Released);
+    }
+}
 
 impl<K: Key> Tenure<K> {
     /// Checks a new request against what its holder and its leases were told before they could find it.
-    #[inline(always)]
     pub(crate) fn admit(&self) -> Result<(), AcquireError> {
         let leases = &self.holder.leases;
         if self.holder.is_ended() {
             return Err(AcquireError::HolderEnded);
         }
-        if leases.is_closed() {
-            return Err(AcquireError::Closed);
-        }
-        if leases.readers.is_any() {
+        if leases.readers.is_watched_or_closed() {
+            if leases.readers.is_closed() {
+                return Err(AcquireError::Closed);
+            }
             self.report_end();
         }
         Ok(())
     }
 
-    /// Tries the table once, and stores the lease if it is granted.
+    /// Begins a request, and tries the table once. This is the whole uncontended acquire: `Ok` is a held lease that
+    /// nothing watches. Otherwise the caller continues from the result of the attempt.
+    #[inline(always)]
+    pub(crate) fn start(holder: Arc<HolderState<K>>, key: K) -> Result<Self, (Self, FirstTry)> {
+        let (tenure, id) = Self::begin(holder, key);
+        let holder = &*tenure.holder;
+
+        if holder.is_ended() || holder.leases.readers.is_watched_or_closed() {
+            return Err((tenure, FirstTry::Skipped));
+        }
+        let (table, ticks) = (holder.table(), holder.terms.granted_ticks);
+        // The code of the key may panic.
+        let on_panic = GiveUp(&tenure);
+        // SAFETY: the state lets no other thread read the cell yet.
+        let first =
+            unsafe { tenure.lease.write(|cell| table.first_try(&tenure.key, id, ticks, cell)) };
+        mem::forget(on_panic);
+        let (state, held) = (&tenure.state, HELD | GRANTED);
+        // Release: a thread that finds it held finds the lease. Relaxed on failure: the caller uses `hold`.
+        let hold = || state.compare_exchange(ASKING, held, Ordering::Release, Ordering::Relaxed);
+        if matches!(first, FirstTry::Granted) && hold().is_ok() {
+            return Ok(tenure);
+        }
+        Err((tenure, first))
+    }
+
+    /// Returns why the first attempt was rejected.
     ///
     /// # Safety
     ///
-    /// The caller is the request's future, which has neither queued nor been granted.
-    #[inline(always)]
-    pub(crate) unsafe fn first_try(&self, id: HolderId) -> FirstTry {
-        let (table, term) = (self.holder.table(), self.holder.terms.granted);
-        // SAFETY: by the contract, the state lets no other thread read the cell.
-        unsafe { self.lease.write(|lease| table.first_try(&self.key, id, term, lease)) }
+    /// [`start`](Self::start) has just returned [`FirstTry::Rejected`].
+    pub(crate) unsafe fn rejection(&self) -> TryAcquireError {
+        // SAFETY: by the contract, the cell has the error, and no other thread uses it.
+        unsafe { self.lease.write(|cell| cell.assume_init_ref().error) }
     }
 
     /// Stores a lease for [`hold`](Self::hold).
@@ -56,8 +93,11 @@ impl<K: Key> Tenure<K> {
     /// The caller is the request's future, which is not queued, dismissed or granted.
     #[inline]
     pub(crate) unsafe fn store(&self, lease: Handle<K>) {
-        // SAFETY: as in `first_try`.
-        unsafe { self.lease.write(|cell| *cell = MaybeUninit::new(lease)) };
+        // SAFETY: by the contract, the state lets no other thread read the cell.
+        unsafe {
+            self.lease
+                .write(|cell| *cell = MaybeUninit::new(Answer { lease: ManuallyDrop::new(lease) }))
+        };
     }
 
     /// Publishes the stored lease, and returns whether the caller must [report](Self::report_grant) it. If the request
@@ -87,7 +127,7 @@ impl<K: Key> Tenure<K> {
     ///
     /// As for [`store`](Self::store).
     pub(crate) unsafe fn queue(&self, place: QueuePlace) -> bool {
-        // SAFETY: as in `first_try`.
+        // SAFETY: by the contract, the state lets no other thread read the cell.
         unsafe { self.lease.set_place(place) };
         let queued =
             |state| (state & (PHASE | AWAITED_BY_READERS) == ASKING).then_some(state | QUEUED);

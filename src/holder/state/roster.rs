@@ -136,20 +136,25 @@ impl<T: Pooled> Roster<T> {
         }
     }
 
-    /// Claims a free slot, if there is one. Calls `collided` whenever another thread wins a race for it.
+    /// Claims slot 0, if it is free. Calls `collided` if another thread wins a race for it.
     #[inline(always)]
-    pub(super) fn claim(&self, collided: impl Fn()) -> Option<Vacancy<T>> {
+    pub(super) fn claim_first(&self, collided: impl Fn()) -> Option<Vacancy<T>> {
         if self.first.header() == FREE {
             if self.first.claim(FREE) {
-                return Some(Vacancy { slot: NonNull::from(&self.first), index: 0 });
+                return Some(Vacancy {
+                    slot: NonNull::from(&self.first),
+                    index: 0,
+                    id: self.first_id,
+                });
             }
             collided();
         }
-        self.pop(collided)
+        None
     }
 
-    #[inline(never)]
-    fn pop(&self, collided: impl Fn()) -> Option<Vacancy<T>> {
+    /// Claims a slot from the stack, if it has one. Calls `collided` whenever another thread wins a race.
+    #[inline(always)]
+    pub(super) fn pop(&self, collided: impl Fn()) -> Option<Vacancy<T>> {
         loop {
             // Acquire: pairs with `push`, so the slot's segment and link are visible.
             let top = self.top.load(Ordering::Acquire);
@@ -164,7 +169,11 @@ impl<T: Pooled> Roster<T> {
             // Relaxed, both: a CAS continues the release sequences of earlier pushes.
             let popped = self.top.compare_exchange(top, next, Ordering::Relaxed, Ordering::Relaxed);
             if popped.is_ok() && is_free && slot.claim(header) {
-                return Some(Vacancy { slot: NonNull::from(slot), index });
+                return Some(Vacancy {
+                    slot: NonNull::from(slot),
+                    index,
+                    id: segment.first_id.plus(offset),
+                });
             }
             collided();
         }
@@ -193,23 +202,29 @@ impl<T: Pooled> Roster<T> {
         });
         // SeqCst: a scan that misses the new length or segment has set its flag before the caller reads it.
         fence(Ordering::SeqCst);
-        Vacancy { slot: NonNull::from(&segment.slots[index - len]), index }
+        Vacancy {
+            slot: NonNull::from(&segment.slots[index - len]),
+            index,
+            id: segment.first_id.plus(index - len),
+        }
     }
 
     /// Frees a private slot.
     #[inline(always)]
     fn free(&self, slot: &Slot<T>, index: usize) {
-        // Relaxed: `push` confirms it by a CAS.
-        let top = if index == 0 { 0 } else { self.top.load(Ordering::Relaxed) };
-        // Release: pairs with `Slot::claim`.
-        slot.header.store(FREE | top & LOW, Ordering::Release);
         if index != 0 {
-            self.push(slot, index, top);
+            return self.push(slot, index);
         }
+        // Release: pairs with `Slot::claim`.
+        slot.header.store(FREE, Ordering::Release);
     }
 
-    /// Pushes a free slot that links to `top`.
-    fn push(&self, slot: &Slot<T>, index: usize, mut top: u64) {
+    #[inline(never)]
+    fn push(&self, slot: &Slot<T>, index: usize) {
+        // Relaxed: the CAS confirms it.
+        let mut top = self.top.load(Ordering::Relaxed);
+        // Release: as in `free`.
+        slot.header.store(FREE | top & LOW, Ordering::Release);
         loop {
             let new = top & !LOW | index as u64;
             // Release: pairs with the load in `pop`. Relaxed on failure.
@@ -288,7 +303,8 @@ fn counted(header: u64) -> u64 {
 /// A claimed slot without a value.
 pub(super) struct Vacancy<T> {
     slot: NonNull<Slot<T>>,
-    pub(super) index: usize,
+    index: usize,
+    pub(super) id: HolderId,
 }
 
 impl<T: Pooled> Vacancy<T> {

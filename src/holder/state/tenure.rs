@@ -58,6 +58,22 @@ pub(crate) struct Notes {
     extras: OnceBox<Lock<Extras>>,
 }
 
+impl Notes {
+    /// Prepares the notes for the slot's next tenure, and returns the extras to drop.
+    ///
+    /// # Safety
+    ///
+    /// The caller has exclusive access.
+    #[cold]
+    unsafe fn reset(&self) -> Option<Box<Lock<Extras>>> {
+        // Relaxed, both: freeing the slot releases them.
+        self.began.store(0, Ordering::Relaxed);
+        self.generation.fetch_add(1, Ordering::Relaxed);
+        // SAFETY: by the contract.
+        unsafe { self.extras.take() }
+    }
+}
+
 /// What watchers and background renewals need. It is cleaned up at the end.
 #[derive(Default)]
 pub(crate) struct Extras {
@@ -83,17 +99,12 @@ unsafe impl<K: Key> Pooled for TenureData<K> {
     #[inline(always)]
     unsafe fn discard(self, index: usize, free: impl FnOnce(&Roster<Self>)) {
         let Self { holder, key, state, .. } = self;
-        let mut extras = None;
-        if state.into_inner() & HAS_NOTES != 0 {
-            let notes = holder.roster.notes(index);
-            // Relaxed, both: freeing the slot releases them.
-            notes.began.store(0, Ordering::Relaxed);
-            notes.generation.fetch_add(1, Ordering::Relaxed);
+        if state.into_inner() & HAS_NOTES == 0 {
+            free(&holder.roster);
+        } else {
             // SAFETY: only references to the tenure use its notes, and none is left.
-            extras = unsafe { notes.extras.take() };
-        }
-        free(&holder.roster);
-        if let Some(extras) = extras {
+            let extras = unsafe { holder.roster.notes(index).reset() };
+            free(&holder.roster);
             drop(extras);
         }
         drop(key);
@@ -124,10 +135,9 @@ impl<K: Key> Drop for Settle<'_, K> {
 }
 
 impl<K: Key> Tenure<K> {
-    /// Adds a request to its holder's roster, and returns it with its id in the table. The caller
-    /// [admits](Self::admit) it next.
+    /// Adds a request to its holder's roster, and returns it with its id in the table.
     #[inline(always)]
-    pub(crate) fn begin(holder: Arc<HolderState<K>>, key: K) -> (Self, HolderId) {
+    pub(super) fn begin(holder: Arc<HolderState<K>>, key: K) -> (Self, HolderId) {
         Self::insert(holder, key, LeaseCell::new, ASKING)
     }
 
@@ -146,7 +156,7 @@ impl<K: Key> Tenure<K> {
         state: u64,
     ) -> (Self, HolderId) {
         let vacancy = holder.vacancy();
-        let id = holder.roster.id(vacancy.index);
+        let id = vacancy.id;
         let data = TenureData { holder, key, lease: lease(), state: AtomicU64::new(state) };
         // SAFETY: the slot is of this holder's roster.
         (unsafe { vacancy.publish(data) }, id)
