@@ -168,3 +168,17 @@ fn allocations_in_one(counts: bool, round: impl FnOnce()) -> u64 {
     round();
     if counts { ALLOCATIONS.get() - before } else { 0 }
 }
+
+#[test]
+fn leases_on_known_integer_keys_need_no_allocation() {
+    let world = support::World::new();
+    let ann = world.holder("ann");
+    let round = || {
+        let leases = [1, 2, 3].map(|key| ann.acquire(key).wait().unwrap());
+        world.clock.advance(support::TERM / 2);
+        for mut lease in leases {
+            assert_eq!(lease.renew().unwrap(), lease.watch().check().unwrap());
+        }
+    };
+    assert_eq!(allocations_in(1_000, round), 0);
+}

@@ -6,6 +6,7 @@
 
 use core::borrow::Borrow;
 use core::hash::BuildHasher;
+use core::time::Duration;
 
 use crate::clock::Clock;
 use crate::engine::grant::{Attempt, PendingReport};
@@ -31,13 +32,14 @@ impl<K: Key, S: BuildHasher, C: Clock> Engine<K, S, C> {
         key: &Q,
         former: HolderId,
         holder: HolderId,
-        ticks: u64,
+        term: Duration,
     ) -> Result<Handle<K>, TryAcquireError>
     where
         K: Borrow<Q>,
         Q: std::hash::Hash + Eq + ?Sized,
         for<'k> &'k Q: IntoKey<K>,
     {
+        let ticks = self.term_ticks(term)?;
         let pinned = pin::pin();
         loop {
             let found = self.find_or_insert(hash, key, &self.ctx(self.clock.now(), &pinned))?;

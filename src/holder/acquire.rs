@@ -289,6 +289,7 @@ impl<K: Key> Acquire<K> {
     fn take_over(&self, former: &Tenure<K>, by: HolderId) -> Result<Handle<K>, TryAcquireError> {
         let (own, id) = (self.sent(), self.sent().id());
         let (table, terms) = (own.holder.table(), &own.holder.terms);
+        let _open = own.holder.leases.begin_takeover().ok_or(TryAcquireError::Closed)?;
         // If it is over already, that cause stays.
         let _ = former.end(Cause::Taken);
         table.base().reacquire(&own.key, by, id, terms.granted).or_else(|_| {

@@ -165,8 +165,7 @@ impl<K: Key, S: BuildHasher, C: Clock> LeaseTable<K, S, C> {
         for<'k> &'k Q: IntoKey<K>,
     {
         let hash = crate::store::hash::Hash::of(&self.engine.hasher, key);
-        let ticks = self.engine.term_ticks(term)?;
-        let handle = self.engine.reacquire(hash, key, holder, holder, ticks)?;
+        let handle = self.engine.reacquire(hash, key, holder, holder, term)?;
         Ok(LeaseGuard::new(&self.engine, handle))
     }
 

@@ -136,8 +136,7 @@ impl<K: Key, S: BuildHasher, C: Clock> Resource<K, S, C> {
         holder: HolderId,
         term: Duration,
     ) -> Result<LeaseGuard<'_, K, S, C>, TryAcquireError> {
-        let ticks = self.engine.term_ticks(term)?;
-        let handle = self.engine.reacquire(self.place.hash, &self.key, holder, holder, ticks)?;
+        let handle = self.engine.reacquire(self.place.hash, &self.key, holder, holder, term)?;
         Ok(LeaseGuard::new(&self.engine, handle))
     }
 

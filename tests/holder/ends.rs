@@ -253,3 +253,14 @@ fn no_ends_are_kept_for_a_reader_that_is_gone() {
     // The table has a key, and so has this test.
     assert_eq!(Arc::strong_count(&key), 2);
 }
+
+#[test]
+fn a_bounded_reader_keeps_the_newest_ends_and_counts_the_others() {
+    let world = World::new();
+    let readers = [0, 3, 5].map(|capacity| (capacity as u64, world.leases.ends_bounded(capacity)));
+    (0..5).for_each(|key| drop(world.acquire("ann", key)));
+    for (capacity, mut ends) in readers {
+        let keys: Vec<_> = std::iter::from_fn(|| ends.try_recv()).map(|end| end.key).collect();
+        assert_eq!((keys, ends.missed()), ((5 - capacity..5).collect(), 5 - capacity));
+    }
+}

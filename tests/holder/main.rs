@@ -4,8 +4,10 @@
 mod attacks;
 mod ends;
 mod holders;
+mod interleaved;
 mod invariants;
 mod requests;
+mod reuse;
 mod revoking;
 // That build has no other crates.
 #[cfg(not(leasehold_tiny))]

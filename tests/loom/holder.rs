@@ -12,7 +12,7 @@ use loom::sync::Arc;
 use loom::sync::atomic::{AtomicU64, Ordering::Relaxed};
 use loom::thread;
 
-use crate::support::{Identity, explore};
+use crate::support::{Identity, Racer, explore};
 
 const TERM: Duration = Duration::from_millis(8);
 const LIMIT: Duration = Duration::from_millis(9);
@@ -303,5 +303,122 @@ fn closing_against_a_hand_over() {
         let refused = waits.as_mut().poll(&mut Context::from_waker(Waker::noop()));
         assert!(matches!(refused, Poll::Ready(Err(AcquireError::Closed))));
         outcomes.reach("closed");
+    });
+}
+
+// ---- the roster ------------------------------------------------------------------------------------
+
+/// Makes a racer of a closure on a clone of `value`.
+fn racer<V: Clone + 'static, T>(value: &V, run: impl FnOnce(V) -> T + 'static) -> Racer<T> {
+    let value = value.clone();
+    Box::new(move || run(value))
+}
+
+/// Two threads claim and free slots of one holder, which keeps `held` and has `free` more. The holder has ended, so the
+/// requests stop before the table, and the models are small. Loom checks that no two of them share a slot.
+fn requests_share_a_roster(held: u64, free: u64) {
+    explore(2, &["rejected"], move |outcomes| {
+        let ann = World::new().holder("ann");
+        let mut leases: Vec<_> =
+            (0..held + free).map(|key| ann.acquire(key).wait().unwrap()).collect();
+        leases.truncate(held as usize);
+        ann.end();
+        let ask = |ann: Holder<u64>| [8, 9].map(|key| ann.acquire(key).wait().unwrap_err());
+        let errors = outcomes.race([racer(&ann, ask), racer(&ann, ask)]);
+        assert!(errors.as_flattened().iter().all(|error| *error == AcquireError::HolderEnded));
+        assert!(leases.iter().map(|lease| *lease.key()).eq(0..held));
+        outcomes.reach("rejected");
+    });
+}
+
+#[test]
+fn requests_race_for_the_inline_slot() {
+    requests_share_a_roster(0, 0);
+}
+
+#[test]
+fn requests_race_to_grow_a_roster() {
+    requests_share_a_roster(1, 0);
+}
+
+#[test]
+fn requests_race_on_the_stack_of_free_slots() {
+    requests_share_a_roster(1, 2);
+}
+
+/// A scan takes references while a slot is freed and reused: it finds whole leases only.
+#[test]
+fn a_scan_against_the_reuse_of_a_slot() {
+    explore(2, &["first", "second", "neither"], |outcomes| {
+        let world = World::new();
+        let ann = world.holder("ann");
+        let first = ann.acquire(1).wait().unwrap();
+        let token = first.token();
+        let [(_, second), (found, _)] = outcomes.race([
+            racer(&ann, |ann| {
+                drop(first);
+                (None, ann.acquire(1).wait().ok())
+            }),
+            racer(&world.leases, |leases| (leases.holdings().first().map(|it| it.token), None)),
+        ]);
+        let second = second.unwrap().token();
+        assert!([None, Some(token), Some(second)].contains(&found));
+        outcomes.reach(found.map_or("neither", |it| if it == token { "first" } else { "second" }));
+    });
+}
+
+/// The last of a lease and its watch frees the slot, after the other has read it.
+#[test]
+fn a_watch_against_the_drop_of_its_lease() {
+    explore(2, &["dropped"], |outcomes| {
+        let world = World::new();
+        let lease = world.holder("ann").acquire(1).wait().unwrap();
+        let watch = lease.watch();
+        outcomes
+            .race([Box::new(move || drop(lease)), Box::new(move || assert_eq!(*watch.key(), 1))]);
+        world.assert_free();
+        outcomes.reach("dropped");
+    });
+}
+
+/// A holder ends while requests grow its roster, collide, and split it into lanes: no lease survives.
+#[test]
+fn the_end_of_a_holder_against_its_growth() {
+    explore(2, &["refused", "granted, and ended"], |outcomes| {
+        let ann = World::new().holder("ann");
+        let [leases, _] = outcomes.race([
+            racer(&ann, |ann| [1, 2].map(|key| ann.acquire(key).wait().ok())),
+            racer(&ann, |ann| {
+                let own = ann.acquire(3).wait().ok();
+                ann.end();
+                [own, None]
+            }),
+        ]);
+        assert!(leases.iter().flatten().all(|lease| lease.check().is_err()));
+        outcomes.reach(if leases[1].is_none() { "refused" } else { "granted, and ended" });
+    });
+}
+
+/// The leases are closed while a request joins a queue, and is never polled again: closing does not wait for it.
+#[test]
+fn closing_against_a_request_that_queues() {
+    explore(2, &["dismissed", "refused"], |outcomes| {
+        let world = World::new();
+        let lease = world.holder("bob").acquire(1).wait().unwrap();
+        let [waiting, _] = outcomes.race([
+            racer(&world.holder("ann"), |ann| {
+                let mut request = Box::pin(ann.acquire(1));
+                let polled = request.as_mut().poll(&mut Context::from_waker(Waker::noop()));
+                polled.is_pending().then_some(request)
+            }),
+            racer(&world.leases, |leases| {
+                drop(leases.close());
+                None
+            }),
+        ]);
+        drop(lease);
+        assert_eq!(world.leases.ends().recv(), None);
+        assert_eq!(world.leases.close().wait(), Ok(()));
+        outcomes.reach(if waiting.is_some() { "dismissed" } else { "refused" });
     });
 }

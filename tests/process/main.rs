@@ -3,6 +3,7 @@
 
 mod fork;
 mod huge_pages;
+mod lock_free;
 mod memory;
 mod page_lives;
 mod pauses;

@@ -188,14 +188,7 @@ where
         id: HolderId,
         term: Duration,
     ) -> Result<Handle<K>, TryAcquireError> {
-        Engine::reacquire(
-            self,
-            Hash::of(&self.hasher, key),
-            key,
-            former,
-            id,
-            self.rate.ticks_floor(term),
-        )
+        Engine::reacquire(self, Hash::of(&self.hasher, key), key, former, id, term)
     }
 
     fn revoke(&self, key: &K, token: Token, grace: Duration) -> Option<LeaseInfo> {

@@ -240,7 +240,7 @@ pub(crate) trait BaseTable<K>: Send + Sync {
     fn inspect(&self, key: &K) -> Option<LeaseInfo>;
 
     /// Grants a resource that is free, or that the holder `former` has. In that case its lease ends, even while others
-    /// wait. The table has accepted the request and its term before, so closing since then does not stop it.
+    /// wait.
     fn reacquire(
         &self,
         key: &K,

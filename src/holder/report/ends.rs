@@ -115,7 +115,7 @@ const CLOSED: u64 = 4;
 /// The readers of the ends of leases, and the count of ends that may still be sent to them.
 pub(in crate::holder) struct Readers<K> {
     outboxes: Lock<Outboxes<K>>,
-    /// A bit each for readers and for recordings, if there are any.
+    /// A bit each for readers, recordings and closing, so that a new request checks one word.
     flags: AtomicU64,
     /// The number of pending ends: see the head of this file.
     pending: AtomicU64,

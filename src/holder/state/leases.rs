@@ -13,6 +13,7 @@ use crate::holder::report::recordings::Recordings;
 use crate::id::HolderId;
 use crate::monitor::waiting::Circle;
 use crate::store::key::Key;
+use crate::sync::Lock;
 use crate::sync::std_arc::Arc;
 use crate::sync::std_atomic::AtomicU64 as Count;
 
@@ -26,8 +27,26 @@ pub(crate) struct LeasesState<K: Key> {
     pub(in crate::holder) readers: Readers<K>,
     /// How many leases had expired before their holders dropped them.
     pub(crate) overruns: Count,
+    takeovers: Lock<Takeovers>,
     /// The recordings that [`Leases::record`](crate::Leases::record) has begun.
     pub(crate) recordings: Recordings<K>,
+}
+
+/// A takeover ends one lease and then is granted another. Closing the table in between would lose both, so that is left
+/// to the last takeover in progress. New requests fail meanwhile.
+#[derive(Default)]
+struct Takeovers {
+    running: usize,
+    is_closing: bool,
+}
+
+/// Keeps the table open until it is dropped.
+pub(crate) struct Takeover<'a, K: Key>(&'a LeasesState<K>);
+
+impl<K: Key> Drop for Takeover<'_, K> {
+    fn drop(&mut self) {
+        self.0.close_table_after(|takeovers| takeovers.running -= 1);
+    }
 }
 
 /// A deadlock: each holder waits for a key that the next one has.
@@ -41,6 +60,7 @@ impl<K: Key> LeasesState<K> {
             rosters: Rosters::new(),
             readers: Readers::new(),
             overruns: Count::new(0),
+            takeovers: Lock::new(Takeovers::default()),
             recordings: Recordings::default(),
         });
         #[cfg(feature = "tracing")]
@@ -118,9 +138,29 @@ impl<K: Key> LeasesState<K> {
         })
     }
 
+    /// Begins a takeover, unless the leases are closed.
+    pub(crate) fn begin_takeover(&self) -> Option<Takeover<'_, K>> {
+        let mut takeovers = self.takeovers.lock();
+        (!takeovers.is_closing).then(|| {
+            takeovers.running += 1;
+            Takeover(self)
+        })
+    }
+
+    /// Applies a change, and closes the table if that is due then.
+    fn close_table_after(&self, change: impl FnOnce(&mut Takeovers)) {
+        let mut takeovers = self.takeovers.lock();
+        change(&mut takeovers);
+        let is_due = takeovers.is_closing && takeovers.running == 0;
+        drop(takeovers);
+        if is_due {
+            self.table.close();
+        }
+    }
+
     /// Closes the table, which grants no more leases. Returns the tenures that may still be in it.
     pub(crate) fn close(&self) -> Vec<Tenure<K>> {
-        self.table.close();
+        self.close_table_after(|takeovers| takeovers.is_closing = true);
         let is_first = self.readers.set_closed();
         // What is granted from now on was asked for before, and is among them.
         let mut tenures = self.tenures();

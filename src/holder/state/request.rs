@@ -131,15 +131,15 @@ impl<K: Key> Tenure<K> {
         unsafe { self.lease.set_place(place) };
         let queued =
             |state| (state & (PHASE | AWAITED_BY_READERS) == ASKING).then_some(state | QUEUED);
-        // Release: publishes the place. Acquire on failure: the caller finds the table closed.
-        let queued = self.state.fetch_update(Ordering::Release, Ordering::Acquire, queued);
+        // Release: publishes the place. Relaxed on failure: the caller reads the state again.
+        let queued = self.state.fetch_update(Ordering::Release, Ordering::Relaxed, queued);
         if queued.is_ok_and(|state| state & REPORTS_END != 0) {
             self.record_wait();
         }
         queued.is_ok()
     }
 
-    /// Takes back the request's place in a queue, if it has one. Fails if the request was ended or dismissed.
+    /// Takes back the request's place in a queue, if it has one. Fails if the request was ended or closed.
     ///
     /// # Safety
     ///
@@ -151,7 +151,9 @@ impl<K: Key> Tenure<K> {
             // SAFETY: this thread cleared the mark.
             Ok(_) => Ok(Some(unsafe { self.lease.place() })),
             Err(state) if cause_in(state).is_some() => Err(AcquireError::HolderEnded),
-            Err(state) if state & DISMISSED != 0 => Err(AcquireError::Closed),
+            Err(state) if state & (DISMISSED | AWAITED_BY_READERS) != 0 => {
+                Err(AcquireError::Closed)
+            }
             Err(_) => Ok(None),
         }
     }
