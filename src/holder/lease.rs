@@ -8,7 +8,6 @@ use core::fmt;
 use core::future::{Future, poll_fn};
 use core::mem::ManuallyDrop;
 use core::pin::pin;
-use core::slice;
 use core::task::{Context, Poll, Waker};
 use core::time::Duration;
 use std::task::Wake;
@@ -158,7 +157,23 @@ impl<K: Key> Lease<K> {
     /// # Ok::<(), Box<dyn std::error::Error>>(())
     /// ```
     pub async fn renew_until<F: Future>(&mut self, event: F) -> Result<F::Output, Lost> {
-        renew_all_until(slice::from_mut(self), event).await
+        let (mut event, tenure) = (pin!(event), self.tenure());
+        tenure.renew()?;
+        let mut renewed = None;
+        poll_fn(|cx| {
+            // An event that is there already takes no timer and no other waker.
+            if renewed.is_none() {
+                if let Poll::Ready(output) = event.as_mut().poll(cx) {
+                    return Poll::Ready(Ok(output));
+                }
+            }
+            let renewed =
+                renewed.get_or_insert_with(|| Renewed { tenure, waker_index: None, event: None });
+            // First: if the lease is lost, the event stays where it is.
+            let waker = renewed.renew(cx.waker())?;
+            event.as_mut().poll(&mut Context::from_waker(waker)).map(Ok)
+        })
+        .await
     }
 
     /// Returns the token if the lease is valid, and changes nothing. During the grace after a revocation it is still
@@ -390,64 +405,33 @@ impl<K: Key> Drop for Leave<'_, K> {
 
 // ---- waiting for an event --------------------------------------------------------------------------
 
-/// Waits for an event, and renews several leases in the background meanwhile: see [`Lease::renew_until`].
-pub(super) async fn renew_all_until<K: Key, F: Future>(
-    leases: &mut [Lease<K>],
-    event: F,
-) -> Result<F::Output, Lost> {
-    let mut event = pin!(event);
-    for lease in &*leases {
-        lease.tenure.renew()?;
-    }
-    let mut renewed: Option<Renewed<'_, K>> = None;
-    poll_fn(|cx| {
-        // An event that is there already takes no timer and no other waker.
-        if renewed.is_none() {
-            if let Poll::Ready(output) = event.as_mut().poll(cx) {
-                return Poll::Ready(Ok(output));
-            }
-        }
-        let renewed = renewed.get_or_insert_with(|| Renewed::new(leases));
-        // First: if a lease is lost, the event stays where it is.
-        let waker = renewed.renew(cx.waker())?;
-        event.as_mut().poll(&mut Context::from_waker(waker)).map(Ok)
-    })
-    .await
-}
-
-/// Leases that are renewed in the background while a task waits for an event. When this is dropped, the work has one
+/// A lease that is renewed in the background while a task waits for an event. When this is dropped, the work has one
 /// more term.
 struct Renewed<'a, K: Key> {
-    /// Each with the index of the task's waker, which is woken when the lease ends.
-    leases: Vec<(&'a Lease<K>, Option<usize>)>,
+    tenure: &'a Tenure<K>,
+    /// The index of the task's waker, which is woken when the lease ends.
+    waker_index: Option<usize>,
     /// The waker for the event: as the data that it shares with this, and as the event gets it.
     event: Option<(Arc<EventWaker<K>>, Waker)>,
 }
 
-impl<'a, K: Key> Renewed<'a, K> {
-    fn new(leases: &'a [Lease<K>]) -> Self {
-        Self { leases: leases.iter().map(|lease| (lease, None)).collect(), event: None }
-    }
-
-    /// Renews the leases, from now on in the background, and registers the task, which is woken when one is lost.
+impl<K: Key> Renewed<'_, K> {
+    /// Renews the lease, from now on in the background, and registers the task, which is woken when it is lost.
     /// Returns the waker for the event.
     fn renew(&mut self, waker: &Waker) -> Result<&Waker, Lost> {
         if !self.event.as_ref().is_some_and(|(event, _)| event.waker.will_wake(waker)) {
             self.end_event();
-            let tenures = self.leases.iter().map(|(lease, _)| lease.tenure.downgrade());
-            let (tenures, is_over) = (tenures.collect(), AtomicBool::new(false));
-            let event = Arc::new(EventWaker { tenures, waker: waker.clone(), is_over });
+            let (tenure, is_over) = (self.tenure.downgrade(), AtomicBool::new(false));
+            let event = Arc::new(EventWaker { tenure, waker: waker.clone(), is_over });
             self.event = Some((event.clone(), event.into()));
         }
-        for (lease, waker_index) in &mut self.leases {
-            lease.tenure.watch(waker_index, waker);
-            lease.tenure.extend()?;
-            lease.tenure.renew_in_background(Duration::MAX);
-        }
+        self.tenure.watch(&mut self.waker_index, waker);
+        self.tenure.extend()?;
+        self.tenure.renew_in_background(Duration::MAX);
         Ok(&self.event.as_ref().expect("just made").1)
     }
 
-    /// Makes the event's waker leave the leases alone. The caller renews them after this.
+    /// Makes the event's waker leave the lease alone. The caller renews it after this.
     fn end_event(&self) {
         if let Some((event, _)) = &self.event {
             // Relaxed: `renew_once_more` reads it under the lock that the next renewal takes.
@@ -457,9 +441,9 @@ impl<'a, K: Key> Renewed<'a, K> {
 }
 
 /// Wakes the task for an event, and ends the renewals in the background: from now on the task has to run within a term,
-/// or it loses its leases.
+/// or it loses its lease.
 struct EventWaker<K: Key> {
-    tenures: Vec<WeakTenure<K>>,
+    tenure: WeakTenure<K>,
     waker: Waker,
     /// The task does not wait with this waker any more. A channel may keep it, and wake it much later.
     is_over: AtomicBool,
@@ -471,8 +455,9 @@ impl<K: Key> Wake for EventWaker<K> {
     }
 
     fn wake_by_ref(self: &Arc<Self>) {
-        let tenures = self.tenures.iter().filter_map(WeakTenure::upgrade);
-        tenures.for_each(|tenure| tenure.renew_once_more(&self.is_over));
+        if let Some(tenure) = self.tenure.upgrade() {
+            tenure.renew_once_more(&self.is_over);
+        }
         self.waker.wake_by_ref();
     }
 }
@@ -480,11 +465,9 @@ impl<K: Key> Wake for EventWaker<K> {
 impl<K: Key> Drop for Renewed<'_, K> {
     fn drop(&mut self) {
         self.end_event();
-        for (lease, waker_index) in &mut self.leases {
-            lease.tenure.unwatch(waker_index);
-            // One more term for the work. If the lease is lost, the work learns of it with its next renewal.
-            let _ = lease.tenure.renew();
-        }
+        self.tenure.unwatch(&mut self.waker_index);
+        // One more term for the work. If the lease is lost, the work learns of it with its next renewal.
+        let _ = self.tenure.renew();
     }
 }
 
