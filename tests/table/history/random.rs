@@ -197,8 +197,9 @@ fn a_lease_that_is_made_longer_is_found() {
         places: |events, index| {
             matches!(events[index].outcome, Outcome::Released { .. })
                 && next_grant(events, index).is_some_and(|next| {
+                    // Not at the deadline itself, when a late release may have freed the resource.
                     events[next].holder != lessee(events, index)
-                        && events[next].after <= end_of(events, index, index)
+                        && events[next].after < end_of(events, index, index)
                         && ends(events, index, next) == 1
                 })
         },

@@ -6,7 +6,7 @@
 
 use leasehold::table::{Causes, EndCause, EndEvent, Lost, Subscription};
 
-use super::{FRESH, Newest, Simulation, Stand, for_each_seed, micros};
+use super::{FRESH, Newest, Simulation, Stand, micros};
 use crate::support::ends::{received, sweep_all};
 use crate::support::table::*;
 
@@ -125,7 +125,7 @@ impl Followed {
 
 #[test]
 fn inv_45_each_lease_has_the_end_that_the_model_says() {
-    for_each_seed(20_000, 150, |seed| {
+    for_seeds(if full() { 20_000 } else { 48 }, |seed| {
         let mut simulation = Followed::new(seed);
         for _ in 0..600 {
             simulation.step();

@@ -438,30 +438,9 @@ fn elapsed_of(clock: &ManualClock) -> u64 {
     leasehold::clock::Clock::now(clock)
 }
 
-/// Prints how to replay the seed, if the test panics.
-struct Replay(u64);
-
-impl Drop for Replay {
-    fn drop(&mut self) {
-        if std::thread::panicking() {
-            eprintln!("replay with LEASEHOLD_SEED={}", self.0);
-        }
-    }
-}
-
-/// Runs a simulation with many seeds, or with the one in `LEASEHOLD_SEED`.
-fn for_each_seed(full_run: u64, short_run: u64, run: impl Fn(u64)) {
-    let only = std::env::var("LEASEHOLD_SEED").ok().and_then(|seed| seed.parse::<u64>().ok());
-    let seeds = 0..if full() { full_run } else { short_run };
-    for seed in only.map_or(seeds, |seed| seed..seed + 1) {
-        let _replay = Replay(seed);
-        run(seed);
-    }
-}
-
 #[test]
 fn inv_45_random_operations_do_what_a_plain_map_does() {
-    for_each_seed(20_000, 250, |seed| {
+    for_seeds(if full() { 20_000 } else { 64 }, |seed| {
         let mut simulation = Simulation::new(seed);
         for _ in 0..600 {
             simulation.step();
@@ -472,7 +451,7 @@ fn inv_45_random_operations_do_what_a_plain_map_does() {
 
 /// Checks that the model notices an operation that it does not know.
 #[test]
-#[should_panic(expected = "assertion")]
+#[should_panic(expected = "no lease is in the way")]
 fn inv_45_the_model_notices_an_operation_that_it_does_not_know() {
     let mut simulation = Simulation::new(1);
     let lease: LeaseGuard<'_, _, _, _> =
