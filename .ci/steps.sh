@@ -1,0 +1,55 @@
+# Runs the steps of a script: the functions `step_NAME`, in the order of the array `steps`.
+# shellcheck shell=bash disable=SC2154
+export CARGO_TERM_COLOR=never RUST_BACKTRACE=1
+
+usage() {
+    echo "usage: $0 [--keep-going] [--skip STEP]... [STEP]..."
+    echo "steps: ${steps[*]}"
+}
+
+require_step() {
+    declare -F "step_$1" >/dev/null || { echo "unknown step or option: '$1'"; usage; exit 2; } >&2
+}
+
+# Descriptor 3 is the real stderr, while `time` writes to a file.
+run_step() {
+    (set -e; "step_$1") 2>&3 3>&-
+}
+
+main() {
+    local keep_going=false failed=0 chosen=() skipped=" " summary="" step status result
+    while (($#)); do
+        case $1 in
+            -h | --help) usage; return ;;
+            --keep-going) keep_going=true ;;
+            --skip) require_step "${2-}"; skipped+="$2 "; shift ;;
+            *) require_step "$1"; chosen+=("$1") ;;
+        esac
+        shift
+    done
+    ((${#chosen[@]})) || chosen=("${steps[@]}")
+    scratch=$(mktemp -d)
+    trap 'rm -rf "$scratch"' EXIT
+    local TIMEFORMAT='%R %U %S'
+    for step in "${chosen[@]}"; do
+        if [[ $skipped == *" $step "* ]]; then
+            result="SKIPPED on request"
+        elif ((failed)) && ! $keep_going; then
+            result="not run"
+        else
+            printf '\n== %s\n' "$step"
+            # Not in an `if` or before `||`: there, bash would ignore `set -e` inside the step.
+            set +e
+            { time run_step "$step"; } 3>&2 2>"$scratch/time"
+            status=$?
+            set -e
+            result=ok
+            ((status == 0)) || { result=FAILED; failed=1; }
+            result=$(awk -v r=$result 'END { printf "%-6s %5.0f s wall %5.0f s CPU", r, $1, $2 + $3 }' "$scratch/time")
+            echo "== $step: $result"
+        fi
+        summary+=$(printf '\n%-14s%s' "$step" "$result")
+    done
+    printf '\n== summary, %d s%s\n' $SECONDS "$summary"
+    return $failed
+}
