@@ -80,35 +80,6 @@ async fn main() -> Result<(), Box<dyn Error>> {
     }
     drop(held?);
 
-    let jobs = connect(&url).name_space("figures").claims().await?;
-    let push =
-        "SELECT leasehold.push('figures', number::text, '') FROM generate_series(1, 10000) number";
-    client.execute(push, &[]).await?;
-    for (tasks, items) in [(1, 1), (50, 1), (10, 100)] {
-        let begun = Instant::now();
-        let mut workers = JoinSet::new();
-        for number in 0..tasks {
-            let me = jobs.worker(format!("worker {number}"), TERM);
-            workers.spawn(async move {
-                let mut done = 0;
-                while begun.elapsed() < Duration::from_secs(2) {
-                    let Ok(batch) = me.next_batch(items).timeout(Duration::ZERO).await else {
-                        break;
-                    };
-                    let ended: Vec<_> = batch.into_iter().map(|job| job.finish()).collect();
-                    for ended in ended {
-                        done += usize::from(ended.await.is_ok());
-                    }
-                }
-                done
-            });
-        }
-        let done: usize = workers.join_all().await.into_iter().sum();
-        let rate = done as f64 / begun.elapsed().as_secs_f64();
-        println!("{tasks} workers that claim {items} at a time: {rate:.0} items a second");
-    }
-    client.execute("DELETE FROM leasehold.item WHERE space = 'figures'", &[]).await?;
-    jobs.close().await?;
     here.close().await?;
     there.close().await?;
     Ok(())

@@ -14,13 +14,11 @@ use tokio::sync::{mpsc, oneshot};
 use tokio_postgres::Socket;
 use tokio_postgres::tls::{MakeTlsConnect, TlsConnect};
 
-use crate::claims::{self, Claims};
+use crate::claims::{Claims, Driver};
 use crate::connection::Connection;
-use crate::driver::exchange::Exchange;
 use crate::driver::exit;
 use crate::driver::worker::Worker;
 use crate::error::ConnectError;
-use crate::leases::exchange;
 use crate::limits::check_settings;
 use crate::link::{Address, Dial, Settings, dial};
 use crate::schema::{DEFAULT, Schema};
@@ -142,10 +140,21 @@ impl<K: Key + fmt::Display> Connect<K> {
     ///
     /// [`ConnectError`], which says what to do.
     pub async fn connection(self) -> Result<Connection<K>, ConnectError> {
-        self.open(|client, setting, batch| Box::pin(exchange(client, setting, batch))).await
+        let start = |address, space, timing| async move {
+            let (sender, events) = mpsc::unbounded_channel();
+            let worker = Worker::start(address, (space, timing), (sender.clone(), events)).await?;
+            Ok((Connection { events: sender, timing, lists: worker.lists() }, worker.run()))
+        };
+        self.open(start).await
     }
 
-    async fn open(self, exchange: Exchange<K>) -> Result<Connection<K>, ConnectError> {
+    /// Starts a thread that migrates and calls `start`, which returns a handle for the caller and the thread's work.
+    async fn open<H, S, W>(self, start: fn(Address, String, Timing) -> S) -> Result<H, ConnectError>
+    where
+        H: Send + 'static,
+        S: Future<Output = Result<(H, W), ConnectError>> + 'static,
+        W: Future<Output = ()>,
+    {
         let (settings, schema) = (self.settings.clone()?, Schema::new(&self.schema)?);
         check_settings(&self.space, self.timing)?;
         let address = Address::new(settings, self.connector.clone(), schema, self.timing.attempt());
@@ -156,40 +165,25 @@ impl<K: Key + fmt::Display> Connect<K> {
                 // The sender is dropped, which the caller notices.
                 Err(_) => return,
             };
-            runtime.block_on(self.run(address, exchange, started));
+            let starting = async {
+                if self.migrates {
+                    address.migrate().await?;
+                }
+                start(address, self.space, self.timing).await
+            };
+            match runtime.block_on(starting) {
+                Ok((handle, work)) => {
+                    exit::wait_for_releases();
+                    // If the caller does not wait any more, the handle is dropped, which ends the work.
+                    let _ = started.send(Ok(handle));
+                    runtime.block_on(work);
+                }
+                Err(error) => drop(started.send(Err(error))),
+            }
         };
         let thread = thread::Builder::new().name("leasehold-postgres".into()).spawn(run);
         thread.map_err(|_| ConnectError::NoThread)?;
         result.await.unwrap_or(Err(ConnectError::NoThread))
-    }
-
-    /// Connects, returns the connection to the caller, and works for it.
-    async fn run(
-        &self,
-        address: Address,
-        exchange: Exchange<K>,
-        started: oneshot::Sender<Result<Connection<K>, ConnectError>>,
-    ) {
-        let (sender, events) = mpsc::unbounded_channel();
-        let mut connection =
-            Connection { events: sender.clone(), timing: self.timing, lists: false };
-        let starting = async {
-            if self.migrates {
-                address.migrate().await?;
-            }
-            let settings = (self.space.clone(), self.timing, exchange);
-            Worker::start(address, settings, (sender, events)).await
-        };
-        match starting.await {
-            Ok(worker) => {
-                connection.lists = worker.lists();
-                exit::wait_for_releases();
-                // If the caller does not wait any more, the connection is dropped, and closes.
-                let _ = started.send(Ok(connection));
-                worker.run().await;
-            }
-            Err(error) => drop(started.send(Err(error))),
-        }
     }
 }
 
@@ -204,11 +198,11 @@ impl Connect {
     ///
     /// See [`claims`](crate::claims).
     pub fn claims(self) -> Reply<Result<Claims, ConnectError>> {
-        Reply::new(async {
-            let (schema, space) = (Schema::new(&self.schema)?, self.space.clone());
-            let connection = self.keys().open(claims::exchange).await?;
-            Ok(Claims::new(connection, schema, space))
-        })
+        let start = |address, space, timing| async move {
+            let (grantor, driver) = Driver::start(address, space, timing).await?;
+            Ok((Claims::new(grantor), driver.run()))
+        };
+        Reply::new(self.open(start))
     }
 }
 

@@ -7,7 +7,6 @@ mod connection;
 mod driver;
 mod error;
 mod guard;
-mod leases;
 mod limits;
 mod link;
 mod migration;
@@ -16,6 +15,8 @@ mod schema;
 pub use connect::{Connect, connect};
 pub use connection::Connection;
 pub use error::ConnectError;
+#[cfg(feature = "sqlx")]
+pub use guard::guard_sqlx;
 pub use guard::{Guard, GuardError, guard};
 pub use migration::sql;
 #[doc(no_inline)]

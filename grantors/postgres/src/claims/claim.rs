@@ -3,17 +3,25 @@
 use std::fmt;
 use std::future::ready;
 use std::ops::{Deref, DerefMut};
+use std::panic::catch_unwind;
 use std::sync::Arc;
 use std::thread;
 use std::time::Duration;
 
-use leasehold::{Lease, Leases, Reply, Watch};
+use leasehold::{Holder, Lease, Reply, Watch};
+use tokio::sync::oneshot;
+use tokio::task::unconstrained;
 use tokio_postgres::Transaction;
 
+use super::driver::Handle;
 use super::error::EndError;
-use super::item::{Content, Item, Outcome};
-use crate::guard::Guard;
-use crate::schema::Schema;
+use super::item::{Item, Outcome};
+use super::payload::Decode;
+use crate::guard::{Check, Guard};
+
+/// The longest error text that is stored, in bytes.
+const MAX_ERROR: usize = 64 << 10;
+const LEASE_LOST: &str = "the worker lost its lease";
 
 /// An item that a worker has claimed, with its lease. Made by [`Worker::next`](super::Worker::next).
 ///
@@ -23,8 +31,8 @@ use crate::schema::Schema;
 ///
 /// [`guard`](crate::guard()) takes a claim, too: transactions before the last one can be checked by it.
 ///
-/// If a claim is dropped, the item is ready again at once, and no attempt is counted. So give errors to
-/// [`retry_in`](Self::retry_in): an item that always fails would come back without end.
+/// Dropping a claim counts no attempt and moves the item to the back, with a delay of up to 1 s if that keeps happening. So
+/// pass errors to [`retry_in`](Self::retry_in), or use a [runner](super::Claims::runner), which does.
 ///
 /// # Example
 ///
@@ -40,56 +48,60 @@ use crate::schema::Schema;
 /// # }
 /// ```
 #[must_use = "an item whose claim is dropped goes to the next worker"]
-pub struct Claim {
+pub struct Claim<T: ?Sized = str> {
     // Dropped first, as it decides what the end of the lease means.
-    hold: Hold,
+    _hold: Hold,
     lease: Lease<Item>,
-    content: Arc<Content>,
-    place: Place,
+    item: Arc<T>,
+    holder: Holder<Item>,
+    pub(super) driver: Arc<Handle>,
 }
 
-/// What a claim needs of its queue.
-#[derive(Clone)]
-pub(super) struct Place {
-    /// Keeps the connection until the end of the claim has arrived.
-    pub(super) _leases: Leases<Item>,
-    pub(super) schema: Arc<Schema>,
-}
+impl<T: ?Sized> Claim<T> {
+    /// Returns the claim, unless the lease has already ended. Buries the item instead if it does not decode.
+    pub(super) fn new(
+        lease: Lease<Item>,
+        holder: Holder<Item>,
+        driver: Arc<Handle>,
+        decode: Decode<T>,
+    ) -> Option<Self> {
+        lease.key().set_outcome(Outcome::Lost(Duration::ZERO, LEASE_LOST), None).then_some(())?;
+        let content = lease.key().content().get().expect("the driver delivers only loaded items");
+        let decoded = catch_unwind(|| decode(&content.value));
+        let decoded = decoded.unwrap_or_else(|_| Err("decoding the item panicked".into()));
+        let bury = |reason| lease.key().set_outcome(Outcome::Buried(storable(reason)), None);
+        let item = decoded.map_err(bury).ok()?;
+        let hold = Hold { watch: lease.watch(), was_panicking: thread::panicking() };
+        Some(Self { _hold: hold, lease, item, holder, driver })
+    }
 
-impl Claim {
-    pub(super) fn new(lease: Lease<Item>, place: Place) -> Self {
-        let content = lease.key().content(lease.token());
-        let content = content.expect("the database has named the item before the lease began");
-        // If the lease ends while the worker has it, the attempt has failed.
-        let lost = Outcome::Failed(Duration::ZERO, "the worker lost its lease".into());
-        lease.key().set_outcome(lease.token(), lost);
-        let (watch, was_panicking) = (lease.watch(), thread::panicking());
-        let hold = Hold { watch, was_panicking, is_settled: false };
-        Self { hold, lease, content, place }
+    /// Sets how long the item waits for its next attempt if the lease is lost.
+    pub(super) fn delay_if_lost(&self, delay: Duration) {
+        self.lease.key().set_outcome(Outcome::Lost(delay, LEASE_LOST), None);
     }
 
     /// Returns the key of the item.
     #[must_use]
     pub fn key(&self) -> &str {
-        &self.content.key
+        self.lease.key().key()
     }
 
     /// Returns the item. This is a reference of its own, so that the work can renew the lease while it reads the item.
     #[must_use]
-    pub fn item(&self) -> Arc<str> {
-        self.content.value.clone()
+    pub fn item(&self) -> Arc<T> {
+        self.item.clone()
     }
 
     /// Returns the number of this attempt: 1, and one more after each that failed.
     #[must_use]
     pub fn attempt(&self) -> u32 {
-        self.content.attempt
+        self.lease.key().grant().attempt
     }
 
     /// Returns why the last attempt failed: the error that its worker gave, or how that worker was lost.
     #[must_use]
     pub fn last_error(&self) -> Option<&str> {
-        self.content.last_error.as_deref()
+        self.lease.key().content().get()?.last_error.as_deref()
     }
 
     /// Finishes the item: it leaves the queue, and its key can be pushed again. The message is sent when this returns.
@@ -108,8 +120,8 @@ impl Claim {
     ///
     /// Keep the claim until the transaction is committed. Then drop it.
     ///
-    /// A transaction with the isolation level `REPEATABLE READ` or `SERIALIZABLE` fails if the claim was renewed since it
-    /// began. Run it again, as after other conflicts.
+    /// Under `REPEATABLE READ` or `SERIALIZABLE`, call this first in the transaction. Otherwise it fails if the claim has
+    /// been renewed since the transaction's snapshot, which happens every few seconds.
     ///
     /// # Errors
     ///
@@ -119,11 +131,26 @@ impl Claim {
     ///
     /// See [`claims`](crate::claims#transactions).
     pub fn finish_in<'a>(&'a self, transaction: &'a Transaction<'a>) -> Guard<'a, Item> {
-        Guard::new(transaction, &self.lease, "finish").schema(self.place.schema.name())
+        Guard { transaction, check: finishing(self.guarding()) }
+    }
+
+    /// Finishes the item in an sqlx transaction, like [`finish_in`](Self::finish_in).
+    ///
+    /// # Errors
+    ///
+    /// [`GuardError`](crate::GuardError): roll the transaction back.
+    #[cfg(feature = "sqlx")]
+    pub async fn finish_in_sqlx(
+        &self,
+        transaction: &mut sqlx::PgTransaction<'_>,
+    ) -> Result<(), crate::GuardError> {
+        finishing(self.guarding()).run_sqlx(transaction).await
     }
 
     /// Ends a failed attempt. The item can be claimed again after `delay`, and its next worker sees the error. If this was
     /// the last attempt, the item is [buried](super::Claims::buried).
+    ///
+    /// So that a failure is always recorded, a delay saturates at 1,000 years and an error is cut at 64 KiB.
     ///
     /// # Errors
     ///
@@ -133,7 +160,7 @@ impl Claim {
         delay: Duration,
         error: impl fmt::Display,
     ) -> Reply<Result<(), EndError>> {
-        self.end(Outcome::Failed(delay, error.to_string()))
+        self.end(Outcome::Failed(delay, storable(error.to_string())))
     }
 
     /// Ends the last attempt: the item makes no sense, and is not tried again. It stays in the queue, and can be
@@ -143,31 +170,46 @@ impl Claim {
     ///
     /// [`EndError`]. The item is with another worker, or goes to one.
     pub fn bury(self, reason: impl fmt::Display) -> Reply<Result<(), EndError>> {
-        self.end(Outcome::Buried(reason.to_string()))
+        self.end(Outcome::Buried(storable(reason.to_string())))
     }
 
-    fn end(self, outcome: Outcome) -> Reply<Result<(), EndError>> {
-        let Self { lease, place, mut hold, .. } = self;
-        let token = lease.token();
-        if let Err(lost) = lease.check() {
+    pub(super) fn guarding(&self) -> Check<Item> {
+        Check { schema: self.driver.schema.name().into(), ..Check::new(self.lease.watch()) }
+    }
+
+    pub(super) fn end(self, outcome: Outcome) -> Reply<Result<(), EndError>> {
+        let (token, (caller, ended)) = (self.lease.token(), oneshot::channel());
+        if let Err(lost) = self.lease.check() {
             return Reply::new(ready(Err(EndError::Lost(lost))));
         }
-        let Some(answer) = lease.key().settle(token, outcome, lease.remaining()) else {
-            // Its end was sent since the check.
+        if !self.lease.key().set_outcome(outcome, Some(caller)) {
+            // It has ended since the check.
             return Reply::new(ready(Err(EndError::Over { token })));
-        };
-        // The end of the lease is the message.
-        hold.is_settled = true;
-        drop(lease);
+        }
+        // Dropping the lease sends the outcome.
+        let holder = self.holder.clone();
         Reply::new(async move {
-            let ended = answer.await;
-            drop(place);
-            ended.unwrap_or(Err(EndError::Unknown { token }))
+            let _keeps_the_driver = holder;
+            unconstrained(ended).await.unwrap_or(Err(EndError::Unknown { token }))
         })
     }
 }
 
-impl Deref for Claim {
+/// Makes the check of a claim finish its item too.
+pub(super) fn finishing(guarding: Check<Item>) -> Check<Item> {
+    Check { function: "finish", on_success: Item::mark_finished_in_transaction, ..guarding }
+}
+
+/// Returns an error text within the limit, and without NUL characters.
+fn storable(mut text: String) -> Arc<str> {
+    if text.len() > MAX_ERROR {
+        let end = (0..=MAX_ERROR - 3).rfind(|end| text.is_char_boundary(*end));
+        text.replace_range(end.unwrap_or(0).., "...");
+    }
+    text.replace('\0', " ").into()
+}
+
+impl<T: ?Sized> Deref for Claim<T> {
     type Target = Lease<Item>;
 
     fn deref(&self) -> &Lease<Item> {
@@ -175,13 +217,13 @@ impl Deref for Claim {
     }
 }
 
-impl DerefMut for Claim {
+impl<T: ?Sized> DerefMut for Claim<T> {
     fn deref_mut(&mut self) -> &mut Lease<Item> {
         &mut self.lease
     }
 }
 
-impl fmt::Debug for Claim {
+impl<T: ?Sized> fmt::Debug for Claim<T> {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.debug_struct("Claim")
             .field("lease", &self.lease)
@@ -195,22 +237,18 @@ struct Hold {
     watch: Watch<Item>,
     /// The thread was panicking when it claimed the item, so a panic says nothing about the work.
     was_panicking: bool,
-    /// The worker has said what becomes of the item.
-    is_settled: bool,
 }
 
 impl Drop for Hold {
     fn drop(&mut self) {
-        if self.is_settled {
-            return;
-        }
         let outcome = if !self.was_panicking && thread::panicking() {
-            Outcome::Failed(Duration::ZERO, "the worker panicked".into())
+            Outcome::Lost(Duration::ZERO, "the worker panicked")
         } else {
-            Outcome::Returned
+            Outcome::Dropped
         };
-        if let Ok(token) = self.watch.check() {
-            self.watch.key().set_outcome(token, outcome);
+        // This has no effect if the worker has chosen an outcome.
+        if self.watch.check().is_ok() {
+            self.watch.key().set_outcome(outcome, None);
         }
     }
 }

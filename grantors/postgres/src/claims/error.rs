@@ -5,8 +5,16 @@ use std::fmt;
 
 use leasehold::{Lost, Token};
 
-use crate::driver::call::CallError;
 use crate::error::reason;
+
+/// Why a call has no rows.
+pub(crate) enum CallError {
+    /// The statement was not executed: there was no connection, or a row stayed locked.
+    Unsent,
+    /// The statement may have been executed.
+    Unanswered,
+    Database(tokio_postgres::Error),
+}
 
 /// Why an item was not pushed.
 #[derive(Debug)]
@@ -17,37 +25,39 @@ pub enum PushError {
     /// There was no answer, so the item may have been pushed. Push it again: if it [exists](Self::Exists) then, it was. If a
     /// worker has finished it by then, it is done a second time.
     Unanswered,
-    /// The database refuses the item.
+    /// The database rejected the item.
     Database(tokio_postgres::Error),
+    /// The key, the item or the delay is beyond the [limits](crate::claims#limits), or the item cannot be serialized. The
+    /// text says which. Nothing was sent.
+    Invalid(String),
+    /// The statement failed in an sqlx transaction.
+    #[cfg(feature = "sqlx")]
+    Sqlx(sqlx::Error),
 }
 
 impl fmt::Display for PushError {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
             Self::Exists => f.write_str(
-                "an item with this key is not finished yet: push it later, or under another key",
+                "an unfinished item has this key: use another key, or `PushOptions::rerun` to replace the item",
             ),
             Self::Unanswered => f.write_str(
-                "PostgreSQL has not answered: push the item again. If it exists then, this has pushed it",
+                "no response from PostgreSQL; the push may have succeeded, so a retry may return `Exists`",
             ),
-            Self::Database(error) => write!(f, "PostgreSQL refuses the item: {}", reason(error)),
+            Self::Database(error) => write!(f, "PostgreSQL rejected the item: {}", reason(error)),
+            Self::Invalid(reason) => f.write_str(reason),
+            #[cfg(feature = "sqlx")]
+            Self::Sqlx(error) => write!(f, "the push failed: {error}"),
         }
     }
 }
 
-impl Error for PushError {
-    fn source(&self) -> Option<&(dyn Error + 'static)> {
-        match self {
-            Self::Database(error) => Some(error),
-            _ => None,
-        }
-    }
-}
+impl Error for PushError {}
 
 impl From<CallError> for PushError {
     fn from(error: CallError) -> Self {
         match error {
-            CallError::Unanswered => Self::Unanswered,
+            CallError::Unsent | CallError::Unanswered => Self::Unanswered,
             CallError::Database(error) => Self::Database(error),
         }
     }
@@ -66,25 +76,22 @@ pub enum QueueError {
 impl fmt::Display for QueueError {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
-            Self::Unanswered => f.write_str("PostgreSQL has not answered: try it again"),
-            Self::Database(error) => write!(f, "PostgreSQL refuses: {}", reason(error)),
+            Self::Unanswered => {
+                f.write_str("no response from PostgreSQL; a change may have been applied")
+            }
+            Self::Database(error) => {
+                write!(f, "PostgreSQL rejected the statement: {}", reason(error))
+            }
         }
     }
 }
 
-impl Error for QueueError {
-    fn source(&self) -> Option<&(dyn Error + 'static)> {
-        match self {
-            Self::Database(error) => Some(error),
-            Self::Unanswered => None,
-        }
-    }
-}
+impl Error for QueueError {}
 
 impl From<CallError> for QueueError {
     fn from(error: CallError) -> Self {
         match error {
-            CallError::Unanswered => Self::Unanswered,
+            CallError::Unsent | CallError::Unanswered => Self::Unanswered,
             CallError::Database(error) => Self::Database(error),
         }
     }
@@ -123,16 +130,9 @@ impl fmt::Display for EndError {
                 "PostgreSQL could not be reached, and it is not known whether the claim with token {token} was ended in \
                  time"
             ),
-            Self::Failed(reason) => write!(f, "PostgreSQL refuses to end the claim: {reason}"),
+            Self::Failed(reason) => write!(f, "PostgreSQL rejected the end of the claim: {reason}"),
         }
     }
 }
 
-impl Error for EndError {
-    fn source(&self) -> Option<&(dyn Error + 'static)> {
-        match self {
-            Self::Lost(lost) => Some(lost),
-            _ => None,
-        }
-    }
-}
+impl Error for EndError {}

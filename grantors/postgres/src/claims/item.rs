@@ -1,11 +1,12 @@
-//! An item, as the leases of this process know it.
+//! The state of one claim, shared by its worker and the driver.
 
 use std::fmt;
 use std::hash::{Hash, Hasher};
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
-use std::time::{Duration, Instant};
+use std::sync::{Arc, Mutex, MutexGuard, OnceLock, PoisonError};
+use std::time::Duration;
 
 use leasehold::Token;
+use leasehold::clock::{BootClock, Clock};
 use tokio::sync::oneshot;
 
 use super::error::EndError;
@@ -26,136 +27,178 @@ use super::error::EndError;
 ///     Ok(())
 /// }
 /// ```
-///
-/// A request for the next item does not know yet which one it gets. So each has an `Item` of its own, and the answer of the
-/// database fills it.
 #[derive(Clone)]
-pub struct Item(Arc<Mutex<Vec<Grant>>>);
+pub struct Item(Arc<Inner>);
 
-/// What the database has given to a request. If the answer came too late, the request was repeated, and there are several.
-struct Grant {
-    id: u128,
-    token: Token,
-    content: Arc<Content>,
-    outcome: Outcome,
-    /// How many messages have left that end the claim. From the first one on, the outcome stays.
-    sent: u32,
-    waiting: Option<Waiting>,
+struct Inner {
+    grant: Grant,
+    /// Set before a worker gets the item.
+    content: OnceLock<Content>,
+    state: Mutex<State>,
 }
 
-/// The caller that has ended a claim, and waits until the database knows.
-struct Waiting {
-    answer: oneshot::Sender<Result<(), EndError>>,
-    /// Until then, only the caller can have ended the claim.
-    valid_until: Instant,
+/// How the database identifies a claim.
+pub(super) struct Grant {
+    pub(super) id: u128,
+    pub(super) token: Token,
+    pub(super) attempt: u32,
+    /// The item's place in the queue before the claim.
+    pub(super) place: i64,
 }
 
 pub(super) struct Content {
     pub(super) key: String,
     pub(super) value: Arc<str>,
-    pub(super) attempt: u32,
     pub(super) last_error: Option<String>,
 }
 
+#[derive(Default)]
+struct State {
+    /// Until this time of [`now`], only this process can end the claim.
+    valid_until: Duration,
+    is_leased: bool,
+    outcome: Outcome,
+    /// The position of the claim's end among the driver's updates. Once it is set, the outcome is final.
+    end: Option<u64>,
+    /// The end was sent and its response was lost.
+    is_in_doubt: bool,
+    /// `finish_in` has succeeded, in a transaction that may have committed.
+    may_be_finished: bool,
+    is_resolved: bool,
+    caller: Option<oneshot::Sender<Result<(), EndError>>>,
+}
+
 /// What becomes of an item whose claim ends.
-#[derive(Clone)]
+#[derive(Clone, Default)]
 pub(super) enum Outcome {
-    /// It is given back, which costs no attempt.
-    Returned,
+    /// No worker has seen it, or its worker is shutting down: it gets its place back.
+    #[default]
+    Restored,
+    /// Its worker dropped the claim: it goes to the back.
+    Dropped,
     Finished,
-    Failed(Duration, String),
-    Buried(String),
+    Failed(Duration, Arc<str>),
+    /// Its worker panicked or hung, possibly over another item of the same batch.
+    Lost(Duration, &'static str),
+    Buried(Arc<str>),
+}
+
+/// Returns the time on a clock that keeps running while the machine is suspended.
+pub(super) fn now() -> Duration {
+    let clock = BootClock::new();
+    clock.rate().duration_floor(clock.now())
 }
 
 impl Item {
-    pub(super) fn new() -> Self {
-        Self(Arc::default())
+    pub(super) fn new(grant: Grant, content: Option<Content>, valid_until: Duration) -> Self {
+        let content = content.map_or_else(OnceLock::new, OnceLock::from);
+        let state = Mutex::new(State { valid_until, ..State::default() });
+        Self(Arc::new(Inner { grant, content, state }))
     }
 
-    fn grants(&self) -> MutexGuard<'_, Vec<Grant>> {
+    /// Returns an item that is never granted.
+    pub(super) fn placeholder() -> Self {
+        let token = Token::new(1).expect("not 0");
+        Self::new(Grant { id: 0, token, attempt: 0, place: 0 }, None, Duration::ZERO)
+    }
+
+    fn state(&self) -> MutexGuard<'_, State> {
         // No code that may panic runs under the lock.
-        self.0.lock().unwrap_or_else(PoisonError::into_inner)
+        self.0.state.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    // ---- the side of the database ------------------------------------------------------------------------
+    pub(super) fn grant(&self) -> &Grant {
+        &self.0.grant
+    }
 
-    /// Notes which item the database has given to a request.
-    pub(super) fn give(&self, id: u128, token: Token, content: Content) {
-        let mut grants = self.grants();
-        if grants.iter().any(|grant| (grant.id, grant.token) == (id, token)) {
-            // The request was repeated, and has found its own claim. Its worker may have ended it meanwhile.
-            return;
+    pub(super) fn content(&self) -> &OnceLock<Content> {
+        &self.0.content
+    }
+
+    /// Returns the key, or nothing while the content is being loaded.
+    pub(super) fn key(&self) -> &str {
+        self.0.content.get().map_or("", |content| &content.key)
+    }
+
+    // ---- the driver's side -------------------------------------------------------------------------------
+
+    /// Returns how long a lease on the item may last, if that is more than `least`. An item gets only one lease.
+    pub(super) fn begin_lease(&self, least: Duration) -> Option<Duration> {
+        let mut state = self.state();
+        let left = state.valid_until.saturating_sub(now());
+        let was_leased = std::mem::replace(&mut state.is_leased, true);
+        (!was_leased && !state.is_resolved && left > least).then_some(left)
+    }
+
+    pub(super) fn extend(&self, valid_until: Duration) {
+        self.state().valid_until = valid_until;
+    }
+
+    /// Makes the outcome final. Returns the position of the end, which is `next` unless it already had one.
+    pub(super) fn begin_end(&self, next: u64) -> u64 {
+        *self.state().end.get_or_insert(next)
+    }
+
+    pub(super) fn is_ending(&self) -> bool {
+        self.state().end.is_some()
+    }
+
+    pub(super) fn outcome(&self) -> Outcome {
+        self.state().outcome.clone()
+    }
+
+    pub(super) fn mark_in_doubt(&self) {
+        self.state().is_in_doubt = true;
+    }
+
+    /// Returns the result for a claim that the database no longer has.
+    pub(super) fn result_if_gone(&self) -> Result<(), EndError> {
+        let (state, token) = (self.state(), self.0.grant.token);
+        match state.is_in_doubt {
+            // The statement whose response was lost has ended it: nothing else could have.
+            true if now() <= state.valid_until => Ok(()),
+            true => Err(EndError::Unknown { token }),
+            false => Err(EndError::Over { token }),
         }
-        let (content, outcome) = (Arc::new(content), Outcome::Returned);
-        grants.push(Grant { id, token, content, outcome, sent: 0, waiting: None });
     }
 
-    /// Returns what the database is to do with the item of a request. From now on this stays.
-    pub(super) fn send_outcome(&self, id: u128) -> Outcome {
-        let mut grants = self.grants();
-        // A request that was given up may not know what it got.
-        let Some(grant) = grants.iter_mut().rfind(|grant| grant.id == id) else {
-            return Outcome::Returned;
-        };
-        grant.sent += 1;
-        grant.outcome.clone()
+    pub(super) fn is_resolved(&self) -> bool {
+        self.state().is_resolved
     }
 
-    /// Reports to the caller that the claim is over, and whether this was its end.
-    pub(super) fn end(&self, id: u128, was_current: bool) {
-        self.answer(id, |grant, valid_until| match (was_current, grant.sent) {
-            (true, _) => Ok(()),
-            // The answer to an earlier message was lost. That message has ended the claim: no other could.
-            (false, 2..) if Instant::now() <= valid_until => Ok(()),
-            (false, 2..) => Err(EndError::Unknown { token: grant.token }),
-            (false, _) => Err(EndError::Over { token: grant.token }),
-        });
+    /// Reports how the claim has ended to the caller that waits for it, if any.
+    pub(super) fn resolve(&self, result: Result<(), EndError>) {
+        let mut state = self.state();
+        state.is_resolved = true;
+        let caller = state.caller.take();
+        drop(state);
+        if let Some(caller) = caller {
+            let _ = caller.send(result);
+        }
     }
 
-    /// Reports to the caller that the database refuses to end the claim.
-    pub(super) fn fail(&self, id: u128, reason: &str) {
-        self.answer(id, |_, _| Err(EndError::Failed(reason.into())));
-    }
+    // ---- the worker's side -------------------------------------------------------------------------------
 
-    fn answer(&self, id: u128, result: impl FnOnce(&Grant, Instant) -> Result<(), EndError>) {
-        let mut grants = self.grants();
-        let Some(grant) = grants.iter_mut().rfind(|grant| grant.id == id) else { return };
-        let Some(waiting) = grant.waiting.take() else { return };
-        let result = result(grant, waiting.valid_until);
-        drop(grants);
-        // The caller may not wait for it.
-        let _ = waiting.answer.send(result);
-    }
-
-    // ---- the side of the worker --------------------------------------------------------------------------
-
-    pub(super) fn content(&self, token: Token) -> Option<Arc<Content>> {
-        self.grants().iter().find(|grant| grant.token == token).map(|grant| grant.content.clone())
-    }
-
-    /// Sets what becomes of the item when the lease is over. Returns `false` if that is on its way already.
-    pub(super) fn set_outcome(&self, token: Token, outcome: Outcome) -> bool {
-        self.set(token, outcome, None)
-    }
-
-    /// Does the same, and returns the answer of the database to the message that the end of the lease will send.
-    pub(super) fn settle(
+    /// Sets what the end of the lease means, and who learns the result. Returns `false` if it is too late for that.
+    pub(super) fn set_outcome(
         &self,
-        token: Token,
         outcome: Outcome,
-        valid_for: Duration,
-    ) -> Option<oneshot::Receiver<Result<(), EndError>>> {
-        let (answer, receiver) = oneshot::channel();
-        let valid_until = Instant::now() + valid_for;
-        self.set(token, outcome, Some(Waiting { answer, valid_until })).then_some(receiver)
+        caller: Option<oneshot::Sender<Result<(), EndError>>>,
+    ) -> bool {
+        let mut state = self.state();
+        let is_open = state.end.is_none() && !state.is_resolved && state.caller.is_none();
+        if is_open {
+            (state.outcome, state.caller) = (outcome, caller);
+        }
+        is_open
     }
 
-    fn set(&self, token: Token, outcome: Outcome, waiting: Option<Waiting>) -> bool {
-        let mut grants = self.grants();
-        let grant = grants.iter_mut().find(|grant| grant.token == token && grant.sent == 0);
-        let Some(grant) = grant else { return false };
-        (grant.outcome, grant.waiting) = (outcome, waiting);
-        true
+    pub(super) fn mark_finished_in_transaction(&self) {
+        self.state().may_be_finished = true;
+    }
+
+    pub(super) fn may_be_finished(&self) -> bool {
+        self.state().may_be_finished
     }
 }
 
@@ -175,34 +218,12 @@ impl Hash for Item {
 
 impl fmt::Display for Item {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.write_str(self.grants().last().map_or("", |grant| &grant.content.key))
+        f.write_str(self.key())
     }
 }
 
 impl fmt::Debug for Item {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        write!(f, "Item({:?})", self.to_string())
-    }
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn a_repeated_answer_does_not_change_how_a_claim_ends() {
-        let item = Item::new();
-        let token = Token::new(5).unwrap();
-        let give = || {
-            let (key, value) = ("report".into(), "".into());
-            item.give(1, token, Content { key, value, attempt: 1, last_error: None });
-        };
-        give();
-        give();
-        let mut ended = item.settle(token, Outcome::Finished, Duration::from_secs(60)).unwrap();
-        give();
-        assert!(matches!(item.send_outcome(1), Outcome::Finished));
-        item.end(1, true);
-        assert_eq!(ended.try_recv(), Ok(Ok(())));
+        write!(f, "Item({:?})", self.key())
     }
 }

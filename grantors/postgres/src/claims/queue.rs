@@ -1,93 +1,38 @@
-//! The queue.
+//! The queue, as producers and operators use it.
 
 use std::fmt;
 use std::sync::Arc;
 use std::time::Duration;
 
+use leasehold::clock::BootClock;
+use leasehold::metrics::QueueMetrics;
+use leasehold::runner::Runner;
 use leasehold::table::LeaseTable;
 use leasehold::{Leases, Reply, Unreachable};
-use tokio::sync::mpsc::UnboundedSender;
 use tokio_postgres::types::Type;
 use tokio_postgres::{Row, Transaction};
 
+use super::backend::Source;
+use super::driver::{Handle, ItemGrantor, Statement, Value, borrowed};
 use super::error::{PushError, QueueError};
 use super::item::Item;
+use super::options::{MAX_ITEM, Push, PushOptions};
+use super::payload::{Decode, IntoItem};
 use super::worker::Worker;
-use crate::connection::Connection;
-use crate::driver::call::{CallError, Value, borrowed, call};
-use crate::driver::event::Event;
-use crate::driver::exchange::micros;
-use crate::schema::Schema;
+use crate::driver::exchange::is_unencodable;
 
-/// A queue of items with unique keys, which the workers of several programs claim. Clones are the same queue. Made by
+/// A job queue in PostgreSQL, whose items have unique keys. Clones share the queue and its connections. Created by
 /// [`Connect::claims`](crate::Connect::claims).
 ///
-/// Items are text. Most programs store JSON, as `serde_json::to_string` writes it.
+/// Items are text, or values of your own type after a call of `json`.
 ///
 /// # Example
 ///
 /// See [`claims`](crate::claims).
-#[derive(Clone)]
-pub struct Claims {
+pub struct Claims<T: ?Sized = str> {
     leases: Leases<Item>,
-    events: UnboundedSender<Event<Item>>,
-    schema: Arc<Schema>,
-    space: Arc<str>,
-}
-
-/// When an item is to be worked on, before which others, and how often.
-///
-/// # Example
-///
-/// ```
-/// use leasehold_postgres::claims::PushOptions;
-/// use std::time::Duration;
-///
-/// const URGENT: PushOptions = PushOptions::new().priority(9);
-/// const TOMORROW: PushOptions = PushOptions::new().delay(Duration::from_secs(86_400)).max_attempts(1);
-/// ```
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub struct PushOptions {
-    delay: Duration,
-    priority: u8,
-    max_attempts: u32,
-}
-
-impl Default for PushOptions {
-    fn default() -> Self {
-        Self::new()
-    }
-}
-
-impl PushOptions {
-    /// Returns the options of [`Claims::push`]: no delay, priority 0, and 5 attempts.
-    #[must_use]
-    pub const fn new() -> Self {
-        Self { delay: Duration::ZERO, priority: 0, max_attempts: 5 }
-    }
-
-    /// Sets the time after which the item can be claimed (default: at once).
-    #[must_use]
-    pub const fn delay(mut self, delay: Duration) -> Self {
-        self.delay = delay;
-        self
-    }
-
-    /// Sets the priority (default: 0, the lowest). An item is claimed before all items with a lower priority, and after
-    /// those with the same priority that were ready before it.
-    #[must_use]
-    pub const fn priority(mut self, priority: u8) -> Self {
-        self.priority = priority;
-        self
-    }
-
-    /// Sets how often the item is tried (default: 5). When that many attempts have failed, the item is
-    /// [buried](Claims::buried).
-    #[must_use]
-    pub const fn max_attempts(mut self, attempts: u32) -> Self {
-        self.max_attempts = attempts;
-        self
-    }
+    driver: Arc<Handle>,
+    decode: Decode<T>,
 }
 
 /// An item that is not tried again. Returned by [`Claims::buried`].
@@ -96,7 +41,7 @@ impl PushOptions {
 pub struct Buried {
     /// The key.
     pub key: String,
-    /// The item.
+    /// The item as it is stored. It may have been buried because it cannot be decoded.
     pub item: String,
     /// How many attempts have failed.
     pub attempts: u32,
@@ -120,47 +65,86 @@ pub struct Stats {
     pub oldest: Option<Duration>,
 }
 
-const PUSH: &str = "SELECT {schema}.push($1, $2, $3, $4 * interval '1 microsecond', $5, $6)";
+/// One statement lists this many buried items at most, and stops after this many bytes.
+const PAGE: (usize, usize) = (10_000, 4 << 20);
 
 impl Claims {
-    pub(crate) fn new(connection: Connection<Item>, schema: Schema, space: String) -> Self {
-        let events = connection.events.clone();
+    pub(crate) fn new(grantor: ItemGrantor) -> Self {
+        let driver = grantor.0.clone();
         // No item comes again, so there is no use in keeping it.
-        let table = LeaseTable::builder().retention(Duration::from_millis(1)).build();
-        let leases = Leases::with_table(connection, table.expect("the retention is short enough"));
-        Self { leases, events, schema: Arc::new(schema), space: space.into() }
+        let table =
+            LeaseTable::builder().clock(BootClock::new()).retention(Duration::from_millis(1));
+        let leases =
+            Leases::with_table(grantor, table.build().expect("the retention is short enough"));
+        Self { leases, driver, decode: |text| Ok(text.clone()) }
     }
 
-    /// Adds an item, which can be claimed at once, with the lowest priority. It is sent when this returns.
+    /// Returns the same queue with items of type `T`, stored as JSON. An item that does not decode never reaches a worker:
+    /// it is [buried](Self::buried) with the reason.
     ///
-    /// Each item that is pushed like this has a transaction of its own. If there are many, push them [in one of
-    /// yours](Self::push_in).
+    /// # Example
+    ///
+    /// See [`claims`](crate::claims).
+    #[cfg(feature = "serde")]
+    #[must_use]
+    #[doc(alias = "typed")]
+    pub fn json<T: serde::de::DeserializeOwned>(&self) -> Claims<T> {
+        self.with(super::payload::from_json)
+    }
+
+    /// Returns a [`Runner`], which calls a handler for each item and takes care of retries, panics, hangs and shutdown.
+    /// `name` and `term` are those of its [worker](Self::worker).
+    pub fn runner(&self, name: impl Into<Arc<str>>, term: Duration) -> Runner<String> {
+        self.with(|text| Ok(Arc::new(text.to_string()))).runner(name, term)
+    }
+
+    fn with<T>(&self, decode: Decode<T>) -> Claims<T> {
+        Claims { leases: self.leases.clone(), driver: self.driver.clone(), decode }
+    }
+}
+
+impl<T: Send + Sync + 'static> Claims<T> {
+    /// Returns a [`Runner`], which calls a handler for each decoded item and takes care of retries, panics, hangs and
+    /// shutdown. `name` and `term` are those of its [worker](Self::worker).
+    pub fn runner(&self, name: impl Into<Arc<str>>, term: Duration) -> Runner<T> {
+        Runner::new(Source(self.worker(name, term)), &self.leases, term)
+    }
+}
+
+impl<T: ?Sized + 'static> Claims<T> {
+    /// Adds an item that is ready at once, with the lowest priority. The push is under way when this returns, and durable
+    /// when the reply is `Ok`.
+    ///
+    /// Each push commits on its own. To add many items, push them [in one transaction](Self::push_in).
     ///
     /// # Errors
     ///
-    /// The reply is [`PushError::Exists`] if there is an item with this key that is not finished yet.
+    /// [`PushError::Exists`] if an unfinished item has this key (see [`PushOptions::rerun`]), [`PushError::Invalid`] beyond
+    /// the [limits](crate::claims#limits), and the other variants if the database fails.
+    #[must_use = "the item may be rejected: await the reply, or call `wait`"]
     pub fn push(
         &self,
         key: impl Into<String>,
-        item: impl Into<String>,
+        item: impl IntoItem<T>,
     ) -> Reply<Result<(), PushError>> {
         self.push_with(key, item, PushOptions::new())
     }
 
-    /// Adds an item with a delay, a priority or a number of attempts of its own.
+    /// Adds an item with [options](PushOptions).
     ///
     /// # Errors
     ///
     /// As [`push`](Self::push).
+    #[must_use = "the item may be rejected: await the reply, or call `wait`"]
     pub fn push_with(
         &self,
         key: impl Into<String>,
-        item: impl Into<String>,
+        item: impl IntoItem<T>,
         options: PushOptions,
     ) -> Reply<Result<(), PushError>> {
-        let values = self.new_item(key.into(), item.into(), options);
-        let rows = self.call(PUSH, values);
-        Reply::new(async { pushed(&rows.await?) })
+        let push = item.into_item().and_then(|item| Push::new(key.into(), item, options));
+        let rows = push.map(|push| self.driver.call(self.pushing(push)));
+        Reply::new(async { pushed(&rows?.await?) })
     }
 
     /// Adds an item in a transaction of yours: it can be claimed if that is committed, and from then on.
@@ -169,7 +153,7 @@ impl Claims {
     ///
     /// # Errors
     ///
-    /// [`PushError`]. If the item [exists](PushError::Exists), the transaction can go on.
+    /// [`PushError`]. If the item [exists](PushError::Exists) or is [invalid](PushError::Invalid), the transaction can continue.
     ///
     /// # Example
     ///
@@ -178,12 +162,35 @@ impl Claims {
         &self,
         transaction: &Transaction<'_>,
         key: impl Into<String>,
-        item: impl Into<String>,
+        item: impl IntoItem<T>,
         options: PushOptions,
     ) -> Result<(), PushError> {
-        let values = self.new_item(key.into(), item.into(), options);
-        let rows = transaction.query_typed(&self.schema.fill(PUSH), &borrowed(&values)).await;
+        let Statement { sql, values, .. } =
+            self.pushing(Push::new(key.into(), item.into_item()?, options)?);
+        let rows = transaction.query_typed(&sql, &borrowed(&values)).await;
         pushed(&rows.map_err(PushError::Database)?)
+    }
+
+    /// Adds an item in an sqlx transaction, like [`push_in`](Self::push_in).
+    ///
+    /// # Errors
+    ///
+    /// As `push_in`, with database errors as [`PushError::Sqlx`].
+    #[cfg(feature = "sqlx")]
+    pub async fn push_in_sqlx(
+        &self,
+        transaction: &mut sqlx::PgTransaction<'_>,
+        key: impl Into<String>,
+        item: impl IntoItem<T>,
+        options: PushOptions,
+    ) -> Result<(), PushError> {
+        let Push { sql, key, item, delay_us, priority, max_attempts } =
+            Push::new(key.into(), item.into_item()?, options)?;
+        let mut sql = sqlx::QueryBuilder::new(self.driver.schema.fill(sql));
+        let query = sql.build_query_scalar().bind(&self.driver.space).bind(key).bind(item);
+        let query = query.bind(delay_us).bind(priority).bind(max_attempts);
+        let is_new: bool = query.fetch_one(&mut **transaction).await.map_err(PushError::Sqlx)?;
+        is_new.then_some(()).ok_or(PushError::Exists)
     }
 
     /// Returns a new worker, whose claims last for one `term` after the work last renewed them. If your work makes one call
@@ -192,13 +199,13 @@ impl Claims {
     ///
     /// The name is for people.
     #[must_use]
-    pub fn worker(&self, name: impl Into<Arc<str>>, term: Duration) -> Worker {
-        Worker::new(self.leases.clone(), self.schema.clone(), name.into(), term)
+    pub fn worker(&self, name: impl Into<Arc<str>>, term: Duration) -> Worker<T> {
+        Worker::new(self.leases.holder(name, term), self.driver.clone(), self.decode)
     }
 
     /// Returns the items that are not tried again, in the order of their keys: a worker
     /// [buried](super::Claim::bury) them, or all their [attempts](PushOptions::max_attempts) have failed. They keep their
-    /// keys.
+    /// keys. If they may not fit into memory, use [`buried_page`](Self::buried_page).
     ///
     /// # Errors
     ///
@@ -215,8 +222,165 @@ impl Claims {
     /// # Ok(())
     /// # }
     /// ```
+    #[must_use = "await the reply, or call `wait`"]
     pub fn buried(&self) -> Reply<Result<Vec<Buried>, QueueError>> {
-        self.query("SELECT * FROM {schema}.buried($1)", vec![], |rows| {
+        self.buried_page(None, usize::MAX)
+    }
+
+    /// Returns up to `limit` buried items that come after `after`, in key order. An empty page is the end.
+    ///
+    /// # Errors
+    ///
+    /// [`QueueError`].
+    ///
+    /// # Example
+    ///
+    /// ```no_run
+    /// # async fn example(mails: leasehold_postgres::claims::Claims) -> Result<(), Box<dyn std::error::Error>> {
+    /// let mut page = mails.buried_page(None, 100).await?;
+    /// while !page.is_empty() {
+    ///     println!("{page:?}");
+    ///     page = mails.buried_page(page.last(), 100).await?;
+    /// }
+    /// # Ok(())
+    /// # }
+    /// ```
+    #[must_use = "await the reply, or call `wait`"]
+    pub fn buried_page(
+        &self,
+        after: Option<&Buried>,
+        limit: usize,
+    ) -> Reply<Result<Vec<Buried>, QueueError>> {
+        let (queue, first) = (self.clone(), self.buried_part(after, limit));
+        Reply::new(async move {
+            let mut page = first.await?;
+            let mut known = 0;
+            while known < page.len() && page.len() < limit {
+                known = page.len();
+                let more = queue.buried_part(page.last(), limit - known).await?;
+                page.extend(more);
+            }
+            Ok(page)
+        })
+    }
+
+    /// Makes a buried item ready again, with all its attempts. Returns whether there was one with this key.
+    ///
+    /// # Errors
+    ///
+    /// [`QueueError`].
+    #[must_use = "await the reply, or call `wait`"]
+    pub fn unbury(&self, key: impl Into<String>) -> Reply<Result<bool, QueueError>> {
+        self.change("SELECT {schema}.unbury($1, $2)", key.into(), 0, |rows| rows[0].try_get(0))
+    }
+
+    /// Removes an item that is ready, delayed or buried, and returns its text. Returns `None` if there is none, or if a
+    /// worker has it.
+    ///
+    /// # Errors
+    ///
+    /// [`QueueError`].
+    #[must_use = "await the reply, or call `wait`"]
+    pub fn remove(&self, key: impl Into<String>) -> Reply<Result<Option<String>, QueueError>> {
+        let key = key.into();
+        self.driver.forget(&key);
+        self.change("SELECT {schema}.remove($1, $2)", key, MAX_ITEM, |rows| rows[0].try_get(0))
+    }
+
+    /// Returns the number of items in each state. The database counts the queue's rows, and has 30 s to do so.
+    ///
+    /// # Errors
+    ///
+    /// [`QueueError`].
+    #[must_use = "await the reply, or call `wait`"]
+    pub fn stats(&self) -> Reply<Result<Stats, QueueError>> {
+        self.query(self.statement("SELECT * FROM {schema}.figures($1)", [], PAGE.1), |rows| {
+            let count = |column| rows[0].try_get(column).map(i64::unsigned_abs);
+            let oldest = rows[0].try_get::<_, Option<i64>>(4)?;
+            let oldest = oldest.map(|micros| Duration::from_micros(micros.unsigned_abs()));
+            let (ready, claimed, delayed, buried) = (count(0)?, count(1)?, count(2)?, count(3)?);
+            Ok(Stats { ready, claimed, delayed, buried, oldest })
+        })
+    }
+
+    /// Returns the [`stats`](Self::stats) of the whole queue as metrics, together with the counts of finished, retried and
+    /// buried jobs of this `Claims` and its clones.
+    ///
+    /// # Errors
+    ///
+    /// [`QueueError`].
+    ///
+    /// # Example
+    ///
+    /// See [`claims`](crate::claims#metrics).
+    #[must_use = "await the reply, or call `wait`"]
+    pub fn metrics(&self) -> Reply<Result<QueueMetrics, QueueError>> {
+        let (stats, driver) = (self.stats(), self.driver.clone());
+        Reply::new(async move {
+            let Stats { ready, claimed, delayed, buried, oldest } = stats.await?;
+            let mut metrics = driver.counters();
+            (metrics.ready, metrics.claimed, metrics.delayed) = (ready, claimed, delayed);
+            (metrics.buried, metrics.oldest) = (buried, oldest);
+            Ok(metrics)
+        })
+    }
+
+    /// Shuts the queue down for this process: requests for items fail from now on, **even if items are left**. Those stay in
+    /// the database. The reply is ready when this process's claims have ended and its pushes have been answered.
+    ///
+    /// To process the remaining items and then stop, use [`until_empty`](super::Next::until_empty) instead.
+    ///
+    /// # Errors
+    ///
+    /// The reply is [`Unreachable`] if the database does not answer. Items that were not finished go to other workers when
+    /// the last promise is over.
+    pub fn close(&self) -> Reply<Result<(), Unreachable>> {
+        let (closed, driver) = (self.leases.close(), self.driver.clone());
+        driver.close();
+        let leases = self.leases.clone();
+        Reply::new(async move {
+            let _keeps_the_driver = leases;
+            closed.await?;
+            driver.settled().await
+        })
+    }
+
+    /// Returns a query whose first parameter is the name of the queue.
+    fn statement<const N: usize>(&self, sql: &str, more: [Value; N], bytes: usize) -> Statement {
+        let mut values: Vec<Value> = vec![(Box::new(self.driver.space.clone()), Type::TEXT)];
+        values.extend(more);
+        Statement { sql: self.driver.schema.fill(sql), values, bytes, is_write: false }
+    }
+
+    fn pushing(&self, push: Push) -> Statement {
+        let bytes = push.item.len();
+        let values: [Value; 5] = [
+            (Box::new(push.key), Type::TEXT),
+            (Box::new(push.item), Type::TEXT),
+            (Box::new(push.delay_us), Type::INT8),
+            (Box::new(push.priority), Type::INT4),
+            (Box::new(push.max_attempts), Type::INT4),
+        ];
+        Statement { is_write: true, ..self.statement(push.sql, values, bytes) }
+    }
+
+    /// Returns as much of a page as one statement may.
+    fn buried_part(
+        &self,
+        after: Option<&Buried>,
+        limit: usize,
+    ) -> Reply<Result<Vec<Buried>, QueueError>> {
+        let sql = if self.driver.is_migrated() {
+            "SELECT * FROM {schema}.buried_page($1, $2, $3, $4)"
+        } else {
+            r#"SELECT * FROM {schema}.buried($1) WHERE $2 IS NULL OR of_key > $2 COLLATE "C" LIMIT $3"#
+        };
+        let values: [Value; 3] = [
+            (Box::new(after.map(|item| item.key.clone())), Type::TEXT),
+            (Box::new(limit.min(PAGE.0) as i64), Type::INT8),
+            (Box::new(PAGE.1 as i64), Type::INT8),
+        ];
+        self.query(self.statement(sql, values, PAGE.1 + MAX_ITEM), |rows| {
             let buried = rows.iter().map(|row| {
                 let (key, item, last_error) = (row.try_get(0)?, row.try_get(1)?, row.try_get(3)?);
                 let attempts: i32 = row.try_get(2)?;
@@ -226,92 +390,50 @@ impl Claims {
         })
     }
 
-    /// Makes a buried item ready again, with all its attempts. Returns whether there was one with this key.
-    ///
-    /// # Errors
-    ///
-    /// [`QueueError`].
-    pub fn unbury(&self, key: impl Into<String>) -> Reply<Result<bool, QueueError>> {
-        let key: Value = (Box::new(key.into()), Type::TEXT);
-        self.query("SELECT {schema}.unbury($1, $2)", vec![key], |rows| rows[0].try_get(0))
-    }
-
-    /// Removes an item that is ready, delayed or buried, and returns it. Returns `None` if there is none, or if a worker has
-    /// it.
-    ///
-    /// # Errors
-    ///
-    /// [`QueueError`].
-    pub fn remove(&self, key: impl Into<String>) -> Reply<Result<Option<String>, QueueError>> {
-        let key: Value = (Box::new(key.into()), Type::TEXT);
-        self.query("SELECT {schema}.remove($1, $2)", vec![key], |rows| rows[0].try_get(0))
-    }
-
-    /// Returns how many items there are, by what they wait for. The database counts them one by one: if there are millions,
-    /// this takes longer than a statement may, and fails.
-    ///
-    /// # Errors
-    ///
-    /// [`QueueError`].
-    pub fn stats(&self) -> Reply<Result<Stats, QueueError>> {
-        self.query("SELECT * FROM {schema}.figures($1)", vec![], |rows| {
-            let count = |column| rows[0].try_get(column).map(i64::unsigned_abs);
-            let oldest = rows[0].try_get::<_, Option<i64>>(4)?;
-            let oldest = oldest.map(|micros| Duration::from_micros(micros.unsigned_abs()));
-            let (ready, claimed, delayed, buried) = (count(0)?, count(1)?, count(2)?, count(3)?);
-            Ok(Stats { ready, claimed, delayed, buried, oldest })
+    /// Changes the item with a key. No item has a key that the database cannot store, so the default answers that.
+    fn change<R: Default + 'static>(
+        &self,
+        sql: &str,
+        key: String,
+        bytes: usize,
+        read: Read<R>,
+    ) -> Reply<Result<R, QueueError>> {
+        let key = Some(key).filter(|key| !key.contains('\0'));
+        let statement = self.statement(sql, [(Box::new(key), Type::TEXT)], bytes);
+        let changed = self.query(Statement { is_write: true, ..statement }, read);
+        Reply::new(async {
+            match changed.await {
+                Err(QueueError::Database(error)) if is_unencodable(&error) => Ok(R::default()),
+                changed => changed,
+            }
         })
     }
 
-    /// Ends the queue for this program: its workers are given no more items, and their requests fail. The reply is ready
-    /// when all its claims are over, and the database knows.
-    ///
-    /// # Errors
-    ///
-    /// The reply is [`Unreachable`] if the database does not answer. Items that were not finished go to other workers when
-    /// the last promise is over.
-    pub fn close(&self) -> Reply<Result<(), Unreachable>> {
-        self.leases.close()
-    }
-
-    fn new_item(&self, key: String, item: String, options: PushOptions) -> Vec<Value> {
-        let PushOptions { delay, priority, max_attempts } = options;
-        let max_attempts = i32::try_from(max_attempts.max(1)).unwrap_or(i32::MAX);
-        vec![
-            (Box::new(self.space.to_string()), Type::TEXT),
-            (Box::new(key), Type::TEXT),
-            (Box::new(item), Type::TEXT),
-            (Box::new(micros(delay)), Type::INT8),
-            (Box::new(i32::from(priority)), Type::INT4),
-            (Box::new(max_attempts), Type::INT4),
-        ]
-    }
-
-    fn call(&self, statement: &str, values: Vec<Value>) -> Reply<Result<Vec<Row>, CallError>> {
-        call(|call| drop(self.events.send(Event::Call(call))), self.schema.fill(statement), values)
-    }
-
-    /// Calls a function whose first argument is the name of the queue, and reads its rows.
-    fn query<T: 'static>(
+    fn query<R: 'static>(
         &self,
-        statement: &str,
-        more: Vec<Value>,
-        read: fn(&[Row]) -> Result<T, tokio_postgres::Error>,
-    ) -> Reply<Result<T, QueueError>> {
-        let mut values: Vec<Value> = vec![(Box::new(self.space.to_string()), Type::TEXT)];
-        values.extend(more);
-        let rows = self.call(statement, values);
+        statement: Statement,
+        read: Read<R>,
+    ) -> Reply<Result<R, QueueError>> {
+        let rows = self.driver.call(statement);
         Reply::new(async move { read(&rows.await?).map_err(QueueError::Database) })
     }
 }
+
+type Read<R> = fn(&[Row]) -> Result<R, tokio_postgres::Error>;
 
 fn pushed(rows: &[Row]) -> Result<(), PushError> {
     let is_new = rows[0].try_get(0).map_err(PushError::Database)?;
     if is_new { Ok(()) } else { Err(PushError::Exists) }
 }
 
-impl fmt::Debug for Claims {
+impl<T: ?Sized> Clone for Claims<T> {
+    fn clone(&self) -> Self {
+        Self { leases: self.leases.clone(), driver: self.driver.clone(), decode: self.decode }
+    }
+}
+
+impl<T: ?Sized> fmt::Debug for Claims<T> {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.debug_struct("Claims").field("name_space", &self.space).finish_non_exhaustive()
+        f.debug_struct("Claims").field("name_space", &self.driver.space).finish_non_exhaustive()
     }
 }

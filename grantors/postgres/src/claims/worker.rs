@@ -2,18 +2,22 @@
 
 use std::fmt;
 use std::future::Future;
-use std::pin::Pin;
+use std::pin::{Pin, pin};
 use std::sync::Arc;
-use std::task::{Context, Poll, ready};
+use std::task::{Context, Poll};
 use std::time::Duration;
 
-use futures_util::future::{JoinAll, join_all};
 use leasehold::claims::NextError;
-use leasehold::{Acquire, AcquireError, Holder, Lease, Leases};
+use leasehold::{AcquireError, Holder, Lease};
+use tokio::task::unconstrained;
+use tokio::time::Sleep;
 
-use super::claim::{Claim, Place};
+use super::claim::Claim;
+use super::driver::{Handle, Step, Wish};
 use super::item::Item;
-use crate::schema::Schema;
+use super::options::MAX_BATCH;
+use super::payload::Decode;
+use crate::limits::{MAX_HOLDER, check_text};
 
 /// A worker of a queue: it claims items, one or several at a time, all of them for the same term. Made by
 /// [`Claims::worker`](super::Claims::worker).
@@ -23,30 +27,30 @@ use crate::schema::Schema;
 /// # Example
 ///
 /// See [`claims`](crate::claims).
-#[derive(Clone)]
-pub struct Worker {
+pub struct Worker<T: ?Sized = str> {
     holder: Holder<Item>,
-    place: Place,
+    /// The name as it is stored.
+    name: Arc<str>,
+    driver: Arc<Handle>,
+    decode: Decode<T>,
 }
 
-impl Worker {
-    pub(super) fn new(
-        leases: Leases<Item>,
-        schema: Arc<Schema>,
-        name: Arc<str>,
-        term: Duration,
-    ) -> Self {
-        Self { holder: leases.holder(name, term), place: Place { _leases: leases, schema } }
+impl<T: ?Sized> Worker<T> {
+    pub(super) fn new(holder: Holder<Item>, driver: Arc<Handle>, decode: Decode<T>) -> Self {
+        Self { name: holder.name().replace('\0', " ").into(), holder, driver, decode }
     }
 
     /// Returns a request for the next item: await it, or [wait](Next::wait) for it. Items with the highest priority come
     /// first, and among them those that were ready first. If no item is ready, the request waits.
-    pub fn next(&self) -> Next {
-        Next { acquire: self.holder.acquire(Item::new()), place: self.place.clone() }
+    pub fn next(&self) -> Next<T> {
+        Next(self.next_batch(1))
     }
 
     /// Returns a request for up to `max` items, and for one at least. It waits until there is one, and then takes those that
     /// are ready.
+    ///
+    /// A batch ends at [`MAX_BATCH`] items, or once it holds 16 MiB. An item that has failed before is delivered alone, so
+    /// that it cannot take others down with it again.
     ///
     /// Each item has a lease of its own, which the worker must renew, also while it works on another one.
     ///
@@ -61,14 +65,24 @@ impl Worker {
     /// # Ok(())
     /// # }
     /// ```
-    pub fn next_batch(&self, max: usize) -> NextBatch {
-        NextBatch { first: self.next(), more: None, worker: self.clone(), max }
+    pub fn next_batch(&self, max: usize) -> NextBatch<T> {
+        let (worker, max) = (self.name.clone(), max.clamp(1, MAX_BATCH));
+        let wish = Wish { worker, max, waits: true, until_empty: false };
+        NextBatch {
+            worker: self.clone(),
+            wish,
+            ticket: None,
+            validated: None,
+            limit: None,
+            timer: None,
+        }
     }
 
     /// Ends the worker: its requests that wait fail, so do all later ones, and all its claims end. Their items go to other
     /// workers. As work was lost, an attempt is counted.
     pub fn end(&self) {
         self.holder.end();
+        self.driver.interrupt();
     }
 
     /// Returns the worker's name. It is for people.
@@ -76,9 +90,53 @@ impl Worker {
     pub fn name(&self) -> &str {
         self.holder.name()
     }
+
+    /// Fails if the worker has ended, the queue is closed, or the name or the term is invalid.
+    fn validate(&self) -> Result<(), NextError> {
+        check_text("worker's name", &self.name, MAX_HOLDER)
+            .map_err(|reason| NextError::Failed(reason.into()))?;
+        let valid = self.lease(Item::placeholder()).map(drop);
+        if valid == Err(NextError::Closed) && !self.driver.has_been_asked() {
+            log::warn!(
+                "queue {:?} was closed before any worker asked for an item: to process the remaining items and then \
+                 stop, use `until_empty` instead of `close`",
+                self.driver.space
+            );
+        }
+        valid
+    }
+
+    /// Acquires the lease on a claimed item. Returns `None` if the claim is too close to its end.
+    fn lease(&self, item: Item) -> Result<Option<Lease<Item>>, NextError> {
+        // This never blocks: the grantor answers at once.
+        match self.holder.acquire(item).if_free().wait() {
+            Ok(lease) => Ok(Some(lease)),
+            Err(AcquireError::Held { .. }) => Ok(None),
+            Err(AcquireError::HolderEnded) => Err(NextError::WorkerEnded),
+            Err(AcquireError::Closed) => Err(NextError::Closed),
+            Err(error) => Err(NextError::Failed(error.to_string().into())),
+        }
+    }
+
+    /// Returns the claim on an item. Gives the item back if it cannot be leased, and buries it if it does not decode.
+    fn claim(&self, item: Item) -> Option<Claim<T>> {
+        let Ok(Some(lease)) = self.lease(item.clone()) else {
+            // The next `validate` reports the error, if there is one.
+            self.driver.give_back(item);
+            return None;
+        };
+        Claim::new(lease, self.holder.clone(), self.driver.clone(), self.decode)
+    }
 }
 
-impl fmt::Debug for Worker {
+impl<T: ?Sized> Clone for Worker<T> {
+    fn clone(&self) -> Self {
+        let (holder, name, driver) = (self.holder.clone(), self.name.clone(), self.driver.clone());
+        Self { holder, name, driver, decode: self.decode }
+    }
+}
+
+impl<T: ?Sized> fmt::Debug for Worker<T> {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.debug_struct("Worker").field("name", &self.name()).finish_non_exhaustive()
     }
@@ -88,25 +146,37 @@ impl fmt::Debug for Worker {
 ///
 /// # Cancel safety
 ///
-/// A program may drop a request at any moment. If the database has given it an item by then, the item goes to the next
-/// worker, and no attempt is counted.
+/// Dropping a request loses no item and counts no attempt. If it has already been sent, the next request of this process
+/// picks up its response, so a `select!` loop makes progress however often it cancels. If none comes soon, the item gets
+/// its place in the queue back.
 #[must_use = "a request is sent when it is awaited or waited for"]
-pub struct Next {
-    acquire: Acquire<Item>,
-    place: Place,
-}
+pub struct Next<T: ?Sized = str>(NextBatch<T>);
 
-impl Next {
+impl<T: ?Sized> Next<T> {
     /// Sets the longest time to wait, from the first poll on. Default: no limit. With zero the request does not wait for an
     /// item, except for the answer of the database.
     ///
     /// It needs no runtime's timer.
     pub fn timeout(self, limit: Duration) -> Self {
-        let acquire = self.acquire.timeout(limit);
-        // With no time at all, it would not wait for an answer either.
-        let acquire =
-            if limit.is_zero() { acquire.timeout(Duration::MAX).if_free() } else { acquire };
-        Self { acquire, ..self }
+        Self(self.0.timeout(limit))
+    }
+
+    /// Makes the request fail with [`NextError::Empty`] once no item is ready, delayed or claimed by any worker of any
+    /// process. Buried items do not count.
+    ///
+    /// # Example
+    ///
+    /// ```no_run
+    /// # async fn example(me: leasehold_postgres::claims::Worker) -> Result<(), Box<dyn std::error::Error>> {
+    /// while let Ok(job) = me.next().until_empty().await {
+    ///     println!("{}", job.item());
+    ///     job.finish().await?;
+    /// }
+    /// # Ok(())
+    /// # }
+    /// ```
+    pub fn until_empty(self) -> Self {
+        Self(self.0.until_empty())
     }
 
     /// Parks the thread until there is an item.
@@ -114,31 +184,20 @@ impl Next {
     /// # Errors
     ///
     /// [`NextError`].
-    pub fn wait(self) -> Result<Claim, NextError> {
-        claimed(self.acquire.wait(), &self.place)
+    pub fn wait(self) -> Result<Claim<T>, NextError> {
+        pollster::block_on(self)
     }
 }
 
-fn claimed(lease: Result<Lease<Item>, AcquireError>, place: &Place) -> Result<Claim, NextError> {
-    match lease {
-        Ok(lease) => Ok(Claim::new(lease, place.clone())),
-        Err(AcquireError::Held { .. } | AcquireError::TimedOut) => Err(NextError::TimedOut),
-        Err(AcquireError::HolderEnded) => Err(NextError::WorkerEnded),
-        Err(AcquireError::Closed) => Err(NextError::Closed),
-        Err(error) => Err(NextError::Failed(error.to_string().into())),
-    }
-}
-
-impl Future for Next {
-    type Output = Result<Claim, NextError>;
+impl<T: ?Sized> Future for Next<T> {
+    type Output = Result<Claim<T>, NextError>;
 
     fn poll(mut self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<Self::Output> {
-        let lease = ready!(Pin::new(&mut self.acquire).poll(cx));
-        Poll::Ready(claimed(lease, &self.place))
+        Pin::new(&mut self.0).poll(cx).map_ok(|mut batch| batch.remove(0))
     }
 }
 
-impl fmt::Debug for Next {
+impl<T: ?Sized> fmt::Debug for Next<T> {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.debug_struct("Next").finish_non_exhaustive()
     }
@@ -151,18 +210,29 @@ impl fmt::Debug for Next {
 ///
 /// As that of [`Next`].
 #[must_use = "a request is sent when it is awaited or waited for"]
-pub struct NextBatch {
-    first: Next,
-    /// The first item, and the requests for the others.
-    more: Option<(Claim, JoinAll<Next>)>,
-    worker: Worker,
-    max: usize,
+pub struct NextBatch<T: ?Sized = str> {
+    worker: Worker<T>,
+    wish: Wish,
+    /// Identifies the request to the driver while it waits.
+    ticket: Option<u64>,
+    /// The driver's count of interrupts when the worker was last validated.
+    validated: Option<u64>,
+    limit: Option<Duration>,
+    timer: Option<Pin<Box<Sleep>>>,
 }
 
-impl NextBatch {
+impl<T: ?Sized> NextBatch<T> {
     /// Sets the longest time to wait for the first item, as [`Next::timeout`] does.
-    pub fn timeout(self, limit: Duration) -> Self {
-        Self { first: self.first.timeout(limit), ..self }
+    pub fn timeout(mut self, limit: Duration) -> Self {
+        self.wish.waits = !limit.is_zero();
+        self.limit = self.wish.waits.then_some(limit);
+        self
+    }
+
+    /// Makes the request fail once the queue is empty, as [`Next::until_empty`] does.
+    pub fn until_empty(mut self) -> Self {
+        self.wish.until_empty = true;
+        self
     }
 
     /// Parks the thread until there is an item.
@@ -170,32 +240,55 @@ impl NextBatch {
     /// # Errors
     ///
     /// [`NextError`].
-    pub fn wait(self) -> Result<Vec<Claim>, NextError> {
+    pub fn wait(self) -> Result<Vec<Claim<T>>, NextError> {
         pollster::block_on(self)
     }
-}
 
-impl Future for NextBatch {
-    type Output = Result<Vec<Claim>, NextError>;
-
-    fn poll(mut self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<Self::Output> {
-        let this = &mut *self;
-        if this.more.is_none() {
-            let first = ready!(Pin::new(&mut this.first).poll(cx))?;
-            // They leave in one message. Those that get nothing do not wait.
-            let more = (1..this.max).map(|_| this.worker.next().timeout(Duration::ZERO));
-            this.more = Some((first, join_all(more)));
+    fn poll_claims(&mut self, cx: &mut Context<'_>) -> Poll<Result<Vec<Claim<T>>, NextError>> {
+        let Self { worker, wish, ticket, validated, limit, timer } = self;
+        while let Poll::Ready(step) = worker.driver.poll(wish, (ticket, validated), cx.waker())? {
+            let Step::Lease(items) = step else {
+                worker.validate()?;
+                continue;
+            };
+            let claims: Vec<_> = items.into_iter().filter_map(|item| worker.claim(item)).collect();
+            if !claims.is_empty() {
+                return Poll::Ready(Ok(claims));
+            }
+            *validated = None;
         }
-        let (_, more) = this.more.as_mut().expect("just made");
-        let more = ready!(Pin::new(more).poll(cx));
-        let first = this.more.take().map(|(first, _)| first);
-        // An error comes again with the next request.
-        Poll::Ready(Ok(first.into_iter().chain(more.into_iter().flatten()).collect()))
+        let Some(limit) = *limit else { return Poll::Pending };
+        let timer = timer.get_or_insert_with(|| Box::pin(worker.driver.sleep(limit)));
+        pin!(unconstrained(timer)).poll(cx).map(|()| Err(NextError::TimedOut))
+    }
+
+    fn cancel(&mut self) {
+        if let Some(ticket) = self.ticket.take() {
+            self.worker.driver.cancel(ticket);
+        }
     }
 }
 
-impl fmt::Debug for NextBatch {
+impl<T: ?Sized> Future for NextBatch<T> {
+    type Output = Result<Vec<Claim<T>>, NextError>;
+
+    fn poll(mut self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<Self::Output> {
+        let claims = self.poll_claims(cx);
+        if claims.is_ready() {
+            self.cancel();
+        }
+        claims
+    }
+}
+
+impl<T: ?Sized> Drop for NextBatch<T> {
+    fn drop(&mut self) {
+        self.cancel();
+    }
+}
+
+impl<T: ?Sized> fmt::Debug for NextBatch<T> {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.debug_struct("NextBatch").field("max", &self.max).finish_non_exhaustive()
+        f.debug_struct("NextBatch").field("max", &self.wish.max).finish_non_exhaustive()
     }
 }

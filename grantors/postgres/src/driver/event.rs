@@ -4,14 +4,12 @@ use std::sync::Arc;
 
 use leasehold::grantor::List;
 
-use super::call::Call;
 use super::queue::Entry;
 use crate::link::News;
 
 /// What the thread waits for.
 pub(crate) enum Event<K> {
     Request(Entry<K>),
-    Call(Call),
     /// A request for a listing, with its prefix.
     List(Arc<str>, List<K>),
     News(News),

@@ -1,7 +1,6 @@
 //! One statement for many requests, and what its answers mean.
 
-use std::future::Future;
-use std::pin::Pin;
+use std::panic::{AssertUnwindSafe, catch_unwind};
 use std::time::Duration;
 
 use futures_util::future::join4;
@@ -11,7 +10,6 @@ use tokio_postgres::error::SqlState;
 use tokio_postgres::types::{FromSql, ToSql, Type};
 use tokio_postgres::{Client, Error, Row, SimpleQueryMessage};
 
-use super::queue::Entry;
 use crate::error::reason;
 use crate::schema::Schema;
 
@@ -25,12 +23,6 @@ pub(crate) struct Setting<'a> {
     /// A number of this worker, which stays when its connection is made again.
     pub(crate) process: i64,
 }
-
-pub(crate) type Answers<'a> = Pin<Box<dyn Future<Output = Result<Vec<Answer>, Failure>> + 'a>>;
-
-/// Sends requests, and returns their answers in the same order: for leases, or for job queues.
-pub(crate) type Exchange<K> =
-    for<'a> fn(&'a Client, Setting<'a>, &'a mut [Entry<K>]) -> Answers<'a>;
 
 /// The `answer` column of the SQL functions.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
@@ -55,8 +47,6 @@ pub(crate) enum Verdict {
     Over,
     /// The grant or request is released.
     Released,
-    /// The claim has ended as requested.
-    Ended,
     /// An answer of a newer schema. The request is dropped, which tells its sender that the outcome is unknown.
     #[default]
     Unknown,
@@ -75,7 +65,6 @@ impl FromSql<'_> for Verdict {
             b"taken" => Self::Taken,
             b"over" => Self::Over,
             b"released" => Self::Released,
-            b"ended" => Self::Ended,
             _ => Self::Unknown,
         })
     }
@@ -93,8 +82,6 @@ pub(crate) struct Answer {
     pub(crate) holder: Option<String>,
     /// How long the grant is kept, or the rest of the grace.
     pub(crate) rest: Option<Duration>,
-    /// The next request of this process that waits may succeed, too.
-    pub(crate) has_more: bool,
 }
 
 /// Why there are no answers.
@@ -197,4 +184,9 @@ pub(crate) async fn sweep(
         _ => None,
     });
     Ok(rows.last() == Some("t"))
+}
+
+/// Runs code that may drop a key or call a waker, which are the user's and may panic.
+pub(crate) fn shielded(run: impl FnOnce()) {
+    let _ = catch_unwind(AssertUnwindSafe(run));
 }

@@ -1,11 +1,11 @@
 //! The background thread that owns a connection: it batches requests, retries them and reconnects.
 //!
-//! Leases and job queues share it. Each supplies its own statement, as an [`exchange::Exchange`].
+//! It serves leases. Job queues have a driver of their own, which shares [`exchange`] and [`exit`].
 
-pub(crate) mod call;
 pub(crate) mod event;
 pub(crate) mod exchange;
 pub(crate) mod exit;
+mod leases;
 mod listings;
 pub(crate) mod queue;
 pub(crate) mod worker;

@@ -6,7 +6,6 @@
 
 use std::collections::HashMap;
 use std::hash::{BuildHasher, RandomState};
-use std::panic::{AssertUnwindSafe, catch_unwind};
 use std::task::Waker;
 use std::time::Duration;
 
@@ -16,9 +15,9 @@ use log::Level;
 use tokio::sync::mpsc::{UnboundedReceiver, UnboundedSender};
 use tokio::time::{Instant, timeout, timeout_at};
 
-use super::call::Calls;
 use super::event::Event;
-use super::exchange::{Answer, Exchange, Failure, Setting, Verdict, sweep};
+use super::exchange::{Answer, Failure, Setting, Verdict, shielded, sweep};
+use super::leases::exchange;
 use super::listings::Listings;
 use super::queue::{Entry, Queue};
 use crate::error::{ConnectError, reason};
@@ -42,7 +41,6 @@ pub(crate) struct Worker<K> {
     /// The name space of the keys.
     space: String,
     timing: Timing,
-    exchange: Exchange<K>,
     /// Different from that of all other workers.
     number: i64,
     events: UnboundedReceiver<Event<K>>,
@@ -52,7 +50,6 @@ pub(crate) struct Worker<K> {
     /// How many connections there were.
     links: u64,
     queue: Queue<K>,
-    calls: Calls,
     /// By which holders learn at once that their grants were revoked or taken over. By ids.
     notices: HashMap<u128, Waker>,
     listings: Listings<K>,
@@ -69,7 +66,7 @@ impl<K: Key> Worker<K> {
     /// Connects to the database.
     pub(crate) async fn start(
         address: Address,
-        (space, timing, exchange): (String, Timing, Exchange<K>),
+        (space, timing): (String, Timing),
         (sender, events): (UnboundedSender<Event<K>>, UnboundedReceiver<Event<K>>),
     ) -> Result<Self, ConnectError> {
         let link = address.open((0, None), &sender, Event::News).await?;
@@ -80,14 +77,12 @@ impl<K: Key> Worker<K> {
             address,
             space,
             timing,
-            exchange,
             number: RandomState::new().hash_one(std::process::id()) as i64,
             events,
             sender,
             link: Some(link),
             links: 1,
             queue: Queue::new(),
-            calls: Calls::default(),
             notices: HashMap::new(),
             listings: Listings::new(),
             batch: BATCH,
@@ -99,13 +94,10 @@ impl<K: Key> Worker<K> {
 
     /// Answers requests until the leases are gone, and their releases have left.
     pub(crate) async fn run(mut self) {
-        while self.closing.is_none_or(|until| self.has_duties() && Instant::now() < until) {
+        while self.closing.is_none_or(|until| self.queue.has_releases() && Instant::now() < until) {
             self.wait().await;
-            if self.link.is_none() {
-                self.calls.give_up();
-                if !self.reconnect().await {
-                    continue;
-                }
+            if self.link.is_none() && !self.reconnect().await {
+                continue;
             }
             let mut batches = vec![self.queue.take(self.batch)];
             while let Some(batch) = batches.pop().filter(|batch| !batch.is_empty()) {
@@ -113,22 +105,16 @@ impl<K: Key> Worker<K> {
                     batches.extend([other, one]);
                 }
             }
-            self.call().await;
             self.list().await;
             self.sweep().await;
         }
-    }
-
-    /// Returns whether something has to leave before the end.
-    fn has_duties(&self) -> bool {
-        self.queue.has_releases() || self.calls.next().is_some()
     }
 
     /// Waits until there is something to do.
     async fn wait(&mut self) {
         let next = match self.link {
             Some(ref link) => {
-                let next = self.queue.next().into_iter().chain(self.calls.next());
+                let next = self.queue.next().into_iter();
                 next.chain(self.listings.next(link)).fold(self.sweep, Instant::min)
             }
             None => self.retry.0,
@@ -147,7 +133,6 @@ impl<K: Key> Worker<K> {
                 let older = self.queue.add(entry);
                 shielded(|| drop(older));
             }
-            Event::Call(call) => self.calls.add(call, self.timing.promise()),
             Event::List(prefix, list) => self.listings.add(prefix, list, self.timing),
             // `*name space*key`: a value has changed.
             Event::News(News::Notification(text)) if text.starts_with('*') => {
@@ -231,14 +216,6 @@ impl<K: Key> Worker<K> {
         self.sweep = Instant::now() + pause;
     }
 
-    /// Makes the calls that are due.
-    async fn call(&mut self) {
-        let Some(link) = &self.link else { return };
-        if let Err(reason) = self.calls.run(&link.client, self.timing).await {
-            self.lose(reason);
-        }
-    }
-
     // ---- requests ----------------------------------------------------------------------------------------
 
     /// Sends requests, and answers them. Returns them in two parts if they are to be sent one after the other, as one
@@ -251,7 +228,7 @@ impl<K: Key> Worker<K> {
         let Self { space, timing, number: process, .. } = &*self;
         let setting =
             Setting { schema: &self.address.schema, space, timing: *timing, process: *process };
-        let answers = (self.exchange)(&link.client, setting, &mut batch);
+        let answers = exchange(&link.client, setting, &mut batch);
         let answers = timeout(self.timing.attempt(), answers);
         let failure = match answers.await {
             Ok(Ok(answers)) => {
@@ -353,7 +330,7 @@ impl<K: Key> Worker<K> {
             Verdict::Released | Verdict::Taken | Verdict::Over => drop(self.notices.remove(&id)),
             _ => {}
         }
-        if answer.what == Verdict::Released || answer.has_more {
+        if answer.what == Verdict::Released {
             self.queue.hurry(&entry.key);
         }
         let timing = self.timing;
@@ -398,9 +375,4 @@ fn refuse<K>(batch: Vec<Entry<K>>, reason: &str) {
             }
         });
     }
-}
-
-/// Runs code that may drop a key, which is the user's and may panic.
-fn shielded(run: impl FnOnce()) {
-    let _ = catch_unwind(AssertUnwindSafe(run));
 }

@@ -95,6 +95,15 @@ impl Address {
         }
     }
 
+    /// Returns the same address for another connection, which reconnects independently.
+    pub(crate) fn fork(&self) -> Self {
+        Self {
+            schema: self.schema.clone(),
+            login: self.login.clone(),
+            slow_login: Mutex::default(),
+        }
+    }
+
     /// Opens a connection, and sends what it reports to the worker. A caller that will try again sets a `limit` for
     /// each step. The default is `connect_timeout`.
     pub(crate) async fn open<E: Send + 'static>(

@@ -1,329 +1,266 @@
--- One row for each item of a queue. All that decides who works on it is in this row.
+-- Job queues: the functions that claim items, and renew and end claims. Times are in microseconds.
 --
---   an item is | claim    | due
---   ready      | NULL     | since when
---   delayed    | NULL     | when it will be ready
---   claimed    | its id   | when the last promise to its worker is over
---   lost       | its id   | over: it is as good as ready, or is buried if that was its last attempt
---   buried     | NULL     | infinity
-CREATE TABLE IF NOT EXISTS {schema}.item (
-    key text COLLATE "C" NOT NULL,
-    space text COLLATE "C" NOT NULL,
-    item text NOT NULL,
-    priority smallint NOT NULL,
-    due timestamptz NOT NULL,
-    -- How many have begun, without those that were given back.
-    attempts int NOT NULL DEFAULT 0,
-    max_attempts int NOT NULL,
-    last_error text,
-    claim uuid,
-    -- Of the last claim.
-    token bigint,
-    holder text,
-    PRIMARY KEY (key, space)
-) WITH (fillfactor = 70, autovacuum_vacuum_scale_factor = 0.05);
+-- Each step first locks its rows with SKIP LOCKED and then changes them all by `ctid` in one statement. So it never waits
+-- for a user's transaction, and its plan needs no statistics, which are rarely right for a queue.
 
--- The workers that wait for an item. A notification takes a lock of the whole server: only if a worker waits.
-CREATE TABLE IF NOT EXISTS {schema}.idle (
-    id uuid PRIMARY KEY,
-    space text COLLATE "C" NOT NULL,
-    expires timestamptz NOT NULL
-);
-
-DO $leasehold$
-BEGIN
-    -- Only if they are missing: the statements lock the tables also if the indexes are there. They would wait for a
-    -- transaction of a user that has pushed an item, and all workers would wait for them.
-    IF to_regclass('{schema}.idle_expires') IS NULL THEN
-        CREATE INDEX IF NOT EXISTS item_due ON {schema}.item (space, priority, due);
-        CREATE INDEX IF NOT EXISTS item_claim ON {schema}.item (claim) WHERE claim IS NOT NULL;
-        CREATE INDEX IF NOT EXISTS idle_expires ON {schema}.idle (space, expires);
-    END IF;
-END
-$leasehold$;
-
--- Has a worker that waits look for an item. If it finds one, it wakes the next worker. So this only reads, and a
--- transaction of a user that pushes an item blocks no other one. The newest promise is that of a worker that is alive.
-CREATE OR REPLACE FUNCTION {schema}.wake(of_space text) RETURNS void LANGUAGE plpgsql AS $leasehold$
+-- Renews and ends claims.
+--
+--   kind    | the item                                                         | counts an attempt
+--   renew   | stays claimed for `time`                                         |
+--   finish  | is deleted                                                       |
+--   restore | gets its old place back, which is `time` after 1970              | no
+--   return  | is ready after `time`                                            | no
+--   retry   | is ready after `time`, or buried if that was its last attempt    | yes
+--   lose    | the same, but is not buried if it was part of a batch            | yes
+--   bury    | is buried                                                        | yes
+--
+-- Returns only the exceptions, by their position: 'buried'; 'over', if the claim had ended; 'busy', if its row is locked.
+CREATE OR REPLACE FUNCTION {schema}.update_claims(ids uuid[], kinds text[], times bigint[], errors bytea[])
+RETURNS TABLE (answer text, number int) LANGUAGE plpgsql AS $leasehold$
 DECLARE
-    of_id uuid;
+    -- NULL where the row is gone, expired or locked. FOR UPDATE conflicts with the lock of `guard`, so what a worker
+    -- writes under its claim is committed before the next claim. Renewals must not conflict with it.
+    places tid[] := ARRAY (
+        SELECT CASE m.kind
+            WHEN 'renew' THEN (
+                SELECT i.ctid FROM {schema}.item i WHERE i.claim = m.id AND i.due > clock_timestamp()
+                    FOR NO KEY UPDATE SKIP LOCKED)
+            ELSE (
+                SELECT i.ctid FROM {schema}.item i WHERE i.claim = m.id AND i.due > clock_timestamp()
+                    FOR UPDATE SKIP LOCKED)
+        END FROM unnest(ids, kinds) AS m (id, kind)
+    );
 BEGIN
-    SELECT w.id INTO of_id FROM {schema}.idle w WHERE w.space = of_space AND w.expires > clock_timestamp()
-        ORDER BY w.expires DESC LIMIT 1;
-    IF FOUND THEN
-        PERFORM pg_notify('{channel}', of_id::text);
+    IF array_position(places, NULL) IS NOT NULL THEN
+        RETURN QUERY
+            SELECT coalesce(
+                (SELECT 'busy' FROM {schema}.item i WHERE i.claim = m.id AND i.due > clock_timestamp()), 'over'
+            ), m.n::int FROM unnest(ids, places) WITH ORDINALITY AS m (id, place, n) WHERE m.place IS NULL;
+    END IF;
+    IF 'finish' = ANY (kinds) THEN
+        DELETE FROM {schema}.item i WHERE i.ctid = ANY (ARRAY (
+            SELECT m.place FROM unnest(places, kinds) AS m (place, kind) WHERE m.kind = 'finish'));
+    END IF;
+    IF 'finish' <> ANY (kinds) THEN
+        RETURN QUERY WITH updated AS (
+            UPDATE {schema}.item i SET
+                claim = CASE WHEN m.kind = 'renew' THEN i.claim END,
+                attempts = i.attempts - (m.kind IN ('restore', 'return'))::int,
+                last_error = coalesce({schema}.storable(m.error), i.last_error),
+                due = CASE
+                    WHEN m.kind = 'renew' THEN greatest(i.due, clock_timestamp() + m.us * interval '1 microsecond')
+                    WHEN m.kind = 'restore' THEN timestamptz 'epoch' + m.us * interval '1 microsecond'
+                    WHEN m.kind = 'bury' OR i.attempts >= i.max_attempts
+                        AND (m.kind = 'retry' OR m.kind = 'lose' AND NOT {schema}.is_batched(i.claim)) THEN 'infinity'
+                    ELSE clock_timestamp() + m.us * interval '1 microsecond'
+                END
+                FROM unnest(places, kinds, times, errors) WITH ORDINALITY AS m (place, kind, us, error, n)
+                WHERE i.ctid = m.place AND m.kind <> 'finish'
+                RETURNING m.n, i.due
+        ) SELECT 'buried', u.n::int FROM updated u WHERE u.due = 'infinity';
     END IF;
 END
 $leasehold$;
 
--- Adds an item to a queue. Returns false if there is one with this key that is not finished.
-CREATE OR REPLACE FUNCTION {schema}.push(
-    queue text, new_key text, new_item text,
-    delay interval DEFAULT '0', priority int DEFAULT 0, max_attempts int DEFAULT 5
-) RETURNS boolean LANGUAGE plpgsql AS $leasehold$
-BEGIN
-    INSERT INTO {schema}.item (key, space, item, priority, due, max_attempts)
-        VALUES (new_key, queue, new_item, push.priority, clock_timestamp() + delay, push.max_attempts)
-        ON CONFLICT DO NOTHING;
-    IF NOT FOUND THEN
-        RETURN false;
-    END IF;
-    PERFORM {schema}.wake(queue);
-    RETURN true;
-END
-$leasehold$;
-
--- Finishes the item of a claim in a transaction of the user: if that is rolled back, the claim is as it was.
-CREATE OR REPLACE FUNCTION {schema}.finish(of_key text, of_token bigint) RETURNS void LANGUAGE plpgsql AS $leasehold$
-BEGIN
-    PERFORM {schema}.guard(of_key, of_token);
-    DELETE FROM {schema}.item i WHERE i.key = of_key AND i.token = of_token;
-END
-$leasehold$;
-
--- Renews a claim: 'kept'; 'over'; 'busy', if a transaction of the user has finished it and is not over.
--- A request for an item that is repeated, as its answer was lost, gets back what it was given, also after the promise. With
--- another item it would have two.
-CREATE OR REPLACE FUNCTION {schema}.renew_claim(of_id uuid, promise interval, is_request boolean) RETURNS text
-LANGUAGE plpgsql AS $leasehold$
+-- Claims ready items for several requests, in order: up to `sizes[n]` for the worker `holders[n]`.
+--
+-- The id of a claim is `ids[n]` if given, or else `prefix` (22 hex digits), a counter (4) and the mark of `is_batched` (6).
+-- Returns
+--   'granted' for each claim, with the number of its request and the item's old place as `time_us`. Key, item and error
+--             are NULL for rows that do not fit into `budget` bytes: the client loads those on another connection;
+--   'buried'  for each item that was buried instead;
+--   'waits'   if no ready item is left, with the time until the next one is due.
+CREATE OR REPLACE FUNCTION {schema}.take_items(
+    of_space text, holders bytea[], sizes int[], prefix text, ids uuid[], promise interval, budget bigint
+) RETURNS TABLE (
+    answer text, number int, time_us bigint, id uuid, new_token bigint, attempt int, bytes bigint,
+    of_key text, of_item text, error text
+) LANGUAGE plpgsql AS $leasehold$
 DECLARE
-    item {schema}.item;
-    at timestamptz;
-BEGIN
-    SELECT i.* INTO item FROM {schema}.item i WHERE i.claim = of_id FOR NO KEY UPDATE SKIP LOCKED;
-    at := clock_timestamp();
-    IF NOT FOUND THEN
-        PERFORM FROM {schema}.item i WHERE i.claim = of_id;
-        RETURN CASE WHEN FOUND THEN 'busy' ELSE 'over' END;
-    ELSIF item.due <= at AND NOT is_request THEN
-        RETURN 'over';
-    END IF;
-    UPDATE {schema}.item i SET due = greatest(i.due, at + promise) WHERE i.claim = of_id;
-    RETURN 'kept';
-END
-$leasehold$;
-
--- Ends a claim: 'ended'; 'over', if it was over before; 'busy'. The kind says what becomes of the item: 'finish',
--- 'return', which costs no attempt, 'retry' or 'bury'.
-CREATE OR REPLACE FUNCTION {schema}.end_claim(of_id uuid, kind text, delay interval, error text) RETURNS text
-LANGUAGE plpgsql AS $leasehold$
-DECLARE
-    item {schema}.item;
-    at timestamptz;
-BEGIN
-    -- This lock conflicts with that of `guard`: what the worker writes under the claim comes before the next claim.
-    SELECT i.* INTO item FROM {schema}.item i WHERE i.claim = of_id FOR UPDATE SKIP LOCKED;
-    at := clock_timestamp();
-    IF NOT FOUND THEN
-        DELETE FROM {schema}.idle w WHERE w.id = of_id;
-        PERFORM FROM {schema}.item i WHERE i.claim = of_id;
-        RETURN CASE WHEN FOUND THEN 'busy' ELSE 'over' END;
-    ELSIF item.due <= at THEN
-        RETURN 'over';
-    ELSIF kind = 'finish' THEN
-        DELETE FROM {schema}.item i WHERE i.claim = of_id;
-        RETURN 'ended';
-    END IF;
-    IF kind = 'return' THEN
-        item.attempts := item.attempts - 1;
-    END IF;
-    UPDATE {schema}.item i SET
-        claim = NULL, attempts = item.attempts, last_error = coalesce(error, i.last_error),
-        due = CASE WHEN kind = 'bury' OR item.attempts >= i.max_attempts THEN 'infinity' ELSE at + delay END
-        WHERE i.claim = of_id;
-    PERFORM {schema}.wake(item.space);
-    RETURN 'ended';
-END
-$leasehold$;
-
--- Returns the error of an attempt whose worker has crashed, or could not reach the database.
-CREATE OR REPLACE FUNCTION {schema}.lost(worker text) RETURNS text LANGUAGE sql IMMUTABLE AS
-    $leasehold$ SELECT 'no message from ' || worker || ' for too long' $leasehold$;
-
--- Gives the items that are ready to those who ask, in the order of the ids. Returns when the next item is due.
-CREATE OR REPLACE FUNCTION {schema}.claim(of_space text, ids uuid[], holders text[], promise interval)
-RETURNS timestamptz LANGUAGE plpgsql AS $leasehold$
-DECLARE
-    level int := 32768;
-    given int := 0;
     at timestamptz := clock_timestamp();
-    next_due timestamptz;
+    is_utf8 boolean := getdatabaseencoding() = 'UTF8';
+    level int := 32768;
+    -- A cursor locks only the rows that are fetched.
+    candidates NO SCROLL CURSOR FOR
+        SELECT i.ctid AS place, i.due, i.attempts,
+            octet_length(i.key)::bigint + octet_length(i.item) + coalesce(octet_length(i.last_error), 0) AS size,
+            CASE
+                WHEN i.claim IS NOT NULL AND i.attempts >= i.max_attempts AND NOT {schema}.is_batched(i.claim)
+                    THEN {schema}.lost(i.holder)
+                WHEN NOT is_utf8 AND ({schema}.readable(i.key) <> i.key OR {schema}.readable(i.item) <> i.item)
+                    THEN 'the key or the item cannot be converted to UTF-8'
+            END AS fault
+        FROM {schema}.item i WHERE i.space = of_space AND i.priority = level AND i.due <= at
+        ORDER BY i.due FOR UPDATE SKIP LOCKED;
     ready record;
-    has_buried boolean;
+    next_due timestamptz;
+    burials int := 0;
+    -- The request that is being served, and the size of its batch.
+    request int := 1;
+    batch_bytes bigint := 0;
+    -- For each request.
+    counts int[] := array_fill(0, ARRAY[cardinality(sizes)]);
+    names text[];
+    -- For each claim.
+    places tid[];
+    requests int[];
+    dues timestamptz[];
+    deferred bigint[];
 BEGIN
-    LOOP
-        -- 1. Go to the next priority. In each, the index has the items in the order in which they are due.
-        SELECT i.priority INTO level FROM {schema}.item i WHERE i.space = of_space AND i.priority < level
-            ORDER BY i.priority DESC LIMIT 1;
-        IF NOT FOUND THEN
-            RETURN next_due;
-        END IF;
+    <<levels>> LOOP
+        -- 1. Go to the next priority. In each, the index has the items in the order in which they are due. The default
+        -- priority is assumed to exist: searching for it would pass the dead index entries of all recent claims.
+        level := coalesce((
+            SELECT i.priority FROM {schema}.item i
+                WHERE i.space = of_space AND i.priority < level AND i.priority > CASE WHEN level > 0 THEN 0 ELSE -32769 END
+                ORDER BY i.priority DESC LIMIT 1
+        ), CASE WHEN level > 0 THEN 0 END);
+        EXIT WHEN level IS NULL;
+        -- 2. Lock its ready items one by one, and assign them to requests.
+        OPEN candidates;
         LOOP
-            -- 2. Take as many as are asked for. By its place in the table, a row is found without statistics: there are
-            -- none for a queue that is new.
-            has_buried := false;
-            FOR ready IN
-                SELECT i.ctid AS place, i.attempts >= i.max_attempts AS is_lost FROM {schema}.item i
-                    WHERE i.space = of_space AND i.priority = level AND i.due <= at
-                    ORDER BY i.due LIMIT cardinality(ids) - given FOR UPDATE SKIP LOCKED
-            LOOP
-                IF ready.is_lost THEN
-                    -- Its worker was lost in the last attempt. Another item is given in its place.
-                    has_buried := true;
-                    UPDATE {schema}.item i SET claim = NULL, due = 'infinity', last_error = {schema}.lost(i.holder)
-                        WHERE i.ctid = ready.place;
-                    CONTINUE;
-                END IF;
-                given := given + 1;
-                UPDATE {schema}.item i SET
-                    last_error = CASE WHEN i.claim IS NULL THEN i.last_error ELSE {schema}.lost(i.holder) END,
-                    claim = ids[given], holder = holders[given], token = {schema}.next_token(i.token),
-                    attempts = i.attempts + 1, due = clock_timestamp() + promise
+            FETCH candidates INTO ready;
+            EXIT WHEN NOT FOUND;
+            IF ready.fault IS NOT NULL THEN
+                -- An unreadable key is replaced, so that clients can list and remove the item.
+                UPDATE {schema}.item i SET claim = NULL, due = 'infinity', last_error = ready.fault,
+                    key = CASE WHEN {schema}.readable(i.key) = i.key THEN i.key
+                        ELSE left({schema}.readable(i.key), 1900) || ' ' || {schema}.next_token(NULL) END
                     WHERE i.ctid = ready.place;
-            END LOOP;
-            IF given = cardinality(ids) THEN
-                -- There may be more.
-                RETURN at;
+                answer := 'buried';
+                RETURN NEXT;
+                burials := burials + 1;
+                EXIT levels WHEN burials = 1000;
+                CONTINUE;
             END IF;
-            EXIT WHEN NOT has_buried;
+            -- An item that has failed before is delivered alone, so that it cannot take a batch down again.
+            IF ready.attempts > 0 AND counts[request] > 0 THEN
+                request := request + 1;
+                EXIT levels WHEN request > cardinality(sizes);
+            END IF;
+            IF counts[request] = 0 THEN
+                names[request] := {schema}.storable(holders[request]);
+                batch_bytes := 0;
+            END IF;
+            counts[request] := counts[request] + 1;
+            batch_bytes := batch_bytes + ready.size;
+            places := array_append(places, ready.place);
+            requests := array_append(requests, request);
+            dues := array_append(dues, ready.due);
+            deferred := array_append(deferred, CASE WHEN ready.size > budget THEN ready.size END);
+            budget := CASE WHEN ready.size > budget THEN budget ELSE budget - ready.size END;
+            IF ready.attempts > 0 OR counts[request] = sizes[request] OR batch_bytes >= 16777216 THEN
+                request := request + 1;
+                EXIT levels WHEN request > cardinality(sizes);
+            END IF;
         END LOOP;
+        CLOSE candidates;
         next_due := least(next_due, (
             SELECT i.due FROM {schema}.item i WHERE i.space = of_space AND i.priority = level AND i.due > at
                 AND i.due < 'infinity' ORDER BY i.due LIMIT 1
         ));
     END LOOP;
+    IF level IS NULL THEN
+        answer := 'waits';
+        time_us := date_part('epoch', next_due - clock_timestamp()) * 1000000;
+        RETURN NEXT;
+    ELSE
+        CLOSE candidates;
+    END IF;
+    -- 3. Claim them all.
+    IF places IS NOT NULL THEN
+        RETURN QUERY UPDATE {schema}.item i SET
+            claim = coalesce(ids[c.n], (
+                prefix || lpad(to_hex(c.counter), 4, '0') || CASE WHEN counts[c.n] > 1 THEN 'ba7c4d' ELSE '000000' END
+            )::uuid),
+            last_error = CASE WHEN i.claim IS NULL THEN i.last_error ELSE {schema}.lost(i.holder) END,
+            holder = names[c.n], token = {schema}.next_token(i.token), attempts = i.attempts + 1,
+            due = clock_timestamp() + promise
+            FROM unnest(places, requests, dues, deferred) WITH ORDINALITY AS c (place, n, due, size, counter)
+            WHERE i.ctid = c.place
+            RETURNING text 'granted', c.n, (date_part('epoch', greatest(c.due, 'epoch')) * 1000000)::bigint,
+                i.claim, i.token, i.attempts, c.size,
+                CASE WHEN c.size IS NULL THEN i.key END, CASE WHEN c.size IS NULL THEN i.item END,
+                CASE WHEN c.size IS NULL THEN {schema}.readable(i.last_error) END;
+    END IF;
 END
 $leasehold$;
 
--- Answers many messages about the items of a queue. `process` is a number of the program, also when its connection was
--- lost and made again. Times are in microseconds.
-CREATE OR REPLACE FUNCTION {schema}.exchange_claims(
-    of_space text, process bigint, promise_us bigint, kinds text[], ids text[], holders text[], queues boolean[],
-    delays_us bigint[], errors text[]
+-- Does all that a client has collected since its last call: `update_claims`, then `take_items`, and returns their rows.
+--
+-- `process` identifies the client across reconnects. `prefix` rises with each call; `unanswered` is the prefix of the
+-- first call whose response the client has missed. The client `waits` if it wants a notification of new items.
+-- Further rows: 'empty' if `checks_empty` and only buried items are left; 'locked' if nothing was done.
+CREATE OR REPLACE FUNCTION {schema}.exchange_items(
+    of_space text, process bigint, promise_us bigint, ids text[], kinds text[], times bigint[], errors bytea[],
+    holders bytea[], sizes int[], prefix text, unanswered text, budget bigint,
+    waits boolean, was_waiting boolean, checks_empty boolean
 ) RETURNS TABLE (
-    number bigint, answer text, new_token bigint, rest_us bigint, of_key text, of_item text, attempt int, error text
-) LANGUAGE plpgsql AS $leasehold$
+    answer text, number int, time_us bigint, id uuid, new_token bigint, attempt int, bytes bigint,
+    of_key text, of_item text, error text
+) LANGUAGE plpgsql
+-- Planning would cost more than most calls. A plan that is made while a table is small must suit many rows too.
+SET plan_cache_mode = force_generic_plan SET enable_seqscan = off SET enable_bitmapscan = off SET jit = off
+AS $leasehold$
 DECLARE
     promise interval := promise_us * interval '1 microsecond';
-    asked uuid[] := '{}';
-    asking text[] := '{}';
-    next_due timestamptz;
-    m record;
+    client uuid := lpad(to_hex(process), 32, '0');
+    is_drained boolean := false;
 BEGIN
-    PERFORM {schema}.durable();
-    -- As for leases: many items may arrive at once.
-    PERFORM set_config('enable_seqscan', 'off', true);
-    -- A statement of the lost connection may still be at work on the same messages, where this one cannot see it.
+    -- A statement of the lost connection may still be running, and this one would not see its changes.
     IF NOT pg_try_advisory_xact_lock(process) THEN
-        RETURN QUERY SELECT k.number, 'busy', NULL::bigint, NULL::bigint, NULL, NULL, NULL::int, NULL
-            FROM unnest(kinds) WITH ORDINALITY AS k (kind, number);
+        answer := 'locked';
+        RETURN NEXT;
         RETURN;
     END IF;
-    -- Requests for items come last: what others give back can be claimed at once.
-    FOR m IN
-        SELECT * FROM unnest(kinds, ids::uuid[], holders, delays_us, errors)
-            WITH ORDINALITY AS t (kind, id, holder, delay_us, error, number)
-            ORDER BY t.kind = 'ask', t.number
-    LOOP
-        number := m.number;
-        IF m.kind IN ('ask', 'renew') THEN
-            answer := {schema}.renew_claim(m.id, promise, m.kind = 'ask');
-        ELSE
-            answer := {schema}.end_claim(m.id, m.kind, m.delay_us * interval '1 microsecond', m.error);
-        END IF;
-        IF m.kind <> 'ask' THEN
+    PERFORM {schema}.durable();
+    IF unanswered IS NOT NULL THEN
+        -- No worker has seen these items. They were taken from the front, and go back there in their order.
+        UPDATE {schema}.item i SET claim = NULL, attempts = i.attempts - 1,
+            due = least(now(), (SELECT min(o.due) FROM {schema}.item o WHERE o.space = i.space AND o.priority = i.priority))
+                - u.n * interval '1 microsecond'
+            FROM unnest(ARRAY (
+                SELECT o.ctid FROM {schema}.item o
+                    WHERE o.claim BETWEEN rpad(unanswered, 32, '0')::uuid AND rpad(prefix, 32, '0')::uuid
+                    ORDER BY o.claim DESC FOR UPDATE SKIP LOCKED
+            )) WITH ORDINALITY AS u (place, n)
+            WHERE i.ctid = u.place;
+    END IF;
+    IF ids <> '{}' THEN
+        FOR answer, number IN SELECT * FROM {schema}.update_claims(ids::uuid[], kinds, times, errors) LOOP
             RETURN NEXT;
-        ELSIF answer = 'over' THEN
-            -- A request that was repeated would have found its claim.
-            asked := asked || m.id;
-            asking := asking || m.holder;
-        END IF;
-    END LOOP;
-    IF asked <> '{}' THEN
-        next_due := {schema}.claim(of_space, asked, asking, promise);
-        DELETE FROM {schema}.idle w USING {schema}.item i WHERE w.id = ANY (asked) AND i.claim = w.id;
-        IF next_due <= clock_timestamp() THEN
-            PERFORM {schema}.wake(of_space);
-        END IF;
-        -- A worker that waits looks often, and most of its looks must write nothing. So rows that are good for long enough
-        -- are left out here: a conflict would lock them, which is a write, too.
-        INSERT INTO {schema}.idle (id, space, expires)
-            SELECT a.id, of_space, clock_timestamp() + promise
-                FROM unnest(ids::uuid[], queues) AS a (id, queues)
-                WHERE a.queues AND a.id = ANY (asked) AND NOT EXISTS (SELECT FROM {schema}.item i WHERE i.claim = a.id)
-                    AND NOT EXISTS (
-                        SELECT FROM {schema}.idle w
-                            WHERE w.id = a.id AND w.expires >= clock_timestamp() + promise * 0.75
-                    )
-            ON CONFLICT (id) DO UPDATE SET expires = excluded.expires;
+        END LOOP;
     END IF;
-    RETURN QUERY
-        SELECT a.number, CASE WHEN i.key IS NOT NULL THEN 'granted' WHEN a.queues THEN 'waits' ELSE 'held' END,
-            i.token, (extract(epoch FROM next_due - clock_timestamp()) * 1000000)::bigint,
-            i.key, i.item, i.attempts, i.last_error
-        FROM unnest(kinds, ids::uuid[], queues) WITH ORDINALITY AS a (kind, id, queues, number)
-            LEFT JOIN {schema}.item i ON i.claim = a.id AND i.due > clock_timestamp()
-        WHERE a.kind = 'ask';
-END
-$leasehold$;
-
--- Buries what was lost in its last attempt, and was not looked at since.
-CREATE OR REPLACE FUNCTION {schema}.bury_lost(of_space text) RETURNS void LANGUAGE sql AS $leasehold$
-    UPDATE {schema}.item SET claim = NULL, due = 'infinity', last_error = {schema}.lost(holder)
-        WHERE ctid = ANY (ARRAY (
-            SELECT i.ctid FROM {schema}.item i
-                WHERE i.claim IS NOT NULL AND i.space = of_space AND i.due <= clock_timestamp()
-                    AND i.attempts >= i.max_attempts
-                FOR UPDATE SKIP LOCKED
-        ))
-$leasehold$;
-
--- Counts the items of a queue, and returns for how long the oldest of the ready ones has been ready, in microseconds.
-CREATE OR REPLACE FUNCTION {schema}.figures(
-    of_space text, OUT ready bigint, OUT claimed bigint, OUT delayed bigint, OUT buried bigint, OUT oldest_us bigint
-) LANGUAGE plpgsql AS $leasehold$
-DECLARE
-    at timestamptz;
-BEGIN
-    PERFORM {schema}.bury_lost(of_space);
-    at := clock_timestamp();
-    SELECT count(*) FILTER (WHERE i.due <= at), count(*) FILTER (WHERE i.due > at AND i.claim IS NOT NULL),
-        count(*) FILTER (WHERE i.due > at AND i.claim IS NULL AND i.due < 'infinity'),
-        count(*) FILTER (WHERE i.due = 'infinity'),
-        (extract(epoch FROM at - min(i.due) FILTER (WHERE i.due <= at)) * 1000000)::bigint
-        INTO ready, claimed, delayed, buried, oldest_us
-        FROM {schema}.item i WHERE i.space = of_space;
-END
-$leasehold$;
-
--- Returns the buried items of a queue.
-CREATE OR REPLACE FUNCTION {schema}.buried(
-    queue text, OUT of_key text, OUT of_item text, OUT of_attempts int, OUT error text
-) RETURNS SETOF record LANGUAGE plpgsql AS $leasehold$
-BEGIN
-    PERFORM {schema}.bury_lost(queue);
-    RETURN QUERY SELECT i.key, i.item, i.attempts, i.last_error FROM {schema}.item i
-        WHERE i.space = queue AND i.due = 'infinity' ORDER BY i.key;
-END
-$leasehold$;
-
--- Removes an item that no worker has, and returns it.
-CREATE OR REPLACE FUNCTION {schema}.remove(queue text, of_key text) RETURNS text LANGUAGE sql AS $leasehold$
-    DELETE FROM {schema}.item i WHERE i.key = of_key AND i.space = queue
-        AND (i.claim IS NULL OR i.due <= clock_timestamp()) RETURNING i.item
-$leasehold$;
-
--- Makes a buried item ready again, with all its attempts. Returns whether there was one.
-CREATE OR REPLACE FUNCTION {schema}.unbury(queue text, of_key text) RETURNS boolean
-LANGUAGE plpgsql AS $leasehold$
-BEGIN
-    PERFORM {schema}.bury_lost(queue);
-    UPDATE {schema}.item i SET due = clock_timestamp(), attempts = 0
-        WHERE i.key = of_key AND i.space = queue AND i.due = 'infinity';
-    IF NOT FOUND THEN
-        RETURN false;
+    PERFORM {schema}.settle(of_space) FROM {schema}.follow_up f WHERE f.space = of_space LIMIT 1;
+    IF sizes <> '{}' THEN
+        FOR answer, number, time_us, id, new_token, attempt, bytes, of_key, of_item, error IN
+            SELECT * FROM {schema}.take_items(of_space, holders, sizes, prefix, NULL, promise, budget)
+        LOOP
+            is_drained := is_drained OR answer = 'waits';
+            RETURN NEXT;
+        END LOOP;
     END IF;
-    PERFORM {schema}.wake(queue);
-    RETURN true;
+    IF is_drained AND checks_empty AND answer = 'waits' AND time_us IS NULL THEN
+        IF NOT EXISTS (SELECT FROM {schema}.item i WHERE i.space = of_space AND i.due < 'infinity')
+            AND NOT EXISTS (SELECT FROM {schema}.follow_up f WHERE f.space = of_space)
+        THEN
+            answer := 'empty';
+            RETURN NEXT;
+        END IF;
+    END IF;
+    IF is_drained AND waits THEN
+        -- Most polls of an idle client must write nothing, and even a conflict would lock the row.
+        INSERT INTO {schema}.idle SELECT client, of_space, clock_timestamp() + promise WHERE NOT EXISTS (
+            SELECT FROM {schema}.idle w WHERE w.id = client AND w.expires >= clock_timestamp() + promise * 0.75
+        ) ON CONFLICT ON CONSTRAINT idle_pkey DO UPDATE SET expires = excluded.expires;
+        RETURN;
+    END IF;
+    IF was_waiting THEN
+        DELETE FROM {schema}.idle w WHERE w.id = client;
+    END IF;
+    -- Pass on a notification that this client may have consumed, or announce the items that it leaves.
+    IF was_waiting OR sizes <> '{}' AND NOT is_drained OR NOT kinds <@ '{renew, finish, bury}' THEN
+        PERFORM {schema}.wake(of_space);
+    END IF;
 END
 $leasehold$;

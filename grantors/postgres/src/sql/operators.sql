@@ -22,7 +22,7 @@ CREATE OR REPLACE VIEW {schema}.queue_depths AS
         FROM {schema}.item i, LATERAL (SELECT CASE
             WHEN i.due = 'infinity' THEN 'buried'
             WHEN i.due > statement_timestamp() THEN CASE WHEN i.claim IS NULL THEN 'delayed' ELSE 'claimed' END
-            WHEN i.attempts >= i.max_attempts THEN 'buried'
+            WHEN i.claim IS NOT NULL AND i.attempts >= i.max_attempts AND NOT {schema}.is_batched(i.claim) THEN 'buried'
             ELSE 'ready'
         END) s (state)
         GROUP BY i.space;

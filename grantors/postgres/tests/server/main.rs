@@ -18,6 +18,8 @@ mod patience;
 mod pooler;
 mod processes;
 mod proxy;
+#[cfg(feature = "serde")]
+mod queue;
 mod rolling;
 mod sharing;
 mod slow;

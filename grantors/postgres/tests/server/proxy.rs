@@ -3,7 +3,7 @@
 use std::io::{Read, Write};
 use std::net::{Shutdown, TcpListener, TcpStream};
 use std::sync::atomic::{AtomicBool, Ordering};
-use std::sync::{Arc, Mutex};
+use std::sync::{Arc, Condvar, Mutex};
 use std::thread::spawn;
 
 #[derive(Default)]
@@ -11,6 +11,8 @@ struct State {
     /// Answers of the server do not arrive, and no connection reports that.
     is_silent: AtomicBool,
     streams: Mutex<Vec<TcpStream>>,
+    stall_after: Mutex<Option<usize>>,
+    resumed: Condvar,
 }
 
 pub(crate) struct Proxy {
@@ -30,10 +32,17 @@ impl Proxy {
                 let both = [client.try_clone().unwrap(), server.try_clone().unwrap()];
                 shared.streams.lock().unwrap().extend(both);
                 let (from, to) = (client.try_clone().unwrap(), server.try_clone().unwrap());
-                spawn(move || copy(from, to, || true));
+                spawn(move || copy(from, to, |_| true));
                 let state = shared.clone();
-                // Relaxed: the test does not rely on the moment.
-                spawn(move || copy(server, client, || !state.is_silent.load(Ordering::Relaxed)));
+                let arrives = move |total| {
+                    let limit = state.stall_after.lock().unwrap();
+                    drop(
+                        state.resumed.wait_while(limit, |limit| limit.is_some_and(|it| total > it)),
+                    );
+                    // Relaxed: the test does not rely on the moment.
+                    !state.is_silent.load(Ordering::Relaxed)
+                };
+                spawn(move || copy(server, client, arrives));
             }
         });
         Self { port, state }
@@ -49,6 +58,12 @@ impl Proxy {
         for stream in self.state.streams.lock().unwrap().drain(..) {
             let _ = stream.shutdown(Shutdown::Both);
         }
+    }
+
+    /// Holds back the responses on each connection that has carried more than so many bytes of them.
+    pub(crate) fn stall_after(&self, bytes: usize) {
+        *self.state.stall_after.lock().unwrap() = Some(bytes);
+        self.state.resumed.notify_all();
     }
 
     /// Loses all answers of the server from now on, or no more of them.
@@ -80,17 +95,18 @@ pub(crate) fn without_options(server: u16, code: &'static str) -> u16 {
             let mut server = TcpStream::connect(("127.0.0.1", server)).unwrap();
             server.write_all(&first[..length]).unwrap();
             let (from, to) = (client.try_clone().unwrap(), server.try_clone().unwrap());
-            spawn(move || copy(from, to, || true));
-            spawn(move || copy(server, client, || true));
+            spawn(move || copy(from, to, |_| true));
+            spawn(move || copy(server, client, |_| true));
         }
     });
     port
 }
 
-fn copy(mut from: TcpStream, mut to: TcpStream, arrives: impl Fn() -> bool) {
-    let mut bytes = [0; 16_384];
+fn copy(mut from: TcpStream, mut to: TcpStream, arrives: impl Fn(usize) -> bool) {
+    let (mut bytes, mut total) = ([0; 16_384], 0);
     while let Ok(length @ 1..) = from.read(&mut bytes) {
-        if arrives() && to.write_all(&bytes[..length]).is_err() {
+        total += length;
+        if arrives(total) && to.write_all(&bytes[..length]).is_err() {
             break;
         }
     }

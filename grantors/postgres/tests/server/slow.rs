@@ -72,7 +72,6 @@ async fn a_push_is_not_rolled_back_because_the_commits_of_others_are_slow() {
     client.batch_execute("SELECT pg_reload_conf()").await.unwrap();
     let slow = "SET synchronous_commit = on; SELECT pg_logical_emit_message(true, 'slow', ''); NOTIFY slow";
     let slow = tokio::spawn(async move { while other.batch_execute(slow).await.is_ok() {} });
-    let end = "SELECT pg_terminate_backend(pid) FROM pg_stat_activity WHERE wait_event = 'SyncRep'";
     let is_slow = "SELECT FROM pg_stat_activity WHERE wait_event = 'SyncRep'";
     while client.query(is_slow, &[]).await.unwrap().is_empty() {}
 
@@ -106,8 +105,10 @@ async fn a_push_is_not_rolled_back_because_the_commits_of_others_are_slow() {
         () = made_again => {}
         pushed = &mut pushed_briefly => panic!("{pushed:?}"),
     }
-    client.execute(end, &[]).await.unwrap();
-    slow.await.unwrap();
+    // Pushes commit durably, so they would wait for the standby too.
+    slow.abort();
+    client.batch_execute("ALTER SYSTEM RESET synchronous_standby_names").await.unwrap();
+    client.batch_execute("SELECT pg_reload_conf()").await.unwrap();
     pushed.await.unwrap();
     pushed_briefly.await.unwrap();
 }

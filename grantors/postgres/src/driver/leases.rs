@@ -7,10 +7,10 @@ use leasehold::grantor::{Payload, Request};
 use tokio_postgres::types::{ToSql, Type};
 use tokio_postgres::{Client, Error};
 
-use crate::driver::exchange::{
+use super::exchange::{
     Answer, Failure, Setting, Verdict, is_unencodable, micros, patience, transact,
 };
-use crate::driver::queue::Entry;
+use super::queue::Entry;
 
 /// The requests by columns, as the database takes them.
 #[derive(Default)]
@@ -128,13 +128,7 @@ pub(crate) async fn exchange<K>(
             let rest = rest.map(|micros| Duration::from_micros(micros.max(0) as u64));
             Ok((
                 row.try_get::<_, i64>(0)?,
-                Answer {
-                    what: row.try_get(1)?,
-                    token,
-                    holder: row.try_get(3)?,
-                    rest,
-                    has_more: false,
-                },
+                Answer { what: row.try_get(1)?, token, holder: row.try_get(3)?, rest },
             ))
         };
         answers.push(answer().map_err(|error: Error| Failure::of(&error))?);

@@ -1,0 +1,163 @@
+//! Connects the queue to the runner, and gives handlers access to transactions.
+
+use std::future::Future;
+use std::sync::Arc;
+use std::time::Duration;
+
+use leasehold::claims::NextError;
+use leasehold::runner::Job;
+use leasehold::runner::backend::{self, Backend, BackendClaim, Delivery};
+use leasehold::{Lease, Reply};
+use tokio_postgres::Transaction;
+use tokio_postgres::types::Type;
+
+use super::claim::{Claim, finishing};
+use super::driver::{Statement, Value};
+use super::error::EndError;
+use super::item::{Item, Outcome};
+use super::worker::Worker;
+use crate::guard::{Check, GuardError};
+
+pub(super) struct Source<T>(pub(super) Worker<T>);
+
+impl<T: Send + Sync + 'static> Backend for Source<T> {
+    type Key = String;
+    type Item = T;
+    type Claim = Running<T>;
+
+    async fn next(&self, until_empty: bool) -> Result<Delivery<String, T, Running<T>>, NextError> {
+        let next = self.0.next();
+        let claim = if until_empty { next.until_empty() } else { next }.await?;
+        let (attempt, error) = (claim.attempt(), claim.last_error().map(str::to_owned));
+        let check = Arc::new(claim.guarding());
+        let delivery = Delivery::new(claim.key().into(), claim.item(), Running(claim));
+        Ok(delivery.attempt(attempt, error.as_deref()).context(check))
+    }
+}
+
+pub(super) struct Running<T>(Claim<T>);
+
+impl<T: Send + Sync + 'static> BackendClaim for Running<T> {
+    type LeaseKey = Item;
+
+    fn lease(&mut self) -> &mut Lease<Item> {
+        &mut self.0
+    }
+
+    fn delay_if_lost(&mut self, delay: Duration) {
+        self.0.delay_if_lost(delay);
+    }
+
+    fn may_be_finished(&self) -> bool {
+        Lease::key(&self.0).may_be_finished()
+    }
+
+    fn end(self, outcome: backend::Outcome) -> Reply<Result<(), String>> {
+        let may_be_gone = outcome == backend::Outcome::Finish && self.may_be_finished();
+        let (item, driver) = (Lease::key(&self.0).clone(), self.0.driver.clone());
+        let ended = match outcome {
+            backend::Outcome::Finish => self.0.finish(),
+            backend::Outcome::Retry { delay, error } => self.0.retry_in(delay, error),
+            backend::Outcome::Bury { error } => self.0.bury(error),
+            backend::Outcome::Return => self.0.end(Outcome::Restored),
+        };
+        Reply::new(async move {
+            match ended.await {
+                // The lease was valid, so only the handler's transaction can have ended the claim.
+                Err(EndError::Over { .. }) if may_be_gone => Ok(()),
+                // The lease ran out first. If the transaction was rolled back, the item still counts this attempt.
+                Err(error) if may_be_gone => {
+                    let sql = "SELECT FROM {schema}.item WHERE space = $1 AND key = $2 AND attempts >= $3";
+                    let values: Vec<Value> = vec![
+                        (Box::new(driver.space.clone()), Type::TEXT),
+                        (Box::new(item.to_string()), Type::TEXT),
+                        (Box::new(i64::from(item.grant().attempt)), Type::INT8),
+                    ];
+                    let sql = driver.schema.fill(sql);
+                    let rows =
+                        driver.call(Statement { sql, values, bytes: 0, is_write: false }).await;
+                    if rows.is_ok_and(|rows| rows.is_empty()) {
+                        Ok(())
+                    } else {
+                        Err(error.to_string())
+                    }
+                }
+                ended => ended.map_err(|error| error.to_string()),
+            }
+        })
+    }
+}
+
+/// Transactions for the handler of a [runner](super::Claims::runner).
+///
+/// # Errors
+///
+/// Every method returns a [`GuardError`] if the claim has ended. Return it from the handler, which rolls the transaction
+/// back. A job of an in-process queue is unknown to the database, so it always gets [`GuardError::Over`].
+///
+/// # Example
+///
+/// See [`claims`](crate::claims#transactions).
+pub trait JobExt: sealed::Sealed {
+    /// Finishes the job if the transaction commits, like [`Claim::finish_in`].
+    fn finish_in(
+        &self,
+        transaction: &Transaction<'_>,
+    ) -> impl Future<Output = Result<(), GuardError>> + Send;
+
+    /// Fences the transaction without finishing the job, like [`guard`](crate::guard()).
+    fn guard(
+        &self,
+        transaction: &Transaction<'_>,
+    ) -> impl Future<Output = Result<(), GuardError>> + Send;
+
+    /// Does what [`finish_in`](Self::finish_in) does, in an sqlx transaction.
+    #[cfg(feature = "sqlx")]
+    fn finish_in_sqlx(
+        &self,
+        transaction: &mut sqlx::PgTransaction<'_>,
+    ) -> impl Future<Output = Result<(), GuardError>> + Send;
+
+    /// Does what [`guard`](Self::guard) does, in an sqlx transaction.
+    #[cfg(feature = "sqlx")]
+    fn guard_sqlx(
+        &self,
+        transaction: &mut sqlx::PgTransaction<'_>,
+    ) -> impl Future<Output = Result<(), GuardError>> + Send;
+}
+
+impl<T: Send + Sync> JobExt for Job<T> {
+    async fn finish_in(&self, transaction: &Transaction<'_>) -> Result<(), GuardError> {
+        finishing(guarding(self)?).run(transaction).await
+    }
+
+    async fn guard(&self, transaction: &Transaction<'_>) -> Result<(), GuardError> {
+        guarding(self)?.run(transaction).await
+    }
+
+    #[cfg(feature = "sqlx")]
+    async fn finish_in_sqlx(
+        &self,
+        transaction: &mut sqlx::PgTransaction<'_>,
+    ) -> Result<(), GuardError> {
+        finishing(guarding(self)?).run_sqlx(transaction).await
+    }
+
+    #[cfg(feature = "sqlx")]
+    async fn guard_sqlx(
+        &self,
+        transaction: &mut sqlx::PgTransaction<'_>,
+    ) -> Result<(), GuardError> {
+        guarding(self)?.run_sqlx(transaction).await
+    }
+}
+
+fn guarding<T>(job: &Job<T>) -> Result<Check<Item>, GuardError> {
+    job.context().cloned().ok_or_else(|| GuardError::Over { token: job.token() })
+}
+
+mod sealed {
+    pub trait Sealed {}
+
+    impl<T> Sealed for super::Job<T> {}
+}

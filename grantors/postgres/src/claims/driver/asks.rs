@@ -1,0 +1,225 @@
+//! Workers' requests for items.
+//!
+//! A request that is cancelled after it was sent becomes an *orphan*, and the next request of this process adopts it. So a
+//! `select!` loop makes progress even if it cancels every request before the response arrives. Items that nobody collects
+//! get their place in the queue back.
+
+use std::collections::BTreeMap;
+use std::mem;
+use std::sync::Arc;
+use std::task::{Poll, Waker};
+use std::time::{Duration, Instant};
+
+use leasehold::claims::NextError;
+
+use crate::claims::item::Item;
+use crate::driver::exit::Unconfirmed;
+
+/// How long an orphan keeps its items at first.
+const GRACE: Duration = Duration::from_millis(50);
+
+/// What a worker asks for.
+#[derive(Clone)]
+pub(crate) struct Wish {
+    pub(crate) worker: Arc<str>,
+    pub(crate) max: usize,
+    /// Wait if no item is ready.
+    pub(crate) waits: bool,
+    pub(crate) until_empty: bool,
+}
+
+struct Ask {
+    wish: Wish,
+    waker: Option<Waker>,
+    /// The statement in flight was sent after the caller asked. Only then does "nothing is ready" hold for this caller.
+    is_covered: bool,
+    stage: Stage,
+}
+
+enum Stage {
+    Queued,
+    Sent,
+    /// Items are claimed, and their payloads are on their way.
+    Loading,
+    Ready(Vec<Item>, Instant),
+    Failed(NextError),
+}
+
+/// What a statement has found out about the items that it did not claim.
+#[derive(Clone, Copy, Default, PartialEq, Eq)]
+pub(super) enum Backlog {
+    #[default]
+    Unknown,
+    NoneReady,
+    /// Nothing is ready, delayed or claimed.
+    Empty,
+}
+
+#[derive(Default)]
+pub(super) struct Asks {
+    /// By ticket, which is their order.
+    asks: BTreeMap<u64, Ask>,
+    /// The process does not exit before these have returned their items.
+    orphans: BTreeMap<u64, Unconfirmed>,
+    pub(super) last_ticket: u64,
+    /// How many orphans in a row were not adopted in time. Each doubles the grace, until it suits the caller's loop.
+    misses: u32,
+    /// To be woken when the lock is released.
+    pub(super) woken: Vec<Waker>,
+}
+
+impl Asks {
+    pub(super) fn contains(&self, ticket: u64) -> bool {
+        self.asks.contains_key(&ticket)
+    }
+
+    /// Adopts an orphan or adds a request. Returns its ticket.
+    pub(super) fn add(&mut self, wish: Wish) -> u64 {
+        let ticket = self.orphans.pop_first().map_or(self.last_ticket + 1, |(ticket, _)| ticket);
+        self.last_ticket = self.last_ticket.max(ticket);
+        let stage = self.asks.remove(&ticket).map_or(Stage::Queued, |orphan| orphan.stage);
+        self.asks.insert(ticket, Ask { wish, waker: None, is_covered: false, stage });
+        ticket
+    }
+
+    /// Takes the result of a request, or swaps its waker with `waker`. Items that the caller cannot take stay as an orphan.
+    pub(super) fn poll(
+        &mut self,
+        ticket: u64,
+        waker: &mut Option<Waker>,
+        goes_alone: impl Fn(&Item) -> bool,
+    ) -> Poll<Result<Vec<Item>, NextError>> {
+        let ask = self.asks.get_mut(&ticket).expect("the caller has checked the ticket");
+        let result = match &mut ask.stage {
+            Stage::Ready(items, since) => {
+                if since.elapsed() < GRACE {
+                    self.misses = 0;
+                }
+                let count =
+                    items.iter().position(goes_alone).unwrap_or(usize::MAX).clamp(1, ask.wish.max);
+                if count < items.len() {
+                    self.orphans.insert(ticket, Unconfirmed::new());
+                    return Poll::Ready(Ok(items.drain(..count).collect()));
+                }
+                Ok(mem::take(items))
+            }
+            Stage::Failed(error) => Err(error.clone()),
+            Stage::Queued | Stage::Sent | Stage::Loading => {
+                mem::swap(&mut ask.waker, waker);
+                return Poll::Pending;
+            }
+        };
+        self.asks.remove(&ticket);
+        Poll::Ready(result)
+    }
+
+    /// Withdraws a request. Returns its waker, to be dropped when the lock is released.
+    pub(super) fn cancel(&mut self, ticket: u64) -> Option<Waker> {
+        let ask = self.asks.get_mut(&ticket)?;
+        let waker = ask.waker.take();
+        // A queued request is sent once even if it is cancelled first, or a caller that polls only once would starve.
+        if matches!((&ask.stage, ask.is_covered), (Stage::Queued, true) | (Stage::Failed(_), _)) {
+            self.asks.remove(&ticket);
+        } else {
+            self.orphans.insert(ticket, Unconfirmed::new());
+        }
+        waker
+    }
+
+    /// Takes an item away from the orphan that has it, if any.
+    pub(super) fn take_orphaned(&mut self, key: &str) -> Option<Item> {
+        self.orphans.keys().find_map(|ticket| {
+            let Stage::Ready(items, _) = &mut self.asks.get_mut(ticket)?.stage else { return None };
+            Some(items.remove(items.iter().position(|item| item.key() == key)?))
+        })
+    }
+
+    pub(super) fn wake_all(&mut self) {
+        self.woken.extend(self.asks.values_mut().filter_map(|ask| ask.waker.take()));
+    }
+
+    /// Returns the wishes of the requests that wait to be sent.
+    pub(super) fn queued(&self) -> impl Iterator<Item = &Wish> {
+        self.asks.values().filter(|ask| matches!(ask.stage, Stage::Queued)).map(|ask| &ask.wish)
+    }
+
+    /// Returns whether any request may have claimed items.
+    pub(super) fn may_have_items(&self) -> bool {
+        self.asks.values().any(|ask| !matches!(ask.stage, Stage::Queued | Stage::Failed(_)))
+    }
+
+    /// Returns the first requests that fit into one statement, with their tickets.
+    pub(super) fn send(&mut self, limit: usize, mut bytes: usize) -> Vec<(u64, Wish)> {
+        let (mut sent, mut total) = (Vec::new(), 0);
+        for (ticket, ask) in &mut self.asks {
+            if !matches!(ask.stage, Stage::Queued) {
+                continue;
+            }
+            ask.is_covered = true;
+            let max = ask.wish.max.min(limit);
+            total = max.saturating_add(total);
+            if total <= limit && bytes > 0 {
+                bytes = bytes.saturating_sub(ask.wish.worker.len());
+                ask.stage = Stage::Sent;
+                sent.push((*ticket, Wish { max, ..ask.wish.clone() }));
+            }
+        }
+        sent
+    }
+
+    pub(super) fn mark_loading(&mut self, ticket: u64) {
+        self.asks.entry(ticket).and_modify(|ask| ask.stage = Stage::Loading);
+    }
+
+    /// Hands items to a request that is sent or loading. Such a request is never removed.
+    pub(super) fn deliver(&mut self, ticket: u64, items: Vec<Item>) {
+        self.asks.entry(ticket).and_modify(|ask| {
+            ask.stage = Stage::Ready(items, Instant::now());
+            self.woken.extend(ask.waker.take());
+        });
+    }
+
+    /// Fails or requeues the requests that a statement has left without items.
+    pub(super) fn conclude(&mut self, backlog: Backlog) {
+        self.fail(|wish, is_covered| match backlog {
+            _ if !is_covered => None,
+            Backlog::Empty if wish.until_empty => Some(NextError::Empty),
+            Backlog::Empty | Backlog::NoneReady if !wish.waits => Some(NextError::TimedOut),
+            _ => None,
+        });
+    }
+
+    /// Of the requests without items, drops the orphans, fails those for which there is an `error`, and requeues the rest.
+    pub(super) fn fail(&mut self, error: impl Fn(&Wish, bool) -> Option<NextError>) {
+        self.asks.retain(|ticket, ask| {
+            if !matches!(ask.stage, Stage::Queued | Stage::Sent) {
+                return true;
+            }
+            ask.stage = error(&ask.wish, ask.is_covered).map_or(Stage::Queued, |error| {
+                self.woken.extend(ask.waker.take());
+                Stage::Failed(error)
+            });
+            self.orphans.remove(ticket).is_none()
+        });
+    }
+
+    /// Removes the requests whose items were not collected within `patience`, or within the grace of an orphan. A caller
+    /// that polls later asks anew. Returns the items, and when the next request expires.
+    pub(super) fn expire(&mut self, patience: Duration) -> (Vec<Item>, Option<Instant>) {
+        let grace = (GRACE * (1 << self.misses.min(6))).min(patience);
+        let (now, mut expired, mut next) = (Instant::now(), Vec::new(), None::<Instant>);
+        self.asks.retain(|ticket, ask| {
+            let Stage::Ready(items, since) = &mut ask.stage else { return true };
+            let until = *since + if self.orphans.contains_key(ticket) { grace } else { patience };
+            if until > now {
+                next = Some(next.map_or(until, |next| next.min(until)));
+                return true;
+            }
+            expired.append(items);
+            self.orphans.remove(ticket);
+            false
+        });
+        self.misses = self.misses.saturating_add(u32::from(!expired.is_empty()));
+        (expired, next)
+    }
+}

@@ -1,0 +1,233 @@
+//! Pushes, queries and large payloads. They have a connection of their own, so that they never delay a renewal.
+//!
+//! A call is executed at most once: if its response is lost, the caller decides what to do.
+
+use std::collections::VecDeque;
+use std::sync::Arc;
+use std::time::Duration;
+
+use futures_util::StreamExt;
+use futures_util::stream::FuturesOrdered;
+use leasehold::grantor::Timing;
+use tokio::sync::mpsc::UnboundedReceiver;
+use tokio::sync::{oneshot, watch};
+use tokio::time::{Instant, timeout, timeout_at};
+use tokio_postgres::error::SqlState;
+use tokio_postgres::types::{ToSql, Type};
+use tokio_postgres::{Client, Error, Row};
+
+use super::session::Session;
+use crate::claims::error::CallError;
+use crate::driver::exchange::{is_read_only, shielded, transact};
+use crate::driver::exit::Unconfirmed;
+
+/// The largest number of calls in flight.
+const MOST: usize = 50;
+/// How long a call waits for the lock of another transaction, and then for its next attempt.
+const BUSY: Duration = Duration::from_millis(20);
+/// The slowest link that timeouts allow for, in bytes per second.
+pub(super) const SLOWEST_LINK: f64 = 128.0 * 1024.0;
+
+pub(crate) type Value = (Box<dyn ToSql + Sync + Send>, Type);
+
+/// Returns values as `tokio_postgres` takes them.
+pub(crate) fn borrowed(values: &[Value]) -> Vec<(&(dyn ToSql + Sync), Type)> {
+    values.iter().map(|(value, kind)| (&**value as _, kind.clone())).collect()
+}
+
+pub(crate) struct Statement {
+    pub(crate) sql: String,
+    pub(crate) values: Vec<Value>,
+    /// How much it may transfer. Its timeout grows accordingly.
+    pub(crate) bytes: usize,
+    /// It changes the queue, which therefore is not known to be empty while this is pending.
+    pub(crate) is_write: bool,
+}
+
+pub(super) struct Call {
+    pub(super) statement: Statement,
+    pub(super) caller: oneshot::Sender<Result<Vec<Row>, CallError>>,
+    /// The position of the last claim that ended before this call. The call must see that end.
+    pub(super) after: u64,
+    /// Since when the call has waited for a connection or a lock.
+    pub(super) since: Option<Instant>,
+    /// Counts the call among the pending reads or writes.
+    pub(super) pending: (Arc<()>, Unconfirmed),
+}
+
+impl Call {
+    fn answer(self, answer: Result<Vec<Row>, CallError>) {
+        drop(self.pending);
+        shielded(|| drop(self.caller.send(answer)));
+    }
+
+    fn has_waited(&mut self, patience: Duration) -> bool {
+        self.since.get_or_insert_with(Instant::now).elapsed() >= patience
+    }
+
+    fn transfer_time(&self) -> Duration {
+        Duration::from_secs_f64(self.statement.bytes as f64 / SLOWEST_LINK)
+    }
+}
+
+/// Returns whether the connection has ended before the answer. The statement may be committed all the same.
+fn is_lost(error: &Error) -> bool {
+    // The server ends the session as it stops (57P), or a pooler has lost the server (08).
+    let is_end = |code: &SqlState| ["57P", "08"].iter().any(|class| code.code().starts_with(class));
+    error.code().map_or(error.is_closed(), is_end)
+}
+
+/// The calls that have no response yet.
+pub(super) struct Calls {
+    timing: Timing,
+    waiting: VecDeque<Call>,
+    /// Calls that have met a lock, and when each is retried.
+    blocked: VecDeque<(Instant, Call)>,
+    /// How many leave together next. The server commits one after the other, so it depends on how long each takes.
+    most: usize,
+}
+
+impl Calls {
+    pub(super) fn new(timing: Timing) -> Self {
+        Self { timing, waiting: VecDeque::new(), blocked: VecDeque::new(), most: 1 }
+    }
+
+    /// Executes calls until the task is dropped. `flushed` is the position up to which ends of claims have been sent.
+    pub(super) async fn run(
+        mut self,
+        mut session: Session,
+        mut incoming: UnboundedReceiver<Call>,
+        mut flushed: watch::Receiver<u64>,
+    ) {
+        loop {
+            if self.waiting.is_empty() {
+                self.waiting.extend(match self.blocked.front() {
+                    Some((retry, _)) => timeout_at(*retry, incoming.recv()).await.unwrap_or(None),
+                    None => incoming.recv().await,
+                });
+            }
+            let now = Instant::now();
+            let due = self.blocked.partition_point(|(retry, _)| *retry <= now);
+            self.waiting.extend(self.blocked.drain(..due).map(|(_, call)| call));
+            self.waiting.extend(std::iter::from_fn(|| incoming.try_recv().ok()));
+            let Ok(link) = session.link().await else {
+                self.give_up(now);
+                continue;
+            };
+            let due: Vec<_> = self.waiting.drain(..self.most.min(self.waiting.len())).collect();
+            let Some(after) = due.iter().map(|call| call.after).max() else { continue };
+            // The other connection may be down, so this waits for a limited time.
+            drop(timeout(self.timing.attempt(), flushed.wait_for(|sent| *sent >= after)).await);
+            if let Err(reason) = self.send(&link.client, due).await {
+                session.lose(reason);
+            }
+        }
+    }
+
+    /// Fails the calls that have waited too long for a connection. The last attempt to connect `began` then.
+    fn give_up(&mut self, began: Instant) {
+        for mut call in std::mem::take(&mut self.waiting) {
+            call.since.get_or_insert(began);
+            if call.has_waited(self.timing.promise()) {
+                call.answer(Err(CallError::Unsent));
+            } else {
+                self.waiting.push_back(call);
+            }
+        }
+    }
+
+    /// Pipelines calls, each in its own transaction. An error says why the connection is no longer usable.
+    async fn send(&mut self, client: &Client, due: Vec<Call>) -> Result<(), &'static str> {
+        let (began, limit, count) = (Instant::now(), self.timing.attempt(), due.len());
+        // If they are not answered in time, the next one leaves alone.
+        self.most = 1;
+        // All of them may meet the lock of a transaction that a user has left open.
+        let lock = BUSY.min(limit / (2 * MOST as u32));
+        // Their commits may all wait for a slow one, one after the other. It is shorter than the limit of a statement, as
+        // only a lock that is not available says that the call can be repeated.
+        let commit = lock.max(limit / (4 * count as u32));
+        let timeouts: Vec<_> = due.iter().map(|call| limit + call.transfer_time()).collect();
+        let sent = due.into_iter().map(|call| async move {
+            let limits = (limit / 2 + call.transfer_time(), lock, commit);
+            let Statement { sql, values, .. } = &call.statement;
+            // What was written without BEGIN is committed, and is not to be written again.
+            let rows = transact(client, limits, sql, &borrowed(values)).await;
+            (call, rows.map(|(rows, _)| rows))
+        });
+        let mut sent: FuturesOrdered<_> = sent.collect();
+        let (mut first, mut usable) = (None, Ok(()));
+        for limit in timeouts {
+            let next = timeout(limit, sent.next()).await.ok().flatten();
+            let (call, rows) = next.ok_or("a statement timed out")?;
+            first.get_or_insert_with(|| began.elapsed());
+            match rows {
+                Err(error) if is_read_only(&error) => {
+                    usable = Err("the server is read-only");
+                    self.retry(call);
+                }
+                Err(error) if error.code() == Some(&SqlState::LOCK_NOT_AVAILABLE) => {
+                    self.retry(call)
+                }
+                Err(error) if is_lost(&error) => {
+                    usable = Err("the server closed it");
+                    call.answer(Err(CallError::Unanswered));
+                }
+                rows => call.answer(rows.map_err(CallError::Database)),
+            }
+        }
+        // The time of calls that have failed says nothing about the next ones.
+        usable?;
+        let last = began.elapsed();
+        self.most = fitting(count, (first.unwrap_or(last), last), limit);
+        Ok(())
+    }
+
+    fn retry(&mut self, mut call: Call) {
+        if call.has_waited(self.timing.promise()) {
+            call.answer(Err(CallError::Unsent));
+        } else {
+            self.blocked.push_back((Instant::now() + BUSY, call));
+        }
+    }
+}
+
+/// Returns how many calls can leave together next. `count` calls have just been answered, the first and the last of them
+/// after these times.
+fn fitting(count: usize, (first, last): (Duration, Duration), limit: Duration) -> usize {
+    // If the connection is lost, the outcome of all of them is unknown.
+    let fit = |each: f64| (limit.as_secs_f64() / 8.0 / each) as usize;
+    // The way to the server takes as long for many as for one. Only several answers show how long it is.
+    let more = match count {
+        1 if last < limit / 4 => 2,
+        1 => 1,
+        // Answers that were read late seem to have come at once.
+        _ => fit((last - first).as_secs_f64() / (count - 1) as f64).min(count * 2),
+    };
+    fit(last.as_secs_f64() / count as f64).max(more).clamp(1, MOST)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    /// Returns how many leave together after several rounds, if the way and each call take so many milliseconds.
+    fn settled(way: u64, each: u64) -> usize {
+        let after = |calls: usize| Duration::from_millis(way + each * calls as u64);
+        (0..10).fold(1, |most, _| fitting(most, (after(1), after(most)), Duration::from_secs(2)))
+    }
+
+    #[test]
+    fn calls_that_leave_together_take_an_eighth_of_an_attempt_however_long_the_way_is() {
+        for way in [0, 10, 100, 400] {
+            assert_eq!(settled(way, 20), 12, "{way} ms");
+            assert_eq!(settled(way, 1), MOST, "{way} ms");
+        }
+        assert_eq!(settled(0, 600), 1);
+    }
+
+    #[test]
+    fn answers_that_are_read_late_do_not_let_all_calls_leave_at_once() {
+        let late = Duration::from_millis(300);
+        assert_eq!(fitting(4, (late, late), Duration::from_secs(2)), 8);
+    }
+}

@@ -1,0 +1,191 @@
+//! The parameters and rows of the SQL function `exchange_items`.
+
+use std::error::Error;
+use std::time::Duration;
+
+use leasehold::Token;
+use tokio_postgres::Row;
+use tokio_postgres::types::{FromSql, ToSql, Type};
+
+use super::asks::{Backlog, Wish};
+use super::updates::Update;
+use crate::claims::item::{Content, Grant, Item, Outcome, now};
+use crate::driver::exchange::{Failure, Setting, micros, patience, transact};
+use crate::link::Link;
+
+type Malformed = Box<dyn Error + Sync + Send>;
+
+const EXCHANGE: &str = "SELECT * FROM {schema}.exchange_items(\
+    $1, $2, $3, $4, $5, $6, $7, $8, $9, $10, $11, $12, $13, $14, $15)";
+
+/// What one statement asks of the database. `exchange_items` explains the fields.
+pub(super) struct Exchange {
+    pub(super) updates: Vec<Update>,
+    pub(super) asks: Vec<(u64, Wish)>,
+    pub(super) prefix: u128,
+    pub(super) unanswered: Option<u128>,
+    pub(super) budget: usize,
+    pub(super) waits: bool,
+    pub(super) was_waiting: bool,
+    pub(super) checks_empty: bool,
+}
+
+/// What became of an update.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(super) enum Effect {
+    Applied,
+    /// Applied, and the item is now buried.
+    Buried,
+    /// The claim had already ended.
+    Over,
+    /// The row is locked.
+    Busy,
+}
+
+/// The items claimed for one request.
+#[derive(Clone, Default)]
+pub(super) struct Batch {
+    pub(super) items: Vec<Item>,
+    /// The size of the contents that did not fit into the response.
+    pub(super) missing_bytes: usize,
+}
+
+#[derive(Default)]
+pub(super) struct Response {
+    /// One for each update.
+    pub(super) effects: Vec<Effect>,
+    /// One for each request.
+    pub(super) batches: Vec<Batch>,
+    pub(super) backlog: Backlog,
+    pub(super) next_due: Option<Duration>,
+    /// How many items were buried instead of claimed.
+    pub(super) burials: u64,
+    /// When new and renewed claims stop being valid.
+    pub(super) valid_until: Duration,
+    /// Nothing was done, because an earlier statement of this driver is still running.
+    pub(super) is_locked: bool,
+}
+
+impl Exchange {
+    pub(super) async fn send(
+        &self,
+        link: &Link,
+        setting: Setting<'_>,
+    ) -> Result<Response, Failure> {
+        let Setting { schema, space, timing, process, .. } = setting;
+        let promise = micros(timing.promise());
+        let outcomes: Vec<_> = self.updates.iter().map(Update::outcome).collect();
+        let columns = self.updates.iter().zip(&outcomes).map(|(update, outcome)| {
+            let (kind, time, error) = match outcome {
+                None => ("renew", promise, None),
+                Some(Outcome::Finished) => ("finish", 0, None),
+                Some(Outcome::Restored) => ("restore", update.item.grant().place, None),
+                Some(Outcome::Dropped) => ("return", micros(update.backoff), None),
+                Some(Outcome::Failed(delay, error)) => ("retry", micros(*delay), Some(&**error)),
+                Some(Outcome::Lost(delay, error)) => ("lose", micros(*delay), Some(*error)),
+                Some(Outcome::Buried(error)) => ("bury", 0, Some(&**error)),
+            };
+            (claim_id(&update.item), kind, time, error.map(str::as_bytes))
+        });
+        let (ids, kinds, times, errors): (Vec<_>, Vec<_>, Vec<_>, Vec<_>) = columns.collect();
+        let (workers, sizes): (Vec<_>, Vec<_>) =
+            self.asks.iter().map(|(_, wish)| (wish.worker.as_bytes(), wish.max as i32)).unzip();
+        let hex = |prefix| format!("{prefix:022x}");
+        let values: [(&(dyn ToSql + Sync), Type); 15] = [
+            (&space, Type::TEXT),
+            (&process, Type::INT8),
+            (&promise, Type::INT8),
+            (&ids, Type::TEXT_ARRAY),
+            (&kinds, Type::TEXT_ARRAY),
+            (&times, Type::INT8_ARRAY),
+            (&errors, Type::BYTEA_ARRAY),
+            (&workers, Type::BYTEA_ARRAY),
+            (&sizes, Type::INT4_ARRAY),
+            (&hex(self.prefix), Type::TEXT),
+            (&self.unanswered.map(hex), Type::TEXT),
+            (&(self.budget as i64), Type::INT8),
+            (&self.waits, Type::BOOL),
+            (&self.was_waiting, Type::BOOL),
+            (&self.checks_empty, Type::BOOL),
+        ];
+        let sql =
+            if link.installed.is_current() { EXCHANGE } else { include_str!("exchange_v4.sql") };
+        let mut response = Response {
+            effects: vec![Effect::Applied; self.updates.len()],
+            batches: vec![Batch::default(); self.asks.len()],
+            valid_until: now().saturating_add(timing.keeps()),
+            ..Response::default()
+        };
+        let limit = patience(timing);
+        let done = transact(&link.client, (limit, limit, limit), &schema.fill(sql), &values).await;
+        // What was done without BEGIN is treated like a lost response.
+        let rows = done.and_then(|(rows, error)| error.map_or(Ok(rows), Err));
+        for row in rows.map_err(|error| Failure::of(&error))? {
+            response.read(&row).map_err(|error| Failure::Refused(error.to_string()))?;
+        }
+        for batch in &mut response.batches {
+            batch.items.sort_by_key(|item| item.grant().id);
+        }
+        Ok(response)
+    }
+}
+
+impl Response {
+    fn read(&mut self, row: &Row) -> Result<(), Malformed> {
+        let index = row.try_get::<_, Option<i32>>(1)?.map(|number| (number - 1) as usize);
+        let time: Option<i64> = row.try_get(2)?;
+        let effect = index.and_then(|index| self.effects.get_mut(index));
+        match (row.try_get(0)?, effect) {
+            ("granted", _) => {
+                let batch = index.and_then(|index| self.batches.get_mut(index));
+                let batch = batch.ok_or("a claim that was not requested")?;
+                let grant = Grant {
+                    id: row.try_get::<_, Uuid>(3)?.0,
+                    token: Token::new(row.try_get::<_, i64>(4)? as u64).ok_or("a token of 0")?,
+                    attempt: row.try_get::<_, i32>(5)?.unsigned_abs(),
+                    place: time.unwrap_or_default(),
+                };
+                let missing: Option<i64> = row.try_get(6)?;
+                batch.missing_bytes += missing.unwrap_or_default() as usize;
+                let content = missing.is_none().then(|| content(row, 7)).transpose()?;
+                batch.items.push(Item::new(grant, content, self.valid_until));
+            }
+            ("buried", Some(effect)) => *effect = Effect::Buried,
+            ("over", Some(effect)) => *effect = Effect::Over,
+            ("busy", Some(effect)) => *effect = Effect::Busy,
+            ("buried", None) => self.burials += 1,
+            ("waits", _) => {
+                self.backlog = Backlog::NoneReady;
+                self.next_due = time.map(|micros| Duration::from_micros(micros.max(0) as u64));
+            }
+            ("empty", _) => self.backlog = Backlog::Empty,
+            ("locked", _) => self.is_locked = true,
+            // Silence means success, so an unknown row cannot be skipped.
+            (other, _) => return Err(format!("unexpected response {other:?}").into()),
+        }
+        Ok(())
+    }
+}
+
+/// Returns the id of a claim in a form that casts to `uuid`.
+pub(super) fn claim_id(item: &Item) -> String {
+    format!("{:032x}", item.grant().id)
+}
+
+/// Reads the key, the item and the last error from three adjacent columns.
+pub(super) fn content(row: &Row, first: usize) -> Result<Content, tokio_postgres::Error> {
+    let value = row.try_get::<_, &str>(first + 1)?.into();
+    Ok(Content { key: row.try_get(first)?, value, last_error: row.try_get(first + 2)? })
+}
+
+struct Uuid(u128);
+
+impl FromSql<'_> for Uuid {
+    fn from_sql(_: &Type, raw: &[u8]) -> Result<Self, Malformed> {
+        Ok(Self(u128::from_be_bytes(raw.try_into()?)))
+    }
+
+    fn accepts(kind: &Type) -> bool {
+        *kind == Type::UUID
+    }
+}

@@ -1,0 +1,234 @@
+//! The state that workers share with the driver, and their operations on it.
+
+use std::mem::take;
+use std::sync::{Arc, Mutex, PoisonError};
+use std::task::{Poll, Waker};
+use std::time::Duration;
+
+use leasehold::claims::NextError;
+use leasehold::grantor::{Grantor, Request, Timing};
+use leasehold::metrics::QueueMetrics;
+use leasehold::{Reply, Unreachable};
+use tokio::sync::mpsc::UnboundedSender;
+use tokio::sync::{Notify, oneshot};
+use tokio::task::unconstrained;
+use tokio::time::{Sleep, sleep, timeout};
+use tokio_postgres::Row;
+
+use super::asks::{Asks, Wish};
+use super::calls::{Call, Statement};
+use super::updates::Updates;
+use crate::claims::error::CallError;
+use crate::claims::item::Item;
+use crate::driver::exchange::shielded;
+use crate::driver::exit::Unconfirmed;
+use crate::schema::Schema;
+
+pub(crate) struct Handle {
+    pub(crate) schema: Schema,
+    pub(crate) space: String,
+    pub(super) timing: Timing,
+    pub(super) state: Mutex<State>,
+    /// Wakes the driver.
+    pub(super) changed: Notify,
+    pub(super) calls: UnboundedSender<Call>,
+    /// Each pending call holds a clone of one of these.
+    pub(super) reads: Arc<()>,
+    pub(super) writes: Arc<()>,
+    pub(super) runtime: tokio::runtime::Handle,
+}
+
+#[derive(Default)]
+pub(super) struct State {
+    pub(super) asks: Asks,
+    pub(super) updates: Updates,
+    /// A request or a notification has arrived since the driver last asked for items.
+    pub(super) must_poll: bool,
+    /// The driver has sent a statement and does not know its effect yet.
+    pub(super) is_in_flight: bool,
+    pub(super) is_migrated: bool,
+    pub(super) is_closed: bool,
+    /// The last `Claims`, worker and claim are gone.
+    pub(super) is_dropped: bool,
+    /// Counts the events that may fail waiting requests: the end of a worker, and the closing of the queue.
+    interrupts: u64,
+}
+
+impl State {
+    /// Ends the claims on items that have no lease.
+    pub(super) fn give_back(&mut self, items: impl IntoIterator<Item = Item>) {
+        items.into_iter().for_each(|item| self.updates.end(item, None));
+    }
+}
+
+/// What a request does next.
+pub(in crate::claims) enum Step {
+    /// Check that the worker may still claim, and poll again.
+    Validate,
+    /// Lease these items, or give them back. There may be none.
+    Lease(Vec<Item>),
+}
+
+impl Handle {
+    /// Runs `change` under the lock. Wakers and dropped requests can call back, so they run afterwards.
+    pub(super) fn lock<R>(&self, change: impl FnOnce(&mut State) -> R) -> R {
+        let mut state = self.state.lock().unwrap_or_else(PoisonError::into_inner);
+        let result = change(&mut state);
+        let (woken, _superseded) =
+            (take(&mut state.asks.woken), take(&mut state.updates.superseded));
+        drop(state);
+        woken.into_iter().for_each(|waker| shielded(|| waker.wake()));
+        result
+    }
+
+    /// Changes the state and wakes the driver.
+    pub(super) fn submit<R>(&self, change: impl FnOnce(&mut State) -> R) -> R {
+        let result = self.lock(change);
+        self.changed.notify_one();
+        result
+    }
+
+    /// Polls a request. `ticket` and `validated` are the request's own state, and `None` at first.
+    pub(in crate::claims) fn poll(
+        &self,
+        wish: &Wish,
+        (ticket, validated): (&mut Option<u64>, &mut Option<u64>),
+        waker: &Waker,
+    ) -> Poll<Result<Step, NextError>> {
+        let (mut waker, mut has_news) = (Some(waker.clone()), false);
+        let step = self.lock(|state| {
+            if validated.replace(state.interrupts) != Some(state.interrupts) {
+                return Poll::Ready(Ok(Step::Validate));
+            }
+            let known = ticket.filter(|ticket| state.asks.contains(*ticket));
+            has_news = known.is_none();
+            state.must_poll |= has_news;
+            let own = known.unwrap_or_else(|| state.asks.add(wish.clone()));
+            let items =
+                state.asks.poll(own, &mut waker, |item| state.updates.is_backing_off(item.key()));
+            // Items that were left behind expire sooner now.
+            has_news |= items.is_ready() && state.asks.contains(own);
+            *ticket = items.is_pending().then_some(own);
+            items.map_ok(Step::Lease)
+        });
+        if has_news {
+            self.changed.notify_one();
+        }
+        step
+    }
+
+    pub(crate) fn cancel(&self, ticket: u64) {
+        self.submit(|state| state.asks.cancel(ticket));
+    }
+
+    pub(crate) fn give_back(&self, item: Item) {
+        self.submit(|state| state.give_back([item]));
+    }
+
+    /// Prepares for the removal of an item, which a cancelled request may still hold.
+    pub(crate) fn forget(&self, key: &str) {
+        self.submit(|state| {
+            state.updates.forget_drops(key);
+            let item = state.asks.take_orphaned(key);
+            state.give_back(item);
+        });
+    }
+
+    /// Makes all waiting requests check whether their worker may still claim.
+    pub(crate) fn interrupt(&self) {
+        self.lock(|state| {
+            state.interrupts += 1;
+            state.asks.wake_all();
+        });
+    }
+
+    pub(crate) fn close(&self) {
+        self.submit(|state| state.is_closed = true);
+        self.interrupt();
+    }
+
+    /// Returns whether any worker has ever asked for an item.
+    pub(crate) fn has_been_asked(&self) -> bool {
+        self.lock(|state| state.asks.last_ticket > 0)
+    }
+
+    /// Waits, for one promise at most, until the database knows of every write and every returned item.
+    pub(crate) async fn settled(self: Arc<Self>) -> Result<(), Unreachable> {
+        let task = self.runtime.clone().spawn(async move {
+            let settled = async {
+                while !self.is_settled() {
+                    sleep(Duration::from_millis(2)).await;
+                }
+            };
+            timeout(self.timing.promise(), settled).await.ok()
+        });
+        unconstrained(task).await.ok().flatten().ok_or(Unreachable)
+    }
+
+    pub(super) fn is_settled(&self) -> bool {
+        let is_busy = |state: &mut State| {
+            state.is_in_flight || state.asks.may_have_items() || state.updates.next().is_some()
+        };
+        !self.has_writes() && !self.lock(is_busy)
+    }
+
+    pub(super) fn has_writes(&self) -> bool {
+        Arc::strong_count(&self.writes) > 1
+    }
+
+    /// Sends a statement on the call connection, after the ends of claims that precede it.
+    pub(crate) fn call(&self, statement: Statement) -> Reply<Result<Vec<Row>, CallError>> {
+        let (caller, rows) = oneshot::channel();
+        let after = self.lock(|state| state.updates.last_end);
+        let count = if statement.is_write { &self.writes } else { &self.reads };
+        let pending = (count.clone(), Unconfirmed::new());
+        // If the driver is gone, the call is dropped with its sender.
+        let _ = self.calls.send(Call { statement, caller, after, since: None, pending });
+        // A thread that blocks on this inside a tokio task would never get a new budget.
+        Reply::new(async { unconstrained(rows).await.unwrap_or(Err(CallError::Unanswered)) })
+    }
+
+    /// Returns a timer that the driver's thread runs, so that it works on any executor.
+    pub(crate) fn sleep(&self, time: Duration) -> Sleep {
+        let _context = self.runtime.enter();
+        sleep(time)
+    }
+
+    pub(crate) fn counters(&self) -> QueueMetrics {
+        self.lock(|state| state.updates.metrics)
+    }
+
+    pub(crate) fn is_migrated(&self) -> bool {
+        self.lock(|state| state.is_migrated)
+    }
+}
+
+/// Grants leases on items that the driver has claimed. Dropping it stops the driver.
+pub(crate) struct ItemGrantor(pub(crate) Arc<Handle>);
+
+impl Grantor<Item> for ItemGrantor {
+    fn submit(&self, request: Request<Item>) {
+        let item = request.key().clone();
+        match request {
+            // A lease must have time for its first renewal.
+            Request::Ask(ask) => match item.begin_lease(self.0.timing.keeps() / 4) {
+                Some(left) => ask.granted(item.grant().token, left),
+                None => ask.held(None),
+            },
+            Request::Renew(_) => self.0.submit(|state| state.updates.renew(item, Some(request))),
+            Request::Release(_) => self.0.submit(|state| state.updates.end(item, Some(request))),
+            // The contract is to drop unknown requests.
+            _ => {}
+        }
+    }
+
+    fn timing(&self) -> Timing {
+        self.0.timing
+    }
+}
+
+impl Drop for ItemGrantor {
+    fn drop(&mut self) {
+        self.0.submit(|state| (state.is_closed, state.is_dropped) = (true, true));
+    }
+}

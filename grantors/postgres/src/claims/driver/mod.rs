@@ -1,0 +1,22 @@
+//! The background thread of a queue, and its two connections.
+//!
+//! The *claim connection* runs one statement at a time ([`exchange`]), with all the renewals and ends ([`updates`]) and
+//! requests for items ([`asks`]) that have collected meanwhile. The statement's size is bounded in both directions, so a
+//! renewal never waits long. Whatever may be large or slow uses the *call connection* ([`calls`], [`load`]).
+//!
+//! An item is claimed in the database first and leased afterwards: the worker that collects it acquires a lease, which
+//! [`ItemGrantor`] grants at once for the rest of the promise. From then on `leasehold` schedules its renewals and its end.
+
+mod asks;
+mod calls;
+mod exchange;
+mod handle;
+mod load;
+mod run;
+mod session;
+mod updates;
+
+pub(super) use asks::Wish;
+pub(super) use calls::{Statement, Value, borrowed};
+pub(super) use handle::{Handle, ItemGrantor, Step};
+pub(crate) use run::Driver;

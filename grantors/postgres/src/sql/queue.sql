@@ -1,0 +1,320 @@
+-- Job queues: the tables, and the functions that add, list and remove items.
+
+-- One row for each item of a queue. All that decides who works on it is in this row.
+--
+--   an item is | claim    | due
+--   ready      | NULL     | since when
+--   delayed    | NULL     | when it will be ready
+--   claimed    | its id   | when the last promise to its worker is over
+--   lost       | its id   | over: it is as good as ready, or is buried if that was its last attempt
+--   buried     | NULL     | infinity
+CREATE TABLE IF NOT EXISTS {schema}.item (
+    key text COLLATE "C" NOT NULL,
+    space text COLLATE "C" NOT NULL,
+    item text NOT NULL,
+    priority smallint NOT NULL,
+    due timestamptz NOT NULL,
+    -- How many have begun, without those that were given back.
+    attempts int NOT NULL DEFAULT 0,
+    max_attempts int NOT NULL,
+    last_error text,
+    claim uuid,
+    -- Of the last claim.
+    token bigint,
+    holder text,
+    PRIMARY KEY (key, space)
+) WITH (fillfactor = 70, autovacuum_vacuum_scale_factor = 0.05);
+
+-- The workers that wait for an item. A notification takes a lock of the whole server: only if a worker waits.
+CREATE TABLE IF NOT EXISTS {schema}.idle (
+    id uuid PRIMARY KEY,
+    space text COLLATE "C" NOT NULL,
+    expires timestamptz NOT NULL
+);
+
+-- Items pushed with `rerun` while their key was claimed. Each replaces the row in `item` once that claim has ended.
+-- Whoever reads the queue next does that (`settle`), so a push never has to synchronize with the end of a claim.
+CREATE TABLE IF NOT EXISTS {schema}.follow_up (
+    space text COLLATE "C" NOT NULL,
+    key text COLLATE "C" NOT NULL,
+    item text NOT NULL,
+    priority smallint NOT NULL,
+    due timestamptz NOT NULL,
+    max_attempts int NOT NULL,
+    PRIMARY KEY (space, key)
+);
+
+DO $leasehold$
+BEGIN
+    -- Only if they are missing: the statements lock the tables also if the indexes are there. They would wait for a
+    -- transaction of a user that has pushed an item, and all workers would wait for them.
+    IF to_regclass('{schema}.idle_expires') IS NULL THEN
+        CREATE INDEX IF NOT EXISTS item_due ON {schema}.item (space, priority, due);
+        CREATE INDEX IF NOT EXISTS item_claim ON {schema}.item (claim) WHERE claim IS NOT NULL;
+        CREATE INDEX IF NOT EXISTS idle_expires ON {schema}.idle (space, expires);
+    END IF;
+END
+$leasehold$;
+
+-- Has a worker that waits look for an item. If it finds one, it wakes the next worker. So this only reads, and a
+-- transaction of a user that pushes an item blocks no other one. The newest promise is that of a worker that is alive.
+CREATE OR REPLACE FUNCTION {schema}.wake(of_space text) RETURNS void LANGUAGE plpgsql AS $leasehold$
+DECLARE
+    of_id uuid;
+BEGIN
+    SELECT w.id INTO of_id FROM {schema}.idle w WHERE w.space = of_space AND w.expires > clock_timestamp()
+        ORDER BY w.expires DESC LIMIT 1;
+    IF FOUND THEN
+        PERFORM pg_notify('{channel}', of_id::text);
+    END IF;
+END
+$leasehold$;
+
+-- Returns text that a UTF-8 client can receive. If the text has no UTF-8 form, its non-ASCII bytes are escaped.
+CREATE OR REPLACE FUNCTION {schema}.readable(stored text) RETURNS text LANGUAGE plpgsql STABLE STRICT AS $leasehold$
+BEGIN
+    IF getdatabaseencoding() = 'UTF8' THEN
+        RETURN stored;
+    END IF;
+    BEGIN
+        PERFORM convert_to(stored, 'UTF8');
+        RETURN stored;
+    EXCEPTION WHEN character_not_in_repertoire OR untranslatable_character THEN
+        RETURN encode(convert_to(stored, getdatabaseencoding()), 'escape');
+    END;
+END
+$leasehold$;
+
+-- Converts UTF-8 to the database's encoding. A character that the encoding lacks is written as its bytes, in hex.
+CREATE OR REPLACE FUNCTION {schema}.storable(utf8 bytea) RETURNS text LANGUAGE plpgsql STABLE STRICT AS $leasehold$
+DECLARE
+    -- Runs of ASCII, and single other characters.
+    parts text[];
+BEGIN
+    IF getdatabaseencoding() = 'UTF8' THEN
+        RETURN convert_from(utf8, 'UTF8');
+    END IF;
+    BEGIN
+        RETURN convert_from(utf8, 'UTF8');
+    EXCEPTION WHEN untranslatable_character THEN
+        parts := ARRAY (SELECT m[1] FROM regexp_matches(encode(utf8, 'hex'), '(?:[0-7].)+|[c-f].(?:[89ab].)+', 'g') m);
+    END;
+    IF cardinality(parts) = 1 THEN
+        RETURN regexp_replace(parts[1], '..', E'\\\\x\\&', 'g');
+    END IF;
+    RETURN array_to_string(ARRAY (SELECT {schema}.storable(decode(p, 'hex')) FROM unnest(parts) p), '');
+END
+$leasehold$;
+
+-- Rejects a push beyond the limits, which `claims/options.rs` repeats.
+CREATE OR REPLACE FUNCTION {schema}.check_push(queue text, new_key text, new_item text, delay interval) RETURNS void
+LANGUAGE plpgsql AS $leasehold$
+DECLARE
+    excess text := CASE
+        WHEN octet_length(queue) > 600 THEN 'the queue name is longer than 600 bytes'
+        WHEN octet_length(new_key) > 2000 THEN 'the key is longer than 2000 bytes'
+        WHEN octet_length(new_item) > 16777216 THEN 'the item is larger than 16 MiB'
+        WHEN delay NOT BETWEEN interval '-366000 days' AND interval '366000 days' THEN 'the delay exceeds 1000 years'
+    END;
+BEGIN
+    IF excess IS NOT NULL THEN
+        RAISE program_limit_exceeded USING MESSAGE = excess;
+    END IF;
+END
+$leasehold$;
+
+-- Adds an item to a queue. Returns false if there is one with this key that is not finished.
+CREATE OR REPLACE FUNCTION {schema}.push(
+    queue text, new_key text, new_item text,
+    delay interval DEFAULT '0', priority int DEFAULT 0, max_attempts int DEFAULT 5
+) RETURNS boolean LANGUAGE plpgsql AS $leasehold$
+BEGIN
+    PERFORM {schema}.check_push(queue, new_key, new_item, delay), {schema}.durable();
+    INSERT INTO {schema}.item (key, space, item, priority, due, max_attempts)
+        SELECT new_key, queue, new_item, push.priority, clock_timestamp() + delay, push.max_attempts
+            WHERE NOT EXISTS (SELECT FROM {schema}.follow_up f WHERE f.space = queue AND f.key = new_key)
+        ON CONFLICT DO NOTHING;
+    IF NOT FOUND THEN
+        RETURN false;
+    END IF;
+    PERFORM {schema}.wake(queue);
+    RETURN true;
+END
+$leasehold$;
+
+-- Replaces an item with its follow-up, unless the item is claimed or either row is locked.
+CREATE OR REPLACE FUNCTION {schema}.promote(queue text, of_key text) RETURNS void LANGUAGE plpgsql AS $leasehold$
+DECLARE
+    later {schema}.follow_up;
+BEGIN
+    SELECT f.* INTO later FROM {schema}.follow_up f WHERE f.space = queue AND f.key = of_key FOR UPDATE SKIP LOCKED;
+    IF NOT FOUND THEN
+        RETURN;
+    END IF;
+    PERFORM FROM {schema}.item i
+        WHERE i.key = of_key AND i.space = queue AND (i.claim IS NULL OR i.due <= clock_timestamp())
+        FOR UPDATE SKIP LOCKED;
+    IF FOUND THEN
+        UPDATE {schema}.item i SET
+            item = later.item, priority = later.priority, max_attempts = later.max_attempts,
+            attempts = 0, last_error = NULL, claim = NULL,
+            -- A ready item keeps its place, or frequent updates would starve it.
+            due = CASE WHEN i.priority = later.priority AND later.due <= clock_timestamp()
+                THEN least(i.due, later.due) ELSE later.due END
+            WHERE i.key = of_key AND i.space = queue;
+    ELSE
+        -- ON CONFLICT alone would wait for a transaction that is finishing the item.
+        INSERT INTO {schema}.item (key, space, item, priority, due, max_attempts)
+            SELECT of_key, queue, later.item, later.priority, later.due, later.max_attempts
+                WHERE NOT EXISTS (SELECT FROM {schema}.item i WHERE i.key = of_key AND i.space = queue)
+            ON CONFLICT DO NOTHING;
+    END IF;
+    IF FOUND THEN
+        DELETE FROM {schema}.follow_up f WHERE f.space = queue AND f.key = of_key;
+        PERFORM {schema}.wake(queue);
+    END IF;
+END
+$leasehold$;
+
+-- Adds an item or replaces the one with this key. If that is claimed, it is replaced when the claim ends. Returns true.
+CREATE OR REPLACE FUNCTION {schema}.rerun(
+    queue text, new_key text, new_item text,
+    delay interval DEFAULT '0', priority int DEFAULT 0, max_attempts int DEFAULT 5
+) RETURNS boolean LANGUAGE plpgsql AS $leasehold$
+BEGIN
+    PERFORM {schema}.check_push(queue, new_key, new_item, delay), {schema}.durable();
+    INSERT INTO {schema}.follow_up (space, key, item, priority, due, max_attempts)
+        VALUES (queue, new_key, new_item, rerun.priority, clock_timestamp() + delay, rerun.max_attempts)
+        ON CONFLICT (space, key) DO UPDATE SET
+            item = excluded.item, priority = excluded.priority, due = excluded.due, max_attempts = excluded.max_attempts;
+    PERFORM {schema}.promote(queue, new_key);
+    RETURN true;
+END
+$leasehold$;
+
+-- Promotes the follow-ups whose claims have ended. There is at most one follow-up for each claim.
+CREATE OR REPLACE FUNCTION {schema}.settle(queue text) RETURNS void
+LANGUAGE plpgsql SET lock_timeout = '10ms' AS $leasehold$
+DECLARE
+    of_key text;
+BEGIN
+    FOR of_key IN
+        SELECT f.key FROM {schema}.follow_up f WHERE f.space = queue AND (
+            SELECT i.claim IS NOT NULL AND i.due > clock_timestamp() FROM {schema}.item i
+                WHERE i.key = f.key AND i.space = f.space
+        ) IS NOT TRUE LIMIT 1000
+    LOOP
+        BEGIN
+            PERFORM {schema}.promote(queue, of_key);
+        EXCEPTION WHEN lock_not_available THEN
+            -- An open transaction has pushed the same key. It must not hold up the whole queue.
+        END;
+    END LOOP;
+END
+$leasehold$;
+
+-- Finishes the item of a claim in a transaction of the user: if that is rolled back, the claim is as it was.
+CREATE OR REPLACE FUNCTION {schema}.finish(of_key text, of_token bigint) RETURNS void LANGUAGE plpgsql AS $leasehold$
+BEGIN
+    IF current_setting('transaction_isolation') <> 'read committed' THEN
+        BEGIN
+            PERFORM FROM {schema}.item i WHERE i.key = of_key AND i.token = of_token FOR UPDATE;
+        EXCEPTION WHEN serialization_failure THEN
+            RAISE serialization_failure USING MESSAGE = 'the claim was renewed or ended after this transaction took '
+                || 'its snapshot: retry, and call finish_in (in SQL, finish) first in the transaction';
+        END;
+    END IF;
+    PERFORM {schema}.guard(of_key, of_token), {schema}.durable();
+    DELETE FROM {schema}.item i WHERE i.key = of_key AND i.token = of_token;
+END
+$leasehold$;
+
+-- Returns the error of an attempt whose worker has crashed, or could not reach the database.
+CREATE OR REPLACE FUNCTION {schema}.lost(worker text) RETURNS text LANGUAGE sql IMMUTABLE AS
+    $leasehold$ SELECT 'no message from ' || worker || ' for too long' $leasehold$;
+
+-- Returns whether a claim was delivered together with others; `take_items` marks the ids of those. Losing such a claim
+-- never buries its item, because another item of the batch may be at fault.
+CREATE OR REPLACE FUNCTION {schema}.is_batched(claim uuid) RETURNS boolean LANGUAGE sql IMMUTABLE AS
+    $leasehold$ SELECT right(claim::text, 6) = 'ba7c4d' $leasehold$;
+
+-- Applies what follows from ended claims: promotes follow-ups, and buries items that were lost in their last attempt.
+CREATE OR REPLACE FUNCTION {schema}.bury_lost(of_space text) RETURNS void LANGUAGE sql AS $leasehold$
+    SELECT {schema}.settle(of_space);
+    UPDATE {schema}.item SET claim = NULL, due = 'infinity', last_error = {schema}.lost(holder)
+        WHERE ctid = ANY (ARRAY (
+            SELECT i.ctid FROM {schema}.item i
+                WHERE i.claim IS NOT NULL AND i.space = of_space AND i.due <= clock_timestamp()
+                    AND i.attempts >= i.max_attempts AND NOT {schema}.is_batched(i.claim)
+                FOR UPDATE SKIP LOCKED
+        ))
+$leasehold$;
+
+-- Counts the items of a queue, and returns for how long the oldest of the ready ones has been ready, in microseconds.
+CREATE OR REPLACE FUNCTION {schema}.figures(
+    of_space text, OUT ready bigint, OUT claimed bigint, OUT delayed bigint, OUT buried bigint, OUT oldest_us bigint
+) LANGUAGE plpgsql AS $leasehold$
+DECLARE
+    at timestamptz;
+BEGIN
+    PERFORM {schema}.bury_lost(of_space);
+    at := clock_timestamp();
+    SELECT count(*) FILTER (WHERE i.due <= at), count(*) FILTER (WHERE i.due > at AND i.claim IS NOT NULL),
+        count(*) FILTER (WHERE i.due > at AND i.claim IS NULL AND i.due < 'infinity'),
+        count(*) FILTER (WHERE i.due = 'infinity'),
+        (extract(epoch FROM at - min(i.due) FILTER (WHERE i.due <= at)) * 1000000)::bigint
+        INTO ready, claimed, delayed, buried, oldest_us
+        FROM {schema}.item i WHERE i.space = of_space;
+END
+$leasehold$;
+
+-- Returns buried items in key order, starting after `after` (NULL: at the first). The page ends after `max_items` rows,
+-- or with the row that reaches `max_bytes`. NULL means no limit.
+CREATE OR REPLACE FUNCTION {schema}.buried_page(
+    queue text, after text, max_items bigint, max_bytes bigint DEFAULT NULL,
+    OUT of_key text, OUT of_item text, OUT of_attempts int, OUT error text
+) RETURNS SETOF record LANGUAGE plpgsql SET plan_cache_mode = force_custom_plan AS $leasehold$
+BEGIN
+    PERFORM {schema}.bury_lost(queue);
+    FOR of_key, of_item, of_attempts, error IN
+        SELECT i.key, i.item, i.attempts, i.last_error FROM {schema}.item i
+            WHERE i.space = queue AND i.due = 'infinity' AND (after IS NULL OR i.key > after)
+            ORDER BY i.key LIMIT max_items
+    LOOP
+        of_item := {schema}.readable(of_item);
+        error := {schema}.readable(error);
+        RETURN NEXT;
+        max_bytes := max_bytes - octet_length(of_key) - octet_length(of_item) - coalesce(octet_length(error), 0);
+        EXIT WHEN max_bytes <= 0;
+    END LOOP;
+END
+$leasehold$;
+
+-- Returns the buried items of a queue.
+CREATE OR REPLACE FUNCTION {schema}.buried(
+    queue text, OUT of_key text, OUT of_item text, OUT of_attempts int, OUT error text
+) RETURNS SETOF record LANGUAGE sql AS $leasehold$
+    SELECT * FROM {schema}.buried_page(queue, NULL, NULL)
+$leasehold$;
+
+-- Removes an item that no worker has, and returns it.
+CREATE OR REPLACE FUNCTION {schema}.remove(queue text, of_key text) RETURNS text LANGUAGE sql AS $leasehold$
+    SELECT {schema}.durable(), {schema}.promote(queue, of_key);
+    DELETE FROM {schema}.item i WHERE i.key = of_key AND i.space = queue
+        AND (i.claim IS NULL OR i.due <= clock_timestamp()) RETURNING {schema}.readable(i.item)
+$leasehold$;
+
+-- Makes a buried item ready again, with all its attempts. Returns whether there was one.
+CREATE OR REPLACE FUNCTION {schema}.unbury(queue text, of_key text) RETURNS boolean
+LANGUAGE plpgsql AS $leasehold$
+BEGIN
+    PERFORM {schema}.durable(), {schema}.bury_lost(queue);
+    UPDATE {schema}.item i SET due = clock_timestamp(), attempts = 0
+        WHERE i.key = of_key AND i.space = queue AND i.due = 'infinity';
+    IF NOT FOUND THEN
+        RETURN false;
+    END IF;
+    PERFORM {schema}.wake(queue);
+    RETURN true;
+END
+$leasehold$;

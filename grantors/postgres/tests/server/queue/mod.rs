@@ -1,0 +1,8 @@
+//! The job queue as its users see it.
+
+mod crashes;
+mod delivery;
+mod in_process;
+mod payloads;
+mod postgres;
+mod transactions;

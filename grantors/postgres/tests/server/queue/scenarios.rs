@@ -1,0 +1,267 @@
+//! What both queues must do alike. The parent module supplies the queue.
+
+use std::panic::{AssertUnwindSafe, catch_unwind, resume_unwind};
+use std::thread::{scope, sleep};
+use std::time::{Duration, Instant};
+
+use futures_util::FutureExt;
+use leasehold::claims::NextError;
+use leasehold::metrics::Format;
+use leasehold::runner::Job;
+
+use super::{Claims, PushOptions, open, query, reply};
+use crate::support::{DEADLINE, LONG, eventually};
+
+const NOW: Duration = Duration::ZERO;
+const SHORT: Duration = Duration::from_millis(30);
+
+/// Pushes each item under its own number.
+fn push(jobs: &Claims, options: PushOptions, items: impl IntoIterator<Item = u32>) {
+    for item in items {
+        reply(jobs.push_with(item.to_string(), item, options)).unwrap();
+    }
+}
+
+/// Finishes all items, and returns them in the order of their delivery.
+fn drain(jobs: &Claims) -> Vec<u32> {
+    let (me, mut items) = (jobs.worker("drainer", LONG), Vec::new());
+    loop {
+        match me.next().until_empty().timeout(DEADLINE).wait() {
+            Ok(job) => {
+                items.push(*job.item());
+                reply(job.finish()).unwrap();
+            }
+            Err(NextError::Empty) => return items,
+            Err(error) => panic!("{error} after {items:?}"),
+        }
+    }
+}
+
+fn buried_keys(jobs: &Claims) -> Vec<String> {
+    query(jobs.buried()).into_iter().map(|dead| dead.key).collect()
+}
+
+#[test]
+fn items_come_by_priority_then_in_order_until_the_queue_is_empty() {
+    let (jobs, options) = open(5);
+    push(&jobs, options, [3, 1, 2]);
+    push(&jobs, options.priority(9), [5, 4]);
+    push(&jobs, options.delay(SHORT), [6]);
+    assert!(reply(jobs.push("1", 7)).is_err());
+    assert_eq!(drain(&jobs), [5, 4, 3, 1, 2, 6]);
+}
+
+#[test]
+fn a_claimed_item_keeps_the_queue_from_being_empty_and_a_buried_one_does_not() {
+    let (jobs, options) = open(5);
+    push(&jobs, options, [1]);
+    let me = jobs.worker("ann", LONG);
+    let job = me.next().wait().unwrap();
+    assert_eq!(me.next().until_empty().timeout(NOW).wait().unwrap_err(), NextError::TimedOut);
+    scope(|scope| {
+        scope.spawn(|| assert!(drain(&jobs).is_empty()));
+        reply(job.bury("no use")).unwrap();
+    });
+    assert_eq!(me.next_batch(9).until_empty().timeout(NOW).wait().unwrap_err(), NextError::Empty);
+}
+
+#[test]
+fn a_rerun_follows_the_running_item_however_that_ends() {
+    let (jobs, options) = open(1);
+    let me = jobs.worker("ann", LONG);
+    for end in 0..4 {
+        reply(jobs.push_with("page", 1, options.rerun())).unwrap();
+        let job = me.next().wait().unwrap();
+        for item in [2, 3] {
+            reply(jobs.push_with("page", item, options.rerun())).unwrap();
+        }
+        assert_eq!(me.next().timeout(NOW).wait().unwrap_err(), NextError::TimedOut);
+        match end {
+            0 => reply(job.finish()).unwrap(),
+            1 => reply(job.retry_in(LONG, "failed")).unwrap(),
+            2 => reply(job.bury("no use")).unwrap(),
+            _ => drop(job),
+        }
+        let job = me.next().timeout(NOW).wait().unwrap();
+        assert_eq!((*job.item(), job.attempt(), job.last_error()), (3, 1, None), "end {end}");
+        reply(job.finish()).unwrap();
+        assert!(drain(&jobs).is_empty());
+    }
+}
+
+#[test]
+fn a_rerun_replaces_an_item_that_is_not_running() {
+    let (jobs, options) = open(5);
+    push(&jobs, options, [1, 2, 3]);
+    push(&jobs, options.delay(LONG), [4]);
+    reply(jobs.worker("ann", LONG).next().wait().unwrap().bury("no use")).unwrap();
+    for item in [1, 4, 2] {
+        reply(jobs.push_with(item.to_string(), item * 10, options.rerun())).unwrap();
+    }
+    assert_eq!(drain(&jobs), [20, 3, 10, 40]);
+}
+
+#[test]
+fn only_the_item_that_makes_its_batch_panic_is_buried() {
+    for attempts in [1, 3] {
+        let (jobs, options) = open(attempts);
+        push(&jobs, options, 0..10);
+        let (me, mut finished) = (jobs.worker("ann", LONG), 0);
+        while let Ok(batch) = me.next_batch(10).until_empty().timeout(DEADLINE).wait() {
+            let _ = catch_unwind(AssertUnwindSafe(|| {
+                if batch.iter().any(|job| *job.item() == 0) {
+                    resume_unwind(Box::new(()));
+                }
+                finished += batch.into_iter().flat_map(|job| reply(job.finish())).count();
+            }));
+        }
+        assert_eq!((finished, buried_keys(&jobs)), (9, vec!["0".into()]), "{attempts} attempts");
+    }
+}
+
+#[test]
+fn a_batch_has_one_item_at_least_and_stops_before_a_retry() {
+    let (jobs, options) = open(5);
+    push(&jobs, options, 0..3);
+    let me = jobs.worker("ann", LONG);
+    let [first] = me.next_batch(0).wait().unwrap().try_into().unwrap();
+    reply(first.retry_in(NOW, "failed")).unwrap();
+    push(&jobs, options, 3..5);
+    let batches = [(); 3].map(|()| me.next_batch(usize::MAX).timeout(NOW).wait().unwrap());
+    let items = batches.map(|batch| batch.iter().map(|job| *job.item()).collect::<Vec<_>>());
+    assert_eq!(items, [vec![1, 2], vec![0], vec![3, 4]]);
+}
+
+#[test]
+fn an_item_that_is_dropped_again_and_again_lets_lower_priorities_run() {
+    let (jobs, options) = open(1);
+    push(&jobs, options.priority(1), [1]);
+    push(&jobs, options, [0]);
+    let me = jobs.worker("ann", LONG);
+    let drops = (0..100).position(|_| {
+        let job = me.next().wait().unwrap();
+        assert_eq!(job.attempt(), 1);
+        *job.item() == 0
+    });
+    assert!(drops >= Some(4), "{drops:?}");
+}
+
+#[test]
+fn an_item_that_makes_its_worker_drop_the_batch_does_not_starve_the_others() {
+    let (jobs, options) = open(1);
+    push(&jobs, options, 0..3);
+    let me = jobs.worker("ann", LONG);
+    let batches = (0..12).map(|_| me.next_batch(3).wait().unwrap().len());
+    assert_eq!(batches.skip(8).max(), Some(1));
+}
+
+#[test]
+fn a_cancelled_request_leaves_the_order_as_it_was() {
+    let (jobs, options) = open(1);
+    let mut next = jobs.worker("ann", LONG).next();
+    assert!((&mut next).now_or_never().is_none());
+    push(&jobs, options, 1..4);
+    drop(next);
+    assert_eq!(drain(&jobs), [1, 2, 3]);
+}
+
+#[tokio::test]
+async fn a_hang_in_the_last_attempt_shows_among_the_buried_items() {
+    let (jobs, options) = open(1);
+    push(&jobs, options, [1]);
+    let hung = jobs.worker("ann", SHORT).next().await.unwrap();
+    eventually("the item is buried", async || buried_keys(&jobs) == ["1"]).await;
+    assert!(reply(hung.finish()).is_err());
+    assert!(query(jobs.unbury("1")));
+    assert_eq!(drain(&jobs), [1]);
+}
+
+#[test]
+fn the_age_of_a_delayed_item_counts_from_when_it_became_ready() {
+    let ((jobs, options), began) = (open(5), Instant::now());
+    push(&jobs, options.delay(SHORT), [1]);
+    push(&jobs, options.delay(Duration::from_secs(730 * 86_400)), [2]);
+    // Any query would tell the queue that the time has passed.
+    sleep(SHORT * 3);
+    let stats = query(jobs.stats());
+    assert_eq!((stats.ready, stats.delayed), (1, 1));
+    assert!((SHORT..began.elapsed()).contains(&stats.oldest.unwrap()), "{stats:?}");
+}
+
+#[test]
+fn buried_items_can_be_removed_while_they_are_paged() {
+    let (jobs, options) = open(5);
+    push(&jobs, options, 0..5);
+    for job in jobs.worker("ann", LONG).next_batch(5).wait().unwrap() {
+        reply(job.bury("no use")).unwrap();
+    }
+    let (mut page, mut pages) = (query(jobs.buried_page(None, 2)), Vec::new());
+    while let Some(last) = page.last() {
+        pages.push(page.iter().map(|dead| &*dead.key).collect::<String>());
+        assert!(query(jobs.remove(&*last.key)).is_some());
+        page = query(jobs.buried_page(Some(last), 2));
+    }
+    assert_eq!(pages, ["01", "23", "4"]);
+    assert!(query(jobs.remove("no\0such key")).is_none());
+}
+
+#[test]
+fn waiting_requests_fail_when_their_worker_or_queue_ends() {
+    let (jobs, _) = open(5);
+    let (ann, bob) = (jobs.worker("ann", LONG), jobs.worker("bob", LONG));
+    assert_eq!(ann.next().timeout(SHORT).wait().unwrap_err(), NextError::TimedOut);
+    let mut waiting = [&ann, &bob].map(|worker| worker.next().timeout(DEADLINE));
+    assert!(waiting.iter_mut().all(|next| next.now_or_never().is_none()));
+    let [of_ann, of_bob] = waiting;
+    ann.end();
+    assert_eq!(of_ann.wait().unwrap_err(), NextError::WorkerEnded);
+    jobs.close();
+    assert_eq!(of_bob.wait().unwrap_err(), NextError::Closed);
+}
+
+#[test]
+fn a_runner_retries_then_buries_and_the_metrics_show_it() {
+    let (jobs, options) = open(3);
+    push(&jobs, options, 0..5);
+    let runner = jobs.runner("ann", LONG).concurrency(3).backoff(NOW..=NOW).on_failure(|_| ());
+    let running =
+        runner.until_empty().spawn_threads(|job: Job<u32>| match (job.item(), job.attempt()) {
+            (1, _) | (2, 1) => Err("failed"),
+            (3, 1) => resume_unwind(Box::new(())),
+            (4, _) => Err(job.permanent("no use")),
+            _ => Ok(()),
+        });
+    let summary = running.unwrap().wait().unwrap();
+    assert_eq!((summary.finished, summary.failed), (3, 6));
+    let text = query(jobs.metrics()).to_text(Format::Prometheus, "q");
+    for line in [
+        r#"leasehold_queue_jobs{queue="q",state="buried"} 2"#,
+        r#"leasehold_queue_finished_total{queue="q"} 3"#,
+        r#"leasehold_queue_retries_total{queue="q"} 4"#,
+        r#"leasehold_queue_dead_letters_total{queue="q"} 2"#,
+    ] {
+        assert!(text.lines().any(|found| found == line), "{line} in {text}");
+    }
+}
+
+#[tokio::test]
+async fn a_shutdown_returns_a_running_job_and_a_hang_delays_it() {
+    let (jobs, options) = open(2);
+    push(&jobs, options, [1]);
+    let (started, mut attempts) = tokio::sync::mpsc::unbounded_channel();
+    let hang = move |job: Job<u32>| {
+        started.send(job.attempt()).unwrap();
+        std::future::pending::<Result<(), String>>()
+    };
+    for _ in 0..2 {
+        let running = jobs.runner("ann", LONG).spawn_tasks(tokio::spawn, hang.clone()).unwrap();
+        assert_eq!(attempts.recv().await, Some(1));
+        assert_eq!(running.shutdown(NOW).await.unwrap().returned, 1);
+    }
+    // A term that ends before the runner has set its backoff costs an attempt, so there are plenty.
+    let (jobs, options) = open(1_000);
+    push(&jobs, options, [1]);
+    let runner = jobs.runner("ann", SHORT).backoff(LONG..=LONG).on_failure(|_| ());
+    let _running = runner.spawn_tasks(tokio::spawn, hang).unwrap();
+    eventually("the job backs off", async || query(jobs.stats()).delayed == 1).await;
+}
