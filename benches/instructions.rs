@@ -6,7 +6,7 @@
 //! | argument | |
 //! |---|---|
 //! | none | prints the counts beside their limits |
-//! | `--check` | the same, and fails if a count is more than 2 % above its limit |
+//! | `--check` | the same, and fails if a count is more than 2 % above its limit, or the compiler differs |
 //! | `--write` | makes the counts the limits |
 //! | `--test` | runs each operation once, without valgrind |
 
@@ -20,10 +20,11 @@ use std::task::{Context, Poll, Waker};
 use std::time::Duration;
 use std::{env, fs, io};
 
-use leasehold::Leases;
+use foldhash::fast::FixedState;
 use leasehold::claims::Claims;
 use leasehold::clock::ManualClock;
 use leasehold::table::{HolderId, LeaseTable};
+use leasehold::{Key, Leases};
 
 const LIMITS: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/instructions.limits");
 
@@ -40,17 +41,23 @@ const TERM: Duration = Duration::from_secs(3600);
 /// Runs an operation so many times.
 type Run = fn(u64);
 
-const OPERATIONS: [(&str, Run); 11] = [
+const OPERATIONS: &[(&str, Run)] = &[
     ("check", check),
     ("renew", renew),
     ("refusal", refusal),
     ("grant_release_resource", grant_release_resource),
     ("grant_release_key", grant_release_key),
+    ("grant_release_one_off", grant_release_one_off),
     ("hand_over", hand_over),
     ("sweep_per_expiration", sweep_per_expiration),
     ("lease_check", lease_check),
     ("lease_renew", lease_renew),
     ("lease_acquire_drop", lease_acquire_drop),
+    ("lease_acquire_drop_str", lease_acquire_drop_str),
+    ("lease_holder_per_request", lease_holder_per_request),
+    ("lease_one_off", lease_one_off),
+    ("lease_one_off_str", lease_one_off_str),
+    ("lease_hand_over", lease_hand_over),
     ("claim_finish", claim_finish),
 ];
 
@@ -112,6 +119,27 @@ fn grant_release_key(times: u64) {
         let lease = table.try_acquire(&1, holder(1), TERM).expect("it is free");
         black_box(lease.token());
         lease.release().expect("it is held");
+    });
+}
+
+/// Returns a table with the default policy whose layout is the same in every run and on every machine.
+fn repeatable_table<K: Key>() -> LeaseTable<K, FixedState> {
+    let builder = LeaseTable::builder().shards(8).hasher(FixedState::default());
+    builder.sweep_by_hand().build().expect("settings that agree")
+}
+
+/// Counts an operation on keys that are used once, after enough such keys for the table to stop growing.
+fn count_one_offs<K>(times: u64, key: fn(u64) -> K, operation: impl Fn(&K)) {
+    let keys: Vec<_> = (0..2 * times).map(key).collect();
+    let mut keys = keys.iter();
+    keys.by_ref().take(times as usize).for_each(&operation);
+    counted(times, || operation(keys.next().expect("half of the keys are left")));
+}
+
+fn grant_release_one_off(times: u64) {
+    let table = repeatable_table::<u64>();
+    count_one_offs(times, u64::from, |key| {
+        black_box(table.try_acquire(key, holder(1), TERM).expect("it is free").token());
     });
 }
 
@@ -178,6 +206,49 @@ fn lease_acquire_drop(times: u64) {
     });
 }
 
+fn lease_acquire_drop_str(times: u64) {
+    let ann = Leases::from(repeatable_table::<String>()).holder("ann", TERM);
+    counted(times, || {
+        black_box(ann.acquire("report").wait().expect("it is free").token());
+    });
+}
+
+fn lease_holder_per_request(times: u64) {
+    let leases = Leases::<u64>::default();
+    counted(times, || {
+        black_box(leases.holder("request", TERM).acquire(1).wait().expect("it is free").token());
+    });
+}
+
+fn lease_one_off(times: u64) {
+    let ann = Leases::from(repeatable_table::<u64>()).holder("ann", TERM);
+    count_one_offs(times, u64::from, |key| {
+        black_box(ann.acquire(key).wait().expect("it is free").token());
+    });
+}
+
+fn lease_one_off_str(times: u64) {
+    let ann = Leases::from(repeatable_table::<String>()).holder("ann", TERM);
+    let key = |id| format!("account/{id:016x}");
+    count_one_offs(times, key, |key| {
+        black_box(ann.acquire(key).wait().expect("it is free").token());
+    });
+}
+
+/// The same as [`hand_over`], through `Leases`.
+fn lease_hand_over(times: u64) {
+    let all = Leases::<u64>::default().holder("all", TERM);
+    let mut held = Some(all.acquire(1).wait().expect("it is free"));
+    let mut context = Context::from_waker(Waker::noop());
+    counted(times, || {
+        let mut waiting = pin!(all.acquire(1).into_future());
+        assert!(waiting.as_mut().poll(&mut context).is_pending());
+        drop(held.take());
+        let Poll::Ready(Ok(lease)) = waiting.poll(&mut context) else { panic!("not handed over") };
+        held = Some(lease);
+    });
+}
+
 /// A worker claims the next item and finishes it. The items are there already, and their keys are new.
 fn claim_finish(times: u64) {
     let jobs = Claims::<u64, u64>::default();
@@ -238,8 +309,9 @@ fn compare(compiler: &str, counts: &[(&str, u64)]) -> io::Result<bool> {
     }
     let of = limits.get("compiler").copied().unwrap_or_default();
     if of != compiler {
-        println!("The limits are of {of}. This is {compiler}, so a count above them is no error.");
-        return Ok(true);
+        println!("The limits are for {of}, not {compiler}.");
+        println!("Use that compiler, rewrite the limits with `-- --write`, or skip this step.");
+        return Ok(false);
     }
     if !within {
         println!("If the rise is meant: cargo bench --bench instructions -- --write");

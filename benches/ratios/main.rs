@@ -1,5 +1,5 @@
 //! Compares the table with the least that its operations can cost, and with leases in other concurrent maps:
-//! `cargo bench --bench ratios -- [--quick] [--only SUBSTRING]`.
+//! `cargo bench --bench ratios -- [--quick] [--only SUBSTRING] [--chart FILE]`.
 //!
 //! All sides are measured in one run, in turn. Each cell of the performance page is one line:
 //! `cell <name> ours_ns <x> ref_ns <y> ratio <x/y>`. At the end there is a line for each level, with whether it was
@@ -11,6 +11,7 @@ mod expiry;
 mod floor;
 mod growth;
 mod handover;
+mod keyed;
 mod leases;
 mod measure;
 mod memory;
@@ -20,6 +21,9 @@ mod threads;
 mod timers;
 mod wheel;
 
+use std::path::PathBuf;
+
+use keyed::chart::{Chart, Row};
 use lexopt::ValueExt;
 use measure::Pace;
 use report::Report;
@@ -27,10 +31,12 @@ use report::Report;
 const HELP: &str = "\
 Measures the table against the clock and other maps, and prints one line a cell.
 
-Usage: ratios [--quick] [--only SUBSTRING]
+Usage: ratios [--quick] [--only SUBSTRING] [--chart FILE]
 
-  --quick           fewer and shorter rounds: 40 s, and less steady
-  --only SUBSTRING  only the cells with this in their names, say `key1m` or `/dashmap`";
+  --quick           fewer and shorter rounds: under a minute, and less steady
+  --only SUBSTRING  only the cells with this in their names, say `key1m` or `/dashmap`;
+                    `keyed` compares `Leases` with other keyed locks in about a minute
+  --chart FILE      also draws the `keyed` results as SVG";
 
 /// How to read the lines.
 const LEGEND: &str = "\
@@ -38,6 +44,7 @@ const LEGEND: &str = "\
 # _t2: two threads on the same keys; an operation is wall time x 2 / operations of both
 # floor: one clock read and two 64-bit compare-exchanges on one word
 # best: the peer that is strongest against leasehold there
+# keyed_*: `Leases` with a holder per thread (own), for all threads (shared) or per request (each)
 # grow_*: single grants, medians over repetitions
 # sweep_per_expiration: of a million leases that expire, each reported; sweep_steady: share of the time that
 #   passes, while a million leases are renewed and none expires
@@ -50,8 +57,8 @@ const LEGEND: &str = "\
 #   _of_leases: with leases that others see, too
 # bytes_per_waiter: in the table's lists, and the future itself";
 
-fn main() -> Result<(), lexopt::Error> {
-    let (mut pace, mut only) = (Pace::FULL, None);
+fn main() -> Result<(), Box<dyn std::error::Error>> {
+    let (mut pace, mut only, mut chart) = (Pace::FULL, None, None);
     let mut arguments = lexopt::Parser::from_env();
     while let Some(argument) = arguments.next()? {
         match argument {
@@ -59,18 +66,28 @@ fn main() -> Result<(), lexopt::Error> {
             // Cargo passes this to every bench.
             lexopt::Arg::Long("bench") => {}
             lexopt::Arg::Long("only") => only = Some(arguments.value()?.string()?),
+            lexopt::Arg::Long("chart") => chart = Some(PathBuf::from(arguments.value()?)),
             lexopt::Arg::Short('h') | lexopt::Arg::Long("help") => {
                 println!("{HELP}");
                 return Ok(());
             }
-            other => return Err(other.unexpected()),
+            other => return Err(other.unexpected().into()),
         }
     }
-    run(Report::new(only), pace);
+    let rows = run(Report::new(only), pace);
+    if let Some(file) = chart {
+        if rows.is_empty() {
+            return Err("nothing to chart: select the timings with `--only keyed`".into());
+        }
+        // Cargo runs benches in `benches/`, but the path is relative to the repository.
+        let file = PathBuf::from(env!("CARGO_MANIFEST_DIR")).join("..").join(file);
+        std::fs::write(&file, Chart(&rows).to_string())
+            .map_err(|error| format!("cannot write {}: {error}", file.display()))?;
+    }
     Ok(())
 }
 
-fn run(mut report: Report, pace: Pace) {
+fn run(mut report: Report, pace: Pace) -> Vec<Row> {
     println!("{LEGEND}");
     cells::handles(&mut report, pace);
     cells::refusal(&mut report, pace);
@@ -85,5 +102,7 @@ fn run(mut report: Report, pace: Pace) {
     wheel::wheel(&mut report, pace);
     handover::handover(&mut report, pace);
     claims::claims(&mut report, pace);
+    let rows = keyed::keyed(&mut report, pace);
     report.finish();
+    rows
 }

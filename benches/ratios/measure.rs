@@ -16,13 +16,23 @@ pub(crate) struct Pace {
     pub(crate) part: Duration,
     /// The number of repetitions of measurements that need a new table each time.
     pub(crate) repetitions: usize,
+    /// The number of one-off keys after which memory is measured.
+    pub(crate) one_off_keys: u64,
 }
 
 impl Pace {
-    pub(crate) const FULL: Self =
-        Self { side: Duration::from_millis(3500), part: Duration::from_millis(3), repetitions: 21 };
-    pub(crate) const QUICK: Self =
-        Self { side: Duration::from_millis(110), part: Duration::from_millis(2), repetitions: 3 };
+    pub(crate) const FULL: Self = Self {
+        side: Duration::from_millis(3500),
+        part: Duration::from_millis(3),
+        repetitions: 21,
+        one_off_keys: 30_000_000,
+    };
+    pub(crate) const QUICK: Self = Self {
+        side: Duration::from_millis(110),
+        part: Duration::from_millis(2),
+        repetitions: 3,
+        one_off_keys: 3_000_000,
+    };
 
     /// With fewer rounds a median would say little.
     const ROUNDS_MIN: u64 = 10;
@@ -87,6 +97,13 @@ impl Figure {
 
 /// Measures all sides and compares the first with each of the others, in their order.
 pub(crate) fn compare(mut sides: Vec<Side<'_>>, pace: Pace) -> Vec<(&'static str, Figure)> {
+    let nanos = rounds(&mut sides, pace);
+    let others = sides.iter().zip(&nanos).skip(1);
+    others.map(|(side, reference)| (side.name, Figure::of(&nanos[0], reference))).collect()
+}
+
+/// Returns the nanoseconds per operation of each side in each round.
+pub(crate) fn rounds(sides: &mut [Side<'_>], pace: Pace) -> Vec<Vec<f64>> {
     let operations = calibrate(&mut sides[0], pace.part);
     let mut nanos = vec![Vec::new(); sides.len()];
     let (start, budget) = (Instant::now(), pace.side * sides.len() as u32);
@@ -97,8 +114,7 @@ pub(crate) fn compare(mut sides: Vec<Side<'_>>, pace: Pace) -> Vec<(&'static str
         }
         number += 1;
     }
-    let others = sides.iter().zip(&nanos).skip(1);
-    others.map(|(side, reference)| (side.name, Figure::of(&nanos[0], reference))).collect()
+    nanos
 }
 
 /// Returns the order of the sides in a round. The order is reversed in every other round, and after two rounds it
@@ -118,7 +134,7 @@ fn calibrate(side: &mut Side<'_>, part: Duration) -> u64 {
     loop {
         let each = side.nanos_each(Round { number: 0, operations });
         if each * operations as f64 > part / 2.0 {
-            return (part / each) as u64;
+            return ((part / each) as u64).max(1);
         }
         operations *= 2;
     }

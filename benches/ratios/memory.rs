@@ -10,7 +10,7 @@ use crate::leases::{Leases, TERM, holder, key};
 use crate::report::Report;
 
 #[global_allocator]
-static HEAP: CountingHeap = CountingHeap {
+pub(crate) static HEAP: CountingHeap = CountingHeap {
     counting: AtomicBool::new(false),
     allocations: AtomicU64::new(0),
     bytes: AtomicI64::new(0),
@@ -18,23 +18,23 @@ static HEAP: CountingHeap = CountingHeap {
 
 /// The system's allocator, with counters that can be switched on. Switched off, it costs one load of a flag that does
 /// not change, also for the other maps, which allocate through it, too.
-struct CountingHeap {
+pub(crate) struct CountingHeap {
     counting: AtomicBool,
     allocations: AtomicU64,
     bytes: AtomicI64,
 }
 
 /// The memory that was taken from the heap.
-struct Taken {
-    allocations: u64,
+pub(crate) struct Taken {
+    pub(crate) allocations: u64,
     /// Without the bytes that were freed again.
-    bytes: i64,
+    pub(crate) bytes: i64,
 }
 
 impl CountingHeap {
     /// Runs the action, and returns the memory that it took from the heap and has not freed.
-    fn taken_by<R>(&self, action: impl FnOnce() -> R) -> (R, Taken) {
-        // Relaxed, all: only this thread runs while the counters are on.
+    pub(crate) fn taken_by<R>(&self, action: impl FnOnce() -> R) -> (R, Taken) {
+        // Relaxed, all: the counters are statistics, and publish nothing.
         self.allocations.store(0, Ordering::Relaxed);
         self.bytes.store(0, Ordering::Relaxed);
         self.counting.store(true, Ordering::Relaxed);
@@ -101,7 +101,7 @@ const RESOURCES: usize = 1_000_000;
 fn bytes_per_resource(table: impl FnOnce() -> LeaseTable<u64>) -> f64 {
     let (table, taken) = HEAP.taken_by(|| {
         let table = table();
-        table.fill(RESOURCES);
+        table.hold(RESOURCES, holder(0));
         table
     });
     let bytes = (table.memory_bytes() as f64).max(taken.bytes as f64);

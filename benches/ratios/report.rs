@@ -85,6 +85,19 @@ impl Level {
             ("grant_release_key64k" | "grant_release_key64k_t2", _) => Self::AtMost(1.05),
             (keys, "best") if keys.starts_with("grant_release_key") => Self::AtMost(0.8),
             (keys, _) if keys.starts_with("grant_release_key") => Self::Below(1.0),
+            ("keyed_tasks256_keys64", _) => Self::AtMost(1.5),
+            ("keyed_million", _) => Self::AtMost(1.05),
+            ("keyed_heap_after_one_offs", _) => Self::AtMost(32.0),
+            ("keyed_heap_per_one_off_day", _) => Self::AtMost(3.0),
+            ("keyed_heap_per_held_lease", _) => Self::AtMost(160.0),
+            ("keyed_allocs_u64", _) => Self::AtMost(0.0),
+            ("keyed_allocs_str", _) => Self::AtMost(1.0),
+            (cell, _) if cell.starts_with("keyed_once") => Self::AtMost(1.5),
+            (cell, _) if cell.starts_with("keyed_hot") => match cell.rsplit('_').next() {
+                Some("own") => Self::AtMost(0.9),
+                Some("shared") => Self::AtMost(1.0),
+                _ => Self::AtMost(2.0),
+            },
             _ => return None,
         })
     }

@@ -263,7 +263,7 @@ impl<K> Arena<K> {
     fn rest(self: &Arc<Self>, blank: Blank<K>, now: u64) {
         match self.resting.try_lock() {
             Some(mut resting) => {
-                resting.push_back((now.saturating_add(TICK_MAX), blank.into_page()))
+                resting.push_back((now.saturating_add(TICK_MAX), blank.into_page()));
             }
             // Another thread has the lock. The page goes back to the stack, and rests when it is taken the next time.
             None => drop(blank),

@@ -1,0 +1,62 @@
+//! `Leases` and other keyed locks under criterion: `cargo bench --bench keyed`. The workloads are those of `ratios`.
+
+#[expect(dead_code, reason = "the other benches and `ratios` need the rest")]
+#[path = "ratios/leases.rs"]
+mod leases;
+#[expect(dead_code, reason = "`ratios` also reports two locks that are not peers")]
+#[path = "ratios/keyed/locks.rs"]
+mod locks;
+#[path = "ratios/keyed/tasks.rs"]
+mod tasks;
+#[expect(dead_code, reason = "the other benches and `ratios` need the rest")]
+#[path = "ratios/threads.rs"]
+mod threads;
+#[path = "ratios/keyed/workload.rs"]
+mod workload;
+
+use std::time::Duration;
+
+use criterion::{Criterion, Throughput, criterion_group, criterion_main};
+
+use locks::Lock;
+use workload::{BenchKey, Mix};
+
+fn blocking(criterion: &mut Criterion) {
+    for mix in Mix::ALL {
+        for threads in [1, 2] {
+            compare::<u64>(criterion, mix, threads);
+            compare::<String>(criterion, mix, threads);
+        }
+    }
+}
+
+fn compare<K: BenchKey>(criterion: &mut Criterion, mix: Mix, threads: usize) {
+    let mut group = criterion.benchmark_group(mix.name::<K>(threads));
+    group.throughput(Throughput::Elements(threads as u64));
+    for lock in Lock::OURS.into_iter().chain(Lock::PEERS) {
+        let cycle = lock.build::<K>(threads);
+        group.bench_function(lock.name(), |bencher| {
+            bencher.iter_custom(|operations| mix.time(&cycle, threads, operations));
+        });
+    }
+    group.finish();
+}
+
+fn contended(criterion: &mut Criterion) {
+    let runtime = tasks::runtime();
+    let mut group = criterion.benchmark_group("keyed_tasks256_keys64");
+    group.throughput(Throughput::Elements(tasks::OPERATIONS.into()));
+    group.bench_function("shared", |bencher| bencher.iter(|| tasks::with_leases(&runtime)));
+    group.bench_function("dashmap_tokio", |bencher| bencher.iter(|| tasks::with_mutexes(&runtime)));
+    group.finish();
+}
+
+criterion_group! {
+    name = benches;
+    config = Criterion::default()
+        .sample_size(20)
+        .warm_up_time(Duration::from_millis(300))
+        .measurement_time(Duration::from_secs(1));
+    targets = blocking, contended
+}
+criterion_main!(benches);
