@@ -14,10 +14,9 @@ use core::iter;
 use core::pin::{Pin, pin};
 use core::task::{Context, Poll, Waker};
 use core::time::Duration;
-use std::collections::VecDeque;
+use std::collections::{BTreeMap, VecDeque};
 
 use futures_core::Stream;
-use slab::Slab;
 
 use crate::events::subscription::RecvTimeoutError;
 use crate::holder::{block_on, block_until, wake_all};
@@ -49,7 +48,8 @@ impl<T> Later<T> {
 pub(super) struct Feed<T> {
     /// The number of the last change.
     number: u64,
-    readers: Slab<Reader<T>>,
+    /// Not a slab: each change would also visit the slots of all watchers that have left.
+    readers: BTreeMap<u64, Reader<T>>,
     /// There are no more changes.
     is_over: bool,
 }
@@ -78,7 +78,7 @@ pub(super) enum Next<T> {
 
 impl<T: Clone> Feed<T> {
     pub(super) fn new() -> Self {
-        Self { number: 0, readers: Slab::new(), is_over: false }
+        Self { number: 0, readers: BTreeMap::new(), is_over: false }
     }
 
     pub(super) fn number(&self) -> u64 {
@@ -89,7 +89,7 @@ impl<T: Clone> Feed<T> {
     pub(super) fn send(&mut self, change: impl FnOnce(u64) -> T, later: &mut Later<T>) {
         self.number += 1;
         let change = change(self.number);
-        for (_, reader) in &mut self.readers {
+        for reader in self.readers.values_mut() {
             if reader.unread.len() >= reader.max_unread {
                 reader.is_behind = true;
                 later.dropped.extend(reader.unread.drain(..).map(|(_, change)| change));
@@ -105,48 +105,56 @@ impl<T: Clone> Feed<T> {
     /// Closes the feed: there are no more changes. Watchers still receive what they have not read.
     pub(super) fn close(&mut self, later: &mut Later<T>) {
         self.is_over = true;
-        later.wakers.extend(self.readers.iter_mut().filter_map(|(_, reader)| reader.waker.take()));
+        later.wakers.extend(self.readers.values_mut().filter_map(|reader| reader.waker.take()));
     }
 
     /// Adds a watcher, which receives a snapshot of the present state first.
-    pub(super) fn watch(&mut self, snapshot: T) -> usize {
-        self.readers.insert(Reader {
+    pub(super) fn watch(&mut self, snapshot: T) -> u64 {
+        let id = self.readers.last_key_value().map_or(0, |(last, _)| last + 1);
+        let reader = Reader {
             unread: VecDeque::from([(self.number, snapshot)]),
             max_unread: MAX_UNREAD,
             seen: self.number,
             is_behind: false,
             waker: None,
-        })
+        };
+        self.readers.insert(id, reader);
+        id
     }
 
-    pub(super) fn set_max_unread(&mut self, reader: usize, changes: usize) {
-        self.readers[reader].max_unread = changes;
+    fn reader(&mut self, id: u64) -> &mut Reader<T> {
+        self.readers.get_mut(&id).expect("the watcher has not left")
+    }
+
+    pub(super) fn set_max_unread(&mut self, reader: u64, changes: usize) {
+        self.reader(reader).max_unread = changes;
     }
 
     /// Returns what a watcher receives next.
-    pub(super) fn next(&mut self, reader: usize) -> Next<T> {
-        let reader = &mut self.readers[reader];
+    pub(super) fn next(&mut self, reader: u64) -> Next<T> {
+        let latest = self.number;
+        let reader = self.reader(reader);
         if let Some((number, change)) = reader.unread.pop_front() {
             reader.seen = number;
             return Next::Change(change);
         }
         if reader.is_behind {
             reader.is_behind = false;
-            let missed = self.number - reader.seen;
-            reader.seen = self.number;
+            let missed = latest - reader.seen;
+            reader.seen = latest;
             return Next::Snapshot { missed };
         }
         if self.is_over { Next::Over } else { Next::Nothing }
     }
 
     /// Stores the waker of a watcher, which is woken at the next change. Returns the waker that this one replaces.
-    pub(super) fn wake_next(&mut self, reader: usize, waker: Waker) -> Option<Waker> {
-        self.readers[reader].waker.replace(waker)
+    pub(super) fn wake_next(&mut self, reader: u64, waker: Waker) -> Option<Waker> {
+        self.reader(reader).waker.replace(waker)
     }
 
     /// Removes a watcher. The caller drops it when the lock is free.
-    pub(super) fn leave(&mut self, reader: usize) -> Reader<T> {
-        self.readers.remove(reader)
+    pub(super) fn leave(&mut self, reader: u64) -> Option<Reader<T>> {
+        self.readers.remove(&reader)
     }
 }
 

@@ -363,7 +363,7 @@ impl<K: Key, V: Send + Sync + 'static> Wake for Task<K, V> {
 /// One watcher.
 pub(super) struct Subscription<K: Key, V> {
     directory: Arc<Directory<K, V>>,
-    reader: usize,
+    reader: u64,
 }
 
 impl<K: Key, V: Send + Sync + 'static> Source<Change<K, V>> for Subscription<K, V> {

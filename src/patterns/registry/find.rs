@@ -101,6 +101,9 @@ impl<K: Key, V: Send + Sync + 'static> Future for Find<K, V> {
             return Poll::Ready(found);
         }
         let Some(limit) = this.limit else { return Poll::Pending };
+        if limit.is_zero() {
+            return Poll::Ready(Err(FindError::TimedOut));
+        }
         let sleep = this.sleep.get_or_insert_with(|| this.directory.leases.sleep(limit));
         pin!(sleep).poll(cx).map(|()| Err(FindError::TimedOut))
     }

@@ -85,6 +85,25 @@ impl<T: Clone> Index<T> {
             mem::replace(&mut bucket.first, bucket.more.remove(0))
         };
         self.len -= 1;
+        // Iteration costs as much as the capacity, so give back what a past peak left behind.
+        if self.buckets.capacity() > 8 * self.len.max(64) {
+            self.buckets.shrink_to(2 * self.len);
+        }
         Some(removed.1)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn the_capacity_of_a_past_peak_is_given_back() {
+        let id = |number| EntryId { hash: number, number };
+        let mut index = Index::new();
+        (0..10_000).for_each(|number| index.push(id(number), number));
+        (1..10_000).for_each(|number| assert_eq!(index.remove(id(number)), Some(number)));
+        assert!(index.buckets.capacity() <= 512);
+        assert!(index.values().eq([&0]));
     }
 }

@@ -1,8 +1,9 @@
 //! Which entries are overdue, and for how long they stay.
 
+use core::cmp::Reverse;
 use core::mem;
 use core::time::Duration;
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet, BinaryHeap};
 
 /// Fewer leases than this are never many.
 const FEWEST: usize = 3;
@@ -18,13 +19,21 @@ pub(super) struct Overdue<Id> {
     new: BTreeMap<Id, Duration>,
     /// With the time after which they are removed.
     kept: BTreeMap<Id, Duration>,
+    /// The same entries, ordered by that time.
+    deadlines: BTreeSet<(Duration, Id)>,
     /// For each lease that expired lately, the time until which it counts: for one term.
-    recent: Vec<Duration>,
+    recent: BinaryHeap<Reverse<Duration>>,
 }
 
 impl<Id: Ord + Copy> Overdue<Id> {
     pub(super) fn new(keep: Duration) -> Self {
-        Self { keep, new: BTreeMap::new(), kept: BTreeMap::new(), recent: Vec::new() }
+        Self {
+            keep,
+            new: BTreeMap::new(),
+            kept: BTreeMap::new(),
+            deadlines: BTreeSet::new(),
+            recent: BinaryHeap::new(),
+        }
     }
 
     pub(super) fn set_keep(&mut self, keep: Duration) {
@@ -36,9 +45,17 @@ impl<Id: Ord + Copy> Overdue<Id> {
         let may_stay = !self.keep.is_zero();
         if may_stay {
             self.new.insert(id, now);
-            self.recent.push(now.saturating_add(term));
+            self.recent.push(Reverse(now.saturating_add(term)));
         }
         may_stay
+    }
+
+    /// Keeps an entry that expired at the given time.
+    pub(super) fn keep(&mut self, id: Id, at: Duration) {
+        let until = at.saturating_add(self.keep);
+        self.new.remove(&id);
+        self.kept.insert(id, until);
+        self.deadlines.insert((until, id));
     }
 
     pub(super) fn contains(&self, id: Id) -> bool {
@@ -47,11 +64,14 @@ impl<Id: Ord + Copy> Overdue<Id> {
 
     pub(super) fn remove(&mut self, id: Id) {
         self.new.remove(&id);
-        self.kept.remove(&id);
+        if let Some(until) = self.kept.remove(&id) {
+            self.deadlines.remove(&(until, id));
+        }
     }
 
     /// Takes out all entries.
     pub(super) fn take(&mut self) -> Vec<Id> {
+        self.deadlines.clear();
         let (new, kept) = (mem::take(&mut self.new), mem::take(&mut self.kept));
         new.into_keys().chain(kept.into_keys()).collect()
     }
@@ -60,20 +80,20 @@ impl<Id: Ord + Copy> Overdue<Id> {
     pub(super) fn due(&mut self, now: Duration, entries: usize) -> Vec<Id> {
         let valid = entries - self.new.len() - self.kept.len();
         let mut due = Vec::new();
-        self.kept.retain(|id, until| {
-            let stays = *until >= now;
-            due.extend((!stays).then_some(*id));
-            stays
-        });
+        while let Some(&(_, id)) = self.deadlines.first().filter(|(until, _)| *until < now) {
+            self.remove(id);
+            due.push(id);
+        }
         // What expired at this very moment may not be all yet.
         let (new, decided) = mem::take(&mut self.new).into_iter().partition(|(_, at)| *at >= now);
         let decided: BTreeMap<Id, Duration> = decided;
         self.new = new;
         let Some(latest) = decided.values().max() else { return due };
-        self.recent.retain(|until| until > latest);
+        while self.recent.peek().is_some_and(|Reverse(until)| until <= latest) {
+            self.recent.pop();
+        }
         if self.recent.len() >= FEWEST.max(valid) {
-            let kept = decided.into_iter().map(|(id, at)| (id, at.saturating_add(self.keep)));
-            self.kept.extend(kept);
+            decided.into_iter().for_each(|(id, at)| self.keep(id, at));
         } else {
             due.extend(decided.into_keys());
         }
@@ -82,6 +102,10 @@ impl<Id: Ord + Copy> Overdue<Id> {
 
     /// Returns when to look at the entries again.
     pub(super) fn next(&self, now: Duration) -> Option<Duration> {
-        if self.new.is_empty() { self.kept.values().min().copied() } else { Some(now) }
+        if self.new.is_empty() {
+            self.deadlines.first().map(|(until, _)| *until)
+        } else {
+            Some(now)
+        }
     }
 }
