@@ -109,13 +109,13 @@ pub use events::subscription::RecvTimeoutError;
 pub use fence::{Fence, Fenced, StaleToken};
 pub use holder::{
     Acquire, AcquireAll, AcquireError, Cause, Deadlock, End, Ended, Ends, Holder, Holding, Lease,
-    Leases, Lost, Reply, RevokeError, Unreachable, Watch,
+    Leases, ListError, Lost, Reply, RevokeError, Unreachable, Watch,
 };
 pub use id::Token;
 pub use monitor::metrics;
 pub use monitor::pauses::PauseMonitor;
 pub use monitor::recording::Recording;
-pub use patterns::{claims, leadership, reads, registry, runner, shards};
+pub use patterns::{OpenError, Value, claims, leadership, reads, registry, runner, shards};
 #[cfg(leasehold_loom)]
 #[doc(hidden)]
 pub use store::directory::modelled::ShortcutModel;

@@ -121,4 +121,12 @@ pub trait Grantor<K>: Send + Sync + 'static {
     fn lists(&self) -> bool {
         false
     }
+
+    /// Returns where within its service the grantor stores leases, such as a database schema. Default: `None`.
+    ///
+    /// [`Lease::store_name`](crate::Lease::store_name) passes it on, so that a backend can find a lease's row from
+    /// another connection. A grantor that wraps another one should forward this.
+    fn store_name(&self) -> Option<&str> {
+        None
+    }
 }

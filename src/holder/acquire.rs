@@ -22,6 +22,7 @@ use super::state::{HolderState, Tenure};
 use super::time::sleep::Sleep;
 use crate::engine::first_try::FirstTry;
 use crate::error::{Held, TryAcquireError};
+use crate::grantor::Payload;
 use crate::id::HolderId;
 use crate::store::handle::Handle;
 use crate::store::key::Key;
@@ -67,10 +68,16 @@ pub struct Acquire<K: Key = String> {
     sent: Option<Tenure<K>>,
     /// The index of its waker, which is woken when the holder ends. Only remote requests need one.
     waker_index: Option<usize>,
-    sleep: Option<Box<Sleep<K>>>,
+    rare: Option<Box<Rare<K>>>,
     limit: Option<Duration>,
     queues: bool,
     takes_over: bool,
+}
+
+/// What few requests need, boxed together so that the others pay for one null pointer.
+struct Rare<K> {
+    sleep: Option<Sleep<K>>,
+    value: Option<Payload>,
 }
 
 type Granted<K> = Result<Lease<K>, AcquireError>;
@@ -83,7 +90,7 @@ impl<K: Key> Acquire<K> {
             unsent,
             sent: None,
             waker_index: None,
-            sleep: None,
+            rare: None,
             limit: None,
             queues: true,
             takes_over,
@@ -130,6 +137,17 @@ impl<K: Key> Acquire<K> {
     pub fn if_free(mut self) -> Self {
         self.queues = false;
         self
+    }
+
+    /// Sets the value that a remote grantor stores with the grant. Only for remote leases: the in-process fast path of
+    /// `wait` would leak it.
+    pub(crate) fn with_value(mut self, value: Payload) -> Self {
+        self.rare().value = Some(value);
+        self
+    }
+
+    fn rare(&mut self) -> &mut Rare<K> {
+        self.rare.get_or_insert_with(|| Box::new(Rare { sleep: None, value: None }))
     }
 
     /// Parks the thread until the lease is granted.
@@ -375,7 +393,9 @@ impl<K: Key> Acquire<K> {
         let term = holder.terms.granted;
         let (queues, takes_over) = (self.queues && !self.is_single(), self.takes_over);
         let (table, margin, holder) = (holder.table(), holder.terms.margin, &holder.name);
-        table.ask(Request { key, id, holder, term, margin, queues, takes_over }, waker)
+        let (value, scope) = (self.rare.as_ref().and_then(|rare| rare.value.as_ref()), None);
+        table
+            .ask(Request { key, id, holder, term, margin, queues, takes_over, value, scope }, waker)
     }
 
     /// Returns the longest time to wait. A single attempt ends by its answer.
@@ -471,7 +491,7 @@ impl<K: Key> Future for Acquire<K> {
         }
         if let Some(limit) = this.time_limit() {
             let table = this.sent().holder.leases.table.clone();
-            let sleep = this.sleep.get_or_insert_with(|| Box::new(Sleep::new(table, limit)));
+            let sleep = this.rare().sleep.get_or_insert_with(|| Sleep::new(table, limit));
             if pin!(sleep).poll(cx).is_ready() {
                 return Poll::Ready(this.give_up());
             }

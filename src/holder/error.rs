@@ -96,6 +96,9 @@ pub enum Cause {
     Unreachable,
     /// Its holder was [ended](crate::Holder::end).
     HolderEnded,
+    /// The lease belonged to another process, and the grantor no longer lists it. Only observers of an election or a
+    /// registry see this; they do not learn the actual cause.
+    Gone,
 }
 
 impl fmt::Display for Cause {
@@ -106,6 +109,7 @@ impl fmt::Display for Cause {
             Self::Revoked => "it was revoked",
             Self::Taken => "a holder of the same name has taken it over",
             Self::Unreachable => "its grantor could not be reached",
+            Self::Gone => "the grantor no longer lists it",
             Self::HolderEnded => "its holder was ended",
         })
     }

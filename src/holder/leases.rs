@@ -350,7 +350,10 @@ impl<K: Key> Leases<K> {
                 None => tenure.revoke(grace).then(|| Reply::new(end_of(tenure))),
             }
         };
-        let revoked: Vec<_> = self.state.tenures().into_iter().filter_map(revoke).collect();
+        let mut revoked: Vec<_> = self.state.tenures().into_iter().filter_map(revoke).collect();
+        if let Some(host) = remote.and_then(|remote| remote.host()) {
+            revoked.extend(host.revoke_scopes(grace));
+        }
         Reply::new(async {
             for revoked in revoked {
                 if revoked.await == Err(RevokeError::Unreachable) {
@@ -511,6 +514,10 @@ impl<K: Key> Leases<K> {
         Self { state: unshared::leases_state(table) }
     }
 
+    pub(super) fn from_state(state: Arc<LeasesState<K>>) -> Self {
+        Self { state }
+    }
+
     /// Returns the state that all clones share.
     pub(super) fn state(&self) -> &Arc<LeasesState<K>> {
         &self.state
@@ -546,7 +553,8 @@ impl<K: Key> Leases<K> {
     pub(crate) fn assert_of_this_process(&self) {
         assert!(
             self.state.table.remote().is_none(),
-            "this needs leases of this process, such as `Leases::new()`, and not those of a grantor elsewhere"
+            "this constructor needs leases of this process; with remote ones, use `Election::on`, `Registry::on` or \
+             `Shards::on`, and for a job queue `leasehold_postgres::connect(url).claims()`"
         );
     }
 

@@ -24,11 +24,15 @@ mod lease;
 mod leases;
 mod reply;
 mod report;
+mod scope;
 mod state;
+mod stored;
 mod time;
 mod watch;
 
 pub(crate) use crate::sync::wakers::{Wakers, block_on, block_until, wake_all};
+pub(crate) use backend::Grants;
+pub(crate) use scope::{Connection, Query, Scope, Shadow};
 pub(crate) use time::reminder::Reminder;
 pub(crate) use time::sleep::Sleep;
 
@@ -43,4 +47,5 @@ pub use reply::Reply;
 pub use report::deadlock::Deadlock;
 pub use report::ends::{End, Ends};
 pub use report::holdings::Holding;
+pub use stored::ListError;
 pub use watch::Watch;

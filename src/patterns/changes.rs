@@ -89,7 +89,8 @@ impl<T: Clone> Feed<T> {
     pub(super) fn send(&mut self, change: impl FnOnce(u64) -> T, later: &mut Later<T>) {
         self.number += 1;
         let change = change(self.number);
-        for reader in self.readers.values_mut() {
+        // A closed registry still follows other processes, but its watchers have been told that nothing follows.
+        for reader in self.readers.values_mut().filter(|_| !self.is_over) {
             if reader.unread.len() >= reader.max_unread {
                 reader.is_behind = true;
                 later.dropped.extend(reader.unread.drain(..).map(|(_, change)| change));

@@ -22,6 +22,7 @@
 //! | stand for leader, lead, and resign | [`Election::candidate`], [`Candidate::campaign`], [`Leadership`] |
 //! | learn who leads | [`Election::leader`], [`Election::find_leader`], [`Election::observe`] |
 //! | have the leader step down | [`Election::revoke`] |
+//! | elect one leader among several processes | [`Election::on`] |
 //!
 //! [The guide](crate::docs::leadership) shows what happens when a leader hangs, crashes or is slow.
 
@@ -32,7 +33,10 @@ use core::pin::Pin;
 use core::task::{Context, Poll};
 use core::time::Duration;
 
-use super::registry::{self, Entry, Event, Find, Provider, Register, Registration, Registry};
+use super::registry::{
+    self, Entry, Event, Find, KeyFormat, Provider, Register, Registration, Registry,
+};
+use super::remote::{OpenError, Value};
 use crate::holder::{
     AcquireError, Cause, Lease, Leases, Lost, Reply, RevokeError, Unreachable, Watch,
 };
@@ -41,7 +45,7 @@ use crate::sync::std_arc::Arc;
 use crate::table::lease_table::LeaseTable;
 
 pub use super::changes::Changes;
-pub use super::registry::FindError;
+pub use super::registry::{FindError, SetError};
 
 /// An election: it has one leader at a time. Clones are the same election. Make one for each thing that is to be led.
 ///
@@ -86,7 +90,7 @@ impl<V: Send + Sync + 'static> Default for Election<V> {
 ///
 /// # Panics
 ///
-/// If a grantor elsewhere grants the leases.
+/// If the leases are remote: use [`Election::on`].
 impl<V: Send + Sync + 'static> From<Leases<()>> for Election<V> {
     fn from(leases: Leases<()>) -> Self {
         // One leader that expires is no accident of many.
@@ -103,6 +107,49 @@ impl<V: Send + Sync + 'static> Election<V> {
     #[must_use]
     pub fn new() -> Self {
         Self::default()
+    }
+
+    /// Opens the election called `name`, shared by all processes that use the same grantor. The reply is ready when the
+    /// current leader is known.
+    ///
+    /// [`leader`](Self::leader) reads a local copy, which can lag. Only a [`Leadership`] gives authority: see [across
+    /// processes](crate::docs::leadership#across-processes).
+    ///
+    /// # Errors
+    ///
+    /// [`OpenError`]: the name is invalid, or the leases have no grantor that can list and responds.
+    ///
+    /// # Example
+    ///
+    /// ```
+    /// use leasehold::leadership::Election;
+    /// use std::time::Duration;
+    ///
+    /// # use leasehold::{Leases, grantor::Timing, testing::store::Store};
+    /// # let (store, timing) = (Store::new(), Timing::new(Duration::from_secs(60))?);
+    /// # let [here, there] = [(); 2].map(|()| Leases::on(store.connect(timing)));
+    /// let election = Election::<u16>::on(&here, "indexer").wait()?;
+    /// let observer = Election::<u16>::on(&there, "indexer").wait()?; // In another process.
+    ///
+    /// let lead = election.candidate("node 1", Duration::from_secs(30)).campaign(80).wait()?;
+    /// assert_eq!(observer.find_leader().wait()?.name(), "node 1");
+    ///
+    /// lead.try_proclaim(8080)?;
+    /// lead.published().wait()?;
+    /// observer.refresh().wait()?;
+    /// assert_eq!(observer.leader().unwrap().value(), &8080);
+    /// # Ok::<(), Box<dyn std::error::Error>>(())
+    /// ```
+    #[must_use = "the reply contains the election"]
+    pub fn on(leases: &Leases, name: &str) -> Reply<Result<Self, OpenError>>
+    where
+        V: Value,
+    {
+        let keys = KeyFormat { print: |()| "leader".to_owned(), parse: |_| Some(()) };
+        let registry = Registry::open(leases, "election", name, keys);
+        Reply::new(async {
+            Ok(Self { registry: registry?.keep_overdue(Duration::ZERO).loaded().await? })
+        })
     }
 
     /// Returns a new candidate. It leads for one `term` after its work last renewed the leadership. If the work makes
@@ -164,7 +211,7 @@ impl<V: Send + Sync + 'static> Election<V> {
     /// Returns the changes from now on: first who leads at present, and then every change, in order.
     ///
     /// The changes are over when there can be no more: the election was [closed](Self::close), or it was dropped with
-    /// all its candidates.
+    /// all its candidates. [Across processes](Self::on), only closing ends them.
     ///
     /// # Example
     ///
@@ -187,6 +234,20 @@ impl<V: Send + Sync + 'static> Election<V> {
     #[must_use]
     pub fn observe(&self) -> Changes<Change<V>> {
         self.registry.watch().map(Change::from)
+    }
+
+    /// Fetches the current state from the grantor. Once the reply is ready, `leader` and observers reflect
+    /// everything that was published before this call. In process, it is ready at once.
+    ///
+    /// # Errors
+    ///
+    /// [`Unreachable`]: the grantor did not respond.
+    ///
+    /// # Example
+    ///
+    /// See [`on`](Self::on).
+    pub fn refresh(&self) -> Reply<Result<(), Unreachable>> {
+        self.registry.refresh()
     }
 
     /// Makes the leader step down within the time of `grace`: for a roll-out, or to move the work. The reply is ready
@@ -422,17 +483,51 @@ impl<V: Send + Sync + 'static> Future for Campaign<V> {
 pub struct Leadership<V: Send + Sync + 'static = ()>(Registration<(), V>);
 
 impl<V: Send + Sync + 'static> Leadership<V> {
-    /// Replaces the value that others see.
+    /// Replaces the value that others see. Other processes see it once it is [published](Self::published), which happens
+    /// in the background.
     ///
     /// # Errors
     ///
     /// [`Lost`]: the leadership is over, and nothing has changed.
+    ///
+    /// # Panics
+    ///
+    /// Across processes, if the encoded value is longer than 4,096 bytes. [`try_proclaim`](Self::try_proclaim) returns an
+    /// error instead.
     ///
     /// # Example
     ///
     /// See [`Leadership`].
     pub fn proclaim(&self, value: V) -> Result<(), Lost> {
         self.0.set(value)
+    }
+
+    /// Replaces the value like [`proclaim`](Self::proclaim), for values whose size is not known in advance.
+    ///
+    /// # Errors
+    ///
+    /// [`SetError`]: the leadership has ended, or the value is too large. Nothing has changed.
+    ///
+    /// # Example
+    ///
+    /// See [`Election::on`].
+    pub fn try_proclaim(&self, value: V) -> Result<(), SetError> {
+        self.0.try_set(value)
+    }
+
+    /// Waits until the grantor has stored the current value, so that other processes can see it. In process, the reply
+    /// is ready at once.
+    ///
+    /// # Errors
+    ///
+    /// [`Lost`]: the lease has ended.
+    ///
+    /// # Example
+    ///
+    /// See [`Election::on`].
+    #[must_use = "the value is sent in any case; this only waits for it"]
+    pub fn published(&self) -> Reply<Result<(), Lost>> {
+        self.0.published()
     }
 
     /// Runs the work until it is done or the leadership ends. In that case the work is dropped. The work renews the

@@ -6,5 +6,8 @@ pub mod leadership;
 mod next_error;
 pub mod reads;
 pub mod registry;
+mod remote;
 pub mod runner;
 pub mod shards;
+
+pub use remote::{OpenError, Value};

@@ -68,6 +68,7 @@ impl<K> SlotPtr<K> {
 }
 
 /// A [`SlotPtr`] that can be changed.
+#[repr(transparent)]
 pub(crate) struct AtomicSlotPtr<K>(AtomicPtr<Page<K>>);
 
 impl<K> AtomicSlotPtr<K> {

@@ -365,6 +365,10 @@ impl<K: Send + Sync + 'static> Grantor<K> for Faults<K> {
     fn lists(&self) -> bool {
         self.network.grantor.lists()
     }
+
+    fn store_name(&self) -> Option<&str> {
+        self.network.grantor.store_name()
+    }
 }
 
 impl<K> fmt::Debug for Faults<K> {

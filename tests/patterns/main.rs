@@ -4,6 +4,7 @@
 mod leadership;
 mod reads;
 mod registry;
+mod remote;
 mod shards;
 #[path = "../support/mod.rs"]
 mod support;

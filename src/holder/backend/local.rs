@@ -213,9 +213,9 @@ where
     }
 
     #[cfg(feature = "tracing")]
-    fn expirations(&self) -> Subscription<K> {
+    fn expirations(&self) -> Option<Subscription<K>> {
         // Each report is received at once, by the thread that makes it.
-        self.events.subscribe_to(Causes::of(EndCause::Expired), 1_000).0
+        Some(self.events.subscribe_to(Causes::of(EndCause::Expired), 1_000).0)
     }
 
     fn wake_at(&self, tick: u64, waker: Waker) -> Timer {

@@ -7,6 +7,7 @@
 
 pub(super) mod local;
 pub(super) mod remote;
+pub(super) mod scope;
 pub(super) mod unshared;
 
 use core::mem::MaybeUninit;
@@ -23,13 +24,17 @@ use crate::engine::inspect::LeaseInfo;
 use crate::error::{Lost as TableLost, RenewError, TryAcquireError};
 #[cfg(feature = "tracing")]
 use crate::events::subscription::Subscription;
+use crate::grantor::message::Origin;
+use crate::grantor::{Grantor, Listed, Payload};
 use crate::id::{HolderId, Token};
 use crate::monitor::stats::Stats;
 use crate::monitor::waiting::{Circle, Waiting};
 use crate::store::handle::Handle;
 use crate::store::handle::Valid;
 use crate::store::hash::Hash;
+use crate::sync::Mutex;
 use crate::sync::std_arc::Arc;
+use crate::sync::std_once::OnceLock;
 use crate::waiting::queues::Ticket;
 use crate::waiting::timers::Timer;
 
@@ -89,6 +94,10 @@ pub(crate) struct Request<'a, K> {
     pub(crate) margin: u64,
     pub(crate) queues: bool,
     pub(crate) takes_over: bool,
+    /// The value that a remote grantor stores with the grant.
+    pub(crate) value: Option<&'a Payload>,
+    /// The scope that forwards the request, if any.
+    pub(crate) scope: Option<&'a Arc<ScopeLink>>,
 }
 
 /// A table whose leases are granted by a grantor elsewhere: what it asks of the grantor.
@@ -110,13 +119,68 @@ pub(crate) trait RemoteTable<K> {
 
     /// Returns how many requests were not answered in time.
     fn unanswered(&self) -> u64;
+
+    /// Returns [`Grantor::store_name`].
+    fn store_name(&self) -> Option<&str>;
+
+    /// Returns the key that the grantor sees, if this is a scope.
+    fn stored_key(&self, key: &K) -> Option<String>;
+
+    /// Returns the table as the parent of scopes, unless it is a scope itself.
+    fn host(&self) -> Option<&dyn ScopeHost<K>>;
+}
+
+/// The result of a listing.
+pub(crate) type Grants = Result<Arc<[Listed]>, Unreachable>;
+/// The name and token of a key's holder, if it has one.
+pub(crate) type Owner = Option<(Arc<str>, Token)>;
+
+/// What a remote table knows about one of its [scopes](scope).
+pub(crate) struct ScopeLink {
+    pub(crate) origin: Origin,
+    /// Read and written under the lock of the remote table's state.
+    pub(crate) is_closed: Mutex<bool>,
+    /// Returns a waker that tells a holder of the scope that its lease was revoked or has ended.
+    pub(crate) end_notice: OnceLock<Box<dyn Fn(HolderId) -> Waker + Send + Sync>>,
+}
+
+/// What a remote table does for its [scopes](scope).
+pub(crate) trait ScopeHost<K>: RemoteTable<K> {
+    fn grantor(&self) -> &dyn Grantor<K>;
+
+    /// Returns a table for shadows, with the same clock and sweeper. Its deadlines count from the tick `epoch`.
+    fn shadows(&self, epoch: u64) -> Arc<dyn AnyTable<K>>;
+
+    /// Asks the grantor who holds a key.
+    fn find(&self, key: K) -> Reply<Result<Owner, Unreachable>>;
+
+    /// Asks the grantor for the grants under a prefix.
+    fn list(&self, prefix: K, notice: Option<Waker>) -> Reply<Grants>;
+
+    /// Sends a new value for a lease, and repeats it until it is acknowledged or the lease ends.
+    fn publish(&self, id: HolderId, token: Token, value: Payload);
+
+    /// Waits until the current value of a lease is acknowledged. Never ready if the lease ends first.
+    fn published(&self, id: HolderId, token: Token) -> Reply<()>;
+
+    /// Rejects the waiting and future requests of one scope.
+    fn close_scope(&self, scope: &ScopeLink);
+
+    /// Waits until the grantor has confirmed all releases of one scope.
+    fn scope_settled(&self, scope: Origin) -> Reply<Result<(), Unreachable>>;
+
+    /// Sets or removes the waker that tells a scope that the table is closed.
+    fn wake_on_close(&self, scope: Origin, waker: Option<Waker>);
+
+    /// Revokes the leases of all scopes.
+    fn revoke_scopes(&self, grace: Duration) -> Vec<Reply<Result<(), RevokeError>>>;
 }
 
 /// A lease table, without its hasher and clock in the type.
 ///
 /// There are three: a table that grants by itself, one [for a grantor elsewhere](super::backend::remote), and one for leases
 /// that [nothing else can want](super::backend::unshared). The last two are made of a table of the first kind.
-/// That [`BaseTable`] has their clock and timers.
+/// That [`BaseTable`] has their clock and timers. A [scope] adapts one of the last two to another key type.
 pub(crate) trait AnyTable<K>: Send + Sync {
     /// Returns the table that this one is made of. A table of the first kind returns itself.
     fn base(&self) -> &dyn BaseTable<K>;
@@ -222,7 +286,8 @@ pub(crate) trait AnyTable<K>: Send + Sync {
     fn close(&self);
 }
 
-/// The in-process table under every backend: its clock, its timers and its contents. Only the engine implements it.
+/// The in-process table under every backend: its clock, its timers and its contents. The engine implements it,
+/// and a scope forwards to it.
 pub(crate) trait BaseTable<K>: Send + Sync {
     /// Returns the present tick.
     fn now(&self) -> u64;
@@ -264,9 +329,9 @@ pub(crate) trait BaseTable<K>: Send + Sync {
     /// Returns circles of holders that wait for each other. `main_id` returns the same for all ids of a holder.
     fn circles(&self, main_id: &dyn Fn(HolderId) -> HolderId) -> Vec<Circle<K>>;
 
-    /// Subscribes to the leases that expire.
+    /// Subscribes to the leases that expire. A scope returns `None`, as its parent reports them.
     #[cfg(feature = "tracing")]
-    fn expirations(&self) -> Subscription<K>;
+    fn expirations(&self) -> Option<Subscription<K>>;
 
     /// Wakes a task when the clock has reached a tick.
     fn wake_at(&self, tick: u64, waker: Waker) -> Timer;

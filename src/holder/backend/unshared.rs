@@ -17,7 +17,7 @@ use super::{AnyTable, BaseTable, QueuePlace, Request, Turn};
 use crate::clock::Clock;
 use crate::engine::state::Engine;
 use crate::error::{Lost as TableLost, RenewError, TryAcquireError};
-use crate::holder::error::AcquireError;
+use crate::holder::error::{AcquireError, Cause};
 use crate::holder::state::LeasesState;
 use crate::id::HolderId;
 use crate::monitor::stats::Stats;
@@ -33,6 +33,8 @@ struct Unshared<K, S, C> {
     table: Arc<Engine<K, S, C>>,
     /// The tick from which deadlines count. So they leave room for a bit, wherever the clock begins.
     origin: u64,
+    /// Why a lease has ended when its deadline has passed.
+    expiry: Cause,
 }
 
 /// Returns the state of `Leases` for resources that nothing else can want, with the clock and the thread of a table.
@@ -43,7 +45,24 @@ where
 {
     let table = table.engine().clone();
     let origin = table.clock.now();
-    LeasesState::new(Arc::new(Unshared { table, origin }))
+    LeasesState::new(Arc::new(Unshared { table, origin, expiry: Cause::Expired }))
+}
+
+/// Returns a table for the shadows of other processes' leases. They expire only if the grantor cannot be reached.
+pub(super) fn shadows<K: Key, S, C>(
+    table: Arc<Engine<K, S, C>>,
+    origin: u64,
+) -> Arc<dyn AnyTable<K>>
+where
+    S: BuildHasher + Send + Sync + 'static,
+    C: Clock,
+{
+    Arc::new(Unshared { table, origin, expiry: Cause::Unreachable })
+}
+
+/// Returns the state of a shadow that ends so many ticks after its table's origin. Unlike a grant, this cannot fail.
+pub(crate) fn shadow_state(ticks: u64) -> u64 {
+    Deadline::at(ticks.min(TIME_MAX)).0
 }
 
 /// The state of a lease: its deadline, above two bits. A lease that was found expired keeps its resource until the
@@ -144,6 +163,10 @@ where
 
     fn is_unshared(&self) -> bool {
         true
+    }
+
+    fn cause(&self, _: &Handle<K>, lost: TableLost) -> Cause {
+        if lost == TableLost::Released { Cause::Released } else { self.expiry }
     }
 
     fn grant_unshared(&self, term: Duration, now: u64) -> Result<u64, TryAcquireError> {

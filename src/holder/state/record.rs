@@ -67,6 +67,7 @@ impl<K: Key> Tenure<K> {
             Cause::Taken => "taken over",
             Cause::Unreachable => "unreachable",
             Cause::HolderEnded => "holder ended",
+            Cause::Gone => "gone",
         };
         self.record(|log, number| log.end(number, how));
     }

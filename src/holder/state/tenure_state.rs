@@ -64,6 +64,7 @@ causes! {
     Taken = 4,
     Unreachable = 5,
     HolderEnded = 6,
+    Gone = 7,
 }
 
 /// Returns the state after the request's place in a queue was taken from it, if it has one.

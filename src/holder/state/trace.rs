@@ -64,7 +64,8 @@ impl<K: Key> Wake for Expirations<K> {
 impl<K: Key> LeasesState<K> {
     /// Subscribes to the leases that expire, to emit an event for each.
     pub(crate) fn trace_expirations(self: &Arc<Self>) {
-        let (leases, reports) = (Arc::downgrade(self), Lock::new(self.table.base().expirations()));
+        let Some(reports) = self.table.base().expirations() else { return };
+        let (leases, reports) = (Arc::downgrade(self), Lock::new(reports));
         Arc::new(Expirations { leases, reports }).receive();
     }
 
@@ -90,6 +91,10 @@ impl<K: Key> Tenure<K> {
     /// Emits an event for the end of a lease that was neither released nor expired. The table reports those that
     /// expire, if it has them.
     pub(crate) fn trace_loss(&self, cause: Cause) {
+        // The process that holds a lease reports its loss, not those that observe it.
+        let is_shadow = || {
+            matches!(cause, Cause::Gone | Cause::Unreachable) && self.holder.table().is_unshared()
+        };
         if cause == Cause::Expired && self.holder.table().is_unshared() {
             tracing::warn!(
                 holder = &*self.holder.name,
@@ -97,7 +102,7 @@ impl<K: Key> Tenure<K> {
                 token = self.lease().token().get(),
                 "a lease expired"
             );
-        } else if !matches!(cause, Cause::Released | Cause::Expired) {
+        } else if !matches!(cause, Cause::Released | Cause::Expired) && !is_shadow() {
             tracing::info!(
                 holder = &*self.holder.name,
                 key = text_of(&self.key),

@@ -14,14 +14,16 @@ use core::hash::{BuildHasher, Hash};
 use core::mem;
 use core::task::{Poll, Waker};
 use core::time::Duration;
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::task::Wake;
 
 use super::entry::{Change, Entry, Event};
 use super::index::{EntryId, Index};
+use super::mirror::{Entries, Mirror};
 use super::overdue::Overdue;
 use crate::holder::{Cause, Leases, Reminder, Sleep};
 use crate::patterns::changes::{Feed, Later, Next, Source};
+use crate::patterns::remote::{Listing, Sink};
 use crate::store::hasher::DefaultHashBuilder;
 use crate::store::key::Key;
 use crate::sync::Lock;
@@ -32,6 +34,8 @@ const KEEP_OVERDUE: Duration = Duration::from_secs(30);
 
 pub(super) struct Directory<K: Key, V> {
     pub(super) leases: Leases<K>,
+    /// `None` for an in-process registry.
+    pub(super) mirror: Option<Mirror<K, V>>,
     hasher: DefaultHashBuilder,
     state: Lock<State<K, V>>,
 }
@@ -39,6 +43,8 @@ pub(super) struct Directory<K: Key, V> {
 /// Plain data under the lock.
 struct State<K: Key, V> {
     entries: Index<Entry<K, V>>,
+    /// The entries that belong to other processes.
+    foreign: BTreeSet<EntryId>,
     /// The number of the last id.
     last_number: u64,
     /// How many entries have been removed.
@@ -81,14 +87,21 @@ impl<K: Key, V> State<K, V> {
         self.overdue.remove(id);
         if let Some(entry) = self.entries.remove(id) {
             self.removed += 1;
+            self.foreign.remove(&id);
             self.send(Event::Removed(entry, cause), later);
             self.close_if_over(later);
         }
     }
 
-    /// Closes the feed of changes if the directory is closed and has no entries.
+    /// Removes an entry that was overdue, with the cause of its lease's end.
+    fn remove_overdue(&mut self, id: EntryId, later: &mut Changed<K, V>) {
+        let cause = self.entries.get(id).and_then(|entry| entry.lease().cause());
+        self.remove(id, cause.unwrap_or(Cause::Expired), later);
+    }
+
+    /// Closes the feed of changes if the directory is closed and has no local entries.
     fn close_if_over(&mut self, later: &mut Changed<K, V>) {
-        if self.is_closed && self.entries.len() == 0 {
+        if self.is_closed && self.entries.len() == self.foreign.len() {
             self.feed.close(later);
         }
     }
@@ -100,9 +113,10 @@ impl<K: Key, V> State<K, V> {
 }
 
 impl<K: Key, V> Directory<K, V> {
-    pub(super) fn new(leases: Leases<K>) -> Arc<Self> {
+    pub(super) fn new(leases: Leases<K>, mirror: Option<Mirror<K, V>>) -> Self {
         let state = State {
             entries: Index::new(),
+            foreign: BTreeSet::new(),
             last_number: 0,
             removed: 0,
             overdue: Overdue::new(KEEP_OVERDUE),
@@ -111,7 +125,7 @@ impl<K: Key, V> Directory<K, V> {
             finders: BTreeMap::new(),
             is_closed: false,
         };
-        Arc::new(Self { leases, hasher: DefaultHashBuilder::default(), state: Lock::new(state) })
+        Self { leases, mirror, hasher: DefaultHashBuilder::default(), state: Lock::new(state) }
     }
 
     pub(super) fn set_keep_overdue(&self, limit: Duration) {
@@ -160,9 +174,17 @@ impl<K: Key, V> Directory<K, V> {
 
 impl<K: Key, V: Send + Sync + 'static> Directory<K, V> {
     /// Adds an entry whose lease was granted. Returns its id, or `None` if the directory is closed.
+    pub(super) fn enter(self: &Arc<Self>, entry: Entry<K, V>) -> Option<EntryId> {
+        if let Some(mirror) = &self.mirror {
+            mirror.supersede(entry.lease());
+        }
+        self.insert(entry, false)
+    }
+
+    /// Adds an entry, in place of any earlier one of its key.
     ///
     /// If the lease is over by now, nothing is entered: the key may have had a later owner since.
-    pub(super) fn enter(self: &Arc<Self>, entry: Entry<K, V>) -> Option<EntryId> {
+    fn insert(self: &Arc<Self>, entry: Entry<K, V>, is_foreign: bool) -> Option<EntryId> {
         let token = entry.lease().token();
         let mut last = self.start(entry.key());
         let mut former = None;
@@ -175,8 +197,8 @@ impl<K: Key, V: Send + Sync + 'static> Directory<K, V> {
             if let Some((next, other)) = state.entries.after(last) {
                 drop(state);
                 if other.key() == entry.key() {
-                    // It is over, or has a larger token.
-                    let over = other.lease().check().err().map_or(Cause::Expired, |it| it.cause);
+                    // It is over, has a larger token, or this process has not yet heard of its end.
+                    let over = other.lease().check().err().map_or(Cause::Gone, |it| it.cause);
                     former = Some((next, over, other.lease().token()));
                 }
                 last = next;
@@ -194,14 +216,16 @@ impl<K: Key, V: Send + Sync + 'static> Directory<K, V> {
             }
         };
         // 3. None of this has changed, and nothing can change before the lock is free.
-        if state.is_closed {
+        if state.is_closed && !is_foreign {
             return None;
         }
         let id = state.new_id(last.hash);
-        if former.is_none_or(|(.., former)| former < token) {
+        // The tokens are equal if a foreign entry returns after an outage.
+        if former.is_none_or(|(.., former)| former <= token) {
             if let Some((former, cause, _)) = former {
                 state.remove(former, cause, &mut later);
             }
+            state.foreign.extend(is_foreign.then_some(id));
             state.add(id, entry, &mut later);
         }
         drop(state);
@@ -210,10 +234,9 @@ impl<K: Key, V: Send + Sync + 'static> Directory<K, V> {
         Some(id)
     }
 
-    /// Replaces the value of an entry. `false`: its lease has ended.
-    pub(super) fn replace(&self, id: EntryId, value: V) -> bool {
-        let Some(entry) = self.entry(id) else { return false };
-        let entry = entry.with(value);
+    /// Replaces the value of an entry, and returns the number of that change. `None`: its lease has ended.
+    pub(super) fn replace(&self, id: EntryId, value: V) -> Option<u64> {
+        let entry = self.entry(id)?.with(value);
         let mut later = Later::new();
         let mut state = self.state.lock();
         let is_held = !state.overdue.contains(id);
@@ -223,9 +246,10 @@ impl<K: Key, V: Send + Sync + 'static> Directory<K, V> {
         if is_replaced {
             state.send(Event::Set(entry), &mut later);
         }
+        let number = state.feed.number();
         drop(state);
         later.run();
-        is_replaced
+        is_replaced.then_some(number)
     }
 
     fn entry(&self, id: EntryId) -> Option<Entry<K, V>> {
@@ -246,9 +270,13 @@ impl<K: Key, V: Send + Sync + 'static> Directory<K, V> {
         let mut state = self.state.lock();
         let entry = state.entries.get(id).filter(|_| !state.overdue.contains(id)).cloned();
         let is_overdue = entry.is_some()
-            && cause == Cause::Expired
+            && matches!(cause, Cause::Expired | Cause::Unreachable)
             && !state.is_closed
             && state.overdue.add(id, now, term);
+        if is_overdue && cause == Cause::Unreachable {
+            // An outage says nothing about the owner, however few entries it affects.
+            state.overdue.keep(id, now);
+        }
         match entry {
             Some(entry) if is_overdue => state.send(Event::Overdue(entry), &mut later),
             Some(_) => state.remove(id, cause, &mut later),
@@ -270,7 +298,7 @@ impl<K: Key, V: Send + Sync + 'static> Directory<K, V> {
         let timer = state.timer.clear();
         let entries = state.entries.len();
         for id in state.overdue.due(now, entries) {
-            state.remove(id, Cause::Expired, &mut later);
+            state.remove_overdue(id, &mut later);
         }
         let next = state.overdue.next(now);
         drop(state);
@@ -303,7 +331,7 @@ impl<K: Key, V: Send + Sync + 'static> Directory<K, V> {
         state.is_closed = true;
         let timer = state.timer.clear();
         for id in state.overdue.take() {
-            state.remove(id, Cause::Expired, &mut later);
+            state.remove_overdue(id, &mut later);
         }
         later.wakers.extend(state.finders.values_mut().filter_map(Option::take));
         state.close_if_over(&mut later);
@@ -341,6 +369,30 @@ impl<K: Key, V: Send + Sync + 'static> Directory<K, V> {
         let reader = state.feed.watch(snapshot);
         drop(state);
         Subscription { directory: self.clone(), reader }
+    }
+}
+
+impl<K: Key, V: Send + Sync + 'static> Sink for Directory<K, V> {
+    fn apply(self: Arc<Self>, listing: &Listing) {
+        if let Some(mirror) = &self.mirror {
+            mirror.apply(listing, &self);
+        }
+    }
+}
+
+impl<K: Key, V: Send + Sync + 'static> Entries<K, V> for Arc<Directory<K, V>> {
+    fn add(&self, entry: Entry<K, V>) -> Option<EntryId> {
+        self.insert(entry, true)
+    }
+
+    fn set(&self, id: EntryId, value: V) {
+        self.replace(id, value);
+    }
+
+    fn remove(&self, id: EntryId) {
+        let mut later = Later::new();
+        self.state.lock().remove(id, Cause::Gone, &mut later);
+        later.run();
     }
 }
 

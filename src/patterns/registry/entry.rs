@@ -72,6 +72,9 @@ impl<K: Key, V> Entry<K, V> {
 
     /// Returns a view of the lease on which the entry rests: whether it is valid, its fencing token, and a future for
     /// its end.
+    ///
+    /// For an entry of another process, the view follows this process's listings. It ends with [`Cause::Gone`] when the
+    /// lease is no longer listed, and with [`Cause::Unreachable`] when the last listing is too old.
     #[must_use]
     pub fn lease(&self) -> &Watch<K> {
         &self.record.lease

@@ -19,31 +19,39 @@
 //! | register a value, and keep or replace it | [`Registry::provider`], [`Provider::register`], [`Registration`] |
 //! | look a key up, or wait until it has an owner | [`Registry::get`], [`Registry::find`] |
 //! | see every change, in order | [`Registry::watch`] |
+//! | share the registry between processes | [`Registry::on`] |
 //!
 //! [The guide](crate::docs::registry) shows what happens when owners hang, crash or are slow.
 
 mod directory;
 mod entry;
+mod error;
 mod find;
 mod index;
+mod mirror;
 mod overdue;
 mod provider;
 
 use core::borrow::Borrow;
 use core::fmt;
 use core::hash::Hash;
+use core::str::FromStr;
 use core::time::Duration;
 
 use directory::Directory;
+use mirror::Mirror;
 
+use super::remote::{self, OpenError, Value};
 use crate::holder::{Leases, Reply, RevokeError, Unreachable};
 use crate::store::into_key::IntoKey;
 use crate::store::key::Key;
-use crate::sync::std_arc::Arc;
+use crate::sync::std_arc::{Arc, Weak};
 
 pub use super::changes::Changes;
 pub use entry::{Change, Entry, Event};
+pub use error::SetError;
 pub use find::{Find, FindError};
+pub(super) use mirror::KeyFormat;
 pub use provider::{Provider, Register, Registration};
 
 /// Values under keys. Each has one owner, and is removed when the owner's lease ends. Clones are the same registry.
@@ -81,7 +89,10 @@ struct Owners<K: Key, V: Send + Sync + 'static> {
 
 impl<K: Key, V: Send + Sync + 'static> Drop for Owners<K, V> {
     fn drop(&mut self) {
-        self.directory.close();
+        // Other processes can still register, so their watchers here keep going.
+        if self.directory.mirror.is_none() {
+            self.directory.close();
+        }
     }
 }
 
@@ -103,6 +114,72 @@ impl<V: Send + Sync + 'static> Registry<String, V> {
     }
 }
 
+impl<K: Key, V: Value> Registry<K, V> {
+    /// Opens the registry called `name`, shared by all processes that use the same grantor. The reply is ready when the
+    /// current entries have been loaded.
+    ///
+    /// Lookups read a local copy, which can lag: see [across processes](crate::docs::registry#across-processes). Keys
+    /// are stored as text, so equal keys must display alike, and `FromStr` must invert `Display`.
+    ///
+    /// # Errors
+    ///
+    /// [`OpenError`]: the name is invalid, or the leases have no grantor that can list and responds.
+    ///
+    /// # Example
+    ///
+    /// ```
+    /// use leasehold::registry::Registry;
+    /// use std::time::Duration;
+    ///
+    /// # use leasehold::{Leases, grantor::Timing, testing::store::Store};
+    /// # let (store, timing) = (Store::new(), Timing::new(Duration::from_secs(60))?);
+    /// # let [here, there] = [(); 2].map(|()| Leases::on(store.connect(timing)));
+    /// let server = Registry::<String, u16>::on(&here, "ports").wait()?;
+    /// let client = Registry::<String, u16>::on(&there, "ports").wait()?; // In another process.
+    ///
+    /// let mail = server.provider("node 1", Duration::from_secs(30)).register("mail", 25).wait()?;
+    /// assert_eq!(client.find("mail").wait()?.value(), &25);
+    ///
+    /// mail.set(587)?;
+    /// mail.published().wait()?;
+    /// client.refresh().wait()?;
+    /// assert_eq!((client.get("mail").unwrap().value(), client.undecodable()), (&587, 0));
+    /// # Ok::<(), Box<dyn std::error::Error>>(())
+    /// ```
+    #[must_use = "the reply contains the registry"]
+    pub fn on(leases: &Leases, name: &str) -> Reply<Result<Self, OpenError>>
+    where
+        K: fmt::Display + FromStr,
+    {
+        let registry = Self::open(leases, "registry", name, KeyFormat::TEXT);
+        Reply::new(async { registry?.loaded().await })
+    }
+
+    /// Creates a registry that spans processes and has not listed yet.
+    pub(super) fn open(
+        leases: &Leases,
+        kind: &str,
+        name: &str,
+        keys: KeyFormat<K>,
+    ) -> Result<Self, OpenError> {
+        let (connection, prefix) = (remote::connect(leases)?, remote::prefix(kind, name)?);
+        let directory = Arc::new_cyclic(|own: &Weak<Directory<K, V>>| {
+            let mirror = Mirror::new(connection, prefix, keys, own.clone());
+            Directory::new(mirror.scope.leases().clone(), Some(mirror))
+        });
+        if let Some(mirror) = &directory.mirror {
+            mirror.scope.on_close(&directory, Directory::close);
+        }
+        Ok(Self { owners: Arc::new(Owners { directory }) })
+    }
+
+    /// Waits for the first listing.
+    pub(super) async fn loaded(self) -> Result<Self, OpenError> {
+        self.refresh().await?;
+        Ok(self)
+    }
+}
+
 impl<K: Key, V: Send + Sync + 'static> Default for Registry<K, V> {
     fn default() -> Self {
         Leases::default().into()
@@ -113,11 +190,11 @@ impl<K: Key, V: Send + Sync + 'static> Default for Registry<K, V> {
 ///
 /// # Panics
 ///
-/// If a grantor elsewhere grants the leases.
+/// If the leases are remote: use [`Registry::on`].
 impl<K: Key, V: Send + Sync + 'static> From<Leases<K>> for Registry<K, V> {
     fn from(leases: Leases<K>) -> Self {
         leases.assert_of_this_process();
-        Self { owners: Arc::new(Owners { directory: Directory::new(leases) }) }
+        Self { owners: Arc::new(Owners { directory: Arc::new(Directory::new(leases, None)) }) }
     }
 }
 
@@ -259,7 +336,7 @@ impl<K: Key, V: Send + Sync + 'static> Registry<K, V> {
     /// is one more than the last.
     ///
     /// The changes are over when there can be no more: the registry was [closed](Self::close), or it was dropped with
-    /// all providers and registrations.
+    /// all providers and registrations. [Across processes](Self::on), only closing ends them.
     ///
     /// # Example
     ///
@@ -290,6 +367,33 @@ impl<K: Key, V: Send + Sync + 'static> Registry<K, V> {
     #[must_use]
     pub fn watch(&self) -> Changes<Change<K, V>> {
         Changes::new(self.owners.directory.watch())
+    }
+
+    /// Fetches the current state from the grantor. Once the reply is ready, lookups and watchers reflect
+    /// everything that was published before this call. In process, it is ready at once.
+    ///
+    /// # Errors
+    ///
+    /// [`Unreachable`]: the grantor did not respond.
+    ///
+    /// # Example
+    ///
+    /// See [`on`](Self::on).
+    pub fn refresh(&self) -> Reply<Result<(), Unreachable>> {
+        match &self.owners.directory.mirror {
+            Some(mirror) => mirror.poller.refresh(),
+            None => Reply::new(async { Ok(()) }),
+        }
+    }
+
+    /// Returns how many entries of other processes are currently hidden because their key or value does not decode.
+    ///
+    /// # Example
+    ///
+    /// See [`on`](Self::on).
+    #[must_use]
+    pub fn undecodable(&self) -> usize {
+        self.owners.directory.mirror.as_ref().map_or(0, Mirror::undecodable)
     }
 
     /// Takes a key from its owner, which has the time of `grace` to finish. Until then readers still find the entry.

@@ -1,7 +1,7 @@
 //! The provider of values, and the registration that keeps a value.
 
 use core::fmt;
-use core::future::Future;
+use core::future::{self, Future};
 use core::ops::{Deref, DerefMut};
 use core::pin::Pin;
 use core::task::{Context, Poll, ready};
@@ -10,8 +10,10 @@ use core::time::Duration;
 use super::Owners;
 use super::directory::Directory;
 use super::entry::Entry;
+use super::error::SetError;
 use super::index::EntryId;
-use crate::holder::{Acquire, AcquireError, Holder, Lease, Lost};
+use crate::grantor::Payload;
+use crate::holder::{Acquire, AcquireError, Holder, Lease, Lost, Reply};
 use crate::store::into_key::IntoKey;
 use crate::store::key::Key;
 use crate::sync::std_arc::Arc;
@@ -66,6 +68,8 @@ impl<K: Key, V: Send + Sync + 'static> Provider<K, V> {
     /// Returns a request to register a value under a key: await it, or [wait](Register::wait) for it. It waits until
     /// the key has no other owner.
     ///
+    /// Across processes, the request fails with [`AcquireError::Failed`] if the encoded value is longer than 4,096 bytes.
+    ///
     /// # Example
     ///
     /// ```
@@ -83,8 +87,14 @@ impl<K: Key, V: Send + Sync + 'static> Provider<K, V> {
     /// # Ok::<(), Box<dyn std::error::Error>>(())
     /// ```
     pub fn register(&self, key: impl IntoKey<K>, value: V) -> Register<K, V> {
-        let (provider, acquire) = (self.clone(), self.holder.acquire(key));
-        Register { provider, acquire, value: Some(value) }
+        let key = key.into_key();
+        let acquire = match &self.owners.directory.mirror {
+            Some(mirror) => mirror
+                .first_value(&key, &value)
+                .map(|first| self.holder.acquire(key).with_value(first)),
+            None => Ok(self.holder.acquire(key)),
+        };
+        Register { provider: self.clone(), acquire, value: Some(value) }
     }
 
     /// Ends the provider. Its requests that wait fail, and so do all later ones. All its entries are removed.
@@ -137,7 +147,8 @@ impl<K: Key, V: Send + Sync + 'static> Provider<K, V> {
 #[must_use = "a request is sent when it is awaited or waited for"]
 pub struct Register<K: Key, V: Send + Sync + 'static> {
     provider: Provider<K, V>,
-    acquire: Acquire<K>,
+    /// `Err`: the key or the value cannot be stored.
+    acquire: Result<Acquire<K>, AcquireError>,
     value: Option<V>,
 }
 
@@ -150,7 +161,7 @@ impl<K: Key, V: Send + Sync + 'static> Register<K, V> {
     ///
     /// See [`Register`].
     pub fn timeout(mut self, limit: Duration) -> Self {
-        self.acquire = self.acquire.timeout(limit);
+        self.acquire = self.acquire.map(|acquire| acquire.timeout(limit));
         self
     }
 
@@ -171,7 +182,7 @@ impl<K: Key, V: Send + Sync + 'static> Register<K, V> {
     /// # Ok::<(), AcquireError>(())
     /// ```
     pub fn if_free(mut self) -> Self {
-        self.acquire = self.acquire.if_free();
+        self.acquire = self.acquire.map(Acquire::if_free);
         self
     }
 
@@ -191,7 +202,7 @@ impl<K: Key, V: Send + Sync + 'static> Register<K, V> {
     /// See [`Register`].
     pub fn wait(self) -> Registered<K, V> {
         let Self { provider, acquire, value } = self;
-        let lease = acquire.wait()?;
+        let lease = acquire?.wait()?;
         provider.enter(lease, value.expect("it is taken when the lease is granted"))
     }
 }
@@ -204,7 +215,8 @@ impl<K: Key, V: Send + Sync + 'static> Future for Register<K, V> {
 
     fn poll(self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<Registered<K, V>> {
         let this = self.get_mut();
-        let granted = ready!(Pin::new(&mut this.acquire).poll(cx));
+        let acquire = this.acquire.as_mut().map_err(|error| error.clone())?;
+        let granted = ready!(Pin::new(acquire).poll(cx));
         let value = this.value.take().expect("it is taken when the lease is granted");
         Poll::Ready(granted.and_then(|lease| this.provider.clone().enter(lease, value)))
     }
@@ -251,12 +263,18 @@ pub struct Registration<K: Key, V: Send + Sync + 'static> {
 }
 
 impl<K: Key, V: Send + Sync + 'static> Registration<K, V> {
-    /// Replaces the value. Readers that have the entry already keep the old one.
+    /// Replaces the value. Readers that have the entry already keep the old one. Other processes see the new value once
+    /// it is [published](Self::published), which happens in the background.
     ///
     /// # Errors
     ///
     /// [`Lost`]: the lease is over, and nothing has changed. During the grace after a revocation the value can be
     /// replaced.
+    ///
+    /// # Panics
+    ///
+    /// Across processes, if the encoded value is longer than 4,096 bytes. [`try_set`](Self::try_set) returns an
+    /// error instead.
     ///
     /// # Example
     ///
@@ -271,12 +289,64 @@ impl<K: Key, V: Send + Sync + 'static> Registration<K, V> {
     /// # Ok::<(), Box<dyn std::error::Error>>(())
     /// ```
     pub fn set(&self, value: V) -> Result<(), Lost> {
+        self.try_set(value).map_err(|error| match error {
+            SetError::Lost(lost) => lost,
+            SetError::TooLarge { .. } => panic!("{error}"),
+        })
+    }
+
+    /// Replaces the value like [`set`](Self::set), for values whose size is not known in advance.
+    ///
+    /// # Errors
+    ///
+    /// [`SetError`]: the lease has ended, or the value is too large. Nothing has changed.
+    ///
+    /// # Example
+    ///
+    /// ```
+    /// use leasehold::registry::{Registry, SetError};
+    /// use std::time::Duration;
+    ///
+    /// # use leasehold::{Leases, grantor::Timing, testing::store::Store};
+    /// # let (store, timing) = (Store::new(), Timing::new(Duration::from_secs(60))?);
+    /// # let [here, there] = [(); 2].map(|()| Leases::on(store.connect(timing)));
+    /// let registry = Registry::<String, Vec<u8>>::on(&here, "routes").wait()?;
+    /// let routes = registry.provider("node 1", Duration::from_secs(30)).register("eu", vec![]).wait()?;
+    /// assert_eq!(routes.try_set(vec![0; 5000]), Err(SetError::TooLarge { len: 5000 }));
+    /// # Ok::<(), Box<dyn std::error::Error>>(())
+    /// ```
+    pub fn try_set(&self, value: V) -> Result<(), SetError> {
         self.lease.check()?;
-        if !self.directory.replace(self.id, value) {
+        let mirror = self.directory.mirror.as_ref();
+        let bytes = mirror.map(|mirror| mirror.encode(&value)).transpose()?;
+        let Some(change) = self.directory.replace(self.id, value) else {
             // It ended just now.
             self.lease.check()?;
+            return Ok(());
+        };
+        if let Some((mirror, bytes)) = mirror.zip(bytes) {
+            // The number of the change is the version, so concurrent calls take effect in one order everywhere.
+            mirror.scope.publish(&self.lease, Payload::new(change, bytes));
         }
         Ok(())
+    }
+
+    /// Waits until the grantor has stored the current value, so that other processes can see it. In process, the reply
+    /// is ready at once.
+    ///
+    /// # Errors
+    ///
+    /// [`Lost`]: the lease has ended.
+    ///
+    /// # Example
+    ///
+    /// See [`Registry::on`](super::Registry::on).
+    #[must_use = "the value is sent in any case; this only waits for it"]
+    pub fn published(&self) -> Reply<Result<(), Lost>> {
+        match &self.directory.mirror {
+            Some(mirror) => mirror.scope.published(&self.lease),
+            None => Reply::new(future::ready(self.lease.check().map(drop))),
+        }
     }
 
     /// Runs the work until it is done or the lease ends. In that case the work is dropped. The work renews the lease

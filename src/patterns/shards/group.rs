@@ -12,21 +12,24 @@
 //!
 //! Steps 2 and 4 use the same lock, and the plan changes before step 1. So a member that is granted a shard by an old
 //! plan either has recorded its lease when the next owner looks, or finds the new plan and releases the shard.
+//!
+//! Across processes, listings add the other members' places to the plan. A foreign next owner only queues: step 2 is
+//! done by the process that holds the shard, once its own plan agrees. So processes whose plans differ for a moment do
+//! not take shards from each other. The plan keeps its foreign places while listings fail.
 
-use core::mem;
 use core::task::Waker;
 use core::time::Duration;
-use std::collections::{BTreeMap, VecDeque};
+use std::collections::{BTreeMap, BTreeSet};
 use std::task::Wake;
 
-use super::plan::{Move, Plan};
-use crate::holder::{Holder, Lease, Leases, Reply, Watch, wake_all};
+use super::inbox::Inbox;
+use super::peers::{PLACES, Peers};
+use super::plan::{Move, Plan, PlanKind};
+use crate::holder::{Connection, Holder, Lease, Leases, Reply, Watch};
 use crate::id::Token;
+use crate::patterns::remote::{Listing, OpenError, Sink};
 use crate::sync::Lock;
 use crate::sync::std_arc::{Arc, Weak};
-
-/// The keys of memberships begin here, and those of shards at zero.
-const PLACES: u64 = 1 << 32;
 
 /// A place that a member has, by the token of its lease: a later member with the same place has another token.
 #[derive(Clone, Copy, PartialEq, Eq)]
@@ -47,11 +50,15 @@ struct Holding {
     watch: Watch<u64>,
     /// How long the worker may take to let go of the shard.
     limit: Duration,
+    /// The tick before which the lease is not revoked again for another process.
+    asked_until: u64,
 }
 
 struct State {
     plan: Plan,
-    /// By place.
+    /// A member was created, so the kind of plan cannot change.
+    is_plan_fixed: bool,
+    /// The members of this process, by place. All other places of the plan belong to other processes.
     members: BTreeMap<usize, Member>,
     /// By shard: the last one that was recorded.
     holdings: Vec<Option<Holding>>,
@@ -61,15 +68,55 @@ struct State {
 pub(super) struct Group {
     pub(super) leases: Leases<u64>,
     pub(super) shards: usize,
+    /// `None` for an in-process group.
+    pub(super) peers: Option<Peers>,
     state: Lock<State>,
 }
 
 impl Group {
-    pub(super) fn new(leases: Leases<u64>, shards: usize) -> Arc<Self> {
+    pub(super) fn new(leases: Leases<u64>, shards: usize, peers: Option<Peers>) -> Self {
         let holdings = vec![None; shards];
         let (plan, members) = (Plan::new(shards), BTreeMap::new());
-        let state = State { plan, members, holdings, is_closed: false };
-        Arc::new(Self { leases, shards, state: Lock::new(state) })
+        let state = State { plan, is_plan_fixed: false, members, holdings, is_closed: false };
+        Self { leases, shards, peers, state: Lock::new(state) }
+    }
+
+    /// Opens a group that spans processes, unless another process has a different count.
+    pub(super) async fn open(
+        connection: Connection,
+        prefix: String,
+        shards: usize,
+    ) -> Result<Arc<Self>, OpenError> {
+        let ours = shards as u64;
+        let group = Arc::new_cyclic(|own: &Weak<Self>| {
+            let peers = Peers::new(connection, prefix, ours, own.clone());
+            Self::new(peers.scope.leases().clone(), shards, Some(peers))
+        });
+        let peers = group.peers.as_ref().expect("it was just set");
+        peers.scope.on_close(&group, Self::dismiss_members);
+        for grant in peers.list_all().await?.iter() {
+            if let Some(theirs) = peers.other_count(grant) {
+                return Err(OpenError::ShardCount { ours, theirs, member: grant.holder.clone() });
+            }
+        }
+        Ok(group)
+    }
+
+    pub(super) fn kind(&self) -> PlanKind {
+        self.state.lock().plan.kind()
+    }
+
+    /// Switches to the even plan. Returns `false` if it is too late.
+    pub(super) fn make_even(&self) -> bool {
+        let mut state = self.state.lock();
+        if !state.is_plan_fixed {
+            state.plan = Plan::even(self.shards);
+        }
+        state.plan.kind() == PlanKind::Even
+    }
+
+    pub(super) fn fix_plan(&self) {
+        self.state.lock().is_plan_fixed = true;
     }
 
     /// Returns the lowest place from `least` on that no member has, and the key of its lease.
@@ -105,10 +152,14 @@ impl Group {
             return seat;
         }
         state.members.insert(place, member);
-        let moves = state.plan.take(place);
+        // A listing may still show the place's previous member.
+        let mut moves =
+            if state.plan.is_taken(place) { state.plan.leave(place) } else { Vec::new() };
+        moves.extend(state.plan.take(place));
         let notices = state.notices(&moves);
         drop(state);
         send(notices);
+        self.hand_over();
         seat
     }
 
@@ -125,6 +176,30 @@ impl Group {
         drop(state);
         drop(member);
         send(notices);
+        self.hand_over();
+    }
+
+    /// Asks the workers of this process to let go of the shards that the plan gives to other processes.
+    fn hand_over(&self) {
+        let Some(peers) = &self.peers else { return };
+        let now = self.leases.now();
+        let promise = self.leases.rate().ticks_floor(peers.scope.connection().timing().promise());
+        let mut state = self.state.lock();
+        let State { plan, members, holdings, .. } = &mut *state;
+        let mut leaving = Vec::new();
+        for (shard, holding) in holdings.iter_mut().enumerate() {
+            let Some(holding) = holding.as_mut().filter(|it| it.watch.cause().is_none()) else {
+                continue;
+            };
+            let is_foreign = plan.owner(shard).is_some_and(|place| !members.contains_key(&place));
+            // A revocation goes through the grantor and can fail, so it is repeated, but not with every listing.
+            if is_foreign && holding.asked_until <= now {
+                holding.asked_until = now.saturating_add(promise);
+                leaving.push(holding.clone());
+            }
+        }
+        drop(state);
+        leaving.iter().for_each(|holding| drop(holding.ask()));
     }
 
     /// Returns whether a member is to own a shard.
@@ -133,41 +208,78 @@ impl Group {
     }
 
     /// Records the lease of a shard, if the member is still to own it.
-    pub(super) fn record(&self, seat: Seat, lease: &Lease<u64>, limit: Duration) -> bool {
-        let holding = Holding { watch: lease.watch(), limit };
+    pub(super) fn record(
+        self: &Arc<Self>,
+        seat: Seat,
+        lease: &Lease<u64>,
+        limit: Duration,
+    ) -> bool {
+        let holding = Holding { watch: lease.watch(), limit, asked_until: 0 };
         let mut state = self.state.lock();
         let is_owner = !state.is_closed && state.is_owner(seat, *lease.key());
         let last = is_owner.then(|| state.holdings[*lease.key() as usize].replace(holding));
         drop(state);
         drop(last);
+        if is_owner && self.peers.is_some() {
+            lease
+                .watch()
+                .wake_when_over(&Waker::from(Arc::new(KeepAlive { _group: self.clone() })));
+        }
         is_owner
     }
 
     /// Asks the worker that has a shard to let go of it.
     pub(super) fn ask_for(&self, shard: u64) {
         let holding = self.state.lock().holdings[shard as usize].clone();
-        if let Some(holding) = holding {
+        if let Some(holding) = holding.filter(|it| it.watch.cause().is_none()) {
             // The caller queues for the shard, and need not wait for the reply.
             drop(holding.ask());
         }
     }
 
-    /// Grants no more shards, and asks all workers to let go of theirs.
-    pub(super) fn close(&self) -> Reply<()> {
+    /// Grants no more shards, and tells the members so. Workers keep the shards that they have.
+    fn dismiss_members(&self) {
         let mut state = self.state.lock();
         state.is_closed = true;
-        let holdings: Vec<_> = state.holdings.iter().flatten().cloned().collect();
         let inboxes: Vec<_> = state.members.values().map(|member| member.inbox.clone()).collect();
         drop(state);
         // Its reply would also wait for the members.
         drop(self.leases.close());
         inboxes.iter().for_each(|inbox| inbox.close());
+    }
+
+    /// Grants no more shards, and asks all workers to let go of theirs.
+    pub(super) fn close(&self) -> Reply<()> {
+        self.dismiss_members();
+        let holdings: Vec<_> = self.state.lock().holdings.iter().flatten().cloned().collect();
         let replies: Vec<_> = holdings.iter().map(Holding::ask).collect();
         Reply::new(async {
             for reply in replies {
                 reply.await;
             }
         })
+    }
+}
+
+impl Sink for Group {
+    /// Updates the places of other processes in the plan.
+    fn apply(self: Arc<Self>, listing: &Listing) {
+        let Some(peers) = &self.peers else { return };
+        let layout = peers.layout(self.kind());
+        // A member with another layout is about to withdraw, and gets no share.
+        let seats = listing.grants.iter().filter(|it| it.value.as_deref() == Some(layout.bytes()));
+        let foreign = seats.filter(|it| !peers.scope.owns(it));
+        let mut places: BTreeSet<_> = foreign.filter_map(|it| peers.place(it)).collect();
+        let mut state = self.state.lock();
+        places.extend(state.members.keys());
+        let before = BTreeSet::from_iter(state.plan.present());
+        let mut moves = Vec::new();
+        places.difference(&before).for_each(|&place| moves.extend(state.plan.take(place)));
+        before.difference(&places).for_each(|&place| moves.extend(state.plan.leave(place)));
+        let notices = state.notices(&moves);
+        drop(state);
+        send(notices);
+        self.hand_over();
     }
 }
 
@@ -225,89 +337,14 @@ fn send(notices: Vec<Notice>) {
     }
 }
 
-/// The shards that a member has to look at.
-pub(super) struct Inbox(Lock<Contents>);
-
-struct Contents {
-    shards: VecDeque<u64>,
-    /// Of the member, while it waits.
-    waker: Option<Waker>,
-    /// The member gets no more shards.
-    is_closed: bool,
+/// Keeps a group alive until a shard's lease is revoked or ends, so that the shard is still handed over.
+struct KeepAlive {
+    _group: Arc<Group>,
 }
 
-/// What an inbox has for its member.
-pub(super) enum Next {
-    Shard(u64),
-    /// The inbox is empty, and the member will be woken.
-    Nothing,
-    Closed,
-}
-
-impl Inbox {
-    pub(super) fn new() -> Arc<Self> {
-        let contents = Contents { shards: VecDeque::new(), waker: None, is_closed: false };
-        Arc::new(Self(Lock::new(contents)))
-    }
-
-    /// Adds shards, and wakes the member.
-    pub(super) fn add(&self, shards: impl IntoIterator<Item = u64>) {
-        let mut contents = self.0.lock();
-        contents.shards.extend(shards);
-        let waker = contents.waker.take();
-        drop(contents);
-        wake_all(Vec::from_iter(waker));
-    }
-
-    /// Closes the inbox, and wakes the member.
-    pub(super) fn close(&self) {
-        let mut contents = self.0.lock();
-        contents.is_closed = true;
-        let waker = contents.waker.take();
-        drop(contents);
-        wake_all(Vec::from_iter(waker));
-    }
-
-    pub(super) fn is_closed(&self) -> bool {
-        self.0.lock().is_closed
-    }
-
-    /// Returns the next shard, or stores the waker of the member if there is none.
-    pub(super) fn next(&self, waker: &Waker) -> Next {
-        // The user's code: cloned and dropped while the lock is free.
-        let mut waker = Some(waker.clone());
-        let mut contents = self.0.lock();
-        if contents.is_closed {
-            return Next::Closed;
-        }
-        if let Some(shard) = contents.shards.pop_front() {
-            return Next::Shard(shard);
-        }
-        mem::swap(&mut contents.waker, &mut waker);
-        drop(contents);
-        Next::Nothing
-    }
-}
-
-/// Forgets the waker of a member that does not wait any more.
-pub(super) struct Waiting(pub(super) Arc<Inbox>);
-
-impl Drop for Waiting {
-    fn drop(&mut self) {
-        let waker = self.0.0.lock().waker.take();
-        drop(waker);
-    }
-}
-
-/// Puts a shard into an inbox when it is woken.
-pub(super) struct Signal {
-    pub(super) shard: u64,
-    pub(super) inbox: Arc<Inbox>,
-}
-
-impl Wake for Signal {
+impl Wake for KeepAlive {
     fn wake(self: Arc<Self>) {
-        self.inbox.add([self.shard]);
+        drop(self);
     }
 }
 

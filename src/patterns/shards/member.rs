@@ -9,11 +9,17 @@ use core::task::{Context, Poll, Waker};
 use core::time::Duration;
 use std::collections::HashMap;
 
-use super::group::{Group, Inbox, Next, Removal, Seat, Signal, Waiting};
+use super::error::MemberError;
+use super::group::{Group, Seat};
+use super::inbox::{Inbox, Next, Signal, Waiting};
+use super::membership::{Identity, Membership};
 use crate::events::subscription::RecvTimeoutError;
-use crate::holder::{Acquire, AcquireError, Ended, Holder, Lease, block_on, block_until};
+use crate::holder::{Acquire, AcquireError, Ended, Holder, Lease, Reply, block_on, block_until};
 use crate::sync::std_arc::Arc;
-use crate::sync::time;
+use crate::sync::{Mutex, time};
+
+/// `recv_async` yields to the executor after this many shards have come back without a wait.
+const YIELD_AFTER: u32 = 128;
 
 /// A member of a group, which receives the shards that it owns. Made by [`Shards::member`](super::Shards::member).
 ///
@@ -26,7 +32,8 @@ use crate::sync::time;
 /// # Panics
 ///
 /// All methods that receive panic if a lease cannot be granted at all: the term is zero or too long, the table is full,
-/// or the system refuses to start a thread.
+/// or the system refuses to start a thread. [Across processes](super::Shards::on) they return no shard instead, and
+/// [`error`](Self::error) says why.
 ///
 /// # Example
 ///
@@ -48,26 +55,20 @@ use crate::sync::time;
 /// ```
 pub struct Member {
     membership: Option<Membership>,
+    /// Joining can take several round trips, and must survive a cancelled `recv`. The mutex only makes this `Sync`.
+    joining: Mutex<Option<Reply<Option<Membership>>>>,
     receiver: ShardReceiver,
-}
-
-/// A member has this from when it joins until it leaves, or hangs for longer than its term.
-struct Membership {
-    lease: Lease<u64>,
-    seat: Seat,
-    /// Removes the member from the group when the lease is over, also if the member hangs.
-    _removal: Ended<u64>,
 }
 
 /// The part of a member that requests the shards it is to own, and returns those that it was granted. It outlives a
 /// lost membership.
 struct ShardReceiver {
-    group: Arc<Group>,
-    holder: Holder<u64>,
-    inbox: Arc<Inbox>,
+    me: Identity,
     /// How long its workers may take to let go of a shard.
     limit: Duration,
     shards: HashMap<u64, Shard>,
+    /// How many leases have ended since the member last waited or yielded.
+    returned: u32,
 }
 
 /// A shard that the member wants, or has.
@@ -79,8 +80,9 @@ enum Shard {
 
 impl Member {
     pub(super) fn new(group: Arc<Group>, holder: Holder<u64>, limit: Duration) -> Self {
-        let (inbox, shards) = (Inbox::new(), HashMap::new());
-        Self { membership: None, receiver: ShardReceiver { group, holder, inbox, limit, shards } }
+        let me = Identity { group, holder, inbox: Inbox::new() };
+        let receiver = ShardReceiver { me, limit, shards: HashMap::new(), returned: 0 };
+        Self { membership: None, joining: Mutex::new(None), receiver }
     }
 
     /// Sets how long a worker of this member may take to let go of its shard when that is to move (default: the term).
@@ -105,7 +107,8 @@ impl Member {
     }
 
     /// Returns the next shard that this member owns, and blocks the thread until there is one. The first call joins the
-    /// group. Returns `None` if the member was [ended](Self::end) or the group [closed](super::Shards::close).
+    /// group. Returns `None` if the member was [ended](Self::end) or [rejected](Self::error), or the group
+    /// [closed](super::Shards::close).
     ///
     /// A shard comes again if its lease has ended while the member still owns it: the work has dropped it, or hung.
     ///
@@ -122,7 +125,7 @@ impl Member {
     /// assert!(member.recv().is_none() && shard.check().is_err());
     /// ```
     pub fn recv(&mut self) -> Option<Lease<u64>> {
-        block_on(pin!(self.recv_async()))
+        block_on(pin!(self.next_shard()))
     }
 
     /// Returns the next shard, and blocks the thread until there is one or `timeout` has passed by the system's clock.
@@ -154,12 +157,13 @@ impl Member {
     pub fn recv_timeout(&mut self, timeout: Duration) -> Result<Lease<u64>, RecvTimeoutError> {
         // A timeout that is too long to be represented means no timeout.
         let until = time::now().checked_add(timeout);
-        let received = block_until(pin!(self.recv_async()), until);
+        let received = block_until(pin!(self.next_shard()), until);
         received.ok_or(RecvTimeoutError::Timeout)?.ok_or(RecvTimeoutError::Closed)
     }
 
     /// Returns the next shard as soon as there is one, for tasks on any executor. The first call joins the group.
-    /// Returns `None` if the member was [ended](Self::end) or the group [closed](super::Shards::close).
+    /// Returns `None` if the member was [ended](Self::end) or [rejected](Self::error), or the group
+    /// [closed](super::Shards::close).
     ///
     /// # Cancel safety
     ///
@@ -188,14 +192,37 @@ impl Member {
     /// # Ok::<(), Box<dyn std::error::Error>>(())
     /// ```
     pub async fn recv_async(&mut self) -> Option<Lease<u64>> {
+        // A shard whose work fails at once is always ready again. Its loop must not starve the thread's other tasks.
+        poll_fn(|cx| {
+            if self.receiver.returned < YIELD_AFTER {
+                return Poll::Ready(());
+            }
+            self.receiver.returned = 0;
+            cx.waker().wake_by_ref();
+            Poll::Pending
+        })
+        .await;
+        self.next_shard().await
+    }
+
+    async fn next_shard(&mut self) -> Option<Lease<u64>> {
         loop {
             if self.membership.is_none() {
-                self.membership = Some(self.receiver.join().await?);
+                let joining = self.joining.get_mut();
+                let joined = joining
+                    .get_or_insert_with(|| Reply::new(self.receiver.me.clone().join()))
+                    .await;
+                *joining = None;
+                self.membership = Some(joined?);
             }
-            let _waiting = Waiting(self.receiver.inbox.clone());
-            let Self { membership, receiver } = self;
+            let _waiting = Waiting(self.receiver.me.inbox.clone());
+            let Self { membership, receiver, .. } = self;
             let Membership { lease, seat, .. } = membership.as_mut()?;
             match lease.renew_until(poll_fn(|cx| receiver.poll_next(*seat, cx))).await {
+                // The seat has lapsed, so a member with another shard count may have joined before this grant.
+                Ok(Some(_)) if receiver.me.group.peers.is_some() && lease.check().is_err() => {
+                    self.leave()
+                }
                 Ok(Some(shard)) => return Some(shard),
                 Ok(None) => {
                     self.leave();
@@ -226,8 +253,19 @@ impl Member {
     /// See [`recv`](Self::recv).
     pub fn end(&self) {
         // First, so that the member does not take the refusal of its requests for the end of one membership.
-        self.receiver.inbox.close();
-        self.receiver.holder.end();
+        self.receiver.me.inbox.close();
+        self.receiver.me.holder.end();
+    }
+
+    /// Returns why the member was rejected, if it was. Check this when [`recv`](Self::recv) returns `None`. A rejection is
+    /// permanent, and only happens [across processes](super::Shards::on).
+    ///
+    /// # Example
+    ///
+    /// See [`Shards::on`](super::Shards::on).
+    #[must_use]
+    pub fn error(&self) -> Option<MemberError> {
+        self.receiver.me.inbox.error()
     }
 
     /// Returns the member's name, by which [`Shards::owner`](super::Shards::owner) answers.
@@ -242,13 +280,13 @@ impl Member {
     /// ```
     #[must_use]
     pub fn name(&self) -> &str {
-        self.receiver.holder.name()
+        self.receiver.me.holder.name()
     }
 
     /// Ends the membership, if there is one. The program keeps the leases that it has.
     fn leave(&mut self) {
         if let Some(membership) = self.membership.take() {
-            self.receiver.group.leave(membership.seat);
+            self.receiver.me.group.leave(membership.seat);
             // The requests go with the membership, and what the program holds stays.
             self.receiver.shards.retain(|_, shard| matches!(shard, Shard::Held(_)));
         }
@@ -262,51 +300,19 @@ impl Drop for Member {
 }
 
 impl ShardReceiver {
-    /// Joins the group. `None`: the member was ended, or the group closed.
-    async fn join(&self) -> Option<Membership> {
-        let mut least = 0;
-        loop {
-            let (place, key) = self.group.free_place(least);
-            match self.holder.acquire(key).if_free().await {
-                Ok(lease) => return Some(self.begin(place, lease)),
-                // Another member joins just now, or the lease of one that hung is not over for the table yet.
-                Err(AcquireError::Held { .. }) => least = place + 1,
-                // The group has just refused the requests of the last membership, and this one with them.
-                Err(AcquireError::HolderEnded) if !self.inbox.is_closed() => {}
-                Err(error) => return self.refused(&error),
-            }
-        }
-    }
-
-    /// Begins a membership with the lease on a place. The group removes the member when that lease is over.
-    fn begin(&self, place: usize, lease: Lease<u64>) -> Membership {
-        let seat = self.group.join(place, &lease, &self.holder, &self.inbox);
-        let waker = Waker::from(Arc::new(Removal { group: Arc::downgrade(&self.group), seat }));
-        let mut removal = lease.ended();
-        if Pin::new(&mut removal).poll(&mut Context::from_waker(&waker)).is_ready() {
-            self.group.leave(seat);
-        }
-        Membership { lease, seat, _removal: removal }
-    }
-
-    /// Returns `None` if there are no more leases for this member. Panics if there can be none at all.
-    fn refused<T>(&self, error: &AcquireError) -> Option<T> {
-        match error {
-            AcquireError::Closed | AcquireError::HolderEnded => None,
-            _ => panic!("{} cannot be a member: {error}", self.holder.name()),
-        }
-    }
-
     /// Returns the next lease that was granted, or `None` if there are no more.
     fn poll_next(&mut self, seat: Seat, cx: &mut Context<'_>) -> Poll<Option<Lease<u64>>> {
         loop {
-            match self.inbox.next(cx.waker()) {
+            match self.me.inbox.next(cx.waker()) {
                 Next::Shard(shard) => {
                     if let Poll::Ready(next) = self.look_at(shard, seat) {
                         return Poll::Ready(next);
                     }
                 }
-                Next::Nothing => return Poll::Pending,
+                Next::Nothing => {
+                    self.returned = 0;
+                    return Poll::Pending;
+                }
                 Next::Closed => return Poll::Ready(None),
             }
         }
@@ -315,7 +321,7 @@ impl ShardReceiver {
     /// Brings a shard into line with the plan: requests its lease, returns the lease when it is granted, or drops the
     /// request. This is called after a change of the plan, at the end of the lease, and when it was granted.
     fn look_at(&mut self, shard: u64, seat: Seat) -> Poll<Option<Lease<u64>>> {
-        let signal = Waker::from(Arc::new(Signal { shard, inbox: self.inbox.clone() }));
+        let signal = Waker::from(Arc::new(Signal { shard, inbox: self.me.inbox.clone() }));
         let mut cx = Context::from_waker(&signal);
         if let Some(Shard::Held(ended)) = self.shards.get_mut(&shard) {
             if Pin::new(ended).poll(&mut cx).is_pending() {
@@ -323,25 +329,26 @@ impl ShardReceiver {
                 return Poll::Pending;
             }
             self.shards.remove(&shard);
+            self.returned = self.returned.saturating_add(1);
         }
-        if !self.group.is_owner(seat, shard) {
+        if !self.me.group.is_owner(seat, shard) {
             self.shards.remove(&shard);
             return Poll::Pending;
         }
-        let request = || Shard::Wanted(self.holder.acquire(shard));
+        let request = || Shard::Wanted(self.me.holder.acquire(shard));
         let Shard::Wanted(request) = self.shards.entry(shard).or_insert_with(request) else {
             unreachable!("a shard whose lease is over was removed")
         };
         let Poll::Ready(answer) = Pin::new(request).poll(&mut cx) else {
-            self.group.ask_for(shard);
+            self.me.group.ask_for(shard);
             return Poll::Pending;
         };
         self.shards.remove(&shard);
         match answer {
-            Ok(lease) if self.group.record(seat, &lease, self.limit) => {
+            Ok(lease) if self.me.group.record(seat, &lease, self.limit) => {
                 let mut ended = lease.ended();
                 if Pin::new(&mut ended).poll(&mut cx).is_ready() {
-                    self.inbox.add([shard]);
+                    self.me.inbox.add([shard]);
                 } else {
                     self.shards.insert(shard, Shard::Held(ended));
                 }
@@ -349,12 +356,12 @@ impl ShardReceiver {
             }
             // The plan has changed: the lease is released, and goes to the next owner.
             Ok(_) => Poll::Pending,
-            Err(AcquireError::HolderEnded) if !self.inbox.is_closed() => {
+            Err(AcquireError::HolderEnded) if !self.me.inbox.is_closed() => {
                 // The group refused all requests, as the member has lost another shard.
-                self.inbox.add([shard]);
+                self.me.inbox.add([shard]);
                 Poll::Pending
             }
-            Err(error) => Poll::Ready(self.refused(&error)),
+            Err(error) => Poll::Ready(self.me.refused(&error)),
         }
     }
 }

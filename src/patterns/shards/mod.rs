@@ -27,16 +27,25 @@
 //!
 //! [Shard ownership](crate::docs::shards) is the guide.
 
+mod error;
+mod even;
 mod group;
+mod hash;
+mod inbox;
 mod member;
+mod membership;
+mod peers;
 mod plan;
 
 use core::fmt;
 use core::hash::{Hash, Hasher};
 use core::time::Duration;
 
+pub use self::error::MemberError;
 use self::group::Group;
+use self::hash::StableHasher;
 pub use self::member::Member;
+use super::remote::{self, OpenError};
 use crate::holder::{Leases, Reply, Unreachable};
 use crate::sync::std_arc::Arc;
 
@@ -85,7 +94,7 @@ impl Shards {
     ///
     /// # Panics
     ///
-    /// If `count` is zero or more than 2^20, or if a grantor elsewhere grants the leases.
+    /// If `count` is zero or more than 2^20, or if the leases are remote: use [`on`](Self::on).
     ///
     /// # Example
     ///
@@ -103,8 +112,68 @@ impl Shards {
     #[must_use]
     pub fn with_leases(count: u64, leases: Leases<u64>) -> Self {
         leases.assert_of_this_process();
-        assert!((1..=MOST).contains(&count), "a group has 1 to {MOST} shards, and not {count}");
-        Self { group: Group::new(leases, count as usize) }
+        Self { group: Arc::new(Group::new(leases, checked(count), None)) }
+    }
+
+    /// Opens the group called `name`, whose members can be in any process that uses the same grantor. See [across
+    /// processes](crate::docs::shards#across-processes).
+    ///
+    /// All processes must pass the same `count`. It is checked here and again whenever a member joins; a member that
+    /// disagrees receives no shards, and [`Member::error`] says why.
+    ///
+    /// # Errors
+    ///
+    /// [`OpenError`]: another process uses a different count, the name is invalid, or the leases have no grantor that
+    /// can list and responds.
+    ///
+    /// # Panics
+    ///
+    /// If `count` is zero or more than 2^20.
+    ///
+    /// # Example
+    ///
+    /// ```
+    /// use leasehold::{OpenError, shards::Shards};
+    /// use std::time::Duration;
+    ///
+    /// # use leasehold::{Leases, grantor::Timing, testing::store::Store};
+    /// # let (store, timing) = (Store::new(), Timing::new(Duration::from_secs(60))?);
+    /// # let [here, there] = [(); 2].map(|()| Leases::on(store.connect(timing)));
+    /// let shards = Shards::on(&here, "orders", 16).wait()?.even();
+    /// let mut member = shards.member("node 1", Duration::from_secs(30));
+    /// let Some(shard) = member.recv() else {
+    ///     return member.error().map_or(Ok(()), |error| Err(error.into()));
+    /// };
+    ///
+    /// let other = Shards::on(&there, "orders", 32).wait(); // In another process.
+    /// assert!(matches!(other, Err(OpenError::ShardCount { theirs: 16, .. })));
+    /// # Ok::<(), Box<dyn std::error::Error>>(())
+    /// ```
+    #[must_use = "the reply contains the group"]
+    pub fn on(leases: &Leases, name: &str, count: u64) -> Reply<Result<Self, OpenError>> {
+        let shards = checked(count);
+        let (connection, prefix) = (remote::connect(leases), remote::prefix("shards", name));
+        Reply::new(
+            async move { Ok(Self { group: Group::open(connection?, prefix?, shards).await? }) },
+        )
+    }
+
+    /// Switches to the even plan, in which the members' shares differ by at most one shard.
+    ///
+    /// The default plan moves the fewest shards possible, but its shares are uneven when there are few shards per
+    /// member. The even plan moves some more while several members are missing. All processes must use the same plan.
+    ///
+    /// # Panics
+    ///
+    /// If this changes the plan after a [member](Self::member) was created.
+    ///
+    /// # Example
+    ///
+    /// See [`on`](Self::on). It works the same after [`new`](Self::new).
+    #[must_use]
+    pub fn even(self) -> Self {
+        assert!(self.group.make_even(), "call `even` before creating members");
+        self
     }
 
     /// Returns a new member, whose leases last for one `term` after its work last renewed them. It joins the group when
@@ -117,13 +186,15 @@ impl Shards {
     /// See [`Member`].
     #[must_use]
     pub fn member(&self, name: impl Into<Arc<str>>, term: Duration) -> Member {
+        self.group.fix_plan();
         Member::new(self.group.clone(), self.group.leases.holder(name, term), term)
     }
 
     /// Returns the shard to which a key belongs: always the same one for equal keys, in all runs of a program.
     ///
-    /// A key and its borrowed form, such as `String` and `str`, belong to one shard. Another compiler or platform may
-    /// hash a key in another way. So if data outlives the program, store the shard with it.
+    /// A key and its borrowed form, such as `String` and `str`, belong to one shard. Integer keys map alike in all
+    /// builds and on all platforms. For other types [`Hash`] does not guarantee that, so use
+    /// [`shard_of_bytes`](Self::shard_of_bytes) if the result is stored or shared between processes.
     ///
     /// # Example
     ///
@@ -137,10 +208,32 @@ impl Shards {
     /// ```
     #[must_use]
     pub fn shard_of<Q: Hash + ?Sized>(&self, key: &Q) -> u64 {
-        let mut hasher = StableHasher(0);
+        let mut hasher = StableHasher::default();
         key.hash(&mut hasher);
+        self.shard_of_hash(hasher.finish())
+    }
+
+    /// Returns the shard of a text or binary key. The result depends only on the bytes and the shard count: it is the
+    /// same on every platform, with every compiler and in every version of this crate.
+    ///
+    /// It can differ from [`shard_of`](Self::shard_of) for the same key, so use only one of the two.
+    ///
+    /// # Example
+    ///
+    /// ```
+    /// let shards = leasehold::shards::Shards::new(64);
+    /// assert_eq!(shards.shard_of_bytes("account 7"), shards.shard_of_bytes(b"account 7"));
+    /// ```
+    #[must_use]
+    pub fn shard_of_bytes(&self, key: impl AsRef<[u8]>) -> u64 {
+        let mut hasher = StableHasher::default();
+        hasher.write(key.as_ref());
+        self.shard_of_hash(hasher.finish())
+    }
+
+    fn shard_of_hash(&self, hash: u64) -> u64 {
         // The high half of the product: in equal parts, and without a division.
-        ((u128::from(hasher.finish()) * self.group.shards as u128) >> 64) as u64
+        ((u128::from(hash) * self.group.shards as u128) >> 64) as u64
     }
 
     /// Returns the name of the member whose worker has a shard at the moment. By the time of the answer it may be over.
@@ -198,19 +291,7 @@ impl fmt::Debug for Shards {
     }
 }
 
-/// Hashes a key in the same way in every run. The standard library's hasher may change with the compiler.
-struct StableHasher(u64);
-
-impl Hasher for StableHasher {
-    fn write(&mut self, bytes: &[u8]) {
-        for chunk in bytes.chunks(8) {
-            let mut word = [0; 8];
-            word[..chunk.len()].copy_from_slice(chunk);
-            self.0 = plan::mix(self.0 ^ u64::from_le_bytes(word)).wrapping_add(chunk.len() as u64);
-        }
-    }
-
-    fn finish(&self) -> u64 {
-        self.0
-    }
+fn checked(count: u64) -> usize {
+    assert!((1..=MOST).contains(&count), "a group has 1 to {MOST} shards, and not {count}");
+    count as usize
 }

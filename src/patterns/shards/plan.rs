@@ -8,6 +8,11 @@
 //! With weights that are hashes of names, the largest of ten shares of 100 shards is half above the mean. So the
 //! weights of a place come from a seed, and each seed is the one of several that gives equal shares if all lower places
 //! are taken, too. The seeds depend on nothing but the number of shards.
+//!
+//! Each process computes the plan for itself, so its results must never change.
+
+use super::even::Homes;
+use super::hash::{mix, weight};
 
 /// How many seeds are tried for a place, at most.
 const TRIES: u64 = 64;
@@ -15,20 +20,11 @@ const TRIES: u64 = 64;
 /// nearly equal by themselves.
 const WEIGHTS: u64 = 1 << 16;
 
-/// Returns a number of which every bit depends on every bit of the argument.
-pub(super) fn mix(number: u64) -> u64 {
-    // The golden ratio, as a fraction of 2^64.
-    const ODD: u64 = 0x9E37_79B9_7F4A_7C15;
-    let fold = |number: u64| {
-        let product = u128::from(number) * u128::from(ODD);
-        (product >> 64) as u64 ^ product as u64
-    };
-    fold(fold(number.wrapping_add(ODD)) ^ ODD)
-}
-
-/// Returns the weight that a place with this seed has for a shard.
-fn weight(seed: u64, shard: usize) -> u64 {
-    mix(seed ^ mix(shard as u64))
+/// How shards are assigned to places.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(super) enum PlanKind {
+    Rendezvous,
+    Even,
 }
 
 /// A shard that another place is to own from now on.
@@ -49,12 +45,37 @@ pub(super) struct Plan {
     highest: Vec<(u64, usize)>,
     /// By place.
     taken: Vec<bool>,
+    /// `Some`: the [even plan](super::even) decides, and there are no seeds.
+    homes: Option<Homes>,
 }
 
 impl Plan {
     pub(super) fn new(shards: usize) -> Self {
         let highest = vec![(0, 0); shards];
-        Self { owners: vec![None; shards], seeds: Vec::new(), highest, taken: Vec::new() }
+        Self {
+            owners: vec![None; shards],
+            seeds: Vec::new(),
+            highest,
+            taken: Vec::new(),
+            homes: None,
+        }
+    }
+
+    pub(super) fn even(shards: usize) -> Self {
+        Self { owners: vec![None; shards], homes: Some(Homes::new(shards)), ..Self::new(0) }
+    }
+
+    pub(super) fn kind(&self) -> PlanKind {
+        if self.homes.is_some() { PlanKind::Even } else { PlanKind::Rendezvous }
+    }
+
+    /// Returns the places that are taken, in ascending order.
+    pub(super) fn present(&self) -> Vec<usize> {
+        (0..self.taken.len()).filter(|place| self.taken[*place]).collect()
+    }
+
+    pub(super) fn is_taken(&self, place: usize) -> bool {
+        self.taken.get(place).is_some_and(|taken| *taken)
     }
 
     /// Returns the place that is to own a shard.
@@ -64,16 +85,19 @@ impl Plan {
 
     /// Returns the lowest place from `least` on that is free.
     pub(super) fn free_place(&self, least: usize) -> usize {
-        let is_taken = |place: &usize| self.taken.get(*place).is_some_and(|taken| *taken);
-        (least..).find(|place| !is_taken(place)).expect("there are more places than members")
+        (least..).find(|place| !self.is_taken(*place)).expect("there are more places than members")
     }
 
-    /// Takes a free place. Returns the shards that move, all of them to this place.
+    /// Takes a free place. Returns the shards that move.
     pub(super) fn take(&mut self, place: usize) -> Vec<Move> {
+        self.taken.resize(self.taken.len().max(place + 1), false);
+        self.taken[place] = true;
+        if let Some(moves) = self.even_moves() {
+            return self.apply(moves);
+        }
         while self.seeds.len() <= place {
             self.add_seed();
         }
-        self.taken[place] = true;
         let wins = |owner: Option<usize>, shard: usize| {
             owner.is_none_or(|owner| self.rank(place, shard) > self.rank(owner, shard))
         };
@@ -83,15 +107,26 @@ impl Plan {
         self.apply(moves)
     }
 
-    /// Gives up a place. Returns the shards that move, all of them from this place.
+    /// Gives up a place. Returns the shards that move.
     pub(super) fn leave(&mut self, place: usize) -> Vec<Move> {
         self.taken[place] = false;
-        let present: Vec<_> = (0..self.taken.len()).filter(|place| self.taken[*place]).collect();
+        if let Some(moves) = self.even_moves() {
+            return self.apply(moves);
+        }
+        let present = self.present();
         let next = |shard: usize| present.iter().copied().max_by_key(|it| self.rank(*it, shard));
         let shards = (0..self.owners.len()).filter(|shard| self.owners[*shard] == Some(place));
         let moves =
             shards.map(|shard| Move { shard, from: Some(place), to: next(shard) }).collect();
         self.apply(moves)
+    }
+
+    /// Returns the moves that restore the even plan, or `None` for the default plan.
+    fn even_moves(&mut self) -> Option<Vec<Move>> {
+        let present = self.homes.is_some().then(|| self.present())?;
+        let owners = self.homes.as_mut()?.owners(&present).into_iter().enumerate();
+        let moves = owners.map(|(shard, to)| Move { shard, from: self.owners[shard], to });
+        Some(moves.filter(|it| it.from != it.to).collect())
     }
 
     /// Stores the new owners, and returns the moves.
@@ -116,7 +151,6 @@ impl Plan {
             *highest = (*highest).max((weight(seed, shard), place));
         }
         self.seeds.push(seed);
-        self.taken.push(false);
     }
 
     /// Returns the sum of the squares of all shares if a place has this seed, and all lower places are taken.

@@ -356,3 +356,10 @@ fn a_request_to_register_gives_up_when_its_time_is_over() {
     assert_eq!(value(&registry, 1), Some(10));
     drop(owned);
 }
+
+#[test]
+fn an_awaited_find_with_a_zero_timeout_does_not_wait() {
+    let registry = Registry::<u64, String>::from(World::new().leases);
+    let found = Task::new(registry.find(1).timeout(Duration::ZERO)).poll();
+    assert_eq!(found.unwrap().unwrap_err(), FindError::TimedOut);
+}

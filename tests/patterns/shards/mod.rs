@@ -3,6 +3,7 @@
 mod group;
 mod members;
 mod model;
+mod plans;
 mod reports;
 mod simulation;
 mod threads;

@@ -23,7 +23,7 @@ use crate::sync::wakers::wake_all;
 /// A table whose leases are granted elsewhere.
 pub(super) struct Remote<K: Key, S, C> {
     pub(super) local: Arc<Engine<K, S, C>>,
-    grantor: Box<dyn Grantor<K>>,
+    pub(super) grantor: Box<dyn Grantor<K>>,
     timing: TimingTicks,
     pub(super) own: Weak<Self>,
     pub(super) leases: OnceLock<Weak<LeasesState<K>>>,
@@ -51,7 +51,11 @@ where
 
     /// Returns a waker that tells a holder that its lease was revoked or has ended.
     pub(super) fn end_notice(&self, id: HolderId) -> Waker {
-        Waker::from(Arc::new(EndNotice { id, leases: self.leases.get().cloned() }))
+        let scope = self.state.lock().tenures.get(&id).and_then(|tenure| tenure.scope.clone());
+        match scope.as_ref().and_then(|scope| scope.end_notice.get()) {
+            Some(notice) => notice(id),
+            None => end_notice(self.leases.get().cloned().unwrap_or_default(), id),
+        }
     }
 
     /// Returns what messages are made with at present.
@@ -67,7 +71,7 @@ where
         let ctx = self.ctx();
         let mut state = self.state.lock();
         let mut effects = change(&mut state, &ctx);
-        if !state.settling.is_empty() && state.is_settled() {
+        if !state.settling.is_empty() && (state.settling_scopes > 0 || state.is_settled(None)) {
             effects.wakers.extend(state.settling.take());
         }
         let next = state.next();
@@ -149,15 +153,20 @@ where
     }
 }
 
+/// Returns a waker that tells a holder of `leases` that its lease was revoked or has ended.
+pub(crate) fn end_notice<K: Key>(leases: Weak<LeasesState<K>>, id: HolderId) -> Waker {
+    Waker::from(Arc::new(EndNotice { id, leases }))
+}
+
 /// Notifies a holder that its lease was revoked or is over, when it is woken.
 struct EndNotice<K: Key> {
     id: HolderId,
-    leases: Option<Weak<LeasesState<K>>>,
+    leases: Weak<LeasesState<K>>,
 }
 
 impl<K: Key> Wake for EndNotice<K> {
     fn wake(self: Arc<Self>) {
-        let leases = self.leases.as_ref().and_then(Weak::upgrade);
+        let leases = self.leases.upgrade();
         let tenure = leases.and_then(|leases| leases.tenure(self.id));
         if let Some(tenure) = tenure.filter(|tenure| tenure.granted().is_some()) {
             // If it is over, this ends the tenure, and wakes the futures that wait for its end.

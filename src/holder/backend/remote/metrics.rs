@@ -57,7 +57,7 @@ impl Metrics {
         }
         self.stats.held -= 1;
         match if tenure.is_over(now) { tenure.cause() } else { Cause::Released } {
-            Cause::Released | Cause::HolderEnded => self.stats.releases += 1,
+            Cause::Released | Cause::HolderEnded | Cause::Gone => self.stats.releases += 1,
             Cause::Taken => self.stats.takeovers += 1,
             Cause::Unreachable => self.stats.unreachable += 1,
             Cause::Revoked if !tenure.is_revoked => self.stats.revocations += 1,

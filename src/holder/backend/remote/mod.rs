@@ -27,10 +27,10 @@
 //! # Who does what
 //!
 //! - `state`: all requests, grants and releases of the process, as plain data under a lock
-//! - `tenure`: one request and its grant, with the rules for its end
+//! - `tenure`: one request and its grant, with the rules for its end; `publication`: its value
 //! - `call`: the messages of one request; `due_queue`: when to send the next one
 //! - `driver`: changes the state and performs the effects; receives responses and timers
-//! - `table`: the backend that holders use; `replies`: the futures of `owner`, `revoke` and `close`
+//! - `table`: the backend that holders use; `replies`: `owner`, `revoke`, `close`, and what scopes need
 //! - `metrics`: counts what happens to the leases
 //!
 //! Answers arrive on the grantor's threads, and what is due is done on the thread that [renews
@@ -43,6 +43,7 @@ mod call;
 mod driver;
 mod due_queue;
 mod metrics;
+mod publication;
 mod replies;
 mod state;
 mod table;
@@ -66,3 +67,4 @@ mod tests {
         assert!([BootClock.now(), leases.now(), BootClock.now()].is_sorted());
     }
 }
+pub(crate) use self::driver::end_notice;

@@ -4,7 +4,7 @@
 //! |---|---|---|
 //! | a [`RemoteTenure`]: a request, and then its grant | its lease is dropped | `Ask`, and then `Renew` |
 //! | a [`PendingRelease`]: a grant that is over here | the grantor has confirmed the release | `Release` |
-//! | a [`Question`]: who has a resource, or its revocation | its answer was received | `Find`, and then `Revoke` |
+//! | a [`Question`]: a lookup, a revocation or a listing | its answer was received | `Find`, and then `Revoke`; or `List` |
 //!
 //! Each of them has a [`RemoteCall`], which repeats its message until there is an answer, and is in the [`DueQueue`]
 //! with the tick at which that is due.
@@ -21,8 +21,8 @@ use super::due_queue::DueQueue;
 use super::metrics::Metrics;
 use super::tenure::{RemoteTenure, Stage};
 use crate::clock::TickRate;
-use crate::grantor::message::{Answer, Message};
-use crate::grantor::{Find, Release, Request, RequestId, Revoke};
+use crate::grantor::message::{Answer, Message, Origin};
+use crate::grantor::{Find, List, Listed, Payload, Release, Request, RequestId, Revoke};
 use crate::holder::error::{AcquireError, Cause};
 use crate::id::{HolderId, Token};
 use crate::monitor::stats::Stats;
@@ -80,17 +80,33 @@ struct PendingRelease<K> {
 /// The answer to a question about a resource.
 #[derive(Clone)]
 pub(super) enum Found {
-    HeldBy(Arc<str>),
+    HeldBy(Arc<str>, Token),
+    Listed(Arc<[Listed]>),
     NotHeld,
     Over,
     Unreachable,
 }
 
-/// A question about a resource: which holder has it? With a grace, this revokes the lease that is found.
+/// What a question is about.
+pub(super) enum Topic {
+    /// Who holds the key.
+    Owner,
+    /// The same, and then that lease is revoked with this grace.
+    Revoke(Duration),
+    /// The grants under the key as a prefix, with a waker for the next change.
+    List(Option<Waker>),
+}
+
+impl Topic {
+    fn grace(&self) -> Option<Duration> {
+        if let Self::Revoke(grace) = self { Some(*grace) } else { None }
+    }
+}
+
+/// A request that asks for no lease.
 struct Question<K> {
     call: RemoteCall<K>,
-    /// The grace of the revocation. `None`: nothing is revoked.
-    grace: Option<Duration>,
+    topic: Topic,
     /// The token of the grant that is being revoked, once it is known.
     token: Option<Token>,
     /// Only this grant is to be revoked. If another one is found, this one is over.
@@ -111,10 +127,14 @@ pub(super) struct RemoteState<K> {
     due_queue: DueQueue<DueItem>,
     rate: TickRate,
     pub(super) metrics: Metrics,
-    /// A release was not confirmed before the promise was over.
-    pub(super) has_lost_release: bool,
+    /// How many releases were not confirmed before the promise was over.
+    pub(super) lost_releases: u64,
     /// Of the futures that wait until all releases are confirmed.
     pub(super) settling: Wakers,
+    /// How many of those futures wait for one scope only. They check for themselves after each change.
+    pub(super) settling_scopes: usize,
+    /// Tells the scopes that the table is closed.
+    pub(super) on_close: BTreeMap<Origin, Waker>,
 }
 
 // ---- requests of this process ----------------------------------------------------------------------
@@ -128,8 +148,10 @@ impl<K> RemoteState<K> {
             due_queue: DueQueue::new(),
             rate,
             metrics: Metrics::new(rate),
-            has_lost_release: false,
+            lost_releases: 0,
             settling: Wakers::default(),
+            settling_scopes: 0,
+            on_close: BTreeMap::new(),
         }
     }
 
@@ -138,12 +160,10 @@ impl<K> RemoteState<K> {
         self.due_queue.next()
     }
 
-    /// Returns whether the grantor has confirmed the end of all that it has granted.
-    pub(super) fn is_settled(&self) -> bool {
-        let is_held = |tenure: &RemoteTenure<K>| {
-            matches!(tenure.stage, Stage::Granted(_) | Stage::Held(..)) && !tenure.is_released
-        };
-        self.releases.is_empty() && !self.tenures.values().any(is_held)
+    /// Returns whether the grantor has confirmed the end of all that it has granted, to one scope or to any.
+    pub(super) fn is_settled(&self, scope: Option<Origin>) -> bool {
+        let held = self.tenures.values().filter(|it| it.token().is_some() && !it.is_released);
+        !self.releases.keys().chain(held.map(|it| &it.call.id)).any(|id| is_in(*id, scope))
     }
 
     pub(super) fn stats(&self) -> Stats {
@@ -194,19 +214,19 @@ impl<K> RemoteState<K> {
         effects.requests.push(Release { message }.into());
     }
 
-    /// Asks the grantor which holder has a resource. With a grace, this also revokes the lease. If the caller knows the
+    /// Sends a question to the grantor. For a revocation: if the caller knows the
     /// `token` of the lease, it is revoked without a question. With `only`, no other lease than that one is revoked.
     pub(super) fn question(
         &mut self,
         call: RemoteCall<K>,
-        grace: Option<Duration>,
+        topic: Topic,
         (token, only): (Option<Token>, Option<Token>),
         ctx: &SendContext<K>,
     ) -> Effects<K> {
         let id = call.id;
         let (found, waker, is_abandoned) = (None, None, false);
-        let until = self.revoked_by(grace, ctx);
-        let question = Question { call, grace, token, only, until, found, waker, is_abandoned };
+        let until = self.revoked_by(topic.grace(), ctx);
+        let question = Question { call, topic, token, only, until, found, waker, is_abandoned };
         self.questions.insert(id, question);
         let mut effects = Effects::new();
         self.look_at_question(id, ctx, &mut effects);
@@ -242,7 +262,7 @@ impl<K> RemoteState<K> {
     /// Removes a question if nothing waits for its answer and there is nothing to revoke. Returns its key.
     fn forget_if_done(&mut self, id: RequestId) -> Option<Arc<K>> {
         let question = self.questions.get(&id)?;
-        let is_done = question.found.is_some() || question.grace.is_none();
+        let is_done = question.found.is_some() || question.topic.grace().is_none();
         if !question.is_abandoned || !is_done {
             return None;
         }
@@ -284,10 +304,33 @@ impl<K> RemoteState<K> {
         effects
     }
 
-    /// Refuses all requests that wait.
-    pub(super) fn close(&mut self) -> Effects<K> {
+    /// Returns the tenure that has this grant. The id alone may belong to another request by now.
+    pub(super) fn granted(&mut self, id: HolderId, token: Token) -> Option<&mut RemoteTenure<K>> {
+        self.tenures.get_mut(&id).filter(|tenure| tenure.token() == Some(token))
+    }
+
+    /// Replaces the value of a grant, and sends it unless an earlier one is in flight.
+    pub(super) fn publish(
+        &mut self,
+        id: HolderId,
+        token: Token,
+        value: Payload,
+        ctx: &SendContext<K>,
+    ) -> Effects<K> {
         let mut effects = Effects::new();
-        for tenure in self.tenures.values_mut() {
+        let Some(tenure) = self.granted(id, token) else { return effects };
+        tenure.value.set(value);
+        effects.requests.extend(tenure.flush(ctx));
+        if let Some(due) = tenure.due(ctx) {
+            self.due_queue.set(DueItem::Tenure(id), due);
+        }
+        effects
+    }
+
+    /// Refuses the requests that wait: those of one scope, or all.
+    pub(super) fn close(&mut self, scope: Option<Origin>) -> Effects<K> {
+        let mut effects = Effects::new();
+        for tenure in self.tenures.values_mut().filter(|it| is_in(it.call.id, scope)) {
             if let Stage::Asked = tenure.stage {
                 tenure.stage = Stage::Refused(AcquireError::Closed);
                 effects.wakers.extend(tenure.waker.take());
@@ -338,7 +381,7 @@ impl<K> RemoteState<K> {
                 return;
             }
             Stage::Granted(token) | Stage::Held(token, _)
-                if is_due && !tenure.is_revoked && !tenure.is_over(ctx.now) =>
+                if is_due && tenure.needs_renewals(ctx.now) =>
             {
                 self.metrics.stats.unanswered += u64::from(tenure.call.unanswered > 0);
                 effects.requests.push(tenure.renew(token, ctx));
@@ -358,7 +401,7 @@ impl<K> RemoteState<K> {
         }
         self.metrics.stats.unanswered += u64::from(release.call.unanswered > 0);
         if release.until <= ctx.now {
-            self.has_lost_release = true;
+            self.lost_releases += 1;
             self.forget_release(id, effects);
         } else {
             let message = release.call.next_message(ctx, ctx.timing.attempt);
@@ -388,12 +431,17 @@ impl<K> RemoteState<K> {
         if is_given_up {
             return self.answer(id, Found::Unreachable, effects);
         }
-        effects.requests.push(match (question.token, question.grace) {
+        effects.requests.push(match (question.token, &question.topic) {
             // The answer comes when the lease is over. It is repeated all the same, in case that it was lost.
-            (Some(token), Some(grace)) => Revoke {
+            (Some(token), &Topic::Revoke(grace)) => Revoke {
                 message: question.call.next_message(ctx, ctx.timing.promise),
                 token,
                 grace,
+            }
+            .into(),
+            (_, Topic::List(notice)) => List {
+                message: question.call.next_message(ctx, ctx.timing.attempt),
+                notice: notice.clone(),
             }
             .into(),
             _ => Find { message: question.call.next_message(ctx, ctx.timing.attempt) }.into(),
@@ -447,6 +495,8 @@ impl<K> RemoteState<K> {
                 _ => {}
             }
         } else if let Some((sender, tenure)) = tenure.filter(|(_, tenure)| tenure.call.id == id) {
+            let is_accepted =
+                matches!(answer, Answer::Granted { .. } | Answer::Kept(_) | Answer::Revoked(_));
             receive_for_tenure(
                 tenure,
                 sender,
@@ -455,6 +505,11 @@ impl<K> RemoteState<K> {
                 &mut self.metrics,
                 &mut effects,
             );
+            // A grant that was too old to use is asked for again, and that message still needs the value.
+            if is_accepted && tenure.token().is_some() {
+                tenure.value.acknowledge(message.number, &mut effects.wakers);
+                effects.requests.extend(tenure.flush(ctx));
+            }
             match tenure.due(ctx) {
                 Some(due) => self.due_queue.set(DueItem::Tenure(sender), due),
                 None => self.due_queue.remove(DueItem::Tenure(sender)),
@@ -499,7 +554,8 @@ impl<K> RemoteState<K> {
         ctx: &SendContext<K>,
         effects: &mut Effects<K>,
     ) {
-        let until = self.revoked_by(self.questions.get(&message.id).and_then(|it| it.grace), ctx);
+        let until =
+            self.revoked_by(self.questions.get(&message.id).and_then(|it| it.topic.grace()), ctx);
         let Some(question) = self.questions.get_mut(&message.id) else { return };
         match answer {
             // A repeated answer.
@@ -507,13 +563,16 @@ impl<K> RemoteState<K> {
             Answer::HeldBy(_, token) if question.only.is_some_and(|only| only != token) => {
                 self.answer(message.id, Found::Over, effects);
             }
-            Answer::HeldBy(_, token) if question.grace.is_some() => {
+            Answer::HeldBy(_, token) if question.topic.grace().is_some() => {
                 // Only this grant is to end, also if the request is repeated after its end.
                 (question.token, question.until) = (Some(token), until);
                 (question.call.unanswered, question.call.next) = (0, ctx.now);
                 self.look_at_question(message.id, ctx, effects);
             }
-            Answer::HeldBy(holder, _) => self.answer(message.id, Found::HeldBy(holder), effects),
+            Answer::HeldBy(holder, token) => {
+                self.answer(message.id, Found::HeldBy(holder, token), effects);
+            }
+            Answer::Listed(grants) => self.answer(message.id, Found::Listed(grants), effects),
             Answer::NotHeld => self.answer(message.id, Found::NotHeld, effects),
             Answer::Over => self.answer(message.id, Found::Over, effects),
             Answer::Unknown => {
@@ -523,6 +582,11 @@ impl<K> RemoteState<K> {
             _ => {}
         }
     }
+}
+
+/// Returns whether a request belongs to a scope. `None` stands for the whole table.
+fn is_in(id: RequestId, scope: Option<Origin>) -> bool {
+    scope.is_none_or(|scope| scope == Origin::of(id.get()))
 }
 
 /// Handles the answer to a request for a lease, or to a renewal.
@@ -538,7 +602,8 @@ fn receive_for_tenure<K>(
     match (answer, &tenure.stage) {
         (Answer::Unknown, _) => tenure.call.retry(message, ctx),
         (Answer::Granted { token, keeps }, Stage::Asked) => {
-            if tenure.grant(token, message, rate.ticks_floor(keeps), ctx) {
+            let is_granted = tenure.grant(token, message, rate.ticks_floor(keeps), ctx);
+            if is_granted {
                 metrics.granted(tenure, now);
                 effects.wakers.extend(tenure.waker.take());
             }

@@ -1,6 +1,7 @@
 //! The backend that holders use: sends their requests to the grantor, and mirrors its grants in the local table.
 
 use core::hash::BuildHasher;
+use core::mem;
 use core::task::Waker;
 use core::time::Duration;
 use std::io;
@@ -8,7 +9,8 @@ use std::io;
 use super::call::RemoteCall;
 use super::driver::Remote;
 use super::metrics::Metrics;
-use super::state::{Effects, RemoteState, end};
+use super::publication::Publication;
+use super::state::{Effects, RemoteState, Topic, end};
 use super::tenure::{RemoteTenure, Stage};
 use crate::clock::Clock;
 use crate::engine::inspect::{LeaseInfo, Revoke};
@@ -25,6 +27,7 @@ use crate::store::handle::{Handle, Valid};
 use crate::store::key::Key;
 use crate::store::stripes::Counter;
 use crate::sync::std_arc::Arc;
+use crate::sync::wakers::wake_all;
 use crate::table::lease_table::LeaseTable;
 
 /// Returns the state of `Leases` that a grantor grants, with a table of this process for what it has granted.
@@ -203,8 +206,14 @@ where
     fn ask(&self, request: Request<'_, K>, waker: &Waker) -> Result<Turn<K>, AcquireError> {
         // It is not allowed here either, and the grantor need not be asked to find that out.
         let term = self.local.term_ticks(request.term).map_err(acquire_error)?;
+        let mut call = RemoteCall::new(Arc::new(request.key.clone()), Some(request.id));
+        if let Some(scope) = request.scope {
+            call.id = scope.origin.mark(call.id);
+        }
         let tenure = RemoteTenure {
-            call: RemoteCall::new(Arc::new(request.key.clone()), Some(request.id)),
+            call,
+            scope: request.scope.cloned(),
+            value: Publication::new(request.value.cloned()),
             holder: request.holder.clone(),
             queues: request.queues,
             takes_over: request.takes_over,
@@ -225,7 +234,8 @@ where
         let mut refused = None;
         self.update(|state, ctx| {
             // `close` may have refused already what was in the state.
-            if self.local.is_closed() {
+            if self.local.is_closed() || request.scope.is_some_and(|scope| *scope.is_closed.lock())
+            {
                 refused = Some(tenure);
                 return Effects::new();
             }
@@ -325,7 +335,7 @@ where
 
     /// Asks the grantor to revoke the lease. The holder learns of it by the grantor's notice.
     fn revoke_own(&self, lease: &Handle<K>, key: &K, grace: Duration) -> bool {
-        drop(self.question(key.clone(), Some(grace), (Some(lease.token()), None)));
+        drop(self.question(key.clone(), Topic::Revoke(grace), (Some(lease.token()), None)));
         false
     }
 
@@ -336,6 +346,11 @@ where
 
     fn close(&self) {
         self.local.close();
-        self.update(|state, _| state.close());
+        let mut scopes = Vec::new();
+        self.update(|state, _| {
+            scopes.extend(mem::take(&mut state.on_close).into_values());
+            state.close(None)
+        });
+        wake_all(scopes);
     }
 }

@@ -8,8 +8,10 @@
 use core::task::Waker;
 
 use super::call::{RemoteCall, SendContext};
+use super::publication::Publication;
 use crate::grantor::message::Message;
 use crate::grantor::{Ask, Renew, Request};
+use crate::holder::backend::ScopeLink;
 use crate::holder::error::{AcquireError, Cause};
 use crate::id::Token;
 use crate::store::handle::GrantId;
@@ -34,6 +36,8 @@ pub(super) struct RemoteTenure<K> {
     pub(super) holder: Arc<str>,
     pub(super) queues: bool,
     pub(super) takes_over: bool,
+    pub(super) scope: Option<Arc<ScopeLink>>,
+    pub(super) value: Publication,
     pub(super) stage: Stage,
     /// Of the request's future, while it waits.
     pub(super) waker: Option<Waker>,
@@ -75,6 +79,25 @@ impl<K> RemoteTenure<K> {
         self.over.is_some() || now >= self.limit()
     }
 
+    /// Returns the token, once the request was granted.
+    pub(super) fn token(&self) -> Option<Token> {
+        match self.stage {
+            Stage::Granted(token) | Stage::Held(token, _) => Some(token),
+            Stage::Asked | Stage::Refused(_) => None,
+        }
+    }
+
+    /// Returns whether renewals are still sent. During the grace of a revocation they only deliver a value.
+    pub(super) fn needs_renewals(&self, now: u64) -> bool {
+        !self.is_over(now) && (!self.is_revoked || self.value.pending.is_some())
+    }
+
+    /// Returns a renewal that carries a new value, if one should be sent now.
+    pub(super) fn flush(&mut self, ctx: &SendContext<K>) -> Option<Request<K>> {
+        let token = self.token().filter(|_| self.value.is_due() && !self.is_over(ctx.now))?;
+        Some(self.renew(token, ctx))
+    }
+
     /// Returns why the lease is over, if nothing but the time has ended it.
     pub(super) fn cause(&self) -> Cause {
         self.over.unwrap_or(if self.is_revoked {
@@ -99,8 +122,11 @@ impl<K> RemoteTenure<K> {
             Stage::Granted(_) | Stage::Held(..) if self.over.is_some() => None,
             Stage::Granted(_) | Stage::Held(..) => {
                 let free_at = self.free_at(ctx);
-                let is_renewed = !self.is_revoked && !self.is_over(ctx.now);
-                Some(if is_renewed { free_at.min(self.call.next) } else { free_at })
+                Some(if self.needs_renewals(ctx.now) {
+                    free_at.min(self.call.next)
+                } else {
+                    free_at
+                })
             }
         }
     }
@@ -110,21 +136,16 @@ impl<K> RemoteTenure<K> {
         // If it waits, there is no answer for a long time. It is repeated all the same, in case that it was lost.
         let ticks = if self.queues { ctx.timing.promise } else { ctx.timing.attempt };
         let message = self.call.next_message(ctx, ticks);
+        let value = self.value.attach(message.number);
         let Self { holder, queues, takes_over, .. } = self;
-        Ask {
-            message,
-            holder: holder.clone(),
-            queues: *queues,
-            takes_over: *takes_over,
-            value: None,
-        }
-        .into()
+        Ask { message, holder: holder.clone(), queues: *queues, takes_over: *takes_over, value }
+            .into()
     }
 
     /// Returns the next message that renews the grant.
     pub(super) fn renew(&mut self, token: Token, ctx: &SendContext<K>) -> Request<K> {
-        Renew { message: self.call.next_message(ctx, ctx.timing.attempt), token, value: None }
-            .into()
+        let message = self.call.next_message(ctx, ctx.timing.attempt);
+        Renew { value: self.value.attach(message.number), message, token }.into()
     }
 
     /// Accepts a grant that is kept for `keeps` ticks from when the message was sent. Returns `false` if it is too old.

@@ -25,19 +25,21 @@
 //!
 //! [Read leases](crate::docs::reads) is the guide.
 
+mod drain;
+mod owner;
+
 use core::error::Error;
 use core::fmt;
-use core::future::Future;
 use core::ops::Deref;
-use core::pin::Pin;
-use core::task::{Context, Poll};
 use core::time::Duration;
-use std::collections::BTreeSet;
 use std::thread;
 
 use crossbeam_utils::CachePadded;
 
-use crate::holder::{Lease, Lost, Reply, Wakers, Watch, wake_all};
+use self::drain::{Readers, Round, RoundId};
+use self::owner::RemoteOwner;
+use super::remote::OpenError;
+use crate::holder::{Connection, Lease, Leases, Lost, Reply, Unreachable, Watch};
 use crate::id::Token;
 use crate::store::key::Key;
 use crate::sync::Lock;
@@ -65,6 +67,8 @@ struct Shared<T, K: Key> {
     /// What is served, as the threads of each stripe have last seen it.
     stripes: Box<[Stripe<T, K>]>,
     readers: Arc<Readers>,
+    /// The key and its holder in any process, if this was made by `on`.
+    remote: Option<(K, Arc<RemoteOwner>)>,
 }
 
 struct Latest<T, K: Key> {
@@ -107,9 +111,13 @@ impl<T, K: Key> ReadLease<T, K> {
     /// See [the module](crate::reads).
     #[must_use]
     pub fn new() -> Self {
+        Self::with_remote(None)
+    }
+
+    fn with_remote(remote: Option<(K, Arc<RemoteOwner>)>) -> Self {
         let latest = Lock::new(Latest { served: None, watch: None, last: None });
         let stripes = (0..stripes()).map(|_| CachePadded::new(Lock::new(None))).collect();
-        Self { shared: Arc::new(Shared { latest, stripes, readers: Readers::new() }) }
+        Self { shared: Arc::new(Shared { latest, stripes, readers: Readers::new(), remote }) }
     }
 
     /// Serves a value under a lease, in place of the last one. The holder calls this when it has loaded the value, and
@@ -128,7 +136,8 @@ impl<T, K: Key> ReadLease<T, K> {
     ///
     /// # Panics
     ///
-    /// If the lease is on another resource than an earlier one, and this is noticed by its token.
+    /// If the lease is on another resource than an earlier one, and this is noticed by its token; or if its key is not
+    /// the one given to [`on`](ReadLease::on).
     ///
     /// # Example
     ///
@@ -147,6 +156,9 @@ impl<T, K: Key> ReadLease<T, K> {
     /// # Ok::<(), Box<dyn std::error::Error>>(())
     /// ```
     pub fn serve(&self, lease: &Lease<K>, value: T) -> Result<Token, Lost> {
+        if let Some((key, _)) = &self.shared.remote {
+            assert!(lease.key() == key, "this read lease was opened for a different key");
+        }
         let token = lease.check()?;
         let round = Readers::begin(&self.shared.readers, token);
         let id = round.id;
@@ -316,7 +328,7 @@ impl<T, K: Key> ReadLease<T, K> {
             over.await;
             let last = (watch.token(), u64::MAX);
             shared.end_until(last);
-            AllLeft { readers: shared.readers.clone(), last, waker_index: None }.await;
+            shared.readers.all_left(last).await;
         })
     }
 
@@ -345,14 +357,73 @@ impl<T, K: Key> ReadLease<T, K> {
     pub fn drain(&self, lease: &Lease<K>) -> Reply<()> {
         let last = (lease.token(), 0);
         self.shared.end_until(last);
-        Reply::new(AllLeft { readers: self.shared.readers.clone(), last, waker_index: None })
+        Reply::new(self.shared.readers.all_left(last))
+    }
+
+    /// Fetches the current state from the grantor. Once the reply is ready, redirects reflect
+    /// every grant and release before this call. In process, it is ready at once.
+    ///
+    /// # Errors
+    ///
+    /// [`Unreachable`]: the grantor did not respond.
+    ///
+    /// # Example
+    ///
+    /// See [`on`](ReadLease::on).
+    pub fn refresh(&self) -> Reply<Result<(), Unreachable>> {
+        match &self.shared.remote {
+            Some((_, owner)) => owner.poller.refresh(),
+            None => Reply::new(async { Ok(()) }),
+        }
     }
 
     /// Returns the error that names the present holder.
     #[cold]
     fn redirect(&self) -> Redirect {
         let watch = self.shared.latest.lock().watch.clone();
-        Redirect { to: watch.and_then(|watch| watch.present_owner()) }
+        let local = watch.as_ref().and_then(Watch::present_owner);
+        let remote = || self.shared.remote.as_ref()?.1.later_than(watch.map(|it| it.token()));
+        Redirect { to: local.or_else(remote) }
+    }
+}
+
+impl<T: Send + Sync + 'static> ReadLease<T> {
+    /// Creates a read lease for `key` whose [`Redirect`] also names holders in other processes. The reply is ready when
+    /// the current holder is known. This works with every grantor.
+    ///
+    /// Acquire `key` from the same `leases` as usual. The value stays in the holder's process: see [across
+    /// processes](crate::docs::reads#across-processes).
+    ///
+    /// # Errors
+    ///
+    /// [`OpenError`]: the leases have no grantor, or it does not respond.
+    ///
+    /// # Example
+    ///
+    /// ```
+    /// use leasehold::reads::ReadLease;
+    /// use std::time::Duration;
+    ///
+    /// # use leasehold::{Leases, grantor::Timing, testing::store::Store};
+    /// # let (store, timing) = (Store::new(), Timing::new(Duration::from_secs(60))?);
+    /// # let [here, there] = [(); 2].map(|()| Leases::on(store.connect(timing)));
+    /// let price = ReadLease::on(&here, "price").wait()?;
+    /// let follower = ReadLease::<u32>::on(&there, "price").wait()?; // In another process.
+    ///
+    /// let lease = here.holder("node 1", Duration::from_secs(30)).acquire("price").wait()?;
+    /// price.serve(&lease, 3)?;
+    /// follower.refresh().wait()?;
+    /// assert_eq!(follower.read(|price| *price).unwrap_err().to.as_deref(), Some("node 1"));
+    /// # Ok::<(), Box<dyn std::error::Error>>(())
+    /// ```
+    #[must_use = "the reply contains the read lease"]
+    pub fn on(leases: &Leases, key: &str) -> Reply<Result<Self, OpenError>> {
+        let (connection, key) = (Connection::of(leases), key.to_owned());
+        Reply::new(async {
+            let owner = RemoteOwner::new(connection.ok_or(OpenError::InProcess)?, key.clone());
+            owner.poller.refresh().await?;
+            Ok(Self::with_remote(Some((key, owner))))
+        })
     }
 }
 
@@ -510,7 +581,8 @@ pub enum Source {
 #[non_exhaustive]
 pub struct Redirect {
     /// The name of the present holder, which answers, or will serve the value soon. `None`: no holder has the resource,
-    /// or the value was never served.
+    /// or this process does not know it. Without [`ReadLease::on`], only local holders are known, and only once a value
+    /// has been served.
     pub to: Option<Arc<str>>,
 }
 
@@ -526,85 +598,3 @@ impl fmt::Display for Redirect {
 }
 
 impl Error for Redirect {}
-
-// ---- who is inside -------------------------------------------------------------------------------
-
-/// One call of `serve`: its lease, and its number among all calls. Later leases have larger tokens.
-type RoundId = (Token, u64);
-
-/// The rounds in which readers may be inside.
-struct Readers(Lock<Rounds>);
-
-struct Rounds {
-    present: BTreeSet<RoundId>,
-    count: u64,
-    /// Of the futures that wait until readers have left.
-    wakers: Wakers,
-}
-
-/// A round, until its value was dropped: then all its readers have left.
-struct Round {
-    readers: Arc<Readers>,
-    id: RoundId,
-}
-
-impl Readers {
-    fn new() -> Arc<Self> {
-        let rounds = Rounds { present: BTreeSet::new(), count: 0, wakers: Wakers::default() };
-        Arc::new(Self(Lock::new(rounds)))
-    }
-
-    /// Begins a round, whose value will be served under the lease with a token.
-    fn begin(readers: &Arc<Self>, token: Token) -> Round {
-        let mut rounds = readers.0.lock();
-        rounds.count += 1;
-        let id = (token, rounds.count);
-        rounds.present.insert(id);
-        drop(rounds);
-        Round { readers: readers.clone(), id }
-    }
-}
-
-impl Drop for Round {
-    fn drop(&mut self) {
-        let mut rounds = self.readers.0.lock();
-        rounds.present.remove(&self.id);
-        let wakers = rounds.wakers.take();
-        drop(rounds);
-        wake_all(wakers);
-    }
-}
-
-/// Waits until the readers of all rounds up to `last` have left.
-struct AllLeft {
-    readers: Arc<Readers>,
-    last: RoundId,
-    /// The index of its waker, which is woken whenever a round is over.
-    waker_index: Option<usize>,
-}
-
-impl Future for AllLeft {
-    type Output = ();
-
-    fn poll(self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<()> {
-        let this = self.get_mut();
-        // The user's code: cloned and dropped while the lock is free.
-        let waker = cx.waker().clone();
-        let mut rounds = this.readers.0.lock();
-        if rounds.present.first().is_none_or(|first| *first > this.last) {
-            drop(rounds);
-            return Poll::Ready(());
-        }
-        let former = rounds.wakers.keep(&mut this.waker_index, waker);
-        drop(rounds);
-        drop(former);
-        Poll::Pending
-    }
-}
-
-impl Drop for AllLeft {
-    fn drop(&mut self) {
-        let waker = self.readers.0.lock().wakers.leave(&mut self.waker_index);
-        drop(waker);
-    }
-}

@@ -1,0 +1,196 @@
+//! What a pattern uses to span processes: a [`Connection`], a [`Scope`] of it for its own leases, and a [`Shadow`] for
+//! each lease of another process.
+
+use core::task::Waker;
+use core::time::Duration;
+use std::task::Wake;
+
+use super::backend::scope::ScopeTable;
+use super::backend::{Grants, RemoteTable, ScopeHost, ScopeLink, remote, unshared};
+use super::error::{Cause, Lost};
+use super::lease::Lease;
+use super::leases::Leases;
+use super::reply::Reply;
+use super::state::{HolderState, LeasesState, Tenure};
+use super::watch::Watch;
+use crate::grantor::message::Origin;
+use crate::grantor::{Listed, Payload, Timing};
+use crate::id::Token;
+use crate::store::handle::Handle;
+use crate::store::key::Key;
+use crate::sync::Mutex;
+use crate::sync::std_arc::{Arc, Weak};
+use crate::sync::std_once::OnceLock;
+
+/// Selects grants.
+#[derive(Clone)]
+pub(crate) enum Query {
+    /// Needs a grantor that lists.
+    Prefix(String),
+    /// Works with every grantor, but returns no id and no value.
+    Key(String),
+}
+
+/// Leases that are known to come from a grantor.
+#[derive(Clone)]
+pub(crate) struct Connection(Leases);
+
+impl Connection {
+    /// Returns `None` for in-process leases.
+    pub(crate) fn of(leases: &Leases) -> Option<Self> {
+        leases.state().table.remote()?.host().map(|_| Self(leases.clone()))
+    }
+
+    fn host(&self) -> &dyn ScopeHost<String> {
+        self.0.state().table.remote().and_then(RemoteTable::host).expect("`of` has checked it")
+    }
+
+    pub(crate) fn leases(&self) -> &Leases {
+        &self.0
+    }
+
+    pub(crate) fn lists(&self) -> bool {
+        self.host().grantor().lists()
+    }
+
+    pub(crate) fn timing(&self) -> Timing {
+        self.host().grantor().timing()
+    }
+
+    /// Asks the grantor for its live grants. It may wake `notice` when those under a prefix change.
+    pub(crate) fn query(&self, query: Query, notice: Option<Waker>) -> Reply<Grants> {
+        match query {
+            Query::Prefix(prefix) => self.host().list(prefix, notice),
+            Query::Key(key) => {
+                let found = self.host().find(key.clone());
+                Reply::new(async move {
+                    let grant =
+                        found.await?.map(|(holder, token)| Listed::new(0, key, &holder, token));
+                    Ok(grant.into_iter().collect())
+                })
+            }
+        }
+    }
+}
+
+/// The leases of one pattern on a connection. They have their own key type, and can be closed on their own.
+pub(crate) struct Scope<K: Key> {
+    connection: Connection,
+    origin: Origin,
+    leases: Leases<K>,
+    shadows: Arc<LeasesState<K>>,
+    /// The tick from which the deadlines of shadows count.
+    epoch: u64,
+}
+
+impl<K: Key> Scope<K> {
+    /// Creates a scope. `text` returns the key under which the grantor stores a lease.
+    pub(crate) fn new(
+        connection: Connection,
+        text: impl Fn(&K) -> String + Send + Sync + 'static,
+    ) -> Self {
+        let (origin, text) = (Origin::mint(), Arc::new(text));
+        let link = Arc::new(ScopeLink {
+            origin,
+            is_closed: Mutex::new(false),
+            end_notice: OnceLock::new(),
+        });
+        let over = |parent| {
+            LeasesState::new(Arc::new(ScopeTable {
+                parent,
+                link: link.clone(),
+                text: text.clone(),
+            }))
+        };
+        let epoch = connection.0.now();
+        let (state, shadows) =
+            (over(connection.0.state().table.clone()), over(connection.host().shadows(epoch)));
+        let weak = Arc::downgrade(&state);
+        let _ = link.end_notice.set(Box::new(move |id| remote::end_notice(weak.clone(), id)));
+        Self { connection, origin, leases: Leases::from_state(state), shadows, epoch }
+    }
+
+    pub(crate) fn connection(&self) -> &Connection {
+        &self.connection
+    }
+
+    pub(crate) fn leases(&self) -> &Leases<K> {
+        &self.leases
+    }
+
+    /// Returns whether this scope requested a grant, even if it has not heard of the grant yet or has released it.
+    pub(crate) fn owns(&self, grant: &Listed) -> bool {
+        Origin::of(grant.id) == self.origin
+    }
+
+    /// Calls a method of the pattern when the connection's leases are closed, or now if they already are.
+    pub(crate) fn on_close<T: Send + Sync + 'static>(&self, pattern: &Arc<T>, close: fn(&T)) {
+        let waker = Waker::from(Arc::new(OnClose(Arc::downgrade(pattern), close)));
+        self.connection.host().wake_on_close(self.origin, Some(waker));
+    }
+
+    /// Sends a new value for a lease in the background.
+    pub(crate) fn publish(&self, lease: &Lease<K>, value: Payload) {
+        self.connection.host().publish(lease.tenure().lease().holder(), lease.token(), value);
+    }
+
+    /// Waits until the grantor has stored the current value of a lease, or a later one.
+    pub(crate) fn published(&self, lease: &Lease<K>) -> Reply<Result<(), Lost>> {
+        let stored =
+            self.connection.host().published(lease.tenure().lease().holder(), lease.token());
+        Reply::new(lease.ended().unless_over(stored))
+    }
+
+    /// Creates a stand-in for another process's grant, valid until a tick.
+    pub(crate) fn shadow(&self, key: K, grant: &Listed, until: u64) -> Shadow<K> {
+        // A term of zero means no margin: the shadow ends exactly at its deadline.
+        let holder = HolderState::new(self.shadows.clone(), grant.holder.clone(), Duration::ZERO);
+        let lease =
+            Handle::unshared(grant.token, unshared::shadow_state(until.saturating_sub(self.epoch)));
+        Shadow(Tenure::unshared(holder, key, lease))
+    }
+}
+
+impl<K: Key> Drop for Scope<K> {
+    fn drop(&mut self) {
+        self.connection.host().wake_on_close(self.origin, None);
+    }
+}
+
+struct OnClose<T>(Weak<T>, fn(&T));
+
+impl<T> Wake for OnClose<T> {
+    fn wake(self: Arc<Self>) {
+        if let Some(pattern) = self.0.upgrade() {
+            self.1(&pattern);
+        }
+    }
+}
+
+/// A local stand-in for a lease of another process. It can be watched, but never becomes a [`Lease`].
+#[derive(Clone)]
+pub(crate) struct Shadow<K: Key>(Tenure<K>);
+
+impl<K: Key> Shadow<K> {
+    pub(crate) fn token(&self) -> Token {
+        self.0.lease().token()
+    }
+
+    pub(crate) fn watch(&self) -> Watch<K> {
+        Watch::new(self.0.clone())
+    }
+
+    /// Keeps the shadow valid until a tick. Returns `false` if it has already ended.
+    pub(crate) fn extend(&self, until: u64) -> bool {
+        let table = self.0.holder.table();
+        let term = table.base().rate().duration_floor(until.saturating_sub(table.base().now()));
+        // If this fails, the check ends the shadow.
+        let _ = table.renew(self.0.lease(), term, 0);
+        self.0.check().is_ok()
+    }
+
+    /// Ends the shadow with [`Cause::Gone`], unless it has already ended.
+    pub(crate) fn end(&self) {
+        let _ = self.0.end(Cause::Gone);
+    }
+}

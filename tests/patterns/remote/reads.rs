@@ -1,0 +1,45 @@
+//! Read leases across processes.
+
+use leasehold::reads::ReadLease;
+use leasehold::testing::faults::Trouble;
+
+use super::*;
+
+fn price(process: &Process) -> ReadLease<u32> {
+    now(ReadLease::on(process.leases(), "price")).unwrap()
+}
+
+#[test]
+fn a_redirect_names_the_holder_in_another_process_while_it_is_known() {
+    let (cluster, [one, two]) = cluster(0);
+    let lease = now(one.leases().holder("ann", LONG).acquire("price")).unwrap();
+    let price = price(&one);
+    price.serve(&lease, 3).unwrap();
+    drop(lease);
+    let _next = now(two.leases().holder("bob", LONG).acquire("price")).unwrap();
+    let redirect = || price.enter().unwrap_err().to;
+    assert_eq!(redirect(), None, "and not the former holder in this process");
+    cluster.pass(MOMENT);
+    assert_eq!(redirect().as_deref(), Some("bob"));
+    one.faults().set(Trouble::blocked());
+    cluster.pass(KEEPS);
+    assert_eq!(redirect(), None);
+}
+
+#[test]
+fn a_disconnected_holder_stops_serving_before_its_namesake_acquires() {
+    let (cluster, [one, two]) = cluster(0);
+    let (price, lease) =
+        (price(&one), now(one.leases().holder("ann", LONG).acquire("price")).unwrap());
+    price.serve(&lease, 3).unwrap();
+    one.faults().set(Trouble::blocked());
+    let next = cluster.wait(two.leases().holder("ann", LONG).acquire("price"), PROMISE);
+    assert!(next.unwrap().is_ok() && price.enter().is_err());
+}
+
+#[test]
+#[should_panic(expected = "opened for a different key")]
+fn serving_under_another_key_panics() {
+    let (_cluster, [one]) = cluster(0);
+    let _ = price(&one).serve(&now(one.leases().holder("ann", LONG).acquire("cost")).unwrap(), 3);
+}

@@ -1,0 +1,109 @@
+//! Shards across processes.
+
+use leasehold::shards::MemberError;
+use leasehold::testing::faults::Trouble;
+use leasehold::{Cause, OpenError};
+
+use super::*;
+
+const SECOND: Duration = Duration::from_secs(1);
+
+#[test]
+fn shards_are_shared_evenly_and_taken_over_after_a_crash() {
+    let (cluster, processes) = cluster(0);
+    let [mut a, mut b, mut c] =
+        processes.each_ref().map(|it| Worker::new(&shards(it, 16).even(), "node"));
+    assert_eq!(work(&cluster, [&mut a, &mut b, &mut c], SECOND), [6, 5, 5]);
+    let before = a.valid();
+    processes[1].pause();
+    assert_eq!(work(&cluster, [&mut a, &mut c], PROMISE + KEEPS / 3 + SECOND), [8, 8]);
+    processes[1].resume();
+    assert_eq!(work(&cluster, [&mut a, &mut b, &mut c], SECOND), [6, 5, 5]);
+    assert_eq!(a.valid(), before, "its own shards never moved");
+}
+
+#[test]
+fn a_member_waits_out_an_outage() {
+    let (cluster, [here]) = cluster(0);
+    let mut worker = Worker::new(&shards(&here, 4), "ann");
+    for _ in 0..2 {
+        here.faults().set(Trouble::blocked());
+        assert_eq!(work(&cluster, [&mut worker], PROMISE * 3), [0]);
+        here.faults().set(Trouble::none());
+        assert_eq!(work(&cluster, [&mut worker], PROMISE), [4]);
+    }
+}
+
+#[test]
+fn a_shard_is_handed_over_even_if_only_its_lease_is_left() {
+    let (cluster, [here, there]) = cluster(0);
+    let mut shard = now(shards(&here, 1).member("ann", LONG).recv_async()).unwrap();
+    let mut next = Worker::new(&shards(&there, 1), "bob");
+    assert_eq!(work(&cluster, [&mut next], SECOND), [0]);
+    assert!(shard.renew().unwrap_err().cause == Cause::Revoked && shard.check().is_ok());
+    drop(shard);
+    assert_eq!(work(&cluster, [&mut next], MOMENT), [1]);
+}
+
+#[test]
+fn another_count_is_rejected_until_the_last_old_shard_is_released() {
+    let (cluster, [here, there]) = cluster(0);
+    let (mut old, new) = (Worker::new(&shards(&here, 4), "ann"), shards(&there, 8));
+    old.step();
+    let assert_rejected = || {
+        let opened = now(Shards::on(there.leases(), "orders", 8));
+        assert!(matches!(opened, Err(OpenError::ShardCount { ours: 8, theirs: 4, .. })));
+        let mut member = new.member("bob", LONG);
+        assert!(now(member.recv_async()).is_none());
+        assert!(member.error().unwrap().to_string().contains("has 8 shards, but ann has 4"));
+    };
+    assert_rejected();
+    drop(old.member);
+    assert_rejected();
+    drop(old.held);
+    assert_eq!(work(&cluster, [&mut Worker::new(&new, "bob")], MOMENT), [8]);
+}
+
+#[test]
+fn of_two_that_join_together_with_different_plans_one_stays() {
+    let (cluster, [here, there]) = cluster(0);
+    let (mut a, mut b) =
+        (Worker::new(&shards(&here, 4), "ann"), Worker::new(&shards(&there, 4).even(), "bob"));
+    // Both get their seats before either lists.
+    for (process, worker) in [(&here, &mut a), (&there, &mut b)] {
+        process.faults().set_for(worker.member.name(), Some(Trouble::blocked()));
+        worker.step();
+        process.faults().set_for(worker.member.name(), None);
+    }
+    assert_eq!(work(&cluster, [&mut a, &mut b], SECOND), [4, 0]);
+    assert!(
+        matches!(b.member.error(), Some(MemberError::Plan { member, .. }) if &*member == "ann")
+    );
+}
+
+#[test]
+fn a_shard_granted_after_the_seat_has_lapsed_is_not_delivered() {
+    let (cluster, set_filter) = filtered();
+    let (here, clock) = (cluster.process(), cluster.clock().clone());
+    let mut member = shards(&here, 1).member("ann", SECOND);
+    // The thread is paused just before its first request for the shard.
+    let mut pause = Some(SECOND * 2);
+    set_filter(Box::new(move |request| {
+        clock.advance(pause.take_if(|_| request.key().ends_with("0-of-1")).unwrap_or_default());
+        Some(request)
+    }));
+    let shard = now(member.recv_async()).unwrap();
+    cluster.run();
+    let seats = now(here.leases().list("shards/orders/member/")).unwrap();
+    assert!(matches!(&seats[..], [seat] if seat.token < shard.token()), "{seats:?}");
+}
+
+#[test]
+fn a_member_that_cannot_be_granted_leases_says_why() {
+    let (_cluster, [here]) = cluster(0);
+    let mut member = shards(&here, 1).member("ann", Duration::ZERO);
+    assert!(now(member.recv_async()).is_none());
+    assert!(
+        matches!(member.error(), Some(MemberError::Failed(why)) if why.contains("term is zero"))
+    );
+}
