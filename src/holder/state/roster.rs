@@ -47,7 +47,7 @@ const SEGMENTS: usize = if cfg!(leasehold_loom) { 5 } else { 31 };
 /// [`roster`](Self::roster) returns the roster that the value was inserted into, and the value keeps it alive. Outside
 /// of models, zeroed memory is a valid `Notes`.
 pub(crate) unsafe trait Pooled: Sized {
-    /// Data that few values use. It is stored apart, in memory that stays untouched until then.
+    /// Data that few values use. It is stored apart, and allocated per segment on first use.
     type Notes: Default + Send + Sync;
 
     fn roster(&self) -> &Roster<Self>;
@@ -90,7 +90,7 @@ impl<T> Slot<T> {
 struct Segment<T: Pooled> {
     first_id: HolderId,
     slots: Box<[Slot<T>]>,
-    notes: Box<[T::Notes]>,
+    notes: OnceBox<Box<[T::Notes]>>,
 }
 
 /// Returns `len` values without touching their memory, so that a large segment becomes resident only as it is used.
@@ -194,9 +194,8 @@ impl<T: Pooled> Roster<T> {
         let segment = segments.get(number).expect("a holder has fewer than 2^31 leases");
         let len = 1 << number;
         let segment = segment.get().unwrap_or_else(|| {
-            // SAFETY: a zeroed slot is private and has no value. `Pooled` vouches for the notes.
-            let (slots, notes) =
-                unsafe { (zeroed(len, || Slot::new(0)), zeroed(len, T::Notes::default)) };
+            // SAFETY: a zeroed slot is private and has no value.
+            let (slots, notes) = (unsafe { zeroed(len, || Slot::new(0)) }, OnceBox::default());
             let mut guard = lock();
             segment.get_or_init(|| Segment { first_id: register(&mut guard, len), slots, notes })
         });
@@ -255,7 +254,10 @@ impl<T: Pooled> Roster<T> {
 
     /// Returns the notes of a slot that the caller has claimed or refers to.
     pub(super) fn notes(&self, index: usize) -> &T::Notes {
-        self.segment(index).map_or(&self.first_notes, |(segment, offset)| &segment.notes[offset])
+        let Some((segment, offset)) = self.segment(index) else { return &self.first_notes };
+        // SAFETY: by the contract of `Pooled`.
+        &segment.notes.get_or_init(|| unsafe { zeroed(segment.slots.len(), T::Notes::default) })
+            [offset]
     }
 
     /// Returns the first id of slot 0 and of each segment.
