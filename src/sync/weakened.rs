@@ -270,6 +270,7 @@ atomics! {
 
 impl AtomicU64 {
     pub(crate) fn into_inner(self) -> u64 {
-        self.0.into_inner()
+        // Relaxed: the caller owns it, perhaps by way of an `Arc` that loom does not see, so this reads the latest value.
+        self.0.fetch_add(0, Ordering::Relaxed)
     }
 }

@@ -107,19 +107,15 @@ fn release_against_the_answer_to_a_renewal() {
     explore(3, &["renewed before", "released before"], |outcomes| {
         let world = World::new();
         let (lease, renew) = world.lease_in_renewal();
-        let (watch, renewals) = (lease.watch(), world.table.stats().renewals);
-        let order = loom::sync::Arc::new(AtomicU64::new(0));
-        let first = order.clone();
-        let answering = thread::spawn(move || {
-            first.store(1, Relaxed);
+        let (watch, own, before) = (lease.watch(), lease.watch(), lease.remaining());
+        let answer = move || {
             renew.kept(KEEPS);
-        });
-        order.load(Relaxed);
-        assert_eq!(lease.release(), Ok(()));
-        answering.join().unwrap();
+            own.remaining() > before
+        };
+        let (released, renewed) = outcomes.race_two(|| lease.release(), answer);
+        assert_eq!(released, Ok(()));
         assert_eq!(watch.check().unwrap_err().cause, Cause::Released);
         assert!(world.table.is_empty(), "the renewal did not bring it back");
-        let renewed = world.table.stats().renewals > renewals;
         outcomes.reach(if renewed { "renewed before" } else { "released before" });
         assert!(world.leases.holder("bob", TERM).acquire(1).wait().is_ok());
     });

@@ -245,14 +245,16 @@ fn the_first_reader_against_the_end_of_a_lease() {
         let world = World::new();
         let lease = world.holder("ann").acquire(1).wait().unwrap();
         let watch = lease.watch();
-        let work = thread::spawn(move || drop(lease));
-        let mut ends = world.leases.ends();
-        let was_valid = watch.check().is_ok();
-        drop(world.leases.close());
-        let received = ends.recv().is_some();
-        assert!(received || !was_valid);
-        assert!(!received || ends.recv().is_none());
-        work.join().unwrap();
+        let read = move || {
+            let mut ends = world.leases.ends();
+            let was_valid = watch.check().is_ok();
+            drop(world.leases.close());
+            let received = ends.recv().is_some();
+            assert!(received || !was_valid);
+            assert!(!received || ends.recv().is_none());
+            received
+        };
+        let (received, ()) = outcomes.race_two(read, || drop(lease));
         outcomes.reach(if received { "received" } else { "ended before" });
     });
 }

@@ -86,9 +86,8 @@ fn a_request_to_step_down_against_the_resignation() {
         let (_clock, election) = election();
         let mut changes = election.observe();
         let lead = election.candidate("one", TERM).campaign(1).wait().unwrap();
-        let resign = thread::spawn(move || lead.resign().unwrap());
-        let asked = election.revoke(TERM);
-        resign.join().unwrap();
+        let same = election.clone();
+        let (asked, ()) = outcomes.race_two(move || same.revoke(TERM), || lead.resign().unwrap());
         outcomes.reach(if asked.wait().is_ok() { "stepped down" } else { "resigned before" });
         drop(election.candidate("two", TERM).campaign(2).if_free().wait().unwrap());
         drop(election);

@@ -7,8 +7,6 @@ use leasehold::clock::ManualClock;
 use leasehold::registry::{Change, Changes, Event, Provider, Registry};
 use leasehold::table::LeaseTable;
 use leasehold::{AcquireError, Cause, Leases};
-use loom::sync::Arc;
-use loom::sync::atomic::{AtomicU64, Ordering::Relaxed};
 use loom::thread;
 
 use crate::support::{Identity, explore};
@@ -146,20 +144,17 @@ fn a_search_against_the_registration() {
 /// granted just before the end, and is revoked at once: then the value was never there.
 #[test]
 fn closing_against_a_registration() {
-    explore(3, &["registered", "refused", "revoked"], |outcomes| {
+    explore(2, &["registered", "refused", "revoked"], |outcomes| {
         let world = World::new();
         let changes = world.registry.watch();
         let provider = world.provider("one");
-        // Loom does not see that the table is closed: by this it finds that the order of the two matters.
-        let order = Arc::new(AtomicU64::new(0));
-        let first = order.clone();
-        let register = thread::spawn(move || {
-            first.store(1, Relaxed);
-            provider.register(1, 1).wait().map(|entry| entry.check().is_ok())
-        });
-        order.load(Relaxed);
-        assert_eq!(world.registry.close().wait(), Ok(()));
-        match register.join().unwrap() {
+        let registry = world.registry.clone();
+        let (closed, registered) = outcomes.race_two(
+            move || registry.close().wait(),
+            move || provider.register(1, 1).wait().map(|entry| entry.check().is_ok()),
+        );
+        assert_eq!(closed, Ok(()));
+        match registered {
             Ok(false) => {
                 assert_eq!(all(changes), ["0"]);
                 outcomes.reach("revoked");

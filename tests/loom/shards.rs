@@ -50,16 +50,11 @@ fn settle(members: &mut [Member; 2], shards: &mut [Option<Lease<u64>>; 2]) -> bo
 fn two_members_for_one_shard() {
     explore(1, &["granted to the owner", "asked to let go"], |outcomes| {
         let (shards, _) = group();
-        let mut one = shards.member("one", TERM);
-        let other = thread::spawn({
-            let mut two = shards.member("two", TERM);
-            move || {
-                let shard = receive(&mut two);
-                (two, shard)
-            }
+        let [one, two] = ["one", "two"].map(|name| {
+            let mut member = shards.member(name, TERM);
+            move || (receive(&mut member), member)
         });
-        let first = receive(&mut one);
-        let (two, second) = other.join().unwrap();
+        let ((first, one), (second, two)) = outcomes.race_two(one, two);
         let was_asked = settle(&mut [one, two], &mut [first, second]);
         outcomes.reach(if was_asked { "asked to let go" } else { "granted to the owner" });
     });

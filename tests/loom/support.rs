@@ -223,6 +223,17 @@ impl Outcomes {
         }
         threads.map(|thread| thread.expect("each was started").join().unwrap())
     }
+
+    /// Runs a [race](Self::race) of two closures with different results.
+    pub(crate) fn race_two<A: 'static, B: 'static>(
+        &self,
+        a: impl FnOnce() -> A + 'static,
+        b: impl FnOnce() -> B + 'static,
+    ) -> (A, B) {
+        let [(a, _), (_, b)] =
+            self.race([Box::new(|| (Some(a()), None)), Box::new(|| (None, Some(b())))]);
+        (a.unwrap(), b.unwrap())
+    }
 }
 
 /// The number of seconds for which a model is explored if it would take longer to explore it completely.

@@ -32,6 +32,7 @@ cargo run -p tools --bin orderings -- [OPTIONS]
 
   --plan         only print what would be done
   --only TEXT    only operations whose file or name contains this, such as `hub.rs` or `Slot::claim`; may be repeated
+  --models TEXT  only try models whose path contains this, such as `holder::`; may be repeated
   --secs N       how long each model may run [5]; orderings that no model needed in less are tried again
   --again        try again what is known already
   --sample       only verify the first recorded failure of each source file
@@ -48,6 +49,7 @@ const VERIFY_SECS: u64 = 120;
 struct Args {
     plan: bool,
     only: Vec<String>,
+    models: Vec<String>,
     secs: u64,
     again: bool,
     sample: bool,
@@ -65,6 +67,7 @@ impl Args {
             match arg {
                 Long("plan") => args.plan = true,
                 Long("only") => args.only.push(parser.value()?.string()?),
+                Long("models") => args.models.push(parser.value()?.string()?),
                 Long("secs") => args.secs = parser.value()?.parse()?,
                 Long("again") => args.again = true,
                 Long("sample") => args.sample = true,
@@ -115,6 +118,9 @@ fn run(args: &Args) -> io::Result<bool> {
     }
     if args.sample || args.verify {
         return verify(&sites, &results, &models, args);
+    }
+    if !args.models.is_empty() {
+        models.retain(|model| args.models.iter().any(|text| model.name.contains(text)));
     }
     explore(&mut models, number, args)?;
     let plan = Plan::new(&sites, &results, &models, args);

@@ -62,7 +62,10 @@ pub(crate) unsafe trait Pooled: Sized {
 
 struct Slot<T> {
     header: AtomicU64,
-    value: UnsafeCell<MaybeUninit<T>>,
+    value: core::cell::UnsafeCell<MaybeUninit<T>>,
+    /// Stands for `value` in models, where a reference reads it when it is taken and when it is dropped. Loom cannot
+    /// check the reads in between, as it does not see the `Arc`s through which threads share one reference.
+    access: UnsafeCell<()>,
 }
 
 // SAFETY: the header admits either one writer or any number of readers to the value.
@@ -70,7 +73,11 @@ unsafe impl<T: Send + Sync> Sync for Slot<T> {}
 
 impl<T> Slot<T> {
     fn new(header: u64) -> Self {
-        Self { header: AtomicU64::new(header), value: UnsafeCell::new(MaybeUninit::uninit()) }
+        Self {
+            header: AtomicU64::new(header),
+            value: MaybeUninit::uninit().into(),
+            access: UnsafeCell::new(()),
+        }
     }
 
     #[inline(always)]
@@ -282,6 +289,7 @@ impl<T: Pooled> Roster<T> {
         let share = |header| (header & FREE == 0 && header & LOW != 0).then(|| counted(header) + 1);
         // Acquire: pairs with `Vacancy::publish`. Acquire on failure: the release of a lease that is gone is visible.
         slot.header.fetch_update(Ordering::Acquire, Ordering::Acquire, share).ok()?;
+        slot.access.with(|_| ());
         Some(Entry(NonNull::from(slot), PhantomData))
     }
 
@@ -320,7 +328,7 @@ impl<T: Pooled> Vacancy<T> {
         // SAFETY: the value keeps the roster alive.
         let slot = unsafe { self.slot.as_ref() };
         // SAFETY: the slot is private.
-        slot.value.with_mut(|cell| unsafe { cell.cast::<T>().write(value) });
+        slot.access.with_mut(|_| unsafe { slot.value.get().cast::<T>().write(value) });
         // SeqCst: releases the value, and comes before the caller reads the flags; pairs with `Roster::entries`.
         slot.header.store((self.index as u64) << HIGH | 1, Ordering::SeqCst);
         seq_cst();
@@ -371,7 +379,8 @@ impl<T: Pooled> Entry<T> {
         let index = (header >> HIGH) as usize;
         // SAFETY: the slot is private and has a value, which keeps the roster alive until after `free`.
         unsafe {
-            let value = slot.as_ref().value.with_mut(|cell| (*cell).assume_init_read());
+            let value =
+                slot.as_ref().access.with_mut(|_| (*slot.as_ref().value.get()).assume_init_read());
             value.discard(index, move |roster| roster.free(slot.as_ref(), index));
         }
     }
@@ -383,7 +392,7 @@ impl<T: Pooled> Deref for Entry<T> {
     #[inline(always)]
     fn deref(&self) -> &T {
         // SAFETY: a slot with references has a value, and no thread writes it.
-        self.slot().value.with(|cell| unsafe { (*cell).assume_init_ref() })
+        unsafe { (*self.slot().value.get()).assume_init_ref() }
     }
 }
 
@@ -398,6 +407,7 @@ impl<T: Pooled> Clone for Entry<T> {
 
 impl<T: Pooled> Drop for Entry<T> {
     fn drop(&mut self) {
+        self.slot().access.with(|_| ());
         // AcqRel: every use of the value comes before the last reference drops it.
         let header = self.slot().header.fetch_sub(1, Ordering::AcqRel);
         if header & LOW == 1 {
