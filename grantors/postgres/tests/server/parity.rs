@@ -85,7 +85,7 @@ async fn keys_and_names_are_kept_exactly(leases: Leases) {
 async fn a_zero_timeout_grants_what_is_free(leases: Leases) {
     let [ann, bob] = holders(&leases);
     let _one = ann.acquire("a").timeout(Duration::ZERO).await.unwrap();
-    let _two = ann.acquire_all(["x", "y"]).await.unwrap();
+    let _two = ann.acquire_all(["x", "y"]).timeout(Duration::ZERO).await.unwrap();
     for key in ["a", "x", "y"] {
         assert_eq!(
             bob.acquire(key).timeout(Duration::ZERO).await.unwrap_err(),

@@ -43,9 +43,8 @@ fn old_client() -> Command {
             fs::copy(root.join("Cargo.lock"), folder.join("Cargo.lock")).unwrap();
             fs::write(main, source).unwrap();
         }
-        // With a low priority, because other tests are running.
-        let build = [env!("CARGO"), "build", "-p", "leasehold-postgres", "--target-dir", "target"];
-        run(Command::new("nice").args(build).current_dir(&folder).env_remove("RUSTFLAGS"));
+        let build = ["build", "-p", "leasehold-postgres", "--target-dir", "target"];
+        run(Command::new(env!("CARGO")).args(build).current_dir(&folder).env_remove("RUSTFLAGS"));
         folder.join("target/debug/leasehold-postgres")
     }))
 }

@@ -151,11 +151,16 @@ impl Server {
         static TEMPLATE: OnceLock<Server> = OnceLock::new();
         let template = TEMPLATE.get_or_init(|| {
             let template = Self::without_data();
-            write(&template.folder.join("password"), VERIFIER);
+            write(&template.folder.join("password"), PASSWORD);
             // Without the locale of the environment, which may not be installed.
             let options = "-D data -U postgres -A scram-sha-256 --pwfile password -N --no-locale -E UTF8 --wal-segsize 1";
             run(command(&program("initdb"), &template.folder).args(options.split(' ')));
             write(&template.folder.join("data/postgresql.conf"), SETTINGS);
+            // Not through `--pwfile`, which PostgreSQL 12 cuts off at 100 bytes.
+            let script = template.folder.join("password.sql");
+            write(&script, &format!("ALTER ROLE postgres PASSWORD '{VERIFIER}'\n"));
+            let mut single_user = command(&program("postgres"), &template.folder);
+            run(single_user.args(["--single", "-D", "data", "postgres"]).stdin(fs::File::open(script).unwrap()));
             template
         });
         let server = Self::without_data();
