@@ -71,11 +71,10 @@ pub struct Connect<K = String> {
 }
 
 impl<K: Key + fmt::Display> Connect<K> {
-    /// Makes the tables first, if they are missing or older than this crate. Default: it does not, and the user of the
-    /// database needs no right to do so.
+    /// Installs or upgrades the schema before connecting. Default: off, so the role needs no privilege to do so.
     ///
-    /// Leases that are held stay held. Several programs can do this at the same time. Programs with an older version of this
-    /// crate go on, but cannot connect again if their connection is lost: replace them soon.
+    /// Several processes can do this at once. Leases and jobs are kept, and clients of schema 4 keep working: see
+    /// [migrations and upgrades](crate#migrations-and-upgrades).
     pub fn migrate(self) -> Self {
         Self { migrates: true, ..self }
     }
@@ -140,10 +139,11 @@ impl<K: Key + fmt::Display> Connect<K> {
     ///
     /// [`ConnectError`], which says what to do.
     pub async fn connection(self) -> Result<Connection<K>, ConnectError> {
-        let start = |address, space, timing| async move {
+        let start = |address: Address, space, timing| async move {
+            let schema = address.schema.clone();
             let (sender, events) = mpsc::unbounded_channel();
             let worker = Worker::start(address, (space, timing), (sender.clone(), events)).await?;
-            Ok((Connection { events: sender, timing, lists: worker.lists() }, worker.run()))
+            Ok((Connection { events: sender, timing, schema, lists: worker.lists() }, worker.run()))
         };
         self.open(start).await
     }

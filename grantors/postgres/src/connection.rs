@@ -10,6 +10,7 @@ use tokio::sync::mpsc::UnboundedSender;
 use crate::driver::event::Event;
 use crate::driver::queue::Entry;
 use crate::limits::{MAX_HOLDER, MAX_KEY, check_text};
+use crate::schema::Schema;
 
 /// The connection of a process to the database: a [`Grantor`]. Its drop closes it when the releases have left.
 ///
@@ -33,6 +34,7 @@ use crate::limits::{MAX_HOLDER, MAX_KEY, check_text};
 pub struct Connection<K: Key = String> {
     pub(crate) events: UnboundedSender<Event<K>>,
     pub(crate) timing: Timing,
+    pub(crate) schema: Schema,
     /// The schema had values and listing when this connected.
     pub(crate) lists: bool,
 }
@@ -45,9 +47,9 @@ impl<K: Key + fmt::Display> Grantor<K> for Connection<K> {
             storable = storable.and(check_text("holder's name", ask.holder(), MAX_HOLDER));
         }
         let event = match (request, storable) {
-            (Request::Ask(ask), Err(reason)) => return ask.failed(&*reason),
+            (Request::Ask(ask), Err(reason)) => return ask.failed(&reason),
             (Request::Find(find), Err(_)) => return find.not_held(),
-            (Request::Release(release), Err(_)) if key.contains('\0') => return release.released(),
+            (Request::Release(release), Err(_)) => return release.released(),
             (Request::List(list), Err(_)) => return list.listed(Vec::new()),
             (Request::List(list), Ok(())) => Event::List(key, list),
             (
@@ -63,6 +65,10 @@ impl<K: Key + fmt::Display> Grantor<K> for Connection<K> {
         };
         // The same holds if the driver is gone.
         let _ = self.events.send(event);
+    }
+
+    fn store_name(&self) -> Option<&str> {
+        Some(self.schema.name())
     }
 
     fn lists(&self) -> bool {

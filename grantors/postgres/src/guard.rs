@@ -5,6 +5,7 @@ use std::fmt;
 use std::future::{Future, IntoFuture};
 use std::pin::Pin;
 
+use leasehold::leadership::Leadership;
 use leasehold::{Key, Lease, Lost, Token, Watch};
 use tokio_postgres::Transaction;
 use tokio_postgres::error::SqlState;
@@ -13,17 +14,16 @@ use tokio_postgres::types::{ToSql, Type};
 use crate::error::reason;
 use crate::schema::{DEFAULT, Schema};
 
-/// Lets a transaction go on only if the lease is valid, as the database knows it. Until the transaction ends, no other
-/// holder is granted the resource, even if the lease ends meanwhile. So no write of a former holder comes after one of
-/// the next.
+/// Fences a transaction: fails unless the database considers the lease valid. It also takes a shard or a claim.
 ///
-/// Call it first in the transaction, and write afterwards. The database must be the one that has the leases.
+/// Until the transaction ends, no successor is granted the resource, even if the lease ends meanwhile. So a former
+/// holder's write never follows its successor's. Call it first in the transaction, in the database that stores the leases.
 ///
-/// If the program hangs in the transaction, the server ends it when it was idle for as long as the lease was promised:
-/// others do not wait for it any longer than for its lease.
+/// The server aborts the transaction if it idles for longer than the rest of the lease's promise, so a hung process does
+/// not block its successor.
 ///
-/// With the feature `sqlx` there is `guard_sqlx`. Other clients call the same function: `SELECT leasehold.guard($1, $2)` with the key and the
-/// token. It fails with the code `LH001` if the lease is over.
+/// With the feature `sqlx` there is `guard_sqlx`. Other clients run `SELECT leasehold.guard($1, $2)` with the key (or
+/// [`Lease::stored_key`], if there is one) and the token. It raises `LH001` if the lease has ended.
 ///
 /// # Errors
 ///
@@ -50,7 +50,7 @@ pub fn guard<'a, K: Key + fmt::Display>(
     transaction: &'a Transaction<'a>,
     lease: &'a Lease<K>,
 ) -> Guard<'a, K> {
-    Guard { transaction, check: Check::new(lease.watch()) }
+    Guard { transaction, check: Check::new(lease) }
 }
 
 /// Does what [`guard`] does, in an sqlx transaction.
@@ -75,7 +75,40 @@ pub async fn guard_sqlx<K: Key + fmt::Display>(
     transaction: &mut sqlx::PgTransaction<'_>,
     lease: &Lease<K>,
 ) -> Result<(), GuardError> {
-    Check::new(lease.watch()).run_sqlx(transaction).await
+    Check::new(lease).run_sqlx(transaction).await
+}
+
+/// Does what [`guard`] does, for the leader of an election opened with [`Election::on`](leasehold::leadership::Election::on).
+///
+/// # Errors
+///
+/// [`GuardError`]. Roll the transaction back then.
+///
+/// # Example
+///
+/// See [leader election](crate#leader-election-shards-and-service-discovery).
+pub fn guard_leader<'a, V: Send + Sync + 'static>(
+    transaction: &'a Transaction<'a>,
+    leadership: &'a Leadership<V>,
+) -> Guard<'a, ()> {
+    Guard { transaction, check: Check::<()>::with_key(leadership, String::new) }
+}
+
+/// Does what [`guard_leader`] does, in an sqlx transaction.
+///
+/// # Errors
+///
+/// [`GuardError`]. Roll the transaction back then.
+///
+/// # Example
+///
+/// See [`guard_sqlx`].
+#[cfg(feature = "sqlx")]
+pub async fn guard_leader_sqlx<V: Send + Sync + 'static>(
+    transaction: &mut sqlx::PgTransaction<'_>,
+    leadership: &Leadership<V>,
+) -> Result<(), GuardError> {
+    Check::<()>::with_key(leadership, String::new).run_sqlx(transaction).await
 }
 
 /// The check of a lease, which is made when it is awaited. [`guard`] returns it.
@@ -85,8 +118,8 @@ pub struct Guard<'a, K: Key> {
     pub(crate) check: Check<K>,
 }
 
-impl<'a, K: Key + fmt::Display> Guard<'a, K> {
-    /// Sets the schema that the leases are kept in. Default: `leasehold`.
+impl<'a, K: Key> Guard<'a, K> {
+    /// Overrides the schema. Default: that of the lease's connection.
     ///
     /// # Panics
     ///
@@ -100,14 +133,30 @@ impl<'a, K: Key + fmt::Display> Guard<'a, K> {
 #[derive(Clone)]
 pub(crate) struct Check<K: Key> {
     pub(crate) lease: Watch<K>,
+    /// The key as the database stores it.
+    pub(crate) key: String,
     pub(crate) schema: String,
     pub(crate) function: &'static str,
     pub(crate) on_success: fn(&K),
 }
 
-impl<K: Key + fmt::Display> Check<K> {
-    pub(crate) fn new(lease: Watch<K>) -> Self {
-        Self { lease, schema: DEFAULT.into(), function: "guard", on_success: |_| () }
+impl<K: Key> Check<K> {
+    pub(crate) fn new(lease: &Lease<K>) -> Self
+    where
+        K: fmt::Display,
+    {
+        Self::with_key(lease, || lease.key().to_string())
+    }
+
+    /// `plain_key` returns the key of a lease that belongs to no pattern.
+    fn with_key(lease: &Lease<K>, plain_key: impl FnOnce() -> String) -> Self {
+        Self {
+            lease: lease.watch(),
+            key: lease.stored_key().unwrap_or_else(plain_key),
+            schema: lease.store_name().unwrap_or(DEFAULT).into(),
+            function: "guard",
+            on_success: |_| (),
+        }
     }
 
     /// Checks the lease locally, and returns the statement and its parameters.
@@ -115,7 +164,7 @@ impl<K: Key + fmt::Display> Check<K> {
         let schema = Schema::new(&self.schema).unwrap_or_else(|error| panic!("{error}"));
         let token = self.lease.check().map_err(GuardError::Lost)?;
         let statement = schema.fill(&format!("SELECT {{schema}}.{}($1, $2)", self.function));
-        Ok((statement, self.lease.key().to_string(), token.get() as i64))
+        Ok((statement, self.key.clone(), token.get() as i64))
     }
 
     pub(crate) async fn run(self, transaction: &Transaction<'_>) -> Result<(), GuardError> {
@@ -148,7 +197,7 @@ impl<K: Key + fmt::Display> Check<K> {
     }
 }
 
-impl<'a, K: Key + fmt::Display> IntoFuture for Guard<'a, K> {
+impl<'a, K: Key> IntoFuture for Guard<'a, K> {
     type Output = Result<(), GuardError>;
     type IntoFuture = Pin<Box<dyn Future<Output = Self::Output> + Send + 'a>>;
 
@@ -186,10 +235,7 @@ impl fmt::Display for GuardError {
         match self {
             Self::Lost(lost) => lost.fmt(f),
             Self::Over { token } => {
-                write!(
-                    f,
-                    "the lease with token {token} is over: roll the transaction back, and stop"
-                )
+                write!(f, "the lease with token {token} has ended: roll the transaction back")
             }
             Self::Database(error) => write!(f, "the lease could not be checked: {}", reason(error)),
             #[cfg(feature = "sqlx")]

@@ -15,9 +15,9 @@ mod schema;
 pub use connect::{Connect, connect};
 pub use connection::Connection;
 pub use error::ConnectError;
+pub use guard::{Guard, GuardError, guard, guard_leader};
 #[cfg(feature = "sqlx")]
-pub use guard::guard_sqlx;
-pub use guard::{Guard, GuardError, guard};
+pub use guard::{guard_leader_sqlx, guard_sqlx};
 pub use migration::sql;
 #[doc(no_inline)]
 pub use tokio_postgres;

@@ -174,7 +174,7 @@ impl<T: ?Sized> Claim<T> {
     }
 
     pub(super) fn guarding(&self) -> Check<Item> {
-        Check { schema: self.driver.schema.name().into(), ..Check::new(self.lease.watch()) }
+        Check::new(&self.lease)
     }
 
     pub(super) fn end(self, outcome: Outcome) -> Reply<Result<(), EndError>> {

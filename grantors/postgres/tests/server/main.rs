@@ -2,6 +2,7 @@
 //! and fail without.
 
 mod claims;
+mod cluster;
 mod conformance;
 mod errors;
 mod failover;
@@ -15,6 +16,7 @@ mod login;
 mod operators;
 mod parity;
 mod patience;
+mod patterns;
 mod pooler;
 mod processes;
 mod proxy;

@@ -6,7 +6,7 @@ use std::process::Command;
 use std::sync::OnceLock;
 use std::time::Duration;
 
-use leasehold::AcquireError;
+use leasehold::{AcquireError, ListError};
 use leasehold_postgres::tokio_postgres::Client;
 use leasehold_postgres::{connect, guard};
 
@@ -145,6 +145,7 @@ async fn a_new_client_that_may_not_migrate_works_on_schema_4() {
     let leases = connect(&app).timing(timing).migrate().await.unwrap();
     let lease = leases.holder("new", LONG).acquire("a").await.unwrap();
     guard(&client(&app).await.transaction().await.unwrap(), &lease).await.unwrap();
+    assert!(matches!(leases.list("").await, Err(ListError::Unsupported)));
 
     let jobs = connect(&app).timing(timing).claims().await.unwrap();
     jobs.push("a", "").await.unwrap();

@@ -225,6 +225,10 @@ impl Grantor<Item> for ItemGrantor {
     fn timing(&self) -> Timing {
         self.0.timing
     }
+
+    fn store_name(&self) -> Option<&str> {
+        Some(self.0.schema.name())
+    }
 }
 
 impl Drop for ItemGrantor {

@@ -37,7 +37,7 @@ async fn finishing_under_an_old_snapshot_names_the_remedy_which_works() {
     }
     let transaction =
         client.build_transaction().isolation_level(RepeatableRead).start().await.unwrap();
-    guard(&transaction, &job).schema("snapshots").await.unwrap();
+    guard(&transaction, &job).await.unwrap();
     job.finish_in(&transaction).await.unwrap();
     // The transaction cannot see this rerun, and must neither block nor lose it.
     jobs.push_with("page", "second", PushOptions::new().rerun()).await.unwrap();

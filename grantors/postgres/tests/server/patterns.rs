@@ -1,0 +1,145 @@
+//! Elections, registries and shards across connections. The conformance suite covers the rules for values and listing.
+
+use std::time::{Duration, Instant};
+
+use leasehold::Leases;
+use leasehold::leadership::Election;
+use leasehold::registry::Registry;
+use leasehold::shards::Shards;
+use leasehold_postgres::{GuardError, guard, guard_leader};
+
+use crate::patience::patiently_await;
+use crate::pooler::Pooler;
+use crate::proxy::Proxy;
+use crate::support::{LONG, eventually, server, to};
+
+async fn open(port: u16, promise: Duration, space: &str) -> Leases {
+    to(port, promise).name_space(space).await.unwrap()
+}
+
+async fn sees(election: &Election<String>, value: Option<&str>) {
+    eventually("a change of leader", async || {
+        election.leader().as_ref().map(|it| &**it.value()) == value
+    })
+    .await;
+}
+
+/// An observer must learn of each change by a notice, well before its periodic listing.
+async fn observe_an_election(port: u16, promise: Duration) {
+    let space = format!("*observed*{promise:?}");
+    let (here, there) = (open(port, promise, &space).await, open(port, promise, &space).await);
+    let election = Election::<String>::on(&here, "100%_\\").await.unwrap();
+    let observer = Election::<String>::on(&there, "100%_\\").await.unwrap();
+    let begun = Instant::now();
+    let lead = election.candidate("ann", LONG).campaign("first".into()).await.unwrap();
+    sees(&observer, Some("first")).await;
+    lead.proclaim("second\0".into()).unwrap();
+    sees(&observer, Some("second\0")).await;
+    drop(lead);
+    sees(&observer, None).await;
+    assert!(begun.elapsed() < promise / 4);
+}
+
+#[tokio::test]
+async fn observers_are_notified() {
+    observe_an_election(server().port(), LONG).await;
+}
+
+#[test]
+fn observers_behind_a_pooler_notice_changes_by_polling_a_digest() {
+    let pooler = Pooler::start(server());
+    let port = pooler.port;
+    patiently_await(Duration::from_secs(20), |promise| observe_an_election(port, promise));
+}
+
+#[tokio::test]
+async fn an_observer_catches_up_on_notifications_that_were_lost_with_its_connection() {
+    let proxy = Proxy::to(server().port());
+    let (here, there) =
+        (open(server().port(), LONG, "missed").await, open(proxy.port, LONG, "missed").await);
+    let services = Registry::<String, String>::on(&here, "services").await.unwrap();
+    let observer = Registry::<String, String>::on(&there, "services").await.unwrap();
+    proxy.silence(true);
+    let _entry =
+        services.provider("ann", LONG).register("mail", "port 25".to_owned()).await.unwrap();
+    services.refresh().await.unwrap();
+    proxy.silence(false);
+    proxy.cut();
+    eventually("the entry", async || observer.get("mail").is_some()).await;
+}
+
+#[tokio::test]
+async fn a_listing_has_the_live_leases_under_a_literal_prefix_in_its_name_space() {
+    let port = server().port();
+    let (here, there, apart) = (
+        open(port, LONG, "list").await,
+        open(port, LONG, "list").await,
+        open(port, LONG, "apart").await,
+    );
+    let _apart = apart.holder("bob", LONG).acquire("a").await.unwrap();
+    let (ann, keys) = (here.holder("ann", LONG), ["a%1", "a\\1", "a_1", "ab1", "a\u{10ffff}1"]);
+    drop(ann.acquire("ab released").await.unwrap());
+    let _held = ann.acquire_all(keys).await.unwrap();
+    assert_eq!(there.list("").await.unwrap().len(), keys.len());
+    for key in keys {
+        let listed = there.list(key.trim_end_matches('1')).await.unwrap();
+        assert_eq!(
+            listed.iter().map(|it| (&*it.key, &*it.holder)).collect::<Vec<_>>(),
+            [(key, "ann")]
+        );
+    }
+}
+
+#[tokio::test]
+async fn holders_leaders_shard_owners_and_workers_guard_in_their_own_schema() {
+    let connect = || server().connect(LONG).schema("Guarded");
+    let (leases, jobs) = (connect().await.unwrap(), connect().claims().await.unwrap());
+    let lease = leases.holder("ann", LONG).acquire("a").await.unwrap();
+    let election = Election::<String>::on(&leases, "a").await.unwrap();
+    let lead = election.candidate("ann", LONG).campaign(String::new()).await.unwrap();
+    let shards = Shards::on(&leases, "a", 1).await.unwrap();
+    let mut member = shards.member("ann", LONG);
+    let shard = member.recv_async().await.unwrap();
+    jobs.push("a", "").await.unwrap();
+    let job = jobs.worker("ann", LONG).next().await.unwrap();
+
+    let mut client = server().client().await;
+    for is_valid in [true, false] {
+        for kind in 0..4 {
+            let transaction = client.transaction().await.unwrap();
+            let guarded = match kind {
+                0 => guard(&transaction, &lease).await,
+                1 => guard_leader(&transaction, &lead).await,
+                2 => guard(&transaction, &shard).await,
+                _ => guard(&transaction, &job).await,
+            };
+            assert!(
+                matches!(
+                    (is_valid, &guarded),
+                    (true, Ok(())) | (false, Err(GuardError::Over { .. }))
+                ),
+                "{kind}: {guarded:?}"
+            );
+        }
+        // Only the database knows that they have ended.
+        let expire =
+            r#"UPDATE "Guarded".lease SET expires = now(); UPDATE "Guarded".item SET due = now()"#;
+        client.batch_execute(expire).await.unwrap();
+    }
+}
+
+#[cfg(feature = "sqlx")]
+#[tokio::test]
+async fn a_leader_guards_an_sqlx_transaction() {
+    use leasehold_postgres::guard_leader_sqlx;
+
+    let leases = server().connect(LONG).schema("led").await.unwrap();
+    let election = Election::<()>::on(&leases, "a").await.unwrap();
+    let lead = election.candidate("ann", LONG).campaign(()).await.unwrap();
+    let pool = sqlx::PgPool::connect(&server().url()).await.unwrap();
+    let mut transaction = pool.begin().await.unwrap();
+    guard_leader_sqlx(&mut transaction, &lead).await.unwrap();
+    server().client().await.batch_execute("UPDATE led.lease SET expires = now()").await.unwrap();
+    let stale = guard_leader_sqlx(&mut transaction, &lead).await;
+    assert!(matches!(stale, Err(GuardError::Over { .. })), "{stale:?}");
+}
