@@ -132,7 +132,9 @@ fn calibrate(side: &mut Side<'_>, part: Duration) -> u64 {
     let part = part.as_nanos() as f64;
     let mut operations = 256;
     loop {
-        let each = side.nanos_each(Round { number: 0, operations });
+        // The fastest of three, because one preemption would make every round far too short.
+        let tries = (0..3).map(|_| side.nanos_each(Round { number: 0, operations }));
+        let each = tries.fold(f64::MAX, f64::min);
         if each * operations as f64 > part / 2.0 {
             return ((part / each) as u64).max(1);
         }
