@@ -58,6 +58,7 @@ const OPERATIONS: &[(&str, Run)] = &[
     ("lease_one_off", lease_one_off),
     ("lease_one_off_str", lease_one_off_str),
     ("lease_hand_over", lease_hand_over),
+    ("permit_acquire_drop", permit_acquire_drop),
     ("claim_finish", claim_finish),
 ];
 
@@ -203,6 +204,13 @@ fn lease_acquire_drop(times: u64) {
     let ann = Leases::<u64>::default().holder("ann", TERM);
     counted(times, || {
         black_box(ann.acquire(1).wait().expect("it is free").token());
+    });
+}
+
+fn permit_acquire_drop(times: u64) {
+    let ann = Leases::<u64>::default().holder("ann", TERM);
+    counted(times, || {
+        black_box(ann.permit(1, 1_000).wait().expect("it is free").token());
     });
 }
 

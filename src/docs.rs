@@ -7,6 +7,7 @@
 //! | [`terms`] | choosing a term (TTL) |
 //! | [`mistakes`] | failure modes and pitfalls |
 //! | [`watching`] | metrics and tracing |
+//! | [`permits`] | semaphores and read-write locks |
 //! | [`claims`] | job queue |
 //! | [`leadership`] | leader election |
 //! | [`registry`] | service discovery |
@@ -38,6 +39,7 @@ page!(holding, "../docs/holding.md");
 page!(terms, "../docs/terms.md");
 page!(watching, "../docs/watching.md");
 page!(mistakes, "../docs/mistakes.md");
+page!(permits, "../docs/permits.md");
 page!(claims, "../docs/claims.md");
 page!(leadership, "../docs/leadership.md");
 page!(registry, "../docs/registry.md");

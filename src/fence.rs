@@ -163,6 +163,8 @@ pub struct Fenced<T> {
 
 struct Inner<T> {
     highest: Option<Token>,
+    /// The highest token of a shared lease that has read.
+    reader: Option<Token>,
     value: T,
 }
 
@@ -178,7 +180,7 @@ impl<T> Fenced<T> {
     /// assert_eq!(LEADER.read(|leader| *leader), None);
     /// ```
     pub const fn new(value: T) -> Self {
-        Self { inner: Mutex::new(Inner { highest: None, value }) }
+        Self { inner: Mutex::new(Inner { highest: None, reader: None, value }) }
     }
 
     /// Calls `write` with the value, unless a token higher than `token` wrote before.
@@ -188,7 +190,8 @@ impl<T> Fenced<T> {
     ///
     /// # Errors
     ///
-    /// [`StaleToken`] if a higher token wrote before. The lease of this token is over, and `write` was not called.
+    /// [`StaleToken`] if a higher token wrote or [read](Self::read_shared) before.
+    /// The lease of this token is over, and `write` was not called.
     ///
     /// # Example
     ///
@@ -205,7 +208,7 @@ impl<T> Fenced<T> {
     /// ```
     pub fn write<R>(&self, token: Token, write: impl FnOnce(&mut T) -> R) -> Result<R, StaleToken> {
         let mut inner = self.inner.lock();
-        match inner.highest {
+        match inner.highest.max(inner.reader) {
             Some(highest) if highest > token => Err(StaleToken { offered: token, highest }),
             _ => {
                 inner.highest = Some(token);
@@ -229,6 +232,29 @@ impl<T> Fenced<T> {
     /// ```
     pub fn read<R>(&self, read: impl FnOnce(&T) -> R) -> R {
         read(&self.inner.lock().value)
+    }
+
+    /// Calls `read` with the value on behalf of a [shared lease](crate::Holder::shared). From then on, earlier writers are
+    /// rejected, so all successful reads under one lease see the same value. Readers never reject each other.
+    ///
+    /// # Errors
+    ///
+    /// [`StaleToken`] if a later writer has written. `read` was not called.
+    ///
+    /// # Example
+    ///
+    /// See [`Holder::shared`](crate::Holder::shared).
+    pub fn read_shared<R>(
+        &self,
+        token: SharedToken,
+        read: impl FnOnce(&T) -> R,
+    ) -> Result<R, StaleToken> {
+        let mut inner = self.inner.lock();
+        if let Some(highest) = inner.highest.filter(|highest| *highest > token.0) {
+            return Err(StaleToken { offered: token.0, highest });
+        }
+        inner.reader = inner.reader.max(Some(token.0));
+        Ok(read(&inner.value))
     }
 
     /// Returns the highest token that wrote; `None` if there is none. Another thread may write with a higher one at any
@@ -298,6 +324,20 @@ impl<T: fmt::Debug> fmt::Debug for Fenced<T> {
             // Waiting for the lock could deadlock, as the closure of a write may print this.
             None => out.finish_non_exhaustive(),
         }
+    }
+}
+
+/// The fencing token of a [shared lease](crate::Holder::shared). It can [read](Fenced::read_shared), but not write.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
+#[cfg_attr(feature = "serde", derive(serde::Serialize, serde::Deserialize))]
+pub struct SharedToken(pub(crate) Token);
+
+impl SharedToken {
+    /// Returns the token for an external resource. It is above those of the key's earlier writers, and below those of
+    /// its later ones. Compare it only with writers' tokens.
+    #[must_use]
+    pub fn into_inner(self) -> Token {
+        self.0
     }
 }
 

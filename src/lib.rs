@@ -27,6 +27,7 @@
 //! | Acquiring and renewing leases | [`Leases`], [`Holder`], [`Lease`] |
 //! | Observing a lease from another thread or task | [`Watch`], [`Ended`], [`Ends`] |
 //! | Rejecting late writes | [`Fenced`], [`Fence`] |
+//! | Semaphores and read-write locks | [`permits`] |
 //! | Job queues | [`claims`] |
 //! | Leader election | [`leadership`] |
 //! | Service discovery | [`registry`] |
@@ -107,6 +108,7 @@ pub mod wheel;
 pub use compat::*;
 pub use events::subscription::RecvTimeoutError;
 pub use fence::{Fence, Fenced, StaleToken};
+pub use holder::permits;
 pub use holder::{
     Acquire, AcquireAll, AcquireError, Cause, Deadlock, End, Ended, Ends, Holder, Holding, Lease,
     Leases, ListError, Lost, Reply, RevokeError, Unreachable, Watch,

@@ -182,3 +182,14 @@ fn leases_on_known_integer_keys_need_no_allocation() {
     };
     assert_eq!(allocations_in(1_000, round), 0);
 }
+
+#[test]
+fn uncontended_permits_and_shared_leases_need_no_allocation() {
+    let ann = support::World::new().holder("ann");
+    let allocations = allocations_in(1_000, || {
+        ann.permit(1, 1_000).wait().unwrap().renew().unwrap();
+        ann.shared(1).wait().unwrap().renew().unwrap();
+        ann.exclusive(1).wait().unwrap().renew().unwrap();
+    });
+    assert_eq!(allocations, 0);
+}

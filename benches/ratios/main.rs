@@ -16,6 +16,7 @@ mod leases;
 mod measure;
 mod memory;
 mod peers;
+mod permits;
 mod report;
 mod threads;
 mod timers;
@@ -45,6 +46,7 @@ const LEGEND: &str = "\
 # floor: one clock read and two 64-bit compare-exchanges on one word
 # best: the peer that is strongest against leasehold there
 # keyed_*: `Leases` with a holder per thread (own), for all threads (shared) or per request (each)
+# permits_K_of_N: an uncontended permit while K of N are held; plain: a plain lease
 # grow_*: single grants, medians over repetitions
 # sweep_per_expiration: of a million leases that expire, each reported; sweep_steady: share of the time that
 #   passes, while a million leases are renewed and none expires
@@ -102,6 +104,7 @@ fn run(mut report: Report, pace: Pace) -> Vec<Row> {
     wheel::wheel(&mut report, pace);
     handover::handover(&mut report, pace);
     claims::claims(&mut report, pace);
+    permits::permits(&mut report, pace);
     let rows = keyed::keyed(&mut report, pace);
     report.finish();
     rows

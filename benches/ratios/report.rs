@@ -81,6 +81,7 @@ impl Level {
             ("claim_finish", "channel") => Self::AtMost(10.0),
             // The limit grows like the logarithm of the backlog.
             ("claim_finish_backlog1m", _) => Self::AtMost(6.0),
+            (name, "plain") if name.starts_with("permits_") => Self::AtMost(2.0),
             ("allocs_per_op", _) => Self::AtMost(0.0),
             ("grant_release_key64k" | "grant_release_key64k_t2", _) => Self::AtMost(1.05),
             (keys, "best") if keys.starts_with("grant_release_key") => Self::AtMost(0.8),

@@ -126,6 +126,8 @@ pub(crate) struct Message<K> {
     pub(crate) client: Weak<dyn Client<K>>,
     pub(crate) id: RequestId,
     pub(crate) key: Arc<K>,
+    /// See [`Request::stored_key`](super::Request::stored_key).
+    pub(crate) stored_key: Option<Arc<str>>,
     /// The id of the request for a lease in the client's own table. `None` for questions.
     pub(crate) sender: Option<HolderId>,
     /// Rises with each message of one request. Only the last one counts if there is no answer.
@@ -159,7 +161,8 @@ impl<K> Message<K> {
 
     /// Returns a copy whose answer goes to another client.
     pub(crate) fn copy_for(&self, client: Weak<dyn Client<K>>) -> Self {
-        Self { client, key: self.key.clone(), needs_answer: true, ..*self }
+        let stored_key = self.stored_key.clone();
+        Self { client, key: self.key.clone(), stored_key, needs_answer: true, ..*self }
     }
 
     /// Sets the time at which the message was sent to now.

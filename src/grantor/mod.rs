@@ -115,6 +115,14 @@ pub trait Grantor<K>: Send + Sync + 'static {
     /// Returns the settings of the connection.
     fn timing(&self) -> Timing;
 
+    /// Returns the text under which a key is stored. Default: `None`.
+    ///
+    /// [Permits and shared leases](crate::permits) derive their keys from it, unless `K` is `String`. A grantor that
+    /// implements this must honour [`Request::stored_key`]. One that wraps another should forward it.
+    fn key_text(&self, _key: &K) -> Option<String> {
+        None
+    }
+
     /// Returns whether the grantor supports [values and listing](self#values-and-listing). Default: `false`.
     ///
     /// A grantor that wraps another one should forward this.

@@ -328,6 +328,13 @@ impl<K> Request<K> {
         &self.message().key
     }
 
+    /// Returns the text that identifies the resource instead of [`key`](Self::key), if there is one. Only grantors that
+    /// implement [`key_text`](super::Grantor::key_text) receive such requests.
+    #[must_use]
+    pub fn stored_key(&self) -> Option<&str> {
+        self.message().stored_key.as_deref()
+    }
+
     /// Returns the id. All requests about one grant have the same; those that revoke or find a grant have their own. If
     /// a request is repeated, it has the same id, and the newest message gets the answer.
     #[must_use]

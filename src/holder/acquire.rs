@@ -97,6 +97,23 @@ impl<K: Key> Acquire<K> {
         }
     }
 
+    /// Continues a request with a [role](super::role::Role), which has nothing in its backend yet.
+    pub(super) fn admit(tenure: Tenure<K>) -> Result<Self, AcquireError> {
+        let admitted = tenure.holder.leases.start_sweeper().and_then(|()| tenure.admit());
+        let (unsent, sent) = (None, Some(tenure));
+        // Built in any case: dropping it ends the tenure.
+        let request = Self {
+            unsent,
+            sent,
+            waker_index: None,
+            rare: None,
+            limit: None,
+            queues: true,
+            takes_over: false,
+        };
+        admitted.map(|()| request)
+    }
+
     /// Sets the longest time to wait, from the first poll on. Default: no limit.
     ///
     /// It needs no runtime's timer. A lease that is granted at the very end is returned. With zero the request does not
@@ -390,12 +407,14 @@ impl<K: Key> Acquire<K> {
     /// Asks for the resource, to wait for it if it is held.
     fn ask(&self, tenure: &Tenure<K>, waker: &Waker) -> Result<Turn<K>, AcquireError> {
         let (holder, key, id) = (&tenure.holder, &tenure.key, tenure.id());
-        let term = holder.terms.granted;
+        let (term, role) = (holder.terms.granted, tenure.role());
         let (queues, takes_over) = (self.queues && !self.is_single(), self.takes_over);
         let (table, margin, holder) = (holder.table(), holder.terms.margin, &holder.name);
         let (value, scope) = (self.rare.as_ref().and_then(|rare| rare.value.as_ref()), None);
-        table
-            .ask(Request { key, id, holder, term, margin, queues, takes_over, value, scope }, waker)
+        table.ask(
+            Request { role, key, id, holder, term, margin, queues, takes_over, value, scope },
+            waker,
+        )
     }
 
     /// Returns the longest time to wait. A single attempt ends by its answer.

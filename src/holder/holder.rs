@@ -46,6 +46,11 @@ impl<K: Key> Holder<K> {
         Self { state }
     }
 
+    #[inline(always)]
+    pub(super) fn state(&self) -> &HolderState<K> {
+        &self.state
+    }
+
     /// Returns a request for a lease on a resource: await it, or [wait](Acquire::wait) for it. It waits until no other
     /// request holds the resource. `acquire(key).if_free().wait()` does not wait: see [`if_free`](Acquire::if_free).
     ///

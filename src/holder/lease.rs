@@ -375,7 +375,7 @@ impl<K: Key> Drop for Lease<K> {
 fn release_slow<K: Key>(tenure: &Tenure<K>) {
     // Also if the code of a key panics, which a reader of ends is sent.
     let _release = Release(tenure);
-    if give_up(tenure) == Some(Cause::Expired) {
+    if give_up(tenure) == Some(Cause::Expired) && !tenure.is_provisional() {
         // Relaxed: a metric, on which nothing rests.
         tenure.holder.leases.overruns.fetch_add(1, Ordering::Relaxed);
         #[cfg(feature = "tracing")]

@@ -13,6 +13,7 @@ use super::holder::Holder;
 use super::reply::Reply;
 use super::report::deadlock::Deadlock;
 use super::report::ends::Ends;
+use super::role::Role;
 use super::state::{HolderState, LeasesState, Tenure};
 use super::time::sleep::Sleep;
 use crate::clock::{BootClock, Clock, TickRate};
@@ -346,7 +347,15 @@ impl<K: Key> Leases<K> {
             // By its token: another holder may have the resource by now.
             let token = tenure.held()?.token();
             match remote {
-                Some(remote) => Some(remote.revoke(tenure.key.clone(), Some(token), grace)),
+                Some(remote) if tenure.role() == Role::Plain => {
+                    Some(remote.revoke(tenure.key.clone(), Some(token), grace))
+                }
+                Some(remote) => Some(remote.host()?.revoke_as(
+                    tenure.key.clone(),
+                    tenure.role(),
+                    Some(token),
+                    grace,
+                )),
                 None => tenure.revoke(grace).then(|| Reply::new(end_of(tenure))),
             }
         };

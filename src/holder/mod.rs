@@ -6,6 +6,7 @@
 //! |---|---|
 //! | `state` | the data behind the handles, and its lock-free pool |
 //! | `backend` | what grants the leases: the table, a remote grantor, or nothing if they are unshared |
+//! | `permits` | permits, and shared and exclusive leases |
 //! | `report` | ends, holdings, deadlocks and recordings |
 //! | `time` | timers, and the thread that renews leases in the background |
 
@@ -22,8 +23,10 @@ mod holder;
 mod kept;
 mod lease;
 mod leases;
+pub mod permits;
 mod reply;
 mod report;
+mod role;
 mod scope;
 mod state;
 mod stored;

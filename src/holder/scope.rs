@@ -11,6 +11,7 @@ use super::error::{Cause, Lost};
 use super::lease::Lease;
 use super::leases::Leases;
 use super::reply::Reply;
+use super::role::Role;
 use super::state::{HolderState, LeasesState, Tenure};
 use super::watch::Watch;
 use crate::grantor::message::Origin;
@@ -62,7 +63,7 @@ impl Connection {
         match query {
             Query::Prefix(prefix) => self.host().list(prefix, notice),
             Query::Key(key) => {
-                let found = self.host().find(key.clone());
+                let found = self.host().find(key.clone(), Role::Plain);
                 Reply::new(async move {
                     let grant =
                         found.await?.map(|(holder, token)| Listed::new(0, key, &holder, token));

@@ -56,12 +56,13 @@ impl Leases {
 
 impl<K: Key> Lease<K> {
     /// Returns the [key at the grantor](crate::docs::places#stored-keys), if the lease belongs to an election, a registry
-    /// or shards that span processes. Returns `None` for other leases, which are stored under their own [key](Self::key).
+    /// or shards that span processes, or is a remote [permit, shared or exclusive lease](crate::permits).
+    /// Returns `None` for other leases, which are stored under their own [key](Self::key).
     ///
     /// Backends use this to check the lease inside a transaction.
     #[must_use]
     pub fn stored_key(&self) -> Option<String> {
-        self.tenure().holder.table().remote()?.stored_key(self.key())
+        self.tenure().holder.table().remote()?.stored_key(self.key(), self.tenure().role())
     }
 
     /// Returns the [`store_name`](crate::grantor::Grantor::store_name) of the lease's grantor, such as a database schema.

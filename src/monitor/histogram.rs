@@ -32,6 +32,11 @@ pub struct Histogram {
 }
 
 impl Histogram {
+    pub(crate) fn plus(&self, other: &Self) -> Self {
+        let counts = core::array::from_fn(|bucket| self.counts[bucket] + other.counts[bucket]);
+        Self { counts, sum: self.sum.saturating_add(other.sum) }
+    }
+
     /// Makes a histogram of what a table has measured: the number of values in each bucket, and their sum in ticks.
     pub(crate) fn new((counts, ticks): ([u64; BUCKETS], u64), rate: TickRate) -> Self {
         Self { counts, sum: rate.duration_floor(ticks) }

@@ -90,6 +90,33 @@ pub struct Stats {
 }
 
 impl Stats {
+    /// Returns the metrics of two disjoint sets of leases together.
+    pub(crate) fn plus(&self, other: &Self) -> Self {
+        Self {
+            grants: self.grants + other.grants,
+            refusals: self.refusals + other.refusals,
+            renewals: self.renewals + other.renewals,
+            releases: self.releases + other.releases,
+            expirations: self.expirations + other.expirations,
+            revocations: self.revocations + other.revocations,
+            notices: self.notices + other.notices,
+            takeovers: self.takeovers + other.takeovers,
+            stale: self.stale + other.stale,
+            overruns: self.overruns + other.overruns,
+            evictions: self.evictions + other.evictions,
+            waits: self.waits + other.waits,
+            hand_overs: self.hand_overs + other.hand_overs,
+            held: self.held + other.held,
+            waiting: self.waiting + other.waiting,
+            longest_held: self.longest_held.max(other.longest_held),
+            wait_duration: self.wait_duration.plus(&other.wait_duration),
+            expiration_delay: self.expiration_delay.plus(&other.expiration_delay),
+            renewal_remaining: self.renewal_remaining.plus(&other.renewal_remaining),
+            unreachable: self.unreachable + other.unreachable,
+            unanswered: self.unanswered + other.unanswered,
+        }
+    }
+
     /// Reads the counters and the histograms.
     pub(crate) fn read(stripes: &Stripes, rate: TickRate) -> Self {
         let histogram = |what| match stripes.measures() {

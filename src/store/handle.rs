@@ -79,6 +79,22 @@ impl<K> Handle<K> {
         Self { at, word, since: AtomicU64::new(state), identity: 0, id }
     }
 
+    /// Makes the handle of a permit or shared lease: an [unshared](Self::unshared) one that remembers a seat.
+    #[inline(always)]
+    pub(crate) fn seated(token: Token, holder: HolderId, seat: Seat, state: u64) -> Self {
+        let mut handle = Self::unshared(token, state);
+        handle.id.holder = holder;
+        handle.identity =
+            u64::from(seat.index) << 32 | u64::from(seat.shard) << 16 | u64::from(seat.slot);
+        handle
+    }
+
+    #[inline(always)]
+    pub(crate) fn seat(&self) -> Seat {
+        let bits = self.identity;
+        Seat { index: (bits >> 32) as u32, shard: (bits >> 16) as u16, slot: bits as u16 }
+    }
+
     /// Returns the state of a lease that is in no table, in a handle that [`unshared`](Self::unshared) has made.
     #[inline(always)]
     pub(crate) fn unshared_state(&self) -> &AtomicU64 {
@@ -143,6 +159,14 @@ impl<K> Handle<K> {
         // Acquire: pairs with the Release in `follow`. The word itself is only compared.
         Word::from_bits(self.word.load(Ordering::Acquire))
     }
+}
+
+/// Where the backend of permits keeps a grant, and the permit's slot.
+#[derive(Clone, Copy, Default)]
+pub(crate) struct Seat {
+    pub(crate) index: u32,
+    pub(crate) shard: u16,
+    pub(crate) slot: u16,
 }
 
 /// What identifies a grant. It is enough to find the grant's slot.

@@ -14,24 +14,24 @@ use loom::thread;
 
 use crate::support::{Identity, Racer, explore};
 
-const TERM: Duration = Duration::from_millis(8);
-const LIMIT: Duration = Duration::from_millis(9);
+pub(crate) const TERM: Duration = Duration::from_millis(8);
+pub(crate) const LIMIT: Duration = Duration::from_millis(9);
 
-struct World {
-    clock: ManualClock,
+pub(crate) struct World {
+    pub(crate) clock: ManualClock,
     table: LeaseTable<u64, Identity, ManualClock>,
-    leases: Leases<u64>,
+    pub(crate) leases: Leases<u64>,
 }
 
 impl World {
-    fn new() -> Self {
+    pub(crate) fn new() -> Self {
         let clock = ManualClock::new();
         let table = LeaseTable::builder().shards(1).hasher(Identity).clock(clock.clone());
         let table = table.sweep_by_hand().build().unwrap();
         Self { clock, leases: table.clone().into(), table }
     }
 
-    fn holder(&self, name: &str) -> Holder<u64> {
+    pub(crate) fn holder(&self, name: &str) -> Holder<u64> {
         self.leases.holder(name, TERM)
     }
 

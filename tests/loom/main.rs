@@ -10,6 +10,7 @@ mod leadership;
 #[path = "../support/owned.rs"]
 #[allow(dead_code, reason = "the models use a part")]
 mod owned;
+mod permits;
 mod reads;
 mod registry;
 mod shards;

@@ -2,6 +2,7 @@
 #![cfg(not(any(leasehold_loom, leasehold_shuttle)))]
 
 mod leadership;
+mod permits;
 mod reads;
 mod registry;
 mod remote;

@@ -41,7 +41,8 @@ pub struct Connection<K: Key = String> {
 
 impl<K: Key + fmt::Display> Grantor<K> for Connection<K> {
     fn submit(&self, request: Request<K>) {
-        let key = Arc::from(request.key().to_string());
+        let key =
+            request.stored_key().map_or_else(|| request.key().to_string().into(), Arc::<str>::from);
         let mut storable = check_text("key", &key, MAX_KEY);
         if let Request::Ask(ask) = &request {
             storable = storable.and(check_text("holder's name", ask.holder(), MAX_HOLDER));
@@ -73,6 +74,10 @@ impl<K: Key + fmt::Display> Grantor<K> for Connection<K> {
 
     fn lists(&self) -> bool {
         self.lists
+    }
+
+    fn key_text(&self, key: &K) -> Option<String> {
+        Some(key.to_string())
     }
 
     fn timing(&self) -> Timing {

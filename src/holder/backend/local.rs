@@ -78,12 +78,7 @@ where
 
     fn ask(&self, request: Request<'_, K>, waker: &Waker) -> Result<Turn<K>, AcquireError> {
         let Request { key, id, term, .. } = request;
-        // The resource was found held. The thread that calls the listener is the one that hands expired leases over.
-        if self.events.is_calling() {
-            return Err(AcquireError::Failed(
-                "a listener cannot wait for a lease of its own table: use `if_free`, or wait in another thread".into(),
-            ));
-        }
+        self.may_wait()?;
         let ticks = self.term_ticks(term).map_err(acquire_error)?;
         let hash = Hash::of(&self.hasher, key);
         let begun = self.grant_or_queue(hash, (id, ticks), key, waker);
@@ -166,15 +161,31 @@ where
         self.rate
     }
 
-    fn check_term(&self, term: Duration) -> Result<(), TryAcquireError> {
-        match self.term_ticks(term) {
-            Ok(_) | Err(TryAcquireError::Closed) => Ok(()),
-            Err(error) => Err(error),
-        }
-    }
-
     fn is_swept(&self) -> bool {
         self.sweeper_thread.is_started()
+    }
+
+    fn is_closed(&self) -> bool {
+        Engine::is_closed(self)
+    }
+
+    fn term_ticks(&self, term: Duration) -> Result<u64, TryAcquireError> {
+        Engine::term_ticks(self, term)
+    }
+
+    fn now_if_granting(&self, term: u64) -> Option<u64> {
+        (self.passes_gate(term) && self.is_swept()).then(|| self.clock.now())
+    }
+
+    #[inline]
+    fn may_wait(&self) -> Result<(), AcquireError> {
+        // The thread that calls the listener is the one that hands expired leases over.
+        if self.events.is_calling() {
+            return Err(AcquireError::Failed(
+                "a listener cannot wait for a lease of its own table: use `if_free`, or wait in another thread".into(),
+            ));
+        }
+        Ok(())
     }
 
     fn inspect(&self, key: &K) -> Option<LeaseInfo> {

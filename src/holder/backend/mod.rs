@@ -8,6 +8,7 @@
 pub(super) mod local;
 pub(super) mod remote;
 pub(super) mod scope;
+pub(super) mod slots;
 pub(super) mod unshared;
 
 use core::mem::MaybeUninit;
@@ -17,6 +18,7 @@ use std::io;
 
 use super::error::{AcquireError, Cause, RevokeError, Unreachable};
 use super::reply::Reply;
+use super::role::{Mode, Role};
 use super::time::renewal_thread::ThreadTimer;
 use crate::clock::TickRate;
 use crate::engine::first_try::{Answer, FirstTry};
@@ -45,6 +47,8 @@ pub(crate) enum QueuePlace {
     Queue { hash: Hash, ticket: Ticket },
     /// In a queue of the grantor elsewhere. [`RemoteState`](super::backend::remote) knows the request by this id.
     Remote(HolderId),
+    /// In a queue for in-process permits or shared leases.
+    Slots { shard: u16, index: usize },
 }
 
 impl QueuePlace {
@@ -52,7 +56,9 @@ impl QueuePlace {
     fn in_queue(self) -> (Hash, Ticket) {
         match self {
             Self::Queue { hash, ticket } => (hash, ticket),
-            Self::Remote(_) => unreachable!("a table that grants by itself has queues"),
+            Self::Remote(_) | Self::Slots { .. } => {
+                unreachable!("a table that grants by itself has queues")
+            }
         }
     }
 }
@@ -85,6 +91,7 @@ pub(crate) enum Turn<K> {
 /// A request that may have to wait: in a queue, or for a remote grantor.
 pub(crate) struct Request<'a, K> {
     pub(crate) key: &'a K,
+    pub(crate) role: Role,
     /// Of the request in the table.
     pub(crate) id: HolderId,
     pub(crate) holder: &'a Arc<str>,
@@ -123,8 +130,8 @@ pub(crate) trait RemoteTable<K> {
     /// Returns [`Grantor::store_name`].
     fn store_name(&self) -> Option<&str>;
 
-    /// Returns the key that the grantor sees, if this is a scope.
-    fn stored_key(&self, key: &K) -> Option<String>;
+    /// Returns the key that the grantor sees, if this is a scope or the role derives one.
+    fn stored_key(&self, key: &K, role: Role) -> Option<String>;
 
     /// Returns the table as the parent of scopes, unless it is a scope itself.
     fn host(&self) -> Option<&dyn ScopeHost<K>>;
@@ -144,7 +151,25 @@ pub(crate) struct ScopeLink {
     pub(crate) end_notice: OnceLock<Box<dyn Fn(HolderId) -> Waker + Send + Sync>>,
 }
 
-/// What a remote table does for its [scopes](scope).
+/// The backend of permits and of shared and exclusive leases. Remote ones queue at the grantor, and keep the defaults.
+pub(crate) trait SlotTable<K>: Send + Sync {
+    fn table(&self) -> &(dyn AnyTable<K> + 'static);
+
+    /// Grants an uncontended request for `term` ticks, and writes the lease to the cell. `false`: nothing has changed.
+    fn first_try(&self, _: &K, _: Role, _term: u64, _: &mut MaybeUninit<Answer<K>>) -> bool {
+        false
+    }
+
+    /// Like [`BaseTable::dismiss`].
+    fn dismiss(&self, place: QueuePlace) -> (Option<Handle<K>>, Option<Waker>) {
+        (self.table().leave(place), None)
+    }
+
+    /// Stores the names of each queue's waiters in the first holding that they wait for.
+    fn list_waiters(&self, _: &mut dyn Iterator<Item = (&K, Mode, &mut Vec<Arc<str>>)>) {}
+}
+
+/// What a remote table does for its [scopes](scope) and for permits.
 pub(crate) trait ScopeHost<K>: RemoteTable<K> {
     fn grantor(&self) -> &dyn Grantor<K>;
 
@@ -152,7 +177,25 @@ pub(crate) trait ScopeHost<K>: RemoteTable<K> {
     fn shadows(&self, epoch: u64) -> Arc<dyn AnyTable<K>>;
 
     /// Asks the grantor who holds a key.
-    fn find(&self, key: K) -> Reply<Result<Owner, Unreachable>>;
+    fn find(&self, key: K, role: Role) -> Reply<Result<Owner, Unreachable>>;
+
+    /// Like [`RemoteTable::revoke`], for any role.
+    fn revoke_as(
+        &self,
+        key: K,
+        role: Role,
+        token: Option<Token>,
+        grace: Duration,
+    ) -> Reply<Result<(), RevokeError>>;
+
+    /// Creates the backend for permits and shared leases.
+    fn slots(&self) -> Arc<dyn SlotTable<K>>;
+
+    /// Changes the metrics for a request that consists of provisional ones.
+    fn count(&self, change: fn(&mut Stats));
+
+    /// Begins to count a provisional lease, for which its caller may have waited since a tick.
+    fn count_grant(&self, id: HolderId, waiting_since: Option<u64>);
 
     /// Asks the grantor for the grants under a prefix.
     fn list(&self, prefix: K, notice: Option<Waker>) -> Reply<Grants>;
@@ -296,10 +339,26 @@ pub(crate) trait BaseTable<K>: Send + Sync {
     fn rate(&self) -> TickRate;
 
     /// Checks that a term is neither zero nor too long.
-    fn check_term(&self, term: Duration) -> Result<(), TryAcquireError>;
+    fn check_term(&self, term: Duration) -> Result<(), TryAcquireError> {
+        match self.term_ticks(term) {
+            Ok(_) | Err(TryAcquireError::Closed) => Ok(()),
+            Err(error) => Err(error),
+        }
+    }
 
     /// Returns whether a thread ends expired leases and hands them over, or the table is swept by hand.
     fn is_swept(&self) -> bool;
+
+    fn is_closed(&self) -> bool;
+
+    /// Converts a term to ticks. Fails if it is out of range, or the table is closed.
+    fn term_ticks(&self, term: Duration) -> Result<u64, TryAcquireError>;
+
+    /// Returns the present tick if the table is open and swept, and certainly accepts a term of so many ticks.
+    fn now_if_granting(&self, term: u64) -> Option<u64>;
+
+    /// Fails if the calling thread must not queue.
+    fn may_wait(&self) -> Result<(), AcquireError>;
 
     /// Returns the present lease on a resource.
     fn inspect(&self, key: &K) -> Option<LeaseInfo>;

@@ -17,6 +17,7 @@ use crate::error::{Lost as TableLost, RenewError, TryAcquireError};
 use crate::events::subscription::Subscription;
 use crate::holder::error::{AcquireError, Cause, RevokeError, Unreachable};
 use crate::holder::reply::Reply;
+use crate::holder::role::Role;
 use crate::id::{HolderId, Token};
 use crate::monitor::stats::Stats;
 use crate::monitor::waiting::{Circle, Waiting};
@@ -109,10 +110,11 @@ impl<K> AnyTable<K> for ScopeTable<K> {
     }
 
     fn ask(&self, request: Request<'_, K>, waker: &Waker) -> Result<Turn<K>, AcquireError> {
-        let Request { key, id, holder, term, margin, queues, takes_over, value, scope: _ } =
+        let Request { role, key, id, holder, term, margin, queues, takes_over, value, scope: _ } =
             request;
         let (key, scope) = (&(self.text)(key), Some(&self.link));
-        let request = Request { key, id, holder, term, margin, queues, takes_over, value, scope };
+        let request =
+            Request { role, key, id, holder, term, margin, queues, takes_over, value, scope };
         self.parent.ask(request, waker).map(outer_turn)
     }
 
@@ -163,7 +165,7 @@ impl<K> RemoteTable<K> for ScopeTable<K> {
         self.host().store_name()
     }
 
-    fn stored_key(&self, key: &K) -> Option<String> {
+    fn stored_key(&self, key: &K, _: Role) -> Option<String> {
         Some((self.text)(key))
     }
 
@@ -181,12 +183,24 @@ impl<K> BaseTable<K> for ScopeTable<K> {
         self.parent.base().rate()
     }
 
-    fn check_term(&self, term: Duration) -> Result<(), TryAcquireError> {
-        self.parent.base().check_term(term)
-    }
-
     fn is_swept(&self) -> bool {
         self.parent.base().is_swept()
+    }
+
+    fn is_closed(&self) -> bool {
+        self.parent.base().is_closed()
+    }
+
+    fn term_ticks(&self, term: Duration) -> Result<u64, TryAcquireError> {
+        self.parent.base().term_ticks(term)
+    }
+
+    fn now_if_granting(&self, term: u64) -> Option<u64> {
+        self.parent.base().now_if_granting(term)
+    }
+
+    fn may_wait(&self) -> Result<(), AcquireError> {
+        self.parent.base().may_wait()
     }
 
     fn inspect(&self, key: &K) -> Option<LeaseInfo> {

@@ -20,6 +20,7 @@ use futures_core::Stream;
 
 use crate::events::subscription::RecvTimeoutError;
 use crate::holder::error::Cause;
+use crate::holder::role::Mode;
 use crate::id::Token;
 use crate::sync::atomic::{AtomicU64, Ordering};
 use crate::sync::std_arc::Arc;
@@ -39,6 +40,9 @@ pub struct End<K = String> {
     pub token: Token,
     /// Why it ended.
     pub cause: Cause,
+    /// Whether it is a plain lease, a permit, or a shared or exclusive lease.
+    #[cfg_attr(feature = "serde", serde(default))]
+    pub mode: Mode,
 }
 
 /// The ends that one reader has not received yet.

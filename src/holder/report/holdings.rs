@@ -4,6 +4,7 @@ use core::time::Duration;
 use std::collections::HashMap;
 
 use crate::holder::leases::Leases;
+use crate::holder::role::Mode;
 use crate::holder::state::Tenure;
 use crate::id::Token;
 use crate::monitor::stats::Stats;
@@ -31,7 +32,11 @@ pub struct Holding<K = String> {
     /// How long the lease is valid if its work does not renew it.
     pub remaining: Duration,
     /// The names of the holders that wait for the resource, the next one first.
+    /// If a key has several permits or readers, only the oldest lists them.
     pub waiting: Vec<Arc<str>>,
+    /// Whether it is a plain lease, a permit, or a shared or exclusive lease.
+    #[cfg_attr(feature = "serde", serde(default))]
+    pub mode: Mode,
 }
 
 impl<K: Key> Leases<K> {
@@ -60,13 +65,18 @@ impl<K: Key> Leases<K> {
         let waiting = leases.table.base().waiting().into_iter();
         let mut waiting: HashMap<K, _> = waiting.map(|it| (it.key, it.waiters)).collect();
         let mut holdings: Vec<_> = leases.tenures().iter().filter_map(|it| it.holding()).collect();
-        for holding in &mut holdings {
+        for holding in holdings.iter_mut().filter(|it| it.mode == Mode::Plain) {
             let waiters = waiting.remove(&holding.key).unwrap_or_default();
             let names =
                 waiters.iter().filter_map(|waiter| leases.name(waiter.holder, &holding.key));
             holding.waiting = names.collect();
         }
         holdings.sort_by_key(|holding| core::cmp::Reverse(holding.held_for));
+        if let Some(slots) = leases.slots.get() {
+            slots.list_waiters(
+                &mut holdings.iter_mut().map(|it| (&it.key, it.mode, &mut it.waiting)),
+            );
+        }
         holdings
     }
 
@@ -98,7 +108,11 @@ impl<K: Key> Leases<K> {
             longest_held: held_for.max(),
             // Relaxed: a figure, on which nothing rests.
             overruns: leases.overruns.load(Ordering::Relaxed),
-            ..leases.table.stats()
+            ..leases
+                .slots
+                .get()
+                .iter()
+                .fold(leases.table.stats(), |sum, it| sum.plus(&it.table().stats()))
         }
     }
 }
@@ -106,7 +120,7 @@ impl<K: Key> Leases<K> {
 impl<K: Key> Tenure<K> {
     /// Returns for how long the lease has been held; `None` if it is not held.
     fn held_for(&self) -> Option<Duration> {
-        let began = self.held().and_then(|_| self.began())?;
+        let began = self.held().filter(|_| !self.is_provisional()).and_then(|_| self.began())?;
         let table = self.holder.table();
         Some(table.base().rate().duration_floor(table.base().now().saturating_sub(began)))
     }
@@ -120,6 +134,7 @@ impl<K: Key> Tenure<K> {
             token: self.lease().token(),
             remaining: self.remaining(),
             waiting: Vec::new(),
+            mode: self.mode(),
         })
     }
 }

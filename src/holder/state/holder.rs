@@ -43,7 +43,7 @@ pub(crate) struct Terms {
 /// What the clones of a `Holder` and its requests and leases share.
 #[repr(C)]
 pub(crate) struct HolderState<K: Key> {
-    /// The table of `leases`, without the indirection.
+    /// The table of `leases`, or for a twin its slots, without the indirection.
     table: NonNull<dyn AnyTable<K>>,
     pub(crate) leases: Arc<LeasesState<K>>,
     pub(super) roster: ManuallyDrop<Arc<Roster<TenureData<K>>>>,
@@ -54,8 +54,11 @@ pub(crate) struct HolderState<K: Key> {
     pub(crate) name: Arc<str>,
     /// The holder of which this is a lane.
     root: Option<Weak<Self>>,
-    /// With the two cold fields, keeps the next holder's reference count off the cache lines of the hot ones.
-    _padding: MaybeUninit<[u8; 32]>,
+    /// A copy of the holder whose backend grants permits and shared leases. Set by the first such request, or to none by
+    /// [`end`](Self::end).
+    twin: OnceBox<Option<Arc<Self>>>,
+    /// With the cold fields, keeps the next holder's reference count off the cache lines of the hot ones.
+    _padding: MaybeUninit<[u8; 24]>,
 }
 
 // SAFETY: `table` stands for a reference to an `AnyTable`, which is `Send + Sync` like the other fields.
@@ -78,11 +81,12 @@ impl<K: Key> HolderState<K> {
             enough: ticks.saturating_add(margin),
             third: (ticks / 3).max(1),
         };
-        Self::with(leases, name, terms, None)
+        Self::with(NonNull::from(&*leases.table), leases, name, terms, None)
     }
 
     #[inline(always)]
     fn with(
+        table: NonNull<dyn AnyTable<K>>,
         leases: Arc<LeasesState<K>>,
         name: Arc<str>,
         terms: Terms,
@@ -92,7 +96,8 @@ impl<K: Key> HolderState<K> {
         // `Arc::new` would build it on the stack, and stall on copying it.
         let new = Arc::<Self>::new_uninit();
         let state = Self {
-            table: NonNull::from(&*leases.table),
+            table,
+            twin: OnceBox::default(),
             roster,
             leases,
             terms,
@@ -122,6 +127,19 @@ impl<K: Key> HolderState<K> {
         lane.unwrap_or(self).clone()
     }
 
+    #[inline(always)]
+    pub(crate) fn twin(&self) -> Option<&Arc<Self>> {
+        self.twin.get()?.as_ref()
+    }
+
+    /// Returns the twin, or `None` if the holder was ended without one.
+    pub(crate) fn create_twin(&self) -> Option<&Arc<Self>> {
+        let table = NonNull::from(self.leases.slots().table());
+        let twin =
+            || Some(Self::with(table, self.leases.clone(), self.name.clone(), self.terms, None));
+        self.twin.get_or_init(twin).as_ref()
+    }
+
     /// Claims a slot for a request.
     #[inline(always)]
     pub(super) fn vacancy(self: &Arc<Self>) -> Vacancy<TenureData<K>> {
@@ -138,7 +156,9 @@ impl<K: Key> HolderState<K> {
     fn split(self: &Arc<Self>) {
         if self.root.is_none() {
             let root = || Some(Arc::downgrade(self));
-            let lane = |_| Self::with(self.leases.clone(), self.name.clone(), self.terms, root());
+            let lane = |_| {
+                Self::with(self.table, self.leases.clone(), self.name.clone(), self.terms, root())
+            };
             self.lanes.get_or_init(|| (0..LANES).map(lane).collect());
         }
     }
@@ -192,7 +212,8 @@ impl<K: Key> HolderState<K> {
             lane.is_ended.store(true, Ordering::Relaxed);
         }
         self.refuse_waiting();
-        let mut panic = None;
+        let twin = self.twin.get_or_init(|| None).as_ref();
+        let mut panic = twin.and_then(|twin| catch_unwind(AssertUnwindSafe(|| twin.end())).err());
         for tenure in self.tenures() {
             // Readers of ends are sent a clone of the key, whose code may panic. The other leases must end all the
             // same.

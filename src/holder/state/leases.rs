@@ -6,7 +6,7 @@ use std::collections::HashMap;
 use super::holder::HolderState;
 use super::rosters::Rosters;
 use super::tenure::{Tenure, TenureData};
-use crate::holder::backend::AnyTable;
+use crate::holder::backend::{AnyTable, SlotTable};
 use crate::holder::error::AcquireError;
 use crate::holder::report::ends::Readers;
 use crate::holder::report::recordings::Recordings;
@@ -14,6 +14,7 @@ use crate::id::HolderId;
 use crate::monitor::waiting::Circle;
 use crate::store::key::Key;
 use crate::sync::Lock;
+use crate::sync::once_box::OnceBox;
 use crate::sync::std_arc::Arc;
 use crate::sync::std_atomic::AtomicU64 as Count;
 
@@ -30,6 +31,8 @@ pub(crate) struct LeasesState<K: Key> {
     takeovers: Lock<Takeovers>,
     /// The recordings that [`Leases::record`](crate::Leases::record) has begun.
     pub(crate) recordings: Recordings<K>,
+    /// The backend of permits and shared leases. The first such request creates it, so other programs do not compile it.
+    pub(crate) slots: OnceBox<Arc<dyn SlotTable<K>>>,
 }
 
 /// A takeover ends one lease and then is granted another. Closing the table in between would lose both, so that is left
@@ -62,12 +65,18 @@ impl<K: Key> LeasesState<K> {
             overruns: Count::new(0),
             takeovers: Lock::new(Takeovers::default()),
             recordings: Recordings::default(),
+            slots: OnceBox::default(),
         });
         #[cfg(feature = "tracing")]
         if !leases.table.is_unshared() {
             leases.trace_expirations();
         }
         leases
+    }
+
+    #[inline(always)]
+    pub(super) fn slots(&self) -> &dyn SlotTable<K> {
+        &**self.slots.get().expect("it is created before any twin")
     }
 
     /// Returns the request or the lease that has an id now. An id that was read earlier may have been reused.

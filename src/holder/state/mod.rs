@@ -16,6 +16,7 @@ mod leases;
 mod record;
 mod renewal;
 mod request;
+mod roles;
 mod roster;
 mod rosters;
 mod tenure;

@@ -14,7 +14,7 @@ impl<K: Key> Tenure<K> {
     /// Reports something to each recording, with a number that no other request has at the same time.
     fn record(&self, report: impl Fn(&Log<K>, usize)) {
         let leases = &self.holder.leases;
-        if !leases.readers.is_recorded() {
+        if !leases.readers.is_recorded() || self.is_provisional() {
             return;
         }
         let number = core::ptr::from_ref(&**self).addr();

@@ -24,7 +24,7 @@ use crate::sync::std_arc::Arc;
 use crate::sync::wake::Wake;
 
 /// Ends a request that has nothing in the table when it is dropped.
-struct GiveUp<'a, K: Key>(&'a Tenure<K>);
+pub(super) struct GiveUp<'a, K: Key>(pub(super) &'a Tenure<K>);
 
 impl<K: Key> Drop for GiveUp<'_, K> {
     #[cold]
@@ -189,6 +189,7 @@ impl<K: Key> Tenure<K> {
         // SAFETY: by the contract the place is this thread's, and the future writes the cell no more.
         let (lease, waker) = match unsafe { self.lease.place() } {
             QueuePlace::Queue { hash, ticket } => table.base().dismiss(hash, ticket),
+            place @ QueuePlace::Slots { .. } => self.holder.leases.slots().dismiss(place),
             place @ QueuePlace::Remote(_) => (table.leave(place), None),
         };
         if let Some(lease) = lease {

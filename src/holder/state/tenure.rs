@@ -18,8 +18,9 @@ use super::holder::HolderState;
 use super::lease_cell::LeaseCell;
 use super::roster::{Entry, Pooled, Roster};
 use super::tenure_state::{
-    ASKING, AWAITED_BY_READERS, DISMISSED, GRANTED, HAS_CLEANUP, HAS_NOTES, HELD, PHASE, QUEUED,
-    RENEWED_IN_BACKGROUND, REPORTS_END, REVOKED, SETTLED, UNLISTED, cause_in, dismissed, ended,
+    ASKING, AWAITED_BY_READERS, DISMISSED, GRANTED, HAS_CLEANUP, HAS_NOTES, HELD, PHASE,
+    PROVISIONAL, QUEUED, RENEWED_IN_BACKGROUND, REPORTS_END, REVOKED, SETTLED, UNLISTED, cause_in,
+    dismissed, ended,
 };
 use crate::error::RenewError;
 use crate::holder::backend::RenewalTimer;
@@ -149,7 +150,7 @@ impl<K: Key> Tenure<K> {
     }
 
     #[inline(always)]
-    fn insert(
+    pub(super) fn insert(
         holder: Arc<HolderState<K>>,
         key: K,
         lease: impl FnOnce() -> LeaseCell<K>,
@@ -287,7 +288,8 @@ impl<K: Key> Tenure<K> {
     #[inline(always)]
     pub(crate) fn end_plainly(&self) -> Option<&Handle<K>> {
         let state = self.state();
-        if state & !(HAS_NOTES | UNLISTED) != HELD | GRANTED {
+        // The casts leave out the role.
+        if (state & !(HAS_NOTES | UNLISTED)) as u32 != (HELD | GRANTED) as u32 {
             return None;
         }
         let lease = self.granted_in(state)?;
@@ -351,16 +353,16 @@ impl<K: Key> Tenure<K> {
                 wake_all(waker.filter(|_| cause != Cause::Released).into_iter().collect());
             }
             #[cfg(feature = "tracing")]
-            if state & PHASE == HELD {
+            if state & (PHASE | PROVISIONAL) == HELD {
                 self.trace_loss(ended(state, cause).1);
             }
             // 3. Report the end.
             if let Some(sending) = &sending {
                 self.record_end();
-                if state & PHASE == HELD {
+                if state & (PHASE | PROVISIONAL) == HELD {
                     let (key, holder) = (self.key.clone(), self.holder.name.clone());
                     let (token, cause) = (self.lease().token(), ended(state, cause).1);
-                    sending.send(&End { key, holder, token, cause });
+                    sending.send(&End { key, holder, token, cause, mode: self.mode() });
                 }
             }
         }

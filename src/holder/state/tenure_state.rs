@@ -33,6 +33,10 @@ pub(crate) const SETTLED: u64 = 1 << 12;
 pub(crate) const UNLISTED: u64 = 1 << 13;
 /// The notes of the slot must be reset.
 pub(crate) const HAS_NOTES: u64 = 1 << 14;
+/// The lease is a step towards a remote permit, and is left out of reports.
+pub(crate) const PROVISIONAL: u64 = 1 << 15;
+/// The upper half is the [`Role`](crate::holder::role::Role), which never changes.
+pub(crate) const ROLE_SHIFT: u32 = 32;
 
 /// Defines both directions of the encoding from one list, which the compiler checks for completeness.
 macro_rules! causes {

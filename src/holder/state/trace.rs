@@ -26,6 +26,7 @@ use super::{LeasesState, Tenure};
 use crate::events::ended::{EndCause, EndEvent};
 use crate::events::subscription::Subscription;
 use crate::holder::error::Cause;
+use crate::holder::role::Role;
 use crate::store::key::Key;
 use crate::sync::Lock;
 use crate::sync::std_arc::{Arc, Weak};
@@ -95,7 +96,9 @@ impl<K: Key> Tenure<K> {
         let is_shadow = || {
             matches!(cause, Cause::Gone | Cause::Unreachable) && self.holder.table().is_unshared()
         };
-        if cause == Cause::Expired && self.holder.table().is_unshared() {
+        if cause == Cause::Expired
+            && (self.holder.table().is_unshared() || self.role() != Role::Plain)
+        {
             tracing::warn!(
                 holder = &*self.holder.name,
                 key = text_of(&self.key),

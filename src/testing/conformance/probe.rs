@@ -249,6 +249,7 @@ impl<G: Grantor<String>> Sent<'_, G> {
         self.at.set(client.now());
         let weak: Weak<Probe> = Arc::downgrade(client);
         let message = Message {
+            stored_key: None,
             client: weak,
             id: self.id,
             key: Arc::new(self.key.clone()),

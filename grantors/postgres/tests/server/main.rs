@@ -17,6 +17,7 @@ mod operators;
 mod parity;
 mod patience;
 mod patterns;
+mod permits;
 mod pooler;
 mod processes;
 mod proxy;

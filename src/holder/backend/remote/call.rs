@@ -44,6 +44,7 @@ pub(super) struct SendContext<K> {
 pub(super) struct RemoteCall<K> {
     pub(super) id: RequestId,
     pub(super) key: Arc<K>,
+    pub(super) stored_key: Option<Arc<str>>,
     sender: Option<HolderId>,
     /// The number of the last message.
     pub(super) number: u64,
@@ -55,19 +56,29 @@ pub(super) struct RemoteCall<K> {
 
 impl<K> RemoteCall<K> {
     pub(super) fn new(key: Arc<K>, sender: Option<HolderId>) -> Self {
-        Self { id: RequestId::mint(), key, sender, number: 0, unanswered: 0, next: 0 }
+        Self {
+            id: RequestId::mint(),
+            key,
+            stored_key: None,
+            sender,
+            number: 0,
+            unanswered: 0,
+            next: 0,
+        }
     }
 
     /// Returns a new call with the id of a message, to which no answer was expected any more.
     pub(super) fn of(message: &Message<K>) -> Self {
         let Message { id, ref key, sender, number, .. } = *message;
-        Self { id, key: key.clone(), sender, number, unanswered: 0, next: 0 }
+        let stored_key = message.stored_key.clone();
+        Self { id, key: key.clone(), stored_key, sender, number, unanswered: 0, next: 0 }
     }
 
     /// Returns a new call for another request about the same grant.
     pub(super) fn with_same_id(&self) -> Self {
         let Self { id, ref key, sender, number, .. } = *self;
-        Self { id, key: key.clone(), sender, number, unanswered: 0, next: 0 }
+        let stored_key = self.stored_key.clone();
+        Self { id, key: key.clone(), stored_key, sender, number, unanswered: 0, next: 0 }
     }
 
     /// Returns the next message. If it has no answer after so many ticks, another one is due.
@@ -79,6 +90,7 @@ impl<K> RemoteCall<K> {
             client: ctx.client.clone(),
             id: self.id,
             key: self.key.clone(),
+            stored_key: self.stored_key.clone(),
             sender: self.sender,
             number: self.number,
             sent: ctx.now,

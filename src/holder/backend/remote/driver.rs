@@ -1,16 +1,18 @@
 //! Drives the state: applies responses and timers to it under its lock, and performs the effects outside the lock.
 
+use core::any::Any;
 use core::hash::BuildHasher;
 use core::task::Waker;
 use std::task::Wake;
 
-use super::call::{SendContext, TimingTicks};
+use super::call::{RemoteCall, SendContext, TimingTicks};
 use super::state::{Change, Effects, RemoteState};
 use crate::clock::Clock;
 use crate::engine::state::Engine;
 use crate::grantor::Grantor;
 use crate::grantor::message::{Answer, Client, Message};
 use crate::holder::backend::{BaseTable, RenewalTimer};
+use crate::holder::role::Role;
 use crate::holder::state::LeasesState;
 use crate::holder::time::reminder::Reminder;
 use crate::id::HolderId;
@@ -56,6 +58,26 @@ where
             Some(notice) => notice(id),
             None => end_notice(self.leases.get().cloned().unwrap_or_default(), id),
         }
+    }
+
+    /// Returns the text under which the grantor stores a role of a key. `None`: the role is plain, or unsupported.
+    pub(super) fn derived_key(&self, key: &K, role: Role) -> Option<String> {
+        if role == Role::Plain {
+            return None;
+        }
+        let text = (key as &dyn Any).downcast_ref::<String>().cloned();
+        Some(role.stored_key(&text.or_else(|| self.grantor.key_text(key))?))
+    }
+
+    /// Returns a new call about a role of a key. A derived key replaces a `String`, and accompanies any other type.
+    pub(super) fn call(&self, mut key: K, role: Role, sender: Option<HolderId>) -> RemoteCall<K> {
+        let mut derived = self.derived_key(&key, role);
+        if let Some(text) = (&mut key as &mut dyn Any).downcast_mut::<String>() {
+            derived.take().into_iter().for_each(|derived| *text = derived);
+        }
+        let mut call = RemoteCall::new(Arc::new(key), sender);
+        call.stored_key = derived.map(Arc::from);
+        call
     }
 
     /// Returns what messages are made with at present.

@@ -31,6 +31,7 @@
 //! - `call`: the messages of one request; `due_queue`: when to send the next one
 //! - `driver`: changes the state and performs the effects; receives responses and timers
 //! - `table`: the backend that holders use; `replies`: `owner`, `revoke`, `close`, and what scopes need
+//! - `slots`: the backend for permits and shared leases
 //! - `metrics`: counts what happens to the leases
 //!
 //! Answers arrive on the grantor's threads, and what is due is done on the thread that [renews
@@ -45,6 +46,7 @@ mod due_queue;
 mod metrics;
 mod publication;
 mod replies;
+mod slots;
 mod state;
 mod table;
 mod tenure;

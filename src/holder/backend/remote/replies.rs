@@ -6,18 +6,20 @@ use core::pin::Pin;
 use core::task::{Context, Poll, Waker};
 use core::time::Duration;
 
-use super::call::RemoteCall;
 use super::driver::Remote;
+use super::slots::RemoteSlots;
 use super::state::{Found, Topic};
 use crate::clock::Clock;
 use crate::grantor::message::Origin;
 use crate::grantor::{Grantor, Payload, RequestId};
 use crate::holder::backend::{
-    AnyTable, Grants, Owner, RemoteTable, ScopeHost, ScopeLink, unshared,
+    AnyTable, Grants, Owner, RemoteTable, ScopeHost, ScopeLink, SlotTable, unshared,
 };
 use crate::holder::error::{RevokeError, Unreachable};
 use crate::holder::reply::Reply;
+use crate::holder::role::Role;
 use crate::id::{HolderId, Token};
+use crate::monitor::stats::Stats;
 use crate::store::key::Key;
 use crate::sync::std_arc::Arc;
 
@@ -31,6 +33,7 @@ where
     pub(super) fn question(
         &self,
         key: K,
+        role: Role,
         topic: Topic,
         tokens: (Option<Token>, Option<Token>),
     ) -> Answered<K, S, C> {
@@ -38,7 +41,7 @@ where
             // If there is no thread for the waker, it is called by the grantor's.
             let _ = self.local.ensure_sweeper();
         }
-        let call = RemoteCall::new(Arc::new(key), None);
+        let call = self.call(key, role, None);
         let id = call.id;
         self.update(|state, ctx| state.question(call, topic, tokens, ctx));
         let remote = self.own.upgrade().expect("it was called by a reference");
@@ -132,7 +135,7 @@ where
     C: Clock,
 {
     fn owner(&self, key: K) -> Reply<Result<Option<Arc<str>>, Unreachable>> {
-        let found = self.find(key);
+        let found = self.find(key, Role::Plain);
         Reply::new(async { Ok(found.await?.map(|(holder, _)| holder)) })
     }
 
@@ -142,14 +145,7 @@ where
         token: Option<Token>,
         grace: Duration,
     ) -> Reply<Result<(), RevokeError>> {
-        let answered = self.question(key, Topic::Revoke(grace), (None, token));
-        Reply::new(async {
-            match answered.await {
-                Found::Over | Found::HeldBy(..) | Found::Listed(_) => Ok(()),
-                Found::NotHeld => Err(RevokeError::NotHeld),
-                Found::Unreachable => Err(RevokeError::Unreachable),
-            }
-        })
+        self.revoke_as(key, Role::Plain, token, grace)
     }
 
     fn settled(&self) -> Reply<Result<(), Unreachable>> {
@@ -160,8 +156,8 @@ where
         self.grantor.store_name()
     }
 
-    fn stored_key(&self, _: &K) -> Option<String> {
-        None
+    fn stored_key(&self, key: &K, role: Role) -> Option<String> {
+        self.derived_key(key, role)
     }
 
     fn host(&self) -> Option<&dyn ScopeHost<K>> {
@@ -186,8 +182,42 @@ where
         unshared::shadows(self.local.clone(), epoch)
     }
 
-    fn find(&self, key: K) -> Reply<Result<Owner, Unreachable>> {
-        let answered = self.question(key, Topic::Owner, (None, None));
+    fn slots(&self) -> Arc<dyn SlotTable<K>> {
+        Arc::new(RemoteSlots(self.own.upgrade().expect("it was called by a reference")))
+    }
+
+    fn count(&self, change: fn(&mut Stats)) {
+        change(&mut self.state.lock().metrics.stats);
+    }
+
+    fn count_grant(&self, id: HolderId, waiting_since: Option<u64>) {
+        let (now, state) = (self.local.clock.now(), &mut *self.state.lock());
+        if let Some(tenure) = state.tenures.get_mut(&id) {
+            (tenure.has_queued, tenure.asked_at) =
+                (waiting_since.is_some(), waiting_since.unwrap_or(now));
+            state.metrics.granted(tenure, now);
+        }
+    }
+
+    fn revoke_as(
+        &self,
+        key: K,
+        role: Role,
+        token: Option<Token>,
+        grace: Duration,
+    ) -> Reply<Result<(), RevokeError>> {
+        let answered = self.question(key, role, Topic::Revoke(grace), (None, token));
+        Reply::new(async {
+            match answered.await {
+                Found::Over | Found::HeldBy(..) | Found::Listed(_) => Ok(()),
+                Found::NotHeld => Err(RevokeError::NotHeld),
+                Found::Unreachable => Err(RevokeError::Unreachable),
+            }
+        })
+    }
+
+    fn find(&self, key: K, role: Role) -> Reply<Result<Owner, Unreachable>> {
+        let answered = self.question(key, role, Topic::Owner, (None, None));
         Reply::new(async {
             match answered.await {
                 Found::HeldBy(holder, token) => Ok(Some((holder, token))),
@@ -198,7 +228,7 @@ where
     }
 
     fn list(&self, prefix: K, notice: Option<Waker>) -> Reply<Grants> {
-        let answered = self.question(prefix, Topic::List(notice), (None, None));
+        let answered = self.question(prefix, Role::Plain, Topic::List(notice), (None, None));
         Reply::new(async {
             if let Found::Listed(grants) = answered.await { Ok(grants) } else { Err(Unreachable) }
         })

@@ -24,6 +24,7 @@ use crate::clock::TickRate;
 use crate::grantor::message::{Answer, Message, Origin};
 use crate::grantor::{Find, List, Listed, Payload, Release, Request, RequestId, Revoke};
 use crate::holder::error::{AcquireError, Cause};
+use crate::holder::role::Role;
 use crate::id::{HolderId, Token};
 use crate::monitor::stats::Stats;
 use crate::store::handle::GrantId;
@@ -168,7 +169,9 @@ impl<K> RemoteState<K> {
 
     pub(super) fn stats(&self) -> Stats {
         let waits = |it: &&RemoteTenure<K>| it.has_queued && matches!(it.stage, Stage::Asked);
-        Stats { waiting: self.tenures.values().filter(waits).count() as u64, ..self.metrics.stats }
+        let waiting =
+            self.metrics.stats.waiting + self.tenures.values().filter(waits).count() as u64;
+        Stats { waiting, ..self.metrics.stats }
     }
 
     /// Adds a request, and asks the grantor for its resource.
@@ -604,12 +607,15 @@ fn receive_for_tenure<K>(
         (Answer::Granted { token, keeps }, Stage::Asked) => {
             let is_granted = tenure.grant(token, message, rate.ticks_floor(keeps), ctx);
             if is_granted {
-                metrics.granted(tenure, now);
+                // Other roles are provisional until `count_grant`.
+                if tenure.role == Role::Plain {
+                    metrics.granted(tenure, now);
+                }
                 effects.wakers.extend(tenure.waker.take());
             }
         }
         (Answer::Held(by), Stage::Asked) => {
-            metrics.stats.refusals += 1;
+            metrics.stats.refusals += u64::from(tenure.role == Role::Plain);
             (tenure.stage, tenure.is_released) = (Stage::Refused(AcquireError::Held { by }), true);
             effects.wakers.extend(tenure.waker.take());
         }

@@ -6,7 +6,6 @@ use core::task::Waker;
 use core::time::Duration;
 use std::io;
 
-use super::call::RemoteCall;
 use super::driver::Remote;
 use super::metrics::Metrics;
 use super::publication::Publication;
@@ -20,10 +19,11 @@ use crate::holder::backend::{
     AnyTable, BaseTable, QueuePlace, RemoteTable, Request, Turn, acquire_error,
 };
 use crate::holder::error::{AcquireError, Cause};
+use crate::holder::role::{READER_MARK, Role};
 use crate::holder::state::LeasesState;
 use crate::id::{HolderId, Token};
 use crate::monitor::stats::Stats;
-use crate::store::handle::{Handle, Valid};
+use crate::store::handle::{Handle, Seat, Valid};
 use crate::store::key::Key;
 use crate::store::stripes::Counter;
 use crate::sync::std_arc::Arc;
@@ -65,6 +65,11 @@ where
                 self.release_tenure(id);
                 return Ok(None);
             };
+            if tenure.role != Role::Plain {
+                // Not mirrored: see `slots`.
+                let slot = if let Role::Permit(slot) = tenure.role { slot } else { 0 };
+                return Ok(Some(Handle::seated(*token, id, Seat { slot, ..Seat::default() }, 0)));
+            }
             let (key, token, margin) = (tenure.call.key.clone(), *token, tenure.margin);
             drop(state);
             // For its holder the lease is not valid before `hold` makes it longer: this thread may be suspended here
@@ -143,6 +148,18 @@ where
         ahead: u64,
         count: fn(&mut Metrics, &mut RemoteTenure<K>, u64),
     ) -> Result<(), RenewError> {
+        let until = self.extend_term(lease, term, count)?;
+        // Past its end, this says why.
+        self.local.renew_until(lease.local_id(), until, Some(lease), ahead)
+    }
+
+    /// Extends the term of the work, and returns the lease's deadline.
+    pub(super) fn extend_term(
+        &self,
+        lease: &Handle<K>,
+        term: Duration,
+        count: fn(&mut Metrics, &mut RemoteTenure<K>, u64),
+    ) -> Result<u64, RenewError> {
         let now = self.local.clock.now();
         let until = now.saturating_add(self.local.renewal_ticks_at_most(term)?);
         let mut state = self.state.lock();
@@ -154,9 +171,7 @@ where
             }
             tenure.deadline()
         });
-        drop(state);
-        // Past its end, this says why.
-        self.local.renew_until(lease.local_id(), until, Some(lease), ahead)
+        Ok(until)
     }
 
     /// Removes a request, and releases its grant at the grantor.
@@ -206,7 +221,13 @@ where
     fn ask(&self, request: Request<'_, K>, waker: &Waker) -> Result<Turn<K>, AcquireError> {
         // It is not allowed here either, and the grantor need not be asked to find that out.
         let term = self.local.term_ticks(request.term).map_err(acquire_error)?;
-        let mut call = RemoteCall::new(Arc::new(request.key.clone()), Some(request.id));
+        let role = request.role;
+        if role != Role::Plain && self.derived_key(request.key, role).is_none() {
+            return Err(AcquireError::Failed(
+                "permits and shared leases need `String` keys, or a backend that implements `Grantor::key_text`".into(),
+            ));
+        }
+        let mut call = self.call(request.key.clone(), role, Some(request.id));
         if let Some(scope) = request.scope {
             call.id = scope.origin.mark(call.id);
         }
@@ -214,7 +235,11 @@ where
             call,
             scope: request.scope.cloned(),
             value: Publication::new(request.value.cloned()),
-            holder: request.holder.clone(),
+            holder: match role {
+                Role::SharedGate => format!("{}{READER_MARK}", request.holder).into(),
+                _ => request.holder.clone(),
+            },
+            role,
             queues: request.queues,
             takes_over: request.takes_over,
             stage: Stage::Asked,
@@ -335,7 +360,12 @@ where
 
     /// Asks the grantor to revoke the lease. The holder learns of it by the grantor's notice.
     fn revoke_own(&self, lease: &Handle<K>, key: &K, grace: Duration) -> bool {
-        drop(self.question(key.clone(), Topic::Revoke(grace), (Some(lease.token()), None)));
+        drop(self.question(
+            key.clone(),
+            Role::Plain,
+            Topic::Revoke(grace),
+            (Some(lease.token()), None),
+        ));
         false
     }
 

@@ -13,6 +13,7 @@ use crate::grantor::message::Message;
 use crate::grantor::{Ask, Renew, Request};
 use crate::holder::backend::ScopeLink;
 use crate::holder::error::{AcquireError, Cause};
+use crate::holder::role::Role;
 use crate::id::Token;
 use crate::store::handle::GrantId;
 use crate::sync::std_arc::Arc;
@@ -34,6 +35,7 @@ pub(super) struct RemoteTenure<K> {
     /// The message that is sent at present: at first the request, and then the renewals of its grant.
     pub(super) call: RemoteCall<K>,
     pub(super) holder: Arc<str>,
+    pub(super) role: Role,
     pub(super) queues: bool,
     pub(super) takes_over: bool,
     pub(super) scope: Option<Arc<ScopeLink>>,

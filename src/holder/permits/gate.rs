@@ -1,0 +1,245 @@
+//! Permits and shared leases on a grantor that knows only exclusive leases.
+//!
+//! A key has one lease per *slot*, and a *gate*, whose queue puts the requests in FIFO order.
+//!
+//! - A permit or reader takes the gate, then any slot, and releases the gate.
+//! - A writer takes the gate, then acquires and releases every slot to outwait the readers. The gate is its lease.
+//!
+//! A reader checks that it still has the gate after it got its slot, so every later writer finds that slot held. Readers
+//! and writers both use the gate's token, which makes their tokens comparable.
+//!
+//! All these leases are *provisional*, and so left out of reports and metrics, until one is returned to the caller.
+
+use core::future::{Future, poll_fn};
+use core::hash::BuildHasher;
+use core::pin::Pin;
+use core::task::Poll;
+
+use foldhash::fast::FixedState;
+
+use crate::holder::acquire::Acquire;
+use crate::holder::acquire_all::{send, yield_once};
+use crate::holder::backend::{RemoteTable, ScopeHost};
+use crate::holder::error::{AcquireError, Cause, Lost};
+use crate::holder::lease::Lease;
+use crate::holder::role::{READER_MARK, Role};
+use crate::holder::state::{HolderState, Tenure};
+use crate::id::Token;
+use crate::store::key::Key;
+use crate::sync::std_arc::Arc;
+
+/// The most permits, and the most concurrent readers, of one key on a remote backend such as PostgreSQL.
+// Part of the stored format: a writer of an older version would overlook readers in further slots.
+pub const MAX_REMOTE_HOLDERS: usize = 64;
+const SLOTS: u16 = MAX_REMOTE_HOLDERS as u16;
+
+/// How often a request that does not queue tries a gate that readers are passing through. It also stops after
+/// the time of one [attempt](crate::grantor::Timing::attempt).
+const GATE_TRIES: usize = 16 * MAX_REMOTE_HOLDERS;
+
+const HELD: AcquireError = AcquireError::Held { by: None };
+
+/// A lease, and the token with which its holder fences.
+pub(super) type Granted<K> = Result<(Lease<K>, Token), AcquireError>;
+
+pub(super) struct GatedRequest<K: Key> {
+    holder: Arc<HolderState<K>>,
+    key: K,
+    role: Role,
+    queues: bool,
+    /// When the request first had to queue.
+    waiting_since: Option<u64>,
+}
+
+impl<K: Key> GatedRequest<K> {
+    pub(super) fn new(holder: Arc<HolderState<K>>, key: K, role: Role, queues: bool) -> Self {
+        Self { holder, key, role, queues, waiting_since: None }
+    }
+
+    pub(super) async fn run(mut self) -> Granted<K> {
+        let result = loop {
+            match self.attempt().await {
+                Ok(result) => break result,
+                // The gate was lost, and with it the place in the queue.
+                Err(_) if self.queues => yield_once().await,
+                Err(Lost { cause: Cause::HolderEnded, .. }) => {
+                    break Err(AcquireError::HolderEnded);
+                }
+                Err(Lost { cause: Cause::Unreachable, .. }) => {
+                    break Err(AcquireError::Unreachable);
+                }
+                Err(_) => break Err(HELD),
+            }
+        };
+        match &result {
+            Ok((lease, _)) => {
+                self.host().count_grant(lease.tenure().id(), self.waiting_since);
+                lease.tenure().confirm();
+            }
+            Err(AcquireError::Held { .. }) => {
+                self.host().count(|stats| stats.refusals += 1);
+                return Err(HELD);
+            }
+            Err(_) => {}
+        }
+        result
+    }
+
+    async fn attempt(&mut self) -> Result<Granted<K>, Lost> {
+        if let (Role::Permit(_), false) = (self.role, self.queues) {
+            // Without the gate, so that concurrent attempts do not reject each other while slots are free.
+            return Ok(self.try_slot().await.map(with_own_token));
+        }
+        let mut gate = match self.gate().await {
+            Ok(gate) => gate,
+            Err(error) => return Ok(Err(error)),
+        };
+        if self.role == Role::Exclusive {
+            let drained = gate.renew_until(self.drain()).await?;
+            gate.renew()?;
+            return Ok(drained.map(|()| with_own_token(gate)));
+        }
+        let slot = gate.renew_until(self.slot()).await?;
+        let token = gate.check()?;
+        Ok(slot.map(|slot| (slot, token)))
+    }
+
+    async fn gate(&mut self) -> Result<Lease<K>, AcquireError> {
+        let role = match self.role {
+            Role::Permit(_) => Role::PermitGate,
+            Role::Shared(_) => Role::SharedGate,
+            writer => writer,
+        };
+        let patience = self.host().grantor().timing().attempt();
+        let until =
+            self.now().saturating_add(self.holder.table().base().rate().ticks_floor(patience));
+        for _ in 0..GATE_TRIES {
+            match self.request(role)?.if_free().await {
+                Err(error) if self.waits_after(&error) => return self.request(role)?.await,
+                // A reader is about to release the gate, or the grantor is handing it over.
+                Err(AcquireError::Held { by })
+                    if by.as_ref().is_none_or(|by| by.ends_with(READER_MARK))
+                        && self.now() < until =>
+                {
+                    yield_once().await;
+                }
+                result => return result,
+            }
+        }
+        Err(HELD)
+    }
+
+    /// Takes a free slot, or queues for all of them and keeps the first.
+    async fn slot(&mut self) -> Result<Lease<K>, AcquireError> {
+        match self.try_slot().await {
+            Err(error) if self.waits_after(&error) => {}
+            result => return result,
+        }
+        let requests = self.slots().into_iter().map(|slot| self.request(slot));
+        first_of(&mut requests.collect::<Result<_, _>>()?).await
+    }
+
+    /// Guesses a free slot, and then looks up the others. It never holds two, which could reject another request.
+    async fn try_slot(&self) -> Result<Lease<K>, AcquireError> {
+        let mut slots = self.slots();
+        let guess =
+            FixedState::default().hash_one((&self.holder.name, self.now())) as usize % slots.len();
+        slots.rotate_left(guess);
+        match self.request(slots[0])?.if_free().await {
+            Err(AcquireError::Held { .. }) => {}
+            result => return result,
+        }
+        let find = |&slot| (slot, self.host().find(self.key.clone(), slot));
+        for (slot, owner) in slots[1..].iter().map(find).collect::<Vec<_>>() {
+            if owner.await.map_err(|_| AcquireError::Unreachable)?.is_none() {
+                match self.request(slot)?.if_free().await {
+                    Err(AcquireError::Held { .. }) => {}
+                    result => return result,
+                }
+            }
+        }
+        Err(HELD)
+    }
+
+    /// Waits until every slot has been free once. Looking them up would not do: a grantor can withhold an expired slot
+    /// while its reader's guarded transaction runs.
+    async fn drain(&mut self) -> Result<(), AcquireError> {
+        let mut sent = Vec::new();
+        for slot in self.slots() {
+            sent.push((slot, send(self.request(slot)?.if_free())));
+        }
+        let mut held = Vec::new();
+        for (slot, response) in sent {
+            match response.await {
+                Ok(free) => drop(free),
+                Err(error) if self.waits_after(&error) => held.push(self.request(slot)?),
+                Err(error) => return Err(error),
+            }
+        }
+        while !held.is_empty() {
+            drop(first_of(&mut held).await?);
+        }
+        Ok(())
+    }
+
+    /// Returns whether the request queues after a failed attempt, and counts its first wait.
+    fn waits_after(&mut self, error: &AcquireError) -> bool {
+        let is_held = matches!(error, AcquireError::Held { .. });
+        if self.queues && is_held && self.waiting_since.is_none() {
+            self.waiting_since = Some(self.now());
+            self.host().count(|stats| {
+                stats.refusals += 1;
+                stats.waits += 1;
+                stats.waiting += 1;
+            });
+        }
+        self.queues && (is_held || *error == AcquireError::Unreachable)
+    }
+
+    fn slots(&self) -> Vec<Role> {
+        match self.role {
+            Role::Permit(last) => (0..=last).map(Role::Permit).collect(),
+            _ => (0..SLOTS).map(Role::Shared).collect(),
+        }
+    }
+
+    fn request(&self, role: Role) -> Result<Acquire<K>, AcquireError> {
+        Acquire::admit(Tenure::provisional(self.holder.clone(), self.key.clone(), role))
+    }
+
+    fn host(&self) -> &dyn ScopeHost<K> {
+        self.holder.table().remote().and_then(RemoteTable::host).expect("its host made the backend")
+    }
+
+    fn now(&self) -> u64 {
+        self.holder.table().base().now()
+    }
+}
+
+impl<K: Key> Drop for GatedRequest<K> {
+    fn drop(&mut self) {
+        if self.waiting_since.is_some() {
+            self.host().count(|stats| stats.waiting -= 1);
+        }
+    }
+}
+
+#[inline(always)]
+pub(super) fn with_own_token<K: Key>(lease: Lease<K>) -> (Lease<K>, Token) {
+    let token = lease.token();
+    (lease, token)
+}
+
+/// Waits for any of the requests, and removes it.
+async fn first_of<K: Key>(requests: &mut Vec<Acquire<K>>) -> Result<Lease<K>, AcquireError> {
+    poll_fn(|cx| {
+        for index in 0..requests.len() {
+            if let Poll::Ready(result) = Pin::new(&mut requests[index]).poll(cx) {
+                drop(requests.swap_remove(index));
+                return Poll::Ready(result);
+            }
+        }
+        Poll::Pending
+    })
+    .await
+}

@@ -1,0 +1,19 @@
+//! Leases with several holders: a keyed semaphore and a keyed read-write lock, both with a TTL.
+//!
+//! Start with [`Holder::permit`](crate::Holder::permit), or with [`Holder::shared`](crate::Holder::shared) and
+//! [`Holder::exclusive`](crate::Holder::exclusive). The [manual](crate::docs::permits) covers fencing, fairness and limits.
+
+// Each is an ordinary `Lease` whose tenure has a `Role`, so renewal, watching, shutdown and reporting are the same code.
+// Only the backend differs: `backend/slots` in process, and `gate` on top of `backend/remote/slots` for a grantor.
+
+mod fenced;
+mod gate;
+mod held;
+mod request;
+
+pub use self::fenced::{FencedSlots, SlotToken};
+pub use self::gate::MAX_REMOTE_HOLDERS;
+pub use self::held::{Permit, SharedLease};
+pub use self::request::{AcquireExclusive, AcquirePermit, AcquireShared, MAX_PERMITS};
+pub use super::role::Mode;
+pub use crate::fence::SharedToken;

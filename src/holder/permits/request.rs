@@ -1,0 +1,308 @@
+//! Requests for permits and for shared and exclusive leases.
+
+use core::fmt;
+use core::future::Future;
+use core::mem;
+use core::pin::Pin;
+use core::task::{Context, Poll};
+use core::time::Duration;
+
+use super::gate::{GatedRequest, Granted, MAX_REMOTE_HOLDERS, with_own_token};
+use super::held::{Permit, SharedLease};
+use crate::holder::acquire::Acquire;
+use crate::holder::backend::slots::LocalSlots;
+use crate::holder::error::AcquireError;
+use crate::holder::holder::Holder;
+use crate::holder::lease::Lease;
+use crate::holder::role::Role;
+use crate::holder::state::{HolderState, Tenure};
+use crate::holder::time::timeout::Timeout;
+use crate::id::Token;
+use crate::store::into_key::IntoKey;
+use crate::store::key::Key;
+use crate::sync::std_arc::Arc;
+
+/// The largest limit of [`Holder::permit`] in process. Remote backends allow [`MAX_REMOTE_HOLDERS`].
+pub const MAX_PERMITS: usize = 1 << 16;
+
+impl<K: Key> Holder<K> {
+    /// Returns a request for one of `limit` permits on a key: a FIFO semaphore whose permits expire unless renewed.
+    ///
+    /// Each permit occupies a [slot](Permit::slot) below its own `limit`, so if callers disagree, the largest limit bounds
+    /// the number of holders. Permits do not conflict with other kinds of lease on the same key. The request fails if
+    /// `limit` is 0 or above [`MAX_PERMITS`], or above [`MAX_REMOTE_HOLDERS`] on a remote backend.
+    ///
+    /// # Example
+    ///
+    /// ```
+    /// use leasehold::{Leases, permits::FencedSlots};
+    /// use std::time::Duration;
+    ///
+    /// let gpus = FencedSlots::new([0, 0]);
+    /// let me = Leases::new().holder("job 7", Duration::from_secs(30));
+    /// let mut first = me.permit("gpu", gpus.limit()).wait()?; // In async code: `.await?`
+    /// let mut second = me.permit("gpu", gpus.limit()).wait()?;
+    /// assert!(me.permit("gpu", gpus.limit()).if_free().wait().is_err());
+    ///
+    /// gpus.write(second.renew()?, |steps| *steps += 1)?;
+    /// gpus.write(first.renew()?, |steps| *steps += 1)?; // Older, but in another slot.
+    /// assert_eq!(gpus.into_inner(), [1, 1]);
+    /// # Ok::<(), Box<dyn std::error::Error>>(())
+    /// ```
+    #[inline]
+    #[doc(alias("semaphore", "concurrency limit"))]
+    pub fn permit(&self, key: impl IntoKey<K>, limit: usize) -> AcquirePermit<K> {
+        AcquirePermit(match u16::try_from(limit.wrapping_sub(1)) {
+            Ok(last) => Request::new(self.state(), key.into_key(), Role::Permit(last)),
+            Err(_) => Request::failed(invalid_limit(limit)),
+        })
+    }
+
+    /// Returns a request for a shared lease: the read side of a FIFO read-write lock. Each reader has its own term.
+    ///
+    /// It waits while an [exclusive](Self::exclusive) lease is held or queued. **It does not conflict with a plain
+    /// [`acquire`](Self::acquire)**, so writers must use `exclusive`. On a remote backend, readers beyond
+    /// [`MAX_REMOTE_HOLDERS`] wait.
+    ///
+    /// # Example
+    ///
+    /// ```
+    /// use leasehold::{Fenced, Leases};
+    /// use std::time::Duration;
+    ///
+    /// let price = Fenced::new(10);
+    /// let me = Leases::new().holder("shop", Duration::from_secs(30));
+    /// let mut reader = me.shared("price").wait()?; // In async code: `.await?`
+    /// let token = reader.renew()?;
+    /// assert_eq!(price.read_shared(token, |price| *price)?, 10);
+    /// drop(reader); // Or it hangs, and expires.
+    ///
+    /// let mut writer = me.exclusive("price").wait()?;
+    /// price.write(writer.renew()?, |price| *price = 12)?;
+    /// assert!(price.read_shared(token, |price| *price).is_err()); // A writer has come between.
+    /// # Ok::<(), Box<dyn std::error::Error>>(())
+    /// ```
+    #[inline]
+    #[doc(alias("RwLock", "read lock"))]
+    pub fn shared(&self, key: impl IntoKey<K>) -> AcquireShared<K> {
+        AcquireShared(Request::new(self.state(), key.into_key(), Role::Shared(0)))
+    }
+
+    /// Returns a request for an exclusive lease: the write side of a FIFO read-write lock.
+    ///
+    /// It waits until all earlier [shared](Self::shared) and exclusive leases have ended, including this holder's own:
+    /// there is no upgrade. Later readers queue behind it. **It does not conflict with a plain [`acquire`](Self::acquire).**
+    ///
+    /// # Example
+    ///
+    /// See [`shared`](Self::shared).
+    #[inline]
+    #[doc(alias = "write lock")]
+    pub fn exclusive(&self, key: impl IntoKey<K>) -> AcquireExclusive<K> {
+        AcquireExclusive(Request::new(self.state(), key.into_key(), Role::Exclusive))
+    }
+}
+
+#[cold]
+fn invalid_limit(limit: usize) -> AcquireError {
+    let allowed =
+        format!("1 to {MAX_PERMITS} in process, or 1 to {MAX_REMOTE_HOLDERS} on a remote backend");
+    AcquireError::Failed(
+        format!("a limit of {limit} permits is out of range: use {allowed}").into(),
+    )
+}
+
+/// Creates the holder's twin, and the backend if this is its first use.
+#[cold]
+fn create_twin<K: Key>(holder: &HolderState<K>) -> Result<&Arc<HolderState<K>>, AcquireError> {
+    let leases = &holder.leases;
+    let unsupported = || {
+        AcquireError::Failed("permits and shared leases need the connection's own `Leases`".into())
+    };
+    let host =
+        leases.table.remote().map(|remote| remote.host().ok_or_else(unsupported)).transpose()?;
+    leases.slots.get_or_init(|| match host {
+        Some(host) => host.slots(),
+        None => LocalSlots::new(leases.table.clone()),
+    });
+    holder.create_twin().ok_or(AcquireError::HolderEnded)
+}
+
+struct Request<K: Key> {
+    unsent: Option<(Arc<HolderState<K>>, K, Role)>,
+    sent: Option<Box<Sent<K>>>,
+    limit: Option<Duration>,
+    queues: bool,
+}
+
+/// A request that its first attempt did not complete.
+enum Sent<K: Key> {
+    Local(Acquire<K>),
+    Remote(Timeout<K, (Lease<K>, Token)>),
+    Failed(AcquireError),
+}
+
+impl<K: Key> Request<K> {
+    #[inline(always)]
+    fn new(holder: &HolderState<K>, key: K, role: Role) -> Self {
+        match holder.twin().map_or_else(|| create_twin(holder), Ok) {
+            Ok(twin) => Self {
+                unsent: Some((twin.lane(), key, role)),
+                sent: None,
+                limit: None,
+                queues: true,
+            },
+            Err(error) => Self::failed(error),
+        }
+    }
+
+    #[inline(always)]
+    fn failed(error: AcquireError) -> Self {
+        Self { unsent: None, sent: Some(Box::new(Sent::Failed(error))), limit: None, queues: true }
+    }
+
+    /// Makes the first attempt, unless it was made. Returns the lease if that is all it took.
+    #[inline(always)]
+    fn begin(&mut self) -> Option<Lease<K>> {
+        let (holder, key, role) = self.unsent.take()?;
+        match Tenure::start_as(holder, key, role) {
+            Ok(held) => return Some(Lease::new(held)),
+            Err(tenure) => self.sent = Some(Self::send(tenure, self.limit, self.queues)),
+        }
+        None
+    }
+
+    #[inline(never)]
+    fn send(tenure: Tenure<K>, limit: Option<Duration>, queues: bool) -> Box<Sent<K>> {
+        let remote = tenure.holder.table().remote().is_some().then(|| tenure.clone());
+        Box::new(match (Acquire::admit(tenure), remote) {
+            (Err(error), _) => Sent::Failed(error),
+            // The gate makes requests of its own, so this one is dropped unsent.
+            (Ok(_), Some(tenure)) => Self::send_remote(&tenure, limit, queues),
+            (Ok(request), None) => {
+                let request = if queues { request } else { request.if_free() };
+                Sent::Local(limit.into_iter().fold(request, Acquire::timeout))
+            }
+        })
+    }
+
+    fn send_remote(tenure: &Tenure<K>, limit: Option<Duration>, queues: bool) -> Sent<K> {
+        let (holder, role) = (&tenure.holder, tenure.role());
+        if let Role::Permit(last) = role {
+            if usize::from(last) >= MAX_REMOTE_HOLDERS {
+                return Sent::Failed(invalid_limit(usize::from(last) + 1));
+            }
+        }
+        let may_queue = queues && limit != Some(Duration::ZERO);
+        let request = GatedRequest::new(holder.clone(), tenure.key.clone(), role, may_queue);
+        Sent::Remote(Timeout::new(holder.leases.table.clone(), async move {
+            match request.run().await {
+                Err(AcquireError::Held { .. }) if queues => Err(AcquireError::TimedOut),
+                result => result,
+            }
+        }))
+    }
+
+    #[inline(always)]
+    fn wait(mut self) -> Granted<K> {
+        let Some(lease) = self.begin() else { return Self::park(self.sent.take(), self.limit) };
+        // It owns nothing now, which the compiler does not see.
+        mem::forget(self);
+        Ok(with_own_token(lease))
+    }
+
+    #[cold]
+    fn park(sent: Option<Box<Sent<K>>>, limit: Option<Duration>) -> Granted<K> {
+        match *sent.expect("a request was polled after it was ready") {
+            Sent::Local(request) => request.wait().map(with_own_token),
+            Sent::Remote(mut request) => request.wait(limit),
+            Sent::Failed(error) => Err(error),
+        }
+    }
+
+    fn poll(&mut self, cx: &mut Context<'_>) -> Poll<Granted<K>> {
+        if let Some(lease) = self.begin() {
+            return Poll::Ready(Ok(with_own_token(lease)));
+        }
+        match self.sent.as_deref_mut().expect("a request was polled after it was ready") {
+            Sent::Local(request) => Pin::new(request).poll(cx).map_ok(with_own_token),
+            Sent::Remote(request) => request.poll(self.limit, cx),
+            Sent::Failed(error) => Poll::Ready(Err(error.clone())),
+        }
+    }
+}
+
+macro_rules! request {
+    ($(#[$doc:meta])* $name:ident -> $output:ident, $make:expr) => {
+        $(#[$doc])*
+        ///
+        /// Await it in a task, or [wait](Self::wait) for it in a thread.
+        ///
+        /// # Cancel safety
+        ///
+        /// Dropping the request leaves the queue, and passes on anything that it was granted.
+        ///
+        /// # Panics
+        ///
+        /// May panic if it is polled after it was ready.
+        #[must_use = "a request is sent when it is awaited or waited for"]
+        pub struct $name<K: Key = String>(Request<K>);
+
+        impl<K: Key> $name<K> {
+            /// Sets the longest time to wait, like [`Acquire::timeout`]. Default: no limit. Call it before the first poll.
+            pub fn timeout(mut self, limit: Duration) -> Self {
+                self.0.limit = Some(limit);
+                self
+            }
+
+            /// Makes the request fail with [`AcquireError::Held`] instead of queueing, like [`Acquire::if_free`]. The error
+            /// names no holder, as there may be many.
+            pub fn if_free(mut self) -> Self {
+                self.0.queues = false;
+                self
+            }
+
+            /// Blocks the thread until the request is granted. In async code, await the request instead.
+            ///
+            /// # Errors
+            ///
+            /// As for [`Acquire::wait`].
+            #[inline(always)]
+            pub fn wait(self) -> Result<$output<K>, AcquireError> {
+                self.0.wait().map($make)
+            }
+        }
+
+        // The key is never pinned.
+        impl<K: Key> Unpin for $name<K> {}
+
+        impl<K: Key> Future for $name<K> {
+            type Output = Result<$output<K>, AcquireError>;
+
+            fn poll(self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<Self::Output> {
+                self.get_mut().0.poll(cx).map_ok($make)
+            }
+        }
+
+        impl<K: Key> fmt::Debug for $name<K> {
+            fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+                f.debug_struct(stringify!($name)).finish_non_exhaustive()
+            }
+        }
+    };
+}
+
+request! {
+    /// A request for a permit, returned by [`Holder::permit`].
+    AcquirePermit -> Permit, |(lease, _)| Permit { lease }
+}
+
+request! {
+    /// A request for a shared lease, returned by [`Holder::shared`].
+    AcquireShared -> SharedLease, |(lease, token)| SharedLease { lease, token }
+}
+
+request! {
+    /// A request for an exclusive lease, returned by [`Holder::exclusive`].
+    AcquireExclusive -> Lease, |(lease, _)| lease
+}

@@ -1,0 +1,101 @@
+//! What only the in-process backend offers.
+
+use std::sync::RwLock;
+use std::sync::atomic::{AtomicBool, Ordering::SeqCst};
+use std::thread;
+
+use leasehold::AcquireError;
+use leasehold::permits::{MAX_PERMITS, Permit};
+
+use super::HELD;
+use crate::support::{RECLAIMED, TERM, TICK, Task, World};
+
+#[test]
+fn the_largest_limit_can_be_filled() {
+    let ann = World::new().holder("ann");
+    let permit = || ann.permit(1, MAX_PERMITS).if_free().wait();
+    let mut held: Vec<_> = (0..MAX_PERMITS).map(|_| permit().unwrap()).collect();
+    assert!(held.iter().map(Permit::slot).eq(0..MAX_PERMITS));
+    assert_eq!(permit().unwrap_err(), HELD);
+    drop(held.swap_remove(500));
+    assert_eq!(permit().unwrap().slot(), 500);
+}
+
+#[test]
+fn many_keys_keep_their_own_permits() {
+    let world = World::new();
+    let ann = world.holder("ann");
+    let permit = |key: u64| ann.permit(key, 1).if_free().wait();
+    let mut held: Vec<_> = (0..3_000).map(|key| permit(key).unwrap()).collect();
+    held.retain(|permit| permit.key() % 3 == 0);
+    assert!((0..3_000).all(|key| permit(key).is_err() == (key % 3 == 0)));
+    world.jump(RECLAIMED + TICK);
+    assert_eq!((world.leases.stats().held, world.leases.stats().expirations), (0, 1_000));
+    assert!(permit(2_997).unwrap().token().into_parts() > held[999].token().into_parts());
+}
+
+#[test]
+fn a_request_reclaims_an_expired_permit_without_a_sweep() {
+    let world = World::new();
+    let permit = || world.holder("ann").permit(1, 1).if_free().wait();
+    let _hung = permit().unwrap();
+    world.clock.advance(RECLAIMED);
+    assert_eq!(permit().unwrap_err(), HELD);
+    world.clock.advance(TICK);
+    assert!(permit().is_ok());
+}
+
+#[test]
+fn the_oldest_holding_of_each_kind_lists_its_waiters() {
+    let world = World::new();
+    let ann = world.holder("ann");
+    let _first = ann.permit(1, 2).wait().unwrap();
+    world.jump(TICK);
+    let _second = ann.permit(1, 2).wait().unwrap();
+    world.jump(TICK);
+    let _reader = ann.shared(1).wait().unwrap();
+    world.jump(TICK);
+    let _plain = ann.acquire(1).wait().unwrap();
+    let _permits = ["bob", "cy"].map(|name| Task::waiting(world.holder(name).permit(1, 2)));
+    let _others = [
+        Task::waiting(world.holder("di").exclusive(1)),
+        Task::waiting(world.holder("ed").acquire(1)),
+    ];
+    let waiting: Vec<_> = world.leases.holdings().iter().map(|it| it.waiting.join(" ")).collect();
+    assert_eq!(waiting, ["bob cy", "", "di", "ed"]);
+}
+
+#[test]
+fn a_closed_table_grants_no_permits() {
+    let world = World::new();
+    let ann = world.holder("ann");
+    let held = ann.permit(1, 1).wait().unwrap();
+    let mut waiter = Task::waiting(ann.permit(1, 1));
+    world.table.close();
+    drop(held);
+    assert_eq!(waiter.run().unwrap().unwrap_err(), AcquireError::Closed);
+    assert_eq!(ann.permit(1, 1).wait().unwrap_err(), AcquireError::Closed);
+}
+
+#[test]
+fn threads_that_share_a_holder_exclude_each_other() {
+    let world = World::new();
+    let (me, slots, lock) =
+        (world.leases.holder("pool", TERM), [false; 2].map(AtomicBool::new), RwLock::new(()));
+    let work = || {
+        for round in 0..100 {
+            let permit = me.permit(1, 2).wait().unwrap();
+            assert!(!slots[permit.slot()].swap(true, SeqCst));
+            if round % 3 == 0 {
+                let _writer = me.exclusive(1).wait().unwrap();
+                drop(lock.try_write().unwrap());
+            } else {
+                let _reader = me.shared(1).wait().unwrap();
+                drop(lock.try_read().unwrap());
+            }
+            slots[permit.slot()].store(false, SeqCst);
+        }
+    };
+    thread::scope(|scope| (0..4).for_each(|_| drop(scope.spawn(work))));
+    assert_eq!((world.leases.stats().releases, world.leases.stats().held), (800, 0));
+}

@@ -1,0 +1,239 @@
+//! Random requests, cancellations and hangs: in process against an exact model, and remotely against the invariants.
+
+use std::collections::VecDeque;
+use std::time::Duration;
+
+use fastrand::Rng;
+use leasehold::permits::{Permit, SharedLease};
+use leasehold::testing::faults::Trouble;
+use leasehold::{Holder, Key, Lease, Token};
+
+use super::{PROMISE, cluster};
+use crate::support::schedules::{Draw, for_seeds, full};
+use crate::support::{TERM, Task, World};
+
+const PERMITS: usize = 3;
+
+#[derive(Clone, Copy, PartialEq, Debug)]
+enum Kind {
+    Permit,
+    Shared,
+    Exclusive,
+}
+
+impl Kind {
+    /// Even seeds simulate a semaphore, odd ones a read-write lock.
+    fn draw(seed: u64, rng: &mut Rng) -> Self {
+        if seed % 2 == 0 {
+            Self::Permit
+        } else {
+            *rng.pick(&[Self::Shared, Self::Shared, Self::Exclusive])
+        }
+    }
+}
+
+enum Held<K: Key> {
+    Permit(Permit<K>),
+    Shared(SharedLease<K>),
+    Exclusive(Lease<K>),
+}
+
+impl<K: Key> Held<K> {
+    fn request(holder: Holder<K>, key: K, kind: Kind) -> Task<'static, Self> {
+        Task::new(async move {
+            match kind {
+                Kind::Permit => Self::Permit(holder.permit(key, PERMITS).await.unwrap()),
+                Kind::Shared => Self::Shared(holder.shared(key).await.unwrap()),
+                Kind::Exclusive => Self::Exclusive(holder.exclusive(key).await.unwrap()),
+            }
+        })
+    }
+
+    fn renew(&mut self) -> bool {
+        match self {
+            Self::Permit(it) => it.renew().is_ok(),
+            Self::Shared(it) => it.renew().is_ok(),
+            Self::Exclusive(it) => it.renew().is_ok(),
+        }
+    }
+
+    /// Returns the fencing token, and whether the lease is valid.
+    fn state(&self) -> (Token, bool) {
+        match self {
+            Self::Permit(it) => (it.token().into_parts().1, it.check().is_ok()),
+            Self::Shared(it) => (it.token().into_inner(), it.check().is_ok()),
+            Self::Exclusive(it) => (it.token(), it.check().is_ok()),
+        }
+    }
+
+    /// Asserts that a valid lease has replaced, and fences out, each lease with which it conflicts.
+    fn assert_succeeds(&self, earlier: &Self) {
+        let conflicts = match (self, earlier) {
+            (Self::Permit(new), Self::Permit(old)) => new.slot() == old.slot(),
+            (Self::Shared(_), Self::Shared(_)) => false,
+            _ => true,
+        };
+        if let (true, (new, true), (old, is_valid)) = (conflicts, self.state(), earlier.state()) {
+            assert!(!is_valid && new > old, "{new} after {old}, which is valid: {is_valid}");
+        }
+    }
+}
+
+/// A request in the model. Times are seconds, and `eighth` is an eighth of its term.
+#[derive(Clone, Copy)]
+struct Entry {
+    id: usize,
+    kind: Kind,
+    eighth: u64,
+    deadline: u64,
+}
+
+#[derive(Default)]
+struct Model {
+    now: u64,
+    granted: Vec<Entry>,
+    queue: VecDeque<Entry>,
+}
+
+impl Model {
+    fn settle(&mut self) {
+        self.granted.retain(|it| it.deadline >= self.now);
+        while self.queue.front().is_some_and(|next| match next.kind {
+            Kind::Permit => self.granted.len() < PERMITS,
+            Kind::Shared => self.granted.iter().all(|it| it.kind == Kind::Shared),
+            Kind::Exclusive => self.granted.is_empty(),
+        }) {
+            let next = self.queue.pop_front().unwrap();
+            self.granted.push(Entry { deadline: self.now + 10 * next.eighth, ..next });
+        }
+    }
+
+    fn remove(&mut self, id: usize) {
+        self.granted.retain(|it| it.id != id);
+        self.queue.retain(|it| it.id != id);
+        self.settle();
+    }
+
+    fn renew(&mut self, id: usize) -> bool {
+        let valid =
+            self.granted.iter_mut().find(|it| it.id == id && it.deadline > self.now + it.eighth);
+        let Some(entry) = valid else { return false };
+        if entry.deadline < self.now + 9 * entry.eighth {
+            entry.deadline = self.now + 10 * entry.eighth;
+        }
+        true
+    }
+
+    /// Returns whether a poll yields the lease. A request that is new, or has slept through its grant, joins the queue.
+    fn poll(&mut self, entry: Entry) -> bool {
+        if !self.renew(entry.id) && self.queue.iter().all(|it| it.id != entry.id) {
+            self.remove(entry.id);
+            self.queue.push_back(entry);
+            self.settle();
+        }
+        self.renew(entry.id)
+    }
+}
+
+#[test]
+fn in_process_leases_follow_the_model() {
+    for_seeds(if full() { 20_000 } else { 200 }, |seed| {
+        let (world, mut rng, mut model) = (World::new(), Rng::with_seed(seed), Model::default());
+        let (mut tasks, mut held) = (Vec::new(), Vec::<(usize, Held<u64>)>::new());
+        for id in 0..150 {
+            let (task, lease) = (rng.usize(..tasks.len().max(1)), rng.usize(..held.len().max(1)));
+            let mut polled = None;
+            match rng.u8(..10) {
+                0 | 1 => {
+                    let entry = Entry {
+                        id,
+                        kind: Kind::draw(seed, &mut rng),
+                        eighth: rng.u64(1..4),
+                        deadline: 0,
+                    };
+                    let holder =
+                        world.leases.holder("worker", Duration::from_secs(8 * entry.eighth));
+                    let mut task = Held::request(holder, 1, entry.kind);
+                    polled = Some((task.poll(), entry, task));
+                }
+                2..5 if !tasks.is_empty() => {
+                    let (entry, mut task): (Entry, Task<'_, _>) = tasks.swap_remove(task);
+                    polled = Some((task.run(), entry, task));
+                }
+                5 if !tasks.is_empty() => model.remove(tasks.swap_remove(task).0.id),
+                6 if !held.is_empty() => model.remove(held.swap_remove(lease).0),
+                7 if !held.is_empty() => {
+                    assert_eq!(held[lease].1.renew(), model.renew(held[lease].0));
+                }
+                _ => {
+                    let seconds = rng.u64(..8);
+                    world.jump(Duration::from_secs(seconds));
+                    model.now += seconds;
+                    model.settle();
+                }
+            }
+            if let Some((result, entry, task)) = polled {
+                assert_eq!(result.is_some(), model.poll(entry), "step {id}");
+                if let Some(new) = result {
+                    held.iter().for_each(|(_, old)| new.assert_succeeds(old));
+                    held.push((entry.id, new));
+                } else {
+                    tasks.push((entry, task));
+                }
+            }
+            if id % 16 == 0 {
+                let stats = world.leases.stats();
+                assert_eq!(
+                    (stats.held as usize, stats.waiting as usize),
+                    (model.granted.len(), model.queue.len())
+                );
+                assert_eq!(stats.grants, stats.held + stats.releases + stats.expirations);
+            }
+        }
+    });
+}
+
+#[test]
+fn remote_leases_never_conflict_and_every_request_is_served() {
+    let slow = Trouble::none().delay(Duration::from_millis(300));
+    let troubles = [
+        Trouble::none(),
+        slow,
+        slow.lose_requests(10).lose_answers(10).repeat(10),
+        Trouble::blocked(),
+    ];
+    for_seeds(if full() { 2_000 } else { 20 }, |seed| {
+        let (cluster, mut rng) = (cluster(seed), Rng::with_seed(seed));
+        let processes = [(); 3].map(|()| cluster.process());
+        let (mut tasks, mut held) = (Vec::new(), Vec::<Held<String>>::new());
+        for _ in 0..120 {
+            let (process, lease) = (rng.pick(&processes), rng.usize(..held.len().max(1)));
+            match rng.u8(..16) {
+                0..3 if tasks.len() < 5 => {
+                    let holder = process.leases().holder("worker", TERM / 2);
+                    tasks.push(Held::request(holder, "key".to_owned(), Kind::draw(seed, &mut rng)));
+                }
+                3 if !tasks.is_empty() => drop(tasks.swap_remove(rng.usize(..tasks.len()))),
+                4 if !held.is_empty() => drop(held.swap_remove(lease)),
+                5..8 if !held.is_empty() => drop(held[lease].renew()),
+                8 => process.faults().set(*rng.pick(&troubles)),
+                9 => cluster.pass(rng.up_to(PROMISE * 2)),
+                _ => cluster.pass(PROMISE / 20),
+            }
+            tasks.retain_mut(|task| {
+                let Some(new) = rng.bool().then(|| task.poll()).flatten() else { return true };
+                held.iter().for_each(|old| new.assert_succeeds(old));
+                held.push(new);
+                false
+            });
+        }
+        processes.iter().for_each(|process| process.faults().set(Trouble::none()));
+        tasks.retain_mut(|task| task.poll().is_none());
+        for _ in 0..60 {
+            cluster.pass(PROMISE / 5);
+            tasks.retain_mut(|task| task.run().is_none());
+        }
+        assert_eq!(tasks.len(), 0);
+        assert_eq!(processes[0].leases().list("").wait().unwrap().len(), 0, "nothing has leaked");
+    });
+}
