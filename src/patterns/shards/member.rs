@@ -221,7 +221,7 @@ impl Member {
             match lease.renew_until(poll_fn(|cx| receiver.poll_next(*seat, cx))).await {
                 // The seat has lapsed, so a member with another shard count may have joined before this grant.
                 Ok(Some(_)) if receiver.me.group.peers.is_some() && lease.check().is_err() => {
-                    self.leave()
+                    self.leave();
                 }
                 Ok(Some(shard)) => return Some(shard),
                 Ok(None) => {

@@ -15,7 +15,6 @@ use super::group::{Group, Removal, Seat};
 use super::inbox::Inbox;
 use super::peers::Peers;
 use crate::holder::{AcquireError, Ended, Holder, Lease};
-use crate::id::Token;
 use crate::sync::std_arc::Arc;
 
 /// How often a member lists again while it waits for a conflicting newcomer to withdraw.
@@ -54,7 +53,7 @@ impl Identity {
             match request.await {
                 Ok(mut lease) => {
                     if let Some(peers) = &self.group.peers {
-                        let agrees = self.agrees(peers, lease.token());
+                        let agrees = self.agrees(peers);
                         if lease.renew_until(agrees).await != Ok(true) {
                             continue;
                         }
@@ -74,19 +73,17 @@ impl Identity {
     }
 
     /// Returns whether the holder of a new seat may join. Rejects the member if it conflicts with another process.
-    async fn agrees(&self, peers: &Peers, seat: Token) -> bool {
+    async fn agrees(&self, peers: &Peers) -> bool {
         let layout = peers.layout(self.group.kind());
         for retries in (0..=PATIENCE).rev() {
             // Refresh the plan too, or the member would first request the shards of others.
             let (grants, refreshed) = (peers.list_all(), peers.poller.refresh());
             let (Ok(grants), Ok(())) = (grants.await, refreshed.await) else { break };
-            let conflicts =
-                grants.iter().filter_map(|it| Some((it.token, peers.conflict(it, &layout)?)));
-            let Some((token, error)) = conflicts.min_by_key(|(token, _)| *token) else {
-                return true;
-            };
-            // Two that join together see each other. The tokens break the tie, so that one of them can stay.
-            if token <= seat || retries == 0 {
+            let conflict = |grant| peers.conflict(grant, &layout);
+            let Some(error) = grants.iter().find_map(conflict) else { return true };
+            // Two that join together see each other. The side with the lowest token waits for the other to withdraw.
+            let oldest = grants.iter().min_by_key(|grant| grant.token);
+            if retries == 0 || oldest.and_then(conflict).is_some() {
                 self.reject(error);
                 break;
             }
@@ -111,7 +108,7 @@ impl Identity {
         match error {
             AcquireError::Closed | AcquireError::HolderEnded => {}
             _ if self.group.peers.is_some() => {
-                self.reject(MemberError::Failed(error.to_string().into()))
+                self.reject(MemberError::Failed(error.to_string().into()));
             }
             _ => panic!("{} cannot be a member: {error}", self.holder.name()),
         }

@@ -73,7 +73,7 @@ fn a_leader_revoked_by_another_process_wakes_and_can_still_proclaim() {
     lead.proclaim("leaving".into()).unwrap();
     let mut published = Task::waiting(lead.published());
     one.faults().set(Trouble::none());
-    cluster.pass(PROMISE);
+    cluster.pass(PROMISE / 2);
     assert_eq!(published.run(), Some(Ok(())));
     assert_eq!(other.leader().unwrap().value(), "leaving");
     drop(lead);

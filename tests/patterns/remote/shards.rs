@@ -64,17 +64,37 @@ fn another_count_is_rejected_until_the_last_old_shard_is_released() {
     assert_eq!(work(&cluster, [&mut Worker::new(&new, "bob")], MOMENT), [8]);
 }
 
+/// Lets a member get its seat, but not list yet.
+fn take_seat_only(process: &Process, worker: &mut Worker) {
+    let seats = || now(process.leases().list("shards/orders/member/")).unwrap().len();
+    let before = seats();
+    // Each round tries one place.
+    let is_seated = (0..=before).any(|_| {
+        process.faults().set_for(worker.member.name(), Some(Trouble::blocked()));
+        worker.step();
+        process.faults().set_for(worker.member.name(), None);
+        seats() > before
+    });
+    assert!(is_seated);
+}
+
+#[test]
+fn a_misconfigured_newcomer_does_not_get_a_correct_one_rejected() {
+    let (cluster, [here]) = cluster(0);
+    let [mut a, mut wrong, mut c] =
+        [4, 8, 4].map(|count| Worker::new(&shards(&here, count).even(), "node"));
+    a.step();
+    take_seat_only(&here, &mut wrong);
+    assert_eq!(work(&cluster, [&mut c, &mut wrong, &mut a], SECOND), [2, 0, 2]);
+}
+
 #[test]
 fn of_two_that_join_together_with_different_plans_one_stays() {
     let (cluster, [here, there]) = cluster(0);
     let (mut a, mut b) =
         (Worker::new(&shards(&here, 4), "ann"), Worker::new(&shards(&there, 4).even(), "bob"));
-    // Both get their seats before either lists.
-    for (process, worker) in [(&here, &mut a), (&there, &mut b)] {
-        process.faults().set_for(worker.member.name(), Some(Trouble::blocked()));
-        worker.step();
-        process.faults().set_for(worker.member.name(), None);
-    }
+    take_seat_only(&here, &mut a);
+    take_seat_only(&there, &mut b);
     assert_eq!(work(&cluster, [&mut a, &mut b], SECOND), [4, 0]);
     assert!(
         matches!(b.member.error(), Some(MemberError::Plan { member, .. }) if &*member == "ann")

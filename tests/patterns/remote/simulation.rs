@@ -113,7 +113,7 @@ impl Node for Contender {
                     self.seen = Some((new, true));
                 }
                 (Event::Removed(entry, _), Some((old, true))) if entry.lease().token() == old.0 => {
-                    self.seen = Some((old, false))
+                    self.seen = Some((old, false));
                 }
                 (Event::Snapshot { .. }, None) | (Event::Overdue(_), Some((_, true))) => {}
                 unexpected => panic!("{unexpected:?}"),
