@@ -7,6 +7,7 @@ mod fence;
 mod grantor;
 mod holder;
 mod leadership;
+mod mirror;
 #[path = "../support/owned.rs"]
 #[allow(dead_code, reason = "the models use a part")]
 mod owned;
