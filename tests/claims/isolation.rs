@@ -24,7 +24,8 @@ fn only_the_bad_item_of_a_batch_is_buried() {
                 queue.world.jump(RECLAIMED + TICK);
             } else {
                 let _ = catch_unwind(AssertUnwindSafe(|| {
-                    batch.into_iter().for_each(|_| planned_panic())
+                    let _batch = batch;
+                    planned_panic();
                 }));
             }
         }

@@ -96,7 +96,7 @@ impl Model {
                 return Ok(());
             }
             Some((&Stage::Ready(step), old)) if old == priority && delay == 0 => {
-                item.stage = Stage::Ready(step)
+                item.stage = Stage::Ready(step);
             }
             _ => {}
         }

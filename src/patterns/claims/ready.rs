@@ -4,7 +4,7 @@
 //! reaches the front or half of the list is tombstones. The front of a list is never a tombstone.
 
 use core::cmp::Reverse;
-use std::collections::VecDeque;
+use std::collections::{BTreeMap, VecDeque};
 
 const TOMBSTONE: usize = usize::MAX;
 
@@ -15,18 +15,17 @@ pub(super) struct Ready {
     len: usize,
 }
 
+#[derive(Default)]
 struct Level {
     priority: u8,
     /// Places and entry indices, sorted by place.
     items: VecDeque<(u64, usize)>,
     tombstones: usize,
+    /// Items that were popped and put back, by place. They all precede `items`.
+    restored: BTreeMap<u64, usize>,
 }
 
 impl Level {
-    fn position(&self, place: u64) -> usize {
-        self.items.partition_point(|(other, _)| *other < place)
-    }
-
     #[cold]
     fn clear_tombstones(&mut self) {
         while let Some((_, TOMBSTONE)) = self.items.front() {
@@ -49,7 +48,7 @@ impl Ready {
     fn level(&mut self, priority: u8) -> &mut Level {
         let found = self.levels.binary_search_by_key(&Reverse(priority), |it| Reverse(it.priority));
         let at = found.unwrap_or_else(|at| {
-            self.levels.insert(at, Level { priority, items: VecDeque::new(), tombstones: 0 });
+            self.levels.insert(at, Level { priority, ..Level::default() });
             at
         });
         &mut self.levels[at]
@@ -63,18 +62,19 @@ impl Ready {
 
     /// Puts a popped item back in its place.
     pub(super) fn restore(&mut self, priority: u8, place: u64, id: usize) {
-        let level = self.level(priority);
-        level.items.insert(level.position(place), (place, id));
+        self.level(priority).restored.insert(place, id);
         self.len += 1;
     }
 
     /// Removes a listed item.
     pub(super) fn remove(&mut self, priority: u8, place: u64) {
         let level = self.level(priority);
-        let at = level.position(place);
-        level.items[at].1 = TOMBSTONE;
-        level.tombstones += 1;
-        level.clear_tombstones();
+        if level.restored.remove(&place).is_none() {
+            let at = level.items.partition_point(|(other, _)| *other < place);
+            level.items[at].1 = TOMBSTONE;
+            level.tombstones += 1;
+            level.clear_tombstones();
+        }
         self.len -= 1;
     }
 
@@ -82,6 +82,10 @@ impl Ready {
     #[inline]
     pub(super) fn pop(&mut self) -> Option<usize> {
         for level in &mut self.levels {
+            if !level.restored.is_empty() {
+                self.len -= 1;
+                return level.restored.pop_first().map(|(_, id)| id);
+            }
             if let Some((_, id)) = level.items.pop_front() {
                 if level.tombstones > 0 {
                     level.clear_tombstones();
@@ -95,7 +99,9 @@ impl Ready {
 
     /// Returns the first item of each priority, starting with the one that `pop` would return.
     pub(super) fn firsts(&self) -> impl Iterator<Item = usize> {
-        self.levels.iter().filter_map(|level| Some(level.items.front()?.1))
+        self.levels.iter().filter_map(|level| {
+            level.restored.values().next().or(level.items.front().map(|(_, id)| id)).copied()
+        })
     }
 }
 
@@ -114,5 +120,11 @@ mod tests {
         assert_eq!(ready.pop(), Some(0));
         ready.remove(0, 990);
         assert_eq!(ready.firsts().next(), Some(991));
+        assert_eq!(ready.pop(), Some(991));
+        ready.restore(0, 991, 991);
+        ready.restore(0, 0, 0);
+        ready.remove(0, 991);
+        assert_eq!(ready.firsts().next(), Some(0));
+        assert_eq!([ready.pop(), ready.pop()], [Some(0), Some(992)]);
     }
 }

@@ -169,7 +169,7 @@ impl<K: Key, T> Shared<K, T> {
             match pass {
                 Ok(result) => return result,
                 Err(new) => {
-                    compared.extend(new.iter().map(|item| (item.clone(), item.key == *key)))
+                    compared.extend(new.iter().map(|item| (item.clone(), item.key == *key)));
                 }
             }
             compared.sort_unstable_by_key(|it| Arc::as_ptr(&it.0));
@@ -211,7 +211,7 @@ impl<K: Key, T> Shared<K, T> {
 
     /// Waits until no item is claimed, and returns those that no worker has finished.
     pub(super) async fn rest(self: Arc<Self>) -> Vec<Entry<K, T>> {
-        Rest { shared: &self, waker_index: None }.await
+        Rest { shared: &self, ticket: self.change(State::number) }.await
     }
 }
 
@@ -231,8 +231,8 @@ impl<K: Key, T: Send + Sync + 'static> Wake for OnTimer<K, T> {
 /// The future of [`Shared::rest`].
 struct Rest<'a, K: Key, T> {
     shared: &'a Shared<K, T>,
-    /// The index of its waker, which is woken when no item is claimed.
-    waker_index: Option<usize>,
+    /// The key of its waker, which is woken when no item is claimed.
+    ticket: u64,
 }
 
 impl<K: Key, T> Future for Rest<'_, K, T> {
@@ -244,14 +244,14 @@ impl<K: Key, T> Future for Rest<'_, K, T> {
         // It ends the claims of workers that hang. Without it, the next thread that asks for an item does so.
         let _ = this.shared.leases.start_sweeper();
         this.shared.end_lost_claims();
-        let rest = this.shared.change(|state| state.take_rest(&mut this.waker_index, &mut waker));
+        let rest = this.shared.change(|state| state.take_rest(this.ticket, &mut waker));
         rest.map_or(Poll::Pending, Poll::Ready)
     }
 }
 
 impl<K: Key, T> Drop for Rest<'_, K, T> {
     fn drop(&mut self) {
-        let waker = self.shared.change(|state| state.leave_drain(&mut self.waker_index));
+        let waker = self.shared.change(|state| state.leave_drain(self.ticket));
         drop(waker);
     }
 }

@@ -31,7 +31,7 @@ use super::item::Stats;
 use super::line::{ProducerLine, WorkerLine};
 use super::ready::Ready;
 use crate::clock::TickRate;
-use crate::holder::{Cause, Holder, Reminder, Sleep, Wakers, Watch};
+use crate::holder::{Cause, Holder, Reminder, Sleep, Watch};
 use crate::id::Token;
 use crate::monitor::queue::QueueMetrics;
 use crate::store::hasher::DefaultHashBuilder;
@@ -79,7 +79,7 @@ pub(super) struct State<K: Key, T> {
     /// Items that are reserved for workers that waited, by their tickets.
     offers: BTreeMap<u64, usize>,
     /// Of the futures that wait until no item is claimed.
-    drains: Wakers,
+    drains: BTreeMap<u64, Waker>,
     /// To be woken when the lock is free.
     wakes: Vec<Waker>,
     /// Items that a rerun has replaced, to be dropped when the lock is free.
@@ -118,7 +118,7 @@ impl<K: Key, T> State<K, T> {
             waiting: WorkerLine::default(),
             producers: ProducerLine::new(),
             offers: BTreeMap::new(),
-            drains: Wakers::default(),
+            drains: BTreeMap::new(),
             wakes: Vec::new(),
             replaced: Vec::new(),
             is_quiet: true,
@@ -186,7 +186,7 @@ impl<K: Key, T> State<K, T> {
         }
         self.producers.admit(self.len(), &mut self.wakes);
         if self.claimed_count == 0 && !self.drains.is_empty() {
-            self.wakes.append(&mut self.drains.take());
+            self.wakes.extend(mem::take(&mut self.drains).into_values());
         }
     }
 
@@ -652,7 +652,7 @@ impl<K: Key, T> State<K, T> {
                 self.schedule(id, self.after(backoff));
             }
             Outcome::Failed(error, delay) => {
-                self.fail(id, error, has_attempts.then_some(self.after(delay)))
+                self.fail(id, error, has_attempts.then_some(self.after(delay)));
             }
             Outcome::Crashed(error) => {
                 let retry_at =
@@ -746,11 +746,11 @@ impl<K: Key, T> State<K, T> {
     /// one that is not needed.
     pub(super) fn take_rest(
         &mut self,
-        waker_index: &mut Option<usize>,
+        ticket: u64,
         waker: &mut Option<Waker>,
     ) -> Option<Vec<Entry<K, T>>> {
         if self.claimed_count > 0 {
-            *waker = waker.take().and_then(|waker| self.drains.keep(waker_index, waker));
+            *waker = waker.take().and_then(|waker| self.drains.insert(ticket, waker));
             self.is_quiet = false;
             return None;
         }
@@ -761,8 +761,8 @@ impl<K: Key, T> State<K, T> {
     }
 
     /// Removes a future that waits until no item is claimed.
-    pub(super) fn leave_drain(&mut self, waker_index: &mut Option<usize>) -> Option<Waker> {
-        self.drains.leave(waker_index)
+    pub(super) fn leave_drain(&mut self, ticket: u64) -> Option<Waker> {
+        self.drains.remove(&ticket)
     }
 
     /// Returns the buried items whose places come after `place`.
