@@ -81,6 +81,8 @@ fn jobs_are_done_once_although_workers_crash_and_hang() {
         assert_eq!(result, (200, format!("{} words\n", text.split(' ').count())));
     }
 
+    assert!(request(address, "GET /metrics", "").1.contains("leasehold_queue_retries_total"));
+
     let interrupted =
         Command::new("kill").args(["-INT", &service.id().to_string()]).status().unwrap();
     assert!(interrupted.success() && service.wait().unwrap().success());
