@@ -5,7 +5,7 @@ use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
-use leasehold::metrics::Reporter;
+use leasehold::metrics::{QueueMetrics, Reporter};
 use metrics::{
     Counter, Gauge, Histogram, HistogramFn, Key, KeyName, Metadata, Recorder, SharedString, Unit,
 };
@@ -95,4 +95,13 @@ fn a_report_sets_every_figure_and_adds_new_durations_once() {
     let described = kept.described.lock().unwrap();
     assert_eq!(described["leasehold.grants"], "Leases that were granted. Some(Count)");
     assert!(described["leasehold.held.longest"].ends_with("Some(Seconds)"));
+}
+
+#[test]
+fn a_queue_is_reported_with_its_name_and_states() {
+    let (kept, mut queue) = (Kept::default(), QueueMetrics::default());
+    (queue.delayed, queue.retries) = (2, 3);
+    metrics::with_local_recorder(&kept, || Reporter::new("mails").report_queue(&queue));
+    assert_eq!(f64::from_bits(kept.value("leasehold.queue.jobs queue=mails state=delayed")), 2.0);
+    assert_eq!(kept.value("leasehold.queue.retries queue=mails"), 3);
 }

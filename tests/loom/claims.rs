@@ -1,12 +1,16 @@
 //! Loom models of work claims: the real code, under every schedule that loom explores within its bound on preemptions.
 //! Run with `RUSTFLAGS="--cfg leasehold_loom"`, in release.
 
+use std::pin::pin;
+use std::sync::{Arc, mpsc};
+use std::task::{Context, Poll, Wake, Waker};
 use std::time::Duration;
 
 use leasehold::Leases;
-use leasehold::claims::{Claims, NextError, Worker};
+use leasehold::claims::{Claims, NextError, PushOptions, Worker};
 use leasehold::clock::ManualClock;
 use leasehold::table::LeaseTable;
+use loom::sync::{Condvar, Mutex};
 use loom::thread;
 
 use crate::support::{Identity, explore};
@@ -192,4 +196,69 @@ fn the_end_of_the_last_item_against_closing() {
             outcomes.reach("done");
         });
     }
+}
+
+/// A rerun is pushed while the key's claim is being finished: the new item is delivered either way.
+#[test]
+fn a_rerun_against_a_finish() {
+    explore(3, &[], |_| {
+        let world = World::with_one_item(false);
+        let running = world.worker("ann").next().wait().unwrap();
+        let finisher = thread::spawn(move || running.finish().unwrap());
+        world.jobs.push_with(1, 2, PushOptions::new().rerun()).unwrap();
+        finisher.join().unwrap();
+        assert_eq!(world.jobs.remove(1).as_deref(), Some(&2));
+    });
+}
+
+/// Replaces parking, because loom forgets an early `unpark` when the thread then blocks on a lock.
+#[derive(Default)]
+struct Signal(Mutex<bool>, Condvar);
+
+impl Signal {
+    fn wait(&self) {
+        let mut is_set = self.0.lock().unwrap();
+        while !std::mem::take(&mut *is_set) {
+            is_set = self.1.wait(is_set).unwrap();
+        }
+    }
+}
+
+impl Wake for Signal {
+    fn wake(self: Arc<Self>) {
+        *self.0.lock().unwrap() = true;
+        self.1.notify_one();
+    }
+}
+
+fn block_on<F: Future>(future: F) -> F::Output {
+    let (mut future, signal) = (pin!(future), Arc::new(Signal::default()));
+    let waker = Waker::from(signal.clone());
+    loop {
+        match future.as_mut().poll(&mut Context::from_waker(&waker)) {
+            Poll::Ready(output) => return output,
+            Poll::Pending => signal.wait(),
+        }
+    }
+}
+
+/// A runner is shut down while its handler returns: the job is either finished or back, without a failure.
+#[test]
+fn a_shutdown_against_a_handler() {
+    explore(1, &["finished", "returned"], |outcomes| {
+        let (world, started) = (World::with_one_item(false), Arc::new(Signal::default()));
+        let (start, (spawned, threads)) = (Waker::from(started.clone()), mpsc::channel());
+        let spawn = move |task| spawned.send(thread::spawn(|| block_on(task))).unwrap();
+        let running = world.jobs.runner("ann", TERM).spawn_tasks(spawn, move |job| {
+            start.wake_by_ref();
+            std::future::ready(job.renew().map(drop))
+        });
+        started.wait();
+        let summary = block_on(running.unwrap().shutdown(Duration::ZERO)).unwrap();
+        let left = world.jobs.metrics();
+        assert_eq!((left.finished, left.ready), (summary.finished, summary.returned));
+        assert_eq!((left.finished + left.ready, left.retries), (1, 0));
+        outcomes.reach(if left.ready == 0 { "finished" } else { "returned" });
+        threads.try_iter().for_each(|thread| thread.join().unwrap());
+    });
 }
