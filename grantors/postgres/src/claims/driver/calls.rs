@@ -166,7 +166,7 @@ impl Calls {
                     self.retry(call);
                 }
                 Err(error) if error.code() == Some(&SqlState::LOCK_NOT_AVAILABLE) => {
-                    self.retry(call)
+                    self.retry(call);
                 }
                 Err(error) if is_lost(&error) => {
                     usable = Err("the server closed it");

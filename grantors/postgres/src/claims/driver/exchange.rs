@@ -3,9 +3,11 @@
 use std::error::Error;
 use std::time::Duration;
 
+use futures_util::future::join;
 use leasehold::Token;
-use tokio_postgres::Row;
+use tokio_postgres::error::SqlState;
 use tokio_postgres::types::{FromSql, ToSql, Type};
+use tokio_postgres::{Row, Statement};
 
 use super::asks::{Backlog, Wish};
 use super::updates::Update;
@@ -69,10 +71,11 @@ pub(super) struct Response {
 impl Exchange {
     pub(super) async fn send(
         &self,
+        executor: &mut Executor,
         link: &Link,
         setting: Setting<'_>,
     ) -> Result<Response, Failure> {
-        let Setting { schema, space, timing, process, .. } = setting;
+        let Setting { space, timing, process, .. } = setting;
         let promise = micros(timing.promise());
         let outcomes: Vec<_> = self.updates.iter().map(Update::outcome).collect();
         let columns = self.updates.iter().zip(&outcomes).map(|(update, outcome)| {
@@ -108,18 +111,13 @@ impl Exchange {
             (&self.was_waiting, Type::BOOL),
             (&self.checks_empty, Type::BOOL),
         ];
-        let sql =
-            if link.installed.is_current() { EXCHANGE } else { include_str!("exchange_v4.sql") };
         let mut response = Response {
             effects: vec![Effect::Applied; self.updates.len()],
             batches: vec![Batch::default(); self.asks.len()],
             valid_until: now().saturating_add(timing.keeps()),
             ..Response::default()
         };
-        let limit = patience(timing);
-        let done = transact(&link.client, (limit, limit, limit), &schema.fill(sql), &values).await;
-        // What was done without BEGIN is treated like a lost response.
-        let rows = done.and_then(|(rows, error)| error.map_or(Ok(rows), Err));
+        let rows = executor.execute(link, setting, &values).await;
         for row in rows.map_err(|error| Failure::of(&error))? {
             response.read(&row).map_err(|error| Failure::Refused(error.to_string()))?;
         }
@@ -127,6 +125,67 @@ impl Exchange {
             batch.items.sort_by_key(|item| item.grant().id);
         }
         Ok(response)
+    }
+}
+
+/// Runs the statement in the cheapest way that a connection allows.
+#[derive(Default)]
+pub(super) struct Executor {
+    /// The number of a connection, and the statement that is prepared on it.
+    prepared: Option<(u64, Statement)>,
+    /// A prepared statement has vanished or clashed, so a pooler shares the session after all.
+    is_pooled: bool,
+}
+
+impl Executor {
+    async fn execute(
+        &mut self,
+        link: &Link,
+        setting: Setting<'_>,
+        values: &[(&(dyn ToSql + Sync), Type)],
+    ) -> Result<Vec<Row>, tokio_postgres::Error> {
+        let is_migrated = link.installed.is_current();
+        if is_migrated && link.is_notified && !self.is_pooled {
+            let rows = self.execute_prepared(link, setting, values).await;
+            let signs = [SqlState::INVALID_SQL_STATEMENT_NAME, SqlState::DUPLICATE_PSTATEMENT];
+            let code = rows.as_ref().err().and_then(|error| error.code());
+            self.is_pooled = code.is_some_and(|code| signs.contains(code));
+            if !self.is_pooled {
+                return rows;
+            }
+        }
+        let sql = if is_migrated { EXCHANGE } else { include_str!("exchange_v4.sql") };
+        let (sql, limit) = (setting.schema.fill(sql), patience(setting.timing));
+        let (rows, error) = transact(&link.client, (limit, limit, limit), &sql, values).await?;
+        // What was done without BEGIN is treated like a lost response.
+        error.map_or(Ok(rows), Err)
+    }
+
+    /// A session of our own can keep the settings and the plan, so each exchange is a single statement.
+    async fn execute_prepared(
+        &mut self,
+        link: &Link,
+        setting: Setting<'_>,
+        values: &[(&(dyn ToSql + Sync), Type)],
+    ) -> Result<Vec<Row>, tokio_postgres::Error> {
+        let statement = match self.prepared.clone() {
+            Some((number, statement)) if number == link.number => statement,
+            _ => {
+                let limit = patience(setting.timing).as_millis().clamp(1, i32::MAX as u128);
+                let settings = format!(
+                    "SET SESSION CHARACTERISTICS AS TRANSACTION ISOLATION LEVEL READ COMMITTED, READ WRITE; \
+                     SET statement_timeout = {limit}; SET lock_timeout = {limit}"
+                );
+                let sql = setting.schema.fill(EXCHANGE);
+                let (set, statement) =
+                    join(link.client.batch_execute(&settings), link.client.prepare(&sql)).await;
+                let statement = set.and(statement)?;
+                self.prepared = Some((link.number, statement.clone()));
+                statement
+            }
+        };
+        let values: Vec<&(dyn ToSql + Sync)> = values.iter().map(|(value, _)| *value).collect();
+        link.client.query(&statement, &values).await
     }
 }
 

@@ -13,7 +13,7 @@ use tokio::time::{sleep, timeout, timeout_at};
 
 use super::asks::Backlog;
 use super::calls::{Calls, SLOWEST_LINK};
-use super::exchange::{Effect, Exchange, Response};
+use super::exchange::{Effect, Exchange, Executor, Response};
 use super::handle::{Handle, ItemGrantor, State};
 use super::load::load;
 use super::session::Session;
@@ -37,6 +37,7 @@ const MAX_BYTES: usize = 256 * 1024;
 pub(crate) struct Driver {
     handle: Arc<Handle>,
     session: Session,
+    executor: Executor,
     /// Identifies this driver across reconnects.
     process: i64,
     /// The first 88 bits of the ids of the last statement's claims. It starts at random and counts up.
@@ -85,6 +86,7 @@ impl Driver {
         let driver = Self {
             handle: handle.clone(),
             session: Session::new(address, timing, sender, Some(link)),
+            executor: Executor::default(),
             process: process as i64,
             prefix: (u128::from(process) << 64 | u128::from(low)) >> 41,
             unanswered: None,
@@ -188,10 +190,10 @@ impl Driver {
         let setting =
             Setting { schema: &handle.schema, space: &handle.space, timing, process: self.process };
         let began = Instant::now();
-        match timeout(timing.attempt(), exchange.send(link, setting)).await {
+        match timeout(timing.attempt(), exchange.send(&mut self.executor, link, setting)).await {
             Ok(Ok(response)) if response.is_locked => {
                 handle.lock(|state| {
-                    exchange.updates.into_iter().for_each(|it| state.updates.retry(it))
+                    exchange.updates.into_iter().for_each(|it| state.updates.retry(it));
                 });
                 self.fail_asks("an earlier statement is still running", true);
                 sleep(FIRST_POLL).await;

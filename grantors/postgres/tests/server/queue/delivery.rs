@@ -57,6 +57,9 @@ async fn the_items_of_a_cancelled_request_get_their_places_back() {
 async fn items_whose_response_was_lost_are_delivered_in_order_and_lose_no_attempt() {
     let (proxy, client) = (Proxy::to(server().port()), server().client().await);
     let jobs = abc(proxy.port, "missed").await;
+    // Prepares the statement, which takes a response of its own.
+    jobs.push_with("first", "", PushOptions::new().priority(1)).await.unwrap();
+    jobs.worker("ann", LONG).next().await.unwrap().finish().await.unwrap();
     proxy.stall_after(0);
     let next = tokio::spawn(jobs.worker("ann", LONG).next_batch(2));
     until(&client, "SELECT FROM leasehold.item WHERE space = 'missed' AND claim IS NOT NULL").await;
