@@ -257,13 +257,14 @@ fn the_work_per_key_is_constant_even_if_every_key_is_held() {
         let (clock, leases) = busy_leases();
         let me = leases.holder("ann", TERM);
         let blockers = me.acquire_all(0..held).wait().unwrap();
+        let start = clock.now();
         let mut all = Task::new(me.acquire_all((0..keys).rev()));
         for blocker in blockers {
             assert!(all.poll().is_none());
             drop(blocker);
         }
         assert_eq!(all.poll().unwrap().unwrap().len() as u64, keys);
-        clock.now()
+        clock.now() - start
     };
     assert!(work(1_000, 0) < 12 * work(100, 0));
     assert!(work(1_000, 1_000) < 12 * work(100, 100));
