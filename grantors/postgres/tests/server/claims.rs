@@ -10,6 +10,7 @@ use leasehold_postgres::claims::{
 use leasehold_postgres::{GuardError, guard};
 use tokio::task::JoinSet;
 
+use crate::patience::patiently_await;
 use crate::pooler::Pooler;
 use crate::processes::{Process, report, role};
 use crate::proxy::Proxy;
@@ -58,6 +59,7 @@ async fn race(programs: [Claims; 2], third: Claims) {
     let give_up = Instant::now() + LONG / 5;
     while third.stats().await.unwrap() != Stats::default() {
         assert!(Instant::now() < give_up, "items are left");
+        tokio::time::sleep(Duration::from_millis(20)).await;
     }
     third.push("end", "").await.unwrap();
     let mut count = BTreeMap::<String, u32>::new();
@@ -98,19 +100,27 @@ async fn no_item_is_lost_or_finished_twice_while_connections_are_cut() {
     cutting.await.unwrap();
 }
 
-#[tokio::test]
-async fn the_item_of_a_program_that_was_killed_goes_to_another_one_and_an_attempt_is_counted() {
-    const PROMISE: Duration = Duration::from_secs(2);
-    if role().is_some() {
-        let port = role().unwrap().parse().unwrap();
-        let job = next(&queue(port, "killed", PROMISE).await).await;
+#[test]
+fn the_item_of_a_program_that_was_killed_goes_to_another_one_and_an_attempt_is_counted() {
+    let Some(role) = role() else {
+        return patiently_await(Duration::from_secs(2), kill_two_workers);
+    };
+    let (port, seconds) = role.split_once(' ').unwrap();
+    let promise = Duration::from_secs(seconds.parse().unwrap());
+    pollster::block_on(async {
+        let job = next(&queue(port.parse().unwrap(), &role, promise).await).await;
         report(&format!("attempt {}", job.attempt()));
         std::future::pending::<()>().await;
-    }
-    let jobs = queue(server().port(), "killed", LONG).await;
+    });
+}
+
+async fn kill_two_workers(promise: Duration) {
+    // It also names the queue.
+    let role = format!("{} {}", server().port(), promise.as_secs());
+    let jobs = queue(server().port(), &role, LONG).await;
     jobs.push_with("report", "", PushOptions::new().max_attempts(2)).await.unwrap();
     let test = "claims::the_item_of_a_program_that_was_killed_goes_to_another_one_and_an_attempt_is_counted";
-    let start = || Process::start(test, &server().port().to_string());
+    let start = || Process::start(test, &role);
     let process = start();
     assert_eq!(process.line(), "attempt 1");
     drop(process);
@@ -118,7 +128,7 @@ async fn the_item_of_a_program_that_was_killed_goes_to_another_one_and_an_attemp
     assert_eq!(process.line(), "attempt 2");
     drop(process);
     // That was the last one.
-    let none = jobs.worker("ann", TERM).next().timeout(PROMISE * 4).await;
+    let none = jobs.worker("ann", TERM).next().timeout(promise * 2).await;
     assert_eq!(none.unwrap_err(), NextError::TimedOut);
     let buried = jobs.buried().await.unwrap();
     assert_eq!((buried.len(), buried[0].attempts), (1, 2));

@@ -72,11 +72,11 @@ async fn concurrent_sessions_draw_unique_rising_tokens_and_an_open_transaction_b
     server().connect(LONG).schema("drawn").await.unwrap();
     let open = server().client().await;
     open.batch_execute("BEGIN; SELECT drawn.next_token(NULL)").await.unwrap();
-    let draw = async |_| -> Vec<i64> {
+    let draw = |_| async {
         let client = server().client().await;
         client.batch_execute("SET lock_timeout = '60 s'").await.unwrap();
         let draw = "SELECT ARRAY(SELECT drawn.next_token(NULL) FROM generate_series(1, 10000))";
-        client.query_one(draw, &[]).await.unwrap().get(0)
+        client.query_one(draw, &[]).await.unwrap().get::<_, Vec<i64>>(0)
     };
     let drawn = join_all((0..4).map(draw)).await;
     assert!(drawn.iter().all(|tokens| tokens.is_sorted()));

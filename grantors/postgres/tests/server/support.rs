@@ -36,6 +36,7 @@ wal_writer_delay = 10s
 wal_level = logical
 max_wal_size = 1GB
 fsync = off
+password_encryption = 'scram-sha-256'
 ";
 
 /// Returns the path of a server binary. `LEASEHOLD_POSTGRES_BIN` selects the folder of PostgreSQL's.
