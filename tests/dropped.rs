@@ -2,7 +2,7 @@
 //! and run one after another, because they measure the memory of the whole process.
 #![cfg(not(leasehold_loom))]
 
-mod support;
+extern crate support;
 
 use std::alloc::{GlobalAlloc, Layout, System};
 use std::sync::atomic::{AtomicUsize, Ordering::SeqCst};

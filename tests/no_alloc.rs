@@ -2,7 +2,7 @@
 //! is filed with the sweeper each time.
 #![cfg(not(any(leasehold_tiny, leasehold_loom)))] // Tiny pages are replaced every few grants, and that allocates.
 
-mod support;
+extern crate support;
 
 use std::alloc::{GlobalAlloc, Layout, System};
 use std::cell::Cell;

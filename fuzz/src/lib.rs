@@ -4,7 +4,9 @@
 mod choice;
 pub mod clock;
 pub mod packing;
-#[path = "../../tests/support/mod.rs"]
+// A module here, so that only the parts in use are compiled with instrumentation.
+#[path = "../../tests/support/lib.rs"]
+#[allow(dead_code, unreachable_pub, unused_imports, reason = "it is written as a crate")]
 mod support;
 pub mod table;
 pub mod waiting;

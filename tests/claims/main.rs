@@ -1,6 +1,8 @@
 //! Work claims: each rule of `docs/claims.md`, with a clock that the tests move.
 #![cfg(not(any(leasehold_loom, leasehold_shuttle)))]
 
+extern crate support;
+
 mod hostile;
 mod invariants;
 mod isolation;
@@ -13,8 +15,6 @@ mod runner;
 #[cfg(not(leasehold_tiny))]
 mod runtimes;
 mod simulation;
-#[path = "../support/mod.rs"]
-mod support;
 mod threads;
 mod workers;
 

@@ -4,6 +4,8 @@
 //! difference.
 #![cfg(not(any(leasehold_loom, leasehold_shuttle)))]
 
+extern crate support;
+
 #[path = "../holder/attacks.rs"]
 mod attacks;
 mod conformance;
@@ -19,8 +21,6 @@ mod several;
 #[path = "../holder/shutdown.rs"]
 mod shutdown;
 mod simulation;
-#[path = "../support/mod.rs"]
-mod support;
 mod suspended;
 #[path = "../holder/waits.rs"]
 mod waits;

@@ -1,6 +1,8 @@
 //! The holder's side: each rule of `docs/holding.md`, with a clock that the tests move.
 #![cfg(not(any(leasehold_loom, leasehold_shuttle)))]
 
+extern crate support;
+
 mod attacks;
 mod ends;
 mod holders;
@@ -15,8 +17,6 @@ mod runtimes;
 mod several;
 mod shutdown;
 mod simulation;
-#[path = "../support/mod.rs"]
-mod support;
 mod terms;
 mod threads;
 mod waits;

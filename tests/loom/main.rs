@@ -9,7 +9,7 @@ mod holder;
 mod leadership;
 mod mirror;
 #[path = "../support/owned.rs"]
-#[allow(dead_code, reason = "the models use a part")]
+#[allow(dead_code, unreachable_pub, reason = "the models use a part")]
 mod owned;
 mod permits;
 mod reads;

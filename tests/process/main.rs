@@ -1,6 +1,8 @@
 //! Tests that measure or disturb the whole process. Each one runs in a child process.
 #![cfg(not(any(leasehold_loom, leasehold_shuttle)))]
 
+extern crate support;
+
 mod fork;
 mod huge_pages;
 mod lock_free;
@@ -9,5 +11,3 @@ mod page_lives;
 mod pauses;
 mod pinned;
 mod shared_sweeper;
-#[path = "../support/mod.rs"]
-mod support;

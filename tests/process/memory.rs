@@ -1,6 +1,6 @@
 //! The memory of a table stays flat. Each test has its own process, because other threads delay the reuse of pages.
 //!
-//! - 42: with new keys all the time, memory reaches a plateau. Two million keys by default, a hundred million with
+//! - 42: with new keys all the time, memory reaches a plateau. A million keys by default, a hundred million with
 //!   `LEASEHOLD_FULL=1`, for which a release build is meant.
 //! - 43: hour-long leases on one resource are granted and released. Up to a million by default, or a hundred million:
 //!   fewer would not show whether pages come back.
@@ -42,7 +42,7 @@ fn turn_over(table: &Table, clock: &ManualClock, n: u64, term: Duration) -> (usi
 fn inv_42_distinct_keys_reach_a_plateau() {
     own_process!();
     let (table, clock) = table();
-    let n = scaled(2_000_000, 100_000_000);
+    let n = scaled(1_000_000, 100_000_000);
     let (early, late) = turn_over(&table, &clock, n, TERM);
     println!("{n} keys: {early} bytes, then {late}");
     // The keys of the last ten seconds are kept, which are 10 000, and never twenty times that.

@@ -9,17 +9,17 @@ use leasehold::table::{EndEvent, LeaseTable, Subscription};
 
 /// The sum of what several sweeps did.
 #[derive(Debug, Default)]
-pub(crate) struct Done {
-    pub(crate) pages: usize,
-    pub(crate) expired: u64,
-    pub(crate) replaced: u64,
-    pub(crate) delivered: u64,
-    pub(crate) panics: u64,
-    pub(crate) next_in: Option<Duration>,
+pub struct Done {
+    pub pages: usize,
+    pub expired: u64,
+    pub replaced: u64,
+    pub delivered: u64,
+    pub panics: u64,
+    pub next_in: Option<Duration>,
 }
 
 /// Sweeps until there is nothing left to do now.
-pub(crate) fn sweep_all<K: Key, S: BuildHasher, C: Clock>(
+pub fn sweep_all<K: Key, S: BuildHasher, C: Clock>(
     table: &LeaseTable<K, S, C>,
     budget: usize,
 ) -> Done {
@@ -40,6 +40,6 @@ pub(crate) fn sweep_all<K: Key, S: BuildHasher, C: Clock>(
 }
 
 /// Receives all ends that wait in a subscription.
-pub(crate) fn received<K>(ends: &mut Subscription<K>) -> Vec<EndEvent<K>> {
+pub fn received<K>(ends: &mut Subscription<K>) -> Vec<EndEvent<K>> {
     std::iter::from_fn(|| ends.try_recv()).collect()
 }

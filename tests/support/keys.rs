@@ -6,20 +6,20 @@ use std::sync::{Arc, Mutex};
 
 /// An operation on a key.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
-pub(crate) enum Op {
+pub enum Op {
     Hash,
     Eq,
     Clone,
     Drop,
 }
 
-pub(crate) const OPS: [Op; 4] = [Op::Hash, Op::Eq, Op::Clone, Op::Drop];
+pub const OPS: [Op; 4] = [Op::Hash, Op::Eq, Op::Clone, Op::Drop];
 
 type Hook = Arc<dyn Fn(Op, u64) + Send + Sync>;
 
 /// All instances that are alive, and the hook.
 #[derive(Default)]
-pub(crate) struct Census {
+pub struct Census {
     state: Mutex<State>,
 }
 
@@ -32,26 +32,26 @@ struct State {
 }
 
 impl Census {
-    pub(crate) fn new() -> Arc<Self> {
+    pub fn new() -> Arc<Self> {
         Arc::default()
     }
 
     /// Calls `hook` with the key's number at every operation from now on.
-    pub(crate) fn plan(&self, hook: impl Fn(Op, u64) + Send + Sync + 'static) {
+    pub fn plan(&self, hook: impl Fn(Op, u64) + Send + Sync + 'static) {
         self.state.lock().unwrap().hook = Some(Arc::new(hook));
     }
 
-    pub(crate) fn unplan(&self) {
+    pub fn unplan(&self) {
         self.state.lock().unwrap().hook = None;
     }
 
-    pub(crate) fn alive(&self) -> usize {
+    pub fn alive(&self) -> usize {
         self.state.lock().unwrap().alive.len()
     }
 
     /// Panics unless every instance was dropped exactly once.
     #[track_caller]
-    pub(crate) fn assert_all_gone(&self) {
+    pub fn assert_all_gone(&self) {
         let state = self.state.lock().unwrap();
         assert_eq!(state.dropped_twice, 0, "keys were dropped twice");
         assert_eq!(state.alive.len(), 0, "keys leaked, of {} born", state.born);
@@ -74,14 +74,14 @@ impl Census {
     }
 }
 
-pub(crate) struct Odd {
-    pub(crate) id: u64,
+pub struct Odd {
+    pub id: u64,
     instance: u64,
     census: Arc<Census>,
 }
 
 impl Odd {
-    pub(crate) fn new(id: u64, census: &Arc<Census>) -> Self {
+    pub fn new(id: u64, census: &Arc<Census>) -> Self {
         Self { id, instance: census.birth(), census: census.clone() }
     }
 }
@@ -125,6 +125,6 @@ impl Drop for Odd {
 }
 
 /// Panics without a message, because the test expects it.
-pub(crate) fn planned_panic() -> ! {
+pub fn planned_panic() -> ! {
     std::panic::resume_unwind(Box::new("planned"))
 }

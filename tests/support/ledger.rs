@@ -15,17 +15,17 @@ use super::table::STAMP_MAX;
 
 /// What is known about one grant, in ticks of the clock.
 #[derive(Clone, Copy, Debug)]
-pub(crate) struct Entry {
-    pub(crate) token: Token,
-    pub(crate) holder: HolderId,
+pub struct Entry {
+    pub token: Token,
+    pub holder: HolderId,
     /// The grant was made at this tick or earlier.
-    pub(crate) granted_by: u64,
+    pub granted_by: u64,
     /// The lease was found valid at this tick or later.
-    pub(crate) valid_at: u64,
+    pub valid_at: u64,
     /// The deadline is at this tick or later.
-    pub(crate) deadline: u64,
+    pub deadline: u64,
     /// Whether the lease was ended or shortened before its deadline.
-    pub(crate) ended: bool,
+    pub ended: bool,
 }
 
 #[derive(Default)]
@@ -39,11 +39,11 @@ struct Page {
 }
 
 /// A page for each key.
-pub(crate) struct Ledger(Vec<Page>);
+pub struct Ledger(Vec<Page>);
 
 /// What was known about a key before a call.
 #[derive(Clone, Copy, Debug)]
-pub(crate) struct Before {
+pub struct Before {
     newest: u64,
     over: u64,
 }
@@ -51,69 +51,69 @@ pub(crate) struct Before {
 impl Before {
     /// The call found a lease with this token valid.
     #[track_caller]
-    pub(crate) fn allows(self, token: Token) {
+    pub fn allows(self, token: Token) {
         assert!(token.get() >= self.newest, "{token:?} was valid after {self:?}");
         assert!(token.get() > self.over, "{token:?} was valid again after {self:?}");
     }
 
     /// The call was granted this token.
     #[track_caller]
-    pub(crate) fn grants(self, token: Token) {
+    pub fn grants(self, token: Token) {
         assert!(token.get() > self.newest, "{token:?} was granted after {self:?}");
     }
 
     /// The call was refused because of the lease with this token. That lease may be over, but not replaced.
     #[track_caller]
-    pub(crate) fn refuses(self, token: Token) {
+    pub fn refuses(self, token: Token) {
         assert!(token.get() >= self.newest, "{token:?} stood in the way after {self:?}");
     }
 }
 
 impl Ledger {
-    pub(crate) fn new(keys: usize) -> Self {
+    pub fn new(keys: usize) -> Self {
         Self((0..keys).map(|_| Page::default()).collect())
     }
 
-    pub(crate) fn before(&self, key: u64) -> Before {
+    pub fn before(&self, key: u64) -> Before {
         let page = &self.0[key as usize];
         Before { over: page.over.load(SeqCst), newest: page.newest.load(SeqCst) }
     }
 
-    pub(crate) fn granted(&self, key: u64, entry: Entry) {
+    pub fn granted(&self, key: u64, entry: Entry) {
         let page = &self.0[key as usize];
         let earlier = page.entries.lock().unwrap().insert(entry.token.get(), entry);
         assert!(earlier.is_none(), "{entry:?} was granted twice: {earlier:?}");
         page.newest.fetch_max(entry.token.get(), SeqCst);
     }
 
-    pub(crate) fn update(&self, key: u64, token: Token, update: impl FnOnce(&mut Entry)) {
+    pub fn update(&self, key: u64, token: Token, update: impl FnOnce(&mut Entry)) {
         let mut entries = self.0[key as usize].entries.lock().unwrap();
         update(entries.get_mut(&token.get()).expect("granted before"));
     }
 
     /// A revocation ended or shortened this lease.
-    pub(crate) fn revoked(&self, key: u64, token: Token) {
+    pub fn revoked(&self, key: u64, token: Token) {
         self.0[key as usize].revoked.lock().unwrap().insert(token.get());
     }
 
     /// The lease is over.
-    pub(crate) fn is_over(&self, key: u64, token: Token) {
+    pub fn is_over(&self, key: u64, token: Token) {
         self.0[key as usize].over.fetch_max(token.get(), SeqCst);
     }
 
     /// The table reported that `holder` has this token.
-    pub(crate) fn saw(&self, key: u64, token: Token, holder: Option<HolderId>) {
+    pub fn saw(&self, key: u64, token: Token, holder: Option<HolderId>) {
         if let Some(holder) = holder {
             self.0[key as usize].seen.lock().unwrap().push((token, holder));
         }
     }
 
-    pub(crate) fn grants(&self) -> u64 {
+    pub fn grants(&self) -> u64 {
         self.0.iter().map(|page| page.entries.lock().unwrap().len() as u64).sum()
     }
 
     /// Checks what can only be known after all threads have ended.
-    pub(crate) fn audit(&self, with_ticks: bool) {
+    pub fn audit(&self, with_ticks: bool) {
         for page in &self.0 {
             let entries = page.entries.lock().unwrap();
             for (token, holder) in &*page.seen.lock().unwrap() {

@@ -5,20 +5,20 @@ use std::collections::VecDeque;
 use leasehold::Cause;
 
 /// In ticks, like all times here.
-pub(crate) const TERM: u64 = 2400;
+pub const TERM: u64 = 2400;
 const MARGIN: u64 = TERM / 8;
-pub(crate) const KEYS: usize = 3;
+pub const KEYS: usize = 3;
 
 #[derive(Clone, Debug)]
-pub(crate) struct Held {
-    pub(crate) key: usize,
-    pub(crate) holder: usize,
+pub struct Held {
+    pub key: usize,
+    pub holder: usize,
     /// The time before which the holder may act.
-    pub(crate) limit: u64,
-    pub(crate) revoked: bool,
+    pub limit: u64,
+    pub revoked: bool,
     /// The time until which it is renewed in the background.
-    pub(crate) keep_until: u64,
-    pub(crate) ended: Option<Cause>,
+    pub keep_until: u64,
+    pub ended: Option<Cause>,
 }
 
 #[derive(Default)]
@@ -31,7 +31,7 @@ struct Resource {
 
 /// The result of a request.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum Answer {
+pub enum Answer {
     /// The number of the lease.
     Granted(usize),
     HeldBy(usize),
@@ -40,19 +40,19 @@ pub(crate) enum Answer {
 }
 
 #[derive(Default)]
-pub(crate) struct Model {
-    pub(crate) now: u64,
-    pub(crate) leases: Vec<Held>,
+pub struct Model {
+    pub now: u64,
+    pub leases: Vec<Held>,
     resources: [Resource; KEYS],
-    pub(crate) closed: bool,
+    pub closed: bool,
     /// By the holder's number.
     ended: Vec<bool>,
     /// The requests that were answered since this was last taken, with their results.
-    pub(crate) answers: Vec<(usize, Answer)>,
+    pub answers: Vec<(usize, Answer)>,
 }
 
 impl Model {
-    pub(crate) fn add_holder(&mut self) -> usize {
+    pub fn add_holder(&mut self) -> usize {
         self.ended.push(false);
         self.ended.len() - 1
     }
@@ -67,7 +67,7 @@ impl Model {
     }
 
     /// Requests a lease. `takes_from` are the holders whose leases the request takes over.
-    pub(crate) fn ask(
+    pub fn ask(
         &mut self,
         request: usize,
         key: usize,
@@ -111,12 +111,12 @@ impl Model {
         }
     }
 
-    pub(crate) fn release(&mut self, lease: usize) {
+    pub fn release(&mut self, lease: usize) {
         self.end(lease, Cause::Released);
         self.vacate(lease);
     }
 
-    pub(crate) fn renew(&mut self, lease: usize) {
+    pub fn renew(&mut self, lease: usize) {
         let (now, held) = (self.now, &mut self.leases[lease]);
         held.keep_until = 0;
         if held.ended.is_none() && !held.revoked && held.limit < now + TERM {
@@ -124,7 +124,7 @@ impl Model {
         }
     }
 
-    pub(crate) fn revoke(&mut self, key: usize, grace: u64) {
+    pub fn revoke(&mut self, key: usize, grace: u64) {
         let Some(lease) = self.resources[key].lease else { return };
         let held = &mut self.leases[lease];
         if held.ended.is_none() {
@@ -135,13 +135,13 @@ impl Model {
         self.expire();
     }
 
-    pub(crate) fn cancel(&mut self, request: usize) {
+    pub fn cancel(&mut self, request: usize) {
         for resource in &mut self.resources {
             resource.queue.retain(|(other, _)| *other != request);
         }
     }
 
-    pub(crate) fn end_holder(&mut self, holder: usize) {
+    pub fn end_holder(&mut self, holder: usize) {
         self.ended[holder] = true;
         self.refuse(Answer::HolderEnded, |by| by == holder);
         for lease in 0..self.leases.len() {
@@ -152,7 +152,7 @@ impl Model {
         }
     }
 
-    pub(crate) fn close(&mut self) {
+    pub fn close(&mut self) {
         self.closed = true;
         self.refuse(Answer::Closed, |_| true);
     }
@@ -174,7 +174,7 @@ impl Model {
     }
 
     /// Lets time pass. The resource of an expired lease is granted to others after a margin.
-    pub(crate) fn pass(&mut self, ticks: u64) {
+    pub fn pass(&mut self, ticks: u64) {
         self.now += ticks;
         self.expire();
         for key in 0..KEYS {
@@ -186,7 +186,7 @@ impl Model {
         }
     }
 
-    pub(crate) fn is_over(&self) -> bool {
+    pub fn is_over(&self) -> bool {
         self.leases.iter().all(|held| held.ended.is_some())
     }
 }

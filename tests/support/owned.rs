@@ -18,7 +18,7 @@ use leasehold::table::{
 };
 
 /// A guard with a handle that keeps its table.
-pub(crate) struct OwnedLease<K, S = DefaultHashBuilder, C = QuantaClock>
+pub struct OwnedLease<K, S = DefaultHashBuilder, C = QuantaClock>
 where
     K: Key,
     S: BuildHasher + 'static,
@@ -45,20 +45,20 @@ impl<K: Key, S: BuildHasher + 'static, C: Clock> OwnedLease<K, S, C> {
         Self { guard, _keeper }
     }
 
-    pub(crate) fn of(table: &LeaseTable<K, S, C>, guard: LeaseGuard<'_, K, S, C>) -> Self {
+    pub fn of(table: &LeaseTable<K, S, C>, guard: LeaseGuard<'_, K, S, C>) -> Self {
         Self::new(guard, Keeper::Table(table.clone()))
     }
 
-    pub(crate) fn from_grant(table: &LeaseTable<K, S, C>, grant: Grant) -> Result<Self, Lost> {
+    pub fn from_grant(table: &LeaseTable<K, S, C>, grant: Grant) -> Result<Self, Lost> {
         LeaseGuard::from_grant(table, grant).map(|guard| Self::of(table, guard))
     }
 
-    pub(crate) fn release(self) -> Result<(), Lost> {
+    pub fn release(self) -> Result<(), Lost> {
         let Self { guard, _keeper } = self;
         guard.release()
     }
 
-    pub(crate) fn into_grant(self) -> Grant {
+    pub fn into_grant(self) -> Grant {
         let Self { guard, _keeper } = self;
         guard.into_grant()
     }
@@ -79,7 +79,7 @@ impl<K: Key, S: BuildHasher + 'static, C: Clock> fmt::Debug for OwnedLease<K, S,
 }
 
 /// Requests whose results keep the table.
-pub(crate) trait Owning<K: Key, S: BuildHasher + 'static, C: Clock> {
+pub trait Owning<K: Key, S: BuildHasher + 'static, C: Clock> {
     fn try_acquire_owned<Q>(
         &self,
         key: &Q,
@@ -121,7 +121,7 @@ impl<K: Key, S: BuildHasher + 'static, C: Clock> Owning<K, S, C> for LeaseTable<
 }
 
 /// The same requests on a resource.
-pub(crate) trait OwningResource<K: Key, S: BuildHasher + 'static, C: Clock> {
+pub trait OwningResource<K: Key, S: BuildHasher + 'static, C: Clock> {
     fn try_acquire_owned(
         &self,
         holder: HolderId,
@@ -148,7 +148,7 @@ impl<K: Key, S: BuildHasher + 'static, C: Clock> OwningResource<K, S, C> for Res
 }
 
 /// A request that waits, with a handle that keeps its table.
-pub(crate) struct QueuedOwned<K, S = DefaultHashBuilder, C = QuantaClock>
+pub struct QueuedOwned<K, S = DefaultHashBuilder, C = QuantaClock>
 where
     K: Key,
     S: BuildHasher + 'static,

@@ -9,21 +9,21 @@ const CHILD: &str = "LEASEHOLD_TEST_CHILD";
 ///
 /// Use it in tests that count threads or expect pages to be reused: all tables share one epoch, so a concurrent test
 /// can delay reclamation for any length of time.
+#[macro_export]
 macro_rules! own_process {
     () => {
-        if !$crate::support::process::is_child() {
-            return $crate::support::process::assert_child_passes();
+        if !$crate::process::is_child() {
+            return $crate::process::assert_child_passes();
         }
     };
 }
-pub(crate) use own_process;
 
-pub(crate) fn is_child() -> bool {
+pub fn is_child() -> bool {
     env::var_os(CHILD).is_some()
 }
 
 /// Returns a command that runs only the calling test.
-pub(crate) fn this_test() -> Command {
+pub fn this_test() -> Command {
     let thread = thread::current();
     let name = thread.name().expect("the harness names each thread after its test");
     let mut command = Command::new(env::current_exe().unwrap());
@@ -31,7 +31,7 @@ pub(crate) fn this_test() -> Command {
     command
 }
 
-pub(crate) fn assert_child_passes() {
+pub fn assert_child_passes() {
     let output = this_test().output().unwrap();
     let stdout = String::from_utf8_lossy(&output.stdout);
     print!("{stdout}{}", String::from_utf8_lossy(&output.stderr));

@@ -5,17 +5,17 @@ use std::panic::{AssertUnwindSafe, catch_unwind};
 use std::time::Duration;
 
 /// Returns whether `LEASEHOLD_FULL=1` selects the long runs.
-pub(crate) fn full() -> bool {
+pub fn full() -> bool {
     env::var_os("LEASEHOLD_FULL").is_some_and(|value| value == "1")
 }
 
 /// Runs a short schedule with 1,000 seeds, or 100,000 in a long run.
-pub(crate) fn for_each_seed(schedule: impl Fn(u64)) {
+pub fn for_each_seed(schedule: impl Fn(u64)) {
     for_seeds(if full() { 100_000 } else { 1_000 }, schedule);
 }
 
 /// Runs a schedule with `count` seeds, or only with `LEASEHOLD_SEED`. A failure names its seed.
-pub(crate) fn for_seeds(count: u64, schedule: impl Fn(u64)) {
+pub fn for_seeds(count: u64, schedule: impl Fn(u64)) {
     let only =
         env::var("LEASEHOLD_SEED").ok().map(|seed| seed.parse().expect("a seed is a number"));
     for seed in only.map_or(0..count, |seed: u64| seed..seed + 1) {
@@ -25,12 +25,12 @@ pub(crate) fn for_seeds(count: u64, schedule: impl Fn(u64)) {
 }
 
 /// Returns the time of so many ticks of the manual clock.
-pub(crate) fn ticks(ticks: u64) -> Duration {
+pub fn ticks(ticks: u64) -> Duration {
     Duration::from_micros(ticks)
 }
 
 /// Distributions that `fastrand` lacks.
-pub(crate) trait Draw {
+pub trait Draw {
     /// Returns a positive number of up to `bits` bits. All lengths are equally likely.
     fn of_bits(&mut self, bits: u64) -> u64;
     /// Returns `true` once in `n` calls, on average.

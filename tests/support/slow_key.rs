@@ -7,11 +7,11 @@ thread_local!(static MEANWHILE: Cell<Option<Box<dyn FnOnce()>>> = const { Cell::
 
 /// A key that takes so long to hash that another thread does something meanwhile.
 #[derive(Clone, PartialEq, Eq)]
-pub(crate) struct SlowKey;
+pub struct SlowKey;
 
 impl SlowKey {
     /// Runs `act` when this thread next hashes the key.
-    pub(crate) fn meanwhile(act: impl FnOnce() + 'static) {
+    pub fn meanwhile(act: impl FnOnce() + 'static) {
         MEANWHILE.set(Some(Box::new(act)));
     }
 }

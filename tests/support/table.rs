@@ -7,49 +7,46 @@ use leasehold::Key;
 use leasehold::clock::{Clock, ManualClock};
 use leasehold::table::{Builder, DefaultHashBuilder, Held, HolderId, LeaseTable, TryAcquireError};
 
-pub(crate) use fastrand::Rng;
+pub use fastrand::Rng;
 
-pub(crate) use super::owned::{OwnedLease, Owning, OwningResource};
-pub(crate) use super::schedules::{Draw, for_seeds, full};
+pub use super::owned::{OwnedLease, Owning, OwningResource};
+pub use super::schedules::{Draw, for_seeds, full};
 
-pub(crate) type Table<K = u64> = LeaseTable<K, DefaultHashBuilder, ManualClock>;
+pub type Table<K = u64> = LeaseTable<K, DefaultHashBuilder, ManualClock>;
 /// A table whose hashes, and so its tokens, are the same in every run.
-pub(crate) type FixedTable<K = u64> = LeaseTable<K, FixedHash, ManualClock>;
-pub(crate) type FixedHash = BuildHasherDefault<std::hash::DefaultHasher>;
-pub(crate) type Setup<K> = Builder<K, DefaultHashBuilder, ManualClock>;
+pub type FixedTable<K = u64> = LeaseTable<K, FixedHash, ManualClock>;
+pub type FixedHash = BuildHasherDefault<std::hash::DefaultHasher>;
+pub type Setup<K> = Builder<K, DefaultHashBuilder, ManualClock>;
 
-pub(crate) const NANO: Duration = Duration::from_nanos(1);
+pub const NANO: Duration = Duration::from_nanos(1);
 /// One tick of the manual clock.
-pub(crate) const TICK: Duration = Duration::from_micros(1);
-pub(crate) const SEC: Duration = Duration::from_secs(1);
-pub(crate) const HOUR: Duration = Duration::from_secs(3600);
-pub(crate) const DAY: Duration = Duration::from_secs(86_400);
+pub const TICK: Duration = Duration::from_micros(1);
+pub const SEC: Duration = Duration::from_secs(1);
+pub const HOUR: Duration = Duration::from_secs(3600);
+pub const DAY: Duration = Duration::from_secs(86_400);
 /// A term for tests in which any term would do.
-pub(crate) const TERM: Duration = Duration::from_secs(10);
+pub const TERM: Duration = Duration::from_secs(10);
 /// The longest term.
-pub(crate) const TERM_MAX: Duration = Duration::from_secs(13 * 86_400);
+pub const TERM_MAX: Duration = Duration::from_secs(13 * 86_400);
 /// The longest retention.
-pub(crate) const RETENTION_MAX: Duration = Duration::from_secs(3 * 86_400);
+pub const RETENTION_MAX: Duration = Duration::from_secs(3 * 86_400);
 
 /// The number of slots of a page.
-pub(crate) const SLOTS: u64 = if cfg!(leasehold_tiny) { 6 } else { 48 };
+pub const SLOTS: u64 = if cfg!(leasehold_tiny) { 6 } else { 48 };
 /// The last stamp of a slot.
-pub(crate) const STAMP_MAX: u64 = if cfg!(leasehold_tiny) { 7 } else { (1 << 17) - 1 };
+pub const STAMP_MAX: u64 = if cfg!(leasehold_tiny) { 7 } else { (1 << 17) - 1 };
 
-pub(crate) fn holder(number: u64) -> HolderId {
+pub fn holder(number: u64) -> HolderId {
     HolderId::new(number).expect("tests use small numbers")
 }
 
 /// Builds a table on that clock. `set` changes the default settings.
-pub(crate) fn build<K: Key>(
-    clock: &ManualClock,
-    set: impl FnOnce(Setup<K>) -> Setup<K>,
-) -> Table<K> {
+pub fn build<K: Key>(clock: &ManualClock, set: impl FnOnce(Setup<K>) -> Setup<K>) -> Table<K> {
     set(LeaseTable::builder().clock(clock.clone())).build().expect("the settings are valid")
 }
 
 /// Does the same as [`build`], with hashes that are the same in every run.
-pub(crate) fn build_fixed<K: Key>(
+pub fn build_fixed<K: Key>(
     clock: &ManualClock,
     set: impl FnOnce(Setup<K>) -> Setup<K>,
 ) -> FixedTable<K> {
@@ -58,14 +55,14 @@ pub(crate) fn build_fixed<K: Key>(
 }
 
 /// Returns a table with one shard, whose pages soon fill and split, and its clock.
-pub(crate) fn table<K: Key>() -> (Table<K>, ManualClock) {
+pub fn table<K: Key>() -> (Table<K>, ManualClock) {
     let clock = ManualClock::new();
     (build(&clock, |setup| setup.shards(1)), clock)
 }
 
 /// Returns the lease that refused a request.
 #[track_caller]
-pub(crate) fn refusal<T>(outcome: Result<T, TryAcquireError>) -> Held {
+pub fn refusal<T>(outcome: Result<T, TryAcquireError>) -> Held {
     match outcome {
         Err(TryAcquireError::Held(held)) => held,
         Err(other) => panic!("refused for another reason: {other}"),
@@ -74,7 +71,7 @@ pub(crate) fn refusal<T>(outcome: Result<T, TryAcquireError>) -> Held {
 }
 
 /// Acquires and releases `n` new resources, from number `first` on, so that pages fill, split and are replaced.
-pub(crate) fn churn<S: BuildHasher>(table: &LeaseTable<u64, S, ManualClock>, first: u64, n: u64) {
+pub fn churn<S: BuildHasher>(table: &LeaseTable<u64, S, ManualClock>, first: u64, n: u64) {
     for key in first..first + n {
         let lease = table.try_acquire(&key, holder(9999), TERM).expect("a new resource is free");
         lease.release().expect("just granted");
@@ -82,7 +79,7 @@ pub(crate) fn churn<S: BuildHasher>(table: &LeaseTable<u64, S, ManualClock>, fir
 }
 
 /// Replaces every page at least once: advances by the retention, and fills the pages with new resources.
-pub(crate) fn replace_pages<S: BuildHasher>(
+pub fn replace_pages<S: BuildHasher>(
     table: &LeaseTable<u64, S, ManualClock>,
     clock: &ManualClock,
     first: u64,
@@ -92,6 +89,6 @@ pub(crate) fn replace_pages<S: BuildHasher>(
 }
 
 /// Returns the ticks between the manual clock's start and now.
-pub(crate) fn elapsed(clock: &ManualClock) -> u64 {
+pub fn elapsed(clock: &ManualClock) -> u64 {
     clock.now() - ManualClock::START
 }

@@ -12,51 +12,51 @@ use leasehold::table::{DefaultHashBuilder, LeaseTable};
 use leasehold::{Holder, Lease, Leases};
 
 /// A term whose eighths and thirds are whole numbers.
-pub(crate) const TERM: Duration = Duration::from_secs(24);
-pub(crate) const TICK: Duration = Duration::from_micros(1);
+pub const TERM: Duration = Duration::from_secs(24);
+pub const TICK: Duration = Duration::from_micros(1);
 /// The holder's limit, and the time after which the resource can be granted to another holder.
-pub(crate) const LIMIT: Duration = Duration::from_secs(27);
-pub(crate) const RECLAIMED: Duration = Duration::from_secs(30);
+pub const LIMIT: Duration = Duration::from_secs(27);
+pub const RECLAIMED: Duration = Duration::from_secs(30);
 
-pub(crate) struct World {
-    pub(crate) clock: ManualClock,
-    pub(crate) table: LeaseTable<u64, DefaultHashBuilder, ManualClock>,
-    pub(crate) leases: Leases<u64>,
+pub struct World {
+    pub clock: ManualClock,
+    pub table: LeaseTable<u64, DefaultHashBuilder, ManualClock>,
+    pub leases: Leases<u64>,
 }
 
 impl World {
-    pub(crate) fn new() -> Self {
+    pub fn new() -> Self {
         let clock = ManualClock::new();
         let table =
             LeaseTable::builder().shards(1).clock(clock.clone()).sweep_by_hand().build().unwrap();
         Self { clock, leases: table.clone().into(), table }
     }
 
-    pub(crate) fn holder(&self, name: &str) -> Holder<u64> {
+    pub fn holder(&self, name: &str) -> Holder<u64> {
         self.leases.holder(name, TERM)
     }
 
-    pub(crate) fn acquire(&self, name: &str, key: u64) -> Lease<u64> {
+    pub fn acquire(&self, name: &str, key: u64) -> Lease<u64> {
         self.holder(name).acquire(key).if_free().wait().unwrap()
     }
 
-    pub(crate) fn is_free(&self, key: u64) -> bool {
+    pub fn is_free(&self, key: u64) -> bool {
         self.holder("a stranger").acquire(key).if_free().wait().is_ok()
     }
 
     /// Does the work of the table's thread.
-    pub(crate) fn sweep(&self) {
+    pub fn sweep(&self) {
         while self.table.sweep(1_000).unwrap().more {}
     }
 
     /// Lets time pass, all at once.
-    pub(crate) fn jump(&self, time: Duration) {
+    pub fn jump(&self, time: Duration) {
         self.clock.advance(time);
         self.sweep();
     }
 
     /// Lets time pass while the table's thread runs.
-    pub(crate) fn pass(&self, time: Duration) {
+    pub fn pass(&self, time: Duration) {
         let step = TERM / 48;
         let whole = time.as_micros() / step.as_micros();
         for _ in 0..whole {
@@ -67,7 +67,7 @@ impl World {
 }
 
 #[derive(Default)]
-pub(crate) struct Wakes(AtomicUsize);
+pub struct Wakes(AtomicUsize);
 
 impl Wake for Wakes {
     fn wake(self: Arc<Self>) {
@@ -76,30 +76,30 @@ impl Wake for Wakes {
 }
 
 /// A future that the test polls.
-pub(crate) struct Task<'a, T> {
+pub struct Task<'a, T> {
     future: Option<Pin<Box<dyn Future<Output = T> + 'a>>>,
     wakes: Arc<Wakes>,
     waker: Waker,
 }
 
 impl<'a, T> Task<'a, T> {
-    pub(crate) fn new(future: impl Future<Output = T> + 'a) -> Self {
+    pub fn new(future: impl Future<Output = T> + 'a) -> Self {
         let wakes = Arc::new(Wakes::default());
         Self { future: Some(Box::pin(future)), waker: wakes.clone().into(), wakes }
     }
 
     /// Returns a task that was polled once, and waits.
-    pub(crate) fn waiting(future: impl Future<Output = T> + 'a) -> Self {
+    pub fn waiting(future: impl Future<Output = T> + 'a) -> Self {
         let mut task = Self::new(future);
         assert!(task.poll().is_none(), "it was to wait");
         task
     }
 
-    pub(crate) fn poll(&mut self) -> Option<T> {
+    pub fn poll(&mut self) -> Option<T> {
         self.poll_with(&self.waker.clone())
     }
 
-    pub(crate) fn poll_with(&mut self, waker: &Waker) -> Option<T> {
+    pub fn poll_with(&mut self, waker: &Waker) -> Option<T> {
         let future = self.future.as_mut().expect("it is polled until it is ready");
         match future.as_mut().poll(&mut Context::from_waker(waker)) {
             Poll::Ready(output) => {
@@ -111,12 +111,12 @@ impl<'a, T> Task<'a, T> {
     }
 
     /// Polls the task if it was woken since the last time.
-    pub(crate) fn run(&mut self) -> Option<T> {
+    pub fn run(&mut self) -> Option<T> {
         if self.wakes.0.swap(0, Ordering::SeqCst) > 0 { self.poll() } else { None }
     }
 
     /// Drops the future. Returns how many of its wakers were left behind.
-    pub(crate) fn cancel(mut self) -> usize {
+    pub fn cancel(mut self) -> usize {
         self.future = None;
         // This task has one reference, and its waker another one.
         Arc::strong_count(&self.wakes) - 2

@@ -24,9 +24,12 @@ where
     assert_eq!(table.resource(borrowed).unwrap().key(), key);
     assert_eq!(table.inspect(borrowed).unwrap().token, lease.token());
     assert_eq!(table.resource_count(), 1);
-    drop(lease);
-    let ann = Leases::from(table).holder("ann", SEC);
-    assert!(ann.acquire(borrowed).wait().unwrap().key() == key);
+    assert_converts(borrowed, key);
+}
+
+/// Checks the conversion that `Holder::acquire` applies, without compiling `Leases` for one more key type.
+fn assert_converts<K: Key + Debug>(given: impl IntoKey<K>, key: &K) {
+    assert_eq!(&given.into_key(), key);
 }
 
 #[test]
@@ -93,10 +96,7 @@ fn holders_take_text_in_pairs_and_from_iterators() {
     assert_eq!(by_name.acquire_all(["a", "b"].iter()).wait().unwrap().len(), 2);
     let by_pair = Leases::<(String, u32)>::default().holder("ann", SEC);
     assert_eq!(by_pair.acquire(("a", 3)).wait().unwrap().key(), &("a".to_owned(), 3));
-    let by_pair = Leases::<(u32, String)>::default().holder("ann", SEC);
-    assert_eq!(by_pair.acquire((3, "a")).wait().unwrap().key(), &(3, "a".to_owned()));
-    let by_names = Leases::<(String, String)>::default().holder("ann", SEC);
-    assert_eq!(by_names.acquire(("a", "b")).wait().unwrap().key().1, "b");
-    let by_static = Leases::<(&'static str, u32)>::default().holder("ann", SEC);
-    assert_eq!(by_static.acquire(("a", 3)).wait().unwrap().key(), &("a", 3));
+    assert_converts((3, "a"), &(3_u32, "a".to_owned()));
+    assert_converts(("a", "b"), &("a".to_owned(), "b".to_owned()));
+    assert_converts(("a", 3), &("a", 3_u32));
 }

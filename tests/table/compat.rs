@@ -17,7 +17,10 @@ fn former_names_reach_their_replacements() {
 
     let builder = || LeaseTable::<u64>::builder().clock(ManualClock::new());
     assert!(matches!(builder().capacity_max(0).build(), Err(BuildError::CapacityMaxZero)));
-    assert!(matches!(builder().term_max(SEC * 0).build(), Err(BuildError::TermMaxZero)));
+    assert!(matches!(
+        builder().term_max(std::time::Duration::ZERO).build(),
+        Err(BuildError::TermMaxZero)
+    ));
     let table = builder().capacity_max(1).term_max(SEC).build().unwrap();
     assert!(table.try_acquire(&1, holder(1), 2 * SEC).is_err());
     let lease = table.try_acquire(&1, holder(1), SEC).unwrap();

@@ -1,6 +1,8 @@
 //! The low-level table, its clocks and timer wheel, and the history checker.
 #![cfg(not(any(leasehold_loom, leasehold_shuttle)))]
 
+extern crate support;
+
 mod admission;
 mod auto_traits;
 mod borrowed_keys;
@@ -19,8 +21,6 @@ mod revoking;
 mod simulation;
 mod stress;
 mod subscribing;
-#[path = "../support/mod.rs"]
-mod support;
 mod sweeper;
 mod sweeping;
 mod sweeping_pages;

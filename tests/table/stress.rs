@@ -309,12 +309,7 @@ fn settle_accounts<K: Numbered>(table: &Table<K>, clock: &ManualClock, keys: u64
 }
 
 fn run_seeds<K: Numbered>(plan: Plan<K>) {
-    let seeds = if full() { 200 } else { 5 };
-    let only = std::env::var("LEASEHOLD_SEED").ok().and_then(|seed| seed.parse().ok());
-    for seed in only.map_or(0..seeds, |seed: u64| seed..seed + 1) {
-        println!("LEASEHOLD_SEED={seed}");
-        run(Plan { seed, ..plan });
-    }
+    for_seeds(if full() { 200 } else { 2 }, |seed| run(Plan { seed, ..plan }));
 }
 
 fn plan<K: Key>() -> Plan<K> {

@@ -5,7 +5,8 @@ pub(crate) fn code_of(text: &str) -> Vec<String> {
     let mut code = String::with_capacity(text.len());
     let mut rest = text;
     while let Some(next) = rest.chars().next() {
-        let skipped = skipped(rest, code.chars().next_back());
+        let may_begin = matches!(next, '/' | '"' | '\'' | 'r');
+        let skipped = if may_begin { skipped(rest, code.chars().next_back()) } else { 0 };
         if skipped > 0 {
             code.extend(rest[..skipped].chars().map(|c| if c == '\n' { c } else { ' ' }));
             rest = &rest[skipped..];

@@ -16,8 +16,7 @@
 //! - `simulation`: 45: random schedules against a model.
 #![cfg(not(leasehold_loom))]
 
-#[path = "../support/mod.rs"]
-mod support;
+extern crate support;
 
 mod between;
 mod blocking;
