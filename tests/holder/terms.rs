@@ -119,3 +119,13 @@ fn a_term_of_a_few_ticks_is_a_term() {
         assert!(lease.renew().is_err() && world.is_free(1));
     }
 }
+
+#[test]
+fn a_release_reports_the_loss_from_the_limit_on() {
+    for (held, expected) in [(LIMIT - TICK, Ok(())), (LIMIT, Err(Cause::Expired))] {
+        let world = World::new();
+        let lease = world.acquire("ann", 1);
+        world.clock.advance(held);
+        assert_eq!(lease.release().map_err(|lost| lost.cause), expected);
+    }
+}

@@ -86,7 +86,7 @@ fn no_error_and_no_line_of_the_log_has_the_password() {
     }
     let leases = server().leases(PROMISE);
     assert!(leases.holder("ann", PROMISE).acquire("a secret").wait().is_ok());
-    let lines = logged::take_lines();
+    let lines = logged::lines();
     assert!(!lines.is_empty());
     let found = lines.iter().find(|line| words.iter().any(|word| line.contains(word)));
     assert_eq!(found, None);

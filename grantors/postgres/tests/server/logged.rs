@@ -1,6 +1,5 @@
 //! All that the crate and the driver log, for tests that look at it.
 
-use std::mem::take;
 use std::sync::{Mutex, Once};
 
 use log::{LevelFilter, Log, Metadata, Record};
@@ -25,8 +24,8 @@ impl Log for Logger {
 }
 
 /// Returns what was logged until now. The other tests go on logging while the caller looks at it.
-pub(crate) fn take_lines() -> Vec<String> {
-    take(&mut LINES.lock().unwrap())
+pub(crate) fn lines() -> Vec<String> {
+    LINES.lock().unwrap().clone()
 }
 
 pub(crate) fn start() {

@@ -5,4 +5,5 @@ mod delivery;
 mod in_process;
 mod payloads;
 mod postgres;
+mod reports;
 mod transactions;

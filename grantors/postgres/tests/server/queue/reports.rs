@@ -1,0 +1,34 @@
+//! What the queue reports in summaries and logs.
+
+use leasehold::runner::Job;
+
+use crate::logged;
+use crate::support::{LONG, server};
+
+#[tokio::test]
+async fn a_job_that_an_operator_deletes_is_not_counted_as_finished() {
+    let jobs = server().connect(LONG).schema("deleted_jobs").claims().await.unwrap();
+    jobs.push("a", "").await.unwrap();
+    let delete = |_: Job<String>| async {
+        server().client().await.batch_execute("DELETE FROM deleted_jobs.item").await
+    };
+    let running = jobs.runner("ann", LONG).until_empty().spawn_tasks(tokio::spawn, delete).unwrap();
+    let summary = running.await.unwrap();
+    assert_eq!((summary.finished, summary.failed), (0, 1));
+}
+
+#[tokio::test]
+async fn only_closing_before_the_first_request_is_logged_as_a_mistake() {
+    for (space, is_early) in [("closed early", true), ("closed late", false)] {
+        let jobs = server().connect(LONG).name_space(space).claims().await.unwrap();
+        let worker = jobs.worker("ann", LONG);
+        jobs.push("a", "").await.unwrap();
+        if !is_early {
+            worker.next().await.unwrap().finish().await.unwrap();
+        }
+        jobs.close().await.unwrap();
+        assert!(worker.next().await.is_err());
+        let warning = format!("{space:?} was closed before");
+        assert_eq!(logged::lines().iter().any(|line| line.contains(&warning)), is_early);
+    }
+}
