@@ -11,7 +11,7 @@ use leasehold_postgres::{GuardError, guard, guard_leader};
 use crate::patience::patiently_await;
 use crate::pooler::Pooler;
 use crate::proxy::Proxy;
-use crate::support::{LONG, eventually, server, to};
+use crate::support::{LONG, Server, eventually, server, to};
 
 async fn open(port: u16, promise: Duration, space: &str) -> Leases {
     to(port, promise).name_space(space).await.unwrap()
@@ -142,4 +142,18 @@ async fn a_leader_guards_an_sqlx_transaction() {
     server().client().await.batch_execute("UPDATE led.lease SET expires = now()").await.unwrap();
     let stale = guard_leader_sqlx(&mut transaction, &lead).await;
     assert!(matches!(stale, Err(GuardError::Over { .. })), "{stale:?}");
+}
+
+#[tokio::test]
+async fn observers_behind_a_pooler_pause_between_polls() {
+    let quiet = Server::start();
+    let (pooler, admin) = (Pooler::start(&quiet), quiet.client().await);
+    let leases = to(pooler.port, LONG).await.unwrap();
+    let _observer = Election::<String>::on(&leases, "leader").await.unwrap();
+    let polls = "SELECT FROM pg_stat_activity \
+        WHERE pid <> pg_backend_pid() AND query_start > clock_timestamp() - interval '1 second'";
+    eventually("a second without a poll", async || {
+        admin.query(polls, &[]).await.unwrap().is_empty()
+    })
+    .await;
 }
