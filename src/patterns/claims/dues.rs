@@ -106,5 +106,9 @@ mod tests {
             assert!(dues.heap.len() <= STALE_MIN);
         }
         assert!(dues.by_worker.is_none());
+        // Many claims end at once, so the heap is far above its limit.
+        (0..1_000).for_each(|number| dues.push(number, ClaimId { number, entry: 0 }, 2));
+        dues.clean(&entries, 0);
+        assert!(dues.heap.is_empty());
     }
 }

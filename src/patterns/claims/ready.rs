@@ -113,7 +113,9 @@ mod tests {
     fn tombstones_neither_accumulate_nor_reach_the_front() {
         let mut ready = Ready::default();
         (0..1_000).for_each(|id| ready.push(0, id as u64, id));
-        for place in 1..990 {
+        ready.remove(0, 1);
+        assert_eq!(ready.levels[0].tombstones, 1, "one removal does not rebuild the list");
+        for place in 2..990 {
             ready.remove(0, place);
             assert!(ready.levels[0].items.len() <= 2 * ready.len());
         }
