@@ -61,7 +61,7 @@ fn every_lease_keeps_its_key_and_holder() {
                 }
                 2..30 => match holder.acquire(key).if_free().wait() {
                     Ok(lease) => {
-                        assert!(held.insert(key, (holder.name().to_owned(), lease)).is_none())
+                        assert!(held.insert(key, (holder.name().to_owned(), lease)).is_none());
                     }
                     Err(error) => assert_eq!(
                         error,

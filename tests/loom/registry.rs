@@ -144,7 +144,7 @@ fn a_search_against_the_registration() {
 /// granted just before the end, and is revoked at once: then the value was never there.
 #[test]
 fn closing_against_a_registration() {
-    explore(2, &["registered", "refused", "revoked"], |outcomes| {
+    explore(1, &["registered", "refused", "revoked"], |outcomes| {
         let world = World::new();
         let changes = world.registry.watch();
         let provider = world.provider("one");

@@ -96,7 +96,7 @@ impl<K: Key> Tenure<K> {
         // SAFETY: by the contract, the state lets no other thread read the cell.
         unsafe {
             self.lease
-                .write(|cell| *cell = MaybeUninit::new(Answer { lease: ManuallyDrop::new(lease) }))
+                .write(|cell| *cell = MaybeUninit::new(Answer { lease: ManuallyDrop::new(lease) }));
         };
     }
 

@@ -66,6 +66,9 @@ struct Slot<T> {
     /// Stands for `value` in models, where a reference reads it when it is taken and when it is dropped. Loom cannot
     /// check the reads in between, as it does not see the `Arc`s through which threads share one reference.
     access: UnsafeCell<()>,
+    /// A copy of the index. Loom would explore every stale header at each read of it, though all have the same index.
+    #[cfg(leasehold_loom)]
+    index: core::cell::Cell<usize>,
 }
 
 // SAFETY: the header admits either one writer or any number of readers to the value.
@@ -77,6 +80,8 @@ impl<T> Slot<T> {
             header: AtomicU64::new(header),
             value: MaybeUninit::uninit().into(),
             access: UnsafeCell::new(()),
+            #[cfg(leasehold_loom)]
+            index: 0.into(),
         }
     }
 
@@ -329,6 +334,8 @@ impl<T: Pooled> Vacancy<T> {
         let slot = unsafe { self.slot.as_ref() };
         // SAFETY: the slot is private.
         slot.access.with_mut(|_| unsafe { slot.value.get().cast::<T>().write(value) });
+        #[cfg(leasehold_loom)]
+        slot.index.set(self.index);
         // SeqCst: releases the value, and comes before the caller reads the flags; pairs with `Roster::entries`.
         slot.header.store((self.index as u64) << HIGH | 1, Ordering::SeqCst);
         seq_cst();
@@ -351,6 +358,13 @@ impl<T: Pooled> Entry<T> {
         unsafe { self.0.as_ref() }
     }
 
+    #[cfg(leasehold_loom)]
+    pub(super) fn index(&self) -> usize {
+        self.slot().index.get()
+    }
+
+    #[cfg(not(leasehold_loom))]
+    #[inline(always)]
     pub(super) fn index(&self) -> usize {
         (self.slot().header() >> HIGH) as usize
     }
@@ -359,7 +373,7 @@ impl<T: Pooled> Entry<T> {
     #[inline(always)]
     pub(super) fn drop_if_unique(self) -> Option<Self> {
         let slot = self.slot();
-        let unique = slot.header() & !LOW | 1;
+        let unique = (self.index() as u64) << HIGH | 1;
         // AcqRel: as in `drop`. Relaxed on failure.
         if slot.header.compare_exchange(unique, 0, Ordering::AcqRel, Ordering::Relaxed).is_err() {
             return Some(self);
