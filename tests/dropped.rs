@@ -74,7 +74,7 @@ fn a_table_with_one_replaced_page_is_freed_when_it_is_dropped() {
 fn a_table_that_grew_is_freed_when_it_is_dropped() {
     let _alone = alone();
     assert_freed(|| {
-        let (table, _clock) = table();
+        let table: Table = build(&ManualClock::new(), |setup| setup.retention(10 * SEC));
         churn(&table, 0, 100_000);
         table
     });
@@ -87,7 +87,7 @@ fn tables_that_grew_leave_nothing_behind() {
     let mut left = Vec::new();
     for round in 0..40 {
         let before = ALLOCATED.load(SeqCst);
-        let (table, _clock) = table();
+        let table: Table = build(&ManualClock::new(), |setup| setup.retention(10 * SEC));
         churn(&table, 0, 20_000);
         drop(table);
         // The collector keeps some memory of the first tables.
