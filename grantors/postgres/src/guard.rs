@@ -244,4 +244,14 @@ impl fmt::Display for GuardError {
     }
 }
 
-impl Error for GuardError {}
+impl Error for GuardError {
+    fn source(&self) -> Option<&(dyn Error + 'static)> {
+        match self {
+            Self::Lost(lost) => Some(lost),
+            Self::Database(error) => Some(error),
+            #[cfg(feature = "sqlx")]
+            Self::Sqlx(error) => Some(error),
+            _ => None,
+        }
+    }
+}

@@ -52,7 +52,16 @@ impl fmt::Display for PushError {
     }
 }
 
-impl Error for PushError {}
+impl Error for PushError {
+    fn source(&self) -> Option<&(dyn Error + 'static)> {
+        match self {
+            Self::Database(error) => Some(error),
+            #[cfg(feature = "sqlx")]
+            Self::Sqlx(error) => Some(error),
+            _ => None,
+        }
+    }
+}
 
 impl From<CallError> for PushError {
     fn from(error: CallError) -> Self {
@@ -86,7 +95,14 @@ impl fmt::Display for QueueError {
     }
 }
 
-impl Error for QueueError {}
+impl Error for QueueError {
+    fn source(&self) -> Option<&(dyn Error + 'static)> {
+        match self {
+            Self::Database(error) => Some(error),
+            Self::Unanswered => None,
+        }
+    }
+}
 
 impl From<CallError> for QueueError {
     fn from(error: CallError) -> Self {
@@ -135,4 +151,11 @@ impl fmt::Display for EndError {
     }
 }
 
-impl Error for EndError {}
+impl Error for EndError {
+    fn source(&self) -> Option<&(dyn Error + 'static)> {
+        match self {
+            Self::Lost(lost) => Some(lost),
+            _ => None,
+        }
+    }
+}
