@@ -349,11 +349,8 @@ async fn a_queue_does_what_a_plain_model_does() {
     const ATTEMPTS: u32 = 2;
     let jobs = queue(server().port(), "model", LONG).await;
     let me = jobs.worker("ann", TERM);
-    let mut seed = 7_u64;
-    let mut random = |limit: u64| {
-        seed = seed.wrapping_mul(6_364_136_223_846_793_005).wrapping_add(1_442_695_040_888_963_407);
-        (seed >> 33) % limit
-    };
+    let mut rng = fastrand::Rng::with_seed(7);
+    let mut random = |limit: u64| rng.u64(..limit);
     let (mut model, mut claims) = (BTreeMap::<String, Entry>::new(), Vec::<Claim>::new());
     for step in 0..600 {
         let key = format!("{}", random(12));
