@@ -68,10 +68,10 @@ impl<T> fmt::Display for PushError<T> {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.write_str(match self {
             Self::Exists(_) => {
-                "an item with this key is not finished yet: push it later, or under another key"
+                "an item with this key is not finished yet: use another key, or `PushOptions::rerun`"
             }
             Self::Closed(_) => "the queue was closed: it takes no more items",
-            Self::Full(_) => "the queue is full: retry later, or use `push_waiting`",
+            Self::Full(_) => "the queue is full: retry later, or raise `max_capacity`",
             Self::InvalidTerm(_) => "the item's term is zero or longer than the maximum term",
         })
     }
