@@ -37,7 +37,7 @@
 //! | Choosing a term | [`PauseMonitor`] |
 //! | Metrics and diagnostics | [`Leases::stats`], [`Leases::holdings`], [`Recording`] |
 //! | Hot paths, custom clocks and hashers | [`table`] |
-//! | Testing without sleeping | [`ManualClock`](clock::ManualClock) |
+//! | Testing without sleeping | [`clock::ManualClock`] |
 //!
 //! Start with the [guide](docs::guide), the first page of the [manual](docs).
 //!
