@@ -1,12 +1,16 @@
-//! Calls that arrive after a lease has ended for its holder, and before the table knows.
+//! Calls that arrive in the middle of another call, injected through a waker or the code of a key.
 
 use std::future::Future;
+use std::panic::{AssertUnwindSafe, catch_unwind};
 use std::pin::Pin;
 use std::sync::{Arc, Mutex, mpsc};
 use std::task::{Context, Wake, Waker};
 
-use leasehold::{Cause, Lease};
+use leasehold::clock::ManualClock;
+use leasehold::table::LeaseTable;
+use leasehold::{Cause, Lease, Leases};
 
+use crate::support::keys::{Census, Odd, Op, planned_panic};
 use crate::support::{TERM, Task, World};
 
 struct Hook(Mutex<Option<Box<dyn FnOnce() + Send>>>);
@@ -58,4 +62,54 @@ fn closing_during_a_takeover_waits_for_the_new_lease() {
     let mut closed = Task::waiting(closed);
     drop(new);
     assert_eq!(closed.run(), Some(Ok(())));
+}
+
+fn odd_leases() -> (Leases<Odd>, Arc<Census>) {
+    let table = LeaseTable::builder().clock(ManualClock::new()).sweep_by_hand();
+    (table.build().unwrap().into(), Census::new())
+}
+
+#[test]
+fn a_takeover_spares_a_permit_that_inherits_the_id_of_the_former_lease() {
+    for comparisons in 0..3 {
+        let (leases, census) = odd_leases();
+        let (ann, key) = (leases.holder("ann", TERM), || Odd::new(1, &census));
+        let old = leases.holder("ann", TERM).acquire(key()).wait().unwrap();
+        // Stands in for another thread, which runs during one of the takeover's key comparisons.
+        let other = Mutex::new((0..comparisons, Some((old, ann.clone(), key()))));
+        let (sender, permit) = mpsc::channel();
+        census.plan(move |op, _| {
+            let Ok(mut other) = other.try_lock() else { return };
+            let is_due = op == Op::Eq && other.0.next().is_none();
+            if let Some((old, ann, key)) = other.1.take_if(|_| is_due) {
+                drop(old);
+                sender.send(ann.permit(key, 1).wait().unwrap()).unwrap();
+            }
+        });
+        let new = ann.reacquire(key()).wait().unwrap();
+        assert!(new.check().is_ok());
+        assert_eq!(permit.try_recv().unwrap().check().err(), None);
+    }
+}
+
+#[test]
+fn a_holder_ends_its_leases_though_the_key_of_a_waiting_request_panics() {
+    let (leases, census) = odd_leases();
+    let ann = leases.holder("ann", TERM);
+    let lease = ann.acquire(Odd::new(1, &census)).wait().unwrap();
+    // Its waker drops the request, so `end` drops the last reference, and with it the key.
+    let mut request = ann.acquire(Odd::new(1, &census));
+    let hook = Arc::new(Hook(Mutex::new(None)));
+    assert!(
+        Pin::new(&mut request).poll(&mut Context::from_waker(&hook.clone().into())).is_pending()
+    );
+    *hook.0.lock().unwrap() = Some(Box::new(move || drop(request)));
+    census.plan(|op, _| {
+        if op == Op::Drop {
+            planned_panic();
+        }
+    });
+    assert!(catch_unwind(AssertUnwindSafe(|| ann.end())).is_err());
+    census.unplan();
+    assert_eq!(lease.check().unwrap_err().cause, Cause::HolderEnded);
 }

@@ -43,6 +43,11 @@ pub(crate) struct Terms {
 /// What the clones of a `Holder` and its requests and leases share.
 #[repr(C)]
 pub(crate) struct HolderState<K: Key> {
+    pub(crate) name: Arc<str>,
+    /// The holder of which this is a lane.
+    root: Option<Weak<Self>>,
+    /// With the cold fields, keeps the `Arc`'s reference count off the cache lines of the hot ones.
+    _before: MaybeUninit<[u8; 24]>,
     /// The table of `leases`, or for a twin its slots, without the indirection.
     table: NonNull<dyn AnyTable<K>>,
     pub(crate) leases: Arc<LeasesState<K>>,
@@ -51,14 +56,11 @@ pub(crate) struct HolderState<K: Key> {
     is_ended: AtomicBool,
     /// Set by the first collision, or to none by [`end`](Self::end), so that no lane appears after it.
     lanes: OnceBox<Vec<Arc<Self>>>,
-    pub(crate) name: Arc<str>,
-    /// The holder of which this is a lane.
-    root: Option<Weak<Self>>,
     /// A copy of the holder whose backend grants permits and shared leases. Set by the first such request, or to none by
     /// [`end`](Self::end).
     twin: OnceBox<Option<Arc<Self>>>,
-    /// With the cold fields, keeps the next holder's reference count off the cache lines of the hot ones.
-    _padding: MaybeUninit<[u8; 24]>,
+    /// Does the same for the next holder's count.
+    _after: MaybeUninit<[u8; 40]>,
 }
 
 // SAFETY: `table` stands for a reference to an `AnyTable`, which is `Send + Sync` like the other fields.
@@ -105,7 +107,8 @@ impl<K: Key> HolderState<K> {
             lanes: OnceBox::default(),
             name,
             root,
-            _padding: MaybeUninit::uninit(),
+            _before: MaybeUninit::uninit(),
+            _after: MaybeUninit::uninit(),
         };
         // SAFETY: nothing else refers to it yet, and it is written before it counts as initialised.
         unsafe {
@@ -172,13 +175,10 @@ impl<K: Key> HolderState<K> {
         self.roster.id(0)
     }
 
-    /// Returns the holder's requests and leases, in all its lanes.
+    /// Returns the holder's requests and leases, in all its lanes, listed or not.
     fn tenures(&self) -> impl Iterator<Item = Tenure<K>> {
         let lanes = self.lanes.get().into_iter().flatten().map(|lane| &**lane);
-        iter::once(self)
-            .chain(lanes)
-            .flat_map(|lane| lane.roster.entries())
-            .filter(Tenure::is_listed)
+        iter::once(self).chain(lanes).flat_map(|lane| lane.roster.entries())
     }
 
     /// Returns `false` only if the holder has no lease.
@@ -186,7 +186,7 @@ impl<K: Key> HolderState<K> {
     pub(super) fn may_hold(&self) -> bool {
         match &self.root {
             Some(root) => root.upgrade().is_none_or(|root| root.may_hold()),
-            None => self.tenures().any(|tenure| tenure.held().is_some()),
+            None => self.tenures().any(|tenure| tenure.is_listed() && tenure.held().is_some()),
         }
     }
 
@@ -198,10 +198,13 @@ impl<K: Key> HolderState<K> {
 
     /// Refuses the requests that wait, and changes neither leases nor later requests.
     pub(crate) fn refuse_waiting(&self) {
-        for tenure in self.tenures().filter(Tenure::is_asking).collect::<Vec<_>>() {
+        // Collected first: a waker may make another request.
+        for_all(self.tenures().collect::<Vec<_>>(), |tenure| {
             // If it was granted or has failed meanwhile, that is as well.
-            let _ = tenure.end_if_asking(Cause::HolderEnded);
-        }
+            if tenure.is_asking() && tenure.is_listed() {
+                let _ = tenure.end_if_asking(Cause::HolderEnded);
+            }
+        });
     }
 
     /// Refuses all requests from now on, then those that wait, and then ends all leases.
@@ -211,18 +214,32 @@ impl<K: Key> HolderState<K> {
             // Relaxed: the scan begins with a fence.
             lane.is_ended.store(true, Ordering::Relaxed);
         }
-        self.refuse_waiting();
-        let twin = self.twin.get_or_init(|| None).as_ref();
-        let mut panic = twin.and_then(|twin| catch_unwind(AssertUnwindSafe(|| twin.end())).err());
-        for tenure in self.tenures() {
-            // Readers of ends are sent a clone of the key, whose code may panic. The other leases must end all the
-            // same.
-            let ended = catch_unwind(AssertUnwindSafe(move || tenure.end_for_holder()));
-            panic = panic.or(ended.err());
+        for_all([Self::refuse_waiting, Self::end_twin, Self::end_leases], |step| step(self));
+    }
+
+    fn end_twin(&self) {
+        if let Some(twin) = self.twin.get_or_init(|| None) {
+            twin.end();
         }
-        if let Some(panic) = panic {
-            resume_unwind(panic);
-        }
+    }
+
+    fn end_leases(&self) {
+        for_all(self.tenures(), |tenure| {
+            if tenure.is_listed() {
+                tenure.end_for_holder();
+            }
+        });
+    }
+}
+
+/// Calls `act` for every item even if a key's `Clone` or `Drop` panics, and then resumes the first panic.
+fn for_all<T>(items: impl IntoIterator<Item = T>, act: impl Fn(T)) {
+    let mut panic = None;
+    for item in items {
+        panic = panic.or(catch_unwind(AssertUnwindSafe(|| act(item))).err());
+    }
+    if let Some(panic) = panic {
+        resume_unwind(panic);
     }
 }
 

@@ -10,6 +10,7 @@ use crate::holder::backend::{AnyTable, SlotTable};
 use crate::holder::error::AcquireError;
 use crate::holder::report::ends::Readers;
 use crate::holder::report::recordings::Recordings;
+use crate::holder::role::Role;
 use crate::id::HolderId;
 use crate::monitor::waiting::Circle;
 use crate::store::key::Key;
@@ -81,7 +82,13 @@ impl<K: Key> LeasesState<K> {
 
     /// Returns the request or the lease that has an id now. An id that was read earlier may have been reused.
     pub(crate) fn tenure(&self, id: HolderId) -> Option<Tenure<K>> {
-        self.rosters.get(id).filter(Tenure::is_listed)
+        self.by_id(id).filter(Tenure::is_listed)
+    }
+
+    /// Looks up an id that the table has reported. An in-process permit may have inherited the id since. It is left out,
+    /// as its handle is not one of the table's.
+    fn by_id(&self, id: HolderId) -> Option<Tenure<K>> {
+        self.rosters.get(id).filter(|it| it.role() == Role::Plain || self.table.remote().is_some())
     }
 
     /// Returns the requests and leases of all holders.
@@ -93,7 +100,7 @@ impl<K: Key> LeasesState<K> {
 
     /// Returns the name of the holder that uses an id for this key.
     pub(crate) fn name(&self, id: HolderId, key: &K) -> Option<Arc<str>> {
-        let tenure = self.rosters.get(id).filter(|tenure| tenure.key == *key)?;
+        let tenure = self.by_id(id).filter(|tenure| tenure.key == *key)?;
         Some(tenure.holder.name.clone())
     }
 
