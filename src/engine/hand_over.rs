@@ -119,7 +119,7 @@ struct GrantedWaiter<K> {
     id: GrantId,
     /// Whether the copy of the page has the new holder, if the page is being replaced.
     recorded: bool,
-    signal: Option<Waker>,
+    signal: Waker,
     /// The key of the queue if it was an orphan. Dropped when the lock is free.
     _key: Option<Arc<K>>,
 }
@@ -195,9 +195,7 @@ impl<K: Key> Shard<K> {
         ctx: &Ctx<'_, K, S>,
     ) -> Then<'_, K> {
         let GrantedWaiter { deadline, id, recorded, signal, _key } = granted;
-        if let Some(signal) = signal {
-            ctx.pinned.wake_later(Wake::up(signal));
-        }
+        ctx.pinned.wake_later(Wake::up(signal));
         if found.page.due.is_after(past(deadline)) {
             self.due_pages.add(found.page, past(deadline));
         }
@@ -271,6 +269,10 @@ impl<K: Key> Shard<K> {
         let waited = || ctx.now.saturating_sub(first.request.now);
         ctx.stripes.measure(Measure::WaitDuration, waited);
         let recorded = slot.record_holder(stamp, first.request.holder);
+        let key = queues.adopt(first, identity);
+        if key.is_some() {
+            self.queues.remove_orphan();
+        }
         let known = (first.hash, identity);
         // The word was exchanged before, and the hub is asked after: see `Hub::reports`.
         seq_cst();
@@ -278,10 +280,6 @@ impl<K: Key> Shard<K> {
         let handle =
             Handle::new(SlotPtr::new(page, index), known, first.request.holder, won, is_reported);
         let id = handle.id();
-        let key = queues.adopt(first, identity);
-        if key.is_some() {
-            self.queues.remove_orphan();
-        }
         let signal = queues.grant(first, handle);
         GrantedWaiter { deadline: won.granted.tick(), id, recorded, signal, _key: key }
     }

@@ -73,23 +73,22 @@ impl<K: Key, S: BuildHasher, C: Clock> Engine<K, S, C> {
             };
             // 2. Try to grant it. The term counts from here, not from before keys were compared or a page was replaced.
             let request = Request { holder, ticks, now: self.clock.now() };
-            match self.attempt(&found, hash, request, &pinned) {
-                Attempt::Granted(handle) => return Ok(GrantedOrQueued::Granted(handle)),
-                Attempt::Again => {}
-                // 3. Join the queue, if the resource is still held.
-                Attempt::Refused(_) => {
-                    let SlotRef { page, slot, .. } = found;
-                    let is_held = |word: Word| {
-                        let is_over = word.is_reclaimable(page.time(request.now));
-                        word.is_leased() && !is_over && !word.is_frozen()
-                    };
-                    let queued = self.join_queue(hash, slot, is_held, request, waker)?;
-                    if let Some((ticket, word)) = queued {
-                        // The thread that was granted the lease may be suspended before it does this.
-                        self.schedule_expiration(page, word.tick());
-                        return Ok(GrantedOrQueued::Queued(ticket));
-                    }
+            let SlotRef { page, slot, .. } = found;
+            let time = page.time(request.now);
+            let is_held =
+                |word: Word| word.is_leased() && !word.is_reclaimable(time) && !word.is_frozen();
+            if !is_held(found.word) {
+                match self.attempt(&found, hash, request, &pinned) {
+                    Attempt::Granted(handle) => return Ok(GrantedOrQueued::Granted(handle)),
+                    Attempt::Again => continue,
+                    Attempt::Refused(_) => {}
                 }
+            }
+            // 3. Join the queue, if the resource is still held.
+            if let Some((ticket, word)) = self.join_queue(hash, slot, is_held, request, waker)? {
+                // The thread that was granted the lease may be suspended before it does this.
+                self.schedule_expiration(page, word.tick());
+                return Ok(GrantedOrQueued::Queued(ticket));
             }
         }
     }
@@ -127,9 +126,8 @@ impl<K: Key, S: BuildHasher, C: Clock> Engine<K, S, C> {
     #[inline(always)]
     pub(crate) fn poll_outcome(&self, hash: Hash, ticket: Ticket, waker: &Waker) -> WaitOutcome<K> {
         let mut queues = self.shard(hash).queues.lock();
-        let waiter = queues.waiter(ticket);
-        if waiter.waits() {
-            let has_waker = waiter.signal.as_ref().is_some_and(|signal| signal.will_wake(waker));
+        if let Some(stored) = queues.signal(ticket) {
+            let has_waker = stored.will_wake(waker);
             drop(queues);
             return if has_waker {
                 Err(NotGranted::Waiting)
@@ -144,11 +142,10 @@ impl<K: Key, S: BuildHasher, C: Clock> Engine<K, S, C> {
     #[cold]
     fn poll_outcome_with(&self, hash: Hash, ticket: Ticket, waker: &Waker) -> WaitOutcome<K> {
         // A waker is the user's code: it is cloned before the lock is taken, and the old one is dropped after.
-        let mut signal = Some(waker.clone());
+        let mut signal = waker.clone();
         let mut queues = self.shard(hash).queues.lock();
-        let waiter = queues.waiter(ticket);
-        if waiter.waits() {
-            mem::swap(&mut waiter.signal, &mut signal);
+        if let Some(stored) = queues.signal(ticket) {
+            mem::swap(stored, &mut signal);
             return Err(NotGranted::Waiting);
         }
         queues.collect(ticket)

@@ -53,7 +53,7 @@ struct Part {
 pub(crate) struct Measures {
     /// [`BOUNDS`] in ticks.
     bounds: [u64; BOUNDS.len()],
-    /// Threads with different numbers write to different parts, if there are enough.
+    /// Threads with different numbers write to different parts, if there are enough. Their number is a power of two.
     parts: Box<[CachePadded<[Part; MEASURES]>]>,
 }
 
@@ -67,8 +67,10 @@ impl Measures {
 
     #[cold]
     pub(crate) fn add(&self, what: Measure, ticks: u64) {
-        let part = &self.parts[thread_number::get_or_assign() % self.parts.len()][what as usize];
-        let bucket = self.bounds.partition_point(|bound| *bound < ticks);
+        let part =
+            &self.parts[thread_number::get_or_assign() & (self.parts.len() - 1)][what as usize];
+        // A linear search: only short times can be frequent.
+        let bucket = self.bounds.iter().take_while(|bound| **bound < ticks).count();
         // Relaxed, both: no decision depends on these figures.
         part.counts[bucket].fetch_add(1, Ordering::Relaxed);
         part.ticks.fetch_add(ticks, Ordering::Relaxed);

@@ -6,6 +6,7 @@
 //! A queue belongs to a *slot*, which it finds by the slot's identity. If that slot can no longer be granted, the queue
 //! is an *orphan* until its resource has another slot.
 
+use core::num::NonZeroU64;
 use core::task::Waker;
 use std::collections::HashMap;
 
@@ -16,7 +17,7 @@ use crate::store::handle::Handle;
 use crate::store::hash::Hash;
 use crate::sync::std_arc::Arc;
 use crate::waiting::waiters::{
-    NO_WAITER, NotGranted, Request, WaitOutcome, WaiterEntry, Waiters, to_u32,
+    NO_WAITER, NotGranted, Request, WaitOutcome, Waiter, WaiterEntry, Waiters, to_u32,
 };
 
 /// Names a waiter of a shard, from when it joins a queue until it collects its outcome or leaves.
@@ -29,11 +30,13 @@ impl Ticket {
     }
 }
 
-/// The number of a queue. No other queue of the shard ever has the same.
+/// The number of a queue. No other queue of the shard ever has the same. Its niche keeps a slab entry to one cache line.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
-pub(crate) struct Serial(u64);
+pub(crate) struct Serial(NonZeroU64);
 
 /// The waiters for one resource, as a doubly linked list.
+///
+/// An empty queue stays until the next [purge](Queues::purge), so that contention on recurring keys only reads the map.
 #[repr(align(64))]
 struct Queue {
     serial: Serial,
@@ -54,14 +57,13 @@ struct Orphan<K> {
 /// The queues of a shard. The fields that each operation uses come first.
 #[repr(C)]
 pub(crate) struct Queues<K> {
-    /// The identity and the queue that were used last, or zeroes. A resource that is handed over again and again is
-    /// found here without the map, and keeps its queue while that is empty for a moment.
-    recent: (u64, usize),
     closed: bool,
     waiters: Waiters<K>,
     queues: Slab<Queue>,
     orphans: Vec<Orphan<K>>,
     serials: u64,
+    /// The number of queues at which the empty ones are removed.
+    purge_at: usize,
     by_identity: HashMap<u64, usize, FixedState>,
 }
 
@@ -71,7 +73,7 @@ impl<K> Default for Queues<K> {
             waiters: Waiters::default(),
             queues: Slab::new(),
             by_identity: HashMap::default(),
-            recent: (0, 0),
+            purge_at: KEPT_QUEUES,
             orphans: Vec::new(),
             serials: 0,
             closed: false,
@@ -95,6 +97,7 @@ impl<K> Queues<K> {
     }
 
     /// Puts a waiter at the end of the queue of a slot.
+    #[inline(always)]
     pub(crate) fn push(
         &mut self,
         identity: u64,
@@ -102,12 +105,16 @@ impl<K> Queues<K> {
         request: Request,
         signal: Waker,
     ) -> Ticket {
-        let of = self.find_or_add(identity, hash);
+        let of = self.find(identity).unwrap_or_else(|| self.add(identity, hash));
         let queue = &mut self.queues[of];
         let previous = if queue.len == 0 { NO_WAITER } else { queue.last };
-        let index = self.waiters.insert(request, signal);
-        let waiter = &mut self.waiters[index];
-        (waiter.queue, waiter.previous, waiter.next) = (to_u32(of), previous, NO_WAITER);
+        let index = self.waiters.insert(Waiter {
+            request,
+            signal,
+            queue: to_u32(of),
+            previous,
+            next: NO_WAITER,
+        });
         queue.last = index;
         queue.len += 1;
         match previous {
@@ -117,36 +124,31 @@ impl<K> Queues<K> {
         Ticket(index)
     }
 
-    /// Returns the queue of a slot, and adds one if there is none.
-    fn find_or_add(&mut self, identity: u64, hash: Hash) -> usize {
-        let queue = self.find(identity).unwrap_or_else(|| {
-            self.serials += 1;
-            let serial = Serial(self.serials);
-            let queue = Queue { serial, hash, identity, first: 0, last: 0, len: 0 };
-            let queue = self.queues.insert(queue);
-            self.by_identity.insert(identity, queue);
-            queue
-        });
-        // The queue that was used last may be empty. Now it is removed.
-        let (previous, other) = core::mem::replace(&mut self.recent, (identity, queue));
-        if previous != identity && previous != 0 && self.queues[other].len == 0 {
-            self.forget(other);
+    /// Adds an empty queue for a slot that has none.
+    #[inline(never)]
+    fn add(&mut self, identity: u64, hash: Hash) -> usize {
+        if self.queues.len() >= self.purge_at {
+            self.purge();
         }
+        let serial = Serial(NonZeroU64::MIN.saturating_add(self.serials));
+        self.serials += 1;
+        let queue = self.queues.insert(Queue { serial, hash, identity, first: 0, last: 0, len: 0 });
+        self.by_identity.insert(identity, queue);
         queue
     }
 
     /// Returns the queue of a slot. It may be empty.
     #[inline]
     fn find(&self, identity: u64) -> Option<usize> {
-        if self.recent.0 == identity {
-            return Some(self.recent.1);
-        }
         self.by_identity.get(&identity).copied()
     }
 
-    fn forget(&mut self, queue: usize) {
-        let identity = self.queues.remove(queue).identity;
-        self.by_identity.remove(&identity);
+    /// Removes the empty queues, except orphans. The next purge is far enough away to amortise its scan.
+    #[cold]
+    fn purge(&mut self) {
+        self.queues
+            .retain(|_, queue| queue.len > 0 || self.by_identity.remove(&queue.identity).is_none());
+        self.purge_at = KEPT_QUEUES.max(2 * self.queues.len()).max(self.queues.capacity() / 2);
     }
 
     /// Returns the number of all waiters.
@@ -174,46 +176,39 @@ impl<K> Queues<K> {
     }
 
     /// Takes the first waiter out of its queue, and gives it its lease. Returns the signal that wakes it.
-    pub(crate) fn grant(&mut self, first: FirstWaiter, handle: Handle<K>) -> Option<Waker> {
-        let index = self.queues[first.queue].first;
-        self.unlink(index);
-        let waiter = &mut self.waiters[index];
-        waiter.outcome = Ok(handle);
-        waiter.signal.take()
+    #[inline(always)]
+    pub(crate) fn grant(&mut self, first: FirstWaiter, handle: Handle<K>) -> Waker {
+        self.finish(self.queues[first.queue].first, Ok(handle))
     }
 
-    /// Takes a waiter out of its queue. Removes the queue if it is empty then.
-    #[inline]
-    fn unlink(&mut self, index: u32) {
-        let WaiterEntry { queue: of, previous, next, .. } = self.waiters[index];
-        let of = of as usize;
-        let queue = &mut self.queues[of];
+    /// Takes a waiter out of its queue, and stores its outcome. Returns its signal.
+    #[inline(always)]
+    fn finish(&mut self, index: u32, outcome: WaitOutcome<K>) -> Waker {
+        let Waiter { queue, previous, next, signal, .. } = self.waiters.finish(index, outcome);
+        let queue = &mut self.queues[queue as usize];
         queue.len -= 1;
-        match previous {
-            NO_WAITER => queue.first = next,
-            previous => self.waiters[previous].next = next,
+        if queue.first == index {
+            queue.first = next;
+        } else {
+            self.waiters[previous].next = next;
+            match next {
+                NO_WAITER => queue.last = previous,
+                next => self.waiters[next].previous = previous,
+            }
         }
-        match next {
-            NO_WAITER => queue.last = previous,
-            next => self.waiters[next].previous = previous,
-        }
-        let Queue { identity, len, .. } = *queue;
-        if len == 0 && identity != 0 && identity != self.recent.0 {
-            self.forget(of);
-        }
+        signal
     }
 
-    /// Returns the entry of a waiter.
-    pub(crate) fn waiter(&mut self, ticket: Ticket) -> &mut WaiterEntry<K> {
-        &mut self.waiters[ticket.0]
+    /// Returns the signal of a waiter, or `None` if it has an outcome.
+    #[inline]
+    pub(crate) fn signal(&mut self, ticket: Ticket) -> Option<&mut Waker> {
+        Some(&mut self.waiters.get_mut(ticket.0)?.signal)
     }
 
     /// Removes a waiter, whether it still waits or not. Returns its outcome, and its signal to drop.
     pub(crate) fn remove(&mut self, ticket: Ticket) -> (WaitOutcome<K>, Option<Waker>) {
-        if self.waiter(ticket).waits() {
-            self.unlink(ticket.0);
-        }
-        let signal = self.waiter(ticket).signal.take();
+        let waits = self.signal(ticket).is_some();
+        let signal = waits.then(|| self.finish(ticket.0, Err(NotGranted::Waiting)));
         (self.collect(ticket), signal)
     }
 
@@ -231,6 +226,8 @@ impl<K> Queues<K> {
     #[cold]
     fn shrink(&mut self) {
         self.waiters = Waiters::default();
+        self.purge();
+        self.purge_at = KEPT_QUEUES;
         self.queues.shrink_to_fit();
         self.by_identity.shrink_to_fit();
     }
@@ -241,9 +238,6 @@ impl<K> Queues<K> {
     pub(crate) fn orphan(&mut self, first: FirstWaiter, key: Arc<K>) -> Serial {
         let queue = &mut self.queues[first.queue];
         self.by_identity.remove(&queue.identity);
-        if self.recent.0 == queue.identity {
-            self.recent = (0, 0);
-        }
         queue.identity = 0;
         let serial = queue.serial;
         self.orphans.push(Orphan { queue: first.queue, key });
@@ -270,10 +264,9 @@ impl<K> Queues<K> {
         let at = self.orphans.iter().position(|orphan| orphan.queue == first.queue)?;
         let Orphan { queue, key } = self.orphans.swap_remove(at);
         self.queues[queue].identity = identity;
-        // The slot may have an empty queue of its own, which was used last.
+        // The slot may have an empty queue of its own.
         if let Some(empty) = self.by_identity.insert(identity, queue) {
             self.queues.remove(empty);
-            self.recent = (identity, queue);
         }
         Some(key)
     }
@@ -294,10 +287,9 @@ impl<K> Queues<K> {
         let mut next = if len > 0 { first } else { NO_WAITER };
         let mut signals = Vec::new();
         while next != NO_WAITER {
-            let waiter = &mut self.waiters[next];
-            waiter.outcome = Err(why);
+            let waiter = self.waiters.finish(next, Err(why));
             next = waiter.next;
-            signals.extend(waiter.signal.take());
+            signals.push(waiter.signal);
         }
         signals
     }
@@ -313,7 +305,6 @@ impl<K> Queues<K> {
         let signals = queues.into_iter().flat_map(send_away).collect();
         self.queues.clear();
         self.by_identity.clear();
-        self.recent = (0, 0);
         (signals, self.orphans.drain(..).map(|orphan| orphan.key).collect())
     }
 
@@ -352,3 +343,5 @@ impl<K> Queues<K> {
 
 /// Memory for this many waiters is kept when there are none.
 const KEPT_WAITERS: usize = 64;
+/// Up to this many queues, empty ones are kept. Tiny in the stress build, so that it purges all the time.
+const KEPT_QUEUES: usize = if cfg!(leasehold_tiny) { 1 } else { 16 };

@@ -33,26 +33,26 @@ pub(crate) enum NotGranted {
     AskAgain,
 }
 
-/// A waiter, or a free entry. It takes two cache lines, which move between the processors of the thread that waits and
-/// the one that ends the lease.
-#[repr(align(64))]
-pub(crate) struct WaiterEntry<K> {
+/// A request in a queue.
+pub(crate) struct Waiter {
     pub(crate) request: Request,
-    pub(crate) outcome: WaitOutcome<K>,
-    /// What wakes the waiter. The thread that gives it an outcome takes this out.
-    pub(crate) signal: Option<Waker>,
-    /// The index of its queue, or [`NO_WAITER`] if the entry is free. Valid as long as it waits, like its neighbours.
+    pub(crate) signal: Waker,
+    /// The index of its queue.
     pub(crate) queue: u32,
+    /// Stale in the first waiter, so that a hand-over does not touch the second one's cache line.
     pub(crate) previous: u32,
-    /// The next waiter in the queue, or the next free entry.
     pub(crate) next: u32,
 }
 
-impl<K> WaiterEntry<K> {
-    #[inline(always)]
-    pub(crate) fn waits(&self) -> bool {
-        matches!(self.outcome, Err(NotGranted::Waiting))
-    }
+/// One cache line, which moves between the thread that waits and the one that ends the lease.
+#[repr(align(64))]
+pub(crate) enum WaiterEntry<K> {
+    Waiting(Waiter),
+    /// Out of its queue, until the owner of the ticket collects the outcome.
+    Done(WaitOutcome<K>),
+    Free {
+        next: u32,
+    },
 }
 
 /// The end of a list.
@@ -90,16 +90,13 @@ impl<K> Waiters<K> {
         self.entries.capacity()
     }
 
-    /// Adds a waiter that is in no queue yet, and returns its index.
-    pub(crate) fn insert(&mut self, request: Request, signal: Waker) -> u32 {
-        if self.free == NO_WAITER {
-            self.free = self.grow(request);
-        }
-        let index = self.free;
-        let waiter = &mut self[index];
-        let next = waiter.next;
-        waiter.request = request;
-        waiter.signal = Some(signal);
+    /// Adds a waiter, and returns its index.
+    #[inline(always)]
+    pub(crate) fn insert(&mut self, waiter: Waiter) -> u32 {
+        let index = if self.free == NO_WAITER { self.grow() } else { self.free };
+        let entry = &mut self.entries[index as usize];
+        let WaiterEntry::Free { next } = *entry else { unreachable!("it is on the free list") };
+        *entry = WaiterEntry::Waiting(waiter);
         self.free = next;
         self.used += 1;
         index
@@ -107,49 +104,59 @@ impl<K> Waiters<K> {
 
     /// Adds a free entry.
     #[cold]
-    fn grow(&mut self, request: Request) -> u32 {
+    fn grow(&mut self) -> u32 {
         let index = to_u32(self.entries.len());
         if index == 0 {
             // A small table rarely has more than one.
             self.entries.reserve_exact(1);
         }
-        self.entries.push(WaiterEntry {
-            request,
-            outcome: Err(NotGranted::Waiting),
-            signal: None,
-            queue: NO_WAITER,
-            previous: NO_WAITER,
-            next: NO_WAITER,
-        });
+        self.entries.push(WaiterEntry::Free { next: NO_WAITER });
         index
     }
 
-    /// Removes a waiter that has left its queue, and whose signal was taken out. Returns its outcome.
+    /// Returns a waiter, unless it has an outcome.
+    #[inline(always)]
+    pub(crate) fn get_mut(&mut self, index: u32) -> Option<&mut Waiter> {
+        let WaiterEntry::Waiting(waiter) = &mut self.entries[index as usize] else { return None };
+        Some(waiter)
+    }
+
+    /// Replaces a waiter by its outcome. The caller unlinks it.
+    #[inline(always)]
+    pub(crate) fn finish(&mut self, index: u32, outcome: WaitOutcome<K>) -> Waiter {
+        match mem::replace(&mut self.entries[index as usize], WaiterEntry::Done(outcome)) {
+            WaiterEntry::Waiting(waiter) => waiter,
+            _ => unreachable!("a waiter gets one outcome"),
+        }
+    }
+
+    /// Frees the entry of a finished waiter, and returns its outcome.
     #[inline(always)]
     pub(crate) fn remove(&mut self, index: u32) -> WaitOutcome<K> {
-        let free = self.free;
-        let waiter = &mut self[index];
-        debug_assert_ne!(waiter.queue, NO_WAITER, "a waiter was removed twice");
-        debug_assert!(waiter.signal.is_none(), "the signal would be dropped under the lock");
-        (waiter.queue, waiter.next) = (NO_WAITER, free);
-        self.free = index;
+        let next = mem::replace(&mut self.free, index);
         self.used -= 1;
-        mem::replace(&mut self[index].outcome, Err(NotGranted::Waiting))
+        match mem::replace(&mut self.entries[index as usize], WaiterEntry::Free { next }) {
+            WaiterEntry::Done(outcome) => outcome,
+            _ => unreachable!("an outcome is collected once"),
+        }
     }
 }
 
 impl<K> Index<u32> for Waiters<K> {
-    type Output = WaiterEntry<K>;
+    type Output = Waiter;
 
     #[inline(always)]
-    fn index(&self, index: u32) -> &WaiterEntry<K> {
-        &self.entries[index as usize]
+    fn index(&self, index: u32) -> &Waiter {
+        match &self.entries[index as usize] {
+            WaiterEntry::Waiting(waiter) => waiter,
+            _ => unreachable!("a queue links only waiters"),
+        }
     }
 }
 
 impl<K> IndexMut<u32> for Waiters<K> {
     #[inline(always)]
-    fn index_mut(&mut self, index: u32) -> &mut WaiterEntry<K> {
-        &mut self.entries[index as usize]
+    fn index_mut(&mut self, index: u32) -> &mut Waiter {
+        self.get_mut(index).expect("a queue links only waiters")
     }
 }

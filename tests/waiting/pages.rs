@@ -56,16 +56,30 @@ fn inv_43_queues_of_many_resources_are_counted_and_freed() {
         std::mem::forget(table.try_acquire(&key, holder(1), HOUR).unwrap());
     }
     let before = table.memory_bytes();
-    // The queue that was used last is kept. Here it is the first one, so that all behind it can be freed.
     let keys = (1..WAITERS).chain([1]);
     let mut waits: Vec<_> = keys.map(|key| table.queued(&key, holder(2), HOUR)).collect();
     waits.iter_mut().for_each(is_pending);
     let with = table.memory_bytes() - before;
-    // Two cache lines for a request, one for its queue, and the entry by which that is found.
-    assert!(with >= WAITERS as usize * (128 + 64 + 16), "{with} bytes");
+    // A cache line for a request, one for its queue, and the entry by which that is found.
+    assert!(with >= WAITERS as usize * (64 + 64 + 16), "{with} bytes");
     drop(waits);
     let left = table.memory_bytes() - before;
     assert!(left < 1000, "{left} of {with} bytes are left");
+}
+
+#[test]
+fn empty_queues_do_not_accumulate_beside_a_long_wait() {
+    let (table, _clock) = by_hand();
+    let leases: Vec<_> =
+        (0..1000).map(|key| table.try_acquire(&key, holder(1), HOUR).unwrap()).collect();
+    let mut long = table.queued(&0, holder(2), HOUR);
+    is_pending(&mut long);
+    let before = table.memory_bytes();
+    (1..1000).for_each(|key| is_pending(&mut table.queued(&key, holder(3), HOUR)));
+    let grown = table.memory_bytes() - before;
+    assert!(grown < 4096, "{grown} bytes");
+    drop(leases);
+    assert_eq!(granted(&mut long).holder(), holder(2));
 }
 
 /// An expired lease with waiters is handed over when its page is replaced, and not forgotten. It keeps its deadline,
