@@ -5,7 +5,7 @@
 //! 1. [`acquire`](Engine::acquire), [`acquire_at`](Engine::acquire_at): look at the slot without a pin. If it is
 //!    vacant, or has a valid lease of any holder, that is the answer.
 //! 2. [`acquire_pinned`](Engine::acquire_pinned): pin the page, search it, and grant a vacant slot. A new key is
-//!    inserted where that search ended ([`acquire_new`](Engine::acquire_new)).
+//!    inserted where that search ended ([`find_or_insert_once`](Engine::find_or_insert_once)).
 //! 3. [`acquire_found`](Engine::acquire_found): the slot is there, but not simply vacant: [`grant`](Engine::grant)
 //!    decides.
 //! 4. [`acquire_slow`](Engine::acquire_slow): the page is full, or the slot has moved: replace pages, insert the key,
@@ -24,10 +24,9 @@ use crate::id::HolderId;
 use crate::store::cloning::cloning;
 use crate::store::handle::Handle;
 use crate::store::hash::Hash;
-use crate::store::insertion::InsertionWord;
 use crate::store::into_key::IntoKey;
 use crate::store::key::Key;
-use crate::store::page::{Miss, Page, SLOTS};
+use crate::store::page::{Page, SLOTS};
 use crate::store::slot::{Slot, cold_path};
 use crate::store::slot_ref::{AtomicSlotPtr, CachedSlot, SlotPtr, SlotRef};
 use crate::store::stripes::Counter;
@@ -83,7 +82,7 @@ impl<K: Key, S: BuildHasher, C: Clock> Engine<K, S, C> {
     /// Grants a resource by key, under a pin. The parameters are not a [`Request`], so that they stay in registers on
     /// the fast path, which does not call this.
     #[inline(never)]
-    pub(super) fn acquire_pinned<Q>(
+    fn acquire_pinned<Q>(
         &self,
         hash: Hash,
         key: &Q,
@@ -97,83 +96,69 @@ impl<K: Key, S: BuildHasher, C: Clock> Engine<K, S, C> {
         for<'k> &'k Q: IntoKey<K>,
     {
         let pinned = pin::pin();
-        let page = self.shard(hash).page(hash, &self.limits, &pinned);
-        let seen = page.insertion();
-        let (index, word) = match page.search_to_insert(hash, key, &pinned) {
-            Ok(found) => found,
-            Err(miss) => {
-                return self.acquire_new(
-                    (page, seen, miss),
-                    hash,
-                    key,
-                    (holder, ticks),
-                    now,
-                    &pinned,
-                );
-            }
+        let Some((found, now)) =
+            self.find_or_insert_once(hash, key, |key| key.into_key(), now, &pinned)
+        else {
+            return self.acquire_slow(hash, key, holder, ticks, &pinned);
         };
-        // The term counts from the grant, not from before keys were compared. Integers take no time to compare, so
-        // their callers have read the clock already.
-        let now = now.unwrap_or_else(|| self.clock.now());
         let request = Request { holder, ticks, now };
-        self.acquire_slot(SlotRef::new(page, index, word), hash, key, request, &pinned)
+        match self.grant_pinned(found, hash, request) {
+            Some(handle) => Ok(handle),
+            None => self.acquire_found(&{ found }, hash, key, request, &pinned),
+        }
     }
 
-    /// Inserts a key that a search has just missed, and grants it, with no second search or clock read.
-    #[inline(never)]
-    fn acquire_new<Q>(
-        &self,
-        (page, seen, miss): (&Page<K>, InsertionWord, Miss),
+    /// Finds a key, or inserts it where the search ended. Returns `None` if anything interferes.
+    ///
+    /// Also returns the time from which the term counts, which is after the key was compared and cloned. That takes no
+    /// time for integers, so their callers have read the clock already.
+    #[inline(always)]
+    pub(super) fn find_or_insert_once<'g, Q>(
+        &'g self,
         hash: Hash,
         key: &Q,
-        (holder, ticks): (HolderId, u64),
+        to_owned: impl FnOnce(&Q) -> K,
         now: Option<u64>,
-        pinned: &Pinned,
-    ) -> Result<Handle<K>, TryAcquireError>
+        pinned: &'g Pinned,
+    ) -> Option<(SlotRef<'g, K>, u64)>
     where
         K: Borrow<Q>,
         Q: std::hash::Hash + Eq + ?Sized,
         for<'k> &'k Q: IntoKey<K>,
     {
-        let free = miss.free.filter(|_| !seen.is_frozen() && !miss.is_worn);
+        let now = || now.unwrap_or_else(|| self.clock.now());
+        let shard = self.shard(hash);
+        let page = shard.page(hash, &self.limits, pinned);
+        let seen = page.insertion();
+        let miss = match page.search_to_insert(hash, key, pinned) {
+            Ok((index, word)) => return Some((SlotRef::new(page, index, word), now())),
+            Err(miss) => miss,
+        };
         if seen.count() >= CHURN_INSERTIONS_MAX && self.admission.is_evicting() {
-            self.shard(hash).replace_page(page, &self.ctx(self.clock.now(), pinned), false);
-        } else if let Some((free, reserved)) =
-            free.and_then(|free| Some((free, self.capacity.reserve()?)))
-        {
-            let new = NewKey { page, free, hash, key: cloning(|| key.into_key()), reserved };
-            // The term counts from the grant, not from before the key was cloned.
-            let now = now.unwrap_or_else(|| self.clock.now());
-            if let Some(found) = self.shard(hash).try_insert(seen, new, key, &self.ctx(now, pinned))
-            {
-                return self.acquire_slot(found, hash, key, Request { holder, ticks, now }, pinned);
-            }
+            shard.replace_page(page, &self.ctx(self.clock.now(), pinned), false);
+            return None;
         }
-        self.acquire_slow(hash, key, holder, ticks, pinned)
+        let free = miss.free.filter(|_| !seen.is_frozen() && !miss.is_worn)?;
+        let reserved = self.capacity.reserve()?;
+        let new = NewKey { page, free, hash, key: cloning(|| to_owned(key)), reserved };
+        let now = now();
+        Some((shard.try_insert(seen, new, key, &self.ctx(now, pinned))?, now))
     }
 
-    /// Grants or rejects a slot that was found under a pin.
+    /// Grants a slot that was found under a pin, if one CAS can.
     #[inline(always)]
-    fn acquire_slot<Q>(
+    pub(super) fn grant_pinned(
         &self,
         found: SlotRef<'_, K>,
         hash: Hash,
-        key: &Q,
         request: Request,
-        pinned: &Pinned,
-    ) -> Result<Handle<K>, TryAcquireError>
-    where
-        K: Borrow<Q>,
-        Q: std::hash::Hash + Eq + ?Sized,
-        for<'k> &'k Q: IntoKey<K>,
-    {
-        if found.slot.is_grantable(found.word) {
-            if let Some(won) = self.grant_vacant(found, request) {
-                self.stripes.add(Counter::Grant, 1);
-                return Ok(self.finish_grant(found, hash, won, request));
-            }
+    ) -> Option<Handle<K>> {
+        if !found.slot.is_grantable(found.word) {
+            return None;
         }
-        self.acquire_found(&{ found }, hash, key, request, pinned)
+        let won = self.grant_vacant(found, request)?;
+        self.stripes.add(Counter::Grant, 1);
+        Some(self.finish_grant(found, hash, won, request))
     }
 
     /// Goes on from a slot that is not simply vacant.

@@ -3,19 +3,27 @@
 //! It decides as [`Engine::acquire`] does, for a caller behind a dynamic call: the term is in ticks already, the handle
 //! is written in place, and a request that will queue anyway does not pay for the details of a rejection.
 
+use core::cell::Cell;
 use core::hash::BuildHasher;
-use core::mem::{ManuallyDrop, MaybeUninit};
+use core::mem::MaybeUninit;
 
 use crate::clock::Clock;
 use crate::engine::state::Engine;
-use crate::error::TryAcquireError;
 use crate::id::HolderId;
 use crate::store::handle::Handle;
 use crate::store::hash::Hash;
 use crate::store::key::Key;
-use crate::store::slot::{Slot, cold_path};
+use crate::store::slot::Slot;
 use crate::store::slot_ref::SlotRef;
+use crate::store::spare_keys;
+use crate::sync::{locals, pin};
 use crate::waiting::waiters::Request;
+
+locals! {
+    /// One bit for each of this thread's last pinned attempts: whether its key was new. If all were, the next one is
+    /// probably new too, and a search without a pin would be wasted.
+    static NEW_KEYS: Cell<u8> = Cell::new(0);
+}
 
 /// The result of a first attempt.
 #[derive(Clone, Copy)]
@@ -24,17 +32,8 @@ pub(crate) enum FirstTry {
     Granted,
     /// The resource appears to be held. This is a hint, and was not counted as a rejection.
     Busy,
-    /// The error was written to the caller's cell.
-    Rejected,
-    /// Nothing was tried, for example because the sweeper is not running yet.
+    /// The request needs the general path, for example because the sweeper is not running yet or the page is full.
     Skipped,
-}
-
-/// What a first attempt writes. With the tag apart, that is returned in a register.
-#[repr(C)]
-pub(crate) union Answer<K> {
-    pub(crate) lease: ManuallyDrop<Handle<K>>,
-    pub(crate) error: TryAcquireError,
 }
 
 impl<K: Key, S: BuildHasher, C: Clock> Engine<K, S, C> {
@@ -44,33 +43,34 @@ impl<K: Key, S: BuildHasher, C: Clock> Engine<K, S, C> {
         key: &K,
         holder: HolderId,
         ticks: u64,
-        cell: &mut MaybeUninit<Answer<K>>,
+        cell: &mut MaybeUninit<Handle<K>>,
     ) -> FirstTry {
         if !self.sweeper_thread.is_started() || !self.passes_gate(ticks) {
             return FirstTry::Skipped;
         }
         let hash = Hash::of(&self.hasher, key);
-        let page = self.peek(hash);
-        let now = Slot::<K>::can_peek().then(|| self.clock.now());
-        if let Some(now) = now {
+        let mut read_at = None;
+        if Slot::<K>::can_peek() && NEW_KEYS.with(Cell::get) != u8::MAX {
+            let page = self.peek(hash);
+            // Read here, the clock overlaps with the cache miss on the page.
+            let now = *read_at.insert(self.clock.now());
             if let Some((index, slot, word)) = page.peek(hash, key) {
+                let found = SlotRef { page, slot, index, word };
                 if slot.is_grantable(word) {
-                    let found = SlotRef { page, slot, index, word };
-                    if let Some(lease) =
-                        self.grant_peeked(found, hash, Request { holder, ticks, now })
-                    {
-                        cell.write(Answer { lease: ManuallyDrop::new(lease) });
+                    let request = Request { holder, ticks, now };
+                    if let Some(lease) = self.grant_peeked(found, hash, request) {
+                        cell.write(lease);
                         return FirstTry::Granted;
                     }
-                } else if word.is_held_at(page.time(now)) || word.is_waited() {
+                } else if is_busy(found, now) {
                     return FirstTry::Busy;
                 }
             }
-            cold_path();
         }
-        self.first_try_pinned(hash, key, (holder, ticks), now, cell)
+        self.first_try_pinned(hash, key, (holder, ticks), read_at, cell)
     }
 
+    /// Continues under a pin, for new keys and for keys that cannot be peeked at.
     #[inline(never)]
     fn first_try_pinned(
         &self,
@@ -78,17 +78,31 @@ impl<K: Key, S: BuildHasher, C: Clock> Engine<K, S, C> {
         key: &K,
         (holder, ticks): (HolderId, u64),
         now: Option<u64>,
-        cell: &mut MaybeUninit<Answer<K>>,
+        cell: &mut MaybeUninit<Handle<K>>,
     ) -> FirstTry {
-        match self.acquire_pinned(hash, key, holder, ticks, now) {
-            Ok(lease) => {
-                cell.write(Answer { lease: ManuallyDrop::new(lease) });
+        let pinned = pin::pin();
+        let Some((found, now)) =
+            self.find_or_insert_once(hash, key, spare_keys::clone, now, &pinned)
+        else {
+            return FirstTry::Skipped;
+        };
+        if Slot::<K>::can_peek() {
+            // A slot that was never granted has stamp 1.
+            NEW_KEYS.with(|new| new.set(new.get() << 1 | u8::from(found.word.stamp() == 1)));
+        }
+        let request = Request { holder, ticks, now };
+        match self.grant_pinned(found, hash, request) {
+            Some(lease) => {
+                cell.write(lease);
                 FirstTry::Granted
             }
-            Err(error) => {
-                cell.write(Answer { error });
-                FirstTry::Rejected
-            }
+            None if is_busy(found, now) => FirstTry::Busy,
+            None => FirstTry::Skipped,
         }
     }
+}
+
+#[inline(always)]
+fn is_busy<K>(SlotRef { page, word, .. }: SlotRef<'_, K>, now: u64) -> bool {
+    word.is_waited() || word.is_held_at(page.time(now))
 }

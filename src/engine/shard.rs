@@ -114,7 +114,10 @@ impl<K> Shard<K> {
         due_pages: &Arc<DuePages<K>>,
         stripes: &Stripes,
         pinned: &Guard,
-    ) -> (Box<[CachePadded<Self>]>, Shortcut<K>) {
+    ) -> (Box<[CachePadded<Self>]>, Shortcut<K>)
+    where
+        K: 'static,
+    {
         let mut pages = Vec::with_capacity(shards << depth);
         pages.extend((0..shards).flat_map(|shard| HashRange::all(shard, depth)).map(|range| {
             let page = arena.take(window, range, stripes, pinned);

@@ -26,9 +26,9 @@ use crate::grantor::Payload;
 use crate::id::HolderId;
 use crate::store::handle::Handle;
 use crate::store::key::Key;
+use crate::sync::convoy::block_for_lease;
 use crate::sync::std_arc::Arc;
 use crate::sync::time;
-use crate::sync::wakers::block_until;
 
 /// A request for a lease: await it in a task, or [wait](Self::wait) for it in a thread. Made by
 /// [`Holder::acquire`](crate::Holder::acquire).
@@ -209,7 +209,7 @@ impl<K: Key> Acquire<K> {
         // By the system's clock alone: the table's may stand still, or jump.
         let limit = self.limit.take_if(|limit| !limit.is_zero());
         let until = limit.and_then(|limit| time::now().checked_add(limit));
-        block_until(Pin::new(&mut *self), until).unwrap_or_else(|| self.give_up())
+        block_for_lease(Pin::new(&mut *self), until).unwrap_or_else(|| self.give_up())
     }
 
     /// Sends the request, unless it was sent. `None`: the resource is held, and the request may wait.
@@ -230,11 +230,6 @@ impl<K: Key> Acquire<K> {
         match tried {
             // SAFETY: the attempt has stored the lease.
             FirstTry::Granted => return Some(unsafe { self.hold_stored() }),
-            FirstTry::Rejected => {
-                // SAFETY: the attempt has stored the error.
-                let refusal = unsafe { tenure.rejection() };
-                return self.handle_refusal(refusal);
-            }
             FirstTry::Busy if waits => {
                 tenure.holder.table().base().count_refusal();
                 return None;
@@ -335,6 +330,7 @@ impl<K: Key> Acquire<K> {
     }
 
     /// Makes a lease of a grant.
+    #[inline(always)]
     fn hold(&mut self, lease: Handle<K>) -> Granted<K> {
         let mut waker_index = self.waker_index.take();
         self.sent().unwatch(&mut waker_index);
@@ -365,6 +361,7 @@ impl<K: Key> Acquire<K> {
 
     /// Makes a lease of a grant for which the request has waited, and renews it for a whole term from now. `None`: it
     /// was granted too long ago, and the request must ask again.
+    #[inline(always)]
     fn hold_late(&mut self, lease: Handle<K>) -> Option<Granted<K>> {
         let holder = &self.sent().holder;
         if holder.table().renewable_for(&lease) >= holder.terms.enough {

@@ -71,7 +71,8 @@ impl<K: Key> Holder<K> {
     /// ```
     #[inline]
     pub fn acquire(&self, key: impl IntoKey<K>) -> Acquire<K> {
-        Acquire::new(self.state.lane(), key.into_key(), false)
+        let key = key.into_key();
+        Acquire::new(self.state.lane(), key, false)
     }
 
     /// Acquires a resource if it is free. If [nothing else](crate::Leases::unshared) can want it, this makes no

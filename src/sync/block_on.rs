@@ -33,15 +33,25 @@ pub(crate) fn block_on<F: Future + ?Sized>(mut future: Pin<&mut F>) -> F::Output
 
 /// Parks the thread until the future is ready. Returns `None` if the time was over before.
 pub(crate) fn block_until<F: Future + ?Sized>(
-    mut future: Pin<&mut F>,
+    future: Pin<&mut F>,
     until: Option<Instant>,
 ) -> Option<F::Output> {
-    let waker = Waker::from(Arc::new(Unpark(thread::current())));
-    let mut cx = Context::from_waker(&waker);
+    poll_and_park(future, &Waker::from(Arc::new(Unpark(thread::current()))), until, || ())
+}
+
+/// Polls a future with a waker that unparks the calling thread, and calls `before_park` whenever it is pending.
+pub(super) fn poll_and_park<F: Future + ?Sized>(
+    mut future: Pin<&mut F>,
+    waker: &Waker,
+    until: Option<Instant>,
+    before_park: impl Fn(),
+) -> Option<F::Output> {
+    let mut cx = Context::from_waker(waker);
     loop {
         if let Poll::Ready(output) = future.as_mut().poll(&mut cx) {
             return Some(output);
         }
+        before_park();
         match until {
             None => thread::park(),
             Some(until) if until <= time::now() => return None,

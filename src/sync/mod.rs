@@ -12,6 +12,7 @@ compile_error!(
 
 pub(crate) mod alarm;
 pub(crate) mod block_on;
+pub(crate) mod convoy;
 pub(crate) mod fork;
 pub(crate) mod once_box;
 pub(crate) mod panics;

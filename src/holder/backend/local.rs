@@ -8,7 +8,7 @@ use std::io;
 
 use super::{AnyTable, BaseTable, QueuePlace, RenewalTimer, Request, Turn, acquire_error};
 use crate::clock::{Clock, TickRate};
-use crate::engine::first_try::{Answer, FirstTry};
+use crate::engine::first_try::FirstTry;
 use crate::engine::inspect::{LeaseInfo, Revoke};
 use crate::engine::state::Engine;
 use crate::engine::wait::GrantedOrQueued;
@@ -62,7 +62,7 @@ where
         key: &K,
         id: HolderId,
         ticks: u64,
-        cell: &mut MaybeUninit<Answer<K>>,
+        cell: &mut MaybeUninit<Handle<K>>,
     ) -> FirstTry {
         Engine::first_try(self, key, id, ticks, cell)
     }

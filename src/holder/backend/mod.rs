@@ -21,7 +21,7 @@ use super::reply::Reply;
 use super::role::{Mode, Role};
 use super::time::renewal_thread::ThreadTimer;
 use crate::clock::TickRate;
-use crate::engine::first_try::{Answer, FirstTry};
+use crate::engine::first_try::FirstTry;
 use crate::engine::inspect::LeaseInfo;
 use crate::error::{Lost as TableLost, RenewError, TryAcquireError};
 #[cfg(feature = "tracing")]
@@ -42,6 +42,8 @@ use crate::waiting::timers::Timer;
 
 /// Where a request waits for a resource. Over when the request was granted or has left the queue.
 #[derive(Clone, Copy)]
+// A word-sized tag: copying an unaligned payload stalls on store forwarding.
+#[repr(u64)]
 pub(crate) enum QueuePlace {
     /// In a queue of the table.
     Queue { hash: Hash, ticket: Ticket },
@@ -53,6 +55,7 @@ pub(crate) enum QueuePlace {
 
 impl QueuePlace {
     /// Returns the place in a queue of the table.
+    #[inline]
     fn in_queue(self) -> (Hash, Ticket) {
         match self {
             Self::Queue { hash, ticket } => (hash, ticket),
@@ -156,7 +159,7 @@ pub(crate) trait SlotTable<K>: Send + Sync {
     fn table(&self) -> &(dyn AnyTable<K> + 'static);
 
     /// Grants an uncontended request for `term` ticks, and writes the lease to the cell. `false`: nothing has changed.
-    fn first_try(&self, _: &K, _: Role, _term: u64, _: &mut MaybeUninit<Answer<K>>) -> bool {
+    fn first_try(&self, _: &K, _: Role, _term: u64, _: &mut MaybeUninit<Handle<K>>) -> bool {
         false
     }
 
@@ -270,7 +273,7 @@ pub(crate) trait AnyTable<K>: Send + Sync {
         _key: &K,
         _id: HolderId,
         _ticks: u64,
-        _cell: &mut MaybeUninit<Answer<K>>,
+        _cell: &mut MaybeUninit<Handle<K>>,
     ) -> FirstTry {
         FirstTry::Skipped
     }

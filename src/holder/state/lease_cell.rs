@@ -2,7 +2,6 @@
 
 use core::mem::{ManuallyDrop, MaybeUninit};
 
-use crate::engine::first_try::Answer;
 use crate::holder::backend::QueuePlace;
 use crate::store::handle::Handle;
 use crate::sync::UnsafeCell;
@@ -15,7 +14,6 @@ pub(crate) struct LeaseCell<K>(UnsafeCell<MaybeUninit<Content<K>>>);
 union Content<K> {
     place: QueuePlace,
     lease: ManuallyDrop<Handle<K>>,
-    answer: ManuallyDrop<Answer<K>>,
 }
 
 // SAFETY: by the contracts of the methods, it is written before others read it; what is in it may be shared.
@@ -40,9 +38,9 @@ impl<K> LeaseCell<K> {
     #[inline(always)]
     pub(super) unsafe fn write<R>(
         &self,
-        write: impl FnOnce(&mut MaybeUninit<Answer<K>>) -> R,
+        write: impl FnOnce(&mut MaybeUninit<Handle<K>>) -> R,
     ) -> R {
-        // SAFETY: by the contract. All fields of both unions begin at the start of the cell.
+        // SAFETY: by the contract. Both fields of the union begin at the start of the cell.
         self.0.with_mut(|cell| write(unsafe { &mut *cell.cast() }))
     }
 

@@ -4,7 +4,7 @@
 //! queue. The [`QUEUED`] mark passes the place between threads: the one that clears it owns the place. The future does
 //! so for each poll. Any other thread also sets [`DISMISSED`], after which the future only fails.
 
-use core::mem::{self, ManuallyDrop, MaybeUninit};
+use core::mem::{self, MaybeUninit};
 use core::task::Waker;
 
 use super::holder::HolderState;
@@ -13,8 +13,7 @@ use super::tenure_state::{
     ASKING, AWAITED_BY_READERS, DISMISSED, GRANTED, HAS_CLEANUP, HELD, PHASE, QUEUED, REPORTS_END,
     cause_in, dismissed,
 };
-use crate::engine::first_try::{Answer, FirstTry};
-use crate::error::TryAcquireError;
+use crate::engine::first_try::FirstTry;
 use crate::holder::backend::QueuePlace;
 use crate::holder::error::{AcquireError, Cause};
 use crate::store::handle::Handle;
@@ -76,16 +75,6 @@ impl<K: Key> Tenure<K> {
         Err((tenure, first))
     }
 
-    /// Returns why the first attempt was rejected.
-    ///
-    /// # Safety
-    ///
-    /// [`start`](Self::start) has just returned [`FirstTry::Rejected`].
-    pub(crate) unsafe fn rejection(&self) -> TryAcquireError {
-        // SAFETY: by the contract, the cell has the error, and no other thread uses it.
-        unsafe { self.lease.write(|cell| cell.assume_init_ref().error) }
-    }
-
     /// Stores a lease for [`hold`](Self::hold).
     ///
     /// # Safety
@@ -95,8 +84,7 @@ impl<K: Key> Tenure<K> {
     pub(crate) unsafe fn store(&self, lease: Handle<K>) {
         // SAFETY: by the contract, the state lets no other thread read the cell.
         unsafe {
-            self.lease
-                .write(|cell| *cell = MaybeUninit::new(Answer { lease: ManuallyDrop::new(lease) }));
+            self.lease.write(|cell| *cell = MaybeUninit::new(lease));
         };
     }
 

@@ -8,9 +8,9 @@ use core::time::Duration;
 use super::sleep::Sleep;
 use crate::holder::backend::AnyTable;
 use crate::holder::error::AcquireError;
+use crate::sync::convoy::block_for_lease;
 use crate::sync::std_arc::Arc;
 use crate::sync::time;
-use crate::sync::wakers::block_until;
 
 type Request<T> = Pin<Box<dyn Future<Output = Result<T, AcquireError>> + Send>>;
 
@@ -34,7 +34,7 @@ impl<K, T> Timeout<K, T> {
     pub(in crate::holder) fn wait(&mut self, limit: Option<Duration>) -> Result<T, AcquireError> {
         let mut request = self.request.take().expect("a request was polled after it was ready");
         let until = limit.filter(|it| !it.is_zero()).and_then(|it| time::now().checked_add(it));
-        block_until(request.as_mut(), until).unwrap_or(Err(AcquireError::TimedOut))
+        block_for_lease(request.as_mut(), until).unwrap_or(Err(AcquireError::TimedOut))
     }
 
     /// Polls the request. Uses the table's clock.

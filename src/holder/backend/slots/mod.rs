@@ -21,7 +21,6 @@ use crossbeam_utils::CachePadded;
 
 use self::shard::{Deferred, Grant, Shard};
 use super::{AnyTable, BaseTable, QueuePlace, Request, SlotTable, Turn, acquire_error};
-use crate::engine::first_try::Answer;
 use crate::error::{Lost, RenewError, TryAcquireError};
 use crate::holder::error::AcquireError;
 use crate::holder::role::{Mode, Role};
@@ -163,7 +162,7 @@ impl<K: Key> SlotTable<K> for LocalSlots<K> {
         self
     }
 
-    fn first_try(&self, key: &K, role: Role, term: u64, cell: &mut MaybeUninit<Answer<K>>) -> bool {
+    fn first_try(&self, key: &K, role: Role, term: u64, cell: &mut MaybeUninit<Handle<K>>) -> bool {
         let (number, hash) = self.locate(key, role);
         let mut shard = self.shard(number).lock();
         let Some(now) = self.base().now_if_granting(term) else { return false };
@@ -172,7 +171,7 @@ impl<K: Key> SlotTable<K> for LocalSlots<K> {
             return false;
         };
         self.arm(number, &mut shard);
-        cell.write(Answer { lease: core::mem::ManuallyDrop::new(handle(number, granted)) });
+        cell.write(handle(number, granted));
         true
     }
 
