@@ -2,12 +2,13 @@
 //! preemptions. Run with `RUSTFLAGS="--cfg leasehold_loom"`, in release.
 
 use std::future::{Future, poll_fn};
+use std::rc::Rc;
 use std::task::{Context, Poll, Waker};
 use std::time::Duration;
 
 use leasehold::clock::ManualClock;
 use leasehold::table::LeaseTable;
-use leasehold::{AcquireError, Cause, Holder, Leases};
+use leasehold::{AcquireError, Cause, Holder, Lease, Leases};
 use loom::sync::Arc;
 use loom::sync::atomic::{AtomicU64, Ordering::Relaxed};
 use loom::thread;
@@ -423,4 +424,56 @@ fn closing_against_a_request_that_queues() {
         assert_eq!(world.leases.close().wait(), Ok(()));
         outcomes.reach(if waiting.is_some() { "dismissed" } else { "refused" });
     });
+}
+
+/// The first reader comes during a grant: either it finds the request, or the request finds it.
+#[test]
+fn the_first_reader_against_a_grant() {
+    explore(2, &["received"], |outcomes| {
+        let world = World::new();
+        let ann = world.holder("ann");
+        let (lease, mut ends) =
+            outcomes.race_two(move || ann.acquire(1).wait().unwrap(), move || world.leases.ends());
+        drop(lease);
+        assert_eq!(ends.try_recv().unwrap().cause, Cause::Released);
+        outcomes.reach("received");
+    });
+}
+
+/// A scan that no longer finds a lease sees what was done under it.
+#[test]
+fn closing_sees_the_work_of_a_lease_that_is_gone() {
+    explore(2, &["closed"], |outcomes| {
+        let world = World::new();
+        let lease = world.holder("ann").acquire(1).wait().unwrap();
+        let (work, result) = work_and_release(lease);
+        let close = move || world.leases.close().wait().map(|()| result.load(Relaxed));
+        assert_eq!(outcomes.race_two(work, close).1, Ok(1));
+        outcomes.reach("closed");
+    });
+}
+
+/// So does a watch that finds the lease released.
+#[test]
+fn a_watch_sees_the_work_of_a_released_lease() {
+    explore(2, &["held", "released"], |outcomes| {
+        let lease = World::new().holder("ann").acquire(1).wait().unwrap();
+        let watch = lease.watch();
+        let (work, result) = work_and_release(lease);
+        let check = move || watch.check().is_err().then(|| result.load(Relaxed));
+        let ((), seen) = outcomes.race_two(work, check);
+        assert_ne!(seen, Some(0));
+        outcomes.reach(if seen.is_some() { "released" } else { "held" });
+    });
+}
+
+/// Returns work that stores 1 without any ordering and drops the lease, and where it stores that.
+fn work_and_release(lease: Lease<u64>) -> (impl FnOnce(), Rc<AtomicU64>) {
+    let result = Rc::new(AtomicU64::new(0));
+    let written = result.clone();
+    let work = move || {
+        written.store(1, Relaxed);
+        drop(lease);
+    };
+    (work, result)
 }
