@@ -10,7 +10,7 @@
 
 use core::fmt;
 use core::future::Future;
-use core::mem;
+use core::mem::{self, ManuallyDrop};
 use core::pin::{Pin, pin};
 use core::task::{Context, Poll, Waker};
 use core::time::Duration;
@@ -192,16 +192,24 @@ impl<K: Key> Acquire<K> {
     /// # Ok::<(), leasehold::AcquireError>(())
     /// ```
     #[inline(always)]
-    pub fn wait(mut self) -> Granted<K> {
-        let Some((holder, key)) = self.unsent.take() else { return self.park() };
+    pub fn wait(self) -> Granted<K> {
+        // Neither a destructor nor a slow path gets its address, so the request stays in registers. One that was never
+        // polled owns only its holder and key.
+        let mut this = ManuallyDrop::new(self);
+        let Some((holder, key)) = this.unsent.take() else { return this.take_rest().park() };
         match Tenure::start(holder, key) {
-            Ok(held) => {
-                // A request that was never polled owns nothing else, and its destructor is a tenth of the cost.
-                mem::forget(self);
-                Ok(Lease::new(held))
+            Ok(held) => Ok(Lease::new(held)),
+            Err((tenure, tried)) => {
+                let mut rest = this.take_rest();
+                rest.resume(tenure, tried).unwrap_or_else(|| rest.park())
             }
-            Err((tenure, tried)) => self.resume(tenure, tried).unwrap_or_else(|| self.park()),
         }
+    }
+
+    /// Moves everything except `unsent` into a new request.
+    #[inline(always)]
+    fn take_rest(&mut self) -> Self {
+        Self { unsent: None, sent: self.sent.take(), rare: self.rare.take(), ..*self }
     }
 
     #[cold]
