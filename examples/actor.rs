@@ -7,7 +7,7 @@ use leasehold::{Lease, Leases};
 use tokio::{sync::mpsc, time::sleep};
 
 struct Account {
-    lease: Lease<u32>,
+    lease: Lease<u64>,
     balance: Arc<Fenced<i64>>,
     inbox: mpsc::Receiver<i64>,
 }
@@ -24,7 +24,7 @@ impl Account {
 
 #[tokio::main]
 async fn main() -> Result<(), Box<dyn Error>> {
-    let leases = Leases::<u32>::default(); // The keys are numbers.
+    let leases = Leases::<u64>::default(); // The keys are numbers.
     let node = leases.holder("node 1", Duration::from_secs(1));
     let balance = Arc::new(Fenced::new(0));
     let (account, inbox) = mpsc::channel(8);

@@ -8,13 +8,13 @@ use std::time::Duration;
 use leasehold::{Holder, Leases};
 
 struct Pool {
-    holder: Holder<u32>,
-    finished: Mutex<BTreeSet<u32>>,
+    holder: Holder<u64>,
+    finished: Mutex<BTreeSet<u64>>,
 }
 
 impl Pool {
     /// Starts a worker for a job, which may hang in the middle.
-    fn start<'s>(&'s self, scope: &'s Scope<'s, '_>, job: u32, hangs: bool) {
+    fn start<'s>(&'s self, scope: &'s Scope<'s, '_>, job: u64, hangs: bool) {
         scope.spawn(move || {
             let mut lease = self.holder.acquire(job).wait().expect("the leases are not closed");
             for step in 0..3 {
@@ -33,7 +33,7 @@ impl Pool {
 }
 
 fn main() {
-    let leases = Leases::<u32>::default();
+    let leases = Leases::<u64>::default();
     let mut ends = leases.ends(); // Before the work, so that no end is missed.
     let holder = leases.holder("pool", Duration::from_millis(200));
     let pool = Pool { holder, finished: Mutex::default() };

@@ -8,7 +8,7 @@ use tokio::task::JoinSet;
 use tokio::time::{sleep, timeout};
 
 /// A job of as many steps as its number says.
-async fn work(pool: Holder<u32>, job: u32) -> Result<u32, Box<dyn Error + Send + Sync>> {
+async fn work(pool: Holder<u64>, job: u64) -> Result<u64, Box<dyn Error + Send + Sync>> {
     let mut lease = pool.acquire(job).await?;
     for _ in 0..job {
         lease.renew()?;
@@ -19,7 +19,7 @@ async fn work(pool: Holder<u32>, job: u32) -> Result<u32, Box<dyn Error + Send +
 
 #[tokio::main]
 async fn main() {
-    let leases = Leases::<u32>::default();
+    let leases = Leases::<u64>::default();
     let pool = leases.holder("pool", Duration::from_secs(10));
     let mut jobs = JoinSet::new();
     for job in [1, 5, 1_000_000] {

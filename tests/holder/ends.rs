@@ -1,7 +1,5 @@
 //! The ends of leases, and how holders and other threads learn of them.
 
-use std::panic::{AssertUnwindSafe, catch_unwind};
-use std::sync::atomic::{AtomicBool, Ordering::Relaxed};
 use std::sync::{Arc, Mutex};
 use std::task::{Context, Wake, Waker};
 use std::thread;
@@ -9,7 +7,7 @@ use std::time::Duration;
 
 use leasehold::clock::ManualClock;
 use leasehold::table::{DefaultHashBuilder, LeaseTable};
-use leasehold::{Cause, Ended, Leases, RecvTimeoutError, Watch};
+use leasehold::{Cause, Ended, RecvTimeoutError, Watch};
 
 use crate::World;
 use crate::support::{LIMIT, RECLAIMED, TERM, TICK, Task};
@@ -197,33 +195,6 @@ fn a_hung_worker_is_replaced_within_a_term_and_a_quarter() {
     assert!(next.token() > hung.token() && next.remaining() >= TERM);
 }
 
-static IS_FRAGILE: AtomicBool = AtomicBool::new(false);
-
-#[derive(Debug, PartialEq, Eq, Hash)]
-struct Fragile(u32);
-
-impl Clone for Fragile {
-    fn clone(&self) -> Self {
-        assert!(!IS_FRAGILE.load(Relaxed), "planned");
-        Self(self.0)
-    }
-}
-
-#[test]
-fn a_key_that_panics_while_its_holder_ends_keeps_no_other_lease() {
-    let leases = Leases::<Fragile>::default();
-    let _ends = leases.ends(); // Each end is sent with a clone of its key.
-    let ann = leases.holder("ann", TERM);
-    let held = [1, 2].map(|key| ann.acquire(Fragile(key)).wait().unwrap());
-    IS_FRAGILE.store(true, Relaxed);
-    assert!(catch_unwind(AssertUnwindSafe(|| ann.end())).is_err());
-    IS_FRAGILE.store(false, Relaxed);
-    for key in [1, 2] {
-        assert!(leases.holder("bob", TERM).acquire(Fragile(key)).if_free().wait().is_ok());
-    }
-    drop(held);
-}
-
 #[test]
 fn a_reader_is_woken_by_an_end_and_may_wait_for_a_limited_time() {
     let world = World::new();
@@ -240,18 +211,6 @@ fn a_reader_is_woken_by_an_end_and_may_wait_for_a_limited_time() {
     assert_eq!(closed.wait_timeout(Duration::ZERO), Some(Ok(())));
     assert_eq!(ends.recv_timeout(Duration::ZERO).unwrap().cause, Cause::Released);
     assert_eq!(ends.recv_timeout(Duration::ZERO), Err(RecvTimeoutError::Closed));
-}
-
-#[test]
-fn no_ends_are_kept_for_a_reader_that_is_gone() {
-    let leases = Leases::<Arc<str>>::default();
-    let (ann, key) = (leases.holder("ann", TERM), Arc::<str>::from("job"));
-    drop(leases.ends());
-    for _ in 0..2 {
-        drop(ann.acquire(key.clone()).wait().unwrap());
-    }
-    // The table has a key, and so has this test.
-    assert_eq!(Arc::strong_count(&key), 2);
 }
 
 #[test]

@@ -8,6 +8,7 @@ mod ends;
 mod holders;
 mod interleaved;
 mod invariants;
+mod keys;
 mod requests;
 mod reuse;
 mod revoking;

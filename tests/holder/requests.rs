@@ -1,6 +1,5 @@
 //! Requests that wait, give up, or are cancelled.
 
-use std::sync::Arc;
 use std::thread;
 use std::time::Duration;
 
@@ -8,7 +7,6 @@ use leasehold::table::LeaseTable;
 use leasehold::{AcquireError, Leases};
 
 use crate::World;
-use crate::support::slow_key::SlowKey;
 use crate::support::{RECLAIMED, TERM, TICK, Task};
 
 #[test]
@@ -144,19 +142,6 @@ fn a_waiting_request_is_granted_a_whole_term() {
 }
 
 #[test]
-fn text_keys_of_any_kind_are_found_by_their_text() {
-    let leases = Leases::<Arc<str>>::default();
-    let ann = leases.holder("ann", TERM);
-    let job: Arc<str> = "job".into();
-    let lease = ann.acquire("job").wait().unwrap();
-    assert!(ann.acquire(&job).if_free().wait().is_err());
-    assert!(ann.acquire(job).if_free().wait().is_err());
-    drop(lease);
-    let boxed = Leases::<Box<str>>::default();
-    assert_eq!(&**boxed.holder("ann", TERM).acquire("job").wait().unwrap().key(), "job");
-}
-
-#[test]
 fn a_table_without_room_says_so() {
     let table = LeaseTable::<u64>::builder().max_capacity(64).build().unwrap();
     let ann = Leases::from(table).holder("ann", TERM);
@@ -210,42 +195,4 @@ fn requests_for_several_leases_do_not_wait_for_each_other_for_ever() {
             });
         }
     });
-}
-
-#[test]
-fn a_key_that_panics_leaves_no_request_behind() {
-    use std::cell::Cell;
-    use std::hash::{Hash, Hasher};
-    thread_local!(static PANICS: Cell<bool> = const { Cell::new(false) });
-    #[derive(Clone, PartialEq, Eq)]
-    struct Hostile;
-    impl Hash for Hostile {
-        fn hash<H: Hasher>(&self, _: &mut H) {
-            assert!(!PANICS.get(), "a key's panic");
-        }
-    }
-    let leases = Leases::<Hostile>::default();
-    let ann = leases.holder("ann", TERM);
-    PANICS.set(true);
-    let acquire = std::panic::AssertUnwindSafe(|| drop(ann.acquire(Hostile).wait()));
-    assert!(std::panic::catch_unwind(acquire).is_err());
-    PANICS.set(false);
-    let lease = ann.acquire(Hostile).wait().unwrap();
-    let mut closed = Task::waiting(leases.close());
-    drop(lease);
-    assert_eq!(closed.run(), Some(Ok(())));
-}
-
-#[test]
-fn a_request_whose_holder_ends_while_it_is_granted_leaves_nothing_behind() {
-    let leases = Leases::<SlowKey>::default();
-    let (mut ends, ann) = (leases.ends(), leases.holder("ann", TERM));
-    let same = ann.clone();
-    SlowKey::meanwhile(move || same.end());
-    assert_eq!(ann.acquire(SlowKey).wait().unwrap_err(), AcquireError::HolderEnded);
-    assert!(leases.holder("bob", TERM).acquire(SlowKey).if_free().wait().is_ok());
-    drop((ann, leases));
-    assert_eq!(ends.try_recv().map(|end| end.holder), Some("bob".into()));
-    let over = ends.recv_timeout(Duration::ZERO).map(drop);
-    assert_eq!(over, Err(leasehold::RecvTimeoutError::Closed));
 }

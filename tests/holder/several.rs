@@ -178,7 +178,7 @@ fn a_thread_keeps_its_leases_while_it_waits() {
 
 #[test]
 fn thousands_of_leases_take_no_deep_stack() {
-    let leases = Leases::<u32>::default();
+    let leases = Leases::<u64>::default();
     let me = leases.holder("ann", TERM);
     let work = move || me.acquire_all(0..2_000).wait().map(|leases| leases.len());
     assert_eq!(std::thread::spawn(work).join().unwrap(), Ok(2_000));

@@ -1,7 +1,7 @@
 //! Support code shared by the test binaries and the fuzz targets.
 //!
 //! This is a crate, not a module, because unoptimised builds reuse the generic code that a dependency has instantiated.
-//! The table and `Leases` with `u64` keys are therefore compiled once instead of once per binary.
+//! The table and `Leases` with the common key types are therefore compiled once instead of once per binary.
 
 pub mod ends;
 pub mod keys;
@@ -17,21 +17,32 @@ mod world;
 
 pub use world::*;
 
-/// Instantiates the generic code that most test binaries need. It is never called.
-pub fn instantiate(world: &World) {
+/// Instantiates the generic code that several test binaries need. It is never called.
+pub fn instantiate(world: &World, keys: (u64, i32, String, keys::Odd)) {
+    use std::sync::Arc;
+
     use leasehold::table::{LeaseTable, Revoke};
     use leasehold::testing::cluster::Cluster;
-    use leasehold::{Leases, grantor::Timing};
+    use leasehold::{Key, Leases, grantor::Timing};
 
-    let (table, mut lease) = (&world.table, world.acquire("", 0));
+    fn on_manual_clock<K: Key>(key: K) {
+        let (table, _) = table::table::<K>();
+        _ = table
+            .try_acquire(&key, table::holder(1), TERM)
+            .map(|lease| (lease.renew(TERM), lease.release()));
+        _ = (table.subscribe(1), table.revoke(&key, Revoke::Now), table.stats());
+        _ = Leases::from(table).holder("", TERM).acquire(key).wait();
+    }
+
+    on_manual_clock(keys.0);
+    on_manual_clock(keys.1);
+    on_manual_clock(keys.2);
+    on_manual_clock(keys.3);
+    let mut lease = world.acquire("", 0);
     _ = (lease.renew(), lease.watch(), lease.release());
     _ = (world.leases.revoke(0, TERM).wait(), world.leases.ends());
-    _ = table
-        .try_acquire(&0, table::holder(1), TERM)
-        .map(|lease| (lease.renew(TERM), lease.release()));
-    _ = (table.subscribe(1), table.revoke(&0, Revoke::Now), table.stats());
     _ = Leases::<u64>::from(LeaseTable::new());
+    _ = Leases::<Arc<str>>::default().holder("", TERM).acquire("").wait();
     _ = table::build_fixed::<u64>(&world.clock, |setup| setup);
-    _ = table::table::<keys::Odd>();
     _ = Timing::new(TERM).map(|timing| Cluster::<u64>::new(timing, 0).process());
 }

@@ -1,0 +1,82 @@
+//! Other key types, including keys that panic or stall.
+
+use std::panic::{AssertUnwindSafe, catch_unwind};
+use std::sync::Arc;
+use std::time::Duration;
+
+use leasehold::{AcquireError, Leases};
+
+use crate::support::keys::{Census, Odd, Op};
+use crate::support::slow_key::SlowKey;
+use crate::support::table::table;
+use crate::support::{TERM, Task};
+
+#[test]
+fn text_keys_of_any_kind_are_found_by_their_text() {
+    let leases = Leases::<Arc<str>>::default();
+    let ann = leases.holder("ann", TERM);
+    let job: Arc<str> = "job".into();
+    let lease = ann.acquire("job").wait().unwrap();
+    assert!(ann.acquire(&job).if_free().wait().is_err());
+    assert!(ann.acquire(job).if_free().wait().is_err());
+    drop(lease);
+    let boxed = Leases::<Box<str>>::default();
+    assert_eq!(&**boxed.holder("ann", TERM).acquire("job").wait().unwrap().key(), "job");
+}
+
+#[test]
+fn no_ends_are_kept_for_a_reader_that_is_gone() {
+    let leases = Leases::<Arc<str>>::default();
+    let (ann, key) = (leases.holder("ann", TERM), Arc::<str>::from("job"));
+    drop(leases.ends());
+    for _ in 0..2 {
+        drop(ann.acquire(key.clone()).wait().unwrap());
+    }
+    // The table has a key, and so has this test.
+    assert_eq!(Arc::strong_count(&key), 2);
+}
+
+#[test]
+fn a_request_whose_holder_ends_while_it_is_granted_leaves_nothing_behind() {
+    let leases = Leases::<SlowKey>::default();
+    let (mut ends, ann) = (leases.ends(), leases.holder("ann", TERM));
+    let same = ann.clone();
+    SlowKey::meanwhile(move || same.end());
+    assert_eq!(ann.acquire(SlowKey).wait().unwrap_err(), AcquireError::HolderEnded);
+    assert!(leases.holder("bob", TERM).acquire(SlowKey).if_free().wait().is_ok());
+    drop((ann, leases));
+    assert_eq!(ends.try_recv().map(|end| end.holder), Some("bob".into()));
+    let over = ends.recv_timeout(Duration::ZERO).map(drop);
+    assert_eq!(over, Err(leasehold::RecvTimeoutError::Closed));
+}
+
+/// Makes one operation of the keys panic during `call`, and checks that the panic reaches the caller.
+fn panicking_in(census: &Census, fatal: Op, call: impl FnOnce()) {
+    census.plan(move |op, _| assert_ne!(op, fatal, "planned"));
+    assert!(catch_unwind(AssertUnwindSafe(call)).is_err());
+    census.unplan();
+}
+
+#[test]
+fn a_key_that_panics_leaves_no_request_behind() {
+    let (leases, census) = (Leases::<Odd>::from(table().0), Census::new());
+    let ann = leases.holder("ann", TERM);
+    panicking_in(&census, Op::Hash, || drop(ann.acquire(Odd::new(1, &census)).wait()));
+    let lease = ann.acquire(Odd::new(1, &census)).if_free().wait().unwrap();
+    let mut closed = Task::waiting(leases.close());
+    drop(lease);
+    assert_eq!(closed.run(), Some(Ok(())));
+}
+
+#[test]
+fn a_key_that_panics_while_its_holder_ends_keeps_no_other_lease() {
+    let (leases, census) = (Leases::<Odd>::from(table().0), Census::new());
+    let _ends = leases.ends(); // Each end is sent with a clone of its key.
+    let (ann, bob) = (leases.holder("ann", TERM), leases.holder("bob", TERM));
+    let held = [1, 2].map(|key| ann.acquire(Odd::new(key, &census)).wait().unwrap());
+    panicking_in(&census, Op::Clone, || ann.end());
+    for key in [1, 2] {
+        assert!(bob.acquire(Odd::new(key, &census)).if_free().wait().is_ok());
+    }
+    drop(held);
+}
