@@ -134,17 +134,6 @@ impl Farm {
     }
 }
 
-/// Numbers that depend on the seed alone.
-struct Dice(u64);
-
-impl Dice {
-    fn below(&mut self, limit: u64) -> u64 {
-        self.0 =
-            self.0.wrapping_mul(6_364_136_223_846_793_005).wrapping_add(1_442_695_040_888_963_407);
-        (self.0 >> 33) % limit
-    }
-}
-
 /// A process with one worker.
 struct Node<'a> {
     name: &'static str,
@@ -165,9 +154,9 @@ impl<'a> Node<'a> {
     }
 
     /// Begins a fault, or ends the one that is over.
-    fn disturb(&mut self, now: u64, dice: &mut Dice, farm: &Farm) {
+    fn disturb(&mut self, now: u64, dice: &mut fastrand::Rng, farm: &Farm) {
         let faults = self.process.faults();
-        let what = match (self.troubled_until, dice.below(45)) {
+        let what = match (self.troubled_until, dice.u64(..45)) {
             (Some(until), _) if until > now => return,
             (Some(_), _) => {
                 faults.set(Trouble::none());
@@ -190,7 +179,7 @@ impl<'a> Node<'a> {
             }
             (None, _) => return,
         };
-        self.troubled_until = Some(now + 5 + dice.below(20));
+        self.troubled_until = Some(now + dice.u64(5..25));
         farm.print(&format!("{} {what}", self.name));
     }
 
@@ -207,7 +196,8 @@ impl<'a> Node<'a> {
 /// Has the workers do all jobs, and returns what was counted.
 fn run(seed: u64, is_quiet: bool) -> Result<Figures, Box<dyn Error>> {
     let farm = Farm { is_quiet, ..Farm::default() };
-    let (cluster, mut dice) = (Cluster::new(Timing::new(PROMISE)?, seed), Dice(seed));
+    let (cluster, mut dice) =
+        (Cluster::new(Timing::new(PROMISE)?, seed), fastrand::Rng::with_seed(seed));
     let mut nodes = ["ann", "bob", "eve"].map(|name| Node::start(name, cluster.process(), &farm));
     while nodes.iter().any(|node| node.task.is_some()) {
         let now = farm.seconds.get();
