@@ -1,5 +1,5 @@
-//! A worker pauses for longer than its term, and another one takes over. The late write of the first is refused, in memory
-//! and in a database.
+//! A worker pauses for longer than its term, and another one takes over. Once the successor has presented its token, the
+//! first worker's late write is rejected, in memory and in a database.
 
 use std::time::Duration;
 

@@ -17,6 +17,7 @@
 //! | [`grantors`] | implementing a backend |
 //! | [`limits`] | bounds, clocks, memory, forks |
 //! | [`performance`] | benchmarks and results |
+//! | [`upgrading`] | moved, renamed and removed items |
 //!
 //! For contributors, [`protocol`] explains and proves the table's algorithm, and [`orderings`] justifies each atomic
 //! operation.
