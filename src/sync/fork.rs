@@ -13,6 +13,16 @@ pub(crate) fn generation() -> u64 {
     FORKS.load(Ordering::Relaxed)
 }
 
+/// Returns a number that differs between a process and its children, once [`watch`] was called. It takes a system call only
+/// where forks are not counted.
+pub(crate) fn process() -> u64 {
+    if cfg!(any(target_os = "linux", target_os = "android")) {
+        generation()
+    } else {
+        std::process::id().into()
+    }
+}
+
 /// Begins to count forks, on Linux and Android. Elsewhere forks are not detected.
 pub(crate) fn watch() {
     #[cfg(any(target_os = "linux", target_os = "android"))]

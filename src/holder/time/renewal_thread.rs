@@ -10,7 +10,6 @@ use core::mem;
 use core::task::Waker;
 use core::time::Duration;
 use std::collections::BTreeMap;
-use std::process;
 use std::time::Instant;
 
 use crate::sync::std_once::OnceLock;
@@ -20,12 +19,12 @@ use crate::sync::{Mutex, fork, time};
 
 /// A timer of this thread: when it fires, a number of its own, and the process in which it was set.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
-pub(crate) struct ThreadTimer(Instant, u64, u32);
+pub(crate) struct ThreadTimer(Instant, u64, u64);
 
 impl ThreadTimer {
     /// Returns whether it was set in this process, and not before a fork.
     pub(crate) fn is_of_this_process(self) -> bool {
-        self.2 == process::id()
+        self.2 == fork::process()
     }
 }
 
@@ -35,7 +34,7 @@ struct Schedule {
     /// How many timers there have been.
     count: u64,
     /// The process that the thread was started in.
-    process: Option<u32>,
+    process: Option<u64>,
     /// The thread, as soon as it runs. Before it sleeps, it looks at what is due.
     thread: Option<Thread>,
 }
@@ -64,7 +63,7 @@ fn schedule() -> &'static Mutex<Schedule> {
 /// Sets a timer that wakes a waker on the thread when some time has passed. `None`: the system refused to start the
 /// thread.
 pub(crate) fn set(after: Duration, waker: &Waker) -> Option<ThreadTimer> {
-    let process = process::id();
+    let process = fork::process();
     let mut schedule = schedule().lock();
     if schedule.process != Some(process) {
         thread::spawn("leasehold-renewals", run).ok()?;
