@@ -13,7 +13,9 @@ use crate::error::{ConnectError, reason};
 use crate::schema::Schema;
 
 /// The revision that [`sql`] installs.
-const REVISION: i32 = 5;
+const REVISION: i32 = 6;
+/// The first revision with every function that this client calls. Revision 6 only makes the queue faster.
+const COMPLETE: i32 = 5;
 /// The last schema without `revision()`, and the oldest that this client can use.
 const BASELINE: i32 = 4;
 
@@ -103,9 +105,9 @@ impl Installed {
         })
     }
 
-    /// Returns whether everything exists that this revision adds to schema 4.
-    pub(crate) fn is_current(self) -> bool {
-        self.revision >= REVISION && self.oldest_client.is_some()
+    /// Returns whether everything exists that this client uses beyond schema 4.
+    pub(crate) fn is_complete(self) -> bool {
+        self.revision >= COMPLETE && self.oldest_client.is_some()
     }
 
     fn is_usable(self) -> bool {
@@ -119,7 +121,7 @@ impl Installed {
             let needed = if self.oldest_client.is_some() { REVISION } else { BASELINE };
             return Err(ConnectError::WrongVersion { schema: schema.into(), found, needed });
         }
-        if !(self.is_current() && self.is_intact) {
+        if !(self.is_complete() && self.is_intact) {
             let state =
                 if self.is_intact { "is outdated" } else { "was downgraded by an older migration" };
             log::warn!(
@@ -133,7 +135,7 @@ impl Installed {
 /// Brings the schema up to date, or repairs a downgrade. A newer schema is left alone.
 pub(crate) async fn run(client: &Client, schema: &Schema) -> Result<(), Error> {
     let installed = Installed::read(client, schema).await.unwrap_or_default();
-    if installed.is_current() && installed.is_intact {
+    if installed.is_complete() && installed.revision >= REVISION && installed.is_intact {
         return Ok(());
     }
     // One message is one transaction. It must see a concurrent migration's result, whatever the user's defaults are.

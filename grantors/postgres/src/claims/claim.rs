@@ -21,7 +21,6 @@ use crate::guard::{Check, Guard};
 
 /// The longest error text that is stored, in bytes.
 const MAX_ERROR: usize = 64 << 10;
-const LEASE_LOST: &str = "the worker lost its lease";
 
 /// An item that a worker has claimed, with its lease. Made by [`Worker::next`](super::Worker::next).
 ///
@@ -65,19 +64,21 @@ impl<T: ?Sized> Claim<T> {
         driver: Arc<Handle>,
         decode: Decode<T>,
     ) -> Option<Self> {
-        lease.key().set_outcome(Outcome::Lost(Duration::ZERO, LEASE_LOST), None).then_some(())?;
+        let watch = Arc::new(lease.watch());
+        lease.key().set_watch(&watch);
+        lease.key().set_outcome(Outcome::Lost(Duration::ZERO, None), None).then_some(())?;
         let content = lease.key().content().get().expect("the driver delivers only loaded items");
         let decoded = catch_unwind(|| decode(&content.value));
         let decoded = decoded.unwrap_or_else(|_| Err("decoding the item panicked".into()));
         let bury = |reason| lease.key().set_outcome(Outcome::Buried(storable(reason)), None);
         let item = decoded.map_err(bury).ok()?;
-        let hold = Hold { watch: lease.watch(), was_panicking: thread::panicking() };
+        let hold = Hold { watch, was_panicking: thread::panicking() };
         Some(Self { _hold: hold, lease, item, holder, driver })
     }
 
     /// Sets how long the item waits for its next attempt if the lease is lost.
     pub(super) fn delay_if_lost(&self, delay: Duration) {
-        self.lease.key().set_outcome(Outcome::Lost(delay, LEASE_LOST), None);
+        self.lease.key().set_outcome(Outcome::Lost(delay, None), None);
     }
 
     /// Returns the key of the item.
@@ -234,7 +235,7 @@ impl<T: ?Sized> fmt::Debug for Claim<T> {
 
 /// Gives the item back if the claim is dropped.
 struct Hold {
-    watch: Watch<Item>,
+    watch: Arc<Watch<Item>>,
     /// The thread was panicking when it claimed the item, so a panic says nothing about the work.
     was_panicking: bool,
 }
@@ -242,13 +243,14 @@ struct Hold {
 impl Drop for Hold {
     fn drop(&mut self) {
         let outcome = if !self.was_panicking && thread::panicking() {
-            Outcome::Lost(Duration::ZERO, "the worker panicked")
+            Outcome::Lost(Duration::ZERO, Some("the worker panicked"))
         } else {
             Outcome::Dropped
         };
-        // This has no effect if the worker has chosen an outcome.
-        if self.watch.check().is_ok() {
-            self.watch.key().set_outcome(outcome, None);
+        match self.watch.check() {
+            // This has no effect if the worker has chosen an outcome.
+            Ok(_) => _ = self.watch.key().set_outcome(outcome, None),
+            Err(lost) => self.watch.key().set_cause(lost.cause),
         }
     }
 }

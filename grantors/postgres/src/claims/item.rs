@@ -2,11 +2,11 @@
 
 use std::fmt;
 use std::hash::{Hash, Hasher};
-use std::sync::{Arc, Mutex, MutexGuard, OnceLock, PoisonError};
+use std::sync::{Arc, Mutex, MutexGuard, OnceLock, PoisonError, Weak};
 use std::time::Duration;
 
-use leasehold::Token;
 use leasehold::clock::{BootClock, Clock};
+use leasehold::{Cause, Token, Watch};
 use tokio::sync::oneshot;
 
 use super::error::EndError;
@@ -65,7 +65,22 @@ struct State {
     /// `finish_in` has succeeded, in a transaction that may have committed.
     may_be_finished: bool,
     is_resolved: bool,
+    /// The lease, while the worker has the claim. A strong reference would be a cycle.
+    watch: Option<Weak<dyn AnyWatch>>,
+    /// Why the lease had ended when the worker dropped the claim.
+    cause: Option<Cause>,
     caller: Option<oneshot::Sender<Result<(), EndError>>>,
+}
+
+/// A `Watch<Item>`. `Item` cannot contain that type, whose bounds would then depend on themselves.
+trait AnyWatch: Send + Sync {
+    fn cause(&self) -> Option<Cause>;
+}
+
+impl AnyWatch for Watch<Item> {
+    fn cause(&self) -> Option<Cause> {
+        self.check().err().map(|lost| lost.cause)
+    }
 }
 
 /// What becomes of an item whose claim ends.
@@ -79,8 +94,20 @@ pub(super) enum Outcome {
     Finished,
     Failed(Duration, Arc<str>),
     /// Its worker panicked or hung, possibly over another item of the same batch.
-    Lost(Duration, &'static str),
+    /// Without an error text, the cause is that of the lease's end.
+    Lost(Duration, Option<&'static str>),
     Buried(Arc<str>),
+}
+
+impl Outcome {
+    /// Returns whether the item may be ready again at once.
+    pub(super) fn is_return(&self) -> bool {
+        match self {
+            Self::Restored | Self::Dropped => true,
+            Self::Failed(delay, _) | Self::Lost(delay, _) => delay.is_zero(),
+            Self::Finished | Self::Buried(_) => false,
+        }
+    }
 }
 
 /// Returns the time on a clock that keeps running while the machine is suspended.
@@ -147,6 +174,16 @@ impl Item {
         self.state().outcome.clone()
     }
 
+    /// Returns the error text for a lost lease. This may call the grantor, so the driver's lock must not be held.
+    pub(super) fn loss(&self) -> String {
+        let watch = self.state().watch.as_ref().and_then(Weak::upgrade);
+        let watched = watch.and_then(|watch| watch.cause());
+        match self.state().cause.or(watched) {
+            Some(cause) => format!("the worker lost its lease: {cause}"),
+            None => "the worker lost its lease".into(),
+        }
+    }
+
     pub(super) fn mark_in_doubt(&self) {
         self.state().is_in_doubt = true;
     }
@@ -193,6 +230,14 @@ impl Item {
         is_open
     }
 
+    pub(super) fn set_watch(&self, watch: &Arc<Watch<Self>>) {
+        self.state().watch = Some(Arc::<Watch<Self>>::downgrade(watch));
+    }
+
+    pub(super) fn set_cause(&self, cause: Cause) {
+        self.state().cause = Some(cause);
+    }
+
     pub(super) fn mark_finished_in_transaction(&self) {
         self.state().may_be_finished = true;
     }
@@ -225,5 +270,23 @@ impl fmt::Display for Item {
 impl fmt::Debug for Item {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         write!(f, "Item({:?})", self.key())
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_repeated_answer_does_not_change_how_a_claim_ends() {
+        let (item, (caller, mut ended)) = (Item::placeholder(), oneshot::channel());
+        item.extend(Duration::MAX);
+        assert!(item.begin_lease(Duration::ZERO).is_some());
+        assert!(item.set_outcome(Outcome::Finished, Some(caller)));
+        assert_eq!(item.begin_lease(Duration::ZERO), None);
+        assert!(!item.set_outcome(Outcome::Dropped, None));
+        assert!(matches!(item.outcome(), Outcome::Finished));
+        item.resolve(Ok(()));
+        assert_eq!(ended.try_recv(), Ok(Ok(())));
     }
 }

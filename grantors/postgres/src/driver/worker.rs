@@ -271,7 +271,7 @@ impl<K: Key> Worker<K> {
 
     /// Returns whether the schema supports values and listing.
     pub(crate) fn lists(&self) -> bool {
-        self.link.as_ref().is_some_and(|link| link.installed.is_current())
+        self.link.as_ref().is_some_and(|link| link.installed.is_complete())
     }
 
     async fn list(&mut self) {

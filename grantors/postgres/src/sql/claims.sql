@@ -18,9 +18,22 @@
 CREATE OR REPLACE FUNCTION {schema}.update_claims(ids uuid[], kinds text[], times bigint[], errors bytea[])
 RETURNS TABLE (answer text, number int) LANGUAGE plpgsql AS $leasehold$
 DECLARE
-    -- NULL where the row is gone, expired or locked. FOR UPDATE conflicts with the lock of `guard`, so what a worker
-    -- writes under its claim is committed before the next claim. Renewals must not conflict with it.
-    places tid[] := ARRAY (
+    places tid[];
+BEGIN
+    -- FOR UPDATE conflicts with the lock of `guard`, so what a worker writes under its claim is committed before the next
+    -- claim. Renewals must not conflict with it.
+    IF 'finish' = ALL (kinds) THEN
+        -- The common case takes one index scan, as it needs no positions.
+        places := ARRAY (
+            SELECT i.ctid FROM {schema}.item i WHERE i.claim = ANY (ids) AND i.due > clock_timestamp()
+                FOR UPDATE SKIP LOCKED);
+        IF cardinality(places) = cardinality(ids) THEN
+            DELETE FROM {schema}.item i WHERE i.ctid = ANY (places);
+            RETURN;
+        END IF;
+    END IF;
+    -- NULL where the row is gone, expired or locked.
+    places := ARRAY (
         SELECT CASE m.kind
             WHEN 'renew' THEN (
                 SELECT i.ctid FROM {schema}.item i WHERE i.claim = m.id AND i.due > clock_timestamp()
@@ -30,7 +43,6 @@ DECLARE
                     FOR UPDATE SKIP LOCKED)
         END FROM unnest(ids, kinds) AS m (id, kind)
     );
-BEGIN
     IF array_position(places, NULL) IS NOT NULL THEN
         RETURN QUERY
             SELECT coalesce(
@@ -186,6 +198,73 @@ BEGIN
 END
 $leasehold$;
 
+-- The fast path of `take_items` for a backlog, without a loop over the items. It applies if the highest ready priority
+-- fills every request with items that have not failed before and fit into `budget`. Otherwise it claims nothing.
+CREATE OR REPLACE FUNCTION {schema}.take_backlog(
+    of_space text, holders bytea[], sizes int[], prefix text, promise interval, budget bigint
+) RETURNS TABLE (
+    answer text, number int, time_us bigint, id uuid, new_token bigint, attempt int, bytes bigint,
+    of_key text, of_item text, error text
+) LANGUAGE plpgsql AS $leasehold$
+DECLARE
+    at timestamptz := clock_timestamp();
+    level int := 32768;
+    total int := 0;
+    -- For each request: its worker, and the counter of its first claim.
+    names text[];
+    firsts int[];
+    -- For each claim.
+    places tid[];
+    dues timestamptz[];
+BEGIN
+    FOR request IN 1 .. cardinality(sizes) LOOP
+        names[request] := convert_from(holders[request], 'UTF8');
+        firsts[request] := total + 1;
+        total := total + sizes[request];
+    END LOOP;
+    LOOP
+        SELECT i.priority INTO level FROM {schema}.item i
+            WHERE i.space = of_space AND i.priority < level AND i.priority > 0 ORDER BY i.priority DESC LIMIT 1;
+        EXIT WHEN NOT FOUND;
+        PERFORM FROM {schema}.item i WHERE i.space = of_space AND i.priority = level AND i.due <= at ORDER BY i.due LIMIT 1;
+        EXIT WHEN FOUND;
+    END LOOP;
+    level := coalesce(level, 0);
+    -- A failed or a large item may cut a batch short. Check before locking, which would hide the rest from other clients.
+    IF total > cardinality(sizes) THEN
+        PERFORM FROM (
+            SELECT i.attempts, octet_length(i.item) AS size FROM {schema}.item i
+                WHERE i.space = of_space AND i.priority = level AND i.due <= at ORDER BY i.due LIMIT total
+        ) c WHERE c.attempts > 0 OR c.size > 16777216 / total LIMIT 1;
+        IF FOUND THEN
+            RETURN;
+        END IF;
+    END IF;
+    SELECT array_agg(c.place), array_agg(c.due) INTO places, dues FROM (
+        SELECT i.ctid AS place, i.due, i.attempts,
+            octet_length(i.key) + octet_length(i.item) + coalesce(octet_length(i.last_error), 0) AS size
+        FROM {schema}.item i WHERE i.space = of_space AND i.priority = level AND i.due <= at
+        ORDER BY i.due LIMIT total FOR UPDATE SKIP LOCKED
+    ) c HAVING count(*) FILTER (WHERE c.attempts = 0) = total AND sum(c.size) <= budget;
+    IF NOT FOUND THEN
+        RETURN;
+    END IF;
+    RETURN QUERY UPDATE {schema}.item i SET
+        claim = (prefix || lpad(to_hex(counter), 4, '0')
+            || CASE WHEN sizes[width_bucket(counter, firsts)] > 1 THEN 'ba7c4d' ELSE '000000' END)::uuid,
+        holder = names[width_bucket(counter, firsts)], attempts = 1, due = clock_timestamp() + promise,
+        -- The checks of `next_token`, without the cost of a call.
+        token = CASE
+            WHEN nextval('{schema}.token') > greatest(i.token, date_part('epoch', clock_timestamp()) * 1000000 - 10000)
+            THEN currval('{schema}.token') ELSE {schema}.next_token(i.token)
+        END
+        FROM generate_series(1, total) counter WHERE i.ctid = places[counter]
+        RETURNING text 'granted', width_bucket(counter, firsts),
+            (date_part('epoch', greatest(dues[counter], 'epoch')) * 1000000)::bigint,
+            i.claim, i.token, 1, NULL::bigint, i.key, i.item, i.last_error;
+END
+$leasehold$;
+
 -- Does all that a client has collected since its last call: `update_claims`, then `take_items`, and returns their rows.
 --
 -- `process` identifies the client across reconnects. `prefix` rises with each call; `unanswered` is the prefix of the
@@ -205,6 +284,7 @@ AS $leasehold$
 DECLARE
     promise interval := promise_us * interval '1 microsecond';
     client uuid := lpad(to_hex(process), 32, '0');
+    is_served boolean := sizes = '{}';
     is_drained boolean := false;
 BEGIN
     -- A statement of the lost connection may still be running, and this one would not see its changes.
@@ -232,7 +312,11 @@ BEGIN
         END LOOP;
     END IF;
     PERFORM {schema}.settle(of_space) FROM {schema}.follow_up f WHERE f.space = of_space LIMIT 1;
-    IF sizes <> '{}' THEN
+    IF NOT is_served AND NOT was_waiting AND getdatabaseencoding() = 'UTF8' THEN
+        RETURN QUERY SELECT * FROM {schema}.take_backlog(of_space, holders, sizes, prefix, promise, budget);
+        is_served := FOUND;
+    END IF;
+    IF NOT is_served THEN
         FOR answer, number, time_us, id, new_token, attempt, bytes, of_key, of_item, error IN
             SELECT * FROM {schema}.take_items(of_space, holders, sizes, prefix, NULL, promise, budget)
         LOOP

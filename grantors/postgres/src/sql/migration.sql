@@ -24,6 +24,9 @@ BEGIN
     IF EXISTS ({has_revision}) THEN
         SELECT r.revision, r.is_intact INTO found_revision, found_intact FROM {schema}.revision() r;
         known_names := own_relations || own_functions;
+        IF found_revision = 5 THEN
+            known_names := array_remove(known_names, 'take_backlog');
+        END IF;
     ELSIF EXISTS (
         SELECT FROM pg_proc p WHERE p.pronamespace = schema_id AND p.proname = 'ask' AND 'takes_over' = ANY (p.proargnames)
     ) THEN

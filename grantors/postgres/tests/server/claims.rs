@@ -10,7 +10,6 @@ use leasehold_postgres::claims::{
 use leasehold_postgres::{GuardError, guard};
 use tokio::task::JoinSet;
 
-use crate::patience::patiently_await;
 use crate::pooler::Pooler;
 use crate::processes::{Process, report, role};
 use crate::proxy::Proxy;
@@ -100,35 +99,27 @@ async fn no_item_is_lost_or_finished_twice_while_connections_are_cut() {
     cutting.await.unwrap();
 }
 
-#[test]
-fn the_item_of_a_program_that_was_killed_goes_to_another_one_and_an_attempt_is_counted() {
-    let Some(role) = role() else {
-        return patiently_await(Duration::from_secs(2), kill_two_workers);
-    };
-    let (port, seconds) = role.split_once(' ').unwrap();
-    let promise = Duration::from_secs(seconds.parse().unwrap());
-    pollster::block_on(async {
-        let job = next(&queue(port.parse().unwrap(), &role, promise).await).await;
+#[tokio::test]
+async fn the_item_of_a_program_that_was_killed_goes_to_another_one_and_an_attempt_is_counted() {
+    if let Some(port) = role() {
+        let job = next(&queue(port.parse().unwrap(), "killed", LONG).await).await;
         report(&format!("attempt {}", job.attempt()));
-        std::future::pending::<()>().await;
-    });
-}
-
-async fn kill_two_workers(promise: Duration) {
-    // It also names the queue.
-    let role = format!("{} {}", server().port(), promise.as_secs());
-    let jobs = queue(server().port(), &role, LONG).await;
+        return std::future::pending().await;
+    }
+    let (jobs, client) = (queue(server().port(), "killed", LONG).await, server().client().await);
     jobs.push_with("report", "", PushOptions::new().max_attempts(2)).await.unwrap();
     let test = "claims::the_item_of_a_program_that_was_killed_goes_to_another_one_and_an_attempt_is_counted";
-    let start = || Process::start(test, &role);
-    let process = start();
-    assert_eq!(process.line(), "attempt 1");
-    drop(process);
-    let process = start();
-    assert_eq!(process.line(), "attempt 2");
-    drop(process);
+    for attempt in ["attempt 1", "attempt 2"] {
+        let process = Process::start(test, &server().port().to_string());
+        assert_eq!(process.line(), attempt);
+        drop(process);
+        let pass_a_promise = format!(
+            "UPDATE leasehold.item SET due = due - interval '{LONG:?}' WHERE space = 'killed'"
+        );
+        client.batch_execute(&pass_a_promise).await.unwrap();
+    }
     // That was the last one.
-    let none = jobs.worker("ann", TERM).next().timeout(promise * 2).await;
+    let none = jobs.worker("ann", TERM).next().timeout(Duration::ZERO).await;
     assert_eq!(none.unwrap_err(), NextError::TimedOut);
     let buried = jobs.buried().await.unwrap();
     assert_eq!((buried.len(), buried[0].attempts), (1, 2));
@@ -142,7 +133,8 @@ async fn a_late_worker_changes_nothing() {
     // It hangs, and its own process notices.
     let slow = jobs.worker("slow", Duration::from_millis(50)).next().await.unwrap();
     let second = next(&jobs).await;
-    assert_eq!((second.attempt(), second.last_error()), (2, Some("the worker lost its lease")));
+    let error = "the worker lost its lease: it was not renewed within its term";
+    assert_eq!((second.attempt(), second.last_error()), (2, Some(error)));
     assert!(matches!(slow.finish().await, Err(EndError::Lost(_))));
 
     // Its process does not notice, as it was suspended or its clock is slow. The database does.
@@ -311,7 +303,10 @@ async fn only_work_that_failed_costs_an_attempt() {
     assert!(matches!(job.finish().await, Err(EndError::Lost(_))));
     assert_eq!(worker.next().await.unwrap_err(), NextError::WorkerEnded);
     let job = next(&jobs).await;
-    assert_eq!((job.attempt(), job.last_error()), (3, Some("the worker lost its lease")));
+    assert_eq!(
+        (job.attempt(), job.last_error()),
+        (3, Some("the worker lost its lease: its holder was ended"))
+    );
     job.finish().await.unwrap();
     jobs.close().await.unwrap();
     assert_eq!(jobs.worker("ann", TERM).next().await.unwrap_err(), NextError::Closed);

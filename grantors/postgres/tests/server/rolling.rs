@@ -4,15 +4,13 @@ use std::fs;
 use std::path::{Path, PathBuf};
 use std::process::Command;
 use std::sync::OnceLock;
-use std::time::Duration;
 
 use leasehold::{AcquireError, ListError};
 use leasehold_postgres::tokio_postgres::Client;
 use leasehold_postgres::{connect, guard};
 
-use crate::patience::patiently_await;
 use crate::processes::Process;
-use crate::support::{LONG, PASSWORD, client, run, server, until};
+use crate::support::{AMPLE, LONG, PASSWORD, client, run, server, until};
 
 /// The last commit with schema 4.
 const RELEASE: &str = "d84cfbe";
@@ -69,16 +67,11 @@ async fn database(name: &str) -> (String, String) {
     (url, app)
 }
 
-#[test]
-fn an_old_client_keeps_its_leases_and_jobs_while_a_new_one_migrates() {
-    old_client();
-    patiently_await(Duration::from_secs(10), rolling_upgrade);
-}
-
-async fn rolling_upgrade(promise: Duration) {
-    let (owner, app) = database(&format!("rolling_{}", promise.as_secs())).await;
+#[tokio::test(flavor = "multi_thread")]
+async fn an_old_client_keeps_its_leases_and_jobs_while_a_new_one_migrates() {
+    let (owner, app) = database("rolling").await;
     let admin = client(&owner).await;
-    let start = || Process::spawn(old_client().arg(&app).arg(promise.as_secs().to_string()));
+    let start = || Process::spawn(old_client().arg(&app).arg(AMPLE.as_secs().to_string()));
     let mut old = start();
     let token: u64 = old.ask("acquire kept").parse().unwrap();
     for key in ["buried", "claimed"] {
@@ -109,7 +102,7 @@ async fn rolling_upgrade(promise: Duration) {
     admin.batch_execute(cut).await.unwrap();
     let renewed = format!(
         "SELECT FROM leasehold.lease, leasehold.item, cut
-            WHERE claim IS NOT NULL AND least(expires, due) > at + interval '{promise:?}'"
+            WHERE claim IS NOT NULL AND least(expires, due) > at + interval '{AMPLE:?}'"
     );
     until(&admin, &renewed).await;
 
@@ -150,6 +143,61 @@ async fn a_new_client_that_may_not_migrate_works_on_schema_4() {
     let jobs = connect(&app).timing(timing).claims().await.unwrap();
     jobs.push("a", "").await.unwrap();
     jobs.worker("new", LONG).next().await.unwrap().finish().await.unwrap();
+}
+
+/// Returns the scripts of revision 5, from its last commit.
+fn revision_5() -> String {
+    let scripts =
+        "tokens leases listing guard queue claims claims_v4 maintenance operators version";
+    let paths =
+        scripts.split(' ').map(|name| format!("dae512f:grantors/postgres/src/sql/{name}.sql"));
+    let output = Command::new("git")
+        .current_dir(env!("CARGO_MANIFEST_DIR"))
+        .arg("show")
+        .args(paths)
+        .output()
+        .unwrap();
+    assert!(output.status.success(), "{output:?}");
+    let sql = String::from_utf8(output.stdout).unwrap();
+    sql.replace("{schema}", "leasehold")
+        .replace("{channel}", "leasehold")
+        .replace("{revision}", "5")
+}
+
+#[tokio::test]
+async fn a_client_of_revision_5_keeps_its_leases_and_jobs_while_another_migrates() {
+    let (owner, app) = database("revised").await;
+    let admin = client(&owner).await;
+    admin.batch_execute(&(revision_5() + &GRANTS.replace("app", "revised"))).await.unwrap();
+    // Clients of revisions 5 and 6 send the same statements.
+    let open = || connect(&app).timing(leasehold::grantor::Timing::new(LONG).unwrap()).migrate();
+    let (leases, jobs) = (open().await.unwrap(), open().claims().await.unwrap());
+    let lease = leases.holder("old", LONG).acquire("kept").await.unwrap();
+    for key in ["claimed", "ready"] {
+        jobs.push(key, "").await.unwrap();
+    }
+    let worker = jobs.worker("old", LONG);
+    let claimed = worker.next().await.unwrap();
+
+    // The name of the added function was free in revision 5.
+    let taken = "FUNCTION leasehold.take_backlog(text, bytea[], int[], text, interval, bigint)";
+    admin
+        .batch_execute(&format!("CREATE {taken} RETURNS int LANGUAGE sql AS 'SELECT 1'"))
+        .await
+        .unwrap();
+    let conflict = connect(&owner).migrate().await.unwrap_err().to_string();
+    assert!(conflict.contains("unrelated"), "{conflict}");
+    admin.batch_execute(&format!("DROP {taken}")).await.unwrap();
+
+    admin.batch_execute("BEGIN; SELECT leasehold.rerun('', 'open', '')").await.unwrap();
+    connect(&owner).migrate().await.unwrap();
+    admin.batch_execute("COMMIT").await.unwrap();
+    let revision = admin.query_one("SELECT leasehold.revision()::text", &[]).await.unwrap();
+    assert_eq!(revision.get::<_, &str>(0), "(6,4,t)");
+    assert_eq!(leases.list("").await.unwrap()[0].token, lease.token());
+    claimed.finish().await.unwrap();
+    let batch = worker.next_batch(2).await.unwrap();
+    assert_eq!([batch[0].key(), batch[1].key()], ["ready", "open"]);
 }
 
 #[tokio::test]

@@ -22,6 +22,8 @@ const VERIFIER: &str = "SCRAM-SHA-256$2:bGVhc2Vob2xk$VTEZiV5ankZb4a+pqTZvZwPkuk1
     LcxJh47rDt6xWkKqoGZEQFARCfYHVTFZikLuL95hNnQ=";
 /// A promise or term so long that nothing is renewed, and nothing expires, while a test runs.
 pub(crate) const LONG: Duration = Duration::from_secs(1_000);
+/// A promise for tests that must wait for a timed renewal. That comes after 16 s, and has another 32 s to succeed.
+pub(crate) const AMPLE: Duration = Duration::from_secs(60);
 /// How long a test waits for something that must happen.
 pub(crate) const DEADLINE: Duration = Duration::from_secs(90);
 
@@ -137,6 +139,22 @@ pub(crate) async fn eventually(what: &str, mut holds: impl AsyncFnMut() -> bool)
 /// Waits until a query returns a row.
 pub(crate) async fn until(client: &Client, query: &str) {
     eventually(query, async || !client.query(query, &[]).await.unwrap().is_empty()).await;
+}
+
+/// Makes the holders renew the leases whose keys match a `LIKE` pattern, and waits until they have.
+pub(crate) async fn renew(client: &Client, pattern: &str) {
+    let leases = format!("FROM leasehold.lease WHERE key LIKE '{pattern}' AND id IS NOT NULL");
+    let last: SystemTime =
+        client.query_one(&format!("SELECT max(expires) {leases}"), &[]).await.unwrap().get(0);
+    // A holder that is notified renews at once, to learn whether its lease was revoked.
+    let notify = format!("SELECT pg_notify('leasehold', id::text) {leases} AND expires <= $1");
+    // A reconnecting holder misses notifications, so they are repeated, but not so often that they flood it.
+    eventually("renewals", async || {
+        let waiting = client.execute(&notify, &[&last]).await.unwrap();
+        tokio::time::sleep(Duration::from_millis(waiting)).await;
+        waiting == 0
+    })
+    .await;
 }
 
 /// Returns a client for statements of the test.

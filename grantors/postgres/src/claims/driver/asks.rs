@@ -39,6 +39,8 @@ struct Ask {
 enum Stage {
     Queued,
     Sent,
+    /// Sent on the call connection.
+    Diverted,
     /// Items are claimed, and their payloads are on their way.
     Loading,
     Ready(Vec<Item>, Instant),
@@ -104,7 +106,7 @@ impl Asks {
                 Ok(mem::take(items))
             }
             Stage::Failed(error) => Err(error.clone()),
-            Stage::Queued | Stage::Sent | Stage::Loading => {
+            Stage::Queued | Stage::Sent | Stage::Diverted | Stage::Loading => {
                 mem::swap(&mut ask.waker, waker);
                 return Poll::Pending;
             }
@@ -148,8 +150,13 @@ impl Asks {
         self.asks.values().any(|ask| !matches!(ask.stage, Stage::Queued | Stage::Failed(_)))
     }
 
-    /// Returns the first requests that fit into one statement, with their tickets.
-    pub(super) fn send(&mut self, limit: usize, mut bytes: usize) -> Vec<(u64, Wish)> {
+    /// Returns the first requests that fit into one statement, with their tickets. Stops early once they ask for
+    /// `enough` items.
+    pub(super) fn send(
+        &mut self,
+        (enough, limit): (usize, usize),
+        mut bytes: usize,
+    ) -> Vec<(u64, Wish)> {
         let (mut sent, mut total) = (Vec::new(), 0);
         for (ticket, ask) in &mut self.asks {
             if !matches!(ask.stage, Stage::Queued) {
@@ -157,8 +164,9 @@ impl Asks {
             }
             ask.is_covered = true;
             let max = ask.wish.max.min(limit);
+            let is_short = total < enough;
             total = max.saturating_add(total);
-            if total <= limit && bytes > 0 {
+            if is_short && total <= limit && bytes > 0 {
                 bytes = bytes.saturating_sub(ask.wish.worker.len());
                 ask.stage = Stage::Sent;
                 sent.push((*ticket, Wish { max, ..ask.wish.clone() }));
@@ -167,11 +175,41 @@ impl Asks {
         sent
     }
 
+    /// Returns how many items the first queued requests ask for, as far as they fit into `limit`.
+    pub(super) fn demand(&self, limit: usize) -> usize {
+        let totals = self.queued().scan(0, |total, wish| {
+            *total += wish.max;
+            (*total <= limit).then_some(*total)
+        });
+        totals.last().unwrap_or(0)
+    }
+
+    /// Takes the first queued requests that fit for a statement of the call connection.
+    pub(super) fn divert(&mut self, mut limit: usize, mut bytes: usize) -> Vec<(u64, Wish)> {
+        let queued = self.asks.iter_mut().filter(|(_, ask)| matches!(ask.stage, Stage::Queued));
+        let diverted = queued.map_while(|(ticket, ask)| {
+            limit = limit.checked_sub(ask.wish.max).filter(|_| bytes > 0)?;
+            bytes = bytes.saturating_sub(ask.wish.worker.len());
+            ask.stage = Stage::Diverted;
+            Some((*ticket, ask.wish.clone()))
+        });
+        diverted.collect()
+    }
+
+    /// Gives the diverted requests that got no items their places back. Returns whether there were any.
+    pub(super) fn requeue_diverted(&mut self) -> bool {
+        let mut has_requeued = false;
+        for ask in self.asks.values_mut().filter(|ask| matches!(ask.stage, Stage::Diverted)) {
+            (ask.stage, ask.is_covered, has_requeued) = (Stage::Queued, false, true);
+        }
+        has_requeued
+    }
+
     pub(super) fn mark_loading(&mut self, ticket: u64) {
         self.asks.entry(ticket).and_modify(|ask| ask.stage = Stage::Loading);
     }
 
-    /// Hands items to a request that is sent or loading. Such a request is never removed.
+    /// Hands items to a request that is sent, diverted or loading. Such a request is never removed.
     pub(super) fn deliver(&mut self, ticket: u64, items: Vec<Item>) {
         self.asks.entry(ticket).and_modify(|ask| {
             ask.stage = Stage::Ready(items, Instant::now());

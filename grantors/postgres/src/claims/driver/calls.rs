@@ -80,6 +80,9 @@ fn is_lost(error: &Error) -> bool {
 /// The calls that have no response yet.
 pub(super) struct Calls {
     timing: Timing,
+    incoming: UnboundedReceiver<Call>,
+    /// The position up to which ends of claims have been sent.
+    flushed: watch::Receiver<u64>,
     waiting: VecDeque<Call>,
     /// Calls that have met a lock, and when each is retried.
     blocked: VecDeque<(Instant, Call)>,
@@ -88,39 +91,45 @@ pub(super) struct Calls {
 }
 
 impl Calls {
-    pub(super) fn new(timing: Timing) -> Self {
-        Self { timing, waiting: VecDeque::new(), blocked: VecDeque::new(), most: 1 }
+    pub(super) fn new(
+        timing: Timing,
+        incoming: UnboundedReceiver<Call>,
+        flushed: watch::Receiver<u64>,
+    ) -> Self {
+        Self {
+            timing,
+            incoming,
+            flushed,
+            waiting: VecDeque::new(),
+            blocked: VecDeque::new(),
+            most: 1,
+        }
     }
 
-    /// Executes calls until the task is dropped. `flushed` is the position up to which ends of claims have been sent.
-    pub(super) async fn run(
-        mut self,
-        mut session: Session,
-        mut incoming: UnboundedReceiver<Call>,
-        mut flushed: watch::Receiver<u64>,
-    ) {
-        loop {
-            if self.waiting.is_empty() {
-                self.waiting.extend(match self.blocked.front() {
-                    Some((retry, _)) => timeout_at(*retry, incoming.recv()).await.unwrap_or(None),
-                    None => incoming.recv().await,
-                });
-            }
-            let now = Instant::now();
-            let due = self.blocked.partition_point(|(retry, _)| *retry <= now);
-            self.waiting.extend(self.blocked.drain(..due).map(|(_, call)| call));
-            self.waiting.extend(std::iter::from_fn(|| incoming.try_recv().ok()));
-            let Ok(link) = session.link().await else {
-                self.give_up(now);
-                continue;
-            };
-            let due: Vec<_> = self.waiting.drain(..self.most.min(self.waiting.len())).collect();
-            let Some(after) = due.iter().map(|call| call.after).max() else { continue };
-            // The other connection may be down, so this waits for a limited time.
-            drop(timeout(self.timing.attempt(), flushed.wait_for(|sent| *sent >= after)).await);
-            if let Err(reason) = self.send(&link.client, due).await {
-                session.lose(reason);
-            }
+    /// Waits until a call is due. Cancelling this loses none.
+    pub(super) async fn due(&mut self) {
+        if self.waiting.is_empty() {
+            let next = self.incoming.recv();
+            self.waiting.extend(match self.blocked.front() {
+                Some((retry, _)) => timeout_at(*retry, next).await.unwrap_or(None),
+                None => next.await,
+            });
+        }
+    }
+
+    /// Executes as many of the due calls as can leave together.
+    pub(super) async fn execute(&mut self, session: &mut Session) {
+        let now = Instant::now();
+        let due = self.blocked.partition_point(|(retry, _)| *retry <= now);
+        self.waiting.extend(self.blocked.drain(..due).map(|(_, call)| call));
+        self.waiting.extend(std::iter::from_fn(|| self.incoming.try_recv().ok()));
+        let Ok(link) = session.link().await else { return self.give_up(now) };
+        let due: Vec<_> = self.waiting.drain(..self.most.min(self.waiting.len())).collect();
+        let Some(after) = due.iter().map(|call| call.after).max() else { return };
+        // The other connection may be down, so this waits for a limited time.
+        drop(timeout(self.timing.attempt(), self.flushed.wait_for(|sent| *sent >= after)).await);
+        if let Err(reason) = self.send(&link.client, due).await {
+            session.lose(reason);
         }
     }
 

@@ -1,6 +1,7 @@
 //! The parameters and rows of the SQL function `exchange_items`.
 
 use std::error::Error;
+use std::hash::{BuildHasher, RandomState};
 use std::time::Duration;
 
 use futures_util::future::join;
@@ -20,7 +21,23 @@ type Malformed = Box<dyn Error + Sync + Send>;
 const EXCHANGE: &str = "SELECT * FROM {schema}.exchange_items(\
     $1, $2, $3, $4, $5, $6, $7, $8, $9, $10, $11, $12, $13, $14, $15)";
 
+/// What the database knows a sequence of statements by, across reconnects.
+#[derive(Clone, Copy)]
+pub(super) struct Identity {
+    pub(super) process: i64,
+    /// The first 88 bits of the ids of the last statement's claims. It counts up.
+    pub(super) prefix: u128,
+}
+
+impl Identity {
+    pub(super) fn random() -> Self {
+        let [high, low] = [0, 1].map(|n| RandomState::new().hash_one((n, std::process::id())));
+        Self { process: high as i64, prefix: (u128::from(high) << 64 | u128::from(low)) >> 41 }
+    }
+}
+
 /// What one statement asks of the database. `exchange_items` explains the fields.
+#[derive(Default)]
 pub(super) struct Exchange {
     pub(super) updates: Vec<Update>,
     pub(super) asks: Vec<(u64, Wish)>,
@@ -77,18 +94,23 @@ impl Exchange {
     ) -> Result<Response, Failure> {
         let Setting { space, timing, process, .. } = setting;
         let promise = micros(timing.promise());
-        let outcomes: Vec<_> = self.updates.iter().map(Update::outcome).collect();
-        let columns = self.updates.iter().zip(&outcomes).map(|(update, outcome)| {
-            let (kind, time, error) = match outcome {
+        let columns = self.updates.iter().map(|update| {
+            let (kind, time, error) = match update.outcome() {
                 None => ("renew", promise, None),
                 Some(Outcome::Finished) => ("finish", 0, None),
                 Some(Outcome::Restored) => ("restore", update.item.grant().place, None),
                 Some(Outcome::Dropped) => ("return", micros(update.backoff), None),
-                Some(Outcome::Failed(delay, error)) => ("retry", micros(*delay), Some(&**error)),
-                Some(Outcome::Lost(delay, error)) => ("lose", micros(*delay), Some(*error)),
-                Some(Outcome::Buried(error)) => ("bury", 0, Some(&**error)),
+                Some(Outcome::Failed(delay, error)) => {
+                    ("retry", micros(delay), Some(error.to_string()))
+                }
+                Some(Outcome::Lost(delay, error)) => (
+                    "lose",
+                    micros(delay),
+                    Some(error.map_or_else(|| update.item.loss(), str::to_owned)),
+                ),
+                Some(Outcome::Buried(error)) => ("bury", 0, Some(error.to_string())),
             };
-            (claim_id(&update.item), kind, time, error.map(str::as_bytes))
+            (claim_id(&update.item), kind, time, error.map(String::into_bytes))
         });
         let (ids, kinds, times, errors): (Vec<_>, Vec<_>, Vec<_>, Vec<_>) = columns.collect();
         let (workers, sizes): (Vec<_>, Vec<_>) =
@@ -144,7 +166,7 @@ impl Executor {
         setting: Setting<'_>,
         values: &[(&(dyn ToSql + Sync), Type)],
     ) -> Result<Vec<Row>, tokio_postgres::Error> {
-        let is_migrated = link.installed.is_current();
+        let is_migrated = link.installed.is_complete();
         if is_migrated && link.is_notified && !self.is_pooled {
             let rows = self.execute_prepared(link, setting, values).await;
             let signs = [SqlState::INVALID_SQL_STATEMENT_NAME, SqlState::DUPLICATE_PSTATEMENT];

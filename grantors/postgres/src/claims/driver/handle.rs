@@ -3,7 +3,7 @@
 use std::mem::take;
 use std::sync::{Arc, Mutex, PoisonError};
 use std::task::{Poll, Waker};
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
 use leasehold::claims::NextError;
 use leasehold::grantor::{Grantor, Request, Timing};
@@ -16,13 +16,17 @@ use tokio::time::{Sleep, sleep, timeout};
 use tokio_postgres::Row;
 
 use super::asks::{Asks, Wish};
-use super::calls::{Call, Statement};
+use super::calls::{Call, SLOWEST_LINK, Statement};
+use super::exchange::Identity;
 use super::updates::Updates;
 use crate::claims::error::CallError;
 use crate::claims::item::Item;
-use crate::driver::exchange::shielded;
+use crate::driver::exchange::{Setting, shielded};
 use crate::driver::exit::Unconfirmed;
 use crate::schema::Schema;
+
+/// The most text that one statement transfers in each direction.
+const MAX_BYTES: usize = 256 * 1024;
 
 pub(crate) struct Handle {
     pub(crate) schema: Schema,
@@ -31,6 +35,8 @@ pub(crate) struct Handle {
     pub(super) state: Mutex<State>,
     /// Wakes the driver.
     pub(super) changed: Notify,
+    /// Wakes the call connection to claim items.
+    pub(super) overflowed: Notify,
     pub(super) calls: UnboundedSender<Call>,
     /// Each pending call holds a clone of one of these.
     pub(super) reads: Arc<()>,
@@ -46,6 +52,13 @@ pub(super) struct State {
     pub(super) must_poll: bool,
     /// The driver has sent a statement and does not know its effect yet.
     pub(super) is_in_flight: bool,
+    /// That statement works on a backlog, so the call connection may claim beside it.
+    pub(super) invites_overflow: bool,
+    /// The call connection may have hidden ready items from that statement.
+    pub(super) has_overlapped: bool,
+    /// The call connection's last attempt to claim has succeeded.
+    pub(super) has_overflow: bool,
+    pub(super) overflow: Overflow,
     pub(super) is_migrated: bool,
     pub(super) is_closed: bool,
     /// The last `Claims`, worker and claim are gone.
@@ -54,7 +67,31 @@ pub(super) struct State {
     interrupts: u64,
 }
 
+/// The state of the call connection's last claim statement.
+#[derive(Clone, Copy, Default)]
+pub(super) enum Overflow {
+    #[default]
+    Idle,
+    InFlight,
+    /// It may have claimed items that no worker got. The claim connection tries to restore them at this time.
+    Unanswered(Identity, Instant),
+}
+
+impl Overflow {
+    pub(super) fn is_idle(self) -> bool {
+        matches!(self, Self::Idle)
+    }
+}
+
 impl State {
+    /// Returns whether the call connection may claim items now.
+    pub(super) fn may_overflow(&self) -> bool {
+        self.invites_overflow
+            && self.overflow.is_idle()
+            && !self.updates.has_returns
+            && !self.is_closed
+    }
+
     /// Ends the claims on items that have no lease.
     pub(super) fn give_back(&mut self, items: impl IntoIterator<Item = Item>) {
         items.into_iter().for_each(|item| self.updates.end(item, None));
@@ -88,6 +125,16 @@ impl Handle {
         result
     }
 
+    pub(super) fn setting(&self, Identity { process, .. }: Identity) -> Setting<'_> {
+        Setting { schema: &self.schema, space: &self.space, timing: self.timing, process }
+    }
+
+    /// Returns how many bytes of text a statement for so many items may transfer in each direction.
+    pub(super) fn budget(&self, items: usize) -> usize {
+        let in_time = (self.timing.attempt().as_secs_f64() * SLOWEST_LINK) as usize;
+        in_time.min(items * 256).clamp(1, MAX_BYTES)
+    }
+
     /// Polls a request. `ticket` and `validated` are the request's own state, and `None` at first.
     pub(in crate::claims) fn poll(
         &self,
@@ -95,7 +142,7 @@ impl Handle {
         (ticket, validated): (&mut Option<u64>, &mut Option<u64>),
         waker: &Waker,
     ) -> Poll<Result<Step, NextError>> {
-        let (mut waker, mut has_news) = (Some(waker.clone()), false);
+        let (mut waker, mut has_news, mut overflows) = (Some(waker.clone()), false, false);
         let step = self.lock(|state| {
             if validated.replace(state.interrupts) != Some(state.interrupts) {
                 return Poll::Ready(Ok(Step::Validate));
@@ -103,6 +150,7 @@ impl Handle {
             let known = ticket.filter(|ticket| state.asks.contains(*ticket));
             has_news = known.is_none();
             state.must_poll |= has_news;
+            overflows = has_news && state.may_overflow();
             let own = known.unwrap_or_else(|| state.asks.add(wish.clone()));
             let items =
                 state.asks.poll(own, &mut waker, |item| state.updates.is_backing_off(item.key()));
@@ -113,6 +161,9 @@ impl Handle {
         });
         if has_news {
             self.changed.notify_one();
+        }
+        if overflows {
+            self.overflowed.notify_one();
         }
         step
     }
@@ -167,7 +218,10 @@ impl Handle {
 
     pub(super) fn is_settled(&self) -> bool {
         let is_busy = |state: &mut State| {
-            state.is_in_flight || state.asks.may_have_items() || state.updates.next().is_some()
+            state.is_in_flight
+                || !state.overflow.is_idle()
+                || state.asks.may_have_items()
+                || state.updates.next().is_some()
         };
         !self.has_writes() && !self.lock(is_busy)
     }

@@ -7,9 +7,10 @@ use std::time::Duration;
 use tokio::time::timeout;
 use tokio_postgres::types::Type;
 
+use super::asks::Wish;
 use super::calls::{Statement, Value};
 use super::exchange::{Batch, claim_id, content};
-use super::handle::Handle;
+use super::handle::{Handle, State};
 use crate::claims::error::CallError;
 use crate::claims::item::{Item, Outcome};
 
@@ -19,8 +20,27 @@ const LOAD: &str = "SELECT i.key, i.item, {schema}.readable(i.last_error) \
 /// How many transfers may fail before that counts as a failed attempt. An item that cannot be transferred ends up buried.
 const TRIES: u32 = 3;
 
+/// Hands each request its batch, now or when it is loaded. `burials` items were buried instead of claimed.
+pub(super) fn deliver(
+    handle: &Arc<Handle>,
+    state: &mut State,
+    asks: &[(u64, Wish)],
+    batches: Vec<Batch>,
+    burials: u64,
+) {
+    state.updates.metrics.dead_letters += burials;
+    for (&(ticket, _), batch) in asks.iter().zip(batches) {
+        if batch.missing_bytes > 0 {
+            state.asks.mark_loading(ticket);
+            tokio::spawn(load(handle.clone(), ticket, batch));
+        } else if !batch.items.is_empty() {
+            state.asks.deliver(ticket, batch.items);
+        }
+    }
+}
+
 /// Completes a batch and hands it to its request.
-pub(super) async fn load(handle: Arc<Handle>, ticket: u64, batch: Batch) {
+async fn load(handle: Arc<Handle>, ticket: u64, batch: Batch) {
     let mut fetched = pin!(fetch(&handle, &batch));
     let if_missing = loop {
         match timeout(handle.timing.keeps() / 4, &mut fetched).await {
@@ -66,5 +86,5 @@ async fn fetch(handle: &Handle, batch: &Batch) -> Outcome {
             Err(CallError::Unanswered | CallError::Database(_)) => {}
         }
     }
-    Outcome::Lost(Duration::ZERO, "the item could not be transferred to its worker")
+    Outcome::Lost(Duration::ZERO, Some("the item could not be transferred to its worker"))
 }

@@ -3,6 +3,7 @@
 //! The *claim connection* runs one statement at a time ([`exchange`]), with all the renewals and ends ([`updates`]) and
 //! requests for items ([`asks`]) that have collected meanwhile. The statement's size is bounded in both directions, so a
 //! renewal never waits long. Whatever may be large or slow uses the *call connection* ([`calls`], [`load`]).
+//! Between calls, that connection also helps to claim a backlog ([`overflow`]).
 //!
 //! An item is claimed in the database first and leased afterwards: the worker that collects it acquires a lease, which
 //! [`ItemGrantor`] grants at once for the rest of the promise. From then on `leasehold` schedules its renewals and its end.
@@ -12,6 +13,7 @@ mod calls;
 mod exchange;
 mod handle;
 mod load;
+mod overflow;
 mod run;
 mod session;
 mod updates;

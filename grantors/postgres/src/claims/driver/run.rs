@@ -1,10 +1,11 @@
 //! The loop of the claim connection: wait for work, send one statement, distribute the response.
 
-use std::hash::{BuildHasher, RandomState};
-use std::mem::take;
+use std::mem::{replace, take};
+use std::pin::pin;
 use std::sync::{Arc, Mutex};
 use std::time::{Duration, Instant};
 
+use futures_util::future::{Either, select};
 use leasehold::claims::NextError;
 use leasehold::grantor::{Request, Timing};
 use tokio::sync::mpsc::{UnboundedReceiver, unbounded_channel};
@@ -12,16 +13,17 @@ use tokio::sync::{Notify, watch};
 use tokio::time::{sleep, timeout, timeout_at};
 
 use super::asks::Backlog;
-use super::calls::{Calls, SLOWEST_LINK};
-use super::exchange::{Effect, Exchange, Executor, Response};
-use super::handle::{Handle, ItemGrantor, State};
-use super::load::load;
+use super::calls::Calls;
+use super::exchange::{Effect, Exchange, Executor, Identity, Response};
+use super::handle::{Handle, ItemGrantor, Overflow, State};
+use super::load::deliver;
+use super::overflow::{self, Claimer};
 use super::session::Session;
 use super::updates::Update;
 use crate::claims::error::EndError;
 use crate::claims::item::Outcome;
 use crate::claims::options::MAX_BATCH;
-use crate::driver::exchange::{Failure, Setting, shielded, sweep};
+use crate::driver::exchange::{Failure, shielded, sweep};
 use crate::error::ConnectError;
 use crate::link::{Address, News};
 
@@ -31,21 +33,20 @@ const FIRST_POLL: Duration = Duration::from_millis(20);
 const SWEEP: Duration = Duration::from_secs(600);
 /// The least to which the number of items per statement shrinks on a slow server.
 const MIN_BATCH: usize = 50;
-/// The most text that one statement transfers in each direction.
-const MAX_BYTES: usize = 256 * 1024;
+/// How long an idle call connection stays open if it has only claimed. It may hold the server's last free slot.
+const LINGER: Duration = Duration::from_secs(1);
 
 pub(crate) struct Driver {
     handle: Arc<Handle>,
     session: Session,
     executor: Executor,
-    /// Identifies this driver across reconnects.
-    process: i64,
-    /// The first 88 bits of the ids of the last statement's claims. It starts at random and counts up.
-    prefix: u128,
+    identity: Identity,
     /// The prefix of the first statement that may have claimed items without a response.
     unanswered: Option<u128>,
     /// The database may list this driver among those to notify.
     is_waiting: bool,
+    /// The last statement that asked for items got many, and left more.
+    has_backlog: bool,
     /// How many claims and how many updates the next statement has at most.
     limit: usize,
     poll_interval: Duration,
@@ -73,22 +74,24 @@ impl Driver {
             timing,
             state: Mutex::default(),
             changed: Notify::new(),
+            overflowed: Notify::new(),
             calls,
             reads: Arc::default(),
             writes: Arc::default(),
             runtime: tokio::runtime::Handle::current(),
         });
-        handle.lock(|state| state.is_migrated = link.installed.is_current());
-        let [process, low] = [0, 1].map(|n| RandomState::new().hash_one((n, std::process::id())));
+        handle.lock(|state| state.is_migrated = link.installed.is_complete());
+        let identity = Identity::random();
         let unheard = Session::new(address.fork(), timing, unbounded_channel().0, None);
-        tokio::spawn(Calls::new(timing).run(unheard, incoming, barrier));
-        tokio::spawn(listen(handle.clone(), news, process));
+        let calls = Calls::new(timing, incoming, barrier);
+        tokio::spawn(serve_calls(unheard, calls, Claimer::new(handle.clone())));
+        tokio::spawn(listen(handle.clone(), news, identity.process));
         let driver = Self {
             handle: handle.clone(),
             session: Session::new(address, timing, sender, Some(link)),
             executor: Executor::default(),
-            process: process as i64,
-            prefix: (u128::from(process) << 64 | u128::from(low)) >> 41,
+            identity,
+            has_backlog: false,
             unanswered: None,
             is_waiting: false,
             limit: MAX_BATCH,
@@ -120,6 +123,7 @@ impl Driver {
             if now >= self.sweep_at {
                 self.sweep().await;
             } else if send_at.is_some_and(|at| at <= now) {
+                self.restore_overflow().await;
                 self.exchange().await;
             } else {
                 let times = [send_at, expiry, is_dropped.then(|| now + FIRST_POLL)];
@@ -145,8 +149,16 @@ impl Driver {
         }
         // A driver that is listed without a waiting worker would swallow notifications.
         let must_clean_up = self.unanswered.is_some() || self.is_waiting && !has_asks;
-        let times =
-            [state.updates.next(), has_asks.then_some(self.poll_at), must_clean_up.then_some(now)];
+        let restore_at = match state.overflow {
+            Overflow::Unanswered(_, at) => Some(at),
+            Overflow::Idle | Overflow::InFlight => None,
+        };
+        let times = [
+            state.updates.next(),
+            has_asks.then_some(self.poll_at),
+            must_clean_up.then_some(now),
+            restore_at,
+        ];
         (times.into_iter().flatten().min(), expiry, state.is_dropped)
     }
 
@@ -157,19 +169,31 @@ impl Driver {
             Ok(link) => link,
             Err(error) => return self.fail_asks(&error.to_string(), error.is_temporary()),
         };
-        self.prefix += 1;
-        let budget = (timing.attempt().as_secs_f64() * SLOWEST_LINK) as usize;
-        let budget = budget.min(self.limit * 256).clamp(1, MAX_BYTES);
+        self.identity.prefix += 1;
+        let budget = handle.budget(self.limit);
         let (exchange, covered) = handle.lock(|state| {
-            (state.is_in_flight, state.is_migrated) = (true, link.installed.is_current());
+            (state.is_in_flight, state.is_migrated) = (true, link.installed.is_complete());
             let (updates, covered) = state.updates.take(self.limit, budget);
             let waits = state.asks.queued().any(|wish| wish.waits);
             let checks_empty =
                 state.asks.queued().any(|wish| wish.until_empty) && !handle.has_writes();
-            // Claim no more while the updates of earlier claims are piling up.
-            let is_behind = updates.len() == self.limit;
-            let asks = if is_behind { Vec::new() } else { state.asks.send(self.limit, budget) };
-            let Self { prefix, unanswered, is_waiting: was_waiting, .. } = *self;
+            // Claim no more while the updates of earlier claims are piling up, or earlier items are about to be restored.
+            let is_behind = updates.len() == self.limit
+                || matches!(state.overflow, Overflow::Unanswered(_, at) if at <= Instant::now());
+            state.invites_overflow = self.has_backlog && state.is_migrated && !is_behind;
+            state.has_overlapped = !state.overflow.is_idle();
+            // Leave up to a third for the call connection, and as much for the time in which the workers process these.
+            let enough = if state.has_overflow && state.invites_overflow {
+                let demand = state.asks.demand(self.limit);
+                (demand - 2 * (demand / 3).min(overflow::MAX_ITEMS)).max(overflow::MIN_ITEMS)
+            } else {
+                self.limit
+            };
+            let asks =
+                if is_behind { Vec::new() } else { state.asks.send((enough, self.limit), budget) };
+            let Self {
+                identity: Identity { prefix, .. }, unanswered, is_waiting: was_waiting, ..
+            } = *self;
             (
                 Exchange {
                     updates,
@@ -184,13 +208,18 @@ impl Driver {
                 covered,
             )
         });
+        if self.has_backlog {
+            handle.overflowed.notify_one();
+        }
         // Nobody announces that the queue has become empty.
-        let is_notified = link.is_notified && link.installed.is_current() && !exchange.checks_empty;
+        let is_notified =
+            link.is_notified && link.installed.is_complete() && !exchange.checks_empty;
         let longest = if is_notified { timing.promise() / 10 } else { timing.promise() / 50 };
-        let setting =
-            Setting { schema: &handle.schema, space: &handle.space, timing, process: self.process };
         let began = Instant::now();
-        match timeout(timing.attempt(), exchange.send(&mut self.executor, link, setting)).await {
+        let sent = exchange.send(&mut self.executor, link, handle.setting(self.identity));
+        let response = timeout(timing.attempt(), sent).await;
+        handle.lock(|state| state.invites_overflow = false);
+        match response {
             Ok(Ok(response)) if response.is_locked => {
                 handle.lock(|state| {
                     exchange.updates.into_iter().for_each(|it| state.updates.retry(it));
@@ -211,6 +240,27 @@ impl Driver {
         }
     }
 
+    /// Restores the items of an unanswered statement of the call connection, which may not be able to reconnect.
+    async fn restore_overflow(&mut self) {
+        let handle = &self.handle;
+        let Overflow::Unanswered(identity, _) = handle.lock(|state| state.overflow) else { return };
+        let Ok(link) = self.session.link().await else { return };
+        let (prefix, unanswered) = (identity.prefix + 1, Some(identity.prefix));
+        let exchange = Exchange { prefix, unanswered, ..Exchange::default() };
+        let sent = exchange.send(&mut self.executor, link, handle.setting(identity));
+        let is_done = match timeout(handle.timing.attempt(), sent).await {
+            Ok(Ok(response)) => !response.is_locked,
+            // The next exchange reports these.
+            Ok(Err(failure)) => matches!(failure, Failure::Value(_) | Failure::Refused(_)),
+            Err(_) => {
+                self.session.lose("a statement timed out");
+                false
+            }
+        };
+        let again = Overflow::Unanswered(identity, Instant::now() + FIRST_POLL);
+        handle.lock(|state| state.overflow = if is_done { Overflow::Idle } else { again });
+    }
+
     /// Hands the parts of a response to those who wait for them.
     fn distribute(&mut self, exchange: Exchange, response: Response) {
         let Response { effects, batches, backlog, next_due, burials, valid_until, .. } = response;
@@ -220,20 +270,18 @@ impl Driver {
             self.poll_at += next_due.map_or(self.poll_interval, |due| due.min(self.poll_interval));
             self.poll_interval *= 2;
         }
+        if !batches.is_empty() {
+            let claimed: usize = batches.iter().map(|batch| batch.items.len()).sum();
+            self.has_backlog = backlog == Backlog::Unknown && claimed >= overflow::MIN_ITEMS;
+        }
         for (update, effect) in exchange.updates.into_iter().zip(effects) {
             shielded(|| self.confirm(update, effect, valid_until));
         }
         self.handle.lock(|state| {
-            state.updates.metrics.dead_letters += burials;
-            for ((ticket, _), batch) in exchange.asks.into_iter().zip(batches) {
-                if batch.missing_bytes > 0 {
-                    state.asks.mark_loading(ticket);
-                    tokio::spawn(load(self.handle.clone(), ticket, batch));
-                } else if !batch.items.is_empty() {
-                    state.asks.deliver(ticket, batch.items);
-                }
-            }
-            state.asks.conclude(backlog);
+            deliver(&self.handle, state, &exchange.asks, batches, burials);
+            // Items that the call connection has locked may stay ready. The next poll decides.
+            let is_uncertain = state.has_overlapped && backlog == Backlog::NoneReady;
+            state.asks.conclude(if is_uncertain { Backlog::Unknown } else { backlog });
         });
     }
 
@@ -296,7 +344,7 @@ impl Driver {
             }
         };
         if !asks.is_empty() {
-            self.unanswered.get_or_insert(self.prefix);
+            self.unanswered.get_or_insert(self.identity.prefix);
         }
         self.is_waiting |= waits;
         // The server or the link may be too slow for so many.
@@ -313,7 +361,7 @@ impl Driver {
         let patience = self.handle.timing.attempt() * self.handle.timing.attempts();
         let persists = self.failing_since.is_some_and(|since| since.elapsed() >= patience);
         let error = NextError::Failed(reason.into());
-        self.poll_at = Instant::now();
+        (self.poll_at, self.has_backlog) = (Instant::now(), false);
         self.handle.lock(|state| {
             state
                 .asks
@@ -331,8 +379,31 @@ impl Driver {
     }
 }
 
+/// Runs the call connection until the task is dropped. Calls go before claims.
+async fn serve_calls(mut session: Session, mut calls: Calls, mut claimer: Claimer) {
+    let (mut has_called, mut patience) = (false, Duration::MAX);
+    loop {
+        let is_call = async {
+            matches!(select(pin!(calls.due()), pin!(claimer.needed())).await, Either::Left(_))
+        };
+        match timeout(replace(&mut patience, Duration::MAX), is_call).await {
+            Ok(true) => {
+                has_called = true;
+                calls.execute(&mut session).await;
+            }
+            Ok(false) => {
+                claimer.claim(&mut session).await;
+                if !has_called {
+                    patience = LINGER;
+                }
+            }
+            Err(_) => session.close(),
+        }
+    }
+}
+
 /// Makes the driver poll when it is notified, or may have missed a notification.
-async fn listen(handle: Arc<Handle>, mut news: UnboundedReceiver<News>, process: u64) {
+async fn listen(handle: Arc<Handle>, mut news: UnboundedReceiver<News>, process: i64) {
     let own = format!("{process:032x}");
     while let Some(news) = news.recv().await {
         if !matches!(news, News::Notification(id) if id.replace('-', "") != own) {

@@ -59,6 +59,11 @@ impl Session {
         link
     }
 
+    /// Closes the connection, and abandons a login that continues in the background.
+    pub(super) fn close(&mut self) {
+        (self.link, self.address) = (None, self.address.fork());
+    }
+
     pub(super) fn lose(&mut self, reason: &str) {
         log::warn!("a job queue lost its connection and will reconnect: {reason}");
         self.link = None;

@@ -46,6 +46,8 @@ pub(super) struct Updates {
     pending: BTreeMap<Slot, Update>,
     /// The position of the latest end.
     pub(super) last_end: u64,
+    /// An end that makes its item ready again may be pending or in flight. Later requests must not overtake it.
+    pub(super) has_returns: bool,
     /// Superseded by a repetition. To be dropped when the lock is released.
     pub(super) superseded: Vec<Update>,
     /// By key: how often this process has dropped the item since its last failed attempt, and when it last did.
@@ -68,6 +70,7 @@ impl Updates {
     pub(super) fn end(&mut self, item: Item, request: Option<Request<Item>>) {
         self.superseded.extend(self.pending.remove(&Slot::Renewal(item.grant().id)));
         let position = item.begin_end(self.last_end + 1);
+        self.has_returns |= item.outcome().is_return();
         if position > self.last_end || request.is_some() {
             self.last_end = self.last_end.max(position);
             self.add(Slot::End(position), item, request);
@@ -101,6 +104,8 @@ impl Updates {
 
     /// Takes the due updates that fit into one statement. Also returns the position up to which they cover the due ends.
     pub(super) fn take(&mut self, limit: usize, mut bytes: usize) -> (Vec<Update>, u64) {
+        self.has_returns = self.has_returns
+            && self.pending.values().filter_map(Update::outcome).any(|outcome| outcome.is_return());
         let now = Instant::now();
         let due = self.pending.values().filter(|update| update.due <= now);
         let slots: Vec<_> = due.map(|update| update.slot).take(limit + 1).collect();

@@ -49,11 +49,19 @@ fn the_environment_supplies_only_what_the_string_omits() {
 
 #[test]
 fn the_drivers_parameters_reach_it() {
-    let text = "host=h port=1 user=u password=p dbname=d options='-c a=b' application_name=n keepalives=0 \
+    let text = "user=u password=p dbname=d options='-c a=b' application_name=n keepalives=0 \
         keepalives_idle=1 keepalives_interval=2 keepalives_retries=3 tcp_user_timeout=4 channel_binding=require \
         target_session_attrs=read-write sslnegotiation=direct";
-    let settings = settings(text, "PGSSLMODE=require").unwrap();
-    assert_eq!(settings.config_for(&settings.hosts[0]), text.parse().unwrap());
+    let both = format!("host=a,b hostaddr=127.0.0.1,127.0.0.2 port=1,2 {text}");
+    let settings = settings(&both, "PGSSLMODE=require").unwrap();
+    for (number, name) in [(1_u8, "a"), (2, "b")] {
+        let host = &settings.hosts[usize::from(number - 1)];
+        assert_eq!(host.address, Some([127, 0, 0, number].into()));
+        assert_eq!(
+            settings.config_for(host),
+            format!("host={name} port={number} {text}").parse().unwrap()
+        );
+    }
 }
 
 #[test]

@@ -1,5 +1,6 @@
 //! The job queue as its users see it.
 
+mod backlog;
 mod crashes;
 mod delivery;
 mod in_process;

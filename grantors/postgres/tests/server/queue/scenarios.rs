@@ -171,6 +171,8 @@ async fn a_hang_in_the_last_attempt_shows_among_the_buried_items() {
     push(&jobs, options, [1]);
     let hung = jobs.worker("ann", SHORT).next().await.unwrap();
     eventually("the item is buried", async || buried_keys(&jobs) == ["1"]).await;
+    let error = "the worker lost its lease: it was not renewed within its term";
+    assert_eq!(query(jobs.buried())[0].last_error.as_deref(), Some(error));
     assert!(reply(hung.finish()).is_err());
     assert!(query(jobs.unbury("1")));
     assert_eq!(drain(&jobs), [1]);
