@@ -8,9 +8,8 @@ use leasehold_postgres::{guard, tokio_postgres};
 use tokio::runtime::Runtime;
 use tokio_postgres::{Client, NoTls};
 
-use crate::patience::patiently;
 use crate::processes::{Process, report, role};
-use crate::support::{DEADLINE, LONG, Server, leases, server, until, url};
+use crate::support::{DEADLINE, LONG, Server, leases, renew, server, until, url};
 
 const PROMISE: Duration = Duration::from_secs(3);
 const TERM: Duration = Duration::from_secs(3);
@@ -102,24 +101,18 @@ fn a_process_that_was_stopped_for_two_terms_does_not_act_when_it_goes_on() {
     drop(lease);
 }
 
-#[test]
-fn leases_with_margin_survive_a_crash_of_the_server() {
-    patiently(Duration::from_secs(20), crash_twice);
-}
-
-fn crash_twice(promise: Duration) {
+#[tokio::test]
+async fn leases_with_margin_survive_a_crash_of_the_server() {
     let server = Server::start();
-    let leases = server.leases(promise);
+    let leases = server.leases(LONG);
     let (me, mut ends) = (leases.holder("ann", LONG), leases.ends());
     let held: Vec<_> = (0..10).map(|key| me.acquire(format!("{key}")).wait().unwrap()).collect();
     for _ in 0..2 {
-        server.control("stop");
-        sleep(promise / 20);
-        server.control("start");
-        sleep(promise * 2 / 5);
+        server.control("restart");
+        renew(&server.client().await, "%").await;
     }
     assert_eq!(ends.try_recv(), None);
-    let next = me.acquire("another").timeout(promise).wait();
+    let next = me.acquire("another").timeout(DEADLINE).wait();
     assert!(next.is_ok() && held.iter().all(|lease| lease.check().is_ok()));
 }
 

@@ -8,13 +8,22 @@ use leasehold_postgres::tokio_postgres::{Client, IsolationLevel, Transaction};
 use leasehold_postgres::{GuardError, guard};
 use tokio::time::timeout;
 
-use crate::patience::patiently_await;
-use crate::support::{LONG, server, until};
+use crate::support::{DEADLINE, LONG, renew, server, until};
 
-const PROMISE: Duration = Duration::from_secs(3);
+async fn leases() -> Leases {
+    server().connect(LONG).await.unwrap()
+}
 
-async fn leases(promise: Duration) -> Leases {
-    server().connect(promise).await.unwrap()
+/// Checks that a released key goes to nobody until the transaction commits.
+async fn assert_protects(transaction: Transaction<'_>, leases: &Leases, key: &str) {
+    let admin = server().client().await;
+    until(&admin, &format!("SELECT FROM leasehold.lease WHERE key = '{key}' AND id IS NULL")).await;
+    let refused = leases.holder("carl", LONG).acquire(key).if_free().await;
+    assert!(refused.is_err(), "the transaction may write");
+    let next = tokio::spawn(leases.holder("bob", LONG).acquire(key).into_future());
+    until(&admin, &format!("SELECT FROM leasehold.waiter WHERE key = '{key}'")).await;
+    transaction.commit().await.unwrap();
+    drop(next.await.unwrap().unwrap());
 }
 
 /// Calls the function as clients of other languages do.
@@ -26,7 +35,7 @@ async fn guard_by_token(transaction: &Transaction<'_>, key: &str, token: u64) ->
 
 #[tokio::test]
 async fn a_transaction_goes_on_only_under_the_current_lease() {
-    let (leases, mut client) = (leases(LONG).await, server().client().await);
+    let (leases, mut client) = (leases().await, server().client().await);
     let former = leases.holder("ann", LONG).acquire("guarded").await.unwrap();
     let old = former.token().get();
     let transaction = client.transaction().await.unwrap();
@@ -50,37 +59,23 @@ async fn a_transaction_goes_on_only_under_the_current_lease() {
     assert!(matches!(lost, GuardError::Lost(_)), "{lost}");
 }
 
-#[test]
-fn the_next_holder_is_granted_the_resource_when_the_transaction_is_over() {
-    patiently_await(PROMISE, next_holder_after_transaction);
-}
-
-async fn next_holder_after_transaction(promise: Duration) {
-    let (leases, mut client) = (leases(promise).await, server().client().await);
-    let mut lease = leases.holder("ann", LONG).acquire("in use").await.unwrap();
-    lease.renew_for(Duration::MAX).unwrap();
+#[tokio::test]
+async fn the_next_holder_is_granted_the_resource_when_the_transaction_is_over() {
+    let (leases, mut client) = (leases().await, server().client().await);
+    let lease = leases.holder("ann", LONG).acquire("in use").await.unwrap();
     let transaction = client.transaction().await.unwrap();
     guard(&transaction, &lease).await.unwrap();
 
     // The transaction does not stand in the way of renewals.
-    for _ in 0..6 {
-        tokio::time::sleep(promise / 4).await;
-        transaction.execute("SELECT 1", &[]).await.unwrap();
-    }
+    renew(&server().client().await, "in use").await;
     assert!(lease.check().is_ok());
     lease.release().unwrap();
-    let bob = leases.holder("bob", LONG);
-    let mut next = Box::pin(bob.acquire("in use").into_future());
-    assert!(timeout(promise / 4, &mut next).await.is_err(), "the transaction may write");
-    let refused = leases.holder("carl", LONG).acquire("in use").if_free().await;
-    assert!(refused.is_err());
-    transaction.commit().await.unwrap();
-    drop(next.await.unwrap());
+    assert_protects(transaction, &leases, "in use").await;
 }
 
 #[tokio::test]
 async fn a_lease_that_ends_while_the_guard_waits_for_its_row_is_over() {
-    let _leases = leases(LONG).await; // There are tables.
+    let _leases = leases().await; // There are tables.
     let (client, mut other, mut user) =
         (server().client().await, server().client().await, server().client().await);
     let ask = "SELECT new_token FROM
@@ -111,7 +106,7 @@ async fn begin(client: &mut Client) -> Transaction<'_> {
 
 #[tokio::test]
 async fn a_transaction_that_saw_the_database_before_the_next_grant_is_refused() {
-    let (leases, mut client) = (leases(LONG).await, server().client().await);
+    let (leases, mut client) = (leases().await, server().client().await);
     let lease = leases.holder("ann", LONG).acquire("seen").await.unwrap();
     let token = lease.token().get();
     let transaction = begin(&mut client).await;
@@ -123,46 +118,38 @@ async fn a_transaction_that_saw_the_database_before_the_next_grant_is_refused() 
     drop(next);
 }
 
-#[test]
-fn a_transaction_that_saw_the_database_before_a_renewal_protects_the_resource_as_others_do() {
-    patiently_await(PROMISE, renewed_after_transaction);
-}
-
-async fn renewed_after_transaction(promise: Duration) {
-    let (leases, mut client) = (leases(promise).await, server().client().await);
-    let mut lease = leases.holder("ann", LONG).acquire("renewed").await.unwrap();
-    lease.renew_for(Duration::MAX).unwrap();
+#[tokio::test]
+async fn a_transaction_that_saw_the_database_before_a_renewal_protects_the_resource_as_others_do() {
+    let (leases, mut client) = (leases().await, server().client().await);
+    let lease = leases.holder("ann", LONG).acquire("renewed").await.unwrap();
     let transaction = begin(&mut client).await;
-    tokio::time::sleep(promise / 2).await;
+    renew(&server().client().await, "renewed").await;
     guard(&transaction, &lease).await.unwrap();
     lease.release().unwrap();
-    let bob = leases.holder("bob", LONG);
-    let mut next = Box::pin(bob.acquire("renewed").into_future());
-    assert!(timeout(promise / 8, &mut next).await.is_err(), "the transaction may write");
-    transaction.commit().await.unwrap();
-    drop(next.await.unwrap());
+    assert_protects(transaction, &leases, "renewed").await;
 }
 
-#[test]
-fn a_program_that_hangs_in_a_transaction_stands_in_the_way_no_longer_than_its_lease() {
-    patiently_await(PROMISE, hung_transaction);
-}
-
-async fn hung_transaction(promise: Duration) {
-    let (leases, mut client) = (leases(promise).await, server().client().await);
+#[tokio::test]
+async fn a_program_that_hangs_in_a_transaction_stands_in_the_way_no_longer_than_its_lease() {
+    let (leases, mut client) = (leases().await, server().client().await);
     let lease = leases.holder("ann", LONG).acquire("hangs").await.unwrap();
     let transaction = client.transaction().await.unwrap();
     guard(&transaction, &lease).await.unwrap();
     lease.release().unwrap();
+    let limit = "SELECT setting::bigint FROM pg_settings WHERE name = 'idle_in_transaction_session_timeout'";
+    let limit: i64 = transaction.query_one(limit, &[]).await.unwrap().get(0);
+    assert!((LONG / 2..=LONG).contains(&Duration::from_millis(limit as u64)), "{limit} ms");
+    // Skips the wait. The server may end the session before this returns.
+    let _ = transaction.batch_execute("SET LOCAL idle_in_transaction_session_timeout = 1").await;
     let next = leases.holder("bob", LONG).acquire("hangs");
-    drop(timeout(promise * 20, next.into_future()).await.unwrap().unwrap());
+    drop(timeout(DEADLINE, next.into_future()).await.unwrap().unwrap());
     assert!(transaction.commit().await.is_err());
 }
 
 #[tokio::test]
 async fn a_snapshot_that_is_too_old_gets_a_retry_rather_than_calling_a_valid_lease_over() {
     let (leases, mut client, admin) =
-        (leases(LONG).await, server().client().await, server().client().await);
+        (leases().await, server().client().await, server().client().await);
     let is_retry = |error: GuardError| {
         error.to_string().contains("call this first in the transaction (40001)")
     };

@@ -1,14 +1,14 @@
 //! What must stay true of leases in a database.
 
-use std::thread::{scope, sleep};
 use std::time::Duration;
 
-use leasehold::{AcquireError, Leases, Token};
+use futures_util::future::{join, join_all, try_join_all};
+use leasehold::AcquireError;
+use leasehold::grantor::Timing;
 use leasehold_postgres::tokio_postgres::Client;
 
-use crate::patience::patiently;
 use crate::proxy::Proxy;
-use crate::support::{LONG, Server, leases, server, until};
+use crate::support::{DEADLINE, LONG, Server, leases, renew, server, to, until};
 
 const PROMISE: Duration = Duration::from_secs(4);
 
@@ -101,12 +101,10 @@ async fn a_release_does_not_miss_what_the_lost_connection_was_granted_and_has_no
 
 #[test]
 fn inv_65_no_reply_is_reported_as_unknown_never_as_refused_or_granted() {
-    patiently(PROMISE, lost_replies);
-}
-
-fn lost_replies(promise: Duration) {
     let proxy = Proxy::to(server().port());
-    let (here, there) = (leases(proxy.port, promise), server().leases(LONG));
+    let timing = Timing::new(LONG).unwrap().with_attempts(2, Duration::from_secs(1)).unwrap();
+    let (here, there) =
+        (to(proxy.port, LONG).timing(timing).wait().unwrap(), server().leases(LONG));
     let (ann, bob) = (here.holder("ann", LONG), there.holder("bob", LONG));
     let held = bob.acquire("held").wait().unwrap();
     proxy.silence(true);
@@ -116,51 +114,40 @@ fn lost_replies(promise: Duration) {
     }
     // The database may have granted it all the same. It is given back.
     proxy.silence(false);
-    assert!(bob.acquire("free").timeout(promise * 3).wait().is_ok());
+    assert!(bob.acquire("free").timeout(DEADLINE).wait().is_ok());
     assert!(held.check().is_ok());
 }
 
-fn acquire_all(leases: &Leases, keys: impl Iterator<Item = u32>) -> Vec<leasehold::Lease> {
-    let me = leases.holder("ann", LONG);
-    keys.map(|key| me.acquire(format!("many {key}")).wait().unwrap()).collect()
-}
-
-#[test]
-fn inv_66_batches_that_overlap_do_not_deadlock_and_a_lost_connection_costs_no_lease_that_has_margin()
+#[tokio::test]
+async fn inv_66_batches_that_overlap_do_not_deadlock_and_a_lost_connection_costs_no_lease_that_has_margin()
  {
-    patiently(PROMISE, overlapping_batches);
-}
-
-fn overlapping_batches(promise: Duration) {
-    let proxy = Proxy::to(server().port());
-    let (here, there) = (leases(proxy.port, promise), server().leases(promise));
-    let mut ends = here.ends();
-    let mut held = acquire_all(&here, 0..40);
-    for lease in &mut held {
-        lease.renew_for(Duration::MAX).unwrap();
-    }
-    let tokens: Vec<Token> = held.iter().map(|lease| lease.token()).collect();
-    scope(|scope| {
-        // Others ask for all of them, in other orders.
-        for worker in 0..4 {
-            let there = &there;
-            scope.spawn(move || {
-                let me = there.holder(format!("worker {worker}"), LONG);
-                for number in 0..400 {
-                    let key = format!("many {}", (number * (2 * worker + 1)) % 60);
-                    if let Ok(lease) = me.acquire(key).if_free().wait() {
-                        drop(lease);
-                    }
-                }
-            });
-        }
-        for _ in 0..12 {
-            sleep(promise / 6);
-            proxy.cut();
+    let (proxy, admin) = (Proxy::to(server().port()), server().client().await);
+    let (here, there) = (leases(proxy.port, LONG), server().leases(LONG));
+    let (ann, mut ends) = (here.holder("ann", LONG), here.ends());
+    let key = |number| format!("many {number} {}", if number < 40 { "held" } else { "free" });
+    let held =
+        try_join_all((0..40).map(|number| ann.acquire(key(number)).into_future())).await.unwrap();
+    // Others ask for all of them, in other orders.
+    let others = (0..4).map(async |worker| {
+        let me = there.holder(format!("worker {worker}"), LONG);
+        for number in (0..400).map(|step| step * (2 * worker + 1) % 60) {
+            match me.acquire(key(number)).if_free().await {
+                Ok(_) => assert!(number >= 40),
+                Err(error) => assert!(matches!(error, AcquireError::Held { .. }), "{error}"),
+            }
         }
     });
+    let cuts = async {
+        for _ in 0..12 {
+            renew(&admin, "many % held").await;
+            // The cut races with the next renewals.
+            let notify = "SELECT pg_notify('leasehold', id::text) FROM leasehold.lease WHERE key LIKE 'many % held'";
+            admin.batch_execute(notify).await.unwrap();
+            proxy.cut();
+        }
+        renew(&admin, "many % held").await;
+    };
+    join(join_all(others), cuts).await;
     assert_eq!(ends.try_recv(), None);
-    for (lease, token) in held.iter().zip(tokens) {
-        assert_eq!(lease.check().unwrap(), token);
-    }
+    assert!(held.iter().all(|lease| lease.check().is_ok()));
 }

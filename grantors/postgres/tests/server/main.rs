@@ -15,7 +15,6 @@ mod logged;
 mod login;
 mod operators;
 mod parity;
-mod patience;
 mod patterns;
 mod permits;
 mod pooler;

@@ -8,7 +8,6 @@ use leasehold::registry::Registry;
 use leasehold::shards::Shards;
 use leasehold_postgres::{GuardError, guard, guard_leader};
 
-use crate::patience::patiently_await;
 use crate::pooler::Pooler;
 use crate::proxy::Proxy;
 use crate::support::{LONG, Server, eventually, server, to};
@@ -45,11 +44,11 @@ async fn observers_are_notified() {
     observe_an_election(server().port(), LONG).await;
 }
 
-#[test]
-fn observers_behind_a_pooler_notice_changes_by_polling_a_digest() {
+#[tokio::test]
+async fn observers_behind_a_pooler_notice_changes_by_polling_a_digest() {
     let pooler = Pooler::start(server());
-    let port = pooler.port;
-    patiently_await(Duration::from_secs(20), |promise| observe_an_election(port, promise));
+    // Three polls take 18 s, and the periodic listing comes after 32 s.
+    observe_an_election(pooler.port, Duration::from_secs(120)).await;
 }
 
 #[tokio::test]

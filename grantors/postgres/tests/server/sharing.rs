@@ -6,9 +6,8 @@ use std::time::{Duration, Instant};
 use leasehold::{AcquireError, Cause, Leases};
 use tokio::task::JoinSet;
 
-use crate::patience::{patiently, patiently_await};
 use crate::processes::{Process, report, role};
-use crate::support::{LONG, leases, server, until};
+use crate::support::{LONG, Server, leases, renew, server, until};
 
 #[test]
 fn names_of_different_uses_and_schemas_do_not_meet() {
@@ -59,16 +58,16 @@ fn a_program_that_ends_normally_leaves_nothing_held() {
         return; // The program ends here.
     }
     let leases = server().leases(LONG);
-    // The exit waits for about two seconds at most.
-    patiently(Duration::from_secs(10), |_| {
-        for _ in 0..5 {
-            let test = "sharing::a_program_that_ends_normally_leaves_nothing_held";
-            let process = Process::start(test, &server().port().to_string());
-            assert_eq!(process.line(), "holds");
-            process.join();
-            assert!(is_free(&leases, "short"));
-        }
-    });
+    for _ in 0..5 {
+        let test = "sharing::a_program_that_ends_normally_leaves_nothing_held";
+        let begun = Instant::now();
+        let process = Process::start(test, &server().port().to_string());
+        assert_eq!(process.line(), "holds");
+        process.join();
+        // The exit may give up on a stalled server, but only after two seconds.
+        let may_have_given_up = begun.elapsed() >= Duration::from_secs(2);
+        assert!(may_have_given_up || leases.owner("short").wait().unwrap().is_none());
+    }
 }
 
 #[test]
@@ -83,13 +82,11 @@ fn closing_waits_until_the_database_knows_of_all_releases() {
     assert!(keys.iter().all(|key| is_free(&there, key)));
 }
 
-#[test]
-fn thousands_of_leases_are_granted_and_renewed_together() {
-    patiently_await(Duration::from_secs(15), thousands_of_leases);
-}
-
-async fn thousands_of_leases(promise: Duration) {
-    let leases = server().connect(promise).await.unwrap();
+#[tokio::test]
+async fn thousands_of_leases_are_granted_and_renewed_together() {
+    // Other tests need not hear the notifications.
+    let server = Server::start();
+    let leases = server.connect(LONG).await.unwrap();
     let (me, mut ends) = (leases.holder("ann", LONG), leases.ends());
     let mut tasks = JoinSet::new();
     for key in 0..2_500 {
@@ -97,7 +94,7 @@ async fn thousands_of_leases(promise: Duration) {
         tasks.spawn(async move { me.acquire(format!("thousands {key}")).await.unwrap() });
     }
     let held = tasks.join_all().await;
-    tokio::time::sleep(promise).await;
+    renew(&server.client().await, "thousands %").await;
     assert_eq!(ends.try_recv(), None);
     assert!(held.iter().all(|lease| lease.check().is_ok()));
 }

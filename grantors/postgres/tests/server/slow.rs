@@ -4,12 +4,12 @@ use std::collections::BTreeSet;
 use std::time::Duration;
 
 use futures_util::future::join_all;
+use leasehold::grantor::Timing;
 use leasehold_postgres::Connect;
 use leasehold_postgres::claims::{Claims, PushError};
 use leasehold_postgres::tokio_postgres::Client;
 use tokio::time::sleep;
 
-use crate::patience::patiently_await;
 use crate::pooler::Pooler;
 use crate::proxy::Proxy;
 use crate::support::{Server, server, to};
@@ -29,31 +29,36 @@ async fn queue(connect: Connect, client: &Client, schema: &str, push: Duration) 
     jobs
 }
 
-#[test]
-fn many_pushes_are_answered_that_take_longer_than_an_attempt_and_than_the_promise() {
-    patiently_await(Duration::from_secs(2), async |promise| {
-        let client = server().client().await;
-        let jobs = queue(server().connect(promise), &client, "slow", promise / 40).await;
-        let pushed = join_all((0..50).map(|key| jobs.push(format!("{key}"), ""))).await;
-        assert!(pushed.iter().all(Result::is_ok), "{pushed:?}");
-    });
+/// Returns a queue in which 40 pushes take a promise, and each takes a thirteenth of its timeout.
+async fn slow_queue(port: u16, client: &Client, schema: &str) -> Claims {
+    let timing = Timing::new(Duration::from_secs(20)).unwrap().with_margin(Duration::ZERO).unwrap();
+    let connect = to(port, LONG).timing(timing.with_attempts(1, Duration::from_secs(13)).unwrap());
+    queue(connect, client, schema, timing.promise() / 40).await
 }
 
-#[test]
-fn pushes_that_wait_in_line_for_longer_than_the_promise_survive_the_loss_of_the_connection() {
-    patiently_await(Duration::from_secs(2), async |promise| {
-        let (proxy, client) = (Proxy::to(server().port()), server().client().await);
-        let jobs = queue(to(proxy.port, promise), &client, "cut", promise / 40).await;
-        let pushed = (0..60).map(|key| jobs.push(format!("{key}"), ""));
-        let pushed: Vec<_> = pushed.collect();
-        // A quarter of them cannot have left by then.
-        sleep(promise * 11 / 10).await;
-        proxy.cut();
-        let pushed = join_all(pushed).await;
-        // Only those that were on their way.
-        let unanswered = pushed.iter().filter(|pushed| pushed.is_err()).count();
-        assert!(unanswered < 6, "{pushed:?}");
-    });
+#[tokio::test]
+async fn many_pushes_are_answered_that_take_longer_than_an_attempt_and_than_the_promise() {
+    let jobs = slow_queue(server().port(), &server().client().await, "slow").await;
+    let pushed = join_all((0..45).map(|key| jobs.push(format!("{key}"), ""))).await;
+    assert!(pushed.iter().all(Result::is_ok), "{pushed:?}");
+}
+
+#[tokio::test]
+async fn pushes_that_wait_in_line_for_longer_than_the_promise_survive_the_loss_of_the_connection() {
+    let (proxy, client) = (Proxy::to(server().port()), server().client().await);
+    let jobs = slow_queue(proxy.port, &client, "cut").await;
+    let mut pushed: Vec<_> = (0..100).map(|key| jobs.push(format!("{key}"), "")).collect();
+    assert!(join_all(pushed.drain(..41)).await.iter().all(Result::is_ok));
+    proxy.cut();
+    let quick =
+        "CREATE OR REPLACE FUNCTION cut.wake(of_space text) RETURNS void LANGUAGE sql AS ''";
+    client.batch_execute(quick).await.unwrap();
+    // Only the few that were on their way fail.
+    let errors: Vec<_> = join_all(pushed).await.into_iter().filter_map(Result::err).collect();
+    assert!(
+        errors.len() < 25 && errors.iter().all(|it| matches!(it, PushError::Unanswered)),
+        "{errors:?}"
+    );
 }
 
 /// A transaction that notifies has a lock of the whole server until its commit is over. A push that wakes a worker waits

@@ -9,9 +9,8 @@ use leasehold_postgres::claims::{Claims, MAX_ITEM, NextError, PushError, PushOpt
 use leasehold_postgres::connect;
 use leasehold_postgres::tokio_postgres::Client;
 
-use crate::patience::patiently_await;
 use crate::proxy::Proxy;
-use crate::support::{DEADLINE, LONG, client, server, to, until};
+use crate::support::{AMPLE, DEADLINE, LONG, client, server, to, until};
 
 async fn in_encoding(encoding: &str) -> (Claims, Client) {
     let name = format!("queue_{}", encoding.to_lowercase());
@@ -71,30 +70,28 @@ async fn values_at_the_limits_are_kept_and_larger_ones_rejected() {
     );
 }
 
-#[test]
-fn an_oversized_item_on_a_stalled_link_holds_up_neither_renewals_nor_other_items() {
-    patiently_await(Duration::from_secs(3), async |promise| {
-        let (proxy, client) = (Proxy::to(server().port()), server().client().await);
-        let name = format!("stalled {promise:?}");
-        let jobs = to(proxy.port, promise).name_space(&name).claims().await.unwrap();
-        jobs.push("small", "").await.unwrap();
-        let insert = "INSERT INTO leasehold.item (key, space, item, priority, due, max_attempts)
+#[tokio::test]
+async fn an_oversized_item_on_a_stalled_link_holds_up_neither_renewals_nor_other_items() {
+    let (proxy, client) = (Proxy::to(server().port()), server().client().await);
+    let name = "stalled";
+    let jobs = to(proxy.port, AMPLE).name_space(name).claims().await.unwrap();
+    jobs.push("small", "").await.unwrap();
+    let insert = "INSERT INTO leasehold.item (key, space, item, priority, due, max_attempts)
             VALUES ('big', $1, repeat(repeat('x', 1000), 17000), 1, now(), 1)";
-        client.execute(insert, &[&name]).await.unwrap();
-        proxy.stall_after(1_000_000);
-        let me = jobs.worker("ann", LONG);
-        let mut big = me.next().timeout(DEADLINE);
-        assert!((&mut big).now_or_never().is_none());
-        let small = me.next().timeout(promise).await.unwrap();
-        let rows = format!("FROM leasehold.item WHERE space = '{name}'");
-        let due: String =
-            client.query_one(&format!("SELECT max(due)::text {rows}"), &[]).await.unwrap().get(0);
-        until(&client, &format!("SELECT {rows} HAVING min(due) > '{due}'")).await;
-        small.finish().await.unwrap();
-        proxy.stall_after(usize::MAX);
-        let big = big.await.unwrap();
-        assert_eq!((big.item().len(), big.attempt()), (17_000_000, 1));
-    });
+    client.execute(insert, &[&name]).await.unwrap();
+    proxy.stall_after(1_000_000);
+    let me = jobs.worker("ann", LONG);
+    let mut big = me.next().timeout(DEADLINE);
+    assert!((&mut big).now_or_never().is_none());
+    let small = me.next().timeout(DEADLINE).await.unwrap();
+    let rows = format!("FROM leasehold.item WHERE space = '{name}'");
+    let due: String =
+        client.query_one(&format!("SELECT max(due)::text {rows}"), &[]).await.unwrap().get(0);
+    until(&client, &format!("SELECT {rows} HAVING min(due) > '{due}'")).await;
+    small.finish().await.unwrap();
+    proxy.stall_after(usize::MAX);
+    let big = big.await.unwrap();
+    assert_eq!((big.item().len(), big.attempt()), (17_000_000, 1));
 }
 
 #[tokio::test]
