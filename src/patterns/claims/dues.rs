@@ -96,6 +96,12 @@ impl Dues {
 mod tests {
     use super::*;
 
+    impl Dues {
+        pub(in crate::patterns::claims) fn is_compact(&self) -> bool {
+            self.heap.len() <= STALE_MIN
+        }
+    }
+
     #[test]
     fn finished_claims_leave_little_behind() {
         let (mut dues, entries) = (Dues::default(), Slab::<Entry<u64, ()>>::new());

@@ -788,3 +788,22 @@ impl<K: Key, T> State<K, T> {
         QueueMetrics { ready, claimed, delayed, buried, oldest, ..self.totals }
     }
 }
+
+#[cfg(all(test, not(any(leasehold_loom, leasehold_shuttle))))]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn finishing_compacts_the_heap_of_claims() {
+        let mut state = State::<u64, ()>::new(TickRate::from_nanos(1_000).unwrap(), 5);
+        let asker = Asker { worker: 1, term: 1_000_000, is_ended: false, is_panicking: false };
+        let item =
+            Arc::new(Item { key: 1, hash: 1, value: Arc::new(()), options: Default::default() });
+        for _ in 0..1_000 {
+            assert!(state.push(&item, None, &mut None, None).is_ok());
+            let (entry, number) = state.ask(asker, false, &mut None, &mut None).ok().unwrap();
+            assert!(state.finish(ClaimId { entry, number }).is_some());
+        }
+        assert!(state.dues.is_compact());
+    }
+}
