@@ -202,6 +202,16 @@ mod tests {
     }
 
     #[test]
+    fn the_rate_is_that_of_the_calibration() {
+        let counter = ::quanta::Clock::new();
+        let (shift, rate) = plan(counter.delta_as_nanos(0, 1 << SPAN));
+        for ticks in (0..24).map(|bit| (1 << bit) + 1) {
+            let nanos = counter.delta_as_nanos(0, ticks << shift);
+            assert_eq!(rate.duration_floor(ticks), Duration::from_nanos(nanos));
+        }
+    }
+
+    #[test]
     fn a_miscalibration_of_the_real_counter_is_corrected() {
         let counter = ::quanta::Clock::new();
         let claimed = counter.delta_as_nanos(0, 1 << SPAN);
