@@ -4,7 +4,7 @@ use std::panic::{AssertUnwindSafe, catch_unwind};
 use std::sync::Arc;
 use std::time::Duration;
 
-use leasehold::{AcquireError, Leases};
+use leasehold::{AcquireError, Key, Leases};
 
 use crate::support::keys::{Census, Odd, Op};
 use crate::support::slow_key::SlowKey;
@@ -79,4 +79,33 @@ fn a_key_that_panics_while_its_holder_ends_keeps_no_other_lease() {
         assert!(bob.acquire(Odd::new(key, &census)).if_free().wait().is_ok());
     }
     drop(held);
+}
+
+/// After a run of new keys, a request expects another one and skips the search for a known key.
+#[test]
+fn a_known_key_is_found_after_a_run_of_new_keys() {
+    fn check<K: Key>(key: impl Fn(u64) -> K) {
+        let leases = Leases::<K>::from(table().0);
+        let (ann, bob) = (leases.holder("ann", TERM), leases.holder("bob", TERM));
+        let mut new_keys = (1..).map(&key);
+        let mut use_new_keys = |count| {
+            new_keys.by_ref().take(count).for_each(|key| drop(bob.acquire(key).wait().unwrap()));
+        };
+        let mut last = None;
+        for count in [1, 10, 100, 1_000] {
+            use_new_keys(count);
+            let held = ann.acquire(key(0)).if_free().wait().unwrap();
+            assert!(Some(held.token()) > last);
+            use_new_keys(count);
+            let rejected = bob.acquire(key(0)).if_free().wait().err();
+            assert_eq!(rejected, Some(AcquireError::Held { by: Some("ann".into()) }));
+            use_new_keys(count);
+            let (mut waiter, token) = (Task::waiting(bob.acquire(key(0))), held.token());
+            drop(held);
+            last = Some(waiter.poll().unwrap().unwrap().token());
+            assert!(last > Some(token));
+        }
+    }
+    check(|number| number);
+    check(|number| number.to_string());
 }

@@ -4,7 +4,7 @@ use std::sync::atomic::{AtomicU64, Ordering::Relaxed};
 use std::time::Duration;
 
 use fastrand::Rng;
-use leasehold::{AcquireError, Lease, Leases, Token};
+use leasehold::{AcquireError, Holder, Lease, Leases, Token};
 
 use crate::plan::Plan;
 
@@ -51,7 +51,10 @@ impl Worker<'_> {
             // The margins of a holder's term need some ticks.
             let term = Duration::from_micros(1000 + self.random.u64(..self.plan.term_max));
             let holder = self.leases.holder(["ann", "bob", "cid"][number as usize % 3], term);
-            let mut ends = self.leases.ends();
+            let ends = self.plan.reads_ends.then(|| self.leases.ends());
+            if self.random.bool() {
+                self.use_one_off_keys(&holder);
+            }
             for _ in 0..self.random.u64(..20) {
                 number += 1;
                 let key = self.key();
@@ -66,16 +69,31 @@ impl Worker<'_> {
                 match answer {
                     Ok(lease) => {
                         self.tokens.check(key, before, lease.token());
-                        self.work(lease).await;
+                        if self.random.bool() {
+                            self.work(lease).await;
+                        }
                     }
                     Err(AcquireError::Closed) => return,
                     Err(_) => {}
                 }
             }
-            while ends.try_recv().is_some() {}
+            if let Some(mut ends) = ends {
+                while ends.try_recv().is_some() {}
+            }
             if self.random.u32(..4) == 0 {
                 holder.end();
             }
+        }
+    }
+
+    /// Acquires new keys, and then the first of them again. It may have been evicted meanwhile.
+    fn use_one_off_keys(&mut self, holder: &Holder<u64>) {
+        let first = self.random.u64(1 << 32..1 << 63);
+        let token_of = |key| holder.acquire(key).if_free().wait().map(|lease| lease.token());
+        let before = token_of(first);
+        (1..self.random.u64(..200)).for_each(|step| drop(token_of(first + step)));
+        if let (Ok(before), Ok(after)) = (before, token_of(first)) {
+            assert!(after > before, "token {after} of {first} came after {before}");
         }
     }
 

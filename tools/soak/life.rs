@@ -62,7 +62,7 @@ pub(crate) fn live(plan: &Plan) -> Totals {
         setup
     };
     let table = setup.build().unwrap_or_else(|error| panic!("{error}"));
-    let ends = table.subscribe(100).expect("it has room");
+    let ends = plan.reads_ends.then(|| table.subscribe(100).expect("it has room"));
     if plan.retention.is_none() {
         start_probation(&table);
     }
@@ -177,7 +177,7 @@ fn move_time(
 /// Lets all leases end, and checks that each has ended once and was reported once.
 fn settle(
     table: Table,
-    mut ends: Subscription<u64>,
+    ends: Option<Subscription<u64>>,
     clock: &ManualClock,
     plan: &Plan,
     heard: &AtomicU64,
@@ -195,11 +195,13 @@ fn settle(
     let stats = table.stats();
     let ended = stats.releases + stats.expirations + stats.revocations + stats.takeovers;
     assert_eq!(stats.grants, ended, "{stats:?}");
-    let mut reported = ends.lost();
-    while ends.try_recv().is_some() {
-        reported += 1;
+    if let Some(mut ends) = ends {
+        let mut reported = ends.lost();
+        while ends.try_recv().is_some() {
+            reported += 1;
+        }
+        assert_eq!(reported, ended, "reported to the subscription: {stats:?}");
     }
-    assert_eq!(reported, ended, "reported to the subscription: {stats:?}");
     if plan.has_listener {
         assert_eq!(heard.load(Relaxed), ended, "reported to the listener: {stats:?}");
     }

@@ -54,6 +54,8 @@ pub(crate) struct Plan {
     pub(crate) swept_by: SweptBy,
     pub(crate) has_listener: bool,
     pub(crate) end: End,
+    /// Whether anything reads the ends of leases. A release takes its fast path only if nothing does.
+    pub(crate) reads_ends: bool,
 }
 
 impl Plan {
@@ -85,6 +87,7 @@ impl Plan {
             swept_by,
             has_listener: random.u32(..3) == 0,
             end: random.choice([End::Settled, End::Settled, End::Closed, End::Dropped]).unwrap(),
+            reads_ends: random.bool(),
         }
     }
 
