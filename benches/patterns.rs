@@ -91,6 +91,39 @@ fn serve_after_drains_left(size: u32) -> Duration {
     mean(1_000, |number| value.serve(&lease, number))
 }
 
+fn getting(size: u32) -> Duration {
+    let registry = Registry::from(leases().0);
+    let _held: Vec<_> = (0..size).map(|key| register(&registry, key)).collect();
+    mean(size, |key| registry.get(&u64::from(key)).unwrap())
+}
+
+fn snapshot_per_entry(size: u32) -> Duration {
+    let registry = Registry::from(leases().0);
+    let _held: Vec<_> = (0..size).map(|key| register(&registry, key)).collect();
+    mean(10, |_| registry.entries()) / size
+}
+
+fn reading(count: u32) -> Duration {
+    let lease = leases().0.holder("node", TERM).acquire(0).wait().unwrap();
+    let value = ReadLease::new();
+    value.serve(&lease, 7).unwrap();
+    mean(count, |_| value.read(|number| *number).unwrap())
+}
+
+fn stats_per_lease(size: u32) -> Duration {
+    let leases = leases().0;
+    let holder = leases.holder("node", TERM);
+    let _held: Vec<_> =
+        (0..size.into()).map(|key: u64| holder.acquire(key).wait().unwrap()).collect();
+    mean(10, |_| leases.stats()) / size
+}
+
+fn recorded_lease(size: u32) -> Duration {
+    let leases = leases().0;
+    let (holder, _recording) = (leases.holder("node", TERM), leases.record(size as usize));
+    mean(size, |_| holder.acquire(0).wait().unwrap())
+}
+
 fn main() -> ExitCode {
     let is_smoke_test = std::env::args().any(|arg| arg == "--test");
     let sizes = if is_smoke_test { [10, 100] } else { [1_500, 15_000] };
@@ -107,5 +140,10 @@ fn main() -> ExitCode {
     measure("one of n entries expires", expiring_in_turn);
     measure("one of n shards moves", moving_a_shard);
     measure("serve, after n drains left", serve_after_drains_left);
+    measure("get, n entries", getting);
+    measure("entries, for each of n", snapshot_per_entry);
+    measure("one of n reads", reading);
+    measure("stats, for each of n leases", stats_per_lease);
+    measure("a lease in a recording of n", recorded_lease);
     if scales || is_smoke_test { ExitCode::SUCCESS } else { ExitCode::FAILURE }
 }
