@@ -199,7 +199,8 @@ END
 $leasehold$;
 
 -- The fast path of `take_items` for a backlog, without a loop over the items. It applies if the highest ready priority
--- fills every request with items that have not failed before and fit into `budget`. Otherwise it claims nothing.
+-- is not negative and fills every request with items that have not failed before and fit into `budget`. Otherwise it
+-- claims nothing.
 CREATE OR REPLACE FUNCTION {schema}.take_backlog(
     of_space text, holders bytea[], sizes int[], prefix text, promise interval, budget bigint
 ) RETURNS TABLE (
@@ -231,6 +232,7 @@ BEGIN
     END LOOP;
     level := coalesce(level, 0);
     -- A failed or a large item may cut a batch short. Check before locking, which would hide the rest from other clients.
+    -- This is best effort: beside a concurrent claim, the rows locked below are later ones, and stay hidden until the commit.
     IF total > cardinality(sizes) THEN
         PERFORM FROM (
             SELECT i.attempts, octet_length(i.item) AS size FROM {schema}.item i

@@ -1,31 +1,39 @@
+-- A view is created only if it is missing. Replacing it would wait for every transaction that has read it.
+
 -- Who holds what. The table `lease` also keeps released and expired rows.
-CREATE OR REPLACE VIEW {schema}.live_leases AS
-    SELECT l.space AS name_space, l.key, l.holder, l.token, l.expires, l.grace IS NOT NULL AS is_revoked, v.bytes AS value
-        FROM {schema}.lease l LEFT JOIN {schema}.lease_value v USING (key, space, token)
-        WHERE l.id IS NOT NULL AND l.expires > statement_timestamp();
+IF to_regclass('{schema}.live_leases') IS NULL THEN
+    CREATE VIEW {schema}.live_leases AS
+        SELECT l.space AS name_space, l.key, l.holder, l.token, l.expires, l.grace IS NOT NULL AS is_revoked, v.bytes AS value
+            FROM {schema}.lease l LEFT JOIN {schema}.lease_value v USING (key, space, token)
+            WHERE l.id IS NOT NULL AND l.expires > statement_timestamp();
+END IF;
 
 -- Who waits for what. Position 1 is served next.
-CREATE OR REPLACE VIEW {schema}.lease_waiters AS
-    SELECT w.space AS name_space, w.key, row_number() OVER (PARTITION BY w.space, w.key ORDER BY w.place) AS position,
-            n.holder AS waiter, l.holder AS held_by
-        FROM {schema}.waiter w
-            LEFT JOIN {schema}.lease_request n USING (id)
-            LEFT JOIN {schema}.live_leases l ON l.key = w.key AND l.name_space = w.space
-        WHERE w.expires > statement_timestamp();
+IF to_regclass('{schema}.lease_waiters') IS NULL THEN
+    CREATE VIEW {schema}.lease_waiters AS
+        SELECT w.space AS name_space, w.key, row_number() OVER (PARTITION BY w.space, w.key ORDER BY w.place) AS position,
+                n.holder AS waiter, l.holder AS held_by
+            FROM {schema}.waiter w
+                LEFT JOIN {schema}.lease_request n USING (id)
+                LEFT JOIN {schema}.live_leases l ON l.key = w.key AND l.name_space = w.space
+            WHERE w.expires > statement_timestamp();
+END IF;
 
 -- The jobs of each queue by state. A job whose last attempt has expired counts as buried before anyone marks it so.
-CREATE OR REPLACE VIEW {schema}.queue_depths AS
-    SELECT i.space AS queue,
-            count(*) FILTER (WHERE s.state = 'ready') AS ready, count(*) FILTER (WHERE s.state = 'claimed') AS claimed,
-            count(*) FILTER (WHERE s.state = 'delayed') AS delayed, count(*) FILTER (WHERE s.state = 'buried') AS buried,
-            statement_timestamp() - min(i.due) FILTER (WHERE s.state = 'ready') AS oldest
-        FROM {schema}.item i, LATERAL (SELECT CASE
-            WHEN i.due = 'infinity' THEN 'buried'
-            WHEN i.due > statement_timestamp() THEN CASE WHEN i.claim IS NULL THEN 'delayed' ELSE 'claimed' END
-            WHEN i.claim IS NOT NULL AND i.attempts >= i.max_attempts AND NOT {schema}.is_batched(i.claim) THEN 'buried'
-            ELSE 'ready'
-        END) s (state)
-        GROUP BY i.space;
+IF to_regclass('{schema}.queue_depths') IS NULL THEN
+    CREATE VIEW {schema}.queue_depths AS
+        SELECT i.space AS queue,
+                count(*) FILTER (WHERE s.state = 'ready') AS ready, count(*) FILTER (WHERE s.state = 'claimed') AS claimed,
+                count(*) FILTER (WHERE s.state = 'delayed') AS delayed, count(*) FILTER (WHERE s.state = 'buried') AS buried,
+                statement_timestamp() - min(i.due) FILTER (WHERE s.state = 'ready') AS oldest
+            FROM {schema}.item i, LATERAL (SELECT CASE
+                WHEN i.due = 'infinity' THEN 'buried'
+                WHEN i.due > statement_timestamp() THEN CASE WHEN i.claim IS NULL THEN 'delayed' ELSE 'claimed' END
+                WHEN i.claim IS NOT NULL AND i.attempts >= i.max_attempts AND NOT {schema}.is_batched(i.claim) THEN 'buried'
+                ELSE 'ready'
+            END) s (state)
+            GROUP BY i.space;
+END IF;
 
 -- Revokes the live lease on a key, and returns whether there was one. It does not wait for the lease to end: that happens
 -- when its holder releases it or its promise runs out.

@@ -9,7 +9,7 @@ use tokio::runtime::Runtime;
 use tokio_postgres::{Client, NoTls};
 
 use crate::processes::{Process, report, role};
-use crate::support::{DEADLINE, LONG, Server, leases, renew, server, until, url};
+use crate::support::{AMPLE, DEADLINE, LONG, Server, leases, renew, server, until, url};
 
 const PROMISE: Duration = Duration::from_secs(3);
 const TERM: Duration = Duration::from_secs(3);
@@ -104,13 +104,17 @@ fn a_process_that_was_stopped_for_two_terms_does_not_act_when_it_goes_on() {
 #[tokio::test]
 async fn leases_with_margin_survive_a_crash_of_the_server() {
     let server = Server::start();
-    let leases = server.leases(LONG);
+    let leases = server.leases(AMPLE);
     let (me, mut ends) = (leases.holder("ann", LONG), leases.ends());
     let held: Vec<_> = (0..10).map(|key| me.acquire(format!("{key}")).wait().unwrap()).collect();
-    for _ in 0..2 {
-        server.control("restart");
-        renew(&server.client().await, "%").await;
-    }
+    let promised = Instant::now() + AMPLE;
+    // The first timed renewal finds the server down, and must be retried.
+    server.control("stop");
+    sleep(AMPLE * 3 / 10);
+    server.control("start");
+    sleep(promised.saturating_duration_since(Instant::now()));
+    server.control("restart");
+    renew(&server.client().await, "%").await;
     assert_eq!(ends.try_recv(), None);
     let next = me.acquire("another").timeout(DEADLINE).wait();
     assert!(next.is_ok() && held.iter().all(|lease| lease.check().is_ok()));

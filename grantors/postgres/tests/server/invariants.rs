@@ -99,8 +99,8 @@ async fn a_release_does_not_miss_what_the_lost_connection_was_granted_and_has_no
     assert_eq!(ask(&next, "uncommitted", 2, "1 s").await.0, "granted");
 }
 
-#[test]
-fn inv_65_no_reply_is_reported_as_unknown_never_as_refused_or_granted() {
+#[tokio::test]
+async fn inv_65_no_reply_is_reported_as_unknown_never_as_refused_or_granted() {
     let proxy = Proxy::to(server().port());
     let timing = Timing::new(LONG).unwrap().with_attempts(2, Duration::from_secs(1)).unwrap();
     let (here, there) =
@@ -108,11 +108,13 @@ fn inv_65_no_reply_is_reported_as_unknown_never_as_refused_or_granted() {
     let (ann, bob) = (here.holder("ann", LONG), there.holder("bob", LONG));
     let held = bob.acquire("held").wait().unwrap();
     proxy.silence(true);
-    for key in ["held", "free"] {
+    for key in ["free", "held"] {
         let unknown = ann.acquire(key).if_free().wait().unwrap_err();
         assert_eq!(unknown, AcquireError::Unreachable, "{key}");
     }
-    // The database may have granted it all the same. It is given back.
+    // The database has granted it all the same. It is given back.
+    let granted = "SELECT FROM leasehold.live_leases WHERE key = 'free' AND holder = 'ann'";
+    until(&server().client().await, granted).await;
     proxy.silence(false);
     assert!(bob.acquire("free").timeout(DEADLINE).wait().is_ok());
     assert!(held.check().is_ok());

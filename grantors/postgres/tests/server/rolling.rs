@@ -190,6 +190,10 @@ async fn a_client_of_revision_5_keeps_its_leases_and_jobs_while_another_migrates
     admin.batch_execute(&format!("DROP {taken}")).await.unwrap();
 
     admin.batch_execute("BEGIN; SELECT leasehold.rerun('', 'open', '')").await.unwrap();
+    admin
+        .batch_execute("TABLE leasehold.queue_depths; TABLE leasehold.lease_waiters")
+        .await
+        .unwrap();
     connect(&owner).migrate().await.unwrap();
     admin.batch_execute("COMMIT").await.unwrap();
     let revision = admin.query_one("SELECT leasehold.revision()::text", &[]).await.unwrap();

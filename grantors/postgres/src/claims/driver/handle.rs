@@ -56,7 +56,7 @@ pub(super) struct State {
     pub(super) invites_overflow: bool,
     /// The call connection may have hidden ready items from that statement.
     pub(super) has_overlapped: bool,
-    /// The call connection's last attempt to claim has succeeded.
+    /// The call connection's last statement was a successful claim.
     pub(super) has_overflow: bool,
     pub(super) overflow: Overflow,
     pub(super) is_migrated: bool,
@@ -73,13 +73,35 @@ pub(super) enum Overflow {
     #[default]
     Idle,
     InFlight,
-    /// It may have claimed items that no worker got. The claim connection tries to restore them at this time.
-    Unanswered(Identity, Instant),
+    /// It may have claimed items that no worker got. The claim connection tries to restore them until they expire.
+    Unanswered {
+        identity: Identity,
+        retry_at: Instant,
+        expiry: Instant,
+    },
 }
 
 impl Overflow {
     pub(super) fn is_idle(self) -> bool {
         matches!(self, Self::Idle)
+    }
+
+    /// Returns when to restore the items of an unanswered statement.
+    pub(super) fn restore_at(self) -> Option<Instant> {
+        match self {
+            Self::Unanswered { retry_at, .. } => Some(retry_at),
+            Self::Idle | Self::InFlight => None,
+        }
+    }
+
+    /// Returns the state after a failed restore. The lost connection's server process can hold its lock indefinitely.
+    pub(super) fn postponed(self, retry_at: Instant) -> Self {
+        match self {
+            Self::Unanswered { identity, expiry, .. } if retry_at < expiry => {
+                Self::Unanswered { identity, retry_at, expiry }
+            }
+            _ => Self::Idle,
+        }
     }
 }
 
@@ -288,5 +310,20 @@ impl Grantor<Item> for ItemGrantor {
 impl Drop for ItemGrantor {
     fn drop(&mut self) {
         self.0.submit(|state| (state.is_closed, state.is_dropped) = (true, true));
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn restoring_stops_when_the_claims_have_expired() {
+        let [retry_at, later, expiry] =
+            [0, 1, 2].map(|secs| Instant::now() + Duration::from_secs(secs));
+        let lost = Overflow::Unanswered { identity: Identity::random(), retry_at, expiry }
+            .postponed(later);
+        assert_eq!(lost.restore_at(), Some(later));
+        assert!(lost.postponed(expiry).is_idle());
     }
 }

@@ -45,6 +45,11 @@ impl Claimer {
         }
     }
 
+    /// Tells the claim connection not to leave requests for this one, which is busy with calls.
+    pub(super) fn withdraw(&self) {
+        self.handle.lock(|state| state.has_overflow = false);
+    }
+
     /// Sends one statement. After a failure, the claim connection works alone for one promise.
     pub(super) async fn claim(&mut self, session: &mut Session) {
         let has_succeeded = self.try_claim(session).await;
@@ -85,7 +90,11 @@ impl Claimer {
                     deliver(handle, state, &exchange.asks, response.batches, response.burials);
                     Overflow::Idle
                 }
-                Err(_) => Overflow::Unanswered(self.identity, Instant::now()),
+                Err(_) => Overflow::Unanswered {
+                    identity: self.identity,
+                    retry_at: Instant::now(),
+                    expiry: Instant::now() + handle.timing.promise(),
+                },
             };
             if state.asks.requeue_diverted() {
                 (state.invites_overflow, state.must_poll) = (false, true);

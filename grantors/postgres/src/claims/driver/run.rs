@@ -149,15 +149,11 @@ impl Driver {
         }
         // A driver that is listed without a waiting worker would swallow notifications.
         let must_clean_up = self.unanswered.is_some() || self.is_waiting && !has_asks;
-        let restore_at = match state.overflow {
-            Overflow::Unanswered(_, at) => Some(at),
-            Overflow::Idle | Overflow::InFlight => None,
-        };
         let times = [
             state.updates.next(),
             has_asks.then_some(self.poll_at),
             must_clean_up.then_some(now),
-            restore_at,
+            state.overflow.restore_at(),
         ];
         (times.into_iter().flatten().min(), expiry, state.is_dropped)
     }
@@ -179,11 +175,12 @@ impl Driver {
                 state.asks.queued().any(|wish| wish.until_empty) && !handle.has_writes();
             // Claim no more while the updates of earlier claims are piling up, or earlier items are about to be restored.
             let is_behind = updates.len() == self.limit
-                || matches!(state.overflow, Overflow::Unanswered(_, at) if at <= Instant::now());
+                || state.overflow.restore_at().is_some_and(|at| at <= Instant::now());
             state.invites_overflow = self.has_backlog && state.is_migrated && !is_behind;
             state.has_overlapped = !state.overflow.is_idle();
             // Leave up to a third for the call connection, and as much for the time in which the workers process these.
-            let enough = if state.has_overflow && state.invites_overflow {
+            let is_shared = state.has_overflow && !state.updates.has_returns;
+            let enough = if is_shared && state.invites_overflow {
                 let demand = state.asks.demand(self.limit);
                 (demand - 2 * (demand / 3).min(overflow::MAX_ITEMS)).max(overflow::MIN_ITEMS)
             } else {
@@ -243,7 +240,8 @@ impl Driver {
     /// Restores the items of an unanswered statement of the call connection, which may not be able to reconnect.
     async fn restore_overflow(&mut self) {
         let handle = &self.handle;
-        let Overflow::Unanswered(identity, _) = handle.lock(|state| state.overflow) else { return };
+        let overflow = handle.lock(|state| state.overflow);
+        let Overflow::Unanswered { identity, .. } = overflow else { return };
         let Ok(link) = self.session.link().await else { return };
         let (prefix, unanswered) = (identity.prefix + 1, Some(identity.prefix));
         let exchange = Exchange { prefix, unanswered, ..Exchange::default() };
@@ -257,7 +255,7 @@ impl Driver {
                 false
             }
         };
-        let again = Overflow::Unanswered(identity, Instant::now() + FIRST_POLL);
+        let again = overflow.postponed(Instant::now() + FIRST_POLL);
         handle.lock(|state| state.overflow = if is_done { Overflow::Idle } else { again });
     }
 
@@ -389,6 +387,7 @@ async fn serve_calls(mut session: Session, mut calls: Calls, mut claimer: Claime
         match timeout(replace(&mut patience, Duration::MAX), is_call).await {
             Ok(true) => {
                 has_called = true;
+                claimer.withdraw();
                 calls.execute(&mut session).await;
             }
             Ok(false) => {

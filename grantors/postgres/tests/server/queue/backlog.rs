@@ -3,6 +3,7 @@
 use std::ops::Range;
 use std::time::Duration;
 
+use futures_util::FutureExt;
 use futures_util::future::{join_all, try_join_all};
 use leasehold::grantor::Timing;
 use leasehold_postgres::claims::{Claim, NextBatch, NextError, Worker};
@@ -89,6 +90,18 @@ async fn a_request_does_not_overtake_the_return_of_an_item() {
 }
 
 #[tokio::test]
+async fn a_request_cancelled_on_the_second_connection_returns_its_items() {
+    let queue = Blocked::new(server().port(), "cancelling", 9).await;
+    let mut next = queue.next();
+    assert!((&mut next).now_or_never().is_none());
+    until(&queue.admin, "SELECT FROM item HAVING count(claim) = 200").await;
+    drop(next);
+    queue.admin.batch_execute("SELECT pg_advisory_unlock_all()").await.unwrap();
+    until(&queue.admin, "SELECT FROM item HAVING count(claim) = 99").await;
+    assert_first_attempts(&queue.next().await.unwrap(), 100..200);
+}
+
+#[tokio::test]
 async fn one_connection_is_enough() {
     let queue = Blocked::new(server().port(), "limited_to_one", 1).await;
     assert_first_attempts(&queue.unblock(queue.next()).await.unwrap(), 100..200);
@@ -123,10 +136,15 @@ async fn batch_workers_finish_each_item_once() {
     for port in [server().port(), pooler.port] {
         let jobs = to(port, LONG).schema("batches").claims().await.unwrap();
         let fill = "SELECT batches.push('', n::text, '', priority => n % 2) FROM generate_series(0, 2999) n";
-        server().client().await.batch_execute(fill).await.unwrap();
+        let admin = server().client().await;
+        admin.batch_execute(fill).await.unwrap();
         let workers = (0..6).map(async |_| {
             let (me, mut finished) = (jobs.worker("ann", LONG), Vec::new());
-            while let Ok(batch) = me.next_batch(100).until_empty().timeout(DEADLINE).await {
+            loop {
+                let batch = match me.next_batch(100).until_empty().timeout(DEADLINE).await {
+                    Err(NextError::Empty) => break,
+                    batch => batch.unwrap(),
+                };
                 let ends = batch.into_iter().map(|job| {
                     let key: u32 = job.key().parse().unwrap();
                     if key % 499 == 0 && job.attempt() == 1 {
@@ -137,6 +155,7 @@ async fn batch_workers_finish_each_item_once() {
                 });
                 try_join_all(ends).await.unwrap();
             }
+            assert_eq!(admin.execute("SELECT FROM batches.item", &[]).await.unwrap(), 0);
             finished
         });
         let mut finished = join_all(workers).await.concat();
