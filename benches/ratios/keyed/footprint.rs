@@ -3,6 +3,7 @@
 use std::time::Duration;
 
 use leasehold::Leases;
+use leasehold::table::LeaseTable;
 
 use super::locks::TERM;
 use crate::measure::Pace;
@@ -38,11 +39,19 @@ fn bytes_after(keys: u64, term: Duration) -> f64 {
     HEAP.taken_by(run).1.bytes as f64
 }
 
-/// Includes the table's slot and the `Lease` value itself.
+/// Includes the table's slot, the sweeper's schedule and the `Lease` value itself.
 fn bytes_per_held_lease() -> f64 {
-    let holder = Leases::<u64>::default().holder("ann", TERM);
+    let table = LeaseTable::<u64>::new();
+    let holder = Leases::from(table.clone()).holder("ann", TERM);
     let acquire = |key: u64| holder.acquire(key).wait().expect("it is free");
-    let (held, taken) = HEAP.taken_by(|| (0..1_000_000).map(acquire).collect::<Vec<_>>());
+    let (held, taken) = HEAP.taken_by(|| {
+        let held: Vec<_> = (0..1_000_000).map(acquire).collect();
+        // The sweeper thread may be asleep, or in the middle of a sweep.
+        while table.sweep(1).is_err() {
+            std::thread::yield_now();
+        }
+        held
+    });
     taken.bytes as f64 / held.len() as f64
 }
 
