@@ -18,6 +18,10 @@ use super::item::{Item, Outcome};
 use super::worker::Worker;
 use crate::guard::{Check, GuardError};
 
+const NOT_COMMITTED: &str =
+    "the handler returned Ok without committing the transaction of `finish_in`";
+const CLOSED_EARLY: &str = "the queue is closed: run `until_empty` before calling `close`";
+
 pub(super) struct Source<T>(pub(super) Worker<T>);
 
 impl<T: Send + Sync + 'static> Backend for Source<T> {
@@ -27,46 +31,66 @@ impl<T: Send + Sync + 'static> Backend for Source<T> {
 
     async fn next(&self, until_empty: bool) -> Result<Delivery<String, T, Running<T>>, NextError> {
         let next = self.0.next();
-        let claim = if until_empty { next.until_empty() } else { next }.await?;
+        let claim = match if until_empty { next.until_empty() } else { next }.await {
+            // The runner would report success for a backlog that nobody has looked at.
+            Err(NextError::Closed) if until_empty && !self.0.driver.has_been_asked() => {
+                return Err(NextError::Failed(CLOSED_EARLY.into()));
+            }
+            claim => claim?,
+        };
         let (attempt, error) = (claim.attempt(), claim.last_error().map(str::to_owned));
         let check = Arc::new(claim.guarding());
-        let delivery = Delivery::new(claim.key().into(), claim.item(), Running(claim));
+        let delivery = Delivery::new(
+            claim.key().into(),
+            claim.item(),
+            Running { claim, backoff: Duration::ZERO },
+        );
         Ok(delivery.attempt(attempt, error.as_deref()).context(check))
     }
 }
 
-pub(super) struct Running<T>(Claim<T>);
+pub(super) struct Running<T> {
+    claim: Claim<T>,
+    backoff: Duration,
+}
 
 impl<T: Send + Sync + 'static> BackendClaim for Running<T> {
     type LeaseKey = Item;
 
     fn lease(&mut self) -> &mut Lease<Item> {
-        &mut self.0
+        &mut self.claim
     }
 
     fn delay_if_lost(&mut self, delay: Duration) {
-        self.0.delay_if_lost(delay);
+        self.backoff = delay;
+        self.claim.delay_if_lost(delay);
     }
 
     fn may_be_finished(&self) -> bool {
-        Lease::key(&self.0).may_be_finished()
+        Lease::key(&self.claim).may_be_finished()
     }
 
     fn end(self, outcome: backend::Outcome) -> Reply<Result<(), String>> {
         let may_be_gone = outcome == backend::Outcome::Finish && self.may_be_finished();
-        let (item, driver) = (Lease::key(&self.0).clone(), self.0.driver.clone());
+        let (item, driver) = (Lease::key(&self.claim).clone(), self.claim.driver.clone());
         let ended = match outcome {
-            backend::Outcome::Finish => self.0.finish(),
-            backend::Outcome::Retry { delay, error } => self.0.retry_in(delay, error),
-            backend::Outcome::Bury { error } => self.0.bury(error),
-            backend::Outcome::Return => self.0.end(Outcome::Restored),
+            // If the handler's transaction has committed, the item is gone and this has no effect.
+            backend::Outcome::Finish if may_be_gone => {
+                self.claim.retry_in(self.backoff, NOT_COMMITTED)
+            }
+            backend::Outcome::Finish => self.claim.finish(),
+            backend::Outcome::Retry { delay, error } => self.claim.retry_in(delay, error),
+            backend::Outcome::Bury { error } => self.claim.bury(error),
+            backend::Outcome::Return => self.claim.end(Outcome::Restored),
         };
         Reply::new(async move {
             match ended.await {
                 // The lease was valid, so only the handler's transaction can have ended the claim.
                 Err(EndError::Over { .. }) if may_be_gone => Ok(()),
-                // The lease ran out first. If the transaction was rolled back, the item still counts this attempt.
-                Err(error) if may_be_gone => {
+                Ok(()) if may_be_gone && !item.is_in_doubt() => Err(NOT_COMMITTED.into()),
+                // The lease ran out first, or the response was lost. If the transaction was rolled back, the item still
+                // counts this attempt.
+                ended if may_be_gone => {
                     let sql = "SELECT FROM {schema}.item WHERE space = $1 AND key = $2 AND attempts >= $3";
                     let values: Vec<Value> = vec![
                         (Box::new(driver.space.clone()), Type::TEXT),
@@ -79,7 +103,7 @@ impl<T: Send + Sync + 'static> BackendClaim for Running<T> {
                     if rows.is_ok_and(|rows| rows.is_empty()) {
                         Ok(())
                     } else {
-                        Err(error.to_string())
+                        Err(ended.map_or_else(|error| error.to_string(), |()| NOT_COMMITTED.into()))
                     }
                 }
                 ended => ended.map_err(|error| error.to_string()),

@@ -188,6 +188,10 @@ impl Item {
         self.state().is_in_doubt = true;
     }
 
+    pub(super) fn is_in_doubt(&self) -> bool {
+        self.state().is_in_doubt
+    }
+
     /// Returns the result for a claim that the database no longer has.
     pub(super) fn result_if_gone(&self) -> Result<(), EndError> {
         let (state, token) = (self.state(), self.0.grant.token);

@@ -31,7 +31,7 @@ pub struct Worker<T: ?Sized = str> {
     holder: Holder<Item>,
     /// The name as it is stored.
     name: Arc<str>,
-    driver: Arc<Handle>,
+    pub(super) driver: Arc<Handle>,
     decode: Decode<T>,
 }
 

@@ -32,3 +32,13 @@ async fn only_closing_before_the_first_request_is_logged_as_a_mistake() {
         assert_eq!(logged::lines().iter().any(|line| line.contains(&warning)), is_early);
     }
 }
+
+#[tokio::test]
+async fn running_a_closed_queue_until_empty_is_an_error() {
+    let jobs = server().connect(LONG).name_space("closed backlog").claims().await.unwrap();
+    jobs.push("a", "").await.unwrap();
+    jobs.close().await.unwrap();
+    let running = jobs.runner("ann", LONG).until_empty().spawn_threads(|_| Ok::<(), String>(()));
+    let error = running.unwrap().await.unwrap_err().to_string();
+    assert!(error.contains("before calling `close`"), "{error}");
+}

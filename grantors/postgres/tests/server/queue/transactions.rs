@@ -52,8 +52,10 @@ async fn a_handler_finishes_its_job_only_if_its_transaction_commits() {
         let transaction = client.transaction().await?;
         job.guard(&transaction).await?;
         job.finish_in(&transaction).await?;
-        if job.attempt() == 1 {
-            return Err("rolled back".into());
+        match job.attempt() {
+            1 => return Err("rolled back".into()),
+            2 => return Ok(()),
+            _ => assert!(job.last_error().unwrap().contains("without committing")),
         }
         Ok(transaction.commit().await?)
     }
@@ -62,7 +64,7 @@ async fn a_handler_finishes_its_job_only_if_its_transaction_commits() {
     let runner = jobs.runner("ann", LONG).backoff(Duration::ZERO..=Duration::ZERO).until_empty();
     let summary = runner.spawn_tasks(tokio::spawn, handle).unwrap().await.unwrap();
     let metrics = jobs.metrics().await.unwrap();
-    assert_eq!((summary.finished, summary.failed, metrics.finished, metrics.retries), (1, 1, 1, 1));
+    assert_eq!((summary.finished, summary.failed, metrics.finished, metrics.retries), (1, 2, 1, 2));
 }
 
 #[cfg(feature = "sqlx")]
