@@ -4,6 +4,7 @@ export CARGO_TERM_COLOR=never RUST_BACKTRACE=1
 
 usage() {
     echo "usage: $0 [--keep-going] [--skip STEP]... [STEP]..."
+    echo "Runs all steps by default, and installs missing tools. See CONTRIBUTING.md."
     echo "steps: ${steps[*]}"
 }
 

@@ -28,7 +28,7 @@
 //! | Observing a lease from another thread or task | [`Watch`], [`Ended`], [`Ends`] |
 //! | Rejecting late writes | [`Fenced`], [`Fence`] |
 //! | Semaphores and read-write locks | [`permits`] |
-//! | Job queues | [`claims`] |
+//! | Job queues | [`claims`], [`runner`] |
 //! | Leader election | [`leadership`] |
 //! | Service discovery | [`registry`] |
 //! | Shard assignment | [`shards`] |

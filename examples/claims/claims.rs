@@ -1,8 +1,8 @@
 //! A pool of unreliable workers hashes every file below a directory, each file under a lease.
 //!
 //! By seeded chance workers crash in mid-file, hang past their term and commit late, or forget to release. Their leases
-//! expire, and other workers take the files over. The store refuses late commits, as their tokens are stale. At the end
-//! every file has been committed exactly once, and the digest of all files is that of a plain loop.
+//! expire, and other workers take the files over. The store rejects a late commit once it has seen a newer token. At the
+//! end every file has been committed exactly once, and the digest of all files is that of a plain loop.
 //!
 //! ```text
 //! cargo run --release --example claims -- --crash 5 --hang 5 --forget 5 DIR

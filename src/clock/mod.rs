@@ -31,7 +31,7 @@ use crate::sync::std_arc::Arc;
 ///   steps back, leases last longer. If it runs fast or jumps forward, they end earlier. Two leases on a resource are
 ///   never valid at one tick all the same, as the table and the holders read the same clock.
 /// - **That a holder has stopped when its lease is over.** No clock can ensure that. But a [`Fence`](crate::Fence) can
-///   refuse what a late holder does.
+///   reject a late write once a successor has presented its token.
 /// - **An order of other memory.** Reading a clock synchronises with nothing.
 ///
 /// # Which clock does what

@@ -45,8 +45,8 @@
 //! A grantor says for how long a grant is kept, and not until when: clocks of two machines differ. The holder counts
 //! from the moment at which the request was sent, and the service from the moment at which it arrived, which is later.
 //! So no holder believes that it has more time than it was given, if its clock goes on while the process or the machine
-//! is paused; otherwise the [fence](crate::Fence) refuses its writes. [`Timing`] has the settings, and takes a margin
-//! off the promise.
+//! is paused; otherwise a [fence](crate::Fence) rejects its writes once a successor has presented its token. [`Timing`]
+//! has the settings, and takes a margin off the promise.
 
 mod listed;
 pub(crate) mod message;

@@ -471,7 +471,7 @@ impl<V: Send + Sync + 'static> Future for Campaign<V> {
 /// use leasehold::{Fenced, leadership::Election};
 /// use std::time::Duration;
 ///
-/// let plan = Fenced::new(Vec::new()); // Refuses the write of a leader that was replaced.
+/// let plan = Fenced::new(Vec::new()); // Rejects a former leader once its successor has written.
 /// let election = Election::new();
 /// let mut lead = election.candidate("node 1", Duration::from_secs(5)).campaign("starting").wait()?;
 /// lead.proclaim("ready")?;
