@@ -4,9 +4,10 @@
 //!   monitoring
 //! - `queue`: the metrics of a job queue
 //! - `recording`: who held what and when, as a picture
-//! - `waiting`: who waits for whom, and deadlocks
+//! - `waiting`, `cycles`: who waits for whom, and deadlocks
 //! - `pauses`: how long the process did not run, for choosing a term
 
+pub(crate) mod cycles;
 pub(crate) mod figures;
 pub(crate) mod histogram;
 pub mod metrics;

@@ -3,12 +3,13 @@
 use core::borrow::Borrow;
 use core::hash::BuildHasher;
 use core::time::Duration;
-use std::collections::{HashMap, HashSet, VecDeque};
+use std::collections::HashSet;
 
 use crate::clock::Clock;
 use crate::engine::shard::Shard;
 use crate::engine::state::Engine;
 use crate::id::{HolderId, Token};
+use crate::monitor::cycles::cycles;
 use crate::store::hash::Hash;
 use crate::store::key::Key;
 use crate::store::slot;
@@ -177,17 +178,17 @@ impl<K: Key, S: BuildHasher, C: Clock> Engine<K, S, C> {
         let first = self.snapshots();
         let edges: HashSet<_> = first.iter().flat_map(edges_of).collect();
         let second = self.snapshots();
-        let mut links: Links<K> = HashMap::new();
+        let mut links = Vec::new();
         for snapshot in second {
             for (edge, link) in edges_of(&snapshot).zip(links_of(&snapshot.waiting)) {
                 let (waiter, holder) = (main_id(link.waiter), main_id(link.holder));
                 let is_own = waiter == holder && link.waiter != link.holder;
                 if edges.contains(&edge) && !is_own {
-                    links.entry(waiter).or_default().push(Link { waiter, holder, ..link });
+                    links.push(Link { waiter, holder, ..link });
                 }
             }
         }
-        cycles(links)
+        circles_of(&links)
     }
 }
 
@@ -215,60 +216,15 @@ fn links_of<K: Clone>(waiting: &Waiting<K>) -> Vec<Link<K>> {
     links.unwrap_or_default()
 }
 
-type Links<K> = HashMap<HolderId, Vec<Link<K>>>;
-
-/// Returns a shortest cycle through each holder that is in one, except for holders that an earlier cycle contains.
-fn cycles<K: Clone>(mut links: Links<K>) -> Vec<Circle<K>> {
-    while prune(&mut links) {}
-    let mut starts: Vec<HolderId> = links.keys().copied().collect();
-    // Sorted, so that each call returns the same cycles in the same order.
-    starts.sort_unstable();
-    let mut covered = HashSet::new();
-    let mut found = Vec::new();
-    for start in starts {
-        if !covered.contains(&start) {
-            if let Some(links) = cycle_through(start, &links) {
-                covered.extend(links.iter().map(|link| link.waiter));
-                found.push(Circle { links });
-            }
-        }
-    }
-    found
-}
-
-/// Removes links that cannot be in a cycle: those of holders that no other holder waits for, and those to holders that
-/// do not wait. Returns whether there were any.
-fn prune<K>(links: &mut Links<K>) -> bool {
-    let holders: HashSet<HolderId> = links.values().flatten().map(|link| link.holder).collect();
-    let waiters: HashSet<HolderId> = links.keys().copied().collect();
-    let before: usize = links.values().map(Vec::len).sum();
-    links.retain(|waiter, links| {
-        links.retain(|link| waiters.contains(&link.holder));
-        holders.contains(waiter) && !links.is_empty()
-    });
-    links.values().map(Vec::len).sum::<usize>() < before
-}
-
-/// Returns a shortest cycle through a holder, by a breadth-first search.
-fn cycle_through<K: Clone>(start: HolderId, links: &Links<K>) -> Option<Vec<Link<K>>> {
-    let mut came_by: HashMap<HolderId, &Link<K>> = HashMap::new();
-    let mut next = VecDeque::from([start]);
-    while let Some(at) = next.pop_front() {
-        for link in links.get(&at).into_iter().flatten() {
-            if came_by.contains_key(&link.holder) {
-                continue;
-            }
-            came_by.insert(link.holder, link);
-            if link.holder == start {
-                let back = core::iter::successors(Some(link), |link| {
-                    (link.waiter != start).then(|| came_by[&link.waiter])
-                });
-                let mut cycle: Vec<Link<K>> = back.cloned().collect();
-                cycle.reverse();
-                return Some(cycle);
-            }
-            next.push_back(link.holder);
-        }
-    }
-    None
+/// Returns cycles that cover every holder that is in one, each from its lowest id.
+fn circles_of<K: Clone>(links: &[Link<K>]) -> Vec<Circle<K>> {
+    let mut ids: Vec<_> = links.iter().flat_map(|link| [link.waiter, link.holder]).collect();
+    ids.sort_unstable();
+    ids.dedup();
+    let node = |id| ids.partition_point(|&other| other < id);
+    let edges: Vec<_> = links.iter().map(|link| (node(link.waiter), node(link.holder))).collect();
+    let circle = |cycle: Vec<usize>| Circle {
+        links: cycle.into_iter().map(|edge| links[edge].clone()).collect(),
+    };
+    cycles(&edges).into_iter().map(circle).collect()
 }
