@@ -3,6 +3,7 @@
 use core::fmt::Write;
 use core::mem;
 use core::time::Duration;
+use std::collections::HashMap;
 
 use crate::monitor::recording::log::{EXPIRED, RELEASED};
 use crate::monitor::recording::timeline::{Lane, Span, Timeline, passed};
@@ -53,7 +54,7 @@ pub(crate) fn write(timeline: &Timeline) -> String {
     let names = timeline.lanes.iter().map(|lane| lane.name.chars().count());
     let left = 26.0 + CHARACTER * names.max().unwrap_or(0).min(NAME) as f64;
     let scale = (WIDTH - MARGIN - left) / timeline.length.as_secs_f64().max(1e-6);
-    let mut picture = Picture { svg: String::new(), left, scale, holders: Vec::new(), y: TOP };
+    let mut picture = Picture { svg: String::new(), left, scale, colours: HashMap::new(), y: TOP };
     timeline.lanes.iter().for_each(|lane| picture.lane(lane));
     // The lines of the times are behind the leases, but how long they are is known only now.
     let lanes = mem::take(&mut picture.svg);
@@ -88,8 +89,8 @@ struct Picture {
     left: f64,
     /// The width of a second.
     scale: f64,
-    /// In the order of their colours.
-    holders: Vec<String>,
+    /// By holder.
+    colours: HashMap<String, usize>,
     /// Where the next lane begins.
     y: f64,
 }
@@ -119,11 +120,8 @@ impl Picture {
 
     /// Returns the colour of a holder. The first eight differ.
     fn colour(&mut self, holder: &str) -> usize {
-        let known = self.holders.iter().position(|other| other == holder);
-        known.unwrap_or_else(|| {
-            self.holders.push(holder.to_owned());
-            self.holders.len() - 1
-        }) % HOLDERS.len()
+        let next = self.colours.len() % HOLDERS.len();
+        *self.colours.entry(holder.to_owned()).or_insert(next)
     }
 
     /// Draws what happened to a resource: its leases with their labels, and the requests that waited.

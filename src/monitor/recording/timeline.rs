@@ -2,7 +2,7 @@
 
 use core::fmt;
 use core::time::Duration;
-use std::collections::HashMap;
+use std::collections::{BTreeSet, HashMap};
 use std::time::{SystemTime, UNIX_EPOCH};
 
 use crate::id::Token;
@@ -60,17 +60,17 @@ impl Timeline {
         // A lease may have begun before the recording did.
         let start = entries.first().map_or(*zero, |first| first.from);
         let began = if start < *zero { *began - (*zero - start) } else { *began + (start - *zero) };
-        let mut lanes: Vec<Lane> = Vec::new();
+        let mut resources: Vec<(String, Vec<&Entry<K>>)> = Vec::new();
         let mut places: HashMap<String, usize> = HashMap::new();
         for entry in entries {
-            let name = name_of(&*entry.key);
-            let place = *places.entry(name.clone()).or_insert_with(|| {
-                let (leases, waits, refusals) = (Vec::new(), Vec::new(), Vec::new());
-                lanes.push(Lane { name, leases, waits, refusals });
-                lanes.len() - 1
+            let place = *places.entry(name_of(&*entry.key)).or_insert_with_key(|name| {
+                resources.push((name.clone(), Vec::new()));
+                resources.len() - 1
             });
-            lanes[place].add(entry, start, *now);
+            resources[place].1.push(entry);
         }
+        let lane = |(name, entries): (_, Vec<_>)| Lane::of(name, &entries, start, *now);
+        let lanes = resources.into_iter().map(lane).collect();
         let ends = entries.iter().map(|entry| entry.end.map_or(*now, |(end, _)| end));
         let length = ends.max().unwrap_or(start).saturating_sub(start);
         Self { lanes, length, began, dropped: *dropped }
@@ -102,40 +102,58 @@ impl Timeline {
 }
 
 impl Lane {
-    /// Adds an entry about this resource.
-    fn add<K>(&mut self, entry: &Entry<K>, start: Duration, now: Duration) {
-        let from = entry.from.saturating_sub(start);
-        let until = entry.end.map_or(now, |(end, _)| end).saturating_sub(start).max(from);
-        let span = |token| Span {
-            holder: entry.holder.as_deref().unwrap_or_default().to_owned(),
-            token,
-            from,
-            until,
-            renewed: entry.renewed.saturating_sub(start),
-            end: entry.end.map(|(_, how)| how),
-        };
-        match entry.what {
-            What::Refused(token) => {
-                let late = self.leases.iter().find(|lease| lease.token == Some(token));
-                let holder = late.map_or_else(|| format!("token {token}"), |it| it.holder.clone());
-                self.refusals.push(Refusal { holder, token, at: from });
-            }
-            What::Lease(token) => {
-                // The end of a lease may be noticed after the next one was granted.
-                if let Some(last) = self.leases.last_mut() {
-                    last.until = last.until.min(from);
+    /// Arranges the entries about one resource, which are sorted by their beginnings.
+    fn of<K>(name: String, entries: &[&Entry<K>], start: Duration, now: Duration) -> Self {
+        let (mut leases, mut waits, mut refusals) = (Vec::<Span>::new(), Vec::new(), Vec::new());
+        let mut holders = HashMap::new();
+        for entry in entries {
+            let holder = entry.holder.as_deref().unwrap_or_default();
+            let from = entry.from.saturating_sub(start);
+            let span = |token| Span {
+                holder: holder.to_owned(),
+                token,
+                from,
+                until: entry.end.map_or(now, |(end, _)| end).saturating_sub(start).max(from),
+                renewed: entry.renewed.saturating_sub(start),
+                end: entry.end.map(|(_, how)| how),
+            };
+            match entry.what {
+                What::Refused(token) => {
+                    let late = holders.get(&token).copied();
+                    let holder = late.map_or_else(|| format!("token {token}"), str::to_owned);
+                    refusals.push(Refusal { holder, token, at: from });
                 }
-                self.leases.push(span(Some(token)));
-            }
-            What::Wait => {
-                let is_free = |row: &&mut Vec<Span>| row.last().is_none_or(|it| it.until <= from);
-                match self.waits.iter_mut().find(is_free) {
-                    Some(row) => row.push(span(None)),
-                    None => self.waits.push(vec![span(None)]),
+                What::Lease(token) => {
+                    // The end of a lease may be noticed after the next one was granted.
+                    if let Some(last) = leases.last_mut() {
+                        last.until = last.until.min(from);
+                    }
+                    holders.insert(token, holder);
+                    leases.push(span(Some(token)));
                 }
+                What::Wait => waits.push(span(None)),
             }
         }
+        Self { name, leases, waits: rows(waits), refusals }
     }
+}
+
+/// Puts each span into the first row that is free when it begins. The spans are sorted by their beginnings.
+fn rows(spans: Vec<Span>) -> Vec<Vec<Span>> {
+    let mut rows: Vec<Vec<Span>> = Vec::new();
+    let (mut free, mut busy_until) = (BTreeSet::new(), BTreeSet::new());
+    for span in spans {
+        while busy_until.first().is_some_and(|&(until, _)| until <= span.from) {
+            free.extend(busy_until.pop_first().map(|(_, row)| row));
+        }
+        let row = free.pop_first().unwrap_or_else(|| {
+            rows.push(Vec::new());
+            rows.len() - 1
+        });
+        busy_until.insert((span.until, row));
+        rows[row].push(span);
+    }
+    rows
 }
 
 /// Returns the time between two ticks: one that people count in, of which at most ten fit.
