@@ -6,14 +6,14 @@
 //! | [`holding`] | renewing a lease (heartbeats), waiting, shutdown |
 //! | [`terms`] | choosing a term (TTL) |
 //! | [`mistakes`] | failure modes and pitfalls |
-//! | [`watching`] | metrics and tracing |
+//! | [`metrics`] | metrics and tracing |
 //! | [`permits`] | semaphores and read-write locks |
 //! | [`claims`] | job queue |
 //! | [`leadership`] | leader election |
 //! | [`registry`] | service discovery |
 //! | [`shards`] | shard assignment and rebalancing |
 //! | [`reads`] | read leases |
-//! | [`places`] | distributed leases |
+//! | [`distributed`] | distributed leases |
 //! | [`grantors`] | implementing a backend |
 //! | [`limits`] | bounds, clocks, memory, forks |
 //! | [`performance`] | benchmarks and results |
@@ -38,7 +38,7 @@ macro_rules! page {
 page!(guide, "../docs/guide.md");
 page!(holding, "../docs/holding.md");
 page!(terms, "../docs/terms.md");
-page!(watching, "../docs/watching.md");
+page!(metrics, "../docs/metrics.md");
 page!(mistakes, "../docs/mistakes.md");
 page!(permits, "../docs/permits.md");
 page!(claims, "../docs/claims.md");
@@ -46,10 +46,14 @@ page!(leadership, "../docs/leadership.md");
 page!(registry, "../docs/registry.md");
 page!(shards, "../docs/shards.md");
 page!(reads, "../docs/reads.md");
-page!(places, "../docs/places.md");
+page!(distributed, "../docs/distributed.md");
 page!(grantors, "../docs/grantors.md");
 page!(limits, "../docs/limits.md");
 page!(performance, "../docs/performance.md");
 page!(upgrading, "../docs/upgrading.md");
 page!(protocol, "../docs/internals/protocol.md");
 page!(orderings, "../docs/internals/orderings.md");
+
+// Other names of two pages, which released code may link to.
+#[doc(no_inline)]
+pub use self::{distributed as places, metrics as watching};

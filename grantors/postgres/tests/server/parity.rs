@@ -1,4 +1,4 @@
-//! User-level lease scenarios, each run in process and on PostgreSQL. `docs/places.md` lists the intended differences.
+//! User-level lease scenarios, each run in process and on PostgreSQL. `docs/distributed.md` lists the intended differences.
 
 use std::time::Duration;
 
