@@ -7,6 +7,8 @@ use std::{fmt, iter};
 
 use tokio_postgres::error::SqlState;
 
+use crate::sqlstate::Class;
+
 /// Why [`connect`](crate::connect) has no leases to return.
 ///
 /// # Example
@@ -154,12 +156,8 @@ const POOLER_REJECTIONS: &[&str] = &[
 impl ConnectError {
     /// Classifies the error of a statement that sets up a connection.
     pub(crate) fn of(error: &tokio_postgres::Error, server: String, schema: &str) -> Self {
-        match error.code() {
-            Some(
-                &SqlState::INVALID_SCHEMA_NAME
-                | &SqlState::UNDEFINED_FUNCTION
-                | &SqlState::UNDEFINED_TABLE,
-            ) => Self::NotMigrated { schema: schema.into() },
+        match Class::of(error) {
+            Class::Missing => Self::NotMigrated { schema: schema.into() },
             _ => Self::of_login(error, server),
         }
     }
@@ -171,8 +169,12 @@ impl ConnectError {
             .find_map(|cause| cause.downcast_ref().map(io::Error::kind));
         let is_temporary = match error.code().map(SqlState::code) {
             Some("08P01") => !POOLER_REJECTIONS.iter().any(|text| reason.contains(text)),
-            // The server is starting or stopping, or has too many connections.
-            Some(code) => ["57", "53", "08"].iter().any(|class| code.starts_with(class)),
+            // `ALLOW_CONNECTIONS false`, or a mistake in `options`: neither passes by itself.
+            Some("55000" | "55P02") => false,
+            // Some poolers report a failed login as an internal error.
+            Some("XX000") => false,
+            Some("25006") => return Self::ReadOnly { server },
+            Some(code) => matches!(Class::of_code(code), Class::Disconnected | Class::Transient),
             None if reason == "database does not allow writes" => return Self::ReadOnly { server },
             None if reason == "server does not support TLS" => return Self::NoTls { server },
             // In TLS 1.3, the server rejects a client certificate after the client has finished the handshake.
@@ -217,6 +219,12 @@ impl ConnectError {
     /// Returns whether a retry may succeed without an operator's help. A standby may be about to be promoted.
     pub(crate) fn is_temporary(&self) -> bool {
         matches!(self, Self::Unreachable { .. } | Self::ReadOnly { .. })
+    }
+
+    /// Returns whether a failed reconnect fails the requests that wait. Anything else is an outage: the same settings
+    /// have worked before, and passwords, roles and certificates change while clients run.
+    pub(crate) fn is_final(&self) -> bool {
+        matches!(self, Self::NotMigrated { .. } | Self::WrongVersion { .. })
     }
 }
 

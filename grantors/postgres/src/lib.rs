@@ -11,6 +11,7 @@ mod limits;
 mod link;
 mod migration;
 mod schema;
+mod sqlstate;
 
 pub use connect::{Connect, connect};
 pub use connection::Connection;

@@ -13,8 +13,8 @@ use crate::error::{ConnectError, reason};
 use crate::schema::Schema;
 
 /// The revision that [`sql`] installs.
-const REVISION: i32 = 6;
-/// The first revision with every function that this client calls. Revision 6 only makes the queue faster.
+const REVISION: i32 = 7;
+/// The first revision with values, listings and the queue's current functions.
 const COMPLETE: i32 = 5;
 /// The last schema without `revision()`, and the oldest that this client can use.
 const BASELINE: i32 = 4;
@@ -110,6 +110,11 @@ impl Installed {
         self.revision >= COMPLETE && self.oldest_client.is_some()
     }
 
+    /// Returns whether the functions of a revision are there, and were not overwritten by an older script.
+    pub(crate) fn has(self, revision: i32) -> bool {
+        self.is_complete() && self.is_intact && self.revision >= revision
+    }
+
     fn is_usable(self) -> bool {
         self.oldest_client.map_or(self.revision == BASELINE, |oldest| oldest <= REVISION)
     }
@@ -135,7 +140,7 @@ impl Installed {
 /// Brings the schema up to date, or repairs a downgrade. A newer schema is left alone.
 pub(crate) async fn run(client: &Client, schema: &Schema) -> Result<(), Error> {
     let installed = Installed::read(client, schema).await.unwrap_or_default();
-    if installed.is_complete() && installed.revision >= REVISION && installed.is_intact {
+    if installed.has(REVISION) {
         return Ok(());
     }
     // One message is one transaction. It must see a concurrent migration's result, whatever the user's defaults are.

@@ -6,12 +6,14 @@ use std::time::Duration;
 use futures_util::future::join4;
 use leasehold::Token;
 use leasehold::grantor::Timing;
+use tokio::time::{Instant, timeout};
 use tokio_postgres::error::SqlState;
 use tokio_postgres::types::{FromSql, ToSql, Type};
 use tokio_postgres::{Client, Error, Row, SimpleQueryMessage};
 
 use crate::error::reason;
 use crate::schema::Schema;
+use crate::sqlstate::Class;
 
 /// The settings of a connection that its statements need.
 #[derive(Clone, Copy)]
@@ -92,32 +94,35 @@ pub(crate) enum Failure {
     Temporary(String),
     /// One of the requests has a value that the database does not accept.
     Value(String),
-    /// The database refuses all requests until people have changed something.
+    /// The schema is gone, or the role has never been allowed to use it.
     Refused(String),
 }
 
 impl Failure {
     pub(crate) fn of(error: &Error) -> Self {
         let reason = reason(error);
-        let Some(code) = error.code() else { return Self::Lost(reason) };
-        match &code.code()[..2] {
-            _ if *code == SqlState::QUERY_CANCELED => Self::Temporary(reason),
-            _ if is_read_only(error) => Self::Lost(reason),
-            // The server stops, or has become a standby. Or the session is in a state that is not ours.
-            "08" | "25" | "57" => Self::Lost(reason),
-            "22" | "54" => Self::Value(reason),
-            "28" | "3D" | "3F" | "42" => Self::Refused(reason),
-            _ => Self::Temporary(reason),
+        match Class::of(error) {
+            Class::Disconnected | Class::Unusable => Self::Lost(reason),
+            Class::Transient => Self::Temporary(reason),
+            Class::Invalid => Self::Value(reason),
+            Class::Denied | Class::Missing => Self::Refused(reason),
+        }
+    }
+
+    /// Classifies the error of a client whose statements may have succeeded before. Then a missing privilege is an
+    /// outage, and not a mistake in the setup.
+    pub(crate) fn of_client(error: &Error, has_succeeded: bool) -> Self {
+        match Class::of(error) {
+            Class::Denied if has_succeeded => Self::Temporary(reason(error)),
+            _ => Self::of(error),
         }
     }
 }
 
-/// Returns whether the server has refused a statement because it cannot write: a pooler may keep a connection while the
+/// Returns whether the server has rejected a statement because it cannot write: a pooler may keep a connection while the
 /// server behind it becomes a standby.
 pub(crate) fn is_read_only(error: &Error) -> bool {
-    // The second one is the answer of a standby to BEGIN READ WRITE.
-    let codes = [SqlState::READ_ONLY_SQL_TRANSACTION, SqlState::FEATURE_NOT_SUPPORTED];
-    error.code().is_some_and(|code| codes.contains(code))
+    Class::of(error) == Class::Unusable
 }
 
 /// Returns whether a text has a character that the database's encoding lacks.
@@ -175,8 +180,8 @@ pub(crate) async fn sweep(
     schema: &Schema,
     limit: Duration,
 ) -> Result<bool, Error> {
-    // One message, and so one transaction.
-    let statements = "SET LOCAL statement_timeout = {limit}; SELECT {schema}.sweep()";
+    // One message, and so one transaction. It waits for neither the disk nor a standby, as it can be repeated.
+    let statements = "SET LOCAL statement_timeout = {limit}; SET LOCAL synchronous_commit = off; SELECT {schema}.sweep()";
     let statements = statements.replace("{limit}", &limit.as_millis().max(1).to_string());
     let messages = client.simple_query(&schema.fill(&statements)).await?;
     let rows = messages.iter().filter_map(|message| match message {
@@ -184,6 +189,19 @@ pub(crate) async fn sweep(
         _ => None,
     });
     Ok(rows.last() == Some("t"))
+}
+
+/// Sweeps for a moment when a client starts, since a short-lived program never reaches its periodic sweep. Returns
+/// whether rows are left.
+pub(crate) async fn sweep_at_start(client: &Client, schema: &Schema, timing: Timing) -> bool {
+    let limit = (timing.attempt() / 8).min(Duration::from_millis(250));
+    let began = Instant::now();
+    loop {
+        match timeout(timing.attempt(), sweep(client, schema, limit)).await {
+            Ok(Ok(true)) if began.elapsed() < limit => {}
+            swept => return matches!(swept, Ok(Ok(true))),
+        }
+    }
 }
 
 /// Runs code that may drop a key or call a waker, which are the user's and may panic.

@@ -7,9 +7,7 @@ use leasehold::grantor::{Payload, Request};
 use tokio_postgres::types::{ToSql, Type};
 use tokio_postgres::{Client, Error};
 
-use super::exchange::{
-    Answer, Failure, Setting, Verdict, is_unencodable, micros, patience, transact,
-};
+use super::exchange::{Answer, Setting, Verdict, is_unencodable, micros, patience, transact};
 use super::queue::Entry;
 
 /// The requests by columns, as the database takes them.
@@ -72,7 +70,7 @@ pub(crate) async fn exchange<K>(
     client: &Client,
     Setting { schema, space, timing, process }: Setting<'_>,
     batch: &mut [Entry<K>],
-) -> Result<Vec<Answer>, Failure> {
+) -> Result<Vec<Answer>, Error> {
     let columns = Columns::of(batch);
     let (promise, margin) = (micros(timing.promise()), micros(timing.margin()));
     let payloads = columns.values.iter().map(Option::as_ref);
@@ -118,20 +116,14 @@ pub(crate) async fn exchange<K>(
             _ => {}
         }
     }
-    let rows = rows.map_err(|error| Failure::of(&error))?;
+    let rows = rows?;
     let mut answers = Vec::with_capacity(rows.len());
     for row in rows {
-        let answer = || {
-            let token: Option<i64> = row.try_get(2)?;
-            let rest: Option<i64> = row.try_get(4)?;
-            let token = token.and_then(|token| Token::new(token as u64));
-            let rest = rest.map(|micros| Duration::from_micros(micros.max(0) as u64));
-            Ok((
-                row.try_get::<_, i64>(0)?,
-                Answer { what: row.try_get(1)?, token, holder: row.try_get(3)?, rest },
-            ))
-        };
-        answers.push(answer().map_err(|error: Error| Failure::of(&error))?);
+        let token = row.try_get::<_, Option<i64>>(2)?.and_then(|token| Token::new(token as u64));
+        let rest: Option<i64> = row.try_get(4)?;
+        let rest = rest.map(|micros| Duration::from_micros(micros.max(0) as u64));
+        let answer = Answer { what: row.try_get(1)?, token, holder: row.try_get(3)?, rest };
+        answers.push((row.try_get::<_, i64>(0)?, answer));
     }
     answers.sort_by_key(|(number, _)| *number);
     Ok(answers.into_iter().map(|(_, answer)| answer).collect())

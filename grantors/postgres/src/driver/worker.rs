@@ -16,7 +16,7 @@ use tokio::sync::mpsc::{UnboundedReceiver, UnboundedSender};
 use tokio::time::{Instant, timeout, timeout_at};
 
 use super::event::Event;
-use super::exchange::{Answer, Failure, Setting, Verdict, shielded, sweep};
+use super::exchange::{Answer, Failure, Setting, Verdict, shielded, sweep, sweep_at_start};
 use super::leases::exchange;
 use super::listings::Listings;
 use super::queue::{Entry, Queue};
@@ -33,6 +33,8 @@ const LONG_BUSY: Duration = Duration::from_millis(50);
 const FIRST_LOOK: Duration = Duration::from_millis(20);
 /// The time between two looks for rows that are not used any more.
 const SWEEP: Duration = Duration::from_secs(600);
+/// The same, if the last sweep has left rows.
+const SWEEP_AGAIN: Duration = Duration::from_secs(1);
 /// The time between the first attempt to connect again and the second one.
 const FIRST_PAUSE: Duration = Duration::from_millis(50);
 
@@ -58,6 +60,8 @@ pub(crate) struct Worker<K> {
     /// When to try to connect again, and the time after that attempt.
     retry: (Instant, Duration),
     sweep: Instant,
+    /// A statement has succeeded, so the role had the privileges that it needs.
+    has_succeeded: bool,
     /// The leases are gone, and their releases have until then to leave.
     closing: Option<Instant>,
 }
@@ -70,9 +74,13 @@ impl<K: Key> Worker<K> {
         (sender, events): (UnboundedSender<Event<K>>, UnboundedReceiver<Event<K>>),
     ) -> Result<Self, ConnectError> {
         let link = address.open((0, None), &sender, Event::News).await?;
-        // Programs that start together do not sweep together.
-        let sweep =
-            Instant::now() + SWEEP.mul_f64(0.5 + f64::from(std::process::id() % 100) / 100.0);
+        let sweep = Instant::now()
+            + if sweep_at_start(&link.client, &address.schema, timing).await {
+                SWEEP_AGAIN
+            } else {
+                // Programs that start together do not sweep together again.
+                SWEEP.mul_f64(0.5 + f64::from(std::process::id() % 100) / 100.0)
+            };
         Ok(Self {
             address,
             space,
@@ -88,6 +96,7 @@ impl<K: Key> Worker<K> {
             batch: BATCH,
             retry: (Instant::now(), FIRST_PAUSE),
             sweep,
+            has_succeeded: false,
             closing: None,
         })
     }
@@ -186,7 +195,7 @@ impl<K: Key> Worker<K> {
                 log::log!(level, "no leases can be granted or renewed: {error}");
                 let longest = self.timing.attempt() / 4;
                 self.retry = (Instant::now() + pause, (pause * 2).min(longest));
-                if !error.is_temporary() {
+                if error.is_final() {
                     let asks = self.queue.take_asks();
                     refuse(asks, &error.to_string());
                 }
@@ -205,13 +214,16 @@ impl<K: Key> Worker<K> {
         let swept =
             timeout(self.timing.attempt(), sweep(&link.client, &self.address.schema, limit));
         let pause = match swept.await {
-            Ok(Ok(true)) => Duration::from_secs(1),
+            Ok(Ok(true)) => SWEEP_AGAIN,
             Ok(Ok(false)) => SWEEP,
             Ok(Err(error)) => {
                 log::debug!("rows that are not used were not deleted: {}", reason(&error));
                 SWEEP
             }
-            Err(_) => return self.lose("a statement has no answer"),
+            Err(_) => {
+                self.lose("a statement has no answer");
+                SWEEP
+            }
         };
         self.sweep = Instant::now() + pause;
     }
@@ -232,14 +244,14 @@ impl<K: Key> Worker<K> {
         let answers = timeout(self.timing.attempt(), answers);
         let failure = match answers.await {
             Ok(Ok(answers)) => {
-                self.batch = (self.batch * 2).min(BATCH);
+                (self.batch, self.has_succeeded) = ((self.batch * 2).min(BATCH), true);
                 batch
                     .into_iter()
                     .zip(answers)
                     .for_each(|(entry, answer)| self.answer(entry, answer));
                 return None;
             }
-            Ok(Err(failure)) => failure,
+            Ok(Err(error)) => Failure::of_client(&error, self.has_succeeded),
             Err(_) => {
                 // The network may be too slow for so many keys and values.
                 self.batch = (batch.len() / 2).max(1);

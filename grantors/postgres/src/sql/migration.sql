@@ -7,6 +7,12 @@ DECLARE
     own_functions name[] := '{{functions}}';
     -- The names that an earlier run has created. Anything else in the schema belongs to the user.
     known_names name[] := '{}';
+    names_5 name[] := '{token, lease, waiter, lease_request, lease_value, item, idle, follow_up, item_due, item_claim,
+        idle_expires, live_leases, lease_waiters, queue_depths, durable, advance_tokens, next_token, announce_value, ask,
+        renew, release, revoke, exchange, exchange_values, list_leases, digest_values, guard, wake, readable, storable,
+        check_push, push, promote, rerun, settle, finish, lost, is_batched, bury_lost, figures, buried_page, buried, remove,
+        unbury, update_claims, take_items, exchange_items, renew_claim, end_claim, claim, exchange_claims, sweep,
+        revoke_lease, version, revision}';
     schema_id oid;
     old_relations oid[];
     old_functions oid[];
@@ -23,10 +29,8 @@ BEGIN
     -- 1. Find out what is installed, and refuse to downgrade it.
     IF EXISTS ({has_revision}) THEN
         SELECT r.revision, r.is_intact INTO found_revision, found_intact FROM {schema}.revision() r;
-        known_names := own_relations || own_functions;
-        IF found_revision = 5 THEN
-            known_names := array_remove(known_names, 'take_backlog');
-        END IF;
+        known_names := CASE WHEN found_revision = 5 THEN names_5 WHEN found_revision = 6 THEN names_5 || '{take_backlog}'
+            ELSE own_relations || own_functions END;
     ELSIF EXISTS (
         SELECT FROM pg_proc p WHERE p.pronamespace = schema_id AND p.proname = 'ask' AND 'takes_over' = ANY (p.proargnames)
     ) THEN

@@ -14,6 +14,7 @@ mod limits;
 mod logged;
 mod login;
 mod operators;
+mod outages;
 mod parity;
 mod patterns;
 mod permits;

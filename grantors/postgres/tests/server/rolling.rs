@@ -197,7 +197,7 @@ async fn a_client_of_revision_5_keeps_its_leases_and_jobs_while_another_migrates
     connect(&owner).migrate().await.unwrap();
     admin.batch_execute("COMMIT").await.unwrap();
     let revision = admin.query_one("SELECT leasehold.revision()::text", &[]).await.unwrap();
-    assert_eq!(revision.get::<_, &str>(0), "(6,4,t)");
+    assert_eq!(revision.get::<_, &str>(0), "(7,4,t)");
     assert_eq!(leases.list("").await.unwrap()[0].token, lease.token());
     claimed.finish().await.unwrap();
     let batch = worker.next_batch(2).await.unwrap();

@@ -1,0 +1,75 @@
+//! What an error of the server means for the client. Nothing else in the crate interprets an SQLSTATE as an outage.
+//!
+//! The classes follow appendix A of PostgreSQL's manual. A code that is not listed counts as transient, so an error
+//! that a later version adds never ends a member or buries a job.
+
+use tokio_postgres::Error;
+
+/// Who is at fault, and what a retry needs.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum Class {
+    /// The session has ended, or is about to. The statement may have committed. Retry on a new connection.
+    Disconnected,
+    /// The session cannot run the statement: the server is read-only, or is not in the state that the client found when
+    /// it connected. Nothing was written. Retry on a new connection.
+    Unusable,
+    /// The statement was rolled back, because of a conflict, a timeout or a lack of resources. Retry it.
+    Transient,
+    /// The role may not log in, or lacks a privilege, or the database is missing. An operator can end that at any time.
+    Denied,
+    /// The schema, a table or a function is missing.
+    Missing,
+    /// The statement or one of its values is at fault. A retry fails the same way.
+    Invalid,
+}
+
+impl Class {
+    /// Classifies an error of the driver. One without a code is a lost connection, or a value that it cannot convert.
+    pub(crate) fn of(error: &Error) -> Self {
+        let is_io = || std::error::Error::source(error).is_some_and(|it| it.is::<std::io::Error>());
+        match error.code() {
+            Some(code) => Self::of_code(code.code()),
+            None if error.is_closed() || is_io() => Self::Disconnected,
+            None => Self::Invalid,
+        }
+    }
+
+    /// Classifies an SQLSTATE.
+    pub(crate) fn of_code(code: &str) -> Self {
+        match (code.get(..2).unwrap_or_default(), code) {
+            // query_canceled, which includes `statement_timeout`.
+            (_, "57014") => Self::Transient,
+            // Connection exception, operator intervention; statement_completion_unknown, and the timeouts that end a
+            // session in a transaction.
+            ("08" | "57", _) | (_, "40003" | "25P03" | "25P04") => Self::Disconnected,
+            // Invalid transaction state, which includes read_only_sql_transaction. A standby rejects BEGIN READ WRITE
+            // with feature_not_supported. Functions of an older schema meet a new request with case_not_found. A pooler
+            // loses or mixes up prepared statements.
+            ("25" | "0A" | "20" | "26", _) | (_, "42P05") => Self::Unusable,
+            // Invalid authorization, invalid catalog name; insufficient_privilege.
+            ("28" | "3D", _) | (_, "42501") => Self::Denied,
+            // Invalid schema name; undefined_table, undefined_function.
+            ("3F", _) | (_, "42P01" | "42883") => Self::Missing,
+            // Data exception, integrity constraint, syntax error, program limit; this crate's own codes, and a
+            // trigger's RAISE.
+            ("22" | "23" | "42" | "54" | "LH", _) | (_, "P0001") => Self::Invalid,
+            // Transaction rollback (40), insufficient resources (53), object not in prerequisite state (55), system
+            // error (58), internal error (XX), and the rest.
+            _ => Self::Transient,
+        }
+    }
+}
+
+#[test]
+fn outages_are_told_from_the_faults_of_a_statement() {
+    for (class, codes) in [
+        (Class::Disconnected, "08006 08P01 57P01 57P02 57P03 57P04 57P05 25P03 25P04 40003"),
+        (Class::Unusable, "25006 25P02 0A000 20000 26000 42P05"),
+        (Class::Transient, "57014 40001 40P01 53100 53200 53300 55000 55P03 58030 XX000 ZZ999"),
+        (Class::Denied, "28000 28P01 3D000 42501"),
+        (Class::Missing, "3F000 42P01 42883"),
+        (Class::Invalid, "22P05 22021 23505 42601 54000 LH001 P0001"),
+    ] {
+        codes.split(' ').for_each(|code| assert_eq!(Class::of_code(code), class, "{code}"));
+    }
+}

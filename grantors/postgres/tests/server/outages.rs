@@ -1,0 +1,141 @@
+//! Outages in which the server answers, but rejects the client for a while.
+
+use std::time::Duration;
+
+use leasehold::AcquireError;
+use leasehold::grantor::Timing;
+use leasehold::leadership::Election;
+use leasehold::registry::Registry;
+use leasehold::shards::Shards;
+use leasehold_postgres::connect;
+use tokio::time::{sleep, timeout};
+
+use crate::support::{DEADLINE, LONG, PASSWORD, Server, client, server, until};
+
+const PROMISE: Duration = Duration::from_secs(2);
+
+/// Begins and ends an outage of the role and the database called `NAME`.
+async fn everything_recovers_from(name: &str, begin: &str, end: &str) {
+    let (admin, url) = (server().client().await, server().database(name, "").await);
+    let role = format!(
+        "CREATE ROLE {name} LOGIN PASSWORD '{PASSWORD}'; GRANT CREATE ON DATABASE {name} TO {name}"
+    );
+    admin.batch_execute(&role).await.unwrap();
+    let inside = client(&url).await;
+    let admin = if begin.contains("leasehold.") { &inside } else { &admin };
+    let url = url.replace("//postgres:", &format!("//{name}:"));
+    let leases = connect(&url).migrate().timing(Timing::new(PROMISE).unwrap()).await.unwrap();
+    let election = Election::<()>::on(&leases, "a").await.unwrap();
+    let registry = Registry::<String, String>::on(&leases, "a").await.unwrap();
+    let mut member = Shards::on(&leases, "a", 1).await.unwrap().member("ann", LONG);
+    let shard = member.recv_async().await.unwrap();
+
+    let cut = "SELECT pg_terminate_backend(pid) FROM pg_stat_activity WHERE usename = 'NAME'";
+    admin.batch_execute(&begin.replace("NAME", name)).await.unwrap();
+    admin.batch_execute(&cut.replace("NAME", name)).await.unwrap();
+    timeout(DEADLINE, shard.ended()).await.unwrap();
+    let (ann, provider) = (leases.holder("ann", LONG), registry.provider("ann", LONG));
+    let candidate = election.candidate("ann", LONG);
+    let outage = async {
+        assert_eq!(ann.acquire("now").if_free().await.unwrap_err(), AcquireError::Unreachable);
+        admin.batch_execute(&end.replace("NAME", name)).await.unwrap();
+    };
+    let all = async {
+        tokio::join!(
+            outage,
+            async { assert!(member.recv_async().await.is_some(), "{:?}", member.error()) },
+            async { drop(ann.acquire("a").await.unwrap()) },
+            async { drop(ann.permit("a", 1).await.unwrap()) },
+            async { drop(ann.shared("a").await.unwrap()) },
+            async { drop(ann.exclusive("b").await.unwrap()) },
+            async { drop(candidate.campaign(()).await.unwrap()) },
+            async { drop(provider.register("a", String::new()).await.unwrap()) },
+        )
+    };
+    timeout(DEADLINE, all).await.expect(name);
+}
+
+#[tokio::test]
+async fn a_rejected_login_or_a_missing_privilege_is_an_outage_for_a_running_client() {
+    let password = format!("ALTER ROLE NAME PASSWORD '{PASSWORD}'");
+    let outages = [
+        ("no_login", "ALTER ROLE NAME NOLOGIN", "ALTER ROLE NAME LOGIN"),
+        ("rotated", "ALTER ROLE NAME PASSWORD 'other'", &password),
+        (
+            "closed",
+            "UPDATE pg_database SET datallowconn = false WHERE datname = 'NAME'",
+            "ALTER DATABASE NAME ALLOW_CONNECTIONS true",
+        ),
+        (
+            "no_connect",
+            "REVOKE CONNECT ON DATABASE NAME FROM PUBLIC",
+            "GRANT CONNECT ON DATABASE NAME TO PUBLIC",
+        ),
+        (
+            "read_only",
+            "ALTER DATABASE NAME SET default_transaction_read_only = on",
+            "ALTER DATABASE NAME RESET ALL",
+        ),
+        (
+            "no_table",
+            "REVOKE ALL ON leasehold.lease FROM NAME",
+            "GRANT ALL ON leasehold.lease TO NAME",
+        ),
+    ];
+    let all = outages.map(|(name, begin, end)| everything_recovers_from(name, begin, end));
+    futures_util::future::join_all(all).await;
+}
+
+#[tokio::test]
+async fn a_role_that_never_had_the_privileges_fails_fast() {
+    server().connect(LONG).schema("private").await.unwrap();
+    let role = format!(
+        "CREATE ROLE guest LOGIN PASSWORD '{PASSWORD}'; GRANT USAGE ON SCHEMA private TO guest"
+    );
+    server().client().await.batch_execute(&role).await.unwrap();
+    let url = server().url().replace("//postgres:", "//guest:");
+    let leases = connect(&url).schema("private").await.unwrap();
+    let error = leases.holder("ann", LONG).acquire("a").timeout(DEADLINE).await.unwrap_err();
+    assert!(error.to_string().contains("permission denied"), "{error}");
+}
+
+#[tokio::test]
+async fn a_missing_synchronous_standby_blocks_one_session_per_client() {
+    let server = Server::start();
+    let (leases, admin) = (server.connect(PROMISE).await.unwrap(), server.client().await);
+    let standby = async |name: &str| {
+        let set = format!("ALTER SYSTEM SET synchronous_standby_names = '{name}'");
+        admin.batch_execute(&set).await.unwrap();
+        admin.batch_execute("SELECT pg_reload_conf()").await.unwrap();
+    };
+    standby("missing").await;
+    let ann = leases.holder("ann", LONG);
+    let stuck = "SELECT FROM pg_stat_activity WHERE wait_event = 'SyncRep'";
+    // The setting takes effect a moment later.
+    while ann.acquire("first").if_free().await.is_ok() {
+        sleep(Duration::from_millis(10)).await;
+    }
+    until(&admin, stuck).await;
+    for key in ["a", "b", "c"] {
+        assert_eq!(ann.acquire(key).if_free().await.unwrap_err(), AcquireError::Unreachable);
+    }
+    assert_eq!(admin.query(stuck, &[]).await.unwrap().len(), 1);
+    standby("").await;
+    drop(ann.acquire("a").timeout(DEADLINE).await.unwrap());
+}
+
+#[tokio::test]
+async fn a_short_lived_client_sweeps_old_rows() {
+    let connect = || server().connect(LONG).schema("swept");
+    connect().await.unwrap();
+    let admin = server().client().await;
+    let old = "INSERT INTO swept.lease (key, space, token, expires)
+        SELECT n::text, '', n, now() - n * interval '45 minutes' FROM generate_series(1, 50) n";
+    admin.batch_execute(old).await.unwrap();
+    // A sweep gives up on a server that is too slow.
+    crate::support::eventually("a sweep", async || {
+        drop(connect().await.unwrap());
+        admin.query("TABLE swept.lease", &[]).await.unwrap().len() == 1
+    })
+    .await;
+}
