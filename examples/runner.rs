@@ -7,12 +7,12 @@ use std::thread;
 use std::time::Duration;
 
 use leasehold::claims::Claims;
-use leasehold::runner::Job;
+use leasehold::runner::{Job, Permanent};
 
 static SQUARES: Mutex<BTreeMap<u32, u32>> = Mutex::new(BTreeMap::new());
 
 fn square(job: Job<&str>) -> Result<(), Box<dyn Error>> {
-    let number: u32 = job.item().parse().map_err(|error| job.permanent(error))?;
+    let number: u32 = job.item().parse().map_err(Permanent::new)?;
     match (job.key().as_str(), job.attempt()) {
         ("fails", 1) => return Err("no connection".into()),
         ("panics", 1) => panic!("a deliberate bug"),

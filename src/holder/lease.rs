@@ -167,8 +167,7 @@ impl<K: Key> Lease<K> {
                     return Poll::Ready(Ok(output));
                 }
             }
-            let renewed =
-                renewed.get_or_insert_with(|| Renewed { tenure, waker_index: None, event: None });
+            let renewed = renewed.get_or_insert_with(|| Renewed::new(tenure));
             // First: if the lease is lost, the event stays where it is.
             let waker = renewed.renew(cx.waker())?;
             event.as_mut().poll(&mut Context::from_waker(waker)).map(Ok)
@@ -407,7 +406,7 @@ impl<K: Key> Drop for Leave<'_, K> {
 
 /// A lease that is renewed in the background while a task waits for an event. When this is dropped, the work has one
 /// more term.
-struct Renewed<'a, K: Key> {
+pub(crate) struct Renewed<'a, K: Key> {
     tenure: &'a Tenure<K>,
     /// The index of the task's waker, which is woken when the lease ends.
     waker_index: Option<usize>,
@@ -415,10 +414,19 @@ struct Renewed<'a, K: Key> {
     event: Option<(Arc<EventWaker<K>>, Waker)>,
 }
 
-impl<K: Key> Renewed<'_, K> {
+impl<'a, K: Key> Renewed<'a, K> {
+    /// Returns the wait of an owner that keeps its lease behind a lock, and so cannot lend it.
+    pub(crate) fn of(watch: &'a Watch<K>) -> Self {
+        Self::new(&watch.tenure)
+    }
+
+    fn new(tenure: &'a Tenure<K>) -> Self {
+        Self { tenure, waker_index: None, event: None }
+    }
+
     /// Renews the lease, from now on in the background, and registers the task, which is woken when it is lost.
     /// Returns the waker for the event.
-    fn renew(&mut self, waker: &Waker) -> Result<&Waker, Lost> {
+    pub(crate) fn renew(&mut self, waker: &Waker) -> Result<&Waker, Lost> {
         if !self.event.as_ref().is_some_and(|(event, _)| event.waker.will_wake(waker)) {
             self.end_event();
             let (tenure, is_over) = (self.tenure.downgrade(), AtomicBool::new(false));

@@ -35,6 +35,7 @@ mod watch;
 
 pub(crate) use crate::sync::wakers::{Wakers, block_on, block_until, wake_all};
 pub(crate) use backend::Grants;
+pub(crate) use lease::Renewed;
 pub(crate) use scope::{Connection, Query, Scope, Shadow};
 pub(crate) use time::reminder::Reminder;
 pub(crate) use time::sleep::Sleep;

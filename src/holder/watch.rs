@@ -38,7 +38,7 @@ use crate::sync::std_arc::Arc;
 /// # Ok::<(), leasehold::AcquireError>(())
 /// ```
 pub struct Watch<K: Key = String> {
-    tenure: Tenure<K>,
+    pub(super) tenure: Tenure<K>,
 }
 
 impl<K: Key> Clone for Watch<K> {
@@ -76,6 +76,11 @@ impl<K: Key> Watch<K> {
     /// Returns why the lease ended, if its holder or another thread has noticed that it did. Uses no table.
     pub(crate) fn cause(&self) -> Option<Cause> {
         self.tenure.cause()
+    }
+
+    /// Returns whether the lease is being revoked, or was, as far as its holder has noticed.
+    pub(crate) fn is_revoked(&self) -> bool {
+        self.tenure.is_revoked() || self.cause() == Some(Cause::Revoked)
     }
 
     /// Returns for how many ticks the lease keeps others from its resource, if it is not renewed: up to an eighth of

@@ -51,3 +51,23 @@ async fn a_time_limit_needs_no_timer_of_the_runtime() {
     let late = me.next().timeout(Duration::from_millis(20)).await;
     assert_eq!(late.unwrap_err(), NextError::TimedOut);
 }
+
+/// Counts jobs, not time: a slow machine only lowers the count.
+#[test]
+fn a_backlog_does_not_starve_the_timers_of_tokio() {
+    for concurrency in [1, 8] {
+        let jobs = Claims::<u64, ()>::default();
+        (0..3_000).for_each(|key| jobs.push(key, ()).unwrap());
+        let runtime = tokio::runtime::Builder::new_current_thread().enable_time().build().unwrap();
+        let finished = runtime.block_on(async {
+            let runner = jobs.runner("ann", Duration::from_secs(3600)).concurrency(concurrency);
+            let running = runner.spawn_tasks(tokio::spawn, |_| async {
+                thread::sleep(Duration::from_micros(100));
+                Ok::<(), String>(())
+            });
+            tokio::time::sleep(Duration::from_millis(10)).await;
+            running.unwrap().shutdown(Duration::ZERO).await.unwrap().finished
+        });
+        assert!(finished < 600, "{finished} jobs ran before the timer");
+    }
+}

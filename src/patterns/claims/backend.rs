@@ -6,7 +6,7 @@ use core::time::Duration;
 use super::claim::Claim;
 use super::entry;
 use super::worker::Worker;
-use crate::holder::{Lease, Reply};
+use crate::holder::{Cause, Lease, Lost, Reply};
 use crate::patterns::next_error::NextError;
 use crate::patterns::runner::backend::{Backend, BackendClaim, Delivery, Outcome};
 use crate::store::key::Key;
@@ -40,12 +40,27 @@ impl<K: Key, T: Send + Sync + 'static> BackendClaim for InProcess<Claim<K, T>> {
     }
 
     fn end(self, outcome: Outcome) -> Reply<Result<(), String>> {
-        let ended = match outcome {
+        confirmed(match outcome {
             Outcome::Finish => self.0.finish(),
             Outcome::Retry { delay, error } => self.0.retry_in(delay, error),
             Outcome::Bury { error } => self.0.bury(error),
-            Outcome::Return => self.0.end(entry::Outcome::NotClaimed),
-        };
-        Reply::new(ready(ended.map_err(|lost| lost.to_string())))
+            Outcome::Return => match self.0.end(entry::Outcome::NotClaimed) {
+                // The queue returns such a job of a runner by itself.
+                Err(lost) if lost.cause == Cause::Revoked => Ok(()),
+                ended => ended,
+            },
+        })
     }
+
+    fn finish_with(self, publish: Box<dyn FnOnce() + Send>) -> Reply<Result<(), String>> {
+        confirmed(self.0.finish_with(publish))
+    }
+
+    fn requeue(self) -> Reply<Result<(), String>> {
+        confirmed(self.0.end(entry::Outcome::Dropped))
+    }
+}
+
+fn confirmed(ended: Result<(), Lost>) -> Reply<Result<(), String>> {
+    Reply::new(ready(ended.map_err(|lost| lost.to_string())))
 }

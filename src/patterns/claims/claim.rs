@@ -9,6 +9,7 @@ use super::entry::{ClaimId, Failures, Item, Outcome};
 use super::shared::WorkerState;
 use crate::holder::{Cause, Lease, Lost};
 use crate::id::Token;
+use crate::patterns::runner::backend::ErrorFormat;
 use crate::store::key::Key;
 use crate::sync::std_arc::Arc;
 
@@ -180,7 +181,7 @@ impl<K: Key, T> Claim<K, T> {
     ///
     /// See [`attempt`](Self::attempt).
     pub fn retry_in(self, delay: Duration, error: impl fmt::Display) -> Result<(), Lost> {
-        self.end(Outcome::Failed(error.to_string().into(), delay))
+        self.end(Outcome::Failed(ErrorFormat::default().describe(&error).into(), delay))
     }
 
     /// Ends the last attempt: the item makes no sense, and is not tried again. It stays in the queue, and can be
@@ -194,7 +195,7 @@ impl<K: Key, T> Claim<K, T> {
     ///
     /// See [`Claims::buried`](super::Claims::buried).
     pub fn bury(self, reason: impl fmt::Display) -> Result<(), Lost> {
-        self.end(Outcome::Buried(reason.to_string().into()))
+        self.end(Outcome::Buried(ErrorFormat::default().describe(&reason).into()))
     }
 
     pub(super) fn id(&self) -> ClaimId {

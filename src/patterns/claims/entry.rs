@@ -96,6 +96,8 @@ pub(super) struct Claimed<K: Key> {
     pub(super) was_panicking: bool,
     /// The lease was found released, and so the worker is about to end the claim.
     pub(super) is_ending: bool,
+    /// It belongs to a runner, whose handlers are not to blame for a revocation.
+    pub(super) is_of_runner: bool,
     /// It was delivered with other items.
     pub(super) is_in_batch: bool,
     /// The retry delay if the lease is lost.
@@ -137,6 +139,7 @@ pub(super) struct Asker {
     pub(super) term: u64,
     pub(super) is_ended: bool,
     pub(super) is_panicking: bool,
+    pub(super) is_runner: bool,
 }
 
 /// What becomes of an item whose claim ends.

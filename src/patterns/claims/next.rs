@@ -30,7 +30,13 @@ impl<K: Key, T> WorkerState<K, T> {
         // Relaxed: it is read and written under the lock of the queue.
         let is_ended = self.is_ended.load(Ordering::Relaxed);
         let is_panicking = thread::panicking();
-        Asker { worker: self.number, term: self.term_ticks, is_ended, is_panicking }
+        Asker {
+            worker: self.number,
+            term: self.term_ticks,
+            is_ended,
+            is_panicking,
+            is_runner: self.is_runner,
+        }
     }
 }
 
@@ -69,8 +75,8 @@ impl<K: Key, T> Hold<K, T> {
 /// A request for the next item: await it in a task, or [wait](Self::wait) for it in a thread. Made by
 /// [`Worker::next`](super::Worker::next).
 ///
-/// Workers that wait are served in the order in which they began to wait, threads and tasks alike. An awaited
-/// request occasionally yields to the executor although an item is ready, unless its timeout is zero.
+/// Workers that wait are served in the order in which they began to wait, threads and tasks alike. During a backlog
+/// of more than a hundred items, an awaited request may yield to the executor once, unless its timeout is zero.
 ///
 /// # Cancel safety
 ///
@@ -100,6 +106,7 @@ pub struct Next<K: Key, T> {
     ticket: Option<u64>,
     limit: Option<Duration>,
     until_empty: bool,
+    has_yielded: bool,
     sleep: Option<Box<Sleep<K>>>,
 }
 
@@ -107,7 +114,14 @@ const OVER: &str = "a request was polled after it was ready";
 
 impl<K: Key, T> Next<K, T> {
     pub(super) fn new(worker: Arc<WorkerState<K, T>>) -> Self {
-        Self { worker: Some(worker), ticket: None, limit: None, until_empty: false, sleep: None }
+        Self {
+            worker: Some(worker),
+            ticket: None,
+            limit: None,
+            until_empty: false,
+            has_yielded: false,
+            sleep: None,
+        }
     }
 
     fn worker(&self) -> &Arc<WorkerState<K, T>> {
@@ -278,7 +292,8 @@ impl<K: Key, T> Future for Next<K, T> {
 
     fn poll(self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<Self::Output> {
         let this = self.get_mut();
-        let (may_yield, mut yields) = (this.limit != Some(Duration::ZERO), false);
+        let (may_yield, mut yields) =
+            (!this.has_yielded && this.limit != Some(Duration::ZERO), false);
         let begun = this.begin(|state| {
             yields = may_yield && state.should_yield();
             !yields
@@ -287,6 +302,7 @@ impl<K: Key, T> Future for Next<K, T> {
             return Poll::Ready(done);
         }
         if yields {
+            this.has_yielded = true;
             cx.waker().wake_by_ref();
             return Poll::Pending;
         }

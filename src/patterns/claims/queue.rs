@@ -231,7 +231,8 @@ impl<K: Key, T: Send + Sync + 'static> Claims<K, T> {
     ///
     /// See [`runner`](crate::runner).
     pub fn runner(&self, name: impl Into<Arc<str>>, term: Duration) -> Runner<T, K> {
-        Runner::new(InProcess(self.worker(name, term)), &self.shared().leases, term)
+        let worker = Worker::new(self.shared().clone(), name.into(), term, true);
+        Runner::new(InProcess(worker), &self.shared().leases, term)
     }
 
     /// Returns a new worker, whose claims last for one `term` after the work last renewed them. If your work makes one
@@ -245,7 +246,7 @@ impl<K: Key, T: Send + Sync + 'static> Claims<K, T> {
     /// See [`Worker`].
     #[must_use]
     pub fn worker(&self, name: impl Into<Arc<str>>, term: Duration) -> Worker<K, T> {
-        Worker::new(self.shared().clone(), name.into(), term)
+        Worker::new(self.shared().clone(), name.into(), term, false)
     }
 
     /// Returns the items that are not tried again, those first that were buried first: a worker

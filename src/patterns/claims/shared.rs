@@ -44,6 +44,7 @@ pub(super) struct WorkerState<K: Key, T> {
     pub(super) term: Duration,
     pub(super) term_ticks: u64,
     pub(super) number: u64,
+    pub(super) is_runner: bool,
     pub(super) is_ended: AtomicBool,
 }
 
@@ -196,11 +197,7 @@ impl<K: Key, T> Shared<K, T> {
                     // Its worker is about to end the claim.
                     continue;
                 }
-                let error = match cause {
-                    Some(cause) => format!("the worker lost its lease: {cause}"),
-                    None => "the worker lost its lease".to_owned(),
-                };
-                self.change_now(|state| state.end_lost(id, error.into(), due))
+                self.change_now(|state| state.end_lost(id, cause, due))
             } else {
                 self.change(|state| state.look_at_after(id, left));
                 None

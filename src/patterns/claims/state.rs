@@ -60,8 +60,10 @@ pub(super) enum NoItem {
 /// What is left of an item that was finished, for the caller to drop.
 type Finished<K, T> = (Arc<Item<K, T>>, Option<Watch<K>>, Option<K>);
 
-/// One in this many async requests yields although an item is ready.
+/// At least one in this many async requests yields although an item is ready.
 const YIELD_INTERVAL: u8 = 128;
+/// The time between two yields during a backlog. It is short because tokio checks its timers only every 61 polls.
+const YIELD_SLICE: Duration = Duration::from_micros(20);
 
 pub(super) struct State<K: Key, T> {
     entries: Slab<Entry<K, T>>,
@@ -92,6 +94,8 @@ pub(super) struct State<K: Key, T> {
     /// Only the counters are kept up to date.
     totals: QueueMetrics,
     requests_since_yield: u8,
+    /// When the time slice ends, or [`u64::MAX`] before the first yield of a backlog.
+    yield_at: u64,
     rate: TickRate,
     /// The latest time that was read.
     now: u64,
@@ -126,6 +130,7 @@ impl<K: Key, T> State<K, T> {
             timer_at: u64::MAX,
             totals: QueueMetrics::default(),
             requests_since_yield: 0,
+            yield_at: u64::MAX,
             rate,
             now: 0,
             read: 0,
@@ -405,7 +410,7 @@ impl<K: Key, T> State<K, T> {
         // When a lease expires that is granted now and not renewed. If it is granted later, the look comes too early,
         // and there is another one.
         let due = self.now.saturating_add(term).saturating_add(term / 4);
-        let Asker { worker, is_panicking: was_panicking, .. } = asker;
+        let Asker { worker, is_panicking: was_panicking, is_runner: is_of_runner, .. } = asker;
         let claimed = Claimed {
             number,
             worker,
@@ -413,6 +418,7 @@ impl<K: Key, T> State<K, T> {
             term,
             was_panicking,
             is_ending: false,
+            is_of_runner,
             is_in_batch: false,
             delay_if_lost: 0,
             lease: None,
@@ -504,10 +510,17 @@ impl<K: Key, T> State<K, T> {
     /// Returns whether an async request should yield first, so that a backlog does not starve the thread's other tasks.
     pub(super) fn should_yield(&mut self) -> bool {
         if self.ready.len() == 0 {
+            self.yield_at = u64::MAX;
             return false;
         }
-        self.requests_since_yield = (self.requests_since_yield + 1) % YIELD_INTERVAL;
-        self.requests_since_yield == 0
+        self.requests_since_yield += 1;
+        // Never twice in a row: a caller that polls each request only once must make progress.
+        let interval = if self.now >= self.yield_at { 2 } else { YIELD_INTERVAL };
+        let yields = self.requests_since_yield >= interval;
+        if yields {
+            (self.requests_since_yield, self.yield_at) = (0, self.after(YIELD_SLICE));
+        }
+        yields
     }
 
     /// Returns whether the next ready item may join the batch that starts with the claim `first`.
@@ -595,9 +608,19 @@ impl<K: Key, T> State<K, T> {
 
     /// Ends a claim whose lease is over, unless its result is being handed on: the worker may have begun that since the
     /// caller looked.
-    pub(super) fn end_lost(&mut self, id: ClaimId, error: Arc<str>, at: u64) -> Option<Stage<K>> {
-        self.claimed(id).filter(|claimed| claimed.due < u64::MAX)?;
-        self.end_at(id, Outcome::Crashed(error), at)
+    pub(super) fn end_lost(
+        &mut self,
+        id: ClaimId,
+        cause: Option<Cause>,
+        at: u64,
+    ) -> Option<Stage<K>> {
+        let claimed = self.claimed(id).filter(|claimed| claimed.due < u64::MAX)?;
+        let outcome = match cause {
+            Some(Cause::Revoked) if claimed.is_of_runner => Outcome::NotClaimed,
+            Some(cause) => Outcome::Crashed(format!("the worker lost its lease: {cause}").into()),
+            None => Outcome::Crashed("the worker lost its lease".into()),
+        };
+        self.end_at(id, outcome, at)
     }
 
     /// Schedules a look at a claim as soon as the lock is free, if it is the current one.
@@ -796,7 +819,13 @@ mod tests {
     #[test]
     fn finishing_compacts_the_heap_of_claims() {
         let mut state = State::<u64, ()>::new(TickRate::from_nanos(1_000).unwrap(), 5);
-        let asker = Asker { worker: 1, term: 1_000_000, is_ended: false, is_panicking: false };
+        let asker = Asker {
+            worker: 1,
+            term: 1_000_000,
+            is_ended: false,
+            is_panicking: false,
+            is_runner: false,
+        };
         let item =
             Arc::new(Item { key: 1, hash: 1, value: Arc::new(()), options: Default::default() });
         for _ in 0..1_000 {

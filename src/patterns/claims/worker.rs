@@ -55,12 +55,18 @@ impl<K: Key, T> Clone for Worker<K, T> {
 }
 
 impl<K: Key, T> Worker<K, T> {
-    pub(super) fn new(shared: Arc<Shared<K, T>>, name: Arc<str>, term: Duration) -> Self {
+    pub(super) fn new(
+        shared: Arc<Shared<K, T>>,
+        name: Arc<str>,
+        term: Duration,
+        is_runner: bool,
+    ) -> Self {
         let holder = shared.leases.holder(name.clone(), term);
         let number = shared.change(State::number);
         let (term_ticks, is_ended) =
             (shared.leases.rate().ticks_floor(term), AtomicBool::new(false));
-        let state = WorkerState { shared, holder, name, term, term_ticks, number, is_ended };
+        let state =
+            WorkerState { shared, holder, name, term, term_ticks, number, is_runner, is_ended };
         Self { state: Arc::new(state) }
     }
 

@@ -4,6 +4,7 @@ use core::any::Any;
 use core::fmt;
 use core::time::Duration;
 
+pub use super::error_text::ErrorFormat;
 use crate::holder::{Lease, Reply};
 use crate::patterns::next_error::NextError;
 use crate::store::key::Key;
@@ -18,7 +19,8 @@ pub trait Backend: Send + Sync + 'static {
     /// The claim on a job.
     type Claim: BackendClaim;
 
-    /// Waits for a job and claims it. The runner makes one concurrent call per idle worker.
+    /// Waits for a job and claims it. The runner makes one concurrent call per idle worker. A backend that is always
+    /// ready must yield to the executor regularly.
     ///
     /// # Errors
     ///
@@ -33,10 +35,24 @@ pub trait Backend: Send + Sync + 'static {
         &self,
         until_empty: bool,
     ) -> impl Future<Output = Result<Delivery<Self::Key, Self::Item, Self::Claim>, NextError>> + Send;
+
+    /// Receives a callback for attempts that fail without reaching a handler, such as that of an item that does not
+    /// decode. The runner calls this once, before the first [`next`](Self::next).
+    fn report_failures_to(&self, report: Report<Self::Key>) {
+        drop(report);
+    }
+
+    /// Returns how the errors of handlers become text.
+    fn error_format(&self) -> ErrorFormat {
+        ErrorFormat::default()
+    }
 }
 
+/// Takes the key of a job, the number of its failed attempt, and the error. It runs no user code and does not block.
+pub type Report<K> = Box<dyn Fn(K, u32, String) + Send + Sync>;
+
 /// A claim on a job. The runner either [ends](Self::end) it, or drops it after its lease was lost, which must count a
-/// failed attempt.
+/// failed attempt unless the backend itself was unreachable. A revoked claim ends with [`Outcome::Return`].
 pub trait BackendClaim: Send + 'static {
     /// The key type of the lease.
     type LeaseKey: Key;
@@ -59,6 +75,37 @@ pub trait BackendClaim: Send + 'static {
     ///
     /// The reply says why the outcome was not recorded, or may not have been.
     fn end(self, outcome: Outcome) -> Reply<Result<(), String>>;
+
+    /// Finishes the job, and calls `publish` if that succeeds.
+    ///
+    /// # Errors
+    ///
+    /// The reply says why the job was not finished, or may not have been.
+    fn finish_with(self, publish: Box<dyn FnOnce() + Send>) -> Reply<Result<(), String>>
+    where
+        Self: Sized,
+    {
+        let finished = self.end(Outcome::Finish);
+        Reply::new(async { finished.await.map(|()| publish()) })
+    }
+
+    /// Moves the job behind the ready ones, without counting an attempt. The default is [`Outcome::Return`].
+    ///
+    /// # Errors
+    ///
+    /// The reply says why that was not recorded, or may not have been.
+    fn requeue(self) -> Reply<Result<(), String>>
+    where
+        Self: Sized,
+    {
+        self.end(Outcome::Return)
+    }
+
+    /// Returns how long a stopping runner waits for the confirmation of an outcome that is sent now: until the claim
+    /// has lapsed in the store. The default is no limit.
+    fn confirmation_timeout(&self) -> Option<Duration> {
+        None
+    }
 }
 
 /// What a backend does with a job when the runner ends its claim.

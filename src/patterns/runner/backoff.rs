@@ -7,6 +7,9 @@ use foldhash::quality::FixedState;
 
 use crate::id::Token;
 
+/// The delay that follows a delay of zero, which doubling would never leave.
+const AFTER_ZERO: Duration = Duration::from_millis(10);
+
 #[derive(Debug)]
 pub(super) struct Backoff {
     pub(super) min: Duration,
@@ -18,8 +21,10 @@ pub(super) struct Backoff {
 impl Backoff {
     /// Returns the delay after a failed attempt. Each attempt has its own token, which selects the jitter.
     pub(super) fn delay(&self, attempt: u32, token: Token) -> Duration {
+        let double =
+            |delay: Duration, _| if delay.is_zero() { AFTER_ZERO } else { delay.saturating_mul(2) };
         // 94 doublings take a nanosecond to `Duration::MAX`.
-        let base = (1..attempt.min(96)).fold(self.min, |delay, _| delay.saturating_mul(2));
+        let base = (1..attempt.min(96)).fold(self.min, double);
         // At the maximum the range extends downwards, so that retries stay spread out.
         let high = base.saturating_add(base / 2).min(self.max);
         let low = (high - high / 3).max(self.min);

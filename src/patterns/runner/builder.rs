@@ -6,7 +6,7 @@ use core::ops::RangeInclusive;
 use core::pin::{Pin, pin};
 use core::time::Duration;
 
-use super::backend::Backend;
+use super::backend::{Backend, Report};
 use super::backoff::Backoff;
 use super::claim_cell::{AnyClaim, ClaimCell};
 use super::job::Job;
@@ -50,6 +50,8 @@ pub struct Runner<T, K = String> {
     source: Source<T, K>,
     settings: Settings<K>,
     term_check: Result<(), AcquireError>,
+    /// Passes the pool's callback to the backend.
+    attach: Box<dyn FnOnce(Report<K>) + Send + Sync>,
 }
 
 impl<T: Send + Sync + 'static, K: Key> Runner<T, K> {
@@ -62,7 +64,8 @@ impl<T: Send + Sync + 'static, K: Key> Runner<T, K> {
     /// Sets the range of retry delays (default: 1 second to 1 hour).
     ///
     /// The delay starts at the lower bound and doubles with each failed attempt. Jitter adds up to half. Delays that
-    /// would exceed the upper bound are spread over the third below it.
+    /// would exceed the upper bound are spread over the third below it. With a lower bound of zero, the first retry is
+    /// immediate and the second comes after 10 ms.
     pub fn backoff(mut self, delays: RangeInclusive<Duration>) -> Self {
         (self.settings.backoff.min, self.settings.backoff.max) = delays.into_inner();
         self
@@ -162,7 +165,9 @@ impl<T: Send + Sync + 'static, K: Key> Runner<T, K> {
         leases: &Leases<L>,
         term: Duration,
     ) -> Self {
-        let backend = Arc::new(backend);
+        let (error_format, backend) = (backend.error_format(), Arc::new(backend));
+        let attached = backend.clone();
+        let attach = Box::new(move |report| attached.report_failures_to(report));
         let source: Source<T, K> = Arc::new(move |until_empty| {
             let backend = backend.clone();
             Box::pin(async move {
@@ -179,10 +184,11 @@ impl<T: Send + Sync + 'static, K: Key> Runner<T, K> {
             max_hung_threads: 64,
             backoff: Backoff { min, max, seed: leases.now() },
             until_empty: false,
+            error_format,
             on_failure: Box::new(|_| {}),
             sleep: Box::new(move |time| Reply::new(clock.sleep(time))),
         };
-        Self { source, settings, term_check: leases.check_term(term) }
+        Self { source, settings, term_check: leases.check_term(term), attach }
     }
 
     fn into_pool(self, workers: Workers) -> Result<Arc<Pool<T, K>>, RunError> {
@@ -191,7 +197,11 @@ impl<T: Send + Sync + 'static, K: Key> Runner<T, K> {
             Err(error) => error.to_string(),
             _ if self.settings.concurrency == 0 => "the concurrency must be at least 1".to_owned(),
             _ if min > max => format!("the backoff starts at {min:?}, above its limit of {max:?}"),
-            _ => return Ok(Pool::new(self.source, self.settings, workers)),
+            _ => {
+                let pool = Pool::new(self.source, self.settings, workers);
+                (self.attach)(pool.reporter());
+                return Ok(pool);
+            }
         };
         Err(RunError::Invalid(invalid.into()))
     }

@@ -1,13 +1,33 @@
 //! A claim that the handler renews and the runner ends. Sharing it lets the runner take it from a blocked thread.
 
+use core::mem;
 use core::pin::Pin;
-use core::task::{Context, Poll, ready};
+use core::task::{Context, Poll, Waker, ready};
 use core::time::Duration;
 
 use super::backend::{BackendClaim, Outcome};
-use crate::holder::{Cause, Ended, Lost, Reply, Watch};
+use super::stop::StopSignal;
+use crate::holder::{Cause, Ended, Lost, Renewed, Reply, Watch};
 use crate::id::Token;
-use crate::sync::Lock;
+use crate::sync::{Lock, panics};
+
+pub(super) type Confirmation = Reply<Result<(), String>>;
+pub(super) type Publish = Box<dyn FnOnce() + Send>;
+
+/// What a handler has asked for, besides returning its result.
+#[derive(Default)]
+pub(super) struct Requests {
+    pub(super) is_permanent: bool,
+    pub(super) gives_back: bool,
+    pub(super) on_finish: Vec<Publish>,
+}
+
+/// Which method of [`BackendClaim`] ends a claim.
+pub(super) enum Ending {
+    With(Outcome),
+    Publishing(Publish),
+    Requeue,
+}
 
 /// A [`ClaimCell`] of any backend. This keeps the backend out of the handler's signature.
 pub(super) trait AnyClaim: Send + Sync {
@@ -15,34 +35,65 @@ pub(super) trait AnyClaim: Send + Sync {
     fn check(&self) -> Result<Token, Lost>;
     /// Renews the lease, and keeps renewing it for `background`.
     fn renew(&self, background: Option<Duration>) -> Result<Token, Lost>;
-    fn mark_permanent(&self);
-    fn is_permanent(&self) -> bool;
+    fn begin_wait(&self) -> Box<dyn Wait + '_>;
+    fn is_revoked(&self) -> bool;
+    /// Returns whether the lease was lost because the queue was unreachable.
+    fn is_cut_off(&self) -> bool;
+    fn stop_signal(&self) -> &StopSignal;
+    /// Runs `change` under the lock, unless the claim has ended.
+    fn request(&self, change: &mut dyn FnMut(&mut Requests));
     fn delay_if_lost(&self, delay: Duration);
+    fn confirmation_timeout(&self) -> Option<Duration>;
     /// Polls for the loss of the lease. `overtime` starts the extra term of a handler that finished the job itself.
     fn poll_lost(&self, cx: &mut Context<'_>, overtime: &dyn Fn() -> Reply<()>) -> Poll<Cause>;
-    fn end(&self, outcome: Outcome) -> Reply<Result<(), String>>;
+    fn end(&self, ending: Ending) -> Confirmation;
     /// Drops a claim whose lease is lost.
     fn discard(&self);
+}
+
+/// Keeps a lease renewed while its handler waits for an event.
+pub(super) trait Wait: Send {
+    /// Renews the lease in the background until the returned waker is woken.
+    fn arm(&mut self, task: &Waker) -> Result<&Waker, Lost>;
 }
 
 pub(super) struct ClaimCell<C: BackendClaim> {
     watch: Watch<C::LeaseKey>,
     /// `None` once the runner has ended the claim.
     held: Lock<Option<Held<C>>>,
+    stop: StopSignal,
 }
 
 struct Held<C: BackendClaim> {
     claim: C,
     ended: Ended<C::LeaseKey>,
     overtime: Option<(Cause, Reply<()>)>,
-    is_permanent: bool,
+    requests: Requests,
+    /// The number of [`Wait`]s. Clones of a job can wait and renew concurrently.
+    waits: usize,
+}
+
+impl<C: BackendClaim> Held<C> {
+    fn poll_lost(&mut self, cx: &mut Context<'_>, overtime: &dyn Fn() -> Reply<()>) -> Poll<Cause> {
+        let (cause, timer) = match &mut self.overtime {
+            Some(started) => started,
+            unstarted => {
+                let cause = ready!(Pin::new(&mut self.ended).poll(cx));
+                if !self.claim.may_be_finished() {
+                    return Poll::Ready(cause);
+                }
+                unstarted.insert((cause, overtime()))
+            }
+        };
+        Pin::new(timer).poll(cx).map(|()| *cause)
+    }
 }
 
 impl<C: BackendClaim> ClaimCell<C> {
     pub(super) fn new(mut claim: C) -> Self {
-        let watch = claim.lease().watch();
-        let held = Held { claim, ended: watch.ended(), overtime: None, is_permanent: false };
-        Self { watch, held: Lock::new(Some(held)) }
+        let (watch, requests) = (claim.lease().watch(), Requests::default());
+        let held = Held { claim, ended: watch.ended(), overtime: None, requests, waits: 0 };
+        Self { watch, held: Lock::new(Some(held)), stop: StopSignal::new() }
     }
 
     fn with<R>(&self, access: impl FnOnce(&mut Held<C>) -> R) -> Option<R> {
@@ -52,7 +103,10 @@ impl<C: BackendClaim> ClaimCell<C> {
     /// Takes the claim and stops watching its lease, so that a normal release does not wake the supervisor.
     fn take(&self) -> C {
         let held = self.held.lock().take();
-        held.expect("only whoever takes a job out of its slot ends the claim").claim
+        let held = held.expect("only whoever takes a job out of its slot ends the claim");
+        self.stop.raise();
+        panics::catch(|| drop(held.requests));
+        held.claim
     }
 }
 
@@ -67,45 +121,84 @@ impl<C: BackendClaim> AnyClaim for ClaimCell<C> {
 
     fn renew(&self, background: Option<Duration>) -> Result<Token, Lost> {
         let renewed = self.with(|held| match background {
+            // A plain renewal would end the background renewal that a wait relies on.
+            _ if held.waits > 0 => held.claim.lease().renew_for(Duration::MAX),
             Some(limit) => held.claim.lease().renew_for(limit),
             None => held.claim.lease().renew(),
         });
         renewed.unwrap_or_else(|| self.check())
     }
 
-    fn mark_permanent(&self) {
-        self.with(|held| held.is_permanent = true);
+    fn begin_wait(&self) -> Box<dyn Wait + '_> {
+        self.with(|held| held.waits += 1);
+        Box::new(CellWait { renewed: Some(Renewed::of(&self.watch)), cell: self })
     }
 
-    fn is_permanent(&self) -> bool {
-        self.with(|held| held.is_permanent) == Some(true)
+    fn is_revoked(&self) -> bool {
+        self.watch.is_revoked()
+    }
+
+    fn is_cut_off(&self) -> bool {
+        // The handler's own finishing transaction blocks renewals, which looks the same.
+        self.watch.cause() == Some(Cause::Unreachable)
+            && self.with(|held| held.claim.may_be_finished()) == Some(false)
+    }
+
+    fn stop_signal(&self) -> &StopSignal {
+        &self.stop
+    }
+
+    fn request(&self, change: &mut dyn FnMut(&mut Requests)) {
+        self.with(|held| change(&mut held.requests));
     }
 
     fn delay_if_lost(&self, delay: Duration) {
         self.with(|held| held.claim.delay_if_lost(delay));
     }
 
-    fn poll_lost(&self, cx: &mut Context<'_>, overtime: &dyn Fn() -> Reply<()>) -> Poll<Cause> {
-        let mut held = self.held.lock();
-        let Some(held) = held.as_mut() else { return Poll::Pending };
-        let (cause, timer) = match &mut held.overtime {
-            Some(started) => started,
-            unstarted => {
-                let cause = ready!(Pin::new(&mut held.ended).poll(cx));
-                if !held.claim.may_be_finished() {
-                    return Poll::Ready(cause);
-                }
-                unstarted.insert((cause, overtime()))
-            }
-        };
-        Pin::new(timer).poll(cx).map(|()| *cause)
+    fn confirmation_timeout(&self) -> Option<Duration> {
+        self.with(|held| held.claim.confirmation_timeout())?
     }
 
-    fn end(&self, outcome: Outcome) -> Reply<Result<(), String>> {
-        self.take().end(outcome)
+    fn poll_lost(&self, cx: &mut Context<'_>, overtime: &dyn Fn() -> Reply<()>) -> Poll<Cause> {
+        let lost = self.with(|held| held.poll_lost(cx, overtime));
+        // A revocation wakes `cx` too, although the lease is valid until its grace ends.
+        if self.is_revoked() || self.watch.cause().is_some() {
+            self.stop.raise();
+        }
+        lost.unwrap_or(Poll::Pending)
+    }
+
+    fn end(&self, ending: Ending) -> Confirmation {
+        match ending {
+            Ending::With(outcome) => self.take().end(outcome),
+            Ending::Publishing(publish) => self.take().finish_with(publish),
+            Ending::Requeue => self.take().requeue(),
+        }
     }
 
     fn discard(&self) {
         drop(self.take());
+    }
+}
+
+struct CellWait<'a, C: BackendClaim> {
+    /// `None` only during the drop.
+    renewed: Option<Renewed<'a, C::LeaseKey>>,
+    cell: &'a ClaimCell<C>,
+}
+
+impl<C: BackendClaim> Wait for CellWait<'_, C> {
+    fn arm(&mut self, task: &Waker) -> Result<&Waker, Lost> {
+        self.renewed.as_mut().expect("it is not dropped").renew(task)
+    }
+}
+
+impl<C: BackendClaim> Drop for CellWait<'_, C> {
+    fn drop(&mut self) {
+        // This ends the background renewal, and the renewal below resumes it if another wait remains.
+        drop(mem::take(&mut self.renewed));
+        self.cell.with(|held| held.waits -= 1);
+        let _ = self.cell.renew(None);
     }
 }

@@ -2,11 +2,14 @@
 
 use core::any::Any;
 use core::fmt;
+use core::future::poll_fn;
+use core::pin::pin;
+use core::task::Context;
 use core::time::Duration;
 
 use super::backend::Delivery;
-use super::claim_cell::AnyClaim;
-use crate::holder::Lost;
+use super::claim_cell::{AnyClaim, Publish};
+use crate::holder::{Lost, Reply};
 use crate::id::Token;
 use crate::sync::std_arc::Arc;
 
@@ -58,6 +61,9 @@ impl<T, K> Job<T, K> {
     /// Marks this attempt's failure as permanent, and returns `error` unchanged. If the handler then returns an error,
     /// the job is buried instead of retried.
     ///
+    /// The mark stays on the job even if `error` is discarded, as in `Some(1).ok_or(job.permanent(error))`. Prefer
+    /// [`Permanent`](super::Permanent), and use this only for an error type that cannot contain one.
+    ///
     /// # Example
     ///
     /// ```
@@ -72,7 +78,7 @@ impl<T, K> Job<T, K> {
     /// ```
     #[must_use = "return the error from the handler"]
     pub fn permanent<E>(&self, error: E) -> E {
-        self.claim().mark_permanent();
+        self.claim().request(&mut |requests| requests.is_permanent = true);
         error
     }
 
@@ -96,6 +102,130 @@ impl<T, K> Job<T, K> {
     /// Returns [`Lost`] if the lease has expired or was revoked, or the shutdown deadline has passed.
     pub fn renew_for(&self, limit: Duration) -> Result<Token, Lost> {
         self.claim().renew(Some(limit))
+    }
+
+    /// Waits for an event, such as a permit or a message, and renews the lease in the background meanwhile.
+    ///
+    /// There is no limit, so use [`renew_for`](Self::renew_for) for work that may hang. When this returns, the lease is
+    /// valid for another term. A shutdown does not interrupt the wait before its deadline; see
+    /// [`stopping`](Self::stopping).
+    ///
+    /// # Errors
+    ///
+    /// Returns [`Lost`] as soon as the lease ends or is revoked, without polling the event again.
+    ///
+    /// # Cancel safety
+    ///
+    /// This is cancel safe if the event is.
+    ///
+    /// # Example
+    ///
+    /// ```
+    /// use leasehold::runner::Job;
+    /// use tokio::sync::Semaphore;
+    ///
+    /// static GPUS: Semaphore = Semaphore::const_new(2);
+    ///
+    /// async fn render(job: Job<String>) -> Result<(), Box<dyn std::error::Error>> {
+    ///     let _gpu = job.renew_until(GPUS.acquire()).await??;
+    ///     println!("rendering {}", job.item());
+    ///     Ok(())
+    /// }
+    /// ```
+    pub async fn renew_until<F: IntoFuture>(&self, event: F) -> Result<F::Output, Lost> {
+        let (mut event, mut wait) = (pin!(event.into_future()), self.claim().begin_wait());
+        poll_fn(|cx| event.as_mut().poll(&mut Context::from_waker(wait.arm(cx.waker())?)).map(Ok))
+            .await
+    }
+
+    /// Returns whether the handler should stop: the runner is [shutting down](super::Running::shutdown), or the lease
+    /// was revoked or has ended.
+    ///
+    /// During the grace of a shutdown the lease stays valid and [`renew`](Self::renew) succeeds, so the handler can
+    /// save its progress and [give the job back](Self::give_back).
+    ///
+    /// # Example
+    ///
+    /// ```
+    /// use leasehold::{Lost, runner::Job};
+    ///
+    /// fn import(job: Job<Vec<String>>) -> Result<(), Lost> {
+    ///     for row in job.item() {
+    ///         if job.is_stopping() {
+    ///             println!("checkpoint before {row}");
+    ///             job.give_back();
+    ///             break;
+    ///         }
+    ///         job.renew()?;
+    ///     }
+    ///     Ok(())
+    /// }
+    /// ```
+    #[must_use]
+    #[doc(alias = "is_cancelled")]
+    pub fn is_stopping(&self) -> bool {
+        self.claim().stop_signal().is_raised() || self.check().is_err() || self.claim().is_revoked()
+    }
+
+    /// Returns a future that is ready once the handler [should stop](Self::is_stopping). A thread can wait for it with
+    /// [`Reply::wait_timeout`]. It does not renew the lease.
+    ///
+    /// # Cancel safety
+    ///
+    /// This is cancel safe.
+    #[must_use = "await it, or call `wait`"]
+    #[doc(alias = "cancelled")]
+    pub fn stopping(&self) -> Reply<()>
+    where
+        T: Send + Sync + 'static,
+        K: Send + Sync + 'static,
+    {
+        let job = self.clone();
+        Reply::new(async move { job.claim().stop_signal().raised().await })
+    }
+
+    /// Makes the job go back to the queue when the handler returns, with `Ok` or `Err`, and counts no attempt. A panic
+    /// or a hang still counts.
+    ///
+    /// If the handler was [asked to stop](Self::is_stopping), the job keeps its place. Otherwise it goes behind the
+    /// ready jobs, from the fourth time in a row after a delay of 10 ms that doubles up to 1 s.
+    #[doc(alias("nack", "release", "requeue"))]
+    pub fn give_back(&self) {
+        self.claim().request(&mut |requests| requests.gives_back = true);
+    }
+
+    /// Calls `publish` if this attempt is the one that finishes the job, after the handler has returned `Ok`. A slow
+    /// attempt and its retry never both publish. Several callbacks run in the order of their registration.
+    ///
+    /// Keep `publish` short: it runs on the worker's thread or task, and is never cancelled.
+    ///
+    /// | Queue | `publish` runs | If it panics |
+    /// |---|---|---|
+    /// | in process | while the key is still reserved | the job is retried |
+    /// | PostgreSQL | once the finish is committed; not if the process dies first | the job stays finished |
+    ///
+    /// # Example
+    ///
+    /// ```
+    /// use leasehold::claims::Claims;
+    /// use std::{sync::mpsc, time::Duration};
+    ///
+    /// let (squares, (results, received)) = (Claims::<u64, u64>::default(), mpsc::channel());
+    /// squares.push(1, 12)?;
+    /// let runner = squares.runner("squarer", Duration::from_secs(30)).until_empty();
+    /// let running = runner.spawn_threads(move |job| {
+    ///     let (square, results) = (job.item().checked_pow(2).ok_or("overflow")?, results.clone());
+    ///     job.on_finish(move || _ = results.send(square));
+    ///     Ok::<(), &str>(())
+    /// })?;
+    /// assert_eq!(received.recv()?, 144);
+    /// # running.wait()?;
+    /// # Ok::<(), Box<dyn std::error::Error>>(())
+    /// ```
+    #[doc(alias = "finish_with")]
+    pub fn on_finish(&self, publish: impl FnOnce() + Send + 'static) {
+        let mut publish: Option<Publish> = Some(Box::new(publish));
+        self.claim().request(&mut |requests| requests.on_finish.extend(publish.take()));
     }
 
     /// Returns the fencing token if the lease is still valid, without renewing it.

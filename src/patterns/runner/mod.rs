@@ -5,11 +5,11 @@
 //!
 //! ```
 //! use leasehold::claims::Claims;
-//! use leasehold::runner::Job;
+//! use leasehold::runner::{Job, Permanent};
 //! use std::{error::Error, time::Duration};
 //!
 //! async fn resize(job: Job<String>) -> Result<(), Box<dyn Error>> {
-//!     let width: u32 = job.item().parse().map_err(|error| job.permanent(error))?;
+//!     let width: u32 = job.item().parse().map_err(Permanent::new)?;
 //!     job.renew()?; // A heartbeat before each long step.
 //!     println!("resizing {} to {width} pixels", job.key());
 //!     Ok(())
@@ -32,24 +32,29 @@
 //! | returns `Ok` | is finished | |
 //! | returns `Err`, or panics | is retried after a [backoff](Runner::backoff) | yes |
 //! | hangs: neither returns nor [renews](Job::renew) within the term | is retried after a backoff | yes |
-//! | returns a [permanent](Job::permanent) error | is buried (dead-lettered) | yes |
+//! | returns a [`Permanent`] error | is buried (dead-lettered) | yes |
+//! | [gives the job back](Job::give_back) | goes back to the queue | no |
+//! | returns `Err`, or runs out of grace, after its lease was revoked | goes back to the queue | no |
 //! | is still running at the [shutdown](Running::shutdown) deadline | goes back to the queue | no |
 //!
-//! A job that has used all its attempts is buried. Delivery is at least once, so make the handler idempotent or fence
-//! its writes with [`Job::token`].
+//! A job that has used all its attempts is buried. Delivery is at least once, so make the handler idempotent, fence
+//! its writes with [`Job::token`], or publish its result with [`Job::on_finish`].
 
 pub mod backend;
 mod backoff;
 mod builder;
 mod claim_cell;
+mod error_text;
 mod job;
 mod pool;
 mod report;
 mod running;
+mod stop;
 mod supervisor;
 mod worker;
 
 pub use builder::{Runner, Task};
+pub use error_text::Permanent;
 pub use job::Job;
 pub use report::{Failure, RunError, Summary};
 pub use running::Running;

@@ -16,7 +16,9 @@ use std::task::Wake;
 
 use slab::Slab;
 
+use super::backend::Report;
 use super::backoff::Backoff;
+use super::error_text::ErrorFormat;
 use super::job::Job;
 use super::report::{Failure, RunError, Summary};
 use crate::holder::{Reply, wake_all};
@@ -42,6 +44,7 @@ pub(super) struct Settings<K> {
     pub(super) max_hung_threads: usize,
     pub(super) backoff: Backoff,
     pub(super) until_empty: bool,
+    pub(super) error_format: ErrorFormat,
     pub(super) on_failure: OnFailure<K>,
     /// Starts a timer on the queue's clock.
     pub(super) sleep: Box<dyn Fn(Duration) -> Reply<()> + Send + Sync>,
@@ -51,6 +54,15 @@ pub(super) struct Settings<K> {
 pub(super) enum Workers {
     Threads,
     Tasks,
+}
+
+/// How the summary counts an attempt.
+pub(super) enum Tally {
+    Finished,
+    Returned,
+    Failed(String),
+    /// The queue could not be reached before the claim lapsed.
+    Unconfirmed(String),
 }
 
 pub(super) struct Pool<T, K> {
@@ -77,6 +89,8 @@ pub(super) struct State<T, K> {
     target: usize,
     /// Slots whose lease may have ended.
     pub(super) alarms: Vec<usize>,
+    /// Failed attempts that the backend has reported, for the supervisor to pass on.
+    pub(super) failures: Vec<(K, u32, String)>,
     /// The shutdown deadline, until the supervisor picks it up.
     pub(super) deadline: Option<Reply<()>>,
     pub(super) summary: Summary,
@@ -98,9 +112,13 @@ impl<T, K> State<T, K> {
         self.wakes.extend(self.supervisor.take());
     }
 
-    /// Takes the job out of a slot. The caller must end its claim.
+    /// Takes the job out of a slot. The caller must end its claim. It is unconfirmed until it is
+    /// [counted](Pool::count).
     pub(super) fn take_job(&mut self, slot: usize) -> Option<Job<T, K>> {
-        self.slots[slot].job.take().inspect(|_| self.busy -= 1)
+        let job = self.slots[slot].job.take()?;
+        self.busy -= 1;
+        self.summary.unconfirmed += 1;
+        Some(job)
     }
 
     /// Takes the job from a worker and tells the worker to exit. The caller must end the claim.
@@ -130,6 +148,7 @@ impl<T: Send + Sync + 'static, K: Key> Pool<T, K> {
             abandoned: 0,
             target: settings.concurrency.min(INITIAL_WORKERS),
             alarms: Vec::new(),
+            failures: Vec::new(),
             deadline: None,
             summary: Summary::default(),
             error: None,
@@ -196,10 +215,34 @@ impl<T: Send + Sync + 'static, K: Key> Pool<T, K> {
         drop(source);
     }
 
-    /// Counts and reports a failed attempt.
-    pub(super) fn attempt_failed(&self, job: &Job<T, K>, error: &str) {
-        self.change(|state| state.summary.failed += 1);
-        self.report(Failure::Attempt { key: job.key(), attempt: job.attempt(), error });
+    /// Counts the attempt at a job that was taken out of its slot, and reports it if it has an error.
+    pub(super) fn count(&self, job: &Job<T, K>, tally: Tally) {
+        self.change(|State { summary, .. }| {
+            summary.unconfirmed -= 1;
+            *match tally {
+                Tally::Finished => &mut summary.finished,
+                Tally::Returned => &mut summary.returned,
+                Tally::Failed(_) => &mut summary.failed,
+                Tally::Unconfirmed(_) => &mut summary.unconfirmed,
+            } += 1;
+        });
+        if let Tally::Failed(error) | Tally::Unconfirmed(error) = &tally {
+            self.report(Failure::Attempt { key: job.key(), attempt: job.attempt(), error });
+        }
+    }
+
+    /// Returns the backend's callback. It leaves `on_failure` to the supervisor, as the caller may be renewing leases.
+    pub(super) fn reporter(self: &Arc<Self>) -> Report<K> {
+        let pool = Arc::downgrade(self);
+        Box::new(move |key, attempt, error| {
+            if let Some(pool) = pool.upgrade() {
+                pool.change(|state| {
+                    state.summary.failed += 1;
+                    state.failures.push((key, attempt, error));
+                    state.wake_supervisor();
+                });
+            }
+        })
     }
 
     pub(super) fn report(&self, failure: Failure<'_, K>) {

@@ -13,15 +13,19 @@ pub struct Summary {
     pub finished: u64,
     /// Attempts that failed, whether the job was then retried or buried.
     pub failed: u64,
-    /// Jobs that were interrupted at the shutdown deadline and returned to the queue.
+    /// Jobs that went back to the queue without counting an attempt: given back, revoked, or interrupted at the
+    /// shutdown deadline.
     pub returned: u64,
+    /// Attempts whose end the queue did not confirm, because it was unreachable. These jobs may run again.
+    pub unconfirmed: u64,
 }
 
 /// A failure that the runner handles itself. Passed to [`Runner::on_failure`](super::Runner::on_failure).
 #[derive(Debug)]
 #[non_exhaustive]
 pub enum Failure<'a, K = String> {
-    /// A handler returned an error, panicked or hung, or its success could not be recorded.
+    /// A handler returned an error, panicked or hung, or its result could not be recorded. Or the queue gave up on a
+    /// job that did not reach the handler, because its item does not decode, for example.
     #[non_exhaustive]
     Attempt {
         /// The key of the job.

@@ -9,6 +9,7 @@ use super::pool::Pool;
 use super::report::{RunError, Summary};
 use crate::holder::{Reply, block_on};
 use crate::store::key::Key;
+use crate::sync::panics;
 use crate::sync::std_arc::Arc;
 
 /// A started [`Runner`](super::Runner). Await it or [wait](Self::wait) for it, or [shut it down](Self::shutdown).
@@ -32,13 +33,15 @@ impl Running {
         block_on(pin!(self))
     }
 
-    /// Stops claiming jobs, and gives running handlers `grace` to return. The queue stays open.
+    /// Stops claiming jobs, and gives running handlers `grace` to return. They get the
+    /// [stop signal](super::Job::stopping) at once, and can still renew their leases. The queue stays open.
     ///
     /// Jobs that are still running at the deadline go back to the queue without counting an attempt. Their tasks are
     /// cancelled. A thread cannot be: its next [`renew`](super::Job::renew) fails, and its result is ignored.
     ///
-    /// The shutdown proceeds even if the reply is dropped. If the database does not respond or a task blocks its
-    /// thread, the reply comes up to two seconds after the deadline.
+    /// The shutdown proceeds even if the reply is dropped. If a task blocks its thread, the reply comes up to two
+    /// seconds after the deadline. If the database does not respond, it comes then or when all claims have lapsed,
+    /// whichever is first, and counts the jobs as [unconfirmed](Summary::unconfirmed).
     ///
     /// # Errors
     ///
@@ -89,10 +92,16 @@ impl<T: Send + Sync + 'static, K: Key> Control for Pool<T, K> {
         // A timer waits for the next tick at least, which a manual clock may never reach.
         let deadline = if grace.is_zero() { Reply::new(async {}) } else { self.sleep(grace) };
         self.stop(None);
-        self.change(|state| {
+        // No job begins after `stop`, so these are all.
+        let jobs: Vec<_> = self.change(|state| {
             state.deadline = Some(deadline);
             state.wake_supervisor();
+            state.slots.iter().filter_map(|(_, slot)| slot.job.clone()).collect()
         });
+        for job in jobs {
+            job.claim().stop_signal().raise();
+            panics::catch(|| drop(job));
+        }
     }
 
     fn poll_done(&self, cx: &Context<'_>) -> Poll<Result<Summary, RunError>> {

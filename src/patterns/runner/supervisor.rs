@@ -2,17 +2,18 @@
 
 use core::future::poll_fn;
 use core::mem;
-use core::pin::{Pin, pin};
+use core::pin::Pin;
 use core::task::{Context, Poll};
 use core::time::Duration;
 use std::io;
 
 use super::backend::Outcome;
+use super::claim_cell::{Confirmation, Ending};
 use super::job::Job;
-use super::pool::{Pool, RETRY_PAUSE, State, Workers};
+use super::pool::{Pool, RETRY_PAUSE, State, Tally, Workers};
 use super::report::{Failure, RunError};
 use super::worker::Worker;
-use crate::holder::Reply;
+use crate::holder::{Cause, Reply};
 use crate::store::key::Key;
 use crate::sync::panics;
 use crate::sync::std_arc::Arc;
@@ -20,21 +21,21 @@ use crate::sync::std_arc::Arc;
 /// How long a stopping runner waits for the queue's confirmations and for cancelled tasks to be dropped.
 const CLEANUP_LIMIT: Duration = Duration::from_secs(2);
 
-type Confirmation = Reply<Result<(), String>>;
-
 /// Publishes the runner's result when it is dropped.
 pub(super) struct Supervisor<T: Send + Sync + 'static, K: Key> {
     pool: Arc<Pool<T, K>>,
     deadline: Option<Reply<()>>,
     /// Runs after a thread could not be started.
     pause: Option<Reply<()>>,
+    /// Jobs that it has taken from their workers and returned to the queue.
+    returns: Vec<(Job<T, K>, Confirmation)>,
     /// Distinguishes a normal exit from a task that the executor dropped.
     has_exited: bool,
 }
 
 impl<T: Send + Sync + 'static, K: Key> Supervisor<T, K> {
     pub(super) fn new(pool: Arc<Pool<T, K>>) -> Self {
-        Self { pool, deadline: None, pause: None, has_exited: false }
+        Self { pool, deadline: None, pause: None, returns: Vec::new(), has_exited: false }
     }
 
     pub(super) async fn run(mut self, spawn: impl Fn(Worker<T, K>) -> io::Result<()>) {
@@ -56,6 +57,7 @@ impl<T: Send + Sync + 'static, K: Key> Supervisor<T, K> {
             // This may run the destructor of an item.
             panics::catch(|| self.check_lease(slot));
         }
+        self.report(cx);
         while self.pause.as_mut().is_none_or(|pause| has_passed(pause, cx)) {
             self.pause = None;
             let Some(slot) = self.pool.add_slot() else { break };
@@ -70,8 +72,8 @@ impl<T: Send + Sync + 'static, K: Key> Supervisor<T, K> {
     }
 
     /// Abandons the worker in a slot if its lease is lost.
-    fn check_lease(&self, slot: usize) {
-        let pool = &self.pool;
+    fn check_lease(&mut self, slot: usize) {
+        let pool = self.pool.clone();
         let Some(job) = pool.change(|state| state.slots.get(slot)?.job.clone()) else { return };
         let (alarm, overtime) = (pool.alarm(slot), || pool.sleep(pool.settings.term));
         let lost = job.claim().poll_lost(&mut Context::from_waker(&alarm), &overtime);
@@ -81,40 +83,58 @@ impl<T: Send + Sync + 'static, K: Key> Supervisor<T, K> {
             let current = state.slots.get(slot)?.job.as_ref()?;
             if Arc::ptr_eq(&current.0, &job.0) { state.abandon(slot) } else { None }
         });
-        if taken.is_some() {
-            job.claim().discard();
-            pool.attempt_failed(&job, &format!("the worker lost its lease: {cause}"));
+        if taken.is_none() {
+            return;
+        }
+        if cause == Cause::Revoked {
+            return self.give_back(job);
+        }
+        let tally = if job.claim().is_cut_off() { Tally::Unconfirmed } else { Tally::Failed };
+        job.claim().discard();
+        pool.count(&job, tally(format!("the worker lost its lease: {cause}")));
+    }
+
+    /// Counts the returns that the queue has confirmed, and passes on the failures that it has reported.
+    fn report(&mut self, cx: &mut Context<'_>) {
+        for (job, mut confirmation) in mem::take(&mut self.returns) {
+            let Poll::Ready(result) = Pin::new(&mut confirmation).poll(cx) else {
+                self.returns.push((job, confirmation));
+                continue;
+            };
+            self.pool.count(&job, result.map_or_else(Tally::Failed, |()| Tally::Returned));
+            panics::catch(|| drop(job));
+        }
+        for (key, attempt, error) in self.pool.change(|state| mem::take(&mut state.failures)) {
+            self.pool.report(Failure::Attempt { key: &key, attempt, error: &error });
         }
     }
 
     /// Returns the running jobs to the queue, and waits a limited time for that to take effect.
     async fn clean_up(&mut self) {
-        let (pool, replies) = (self.pool.clone(), self.return_jobs());
-        let mut limit = pool.sleep(CLEANUP_LIMIT);
-        let mut cleaned = pin!(async {
-            for (job, reply) in replies {
-                match reply.await {
-                    Ok(()) => pool.change(|state| state.summary.returned += 1),
-                    Err(error) => pool.attempt_failed(&job, &error),
-                }
-                panics::catch(|| drop(job));
-            }
-            let have_exited = |state: &mut State<T, K>| match pool.workers {
+        self.return_jobs();
+        let (workers, mut limit) = (self.pool.workers, self.pool.sleep(CLEANUP_LIMIT));
+        poll_fn(|cx| {
+            let have_exited = self.listen(cx, |state| match workers {
                 Workers::Threads => state.active() == 0,
                 Workers::Tasks => state.slots.is_empty(),
-            };
-            poll_fn(|cx| ready_if(self.listen(cx, have_exited))).await;
-        });
-        poll_fn(|cx| ready_if(cleaned.as_mut().poll(cx).is_ready() || has_passed(&mut limit, cx)))
-            .await;
+            });
+            self.report(cx);
+            ready_if(have_exited && self.returns.is_empty() || has_passed(&mut limit, cx))
+        })
+        .await;
     }
 
-    fn return_jobs(&self) -> Vec<(Job<T, K>, Confirmation)> {
+    fn return_jobs(&mut self) {
         let jobs: Vec<_> = self.pool.change(|state| {
             let slots: Vec<_> = state.slots.iter().map(|(slot, _)| slot).collect();
             slots.into_iter().filter_map(|slot| state.abandon(slot)).collect()
         });
-        jobs.iter().map(|job| (job.clone(), job.claim().end(Outcome::Return))).collect()
+        jobs.into_iter().for_each(|job| self.give_back(job));
+    }
+
+    fn give_back(&mut self, job: Job<T, K>) {
+        let confirmation = job.claim().end(Ending::With(Outcome::Return));
+        self.returns.push((job, confirmation));
     }
 
     /// Reads the state and registers for its next change in one step, so that no wakeup is lost.

@@ -3,13 +3,15 @@
 use core::fmt::Display;
 use core::future::poll_fn;
 use core::mem;
-use core::pin::pin;
+use core::pin::{Pin, pin};
 use core::task::{Context, Poll, Waker};
+use core::time::Duration;
 use std::panic::{AssertUnwindSafe, catch_unwind};
 
 use super::backend::Outcome;
+use super::claim_cell::{Ending, Requests};
 use super::job::Job;
-use super::pool::{Pool, RETRY_PAUSE, Source, State, Workers};
+use super::pool::{Pool, RETRY_PAUSE, Source, State, Tally, Workers};
 use super::report::{Failure, RunError};
 use crate::patterns::next_error::NextError;
 use crate::store::key::Key;
@@ -81,7 +83,7 @@ impl<T: Send + Sync + 'static, K: Key> Worker<T, K> {
     {
         let (pool, claim) = (&self.pool, job.claim());
         if !pool.begin_job(self.slot, &job) {
-            let _ = claim.end(Outcome::Return).await;
+            let _ = self.end(&job, Ending::With(Outcome::Return)).await;
             return;
         }
         let delay = pool.settings.backoff.delay(job.attempt(), job.token());
@@ -91,24 +93,42 @@ impl<T: Send + Sync + 'static, K: Key> Worker<T, K> {
             self.alarm.wake_by_ref();
         }
 
-        // The alternate form prints the causes of an `anyhow` or `eyre` error.
-        let work = async { handler(job.clone()).await.map_err(|error| format!("{error:#}")) };
+        let format = pool.settings.error_format;
+        let work = async { handler(job.clone()).await.map_err(|error| format.examine(&error)) };
         let is_abandoned = |state: &State<T, K>| state.slots[self.slot].is_abandoned;
         let Some(result) = self.unless(is_abandoned, catch_panic(work)).await else { return };
         if pool.change(|state| state.take_job(self.slot)).is_none() {
             return;
         }
 
-        let result = result.unwrap_or_else(|panic| Err(format!("the handler panicked: {panic}")));
-        let outcome = match result.clone() {
-            Ok(()) => Outcome::Finish,
-            Err(error) if claim.is_permanent() => Outcome::Bury { error },
-            Err(error) => Outcome::Retry { delay, error },
+        let (ending, tally) = decide(&job, result, delay);
+        let is_cut_off = claim.is_cut_off();
+        let tally = match (self.end(&job, ending).await, tally) {
+            (None, _) => Tally::Unconfirmed("the queue did not confirm the outcome in time".into()),
+            (Some(Err(error)), _) if is_cut_off => Tally::Unconfirmed(error),
+            (Some(Ok(())), tally) | (_, tally @ Tally::Failed(_)) => tally,
+            (Some(Err(error)), _) => Tally::Failed(error),
         };
-        match result.and(claim.end(outcome).await) {
-            Ok(()) => pool.change(|state| state.summary.finished += 1),
-            Err(error) => pool.attempt_failed(&job, &error),
+        pool.count(&job, tally);
+    }
+
+    /// Ends a claim and waits for the confirmation. Returns `None` if the runner has stopped and the claim has lapsed.
+    async fn end(&self, job: &Job<T, K>, ending: Ending) -> Option<Result<(), String>> {
+        let lapse = job.claim().confirmation_timeout().map(|limit| self.pool.sleep(limit));
+        let mut confirmation = pin!(async {
+            let ended = catch_panic(async { job.claim().end(ending).await }).await;
+            ended.unwrap_or_else(|panic| Err(format!("finishing the job panicked: {panic}")))
+        });
+        let Some(mut lapse) = lapse else { return Some(confirmation.await) };
+        // A running worker has nothing better to do than to wait for its queue.
+        if let Some(result) = self.unless(|state| state.source.is_none(), &mut confirmation).await {
+            return Some(result);
         }
+        poll_fn(|cx| match confirmation.as_mut().poll(cx) {
+            Poll::Pending => Pin::new(&mut lapse).poll(cx).map(|()| None),
+            confirmed => confirmed.map(Some),
+        })
+        .await
     }
 
     /// Awaits `future`, or drops it and returns `None` once `is_interrupted` holds.
@@ -137,9 +157,44 @@ impl<T: Send + Sync + 'static, K: Key> Drop for Worker<T, K> {
         }
         // Before the slot is removed, which may let the runner report that it is done.
         let job = self.pool.change(|state| state.take_job(self.slot));
-        panics::catch(|| job.map(|job| job.claim().end(Outcome::Return)));
+        panics::catch(|| job.map(|job| job.claim().end(Ending::With(Outcome::Return))));
         drop(self.pool.change(|state| state.remove(self.slot)));
     }
+}
+
+/// What a handler returned, with the text of its error and whether that is permanent; or the message of its panic.
+type Handled = Result<Result<(), (String, bool)>, String>;
+
+/// Returns how to end the claim of a handler that has returned or panicked, and how that counts if it succeeds.
+fn decide<T, K>(job: &Job<T, K>, handled: Handled, delay: Duration) -> (Ending, Tally) {
+    let (claim, mut requests) = (job.claim(), Requests::default());
+    claim.request(&mut |made| mem::swap(made, &mut requests));
+    let Requests { is_permanent, gives_back, on_finish } = requests;
+    let (is_over, is_revoked) = (claim.check().is_err(), claim.is_revoked());
+    let returned = (Ending::With(Outcome::Return), Tally::Returned);
+    let fail = |error: String, is_permanent| {
+        let tally = Tally::Failed(error.clone());
+        let outcome =
+            if is_permanent { Outcome::Bury { error } } else { Outcome::Retry { delay, error } };
+        (Ending::With(outcome), tally)
+    };
+    let decision = match handled {
+        // The grace has ended, so no other outcome can be recorded.
+        _ if is_revoked && is_over => returned,
+        Err(panic) => fail(format!("the handler panicked: {panic}"), is_permanent),
+        Ok(_) if gives_back && job.is_stopping() => returned,
+        Ok(_) if gives_back => (Ending::Requeue, Tally::Returned),
+        Ok(Ok(())) if on_finish.is_empty() => (Ending::With(Outcome::Finish), Tally::Finished),
+        Ok(Ok(())) => {
+            let publish = || on_finish.into_iter().for_each(|publish| publish());
+            return (Ending::Publishing(Box::new(publish)), Tally::Finished);
+        }
+        Ok(Err((error, is_marked))) if is_permanent || is_marked => fail(error, true),
+        Ok(Err(_)) if is_revoked => returned,
+        Ok(Err((error, _))) => fail(error, false),
+    };
+    panics::catch(|| drop(on_finish));
+    decision
 }
 
 /// Awaits `future`, and returns the message of its panic as an error.

@@ -1,5 +1,6 @@
 //! The runner, on the manual clock.
 
+mod handlers;
 mod simulation;
 mod tasks;
 mod threads;

@@ -23,6 +23,8 @@ enum Act {
     Succeed,
     /// Succeeds after two terms with heartbeats.
     Slow,
+    /// Succeeds after waiting for two terms without heartbeats, and gives the job back if it is told to stop.
+    Wait,
     Fail,
     Permanent,
     Panic,
@@ -88,8 +90,21 @@ impl Drop for Run {
 
 async fn handle(log: Arc<Mutex<Log>>, job: Job) -> Result<(), &'static str> {
     let (run, act) = Run::begin(log, &job);
-    let until =
-        run.now() + if act == Act::Slow { 2 * TERM } else { STEP * (job.token().get() % 2) as u32 };
+    let is_long = matches!(act, Act::Slow | Act::Wait);
+    let until = run.now() + if is_long { 2 * TERM } else { STEP * (job.token().get() % 2) as u32 };
+    let (log, index) = (run.0.clone(), run.1);
+    job.on_finish(move || log.lock().unwrap().records[index].successes += 1);
+    if act == Act::Wait {
+        let event = poll_fn(|cx| {
+            cx.waker().wake_by_ref();
+            if run.now() >= until || job.is_stopping() { Poll::Ready(()) } else { Poll::Pending }
+        });
+        job.renew_until(event).await.unwrap();
+        if job.is_stopping() {
+            job.give_back();
+            return Ok(());
+        }
+    }
     poll_fn(|cx| {
         job.renew().unwrap();
         if run.now() >= until {
@@ -100,7 +115,7 @@ async fn handle(log: Arc<Mutex<Log>>, job: Job) -> Result<(), &'static str> {
     })
     .await;
     match act {
-        Act::Succeed | Act::Slow => run.0.lock().unwrap().records[run.1].successes += 1,
+        Act::Succeed | Act::Slow | Act::Wait => {}
         Act::Fail => return Err("failed"),
         Act::Permanent => return Err(job.permanent("invalid")),
         Act::Panic => planned_panic(),
@@ -147,7 +162,8 @@ fn simulate(seed: u64) {
     let mut random = Rng::with_seed(seed);
     let queue = if random.bool() { Queue::new() } else { Queue::of_leases() }.filled(JOBS);
     let jobs = queue.jobs.clone().max_attempts(ATTEMPTS as u32);
-    let acts = [Act::Succeed, Act::Slow, Act::Fail, Act::Permanent, Act::Panic, Act::Hang];
+    let acts =
+        [Act::Succeed, Act::Slow, Act::Wait, Act::Fail, Act::Permanent, Act::Panic, Act::Hang];
     let mut script = || (0..ATTEMPTS).map(|_| *random.pick(&acts)).collect();
     let records = (0..JOBS).map(|_| Record { script: script(), ..Record::default() }).collect();
     let log = Arc::new(Mutex::new(Log { records, ..Log::default() }));
@@ -162,9 +178,9 @@ fn simulate(seed: u64) {
     let (log, buried, metrics) = (log.lock().unwrap(), jobs.buried(), jobs.metrics());
     assert_eq!(log.violations, [""; 0]);
     for (key, record) in (1..).zip(&log.records) {
-        let is_final = |act: &Act| matches!(act, Act::Succeed | Act::Slow | Act::Permanent);
+        let is_final = |act: &Act| !matches!(act, Act::Fail | Act::Panic | Act::Hang);
         let last = record.script.iter().position(is_final).unwrap_or(ATTEMPTS - 1);
-        let succeeds = matches!(record.script[last], Act::Succeed | Act::Slow);
+        let succeeds = matches!(record.script[last], Act::Succeed | Act::Slow | Act::Wait);
         assert_eq!((record.attempt, record.successes), (last as u32 + 1, succeeds.into()));
         let attempts = buried.iter().find(|it| it.key == key).map(|it| it.attempts);
         assert_eq!(attempts, (!succeeds).then_some(record.attempt));
