@@ -9,7 +9,13 @@ apt_install() {
     DEBIAN_FRONTEND=noninteractive apt-get install --yes "$@" </dev/null
 }
 
+# The feature `native-tls` links to OpenSSL.
+need_openssl() {
+    pkg-config --exists openssl || apt_install libssl-dev pkg-config
+}
+
 need_postgres() {
+    need_openssl
     if ! { compgen -G '/usr/lib/postgresql/*/bin/initdb' || command -v initdb; } ||
         ! PATH=$PATH:/usr/sbin command -v pgbouncer || ! command -v psql || ! command -v openssl; then
         apt_install postgresql pgbouncer openssl

@@ -1,11 +1,12 @@
 //! The way to leases in a database.
 
-use std::fmt;
+use std::ffi::OsString;
 use std::future::{Future, IntoFuture};
 use std::marker::PhantomData;
 use std::pin::Pin;
 use std::thread;
 use std::time::Duration;
+use std::{env, fmt};
 
 use leasehold::grantor::Timing;
 use leasehold::{Key, Leases, Reply};
@@ -48,7 +49,7 @@ use crate::schema::{DEFAULT, Schema};
 #[expect(clippy::missing_panics_doc, reason = "the default promise is long enough")]
 pub fn connect(url: &str) -> Connect {
     Connect {
-        settings: Settings::new(url, &|name| std::env::var_os(name)),
+        settings: Settings::new(url, &variable),
         connector: None,
         schema: DEFAULT.into(),
         space: String::new(),
@@ -56,6 +57,13 @@ pub fn connect(url: &str) -> Connect {
         migrates: false,
         keys: PhantomData,
     }
+}
+
+/// Returns an environment variable. As in libpq, the home directory defaults to that of the user's account.
+#[allow(deprecated, reason = "`home_dir` was wrong only on Windows, where HOME is not used")]
+fn variable(name: &str) -> Option<OsString> {
+    let home = || env::home_dir().filter(|_| name == "HOME").map(Into::into);
+    env::var_os(name).or_else(home)
 }
 
 /// The settings of a connection, which is made when this is awaited. [`connect`] returns it.

@@ -9,6 +9,9 @@ use tokio_postgres::error::SqlState;
 
 use crate::sqlstate::Class;
 
+/// Whether TLS is built in.
+pub(crate) const HAS_TLS: bool = cfg!(any(feature = "rustls", feature = "native-tls"));
+
 /// Why [`connect`](crate::connect) has no leases to return.
 ///
 /// # Example
@@ -37,7 +40,7 @@ pub enum ConnectError {
         /// What the system reports.
         reason: String,
     },
-    /// TLS is required, but the server does not offer it, or there is neither the `rustls` feature nor a connector.
+    /// TLS is required, but the server does not offer it, or there is neither a TLS feature nor a connector.
     NoTls {
         /// The address.
         server: String,
@@ -105,7 +108,7 @@ impl fmt::Display for ConnectError {
                 f,
                 "PostgreSQL at {server} cannot be reached: {reason}. Check the address, and that the server is running"
             ),
-            Self::NoTls { server } if cfg!(feature = "rustls") => {
+            Self::NoTls { server } if HAS_TLS => {
                 write!(f, "PostgreSQL at {server} does not offer TLS, which sslmode requires")
             }
             Self::NoTls { server } => write!(
@@ -180,10 +183,12 @@ impl ConnectError {
             // In TLS 1.3, the server rejects a client certificate after the client has finished the handshake.
             None if is_handshake(error) || reason.contains("fatal alert") => match io {
                 Some(ErrorKind::InvalidData | ErrorKind::InvalidInput) => {
-                    return Self::Tls { server, reason };
+                    return Self::Tls { server, reason: with_remedy(reason) };
                 }
                 // Other TLS libraries report a closed connection without an I/O error, too.
-                None if reason.contains("certificate") => return Self::Tls { server, reason },
+                None if ["certificate", "alert"].iter().any(|it| reason.contains(it)) => {
+                    return Self::Tls { server, reason };
+                }
                 _ => true,
             },
             None => {
@@ -226,6 +231,15 @@ impl ConnectError {
     pub(crate) fn is_final(&self) -> bool {
         matches!(self, Self::NotMigrated { .. } | Self::WrongVersion { .. })
     }
+}
+
+/// Adds the remedy to an error of rustls that OpenSSL may not have.
+fn with_remedy(reason: String) -> String {
+    let limits = ["Unsupported", "HandshakeFailure", "incompatible", "CaUsedAsEndEntity"];
+    if cfg!(feature = "native-tls") || !limits.iter().any(|it| reason.contains(it)) {
+        return reason;
+    }
+    reason + ". If `psql` can connect, enable the feature `native-tls` of `leasehold-postgres`"
 }
 
 /// Returns whether an error occurred in the TLS handshake.

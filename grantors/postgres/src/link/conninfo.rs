@@ -4,6 +4,7 @@
 //! which the environment variables need. A general URL parser rejects host lists. The fuzzer includes this file, so it
 //! imports nothing from the crate.
 
+use std::borrow::Cow;
 use std::collections::BTreeMap;
 
 use percent_encoding::percent_decode_str;
@@ -88,11 +89,16 @@ fn decode(text: &str) -> Vec<u8> {
     percent_decode_str(text).collect()
 }
 
+fn decode_name(text: &str) -> Cow<'_, str> {
+    percent_decode_str(text).decode_utf8_lossy()
+}
+
 /// Resolves aliases and repetitions. The last value wins, except that repeated hosts form a list with their ports.
-fn collect(pairs: Vec<(&str, Vec<u8>)>) -> Result<Values, ParseError> {
-    let is_list = pairs.iter().filter(|(name, _)| *name == "host").count() > 1;
+fn collect(pairs: Vec<(impl AsRef<str>, Vec<u8>)>) -> Result<Values, ParseError> {
+    let is_list = pairs.iter().filter(|(name, _)| name.as_ref() == "host").count() > 1;
     let (mut values, mut previous) = (Values::new(), "");
     for (name, value) in pairs {
+        let name = name.as_ref();
         let is_word = |c: char| c.is_ascii_alphanumeric() || "_-.".contains(c);
         let (name, value) = match (name, &value[..]) {
             // These only ask for TLS, and must not weaken an explicit `sslmode=verify-full`.
@@ -128,15 +134,16 @@ fn collect(pairs: Vec<(&str, Vec<u8>)>) -> Result<Values, ParseError> {
 /// Splits `a=1 b = 'two words'`. A backslash escapes the next character.
 fn keyword_pairs(mut text: &str) -> Option<Vec<(&str, Vec<u8>)>> {
     let mut pairs = Vec::new();
-    while !text.trim_start().is_empty() {
+    while !text.trim_ascii_start().is_empty() {
         let (name, rest) = text.split_once('=')?;
-        let quoted = rest.trim_start().strip_prefix('\'');
-        let (mut chars, mut value) = (quoted.unwrap_or(rest.trim_start()).chars(), String::new());
+        let quoted = rest.trim_ascii_start().strip_prefix('\'');
+        let (mut chars, mut value) =
+            (quoted.unwrap_or(rest.trim_ascii_start()).chars(), String::new());
         loop {
             match (chars.next(), quoted.is_some()) {
                 (None, true) => return None,
                 (None, false) | (Some('\''), true) => break,
-                (Some(c), false) if c.is_whitespace() => break,
+                (Some(c), false) if c.is_ascii_whitespace() => break,
                 (Some('\\'), _) => value.extend(chars.next()),
                 (Some(c), _) => value.push(c),
             }
@@ -163,7 +170,8 @@ fn parse_url(url: &str) -> Result<Values, ParseError> {
     let (authority, dbname) = split(location, '/');
     let (hosts, ports) = hosts_and_ports(authority).ok_or(ParseError::Malformed)?;
     let pairs = query.split('&').filter(|pair| !pair.is_empty());
-    let pairs = pairs.map(|pair| pair.split_once('=').map(|(name, value)| (name, decode(value))));
+    let pairs = pairs
+        .map(|pair| pair.split_once('=').map(|(name, value)| (decode_name(name), decode(value))));
     let mut values = match collect(pairs.collect::<Option<_>>().ok_or(ParseError::Malformed)?) {
         Err(ParseError::Unknown(name))
             if password.contains(&name) || (!credentials.is_empty() && query.contains('@')) =>
@@ -192,10 +200,10 @@ fn parse_url(url: &str) -> Result<Values, ParseError> {
 fn split_credentials(url: &str) -> Result<(&str, &str), ParseError> {
     let Some((before, after)) = url.split_once('@') else { return Ok(("", url)) };
     let (location, query) = split(before, '?');
-    let names = || query.split('&').filter_map(|pair| Some(pair.split_once('=')?.0));
+    let names = || query.split('&').filter_map(|pair| Some(decode_name(pair.split_once('=')?.0)));
     let has_query = names().next().is_some() && hosts_and_ports(split(location, '/').0).is_some();
     if split(before, ':').0.contains(['/', '?'])
-        || names().any(|name| name == "password" || (has_query && known(name).is_some()))
+        || names().any(|name| name == "password" || (has_query && known(&name).is_some()))
     {
         Ok(("", url))
     } else if has_query && location.contains('/') {
@@ -214,7 +222,7 @@ fn hosts_and_ports(authority: &str) -> Option<(String, String)> {
             Some(ipv6) => ipv6.split_once("]:").or_else(|| Some((ipv6.strip_suffix(']')?, "")))?,
             None => split(address, ':'),
         };
-        if !port.is_empty() && port.parse::<u16>().is_err() {
+        if !port.is_empty() && decode_name(port).trim_ascii().parse::<u16>().is_err() {
             return None;
         }
         hosts.push(host);
@@ -227,7 +235,7 @@ fn hosts_and_ports(authority: &str) -> Option<(String, String)> {
 pub(super) fn password(file: &[u8], wanted: [&str; 4]) -> Option<Vec<u8>> {
     let mut lines = file.split(|byte| *byte == b'\n').filter(|line| !line.starts_with(b"#"));
     lines.find_map(|line| {
-        let mut rest = line.strip_suffix(b"\r").unwrap_or(line);
+        let mut rest = &line[..line.iter().rposition(|byte| *byte != b'\r')? + 1];
         for wanted in wanted {
             let (field, next) = field(rest);
             rest = next.filter(|_| rest.starts_with(b"*:") || field == wanted.as_bytes())?;
@@ -251,14 +259,26 @@ fn field(mut line: &[u8]) -> (Vec<u8>, Option<&[u8]>) {
     }
 }
 
-/// Returns the section `[name]` of a service file, if it has one.
-pub(super) fn service(file: &str, name: &str) -> Option<Result<Values, ParseError>> {
-    let header = format!("[{name}]");
-    let mut lines = file.lines().map(str::trim).filter(|it| !it.is_empty() && !it.starts_with('#'));
-    lines.find(|line| *line == header)?;
-    let pairs = lines.take_while(|line| !line.starts_with('['));
-    let pairs = pairs.map(|line| line.split_once('=').map(|(name, value)| (name, value.into())));
-    Some(pairs.collect::<Option<_>>().ok_or(ParseError::Malformed).and_then(collect))
+/// Returns the first section `[name]` of a service file, if it has one. Of repeated parameters, the first wins.
+pub(super) fn service(file: &[u8], name: &[u8]) -> Option<Result<Values, ParseError>> {
+    let header = [b"[", name, b"]"].concat();
+    let lines = file.split(|byte| *byte == b'\n').map(<[u8]>::trim_ascii);
+    let mut lines = lines.filter(|line| !line.is_empty() && !line.starts_with(b"#"));
+    lines.find(|line| line.starts_with(&header))?;
+    let mut pairs = Vec::new();
+    for line in lines.take_while(|line| !line.starts_with(b"[")) {
+        let mut parts = line.splitn(2, |byte| *byte == b'=');
+        match (parts.next().map(String::from_utf8_lossy), parts.next()) {
+            // Ignoring a nested service could drop its `sslmode`.
+            (Some(name), Some(value)) if name != "service" => {
+                if pairs.iter().all(|(earlier, _)| *earlier != name) {
+                    pairs.push((name, value.to_vec()));
+                }
+            }
+            _ => return Some(Err(ParseError::Malformed)),
+        }
+    }
+    Some(collect(pairs))
 }
 
 #[cfg(any(test, fuzzing))]

@@ -3,44 +3,21 @@
 use std::collections::BTreeMap;
 use std::future::Future;
 use std::hash::{BuildHasher, RandomState};
+use std::iter::once;
 use std::sync::Arc;
 use std::time::Duration;
 
-use futures_util::future::BoxFuture;
-use futures_util::stream::{self, BoxStream, FuturesUnordered};
+use futures_util::stream::FuturesUnordered;
 use futures_util::{FutureExt, StreamExt};
 use tokio::net::lookup_host;
 use tokio::time::timeout;
 use tokio_postgres::config::SslMode as Wire;
 use tokio_postgres::error::SqlState;
-use tokio_postgres::tls::{MakeTlsConnect, TlsConnect};
-use tokio_postgres::{AsyncMessage, Client, Config, Error, NoTls, Socket};
+use tokio_postgres::{Config, Error, NoTls};
 
+use super::dial::{Dial, Session, dial};
 use super::settings::{Host, Settings, SslMode};
-use crate::error::{ConnectError, is_handshake, reason};
-
-/// A client that has logged in. It works while the stream is polled.
-pub(super) type Session = (Client, BoxStream<'static, Result<AsyncMessage, Error>>);
-
-/// Opens a session with a TLS connector, whose types it hides.
-pub(crate) type Dial =
-    Arc<dyn Fn(Config) -> BoxFuture<'static, Result<Session, Error>> + Send + Sync>;
-
-pub(crate) fn dial<T>(tls: T) -> Dial
-where
-    T: MakeTlsConnect<Socket> + Clone + Send + Sync + 'static,
-    T::Stream: Send + 'static,
-    T::TlsConnect: Send,
-    <T::TlsConnect as TlsConnect<Socket>>::Future: Send,
-{
-    Arc::new(move |config| {
-        let tls = tls.clone();
-        Box::pin(async move {
-            let (client, mut connection) = config.connect(tls).await?;
-            Ok((client, stream::poll_fn(move |cx| connection.poll_message(cx)).boxed()))
-        })
-    })
-}
+use crate::error::{ConnectError, HAS_TLS, is_handshake, reason};
 
 /// How long a host may be silent before the next one is tried as well.
 const TURN: Duration = Duration::from_secs(1);
@@ -137,22 +114,22 @@ impl Login {
             SslMode::Prefer => Wire::Prefer,
             SslMode::Require | SslMode::VerifyCa | SslMode::VerifyFull => Wire::Require,
         };
-        let first = match start(self.dial(host, wire)?, config.clone(), wire).await {
+        let first = match self.start(host, &config, wire).await? {
             Ok(session) => return Ok(session),
             Err(error) => error,
         };
         let is_by_hba = first.code() == Some(&SqlState::INVALID_AUTHORIZATION_SPECIFICATION);
         // If the user's own connector rejects a certificate, plaintext is not what the user wants.
-        let is_built_in = cfg!(feature = "rustls") && self.connector.is_none();
+        let is_built_in = HAS_TLS && self.connector.is_none();
         let failed = ConnectError::of_login(&first, host.server());
         let wire = match mode {
             SslMode::Allow if matches!(failed, ConnectError::Refused { .. }) => Wire::Prefer,
             SslMode::Prefer if is_built_in && (is_by_hba || is_handshake(&first)) => Wire::Disable,
             _ => return Err(failed),
         };
-        let second = start(self.dial(host, wire)?, config, wire).await;
+        let second = self.start(host, &config, wire).await?;
         if second.is_ok() && wire == Wire::Disable {
-            log::warn!("connected to {} without TLS: {}", host.server(), reason(&first));
+            log::warn!("connected to {} without TLS: {failed}", host.server());
         }
         second.map_err(|second| match ConnectError::of_login(&second, host.server()) {
             // The handshake was only interrupted, and the server accepts nothing but TLS.
@@ -164,18 +141,40 @@ impl Login {
         })
     }
 
-    fn dial(&self, host: &Host, wire: Wire) -> Result<Dial, ConnectError> {
+    /// Starts a session with the first connector whose handshake succeeds. If none does, returns the first one's error.
+    async fn start(
+        &self,
+        host: &Host,
+        config: &Config,
+        wire: Wire,
+    ) -> Result<Result<Session, Error>, ConnectError> {
+        let mut connectors = self.connectors(wire);
+        let Some(first) = connectors.next() else {
+            return Err(ConnectError::NoTls { server: host.server() });
+        };
+        let error = match start(first, config.clone(), wire).await {
+            Err(error) if is_handshake(&error) => error,
+            started => return Ok(started),
+        };
+        for next in connectors {
+            match start(next, config.clone(), wire).await {
+                Err(error) if is_handshake(&error) => {
+                    log::warn!("native-tls has failed too: {}", reason(&error))
+                }
+                started => return Ok(started),
+            }
+        }
+        Ok(Err(error))
+    }
+
+    fn connectors(&self, wire: Wire) -> Box<dyn Iterator<Item = Dial> + Send + '_> {
         match &self.connector {
-            _ if wire == Wire::Disable => Ok(dial(NoTls)),
-            Some(connector) => Ok(connector.clone()),
-            #[cfg(feature = "rustls")]
-            None => super::tls::connector(&self.settings.tls).map(dial).map_err(|error| {
-                ConnectError::Tls { server: host.server(), reason: error.to_string() }
-            }),
-            #[cfg(not(feature = "rustls"))]
-            None if wire == Wire::Require => Err(ConnectError::NoTls { server: host.server() }),
-            #[cfg(not(feature = "rustls"))]
-            None => Ok(dial(NoTls)),
+            _ if wire == Wire::Disable => Box::new(once(dial(NoTls))),
+            Some(connector) => Box::new(once(connector.clone())),
+            #[cfg(any(feature = "rustls", feature = "native-tls"))]
+            None => Box::new(super::tls::connectors(&self.settings.tls)),
+            #[cfg(not(any(feature = "rustls", feature = "native-tls")))]
+            None => Box::new((wire == Wire::Prefer).then(|| dial(NoTls)).into_iter()),
         }
     }
 }

@@ -1,9 +1,10 @@
 //! Opens connections to the database: `conninfo` parses, `settings` applies the defaults, and `login` and `tls` connect.
 
 mod conninfo;
+mod dial;
 mod login;
 mod settings;
-#[cfg(feature = "rustls")]
+#[cfg(any(feature = "rustls", feature = "native-tls"))]
 mod tls;
 
 use std::future::Future;
@@ -18,8 +19,9 @@ use tokio::task::{AbortHandle, JoinSet};
 use tokio::time::timeout;
 use tokio_postgres::{AsyncMessage, Client, Error};
 
-pub(crate) use self::login::{Dial, dial};
-use self::login::{Login, Session};
+use self::dial::Session;
+pub(crate) use self::dial::{Dial, dial};
+use self::login::Login;
 pub(crate) use self::settings::Settings;
 use crate::error::ConnectError;
 use crate::migration::{self, Installed};

@@ -16,6 +16,10 @@ use crate::error::ConnectError;
 /// Looks up an environment variable.
 type Env<'a> = &'a dyn Fn(&str) -> Option<OsString>;
 
+/// Where libpq looks for `pg_service.conf` on Debian, on Red Hat, and when it is built from source.
+const SYSTEM_DIRECTORIES: [&str; 3] =
+    ["/etc/postgresql-common", "/etc/sysconfig/pgsql", "/usr/local/pgsql/etc"];
+
 /// Where to connect, and how.
 #[derive(Clone)]
 pub(crate) struct Settings {
@@ -50,7 +54,10 @@ pub(super) enum SslMode {
 }
 
 #[derive(Clone)]
-#[cfg_attr(not(feature = "rustls"), expect(dead_code, reason = "a connector has its own settings"))]
+#[cfg_attr(
+    not(any(feature = "rustls", feature = "native-tls")),
+    expect(dead_code, reason = "a connector has its own settings")
+)]
 pub(super) struct Tls {
     pub(super) mode: SslMode,
     /// `None`: the system's roots with `verify-full`, and otherwise no verification.
@@ -66,9 +73,14 @@ pub(super) struct Tls {
 impl Settings {
     pub(crate) fn new(text: &str, env: Env<'_>) -> Result<Self, ConnectError> {
         let all = Parameters::gather(text, env)?;
+        let (hosts, config, tls) = (all.hosts()?, all.config()?, all.tls()?);
         // Ignoring these would be less secure than what the user asked for.
-        for name in ["require_auth", "requirepeer", "sslcrldir", "sslpassword"] {
-            if all.values.contains_key(name) {
+        for (name, applies) in [
+            ("require_auth", true),
+            ("requirepeer", hosts.iter().any(Host::is_socket)),
+            ("sslcrldir", tls.mode != SslMode::Disable && !hosts.iter().all(Host::is_socket)),
+        ] {
+            if applies && all.values.contains_key(name) {
                 return Err(all.invalid(name, "is not supported"));
             }
         }
@@ -76,18 +88,17 @@ impl Settings {
         // Leases always need the primary, but the application may use the same string for its reads.
         let targets = ["any", "read-write", "read-only", "primary", "standby", "prefer-standby"];
         all.choice("target_session_attrs", &targets.map(|name| (name, ())))?;
-        let (config, tls) = (all.config()?, all.tls()?);
         if config.get_ssl_negotiation() == SslNegotiation::Direct && tls.mode < SslMode::Require {
             return Err(all.invalid("sslnegotiation", "needs sslmode=require or stronger"));
         }
         let balances = all.choice("load_balance_hosts", &[("disable", false), ("random", true)])?;
         Ok(Self {
-            hosts: all.hosts()?,
+            hosts,
             config,
             tls,
             timeout: Duration::from_secs(all.positive("connect_timeout")?.unwrap_or(10).into()),
             balances_load: balances.unwrap_or(false),
-            passfile: all.get("passfile")?.or_else(|| user_file(env, ".pgpass", "pgpass.conf")),
+            passfile: all.path("passfile").or_else(|| user_file(env, ".pgpass", "pgpass.conf")),
         })
     }
 
@@ -166,13 +177,13 @@ impl<'a> Parameters<'a> {
         let mut all = Self { values: Values::new(), variables: Vec::new(), env };
         all.fill(conninfo::parse(text).map_err(rejected)?);
         all.fill_from_env("service", "PGSERVICE");
-        if let Some(name) = all.get::<String>("service")? {
-            all.fill(all.service(&name)?);
+        if let Some(name) = all.values.get("service") {
+            all.fill(all.service(name)?);
         }
         for &(name, variable) in PARAMETERS {
             variable.inspect(|variable| all.fill_from_env(name, variable));
         }
-        if env("PGREQUIRESSL").is_some_and(|value| value == "1") {
+        if env("PGREQUIRESSL").is_some_and(|value| value.as_encoded_bytes().starts_with(b"1")) {
             all.fill([("sslmode", b"require".into())]);
         }
         Ok(all)
@@ -192,11 +203,15 @@ impl<'a> Parameters<'a> {
         }
     }
 
-    fn service(&self, name: &str) -> Result<Values, ConnectError> {
+    fn service(&self, name: &[u8]) -> Result<Values, ConnectError> {
         let own = (self.env)("PGSERVICEFILE").map(PathBuf::from);
         let own = own.or_else(|| user_file(self.env, ".pg_service.conf", ".pg_service.conf"));
-        let system = (self.env)("PGSYSCONFDIR").map(|it| Path::new(&it).join("pg_service.conf"));
-        let mut files = own.into_iter().chain(system).flat_map(fs::read_to_string);
+        let system = match (self.env)("PGSYSCONFDIR") {
+            Some(directory) => vec![PathBuf::from(directory)],
+            None => SYSTEM_DIRECTORIES.map(PathBuf::from).into(),
+        };
+        let system = system.into_iter().map(|directory| directory.join("pg_service.conf"));
+        let mut files = own.into_iter().chain(system).flat_map(fs::read);
         match files.find_map(|file| conninfo::service(&file, name)) {
             Some(Ok(values)) => Ok(values),
             Some(Err(unknown @ ParseError::Unknown(_))) => Err(rejected(unknown)),
@@ -213,12 +228,21 @@ impl<'a> Parameters<'a> {
 
     fn convert<T: FromStr>(&self, name: &str, value: &[u8]) -> Result<T, ConnectError> {
         let text = str::from_utf8(value).ok().filter(|text| !text.contains('\0'));
-        text.and_then(|it| it.parse().ok())
+        // Numbers may be padded.
+        text.and_then(|it| it.parse().or_else(|_| it.trim_ascii().parse()).ok())
             .ok_or_else(|| self.invalid(name, "has an invalid value"))
     }
 
     fn get<T: FromStr>(&self, name: &str) -> Result<Option<T>, ConnectError> {
         self.values.get(name).map(|value| self.convert(name, value)).transpose()
+    }
+
+    fn path(&self, name: &str) -> Option<PathBuf> {
+        let bytes = self.values.get(name)?;
+        #[cfg(unix)]
+        return Some(<OsString as std::os::unix::ffi::OsStringExt>::from_vec(bytes.clone()).into());
+        #[cfg(not(unix))]
+        Some(String::from_utf8_lossy(bytes).into_owned().into())
     }
 
     /// Returns a number. Zero and less select the default.
@@ -271,8 +295,9 @@ impl<'a> Parameters<'a> {
         self.values.get("password").map(|password| config.password(password));
         self.get::<String>("dbname")?.map(|name| config.dbname(name));
         self.get::<String>("options")?.map(|options| config.options(options));
-        let name = self.get("application_name")?.or(self.get("fallback_application_name")?);
-        config.application_name(name.unwrap_or_else(|| String::from("leasehold")));
+        let name =
+            self.values.get("application_name").or(self.values.get("fallback_application_name"));
+        config.application_name(name.map_or("leasehold".into(), |it| String::from_utf8_lossy(it)));
 
         let (second, milli) = (Duration::from_secs(1), Duration::from_millis(1));
         config.keepalives(self.get::<i64>("keepalives")? != Some(0));
@@ -302,7 +327,7 @@ impl<'a> Parameters<'a> {
             ("verify-ca", SslMode::VerifyCa),
             ("verify-full", SslMode::VerifyFull),
         ];
-        let roots = self.tls_file("sslrootcert", "root.crt")?;
+        let roots = self.tls_file("sslrootcert", "root.crt");
         let (mode, roots) = match (self.choice("sslmode", &modes)?, roots) {
             (mode, roots) if roots != Some("system".into()) => {
                 (mode.unwrap_or(SslMode::Prefer), roots)
@@ -312,16 +337,20 @@ impl<'a> Parameters<'a> {
             _ => return Err(self.invalid("sslmode", "must be verify-full with sslrootcert=system")),
         };
         let sends = self.choice("sslcertmode", &[("disable", false), ("allow", true)])?;
-        let cert = self.tls_file("sslcert", "postgresql.crt")?.filter(|_| sends != Some(false));
-        let key = self.tls_file("sslkey", "postgresql.key")?.or(cert.clone());
+        // libpq skips a file that does not exist. Here that stays an error where it would weaken a required check.
+        let counts = |path: &PathBuf| mode >= SslMode::Require || path.exists();
+        let cert = self
+            .tls_file("sslcert", "postgresql.crt")
+            .filter(|it| it.exists() && sends != Some(false));
+        let key = self.tls_file("sslkey", "postgresql.key").or(cert.clone());
         let versions = [("TLSv1", 0_u8), ("TLSv1.1", 1), ("TLSv1.2", 2), ("TLSv1.3", 3)];
         let oldest = self.choice("ssl_min_protocol_version", &versions)?.unwrap_or(2);
         let newest =
             self.choice("ssl_max_protocol_version", &versions[usize::from(oldest).max(2)..])?;
         Ok(Tls {
             mode,
-            roots,
-            crl: self.tls_file("sslcrl", "root.crl")?,
+            roots: roots.filter(counts),
+            crl: self.tls_file("sslcrl", "root.crl").filter(counts),
             identity: cert.zip(key),
             sends_sni: self.get::<i64>("sslsni")? != Some(0),
             versions: oldest..=newest.unwrap_or(3),
@@ -329,9 +358,9 @@ impl<'a> Parameters<'a> {
     }
 
     /// Returns the file that a parameter names, or else the default file if it exists.
-    fn tls_file(&self, name: &str, default: &str) -> Result<Option<PathBuf>, ConnectError> {
+    fn tls_file(&self, name: &str, default: &str) -> Option<PathBuf> {
         let default = user_file(self.env, &format!(".postgresql/{default}"), default);
-        Ok(self.get(name)?.or(default.filter(|path| path.exists())))
+        self.path(name).or(default.filter(|path| path.exists()))
     }
 }
 

@@ -21,6 +21,8 @@ mod permits;
 mod pooler;
 mod processes;
 mod proxy;
+#[cfg(all(unix, feature = "rustls"))]
+mod psql;
 #[cfg(feature = "serde")]
 mod queue;
 mod rolling;

@@ -52,3 +52,24 @@ impl Pooler {
         panic!("PgBouncer does not start");
     }
 }
+
+#[cfg(feature = "sqlx")]
+#[tokio::test]
+async fn guard_sqlx_leaves_no_prepared_statement_in_a_pooled_session() {
+    use sqlx::Connection;
+
+    use crate::support::{LONG, server, url};
+
+    let pooler = Pooler::start(server());
+    let leases = server().connect(LONG).await.unwrap();
+    let lease = leases.holder("ann", LONG).acquire("pooled sqlx").await.unwrap();
+    let options: sqlx::postgres::PgConnectOptions = url(pooler.port).parse().unwrap();
+    let options = options.extra_float_digits(None);
+    // More clients than the pool has sessions.
+    for _ in 0..4 {
+        let mut client = sqlx::PgConnection::connect_with(&options).await.unwrap();
+        let mut transaction = client.begin().await.unwrap();
+        leasehold_postgres::guard_sqlx(&mut transaction, &lease).await.unwrap();
+        transaction.commit().await.unwrap();
+    }
+}

@@ -10,7 +10,7 @@ use tokio_postgres_rustls::MakeRustlsConnect;
 use crate::support::{LONG, PASSWORD, Server, command, program, run, write};
 
 /// Creates all certificates. The CAs have their own keys, and the rest share `key`.
-const CERTIFICATES: &str = r"set -e; umask 077
+pub(crate) const CERTIFICATES: &str = r"set -e; umask 077
 printf '[req]\ndistinguished_name=dn\n[dn]\n[ca]\ndefault_ca=own\n[own]\ndatabase=index\nserial=serial\n' >cnf
 printf 'crlnumber=serial\ndefault_md=sha256\nnew_certs_dir=.\npolicy=any\n[any]\ncommonName=supplied\n' >>cnf
 export OPENSSL_CONF=cnf; touch index; echo 10 >serial
@@ -21,6 +21,9 @@ sign() { openssl x509 -req -CA ca -CAkey ca.key -CAcreateserial $@; }
 root ca ca.key ca; root other other.key other; root self key localhost
 echo subjectAltName=DNS:localhost,IP:127.0.0.1 >names; request alias | sign -extfile names -out signed
 request localhost | sign -out bare; request certified | sign -out client
+openssl ecparam -name secp521r1 -genkey -noout -out p521.key
+openssl req -new -key p521.key -subj /CN=alias | sign -extfile names -out p521
+openssl pkey -in key -outform der -out key.der; openssl pkey -in key -out key.pkcs8
 request localhost >csr
 openssl ca -batch -selfsign -keyfile key -in csr -startdate 200101000000Z -enddate 200102000000Z -notext -out expired
 openssl ca -cert ca -keyfile ca.key -gencrl -crldays 9 -out empty.crl
@@ -69,7 +72,30 @@ const AS_PSQL: &[(&str, &[(&str, Outcome)])] = &[
         ("sslmode=verify-full sslrootcert=~/ca sslcrl=~/empty.crl", Ok(true)),
         ("sslmode=verify-full sslrootcert=~/ca sslcrl=~/revoked.crl", Err("Revoked")),
         ("sslmode=require user=certified sslcert=~/client sslkey=~/key", Ok(true)),
+        ("sslmode=require user=certified sslcert=~/client sslkey=~/key.der", Ok(true)),
+        ("sslmode=require sslcert=~/missing sslpassword=unused", Ok(true)),
+        ("sslmode=require sslcert=~/client sslkey=~/missing", Err("cannot read sslkey")),
+        ("sslmode=prefer sslcert=~/client sslkey=~/missing", Ok(false)),
+        ("sslmode=prefer sslrootcert=~/missing", Ok(true)),
         ("sslmode=require user=certified", Err("requires a valid client certificate")),
+    ]),
+];
+
+/// Cases in which rustls fails. `Ok` needs the feature `native-tls`.
+#[rustfmt::skip]
+const NATIVE: &[(&str, &[(&str, Outcome)])] = &[
+    ("bare", &[
+        ("sslmode=verify-full sslrootcert=~/ca", Ok(true)),
+        ("sslmode=require ssl_max_protocol_version=TLSv1.2", Ok(true)),
+        ("sslmode=verify-full sslrootcert=~/ca host=alias", Err("UnsupportedCertVersion")),
+        ("sslmode=verify-ca sslrootcert=~/other", Err("UnsupportedCertVersion")),
+    ]),
+    ("p521", &[
+        ("sslmode=require", Ok(true)),
+        ("sslmode=verify-ca sslrootcert=~/ca host=other", Ok(true)),
+        ("sslmode=verify-full sslrootcert=~/ca user=certified sslcert=~/client sslkey=~/key.pkcs8", Ok(true)),
+        ("sslmode=require sslrootcert=~/other", Err("HandshakeFailure")),
+        ("sslmode=verify-full", Err("HandshakeFailure")),
     ]),
 ];
 
@@ -91,9 +117,10 @@ fn conninfo(server: &Server, parameters: &str) -> String {
     )
 }
 
-fn present(server: &Server, certificate: &str) {
+pub(crate) fn present(server: &Server, certificate: &str) {
+    let key = if certificate == "p521" { "p521.key" } else { "key" };
     let settings = format!(
-        "ssl=on\nssl_cert_file='../{certificate}'\nssl_key_file='../key'\nssl_ca_file='../ca'\n"
+        "ssl=on\nssl_cert_file='../{certificate}'\nssl_key_file='../{key}'\nssl_ca_file='../ca'\n"
     );
     write(&server.folder().join("data/postgresql.auto.conf"), &settings);
     server.control("reload");
@@ -141,6 +168,19 @@ async fn every_sslmode_encrypts_and_verifies_as_libpq_does() {
     server.connect(LONG).await.unwrap();
     write(&server.folder().join("data/pg_hba.conf"), HBA);
 
+    for &(certificate, cases) in NATIVE {
+        present(&server, certificate);
+        for &(parameters, expected) in cases {
+            let remedy = Err("enable the feature `native-tls`");
+            check(
+                &server,
+                parameters,
+                if cfg!(feature = "native-tls") { expected } else { remedy },
+            )
+            .await;
+            assert_eq!(psql(&server, parameters), expected.ok(), "psql: {parameters}");
+        }
+    }
     for &(certificate, cases) in AS_PSQL {
         present(&server, certificate);
         for &(parameters, expected) in cases {
@@ -159,4 +199,18 @@ async fn every_sslmode_encrypts_and_verifies_as_libpq_does() {
     with("sslmode=verify-full user=encrypted", "ca").await.unwrap();
     let rejected = with("sslmode=prefer", "other").await;
     assert!(matches!(rejected, Err(ConnectError::Tls { .. })), "{rejected:?}");
+}
+
+/// With two provider features in a build, the application's own `ClientConfig::builder()` panics.
+#[test]
+fn no_provider_feature_of_rustls_reaches_an_application() {
+    let tree = "tree --offline -p leasehold-postgres --all-features -e normal --prefix none -f";
+    let mut cargo = std::process::Command::new(env!("CARGO"));
+    cargo.current_dir(env!("CARGO_MANIFEST_DIR")).args(tree.split(' ')).arg("{p} {f}");
+    let tree = String::from_utf8(cargo.output().unwrap().stdout).unwrap();
+    let rustls = tree.lines().find(|line| line.starts_with("rustls v")).unwrap();
+    assert!(
+        rustls.contains("tls12") && !rustls.contains("ring") && !rustls.contains("aws"),
+        "{rustls}"
+    );
 }

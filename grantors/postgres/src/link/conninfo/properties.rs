@@ -7,7 +7,7 @@ use super::{PARAMETERS, Values, parse, password, service};
 pub(crate) fn check(text: &str) {
     // No input panics.
     let _ = (parse(text), parse(&format!("postgres://{text}")));
-    let _ = (password(text.as_bytes(), ["a"; 4]), service(&format!("[a]\n{text}"), "a"));
+    let _ = (password(text.as_bytes(), ["a"; 4]), service(format!("[a]\n{text}").as_bytes(), b"a"));
     escaped_passwords_round_trip(&format!("x{text}"));
     // A password that spells out a parameter cannot be told from one.
     let names = PARAMETERS.iter().map(|(name, _)| *name);

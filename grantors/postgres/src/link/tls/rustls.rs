@@ -1,14 +1,12 @@
-//! Built-in TLS: rustls, with libpq's rules for verifying the server.
+//! TLS through rustls, with libpq's rules for verifying the server.
 
 use std::error::Error as StdError;
-use std::path::Path;
 use std::sync::Arc;
 
 use rustls::client::danger::{HandshakeSignatureValid, ServerCertVerified, ServerCertVerifier};
 use rustls::client::{WebPkiServerVerifier, verify_server_name};
 use rustls::crypto::{self, CryptoProvider, WebPkiSupportedAlgorithms};
-use rustls::pki_types::pem::PemObject;
-use rustls::pki_types::{CertificateDer, ServerName, UnixTime};
+use rustls::pki_types::{CertificateDer, PrivateKeyDer, ServerName, UnixTime};
 use rustls::server::ParsedCertificate;
 use rustls::sign::{CertifiedKey, SingleCertAndKey};
 use rustls::version::{TLS12, TLS13};
@@ -22,16 +20,13 @@ use x509_cert::der::oid::db::rfc5280::{ID_CE_NAME_CONSTRAINTS, ID_CE_SUBJECT_ALT
 use x509_cert::der::{Decode, Encode};
 use x509_cert::{Certificate, TbsCertificate};
 
-use super::settings::{SslMode, Tls};
+use super::provider::provider;
+use super::{read, read_pem};
+use crate::link::dial::{Dial, dial};
+use crate::link::settings::{SslMode, Tls};
 
-/// Returns a connector. Reads the files anew, as certificates get rotated.
-pub(super) fn connector(tls: &Tls) -> Result<MakeRustlsConnect, Box<dyn StdError>> {
-    #[allow(
-        deprecated,
-        reason = "ring is not post-quantum, but an application can install another provider"
-    )]
-    let ring = || Arc::new(crypto::ring::default_provider());
-    let provider = CryptoProvider::get_default().cloned().unwrap_or_else(ring);
+pub(super) fn connector(tls: &Tls) -> Result<Dial, Box<dyn StdError>> {
+    let provider = CryptoProvider::get_default().cloned().unwrap_or_else(|| provider().into());
     let versions = [(2, &TLS12), (3, &TLS13)].into_iter();
     let versions: Vec<_> =
         versions.filter(|it| tls.versions.contains(&it.0)).map(|it| it.1).collect();
@@ -41,8 +36,10 @@ pub(super) fn connector(tls: &Tls) -> Result<MakeRustlsConnect, Box<dyn StdError
         .with_custom_certificate_verifier(Arc::new(Verifier::new(tls, &provider)?));
     let mut config = match &tls.identity {
         Some((cert, key)) => {
-            let chain = read("sslcert", cert)?;
-            let key = provider.key_provider.load_private_key(read("sslkey", key)?.remove(0))?;
+            let chain = read_pem("sslcert", cert)?;
+            let der = PrivateKeyDer::try_from(read("sslkey", key)?);
+            let key = der.or_else(|_| read_pem("sslkey", key).map(|mut keys| keys.remove(0)))?;
+            let key = provider.key_provider.load_private_key(key)?;
             // `with_client_auth_cert` would reject X.509 version 1, which the server accepts.
             let identity = SingleCertAndKey::from(CertifiedKey::new(chain, key));
             builder.with_client_cert_resolver(Arc::new(identity))
@@ -52,16 +49,7 @@ pub(super) fn connector(tls: &Tls) -> Result<MakeRustlsConnect, Box<dyn StdError
     config.enable_sni = tls.sends_sni;
     // The server requires this with `sslnegotiation=direct`.
     config.alpn_protocols = vec![b"postgresql".to_vec()];
-    Ok(MakeRustlsConnect::new(config))
-}
-
-/// Returns the items of a PEM file, at least one.
-fn read<T: PemObject>(parameter: &str, path: &Path) -> Result<Vec<T>, String> {
-    let failed = |reason: &str| format!("cannot read {parameter} {}: {reason}", path.display());
-    let file = std::fs::read(path).map_err(|error| failed(&error.to_string()))?;
-    // The parser's errors quote the file, which may be a key.
-    let items = T::pem_slice_iter(&file).collect::<Result<Vec<_>, _>>().ok();
-    items.filter(|items| !items.is_empty()).ok_or_else(|| failed("expected unencrypted PEM"))
+    Ok(dial(MakeRustlsConnect::new(config)))
 }
 
 #[derive(Debug)]
@@ -76,19 +64,18 @@ struct Verifier {
 
 impl Verifier {
     fn new(tls: &Tls, provider: &Arc<CryptoProvider>) -> Result<Self, Box<dyn StdError>> {
-        let own_roots = tls.roots.as_ref().map(|path| read("sslrootcert", path)).transpose()?;
+        let own_roots = tls.roots.as_ref().map(|path| read_pem("sslrootcert", path)).transpose()?;
         let roots = match (&own_roots, tls.mode) {
             // As in libpq, a root file turns verification on in every mode.
             (Some(roots), _) => Some(roots.clone()),
             (None, SslMode::VerifyFull) => Some(rustls_native_certs::load_native_certs().certs),
-            (None, SslMode::VerifyCa) => return Err("sslmode=verify-ca needs sslrootcert".into()),
             (None, _) => None,
         };
         let mut chain = None;
         if let Some(roots) = roots {
             let mut store = RootCertStore::empty();
             store.add_parsable_certificates(roots);
-            let crls = tls.crl.as_ref().map(|path| read("sslcrl", path)).transpose()?;
+            let crls = tls.crl.as_ref().map(|path| read_pem("sslcrl", path)).transpose()?;
             let builder =
                 WebPkiServerVerifier::builder_with_provider(store.into(), provider.clone());
             let builder = builder.with_crls(crls.unwrap_or_default());
