@@ -50,7 +50,7 @@ impl<K: Key, S: BuildHasher, C: Clock> Engine<K, S, C> {
         key: &Q,
         holder: HolderId,
         term: Duration,
-        lease: impl FnOnce(Handle<K>) -> L,
+        lease: impl FnOnce(Handle) -> L,
     ) -> Result<L, TryAcquireError>
     where
         K: Borrow<Q>,
@@ -89,7 +89,7 @@ impl<K: Key, S: BuildHasher, C: Clock> Engine<K, S, C> {
         holder: HolderId,
         ticks: u64,
         now: Option<u64>,
-    ) -> Result<Handle<K>, TryAcquireError>
+    ) -> Result<Handle, TryAcquireError>
     where
         K: Borrow<Q>,
         Q: std::hash::Hash + Eq + ?Sized,
@@ -152,7 +152,7 @@ impl<K: Key, S: BuildHasher, C: Clock> Engine<K, S, C> {
         found: SlotRef<'_, K>,
         hash: Hash,
         request: Request,
-    ) -> Option<Handle<K>> {
+    ) -> Option<Handle> {
         if !found.slot.is_grantable(found.word) {
             return None;
         }
@@ -170,7 +170,7 @@ impl<K: Key, S: BuildHasher, C: Clock> Engine<K, S, C> {
         key: &Q,
         request: Request,
         pinned: &Pinned,
-    ) -> Result<Handle<K>, TryAcquireError>
+    ) -> Result<Handle, TryAcquireError>
     where
         K: Borrow<Q>,
         Q: std::hash::Hash + Eq + ?Sized,
@@ -192,7 +192,7 @@ impl<K: Key, S: BuildHasher, C: Clock> Engine<K, S, C> {
         holder: HolderId,
         ticks: u64,
         pinned: &Pinned,
-    ) -> Result<Handle<K>, TryAcquireError>
+    ) -> Result<Handle, TryAcquireError>
     where
         K: Borrow<Q>,
         Q: std::hash::Hash + Eq + ?Sized,
@@ -231,7 +231,7 @@ impl<K: Key, S: BuildHasher, C: Clock> Engine<K, S, C> {
         cached: &CachedSlot<K>,
         holder: HolderId,
         term: Duration,
-    ) -> Result<Handle<K>, TryAcquireError> {
+    ) -> Result<Handle, TryAcquireError> {
         let ticks = self.term_ticks(term)?;
         let at = cached.at.load();
         // SAFETY: a resource holds a share of the table that made it.
@@ -263,7 +263,7 @@ impl<K: Key, S: BuildHasher, C: Clock> Engine<K, S, C> {
         holder: HolderId,
         ticks: u64,
         now: u64,
-    ) -> Result<Handle<K>, TryAcquireError> {
+    ) -> Result<Handle, TryAcquireError> {
         let pinned = pin::pin();
         let found = self.find_or_insert(cached.hash, key, &self.ctx(now, &pinned))?;
         cached.move_to(&found);

@@ -1,11 +1,10 @@
 //! The first attempt of a request made through `Leases`.
 //!
-//! It decides as [`Engine::acquire`] does, for a caller behind a dynamic call: the term is in ticks already, the handle
-//! is written in place, and a request that will queue anyway does not pay for the details of a rejection.
+//! It decides as [`Engine::acquire`] does, for a caller behind a dynamic call: the term is in ticks already, and a
+//! request that will queue anyway does not pay for the details of a rejection.
 
 use core::cell::Cell;
 use core::hash::BuildHasher;
-use core::mem::MaybeUninit;
 
 use crate::clock::Clock;
 use crate::engine::state::Engine;
@@ -28,7 +27,7 @@ locals! {
 /// The result of a first attempt.
 #[derive(Clone, Copy)]
 pub(crate) enum FirstTry {
-    /// The lease was written to the caller's cell.
+    /// The lease was passed to the caller.
     Granted,
     /// The resource appears to be held. This is a hint, and was not counted as a rejection.
     Busy,
@@ -43,7 +42,7 @@ impl<K: Key, S: BuildHasher, C: Clock> Engine<K, S, C> {
         key: &K,
         holder: HolderId,
         ticks: u64,
-        cell: &mut MaybeUninit<Handle<K>>,
+        keep: impl FnOnce(Handle),
     ) -> FirstTry {
         if !self.sweeper_thread.is_started() || !self.passes_gate(ticks) {
             return FirstTry::Skipped;
@@ -59,7 +58,7 @@ impl<K: Key, S: BuildHasher, C: Clock> Engine<K, S, C> {
                 if slot.is_grantable(word) {
                     let request = Request { holder, ticks, now };
                     if let Some(lease) = self.grant_peeked(found, hash, request) {
-                        cell.write(lease);
+                        keep(lease);
                         return FirstTry::Granted;
                     }
                 } else if is_busy(found, now) {
@@ -67,7 +66,7 @@ impl<K: Key, S: BuildHasher, C: Clock> Engine<K, S, C> {
                 }
             }
         }
-        self.first_try_pinned(hash, key, (holder, ticks), read_at, cell)
+        self.first_try_pinned(hash, key, (holder, ticks), read_at, keep)
     }
 
     /// Continues under a pin, for new keys and for keys that cannot be peeked at.
@@ -78,7 +77,7 @@ impl<K: Key, S: BuildHasher, C: Clock> Engine<K, S, C> {
         key: &K,
         (holder, ticks): (HolderId, u64),
         now: Option<u64>,
-        cell: &mut MaybeUninit<Handle<K>>,
+        keep: impl FnOnce(Handle),
     ) -> FirstTry {
         let pinned = pin::pin();
         let Some((found, now)) =
@@ -93,7 +92,7 @@ impl<K: Key, S: BuildHasher, C: Clock> Engine<K, S, C> {
         let request = Request { holder, ticks, now };
         match self.grant_pinned(found, hash, request) {
             Some(lease) => {
-                cell.write(lease);
+                keep(lease);
                 FirstTry::Granted
             }
             None if is_busy(found, now) => FirstTry::Busy,

@@ -33,8 +33,8 @@ use crate::sync::pin::{self, Pinned};
 use crate::waiting::waiters::Request;
 
 /// How an attempt to grant a resource ended.
-pub(crate) enum Attempt<K> {
-    Granted(Handle<K>),
+pub(crate) enum Attempt {
+    Granted(Handle),
     /// The resource is held, or others wait for it.
     Refused(Word),
     /// The slot or its page has changed: the caller searches again.
@@ -83,7 +83,7 @@ impl<K: Key, S: BuildHasher, C: Clock> Engine<K, S, C> {
         found: SlotRef<'_, K>,
         hash: Hash,
         request: Request,
-    ) -> Option<Handle<K>> {
+    ) -> Option<Handle> {
         let stripe = self.stripes.mine()?;
         let _protected = stripe.protect(found.page);
         let won = self.grant_vacant(found, request)?;
@@ -144,7 +144,7 @@ impl<K: Key, S: BuildHasher, C: Clock> Engine<K, S, C> {
         hash: Hash,
         won: NewGrant,
         request: Request,
-    ) -> Handle<K> {
+    ) -> Handle {
         let SlotRef { page, slot, index, .. } = found;
         let stamp = won.granted.stamp();
         let mut is_reported = false;
@@ -228,7 +228,7 @@ impl<K: Key, S: BuildHasher, C: Clock> Engine<K, S, C> {
         hash: Hash,
         request: Request,
         pinned: &Pinned,
-    ) -> Option<Result<Handle<K>, TryAcquireError>> {
+    ) -> Option<Result<Handle, TryAcquireError>> {
         self.answer(self.attempt(found, hash, request, pinned), found, hash, request.now)
     }
 
@@ -236,11 +236,11 @@ impl<K: Key, S: BuildHasher, C: Clock> Engine<K, S, C> {
     #[inline]
     pub(crate) fn answer(
         &self,
-        attempt: Attempt<K>,
+        attempt: Attempt,
         found: &SlotRef<'_, K>,
         hash: Hash,
         now: u64,
-    ) -> Option<Result<Handle<K>, TryAcquireError>> {
+    ) -> Option<Result<Handle, TryAcquireError>> {
         match attempt {
             Attempt::Granted(handle) => Some(Ok(handle)),
             Attempt::Refused(word) => {
@@ -259,7 +259,7 @@ impl<K: Key, S: BuildHasher, C: Clock> Engine<K, S, C> {
         hash: Hash,
         mut request: Request,
         pinned: &Pinned,
-    ) -> Attempt<K> {
+    ) -> Attempt {
         let &SlotRef { page, slot, index, mut word } = found;
         // Others wait for the resource: it is not granted past them.
         if word.is_waited() && !word.is_frozen() {
@@ -382,7 +382,7 @@ impl<K: Key, S: BuildHasher, C: Clock> Engine<K, S, C> {
         hash: Hash,
         request: Request,
         pinned: &Pinned,
-    ) -> Attempt<K> {
+    ) -> Attempt {
         let &SlotRef { page, word, .. } = found;
         if word.is_leased() && !word.is_reclaimable(page.time(request.now)) {
             return Attempt::Refused(word);

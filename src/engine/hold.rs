@@ -35,21 +35,21 @@ use crate::sync::std_atomic::Ordering;
 impl<K: Key, S: BuildHasher, C: Clock> Engine<K, S, C> {
     /// Returns the page and the slot in which the lease was last seen.
     #[inline(always)]
-    fn deref<'a>(&'a self, handle: &Handle<K>) -> (&'a Page<K>, &'a Slot<K>) {
+    fn deref<'a>(&'a self, handle: &Handle) -> (&'a Page<K>, &'a Slot<K>) {
         // SAFETY: handles are used with the table that made them, which `self` keeps.
-        unsafe { handle.at.load().get() }
+        unsafe { handle.at().get() }
     }
 
     /// Returns how long the lease is still valid, or why it is over.
     #[inline(always)]
-    pub(crate) fn check(&self, handle: &Handle<K>) -> Result<Valid, Lost> {
+    pub(crate) fn check(&self, handle: &Handle) -> Result<Valid, Lost> {
         self.check_fast(handle).map_or_else(|| self.check_slow(handle.id, Some(handle)), Ok)
     }
 
     /// Checks a lease in the slot in which its handle last saw it. Returns `None` if that is not enough: the lease is
     /// over, or it has moved or changed.
     #[inline(always)]
-    pub(crate) fn check_fast(&self, handle: &Handle<K>) -> Option<Valid> {
+    pub(crate) fn check_fast(&self, handle: &Handle) -> Option<Valid> {
         let (page, slot) = self.deref(handle);
         let word = slot.word();
         // A check does not depend on whether others wait for the resource.
@@ -67,7 +67,7 @@ impl<K: Key, S: BuildHasher, C: Clock> Engine<K, S, C> {
 
     /// Moves the deadline to a term from now, unless it is later already.
     #[inline]
-    pub(crate) fn renew(&self, handle: &Handle<K>, term: Duration) -> Result<(), RenewError> {
+    pub(crate) fn renew(&self, handle: &Handle, term: Duration) -> Result<(), RenewError> {
         let ticks = self.rate.ticks_floor(term);
         if ticks.wrapping_sub(1) >= self.renewal_gate {
             return self.renew_checked(handle, term);
@@ -102,7 +102,7 @@ impl<K: Key, S: BuildHasher, C: Clock> Engine<K, S, C> {
     /// The fast path does not read the clock: if the exchange from the lease's own word succeeds, no other holder was
     /// granted the resource meanwhile.
     #[inline(always)]
-    pub(crate) fn release(&self, handle: &Handle<K>) -> Result<(), Lost> {
+    pub(crate) fn release(&self, handle: &Handle) -> Result<(), Lost> {
         let (page, slot) = self.deref(handle);
         let word = handle.word();
         // Relaxed: it only says how recently the resource was used; `Handle::word` has acquired it.
@@ -123,11 +123,11 @@ impl<K: Key, S: BuildHasher, C: Clock> Engine<K, S, C> {
             self.stripes.add(Counter::Release, 1);
             return Ok(());
         }
-        self.release_slow(handle.id, Some((handle.at.load(), word)))
+        self.release_slow(handle.id, Some((handle.at(), word)))
     }
 
     /// Returns the time until the deadline, or zero if the lease is over.
-    pub(crate) fn remaining(&self, handle: &Handle<K>) -> Duration {
+    pub(crate) fn remaining(&self, handle: &Handle) -> Duration {
         let ticks = self.check(handle).map_or(0, |valid| valid.remaining);
         self.rate.duration_floor(ticks)
     }
@@ -139,11 +139,7 @@ impl<K: Key, S: BuildHasher, C: Clock> Engine<K, S, C> {
     /// Checks a lease that is not as its handle last saw it, or a grant that has no handle.
     #[cold]
     #[inline(never)]
-    pub(crate) fn check_slow(
-        &self,
-        id: GrantId,
-        handle: Option<&Handle<K>>,
-    ) -> Result<Valid, Lost> {
+    pub(crate) fn check_slow(&self, id: GrantId, handle: Option<&Handle>) -> Result<Valid, Lost> {
         self.check_ahead(id, handle, 0)
     }
 
@@ -156,7 +152,7 @@ impl<K: Key, S: BuildHasher, C: Clock> Engine<K, S, C> {
     pub(crate) fn check_ahead(
         &self,
         id: GrantId,
-        handle: Option<&Handle<K>>,
+        handle: Option<&Handle>,
         ahead: u64,
     ) -> Result<Valid, Lost> {
         let (identity, stamp) = (id.identity(), id.stamp());
@@ -219,7 +215,7 @@ impl<K: Key, S: BuildHasher, C: Clock> Engine<K, S, C> {
     /// measures how much time is left at renewals, which the slow path does.
     #[cold]
     #[inline(never)]
-    fn renew_checked(&self, handle: &Handle<K>, term: Duration) -> Result<(), RenewError> {
+    fn renew_checked(&self, handle: &Handle, term: Duration) -> Result<(), RenewError> {
         self.renew_slow(handle.id, self.renewal_ticks(term)?, Some(handle))
     }
 
@@ -230,7 +226,7 @@ impl<K: Key, S: BuildHasher, C: Clock> Engine<K, S, C> {
         &self,
         id: GrantId,
         ticks: u64,
-        handle: Option<&Handle<K>>,
+        handle: Option<&Handle>,
     ) -> Result<(), RenewError> {
         self.renew_ahead(id, ticks, handle, 0)
     }
@@ -241,7 +237,7 @@ impl<K: Key, S: BuildHasher, C: Clock> Engine<K, S, C> {
         &self,
         id: GrantId,
         ticks: u64,
-        handle: Option<&Handle<K>>,
+        handle: Option<&Handle>,
         ahead: u64,
     ) -> Result<(), RenewError> {
         self.count_renewal(self.try_renew::<true>(id, |_| ticks, handle, ahead))
@@ -254,7 +250,7 @@ impl<K: Key, S: BuildHasher, C: Clock> Engine<K, S, C> {
         &self,
         id: GrantId,
         tick: u64,
-        handle: Option<&Handle<K>>,
+        handle: Option<&Handle>,
         ahead: u64,
     ) -> Result<(), RenewError> {
         let most = self.limits.max_term;
@@ -276,7 +272,7 @@ impl<K: Key, S: BuildHasher, C: Clock> Engine<K, S, C> {
         &self,
         id: GrantId,
         ticks: impl Fn(u64) -> u64,
-        handle: Option<&Handle<K>>,
+        handle: Option<&Handle>,
         ahead: u64,
     ) -> Result<(), RenewError> {
         let (identity, stamp) = (id.identity(), id.stamp());
@@ -448,7 +444,7 @@ impl<K: Key, S: BuildHasher, C: Clock> Engine<K, S, C> {
 
 impl<K: Key, S: BuildHasher, C: Clock> Engine<K, S, C> {
     /// Returns a clone of the key of a lease's resource, if the table still knows the resource.
-    pub(crate) fn key_of(&self, handle: &Handle<K>) -> Option<K> {
+    pub(crate) fn key_of(&self, handle: &Handle) -> Option<K> {
         let id = handle.id();
         let pinned = pin::pin();
         let ctx = self.ctx(self.clock.now(), &pinned);

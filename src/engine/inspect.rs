@@ -184,17 +184,17 @@ impl<K: Key, S: BuildHasher, C: Clock> Engine<K, S, C> {
 }
 
 impl<K: Key, S: BuildHasher, C: Clock> Engine<K, S, C> {
-    /// Revokes one grant: its lease ends at a tick of the clock, or before. Does nothing if the lease is over.
-    pub(crate) fn revoke_grant(&self, id: GrantId, until: u64) {
+    /// Revokes one grant: its lease ends at a tick of the clock, or before. Returns `false` if it has ended.
+    pub(crate) fn revoke_grant(&self, id: GrantId, until: u64) -> bool {
         let pinned = pin::pin();
         loop {
             let now = self.clock.now();
             let ctx = self.ctx(now, &pinned);
             let found = self.shard(id.hash).find_identity(id.hash, id.identity(), &ctx);
-            let Some(SlotRef { page, index, word, .. }) = found else { return };
+            let Some(SlotRef { page, index, word, .. }) = found else { return false };
             let time = page.time(now);
             if word.stamp() != id.stamp() || !word.is_valid(time) {
-                return;
+                return false;
             }
             let grace = until.saturating_sub(now);
             let next = word.closing(time.saturating_add(grace).min(TICK_MAX));
@@ -204,7 +204,7 @@ impl<K: Key, S: BuildHasher, C: Clock> Engine<K, S, C> {
                 }
                 // The deadline is earlier now, so the sweeper must come earlier, too.
                 self.schedule_expiration(page, next.tick());
-                return;
+                return true;
             }
         }
     }

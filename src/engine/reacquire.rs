@@ -33,7 +33,7 @@ impl<K: Key, S: BuildHasher, C: Clock> Engine<K, S, C> {
         former: HolderId,
         holder: HolderId,
         term: Duration,
-    ) -> Result<Handle<K>, TryAcquireError>
+    ) -> Result<Handle, TryAcquireError>
     where
         K: Borrow<Q>,
         Q: std::hash::Hash + Eq + ?Sized,
@@ -66,7 +66,7 @@ impl<K: Key, S: BuildHasher, C: Clock> Engine<K, S, C> {
         hash: Hash,
         mut request: Request,
         pinned: &Pinned,
-    ) -> Attempt<K> {
+    ) -> Attempt {
         let &SlotRef { page, slot, index, word } = found;
         let is_its = slot.holder_of(word.stamp()) == Some(former);
         let ended = word.end_by_reacquire(page.time(request.now)).filter(|_| is_its);

@@ -163,15 +163,6 @@ impl<K: Key, S: BuildHasher, C: Clock> Engine<K, S, C> {
         }
     }
 
-    /// Returns the term of a renewal in ticks, rounded down, or the longest term if it is too long.
-    #[inline]
-    pub(crate) fn renewal_ticks_at_most(&self, term: Duration) -> Result<u64, RenewError> {
-        match self.renewal_ticks(term) {
-            Err(RenewError::TermTooLong { max, .. }) => Ok(self.rate.ticks_floor(max)),
-            ticks => ticks,
-        }
-    }
-
     pub(crate) fn is_closed(&self) -> bool {
         // Relaxed: as in `passes_gate`.
         self.closed.load(Ordering::Relaxed)

@@ -30,15 +30,15 @@ use crate::waiting::queues::Ticket;
 use crate::waiting::waiters::{NotGranted, Request, WaitOutcome};
 
 /// The answer to a request that may wait: the lease, or a ticket for its place in the queue.
-pub(crate) enum GrantedOrQueued<K> {
-    Granted(Handle<K>),
+pub(crate) enum GrantedOrQueued {
+    Granted(Handle),
     Queued(Ticket),
 }
 
 /// Releases a lease when it is dropped.
-struct GiveBack<'a, K: Key, S: BuildHasher, C: Clock> {
+pub(crate) struct GiveBack<'a, K: Key, S: BuildHasher, C: Clock> {
     engine: &'a Engine<K, S, C>,
-    handle: &'a Handle<K>,
+    handle: &'a Handle,
 }
 
 impl<K: Key, S: BuildHasher, C: Clock> Drop for GiveBack<'_, K, S, C> {
@@ -56,7 +56,7 @@ impl<K: Key, S: BuildHasher, C: Clock> Engine<K, S, C> {
         (holder, ticks): (HolderId, u64),
         key: &Q,
         waker: &Waker,
-    ) -> Result<GrantedOrQueued<K>, TryAcquireError>
+    ) -> Result<GrantedOrQueued, TryAcquireError>
     where
         K: Borrow<Q>,
         Q: std::hash::Hash + Eq + ?Sized,
@@ -124,7 +124,7 @@ impl<K: Key, S: BuildHasher, C: Clock> Engine<K, S, C> {
 
     /// Returns what has become of a task that waits. If it still waits, `waker` wakes it from now on.
     #[inline(always)]
-    pub(crate) fn poll_outcome(&self, hash: Hash, ticket: Ticket, waker: &Waker) -> WaitOutcome<K> {
+    pub(crate) fn poll_outcome(&self, hash: Hash, ticket: Ticket, waker: &Waker) -> WaitOutcome {
         let mut queues = self.shard(hash).queues.lock();
         if let Some(stored) = queues.signal(ticket) {
             let has_waker = stored.will_wake(waker);
@@ -140,7 +140,7 @@ impl<K: Key, S: BuildHasher, C: Clock> Engine<K, S, C> {
 
     /// Replaces the waker of a task that still waits. Returns what has become of the task.
     #[cold]
-    fn poll_outcome_with(&self, hash: Hash, ticket: Ticket, waker: &Waker) -> WaitOutcome<K> {
+    fn poll_outcome_with(&self, hash: Hash, ticket: Ticket, waker: &Waker) -> WaitOutcome {
         // A waker is the user's code: it is cloned before the lock is taken, and the old one is dropped after.
         let mut signal = waker.clone();
         let mut queues = self.shard(hash).queues.lock();
@@ -152,17 +152,22 @@ impl<K: Key, S: BuildHasher, C: Clock> Engine<K, S, C> {
     }
 
     /// Takes a waiter out of its queue, and returns what had become of it by then.
-    pub(crate) fn leave(&self, hash: Hash, ticket: Ticket) -> WaitOutcome<K> {
+    pub(crate) fn leave(&self, hash: Hash, ticket: Ticket) -> WaitOutcome {
         // The signal is dropped at the end, when the lock is free.
         let (outcome, _signal) = self.shard(hash).queues.lock().remove(ticket);
         outcome
     }
 
+    /// Returns a guard that releases a lease unless it is forgotten.
+    pub(crate) fn give_back<'a>(&'a self, handle: &'a Handle) -> GiveBack<'a, K, S, C> {
+        GiveBack { engine: self, handle }
+    }
+
     /// Returns whether a lease that was granted to a waiter is still valid. If it is not, the lease is released, as
     /// others may wait for it.
-    pub(crate) fn is_in_time(&self, handle: &Handle<K>) -> bool {
+    pub(crate) fn is_in_time(&self, handle: &Handle) -> bool {
         // This releases the lease also if the check panics.
-        let back = GiveBack { engine: self, handle };
+        let back = self.give_back(handle);
         let in_time = self.check(handle).is_ok();
         if in_time {
             mem::forget(back);
@@ -173,7 +178,7 @@ impl<K: Key, S: BuildHasher, C: Clock> Engine<K, S, C> {
     /// Takes a waiter out of its queue, and releases the lease if it was granted one.
     pub(crate) fn abandon(&self, hash: Hash, ticket: Ticket) {
         if let Ok(handle) = self.leave(hash, ticket) {
-            drop(GiveBack { engine: self, handle: &handle });
+            drop(self.give_back(&handle));
         }
     }
 }

@@ -1,9 +1,8 @@
 //! A request for a lease, from its first poll to the grant:
 //!
-//! 1. [`begin`](Acquire::begin) adds a [`Tenure`] to its holder, and tries the table once. Most requests are granted
-//!    here, or refused if they do not wait.
-//! 2. [`poll_turn`](Acquire::poll_turn) asks again, and queues if the resource is held. Later polls look whether it is
-//!    the request's turn. With a [grantor elsewhere](super::backend::remote), this is the first message.
+//! 1. [`begin`](Acquire::begin) adds a [`Tenure`] to its holder, and makes a first attempt. Most requests are granted here.
+//! 2. [`poll_turn`](Acquire::poll_turn) asks the backend, which grants, queues or rejects the request. Later polls check
+//!    whether it is the request's turn.
 //! 3. [`hold`](Acquire::hold) makes a [`Lease`] of the grant.
 //!
 //! If the future is dropped on the way, it leaves the queue, and what it was granted goes to the next request.
@@ -11,20 +10,20 @@
 use core::fmt;
 use core::future::Future;
 use core::mem::{self, ManuallyDrop};
+use core::ops::ControlFlow;
 use core::pin::{Pin, pin};
 use core::task::{Context, Poll, Waker};
 use core::time::Duration;
 
-use super::backend::{QueuePlace, Request, Turn, acquire_error};
 use super::error::{AcquireError, Cause};
+use super::grant::Grant;
 use super::lease::Lease;
+use super::role::Role;
+use super::state::backend::{Options, Place, Turn};
 use super::state::{HolderState, Tenure};
 use super::time::sleep::Sleep;
 use crate::engine::first_try::FirstTry;
-use crate::error::{Held, TryAcquireError};
 use crate::grantor::Payload;
-use crate::id::HolderId;
-use crate::store::handle::Handle;
 use crate::store::key::Key;
 use crate::sync::convoy::block_for_lease;
 use crate::sync::std_arc::Arc;
@@ -66,17 +65,15 @@ pub struct Acquire<K: Key = String> {
     unsent: Option<(Arc<HolderState<K>>, K)>,
     /// The request from then on, until it is ready.
     sent: Option<Tenure<K>>,
-    /// The index of its waker, which is woken when the holder ends. Only remote requests need one.
-    waker_index: Option<usize>,
-    rare: Option<Box<Rare<K>>>,
+    rare: Option<Box<Rare>>,
     limit: Option<Duration>,
     queues: bool,
     takes_over: bool,
 }
 
 /// What few requests need, boxed together so that the others pay for one null pointer.
-struct Rare<K> {
-    sleep: Option<Sleep<K>>,
+struct Rare {
+    sleep: Option<Sleep>,
     value: Option<Payload>,
 }
 
@@ -86,32 +83,20 @@ impl<K: Key> Acquire<K> {
     #[inline]
     pub(super) fn new(holder: Arc<HolderState<K>>, key: K, takes_over: bool) -> Self {
         let unsent = Some((holder, key));
-        Self {
-            unsent,
-            sent: None,
-            waker_index: None,
-            rare: None,
-            limit: None,
-            queues: true,
-            takes_over,
-        }
+        Self { unsent, sent: None, rare: None, limit: None, queues: true, takes_over }
     }
 
-    /// Continues a request with a [role](super::role::Role), which has nothing in its backend yet.
-    pub(super) fn admit(tenure: Tenure<K>) -> Result<Self, AcquireError> {
-        let admitted = tenure.holder.leases.start_sweeper().and_then(|()| tenure.admit());
-        let (unsent, sent) = (None, Some(tenure));
-        // Built in any case: dropping it ends the tenure.
-        let request = Self {
-            unsent,
-            sent,
-            waker_index: None,
+    /// Continues a request with a [role](Role) after its first attempt.
+    pub(super) fn after(tenure: Tenure<K>, tried: FirstTry) -> ControlFlow<Granted<K>, Self> {
+        let mut request = Self {
+            unsent: None,
+            sent: None,
             rare: None,
             limit: None,
             queues: true,
             takes_over: false,
         };
-        admitted.map(|()| request)
+        request.resume(tenure, tried).map_or(ControlFlow::Continue(request), ControlFlow::Break)
     }
 
     /// Sets the longest time to wait, from the first poll on. Default: no limit.
@@ -163,7 +148,7 @@ impl<K: Key> Acquire<K> {
         self
     }
 
-    fn rare(&mut self) -> &mut Rare<K> {
+    fn rare(&mut self) -> &mut Rare {
         self.rare.get_or_insert_with(|| Box::new(Rare { sleep: None, value: None }))
     }
 
@@ -197,7 +182,7 @@ impl<K: Key> Acquire<K> {
         // polled owns only its holder and key.
         let mut this = ManuallyDrop::new(self);
         let Some((holder, key)) = this.unsent.take() else { return this.take_rest().park() };
-        match Tenure::start(holder, key) {
+        match Tenure::start(holder, key, Role::Plain) {
             Ok(held) => Ok(Lease::new(held)),
             Err((tenure, tried)) => {
                 let mut rest = this.take_rest();
@@ -214,17 +199,23 @@ impl<K: Key> Acquire<K> {
 
     #[cold]
     fn park(&mut self) -> Granted<K> {
+        if !self.may_queue() {
+            // An in-process backend responds at once, so the thread needs no waker.
+            if let Poll::Ready(done) = self.poll_turn(&mut Context::from_waker(Waker::noop())) {
+                return done;
+            }
+        }
         // By the system's clock alone: the table's may stand still, or jump.
         let limit = self.limit.take_if(|limit| !limit.is_zero());
         let until = limit.and_then(|limit| time::now().checked_add(limit));
         block_for_lease(Pin::new(&mut *self), until).unwrap_or_else(|| self.give_up())
     }
 
-    /// Sends the request, unless it was sent. `None`: the resource is held, and the request may wait.
+    /// Sends the request, unless it was sent. `None`: the backend must be asked.
     #[inline(always)]
     fn begin(&mut self) -> Option<Granted<K>> {
         let (holder, key) = self.unsent.take()?;
-        match Tenure::start(holder, key) {
+        match Tenure::start(holder, key, Role::Plain) {
             Ok(held) => Some(Ok(Lease::new(held))),
             Err((tenure, tried)) => self.resume(tenure, tried),
         }
@@ -233,75 +224,14 @@ impl<K: Key> Acquire<K> {
     /// Continues a request that its first attempt has not completed. Returns as [`begin`](Self::begin) does.
     #[inline(never)]
     fn resume(&mut self, tenure: Tenure<K>, tried: FirstTry) -> Option<Granted<K>> {
-        let waits = self.queues && !self.takes_over && !self.is_single();
         let tenure = &*self.sent.insert(tenure);
         match tried {
             // SAFETY: the attempt has stored the lease.
-            FirstTry::Granted => return Some(unsafe { self.hold_stored() }),
-            FirstTry::Busy if waits => {
-                tenure.holder.table().base().count_refusal();
-                return None;
-            }
-            FirstTry::Busy => {}
+            FirstTry::Granted => Some(unsafe { self.hold_stored() }),
+            FirstTry::Busy => None,
             FirstTry::Skipped => {
-                if let Err(error) =
-                    tenure.holder.leases.start_sweeper().and_then(|()| tenure.admit())
-                {
-                    return Some(self.fail(error));
-                }
-            }
-        }
-        match self.try_table() {
-            Ok(lease) => Some(self.hold(lease)),
-            Err(refusal) => self.handle_refusal(refusal),
-        }
-    }
-
-    fn try_table(&self) -> Result<Handle<K>, TryAcquireError> {
-        let tenure = self.sent();
-        tenure.holder.table().try_acquire(&tenure.key, tenure.id(), tenure.holder.terms.granted)
-    }
-
-    /// Decides what follows from a refusal of the table: takes the lease over, ends the request, or returns `None` if
-    /// the request is to wait.
-    #[cold]
-    fn handle_refusal(&mut self, mut refusal: TryAcquireError) -> Option<Granted<K>> {
-        if self.sent().holder.table().remote().is_some() {
-            // The table has nothing to grant by itself. `ask` sends the request to the grantor.
-            return None;
-        }
-        if let Some((former, by)) = self.former(&refusal) {
-            match self.take_over(&former, by) {
-                Ok(lease) => return Some(self.hold(lease)),
-                Err(again) => refusal = again,
-            }
-        }
-        let TryAcquireError::Held(held) = refusal else {
-            return Some(self.fail(acquire_error(refusal)));
-        };
-        if !self.queues {
-            return Some(self.fail_as_held(held));
-        }
-        self.is_single().then(|| self.fail(AcquireError::TimedOut))
-    }
-
-    /// Ends a request that does not wait, with the name of the holder in its way.
-    fn fail_as_held(&mut self, mut held: Held) -> Granted<K> {
-        loop {
-            let (leases, key) = (&self.sent().holder.leases, &self.sent().key);
-            let by = held.holder.and_then(|id| leases.name(id, key));
-            // A lease of the raw table has no name.
-            let is_held =
-                || leases.table.base().inspect(key).is_some_and(|it| it.token == held.token);
-            if by.is_some() || is_held() {
-                return self.fail(AcquireError::Held { by });
-            }
-            // It has ended since, and its name is gone with it.
-            match self.try_table() {
-                Ok(lease) => return self.hold(lease),
-                Err(TryAcquireError::Held(next)) if next.token != held.token => held = next,
-                Err(TryAcquireError::Held(_)) => return self.fail(AcquireError::Held { by }),
-                Err(refusal) => return self.fail(acquire_error(refusal)),
+                let admitted = tenure.holder.leases.start_sweeper().and_then(|()| tenure.admit());
+                admitted.err().map(|error| self.fail(error))
             }
         }
     }
@@ -312,36 +242,9 @@ impl<K: Key> Acquire<K> {
         self.sent.as_ref().expect("a request was polled after it was ready")
     }
 
-    /// Returns the lease that refuses this request and the id of its holder, if it is to be taken over.
-    fn former(&self, refusal: &TryAcquireError) -> Option<(Tenure<K>, HolderId)> {
-        let TryAcquireError::Held(held) = refusal else { return None };
-        let own = self.sent();
-        let by = held.holder.filter(|_| self.takes_over)?;
-        let former = own.holder.leases.tenure(by)?;
-        // The id may belong to another request by now.
-        let is_its = former.holder.name == own.holder.name && former.key == own.key;
-        (is_its && former.granted().is_some() && !former.is_revoked()).then_some((former, by))
-    }
-
-    /// Takes over the lease of a holder with the same name.
-    fn take_over(&self, former: &Tenure<K>, by: HolderId) -> Result<Handle<K>, TryAcquireError> {
-        let (own, id) = (self.sent(), self.sent().id());
-        let (table, terms) = (own.holder.table(), &own.holder.terms);
-        let _open = own.holder.leases.begin_takeover().ok_or(TryAcquireError::Closed)?;
-        // If it is over already, that cause stays.
-        let _ = former.end(Cause::Taken);
-        table.base().reacquire(&own.key, by, id, terms.granted).or_else(|_| {
-            // It is being revoked, or has ended.
-            table.release(former.lease());
-            self.try_table()
-        })
-    }
-
     /// Makes a lease of a grant.
     #[inline(always)]
-    fn hold(&mut self, lease: Handle<K>) -> Granted<K> {
-        let mut waker_index = self.waker_index.take();
-        self.sent().unwatch(&mut waker_index);
+    fn hold(&mut self, lease: Grant) -> Granted<K> {
         // SAFETY: a request gets a grant only before it queues, or after it has taken back its place.
         unsafe {
             self.sent().store(lease);
@@ -370,13 +273,13 @@ impl<K: Key> Acquire<K> {
     /// Makes a lease of a grant for which the request has waited, and renews it for a whole term from now. `None`: it
     /// was granted too long ago, and the request must ask again.
     #[inline(always)]
-    fn hold_late(&mut self, lease: Handle<K>) -> Option<Granted<K>> {
+    fn hold_late(&mut self, lease: Grant) -> Option<Granted<K>> {
         let holder = &self.sent().holder;
-        if holder.table().renewable_for(&lease) >= holder.terms.enough {
+        if holder.keeper().renewable_for(&lease) >= holder.terms.enough {
             return Some(self.hold(lease));
         }
-        if holder.table().check(&lease, holder.terms.margin).is_err() {
-            holder.table().release(&lease);
+        if holder.keeper().check(&lease, holder.terms.margin).is_err() {
+            holder.keeper().release(&lease);
             return None;
         }
         let mut done = self.hold(lease);
@@ -391,7 +294,6 @@ impl<K: Key> Acquire<K> {
     #[cold]
     fn fail(&mut self, error: AcquireError) -> Granted<K> {
         if let Some(tenure) = self.sent.take() {
-            tenure.unwatch(&mut self.waker_index);
             // If its holder was ended, that cause stays.
             let _ = tenure.end(Cause::Released);
             tenure.leave();
@@ -404,22 +306,9 @@ impl<K: Key> Acquire<K> {
         let tenure = self.sent();
         // SAFETY: this is the request's future.
         let place = unsafe { tenure.take_place() }.ok().flatten();
-        let lease = place.and_then(|place| tenure.holder.table().leave(place));
+        let lease = place.and_then(|place| tenure.holder.backend().leave(tenure, place).0);
         let done = lease.and_then(|lease| self.hold_late(lease));
         done.unwrap_or_else(|| self.fail(AcquireError::TimedOut))
-    }
-
-    /// Asks for the resource, to wait for it if it is held.
-    fn ask(&self, tenure: &Tenure<K>, waker: &Waker) -> Result<Turn<K>, AcquireError> {
-        let (holder, key, id) = (&tenure.holder, &tenure.key, tenure.id());
-        let (term, role) = (holder.terms.granted, tenure.role());
-        let (queues, takes_over) = (self.queues && !self.is_single(), self.takes_over);
-        let (table, margin, holder) = (holder.table(), holder.terms.margin, &holder.name);
-        let (value, scope) = (self.rare.as_ref().and_then(|rare| rare.value.as_ref()), None);
-        table.ask(
-            Request { role, key, id, holder, term, margin, queues, takes_over, value, scope },
-            waker,
-        )
     }
 
     /// Returns the longest time to wait. A single attempt ends by its answer.
@@ -432,11 +321,15 @@ impl<K: Key> Acquire<K> {
         self.limit == Some(Duration::ZERO)
     }
 
+    fn may_queue(&self) -> bool {
+        self.queues && !self.is_single()
+    }
+
     /// Asks for the resource, or finds out whether it is this request's turn.
     fn poll_turn(&mut self, cx: &mut Context<'_>) -> Poll<Granted<K>> {
         loop {
             let tenure = self.sent.as_ref().expect("a request was polled after it was ready");
-            let holder = &tenure.holder;
+            let backend = tenure.holder.backend();
             // While the place is taken out, only this request may leave the queue.
             // SAFETY: this is the request's future.
             let place = match unsafe { tenure.take_place() } {
@@ -445,20 +338,20 @@ impl<K: Key> Acquire<K> {
             };
             #[cfg(feature = "tracing")]
             let is_new = place.is_none();
-            let queued = place.map(|place| Queued { holder, place });
+            let queued = place.map(|place| Queued { tenure, place });
             let turn = match &queued {
-                Some(queued) => holder.table().turn(queued.place, cx.waker()),
-                None => self.ask(tenure, cx.waker()),
+                Some(queued) => backend.turn(tenure, queued.place, cx.waker()),
+                None => {
+                    let value = self.rare.as_ref().and_then(|rare| rare.value.as_ref());
+                    let options =
+                        Options { queues: self.may_queue(), takes_over: self.takes_over, value };
+                    backend.ask(tenure, options, cx.waker())
+                }
             };
             // Whatever became of the request, its place in the queue is over, or is in `turn`.
             mem::forget(queued);
             match turn {
                 Ok(Turn::Waits(place)) => {
-                    if let QueuePlace::Remote(_) = place {
-                        let queued = Queued { holder, place };
-                        tenure.watch(&mut self.waker_index, cx.waker());
-                        mem::forget(queued);
-                    }
                     // SAFETY: `take_place` found the request neither queued nor dismissed.
                     if unsafe { tenure.queue(place) } {
                         #[cfg(feature = "tracing")]
@@ -467,15 +360,15 @@ impl<K: Key> Acquire<K> {
                         }
                         return Poll::Pending;
                     }
-                    drop(Queued { holder, place });
+                    drop(Queued { tenure, place });
                 }
                 Ok(Turn::Again) => {}
-                Ok(Turn::Granted(lease)) => {
+                Ok(Turn::Granted(lease)) => return Poll::Ready(self.hold(lease)),
+                Ok(Turn::Served(lease)) => {
                     if let Some(done) = self.hold_late(lease) {
                         return Poll::Ready(done);
                     }
                 }
-                // A single attempt at a grantor elsewhere, which is over when that has answered.
                 Err(AcquireError::Held { .. }) if self.is_single() && self.queues => {
                     return Poll::Ready(self.fail(AcquireError::TimedOut));
                 }
@@ -487,14 +380,15 @@ impl<K: Key> Acquire<K> {
 
 /// A place in a queue, which is left when this is dropped.
 struct Queued<'a, K: Key> {
-    holder: &'a HolderState<K>,
-    place: QueuePlace,
+    tenure: &'a Tenure<K>,
+    place: Place,
 }
 
 impl<K: Key> Drop for Queued<'_, K> {
     fn drop(&mut self) {
-        if let Some(lease) = self.holder.table().leave(self.place) {
-            self.holder.table().release(&lease);
+        let holder = &self.tenure.holder;
+        if let (Some(lease), _) = holder.backend().leave(self.tenure, self.place) {
+            holder.keeper().release(&lease);
         }
     }
 }
@@ -514,8 +408,8 @@ impl<K: Key> Future for Acquire<K> {
             return Poll::Ready(done);
         }
         if let Some(limit) = this.time_limit() {
-            let table = this.sent().holder.leases.table.clone();
-            let sleep = this.rare().sleep.get_or_insert_with(|| Sleep::new(table, limit));
+            let time = this.sent().holder.leases.time.clone();
+            let sleep = this.rare().sleep.get_or_insert_with(|| Sleep::new(time, limit));
             if pin!(sleep).poll(cx).is_ready() {
                 return Poll::Ready(this.give_up());
             }

@@ -40,7 +40,7 @@ pub struct AcquireAll<K: Key = String> {
     /// Sorted and distinct, each with its first position in the caller's list.
     keys: Vec<(K, usize)>,
     limit: Option<Duration>,
-    sent: Option<Timeout<K, Vec<Lease<K>>>>,
+    sent: Option<Timeout<Vec<Lease<K>>>>,
 }
 
 impl<K: Key + Ord> AcquireAll<K> {
@@ -88,10 +88,10 @@ impl<K: Key> AcquireAll<K> {
         self.send().wait(limit)
     }
 
-    fn send(&mut self) -> &mut Timeout<K, Vec<Lease<K>>> {
+    fn send(&mut self) -> &mut Timeout<Vec<Lease<K>>> {
         self.sent.get_or_insert_with(|| {
             let all = acquire_all(self.holder.clone(), mem::take(&mut self.keys), self.limit);
-            Timeout::new(self.holder.leases.table.clone(), all)
+            Timeout::new(self.holder.leases.time.clone(), all)
         })
     }
 }
@@ -110,7 +110,7 @@ async fn acquire_all<K: Key>(
             let mut placed: Vec<_> = keys.iter().map(|key| key.1).zip(granted?).collect();
             placed.sort_unstable_by_key(|(place, _)| *place);
             // Last, so that the terms start now. If even this is slow, the first leases are about to expire.
-            let clock = holder.table().base();
+            let clock = holder.time();
             let too_late = clock.now().saturating_add(2 * holder.terms.third);
             if placed.iter_mut().all(|(_, lease)| lease.renew().is_ok())
                 && (clock.now() < too_late || keys.is_empty())
@@ -141,7 +141,7 @@ async fn attempt<K: Key>(
     kept: &mut Kept<'_, K>,
 ) -> Result<Granted<K>, Lost> {
     let request = |(key, _): &(K, usize)| Acquire::new(holder.clone(), key.clone(), false);
-    let window_max = if holder.table().remote().is_some() { WINDOW_MAX } else { 1 };
+    let window_max = if holder.leases.is_remote() { WINDOW_MAX } else { 1 };
     let mut streak_start = 0;
     while kept.len() < keys.len() {
         let rest = &keys[kept.len()..];

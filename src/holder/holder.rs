@@ -4,12 +4,10 @@ use core::fmt;
 
 use super::acquire::Acquire;
 use super::acquire_all::AcquireAll;
-use super::backend::acquire_error;
 use super::error::AcquireError;
 use super::lease::Lease;
 use super::state::{HolderState, Tenure};
 use crate::id::Token;
-use crate::store::handle::Handle;
 use crate::store::into_key::IntoKey;
 use crate::store::key::Key;
 use crate::sync::std_arc::Arc;
@@ -79,15 +77,17 @@ impl<K: Key> Holder<K> {
     /// request, and the lease has the token that the caller gives it.
     pub(crate) fn claim(&self, key: &K, token: Token) -> Result<Lease<K>, AcquireError> {
         let holder = &self.state;
-        if !holder.table().is_unshared() {
+        let Some(unshared) = &holder.leases.unshared else {
             return self.acquire(key.clone()).if_free().wait();
-        }
+        };
         holder.leases.start_sweeper()?;
         // The user's code may take long, and the term counts from the grant.
         let key = key.clone();
-        let state =
-            holder.table().grant_unshared(holder.terms.granted, holder.table().base().now());
-        let lease = Handle::unshared(token, state.map_err(acquire_error)?);
+        let lease = unshared.grant(
+            token,
+            holder.time().now(),
+            holder.time().term_ticks(holder.terms.granted)?,
+        );
         Ok(Lease::new(Tenure::unshared(holder.lane(), key, lease)))
     }
 
@@ -101,11 +101,11 @@ impl<K: Key> Holder<K> {
         now: u64,
     ) -> Option<Lease<K>> {
         let holder = &self.state;
-        if key.is_none() || !holder.table().base().is_swept() {
+        if key.is_none() || !holder.time().is_swept() {
             return None;
         }
-        let state = holder.table().grant_unshared(holder.terms.granted, now).ok()?;
-        let lease = Handle::unshared(token, state);
+        let term = holder.time().term_ticks(holder.terms.granted).ok()?;
+        let lease = holder.leases.unshared.as_ref()?.grant(token, now, term);
         Some(Lease::new(Tenure::unshared(holder.lane(), key.take()?, lease)))
     }
 

@@ -11,10 +11,10 @@ use core::task::{Context, Poll, Waker};
 use core::time::Duration;
 use std::task::Wake;
 
-use super::backend::AnyTable;
 use super::error::Lost;
 use super::lease::Lease;
 use super::state::{HolderState, WeakTenure};
+use super::time::base::Timebase;
 use super::time::sleep::Sleep;
 use crate::store::key::Key;
 use crate::sync::Lock;
@@ -36,7 +36,7 @@ pub(super) struct Kept<'a, K: Key> {
 
 /// Passes wake-ups on to the task.
 struct Relay<K: Key> {
-    table: Arc<dyn AnyTable<K>>,
+    time: Arc<dyn Timebase>,
     patience: u64,
     on_event: Waker,
     on_loss: Waker,
@@ -46,7 +46,7 @@ struct Relay<K: Key> {
 
 struct RelayState<K: Key> {
     task: Option<Waker>,
-    watchdog: Option<Sleep<K>>,
+    watchdog: Option<Sleep>,
     tenures: Vec<WeakTenure<K>>,
     /// A lease may be lost or no longer renewed, so the task must enrol all of them again.
     is_stale: bool,
@@ -54,7 +54,7 @@ struct RelayState<K: Key> {
 
 impl<'a, K: Key> Kept<'a, K> {
     pub(super) fn new(holder: &'a HolderState<K>) -> Self {
-        let renewed_at = holder.table().base().now();
+        let renewed_at = holder.time().now();
         Self { holder, leases: Vec::new(), enrolled: Vec::new(), renewed_at, relay: None }
     }
 
@@ -69,7 +69,7 @@ impl<'a, K: Key> Kept<'a, K> {
     /// Adds a lease. During a long run of grants without a wait, this also renews the earlier ones.
     pub(super) fn push(&mut self, lease: Lease<K>) -> Result<(), Lost> {
         self.leases.push(lease);
-        let clock = self.holder.table().base();
+        let clock = self.holder.time();
         if self.len() % CLOCK_EVERY == 0
             && clock.now().saturating_sub(self.renewed_at) >= self.holder.terms.third
         {
@@ -140,7 +140,7 @@ impl<K: Key> Relay<K> {
         Arc::new_cyclic(|relay| {
             let waker = |act| Waker::from(Arc::new(Call(relay.clone(), act)));
             Self {
-                table: holder.leases.table.clone(),
+                time: holder.leases.time.clone(),
                 patience: holder.terms.third,
                 on_event: waker(Self::wake_task),
                 on_loss: waker(Self::report_loss),
@@ -151,10 +151,10 @@ impl<K: Key> Relay<K> {
     }
 
     fn wake_task(&self) {
-        let due = self.table.base().now().saturating_add(self.patience);
+        let due = self.time.now().saturating_add(self.patience);
         let mut state = self.state.lock();
         let Some(task) = state.task.take() else { return };
-        state.watchdog.insert(Sleep::until(self.table.clone(), due)).set_waker(&self.on_hang);
+        state.watchdog.insert(Sleep::until(self.time.clone(), due)).set_waker(&self.on_hang);
         drop(state);
         task.wake();
     }

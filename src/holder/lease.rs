@@ -360,7 +360,7 @@ impl<K: Key> Drop for Lease<K> {
     fn drop(&mut self) {
         let leave = Leave(&mut self.tenure);
         match leave.0.end_plainly() {
-            Some(lease) => leave.0.holder.table().release(lease),
+            Some(lease) => leave.0.holder.keeper().release(lease),
             None => release_slow(leave.0),
         }
         // By hand, as the compiler does not inline a destructor that unwinding needs too.
@@ -387,7 +387,7 @@ struct Release<'a, K: Key>(&'a Tenure<K>);
 
 impl<K: Key> Drop for Release<'_, K> {
     fn drop(&mut self) {
-        self.0.holder.table().release(self.0.lease());
+        self.0.holder.keeper().release(self.0.lease());
     }
 }
 

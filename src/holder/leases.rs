@@ -4,21 +4,17 @@ use core::fmt;
 use core::hash::BuildHasher;
 use core::time::Duration;
 
-use super::backend::remote;
-use super::backend::unshared;
-use super::backend::{AnyTable, acquire_error, local};
 use super::ended::Over;
 use super::error::{AcquireError, RevokeError, Unreachable};
 use super::holder::Holder;
+use super::remote;
 use super::reply::Reply;
 use super::report::deadlock::Deadlock;
 use super::report::ends::Ends;
-use super::role::Role;
-use super::state::{HolderState, LeasesState, Tenure};
+use super::state::{HolderState, LeasesState};
 use super::time::sleep::Sleep;
 use crate::clock::{BootClock, Clock, TickRate};
 use crate::grantor::Grantor;
-use crate::id::Token;
 use crate::monitor::recording::Recording;
 use crate::monitor::recording::log::Log;
 use crate::store::into_key::IntoKey;
@@ -110,7 +106,7 @@ where
     C: Clock,
 {
     fn from(table: LeaseTable<K, S, C>) -> Self {
-        Self { state: LeasesState::new(local::of(&table)) }
+        Self { state: table.engine().leases() }
     }
 }
 
@@ -207,12 +203,7 @@ impl<K: Key> Leases<K> {
     /// # Ok::<(), Box<dyn std::error::Error>>(())
     /// ```
     pub fn owner(&self, key: impl IntoKey<K>) -> Reply<Result<Option<Arc<str>>, Unreachable>> {
-        let key = key.into_key();
-        if let Some(remote) = self.state.table.remote() {
-            return remote.owner(key);
-        }
-        let name = self.state.owner(&key);
-        Reply::new(async { Ok(name) })
+        self.state.control.owner(&self.state, key.into_key())
     }
 
     /// Returns holders that wait for each other in a circle: for logs, if work stands still. Such a circle ends when a
@@ -280,38 +271,7 @@ impl<K: Key> Leases<K> {
     /// # Ok::<(), Box<dyn std::error::Error>>(())
     /// ```
     pub fn revoke(&self, key: impl IntoKey<K>, grace: Duration) -> Reply<Result<(), RevokeError>> {
-        let key = key.into_key();
-        let table = &self.state.table;
-        if let Some(remote) = table.remote() {
-            return remote.revoke(key, None, grace);
-        }
-        loop {
-            let Some(found) = table.base().inspect(&key) else {
-                return Reply::new(async { Err(RevokeError::NotHeld) });
-            };
-            let tenure = found.holder.and_then(|id| self.state.tenure(id));
-            let tenure = tenure.filter(|it| {
-                it.key == key && it.granted().is_some_and(|it| it.token() == found.token)
-            });
-            let is_revoked = match &tenure {
-                Some(tenure) => tenure.revoke(grace),
-                None => {
-                    let is_revoked = table.base().revoke(&key, found.token, grace).is_some();
-                    // Its request may be about to return the lease: the work is to learn of it at once, too.
-                    let tenure = found.holder.and_then(|id| self.state.tenure(id));
-                    tenure.iter().filter(|_| is_revoked).for_each(Tenure::report_end);
-                    is_revoked
-                }
-            };
-            if !is_revoked {
-                // It ended meanwhile. Another holder may have the resource now.
-                continue;
-            }
-            let Some(tenure) = tenure else {
-                return Reply::new(over(table.clone(), key, found.token));
-            };
-            return Reply::new(end_of(tenure));
-        }
+        self.state.control.revoke(&self.state, key.into_key(), grace)
     }
 
     /// [Revokes](Self::revoke) the leases of all holders, each with the same grace. The reply is ready when the last of
@@ -342,27 +302,7 @@ impl<K: Key> Leases<K> {
     /// # Ok::<(), Box<dyn std::error::Error>>(())
     /// ```
     pub fn revoke_all(&self, grace: Duration) -> Reply<Result<(), Unreachable>> {
-        let remote = self.state.table.remote();
-        let revoke = |tenure: Tenure<K>| {
-            // By its token: another holder may have the resource by now.
-            let token = tenure.held()?.token();
-            match remote {
-                Some(remote) if tenure.role() == Role::Plain => {
-                    Some(remote.revoke(tenure.key.clone(), Some(token), grace))
-                }
-                Some(remote) => Some(remote.host()?.revoke_as(
-                    tenure.key.clone(),
-                    tenure.role(),
-                    Some(token),
-                    grace,
-                )),
-                None => tenure.revoke(grace).then(|| Reply::new(end_of(tenure))),
-            }
-        };
-        let mut revoked: Vec<_> = self.state.tenures().into_iter().filter_map(revoke).collect();
-        if let Some(host) = remote.and_then(|remote| remote.host()) {
-            revoked.extend(host.revoke_scopes(grace));
-        }
+        let revoked = self.state.control.revoke_all(&self.state, grace);
         Reply::new(async {
             for revoked in revoked {
                 if revoked.await == Err(RevokeError::Unreachable) {
@@ -438,11 +378,8 @@ impl<K: Key> Leases<K> {
     #[must_use = "the recording ends when it is dropped"]
     pub fn record(&self, capacity: usize) -> Recording<K> {
         let leases = self.state();
-        let table = leases.table.clone();
-        let log = Log::new(
-            capacity,
-            Box::new(move || table.base().rate().duration_floor(table.base().now())),
-        );
+        let time = leases.time.clone();
+        let log = Log::new(capacity, Box::new(move || time.rate().duration_floor(time.now())));
         let log = Arc::new(log);
         leases.recordings.add(&log, &leases.readers);
         for tenure in leases.tenures() {
@@ -481,16 +418,12 @@ impl<K: Key> Leases<K> {
     /// ```
     pub fn close(&self) -> Reply<Result<(), Unreachable>> {
         let tenures = self.state.close();
-        let table = self.state.table.clone();
+        let control = self.state.control.clone();
         Reply::new(async move {
             for tenure in tenures {
                 Over::new(tenure).await;
             }
-            let settled = table.remote().map(|remote| remote.settled());
-            match settled {
-                Some(settled) => settled.await,
-                None => Ok(()),
-            }
+            control.settled().await
         })
     }
 
@@ -510,7 +443,7 @@ impl<K: Key> Leases<K> {
     /// ```
     #[must_use]
     pub fn unanswered(&self) -> u64 {
-        self.state.table.remote().map_or(0, |remote| remote.unanswered())
+        self.state.control.unanswered()
     }
 
     /// Returns leases on resources that nothing else can want, with the clock and the thread of a table. Use no other
@@ -520,7 +453,7 @@ impl<K: Key> Leases<K> {
         S: BuildHasher + Send + Sync + 'static,
         C: Clock,
     {
-        Self { state: unshared::leases_state(table) }
+        Self { state: table.engine().unshared_leases() }
     }
 
     pub(super) fn from_state(state: Arc<LeasesState<K>>) -> Self {
@@ -533,35 +466,38 @@ impl<K: Key> Leases<K> {
     }
 
     /// Returns a future that is ready when some time has passed on the clock by which these leases expire.
-    pub(crate) fn sleep(&self, after: Duration) -> Sleep<K> {
-        Sleep::new(self.state.table.clone(), after)
+    pub(crate) fn sleep(&self, after: Duration) -> Sleep {
+        Sleep::new(self.state.time.clone(), after)
     }
 
     /// Returns a future that is ready at a tick of that clock.
-    pub(crate) fn sleep_until(&self, tick: u64) -> Sleep<K> {
-        Sleep::until(self.state.table.clone(), tick)
+    pub(crate) fn sleep_until(&self, tick: u64) -> Sleep {
+        Sleep::until(self.state.time.clone(), tick)
     }
 
     /// Returns the present tick of that clock.
     #[inline]
     pub(crate) fn now(&self) -> u64 {
-        self.state.table.base().now()
+        self.state.time.now()
     }
 
     pub(crate) fn rate(&self) -> TickRate {
-        self.state.table.base().rate()
+        self.state.rate
     }
 
     /// Checks that a holder with this term could be granted leases. The table's term is a quarter longer.
     pub(crate) fn check_term(&self, term: Duration) -> Result<(), AcquireError> {
-        self.state.table.base().check_term(term.saturating_add(term / 4)).map_err(acquire_error)
+        match self.state.time.term_ticks(term.saturating_add(term / 4)) {
+            Ok(_) | Err(AcquireError::Closed) => Ok(()),
+            Err(error) => Err(error),
+        }
     }
 
     /// Panics if a grantor elsewhere grants these leases. A pattern calls this if other processes could change what it
     /// keeps in this one.
     pub(crate) fn assert_of_this_process(&self) {
         assert!(
-            self.state.table.remote().is_none(),
+            !self.state.is_remote(),
             "this constructor needs leases of this process; with remote ones, use `Election::on`, `Registry::on` or \
              `Shards::on`, and for a job queue `leasehold_postgres::connect(url).claims()`"
         );
@@ -569,13 +505,12 @@ impl<K: Key> Leases<K> {
 
     /// Returns whether these leases are [unshared](Self::unshared).
     pub(crate) fn is_unshared(&self) -> bool {
-        self.state.table.is_unshared()
+        self.state.unshared.is_some()
     }
 
     /// Returns the present time of that clock, counted from an arbitrary moment.
     pub(crate) fn time(&self) -> Duration {
-        let table = &self.state.table;
-        table.base().rate().duration_floor(table.base().now())
+        self.rate().duration_floor(self.now())
     }
 
     /// Returns how many leases had expired before their holders released or dropped them. Each is work that may have
@@ -600,24 +535,6 @@ impl<K: Key> Leases<K> {
         // Relaxed: a figure, on which nothing rests.
         self.state.overruns.load(Ordering::Relaxed)
     }
-}
-
-/// Waits for the end of a lease that is being revoked.
-async fn end_of<K: Key>(tenure: Tenure<K>) -> Result<(), RevokeError> {
-    Over::new(tenure).await;
-    Ok(())
-}
-
-/// Waits for the end of a lease that no holder of these leases has: the table's own callers do.
-async fn over<K: Key>(
-    table: Arc<dyn AnyTable<K>>,
-    key: K,
-    token: Token,
-) -> Result<(), RevokeError> {
-    while let Some(found) = table.base().inspect(&key).filter(|found| found.token == token) {
-        Sleep::new(table.clone(), found.remaining / 8).await;
-    }
-    Ok(())
 }
 
 impl<K: Key> fmt::Debug for Leases<K> {

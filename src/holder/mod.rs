@@ -1,11 +1,12 @@
 //! What most users see: `Leases` grant, a `Holder` requests, and its work keeps a `Lease`.
 //!
-//! The files here are the public handles. To follow a lease, read `acquire`, then `state/renewal` and `state/tenure`.
+//! Most files here are the public handles. To follow a lease, read `acquire`, then `state/tenure`.
 //!
 //! | folder | what is in it |
 //! |---|---|
-//! | `state` | the data behind the handles, and its lock-free pool |
-//! | `backend` | what grants the leases: the table, a remote grantor, or nothing if they are unshared |
+//! | `state` | the data behind the handles, and in `state/backend` the seam to what grants the leases |
+//! | `backend` | the in-process backends |
+//! | `remote` | everything about leases that span processes |
 //! | `permits` | permits, and shared and exclusive leases |
 //! | `report` | ends, holdings, deadlocks and recordings |
 //! | `time` | timers, and the thread that renews leases in the background |
@@ -13,8 +14,10 @@
 mod acquire;
 mod acquire_all;
 mod backend;
+mod deadline;
 mod ended;
 mod error;
+mod grant;
 #[expect(
     clippy::module_inception,
     reason = "a folder for the holder's side, and a file for the holder"
@@ -24,19 +27,19 @@ mod kept;
 mod lease;
 mod leases;
 pub mod permits;
+mod remote;
 mod reply;
 mod report;
 mod role;
-mod scope;
 mod state;
-mod stored;
 mod time;
+mod unshared;
 mod watch;
 
 pub(crate) use crate::sync::wakers::{Wakers, block_on, block_until, wake_all};
-pub(crate) use backend::Grants;
 pub(crate) use lease::Renewed;
-pub(crate) use scope::{Connection, Query, Scope, Shadow};
+pub(crate) use remote::host::Grants;
+pub(crate) use remote::scope::{Connection, Query, Scope, Shadow};
 pub(crate) use time::reminder::Reminder;
 pub(crate) use time::sleep::Sleep;
 
@@ -47,9 +50,9 @@ pub use error::{AcquireError, Cause, Lost, RevokeError, Unreachable};
 pub use holder::Holder;
 pub use lease::Lease;
 pub use leases::Leases;
+pub use remote::listing::ListError;
 pub use reply::Reply;
 pub use report::deadlock::Deadlock;
 pub use report::ends::{End, Ends};
 pub use report::holdings::Holding;
-pub use stored::ListError;
 pub use watch::Watch;

@@ -40,12 +40,15 @@ pub(crate) enum Role {
 pub(crate) const READER_MARK: &str = " (shared)";
 
 impl Role {
+    /// Three bits for the variant, and the slot above them.
+    pub(crate) const BITS: u32 = 3 + u16::BITS;
+
     #[inline(always)]
     pub(crate) fn bits(self) -> u32 {
         match self {
             Self::Plain => 0,
-            Self::Permit(slot) => 1 | u32::from(slot) << 16,
-            Self::Shared(slot) => 2 | u32::from(slot) << 16,
+            Self::Permit(slot) => 1 | u32::from(slot) << 3,
+            Self::Shared(slot) => 2 | u32::from(slot) << 3,
             Self::Exclusive => 3,
             Self::PermitGate => 4,
             Self::SharedGate => 5,
@@ -54,8 +57,8 @@ impl Role {
 
     #[inline]
     pub(crate) fn from_bits(bits: u32) -> Self {
-        let slot = (bits >> 16) as u16;
-        match bits as u16 {
+        let slot = (bits >> 3) as u16;
+        match bits & 0b111 {
             0 => Self::Plain,
             1 => Self::Permit(slot),
             2 => Self::Shared(slot),

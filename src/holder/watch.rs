@@ -8,7 +8,7 @@ use super::ended::{Ended, Over};
 use super::error::{Cause, Lost};
 use super::reply::Reply;
 use super::state::Tenure;
-use super::state::tenure_state::cause_in;
+use super::state::marks::cause_in;
 use crate::id::Token;
 use crate::store::key::Key;
 use crate::sync::std_arc::Arc;
@@ -86,7 +86,7 @@ impl<K: Key> Watch<K> {
     /// Returns for how many ticks the lease keeps others from its resource, if it is not renewed: up to an eighth of
     /// the term longer than it is valid. 0: the next request can be granted.
     pub(crate) fn excludes_for(&self) -> u64 {
-        self.tenure.holder.table().excludes_for(self.tenure.lease())
+        self.tenure.holder.keeper().excludes_for(self.tenure.lease())
     }
 
     /// Returns the lease's fencing token, whether or not it is valid.

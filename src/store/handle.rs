@@ -15,18 +15,18 @@ use crate::sync::atomic::{AtomicU64, Ordering};
 /// that a release takes the slow path.
 const REPORTED: u64 = TICK_MAX;
 
-/// A lease in the hands of its holder.
+/// A lease in the hands of its holder. It has no key type, and is only used with the table that made it.
 ///
 /// The order of the fields matters. A function that returns either a handle or a refusal returns both in the same
 /// place. If a field that a release reads lay where the refusal has only half a field, the compiler would split it over
 /// two registers.
 #[repr(C)]
-pub(crate) struct Handle<K> {
+pub(crate) struct Handle {
     /// The slot in which the lease was found last.
     ///
     /// `at`, `word` and `since` change when the lease's page is replaced. Another thread may read them in between, one
     /// by one. That does no harm: a slot that has the word and the identity has the lease.
-    pub(crate) at: AtomicSlotPtr<K>,
+    at: AtomicSlotPtr<()>,
     /// The word of the lease when it was granted, renewed or found last, without the waited bit. So if others wait, the
     /// word differs from that of the slot, and a renewal or a release takes the slow path.
     ///
@@ -34,25 +34,28 @@ pub(crate) struct Handle<K> {
     /// the page's ticks begin again.
     word: AtomicU64,
     /// The page's time when the lease was granted, renewed or found in another page last. A release stores it in the
-    /// vacant word. [`REPORTED`] takes the place of the time if the release must be reported. If the lease is in no
-    /// table, this is its [whole state](Self::unshared_state).
+    /// vacant word. [`REPORTED`] takes the place of the time if the release must be reported.
     pub(crate) since: AtomicU64,
     /// The identity of the slot's key. It could be computed from `id`, but that takes longer than a load.
     identity: u64,
     pub(crate) id: GrantId,
 }
 
-impl<K> Handle<K> {
+impl Handle {
     /// Returns whether the slot still has the resource of the lease, in the same incarnation.
     #[inline(always)]
-    pub(crate) fn is_in(&self, slot: &Slot<K>) -> bool {
+    pub(crate) fn is_in<K>(&self, slot: &Slot<K>) -> bool {
         slot.identity() == self.identity
     }
-}
 
-impl<K> Handle<K> {
+    /// Returns the slot in which the lease was found last.
     #[inline(always)]
-    pub(crate) fn new(
+    pub(crate) fn at<K>(&self) -> SlotPtr<K> {
+        self.at.load().cast()
+    }
+
+    #[inline(always)]
+    pub(crate) fn new<K>(
         at: SlotPtr<K>,
         (hash, identity): (Hash, u64),
         holder: HolderId,
@@ -62,7 +65,7 @@ impl<K> Handle<K> {
         let token = slot::token(identity, won.granted.stamp());
         debug_assert!(matches!(won.granted.state(), State::Held | State::Closing));
         Self {
-            at: AtomicSlotPtr::new(at),
+            at: AtomicSlotPtr::new(at.cast()),
             id: GrantId { hash, token, holder },
             identity,
             word: AtomicU64::new(won.granted.bits()),
@@ -70,40 +73,9 @@ impl<K> Handle<K> {
         }
     }
 
-    /// Makes the handle of a lease that is in no table, and so is not shared. No table may use the handle. The grantor
-    /// keeps the state of the lease in [`unshared_state`](Self::unshared_state).
-    #[inline(always)]
-    pub(crate) fn unshared(token: Token, state: u64) -> Self {
-        let id = GrantId { hash: Hash::from_bits(0), token, holder: HolderId::UNUSED };
-        let (at, word) = (AtomicSlotPtr::new(SlotPtr::dangling()), AtomicU64::new(0));
-        Self { at, word, since: AtomicU64::new(state), identity: 0, id }
-    }
-
-    /// Makes the handle of a permit or shared lease: an [unshared](Self::unshared) one that remembers a seat.
-    #[inline(always)]
-    pub(crate) fn seated(token: Token, holder: HolderId, seat: Seat, state: u64) -> Self {
-        let mut handle = Self::unshared(token, state);
-        handle.id.holder = holder;
-        handle.identity =
-            u64::from(seat.index) << 32 | u64::from(seat.shard) << 16 | u64::from(seat.slot);
-        handle
-    }
-
-    #[inline(always)]
-    pub(crate) fn seat(&self) -> Seat {
-        let bits = self.identity;
-        Seat { index: (bits >> 32) as u32, shard: (bits >> 16) as u16, slot: bits as u16 }
-    }
-
-    /// Returns the state of a lease that is in no table, in a handle that [`unshared`](Self::unshared) has made.
-    #[inline(always)]
-    pub(crate) fn unshared_state(&self) -> &AtomicU64 {
-        &self.since
-    }
-
     /// Stores where the lease was found, its word, and the time of that page.
-    pub(crate) fn follow(&self, found: &SlotRef<'_, K>, word: Word, time: u64) {
-        self.at.store(SlotPtr::new(found.page, found.index));
+    pub(crate) fn follow<K>(&self, found: &SlotRef<'_, K>, word: Word, time: u64) {
+        self.at.store(SlotPtr::new(found.page, found.index).cast());
         // The time is stored before the word, which releases it.
         self.note_use(time);
         // Release: a thread that compares by this word uses this time or a later one.
@@ -112,7 +84,7 @@ impl<K> Handle<K> {
 
     /// Renews the lease in its slot until `deadline`. Returns `false` if the slot's word has changed.
     #[inline(always)]
-    pub(crate) fn renew(&self, slot: &Slot<K>, word: Word, time: u64, deadline: u64) -> bool {
+    pub(crate) fn renew<K>(&self, slot: &Slot<K>, word: Word, time: u64, deadline: u64) -> bool {
         let next = word.renewed(deadline);
         let done = slot.transition(word, next).is_ok();
         if done {
@@ -143,7 +115,7 @@ impl<K> Handle<K> {
         self.id
     }
 
-    /// Returns the handle with the token of a grantor elsewhere. From now on, [`id`](Self::id) does not lead to the
+    /// Returns the handle with a token that the table did not draw. From then on, [`id`](Self::id) does not lead to the
     /// slot, and [`local_id`](Self::local_id) does.
     pub(crate) fn with_token(self, token: Token) -> Self {
         Self { id: GrantId { token, ..self.id }, ..self }
@@ -159,14 +131,6 @@ impl<K> Handle<K> {
         // Acquire: pairs with the Release in `follow`. The word itself is only compared.
         Word::from_bits(self.word.load(Ordering::Acquire))
     }
-}
-
-/// Where the backend of permits keeps a grant, and the permit's slot.
-#[derive(Clone, Copy, Default)]
-pub(crate) struct Seat {
-    pub(crate) index: u32,
-    pub(crate) shard: u16,
-    pub(crate) slot: u16,
 }
 
 /// What identifies a grant. It is enough to find the grant's slot.

@@ -40,9 +40,10 @@ impl<K> SlotPtr<K> {
         Self(NonNull::from(page).map_addr(|addr| addr | index))
     }
 
-    /// Returns a pointer to no slot, which must not be used.
-    pub(crate) fn dangling() -> Self {
-        Self(NonNull::dangling())
+    /// Changes the key type, which a handle does not have.
+    #[inline(always)]
+    pub(crate) fn cast<Q>(self) -> SlotPtr<Q> {
+        SlotPtr(self.0.cast())
     }
 
     pub(crate) fn index(self) -> usize {

@@ -127,11 +127,11 @@ impl core::fmt::Debug for Grant {
 }
 
 impl<K: Key, S: BuildHasher, C: Clock> Engine<K, S, C> {
-    pub(crate) fn grant_of(&self, handle: &Handle<K>) -> Grant {
+    pub(crate) fn grant_of(&self, handle: &Handle) -> Grant {
         Grant::new(self.id, handle.id())
     }
 
-    pub(crate) fn handle_of(&self, grant: Grant) -> Result<Handle<K>, Lost> {
+    pub(crate) fn handle_of(&self, grant: Grant) -> Result<Handle, Lost> {
         if grant.table() != self.id {
             return Err(Lost::Gone);
         }

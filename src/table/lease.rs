@@ -74,19 +74,19 @@ pub enum Status {
 #[must_use = "a lease that is dropped at once is released at once"]
 pub struct LeaseGuard<'t, K: Key, S: BuildHasher = DefaultHashBuilder, C: Clock = QuantaClock> {
     engine: &'t Engine<K, S, C>,
-    handle: Handle<K>,
+    handle: Handle,
 }
 
 impl<'t, K: Key, S: BuildHasher, C: Clock> LeaseGuard<'t, K, S, C> {
     #[inline]
-    pub(crate) fn new(engine: &'t Engine<K, S, C>, handle: Handle<K>) -> Self {
+    pub(crate) fn new(engine: &'t Engine<K, S, C>, handle: Handle) -> Self {
         Self { engine, handle }
     }
 }
 
 impl<'t, K: Key, S: BuildHasher, C: Clock> LeaseGuard<'t, K, S, C> {
     #[inline(always)]
-    fn into_parts(self) -> (&'t Engine<K, S, C>, Handle<K>) {
+    fn into_parts(self) -> (&'t Engine<K, S, C>, Handle) {
         let this = ManuallyDrop::new(self);
         // SAFETY: `this` is not used again, nor dropped, so the handle is taken out once.
         (this.engine, unsafe { ptr::read(&raw const this.handle) })

@@ -132,7 +132,7 @@ where
         self.asked > 1
     }
 
-    fn ask(&mut self, cx: &Context<'_>) -> Result<GrantedOrQueued<K>, TryAcquireError> {
+    fn ask(&mut self, cx: &Context<'_>) -> Result<GrantedOrQueued, TryAcquireError> {
         self.asked += 1;
         let engine = self.table.engine();
         let ticks = engine.term_ticks(self.term)?;

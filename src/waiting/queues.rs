@@ -25,6 +25,11 @@ use crate::waiting::waiters::{
 pub(crate) struct Ticket(u32);
 
 impl Ticket {
+    /// Undoes [`number`](Self::number).
+    pub(crate) fn of(number: usize) -> Self {
+        Self(number as u32)
+    }
+
     pub(crate) fn number(self) -> usize {
         self.0 as usize
     }
@@ -58,7 +63,7 @@ struct Orphan<K> {
 #[repr(C)]
 pub(crate) struct Queues<K> {
     closed: bool,
-    waiters: Waiters<K>,
+    waiters: Waiters,
     queues: Slab<Queue>,
     orphans: Vec<Orphan<K>>,
     serials: u64,
@@ -177,13 +182,13 @@ impl<K> Queues<K> {
 
     /// Takes the first waiter out of its queue, and gives it its lease. Returns the signal that wakes it.
     #[inline(always)]
-    pub(crate) fn grant(&mut self, first: FirstWaiter, handle: Handle<K>) -> Waker {
+    pub(crate) fn grant(&mut self, first: FirstWaiter, handle: Handle) -> Waker {
         self.finish(self.queues[first.queue].first, Ok(handle))
     }
 
     /// Takes a waiter out of its queue, and stores its outcome. Returns its signal.
     #[inline(always)]
-    fn finish(&mut self, index: u32, outcome: WaitOutcome<K>) -> Waker {
+    fn finish(&mut self, index: u32, outcome: WaitOutcome) -> Waker {
         let Waiter { queue, previous, next, signal, .. } = self.waiters.finish(index, outcome);
         let queue = &mut self.queues[queue as usize];
         queue.len -= 1;
@@ -206,7 +211,7 @@ impl<K> Queues<K> {
     }
 
     /// Removes a waiter, whether it still waits or not. Returns its outcome, and its signal to drop.
-    pub(crate) fn remove(&mut self, ticket: Ticket) -> (WaitOutcome<K>, Option<Waker>) {
+    pub(crate) fn remove(&mut self, ticket: Ticket) -> (WaitOutcome, Option<Waker>) {
         let waits = self.signal(ticket).is_some();
         let signal = waits.then(|| self.finish(ticket.0, Err(NotGranted::Waiting)));
         (self.collect(ticket), signal)
@@ -214,7 +219,7 @@ impl<K> Queues<K> {
 
     /// Removes a waiter that has an outcome. Its signal was taken out when it was woken.
     #[inline(always)]
-    pub(crate) fn collect(&mut self, ticket: Ticket) -> WaitOutcome<K> {
+    pub(crate) fn collect(&mut self, ticket: Ticket) -> WaitOutcome {
         let outcome = self.waiters.remove(ticket.0);
         if self.waiters.is_empty() && self.waiters.capacity() > KEPT_WAITERS {
             self.shrink();
@@ -335,7 +340,7 @@ impl<K> Queues<K> {
 
     /// Returns the memory that the queues take beside this struct, in bytes.
     pub(crate) fn bytes(&self) -> usize {
-        self.waiters.capacity() * size_of::<WaiterEntry<K>>()
+        self.waiters.capacity() * size_of::<WaiterEntry>()
             + self.queues.capacity() * size_of::<Queue>()
             + self.by_identity.capacity() * size_of::<(u64, usize)>()
     }

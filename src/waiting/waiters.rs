@@ -20,7 +20,7 @@ pub(crate) struct Request {
 /// What became of a waiter: its lease, or why it has none.
 ///
 /// This is as large as a handle, so that a handle is moved as it is.
-pub(crate) type WaitOutcome<K> = Result<Handle<K>, NotGranted>;
+pub(crate) type WaitOutcome = Result<Handle, NotGranted>;
 
 /// Why a waiter has no lease.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
@@ -46,10 +46,10 @@ pub(crate) struct Waiter {
 
 /// One cache line, which moves between the thread that waits and the one that ends the lease.
 #[repr(align(64))]
-pub(crate) enum WaiterEntry<K> {
+pub(crate) enum WaiterEntry {
     Waiting(Waiter),
     /// Out of its queue, until the owner of the ticket collects the outcome.
-    Done(WaitOutcome<K>),
+    Done(WaitOutcome),
     Free {
         next: u32,
     },
@@ -67,21 +67,21 @@ pub(crate) fn to_u32(index: usize) -> u32 {
 ///
 /// This is a slab that writes entries in place. With `slab::Slab`, each hand-over would move a whole entry twice, and
 /// would have to wait each time until the last stores to it have completed.
-pub(crate) struct Waiters<K> {
-    entries: Vec<WaiterEntry<K>>,
+pub(crate) struct Waiters {
+    entries: Vec<WaiterEntry>,
     /// The first free entry, or [`NO_WAITER`].
     free: u32,
     /// The number of entries in use.
     used: usize,
 }
 
-impl<K> Default for Waiters<K> {
+impl Default for Waiters {
     fn default() -> Self {
         Self { entries: Vec::new(), free: NO_WAITER, used: 0 }
     }
 }
 
-impl<K> Waiters<K> {
+impl Waiters {
     pub(crate) fn is_empty(&self) -> bool {
         self.used == 0
     }
@@ -123,7 +123,7 @@ impl<K> Waiters<K> {
 
     /// Replaces a waiter by its outcome. The caller unlinks it.
     #[inline(always)]
-    pub(crate) fn finish(&mut self, index: u32, outcome: WaitOutcome<K>) -> Waiter {
+    pub(crate) fn finish(&mut self, index: u32, outcome: WaitOutcome) -> Waiter {
         match mem::replace(&mut self.entries[index as usize], WaiterEntry::Done(outcome)) {
             WaiterEntry::Waiting(waiter) => waiter,
             _ => unreachable!("a waiter gets one outcome"),
@@ -132,7 +132,7 @@ impl<K> Waiters<K> {
 
     /// Frees the entry of a finished waiter, and returns its outcome.
     #[inline(always)]
-    pub(crate) fn remove(&mut self, index: u32) -> WaitOutcome<K> {
+    pub(crate) fn remove(&mut self, index: u32) -> WaitOutcome {
         let next = mem::replace(&mut self.free, index);
         self.used -= 1;
         match mem::replace(&mut self.entries[index as usize], WaiterEntry::Free { next }) {
@@ -142,7 +142,7 @@ impl<K> Waiters<K> {
     }
 }
 
-impl<K> Index<u32> for Waiters<K> {
+impl Index<u32> for Waiters {
     type Output = Waiter;
 
     #[inline(always)]
@@ -154,7 +154,7 @@ impl<K> Index<u32> for Waiters<K> {
     }
 }
 
-impl<K> IndexMut<u32> for Waiters<K> {
+impl IndexMut<u32> for Waiters {
     #[inline(always)]
     fn index_mut(&mut self, index: u32) -> &mut Waiter {
         self.get_mut(index).expect("a queue links only waiters")

@@ -1,11 +1,12 @@
 //! Revocation with a grace.
 
+use std::sync::{Arc, Mutex};
+use std::task::Wake;
 use std::time::Duration;
 
 use leasehold::table::{HolderId, Revoke};
-use leasehold::{Cause, Leases, RevokeError};
+use leasehold::{Cause, Lease, RevokeError};
 
-use crate::support::slow_key::SlowKey;
 use crate::support::{RECLAIMED, TERM, TICK, Task, World};
 
 #[test]
@@ -119,13 +120,51 @@ fn a_revocation_by_the_table_is_a_revocation() {
     assert_eq!(world.leases.overruns(), 0);
 }
 
+/// Drops a lease when it is woken.
+struct Releases(Mutex<Option<Lease<u64>>>);
+impl Wake for Releases {
+    fn wake(self: Arc<Self>) {
+        drop(self.0.lock().unwrap().take());
+    }
+}
+
 #[test]
 fn revoking_all_leases_spares_one_that_is_granted_meanwhile() {
-    let leases = Leases::<SlowKey>::default();
-    let first = leases.holder("ann", TERM).acquire(SlowKey).wait().unwrap();
-    let mut next = Task::waiting(leases.holder("bob", TERM).acquire(SlowKey));
-    SlowKey::meanwhile(move || drop(first));
-    let mut revoked = Task::new(leases.revoke_all(TERM));
+    let world = World::new();
+    let first = world.acquire("ann", 1);
+    let mut next = Task::waiting(world.holder("bob").acquire(1));
+    // The revocation wakes this watcher, which releases the lease.
+    let mut watcher = Task::new(first.ended());
+    assert!(watcher.poll_with(&Arc::new(Releases(Mutex::new(Some(first)))).into()).is_none());
+    let mut revoked = Task::new(world.leases.revoke_all(TERM));
     assert!(next.poll().expect("the first was released").unwrap().renew().is_ok());
     assert_eq!(revoked.poll(), Some(Ok(())));
+}
+
+#[test]
+fn a_lease_that_its_request_has_not_collected_gets_the_whole_grace() {
+    for grace in [TERM / 2, TERM * 2] {
+        let world = World::new();
+        let first = world.acquire("ann", 1);
+        let mut next = Task::waiting(world.holder("bob").acquire(1));
+        drop(first);
+        let mut revoked = Task::waiting(world.leases.revoke(1, grace));
+        let mut lease = next.run().unwrap().unwrap();
+        assert_eq!(lease.remaining(), grace);
+        assert_eq!(lease.renew().unwrap_err().cause, Cause::Revoked);
+        drop(lease);
+        assert_eq!(revoked.run(), Some(Ok(())), "the release wakes the reply");
+    }
+}
+
+#[test]
+fn a_takeover_succeeds_although_the_former_holder_releases_at_once() {
+    let world = World::new();
+    let old = world.acquire("node", 1);
+    let mut standby = Task::waiting(world.holder("standby").acquire(1));
+    let mut watcher = Task::new(old.ended());
+    assert!(watcher.poll_with(&Arc::new(Releases(Mutex::new(Some(old)))).into()).is_none());
+    let new = world.holder("node").reacquire(1).if_free().wait().unwrap();
+    assert_eq!(watcher.poll(), Some(Cause::Taken));
+    assert!(new.check().is_ok() && standby.poll().is_none());
 }

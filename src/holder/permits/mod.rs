@@ -4,16 +4,15 @@
 //! [`Holder::exclusive`](crate::Holder::exclusive). The [manual](crate::docs::permits) covers fencing, fairness and limits.
 
 // Each is an ordinary `Lease` whose tenure has a `Role`, so renewal, watching, shutdown and reporting are the same code.
-// Only the backend differs: `backend/slots` in process, and `gate` on top of `backend/remote/slots` for a grantor.
+// Only the backend differs: `backend/permits` in process, and `remote/gate` on top of `remote/slots` for a grantor.
 
 mod fenced;
-mod gate;
 mod held;
 mod request;
 
 pub use self::fenced::{FencedSlots, SlotToken};
-pub use self::gate::MAX_REMOTE_HOLDERS;
 pub use self::held::{Permit, SharedLease};
 pub use self::request::{AcquireExclusive, AcquirePermit, AcquireShared, MAX_PERMITS};
+pub use super::remote::gate::MAX_REMOTE_HOLDERS;
 pub use super::role::Mode;
 pub use crate::fence::SharedToken;

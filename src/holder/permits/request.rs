@@ -3,17 +3,20 @@
 use core::fmt;
 use core::future::Future;
 use core::mem;
+use core::ops::ControlFlow;
 use core::pin::Pin;
 use core::task::{Context, Poll};
 use core::time::Duration;
 
-use super::gate::{GatedRequest, Granted, MAX_REMOTE_HOLDERS, with_own_token};
 use super::held::{Permit, SharedLease};
+use crate::engine::first_try::FirstTry;
 use crate::holder::acquire::Acquire;
-use crate::holder::backend::slots::LocalSlots;
+use crate::holder::backend::permits::LocalSlots;
 use crate::holder::error::AcquireError;
 use crate::holder::holder::Holder;
 use crate::holder::lease::Lease;
+use crate::holder::remote::gate::{GatedRequest, Granted, MAX_REMOTE_HOLDERS, with_own_token};
+use crate::holder::remote::host;
 use crate::holder::role::Role;
 use crate::holder::state::{HolderState, Tenure};
 use crate::holder::time::timeout::Timeout;
@@ -116,16 +119,9 @@ fn invalid_limit(limit: usize) -> AcquireError {
 #[cold]
 fn create_twin<K: Key>(holder: &HolderState<K>) -> Result<&Arc<HolderState<K>>, AcquireError> {
     let leases = &holder.leases;
-    let unsupported = || {
-        AcquireError::Failed("permits and shared leases need the connection's own `Leases`".into())
-    };
-    let host =
-        leases.table.remote().map(|remote| remote.host().ok_or_else(unsupported)).transpose()?;
-    leases.slots.get_or_init(|| match host {
-        Some(host) => host.slots(),
-        None => LocalSlots::new(leases.table.clone()),
-    });
-    holder.create_twin().ok_or(AcquireError::HolderEnded)
+    let remote = host::permits(leases)?;
+    let source = || remote.unwrap_or_else(|| LocalSlots::source(leases.time.clone()));
+    holder.create_twin(source).ok_or(AcquireError::HolderEnded)
 }
 
 struct Request<K: Key> {
@@ -138,7 +134,7 @@ struct Request<K: Key> {
 /// A request that its first attempt did not complete.
 enum Sent<K: Key> {
     Local(Acquire<K>),
-    Remote(Timeout<K, (Lease<K>, Token)>),
+    Remote(Timeout<(Lease<K>, Token)>),
     Failed(AcquireError),
 }
 
@@ -165,25 +161,32 @@ impl<K: Key> Request<K> {
     #[inline(always)]
     fn begin(&mut self) -> Option<Lease<K>> {
         let (holder, key, role) = self.unsent.take()?;
-        match Tenure::start_as(holder, key, role) {
-            Ok(held) => return Some(Lease::new(held)),
-            Err(tenure) => self.sent = Some(Self::send(tenure, self.limit, self.queues)),
+        match Tenure::start(holder, key, role) {
+            Ok(held) => Some(Lease::new(held)),
+            Err((tenure, tried)) => Self::send(tenure, tried, self.limit, self.queues)
+                .map_continue(|sent| self.sent = Some(sent))
+                .break_value(),
         }
-        None
     }
 
     #[inline(never)]
-    fn send(tenure: Tenure<K>, limit: Option<Duration>, queues: bool) -> Box<Sent<K>> {
-        let remote = tenure.holder.table().remote().is_some().then(|| tenure.clone());
-        Box::new(match (Acquire::admit(tenure), remote) {
-            (Err(error), _) => Sent::Failed(error),
+    fn send(
+        tenure: Tenure<K>,
+        tried: FirstTry,
+        limit: Option<Duration>,
+        queues: bool,
+    ) -> ControlFlow<Lease<K>, Box<Sent<K>>> {
+        let remote = tenure.holder.leases.is_remote().then(|| tenure.clone());
+        ControlFlow::Continue(Box::new(match (Acquire::after(tenure, tried), remote) {
+            (ControlFlow::Break(Ok(lease)), _) => return ControlFlow::Break(lease),
+            (ControlFlow::Break(Err(error)), _) => Sent::Failed(error),
             // The gate makes requests of its own, so this one is dropped unsent.
-            (Ok(_), Some(tenure)) => Self::send_remote(&tenure, limit, queues),
-            (Ok(request), None) => {
+            (ControlFlow::Continue(_), Some(tenure)) => Self::send_remote(&tenure, limit, queues),
+            (ControlFlow::Continue(request), None) => {
                 let request = if queues { request } else { request.if_free() };
                 Sent::Local(limit.into_iter().fold(request, Acquire::timeout))
             }
-        })
+        }))
     }
 
     fn send_remote(tenure: &Tenure<K>, limit: Option<Duration>, queues: bool) -> Sent<K> {
@@ -195,7 +198,7 @@ impl<K: Key> Request<K> {
         }
         let may_queue = queues && limit != Some(Duration::ZERO);
         let request = GatedRequest::new(holder.clone(), tenure.key.clone(), role, may_queue);
-        Sent::Remote(Timeout::new(holder.leases.table.clone(), async move {
+        Sent::Remote(Timeout::new(holder.leases.time.clone(), async move {
             match request.run().await {
                 Err(AcquireError::Held { .. }) if queues => Err(AcquireError::TimedOut),
                 result => result,

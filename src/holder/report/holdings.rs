@@ -1,7 +1,6 @@
 //! Who holds what, since when, and who waits for it.
 
 use core::time::Duration;
-use std::collections::HashMap;
 
 use crate::holder::leases::Leases;
 use crate::holder::role::Mode;
@@ -62,18 +61,11 @@ impl<K: Key> Leases<K> {
     #[must_use]
     pub fn holdings(&self) -> Vec<Holding<K>> {
         let leases = self.state();
-        let waiting = leases.table.base().waiting().into_iter();
-        let mut waiting: HashMap<K, _> = waiting.map(|it| (it.key, it.waiters)).collect();
-        let mut holdings: Vec<_> = leases.tenures().iter().filter_map(|it| it.holding()).collect();
-        for holding in holdings.iter_mut().filter(|it| it.mode == Mode::Plain) {
-            let waiters = waiting.remove(&holding.key).unwrap_or_default();
-            let names =
-                waiters.iter().filter_map(|waiter| leases.name(waiter.holder, &holding.key));
-            holding.waiting = names.collect();
-        }
+        let mut holdings: Vec<_> = leases.tenures().iter().filter_map(holding).collect();
         holdings.sort_by_key(|holding| core::cmp::Reverse(holding.held_for));
-        if let Some(slots) = leases.slots.get() {
-            slots.list_waiters(
+        for backend in leases.backends() {
+            backend.list_waiters(
+                leases,
                 &mut holdings.iter_mut().map(|it| (&it.key, it.mode, &mut it.waiting)),
             );
         }
@@ -103,38 +95,37 @@ impl<K: Key> Leases<K> {
     #[must_use]
     pub fn stats(&self) -> Stats {
         let leases = self.state();
-        let held_for = leases.tenures().into_iter().filter_map(|tenure| tenure.held_for());
+        let ages = leases.tenures().into_iter().filter_map(|tenure| held_for(&tenure));
         Stats {
-            longest_held: held_for.max(),
+            longest_held: ages.max(),
             // Relaxed: a figure, on which nothing rests.
             overruns: leases.overruns.load(Ordering::Relaxed),
-            ..leases
-                .slots
-                .get()
-                .iter()
-                .fold(leases.table.stats(), |sum, it| sum.plus(&it.table().stats()))
+            ..leases.backends().fold(leases.control.stats(), |sum, it| sum.plus(&it.stats()))
         }
     }
 }
 
-impl<K: Key> Tenure<K> {
-    /// Returns for how long the lease has been held; `None` if it is not held.
-    fn held_for(&self) -> Option<Duration> {
-        let began = self.held().filter(|_| !self.is_provisional()).and_then(|_| self.began())?;
-        let table = self.holder.table();
-        Some(table.base().rate().duration_floor(table.base().now().saturating_sub(began)))
+/// Returns for how long a lease has been held, or `None` if it is not valid.
+fn held_for<K: Key>(tenure: &Tenure<K>) -> Option<Duration> {
+    let (lease, keeper) =
+        (tenure.held().filter(|_| !tenure.is_provisional())?, tenure.holder.keeper());
+    // The keeper decides, as a hung worker never notices that its lease has expired.
+    if keeper.valid_for(lease) == 0 && keeper.check(lease, 0).is_err() {
+        return None;
     }
+    let age = tenure.holder.time().now().saturating_sub(tenure.began()?);
+    Some(tenure.holder.leases.rate.duration_floor(age))
+}
 
-    /// Returns the lease as users see it, without the holders that wait; `None` if it is not held.
-    fn holding(&self) -> Option<Holding<K>> {
-        Some(Holding {
-            held_for: self.held_for()?,
-            key: self.key.clone(),
-            holder: self.holder.name.clone(),
-            token: self.lease().token(),
-            remaining: self.remaining(),
-            waiting: Vec::new(),
-            mode: self.mode(),
-        })
-    }
+/// Returns a lease as users see it, without its waiters.
+fn holding<K: Key>(tenure: &Tenure<K>) -> Option<Holding<K>> {
+    Some(Holding {
+        held_for: held_for(tenure)?,
+        key: tenure.key.clone(),
+        holder: tenure.holder.name.clone(),
+        token: tenure.lease().token(),
+        remaining: tenure.remaining(),
+        waiting: Vec::new(),
+        mode: tenure.mode(),
+    })
 }

@@ -9,11 +9,13 @@ use core::ptr::{self, NonNull};
 use core::time::Duration;
 use std::panic::{AssertUnwindSafe, catch_unwind, resume_unwind};
 
+use super::backend::{Backend, Source};
 use super::leases::LeasesState;
 use super::roster::{Roster, Vacancy};
 use super::tenure::{Tenure, TenureData};
-use crate::holder::backend::AnyTable;
 use crate::holder::error::Cause;
+use crate::holder::grant::Keeper;
+use crate::holder::time::base::Timebase;
 use crate::id::HolderId;
 use crate::store::key::Key;
 use crate::sync::atomic::{AtomicBool, Ordering};
@@ -48,8 +50,10 @@ pub(crate) struct HolderState<K: Key> {
     root: Option<Weak<Self>>,
     /// With the cold fields, keeps the `Arc`'s reference count off the cache lines of the hot ones.
     _before: MaybeUninit<[u8; 24]>,
-    /// The table of `leases`, or for a twin its slots, without the indirection.
-    table: NonNull<dyn AnyTable<K>>,
+    /// The keeper of `source`, without the indirection.
+    keeper: NonNull<dyn Keeper>,
+    /// The source of plain leases in `leases`, or for a twin that of permits.
+    source: NonNull<Source<K>>,
     pub(crate) leases: Arc<LeasesState<K>>,
     pub(super) roster: ManuallyDrop<Arc<Roster<TenureData<K>>>>,
     pub(crate) terms: Terms,
@@ -60,10 +64,10 @@ pub(crate) struct HolderState<K: Key> {
     /// [`end`](Self::end).
     twin: OnceBox<Option<Arc<Self>>>,
     /// Does the same for the next holder's count.
-    _after: MaybeUninit<[u8; 40]>,
+    _after: MaybeUninit<[u8; 32]>,
 }
 
-// SAFETY: `table` stands for a reference to an `AnyTable`, which is `Send + Sync` like the other fields.
+// SAFETY: `keeper` and `source` stand for references to values that are `Send + Sync` like the other fields.
 unsafe impl<K: Key> Send for HolderState<K> {}
 // SAFETY: as for `Send`.
 unsafe impl<K: Key> Sync for HolderState<K> {}
@@ -72,7 +76,7 @@ impl<K: Key> HolderState<K> {
     /// Returns the state of a new holder.
     #[inline]
     pub(crate) fn new(leases: Arc<LeasesState<K>>, name: Arc<str>, term: Duration) -> Arc<Self> {
-        let rate = leases.table.base().rate();
+        let rate = leases.rate;
         let margin = rate.ticks_floor(term / 8);
         let (granted, ticks) = (term.saturating_add(term / 4), rate.ticks_floor(term));
         let terms = Terms {
@@ -83,12 +87,12 @@ impl<K: Key> HolderState<K> {
             enough: ticks.saturating_add(margin),
             third: (ticks / 3).max(1),
         };
-        Self::with(NonNull::from(&*leases.table), leases, name, terms, None)
+        Self::with(NonNull::from(&leases.plain), leases, name, terms, None)
     }
 
     #[inline(always)]
     fn with(
-        table: NonNull<dyn AnyTable<K>>,
+        source: NonNull<Source<K>>,
         leases: Arc<LeasesState<K>>,
         name: Arc<str>,
         terms: Terms,
@@ -98,7 +102,9 @@ impl<K: Key> HolderState<K> {
         // `Arc::new` would build it on the stack, and stall on copying it.
         let new = Arc::<Self>::new_uninit();
         let state = Self {
-            table,
+            // SAFETY: `leases` keeps the source alive.
+            keeper: NonNull::from(&*unsafe { source.as_ref() }.keeper),
+            source,
             twin: OnceBox::default(),
             roster,
             leases,
@@ -118,9 +124,20 @@ impl<K: Key> HolderState<K> {
     }
 
     #[inline(always)]
-    pub(crate) fn table(&self) -> &dyn AnyTable<K> {
-        // SAFETY: `leases` keeps the table alive.
-        unsafe { self.table.as_ref() }
+    pub(crate) fn backend(&self) -> &dyn Backend<K> {
+        // SAFETY: `leases` keeps the source alive.
+        &*unsafe { self.source.as_ref() }.backend
+    }
+
+    #[inline(always)]
+    pub(crate) fn keeper(&self) -> &dyn Keeper {
+        // SAFETY: `leases` keeps the keeper alive.
+        unsafe { self.keeper.as_ref() }
+    }
+
+    #[inline(always)]
+    pub(crate) fn time(&self) -> &dyn Timebase {
+        &*self.leases.time
     }
 
     /// Returns the lane for a request of the calling thread: the holder itself, unless it is contended.
@@ -135,11 +152,11 @@ impl<K: Key> HolderState<K> {
         self.twin.get()?.as_ref()
     }
 
-    /// Returns the twin, or `None` if the holder was ended without one.
-    pub(crate) fn create_twin(&self) -> Option<&Arc<Self>> {
-        let table = NonNull::from(self.leases.slots().table());
+    /// Returns the twin, or `None` if the holder was ended without one. The first twin of the leases calls `source`.
+    pub(crate) fn create_twin(&self, source: impl FnOnce() -> Source<K>) -> Option<&Arc<Self>> {
+        let source = NonNull::from(self.leases.permits.get_or_init(source));
         let twin =
-            || Some(Self::with(table, self.leases.clone(), self.name.clone(), self.terms, None));
+            || Some(Self::with(source, self.leases.clone(), self.name.clone(), self.terms, None));
         self.twin.get_or_init(twin).as_ref()
     }
 
@@ -160,7 +177,7 @@ impl<K: Key> HolderState<K> {
         if self.root.is_none() {
             let root = || Some(Arc::downgrade(self));
             let lane = |_| {
-                Self::with(self.table, self.leases.clone(), self.name.clone(), self.terms, root())
+                Self::with(self.source, self.leases.clone(), self.name.clone(), self.terms, root())
             };
             self.lanes.get_or_init(|| (0..LANES).map(lane).collect());
         }

@@ -2,31 +2,31 @@
 
 use core::mem::{ManuallyDrop, MaybeUninit};
 
-use crate::holder::backend::QueuePlace;
-use crate::store::handle::Handle;
+use super::backend::Place;
+use crate::holder::grant::Grant;
 use crate::sync::UnsafeCell;
 
-/// Only the request's future writes it. The tenure's [state](super::tenure_state) says what it has, and who may read
+/// Only the request's future writes it. The tenure's [state](super::marks) says what it has, and who may read
 /// that.
-pub(crate) struct LeaseCell<K>(UnsafeCell<MaybeUninit<Content<K>>>);
+pub(crate) struct LeaseCell(UnsafeCell<MaybeUninit<Content>>);
 
 #[repr(C)]
-union Content<K> {
-    place: QueuePlace,
-    lease: ManuallyDrop<Handle<K>>,
+union Content {
+    place: Place,
+    lease: ManuallyDrop<Grant>,
 }
 
 // SAFETY: by the contracts of the methods, it is written before others read it; what is in it may be shared.
-unsafe impl<K> Sync for LeaseCell<K> where Handle<K>: Send + Sync {}
+unsafe impl Sync for LeaseCell {}
 
-impl<K> LeaseCell<K> {
+impl LeaseCell {
     #[inline(always)]
     pub(super) fn new() -> Self {
         Self(UnsafeCell::new(MaybeUninit::uninit()))
     }
 
     #[inline(always)]
-    pub(super) fn with(lease: Handle<K>) -> Self {
+    pub(super) fn with(lease: Grant) -> Self {
         Self(UnsafeCell::new(MaybeUninit::new(Content { lease: ManuallyDrop::new(lease) })))
     }
 
@@ -36,10 +36,7 @@ impl<K> LeaseCell<K> {
     ///
     /// No other thread uses the cell.
     #[inline(always)]
-    pub(super) unsafe fn write<R>(
-        &self,
-        write: impl FnOnce(&mut MaybeUninit<Handle<K>>) -> R,
-    ) -> R {
+    pub(super) unsafe fn write<R>(&self, write: impl FnOnce(&mut MaybeUninit<Grant>) -> R) -> R {
         // SAFETY: by the contract. Both fields of the union begin at the start of the cell.
         self.0.with_mut(|cell| write(unsafe { &mut *cell.cast() }))
     }
@@ -48,7 +45,7 @@ impl<K> LeaseCell<K> {
     ///
     /// A lease was written before, and nothing is written after it.
     #[inline(always)]
-    pub(super) unsafe fn get(&self) -> &Handle<K> {
+    pub(super) unsafe fn get(&self) -> &Grant {
         // SAFETY: by the contract.
         self.0.with(|cell| unsafe { &*(*cell).assume_init_ref().lease })
     }
@@ -56,7 +53,7 @@ impl<K> LeaseCell<K> {
     /// # Safety
     ///
     /// No other thread uses the cell.
-    pub(super) unsafe fn set_place(&self, place: QueuePlace) {
+    pub(super) unsafe fn set_place(&self, place: Place) {
         // SAFETY: by the contract.
         self.0.with_mut(|cell| unsafe { cell.write(MaybeUninit::new(Content { place })) });
     }
@@ -64,7 +61,7 @@ impl<K> LeaseCell<K> {
     /// # Safety
     ///
     /// A place was written last, and no thread writes meanwhile.
-    pub(super) unsafe fn place(&self) -> QueuePlace {
+    pub(super) unsafe fn place(&self) -> Place {
         // SAFETY: by the contract.
         self.0.with(|cell| unsafe { (*cell).assume_init_ref().place })
     }

@@ -3,14 +3,17 @@
 use core::cell::RefCell;
 use std::collections::HashMap;
 
+use super::backend::{Backend, Control, Source};
+use super::directory::Rosters;
 use super::holder::HolderState;
-use super::rosters::Rosters;
 use super::tenure::{Tenure, TenureData};
-use crate::holder::backend::{AnyTable, SlotTable};
+use crate::clock::TickRate;
 use crate::holder::error::AcquireError;
 use crate::holder::report::ends::Readers;
 use crate::holder::report::recordings::Recordings;
 use crate::holder::role::Role;
+use crate::holder::time::base::Timebase;
+use crate::holder::unshared::Unshared;
 use crate::id::HolderId;
 use crate::monitor::waiting::Circle;
 use crate::store::key::Key;
@@ -23,7 +26,12 @@ use crate::sync::std_atomic::AtomicU64 as Count;
 /// count, which every new holder writes.
 #[repr(align(64))]
 pub(crate) struct LeasesState<K: Key> {
-    pub(crate) table: Arc<dyn AnyTable<K>>,
+    pub(crate) time: Arc<dyn Timebase>,
+    pub(crate) rate: TickRate,
+    pub(crate) control: Arc<dyn Control<K>>,
+    pub(crate) plain: Source<K>,
+    /// The keeper of `plain`, if its leases are granted without a request.
+    pub(crate) unshared: Option<Arc<Unshared>>,
     pub(super) rosters: Rosters<TenureData<K>>,
     /// The readers of [`Leases::ends`](crate::Leases::ends).
     pub(in crate::holder) readers: Readers<K>,
@@ -32,8 +40,8 @@ pub(crate) struct LeasesState<K: Key> {
     takeovers: Lock<Takeovers>,
     /// The recordings that [`Leases::record`](crate::Leases::record) has begun.
     pub(crate) recordings: Recordings<K>,
-    /// The backend of permits and shared leases. The first such request creates it, so other programs do not compile it.
-    pub(crate) slots: OnceBox<Arc<dyn SlotTable<K>>>,
+    /// The source of permits and shared leases. The first such request creates it, so other programs do not compile it.
+    pub(crate) permits: OnceBox<Source<K>>,
 }
 
 /// A takeover ends one lease and then is granted another. Closing the table in between would lose both, so that is left
@@ -57,38 +65,44 @@ impl<K: Key> Drop for Takeover<'_, K> {
 type Cycle<K> = Vec<(Arc<HolderState<K>>, K)>;
 
 impl<K: Key> LeasesState<K> {
-    /// Returns the state of new `Leases`, which are granted by a table.
-    pub(crate) fn new(table: Arc<dyn AnyTable<K>>) -> Arc<Self> {
-        let leases = Arc::new(Self {
-            table,
+    pub(crate) fn new(
+        time: Arc<dyn Timebase>,
+        control: Arc<dyn Control<K>>,
+        plain: Source<K>,
+    ) -> Self {
+        Self {
+            rate: time.rate(),
+            time,
+            control,
+            plain,
+            unshared: None,
             rosters: Rosters::new(),
             readers: Readers::new(),
             overruns: Count::new(0),
             takeovers: Lock::new(Takeovers::default()),
             recordings: Recordings::default(),
-            slots: OnceBox::default(),
-        });
-        #[cfg(feature = "tracing")]
-        if !leases.table.is_unshared() {
-            leases.trace_expirations();
+            permits: OnceBox::default(),
         }
-        leases
     }
 
-    #[inline(always)]
-    pub(super) fn slots(&self) -> &dyn SlotTable<K> {
-        &**self.slots.get().expect("it is created before any twin")
+    /// Returns whether requests take a round trip, and other processes share the leases.
+    pub(crate) fn is_remote(&self) -> bool {
+        self.control.connection().is_some()
+    }
+
+    /// Returns the backends that are in use.
+    pub(crate) fn backends(&self) -> impl Iterator<Item = &dyn Backend<K>> {
+        [&self.plain].into_iter().chain(self.permits.get()).map(|source| &*source.backend)
     }
 
     /// Returns the request or the lease that has an id now. An id that was read earlier may have been reused.
     pub(crate) fn tenure(&self, id: HolderId) -> Option<Tenure<K>> {
-        self.by_id(id).filter(Tenure::is_listed)
+        self.rosters.get(id).filter(Tenure::is_listed)
     }
 
-    /// Looks up an id that the table has reported. An in-process permit may have inherited the id since. It is left out,
-    /// as its handle is not one of the table's.
-    fn by_id(&self, id: HolderId) -> Option<Tenure<K>> {
-        self.rosters.get(id).filter(|it| it.role() == Role::Plain || self.table.remote().is_some())
+    /// Looks up an id that the table has reported for a key. Another key or kind of lease may have inherited it since.
+    pub(crate) fn plain_by_id(&self, id: HolderId, key: &K) -> Option<Tenure<K>> {
+        self.rosters.get(id).filter(|it| it.role() == Role::Plain && it.key == *key)
     }
 
     /// Returns the requests and leases of all holders.
@@ -100,17 +114,16 @@ impl<K: Key> LeasesState<K> {
 
     /// Returns the name of the holder that uses an id for this key.
     pub(crate) fn name(&self, id: HolderId, key: &K) -> Option<Arc<str>> {
-        let tenure = self.by_id(id).filter(|tenure| tenure.key == *key)?;
-        Some(tenure.holder.name.clone())
+        Some(self.plain_by_id(id, key)?.holder.name.clone())
     }
 
     /// Returns the name of the holder that has a resource.
     pub(crate) fn owner(&self, key: &K) -> Option<Arc<str>> {
-        let mut found = self.table.base().inspect(key)?;
+        let mut found = self.control.inspect(key)?;
         loop {
             let name = self.name(found.holder?, key);
             // If the lease is still there, its id was not reused in between.
-            let again = self.table.base().inspect(key)?;
+            let again = self.control.inspect(key)?;
             if again.token == found.token {
                 return name;
             }
@@ -122,8 +135,10 @@ impl<K: Key> LeasesState<K> {
     pub(crate) fn deadlocks(&self) -> Vec<Cycle<K>> {
         // One id stands for all requests of a holder. Keeping the holders alive keeps their ids and addresses unique.
         let holders = RefCell::new(HashMap::new());
-        let circles = self.table.base().circles(&|id| {
-            let Some(tenure) = self.tenure(id) else { return id };
+        let circles = self.control.circles(&|id| {
+            let Some(tenure) = self.tenure(id).filter(|it| it.role() == Role::Plain) else {
+                return id;
+            };
             let mut holders = holders.borrow_mut();
             holders
                 .entry(tenure.holder.identity())
@@ -143,12 +158,12 @@ impl<K: Key> LeasesState<K> {
     /// Starts the thread that ends expired leases and hands them over, unless it runs or the table is swept by hand.
     #[inline]
     pub(crate) fn start_sweeper(&self) -> Result<(), AcquireError> {
-        if self.table.base().is_swept() { Ok(()) } else { self.start_sweeper_now() }
+        if self.time.is_swept() { Ok(()) } else { self.start_sweeper_now() }
     }
 
     #[cold]
     fn start_sweeper_now(&self) -> Result<(), AcquireError> {
-        self.table.clone().start_sweeper().map_err(|error| {
+        self.time.clone().start_sweeper().map_err(|error| {
             let reason = format!("the thread that looks after leases did not start: {error}");
             AcquireError::Failed(reason.into())
         })
@@ -170,7 +185,7 @@ impl<K: Key> LeasesState<K> {
         let is_due = takeovers.is_closing && takeovers.running == 0;
         drop(takeovers);
         if is_due {
-            self.table.close();
+            self.control.close();
         }
     }
 

@@ -43,7 +43,7 @@ impl<K: Key> Tenure<K> {
     #[cold]
     pub(crate) fn record_grant(&self) {
         if let Some(lease) = self.held() {
-            let rate = self.holder.table().base().rate();
+            let rate = self.holder.leases.rate;
             let began = || self.began().map(|tick| rate.duration_floor(tick));
             self.record_begin(What::Lease(lease.token()), began);
         }

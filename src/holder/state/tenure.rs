@@ -1,40 +1,44 @@
-//! One request and its lease, from the first poll to the end.
+//! The life of a lease, from its request to its release.
 //!
-//! A tenure begins before its request is sent, and is over when the request has failed or its lease was dropped.
+//! A *tenure* is one request and the lease that it is granted. Its [state](super::marks) is one word:
 //!
-//! A lease ends in this order:
+//! ```text
+//! asking (queued or not) --> held --> ended, with a cause --> settled
+//!    `------------------------------------^
+//! ```
 //!
-//! 1. its state has the cause;
-//! 2. the futures that wait for its end are woken;
-//! 3. the end is sent to the readers of ends;
-//! 4. the table gets the release, and grants the next request.
-//!
-//! No lock is held while the table is used, or while code of the user's runs: wakers, and what keys do.
+//! The sections of this file follow that order. No lock is held while a backend is called or the user's code runs: wakers,
+//! and the methods of keys.
 
 use core::fmt;
+use core::mem::{self, MaybeUninit};
+use core::task::{Poll, Waker};
 use core::time::Duration;
+use std::task::Wake;
 
+use super::backend::Place;
 use super::holder::HolderState;
 use super::lease_cell::LeaseCell;
-use super::roster::{Entry, Pooled, Roster};
-use super::tenure_state::{
+use super::marks::{
     ASKING, AWAITED_BY_READERS, DISMISSED, GRANTED, HAS_CLEANUP, HAS_NOTES, HELD, PHASE,
-    PROVISIONAL, QUEUED, RENEWED_IN_BACKGROUND, REPORTS_END, REVOKED, SETTLED, UNLISTED, cause_in,
-    dismissed, ended,
+    PROVISIONAL, QUEUED, RENEWED_IN_BACKGROUND, REPORTS_END, REVOKED, ROLE_SHIFT, SETTLED, TAKEN,
+    UNLISTED, asking, cause_in, dismissed, ended,
 };
-use crate::error::RenewError;
-use crate::holder::backend::RenewalTimer;
-use crate::holder::error::Cause;
+use super::roster::{Entry, Pooled, Roster};
+use crate::engine::first_try::FirstTry;
+use crate::holder::error::{AcquireError, Cause, Lost};
+use crate::holder::grant::{Grant, NotRenewed};
 use crate::holder::report::ends::End;
+use crate::holder::role::{Mode, Role};
+use crate::holder::time::base::RenewalTimer;
 use crate::holder::time::reminder::Reminder;
-use crate::id::HolderId;
-use crate::store::handle::Handle;
+use crate::id::{HolderId, Token};
 use crate::store::key::Key;
 use crate::sync::Lock;
 use crate::sync::atomic::{AtomicU64, Ordering};
 use crate::sync::once_box::OnceBox;
 use crate::sync::std_arc::{Arc, Weak};
-use crate::sync::std_atomic::AtomicU64 as Count;
+use crate::sync::std_atomic::{AtomicBool, AtomicU64 as Count};
 use crate::sync::wakers::{Wakers, wake_all};
 use crate::waiting::timers::Timer;
 
@@ -44,8 +48,8 @@ pub(crate) type Tenure<K> = Entry<TenureData<K>>;
 pub(crate) struct TenureData<K: Key> {
     pub(crate) holder: Arc<HolderState<K>>,
     pub(crate) key: K,
-    pub(super) lease: LeaseCell<K>,
-    /// The phase and the marks: see [`tenure_state`](super::tenure_state).
+    pub(super) lease: LeaseCell,
+    /// The phase and the marks: see [`marks`](super::marks).
     pub(super) state: AtomicU64,
 }
 
@@ -127,7 +131,7 @@ impl<K: Key> WeakTenure<K> {
 }
 
 /// [Settles](Tenure::settle) a tenure when it is dropped, also if the code of a key panics.
-pub(super) struct Settle<'a, K: Key>(pub(super) &'a Tenure<K>);
+struct Settle<'a, K: Key>(&'a Tenure<K>);
 
 impl<K: Key> Drop for Settle<'_, K> {
     fn drop(&mut self) {
@@ -135,25 +139,57 @@ impl<K: Key> Drop for Settle<'_, K> {
     }
 }
 
-impl<K: Key> Tenure<K> {
-    /// Adds a request to its holder's roster, and returns it with its id in the table.
-    #[inline(always)]
-    pub(super) fn begin(holder: Arc<HolderState<K>>, key: K) -> (Self, HolderId) {
-        Self::insert(holder, key, LeaseCell::new, ASKING)
-    }
+/// Ends a request that has nothing in the table when it is dropped.
+struct GiveUp<'a, K: Key>(&'a Tenure<K>);
 
-    /// Returns the tenure of a lease that [nothing else can want](crate::holder::backend::unshared), and so needed no
-    /// request. Its holder does not list it: the caller [ends](Self::end_for_holder) it with the holder.
-    #[inline]
-    pub(crate) fn unshared(holder: Arc<HolderState<K>>, key: K, lease: Handle<K>) -> Self {
-        Self::insert(holder, key, || LeaseCell::with(lease), HELD | GRANTED | UNLISTED).0
+impl<K: Key> Drop for GiveUp<'_, K> {
+    #[cold]
+    fn drop(&mut self) {
+        let _settle = Settle(self.0);
+        let _ = self.0.end(Cause::Released);
+    }
+}
+
+// ---- 1. the request ---------------------------------------------------------------------------------
+//
+// A request enters its holder's roster before it reads the flags that reject it. So `Holder::end` and `Leases::close`,
+// which set a flag and then scan the rosters, miss no request.
+
+impl<K: Key> Tenure<K> {
+    /// Begins a request, and tries its backend once. `Ok` is a held lease that nothing watches. Otherwise the caller
+    /// continues from the result of the attempt.
+    #[inline(always)]
+    pub(crate) fn start(
+        holder: Arc<HolderState<K>>,
+        key: K,
+        role: Role,
+    ) -> Result<Self, (Self, FirstTry)> {
+        let (tenure, id) = Self::insert(holder, key, LeaseCell::new, asking(role));
+        let holder = &*tenure.holder;
+        if holder.is_ended() || holder.leases.readers.is_watched_or_closed() {
+            return Err((tenure, FirstTry::Skipped));
+        }
+        // The code of the key may panic.
+        let on_panic = GiveUp(&tenure);
+        // SAFETY: the state lets no other thread read the cell yet.
+        let first =
+            unsafe { tenure.lease.write(|cell| holder.backend().first_try(&tenure, id, cell)) };
+        mem::forget(on_panic);
+        let (state, asked) = (&tenure.state, asking(role));
+        let held = asked & !PHASE | HELD | GRANTED;
+        // Release: a thread that finds it held finds the lease. Relaxed on failure: the caller uses `hold`.
+        let hold = || state.compare_exchange(asked, held, Ordering::Release, Ordering::Relaxed);
+        if matches!(first, FirstTry::Granted) && hold().is_ok() {
+            return Ok(tenure);
+        }
+        Err((tenure, first))
     }
 
     #[inline(always)]
     pub(super) fn insert(
         holder: Arc<HolderState<K>>,
         key: K,
-        lease: impl FnOnce() -> LeaseCell<K>,
+        lease: impl FnOnce() -> LeaseCell,
         state: u64,
     ) -> (Self, HolderId) {
         let vacancy = holder.vacancy();
@@ -163,68 +199,254 @@ impl<K: Key> Tenure<K> {
         (unsafe { vacancy.publish(data) }, id)
     }
 
-    /// Returns the request's id in the table.
-    pub(crate) fn id(&self) -> HolderId {
-        self.roster().id(self.index())
-    }
-
-    pub(crate) fn downgrade(&self) -> WeakTenure<K> {
-        self.use_notes();
-        let holder = Arc::downgrade(&self.holder);
-        WeakTenure { holder, index: self.index(), generation: self.generation() }
-    }
-
-    fn generation(&self) -> u64 {
-        // Relaxed: it changes only while the slot is private.
-        self.notes().generation.load(Ordering::Relaxed)
-    }
-
-    fn notes(&self) -> &Notes {
-        self.roster().notes(self.index())
-    }
-
-    /// Returns the notes for writing, so they are reset with the slot.
-    fn use_notes(&self) -> &Notes {
-        // Relaxed: only the thread that drops the last reference reads the mark.
-        self.state.fetch_or(HAS_NOTES, Ordering::Relaxed);
-        self.notes()
-    }
-
-    /// Returns the extras, and makes them if there are none.
-    pub(super) fn extras(&self) -> &Lock<Extras> {
-        self.notes().extras.get_or_init(|| {
-            self.use_notes();
-            Lock::new(Extras::default())
-        })
-    }
-
-    /// Returns the lease in the table. `None`: it was not granted yet.
+    /// Returns the tenure of a lease that [nothing else can want](crate::holder::unshared), and so needed no
+    /// request. Its holder does not list it: the caller [ends](Self::end_for_holder) it with the holder.
     #[inline]
-    pub(crate) fn granted(&self) -> Option<&Handle<K>> {
-        self.granted_in(self.state())
+    pub(crate) fn unshared(holder: Arc<HolderState<K>>, key: K, lease: Grant) -> Self {
+        Self::insert(holder, key, || LeaseCell::with(lease), HELD | GRANTED | UNLISTED).0
     }
 
-    /// Returns the lease in the table, if it was granted by a state that this tenure has had.
-    #[inline]
-    fn granted_in(&self, state: u64) -> Option<&Handle<K>> {
-        // SAFETY: it was written before the state that says so.
-        (state & GRANTED != 0).then(|| unsafe { self.lease.get() })
+    /// Begins a request whose lease is not reported until it is [confirmed](Self::confirm).
+    pub(crate) fn provisional(twin: Arc<HolderState<K>>, key: K, role: Role) -> Self {
+        Self::insert(twin, key, LeaseCell::new, asking(role) | PROVISIONAL).0
     }
 
-    /// Returns the lease in the table. The caller knows that it was granted.
-    #[inline]
-    pub(crate) fn lease(&self) -> &Handle<K> {
-        self.granted().expect("a lease is made of a grant")
-    }
-
-    /// Returns the tick at which the lease was granted. `None`: it was not granted, or is over.
-    pub(crate) fn began(&self) -> Option<u64> {
-        // Relaxed: a figure, on which nothing rests.
-        if let Some(began) = self.notes().began.load(Ordering::Relaxed).checked_sub(1) {
-            return Some(began);
+    /// Checks a new request against what its holder and its leases were told before they could find it.
+    pub(crate) fn admit(&self) -> Result<(), AcquireError> {
+        let leases = &self.holder.leases;
+        if self.holder.is_ended() {
+            return Err(AcquireError::HolderEnded);
         }
-        let table = self.holder.table();
-        table.began(self.granted()?, table.base().rate().ticks_floor(self.holder.terms.granted))
+        if leases.readers.is_watched_or_closed() {
+            if leases.readers.is_closed() {
+                return Err(AcquireError::Closed);
+            }
+            self.report_end();
+        }
+        Ok(())
+    }
+}
+
+// ---- 2. the queue -----------------------------------------------------------------------------------
+//
+// A future that waits may never be polled again, so ending its holder or closing the leases must take it out of the
+// queue. The `QUEUED` mark passes the place between threads: the one that clears it owns the place. The future does so
+// for each poll. Any other thread also sets `DISMISSED`, after which the future only fails.
+
+impl<K: Key> Tenure<K> {
+    /// Stores where the request waits. Returns `false` if it was ended or the leases were closed meanwhile: then the
+    /// caller leaves the queue.
+    ///
+    /// # Safety
+    ///
+    /// As for [`store`](Self::store).
+    pub(crate) unsafe fn queue(&self, place: Place) -> bool {
+        // SAFETY: by the contract, the state lets no other thread read the cell.
+        unsafe { self.lease.set_place(place) };
+        let queued =
+            |state| (state & (PHASE | AWAITED_BY_READERS) == ASKING).then_some(state | QUEUED);
+        // Release: publishes the place. Relaxed on failure: the caller reads the state again.
+        let queued = self.state.fetch_update(Ordering::Release, Ordering::Relaxed, queued);
+        if queued.is_ok_and(|state| state & REPORTS_END != 0) {
+            self.record_wait();
+        }
+        queued.is_ok()
+    }
+
+    /// Takes back the request's place in a queue, if it has one. Fails if the request was ended or closed.
+    ///
+    /// # Safety
+    ///
+    /// The caller is the request's future.
+    pub(crate) unsafe fn take_place(&self) -> Result<Option<Place>, AcquireError> {
+        let take = |state| (state & QUEUED != 0).then_some(state & !QUEUED);
+        // Relaxed: the future wrote the place itself. Acquire on failure: as in `state`.
+        match self.state.fetch_update(Ordering::Relaxed, Ordering::Acquire, take) {
+            // SAFETY: this thread cleared the mark.
+            Ok(_) => Ok(Some(unsafe { self.lease.place() })),
+            Err(state) if cause_in(state).is_some() => Err(AcquireError::HolderEnded),
+            Err(state) if state & (DISMISSED | AWAITED_BY_READERS) != 0 => {
+                Err(AcquireError::Closed)
+            }
+            Err(_) => Ok(None),
+        }
+    }
+
+    /// Dismisses a waiting request because the leases are closed. For any other tenure, makes the readers of ends wait
+    /// for its end.
+    pub(super) fn close(&self) {
+        let pending = self.holder.leases.readers.add_pending();
+        let close = |state| match state & (QUEUED | DISMISSED | AWAITED_BY_READERS) {
+            QUEUED => Some(dismissed(state)),
+            0 if cause_in(state).is_none() => Some(state | AWAITED_BY_READERS),
+            // Another call has closed it, or its end was sent or is counted.
+            _ => None,
+        };
+        // AcqRel, Acquire: pairs with `queue`; and as in `state`.
+        match self.state.fetch_update(Ordering::AcqRel, Ordering::Acquire, close) {
+            // SAFETY: this thread dismissed it.
+            Ok(state) if state & QUEUED != 0 => {
+                wake_all(Vec::from_iter(unsafe { self.leave_queue() }))
+            }
+            Ok(_) => pending.keep(),
+            Err(_) => {}
+        }
+    }
+
+    /// Takes the request out of its queue, and passes on what it was granted. Returns the waker that the queue had.
+    ///
+    /// # Safety
+    ///
+    /// The caller has replaced [`QUEUED`] by [`DISMISSED`].
+    #[cold]
+    unsafe fn leave_queue(&self) -> Option<Waker> {
+        let _settle = Settle(self);
+        // SAFETY: by the contract the place is this thread's, and the future writes the cell no more.
+        let (lease, waker) = self.holder.backend().leave(self, unsafe { self.lease.place() });
+        if let Some(lease) = lease {
+            self.holder.keeper().release(&lease);
+        }
+        waker
+    }
+}
+
+// ---- 3. the grant -----------------------------------------------------------------------------------
+//
+// The future stores the lease in the cell, and then publishes it in the state. If the request was ended meanwhile, that
+// fails, and the future releases the lease.
+
+impl<K: Key> Tenure<K> {
+    /// Stores a lease for [`hold`](Self::hold).
+    ///
+    /// # Safety
+    ///
+    /// The caller is the request's future, which is not queued, dismissed or granted.
+    #[inline]
+    pub(crate) unsafe fn store(&self, lease: Grant) {
+        // SAFETY: by the contract, the state lets no other thread read the cell.
+        unsafe {
+            self.lease.write(|cell| *cell = MaybeUninit::new(lease));
+        };
+    }
+
+    /// Publishes the stored lease, and returns whether the caller must [report](Self::report_grant) it. If the request
+    /// was ended meanwhile, releases the lease and returns `None`.
+    ///
+    /// # Safety
+    ///
+    /// The caller is the request's future, and has just stored a lease.
+    #[inline(always)]
+    pub(crate) unsafe fn hold(&self) -> Option<bool> {
+        let held = |state| (state & PHASE == ASKING).then_some(state & !PHASE | HELD | GRANTED);
+        // AcqRel, Acquire: a thread that finds it held finds the lease; and as in `state`.
+        match self.state.fetch_update(Ordering::AcqRel, Ordering::Acquire, held) {
+            Ok(state) => Some(state & (HAS_CLEANUP | REPORTS_END) != 0),
+            Err(_) => {
+                // SAFETY: by the contract.
+                self.holder.keeper().release(unsafe { self.lease.get() });
+                None
+            }
+        }
+    }
+
+    /// Reports a lease that was just granted, for whose end something waits already.
+    #[cold]
+    pub(crate) fn report_grant(&self) {
+        self.record_grant();
+        self.report_end();
+    }
+
+    pub(crate) fn confirm(&self) {
+        // Relaxed: the mark only filters reports.
+        self.state.fetch_and(!PROVISIONAL, Ordering::Relaxed);
+        self.record_grant();
+    }
+}
+
+// ---- 4. checks and renewals -------------------------------------------------------------------------
+//
+// Before each step, the work renews its lease: it reads the deadline, and writes a new one only if less than a term is
+// left. A check that finds the lease expired ends it.
+
+impl<K: Key> Tenure<K> {
+    /// Returns the token if the lease is valid.
+    #[inline]
+    pub(crate) fn check(&self) -> Result<Token, Lost> {
+        if let Some(lease) = self.held() {
+            if self.holder.keeper().valid_for(lease) > self.holder.terms.margin {
+                return Ok(lease.token());
+            }
+        }
+        self.left().map(|_| self.lease().token())
+    }
+
+    /// Returns for how many ticks the lease is valid for its holder. If it is over, this records the end.
+    pub(crate) fn left(&self) -> Result<u64, Lost> {
+        if let Some(cause) = cause_in(self.state()) {
+            return Err(self.lost(cause, Duration::ZERO));
+        }
+        let checked = self.holder.keeper().check(self.lease(), self.holder.terms.margin);
+        let valid = checked.map_err(|cause| self.end_as(cause))?;
+        if valid.closing {
+            self.note_revocation();
+        }
+        Ok(valid.remaining)
+    }
+
+    /// Returns how long the lease is valid for its holder; zero if it is over.
+    pub(crate) fn remaining(&self) -> Duration {
+        self.left().map_or(Duration::ZERO, |ticks| self.holder.time().rate().duration_floor(ticks))
+    }
+
+    /// Renews the lease for the next step of the work, and ends the renewals in the background.
+    #[inline]
+    pub(crate) fn renew(&self) -> Result<Token, Lost> {
+        if let Some(lease) = self.plainly_held() {
+            if self.holder.keeper().renewable_for(lease) >= self.holder.terms.enough {
+                return Ok(lease.token());
+            }
+        }
+        self.renew_slow()
+    }
+
+    /// Ends the renewals in the background, if there are any, and moves the deadline if it is too near.
+    #[cold]
+    #[inline(never)]
+    fn renew_slow(&self) -> Result<Token, Lost> {
+        if self.state() & RENEWED_IN_BACKGROUND != 0 {
+            self.set_renewed_until(0);
+        }
+        self.extend()
+    }
+
+    /// Moves the deadline, if needed, so that the lease is valid for a term at least.
+    pub(crate) fn extend(&self) -> Result<Token, Lost> {
+        if let Some(cause) = cause_in(self.state()) {
+            return Err(self.lost(cause, Duration::ZERO));
+        }
+        let (lease, terms) = (self.lease(), &self.holder.terms);
+        if self.holder.keeper().renewable_for(lease) >= terms.enough {
+            return Ok(lease.token());
+        }
+        match self.move_deadline() {
+            Ok(()) => Ok(lease.token()),
+            Err(NotRenewed::Revoked(remaining)) => {
+                self.note_revocation();
+                Err(self.lost(Cause::Revoked, remaining))
+            }
+            Err(NotRenewed::Lost(cause)) => Err(self.end_as(cause)),
+        }
+    }
+
+    /// Moves the deadline to the granted term from now.
+    pub(crate) fn move_deadline(&self) -> Result<(), NotRenewed> {
+        self.keep_began();
+        let terms = &self.holder.terms;
+        self.holder.keeper().renew(self.lease(), terms.granted_ticks, terms.margin)?;
+        if self.state() & REPORTS_END != 0 {
+            self.record_renewal();
+        }
+        Ok(())
     }
 
     /// Stores when the lease was granted, before the first deadline, from which that follows, is moved.
@@ -236,57 +458,292 @@ impl<K: Key> Tenure<K> {
         }
     }
 
-    /// Moves the deadline in the table.
-    pub(crate) fn renew_in_table(&self, granted_for: Duration) -> Result<(), RenewError> {
-        self.keep_began();
-        self.holder.table().renew(self.lease(), granted_for, self.holder.terms.margin)?;
-        if self.state() & REPORTS_END != 0 {
-            self.record_renewal();
+    /// Records the end of a lease that its keeper reports as lost, and returns the error for it.
+    fn end_as(&self, cause: Cause) -> Lost {
+        // If it was over before, the first cause stays.
+        let _ = self.end(cause);
+        self.lost(cause_in(self.state()).unwrap_or(cause), Duration::ZERO)
+    }
+
+    /// Returns the error for a lease that is over, or ends after `left`.
+    #[cold]
+    pub(crate) fn lost(&self, cause: Cause, left: Duration) -> Lost {
+        Lost::new(cause, left, &self.holder.name, self.lease().token())
+    }
+}
+
+// ---- 5. renewals in the background ------------------------------------------------------------------
+//
+// While the work makes a long call or waits for an event, the renewal thread renews the lease three times in a term. It
+// runs no code of the user's that might delay it. If the table is swept by hand, the sweeps do its work.
+
+impl<K: Key> Tenure<K> {
+    /// Renews the lease in the background until `limit` has passed.
+    pub(crate) fn renew_in_background(&self, limit: Duration) {
+        let time = self.holder.time();
+        let limit = time.rate().ticks_floor(limit);
+        self.set_renewed_until(time.now().saturating_add(limit));
+        self.schedule_renewal();
+    }
+
+    /// Limits the renewals in the background to one more, after which the lease is valid for another term. Does nothing
+    /// if the wait for the event is over: by now the lease may be renewed for a long call.
+    pub(crate) fn renew_once_more(&self, is_over: &AtomicBool) {
+        let soon = self.holder.time().now().saturating_add(self.holder.terms.third);
+        let mut extras = self.extras().lock();
+        // Relaxed: it is set before the lock is taken for the renewals of a later call.
+        if !is_over.load(Ordering::Relaxed) {
+            extras.renewed_until = extras.renewed_until.min(soon.saturating_add(1));
         }
-        Ok(())
     }
 
-    /// Returns the lease, if it is held, is not being revoked, and only its work renews it.
+    /// Sets the tick until which the lease is renewed in the background. 0 ends these renewals.
+    fn set_renewed_until(&self, tick: u64) {
+        let mut extras = self.extras().lock();
+        extras.renewed_until = tick;
+        // Relaxed, both: the lock has the tick, and the bit releases nothing else.
+        if tick > 0 {
+            self.state.fetch_or(RENEWED_IN_BACKGROUND, Ordering::Relaxed);
+        } else {
+            self.state.fetch_and(!RENEWED_IN_BACKGROUND, Ordering::Relaxed);
+        }
+    }
+
+    /// Sets the timer for the next renewal in the background, a third of the term from now, unless there is one.
+    fn schedule_renewal(&self) {
+        let mut extras = self.extras().lock();
+        if extras.renewal.timer().is_some_and(|renewal| !renewal.will_fire()) {
+            extras.renewal.clear();
+        }
+        let Some(reserved) = extras.renewal.reserve(()) else { return };
+        drop(extras);
+        let time = self.holder.time();
+        let renewal = time.renew_after(self.holder.terms.third, waker(self, Self::run_renewal));
+        let mut extras = self.extras().lock();
+        // It is not needed if the lease has ended.
+        let unneeded = if self.mark_cleanup() {
+            extras.renewal.keep(reserved, renewal)
+        } else {
+            Some(renewal)
+        };
+        drop(extras);
+        if let Some(renewal) = unneeded {
+            time.cancel_renewal(renewal);
+        }
+    }
+
+    /// Renews the lease when the timer fires, if that is still wanted. This wakes no future, as that runs code of the
+    /// user's, which could keep this thread from renewing other leases. The sweeper does that.
+    fn run_renewal(&self) {
+        let (keeper, terms) = (self.holder.keeper(), &self.holder.terms);
+        let now = self.holder.time().now();
+        let mut extras = self.extras().lock();
+        extras.renewal.clear();
+        let is_wanted = extras.renewed_until > now && cause_in(self.state()).is_none();
+        self.unmark_if_clean(&extras);
+        drop(extras);
+        if !is_wanted {
+            return;
+        }
+        let lease = self.lease();
+        if keeper.renewable_for(lease) >= terms.enough || self.move_deadline().is_ok() {
+            self.schedule_renewal();
+        } else {
+            self.schedule_check(now);
+        }
+    }
+}
+
+// ---- 6. watchers ------------------------------------------------------------------------------------
+//
+// Nothing watches most leases: the worker's next call finds the end, or the next request for the key does. If a future
+// waits for the end, or ends are reported, the sweeper checks the lease when its term is over, and wakes the futures.
+// `mark_cleanup` and `unmark_if_clean` are called under the lock of the extras.
+
+impl<K: Key> Tenure<K> {
+    /// Marks the lease, so that its end is found in time and sent to the readers of ends, also if the worker hangs.
+    #[cold]
+    pub(crate) fn report_end(&self) {
+        // Release: a thread that ends the lease after this finds the reader for which it is marked. If the lease is
+        // granted after this, `hold` finds the mark.
+        self.state.fetch_or(REPORTS_END, Ordering::Release);
+        self.schedule_end_check();
+    }
+
+    /// Sets a timer by which the sweeper checks the lease when its term is over, or before.
+    fn schedule_end_check(&self) {
+        if self.granted().is_some() {
+            if let Ok(left) = self.left() {
+                self.schedule_check(self.holder.time().now().saturating_add(left));
+            }
+        }
+    }
+
+    /// Sets a timer by which the sweeper checks the lease at a tick, or before.
+    pub(crate) fn schedule_check(&self, tick: u64) {
+        let Some(reserved) = self.extras().lock().check.reserve(tick) else { return };
+        let time = self.holder.time();
+        let timer = time.wake_at(tick, waker(self, Self::run_check));
+        let mut extras = self.extras().lock();
+        // It is not needed if the lease has ended.
+        let unneeded =
+            if self.mark_cleanup() { extras.check.keep(reserved, timer) } else { Some(timer) };
+        drop(extras);
+        if let Some(timer) = unneeded {
+            time.forget(timer);
+        }
+    }
+
+    /// Checks the lease when the timer fires, on the sweeper's thread. If it is over, this ends it and wakes the
+    /// futures.
+    fn run_check(&self) {
+        let mut extras = self.extras().lock();
+        extras.check.clear();
+        let is_watched = !extras.wakers.is_empty();
+        self.unmark_if_clean(&extras);
+        drop(extras);
+        if is_watched || self.state() & (RENEWED_IN_BACKGROUND | REPORTS_END) != 0 {
+            self.schedule_end_check();
+        }
+    }
+
+    /// Marks that the end has something to clean up. Returns `false` if the lease is over.
+    pub(crate) fn mark_cleanup(&self) -> bool {
+        // Relaxed: all changes of the state have one order, so a thread that ends the lease after this finds the mark.
+        // The lock has what it cleans up.
+        cause_in(self.state.fetch_or(HAS_CLEANUP, Ordering::Relaxed)).is_none()
+    }
+
+    /// Removes the mark if there is nothing to clean up.
+    pub(crate) fn unmark_if_clean(&self, extras: &Extras) {
+        if extras.wakers.is_empty() && !extras.check.is_set() && !extras.renewal.is_set() {
+            // Relaxed: as in `mark_cleanup`.
+            self.state.fetch_and(!HAS_CLEANUP, Ordering::Relaxed);
+        }
+    }
+
+    /// Registers a future, which is woken when the lease is revoked and when it ends. Returns the state after that.
+    pub(crate) fn watch(&self, waker_index: &mut Option<usize>, waker: &Waker) -> u64 {
+        if self.extras().lock().wakers.has(*waker_index, waker) {
+            return self.state();
+        }
+        let waker = waker.clone();
+        let mut extras = self.extras().lock();
+        let replaced = extras.wakers.keep(waker_index, waker);
+        let is_open = self.mark_cleanup();
+        let is_looked_at = extras.check.is_set();
+        drop(extras);
+        drop(replaced);
+        if is_open && !is_looked_at {
+            self.schedule_end_check();
+        }
+        self.state()
+    }
+
+    /// Removes a future that was registered.
     #[inline]
-    pub(crate) fn plainly_held(&self) -> Option<&Handle<K>> {
-        let state = self.state();
-        self.granted_in(state).filter(|_| state & (PHASE | RENEWED_IN_BACKGROUND | REVOKED) == HELD)
+    pub(crate) fn unwatch(&self, waker_index: &mut Option<usize>) {
+        if waker_index.is_some() {
+            let mut extras = self.extras().lock();
+            let waker = extras.wakers.leave(waker_index);
+            self.unmark_if_clean(&extras);
+            drop(extras);
+            drop(waker);
+        }
     }
 
-    /// Returns the lease, if it is held.
-    #[inline]
-    pub(crate) fn held(&self) -> Option<&Handle<K>> {
-        let state = self.state();
-        self.granted_in(state).filter(|_| state & PHASE == HELD)
+    /// Returns the cause of the end, or registers a future for it.
+    pub(crate) fn poll_end(&self, waker_index: &mut Option<usize>, waker: &Waker) -> Poll<Cause> {
+        let cause = cause_in(self.state()).or_else(|| cause_in(self.watch(waker_index, waker)));
+        if cause.is_some() {
+            self.unwatch(waker_index);
+        }
+        cause.map_or(Poll::Pending, Poll::Ready)
     }
 
-    /// Returns the phase and the marks.
-    #[inline]
-    pub(crate) fn state(&self) -> u64 {
-        // Acquire: pairs with `end`. A thread that finds the cause finds what was done before the end.
-        self.state.load(Ordering::Acquire)
+    /// Returns whether the next request can be granted, or registers a future for that. After a release or the end of
+    /// the holder, this waits until the table has the release.
+    pub(crate) fn poll_over(&self, waker_index: &mut Option<usize>, waker: &Waker) -> Poll<()> {
+        let state = self.watch(waker_index, waker);
+        match cause_in(state) {
+            _ if state & SETTLED != 0 => {}
+            None => return Poll::Pending,
+            Some(Cause::Released | Cause::HolderEnded) if state & UNLISTED == 0 => {
+                return Poll::Pending;
+            }
+            Some(_) => {}
+        }
+        self.unwatch(waker_index);
+        Poll::Ready(())
     }
 
-    /// Returns why the request or its lease is over, if it is known to be.
-    pub(crate) fn cause(&self) -> Option<Cause> {
-        cause_in(self.state())
+    /// Wakes the futures that wait for the end. They look at the state again.
+    pub(crate) fn wake_watchers(&self) {
+        let wakers = self.extras().lock().wakers.take();
+        wake_all(wakers);
+    }
+}
+
+// ---- 7. revocation and takeover ---------------------------------------------------------------------
+
+impl<K: Key> Tenure<K> {
+    /// Revokes this lease, and no later one on the resource. `false`: it is over.
+    pub(crate) fn revoke(&self, grace: Duration) -> bool {
+        let terms = &self.holder.terms;
+        self.keep_began();
+        // The deadline is later by the margin, so that the holder has all of the grace.
+        let granted = grace.saturating_add(terms.margin_time);
+        let is_revoked = self.holder.keeper().revoke(self.lease(), granted, terms.margin);
+        if is_revoked {
+            #[cfg(feature = "tracing")]
+            self.trace_revocation(grace);
+            self.note_revocation();
+            self.report_end();
+        }
+        is_revoked
     }
 
-    /// Returns whether the request was neither granted nor ended.
-    pub(crate) fn is_asking(&self) -> bool {
-        self.state() & PHASE == ASKING
+    /// Records that the lease is being revoked, and wakes the futures that wait for its end or for an event.
+    pub(crate) fn note_revocation(&self) {
+        // Relaxed: all changes of the state have one order. So a future that does not find this has marked the state
+        // before, and is woken.
+        let state = self.state.fetch_or(REVOKED, Ordering::Relaxed);
+        if state & REVOKED == 0 && state & HAS_CLEANUP != 0 {
+            self.wake_watchers();
+        }
     }
 
-    /// Ends the request or the lease for its holder. The caller releases it in the table. `Err`: it was over before,
-    /// and that cause stays.
-    pub(crate) fn end(&self, cause: Cause) -> Result<(), Cause> {
-        self.end_from(cause, |_| true)
+    /// Marks a lease that is about to be taken over, so that a check which finds it replaced reports [`Cause::Taken`].
+    /// Dropping the result ends the lease if it was replaced, and otherwise removes the mark.
+    pub(crate) fn begin_takeover(&self) -> impl Sized {
+        struct Taking<'a, K: Key>(&'a Tenure<K>);
+        impl<K: Key> Drop for Taking<'_, K> {
+            fn drop(&mut self) {
+                if self.0.left().is_ok() {
+                    // Relaxed: the mark only names the cause.
+                    self.0.state.fetch_and(!TAKEN, Ordering::Relaxed);
+                }
+            }
+        }
+        // Relaxed: the CAS in the table releases the mark to a thread that finds the lease replaced.
+        self.state.fetch_or(TAKEN, Ordering::Relaxed);
+        Taking(self)
     }
+}
 
+// ---- 8. the end -------------------------------------------------------------------------------------
+//
+// 1. The state gets the cause.
+// 2. The futures that wait for the end are woken.
+// 3. The end is sent to the readers of ends.
+// 4. The keeper gets the release, and the next request is granted.
+// 5. The tenure is settled: its backend has nothing of it any more.
+
+impl<K: Key> Tenure<K> {
     /// Ends a valid lease as released with one CAS, if nothing watches it. Returns the lease, which the caller releases
     /// in the table. `None`: nothing has changed, and the caller uses [`end`](Self::end).
     #[inline(always)]
-    pub(crate) fn end_plainly(&self) -> Option<&Handle<K>> {
+    pub(crate) fn end_plainly(&self) -> Option<&Grant> {
         let state = self.state();
         // The casts leave out the role.
         if (state & !(HAS_NOTES | UNLISTED)) as u32 != (HELD | GRANTED) as u32 {
@@ -294,11 +751,17 @@ impl<K: Key> Tenure<K> {
         }
         let lease = self.granted_in(state)?;
         let released = ended(state, Cause::Released).0;
-        let is_valid = self.holder.table().valid_for(lease) > self.holder.terms.margin;
+        let is_valid = self.holder.keeper().valid_for(lease) > self.holder.terms.margin;
         // Release: as in `state`. Relaxed on failure: the caller starts again.
         let end =
             || self.state.compare_exchange(state, released, Ordering::Release, Ordering::Relaxed);
         (is_valid && end().is_ok()).then_some(lease)
+    }
+
+    /// Ends the request or the lease for its holder. The caller releases it. `Err`: it was over before,
+    /// and that cause stays.
+    pub(crate) fn end(&self, cause: Cause) -> Result<(), Cause> {
+        self.end_from(cause, |_| true)
     }
 
     /// Ends the request, unless it was granted.
@@ -306,7 +769,7 @@ impl<K: Key> Tenure<K> {
         self.end_from(cause, |state| state & PHASE == ASKING)
     }
 
-    /// Ends the request or the lease because its holder is ended, and releases it in the table.
+    /// Ends the request or the lease because its holder is ended, and releases it.
     pub(crate) fn end_for_holder(&self) {
         /// Releases the lease also if the code of a key panics, of which readers of ends are sent a clone.
         struct Release<'a, K: Key>(&'a Tenure<K>);
@@ -314,18 +777,18 @@ impl<K: Key> Tenure<K> {
             fn drop(&mut self) {
                 if let Some(lease) = self.0.granted() {
                     let _settle = Settle(self.0);
-                    self.0.holder.table().release(lease);
+                    self.0.holder.keeper().release(lease);
                 }
             }
         }
         let release = Release(self);
         if self.end(Cause::HolderEnded).is_err() {
             // It was over before, and is released by the thread that ended it.
-            core::mem::forget(release);
+            mem::forget(release);
         }
     }
 
-    /// Ends the request or the lease if `may` allows that for its state: the steps 1 to 3 of the head of this file.
+    /// Ends the request or the lease if `may` allows that for its state: steps 1 to 3.
     fn end_from(&self, cause: Cause, may: impl Fn(u64) -> bool) -> Result<(), Cause> {
         let readers = &self.holder.leases.readers;
         let mut sending = None;
@@ -378,17 +841,11 @@ impl<K: Key> Tenure<K> {
         drop(extras);
         wake_all(wakers);
         if let Some(renewal) = renewal {
-            self.holder.table().base().cancel_renewal(renewal);
+            self.holder.time().cancel_renewal(renewal);
         }
         if let Some(timer) = timer {
-            self.holder.table().base().forget(timer);
+            self.holder.time().forget(timer);
         }
-    }
-
-    /// Wakes the futures that wait for the end. They look at the state again.
-    pub(crate) fn wake_watchers(&self) {
-        let wakers = self.extras().lock().wakers.take();
-        wake_all(wakers);
     }
 
     /// Drops the reference of the request's future or of the lease, which has left nothing in the table.
@@ -414,18 +871,168 @@ impl<K: Key> Tenure<K> {
             self.wake_watchers();
         }
     }
+}
+
+// ---- accessors --------------------------------------------------------------------------------------
+
+impl<K: Key> Tenure<K> {
+    /// Returns the phase and the marks.
+    #[inline]
+    pub(crate) fn state(&self) -> u64 {
+        // Acquire: pairs with `end`. A thread that finds the cause finds what was done before the end.
+        self.state.load(Ordering::Acquire)
+    }
+
+    /// Returns the lease. `None`: it was not granted yet.
+    #[inline]
+    pub(crate) fn granted(&self) -> Option<&Grant> {
+        self.granted_in(self.state())
+    }
+
+    /// Returns the lease, if it was granted by a state that this tenure has had.
+    #[inline]
+    fn granted_in(&self, state: u64) -> Option<&Grant> {
+        // SAFETY: it was written before the state that says so.
+        (state & GRANTED != 0).then(|| unsafe { self.lease.get() })
+    }
+
+    /// Returns the lease. The caller knows that it was granted.
+    #[inline]
+    pub(crate) fn lease(&self) -> &Grant {
+        self.granted().expect("a lease is made of a grant")
+    }
+
+    /// Returns the lease, if it is held.
+    #[inline]
+    pub(crate) fn held(&self) -> Option<&Grant> {
+        let state = self.state();
+        self.granted_in(state).filter(|_| state & PHASE == HELD)
+    }
+
+    /// Returns the lease, if it is held, is not being revoked, and only its work renews it.
+    #[inline]
+    pub(crate) fn plainly_held(&self) -> Option<&Grant> {
+        let state = self.state();
+        self.granted_in(state).filter(|_| state & (PHASE | RENEWED_IN_BACKGROUND | REVOKED) == HELD)
+    }
+
+    /// Returns why the request or its lease is over, if it is known to be.
+    pub(crate) fn cause(&self) -> Option<Cause> {
+        cause_in(self.state())
+    }
+
+    /// Returns whether the request was neither granted nor ended.
+    pub(crate) fn is_asking(&self) -> bool {
+        self.state() & PHASE == ASKING
+    }
 
     /// Returns whether the tenure counts among the requests and leases of its holder.
     pub(super) fn is_listed(&self) -> bool {
         self.state() & (UNLISTED | SETTLED) == 0
     }
 
+    /// Returns whether the lease is being revoked, or was.
+    pub(crate) fn is_revoked(&self) -> bool {
+        self.state() & REVOKED != 0
+    }
+
+    pub(crate) fn is_provisional(&self) -> bool {
+        self.state() & PROVISIONAL != 0
+    }
+
+    pub(crate) fn role(&self) -> Role {
+        Role::from_bits((self.state() >> ROLE_SHIFT) as u32)
+    }
+
+    /// Returns the kind of a granted lease.
+    pub(crate) fn mode(&self) -> Mode {
+        match self.role() {
+            Role::Permit(_) => Mode::Permit { slot: self.lease().seated().seat.slot.into() },
+            Role::Shared(_) => Mode::Shared,
+            Role::Exclusive => Mode::Exclusive,
+            Role::Plain | Role::PermitGate | Role::SharedGate => Mode::Plain,
+        }
+    }
+
+    /// Returns the request's id in the table.
+    pub(crate) fn id(&self) -> HolderId {
+        self.roster().id(self.index())
+    }
+
+    /// Returns the tick at which the lease was granted. `None`: it was not granted, or is over.
+    pub(crate) fn began(&self) -> Option<u64> {
+        // Relaxed: a figure, on which nothing rests.
+        if let Some(began) = self.notes().began.load(Ordering::Relaxed).checked_sub(1) {
+            return Some(began);
+        }
+        let (lease, keeper) = (self.granted()?, self.holder.keeper());
+        keeper.began(lease).or_else(|| {
+            let remaining = match keeper.valid_for(lease) {
+                0 => keeper.check(lease, 0).ok()?.remaining,
+                remaining => remaining,
+            };
+            Some(
+                (self.holder.time().now() + remaining)
+                    .saturating_sub(self.holder.terms.granted_ticks),
+            )
+        })
+    }
+
+    pub(crate) fn downgrade(&self) -> WeakTenure<K> {
+        self.use_notes();
+        let holder = Arc::downgrade(&self.holder);
+        WeakTenure { holder, index: self.index(), generation: self.generation() }
+    }
+
+    fn generation(&self) -> u64 {
+        // Relaxed: it changes only while the slot is private.
+        self.notes().generation.load(Ordering::Relaxed)
+    }
+
+    fn notes(&self) -> &Notes {
+        self.roster().notes(self.index())
+    }
+
+    /// Returns the notes for writing, so they are reset with the slot.
+    fn use_notes(&self) -> &Notes {
+        // Relaxed: only the thread that drops the last reference reads the mark.
+        self.state.fetch_or(HAS_NOTES, Ordering::Relaxed);
+        self.notes()
+    }
+
+    /// Returns the extras, and makes them if there are none.
+    pub(super) fn extras(&self) -> &Lock<Extras> {
+        self.notes().extras.get_or_init(|| {
+            self.use_notes();
+            Lock::new(Extras::default())
+        })
+    }
+
     /// Writes a handle of the lease, with the name of its type.
     pub(crate) fn fmt_as(&self, name: &str, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.debug_struct(name)
             .field("holder", &self.holder.name)
-            .field("token", &self.granted().map(Handle::token))
+            .field("token", &self.granted().map(Grant::token))
             .field("ended", &self.cause())
             .finish_non_exhaustive()
+    }
+}
+
+/// Calls a method of a tenure when it is woken, unless the tenure was dropped.
+struct Task<K: Key> {
+    tenure: WeakTenure<K>,
+    act: fn(&Tenure<K>),
+}
+
+/// Returns a waker that calls a method of a tenure.
+fn waker<K: Key>(tenure: &Tenure<K>, act: fn(&Tenure<K>)) -> Waker {
+    Waker::from(Arc::new(Task { tenure: tenure.downgrade(), act }))
+}
+
+impl<K: Key> Wake for Task<K> {
+    fn wake(self: Arc<Self>) {
+        if let Some(tenure) = self.tenure.upgrade() {
+            (self.act)(&tenure);
+        }
     }
 }

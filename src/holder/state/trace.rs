@@ -23,10 +23,11 @@ use std::task::Wake;
 use futures_core::Stream;
 
 use super::{LeasesState, Tenure};
-use crate::events::ended::{EndCause, EndEvent};
+use crate::events::ended::{Causes, EndCause, EndEvent};
+use crate::events::hub::Hub;
 use crate::events::subscription::Subscription;
 use crate::holder::error::Cause;
-use crate::holder::role::Role;
+use crate::holder::grant::{Apart, Grant};
 use crate::store::key::Key;
 use crate::sync::Lock;
 use crate::sync::std_arc::{Arc, Weak};
@@ -64,8 +65,9 @@ impl<K: Key> Wake for Expirations<K> {
 
 impl<K: Key> LeasesState<K> {
     /// Subscribes to the leases that expire, to emit an event for each.
-    pub(crate) fn trace_expirations(self: &Arc<Self>) {
-        let Some(reports) = self.table.base().expirations() else { return };
+    pub(crate) fn trace_expirations(self: &Arc<Self>, events: &Hub<K>) {
+        // Each report is received at once, by the thread that makes it.
+        let reports = events.subscribe_to(Causes::of(EndCause::Expired), 1_000).0;
         let (leases, reports) = (Arc::downgrade(self), Lock::new(reports));
         Arc::new(Expirations { leases, reports }).receive();
     }
@@ -93,12 +95,9 @@ impl<K: Key> Tenure<K> {
     /// expire, if it has them.
     pub(crate) fn trace_loss(&self, cause: Cause) {
         // The process that holds a lease reports its loss, not those that observe it.
-        let is_shadow = || {
-            matches!(cause, Cause::Gone | Cause::Unreachable) && self.holder.table().is_unshared()
-        };
-        if cause == Cause::Expired
-            && (self.holder.table().is_unshared() || self.role() != Role::Plain)
-        {
+        let is_unshared = matches!(self.lease(), Grant::Apart(Apart::Unshared { .. }));
+        let is_shadow = || matches!(cause, Cause::Gone | Cause::Unreachable) && is_unshared;
+        if cause == Cause::Expired && !matches!(self.lease(), Grant::Table(_)) {
             tracing::warn!(
                 holder = &*self.holder.name,
                 key = text_of(&self.key),

@@ -1,5 +1,6 @@
-//! Timers on the clock of the leases, and the thread that renews leases in the background.
+//! The clock of the leases, timers on it, and the thread that renews leases in the background.
 
+pub(super) mod base;
 pub(super) mod reminder;
 pub(super) mod renewal_thread;
 pub(super) mod sleep;

@@ -5,8 +5,8 @@ use core::pin::Pin;
 use core::task::{Context, Poll, ready};
 use core::time::Duration;
 
+use super::base::Timebase;
 use super::sleep::Sleep;
-use crate::holder::backend::AnyTable;
 use crate::holder::error::AcquireError;
 use crate::sync::convoy::block_for_lease;
 use crate::sync::std_arc::Arc;
@@ -16,18 +16,18 @@ type Request<T> = Pin<Box<dyn Future<Output = Result<T, AcquireError>> + Send>>;
 
 /// Runs a request and drops it at its time limit. A limit of zero sets no timer: such a request does not queue, and
 /// ends with the backend's response.
-pub(in crate::holder) struct Timeout<K, T> {
-    table: Arc<dyn AnyTable<K>>,
+pub(in crate::holder) struct Timeout<T> {
+    time: Arc<dyn Timebase>,
     request: Option<Request<T>>,
-    sleep: Option<Sleep<K>>,
+    sleep: Option<Sleep>,
 }
 
-impl<K, T> Timeout<K, T> {
+impl<T> Timeout<T> {
     pub(in crate::holder) fn new(
-        table: Arc<dyn AnyTable<K>>,
+        time: Arc<dyn Timebase>,
         request: impl Future<Output = Result<T, AcquireError>> + Send + 'static,
     ) -> Self {
-        Self { table, request: Some(Box::pin(request)), sleep: None }
+        Self { time, request: Some(Box::pin(request)), sleep: None }
     }
 
     /// Blocks the thread. Uses the system clock, because the table's may stand still or jump.
@@ -48,7 +48,7 @@ impl<K, T> Timeout<K, T> {
             (Poll::Ready(result), _) => result,
             (Poll::Pending, None | Some(Duration::ZERO)) => return Poll::Pending,
             (Poll::Pending, Some(limit)) => {
-                let sleep = self.sleep.get_or_insert_with(|| Sleep::new(self.table.clone(), limit));
+                let sleep = self.sleep.get_or_insert_with(|| Sleep::new(self.time.clone(), limit));
                 ready!(Pin::new(sleep).poll(cx));
                 Err(AcquireError::TimedOut)
             }

@@ -107,7 +107,7 @@ pub struct Next<K: Key, T> {
     limit: Option<Duration>,
     until_empty: bool,
     has_yielded: bool,
-    sleep: Option<Box<Sleep<K>>>,
+    sleep: Option<Box<Sleep>>,
 }
 
 const OVER: &str = "a request was polled after it was ready";

@@ -71,7 +71,7 @@ pub struct Push<K: Key, T> {
     options: PushOptions,
     ticket: Option<u64>,
     limit: Option<Duration>,
-    sleep: Option<Sleep<K>>,
+    sleep: Option<Sleep>,
 }
 
 impl<K: Key, T> Push<K, T> {

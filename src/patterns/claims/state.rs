@@ -88,7 +88,7 @@ pub(super) struct State<K: Key, T> {
     replaced: Vec<Arc<Item<K, T>>>,
     /// Nothing waits, and there is nothing to wake, drop or schedule: a change ends by just releasing the lock.
     is_quiet: bool,
-    pub(super) timer: Reminder<u64, Sleep<K>>,
+    pub(super) timer: Reminder<u64, Sleep>,
     /// When the timer fires, or [`u64::MAX`].
     timer_at: u64,
     /// Only the counters are kept up to date.
@@ -226,7 +226,7 @@ impl<K: Key, T> State<K, T> {
     }
 
     /// Notes that the timer has fired, so that the next change sets another.
-    pub(super) fn clear_timer(&mut self) -> Option<Sleep<K>> {
+    pub(super) fn clear_timer(&mut self) -> Option<Sleep> {
         (self.timer_at, self.is_quiet) = (u64::MAX, false);
         self.timer.clear()
     }

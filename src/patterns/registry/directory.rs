@@ -51,7 +51,7 @@ struct State<K: Key, V> {
     removed: u64,
     overdue: Overdue<EntryId>,
     /// When the overdue entries are looked at next.
-    timer: Reminder<Duration, Sleep<K>>,
+    timer: Reminder<Duration, Sleep>,
     feed: Feed<Change<K, V>>,
     /// Requests that wait until a key is registered. Each has a waker until it is woken.
     finders: BTreeMap<EntryId, Option<Waker>>,

@@ -39,7 +39,7 @@ pub struct Find<K: Key, V: Send + Sync + 'static> {
     /// The id under which it waits.
     id: Option<EntryId>,
     limit: Option<Duration>,
-    sleep: Option<Sleep<K>>,
+    sleep: Option<Sleep>,
 }
 
 type Found<K, V> = Result<Entry<K, V>, FindError>;

@@ -62,7 +62,7 @@ struct State {
     is_notified: bool,
     /// When a notice may next cause a request.
     paused_until: u64,
-    timer: Reminder<u64, Sleep<String>>,
+    timer: Reminder<u64, Sleep>,
     /// Requests are numbered from 1. These are the last one that was sent, that has finished, and that was applied.
     sent: u64,
     finished: u64,

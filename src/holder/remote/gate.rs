@@ -12,14 +12,16 @@
 
 use core::future::{Future, poll_fn};
 use core::hash::BuildHasher;
+use core::ops::ControlFlow;
 use core::pin::Pin;
 use core::task::Poll;
 
 use foldhash::fast::FixedState;
 
+use super::host::{self, Host};
+use crate::engine::first_try::FirstTry;
 use crate::holder::acquire::Acquire;
 use crate::holder::acquire_all::{send, yield_once};
-use crate::holder::backend::{RemoteTable, ScopeHost};
 use crate::holder::error::{AcquireError, Cause, Lost};
 use crate::holder::lease::Lease;
 use crate::holder::role::{READER_MARK, Role};
@@ -40,9 +42,9 @@ const GATE_TRIES: usize = 16 * MAX_REMOTE_HOLDERS;
 const HELD: AcquireError = AcquireError::Held { by: None };
 
 /// A lease, and the token with which its holder fences.
-pub(super) type Granted<K> = Result<(Lease<K>, Token), AcquireError>;
+pub(crate) type Granted<K> = Result<(Lease<K>, Token), AcquireError>;
 
-pub(super) struct GatedRequest<K: Key> {
+pub(crate) struct GatedRequest<K: Key> {
     holder: Arc<HolderState<K>>,
     key: K,
     role: Role,
@@ -52,11 +54,11 @@ pub(super) struct GatedRequest<K: Key> {
 }
 
 impl<K: Key> GatedRequest<K> {
-    pub(super) fn new(holder: Arc<HolderState<K>>, key: K, role: Role, queues: bool) -> Self {
+    pub(crate) fn new(holder: Arc<HolderState<K>>, key: K, role: Role, queues: bool) -> Self {
         Self { holder, key, role, queues, waiting_since: None }
     }
 
-    pub(super) async fn run(mut self) -> Granted<K> {
+    pub(crate) async fn run(mut self) -> Granted<K> {
         let result = loop {
             match self.attempt().await {
                 Ok(result) => break result,
@@ -111,8 +113,7 @@ impl<K: Key> GatedRequest<K> {
             writer => writer,
         };
         let patience = self.host().grantor().timing().attempt();
-        let until =
-            self.now().saturating_add(self.holder.table().base().rate().ticks_floor(patience));
+        let until = self.now().saturating_add(self.holder.time().rate().ticks_floor(patience));
         for _ in 0..GATE_TRIES {
             match self.request(role)?.if_free().await {
                 Err(error) if self.waits_after(&error) => return self.request(role)?.await,
@@ -204,15 +205,20 @@ impl<K: Key> GatedRequest<K> {
     }
 
     fn request(&self, role: Role) -> Result<Acquire<K>, AcquireError> {
-        Acquire::admit(Tenure::provisional(self.holder.clone(), self.key.clone(), role))
+        let tenure = Tenure::provisional(self.holder.clone(), self.key.clone(), role);
+        match Acquire::after(tenure, FirstTry::Skipped) {
+            ControlFlow::Continue(request) => Ok(request),
+            // Without an attempt, only a rejection ends the request.
+            ControlFlow::Break(done) => Err(done.err().unwrap_or(HELD)),
+        }
     }
 
-    fn host(&self) -> &dyn ScopeHost<K> {
-        self.holder.table().remote().and_then(RemoteTable::host).expect("its host made the backend")
+    fn host(&self) -> &dyn Host<K> {
+        &**host::of(&self.holder.leases).expect("its host made the backend")
     }
 
     fn now(&self) -> u64 {
-        self.holder.table().base().now()
+        self.holder.time().now()
     }
 }
 
@@ -225,7 +231,7 @@ impl<K: Key> Drop for GatedRequest<K> {
 }
 
 #[inline(always)]
-pub(super) fn with_own_token<K: Key>(lease: Lease<K>) -> (Lease<K>, Token) {
+pub(crate) fn with_own_token<K: Key>(lease: Lease<K>) -> (Lease<K>, Token) {
     let token = lease.token();
     (lease, token)
 }

@@ -5,6 +5,7 @@
 //! nothing, for most leases.
 
 use crate::holder::error::Cause;
+use crate::holder::role::Role;
 
 /// The bits of the phase: [`HELD`], [`ASKING`], or the cause of its end.
 pub(crate) const PHASE: u64 = 0b1111;
@@ -23,7 +24,7 @@ pub(crate) const GRANTED: u64 = 1 << 7;
 /// The leases were closed, and the readers of ends wait for the end of this one.
 pub(crate) const AWAITED_BY_READERS: u64 = 1 << 8;
 
-/// The request waits in a queue, and its cell has the place: see [`request`](super::request).
+/// The request waits in a queue, and its cell has the place.
 pub(crate) const QUEUED: u64 = 1 << 10;
 /// The request is taken out of its queue for good.
 pub(crate) const DISMISSED: u64 = 1 << 11;
@@ -35,8 +36,16 @@ pub(crate) const UNLISTED: u64 = 1 << 13;
 pub(crate) const HAS_NOTES: u64 = 1 << 14;
 /// The lease is a step towards a remote permit, and is left out of reports.
 pub(crate) const PROVISIONAL: u64 = 1 << 15;
-/// The upper half is the [`Role`](crate::holder::role::Role), which never changes.
-pub(crate) const ROLE_SHIFT: u32 = 32;
+/// The lease is being taken over.
+pub(crate) const TAKEN: u64 = 1 << 16;
+/// The highest bits are the [`Role`], which never changes.
+pub(crate) const ROLE_SHIFT: u32 = u64::BITS - Role::BITS;
+
+/// Returns the state of a new request.
+#[inline(always)]
+pub(crate) fn asking(role: Role) -> u64 {
+    ASKING | u64::from(role.bits()) << ROLE_SHIFT
+}
 
 /// Defines both directions of the encoding from one list, which the compiler checks for completeness.
 macro_rules! causes {
@@ -77,12 +86,15 @@ pub(crate) fn dismissed(state: u64) -> u64 {
     if state & QUEUED == 0 { state } else { state & !QUEUED | DISMISSED }
 }
 
-/// Returns the state after an end, and the cause that it has. If a lease is being revoked when its time is over, the
-/// cause is the revocation.
+/// Returns the state after an end, and the cause that it has. A keeper reports a lease as expired also if a
+/// revocation or a takeover has ended it. The marks tell which.
 #[inline]
 pub(crate) fn ended(state: u64, cause: Cause) -> (u64, Cause) {
-    let revoked = cause == Cause::Expired && state & REVOKED != 0;
-    let cause = if revoked { Cause::Revoked } else { cause };
+    let cause = match cause {
+        Cause::Expired if state & REVOKED != 0 => Cause::Revoked,
+        Cause::Expired if state & TAKEN != 0 => Cause::Taken,
+        cause => cause,
+    };
     (state & !PHASE | phase_of(cause), cause)
 }
 

@@ -3,12 +3,12 @@
 use core::error::Error;
 use core::fmt;
 
-use super::error::Unreachable;
-use super::lease::Lease;
-use super::leases::Leases;
-use super::reply::Reply;
 use super::scope::{Connection, Query};
 use crate::grantor::Listed;
+use crate::holder::error::Unreachable;
+use crate::holder::lease::Lease;
+use crate::holder::leases::Leases;
+use crate::holder::reply::Reply;
 use crate::store::key::Key;
 
 impl Leases {
@@ -62,14 +62,14 @@ impl<K: Key> Lease<K> {
     /// Backends use this to check the lease inside a transaction.
     #[must_use]
     pub fn stored_key(&self) -> Option<String> {
-        self.tenure().holder.table().remote()?.stored_key(self.key(), self.tenure().role())
+        self.tenure().holder.leases.control.stored_key(self.key(), self.tenure().role())
     }
 
     /// Returns the [`store_name`](crate::grantor::Grantor::store_name) of the lease's grantor, such as a database schema.
     /// Returns `None` for an in-process lease.
     #[must_use]
     pub fn store_name(&self) -> Option<&str> {
-        self.tenure().holder.table().remote()?.store_name()
+        self.tenure().holder.leases.control.store_name()
     }
 }
 

@@ -8,10 +8,10 @@
 use core::task::Waker;
 
 use super::call::{RemoteCall, SendContext};
+use super::host::ScopeLink;
 use super::publication::Publication;
 use crate::grantor::message::Message;
 use crate::grantor::{Ask, Renew, Request};
-use crate::holder::backend::ScopeLink;
 use crate::holder::error::{AcquireError, Cause};
 use crate::holder::role::Role;
 use crate::id::Token;

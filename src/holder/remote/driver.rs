@@ -11,9 +11,9 @@ use crate::clock::Clock;
 use crate::engine::state::Engine;
 use crate::grantor::Grantor;
 use crate::grantor::message::{Answer, Client, Message};
-use crate::holder::backend::{BaseTable, RenewalTimer};
 use crate::holder::role::Role;
 use crate::holder::state::LeasesState;
+use crate::holder::time::base::{RenewalTimer, Timebase};
 use crate::holder::time::reminder::Reminder;
 use crate::id::HolderId;
 use crate::store::key::Key;
@@ -113,7 +113,9 @@ where
                 Change::Extend { until, ahead } => {
                     let _ = self.local.renew_until(grant, until, None, ahead);
                 }
-                Change::Revoke(until) => self.local.revoke_grant(grant, until),
+                Change::Revoke(until) => {
+                    self.local.revoke_grant(grant, until);
+                }
                 Change::End => {
                     let _ = self.local.release_slow(grant, None);
                 }
@@ -176,7 +178,7 @@ where
 }
 
 /// Returns a waker that tells a holder of `leases` that its lease was revoked or has ended.
-pub(crate) fn end_notice<K: Key>(leases: Weak<LeasesState<K>>, id: HolderId) -> Waker {
+pub(super) fn end_notice<K: Key>(leases: Weak<LeasesState<K>>, id: HolderId) -> Waker {
     Waker::from(Arc::new(EndNotice { id, leases }))
 }
 

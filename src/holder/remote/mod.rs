@@ -30,8 +30,9 @@
 //! - `tenure`: one request and its grant, with the rules for its end; `publication`: its value
 //! - `call`: the messages of one request; `due_queue`: when to send the next one
 //! - `driver`: changes the state and performs the effects; receives responses and timers
-//! - `table`: the backend that holders use; `replies`: `owner`, `revoke`, `close`, and what scopes need
-//! - `slots`: the backend for permits and shared leases
+//! - `backend`: what `Leases` call; `host`: what that calls in turn; `connection`, `replies`: its implementation
+//! - `mirror`: keeps plain leases in the table; `slots`: keeps the other kinds; `gate`: requests those
+//! - `scope`: the leases of a pattern on a connection; `listing`: leases as the grantor stores them
 //! - `metrics`: counts what happens to the leases
 //!
 //! Answers arrive on the grantor's threads, and what is due is done on the thread that [renews
@@ -40,18 +41,24 @@
 //!
 //! The grantor is called when no lock is held, as it may answer at once.
 
+mod backend;
 mod call;
+mod connection;
 mod driver;
 mod due_queue;
+pub(super) mod gate;
+pub(super) mod host;
+pub(super) mod listing;
 mod metrics;
+mod mirror;
 mod publication;
 mod replies;
+pub(super) mod scope;
 mod slots;
 mod state;
-mod table;
 mod tenure;
 
-pub(crate) use self::table::leases_state;
+pub(crate) use self::connection::leases_state;
 
 #[cfg(all(test, not(any(leasehold_loom, leasehold_shuttle))))]
 mod tests {
@@ -69,4 +76,3 @@ mod tests {
         assert!([BootClock.now(), leases.now(), BootClock.now()].is_sorted());
     }
 }
-pub(crate) use self::driver::end_notice;

@@ -5,19 +5,21 @@ use core::task::Waker;
 use core::time::Duration;
 use std::task::Wake;
 
-use super::backend::scope::ScopeTable;
-use super::backend::{Grants, RemoteTable, ScopeHost, ScopeLink, remote, unshared};
-use super::error::{Cause, Lost};
-use super::lease::Lease;
-use super::leases::Leases;
-use super::reply::Reply;
-use super::role::Role;
-use super::state::{HolderState, LeasesState, Tenure};
-use super::watch::Watch;
+use super::backend::RemoteBackend;
+use super::driver::end_notice;
+use super::host::{self, Grants, Host, ScopeLink};
 use crate::grantor::message::Origin;
 use crate::grantor::{Listed, Payload, Timing};
+use crate::holder::error::{Cause, Lost};
+use crate::holder::lease::Lease;
+use crate::holder::leases::Leases;
+use crate::holder::reply::Reply;
+use crate::holder::role::Role;
+use crate::holder::state::backend::Source;
+use crate::holder::state::{HolderState, LeasesState, Tenure};
+use crate::holder::unshared::Unshared;
+use crate::holder::watch::Watch;
 use crate::id::Token;
-use crate::store::handle::Handle;
 use crate::store::key::Key;
 use crate::sync::Mutex;
 use crate::sync::std_arc::{Arc, Weak};
@@ -39,11 +41,11 @@ pub(crate) struct Connection(Leases);
 impl Connection {
     /// Returns `None` for in-process leases.
     pub(crate) fn of(leases: &Leases) -> Option<Self> {
-        leases.state().table.remote()?.host().map(|_| Self(leases.clone()))
+        host::of(leases.state()).map(|_| Self(leases.clone()))
     }
 
-    fn host(&self) -> &dyn ScopeHost<String> {
-        self.0.state().table.remote().and_then(RemoteTable::host).expect("`of` has checked it")
+    fn host(&self) -> &Arc<dyn Host<String>> {
+        host::of(self.0.state()).expect("`of` has checked it")
     }
 
     pub(crate) fn leases(&self) -> &Leases {
@@ -80,8 +82,8 @@ pub(crate) struct Scope<K: Key> {
     origin: Origin,
     leases: Leases<K>,
     shadows: Arc<LeasesState<K>>,
-    /// The tick from which the deadlines of shadows count.
-    epoch: u64,
+    /// The keeper of `shadows`. They expire only if the grantor cannot be reached.
+    unshared: Arc<Unshared>,
 }
 
 impl<K: Key> Scope<K> {
@@ -90,25 +92,24 @@ impl<K: Key> Scope<K> {
         connection: Connection,
         text: impl Fn(&K) -> String + Send + Sync + 'static,
     ) -> Self {
-        let (origin, text) = (Origin::mint(), Arc::new(text));
+        let origin = Origin::mint();
         let link = Arc::new(ScopeLink {
             origin,
             is_closed: Mutex::new(false),
             end_notice: OnceLock::new(),
         });
-        let over = |parent| {
-            LeasesState::new(Arc::new(ScopeTable {
-                parent,
-                link: link.clone(),
-                text: text.clone(),
-            }))
+        let (host, parent) = (connection.host().clone(), connection.0.state());
+        let backend =
+            Arc::new(RemoteBackend { host, host_key: Box::new(text), scope: Some(link.clone()) });
+        let with = |keeper| {
+            let plain = Source { backend: backend.clone(), keeper };
+            Arc::new(LeasesState::new(parent.time.clone(), backend.clone(), plain))
         };
-        let epoch = connection.0.now();
-        let (state, shadows) =
-            (over(connection.0.state().table.clone()), over(connection.host().shadows(epoch)));
+        let unshared = Unshared::new(parent.time.clone(), Cause::Unreachable);
+        let (state, shadows) = (with(parent.plain.keeper.clone()), with(unshared.clone()));
         let weak = Arc::downgrade(&state);
-        let _ = link.end_notice.set(Box::new(move |id| remote::end_notice(weak.clone(), id)));
-        Self { connection, origin, leases: Leases::from_state(state), shadows, epoch }
+        let _ = link.end_notice.set(Box::new(move |id| end_notice(weak.clone(), id)));
+        Self { connection, origin, leases: Leases::from_state(state), shadows, unshared }
     }
 
     pub(crate) fn connection(&self) -> &Connection {
@@ -132,13 +133,12 @@ impl<K: Key> Scope<K> {
 
     /// Sends a new value for a lease in the background.
     pub(crate) fn publish(&self, lease: &Lease<K>, value: Payload) {
-        self.connection.host().publish(lease.tenure().lease().holder(), lease.token(), value);
+        self.connection.host().publish(lease.tenure().id(), lease.token(), value);
     }
 
     /// Waits until the grantor has stored the current value of a lease, or a later one.
     pub(crate) fn published(&self, lease: &Lease<K>) -> Reply<Result<(), Lost>> {
-        let stored =
-            self.connection.host().published(lease.tenure().lease().holder(), lease.token());
+        let stored = self.connection.host().published(lease.tenure().id(), lease.token());
         Reply::new(lease.ended().unless_over(stored))
     }
 
@@ -146,8 +146,7 @@ impl<K: Key> Scope<K> {
     pub(crate) fn shadow(&self, key: K, grant: &Listed, until: u64) -> Shadow<K> {
         // A term of zero means no margin: the shadow ends exactly at its deadline.
         let holder = HolderState::new(self.shadows.clone(), grant.holder.clone(), Duration::ZERO);
-        let lease =
-            Handle::unshared(grant.token, unshared::shadow_state(until.saturating_sub(self.epoch)));
+        let lease = self.unshared.grant(grant.token, until, 0);
         Shadow(Tenure::unshared(holder, key, lease))
     }
 }
@@ -183,10 +182,9 @@ impl<K: Key> Shadow<K> {
 
     /// Keeps the shadow valid until a tick. Returns `false` if it has already ended.
     pub(crate) fn extend(&self, until: u64) -> bool {
-        let table = self.0.holder.table();
-        let term = table.base().rate().duration_floor(until.saturating_sub(table.base().now()));
+        let term = until.saturating_sub(self.0.holder.time().now());
         // If this fails, the check ends the shadow.
-        let _ = table.renew(self.0.lease(), term, 0);
+        let _ = self.0.holder.keeper().renew(self.0.lease(), term, 0);
         self.0.check().is_ok()
     }
 

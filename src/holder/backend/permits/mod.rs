@@ -1,7 +1,7 @@
 //! The in-process backend for permits and for shared and exclusive leases.
 //!
 //! A word of the table has room for one holder, so these leases live beside it, in shards with a lock each. They use the
-//! table's clock, sweeper and limits on terms. Every decision is made under the lock. A handle only caches its deadline,
+//! table's clock, sweeper and limits on terms. Every decision is made under the lock. A grant only caches its deadline,
 //! so that checks and most renewals take no lock; it caches 0 once the lease is revoked or has ended.
 //!
 //! Keys are compared and cloned under the lock, before anything changes. All other code of the user's runs outside it.
@@ -14,19 +14,21 @@ use core::mem::MaybeUninit;
 use core::task::Waker;
 use core::time::Duration;
 use std::collections::HashMap;
-use std::io;
 use std::task::Wake;
 
 use crossbeam_utils::CachePadded;
 
-use self::shard::{Deferred, Grant, Shard};
-use super::{AnyTable, BaseTable, QueuePlace, Request, SlotTable, Turn, acquire_error};
-use crate::error::{Lost, RenewError, TryAcquireError};
-use crate::holder::error::AcquireError;
+use self::shard::{Deferred, Grant as Seating, Shard};
+use crate::engine::first_try::FirstTry;
+use crate::holder::error::{AcquireError, Cause};
+use crate::holder::grant::{Grant, Keeper, NotRenewed, Seat, Seated};
 use crate::holder::role::{Mode, Role};
+use crate::holder::state::backend::{Backend, Options, Place, Queues, Source, Turn};
+use crate::holder::state::{LeasesState, Tenure};
+use crate::holder::time::base::Timebase;
 use crate::id::HolderId;
 use crate::monitor::stats::Stats;
-use crate::store::handle::{Handle, Seat, Valid};
+use crate::store::handle::Valid;
 use crate::store::hash::Hash;
 use crate::store::hasher::DefaultHashBuilder;
 use crate::store::key::Key;
@@ -37,31 +39,32 @@ use crate::sync::std_arc::{Arc, Weak};
 const SHARDS: usize = if cfg!(any(leasehold_loom, leasehold_shuttle)) { 1 } else { 64 };
 
 pub(crate) struct LocalSlots<K> {
-    table: Arc<dyn AnyTable<K>>,
+    time: Arc<dyn Timebase>,
     hasher: DefaultHashBuilder,
     own: Weak<Self>,
     shards: [Box<CachePadded<Lock<Shard<K>>>>; SHARDS],
 }
 
 #[inline(always)]
-fn handle<K>(shard: u16, (index, grant): (usize, Grant)) -> Handle<K> {
+fn handle(shard: u16, (index, grant): (usize, Seating)) -> Grant {
     let seat = Seat { shard, index: index as u32, slot: grant.slot };
-    Handle::seated(grant.token, HolderId::UNUSED, seat, grant.deadline)
+    Grant::new_seated(grant.token, HolderId::UNUSED, seat, grant.deadline)
 }
 
 /// Sets the cached deadline. The caller holds the shard's lock.
 #[inline(always)]
-fn cache<K>(lease: &Handle<K>, deadline: u64) {
+fn cache(lease: &Seated, deadline: u64) {
     // Relaxed: it publishes nothing else, and the lock orders it before the next grant.
-    lease.unshared_state().store(deadline, Ordering::Relaxed);
+    lease.deadline.store(deadline, Ordering::Relaxed);
 }
 
 impl<K: Key> LocalSlots<K> {
-    pub(crate) fn new(table: Arc<dyn AnyTable<K>>) -> Arc<Self> {
-        let rate = table.base().rate();
+    pub(crate) fn source(time: Arc<dyn Timebase>) -> Source<K> {
+        let rate = time.rate();
         let shards = array::from_fn(|_| Box::new(Lock::new(Shard::new(rate)).into()));
         let hasher = DefaultHashBuilder::default();
-        Arc::new_cyclic(|own| Self { table, hasher, own: own.clone(), shards })
+        let slots = Arc::new_cyclic(|own| Self { time, hasher, own: own.clone(), shards });
+        Source { backend: slots.clone(), keeper: slots }
     }
 
     /// Returns a key's shard and hash. The hash's lowest bit keeps its permits apart from its read-write lock.
@@ -85,7 +88,7 @@ impl<K: Key> LocalSlots<K> {
         // Declared before the guard, so that it is dropped after it, even if a key panics.
         let mut deferred = Deferred { wakers: Vec::new(), keys: Vec::new() };
         let mut shard = self.shard(number).lock();
-        let result = change(&mut shard, self.base().now(), &mut deferred);
+        let result = change(&mut shard, self.time.now(), &mut deferred);
         self.arm(number, &mut shard);
         result
     }
@@ -102,48 +105,40 @@ impl<K: Key> LocalSlots<K> {
     fn set_timer(&self, number: u16, shard: &mut Shard<K>) {
         shard.timer_at = shard.first_check();
         let sweep = Waker::from(Arc::new(Sweep(self.own.clone(), number)));
-        if let Some(later) = shard.timer.replace(self.base().wake_at(shard.timer_at + 1, sweep)) {
-            self.base().forget(later);
+        if let Some(later) = shard.timer.replace(self.time.wake_at(shard.timer_at + 1, sweep)) {
+            self.time.forget(later);
         }
     }
 
     /// Changes a grant that is valid `ahead` ticks from now. Otherwise marks it as expired.
     fn with_valid<R>(
         &self,
-        lease: &Handle<K>,
+        lease: &Grant,
         ahead: u64,
-        change: impl FnOnce(&mut Grant, &mut Stats, u64) -> R,
-    ) -> Result<R, Lost> {
-        let index = lease.seat().index as usize;
-        self.update(lease.seat().shard, |shard, now, _| {
-            cache(lease, 0);
-            let (grant, stats) = shard.find(index, lease.token()).ok_or(Lost::Expired)?;
+        change: impl FnOnce(&mut Seating, &mut Stats, u64) -> R,
+    ) -> Result<R, Cause> {
+        let index = lease.seated().seat.index as usize;
+        self.update(lease.seated().seat.shard, |shard, now, _| {
+            cache(lease.seated(), 0);
+            let (grant, stats) = shard.find(index, lease.token()).ok_or(Cause::Expired)?;
             grant.is_expired |= grant.deadline <= now.saturating_add(ahead);
             if grant.is_expired {
-                return Err(Lost::Expired);
+                return Err(Cause::Expired);
             }
             let result = change(grant, stats, now);
             let deadline = grant.deadline;
-            cache(lease, if grant.is_revoked { 0 } else { deadline });
+            cache(lease.seated(), if grant.is_revoked { 0 } else { deadline });
             shard.check_by(index, deadline);
             Ok(result)
         })
     }
 
-    /// Converts a time to ticks, up to the table's longest term.
-    fn ticks(&self, time: Duration) -> u64 {
-        self.base().rate().ticks_floor(match self.base().term_ticks(time) {
-            Err(TryAcquireError::TermTooLong { max, .. }) => max,
-            _ => time,
-        })
-    }
-
     /// Releases a lease that others wait for, or that may have expired.
     #[inline(never)]
-    fn release_slow(&self, lease: &Handle<K>) {
-        let index = lease.seat().index as usize;
-        self.update(lease.seat().shard, |shard, now, deferred| {
-            cache(lease, 0);
+    fn release_slow(&self, lease: &Grant) {
+        let index = lease.seated().seat.index as usize;
+        self.update(lease.seated().seat.shard, |shard, now, deferred| {
+            cache(lease.seated(), 0);
             let Some((grant, stats)) = shard.find(index, lease.token()) else {
                 shard.stats.stale += 1;
                 return;
@@ -157,60 +152,29 @@ impl<K: Key> LocalSlots<K> {
     }
 }
 
-impl<K: Key> SlotTable<K> for LocalSlots<K> {
-    fn table(&self) -> &(dyn AnyTable<K> + 'static) {
-        self
-    }
-
-    fn first_try(&self, key: &K, role: Role, term: u64, cell: &mut MaybeUninit<Handle<K>>) -> bool {
+impl<K: Key> Backend<K> for LocalSlots<K> {
+    fn first_try(&self, own: &Tenure<K>, _: HolderId, cell: &mut MaybeUninit<Grant>) -> FirstTry {
+        let (key, role, term) = (&own.key, own.role(), own.holder.terms.granted_ticks);
         let (number, hash) = self.locate(key, role);
         let mut shard = self.shard(number).lock();
-        let Some(now) = self.base().now_if_granting(term) else { return false };
+        let Some(now) = self.time.now_if_granting(term) else { return FirstTry::Skipped };
         let pool = shard.pools.find_or_insert(hash, key);
         let Some(granted) = shard.try_grant(pool, role, now.saturating_add(term)) else {
-            return false;
+            return FirstTry::Skipped;
         };
         self.arm(number, &mut shard);
         cell.write(handle(number, granted));
-        true
+        FirstTry::Granted
     }
 
-    fn dismiss(&self, place: QueuePlace) -> (Option<Handle<K>>, Option<Waker>) {
-        let QueuePlace::Slots { shard: number, index } = place else {
-            unreachable!("`ask` made it")
-        };
-        let waiter =
-            self.update(number, |shard, now, deferred| shard.dequeue(index, now, deferred));
-        (waiter.granted.map(|granted| handle(number, granted)), waiter.waker)
-    }
-
-    fn list_waiters(&self, holdings: &mut dyn Iterator<Item = (&K, Mode, &mut Vec<Arc<str>>)>) {
-        let queues = self.shards.iter().flat_map(|shard| shard.lock().queues().collect::<Vec<_>>());
-        let mut queues: HashMap<_, _> = queues.collect();
-        for (key, mode, waiting) in holdings.filter(|(_, mode, _)| *mode != Mode::Plain) {
-            let is_permit = matches!(mode, Mode::Permit { .. });
-            *waiting = queues.remove(&(key.clone(), is_permit)).unwrap_or_default();
-        }
-    }
-}
-
-impl<K: Key> AnyTable<K> for LocalSlots<K> {
-    #[inline(always)]
-    fn base(&self) -> &dyn BaseTable<K> {
-        self.table.base()
-    }
-
-    fn start_sweeper(self: Arc<Self>) -> io::Result<()> {
-        self.table.clone().start_sweeper()
-    }
-
-    fn try_acquire(&self, _: &K, _: HolderId, _: Duration) -> Result<Handle<K>, TryAcquireError> {
-        unreachable!("a request with a role continues with `ask`")
-    }
-
-    fn ask(&self, request: Request<'_, K>, waker: &Waker) -> Result<Turn<K>, AcquireError> {
-        let Request { key, role, holder, queues, .. } = request;
-        let term = self.base().term_ticks(request.term).map_err(acquire_error)?;
+    fn ask(
+        &self,
+        own: &Tenure<K>,
+        options: Options<'_>,
+        waker: &Waker,
+    ) -> Result<Turn, AcquireError> {
+        let (key, role, holder, queues) = (&own.key, own.role(), &own.holder.name, options.queues);
+        let term = self.time.term_ticks(own.holder.terms.granted)?;
         let (number, hash) = self.locate(key, role);
         let mut waker = queues.then(|| waker.clone());
         self.update(number, |shard, now, deferred| {
@@ -223,16 +187,14 @@ impl<K: Key> AnyTable<K> for LocalSlots<K> {
             if !queues {
                 return Err(AcquireError::Held { by: None });
             }
-            self.base().may_wait()?;
+            self.time.may_wait()?;
             let index = shard.enqueue(pool, (holder.clone(), role, term), waker.take(), now);
-            Ok(Turn::Waits(QueuePlace::Slots { shard: number, index }))
+            Ok(Turn::Waits(Place { queue: number.into(), ticket: index }))
         })
     }
 
-    fn turn(&self, place: QueuePlace, waker: &Waker) -> Result<Turn<K>, AcquireError> {
-        let QueuePlace::Slots { shard: number, index } = place else {
-            unreachable!("`ask` made it")
-        };
+    fn turn(&self, _: &Tenure<K>, place: Place, waker: &Waker) -> Result<Turn, AcquireError> {
+        let (number, index) = (place.queue as u16, place.ticket);
         let mut waker = Some(waker.clone());
         let mut shard = self.shard(number).lock();
         let Some(granted) = shard.waiters[index].granted else {
@@ -243,46 +205,64 @@ impl<K: Key> AnyTable<K> for LocalSlots<K> {
         drop(shard);
         let lease = handle(number, granted);
         // Closing the table directly does not reach these queues. Each waiter finds out at its turn.
-        if self.base().is_closed() {
+        if self.time.is_closed() {
             self.release(&lease);
             return Err(AcquireError::Closed);
         }
-        Ok(Turn::Granted(lease))
+        Ok(Turn::Served(lease))
     }
 
-    fn leave(&self, place: QueuePlace) -> Option<Handle<K>> {
-        self.dismiss(place).0
+    fn leave(&self, _: &Tenure<K>, place: Place) -> (Option<Grant>, Option<Waker>) {
+        let (number, index) = (place.queue as u16, place.ticket);
+        let waiter =
+            self.update(number, |shard, now, deferred| shard.dequeue(index, now, deferred));
+        (waiter.granted.map(|granted| handle(number, granted)), waiter.waker)
     }
 
-    fn valid_for(&self, lease: &Handle<K>) -> u64 {
+    fn list_waiters(&self, _: &LeasesState<K>, holdings: Queues<'_, '_, K>) {
+        let queues = self.shards.iter().flat_map(|shard| shard.lock().queues().collect::<Vec<_>>());
+        let mut queues: HashMap<_, _> = queues.collect();
+        for (key, mode, waiting) in holdings.filter(|(_, mode, _)| *mode != Mode::Plain) {
+            let is_permit = matches!(mode, Mode::Permit { .. });
+            *waiting = queues.remove(&(key.clone(), is_permit)).unwrap_or_default();
+        }
+    }
+
+    fn stats(&self) -> Stats {
+        self.shards.iter().fold(Stats::default(), |sum, shard| sum.plus(&shard.lock().stats()))
+    }
+}
+
+impl<K: Key> Keeper for LocalSlots<K> {
+    fn valid_for(&self, lease: &Grant) -> u64 {
         // Relaxed: as in `cache`.
-        lease.unshared_state().load(Ordering::Relaxed).saturating_sub(self.base().now())
+        lease.seated().deadline.load(Ordering::Relaxed).saturating_sub(self.time.now())
     }
 
-    fn renewable_for(&self, lease: &Handle<K>) -> u64 {
+    fn renewable_for(&self, lease: &Grant) -> u64 {
         self.valid_for(lease)
     }
 
-    fn excludes_for(&self, lease: &Handle<K>) -> u64 {
-        self.update(lease.seat().shard, |shard, now, _| {
-            let grant = shard.find(lease.seat().index as usize, lease.token());
+    fn excludes_for(&self, lease: &Grant) -> u64 {
+        self.update(lease.seated().seat.shard, |shard, now, _| {
+            let grant = shard.find(lease.seated().seat.index as usize, lease.token());
             grant.map_or(0, |(grant, _)| grant.deadline.saturating_add(1).saturating_sub(now))
         })
     }
 
-    fn check(&self, lease: &Handle<K>, ahead: u64) -> Result<Valid, Lost> {
+    fn check(&self, lease: &Grant, ahead: u64) -> Result<Valid, Cause> {
         self.with_valid(lease, ahead, |grant, _, now| Valid {
             remaining: grant.deadline - now - ahead,
             closing: grant.is_revoked,
         })
     }
 
-    fn renew(&self, lease: &Handle<K>, term: Duration, ahead: u64) -> Result<(), RenewError> {
-        let (rate, term) = (self.base().rate(), self.ticks(term));
+    fn renew(&self, lease: &Grant, term: u64, ahead: u64) -> Result<(), NotRenewed> {
+        let rate = self.time.rate();
         let renewed = self.with_valid(lease, ahead, |grant, stats, now| {
             let remaining = rate.duration_floor(grant.deadline - now - ahead);
             if grant.is_revoked {
-                return Err(RenewError::Closing { remaining });
+                return Err(NotRenewed::Revoked(remaining));
             }
             stats.renewals += 1;
             stats.renewal_remaining.record(remaining);
@@ -290,22 +270,19 @@ impl<K: Key> AnyTable<K> for LocalSlots<K> {
             Ok(())
         });
         renewed.unwrap_or_else(|lost| {
-            self.shard(lease.seat().shard).lock().stats.stale += 1;
-            Err(RenewError::Lost(lost))
+            self.shard(lease.seated().seat.shard).lock().stats.stale += 1;
+            Err(NotRenewed::Lost(lost))
         })
     }
 
-    fn extend_for_grace(&self, lease: &Handle<K>, term: Duration, ahead: u64) {
-        let term = self.ticks(term);
+    fn revoke(&self, lease: &Grant, grace: Duration, ahead: u64) -> bool {
+        let grace = self.time.ticks_at_most(grace);
+        // First makes the lease outlast the grace.
         let _ = self.with_valid(lease, ahead, |grant, _, now| {
             if !grant.is_revoked {
-                grant.deadline = grant.deadline.max(now.saturating_add(term));
+                grant.deadline = grant.deadline.max(now.saturating_add(grace));
             }
         });
-    }
-
-    fn revoke_own(&self, lease: &Handle<K>, _: &K, grace: Duration) -> bool {
-        let grace = self.ticks(grace);
         let revoked = self.with_valid(lease, 0, |grant, stats, now| {
             stats.notices += u64::from(!grant.is_revoked);
             grant.is_revoked = true;
@@ -314,22 +291,14 @@ impl<K: Key> AnyTable<K> for LocalSlots<K> {
         revoked.is_ok()
     }
 
-    fn release(&self, lease: &Handle<K>) {
-        let mut shard = self.shard(lease.seat().shard).lock();
-        cache(lease, 0);
-        let released = shard.try_release(lease.seat().index as usize, lease.token());
+    fn release(&self, lease: &Grant) {
+        let mut shard = self.shard(lease.seated().seat.shard).lock();
+        cache(lease.seated(), 0);
+        let released = shard.try_release(lease.seated().seat.index as usize, lease.token());
         drop(shard);
         if released.is_none() {
             self.release_slow(lease);
         }
-    }
-
-    fn stats(&self) -> Stats {
-        self.shards.iter().fold(Stats::default(), |sum, shard| sum.plus(&shard.lock().stats()))
-    }
-
-    fn close(&self) {
-        self.table.close();
     }
 }
 
@@ -341,7 +310,7 @@ impl<K: Key> Wake for Sweep<K> {
         let Some(slots) = self.0.upgrade() else { return };
         slots.update(self.1, |shard, now, deferred| {
             shard.expire(now, deferred);
-            shard.reset().into_iter().for_each(|timer| slots.base().forget(timer));
+            shard.reset().into_iter().for_each(|timer| slots.time.forget(timer));
         });
     }
 }

@@ -1,0 +1,349 @@
+//! The backend for in-process plain leases: the lease table itself.
+
+use core::future::{Future, poll_fn};
+use core::hash::BuildHasher;
+use core::mem::{self, MaybeUninit};
+use core::pin::{Pin, pin};
+use core::task::{Poll, Waker};
+use core::time::Duration;
+use std::collections::HashMap;
+
+use crate::clock::Clock;
+use crate::engine::first_try::FirstTry;
+use crate::engine::inspect::{LeaseInfo, Revoke};
+use crate::engine::state::Engine;
+use crate::engine::wait::GrantedOrQueued;
+use crate::error::{Held, TryAcquireError};
+use crate::holder::ended::Over;
+use crate::holder::error::{AcquireError, Cause, RevokeError, Unreachable};
+use crate::holder::grant::{Grant, Keeper, NotRenewed, cause_of};
+use crate::holder::reply::Reply;
+use crate::holder::role::Mode;
+use crate::holder::state::backend::{Backend, Control, Options, Place, Queues, Source, Turn};
+use crate::holder::state::{LeasesState, Tenure};
+use crate::holder::time::base::{Timebase, acquire_error};
+use crate::holder::time::sleep::Sleep;
+use crate::holder::unshared::Unshared;
+use crate::id::{HolderId, Token};
+use crate::monitor::stats::Stats;
+use crate::monitor::waiting::Circle;
+use crate::store::handle::{GrantId, Handle, Valid};
+use crate::store::hash::Hash;
+use crate::store::key::Key;
+use crate::store::stripes::Counter;
+use crate::sync::std_arc::Arc;
+use crate::waiting::queues::Ticket;
+use crate::waiting::waiters::NotGranted;
+
+impl<K: Key, S: BuildHasher + Send + Sync + 'static, C: Clock> Engine<K, S, C> {
+    /// Returns the state of `Leases` that this table grants.
+    pub(crate) fn leases(self: &Arc<Self>) -> Arc<LeasesState<K>> {
+        self.stripes.start_measuring(self.rate);
+        let plain = Source { backend: self.clone(), keeper: self.clone() };
+        let leases = Arc::new(LeasesState::new(self.clone(), self.clone(), plain));
+        #[cfg(feature = "tracing")]
+        leases.trace_expirations(&self.events);
+        leases
+    }
+
+    /// Returns the state of `Leases` for [unshared](crate::holder::unshared) leases, with this table's clock and thread.
+    pub(crate) fn unshared_leases(self: &Arc<Self>) -> Arc<LeasesState<K>> {
+        let unshared = Unshared::new(self.clone(), Cause::Expired);
+        let plain = Source { backend: self.clone(), keeper: unshared.clone() };
+        let mut leases = LeasesState::new(self.clone(), self.clone(), plain);
+        leases.unshared = Some(unshared);
+        Arc::new(leases)
+    }
+
+    /// Grants a free key, or takes it over. Otherwise returns the lease in the way.
+    fn attempt_once(
+        &self,
+        own: &Tenure<K>,
+        takes_over: bool,
+    ) -> Result<Result<Handle, Held>, AcquireError> {
+        let mut result = self.acquire(&own.key, own.id(), own.holder.terms.granted, |it| it);
+        if let (Err(TryAcquireError::Held(Held { holder: Some(by), .. })), true) =
+            (&result, takes_over)
+        {
+            // The id may belong to another request by now.
+            let former = own.holder.leases.plain_by_id(*by, &own.key).filter(|it| {
+                it.holder.name == own.holder.name && it.granted().is_some() && !it.is_revoked()
+            });
+            if let Some(former) = former {
+                result = self.take_over(own, &former);
+            }
+        }
+        match result {
+            Ok(handle) => Ok(Ok(handle)),
+            Err(TryAcquireError::Held(held)) => Ok(Err(held)),
+            Err(rejection) => Err(acquire_error(rejection)),
+        }
+    }
+
+    /// Replaces the lease of a holder with the same name. That holder is told afterwards: if it released the lease
+    /// first, a waiter would be granted the key.
+    fn take_over(&self, own: &Tenure<K>, former: &Tenure<K>) -> Result<Handle, TryAcquireError> {
+        let _open = own.holder.leases.begin_takeover().ok_or(TryAcquireError::Closed)?;
+        let (hash, term) = (Hash::of(&self.hasher, &own.key), own.holder.terms.granted);
+        let taking = former.begin_takeover();
+        let taken = self.reacquire(hash, &own.key, former.id(), own.id(), term);
+        // Reporting the end clones the key, which may panic.
+        let back = taken.as_ref().ok().map(|handle| self.give_back(handle));
+        drop(taking);
+        mem::forget(back);
+        if matches!(taken, Err(TryAcquireError::Held(_))) && former.end(Cause::Taken).is_ok() {
+            // A caller of the raw table is revoking it, which its holder had not noticed.
+            former.holder.keeper().release(former.lease());
+            return self.acquire(&own.key, own.id(), term, |handle| handle);
+        }
+        taken
+    }
+
+    /// Serves a request that does not queue. Its rejection names the holder in the way.
+    fn grant_or_reject(&self, own: &Tenure<K>, takes_over: bool) -> Result<Handle, AcquireError> {
+        let mut last = None;
+        loop {
+            let held = match self.attempt_once(own, takes_over)? {
+                Ok(handle) => return Ok(handle),
+                Err(held) => held,
+            };
+            let by = held.holder.and_then(|id| own.holder.leases.name(id, &own.key));
+            // A lease of the raw table has no name. Any other has ended since, and its name is gone with it.
+            let is_held = || self.inspect(&own.key).is_some_and(|it| it.token == held.token);
+            if by.is_some() || last.replace(held.token) == Some(held.token) || is_held() {
+                return Err(AcquireError::Held { by });
+            }
+        }
+    }
+
+    /// Revokes a lease that was handed to a request which has not been polled since.
+    fn revoke_unclaimed(&self, waiter: &Tenure<K>, found: &LeaseInfo, grace: Duration) -> bool {
+        let hash = Hash::of(&self.hasher, &waiter.key);
+        let (id, terms) =
+            (GrantId { hash, token: found.token, holder: waiter.id() }, &waiter.holder.terms);
+        let grace = grace.saturating_add(terms.margin_time);
+        let is_revoked = self.revoke_with_grace(id, None, grace, terms.margin);
+        if is_revoked {
+            // Its future may be about to return the lease: the work is to learn of it at once, too.
+            waiter.report_end();
+        }
+        is_revoked
+    }
+
+    /// Extends a lease so that it outlasts the grace, and revokes it. The metrics do not count a renewal.
+    fn revoke_with_grace(
+        &self,
+        id: GrantId,
+        handle: Option<&Handle>,
+        grace: Duration,
+        ahead: u64,
+    ) -> bool {
+        let until = self.clock.now().saturating_add(self.rate.ticks_floor(grace));
+        // If it has ended or is being revoked already, it stays as it is.
+        let _ = self.renew_until(id, until, handle, ahead);
+        self.revoke_grant(id, until)
+    }
+}
+
+impl<K: Key, S: BuildHasher + Send + Sync + 'static, C: Clock> Backend<K> for Engine<K, S, C> {
+    fn first_try(&self, own: &Tenure<K>, id: HolderId, cell: &mut MaybeUninit<Grant>) -> FirstTry {
+        Engine::first_try(self, &own.key, id, own.holder.terms.granted_ticks, |handle| {
+            cell.write(Grant::Table(handle));
+        })
+    }
+
+    fn ask(
+        &self,
+        own: &Tenure<K>,
+        options: Options<'_>,
+        waker: &Waker,
+    ) -> Result<Turn, AcquireError> {
+        let granted = |handle| Turn::Granted(Grant::Table(handle));
+        if !options.queues {
+            return self.grant_or_reject(own, options.takes_over).map(granted);
+        }
+        let may_wait = self.may_wait();
+        let attempts_first = options.takes_over || may_wait.is_err();
+        if attempts_first {
+            if let Ok(handle) = self.attempt_once(own, options.takes_over)? {
+                return Ok(granted(handle));
+            }
+        }
+        may_wait?;
+        let ticks = Timebase::term_ticks(self, own.holder.terms.granted)?;
+        let hash = Hash::of(&self.hasher, &own.key);
+        match self
+            .grant_or_queue(hash, (own.id(), ticks), &own.key, waker)
+            .map_err(acquire_error)?
+        {
+            GrantedOrQueued::Granted(handle) => Ok(granted(handle)),
+            GrantedOrQueued::Queued(ticket) => {
+                self.stripes.add(Counter::Refusal, u64::from(!attempts_first));
+                Ok(Turn::Waits(Place { queue: hash.bits(), ticket: ticket.number() }))
+            }
+        }
+    }
+
+    fn turn(&self, _: &Tenure<K>, place: Place, waker: &Waker) -> Result<Turn, AcquireError> {
+        match self.poll_outcome(Hash::from_bits(place.queue), Ticket::of(place.ticket), waker) {
+            Ok(handle) => Ok(Turn::Served(Grant::Table(handle))),
+            Err(NotGranted::Waiting) => Ok(Turn::Waits(place)),
+            Err(NotGranted::AskAgain) => Ok(Turn::Again),
+            Err(NotGranted::Closed) => Err(AcquireError::Closed),
+        }
+    }
+
+    fn leave(&self, _: &Tenure<K>, place: Place) -> (Option<Grant>, Option<Waker>) {
+        let queues = &self.shard(Hash::from_bits(place.queue)).queues;
+        let (outcome, waker) = queues.lock().remove(Ticket::of(place.ticket));
+        (outcome.ok().map(Grant::Table), waker)
+    }
+
+    fn list_waiters(&self, leases: &LeasesState<K>, holdings: Queues<'_, '_, K>) {
+        let mut queues: HashMap<K, _> =
+            self.waiting().into_iter().map(|it| (it.key, it.waiters)).collect();
+        for (key, _, waiting) in holdings.filter(|(_, mode, _)| *mode == Mode::Plain) {
+            let waiters = queues.remove(key).unwrap_or_default();
+            *waiting =
+                waiters.iter().filter_map(|waiter| leases.name(waiter.holder, key)).collect();
+        }
+    }
+}
+
+impl<K: Key, S: BuildHasher + Send + Sync + 'static, C: Clock> Keeper for Engine<K, S, C> {
+    #[inline]
+    fn valid_for(&self, lease: &Grant) -> u64 {
+        self.check_fast(lease.handle()).map_or(0, |valid| valid.remaining)
+    }
+
+    #[inline]
+    fn renewable_for(&self, lease: &Grant) -> u64 {
+        match self.check_fast(lease.handle()) {
+            Some(Valid { remaining, closing: false }) => remaining,
+            _ => 0,
+        }
+    }
+
+    fn excludes_for(&self, lease: &Grant) -> u64 {
+        Engine::excludes_for(self, lease.handle().id())
+    }
+
+    fn check(&self, lease: &Grant, ahead: u64) -> Result<Valid, Cause> {
+        let handle = lease.handle();
+        self.check_ahead(handle.id(), Some(handle), ahead).map_err(cause_of)
+    }
+
+    fn renew(&self, lease: &Grant, term: u64, ahead: u64) -> Result<(), NotRenewed> {
+        let handle = lease.handle();
+        let renewed = self.renew_ahead(handle.id(), term, Some(handle), ahead);
+        renewed.map_err(|error| NotRenewed::of(error, cause_of))
+    }
+
+    fn revoke(&self, lease: &Grant, grace: Duration, ahead: u64) -> bool {
+        self.revoke_with_grace(lease.handle().id(), Some(lease.handle()), grace, ahead)
+    }
+
+    fn release(&self, lease: &Grant) {
+        // An error means that the lease has ended already.
+        let _ = Engine::release(self, lease.handle());
+    }
+}
+
+impl<K: Key, S: BuildHasher + Send + Sync + 'static, C: Clock> Control<K> for Engine<K, S, C> {
+    fn inspect(&self, key: &K) -> Option<LeaseInfo> {
+        Engine::inspect(self, key)
+    }
+
+    fn owner(
+        &self,
+        leases: &LeasesState<K>,
+        key: K,
+    ) -> Reply<Result<Option<Arc<str>>, Unreachable>> {
+        let name = leases.owner(&key);
+        Reply::new(async { Ok(name) })
+    }
+
+    fn revoke(
+        &self,
+        leases: &LeasesState<K>,
+        key: K,
+        grace: Duration,
+    ) -> Reply<Result<(), RevokeError>> {
+        // Whenever a revocation fails, the lease has ended meanwhile, and another holder may have the key.
+        while let Some(found) = self.inspect(&key) {
+            let tenure = found.holder.and_then(|id| leases.plain_by_id(id, &key));
+            let is_revoked = match tenure.as_ref().map(|it| (it, it.granted())) {
+                Some((tenure, Some(lease))) => {
+                    if lease.token() == found.token && tenure.revoke(grace) {
+                        return end_of(tenure.clone());
+                    }
+                    // The holder has ended it and is about to release it, or its id was reused.
+                    self.revoke_if(&key, Revoke::After(grace), |it| it.token == found.token).is_ok()
+                }
+                Some((waiter, None)) => self.revoke_unclaimed(waiter, &found, grace),
+                None => {
+                    self.revoke_if(&key, Revoke::After(grace), |it| it.token == found.token).is_ok()
+                }
+            };
+            if is_revoked {
+                let (time, table) = (leases.time.clone(), leases.control.clone());
+                return Reply::new(end_in_table(
+                    time,
+                    table,
+                    (key, found.token),
+                    tenure.map(Over::new),
+                ));
+            }
+        }
+        Reply::new(async { Err(RevokeError::NotHeld) })
+    }
+
+    fn revoke_all(
+        &self,
+        leases: &LeasesState<K>,
+        grace: Duration,
+    ) -> Vec<Reply<Result<(), RevokeError>>> {
+        let revoked =
+            leases.tenures().into_iter().filter(|it| it.held().is_some() && it.revoke(grace));
+        revoked.map(end_of).collect()
+    }
+
+    fn close(&self) {
+        Engine::close(self);
+    }
+
+    fn stats(&self) -> Stats {
+        self.read_stats()
+    }
+
+    fn circles(&self, main_id: &dyn Fn(HolderId) -> HolderId) -> Vec<Circle<K>> {
+        Engine::circles(self, main_id)
+    }
+}
+
+/// Waits for the end of a lease that is being revoked.
+fn end_of<K: Key>(tenure: Tenure<K>) -> Reply<Result<(), RevokeError>> {
+    Reply::new(async {
+        Over::new(tenure).await;
+        Ok(())
+    })
+}
+
+/// Waits for the end of a lease that no holder has: a caller of the raw table does, or a request that was not polled yet.
+/// The table is polled, as nothing else may notice the end. `request` is ready at once if that request releases it.
+async fn end_in_table<K: Key>(
+    time: Arc<dyn Timebase>,
+    table: Arc<dyn Control<K>>,
+    (key, token): (K, Token),
+    mut request: Option<Over<K>>,
+) -> Result<(), RevokeError> {
+    while let Some(found) = table.inspect(&key).filter(|found| found.token == token) {
+        let mut pause = pin!(Sleep::new(time.clone(), found.remaining / 8));
+        poll_fn(|cx| match request.take_if(|over| Pin::new(over).poll(cx).is_ready()) {
+            Some(_) => Poll::Ready(()),
+            None => pause.as_mut().poll(cx),
+        })
+        .await;
+    }
+    Ok(())
+}

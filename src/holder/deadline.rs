@@ -1,0 +1,128 @@
+//! The whole state of a lease that is in no table, in one word. It follows the rules of the table's word.
+
+use crate::sync::atomic::{AtomicU64, Ordering};
+
+/// A check found the lease expired. It stays so if the clock steps back, and keeps its key until the deadline.
+const EXPIRED: u64 = 1;
+/// The lease is being revoked, and cannot be renewed.
+const CLOSING: u64 = 2;
+const TIME_SHIFT: u32 = 2;
+/// Time stands still here, so that adding a term never overflows.
+const TIME_MAX: u64 = 1 << 60;
+
+/// The tick from which deadlines count. So they leave room for the flags, wherever the clock begins.
+#[derive(Clone, Copy)]
+pub(crate) struct Origin(pub(crate) u64);
+
+impl Origin {
+    /// Converts a tick of the clock to the time of deadlines.
+    #[inline(always)]
+    pub(crate) fn time(self, tick: u64) -> u64 {
+        tick.saturating_sub(self.0).min(TIME_MAX)
+    }
+}
+
+/// A snapshot of a [`Deadline`].
+#[derive(Clone, Copy)]
+pub(crate) struct Until(u64);
+
+impl Until {
+    /// Returns the last tick at which the lease excludes others. It is valid before that tick.
+    #[inline(always)]
+    pub(crate) fn time(self) -> u64 {
+        self.0 >> TIME_SHIFT
+    }
+
+    #[inline(always)]
+    pub(crate) fn is_expired(self) -> bool {
+        self.0 & EXPIRED != 0
+    }
+
+    #[inline(always)]
+    pub(crate) fn is_closing(self) -> bool {
+        self.0 & CLOSING != 0
+    }
+
+    #[inline(always)]
+    pub(crate) fn valid_for(self, now: u64) -> u64 {
+        if self.is_expired() { 0 } else { self.time().saturating_sub(now) }
+    }
+
+    #[inline(always)]
+    pub(crate) fn renewable_for(self, now: u64) -> u64 {
+        if self.is_closing() { 0 } else { self.valid_for(now) }
+    }
+}
+
+pub(crate) struct Deadline(AtomicU64);
+
+impl Deadline {
+    #[inline(always)]
+    pub(crate) fn new(time: u64) -> Self {
+        Self(AtomicU64::new(time << TIME_SHIFT))
+    }
+
+    #[inline(always)]
+    pub(crate) fn load(&self) -> Until {
+        // Relaxed: it publishes nothing. The next holder is granted the key under a lock.
+        Until(self.0.load(Ordering::Relaxed))
+    }
+
+    /// Changes the word, unless another thread has changed it since `seen`.
+    fn change(&self, seen: Until, next: u64) -> bool {
+        // Relaxed, both: as in `load`. All changes have one order, so a lease that has ended stays so.
+        self.0.compare_exchange(seen.0, next, Ordering::Relaxed, Ordering::Relaxed).is_ok()
+    }
+
+    /// Returns the state of a lease that is valid `ahead` ticks after `now`. Otherwise marks it as expired.
+    pub(crate) fn check(&self, now: u64, ahead: u64) -> Option<Until> {
+        loop {
+            let seen = self.load();
+            if seen.valid_for(now) > ahead {
+                return Some(seen);
+            }
+            if seen.is_expired() || self.change(seen, seen.0 | EXPIRED) {
+                return None;
+            }
+        }
+    }
+
+    /// Extends a lease that passes the [check](Self::check), unless it is being revoked. Returns its former state.
+    pub(crate) fn renew(&self, now: u64, ahead: u64, term: u64) -> Option<Until> {
+        loop {
+            let seen = self.check(now, ahead)?;
+            if seen.is_closing() || self.change(seen, seen.time().max(now + term) << TIME_SHIFT) {
+                return Some(seen);
+            }
+        }
+    }
+
+    /// Ends a valid lease within `grace`. Returns its former state.
+    pub(crate) fn revoke(&self, now: u64, grace: u64) -> Option<Until> {
+        loop {
+            let seen = self.check(now, 0)?;
+            if self.change(seen, seen.time().min(now + grace) << TIME_SHIFT | CLOSING) {
+                return Some(seen);
+            }
+        }
+    }
+
+    /// Returns for how long the lease keeps others from its key. After a 0 it cannot be renewed.
+    pub(crate) fn excludes_for(&self, now: u64) -> u64 {
+        loop {
+            let seen = self.load();
+            if seen.time() != 0 && now <= seen.time() {
+                return seen.time() + 1 - now;
+            }
+            // A renewal that read the clock earlier must find that the key may have been granted again.
+            if seen.is_expired() || self.change(seen, seen.0 | EXPIRED) {
+                return 0;
+            }
+        }
+    }
+
+    pub(crate) fn release(&self) {
+        // Relaxed: as in `load`. This may overwrite a renewal, which is void once the work has given up the lease.
+        self.0.store(EXPIRED, Ordering::Relaxed);
+    }
+}

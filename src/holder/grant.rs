@@ -1,0 +1,148 @@
+//! A lease that was granted, and the interface through which its holder keeps it. Neither involves the key.
+//!
+//! A holder checks its leases *ahead* of time: a lease has expired for its holder some ticks before its deadline. What
+//! the holder began in time may last for that long before the next holder is granted the key.
+
+use core::time::Duration;
+
+use super::deadline::Deadline;
+use super::error::Cause;
+use crate::error::{Lost as TableLost, RenewError};
+use crate::id::{HolderId, Token};
+use crate::store::handle::{Handle, Valid};
+use crate::sync::atomic::AtomicU64;
+
+/// What a backend returns for a request, and its [`Keeper`] gets back.
+pub(crate) enum Grant {
+    /// A lease in the table. For a remote grantor, the table has a mirror of it.
+    Table(Handle),
+    /// Nested, so that a `Grant` needs no tag and is as large as a handle.
+    Apart(Apart),
+}
+
+/// A lease that is not in the table.
+pub(crate) enum Apart {
+    Unshared { token: Token, deadline: Deadline },
+    Seated(Seated),
+}
+
+const _: () = assert!(
+    cfg!(any(leasehold_loom, leasehold_shuttle)) || size_of::<Grant>() == size_of::<Handle>()
+);
+
+/// A permit, or a shared or exclusive lease.
+pub(crate) struct Seated {
+    pub(crate) token: Token,
+    pub(crate) id: HolderId,
+    pub(crate) seat: Seat,
+    /// A copy of the deadline, for checks that take no lock. 0: the keeper decides.
+    pub(crate) deadline: AtomicU64,
+}
+
+/// Where the backend of permits keeps a grant, and the permit's slot.
+#[derive(Clone, Copy, Default)]
+pub(crate) struct Seat {
+    pub(crate) index: u32,
+    pub(crate) shard: u16,
+    pub(crate) slot: u16,
+}
+
+impl Grant {
+    #[inline(always)]
+    pub(crate) fn new_seated(token: Token, id: HolderId, seat: Seat, deadline: u64) -> Self {
+        Self::Apart(Apart::Seated(Seated { token, id, seat, deadline: AtomicU64::new(deadline) }))
+    }
+
+    #[inline(always)]
+    pub(crate) fn token(&self) -> Token {
+        match self {
+            Self::Table(handle) => handle.token(),
+            Self::Apart(Apart::Unshared { token, .. } | Apart::Seated(Seated { token, .. })) => {
+                *token
+            }
+        }
+    }
+
+    #[inline(always)]
+    pub(crate) fn handle(&self) -> &Handle {
+        if let Self::Table(handle) = self { handle } else { wrong_keeper() }
+    }
+
+    #[inline(always)]
+    pub(crate) fn seated(&self) -> &Seated {
+        if let Self::Apart(Apart::Seated(seated)) = self { seated } else { wrong_keeper() }
+    }
+
+    #[inline(always)]
+    pub(crate) fn unshared(&self) -> &Deadline {
+        if let Self::Apart(Apart::Unshared { deadline, .. }) = self {
+            deadline
+        } else {
+            wrong_keeper()
+        }
+    }
+}
+
+#[cold]
+fn wrong_keeper() -> ! {
+    panic!("a grant was passed to the keeper of another backend")
+}
+
+/// Why a lease was not renewed.
+pub(crate) enum NotRenewed {
+    /// It is being revoked, and stays valid for so long.
+    Revoked(Duration),
+    Lost(Cause),
+}
+
+impl NotRenewed {
+    /// Converts the table's error. `cause` explains a lease that has ended.
+    pub(crate) fn of(error: RenewError, cause: impl FnOnce(TableLost) -> Cause) -> Self {
+        match error {
+            RenewError::Closing { remaining } => Self::Revoked(remaining),
+            RenewError::Lost(lost) => Self::Lost(cause(lost)),
+            // Keepers pass ticks, which the table does not check.
+            RenewError::TermZero | RenewError::TermTooLong { .. } => Self::Lost(Cause::Expired),
+        }
+    }
+}
+
+/// Returns why a lease has ended that the table reports as lost.
+pub(crate) fn cause_of(lost: TableLost) -> Cause {
+    match lost {
+        TableLost::Revoked => Cause::Revoked,
+        TableLost::Released => Cause::Released,
+        // Another holder was granted the key after the term, or the table has evicted it.
+        TableLost::Expired | TableLost::GrantedAgain { .. } | TableLost::Gone => Cause::Expired,
+    }
+}
+
+/// Keeps the leases that one backend has granted. Times are in ticks.
+pub(crate) trait Keeper: Send + Sync {
+    /// Returns the time until the deadline. 0: the lease has ended, or only [`check`](Self::check) can tell.
+    fn valid_for(&self, lease: &Grant) -> u64;
+
+    /// Like [`valid_for`](Self::valid_for), but returns 0 for a lease that is being revoked.
+    fn renewable_for(&self, lease: &Grant) -> u64;
+
+    /// Returns for how long a lease keeps others from its key, valid or not.
+    fn excludes_for(&self, lease: &Grant) -> u64;
+
+    /// Checks a lease as of `ahead` ticks from now. If it has expired by then, it can never be renewed.
+    fn check(&self, lease: &Grant, ahead: u64) -> Result<Valid, Cause>;
+
+    /// Returns when a lease was granted, if that does not follow from its first deadline.
+    fn began(&self, _lease: &Grant) -> Option<u64> {
+        None
+    }
+
+    /// Moves the deadline to `term` from now, if the lease is still valid `ahead` ticks from now.
+    fn renew(&self, lease: &Grant, term: u64, ahead: u64) -> Result<(), NotRenewed>;
+
+    /// Stops renewals, and moves the deadline to `grace` from now. A second call can only shorten the lease. Returns
+    /// `false` if the lease has ended, or its holder is notified later.
+    fn revoke(&self, lease: &Grant, grace: Duration, ahead: u64) -> bool;
+
+    /// Ends a lease, unless it has ended.
+    fn release(&self, lease: &Grant);
+}

@@ -1,0 +1,81 @@
+//! The keeper of the slots and gates of [permits](crate::holder::permits).
+//!
+//! The grantor sees ordinary leases under [derived keys](crate::holder::role::Role::stored_key). The local table cannot mirror several leases on
+//! one key, so these stay at [`Stage::Granted`](super::tenure::Stage), and are checked under the lock of the state.
+
+use core::hash::BuildHasher;
+use core::time::Duration;
+
+use super::driver::Remote;
+use super::metrics::Metrics;
+use super::state::Effects;
+use crate::clock::Clock;
+use crate::error::Lost;
+use crate::holder::error::Cause;
+use crate::holder::grant::{Grant, Keeper, NotRenewed, Seated};
+use crate::holder::time::base::Timebase;
+use crate::store::handle::Valid;
+use crate::store::key::Key;
+use crate::sync::std_arc::Arc;
+
+pub(super) struct RemoteSlots<K: Key, S, C>(pub(super) Arc<Remote<K, S, C>>);
+
+impl<K: Key, S: BuildHasher + Send + Sync + 'static, C: Clock> Keeper for RemoteSlots<K, S, C> {
+    fn valid_for(&self, lease: &Grant) -> u64 {
+        self.check(lease, 0).map_or(0, |valid| valid.remaining)
+    }
+
+    fn renewable_for(&self, lease: &Grant) -> u64 {
+        self.check(lease, 0).map_or(0, |valid| if valid.closing { 0 } else { valid.remaining })
+    }
+
+    fn excludes_for(&self, lease: &Grant) -> u64 {
+        self.0.time_until_free(lease.seated().id)
+    }
+
+    fn check(&self, lease: &Grant, ahead: u64) -> Result<Valid, Cause> {
+        let &Seated { id, token, .. } = lease.seated();
+        let mut state = self.0.state.lock();
+        let now = self.0.local.clock.now();
+        if let Some(tenure) = state.granted(id, token).filter(|it| !it.is_over(now)) {
+            return Ok(Valid {
+                remaining: tenure.deadline() - now - ahead,
+                closing: tenure.is_revoked,
+            });
+        }
+        drop(state);
+        Err(self.0.cause(id, Lost::Expired))
+    }
+
+    fn began(&self, lease: &Grant) -> Option<u64> {
+        self.0.state.lock().tenures.get(&lease.seated().id).map(|tenure| tenure.began)
+    }
+
+    fn renew(&self, lease: &Grant, term: u64, ahead: u64) -> Result<(), NotRenewed> {
+        self.0.extend_term(lease.seated().id, term, Metrics::renewed);
+        let Valid { remaining, closing } = self.check(lease, ahead).map_err(NotRenewed::Lost)?;
+        if closing {
+            Err(NotRenewed::Revoked(self.0.local.rate.duration_floor(remaining)))
+        } else {
+            Ok(())
+        }
+    }
+
+    fn revoke(&self, lease: &Grant, grace: Duration, _: u64) -> bool {
+        let &Seated { id, token, .. } = lease.seated();
+        self.0.extend_term(id, self.0.local.ticks_at_most(grace), |_, _, _| {});
+        self.0.revoke_own(id, token, grace);
+        false
+    }
+
+    fn release(&self, lease: &Grant) {
+        let &Seated { id, token, .. } = lease.seated();
+        self.0.update(|state, ctx| {
+            let mut effects = Effects::new();
+            if state.granted(id, token).is_some() {
+                state.release(id, ctx, &mut effects);
+            }
+            effects
+        });
+    }
+}

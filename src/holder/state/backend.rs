@@ -1,0 +1,158 @@
+//! The seam between `Leases` and what grants their leases.
+//!
+//! | trait | for | in process | remote |
+//! |---|---|---|---|
+//! | [`Backend`] | requesting a lease | `backend/table`, `backend/permits` | `remote/backend` |
+//! | [`Keeper`] | holding one; no key | the same, and `unshared` | `remote/mirror`, `remote/slots` |
+//! | [`Control`] | `owner`, `revoke`, `close`, reports | `backend/table` | `remote/backend` |
+//! | [`Timebase`](crate::holder::time::base::Timebase) | the clock and timers; no key | the table | the table |
+
+use core::any::Any;
+use core::mem::MaybeUninit;
+use core::task::Waker;
+use core::time::Duration;
+
+use super::leases::LeasesState;
+use super::tenure::Tenure;
+use crate::engine::first_try::FirstTry;
+use crate::engine::inspect::LeaseInfo;
+use crate::grantor::Payload;
+use crate::holder::error::{AcquireError, RevokeError, Unreachable};
+use crate::holder::grant::{Grant, Keeper};
+use crate::holder::reply::Reply;
+use crate::holder::role::{Mode, Role};
+use crate::id::HolderId;
+use crate::monitor::stats::Stats;
+use crate::monitor::waiting::Circle;
+use crate::store::key::Key;
+use crate::sync::std_arc::Arc;
+
+/// Where one kind of lease comes from.
+pub(crate) struct Source<K: Key> {
+    pub(crate) backend: Arc<dyn Backend<K>>,
+    pub(crate) keeper: Arc<dyn Keeper>,
+}
+
+/// How a request is made. Its tenure has the key, the holder and the role.
+#[derive(Clone, Copy)]
+pub(crate) struct Options<'a> {
+    pub(crate) queues: bool,
+    pub(crate) takes_over: bool,
+    /// The value that a remote grantor stores with the grant.
+    pub(crate) value: Option<&'a Payload>,
+}
+
+/// Where a request waits. The backend chooses the numbers. It is valid until the request is served or leaves.
+#[derive(Clone, Copy, Default)]
+pub(crate) struct Place {
+    pub(crate) queue: u64,
+    pub(crate) ticket: usize,
+}
+
+/// What became of a request.
+pub(crate) enum Turn {
+    /// It was granted just now.
+    Granted(Grant),
+    /// It was granted some time ago, so the lease may need a renewal, or have expired.
+    Served(Grant),
+    Waits(Place),
+    /// The queue was given up: ask again.
+    Again,
+}
+
+/// The holdings of a report, each with the list of those who wait for it.
+pub(crate) type Queues<'a, 'h, K> =
+    &'a mut dyn Iterator<Item = (&'h K, Mode, &'h mut Vec<Arc<str>>)>;
+
+/// Serves requests for one kind of lease.
+pub(crate) trait Backend<K: Key>: Send + Sync {
+    /// Grants an uncontended request without a waker, if the backend can, and writes the lease to the cell.
+    fn first_try(&self, _: &Tenure<K>, _: HolderId, _cell: &mut MaybeUninit<Grant>) -> FirstTry {
+        FirstTry::Skipped
+    }
+
+    /// Grants, queues or rejects a request.
+    fn ask(
+        &self,
+        tenure: &Tenure<K>,
+        options: Options<'_>,
+        waker: &Waker,
+    ) -> Result<Turn, AcquireError>;
+
+    /// Returns what has become of a request that waits. If it still does, the waker is woken at its turn.
+    fn turn(&self, tenure: &Tenure<K>, place: Place, waker: &Waker) -> Result<Turn, AcquireError>;
+
+    /// Takes a request out of its queue. Returns its lease if it was granted one, and its waker if it was not woken.
+    fn leave(&self, tenure: &Tenure<K>, place: Place) -> (Option<Grant>, Option<Waker>);
+
+    /// Stores the names of each queue's waiters in the first holding that they wait for, if this process knows them.
+    fn list_waiters(&self, _: &LeasesState<K>, _: Queues<'_, '_, K>) {}
+
+    /// Returns the metrics that [`Control::stats`] does not include.
+    fn stats(&self) -> Stats {
+        Stats::default()
+    }
+}
+
+/// Serves the calls of `Leases` that concern other holders' leases, or all of them.
+pub(crate) trait Control<K: Key>: Send + Sync {
+    /// Returns a key's lease in the table of this process.
+    fn inspect(&self, key: &K) -> Option<LeaseInfo>;
+
+    /// Returns the name of a key's holder, in any process.
+    fn owner(
+        &self,
+        leases: &LeasesState<K>,
+        key: K,
+    ) -> Reply<Result<Option<Arc<str>>, Unreachable>>;
+
+    /// Revokes the lease on a key. The reply is ready when it has ended.
+    fn revoke(
+        &self,
+        leases: &LeasesState<K>,
+        key: K,
+        grace: Duration,
+    ) -> Reply<Result<(), RevokeError>>;
+
+    /// Revokes the leases of all holders of these leases.
+    fn revoke_all(
+        &self,
+        leases: &LeasesState<K>,
+        grace: Duration,
+    ) -> Vec<Reply<Result<(), RevokeError>>>;
+
+    /// Rejects all requests, waiting and future ones.
+    fn close(&self);
+
+    /// Waits until all releases so far have taken effect.
+    fn settled(&self) -> Reply<Result<(), Unreachable>> {
+        Reply::new(async { Ok(()) })
+    }
+
+    fn stats(&self) -> Stats;
+
+    /// Returns the deadlocks that this process can see. `main_id` returns the same for all ids of a holder.
+    fn circles(&self, _main_id: &dyn Fn(HolderId) -> HolderId) -> Vec<Circle<K>> {
+        Vec::new()
+    }
+
+    /// Returns how many messages got no response in time.
+    fn unanswered(&self) -> u64 {
+        0
+    }
+
+    /// Returns the name of the store that has the leases.
+    fn store_name(&self) -> Option<&str> {
+        None
+    }
+
+    /// Returns the key under which a lease is stored, if that is not its own.
+    fn stored_key(&self, _: &K, _: Role) -> Option<String> {
+        None
+    }
+
+    /// Returns the connection to a grantor, which only [`remote`](crate::holder::remote) can use.
+    fn connection(&self) -> Option<&dyn Any> {
+        None
+    }
+}

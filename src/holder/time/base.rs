@@ -1,0 +1,157 @@
+//! The clock, the timers and the limits on terms. They are a table's, and depend on neither its keys nor the backend.
+
+use core::hash::BuildHasher;
+use core::task::Waker;
+use core::time::Duration;
+use std::io;
+
+use super::renewal_thread::{self, ThreadTimer};
+use crate::clock::{Clock, TickRate};
+use crate::engine::state::Engine;
+use crate::error::TryAcquireError;
+use crate::holder::error::AcquireError;
+use crate::store::key::Key;
+use crate::sync::std_arc::Arc;
+use crate::waiting::timers::Timer;
+
+/// A timer for the next renewal of a lease.
+#[derive(Clone, Copy)]
+pub(crate) enum RenewalTimer {
+    BySweep(Timer),
+    ByThread(ThreadTimer),
+}
+
+impl RenewalTimer {
+    /// Returns whether the timer will fire, and was not lost in a fork.
+    pub(crate) fn will_fire(self) -> bool {
+        match self {
+            Self::BySweep(_) => true,
+            Self::ByThread(timer) => timer.is_of_this_process(),
+        }
+    }
+}
+
+/// The time by which leases expire. The trait only hides the type parameters of the table.
+pub(crate) trait Timebase: Send + Sync {
+    /// Returns the current tick.
+    fn now(&self) -> u64;
+
+    /// Returns the current tick if the table is open and swept, and certainly accepts a term of so many ticks.
+    fn now_if_granting(&self, term: u64) -> Option<u64>;
+
+    fn rate(&self) -> TickRate;
+
+    /// Converts the term of a request to ticks. Fails if it is out of range, or the table is closed.
+    fn term_ticks(&self, term: Duration) -> Result<u64, AcquireError>;
+
+    /// Converts a time to ticks, up to the table's longest term.
+    fn ticks_at_most(&self, time: Duration) -> u64;
+
+    fn is_closed(&self) -> bool;
+
+    /// Returns whether the sweeper runs, or the table is swept by hand.
+    fn is_swept(&self) -> bool;
+
+    /// Starts the thread that fires timers and hands expired leases over.
+    fn start_sweeper(self: Arc<Self>) -> io::Result<()>;
+
+    /// Fails if the calling thread must not queue.
+    fn may_wait(&self) -> Result<(), AcquireError>;
+
+    /// Wakes a task when the clock has reached a tick.
+    fn wake_at(&self, tick: u64, waker: Waker) -> Timer;
+
+    /// Cancels a timer of [`wake_at`](Self::wake_at).
+    fn forget(&self, timer: Timer);
+
+    /// Sets a timer that wakes a waker in so many ticks, to renew a lease. The waker must run no code of the user's.
+    fn renew_after(&self, ticks: u64, waker: Waker) -> RenewalTimer;
+
+    /// Cancels a timer of [`renew_after`](Self::renew_after).
+    fn cancel_renewal(&self, renewal: RenewalTimer);
+}
+
+impl<K: Key, S: BuildHasher + Send + Sync + 'static, C: Clock> Timebase for Engine<K, S, C> {
+    fn now(&self) -> u64 {
+        self.clock.now()
+    }
+
+    fn now_if_granting(&self, term: u64) -> Option<u64> {
+        (self.passes_gate(term) && self.is_swept()).then(|| self.clock.now())
+    }
+
+    fn rate(&self) -> TickRate {
+        self.rate
+    }
+
+    fn term_ticks(&self, term: Duration) -> Result<u64, AcquireError> {
+        Engine::term_ticks(self, term).map_err(acquire_error)
+    }
+
+    fn ticks_at_most(&self, time: Duration) -> u64 {
+        self.rate.ticks_floor(time).min(self.limits.max_term)
+    }
+
+    fn is_closed(&self) -> bool {
+        Engine::is_closed(self)
+    }
+
+    fn is_swept(&self) -> bool {
+        self.sweeper_thread.is_started()
+    }
+
+    fn start_sweeper(self: Arc<Self>) -> io::Result<()> {
+        self.ensure_sweeper()
+    }
+
+    #[inline]
+    fn may_wait(&self) -> Result<(), AcquireError> {
+        // The thread that calls the listener is the one that hands expired leases over.
+        if self.events.is_calling() {
+            return Err(AcquireError::Failed(
+                "a listener cannot wait for a lease of its own table: use `if_free`, or wait in another thread".into(),
+            ));
+        }
+        Ok(())
+    }
+
+    fn wake_at(&self, tick: u64, waker: Waker) -> Timer {
+        self.timers.set(tick, waker)
+    }
+
+    fn forget(&self, timer: Timer) {
+        self.timers.clear(timer);
+    }
+
+    fn renew_after(&self, ticks: u64, waker: Waker) -> RenewalTimer {
+        if !self.sweeper_thread.is_by_hand() {
+            if let Some(timer) = renewal_thread::set(self.rate.duration_floor(ticks), &waker) {
+                return RenewalTimer::ByThread(timer);
+            }
+        }
+        RenewalTimer::BySweep(self.timers.set(self.clock.now().saturating_add(ticks), waker))
+    }
+
+    fn cancel_renewal(&self, renewal: RenewalTimer) {
+        match renewal {
+            RenewalTimer::BySweep(timer) => self.timers.clear(timer),
+            RenewalTimer::ByThread(timer) => renewal_thread::cancel(timer),
+        }
+    }
+}
+
+/// Converts a rejection that waiting would not overcome.
+pub(crate) fn acquire_error(refusal: TryAcquireError) -> AcquireError {
+    match refusal {
+        TryAcquireError::Closed => AcquireError::Closed,
+        TryAcquireError::TermTooLong { max, .. } => {
+            // The table's term includes the margins, a quarter.
+            let max = max - max / 5;
+            AcquireError::Failed(format!("the holder's term is longer than {max:?}").into())
+        }
+        TryAcquireError::TermZero => AcquireError::Failed(
+            "the holder's term is zero or shorter than one clock tick: create the holder with a longer term".into(),
+        ),
+        other => AcquireError::Failed(other.to_string().into()),
+    }
+}
