@@ -3,6 +3,7 @@
 
 extern crate support;
 
+mod groups;
 mod hostile;
 mod invariants;
 mod isolation;

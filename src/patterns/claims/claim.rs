@@ -257,6 +257,10 @@ impl<K: Key, T> Hold<K, T> {
 
     /// Finishes the item, after the lease with this token was released.
     fn finish(mut self, token: Token) -> Result<(), Lost> {
+        if self.item.options.group.is_some() {
+            // Reads the clock, as the group's next item is ready from now on.
+            self.worker.shared.change_now(|_| ());
+        }
         let mut state = self.worker.shared.lock();
         if state.has_rerun(self.id) {
             drop(state);

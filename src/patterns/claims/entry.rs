@@ -80,6 +80,8 @@ impl<K: Key, T> Entry<K, T> {
 pub(super) enum Stage<K: Key> {
     Ready,
     Delayed,
+    /// Behind an earlier item of its group.
+    Blocked,
     Claimed(Claimed<K>),
     Buried,
 }

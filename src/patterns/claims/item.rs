@@ -2,7 +2,9 @@
 
 use core::fmt;
 use core::time::Duration;
+use std::hash::{BuildHasher, BuildHasherDefault, DefaultHasher, Hash};
 
+use super::groups::Group;
 use crate::sync::std_arc::Arc;
 
 /// When an item is to be worked on, before which others, and for how long. Used with
@@ -30,13 +32,14 @@ pub struct PushOptions {
     pub(super) priority: u8,
     pub(super) term: Option<Duration>,
     pub(super) rerun: bool,
+    pub(super) group: Option<Group>,
 }
 
 impl PushOptions {
     /// Returns the options of [`push`](super::Claims::push): no delay, priority 0, and the worker's term.
     #[must_use]
     pub const fn new() -> Self {
-        Self { delay: Duration::ZERO, priority: 0, term: None, rerun: false }
+        Self { delay: Duration::ZERO, priority: 0, term: None, rerun: false, group: None }
     }
 
     /// Sets the time after which the item can be claimed (default: at once).
@@ -90,6 +93,40 @@ impl PushOptions {
         self.rerun = true;
         self
     }
+
+    /// Puts the item in an ordering group (default: none). A group's items run one at a time, in the order of their
+    /// pushes. Different groups run in parallel.
+    ///
+    /// An item blocks the later ones of its group until it is finished, buried or removed, so also during its delay and
+    /// between its retries. Priorities do not reorder a group. A [rerun](Self::rerun) in the same group keeps the item's
+    /// position, and an unburied item goes to the back.
+    ///
+    /// Groups are identified by a 64-bit hash of `name`, so use one type for all names: `7_u32` and `7_u64` differ.
+    ///
+    /// # Example
+    ///
+    /// ```
+    /// use leasehold::claims::{Claims, PushOptions};
+    /// use std::time::Duration;
+    ///
+    /// let jobs = Claims::new();
+    /// for (key, account) in [("open", 1), ("deposit", 1), ("close", 2)] {
+    ///     jobs.push_with(key, (), PushOptions::new().group(account))?;
+    /// }
+    /// let me = jobs.worker("teller", Duration::from_secs(30));
+    /// let (open, close) = (me.next().wait()?, me.next().wait()?);
+    /// assert_eq!(close.key(), "close"); // The deposit waits for "open".
+    /// open.finish()?;
+    /// assert_eq!(me.next().wait()?.key(), "deposit");
+    /// # Ok::<(), Box<dyn std::error::Error>>(())
+    /// ```
+    #[must_use]
+    #[doc(alias("ordering key", "message group", "partition key"))]
+    pub fn group(mut self, name: impl Hash) -> Self {
+        let hash = BuildHasherDefault::<DefaultHasher>::default().hash_one(name);
+        self.group = Some(Group::new(hash).unwrap_or(Group::MIN));
+        self
+    }
 }
 
 /// An item that no worker has finished. Returned by [`Claims::buried`](super::Claims::buried) and
@@ -138,7 +175,7 @@ pub struct Stats {
     pub ready: usize,
     /// Items that workers have.
     pub claimed: usize,
-    /// Items whose time has not come yet.
+    /// Items that wait for their delay, or for an earlier item of their [group](PushOptions::group).
     pub delayed: usize,
     /// Items that are not tried again.
     pub buried: usize,

@@ -36,6 +36,7 @@ mod claim;
 mod dues;
 mod entry;
 mod error;
+mod groups;
 mod item;
 mod line;
 mod next;

@@ -9,6 +9,8 @@
 //!                       └──────────── made ready again ───────────┘
 //! ```
 //!
+//! An item of a [group](super::groups) is blocked before all this, until the earlier ones are finished or buried.
+//!
 //! If workers wait, no item is ready: [`State::serve`] runs at the end of every change, and reserves each ready item
 //! for the worker that has waited longest. From then on the item counts as claimed. A worker that does not come for it
 //! within its term loses it, as a worker does that hangs later.
@@ -27,6 +29,7 @@ use slab::Slab;
 
 use super::dues::Dues;
 use super::entry::{Asker, ClaimId, Claimed, Entry, Failures, Item, Outcome, Reserved, Stage};
+use super::groups::{Group, Groups};
 use super::item::Stats;
 use super::line::{ProducerLine, WorkerLine};
 use super::ready::Ready;
@@ -71,6 +74,7 @@ pub(super) struct State<K: Key, T> {
     by_hash: HashMap<u64, usize, DefaultHashBuilder>,
     ready: Ready,
     delayed: BTreeSet<(u64, u64, usize)>,
+    groups: Groups,
     claimed_count: usize,
     dues: Dues,
     buried: BTreeMap<u64, usize>,
@@ -115,6 +119,7 @@ impl<K: Key, T> State<K, T> {
             by_hash: HashMap::default(),
             ready: Ready::default(),
             delayed: BTreeSet::new(),
+            groups: Groups::default(),
             claimed_count: 0,
             dues: Dues::default(),
             buried: BTreeMap::new(),
@@ -284,13 +289,20 @@ impl<K: Key, T> State<K, T> {
     fn rerun(&mut self, id: usize, item: Arc<Item<K, T>>, ready_at: u64) {
         let entry = &self.entries[id];
         let has_same_priority = entry.item.options.priority == item.options.priority;
+        let has_same_group = entry.item.options.group == item.options.group;
         match entry.stage {
             Stage::Claimed(_) => {
                 self.replaced.extend(self.reruns.insert(id, (item, ready_at)).map(|(old, _)| old));
                 self.is_quiet = false;
             }
             // It keeps its place. Otherwise a key that is updated often would never reach the front.
-            Stage::Ready if has_same_priority && ready_at <= self.now => self.replace(id, item),
+            Stage::Ready if has_same_priority && has_same_group && ready_at <= self.now => {
+                self.replace(id, item);
+            }
+            Stage::Blocked if has_same_group => {
+                self.replace(id, item);
+                self.entries[id].since = ready_at;
+            }
             _ => {
                 self.leave_stage(id);
                 self.replace(id, item);
@@ -302,7 +314,9 @@ impl<K: Key, T> State<K, T> {
     fn replace(&mut self, id: usize, item: Arc<Item<K, T>>) {
         let entry = &mut self.entries[id];
         (entry.failures, entry.drops) = (None, 0);
+        let left = entry.item.options.group.filter(|old| Some(*old) != item.options.group);
         self.replaced.push(mem::replace(&mut entry.item, item));
+        left.into_iter().for_each(|group| self.leave_group(group, id));
         self.is_quiet = false;
     }
 
@@ -321,6 +335,9 @@ impl<K: Key, T> State<K, T> {
                 before = self.entries[before].next_alike.expect("it is among those with its hash");
             }
             self.entries[before].next_alike = entry.next_alike;
+        }
+        if let Some(group) = entry.item.options.group {
+            self.leave_group(group, id);
         }
         entry
     }
@@ -357,6 +374,10 @@ impl<K: Key, T> State<K, T> {
         match &stage {
             Stage::Ready => self.ready.remove(entry.item.options.priority, entry.place),
             Stage::Delayed => _ = self.delayed.remove(&(entry.since, entry.place, id)),
+            Stage::Blocked => {
+                let group = entry.item.options.group.expect("only a group blocks");
+                self.groups.remove_blocked(group, entry.place);
+            }
             Stage::Claimed(_) => {
                 self.claimed_count -= 1;
                 self.dues.clean(&self.entries, self.claimed_count);
@@ -382,7 +403,9 @@ impl<K: Key, T> State<K, T> {
         let place = self.number();
         let entry = &mut self.entries[id];
         (entry.place, entry.since) = (place, at);
-        if at <= self.now {
+        if entry.item.options.group.is_some_and(|group| !self.groups.admit(group, place, id)) {
+            entry.stage = Stage::Blocked;
+        } else if at <= self.now {
             entry.stage = Stage::Ready;
             self.ready.push(entry.item.options.priority, place, id);
         } else {
@@ -398,6 +421,17 @@ impl<K: Key, T> State<K, T> {
         (entry.stage, entry.place) = (Stage::Buried, place);
         self.buried.insert(place, id);
         self.totals.dead_letters += 1;
+        if let Some(group) = entry.item.options.group {
+            self.leave_group(group, id);
+        }
+    }
+
+    /// Unblocks the next item of a group, if the entry was its head.
+    #[inline(never)]
+    fn leave_group(&mut self, group: Group, id: usize) {
+        if let Some(next) = self.groups.advance(group, id) {
+            self.schedule(next, self.entries[next].since.max(self.now));
+        }
     }
 
     // ---- claims --------------------------------------------------------------------------------
@@ -779,7 +813,8 @@ impl<K: Key, T> State<K, T> {
         }
         let ready = iter::from_fn(|| self.ready.pop());
         let delayed = mem::take(&mut self.delayed).into_iter().map(|(_, _, id)| id);
-        let rest: Vec<usize> = ready.chain(delayed).collect();
+        let blocked = mem::take(&mut self.groups).into_blocked();
+        let rest: Vec<usize> = ready.chain(delayed).chain(blocked).collect();
         Some(rest.into_iter().map(|id| self.remove(id)).collect())
     }
 
@@ -798,7 +833,7 @@ impl<K: Key, T> State<K, T> {
         Stats {
             ready: self.ready.len(),
             claimed: self.claimed_count,
-            delayed: self.delayed.len(),
+            delayed: self.delayed.len() + self.groups.blocked_count(),
             buried: self.buried.len(),
             oldest: oldest.map(|since| self.rate.duration_floor(self.now - since)),
         }

@@ -1,0 +1,142 @@
+//! Ordering groups.
+
+use std::collections::VecDeque;
+use std::time::Duration;
+
+use fastrand::Rng;
+use leasehold::claims::{Claim, PushOptions};
+use support::schedules::{Draw, for_seeds, full};
+use support::{RECLAIMED, TERM, TICK, Task};
+
+use crate::{Queue, claim, ready, try_claim};
+
+fn push(queue: &Queue, key: u64, group: u64, options: PushOptions) {
+    queue.jobs.push_with(key, group, options.group(group)).unwrap();
+}
+
+#[test]
+fn neither_delays_nor_priorities_reorder_a_group() {
+    let queue = Queue::new();
+    let me = queue.worker("ann");
+    push(&queue, 1, 0, PushOptions::new().delay(TERM));
+    push(&queue, 2, 0, PushOptions::new().priority(9));
+    push(&queue, 3, 0, PushOptions::new().delay(TERM * 2));
+    assert_eq!((ready(&me), queue.jobs.stats().delayed), (vec![], 3));
+    queue.world.jump(TERM);
+    let (first, mut second) = (claim(&me), Task::waiting(me.next()));
+    queue.world.clock.advance(TERM / 2);
+    first.finish().unwrap();
+    let second = second.run().unwrap().unwrap();
+    assert_eq!(*second.key(), 2);
+    let mut third = Task::waiting(me.next());
+    second.finish().unwrap();
+    assert!(third.run().is_none());
+    queue.world.jump(TERM / 2 + TICK);
+    assert_eq!(*third.run().unwrap().unwrap().key(), 3);
+}
+
+#[test]
+fn an_item_is_ready_only_since_it_was_unblocked() {
+    let queue = Queue::new();
+    (1..=2).for_each(|key| push(&queue, key, 0, PushOptions::new()));
+    let first = claim(&queue.worker("ann"));
+    queue.world.clock.advance(TERM / 2);
+    first.finish().unwrap();
+    assert_eq!(queue.jobs.stats().oldest, Some(Duration::ZERO));
+}
+
+/// apache/pulsar#25706: the backlog of one stuck key kept the messages of all other keys from being delivered.
+#[test]
+fn pulsar_25706_a_hung_group_with_a_backlog_delays_no_other() {
+    let queue = Queue::new();
+    let me = queue.worker("ann");
+    (0..10_000).for_each(|key| push(&queue, key, 0, PushOptions::new()));
+    (10_000..10_100).for_each(|key| push(&queue, key, 1 + key % 10, PushOptions::new()));
+    let _hung = claim(&me);
+    for key in 10_000..10_100 {
+        let job = claim(&me);
+        assert_eq!(*job.key(), key);
+        job.finish().unwrap();
+    }
+    assert_eq!(ready(&me), [0; 0]);
+    queue.world.jump(RECLAIMED + TICK);
+    assert_eq!(ready(&me), [0]);
+}
+
+/// A FIFO of keys per group. An item's value is its group.
+#[derive(Default)]
+struct Model {
+    groups: [VecDeque<u64>; 3],
+    claims: Vec<Claim<u64, u64>>,
+    buried: Vec<(u64, u64)>,
+}
+
+impl Model {
+    fn is_claimed(&self, key: u64) -> bool {
+        self.claims.iter().any(|claim| *claim.key() == key)
+    }
+
+    fn forget(&mut self, key: u64) {
+        self.groups.iter_mut().for_each(|group| group.retain(|other| *other != key));
+        self.buried.retain(|(other, _)| *other != key);
+    }
+
+    fn step(&mut self, queue: &Queue, random: &mut Rng) {
+        let (key, group) = (random.u64(..12), random.u64(..3));
+        match random.u8(..16) {
+            0..5 if !self.is_claimed(key) => {
+                push(queue, key, group, PushOptions::new().rerun());
+                if !self.groups[group as usize].contains(&key) {
+                    self.forget(key);
+                    self.groups[group as usize].push_back(key);
+                }
+            }
+            5 if queue.jobs.remove(key).is_some() => self.forget(key),
+            6 if !self.buried.is_empty() => {
+                let (key, group) = self.buried.remove(0);
+                assert!(queue.jobs.unbury(key));
+                self.groups[group as usize].push_back(key);
+            }
+            7 => {
+                // All workers hang.
+                queue.world.jump(RECLAIMED + TICK);
+                self.claims.drain(..).for_each(|late| assert!(late.finish().is_err()));
+            }
+            8..12 => self.claims.extend(try_claim(&queue.worker("ann"))),
+            12.. if !self.claims.is_empty() => {
+                let claim = self.claims.swap_remove(random.usize(..self.claims.len()));
+                let (key, group) = (*claim.key(), *claim.item());
+                assert_eq!(self.groups[group as usize][0], key);
+                if random.one_in(4) {
+                    return claim.retry_in(Duration::ZERO, "again").unwrap();
+                }
+                self.forget(key);
+                if random.one_in(4) {
+                    self.buried.push((key, group));
+                    return claim.bury("invalid").unwrap();
+                }
+                claim.finish().unwrap();
+            }
+            _ => {}
+        }
+    }
+}
+
+#[test]
+fn groups_agree_with_their_model() {
+    for_seeds(if full() { 20_000 } else { 200 }, |seed| {
+        let (queue, mut model, mut random) = (Queue::new(), Model::default(), Rng::with_seed(seed));
+        let _ = queue.jobs.clone().max_attempts(u32::MAX);
+        for _ in 0..120 {
+            model.step(&queue, &mut random);
+            let heads = model.groups.iter().filter(|group| !group.is_empty()).count();
+            let (all, stats) = (model.groups.iter().flatten().count(), queue.jobs.stats());
+            assert_eq!((stats.ready + stats.claimed, stats.delayed), (heads, all - heads));
+        }
+        model.claims.clear();
+        let rest = queue.jobs.drain().wait();
+        for (group, keys) in (0..).zip(model.groups) {
+            assert!(rest.iter().filter(|it| *it.item == group).map(|it| it.key).eq(keys));
+        }
+    });
+}
