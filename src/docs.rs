@@ -3,6 +3,7 @@
 //! | Page | Contents |
 //! |---|---|
 //! | [`guide`] | glossary, fencing, testing, guarantees |
+//! | [`values`] | leased maps, single flight and actors |
 //! | [`holding`] | renewing a lease (heartbeats), waiting, shutdown |
 //! | [`terms`] | choosing a term (TTL) |
 //! | [`mistakes`] | failure modes and pitfalls |
@@ -36,6 +37,7 @@ macro_rules! page {
 }
 
 page!(guide, "../docs/guide.md");
+page!(values, "../docs/values.md");
 page!(holding, "../docs/holding.md");
 page!(terms, "../docs/terms.md");
 page!(metrics, "../docs/metrics.md");

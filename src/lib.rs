@@ -25,6 +25,8 @@
 //! | For | See |
 //! |---|---|
 //! | Acquiring and renewing leases | [`Leases`], [`Holder`], [`Lease`] |
+//! | Values that only a key's lease can change | [`LeasedMap`] |
+//! | Single flight | [`Flights`] |
 //! | Observing a lease from another thread or task | [`Watch`], [`Ended`], [`Ends`] |
 //! | Rejecting late writes | [`Fenced`], [`Fence`] |
 //! | Semaphores and read-write locks | [`permits`] |
@@ -117,6 +119,8 @@ pub use id::Token;
 pub use monitor::metrics;
 pub use monitor::pauses::PauseMonitor;
 pub use monitor::recording::Recording;
+pub use patterns::flights::{self, Flights};
+pub use patterns::map::{self, LeasedMap};
 pub use patterns::{OpenError, Value, claims, leadership, reads, registry, runner, shards};
 #[cfg(leasehold_loom)]
 #[doc(hidden)]

@@ -26,6 +26,7 @@ mod holder;
 mod kept;
 mod lease;
 mod leases;
+mod origin;
 pub mod permits;
 mod remote;
 mod reply;

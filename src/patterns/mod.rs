@@ -1,13 +1,16 @@
-//! Ready-made patterns, built on `holder`: a queue of work, elections, a registry, shards, and read leases.
+//! Ready-made patterns, built on `holder`: leased maps, single flight, a job queue, elections, a registry, shards and read leases.
 
 mod changes;
 pub mod claims;
+pub mod flights;
 pub mod leadership;
+pub mod map;
 mod next_error;
 pub mod reads;
 pub mod registry;
 mod remote;
 pub mod runner;
 pub mod shards;
+mod striped;
 
 pub use remote::{OpenError, Value};

@@ -3,7 +3,7 @@
 use std::thread;
 
 use leasehold::claims::{Claims, PushOptions};
-use leasehold::{AcquireError, Cause, Lease, Leases};
+use leasehold::{AcquireError, Cause, Flights, Lease, LeasedMap, Leases};
 use tokio::runtime::Handle;
 use tokio::time::{Duration, Instant, advance, sleep, timeout};
 
@@ -84,4 +84,22 @@ async fn an_idle_sweeper_leaves_the_clock_alone_and_ends_with_its_table() {
     drop(leases);
     sleep(TERM).await;
     assert_eq!(tasks(), 0);
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_hung_fill_is_replaced_and_cannot_write() {
+    let leases = Leases::<u64>::on_tokio();
+    let (flights, cache) = (Flights::new(&leases, "fetcher", TERM), LeasedMap::new(&leases));
+    let slow = flights.run(1, async |lease| {
+        sleep(TERM * 2).await;
+        cache.insert(lease, "late").is_ok()
+    });
+    let next = flights.run(1, async |lease| {
+        lease.renew_until(sleep(HOUR)).await.unwrap();
+        cache.insert(lease, "fresh") == Ok(None)
+    });
+    let impatient = flights.run(1, async |_| unreachable!()).timeout(TERM);
+    let results =
+        tokio::join!(biased; slow, takes(TERM * 5 / 4 + HOUR, next), takes(TERM, impatient));
+    assert_eq!(results, (Ok(false), Ok(true), Err(AcquireError::TimedOut)));
 }

@@ -17,3 +17,4 @@ mod registry;
 mod shards;
 mod support;
 mod table;
+mod values;

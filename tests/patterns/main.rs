@@ -1,4 +1,4 @@
-//! Leader election, read leases, the registry and shards.
+//! Leader election, read leases, the registry, shards, leased maps and single flight.
 #![cfg(not(any(leasehold_loom, leasehold_shuttle)))]
 
 extern crate support;
@@ -9,3 +9,4 @@ mod reads;
 mod registry;
 mod remote;
 mod shards;
+mod values;

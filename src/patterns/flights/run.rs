@@ -1,0 +1,88 @@
+//! The future of one call, and its timeout.
+
+use core::fmt;
+use core::future::Future;
+use core::pin::{Pin, pin};
+use core::task::{Context, Poll, ready};
+use core::time::Duration;
+
+use crate::holder::{AcquireError, Leases, Sleep, block_until};
+use crate::store::key::Key;
+use crate::sync::time;
+
+/// A call of [`Flights::run`](super::Flights::run). Await it in a task, or [wait](Self::wait) for it in a thread.
+///
+/// # Cancel safety
+///
+/// Dropping it leaves the flight. If it was the leader, its fill is dropped and one waiter takes over immediately.
+///
+/// # Panics
+///
+/// Panics if it is polled after it was ready.
+#[must_use = "a call joins its flight when it is awaited or waited for"]
+pub struct Run<'a, K: Key, F> {
+    /// Structurally pinned. `None` after the timeout.
+    call: Option<F>,
+    leases: &'a Leases<K>,
+    limit: Option<Duration>,
+    sleep: Option<Sleep>,
+}
+
+impl<'a, K: Key, T, F: Future<Output = Result<T, AcquireError>>> Run<'a, K, F> {
+    pub(super) fn new(leases: &'a Leases<K>, call: F) -> Self {
+        Self { call: Some(call), leases, limit: None, sleep: None }
+    }
+
+    /// Sets the longest time to wait for a result (default: no limit). It then fails with [`AcquireError::TimedOut`].
+    ///
+    /// The limit includes this caller's own fill, which is dropped at its next `.await`. A task measures it by the clock
+    /// of the leases, and [`wait`](Self::wait) by the system clock.
+    pub fn timeout(mut self, limit: Duration) -> Self {
+        self.limit = Some(limit);
+        self
+    }
+
+    /// Blocks the thread until there is a result. The fill runs on this thread, and may block. In async code, await the
+    /// call instead.
+    ///
+    /// # Errors
+    ///
+    /// See [`Flights::run`](super::Flights::run).
+    pub fn wait(self) -> Result<T, AcquireError> {
+        let call = self.call.expect("a call was polled after it was ready");
+        let until = self.limit.and_then(|limit| time::now().checked_add(limit));
+        block_until(pin!(call), until).unwrap_or(Err(AcquireError::TimedOut))
+    }
+}
+
+impl<K: Key, T, F: Future<Output = Result<T, AcquireError>>> Future for Run<'_, K, F> {
+    type Output = Result<T, AcquireError>;
+
+    fn poll(self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<Self::Output> {
+        // SAFETY: `call` is only used through its pin. `Run` has no `Drop`, and is `Unpin` only if `F` is.
+        let (mut call, leases, limit, sleep) = unsafe {
+            let Self { call, leases, limit, sleep } = self.get_unchecked_mut();
+            (Pin::new_unchecked(call), *leases, *limit, sleep)
+        };
+        let running = call.as_mut().as_pin_mut().expect("a call was polled after it was ready");
+        let result = match (running.poll(cx), limit) {
+            (Poll::Ready(result), _) => result,
+            (Poll::Pending, None) => return Poll::Pending,
+            (Poll::Pending, Some(Duration::ZERO)) => Err(AcquireError::TimedOut),
+            (Poll::Pending, Some(limit)) => {
+                ready!(Pin::new(sleep.get_or_insert_with(|| leases.sleep(limit))).poll(cx));
+                Err(AcquireError::TimedOut)
+            }
+        };
+        // Leaves the flight now, even if the caller keeps this future.
+        call.set(None);
+        *sleep = None;
+        Poll::Ready(result)
+    }
+}
+
+impl<K: Key, F> fmt::Debug for Run<'_, K, F> {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.debug_struct("Run").field("timeout", &self.limit).finish_non_exhaustive()
+    }
+}

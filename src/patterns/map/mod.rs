@@ -1,0 +1,412 @@
+//! A concurrent map whose values only the key's current lease can change.
+//!
+//! Start with [`LeasedMap`]. The [manual](crate::docs::values) shows how to build actors and caches on it.
+
+// A write borrows the value first (see `loan`), and checks the lease second. If the lease is valid then, no successor has
+// been granted yet, and every successor will borrow after this loan. So the map needs no tokens and no tombstones.
+
+mod error;
+mod loan;
+
+use core::borrow::Borrow;
+use core::fmt;
+use core::hash::Hash;
+use core::time::Duration;
+use std::collections::HashSet;
+
+pub use self::error::{ReadError, UpdateError};
+use self::loan::{Loan, Overdue, Stripe, evict};
+use super::striped::Striped;
+use crate::holder::{AcquireError, Holder, Lease, Leases};
+use crate::store::hasher::DefaultHashBuilder;
+use crate::store::key::Key;
+use crate::sync::Lock;
+use crate::sync::std_arc::Arc;
+
+/// A concurrent map in which only a key's current lease can change its value. Clones share the values.
+///
+/// If a holder hangs, its lease expires and the next holder finds the value as it was last updated. The hung holder's
+/// later writes fail, even if the successor has not written yet or has removed the key.
+///
+/// Values are accessed in short closures, which cannot `.await`. Do slow work between two updates, while holding the
+/// lease. No closure, and no `clone` or `drop` of a value, runs under a lock that other keys need.
+///
+/// # Example
+///
+/// ```
+/// use leasehold::{LeasedMap, Leases};
+/// use std::time::Duration;
+///
+/// let leases = Leases::new();
+/// let visits = LeasedMap::new(&leases);
+/// let me = leases.holder("worker 7", Duration::from_secs(30));
+///
+/// let lease = me.acquire("/index").wait()?; // In async code: `.await?`
+/// visits.update(&lease, |count| *count.get_or_insert(0) += 1)?;
+///
+/// me.end(); // Or the worker hangs, and its lease expires.
+/// assert!(visits.insert(&lease, 99).is_err());
+/// assert_eq!(visits.get("/index")?, Some(1));
+/// # Ok::<(), Box<dyn std::error::Error>>(())
+/// ```
+#[doc(alias("lockmap", "LockableHashMap", "keyed mutex"))]
+pub struct LeasedMap<K: Key, V> {
+    leases: Leases<K>,
+    stripes: Arc<Striped<Stripe<K, V>>>,
+    max_wait: Duration,
+}
+
+impl<K: Key, V> LeasedMap<K, V> {
+    /// Returns an empty map that accepts the plain leases of `leases`. Several maps can share one `Leases`.
+    ///
+    /// # Panics
+    ///
+    /// Panics if `leases` are [remote](Leases::on), because other processes could not see the values.
+    #[must_use]
+    pub fn new(leases: &Leases<K>) -> Self {
+        assert!(
+            !leases.is_remote(),
+            "a `LeasedMap` needs in-process leases; with remote ones, store the values remotely and fence the writes"
+        );
+        Self { leases: leases.clone(), stripes: Arc::default(), max_wait: Duration::from_secs(1) }
+    }
+
+    /// Sets how long a call blocks for another closure on the same key, by the system clock (default: 1 second).
+    ///
+    /// After that the call fails with `Hung`, and later calls fail immediately until the closure returns or the key is
+    /// [reset](Self::reset). The setting applies to this handle and its future clones.
+    #[must_use]
+    pub fn max_wait(mut self, limit: Duration) -> Self {
+        self.max_wait = limit;
+        self
+    }
+
+    /// Calls `change` with the value of the lease's key, and returns its result. `None` means that the key is absent:
+    /// store `Some` to insert it, or `None` to remove it.
+    ///
+    /// The update takes effect if the lease is valid when `change` starts. This does not renew the lease.
+    ///
+    /// # Errors
+    ///
+    /// Returns [`Lost`](UpdateError::Lost) if the lease has ended, and [`ForeignLease`](UpdateError::ForeignLease) if it
+    /// is not from [`acquire`](Holder::acquire), `acquire_all` or `reacquire` on the map's `Leases`. The other
+    /// [errors](UpdateError) follow a closure that panicked or hung.
+    ///
+    /// # Panics
+    ///
+    /// A panic in `change` propagates, and poisons this key until it is [reset](Self::reset).
+    ///
+    /// # Example
+    ///
+    /// See [`LeasedMap`].
+    #[inline]
+    pub fn update<R>(
+        &self,
+        lease: &Lease<K>,
+        change: impl FnOnce(&mut Option<V>) -> R,
+    ) -> Result<R, UpdateError> {
+        let mut loan = self.borrow(lease)?;
+        lease.check()?;
+        // Stays set if `change` panics.
+        loan.is_poisoned = true;
+        let result = change(&mut loan.value);
+        loan.is_poisoned = false;
+        if loan.give_back() { Ok(result) } else { Err(lost_or(lease, UpdateError::Reset)) }
+    }
+
+    /// Sets the value of the lease's key, and returns the previous one.
+    ///
+    /// # Errors
+    ///
+    /// Fails like [`update`](Self::update), and then drops `value`.
+    pub fn insert(&self, lease: &Lease<K>, value: V) -> Result<Option<V>, UpdateError> {
+        self.update(lease, |old| old.replace(value))
+    }
+
+    /// Removes the lease's key, and returns its value.
+    ///
+    /// # Errors
+    ///
+    /// Fails like [`update`](Self::update).
+    pub fn remove(&self, lease: &Lease<K>) -> Result<Option<V>, UpdateError> {
+        self.update(lease, Option::take)
+    }
+
+    /// Updates several keys atomically. `change` gets their values in the order of the leases.
+    ///
+    /// Use [`acquire_all`](Holder::acquire_all) to acquire the leases without risking a deadlock.
+    ///
+    /// # Errors
+    ///
+    /// Fails if [`update`](Self::update) would fail for any lease, or if a key occurs twice. If one key is reset while
+    /// `change` hangs, the others are poisoned, since they hold only a part of the update.
+    ///
+    /// # Panics
+    ///
+    /// A panic in `change` propagates, and poisons all the keys.
+    ///
+    /// # Example
+    ///
+    /// ```
+    /// use leasehold::{LeasedMap, Leases};
+    /// use std::time::Duration;
+    ///
+    /// let leases = Leases::new();
+    /// let (me, balances) = (leases.holder("teller", Duration::from_secs(30)), LeasedMap::new(&leases));
+    /// balances.update_all(&me.acquire_all(["from", "to"]).wait()?, |both| {
+    ///     *both[0].get_or_insert(0) -= 20;
+    ///     *both[1].get_or_insert(0) += 20;
+    /// })?;
+    /// assert_eq!((balances.get("from")?, balances.get("to")?), (Some(-20), Some(20)));
+    /// # Ok::<(), Box<dyn std::error::Error>>(())
+    /// ```
+    pub fn update_all<'a, R>(
+        &self,
+        leases: impl IntoIterator<Item = &'a Lease<K>>,
+        change: impl FnOnce(&mut [&mut Option<V>]) -> R,
+    ) -> Result<R, UpdateError> {
+        let mut leases: Vec<_> = leases.into_iter().enumerate().collect();
+        let mut keys =
+            HashSet::with_capacity_and_hasher(leases.len(), DefaultHashBuilder::default());
+        if let Some((_, lease)) = leases.iter().find(|(_, lease)| !keys.insert(lease.key())) {
+            return Err(lost_or(lease, UpdateError::DuplicateKey));
+        }
+        // All callers borrow in one order, so a late holder cannot deadlock with its successor.
+        leases.sort_by_cached_key(|(_, lease)| self.stripes.hash(lease.key()));
+        let loans = leases.iter().map(|(position, lease)| Ok((*position, self.borrow(lease)?)));
+        let mut loans = loans.collect::<Result<Vec<_>, UpdateError>>()?;
+        loans.sort_unstable_by_key(|(position, _)| *position);
+        leases.iter().try_for_each(|(_, lease)| lease.check().map(drop))?;
+
+        loans.iter_mut().for_each(|(_, loan)| loan.is_poisoned = true);
+        let result = change(&mut Vec::from_iter(loans.iter_mut().map(|(_, loan)| &mut loan.value)));
+        if let Some((_, lease)) =
+            leases.iter().find(|(position, _)| loans[*position].1.is_cancelled())
+        {
+            return Err(lost_or(lease, UpdateError::Reset));
+        }
+        // A reset from here on counts as one that came just after the update.
+        loans.iter_mut().for_each(|(_, loan)| loan.is_poisoned = false);
+        Ok(result)
+    }
+
+    /// Returns a clone of a key's value. This needs no lease, and does not wait for one.
+    ///
+    /// # Errors
+    ///
+    /// Fails like [`read`](Self::read).
+    pub fn get<Q: Hash + Eq + ?Sized>(&self, key: &Q) -> Result<Option<V>, ReadError>
+    where
+        K: Borrow<Q>,
+        V: Clone,
+    {
+        self.read(key, V::clone)
+    }
+
+    /// Calls `view` with a key's value and returns its result, or `None` if the key is absent. This needs no lease.
+    ///
+    /// Closures on one key run one at a time, so keep `view` short. If it panics, the key is not poisoned.
+    ///
+    /// # Errors
+    ///
+    /// Fails if an update of the key has panicked, or another closure on it has hung.
+    ///
+    /// # Example
+    ///
+    /// ```
+    /// use leasehold::{LeasedMap, Leases};
+    /// use std::time::Duration;
+    ///
+    /// let leases = Leases::new();
+    /// let (me, carts) = (leases.holder("shop", Duration::from_secs(30)), LeasedMap::new(&leases));
+    /// carts.insert(&me.acquire("cart 1").wait()?, vec!["tea", "milk"])?;
+    /// assert_eq!(carts.read("cart 1", Vec::len)?, Some(2));
+    /// assert_eq!(carts.read("cart 2", Vec::len)?, None);
+    /// # Ok::<(), Box<dyn std::error::Error>>(())
+    /// ```
+    pub fn read<Q: Hash + Eq + ?Sized, R>(
+        &self,
+        key: &Q,
+        view: impl FnOnce(&V) -> R,
+    ) -> Result<Option<R>, ReadError>
+    where
+        K: Borrow<Q>,
+    {
+        match Loan::take(self.stripe(key), key, self.max_wait) {
+            Ok(Some(loan)) if loan.is_poisoned => Err(ReadError::Poisoned),
+            Ok(Some(loan)) => Ok(loan.value.as_ref().map(view)),
+            Ok(None) => Ok(None),
+            Err(Overdue(_)) => Err(ReadError::Hung),
+        }
+    }
+
+    /// Returns whether the key has a value or is poisoned. This never waits for a closure.
+    #[must_use]
+    pub fn contains_key<Q: Hash + Eq + ?Sized>(&self, key: &Q) -> bool
+    where
+        K: Borrow<Q>,
+    {
+        self.stripe(key).lock().contains(key)
+    }
+
+    /// Returns the keys that have a value or are poisoned, in arbitrary order. Keys that are inserted or removed during
+    /// the call may or may not be included.
+    #[must_use]
+    pub fn keys(&self) -> Vec<K> {
+        let mut keys = Vec::new();
+        self.stripes.iter().for_each(|stripe| keys.extend(stripe.lock().keys().cloned()));
+        keys
+    }
+
+    /// Returns the number of [keys](Self::keys).
+    #[must_use]
+    pub fn len(&self) -> usize {
+        self.stripes.iter().map(|stripe| stripe.lock().len()).sum()
+    }
+
+    /// Returns whether the map has no [keys](Self::keys).
+    #[must_use]
+    pub fn is_empty(&self) -> bool {
+        self.len() == 0
+    }
+
+    /// Removes the idle entries for which `keep` returns `false`. Use it to evict or unload values.
+    ///
+    /// `holder` leases each key for one call of `keep`. Keys that are held, awaited, poisoned or hung are skipped, so
+    /// this never waits for a lease.
+    ///
+    /// # Errors
+    ///
+    /// Fails if `holder` belongs to other `Leases` or cannot acquire any lease, for example after [`Leases::close`].
+    ///
+    /// # Panics
+    ///
+    /// A panic in `keep` propagates, and poisons that key.
+    ///
+    /// # Example
+    ///
+    /// ```
+    /// use leasehold::{LeasedMap, Leases};
+    /// use std::time::Duration;
+    ///
+    /// let leases = Leases::new();
+    /// let (me, sessions) = (leases.holder("server", Duration::from_secs(30)), LeasedMap::new(&leases));
+    /// let busy = me.acquire("busy").wait()?;
+    /// sessions.insert(&busy, 0)?;
+    /// sessions.insert(&me.acquire("idle").wait()?, 0)?;
+    /// sessions.retain(&me, |_, credit| *credit > 0)?;
+    /// assert_eq!(sessions.keys(), ["busy"]);
+    /// # Ok::<(), Box<dyn std::error::Error>>(())
+    /// ```
+    pub fn retain(
+        &self,
+        holder: &Holder<K>,
+        mut keep: impl FnMut(&K, &mut V) -> bool,
+    ) -> Result<(), AcquireError> {
+        if !self.leases.has_holder(holder) {
+            return Err(AcquireError::Failed("the holder is not of the map's `Leases`".into()));
+        }
+        for key in self.keys() {
+            let lease = match holder.acquire(key).if_free().wait() {
+                Err(AcquireError::Held { .. }) => continue,
+                granted => granted?,
+            };
+            // An error skips the key.
+            let _removed =
+                self.update(&lease, |value| value.take_if(|value| !keep(lease.key(), value)));
+        }
+        Ok(())
+    }
+
+    /// Removes the lease's key even if it is poisoned or hung, so that it can be used again.
+    ///
+    /// Returns the value as a panic left it, for the caller to repair and [`insert`](Self::insert). A hung closure still
+    /// has its value, so the result is then `None`, and that closure's update will fail.
+    ///
+    /// # Errors
+    ///
+    /// Returns [`Lost`](UpdateError::Lost) or [`ForeignLease`](UpdateError::ForeignLease), like [`update`](Self::update).
+    ///
+    /// # Example
+    ///
+    /// ```
+    /// use leasehold::{LeasedMap, Leases, map::ReadError};
+    /// use std::panic::{AssertUnwindSafe, catch_unwind};
+    /// use std::time::Duration;
+    ///
+    /// let leases = Leases::new();
+    /// let (me, counts) = (leases.holder("worker", Duration::from_secs(30)), LeasedMap::new(&leases));
+    /// let lease = me.acquire("jobs").wait()?;
+    /// counts.insert(&lease, 7)?;
+    /// let _ = catch_unwind(AssertUnwindSafe(|| counts.update(&lease, |_| panic!("a bug"))));
+    /// assert_eq!(counts.get("jobs"), Err(ReadError::Poisoned));
+    /// assert_eq!(counts.reset(&lease)?, Some(7));
+    /// assert_eq!(counts.get("jobs"), Ok(None));
+    /// # Ok::<(), Box<dyn std::error::Error>>(())
+    /// ```
+    pub fn reset(&self, lease: &Lease<K>) -> Result<Option<V>, UpdateError> {
+        let (stripe, key) = (self.stripe_of(lease)?, lease.key());
+        loop {
+            let borrowed = Loan::take(stripe, key, self.max_wait);
+            lease.check()?;
+            match borrowed {
+                Ok(None) => return Ok(None),
+                Ok(Some(mut loan)) => {
+                    let value = loan.value.take();
+                    loan.is_poisoned = false;
+                    let reset = || lost_or(lease, UpdateError::Reset);
+                    return loan.give_back().then_some(value).ok_or_else(reset);
+                }
+                // The lease may end after the check. But while the same loan is out, no successor has used the key.
+                Err(Overdue(ticket)) => {
+                    if let Some(value) = evict(stripe, key, ticket) {
+                        return Ok(value);
+                    }
+                }
+            }
+        }
+    }
+
+    /// Borrows the value of the lease's key. The caller checks the lease afterwards.
+    #[inline]
+    fn borrow<'a>(&'a self, lease: &'a Lease<K>) -> Result<Loan<'a, K, V>, UpdateError> {
+        let error = match Loan::take_or_reserve(self.stripe_of(lease)?, lease.key(), self.max_wait)
+        {
+            Ok(loan) if !loan.is_poisoned => return Ok(loan),
+            Ok(_) => UpdateError::Poisoned,
+            Err(Overdue(_)) => UpdateError::Hung,
+        };
+        Err(lost_or(lease, error))
+    }
+
+    #[inline]
+    fn stripe_of(&self, lease: &Lease<K>) -> Result<&Lock<Stripe<K, V>>, UpdateError> {
+        if !self.leases.has_plain_lease(lease) {
+            return Err(UpdateError::ForeignLease);
+        }
+        Ok(self.stripe(lease.key()))
+    }
+
+    #[inline]
+    fn stripe<Q: Hash + ?Sized>(&self, key: &Q) -> &Lock<Stripe<K, V>> {
+        self.stripes.get(self.stripes.hash(key))
+    }
+}
+
+/// Prefers `Lost` to another error, because a holder without a lease must stop rather than repair the key.
+#[cold]
+fn lost_or<K: Key>(lease: &Lease<K>, error: UpdateError) -> UpdateError {
+    lease.check().map_or_else(UpdateError::Lost, |_| error)
+}
+
+impl<K: Key, V> Clone for LeasedMap<K, V> {
+    fn clone(&self) -> Self {
+        Self { leases: self.leases.clone(), stripes: self.stripes.clone(), max_wait: self.max_wait }
+    }
+}
+
+impl<K: Key, V> fmt::Debug for LeasedMap<K, V> {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.debug_struct("LeasedMap").field("len", &self.len()).finish_non_exhaustive()
+    }
+}

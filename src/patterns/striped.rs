@@ -1,0 +1,40 @@
+//! Lock striping for the patterns that keep state per key.
+
+use core::hash::{BuildHasher, Hash};
+
+use crossbeam_utils::CachePadded;
+
+use crate::store::hasher::DefaultHashBuilder;
+use crate::sync::Lock;
+
+const STRIPES: usize = if cfg!(any(leasehold_loom, leasehold_shuttle)) { 1 } else { 64 };
+
+/// A fixed number of locked values, among which a key's hash chooses.
+pub(super) struct Striped<T> {
+    hasher: DefaultHashBuilder,
+    stripes: [CachePadded<Lock<T>>; STRIPES],
+}
+
+impl<T: Default> Default for Striped<T> {
+    fn default() -> Self {
+        let stripes = core::array::from_fn(|_| CachePadded::new(Lock::new(T::default())));
+        Self { hasher: DefaultHashBuilder::default(), stripes }
+    }
+}
+
+impl<T> Striped<T> {
+    #[inline]
+    pub(super) fn hash<Q: Hash + ?Sized>(&self, key: &Q) -> u64 {
+        self.hasher.hash_one(key)
+    }
+
+    #[inline]
+    pub(super) fn get(&self, hash: u64) -> &Lock<T> {
+        // The middle bits, because a `HashMap` inside the stripe uses the lowest and the highest.
+        &self.stripes[(hash >> 32) as usize % self.stripes.len()]
+    }
+
+    pub(super) fn iter(&self) -> impl Iterator<Item = &Lock<T>> {
+        self.stripes.iter().map(|stripe| &**stripe)
+    }
+}

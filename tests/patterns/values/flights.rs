@@ -1,0 +1,256 @@
+//! `Flights`.
+
+use std::cell::Cell;
+use std::future::{pending, poll_fn};
+use std::sync::atomic::{AtomicU32, Ordering::SeqCst};
+use std::sync::mpsc;
+use std::task::Poll;
+use std::thread;
+use std::time::Duration;
+
+use leasehold::grantor::Timing;
+use leasehold::testing::store::Store;
+use leasehold::{AcquireError, Flights, LeasedMap, Leases};
+
+use super::{crash, survive};
+use crate::support::{RECLAIMED, TERM, TICK, Task, World};
+
+type Call<'a> = Task<'a, Result<u32, AcquireError>>;
+
+/// Flights whose fills count themselves, and return their number once `is_open` is set.
+struct Source {
+    world: World,
+    flights: Flights<u64, u32>,
+    fills: Cell<u32>,
+    is_open: Cell<bool>,
+}
+
+impl Source {
+    fn new() -> Self {
+        let world = World::new();
+        let flights = Flights::new(&world.leases, "fetcher", TERM);
+        Self { world, flights, fills: Cell::new(0), is_open: Cell::new(false) }
+    }
+
+    async fn fill(&self) -> u32 {
+        self.fills.set(self.fills.get() + 1);
+        let number = self.fills.get();
+        poll_fn(|_| if self.is_open.get() { Poll::Ready(number) } else { Poll::Pending }).await
+    }
+
+    fn call(&self) -> Call<'_> {
+        Task::waiting(self.flights.run(1, async |_| self.fill().await))
+    }
+
+    fn calls(&self, count: usize) -> Vec<Call<'_>> {
+        (0..count).map(|_| self.call()).collect()
+    }
+
+    /// Lets the first call take over and finish, and asserts that the others are woken with its result.
+    fn assert_one_takes_over(&self, mut calls: Vec<Call<'_>>) {
+        assert!(calls.iter_mut().all(|call| call.run().is_none()));
+        assert_eq!(self.fills.get(), 2);
+        self.is_open.set(true);
+        assert_eq!(calls[0].poll(), Some(Ok(2)));
+        assert!(calls[1..].iter_mut().all(|call| call.run() == Some(Ok(2))));
+        assert_eq!(self.fills.get(), 2);
+    }
+}
+
+#[test]
+fn an_error_reaches_every_caller_at_once() {
+    let world = World::new();
+    let flights = Flights::<u64, Result<(), &str>>::new(&world.leases, "fetcher", TERM);
+    let fail = async || {
+        tokio::task::yield_now().await;
+        Err("no connection")
+    };
+    let mut calls: Vec<_> =
+        (0..100).map(|_| Task::waiting(flights.run(1, async |_| fail().await))).collect();
+    assert_eq!(calls[0].poll(), Some(Ok(Err("no connection"))));
+    assert!(calls[1..].iter_mut().all(|call| call.run() == Some(Ok(Err("no connection")))));
+    assert_eq!(flights.run(1, async |_| Ok(())).wait(), Ok(Ok(())), "it is not cached");
+}
+
+#[test]
+fn waiters_that_are_never_polled_delay_nobody() {
+    let source = Source::new();
+    let (leader, _stalled, calls) = (source.call(), source.calls(5), source.calls(2));
+    leader.cancel();
+    source.assert_one_takes_over(calls);
+    assert!(source.world.is_free(1));
+}
+
+#[test]
+fn a_fill_that_renews_its_lease_is_not_replaced() {
+    let source = Source::new();
+    let mut leader = Task::waiting(source.flights.run(1, async |lease| {
+        lease.renew_for(TERM * 10).unwrap();
+        source.fill().await
+    }));
+    let mut waiter = source.call();
+    source.world.pass(TERM * 10);
+    assert_eq!((waiter.run(), source.fills.get()), (None, 1));
+    source.is_open.set(true);
+    assert_eq!((leader.poll(), waiter.run()), (Some(Ok(1)), Some(Ok(1))));
+}
+
+#[test]
+fn a_timeout_drops_the_fill_even_if_the_future_is_kept() {
+    let source = Source::new();
+    let mut timed =
+        Box::pin(source.flights.run(1, async |_| source.fill().await).timeout(TERM / 2));
+    let (mut leader, calls) = (Task::waiting(timed.as_mut()), source.calls(2));
+    source.world.jump(TERM / 2 - TICK);
+    assert_eq!(leader.run(), None);
+    source.world.jump(TICK * 2);
+    assert_eq!(leader.run(), Some(Err(AcquireError::TimedOut)));
+    for limit in [Duration::ZERO, Duration::from_millis(1)] {
+        let stalled = source.flights.run(2, async |_| pending().await).timeout(limit);
+        assert_eq!(stalled.wait(), Err(AcquireError::TimedOut));
+    }
+    source.assert_one_takes_over(calls);
+}
+
+#[test]
+fn closing_fails_the_waiters_and_lets_the_leader_finish() {
+    let source = Source::new();
+    let (mut leader, mut calls) = (source.call(), source.calls(3));
+    drop(source.world.leases.close());
+    assert!(calls.iter_mut().all(|call| call.run() == Some(Err(AcquireError::Closed))));
+    source.is_open.set(true);
+    assert_eq!(leader.poll(), Some(Ok(1)));
+}
+
+#[test]
+fn a_blocked_thread_is_replaced_by_another() {
+    let world = World::new();
+    let flights = &Flights::new(&world.leases, "fetcher", TERM);
+    let ((entered, has_entered), (resume, resumed)) = (mpsc::channel(), mpsc::channel());
+    thread::scope(move |scope| {
+        let hung = scope.spawn(move || {
+            let fill = flights.run(1, async |_| {
+                entered.send(()).unwrap();
+                resumed.recv().unwrap()
+            });
+            fill.wait()
+        });
+        has_entered.recv().unwrap();
+        let next = scope.spawn(|| flights.run(1, async |_| "second").wait());
+        world.jump(RECLAIMED + TICK);
+        assert_eq!(next.join().unwrap(), Ok("second"));
+        resume.send("late").unwrap();
+        assert_eq!(hung.join().unwrap(), Ok("second"));
+    });
+}
+
+#[test]
+fn threads_never_overlap_their_fills_or_get_an_old_result() {
+    let world = World::new();
+    let (flights, edges) = (Flights::new(&world.leases, "fetcher", TERM), AtomicU32::new(0));
+    // `edges` is odd during a fill.
+    let fill = || {
+        let start = edges.fetch_add(1, SeqCst);
+        thread::yield_now();
+        assert_eq!(edges.fetch_add(1, SeqCst), start + 1);
+        start + 2
+    };
+    thread::scope(|scope| {
+        for _ in 0..4 {
+            scope.spawn(|| {
+                let mut last = 0;
+                for _ in 0..200 {
+                    let result = flights.run(1, async |_| fill()).wait().unwrap();
+                    assert!(result > std::mem::replace(&mut last, result));
+                }
+            });
+        }
+    });
+    assert!(flights.is_empty() && world.is_free(1));
+}
+
+#[test]
+fn with_remote_leases_one_process_fills_at_a_time() {
+    let (store, timing) = (Store::new(), Timing::new(TERM).unwrap());
+    let [here, there] = [(); 2].map(|()| Leases::<u64>::on(store.connect(timing)));
+    let [near, far] = [&here, &there].map(|leases| Flights::new(leases, "fetcher", TERM));
+    let limit = Duration::from_millis(20);
+    let meanwhile =
+        near.run(1, async |_| far.run(1, async |_| 2).timeout(limit).wait().unwrap_or(0));
+    assert_eq!(meanwhile.wait(), Ok(0));
+    assert_eq!(far.run(1, async |_| 2).wait(), Ok(2));
+}
+
+/// moka-rs/moka#240: a leader that was no longer polled blocked its key forever.
+#[test]
+fn moka_240_a_stalled_leader_is_replaced_within_its_term() {
+    let source = Source::new();
+    let (mut stalled, mut calls) = (source.call(), source.calls(3));
+    source.world.pass(TERM);
+    assert!(calls.iter_mut().all(|call| call.run().is_none()) && source.fills.get() == 1);
+    source.world.pass(TERM / 4 + TICK);
+    source.assert_one_takes_over(calls);
+    assert_eq!(stalled.run(), Some(Ok(2)));
+}
+
+/// PureWhiteWu/async_singleflight#12: dropping the leader failed its waiters.
+#[test]
+fn async_singleflight_12_a_dropped_leader_is_replaced_by_one_waiter() {
+    let source = Source::new();
+    let (leader, calls) = (source.call(), source.calls(99));
+    leader.cancel();
+    source.assert_one_takes_over(calls);
+}
+
+/// moka-rs/moka#43: a panic in the leader's closure also made the waiters panic.
+#[test]
+fn moka_43_only_the_leader_sees_its_panic() {
+    let source = Source::new();
+    let mut leader = Task::waiting(source.flights.run(1, async |_| {
+        source.fill().await;
+        crash()
+    }));
+    let calls = source.calls(3);
+    source.is_open.set(true);
+    assert_eq!(survive(|| leader.poll()), None);
+    source.is_open.set(false);
+    source.assert_one_takes_over(calls);
+}
+
+/// huggingface/xet-core#447: a flight whose callers were all dropped stayed in the map.
+#[test]
+fn xet_core_447_dropped_callers_leave_nothing() {
+    let source = Source::new();
+    let calls = source.calls(10);
+    assert_eq!(source.flights.len(), 1);
+    assert_eq!(calls.into_iter().map(Task::cancel).sum::<usize>(), 0);
+    assert!(source.flights.is_empty() && source.world.is_free(1));
+    source.is_open.set(true);
+    assert_eq!(source.flights.run(1, async |_| source.fill().await).wait(), Ok(2));
+}
+
+/// google/guava#1881: a value that was loading during an invalidation was cached afterwards.
+#[test]
+fn guava_1881_an_invalidation_during_a_fill_leaves_no_stale_value() {
+    for hangs in [false, true] {
+        let source = Source::new();
+        let (cache, me) = (LeasedMap::new(&source.world.leases), source.world.holder("writer"));
+        let mut stale = Task::waiting(source.flights.run(1, async |lease| {
+            let value = source.fill().await;
+            cache.insert(lease, value).map_or(0, |_| value)
+        }));
+        let mut invalidation = Task::waiting(async {
+            source.flights.forget(&1);
+            cache.remove(&me.acquire(1).await.unwrap()).unwrap()
+        });
+        let mut later = source.call();
+        source.is_open.set(true);
+        if hangs {
+            source.world.jump(RECLAIMED + TICK);
+            assert_eq!((invalidation.run(), stale.poll()), (Some(None), Some(Ok(0))));
+        } else {
+            assert_eq!((stale.poll(), invalidation.run()), (Some(Ok(1)), Some(Some(1))));
+        }
+        assert_eq!((cache.get(&1), later.run()), (Ok(None), Some(Ok(2))));
+    }
+}

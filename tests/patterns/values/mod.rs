@@ -1,0 +1,21 @@
+//! Leased maps and single flight. A test that is named after another project's bug report reproduces its scenario.
+
+mod flights;
+mod flights_simulation;
+mod map;
+mod map_simulation;
+
+use std::panic::{AssertUnwindSafe, catch_unwind, resume_unwind};
+
+/// Panics without calling the panic hook.
+fn crash() -> ! {
+    resume_unwind(Box::new("a deliberate panic"))
+}
+
+/// Returns `None` if `code` panics by [`crash`].
+fn survive<R>(code: impl FnOnce() -> R) -> Option<R> {
+    match catch_unwind(AssertUnwindSafe(code)) {
+        Err(panic) if panic.downcast_ref() != Some(&"a deliberate panic") => resume_unwind(panic),
+        result => result.ok(),
+    }
+}
