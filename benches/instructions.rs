@@ -48,7 +48,6 @@ const OPERATIONS: &[(&str, Run)] = &[
     ("grant_release_resource", grant_release_resource),
     ("grant_release_key", grant_release_key),
     ("grant_release_one_off", grant_release_one_off),
-    ("hand_over", hand_over),
     ("sweep_per_expiration", sweep_per_expiration),
     ("lease_check", lease_check),
     ("lease_renew", lease_renew),
@@ -144,22 +143,6 @@ fn grant_release_one_off(times: u64) {
     });
 }
 
-/// A task queues for a resource, the holder releases it, and the task receives the lease.
-fn hand_over(times: u64) {
-    let table = LeaseTable::<u64>::new();
-    let mut held = Some(table.try_acquire(&1, holder(1), TERM).expect("it is free"));
-    let mut context = Context::from_waker(Waker::noop());
-    let mut next = 2;
-    counted(times, || {
-        let mut waiting = pin!(table.queued(&1, holder(next), TERM));
-        assert!(waiting.as_mut().poll(&mut context).is_pending());
-        held.take().expect("it was handed over").release().expect("it is held");
-        let Poll::Ready(Ok(lease)) = waiting.poll(&mut context) else { panic!("not handed over") };
-        held = Some(lease);
-        next = 3 - next;
-    });
-}
-
 /// Leases expire at scattered times, about a hundred between two sweeps.
 fn sweep_per_expiration(times: u64) {
     let (clock, step) = (ManualClock::new(), Duration::from_millis(1));
@@ -243,7 +226,7 @@ fn lease_one_off_str(times: u64) {
     });
 }
 
-/// The same as [`hand_over`], through `Leases`.
+/// A task queues for a resource, the holder releases it, and the task receives the lease.
 fn lease_hand_over(times: u64) {
     let all = Leases::<u64>::default().holder("all", TERM);
     let mut held = Some(all.acquire(1).wait().expect("it is free"));

@@ -3,7 +3,10 @@
 #[expect(dead_code, reason = "the other benches and `ratios` need the rest")]
 #[path = "ratios/leases.rs"]
 mod leases;
-#[expect(dead_code, reason = "`ratios` also reports two locks that are not peers")]
+#[expect(
+    dead_code,
+    reason = "`ratios` also replays traces, and reports two locks that are not peers"
+)]
 #[path = "ratios/keyed/locks.rs"]
 mod locks;
 #[path = "ratios/keyed/tasks.rs"]
@@ -34,9 +37,9 @@ fn compare<K: BenchKey>(criterion: &mut Criterion, mix: Mix, threads: usize) {
     let mut group = criterion.benchmark_group(mix.name::<K>(threads));
     group.throughput(Throughput::Elements(threads as u64));
     for lock in Lock::OURS.into_iter().chain(Lock::PEERS) {
-        let cycle = lock.build::<K>(threads);
+        let subject = lock.build::<K>(threads);
         group.bench_function(lock.name(), |bencher| {
-            bencher.iter_custom(|operations| mix.time(&cycle, threads, operations));
+            bencher.iter_custom(|operations| mix.time(&*subject, threads, operations));
         });
     }
     group.finish();

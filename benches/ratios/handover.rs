@@ -10,15 +10,22 @@ use std::task::{Context, Waker};
 use std::thread;
 use std::time::{Duration, Instant};
 
-use leasehold::table::LeaseTable;
+use leasehold::{Holder, Leases};
 use parking_lot::MutexGuard;
 
-use crate::leases::{TERM, holder};
+use crate::leases::TERM;
 use crate::measure::{Figure, Pace, Side, compare, quantile};
+use crate::memory::HEAP;
 use crate::report::Report;
 
 /// How long a thread holds the resource: long enough that the other thread has parked.
 const HOLD: Duration = Duration::from_micros(30);
+
+/// Returns two holders that compete for the same keys.
+fn holders() -> [Holder<u64>; 2] {
+    let leases = Leases::default();
+    ["ann", "bob"].map(|name| leases.holder(name, TERM))
+}
 
 fn spin(time: Duration) {
     let start = Instant::now();
@@ -68,15 +75,13 @@ fn threads(report: &mut Report, pace: Pace) {
         return;
     }
     let (rounds, times) = (pace.repetitions.max(7), 500);
-    let table = LeaseTable::<u64>::new();
+    let holders = holders();
     let mutex = parking_lot::Mutex::new(());
     let (mut ours, mut theirs) = (vec![], vec![]);
     for round in 0..2 * rounds {
         if round % 2 == 0 {
-            let acquire = |me| {
-                pollster::block_on(table.queued(&1, holder(me), TERM)).expect("it is passed on")
-            };
-            ours.push(to_and_fro(times, acquire, |lease| lease.release().expect("held")));
+            let acquire = |me: usize| holders[me].acquire(1).wait().expect("it is passed on");
+            ours.push(to_and_fro(times, acquire, drop));
         } else {
             theirs.push(to_and_fro(times, |_| mutex.lock(), MutexGuard::unlock_fair));
         }
@@ -109,17 +114,16 @@ fn tasks(report: &mut Report, pace: Pace) {
         return;
     }
     let runtime = runtime();
-    let table = LeaseTable::<u64>::new();
+    let holders = holders();
     let mutex = Arc::new(tokio::sync::Mutex::new(()));
     let leases = |times: u64| {
         two_tasks(&runtime, |me| {
-            let table = table.clone();
+            let holder = holders[me].clone();
             async move {
                 for _ in 0..times {
-                    let lease = table.queued(&1, holder(me), TERM).await;
-                    let lease = lease.expect("it is passed on");
+                    let lease = holder.acquire(1).await.expect("it is passed on");
                     tokio::task::yield_now().await;
-                    lease.release().expect("held");
+                    drop(lease);
                 }
             }
         })
@@ -147,20 +151,19 @@ fn tasks(report: &mut Report, pace: Pace) {
 
 /// Returns the nanoseconds for each of `waiters` tasks that queue for one resource, get it, and release it.
 fn crowd(waiters: usize) -> f64 {
-    let table = LeaseTable::<u64>::new();
+    let [ann, bob] = holders();
     let mut cx = Context::from_waker(Waker::noop());
-    let first = table.try_acquire(&1, holder(0), TERM).expect("a new table");
+    let first = ann.acquire(1).wait().expect("it is free");
     let start = Instant::now();
-    let mut futures: Vec<_> = (0..waiters).map(|_| table.queued(&1, holder(1), TERM)).collect();
+    let mut futures: Vec<_> = (0..waiters).map(|_| bob.acquire(1).into_future()).collect();
     for future in &mut futures {
         assert!(Pin::new(future).poll(&mut cx).is_pending());
     }
-    first.release().expect("held");
+    drop(first);
     for future in &mut futures {
         let done = Pin::new(future).poll(&mut cx);
         let core::task::Poll::Ready(Ok(lease)) = done else { panic!("it was its turn") };
         black_box(lease.token());
-        lease.release().expect("held");
     }
     start.elapsed().as_nanos() as f64 / waiters as f64
 }
@@ -185,17 +188,18 @@ fn memory(report: &mut Report) {
     if !report.wants(name) {
         return;
     }
-    let table = LeaseTable::<u64>::new();
+    let [ann, bob] = holders();
     let mut cx = Context::from_waker(Waker::noop());
-    let _first = table.try_acquire(&1, holder(0), TERM).expect("a new table");
-    let before = table.memory_bytes();
-    // As many as the lists have room for after they have grown.
-    let mut futures: Vec<_> = (0..1 << 16).map(|_| table.queued(&1, holder(1), TERM)).collect();
-    for future in &mut futures {
-        assert!(Pin::new(future).poll(&mut cx).is_pending());
-    }
-    let lists = (table.memory_bytes() - before) as f64 / futures.len() as f64;
-    report.amount(name, "bytes", lists + size_of_val(&futures[0]) as f64);
+    let _first = ann.acquire(1).wait().expect("it is free");
+    let (futures, taken) = HEAP.taken_by(|| {
+        // As many as the lists have room for after they have grown.
+        let mut futures: Vec<_> = (0..1 << 16).map(|_| bob.acquire(1).into_future()).collect();
+        for future in &mut futures {
+            assert!(Pin::new(future).poll(&mut cx).is_pending());
+        }
+        futures
+    });
+    report.amount(name, "bytes", taken.bytes as f64 / futures.len() as f64);
 }
 
 pub(crate) fn handover(report: &mut Report, pace: Pace) {

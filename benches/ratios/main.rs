@@ -1,5 +1,5 @@
 //! Compares the table with the least that its operations can cost, and with leases in other concurrent maps:
-//! `cargo bench --bench ratios -- [--quick] [--only SUBSTRING] [--chart FILE]`.
+//! `cargo bench --bench ratios -- [OPTIONS]`.
 //!
 //! All sides are measured in one run, in turn. Each cell of the performance page is one line:
 //! `cell <name> ours_ns <x> ref_ns <y> ratio <x/y>`. At the end there is a line for each level, with whether it was
@@ -22,9 +22,11 @@ mod threads;
 mod timers;
 mod wheel;
 
+use std::ffi::OsString;
 use std::path::PathBuf;
 
-use keyed::chart::{Chart, Row};
+use keyed::chart::{Chart, Row, Table};
+use keyed::replay::Trace;
 use lexopt::ValueExt;
 use measure::Pace;
 use report::Report;
@@ -32,12 +34,16 @@ use report::Report;
 const HELP: &str = "\
 Measures the table against the clock and other maps, and prints one line a cell.
 
-Usage: ratios [--quick] [--only SUBSTRING] [--chart FILE]
+Usage: ratios [--quick] [--only SUBSTRING] [--trace FILE]... [--key-bytes N] [--chart FILE]
 
   --quick           fewer and shorter rounds: under a minute, and less steady
   --only SUBSTRING  only the cells with this in their names, say `key1m` or `/dashmap`;
-                    `keyed` compares `Leases` with other keyed locks in about a minute
-  --chart FILE      also draws the `keyed` results as SVG";
+                    `keyed` compares `Leases` with other keyed locks in two to three minutes
+  --trace FILE      also replays an access trace: big-endian keys, decompressed with `xz` if FILE ends in .xz
+  --key-bytes N     the size of a key in the traces, from 1 to 8; 4 by default
+  --chart FILE      also draws the `keyed` results as SVG
+
+Paths are relative to the repository.";
 
 /// How to read the lines.
 const LEGEND: &str = "\
@@ -57,10 +63,11 @@ const LEGEND: &str = "\
 #   resource to and fro, each time; waiters_1000: each of so many, from queueing to the end of its lease
 # claim_finish: an item claimed and finished with ten more waiting, against a send and a receive; and with a million
 #   _of_leases: with leases that others see, too
-# bytes_per_waiter: in the table's lists, and the future itself";
+# bytes_per_waiter: on the heap, and the future itself";
 
 fn main() -> Result<(), Box<dyn std::error::Error>> {
     let (mut pace, mut only, mut chart) = (Pace::FULL, None, None);
+    let (mut traces, mut key_bytes) = (Vec::new(), 4);
     let mut arguments = lexopt::Parser::from_env();
     while let Some(argument) = arguments.next()? {
         match argument {
@@ -68,7 +75,9 @@ fn main() -> Result<(), Box<dyn std::error::Error>> {
             // Cargo passes this to every bench.
             lexopt::Arg::Long("bench") => {}
             lexopt::Arg::Long("only") => only = Some(arguments.value()?.string()?),
-            lexopt::Arg::Long("chart") => chart = Some(PathBuf::from(arguments.value()?)),
+            lexopt::Arg::Long("chart") => chart = Some(path(arguments.value()?)),
+            lexopt::Arg::Long("trace") => traces.push(path(arguments.value()?)),
+            lexopt::Arg::Long("key-bytes") => key_bytes = arguments.value()?.parse()?,
             lexopt::Arg::Short('h') | lexopt::Arg::Long("help") => {
                 println!("{HELP}");
                 return Ok(());
@@ -76,20 +85,27 @@ fn main() -> Result<(), Box<dyn std::error::Error>> {
             other => return Err(other.unexpected().into()),
         }
     }
-    let rows = run(Report::new(only), pace);
+    let traces = traces.iter().map(|file| Trace::read(file, key_bytes, pace.replayed));
+    let rows = run(Report::new(only), pace, &traces.collect::<Result<Vec<_>, _>>()?);
+    if !rows.is_empty() {
+        print!("\n{}", Table(&rows));
+    }
     if let Some(file) = chart {
         if rows.is_empty() {
             return Err("nothing to chart: select the timings with `--only keyed`".into());
         }
-        // Cargo runs benches in `benches/`, but the path is relative to the repository.
-        let file = PathBuf::from(env!("CARGO_MANIFEST_DIR")).join("..").join(file);
         std::fs::write(&file, Chart(&rows).to_string())
             .map_err(|error| format!("cannot write {}: {error}", file.display()))?;
     }
     Ok(())
 }
 
-fn run(mut report: Report, pace: Pace) -> Vec<Row> {
+/// Resolves a path against the repository, because Cargo runs benches in `benches/`.
+fn path(argument: OsString) -> PathBuf {
+    PathBuf::from(env!("CARGO_MANIFEST_DIR")).join("..").join(argument)
+}
+
+fn run(mut report: Report, pace: Pace, traces: &[Trace]) -> Vec<Row> {
     println!("{LEGEND}");
     cells::handles(&mut report, pace);
     cells::refusal(&mut report, pace);
@@ -105,7 +121,7 @@ fn run(mut report: Report, pace: Pace) -> Vec<Row> {
     handover::handover(&mut report, pace);
     claims::claims(&mut report, pace);
     permits::permits(&mut report, pace);
-    let rows = keyed::keyed(&mut report, pace);
+    let rows = keyed::keyed(&mut report, pace, traces);
     report.finish();
     rows
 }

@@ -18,6 +18,8 @@ pub(crate) struct Pace {
     pub(crate) repetitions: usize,
     /// The number of one-off keys after which memory is measured.
     pub(crate) one_off_keys: u64,
+    /// The number of requests that are replayed from the start of a trace.
+    pub(crate) replayed: usize,
 }
 
 impl Pace {
@@ -26,12 +28,14 @@ impl Pace {
         part: Duration::from_millis(3),
         repetitions: 21,
         one_off_keys: 30_000_000,
+        replayed: 600_000,
     };
     pub(crate) const QUICK: Self = Self {
         side: Duration::from_millis(110),
         part: Duration::from_millis(2),
         repetitions: 3,
         one_off_keys: 3_000_000,
+        replayed: 60_000,
     };
 
     /// With fewer rounds a median would say little.
@@ -119,7 +123,7 @@ pub(crate) fn rounds(sides: &mut [Side<'_>], pace: Pace) -> Vec<Vec<f64>> {
 
 /// Returns the order of the sides in a round. The order is reversed in every other round, and after two rounds it
 /// begins one side later. So no side is always first, or always after the same other side.
-fn order(sides: usize, round: u64) -> impl Iterator<Item = usize> {
+pub(crate) fn order(sides: usize, round: u64) -> impl Iterator<Item = usize> {
     let first = (round / 2) as usize;
     (0..sides).map(move |place| {
         let place = if round.is_multiple_of(2) { place } else { sides - 1 - place };

@@ -93,12 +93,13 @@ impl Level {
             ("keyed_heap_per_held_lease", _) => Self::AtMost(160.0),
             ("keyed_allocs_u64", _) => Self::AtMost(0.0),
             ("keyed_allocs_str", _) => Self::AtMost(1.0),
-            (cell, _) if cell.starts_with("keyed_once") => Self::AtMost(1.5),
-            (cell, _) if cell.starts_with("keyed_hot") => match cell.rsplit('_').next() {
-                Some("own") => Self::AtMost(0.9),
-                Some("shared") => Self::AtMost(1.0),
-                _ => Self::AtMost(2.0),
-            },
+            ("keyed_traces_t1_own", _) => Self::AtMost(1.0),
+            ("keyed_traces_t2_own", _) => Self::AtMost(0.6),
+            ("keyed_traces_long_held_own", _) => Self::AtMost(1.5),
+            ("keyed_cold_own", _) => Self::AtMost(2.0),
+            (cell, _) if cell.starts_with("keyed_hot") || cell.starts_with("keyed_once") => {
+                Self::AtMost(if cell.ends_with("_each") { 2.5 } else { 1.1 })
+            }
             _ => return None,
         })
     }

@@ -66,16 +66,16 @@ impl Span {
 
 /// The start of the threads of one part. They spin until all are there, because waking a sleeping thread takes as long
 /// as much of what is measured.
-struct Gate {
+pub(crate) struct Gate {
     missing: AtomicUsize,
 }
 
 impl Gate {
-    fn new(threads: usize) -> Self {
+    pub(crate) fn new(threads: usize) -> Self {
         Self { missing: AtomicUsize::new(threads) }
     }
 
-    fn pass(&self) {
+    pub(crate) fn pass(&self) {
         // Relaxed, both: the gate aligns the starts, and publishes nothing.
         self.missing.fetch_sub(1, Ordering::Relaxed);
         while self.missing.load(Ordering::Relaxed) > 0 {

@@ -1,4 +1,4 @@
-//! Draws the keyed-lock comparison as an SVG bar chart.
+//! Shows the keyed-lock comparison as an SVG bar chart and as a Markdown table.
 
 use std::fmt::{self, Display, Formatter};
 
@@ -8,7 +8,7 @@ const LEGEND: &str =
     "Time ratio; shorter is better. The line marks equal speed. A pointed bar is cut off.";
 
 const MARGIN: usize = 16;
-const LEFT: usize = 250;
+const LEFT: usize = 290;
 const TOP: usize = 88;
 const ROW: usize = 22;
 const PANEL: usize = 165;
@@ -25,6 +25,19 @@ pub(crate) struct Row {
     pub(super) ratios: [Option<f64>; PANELS.len()],
     pub(super) peer: &'static str,
     pub(super) peer_nanos: f64,
+}
+
+pub(crate) struct Table<'a>(pub(crate) &'a [Row]);
+
+impl Display for Table<'_> {
+    fn fmt(&self, f: &mut Formatter<'_>) -> fmt::Result {
+        writeln!(f, "| Workload | {} | Fastest peer |\n|---|---|---|---|---|", PANELS.join(" | "))?;
+        self.0.iter().try_for_each(|Row { label, ratios, peer, peer_nanos }| {
+            let ratios =
+                ratios.map(|ratio| ratio.map_or_else(String::new, |it| format!("{it:.2}")));
+            writeln!(f, "| {label} | {} | {peer}, {peer_nanos:.0} ns |", ratios.join(" | "))
+        })
+    }
 }
 
 pub(crate) struct Chart<'a>(pub(crate) &'a [Row]);

@@ -1,26 +1,28 @@
-//! `Leases` and the keyed locks that it competes with, all with default settings.
+//! `Leases` and the keyed locks that it competes with.
+//!
+//! All have their default settings, except that `DashMap` gets our hasher, foldhash. `lockmap` uses it by default, and
+//! the other peers take no hasher.
 
 use std::fmt::Debug;
 use std::hint::black_box;
 use std::sync::Arc;
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
 use dashmap::DashMap;
+use foldhash::fast::RandomState;
 use leasehold::table::{HolderId, LeaseTable};
 use leasehold::{Holder, Key, Leases};
 
+use crate::threads::Gate;
+
 pub(crate) const TERM: Duration = Duration::from_secs(600);
-
-/// Locks and unlocks a key, given the number of the calling thread. Every lock pays for the same indirect call.
-pub(crate) type Cycle<K> = Box<dyn Fn(usize, &K) + Sync>;
-
-type MutexMap<K> = DashMap<K, Arc<parking_lot::Mutex<()>>>;
 
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub(crate) enum Lock {
     OwnHolder,
     SharedHolder,
     HolderPerRequest,
+    Lockmap,
     Lockable,
     KeyMutex,
     Keyed,
@@ -35,14 +37,15 @@ pub(crate) enum Lock {
 impl Lock {
     pub(crate) const OURS: [Self; 3] =
         [Self::OwnHolder, Self::SharedHolder, Self::HolderPerRequest];
-    pub(crate) const PEERS: [Self; 4] =
-        [Self::Lockable, Self::KeyMutex, Self::Keyed, Self::Dashmap];
+    pub(crate) const PEERS: [Self; 5] =
+        [Self::Lockmap, Self::Lockable, Self::KeyMutex, Self::Keyed, Self::Dashmap];
 
     pub(crate) fn name(self) -> &'static str {
         match self {
             Self::OwnHolder => "own",
             Self::SharedHolder => "shared",
             Self::HolderPerRequest => "each",
+            Self::Lockmap => "lockmap",
             Self::Lockable => "lockable",
             Self::KeyMutex => "key-mutex",
             Self::Keyed => "keyed-lock",
@@ -52,62 +55,156 @@ impl Lock {
         }
     }
 
-    pub(crate) fn build<K: Key + Debug>(self, threads: usize) -> Cycle<K> {
+    pub(crate) fn build<K: Key + Debug>(self, threads: usize) -> Box<dyn Subject<K>> {
         match self {
             Self::OwnHolder => {
                 let leases = Leases::default();
-                let holders: Vec<_> = (0..threads).map(|_| leases.holder("thread", TERM)).collect();
-                Box::new(move |thread, key| lease(&holders[thread], key))
+                Box::new(Vec::from_iter((0..threads).map(|_| leases.holder("thread", TERM))))
             }
-            Self::SharedHolder => {
-                let holder = Leases::default().holder("all", TERM);
-                Box::new(move |_, key| lease(&holder, key))
-            }
-            Self::HolderPerRequest => {
-                let leases = Leases::default();
-                Box::new(move |_, key| lease(&leases.holder("request", TERM), key))
-            }
-            Self::Lockable => {
-                let locks = lockable::LockPool::new();
-                Box::new(move |_, key| drop(black_box(locks.blocking_lock(key.clone()))))
-            }
-            Self::KeyMutex => {
-                let locks = key_mutex::KeyMutex::<K, ()>::new();
-                Box::new(move |_, key| drop(black_box(locks.lock(key.clone()))))
-            }
-            Self::Keyed => {
-                let locks = keyed_lock::sync::KeyedLock::new();
-                Box::new(move |_, key| drop(black_box(locks.lock(key.clone()))))
-            }
-            Self::Dashmap => {
-                let map = MutexMap::new();
-                Box::new(move |_, key| lock_and_remove(&map, key))
-            }
-            Self::LeakyDashmap => {
-                let map = MutexMap::new();
-                Box::new(move |_, key| lock_and_keep(&map, key))
-            }
-            Self::Table => {
-                let (table, holder) = (LeaseTable::<K>::new(), HolderId::mint());
-                Box::new(move |_, key| drop(black_box(table.try_acquire(key, holder, TERM))))
-            }
+            Self::SharedHolder => Box::new(Leases::default().holder("all", TERM)),
+            Self::HolderPerRequest => Box::new(Leases::default()),
+            Self::Lockmap => Box::new(lockmap::LockMap::new()),
+            Self::Lockable => Box::new(lockable::LockPool::new()),
+            Self::KeyMutex => Box::new(key_mutex::KeyMutex::new()),
+            Self::Keyed => Box::new(keyed_lock::sync::KeyedLock::new()),
+            Self::Dashmap => Box::new(MutexMap::default()),
+            Self::LeakyDashmap => Box::new(Leaky(MutexMap::default())),
+            Self::Table => Box::new((LeaseTable::new(), HolderId::mint())),
         }
     }
 }
 
-fn lease<K: Key + Debug>(holder: &Holder<K>, key: &K) {
-    drop(black_box(holder.acquire(key).wait().expect("there is no timeout")));
+/// What one thread does in a replay.
+pub(crate) struct Script<K> {
+    /// The keys that stay locked throughout.
+    pub(crate) long_held: Vec<K>,
+    pub(crate) requests: Vec<K>,
+    /// The number of requests in flight: a key stays locked until so many more have been requested.
+    pub(crate) in_flight: usize,
 }
 
-fn lock_and_remove<K: Key>(map: &MutexMap<K>, key: &K) {
-    let mutex = map.entry(key.clone()).or_default().clone();
-    drop(black_box(mutex.lock()));
-    drop(mutex);
-    map.remove_if(key, |_, mutex| Arc::strong_count(mutex) == 1);
+/// A lock under measurement. Every lock pays for the same indirect call.
+pub(crate) trait Subject<K>: Sync {
+    /// Locks and unlocks a key, given the number of the calling thread.
+    fn cycle(&self, thread: usize, key: &K);
+
+    /// Locks the long-held keys, passes the gate, and returns the time that the requests take.
+    fn replay(&self, thread: usize, script: &Script<K>, gate: &Gate) -> Duration;
 }
 
-fn lock_and_keep<K: Key>(map: &MutexMap<K>, key: &K) {
-    let known = map.get(key).map(|mutex| mutex.clone());
-    let mutex = known.unwrap_or_else(|| map.entry(key.clone()).or_default().clone());
-    drop(black_box(mutex.lock()));
+impl<K, L: KeyedLock<K>> Subject<K> for L {
+    fn cycle(&self, thread: usize, key: &K) {
+        drop(black_box(self.guard(thread, key)));
+    }
+
+    fn replay(&self, thread: usize, script: &Script<K>, gate: &Gate) -> Duration {
+        let _long_held = Vec::from_iter(script.long_held.iter().map(|key| self.guard(thread, key)));
+        let mut guards = Vec::from_iter((0..script.in_flight).map(|_| None));
+        gate.pass();
+        let start = Instant::now();
+        for keys in script.requests.chunks(script.in_flight) {
+            for (guard, key) in guards.iter_mut().zip(keys) {
+                // Unlocks first, as the oldest request may have the same key.
+                *guard = None;
+                *guard = Some(self.guard(thread, key));
+            }
+        }
+        start.elapsed()
+    }
+}
+
+trait KeyedLock<K>: Sync {
+    fn guard<'a>(&'a self, thread: usize, key: &'a K) -> impl Sized + 'a;
+}
+
+impl<K: Key + Debug> KeyedLock<K> for Holder<K> {
+    fn guard<'a>(&'a self, _: usize, key: &'a K) -> impl Sized + 'a {
+        self.acquire(key).wait().expect("there is no timeout")
+    }
+}
+
+impl<K: Key + Debug> KeyedLock<K> for Vec<Holder<K>> {
+    fn guard<'a>(&'a self, thread: usize, key: &'a K) -> impl Sized + 'a {
+        self[thread].guard(thread, key)
+    }
+}
+
+impl<K: Key + Debug> KeyedLock<K> for Leases<K> {
+    fn guard<'a>(&'a self, _: usize, key: &'a K) -> impl Sized + 'a {
+        self.holder("request", TERM).acquire(key).wait().expect("there is no timeout")
+    }
+}
+
+impl<K: Key> KeyedLock<K> for (LeaseTable<K>, HolderId) {
+    fn guard<'a>(&'a self, _: usize, key: &'a K) -> impl Sized + 'a {
+        self.0.try_acquire(key, self.1, TERM)
+    }
+}
+
+impl<K: Key> KeyedLock<K> for lockmap::LockMap<K, ()> {
+    fn guard<'a>(&'a self, _: usize, key: &'a K) -> impl Sized + 'a {
+        self.entry(key.clone())
+    }
+}
+
+impl<K: Key> KeyedLock<K> for lockable::LockPool<K> {
+    fn guard<'a>(&'a self, _: usize, key: &'a K) -> impl Sized + 'a {
+        self.blocking_lock(key.clone())
+    }
+}
+
+impl<K: Key> KeyedLock<K> for key_mutex::KeyMutex<K, ()> {
+    fn guard<'a>(&'a self, _: usize, key: &'a K) -> impl Sized + 'a {
+        self.lock(key.clone())
+    }
+}
+
+impl<K: Key> KeyedLock<K> for keyed_lock::sync::KeyedLock<K> {
+    fn guard<'a>(&'a self, _: usize, key: &'a K) -> impl Sized + 'a {
+        self.lock(key.clone())
+    }
+}
+
+type MutexMap<K> = DashMap<K, Arc<parking_lot::Mutex<()>>, RandomState>;
+
+impl<K: Key> KeyedLock<K> for MutexMap<K> {
+    fn guard<'a>(&'a self, _: usize, key: &'a K) -> impl Sized + 'a {
+        let mutex = self.entry(key.clone()).or_default().clone();
+        // A tuple drops its fields in order, so the mutex is unlocked first.
+        (Locked::new(mutex), RemoveIfIdle(self, key))
+    }
+}
+
+/// An owned guard. `lock_arc` would clone the `Arc` again, which a scoped guard does not need.
+struct Locked(Arc<parking_lot::Mutex<()>>);
+
+impl Locked {
+    fn new(mutex: Arc<parking_lot::Mutex<()>>) -> Self {
+        std::mem::forget(mutex.lock());
+        Self(mutex)
+    }
+}
+
+impl Drop for Locked {
+    fn drop(&mut self) {
+        // SAFETY: `new` locked the mutex and forgot the guard. No benchmark moves a guard to another thread.
+        unsafe { self.0.force_unlock() }
+    }
+}
+
+struct RemoveIfIdle<'a, K: Key>(&'a MutexMap<K>, &'a K);
+
+impl<K: Key> Drop for RemoveIfIdle<'_, K> {
+    fn drop(&mut self) {
+        self.0.remove_if(self.1, |_, mutex| Arc::strong_count(mutex) == 1);
+    }
+}
+
+struct Leaky<K>(MutexMap<K>);
+
+impl<K: Key> KeyedLock<K> for Leaky<K> {
+    fn guard<'a>(&'a self, _: usize, key: &'a K) -> impl Sized + 'a {
+        let known = self.0.get(key).map(|mutex| mutex.clone());
+        Locked::new(known.unwrap_or_else(|| self.0.entry(key.clone()).or_default().clone()))
+    }
 }

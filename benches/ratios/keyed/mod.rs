@@ -1,8 +1,10 @@
 //! `Leases` as a keyed lock: throughput, tail latency and memory, beside other keyed locks.
 
 pub(crate) mod chart;
+mod cold;
 mod footprint;
 mod locks;
+pub(crate) mod replay;
 mod tasks;
 mod workload;
 
@@ -13,7 +15,8 @@ use std::time::{Duration, Instant};
 use leasehold::table::LeaseTable;
 
 use self::chart::Row;
-use self::locks::{Cycle, Lock, TERM};
+use self::locks::{Lock, Subject, TERM};
+use self::replay::Trace;
 use self::workload::{BenchKey, Mix};
 use crate::leases::{Keys, Leases, holder};
 use crate::measure::{Figure, Pace, Side, compare, quantile, rounds};
@@ -23,16 +26,18 @@ use crate::report::Report;
 const OVERSUBSCRIBED: usize = 8;
 
 /// Runs the selected benchmarks, and returns the rows of the chart.
-pub(crate) fn keyed(report: &mut Report, pace: Pace) -> Vec<Row> {
+pub(crate) fn keyed(report: &mut Report, pace: Pace, traces: &[Trace]) -> Vec<Row> {
     // There are over a hundred sides.
     let pace = Pace { side: pace.side / 10, repetitions: pace.repetitions / 3, ..pace };
-    let mut rows = Vec::new();
+    let mut rows = replay::traces(report, pace, traces);
+    rows.extend(cold::cold(report, pace));
     for mix in Mix::ALL {
         for threads in [1, 2] {
             rows.extend(throughput::<u64>(report, pace, mix, threads));
             rows.extend(throughput::<String>(report, pace, mix, threads));
         }
     }
+    rows.extend(replay::long_held(report, pace));
     rows.extend(oversubscribed(report, pace));
     rows.extend(contended(report, pace));
     million(report, pace);
@@ -82,8 +87,8 @@ fn throughput<K: BenchKey>(
     }
     let locks = [&Lock::OURS[..], &Lock::PEERS, &[Lock::LeakyDashmap, Lock::Table]].concat();
     let side = |lock: &Lock| {
-        let cycle = lock.build::<K>(threads);
-        Side::new(lock.name(), move |round| mix.time(&cycle, threads, round.operations))
+        let subject = lock.build::<K>(threads);
+        Side::new(lock.name(), move |round| mix.time(&*subject, threads, round.operations))
     };
     let nanos = rounds(&mut locks.iter().map(side).collect::<Vec<_>>(), pace);
     let keys = match mix {
@@ -104,11 +109,11 @@ fn oversubscribed(report: &mut Report, pace: Pace) -> Vec<Row> {
         return Vec::new();
     }
     let locks = [&Lock::OURS[..], &Lock::PEERS, &[Lock::LeakyDashmap]].concat();
-    let cycles: Vec<_> = locks.iter().map(|lock| lock.build(OVERSUBSCRIBED)).collect();
+    let subjects: Vec<_> = locks.iter().map(|lock| lock.build(OVERSUBSCRIBED)).collect();
     let mut nanos = statistics.map(|_| vec![Vec::new(); locks.len()]);
     for _ in 0..pace.repetitions {
-        for (side, cycle) in cycles.iter().enumerate() {
-            let mut all = latencies(cycle);
+        for (side, subject) in subjects.iter().enumerate() {
+            let mut all = latencies(&**subject);
             nanos[0][side].push(all.iter().sum::<f64>() / all.len() as f64);
             nanos[1][side].push(quantile(&mut all, 0.99));
             nanos[2][side].push(quantile(&mut all, 0.999));
@@ -122,7 +127,7 @@ fn oversubscribed(report: &mut Report, pace: Pace) -> Vec<Row> {
 }
 
 /// Returns the nanoseconds that each operation took in a closed loop, including one clock read.
-fn latencies(cycle: &Cycle<u64>) -> Vec<f64> {
+fn latencies(lock: &dyn Subject<u64>) -> Vec<f64> {
     let barrier = Barrier::new(OVERSUBSCRIBED);
     let run = &|thread| {
         let keys = Mix::Zipf.keys(thread, OVERSUBSCRIBED, 150_000);
@@ -133,7 +138,7 @@ fn latencies(cycle: &Cycle<u64>) -> Vec<f64> {
         let mut last = Instant::now();
         let end = last + Duration::from_millis(100);
         for key in &keys {
-            cycle(thread, key);
+            lock.cycle(thread, key);
             let now = Instant::now();
             nanos.push((now - last).as_nanos() as f64);
             last = now;

@@ -4,6 +4,7 @@ use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use dashmap::DashMap;
+use foldhash::fast::RandomState;
 use leasehold::Leases;
 use tokio::runtime::{Builder, Runtime};
 use tokio::task::yield_now;
@@ -33,7 +34,7 @@ pub(crate) fn with_leases(runtime: &Runtime) -> Duration {
 
 /// Times one run with a `DashMap` of tokio mutexes.
 pub(crate) fn with_mutexes(runtime: &Runtime) -> Duration {
-    let map = Arc::new(DashMap::<u64, Arc<tokio::sync::Mutex<()>>>::new());
+    let map = Arc::new(DashMap::<u64, Arc<tokio::sync::Mutex<()>>, RandomState>::default());
     run(runtime, map, |map, task| async move {
         for key in keys(task) {
             let mutex = map.entry(key).or_default().clone();

@@ -6,7 +6,7 @@ use std::time::Duration;
 
 use leasehold::Key;
 
-use super::locks::Cycle;
+use super::locks::Subject;
 use crate::leases::key;
 use crate::threads::together;
 
@@ -16,22 +16,26 @@ const ZIPF_KEYS: u64 = 100_000;
 pub(crate) trait BenchKey: Key + Debug {
     const NAME: &str;
 
-    fn of(index: usize) -> Self;
+    fn from_number(number: u64) -> Self;
+
+    fn of(index: usize) -> Self {
+        Self::from_number(key(index))
+    }
 }
 
 impl BenchKey for u64 {
     const NAME: &str = "u64";
 
-    fn of(index: usize) -> Self {
-        key(index)
+    fn from_number(number: u64) -> Self {
+        number
     }
 }
 
 impl BenchKey for String {
     const NAME: &str = "String";
 
-    fn of(index: usize) -> Self {
-        format!("account/{:016x}", key(index))
+    fn from_number(number: u64) -> Self {
+        format!("account/{number:016x}")
     }
 }
 
@@ -85,7 +89,7 @@ impl Mix {
     /// Returns the wall time in which each thread locks and unlocks `operations` keys.
     pub(crate) fn time<K: BenchKey>(
         self,
-        cycle: &Cycle<K>,
+        lock: &dyn Subject<K>,
         threads: usize,
         operations: u64,
     ) -> Duration {
@@ -94,7 +98,7 @@ impl Mix {
             let keys = self.keys(thread, threads, operations + operations / 4);
             let mut next = 0;
             move || {
-                cycle(thread, &keys[next]);
+                lock.cycle(thread, &keys[next]);
                 next = if next + 1 == keys.len() { 0 } else { next + 1 };
             }
         })
