@@ -1,4 +1,4 @@
-//! An actor that owns an account, and rests between messages.
+//! A long-lived task that keeps its lease while it waits for messages. For one actor per key, see `examples/actors.rs`.
 
 use std::{error::Error, sync::Arc, time::Duration};
 

@@ -26,13 +26,25 @@ use crate::store::slot_ref::SlotRef;
 use crate::store::stripes::Counter;
 use crate::store::word::Word;
 use crate::sync::pin;
-use crate::waiting::queues::Ticket;
+use crate::waiting::queues::{MaxWaiters, Ticket};
 use crate::waiting::waiters::{NotGranted, Request, WaitOutcome};
 
 /// The answer to a request that may wait: the lease, or a ticket for its place in the queue.
 pub(crate) enum GrantedOrQueued {
     Granted(Handle),
     Queued(Ticket),
+}
+
+/// Why a request was neither granted nor queued.
+pub(crate) enum NotQueued {
+    Rejected(TryAcquireError),
+    Full,
+}
+
+impl<E: Into<TryAcquireError>> From<E> for NotQueued {
+    fn from(error: E) -> Self {
+        Self::Rejected(error.into())
+    }
 }
 
 /// Releases a lease when it is dropped.
@@ -55,8 +67,9 @@ impl<K: Key, S: BuildHasher, C: Clock> Engine<K, S, C> {
         hash: Hash,
         (holder, ticks): (HolderId, u64),
         key: &Q,
+        max_waiters: MaxWaiters,
         waker: &Waker,
-    ) -> Result<GrantedOrQueued, TryAcquireError>
+    ) -> Result<GrantedOrQueued, NotQueued>
     where
         K: Borrow<Q>,
         Q: std::hash::Hash + Eq + ?Sized,
@@ -85,7 +98,9 @@ impl<K: Key, S: BuildHasher, C: Clock> Engine<K, S, C> {
                 }
             }
             // 3. Join the queue, if the resource is still held.
-            if let Some((ticket, word)) = self.join_queue(hash, slot, is_held, request, waker)? {
+            if let Some((ticket, word)) =
+                self.join_queue(hash, slot, is_held, request, max_waiters, waker)?
+            {
                 // The thread that was granted the lease may be suspended before it does this.
                 self.schedule_expiration(page, word.tick());
                 return Ok(GrantedOrQueued::Queued(ticket));
@@ -101,18 +116,22 @@ impl<K: Key, S: BuildHasher, C: Clock> Engine<K, S, C> {
         slot: &Slot<K>,
         is_held: impl FnOnce(Word) -> bool,
         request: Request,
+        max_waiters: MaxWaiters,
         waker: &Waker,
-    ) -> Result<Option<(Ticket, Word)>, TryAcquireError> {
+    ) -> Result<Option<(Ticket, Word)>, NotQueued> {
         // A waker is the user's code: it is cloned before the lock is taken. If it is not used, it is dropped after.
         let mut signal = Some(waker.clone());
         let mut queues = self.shard(hash).queues.lock();
         if queues.is_closed() {
-            return Err(TryAcquireError::Closed);
+            return Err(TryAcquireError::Closed.into());
         }
         // A lease whose word has the waited bit ends under this lock only (invariant P14).
         let word = slot.word();
-        let marked =
-            is_held(word) && (word.is_waited() || slot.transition(word, word.waited()).is_ok());
+        let is_held = is_held(word);
+        if is_held && max_waiters.is_reached(|| queues.len_of(slot.identity())) {
+            return Err(NotQueued::Full);
+        }
+        let marked = is_held && (word.is_waited() || slot.transition(word, word.waited()).is_ok());
         let signal = signal.take_if(|_| marked);
         let ticket = signal.map(|signal| queues.push(slot.identity(), hash, request, signal));
         drop(queues);

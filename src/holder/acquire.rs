@@ -28,6 +28,7 @@ use crate::store::key::Key;
 use crate::sync::convoy::block_for_lease;
 use crate::sync::std_arc::Arc;
 use crate::sync::time;
+use crate::waiting::queues::MaxWaiters;
 
 /// A request for a lease: await it in a task, or [wait](Self::wait) for it in a thread. Made by
 /// [`Holder::acquire`](crate::Holder::acquire).
@@ -67,6 +68,7 @@ pub struct Acquire<K: Key = String> {
     sent: Option<Tenure<K>>,
     rare: Option<Box<Rare>>,
     limit: Option<Duration>,
+    max_waiters: MaxWaiters,
     queues: bool,
     takes_over: bool,
 }
@@ -83,7 +85,15 @@ impl<K: Key> Acquire<K> {
     #[inline]
     pub(super) fn new(holder: Arc<HolderState<K>>, key: K, takes_over: bool) -> Self {
         let unsent = Some((holder, key));
-        Self { unsent, sent: None, rare: None, limit: None, queues: true, takes_over }
+        Self {
+            unsent,
+            sent: None,
+            rare: None,
+            limit: None,
+            max_waiters: MaxWaiters::UNBOUNDED,
+            queues: true,
+            takes_over,
+        }
     }
 
     /// Continues a request with a [role](Role) after its first attempt.
@@ -93,6 +103,7 @@ impl<K: Key> Acquire<K> {
             sent: None,
             rare: None,
             limit: None,
+            max_waiters: MaxWaiters::UNBOUNDED,
             queues: true,
             takes_over: false,
         };
@@ -141,6 +152,39 @@ impl<K: Key> Acquire<K> {
         self
     }
 
+    /// Makes the request fail immediately with [`AcquireError::QueueFull`] if it would have to queue behind `limit` or
+    /// more waiters (default: no limit).
+    ///
+    /// All waiters for the key count, whatever their own limits. The current holder does not. A
+    /// [remote](crate::Leases::on) backend rejects the request with [`AcquireError::Failed`].
+    ///
+    /// # Example
+    ///
+    /// ```
+    /// use leasehold::{AcquireError, Leases};
+    /// use std::time::Duration;
+    ///
+    /// # #[tokio::main(flavor = "current_thread")]
+    /// # async fn main() {
+    /// let me = Leases::new().holder("server", Duration::from_secs(5));
+    /// let request = async || {
+    ///     let _lease = me.acquire("report").max_waiters(1).await?;
+    ///     Ok(tokio::task::yield_now().await)
+    /// };
+    /// let (holds, waits, rejected) = tokio::join!(request(), request(), request());
+    /// assert_eq!([holds, waits, rejected], [Ok(()), Ok(()), Err(AcquireError::QueueFull)]);
+    /// # }
+    /// ```
+    #[doc(alias("load shedding", "bounded queue", "mailbox"))]
+    pub fn max_waiters(self, limit: usize) -> Self {
+        self.bounded(MaxWaiters::new(limit))
+    }
+
+    pub(super) fn bounded(mut self, max_waiters: MaxWaiters) -> Self {
+        self.max_waiters = max_waiters;
+        self
+    }
+
     /// Sets the value that a remote grantor stores with the grant. Only for remote leases: the in-process fast path of
     /// `wait` would leak it.
     pub(crate) fn with_value(mut self, value: Payload) -> Self {
@@ -164,6 +208,7 @@ impl<K: Key> Acquire<K> {
     ///   [`Closed`](AcquireError::Closed): the wait is over, and nothing was granted.
     /// - [`Held`](AcquireError::Held) or [`Unreachable`](AcquireError::Unreachable): only for requests that do not
     ///   wait.
+    /// - [`QueueFull`](AcquireError::QueueFull): only with [`max_waiters`](Self::max_waiters).
     /// - [`Failed`](AcquireError::Failed): the request can never be granted. The text says why.
     ///
     /// # Example
@@ -343,8 +388,12 @@ impl<K: Key> Acquire<K> {
                 Some(queued) => backend.turn(tenure, queued.place, cx.waker()),
                 None => {
                     let value = self.rare.as_ref().and_then(|rare| rare.value.as_ref());
-                    let options =
-                        Options { queues: self.may_queue(), takes_over: self.takes_over, value };
+                    let options = Options {
+                        queues: self.may_queue(),
+                        max_waiters: self.max_waiters,
+                        takes_over: self.takes_over,
+                        value,
+                    };
                     backend.ask(tenure, options, cx.waker())
                 }
             };

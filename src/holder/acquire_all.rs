@@ -16,6 +16,7 @@ use super::state::HolderState;
 use super::time::timeout::Timeout;
 use crate::store::key::Key;
 use crate::sync::std_arc::Arc;
+use crate::waiting::queues::MaxWaiters;
 
 type Granted<K> = Result<Vec<Lease<K>>, AcquireError>;
 
@@ -40,6 +41,7 @@ pub struct AcquireAll<K: Key = String> {
     /// Sorted and distinct, each with its first position in the caller's list.
     keys: Vec<(K, usize)>,
     limit: Option<Duration>,
+    max_waiters: MaxWaiters,
     sent: Option<Timeout<Vec<Lease<K>>>>,
 }
 
@@ -48,7 +50,7 @@ impl<K: Key + Ord> AcquireAll<K> {
         let mut keys: Vec<_> = keys.into_iter().zip(0..).collect();
         keys.sort_unstable();
         keys.dedup_by(|later, first| later.0 == first.0);
-        Self { holder, keys, limit: None, sent: None }
+        Self { holder, keys, limit: None, max_waiters: MaxWaiters::UNBOUNDED, sent: None }
     }
 }
 
@@ -76,6 +78,13 @@ impl<K: Key> AcquireAll<K> {
         self
     }
 
+    /// Applies [`Acquire::max_waiters`] to each key, when the request reaches it. If one queue is full, the keys that
+    /// were acquired by then are released.
+    pub fn max_waiters(mut self, limit: usize) -> Self {
+        self.max_waiters = MaxWaiters::new(limit);
+        self
+    }
+
     /// Parks the thread until all leases are granted. Do not call this in an async task: it blocks the runtime's
     /// thread. Await the request there.
     ///
@@ -90,7 +99,12 @@ impl<K: Key> AcquireAll<K> {
 
     fn send(&mut self) -> &mut Timeout<Vec<Lease<K>>> {
         self.sent.get_or_insert_with(|| {
-            let all = acquire_all(self.holder.clone(), mem::take(&mut self.keys), self.limit);
+            let all = acquire_all(
+                self.holder.clone(),
+                mem::take(&mut self.keys),
+                self.limit,
+                self.max_waiters,
+            );
             Timeout::new(self.holder.leases.time.clone(), all)
         })
     }
@@ -101,12 +115,13 @@ async fn acquire_all<K: Key>(
     holder: Arc<HolderState<K>>,
     keys: Vec<(K, usize)>,
     limit: Option<Duration>,
+    max_waiters: MaxWaiters,
 ) -> Granted<K> {
     let queues = limit != Some(Duration::ZERO);
     let mut overruns = 0;
     while limit.is_some() || overruns < OVERRUNS_MAX {
         let mut kept = Kept::new(&holder);
-        if let Ok(granted) = attempt(&holder, &keys, queues, &mut kept).await {
+        if let Ok(granted) = attempt(&holder, &keys, queues, max_waiters, &mut kept).await {
             let mut placed: Vec<_> = keys.iter().map(|key| key.1).zip(granted?).collect();
             placed.sort_unstable_by_key(|(place, _)| *place);
             // Last, so that the terms start now. If even this is slow, the first leases are about to expire.
@@ -138,9 +153,12 @@ async fn attempt<K: Key>(
     holder: &Arc<HolderState<K>>,
     keys: &[(K, usize)],
     queues: bool,
+    max_waiters: MaxWaiters,
     kept: &mut Kept<'_, K>,
 ) -> Result<Granted<K>, Lost> {
-    let request = |(key, _): &(K, usize)| Acquire::new(holder.clone(), key.clone(), false);
+    let request = |(key, _): &(K, usize)| {
+        Acquire::new(holder.clone(), key.clone(), false).bounded(max_waiters)
+    };
     let window_max = if holder.leases.is_remote() { WINDOW_MAX } else { 1 };
     let mut streak_start = 0;
     while kept.len() < keys.len() {

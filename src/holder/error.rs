@@ -44,6 +44,16 @@ pub enum AcquireError {
     /// system refused to start a thread, or a listener would have to wait for a lease of its own table. The text says
     /// which.
     Failed(Arc<str>),
+    /// The key already has as many waiters as [`max_waiters`](crate::Acquire::max_waiters) allows.
+    QueueFull,
+}
+
+impl AcquireError {
+    pub(super) fn remote_max_waiters() -> Self {
+        let reason =
+            "`max_waiters` needs in-process leases: with remote ones, use `timeout` or `if_free`";
+        Self::Failed(reason.into())
+    }
 }
 
 impl fmt::Display for AcquireError {
@@ -56,6 +66,9 @@ impl fmt::Display for AcquireError {
             Self::Closed => f.write_str("the lease table is closed and no longer grants leases"),
             Self::Unreachable => Unreachable.fmt(f),
             Self::Failed(reason) => f.write_str(reason),
+            Self::QueueFull => {
+                f.write_str("too many requests are waiting for this key: retry later")
+            }
         }
     }
 }

@@ -436,6 +436,11 @@ impl<V: Send + Sync + 'static> Campaign<V> {
         Self(self.0.if_free())
     }
 
+    /// Bounds the number of candidates that wait, like [`Acquire::max_waiters`](crate::Acquire::max_waiters).
+    pub fn max_waiters(self, limit: usize) -> Self {
+        Self(self.0.max_waiters(limit))
+    }
+
     /// Parks the thread until the candidate leads. Do not call this in an async task: await the campaign there.
     ///
     /// # Errors

@@ -10,7 +10,7 @@ use core::task::{Context, Poll};
 use core::time::Duration;
 
 use crate::clock::{Clock, QuantaClock};
-use crate::engine::wait::GrantedOrQueued;
+use crate::engine::wait::{GrantedOrQueued, NotQueued};
 use crate::error::TryAcquireError;
 use crate::id::HolderId;
 use crate::monitor::waiting::Circle;
@@ -20,7 +20,7 @@ use crate::store::into_key::IntoKey;
 use crate::store::key::Key;
 use crate::table::lease::LeaseGuard;
 use crate::table::lease_table::LeaseTable;
-use crate::waiting::queues::Ticket;
+use crate::waiting::queues::{MaxWaiters, Ticket};
 use crate::waiting::waiters::NotGranted;
 
 #[derive(Clone, Copy)]
@@ -139,7 +139,12 @@ where
         if !engine.sweeper_thread.is_started() {
             engine.ensure_sweeper().expect("the sweeper's thread starts");
         }
-        engine.grant_or_queue(self.hash, (self.holder, ticks), &self.key, cx.waker())
+        let (request, max_waiters) = ((self.holder, ticks), MaxWaiters::UNBOUNDED);
+        let asked = engine.grant_or_queue(self.hash, request, &self.key, max_waiters, cx.waker());
+        asked.map_err(|error| match error {
+            NotQueued::Rejected(error) => error,
+            NotQueued::Full => unreachable!("the queue is unbounded"),
+        })
     }
 }
 

@@ -35,6 +35,24 @@ impl Ticket {
     }
 }
 
+/// The queue length at which a request is rejected instead of queued.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(crate) struct MaxWaiters(u32);
+
+impl MaxWaiters {
+    /// No queue gets this long.
+    pub(crate) const UNBOUNDED: Self = Self(u32::MAX);
+
+    pub(crate) fn new(limit: usize) -> Self {
+        u32::try_from(limit).map_or(Self::UNBOUNDED, Self)
+    }
+
+    #[inline]
+    pub(crate) fn is_reached(self, waiters: impl FnOnce() -> usize) -> bool {
+        self != Self::UNBOUNDED && waiters() >= self.0 as usize
+    }
+}
+
 /// The number of a queue. No other queue of the shard ever has the same. Its niche keeps a slab entry to one cache line.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub(crate) struct Serial(NonZeroU64);

@@ -12,7 +12,7 @@ use crate::clock::Clock;
 use crate::engine::first_try::FirstTry;
 use crate::engine::inspect::{LeaseInfo, Revoke};
 use crate::engine::state::Engine;
-use crate::engine::wait::GrantedOrQueued;
+use crate::engine::wait::{GrantedOrQueued, NotQueued};
 use crate::error::{Held, TryAcquireError};
 use crate::holder::ended::Over;
 use crate::holder::error::{AcquireError, Cause, RevokeError, Unreachable};
@@ -172,12 +172,14 @@ impl<K: Key, S: BuildHasher + Send + Sync + 'static, C: Clock> Backend<K> for En
         may_wait?;
         let ticks = Timebase::term_ticks(self, own.holder.terms.granted)?;
         let hash = Hash::of(&self.hasher, &own.key);
-        match self
-            .grant_or_queue(hash, (own.id(), ticks), &own.key, waker)
-            .map_err(acquire_error)?
-        {
-            GrantedOrQueued::Granted(handle) => Ok(granted(handle)),
-            GrantedOrQueued::Queued(ticket) => {
+        match self.grant_or_queue(hash, (own.id(), ticks), &own.key, options.max_waiters, waker) {
+            Ok(GrantedOrQueued::Granted(handle)) => Ok(granted(handle)),
+            Err(NotQueued::Rejected(error)) => Err(acquire_error(error)),
+            Err(NotQueued::Full) => {
+                self.stripes.add(Counter::Refusal, u64::from(!attempts_first));
+                Err(AcquireError::QueueFull)
+            }
+            Ok(GrantedOrQueued::Queued(ticket)) => {
                 self.stripes.add(Counter::Refusal, u64::from(!attempts_first));
                 Ok(Turn::Waits(Place { queue: hash.bits(), ticket: ticket.number() }))
             }

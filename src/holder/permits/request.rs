@@ -24,6 +24,7 @@ use crate::id::Token;
 use crate::store::into_key::IntoKey;
 use crate::store::key::Key;
 use crate::sync::std_arc::Arc;
+use crate::waiting::queues::MaxWaiters;
 
 /// The largest limit of [`Holder::permit`] in process. Remote backends allow [`MAX_REMOTE_HOLDERS`].
 pub const MAX_PERMITS: usize = 1 << 16;
@@ -128,6 +129,7 @@ struct Request<K: Key> {
     unsent: Option<(Arc<HolderState<K>>, K, Role)>,
     sent: Option<Box<Sent<K>>>,
     limit: Option<Duration>,
+    max_waiters: MaxWaiters,
     queues: bool,
 }
 
@@ -146,6 +148,7 @@ impl<K: Key> Request<K> {
                 unsent: Some((twin.lane(), key, role)),
                 sent: None,
                 limit: None,
+                max_waiters: MaxWaiters::UNBOUNDED,
                 queues: true,
             },
             Err(error) => Self::failed(error),
@@ -154,7 +157,13 @@ impl<K: Key> Request<K> {
 
     #[inline(always)]
     fn failed(error: AcquireError) -> Self {
-        Self { unsent: None, sent: Some(Box::new(Sent::Failed(error))), limit: None, queues: true }
+        Self {
+            unsent: None,
+            sent: Some(Box::new(Sent::Failed(error))),
+            limit: None,
+            max_waiters: MaxWaiters::UNBOUNDED,
+            queues: true,
+        }
     }
 
     /// Makes the first attempt, unless it was made. Returns the lease if that is all it took.
@@ -163,9 +172,11 @@ impl<K: Key> Request<K> {
         let (holder, key, role) = self.unsent.take()?;
         match Tenure::start(holder, key, role) {
             Ok(held) => Some(Lease::new(held)),
-            Err((tenure, tried)) => Self::send(tenure, tried, self.limit, self.queues)
-                .map_continue(|sent| self.sent = Some(sent))
-                .break_value(),
+            Err((tenure, tried)) => {
+                Self::send(tenure, tried, self.limit, self.max_waiters, self.queues)
+                    .map_continue(|sent| self.sent = Some(sent))
+                    .break_value()
+            }
         }
     }
 
@@ -174,16 +185,20 @@ impl<K: Key> Request<K> {
         tenure: Tenure<K>,
         tried: FirstTry,
         limit: Option<Duration>,
+        max_waiters: MaxWaiters,
         queues: bool,
     ) -> ControlFlow<Lease<K>, Box<Sent<K>>> {
         let remote = tenure.holder.leases.is_remote().then(|| tenure.clone());
         ControlFlow::Continue(Box::new(match (Acquire::after(tenure, tried), remote) {
             (ControlFlow::Break(Ok(lease)), _) => return ControlFlow::Break(lease),
             (ControlFlow::Break(Err(error)), _) => Sent::Failed(error),
+            (ControlFlow::Continue(_), Some(_)) if max_waiters != MaxWaiters::UNBOUNDED => {
+                Sent::Failed(AcquireError::remote_max_waiters())
+            }
             // The gate makes requests of its own, so this one is dropped unsent.
             (ControlFlow::Continue(_), Some(tenure)) => Self::send_remote(&tenure, limit, queues),
             (ControlFlow::Continue(request), None) => {
-                let request = if queues { request } else { request.if_free() };
+                let request = if queues { request.bounded(max_waiters) } else { request.if_free() };
                 Sent::Local(limit.into_iter().fold(request, Acquire::timeout))
             }
         }))
@@ -262,6 +277,13 @@ macro_rules! request {
             /// names no holder, as there may be many.
             pub fn if_free(mut self) -> Self {
                 self.0.queues = false;
+                self
+            }
+
+            /// Makes the request fail with [`AcquireError::QueueFull`] instead of queueing behind `limit` or more waiters,
+            /// like [`Acquire::max_waiters`]. Readers and writers of a key share one queue, and its permits have another.
+            pub fn max_waiters(mut self, limit: usize) -> Self {
+                self.0.max_waiters = MaxWaiters::new(limit);
                 self
             }
 

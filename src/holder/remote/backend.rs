@@ -18,6 +18,7 @@ use crate::holder::state::{LeasesState, Tenure};
 use crate::monitor::stats::Stats;
 use crate::store::key::Key;
 use crate::sync::std_arc::Arc;
+use crate::waiting::queues::MaxWaiters;
 
 /// Serves leases with keys of type `K` through a connection with keys of type `H`.
 pub(super) struct RemoteBackend<K, H> {
@@ -33,6 +34,9 @@ impl<K: Key, H> Backend<K> for RemoteBackend<K, H> {
         options: Options<'_>,
         waker: &Waker,
     ) -> Result<Turn, AcquireError> {
+        if options.max_waiters != MaxWaiters::UNBOUNDED {
+            return Err(AcquireError::remote_max_waiters());
+        }
         self.host.send(Request {
             key: (self.host_key)(&own.key),
             role: own.role(),

@@ -26,6 +26,7 @@ use crate::monitor::stats::Stats;
 use crate::monitor::waiting::Circle;
 use crate::store::key::Key;
 use crate::sync::std_arc::Arc;
+use crate::waiting::queues::MaxWaiters;
 
 /// Where one kind of lease comes from.
 pub(crate) struct Source<K: Key> {
@@ -37,6 +38,7 @@ pub(crate) struct Source<K: Key> {
 #[derive(Clone, Copy)]
 pub(crate) struct Options<'a> {
     pub(crate) queues: bool,
+    pub(crate) max_waiters: MaxWaiters,
     pub(crate) takes_over: bool,
     /// The value that a remote grantor stores with the grant.
     pub(crate) value: Option<&'a Payload>,

@@ -144,12 +144,20 @@ pub(super) struct Caller<'a, K: Key, T> {
 
 impl<'a, K: Key, T: Send + Sync + 'static> Caller<'a, K, T> {
     /// Joins the key's open flight, or starts one.
-    pub(super) fn join(shared: &'a Arc<Shared<K, T>>, key: K) -> Result<Self, AcquireError> {
+    pub(super) fn join(
+        shared: &'a Arc<Shared<K, T>>,
+        key: K,
+        max_waiters: usize,
+    ) -> Result<Self, AcquireError> {
         let hash = shared.stripes.hash(&key);
         let mut stripe = shared.stripes.get(hash).lock();
         let Stripe { open, flights } = &mut *stripe;
         let (index, part) = if let Some(&index) = open.get(&key) {
             let flight = &mut flights[index];
+            // If nobody leads yet, one of the followers is about to.
+            if flight.followers - usize::from(flight.followers == flight.callers) >= max_waiters {
+                return Err(AcquireError::QueueFull);
+            }
             flight.callers += 1;
             flight.followers += 1;
             (index, Part::Follows)

@@ -57,6 +57,7 @@ use crate::sync::std_arc::Arc;
 pub struct Flights<K: Key, T> {
     leases: Leases<K>,
     shared: Arc<Shared<K, T>>,
+    max_waiters: usize,
 }
 
 impl<K: Key, T: Clone + Send + Sync + 'static> Flights<K, T> {
@@ -67,7 +68,17 @@ impl<K: Key, T: Clone + Send + Sync + 'static> Flights<K, T> {
     #[must_use]
     pub fn new(leases: &Leases<K>, name: impl Into<Arc<str>>, term: Duration) -> Self {
         let shared = Shared { holder: leases.holder(name, term), stripes: Striped::default() };
-        Self { leases: leases.clone(), shared: Arc::new(shared) }
+        Self { leases: leases.clone(), shared: Arc::new(shared), max_waiters: usize::MAX }
+    }
+
+    /// Makes a call fail with [`AcquireError::QueueFull`] if its flight already has `limit` waiters (default: no limit).
+    ///
+    /// Zero counts as one, because only a waiter can replace a hung leader. The setting applies to this handle and its
+    /// future clones.
+    #[must_use]
+    pub fn max_waiters(mut self, limit: usize) -> Self {
+        self.max_waiters = limit.max(1);
+        self
     }
 
     /// Joins the key's flight, or starts one, and returns its result. `fill` runs only if this caller becomes the leader.
@@ -79,8 +90,8 @@ impl<K: Key, T: Clone + Send + Sync + 'static> Flights<K, T> {
     ///
     /// # Errors
     ///
-    /// Fails if the [timeout](Run::timeout) passes, or if the lease cannot be acquired, for example after
-    /// [`Leases::close`]. Errors of the fill are part of `T`.
+    /// Fails if the [timeout](Run::timeout) passes, the flight is [full](Self::max_waiters), or the lease cannot be
+    /// acquired, for example after [`Leases::close`]. Errors of the fill are part of `T`.
     ///
     /// # Panics
     ///
@@ -102,7 +113,7 @@ impl<K: Key, T: Clone + Send + Sync + 'static> Flights<K, T> {
         key: K,
         fill: impl AsyncFnOnce(&mut Lease<K>) -> T,
     ) -> Result<T, AcquireError> {
-        let mut caller = Caller::join(&self.shared, key)?;
+        let mut caller = Caller::join(&self.shared, key, self.max_waiters)?;
         let mut lease = match poll_fn(|cx| caller.poll_turn(cx.waker())).await? {
             Turn::Lead(lease) => lease,
             Turn::Done(result) => return Ok(Arc::unwrap_or_clone(result)),
@@ -149,7 +160,7 @@ impl<K: Key, T: Clone + Send + Sync + 'static> Flights<K, T> {
 
 impl<K: Key, T> Clone for Flights<K, T> {
     fn clone(&self) -> Self {
-        Self { leases: self.leases.clone(), shared: self.shared.clone() }
+        Self { leases: self.leases.clone(), shared: self.shared.clone(), ..*self }
     }
 }
 

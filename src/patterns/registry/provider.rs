@@ -186,6 +186,12 @@ impl<K: Key, V: Send + Sync + 'static> Register<K, V> {
         self
     }
 
+    /// Bounds the number of providers that wait for the key, like [`Acquire::max_waiters`].
+    pub fn max_waiters(mut self, limit: usize) -> Self {
+        self.acquire = self.acquire.map(|acquire| acquire.max_waiters(limit));
+        self
+    }
+
     /// Parks the thread until the value is registered. Do not call this in an async task: await the request there.
     ///
     /// # Errors

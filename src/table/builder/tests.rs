@@ -12,6 +12,7 @@ use crate::id::HolderId;
 use crate::store::hash::Hash;
 use crate::table::builder::{Builder, ClockSetting};
 use crate::table::lease_table::LeaseTable;
+use crate::waiting::queues::MaxWaiters;
 
 const TERM: Duration = Duration::from_secs(60);
 /// Bytes of a page whose leases are reported, with the header of its chunk.
@@ -66,7 +67,13 @@ fn a_small_table_takes_at_most_8_kb_with_all_that_it_needs() {
         }
         let engine = table.engine();
         let (key, hash) = (1, Hash::of(&engine.hasher, &1_u64));
-        let queued = engine.grant_or_queue(hash, (HolderId::mint(), 1000), &key, Waker::noop());
+        let queued = engine.grant_or_queue(
+            hash,
+            (HolderId::mint(), 1000),
+            &key,
+            MaxWaiters::UNBOUNDED,
+            Waker::noop(),
+        );
         assert!(matches!(queued, Ok(GrantedOrQueued::Queued(_))));
         taken.push(bytes());
         while table.sweep(100).unwrap().more {}

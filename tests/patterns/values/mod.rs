@@ -1,9 +1,11 @@
-//! Leased maps and single flight. A test that is named after another project's bug report reproduces its scenario.
+//! Leased maps, single flight and actors. A test that is named after another project's bug report reproduces its scenario.
 
+mod actors;
 mod flights;
 mod flights_simulation;
 mod map;
 mod map_simulation;
+mod max_waiters;
 
 use std::panic::{AssertUnwindSafe, catch_unwind, resume_unwind};
 

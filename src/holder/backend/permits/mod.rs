@@ -187,6 +187,9 @@ impl<K: Key> Backend<K> for LocalSlots<K> {
             if !queues {
                 return Err(AcquireError::Held { by: None });
             }
+            if options.max_waiters.is_reached(|| shard.pools.slab[pool].waiter_count()) {
+                return Err(AcquireError::QueueFull);
+            }
             self.time.may_wait()?;
             let index = shard.enqueue(pool, (holder.clone(), role, term), waker.take(), now);
             Ok(Turn::Waits(Place { queue: number.into(), ticket: index }))

@@ -82,6 +82,10 @@ impl<K> Pool<K> {
         self.crowd.as_ref().is_some_and(|crowd| !crowd.queue.is_empty())
     }
 
+    pub(super) fn waiter_count(&self) -> usize {
+        self.crowd.as_ref().map_or(0, |crowd| crowd.queue.len())
+    }
+
     pub(super) fn waiters(&self) -> impl Iterator<Item = usize> {
         self.crowd.iter().flat_map(|crowd| crowd.queue.values().copied())
     }
