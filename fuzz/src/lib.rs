@@ -3,6 +3,7 @@
 
 mod choice;
 pub mod clock;
+pub mod leases;
 pub mod packing;
 // A module here, so that only the parts in use are compiled with instrumentation.
 #[path = "../../tests/support/lib.rs"]

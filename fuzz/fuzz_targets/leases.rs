@@ -1,0 +1,5 @@
+#![no_main]
+
+libfuzzer_sys::fuzz_target!(|input: leasehold_fuzz::leases::Input| {
+    leasehold_fuzz::leases::run(&input);
+});
