@@ -29,7 +29,7 @@ use crate::store::stripes::Counter;
 use crate::store::word::{Cause, DEADLINE_MAX, STAMP_MAX, past};
 use crate::sync::seq_cst;
 use crate::sync::std_arc::Arc;
-use crate::sync::wake::Wake;
+use crate::sync::wake::WakeOnDrop;
 use crate::waiting::queues::{FirstWaiter, Queues, Serial};
 
 /// A hand-over that is not finished: the exchange is made, and the rest is left to do. The end of the lease is reported
@@ -195,7 +195,7 @@ impl<K: Key> Shard<K> {
         ctx: &Ctx<'_, K, S>,
     ) -> Then<'_, K> {
         let GrantedWaiter { deadline, id, recorded, signal, _key } = granted;
-        ctx.pinned.wake_later(Wake::up(signal));
+        ctx.pinned.wake_later(WakeOnDrop::new(signal));
         if found.page.due.is_after(past(deadline)) {
             self.due_pages.add(found.page, past(deadline));
         }
@@ -351,7 +351,7 @@ impl<K> Drop for Orphaned<'_, K> {
         let dissolved = self.shard.queues.lock().dissolve(self.serial);
         if let Some((_key, signals)) = dissolved {
             self.shard.queues.remove_orphan();
-            signals.into_iter().map(Wake::up).for_each(drop);
+            signals.into_iter().map(WakeOnDrop::new).for_each(drop);
         }
     }
 }

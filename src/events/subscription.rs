@@ -20,7 +20,7 @@ use crate::sync::panics::catch;
 use crate::sync::queue::ArrayQueue;
 use crate::sync::std_arc::Arc;
 use crate::sync::std_atomic::AtomicU64 as Count;
-use crate::sync::wake::Wake;
+use crate::sync::wake::WakeOnDrop;
 use crate::sync::{UnsafeCell, time};
 
 /// Why [`LeaseTable::subscribe`](crate::table::LeaseTable::subscribe) failed.
@@ -290,7 +290,7 @@ impl<K> Mailbox<K> {
     }
 
     /// Puts a report into the mailbox, or counts it as lost if that is full. Returns the reader's wake-up, if it waits.
-    pub(crate) fn post(&self, ended: EndEvent<K>) -> Option<Wake> {
+    pub(crate) fn post(&self, ended: EndEvent<K>) -> Option<WakeOnDrop> {
         if self.queue.push(ended).is_err() {
             self.count_lost();
         }
@@ -303,14 +303,14 @@ impl<K> Mailbox<K> {
     }
 
     /// Returns the wake-up of the reader, if it waits. The caller has posted a report or closed the table before.
-    pub(crate) fn take_reader(&self) -> Option<Wake> {
+    pub(crate) fn take_reader(&self) -> Option<WakeOnDrop> {
         // SeqCst: pairs with the fence in `wait`. The report is stored before it, and the waker is looked at after.
         fence(Ordering::SeqCst);
         // Relaxed: the swap in `replace_waiting` decides.
         if self.waiting.load(Ordering::Relaxed).is_null() {
             return None;
         }
-        self.replace_waiting(ptr::null_mut()).map(Wake::up)
+        self.replace_waiting(ptr::null_mut()).map(WakeOnDrop::new)
     }
 
     /// Stores the waker of the reader, which then looks for a report once more before it waits.

@@ -9,7 +9,7 @@ use core::time::Duration;
 use super::error::{Cause, Lost};
 use super::state::Tenure;
 use crate::store::key::Key;
-use crate::sync::wakers::block_on;
+use crate::sync::block_on::block_on;
 
 /// Waits for the end of a lease, and returns its cause. Made by [`Lease::ended`](crate::Lease::ended).
 ///

@@ -9,7 +9,6 @@ use core::mem;
 use core::pin::pin;
 use core::task::{Context, Poll, Waker};
 use core::time::Duration;
-use std::task::Wake;
 
 use super::error::Lost;
 use super::lease::Lease;
@@ -18,7 +17,8 @@ use super::time::base::Timebase;
 use super::time::sleep::Sleep;
 use crate::store::key::Key;
 use crate::sync::Lock;
-use crate::sync::std_arc::{Arc, Weak};
+use crate::sync::std_arc::Arc;
+use crate::sync::wake::weak_waker;
 
 /// How many leases are added between two readings of the clock.
 const CLOCK_EVERY: usize = 16;
@@ -138,7 +138,7 @@ impl<K: Key> Relay<K> {
     fn new(holder: &HolderState<K>) -> Arc<Self> {
         let state = RelayState { task: None, watchdog: None, tenures: Vec::new(), is_stale: false };
         Arc::new_cyclic(|relay| {
-            let waker = |act| Waker::from(Arc::new(Call(relay.clone(), act)));
+            let waker = |act: fn(&Self)| weak_waker(relay.clone(), move |relay| act(relay));
             Self {
                 time: holder.leases.time.clone(),
                 patience: holder.terms.third,
@@ -172,17 +172,6 @@ impl<K: Key> Relay<K> {
             for tenure in state.tenures.iter().filter_map(WeakTenure::upgrade) {
                 tenure.renew_in_background(Duration::ZERO);
             }
-        }
-    }
-}
-
-/// A waker that calls a method of the relay.
-struct Call<K: Key>(Weak<Relay<K>>, fn(&Relay<K>));
-
-impl<K: Key> Wake for Call<K> {
-    fn wake(self: Arc<Self>) {
-        if let Some(relay) = self.0.upgrade() {
-            self.1(&relay);
         }
     }
 }

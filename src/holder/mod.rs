@@ -37,7 +37,9 @@ mod time;
 mod unshared;
 mod watch;
 
-pub(crate) use crate::sync::wakers::{Wakers, block_on, block_until, wake_all};
+pub(crate) use crate::sync::block_on::{block_on, block_until};
+pub(crate) use crate::sync::wake::wake_all;
+pub(crate) use crate::sync::waker_set::Wakers;
 pub(crate) use lease::Renewed;
 pub(crate) use remote::host::Grants;
 pub(crate) use remote::scope::{Connection, Query, Scope, Shadow};

@@ -6,8 +6,8 @@ use core::pin::Pin;
 use core::task::{Context, Poll};
 use core::time::Duration;
 
+use crate::sync::block_on::{block_on, block_until};
 use crate::sync::time;
-use crate::sync::wakers::{block_on, block_until};
 
 /// The answer to a request that was sent already: ignore it, await it, or [wait](Self::wait) for it.
 ///

@@ -22,7 +22,7 @@ pub(crate) mod queue;
 pub(crate) mod shared_thread;
 pub(crate) mod thread_number;
 pub(crate) mod wake;
-pub(crate) mod wakers;
+pub(crate) mod waker_set;
 #[cfg(leasehold_loom)]
 pub(crate) mod weakened;
 

@@ -4,7 +4,7 @@ use core::cell::Cell;
 use core::ops::Deref;
 
 use crate::sync::epoch::{self, Guard};
-use crate::sync::wake::Wake;
+use crate::sync::wake::WakeOnDrop;
 
 /// Keeps the memory of pages from being used for other keys while an operation looks at them.
 ///
@@ -14,9 +14,9 @@ pub(crate) struct Pinned {
     /// The first field, so that the thread is unpinned before the wakers run.
     guard: Guard,
     /// The last one that was added. There is rarely more than one.
-    wake: Cell<Option<Wake>>,
+    wake: Cell<Option<WakeOnDrop>>,
     /// Those that were added before it. `None` is cheaper to drop than an empty list.
-    wakes: Cell<Option<Vec<Wake>>>,
+    wakes: Cell<Option<Vec<WakeOnDrop>>>,
 }
 
 /// Pins the calling thread.
@@ -28,14 +28,14 @@ pub(crate) fn pin() -> Pinned {
 impl Pinned {
     /// Wakes a waiter or a reader when the pin ends.
     #[inline]
-    pub(crate) fn wake_later(&self, wake: Wake) {
+    pub(crate) fn wake_later(&self, wake: WakeOnDrop) {
         if let Some(before) = self.wake.replace(Some(wake)) {
             self.push_wake(before);
         }
     }
 
     #[cold]
-    fn push_wake(&self, wake: Wake) {
+    fn push_wake(&self, wake: WakeOnDrop) {
         let mut wakes = self.wakes.take().unwrap_or_default();
         wakes.push(wake);
         self.wakes.set(Some(wakes));

@@ -1,23 +1,55 @@
-//! Wakes waiters.
+//! Makes wakers of closures, and runs wakers.
+//!
+//! A waker may be user code. So it runs with no lock held, and its panic is caught. The two ways to run one differ only
+//! if the thread is already inside a waker:
+//!
+//! - [`WakeOnDrop`] defers it until that waker has returned, which bounds the recursion of a chain of handovers.
+//! - [`wake_all`] runs it at once. The end of a lease relies on that: a registry removes its entry in a waker, which
+//!   must have run before the key is granted again.
 
 use core::cell::Cell;
 use core::task::Waker;
+use std::task::Wake;
 
-use crate::sync::locals;
-use crate::sync::panics;
+use crate::sync::std_arc::{Arc, Weak};
+use crate::sync::{locals, panics};
+
+/// Returns a waker that calls `act`.
+pub(crate) fn waker_fn(act: impl Fn() + Send + Sync + 'static) -> Waker {
+    struct Call<F>(F);
+    impl<F: Fn()> Wake for Call<F> {
+        fn wake(self: Arc<Self>) {
+            self.0();
+        }
+    }
+    Arc::new(Call(act)).into()
+}
+
+/// Returns a waker that calls `act` on `target`, unless that was dropped.
+pub(crate) fn weak_waker<T: Send + Sync + 'static>(
+    target: Weak<T>,
+    act: impl Fn(&Arc<T>) + Send + Sync + 'static,
+) -> Waker {
+    waker_fn(move || target.upgrade().iter().for_each(&act))
+}
+
+/// Runs wakers, and returns when all of them have run.
+pub(crate) fn wake_all(wakers: impl IntoIterator<Item = Waker>) {
+    wakers.into_iter().for_each(run);
+}
 
 /// Wakes a waiter when it is dropped. So the waiter is woken even if the code in between panics.
 #[must_use = "dropped under a lock, it would run code of the user's there"]
-pub(crate) struct Wake(Option<Waker>);
+pub(crate) struct WakeOnDrop(Option<Waker>);
 
-impl Wake {
-    /// Makes the wake-up of a waiter. The caller drops it when it has no lock.
-    pub(crate) fn up(waker: Waker) -> Self {
+impl WakeOnDrop {
+    /// Wraps the waker of a waiter. The caller drops the result when it holds no lock.
+    pub(crate) fn new(waker: Waker) -> Self {
         Self(Some(waker))
     }
 }
 
-impl Drop for Wake {
+impl Drop for WakeOnDrop {
     fn drop(&mut self) {
         if let Some(waker) = self.0.take() {
             wake_task(waker);

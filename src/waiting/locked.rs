@@ -4,7 +4,7 @@ use core::ops::DerefMut;
 
 use crate::sync::Lock;
 use crate::sync::atomic::{AtomicU64, Ordering};
-use crate::sync::wake::Wake;
+use crate::sync::wake::WakeOnDrop;
 use crate::waiting::queues::Queues;
 
 /// The queues of a shard, and how many of them have lost their slot.
@@ -60,7 +60,7 @@ impl<K> LockedQueues<K> {
     pub(crate) fn close(&self) {
         let (signals, keys) = self.lock().close();
         keys.iter().for_each(|_| self.remove_orphan());
-        signals.into_iter().map(Wake::up).for_each(drop);
+        signals.into_iter().map(WakeOnDrop::new).for_each(drop);
     }
 }
 
@@ -68,6 +68,6 @@ impl<K> Drop for LockedQueues<K> {
     fn drop(&mut self) {
         // Futures that do not keep their table find that it is gone.
         let (signals, _keys) = self.queues.get_mut().close();
-        signals.into_iter().map(Wake::up).for_each(drop);
+        signals.into_iter().map(WakeOnDrop::new).for_each(drop);
     }
 }

@@ -8,7 +8,7 @@ use crate::sync::alarm::Alarm;
 use crate::sync::atomic::{AtomicU64, Ordering};
 use crate::sync::std_arc::Arc;
 use crate::sync::std_atomic::AtomicU64 as Count;
-use crate::sync::wake::Wake;
+use crate::sync::wake::WakeOnDrop;
 
 /// The wakers of tasks, by ticks of the table's clock.
 pub(crate) struct Timers {
@@ -79,6 +79,6 @@ impl Timers {
         let due = core::mem::replace(&mut *wakers, later);
         self.note_next(&wakers);
         drop(wakers);
-        due.into_values().map(Wake::up).for_each(drop);
+        due.into_values().map(WakeOnDrop::new).for_each(drop);
     }
 }

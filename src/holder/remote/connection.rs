@@ -25,7 +25,7 @@ use crate::id::{HolderId, Token};
 use crate::monitor::stats::Stats;
 use crate::store::key::Key;
 use crate::sync::std_arc::Arc;
-use crate::sync::wakers::wake_all;
+use crate::sync::wake::wake_all;
 use crate::table::lease_table::LeaseTable;
 
 /// Returns the state of `Leases` that a grantor grants, with a table of this process for what it has granted.

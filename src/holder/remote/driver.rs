@@ -3,7 +3,6 @@
 use core::any::Any;
 use core::hash::BuildHasher;
 use core::task::Waker;
-use std::task::Wake;
 
 use super::call::{RemoteCall, SendContext, TimingTicks};
 use super::state::{Change, Effects, RemoteState};
@@ -20,7 +19,7 @@ use crate::store::key::Key;
 use crate::sync::Lock;
 use crate::sync::std_arc::{Arc, Weak};
 use crate::sync::std_once::OnceLock;
-use crate::sync::wakers::wake_all;
+use crate::sync::wake::{wake_all, weak_waker};
 
 /// A table whose leases are granted elsewhere.
 pub(super) struct Remote<K: Key, S, C> {
@@ -135,7 +134,7 @@ where
         if sweeper.is_started() && !sweeper.is_by_hand() {
             self.local.timers.set(0, waker);
         } else {
-            wake_all(vec![waker]);
+            wake_all([waker]);
         }
     }
 
@@ -148,7 +147,7 @@ where
         let Some(reserved) = next_run.reserve(tick) else { return };
         drop(next_run);
         let ticks = tick.saturating_sub(self.local.clock.now());
-        let renewal = self.local.renew_after(ticks, Waker::from(Arc::new(Run(self.own.clone()))));
+        let renewal = self.local.renew_after(ticks, weak_waker(self.own.clone(), |it| it.run()));
         let unneeded = self.next_run.lock().keep(reserved, renewal);
         if let Some(renewal) = unneeded {
             self.local.cancel_renewal(renewal);
@@ -162,44 +161,17 @@ where
     }
 }
 
-/// Calls [`Remote::run`] when it is woken.
-struct Run<K: Key, S, C>(Weak<Remote<K, S, C>>);
-
-impl<K: Key, S, C> Wake for Run<K, S, C>
-where
-    S: BuildHasher + Send + Sync + 'static,
-    C: Clock,
-{
-    fn wake(self: Arc<Self>) {
-        if let Some(remote) = self.0.upgrade() {
-            remote.run();
-        }
-    }
-}
-
 /// Returns a waker that tells a holder of `leases` that its lease was revoked or has ended.
 pub(super) fn end_notice<K: Key>(leases: Weak<LeasesState<K>>, id: HolderId) -> Waker {
-    Waker::from(Arc::new(EndNotice { id, leases }))
-}
-
-/// Notifies a holder that its lease was revoked or is over, when it is woken.
-struct EndNotice<K: Key> {
-    id: HolderId,
-    leases: Weak<LeasesState<K>>,
-}
-
-impl<K: Key> Wake for EndNotice<K> {
-    fn wake(self: Arc<Self>) {
-        let leases = self.leases.upgrade();
-        let tenure = leases.and_then(|leases| leases.tenure(self.id));
-        if let Some(tenure) = tenure.filter(|tenure| tenure.granted().is_some()) {
+    weak_waker(leases, move |leases| {
+        if let Some(tenure) = leases.tenure(id).filter(|tenure| tenure.granted().is_some()) {
             // If it is over, this ends the tenure, and wakes the futures that wait for its end.
             if tenure.left().is_ok() {
                 // It is being revoked, and ends earlier.
                 tenure.report_end();
             }
         }
-    }
+    })
 }
 
 impl<K: Key, S, C> Client<K> for Remote<K, S, C>

@@ -3,7 +3,6 @@
 
 use core::task::Waker;
 use core::time::Duration;
-use std::task::Wake;
 
 use super::backend::RemoteBackend;
 use super::driver::end_notice;
@@ -22,8 +21,9 @@ use crate::holder::watch::Watch;
 use crate::id::Token;
 use crate::store::key::Key;
 use crate::sync::Mutex;
-use crate::sync::std_arc::{Arc, Weak};
+use crate::sync::std_arc::Arc;
 use crate::sync::std_once::OnceLock;
+use crate::sync::wake::weak_waker;
 
 /// Selects grants.
 #[derive(Clone)]
@@ -127,7 +127,7 @@ impl<K: Key> Scope<K> {
 
     /// Calls a method of the pattern when the connection's leases are closed, or now if they already are.
     pub(crate) fn on_close<T: Send + Sync + 'static>(&self, pattern: &Arc<T>, close: fn(&T)) {
-        let waker = Waker::from(Arc::new(OnClose(Arc::downgrade(pattern), close)));
+        let waker = weak_waker(Arc::downgrade(pattern), move |pattern| close(pattern));
         self.connection.host().wake_on_close(self.origin, Some(waker));
     }
 
@@ -154,16 +154,6 @@ impl<K: Key> Scope<K> {
 impl<K: Key> Drop for Scope<K> {
     fn drop(&mut self) {
         self.connection.host().wake_on_close(self.origin, None);
-    }
-}
-
-struct OnClose<T>(Weak<T>, fn(&T));
-
-impl<T> Wake for OnClose<T> {
-    fn wake(self: Arc<Self>) {
-        if let Some(pattern) = self.0.upgrade() {
-            self.1(&pattern);
-        }
     }
 }
 

@@ -29,7 +29,7 @@ use crate::id::{HolderId, Token};
 use crate::monitor::stats::Stats;
 use crate::store::handle::GrantId;
 use crate::sync::std_arc::Arc;
-use crate::sync::wakers::Wakers;
+use crate::sync::waker_set::Wakers;
 
 /// What is looked at when its time has come.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash)]

@@ -23,8 +23,9 @@ use crate::holder::error::Cause;
 use crate::holder::role::Mode;
 use crate::id::Token;
 use crate::sync::atomic::{AtomicU64, Ordering};
+use crate::sync::block_on::{block_on, block_until};
 use crate::sync::std_arc::Arc;
-use crate::sync::wakers::{block_on, block_until, wake_all};
+use crate::sync::wake::wake_all;
 use crate::sync::{Lock, time};
 
 /// A lease that ended. Received from [`Ends`].
@@ -88,7 +89,7 @@ impl<K> Outbox<K> {
         queue.missed += u64::from(discarded.is_some());
         let waker = queue.waker.take();
         drop(queue);
-        wake_all(Vec::from_iter(waker));
+        wake_all(waker);
         true
     }
 
@@ -98,7 +99,7 @@ impl<K> Outbox<K> {
         queue.is_over = true;
         let waker = queue.waker.take();
         drop(queue);
-        wake_all(Vec::from_iter(waker));
+        wake_all(waker);
     }
 }
 

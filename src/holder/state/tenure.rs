@@ -14,7 +14,6 @@ use core::fmt;
 use core::mem::{self, MaybeUninit};
 use core::task::{Poll, Waker};
 use core::time::Duration;
-use std::task::Wake;
 
 use super::backend::Place;
 use super::holder::HolderState;
@@ -39,7 +38,8 @@ use crate::sync::atomic::{AtomicU64, Ordering};
 use crate::sync::once_box::OnceBox;
 use crate::sync::std_arc::{Arc, Weak};
 use crate::sync::std_atomic::{AtomicBool, AtomicU64 as Count};
-use crate::sync::wakers::{Wakers, wake_all};
+use crate::sync::wake::{wake_all, waker_fn};
+use crate::sync::waker_set::Wakers;
 use crate::waiting::timers::Timer;
 
 /// One request of a holder, and the lease that it is granted. Each handle of the lease has a clone.
@@ -285,9 +285,7 @@ impl<K: Key> Tenure<K> {
         // AcqRel, Acquire: pairs with `queue`; and as in `state`.
         match self.state.fetch_update(Ordering::AcqRel, Ordering::Acquire, close) {
             // SAFETY: this thread dismissed it.
-            Ok(state) if state & QUEUED != 0 => {
-                wake_all(Vec::from_iter(unsafe { self.leave_queue() }))
-            }
+            Ok(state) if state & QUEUED != 0 => wake_all(unsafe { self.leave_queue() }),
             Ok(_) => pending.keep(),
             Err(_) => {}
         }
@@ -813,7 +811,7 @@ impl<K: Key> Tenure<K> {
                 // SAFETY: this thread dismissed it.
                 let waker = unsafe { self.leave_queue() };
                 // A future that gives up needs no wake-up.
-                wake_all(waker.filter(|_| cause != Cause::Released).into_iter().collect());
+                wake_all(waker.filter(|_| cause != Cause::Released));
             }
             #[cfg(feature = "tracing")]
             if state & (PHASE | PROVISIONAL) == HELD {
@@ -1018,21 +1016,8 @@ impl<K: Key> Tenure<K> {
     }
 }
 
-/// Calls a method of a tenure when it is woken, unless the tenure was dropped.
-struct Task<K: Key> {
-    tenure: WeakTenure<K>,
-    act: fn(&Tenure<K>),
-}
-
-/// Returns a waker that calls a method of a tenure.
+/// Returns a waker that calls a method of a tenure, unless the tenure was dropped.
 fn waker<K: Key>(tenure: &Tenure<K>, act: fn(&Tenure<K>)) -> Waker {
-    Waker::from(Arc::new(Task { tenure: tenure.downgrade(), act }))
-}
-
-impl<K: Key> Wake for Task<K> {
-    fn wake(self: Arc<Self>) {
-        if let Some(tenure) = self.tenure.upgrade() {
-            (self.act)(&tenure);
-        }
-    }
+    let tenure = tenure.downgrade();
+    waker_fn(move || tenure.upgrade().iter().for_each(act))
 }

@@ -14,7 +14,7 @@ use std::time::Instant;
 
 use crate::sync::std_once::OnceLock;
 use crate::sync::thread::{self, Thread};
-use crate::sync::wakers::wake_all;
+use crate::sync::wake::wake_all;
 use crate::sync::{Mutex, fork, time};
 
 /// A timer of this thread: when it fires, a number of its own, and the process in which it was set.
@@ -99,7 +99,7 @@ fn run() {
         drop(schedule);
         if !due.is_empty() {
             // A clock may panic: the others are renewed all the same.
-            wake_all(due.into_values().collect());
+            wake_all(due.into_values());
         } else if let Some(next) = next {
             time::park_until(next);
         } else {

@@ -8,7 +8,6 @@ use core::pin::Pin;
 use core::task::{Context, Poll, Waker};
 use core::time::Duration;
 use std::hash::{BuildHasher, Hash};
-use std::task::Wake;
 
 use super::entry::{Entry, Item};
 use super::state::State;
@@ -17,6 +16,7 @@ use crate::store::hasher::DefaultHashBuilder;
 use crate::store::key::Key;
 use crate::sync::std_arc::{Arc, Weak};
 use crate::sync::std_atomic::AtomicBool;
+use crate::sync::wake::weak_waker;
 use crate::sync::{Lock, panics};
 
 pub(super) struct Shared<K: Key, T> {
@@ -56,7 +56,11 @@ impl<K: Key, T> Shared<K, T> {
         Arc::new_cyclic(|weak: &Weak<Self>| Self {
             hasher: DefaultHashBuilder::default(),
             state: Lock::new(State::new(leases.rate(), max_attempts)),
-            on_timer: Waker::from(Arc::new(OnTimer(weak.clone()))),
+            on_timer: weak_waker(weak.clone(), |shared| {
+                let timer = shared.state.lock().clear_timer();
+                drop(timer);
+                shared.end_lost_claims();
+            }),
             leases,
         })
     }
@@ -209,19 +213,6 @@ impl<K: Key, T> Shared<K, T> {
     /// Waits until no item is claimed, and returns those that no worker has finished.
     pub(super) async fn rest(self: Arc<Self>) -> Vec<Entry<K, T>> {
         Rest { shared: &self, ticket: self.change(State::number) }.await
-    }
-}
-
-/// Ends the claims whose leases are over, when the timer fires.
-struct OnTimer<K: Key, T>(Weak<Shared<K, T>>);
-
-impl<K: Key, T: Send + Sync + 'static> Wake for OnTimer<K, T> {
-    fn wake(self: Arc<Self>) {
-        if let Some(shared) = self.0.upgrade() {
-            let timer = shared.state.lock().clear_timer();
-            drop(timer);
-            shared.end_lost_claims();
-        }
     }
 }
 

@@ -1,6 +1,6 @@
 //! The entries of a registry, and its watchers.
 //!
-//! A value is entered when its lease has been granted, and removed when the lease ends. The lease wakes a [`Task`]
+//! A value is entered when its lease has been granted, and removed when the lease ends. The lease wakes the directory
 //! then, on the thread that ended it, before the table grants the next request. If an expired lease is noticed only
 //! after its key was granted again, the new entry removes the old one. In both cases watchers see the end of one owner
 //! before the next owner.
@@ -15,7 +15,6 @@ use core::mem;
 use core::task::{Poll, Waker};
 use core::time::Duration;
 use std::collections::{BTreeMap, BTreeSet};
-use std::task::Wake;
 
 use super::entry::{Change, Entry, Event};
 use super::index::{EntryId, Index};
@@ -27,7 +26,8 @@ use crate::patterns::remote::{Listing, Sink};
 use crate::store::hasher::DefaultHashBuilder;
 use crate::store::key::Key;
 use crate::sync::Lock;
-use crate::sync::std_arc::{Arc, Weak};
+use crate::sync::std_arc::Arc;
+use crate::sync::wake::weak_waker;
 
 /// How long overdue entries stay, if the registry does not set another time.
 const KEEP_OVERDUE: Duration = Duration::from_secs(30);
@@ -259,7 +259,8 @@ impl<K: Key, V: Send + Sync + 'static> Directory<K, V> {
     /// Registers the directory with the lease of an entry, to remove the entry when the lease ends.
     fn follow(self: &Arc<Self>, id: EntryId) {
         let Some(entry) = self.entry(id) else { return };
-        if let Some(cause) = entry.lease().wake_when_over(&self.waker(Some(id))) {
+        let waker = weak_waker(Arc::downgrade(self), move |directory| directory.follow(id));
+        if let Some(cause) = entry.lease().wake_when_over(&waker) {
             self.end(id, cause, entry.term());
         }
     }
@@ -314,14 +315,9 @@ impl<K: Key, V: Send + Sync + 'static> Directory<K, V> {
         let at = now.saturating_add(time);
         let Some(reserved) = self.state.lock().timer.reserve(at) else { return };
         let mut timer = self.leases.sleep(time);
-        timer.set_waker(&self.waker(None));
+        timer.set_waker(&weak_waker(Arc::downgrade(self), Self::settle));
         let unneeded = self.state.lock().timer.keep(reserved, timer);
         drop(unneeded);
-    }
-
-    /// Returns a waker for the lease of an entry, or for the overdue entries if there is no id.
-    fn waker(self: &Arc<Self>, id: Option<EntryId>) -> Waker {
-        Waker::from(Arc::new(Task { directory: Arc::downgrade(self), id }))
     }
 
     /// Registers nothing from now on. The changes end with the last entry.
@@ -393,22 +389,6 @@ impl<K: Key, V: Send + Sync + 'static> Entries<K, V> for Arc<Directory<K, V>> {
         let mut later = Later::new();
         self.state.lock().remove(id, Cause::Gone, &mut later);
         later.run();
-    }
-}
-
-/// Wakes the directory: when the lease of an entry is revoked or over, or when overdue entries are to be looked at.
-struct Task<K: Key, V> {
-    directory: Weak<Directory<K, V>>,
-    id: Option<EntryId>,
-}
-
-impl<K: Key, V: Send + Sync + 'static> Wake for Task<K, V> {
-    fn wake(self: Arc<Self>) {
-        match (self.directory.upgrade(), self.id) {
-            (None, _) => {}
-            (Some(directory), None) => directory.settle(),
-            (Some(directory), Some(id)) => directory.follow(id),
-        }
     }
 }
 

@@ -11,7 +11,6 @@ use core::mem;
 use core::pin::Pin;
 use core::task::{Context, Poll, Waker};
 use core::time::Duration;
-use std::task::Wake;
 
 use crate::grantor::Listed;
 use crate::holder::{
@@ -20,6 +19,7 @@ use crate::holder::{
 use crate::sync::Lock;
 use crate::sync::panics::catch;
 use crate::sync::std_arc::{Arc, Weak};
+use crate::sync::wake::weak_waker;
 
 /// Notices are coalesced for this long after a listing, plus [`PAUSE_PER_GRANT`] for each of its rows.
 const PAUSE: Duration = Duration::from_millis(10);
@@ -190,18 +190,7 @@ impl Poller {
     }
 
     fn waker(self: &Arc<Self>, act: fn(&Arc<Self>)) -> Waker {
-        Waker::from(Arc::new(Task(Arc::downgrade(self), act)))
-    }
-}
-
-/// Calls a method of the poller when woken, unless the poller was dropped.
-struct Task(Weak<Poller>, fn(&Arc<Poller>));
-
-impl Wake for Task {
-    fn wake(self: Arc<Self>) {
-        if let Some(poller) = self.0.upgrade() {
-            self.1(&poller);
-        }
+        weak_waker(Arc::downgrade(self), act)
     }
 }
 

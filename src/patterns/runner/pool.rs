@@ -12,7 +12,6 @@
 use core::pin::Pin;
 use core::task::Waker;
 use core::time::Duration;
-use std::task::Wake;
 
 use slab::Slab;
 
@@ -24,7 +23,8 @@ use super::report::{Failure, RunError, Summary};
 use crate::holder::{Reply, wake_all};
 use crate::patterns::next_error::NextError;
 use crate::store::key::Key;
-use crate::sync::std_arc::{Arc, Weak};
+use crate::sync::std_arc::Arc;
+use crate::sync::wake::weak_waker;
 use crate::sync::{Lock, panics};
 
 /// The pause after a failure to claim a job or to start a thread.
@@ -255,22 +255,11 @@ impl<T: Send + Sync + 'static, K: Key> Pool<T, K> {
 
     /// Returns a waker that makes the supervisor check the lease in a slot.
     pub(super) fn alarm(self: &Arc<Self>, slot: usize) -> Waker {
-        Arc::new(Alarm { pool: Arc::downgrade(self), slot }).into()
-    }
-}
-
-struct Alarm<T, K> {
-    pool: Weak<Pool<T, K>>,
-    slot: usize,
-}
-
-impl<T: Send + Sync + 'static, K: Key> Wake for Alarm<T, K> {
-    fn wake(self: Arc<Self>) {
-        if let Some(pool) = self.pool.upgrade() {
+        weak_waker(Arc::downgrade(self), move |pool| {
             pool.change(|state| {
-                state.alarms.push(self.slot);
+                state.alarms.push(slot);
                 state.wake_supervisor();
             });
-        }
+        })
     }
 }

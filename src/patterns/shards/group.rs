@@ -17,10 +17,8 @@
 //! done by the process that holds the shard, once its own plan agrees. So processes whose plans differ for a moment do
 //! not take shards from each other. The plan keeps its foreign places while listings fail.
 
-use core::task::Waker;
 use core::time::Duration;
 use std::collections::{BTreeMap, BTreeSet};
-use std::task::Wake;
 
 use super::inbox::Inbox;
 use super::peers::{PLACES, Peers};
@@ -30,6 +28,7 @@ use crate::id::Token;
 use crate::patterns::remote::{Listing, OpenError, Sink};
 use crate::sync::Lock;
 use crate::sync::std_arc::{Arc, Weak};
+use crate::sync::wake::waker_fn;
 
 /// A place that a member has, by the token of its lease: a later member with the same place has another token.
 #[derive(Clone, Copy, PartialEq, Eq)]
@@ -221,9 +220,11 @@ impl Group {
         drop(state);
         drop(last);
         if is_owner && self.peers.is_some() {
-            lease
-                .watch()
-                .wake_when_over(&Waker::from(Arc::new(KeepAlive { _group: self.clone() })));
+            // Keeps the group alive until the lease is revoked or ends, so that the shard is still handed over.
+            let group = self.clone();
+            lease.watch().wake_when_over(&waker_fn(move || {
+                let _kept = &group;
+            }));
         }
         is_owner
     }
@@ -334,30 +335,5 @@ fn send(notices: Vec<Notice>) {
     }
     for notice in notices {
         notice.inbox.add(notice.shards);
-    }
-}
-
-/// Keeps a group alive until a shard's lease is revoked or ends, so that the shard is still handed over.
-struct KeepAlive {
-    _group: Arc<Group>,
-}
-
-impl Wake for KeepAlive {
-    fn wake(self: Arc<Self>) {
-        drop(self);
-    }
-}
-
-/// Removes a member when it is woken, as its membership is over.
-pub(super) struct Removal {
-    pub(super) group: Weak<Group>,
-    pub(super) seat: Seat,
-}
-
-impl Wake for Removal {
-    fn wake(self: Arc<Self>) {
-        if let Some(group) = self.group.upgrade() {
-            group.leave(self.seat);
-        }
     }
 }

@@ -3,7 +3,6 @@
 use core::mem;
 use core::task::Waker;
 use std::collections::VecDeque;
-use std::task::Wake;
 
 use super::error::MemberError;
 use crate::holder::wake_all;
@@ -44,7 +43,7 @@ impl Inbox {
         contents.shards.extend(shards);
         let waker = contents.waker.take();
         drop(contents);
-        wake_all(Vec::from_iter(waker));
+        wake_all(waker);
     }
 
     /// Closes the inbox, and wakes the member.
@@ -53,7 +52,7 @@ impl Inbox {
         contents.is_closed = true;
         let waker = contents.waker.take();
         drop(contents);
-        wake_all(Vec::from_iter(waker));
+        wake_all(waker);
     }
 
     /// Closes the inbox with an error.
@@ -94,17 +93,5 @@ impl Drop for Waiting {
     fn drop(&mut self) {
         let waker = self.0.0.lock().waker.take();
         drop(waker);
-    }
-}
-
-/// Puts a shard into an inbox when it is woken.
-pub(super) struct Signal {
-    pub(super) shard: u64,
-    pub(super) inbox: Arc<Inbox>,
-}
-
-impl Wake for Signal {
-    fn wake(self: Arc<Self>) {
-        self.inbox.add([self.shard]);
     }
 }

@@ -5,17 +5,18 @@ use core::fmt;
 use core::future::{Future, poll_fn};
 use core::iter;
 use core::pin::{Pin, pin};
-use core::task::{Context, Poll, Waker};
+use core::task::{Context, Poll};
 use core::time::Duration;
 use std::collections::HashMap;
 
 use super::error::MemberError;
 use super::group::{Group, Seat};
-use super::inbox::{Inbox, Next, Signal, Waiting};
+use super::inbox::{Inbox, Next, Waiting};
 use super::membership::{Identity, Membership};
 use crate::events::subscription::RecvTimeoutError;
 use crate::holder::{Acquire, AcquireError, Ended, Holder, Lease, Reply, block_on, block_until};
 use crate::sync::std_arc::Arc;
+use crate::sync::wake::waker_fn;
 use crate::sync::{Mutex, time};
 
 /// `recv_async` yields to the executor after this many shards have come back without a wait.
@@ -321,7 +322,8 @@ impl ShardReceiver {
     /// Brings a shard into line with the plan: requests its lease, returns the lease when it is granted, or drops the
     /// request. This is called after a change of the plan, at the end of the lease, and when it was granted.
     fn look_at(&mut self, shard: u64, seat: Seat) -> Poll<Option<Lease<u64>>> {
-        let signal = Waker::from(Arc::new(Signal { shard, inbox: self.me.inbox.clone() }));
+        let inbox = self.me.inbox.clone();
+        let signal = waker_fn(move || inbox.add([shard]));
         let mut cx = Context::from_waker(&signal);
         if let Some(Shard::Held(ended)) = self.shards.get_mut(&shard) {
             if Pin::new(ended).poll(&mut cx).is_pending() {

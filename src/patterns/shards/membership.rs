@@ -8,14 +8,15 @@
 
 use core::future::Future;
 use core::pin::Pin;
-use core::task::{Context, Waker};
+use core::task::Context;
 
 use super::error::MemberError;
-use super::group::{Group, Removal, Seat};
+use super::group::{Group, Seat};
 use super::inbox::Inbox;
 use super::peers::Peers;
 use crate::holder::{AcquireError, Ended, Holder, Lease};
 use crate::sync::std_arc::Arc;
+use crate::sync::wake::weak_waker;
 
 /// How often a member lists again while it waits for a conflicting newcomer to withdraw.
 const PATIENCE: u32 = 8;
@@ -95,7 +96,7 @@ impl Identity {
     /// Begins a membership with the lease on a place. The group removes the member when that lease is over.
     fn begin(&self, place: usize, lease: Lease<u64>) -> Membership {
         let seat = self.group.join(place, &lease, &self.holder, &self.inbox);
-        let waker = Waker::from(Arc::new(Removal { group: Arc::downgrade(&self.group), seat }));
+        let waker = weak_waker(Arc::downgrade(&self.group), move |group| group.leave(seat));
         let mut removal = lease.ended();
         if Pin::new(&mut removal).poll(&mut Context::from_waker(&waker)).is_ready() {
             self.group.leave(seat);

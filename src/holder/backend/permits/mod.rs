@@ -14,7 +14,6 @@ use core::mem::MaybeUninit;
 use core::task::Waker;
 use core::time::Duration;
 use std::collections::HashMap;
-use std::task::Wake;
 
 use crossbeam_utils::CachePadded;
 
@@ -35,6 +34,7 @@ use crate::store::key::Key;
 use crate::sync::Lock;
 use crate::sync::atomic::Ordering;
 use crate::sync::std_arc::{Arc, Weak};
+use crate::sync::wake::weak_waker;
 
 const SHARDS: usize = if cfg!(any(leasehold_loom, leasehold_shuttle)) { 1 } else { 64 };
 
@@ -104,10 +104,18 @@ impl<K: Key> LocalSlots<K> {
     #[cold]
     fn set_timer(&self, number: u16, shard: &mut Shard<K>) {
         shard.timer_at = shard.first_check();
-        let sweep = Waker::from(Arc::new(Sweep(self.own.clone(), number)));
+        let sweep = weak_waker(self.own.clone(), move |slots| slots.sweep(number));
         if let Some(later) = shard.timer.replace(self.time.wake_at(shard.timer_at + 1, sweep)) {
             self.time.forget(later);
         }
+    }
+
+    /// Reclaims the expired grants of a shard when its timer fires.
+    fn sweep(&self, number: u16) {
+        self.update(number, |shard, now, deferred| {
+            shard.expire(now, deferred);
+            shard.reset().into_iter().for_each(|timer| self.time.forget(timer));
+        });
     }
 
     /// Changes a grant that is valid `ahead` ticks from now. Otherwise marks it as expired.
@@ -302,18 +310,5 @@ impl<K: Key> Keeper for LocalSlots<K> {
         if released.is_none() {
             self.release_slow(lease);
         }
-    }
-}
-
-/// Reclaims the expired grants of a shard when its timer fires.
-struct Sweep<K>(Weak<LocalSlots<K>>, u16);
-
-impl<K: Key> Wake for Sweep<K> {
-    fn wake(self: Arc<Self>) {
-        let Some(slots) = self.0.upgrade() else { return };
-        slots.update(self.1, |shard, now, deferred| {
-            shard.expire(now, deferred);
-            shard.reset().into_iter().for_each(|timer| slots.time.forget(timer));
-        });
     }
 }

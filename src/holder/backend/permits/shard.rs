@@ -15,7 +15,7 @@ use crate::holder::role::Role;
 use crate::id::Token;
 use crate::monitor::stats::Stats;
 use crate::sync::std_arc::Arc;
-use crate::sync::wake::Wake;
+use crate::sync::wake::WakeOnDrop;
 use crate::waiting::timers::Timer;
 
 pub(super) const NEVER: u64 = u64::MAX;
@@ -53,7 +53,7 @@ pub(super) struct Deferred<K> {
 
 impl<K> Drop for Deferred<K> {
     fn drop(&mut self) {
-        self.wakers.drain(..).map(Wake::up).for_each(drop);
+        self.wakers.drain(..).map(WakeOnDrop::new).for_each(drop);
     }
 }
 

@@ -1,11 +1,8 @@
 //! The wakers of futures that wait for one thing.
 
 use core::task::Waker;
-use std::panic::{AssertUnwindSafe, catch_unwind};
 
 use slab::Slab;
-
-pub(crate) use crate::sync::block_on::{block_on, block_until};
 
 /// The wakers of futures that wait. Each future keeps the index of its waker, from its first wait until it
 /// [leaves](Self::leave). This is plain data under a lock: a waker is the user's code, so the caller clones, wakes and
@@ -35,17 +32,8 @@ impl Wakers {
         self.0.is_empty()
     }
 
-    /// Takes the wakers, for [`wake_all`]. The futures keep their indices.
+    /// Takes the wakers, for [`wake_all`](super::wake::wake_all). The futures keep their indices.
     pub(crate) fn take(&mut self) -> Vec<Waker> {
         self.0.iter_mut().filter_map(|(_, waker)| waker.take()).collect()
-    }
-}
-
-/// Wakes futures. A waker that panics does not keep the others from being woken.
-pub(crate) fn wake_all(wakers: Vec<Waker>) {
-    for waker in wakers {
-        let woken = catch_unwind(AssertUnwindSafe(|| waker.wake()));
-        // What it panicked with may panic again, when it is dropped. The panic hook has reported it.
-        woken.unwrap_or_else(core::mem::forget);
     }
 }
