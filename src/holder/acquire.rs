@@ -11,7 +11,7 @@ use core::fmt;
 use core::future::Future;
 use core::mem::{self, ManuallyDrop};
 use core::ops::ControlFlow;
-use core::pin::{Pin, pin};
+use core::pin::Pin;
 use core::task::{Context, Poll, Waker};
 use core::time::Duration;
 
@@ -21,13 +21,12 @@ use super::lease::Lease;
 use super::role::Role;
 use super::state::backend::{Options, Place, Turn};
 use super::state::{HolderState, Tenure};
-use super::time::sleep::Sleep;
+use super::time::timeout::Timeout;
 use crate::engine::first_try::FirstTry;
 use crate::grantor::Payload;
 use crate::store::key::Key;
 use crate::sync::convoy::block_for_lease;
 use crate::sync::std_arc::Arc;
-use crate::sync::time;
 use crate::waiting::queues::MaxWaiters;
 
 /// A request for a lease: await it in a task, or [wait](Self::wait) for it in a thread. Made by
@@ -66,17 +65,11 @@ pub struct Acquire<K: Key = String> {
     unsent: Option<(Arc<HolderState<K>>, K)>,
     /// The request from then on, until it is ready.
     sent: Option<Tenure<K>>,
-    rare: Option<Box<Rare>>,
-    limit: Option<Duration>,
+    timeout: Timeout,
+    value: Option<Payload>,
     max_waiters: MaxWaiters,
     queues: bool,
     takes_over: bool,
-}
-
-/// What few requests need, boxed together so that the others pay for one null pointer.
-struct Rare {
-    sleep: Option<Sleep>,
-    value: Option<Payload>,
 }
 
 type Granted<K> = Result<Lease<K>, AcquireError>;
@@ -88,8 +81,8 @@ impl<K: Key> Acquire<K> {
         Self {
             unsent,
             sent: None,
-            rare: None,
-            limit: None,
+            timeout: Timeout::default(),
+            value: None,
             max_waiters: MaxWaiters::UNBOUNDED,
             queues: true,
             takes_over,
@@ -101,8 +94,8 @@ impl<K: Key> Acquire<K> {
         let mut request = Self {
             unsent: None,
             sent: None,
-            rare: None,
-            limit: None,
+            timeout: Timeout::default(),
+            value: None,
             max_waiters: MaxWaiters::UNBOUNDED,
             queues: true,
             takes_over: false,
@@ -120,7 +113,7 @@ impl<K: Key> Acquire<K> {
     ///
     /// See [`Acquire`].
     pub fn timeout(mut self, limit: Duration) -> Self {
-        self.limit = Some(limit);
+        self.timeout.limit = Some(limit);
         self
     }
 
@@ -188,12 +181,8 @@ impl<K: Key> Acquire<K> {
     /// Sets the value that a remote grantor stores with the grant. Only for remote leases: the in-process fast path of
     /// `wait` would leak it.
     pub(crate) fn with_value(mut self, value: Payload) -> Self {
-        self.rare().value = Some(value);
+        self.value = Some(value);
         self
-    }
-
-    fn rare(&mut self) -> &mut Rare {
-        self.rare.get_or_insert_with(|| Box::new(Rare { sleep: None, value: None }))
     }
 
     /// Parks the thread until the lease is granted.
@@ -239,7 +228,8 @@ impl<K: Key> Acquire<K> {
     /// Moves everything except `unsent` into a new request.
     #[inline(always)]
     fn take_rest(&mut self) -> Self {
-        Self { unsent: None, sent: self.sent.take(), rare: self.rare.take(), ..*self }
+        let (timeout, value) = (mem::take(&mut self.timeout), self.value.take());
+        Self { unsent: None, sent: self.sent.take(), timeout, value, ..*self }
     }
 
     #[cold]
@@ -250,9 +240,8 @@ impl<K: Key> Acquire<K> {
                 return done;
             }
         }
-        // By the system's clock alone: the table's may stand still, or jump.
-        let limit = self.limit.take_if(|limit| !limit.is_zero());
-        let until = limit.and_then(|limit| time::now().checked_add(limit));
+        // A single attempt ends with the backend's response.
+        let until = if self.timeout.is_zero() { None } else { self.timeout.take_deadline() };
         block_for_lease(Pin::new(&mut *self), until).unwrap_or_else(|| self.give_up())
     }
 
@@ -356,18 +345,8 @@ impl<K: Key> Acquire<K> {
         done.unwrap_or_else(|| self.fail(AcquireError::TimedOut))
     }
 
-    /// Returns the longest time to wait. A single attempt ends by its answer.
-    fn time_limit(&self) -> Option<Duration> {
-        self.limit.filter(|limit| !limit.is_zero())
-    }
-
-    /// Returns whether the request makes a single attempt.
-    fn is_single(&self) -> bool {
-        self.limit == Some(Duration::ZERO)
-    }
-
     fn may_queue(&self) -> bool {
-        self.queues && !self.is_single()
+        self.queues && !self.timeout.is_zero()
     }
 
     /// Asks for the resource, or finds out whether it is this request's turn.
@@ -387,7 +366,7 @@ impl<K: Key> Acquire<K> {
             let turn = match &queued {
                 Some(queued) => backend.turn(tenure, queued.place, cx.waker()),
                 None => {
-                    let value = self.rare.as_ref().and_then(|rare| rare.value.as_ref());
+                    let value = self.value.as_ref();
                     let options = Options {
                         queues: self.may_queue(),
                         max_waiters: self.max_waiters,
@@ -418,7 +397,7 @@ impl<K: Key> Acquire<K> {
                         return Poll::Ready(done);
                     }
                 }
-                Err(AcquireError::Held { .. }) if self.is_single() && self.queues => {
+                Err(AcquireError::Held { .. }) if self.timeout.is_zero() && self.queues => {
                     return Poll::Ready(self.fail(AcquireError::TimedOut));
                 }
                 Err(error) => return Poll::Ready(self.fail(error)),
@@ -456,14 +435,11 @@ impl<K: Key> Future for Acquire<K> {
         if let Poll::Ready(done) = this.poll_turn(cx) {
             return Poll::Ready(done);
         }
-        if let Some(limit) = this.time_limit() {
-            let time = this.sent().holder.leases.time.clone();
-            let sleep = this.rare().sleep.get_or_insert_with(|| Sleep::new(time, limit));
-            if pin!(sleep).poll(cx).is_ready() {
-                return Poll::Ready(this.give_up());
-            }
-        }
-        Poll::Pending
+        // A single attempt ends with the backend's response.
+        let (false, Some(tenure)) = (this.timeout.is_zero(), &this.sent) else {
+            return Poll::Pending;
+        };
+        this.timeout.poll(&tenure.holder.leases.time, cx).map(|()| this.give_up())
     }
 }
 

@@ -13,7 +13,7 @@ use super::error::{AcquireError, Lost};
 use super::kept::Kept;
 use super::lease::Lease;
 use super::state::HolderState;
-use super::time::timeout::Timeout;
+use super::time::composite::Composite;
 use crate::store::key::Key;
 use crate::sync::std_arc::Arc;
 use crate::waiting::queues::MaxWaiters;
@@ -42,7 +42,7 @@ pub struct AcquireAll<K: Key = String> {
     keys: Vec<(K, usize)>,
     limit: Option<Duration>,
     max_waiters: MaxWaiters,
-    sent: Option<Timeout<Vec<Lease<K>>>>,
+    sent: Option<Composite<Vec<Lease<K>>>>,
 }
 
 impl<K: Key + Ord> AcquireAll<K> {
@@ -97,7 +97,7 @@ impl<K: Key> AcquireAll<K> {
         self.send().wait(limit)
     }
 
-    fn send(&mut self) -> &mut Timeout<Vec<Lease<K>>> {
+    fn send(&mut self) -> &mut Composite<Vec<Lease<K>>> {
         self.sent.get_or_insert_with(|| {
             let all = acquire_all(
                 self.holder.clone(),
@@ -105,7 +105,7 @@ impl<K: Key> AcquireAll<K> {
                 self.limit,
                 self.max_waiters,
             );
-            Timeout::new(self.holder.leases.time.clone(), all)
+            Composite::new(self.holder.leases.time.clone(), all)
         })
     }
 }

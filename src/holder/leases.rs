@@ -12,6 +12,7 @@ use super::reply::Reply;
 use super::report::deadlock::Deadlock;
 use super::report::ends::Ends;
 use super::state::{HolderState, LeasesState};
+use super::time::base::Timebase;
 use super::time::sleep::Sleep;
 use crate::clock::{BootClock, Clock, TickRate};
 use crate::grantor::Grantor;
@@ -473,6 +474,11 @@ impl<K: Key> Leases<K> {
     /// Returns a future that is ready at a tick of that clock.
     pub(crate) fn sleep_until(&self, tick: u64) -> Sleep {
         Sleep::until(self.state.time.clone(), tick)
+    }
+
+    /// Returns that clock, with its timers.
+    pub(crate) fn timebase(&self) -> &Arc<dyn Timebase> {
+        &self.state.time
     }
 
     /// Returns the present tick of that clock.

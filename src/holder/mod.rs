@@ -45,6 +45,7 @@ pub(crate) use remote::host::Grants;
 pub(crate) use remote::scope::{Connection, Query, Scope, Shadow};
 pub(crate) use time::reminder::Reminder;
 pub(crate) use time::sleep::Sleep;
+pub(crate) use time::timeout::Timeout;
 
 pub use acquire::Acquire;
 pub use acquire_all::AcquireAll;

@@ -19,7 +19,7 @@ use crate::holder::remote::gate::{GatedRequest, Granted, MAX_REMOTE_HOLDERS, wit
 use crate::holder::remote::host;
 use crate::holder::role::Role;
 use crate::holder::state::{HolderState, Tenure};
-use crate::holder::time::timeout::Timeout;
+use crate::holder::time::composite::Composite;
 use crate::id::Token;
 use crate::store::into_key::IntoKey;
 use crate::store::key::Key;
@@ -136,7 +136,7 @@ struct Request<K: Key> {
 /// A request that its first attempt did not complete.
 enum Sent<K: Key> {
     Local(Acquire<K>),
-    Remote(Timeout<(Lease<K>, Token)>),
+    Remote(Composite<(Lease<K>, Token)>),
     Failed(AcquireError),
 }
 
@@ -213,7 +213,7 @@ impl<K: Key> Request<K> {
         }
         let may_queue = queues && limit != Some(Duration::ZERO);
         let request = GatedRequest::new(holder.clone(), tenure.key.clone(), role, may_queue);
-        Sent::Remote(Timeout::new(holder.leases.time.clone(), async move {
+        Sent::Remote(Composite::new(holder.leases.time.clone(), async move {
             match request.run().await {
                 Err(AcquireError::Held { .. }) if queues => Err(AcquireError::TimedOut),
                 result => result,

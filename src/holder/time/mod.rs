@@ -1,6 +1,7 @@
 //! The clock of the leases, timers on it, and the thread that renews leases in the background.
 
 pub(super) mod base;
+pub(super) mod composite;
 pub(super) mod reminder;
 pub(super) mod renewal_thread;
 pub(super) mod sleep;

@@ -1,60 +1,53 @@
-//! The timeout of a request that consists of several others.
+//! The timeout of a request that can be awaited in a task or waited for in a thread.
 
-use core::future::Future;
 use core::pin::Pin;
-use core::task::{Context, Poll, ready};
+use core::task::{Context, Poll};
 use core::time::Duration;
+use std::time::Instant;
 
 use super::base::Timebase;
 use super::sleep::Sleep;
-use crate::holder::error::AcquireError;
-use crate::sync::convoy::block_for_lease;
 use crate::sync::std_arc::Arc;
 use crate::sync::time;
 
-type Request<T> = Pin<Box<dyn Future<Output = Result<T, AcquireError>> + Send>>;
-
-/// Runs a request and drops it at its time limit. A limit of zero sets no timer: such a request does not queue, and
-/// ends with the backend's response.
-pub(in crate::holder) struct Timeout<T> {
-    time: Arc<dyn Timebase>,
-    request: Option<Request<T>>,
-    sleep: Option<Sleep>,
+/// A task measures the timeout by the clock of the leases, so it needs no runtime. A thread measures it by the system
+/// clock, because that of the leases may stand still or jump.
+#[derive(Default)]
+pub(crate) struct Timeout {
+    /// `None`: the request waits forever.
+    pub(crate) limit: Option<Duration>,
+    /// Boxed, because most requests never wait.
+    sleep: Option<Box<Sleep>>,
 }
 
-impl<T> Timeout<T> {
-    pub(in crate::holder) fn new(
-        time: Arc<dyn Timebase>,
-        request: impl Future<Output = Result<T, AcquireError>> + Send + 'static,
-    ) -> Self {
-        Self { time, request: Some(Box::pin(request)), sleep: None }
+impl Timeout {
+    /// Returns whether the request must not wait at all.
+    #[inline]
+    pub(crate) fn is_zero(&self) -> bool {
+        self.limit == Some(Duration::ZERO)
     }
 
-    /// Blocks the thread. Uses the system clock, because the table's may stand still or jump.
-    pub(in crate::holder) fn wait(&mut self, limit: Option<Duration>) -> Result<T, AcquireError> {
-        let mut request = self.request.take().expect("a request was polled after it was ready");
-        let until = limit.filter(|it| !it.is_zero()).and_then(|it| time::now().checked_add(it));
-        block_for_lease(request.as_mut(), until).unwrap_or(Err(AcquireError::TimedOut))
+    /// Returns whether a task has started to wait.
+    #[inline]
+    pub(crate) fn is_running(&self) -> bool {
+        self.sleep.is_some()
     }
 
-    /// Polls the request. Uses the table's clock.
-    pub(in crate::holder) fn poll(
-        &mut self,
-        limit: Option<Duration>,
-        cx: &mut Context<'_>,
-    ) -> Poll<Result<T, AcquireError>> {
-        let request = self.request.as_mut().expect("a request was polled after it was ready");
-        let result = match (request.as_mut().poll(cx), limit) {
-            (Poll::Ready(result), _) => result,
-            (Poll::Pending, None | Some(Duration::ZERO)) => return Poll::Pending,
-            (Poll::Pending, Some(limit)) => {
-                let sleep = self.sleep.get_or_insert_with(|| Sleep::new(self.time.clone(), limit));
-                ready!(Pin::new(sleep).poll(cx));
-                Err(AcquireError::TimedOut)
+    /// Returns the deadline for a thread that blocks now. [`poll`](Self::poll) stays pending from here on.
+    pub(crate) fn take_deadline(&mut self) -> Option<Instant> {
+        self.limit.take().and_then(|limit| time::now().checked_add(limit))
+    }
+
+    /// Returns `Ready` once the limit has passed since the first call.
+    #[inline]
+    pub(crate) fn poll(&mut self, time: &Arc<dyn Timebase>, cx: &mut Context<'_>) -> Poll<()> {
+        match self.limit {
+            None => Poll::Pending,
+            Some(Duration::ZERO) => Poll::Ready(()),
+            Some(limit) => {
+                let start = || Box::new(Sleep::new(time.clone(), limit));
+                Pin::new(self.sleep.get_or_insert_with(start)).poll(cx)
             }
-        };
-        // Releases what the request holds, even if the caller keeps the future.
-        (self.request, self.sleep) = (None, None);
-        Poll::Ready(result)
+        }
     }
 }

@@ -16,13 +16,12 @@ use super::claim::{Claim, Hold};
 use super::entry::{Asker, Outcome, Reserved};
 use super::shared::WorkerState;
 use super::state::{NoItem, State};
-use crate::holder::{AcquireError, Lease, Sleep, block_until};
+use crate::holder::{AcquireError, Lease, Timeout, block_until};
 use crate::id::Token;
 use crate::patterns::next_error::NextError;
 use crate::store::key::Key;
 use crate::sync::std_arc::Arc;
 use crate::sync::std_atomic::Ordering;
-use crate::sync::time;
 
 impl<K: Key, T> WorkerState<K, T> {
     /// Returns what the state needs to know of this worker.
@@ -104,10 +103,9 @@ pub struct Next<K: Key, T> {
     worker: Option<Arc<WorkerState<K, T>>>,
     /// The place in the line of requests that wait.
     ticket: Option<u64>,
-    limit: Option<Duration>,
+    timeout: Timeout,
     until_empty: bool,
     has_yielded: bool,
-    sleep: Option<Box<Sleep>>,
 }
 
 const OVER: &str = "a request was polled after it was ready";
@@ -117,10 +115,9 @@ impl<K: Key, T> Next<K, T> {
         Self {
             worker: Some(worker),
             ticket: None,
-            limit: None,
+            timeout: Timeout::default(),
             until_empty: false,
             has_yielded: false,
-            sleep: None,
         }
     }
 
@@ -137,7 +134,7 @@ impl<K: Key, T> Next<K, T> {
     ///
     /// See [`Next`].
     pub fn timeout(mut self, limit: Duration) -> Self {
-        self.limit = Some(limit);
+        self.timeout.limit = Some(limit);
         self
     }
 
@@ -179,8 +176,7 @@ impl<K: Key, T> Next<K, T> {
         if let Some(done) = self.begin(|_| true) {
             return done;
         }
-        // By the system's clock alone: that of the leases may stand still, or jump.
-        let until = self.limit.take().and_then(|limit| time::now().checked_add(limit));
+        let until = self.timeout.take_deadline();
         block_until(pin!(&mut self), until).unwrap_or_else(|| self.give_up())
     }
 
@@ -190,12 +186,12 @@ impl<K: Key, T> Next<K, T> {
         &mut self,
         may_ask: impl FnMut(&mut State<K, T>) -> bool,
     ) -> Option<Result<Claim<K, T>, NextError>> {
-        if self.ticket.is_some() || self.sleep.is_some() {
+        if self.ticket.is_some() || self.timeout.is_running() {
             return None;
         }
         match self.ask(&mut None, may_ask) {
             Poll::Ready(done) => Some(done),
-            Poll::Pending if self.limit == Some(Duration::ZERO) => Some(Err(NextError::TimedOut)),
+            Poll::Pending if self.timeout.is_zero() => Some(Err(NextError::TimedOut)),
             Poll::Pending => None,
         }
     }
@@ -292,8 +288,7 @@ impl<K: Key, T> Future for Next<K, T> {
 
     fn poll(self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<Self::Output> {
         let this = self.get_mut();
-        let (may_yield, mut yields) =
-            (!this.has_yielded && this.limit != Some(Duration::ZERO), false);
+        let (may_yield, mut yields) = (!this.has_yielded && !this.timeout.is_zero(), false);
         let begun = this.begin(|state| {
             yields = may_yield && state.should_yield();
             !yields
@@ -313,15 +308,8 @@ impl<K: Key, T> Future for Next<K, T> {
         if let Poll::Ready(done) = this.ask(&mut Some(cx.waker().clone()), |_| true) {
             return Poll::Ready(done);
         }
-        if let Some(limit) = this.limit {
-            let worker = this.worker.as_ref().expect(OVER);
-            let new_sleep = || Box::new(worker.shared.leases.sleep(limit));
-            let sleep = this.sleep.get_or_insert_with(new_sleep);
-            if pin!(sleep).poll(cx).is_ready() {
-                return Poll::Ready(this.give_up());
-            }
-        }
-        Poll::Pending
+        let time = this.worker.as_ref().expect(OVER).shared.leases.timebase();
+        this.timeout.poll(time, cx).map(|()| this.give_up())
     }
 }
 

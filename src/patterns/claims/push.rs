@@ -10,10 +10,9 @@ use super::error::PushError;
 use super::item::PushOptions;
 use super::shared::{Owner, Shared};
 use super::state::Rejected;
-use crate::holder::{Sleep, block_until};
+use crate::holder::{Timeout, block_until};
 use crate::store::key::Key;
 use crate::sync::std_arc::Arc;
-use crate::sync::time;
 
 /// Tries to add an item. With a waker, the producer waits in line if the queue is full; otherwise it leaves the line.
 pub(super) fn try_push<K: Key, T>(
@@ -70,14 +69,13 @@ pub struct Push<K: Key, T> {
     item: Option<(K, T)>,
     options: PushOptions,
     ticket: Option<u64>,
-    limit: Option<Duration>,
-    sleep: Option<Sleep>,
+    timeout: Timeout,
 }
 
 impl<K: Key, T> Push<K, T> {
     pub(super) fn new(queue: Arc<Owner<K, T>>, key: K, item: T) -> Self {
         let (item, options) = (Some((key, item)), PushOptions::new());
-        Self { queue, item, options, ticket: None, limit: None, sleep: None }
+        Self { queue, item, options, ticket: None, timeout: Timeout::default() }
     }
 
     /// Sets the options of the item. A delay counts from when the item enters the queue.
@@ -88,7 +86,7 @@ impl<K: Key, T> Push<K, T> {
 
     /// Sets the longest time to wait (default: no limit), after which the push fails with [`PushError::Full`].
     pub fn timeout(mut self, limit: Duration) -> Self {
-        self.limit = Some(limit);
+        self.timeout.limit = Some(limit);
         self
     }
 
@@ -99,8 +97,7 @@ impl<K: Key, T> Push<K, T> {
     /// Returns the item in a [`PushError`] if its key exists, its term is invalid, the queue is closed, or the timeout
     /// passes.
     pub fn wait(mut self) -> Result<(), PushError<T>> {
-        // The system clock, as in `Next::wait`.
-        let until = self.limit.take().and_then(|limit| time::now().checked_add(limit));
+        let until = self.timeout.take_deadline();
         block_until(pin!(&mut self), until).unwrap_or_else(|| self.give_up())
     }
 
@@ -127,12 +124,7 @@ impl<K: Key, T> Future for Push<K, T> {
             Err((key, PushError::Full(item))) => this.item = Some((key, item)),
             done => return Poll::Ready(done.map_err(|(_, error)| error)),
         }
-        let Some(limit) = this.limit else { return Poll::Pending };
-        let sleep = this.sleep.get_or_insert_with(|| this.queue.0.leases.sleep(limit));
-        if limit.is_zero() || Pin::new(sleep).poll(cx).is_ready() {
-            return Poll::Ready(this.give_up());
-        }
-        Poll::Pending
+        this.timeout.poll(this.queue.0.leases.timebase(), cx).map(|()| this.give_up())
     }
 }
 

@@ -10,10 +10,9 @@ use core::time::Duration;
 use super::directory::Directory;
 use super::entry::Entry;
 use super::index::EntryId;
-use crate::holder::{Sleep, block_until};
+use crate::holder::{Timeout, block_until};
 use crate::store::key::Key;
 use crate::sync::std_arc::Arc;
-use crate::sync::time;
 
 /// Waits until a key has an owner, and returns its entry. Await it in a task, or [wait](Self::wait) for it in a thread.
 /// Made by [`Registry::find`](super::Registry::find).
@@ -38,15 +37,14 @@ pub struct Find<K: Key, V: Send + Sync + 'static> {
     key: K,
     /// The id under which it waits.
     id: Option<EntryId>,
-    limit: Option<Duration>,
-    sleep: Option<Sleep>,
+    timeout: Timeout,
 }
 
 type Found<K, V> = Result<Entry<K, V>, FindError>;
 
 impl<K: Key, V: Send + Sync + 'static> Find<K, V> {
     pub(super) fn new(directory: Arc<Directory<K, V>>, key: K) -> Self {
-        Self { directory, key, id: None, limit: None, sleep: None }
+        Self { directory, key, id: None, timeout: Timeout::default() }
     }
 
     /// Sets the longest time to wait, from the first poll on. Default: no limit. It needs no runtime's timer.
@@ -55,7 +53,7 @@ impl<K: Key, V: Send + Sync + 'static> Find<K, V> {
     ///
     /// See [`Find`].
     pub fn timeout(mut self, limit: Duration) -> Self {
-        self.limit = Some(limit);
+        self.timeout.limit = Some(limit);
         self
     }
 
@@ -69,8 +67,7 @@ impl<K: Key, V: Send + Sync + 'static> Find<K, V> {
     ///
     /// See [`Registry::find`](super::Registry::find).
     pub fn wait(mut self) -> Found<K, V> {
-        // By the system's clock: that of the leases may stand still.
-        let until = self.limit.take().and_then(|limit| time::now().checked_add(limit));
+        let until = self.timeout.take_deadline();
         block_until(pin!(self), until).unwrap_or(Err(FindError::TimedOut))
     }
 
@@ -100,12 +97,7 @@ impl<K: Key, V: Send + Sync + 'static> Future for Find<K, V> {
         if let Poll::Ready(found) = this.look(cx) {
             return Poll::Ready(found);
         }
-        let Some(limit) = this.limit else { return Poll::Pending };
-        if limit.is_zero() {
-            return Poll::Ready(Err(FindError::TimedOut));
-        }
-        let sleep = this.sleep.get_or_insert_with(|| this.directory.leases.sleep(limit));
-        pin!(sleep).poll(cx).map(|()| Err(FindError::TimedOut))
+        this.timeout.poll(this.directory.leases.timebase(), cx).map(|()| Err(FindError::TimedOut))
     }
 }
 
@@ -119,7 +111,7 @@ impl<K: Key, V: Send + Sync + 'static> Drop for Find<K, V> {
 
 impl<K: Key, V: Send + Sync + 'static> fmt::Debug for Find<K, V> {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.debug_struct("Find").field("limit", &self.limit).finish_non_exhaustive()
+        f.debug_struct("Find").field("limit", &self.timeout.limit).finish_non_exhaustive()
     }
 }
 
