@@ -14,7 +14,7 @@ use super::error::Lost;
 use super::lease::Lease;
 use super::state::{HolderState, WeakTenure};
 use super::time::base::Timebase;
-use super::time::sleep::Sleep;
+use super::time::timer::Timer;
 use crate::store::key::Key;
 use crate::sync::Lock;
 use crate::sync::std_arc::Arc;
@@ -46,7 +46,7 @@ struct Relay<K: Key> {
 
 struct RelayState<K: Key> {
     task: Option<Waker>,
-    watchdog: Option<Sleep>,
+    watchdog: Timer,
     tenures: Vec<WeakTenure<K>>,
     /// A lease may be lost or no longer renewed, so the task must enrol all of them again.
     is_stale: bool,
@@ -97,7 +97,8 @@ impl<'a, K: Key> Kept<'a, K> {
         let relay = self.relay.get_or_insert_with(|| Relay::new(self.holder));
         let (task, known) = (task.clone(), self.enrolled.len());
         let mut state = relay.state.lock();
-        let replaced = (state.task.replace(task), state.watchdog.take());
+        let replaced = state.task.replace(task);
+        state.watchdog.clear();
         let from = if mem::take(&mut state.is_stale) { 0 } else { known };
         state.tenures.extend(self.leases[known..].iter().map(|lease| lease.tenure().downgrade()));
         drop(state);
@@ -136,7 +137,12 @@ impl<K: Key> Drop for Kept<'_, K> {
 
 impl<K: Key> Relay<K> {
     fn new(holder: &HolderState<K>) -> Arc<Self> {
-        let state = RelayState { task: None, watchdog: None, tenures: Vec::new(), is_stale: false };
+        let state = RelayState {
+            task: None,
+            watchdog: Timer::default(),
+            tenures: Vec::new(),
+            is_stale: false,
+        };
         Arc::new_cyclic(|relay| {
             let waker = |act: fn(&Self)| weak_waker(relay.clone(), move |relay| act(relay));
             Self {
@@ -154,7 +160,7 @@ impl<K: Key> Relay<K> {
         let due = self.time.now().saturating_add(self.patience);
         let mut state = self.state.lock();
         let Some(task) = state.task.take() else { return };
-        state.watchdog.insert(Sleep::until(self.time.clone(), due)).set_waker(&self.on_hang);
+        state.watchdog.set(&self.time, due, || self.on_hang.clone());
         drop(state);
         task.wake();
     }
@@ -167,7 +173,7 @@ impl<K: Key> Relay<K> {
     fn stop_renewing(&self) {
         // Holds the lock throughout, so that a task that resumes now enrols its leases afterwards.
         let mut state = self.state.lock();
-        if state.watchdog.is_some() {
+        if state.watchdog.is_set() {
             state.is_stale = true;
             for tenure in state.tenures.iter().filter_map(WeakTenure::upgrade) {
                 tenure.renew_in_background(Duration::ZERO);

@@ -471,11 +471,6 @@ impl<K: Key> Leases<K> {
         Sleep::new(self.state.time.clone(), after)
     }
 
-    /// Returns a future that is ready at a tick of that clock.
-    pub(crate) fn sleep_until(&self, tick: u64) -> Sleep {
-        Sleep::until(self.state.time.clone(), tick)
-    }
-
     /// Returns that clock, with its timers.
     pub(crate) fn timebase(&self) -> &Arc<dyn Timebase> {
         &self.state.time

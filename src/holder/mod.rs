@@ -43,9 +43,8 @@ pub(crate) use crate::sync::waker_set::Wakers;
 pub(crate) use lease::Renewed;
 pub(crate) use remote::host::Grants;
 pub(crate) use remote::scope::{Connection, Query, Scope, Shadow};
-pub(crate) use time::reminder::Reminder;
-pub(crate) use time::sleep::Sleep;
 pub(crate) use time::timeout::Timeout;
+pub(crate) use time::timer::Timer;
 
 pub use acquire::Acquire;
 pub use acquire_all::AcquireAll;

@@ -13,7 +13,7 @@ use crate::sync::wake::WakeOnDrop;
 /// The wakers of tasks, by ticks of the table's clock.
 pub(crate) struct Timers {
     alarm: Arc<Alarm>,
-    wakers: Lock<BTreeMap<Timer, Waker>>,
+    wakers: Lock<BTreeMap<TimerId, Waker>>,
     /// The number of the next timer.
     numbers: Count,
     /// The earliest tick, or `u64::MAX` if there is no timer. Read without the lock.
@@ -22,7 +22,7 @@ pub(crate) struct Timers {
 
 /// Names a timer that was set. The number distinguishes timers of one tick.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
-pub(crate) struct Timer {
+pub(crate) struct TimerId {
     tick: u64,
     number: u64,
 }
@@ -34,9 +34,9 @@ impl Timers {
     }
 
     /// Sets a timer, which wakes a task at a tick of the clock.
-    pub(crate) fn set(&self, tick: u64, waker: Waker) -> Timer {
+    pub(crate) fn set(&self, tick: u64, waker: Waker) -> TimerId {
         // Relaxed: it matters only that no two timers have the same number.
-        let timer = Timer { tick, number: self.numbers.fetch_add(1, Ordering::Relaxed) };
+        let timer = TimerId { tick, number: self.numbers.fetch_add(1, Ordering::Relaxed) };
         let mut wakers = self.wakers.lock();
         wakers.insert(timer, waker);
         self.note_next(&wakers);
@@ -46,7 +46,7 @@ impl Timers {
     }
 
     /// Removes a timer, if it has not fired yet.
-    pub(crate) fn clear(&self, timer: Timer) {
+    pub(crate) fn clear(&self, timer: TimerId) {
         let mut wakers = self.wakers.lock();
         let waker = wakers.remove(&timer);
         self.note_next(&wakers);
@@ -56,7 +56,7 @@ impl Timers {
     }
 
     /// Stores the earliest tick. The caller has the lock.
-    fn note_next(&self, wakers: &BTreeMap<Timer, Waker>) {
+    fn note_next(&self, wakers: &BTreeMap<TimerId, Waker>) {
         let next = wakers.first_key_value().map_or(u64::MAX, |(timer, _)| timer.tick);
         // SeqCst: pairs with the load in `next`. The caller looks at the alarm after this store, and the sweeper sets
         // the alarm before that load, so one of them finds the other (invariant P13).
@@ -75,7 +75,7 @@ impl Timers {
             return;
         }
         let mut wakers = self.wakers.lock();
-        let later = wakers.split_off(&Timer { tick: now.saturating_add(1), number: 0 });
+        let later = wakers.split_off(&TimerId { tick: now.saturating_add(1), number: 0 });
         let due = core::mem::replace(&mut *wakers, later);
         self.note_next(&wakers);
         drop(wakers);

@@ -12,8 +12,8 @@ use crate::grantor::Grantor;
 use crate::grantor::message::{Answer, Client, Message};
 use crate::holder::role::Role;
 use crate::holder::state::LeasesState;
-use crate::holder::time::base::{RenewalTimer, Timebase};
-use crate::holder::time::reminder::Reminder;
+use crate::holder::time::base::Timebase;
+use crate::holder::time::timer::Timer;
 use crate::id::HolderId;
 use crate::store::key::Key;
 use crate::sync::Lock;
@@ -30,7 +30,7 @@ pub(super) struct Remote<K: Key, S, C> {
     pub(super) leases: OnceLock<Weak<LeasesState<K>>>,
     pub(super) state: Lock<RemoteState<K>>,
     /// When [`run`](Self::run) is called next.
-    next_run: Lock<Reminder<u64, RenewalTimer>>,
+    next_run: Lock<Timer>,
 }
 
 impl<K: Key, S, C> Remote<K, S, C>
@@ -46,7 +46,7 @@ where
             grantor,
             own: own.clone(),
             leases: OnceLock::new(),
-            next_run: Lock::new(Reminder::default()),
+            next_run: Lock::new(Timer::default()),
         })
     }
 
@@ -140,18 +140,9 @@ where
 
     /// Sets a timer that calls [`run`](Self::run) at a tick, or before.
     fn run_at(&self, tick: u64) {
-        let mut next_run = self.next_run.lock();
-        if next_run.timer().is_some_and(|renewal| !renewal.will_fire()) {
-            next_run.clear();
-        }
-        let Some(reserved) = next_run.reserve(tick) else { return };
-        drop(next_run);
-        let ticks = tick.saturating_sub(self.local.clock.now());
-        let renewal = self.local.renew_after(ticks, weak_waker(self.own.clone(), |it| it.run()));
-        let unneeded = self.next_run.lock().keep(reserved, renewal);
-        if let Some(renewal) = unneeded {
-            self.local.cancel_renewal(renewal);
-        }
+        let (time, now): (Arc<dyn Timebase>, _) = (self.local.clone(), self.local.clock.now());
+        let waker = || weak_waker(self.own.clone(), |remote| remote.run());
+        self.next_run.lock().set_renewal(&time, now, tick, waker);
     }
 
     /// Sends the messages that are due, and ends the leases that are over.

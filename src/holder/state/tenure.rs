@@ -29,8 +29,7 @@ use crate::holder::error::{AcquireError, Cause, Lost};
 use crate::holder::grant::{Grant, NotRenewed};
 use crate::holder::report::ends::End;
 use crate::holder::role::{Mode, Role};
-use crate::holder::time::base::RenewalTimer;
-use crate::holder::time::reminder::Reminder;
+use crate::holder::time::timer::Timer;
 use crate::id::{HolderId, Token};
 use crate::store::key::Key;
 use crate::sync::Lock;
@@ -40,7 +39,6 @@ use crate::sync::std_arc::{Arc, Weak};
 use crate::sync::std_atomic::{AtomicBool, AtomicU64 as Count};
 use crate::sync::wake::{wake_all, waker_fn};
 use crate::sync::waker_set::Wakers;
-use crate::waiting::timers::Timer;
 
 /// One request of a holder, and the lease that it is granted. Each handle of the lease has a clone.
 pub(crate) type Tenure<K> = Entry<TenureData<K>>;
@@ -87,9 +85,9 @@ pub(crate) struct Extras {
     /// The lease is renewed in the background until this tick.
     pub(crate) renewed_until: u64,
     /// The timer for the next renewal in the background.
-    pub(crate) renewal: Reminder<(), RenewalTimer>,
+    pub(crate) renewal: Timer,
     /// The timer by which the table's sweeper checks whether the lease is over.
-    pub(crate) check: Reminder<u64, Timer>,
+    pub(crate) check: Timer,
 }
 
 // SAFETY: `Tenure::insert` uses the roster of `holder`. Zeroed notes are two zeros and an empty box.
@@ -480,8 +478,9 @@ impl<K: Key> Tenure<K> {
     pub(crate) fn renew_in_background(&self, limit: Duration) {
         let time = self.holder.time();
         let limit = time.rate().ticks_floor(limit);
-        self.set_renewed_until(time.now().saturating_add(limit));
-        self.schedule_renewal();
+        let now = time.now();
+        self.set_renewed_until(now.saturating_add(limit));
+        self.schedule_renewal(now);
     }
 
     /// Limits the renewals in the background to one more, after which the lease is valid for another term. Does nothing
@@ -508,25 +507,11 @@ impl<K: Key> Tenure<K> {
     }
 
     /// Sets the timer for the next renewal in the background, a third of the term from now, unless there is one.
-    fn schedule_renewal(&self) {
+    fn schedule_renewal(&self, now: u64) {
+        let (time, tick) = (&self.holder.leases.time, now.saturating_add(self.holder.terms.third));
         let mut extras = self.extras().lock();
-        if extras.renewal.timer().is_some_and(|renewal| !renewal.will_fire()) {
-            extras.renewal.clear();
-        }
-        let Some(reserved) = extras.renewal.reserve(()) else { return };
-        drop(extras);
-        let time = self.holder.time();
-        let renewal = time.renew_after(self.holder.terms.third, waker(self, Self::run_renewal));
-        let mut extras = self.extras().lock();
-        // It is not needed if the lease has ended.
-        let unneeded = if self.mark_cleanup() {
-            extras.renewal.keep(reserved, renewal)
-        } else {
-            Some(renewal)
-        };
-        drop(extras);
-        if let Some(renewal) = unneeded {
-            time.cancel_renewal(renewal);
+        if self.mark_cleanup() {
+            extras.renewal.set_renewal(time, now, tick, || waker(self, Self::run_renewal));
         }
     }
 
@@ -545,7 +530,7 @@ impl<K: Key> Tenure<K> {
         }
         let lease = self.lease();
         if keeper.renewable_for(lease) >= terms.enough || self.move_deadline().is_ok() {
-            self.schedule_renewal();
+            self.schedule_renewal(now);
         } else {
             self.schedule_check(now);
         }
@@ -579,16 +564,9 @@ impl<K: Key> Tenure<K> {
 
     /// Sets a timer by which the sweeper checks the lease at a tick, or before.
     pub(crate) fn schedule_check(&self, tick: u64) {
-        let Some(reserved) = self.extras().lock().check.reserve(tick) else { return };
-        let time = self.holder.time();
-        let timer = time.wake_at(tick, waker(self, Self::run_check));
         let mut extras = self.extras().lock();
-        // It is not needed if the lease has ended.
-        let unneeded =
-            if self.mark_cleanup() { extras.check.keep(reserved, timer) } else { Some(timer) };
-        drop(extras);
-        if let Some(timer) = unneeded {
-            time.forget(timer);
+        if self.mark_cleanup() {
+            extras.check.set(&self.holder.leases.time, tick, || waker(self, Self::run_check));
         }
     }
 
@@ -834,16 +812,11 @@ impl<K: Key> Tenure<K> {
     #[cold]
     fn clean_up(&self) {
         let mut extras = self.extras().lock();
-        let (timer, wakers) = (extras.check.clear(), extras.wakers.take());
-        let renewal = extras.renewal.clear();
+        extras.check.clear();
+        extras.renewal.clear();
+        let wakers = extras.wakers.take();
         drop(extras);
         wake_all(wakers);
-        if let Some(renewal) = renewal {
-            self.holder.time().cancel_renewal(renewal);
-        }
-        if let Some(timer) = timer {
-            self.holder.time().forget(timer);
-        }
     }
 
     /// Drops the reference of the request's future or of the lease, which has left nothing in the table.

@@ -5,31 +5,13 @@ use core::task::Waker;
 use core::time::Duration;
 use std::io;
 
-use super::renewal_thread::{self, ThreadTimer};
 use crate::clock::{Clock, TickRate};
 use crate::engine::state::Engine;
 use crate::error::TryAcquireError;
 use crate::holder::error::AcquireError;
 use crate::store::key::Key;
 use crate::sync::std_arc::Arc;
-use crate::waiting::timers::Timer;
-
-/// A timer for the next renewal of a lease.
-#[derive(Clone, Copy)]
-pub(crate) enum RenewalTimer {
-    BySweep(Timer),
-    ByThread(ThreadTimer),
-}
-
-impl RenewalTimer {
-    /// Returns whether the timer will fire, and was not lost in a fork.
-    pub(crate) fn will_fire(self) -> bool {
-        match self {
-            Self::BySweep(_) => true,
-            Self::ByThread(timer) => timer.is_of_this_process(),
-        }
-    }
-}
+use crate::waiting::timers::TimerId;
 
 /// The time by which leases expire. The trait only hides the type parameters of the table.
 pub(crate) trait Timebase: Send + Sync {
@@ -52,23 +34,19 @@ pub(crate) trait Timebase: Send + Sync {
     /// Returns whether the sweeper runs, or the table is swept by hand.
     fn is_swept(&self) -> bool;
 
+    fn is_swept_by_hand(&self) -> bool;
+
     /// Starts the thread that fires timers and hands expired leases over.
     fn start_sweeper(self: Arc<Self>) -> io::Result<()>;
 
     /// Fails if the calling thread must not queue.
     fn may_wait(&self) -> Result<(), AcquireError>;
 
-    /// Wakes a task when the clock has reached a tick.
-    fn wake_at(&self, tick: u64, waker: Waker) -> Timer;
+    /// Wakes a task when the clock has reached a tick. [`Timer`](super::timer::Timer) wraps this.
+    fn wake_at(&self, tick: u64, waker: Waker) -> TimerId;
 
     /// Cancels a timer of [`wake_at`](Self::wake_at).
-    fn forget(&self, timer: Timer);
-
-    /// Sets a timer that wakes a waker in so many ticks, to renew a lease. The waker must run no code of the user's.
-    fn renew_after(&self, ticks: u64, waker: Waker) -> RenewalTimer;
-
-    /// Cancels a timer of [`renew_after`](Self::renew_after).
-    fn cancel_renewal(&self, renewal: RenewalTimer);
+    fn forget(&self, timer: TimerId);
 }
 
 impl<K: Key, S: BuildHasher + Send + Sync + 'static, C: Clock> Timebase for Engine<K, S, C> {
@@ -100,6 +78,10 @@ impl<K: Key, S: BuildHasher + Send + Sync + 'static, C: Clock> Timebase for Engi
         self.sweeper_thread.is_started()
     }
 
+    fn is_swept_by_hand(&self) -> bool {
+        self.sweeper_thread.is_by_hand()
+    }
+
     fn start_sweeper(self: Arc<Self>) -> io::Result<()> {
         self.ensure_sweeper()
     }
@@ -115,28 +97,12 @@ impl<K: Key, S: BuildHasher + Send + Sync + 'static, C: Clock> Timebase for Engi
         Ok(())
     }
 
-    fn wake_at(&self, tick: u64, waker: Waker) -> Timer {
+    fn wake_at(&self, tick: u64, waker: Waker) -> TimerId {
         self.timers.set(tick, waker)
     }
 
-    fn forget(&self, timer: Timer) {
+    fn forget(&self, timer: TimerId) {
         self.timers.clear(timer);
-    }
-
-    fn renew_after(&self, ticks: u64, waker: Waker) -> RenewalTimer {
-        if !self.sweeper_thread.is_by_hand() {
-            if let Some(timer) = renewal_thread::set(self.rate.duration_floor(ticks), &waker) {
-                return RenewalTimer::ByThread(timer);
-            }
-        }
-        RenewalTimer::BySweep(self.timers.set(self.clock.now().saturating_add(ticks), waker))
-    }
-
-    fn cancel_renewal(&self, renewal: RenewalTimer) {
-        match renewal {
-            RenewalTimer::BySweep(timer) => self.timers.clear(timer),
-            RenewalTimer::ByThread(timer) => renewal_thread::cancel(timer),
-        }
     }
 }
 

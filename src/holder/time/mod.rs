@@ -2,9 +2,9 @@
 
 pub(super) mod base;
 pub(super) mod composite;
-pub(super) mod reminder;
 pub(super) mod renewal_thread;
 pub(super) mod sleep;
 pub(super) mod timeout;
+pub(super) mod timer;
 #[cfg(feature = "tokio")]
 mod tokio;

@@ -57,8 +57,7 @@ impl<K: Key, T> Shared<K, T> {
             hasher: DefaultHashBuilder::default(),
             state: Lock::new(State::new(leases.rate(), max_attempts)),
             on_timer: weak_waker(weak.clone(), |shared| {
-                let timer = shared.state.lock().clear_timer();
-                drop(timer);
+                shared.state.lock().clear_timer();
                 shared.end_lost_claims();
             }),
             leases,
@@ -112,12 +111,11 @@ impl<K: Key, T> Shared<K, T> {
     #[inline(never)]
     fn serve(&self, mut state: impl DerefMut<Target = State<K, T>>) {
         state.serve();
-        let ((wakes, replaced), timer) = (state.take_deferred(), state.next_timer());
-        drop(state);
-        // First, as a waker may block.
-        if let Some((at, reserved)) = timer {
-            self.set_timer(at, reserved);
+        let (wakes, replaced) = state.take_deferred();
+        if let Some(at) = state.next_timer() {
+            state.timer.set(self.leases.timebase(), at, || self.on_timer.clone());
         }
+        drop(state);
         if !wakes.is_empty() {
             wake_all(wakes);
         }
@@ -179,15 +177,6 @@ impl<K: Key, T> Shared<K, T> {
             }
             compared.sort_unstable_by_key(|it| Arc::as_ptr(&it.0));
         }
-    }
-
-    /// Sets a timer for what is due next.
-    #[cold]
-    fn set_timer(&self, at: u64, reserved: u64) {
-        let mut timer = self.leases.sleep_until(at);
-        timer.set_waker(&self.on_timer);
-        let unneeded = self.state.lock().timer.keep(reserved, timer);
-        drop(unneeded);
     }
 
     /// Ends the claims whose leases are over, and offers their items again.

@@ -34,7 +34,7 @@ use super::item::Stats;
 use super::line::{ProducerLine, WorkerLine};
 use super::ready::Ready;
 use crate::clock::TickRate;
-use crate::holder::{Cause, Holder, Reminder, Sleep, Watch};
+use crate::holder::{Cause, Holder, Timer, Watch};
 use crate::id::Token;
 use crate::monitor::queue::QueueMetrics;
 use crate::store::hasher::DefaultHashBuilder;
@@ -92,9 +92,7 @@ pub(super) struct State<K: Key, T> {
     replaced: Vec<Arc<Item<K, T>>>,
     /// Nothing waits, and there is nothing to wake, drop or schedule: a change ends by just releasing the lock.
     is_quiet: bool,
-    pub(super) timer: Reminder<u64, Sleep>,
-    /// When the timer fires, or [`u64::MAX`].
-    timer_at: u64,
+    pub(super) timer: Timer,
     /// Only the counters are kept up to date.
     totals: QueueMetrics,
     requests_since_yield: u8,
@@ -131,8 +129,7 @@ impl<K: Key, T> State<K, T> {
             wakes: Vec::new(),
             replaced: Vec::new(),
             is_quiet: true,
-            timer: Reminder::default(),
-            timer_at: u64::MAX,
+            timer: Timer::default(),
             totals: QueueMetrics::default(),
             requests_since_yield: 0,
             yield_at: u64::MAX,
@@ -217,23 +214,21 @@ impl<K: Key, T> State<K, T> {
         self.is_drained || self.is_closed && self.len() == 0
     }
 
-    /// Returns the tick for which a timer has to be set, if any, and the number of its reservation.
+    /// Returns the tick for which the timer has to be set, if any.
     ///
     /// Delays need one only while workers wait. Claims always do: the queue does not see renewals, so it could not tell
     /// afterwards when a lease had expired.
-    pub(super) fn next_timer(&mut self) -> Option<(u64, u64)> {
-        let claim = self.dues.first(&self.entries, self.timer_at).map(|(due, _)| due);
+    pub(super) fn next_timer(&mut self) -> Option<u64> {
+        let claim = self.dues.first(&self.entries, self.timer.tick()).map(|(due, _)| due);
         let delayed =
             self.delayed.first().filter(|_| !self.waiting.is_empty()).map(|first| first.0);
-        let at = claim.into_iter().chain(delayed).min().filter(|at| *at < self.timer_at)?;
-        self.timer_at = at;
-        self.timer.reserve(at).map(|reserved| (at, reserved))
+        claim.into_iter().chain(delayed).min().filter(|at| *at < self.timer.tick())
     }
 
     /// Notes that the timer has fired, so that the next change sets another.
-    pub(super) fn clear_timer(&mut self) -> Option<Sleep> {
-        (self.timer_at, self.is_quiet) = (u64::MAX, false);
-        self.timer.clear()
+    pub(super) fn clear_timer(&mut self) {
+        self.is_quiet = false;
+        self.timer.clear();
     }
 
     // ---- items by key --------------------------------------------------------------------------
@@ -461,7 +456,7 @@ impl<K: Key, T> State<K, T> {
         mem::forget(mem::replace(&mut self.entries[id].stage, Stage::Claimed(claimed)));
         self.claimed_count += 1;
         self.dues.push(due, ClaimId { number, entry: id }, worker);
-        self.is_quiet &= due >= self.timer_at;
+        self.is_quiet &= due >= self.timer.tick();
         id
     }
 
@@ -609,7 +604,7 @@ impl<K: Key, T> State<K, T> {
         if due < u64::MAX {
             let worker = claimed.worker;
             self.dues.push(due, id, worker);
-            self.is_quiet &= due >= self.timer_at;
+            self.is_quiet &= due >= self.timer.tick();
         }
         self.dues.clean(&self.entries, self.claimed_count);
         true

@@ -20,7 +20,7 @@ use super::entry::{Change, Entry, Event};
 use super::index::{EntryId, Index};
 use super::mirror::{Entries, Mirror};
 use super::overdue::Overdue;
-use crate::holder::{Cause, Leases, Reminder, Sleep};
+use crate::holder::{Cause, Leases, Timer};
 use crate::patterns::changes::{Feed, Later, Next, Source};
 use crate::patterns::remote::{Listing, Sink};
 use crate::store::hasher::DefaultHashBuilder;
@@ -51,7 +51,7 @@ struct State<K: Key, V> {
     removed: u64,
     overdue: Overdue<EntryId>,
     /// When the overdue entries are looked at next.
-    timer: Reminder<Duration, Sleep>,
+    timer: Timer,
     feed: Feed<Change<K, V>>,
     /// Requests that wait until a key is registered. Each has a waker until it is woken.
     finders: BTreeMap<EntryId, Option<Waker>>,
@@ -120,7 +120,7 @@ impl<K: Key, V> Directory<K, V> {
             last_number: 0,
             removed: 0,
             overdue: Overdue::new(KEEP_OVERDUE),
-            timer: Reminder::default(),
+            timer: Timer::default(),
             feed: Feed::new(),
             finders: BTreeMap::new(),
             is_closed: false,
@@ -287,7 +287,7 @@ impl<K: Key, V: Send + Sync + 'static> Directory<K, V> {
         drop(state);
         if is_overdue {
             // When the sweeper has found all leases that expired with this one.
-            self.settle_after(now, Duration::ZERO);
+            self.settle_after(Duration::ZERO);
         }
         later.run();
     }
@@ -296,28 +296,25 @@ impl<K: Key, V: Send + Sync + 'static> Directory<K, V> {
     fn settle(self: &Arc<Self>) {
         let (now, mut later) = (self.leases.time(), Later::new());
         let mut state = self.state.lock();
-        let timer = state.timer.clear();
+        state.timer.clear();
         let entries = state.entries.len();
         for id in state.overdue.due(now, entries) {
             state.remove_overdue(id, &mut later);
         }
         let next = state.overdue.next(now);
         drop(state);
-        drop(timer);
         if let Some(next) = next {
-            self.settle_after(now, next.saturating_sub(now));
+            self.settle_after(next.saturating_sub(now));
         }
         later.run();
     }
 
     /// Sets a timer that calls [`settle`](Self::settle) after some time, or before.
-    fn settle_after(self: &Arc<Self>, now: Duration, time: Duration) {
-        let at = now.saturating_add(time);
-        let Some(reserved) = self.state.lock().timer.reserve(at) else { return };
-        let mut timer = self.leases.sleep(time);
-        timer.set_waker(&weak_waker(Arc::downgrade(self), Self::settle));
-        let unneeded = self.state.lock().timer.keep(reserved, timer);
-        drop(unneeded);
+    fn settle_after(self: &Arc<Self>, time: Duration) {
+        let ticks = self.leases.rate().ticks_floor(time).saturating_add(1);
+        let tick = self.leases.now().saturating_add(ticks);
+        let waker = || weak_waker(Arc::downgrade(self), Self::settle);
+        self.state.lock().timer.set(self.leases.timebase(), tick, waker);
     }
 
     /// Registers nothing from now on. The changes end with the last entry.
@@ -325,14 +322,13 @@ impl<K: Key, V: Send + Sync + 'static> Directory<K, V> {
         let mut later = Later::new();
         let mut state = self.state.lock();
         state.is_closed = true;
-        let timer = state.timer.clear();
+        state.timer.clear();
         for id in state.overdue.take() {
             state.remove_overdue(id, &mut later);
         }
         later.wakers.extend(state.finders.values_mut().filter_map(Option::take));
         state.close_if_over(&mut later);
         drop(state);
-        drop(timer);
         later.run();
     }
 

@@ -13,9 +13,7 @@ use core::task::{Context, Poll, Waker};
 use core::time::Duration;
 
 use crate::grantor::Listed;
-use crate::holder::{
-    Connection, Grants, Query, Reminder, Reply, Sleep, Unreachable, Wakers, wake_all,
-};
+use crate::holder::{Connection, Grants, Query, Reply, Timer, Unreachable, Wakers, wake_all};
 use crate::sync::Lock;
 use crate::sync::panics::catch;
 use crate::sync::std_arc::{Arc, Weak};
@@ -62,7 +60,7 @@ struct State {
     is_notified: bool,
     /// When a notice may next cause a request.
     paused_until: u64,
-    timer: Reminder<u64, Sleep>,
+    timer: Timer,
     /// Requests are numbered from 1. These are the last one that was sent, that has finished, and that was applied.
     sent: u64,
     finished: u64,
@@ -173,16 +171,12 @@ impl Poller {
     fn schedule(self: &Arc<Self>) {
         let mut state = self.state.lock();
         let at = state.next_request();
-        let Some(reserved) = state.timer.reserve(at) else { return };
-        drop(state);
-        let mut timer = self.connection.leases().sleep_until(at);
-        timer.set_waker(&self.waker(|poller| {
-            let fired = poller.state.lock().timer.clear();
-            drop(fired);
-            poller.run();
-        }));
-        let unneeded = self.state.lock().timer.keep(reserved, timer);
-        drop(unneeded);
+        state.timer.set(self.connection.leases().timebase(), at, || {
+            self.waker(|poller| {
+                poller.state.lock().timer.clear();
+                poller.run();
+            })
+        });
     }
 
     fn after(&self, tick: u64, time: Duration) -> u64 {

@@ -96,25 +96,22 @@ impl<K: Key> LocalSlots<K> {
     /// Makes sure that the sweeper comes for the shard's first check.
     #[inline(always)]
     fn arm(&self, number: u16, shard: &mut Shard<K>) {
-        if shard.first_check() < shard.timer_at {
+        if shard.first_check() < shard.timer.tick() - 1 {
             self.set_timer(number, shard);
         }
     }
 
     #[cold]
     fn set_timer(&self, number: u16, shard: &mut Shard<K>) {
-        shard.timer_at = shard.first_check();
-        let sweep = weak_waker(self.own.clone(), move |slots| slots.sweep(number));
-        if let Some(later) = shard.timer.replace(self.time.wake_at(shard.timer_at + 1, sweep)) {
-            self.time.forget(later);
-        }
+        let sweep = || weak_waker(self.own.clone(), move |slots| slots.sweep(number));
+        shard.timer.set(&self.time, shard.first_check() + 1, sweep);
     }
 
     /// Reclaims the expired grants of a shard when its timer fires.
     fn sweep(&self, number: u16) {
         self.update(number, |shard, now, deferred| {
             shard.expire(now, deferred);
-            shard.reset().into_iter().for_each(|timer| self.time.forget(timer));
+            shard.reset();
         });
     }
 

@@ -12,11 +12,11 @@ use slab::Slab;
 use super::pools::Pools;
 use crate::clock::TickRate;
 use crate::holder::role::Role;
+use crate::holder::time::timer::Timer;
 use crate::id::Token;
 use crate::monitor::stats::Stats;
 use crate::sync::std_arc::Arc;
 use crate::sync::wake::WakeOnDrop;
-use crate::waiting::timers::Timer;
 
 pub(super) const NEVER: u64 = u64::MAX;
 
@@ -66,9 +66,8 @@ pub(super) struct Shard<K> {
     check_at: Vec<u64>,
     /// The same by time, plus superseded entries.
     checks: BinaryHeap<Reverse<(u64, usize)>>,
-    /// The sweeper's timer for the first check, and its tick.
-    pub(super) timer: Option<Timer>,
-    pub(super) timer_at: u64,
+    /// Fires one tick after the first check.
+    pub(super) timer: Timer,
     /// `grants` also numbers the tokens, and `waits` the arrivals.
     pub(super) stats: Stats,
     rate: TickRate,
@@ -82,8 +81,7 @@ impl<K: Eq + Clone> Shard<K> {
             waiters: Slab::new(),
             check_at: Vec::new(),
             checks: BinaryHeap::new(),
-            timer: None,
-            timer_at: NEVER,
+            timer: Timer::default(),
             stats: Stats::default(),
             rate,
         }
@@ -236,14 +234,12 @@ impl<K: Eq + Clone> Shard<K> {
         }
     }
 
-    /// Forgets the timer, which has fired, and frees the memory of an idle shard.
-    pub(super) fn reset(&mut self) -> Option<Timer> {
-        let timer = self.timer.take();
-        self.timer_at = NEVER;
+    /// Clears the timer, which has fired, and frees the memory of an idle shard.
+    pub(super) fn reset(&mut self) {
+        self.timer.clear();
         if self.grants.is_empty() && self.waiters.is_empty() {
             *self = Self { stats: self.stats, ..Self::new(self.rate) };
         }
-        timer
     }
 
     pub(super) fn stats(&self) -> Stats {

@@ -1,0 +1,106 @@
+//! A re-armable timer on the clock of the leases.
+
+use core::task::Waker;
+
+use super::base::Timebase;
+use super::renewal_thread::{self, ThreadTimer};
+use crate::sync::std_arc::Arc;
+use crate::waiting::timers::TimerId;
+
+/// Wakes a waker at the earliest tick that it was set for. Dropping the timer cancels it.
+///
+/// An owner that shares its timer keeps it under the lock of the state that it serves, and sets it under that lock. The
+/// waker takes the same lock, [clears](Self::clear) the timer, and sets it again for whatever is still to come. So a
+/// timer cannot fire before it is stored, and a wake-up that was already under way when it was cleared does no harm.
+///
+/// Setting and clearing never wake the waker, but may drop it. Under a lock, use a waker that owns no user data.
+pub(crate) struct Timer {
+    /// [`u64::MAX`] if the timer is not set.
+    tick: u64,
+    armed: Option<Armed>,
+}
+
+/// Which thread fires a timer.
+enum Armed {
+    Sweeper(Arc<dyn Timebase>, TimerId),
+    Renewals(ThreadTimer),
+}
+
+impl Default for Timer {
+    fn default() -> Self {
+        Self { tick: u64::MAX, armed: None }
+    }
+}
+
+impl Timer {
+    /// Returns the tick that the timer is set for, or [`u64::MAX`].
+    #[inline]
+    pub(crate) fn tick(&self) -> u64 {
+        self.tick
+    }
+
+    /// Returns whether the timer was set and not cleared since, even if it has fired.
+    pub(crate) fn is_set(&self) -> bool {
+        self.armed.is_some()
+    }
+
+    /// Makes the table's sweeper wake a waker at `tick`, unless the timer fires by then anyway.
+    pub(crate) fn set(
+        &mut self,
+        time: &Arc<dyn Timebase>,
+        tick: u64,
+        waker: impl FnOnce() -> Waker,
+    ) {
+        if self.fires_by(tick) {
+            return;
+        }
+        if !time.is_swept() {
+            // If the system refuses to start the thread, the next request for a lease reports that.
+            let _ = time.clone().start_sweeper();
+        }
+        *self =
+            Self { tick, armed: Some(Armed::Sweeper(time.clone(), time.wake_at(tick, waker()))) };
+    }
+
+    /// Like [`set`](Self::set), but on the thread that only renews leases. The waker must run no user code.
+    ///
+    /// Falls back to the sweeper if the table is swept by hand or the thread cannot start. The caller reads `now` before
+    /// it locks, because a clock is user code.
+    pub(crate) fn set_renewal(
+        &mut self,
+        time: &Arc<dyn Timebase>,
+        now: u64,
+        tick: u64,
+        waker: impl Fn() -> Waker,
+    ) {
+        if matches!(&self.armed, Some(Armed::Renewals(timer)) if !timer.is_of_this_process()) {
+            // The thread stayed behind in a fork.
+            self.clear();
+        }
+        if !self.fires_by(tick) && !time.is_swept_by_hand() {
+            let after = time.rate().duration_floor(tick.saturating_sub(now));
+            if let Some(timer) = renewal_thread::set(after, &waker()) {
+                *self = Self { tick, armed: Some(Armed::Renewals(timer)) };
+            }
+        }
+        self.set(time, tick, waker);
+    }
+
+    /// Cancels the timer, so that it can be set for any tick.
+    pub(crate) fn clear(&mut self) {
+        *self = Self::default();
+    }
+
+    fn fires_by(&self, tick: u64) -> bool {
+        self.is_set() && self.tick <= tick
+    }
+}
+
+impl Drop for Armed {
+    fn drop(&mut self) {
+        match self {
+            Self::Sweeper(time, timer) => time.forget(*timer),
+            Self::Renewals(timer) => renewal_thread::cancel(*timer),
+        }
+    }
+}
