@@ -15,7 +15,6 @@ use core::mem;
 use core::pin::Pin;
 use core::task::{Context, Poll, Waker};
 use std::collections::HashMap;
-use std::task::Wake;
 
 use slab::Slab;
 
@@ -24,7 +23,8 @@ use crate::patterns::striped::Striped;
 use crate::store::hasher::DefaultHashBuilder;
 use crate::store::key::Key;
 use crate::sync::Lock;
-use crate::sync::std_arc::{Arc, Weak};
+use crate::sync::std_arc::Arc;
+use crate::sync::wake::weak_waker;
 
 /// An idle stripe keeps room for this many flights.
 const KEPT_CAPACITY: usize = 16;
@@ -72,7 +72,7 @@ enum Request<K: Key> {
     Unsent,
     /// A follower has taken it out, to poll it without the lock.
     Taken,
-    /// With the [`Alarm`] that it is polled with.
+    /// With the waker that it is polled with.
     Queued(Acquire<K>, Waker),
 }
 
@@ -97,18 +97,11 @@ impl<K: Key, T> Flight<K, T> {
     }
 }
 
-/// Wakes a flight's callers when its request can make progress. It is harmless if the index has been reused.
-struct Alarm<K: Key, T> {
-    shared: Weak<Shared<K, T>>,
-    hash: u64,
-    index: usize,
-}
-
-impl<K: Key, T: Send + Sync + 'static> Wake for Alarm<K, T> {
-    fn wake(self: Arc<Self>) {
-        let Some(shared) = self.shared.upgrade() else { return };
-        let mut stripe = shared.stripes.get(self.hash).lock();
-        let Some(flight) = stripe.flights.get_mut(self.index) else { return };
+impl<K: Key, T> Shared<K, T> {
+    /// Wakes a flight's callers when its request can make progress. It is harmless if the index has been reused.
+    fn wake_flight(&self, hash: u64, index: usize) {
+        let mut stripe = self.stripes.get(hash).lock();
+        let Some(flight) = stripe.flights.get_mut(index) else { return };
         flight.is_due = true;
         let wakers = flight.wakers.take();
         drop(stripe);
@@ -226,9 +219,8 @@ impl<'a, K: Key, T: Send + Sync + 'static> Caller<'a, K, T> {
             if let Poll::Ready(granted) = poll(&mut acquire, Waker::noop()) {
                 return Ok(granted);
             }
-            let alarm =
-                Alarm { shared: Arc::downgrade(self.shared), hash: self.hash, index: self.index };
-            (acquire, Arc::new(alarm).into())
+            let (shared, hash, index) = (Arc::downgrade(self.shared), self.hash, self.index);
+            (acquire, weak_waker(shared, move |shared| shared.wake_flight(hash, index)))
         };
         match poll(&mut acquire, &alarm) {
             Poll::Ready(granted) => Ok(granted),

@@ -3,12 +3,11 @@
 use core::fmt;
 use core::future::Future;
 use core::pin::{Pin, pin};
-use core::task::{Context, Poll, ready};
+use core::task::{Context, Poll};
 use core::time::Duration;
 
-use crate::holder::{AcquireError, Leases, Sleep, block_until};
+use crate::holder::{AcquireError, Leases, Timeout, block_until};
 use crate::store::key::Key;
-use crate::sync::time;
 
 /// A call of [`Flights::run`](super::Flights::run). Await it in a task, or [wait](Self::wait) for it in a thread.
 ///
@@ -24,13 +23,12 @@ pub struct Run<'a, K: Key, F> {
     /// Structurally pinned. `None` after the timeout.
     call: Option<F>,
     leases: &'a Leases<K>,
-    limit: Option<Duration>,
-    sleep: Option<Sleep>,
+    timeout: Timeout,
 }
 
 impl<'a, K: Key, T, F: Future<Output = Result<T, AcquireError>>> Run<'a, K, F> {
     pub(super) fn new(leases: &'a Leases<K>, call: F) -> Self {
-        Self { call: Some(call), leases, limit: None, sleep: None }
+        Self { call: Some(call), leases, timeout: Timeout::default() }
     }
 
     /// Sets the longest time to wait for a result (default: no limit). It then fails with [`AcquireError::TimedOut`].
@@ -38,7 +36,7 @@ impl<'a, K: Key, T, F: Future<Output = Result<T, AcquireError>>> Run<'a, K, F> {
     /// The limit includes this caller's own fill, which is dropped at its next `.await`. A task measures it by the clock
     /// of the leases, and [`wait`](Self::wait) by the system clock.
     pub fn timeout(mut self, limit: Duration) -> Self {
-        self.limit = Some(limit);
+        self.timeout.limit = Some(limit);
         self
     }
 
@@ -48,9 +46,9 @@ impl<'a, K: Key, T, F: Future<Output = Result<T, AcquireError>>> Run<'a, K, F> {
     /// # Errors
     ///
     /// See [`Flights::run`](super::Flights::run).
-    pub fn wait(self) -> Result<T, AcquireError> {
+    pub fn wait(mut self) -> Result<T, AcquireError> {
         let call = self.call.expect("a call was polled after it was ready");
-        let until = self.limit.and_then(|limit| time::now().checked_add(limit));
+        let until = self.timeout.take_deadline();
         block_until(pin!(call), until).unwrap_or(Err(AcquireError::TimedOut))
     }
 }
@@ -60,29 +58,27 @@ impl<K: Key, T, F: Future<Output = Result<T, AcquireError>>> Future for Run<'_, 
 
     fn poll(self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<Self::Output> {
         // SAFETY: `call` is only used through its pin. `Run` has no `Drop`, and is `Unpin` only if `F` is.
-        let (mut call, leases, limit, sleep) = unsafe {
-            let Self { call, leases, limit, sleep } = self.get_unchecked_mut();
-            (Pin::new_unchecked(call), *leases, *limit, sleep)
+        let (mut call, leases, timeout) = unsafe {
+            let Self { call, leases, timeout } = self.get_unchecked_mut();
+            (Pin::new_unchecked(call), *leases, timeout)
         };
         let running = call.as_mut().as_pin_mut().expect("a call was polled after it was ready");
-        let result = match (running.poll(cx), limit) {
-            (Poll::Ready(result), _) => result,
-            (Poll::Pending, None) => return Poll::Pending,
-            (Poll::Pending, Some(Duration::ZERO)) => Err(AcquireError::TimedOut),
-            (Poll::Pending, Some(limit)) => {
-                ready!(Pin::new(sleep.get_or_insert_with(|| leases.sleep(limit))).poll(cx));
+        let result = match running.poll(cx) {
+            Poll::Ready(result) => result,
+            Poll::Pending if timeout.poll(leases.timebase(), cx).is_ready() => {
                 Err(AcquireError::TimedOut)
             }
+            Poll::Pending => return Poll::Pending,
         };
         // Leaves the flight now, even if the caller keeps this future.
         call.set(None);
-        *sleep = None;
+        *timeout = Timeout::default();
         Poll::Ready(result)
     }
 }
 
 impl<K: Key, F> fmt::Debug for Run<'_, K, F> {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.debug_struct("Run").field("timeout", &self.limit).finish_non_exhaustive()
+        f.debug_struct("Run").field("timeout", &self.timeout.limit).finish_non_exhaustive()
     }
 }
