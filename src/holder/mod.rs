@@ -9,7 +9,7 @@
 //! | `remote` | everything about leases that span processes |
 //! | `permits` | permits, and shared and exclusive leases |
 //! | `report` | ends, holdings, deadlocks and recordings |
-//! | `time` | timers, and the thread that renews leases in the background |
+//! | `time` | the clock, timers and timeouts |
 
 mod acquire;
 mod acquire_all;

@@ -13,6 +13,7 @@ compile_error!(
 pub(crate) mod alarm;
 pub(crate) mod block_on;
 pub(crate) mod convoy;
+pub(crate) mod deadlines;
 pub(crate) mod fork;
 pub(crate) mod once_box;
 pub(crate) mod panics;
@@ -54,6 +55,8 @@ pub(crate) mod std_arc {
     pub(crate) use std::sync::{Arc, Weak};
 }
 pub(crate) mod std_once {
+    #[cfg(not(any(leasehold_loom, leasehold_shuttle)))]
+    pub(crate) use std::sync::LazyLock;
     pub(crate) use std::sync::OnceLock;
 }
 /// A mutex that models do not see.

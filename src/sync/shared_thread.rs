@@ -1,7 +1,14 @@
-//! One thread that does the jobs of many owners: the sweeps of all tables that need no thread of their own.
+//! The scheduler behind the two threads that all tables of a process share.
 //!
-//! A job runs when it is due. It returns for how long it then has nothing to do, and its owner can wake it earlier. The
-//! thread sleeps until the first job is due. It starts with the first job, and ends when no job is left.
+//! | thread | runs | ends |
+//! |---|---|---|
+//! | `leasehold-sweeper` | [jobs](Job): the sweeps of all tables that need no thread of their own | with its last job |
+//! | `leasehold-renewals` | one-shot wakers that renew leases in the background | never: renewals come and go too often |
+//!
+//! They are separate because a sweep runs user code, and a waker that blocks there must not cost another holder its
+//! lease. Each starts on first use, and sleeps by the system clock until its first task is due.
+//!
+//! A job returns for how long it has nothing to do, and its owner can wake it earlier:
 //!
 //! ```text
 //!  a thread that wakes a job                 the shared thread
@@ -19,15 +26,18 @@
 #[cfg(leasehold_loom)]
 pub(crate) mod modelled;
 
+use core::task::Waker;
 use core::time::Duration;
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeMap;
 use std::io;
 use std::time::Instant;
 
+use crate::sync::deadlines::{DeadlineKey, Deadlines};
 use crate::sync::panics::catch;
 use crate::sync::std_arc::{Arc, Weak};
 use crate::sync::std_once::OnceLock;
 use crate::sync::thread::{self, Thread};
+use crate::sync::wake::wake_all;
 use crate::sync::{Lock, fork, time};
 
 /// Work that the shared thread does again and again for an owner, such as the sweeps of a table.
@@ -44,35 +54,55 @@ pub(crate) struct JobId {
     number: u64,
 }
 
+/// Names a waker that the renewal thread is to wake.
+pub(crate) struct RenewalId {
+    thread: Arc<SharedThread>,
+    key: DeadlineKey<Instant>,
+    /// The [process](fork::process) in which it was set.
+    process: u64,
+}
+
+#[derive(Clone, Copy, PartialEq)]
+enum Role {
+    Sweeper,
+    Renewals,
+}
+
+enum Task {
+    Job(u64),
+    Wake(Waker),
+}
+
 struct Entry {
     job: Weak<dyn Job>,
     /// When the job is due. `None` while it runs, and if it is due only when it is woken.
-    due: Option<Instant>,
+    due: Option<DeadlineKey<Instant>>,
 }
 
 #[derive(Default)]
-struct Jobs {
-    entries: BTreeMap<u64, Entry>,
-    /// The entries that have a time, by that time.
-    due: BTreeSet<(Instant, u64)>,
+struct Schedule {
+    due: Deadlines<Instant, Task>,
+    jobs: BTreeMap<u64, Entry>,
     /// The number of the next job.
     next: u64,
-    /// Whether the thread was started, and has not ended.
-    runs: bool,
-    /// The thread, from when it finds no job due until another thread wakes it.
+    /// The [process](fork::process) in which the thread was started, until it ends.
+    runs_in: Option<u64>,
+    /// The thread, from when it finds nothing due until another thread wakes it.
     sleeper: Option<Thread>,
 }
 
 /// What the thread does next.
 enum Next {
     Run(u64, Arc<dyn Job>),
+    Wake(Waker),
     Sleep(Duration),
     End,
 }
 
-/// The shared thread of a process.
+/// One of the two shared threads of a process.
 pub(crate) struct SharedThread {
-    jobs: Lock<Jobs>,
+    role: Role,
+    schedule: Lock<Schedule>,
     /// The [generation](fork::generation) of the process.
     generation: u64,
     /// The shared thread of a child process that was forked. The child does not use the copy of this one, as another
@@ -80,49 +110,48 @@ pub(crate) struct SharedThread {
     of_child: OnceLock<Arc<SharedThread>>,
 }
 
-/// Returns the shared thread of the process in which it was first used. A forked child has another one: `of_child`.
-#[cfg(not(any(leasehold_loom, leasehold_shuttle)))]
-fn first() -> Arc<SharedThread> {
-    static FIRST: OnceLock<Arc<SharedThread>> = OnceLock::new();
-    FIRST.get_or_init(|| SharedThread::new(0)).clone()
-}
-/// Returns the shared thread of this execution of a model.
-#[cfg(any(leasehold_loom, leasehold_shuttle))]
-fn first() -> Arc<SharedThread> {
-    crate::sync::model::lazy_static! {
-        static ref FIRST: Arc<SharedThread> = SharedThread::new(0);
+/// Returns a shared thread of the process in which it was first used, or of this execution of a model.
+fn first(role: Role) -> Arc<SharedThread> {
+    fn both() -> [Arc<SharedThread>; 2] {
+        fork::watch();
+        [Role::Sweeper, Role::Renewals].map(|role| SharedThread::new(role, 0))
     }
-    FIRST.clone()
+    #[cfg(not(any(leasehold_loom, leasehold_shuttle)))]
+    static FIRST: crate::sync::std_once::LazyLock<[Arc<SharedThread>; 2]> =
+        crate::sync::std_once::LazyLock::new(both);
+    #[cfg(any(leasehold_loom, leasehold_shuttle))]
+    crate::sync::model::lazy_static! {
+        static ref FIRST: [Arc<SharedThread>; 2] = both();
+    }
+    FIRST[role as usize].clone()
 }
 
-impl Jobs {
+impl Schedule {
     /// Makes sure that a job is due at a time, or before. Does nothing if its owner has removed it.
     fn make_due(&mut self, number: u64, at: Instant) {
-        let Some(entry) = self.entries.get_mut(&number) else { return };
-        if entry.due.is_some_and(|due| due <= at) {
+        let Some(entry) = self.jobs.get_mut(&number) else { return };
+        if entry.due.is_some_and(|due| due.at <= at) {
             return;
         }
-        if let Some(later) = entry.due.replace(at) {
-            self.due.remove(&(later, number));
+        if let Some(later) = entry.due.replace(self.due.insert(at, Task::Job(number))) {
+            self.due.remove(later);
         }
-        self.due.insert((at, number));
     }
 
-    /// Takes out the job that has been due for longest.
-    fn next(&mut self) -> Next {
+    /// Takes out the task that has been due for longest.
+    fn next(&mut self, role: Role) -> Next {
         self.sleeper = None;
-        if self.entries.is_empty() {
-            self.runs = false;
+        if role == Role::Sweeper && self.jobs.is_empty() {
+            self.runs_in = None;
             return Next::End;
         }
         let now = time::now();
-        while let Some(&(due, number)) = self.due.first() {
-            if due > now {
-                self.sleeper = Some(thread::current());
-                return Next::Sleep(due - now);
-            }
-            self.due.pop_first();
-            let entry = self.entries.get_mut(&number).expect("a job that is due has an entry");
+        while let Some(task) = self.due.pop_due(now) {
+            let number = match task {
+                Task::Wake(waker) => return Next::Wake(waker),
+                Task::Job(number) => number,
+            };
+            let entry = self.jobs.get_mut(&number).expect("a job that is due has an entry");
             entry.due = None;
             // If the owner is being dropped, it removes the entry.
             if let Some(job) = entry.job.upgrade() {
@@ -130,50 +159,80 @@ impl Jobs {
             }
         }
         self.sleeper = Some(thread::current());
-        Next::Sleep(Duration::MAX)
+        Next::Sleep(self.due.first().map_or(Duration::MAX, |due| due - now))
     }
 }
 
 impl SharedThread {
-    fn new(generation: u64) -> Arc<Self> {
-        let jobs = Lock::new(Jobs::default());
-        Arc::new(Self { jobs, generation, of_child: OnceLock::new() })
+    fn new(role: Role, generation: u64) -> Arc<Self> {
+        let schedule = Lock::new(Schedule::default());
+        Arc::new(Self { role, schedule, generation, of_child: OnceLock::new() })
     }
 
-    /// Returns the shared thread of this process.
-    fn current() -> Arc<Self> {
-        let mut thread = first();
+    /// Returns a shared thread of this process.
+    fn current(role: Role) -> Arc<Self> {
+        let mut thread = first(role);
         for generation in 1..=fork::generation() {
-            thread = thread.of_child.get_or_init(|| Self::new(generation)).clone();
+            thread = thread.of_child.get_or_init(|| Self::new(role, generation)).clone();
         }
         thread
     }
 
-    /// Adds a job, which runs when it is woken, and starts the thread if it does not run. The thread does not keep the
-    /// owner.
+    /// Starts the thread unless it runs, and returns the [process](fork::process). The caller holds the lock.
+    fn start(self: &Arc<Self>, schedule: &mut Schedule) -> io::Result<u64> {
+        let process = fork::process();
+        if schedule.runs_in != Some(process) {
+            let name = match self.role {
+                Role::Sweeper => "leasehold-sweeper",
+                Role::Renewals => "leasehold-renewals",
+            };
+            let shared = self.clone();
+            thread::spawn(name, move || shared.run())?;
+            // Where forks are not counted, a child has the tasks of its parent here.
+            schedule.due.clear();
+            schedule.jobs.clear();
+            (schedule.runs_in, schedule.sleeper) = (Some(process), None);
+        }
+        Ok(process)
+    }
+
+    /// Adds a job to the sweeper thread, which runs it when it is woken. The thread does not keep the owner.
     ///
     /// # Errors
     ///
     /// The error of the system if the thread cannot be started.
     pub(crate) fn add(job: Weak<dyn Job>) -> io::Result<JobId> {
-        let thread = Self::current();
-        let mut jobs = thread.jobs.lock();
-        if !jobs.runs {
-            let shared = thread.clone();
-            thread::spawn("leasehold-sweeper", move || shared.run())?;
-            jobs.runs = true;
-        }
-        let number = jobs.next;
-        jobs.next += 1;
-        jobs.entries.insert(number, Entry { job, due: None });
-        drop(jobs);
+        let thread = Self::current(Role::Sweeper);
+        let mut schedule = thread.schedule.lock();
+        thread.start(&mut schedule)?;
+        let number = schedule.next;
+        schedule.next += 1;
+        schedule.jobs.insert(number, Entry { job, due: None });
+        drop(schedule);
         Ok(JobId { thread, number })
+    }
+
+    /// Makes the renewal thread wake a waker after some time. The waker must run no user code.
+    ///
+    /// # Errors
+    ///
+    /// The error of the system if the thread cannot be started.
+    pub(crate) fn renew_after(after: Duration, waker: Waker) -> io::Result<RenewalId> {
+        let (thread, at) = (Self::current(Role::Renewals), time::now() + after);
+        let mut schedule = thread.schedule.lock();
+        let process = thread.start(&mut schedule)?;
+        let is_first = schedule.due.first().is_none_or(|first| at < first);
+        let key = schedule.due.insert(at, Task::Wake(waker));
+        let sleeper = schedule.sleeper.take_if(|_| is_first);
+        drop(schedule);
+        sleeper.iter().for_each(Thread::unpark);
+        Ok(RenewalId { thread, key, process })
     }
 
     fn run(&self) {
         loop {
             // A statement of its own, so that the lock is free afterwards.
-            let next = self.jobs.lock().next();
+            let next = self.schedule.lock().next(self.role);
             match next {
                 Next::Run(number, job) => {
                     let pause = job.run();
@@ -181,12 +240,29 @@ impl SharedThread {
                     catch(|| drop(job));
                     let now = time::now();
                     if let Some(due) = now.checked_add(pause.unwrap_or_default()) {
-                        self.jobs.lock().make_due(number, due);
+                        self.schedule.lock().make_due(number, due);
                     }
                 }
+                // This catches the panic of a clock, so that other leases are still renewed.
+                Next::Wake(waker) => wake_all([waker]),
                 Next::Sleep(at_most) => thread::park_timeout(at_most),
                 Next::End => return,
             }
+        }
+    }
+}
+
+impl RenewalId {
+    /// Returns whether it was set before a fork, and so never fires in this process.
+    pub(crate) fn is_stale(&self) -> bool {
+        self.process != fork::process()
+    }
+
+    /// Removes the waker, unless it was woken.
+    pub(crate) fn cancel(&self) {
+        if !self.is_stale() {
+            let task = self.thread.schedule.lock().due.remove(self.key);
+            drop(task);
         }
     }
 }
@@ -202,10 +278,10 @@ impl JobId {
         if self.is_stale() {
             return;
         }
-        let mut jobs = self.thread.jobs.lock();
-        jobs.make_due(self.number, time::now());
-        let sleeper = jobs.sleeper.take();
-        drop(jobs);
+        let mut schedule = self.thread.schedule.lock();
+        schedule.make_due(self.number, time::now());
+        let sleeper = schedule.sleeper.take();
+        drop(schedule);
         sleeper.iter().for_each(Thread::unpark);
     }
 
@@ -214,13 +290,13 @@ impl JobId {
         if self.is_stale() {
             return;
         }
-        let mut jobs = self.thread.jobs.lock();
-        let entry = jobs.entries.remove(&self.number);
+        let mut schedule = self.thread.schedule.lock();
+        let entry = schedule.jobs.remove(&self.number);
         if let Some(due) = entry.as_ref().and_then(|entry| entry.due) {
-            jobs.due.remove(&(due, self.number));
+            schedule.due.remove(due);
         }
-        let sleeper = if jobs.entries.is_empty() { jobs.sleeper.take() } else { None };
-        drop(jobs);
+        let sleeper = if schedule.jobs.is_empty() { schedule.sleeper.take() } else { None };
+        drop(schedule);
         sleeper.iter().for_each(Thread::unpark);
     }
 }

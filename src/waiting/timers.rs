@@ -1,44 +1,36 @@
 //! Timers, which wake tasks at a tick of the table's clock. The sweep does so.
 
+use core::iter;
 use core::task::Waker;
-use std::collections::BTreeMap;
 
 use crate::sync::Lock;
 use crate::sync::alarm::Alarm;
 use crate::sync::atomic::{AtomicU64, Ordering};
+use crate::sync::deadlines::{DeadlineKey, Deadlines};
 use crate::sync::std_arc::Arc;
-use crate::sync::std_atomic::AtomicU64 as Count;
 use crate::sync::wake::WakeOnDrop;
 
 /// The wakers of tasks, by ticks of the table's clock.
 pub(crate) struct Timers {
     alarm: Arc<Alarm>,
-    wakers: Lock<BTreeMap<TimerId, Waker>>,
-    /// The number of the next timer.
-    numbers: Count,
+    wakers: Lock<Deadlines<u64, Waker>>,
     /// The earliest tick, or `u64::MAX` if there is no timer. Read without the lock.
     next: AtomicU64,
 }
 
-/// Names a timer that was set. The number distinguishes timers of one tick.
-#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
-pub(crate) struct TimerId {
-    tick: u64,
-    number: u64,
-}
+/// Identifies a timer that was set.
+pub(crate) type TimerId = DeadlineKey<u64>;
 
 impl Timers {
     pub(crate) fn new(alarm: Arc<Alarm>) -> Self {
-        let wakers = Lock::new(BTreeMap::new());
-        Self { alarm, wakers, numbers: Count::new(0), next: AtomicU64::new(u64::MAX) }
+        let wakers = Lock::new(Deadlines::default());
+        Self { alarm, wakers, next: AtomicU64::new(u64::MAX) }
     }
 
     /// Sets a timer, which wakes a task at a tick of the clock.
     pub(crate) fn set(&self, tick: u64, waker: Waker) -> TimerId {
-        // Relaxed: it matters only that no two timers have the same number.
-        let timer = TimerId { tick, number: self.numbers.fetch_add(1, Ordering::Relaxed) };
         let mut wakers = self.wakers.lock();
-        wakers.insert(timer, waker);
+        let timer = wakers.insert(tick, waker);
         self.note_next(&wakers);
         drop(wakers);
         self.alarm.ring_before(tick);
@@ -48,7 +40,7 @@ impl Timers {
     /// Removes a timer, if it has not fired yet.
     pub(crate) fn clear(&self, timer: TimerId) {
         let mut wakers = self.wakers.lock();
-        let waker = wakers.remove(&timer);
+        let waker = wakers.remove(timer);
         self.note_next(&wakers);
         drop(wakers);
         // After the lock is released, as dropping a waker runs the user's code.
@@ -56,8 +48,8 @@ impl Timers {
     }
 
     /// Stores the earliest tick. The caller has the lock.
-    fn note_next(&self, wakers: &BTreeMap<TimerId, Waker>) {
-        let next = wakers.first_key_value().map_or(u64::MAX, |(timer, _)| timer.tick);
+    fn note_next(&self, wakers: &Deadlines<u64, Waker>) {
+        let next = wakers.first().unwrap_or(u64::MAX);
         // SeqCst: pairs with the load in `next`. The caller looks at the alarm after this store, and the sweeper sets
         // the alarm before that load, so one of them finds the other (invariant P13).
         self.next.store(next, Ordering::SeqCst);
@@ -75,10 +67,9 @@ impl Timers {
             return;
         }
         let mut wakers = self.wakers.lock();
-        let later = wakers.split_off(&TimerId { tick: now.saturating_add(1), number: 0 });
-        let due = core::mem::replace(&mut *wakers, later);
+        let due: Vec<_> = iter::from_fn(|| wakers.pop_due(now)).collect();
         self.note_next(&wakers);
         drop(wakers);
-        due.into_values().map(WakeOnDrop::new).for_each(drop);
+        due.into_iter().map(WakeOnDrop::new).for_each(drop);
     }
 }

@@ -36,7 +36,7 @@
 //! - `metrics`: counts what happens to the leases
 //!
 //! Answers arrive on the grantor's threads, and what is due is done on the thread that [renews
-//! leases](crate::holder::time::renewal_thread). Neither runs code of the user's: wakers and reports of ends run on the thread that sweeps
+//! leases](crate::sync::shared_thread). Neither runs code of the user's: wakers and reports of ends run on the thread that sweeps
 //! the table, so that one that blocks costs no other holder its lease.
 //!
 //! The grantor is called when no lock is held, as it may answer at once.

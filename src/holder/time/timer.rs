@@ -3,7 +3,7 @@
 use core::task::Waker;
 
 use super::base::Timebase;
-use super::renewal_thread::{self, ThreadTimer};
+use crate::sync::shared_thread::{RenewalId, SharedThread};
 use crate::sync::std_arc::Arc;
 use crate::waiting::timers::TimerId;
 
@@ -23,7 +23,7 @@ pub(crate) struct Timer {
 /// Which thread fires a timer.
 enum Armed {
     Sweeper(Arc<dyn Timebase>, TimerId),
-    Renewals(ThreadTimer),
+    Renewals(RenewalId),
 }
 
 impl Default for Timer {
@@ -73,13 +73,13 @@ impl Timer {
         tick: u64,
         waker: impl Fn() -> Waker,
     ) {
-        if matches!(&self.armed, Some(Armed::Renewals(timer)) if !timer.is_of_this_process()) {
-            // The thread stayed behind in a fork.
+        if matches!(&self.armed, Some(Armed::Renewals(timer)) if timer.is_stale()) {
+            // The thread stayed behind in a fork. Only leases whose work asks again are renewed in the child.
             self.clear();
         }
         if !self.fires_by(tick) && !time.is_swept_by_hand() {
             let after = time.rate().duration_floor(tick.saturating_sub(now));
-            if let Some(timer) = renewal_thread::set(after, &waker()) {
+            if let Ok(timer) = SharedThread::renew_after(after, waker()) {
                 *self = Self { tick, armed: Some(Armed::Renewals(timer)) };
             }
         }
@@ -100,7 +100,7 @@ impl Drop for Armed {
     fn drop(&mut self) {
         match self {
             Self::Sweeper(time, timer) => time.forget(*timer),
-            Self::Renewals(timer) => renewal_thread::cancel(*timer),
+            Self::Renewals(timer) => timer.cancel(),
         }
     }
 }

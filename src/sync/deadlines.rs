@@ -1,0 +1,49 @@
+//! Values in the order of their deadlines.
+
+use std::collections::BTreeMap;
+
+/// An ordered map from deadlines to values. Values with the same deadline are in FIFO order.
+pub(crate) struct Deadlines<At, T> {
+    values: BTreeMap<DeadlineKey<At>, T>,
+    inserted: u64,
+}
+
+/// Identifies a value in [`Deadlines`]. Keys are never reused, so that of a removed value is harmless.
+#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+pub(crate) struct DeadlineKey<At> {
+    pub(crate) at: At,
+    number: u64,
+}
+
+impl<At, T> Default for Deadlines<At, T> {
+    fn default() -> Self {
+        Self { values: BTreeMap::new(), inserted: 0 }
+    }
+}
+
+impl<At: Copy + Ord, T> Deadlines<At, T> {
+    pub(crate) fn insert(&mut self, at: At, value: T) -> DeadlineKey<At> {
+        self.inserted += 1;
+        let key = DeadlineKey { at, number: self.inserted };
+        self.values.insert(key, value);
+        key
+    }
+
+    pub(crate) fn remove(&mut self, key: DeadlineKey<At>) -> Option<T> {
+        self.values.remove(&key)
+    }
+
+    pub(crate) fn clear(&mut self) {
+        self.values.clear();
+    }
+
+    /// Returns the earliest deadline.
+    pub(crate) fn first(&self) -> Option<At> {
+        self.values.first_key_value().map(|(key, _)| key.at)
+    }
+
+    /// Removes the first value if its deadline is `now` or earlier.
+    pub(crate) fn pop_due(&mut self, now: At) -> Option<T> {
+        self.values.first_entry().filter(|first| first.key().at <= now).map(|first| first.remove())
+    }
+}
