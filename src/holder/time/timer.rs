@@ -104,3 +104,29 @@ impl Drop for Armed {
         }
     }
 }
+
+#[cfg(all(test, not(any(leasehold_loom, leasehold_shuttle))))]
+mod tests {
+    use super::*;
+    use crate::clock::ManualClock;
+    use crate::table::lease_table::LeaseTable;
+
+    #[test]
+    fn only_the_earliest_tick_stays_scheduled_until_it_is_cleared_or_dropped() {
+        let builder = LeaseTable::<u32>::builder().clock(ManualClock::new());
+        let table = builder.sweep_by_hand().build().unwrap();
+        let time: Arc<dyn Timebase> = table.engine().clone();
+        let (scheduled, waker) = (|| table.engine().timers.next(), || Waker::noop().clone());
+        let mut timer = Timer::default();
+        for (tick, earliest) in [(9, 9), (5, 5), (7, 5)] {
+            timer.set(&time, tick, waker);
+            assert_eq!((timer.tick(), scheduled()), (earliest, earliest));
+        }
+        timer.clear();
+        assert_eq!(scheduled(), u64::MAX);
+        timer.set_renewal(&time, 0, 20, waker);
+        assert_eq!(scheduled(), 20, "a table that is swept by hand has no renewal thread");
+        drop(timer);
+        assert_eq!(scheduled(), u64::MAX);
+    }
+}
