@@ -9,9 +9,9 @@
 use kameo::mailbox::{MailboxReceiver, Signal};
 use kameo::prelude::*;
 use kameo::supervision::RestartPolicy;
+use leasehold::map::UpdateError;
 use leasehold::registry::{Provider, Registration, Registry};
-use leasehold::{AcquireError, Fenced};
-use std::sync::Arc;
+use leasehold::{AcquireError, LeasedMap, Leases};
 use std::sync::atomic::{AtomicUsize, Ordering::Relaxed};
 use std::time::Duration;
 use tokio::time::sleep;
@@ -23,14 +23,14 @@ const DEPOSITS: u32 = 500;
 /// The actor of an account, with the lease by which it owns the account.
 struct Account {
     entry: Registration<u32, ActorRef<Account>>,
-    balance: Arc<Fenced<u64>>,
+    balances: LeasedMap<u32, u64>,
 }
 
 #[derive(Clone)]
 struct Open {
     node: Provider<u32, ActorRef<Account>>,
     number: u32,
-    balance: Arc<Fenced<u64>>,
+    balances: LeasedMap<u32, u64>,
 }
 
 impl Actor for Account {
@@ -39,7 +39,7 @@ impl Actor for Account {
 
     async fn on_start(open: Open, me: ActorRef<Self>) -> Result<Self, AcquireError> {
         let entry = open.node.register(open.number, me).await?; // Waits until no other actor owns the account.
-        Ok(Self { entry, balance: open.balance })
+        Ok(Self { entry, balances: open.balances })
     }
 
     /// Waits for the next message. The lease is renewed meanwhile; if it is lost, the actor stops.
@@ -58,7 +58,7 @@ static CRASHES: AtomicUsize = AtomicUsize::new(0);
 static MESSAGES: AtomicUsize = AtomicUsize::new(0);
 
 impl Message<Deposit> for Account {
-    type Reply = Result<u64, leasehold::StaleToken>;
+    type Reply = Result<u64, UpdateError>;
 
     async fn handle(
         &mut self,
@@ -69,7 +69,8 @@ impl Message<Deposit> for Account {
             CRASHES.fetch_add(1, Relaxed);
             panic!("the actor crashes");
         }
-        self.balance.write(self.entry.token(), |balance| {
+        self.balances.update(&self.entry, |balance| {
+            let balance = balance.get_or_insert(0);
             *balance += amount;
             *balance
         })
@@ -96,14 +97,11 @@ impl Actor for Node {
 fn start(
     name: &str,
     registry: &Registry<u32, ActorRef<Account>>,
-    balances: &[Arc<Fenced<u64>>],
+    balances: &LeasedMap<u32, u64>,
 ) -> (Provider<u32, ActorRef<Account>>, ActorRef<Node>) {
     let node = registry.provider(name, Duration::from_secs(60));
-    let accounts = balances.iter().zip(0..).map(|(balance, number)| Open {
-        node: node.clone(),
-        number,
-        balance: balance.clone(),
-    });
+    let accounts =
+        (0..ACCOUNTS).map(|number| Open { node: node.clone(), number, balances: balances.clone() });
     let supervisor = Node::spawn(accounts.collect());
     (node, supervisor)
 }
@@ -124,8 +122,8 @@ async fn deposit(client: u32, registry: Registry<u32, ActorRef<Account>>) {
 #[tokio::main]
 async fn main() -> Result<(), Box<dyn std::error::Error>> {
     std::panic::set_hook(Box::new(|_| {})); // The crashes are counted, not printed.
-    let registry = Registry::default();
-    let balances: Vec<_> = (0..ACCOUNTS).map(|_| Arc::new(Fenced::new(0))).collect();
+    let leases = Leases::default();
+    let (balances, registry) = (LeasedMap::new(&leases), Registry::from(leases));
     let (first, _supervisor) = start("node 1", &registry, &balances);
     let clients: Vec<_> =
         (0..CLIENTS).map(|client| tokio::spawn(deposit(client, registry.clone()))).collect();
@@ -139,7 +137,10 @@ async fn main() -> Result<(), Box<dyn std::error::Error>> {
     for client in clients {
         client.await?;
     }
-    let total: u64 = balances.iter().map(|balance| balance.read(|balance| *balance)).sum();
+    let mut total = 0;
+    for number in balances.keys() {
+        total += balances.get(&number)?.unwrap_or(0);
+    }
     let crashes = CRASHES.load(Relaxed);
     println!(
         "{total} deposits in {ACCOUNTS} accounts, {crashes} crashes, and one node that went down"

@@ -8,20 +8,29 @@
 //!
 //! Each word is a step of the work. At the first attempt, a worker panics at the word `crash`, and hangs at the word `hang`.
 //! The runner retries the job. `/metrics` is for Prometheus. After ctrl-c, running jobs have five seconds to finish.
+//!
+//! Each tenant, named in the header `x-tenant`, may have four requests in progress and sixteen waiting. Further ones get
+//! a 429. `POST /echo` streams its body back, and counts until the stream ends.
 
-use axum::extract::{Path, State};
+use axum::body::Body;
+use axum::extract::{Path, Request, State};
 use axum::http::{StatusCode, header::CONTENT_TYPE};
-use axum::response::IntoResponse;
+use axum::middleware::{Next, from_fn_with_state};
+use axum::response::{IntoResponse, Response};
 use axum::routing::{get, post};
-use axum::{Router, serve};
-use leasehold::Lost;
+use axum::{BoxError, Router, serve};
+use futures_util::StreamExt;
 use leasehold::claims::{Claims, PushError};
 use leasehold::metrics::Format;
 use leasehold::runner::Job;
+use leasehold::{AcquireError, Holder, Leases, Lost};
 use std::collections::HashMap;
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
 use tokio::{net::TcpListener, signal::ctrl_c, time::sleep};
+
+const TENANT_LIMIT: usize = 4;
+const TENANT_QUEUE: usize = 16;
 
 struct Service {
     jobs: Claims<String, String>,
@@ -57,6 +66,29 @@ async fn metrics(State(service): State<Arc<Service>>) -> impl IntoResponse {
     ([(CONTENT_TYPE, format.content_type())], service.jobs.metrics().to_text(format, "texts"))
 }
 
+/// Runs a request under one of its tenant's permits. A handler or a stream that stalls for a term loses the permit.
+async fn limit_tenant(
+    State(me): State<Holder<Vec<u8>>>,
+    request: Request,
+    next: Next,
+) -> Result<Response, StatusCode> {
+    // A real service takes the tenant from the request's credentials.
+    let tenant = request.headers().get("x-tenant").map_or(&[][..], |name| name.as_bytes());
+    let mut permit = match me.permit(tenant, TENANT_LIMIT).max_waiters(TENANT_QUEUE).await {
+        Ok(permit) => permit,
+        Err(AcquireError::QueueFull) => return Err(StatusCode::TOO_MANY_REQUESTS),
+        Err(_) => return Err(StatusCode::SERVICE_UNAVAILABLE),
+    };
+    let response = permit.run(async |_| next.run(request).await).await;
+    let (head, body) = response.map_err(|_| StatusCode::GATEWAY_TIMEOUT)?.into_parts();
+    // The body owns the permit, as it may still be streaming after the handler has returned.
+    let chunks = body.into_data_stream().map(move |chunk| {
+        permit.renew()?;
+        Ok::<_, BoxError>(chunk?)
+    });
+    Ok(Response::from_parts(head, Body::from_stream(chunks)))
+}
+
 async fn count_words(service: Arc<Service>, job: Job<String>) -> Result<(), Lost> {
     let mut words = 0;
     for word in job.item().split_whitespace() {
@@ -86,8 +118,11 @@ async fn main() -> Result<(), Box<dyn std::error::Error>> {
     let address = std::env::args().nth(1).unwrap_or("127.0.0.1:8080".into());
     let listener = TcpListener::bind(address).await?;
     println!("listening on http://{}", listener.local_addr()?);
+    let tenants = Leases::default().holder("http", Duration::from_secs(30));
     let routes = Router::new()
         .route("/jobs/{name}", post(submit).get(result))
+        .route("/echo", post(async |body: Body| body))
+        .route_layer(from_fn_with_state(tenants, limit_tenant))
         .route("/metrics", get(metrics))
         .with_state(service.clone());
     serve(listener, routes)

@@ -2,8 +2,9 @@
 
 use std::io::{BufRead, BufReader, Read, Write};
 use std::net::TcpStream;
-use std::process::{Command, Stdio};
-use std::thread::sleep;
+use std::process::{Child, ChildStdout, Command, Stdio};
+use std::sync::mpsc;
+use std::thread::{self, sleep};
 use std::time::Duration;
 
 /// Runs a program to its end, and returns what it has printed.
@@ -37,26 +38,85 @@ fn no_deposit_is_lost_or_made_twice() {
     assert!(printed.starts_with("10000 deposits in 1000 accounts"), "{printed}");
 }
 
-/// Sends a request, and returns the status and the body.
-fn request(address: &str, request: &str, body: &str) -> (u16, String) {
+/// Sends a request's head, for a body of `length` bytes. HTTP/1.0 keeps the response from being chunked.
+fn open(address: &str, request: &str, tenant: &str, length: usize) -> TcpStream {
     let mut stream = TcpStream::connect(address).unwrap();
-    let length = body.len();
-    write!(stream, "{request} HTTP/1.1\r\nHost: demo\r\nConnection: close\r\nContent-Length: {length}\r\n\r\n{body}").unwrap();
+    stream.set_read_timeout(Some(Duration::from_secs(20))).unwrap();
+    let head =
+        format!("{request} HTTP/1.0\r\nX-Tenant: {tenant}\r\nContent-Length: {length}\r\n\r\n");
+    stream.write_all(head.as_bytes()).unwrap();
+    stream
+}
+
+/// Sends the rest of the body, and returns the status and body of the response.
+fn finish(mut stream: TcpStream, body: &str) -> (u16, String) {
+    stream.write_all(body.as_bytes()).unwrap();
     let mut answer = String::new();
     stream.read_to_string(&mut answer).unwrap();
     let (head, body) = answer.split_once("\r\n\r\n").unwrap();
     (head.split(' ').nth(1).unwrap().parse().unwrap(), body.to_owned())
 }
 
+fn request(address: &str, request: &str, body: &str) -> (u16, String) {
+    finish(open(address, request, "default", body.len()), body)
+}
+
+/// The job service, which is killed if a test leaves it running.
+struct Service(Child);
+
+impl Service {
+    /// Starts the service, and returns it with its output and its address.
+    fn start() -> (Self, BufReader<ChildStdout>, String) {
+        let mut command = Command::new(env!("CARGO_BIN_EXE_jobs"));
+        let mut service = Self(command.arg("127.0.0.1:0").stdout(Stdio::piped()).spawn().unwrap());
+        let mut printed = BufReader::new(service.0.stdout.take().unwrap());
+        let mut first = String::new();
+        printed.read_line(&mut first).unwrap();
+        let address = first.trim().strip_prefix("listening on http://").unwrap().to_owned();
+        (service, printed, address)
+    }
+}
+
+impl Drop for Service {
+    fn drop(&mut self) {
+        let _ = (self.0.kill(), self.0.wait());
+    }
+}
+
+/// Three reports on concurrency limits: tokio-rs/axum#2582 (the limit applied per route), tower-rs/tower-http#447 (it
+/// ended before a streamed body did) and tower-rs/tower#793 (excess requests waited without bound).
+#[test]
+fn a_tenant_is_limited_across_routes_and_streams_and_then_gets_429() {
+    let (_service, _printed, address) = Service::start();
+    // The handlers have returned once a response arrives, but the bodies stay open.
+    let streams = [(); 4].map(|()| {
+        let mut stream = open(&address, "POST /echo", "busy", 2);
+        stream.write_all(b"a").unwrap();
+        stream.peek(&mut [0]).unwrap();
+        stream
+    });
+    let (sender, statuses) = mpsc::channel();
+    for request in ["GET /jobs/unknown", "POST /echo"].into_iter().cycle().take(46) {
+        let (stream, sender) = (open(&address, request, "busy", 0), sender.clone());
+        thread::spawn(move || sender.send(finish(stream, "").0));
+    }
+    drop(sender);
+    // Sixteen wait, and none runs.
+    assert_eq!(Vec::from_iter(statuses.iter().take(30)), [429; 30]);
+    assert_eq!(request(&address, "POST /echo", "another tenant"), (200, "another tenant".into()));
+    assert!(statuses.try_recv().is_err());
+
+    for stream in streams {
+        assert_eq!(finish(stream, "b"), (200, "ab".into()));
+    }
+    assert_eq!(statuses.iter().filter(|status| [200, 404].contains(status)).count(), 16);
+}
+
 #[test]
 #[cfg(unix)]
 fn jobs_are_done_once_although_workers_crash_and_hang() {
-    let mut service = Command::new(env!("CARGO_BIN_EXE_jobs"));
-    let mut service = service.arg("127.0.0.1:0").stdout(Stdio::piped()).spawn().unwrap();
-    let mut printed = BufReader::new(service.stdout.take().unwrap());
-    let mut first = String::new();
-    printed.read_line(&mut first).unwrap();
-    let address = first.trim().strip_prefix("listening on http://").unwrap();
+    let (mut service, mut printed, address) = Service::start();
+    let address = &address;
 
     let texts = [
         ("plain", "to be or not to be"),
@@ -84,8 +144,8 @@ fn jobs_are_done_once_although_workers_crash_and_hang() {
     assert!(request(address, "GET /metrics", "").1.contains("leasehold_queue_retries_total"));
 
     let interrupted =
-        Command::new("kill").args(["-INT", &service.id().to_string()]).status().unwrap();
-    assert!(interrupted.success() && service.wait().unwrap().success());
+        Command::new("kill").args(["-INT", &service.0.id().to_string()]).status().unwrap();
+    assert!(interrupted.success() && service.0.wait().unwrap().success());
     let mut rest = String::new();
     printed.read_to_string(&mut rest).unwrap();
     assert!(rest.ends_with("3 jobs are done\n"), "{rest}");
