@@ -51,12 +51,17 @@ impl<K: Key> Ended<K> {
     }
 
     /// Runs the work until it is done or the lease ends. The work is dropped when this returns.
-    pub(crate) async fn unless_over<F: Future>(self, work: F) -> Result<F::Output, Lost> {
-        let tenure = self.tenure.clone();
-        let (mut ended, mut work) = (pin!(self), pin!(work));
-        let next = poll_fn(|cx| match ended.as_mut().poll(cx) {
-            Poll::Ready(cause) => Poll::Ready(Err(tenure.lost(cause, Duration::ZERO))),
-            Poll::Pending => work.as_mut().poll(cx).map(Ok),
+    pub(crate) async fn unless_over<F: Future>(mut self, work: F) -> Result<F::Output, Lost> {
+        let mut work = pin!(work);
+        self.tenure.check()?;
+        let next = poll_fn(|cx| {
+            if self.tenure.cause().is_none() {
+                if let Poll::Ready(output) = work.as_mut().poll(cx) {
+                    return Poll::Ready(Ok(output));
+                }
+            }
+            // Last, so that work which is ready at once needs no waker and no timer.
+            Pin::new(&mut self).poll(cx).map(|cause| Err(self.tenure.lost(cause, Duration::ZERO)))
         });
         next.await
     }
