@@ -20,6 +20,7 @@ mod permits;
 mod report;
 mod threads;
 mod timers;
+mod values;
 mod wheel;
 
 use std::ffi::OsString;
@@ -53,6 +54,7 @@ const LEGEND: &str = "\
 # best: the peer that is strongest against leasehold there
 # keyed_*: `Leases` with a holder per thread (own), for all threads (shared) or per request (each)
 # permits_K_of_N: an uncontended permit while K of N are held; plain: a plain lease
+# values_*: an update of one of 1,024 values; a flight with 1 or 100 callers; a call to one of 10,000 actors
 # grow_*: single grants, medians over repetitions
 # sweep_per_expiration: of a million leases that expire, each reported; sweep_steady: share of the time that
 #   passes, while a million leases are renewed and none expires
@@ -121,6 +123,7 @@ fn run(mut report: Report, pace: Pace, traces: &[Trace]) -> Vec<Row> {
     handover::handover(&mut report, pace);
     claims::claims(&mut report, pace);
     permits::permits(&mut report, pace);
+    values::values(&mut report, pace);
     let rows = keyed::keyed(&mut report, pace, traces);
     report.finish();
     rows

@@ -82,6 +82,10 @@ impl Level {
             // The limit grows like the logarithm of the backlog.
             ("claim_finish_backlog1m", _) => Self::AtMost(6.0),
             (name, "plain") if name.starts_with("permits_") => Self::AtMost(2.0),
+            (name, "lockable") if name.starts_with("values_") => Self::AtMost(0.8),
+            (name, "lockmap") if name.starts_with("values_") => Self::AtMost(2.5),
+            (_, "async_singleflight") => Self::AtMost(1.0),
+            (_, "kameo") => Self::AtMost(0.5),
             ("allocs_per_op", _) => Self::AtMost(0.0),
             ("grant_release_key64k" | "grant_release_key64k_t2", _) => Self::AtMost(1.05),
             (keys, "best") if keys.starts_with("grant_release_key") => Self::AtMost(0.8),

@@ -1,0 +1,220 @@
+//! `LeasedMap`, `Flights` and actors built on them, against libraries without a TTL. Every peer that takes a hasher gets
+//! ours.
+
+use std::future::poll_fn;
+use std::hint::black_box;
+use std::pin::{Pin, pin};
+use std::sync::Arc;
+use std::task::{Context, Poll, Waker};
+use std::time::Instant;
+
+use async_singleflight::Group;
+use dashmap::DashMap;
+use foldhash::fast::RandomState;
+use kameo::actor::{ActorRef, Spawn};
+use kameo::message::{self, Message};
+use leasehold::{Flights, Holder, LeasedMap, Leases};
+use lockable::{LockableHashMap, SyncLimit};
+use lockmap::LockMap;
+use tokio::runtime::{Builder, Runtime};
+
+use crate::leases::{Keys, TERM, key};
+use crate::measure::{Figure, Pace, Side, compare};
+use crate::memory::HEAP;
+use crate::report::Report;
+use crate::threads::together;
+
+const RESIDENT: usize = 1024;
+const CALLERS: usize = 100;
+const ACTORS: usize = 10_000;
+
+pub(crate) fn values(report: &mut Report, pace: Pace) {
+    type Measure = fn(usize, Pace) -> Vec<(&'static str, Figure)>;
+    let cells: [(&str, &[&str], Measure); 4] = [
+        ("update", &["lockable", "lockmap"], updates),
+        ("flight", &["async_singleflight"], |threads, pace| flights(1, threads, pace)),
+        ("flight100", &["async_singleflight"], |threads, pace| flights(CALLERS, threads, pace)),
+        ("actor_call", &["kameo"], actor_calls),
+    ];
+    for (cell, peers, measure) in cells {
+        for threads in [1, 2] {
+            let name = |peer: &str| format!("values_{cell}_t{threads}/{peer}");
+            if peers.iter().any(|peer| report.wants(&name(peer))) {
+                for (peer, figure) in measure(threads, pace) {
+                    report.times(&name(peer), figure);
+                }
+            }
+        }
+    }
+    actor_memory(report);
+}
+
+/// Returns a side whose threads each call `operation` with random keys of their own.
+fn side<'a>(name: &'static str, threads: usize, operation: impl Fn(u64) + Sync + 'a) -> Side<'a> {
+    Side::new(name, move |round| {
+        together(threads, round.operations, |thread| {
+            let (share, operation) = (RESIDENT / threads, &operation);
+            let mut keys = Keys::new(thread * share..(thread + 1) * share, round.number, thread);
+            move || operation(keys.draw())
+        })
+    })
+}
+
+/// Locks a key and increments its value.
+fn updates(threads: usize, pace: Pace) -> Vec<(&'static str, Figure)> {
+    let leases = Leases::default();
+    let (me, ours) = (leases.holder("worker", TERM), LeasedMap::<u64, u64>::new(&leases));
+    let lockable = LockableHashMap::<u64, u64>::new();
+    let lockmap = LockMap::<u64, u64, _>::with_hasher(RandomState::default());
+    let sides = vec![
+        side("ours", threads, |key| {
+            let lease = me.acquire(key).wait().expect("there is no timeout");
+            ours.update(&lease, |count| *count.get_or_insert(0) += 1).expect("the lease is valid");
+        }),
+        side("lockable", threads, |key| {
+            let Ok(mut guard) = lockable.blocking_lock(key, SyncLimit::no_limit());
+            *guard.value_or_insert(0) += 1;
+        }),
+        side("lockmap", threads, |key| *lockmap.entry(key).get_mut().get_or_insert(0) += 1),
+    ];
+    compare(sides, pace)
+}
+
+/// Runs a flight from start to end, without an executor. With several callers, the fill is pending until all have joined.
+fn flights(callers: usize, threads: usize, pace: Pace) -> Vec<(&'static str, Figure)> {
+    let ours = Flights::new(&Leases::default(), "fetcher", TERM);
+    let peer = Group::<u64, u64, (), RandomState>::new();
+    let fill = |key| {
+        let mut is_ready = callers == 1;
+        poll_fn(move |_| {
+            if std::mem::replace(&mut is_ready, true) { Poll::Ready(key) } else { Poll::Pending }
+        })
+    };
+    let sides = vec![
+        side("ours", threads, |key| fly(callers, || ours.run(key, async move |_| fill(key).await))),
+        side("async_singleflight", threads, |key| {
+            fly(callers, || peer.work(&key, async move { Ok(fill(key).await) }));
+        }),
+    ];
+    compare(sides, pace)
+}
+
+fn fly<E, F: Future<Output = Result<u64, E>>>(callers: usize, call: impl Fn() -> F) {
+    // Returns whether the call is still pending.
+    let poll = |call: Pin<&mut F>| {
+        let polled = black_box(call.poll(&mut Context::from_waker(Waker::noop())));
+        polled.map(|result| assert!(result.is_ok())).is_pending()
+    };
+    // The peer's map is behind an async mutex, so with two threads it may need further polls.
+    if callers == 1 {
+        let mut call = pin!(call());
+        while poll(call.as_mut()) {}
+        return;
+    }
+    let mut calls: Vec<_> = (0..callers).map(|_| Box::pin(call())).collect();
+    while !calls.is_empty() {
+        calls.retain_mut(|call| poll(call.as_mut()));
+    }
+}
+
+/// The actors of `examples/actors.rs`, each with a counter as its state.
+struct Leased(Holder<u64>, LeasedMap<u64, u64>);
+
+#[derive(kameo::Actor)]
+struct Counter(u64);
+
+impl Message<u64> for Counter {
+    type Reply = u64;
+
+    async fn handle(&mut self, amount: u64, _: &mut message::Context<Self, u64>) -> u64 {
+        self.0 += amount;
+        self.0
+    }
+}
+
+#[derive(Default)]
+struct Kameo(DashMap<u64, ActorRef<Counter>, RandomState>);
+
+trait Actors: Default + Send + Sync + 'static {
+    /// Activates the actor if needed, and returns its response.
+    fn call(&self, id: u64) -> impl Future<Output = u64> + Send;
+
+    /// Returns actors that have each handled one call.
+    fn activated(runtime: &Runtime) -> Arc<Self> {
+        let actors = Self::default();
+        for index in 0..ACTORS {
+            assert_eq!(runtime.block_on(actors.call(key(index))), 1);
+        }
+        Arc::new(actors)
+    }
+
+    /// Returns a side with one calling task per thread of the runtime.
+    fn side<'a>(name: &'static str, runtime: &'a Runtime) -> Side<'a> {
+        let actors = Self::activated(runtime);
+        Side::new(name, move |round| {
+            let caller = |task| {
+                let (actors, mut ids) = (actors.clone(), Keys::new(0..ACTORS, round.number, task));
+                runtime.spawn(async move {
+                    for _ in 0..round.operations {
+                        black_box(actors.call(ids.draw()).await);
+                    }
+                })
+            };
+            let start = Instant::now();
+            for task in Vec::from_iter((0..runtime.metrics().num_workers()).map(caller)) {
+                runtime.block_on(task).expect("calls do not panic");
+            }
+            start.elapsed()
+        })
+    }
+}
+
+impl Default for Leased {
+    fn default() -> Self {
+        let leases = Leases::default();
+        Self(leases.holder("node", TERM), LeasedMap::new(&leases))
+    }
+}
+
+impl Actors for Leased {
+    async fn call(&self, id: u64) -> u64 {
+        let mut turn = self.0.acquire(id).max_waiters(64).await.expect("the mailbox has room");
+        let count = self.1.get(&id).expect("it is not poisoned").unwrap_or(0);
+        let count = turn.run(async |_| count + 1).await.expect("the lease is valid");
+        self.1.insert(&turn, count).expect("the lease is valid");
+        count
+    }
+}
+
+impl Actors for Kameo {
+    async fn call(&self, id: u64) -> u64 {
+        let known = self.0.get(&id).map(|actor| actor.clone());
+        let spawn = || self.0.entry(id).or_insert_with(|| Counter::spawn(Counter(0))).clone();
+        known.unwrap_or_else(spawn).ask(1).await.expect("the actor is alive")
+    }
+}
+
+fn runtime(threads: usize) -> Runtime {
+    let mut builder =
+        if threads == 1 { Builder::new_current_thread() } else { Builder::new_multi_thread() };
+    builder.worker_threads(threads).build().expect("the threads can be started")
+}
+
+fn actor_calls(threads: usize, pace: Pace) -> Vec<(&'static str, Figure)> {
+    let runtime = runtime(threads);
+    compare(vec![Leased::side("ours", &runtime), Kameo::side("kameo", &runtime)], pace)
+}
+
+fn actor_memory(report: &mut Report) {
+    fn bytes_each<A: Actors>() -> f64 {
+        let runtime = runtime(1);
+        HEAP.taken_by(|| A::activated(&runtime)).1.bytes as f64 / ACTORS as f64
+    }
+    let names = ["values_actor_heap", "values_actor_heap_of_kameo", "values_actor_heap/kameo"];
+    if names.iter().any(|name| report.wants(name)) {
+        let (ours, peer) = (bytes_each::<Leased>(), bytes_each::<Kameo>());
+        report.amount(names[0], "bytes", ours);
+        report.amount(names[1], "bytes", peer);
+        report.amount(names[2], "ratio", ours / peer);
+    }
+}
