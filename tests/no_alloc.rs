@@ -1,5 +1,5 @@
 //! A known resource is granted, renewed, checked, released, refused and revoked without an allocation, even if its page
-//! is filed with the sweeper each time.
+//! is filed with the sweeper each time. What is kept per key is freed with the key.
 #![cfg(not(any(leasehold_tiny, leasehold_loom)))] // Tiny pages are replaced every few grants, and that allocates.
 
 extern crate support;
@@ -8,32 +8,39 @@ use std::alloc::{GlobalAlloc, Layout, System};
 use std::cell::Cell;
 
 use crate::support::table::*;
+use crate::support::{Task, World};
 use leasehold::table::{Causes, EndCause, Revoke};
 use leasehold::wheel::Wheel;
+use leasehold::{Flights, LeasedMap};
 
 struct Counting;
 
 thread_local! {
     /// The allocations of this thread. It has no destructor, so that the allocator may use it at any time.
     static ALLOCATIONS: Cell<u64> = const { Cell::new(0) };
+    /// The bytes that this thread has allocated, less those that it has freed.
+    static BYTES: Cell<isize> = const { Cell::new(0) };
 }
 
 // SAFETY: every call is passed on unchanged to the system's allocator.
 unsafe impl GlobalAlloc for Counting {
     unsafe fn alloc(&self, layout: Layout) -> *mut u8 {
         ALLOCATIONS.set(ALLOCATIONS.get() + 1);
+        BYTES.set(BYTES.get() + layout.size() as isize);
         // SAFETY: the caller fulfils the same contract.
         unsafe { System.alloc(layout) }
     }
 
     // Not counted, because any thread with a pin may have to free the pages that other threads left behind.
     unsafe fn dealloc(&self, pointer: *mut u8, layout: Layout) {
+        BYTES.set(BYTES.get() - layout.size() as isize);
         // SAFETY: the caller fulfils the same contract.
         unsafe { System.dealloc(pointer, layout) }
     }
 
     unsafe fn realloc(&self, pointer: *mut u8, layout: Layout, size: usize) -> *mut u8 {
         ALLOCATIONS.set(ALLOCATIONS.get() + 1);
+        BYTES.set(BYTES.get() + size as isize - layout.size() as isize);
         // SAFETY: the caller fulfils the same contract.
         unsafe { System.realloc(pointer, layout, size) }
     }
@@ -192,4 +199,50 @@ fn uncontended_permits_and_shared_leases_need_no_allocation() {
         ann.exclusive(1).wait().unwrap().renew().unwrap();
     });
     assert_eq!(allocations, 0);
+}
+
+/// Returns the bytes that dropping a value frees.
+fn bytes_of<T>(value: T) -> isize {
+    let before = BYTES.get();
+    drop(value);
+    before - BYTES.get()
+}
+
+#[test]
+fn a_leased_map_shrinks_with_its_entries() {
+    let world = World::new();
+    let (me, [full, emptied]) =
+        (world.holder("ann"), [(); 2].map(|()| LeasedMap::new(&world.leases)));
+    for key in 0..20_000 {
+        let lease = me.acquire(key).wait().unwrap();
+        assert_eq!([&full, &emptied].map(|map| map.insert(&lease, key)), [Ok(None), Ok(None)]);
+    }
+    emptied.retain(&me, |key, _| *key < 10).unwrap();
+    let (full, emptied) = (bytes_of(full), bytes_of(emptied));
+    assert!(emptied < full / 10, "{emptied} of {full} bytes");
+}
+
+#[test]
+fn flights_free_the_memory_of_a_burst() {
+    let world = World::new();
+    let flights = Flights::<u64, ()>::new(&world.leases, "fetcher", TERM);
+    let start = |key| Task::waiting(flights.run(key, async |_| std::future::pending().await));
+    drop(Vec::from_iter((0..10_000).map(start)));
+    // Its holder keeps room for the burst, like any other.
+    let me = world.holder("ann");
+    drop(Vec::from_iter((0..10_000).map(|key| me.acquire(key).wait())));
+    let left = bytes_of(flights) - bytes_of(me);
+    assert!(left < 10_000 * 16, "{left} bytes");
+}
+
+/// boinkor-net/governor#171: a keyed limiter kept every key that it had seen.
+#[test]
+fn governor_171_one_off_tenants_leave_no_memory() {
+    let me = World::new().holder("http");
+    let serve = |tenants: std::ops::Range<u64>| {
+        tenants.for_each(|tenant| drop(me.permit(tenant, 4).max_waiters(16).wait().unwrap()));
+        BYTES.get()
+    };
+    let (early, late) = (serve(0..10_000), serve(10_000..if full() { 1_000_000 } else { 100_000 }));
+    assert!(late - early < 64 << 10, "{early} bytes, then {late}");
 }
