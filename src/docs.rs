@@ -20,8 +20,8 @@
 //! | [`performance`] | benchmarks and results |
 //! | [`upgrading`] | moved, renamed and removed items |
 //!
-//! For contributors, [`protocol`] explains and proves the table's algorithm, and [`orderings`] justifies each atomic
-//! operation.
+//! For contributors, [`protocol`] explains and proves the table's algorithm, [`short_leases`] the fast path in front
+//! of it, and [`orderings`] justifies each atomic operation.
 
 /// Makes a module of a page.
 ///
@@ -54,6 +54,7 @@ page!(limits, "../docs/limits.md");
 page!(performance, "../docs/performance.md");
 page!(upgrading, "../docs/upgrading.md");
 page!(protocol, "../docs/internals/protocol.md");
+page!(short_leases, "../docs/internals/short-leases.md");
 page!(orderings, "../docs/internals/orderings.md");
 
 // Other names of two pages, which released code may link to.

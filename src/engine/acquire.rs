@@ -96,9 +96,7 @@ impl<K: Key, S: BuildHasher, C: Clock> Engine<K, S, C> {
         for<'k> &'k Q: IntoKey<K>,
     {
         let pinned = pin::pin();
-        let Some((found, now)) =
-            self.find_or_insert_once(hash, key, |key| key.into_key(), now, &pinned)
-        else {
+        let Some((found, now)) = self.find_or_insert_once(hash, key, now, &pinned) else {
             return self.acquire_slow(hash, key, holder, ticks, &pinned);
         };
         let request = Request { holder, ticks, now };
@@ -117,7 +115,6 @@ impl<K: Key, S: BuildHasher, C: Clock> Engine<K, S, C> {
         &'g self,
         hash: Hash,
         key: &Q,
-        to_owned: impl FnOnce(&Q) -> K,
         now: Option<u64>,
         pinned: &'g Pinned,
     ) -> Option<(SlotRef<'g, K>, u64)>
@@ -140,7 +137,7 @@ impl<K: Key, S: BuildHasher, C: Clock> Engine<K, S, C> {
         }
         let free = miss.free.filter(|_| !seen.is_frozen() && !miss.is_worn)?;
         let reserved = self.capacity.reserve()?;
-        let new = NewKey { page, free, hash, key: cloning(|| to_owned(key)), reserved };
+        let new = NewKey { page, free, hash, key: cloning(|| key.into_key()), reserved };
         let now = now();
         Some((shard.try_insert(seen, new, key, &self.ctx(now, pinned))?, now))
     }

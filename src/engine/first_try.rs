@@ -3,7 +3,6 @@
 //! It decides as [`Engine::acquire`] does, for a caller behind a dynamic call: the term is in ticks already, and a
 //! request that will queue anyway does not pay for the details of a rejection.
 
-use core::cell::Cell;
 use core::hash::BuildHasher;
 
 use crate::clock::Clock;
@@ -14,15 +13,8 @@ use crate::store::hash::Hash;
 use crate::store::key::Key;
 use crate::store::slot::Slot;
 use crate::store::slot_ref::SlotRef;
-use crate::store::spare_keys;
-use crate::sync::{locals, pin};
+use crate::sync::pin;
 use crate::waiting::waiters::Request;
-
-locals! {
-    /// One bit for each of this thread's last pinned attempts: whether its key was new. If all were, the next one is
-    /// probably new too, and a search without a pin would be wasted.
-    static NEW_KEYS: Cell<u8> = Cell::new(0);
-}
 
 /// The result of a first attempt.
 #[derive(Clone, Copy)]
@@ -42,14 +34,14 @@ impl<K: Key, S: BuildHasher, C: Clock> Engine<K, S, C> {
         key: &K,
         holder: HolderId,
         ticks: u64,
-        keep: impl FnOnce(Handle),
+        keep: impl FnOnce(Handle) -> FirstTry,
     ) -> FirstTry {
         if !self.sweeper_thread.is_started() || !self.passes_gate(ticks) {
             return FirstTry::Skipped;
         }
         let hash = Hash::of(&self.hasher, key);
         let mut read_at = None;
-        if Slot::<K>::can_peek() && NEW_KEYS.with(Cell::get) != u8::MAX {
+        if Slot::<K>::can_peek() {
             let page = self.peek(hash);
             // Read here, the clock overlaps with the cache miss on the page.
             let now = *read_at.insert(self.clock.now());
@@ -58,8 +50,7 @@ impl<K: Key, S: BuildHasher, C: Clock> Engine<K, S, C> {
                 if slot.is_grantable(word) {
                     let request = Request { holder, ticks, now };
                     if let Some(lease) = self.grant_peeked(found, hash, request) {
-                        keep(lease);
-                        return FirstTry::Granted;
+                        return keep(lease);
                     }
                 } else if is_busy(found, now) {
                     return FirstTry::Busy;
@@ -77,24 +68,15 @@ impl<K: Key, S: BuildHasher, C: Clock> Engine<K, S, C> {
         key: &K,
         (holder, ticks): (HolderId, u64),
         now: Option<u64>,
-        keep: impl FnOnce(Handle),
+        keep: impl FnOnce(Handle) -> FirstTry,
     ) -> FirstTry {
         let pinned = pin::pin();
-        let Some((found, now)) =
-            self.find_or_insert_once(hash, key, spare_keys::clone, now, &pinned)
-        else {
+        let Some((found, now)) = self.find_or_insert_once(hash, key, now, &pinned) else {
             return FirstTry::Skipped;
         };
-        if Slot::<K>::can_peek() {
-            // A slot that was never granted has stamp 1.
-            NEW_KEYS.with(|new| new.set(new.get() << 1 | u8::from(found.word.stamp() == 1)));
-        }
         let request = Request { holder, ticks, now };
         match self.grant_pinned(found, hash, request) {
-            Some(lease) => {
-                keep(lease);
-                FirstTry::Granted
-            }
+            Some(lease) => keep(lease),
             None if is_busy(found, now) => FirstTry::Busy,
             None => FirstTry::Skipped,
         }

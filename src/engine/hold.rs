@@ -103,6 +103,16 @@ impl<K: Key, S: BuildHasher, C: Clock> Engine<K, S, C> {
     /// granted the resource meanwhile.
     #[inline(always)]
     pub(crate) fn release(&self, handle: &Handle) -> Result<(), Lost> {
+        self.release_as(handle, Handle::id)
+    }
+
+    /// Like [`release`](Self::release). `id` returns the grant's identity in this table.
+    #[inline(always)]
+    pub(crate) fn release_as(
+        &self,
+        handle: &Handle,
+        id: impl FnOnce(&Handle) -> GrantId,
+    ) -> Result<(), Lost> {
         let (page, slot) = self.deref(handle);
         let word = handle.word();
         // Relaxed: it only says how recently the resource was used; `Handle::word` has acquired it.
@@ -123,7 +133,7 @@ impl<K: Key, S: BuildHasher, C: Clock> Engine<K, S, C> {
             self.stripes.add(Counter::Release, 1);
             return Ok(());
         }
-        self.release_slow(handle.id, Some((handle.at(), word)))
+        self.release_slow(id(handle), Some((handle.at(), word)))
     }
 
     /// Returns the time until the deadline, or zero if the lease is over.

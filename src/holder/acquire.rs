@@ -18,7 +18,6 @@ use core::time::Duration;
 use super::error::{AcquireError, Cause};
 use super::grant::Grant;
 use super::lease::Lease;
-use super::role::Role;
 use super::state::backend::{Options, Place, Turn};
 use super::state::{HolderState, Tenure};
 use super::time::timeout::Timeout;
@@ -89,7 +88,7 @@ impl<K: Key> Acquire<K> {
         }
     }
 
-    /// Continues a request with a [role](Role) after its first attempt.
+    /// Continues a request with a [role](super::role::Role) after its first attempt.
     pub(super) fn after(tenure: Tenure<K>, tried: FirstTry) -> ControlFlow<Granted<K>, Self> {
         let mut request = Self {
             unsent: None,
@@ -216,7 +215,7 @@ impl<K: Key> Acquire<K> {
         // polled owns only its holder and key.
         let mut this = ManuallyDrop::new(self);
         let Some((holder, key)) = this.unsent.take() else { return this.take_rest().park() };
-        match Tenure::start(holder, key, Role::Plain) {
+        match Tenure::start_plain(holder, key) {
             Ok(held) => Ok(Lease::new(held)),
             Err((tenure, tried)) => {
                 let mut rest = this.take_rest();
@@ -249,7 +248,7 @@ impl<K: Key> Acquire<K> {
     #[inline(always)]
     fn begin(&mut self) -> Option<Granted<K>> {
         let (holder, key) = self.unsent.take()?;
-        match Tenure::start(holder, key, Role::Plain) {
+        match Tenure::start_plain(holder, key) {
             Ok(held) => Some(Ok(Lease::new(held))),
             Err((tenure, tried)) => self.resume(tenure, tried),
         }
@@ -258,6 +257,13 @@ impl<K: Key> Acquire<K> {
     /// Continues a request that its first attempt has not completed. Returns as [`begin`](Self::begin) does.
     #[inline(never)]
     fn resume(&mut self, tenure: Tenure<K>, tried: FirstTry) -> Option<Granted<K>> {
+        if tenure.is_short() {
+            // First, so that a rejection or a panic releases it.
+            let lease = Lease::new(tenure);
+            return Some(
+                lease.tenure().admit().map(|()| lease).inspect(|it| it.tenure().record_grant()),
+            );
+        }
         let tenure = &*self.sent.insert(tenure);
         match tried {
             // SAFETY: the attempt has stored the lease.

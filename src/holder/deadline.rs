@@ -15,6 +15,11 @@ const TIME_MAX: u64 = 1 << 60;
 pub(crate) struct Origin(pub(crate) u64);
 
 impl Origin {
+    /// Short leases count from the clock's own origin.
+    pub(crate) const CLOCK: Self = Self(0);
+    /// No short lease is granted from this tick on.
+    pub(crate) const LAST_GRANT: u64 = TIME_MAX / 2;
+
     /// Converts a tick of the clock to the time of deadlines.
     #[inline(always)]
     pub(crate) fn time(self, tick: u64) -> u64 {
@@ -64,7 +69,7 @@ impl Deadline {
 
     #[inline(always)]
     pub(crate) fn load(&self) -> Until {
-        // Relaxed: it publishes nothing. The next holder is granted the key under a lock.
+        // Relaxed: it publishes nothing. An unshared lease is succeeded under a lock, and a short one after a fence.
         Until(self.0.load(Ordering::Relaxed))
     }
 

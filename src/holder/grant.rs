@@ -7,6 +7,7 @@ use core::time::Duration;
 
 use super::deadline::Deadline;
 use super::error::Cause;
+use super::short::lease::{ShortLease, Whereabouts};
 use crate::error::{Lost as TableLost, RenewError};
 use crate::id::{HolderId, Token};
 use crate::store::handle::{Handle, Valid};
@@ -20,8 +21,9 @@ pub(crate) enum Grant {
     Apart(Apart),
 }
 
-/// A lease that is not in the table.
+/// A lease that was not granted by the table.
 pub(crate) enum Apart {
+    Short(ShortLease),
     Unshared { token: Token, deadline: Deadline },
     Seated(Seated),
 }
@@ -57,10 +59,27 @@ impl Grant {
     pub(crate) fn token(&self) -> Token {
         match self {
             Self::Table(handle) => handle.token(),
-            Self::Apart(Apart::Unshared { token, .. } | Apart::Seated(Seated { token, .. })) => {
-                *token
-            }
+            Self::Apart(
+                Apart::Short(ShortLease { token, .. })
+                | Apart::Unshared { token, .. }
+                | Apart::Seated(Seated { token, .. }),
+            ) => *token,
         }
+    }
+
+    /// Returns the token under which the table knows the lease, if it has it. Users may see another one.
+    pub(crate) fn token_in_table(&self) -> Option<Token> {
+        match (self, self.short().and_then(ShortLease::peek)) {
+            (Self::Table(handle), _) | (_, Some(Whereabouts::Table(handle))) => {
+                Some(handle.local_id().token)
+            }
+            _ => None,
+        }
+    }
+
+    #[inline(always)]
+    pub(crate) fn short(&self) -> Option<&ShortLease> {
+        if let Self::Apart(Apart::Short(short)) = self { Some(short) } else { None }
     }
 
     #[inline(always)]

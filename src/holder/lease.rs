@@ -337,6 +337,16 @@ impl<K: Key> Lease<K> {
     /// # Ok::<(), leasehold::AcquireError>(())
     /// ```
     pub fn release(self) -> Result<(), Lost> {
+        // Not dropped while the key is, which may panic.
+        let this = ManuallyDrop::new(self);
+        // SAFETY: `this` is not used again after `true`.
+        if unsafe { this.tenure.release_unseen() } {
+            return Ok(());
+        }
+        ManuallyDrop::into_inner(this).end_seen()
+    }
+
+    fn end_seen(self) -> Result<(), Lost> {
         if self.tenure.end_plainly().is_some() {
             return Ok(());
         }
@@ -357,7 +367,19 @@ fn give_up<K: Key>(tenure: &Tenure<K>) -> Option<Cause> {
 }
 
 impl<K: Key> Drop for Lease<K> {
+    #[inline]
     fn drop(&mut self) {
+        // SAFETY: the field is not used again after `true`, and is never dropped.
+        if !unsafe { self.tenure.release_unseen() } {
+            self.release_seen();
+        }
+    }
+}
+
+impl<K: Key> Lease<K> {
+    /// Does the work of `drop` for a lease that is not short, or that another thread knows.
+    #[inline(never)]
+    fn release_seen(&mut self) {
         let leave = Leave(&mut self.tenure);
         match leave.0.end_plainly() {
             Some(lease) => leave.0.holder.keeper().release(lease),
@@ -373,13 +395,16 @@ impl<K: Key> Drop for Lease<K> {
 #[inline(never)]
 fn release_slow<K: Key>(tenure: &Tenure<K>) {
     // Also if the code of a key panics, which a reader of ends is sent.
-    let _release = Release(tenure);
+    let release = Release(tenure);
     if give_up(tenure) == Some(Cause::Expired) && !tenure.is_provisional() {
         // Relaxed: a metric, on which nothing rests.
         tenure.holder.leases.overruns.fetch_add(1, Ordering::Relaxed);
         #[cfg(feature = "tracing")]
         tenure.trace_overrun();
     }
+    drop(release);
+    #[cfg(feature = "tracing")]
+    tenure.trace_short_expiry();
 }
 
 /// Releases a lease in the table when it is dropped.

@@ -80,6 +80,9 @@ impl<K: Key> Default for Leases<K> {
 /// Make this once for a table, and clone it: each has names and figures of its own. If the table is swept by hand, its
 /// sweeps also make the renewals in the background, and notice when leases expire.
 ///
+/// Pass the table's only handle if you can. If the program keeps another one, or the table has events, a maximum capacity
+/// or is `small`, every lease must be in the table, which takes two to three times as long.
+///
 /// # Example
 ///
 /// Tests move the time by hand:
@@ -107,11 +110,20 @@ where
     C: Clock,
 {
     fn from(table: LeaseTable<K, S, C>) -> Self {
-        Self { state: table.engine().leases() }
+        Self { state: table.engine().leases(table.engine().is_private()) }
     }
 }
 
 impl<K: Key> Leases<K> {
+    /// Like `from`, with the fast path of [`default`](Self::default), for tests that keep a handle to sweep by hand. The table
+    /// must be used for nothing else: its own leases would not exclude these.
+    #[doc(hidden)]
+    pub fn with_private_table<S: BuildHasher + Send + Sync + 'static, C: Clock>(
+        table: &LeaseTable<K, S, C>,
+    ) -> Self {
+        Self { state: table.engine().leases(true) }
+    }
+
     /// Returns leases that a grantor elsewhere grants, such as a database, so that several processes share them.
     ///
     /// [Where the grantor lives](crate::docs::places) says what is different for holders.

@@ -6,6 +6,7 @@
 //! |---|---|
 //! | `state` | the data behind the handles, and in `state/backend` the seam to what grants the leases |
 //! | `backend` | the in-process backends |
+//! | `short` | the fast path: an index of held keys in front of the table |
 //! | `remote` | everything about leases that span processes |
 //! | `permits` | permits, and shared and exclusive leases |
 //! | `report` | ends, holdings, deadlocks and recordings |
@@ -32,6 +33,7 @@ mod remote;
 mod reply;
 mod report;
 mod role;
+mod short;
 mod state;
 mod time;
 mod unshared;

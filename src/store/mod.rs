@@ -32,6 +32,5 @@ pub(crate) mod memory;
 pub(crate) mod page;
 pub(crate) mod slot;
 pub(crate) mod slot_ref;
-pub(crate) mod spare_keys;
 pub(crate) mod stripes;
 pub(crate) mod word;

@@ -604,7 +604,7 @@ impl<K> Page<K> {
     /// # Safety
     ///
     /// The page is private, and no thread is still pinned since it was reachable.
-    pub(crate) unsafe fn drop_keys(&self, dispose: impl Fn(K)) {
+    pub(crate) unsafe fn drop_keys(&self) {
         if !core::mem::needs_drop::<K>() {
             return;
         }
@@ -614,7 +614,7 @@ impl<K> Page<K> {
                 slot.forget_key(word);
                 // SAFETY: the slot was published, so it has a key. The page is private. The slot was just marked as one
                 // without a key, so this one is not used again.
-                dispose(unsafe { slot.take_key() });
+                drop(unsafe { slot.take_key() });
             }
         }
     }

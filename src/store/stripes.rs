@@ -106,6 +106,10 @@ impl Stripes {
         Self::with(SMALL, 1)
     }
 
+    pub(crate) fn is_small(&self) -> bool {
+        self.shared.len() < SHARED
+    }
+
     fn with(own: usize, shared: usize) -> Self {
         // A model has few threads, and each stripe that `is_protected` loads is a step of the model.
         let own = if cfg!(leasehold_loom) { 4 } else { own };

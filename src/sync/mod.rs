@@ -16,6 +16,7 @@ pub(crate) mod convoy;
 pub(crate) mod deadlines;
 pub(crate) mod fork;
 pub(crate) mod once_box;
+pub(crate) mod ordered_map;
 pub(crate) mod panics;
 pub(crate) mod pin;
 pub(crate) mod prefetch;
@@ -26,6 +27,7 @@ pub(crate) mod wake;
 pub(crate) mod waker_set;
 #[cfg(leasehold_loom)]
 pub(crate) mod weakened;
+pub(crate) mod zeroed;
 
 /// The crate that runs the threads of a model.
 #[cfg(leasehold_loom)]

@@ -41,6 +41,18 @@ pub struct Place {
 }
 
 impl<K: Key, S: BuildHasher, C> LeaseTable<K, S, C> {
+    /// Replaces the page of a key, and evicts all that is idle there.
+    #[doc(hidden)]
+    pub fn evict_beside(&self, key: &K)
+    where
+        C: crate::clock::Clock,
+    {
+        let (engine, pinned) = (&self.engine, pin::pin());
+        let hash = Hash::of(&engine.hasher, key);
+        let page = engine.shard(hash).page(hash, &engine.limits, &pinned);
+        engine.shard(hash).replace_page(page, &engine.ctx(engine.clock.now(), &pinned), true);
+    }
+
     /// Returns the place of a key. No other thread replaces pages meanwhile.
     #[doc(hidden)]
     #[must_use]

@@ -5,9 +5,10 @@ use core::task::Waker;
 
 use crate::sync::Lock;
 use crate::sync::alarm::Alarm;
-use crate::sync::atomic::{AtomicU64, Ordering};
+use crate::sync::atomic::{AtomicU64, Ordering, fence};
 use crate::sync::deadlines::{DeadlineKey, Deadlines};
 use crate::sync::std_arc::Arc;
+use crate::sync::std_once::OnceLock;
 use crate::sync::wake::WakeOnDrop;
 
 /// The wakers of tasks, by ticks of the table's clock.
@@ -16,6 +17,8 @@ pub(crate) struct Timers {
     wakers: Lock<Deadlines<u64, Waker>>,
     /// The earliest tick, or `u64::MAX` if there is no timer. Read without the lock.
     next: AtomicU64,
+    /// One more timer, which is set without the lock: its tick or `u64::MAX`, and its waker.
+    standing: (AtomicU64, OnceLock<Waker>),
 }
 
 /// Identifies a timer that was set.
@@ -24,7 +27,12 @@ pub(crate) type TimerId = DeadlineKey<u64>;
 impl Timers {
     pub(crate) fn new(alarm: Arc<Alarm>) -> Self {
         let wakers = Lock::new(Deadlines::default());
-        Self { alarm, wakers, next: AtomicU64::new(u64::MAX) }
+        Self {
+            alarm,
+            wakers,
+            next: AtomicU64::new(u64::MAX),
+            standing: (AtomicU64::new(u64::MAX), OnceLock::new()),
+        }
     }
 
     /// Sets a timer, which wakes a task at a tick of the clock.
@@ -35,6 +43,31 @@ impl Timers {
         drop(wakers);
         self.alarm.ring_before(tick);
         timer
+    }
+
+    /// Sets the waker of the standing timer, once.
+    pub(crate) fn set_standing_waker(&self, waker: Waker) {
+        let _ = self.standing.1.set(waker);
+    }
+
+    /// Makes sure that the standing timer fires at a tick or before. Its waker sees what the caller has published with
+    /// sequential consistency.
+    #[inline(always)]
+    pub(crate) fn standing_by(&self, tick: u64) {
+        // SeqCst: if this misses the reset in `fire`, the waker's fence comes after the caller's publication.
+        if tick < self.standing.0.load(Ordering::SeqCst) {
+            self.advance_standing(tick);
+        }
+    }
+
+    #[cold]
+    fn advance_standing(&self, tick: u64) {
+        // SeqCst: as the store in `note_next`. Relaxed on failure: another thread has set it, and rings the alarm.
+        let _ = self
+            .standing
+            .0
+            .fetch_update(Ordering::SeqCst, Ordering::Relaxed, |at| (tick < at).then_some(tick));
+        self.alarm.ring_before(tick);
     }
 
     /// Removes a timer, if it has not fired yet.
@@ -58,13 +91,25 @@ impl Timers {
     /// Returns the tick of the earliest timer, or `u64::MAX` if there is none.
     pub(crate) fn next(&self) -> u64 {
         // SeqCst: pairs with the store in `note_next`. The sweeper has set its alarm before this load.
-        self.next.load(Ordering::SeqCst)
+        let next = self.next.load(Ordering::SeqCst);
+        // SeqCst: the same, for `advance_standing`.
+        self.standing.1.get().map_or(next, |_| next.min(self.standing.0.load(Ordering::SeqCst)))
     }
 
     /// Wakes the tasks whose ticks have come.
     pub(crate) fn fire(&self, now: u64) {
         if self.next() > now {
             return;
+        }
+        // Relaxed: only the sweeper raises it, and `next` has read it.
+        if let Some(waker) =
+            self.standing.1.get().filter(|_| self.standing.0.load(Ordering::Relaxed) <= now)
+        {
+            // Relaxed: the fence follows.
+            self.standing.0.store(u64::MAX, Ordering::Relaxed);
+            // SeqCst: pairs with the load in `standing_by`.
+            fence(Ordering::SeqCst);
+            drop(WakeOnDrop::new(waker.clone()));
         }
         let mut wakers = self.wakers.lock();
         let due: Vec<_> = iter::from_fn(|| wakers.pop_due(now)).collect();

@@ -19,7 +19,7 @@ fn round_trip<T: Serialize + DeserializeOwned + PartialEq + Debug>(value: &T) ->
 
 #[test]
 fn values_come_back_as_they_were() {
-    let world = World::new();
+    let world = World::shared();
     let mut ends = world.leases.ends();
     let mut reports = world.table.subscribe(10).unwrap();
     let lease = world.acquire("ann", 1);

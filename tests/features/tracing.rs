@@ -153,7 +153,7 @@ fn events_have_keys_of_text() {
 
 #[test]
 fn subscriptions_of_the_program_get_every_end_beside_these_events() {
-    let world = World::new();
+    let world = World::shared();
     let reports = world.table.subscribe(10).unwrap();
     drop(reports);
     // The next end finds that only expirations are read.

@@ -30,7 +30,7 @@ impl Wake for Witness {
 
 #[test]
 fn a_lease_is_invalid_before_its_watchers_wake_and_they_wake_before_it_is_granted_again() {
-    let world = World::new();
+    let world = World::shared();
     let lease = world.acquire("ann", 1);
     let saw = Mutex::new(None);
     let witness = Arc::new(Witness { watch: lease.watch(), table: world.table.clone(), saw });

@@ -227,7 +227,7 @@ fn holders_that_wait_for_each_other_are_named() {
 
 #[test]
 fn a_restarted_holder_gets_a_resource_that_the_table_was_revoking() {
-    let world = World::new();
+    let world = World::shared();
     let old = world.acquire("node 1", 1);
     world.table.revoke(&1, Revoke::After(TERM)).unwrap(); // Its holder has not noticed.
     let new = world.holder("node 1").reacquire(1).if_free().wait().unwrap();

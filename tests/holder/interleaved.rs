@@ -48,7 +48,7 @@ fn replies_wait_for_the_release_after_a_holder_has_ended() {
     let hook = move || ([is_ready(&mut revoked), is_ready(&mut closed)], revoked, closed);
     let ((early, mut revoked, mut closed), ()) = at_the_end(&lease, hook, || ann.end());
     assert_eq!(early, [false, false]);
-    assert!(is_ready(&mut revoked) && is_ready(&mut closed) && world.table.is_empty());
+    assert!(is_ready(&mut revoked) && is_ready(&mut closed) && world.is_empty());
 }
 
 #[test]

@@ -67,7 +67,7 @@ fn a_result_is_stored_once_though_two_workers_have_one() {
 
 #[test]
 fn inv_46_a_holder_never_believes_that_it_has_more_time_than_it_was_granted() {
-    let world = World::new();
+    let world = World::shared();
     let mut lease = world.acquire("ann", 1);
     for step in 0..200_u32 {
         world.jump(TERM / 16 * (step % 18));
@@ -143,7 +143,7 @@ fn inv_49_a_late_renewal_does_not_lose_a_lease_that_has_time_left() {
 
 #[test]
 fn inv_50_a_request_that_is_looked_at_again_finds_its_own_grant() {
-    let world = World::new();
+    let world = World::shared();
     let lease = world.acquire("ann", 1);
     let mut wait = Task::waiting(world.holder("bob").acquire(1));
     drop(lease);

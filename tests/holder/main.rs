@@ -16,6 +16,7 @@ mod revoking;
 #[cfg(not(leasehold_tiny))]
 mod runtimes;
 mod several;
+mod short;
 mod shutdown;
 mod simulation;
 mod terms;

@@ -110,7 +110,7 @@ fn a_request_may_be_dropped_at_any_moment() {
 
 #[test]
 fn a_request_that_was_dropped_leaves_no_time_limit_behind() {
-    let (world, limit) = (World::new(), Duration::from_secs(1));
+    let (world, limit) = (World::shared(), Duration::from_secs(1));
     let _lease = world.acquire("ann", 1);
     let next_in = || world.table.sweep(1_000).unwrap().next_in;
     let before = next_in();

@@ -92,7 +92,7 @@ fn a_free_resource_cannot_be_revoked() {
 
 #[test]
 fn a_lease_of_the_tables_own_callers_can_be_revoked() {
-    let world = World::new();
+    let world = World::shared();
     for releases in [true, false] {
         let lease = world.table.try_acquire(&1, HolderId::mint(), TERM).unwrap();
         let mut reply = Task::waiting(world.leases.revoke(1, TERM / 2));
@@ -108,7 +108,7 @@ fn a_lease_of_the_tables_own_callers_can_be_revoked() {
 
 #[test]
 fn a_revocation_by_the_table_is_a_revocation() {
-    let world = World::new();
+    let world = World::shared();
     let mut lease = world.acquire("ann", 1);
     world.table.revoke(&1, Revoke::Now).unwrap();
     assert_eq!(lease.renew().unwrap_err().cause, Cause::Revoked);

@@ -12,7 +12,7 @@ use super::support::{RECLAIMED, TERM, TICK, Task, World};
 
 #[test]
 fn leases_come_in_the_order_in_which_their_keys_were_first_named() {
-    let world = World::new();
+    let world = World::shared();
     let me = world.holder("ann");
     for keys in
         [vec![], vec![1_u64], vec![3, 1, 2], vec![2, 2, 1, 2, 3, 1], (0..50).rev().collect()]
@@ -30,13 +30,13 @@ fn leases_come_in_the_order_in_which_their_keys_were_first_named() {
         assert!(leases.iter().all(|lease| lease.remaining() >= TERM));
         assert_eq!(world.table.len(), named.len());
         drop(leases);
-        assert!(world.table.is_empty());
+        assert!(world.is_empty());
     }
 }
 
 #[test]
 fn nothing_is_held_after_a_time_out_or_a_drop() {
-    let world = World::new();
+    let world = World::shared();
     let me = world.holder("bob");
     for taken in 1..=3 {
         let lease = world.acquire("ann", taken);
@@ -73,7 +73,7 @@ fn inv_30_a_dropped_request_for_several_passes_all_of_them_on() {
 #[test]
 fn a_request_that_loses_a_lease_on_the_way_begins_again() {
     for way in 0..4 {
-        let world = World::new();
+        let world = World::shared();
         let (ann, cy) = (world.holder("ann"), world.holder("cy"));
         let mut last = ann.acquire(2).wait().unwrap();
         last.renew_for(Duration::MAX).unwrap();

@@ -33,7 +33,7 @@ struct Simulation {
 impl Simulation {
     fn new(seed: u64) -> Self {
         let mut simulation = Self {
-            world: World::new(),
+            world: if seed % 4 == 0 { World::shared() } else { World::new() },
             model: Model::default(),
             random: Rng::with_seed(seed),
             holders: Vec::new(),
@@ -236,7 +236,7 @@ impl Simulation {
             assert_eq!(closed.poll().is_some(), self.model.is_over());
         }
         drop((self.leases, self.requests));
-        assert!(self.world.table.is_empty() && self.world.table.waiting().is_empty());
+        assert!(self.world.is_empty() && self.world.table.waiting().is_empty());
     }
 }
 

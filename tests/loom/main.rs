@@ -15,6 +15,7 @@ mod permits;
 mod reads;
 mod registry;
 mod shards;
+mod short;
 mod support;
 mod table;
 mod values;

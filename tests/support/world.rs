@@ -25,11 +25,26 @@ pub struct World {
 }
 
 impl World {
+    /// Returns leases with the fast path, as users get them. Short leases are not in the table, so tests only sweep that.
     pub fn new() -> Self {
+        Self::with(Leases::with_private_table)
+    }
+
+    /// Returns leases that share the table with its own callers.
+    pub fn shared() -> Self {
+        Self::with(|table| table.clone().into())
+    }
+
+    /// Returns whether nothing is held.
+    pub fn is_empty(&self) -> bool {
+        self.table.is_empty() && self.leases.holdings().is_empty()
+    }
+
+    fn with(leases: fn(&LeaseTable<u64, DefaultHashBuilder, ManualClock>) -> Leases<u64>) -> Self {
         let clock = ManualClock::new();
         let table =
             LeaseTable::builder().shards(1).clock(clock.clone()).sweep_by_hand().build().unwrap();
-        Self { clock, leases: table.clone().into(), table }
+        Self { clock, leases: leases(&table), table }
     }
 
     pub fn holder(&self, name: &str) -> Holder<u64> {

@@ -128,7 +128,7 @@ fn a_revocation_with_a_grace_is_counted_once() {
 
 #[test]
 fn held_leases_are_those_that_did_not_end() {
-    let world = World::new();
+    let world = World::shared();
     let kept = world.acquire("ann", 1);
     drop(world.acquire("ann", 2));
     std::mem::forget(world.acquire("ann", 3));

@@ -102,7 +102,13 @@ fn wait_for_threads() {
 fn use_table(table: &Table, clock: &ManualClock, plan: &Plan, random: &mut Rng) -> u64 {
     let ticks = clock.clone();
     let recorder = Recorder::new(move || ticks.now());
-    let (leases, tokens) = (Leases::from(table.clone()), holders::Tokens::new(plan));
+    // Holders have keys of their own, so their short leases need not exclude the table's.
+    let leases = if random.u32(..4) == 0 {
+        Leases::from(table.clone())
+    } else {
+        Leases::with_private_table(table)
+    };
+    let tokens = holders::Tokens::new(plan);
     let since = history::Since::default();
     let is_over = AtomicBool::new(false);
     let executor = Executor::new();

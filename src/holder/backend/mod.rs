@@ -1,4 +1,5 @@
 //! The in-process [backends](super::state::backend): the table for plain leases, and one for the other kinds.
 
 pub(super) mod permits;
-pub(super) mod table;
+mod table;
+mod table_keeper;

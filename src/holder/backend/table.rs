@@ -16,9 +16,10 @@ use crate::engine::wait::{GrantedOrQueued, NotQueued};
 use crate::error::{Held, TryAcquireError};
 use crate::holder::ended::Over;
 use crate::holder::error::{AcquireError, Cause, RevokeError, Unreachable};
-use crate::holder::grant::{Grant, Keeper, NotRenewed, cause_of};
+use crate::holder::grant::Grant;
 use crate::holder::reply::Reply;
 use crate::holder::role::Mode;
+use crate::holder::short::index::{Occupant, ShortIndex};
 use crate::holder::state::backend::{Backend, Control, Options, Place, Queues, Source, Turn};
 use crate::holder::state::{LeasesState, Tenure};
 use crate::holder::time::base::{Timebase, acquire_error};
@@ -27,20 +28,40 @@ use crate::holder::unshared::Unshared;
 use crate::id::{HolderId, Token};
 use crate::monitor::stats::Stats;
 use crate::monitor::waiting::Circle;
-use crate::store::handle::{GrantId, Handle, Valid};
+use crate::store::handle::{GrantId, Handle};
 use crate::store::hash::Hash;
 use crate::store::key::Key;
 use crate::store::stripes::Counter;
+use crate::sync::panics;
 use crate::sync::std_arc::Arc;
+use crate::sync::wake::weak_waker;
 use crate::waiting::queues::Ticket;
 use crate::waiting::waiters::NotGranted;
 
 impl<K: Key, S: BuildHasher + Send + Sync + 'static, C: Clock> Engine<K, S, C> {
-    /// Returns the state of `Leases` that this table grants.
-    pub(crate) fn leases(self: &Arc<Self>) -> Arc<LeasesState<K>> {
+    /// Returns whether nothing but one `Leases` would ever see this table, so that leases need not be in it.
+    pub(crate) fn is_private(self: &Arc<Self>) -> bool {
+        Arc::strong_count(self) + Arc::weak_count(self) == 1
+            && !self.events.reports().is_on()
+            && self.max_capacity == usize::MAX
+            // The index is larger than such a table.
+            && !self.stripes.is_small()
+    }
+
+    /// Returns the state of `Leases` that this table grants. If it `is_private`, they have an index of short leases.
+    pub(crate) fn leases(self: &Arc<Self>, is_private: bool) -> Arc<LeasesState<K>> {
         self.stripes.start_measuring(self.rate);
         let plain = Source { backend: self.clone(), keeper: self.clone() };
-        let leases = Arc::new(LeasesState::new(self.clone(), self.clone(), plain));
+        let mut leases = LeasesState::new(self.clone(), self.clone(), plain);
+        // SAFETY: the state that owns the index keeps the table alive.
+        leases.short = is_private.then(|| unsafe { ShortIndex::new(&self.stripes, &self.timers) });
+        let leases = Arc::new(leases);
+        if is_private {
+            let table = Arc::downgrade(self);
+            self.timers.set_standing_waker(weak_waker(Arc::downgrade(&leases), move |leases| {
+                table.upgrade().inspect(|table| table.promote_all(leases));
+            }));
+        }
         #[cfg(feature = "tracing")]
         leases.trace_expirations(&self.events);
         leases
@@ -53,6 +74,46 @@ impl<K: Key, S: BuildHasher + Send + Sync + 'static, C: Clock> Engine<K, S, C> {
         let mut leases = LeasesState::new(self.clone(), self.clone(), plain);
         leases.unshared = Some(unshared);
         Arc::new(leases)
+    }
+
+    /// Moves the short lease in a cell of these leases' index to the table.
+    #[cold]
+    fn promote(&self, cell: &Occupant<'_>, veto: bool) -> Result<(), TryAcquireError> {
+        // SAFETY: an index belongs to the leases of one table, and so has its key type.
+        let Some(tenure) = (unsafe { Tenure::<K>::short_in(cell, veto) }) else { return Ok(()) };
+        tenure.count_for_promotion();
+        tenure.lease().short().map_or(Ok(()), |short| short.promote(self, &tenure.key, tenure.id()))
+    }
+
+    /// Promotes the short leases that may have the key of a request. From then on the table knows all about that key.
+    #[inline]
+    fn promote_rivals(&self, own: &Tenure<K>) -> Result<(), TryAcquireError> {
+        let (Some(index), Some(spot)) = (&own.holder.leases.short, own.spot()) else {
+            return Ok(());
+        };
+        index.rivals(spot).try_for_each(|cell| self.promote(&cell, true))
+    }
+
+    /// Promotes all short leases, so that the table reports them when they expire. One that cannot be promoted stays valid.
+    fn promote_all(&self, leases: &LeasesState<K>) {
+        for cell in leases.short.iter().flat_map(ShortIndex::occupants) {
+            panics::catch(|| self.promote(&cell, false));
+        }
+    }
+
+    /// Gives a lease of the table its token. With an index, all tokens come from there. Returns `None` if the lease was
+    /// replaced first: then the token may be larger than its successor's.
+    #[inline]
+    fn grant_for(&self, own: &Tenure<K>, handle: Handle) -> Option<Grant> {
+        let (Some(index), Some(spot)) = (&own.holder.leases.short, own.spot()) else {
+            return Some(Grant::Table(handle));
+        };
+        let token = index.draw_token(spot);
+        if self.is_latest(&handle) {
+            return Some(Grant::Table(handle.with_token(token)));
+        }
+        drop(self.give_back(&handle));
+        None
     }
 
     /// Grants a free key, or takes it over. Otherwise returns the lease in the way.
@@ -129,26 +190,22 @@ impl<K: Key, S: BuildHasher + Send + Sync + 'static, C: Clock> Engine<K, S, C> {
         }
         is_revoked
     }
-
-    /// Extends a lease so that it outlasts the grace, and revokes it. The metrics do not count a renewal.
-    fn revoke_with_grace(
-        &self,
-        id: GrantId,
-        handle: Option<&Handle>,
-        grace: Duration,
-        ahead: u64,
-    ) -> bool {
-        let until = self.clock.now().saturating_add(self.rate.ticks_floor(grace));
-        // If it has ended or is being revoked already, it stays as it is.
-        let _ = self.renew_until(id, until, handle, ahead);
-        self.revoke_grant(id, until)
-    }
 }
 
 impl<K: Key, S: BuildHasher + Send + Sync + 'static, C: Clock> Backend<K> for Engine<K, S, C> {
     fn first_try(&self, own: &Tenure<K>, id: HolderId, cell: &mut MaybeUninit<Grant>) -> FirstTry {
+        if let (Some(index), Some(spot)) = (&own.holder.leases.short, own.spot()) {
+            // Only makes room for later requests, so a failure does not matter.
+            let _ = index.victim(spot).map(|cell| self.promote(&cell, false));
+        }
+        if self.promote_rivals(own).is_err() {
+            return FirstTry::Skipped;
+        }
         Engine::first_try(self, &own.key, id, own.holder.terms.granted_ticks, |handle| {
-            cell.write(Grant::Table(handle));
+            self.grant_for(own, handle).map_or(FirstTry::Skipped, |lease| {
+                cell.write(lease);
+                FirstTry::Granted
+            })
         })
     }
 
@@ -158,7 +215,8 @@ impl<K: Key, S: BuildHasher + Send + Sync + 'static, C: Clock> Backend<K> for En
         options: Options<'_>,
         waker: &Waker,
     ) -> Result<Turn, AcquireError> {
-        let granted = |handle| Turn::Granted(Grant::Table(handle));
+        self.promote_rivals(own).map_err(acquire_error)?;
+        let granted = |handle| self.grant_for(own, handle).map_or(Turn::Again, Turn::Granted);
         if !options.queues {
             return self.grant_or_reject(own, options.takes_over).map(granted);
         }
@@ -186,19 +244,19 @@ impl<K: Key, S: BuildHasher + Send + Sync + 'static, C: Clock> Backend<K> for En
         }
     }
 
-    fn turn(&self, _: &Tenure<K>, place: Place, waker: &Waker) -> Result<Turn, AcquireError> {
+    fn turn(&self, own: &Tenure<K>, place: Place, waker: &Waker) -> Result<Turn, AcquireError> {
         match self.poll_outcome(Hash::from_bits(place.queue), Ticket::of(place.ticket), waker) {
-            Ok(handle) => Ok(Turn::Served(Grant::Table(handle))),
+            Ok(handle) => Ok(self.grant_for(own, handle).map_or(Turn::Again, Turn::Served)),
             Err(NotGranted::Waiting) => Ok(Turn::Waits(place)),
             Err(NotGranted::AskAgain) => Ok(Turn::Again),
             Err(NotGranted::Closed) => Err(AcquireError::Closed),
         }
     }
 
-    fn leave(&self, _: &Tenure<K>, place: Place) -> (Option<Grant>, Option<Waker>) {
+    fn leave(&self, own: &Tenure<K>, place: Place) -> (Option<Grant>, Option<Waker>) {
         let queues = &self.shard(Hash::from_bits(place.queue)).queues;
         let (outcome, waker) = queues.lock().remove(Ticket::of(place.ticket));
-        (outcome.ok().map(Grant::Table), waker)
+        (outcome.ok().and_then(|handle| self.grant_for(own, handle)), waker)
     }
 
     fn list_waiters(&self, leases: &LeasesState<K>, holdings: Queues<'_, '_, K>) {
@@ -209,45 +267,6 @@ impl<K: Key, S: BuildHasher + Send + Sync + 'static, C: Clock> Backend<K> for En
             *waiting =
                 waiters.iter().filter_map(|waiter| leases.name(waiter.holder, key)).collect();
         }
-    }
-}
-
-impl<K: Key, S: BuildHasher + Send + Sync + 'static, C: Clock> Keeper for Engine<K, S, C> {
-    #[inline]
-    fn valid_for(&self, lease: &Grant) -> u64 {
-        self.check_fast(lease.handle()).map_or(0, |valid| valid.remaining)
-    }
-
-    #[inline]
-    fn renewable_for(&self, lease: &Grant) -> u64 {
-        match self.check_fast(lease.handle()) {
-            Some(Valid { remaining, closing: false }) => remaining,
-            _ => 0,
-        }
-    }
-
-    fn excludes_for(&self, lease: &Grant) -> u64 {
-        Engine::excludes_for(self, lease.handle().id())
-    }
-
-    fn check(&self, lease: &Grant, ahead: u64) -> Result<Valid, Cause> {
-        let handle = lease.handle();
-        self.check_ahead(handle.id(), Some(handle), ahead).map_err(cause_of)
-    }
-
-    fn renew(&self, lease: &Grant, term: u64, ahead: u64) -> Result<(), NotRenewed> {
-        let handle = lease.handle();
-        let renewed = self.renew_ahead(handle.id(), term, Some(handle), ahead);
-        renewed.map_err(|error| NotRenewed::of(error, cause_of))
-    }
-
-    fn revoke(&self, lease: &Grant, grace: Duration, ahead: u64) -> bool {
-        self.revoke_with_grace(lease.handle().id(), Some(lease.handle()), grace, ahead)
-    }
-
-    fn release(&self, lease: &Grant) {
-        // An error means that the lease has ended already.
-        let _ = Engine::release(self, lease.handle());
     }
 }
 
@@ -271,12 +290,15 @@ impl<K: Key, S: BuildHasher + Send + Sync + 'static, C: Clock> Control<K> for En
         key: K,
         grace: Duration,
     ) -> Reply<Result<(), RevokeError>> {
+        if let Some(short) = leases.short_lease(&key).filter(|it| it.revoke(grace)) {
+            return end_of(short);
+        }
         // Whenever a revocation fails, the lease has ended meanwhile, and another holder may have the key.
         while let Some(found) = self.inspect(&key) {
             let tenure = found.holder.and_then(|id| leases.plain_by_id(id, &key));
             let is_revoked = match tenure.as_ref().map(|it| (it, it.granted())) {
                 Some((tenure, Some(lease))) => {
-                    if lease.token() == found.token && tenure.revoke(grace) {
+                    if lease.token_in_table() == Some(found.token) && tenure.revoke(grace) {
                         return end_of(tenure.clone());
                     }
                     // The holder has ended it and is about to release it, or its id was reused.
@@ -310,7 +332,9 @@ impl<K: Key, S: BuildHasher + Send + Sync + 'static, C: Clock> Control<K> for En
         revoked.map(end_of).collect()
     }
 
-    fn close(&self) {
+    fn close(&self, leases: &LeasesState<K>) {
+        // A closed table stops reporting once it is empty.
+        self.promote_all(leases);
         Engine::close(self);
     }
 

@@ -95,7 +95,7 @@ impl<K: Key, H: Key> Control<K> for RemoteBackend<K, H> {
         revoked
     }
 
-    fn close(&self) {
+    fn close(&self, _: &LeasesState<K>) {
         self.host.close(self.scope.as_deref());
     }
 

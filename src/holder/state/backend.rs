@@ -124,7 +124,7 @@ pub(crate) trait Control<K: Key>: Send + Sync {
     ) -> Vec<Reply<Result<(), RevokeError>>>;
 
     /// Rejects all requests, waiting and future ones.
-    fn close(&self);
+    fn close(&self, leases: &LeasesState<K>);
 
     /// Waits until all releases so far have taken effect.
     fn settled(&self) -> Reply<Result<(), Unreachable>> {

@@ -1,17 +1,17 @@
 //! The rosters of all holders: a directory by id, and a cache of unused ones.
 //!
-//! The directory is locked only when a roster or segment is created or destroyed, and to name the holder of a lease.
-//! A roster stays registered while it is cached, so a holder per request takes neither that lock nor new ids.
-
-use std::collections::BTreeMap;
+//! The directory is lock-free, so a report never blocks a request. A roster stays registered while it is cached, so a
+//! holder per request needs neither an insertion nor new ids.
 
 use crossbeam_utils::CachePadded;
 
 use super::roster::{Entry, Pooled, Roster, Vacancy};
 use crate::id::HolderId;
+use crate::sync::atomic::{Ordering, fence};
 use crate::sync::once_box::OnceBox;
+use crate::sync::ordered_map::OrderedMap;
 use crate::sync::std_arc::Arc;
-use crate::sync::{Lock, thread_number};
+use crate::sync::{Lock, epoch, panics, thread_number};
 
 /// The number of caches. A thread starts at the one that its number selects.
 const CACHES: usize = if cfg!(leasehold_loom) { 1 } else { 16 };
@@ -19,20 +19,22 @@ const CACHES: usize = if cfg!(leasehold_loom) { 1 } else { 16 };
 const CACHED_MAX: usize = 64;
 /// Larger rosters are freed with their holder.
 const CACHED_SLOTS_MAX: usize = 8;
+/// The memory of a larger roster is returned at once, if no thread is pinned.
+const COLLECTED_SLOTS_MIN: usize = 256;
 
 /// No thread ever waits for this lock: it moves on to the next cache.
 type Cache<T> = CachePadded<Lock<Vec<Arc<Roster<T>>>>>;
 /// Maps the first id of each run of slots to its roster and its first index.
-type Directory<T> = BTreeMap<HolderId, (Arc<Roster<T>>, usize)>;
+type Directory<T> = OrderedMap<HolderId, (Arc<Roster<T>>, usize)>;
 
 pub(super) struct Rosters<T: Pooled> {
-    directory: Lock<Directory<T>>,
+    directory: Directory<T>,
     caches: OnceBox<[Cache<T>; CACHES]>,
 }
 
-impl<T: Pooled> Rosters<T> {
+impl<T: Pooled + Send + Sync + 'static> Rosters<T> {
     pub(super) fn new() -> Self {
-        Self { directory: Lock::new(BTreeMap::new()), caches: OnceBox::default() }
+        Self { directory: OrderedMap::new(), caches: OnceBox::default() }
     }
 
     /// Returns an empty roster for a new holder.
@@ -47,7 +49,7 @@ impl<T: Pooled> Rosters<T> {
     fn create(&self) -> Arc<Roster<T>> {
         let id = HolderId::mint();
         let roster = Arc::new(Roster::new(id));
-        self.directory.lock().insert(id, (roster.clone(), 0));
+        self.directory.insert(id, (roster.clone(), 0));
         roster
     }
 
@@ -62,45 +64,47 @@ impl<T: Pooled> Rosters<T> {
                 }
             }
         }
-        self.unregister(&roster);
+        self.unregister(roster);
     }
 
     #[cold]
-    fn unregister(&self, roster: &Roster<T>) {
-        let mut directory = self.directory.lock();
-        for id in roster.first_ids() {
-            directory.remove(&id);
+    fn unregister(&self, roster: Arc<Roster<T>>) {
+        roster.first_ids().for_each(|id| self.directory.remove(id));
+        let is_large = roster.len() > COLLECTED_SLOTS_MIN;
+        // A thread that has read the address of a slot from the index of short leases may still be about to use it.
+        // SAFETY: the roster is empty, so any thread may drop it at any time.
+        unsafe { epoch::defer(&epoch::pin(), move || drop(roster)) };
+        if is_large {
+            // Calls that other code has deferred may panic.
+            panics::catch(epoch::collect);
         }
     }
 
     /// Adds a slot to a roster that has no free one.
     #[cold]
     pub(super) fn grow(&self, roster: &Arc<Roster<T>>) -> Vacancy<T> {
-        roster.grow(
-            || self.directory.lock(),
-            |directory, index| {
-                let id = HolderId::mint_many(index);
-                directory.insert(id, (roster.clone(), index));
-                id
-            },
-        )
+        let register = |index| {
+            let id = HolderId::mint_many(index);
+            self.directory.insert(id, (roster.clone(), index));
+            id
+        };
+        roster.grow(register, |id| self.directory.remove(id))
     }
 
     /// Returns the value that uses an id now. Ids are reused, also by other holders.
     pub(super) fn get(&self, id: HolderId) -> Option<Entry<T>> {
-        let directory = self.directory.lock();
-        let (first, (roster, index)) = directory.range(..=id).next_back()?;
+        let (first, (roster, index)) = self.directory.floor(id)?;
         let offset = usize::try_from(id.get() - first.get()).ok();
-        roster.get(index + offset.filter(|offset| *offset < (*index).max(1))?)
+        roster.get(index + offset.filter(|offset| *offset < index.max(1))?)
     }
 
     /// Returns the values of all rosters, with the guarantee of [`Roster::entries`].
     pub(super) fn entries(&self) -> Vec<Entry<T>> {
-        let directory = self.directory.lock();
-        let firsts = directory.values().filter(|(_, index)| *index == 0);
-        let rosters: Vec<_> = firsts.map(|(roster, _)| roster.clone()).collect();
-        drop(directory);
-        rosters.iter().flat_map(|roster| roster.entries()).collect()
+        // SeqCst: as in `Roster::entries`, for a roster that is registered meanwhile.
+        fence(Ordering::SeqCst);
+        let mut rosters = self.directory.values();
+        rosters.retain(|(_, index)| *index == 0);
+        rosters.iter().flat_map(|(roster, _)| roster.entries()).collect()
     }
 }
 

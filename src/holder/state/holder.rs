@@ -24,6 +24,8 @@ use crate::sync::std_arc::{Arc, Weak};
 use crate::sync::thread_number;
 
 const LANES: usize = if cfg!(any(leasehold_loom, leasehold_shuttle)) { 2 } else { 32 };
+/// A lane's further requests use the holder's own roster, so that its memory does not grow with the number of threads.
+const LANE_SLOTS_MAX: usize = 256;
 
 /// The times that follow from a holder's term.
 #[derive(Clone, Copy)]
@@ -63,6 +65,8 @@ pub(crate) struct HolderState<K: Key> {
     /// A copy of the holder whose backend grants permits and shared leases. Set by the first such request, or to none by
     /// [`end`](Self::end).
     twin: OnceBox<Option<Arc<Self>>>,
+    #[cfg(feature = "tracing")]
+    pub(super) waits: OnceBox<crate::sync::Lock<super::trace::Waits>>,
     /// Does the same for the next holder's count.
     _after: MaybeUninit<[u8; 32]>,
 }
@@ -106,6 +110,8 @@ impl<K: Key> HolderState<K> {
             keeper: NonNull::from(&*unsafe { source.as_ref() }.keeper),
             source,
             twin: OnceBox::default(),
+            #[cfg(feature = "tracing")]
+            waits: OnceBox::default(),
             roster,
             leases,
             terms,
@@ -160,15 +166,29 @@ impl<K: Key> HolderState<K> {
         self.twin.get_or_init(twin).as_ref()
     }
 
-    /// Claims a slot for a request.
+    /// Claims a slot for a request. May replace a lane by its holder.
     #[inline(always)]
-    pub(super) fn vacancy(self: &Arc<Self>) -> Vacancy<TenureData<K>> {
+    pub(super) fn vacancy(self: &mut Arc<Self>) -> Vacancy<TenureData<K>> {
         self.roster.claim_first(|| self.split()).unwrap_or_else(|| self.further_vacancy())
     }
 
     #[inline(never)]
-    fn further_vacancy(self: &Arc<Self>) -> Vacancy<TenureData<K>> {
-        self.roster.pop(|| self.split()).unwrap_or_else(|| self.leases.rosters.grow(&self.roster))
+    fn further_vacancy(self: &mut Arc<Self>) -> Vacancy<TenureData<K>> {
+        if let Some(vacancy) = self.roster.pop(|| self.split()) {
+            return vacancy;
+        }
+        match self
+            .root
+            .as_ref()
+            .filter(|_| self.roster.len() >= LANE_SLOTS_MAX)
+            .and_then(Weak::upgrade)
+        {
+            Some(root) => {
+                *self = root;
+                self.vacancy()
+            }
+            None => self.leases.rosters.grow(&self.roster),
+        }
     }
 
     #[cold]
@@ -198,13 +218,10 @@ impl<K: Key> HolderState<K> {
         iter::once(self).chain(lanes).flat_map(|lane| lane.roster.entries())
     }
 
-    /// Returns `false` only if the holder has no lease.
+    /// Returns the holder of which this is a lane, or else this one.
     #[cfg(feature = "tracing")]
-    pub(super) fn may_hold(&self) -> bool {
-        match &self.root {
-            Some(root) => root.upgrade().is_none_or(|root| root.may_hold()),
-            None => self.tenures().any(|tenure| tenure.is_listed() && tenure.held().is_some()),
-        }
+    pub(super) fn root(self: &Arc<Self>) -> Arc<Self> {
+        self.root.as_ref().and_then(Weak::upgrade).unwrap_or_else(|| self.clone())
     }
 
     #[inline(always)]

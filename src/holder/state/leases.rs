@@ -12,6 +12,7 @@ use crate::holder::error::AcquireError;
 use crate::holder::report::ends::Readers;
 use crate::holder::report::recordings::Recordings;
 use crate::holder::role::Role;
+use crate::holder::short::index::ShortIndex;
 use crate::holder::time::base::Timebase;
 use crate::holder::unshared::Unshared;
 use crate::id::HolderId;
@@ -24,17 +25,19 @@ use crate::sync::std_atomic::AtomicU64 as Count;
 
 /// What the clones of a `Leases` and all its holders share. The alignment keeps it off the cache line of its reference
 /// count, which every new holder writes.
-#[repr(align(64))]
+#[repr(C, align(64))]
 pub(crate) struct LeasesState<K: Key> {
+    /// The fast path. Only leases that have their table to themselves have one.
+    pub(crate) short: Option<ShortIndex>,
     pub(crate) time: Arc<dyn Timebase>,
+    /// The readers of [`Leases::ends`](crate::Leases::ends).
+    pub(in crate::holder) readers: Readers<K>,
     pub(crate) rate: TickRate,
     pub(crate) control: Arc<dyn Control<K>>,
     pub(crate) plain: Source<K>,
     /// The keeper of `plain`, if its leases are granted without a request.
     pub(crate) unshared: Option<Arc<Unshared>>,
     pub(super) rosters: Rosters<TenureData<K>>,
-    /// The readers of [`Leases::ends`](crate::Leases::ends).
-    pub(in crate::holder) readers: Readers<K>,
     /// How many leases had expired before their holders dropped them.
     pub(crate) overruns: Count,
     takeovers: Lock<Takeovers>,
@@ -76,6 +79,7 @@ impl<K: Key> LeasesState<K> {
             control,
             plain,
             unshared: None,
+            short: None,
             rosters: Rosters::new(),
             readers: Readers::new(),
             overruns: Count::new(0),
@@ -117,8 +121,22 @@ impl<K: Key> LeasesState<K> {
         Some(self.plain_by_id(id, key)?.holder.name.clone())
     }
 
+    /// Returns the valid lease on a key, if it is in the index of short leases.
+    pub(crate) fn short_lease(&self, key: &K) -> Option<Tenure<K>> {
+        let index = self.short.as_ref()?;
+        // SAFETY: the index is that of these leases.
+        let mut rivals = index
+            .rivals(index.spot(key))
+            .filter_map(|cell| unsafe { Tenure::short_in(&cell, false) });
+        rivals.find(|it| it.key == *key && it.holder.keeper().check(it.lease(), 0).is_ok())
+    }
+
     /// Returns the name of the holder that has a resource.
     pub(crate) fn owner(&self, key: &K) -> Option<Arc<str>> {
+        // In this order, as leases move from the index to the table.
+        if let Some(short) = self.short_lease(key) {
+            return Some(short.holder.name.clone());
+        }
         let mut found = self.control.inspect(key)?;
         loop {
             let name = self.name(found.holder?, key);
@@ -185,7 +203,7 @@ impl<K: Key> LeasesState<K> {
         let is_due = takeovers.is_closing && takeovers.running == 0;
         drop(takeovers);
         if is_due {
-            self.control.close();
+            self.control.close(self);
         }
     }
 

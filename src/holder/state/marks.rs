@@ -6,6 +6,7 @@
 
 use crate::holder::error::Cause;
 use crate::holder::role::Role;
+use crate::holder::short::index::Spot;
 
 /// The bits of the phase: [`HELD`], [`ASKING`], or the cause of its end.
 pub(crate) const PHASE: u64 = 0b1111;
@@ -38,8 +39,26 @@ pub(crate) const HAS_NOTES: u64 = 1 << 14;
 pub(crate) const PROVISIONAL: u64 = 1 << 15;
 /// The lease is being taken over.
 pub(crate) const TAKEN: u64 = 1 << 16;
+/// The lease was granted in the index of short leases. It may have been promoted since.
+pub(crate) const SHORT: u64 = 1 << 17;
+/// The index counts the tenure as using the table, under the [`Spot`] in the next bits, until it is dropped.
+pub(crate) const COUNTED: u64 = 1 << 18;
+const SPOT_SHIFT: u32 = 19;
+const _: () = assert!(SPOT_SHIFT + Spot::BITS <= ROLE_SHIFT);
 /// The highest bits are the [`Role`], which never changes.
 pub(crate) const ROLE_SHIFT: u32 = u64::BITS - Role::BITS;
+
+/// Returns the marks of a tenure that the index has counted.
+#[inline(always)]
+pub(crate) fn counted(spot: Spot) -> u64 {
+    COUNTED | u64::from(spot.0) << SPOT_SHIFT
+}
+
+/// Undoes [`counted`].
+#[inline(always)]
+pub(crate) fn spot_in(state: u64) -> Option<Spot> {
+    (state & COUNTED != 0).then_some(Spot((state >> SPOT_SHIFT) as u32 & ((1 << Spot::BITS) - 1)))
+}
 
 /// Returns the state of a new request.
 #[inline(always)]

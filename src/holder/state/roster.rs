@@ -7,8 +7,10 @@
 //! One header word per slot drives its life:
 //!
 //! ```text
-//! free --claim (CAS)--> private --publish--> shared by n --last reference--> private --> free
+//! free --claim (CAS)--> claimed --publish--> shared by n --last reference--> private --> free
 //! ```
+//!
+//! A thread that finds a claimed slot in the index of short leases [vetoes](Entry::at_or_veto) it, which makes it private.
 //!
 //! Slot 0 is inline and is tried first, so a holder with one lease at a time needs nothing else. Further slots are in
 //! segments that double in size, and the free ones form a Treiber stack. The stack only suggests a slot; the CAS on the
@@ -20,23 +22,29 @@
 //! A request publishes itself and then reads flags such as "the holder has ended". The other side sets a flag and then
 //! [scans](Roster::entries). All four steps are sequentially consistent, so at least one side sees the other.
 
-use core::alloc::Layout;
 use core::marker::PhantomData;
 use core::mem::{ManuallyDrop, MaybeUninit};
 use core::ops::Deref;
-use core::ptr::{self, NonNull};
-use std::alloc::{alloc_zeroed, handle_alloc_error};
+use core::ptr::NonNull;
 
 use crate::id::HolderId;
 use crate::sync::atomic::{AtomicU64, Ordering, fence};
 use crate::sync::once_box::OnceBox;
+use crate::sync::zeroed::zeroed;
 use crate::sync::{UnsafeCell, seq_cst};
 
 /// A header has the slot's index from this bit on, and the top of the stack has its tag there.
 const HIGH: u32 = 32;
 const FREE: u64 = 1 << 31;
-/// The reference count of a slot; or in a free slot and the top of the stack, the next free index, with 0 for none.
+/// In a free slot and in the top of the stack, the next free index, with 0 for none.
 const LOW: u64 = FREE - 1;
+/// Another thread has taken a reference without being given one, and may have changed the value.
+const SEEN: u64 = 1 << 30;
+/// The reference count of a shared slot.
+const COUNT: u64 = SEEN - 1;
+const CLAIMED: u64 = 1 << 63;
+/// Larger segments count the slots in use for each run of so many, so that a scan skips what a burst has left behind.
+const RUN: usize = if cfg!(any(leasehold_loom, leasehold_tiny)) { 2 } else { 256 };
 /// Segment `n` has the indices from `2^n` to `2^(n+1) - 1`.
 const SEGMENTS: usize = if cfg!(leasehold_loom) { 5 } else { 31 };
 
@@ -91,35 +99,58 @@ impl<T> Slot<T> {
         self.header.load(Ordering::Relaxed)
     }
 
-    /// Makes a free slot private to the caller.
+    /// Claims a free slot.
     #[inline(always)]
     fn claim(&self, header: u64) -> bool {
         // Acquire: pairs with `Roster::free`, which follows the last use of the value. Relaxed on failure.
-        self.header.compare_exchange(header, 0, Ordering::Acquire, Ordering::Relaxed).is_ok()
+        self.header.compare_exchange(header, CLAIMED, Ordering::Acquire, Ordering::Relaxed).is_ok()
+    }
+
+    /// Takes a reference to the value. Otherwise returns the header.
+    fn share(&self) -> Result<Entry<T>, u64>
+    where
+        T: Pooled,
+    {
+        let share = |header| {
+            (header & FREE == 0 && header & COUNT != 0).then(|| (counted(header) + 1) | SEEN)
+        };
+        // Acquire: pairs with `Vacancy::publish`. Acquire on failure: the release of a lease that is gone is visible.
+        self.header.fetch_update(Ordering::Acquire, Ordering::Acquire, share)?;
+        self.access.with(|_| ());
+        Ok(Entry(NonNull::from(self), PhantomData))
     }
 }
 
 struct Segment<T: Pooled> {
     first_id: HolderId,
     slots: Box<[Slot<T>]>,
+    /// The slots in use, for each [`RUN`]. Empty in a small segment.
+    used: Box<[AtomicU64]>,
     notes: OnceBox<Box<[T::Notes]>>,
 }
 
-/// Returns `len` values without touching their memory, so that a large segment becomes resident only as it is used.
-///
-/// # Safety
-///
-/// Outside of models, zeroed memory is a valid `T`.
-unsafe fn zeroed<T>(len: usize, zero: fn() -> T) -> Box<[T]> {
-    let layout = Layout::array::<T>(len).expect("a segment fits into the address space");
-    if cfg!(any(leasehold_loom, leasehold_shuttle)) || layout.size() == 0 {
-        return (0..len).map(|_| zero()).collect();
+impl<T: Pooled> Segment<T> {
+    /// Counts a slot that the caller has claimed, and returns it.
+    #[inline(always)]
+    fn vacancy(&self, offset: usize) -> Vacancy<T> {
+        if let Some(used) = self.used.get(offset / RUN) {
+            // SeqCst: a scan that skips the run has set its flag before the caller reads it.
+            used.fetch_add(1, Ordering::SeqCst);
+        }
+        Vacancy {
+            slot: NonNull::from(&self.slots[offset]),
+            index: self.slots.len() + offset,
+            id: self.first_id.plus(offset),
+        }
     }
-    // SAFETY: the layout is not empty and is that of the slice, whose values are valid by the contract.
-    unsafe {
-        let start =
-            NonNull::new(alloc_zeroed(layout)).unwrap_or_else(|| handle_alloc_error(layout));
-        Box::from_raw(ptr::slice_from_raw_parts_mut(start.as_ptr().cast(), len))
+
+    fn entries(&self) -> impl Iterator<Item = Entry<T>> {
+        // Acquire: pairs with `Roster::push`, so the release of a lease that is gone is visible.
+        let is_used = |run| {
+            self.used.get(run).is_none_or(|used: &AtomicU64| used.load(Ordering::Acquire) > 0)
+        };
+        let runs = self.slots.chunks(RUN).enumerate().filter(move |(run, _)| is_used(*run));
+        runs.flat_map(|(_, run)| run).filter_map(|slot| slot.share().ok())
     }
 }
 
@@ -181,23 +212,19 @@ impl<T: Pooled> Roster<T> {
             // Relaxed, both: a CAS continues the release sequences of earlier pushes.
             let popped = self.top.compare_exchange(top, next, Ordering::Relaxed, Ordering::Relaxed);
             if popped.is_ok() && is_free && slot.claim(header) {
-                return Some(Vacancy {
-                    slot: NonNull::from(slot),
-                    index,
-                    id: segment.first_id.plus(offset),
-                });
+                return Some(segment.vacancy(offset));
             }
             collided();
         }
     }
 
-    /// Claims a slot that was never used. If it needs a new segment, this calls `lock`, and then `register` with the
-    /// segment's first index, which is also its length. That returns the segment's first id.
+    /// Claims a slot that was never used. If it needs a new segment, this calls `register` with the segment's first index,
+    /// which is also its length. That returns the segment's first id. `unregister` takes it back if another thread wins.
     #[cold]
-    pub(super) fn grow<G>(
+    pub(super) fn grow(
         &self,
-        lock: impl FnOnce() -> G,
-        register: impl FnOnce(&mut G, usize) -> HolderId,
+        register: impl FnOnce(usize) -> HolderId,
+        unregister: impl FnOnce(HolderId),
     ) -> Vacancy<T> {
         // Relaxed: any read-modify-write gives each caller its own index.
         let index = self.len.fetch_add(1, Ordering::Relaxed) as usize;
@@ -208,16 +235,20 @@ impl<T: Pooled> Roster<T> {
         let segment = segment.get().unwrap_or_else(|| {
             // SAFETY: a zeroed slot is private and has no value.
             let (slots, notes) = (unsafe { zeroed(len, || Slot::new(0)) }, OnceBox::default());
-            let mut guard = lock();
-            segment.get_or_init(|| Segment { first_id: register(&mut guard, len), slots, notes })
+            let used =
+                (0..if len > 2 * RUN { len / RUN } else { 0 }).map(|_| AtomicU64::new(0)).collect();
+            let first_id = register(len);
+            let segment = segment.get_or_init(|| Segment { first_id, slots, used, notes });
+            if segment.first_id != first_id {
+                unregister(first_id);
+            }
+            segment
         });
-        // SeqCst: a scan that misses the new length or segment has set its flag before the caller reads it.
+        // SeqCst: a scan that misses the new segment has set its flag before the caller reads it.
         fence(Ordering::SeqCst);
-        Vacancy {
-            slot: NonNull::from(&segment.slots[index - len]),
-            index,
-            id: segment.first_id.plus(index - len),
-        }
+        // Relaxed: the index of short leases releases it to the threads that veto.
+        segment.slots[index - len].header.store(CLAIMED, Ordering::Relaxed);
+        segment.vacancy(index - len)
     }
 
     /// Frees a private slot.
@@ -232,6 +263,11 @@ impl<T: Pooled> Roster<T> {
 
     #[inline(never)]
     fn push(&self, slot: &Slot<T>, index: usize) {
+        if index >= 4 * RUN {
+            let (segment, offset) = self.segment(index).expect("the slot is in a segment");
+            // Release: pairs with `Segment::entries`.
+            segment.used[offset / RUN].fetch_sub(1, Ordering::Release);
+        }
         // Relaxed: the CAS confirms it.
         let mut top = self.top.load(Ordering::Relaxed);
         // Release: as in `free`.
@@ -281,7 +317,7 @@ impl<T: Pooled> Roster<T> {
     /// Returns the number of slots, free or not.
     #[inline]
     pub(super) fn len(&self) -> usize {
-        // Relaxed: the fences of `grow` and `entries` order it.
+        // Relaxed: it only decides where a roster or a slot goes.
         self.len.load(Ordering::Relaxed) as usize
     }
 
@@ -291,25 +327,22 @@ impl<T: Pooled> Roster<T> {
             0 => &self.first,
             _ => self.segment(index).map(|(segment, offset)| &segment.slots[offset])?,
         };
-        let share = |header| (header & FREE == 0 && header & LOW != 0).then(|| counted(header) + 1);
-        // Acquire: pairs with `Vacancy::publish`. Acquire on failure: the release of a lease that is gone is visible.
-        slot.header.fetch_update(Ordering::Acquire, Ordering::Acquire, share).ok()?;
-        slot.access.with(|_| ());
-        Some(Entry(NonNull::from(slot), PhantomData))
+        slot.share().ok()
     }
 
     /// Returns all values. One that is missed sees every flag that the caller has set before.
     pub(super) fn entries(&self) -> impl Iterator<Item = Entry<T>> {
         // SeqCst: orders the caller's flag before the scan; pairs with `Vacancy::publish`.
         fence(Ordering::SeqCst);
-        (0..self.len()).filter_map(|index| self.get(index))
+        let segments = self.segments.get().into_iter().flatten().filter_map(OnceBox::get);
+        self.get(0).into_iter().chain(segments.flat_map(Segment::entries))
     }
 }
 
 /// Aborts, as `Arc` does, before leaked references can overflow the count.
 #[inline(always)]
 fn counted(header: u64) -> u64 {
-    if header & LOW > LOW / 2 {
+    if header & COUNT > COUNT / 2 {
         std::process::abort();
     }
     header
@@ -323,23 +356,61 @@ pub(super) struct Vacancy<T> {
 }
 
 impl<T: Pooled> Vacancy<T> {
-    /// Stores a value, and lets other threads find it.
+    /// Returns the slot's address, for [`Entry::at_or_veto`].
+    #[inline(always)]
+    pub(super) fn address(&self) -> usize {
+        self.slot.as_ptr().expose_provenance()
+    }
+
+    /// Stores a value in the slot, and returns the header that publishes it.
     ///
     /// # Safety
     ///
     /// The slot was claimed from the value's roster.
     #[inline(always)]
-    pub(super) unsafe fn publish(self, value: T) -> Entry<T> {
+    unsafe fn write(&self, value: T) -> (&Slot<T>, u64) {
         // SAFETY: the value keeps the roster alive.
         let slot = unsafe { self.slot.as_ref() };
-        // SAFETY: the slot is private.
+        // SAFETY: no other thread reads the value of a claimed or private slot.
         slot.access.with_mut(|_| unsafe { slot.value.get().cast::<T>().write(value) });
         #[cfg(leasehold_loom)]
         slot.index.set(self.index);
+        (slot, (self.index as u64) << HIGH | 1)
+    }
+
+    /// Stores a value, and lets other threads find it.
+    ///
+    /// # Safety
+    ///
+    /// As for [`write`](Self::write).
+    #[inline(always)]
+    pub(super) unsafe fn publish(self, value: T) -> Entry<T> {
+        // SAFETY: by the contract.
+        let (slot, shared) = unsafe { self.write(value) };
         // SeqCst: releases the value, and comes before the caller reads the flags; pairs with `Roster::entries`.
-        slot.header.store((self.index as u64) << HIGH | 1, Ordering::SeqCst);
+        slot.header.store(shared, Ordering::SeqCst);
         seq_cst();
         Entry(self.slot, PhantomData)
+    }
+
+    /// Like [`publish`](Self::publish), but gives the value back if the slot was vetoed.
+    ///
+    /// # Safety
+    ///
+    /// As for [`write`](Self::write).
+    #[inline(always)]
+    pub(super) unsafe fn publish_unless_vetoed(&self, value: T) -> Result<Entry<T>, T> {
+        // SAFETY: by the contract.
+        let (slot, shared) = unsafe { self.write(value) };
+        // SeqCst: as in `publish`. Relaxed on failure: the caller starts again.
+        let published =
+            slot.header.compare_exchange(CLAIMED, shared, Ordering::SeqCst, Ordering::Relaxed);
+        seq_cst();
+        match published {
+            Ok(_) => Ok(Entry(self.slot, PhantomData)),
+            // SAFETY: the value was just written, and no other thread has seen it.
+            Err(_) => Err(unsafe { slot.value.get().cast::<T>().read() }),
+        }
     }
 }
 
@@ -369,11 +440,60 @@ impl<T: Pooled> Entry<T> {
         (self.slot().header() >> HIGH) as usize
     }
 
+    /// Returns a reference to the value in the slot at an address. If the slot is claimed and `veto` is set, makes sure that
+    /// [`Vacancy::publish_unless_vetoed`] fails.
+    ///
+    /// # Safety
+    ///
+    /// The address is that of a [`Vacancy<T>`] whose roster is still allocated.
+    pub(super) unsafe fn at_or_veto(address: usize, veto: bool) -> Option<Self> {
+        // SAFETY: by the contract.
+        let slot = unsafe { &*core::ptr::with_exposed_provenance::<Slot<T>>(address) };
+        loop {
+            // Relaxed, both: the claimant only learns that it has lost. After a failure, `share` reads the header again.
+            let forbid =
+                || slot.header.compare_exchange(CLAIMED, 0, Ordering::Relaxed, Ordering::Relaxed);
+            match slot.share() {
+                Err(CLAIMED) if veto && forbid().is_err() => {}
+                shared => return shared.ok(),
+            }
+        }
+    }
+
+    /// Drops the value if no other thread has ever looked it up, this is its only reference, and `prepare` agrees. `finish`
+    /// gets the result of `prepare`, when no thread can find the value any more. Returns whether the reference is gone.
+    ///
+    /// # Safety
+    ///
+    /// After `true`, the reference is neither used nor dropped.
+    #[inline(always)]
+    pub(super) unsafe fn drop_unseen<'a, R>(
+        &'a self,
+        prepare: impl FnOnce(&'a T) -> Option<R>,
+        finish: impl FnOnce(R),
+    ) -> bool {
+        let slot = self.slot();
+        // Acquire: `prepare` sees what other references did before they were dropped.
+        let header = slot.header.load(Ordering::Acquire);
+        if header & (SEEN | COUNT) != 1 {
+            return false;
+        }
+        let Some(prepared) = prepare(self) else { return false };
+        // Release: a thread that finds the slot private takes that for the release of the lease. Relaxed on failure.
+        if slot.header.compare_exchange(header, 0, Ordering::Release, Ordering::Relaxed).is_err() {
+            return false;
+        }
+        finish(prepared);
+        // SAFETY: the CAS made the slot private.
+        unsafe { Self::discard(self.0, header) };
+        true
+    }
+
     /// Drops the value if this is its only reference, and otherwise returns the reference.
     #[inline(always)]
     pub(super) fn drop_if_unique(self) -> Option<Self> {
         let slot = self.slot();
-        let unique = (self.index() as u64) << HIGH | 1;
+        let unique = slot.header() & !COUNT | 1;
         // AcqRel: as in `drop`. Relaxed on failure.
         if slot.header.compare_exchange(unique, 0, Ordering::AcqRel, Ordering::Relaxed).is_err() {
             return Some(self);
@@ -424,7 +544,7 @@ impl<T: Pooled> Drop for Entry<T> {
         self.slot().access.with(|_| ());
         // AcqRel: every use of the value comes before the last reference drops it.
         let header = self.slot().header.fetch_sub(1, Ordering::AcqRel);
-        if header & LOW == 1 {
+        if header & COUNT == 1 {
             // SAFETY: this was the last reference.
             unsafe { Self::discard(self.0, header) };
         }

@@ -12,6 +12,7 @@
 
 use core::fmt;
 use core::mem::{self, MaybeUninit};
+use core::ptr;
 use core::task::{Poll, Waker};
 use core::time::Duration;
 
@@ -19,26 +20,30 @@ use super::backend::Place;
 use super::holder::HolderState;
 use super::lease_cell::LeaseCell;
 use super::marks::{
-    ASKING, AWAITED_BY_READERS, DISMISSED, GRANTED, HAS_CLEANUP, HAS_NOTES, HELD, PHASE,
-    PROVISIONAL, QUEUED, RENEWED_IN_BACKGROUND, REPORTS_END, REVOKED, ROLE_SHIFT, SETTLED, TAKEN,
-    UNLISTED, asking, cause_in, dismissed, ended,
+    ASKING, AWAITED_BY_READERS, COUNTED, DISMISSED, GRANTED, HAS_CLEANUP, HAS_NOTES, HELD, PHASE,
+    PROVISIONAL, QUEUED, RENEWED_IN_BACKGROUND, REPORTS_END, REVOKED, ROLE_SHIFT, SETTLED, SHORT,
+    TAKEN, UNLISTED, asking, cause_in, counted, dismissed, ended, spot_in,
 };
-use super::roster::{Entry, Pooled, Roster};
+use super::roster::{Entry, Pooled, Roster, Vacancy};
 use crate::engine::first_try::FirstTry;
+use crate::holder::deadline::Origin;
 use crate::holder::error::{AcquireError, Cause, Lost};
-use crate::holder::grant::{Grant, NotRenewed};
+use crate::holder::grant::{Apart, Grant, NotRenewed};
 use crate::holder::report::ends::End;
 use crate::holder::role::{Mode, Role};
+use crate::holder::short::index::{Occupant, Spot};
+use crate::holder::short::lease::ShortLease;
 use crate::holder::time::timer::Timer;
 use crate::id::{HolderId, Token};
 use crate::store::key::Key;
-use crate::sync::Lock;
+use crate::store::stripes::Counter;
 use crate::sync::atomic::{AtomicU64, Ordering};
 use crate::sync::once_box::OnceBox;
 use crate::sync::std_arc::{Arc, Weak};
 use crate::sync::std_atomic::{AtomicBool, AtomicU64 as Count};
 use crate::sync::wake::{wake_all, waker_fn};
 use crate::sync::waker_set::Wakers;
+use crate::sync::{Lock, epoch};
 
 /// One request of a holder, and the lease that it is granted. Each handle of the lease has a clone.
 pub(crate) type Tenure<K> = Entry<TenureData<K>>;
@@ -101,12 +106,22 @@ unsafe impl<K: Key> Pooled for TenureData<K> {
 
     #[inline(always)]
     unsafe fn discard(self, index: usize, free: impl FnOnce(&Roster<Self>)) {
-        let Self { holder, key, state, .. } = self;
-        if state.into_inner() & HAS_NOTES == 0 {
+        let Self { holder, key, state, lease } = self;
+        let state = state.into_inner();
+        if state & (HAS_NOTES | COUNTED) == 0 {
             free(&holder.roster);
         } else {
+            if let (Some(spot), Some(index)) = (spot_in(state), &holder.leases.short) {
+                // Nothing is left in the table: whoever releases a tenure's lease has a reference to the tenure.
+                index.uncount(spot);
+                if state & SHORT != 0 {
+                    // SAFETY: a short lease is written before its tenure is published, and no reference is left.
+                    unsafe { lease.get().short().inspect(|short| short.free()) };
+                }
+            }
             // SAFETY: only references to the tenure use its notes, and none is left.
-            let extras = unsafe { holder.roster.notes(index).reset() };
+            let extras =
+                (state & HAS_NOTES != 0).then(|| unsafe { holder.roster.notes(index).reset() });
             free(&holder.roster);
             drop(extras);
         }
@@ -154,6 +169,75 @@ impl<K: Key> Drop for GiveUp<'_, K> {
 // which set a flag and then scan the rosters, miss no request.
 
 impl<K: Key> Tenure<K> {
+    /// Begins a request for a plain lease. This is the whole uncontended acquire. Returns as [`start`](Self::start) does,
+    /// except that a [short](Self::is_short) lease in `Err` is held, and has yet to be [admitted](Self::admit).
+    #[inline]
+    pub(crate) fn start_plain(
+        mut holder: Arc<HolderState<K>>,
+        key: K,
+    ) -> Result<Self, (Self, FirstTry)> {
+        let Some(index) = holder.leases.short.as_ref().map(ptr::from_ref) else {
+            return Self::start_without_index(holder, key);
+        };
+        // SAFETY: `holder` keeps the index alive, and later the tenure does.
+        let index = unsafe { &*index };
+        // 1. Hash the key. This is the only code of the user's, and nothing has to be undone if it panics.
+        let (spot, term) = (index.spot(&key), holder.terms.granted_ticks);
+        let now = holder
+            .time()
+            .now_if_granting(term)
+            .filter(|now| *now < Origin::LAST_GRANT && !holder.is_ended());
+        // 2. Claim a roster slot, and enter its address into the index.
+        let vacancy = holder.vacancy();
+        let entered = now.and_then(|now| Some((index.enter(spot, vacancy.address())?, now + term)));
+        let Some(((cell, token), deadline)) = entered else {
+            return Self::start_in_table(vacancy, holder, key, spot);
+        };
+        // 3. Publish the lease. This CAS is the grant. It fails if a request for the table has found the slot first.
+        let lease =
+            LeaseCell::with(Grant::Apart(Apart::Short(ShortLease::new(token, cell, deadline))));
+        let data = TenureData { holder, key, lease, state: AtomicU64::new(HELD | GRANTED | SHORT) };
+        // SAFETY: the slot is of this holder's roster.
+        let tenure = match unsafe { vacancy.publish_unless_vetoed(data) } {
+            Ok(tenure) => tenure,
+            Err(TenureData { holder, key, .. }) => {
+                // SAFETY: the lease was never published, so no other thread clears its cell.
+                unsafe { cell.clear() };
+                return Self::start_in_table(vacancy, holder, key, spot);
+            }
+        };
+        // 4. Check what was set by threads that could not find the lease yet.
+        index.stripes().add(Counter::Grant, 1);
+        index.scan_after(deadline);
+        if tenure.holder.is_ended() || tenure.holder.leases.readers.is_watched_or_closed() {
+            return Err((tenure, FirstTry::Granted));
+        }
+        Ok(tenure)
+    }
+
+    #[inline(never)]
+    fn start_without_index(holder: Arc<HolderState<K>>, key: K) -> Result<Self, (Self, FirstTry)> {
+        Self::start(holder, key, Role::Plain)
+    }
+
+    /// Continues a request that gets no short lease.
+    #[inline(never)]
+    fn start_in_table(
+        vacancy: Vacancy<TenureData<K>>,
+        holder: Arc<HolderState<K>>,
+        key: K,
+        spot: Spot,
+    ) -> Result<Self, (Self, FirstTry)> {
+        let asked =
+            ASKING | holder.leases.short.as_ref().map_or(0, |index| counted(index.count(spot)));
+        let (id, data) = (
+            vacancy.id,
+            TenureData { holder, key, lease: LeaseCell::new(), state: AtomicU64::new(asked) },
+        );
+        // SAFETY: the slot is of this holder's roster.
+        Self::attempt(unsafe { vacancy.publish(data) }, id, asked)
+    }
+
     /// Begins a request, and tries its backend once. `Ok` is a held lease that nothing watches. Otherwise the caller
     /// continues from the result of the attempt.
     #[inline(always)]
@@ -163,6 +247,11 @@ impl<K: Key> Tenure<K> {
         role: Role,
     ) -> Result<Self, (Self, FirstTry)> {
         let (tenure, id) = Self::insert(holder, key, LeaseCell::new, asking(role));
+        Self::attempt(tenure, id, asking(role))
+    }
+
+    #[inline(always)]
+    fn attempt(tenure: Self, id: HolderId, asked: u64) -> Result<Self, (Self, FirstTry)> {
         let holder = &*tenure.holder;
         if holder.is_ended() || holder.leases.readers.is_watched_or_closed() {
             return Err((tenure, FirstTry::Skipped));
@@ -173,7 +262,7 @@ impl<K: Key> Tenure<K> {
         let first =
             unsafe { tenure.lease.write(|cell| holder.backend().first_try(&tenure, id, cell)) };
         mem::forget(on_panic);
-        let (state, asked) = (&tenure.state, asking(role));
+        let state = &tenure.state;
         let held = asked & !PHASE | HELD | GRANTED;
         // Release: a thread that finds it held finds the lease. Relaxed on failure: the caller uses `hold`.
         let hold = || state.compare_exchange(asked, held, Ordering::Release, Ordering::Relaxed);
@@ -184,8 +273,8 @@ impl<K: Key> Tenure<K> {
     }
 
     #[inline(always)]
-    pub(super) fn insert(
-        holder: Arc<HolderState<K>>,
+    fn insert(
+        mut holder: Arc<HolderState<K>>,
         key: K,
         lease: impl FnOnce() -> LeaseCell,
         state: u64,
@@ -225,7 +314,39 @@ impl<K: Key> Tenure<K> {
     }
 }
 
-// ---- 2. the queue -----------------------------------------------------------------------------------
+// ---- 2. from the index to the table -----------------------------------------------------------------
+//
+// Before a request uses the table, it promotes the short leases that may have its key.
+
+impl<K: Key> Tenure<K> {
+    /// Returns the short lease in a cell. With `veto`, a request that has the cell but no lease yet will not get one.
+    ///
+    /// # Safety
+    ///
+    /// The cell is in the index of leases with keys of type `K`.
+    pub(crate) unsafe fn short_in(cell: &Occupant<'_>, veto: bool) -> Option<Self> {
+        let pinned = epoch::pin();
+        // SAFETY: by the contract it is the address of a slot. Its roster is freed only after the pin has ended.
+        let tenure = unsafe { Self::at_or_veto(cell.address()?, veto) };
+        drop(pinned);
+        // The slot may have been reused. Promoting another short lease does no harm.
+        tenure.filter(Self::is_short)
+    }
+
+    /// Has the index count a short lease as using the table, once.
+    pub(crate) fn count_for_promotion(&self) {
+        if let (None, Some(index)) = (self.spot(), &self.holder.leases.short) {
+            let spot = index.count(index.spot(&self.key));
+            let mark = |state| (state & COUNTED == 0).then_some(state | counted(spot));
+            // Release, Acquire: a thread that finds the mark clears the cell only after the count was raised.
+            if self.state.fetch_update(Ordering::Release, Ordering::Acquire, mark).is_err() {
+                index.uncount(spot);
+            }
+        }
+    }
+}
+
+// ---- 3. the queue -----------------------------------------------------------------------------------
 //
 // A future that waits may never be polled again, so ending its holder or closing the leases must take it out of the
 // queue. The `QUEUED` mark passes the place between threads: the one that clears it owns the place. The future does so
@@ -306,7 +427,7 @@ impl<K: Key> Tenure<K> {
     }
 }
 
-// ---- 3. the grant -----------------------------------------------------------------------------------
+// ---- 4. the grant -----------------------------------------------------------------------------------
 //
 // The future stores the lease in the cell, and then publishes it in the state. If the request was ended meanwhile, that
 // fails, and the future releases the lease.
@@ -359,7 +480,7 @@ impl<K: Key> Tenure<K> {
     }
 }
 
-// ---- 4. checks and renewals -------------------------------------------------------------------------
+// ---- 5. checks and renewals -------------------------------------------------------------------------
 //
 // Before each step, the work renews its lease: it reads the deadline, and writes a new one only if less than a term is
 // left. A check that finds the lease expired ends it.
@@ -468,7 +589,7 @@ impl<K: Key> Tenure<K> {
     }
 }
 
-// ---- 5. renewals in the background ------------------------------------------------------------------
+// ---- 6. renewals in the background ------------------------------------------------------------------
 //
 // While the work makes a long call or waits for an event, the renewal thread renews the lease three times in a term. It
 // runs no code of the user's that might delay it. If the table is swept by hand, the sweeps do its work.
@@ -537,7 +658,7 @@ impl<K: Key> Tenure<K> {
     }
 }
 
-// ---- 6. watchers ------------------------------------------------------------------------------------
+// ---- 7. watchers ------------------------------------------------------------------------------------
 //
 // Nothing watches most leases: the worker's next call finds the end, or the next request for the key does. If a future
 // waits for the end, or ends are reported, the sweeper checks the lease when its term is over, and wakes the futures.
@@ -660,7 +781,7 @@ impl<K: Key> Tenure<K> {
     }
 }
 
-// ---- 7. revocation and takeover ---------------------------------------------------------------------
+// ---- 8. revocation and takeover ---------------------------------------------------------------------
 
 impl<K: Key> Tenure<K> {
     /// Revokes this lease, and no later one on the resource. `false`: it is over.
@@ -671,6 +792,14 @@ impl<K: Key> Tenure<K> {
         let granted = grace.saturating_add(terms.margin_time);
         let is_revoked = self.holder.keeper().revoke(self.lease(), granted, terms.margin);
         if is_revoked {
+            if let (true, Some(index)) = (self.is_short(), &self.holder.leases.short) {
+                index.scan_after(
+                    self.holder
+                        .time()
+                        .now()
+                        .saturating_add(self.holder.time().ticks_at_most(granted)),
+                );
+            }
             #[cfg(feature = "tracing")]
             self.trace_revocation(grace);
             self.note_revocation();
@@ -707,7 +836,7 @@ impl<K: Key> Tenure<K> {
     }
 }
 
-// ---- 8. the end -------------------------------------------------------------------------------------
+// ---- 9. the end -------------------------------------------------------------------------------------
 //
 // 1. The state gets the cause.
 // 2. The futures that wait for the end are woken.
@@ -716,13 +845,46 @@ impl<K: Key> Tenure<K> {
 // 5. The tenure is settled: its backend has nothing of it any more.
 
 impl<K: Key> Tenure<K> {
+    /// Releases a valid short lease that no other thread has seen, and drops the tenure, with one CAS. This is the whole
+    /// uncontended release. Returns `false` if nothing has changed.
+    ///
+    /// # Safety
+    ///
+    /// After `true`, this reference is neither used nor dropped.
+    #[inline(always)]
+    pub(crate) unsafe fn release_unseen(&self) -> bool {
+        let prepare = |tenure: &TenureData<K>| {
+            let (state, holder) = (self.state(), &*tenure.holder);
+            let short = self
+                .granted_in(state)
+                .filter(|_| state & !HAS_NOTES == HELD | GRANTED | SHORT)?
+                .short()?;
+            // A lease that has expired counts as an overrun.
+            let is_valid =
+                short.deadline.load().valid_for(holder.time().now()) > holder.terms.margin;
+            is_valid.then_some(short.cell)
+        };
+        let holder = &self.holder;
+        // SAFETY: by the contract. Only a thread that has seen a lease promotes it, so the cell is still its own.
+        unsafe {
+            self.drop_unseen(prepare, |cell| {
+                cell.clear();
+                holder
+                    .leases
+                    .short
+                    .iter()
+                    .for_each(|index| index.stripes().add(Counter::Release, 1));
+            })
+        }
+    }
+
     /// Ends a valid lease as released with one CAS, if nothing watches it. Returns the lease, which the caller releases
     /// in the table. `None`: nothing has changed, and the caller uses [`end`](Self::end).
     #[inline(always)]
     pub(crate) fn end_plainly(&self) -> Option<&Grant> {
         let state = self.state();
-        // The casts leave out the role.
-        if (state & !(HAS_NOTES | UNLISTED)) as u32 != (HELD | GRANTED) as u32 {
+        // The marks from `SHORT` on do not concern the end.
+        if state & (SHORT - 1) & !(HAS_NOTES | UNLISTED) != HELD | GRANTED {
             return None;
         }
         let lease = self.granted_in(state)?;
@@ -890,6 +1052,17 @@ impl<K: Key> Tenure<K> {
     /// Returns why the request or its lease is over, if it is known to be.
     pub(crate) fn cause(&self) -> Option<Cause> {
         cause_in(self.state())
+    }
+
+    /// Returns whether the lease was granted in the index of short leases.
+    pub(crate) fn is_short(&self) -> bool {
+        self.state() & SHORT != 0
+    }
+
+    /// Returns where the index has counted the tenure, if it has.
+    #[inline]
+    pub(crate) fn spot(&self) -> Option<Spot> {
+        spot_in(self.state())
     }
 
     /// Returns whether the request was neither granted nor ended.

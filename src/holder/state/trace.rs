@@ -6,7 +6,7 @@
 //! | `a lease was released after it had expired` | warn | the worker comes back: its work may have been done twice |
 //! | `a lease is being revoked` | info | [`Leases::revoke`](crate::Leases::revoke) |
 //! | `a lease was lost` | info | it ends because it was revoked or taken over, or its holder was ended |
-//! | `holders wait for each other` | warn | a request begins to wait, and closes the circle |
+//! | `holders wait for each other` | warn | a request begins to wait, and closes a circle that a search of 256 requests finds |
 //!
 //! The fields are `holder`, `key` (if it is text, a path or a common integer), `token` and `cause`. A circle is one of
 //! holders: if tasks share a holder, the one that has a lease need not be the one that waits. There is no event for a
@@ -14,20 +14,25 @@
 
 use core::any::Any;
 use core::fmt::Display;
+use core::iter;
 use core::pin::Pin;
 use core::task::{Context, Poll, Waker};
 use core::time::Duration;
+use std::collections::HashSet;
 use std::path::PathBuf;
 use std::task::Wake;
 
 use futures_core::Stream;
 
-use super::{LeasesState, Tenure};
+use super::{HolderState, LeasesState, Tenure};
 use crate::events::ended::{Causes, EndCause, EndEvent};
 use crate::events::hub::Hub;
 use crate::events::subscription::Subscription;
 use crate::holder::error::Cause;
 use crate::holder::grant::{Apart, Grant};
+use crate::holder::role::Role;
+use crate::holder::short::lease::Whereabouts;
+use crate::id::{HolderId, Token};
 use crate::store::key::Key;
 use crate::sync::Lock;
 use crate::sync::std_arc::{Arc, Weak};
@@ -74,17 +79,21 @@ impl<K: Key> LeasesState<K> {
 
     /// Emits an event for a lease that expired, unless it was revoked before.
     fn trace_expiration(&self, ended: &EndEvent<K>) {
-        let holder = ended.holder.and_then(|id| self.name(id, &ended.key));
-        let tenure = ended.holder.and_then(|id| self.tenure(id));
-        let granted = tenure.as_ref().filter(|it| it.is_revoked()).and_then(|it| it.granted());
-        if granted.is_some_and(|lease| lease.token() == ended.token) {
+        let tenure = ended.holder.and_then(|id| self.plain_by_id(id, &ended.key));
+        let holder = tenure.as_ref().map(|it| it.holder.name.clone());
+        let tenure = tenure
+            .filter(|it| it.granted().is_some_and(|it| it.token_in_table() == Some(ended.token)));
+        if tenure.as_ref().is_some_and(Tenure::is_revoked) {
             // Its grace is over: it ends as revoked.
             return;
         }
+        // With an index, a lease has its token only once its request has collected it.
+        let token =
+            tenure.map(|it| it.lease().token()).or(self.short.is_none().then_some(ended.token));
         tracing::warn!(
             holder = holder.as_deref(),
             key = text_of(&ended.key),
-            token = ended.token.get(),
+            token = token.map(Token::get),
             "a lease expired"
         );
     }
@@ -97,13 +106,8 @@ impl<K: Key> Tenure<K> {
         // The process that holds a lease reports its loss, not those that observe it.
         let is_unshared = matches!(self.lease(), Grant::Apart(Apart::Unshared { .. }));
         let is_shadow = || matches!(cause, Cause::Gone | Cause::Unreachable) && is_unshared;
-        if cause == Cause::Expired && !matches!(self.lease(), Grant::Table(_)) {
-            tracing::warn!(
-                holder = &*self.holder.name,
-                key = text_of(&self.key),
-                token = self.lease().token().get(),
-                "a lease expired"
-            );
+        if cause == Cause::Expired && !matches!(self.lease(), Grant::Table(_)) && !self.is_short() {
+            self.trace_expiry();
         } else if !matches!(cause, Cause::Released | Cause::Expired) && !is_shadow() {
             tracing::info!(
                 holder = &*self.holder.name,
@@ -113,6 +117,23 @@ impl<K: Key> Tenure<K> {
                 "a lease was lost"
             );
         }
+    }
+
+    /// Emits an event for a short lease that expired and was released before it reached the table, which would have.
+    pub(crate) fn trace_short_expiry(&self) {
+        let place = self.lease().short().and_then(|short| short.peek());
+        if matches!(place, Some(Whereabouts::Released)) && self.cause() == Some(Cause::Expired) {
+            self.trace_expiry();
+        }
+    }
+
+    fn trace_expiry(&self) {
+        tracing::warn!(
+            holder = &*self.holder.name,
+            key = text_of(&self.key),
+            token = self.lease().token().get(),
+            "a lease expired"
+        );
     }
 
     /// Emits an event for a lease that expired during the work.
@@ -137,25 +158,100 @@ impl<K: Key> Tenure<K> {
     }
 }
 
+/// A search for a deadlock follows at most so many requests, so that queueing takes constant time.
+const SEARCH_MAX: usize = 256;
+
+/// The ids of a holder's requests that have begun to wait. Those that wait no more are removed in batches.
+#[derive(Default)]
+pub(super) struct Waits {
+    ids: Vec<HolderId>,
+    prune_at: usize,
+}
+
+impl<K: Key> HolderState<K> {
+    /// Returns a request of this holder by its id, if it waits for a plain lease.
+    fn waiter(&self, id: HolderId) -> Option<Tenure<K>> {
+        self.leases.tenure(id).filter(|it| {
+            it.is_asking() && it.role() == Role::Plain && it.holder.identity() == self.identity()
+        })
+    }
+
+    fn add_wait(&self, id: HolderId) {
+        let mut waits = self.waits.get_or_init(|| Lock::new(Waits::default())).lock();
+        waits.ids.push(id);
+        if waits.ids.len() > waits.prune_at {
+            let mut ids = waits.ids.clone();
+            ids.sort_unstable();
+            ids.dedup();
+            // Dropping a reference may drop a key, so they outlive the lock.
+            let found: Vec<_> =
+                ids.into_iter().filter_map(|id| self.leases.rosters.get(id)).collect();
+            waits.ids = found.iter().filter(|it| it.is_asking()).map(Tenure::id).collect();
+            waits.prune_at = 2 * waits.ids.len() + 8;
+            drop(waits);
+        }
+    }
+
+    /// Returns the ids of the newest requests that may be waiting.
+    fn newest_waits(&self, limit: usize) -> Vec<HolderId> {
+        self.waits.get().map_or_else(Vec::new, |waits| {
+            waits.lock().ids.iter().rev().take(limit).copied().collect()
+        })
+    }
+}
+
 impl<K: Key> Tenure<K> {
     /// Emits an event if this request, which begins to wait, closes a circle of holders that wait for each other.
     pub(crate) fn trace_deadlock(&self) {
-        // No one waits for a holder that has nothing.
-        if !tracing::enabled!(tracing::Level::WARN) || !self.holder.may_hold() {
+        if !tracing::enabled!(tracing::Level::WARN)
+            || self.role() != Role::Plain
+            || self.holder.leases.is_remote()
+        {
             return;
         }
-        for mut cycle in self.holder.leases.deadlocks() {
-            let own = cycle.iter().position(|(it, _)| it.identity() == self.holder.identity());
-            let Some(own) = own else { continue };
-            cycle.rotate_left(own);
-            let steps = cycle.iter().zip(cycle.iter().cycle().skip(1));
-            let texts = steps.map(|((waiter, key), (holder, _))| {
-                let key = text_of(key).unwrap_or_else(|| "a resource".to_owned());
-                format!("{} waits for {key}, which {} has", waiter.name, holder.name)
-            });
-            let circle = texts.collect::<Vec<_>>().join("; ");
-            tracing::warn!(holder = &*self.holder.name, circle, "holders wait for each other");
+        // First, so that of two requests that close a circle at once, at least one finds the other.
+        self.holder.root().add_wait(self.id());
+        let Some(cycle) = self.find_cycle() else { return };
+        let steps = cycle.iter().zip(cycle.iter().cycle().skip(1));
+        let texts = steps.map(|(waiter, next)| {
+            let key = text_of(&waiter.key).unwrap_or_else(|| "a resource".to_owned());
+            format!("{} waits for {key}, which {} has", waiter.holder.name, next.holder.name)
+        });
+        let circle = texts.collect::<Vec<_>>().join("; ");
+        tracing::warn!(holder = &*self.holder.name, circle, "holders wait for each other");
+    }
+
+    /// Searches breadth first for a chain of requests from this one back to its holder.
+    fn find_cycle(&self) -> Option<Vec<Self>> {
+        let leases = &self.holder.leases;
+        // Each request, with the index of the one that waits for its holder.
+        let (mut requests, mut visited) = (vec![(self.clone(), None)], HashSet::new());
+        let mut budget = SEARCH_MAX;
+        for at in 0.. {
+            let request = &requests.get(at)?.0;
+            let id = leases.control.inspect(&request.key).and_then(|found| found.holder);
+            // A request that was handed the key waits for nobody.
+            let Some(owner) = id
+                .filter(|id| *id != request.id())
+                .and_then(|id| leases.plain_by_id(id, &request.key))
+            else {
+                continue;
+            };
+            if owner.holder.identity() == self.holder.identity() {
+                let chain = iter::successors(Some(at), |at| requests[*at].1);
+                let mut cycle: Vec<_> = chain.map(|at| requests[at].0.clone()).collect();
+                cycle.reverse();
+                return Some(cycle);
+            }
+            if visited.insert(owner.holder.identity()) {
+                let ids = owner.holder.root().newest_waits(budget);
+                budget -= ids.len();
+                requests.extend(
+                    ids.into_iter().filter_map(|id| Some((owner.holder.waiter(id)?, Some(at)))),
+                );
+            }
         }
+        None
     }
 }
 

@@ -43,6 +43,8 @@ impl<K: Key> Leases<K> {
     #[doc(alias = "start_paused")]
     #[cfg_attr(docsrs, doc(cfg(feature = "tokio")))]
     pub fn on_tokio() -> Self {
-        LeaseTable::<K>::builder().build_on_tokio().expect("the default settings are valid").into()
+        Self::with_private_table(
+            &LeaseTable::<K>::builder().build_on_tokio().expect("the default settings are valid"),
+        )
     }
 }

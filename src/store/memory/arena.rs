@@ -16,7 +16,6 @@ use std::collections::VecDeque;
 use crate::store::hash_range::HashRange;
 use crate::store::memory::chunk::{Chunk, ChunkPolicy};
 use crate::store::page::Page;
-use crate::store::spare_keys;
 use crate::store::stripes::Stripes;
 use crate::store::word::{TICK_BITS, TICK_MAX, TICK_SLACK};
 use crate::sync::Mutex;
@@ -143,7 +142,7 @@ impl<K> Arena<K> {
             // private, a grace period has passed since it was reachable, and no thread is granting on it without a pin.
             let page = unsafe {
                 let page = blank.page.as_ref();
-                page.drop_keys(spare_keys::recycle);
+                page.drop_keys();
                 page
             };
             // 3. Begin its next life above all ticks that it ever had. A vacant word stores its cause in the two lowest
@@ -340,7 +339,7 @@ impl<K> Arena<K> {
             // SAFETY: chunks live as long as the arena.
             for page in unsafe { chunk.as_ref() }.iter() {
                 // SAFETY: by the contract no thread uses any page, so all are private.
-                unsafe { page.as_ref().drop_keys(drop) };
+                unsafe { page.as_ref().drop_keys() };
             }
         });
         core::mem::forget(rest);

@@ -67,7 +67,7 @@ fn the_oldest_holding_of_each_kind_lists_its_waiters() {
 
 #[test]
 fn a_closed_table_grants_no_permits() {
-    let world = World::new();
+    let world = World::shared();
     let ann = world.holder("ann");
     let held = ann.permit(1, 1).wait().unwrap();
     let mut waiter = Task::waiting(ann.permit(1, 1));

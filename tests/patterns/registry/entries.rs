@@ -188,7 +188,7 @@ fn a_request_that_is_granted_when_the_registry_closes_is_refused_or_registered()
     let mut closed = Task::new(registry.close());
     assert_eq!(next.run().unwrap().unwrap_err(), AcquireError::Closed);
     assert!(closed.poll().is_some() && registry.entries().is_empty());
-    assert!(registry.watch().iter().count() == 1 && world.table.is_empty());
+    assert!(registry.watch().iter().count() == 1 && world.is_empty());
 }
 
 #[test]

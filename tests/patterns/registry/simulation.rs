@@ -396,7 +396,7 @@ impl Simulation {
             assert_eq!(Some(first.ends[entry]), self.model.leases[*lease].ended);
         }
         drop((self.owned, self.requests));
-        assert!(self.world.table.is_empty() && self.world.table.waiting().is_empty());
+        assert!(self.world.is_empty() && self.world.table.waiting().is_empty());
     }
 }
 

@@ -230,7 +230,7 @@ impl Simulation {
         assert!(closed.poll().is_some(), "all shards are over");
         drop((self.members, self.work));
         self.world.jump(ticks(2 * TERM));
-        assert!(self.world.table.is_empty() && self.world.table.waiting().is_empty());
+        assert!(self.world.is_empty() && self.world.table.waiting().is_empty());
     }
 }
 

@@ -1,0 +1,298 @@
+//! The index of short leases: a fixed array of buckets, each one cache line. It knows hashes and addresses, and no keys.
+//!
+//! A request for a short lease [takes a cell](ShortIndex::enter) and then reads the bucket's counts. A request that uses the
+//! table [raises a count](ShortIndex::count) and then [reads the cells](ShortIndex::rivals). All four steps are
+//! sequentially consistent, so at least one of two such requests sees the other.
+
+use core::ptr::NonNull;
+
+use crate::id::Token;
+use crate::store::hash::Hash;
+use crate::store::hasher::DefaultHashBuilder;
+use crate::store::stripes::Stripes;
+use crate::sync::atomic::{AtomicU64, Ordering};
+use crate::sync::seq_cst;
+use crate::sync::zeroed::zeroed;
+use crate::waiting::timers::Timers;
+
+const IS_MODEL: bool = cfg!(any(leasehold_loom, leasehold_shuttle));
+/// 128 KiB. With 512 keys held, 3 % of new ones find both of their cells taken.
+const BUCKETS: usize = if IS_MODEL {
+    1
+} else if cfg!(leasehold_tiny) {
+    2
+} else {
+    1 << 11
+};
+/// A cell has the tag of its key in these bits of an address. No platform uses them unless a program asks for that.
+const TAG_SHIFT: u32 = 48;
+const TAG: u64 = 0xff << TAG_SHIFT;
+/// The largest value of a count in [`Bucket::counts`], which has two bits.
+const COUNT_MAX: u64 = 0b11;
+/// A request that finds both cells taken evicts one lease after so many others have used the table.
+const EVICT_EVERY: u64 = 4;
+
+#[derive(Default)]
+#[repr(C)]
+struct Bucket {
+    /// The address of a roster slot with a tag, or 0. Only its lease clears it, or the thread that promotes that.
+    cells: [AtomicU64; 2],
+    /// The tokens drawn by the occupants of each cell. Only the occupant writes it, so that needs no read-modify-write.
+    short_draws: [AtomicU64; 2],
+    /// The tokens drawn for leases in the table. A token is the sum of all three.
+    table_draws: AtomicU64,
+    /// 64 counts of the requests and leases that use the table, by hash.
+    counts: [AtomicU64; 2],
+    /// Those whose count was full. While there is one, the bucket grants nothing.
+    spilled: AtomicU64,
+}
+
+const _: () = assert!(IS_MODEL || size_of::<Bucket>() == 64);
+
+/// The bits of a key's hash that the index uses: `[spilled 1 | bucket 11 | tag 8 | count 6]`.
+#[derive(Clone, Copy)]
+pub(crate) struct Spot(pub(crate) u32);
+
+impl Spot {
+    pub(crate) const BITS: u32 = 26;
+    /// The request was counted in [`Bucket::spilled`].
+    const SPILLED: u32 = 1 << (Self::BITS - 1);
+
+    #[inline(always)]
+    fn bucket(self) -> usize {
+        (self.0 >> 14) as usize % BUCKETS
+    }
+
+    #[inline(always)]
+    fn tag(self) -> u64 {
+        u64::from(self.0 >> 6) << TAG_SHIFT & TAG
+    }
+
+    /// Returns the word of the key's count, and the cell that it tries first.
+    #[inline(always)]
+    fn side(self) -> usize {
+        (self.0 >> 5 & 1) as usize
+    }
+
+    #[inline(always)]
+    fn count_shift(self) -> u32 {
+        self.0 % 32 * 2
+    }
+}
+
+/// A cell that a request has taken.
+#[derive(Clone, Copy)]
+pub(crate) struct Cell(NonNull<AtomicU64>);
+
+// SAFETY: it stands for a reference to an atomic.
+unsafe impl Send for Cell {}
+// SAFETY: as for `Send`.
+unsafe impl Sync for Cell {}
+
+impl Cell {
+    /// Frees the cell.
+    ///
+    /// # Safety
+    ///
+    /// The index is alive, and this is the only call for this occupant.
+    #[inline(always)]
+    pub(crate) unsafe fn clear(self) {
+        // SAFETY: by the contract.
+        // Release: the next grant sees the work of this lease, its draw, and its count if it was promoted.
+        unsafe { self.0.as_ref() }.store(0, Ordering::Release);
+    }
+}
+
+/// The address of the roster slot in a cell.
+pub(crate) struct Occupant<'a>(&'a AtomicU64);
+
+impl Occupant<'_> {
+    /// Returns the address. The caller is pinned, which keeps the slot allocated.
+    pub(crate) fn address(&self) -> Option<usize> {
+        // Acquire: pairs with the CAS in `enter` and with `Cell::clear`.
+        Some((self.0.load(Ordering::Acquire) & !TAG) as usize).filter(|address| *address != 0)
+    }
+}
+
+pub(crate) struct ShortIndex {
+    /// Points into `_memory`, at the start of a cache line.
+    buckets: NonNull<[Bucket; BUCKETS]>,
+    hasher: DefaultHashBuilder,
+    /// Parts of the table, which the owner of the index keeps alive.
+    stripes: NonNull<Stripes>,
+    timers: NonNull<Timers>,
+    _memory: Vec<Bucket>,
+}
+
+// SAFETY: the pointers stand for references to values that are `Sync`.
+unsafe impl Send for ShortIndex {}
+// SAFETY: as for `Send`.
+unsafe impl Sync for ShortIndex {}
+
+impl ShortIndex {
+    /// Creates an index. Its pages become resident as keys reach them.
+    ///
+    /// # Safety
+    ///
+    /// Both arguments outlive every call of a method.
+    pub(crate) unsafe fn new(stripes: &Stripes, timers: &Timers) -> Self {
+        // Aligned by hand: the allocator would write the zeros of an over-aligned block.
+        // SAFETY: zeroed atomics are valid.
+        let mut memory =
+            unsafe { zeroed(BUCKETS + usize::from(!IS_MODEL), Bucket::default) }.into_vec();
+        let start =
+            memory.as_mut_ptr().map_addr(|at| if IS_MODEL { at } else { at.next_multiple_of(64) });
+        Self {
+            buckets: NonNull::new(start.cast()).expect("it is allocated"),
+            hasher: DefaultHashBuilder::default(),
+            stripes: stripes.into(),
+            timers: timers.into(),
+            _memory: memory,
+        }
+    }
+
+    #[inline(always)]
+    fn buckets(&self) -> &[Bucket; BUCKETS] {
+        // SAFETY: `_memory` has a spare bucket, and any of its words may be a bucket's first.
+        unsafe { self.buckets.as_ref() }
+    }
+
+    #[inline(always)]
+    pub(crate) fn stripes(&self) -> &Stripes {
+        // SAFETY: by the contract of `new`.
+        unsafe { self.stripes.as_ref() }
+    }
+
+    /// Makes sure that the sweeper promotes a published lease once its deadline has passed, so that it is reported.
+    #[inline(always)]
+    pub(crate) fn scan_after(&self, deadline: u64) {
+        // SAFETY: by the contract of `new`.
+        unsafe { self.timers.as_ref() }.standing_by(deadline.saturating_add(1));
+    }
+
+    #[inline(always)]
+    pub(crate) fn spot<K: core::hash::Hash>(&self, key: &K) -> Spot {
+        Spot((Hash::of(&self.hasher, key).bits() >> (u64::BITS - (Spot::BITS - 1))) as u32)
+    }
+
+    /// Takes a cell for the roster slot at an address, and draws a token. Returns `None` if another request may want the
+    /// same key, or both cells are taken.
+    #[inline(always)]
+    pub(crate) fn enter(&self, spot: Spot, address: usize) -> Option<(Cell, Token)> {
+        let (bucket, address) = (&self.buckets()[spot.bucket()], address as u64);
+        // SeqCst: see the head of this file. Relaxed on failure.
+        let take = |side: usize| {
+            bucket.cells[side].compare_exchange(
+                0,
+                address | spot.tag(),
+                Ordering::SeqCst,
+                Ordering::Relaxed,
+            )
+        };
+        let mut side = spot.side();
+        if address & TAG != 0 {
+            return None;
+        }
+        if take(side).is_err() {
+            side ^= 1;
+            take(side).ok()?;
+        }
+        seq_cst();
+        let cell = Cell(NonNull::from(&bucket.cells[side]));
+        // First: a promotion raises the count before it clears the cell.
+        // SeqCst: of two requests that take one cell each, at least one sees the other.
+        let other = bucket.cells[side ^ 1].load(Ordering::SeqCst);
+        // SeqCst: pairs with the CAS in `count`, and acquires what a request did before its `uncount`.
+        let counted =
+            bucket.counts[spot.side()].load(Ordering::SeqCst) >> spot.count_shift() & COUNT_MAX;
+        // SeqCst: the same.
+        if counted | bucket.spilled.load(Ordering::SeqCst) != 0
+            || other != 0 && other & TAG == spot.tag()
+        {
+            // SAFETY: this thread has just taken the cell.
+            unsafe { cell.clear() };
+            return None;
+        }
+        // Relaxed, all: the loads above have acquired the draws of all earlier leases on the key.
+        let own = bucket.short_draws[side].load(Ordering::Relaxed) + 1;
+        bucket.short_draws[side].store(own, Ordering::Relaxed);
+        let others = bucket.short_draws[side ^ 1].load(Ordering::Relaxed)
+            + bucket.table_draws.load(Ordering::Relaxed);
+        Some((cell, token(own + others)))
+    }
+
+    /// Counts a request that is going to use the table. No short lease on its key is granted until [`uncount`](Self::uncount)
+    /// is called with the result.
+    #[inline]
+    pub(crate) fn count(&self, spot: Spot) -> Spot {
+        let (bucket, shift) = (&self.buckets()[spot.bucket()], spot.count_shift());
+        let raise =
+            |counts: u64| (counts >> shift & COUNT_MAX < COUNT_MAX).then(|| counts + (1 << shift));
+        // SeqCst: see the head of this file. Relaxed on failure.
+        let is_full = bucket.counts[spot.side()]
+            .fetch_update(Ordering::SeqCst, Ordering::Relaxed, raise)
+            .is_err();
+        if is_full {
+            // SeqCst: the same.
+            bucket.spilled.fetch_add(1, Ordering::SeqCst);
+        }
+        seq_cst();
+        Spot(spot.0 | if is_full { Spot::SPILLED } else { 0 })
+    }
+
+    #[inline]
+    pub(crate) fn uncount(&self, counted: Spot) {
+        let bucket = &self.buckets()[counted.bucket()];
+        let (word, one) = match counted.0 & Spot::SPILLED {
+            0 => (&bucket.counts[counted.side()], 1 << counted.count_shift()),
+            _ => (&bucket.spilled, 1),
+        };
+        // Release: the next short lease sees the work and the draw of this one.
+        word.fetch_sub(one, Ordering::Release);
+    }
+
+    /// Returns the cells that may have a lease on a key.
+    #[inline]
+    pub(crate) fn rivals(&self, spot: Spot) -> impl Iterator<Item = Occupant<'_>> {
+        let is_rival = move |cell: &&AtomicU64| {
+            // SeqCst: see the head of this file.
+            let cell = cell.load(Ordering::SeqCst);
+            cell != 0 && cell & TAG == spot.tag()
+        };
+        self.buckets()[spot.bucket()].cells.iter().filter(is_rival).map(Occupant)
+    }
+
+    /// Returns a cell whose lease should be promoted, because long leases keep a counted request out of a bucket.
+    #[inline]
+    pub(crate) fn victim(&self, counted: Spot) -> Option<Occupant<'_>> {
+        let bucket = &self.buckets()[counted.bucket()];
+        // Relaxed: a heuristic.
+        let read = |word: &AtomicU64| word.load(Ordering::Relaxed);
+        // If the counts would have rejected the request too, a free cell would not help.
+        let is_due = bucket.cells.iter().all(|cell| read(cell) != 0)
+            && read(&bucket.table_draws) % EVICT_EVERY == EVICT_EVERY - 1
+            && read(&bucket.counts[counted.side()]) >> counted.count_shift() & COUNT_MAX == 1;
+        is_due.then(|| Occupant(&bucket.cells[counted.side()]))
+    }
+
+    /// Returns the cells that are taken. The caller has made a fence.
+    pub(crate) fn occupants(&self) -> impl Iterator<Item = Occupant<'_>> {
+        let cells = self.buckets().iter().flat_map(|bucket| &bucket.cells);
+        cells.map(Occupant).filter(|cell| cell.address().is_some())
+    }
+
+    /// Draws a token for a lease that is not short. It is larger than all that were drawn for the key before.
+    #[inline]
+    pub(crate) fn draw_token(&self, spot: Spot) -> Token {
+        let bucket = &self.buckets()[spot.bucket()];
+        // Relaxed: they come before the draw, so the next draw reads them or later values.
+        let short: u64 = bucket.short_draws.iter().map(|draws| draws.load(Ordering::Relaxed)).sum();
+        // AcqRel: if a successor has drawn first, the caller then finds that its own lease was replaced.
+        token(short + bucket.table_draws.fetch_add(1, Ordering::AcqRel) + 1)
+    }
+}
+
+#[inline(always)]
+fn token(draws: u64) -> Token {
+    Token::new(draws).expect("a bucket draws fewer than 2^64 tokens")
+}

@@ -1,0 +1,11 @@
+//! Short leases: the fast path of `Leases`.
+//!
+//! The table indexes every key that was used lately, so most requests pay for a cache miss or an insertion there. But most
+//! leases end within microseconds, and nobody else asks for their key meanwhile. Such a lease stays in its holder's roster,
+//! and a small [`index`] of held keys points to it. It is [*promoted*](lease) to the table only if it is waited for, is in
+//! the way of other keys, or outlives a term.
+//!
+//! `docs/internals/short-leases.md` has the protocol and why it is right.
+
+pub(super) mod index;
+pub(super) mod lease;

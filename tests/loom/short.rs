@@ -1,0 +1,315 @@
+//! Models of short leases: the index, promotion, and tokens across both tiers. A model's index has one bucket of two cells.
+
+use std::rc::Rc;
+use std::task::{Context, Poll, Waker};
+use std::time::Duration;
+
+use leasehold::clock::ManualClock;
+use leasehold::table::LeaseTable;
+use leasehold::{AcquireError, Cause, Holder, Lease, Leases, Token};
+use loom::cell::UnsafeCell;
+
+use crate::holder::{LIMIT, TERM};
+use crate::support::{Identity, Racer, explore};
+
+const RECLAIMED: Duration = Duration::from_micros(10_001);
+const TICK: Duration = Duration::from_micros(1);
+
+#[derive(Clone)]
+struct World {
+    clock: ManualClock,
+    table: LeaseTable<u64, Identity, ManualClock>,
+    leases: Leases<u64>,
+    /// The largest token so far. Loom reports any two accesses that the leases on key 1 do not order.
+    guarded: Rc<UnsafeCell<u64>>,
+}
+
+impl World {
+    fn new() -> Self {
+        let clock = ManualClock::new();
+        let table = LeaseTable::builder().shards(1).hasher(Identity).clock(clock.clone());
+        let table = table.sweep_by_hand().build().unwrap();
+        Self {
+            clock,
+            leases: Leases::with_private_table(&table),
+            table,
+            guarded: Rc::new(UnsafeCell::new(0)),
+        }
+    }
+
+    fn holder(&self, name: &str) -> Holder<u64> {
+        self.leases.holder(name, TERM)
+    }
+
+    fn take(&self, key: u64) -> Lease<u64> {
+        self.holder("ann").acquire(key).if_free().wait().unwrap()
+    }
+
+    /// Works under a lease on key 1, and releases it.
+    fn work(&self, lease: Lease<u64>) {
+        // SAFETY: loom checks the access.
+        let earlier = self.guarded.with_mut(|last| unsafe { last.replace(lease.token().get()) });
+        assert!(lease.token().get() > earlier, "tokens rise");
+        drop(lease);
+    }
+
+    /// Returns a racer that tries key 1, works if it is granted, and returns whether it was.
+    fn attempt(&self) -> Racer<bool> {
+        let (world, me) = (self.clone(), self.holder("bob"));
+        Box::new(move || me.acquire(1).if_free().wait().map(|lease| world.work(lease)).is_ok())
+    }
+
+    /// Returns a racer that tries key 1 and keeps it.
+    fn grab(&self) -> Racer<Option<Lease<u64>>> {
+        let me = self.holder("bob");
+        Box::new(move || me.acquire(1).if_free().wait().ok())
+    }
+
+    /// Makes the next sweep promote all short leases, before the others expire.
+    fn make_scan_due(&self) {
+        drop(self.leases.holder("brief", 8 * TICK).acquire(9).wait().unwrap());
+        self.clock.advance(11 * TICK);
+    }
+
+    fn sweeper(&self) -> impl FnOnce() + use<> {
+        let table = self.table.clone();
+        move || assert!(table.sweep(10).is_ok())
+    }
+}
+
+/// Two requests for a free key take a cell each, see each other or not, veto and promote. Exactly one is granted.
+#[test]
+fn two_short_requests_for_one_key() {
+    explore(3, &["first", "second"], |outcomes| {
+        let world = World::new();
+        let [first, second] = outcomes.race([world.grab(), world.grab()]);
+        assert_ne!(first.is_some(), second.is_some());
+        outcomes.reach(if first.is_some() { "first" } else { "second" });
+        assert!(first.or(second).unwrap().check().is_ok());
+    });
+}
+
+#[test]
+fn short_leases_in_turn_see_each_others_work() {
+    explore(2, &["one", "both"], |outcomes| {
+        let world = World::new();
+        let granted = outcomes.race([world.attempt(), world.attempt()]);
+        assert_ne!(granted, [false; 2]);
+        world.work(world.take(1));
+        outcomes.reach(if granted == [true; 2] { "both" } else { "one" });
+    });
+}
+
+/// One request finds both cells taken and goes to the table, while the other frees a cell and takes it.
+#[test]
+fn a_short_request_against_one_for_the_table() {
+    explore(2, &["one", "both"], |outcomes| {
+        let world = World::new();
+        let (_kept, freed) = (world.take(2), world.take(3));
+        let attempt = world.attempt();
+        let short = Box::new(move || {
+            drop(freed);
+            attempt()
+        });
+        let granted = outcomes.race([world.attempt(), short]);
+        assert_ne!(granted, [false; 2]);
+        world.work(world.take(1));
+        outcomes.reach(if granted == [true; 2] { "both" } else { "one" });
+    });
+}
+
+/// The same with the key's count full, so that the request for the table is counted as spilled.
+#[test]
+fn a_short_request_against_a_spilled_one() {
+    explore(2, &["one", "both"], |outcomes| {
+        let world = World::new();
+        let first = world.take(1);
+        let mut waiters = [(); 2].map(|()| Box::pin(world.holder("idle").acquire(1)));
+        for waiter in &mut waiters {
+            assert!(waiter.as_mut().poll(&mut Context::from_waker(Waker::noop())).is_pending());
+        }
+        // The watch keeps the third count.
+        let watch = first.watch();
+        let mut spilled = Box::pin(world.holder("bob").acquire(1));
+        assert!(spilled.as_mut().poll(&mut Context::from_waker(Waker::noop())).is_pending());
+        drop((waiters, first, watch));
+        let worker = world.clone();
+        let finish = Box::new(move || {
+            worker.work({
+                let Poll::Ready(lease) =
+                    { spilled }.as_mut().poll(&mut Context::from_waker(Waker::noop()))
+                else {
+                    panic!("it was served")
+                };
+                lease.unwrap()
+            });
+            true
+        });
+        let granted = outcomes.race([finish, world.attempt()]);
+        outcomes.reach(if granted == [true; 2] { "both" } else { "one" });
+    });
+}
+
+/// A waiter promotes the lease while its holder releases it: the waiter is granted the key in any case.
+#[test]
+fn a_release_against_a_promotion_by_a_waiter() {
+    explore(3, &["granted"], |outcomes| {
+        let world = World::new();
+        let (lease, bob) = (world.take(1), world.holder("bob"));
+        let (first, second) = (world.clone(), world.clone());
+        outcomes.race_two(
+            move || first.work(lease),
+            move || second.work(bob.acquire(1).wait().unwrap()),
+        );
+        let stats = world.leases.stats();
+        assert_eq!((stats.grants, stats.releases, stats.held), (2, 2, 0));
+        outcomes.reach("granted");
+    });
+}
+
+/// However late a promoter resumes, a key that was released is free.
+#[test]
+fn a_release_against_a_promotion_by_the_sweeper() {
+    explore(3, &["free"], |outcomes| {
+        let world = World::new();
+        let lease = world.take(1);
+        world.make_scan_due();
+        let (worker, again) = (world.clone(), world.attempt());
+        let release = move || {
+            worker.work(lease);
+            again()
+        };
+        assert!(outcomes.race_two(release, world.sweeper()).0);
+        assert!(world.table.is_empty());
+        outcomes.reach("free");
+    });
+}
+
+#[test]
+fn two_promoters_of_one_lease() {
+    explore(2, &["promoted"], |outcomes| {
+        let world = World::new();
+        let lease = world.take(1);
+        let reject = |me: Holder<u64>| move || me.acquire(1).if_free().wait().unwrap_err();
+        let (first, second) =
+            outcomes.race_two(reject(world.holder("bob")), reject(world.holder("cid")));
+        let held = AcquireError::Held { by: Some("ann".into()) };
+        assert_eq!((first, second), (held.clone(), held));
+        assert_eq!(lease.remaining(), LIMIT);
+        world.work(lease);
+        world.work(world.take(1));
+        outcomes.reach("promoted");
+    });
+}
+
+/// A renewal that has succeeded reaches the table.
+#[test]
+fn a_renewal_against_a_promotion() {
+    explore(3, &["renewed"], |outcomes| {
+        let world = World::new();
+        let mut lease = world.take(1);
+        world.clock.advance(LIMIT - TICK);
+        let (lease, rival) = outcomes.race_two(move || lease.renew().map(|_| lease), world.grab());
+        assert!(rival.is_none());
+        assert_eq!(lease.unwrap().remaining(), LIMIT);
+        outcomes.reach("renewed");
+    });
+}
+
+/// The table evicts the reserved slot: the promotion starts again.
+#[test]
+fn a_promotion_against_the_eviction_of_its_slot() {
+    explore(2, &["promoted"], |outcomes| {
+        let world = World::new();
+        let lease = world.take(1);
+        let table = world.table.clone();
+        let (rival, ()) = outcomes.race_two(world.grab(), move || table.evict_beside(&1));
+        assert!(rival.is_none());
+        assert_eq!(lease.remaining(), LIMIT);
+        outcomes.reach("promoted");
+    });
+}
+
+/// A thread is paused between its grant and its token for longer than its term. If it returns that lease, its token is
+/// smaller than the successor's.
+#[test]
+fn a_late_token_against_the_successor() {
+    explore(2, &["before", "not before"], |outcomes| {
+        let world = World::new();
+        let _full = (world.take(2), world.take(3));
+        let (clock, grab) = (world.clock.clone(), world.grab());
+        let successor = Box::new(move || {
+            clock.advance(RECLAIMED);
+            grab()
+        });
+        let leases = outcomes.race([world.grab(), successor]);
+        let mut tokens: Vec<(bool, Token)> =
+            leases.iter().flatten().map(|it| (it.check().is_ok(), it.token())).collect();
+        tokens.sort();
+        if let [(first_is_valid, first), (_, second)] = tokens[..] {
+            assert!(!first_is_valid && first < second, "{tokens:?}");
+        }
+        outcomes.reach(if tokens.len() == 2 { "before" } else { "not before" });
+    });
+}
+
+/// A scan that misses a new lease leaves the timer for the next one set.
+#[test]
+fn a_short_grant_against_the_scan() {
+    explore(3, &["reported"], |outcomes| {
+        let world = World::new();
+        world.make_scan_due();
+        let (_hung, ()) = outcomes.race_two(world.grab(), world.sweeper());
+        world.clock.advance(RECLAIMED);
+        world.sweeper()();
+        assert_eq!(world.leases.stats().expirations, 1);
+        outcomes.reach("reported");
+    });
+}
+
+#[test]
+fn the_end_of_a_holder_against_a_short_grant() {
+    explore(3, &["rejected", "ended"], |outcomes| {
+        let world = World::new();
+        let ann = world.holder("ann");
+        let requester = ann.clone();
+        match outcomes.race_two(move || requester.acquire(1).wait(), move || ann.end()).0 {
+            Ok(lease) => {
+                assert_eq!(lease.check().unwrap_err().cause, Cause::HolderEnded);
+                outcomes.reach("ended");
+            }
+            Err(error) => {
+                assert_eq!(error, AcquireError::HolderEnded);
+                outcomes.reach("rejected");
+            }
+        }
+        world.work(world.take(1));
+    });
+}
+
+/// A reader that has marked a lease gets its end, even if the release had already read the state.
+#[test]
+fn the_first_reader_against_a_short_release() {
+    explore(3, &["received", "missed"], |outcomes| {
+        let world = World::new();
+        let (lease, leases) = (world.take(1), world.leases.clone());
+        let read = move || (leases.ends(), leases.holdings().len());
+        let ((), (mut ends, held)) = outcomes.race_two(move || drop(lease), read);
+        let is_received = ends.try_recv().is_some();
+        assert!(is_received || held == 0);
+        outcomes.reach(if is_received { "received" } else { "missed" });
+    });
+}
+
+/// The release sees what a watch did before it was dropped.
+#[test]
+fn a_short_release_against_a_watch_that_is_dropped() {
+    explore(3, &["released"], |outcomes| {
+        let world = World::new();
+        let lease = world.take(1);
+        let watch = lease.watch();
+        outcomes.race_two(move || drop(lease), move || drop(watch));
+        world.work(world.take(1));
+        outcomes.reach("released");
+    });
+}
