@@ -6,12 +6,12 @@ use std::time::Duration;
 
 use leasehold::claims::NextError;
 use leasehold::runner::Job;
-use leasehold::runner::backend::{self, Backend, BackendClaim, Delivery};
+use leasehold::runner::backend::{self, Backend, BackendClaim, Delivery, ErrorFormat, Report};
 use leasehold::{Lease, Reply};
 use tokio_postgres::Transaction;
 use tokio_postgres::types::Type;
 
-use super::claim::{Claim, finishing};
+use super::claim::{Claim, ERROR_FORMAT, finishing};
 use super::driver::{Statement, Value};
 use super::error::EndError;
 use super::item::{Item, Outcome};
@@ -47,6 +47,14 @@ impl<T: Send + Sync + 'static> Backend for Source<T> {
         );
         Ok(delivery.attempt(attempt, error.as_deref()).context(check))
     }
+
+    fn report_failures_to(&self, report: Report<String>) {
+        self.0.reporter.attach(report);
+    }
+
+    fn error_format(&self) -> ErrorFormat {
+        ERROR_FORMAT
+    }
 }
 
 pub(super) struct Running<T> {
@@ -70,13 +78,24 @@ impl<T: Send + Sync + 'static> BackendClaim for Running<T> {
         Lease::key(&self.claim).may_be_finished()
     }
 
+    fn requeue(self) -> Reply<Result<(), String>> {
+        let ended = self.claim.end(Outcome::Dropped);
+        Reply::new(async { ended.await.map_err(|error| error.to_string()) })
+    }
+
+    fn confirmation_timeout(&self) -> Option<Duration> {
+        let timing = self.claim.driver.timing;
+        // A claim that has already lapsed may still need a query, to learn whether its transaction has committed.
+        Some((Lease::key(&self.claim).remaining() + timing.margin()).max(timing.attempt()))
+    }
+
     fn end(self, outcome: backend::Outcome) -> Reply<Result<(), String>> {
         let may_be_gone = outcome == backend::Outcome::Finish && self.may_be_finished();
         let (item, driver) = (Lease::key(&self.claim).clone(), self.claim.driver.clone());
         let ended = match outcome {
             // If the handler's transaction has committed, the item is gone and this has no effect.
             backend::Outcome::Finish if may_be_gone => {
-                self.claim.retry_in(self.backoff, NOT_COMMITTED)
+                self.claim.end(Outcome::Lost(self.backoff, Some(NOT_COMMITTED)))
             }
             backend::Outcome::Finish => self.claim.finish(),
             backend::Outcome::Retry { delay, error } => self.claim.retry_in(delay, error),

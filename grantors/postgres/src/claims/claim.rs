@@ -3,11 +3,11 @@
 use std::fmt;
 use std::future::ready;
 use std::ops::{Deref, DerefMut};
-use std::panic::catch_unwind;
 use std::sync::Arc;
 use std::thread;
 use std::time::Duration;
 
+use leasehold::runner::backend::ErrorFormat;
 use leasehold::{Holder, Lease, Reply, Watch};
 use tokio::sync::oneshot;
 use tokio::task::unconstrained;
@@ -15,12 +15,13 @@ use tokio_postgres::Transaction;
 
 use super::driver::Handle;
 use super::error::EndError;
-use super::item::{Item, Outcome};
-use super::payload::Decode;
+use super::item::{Item, Outcome, storable};
 use crate::guard::{Check, Guard};
 
-/// The longest error text that is stored, in bytes.
-const MAX_ERROR: usize = 64 << 10;
+/// Follows the sources of the driver's errors, whose own text is only "db error".
+// SAFETY: the type has no lifetimes.
+pub(super) const ERROR_FORMAT: ErrorFormat =
+    unsafe { ErrorFormat::with_sources_of::<tokio_postgres::Error>() };
 
 /// An item that a worker has claimed, with its lease. Made by [`Worker::next`](super::Worker::next).
 ///
@@ -57,21 +58,17 @@ pub struct Claim<T: ?Sized = str> {
 }
 
 impl<T: ?Sized> Claim<T> {
-    /// Returns the claim, unless the lease has already ended. Buries the item instead if it does not decode.
+    /// Returns the claim, unless the lease has already ended or `decode` ends it.
     pub(super) fn new(
         lease: Lease<Item>,
         holder: Holder<Item>,
         driver: Arc<Handle>,
-        decode: Decode<T>,
+        decode: impl FnOnce(&Item) -> Result<Arc<T>, Outcome>,
     ) -> Option<Self> {
         let watch = Arc::new(lease.watch());
         lease.key().set_watch(&watch);
         lease.key().set_outcome(Outcome::Lost(Duration::ZERO, None), None).then_some(())?;
-        let content = lease.key().content().get().expect("the driver delivers only loaded items");
-        let decoded = catch_unwind(|| decode(&content.value));
-        let decoded = decoded.unwrap_or_else(|_| Err("decoding the item panicked".into()));
-        let bury = |reason| lease.key().set_outcome(Outcome::Buried(storable(reason)), None);
-        let item = decoded.map_err(bury).ok()?;
+        let item = decode(lease.key()).map_err(|end| lease.key().set_outcome(end, None)).ok()?;
         let hold = Hold { watch, was_panicking: thread::panicking() };
         Some(Self { _hold: hold, lease, item, holder, driver })
     }
@@ -151,6 +148,8 @@ impl<T: ?Sized> Claim<T> {
     /// Ends a failed attempt. The item can be claimed again after `delay`, and its next worker sees the error. If this was
     /// the last attempt, the item is [buried](super::Claims::buried).
     ///
+    /// The attempt does not count if the database was down or read-only meanwhile.
+    ///
     /// So that a failure is always recorded, a delay saturates at 1,000 years and an error is cut at 64 KiB.
     ///
     /// # Errors
@@ -161,7 +160,7 @@ impl<T: ?Sized> Claim<T> {
         delay: Duration,
         error: impl fmt::Display,
     ) -> Reply<Result<(), EndError>> {
-        self.end(Outcome::Failed(delay, storable(error.to_string())))
+        self.end(Outcome::Failed(delay, storable(ERROR_FORMAT.describe(&error))))
     }
 
     /// Ends the last attempt: the item makes no sense, and is not tried again. It stays in the queue, and can be
@@ -171,7 +170,7 @@ impl<T: ?Sized> Claim<T> {
     ///
     /// [`EndError`]. The item is with another worker, or goes to one.
     pub fn bury(self, reason: impl fmt::Display) -> Reply<Result<(), EndError>> {
-        self.end(Outcome::Buried(storable(reason.to_string())))
+        self.end(Outcome::Buried(storable(ERROR_FORMAT.describe(&reason))))
     }
 
     pub(super) fn guarding(&self) -> Check<Item> {
@@ -199,15 +198,6 @@ impl<T: ?Sized> Claim<T> {
 /// Makes the check of a claim finish its item too.
 pub(super) fn finishing(guarding: Check<Item>) -> Check<Item> {
     Check { function: "finish", on_success: Item::mark_finished_in_transaction, ..guarding }
-}
-
-/// Returns an error text within the limit, and without NUL characters.
-fn storable(mut text: String) -> Arc<str> {
-    if text.len() > MAX_ERROR {
-        let end = (0..=MAX_ERROR - 3).rfind(|end| text.is_char_boundary(*end));
-        text.replace_range(end.unwrap_or(0).., "...");
-    }
-    text.replace('\0', " ").into()
 }
 
 impl<T: ?Sized> Deref for Claim<T> {

@@ -27,8 +27,8 @@ pub enum PushError {
     Unanswered,
     /// The database rejected the item.
     Database(tokio_postgres::Error),
-    /// The key, the item or the delay is beyond the [limits](crate::claims#limits), or the item cannot be serialized. The
-    /// text says which. Nothing was sent.
+    /// The key, the item or the delay is beyond the [limits](crate::claims#limits), or the item cannot be serialized and
+    /// read back unchanged. The text says which. Nothing was sent.
     Invalid(String),
     /// The statement failed in an sqlx transaction.
     #[cfg(feature = "sqlx")]

@@ -11,6 +11,12 @@ use tokio::sync::oneshot;
 
 use super::error::EndError;
 
+/// The longest error text that is stored, in bytes.
+const MAX_ERROR: usize = 64 << 10;
+
+/// Counts a claim among those that run in this process, until the database has confirmed its end.
+pub(super) type Presence = Arc<()>;
+
 /// What the lease of a [`Claim`](super::Claim) is on. Its text is the key of the item.
 ///
 /// # Example
@@ -44,6 +50,8 @@ pub(super) struct Grant {
     pub(super) attempt: u32,
     /// The item's place in the queue before the claim.
     pub(super) place: i64,
+    /// When the claim was requested, by [`now`].
+    pub(super) at: Duration,
 }
 
 pub(super) struct Content {
@@ -65,6 +73,7 @@ struct State {
     /// `finish_in` has succeeded, in a transaction that may have committed.
     may_be_finished: bool,
     is_resolved: bool,
+    presence: Option<Presence>,
     /// The lease, while the worker has the claim. A strong reference would be a cycle.
     watch: Option<Weak<dyn AnyWatch>>,
     /// Why the lease had ended when the worker dropped the claim.
@@ -91,6 +100,8 @@ pub(super) enum Outcome {
     Restored,
     /// Its worker dropped the claim: it goes to the back.
     Dropped,
+    /// Its worker cannot decode it, and leaves it to others: it is ready again after the delay.
+    Deferred(Duration),
     Finished,
     Failed(Duration, Arc<str>),
     /// Its worker panicked or hung, possibly over another item of the same batch.
@@ -104,10 +115,21 @@ impl Outcome {
     pub(super) fn is_return(&self) -> bool {
         match self {
             Self::Restored | Self::Dropped => true,
-            Self::Failed(delay, _) | Self::Lost(delay, _) => delay.is_zero(),
+            Self::Deferred(delay) | Self::Failed(delay, _) | Self::Lost(delay, _) => {
+                delay.is_zero()
+            }
             Self::Finished | Self::Buried(_) => false,
         }
     }
+}
+
+/// Returns an error text within the limit, and without NUL characters.
+pub(super) fn storable(mut text: String) -> Arc<str> {
+    if text.len() > MAX_ERROR {
+        let end = (0..=MAX_ERROR - 3).rfind(|end| text.is_char_boundary(*end));
+        text.replace_range(end.unwrap_or(0).., "...");
+    }
+    text.replace('\0', " ").into()
 }
 
 /// Returns the time on a clock that keeps running while the machine is suspended.
@@ -117,16 +139,26 @@ pub(super) fn now() -> Duration {
 }
 
 impl Item {
-    pub(super) fn new(grant: Grant, content: Option<Content>, valid_until: Duration) -> Self {
+    pub(super) fn new(
+        grant: Grant,
+        content: Option<Content>,
+        valid_until: Duration,
+        presence: Option<Presence>,
+    ) -> Self {
         let content = content.map_or_else(OnceLock::new, OnceLock::from);
-        let state = Mutex::new(State { valid_until, ..State::default() });
+        let state = Mutex::new(State { valid_until, presence, ..State::default() });
         Self(Arc::new(Inner { grant, content, state }))
     }
 
     /// Returns an item that is never granted.
     pub(super) fn placeholder() -> Self {
         let token = Token::new(1).expect("not 0");
-        Self::new(Grant { id: 0, token, attempt: 0, place: 0 }, None, Duration::ZERO)
+        Self::new(
+            Grant { id: 0, token, attempt: 0, place: 0, at: Duration::ZERO },
+            None,
+            Duration::ZERO,
+            None,
+        )
     }
 
     fn state(&self) -> MutexGuard<'_, State> {
@@ -174,14 +206,16 @@ impl Item {
         self.state().outcome.clone()
     }
 
-    /// Returns the error text for a lost lease. This may call the grantor, so the driver's lock must not be held.
-    pub(super) fn loss(&self) -> String {
+    /// Returns why the lease was lost. This may call the grantor, so the driver's lock must not be held.
+    pub(super) fn cause(&self) -> Option<Cause> {
         let watch = self.state().watch.as_ref().and_then(Weak::upgrade);
         let watched = watch.and_then(|watch| watch.cause());
-        match self.state().cause.or(watched) {
-            Some(cause) => format!("the worker lost its lease: {cause}"),
-            None => "the worker lost its lease".into(),
-        }
+        self.state().cause.or(watched)
+    }
+
+    /// Returns how long the claim is certainly valid in the database.
+    pub(super) fn remaining(&self) -> Duration {
+        self.state().valid_until.saturating_sub(now())
     }
 
     pub(super) fn mark_in_doubt(&self) {
@@ -210,7 +244,7 @@ impl Item {
     /// Reports how the claim has ended to the caller that waits for it, if any.
     pub(super) fn resolve(&self, result: Result<(), EndError>) {
         let mut state = self.state();
-        state.is_resolved = true;
+        (state.is_resolved, state.presence) = (true, None);
         let caller = state.caller.take();
         drop(state);
         if let Some(caller) = caller {

@@ -2,9 +2,12 @@
 
 mod backend;
 mod claim;
+mod deferral;
 mod driver;
 mod error;
 mod item;
+#[cfg(feature = "serde")]
+mod json;
 mod options;
 mod payload;
 mod queue;

@@ -1,5 +1,6 @@
 //! Converts items to and from the text that the database stores.
 
+use std::panic::catch_unwind;
 use std::sync::Arc;
 
 use super::error::PushError;
@@ -16,6 +17,15 @@ pub trait IntoItem<T: ?Sized> {
     ///
     /// [`PushError::Invalid`] if the value cannot be serialized.
     fn into_item(self) -> Result<String, PushError>;
+
+    /// Returns the text to store, unless `decode` would not get the value back from it.
+    #[doc(hidden)]
+    fn into_checked_item(self, _decode: Decode<T>) -> Result<String, PushError>
+    where
+        Self: Sized,
+    {
+        self.into_item()
+    }
 }
 
 impl<S: Into<String>> IntoItem<str> for S {
@@ -24,16 +34,10 @@ impl<S: Into<String>> IntoItem<str> for S {
     }
 }
 
-#[cfg(feature = "serde")]
-impl<T: serde::Serialize> IntoItem<T> for T {
-    fn into_item(self) -> Result<String, PushError> {
-        serde_json::to_string(&self)
-            .map_err(|error| PushError::Invalid(format!("the item cannot be serialized: {error}")))
-    }
-}
-
-#[cfg(feature = "serde")]
-pub(super) fn from_json<T: serde::de::DeserializeOwned>(text: &Arc<str>) -> Result<Arc<T>, String> {
-    let item = serde_json::from_str(text).map(Arc::new);
-    item.map_err(|error| format!("the item cannot be decoded: {error}"))
+/// Decodes an item, and treats a panic as an error.
+pub(super) fn decode_safely<T: ?Sized>(
+    decode: Decode<T>,
+    text: &Arc<str>,
+) -> Result<Arc<T>, String> {
+    catch_unwind(|| decode(text)).unwrap_or_else(|_| Err("decoding the item panicked".into()))
 }

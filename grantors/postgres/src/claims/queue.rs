@@ -13,6 +13,7 @@ use tokio_postgres::types::Type;
 use tokio_postgres::{Row, Transaction};
 
 use super::backend::Source;
+use super::deferral::Deferral;
 use super::driver::{Handle, ItemGrantor, Statement, Value, borrowed};
 use super::error::{PushError, QueueError};
 use super::item::Item;
@@ -33,6 +34,7 @@ pub struct Claims<T: ?Sized = str> {
     leases: Leases<Item>,
     driver: Arc<Handle>,
     decode: Decode<T>,
+    deferral: Option<Arc<Deferral>>,
 }
 
 /// An item that is not tried again. Returned by [`Claims::buried`].
@@ -76,11 +78,14 @@ impl Claims {
             LeaseTable::builder().clock(BootClock::new()).retention(Duration::from_millis(1));
         let leases =
             Leases::with_table(grantor, table.build().expect("the retention is short enough"));
-        Self { leases, driver, decode: |text| Ok(text.clone()) }
+        Self { leases, driver, decode: |text| Ok(text.clone()), deferral: None }
     }
 
-    /// Returns the same queue with items of type `T`, stored as JSON. An item that does not decode never reaches a worker:
-    /// it is [buried](Self::buried) with the reason.
+    /// Returns the same queue with items of type `T`, stored as JSON. A push rejects an item that cannot be read back, such
+    /// as one with a NaN.
+    ///
+    /// A stored item that does not decode never reaches a worker. It is [buried](Self::buried) with the reason, logged,
+    /// and reported to a runner as a failure. See [`defer_undecodable`](Claims::defer_undecodable) for rolling upgrades.
     ///
     /// # Example
     ///
@@ -89,17 +94,13 @@ impl Claims {
     #[must_use]
     #[doc(alias = "typed")]
     pub fn json<T: serde::de::DeserializeOwned>(&self) -> Claims<T> {
-        self.with(super::payload::from_json)
+        self.with(super::json::decode)
     }
 
     /// Returns a [`Runner`], which calls a handler for each item and takes care of retries, panics, hangs and shutdown.
     /// `name` and `term` are those of its [worker](Self::worker).
     pub fn runner(&self, name: impl Into<Arc<str>>, term: Duration) -> Runner<String> {
         self.with(|text| Ok(Arc::new(text.to_string()))).runner(name, term)
-    }
-
-    fn with<T>(&self, decode: Decode<T>) -> Claims<T> {
-        Claims { leases: self.leases.clone(), driver: self.driver.clone(), decode }
     }
 }
 
@@ -112,6 +113,25 @@ impl<T: Send + Sync + 'static> Claims<T> {
 }
 
 impl<T: ?Sized + 'static> Claims<T> {
+    /// Leaves an item that does not decode to other workers for `patience`, before it is buried (default: zero).
+    ///
+    /// Set this to the longest time for which old and new versions of your program share the queue. Each deferral counts
+    /// no attempt and delays the item by 50 ms to 10 s. The time counts from when a worker of the returned queue, or of a
+    /// clone, first got the item.
+    ///
+    /// # Example
+    ///
+    /// ```no_run
+    /// # #[cfg(feature = "serde")]
+    /// # fn example(queue: leasehold_postgres::claims::Claims) {
+    /// let orders = queue.json::<u64>().defer_undecodable(std::time::Duration::from_secs(3600));
+    /// # }
+    /// ```
+    #[must_use]
+    pub fn defer_undecodable(self, patience: Duration) -> Self {
+        Self { deferral: Some(Arc::new(Deferral::new(patience))), ..self }
+    }
+
     /// Adds an item that is ready at once, with the lowest priority. The push is under way when this returns, and durable
     /// when the reply is `Ok`.
     ///
@@ -142,7 +162,9 @@ impl<T: ?Sized + 'static> Claims<T> {
         item: impl IntoItem<T>,
         options: PushOptions,
     ) -> Reply<Result<(), PushError>> {
-        let push = item.into_item().and_then(|item| Push::new(key.into(), item, options));
+        let push = item
+            .into_checked_item(self.decode)
+            .and_then(|item| Push::new(key.into(), item, options));
         let rows = push.map(|push| self.driver.call(self.pushing(push)));
         Reply::new(async { pushed(&rows?.await?) })
     }
@@ -166,7 +188,7 @@ impl<T: ?Sized + 'static> Claims<T> {
         options: PushOptions,
     ) -> Result<(), PushError> {
         let Statement { sql, values, .. } =
-            self.pushing(Push::new(key.into(), item.into_item()?, options)?);
+            self.pushing(Push::new(key.into(), item.into_checked_item(self.decode)?, options)?);
         let rows = transaction.query_typed(&sql, &borrowed(&values)).await;
         pushed(&rows.map_err(PushError::Database)?)
     }
@@ -185,9 +207,11 @@ impl<T: ?Sized + 'static> Claims<T> {
         options: PushOptions,
     ) -> Result<(), PushError> {
         let Push { sql, key, item, delay_us, priority, max_attempts } =
-            Push::new(key.into(), item.into_item()?, options)?;
+            Push::new(key.into(), item.into_checked_item(self.decode)?, options)?;
         let mut sql = sqlx::QueryBuilder::new(self.driver.schema.fill(sql));
-        let query = sql.build_query_scalar().bind(&self.driver.space).bind(key).bind(item);
+        // Behind a pooler, a named statement would outlive the transaction.
+        let query = sql.build_query_scalar().persistent(false);
+        let query = query.bind(&self.driver.space).bind(key).bind(item);
         let query = query.bind(delay_us).bind(priority).bind(max_attempts);
         let is_new: bool = query.fetch_one(&mut **transaction).await.map_err(PushError::Sqlx)?;
         is_new.then_some(()).ok_or(PushError::Exists)
@@ -200,7 +224,8 @@ impl<T: ?Sized + 'static> Claims<T> {
     /// The name is for people.
     #[must_use]
     pub fn worker(&self, name: impl Into<Arc<str>>, term: Duration) -> Worker<T> {
-        Worker::new(self.leases.holder(name, term), self.driver.clone(), self.decode)
+        let holder = self.leases.holder(name, term);
+        Worker::new(holder, self.driver.clone(), self.decode, self.deferral.clone())
     }
 
     /// Returns the items that are not tried again, in the order of their keys: a worker
@@ -426,9 +451,16 @@ fn pushed(rows: &[Row]) -> Result<(), PushError> {
     if is_new { Ok(()) } else { Err(PushError::Exists) }
 }
 
+impl<T: ?Sized> Claims<T> {
+    fn with<U: ?Sized>(&self, decode: Decode<U>) -> Claims<U> {
+        let (leases, driver) = (self.leases.clone(), self.driver.clone());
+        Claims { leases, driver, decode, deferral: self.deferral.clone() }
+    }
+}
+
 impl<T: ?Sized> Clone for Claims<T> {
     fn clone(&self) -> Self {
-        Self { leases: self.leases.clone(), driver: self.driver.clone(), decode: self.decode }
+        self.with(self.decode)
     }
 }
 

@@ -13,10 +13,11 @@ use tokio::task::unconstrained;
 use tokio::time::Sleep;
 
 use super::claim::Claim;
-use super::driver::{Handle, Step, Wish};
-use super::item::Item;
+use super::deferral::Deferral;
+use super::driver::{Handle, Reporter, Step, Wish};
+use super::item::{Item, Outcome, storable};
 use super::options::MAX_BATCH;
-use super::payload::Decode;
+use super::payload::{Decode, decode_safely};
 use crate::limits::{MAX_HOLDER, check_text};
 
 /// A worker of a queue: it claims items, one or several at a time, all of them for the same term. Made by
@@ -33,11 +34,19 @@ pub struct Worker<T: ?Sized = str> {
     name: Arc<str>,
     pub(super) driver: Arc<Handle>,
     decode: Decode<T>,
+    deferral: Option<Arc<Deferral>>,
+    pub(super) reporter: Reporter,
 }
 
 impl<T: ?Sized> Worker<T> {
-    pub(super) fn new(holder: Holder<Item>, driver: Arc<Handle>, decode: Decode<T>) -> Self {
-        Self { name: holder.name().replace('\0', " ").into(), holder, driver, decode }
+    pub(super) fn new(
+        holder: Holder<Item>,
+        driver: Arc<Handle>,
+        decode: Decode<T>,
+        deferral: Option<Arc<Deferral>>,
+    ) -> Self {
+        let (name, reporter) = (holder.name().replace('\0', " ").into(), Reporter::default());
+        Self { name, holder, driver, decode, deferral, reporter }
     }
 
     /// Returns a request for the next item: await it, or [wait](Next::wait) for it. Items with the highest priority come
@@ -67,7 +76,8 @@ impl<T: ?Sized> Worker<T> {
     /// ```
     pub fn next_batch(&self, max: usize) -> NextBatch<T> {
         let (worker, max) = (self.name.clone(), max.clamp(1, MAX_BATCH));
-        let wish = Wish { worker, max, waits: true, until_empty: false };
+        let wish =
+            Wish { worker, reporter: self.reporter.clone(), max, waits: true, until_empty: false };
         NextBatch {
             worker: self.clone(),
             wish,
@@ -118,21 +128,40 @@ impl<T: ?Sized> Worker<T> {
         }
     }
 
-    /// Returns the claim on an item. Gives the item back if it cannot be leased, and buries it if it does not decode.
+    /// Returns the claim on an item. Gives the item back if it cannot be leased.
     fn claim(&self, item: Item) -> Option<Claim<T>> {
         let Ok(Some(lease)) = self.lease(item.clone()) else {
             // The next `validate` reports the error, if there is one.
             self.driver.give_back(item);
             return None;
         };
-        Claim::new(lease, self.holder.clone(), self.driver.clone(), self.decode)
+        Claim::new(lease, self.holder.clone(), self.driver.clone(), |item| self.decode(item))
+    }
+
+    /// Decodes an item, or returns how its claim ends instead.
+    fn decode(&self, item: &Item) -> Result<Arc<T>, Outcome> {
+        let content = item.content().get().expect("the driver delivers only loaded items");
+        let (space, key) = (&self.driver.space, &content.key);
+        decode_safely(self.decode, &content.value).map_err(|reason| {
+            let reason = storable(reason);
+            let deferral = self.deferral.as_ref().and_then(|it| it.delay(key, &content.value));
+            let Some((delay, is_first)) = deferral else {
+                self.reporter.burial(space, key, item.grant().attempt, &reason);
+                return Outcome::Buried(reason);
+            };
+            if is_first {
+                log::warn!("queue {space:?} leaves job {key:?} to other workers: {reason}");
+            }
+            Outcome::Deferred(delay)
+        })
     }
 }
 
 impl<T: ?Sized> Clone for Worker<T> {
     fn clone(&self) -> Self {
         let (holder, name, driver) = (self.holder.clone(), self.name.clone(), self.driver.clone());
-        Self { holder, name, driver, decode: self.decode }
+        let (deferral, reporter) = (self.deferral.clone(), self.reporter.clone());
+        Self { holder, name, driver, decode: self.decode, deferral, reporter }
     }
 }
 
@@ -154,7 +183,7 @@ pub struct Next<T: ?Sized = str>(NextBatch<T>);
 
 impl<T: ?Sized> Next<T> {
     /// Sets the longest time to wait, from the first poll on. Default: no limit. With zero the request does not wait for an
-    /// item, except for the answer of the database.
+    /// item, except for the answer of the database, and gets none while this process [isolates a job](crate::claims#crashes).
     ///
     /// It needs no runtime's timer.
     pub fn timeout(self, limit: Duration) -> Self {

@@ -119,12 +119,6 @@ impl Failure {
     }
 }
 
-/// Returns whether the server has rejected a statement because it cannot write: a pooler may keep a connection while the
-/// server behind it becomes a standby.
-pub(crate) fn is_read_only(error: &Error) -> bool {
-    Class::of(error) == Class::Unusable
-}
-
 /// Returns whether a text has a character that the database's encoding lacks.
 pub(crate) fn is_unencodable(error: &Error) -> bool {
     error.code() == Some(&SqlState::UNTRANSLATABLE_CHARACTER)

@@ -3,6 +3,45 @@
 -- Each step first locks its rows with SKIP LOCKED and then changes them all by `ctid` in one statement. So it never waits
 -- for a user's transaction, and its plan needs no statistics, which are rarely right for a queue.
 
+-- Returns whether new sessions of this role are read-only. The queue's own session may predate that.
+CREATE OR REPLACE FUNCTION {schema}.is_read_only() RETURNS boolean LANGUAGE plpgsql STABLE AS $leasehold$
+DECLARE
+    configured boolean := (
+        SELECT split_part(c.entry, '=', 2) FROM pg_db_role_setting s, unnest(s.setconfig) AS c (entry)
+            WHERE split_part(c.entry, '=', 1) = 'default_transaction_read_only'
+                AND s.setdatabase IN (0, (SELECT d.oid FROM pg_database d WHERE d.datname = current_database()))
+                AND s.setrole IN (0, (SELECT r.oid FROM pg_roles r WHERE r.rolname = session_user))
+            ORDER BY s.setrole DESC, s.setdatabase DESC LIMIT 1
+    );
+BEGIN
+    IF configured THEN
+        -- The options of a connection override it.
+        RETURN (SELECT s.source <> 'client' FROM pg_settings s WHERE s.name = 'default_transaction_read_only');
+    END IF;
+    RETURN current_setting('default_transaction_read_only')::boolean;
+END
+$leasehold$;
+
+-- Takes back the attempt of a claim that has lapsed only because its client could not reach the database.
+CREATE OR REPLACE FUNCTION {schema}.refund(id uuid) RETURNS void LANGUAGE plpgsql AS $leasehold$
+DECLARE
+    lapsed {schema}.lapsed_claim;
+BEGIN
+    UPDATE {schema}.item i SET claim = NULL, attempts = i.attempts - 1 WHERE i.ctid = (
+        SELECT o.ctid FROM {schema}.item o WHERE o.claim = id AND o.due <= clock_timestamp() FOR UPDATE SKIP LOCKED);
+    -- Another client may have reconnected first, and claimed or buried the item.
+    DELETE FROM {schema}.lapsed_claim l WHERE l.claim = id RETURNING l.* INTO lapsed;
+    IF FOUND THEN
+        UPDATE {schema}.item i SET attempts = i.attempts - 1, due = CASE i.due WHEN 'infinity' THEN now() ELSE i.due END
+            WHERE i.ctid = (
+                SELECT o.ctid FROM {schema}.item o
+                    WHERE o.key = lapsed.key AND o.space = lapsed.space AND o.attempts >= lapsed.attempts
+                        AND (o.due < 'infinity' OR o.token = lapsed.token)
+                    FOR NO KEY UPDATE SKIP LOCKED);
+    END IF;
+END
+$leasehold$;
+
 -- Renews and ends claims.
 --
 --   kind    | the item                                                         | counts an attempt
@@ -13,6 +52,9 @@
 --   retry   | is ready after `time`, or buried if that was its last attempt    | yes
 --   lose    | the same, but is not buried if it was part of a batch            | yes
 --   bury    | is buried                                                        | yes
+--   refund  | gets its attempt back if the claim has lapsed                    | no
+--
+-- While the database is read-only for its users, `retry` means `return`.
 --
 -- Returns only the exceptions, by their position: 'buried'; 'over', if the claim had ended; 'busy', if its row is locked.
 CREATE OR REPLACE FUNCTION {schema}.update_claims(ids uuid[], kinds text[], times bigint[], errors bytea[])
@@ -32,9 +74,13 @@ BEGIN
             RETURN;
         END IF;
     END IF;
+    IF 'retry' = ANY (kinds) THEN
+        kinds := CASE WHEN {schema}.is_read_only() THEN array_replace(kinds, 'retry', 'return') ELSE kinds END;
+    END IF;
     -- NULL where the row is gone, expired or locked.
     places := ARRAY (
         SELECT CASE m.kind
+            WHEN 'refund' THEN NULL
             WHEN 'renew' THEN (
                 SELECT i.ctid FROM {schema}.item i WHERE i.claim = m.id AND i.due > clock_timestamp()
                     FOR NO KEY UPDATE SKIP LOCKED)
@@ -47,7 +93,9 @@ BEGIN
         RETURN QUERY
             SELECT coalesce(
                 (SELECT 'busy' FROM {schema}.item i WHERE i.claim = m.id AND i.due > clock_timestamp()), 'over'
-            ), m.n::int FROM unnest(ids, places) WITH ORDINALITY AS m (id, place, n) WHERE m.place IS NULL;
+            ), m.n::int FROM unnest(ids, places, kinds) WITH ORDINALITY AS m (id, place, kind, n)
+                WHERE m.place IS NULL AND m.kind <> 'refund';
+        PERFORM {schema}.refund(m.id) FROM unnest(ids, kinds) AS m (id, kind) WHERE m.kind = 'refund';
     END IF;
     IF 'finish' = ANY (kinds) THEN
         DELETE FROM {schema}.item i WHERE i.ctid = ANY (ARRAY (
@@ -76,11 +124,18 @@ $leasehold$;
 
 -- Claims ready items for several requests, in order: up to `sizes[n]` for the worker `holders[n]`.
 --
--- The id of a claim is `ids[n]` if given, or else `prefix` (22 hex digits), a counter (4) and the mark of `is_batched` (6).
+-- The id of a claim is `ids[n]` if given, or else `prefix` (22 hex digits), a counter (4) and a mark (6): batched,
+-- isolated or none.
+--
+-- A *suspect* is an item that may have killed its process: its claim has lapsed for the second time in a row, or before
+-- its last attempt. A client whose `prefix` has the first bit set gets suspects only by asking with `sizes` '{0}'. That
+-- claims one item, and marks the claim as isolated if the item is a suspect.
+--
 -- Returns
 --   'granted' for each claim, with the number of its request and the item's old place as `time_us`. Key, item and error
 --             are NULL for rows that do not fit into `budget` bytes: the client loads those on another connection;
 --   'buried'  for each item that was buried instead;
+--   'suspect' if a suspect was left out;
 --   'waits'   if no ready item is left, with the time until the next one is due.
 CREATE OR REPLACE FUNCTION {schema}.take_items(
     of_space text, holders bytea[], sizes int[], prefix text, ids uuid[], promise interval, budget bigint
@@ -92,9 +147,12 @@ DECLARE
     at timestamptz := clock_timestamp();
     is_utf8 boolean := getdatabaseencoding() = 'UTF8';
     level int := 32768;
+    skips_suspects boolean := ascii(prefix) >= ascii('8') AND sizes <> '{0}';
+    has_suspect boolean := false;
     -- A cursor locks only the rows that are fetched.
     candidates NO SCROLL CURSOR FOR
-        SELECT i.ctid AS place, i.due, i.attempts,
+        SELECT i.ctid AS place, i.due, i.attempts, i.claim,
+            i.claim IS NOT NULL AND (i.attempts >= i.max_attempts - 1 OR i.last_error LIKE {schema}.lost('%')) AS is_suspect,
             octet_length(i.key)::bigint + octet_length(i.item) + coalesce(octet_length(i.last_error), 0) AS size,
             CASE
                 WHEN i.claim IS NOT NULL AND i.attempts >= i.max_attempts AND NOT {schema}.is_batched(i.claim)
@@ -133,22 +191,31 @@ BEGIN
         LOOP
             FETCH candidates INTO ready;
             EXIT WHEN NOT FOUND;
+            IF ready.is_suspect AND ready.fault IS NULL THEN
+                has_suspect := true;
+                CONTINUE WHEN skips_suspects;
+            END IF;
+            -- An item that has failed before is delivered alone, so that it cannot take a batch down again.
+            IF ready.attempts > 0 AND counts[request] > 0 AND ready.fault IS NULL THEN
+                request := request + 1;
+                EXIT levels WHEN request > cardinality(sizes);
+            END IF;
+            IF ready.claim IS NOT NULL THEN
+                INSERT INTO {schema}.lapsed_claim SELECT i.claim, i.space, i.key, i.attempts, i.token FROM {schema}.item i
+                    WHERE i.ctid = ready.place ON CONFLICT DO NOTHING;
+            END IF;
             IF ready.fault IS NOT NULL THEN
                 -- An unreadable key is replaced, so that clients can list and remove the item.
                 UPDATE {schema}.item i SET claim = NULL, due = 'infinity', last_error = ready.fault,
                     key = CASE WHEN {schema}.readable(i.key) = i.key THEN i.key
                         ELSE left({schema}.readable(i.key), 1900) || ' ' || {schema}.next_token(NULL) END
-                    WHERE i.ctid = ready.place;
-                answer := 'buried';
+                    WHERE i.ctid = ready.place
+                    RETURNING 'buried', i.attempts, i.key, left({schema}.readable(i.last_error), 1000)
+                    INTO answer, attempt, of_key, error;
                 RETURN NEXT;
                 burials := burials + 1;
                 EXIT levels WHEN burials = 1000;
                 CONTINUE;
-            END IF;
-            -- An item that has failed before is delivered alone, so that it cannot take a batch down again.
-            IF ready.attempts > 0 AND counts[request] > 0 THEN
-                request := request + 1;
-                EXIT levels WHEN request > cardinality(sizes);
             END IF;
             IF counts[request] = 0 THEN
                 names[request] := {schema}.storable(holders[request]);
@@ -161,7 +228,7 @@ BEGIN
             dues := array_append(dues, ready.due);
             deferred := array_append(deferred, CASE WHEN ready.size > budget THEN ready.size END);
             budget := CASE WHEN ready.size > budget THEN budget ELSE budget - ready.size END;
-            IF ready.attempts > 0 OR counts[request] = sizes[request] OR batch_bytes >= 16777216 THEN
+            IF ready.attempts > 0 OR counts[request] >= sizes[request] OR batch_bytes >= 16777216 THEN
                 request := request + 1;
                 EXIT levels WHEN request > cardinality(sizes);
             END IF;
@@ -172,6 +239,10 @@ BEGIN
                 AND i.due < 'infinity' ORDER BY i.due LIMIT 1
         ));
     END LOOP;
+    IF has_suspect AND skips_suspects THEN
+        answer := 'suspect';
+        RETURN NEXT;
+    END IF;
     IF level IS NULL THEN
         answer := 'waits';
         time_us := date_part('epoch', next_due - clock_timestamp()) * 1000000;
@@ -183,7 +254,9 @@ BEGIN
     IF places IS NOT NULL THEN
         RETURN QUERY UPDATE {schema}.item i SET
             claim = coalesce(ids[c.n], (
-                prefix || lpad(to_hex(c.counter), 4, '0') || CASE WHEN counts[c.n] > 1 THEN 'ba7c4d' ELSE '000000' END
+                prefix || lpad(to_hex(c.counter), 4, '0') || CASE
+                    WHEN counts[c.n] > 1 THEN 'ba7c4d' WHEN has_suspect AND sizes = '{0}' THEN '501050' ELSE '000000'
+                END
             )::uuid),
             last_error = CASE WHEN i.claim IS NULL THEN i.last_error ELSE {schema}.lost(i.holder) END,
             holder = names[c.n], token = {schema}.next_token(i.token), attempts = i.attempts + 1,

@@ -11,6 +11,12 @@ BEGIN
         SELECT w.id FROM {schema}.idle w WHERE w.expires < clock_timestamp() - interval '1 hour'
             LIMIT 1000 FOR UPDATE SKIP LOCKED
     );
+    DELETE FROM {schema}.lapsed_claim WHERE claim IN (
+        SELECT l.claim FROM {schema}.lapsed_claim l WHERE l.noticed < clock_timestamp() - interval '1 hour' AND NOT EXISTS (
+            SELECT FROM {schema}.item i
+                WHERE i.claim BETWEEN {schema}.process_bound(l.claim, '0') AND {schema}.process_bound(l.claim, 'f')
+        ) LIMIT 1000 FOR UPDATE SKIP LOCKED
+    );
     DELETE FROM {schema}.lease_request WHERE id IN (
         SELECT r.id FROM {schema}.lease_request r WHERE NOT EXISTS (SELECT FROM {schema}.waiter w WHERE w.id = r.id)
             LIMIT 1000 FOR UPDATE SKIP LOCKED

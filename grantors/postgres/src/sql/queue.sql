@@ -6,7 +6,7 @@
 --   ready      | NULL     | since when
 --   delayed    | NULL     | when it will be ready
 --   claimed    | its id   | when the last promise to its worker is over
---   lost       | its id   | over: it is as good as ready, or is buried if that was its last attempt
+--   lost       | its id   | over: it is as good as ready, or is buried if that was its last attempt, unless it `is_batched`
 --   buried     | NULL     | infinity
 CREATE TABLE IF NOT EXISTS {schema}.item (
     key text COLLATE "C" NOT NULL,
@@ -42,6 +42,16 @@ CREATE TABLE IF NOT EXISTS {schema}.follow_up (
     due timestamptz NOT NULL,
     max_attempts int NOT NULL,
     PRIMARY KEY (space, key)
+);
+
+-- Claims that have lapsed, and whose items have since been claimed again or buried. `is_batched` and `refund` need them.
+CREATE TABLE IF NOT EXISTS {schema}.lapsed_claim (
+    claim uuid PRIMARY KEY,
+    space text COLLATE "C" NOT NULL,
+    key text COLLATE "C" NOT NULL,
+    attempts int NOT NULL,
+    token bigint,
+    noticed timestamptz NOT NULL DEFAULT now()
 );
 
 DO $leasehold$
@@ -233,21 +243,52 @@ $leasehold$;
 CREATE OR REPLACE FUNCTION {schema}.lost(worker text) RETURNS text LANGUAGE sql IMMUTABLE AS
     $leasehold$ SELECT 'no message from ' || worker || ' for too long' $leasehold$;
 
--- Returns whether a claim was delivered together with others; `take_items` marks the ids of those. Losing such a claim
--- never buries its item, because another item of the batch may be at fault.
-CREATE OR REPLACE FUNCTION {schema}.is_batched(claim uuid) RETURNS boolean LANGUAGE sql IMMUTABLE AS
-    $leasehold$ SELECT right(claim::text, 6) = 'ba7c4d' $leasehold$;
+-- Returns the least (`fill` '0') or the greatest ('f') id that a claim of the same process can have.
+CREATE OR REPLACE FUNCTION {schema}.process_bound(claim uuid, fill text) RETURNS uuid LANGUAGE sql IMMUTABLE AS
+    $leasehold$ SELECT rpad(left(replace(claim::text, '-', ''), 12), 32, fill)::uuid $leasehold$;
+
+-- Returns whether the loss of a claim may be another item's fault, so that it must not bury its own. That is so if
+--
+--   * it was delivered together with others. `take_items` marks the ids of those; or
+--   * it has lapsed, and its process died with other claims. This is only for clients that isolate suspects, whose ids
+--     have the first bit set. The item then gets one isolated attempt, whose id has a mark of its own.
+--
+-- It runs as the owner, so that a role which may only read `queue_depths` can call it.
+CREATE OR REPLACE FUNCTION {schema}.is_batched(claim uuid) RETURNS boolean
+LANGUAGE plpgsql STABLE SECURITY DEFINER SET search_path = pg_catalog, pg_temp AS $leasehold$
+DECLARE
+    id ALIAS FOR claim;
+    low uuid := {schema}.process_bound(id, '0');
+    high uuid := {schema}.process_bound(id, 'f');
+    outlived timestamptz;
+BEGIN
+    IF id::text !~ '^[89a-f].*000000$' THEN
+        RETURN right(id::text, 6) = 'ba7c4d';
+    END IF;
+    -- The rest of the first byte is the logarithm of the promise. A claim that lasts so much longer was renewed by a process
+    -- that was still alive.
+    SELECT i.due + 2 ^ least(get_byte(uuid_send(id), 0) - 128, 45) * interval '1 millisecond' INTO outlived
+        FROM {schema}.item i WHERE i.claim = id AND i.due <= clock_timestamp();
+    RETURN FOUND AND (
+        EXISTS (SELECT FROM {schema}.item i WHERE i.claim BETWEEN low AND high AND i.claim <> id AND i.due < outlived)
+        OR EXISTS (SELECT FROM {schema}.lapsed_claim l WHERE l.claim BETWEEN low AND high AND l.claim <> id));
+END
+$leasehold$;
 
 -- Applies what follows from ended claims: promotes follow-ups, and buries items that were lost in their last attempt.
 CREATE OR REPLACE FUNCTION {schema}.bury_lost(of_space text) RETURNS void LANGUAGE sql AS $leasehold$
     SELECT {schema}.settle(of_space);
+    WITH lapsed AS (
+        SELECT i.ctid AS place, i.claim, i.key, i.attempts, i.token FROM {schema}.item i
+            WHERE i.claim IS NOT NULL AND i.space = of_space AND i.due <= clock_timestamp()
+                AND CASE WHEN i.attempts >= i.max_attempts THEN NOT {schema}.is_batched(i.claim) END
+            FOR UPDATE SKIP LOCKED
+    ), noted AS (
+        INSERT INTO {schema}.lapsed_claim SELECT l.claim, of_space, l.key, l.attempts, l.token FROM lapsed l
+            ON CONFLICT DO NOTHING
+    )
     UPDATE {schema}.item SET claim = NULL, due = 'infinity', last_error = {schema}.lost(holder)
-        WHERE ctid = ANY (ARRAY (
-            SELECT i.ctid FROM {schema}.item i
-                WHERE i.claim IS NOT NULL AND i.space = of_space AND i.due <= clock_timestamp()
-                    AND i.attempts >= i.max_attempts AND NOT {schema}.is_batched(i.claim)
-                FOR UPDATE SKIP LOCKED
-        ))
+        WHERE ctid = ANY (ARRAY (SELECT l.place FROM lapsed l))
 $leasehold$;
 
 -- Counts the items of a queue, and returns for how long the oldest of the ready ones has been ready, in microseconds.

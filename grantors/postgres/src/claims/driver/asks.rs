@@ -6,11 +6,13 @@
 
 use std::collections::BTreeMap;
 use std::mem;
-use std::sync::Arc;
+use std::panic::AssertUnwindSafe;
+use std::sync::{Arc, OnceLock};
 use std::task::{Poll, Waker};
 use std::time::{Duration, Instant};
 
 use leasehold::claims::NextError;
+use leasehold::runner::backend::Report;
 
 use crate::claims::item::Item;
 use crate::driver::exit::Unconfirmed;
@@ -22,10 +24,28 @@ const GRACE: Duration = Duration::from_millis(50);
 #[derive(Clone)]
 pub(crate) struct Wish {
     pub(crate) worker: Arc<str>,
+    pub(crate) reporter: Reporter,
     pub(crate) max: usize,
     /// Wait if no item is ready.
     pub(crate) waits: bool,
     pub(crate) until_empty: bool,
+}
+
+/// Reports the items that are buried instead of delivered to a worker: in the log, and to its runner if it has one.
+#[derive(Clone, Default)]
+pub(crate) struct Reporter(Arc<OnceLock<AssertUnwindSafe<Report<String>>>>);
+
+impl Reporter {
+    pub(crate) fn attach(&self, report: Report<String>) {
+        self.0.get_or_init(|| AssertUnwindSafe(report));
+    }
+
+    pub(crate) fn burial(&self, space: &str, key: &str, attempt: u32, reason: &str) {
+        log::warn!("queue {space:?} buries job {key:?}: {reason}");
+        if let Some(AssertUnwindSafe(report)) = self.0.get() {
+            report(key.into(), attempt, reason.into());
+        }
+    }
 }
 
 struct Ask {

@@ -14,12 +14,13 @@ use tokio::sync::{oneshot, watch};
 use tokio::time::{Instant, timeout, timeout_at};
 use tokio_postgres::error::SqlState;
 use tokio_postgres::types::{ToSql, Type};
-use tokio_postgres::{Client, Error, Row};
+use tokio_postgres::{Client, Row};
 
 use super::session::Session;
 use crate::claims::error::CallError;
-use crate::driver::exchange::{is_read_only, shielded, transact};
+use crate::driver::exchange::{shielded, transact};
 use crate::driver::exit::Unconfirmed;
+use crate::sqlstate::Class;
 
 /// The largest number of calls in flight.
 const MOST: usize = 50;
@@ -40,7 +41,7 @@ pub(crate) struct Statement {
     pub(crate) values: Vec<Value>,
     /// How much it may transfer. Its timeout grows accordingly.
     pub(crate) bytes: usize,
-    /// It changes the queue, which therefore is not known to be empty while this is pending.
+    /// It changes the queue, which therefore is not known to be empty while this is pending. It has no `FROM` clause.
     pub(crate) is_write: bool,
 }
 
@@ -68,13 +69,6 @@ impl Call {
     fn transfer_time(&self) -> Duration {
         Duration::from_secs_f64(self.statement.bytes as f64 / SLOWEST_LINK)
     }
-}
-
-/// Returns whether the connection has ended before the answer. The statement may be committed all the same.
-fn is_lost(error: &Error) -> bool {
-    // The server ends the session as it stops (57P), or a pooler has lost the server (08).
-    let is_end = |code: &SqlState| ["57P", "08"].iter().any(|class| code.code().starts_with(class));
-    error.code().map_or(error.is_closed(), is_end)
 }
 
 /// The calls that have no response yet.
@@ -170,14 +164,14 @@ impl Calls {
             let (call, rows) = next.ok_or("a statement timed out")?;
             first.get_or_insert_with(|| began.elapsed());
             match rows {
-                Err(error) if is_read_only(&error) => {
-                    usable = Err("the server is read-only");
+                Err(error) if Class::of(&error) == Class::Unusable => {
+                    usable = Err("the server is read-only, or has changed");
                     self.retry(call);
                 }
                 Err(error) if error.code() == Some(&SqlState::LOCK_NOT_AVAILABLE) => {
                     self.retry(call);
                 }
-                Err(error) if is_lost(&error) => {
+                Err(error) if Class::of(&error) == Class::Disconnected => {
                     usable = Err("the server closed it");
                     call.answer(Err(CallError::Unanswered));
                 }

@@ -5,12 +5,13 @@ use std::hash::{BuildHasher, RandomState};
 use std::time::Duration;
 
 use futures_util::future::join;
-use leasehold::Token;
+use leasehold::{Cause, Token};
 use tokio_postgres::error::SqlState;
 use tokio_postgres::types::{FromSql, ToSql, Type};
 use tokio_postgres::{Row, Statement};
 
 use super::asks::{Backlog, Wish};
+use super::isolation::Admission;
 use super::updates::Update;
 use crate::claims::item::{Content, Grant, Item, Outcome, now};
 use crate::driver::exchange::{Failure, Setting, micros, patience, transact};
@@ -21,18 +22,35 @@ type Malformed = Box<dyn Error + Sync + Send>;
 const EXCHANGE: &str = "SELECT * FROM {schema}.exchange_items(\
     $1, $2, $3, $4, $5, $6, $7, $8, $9, $10, $11, $12, $13, $14, $15)";
 
+/// The end of the id of a suspect's claim.
+const ISOLATED: u32 = 0x50_1050;
+
 /// What the database knows a sequence of statements by, across reconnects.
 #[derive(Clone, Copy)]
 pub(super) struct Identity {
     pub(super) process: i64,
-    /// The first 88 bits of the ids of the last statement's claims. It counts up.
+    /// The first 88 bits of the ids of the last statement's claims. `is_batched` reads the first three parts.
+    ///
+    /// | Bits | Meaning |
+    /// |---|---|
+    /// | 1 | set: this client isolates suspects |
+    /// | 7 | the binary logarithm of the promise in milliseconds |
+    /// | 40 | random, and the same for all claims that end together in a crash |
+    /// | 40 | a counter with a random start |
     pub(super) prefix: u128,
 }
 
 impl Identity {
-    pub(super) fn random() -> Self {
+    pub(super) fn random(promise: Duration) -> Self {
         let [high, low] = [0, 1].map(|n| RandomState::new().hash_one((n, std::process::id())));
-        Self { process: high as i64, prefix: (u128::from(high) << 64 | u128::from(low)) >> 41 }
+        let first = u128::from(0x80 | promise.as_millis().max(1).ilog2());
+        let prefix = first << 80 | u128::from(high >> 24) << 40 | u128::from(low >> 26);
+        Self { process: high as i64, prefix }
+    }
+
+    /// Returns another identity for the same process, whose counter never meets this one's.
+    pub(super) fn sibling(self) -> Self {
+        Self { process: !self.process, prefix: self.prefix | 1 << 39 }
     }
 }
 
@@ -41,6 +59,9 @@ impl Identity {
 pub(super) struct Exchange {
     pub(super) updates: Vec<Update>,
     pub(super) asks: Vec<(u64, Wish)>,
+    pub(super) admission: Admission,
+    /// When the database was last found to be down.
+    pub(super) outage_at: Duration,
     pub(super) prefix: u128,
     pub(super) unanswered: Option<u128>,
     pub(super) budget: usize,
@@ -79,6 +100,8 @@ pub(super) struct Response {
     pub(super) next_due: Option<Duration>,
     /// How many items were buried instead of claimed.
     pub(super) burials: u64,
+    /// A suspect is ready, and was left out.
+    pub(super) has_suspect: bool,
     /// When new and renewed claims stop being valid.
     pub(super) valid_until: Duration,
     /// Nothing was done, because an earlier statement of this driver is still running.
@@ -94,27 +117,21 @@ impl Exchange {
     ) -> Result<Response, Failure> {
         let Setting { space, timing, process, .. } = setting;
         let promise = micros(timing.promise());
+        let mut refunds = Vec::new();
         let columns = self.updates.iter().map(|update| {
-            let (kind, time, error) = match update.outcome() {
-                None => ("renew", promise, None),
-                Some(Outcome::Finished) => ("finish", 0, None),
-                Some(Outcome::Restored) => ("restore", update.item.grant().place, None),
-                Some(Outcome::Dropped) => ("return", micros(update.backoff), None),
-                Some(Outcome::Failed(delay, error)) => {
-                    ("retry", micros(delay), Some(error.to_string()))
-                }
-                Some(Outcome::Lost(delay, error)) => (
-                    "lose",
-                    micros(delay),
-                    Some(error.map_or_else(|| update.item.loss(), str::to_owned)),
-                ),
-                Some(Outcome::Buried(error)) => ("bury", 0, Some(error.to_string())),
-            };
+            let (kind, time, error, is_refunded) = self.encode(update, promise);
+            if is_refunded && link.installed.has(7) {
+                refunds.push((claim_id(&update.item), "refund", 0, None));
+            }
             (claim_id(&update.item), kind, time, error.map(String::into_bytes))
         });
-        let (ids, kinds, times, errors): (Vec<_>, Vec<_>, Vec<_>, Vec<_>) = columns.collect();
+        let mut columns: (Vec<_>, Vec<_>, Vec<_>, Vec<_>) = columns.collect();
+        columns.extend(refunds);
+        let (ids, kinds, times, errors) = columns;
+        let is_isolated = self.admission.suspect.is_some() && link.installed.has(7);
+        let size = |wish: &Wish| if is_isolated { 0 } else { wish.max as i32 };
         let (workers, sizes): (Vec<_>, Vec<_>) =
-            self.asks.iter().map(|(_, wish)| (wish.worker.as_bytes(), wish.max as i32)).unzip();
+            self.asks.iter().map(|(_, wish)| (wish.worker.as_bytes(), size(wish))).unzip();
         let hex = |prefix| format!("{prefix:022x}");
         let values: [(&(dyn ToSql + Sync), Type); 15] = [
             (&space, Type::TEXT),
@@ -133,20 +150,60 @@ impl Exchange {
             (&self.was_waiting, Type::BOOL),
             (&self.checks_empty, Type::BOOL),
         ];
+        let sent_at = now();
         let mut response = Response {
             effects: vec![Effect::Applied; self.updates.len()],
             batches: vec![Batch::default(); self.asks.len()],
-            valid_until: now().saturating_add(timing.keeps()),
+            valid_until: sent_at.saturating_add(timing.keeps()),
             ..Response::default()
         };
         let rows = executor.execute(link, setting, &values).await;
-        for row in rows.map_err(|error| Failure::of(&error))? {
-            response.read(&row).map_err(|error| Failure::Refused(error.to_string()))?;
+        let rows = rows.map_err(|error| Failure::of_client(&error, executor.has_succeeded))?;
+        executor.has_succeeded = true;
+        for row in rows {
+            response
+                .read(&row, self, (space, sent_at))
+                .map_err(|error| Failure::Refused(error.to_string()))?;
         }
         for batch in &mut response.batches {
             batch.items.sort_by_key(|item| item.grant().id);
         }
         Ok(response)
+    }
+
+    /// Returns the kind, the time and the error of an update, and whether to refund its attempt if the claim has lapsed.
+    fn encode(&self, update: &Update, promise: i64) -> (&'static str, i64, Option<String>, bool) {
+        let item = &update.item;
+        let Some(outcome) = update.outcome() else { return ("renew", promise, None, false) };
+        // The worker's own finishing transaction blocks renewals, which looks like an outage.
+        let is_late = || item.remaining().is_zero() && !item.may_be_finished();
+        match outcome {
+            Outcome::Finished => ("finish", 0, None, is_late()),
+            Outcome::Restored => ("restore", item.grant().place, None, is_late()),
+            Outcome::Dropped => ("return", micros(update.backoff), None, is_late()),
+            Outcome::Deferred(delay) => ("return", micros(delay), None, is_late()),
+            Outcome::Failed(delay, error) => {
+                // The work probably needed the database too.
+                let kind = if self.outage_at > item.grant().at { "return" } else { "retry" };
+                (kind, micros(delay), Some(error.to_string()), is_late())
+            }
+            Outcome::Buried(error) => ("bury", 0, Some(error.to_string()), is_late()),
+            Outcome::Lost(delay, Some(error)) => ("lose", micros(delay), Some(error.into()), false),
+            Outcome::Lost(delay, None) => match item.cause() {
+                Some(Cause::Unreachable) if !item.may_be_finished() => {
+                    ("restore", item.grant().place, None, true)
+                }
+                cause => {
+                    let cause = cause.map(|cause| format!(": {cause}")).unwrap_or_default();
+                    (
+                        "lose",
+                        micros(delay),
+                        Some(format!("the worker lost its lease{cause}")),
+                        false,
+                    )
+                }
+            },
+        }
     }
 }
 
@@ -157,6 +214,8 @@ pub(super) struct Executor {
     prepared: Option<(u64, Statement)>,
     /// A prepared statement has vanished or clashed, so a pooler shares the session after all.
     is_pooled: bool,
+    /// The role had the privileges that it needs, so their loss is an outage.
+    has_succeeded: bool,
 }
 
 impl Executor {
@@ -194,8 +253,9 @@ impl Executor {
             Some((number, statement)) if number == link.number => statement,
             _ => {
                 let limit = patience(setting.timing).as_millis().clamp(1, i32::MAX as u128);
+                // Not READ WRITE: if an operator makes the server read-only, the queue must pause like its handlers.
                 let settings = format!(
-                    "SET SESSION CHARACTERISTICS AS TRANSACTION ISOLATION LEVEL READ COMMITTED, READ WRITE; \
+                    "SET SESSION CHARACTERISTICS AS TRANSACTION ISOLATION LEVEL READ COMMITTED; \
                      SET statement_timeout = {limit}; SET lock_timeout = {limit}"
                 );
                 let sql = setting.schema.fill(EXCHANGE);
@@ -212,7 +272,12 @@ impl Executor {
 }
 
 impl Response {
-    fn read(&mut self, row: &Row) -> Result<(), Malformed> {
+    fn read(
+        &mut self,
+        row: &Row,
+        exchange: &Exchange,
+        (space, at): (&str, Duration),
+    ) -> Result<(), Malformed> {
         let index = row.try_get::<_, Option<i32>>(1)?.map(|number| (number - 1) as usize);
         let time: Option<i64> = row.try_get(2)?;
         let effect = index.and_then(|index| self.effects.get_mut(index));
@@ -225,16 +290,28 @@ impl Response {
                     token: Token::new(row.try_get::<_, i64>(4)? as u64).ok_or("a token of 0")?,
                     attempt: row.try_get::<_, i32>(5)?.unsigned_abs(),
                     place: time.unwrap_or_default(),
+                    at,
                 };
                 let missing: Option<i64> = row.try_get(6)?;
                 batch.missing_bytes += missing.unwrap_or_default() as usize;
                 let content = missing.is_none().then(|| content(row, 7)).transpose()?;
-                batch.items.push(Item::new(grant, content, self.valid_until));
+                let Admission { ordinary, suspect } = &exchange.admission;
+                let suspect = suspect.as_ref().filter(|_| grant.id as u32 & 0xff_ffff == ISOLATED);
+                let presence = Some(suspect.unwrap_or(ordinary).clone());
+                batch.items.push(Item::new(grant, content, self.valid_until, presence));
             }
             ("buried", Some(effect)) => *effect = Effect::Buried,
             ("over", Some(effect)) => *effect = Effect::Over,
             ("busy", Some(effect)) => *effect = Effect::Busy,
-            ("buried", None) => self.burials += 1,
+            ("buried", None) => {
+                self.burials += 1;
+                // Before revision 7 the row does not say which item it is.
+                if let (Some(key), Some((_, wish))) = (row.try_get(7)?, exchange.asks.first()) {
+                    let attempt = row.try_get::<_, i32>(5)?.unsigned_abs().max(1);
+                    wish.reporter.burial(space, key, attempt, row.try_get(9)?);
+                }
+            }
+            ("suspect", _) => self.has_suspect = true,
             ("waits", _) => {
                 self.backlog = Backlog::NoneReady;
                 self.next_due = time.map(|micros| Duration::from_micros(micros.max(0) as u64));

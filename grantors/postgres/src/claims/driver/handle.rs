@@ -18,6 +18,7 @@ use tokio_postgres::Row;
 use super::asks::{Asks, Wish};
 use super::calls::{Call, SLOWEST_LINK, Statement};
 use super::exchange::Identity;
+use super::isolation::Isolation;
 use super::updates::Updates;
 use crate::claims::error::CallError;
 use crate::claims::item::Item;
@@ -31,7 +32,7 @@ const MAX_BYTES: usize = 256 * 1024;
 pub(crate) struct Handle {
     pub(crate) schema: Schema,
     pub(crate) space: String,
-    pub(super) timing: Timing,
+    pub(crate) timing: Timing,
     pub(super) state: Mutex<State>,
     /// Wakes the driver.
     pub(super) changed: Notify,
@@ -41,6 +42,8 @@ pub(crate) struct Handle {
     /// Each pending call holds a clone of one of these.
     pub(super) reads: Arc<()>,
     pub(super) writes: Arc<()>,
+    /// The advisory lock that each write of the call connection holds until it has committed.
+    pub(super) write_lock: u64,
     pub(super) runtime: tokio::runtime::Handle,
 }
 
@@ -48,6 +51,7 @@ pub(crate) struct Handle {
 pub(super) struct State {
     pub(super) asks: Asks,
     pub(super) updates: Updates,
+    pub(super) isolation: Isolation,
     /// A request or a notification has arrived since the driver last asked for items.
     pub(super) must_poll: bool,
     /// The driver has sent a statement and does not know its effect yet.
@@ -111,6 +115,7 @@ impl State {
         self.invites_overflow
             && self.overflow.is_idle()
             && !self.updates.has_returns
+            && self.isolation.is_open()
             && !self.is_closed
     }
 
@@ -253,7 +258,12 @@ impl Handle {
     }
 
     /// Sends a statement on the call connection, after the ends of claims that precede it.
-    pub(crate) fn call(&self, statement: Statement) -> Reply<Result<Vec<Row>, CallError>> {
+    pub(crate) fn call(&self, mut statement: Statement) -> Reply<Result<Vec<Row>, CallError>> {
+        if statement.is_write {
+            // A commit that waits for a synchronous standby outlives its connection. Later writes then wait here, and time
+            // out, instead of each leaving another session behind.
+            statement.sql += &format!(" FROM pg_advisory_xact_lock({})", self.write_lock);
+        }
         let (caller, rows) = oneshot::channel();
         let after = self.lock(|state| state.updates.last_end);
         let count = if statement.is_write { &self.writes } else { &self.reads };
@@ -321,8 +331,9 @@ mod tests {
     fn restoring_stops_when_the_claims_have_expired() {
         let [retry_at, later, expiry] =
             [0, 1, 2].map(|secs| Instant::now() + Duration::from_secs(secs));
-        let lost = Overflow::Unanswered { identity: Identity::random(), retry_at, expiry }
-            .postponed(later);
+        let lost =
+            Overflow::Unanswered { identity: Identity::random(Duration::ZERO), retry_at, expiry }
+                .postponed(later);
         assert_eq!(lost.restore_at(), Some(later));
         assert!(lost.postponed(expiry).is_idle());
     }

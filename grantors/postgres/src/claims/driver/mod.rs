@@ -3,7 +3,8 @@
 //! The *claim connection* runs one statement at a time ([`exchange`]), with all the renewals and ends ([`updates`]) and
 //! requests for items ([`asks`]) that have collected meanwhile. The statement's size is bounded in both directions, so a
 //! renewal never waits long. Whatever may be large or slow uses the *call connection* ([`calls`], [`load`]).
-//! Between calls, that connection also helps to claim a backlog ([`overflow`]).
+//! Between calls, that connection also helps to claim a backlog ([`overflow`]). Both pause for a job that may have
+//! killed its last process ([`isolation`]).
 //!
 //! An item is claimed in the database first and leased afterwards: the worker that collects it acquires a lease, which
 //! [`ItemGrantor`] grants at once for the rest of the promise. From then on `leasehold` schedules its renewals and its end.
@@ -12,13 +13,14 @@ mod asks;
 mod calls;
 mod exchange;
 mod handle;
+mod isolation;
 mod load;
 mod overflow;
 mod run;
 mod session;
 mod updates;
 
-pub(super) use asks::Wish;
+pub(super) use asks::{Reporter, Wish};
 pub(super) use calls::{Statement, Value, borrowed};
 pub(super) use handle::{Handle, ItemGrantor, Step};
 pub(crate) use run::Driver;

@@ -29,9 +29,8 @@ pub(super) struct Claimer {
 }
 
 impl Claimer {
-    pub(super) fn new(handle: Arc<Handle>) -> Self {
-        let (executor, identity) = (Executor::default(), Identity::random());
-        Self { handle, executor, identity, paused_until: Instant::now() }
+    pub(super) fn new(handle: Arc<Handle>, identity: Identity) -> Self {
+        Self { handle, executor: Executor::default(), identity, paused_until: Instant::now() }
     }
 
     /// Waits until enough requests are queued behind a statement of the claim connection.
@@ -63,20 +62,21 @@ impl Claimer {
         let Ok(link) = session.link().await else { return false };
         let handle = &self.handle;
         let budget = handle.budget(MAX_BATCH);
-        let asks = handle.lock(|state| {
-            let limit = if state.may_overflow() { MAX_ITEMS } else { 0 };
-            let asks = state.asks.divert(limit, budget);
-            if !asks.is_empty() {
-                (state.overflow, state.has_overlapped) = (Overflow::InFlight, true);
-            }
-            asks
+        let diverted = handle.lock(|state| {
+            let admission = state.may_overflow().then(|| state.isolation.admit())??;
+            let asks = Some(state.asks.divert(MAX_ITEMS, budget)).filter(|it| !it.is_empty())?;
+            (state.overflow, state.has_overlapped) = (Overflow::InFlight, true);
+            Some((asks, admission))
         });
-        if asks.is_empty() {
-            return true;
-        }
+        let Some((asks, admission)) = diverted else { return true };
         self.identity.prefix += 1;
-        let exchange =
-            Exchange { asks, prefix: self.identity.prefix, budget, ..Exchange::default() };
+        let exchange = Exchange {
+            asks,
+            admission,
+            prefix: self.identity.prefix,
+            budget,
+            ..Exchange::default()
+        };
         let sent = exchange.send(&mut self.executor, link, handle.setting(self.identity));
         let sent = timeout(handle.timing.attempt(), sent).await;
         let response = sent.unwrap_or_else(|_| Err(Failure::Lost("a statement timed out".into())));

@@ -23,7 +23,7 @@ use super::updates::Update;
 use crate::claims::error::EndError;
 use crate::claims::item::Outcome;
 use crate::claims::options::MAX_BATCH;
-use crate::driver::exchange::{Failure, shielded, sweep};
+use crate::driver::exchange::{Failure, shielded, sweep, sweep_at_start};
 use crate::error::ConnectError;
 use crate::link::{Address, News};
 
@@ -67,6 +67,7 @@ impl Driver {
     ) -> Result<(ItemGrantor, Self), ConnectError> {
         let (sender, news) = unbounded_channel();
         let link = address.open((0, None), &sender, |news| news).await?;
+        sweep_at_start(&link.client, &address.schema, timing).await;
         let ((calls, incoming), (flushed, barrier)) = (unbounded_channel(), watch::channel(0));
         let handle = Arc::new(Handle {
             schema: address.schema.clone(),
@@ -78,13 +79,14 @@ impl Driver {
             calls,
             reads: Arc::default(),
             writes: Arc::default(),
+            write_lock: Identity::random(timing.promise()).process as u64 >> 1,
             runtime: tokio::runtime::Handle::current(),
         });
         handle.lock(|state| state.is_migrated = link.installed.is_complete());
-        let identity = Identity::random();
+        let identity = Identity::random(timing.promise());
         let unheard = Session::new(address.fork(), timing, unbounded_channel().0, None);
         let calls = Calls::new(timing, incoming, barrier);
-        tokio::spawn(serve_calls(unheard, calls, Claimer::new(handle.clone())));
+        tokio::spawn(serve_calls(unheard, calls, Claimer::new(handle.clone(), identity.sibling())));
         tokio::spawn(listen(handle.clone(), news, identity.process));
         let driver = Self {
             handle: handle.clone(),
@@ -143,7 +145,13 @@ impl Driver {
         let (items, expiry) = state.asks.expire(patience);
         state.give_back(items);
         state.is_in_flight = self.unanswered.is_some();
-        let (now, has_asks) = (Instant::now(), state.asks.queued().next().is_some());
+        let pause = state.isolation.paused_until();
+        // A pending update may end the pause.
+        if pause.is_some() && state.updates.next().is_none() {
+            state.asks.fail(|wish, _| (!wish.waits).then_some(NextError::TimedOut));
+        }
+        let (now, has_asks) =
+            (Instant::now(), pause.is_none() && state.asks.queued().next().is_some());
         if take(&mut state.must_poll) {
             (self.poll_at, self.poll_interval) = (now, FIRST_POLL);
         }
@@ -155,15 +163,16 @@ impl Driver {
             must_clean_up.then_some(now),
             state.overflow.restore_at(),
         ];
-        (times.into_iter().flatten().min(), expiry, state.is_dropped)
+        (times.into_iter().flatten().min(), expiry.into_iter().chain(pause).min(), state.is_dropped)
     }
 
     async fn exchange(&mut self) {
         let (handle, timing) = (self.handle.clone(), self.handle.timing);
         self.failing_since.get_or_insert_with(Instant::now);
+        let outage_at = self.session.failed_at;
         let link = match self.session.link().await {
             Ok(link) => link,
-            Err(error) => return self.fail_asks(&error.to_string(), error.is_temporary()),
+            Err(error) => return self.fail_asks(&error.to_string(), !error.is_final()),
         };
         self.identity.prefix += 1;
         let budget = handle.budget(self.limit);
@@ -186,8 +195,12 @@ impl Driver {
             } else {
                 self.limit
             };
-            let asks =
-                if is_behind { Vec::new() } else { state.asks.send((enough, self.limit), budget) };
+            let may_ask = !is_behind && state.asks.queued().next().is_some();
+            let admission = may_ask.then(|| state.isolation.admit()).flatten();
+            let asks = admission.as_ref().map_or_else(Vec::new, |admission| {
+                let sizes = if admission.suspect.is_some() { (1, 1) } else { (enough, self.limit) };
+                state.asks.send(sizes, budget)
+            });
             let Self {
                 identity: Identity { prefix, .. }, unanswered, is_waiting: was_waiting, ..
             } = *self;
@@ -195,6 +208,8 @@ impl Driver {
                 Exchange {
                     updates,
                     asks,
+                    admission: admission.unwrap_or_default(),
+                    outage_at,
                     prefix,
                     unanswered,
                     budget,
@@ -261,7 +276,9 @@ impl Driver {
 
     /// Hands the parts of a response to those who wait for them.
     fn distribute(&mut self, exchange: Exchange, response: Response) {
-        let Response { effects, batches, backlog, next_due, burials, valid_until, .. } = response;
+        let Response {
+            effects, batches, backlog, next_due, burials, has_suspect, valid_until, ..
+        } = response;
         (self.unanswered, self.failing_since, self.poll_at) = (None, None, Instant::now());
         self.is_waiting = exchange.waits && backlog != Backlog::Unknown;
         if backlog != Backlog::Unknown {
@@ -278,7 +295,10 @@ impl Driver {
         self.handle.lock(|state| {
             deliver(&self.handle, state, &exchange.asks, batches, burials);
             // Items that the call connection has locked may stay ready. The next poll decides.
-            let is_uncertain = state.has_overlapped && backlog == Backlog::NoneReady;
+            let mut is_uncertain = state.has_overlapped && backlog == Backlog::NoneReady;
+            if has_suspect && state.isolation.make_room() {
+                (is_uncertain, state.must_poll) = (true, true);
+            }
             state.asks.conclude(if is_uncertain { Backlog::Unknown } else { backlog });
         });
     }

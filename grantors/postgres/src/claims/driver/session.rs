@@ -7,6 +7,7 @@ use log::Level;
 use tokio::sync::mpsc::UnboundedSender;
 use tokio::time::sleep;
 
+use crate::claims::item::now;
 use crate::error::ConnectError;
 use crate::link::{Address, Link, News};
 
@@ -19,6 +20,8 @@ pub(super) struct Session {
     attempts: u64,
     /// The time before the next one.
     pause: Duration,
+    /// When an attempt last failed, by [`now`].
+    pub(super) failed_at: Duration,
 }
 
 impl Session {
@@ -28,7 +31,15 @@ impl Session {
         news: UnboundedSender<News>,
         link: Option<Link>,
     ) -> Self {
-        Self { address, timing, news, link, attempts: 0, pause: Duration::ZERO }
+        Self {
+            address,
+            timing,
+            news,
+            link,
+            attempts: 0,
+            pause: Duration::ZERO,
+            failed_at: Duration::ZERO,
+        }
     }
 
     /// Returns the connection, after one attempt to open it if necessary.
@@ -51,6 +62,7 @@ impl Session {
         self.pause = match &link {
             Ok(_) => Duration::ZERO,
             Err(error) => {
+                self.failed_at = now();
                 let level = if self.pause.is_zero() { Level::Warn } else { Level::Debug };
                 log::log!(level, "a job queue cannot connect: {error}");
                 (self.pause * 2).max(Duration::from_millis(50)).min(attempt / 4)

@@ -144,7 +144,7 @@ impl Updates {
     /// Counts an outcome that the database has applied.
     pub(super) fn record(&mut self, key: &str, outcome: &Outcome, is_buried: bool) {
         match outcome {
-            Outcome::Restored => return,
+            Outcome::Restored | Outcome::Deferred(_) => return,
             Outcome::Dropped => {
                 if self.drops.len() == self.drops.capacity() {
                     self.drops.retain(|_, (_, last)| last.elapsed() < DROP_MEMORY);

@@ -4,6 +4,7 @@ mod backlog;
 mod crashes;
 mod delivery;
 mod in_process;
+mod outages;
 mod payloads;
 mod postgres;
 mod reports;

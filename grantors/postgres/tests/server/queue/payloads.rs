@@ -1,14 +1,17 @@
 //! Large, undecodable and unstorable text, and the limits.
 
 use std::collections::BTreeMap;
-use std::time::Duration;
+use std::sync::mpsc;
+use std::time::{Duration, Instant};
 
 use futures_util::FutureExt;
 use leasehold::grantor::Timing;
 use leasehold_postgres::claims::{Claims, MAX_ITEM, NextError, PushError, PushOptions};
 use leasehold_postgres::connect;
 use leasehold_postgres::tokio_postgres::Client;
+use serde::{Deserialize, Serialize};
 
+use crate::logged;
 use crate::proxy::Proxy;
 use crate::support::{AMPLE, DEADLINE, LONG, client, server, to, until};
 
@@ -125,6 +128,87 @@ async fn an_item_that_does_not_decode_is_buried_with_the_reason() {
     let [dead] = pairs.buried().await.unwrap().try_into().unwrap();
     assert_eq!(dead.item, r#"["ann", 300]"#);
     assert!(dead.last_error.unwrap().contains("integer `300`, expected u8"));
+    assert!(logged::lines().iter().any(|line| line.contains(r#""typed" buries job "bad""#)));
+}
+
+#[tokio::test]
+async fn a_runner_reports_an_item_that_does_not_decode_once_its_patience_has_ended() {
+    let texts = server().connect(LONG).name_space("undecodable").claims().await.unwrap();
+    for patience in [Duration::ZERO, Duration::from_millis(300)] {
+        texts.push("bad", "300").await.unwrap();
+        let (began, (report, reports)) = (Instant::now(), mpsc::channel());
+        let runner = texts.json::<u8>().defer_undecodable(patience).runner("ann", LONG);
+        let runner = runner.on_failure(move |failure| _ = report.send(failure.to_string()));
+        let running = runner.until_empty().spawn_threads(|_| Ok::<(), String>(()));
+        assert_eq!(running.unwrap().await.unwrap().failed, 1);
+        let [report] = reports.try_iter().collect::<Vec<_>>().try_into().unwrap();
+        assert!(report.starts_with(r#"attempt 1 at job "bad" failed: the item cannot be decoded"#));
+        assert!(began.elapsed() >= patience && texts.stats().await.unwrap().buried == 1);
+        texts.remove("bad").await.unwrap();
+    }
+}
+
+#[tokio::test]
+async fn old_workers_leave_a_new_variant_to_new_ones() {
+    #[derive(Deserialize)]
+    enum Old {
+        Mail,
+    }
+    #[derive(Serialize, Deserialize)]
+    enum New {
+        Mail,
+        Fax,
+    }
+    let queue = async || server().connect(AMPLE).name_space("variants").claims().await.unwrap();
+    let (old, new) = (queue().await.json::<Old>(), queue().await.json::<New>());
+    for key in 0..=40 {
+        let item = if key < 40 { New::Fax } else { New::Mail };
+        new.push_with(key.to_string(), item, PushOptions::new().max_attempts(1)).await.unwrap();
+    }
+    let (finished, mut finishes) = tokio::sync::mpsc::unbounded_channel();
+    let old = old.defer_undecodable(LONG).runner("old", LONG).concurrency(8).until_empty();
+    let old = old.spawn_threads(move |_| finished.send(())).unwrap();
+    finishes.recv().await.unwrap();
+    let new = new.runner("new", LONG).until_empty().spawn_threads(|_| Ok::<(), String>(()));
+    let (new, old) = (new.unwrap().await.unwrap(), old.await.unwrap());
+    assert_eq!((new.finished, old.finished, old.failed), (40, 1, 0));
+}
+
+#[tokio::test]
+async fn an_item_arrives_unchanged_or_is_rejected() {
+    #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
+    enum Item {
+        Floats(Vec<f64>, Vec<f32>),
+        Optional { ratio: Option<f64>, patch: Option<Option<u8>> },
+        Nested(Box<Item>),
+    }
+    let jobs = server().connect(LONG).name_space("exact").claims().await.unwrap().json::<Item>();
+    let mut random = fastrand::Rng::with_seed(1);
+    let doubles = (0..1_000).map(|_| f64::from_bits(random.u64(..))).filter(|it| it.is_finite());
+    let doubles = doubles.chain([90.285_714_285_714_29, f64::MAX, 5e-324]).collect();
+    let singles = (0..1_000).map(|_| f32::from_bits(random.u32(..))).filter(|it| it.is_finite());
+    let none = Item::Optional { ratio: None, patch: None };
+    for item in [Item::Floats(doubles, singles.collect()), none.clone()] {
+        jobs.push("a", item.clone()).await.unwrap();
+        let job = jobs.worker("ann", LONG).next().await.unwrap();
+        assert!(*job.item() == item);
+        job.finish().await.unwrap();
+    }
+    let mut client = server().client().await;
+    let transaction = client.transaction().await.unwrap();
+    for (item, reason) in [
+        (Item::Floats(vec![f64::NAN], vec![]), "NaN"),
+        (Item::Floats(vec![], vec![f32::INFINITY]), "NaN"),
+        (Item::Optional { ratio: Some(f64::NAN), patch: None }, "would change"),
+        (Item::Optional { ratio: None, patch: Some(None) }, "would change"),
+        ((0..200).fold(none, |item, _| Item::Nested(item.into())), "recursion limit"),
+    ] {
+        let in_transaction = jobs.push_in(&transaction, "a", item.clone(), PushOptions::new());
+        for pushed in [in_transaction.await, jobs.push("b", item).await] {
+            let is_rejected = matches!(&pushed, Err(PushError::Invalid(it)) if it.contains(reason));
+            assert!(is_rejected, "{pushed:?}");
+        }
+    }
 }
 
 #[tokio::test]

@@ -267,3 +267,45 @@ async fn a_shutdown_returns_a_running_job_and_a_hang_delays_it() {
     let _running = runner.spawn_tasks(tokio::spawn, hang).unwrap();
     eventually("the job backs off", async || query(jobs.stats()).delayed == 1).await;
 }
+
+#[tokio::test]
+async fn a_handler_waits_stops_and_gives_its_job_back_without_an_attempt() {
+    let (jobs, options) = open(1);
+    push(&jobs, options, [1, 2]);
+    let (started, mut starts) = tokio::sync::mpsc::unbounded_channel();
+    let term = Duration::from_secs(2);
+    let running = jobs.runner("ann", term).spawn_tasks(tokio::spawn, move |job: Job<u32>| {
+        let started = started.clone();
+        async move {
+            job.give_back();
+            if *job.item() == 2 {
+                job.renew_until(tokio::time::sleep(term * 3 / 2)).await?;
+                started.send(job.is_stopping()).unwrap();
+                job.renew_until(job.stopping()).await?;
+            }
+            job.renew().map(drop)
+        }
+    });
+    assert_eq!(tokio::time::timeout(DEADLINE, starts.recv()).await, Ok(Some(false)));
+    let summary = running.unwrap().shutdown(LONG).await.unwrap();
+    assert_eq!((summary.returned, summary.failed), (2, 0));
+    assert_eq!(drain(&jobs), [2, 1], "only the job that was told to stop keeps its place");
+}
+
+#[test]
+fn a_slow_attempt_and_its_retry_publish_one_result() {
+    let (jobs, options) = open(1_000);
+    push(&jobs, options, [1]);
+    let (publish, published) = std::sync::mpsc::channel();
+    let runner = jobs.runner("ann", SHORT * 10).backoff(NOW..=NOW).until_empty();
+    let running = runner.spawn_threads(move |job: Job<u32>| {
+        let (publish, attempt) = (publish.clone(), job.attempt());
+        job.on_finish(move || publish.send(attempt).unwrap());
+        if attempt == 1 {
+            job.stopping().wait();
+        }
+        Ok::<(), String>(())
+    });
+    assert_eq!(running.unwrap().wait().unwrap().finished, 1);
+    assert!(matches!(published.iter().collect::<Vec<_>>()[..], [2..=1_000]));
+}
