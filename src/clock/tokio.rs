@@ -22,6 +22,14 @@ impl TokioClock {
     pub(crate) fn current() -> Self {
         Self { runtime: Handle::current(), origin: Instant::now() }
     }
+
+    /// Returns whether the clock stands still while the system's moves. tokio has no query for that.
+    pub(crate) fn is_paused(&self) -> bool {
+        let _entered = self.runtime.enter();
+        let (before, system) = (Instant::now(), std::time::Instant::now());
+        while system.elapsed().is_zero() {}
+        Instant::now() == before
+    }
 }
 
 impl Clock for TokioClock {

@@ -494,6 +494,11 @@ impl<K: Key> Leases<K> {
         self.state.time.now()
     }
 
+    /// Returns whether that clock is tokio's and is paused.
+    pub(crate) fn is_clock_paused(&self) -> bool {
+        self.state.time.is_paused()
+    }
+
     pub(crate) fn rate(&self) -> TickRate {
         self.state.rate
     }

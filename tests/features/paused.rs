@@ -103,3 +103,28 @@ async fn a_hung_fill_is_replaced_and_cannot_write() {
         tokio::join!(biased; slow, takes(TERM * 5 / 4 + HOUR, next), takes(TERM, impatient));
     assert_eq!(results, (Ok(false), Ok(true), Err(AcquireError::TimedOut)));
 }
+
+#[tokio::test]
+async fn a_runner_refuses_threads_while_the_clock_is_paused() {
+    let jobs = Claims::<u64, ()>::from(Leases::on_tokio()).max_attempts(1);
+    let (finished, mut finishes) = tokio::sync::mpsc::unbounded_channel();
+    let start = || {
+        let finished = finished.clone();
+        jobs.runner("ann", HOUR).spawn_threads(move |job| {
+            let finished = finished.clone();
+            job.on_finish(move || finished.send(()).unwrap());
+            Ok::<(), String>(())
+        })
+    };
+    let running = start().unwrap();
+    jobs.push(1, ()).unwrap();
+    finishes.recv().await.unwrap();
+
+    tokio::time::pause();
+    let error = start().unwrap_err();
+    assert!(error.to_string().contains("paused clock"), "{error}");
+    jobs.push(2, ()).unwrap();
+    jobs.close();
+    assert_eq!(running.wait(), Err(error));
+    assert_eq!((jobs.stats().ready, jobs.metrics().finished), (1, 1));
+}

@@ -23,6 +23,9 @@ pub(crate) trait Timebase: Send + Sync {
 
     fn rate(&self) -> TickRate;
 
+    /// Returns whether the clock is tokio's and is paused, so that it jumps whenever the runtime is idle.
+    fn is_paused(&self) -> bool;
+
     /// Converts the term of a request to ticks. Fails if it is out of range, or the table is closed.
     fn term_ticks(&self, term: Duration) -> Result<u64, AcquireError>;
 
@@ -60,6 +63,14 @@ impl<K: Key, S: BuildHasher + Send + Sync + 'static, C: Clock> Timebase for Engi
 
     fn rate(&self) -> TickRate {
         self.rate
+    }
+
+    fn is_paused(&self) -> bool {
+        #[cfg(feature = "tokio")]
+        if let Some(clock) = (&self.clock as &dyn core::any::Any).downcast_ref() {
+            return crate::clock::TokioClock::is_paused(clock);
+        }
+        false
     }
 
     fn term_ticks(&self, term: Duration) -> Result<u64, AcquireError> {

@@ -13,7 +13,8 @@ impl<K: Key> Leases<K> {
     /// `Claims::from(Leases::on_tokio())`.
     ///
     /// Pass time with `tokio::time::sleep`. `tokio::time::advance` jumps without running the renewals in between, which
-    /// simulates a pause of the process. Timeouts of blocking calls such as `wait()` still use the system clock.
+    /// simulates a pause of the process. Timeouts of blocking calls such as `wait()` still use the system clock. A job
+    /// runner cannot use threads while the clock is paused.
     ///
     /// In production, use [`Leases::new`], which works with tokio too. Here, background renewal and handover of expired
     /// leases stop while the runtime is blocked, and when it shuts down.

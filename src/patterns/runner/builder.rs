@@ -136,8 +136,8 @@ impl<T: Send + Sync + 'static, K: Key> Runner<T, K> {
     ///
     /// # Errors
     ///
-    /// Returns [`RunError::Invalid`] if the concurrency is zero, the backoff range is empty, or the term is zero or too
-    /// long, and [`RunError::Failed`] if no thread can be started.
+    /// Returns [`RunError::Invalid`] if the concurrency is zero, the backoff range is empty, the term is zero or too
+    /// long, or the queue follows tokio's paused clock. Returns [`RunError::Failed`] if no thread can be started.
     ///
     /// # Example
     ///
@@ -177,7 +177,7 @@ impl<T: Send + Sync + 'static, K: Key> Runner<T, K> {
             })
         });
         let (min, max) = (Duration::from_secs(1), Duration::from_secs(3600));
-        let clock = leases.clone();
+        let (clock, same_clock) = (leases.clone(), leases.clone());
         let settings = Settings {
             term,
             concurrency: 1,
@@ -186,12 +186,14 @@ impl<T: Send + Sync + 'static, K: Key> Runner<T, K> {
             until_empty: false,
             error_format,
             on_failure: Box::new(|_| {}),
+            is_clock_paused: Box::new(move || same_clock.is_clock_paused()),
             sleep: Box::new(move |time| Reply::new(clock.sleep(time))),
         };
         Self { source, settings, term_check: leases.check_term(term), attach }
     }
 
     fn into_pool(self, workers: Workers) -> Result<Arc<Pool<T, K>>, RunError> {
+        self.settings.check_clock(workers)?;
         let Backoff { min, max, .. } = self.settings.backoff;
         let invalid = match self.term_check {
             Err(error) => error.to_string(),

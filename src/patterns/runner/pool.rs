@@ -46,8 +46,22 @@ pub(super) struct Settings<K> {
     pub(super) until_empty: bool,
     pub(super) error_format: ErrorFormat,
     pub(super) on_failure: OnFailure<K>,
+    /// Returns whether the queue's clock is tokio's and is paused.
+    pub(super) is_clock_paused: Box<dyn Fn() -> bool + Send + Sync>,
     /// Starts a timer on the queue's clock.
     pub(super) sleep: Box<dyn Fn(Duration) -> Reply<()> + Send + Sync>,
+}
+
+impl<K> Settings<K> {
+    /// Fails if the queue's clock would skip ahead while a handler works, so that its job would look hung.
+    pub(super) fn check_clock(&self, workers: Workers) -> Result<(), RunError> {
+        if workers == Workers::Threads && (self.is_clock_paused)() {
+            let reason = "threads cannot follow tokio's paused clock, which jumps while they work: use \
+                `spawn_tasks`, or a `ManualClock`";
+            return Err(RunError::Invalid(reason.into()));
+        }
+        Ok(())
+    }
 }
 
 #[derive(Clone, Copy, PartialEq)]

@@ -82,6 +82,10 @@ impl<T: Send + Sync + 'static, K: Key> Worker<T, K> {
         E: Display,
     {
         let (pool, claim) = (&self.pool, job.claim());
+        // A test may pause the clock after the start.
+        if let Err(error) = pool.settings.check_clock(pool.workers) {
+            pool.stop(Some(error));
+        }
         if !pool.begin_job(self.slot, &job) {
             let _ = self.end(&job, Ending::With(Outcome::Return)).await;
             return;
