@@ -73,3 +73,33 @@ fn a_suspended_thread_blocks_no_other_user_of_its_holder() {
     ROUNDS.store(0, SeqCst);
     victim.join().unwrap();
 }
+
+#[test]
+fn a_thread_that_is_suspended_in_a_report_blocks_no_request() {
+    crate::support::own_process!();
+    let world = World::new();
+    let mut kept: Vec<_> = (0..500).map(|key| world.acquire("ann", key)).collect();
+    // SAFETY: the handler only uses atomics, the clock and `nanosleep`.
+    unsafe { libc::signal(libc::SIGUSR1, suspend as *const () as libc::sighandler_t) };
+    let leases = world.leases.clone();
+    let victim = thread::spawn(move || {
+        while !IS_DONE.load(SeqCst) {
+            assert!(leases.stats().held >= 500);
+            ROUNDS.fetch_add(1, SeqCst);
+        }
+    });
+    for key in 500..600 {
+        wait_until(|| ROUNDS.load(SeqCst) >= 1);
+        // SAFETY: the thread has not been joined.
+        assert_eq!(unsafe { libc::pthread_kill(victim.as_pthread_t(), libc::SIGUSR1) }, 0);
+        wait_until(|| IS_SUSPENDED.load(SeqCst));
+        // A new holder, its second lease, and a rejection that names it.
+        let bob = world.holder("bob");
+        kept.extend([key, key + 1000].map(|key| bob.acquire(key).wait().unwrap()));
+        assert!(!world.is_free(key));
+        ROUNDS.store(0, SeqCst);
+        IS_SUSPENDED.store(false, SeqCst);
+    }
+    IS_DONE.store(true, SeqCst);
+    victim.join().unwrap();
+}

@@ -10,4 +10,5 @@ mod memory;
 mod page_lives;
 mod pauses;
 mod pinned;
+mod rosters;
 mod shared_sweeper;

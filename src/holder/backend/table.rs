@@ -193,7 +193,7 @@ impl<K: Key, S: BuildHasher + Send + Sync + 'static, C: Clock> Engine<K, S, C> {
 }
 
 impl<K: Key, S: BuildHasher + Send + Sync + 'static, C: Clock> Backend<K> for Engine<K, S, C> {
-    fn first_try(&self, own: &Tenure<K>, id: HolderId, cell: &mut MaybeUninit<Grant>) -> FirstTry {
+    fn first_try(&self, own: &Tenure<K>, cell: &mut MaybeUninit<Grant>) -> FirstTry {
         if let (Some(index), Some(spot)) = (&own.holder.leases.short, own.spot()) {
             // Only makes room for later requests, so a failure does not matter.
             let _ = index.victim(spot).map(|cell| self.promote(&cell, false));
@@ -201,7 +201,7 @@ impl<K: Key, S: BuildHasher + Send + Sync + 'static, C: Clock> Backend<K> for En
         if self.promote_rivals(own).is_err() {
             return FirstTry::Skipped;
         }
-        Engine::first_try(self, &own.key, id, own.holder.terms.granted_ticks, |handle| {
+        Engine::first_try(self, &own.key, own.id(), own.holder.terms.granted_ticks, |handle| {
             self.grant_for(own, handle).map_or(FirstTry::Skipped, |lease| {
                 cell.write(lease);
                 FirstTry::Granted

@@ -69,7 +69,7 @@ pub(crate) type Queues<'a, 'h, K> =
 /// Serves requests for one kind of lease.
 pub(crate) trait Backend<K: Key>: Send + Sync {
     /// Grants an uncontended request without a waker, if the backend can, and writes the lease to the cell.
-    fn first_try(&self, _: &Tenure<K>, _: HolderId, _cell: &mut MaybeUninit<Grant>) -> FirstTry {
+    fn first_try(&self, _: &Tenure<K>, _cell: &mut MaybeUninit<Grant>) -> FirstTry {
         FirstTry::Skipped
     }
 

@@ -187,6 +187,7 @@ impl<K: Key> HolderState<K> {
                 *self = root;
                 self.vacancy()
             }
+            None if self.roster.reclaim() => self.further_vacancy(),
             None => self.leases.rosters.grow(&self.roster),
         }
     }

@@ -17,6 +17,10 @@
 //! header decides who gets it. So if a paused thread survives a wrap-around of the stack's tag, free slots may go
 //! unused, but none is handed out twice.
 //!
+//! The slot that was freed last stays off the stack. It is *loose*, and a hint points to it, so a holder that replaces one
+//! of many leases pays no more than for slot 0. Racing threads can overwrite the hint. The slots that are lost that way are
+//! [reclaimed](Roster::reclaim) before the roster doubles.
+//!
 //! # Inserting against scanning
 //!
 //! A request publishes itself and then reads flags such as "the holder has ended". The other side sets a flag and then
@@ -25,10 +29,10 @@
 use core::marker::PhantomData;
 use core::mem::{ManuallyDrop, MaybeUninit};
 use core::ops::Deref;
-use core::ptr::NonNull;
+use core::ptr::{self, NonNull};
 
 use crate::id::HolderId;
-use crate::sync::atomic::{AtomicU64, Ordering, fence};
+use crate::sync::atomic::{AtomicPtr, AtomicU64, Ordering, fence};
 use crate::sync::once_box::OnceBox;
 use crate::sync::zeroed::zeroed;
 use crate::sync::{UnsafeCell, seq_cst};
@@ -47,6 +51,12 @@ const CLAIMED: u64 = 1 << 63;
 const RUN: usize = if cfg!(any(leasehold_loom, leasehold_tiny)) { 2 } else { 256 };
 /// Segment `n` has the indices from `2^n` to `2^(n+1) - 1`.
 const SEGMENTS: usize = if cfg!(leasehold_loom) { 5 } else { 31 };
+
+/// Returns the index in the header of a loose slot. Other free slots have none.
+#[inline(always)]
+fn loose_index(header: u64) -> Option<usize> {
+    Some((header >> HIGH) as usize).filter(|index| *index != 0 && header & FREE != 0)
+}
 
 /// A value that lives in a [`Roster`].
 ///
@@ -137,11 +147,7 @@ impl<T: Pooled> Segment<T> {
             // SeqCst: a scan that skips the run has set its flag before the caller reads it.
             used.fetch_add(1, Ordering::SeqCst);
         }
-        Vacancy {
-            slot: NonNull::from(&self.slots[offset]),
-            index: self.slots.len() + offset,
-            id: self.first_id.plus(offset),
-        }
+        Vacancy { slot: NonNull::from(&self.slots[offset]), index: self.slots.len() + offset }
     }
 
     fn entries(&self) -> impl Iterator<Item = Entry<T>> {
@@ -159,6 +165,8 @@ impl<T: Pooled> Segment<T> {
 pub(crate) struct Roster<T: Pooled> {
     first: Slot<T>,
     first_id: HolderId,
+    /// The slot that was loose last, or null.
+    hint: AtomicPtr<Slot<T>>,
     /// The top of the stack of free slots, with a tag that every pop increments.
     top: AtomicU64,
     /// The number of slots that were ever handed out.
@@ -172,6 +180,7 @@ impl<T: Pooled> Roster<T> {
         Self {
             first: Slot::new(FREE),
             first_id,
+            hint: AtomicPtr::new(ptr::null_mut()),
             top: AtomicU64::new(0),
             len: AtomicU64::new(1),
             segments: OnceBox::default(),
@@ -179,20 +188,51 @@ impl<T: Pooled> Roster<T> {
         }
     }
 
-    /// Claims slot 0, if it is free. Calls `collided` if another thread wins a race for it.
+    #[inline(always)]
+    fn hinted(&self) -> Option<&Slot<T>> {
+        // Acquire: pairs with the store in `free`, so the slot's segment is visible.
+        // SAFETY: slots live as long as the roster.
+        unsafe { self.hint.load(Ordering::Acquire).as_ref() }
+    }
+
+    /// Claims slot 0 or the loose slot, if one is free. Calls `collided` if another thread wins a race for it.
     #[inline(always)]
     pub(super) fn claim_first(&self, collided: impl Fn()) -> Option<Vacancy<T>> {
-        if self.first.header() == FREE {
-            if self.first.claim(FREE) {
-                return Some(Vacancy {
-                    slot: NonNull::from(&self.first),
-                    index: 0,
-                    id: self.first_id,
-                });
+        let (slot, header, index) = match self.first.header() {
+            FREE => (&self.first, FREE, 0),
+            _ => {
+                let slot = self.hinted()?;
+                let header = slot.header();
+                (slot, header, loose_index(header)?)
             }
-            collided();
+        };
+        if slot.claim(header) {
+            return Some(Vacancy { slot: NonNull::from(slot), index });
         }
+        collided();
         None
+    }
+
+    /// Puts all loose slots on the stack, if the roster is about to double. Returns whether that makes doubling needless.
+    #[cold]
+    pub(super) fn reclaim(&self) -> bool {
+        let len = self.len();
+        if !len.is_power_of_two() {
+            return false;
+        }
+        let mut reclaimed = 0;
+        for slot in self.segments().flat_map(|segment| &segment.slots) {
+            let header = slot.header();
+            if let Some(index) = loose_index(header).filter(|_| slot.claim(header)) {
+                self.push(slot, index);
+                reclaimed += 1;
+            }
+        }
+        4 * reclaimed >= len
+    }
+
+    fn segments(&self) -> impl Iterator<Item = &Segment<T>> {
+        self.segments.get().into_iter().flatten().filter_map(OnceBox::get)
     }
 
     /// Claims a slot from the stack, if it has one. Calls `collided` whenever another thread wins a race.
@@ -255,10 +295,14 @@ impl<T: Pooled> Roster<T> {
     #[inline(always)]
     fn free(&self, slot: &Slot<T>, index: usize) {
         if index != 0 {
-            return self.push(slot, index);
+            if self.hinted().is_some_and(|hinted| loose_index(hinted.header()).is_some()) {
+                return self.push(slot, index);
+            }
+            // Release: pairs with `hinted`.
+            self.hint.store(ptr::from_ref(slot).cast_mut(), Ordering::Release);
         }
         // Release: pairs with `Slot::claim`.
-        slot.header.store(FREE, Ordering::Release);
+        slot.header.store((index as u64) << HIGH | FREE, Ordering::Release);
     }
 
     #[inline(never)]
@@ -310,8 +354,7 @@ impl<T: Pooled> Roster<T> {
 
     /// Returns the first id of slot 0 and of each segment.
     pub(super) fn first_ids(&self) -> impl Iterator<Item = HolderId> {
-        let segments = self.segments.get().into_iter().flatten().filter_map(OnceBox::get);
-        segments.map(|segment| segment.first_id).chain([self.first_id])
+        self.segments().map(|segment| segment.first_id).chain([self.first_id])
     }
 
     /// Returns the number of slots, free or not.
@@ -334,8 +377,7 @@ impl<T: Pooled> Roster<T> {
     pub(super) fn entries(&self) -> impl Iterator<Item = Entry<T>> {
         // SeqCst: orders the caller's flag before the scan; pairs with `Vacancy::publish`.
         fence(Ordering::SeqCst);
-        let segments = self.segments.get().into_iter().flatten().filter_map(OnceBox::get);
-        self.get(0).into_iter().chain(segments.flat_map(Segment::entries))
+        self.get(0).into_iter().chain(self.segments().flat_map(Segment::entries))
     }
 }
 
@@ -352,7 +394,6 @@ fn counted(header: u64) -> u64 {
 pub(super) struct Vacancy<T> {
     slot: NonNull<Slot<T>>,
     index: usize,
-    pub(super) id: HolderId,
 }
 
 impl<T: Pooled> Vacancy<T> {
@@ -448,7 +489,7 @@ impl<T: Pooled> Entry<T> {
     /// The address is that of a [`Vacancy<T>`] whose roster is still allocated.
     pub(super) unsafe fn at_or_veto(address: usize, veto: bool) -> Option<Self> {
         // SAFETY: by the contract.
-        let slot = unsafe { &*core::ptr::with_exposed_provenance::<Slot<T>>(address) };
+        let slot = unsafe { &*ptr::with_exposed_provenance::<Slot<T>>(address) };
         loop {
             // Relaxed, both: the claimant only learns that it has lost. After a failure, `share` reads the header again.
             let forbid =
@@ -548,5 +589,41 @@ impl<T: Pooled> Drop for Entry<T> {
             // SAFETY: this was the last reference.
             unsafe { Self::discard(self.0, header) };
         }
+    }
+}
+
+#[cfg(all(test, not(any(leasehold_loom, leasehold_shuttle))))]
+mod tests {
+    use super::*;
+
+    struct Value(&'static Roster<Self>);
+
+    // SAFETY: the roster is leaked, and there are no notes.
+    unsafe impl Pooled for Value {
+        type Notes = ();
+
+        fn roster(&self) -> &Roster<Self> {
+            self.0
+        }
+
+        unsafe fn discard(self, _: usize, free: impl FnOnce(&Roster<Self>)) {
+            free(self.0);
+        }
+    }
+
+    #[test]
+    fn slots_whose_hint_was_overwritten_are_reclaimed() {
+        let roster: &Roster<Value> = Box::leak(Box::new(Roster::new(HolderId::mint())));
+        let grown = (1..8).map(|_| roster.grow(HolderId::mint_many, drop));
+        // SAFETY: the slots are of this roster.
+        let values: Vec<_> = grown.map(|slot| unsafe { slot.publish(Value(roster)) }).collect();
+        for value in values {
+            drop(value);
+            // Relaxed: the test has one thread.
+            roster.hint.store(ptr::null_mut(), Ordering::Relaxed);
+        }
+        assert!(roster.pop(|| ()).is_none());
+        assert!(roster.reclaim());
+        assert_eq!(core::iter::from_fn(|| roster.pop(|| ())).count(), 7);
     }
 }

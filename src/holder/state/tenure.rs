@@ -230,12 +230,10 @@ impl<K: Key> Tenure<K> {
     ) -> Result<Self, (Self, FirstTry)> {
         let asked =
             ASKING | holder.leases.short.as_ref().map_or(0, |index| counted(index.count(spot)));
-        let (id, data) = (
-            vacancy.id,
-            TenureData { holder, key, lease: LeaseCell::new(), state: AtomicU64::new(asked) },
-        );
+        let data =
+            TenureData { holder, key, lease: LeaseCell::new(), state: AtomicU64::new(asked) };
         // SAFETY: the slot is of this holder's roster.
-        Self::attempt(unsafe { vacancy.publish(data) }, id, asked)
+        Self::attempt(unsafe { vacancy.publish(data) }, asked)
     }
 
     /// Begins a request, and tries its backend once. `Ok` is a held lease that nothing watches. Otherwise the caller
@@ -246,12 +244,11 @@ impl<K: Key> Tenure<K> {
         key: K,
         role: Role,
     ) -> Result<Self, (Self, FirstTry)> {
-        let (tenure, id) = Self::insert(holder, key, LeaseCell::new, asking(role));
-        Self::attempt(tenure, id, asking(role))
+        Self::attempt(Self::insert(holder, key, LeaseCell::new, asking(role)), asking(role))
     }
 
     #[inline(always)]
-    fn attempt(tenure: Self, id: HolderId, asked: u64) -> Result<Self, (Self, FirstTry)> {
+    fn attempt(tenure: Self, asked: u64) -> Result<Self, (Self, FirstTry)> {
         let holder = &*tenure.holder;
         if holder.is_ended() || holder.leases.readers.is_watched_or_closed() {
             return Err((tenure, FirstTry::Skipped));
@@ -259,8 +256,7 @@ impl<K: Key> Tenure<K> {
         // The code of the key may panic.
         let on_panic = GiveUp(&tenure);
         // SAFETY: the state lets no other thread read the cell yet.
-        let first =
-            unsafe { tenure.lease.write(|cell| holder.backend().first_try(&tenure, id, cell)) };
+        let first = unsafe { tenure.lease.write(|cell| holder.backend().first_try(&tenure, cell)) };
         mem::forget(on_panic);
         let state = &tenure.state;
         let held = asked & !PHASE | HELD | GRANTED;
@@ -278,24 +274,23 @@ impl<K: Key> Tenure<K> {
         key: K,
         lease: impl FnOnce() -> LeaseCell,
         state: u64,
-    ) -> (Self, HolderId) {
+    ) -> Self {
         let vacancy = holder.vacancy();
-        let id = vacancy.id;
         let data = TenureData { holder, key, lease: lease(), state: AtomicU64::new(state) };
         // SAFETY: the slot is of this holder's roster.
-        (unsafe { vacancy.publish(data) }, id)
+        unsafe { vacancy.publish(data) }
     }
 
     /// Returns the tenure of a lease that [nothing else can want](crate::holder::unshared), and so needed no
     /// request. Its holder does not list it: the caller [ends](Self::end_for_holder) it with the holder.
     #[inline]
     pub(crate) fn unshared(holder: Arc<HolderState<K>>, key: K, lease: Grant) -> Self {
-        Self::insert(holder, key, || LeaseCell::with(lease), HELD | GRANTED | UNLISTED).0
+        Self::insert(holder, key, || LeaseCell::with(lease), HELD | GRANTED | UNLISTED)
     }
 
     /// Begins a request whose lease is not reported until it is [confirmed](Self::confirm).
     pub(crate) fn provisional(twin: Arc<HolderState<K>>, key: K, role: Role) -> Self {
-        Self::insert(twin, key, LeaseCell::new, asking(role) | PROVISIONAL).0
+        Self::insert(twin, key, LeaseCell::new, asking(role) | PROVISIONAL)
     }
 
     /// Checks a new request against what its holder and its leases were told before they could find it.
@@ -1099,6 +1094,7 @@ impl<K: Key> Tenure<K> {
     }
 
     /// Returns the request's id in the table.
+    #[inline]
     pub(crate) fn id(&self) -> HolderId {
         self.roster().id(self.index())
     }

@@ -158,7 +158,7 @@ impl<K: Key> LocalSlots<K> {
 }
 
 impl<K: Key> Backend<K> for LocalSlots<K> {
-    fn first_try(&self, own: &Tenure<K>, _: HolderId, cell: &mut MaybeUninit<Grant>) -> FirstTry {
+    fn first_try(&self, own: &Tenure<K>, cell: &mut MaybeUninit<Grant>) -> FirstTry {
         let (key, role, term) = (&own.key, own.role(), own.holder.terms.granted_ticks);
         let (number, hash) = self.locate(key, role);
         let mut shard = self.shard(number).lock();

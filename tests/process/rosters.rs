@@ -1,0 +1,40 @@
+//! A holder's memory follows its peak of leases.
+#![cfg(all(target_os = "linux", not(leasehold_tiny)))]
+
+use std::sync::{Barrier, Mutex};
+use std::thread;
+
+use crate::support::{World, own_process};
+
+fn resident_mib() -> u64 {
+    let status = std::fs::read_to_string("/proc/self/status").unwrap();
+    let line = status.lines().find(|line| line.starts_with("RssAnon")).unwrap();
+    line.split_whitespace().nth(1).unwrap().parse::<u64>().unwrap() >> 10
+}
+
+#[test]
+fn threads_that_take_turns_share_the_slots_of_a_contended_holder() {
+    own_process!();
+    let holder = World::new().holder("shared");
+    let take = |key: u64| holder.acquire(key).wait().unwrap();
+    // Collisions split the holder into a lane for each thread.
+    thread::scope(|scope| {
+        for key in [1, 2] {
+            scope.spawn(move || (0..100_000).for_each(|_| drop(take(key))));
+        }
+    });
+    let (before, turn, all_alive) = (resident_mib(), Mutex::new(Vec::new()), Barrier::new(24));
+    thread::scope(|scope| {
+        for _ in 0..24 {
+            scope.spawn(|| {
+                let mut held = turn.lock().unwrap();
+                held.extend((0..8_000).map(take));
+                held.clear();
+                drop(held);
+                all_alive.wait();
+            });
+        }
+    });
+    // A roster of that size for each thread would take 16 MiB.
+    assert!(resident_mib() < before + 9, "{before} MiB, then {}", resident_mib());
+}
