@@ -163,11 +163,11 @@ impl ShortIndex {
         unsafe { self.stripes.as_ref() }
     }
 
-    /// Makes sure that the sweeper promotes a published lease once its deadline has passed, so that it is reported.
+    /// Makes sure that the sweeper promotes a published lease by a tick, at which it may have expired.
     #[inline(always)]
-    pub(crate) fn scan_after(&self, deadline: u64) {
+    pub(crate) fn scan_at(&self, tick: u64) {
         // SAFETY: by the contract of `new`.
-        unsafe { self.timers.as_ref() }.standing_by(deadline.saturating_add(1));
+        unsafe { self.timers.as_ref() }.standing_by(tick);
     }
 
     #[inline(always)]

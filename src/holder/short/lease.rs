@@ -12,7 +12,7 @@
 //! any thread that finds one does so, and none waits for a promoter that was paused.
 
 use core::hash::BuildHasher;
-use core::ptr;
+use core::ptr::{self, NonNull};
 
 use super::index::Cell;
 use crate::clock::Clock;
@@ -70,7 +70,7 @@ impl ShortLease {
             place if place.is_null() => Some(Whereabouts::Index),
             place if place.addr() & MOVING != 0 => None,
             place if place == RELEASED => Some(Whereabouts::Released),
-            // SAFETY: the handle of a promoted lease stays until `free`.
+            // SAFETY: the handle of a promoted lease stays as long as the lease.
             place => Some(Whereabouts::Table(unsafe { &*place })),
         }
     }
@@ -153,16 +153,9 @@ impl ShortLease {
         }
     }
 
-    /// Frees the handle of a promoted lease.
-    ///
-    /// # Safety
-    ///
-    /// The lease is not used again.
-    pub(crate) unsafe fn free(&self) {
-        let handle = self.place().map_addr(|at| at & !MOVING);
-        if !handle.is_null() && handle != RELEASED {
-            // SAFETY: it is the box of `promote`, and by the contract nothing refers to it.
-            drop(unsafe { Box::from_raw(handle) });
-        }
+    /// Returns the box of a promoted lease's handle, which the last user of the lease frees.
+    #[inline(always)]
+    pub(crate) fn handle_to_free(&self) -> Option<NonNull<Handle>> {
+        NonNull::new(self.place().map_addr(|at| at & !(MOVING | RELEASED.addr())))
     }
 }

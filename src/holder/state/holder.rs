@@ -54,6 +54,8 @@ pub(crate) struct HolderState<K: Key> {
     _before: MaybeUninit<[u8; 24]>,
     /// The keeper of `source`, without the indirection.
     keeper: NonNull<dyn Keeper>,
+    /// The clock of `leases`, likewise.
+    time: NonNull<dyn Timebase>,
     /// The source of plain leases in `leases`, or for a twin that of permits.
     source: NonNull<Source<K>>,
     pub(crate) leases: Arc<LeasesState<K>>,
@@ -68,10 +70,10 @@ pub(crate) struct HolderState<K: Key> {
     #[cfg(feature = "tracing")]
     pub(super) waits: OnceBox<crate::sync::Lock<super::trace::Waits>>,
     /// Does the same for the next holder's count.
-    _after: MaybeUninit<[u8; 32]>,
+    _after: MaybeUninit<[u8; 24]>,
 }
 
-// SAFETY: `keeper` and `source` stand for references to values that are `Send + Sync` like the other fields.
+// SAFETY: the pointers stand for references to values that are `Send + Sync` like the other fields.
 unsafe impl<K: Key> Send for HolderState<K> {}
 // SAFETY: as for `Send`.
 unsafe impl<K: Key> Sync for HolderState<K> {}
@@ -109,6 +111,7 @@ impl<K: Key> HolderState<K> {
             // SAFETY: `leases` keeps the source alive.
             keeper: NonNull::from(&*unsafe { source.as_ref() }.keeper),
             source,
+            time: NonNull::from(&*leases.time),
             twin: OnceBox::default(),
             #[cfg(feature = "tracing")]
             waits: OnceBox::default(),
@@ -143,7 +146,8 @@ impl<K: Key> HolderState<K> {
 
     #[inline(always)]
     pub(crate) fn time(&self) -> &dyn Timebase {
-        &*self.leases.time
+        // SAFETY: `leases` keeps the clock alive.
+        unsafe { self.time.as_ref() }
     }
 
     /// Returns the lane for a request of the calling thread: the holder itself, unless it is contended.

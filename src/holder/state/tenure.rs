@@ -12,7 +12,7 @@
 
 use core::fmt;
 use core::mem::{self, MaybeUninit};
-use core::ptr;
+use core::ptr::{self, NonNull};
 use core::task::{Poll, Waker};
 use core::time::Duration;
 
@@ -35,6 +35,7 @@ use crate::holder::short::index::{Occupant, Spot};
 use crate::holder::short::lease::ShortLease;
 use crate::holder::time::timer::Timer;
 use crate::id::{HolderId, Token};
+use crate::store::handle::Handle;
 use crate::store::key::Key;
 use crate::store::stripes::Counter;
 use crate::sync::atomic::{AtomicU64, Ordering};
@@ -111,21 +112,42 @@ unsafe impl<K: Key> Pooled for TenureData<K> {
         if state & (HAS_NOTES | COUNTED) == 0 {
             free(&holder.roster);
         } else {
-            if let (Some(spot), Some(index)) = (spot_in(state), &holder.leases.short) {
-                // Nothing is left in the table: whoever releases a tenure's lease has a reference to the tenure.
-                index.uncount(spot);
-                if state & SHORT != 0 {
-                    // SAFETY: a short lease is written before its tenure is published, and no reference is left.
-                    unsafe { lease.get().short().inspect(|short| short.free()) };
-                }
-            }
-            // SAFETY: only references to the tenure use its notes, and none is left.
-            let extras =
-                (state & HAS_NOTES != 0).then(|| unsafe { holder.roster.notes(index).reset() });
-            free(&holder.roster);
-            drop(extras);
+            let short = (state & SHORT != 0).then(|| {
+                // SAFETY: a short lease is written before its tenure is published.
+                unsafe { lease.get() }.short().and_then(ShortLease::handle_to_free)
+            });
+            // SAFETY: by the contract.
+            unsafe { Self::discard_marked(&holder, state, short.flatten(), index, free) };
         }
         drop(key);
+    }
+}
+
+impl<K: Key> TenureData<K> {
+    /// Like [`discard`](Pooled::discard), for a tenure that has used the table or its notes.
+    ///
+    /// # Safety
+    ///
+    /// No reference to the tenure is left. `promoted` is the handle of its short lease.
+    #[inline(never)]
+    unsafe fn discard_marked(
+        holder: &HolderState<K>,
+        state: u64,
+        promoted: Option<NonNull<Handle>>,
+        index: usize,
+        free: impl FnOnce(&Roster<Self>),
+    ) {
+        // SAFETY: by the contract, nothing refers to the box any more.
+        drop(promoted.map(|handle| unsafe { Box::from_raw(handle.as_ptr()) }));
+        if let (Some(spot), Some(index)) = (spot_in(state), &holder.leases.short) {
+            // Nothing is left in the table: whoever releases a tenure's lease has a reference to the tenure.
+            index.uncount(spot);
+        }
+        // SAFETY: only references to the tenure use its notes.
+        let extras =
+            (state & HAS_NOTES != 0).then(|| unsafe { holder.roster.notes(index).reset() });
+        free(&holder.roster);
+        drop(extras);
     }
 }
 
@@ -208,7 +230,7 @@ impl<K: Key> Tenure<K> {
         };
         // 4. Check what was set by threads that could not find the lease yet.
         index.stripes().add(Counter::Grant, 1);
-        index.scan_after(deadline);
+        index.scan_at(deadline + 1);
         if tenure.holder.is_ended() || tenure.holder.leases.readers.is_watched_or_closed() {
             return Err((tenure, FirstTry::Granted));
         }
@@ -788,12 +810,8 @@ impl<K: Key> Tenure<K> {
         let is_revoked = self.holder.keeper().revoke(self.lease(), granted, terms.margin);
         if is_revoked {
             if let (true, Some(index)) = (self.is_short(), &self.holder.leases.short) {
-                index.scan_after(
-                    self.holder
-                        .time()
-                        .now()
-                        .saturating_add(self.holder.time().ticks_at_most(granted)),
-                );
+                let time = self.holder.time();
+                index.scan_at(time.now().saturating_add(time.ticks_at_most(granted) + 1));
             }
             #[cfg(feature = "tracing")]
             self.trace_revocation(grace);
@@ -849,11 +867,12 @@ impl<K: Key> Tenure<K> {
     #[inline(always)]
     pub(crate) unsafe fn release_unseen(&self) -> bool {
         let prepare = |tenure: &TenureData<K>| {
-            let (state, holder) = (self.state(), &*tenure.holder);
-            let short = self
-                .granted_in(state)
-                .filter(|_| state & !HAS_NOTES == HELD | GRANTED | SHORT)?
-                .short()?;
+            if self.state() & !HAS_NOTES != HELD | GRANTED | SHORT {
+                return None;
+            }
+            // SAFETY: a tenure with these marks was published with a short lease.
+            let (short, holder) =
+                (unsafe { tenure.lease.get().short().unwrap_unchecked() }, &*tenure.holder);
             // A lease that has expired counts as an overrun.
             let is_valid =
                 short.deadline.load().valid_for(holder.time().now()) > holder.terms.margin;
