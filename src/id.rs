@@ -30,8 +30,6 @@ pub struct HolderId(NonZeroU64);
 impl HolderId {
     /// The number of bits of an id.
     pub(crate) const BITS: u32 = 46;
-    /// Fills the holder field of a handle whose lease is in no table. Nothing compares it.
-    pub(crate) const UNUSED: Self = Self(NonZeroU64::MIN);
     /// The largest id: 2^46 − 1.
     ///
     /// # Example

@@ -18,6 +18,7 @@ use crate::store::memory::arena::{Arena, TickWindow};
 use crate::store::page::Page;
 use crate::store::stripes::Stripes;
 use crate::store::word::{INCARNATION_MAX, Word};
+use crate::sync::Lock;
 use crate::sync::atomic::{AtomicU64, Ordering};
 use crate::sync::epoch::Guard;
 use crate::sync::pin::Pinned;
@@ -99,10 +100,17 @@ pub(crate) struct Shard<K> {
     /// The number of pages in use.
     pages: AtomicU64,
     pub(crate) queues: Box<CachePadded<LockedQueues<K>>>,
+    /// Padded, because every insertion writes them and every lookup reads `directory`.
+    pub(crate) counters: CachePadded<Counters>,
+}
+
+pub(crate) struct Counters {
     /// The last incarnation that was drawn. Each shard counts from its own number in steps of `shards`, so no two keys
     /// of a table have the same incarnation: pages go from shard to shard, and a stale handle knows its lease by the
-    /// incarnation. Padded, because every insertion writes it and every lookup reads `directory`.
-    incarnations: CachePadded<AtomicU64>,
+    /// incarnation.
+    incarnations: AtomicU64,
+    /// The last token that the [companion](super::companion) drew, or 0.
+    pub(crate) companion_token: Lock<u64>,
 }
 
 impl<K> Shard<K> {
@@ -144,7 +152,10 @@ impl<K> Shard<K> {
             directory: Directory::new(pages, shortcut),
             arena: arena.clone(),
             due_pages: due_pages.clone(),
-            incarnations: CachePadded::new(AtomicU64::new(number)),
+            counters: CachePadded::new(Counters {
+                incarnations: AtomicU64::new(number),
+                companion_token: Lock::new(0),
+            }),
             shards,
             pages: AtomicU64::new(pages.len() as u64),
             queues: Box::default(),
@@ -173,19 +184,26 @@ impl<K> Shard<K> {
     pub(crate) fn incarnation(&self) -> Option<u64> {
         // Relaxed: the caller has seen earlier announcements through the `insert` word of their page. Its Release
         // and Acquire order their draws before this one, and draws of one counter rise in their order.
-        let next = self.incarnations.fetch_add(self.shards, Ordering::Relaxed) + self.shards;
+        let next =
+            self.counters.incarnations.fetch_add(self.shards, Ordering::Relaxed) + self.shards;
         if next > INCARNATION_MAX {
             // Relaxed: every later draw fails too. This only keeps failed draws from wrapping the counter.
-            self.incarnations.store(INCARNATION_MAX, Ordering::Relaxed);
+            self.counters.incarnations.store(INCARNATION_MAX, Ordering::Relaxed);
             return None;
         }
         Some(next)
     }
 
+    /// Returns the last incarnation that was drawn.
+    pub(crate) fn last_incarnation(&self) -> u64 {
+        // Relaxed: a grant that came before the call drew its incarnation before, so this finds that one or a later one.
+        self.counters.incarnations.load(Ordering::Relaxed)
+    }
+
     #[cfg(all(test, not(any(leasehold_loom, leasehold_shuttle))))]
     pub(crate) fn set_incarnations(&self, last: u64) {
         // Relaxed: the test has only one thread.
-        self.incarnations.store(last, Ordering::Relaxed);
+        self.counters.incarnations.store(last, Ordering::Relaxed);
     }
 
     /// Returns the page of a hash. It may have been replaced: then what is found in it is frozen.

@@ -1,6 +1,8 @@
 //! The parts of a table, which all its handles share.
 
+use core::any::Any;
 use core::hash::BuildHasher;
+use core::task::Waker;
 use core::time::Duration;
 
 use crossbeam_utils::CachePadded;
@@ -21,10 +23,11 @@ use crate::store::key::Key;
 use crate::store::memory::arena::TableArena;
 use crate::store::page::Page;
 use crate::store::stripes::Stripes;
-use crate::sync::Mutex;
 use crate::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use crate::sync::pin::Pinned;
-use crate::sync::std_arc::Arc;
+use crate::sync::std_arc::{Arc, Weak};
+use crate::sync::wake::wake_all;
+use crate::sync::{Lock, Mutex};
 use crate::waiting::timers::Timers;
 
 /// A table without its public face. [`LeaseTable`](crate::table::LeaseTable) and [`Leases`](crate::Leases) have shares
@@ -62,6 +65,8 @@ pub(crate) struct Engine<K, S, C> {
     pub(crate) sweeper_thread: SweeperThread,
     pub(crate) timers: Timers,
     pub(crate) max_capacity: usize,
+    /// The [companion](super::companion), and the waker that tells it that the table is closed.
+    pub(crate) companion: Lock<Option<(Weak<dyn Any + Send + Sync>, Waker)>>,
 }
 
 impl<K, S, C> Engine<K, S, C> {
@@ -175,6 +180,8 @@ impl<K: Key, S: BuildHasher, C: Clock> Engine<K, S, C> {
         self.closed.store(true, Ordering::Relaxed);
         self.gate.store(0, Ordering::Relaxed);
         self.shards.iter().for_each(|shard| shard.queues.close());
+        let on_close = self.companion.lock().as_ref().map(|(_, on_close)| on_close.clone());
+        wake_all(on_close);
         // After that, so that no lease is handed over any more.
         self.events.set_table_closed();
         // The sweeper ends the subscriptions when the last lease is over.

@@ -20,13 +20,18 @@ use crate::waiting::queues::MaxWaiters;
 
 type Granted<K> = Result<Vec<Lease<K>>, AcquireError>;
 
+/// A request for one of the leases.
+pub(super) type Next<K> = Pin<Box<dyn Future<Output = Result<Lease<K>, AcquireError>> + Send>>;
+/// Makes a request for another kind of lease than the plain one, given its timeout.
+type MakeRequest<K> = fn(&HolderState<K>, K, Option<Duration>, MaxWaiters) -> Next<K>;
+
 /// The most requests that are in flight to a remote grantor.
 const WINDOW_MAX: usize = 256;
 /// A request without a timeout fails after so many consecutive attempts that lost a lease without ever waiting.
 const OVERRUNS_MAX: u32 = 16;
 
 /// A request for several leases, all or none: await it in a task, or [wait](Self::wait) for it in a thread. Made by
-/// [`Holder::acquire_all`](crate::Holder::acquire_all).
+/// [`Holder::acquire_all`](crate::Holder::acquire_all) and [`Holder::exclusive_all`](crate::Holder::exclusive_all).
 ///
 /// # Cancel safety
 ///
@@ -42,6 +47,7 @@ pub struct AcquireAll<K: Key = String> {
     keys: Vec<(K, usize)>,
     limit: Option<Duration>,
     max_waiters: MaxWaiters,
+    make: Option<MakeRequest<K>>,
     sent: Option<Composite<Vec<Lease<K>>>>,
 }
 
@@ -50,7 +56,18 @@ impl<K: Key + Ord> AcquireAll<K> {
         let mut keys: Vec<_> = keys.into_iter().zip(0..).collect();
         keys.sort_unstable();
         keys.dedup_by(|later, first| later.0 == first.0);
-        Self { holder, keys, limit: None, max_waiters: MaxWaiters::UNBOUNDED, sent: None }
+        Self {
+            holder,
+            keys,
+            limit: None,
+            max_waiters: MaxWaiters::UNBOUNDED,
+            make: None,
+            sent: None,
+        }
+    }
+
+    pub(super) fn with_requests(self, make: MakeRequest<K>) -> Self {
+        Self { make: Some(make), ..self }
     }
 }
 
@@ -103,7 +120,7 @@ impl<K: Key> AcquireAll<K> {
                 self.holder.clone(),
                 mem::take(&mut self.keys),
                 self.limit,
-                self.max_waiters,
+                (self.max_waiters, self.make),
             );
             Composite::new(self.holder.leases.time.clone(), all)
         })
@@ -115,13 +132,13 @@ async fn acquire_all<K: Key>(
     holder: Arc<HolderState<K>>,
     keys: Vec<(K, usize)>,
     limit: Option<Duration>,
-    max_waiters: MaxWaiters,
+    how: (MaxWaiters, Option<MakeRequest<K>>),
 ) -> Granted<K> {
     let queues = limit != Some(Duration::ZERO);
     let mut overruns = 0;
     while limit.is_some() || overruns < OVERRUNS_MAX {
         let mut kept = Kept::new(&holder);
-        if let Ok(granted) = attempt(&holder, &keys, queues, max_waiters, &mut kept).await {
+        if let Ok(granted) = attempt(&holder, &keys, queues, how, &mut kept).await {
             let mut placed: Vec<_> = keys.iter().map(|key| key.1).zip(granted?).collect();
             placed.sort_unstable_by_key(|(place, _)| *place);
             // Last, so that the terms start now. If even this is slow, the first leases are about to expire.
@@ -153,20 +170,28 @@ async fn attempt<K: Key>(
     holder: &Arc<HolderState<K>>,
     keys: &[(K, usize)],
     queues: bool,
-    max_waiters: MaxWaiters,
+    (max_waiters, make): (MaxWaiters, Option<MakeRequest<K>>),
     kept: &mut Kept<'_, K>,
 ) -> Result<Granted<K>, Lost> {
     let request = |(key, _): &(K, usize)| {
         Acquire::new(holder.clone(), key.clone(), false).bounded(max_waiters)
     };
-    let window_max = if holder.leases.is_remote() { WINDOW_MAX } else { 1 };
+    let window_max = if holder.leases.is_remote() && make.is_none() { WINDOW_MAX } else { 1 };
     let mut streak_start = 0;
     while kept.len() < keys.len() {
         let rest = &keys[kept.len()..];
         let window = (kept.len() - streak_start).min(window_max).min(rest.len());
         if window <= 1 {
-            let next = request(&rest[0]);
-            match kept.during(if queues { next } else { next.timeout(Duration::ZERO) }).await? {
+            let limit = (!queues).then_some(Duration::ZERO);
+            let granted = match make {
+                Some(make) => {
+                    kept.during(make(holder, rest[0].0.clone(), limit, max_waiters)).await
+                }
+                None => {
+                    kept.during(limit.into_iter().fold(request(&rest[0]), Acquire::timeout)).await
+                }
+            };
+            match granted? {
                 Ok(lease) => kept.push(lease)?,
                 Err(error) => return Ok(Err(error)),
             }

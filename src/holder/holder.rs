@@ -52,6 +52,8 @@ impl<K: Key> Holder<K> {
     /// Returns a request for a lease on a resource: await it, or [wait](Acquire::wait) for it. It waits until no other
     /// request holds the resource. `acquire(key).if_free().wait()` does not wait: see [`if_free`](Acquire::if_free).
     ///
+    /// This is a plain lease. It does not conflict with [permits, shared or exclusive leases](crate::permits) on the key.
+    ///
     /// # Example
     ///
     /// ```
@@ -115,6 +117,9 @@ impl<K: Key> Holder<K> {
     /// Requests that want the same resources never wait for each other without end, whatever the order in which they
     /// name them: each acquires them in the order of `Ord`, and keeps those that it has meanwhile. If it loses one, it
     /// begins again. This does not help holders that acquire one by one, in an order of their own.
+    ///
+    /// These are plain leases: they exclude neither readers nor writers. For that, use
+    /// [`exclusive_all`](Self::exclusive_all).
     ///
     /// # Example
     ///

@@ -200,7 +200,8 @@ impl<K: Key> Leases<K> {
     /// Returns the name of the holder that has a resource at the moment, and does not ask for the resource. By the time
     /// of the answer it may be over.
     ///
-    /// The name is `None` if the resource is free, or was acquired from the [table](crate::table) directly.
+    /// The name is `None` if the resource is free, or was acquired from the [table](crate::table) directly. This sees
+    /// only plain leases; [`owners`](Self::owners) sees every kind.
     ///
     /// # Example
     ///
@@ -224,7 +225,7 @@ impl<K: Key> Leases<K> {
     ///
     /// It compares holders. If several tasks share a holder, one task may hold the lease while another one waits. Then the
     /// circle may not be a deadlock. There may be more circles than are reported, but each holder that is in one is in a
-    /// reported one.
+    /// reported one. This sees only plain leases; [`all_deadlocks`](Self::all_deadlocks) sees every kind.
     ///
     /// # Example
     ///
@@ -264,6 +265,8 @@ impl<K: Key> Leases<K> {
     ///
     /// The grace replaces the rest of the term, also if it is longer. If the holder hangs, the next request is granted an
     /// eighth of the holder's term after the grace.
+    ///
+    /// This reaches only the plain lease; [`revoke_owners`](Self::revoke_owners) reaches every kind.
     ///
     /// # Errors
     ///

@@ -29,6 +29,7 @@ use crate::store::page::SLOTS;
 use crate::store::stripes::Stripes;
 use crate::store::word::TICK_BITS;
 use crate::sync::atomic::{AtomicBool, AtomicU64};
+use crate::sync::Lock;
 use crate::sync::std_arc::Arc;
 use crate::sync::{Mutex, epoch};
 use crate::table::builder::error::{BuildError, SHARDS_MAX};
@@ -449,7 +450,6 @@ impl<K: Key, S: BuildHasher, C: Clock> Builder<K, S, C> {
         let window = TickWindow { now: clock.now(), reach, max_term: term_ticks };
         let depth = initial_depth(self.settings.capacity, shards);
         let admission = self.settings.admission(shards, depth, retention);
-        let pinned = epoch::pin();
         let stripes = if self.settings.small { Stripes::small() } else { Stripes::new(processors) };
         if self.settings.measured {
             stripes.start_measuring(rate);
@@ -459,7 +459,7 @@ impl<K: Key, S: BuildHasher, C: Clock> Builder<K, S, C> {
         let policy = self.settings.policy(expiry.layout(), shards << depth);
         let arena = Arc::new(Arena::new(policy));
         let (shards, shortcut) =
-            Shard::all((shards, depth), window, &arena, &due_pages, &stripes, &pinned);
+            Shard::all((shards, depth), window, &arena, &due_pages, &stripes, &epoch::pin());
         let engine = Engine {
             rate,
             limits,
@@ -477,6 +477,7 @@ impl<K: Key, S: BuildHasher, C: Clock> Builder<K, S, C> {
             sweeper_thread: SweeperThread::new(expiry.sweeper, expiry.is_shared),
             timers: Timers::new(expiry.alarm.clone()),
             max_capacity: self.settings.max_capacity.unwrap_or(usize::MAX),
+            companion: Lock::new(None),
             hasher: self.hasher,
             clock,
             events: expiry.events,

@@ -3,6 +3,7 @@
 
 extern crate support;
 
+mod guarantees;
 mod leadership;
 mod permits;
 mod reads;

@@ -86,6 +86,12 @@ impl Odd {
     }
 }
 
+impl std::fmt::Debug for Odd {
+    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        self.id.fmt(f)
+    }
+}
+
 impl Hash for Odd {
     fn hash<H: Hasher>(&self, hasher: &mut H) {
         self.census.happens(Op::Hash, self.id);

@@ -1,33 +1,31 @@
 //! The backend for in-process plain leases: the lease table itself.
 
-use core::future::{Future, poll_fn};
 use core::hash::BuildHasher;
 use core::mem::{self, MaybeUninit};
-use core::pin::{Pin, pin};
-use core::task::{Poll, Waker};
+use core::task::Waker;
 use core::time::Duration;
 use std::collections::HashMap;
 
+use super::revoked::{end_of, end_of_unheld};
 use crate::clock::Clock;
+use crate::engine::companion::CompanionHost;
 use crate::engine::first_try::FirstTry;
 use crate::engine::inspect::{LeaseInfo, Revoke};
 use crate::engine::state::Engine;
 use crate::engine::wait::{GrantedOrQueued, NotQueued};
 use crate::error::{Held, TryAcquireError};
-use crate::holder::ended::Over;
 use crate::holder::error::{AcquireError, Cause, RevokeError, Unreachable};
 use crate::holder::grant::Grant;
 use crate::holder::reply::Reply;
 use crate::holder::role::Mode;
 use crate::holder::short::index::{Occupant, ShortIndex};
-use crate::holder::state::backend::{Backend, Control, Options, Place, Queues, Source, Turn};
+use crate::holder::state::backend::{Backend, Control, Options, Place, Queue, Queues, Source, Turn};
 use crate::holder::state::{LeasesState, Tenure};
 use crate::holder::time::base::{Timebase, acquire_error};
-use crate::holder::time::sleep::Sleep;
 use crate::holder::unshared::Unshared;
-use crate::id::{HolderId, Token};
+use crate::id::HolderId;
 use crate::monitor::stats::Stats;
-use crate::monitor::waiting::Circle;
+use crate::monitor::waiting::{Circle, Waiting};
 use crate::store::handle::{GrantId, Handle};
 use crate::store::hash::Hash;
 use crate::store::key::Key;
@@ -259,6 +257,16 @@ impl<K: Key, S: BuildHasher + Send + Sync + 'static, C: Clock> Backend<K> for En
         (outcome.ok().and_then(|handle| self.grant_for(own, handle)), waker)
     }
 
+    fn queues(&self) -> Vec<Queue<K>> {
+        let queue = |it: Waiting<K>| Queue {
+            key: it.key,
+            needs_one: false,
+            holders: Vec::from_iter(it.holder.map(|id| (id, it.token.get()))),
+            waiters: it.waiters.iter().map(|waiter| waiter.holder).collect(),
+        };
+        self.waiting().into_iter().map(queue).collect()
+    }
+
     fn list_waiters(&self, leases: &LeasesState<K>, holdings: Queues<'_, '_, K>) {
         let mut queues: HashMap<K, _> =
             self.waiting().into_iter().map(|it| (it.key, it.waiters)).collect();
@@ -310,13 +318,11 @@ impl<K: Key, S: BuildHasher + Send + Sync + 'static, C: Clock> Control<K> for En
                 }
             };
             if is_revoked {
-                let (time, table) = (leases.time.clone(), leases.control.clone());
-                return Reply::new(end_in_table(
-                    time,
-                    table,
-                    (key, found.token),
-                    tenure.map(Over::new),
-                ));
+                let table = leases.control.clone();
+                let remaining = move || {
+                    Some(table.inspect(&key).filter(|it| it.token == found.token)?.remaining)
+                };
+                return end_of_unheld(leases.time.clone(), remaining, tenure);
             }
         }
         Reply::new(async { Err(RevokeError::NotHeld) })
@@ -342,34 +348,11 @@ impl<K: Key, S: BuildHasher + Send + Sync + 'static, C: Clock> Control<K> for En
         self.read_stats()
     }
 
+    fn companion_host(self: Arc<Self>) -> Option<Arc<dyn CompanionHost<K>>> {
+        Some(self)
+    }
+
     fn circles(&self, main_id: &dyn Fn(HolderId) -> HolderId) -> Vec<Circle<K>> {
         Engine::circles(self, main_id)
     }
-}
-
-/// Waits for the end of a lease that is being revoked.
-fn end_of<K: Key>(tenure: Tenure<K>) -> Reply<Result<(), RevokeError>> {
-    Reply::new(async {
-        Over::new(tenure).await;
-        Ok(())
-    })
-}
-
-/// Waits for the end of a lease that no holder has: a caller of the raw table does, or a request that was not polled yet.
-/// The table is polled, as nothing else may notice the end. `request` is ready at once if that request releases it.
-async fn end_in_table<K: Key>(
-    time: Arc<dyn Timebase>,
-    table: Arc<dyn Control<K>>,
-    (key, token): (K, Token),
-    mut request: Option<Over<K>>,
-) -> Result<(), RevokeError> {
-    while let Some(found) = table.inspect(&key).filter(|found| found.token == token) {
-        let mut pause = pin!(Sleep::new(time.clone(), found.remaining / 8));
-        poll_fn(|cx| match request.take_if(|over| Pin::new(over).poll(cx).is_ready()) {
-            Some(_) => Poll::Ready(()),
-            None => pause.as_mut().poll(cx),
-        })
-        .await;
-    }
-    Ok(())
 }

@@ -8,6 +8,7 @@
 
 mod fenced;
 mod held;
+mod owners;
 mod request;
 
 pub use self::fenced::{FencedSlots, SlotToken};

@@ -9,14 +9,14 @@ use core::task::{Context, Poll};
 use core::time::Duration;
 
 use super::held::{Permit, SharedLease};
+use super::owners;
 use crate::engine::first_try::FirstTry;
 use crate::holder::acquire::Acquire;
-use crate::holder::backend::permits::LocalSlots;
+use crate::holder::acquire_all::{AcquireAll, Next};
 use crate::holder::error::AcquireError;
 use crate::holder::holder::Holder;
 use crate::holder::lease::Lease;
 use crate::holder::remote::gate::{GatedRequest, Granted, MAX_REMOTE_HOLDERS, with_own_token};
-use crate::holder::remote::host;
 use crate::holder::role::Role;
 use crate::holder::state::{HolderState, Tenure};
 use crate::holder::time::composite::Composite;
@@ -105,6 +105,40 @@ impl<K: Key> Holder<K> {
     pub fn exclusive(&self, key: impl IntoKey<K>) -> AcquireExclusive<K> {
         AcquireExclusive(Request::new(self.state(), key.into_key(), Role::Exclusive))
     }
+
+    /// Returns a request for [exclusive](Self::exclusive) leases on several keys, all or none. Like
+    /// [`acquire_all`](Self::acquire_all), it takes them in the order of `Ord`, so such requests cannot deadlock.
+    ///
+    /// **They do not conflict with plain leases**, including those of `acquire_all`.
+    ///
+    /// # Example
+    ///
+    /// ```
+    /// use leasehold::Leases;
+    /// use std::time::Duration;
+    ///
+    /// let me = Leases::new().holder("teller", Duration::from_secs(5));
+    /// let _both = me.exclusive_all(["to", "from"]).wait()?;
+    /// assert!(me.shared("from").if_free().wait().is_err());
+    /// # Ok::<(), leasehold::AcquireError>(())
+    /// ```
+    pub fn exclusive_all<Q: IntoKey<K>>(&self, keys: impl IntoIterator<Item = Q>) -> AcquireAll<K>
+    where
+        K: Ord,
+    {
+        self.acquire_all(keys).with_requests(next_exclusive)
+    }
+}
+
+fn next_exclusive<K: Key>(
+    holder: &HolderState<K>,
+    key: K,
+    limit: Option<Duration>,
+    max_waiters: MaxWaiters,
+) -> Next<K> {
+    let mut request = Request::new(holder, key, Role::Exclusive);
+    (request.limit, request.max_waiters) = (limit, max_waiters);
+    Box::pin(AcquireExclusive(request))
 }
 
 #[cold]
@@ -119,10 +153,8 @@ fn invalid_limit(limit: usize) -> AcquireError {
 /// Creates the holder's twin, and the backend if this is its first use.
 #[cold]
 fn create_twin<K: Key>(holder: &HolderState<K>) -> Result<&Arc<HolderState<K>>, AcquireError> {
-    let leases = &holder.leases;
-    let remote = host::permits(leases)?;
-    let source = || remote.unwrap_or_else(|| LocalSlots::source(leases.time.clone()));
-    holder.create_twin(source).ok_or(AcquireError::HolderEnded)
+    owners::source(&holder.leases)?;
+    holder.create_twin().ok_or(AcquireError::HolderEnded)
 }
 
 struct Request<K: Key> {

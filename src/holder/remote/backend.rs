@@ -7,13 +7,14 @@ use core::any::Any;
 use core::task::Waker;
 use core::time::Duration;
 
+use super::gate::MAX_REMOTE_HOLDERS;
 use super::host::{Host, Request, ScopeLink};
 use crate::engine::inspect::LeaseInfo;
 use crate::holder::error::{AcquireError, RevokeError, Unreachable};
 use crate::holder::grant::Grant;
 use crate::holder::reply::Reply;
-use crate::holder::role::Role;
-use crate::holder::state::backend::{Backend, Control, Options, Place, Turn};
+use crate::holder::role::{Mode, READER_MARK, Role};
+use crate::holder::state::backend::{Backend, Control, Options, Owners, Place, Turn};
 use crate::holder::state::{LeasesState, Tenure};
 use crate::monitor::stats::Stats;
 use crate::store::key::Key;
@@ -25,6 +26,18 @@ pub(super) struct RemoteBackend<K, H> {
     pub(super) host: Arc<dyn Host<H>>,
     pub(super) host_key: Box<dyn Fn(&K) -> H + Send + Sync>,
     pub(super) scope: Option<Arc<ScopeLink>>,
+}
+
+impl<K, H> RemoteBackend<K, H> {
+    /// Returns every role in which the grantor can store a permit, a reader or a writer of a key.
+    fn roles(&self, key: &K) -> impl Iterator<Item = (Role, Mode)> {
+        let is_supported = self.host.stored_key(&(self.host_key)(key), Role::Exclusive).is_some();
+        let slots = 0..MAX_REMOTE_HOLDERS as u16;
+        let readers = slots.clone().map(|slot| (Role::Shared(slot), Mode::Shared));
+        let permits = slots.map(|slot| (Role::Permit(slot), Mode::Permit { slot: slot.into() }));
+        let all = readers.chain([(Role::Exclusive, Mode::Exclusive)]).chain(permits);
+        all.filter(move |_| is_supported)
+    }
 }
 
 impl<K: Key, H> Backend<K> for RemoteBackend<K, H> {
@@ -56,6 +69,32 @@ impl<K: Key, H> Backend<K> for RemoteBackend<K, H> {
 
     fn leave(&self, own: &Tenure<K>, _: Place) -> (Option<Grant>, Option<Waker>) {
         self.host.leave(own.id())
+    }
+
+    fn owners(&self, _: &LeasesState<K>, key: &K) -> Reply<Result<Owners, Unreachable>> {
+        let find = |(role, mode)| (self.host.find((self.host_key)(key), role), mode);
+        let replies: Vec<_> = self.roles(key).map(find).collect();
+        Reply::new(async {
+            let mut owners = Vec::new();
+            for (reply, mode) in replies {
+                // A reader that passes the gate is not a writer.
+                let is_owner =
+                    |name: &Arc<str>| mode != Mode::Exclusive || !name.ends_with(READER_MARK);
+                owners
+                    .extend(reply.await?.map(|it| it.0).filter(is_owner).map(|name| (name, mode)));
+            }
+            Ok(owners)
+        })
+    }
+
+    fn revoke_owners(
+        &self,
+        _: &LeasesState<K>,
+        key: &K,
+        grace: Duration,
+    ) -> Vec<Reply<Result<(), RevokeError>>> {
+        let revoke = |(role, _)| self.host.revoke((self.host_key)(key), role, None, grace);
+        self.roles(key).map(revoke).collect()
     }
 }
 

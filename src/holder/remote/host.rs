@@ -116,15 +116,9 @@ pub(super) fn of<K: Key>(leases: &LeasesState<K>) -> Option<&Arc<dyn Host<K>>> {
     leases.control.connection()?.downcast_ref()
 }
 
-/// Returns the source of permits and shared leases, or `None` for in-process leases.
-pub(crate) fn permits<K: Key>(leases: &LeasesState<K>) -> Result<Option<Source<K>>, AcquireError> {
-    match of(leases) {
-        Some(host) => {
-            Ok(Some(Source { backend: leases.plain.backend.clone(), keeper: host.slots() }))
-        }
-        None if leases.is_remote() => Err(AcquireError::Failed(
-            "permits and shared leases need the connection's own `Leases`".into(),
-        )),
-        None => Ok(None),
-    }
+/// Returns the source of permits and shared leases on a connection.
+pub(crate) fn permits<K: Key>(leases: &LeasesState<K>) -> Result<Source<K>, AcquireError> {
+    let reason = "permits and shared leases need the connection's own `Leases`";
+    let host = of(leases).ok_or_else(|| AcquireError::Failed(reason.into()))?;
+    Ok(Source { backend: leases.plain.backend.clone(), keeper: host.slots() })
 }

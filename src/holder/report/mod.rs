@@ -4,3 +4,4 @@ pub(super) mod deadlock;
 pub(super) mod ends;
 pub(super) mod holdings;
 pub(super) mod recordings;
+mod wait_graph;

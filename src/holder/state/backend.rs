@@ -14,6 +14,7 @@ use core::time::Duration;
 
 use super::leases::LeasesState;
 use super::tenure::Tenure;
+use crate::engine::companion::CompanionHost;
 use crate::engine::first_try::FirstTry;
 use crate::engine::inspect::LeaseInfo;
 use crate::grantor::Payload;
@@ -66,6 +67,19 @@ pub(crate) enum Turn {
 pub(crate) type Queues<'a, 'h, K> =
     &'a mut dyn Iterator<Item = (&'h K, Mode, &'h mut Vec<Arc<str>>)>;
 
+/// The names and modes of a key's holders.
+pub(crate) type Owners = Vec<(Arc<str>, Mode)>;
+
+/// A resource that has waiters, at one moment.
+pub(crate) struct Queue<K> {
+    pub(crate) key: K,
+    /// Whether a waiter needs any one holder to leave, rather than all of them.
+    pub(crate) needs_one: bool,
+    /// Each with a number that its next grant will not have.
+    pub(crate) holders: Vec<(HolderId, u64)>,
+    pub(crate) waiters: Vec<HolderId>,
+}
+
 /// Serves requests for one kind of lease.
 pub(crate) trait Backend<K: Key>: Send + Sync {
     /// Grants an uncontended request without a waker, if the backend can, and writes the lease to the cell.
@@ -89,6 +103,26 @@ pub(crate) trait Backend<K: Key>: Send + Sync {
 
     /// Stores the names of each queue's waiters in the first holding that they wait for, if this process knows them.
     fn list_waiters(&self, _: &LeasesState<K>, _: Queues<'_, '_, K>) {}
+
+    /// Returns the resources that have waiters, if this process knows them.
+    fn queues(&self) -> Vec<Queue<K>> {
+        Vec::new()
+    }
+
+    /// Returns the holders of a key that [`Control::owner`] does not see.
+    fn owners(&self, _: &LeasesState<K>, _: &K) -> Reply<Result<Owners, Unreachable>> {
+        Reply::new(async { Ok(Vec::new()) })
+    }
+
+    /// Revokes the leases on a key that [`Control::revoke`] does not reach.
+    fn revoke_owners(
+        &self,
+        _: &LeasesState<K>,
+        _: &K,
+        _grace: Duration,
+    ) -> Vec<Reply<Result<(), RevokeError>>> {
+        Vec::new()
+    }
 
     /// Returns the metrics that [`Control::stats`] does not include.
     fn stats(&self) -> Stats {
@@ -150,6 +184,11 @@ pub(crate) trait Control<K: Key>: Send + Sync {
 
     /// Returns the key under which a lease is stored, if that is not its own.
     fn stored_key(&self, _: &K, _: Role) -> Option<String> {
+        None
+    }
+
+    /// Returns the table, if it grants the leases itself.
+    fn companion_host(self: Arc<Self>) -> Option<Arc<dyn CompanionHost<K>>> {
         None
     }
 

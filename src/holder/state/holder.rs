@@ -162,9 +162,9 @@ impl<K: Key> HolderState<K> {
         self.twin.get()?.as_ref()
     }
 
-    /// Returns the twin, or `None` if the holder was ended without one. The first twin of the leases calls `source`.
-    pub(crate) fn create_twin(&self, source: impl FnOnce() -> Source<K>) -> Option<&Arc<Self>> {
-        let source = NonNull::from(self.leases.permits.get_or_init(source));
+    /// Returns the twin, or `None` if the holder was ended without one. The leases have their source of permits.
+    pub(crate) fn create_twin(&self) -> Option<&Arc<Self>> {
+        let source = NonNull::from(self.leases.permits.get()?);
         let twin =
             || Some(Self::with(source, self.leases.clone(), self.name.clone(), self.terms, None));
         self.twin.get_or_init(twin).as_ref()
@@ -211,6 +211,13 @@ impl<K: Key> HolderState<K> {
     /// Returns a number that the lanes of a holder share, and no other living holder has.
     pub(super) fn identity(&self) -> usize {
         self.root.as_ref().map_or(ptr::from_ref(self), Weak::as_ptr).addr()
+    }
+
+    /// Like [`identity`](Self::identity), but the same for a holder and its twin.
+    pub(crate) fn family(&self) -> usize {
+        let root = self.root.as_ref().and_then(Weak::upgrade);
+        let root = root.as_deref().unwrap_or(self);
+        root.twin().map_or(root, |twin| twin).identity()
     }
 
     pub(super) fn first_id(&self) -> HolderId {

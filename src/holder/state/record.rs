@@ -7,7 +7,8 @@ use core::time::Duration;
 
 use super::Tenure;
 use crate::holder::error::Cause;
-use crate::monitor::recording::log::{EXPIRED, Log, RELEASED, What};
+use crate::holder::role::Mode;
+use crate::monitor::recording::log::{EXPIRED, Log, RELEASED, Seat, What};
 use crate::store::key::Key;
 
 impl<K: Key> Tenure<K> {
@@ -45,7 +46,13 @@ impl<K: Key> Tenure<K> {
         if let Some(lease) = self.held() {
             let rate = self.holder.leases.rate;
             let began = || self.began().map(|tick| rate.duration_floor(tick));
-            self.record_begin(What::Lease(lease.token()), began);
+            let seat = match self.mode() {
+                Mode::Plain => Seat::Plain,
+                Mode::Permit { slot } => Seat::Permit(slot),
+                Mode::Shared => Seat::Reader,
+                Mode::Exclusive => Seat::Writer,
+            };
+            self.record_begin(What::Lease(lease.token(), seat), began);
         }
     }
 

@@ -32,8 +32,6 @@ pub(crate) trait Timebase: Send + Sync {
     /// Converts a time to ticks, up to the table's longest term.
     fn ticks_at_most(&self, time: Duration) -> u64;
 
-    fn is_closed(&self) -> bool;
-
     /// Returns whether the sweeper runs, or the table is swept by hand.
     fn is_swept(&self) -> bool;
 
@@ -79,10 +77,6 @@ impl<K: Key, S: BuildHasher + Send + Sync + 'static, C: Clock> Timebase for Engi
 
     fn ticks_at_most(&self, time: Duration) -> u64 {
         self.rate.ticks_floor(time).min(self.limits.max_term)
-    }
-
-    fn is_closed(&self) -> bool {
-        Engine::is_closed(self)
     }
 
     fn is_swept(&self) -> bool {

@@ -18,9 +18,18 @@ pub(crate) const RELEASED: &str = "released";
 pub(crate) enum What {
     /// A request that waited in a queue.
     Wait,
-    Lease(Token),
+    Lease(Token, Seat),
     /// A write that was refused. It has no length.
     Refused(Token),
+}
+
+/// Which part of a key a lease holds. Leases in one seat never overlap, except for readers.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
+pub(crate) enum Seat {
+    Plain,
+    Permit(usize),
+    Reader,
+    Writer,
 }
 
 /// One thing that happened on a resource. The key is shared, so that no code of the user's runs when an entry is

@@ -128,9 +128,11 @@ impl Picture {
     fn lane(&mut self, lane: &Lane) {
         let y = self.y;
         self.text("lh-ink", Anchor::Start, (12.0, y + 17.0), &shortened(&lane.name, NAME));
-        lane.leases.iter().for_each(|lease| self.lease(lease, y));
+        for row in &lane.leases {
+            row.iter().for_each(|lease| self.lease(lease, self.y));
+            self.y += LEASE;
+        }
         lane.refusals.iter().for_each(|refusal| self.cross(self.x(refusal.at), y + LEASE / 2.0));
-        self.y += LEASE;
         self.labels(lane);
         for row in &lane.waits {
             row.iter().for_each(|wait| self.wait(wait));
@@ -174,7 +176,11 @@ impl Picture {
 
     /// Says which leases were lost, and which writes were refused. A label for which there is no room is left out.
     fn labels(&mut self, lane: &Lane) {
-        let lost = lane.leases.iter().filter(|lease| lease.end.is_some_and(|end| end != RELEASED));
+        let lost = lane
+            .leases
+            .iter()
+            .flatten()
+            .filter(|lease| lease.end.is_some_and(|end| end != RELEASED));
         let lost = lost.map(|lease| (lease.until, lease.end.unwrap_or_default().to_owned()));
         let refusals = lane.refusals.iter();
         let refused = refusals.map(|it| (it.at, format!("write refused: {}", it.holder)));
@@ -205,7 +211,7 @@ impl Picture {
 
     /// Explains the signs that are in the picture.
     fn legend(&mut self, timeline: &Timeline) {
-        let mut leases = timeline.lanes.iter().flat_map(|lane| &lane.leases);
+        let mut leases = timeline.lanes.iter().flat_map(|lane| &lane.leases).flatten();
         let mut notes = vec![format!("from {}", timeline.clock(Duration::ZERO))];
         if leases.any(|lease| lease.end == Some(EXPIRED)) {
             notes.push("hatched: the holder did not renew its lease".to_owned());

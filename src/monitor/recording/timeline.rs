@@ -6,7 +6,7 @@ use std::collections::{BTreeSet, HashMap};
 use std::time::{SystemTime, UNIX_EPOCH};
 
 use crate::id::Token;
-use crate::monitor::recording::log::{Entry, Snapshot, What};
+use crate::monitor::recording::log::{Entry, Seat, Snapshot, What};
 
 /// A lease, or a request that waited.
 #[derive(Debug)]
@@ -34,8 +34,8 @@ pub(crate) struct Refusal {
 #[derive(Debug)]
 pub(crate) struct Lane {
     pub(crate) name: String,
-    /// One after the other.
-    pub(crate) leases: Vec<Span>,
+    /// Leases in rows, of which there is at least one. Only permits and shared leases need more.
+    pub(crate) leases: Vec<Vec<Span>>,
     /// Requests that waited, in rows. Those in one row did not overlap.
     pub(crate) waits: Vec<Vec<Span>>,
     pub(crate) refusals: Vec<Refusal>,
@@ -105,7 +105,7 @@ impl Lane {
     /// Arranges the entries about one resource, which are sorted by their beginnings.
     fn of<K>(name: String, entries: &[&Entry<K>], start: Duration, now: Duration) -> Self {
         let (mut leases, mut waits, mut refusals) = (Vec::<Span>::new(), Vec::new(), Vec::new());
-        let mut holders = HashMap::new();
+        let (mut holders, mut last_in_seat) = (HashMap::new(), HashMap::new());
         for entry in entries {
             let holder = entry.holder.as_deref().unwrap_or_default();
             let from = entry.from.saturating_sub(start);
@@ -123,10 +123,11 @@ impl Lane {
                     let holder = late.map_or_else(|| format!("token {token}"), str::to_owned);
                     refusals.push(Refusal { holder, token, at: from });
                 }
-                What::Lease(token) => {
+                What::Lease(token, seat) => {
                     // The end of a lease may be noticed after the next one was granted.
-                    if let Some(last) = leases.last_mut() {
-                        last.until = last.until.min(from);
+                    let last = last_in_seat.insert(seat, leases.len());
+                    if let Some(last) = last.filter(|_| seat != Seat::Reader) {
+                        leases[last].until = leases[last].until.min(from);
                     }
                     holders.insert(token, holder);
                     leases.push(span(Some(token)));
@@ -134,6 +135,8 @@ impl Lane {
                 What::Wait => waits.push(span(None)),
             }
         }
+        let mut leases = rows(leases);
+        leases.resize_with(leases.len().max(1), Vec::new);
         Self { name, leases, waits: rows(waits), refusals }
     }
 }

@@ -14,7 +14,7 @@ pub(crate) fn write(timeline: &Timeline) -> String {
     }
     let mut thread = 0;
     for lane in &timeline.lanes {
-        let rows = [(lane.name.clone(), lane.leases.as_slice())].into_iter();
+        let rows = lane.leases.iter().map(|row| (lane.name.clone(), row.as_slice()));
         let waits =
             lane.waits.iter().map(|row| (format!("{}: waiting", lane.name), row.as_slice()));
         let first = thread + 1;

@@ -1,6 +1,7 @@
 //! Permits, and shared and exclusive leases. Scenarios run in process and on a grantor.
 
 mod local;
+mod mixed;
 mod remote;
 mod semaphore;
 mod shared;

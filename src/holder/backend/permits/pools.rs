@@ -1,21 +1,68 @@
 //! The keys that have permits, readers or a writer, and the rule for admitting one more.
 
+use core::iter;
+use core::ops::Deref;
 use std::collections::BTreeMap;
 
 use slab::Slab;
 
 use crate::holder::role::Role;
+use crate::holder::state::backend::Place;
+use crate::store::hash::Hash;
+use crate::sync::std_arc::Arc;
 
 /// Ends a chain.
-const NONE: usize = usize::MAX;
+pub(super) const NONE: usize = usize::MAX;
+
+/// Where to look for a key's semaphore, or for its read-write lock.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(super) struct Address {
+    pub(super) hash: Hash,
+    pub(super) is_permit: bool,
+}
+
+impl Address {
+    /// Returns the address of a request that waits.
+    pub(super) fn of(place: Place, role: Role) -> Self {
+        Self { hash: Hash::from_bits(place.queue), is_permit: matches!(role, Role::Permit(_)) }
+    }
+
+    #[inline(always)]
+    pub(super) fn shard(self) -> u16 {
+        (self.hash.bits() >> 48) as u16
+    }
+}
+
+/// A key that can be cloned without running user code.
+#[derive(Clone)]
+pub(super) enum PoolKey<K> {
+    /// A string or an integer.
+    Standard(K),
+    Custom(Arc<K>),
+}
+
+impl<K> Deref for PoolKey<K> {
+    type Target = K;
+
+    #[inline(always)]
+    fn deref(&self) -> &K {
+        match self {
+            Self::Standard(key) => key,
+            Self::Custom(key) => key,
+        }
+    }
+}
 
 /// One key's semaphore or read-write lock. It exists while it has a holder.
 pub(super) struct Pool<K> {
-    pub(super) key: K,
-    hash: u64,
+    pub(super) key: PoolKey<K>,
+    pub(super) at: Address,
+    /// Later pools of the shard have larger numbers.
+    pub(super) serial: u64,
     /// The next pool in the same bucket.
     next: usize,
-    holders: u32,
+    /// The head of the list of its grants.
+    pub(super) newest_grant: usize,
     /// This slot and all higher ones are free.
     unused: u32,
     has_writer: bool,
@@ -32,20 +79,18 @@ struct Crowd {
 }
 
 impl<K> Pool<K> {
-    /// Adds a holder if there is room, and returns its slot. Ignores the queue.
+    /// Returns a slot for one more holder if there is room. Ignores the queue. The caller adds the grant.
     #[inline(always)]
     pub(super) fn admit(&mut self, role: Role) -> Option<u16> {
-        let slot = match role {
+        Some(match role {
             Role::Permit(last) => self.take_slot(last)?,
             Role::Shared(_) if !self.has_writer => 0,
-            Role::Exclusive if self.holders == 0 => {
+            Role::Exclusive if !self.is_held() => {
                 self.has_writer = true;
                 0
             }
             _ => return None,
-        };
-        self.holders += 1;
-        Some(slot)
+        })
     }
 
     #[inline(always)]
@@ -61,10 +106,9 @@ impl<K> Pool<K> {
         Some(slot)
     }
 
-    /// Removes a holder.
+    /// Frees the slot of a holder.
     #[inline(always)]
     pub(super) fn vacate(&mut self, slot: u16) {
-        self.holders -= 1;
         self.has_writer = false;
         if self.unused == u32::from(slot) + 1 {
             self.unused -= 1;
@@ -74,7 +118,7 @@ impl<K> Pool<K> {
     }
 
     pub(super) fn is_held(&self) -> bool {
-        self.holders > 0
+        self.newest_grant != NONE
     }
 
     #[inline(always)]
@@ -100,32 +144,61 @@ pub(super) struct Pools<K> {
     pub(super) slab: Slab<Pool<K>>,
     /// The heads of the chains. The length is a power of two.
     buckets: Vec<usize>,
+    /// The serial of the newest pool.
+    serials: u64,
 }
 
-impl<K: Eq + Clone> Pools<K> {
+impl<K: Clone> Pools<K> {
     pub(super) fn new() -> Self {
-        Self { slab: Slab::new(), buckets: vec![NONE; 8] }
+        Self { slab: Slab::new(), buckets: vec![NONE; 8], serials: 0 }
+    }
+
+    /// Frees the memory of a table that has no pools. A lookup may be between two rounds, so the serials go on.
+    pub(super) fn shrink(&mut self) {
+        *self = Self { serials: self.serials, ..Self::new() };
     }
 
     #[inline(always)]
-    fn bucket(&self, hash: u64) -> usize {
-        hash as usize & (self.buckets.len() - 1)
+    fn bucket(&self, at: Address) -> usize {
+        at.hash.bits() as usize & (self.buckets.len() - 1)
     }
 
-    /// Returns the index of a key's pool, which may be new. If a method of the key panics, nothing has changed.
+    /// Returns the pools with an address, and their indices.
     #[inline(always)]
-    pub(super) fn find_or_insert(&mut self, hash: u64, key: &K) -> usize {
-        let bucket = self.bucket(hash);
-        let next = self.buckets[bucket];
-        let mut index = next;
-        while let Some(pool) = self.slab.get(index) {
-            if pool.hash == hash && pool.key == *key {
-                return index;
-            }
-            index = pool.next;
-        }
-        let key = key.clone();
-        let pool = Pool { key, hash, next, holders: 0, unused: 0, has_writer: false, crowd: None };
+    fn chain(&self, at: Address) -> impl Iterator<Item = (usize, &Pool<K>)> {
+        let entry = |index| Some((index, self.slab.get(index)?));
+        let chain =
+            iter::successors(entry(self.buckets[self.bucket(at)]), move |it| entry(it.1.next));
+        chain.filter(move |(_, pool)| pool.at == at)
+    }
+
+    #[inline(always)]
+    pub(super) fn find(&self, at: Address, is_it: impl Fn(&Pool<K>) -> bool) -> Option<usize> {
+        self.chain(at).find(|(_, pool)| is_it(pool)).map(|(index, _)| index)
+    }
+
+    /// Returns the serials and keys of the pools with an address that are newer than `serial`, and advances that.
+    pub(super) fn keys_after(&self, at: Address, serial: &mut u64) -> Vec<(u64, PoolKey<K>)> {
+        let after = core::mem::replace(serial, self.serials);
+        let newer = self.chain(at).filter(|(_, pool)| pool.serial > after);
+        newer.map(|(_, pool)| (pool.serial, pool.key.clone())).collect()
+    }
+
+    /// Adds a pool for a key that has none, and returns its index.
+    #[inline(always)]
+    pub(super) fn insert(&mut self, at: Address, key: PoolKey<K>) -> usize {
+        let bucket = self.bucket(at);
+        self.serials += 1;
+        let pool = Pool {
+            key,
+            at,
+            serial: self.serials,
+            next: self.buckets[bucket],
+            newest_grant: NONE,
+            unused: 0,
+            has_writer: false,
+            crowd: None,
+        };
         let index = self.slab.insert(pool);
         self.buckets[bucket] = index;
         if self.slab.len() > self.buckets.len() {
@@ -139,15 +212,16 @@ impl<K: Eq + Clone> Pools<K> {
         self.buckets = vec![NONE; 2 * self.buckets.len()];
         let mask = self.buckets.len() - 1;
         for (index, pool) in &mut self.slab {
-            pool.next = core::mem::replace(&mut self.buckets[pool.hash as usize & mask], index);
+            pool.next =
+                core::mem::replace(&mut self.buckets[pool.at.hash.bits() as usize & mask], index);
         }
     }
 
     /// Removes a pool, and returns its key.
     #[inline(always)]
-    pub(super) fn remove(&mut self, index: usize) -> K {
+    pub(super) fn remove(&mut self, index: usize) -> PoolKey<K> {
         let pool = self.slab.remove(index);
-        let bucket = self.bucket(pool.hash);
+        let bucket = self.bucket(pool.at);
         let mut link = &mut self.buckets[bucket];
         while *link != index {
             let next = *link;

@@ -4,42 +4,99 @@
 //! readers. A waiter is granted its lease when room appears, not when it is polled, so a hung one costs only its own slot.
 
 use core::cmp::Reverse;
+use core::iter;
 use core::task::Waker;
 use std::collections::BinaryHeap;
 
 use slab::Slab;
 
-use super::pools::Pools;
+use super::pools::{NONE, Pool, PoolKey, Pools};
 use crate::clock::TickRate;
-use crate::holder::role::Role;
+use crate::holder::role::{Mode, Role};
+use crate::holder::state::backend::Queue;
 use crate::holder::time::timer::Timer;
-use crate::id::Token;
+use crate::id::{HolderId, Token};
 use crate::monitor::stats::Stats;
-use crate::sync::std_arc::Arc;
 use crate::sync::wake::WakeOnDrop;
 
 pub(super) const NEVER: u64 = u64::MAX;
 
 /// A lease that keeps others out.
 #[derive(Clone, Copy)]
-pub(super) struct Grant {
-    pub(super) token: Token,
+pub(super) struct Seating {
+    /// No other grant of the shard has the same.
+    pub(super) serial: u64,
+    /// `None` until its request has collected it.
+    pub(super) token: Option<Token>,
+    pub(super) id: HolderId,
+    pub(super) role: Role,
     /// The slot can be granted again after this tick.
     pub(super) deadline: u64,
+    /// For its holder, the lease ends so many ticks earlier.
+    margin: u64,
     pool: usize,
+    /// Its neighbours in the pool's list of grants.
+    older: usize,
+    newer: usize,
     pub(super) slot: u16,
     pub(super) is_revoked: bool,
-    /// The holder was told that it has expired, so it can no longer be renewed.
+    /// It was found expired, so it can no longer be renewed.
     pub(super) is_expired: bool,
+}
+
+impl Seating {
+    /// Returns whether the lease is valid at a tick. If not, it stays expired.
+    pub(super) fn check(&mut self, tick: u64) -> bool {
+        self.is_expired |= self.deadline <= tick;
+        !self.is_expired
+    }
+
+    /// Returns the deadline, or 0 if the lease cannot be renewed.
+    #[inline(always)]
+    pub(super) fn renewable_until(&self) -> u64 {
+        if self.is_revoked || self.is_expired { 0 } else { self.deadline }
+    }
+
+    /// Stops renewals and moves the deadline. A second revocation can only shorten the lease.
+    pub(super) fn revoke(&mut self, deadline: u64, stats: &mut Stats) {
+        stats.notices += u64::from(!self.is_revoked);
+        self.deadline = if self.is_revoked { self.deadline.min(deadline) } else { deadline };
+        self.is_revoked = true;
+    }
+
+    pub(super) fn mode(&self) -> Mode {
+        match self.role {
+            Role::Permit(_) => Mode::Permit { slot: self.slot.into() },
+            Role::Exclusive => Mode::Exclusive,
+            _ => Mode::Shared,
+        }
+    }
+}
+
+/// What a request asks for. Times are in ticks.
+#[derive(Clone, Copy)]
+pub(super) struct Request {
+    pub(super) id: HolderId,
+    pub(super) role: Role,
+    pub(super) term: u64,
+    pub(super) margin: u64,
+}
+
+#[derive(Clone, Copy)]
+pub(super) enum Outcome {
+    Waiting,
+    /// The grant may expire before the waiter runs.
+    Granted {
+        index: usize,
+        serial: u64,
+    },
+    Closed,
 }
 
 pub(super) struct Waiter {
     pub(super) waker: Option<Waker>,
-    /// The index of its grant, and a copy, since the grant may expire before the waiter runs.
-    pub(super) granted: Option<(usize, Grant)>,
-    name: Arc<str>,
-    role: Role,
-    term: u64,
+    pub(super) outcome: Outcome,
+    request: Request,
     pool: usize,
     arrival: u64,
     since: u64,
@@ -48,7 +105,9 @@ pub(super) struct Waiter {
 /// The user's code that must run after the lock is released: tasks to wake, and keys to drop.
 pub(super) struct Deferred<K> {
     pub(super) wakers: Vec<Waker>,
-    pub(super) keys: Vec<K>,
+    pub(super) keys: Vec<PoolKey<K>>,
+    /// The latest deadline that was cut short without its holder. It is published before the lock is released.
+    pub(super) distrusted_until: u64,
 }
 
 impl<K> Drop for Deferred<K> {
@@ -59,7 +118,7 @@ impl<K> Drop for Deferred<K> {
 
 pub(super) struct Shard<K> {
     pub(super) pools: Pools<K>,
-    grants: Slab<Grant>,
+    pub(super) grants: Slab<Seating>,
     pub(super) waiters: Slab<Waiter>,
     /// When to check each index of `grants` for expiry. A check outlives its grant and serves the next ones at that index,
     /// so that granting, renewing and releasing rarely touch the heap.
@@ -68,12 +127,12 @@ pub(super) struct Shard<K> {
     checks: BinaryHeap<Reverse<(u64, usize)>>,
     /// Fires one tick after the first check.
     pub(super) timer: Timer,
-    /// `grants` also numbers the tokens, and `waits` the arrivals.
+    /// `grants` also numbers the grants, and `waits` the arrivals.
     pub(super) stats: Stats,
     rate: TickRate,
 }
 
-impl<K: Eq + Clone> Shard<K> {
+impl<K: Clone> Shard<K> {
     pub(super) fn new(rate: TickRate) -> Self {
         Self {
             pools: Pools::new(),
@@ -87,98 +146,152 @@ impl<K: Eq + Clone> Shard<K> {
         }
     }
 
-    /// Grants a new request if there is room and nobody waits.
+    /// Grants a new request if there is room and nobody waits. Returns the index of the grant.
     #[inline(always)]
-    pub(super) fn try_grant(
-        &mut self,
-        pool: usize,
-        role: Role,
-        deadline: u64,
-    ) -> Option<(usize, Grant)> {
-        let found = &mut self.pools.slab[pool];
-        if found.has_waiters() {
-            return None;
-        }
-        let slot = found.admit(role)?;
-        Some(self.grant(pool, slot, deadline))
+    pub(super) fn try_grant(&mut self, pool: usize, request: Request, now: u64) -> Option<usize> {
+        if self.pools.slab[pool].has_waiters() { None } else { self.grant(pool, request, now) }
     }
 
     #[inline(always)]
-    fn grant(&mut self, pool: usize, slot: u16, deadline: u64) -> (usize, Grant) {
+    fn grant(&mut self, pool: usize, request: Request, now: u64) -> Option<usize> {
+        let (found, Request { id, role, term, margin }) = (&mut self.pools.slab[pool], request);
+        let (slot, deadline, older) =
+            (found.admit(role)?, now.saturating_add(term), found.newest_grant);
         self.stats.grants += 1;
-        let token = Token::new(self.stats.grants).expect("the count is positive");
-        let grant = Grant { token, deadline, pool, slot, is_revoked: false, is_expired: false };
-        let index = self.grants.insert(grant);
+        let index = self.grants.insert(Seating {
+            serial: self.stats.grants,
+            token: None,
+            id,
+            role,
+            deadline,
+            margin,
+            pool,
+            older,
+            newer: NONE,
+            slot,
+            is_revoked: false,
+            is_expired: false,
+        });
+        found.newest_grant = index;
+        if let Some(older) = self.grants.get_mut(older) {
+            older.newer = index;
+        }
         self.check_by(index, deadline);
-        (index, grant)
+        Some(index)
     }
 
-    /// Returns a grant, unless it was released or reclaimed.
+    /// Returns a collected grant, unless it was released or reclaimed.
     #[inline(always)]
-    pub(super) fn find(&mut self, index: usize, token: Token) -> Option<(&mut Grant, &mut Stats)> {
-        Some((self.grants.get_mut(index).filter(|grant| grant.token == token)?, &mut self.stats))
+    pub(super) fn find(
+        &mut self,
+        index: usize,
+        token: Token,
+    ) -> Option<(&mut Seating, &mut Stats)> {
+        Some((self.grants.get_mut(index).filter(|it| it.token == Some(token))?, &mut self.stats))
+    }
+
+    pub(super) fn by_serial(&self, index: usize, serial: u64) -> Option<&Seating> {
+        self.grants.get(index).filter(|grant| grant.serial == serial)
+    }
+
+    /// Returns the grants of a pool and their indices, newest first.
+    pub(super) fn grants_of(&self, pool: usize) -> impl Iterator<Item = (usize, &Seating)> {
+        let entry = |index| Some((index, self.grants.get(index)?));
+        iter::successors(entry(self.pools.slab[pool].newest_grant), move |it| entry(it.1.older))
     }
 
     /// Releases a live grant for which nobody waits, and returns the key if that was its last holder. Returns `None` if
     /// nothing has changed.
     #[inline(always)]
-    pub(super) fn try_release(&mut self, index: usize, token: Token) -> Option<Option<K>> {
-        let grant = *self.grants.get(index).filter(|it| it.token == token && !it.is_expired)?;
-        let pool = &mut self.pools.slab[grant.pool];
-        if pool.has_waiters() {
+    pub(super) fn try_release(&mut self, index: usize, token: Token) -> Option<Option<PoolKey<K>>> {
+        let pool = self.find(index, token).filter(|(it, _)| !it.is_expired)?.0.pool;
+        if self.pools.slab[pool].has_waiters() {
             return None;
         }
-        self.grants.remove(index);
+        self.remove(index);
         self.stats.releases += 1;
-        pool.vacate(grant.slot);
-        Some(if pool.is_held() { None } else { Some(self.pools.remove(grant.pool)) })
+        Some(if self.pools.slab[pool].is_held() { None } else { Some(self.pools.remove(pool)) })
     }
 
     /// Removes a grant. Returns its pool, which the caller [serves](Self::serve) next.
     #[inline(always)]
     pub(super) fn remove(&mut self, index: usize) -> usize {
-        let grant = self.grants.remove(index);
-        self.pools.slab[grant.pool].vacate(grant.slot);
-        grant.pool
+        let Seating { pool, slot, older, newer, .. } = self.grants.remove(index);
+        let found = &mut self.pools.slab[pool];
+        found.vacate(slot);
+        *self.grants.get_mut(newer).map_or(&mut found.newest_grant, |it| &mut it.older) = older;
+        if let Some(older) = self.grants.get_mut(older) {
+            older.newer = newer;
+        }
+        pool
+    }
+
+    /// Revokes a grant without its holder. Returns `None` if it has ended.
+    pub(super) fn revoke(
+        &mut self,
+        (index, serial): (usize, u64),
+        now: u64,
+        grace: u64,
+        deferred: &mut Deferred<K>,
+    ) -> Option<()> {
+        let grant = self.grants.get_mut(index).filter(|grant| grant.serial == serial)?;
+        let now = now.saturating_add(grant.margin);
+        grant.check(now).then_some(())?;
+        if grant.token.is_some() {
+            deferred.distrusted_until = grant.deadline;
+        }
+        grant.revoke(now.saturating_add(grace), &mut self.stats);
+        let deadline = grant.deadline;
+        self.check_by(index, deadline);
+        Some(())
     }
 
     /// Queues a request, and returns its index in `waiters`.
     pub(super) fn enqueue(
         &mut self,
         pool: usize,
-        (name, role, term): (Arc<str>, Role, u64),
+        request: Request,
         waker: Option<Waker>,
         since: u64,
     ) -> usize {
         self.stats.waits += 1;
         self.stats.waiting += 1;
-        let arrival = self.stats.waits;
-        let waiter = Waiter { waker, granted: None, name, role, term, pool, arrival, since };
-        let index = self.waiters.insert(waiter);
+        let (arrival, outcome) = (self.stats.waits, Outcome::Waiting);
+        let index = self.waiters.insert(Waiter { waker, outcome, request, pool, arrival, since });
         self.pools.slab[pool].queue().insert(arrival, index);
         index
     }
 
-    /// Removes a waiter, granted or not. Those that it held back are served.
-    pub(super) fn dequeue(&mut self, index: usize, now: u64, deferred: &mut Deferred<K>) -> Waiter {
-        let waiter = self.waiters.remove(index);
-        if waiter.granted.is_none() {
-            self.stats.waiting -= 1;
-            self.pools.slab[waiter.pool].queue().remove(&waiter.arrival);
-            self.serve(waiter.pool, now, deferred);
+    /// Removes a waiter, and serves those that it held back. Returns the index of its grant, and its waker.
+    pub(super) fn dequeue(
+        &mut self,
+        index: usize,
+        now: u64,
+        deferred: &mut Deferred<K>,
+    ) -> (Option<usize>, Option<Waker>) {
+        let Waiter { waker, outcome, pool, arrival, .. } = self.waiters.remove(index);
+        match outcome {
+            Outcome::Waiting => {
+                self.stats.waiting -= 1;
+                self.pools.slab[pool].queue().remove(&arrival);
+                self.serve(pool, now, deferred);
+                (None, waker)
+            }
+            Outcome::Granted { index, serial } => {
+                (self.by_serial(index, serial).map(|_| index), waker)
+            }
+            Outcome::Closed => (None, waker),
         }
-        waiter
     }
 
     /// Grants the waiters at the front of a queue while there is room. Removes the pool if it is left empty.
     pub(super) fn serve(&mut self, pool: usize, now: u64, deferred: &mut Deferred<K>) {
         loop {
-            let found = &mut self.pools.slab[pool];
-            let Some(first) = found.waiters().next() else { break };
-            let Waiter { role, term, since, .. } = self.waiters[first];
-            let Some(slot) = found.admit(role) else { break };
-            found.queue().pop_first();
-            self.waiters[first].granted = Some(self.grant(pool, slot, now.saturating_add(term)));
+            let Some(first) = self.pools.slab[pool].waiters().next() else { break };
+            let Waiter { request, since, .. } = self.waiters[first];
+            let Some(index) = self.grant(pool, request, now) else { break };
+            self.pools.slab[pool].queue().pop_first();
+            self.waiters[first].outcome = Outcome::Granted { index, serial: self.stats.grants };
             deferred.wakers.extend(self.waiters[first].waker.take());
             self.stats.waiting -= 1;
             self.stats.hand_overs += 1;
@@ -187,6 +300,18 @@ impl<K: Eq + Clone> Shard<K> {
         if !self.pools.slab[pool].is_held() {
             deferred.keys.push(self.pools.remove(pool));
         }
+    }
+
+    /// Fails all waiters.
+    pub(super) fn close(&mut self, deferred: &mut Deferred<K>) {
+        for (_, waiter) in &mut self.waiters {
+            if let Outcome::Waiting = waiter.outcome {
+                waiter.outcome = Outcome::Closed;
+                deferred.wakers.extend(waiter.waker.take());
+                self.pools.slab[waiter.pool].queue().remove(&waiter.arrival);
+            }
+        }
+        self.stats.waiting = 0;
     }
 
     /// Makes sure that a grant is checked no later than just after `deadline`.
@@ -222,10 +347,11 @@ impl<K: Eq + Clone> Shard<K> {
                 continue;
             }
             self.check_at[index] = NEVER;
-            let Some(&Grant { deadline, .. }) = self.grants.get(index) else { continue };
+            let Some(&Seating { deadline, .. }) = self.grants.get(index) else { continue };
             if now <= deadline {
                 self.add_check(index, deadline);
             } else {
+                deferred.distrusted_until = deferred.distrusted_until.max(deadline);
                 self.stats.expirations += 1;
                 self.stats.expiration_delay.record(self.rate.duration_floor(now - deadline - 1));
                 let pool = self.remove(index);
@@ -238,7 +364,8 @@ impl<K: Eq + Clone> Shard<K> {
     pub(super) fn reset(&mut self) {
         self.timer.clear();
         if self.grants.is_empty() && self.waiters.is_empty() {
-            *self = Self { stats: self.stats, ..Self::new(self.rate) };
+            (self.grants, self.waiters, self.check_at, self.checks) = Default::default();
+            self.pools.shrink();
         }
     }
 
@@ -246,12 +373,17 @@ impl<K: Eq + Clone> Shard<K> {
         Stats { held: self.grants.len() as u64, ..self.stats }
     }
 
-    /// Returns the names of the waiters, by key and whether they wait for permits.
-    pub(super) fn queues(&self) -> impl Iterator<Item = ((K, bool), Vec<Arc<str>>)> {
-        self.pools.slab.iter().filter_map(|(_, pool)| {
-            let is_permit = matches!(self.waiters[pool.waiters().next()?].role, Role::Permit(_));
-            let names = pool.waiters().map(|index| self.waiters[index].name.clone()).collect();
-            Some(((pool.key.clone(), is_permit), names))
-        })
+    /// Returns the pools that have waiters.
+    pub(super) fn queues(&self) -> Vec<Queue<PoolKey<K>>> {
+        // Most shards have no waiters, and the slab is as long as their largest burst.
+        let pools =
+            self.pools.slab.iter().take(if self.stats.waiting == 0 { 0 } else { usize::MAX });
+        let queue = |(index, pool): (usize, &Pool<K>)| Queue {
+            key: pool.key.clone(),
+            needs_one: pool.at.is_permit,
+            holders: self.grants_of(index).map(|(_, grant)| (grant.id, grant.serial)).collect(),
+            waiters: pool.waiters().map(|index| self.waiters[index].request.id).collect(),
+        };
+        pools.filter(|(_, pool)| pool.has_waiters()).map(queue).collect()
     }
 }

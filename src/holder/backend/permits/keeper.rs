@@ -1,0 +1,135 @@
+//! Holding a permit or a shared or exclusive lease.
+//!
+//! The holder has a copy of its deadline, so that checks and most renewals take no lock. The copy is 0 once the lease is
+//! revoked or has ended.
+
+use core::time::Duration;
+
+use super::shard::Seating;
+use super::slots::LocalSlots;
+use crate::holder::error::Cause;
+use crate::holder::grant::{Grant, Keeper, NotRenewed, Seated};
+use crate::monitor::stats::Stats;
+use crate::store::handle::Valid;
+use crate::store::key::Key;
+use crate::sync::atomic::Ordering;
+
+/// Sets the holder's copy of the deadline. The caller holds the shard's lock.
+#[inline(always)]
+fn cache(lease: &Seated, deadline: u64) {
+    // Relaxed: it publishes nothing else, and the lock orders it before the next grant.
+    lease.deadline.store(deadline, Ordering::Relaxed);
+}
+
+impl<K: Key> LocalSlots<K> {
+    /// Changes a grant that is valid `ahead` ticks from now. Otherwise marks it as expired.
+    fn with_valid<R>(
+        &self,
+        lease: &Seated,
+        ahead: u64,
+        change: impl FnOnce(&mut Seating, &mut Stats, u64) -> R,
+    ) -> Result<R, Cause> {
+        let index = lease.seat.index as usize;
+        self.update(lease.seat.shard, |shard, now, _| {
+            cache(lease, 0);
+            let (grant, stats) = shard.find(index, lease.token).ok_or(Cause::Expired)?;
+            if !grant.check(now.saturating_add(ahead)) {
+                return Err(if grant.is_revoked { Cause::Revoked } else { Cause::Expired });
+            }
+            let result = change(grant, stats, now);
+            cache(lease, grant.renewable_until());
+            let deadline = grant.deadline;
+            shard.check_by(index, deadline);
+            Ok(result)
+        })
+    }
+
+    #[cold]
+    fn deadline_under_lock(&self, lease: &Seated) -> u64 {
+        let mut shard = self.lock(lease.seat.shard);
+        let grant = shard.find(lease.seat.index as usize, lease.token);
+        grant.map_or(0, |(grant, _)| grant.renewable_until())
+    }
+
+    /// Releases a lease that others wait for, or that may have expired.
+    #[inline(never)]
+    fn release_slow(&self, lease: &Seated) {
+        let index = lease.seat.index as usize;
+        self.update(lease.seat.shard, |shard, now, deferred| {
+            let Some((grant, stats)) = shard.find(index, lease.token) else {
+                shard.stats.stale += 1;
+                return;
+            };
+            stats.releases += u64::from(!grant.is_expired);
+            stats.expirations += u64::from(grant.is_expired);
+            stats.stale += u64::from(grant.is_expired);
+            let pool = shard.remove(index);
+            shard.serve(pool, now, deferred);
+        });
+    }
+}
+
+impl<K: Key> Keeper for LocalSlots<K> {
+    fn valid_for(&self, lease: &Grant) -> u64 {
+        let (lease, now) = (lease.seated(), self.time.now());
+        // Relaxed: as in `cache`.
+        let copy = lease.deadline.load(Ordering::Relaxed);
+        if self.trusts(copy) { copy } else { self.deadline_under_lock(lease) }.saturating_sub(now)
+    }
+
+    fn renewable_for(&self, lease: &Grant) -> u64 {
+        self.valid_for(lease)
+    }
+
+    fn excludes_for(&self, lease: &Grant) -> u64 {
+        let lease = lease.seated();
+        self.update(lease.seat.shard, |shard, now, _| {
+            let grant = shard.find(lease.seat.index as usize, lease.token);
+            grant.map_or(0, |(grant, _)| grant.deadline.saturating_add(1).saturating_sub(now))
+        })
+    }
+
+    fn check(&self, lease: &Grant, ahead: u64) -> Result<Valid, Cause> {
+        self.with_valid(lease.seated(), ahead, |grant, _, now| Valid {
+            remaining: grant.deadline - now - ahead,
+            closing: grant.is_revoked,
+        })
+    }
+
+    fn renew(&self, lease: &Grant, term: u64, ahead: u64) -> Result<(), NotRenewed> {
+        let rate = self.time.rate();
+        let renewed = self.with_valid(lease.seated(), ahead, |grant, stats, now| {
+            let remaining = rate.duration_floor(grant.deadline - now - ahead);
+            if grant.is_revoked {
+                return Err(NotRenewed::Revoked(remaining));
+            }
+            stats.renewals += 1;
+            stats.renewal_remaining.record(remaining);
+            grant.deadline = grant.deadline.max(now.saturating_add(term));
+            Ok(())
+        });
+        renewed.unwrap_or_else(|lost| {
+            self.lock(lease.seated().seat.shard).stats.stale += 1;
+            Err(NotRenewed::Lost(lost))
+        })
+    }
+
+    fn revoke(&self, lease: &Grant, grace: Duration, ahead: u64) -> bool {
+        let grace = self.time.ticks_at_most(grace);
+        let revoke = |grant: &mut Seating, stats: &mut Stats, now: u64| {
+            grant.revoke(now.saturating_add(grace), stats);
+        };
+        self.with_valid(lease.seated(), ahead, revoke).is_ok()
+    }
+
+    fn release(&self, lease: &Grant) {
+        let lease = lease.seated();
+        let mut shard = self.lock(lease.seat.shard);
+        cache(lease, 0);
+        let released = shard.try_release(lease.seat.index as usize, lease.token);
+        drop(shard);
+        if released.is_none() {
+            self.release_slow(lease);
+        }
+    }
+}

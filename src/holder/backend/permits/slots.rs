@@ -1,0 +1,163 @@
+//! The shards behind their locks: changing one, and finding a key in it without running user code there.
+
+use core::any::TypeId;
+use core::array;
+use core::ops::DerefMut;
+
+use crossbeam_utils::CachePadded;
+
+use super::pools::{Address, PoolKey};
+use super::shard::{Deferred, Shard};
+use crate::engine::companion::CompanionHost;
+use crate::holder::time::base::Timebase;
+use crate::store::key::Key;
+use crate::sync::Lock;
+use crate::sync::atomic::{AtomicU64, Ordering};
+use crate::sync::std_arc::{Arc, Weak};
+use crate::sync::wake::weak_waker;
+
+pub(super) const SHARDS: u16 = if cfg!(any(leasehold_loom, leasehold_shuttle)) { 1 } else { 64 };
+
+pub(super) struct LocalSlots<K> {
+    pub(super) time: Arc<dyn Timebase>,
+    pub(super) table: Arc<dyn CompanionHost<K>>,
+    own: Weak<Self>,
+    /// A holder's copy of its deadline counts only if it is later than this. It covers the grants that were reclaimed
+    /// or shortened without their holders, whose copies would look valid, for example after the clock has stepped back.
+    distrusted_until: AtomicU64,
+    shards: [Box<CachePadded<Lock<Shard<K>>>>; SHARDS as usize],
+}
+
+/// The result of looking for a key's pool.
+pub(super) struct Lookup<K> {
+    pub(super) pool: Option<usize>,
+    /// The key for a new pool, if it had to be cloned in advance. Drop it after the lock.
+    copy: Option<PoolKey<K>>,
+}
+
+impl<K: Key> Lookup<K> {
+    #[inline(always)]
+    pub(super) fn or_insert(&mut self, shard: &mut Shard<K>, at: Address, key: &K) -> usize {
+        self.pool.unwrap_or_else(|| {
+            let key = self.copy.take().unwrap_or_else(|| PoolKey::Standard(key.clone()));
+            shard.pools.insert(at, key)
+        })
+    }
+}
+
+/// Returns whether the key's methods are known neither to panic nor to call back. The optimiser folds this.
+#[inline(always)]
+fn is_standard<K: 'static>() -> bool {
+    macro_rules! is_one_of {
+        ($($type:ty),*) => { $(TypeId::of::<K>() == TypeId::of::<$type>())||* };
+    }
+    is_one_of!(String, &'static str, Arc<str>, u32, i32, u64, i64, usize, u128)
+}
+
+impl<K: Key> LocalSlots<K> {
+    pub(super) fn new(time: Arc<dyn Timebase>, table: Arc<dyn CompanionHost<K>>) -> Arc<Self> {
+        let rate = time.rate();
+        let shards = array::from_fn(|_| Box::new(Lock::new(Shard::new(rate)).into()));
+        let distrusted_until = AtomicU64::new(0);
+        Arc::new_cyclic(|own| Self { time, table, own: own.clone(), distrusted_until, shards })
+    }
+
+    pub(super) fn share(&self) -> Arc<Self> {
+        self.own.upgrade().expect("the caller has a reference")
+    }
+
+    #[inline(always)]
+    pub(super) fn lock(&self, number: u16) -> impl DerefMut<Target = Shard<K>> {
+        self.shards[usize::from(number % SHARDS)].lock()
+    }
+
+    /// Locks a key's shard and looks for its pool. If the caller `inserts`, the result can make a missing one.
+    ///
+    /// A user's key is compared with the candidates while the lock is free. Pools are numbered, so each further round
+    /// compares only those that are new.
+    #[inline(always)]
+    pub(super) fn find(
+        &self,
+        at: Address,
+        key: &K,
+        inserts: bool,
+    ) -> (Lookup<K>, impl DerefMut<Target = Shard<K>>) {
+        let (mut compared, mut equal, mut copy) = (0, None, None);
+        loop {
+            if is_standard::<K>() {
+                let shard = self.lock(at.shard());
+                return (Lookup { pool: shard.pools.find(at, |it| *it.key == *key), copy }, shard);
+            }
+            if inserts && equal.is_none() && copy.is_none() {
+                copy = Some(PoolKey::Custom(Arc::new(key.clone())));
+            }
+            let shard = self.lock(at.shard());
+            if let Some(serial) = equal.take() {
+                match shard.pools.find(at, |it| it.serial == serial) {
+                    None => continue,
+                    pool => return (Lookup { pool, copy }, shard),
+                }
+            }
+            let candidates = shard.pools.keys_after(at, &mut compared);
+            if candidates.is_empty() {
+                return (Lookup { pool: None, copy }, shard);
+            }
+            drop(shard);
+            equal = candidates.iter().find(|(_, other)| **other == *key).map(|it| it.0);
+            // Dropped now, because a panic after the request was queued would lose its place.
+            copy = copy.filter(|_| equal.is_none());
+        }
+    }
+
+    /// Changes a shard at the current time, and then wakes the waiters that were served.
+    pub(super) fn update<R>(
+        &self,
+        number: u16,
+        change: impl FnOnce(&mut Shard<K>, u64, &mut Deferred<K>) -> R,
+    ) -> R {
+        // Declared before the guard, so that it is dropped after it.
+        let mut deferred = Deferred { wakers: Vec::new(), keys: Vec::new(), distrusted_until: 0 };
+        let mut shard = self.lock(number);
+        let result = change(&mut shard, self.time.now(), &mut deferred);
+        if deferred.distrusted_until > 0 {
+            // Relaxed: the lock orders it before a successor collects its grant, and before a revocation returns.
+            self.distrusted_until.fetch_max(deferred.distrusted_until, Ordering::Relaxed);
+        }
+        self.arm(number, &mut shard);
+        result
+    }
+
+    /// Returns whether a holder may rely on this copy of its deadline.
+    #[inline(always)]
+    pub(super) fn trusts(&self, deadline: u64) -> bool {
+        // Relaxed: as in `update`.
+        deadline > self.distrusted_until.load(Ordering::Relaxed)
+    }
+
+    /// Makes sure that the sweeper comes for the shard's first check.
+    #[inline(always)]
+    pub(super) fn arm(&self, number: u16, shard: &mut Shard<K>) {
+        if shard.first_check() < shard.timer.tick() - 1 {
+            self.set_timer(number, shard);
+        }
+    }
+
+    #[cold]
+    fn set_timer(&self, number: u16, shard: &mut Shard<K>) {
+        let sweep = || weak_waker(self.own.clone(), move |slots| slots.sweep(number));
+        shard.timer.set(&self.time, shard.first_check() + 1, sweep);
+    }
+
+    /// Reclaims the expired grants of a shard when its timer fires.
+    fn sweep(&self, number: u16) {
+        self.update(number, |shard, now, deferred| {
+            shard.expire(now, deferred);
+            shard.reset();
+        });
+    }
+
+    /// Fails all waiters, because the table was closed.
+    pub(super) fn close(&self) {
+        (0..SHARDS).for_each(|number| self.update(number, |shard, _, later| shard.close(later)));
+    }
+}
