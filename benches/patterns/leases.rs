@@ -82,6 +82,10 @@ const SINGLE: &[(&str, Operation)] = &[
         drop((it.me.shared(0).if_free().wait(), queued(it.me.exclusive(FREE))));
     }),
     ("owner", |it| drop(it.leases.owner(HELD).wait().unwrap().unwrap())),
+    ("owners and revoke_owners", |it| {
+        let _permit = it.me.permit(FREE, 1).wait().unwrap();
+        drop((it.leases.owners(FREE).wait(), it.leases.revoke_owners(FREE, TERM)));
+    }),
     ("revoke", |it| {
         let _lease = it.me.acquire(FREE).wait().unwrap();
         drop(it.leases.revoke(FREE, TERM));
@@ -93,6 +97,7 @@ const REPORTS: &[(&str, Operation)] = &[
     ("stats", |it| drop(it.leases.stats().to_text(Format::Prometheus))),
     ("holdings", |it| drop(it.leases.holdings())),
     ("deadlocks", |it| drop(it.leases.deadlocks())),
+    ("all_deadlocks", |it| drop(it.leases.all_deadlocks())),
     ("ends", |it| drop(it.leases.ends())),
     ("record", |it| drop(it.leases.record(100))),
 ];

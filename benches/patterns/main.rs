@@ -27,7 +27,7 @@ fn leases<K: Key>() -> (Leases<K>, impl Fn(Duration)) {
     let clock = ManualClock::new();
     let table =
         LeaseTable::builder().shards(1).clock(clock.clone()).sweep_by_hand().build().unwrap();
-    (table.clone().into(), move |time| {
+    (Leases::with_private_table(&table), move |time| {
         clock.advance(time);
         while table.sweep(1_000).unwrap().more {}
     })

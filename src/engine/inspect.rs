@@ -112,6 +112,24 @@ impl<K: Key, S: BuildHasher, C: Clock> Engine<K, S, C> {
         self.info(&found, now)
     }
 
+    /// Returns the holder and token of a resource's lease, and waits for a hand-over that is under way. If the queue is
+    /// between two slots, returns its first waiter, who has no token yet.
+    pub(crate) fn holder_or_heir(&self, key: &K) -> Option<(HolderId, Option<Token>)> {
+        let hash = Hash::of(&self.hasher, key);
+        let (queues, mut unrecorded) = (&self.shard(hash).queues, None);
+        loop {
+            let Some(LeaseInfo { holder, token, .. }) = self.inspect(key) else {
+                let heir = queues.has_orphans().then(|| queues.lock().first_orphaned(hash));
+                return heir.flatten().map(|holder| (holder, None));
+            };
+            if holder.is_some() || unrecorded.replace(token) == Some(token) {
+                return holder.map(|holder| (holder, Some(token)));
+            }
+            // A hand-over stores the holder before it releases this lock.
+            drop(queues.lock());
+        }
+    }
+
     /// Revokes the lease on a resource. Returns the lease as it was if it is over now, or as it is if it is closing.
     pub(crate) fn revoke<Q>(&self, key: &Q, how: Revoke) -> Result<LeaseInfo, NotHeld>
     where

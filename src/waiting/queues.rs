@@ -13,6 +13,7 @@ use std::collections::HashMap;
 use foldhash::fast::FixedState;
 use slab::Slab;
 
+use crate::id::HolderId;
 use crate::store::handle::Handle;
 use crate::store::hash::Hash;
 use crate::sync::std_arc::Arc;
@@ -272,6 +273,13 @@ impl<K> Queues<K> {
         let all = self.orphans.iter().map(|orphan| (&self.queues[orphan.queue], &orphan.key));
         let equal = all.filter(|(queue, _)| queue.hash == hash);
         equal.map(|(queue, key)| (queue.serial, key.clone())).collect()
+    }
+
+    /// Returns the first waiter of an orphan whose key has this hash.
+    pub(crate) fn first_orphaned(&self, hash: Hash) -> Option<HolderId> {
+        let mut queues = self.orphans.iter().map(|orphan| &self.queues[orphan.queue]);
+        let queue = queues.find(|queue| queue.hash == hash && queue.len > 0)?;
+        Some(self.waiters[queue.first].request.holder)
     }
 
     fn find_orphan(&self, serial: Serial) -> Option<usize> {

@@ -10,6 +10,8 @@ use crate::choice::choice;
 pub struct Input {
     pub(super) hashes: Hashes,
     pub(super) keys: u8,
+    /// Turns the fast path off, and lets the table have callers of its own.
+    pub(super) shares_table: bool,
     pub(super) ops: Vec<Op>,
 }
 
@@ -40,7 +42,7 @@ choice! {
         Release(u8),
         Renew(u8),
         Check(u8),
-        Revoke { key: u8, grace: u8 },
+        Revoke { key: u8, grace: u8, all: bool },
         EndHolder(u8),
         // The holder comes back under its old name.
         Restart(u8),

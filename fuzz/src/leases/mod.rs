@@ -16,7 +16,7 @@ use leasehold::{AcquireError, Ends, Holder, Lease, Leases, Lost, Token};
 pub use self::input::Input;
 
 use self::input::{Key, Kind, Op};
-use self::model::{Model, PERMITS, Stage};
+use self::model::{Model, PERMITS, Request, Stage};
 use crate::support::Task;
 use crate::support::schedules::ticks;
 
@@ -115,7 +115,10 @@ impl<'a> Run<'a> {
             input,
             model: Model::default(),
             clock,
-            leases: table.clone().into(),
+            leases: match input.shares_table {
+                true => table.clone().into(),
+                false => Leases::with_private_table(&table),
+            },
             table,
             holders: Vec::new(),
             pending: BTreeMap::new(),
@@ -135,7 +138,6 @@ impl<'a> Run<'a> {
     }
 
     fn step(&mut self, op: Op) {
-        self.model.operation += 1;
         let name = |choice: u8| usize::from(choice) % HOLDERS.len();
         let pick = |ids: Vec<&usize>, choice: u8| {
             ids.get(usize::from(choice) % ids.len().max(1)).map(|id| **id)
@@ -154,7 +156,7 @@ impl<'a> Run<'a> {
                 let id = self.request(name(holder), key, Kind::Plain, false);
                 self.drop(id);
             }
-            Op::AcquireFromTable { key } => self.acquire_from_table(key),
+            Op::AcquireFromTable { key } if self.input.shares_table => self.acquire_from_table(key),
             Op::Poll(it) => {
                 pick(self.pending.keys().collect(), it).into_iter().for_each(|id| self.poll(id));
             }
@@ -163,7 +165,7 @@ impl<'a> Run<'a> {
             Op::Release(it) => held(it).into_iter().for_each(|id| self.release(id)),
             Op::Renew(it) => held(it).into_iter().for_each(|id| self.renew(id)),
             Op::Check(it) => held(it).into_iter().for_each(|id| self.check(id)),
-            Op::Revoke { key, grace } => self.revoke(self.input.key(key), time(grace)),
+            Op::Revoke { key, grace, all } => self.revoke(self.input.key(key), time(grace), all),
             Op::EndHolder(it) => {
                 self.check_ended();
                 let (holder, index) = &self.holders[name(it)];
@@ -188,7 +190,7 @@ impl<'a> Run<'a> {
                 drop(self.leases.close());
                 self.model.close();
             }
-            Op::ReadEnds(_) | Op::Close(_) => {}
+            Op::AcquireFromTable { .. } | Op::ReadEnds(_) | Op::Close(_) => {}
         }
     }
 
@@ -232,7 +234,6 @@ impl<'a> Run<'a> {
 
     fn poll_all(&mut self) {
         for id in Vec::from_iter(self.pending.keys().copied()) {
-            self.model.operation += 1;
             self.poll(id);
         }
     }
@@ -267,18 +268,14 @@ impl<'a> Run<'a> {
         self.pending.remove(&id);
     }
 
-    /// Checks that the tokens of a key rise in the order of the grants.
+    /// Checks that a key's tokens rise. On a shared table, the kinds are ordered only where they do not overlap.
     fn compare_token(&mut self, id: usize, token: Token) {
         let new = &self.model.requests[id];
-        for (&other, other_token) in &self.tokens {
+        for (&other, &older) in &self.tokens {
             let old = &self.model.requests[other];
-            if old.key == new.key && old.kind.resource() == new.kind.resource() {
-                let (order, expected) =
-                    (token.cmp(other_token), new.granted_in.cmp(&old.granted_in));
-                assert!(
-                    order.is_ne() && (order == expected || expected.is_eq()),
-                    "{new:?} {old:?}"
-                );
+            let is_ordered = (old.kind.resource() == 0) == (new.kind.resource() == 0);
+            if old.key == new.key && (is_ordered || !self.input.shares_table) {
+                assert!(token > older, "{new:?} {old:?}");
             }
         }
         self.tokens.insert(id, token);
@@ -322,18 +319,23 @@ impl<'a> Run<'a> {
         ended.for_each(|&id| self.check(id));
     }
 
-    fn revoke(&mut self, key: Key, grace: u64) {
-        let lease = self.model.excluding(*key.number, Kind::Plain).pop();
-        if lease.is_some_and(|id| self.model.requests[id].stage == Stage::HandedOver) {
+    fn revoke(&mut self, key: Key, grace: u64, all: bool) {
+        let leases = self.model.select(|it| {
+            it.key == *key.number
+                && it.ended.is_none()
+                && it.excludes
+                && (all || it.kind.resource() == 0)
+        });
+        // Within its margin, a lease that was not collected may or may not be known to have ended.
+        let is_unsure = |it: &Request| it.stage == Stage::HandedOver && it.ended.is_some();
+        if !self.model.select(|it| it.key == *key.number && is_unsure(it)).is_empty() {
             return;
         }
-        let lease = lease.filter(|&id| self.model.requests[id].ended.is_none());
-        let reply = Task::new(self.leases.revoke(key, ticks(grace))).poll();
-        assert_eq!(matches!(reply, Some(Err(_))), lease.is_none(), "{reply:?}");
-        if let Some(id) = lease {
-            assert!(reply.is_none() || grace == 0 || self.model.requests[id].holder.is_none());
-            self.model.revoke(id, grace);
-        }
+        let revoke = if all { Leases::revoke_owners } else { Leases::revoke };
+        let reply = Task::new(revoke(&self.leases, key, ticks(grace))).poll();
+        assert_eq!(matches!(reply, Some(Err(_))), leases.is_empty(), "{reply:?}");
+        assert!(reply != Some(Ok(())) || grace == 0);
+        leases.into_iter().for_each(|id| self.model.revoke(id, grace));
     }
 
     fn advance(&mut self, time: u64, sweeps: bool) {

@@ -33,8 +33,6 @@ pub(super) struct Request {
     arrival: u64,
     term: u64,
     pub(super) margin: u64,
-    /// The operation that granted it.
-    pub(super) granted_in: usize,
     /// The tick at which the lease ends for its holder.
     pub(super) until: u64,
     /// Whether it keeps others out, which it does for a margin beyond `until`.
@@ -57,7 +55,6 @@ impl Kind {
 #[derive(Default)]
 pub(super) struct Model {
     pub(super) now: u64,
-    pub(super) operation: usize,
     pub(super) holders: Vec<Holder>,
     pub(super) requests: Vec<Request>,
     pub(super) is_closed: bool,
@@ -102,7 +99,7 @@ impl Model {
 
     fn grant(&mut self, id: usize, stage: Stage) {
         let it = &mut self.requests[id];
-        (it.stage, it.excludes, it.granted_in) = (stage, true, self.operation);
+        (it.stage, it.excludes) = (stage, true);
         (it.until, it.is_revoked, it.ended) = (self.now + it.term + it.margin, false, None);
     }
 
@@ -133,7 +130,6 @@ impl Model {
             arrival: 0,
             term,
             margin: holder.map_or(0, |_| term / 8),
-            granted_in: 0,
             until: 0,
             excludes: false,
             is_revoked: false,

@@ -19,11 +19,13 @@ use crate::holder::grant::Grant;
 use crate::holder::reply::Reply;
 use crate::holder::role::Mode;
 use crate::holder::short::index::{Occupant, ShortIndex};
-use crate::holder::state::backend::{Backend, Control, Options, Place, Queue, Queues, Source, Turn};
+use crate::holder::state::backend::{
+    Backend, Control, Options, Place, Queue, Queues, Source, Turn,
+};
 use crate::holder::state::{LeasesState, Tenure};
 use crate::holder::time::base::{Timebase, acquire_error};
 use crate::holder::unshared::Unshared;
-use crate::id::HolderId;
+use crate::id::{HolderId, Token};
 use crate::monitor::stats::Stats;
 use crate::monitor::waiting::{Circle, Waiting};
 use crate::store::handle::{GrantId, Handle};
@@ -103,6 +105,10 @@ impl<K: Key, S: BuildHasher + Send + Sync + 'static, C: Clock> Engine<K, S, C> {
     /// replaced first: then the token may be larger than its successor's.
     #[inline]
     fn grant_for(&self, own: &Tenure<K>, handle: Handle) -> Option<Grant> {
+        // A grant that raced with `close` has been undone. The request asks again, and fails.
+        if self.events.reports().is_table_closed() && Engine::excludes_for(self, handle.id()) == 0 {
+            return None;
+        }
         let (Some(index), Some(spot)) = (&own.holder.leases.short, own.spot()) else {
             return Some(Grant::Table(handle));
         };
@@ -281,6 +287,10 @@ impl<K: Key, S: BuildHasher + Send + Sync + 'static, C: Clock> Backend<K> for En
 impl<K: Key, S: BuildHasher + Send + Sync + 'static, C: Clock> Control<K> for Engine<K, S, C> {
     fn inspect(&self, key: &K) -> Option<LeaseInfo> {
         Engine::inspect(self, key)
+    }
+
+    fn holder(&self, key: &K) -> Option<(HolderId, Option<Token>)> {
+        self.holder_or_heir(key)
     }
 
     fn owner(

@@ -22,7 +22,7 @@ use crate::holder::error::{AcquireError, RevokeError, Unreachable};
 use crate::holder::grant::{Grant, Keeper};
 use crate::holder::reply::Reply;
 use crate::holder::role::{Mode, Role};
-use crate::id::HolderId;
+use crate::id::{HolderId, Token};
 use crate::monitor::stats::Stats;
 use crate::monitor::waiting::Circle;
 use crate::store::key::Key;
@@ -134,6 +134,11 @@ pub(crate) trait Backend<K: Key>: Send + Sync {
 pub(crate) trait Control<K: Key>: Send + Sync {
     /// Returns a key's lease in the table of this process.
     fn inspect(&self, key: &K) -> Option<LeaseInfo>;
+
+    /// Returns the holder and token of that lease. A hand-over that is under way may have no token yet.
+    fn holder(&self, key: &K) -> Option<(HolderId, Option<Token>)> {
+        self.inspect(key).and_then(|lease| Some((lease.holder?, Some(lease.token))))
+    }
 
     /// Returns the name of a key's holder, in any process.
     fn owner(

@@ -137,12 +137,12 @@ impl<K: Key> LeasesState<K> {
         if let Some(short) = self.short_lease(key) {
             return Some(short.holder.name.clone());
         }
-        let mut found = self.control.inspect(key)?;
+        let mut found = self.control.holder(key);
         loop {
-            let name = self.name(found.holder?, key);
+            let name = found.and_then(|(id, _)| self.name(id, key));
             // If the lease is still there, its id was not reused in between.
-            let again = self.control.inspect(key)?;
-            if again.token == found.token {
+            let again = self.control.holder(key);
+            if again == found {
                 return name;
             }
             found = again;

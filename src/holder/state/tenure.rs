@@ -807,7 +807,20 @@ impl<K: Key> Tenure<K> {
         self.keep_began();
         // The deadline is later by the margin, so that the holder has all of the grace.
         let granted = grace.saturating_add(terms.margin_time);
+        // A check may find the grace over before this call returns, so the cause is marked first. A remote lease is
+        // marked when the grantor has confirmed.
+        let marks_first = !self.holder.leases.is_remote() && self.left().is_ok();
+        // Relaxed: the keeper's revocation releases the mark to a thread that finds the lease ended.
+        let is_first =
+            marks_first && self.state.fetch_or(REVOKED, Ordering::Relaxed) & REVOKED == 0;
         let is_revoked = self.holder.keeper().revoke(self.lease(), granted, terms.margin);
+        if is_first && !is_revoked {
+            // Relaxed: the mark only names the cause.
+            self.state.fetch_and(!REVOKED, Ordering::Relaxed);
+        }
+        if is_first && is_revoked && self.state() & HAS_CLEANUP != 0 {
+            self.wake_watchers();
+        }
         if is_revoked {
             if let (true, Some(index)) = (self.is_short(), &self.holder.leases.short) {
                 let time = self.holder.time();

@@ -95,3 +95,22 @@ fn a_key_may_call_the_reports() {
         finished.recv_timeout(SECOND * 20).unwrap();
     });
 }
+
+/// The hook stands for another thread that closes the leases at that moment.
+#[test]
+fn a_grant_that_races_with_close_fails_or_is_valid() {
+    for_all_but(&FIXED_KEYS, |kind| {
+        for moment in 0..12 {
+            let (it, calls) = (Subject::new(kind), AtomicUsize::new(0));
+            let close = it.close.clone();
+            it.census.plan(move |_, _| {
+                if calls.fetch_add(1, SeqCst) == moment {
+                    close();
+                }
+            });
+            let lease = (it.start)("ann").0.poll().flatten();
+            it.census.unplan();
+            assert_eq!(lease.map_or(Ok(()), |lease| lease.check()), Ok(()), "in call {moment}");
+        }
+    });
+}

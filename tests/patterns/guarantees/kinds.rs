@@ -217,7 +217,7 @@ pub(super) struct Subject {
     /// Revokes the resource's lease by the means that the kind offers.
     pub(super) revoke: Box<dyn Fn(Duration) -> Task<'static, bool>>,
     /// Stops further grants.
-    pub(super) close: Box<dyn Fn()>,
+    pub(super) close: Arc<dyn Fn() + Send + Sync>,
     /// Calls the kind's own reports, as a key's methods might.
     pub(super) observe: Arc<dyn Fn() + Send + Sync>,
 }
@@ -238,7 +238,7 @@ impl Subject {
                     _ => succeeds(leases.revoke_owners(key(), grace)),
                 })
             }),
-            close: with(&leases, |leases| Box::new(move || drop(leases.close()))),
+            close: with(&leases, |leases| Arc::new(move || drop(leases.close()))),
             observe: with(&(leases.clone(), key.clone()), |(leases, key)| {
                 Arc::new(move || {
                     drop((
@@ -266,7 +266,7 @@ impl Subject {
         let jobs = jobs.max_attempts(u32::MAX);
         assert!(jobs.push(key, ()).is_ok());
         Self {
-            close: with(&jobs, |jobs| Box::new(move || drop(jobs.drain()))),
+            close: with(&jobs, |jobs| Arc::new(move || drop(jobs.drain()))),
             observe: with(&(jobs.clone(), self.observe), |(jobs, observe)| {
                 Arc::new(move || drop((jobs.metrics(), jobs.buried(), observe())))
             }),
@@ -288,7 +288,7 @@ impl Subject {
             revoke: with(&both, |(registry, key)| {
                 Box::new(move |grace| succeeds(registry.revoke(key(), grace)))
             }),
-            close: with(&registry, |registry| Box::new(move || drop(registry.close()))),
+            close: with(&registry, |registry| Arc::new(move || drop(registry.close()))),
             observe: with(&(both, self.observe), |((registry, key), observe)| {
                 Arc::new(move || drop((registry.entries(), registry.get(&key()), observe())))
             }),
@@ -306,7 +306,7 @@ impl Subject {
         Self {
             base: Box::new(parts),
             revoke: with(&election, |it| Box::new(move |grace| succeeds(it.revoke(grace)))),
-            close: with(&election, |it| Box::new(move || drop(it.close()))),
+            close: with(&election, |it| Arc::new(move || drop(it.close()))),
             start: Box::new(move |name| {
                 let candidate = election.candidate(name, TERM);
                 (request(candidate.campaign(()), Guard), Box::new(move || candidate.end()))
@@ -322,7 +322,7 @@ impl Subject {
         Self {
             revoke: with(&parts.leases, |it| Box::new(move |grace| succeeds(it.revoke(0, grace)))),
             base: Box::new(parts),
-            close: Box::new(move || drop(shards.close())),
+            close: Arc::new(move || drop(shards.close())),
             start: Box::new(move |_| {
                 let receive = with(&member, async |idle| {
                     let mut member = idle.take().expect("a member has one request at a time");

@@ -4,6 +4,7 @@
 
 mod keys;
 mod kinds;
+mod races;
 
 use std::panic::{AssertUnwindSafe, catch_unwind};
 use std::time::Duration;

@@ -1,0 +1,66 @@
+//! Answers that depend on a race, repeated on real threads.
+
+use std::sync::Barrier;
+use std::sync::atomic::{AtomicBool, Ordering::SeqCst};
+use std::thread;
+use std::time::Duration;
+
+use leasehold::{Cause, Holder, Lease};
+
+use crate::support::{Task, World};
+
+type Request = fn(&Holder<u64>) -> Task<'static, Option<Lease<u64>>>;
+
+const REQUESTS: [Request; 2] =
+    [|holder| task(holder.acquire(1)), |holder| task(holder.exclusive(1))];
+
+fn task<T, E>(request: impl Future<Output = Result<T, E>> + 'static) -> Task<'static, Option<T>> {
+    Task::new(async { request.await.ok() })
+}
+
+fn for_each_case(scenario: impl Fn(fn() -> World, Request)) {
+    for world in [World::new, World::shared] {
+        REQUESTS.into_iter().for_each(|request| scenario(world, request));
+    }
+}
+
+#[test]
+fn a_key_that_is_always_handed_over_always_has_an_owner() {
+    for_each_case(|world, request| {
+        let (world, is_done) = (world(), AtomicBool::new(false));
+        let (me, leases) = (world.holder("ann"), &world.leases);
+        let mut lease = request(&me).poll().flatten();
+        let unowned = thread::scope(|scope| {
+            let observer = scope.spawn(|| {
+                let looks = (0..).take_while(|_| !is_done.load(SeqCst));
+                looks.filter(|_| leases.owners(1).wait().unwrap().is_empty()).count()
+            });
+            for _ in 0..2_000 {
+                let mut next = request(&me);
+                next.poll();
+                lease.take();
+                lease = next.run().flatten();
+            }
+            is_done.store(true, SeqCst);
+            observer.join().unwrap()
+        });
+        assert!(unowned == 0 && lease.is_some(), "{unowned} times without an owner");
+    });
+}
+
+#[test]
+fn a_check_that_races_with_a_revocation_reports_that() {
+    for_each_case(|world, request| {
+        let world = world();
+        for _ in 0..50 {
+            let lease = request(&world.holder("ann")).poll().flatten().unwrap();
+            let (leases, start) = (&world.leases, Barrier::new(2));
+            let lost = thread::scope(|scope| {
+                scope.spawn(|| (start.wait(), drop(leases.revoke_owners(1, Duration::ZERO))));
+                start.wait();
+                (0..).find_map(|_| lease.check().err()).unwrap()
+            });
+            assert_eq!(lost.cause, Cause::Revoked);
+        }
+    });
+}
