@@ -385,7 +385,7 @@ impl<K: Key> Leases<K> {
     /// Begins to record who holds what, who waits, and how leases end. The recording keeps the newest `capacity`
     /// entries, of some 200 bytes each, and as many of leases and requests that go on.
     ///
-    /// While it lasts, each lease takes about two microseconds longer. Leases that were acquired from the
+    /// While it lasts, each lease takes about two microseconds longer, and a lock that all leases share. Leases that were acquired from the
     /// [table](crate::table) directly are not recorded.
     ///
     /// # Example

@@ -42,7 +42,7 @@ fn bytes_after(keys: u64, term: Duration) -> f64 {
 /// Includes the table's slot, the sweeper's schedule and the `Lease` value itself.
 fn bytes_per_held_lease() -> f64 {
     let table = LeaseTable::<u64>::new();
-    let holder = Leases::from(table.clone()).holder("ann", TERM);
+    let holder = Leases::with_private_table(&table).holder("ann", TERM);
     let acquire = |key: u64| holder.acquire(key).wait().expect("it is free");
     let (held, taken) = HEAP.taken_by(|| {
         let held: Vec<_> = (0..1_000_000).map(acquire).collect();

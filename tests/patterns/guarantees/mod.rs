@@ -298,8 +298,9 @@ fn reports_show_the_holder_its_waiters_and_each_end() {
         let report = report();
         assert_eq!(report.ends, [(hung.token(), Cause::Expired), (token, Cause::Released)]);
         for (token, end) in [(hung.token(), "expired"), (token, "released")] {
-            let span = report.trace.lines().find(|it| it.contains(&format!(r#"n":"{token}""#)));
-            assert!(span.unwrap().contains(end), "{}", report.trace);
+            let token = format!(r#""token":"{token}""#);
+            let is_it = |span: &str| span.contains(&token) && span.contains(end);
+            assert!(report.trace.lines().any(is_it), "{}", report.trace);
         }
     });
 }

@@ -68,7 +68,7 @@ impl<K: Key> LocalSlots<K> {
 
     #[inline(always)]
     pub(super) fn lock(&self, number: u16) -> impl DerefMut<Target = Shard<K>> {
-        self.shards[usize::from(number % SHARDS)].lock()
+        self.shards[usize::from(number) % self.shards.len()].lock()
     }
 
     /// Locks a key's shard and looks for its pool. If the caller `inserts`, the result can make a missing one.
