@@ -57,7 +57,7 @@ async fn a_dead_letter_has_the_cause_of_a_database_error() {
     runner().spawn_threads(move |_| runtime.block_on(fail())).unwrap().await.unwrap();
     push("own loop").await.unwrap();
     let job = jobs.worker("ann", LONG).next().await.unwrap();
-    job.retry_in(LONG, &fail().await.unwrap_err()).await.unwrap();
+    job.retry_in(LONG, fail().await.unwrap_err()).await.unwrap();
     let errors: Vec<_> =
         jobs.buried().await.unwrap().into_iter().flat_map(|it| it.last_error).collect();
     assert_eq!(errors, ["db error: ERROR: division by zero"; 3]);
