@@ -224,6 +224,9 @@ impl<'a> Run<'a> {
     }
 
     fn poll(&mut self, id: usize) {
+        if matches!(self.model.requests[id].kind, Kind::Reacquire) {
+            self.check_ended();
+        }
         let task = self.pending.get_mut(&id).unwrap();
         // A request that has a result must have been woken.
         let is_queued = self.model.requests[id].stage == Stage::Queued;
@@ -302,7 +305,7 @@ impl<'a> Run<'a> {
         let it = &self.model.requests[id];
         let expected = it.ended.or(it.is_revoked.then_some(leasehold::Cause::Revoked));
         assert_eq!(renewed.err().map(|lost| lost.cause), expected, "{it:?}");
-        self.model.renew(id);
+        self.model.renew(id, Some(self.held[&id].lease().remaining().as_micros() as u64));
     }
 
     fn check(&self, id: usize) {

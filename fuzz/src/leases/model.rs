@@ -136,26 +136,23 @@ impl Model {
             ended: None,
         });
         let id = self.requests.len() - 1;
-        if self.is_closed || self.is_holder_ended(id) {
-            return id;
-        }
-        let is_former_self = |&former: &usize| {
-            let Request { stage, is_revoked, .. } = self.requests[former];
-            stage == Stage::Held && !is_revoked && self.name(former) == self.name(id)
-        };
-        match self.excluding(key, kind).into_iter().find(is_former_self) {
-            Some(former) if matches!(kind, Kind::Reacquire) => {
-                self.end(former, Cause::Taken);
-                self.grant(id, Stage::Held);
-            }
-            _ => self.ask(id, queues),
+        if !self.is_closed && !self.is_holder_ended(id) {
+            self.ask(id, queues);
         }
         id
     }
 
     fn ask(&mut self, id: usize, queues: bool) {
         let Request { key, kind, .. } = self.requests[id];
-        if self.queue(key, kind).is_empty() && self.has_room(id) {
+        let is_former_self = |&former: &usize| {
+            let Request { stage, is_revoked, .. } = self.requests[former];
+            stage == Stage::Held && !is_revoked && self.name(former) == self.name(id)
+        };
+        let former = self.excluding(key, kind).into_iter().find(is_former_self);
+        if let (Some(former), Kind::Reacquire) = (former, kind) {
+            self.end(former, Cause::Taken);
+            self.grant(id, Stage::Held);
+        } else if self.queue(key, kind).is_empty() && self.has_room(id) {
             self.grant(id, Stage::Held);
         } else if queues {
             self.arrivals += 1;
@@ -168,7 +165,7 @@ impl Model {
         match self.requests[id] {
             Request { stage: Stage::HandedOver, ended: None, .. } => {
                 self.requests[id].stage = Stage::Held;
-                self.renew(id);
+                self.renew(id, None);
             }
             Request { stage: Stage::HandedOver, .. } => {
                 self.release(id);
@@ -178,9 +175,11 @@ impl Model {
         }
     }
 
-    pub(super) fn renew(&mut self, id: usize) {
+    /// Renews a lease. That must move the deadline if less than a term is left, and may do so earlier: `left` tells.
+    pub(super) fn renew(&mut self, id: usize, left: Option<u64>) {
         let it = &mut self.requests[id];
-        if it.ended.is_none() && !it.is_revoked && it.until < self.now + it.term {
+        let moves = it.until < self.now + it.term || left == Some(it.term + it.margin);
+        if it.ended.is_none() && !it.is_revoked && moves {
             it.until = self.now + it.term + it.margin;
         }
     }
