@@ -87,6 +87,8 @@ pub(crate) enum Answer {
     Granted {
         token: Token,
         keeps: Duration,
+        /// Of the pool whose gate was asked for.
+        slot: Option<u16>,
     },
     /// The resource is held. This answers a request that does not wait.
     Held(Option<Arc<str>>),
@@ -94,7 +96,11 @@ pub(crate) enum Answer {
     HeldBy(Arc<str>, Token),
     Failed(Arc<str>),
     Kept(Duration),
-    Revoked(Duration),
+    /// The grace has `left` to go, of which `keeps` is promised.
+    Revoked {
+        left: Duration,
+        keeps: Duration,
+    },
     Taken,
     /// The grant is over.
     Over,

@@ -40,6 +40,18 @@
 //! 10. **A listing is one linearizable snapshot** of the live grants under a prefix. It reflects every response that
 //!     any process received before the request was sent, so never serve it from a cache or an asynchronous replica.
 //!
+//! # Pools
+//!
+//! Permits and shared leases are grants on the *slots* of a pool, and an exclusive lease is a grant on its *gate*. By
+//! default a client takes the gate and then a slot, one request at a time. A grantor that opts in with
+//! [`Grantor::pools`] gets one [`Ask`] for the gate's key with an [`Ask::pool`] instead, and grants a burst at once.
+//!
+//! 11. **A pool's request is granted atomically, in the order of the gate's queue.** A permit or reader gets a free slot
+//!     while the gate is free, and may pass earlier requests with the same [`Pool`] if it leaves a slot for each. A
+//!     writer gets the gate while all slots are free. A permit that does not queue needs only a slot.
+//! 12. **The gate and the slots are ordinary resources**, so clients without the capability share the pool. Tokens
+//!     rise over the whole pool. A release of the gate's key also ends a slot that was granted to its id.
+//!
 //! # Time
 //!
 //! A grantor says for how long a grant is kept, and not until when: clocks of two machines differ. The holder counts
@@ -50,11 +62,13 @@
 
 mod listed;
 pub(crate) mod message;
+mod pool;
 mod request;
 mod timing;
 
 pub use listed::{Listed, Payload};
 pub use message::RequestId;
+pub use pool::Pool;
 pub use request::{Ask, Find, List, Release, Renew, Request, Revoke};
 pub use timing::{Timing, TimingError};
 
@@ -127,6 +141,13 @@ pub trait Grantor<K>: Send + Sync + 'static {
     ///
     /// A grantor that wraps another one should forward this.
     fn lists(&self) -> bool {
+        false
+    }
+
+    /// Returns whether the grantor supports [pools](self#pools). Default: `false`.
+    ///
+    /// A grantor that wraps another one should forward this.
+    fn pools(&self) -> bool {
         false
     }
 

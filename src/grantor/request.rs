@@ -7,6 +7,7 @@ use std::task::Wake;
 
 use super::listed::{Listed, Payload};
 use super::message::{Answer, Message, RequestId};
+use super::pool::Pool;
 use crate::id::Token;
 use crate::sync::std_arc::Arc;
 
@@ -72,9 +73,10 @@ pub struct Ask<K> {
     pub(crate) queues: bool,
     pub(crate) takes_over: bool,
     pub(crate) value: Option<Payload>,
+    pub(crate) pool: Option<Pool>,
 }
 
-request!(Ask, holder, queues, takes_over, value);
+request!(Ask, holder, queues, takes_over, value, pool);
 
 impl<K> Ask<K> {
     /// Returns the id of the request, and of the grant that it gets.
@@ -109,6 +111,13 @@ impl<K> Ask<K> {
         self.value.as_ref()
     }
 
+    /// Returns what the request wants of the pool whose gate is its key. Always `None`, unless the grantor supports
+    /// [pools](super#pools).
+    #[must_use]
+    pub fn pool(&self) -> Option<Pool> {
+        self.pool
+    }
+
     /// Returns a waker that makes the holder renew its grant at once. Wake it when the grant is revoked or taken over,
     /// if your service sends notifications: the holder then learns of it before a third of the promise has passed.
     #[must_use]
@@ -136,7 +145,13 @@ impl<K> Ask<K> {
     /// Answers that the resource was granted to this request, and is kept for so long from when the request was sent:
     /// see [`Timing::keeps`](super::Timing::keeps).
     pub fn granted(self, token: Token, keeps: Duration) {
-        self.message.answer(Answer::Granted { token, keeps });
+        self.message.answer(Answer::Granted { token, keeps, slot: None });
+    }
+
+    /// Answers like [`granted`](Self::granted) that a permit or a reader was granted a slot of its [pool](Self::pool).
+    /// Later requests about the grant have the [slot's key](Pool::slot_key).
+    pub fn granted_slot(self, slot: u16, token: Token, keeps: Duration) {
+        self.message.answer(Answer::Granted { token, keeps, slot: Some(slot) });
     }
 
     /// Answers that the resource is held, to a request that does not wait.
@@ -188,7 +203,7 @@ impl<K> Renew<K> {
     }
 
     /// Returns a new value for the grant. Unless the grant has a higher version, store it before responding with
-    /// [`kept`](Self::kept) or [`revoked`](Self::revoked). `None` leaves the stored value unchanged.
+    /// [`kept`](Self::kept), [`draining`](Self::draining) or [`revoked`](Self::revoked). `None` leaves the stored value unchanged.
     #[must_use]
     pub fn value(&self) -> Option<&Payload> {
         self.value.as_ref()
@@ -201,9 +216,16 @@ impl<K> Renew<K> {
 
     /// Answers that the grant was revoked, and not renewed. Its holder must finish within this time from when the
     /// request was sent: the rest of the grace. The grantor keeps the resource for as long, even if it promised less
-    /// before.
+    /// before. So a holder that crashes blocks it for the whole grace: prefer [`draining`](Self::draining).
     pub fn revoked(self, left: Duration) {
-        self.message.answer(Answer::Revoked(left));
+        self.draining(left, left);
+    }
+
+    /// Answers that the grant was revoked, and its holder must finish within `left`, but that the resource is kept only
+    /// for `keeps`, as after [`kept`](Self::kept). The holder keeps renewing until the grace ends, so its crash frees the
+    /// resource after one promise. Both times count from when the request was sent.
+    pub fn draining(self, left: Duration, keeps: Duration) {
+        self.message.answer(Answer::Revoked { left, keeps: keeps.min(left) });
     }
 
     /// Answers that a holder with the same name has [taken over](Ask::takes_over) the resource.

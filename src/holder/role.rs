@@ -24,7 +24,7 @@ pub enum Mode {
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Role {
     Plain,
-    /// In process, any slot up to this one. Remotely, exactly this slot.
+    /// In process, any slot up to this one. Remotely, exactly this slot, unless the grantor has pools.
     Permit(u16),
     /// Remotely, this slot. In process, readers have no slots.
     Shared(u16),
@@ -65,6 +65,15 @@ impl Role {
             3 => Self::Exclusive,
             4 => Self::PermitGate,
             _ => Self::SharedGate,
+        }
+    }
+
+    /// Returns the role of a permit or a reader in this slot. Other roles have no slots.
+    pub(crate) fn with_slot(self, slot: u16) -> Self {
+        match self {
+            Self::Permit(_) => Self::Permit(slot),
+            Self::Shared(_) => Self::Shared(slot),
+            other => other,
         }
     }
 

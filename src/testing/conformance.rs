@@ -51,6 +51,13 @@ pub enum Rule {
     StoresValues,
     /// The highest version of a value wins, even during the grace of a revocation.
     KeepsTheNewestValue,
+    /// A grant that is [draining](crate::grantor::Renew::draining) ends a promise after its last renewal. A grantor that
+    /// never answers so keeps this rule.
+    DrainsByItsPromise,
+    /// A pool has no more permits than its limit, and readers or one writer, in FIFO order and with rising tokens.
+    GrantsPools,
+    /// A pool's gate and slots are ordinary resources, and a release of the gate's key ends a slot with its id.
+    SharesPools,
 }
 
 impl Rule {
@@ -75,6 +82,12 @@ impl Rule {
     /// The additional rules for a grantor that [lists](Grantor::lists).
     pub const LISTING: &[Self] =
         &[Self::ListsLiveGrants, Self::StoresValues, Self::KeepsTheNewestValue];
+
+    /// The additional rule for a grantor that renews [during a grace](crate::grantor::Renew::draining).
+    pub const DRAINING: &[Self] = &[Self::DrainsByItsPromise];
+
+    /// The additional rules for a grantor with [pools](Grantor::pools).
+    pub const POOLS: &[Self] = &[Self::GrantsPools, Self::SharesPools];
 }
 
 /// A rule that a grantor breaks.
@@ -165,9 +178,12 @@ impl<G: Grantor<String>> Conformance<G> {
         let timing = Timing::new(self.promise);
         let timing = timing.unwrap_or_else(|error: TimingError| panic!("{error}"));
         let bench = Bench::new(&*self.connect, self.pass.as_deref(), timing);
-        let listing = if (self.connect)(timing).lists() { Rule::LISTING } else { &[] };
-        let found =
-            Rule::ALL.iter().chain(listing).map(|&rule| (rule, checks::check(rule, &bench)));
+        let grantor = (self.connect)(timing);
+        let listing = if grantor.lists() { Rule::LISTING } else { &[] };
+        let pools = if grantor.pools() { Rule::POOLS } else { &[] };
+        drop(grantor);
+        let rules = [&Rule::ALL, Rule::DRAINING, listing, pools].concat();
+        let found = rules.into_iter().map(|rule| (rule, checks::check(rule, &bench)));
         found.filter_map(|(rule, found)| Some(Broken { rule, found: found.err()? })).collect()
     }
 

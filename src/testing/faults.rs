@@ -366,6 +366,10 @@ impl<K: Send + Sync + 'static> Grantor<K> for Faults<K> {
         self.network.grantor.lists()
     }
 
+    fn pools(&self) -> bool {
+        self.network.grantor.pools()
+    }
+
     fn key_text(&self, key: &K) -> Option<String> {
         self.network.grantor.key_text(key)
     }

@@ -7,11 +7,11 @@ use std::time::Duration;
 use leasehold::clock::ManualClock;
 use leasehold::grantor::{Grantor, Request, Timing};
 use leasehold::testing::conformance::{Broken, Conformance, Rule};
-use leasehold::testing::store::Store;
+use leasehold::testing::store::{Connection, Store};
 
-fn test(store: Store, clock: ManualClock) -> Vec<Broken> {
+fn test(store: Store, clock: ManualClock, extend: fn(Connection) -> Connection) -> Vec<Broken> {
     let connections = store.clone();
-    let suite = Conformance::new(move |timing| connections.connect(timing));
+    let suite = Conformance::new(move |timing| extend(connections.connect(timing)));
     let suite = suite.promise(Duration::from_millis(400)).by_hand(move |time| {
         clock.advance(time);
         store.run();
@@ -21,8 +21,10 @@ fn test(store: Store, clock: ManualClock) -> Vec<Broken> {
 
 #[test]
 fn the_store_keeps_the_rules() {
-    let clock = ManualClock::new();
-    assert_eq!(test(Store::by_hand(clock.clone()), clock), []);
+    for extend in [|basic| basic, Connection::extended] {
+        let clock = ManualClock::new();
+        assert_eq!(test(Store::by_hand(clock.clone()), clock, extend), []);
+    }
 }
 
 /// Asserts that a suite finds no fault by the system's clock. On a loaded machine a short promise may be over before the
@@ -76,9 +78,9 @@ fn answers_that_take_a_moment_are_as_good_as_others() {
 
 #[test]
 fn each_broken_store_fails_by_the_rule_that_it_breaks() {
-    for &rule in Rule::ALL.iter().chain(Rule::LISTING) {
+    for rule in [&Rule::ALL, Rule::LISTING, Rule::DRAINING, Rule::POOLS].concat() {
         let clock = ManualClock::new();
-        let broken = test(Store::breaking(rule, clock.clone()), clock);
+        let broken = test(Store::breaking(rule, clock.clone()), clock, Connection::extended);
         assert!(broken.iter().any(|it| it.rule == rule), "{rule:?} was broken: {broken:#?}");
         println!("{rule:?}: {:?}", broken.iter().map(|it| it.rule).collect::<Vec<_>>());
     }

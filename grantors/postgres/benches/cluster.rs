@@ -1,4 +1,4 @@
-//! Leader failover and the server's load: `DATABASE_URL=... cargo bench -p leasehold-postgres --bench cluster`
+//! Leader failover, bursts of permits, and the server's load: `DATABASE_URL=... cargo bench -p leasehold-postgres --bench cluster`
 //!
 //! Use an otherwise idle server. Its CPU time is reported if it runs on this Linux machine. Exits non-zero if a failover
 //! misses its target.
@@ -7,6 +7,7 @@ use std::process::{self, Command};
 use std::time::{Duration, Instant};
 use std::{env, fs};
 
+use futures_util::future::join_all;
 use leasehold::leadership::Election;
 use leasehold::shards::Shards;
 use leasehold_postgres::tokio_postgres::{self, Client, NoTls};
@@ -19,6 +20,7 @@ type Result<T = ()> = std::result::Result<T, Box<dyn std::error::Error>>;
 /// The default.
 const PROMISE: Duration = Duration::from_secs(10);
 const TERM: Duration = Duration::from_secs(600);
+const BURST: usize = 64;
 const SHARDS: u64 = 1_024;
 /// Passes the schema to the child process.
 const CHILD: &str = "LEASEHOLD_BENCH_SCHEMA";
@@ -53,6 +55,7 @@ async fn main() -> Result {
 impl Bench {
     async fn run(&self) -> Result {
         let (planned, crash) = (self.planned().await?, self.crash().await?);
+        self.bursts().await?;
         self.load(5).await?;
         self.load(50).await?;
         if planned > Duration::from_millis(100) || crash > PROMISE + Duration::from_secs(1) {
@@ -114,6 +117,38 @@ impl Bench {
         let time = begun.elapsed();
         println!("after kill -9, with a promise of {PROMISE:?}: {time:.2?}");
         Ok(time)
+    }
+
+    /// Prints the median time until 64 concurrent requests of each kind are all granted.
+    async fn bursts(&self) -> Result {
+        let me = self.connect().await?.holder("burst", TERM);
+        let plain = self.burst(|n| me.acquire(format!("burst {n}"))).await?;
+        let permits = self.burst(|_| me.permit("burst", BURST)).await?;
+        let readers = self.burst(|_| me.shared("burst")).await?;
+        let writers = self.burst(|n| me.exclusive(format!("burst {n}"))).await?;
+        println!(
+            "a burst of {BURST}: plain {plain:.1?}, permits {permits:.1?}, readers {readers:.1?}, writers {writers:.1?}"
+        );
+        Ok(())
+    }
+
+    async fn burst<T>(&self, request: impl Fn(usize) -> T) -> Result<Duration>
+    where
+        T: Future<Output: IntoIterator>,
+    {
+        let mut times = Vec::new();
+        for _ in 0..21 {
+            let begun = Instant::now();
+            let results = join_all((0..BURST).map(&request)).await;
+            times.push(begun.elapsed());
+            if results.into_iter().flatten().count() < BURST {
+                return Err("a request of a burst has failed".into());
+            }
+            self.until("SELECT WHERE NOT EXISTS (SELECT FROM live_leases WHERE holder = 'burst')")
+                .await?;
+        }
+        times.sort();
+        Ok(times[10])
     }
 
     /// Prints the steady load of members that each have a connection.

@@ -151,7 +151,10 @@ impl<K: Key + fmt::Display> Connect<K> {
             let schema = address.schema.clone();
             let (sender, events) = mpsc::unbounded_channel();
             let worker = Worker::start(address, (space, timing), (sender.clone(), events)).await?;
-            Ok((Connection { events: sender, timing, schema, lists: worker.lists() }, worker.run()))
+            Ok((
+                Connection { events: sender, timing, schema, installed: worker.installed() },
+                worker.run(),
+            ))
         };
         self.open(start).await
     }

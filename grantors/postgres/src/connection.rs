@@ -10,6 +10,7 @@ use tokio::sync::mpsc::UnboundedSender;
 use crate::driver::event::Event;
 use crate::driver::queue::Entry;
 use crate::limits::{MAX_HOLDER, MAX_KEY, check_text};
+use crate::migration::{Installed, POOLS};
 use crate::schema::Schema;
 
 /// The connection of a process to the database: a [`Grantor`]. Its drop closes it when the releases have left.
@@ -35,8 +36,8 @@ pub struct Connection<K: Key = String> {
     pub(crate) events: UnboundedSender<Event<K>>,
     pub(crate) timing: Timing,
     pub(crate) schema: Schema,
-    /// The schema had values and listing when this connected.
-    pub(crate) lists: bool,
+    /// The schema as it was when this connected.
+    pub(crate) installed: Installed,
 }
 
 impl<K: Key + fmt::Display> Grantor<K> for Connection<K> {
@@ -73,7 +74,11 @@ impl<K: Key + fmt::Display> Grantor<K> for Connection<K> {
     }
 
     fn lists(&self) -> bool {
-        self.lists
+        self.installed.is_complete()
+    }
+
+    fn pools(&self) -> bool {
+        self.installed.has(POOLS)
     }
 
     fn key_text(&self, key: &K) -> Option<String> {

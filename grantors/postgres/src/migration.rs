@@ -16,6 +16,8 @@ use crate::schema::Schema;
 const REVISION: i32 = 7;
 /// The first revision with values, listings and the queue's current functions.
 const COMPLETE: i32 = 5;
+/// The first revision with pools, and with renewals during a grace.
+pub(crate) const POOLS: i32 = 7;
 /// The last schema without `revision()`, and the oldest that this client can use.
 const BASELINE: i32 = 4;
 
@@ -26,6 +28,7 @@ pub(crate) const TIMEOUT: Duration = Duration::from_secs(60);
 const SCRIPTS: &[&str] = &[
     include_str!("sql/tokens.sql"),
     include_str!("sql/leases.sql"),
+    include_str!("sql/pools.sql"),
     include_str!("sql/listing.sql"),
     include_str!("sql/guard.sql"),
     include_str!("sql/queue.sql"),

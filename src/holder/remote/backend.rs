@@ -125,7 +125,12 @@ impl<K: Key, H: Key> Control<K> for RemoteBackend<K, H> {
         let revoke = |tenure: &Tenure<K>| {
             // By its token: another holder may have the key by now.
             let token = tenure.held()?.token();
-            Some(self.host.revoke((self.host_key)(&tenure.key), tenure.role(), Some(token), grace))
+            Some(self.host.revoke(
+                (self.host_key)(&tenure.key),
+                stored_role(tenure),
+                Some(token),
+                grace,
+            ))
         };
         let mut revoked: Vec<_> = leases.tenures().iter().filter_map(revoke).collect();
         if self.scope.is_none() {
@@ -167,5 +172,15 @@ impl<K: Key, H: Key> Control<K> for RemoteBackend<K, H> {
             Some(scope) => scope,
             None => &self.host,
         })
+    }
+}
+
+/// Returns the role of a granted lease, with the slot that it has got.
+pub(super) fn stored_role<K: Key>(tenure: &Tenure<K>) -> Role {
+    match tenure.role() {
+        role @ (Role::Permit(_) | Role::Shared(_)) => {
+            role.with_slot(tenure.lease().seated().seat.slot)
+        }
+        role => role,
     }
 }

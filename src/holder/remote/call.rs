@@ -1,8 +1,10 @@
 //! A call of the grantor: one request, and the messages that repeat it until there is an answer.
 
+use core::any::Any;
+
 use crate::clock::TickRate;
 use crate::grantor::message::{Client, Message};
-use crate::grantor::{RequestId, Timing};
+use crate::grantor::{Pool, RequestId, Timing};
 use crate::id::HolderId;
 use crate::sync::std_arc::{Arc, Weak};
 
@@ -79,6 +81,18 @@ impl<K> RemoteCall<K> {
         let Self { id, ref key, sender, number, .. } = *self;
         let stored_key = self.stored_key.clone();
         Self { id, key: key.clone(), stored_key, sender, number, unanswered: 0, next: 0 }
+    }
+
+    /// Changes the key from the gate of a pool to one of its slots.
+    pub(super) fn move_to_slot(&mut self, slot: u16)
+    where
+        K: 'static,
+    {
+        if let Some(gate) = &mut self.stored_key {
+            *gate = Pool::slot_key(gate, slot).into();
+        } else if let Some(gate) = (&mut self.key as &mut dyn Any).downcast_mut::<Arc<String>>() {
+            *gate = Pool::slot_key(gate, slot).into();
+        }
     }
 
     /// Returns the next message. If it has no answer after so many ticks, another one is due.

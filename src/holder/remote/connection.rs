@@ -57,6 +57,10 @@ where
         &*self.grantor
     }
 
+    fn pools(&self) -> bool {
+        self.pools
+    }
+
     fn send(&self, request: Request<'_, K>) -> Result<(), AcquireError> {
         self.send_request(request)
     }

@@ -25,6 +25,8 @@ use crate::sync::wake::{wake_all, weak_waker};
 pub(super) struct Remote<K: Key, S, C> {
     pub(super) local: Arc<Engine<K, S, C>>,
     pub(super) grantor: Box<dyn Grantor<K>>,
+    /// [`Grantor::pools`], read once so that all steps of a request agree.
+    pub(super) pools: bool,
     timing: TimingTicks,
     pub(super) own: Weak<Self>,
     pub(super) leases: OnceLock<Weak<LeasesState<K>>>,
@@ -42,6 +44,7 @@ where
         Arc::new_cyclic(|own| Self {
             state: Lock::new(RemoteState::new(local.rate)),
             timing: TimingTicks::new(grantor.timing(), local.rate),
+            pools: grantor.pools(),
             local,
             grantor,
             own: own.clone(),

@@ -1,4 +1,5 @@
-//! Permits and shared leases on a grantor that knows only exclusive leases.
+//! Permits and shared leases on a grantor. One with [pools](crate::grantor#pools) needs a single request. Any other
+//! knows only exclusive leases, and gets the following steps.
 //!
 //! A key has one lease per *slot*, and a *gate*, whose queue puts the requests in FIFO order.
 //!
@@ -20,6 +21,7 @@ use foldhash::fast::FixedState;
 
 use super::host::{self, Host};
 use crate::engine::first_try::FirstTry;
+use crate::grantor::Pool;
 use crate::holder::acquire::Acquire;
 use crate::holder::acquire_all::{send, yield_once};
 use crate::holder::error::{AcquireError, Cause, Lost};
@@ -31,9 +33,7 @@ use crate::store::key::Key;
 use crate::sync::std_arc::Arc;
 
 /// The most permits, and the most concurrent readers, of one key on a remote backend such as PostgreSQL.
-// Part of the stored format: a writer of an older version would overlook readers in further slots.
-pub const MAX_REMOTE_HOLDERS: usize = 64;
-const SLOTS: u16 = MAX_REMOTE_HOLDERS as u16;
+pub const MAX_REMOTE_HOLDERS: usize = Pool::MAX_SLOTS as usize;
 
 /// How often a request that does not queue tries a gate that readers are passing through. It also stops after
 /// the time of one [attempt](crate::grantor::Timing::attempt).
@@ -59,6 +59,17 @@ impl<K: Key> GatedRequest<K> {
     }
 
     pub(crate) async fn run(mut self) -> Granted<K> {
+        if self.host().pools() {
+            let role = self.role;
+            let lease =
+                if self.queues { self.request(role)?.await } else { self.try_request(role).await };
+            let lease =
+                lease.map_err(
+                    |error| if let AcquireError::Held { .. } = error { HELD } else { error },
+                )?;
+            lease.tenure().confirm();
+            return Ok(with_own_token(lease));
+        }
         let result = loop {
             match self.attempt().await {
                 Ok(result) => break result,
@@ -112,6 +123,13 @@ impl<K: Key> GatedRequest<K> {
             Role::Shared(_) => Role::SharedGate,
             writer => writer,
         };
+        self.try_request(role).await
+    }
+
+    /// Asks without queueing, and then queues if this request does. Otherwise it retries while readers pass the gate.
+    async fn try_request(&mut self, role: Role) -> Result<Lease<K>, AcquireError> {
+        // With pools, a rejection without a name means that the slots are taken.
+        let retries_unnamed = !self.host().pools();
         let patience = self.host().grantor().timing().attempt();
         let until = self.now().saturating_add(self.holder.time().rate().ticks_floor(patience));
         for _ in 0..GATE_TRIES {
@@ -119,7 +137,7 @@ impl<K: Key> GatedRequest<K> {
                 Err(error) if self.waits_after(&error) => return self.request(role)?.await,
                 // A reader is about to release the gate, or the grantor is handing it over.
                 Err(AcquireError::Held { by })
-                    if by.as_ref().is_none_or(|by| by.ends_with(READER_MARK))
+                    if by.as_ref().map_or(retries_unnamed, |by| by.ends_with(READER_MARK))
                         && self.now() < until =>
                 {
                     yield_once().await;
@@ -200,7 +218,7 @@ impl<K: Key> GatedRequest<K> {
     fn slots(&self) -> Vec<Role> {
         match self.role {
             Role::Permit(last) => (0..=last).map(Role::Permit).collect(),
-            _ => (0..SLOTS).map(Role::Shared).collect(),
+            _ => (0..Pool::MAX_SLOTS).map(Role::Shared).collect(),
         }
     }
 

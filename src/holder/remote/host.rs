@@ -51,6 +51,9 @@ pub(super) struct Request<'a, K> {
 pub(super) trait Host<K>: Send + Sync {
     fn grantor(&self) -> &dyn Grantor<K>;
 
+    /// Returns whether the grantor serves a permit, a reader or a writer in one request.
+    fn pools(&self) -> bool;
+
     /// Sends a request.
     fn send(&self, request: Request<'_, K>) -> Result<(), AcquireError>;
 

@@ -62,7 +62,11 @@ impl<K: Key> Lease<K> {
     /// Backends use this to check the lease inside a transaction.
     #[must_use]
     pub fn stored_key(&self) -> Option<String> {
-        self.tenure().holder.leases.control.stored_key(self.key(), self.tenure().role())
+        self.tenure()
+            .holder
+            .leases
+            .control
+            .stored_key(self.key(), super::backend::stored_role(self.tenure()))
     }
 
     /// Returns the [`store_name`](crate::grantor::Grantor::store_name) of the lease's grantor, such as a database schema.

@@ -5,7 +5,6 @@
 use super::tenure::{RemoteTenure, Stage};
 use crate::clock::TickRate;
 use crate::holder::error::Cause;
-use crate::holder::role::Role;
 use crate::monitor::stats::Stats;
 
 /// The metrics of one connection. Updated under the lock of its state.
@@ -21,8 +20,7 @@ impl Metrics {
 
     /// Counts a request that the grantor has queued, once however often it says so.
     pub(super) fn queued<K>(&mut self, tenure: &mut RemoteTenure<K>) {
-        if matches!(tenure.stage, Stage::Asked) && !tenure.has_queued && tenure.role == Role::Plain
-        {
+        if matches!(tenure.stage, Stage::Asked) && !tenure.has_queued && tenure.is_whole() {
             tenure.has_queued = true;
             self.stats.refusals += 1;
             self.stats.waits += 1;

@@ -14,6 +14,7 @@ use super::tenure::{RemoteTenure, Stage};
 use crate::clock::Clock;
 use crate::engine::inspect::{LeaseInfo, Revoke};
 use crate::error::{Lost as TableLost, RenewError, TryAcquireError};
+use crate::grantor::Pool;
 use crate::holder::error::{AcquireError, Cause};
 use crate::holder::grant::{Grant, Keeper, NotRenewed, Seat, cause_of};
 use crate::holder::role::{READER_MARK, Role};
@@ -38,7 +39,8 @@ where
                 "permits and shared leases need `String` keys, or a backend that implements `Grantor::key_text`".into(),
             ));
         }
-        let mut call = self.call(request.key, role, Some(request.id));
+        let (pool, stored_role) = if self.pools { pooled(role) } else { (None, role) };
+        let mut call = self.call(request.key, stored_role, Some(request.id));
         if let Some(scope) = request.scope {
             call.id = scope.origin.mark(call.id);
         }
@@ -51,6 +53,7 @@ where
                 _ => request.holder.clone(),
             },
             role,
+            pool,
             queues: request.options.queues,
             takes_over: request.options.takes_over,
             stage: Stage::Asked,
@@ -61,6 +64,7 @@ where
             work_until: 0,
             promised_until: 0,
             is_revoked: false,
+            is_draining: false,
             over: None,
             is_released: false,
             asked_at: self.local.clock.now(),
@@ -136,7 +140,11 @@ where
             };
             if tenure.role != Role::Plain {
                 // Not mirrored: see `slots`.
-                let slot = if let Role::Permit(slot) = tenure.role { slot } else { 0 };
+                let slot = if let Role::Permit(slot) | Role::Shared(slot) = tenure.role {
+                    slot
+                } else {
+                    0
+                };
                 return Ok(Some(Grant::new_seated(
                     *token,
                     id,
@@ -233,6 +241,27 @@ where
         })
     }
 
+    /// Checks a lease that has no mirror: a slot, or a lease that drains. Returns `None` if it has one.
+    ///
+    /// If it is revoked, this also returns the rest of its grace.
+    pub(super) fn check_unmirrored(
+        &self,
+        id: HolderId,
+        token: Token,
+        ahead: u64,
+    ) -> Option<Result<(Valid, Duration), Cause>> {
+        let mut state = self.state.lock();
+        let now = self.local.clock.now();
+        let tenure =
+            state.granted(id, token).filter(|it| it.role != Role::Plain || it.is_draining)?;
+        if tenure.is_over(now) {
+            return Some(Err(tenure.cause()));
+        }
+        let valid =
+            Valid { remaining: tenure.deadline() - now - ahead, closing: tenure.is_revoked };
+        Some(Ok((valid, self.local.rate.duration_floor(tenure.work_until - now - ahead))))
+    }
+
     /// Returns why a lease has ended.
     pub(super) fn cause(&self, id: HolderId, lost: TableLost) -> Cause {
         self.state.lock().tenures.get(&id).map_or_else(|| cause_of(lost), RemoteTenure::cause)
@@ -286,8 +315,16 @@ impl<K: Key, S: BuildHasher + Send + Sync + 'static, C: Clock> Keeper for Remote
 
     fn check(&self, lease: &Grant, ahead: u64) -> Result<Valid, Cause> {
         let lease = lease.handle();
-        let checked = self.local.check_ahead(lease.local_id(), Some(lease), ahead);
-        checked.map_err(|lost| self.cause(lease.holder(), lost))
+        let draining = || {
+            let checked = self.check_unmirrored(lease.holder(), lease.token(), ahead)?;
+            Some(checked.map(|(valid, _)| valid))
+        };
+        draining().unwrap_or_else(|| {
+            let checked = self.local.check_ahead(lease.local_id(), Some(lease), ahead);
+            // It may have begun to drain just now.
+            checked
+                .or_else(|lost| draining().unwrap_or_else(|| Err(self.cause(lease.holder(), lost))))
+        })
     }
 
     fn began(&self, lease: &Grant) -> Option<u64> {
@@ -300,6 +337,11 @@ impl<K: Key, S: BuildHasher + Send + Sync + 'static, C: Clock> Keeper for Remote
         let until = self.extend_term(lease.holder(), term, Metrics::renewed);
         let renewed = self.local.renew_until(lease.local_id(), until, Some(lease), ahead);
         if let Err(RenewError::Lost(_)) = renewed {
+            if let Some(Ok((_, grace))) =
+                self.check_unmirrored(lease.holder(), lease.token(), ahead)
+            {
+                return Err(NotRenewed::Revoked(grace));
+            }
             self.local.stripes.add(Counter::Stale, 1);
         }
         renewed.map_err(|error| NotRenewed::of(error, |lost| self.cause(lease.holder(), lost)))
@@ -326,5 +368,15 @@ impl<K: Key, S: BuildHasher + Send + Sync + 'static, C: Clock> Keeper for Remote
             }
             effects
         });
+    }
+}
+
+/// Returns what a role asks of a grantor with pools, and the role under whose key it asks.
+fn pooled(role: Role) -> (Option<Pool>, Role) {
+    match role {
+        Role::Permit(last) => (Some(Pool::Permit { limit: last + 1 }), Role::PermitGate),
+        Role::Shared(_) => (Some(Pool::Shared), Role::SharedGate),
+        Role::Exclusive => (Some(Pool::Exclusive), role),
+        _ => (None, role),
     }
 }

@@ -20,6 +20,15 @@ use crate::sync::std_arc::Arc;
 
 pub(super) struct RemoteSlots<K: Key, S, C>(pub(super) Arc<Remote<K, S, C>>);
 
+impl<K: Key, S: BuildHasher + Send + Sync + 'static, C: Clock> RemoteSlots<K, S, C> {
+    fn check_with_grace(&self, lease: &Grant, ahead: u64) -> Result<(Valid, Duration), Cause> {
+        let &Seated { id, token, .. } = lease.seated();
+        self.0
+            .check_unmirrored(id, token, ahead)
+            .unwrap_or_else(|| Err(self.0.cause(id, Lost::Expired)))
+    }
+}
+
 impl<K: Key, S: BuildHasher + Send + Sync + 'static, C: Clock> Keeper for RemoteSlots<K, S, C> {
     fn valid_for(&self, lease: &Grant) -> u64 {
         self.check(lease, 0).map_or(0, |valid| valid.remaining)
@@ -34,17 +43,7 @@ impl<K: Key, S: BuildHasher + Send + Sync + 'static, C: Clock> Keeper for Remote
     }
 
     fn check(&self, lease: &Grant, ahead: u64) -> Result<Valid, Cause> {
-        let &Seated { id, token, .. } = lease.seated();
-        let mut state = self.0.state.lock();
-        let now = self.0.local.clock.now();
-        if let Some(tenure) = state.granted(id, token).filter(|it| !it.is_over(now)) {
-            return Ok(Valid {
-                remaining: tenure.deadline() - now - ahead,
-                closing: tenure.is_revoked,
-            });
-        }
-        drop(state);
-        Err(self.0.cause(id, Lost::Expired))
+        self.check_with_grace(lease, ahead).map(|(valid, _)| valid)
     }
 
     fn began(&self, lease: &Grant) -> Option<u64> {
@@ -53,12 +52,8 @@ impl<K: Key, S: BuildHasher + Send + Sync + 'static, C: Clock> Keeper for Remote
 
     fn renew(&self, lease: &Grant, term: u64, ahead: u64) -> Result<(), NotRenewed> {
         self.0.extend_term(lease.seated().id, term, Metrics::renewed);
-        let Valid { remaining, closing } = self.check(lease, ahead).map_err(NotRenewed::Lost)?;
-        if closing {
-            Err(NotRenewed::Revoked(self.0.local.rate.duration_floor(remaining)))
-        } else {
-            Ok(())
-        }
+        let (valid, grace) = self.check_with_grace(lease, ahead).map_err(NotRenewed::Lost)?;
+        if valid.closing { Err(NotRenewed::Revoked(grace)) } else { Ok(()) }
     }
 
     fn revoke(&self, lease: &Grant, grace: Duration, _: u64) -> bool {

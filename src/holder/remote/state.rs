@@ -12,6 +12,7 @@
 //! Each change returns its [`Effects`]: messages to send, leases to change, tasks to wake. The caller performs them
 //! when the lock is free, as they run code of the grantor and of the user.
 
+use core::mem;
 use core::task::Waker;
 use core::time::Duration;
 use std::collections::BTreeMap;
@@ -24,7 +25,6 @@ use crate::clock::TickRate;
 use crate::grantor::message::{Answer, Message, Origin};
 use crate::grantor::{Find, List, Listed, Payload, Release, Request, RequestId, Revoke};
 use crate::holder::error::{AcquireError, Cause};
-use crate::holder::role::Role;
 use crate::id::{HolderId, Token};
 use crate::monitor::stats::Stats;
 use crate::store::handle::GrantId;
@@ -294,8 +294,8 @@ impl<K> RemoteState<K> {
         effects.changes.push((
             grant,
             match tenure.over {
-                Some(_) => Change::End,
-                None => Change::Extend { until, ahead: 0 },
+                None if !tenure.is_draining => Change::Extend { until, ahead: 0 },
+                _ => Change::End,
             },
         ));
         if tenure.is_revoked {
@@ -465,7 +465,7 @@ impl<K> RemoteState<K> {
 
 // ---- answers -----------------------------------------------------------------------------------------
 
-impl<K> RemoteState<K> {
+impl<K: 'static> RemoteState<K> {
     /// Handles an answer of the grantor. Late and repeated answers count like others: each is about the grant with its
     /// id.
     pub(super) fn receive(
@@ -491,6 +491,12 @@ impl<K> RemoteState<K> {
                 // release.
                 Answer::Granted { .. } => {
                     (release.first_valid, release.call.next) = (release.call.number + 1, ctx.now);
+                    // In a pool, the grant may be on another slot. The gate's key covers all of them.
+                    effects
+                        .dropped
+                        .1
+                        .push(mem::replace(&mut release.call.key, message.key.clone()));
+                    release.call.stored_key.clone_from(&message.stored_key);
                     // The previous message has not failed: it is only superseded.
                     release.call.unanswered = 0;
                     self.due_queue.set(DueItem::Release(id), ctx.now);
@@ -499,7 +505,7 @@ impl<K> RemoteState<K> {
             }
         } else if let Some((sender, tenure)) = tenure.filter(|(_, tenure)| tenure.call.id == id) {
             let is_accepted =
-                matches!(answer, Answer::Granted { .. } | Answer::Kept(_) | Answer::Revoked(_));
+                matches!(answer, Answer::Granted { .. } | Answer::Kept(_) | Answer::Revoked { .. });
             receive_for_tenure(
                 tenure,
                 sender,
@@ -593,7 +599,7 @@ fn is_in(id: RequestId, scope: Option<Origin>) -> bool {
 }
 
 /// Handles the answer to a request for a lease, or to a renewal.
-fn receive_for_tenure<K>(
+fn receive_for_tenure<K: 'static>(
     tenure: &mut RemoteTenure<K>,
     sender: HolderId,
     (message, answer): (&Message<K>, Answer),
@@ -604,25 +610,20 @@ fn receive_for_tenure<K>(
     let now = ctx.now;
     match (answer, &tenure.stage) {
         (Answer::Unknown, _) => tenure.call.retry(message, ctx),
-        (Answer::Granted { token, keeps }, Stage::Asked) => {
-            let is_granted = tenure.grant(token, message, rate.ticks_floor(keeps), ctx);
-            if is_granted {
-                // Other roles are provisional until `count_grant`.
-                if tenure.role == Role::Plain {
+        (Answer::Granted { token, keeps, slot }, Stage::Asked) => {
+            if tenure.grant((token, slot), message, rate.ticks_floor(keeps), ctx) {
+                if tenure.is_whole() {
                     metrics.granted(tenure, now);
                 }
                 effects.wakers.extend(tenure.waker.take());
             }
         }
         (Answer::Held(by), Stage::Asked) => {
-            metrics.stats.refusals += u64::from(tenure.role == Role::Plain);
-            (tenure.stage, tenure.is_released) = (Stage::Refused(AcquireError::Held { by }), true);
-            effects.wakers.extend(tenure.waker.take());
+            metrics.stats.refusals += u64::from(tenure.is_whole());
+            effects.wakers.extend(tenure.reject(AcquireError::Held { by }));
         }
         (Answer::Failed(reason), Stage::Asked) => {
-            (tenure.stage, tenure.is_released) =
-                (Stage::Refused(AcquireError::Failed(reason)), true);
-            effects.wakers.extend(tenure.waker.take());
+            effects.wakers.extend(tenure.reject(AcquireError::Failed(reason)));
         }
         // An earlier message was granted after a later one was refused: the grant is to be ended with the request.
         (Answer::Granted { .. }, Stage::Refused(_)) => tenure.is_released = false,
@@ -636,10 +637,17 @@ fn receive_for_tenure<K>(
                 effects.changes.push((grant, Change::Extend { until, ahead }));
             }
         }
-        (Answer::Revoked(left), Stage::Granted(_) | Stage::Held(..)) if !tenure.is_over(now) => {
+        (Answer::Revoked { left, keeps }, Stage::Granted(_) | Stage::Held(..))
+            if !tenure.is_over(now) =>
+        {
             metrics.stats.notices += u64::from(!tenure.is_revoked);
-            revoke(tenure, message.sent.saturating_add(rate.ticks_floor(left)), effects);
-            effects.notices.push(sender);
+            let after = |time| message.sent.saturating_add(rate.ticks_floor(time));
+            if keeps < left {
+                tenure.drain(after(keeps / 3).max(now));
+            }
+            if revoke(tenure, after(left), after(keeps), effects) {
+                effects.notices.push(sender);
+            }
         }
         (answer @ (Answer::Taken | Answer::Over), Stage::Granted(_) | Stage::Held(..)) => {
             // If the grantor has ended a grant before its time, that is a revocation without a grace.
@@ -653,24 +661,34 @@ fn receive_for_tenure<K>(
     }
 }
 
-/// Handles a revocation: from now on the lease is not renewed, and it ends for its holder at a tick.
-fn revoke<K>(tenure: &mut RemoteTenure<K>, until: u64, effects: &mut Effects<K>) {
+/// Handles a revocation whose grace ends at one tick, and is promised until another. Returns whether the grace is news.
+fn revoke<K>(
+    tenure: &mut RemoteTenure<K>,
+    until: u64,
+    promised: u64,
+    effects: &mut Effects<K>,
+) -> bool {
     let until_with_margin = until.saturating_add(tenure.margin);
     // A second revocation can only shorten the grace.
-    let is_first = !tenure.is_revoked;
-    if is_first || until_with_margin < tenure.work_until {
-        tenure.is_revoked = true;
+    let is_first = !mem::replace(&mut tenure.is_revoked, true);
+    let is_news = is_first || until_with_margin < tenure.work_until;
+    if is_news {
         tenure.work_until = until_with_margin;
-        tenure.promised_until = tenure.promised_until.max(until);
     }
-    if let Stage::Held(_, grant) = tenure.stage {
-        let deadline = tenure.deadline();
-        if is_first {
-            let (until, ahead) = (deadline, tenure.margin);
-            effects.changes.push((grant, Change::Extend { until, ahead }));
+    tenure.promised_until = tenure.promised_until.max(promised);
+    match tenure.stage {
+        Stage::Held(_, grant) if tenure.is_draining => effects.changes.push((grant, Change::End)),
+        Stage::Held(_, grant) => {
+            let deadline = tenure.deadline();
+            if is_first {
+                let (until, ahead) = (deadline, tenure.margin);
+                effects.changes.push((grant, Change::Extend { until, ahead }));
+            }
+            effects.changes.push((grant, Change::Revoke(deadline)));
         }
-        effects.changes.push((grant, Change::Revoke(deadline)));
+        _ => {}
     }
+    is_news
 }
 
 /// Ends a lease now, unless it is over.

@@ -11,7 +11,7 @@ use super::call::{RemoteCall, SendContext};
 use super::host::ScopeLink;
 use super::publication::Publication;
 use crate::grantor::message::Message;
-use crate::grantor::{Ask, Renew, Request};
+use crate::grantor::{Ask, Pool, Renew, Request};
 use crate::holder::error::{AcquireError, Cause};
 use crate::holder::role::Role;
 use crate::id::Token;
@@ -36,6 +36,8 @@ pub(super) struct RemoteTenure<K> {
     pub(super) call: RemoteCall<K>,
     pub(super) holder: Arc<str>,
     pub(super) role: Role,
+    /// What it wants of a pool, if the grantor chooses the slot. `role` has that slot after the grant.
+    pub(super) pool: Option<Pool>,
     pub(super) queues: bool,
     pub(super) takes_over: bool,
     pub(super) scope: Option<Arc<ScopeLink>>,
@@ -53,6 +55,9 @@ pub(super) struct RemoteTenure<K> {
     /// When the promise is over for the holder.
     pub(super) promised_until: u64,
     pub(super) is_revoked: bool,
+    /// Its grace is longer than the promise, so the renewals go on. A revoked lease in the table cannot be extended, so
+    /// this one has no mirror any more.
+    pub(super) is_draining: bool,
     /// Why the lease is over, if it is known to be.
     pub(super) over: Option<Cause>,
     /// The grantor has nothing of it any more, or was asked to end it.
@@ -89,9 +94,16 @@ impl<K> RemoteTenure<K> {
         }
     }
 
-    /// Returns whether renewals are still sent. During the grace of a revocation they only deliver a value.
+    /// Returns whether renewals are still sent. They stop once the whole grace of a revocation is promised.
     pub(super) fn needs_renewals(&self, now: u64) -> bool {
-        !self.is_over(now) && (!self.is_revoked || self.value.pending.is_some())
+        let is_promised =
+            self.is_revoked && self.promised_until.saturating_add(self.margin) >= self.work_until;
+        !self.is_over(now) && (!is_promised || self.value.pending.is_some())
+    }
+
+    /// Returns whether the metrics count it as it is. The steps through a [gate](super::gate) count as one request.
+    pub(super) fn is_whole(&self) -> bool {
+        self.role == Role::Plain || self.pool.is_some()
     }
 
     /// Returns a renewal that carries a new value, if one should be sent now.
@@ -139,9 +151,8 @@ impl<K> RemoteTenure<K> {
         let ticks = if self.queues { ctx.timing.promise } else { ctx.timing.attempt };
         let message = self.call.next_message(ctx, ticks);
         let value = self.value.attach(message.number);
-        let Self { holder, queues, takes_over, .. } = self;
-        Ask { message, holder: holder.clone(), queues: *queues, takes_over: *takes_over, value }
-            .into()
+        let Self { queues, takes_over, pool, .. } = *self;
+        Ask { message, holder: self.holder.clone(), queues, takes_over, value, pool }.into()
     }
 
     /// Returns the next message that renews the grant.
@@ -150,14 +161,28 @@ impl<K> RemoteTenure<K> {
         Renew { value: self.value.attach(message.number), message, token }.into()
     }
 
+    /// Records the grantor's rejection, and returns the waker of the request.
+    pub(super) fn reject(&mut self, error: AcquireError) -> Option<Waker> {
+        (self.stage, self.is_released) = (Stage::Refused(error), true);
+        self.waker.take()
+    }
+
+    /// Records that only a part of the grace is promised, and when to renew it.
+    pub(super) fn drain(&mut self, renew_at: u64) {
+        (self.is_draining, self.call.unanswered, self.call.next) = (true, 0, renew_at);
+    }
+
     /// Accepts a grant that is kept for `keeps` ticks from when the message was sent. Returns `false` if it is too old.
     pub(super) fn grant(
         &mut self,
-        token: Token,
+        (token, slot): (Token, Option<u16>),
         message: &Message<K>,
         keeps: u64,
         ctx: &SendContext<K>,
-    ) -> bool {
+    ) -> bool
+    where
+        K: 'static,
+    {
         let now = ctx.now;
         let until = message.sent.saturating_add(keeps);
         if until < now.saturating_add(keeps / 2) {
@@ -166,6 +191,10 @@ impl<K> RemoteTenure<K> {
             return false;
         }
         self.stage = Stage::Granted(token);
+        if let Some(slot) = slot.filter(|_| self.pool.is_some()) {
+            self.role = self.role.with_slot(slot);
+            self.call.move_to_slot(slot);
+        }
         (self.began, self.promised_until) = (now, until);
         self.work_until = now.saturating_add(self.term);
         // The next message was to ask again, a promise later. If more than a third has passed, the first renewal is

@@ -17,6 +17,7 @@
 //! done by the process that holds the shard, once its own plan agrees. So processes whose plans differ for a moment do
 //! not take shards from each other. The plan keeps its foreign places while listings fail.
 
+use core::mem::take;
 use core::time::Duration;
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -61,6 +62,8 @@ struct State {
     members: BTreeMap<usize, Member>,
     /// By shard: the last one that was recorded.
     holdings: Vec<Option<Holding>>,
+    /// The leases on places across processes, including those of members that are still joining.
+    seats: Vec<Watch<u64>>,
     is_closed: bool,
 }
 
@@ -76,7 +79,14 @@ impl Group {
     pub(super) fn new(leases: Leases<u64>, shards: usize, peers: Option<Peers>) -> Self {
         let holdings = vec![None; shards];
         let (plan, members) = (Plan::new(shards), BTreeMap::new());
-        let state = State { plan, is_plan_fixed: false, members, holdings, is_closed: false };
+        let state = State {
+            plan,
+            is_plan_fixed: false,
+            members,
+            holdings,
+            seats: Vec::new(),
+            is_closed: false,
+        };
         Self { leases, shards, peers, state: Lock::new(state) }
     }
 
@@ -122,6 +132,22 @@ impl Group {
     pub(super) fn free_place(&self, least: usize) -> (usize, u64) {
         let place = self.state.lock().plan.free_place(least);
         (place, PLACES + place as u64)
+    }
+
+    /// Has [`close`](Self::close) release the lease on a place. Other processes take no shard over before that, and the
+    /// member may never be polled again.
+    pub(super) fn release_on_close(&self, lease: &Lease<u64>) {
+        let mut state = self.state.lock();
+        let (mut seats, ended): (Vec<_>, Vec<_>) =
+            take(&mut state.seats).into_iter().partition(|it| it.cause().is_none());
+        seats.push(lease.watch());
+        state.seats = seats;
+        let is_closed = state.is_closed;
+        drop(state);
+        drop(ended);
+        if is_closed {
+            lease.watch().end_for_holder();
+        }
     }
 
     /// Adds a member, which has the lease on a place.
@@ -243,10 +269,12 @@ impl Group {
         let mut state = self.state.lock();
         state.is_closed = true;
         let inboxes: Vec<_> = state.members.values().map(|member| member.inbox.clone()).collect();
+        let seats = take(&mut state.seats);
         drop(state);
         // Its reply would also wait for the members.
         drop(self.leases.close());
         inboxes.iter().for_each(|inbox| inbox.close());
+        seats.iter().for_each(Watch::end_for_holder);
     }
 
     /// Grants no more shards, and asks all workers to let go of theirs.

@@ -54,6 +54,7 @@ impl Identity {
             match request.await {
                 Ok(mut lease) => {
                     if let Some(peers) = &self.group.peers {
+                        self.group.release_on_close(&lease);
                         let agrees = self.agrees(peers);
                         if lease.renew_until(agrees).await != Ok(true) {
                             continue;

@@ -6,7 +6,8 @@ use std::time::Instant;
 use super::Rule;
 use super::probe::{Bench, Checked, Process, Sent};
 use crate::grantor::message::Answer;
-use crate::grantor::{Grantor, Listed, Payload, RequestId, Timing};
+use crate::grantor::{Grantor, Listed, Payload, Pool, RequestId, Timing};
+use crate::id::Token;
 
 /// Checks a rule.
 pub(super) fn check<G: Grantor<String>>(rule: Rule, bench: &Bench<'_, G>) -> Checked {
@@ -28,6 +29,9 @@ pub(super) fn check<G: Grantor<String>>(rule: Rule, bench: &Bench<'_, G>) -> Che
         Rule::ListsLiveGrants => lists_live_grants(bench),
         Rule::StoresValues => stores_values(bench),
         Rule::KeepsTheNewestValue => keeps_the_newest_value(bench),
+        Rule::DrainsByItsPromise => drains_by_its_promise(bench),
+        Rule::GrantsPools => grants_permits(bench).and_then(|()| grants_readers_and_writers(bench)),
+        Rule::SharesPools => shares_pools(bench),
     }
 }
 
@@ -219,12 +223,17 @@ fn revokes<G: Grantor<String>>(bench: &Bench<'_, G>) -> Checked {
     let token = bench.token(&first)?;
     let revoked = two.revoke(&key, token, bench.timing.promise() * 4);
     bench.pass(bench.timing.promise() / 10);
-    let renewed = bench.answer(&one.renew(&first, token))?;
-    ensure(matches!(renewed, Answer::Revoked(_)), || {
-        format!("the renewal of a revoked grant was answered {renewed:?}")
-    })?;
     // The holder may go on for the whole grace, though it is longer than the promise.
-    bench.pass(bench.timing.promise() * 2);
+    let mut passed = Duration::ZERO;
+    while passed < bench.timing.promise() * 2 {
+        let renewed = bench.answer(&one.renew(&first, token))?;
+        let Answer::Revoked { keeps, .. } = renewed else {
+            return Err(format!("the renewal of a revoked grant was answered {renewed:?}"));
+        };
+        let step = (keeps / 2).clamp(bench.timing.promise() / 10, bench.timing.promise() * 2);
+        bench.pass(step);
+        passed += step;
+    }
     let taken = two.ask_if_free("bob", &key);
     let refused = bench.answer(&taken)?;
     ensure(matches!(refused, Answer::Held(_)), || {
@@ -234,6 +243,24 @@ fn revokes<G: Grantor<String>>(bench: &Bench<'_, G>) -> Checked {
     one.release(&first);
     let over = bench.answer(&revoked)?;
     ensure(over == Answer::Over, || format!("a revocation was answered {over:?}"))
+}
+
+fn drains_by_its_promise<G: Grantor<String>>(bench: &Bench<'_, G>) -> Checked {
+    let (one, two, key) = (bench.process(), bench.process(), bench.key());
+    let first = one.ask("ann", &key);
+    let token = bench.token(&first)?;
+    let _revoked = two.revoke(&key, token, bench.timing.promise() * 1_000);
+    bench.pass(bench.timing.promise() / 2);
+    let renewal = one.renew(&first, token);
+    match bench.answer(&renewal)? {
+        Answer::Revoked { left, keeps } if keeps < left => {
+            let next = two.ask("bob", &key);
+            bench.pass(bench.timing.promise() * 2);
+            bench.token(&next)?;
+            ensure_late(&next, (renewal.at.get(), keeps), "a renewal during a grace")
+        }
+        _ => bench.answer(&one.release(&first)).map(drop),
+    }
 }
 
 fn revokes_gently<G: Grantor<String>>(bench: &Bench<'_, G>) -> Checked {
@@ -352,4 +379,81 @@ fn keeps_the_newest_value<G: Grantor<String>>(bench: &Bench<'_, G>) -> Checked {
     bench.token(&two.ask_with("bob", &key, b"next grant"))?;
     set(5)?;
     ensure_value(bench, &two, &key, Some(b"next grant"))
+}
+
+/// Waits until a request has a slot, and returns the slot's key and the token.
+fn slot<G: Grantor<String>>(
+    bench: &Bench<'_, G>,
+    gate: &str,
+    sent: &Sent<'_, G>,
+) -> Checked<(String, Token)> {
+    match bench.answer(sent)? {
+        Answer::Granted { token, slot: Some(slot), .. } => Ok((Pool::slot_key(gate, slot), token)),
+        other => Err(format!("expected a slot, but the answer was {other:?}")),
+    }
+}
+
+fn ensure_held<G: Grantor<String>>(bench: &Bench<'_, G>, sent: &Sent<'_, G>, why: &str) -> Checked {
+    let answer = bench.answer(sent)?;
+    ensure(matches!(answer, Answer::Held(_)), || format!("{why}, but the answer was {answer:?}"))
+}
+
+fn grants_permits<G: Grantor<String>>(bench: &Bench<'_, G>) -> Checked {
+    let (process, gate) = (bench.process(), format!("permit/{}/gate", bench.key()));
+    let ask = |queues| process.ask_pool(&gate, Pool::Permit { limit: 2 }, queues);
+    let [first, second, third, fourth] = [true, false, true, true].map(ask);
+    let (held, other) = (slot(bench, &gate, &first)?, slot(bench, &gate, &second)?);
+    ensure(held.0 != other.0, || format!("two permits have {}", held.0))?;
+    ensure_held(bench, &ask(false), "all permits are taken")?;
+    first.repeat();
+    let again = slot(bench, &gate, &first)?;
+    ensure(again.0 == held.0, || {
+        format!("a request had {held:?}, and {again:?} when it was repeated")
+    })?;
+    process.release_id(first.id, &held.0);
+    let next = slot(bench, &gate, &third)?;
+    ensure(next.0 == held.0 && next.1 > held.1, || format!("{next:?} followed {held:?}"))?;
+    ensure_waits(&fourth, "all permits are taken")
+}
+
+fn grants_readers_and_writers<G: Grantor<String>>(bench: &Bench<'_, G>) -> Checked {
+    let (process, gate) = (bench.process(), format!("shared/{}/gate", bench.key()));
+    let [first, second, writer, third, fourth] =
+        [Pool::Shared, Pool::Shared, Pool::Exclusive, Pool::Shared, Pool::Shared]
+            .map(|pool| process.ask_pool(&gate, pool, true));
+    let mut last = slot(bench, &gate, &first)?.1;
+    for reader in [&second, &first] {
+        let (key, token) = slot(bench, &gate, reader)?;
+        ensure_held(bench, &process.ask_pool(&gate, Pool::Shared, false), "a writer waits")?;
+        ensure_waits(&writer, "a reader has the pool")?;
+        process.release_id(reader.id, &key);
+        last = last.max(token);
+    }
+    let token = bench.token(&writer)?;
+    ensure_waits(&third, "a writer has the pool")?;
+    process.release(&writer);
+    let next = slot(bench, &gate, &third)?.1.min(slot(bench, &gate, &fourth)?.1);
+    ensure(last < token && token < next, || {
+        format!("a writer has {token}, between readers with {last} and {next}")
+    })
+}
+
+fn shares_pools<G: Grantor<String>>(bench: &Bench<'_, G>) -> Checked {
+    let (process, gate) = (bench.process(), format!("shared/{}/gate", bench.key()));
+    let reader = process.ask_pool(&gate, Pool::Shared, true);
+    let (key, _) = slot(bench, &gate, &reader)?;
+    ensure_held(bench, &process.ask_if_free("bob", &key), "a reader has the slot")?;
+    // By the gate's key, as a client does that has not learned of the slot.
+    bench.answer(&process.release(&reader))?;
+    for (key, pool) in [(&key, Pool::Exclusive), (&gate, Pool::Shared)] {
+        let plain = process.ask_if_free("bob", key);
+        bench.token(&plain)?;
+        ensure_held(
+            bench,
+            &process.ask_pool(&gate, pool, false),
+            "a plain request has a part of the pool",
+        )?;
+        bench.answer(&process.release(&plain))?;
+    }
+    Ok(())
 }

@@ -6,7 +6,8 @@ use std::time::Instant;
 
 use crate::grantor::message::{Answer, Client, Message};
 use crate::grantor::{
-    Ask, Find, Grantor, List, Listed, Payload, Release, Renew, Request, RequestId, Revoke, Timing,
+    Ask, Find, Grantor, List, Listed, Payload, Pool, Release, Renew, Request, RequestId, Revoke,
+    Timing,
 };
 use crate::id::Token;
 use crate::sync::std_arc::{Arc, Weak};
@@ -188,7 +189,16 @@ impl<G: Grantor<String>> Process<G> {
     ) -> Sent<'_, G> {
         let name: Arc<str> = holder.into();
         self.send(about, format!("the request of {holder}"), move |message| {
-            Ask { message, holder: name.clone(), queues, takes_over, value: None }.into()
+            Ask { message, holder: name.clone(), queues, takes_over, value: None, pool: None }
+                .into()
+        })
+    }
+
+    /// Asks for something of the pool with this gate.
+    pub(super) fn ask_pool(&self, gate: &str, pool: Pool, queues: bool) -> Sent<'_, G> {
+        self.send((RequestId::mint(), gate), format!("a request for {pool:?}"), move |message| {
+            let (holder, pool) = ("ann".into(), Some(pool));
+            Ask { message, holder, queues, takes_over: false, value: None, pool }.into()
         })
     }
 
@@ -204,7 +214,7 @@ impl<G: Grantor<String>> Process<G> {
         let (name, value) = (Arc::<str>::from(holder), Payload::new(1, value));
         self.send((RequestId::mint(), key), format!("the request of {holder}"), move |message| {
             let (holder, value) = (name.clone(), Some(value.clone()));
-            Ask { message, holder, queues: true, takes_over: false, value }.into()
+            Ask { message, holder, queues: true, takes_over: false, value, pool: None }.into()
         })
     }
 

@@ -7,12 +7,14 @@ mod semaphore;
 mod shared;
 mod simulation;
 
+use std::cell::Cell;
 use std::time::Duration;
 
 use leasehold::clock::ManualClock;
 use leasehold::grantor::Timing;
 use leasehold::table::LeaseTable;
 use leasehold::testing::cluster::Cluster;
+use leasehold::testing::store::Store;
 use leasehold::{AcquireError, Holder, Leases};
 
 use crate::support::TERM;
@@ -39,6 +41,18 @@ fn cluster(seed: u64) -> Cluster {
     Cluster::new(Timing::new(PROMISE).unwrap(), seed)
 }
 
+/// Returns a cluster in which every `n`th process, from the first on, has pools and renews during a grace.
+fn extended(seed: u64, n: u64) -> Cluster {
+    let (clock, count) = (ManualClock::new(), Cell::new(0));
+    let store = Store::by_hand(clock.clone());
+    let server = store.clone();
+    let connect = move |timing| match count.replace(count.get() + 1) % n {
+        0 => server.connect(timing).extended(),
+        _ => server.connect(timing),
+    };
+    Cluster::of(connect, move || store.run(), clock, Timing::new(PROMISE).unwrap(), seed)
+}
+
 fn on_both(scenario: impl Fn(&Backend)) {
     println!("in process");
     let clock = ManualClock::new();
@@ -51,11 +65,12 @@ fn on_both(scenario: impl Fn(&Backend)) {
     });
     scenario(&Backend { leases, step });
 
-    println!("remote");
-    let cluster = cluster(1);
-    let process = cluster.process();
-    scenario(&Backend {
-        leases: process.leases().clone(),
-        step: Box::new(move |time| cluster.pass(time)),
-    });
+    for (name, cluster) in [("through the gate", cluster(1)), ("with pools", extended(1, 1))] {
+        println!("remote, {name}");
+        let process = cluster.process();
+        scenario(&Backend {
+            leases: process.leases().clone(),
+            step: Box::new(move |time| cluster.pass(time)),
+        });
+    }
 }

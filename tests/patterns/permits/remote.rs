@@ -8,7 +8,7 @@ use leasehold::testing::cluster::Cluster;
 use leasehold::testing::faults::Trouble;
 use leasehold::{AcquireError, Cause};
 
-use super::{PROMISE, cluster};
+use super::{PROMISE, cluster, extended};
 use crate::support::{TERM, Task};
 
 #[test]
@@ -82,4 +82,70 @@ fn a_grantor_that_cannot_derive_keys_says_so() {
     let process = Cluster::<u64>::new(Timing::new(PROMISE).unwrap(), 1).process();
     let error = process.leases().holder("ann", TERM).permit(1, 2).wait().unwrap_err();
     assert!(error.to_string().contains("Grantor::key_text"), "{error}");
+}
+
+#[test]
+fn with_pools_a_burst_takes_one_round_trip() {
+    let cluster = extended(1, 1);
+    let (process, way) = (cluster.process(), Duration::from_millis(5));
+    process.faults().set(Trouble::none().delay(way));
+    let ann = process.leases().holder("ann", TERM);
+    let burst = || 0..MAX_REMOTE_HOLDERS;
+    let mut permits: Vec<_> = burst().map(|_| Task::waiting(ann.permit("gpu", 64))).collect();
+    let reader = |n| if n % 2 == 0 { ann.shared("doc") } else { ann.shared("doc").if_free() };
+    let mut readers: Vec<_> = burst().map(|n| Task::waiting(reader(n))).collect();
+    (0..2).for_each(|_| cluster.pass(way));
+    let permits: Vec<_> = permits.iter_mut().map(|it| it.run().unwrap().unwrap()).collect();
+    let readers: Vec<_> = readers.iter_mut().map(|it| it.run().unwrap().unwrap()).collect();
+    for permit in &permits {
+        assert_eq!(permit.as_lease().stored_key(), Some(format!("permit/gpu/{}", permit.slot())));
+    }
+    assert_eq!(process.leases().stats().grants, 128);
+    assert_eq!(cluster.wait(process.leases().revoke_all(Duration::ZERO), TERM), Some(Ok(())));
+    assert!(
+        permits.iter().all(|it| it.check().is_err())
+            && readers.iter().all(|it| it.check().is_err())
+    );
+}
+
+#[test]
+fn a_long_grace_lasts_while_its_process_runs_and_one_promise_after_that() {
+    for key in ["doc", "shared/doc/gate"] {
+        let cluster = extended(1, 1);
+        let (here, there) = (cluster.process(), cluster.process());
+        let (ann, bob) = (here.leases().holder("ann", TERM), there.leases().holder("bob", TERM));
+        let ask = async |me: &leasehold::Holder| match key {
+            "doc" => me.acquire("doc").await.unwrap(),
+            _ => me.exclusive("doc").await.unwrap(),
+        };
+        let mut lease = Task::new(ask(&ann)).poll().unwrap();
+        let (mut next, mut ended) = (Task::waiting(ask(&bob)), Task::waiting(lease.ended()));
+        drop(there.leases().revoke(key, PROMISE * 100));
+        cluster.pass(PROMISE * 10);
+        let lost = lease.renew().unwrap_err();
+        assert_eq!((lost.cause, lost.left()), (Cause::Revoked, PROMISE * 90));
+        assert!(lease.check().is_ok() && lease.remaining() < PROMISE);
+        assert!(next.run().is_none() && ended.run().is_none());
+
+        here.pause();
+        cluster.pass(PROMISE);
+        assert!(next.run().is_some());
+        // It needs no message to know that.
+        assert_eq!(lease.check().unwrap_err().cause, Cause::Revoked);
+    }
+}
+
+#[test]
+fn a_second_revocation_shortens_a_grace_that_is_being_renewed() {
+    let cluster = extended(1, 1);
+    let (here, there) = (cluster.process(), cluster.process());
+    let lease = here.leases().holder("ann", TERM).acquire("doc").wait().unwrap();
+    let mut ended = Task::waiting(lease.ended());
+    for grace in [Duration::MAX, PROMISE * 3] {
+        drop(there.leases().revoke("doc", grace));
+        cluster.pass(PROMISE * 3 - Duration::from_secs(1));
+        assert!(lease.check().is_ok() && ended.run().is_none());
+    }
+    cluster.pass(Duration::from_secs(2));
+    assert_eq!(ended.run(), Some(Cause::Revoked));
 }

@@ -8,7 +8,7 @@ use leasehold::permits::{Permit, SharedLease};
 use leasehold::testing::faults::Trouble;
 use leasehold::{Holder, Key, Lease, Token};
 
-use super::{PROMISE, cluster};
+use super::{PROMISE, cluster, extended};
 use crate::support::schedules::{Draw, for_seeds, full};
 use crate::support::{TERM, Task, World};
 
@@ -203,7 +203,9 @@ fn remote_leases_never_conflict_and_every_request_is_served() {
         Trouble::blocked(),
     ];
     for_seeds(if full() { 2_000 } else { 20 }, |seed| {
-        let (cluster, mut rng) = (cluster(seed), Rng::with_seed(seed));
+        // Through the gate, with pools, and with processes of both kinds.
+        let cluster = if seed % 3 == 0 { cluster(seed) } else { extended(seed, seed % 3) };
+        let mut rng = Rng::with_seed(seed);
         let processes = [(); 3].map(|()| cluster.process());
         let (mut tasks, mut held) = (Vec::new(), Vec::<Held<String>>::new());
         for _ in 0..120 {

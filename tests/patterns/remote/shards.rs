@@ -127,3 +127,22 @@ fn a_member_that_cannot_be_granted_leases_says_why() {
         matches!(member.error(), Some(MemberError::Failed(why)) if why.contains("term is zero"))
     );
 }
+
+#[test]
+fn closing_hands_the_shards_over_even_if_the_member_is_never_polled_again() {
+    for closes_connection in [false, true] {
+        let (cluster, [here, there]) = cluster(0);
+        let group = shards(&here, 4).even();
+        let mut idle = Worker { member: group.member("ann", LONG), held: Vec::new() };
+        let mut next = Worker::new(&shards(&there, 4).even(), "bob");
+        assert_eq!(work(&cluster, [&mut idle, &mut next], SECOND), [2, 2]);
+        if closes_connection {
+            drop(here.leases().close())
+        } else {
+            drop(group.close())
+        }
+        idle.held.clear();
+        assert_eq!(work(&cluster, [&mut next], SECOND), [4]);
+        assert!(now(idle.member.recv_async()).is_none() && idle.member.error().is_none());
+    }
+}

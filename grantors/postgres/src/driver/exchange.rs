@@ -41,8 +41,10 @@ pub(crate) enum Verdict {
     Busy,
     /// The grant is renewed.
     Kept,
-    /// The grant is being revoked.
+    /// The grant is being revoked, and is kept for the whole grace.
     Revoked,
+    /// The grant is being revoked, and is kept for one more promise.
+    Draining,
     /// A holder with the same name has taken the grant over.
     Taken,
     /// The grant had already ended.
@@ -64,6 +66,7 @@ impl FromSql<'_> for Verdict {
             b"busy" => Self::Busy,
             b"kept" => Self::Kept,
             b"revoked" => Self::Revoked,
+            b"draining" => Self::Draining,
             b"taken" => Self::Taken,
             b"over" => Self::Over,
             b"released" => Self::Released,
@@ -81,6 +84,7 @@ impl FromSql<'_> for Verdict {
 pub(crate) struct Answer {
     pub(crate) what: Verdict,
     pub(crate) token: Option<Token>,
+    /// Who has the resource, or the number of the slot that was granted.
     pub(crate) holder: Option<String>,
     /// How long the grant is kept, or the rest of the grace.
     pub(crate) rest: Option<Duration>,

@@ -3,12 +3,14 @@
 use std::time::Duration;
 
 use leasehold::Token;
-use leasehold::grantor::{Payload, Request};
+use leasehold::grantor::{Payload, Pool, Request};
+use tokio_postgres::Error;
 use tokio_postgres::types::{ToSql, Type};
-use tokio_postgres::{Client, Error};
 
 use super::exchange::{Answer, Setting, Verdict, is_unencodable, micros, patience, transact};
 use super::queue::Entry;
+use crate::link::Link;
+use crate::migration::POOLS;
 
 /// The requests by columns, as the database takes them.
 #[derive(Default)]
@@ -25,7 +27,7 @@ struct Columns<'a> {
 }
 
 impl<'a> Columns<'a> {
-    fn of<K>(batch: &'a mut [Entry<K>]) -> Self {
+    fn of<K>(batch: &'a mut [Entry<K>], is_current: bool) -> Self {
         let mut columns = Self::default();
         for Entry { key, request, .. } in batch {
             let (mut holder, mut queues, mut takes_over, mut token, mut grace) =
@@ -36,9 +38,17 @@ impl<'a> Columns<'a> {
                     ask.sending();
                     holder = Some(ask.holder().to_owned());
                     (queues, takes_over) = (ask.queues(), ask.takes_over());
-                    "ask"
+                    token = ask.pool().map(|pool| pool.slots().into());
+                    match ask.pool() {
+                        None => "ask",
+                        Some(Pool::Permit { .. }) => "permit",
+                        Some(Pool::Shared) => "shared",
+                        Some(Pool::Exclusive) => "exclusive",
+                    }
                 }
+                Request::Renew(_) if is_current => "keep",
                 Request::Renew(_) => "renew",
+                Request::Release(_) if is_current && Pool::is_gate(key) => "release_pool",
                 Request::Release(_) => "release",
                 Request::Revoke(revoke) => {
                     token = Some(revoke.token().get() as i64);
@@ -67,11 +77,11 @@ impl<'a> Columns<'a> {
 
 /// Sends requests for leases, and returns their answers in the same order.
 pub(crate) async fn exchange<K>(
-    client: &Client,
+    link: &Link,
     Setting { schema, space, timing, process }: Setting<'_>,
     batch: &mut [Entry<K>],
 ) -> Result<Vec<Answer>, Error> {
-    let columns = Columns::of(batch);
+    let columns = Columns::of(batch, link.installed.has(POOLS));
     let (promise, margin) = (micros(timing.promise()), micros(timing.margin()));
     let payloads = columns.values.iter().map(Option::as_ref);
     let (versions, bytes): (Vec<_>, Vec<_>) = payloads
@@ -104,7 +114,7 @@ pub(crate) async fn exchange<K>(
     };
     let statement = schema.fill("SELECT * FROM {schema}.") + function;
     let limit = patience(timing);
-    let done = transact(client, (limit, limit, limit), &statement, values).await;
+    let done = transact(&link.client, (limit, limit, limit), &statement, values).await;
     // What was done without BEGIN is found when the requests are repeated.
     let rows = done.and_then(|(rows, error)| error.map_or(Ok(rows), Err));
     if rows.as_ref().is_err_and(is_unencodable) {

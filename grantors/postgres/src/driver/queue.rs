@@ -33,6 +33,11 @@ impl<K> Entry<K> {
         self.began.elapsed()
     }
 
+    /// Returns whether the request has waited in the queue of its resource.
+    pub(crate) fn has_waited(&self) -> bool {
+        self.refresh.is_some()
+    }
+
     /// Notes whether its row is locked. Returns for how long it has been so.
     pub(crate) fn note_busy(&mut self, is_busy: bool) -> Duration {
         self.busy = is_busy.then(|| self.busy.unwrap_or_else(Instant::now));
@@ -74,14 +79,13 @@ impl<K> Queue<K> {
     /// Adds a new request. It replaces the one before it about the same grant, which is returned: the newest message
     /// gets the answer.
     pub(crate) fn add(&mut self, mut entry: Entry<K>) -> Option<Entry<K>> {
-        if let Some((key, number)) = self.places.get(&entry.request.id().get()) {
-            // Also the key: a request for any item has none, and the release of the item has that of the item.
-            (entry.key, entry.number) = (key.clone(), *number);
-        } else {
-            self.last += 1;
-            entry.number = self.last;
-        }
-        self.insert(entry)
+        // The keys may differ: a request names the gate of a pool, and its renewal a slot.
+        let older =
+            self.places.get(&entry.request.id().get()).and_then(|it| self.entries.remove(it));
+        self.last += 1;
+        entry.number = older.as_ref().map_or(self.last, |older| older.number);
+        self.insert(entry);
+        older
     }
 
     fn insert(&mut self, entry: Entry<K>) -> Option<Entry<K>> {
@@ -147,12 +151,12 @@ impl<K> Queue<K> {
         asks
     }
 
-    /// Has the first request that waits for a resource sent now: the resource may be free.
-    pub(crate) fn hurry(&mut self, key: &Arc<str>) {
-        let places = (key.clone(), 0)..=(key.clone(), u64::MAX);
-        let mut waiting = self.entries.range_mut(places).map(|(_, entry)| entry);
-        if let Some(entry) = waiting.find(|entry| entry.refresh.is_some()) {
-            entry.next = Instant::now();
+    /// Has the first `count` requests that wait for a resource, and are not due yet, sent now: it may be free.
+    pub(crate) fn hurry(&mut self, key: &Arc<str>, count: usize) {
+        let (places, now) = ((key.clone(), 0)..=(key.clone(), u64::MAX), Instant::now());
+        let entries = self.entries.range_mut(places).map(|(_, entry)| entry);
+        for entry in entries.filter(|it| it.refresh.is_some_and(|at| at > now)).take(count) {
+            (entry.next, entry.refresh) = (now, Some(now));
         }
     }
 

@@ -10,7 +10,7 @@ use std::task::Waker;
 use std::time::Duration;
 
 use leasehold::Key;
-use leasehold::grantor::{Request, Timing};
+use leasehold::grantor::{Pool, Request, Timing};
 use log::Level;
 use tokio::sync::mpsc::{UnboundedReceiver, UnboundedSender};
 use tokio::time::{Instant, timeout, timeout_at};
@@ -22,6 +22,7 @@ use super::listings::Listings;
 use super::queue::{Entry, Queue};
 use crate::error::{ConnectError, reason};
 use crate::link::{Address, Link, News};
+use crate::migration::{Installed, POOLS};
 
 /// How many requests one statement has at most. It then takes some tens of milliseconds.
 const BATCH: usize = 1_000;
@@ -237,10 +238,18 @@ impl<K: Key> Worker<K> {
             self.put_back(batch, Duration::ZERO);
             return None;
         };
+        if !link.installed.has(POOLS) {
+            // The schema was replaced by an older one while this client ran.
+            let is_pooled =
+                |it: &Entry<K>| matches!(&it.request, Request::Ask(ask) if ask.pool().is_some());
+            let pooled;
+            (pooled, batch) = batch.into_iter().partition(is_pooled);
+            refuse(pooled, "the schema was downgraded: call `migrate` once, and connect again");
+        }
         let Self { space, timing, number: process, .. } = &*self;
         let setting =
             Setting { schema: &self.address.schema, space, timing: *timing, process: *process };
-        let answers = exchange(&link.client, setting, &mut batch);
+        let answers = exchange(link, setting, &mut batch);
         let answers = timeout(self.timing.attempt(), answers);
         let failure = match answers.await {
             Ok(Ok(answers)) => {
@@ -281,9 +290,9 @@ impl<K: Key> Worker<K> {
         None
     }
 
-    /// Returns whether the schema supports values and listing.
-    pub(crate) fn lists(&self) -> bool {
-        self.link.as_ref().is_some_and(|link| link.installed.is_complete())
+    /// Returns what the schema supports.
+    pub(crate) fn installed(&self) -> Installed {
+        self.link.as_ref().map(|link| link.installed).unwrap_or_default()
     }
 
     async fn list(&mut self) {
@@ -337,13 +346,18 @@ impl<K: Key> Worker<K> {
                 if let Request::Ask(ask) = &entry.request {
                     // Before the answer: the holder may run, and release the lease, while it is given.
                     self.notices.insert(id, ask.notice());
+                    if ask.pool().is_some() && entry.has_waited() {
+                        // More slots may be free. Without notifications, a burst finds them in a few doubling rounds.
+                        self.queue.hurry(&entry.key, 2);
+                    }
                 }
             }
             Verdict::Released | Verdict::Taken | Verdict::Over => drop(self.notices.remove(&id)),
             _ => {}
         }
         if answer.what == Verdict::Released {
-            self.queue.hurry(&entry.key);
+            self.queue.hurry(&entry.key, 1);
+            Pool::gate_of(&entry.key).inspect(|gate| self.queue.hurry(&gate[..].into(), 1));
         }
         let timing = self.timing;
         shielded(|| reply(entry.request, answer, timing));
@@ -357,13 +371,18 @@ fn reply<K>(request: Request<K>, answer: Answer, timing: Timing) {
         (Request::Ask(ask), Verdict::Granted) => {
             // A grant that is being revoked is not renewed.
             let keeps = rest.map_or(timing.keeps(), |rest| rest.saturating_sub(timing.margin()));
-            if let Some(token) = token {
-                ask.granted(token, keeps);
+            match (token, holder.and_then(|slot| slot.parse().ok())) {
+                (Some(token), Some(slot)) => ask.granted_slot(slot, token, keeps),
+                (Some(token), None) => ask.granted(token, keeps),
+                (None, _) => {}
             }
         }
         (Request::Ask(ask), Verdict::Held) => ask.held(holder.as_deref()),
         (Request::Renew(renew), Verdict::Kept) => renew.kept(timing.keeps()),
         (Request::Renew(renew), Verdict::Revoked) => renew.revoked(rest.unwrap_or_default()),
+        (Request::Renew(renew), Verdict::Draining) => {
+            renew.draining(rest.unwrap_or_default(), timing.keeps())
+        }
         (Request::Renew(renew), Verdict::Taken) => renew.taken(),
         (Request::Renew(renew), Verdict::Over) => renew.over(),
         (Request::Release(release), Verdict::Released) => release.released(),

@@ -159,7 +159,7 @@ impl Login {
         for next in connectors {
             match start(next, config.clone(), wire).await {
                 Err(error) if is_handshake(&error) => {
-                    log::warn!("native-tls has failed too: {}", reason(&error))
+                    log::warn!("native-tls has failed too: {}", reason(&error));
                 }
                 started => return Ok(started),
             }

@@ -9,7 +9,7 @@ CREATE TABLE IF NOT EXISTS {schema}.lease (
     holder text,
     -- When the last promise is over.
     expires timestamptz NOT NULL,
-    -- For how long the holder may go on when it learns that its grant is being revoked.
+    -- For how long the holder may go on when it learns that its grant is being revoked. Negative once `keep` has told it.
     grace interval,
     -- When that time is over, if the holder knows.
     grace_ends timestamptz,
@@ -47,6 +47,33 @@ CREATE TABLE IF NOT EXISTS {schema}.lease_value (
 CREATE OR REPLACE FUNCTION {schema}.announce_value(of_space text, of_key text) RETURNS void LANGUAGE sql AS
     $leasehold$ SELECT pg_notify('{channel}', '*' || of_space || '*' || of_key) $leasehold$;
 
+-- Adds a request to the queue of a key, or keeps its place.
+CREATE OR REPLACE FUNCTION {schema}.join_queue(of_space text, of_key text, of_id uuid, of_holder text, promise interval)
+RETURNS void LANGUAGE plpgsql AS $leasehold$
+DECLARE
+    at timestamptz := clock_timestamp();
+    own_expires timestamptz := (SELECT w.expires FROM {schema}.waiter w WHERE w.id = of_id);
+BEGIN
+    IF own_expires IS NULL THEN
+        INSERT INTO {schema}.waiter (id, key, space, expires) VALUES (of_id, of_key, of_space, at + promise)
+            ON CONFLICT (id) DO NOTHING;
+        INSERT INTO {schema}.lease_request (id, holder) VALUES (of_id, of_holder) ON CONFLICT DO NOTHING;
+    ELSIF own_expires < at + promise * 0.75 THEN
+        UPDATE {schema}.waiter w SET expires = at + promise WHERE w.id = of_id;
+    END IF;
+END
+$leasehold$;
+
+CREATE OR REPLACE FUNCTION {schema}.leave_queue(of_id uuid) RETURNS void LANGUAGE plpgsql AS $leasehold$
+BEGIN
+    DELETE FROM {schema}.waiter w WHERE w.id = of_id;
+    IF FOUND THEN
+        DELETE FROM {schema}.lease_request r WHERE r.id = of_id;
+        DELETE FROM {schema}.lease_slot_request s WHERE s.id = of_id;
+    END IF;
+END
+$leasehold$;
+
 -- Answers a request for a resource: 'granted'; 'held'; 'waits', and is to be asked again; 'busy', at once.
 CREATE OR REPLACE FUNCTION {schema}.ask(
     of_space text, of_key text, of_id uuid, of_holder text, queues boolean, takes_over boolean, promise interval,
@@ -60,7 +87,7 @@ DECLARE
     is_next boolean;
     is_locked boolean := false;
 BEGIN
-    SELECT w.place, w.expires INTO own FROM {schema}.waiter w WHERE w.id = of_id;
+    SELECT w.place INTO own FROM {schema}.waiter w WHERE w.id = of_id AND w.key = of_key;
     LOOP
         -- 1. Look at the resource, without a lock at first: a request that is refused waits for no other statement.
         IF is_locked THEN
@@ -137,22 +164,24 @@ BEGIN
     IF NOT queues THEN
         answer := 'held';
         held_by := CASE WHEN is_held OR is_next THEN lease.holder END;
+        IF held_by IS NULL AND of_key LIKE 'shared/%/gate' THEN
+            -- A reader of revision 6 retries for as long as no name is given, so name the writer that waits.
+            SELECT r.holder INTO held_by FROM {schema}.waiter w JOIN {schema}.lease_request r USING (id)
+                WHERE w.key = of_key AND w.space = of_space AND w.expires > at
+                    AND NOT EXISTS (SELECT FROM {schema}.lease_slot_request s WHERE s.id = w.id)
+                ORDER BY w.place LIMIT 1;
+        END IF;
         RETURN;
     END IF;
-    IF own.place IS NULL THEN
-        INSERT INTO {schema}.waiter (id, key, space, expires) VALUES (of_id, of_key, of_space, at + promise)
-            ON CONFLICT (id) DO NOTHING;
-        INSERT INTO {schema}.lease_request (id, holder) VALUES (of_id, of_holder) ON CONFLICT DO NOTHING;
-    ELSIF own.expires < at + promise * 0.75 THEN
-        UPDATE {schema}.waiter w SET expires = at + promise WHERE w.id = of_id;
-    END IF;
+    PERFORM {schema}.join_queue(of_space, of_key, of_id, of_holder, promise);
     answer := 'waits';
     rest := CASE WHEN is_held THEN lease.expires - at END;
 END
 $leasehold$;
 
--- Answers a renewal: 'kept'; 'revoked', with the rest of the grace; 'taken'; 'over'; 'busy'.
-CREATE OR REPLACE FUNCTION {schema}.renew(
+-- Answers a renewal: 'kept'; 'draining', with the rest of the grace; 'taken'; 'over'; 'busy'. A holder that drains keeps
+-- renewing, so its crash frees the key after one promise, whatever the grace.
+CREATE OR REPLACE FUNCTION {schema}.keep(
     of_space text, of_key text, of_id uuid, promise interval, margin interval, OUT answer text, OUT rest interval
 ) LANGUAGE plpgsql AS $leasehold$
 DECLARE
@@ -170,15 +199,31 @@ BEGIN
             WHERE l.key = of_key AND l.space = of_space;
         answer := 'kept';
     ELSIF lease.id = of_id AND lease.expires > at THEN
-        -- The grace begins when the holder learns of it. The resource is kept for as long.
+        -- The grace begins when the holder learns of it.
         lease.grace_ends := coalesce(lease.grace_ends, at + lease.grace);
         UPDATE {schema}.lease l SET
-            grace_ends = lease.grace_ends, expires = greatest(l.expires, lease.grace_ends + margin)
+            grace = interval '-1 s', grace_ends = lease.grace_ends,
+            expires = greatest(l.expires, least(at + promise, lease.grace_ends + margin))
             WHERE l.key = of_key AND l.space = of_space;
-        answer := 'revoked';
+        answer := 'draining';
         rest := greatest(lease.grace_ends - at, interval '0');
     ELSE
         answer := CASE WHEN of_id = ANY (lease.taken) THEN 'taken' ELSE 'over' END;
+    END IF;
+END
+$leasehold$;
+
+-- The same for clients before revision 7, which stop renewing when they learn of a revocation. So the answer is 'revoked',
+-- and the key is reserved for the whole grace.
+CREATE OR REPLACE FUNCTION {schema}.renew(
+    of_space text, of_key text, of_id uuid, promise interval, margin interval, OUT answer text, OUT rest interval
+) LANGUAGE plpgsql AS $leasehold$
+BEGIN
+    SELECT d.answer, d.rest INTO answer, rest FROM {schema}.keep(of_space, of_key, of_id, promise, margin) d;
+    IF answer = 'draining' THEN
+        UPDATE {schema}.lease l SET grace = rest, expires = greatest(l.expires, l.grace_ends + margin)
+            WHERE l.key = of_key AND l.space = of_space;
+        answer := 'revoked';
     END IF;
 END
 $leasehold$;
@@ -189,6 +234,7 @@ LANGUAGE plpgsql AS $leasehold$
 DECLARE
     lease {schema}.lease;
     following uuid;
+    is_released boolean;
 BEGIN
     SELECT l.* INTO lease FROM {schema}.lease l WHERE l.key = of_key AND l.space = of_space
         FOR NO KEY UPDATE SKIP LOCKED;
@@ -199,7 +245,8 @@ BEGIN
             RETURN;
         END IF;
     END IF;
-    IF lease.id = of_id THEN
+    is_released := lease.id = of_id;
+    IF is_released THEN
         UPDATE {schema}.lease l SET id = NULL, expires = clock_timestamp(), grace = NULL, grace_ends = NULL
             WHERE l.key = of_key AND l.space = of_space;
         lease.id := NULL;
@@ -208,16 +255,18 @@ BEGIN
             PERFORM {schema}.announce_value(of_space, of_key);
         END IF;
     END IF;
-    DELETE FROM {schema}.waiter w WHERE w.id = of_id;
-    IF FOUND THEN
-        DELETE FROM {schema}.lease_request r WHERE r.id = of_id;
-    END IF;
+    PERFORM {schema}.leave_queue(of_id);
     IF lease.id IS NULL OR lease.expires <= clock_timestamp() THEN
         -- A notification takes a lock of the whole server when the transaction ends: only if another request waits.
         SELECT w.id INTO following FROM {schema}.waiter w
             WHERE w.key = of_key AND w.space = of_space AND w.expires > clock_timestamp() ORDER BY w.place LIMIT 1;
         IF FOUND THEN
             PERFORM pg_notify('{channel}', following::text);
+        END IF;
+        IF FOUND AND of_key LIKE 'shared/%/gate' THEN
+            PERFORM {schema}.wake_pool(of_space, of_key, 64);
+        ELSIF is_released AND (of_key LIKE 'permit/%' OR of_key LIKE 'shared/%') THEN
+            PERFORM {schema}.wake_pool(of_space, regexp_replace(of_key, '[0-9]+$', 'gate'), 1);
         END IF;
     END IF;
     answer := 'released';
@@ -271,6 +320,10 @@ DECLARE
     margin interval := margin_us * interval '1 microsecond';
     rest interval;
     m record;
+    -- See `ask_pool`. They hold only while the messages are the same but for their senders.
+    spare text[];
+    owners uuid[];
+    burst text[];
 BEGIN
     PERFORM {schema}.durable();
     -- The session keeps the plans that it makes while a table is small. They must be good for many rows, too.
@@ -290,10 +343,22 @@ BEGIN
         found_token := NULL;
         held_by := NULL;
         rest := NULL;
+        IF spare IS NOT NULL AND burst <> ARRAY[m.key, m.kind, m.token::text] THEN
+            spare := NULL;
+        END IF;
         CASE m.kind
             WHEN 'ask' THEN
                 SELECT a.* INTO answer, found_token, held_by, rest FROM {schema}.ask(
                     of_space, m.key, m.id, m.holder, m.queues, m.takes_over, promise) a;
+            WHEN 'permit', 'shared', 'exclusive' THEN
+                -- The token's place has the number of slots.
+                SELECT a.* INTO spare, owners, answer, found_token, held_by, rest FROM {schema}.ask_pool(
+                    of_space, m.key, m.id, m.holder, m.kind, m.token::int, m.queues, promise, spare, owners) a;
+                burst := ARRAY[m.key, m.kind, m.token::text];
+            WHEN 'release_pool' THEN
+                answer := {schema}.release_pool(of_space, m.key, m.id);
+            WHEN 'keep' THEN
+                SELECT a.* INTO answer, rest FROM {schema}.keep(of_space, m.key, m.id, promise, margin) a;
             WHEN 'renew' THEN
                 SELECT a.* INTO answer, rest FROM {schema}.renew(of_space, m.key, m.id, promise, margin) a;
             WHEN 'release' THEN

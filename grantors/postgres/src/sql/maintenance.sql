@@ -21,6 +21,10 @@ BEGIN
         SELECT r.id FROM {schema}.lease_request r WHERE NOT EXISTS (SELECT FROM {schema}.waiter w WHERE w.id = r.id)
             LIMIT 1000 FOR UPDATE SKIP LOCKED
     );
+    DELETE FROM {schema}.lease_slot_request WHERE id IN (
+        SELECT s.id FROM {schema}.lease_slot_request s WHERE NOT EXISTS (SELECT FROM {schema}.waiter w WHERE w.id = s.id)
+            LIMIT 1000 FOR UPDATE SKIP LOCKED
+    );
     WITH swept AS (
         DELETE FROM {schema}.lease WHERE (key, space) IN (
             SELECT l.key, l.space FROM {schema}.lease l WHERE l.expires < clock_timestamp() - interval '1 hour'

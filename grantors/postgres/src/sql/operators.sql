@@ -40,7 +40,7 @@ END IF;
 CREATE OR REPLACE FUNCTION {schema}.revoke_lease(key text, name_space text DEFAULT '', grace interval DEFAULT '0')
 RETURNS boolean LANGUAGE plpgsql AS $leasehold$
 DECLARE
-    live_token bigint;
+    live {schema}.lease;
 BEGIN
     IF key IS NULL OR name_space IS NULL OR (grace BETWEEN '0' AND '1000 years') IS NOT TRUE THEN
         RAISE 'revoke_lease needs a key, a name space, and a grace from 0 to 1000 years'
@@ -48,12 +48,16 @@ BEGIN
     END IF;
     PERFORM {schema}.durable();
     -- Waits for a renewal in progress, which `revoke` would answer with 'busy'.
-    SELECT l.token INTO live_token FROM {schema}.lease l
+    SELECT l.* INTO live FROM {schema}.lease l
         WHERE l.key = revoke_lease.key AND l.space = name_space AND l.id IS NOT NULL AND l.expires > clock_timestamp()
         FOR NO KEY UPDATE;
     IF FOUND THEN
-        PERFORM {schema}.revoke(name_space, key, live_token, grace);
+        PERFORM {schema}.revoke(name_space, key, live.token, grace);
+        -- A client before revision 7 has reserved the key for its whole grace, and shows no sign of life. Only an operator
+        -- may cut that short. The holder was just notified, and keeps its margin, which is what `expires` had to spare.
+        UPDATE {schema}.lease l SET expires = l.grace_ends + least(live.expires - live.grace_ends, interval '10 s')
+            WHERE l.key = live.key AND l.space = live.space AND l.grace >= interval '0' AND l.grace_ends IS NOT NULL;
     END IF;
-    RETURN live_token IS NOT NULL;
+    RETURN live.token IS NOT NULL;
 END
 $leasehold$;

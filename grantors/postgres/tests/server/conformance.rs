@@ -85,6 +85,10 @@ impl Grantor<String> for Stepped {
         self.lister.0.lists()
     }
 
+    fn pools(&self) -> bool {
+        self.lister.0.pools()
+    }
+
     fn timing(&self) -> Timing {
         self.connection.timing()
     }

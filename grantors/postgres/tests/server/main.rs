@@ -4,6 +4,7 @@
 mod claims;
 mod cluster;
 mod conformance;
+mod crashes;
 mod errors;
 mod failover;
 mod faults;

@@ -1,13 +1,16 @@
 //! Permits, and shared and exclusive leases, across connections.
 
+use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
+use leasehold::grantor::{Grantor, Request, Timing};
 use leasehold::permits::MAX_REMOTE_HOLDERS;
-use leasehold::{AcquireError, Cause, Fenced};
-use leasehold_postgres::guard;
+use leasehold::{AcquireError, Cause, Fenced, Leases};
+use leasehold_postgres::{Connection, guard};
 use tokio::task::JoinSet;
 
-use crate::support::{DEADLINE, LONG, server, until};
+use crate::pooler::Pooler;
+use crate::support::{AMPLE, DEADLINE, LONG, server, to, until};
 
 const HELD: AcquireError = AcquireError::Held { by: None };
 
@@ -28,7 +31,7 @@ async fn integer_and_text_keys_share_all_slots() {
     transaction.commit().await.unwrap();
 
     let next = tokio::spawn(bob.permit("7", MAX_REMOTE_HOLDERS).timeout(DEADLINE));
-    until(&client, "SELECT FROM leasehold.waiter WHERE key = 'permit/7/63'").await;
+    until(&client, "SELECT FROM leasehold.waiter WHERE key = 'permit/7/gate'").await;
     let old = held.pop().unwrap().token().into_parts();
     let new = next.await.unwrap().unwrap().token().into_parts();
     assert!(new.0 == old.0 && new.1 > old.1);
@@ -64,10 +67,167 @@ async fn a_writer_waits_for_guarded_readers_and_holds_back_new_ones() {
         .await;
 
     let writer = tokio::spawn(bob.exclusive("ledger").timeout(DEADLINE));
-    until(&observer, &format!("SELECT FROM leasehold.waiter WHERE key = '{slot}'")).await;
+    until(&observer, "SELECT FROM leasehold.waiter WHERE key = 'shared/ledger/gate'").await;
     assert_eq!(ann.shared("ledger").if_free().await.unwrap_err(), HELD);
     assert!(!writer.is_finished());
     transaction.commit().await.unwrap();
     let writer = writer.await.unwrap().unwrap();
     guard(&client.transaction().await.unwrap(), &writer).await.unwrap();
+}
+
+/// Counts the requests of a connection, and can hide that it has pools.
+struct Counted(Connection, Arc<Mutex<usize>>, bool);
+
+impl Grantor<String> for Counted {
+    fn submit(&self, request: Request<String>) {
+        *self.1.lock().unwrap() += 1;
+        self.0.submit(request);
+    }
+
+    fn timing(&self) -> Timing {
+        self.0.timing()
+    }
+
+    fn pools(&self) -> bool {
+        self.2 && self.0.pools()
+    }
+}
+
+#[tokio::test]
+async fn each_request_of_a_burst_is_one_message_and_none_waits() {
+    let (connection, sent) = (server().connect(LONG).schema("burst").connection(), Arc::default());
+    let ann =
+        Leases::on(Counted(connection.await.unwrap(), Arc::clone(&sent), true)).holder("ann", LONG);
+    let burst = || 0..MAX_REMOTE_HOLDERS;
+    let reader = |n| if n < 8 { ann.shared("a") } else { ann.shared("a").if_free() };
+    let (permits, readers, writers) = tokio::join!(
+        JoinSet::from_iter(burst().map(|_| ann.permit("a", MAX_REMOTE_HOLDERS))).join_all(),
+        JoinSet::from_iter(burst().map(reader)).join_all(),
+        JoinSet::from_iter((0..10).map(|key| ann.exclusive(key.to_string()))).join_all(),
+    );
+    assert!(
+        permits.iter().all(Result::is_ok)
+            && readers.iter().all(Result::is_ok)
+            && writers.iter().all(Result::is_ok)
+    );
+    assert_eq!(*sent.lock().unwrap(), 64 + 64 + 10);
+    let state = "SELECT (SELECT is_called FROM burst.waiter_place_seq), count(*) FROM burst.lease WHERE key ~ '^shared/[0-9]'";
+    let state = server().client().await.query_one(state, &[]).await.unwrap();
+    assert_eq!(
+        (state.get(0), state.get(1)),
+        (false, 10_i64),
+        "nothing has waited, and a writer has one row"
+    );
+}
+
+#[tokio::test]
+async fn readers_behind_a_writer_enter_together() {
+    let pooler = Pooler::start(server());
+    // The first poll of a waiter that is not hurried comes after a third of the promise.
+    for (port, schema, promise) in
+        [(server().port(), "convoy", LONG), (pooler.port, "pooled_convoy", AMPLE * 10)]
+    {
+        let open = async |name| to(port, promise).schema(schema).await.unwrap().holder(name, LONG);
+        let ([ann, bob, carl], admin) =
+            ([open("ann").await, open("bob").await, open("carl").await], server().client().await);
+        let writer = ann.exclusive("a").await.unwrap();
+        let readers = JoinSet::from_iter(
+            (0..MAX_REMOTE_HOLDERS).map(|n| [&bob, &carl][n % 2].shared("a").timeout(DEADLINE)),
+        );
+        until(&admin, &format!("SELECT FROM {schema}.waiter HAVING count(*) = 64")).await;
+        drop(writer);
+        assert!(readers.join_all().await.iter().all(Result::is_ok));
+        let left = format!(
+            "SELECT id FROM {schema}.lease_slot_request UNION SELECT id FROM {schema}.lease_request"
+        );
+        assert!(admin.query(&left, &[]).await.unwrap().is_empty());
+    }
+}
+
+/// Connections with and without pools contend, and cancel some requests.
+#[tokio::test(flavor = "multi_thread")]
+async fn contending_clients_of_both_kinds_never_overlap() {
+    // The permits in use, the readers, and whether there is a writer; and a fence for those two.
+    let state = Arc::new(Mutex::new(([false; 3], 0, false, Fenced::new(()))));
+    let mut tasks = JoinSet::new();
+    for pools in [true, true, false] {
+        let connection = server().connect(AMPLE).schema("mixed").connection().await.unwrap();
+        let leases = Leases::on(Counted(connection, Arc::default(), pools));
+        for _ in 0..4 {
+            let (me, state) = (leases.holder("ann", LONG), state.clone());
+            let mut random = fastrand::Rng::with_seed(tasks.len() as u64);
+            tasks.spawn(async move {
+                let hold = || tokio::time::sleep(Duration::from_millis(2));
+                for _ in 0..if pools { 25 } else { 6 } {
+                    let is_patient = random.u8(..4) > 0;
+                    let limit =
+                        if is_patient { DEADLINE } else { Duration::from_millis(random.u64(..4)) };
+                    let outcome = match random.u8(..5) {
+                        0 | 1 => {
+                            async {
+                                let permit = me.permit("a", 3).timeout(limit).await?;
+                                assert!(!std::mem::replace(
+                                    &mut state.lock().unwrap().0[permit.slot()],
+                                    true
+                                ));
+                                hold().await;
+                                state.lock().unwrap().0[permit.slot()] = false;
+                                Ok(())
+                            }
+                            .await
+                        }
+                        2 | 3 => {
+                            async {
+                                let reader = me.shared("a").timeout(limit).await?;
+                                {
+                                    let (_, readers, has_writer, fence) =
+                                        &mut *state.lock().unwrap();
+                                    assert!(
+                                        !*has_writer
+                                            && fence.read_shared(reader.token(), |()| ()).is_ok()
+                                    );
+                                    *readers += 1;
+                                }
+                                hold().await;
+                                state.lock().unwrap().1 -= 1;
+                                Ok(())
+                            }
+                            .await
+                        }
+                        _ => {
+                            async {
+                                let writer = me.exclusive("a").timeout(limit).await?;
+                                {
+                                    let (_, readers, has_writer, fence) =
+                                        &mut *state.lock().unwrap();
+                                    assert!(
+                                        !*has_writer
+                                            && *readers == 0
+                                            && fence.write(writer.token(), |()| ()).is_ok()
+                                    );
+                                    *has_writer = true;
+                                }
+                                hold().await;
+                                state.lock().unwrap().2 = false;
+                                Ok(())
+                            }
+                            .await
+                        }
+                    };
+                    assert!(
+                        outcome.is_ok() || !is_patient && outcome == Err(AcquireError::TimedOut),
+                        "{outcome:?}"
+                    );
+                }
+            });
+        }
+    }
+    tasks.join_all().await;
+    let begun = std::time::Instant::now();
+    until(
+        &server().client().await,
+        "SELECT WHERE NOT EXISTS (TABLE mixed.live_leases) AND NOT EXISTS (TABLE mixed.waiter)",
+    )
+    .await;
+    assert!(begun.elapsed() < AMPLE / 2, "a cancelled request has kept its grant until it expired");
 }

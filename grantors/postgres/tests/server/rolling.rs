@@ -1,19 +1,23 @@
-//! A rolling upgrade, with a real client of schema 4 that is built from the repository's history.
+//! A rolling upgrade, with real clients of schema 4 and revision 6 that are built from the repository's history.
 
 use std::fs;
 use std::path::{Path, PathBuf};
 use std::process::Command;
 use std::sync::OnceLock;
+use std::time::Duration;
 
 use leasehold::{AcquireError, ListError};
 use leasehold_postgres::tokio_postgres::Client;
 use leasehold_postgres::{connect, guard};
+use tokio::task::spawn_blocking;
 
 use crate::processes::Process;
-use crate::support::{AMPLE, LONG, PASSWORD, client, run, server, until};
+use crate::support::{AMPLE, DEADLINE, LONG, PASSWORD, client, run, server, until};
 
 /// The last commit with schema 4.
-const RELEASE: &str = "d84cfbe";
+const SCHEMA_4: &str = "d84cfbe";
+/// The last commit with revision 6.
+pub(crate) const REVISION_6: &str = "86be84c";
 const OK: &str = "Ok(())";
 
 /// The privileges that the README lists, in a database that grants nothing to PUBLIC.
@@ -22,33 +26,35 @@ GRANT SELECT, INSERT, UPDATE, DELETE ON ALL TABLES IN SCHEMA leasehold TO app;
 GRANT USAGE ON ALL SEQUENCES IN SCHEMA leasehold TO app;
 GRANT EXECUTE ON ALL FUNCTIONS IN SCHEMA leasehold TO app;";
 
-/// Builds the old client. Later runs reuse the build.
-fn old_client() -> Command {
-    static BINARY: OnceLock<PathBuf> = OnceLock::new();
-    Command::new(BINARY.get_or_init(|| {
+/// Builds the client of a release. Later runs reuse the build.
+pub(crate) fn old_client(release: &str) -> Command {
+    static BINARIES: [OnceLock<PathBuf>; 2] = [const { OnceLock::new() }; 2];
+    Command::new(BINARIES[usize::from(release == REVISION_6)].get_or_init(|| {
         let root = Path::new(env!("CARGO_MANIFEST_DIR")).join("../..");
-        let folder = Path::new(env!("CARGO_TARGET_TMPDIR")).join(RELEASE);
+        let folder = Path::new(env!("CARGO_TARGET_TMPDIR")).join(release);
         let (main, source) =
-            (folder.join("grantors/postgres/src/main.rs"), include_str!("schema_4_client.rs"));
+            (folder.join("grantors/postgres/src/main.rs"), include_str!("old_client.rs"));
         if fs::read_to_string(&main).ok().as_deref() != Some(source) {
             fs::create_dir_all(&folder).unwrap();
             run(Command::new("git")
                 .current_dir(&root)
-                .args(["archive", RELEASE, "-o"])
+                .args(["archive", release, "-o"])
                 .arg(folder.join("tar")));
             run(Command::new("tar").current_dir(&folder).args(["-xf", "tar"]));
             // These versions of the dependencies are already downloaded.
             fs::copy(root.join("Cargo.lock"), folder.join("Cargo.lock")).unwrap();
             fs::write(main, source).unwrap();
         }
-        let build = ["build", "-p", "leasehold-postgres", "--target-dir", "target"];
-        run(Command::new(env!("CARGO")).args(build).current_dir(&folder).env_remove("RUSTFLAGS"));
+        let build = "rustc -p leasehold-postgres --bin leasehold-postgres --no-default-features --target-dir target --";
+        let mut cargo = Command::new(env!("CARGO"));
+        cargo.args(build.split(' ')).args((release == REVISION_6).then_some("--cfg=permits"));
+        run(cargo.current_dir(&folder).env_remove("RUSTFLAGS"));
         folder.join("target/debug/leasehold-postgres")
     }))
 }
 
 async fn install_schema_4(admin: &Client) {
-    let sql = String::from_utf8(old_client().output().unwrap().stdout).unwrap();
+    let sql = String::from_utf8(old_client(SCHEMA_4).output().unwrap().stdout).unwrap();
     admin.batch_execute(&sql).await.unwrap();
 }
 
@@ -71,7 +77,7 @@ async fn database(name: &str) -> (String, String) {
 async fn an_old_client_keeps_its_leases_and_jobs_while_a_new_one_migrates() {
     let (owner, app) = database("rolling").await;
     let admin = client(&owner).await;
-    let start = || Process::spawn(old_client().arg(&app).arg(AMPLE.as_secs().to_string()));
+    let start = || Process::spawn(old_client(SCHEMA_4).arg(&app).arg(AMPLE.as_secs().to_string()));
     let mut old = start();
     let token: u64 = old.ask("acquire kept").parse().unwrap();
     for key in ["buried", "claimed"] {
@@ -169,7 +175,7 @@ async fn a_client_of_revision_5_keeps_its_leases_and_jobs_while_another_migrates
     let (owner, app) = database("revised").await;
     let admin = client(&owner).await;
     admin.batch_execute(&(revision_5() + &GRANTS.replace("app", "revised"))).await.unwrap();
-    // Clients of revisions 5 and 6 send the same statements.
+    // On an older schema, this client sends the statements of that time.
     let open = || connect(&app).timing(leasehold::grantor::Timing::new(LONG).unwrap()).migrate();
     let (leases, jobs) = (open().await.unwrap(), open().claims().await.unwrap());
     let lease = leases.holder("old", LONG).acquire("kept").await.unwrap();
@@ -219,4 +225,110 @@ async fn migrate_repairs_a_downgrade_by_an_old_script() {
     drop(connect(&owner).await.unwrap().holder("new", LONG).acquire("a").await.unwrap());
     connect(&owner).migrate().await.unwrap();
     assert_eq!(functions().await, current);
+}
+
+/// Starts a client of revision 6, which installs that revision, and returns it with the database's URL.
+async fn revision_6(name: &str, promise: Duration) -> (Process, String) {
+    let url = server().database(name, "").await;
+    let mut old =
+        Process::spawn(old_client(REVISION_6).arg(&url).arg(promise.as_secs().to_string()));
+    old.ask("acquire kept");
+    (old, url)
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn permits_and_shared_leases_of_revision_6_exclude_new_ones_during_and_after_a_migration() {
+    let (mut old, url) = revision_6("pools", AMPLE).await;
+    assert_eq!(["permit p", "shared r", "exclusive w"].map(|line| old.ask(line)), ["true"; 3]);
+    // This one goes through the gate as well.
+    let unmigrated = connect(&url).await.unwrap().holder("early", LONG);
+    let migration = tokio::spawn(connect(&url).migrate().into_future());
+    while !migration.is_finished() {
+        assert_eq!(["shared w", "exclusive r"].map(|line| old.ask(line)), ["false"; 2]);
+    }
+    let (new, admin) = (migration.await.unwrap().unwrap().holder("new", LONG), client(&url).await);
+    for me in [&unmigrated, &new] {
+        assert!(me.acquire("kept").if_free().await.is_err());
+        assert!(
+            me.shared("w").if_free().await.is_err() && me.exclusive("w").if_free().await.is_err()
+        );
+        assert!(me.exclusive("r").if_free().await.is_err());
+    }
+    let (permit, reader) = (new.permit("p", 2).await.unwrap(), new.shared("r").await.unwrap());
+    assert!(new.permit("p", 2).if_free().await.is_err());
+    assert_eq!(old.ask("permit p"), "false");
+
+    // New requests wait for the old client, and hold back its later ones.
+    let (next, writer) = (tokio::spawn(new.permit("p", 2)), tokio::spawn(new.exclusive("r")));
+    until(&admin, "SELECT FROM leasehold.lease_waiters HAVING count(*) = 2").await;
+    assert_eq!(["shared r", "clear"].map(|line| old.ask(line)), ["false", "3"]);
+    let _next = next.await.unwrap().unwrap();
+    assert!(!writer.is_finished());
+    let token = reader.token().into_inner();
+    drop(reader);
+    let writer = writer.await.unwrap().unwrap();
+    assert!(writer.token() > token);
+    assert_eq!(["shared r", "exclusive r", "permit p"].map(|line| old.ask(line)), ["false"; 3]);
+
+    // The old client waits for new holders.
+    let reader = new.shared("w").await.unwrap();
+    for (line, held) in [
+        ("await_permit p", Box::new(permit) as Box<dyn Send>),
+        ("await_exclusive w", Box::new(reader)),
+    ] {
+        let waiting = spawn_blocking(move || (old.ask(line), old));
+        until(
+            &admin,
+            "SELECT FROM leasehold.lease_waiters WHERE waiter = 'old' AND key ~ '[0-9]$'",
+        )
+        .await;
+        assert!(!waiting.is_finished());
+        drop(held);
+        old = waiting.await.unwrap().1;
+        until(&admin, "SELECT FROM leasehold.lease_waiters HAVING count(*) = 0").await;
+    }
+    assert!(
+        new.permit("p", 2).if_free().await.is_err() && new.shared("w").if_free().await.is_err()
+    );
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_client_of_revision_6_keeps_its_whole_grace_until_an_operator_cuts_it_short() {
+    let (mut old, url) = revision_6("graces", Duration::from_secs(10)).await;
+    let admin = client(&url).await;
+    let reserved = |key| {
+        format!("SELECT FROM leasehold.lease WHERE key = '{key}' AND expires > now() + '900 years'")
+    };
+    // Stored by revision 6, and then by revision 7 for the same client.
+    admin.batch_execute("SELECT leasehold.revoke_lease('kept', '', '999 years')").await.unwrap();
+    until(&admin, &reserved("kept")).await;
+    let leases = connect(&url).migrate().await.unwrap();
+    old.ask("acquire later");
+    drop(leases.revoke("later", Duration::MAX));
+    until(&admin, &reserved("later")).await;
+    assert_eq!(["check kept", "check later"].map(|line| old.ask(line)), ["true"; 2]);
+
+    drop(old);
+    admin
+        .batch_execute("SELECT leasehold.revoke_lease(key) FROM leasehold.live_leases")
+        .await
+        .unwrap();
+    for key in ["kept", "later"] {
+        drop(leases.holder("new", LONG).acquire(key).timeout(DEADLINE).await.unwrap());
+    }
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_client_of_revision_6_shares_its_queue_after_a_migration() {
+    let (mut old, url) = revision_6("queued", AMPLE).await;
+    assert_eq!(
+        ["push claimed", "next", "push ready"].map(|line| old.ask(line)),
+        [OK, "claimed", OK]
+    );
+    let jobs = connect(&url).name_space("jobs").migrate().claims().await.unwrap();
+    let job = jobs.worker("new", LONG).next().await.unwrap();
+    assert_eq!((job.key(), &*job.item()), ("ready", "from old"));
+    jobs.push("new", "").await.unwrap();
+    assert_eq!(["next", "finish new", "finish claimed"].map(|line| old.ask(line)), ["new", OK, OK]);
+    job.finish().await.unwrap();
 }

@@ -1,4 +1,4 @@
-//! A client that `rolling.rs` builds against the release of schema 4. It answers one command per line.
+//! A client that `rolling.rs` builds against earlier releases. It answers one command per line.
 
 use std::collections::HashMap;
 use std::time::Duration;
@@ -17,6 +17,7 @@ fn main() {
     let jobs = connect().name_space("jobs").claims().wait().unwrap();
     let (holder, worker) = (leases.holder("old", TERM), jobs.worker("old", TERM));
     let (mut held, mut claimed) = (HashMap::new(), HashMap::new());
+    let mut pooled = Vec::<Box<dyn std::any::Any>>::new();
     for line in io::stdin().lines().map(Result::unwrap) {
         let (command, key) = line.split_once(' ').unwrap_or((&line, ""));
         let answer = match command {
@@ -24,6 +25,28 @@ fn main() {
                 Ok(lease) => held.entry(key.to_owned()).or_insert(lease).token().to_string(),
                 Err(error) => format!("{error:?}"),
             },
+            // Answers whether it was free.
+            #[cfg(permits)]
+            "permit" | "shared" | "exclusive" => {
+                let kept: Option<Box<dyn std::any::Any>> = match command {
+                    "permit" => holder.permit(key, 2).if_free().wait().ok().map(|it| Box::new(it) as _),
+                    "shared" => holder.shared(key).if_free().wait().ok().map(|it| Box::new(it) as _),
+                    _ => holder.exclusive(key).if_free().wait().ok().map(|it| Box::new(it) as _),
+                };
+                kept.map(|it| pooled.push(it)).is_some().to_string()
+            }
+            #[cfg(permits)]
+            "await_permit" => {
+                pooled.push(Box::new(holder.permit(key, 2).wait().unwrap()));
+                true.to_string()
+            }
+            #[cfg(permits)]
+            "await_exclusive" => {
+                pooled.push(Box::new(holder.exclusive(key).wait().unwrap()));
+                true.to_string()
+            }
+            "clear" => pooled.drain(..).count().to_string(),
+            "check" => held[key].check().is_ok().to_string(),
             "release" => format!("{:?}", held.remove(key).unwrap().release()),
             "push" => format!("{:?}", jobs.push(key, "from old").wait()),
             "next" => {

@@ -4,6 +4,8 @@
 //! database with one transaction at a time; answers are given when it is free. Keys are hashed and compared under the
 //! lock.
 
+mod pools;
+
 use core::any::{Any, TypeId};
 use core::fmt;
 use core::task::Waker;
@@ -150,7 +152,8 @@ impl<K: Key> Look<'_, K> {
         if is_over && !self.breaks(Rule::GrantsWhatExpired) {
             self.end(row);
         }
-        if row.grant.is_none() {
+        // A pool's request waits for more than this row: see `serve_pool`.
+        if row.grant.is_none() && row.queue.front().is_none_or(|it| it.ask.pool().is_none()) {
             let next = match self.store.flaw {
                 Some(Rule::ServesInOrder) => row.queue.pop_back(),
                 _ => row.queue.pop_front(),
@@ -170,14 +173,20 @@ impl<K: Key> Look<'_, K> {
     }
 
     /// Grants a resource that is free.
-    fn grant(&mut self, row: &mut Row<K>, mut ask: Ask<K>, timing: Timing) {
+    fn grant(&mut self, row: &mut Row<K>, ask: Ask<K>, timing: Timing) {
+        self.grant_as(row, ask.message.key.clone(), None, Waiting { ask, timing });
+    }
+
+    /// Grants the resource with this key, which may be a slot of the request's pool.
+    fn grant_as(&mut self, row: &mut Row<K>, key: Arc<K>, slot: Option<u16>, waiting: Waiting<K>) {
+        let Waiting { mut ask, timing } = waiting;
         // The holder counts from here, and not from when it began to wait.
         ask.sending();
         *self.last_token += u64::from(!self.breaks(Rule::TokensRise) || *self.last_token == 0);
         let token = Token::new(*self.last_token).expect("it was raised");
         let grant = row.grant.insert(Grant {
             id: ask.id(),
-            key: ask.message.key.clone(),
+            key,
             value: None,
             holder: ask.holder().to_owned(),
             token,
@@ -190,7 +199,44 @@ impl<K: Key> Look<'_, K> {
             revokers: BTreeMap::new(),
         });
         self.store_value(grant, ask.value());
-        self.answers.push(Box::new(move || ask.granted(token, timing.keeps())));
+        self.granted(ask, slot, token, timing.keeps());
+    }
+
+    fn granted(&mut self, ask: Ask<K>, slot: Option<u16>, token: Token, keeps: Duration) {
+        self.answers.push(Box::new(move || match slot {
+            Some(slot) => ask.granted_slot(slot, token, keeps),
+            None => ask.granted(token, keeps),
+        }));
+    }
+
+    /// Answers a repeated request with its own grant.
+    fn repeat(&mut self, grant: &mut Grant<K>, ask: Ask<K>, slot: Option<u16>, timing: Timing) {
+        let keeps = if grant.grace.is_none() {
+            (grant.since, grant.until) = (self.now, grant.until.max(self.promise(timing)));
+            timing.keeps()
+        } else {
+            // It is not renewed. The holder learns why when it renews it.
+            let left = self.store.clock.rate().duration_floor(grant.until - self.now);
+            left.saturating_sub(timing.margin())
+        };
+        self.granted(ask, slot, grant.token, keeps);
+    }
+
+    /// Adds a request to the queue. Of repeated ones, the newest message gets the answer.
+    fn enqueue(&mut self, row: &mut Row<K>, ask: Ask<K>, timing: Timing) {
+        if let Some(waiting) = row.queue.iter_mut().find(|it| it.ask.id() == ask.id()) {
+            // Dropped when the lock is free.
+            let older = core::mem::replace(&mut waiting.ask, ask);
+            return self.answers.push(Box::new(move || drop(older)));
+        }
+        if self.breaks(Rule::DoesNotBlock) {
+            std::thread::sleep(timing.attempt());
+        }
+        // `Ask::queued`, deferred like an answer until the lock is free.
+        let mut message = ask.message.copy_for(ask.message.client.clone());
+        message.needs_answer = false;
+        self.answers.push(Box::new(move || message.queued()));
+        row.queue.push_back(Waiting { ask, timing });
     }
 
     /// Handles a request for a resource: grants it, queues the request, or refuses it.
@@ -200,23 +246,18 @@ impl<K: Key> Look<'_, K> {
         if self.breaks(Rule::ExpiresByItsOwnPromise) && row.grant.as_ref().is_some_and(is_over) {
             self.end(row);
         }
-        let until = self.promise(timing);
-        let Some(grant) = &mut row.grant else { return self.grant(row, ask, timing) };
+        let Some(grant) = &mut row.grant else {
+            return match (row.queue.is_empty(), ask.queues()) {
+                (true, _) => self.grant(row, ask, timing),
+                // The gate of a pool, at which requests wait for the slots.
+                (false, true) => self.enqueue(row, ask, timing),
+                (false, false) => self.answers.push(Box::new(move || ask.held(None))),
+            };
+        };
         if grant.id == ask.id() && !self.breaks(Rule::FindsItsOwnGrant) {
-            let token = grant.token;
-            if grant.grace.is_none() {
-                (grant.since, grant.until) = (self.now, grant.until.max(until));
-                self.answers.push(Box::new(move || ask.granted(token, timing.keeps())));
-            } else {
-                // It is not renewed. The holder learns why when it renews it.
-                let left = self.store.clock.rate().duration_floor(grant.until - self.now);
-                let keeps = left.saturating_sub(timing.margin());
-                self.answers.push(Box::new(move || ask.granted(token, keeps)));
-            }
-        } else if let Some(waiting) = row.queue.iter_mut().find(|it| it.ask.id() == ask.id()) {
-            // The newest message gets the answer. The older one is dropped when the lock is free.
-            let older = core::mem::replace(&mut waiting.ask, ask);
-            self.answers.push(Box::new(move || drop(older)));
+            self.repeat(grant, ask, None, timing);
+        } else if row.queue.iter().any(|it| it.ask.id() == ask.id()) {
+            self.enqueue(row, ask, timing);
         } else if ask.takes_over()
             && grant.holder == ask.holder()
             && grant.grace.is_none()
@@ -228,14 +269,7 @@ impl<K: Key> Look<'_, K> {
             self.end(row);
             self.grant(row, ask, timing);
         } else if ask.queues() {
-            if self.breaks(Rule::DoesNotBlock) {
-                std::thread::sleep(timing.attempt());
-            }
-            // `Ask::queued`, deferred like an answer until the lock is free.
-            let mut message = ask.message.copy_for(ask.message.client.clone());
-            message.needs_answer = false;
-            self.answers.push(Box::new(move || message.queued()));
-            row.queue.push_back(Waiting { ask, timing });
+            self.enqueue(row, ask, timing);
         } else {
             let holder = grant.holder.clone();
             self.answers.push(Box::new(move || ask.held(Some(&holder))));
@@ -243,7 +277,7 @@ impl<K: Key> Look<'_, K> {
     }
 
     /// Handles a renewal: the grant is kept for another promise, or its holder learns why it is not.
-    fn renew(&mut self, row: &mut Row<K>, renew: Renew<K>, timing: Timing) {
+    fn renew(&mut self, row: &mut Row<K>, renew: Renew<K>, timing: Timing, drains: bool) {
         let until = self.promise(timing);
         let margin = self.ticks(timing.margin());
         let grant = row.grant.as_mut().filter(|grant| grant.id == renew.id());
@@ -264,13 +298,15 @@ impl<K: Key> Look<'_, K> {
             self.answers.push(Box::new(move || renew.kept(timing.keeps())));
             return;
         };
-        // The grace begins when the holder learns of it. The resource is kept for as long.
+        // The grace begins when the holder learns of it.
         let rate = self.store.clock.rate();
-        let until =
+        let ends =
             *grant.grace_until.get_or_insert(self.now.saturating_add(rate.ticks_floor(grace)));
-        grant.until = grant.until.max(until.saturating_add(margin));
-        let left = rate.duration_floor(until.saturating_sub(self.now));
-        self.answers.push(Box::new(move || renew.revoked(left)));
+        let left = rate.duration_floor(ends.saturating_sub(self.now));
+        let limit = if drains && !self.breaks(Rule::DrainsByItsPromise) { until } else { u64::MAX };
+        grant.until = grant.until.max(ends.saturating_add(margin).min(limit));
+        let keeps = if drains { timing.keeps() } else { left };
+        self.answers.push(Box::new(move || renew.draining(left, keeps)));
     }
 
     /// Handles a release of a grant, or of a request that waits.
@@ -357,13 +393,14 @@ impl<K: Key> Look<'_, K> {
         rows: &mut HashMap<K, Row<K>>,
         key: K,
         request: Request<K>,
-        timing: Timing,
+        &Connection { timing, is_extended, .. }: &Connection<K>,
     ) {
-        let row = rows.entry(key).or_insert_with(Row::new);
+        let Some(request) = self.submit_to_pool(rows, request, timing) else { return };
+        let row = rows.entry(key.clone()).or_insert_with(Row::new);
         self.bring_up_to_date(row);
         match request {
             Request::Ask(ask) => self.ask(row, ask, timing),
-            Request::Renew(renew) => self.renew(row, renew, timing),
+            Request::Renew(renew) => self.renew(row, renew, timing, is_extended),
             Request::Release(release) => self.release(row, release),
             Request::Revoke(revoke) => self.revoke(row, revoke),
             Request::List(list) => return self.list(rows, list, timing),
@@ -377,6 +414,7 @@ impl<K: Key> Look<'_, K> {
             }
         }
         self.bring_up_to_date(row);
+        self.serve_pool(rows, &key);
     }
 }
 
@@ -410,6 +448,9 @@ impl<K: Key> Shared<K> {
     fn run(&self) -> Duration {
         let next = self.with(|look, rows| {
             rows.values_mut().for_each(|row| look.bring_up_to_date(row));
+            let is_stalled = |row: &Row<K>| row.grant.is_none() && !row.queue.is_empty();
+            let gates = rows.iter().filter(|(_, row)| is_stalled(row)).map(|(key, _)| key.clone());
+            gates.collect::<Vec<_>>().iter().for_each(|gate| look.serve_pool(rows, gate));
             let ends = rows.values().filter_map(|row| row.grant.as_ref());
             ends.map(|grant| grant.until).min().map(|until| until.saturating_sub(look.now))
         });
@@ -483,7 +524,7 @@ impl<K: Key> Store<K> {
     /// See [`Store`].
     #[must_use]
     pub fn connect(&self, timing: Timing) -> Connection<K> {
-        Connection { store: self.shared.clone(), timing }
+        Connection { store: self.shared.clone(), timing, is_extended: false }
     }
 
     /// Ends the grants whose time is over, and grants their resources to the next requests. Only a store that goes by
@@ -509,12 +550,33 @@ impl<K: Key> fmt::Debug for Store<K> {
 pub struct Connection<K: Key = String> {
     store: Arc<Shared<K>>,
     timing: Timing,
+    is_extended: bool,
+}
+
+impl<K: Key> Connection<K> {
+    /// Turns on what PostgreSQL offers beyond the basic rules: [pools](crate::grantor#pools), and
+    /// [renewals during a grace](Renew::draining). Connections with and without them can share a store.
+    ///
+    /// # Example
+    ///
+    /// ```
+    /// use leasehold::grantor::{Grantor, Timing};
+    /// use leasehold::testing::store::Store;
+    ///
+    /// let timing = Timing::new(std::time::Duration::from_secs(10))?;
+    /// assert!(Store::<String>::new().connect(timing).extended().pools());
+    /// # Ok::<(), leasehold::grantor::TimingError>(())
+    /// ```
+    #[must_use]
+    pub fn extended(self) -> Self {
+        Self { is_extended: true, ..self }
+    }
 }
 
 impl<K: Key> Grantor<K> for Connection<K> {
     fn submit(&self, request: Request<K>) {
         let key = request.key().clone();
-        self.store.with(|look, rows| look.submit(rows, key, request, self.timing));
+        self.store.with(|look, rows| look.submit(rows, key, request, self));
         if let Some(job) = &self.store.job {
             job.wake();
         }
@@ -526,6 +588,10 @@ impl<K: Key> Grantor<K> for Connection<K> {
 
     fn lists(&self) -> bool {
         TypeId::of::<K>() == TypeId::of::<String>()
+    }
+
+    fn pools(&self) -> bool {
+        self.is_extended && self.lists()
     }
 }
 
