@@ -46,6 +46,10 @@ impl<'a, K: Key, T, F: Future<Output = Result<T, AcquireError>>> Run<'a, K, F> {
     /// # Errors
     ///
     /// See [`Flights::run`](super::Flights::run).
+    ///
+    /// # Panics
+    ///
+    /// Panics if this caller's fill does, or if the call was already awaited to its end.
     pub fn wait(mut self) -> Result<T, AcquireError> {
         let call = self.call.expect("a call was polled after it was ready");
         let until = self.timeout.take_deadline();

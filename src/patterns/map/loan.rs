@@ -302,3 +302,22 @@ pub(super) fn evict<K: Hash + Eq + Clone, V>(
     drop(locked);
     removed.map(|(_, slot)| slot.value)
 }
+
+#[cfg(all(test, not(any(leasehold_loom, leasehold_shuttle))))]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_returned_value_goes_to_the_first_waiter_and_not_to_a_newcomer() {
+        let stripe = Lock::new(Stripe::<u8, u8>::default());
+        let mut loan = Loan::take_or_reserve(&stripe, &1, Duration::ZERO).ok().unwrap();
+        loan.value = Some(7);
+        let [first, second, newcomer] = [(); 3].map(|()| stripe.lock().ticket());
+        [first, second].into_iter().for_each(|ticket| stripe.lock().enqueue(&1, ticket));
+        drop(loan);
+        for other in [newcomer, second] {
+            assert!(matches!(stripe.lock().lend(&1, other), Attempt::Busy(by) if by == first));
+        }
+        assert!(matches!(stripe.lock().lend(&1, first), Attempt::Lent { value: Some(7), .. }));
+    }
+}

@@ -156,7 +156,7 @@ fn no_code_of_a_value_runs_under_a_lock_that_other_keys_need() {
 }
 
 #[test]
-fn busy_readers_do_not_starve_a_writer() {
+fn a_writer_waits_for_slow_readers() {
     let (world, map) = setup();
     let (lease, is_done) = (world.acquire("ann", 1), AtomicBool::new(false));
     map.insert(&lease, 0).unwrap();
