@@ -325,6 +325,8 @@ fn requests_share_a_roster(held: u64, free: u64) {
         let mut leases: Vec<_> =
             (0..held + free).map(|key| ann.acquire(key).wait().unwrap()).collect();
         leases.truncate(held as usize);
+        // Takes the loose slot, so that the racers use the stack.
+        let _loose = (free > 0).then(|| ann.acquire(7).wait().unwrap());
         ann.end();
         let ask = |ann: Holder<u64>| [8, 9].map(|key| ann.acquire(key).wait().unwrap_err());
         let errors = outcomes.race([racer(&ann, ask), racer(&ann, ask)]);
@@ -346,7 +348,7 @@ fn requests_race_to_grow_a_roster() {
 
 #[test]
 fn requests_race_on_the_stack_of_free_slots() {
-    requests_share_a_roster(1, 2);
+    requests_share_a_roster(1, 3);
 }
 
 /// A scan takes references while a slot is freed and reused: it finds whole leases only.

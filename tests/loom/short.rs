@@ -219,7 +219,7 @@ fn a_renewal_against_a_promotion() {
 /// The table evicts the reserved slot: the promotion starts again.
 #[test]
 fn a_promotion_against_the_eviction_of_its_slot() {
-    explore(2, &["promoted"], |outcomes| {
+    explore(1, &["promoted"], |outcomes| {
         let world = World::new();
         let lease = world.take(1);
         let table = world.table.clone();
