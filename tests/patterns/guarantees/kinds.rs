@@ -246,7 +246,7 @@ impl Subject {
                         leases.holdings(),
                         leases.owners(key()),
                         leases.all_deadlocks(),
-                    ))
+                    ));
                 })
             }),
             clock,
