@@ -47,6 +47,17 @@ need_rust() {
     rustc --version | grep -F "rustc $1."
 }
 
+# Makes sure that the toolchain has the standard library's source. Without it, switches to conda-forge's of that version.
+need_rust_src() {
+    local version root
+    [[ ! -d $(rustc --print sysroot)/lib/rustlib/src/rust/library ]] || return 0
+    command -v micromamba || { rustup component add rust-src; return; }
+    version=$(rustc --version | cut -d' ' -f2)
+    root=$cache/rust-src-$version
+    [[ -x $root/bin/rustc ]] || micromamba create --quiet --yes --prefix "$root" -c conda-forge rust{,-src}="$version"
+    PATH=$root/bin:$PATH
+}
+
 # with_cfg tiny|loom|shuttle COMMAND ARGS...: runs cargo on that build of the library.
 with_cfg() {
     RUSTFLAGS="--cfg leasehold_$1" cargo "$2" --locked -p leasehold --target-dir "target/$1" "${@:3}"
