@@ -19,6 +19,11 @@ pub(crate) struct World {
 }
 
 impl World {
+    /// Remote leases are always mirrored in the table.
+    pub(crate) fn shared() -> Self {
+        Self::new()
+    }
+
     pub(crate) fn new() -> Self {
         let clock = ManualClock::new();
         let table = LeaseTable::builder().shards(1).clock(clock.clone()).sweep_by_hand();

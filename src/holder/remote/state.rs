@@ -611,7 +611,8 @@ fn receive_for_tenure<K: 'static>(
     match (answer, &tenure.stage) {
         (Answer::Unknown, _) => tenure.call.retry(message, ctx),
         (Answer::Granted { token, keeps, slot }, Stage::Asked) => {
-            if tenure.grant((token, slot), message, rate.ticks_floor(keeps), ctx) {
+            let is_granted = tenure.grant((token, slot), message, rate.ticks_floor(keeps), ctx);
+            if is_granted {
                 if tenure.is_whole() {
                     metrics.granted(tenure, now);
                 }
@@ -645,9 +646,8 @@ fn receive_for_tenure<K: 'static>(
             if keeps < left {
                 tenure.drain(after(keeps / 3).max(now));
             }
-            if revoke(tenure, after(left), after(keeps), effects) {
-                effects.notices.push(sender);
-            }
+            let is_news = revoke(tenure, after(left), after(keeps), effects);
+            effects.notices.extend(is_news.then_some(sender));
         }
         (answer @ (Answer::Taken | Answer::Over), Stage::Granted(_) | Stage::Held(..)) => {
             // If the grantor has ended a grant before its time, that is a revocation without a grace.

@@ -39,7 +39,7 @@ impl<K: Key> Look<'_, K> {
                 self.repeat(grant, ask, Some(slot), timing);
             }
             (Request::Ask(ask), _) if ask.pool().is_some() => {
-                self.ask_pool(rows, &gate, ask, timing)
+                self.ask_pool(rows, &gate, ask, timing);
             }
             (request @ Request::Release(_), Some((_, row))) if !self.breaks(Rule::SharesPools) => {
                 self.end(row);
@@ -68,7 +68,7 @@ impl<K: Key> Look<'_, K> {
                 self.enqueue(rows.entry(ask.key().clone()).or_insert_with(Row::new), ask, timing);
             }
             Some(Waiting { ask, .. }) => {
-                self.answers.push(Box::new(move || ask.held(holder.as_deref())))
+                self.answers.push(Box::new(move || ask.held(holder.as_deref())));
             }
             None => {}
         }

@@ -381,7 +381,7 @@ fn reply<K>(request: Request<K>, answer: Answer, timing: Timing) {
         (Request::Renew(renew), Verdict::Kept) => renew.kept(timing.keeps()),
         (Request::Renew(renew), Verdict::Revoked) => renew.revoked(rest.unwrap_or_default()),
         (Request::Renew(renew), Verdict::Draining) => {
-            renew.draining(rest.unwrap_or_default(), timing.keeps())
+            renew.draining(rest.unwrap_or_default(), timing.keeps());
         }
         (Request::Renew(renew), Verdict::Taken) => renew.taken(),
         (Request::Renew(renew), Verdict::Over) => renew.over(),

@@ -56,7 +56,7 @@ async fn victim(port: u16, state: &str) {
     if state == "closing" {
         drop((shards.close(), leases.revoke_all(Duration::MAX), leases.close()));
     }
-    pending().await
+    pending::<()>().await;
 }
 
 async fn kill_when(state: &'static str) {
