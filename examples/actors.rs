@@ -32,7 +32,7 @@ impl Account {
             Message::Deposit(amount) => self.balance += amount,
             Message::Hang => {
                 self.balance = 0; // Never committed.
-                pending().await
+                pending::<()>().await;
             }
         }
         Self { last_used: Instant::now(), ..self }

@@ -99,7 +99,7 @@ fn a_hung_closure_fails_its_successor_until_a_reset() {
             map.update(&hung, |value| {
                 *value = Some(1);
                 entered.send(()).unwrap();
-                resumed.recv().unwrap()
+                resumed.recv().unwrap();
             })
         });
         has_entered.recv().unwrap();
