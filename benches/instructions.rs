@@ -53,6 +53,7 @@ const OPERATIONS: &[(&str, Run)] = &[
     ("lease_renew", lease_renew),
     ("lease_acquire_drop", lease_acquire_drop),
     ("lease_acquire_drop_str", lease_acquire_drop_str),
+    ("lease_in_shared_table", lease_in_shared_table),
     ("lease_holder_per_request", lease_holder_per_request),
     ("lease_one_off", lease_one_off),
     ("lease_one_off_str", lease_one_off_str),
@@ -185,6 +186,15 @@ fn lease_renew(times: u64) {
 
 fn lease_acquire_drop(times: u64) {
     let ann = Leases::<u64>::default().holder("ann", TERM);
+    counted(times, || {
+        black_box(ann.acquire(1).wait().expect("it is free").token());
+    });
+}
+
+/// The table has another handle, so the lease must be in it.
+fn lease_in_shared_table(times: u64) {
+    let table = repeatable_table::<u64>();
+    let ann = Leases::from(table.clone()).holder("ann", TERM);
     counted(times, || {
         black_box(ann.acquire(1).wait().expect("it is free").token());
     });
