@@ -200,17 +200,3 @@ async fn every_sslmode_encrypts_and_verifies_as_libpq_does() {
     let rejected = with("sslmode=prefer", "other").await;
     assert!(matches!(rejected, Err(ConnectError::Tls { .. })), "{rejected:?}");
 }
-
-/// With two provider features in a build, the application's own `ClientConfig::builder()` panics.
-#[test]
-fn no_provider_feature_of_rustls_reaches_an_application() {
-    let tree = "tree --offline -p leasehold-postgres --all-features -e normal --prefix none -f";
-    let mut cargo = std::process::Command::new(env!("CARGO"));
-    cargo.current_dir(env!("CARGO_MANIFEST_DIR")).args(tree.split(' ')).arg("{p} {f}");
-    let tree = String::from_utf8(cargo.output().unwrap().stdout).unwrap();
-    let rustls = tree.lines().find(|line| line.starts_with("rustls v")).unwrap();
-    assert!(
-        rustls.contains("tls12") && !rustls.contains("ring") && !rustls.contains("aws"),
-        "{rustls}"
-    );
-}

@@ -3,8 +3,6 @@
 #[cfg(feature = "native-tls")]
 mod native;
 #[cfg(feature = "rustls")]
-mod provider;
-#[cfg(feature = "rustls")]
 mod rustls;
 
 use std::error::Error;

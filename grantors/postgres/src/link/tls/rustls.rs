@@ -20,13 +20,17 @@ use x509_cert::der::oid::db::rfc5280::{ID_CE_NAME_CONSTRAINTS, ID_CE_SUBJECT_ALT
 use x509_cert::der::{Decode, Encode};
 use x509_cert::{Certificate, TbsCertificate};
 
-use super::provider::provider;
 use super::{read, read_pem};
 use crate::link::dial::{Dial, dial};
 use crate::link::settings::{SslMode, Tls};
 
 pub(super) fn connector(tls: &Tls) -> Result<Dial, Box<dyn StdError>> {
-    let provider = CryptoProvider::get_default().cloned().unwrap_or_else(|| provider().into());
+    #[allow(
+        deprecated,
+        reason = "ring is not post-quantum, but an application can install another provider"
+    )]
+    let ring = || Arc::new(crypto::ring::default_provider());
+    let provider = CryptoProvider::get_default().cloned().unwrap_or_else(ring);
     let versions = [(2, &TLS12), (3, &TLS13)].into_iter();
     let versions: Vec<_> =
         versions.filter(|it| tls.versions.contains(&it.0)).map(|it| it.1).collect();
