@@ -102,8 +102,8 @@ fn wait_for_threads() {
 fn use_table(table: &Table, clock: &ManualClock, plan: &Plan, random: &mut Rng) -> u64 {
     let ticks = clock.clone();
     let recorder = Recorder::new(move || ticks.now());
-    // Holders have keys of their own, so their short leases need not exclude the table's. A listener would miss them.
-    let leases = if plan.has_listener || random.u32(..8) == 0 {
+    // Holders have keys of their own, so their short leases need not exclude the table's. Its reports would miss them.
+    let leases = if plan.has_listener || plan.reads_ends || random.u32(..8) == 0 {
         Leases::from(table.clone())
     } else {
         Leases::with_private_table(table)
