@@ -93,7 +93,8 @@ impl<K: Key> Lease<K> {
     }
 
     /// Renews the lease before one long call, and keeps renewing it in the background until `limit` has passed, or
-    /// until the next [`renew`](Self::renew). If the call hangs, the lease ends at most 1.25 terms after the limit.
+    /// until the next [`renew`](Self::renew) or [`renew_until`](Self::renew_until). If the call hangs, the
+    /// lease ends at most 1.25 terms after the limit.
     ///
     /// [`Duration::MAX`] means no limit: for a thread that blocks on its inbox. It calls `renew` when a message has
     /// arrived, and learns only then if the lease was lost meanwhile.
