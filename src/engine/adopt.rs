@@ -17,6 +17,17 @@ use crate::store::slot_ref::{SlotPtr, SlotRef};
 use crate::store::word::{Cause, DEADLINE_MAX, STAMP_MAX, State};
 use crate::sync::pin::Pinned;
 
+/// The result of [`Engine::adopt`].
+#[derive(Clone, Copy, PartialEq)]
+pub(crate) enum Adoption {
+    /// This call has made the grant.
+    Made,
+    /// Another thread has.
+    Found,
+    /// The slot was evicted or buried: before the grant, or after the lease had expired there.
+    Gone,
+}
+
 impl<K: Key, S: BuildHasher, C: Clock> Engine<K, S, C> {
     /// Returns the handle that the next grant of a key will have, and grants nothing. Returns `None` once `is_wanted` is
     /// false, which means that other requests may be using the slot.
@@ -58,14 +69,14 @@ impl<K: Key, S: BuildHasher, C: Clock> Engine<K, S, C> {
         }
     }
 
-    /// Makes a reserved grant, unless another thread has. The deadline is a tick of the clock, and may have passed. Returns
-    /// `false` if the slot was evicted or buried. The metrics have counted the grant already.
+    /// Makes a reserved grant, unless another thread has. The deadline is a tick of the clock, and may have passed.
+    /// The metrics have counted the grant already.
     pub(crate) fn adopt(
         &self,
         reserved: &Handle,
         (until, state): (u64, State),
         pinned: &Pinned,
-    ) -> bool {
+    ) -> Adoption {
         let id = reserved.id();
         let shard = self.shard(id.hash);
         loop {
@@ -73,10 +84,10 @@ impl<K: Key, S: BuildHasher, C: Clock> Engine<K, S, C> {
             let Some(SlotRef { page, slot, word, .. }) =
                 shard.find_identity(id.hash, id.identity(), &ctx)
             else {
-                return false;
+                return Adoption::Gone;
             };
             if word.stamp() >= id.stamp() {
-                return !word.is_dead();
+                return if word.is_dead() { Adoption::Gone } else { Adoption::Found };
             }
             // The limit matters only if the clock has stepped back: no page would have room for the deadline.
             let deadline = page.time(until.min(ctx.now.saturating_add(self.limits.max_term)));
@@ -90,7 +101,7 @@ impl<K: Key, S: BuildHasher, C: Clock> Engine<K, S, C> {
                 && slot.transition(word, word.adopted(deadline, state)).is_ok()
             {
                 self.schedule_expiration(page, deadline);
-                return true;
+                return Adoption::Made;
             }
         }
     }

@@ -230,6 +230,26 @@ fn a_promotion_against_the_eviction_of_its_slot() {
     });
 }
 
+/// The table expires and evicts a lease whose promoter is paused before it marks the lease as moved.
+#[test]
+fn a_paused_promotion_of_an_expired_lease_keeps_the_metrics_balanced() {
+    explore(1, &["moved once", "moved twice"], |outcomes| {
+        let world = World::new();
+        let lease = world.take(1);
+        world.clock.advance(RECLAIMED);
+        let table = world.table.clone();
+        let evict = move || {
+            table.evict_beside(&1);
+            table.evict_beside(&1);
+            assert!(lease.release().is_err());
+        };
+        drop(outcomes.race_two(world.grab(), evict).0.expect("the lease has expired"));
+        let stats = world.leases.stats();
+        assert_eq!(stats.grants, stats.releases + stats.expirations);
+        outcomes.reach(if stats.grants == 2 { "moved once" } else { "moved twice" });
+    });
+}
+
 /// A thread is paused between its grant and its token for longer than its term. If it returns that lease, its token is
 /// smaller than the successor's.
 #[test]

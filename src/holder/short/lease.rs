@@ -16,12 +16,14 @@ use core::ptr::{self, NonNull};
 
 use super::index::Cell;
 use crate::clock::Clock;
+use crate::engine::adopt::Adoption;
 use crate::engine::state::Engine;
 use crate::error::TryAcquireError;
 use crate::holder::deadline::Deadline;
 use crate::id::{HolderId, Token};
 use crate::store::handle::Handle;
 use crate::store::key::Key;
+use crate::store::stripes::Counter;
 use crate::store::word::State;
 use crate::sync::atomic::{AtomicPtr, Ordering, fence};
 use crate::sync::{epoch, pin};
@@ -142,10 +144,15 @@ impl ShortLease {
             (false, false) => State::Held,
         };
         // SAFETY: the pin keeps the handle allocated, even if the move is given up.
-        if table.adopt(unsafe { &*handle }, (until.time(), state), &pinned) {
+        let adoption = table.adopt(unsafe { &*handle }, (until.time(), state), &pinned);
+        if adoption != Adoption::Gone {
             if self.move_from(moving, handle) {
                 // SAFETY: as in `release`.
                 unsafe { self.cell.clear() };
+            } else if adoption == Adoption::Made && self.place() != handle {
+                // This thread was paused until the table had expired and evicted the lease, and another one gave up the
+                // move. The lease will end a second time, so count a second grant to keep `held` right.
+                table.stripes.add(Counter::Grant, 1);
             }
         } else if self.move_from(moving, IN_INDEX) {
             // SAFETY: only threads that are pinned now can have the pointer.

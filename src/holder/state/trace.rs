@@ -238,6 +238,10 @@ impl<K: Key> Tenure<K> {
                 continue;
             };
             if owner.holder.identity() == self.holder.identity() {
+                // Tasks that share a holder often wait for each other.
+                if at == 0 {
+                    return None;
+                }
                 let chain = iter::successors(Some(at), |at| requests[*at].1);
                 let mut cycle: Vec<_> = chain.map(|at| requests[at].0.clone()).collect();
                 cycle.reverse();

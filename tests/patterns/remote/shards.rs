@@ -137,9 +137,9 @@ fn closing_hands_the_shards_over_even_if_the_member_is_never_polled_again() {
         let mut next = Worker::new(&shards(&there, 4).even(), "bob");
         assert_eq!(work(&cluster, [&mut idle, &mut next], SECOND), [2, 2]);
         if closes_connection {
-            drop(here.leases().close())
+            drop(here.leases().close());
         } else {
-            drop(group.close())
+            drop(group.close());
         }
         idle.held.clear();
         assert_eq!(work(&cluster, [&mut next], SECOND), [4]);
