@@ -24,7 +24,8 @@ impl World {
         let clock = ManualClock::new();
         let table = LeaseTable::builder().shards(1).hasher(Identity).clock(clock.clone());
         let table = table.sweep_by_hand().build().unwrap();
-        let registry = Registry::from(Leases::from(table)).keep_overdue(Duration::ZERO);
+        // A shared table has no index of short leases, whose steps would keep the search from reaching every outcome.
+        let registry = Registry::from(Leases::from(table.clone())).keep_overdue(Duration::ZERO);
         Self { clock, registry }
     }
 
