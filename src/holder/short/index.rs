@@ -59,6 +59,7 @@ impl Spot {
     const SPILLED: u32 = 1 << (Self::BITS - 1);
 
     #[inline(always)]
+    #[allow(clippy::modulo_one, reason = "the models have one bucket")]
     fn bucket(self) -> usize {
         (self.0 >> 14) as usize % BUCKETS
     }
