@@ -7,7 +7,7 @@ const EXPIRED: u64 = 1;
 /// The lease is being revoked, and cannot be renewed.
 const CLOSING: u64 = 2;
 const TIME_SHIFT: u32 = 2;
-/// Time stands still here, so that adding a term never overflows.
+/// Times saturate at this tick, so that adding a term never overflows.
 const TIME_MAX: u64 = 1 << 60;
 
 /// The tick from which deadlines count. So they leave room for the flags, wherever the clock begins.
