@@ -98,7 +98,7 @@ pub(super) struct Claimed<K: Key> {
     pub(super) was_panicking: bool,
     /// The lease was found released, and so the worker is about to end the claim.
     pub(super) is_ending: bool,
-    /// It belongs to a runner, whose handlers are not to blame for a revocation.
+    /// It belongs to a runner, so a revocation does not count as a failed attempt.
     pub(super) is_of_runner: bool,
     /// It was delivered with other items.
     pub(super) is_in_batch: bool,

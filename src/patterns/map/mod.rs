@@ -29,7 +29,8 @@ use crate::sync::std_arc::Arc;
 /// later writes fail, even if the successor has not written yet or has removed the key.
 ///
 /// Values are accessed in short closures, which cannot `.await`. Do slow work between two updates, while holding the
-/// lease. No closure, and no `clone` or `drop` of a value, runs under a lock that other keys need.
+/// lease. No closure, and no `clone` or `drop` of a value, runs under a lock that other keys need. Keys are hashed,
+/// compared and cloned under such a lock, so their methods must not call the map.
 ///
 /// # Example
 ///

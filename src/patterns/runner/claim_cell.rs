@@ -139,7 +139,7 @@ impl<C: BackendClaim> AnyClaim for ClaimCell<C> {
     }
 
     fn is_cut_off(&self) -> bool {
-        // The handler's own finishing transaction blocks renewals, which looks the same.
+        // The handler's own finishing transaction blocks renewals, which also ends the lease as `Unreachable`.
         self.watch.cause() == Some(Cause::Unreachable)
             && self.with(|held| held.claim.may_be_finished()) == Some(false)
     }

@@ -124,7 +124,7 @@ impl<T: Send + Sync + 'static, K: Key> Worker<T, K> {
             ended.unwrap_or_else(|panic| Err(format!("finishing the job panicked: {panic}")))
         });
         let Some(mut lapse) = lapse else { return Some(confirmation.await) };
-        // A running worker has nothing better to do than to wait for its queue.
+        // Until the runner stops, wait without a limit: the worker could not claim another job anyway.
         if let Some(result) = self.unless(|state| state.source.is_none(), &mut confirmation).await {
             return Some(result);
         }

@@ -134,8 +134,8 @@ impl Group {
         (place, PLACES + place as u64)
     }
 
-    /// Has [`close`](Self::close) release the lease on a place. Other processes take no shard over before that, and the
-    /// member may never be polled again.
+    /// Registers the lease on a place, so that [`close`](Self::close) releases it. The member may never be polled again,
+    /// and other processes cannot take over its shards until the lease ends.
     pub(super) fn release_on_close(&self, lease: &Lease<u64>) {
         let mut state = self.state.lock();
         let (mut seats, ended): (Vec<_>, Vec<_>) =
