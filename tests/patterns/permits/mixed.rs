@@ -40,6 +40,22 @@ fn a_writer_that_waited_is_ordered_with_plain_leases_too() {
     assert!(before < token && token < me.acquire(1).wait().unwrap().token());
 }
 
+/// Tokens are ordered per key, so a lease of another key can have the same one.
+#[test]
+fn an_expired_lease_is_not_mistaken_for_one_on_another_key() {
+    for world in [World::new(), World::shared()] {
+        let me = world.holder("ann");
+        let take = |key: u64| me.exclusive(key).if_free().wait().unwrap();
+        let mut old = Vec::from_iter((0..200).map(take));
+        world.jump(TERM * 2);
+        let new = Vec::from_iter((200..400).map(take));
+        assert!(old.iter_mut().all(|lease| lease.check().is_err() && lease.renew().is_err()));
+        drop(old);
+        assert!(new.iter().all(|lease| lease.check().is_ok()));
+        assert_eq!(world.leases.stats().held, 200);
+    }
+}
+
 #[test]
 fn leases_of_one_table_exclude_and_revoke_each_other() {
     let world = World::shared();

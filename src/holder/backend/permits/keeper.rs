@@ -32,7 +32,7 @@ impl<K: Key> LocalSlots<K> {
         let index = lease.seat.index as usize;
         self.update(lease.seat.shard, |shard, now, _| {
             cache(lease, 0);
-            let (grant, stats) = shard.find(index, lease.token).ok_or(Cause::Expired)?;
+            let (grant, stats) = shard.find(lease).ok_or(Cause::Expired)?;
             if !grant.check(now.saturating_add(ahead)) {
                 return Err(if grant.is_revoked { Cause::Revoked } else { Cause::Expired });
             }
@@ -47,7 +47,7 @@ impl<K: Key> LocalSlots<K> {
     #[cold]
     fn deadline_under_lock(&self, lease: &Seated) -> u64 {
         let mut shard = self.lock(lease.seat.shard);
-        let grant = shard.find(lease.seat.index as usize, lease.token);
+        let grant = shard.find(lease);
         grant.map_or(0, |(grant, _)| grant.renewable_until())
     }
 
@@ -56,7 +56,7 @@ impl<K: Key> LocalSlots<K> {
     fn release_slow(&self, lease: &Seated) {
         let index = lease.seat.index as usize;
         self.update(lease.seat.shard, |shard, now, deferred| {
-            let Some((grant, stats)) = shard.find(index, lease.token) else {
+            let Some((grant, stats)) = shard.find(lease) else {
                 shard.stats.stale += 1;
                 return;
             };
@@ -84,7 +84,7 @@ impl<K: Key> Keeper for LocalSlots<K> {
     fn excludes_for(&self, lease: &Grant) -> u64 {
         let lease = lease.seated();
         self.update(lease.seat.shard, |shard, now, _| {
-            let grant = shard.find(lease.seat.index as usize, lease.token);
+            let grant = shard.find(lease);
             grant.map_or(0, |(grant, _)| grant.deadline.saturating_add(1).saturating_sub(now))
         })
     }
@@ -126,7 +126,7 @@ impl<K: Key> Keeper for LocalSlots<K> {
         let lease = lease.seated();
         let mut shard = self.lock(lease.seat.shard);
         cache(lease, 0);
-        let released = shard.try_release(lease.seat.index as usize, lease.token);
+        let released = shard.try_release(lease);
         drop(shard);
         if released.is_none() {
             self.release_slow(lease);

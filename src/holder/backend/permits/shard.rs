@@ -12,6 +12,7 @@ use slab::Slab;
 
 use super::pools::{NONE, Pool, PoolKey, Pools};
 use crate::clock::TickRate;
+use crate::holder::grant::Seated;
 use crate::holder::role::{Mode, Role};
 use crate::holder::state::backend::Queue;
 use crate::holder::time::timer::Timer;
@@ -180,14 +181,12 @@ impl<K: Clone> Shard<K> {
         Some(index)
     }
 
-    /// Returns a collected grant, unless it was released or reclaimed.
+    /// Returns the grant of a lease, unless it was released or reclaimed.
     #[inline(always)]
-    pub(super) fn find(
-        &mut self,
-        index: usize,
-        token: Token,
-    ) -> Option<(&mut Seating, &mut Stats)> {
-        Some((self.grants.get_mut(index).filter(|it| it.token == Some(token))?, &mut self.stats))
+    pub(super) fn find(&mut self, lease: &Seated) -> Option<(&mut Seating, &mut Stats)> {
+        // The index may have gone to another key, whose tokens can be the same. The id is the lease's own until its drop.
+        let is_it = |grant: &&mut Seating| grant.id == lease.id && grant.token == Some(lease.token);
+        Some((self.grants.get_mut(lease.seat.index as usize).filter(is_it)?, &mut self.stats))
     }
 
     pub(super) fn by_serial(&self, index: usize, serial: u64) -> Option<&Seating> {
@@ -203,12 +202,12 @@ impl<K: Clone> Shard<K> {
     /// Releases a live grant for which nobody waits, and returns the key if that was its last holder. Returns `None` if
     /// nothing has changed.
     #[inline(always)]
-    pub(super) fn try_release(&mut self, index: usize, token: Token) -> Option<Option<PoolKey<K>>> {
-        let pool = self.find(index, token).filter(|(it, _)| !it.is_expired)?.0.pool;
+    pub(super) fn try_release(&mut self, lease: &Seated) -> Option<Option<PoolKey<K>>> {
+        let pool = self.find(lease).filter(|(it, _)| !it.is_expired)?.0.pool;
         if self.pools.slab[pool].has_waiters() {
             return None;
         }
-        self.remove(index);
+        self.remove(lease.seat.index as usize);
         self.stats.releases += 1;
         Some(if self.pools.slab[pool].is_held() { None } else { Some(self.pools.remove(pool)) })
     }
