@@ -50,10 +50,10 @@ fn life(it: &Subject, closes: bool) {
 #[test]
 fn a_panic_in_any_call_of_a_key_propagates_and_leaves_the_resource_usable() {
     for_all_but(&FIXED_KEYS, |kind| {
-        for closes in [false, true] {
+        for (closes, is_watched) in [(false, false), (true, false), (false, true)] {
             for fatal in 0.. {
                 let (it, calls) = (Subject::new(kind), Arc::new(AtomicUsize::new(0)));
-                let counted = calls.clone();
+                let (counted, _reports) = (calls.clone(), is_watched.then(|| it.base.watch()));
                 it.census.plan(move |_, _| {
                     if counted.fetch_add(1, SeqCst) == fatal {
                         planned_panic();
@@ -80,16 +80,19 @@ fn a_key_may_call_the_reports() {
         let (done, finished) = mpsc::channel();
         // On a thread, so that a deadlock fails the test instead of hanging it.
         thread::spawn(move || {
-            let it = Subject::new(kind);
-            let (observe, is_inside) = (it.observe.clone(), AtomicBool::new(false));
-            it.census.plan(move |_, _| {
-                if !is_inside.swap(true, SeqCst) {
-                    observe();
-                    is_inside.store(false, SeqCst);
-                }
-            });
-            life(&it, false);
-            it.census.unplan();
+            for is_watched in [false, true] {
+                let it = Subject::new(kind);
+                let _reports = is_watched.then(|| it.base.watch());
+                let (observe, is_inside) = (it.observe.clone(), AtomicBool::new(false));
+                it.census.plan(move |_, _| {
+                    if !is_inside.swap(true, SeqCst) {
+                        observe();
+                        is_inside.store(false, SeqCst);
+                    }
+                });
+                life(&it, false);
+                it.census.unplan();
+            }
             done.send(()).unwrap();
         });
         finished.recv_timeout(SECOND * 20).unwrap();
