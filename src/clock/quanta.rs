@@ -44,6 +44,8 @@ use crate::sync::std_once::OnceLock;
 #[derive(Clone)]
 pub struct QuantaClock {
     counter: ::quanta::Clock,
+    /// Whether `counter` is the TSC, which [`now`](Clock::now) then reads without a call into `quanta`.
+    is_tsc: bool,
     /// The number of the counter's low bits that are below a tick.
     shift: u32,
     rate: TickRate,
@@ -69,8 +71,31 @@ impl QuantaClock {
         let counter = ::quanta::Clock::new();
         let (shift, rate) = *PLAN
             .get_or_init(|| plan(checked_rate(&counter, counter.delta_as_nanos(0, 1 << SPAN))));
-        Self { counter, shift, rate }
+        Self { is_tsc: is_tsc(&counter), counter, shift, rate }
     }
+
+    #[cfg_attr(target_arch = "x86_64", cold)]
+    #[inline]
+    fn raw(&self) -> u64 {
+        self.counter.raw()
+    }
+}
+
+/// Reads the time stamp counter of x86-64, and returns 0 on other processors.
+#[inline(always)]
+fn read_tsc() -> u64 {
+    #[cfg(target_arch = "x86_64")]
+    // SAFETY: every x86-64 processor has the instruction, and it accesses no memory.
+    return unsafe { core::arch::x86_64::_rdtsc() };
+    #[cfg(not(target_arch = "x86_64"))]
+    0
+}
+
+/// Returns whether `quanta` reads the TSC. If it reads the OS clock, a count lasts exactly 1 ns.
+fn is_tsc(counter: &::quanta::Clock) -> bool {
+    cfg!(target_arch = "x86_64")
+        && counter.delta_as_nanos(0, 1 << SPAN) != 1 << SPAN
+        && [counter.raw(), read_tsc(), counter.raw()].is_sorted()
 }
 
 impl Default for QuantaClock {
@@ -82,7 +107,7 @@ impl Default for QuantaClock {
 impl Clock for QuantaClock {
     #[inline]
     fn now(&self) -> u64 {
-        self.counter.raw() >> self.shift
+        (if self.is_tsc { read_tsc() } else { self.raw() }) >> self.shift
     }
 
     #[inline]
@@ -217,6 +242,14 @@ mod tests {
         let claimed = counter.delta_as_nanos(0, 1 << SPAN);
         let [slow, fast] = [claimed / 7, claimed * 11].map(|wrong| checked_rate(&counter, wrong));
         assert!(slow.abs_diff(fast) < slow / 100, "{slow} and {fast}");
+    }
+
+    #[test]
+    fn the_inlined_read_agrees_with_quanta() {
+        let clock = QuantaClock::new();
+        let by_quanta = QuantaClock { is_tsc: false, ..clock.clone() };
+        assert!([by_quanta.now(), clock.now(), by_quanta.now()].is_sorted());
+        assert!(!is_tsc(&::quanta::Clock::mock().0));
     }
 
     #[test]
