@@ -25,8 +25,6 @@ pub(super) type Next<K> = Pin<Box<dyn Future<Output = Result<Lease<K>, AcquireEr
 /// Makes a request for another kind of lease than the plain one, given its timeout.
 type MakeRequest<K> = fn(&HolderState<K>, K, Option<Duration>, MaxWaiters) -> Next<K>;
 
-/// The most requests that are in flight to a remote grantor.
-const WINDOW_MAX: usize = 256;
 /// A request without a timeout fails after so many consecutive attempts that lost a lease without ever waiting.
 const OVERRUNS_MAX: u32 = 16;
 
@@ -176,7 +174,7 @@ async fn attempt<K: Key>(
     let request = |(key, _): &(K, usize)| {
         Acquire::new(holder.clone(), key.clone(), false).bounded(max_waiters)
     };
-    let window_max = if holder.leases.is_remote() && make.is_none() { WINDOW_MAX } else { 1 };
+    let window_max = if make.is_none() { holder.backend().window() } else { 1 };
     let mut streak_start = 0;
     while kept.len() < keys.len() {
         let rest = &keys[kept.len()..];

@@ -4,6 +4,7 @@ use core::error::Error;
 use core::fmt;
 use core::time::Duration;
 
+use super::role::{MAX_PERMITS, MAX_REMOTE_HOLDERS};
 use crate::id::Token;
 use crate::sync::std_arc::Arc;
 
@@ -53,6 +54,14 @@ impl AcquireError {
         let reason =
             "`max_waiters` needs in-process leases: with remote ones, use `timeout` or `if_free`";
         Self::Failed(reason.into())
+    }
+
+    #[cold]
+    pub(super) fn invalid_limit(limit: usize) -> Self {
+        let allowed = format!(
+            "1 to {MAX_PERMITS} in process, or 1 to {MAX_REMOTE_HOLDERS} on a remote backend"
+        );
+        Self::Failed(format!("a limit of {limit} permits is out of range: use {allowed}").into())
     }
 }
 

@@ -162,6 +162,11 @@ pub(crate) trait Keeper: Send + Sync {
     /// `false` if the lease has ended, or its holder is notified later.
     fn revoke(&self, lease: &Grant, grace: Duration, ahead: u64) -> bool;
 
+    /// Returns whether [`revoke`](Self::revoke) only asks for the revocation, which the keeper reports later.
+    fn revokes_later(&self) -> bool {
+        false
+    }
+
     /// Ends a lease, unless it has ended.
     fn release(&self, lease: &Grant);
 }

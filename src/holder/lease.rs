@@ -61,6 +61,18 @@ impl<K: Key> Lease<K> {
         Self { tenure: ManuallyDrop::new(tenure) }
     }
 
+    #[inline(always)]
+    pub(super) fn with_token(self) -> (Self, Token) {
+        let token = self.token();
+        (self, token)
+    }
+
+    /// Undoes [`new`](Self::new).
+    pub(super) fn into_tenure(self) -> Tenure<K> {
+        // SAFETY: the lease is neither used nor dropped.
+        unsafe { ManuallyDrop::take(&mut ManuallyDrop::new(self).tenure) }
+    }
+
     #[inline]
     pub(super) fn tenure(&self) -> &Tenure<K> {
         &self.tenure

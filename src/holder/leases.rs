@@ -518,7 +518,7 @@ impl<K: Key> Leases<K> {
     /// keeps in this one.
     pub(crate) fn assert_of_this_process(&self) {
         assert!(
-            !self.state.is_remote(),
+            self.state.control.connection().is_none(),
             "this constructor needs leases of this process; with remote ones, use `Election::on`, `Registry::on` or \
              `Shards::on`, and for a job queue `leasehold_postgres::connect(url).claims()`"
         );

@@ -8,8 +8,9 @@ use crate::store::key::Key;
 use crate::sync::std_arc::Arc;
 
 impl<K: Key> Leases<K> {
+    /// Returns whether other processes share the leases. Constructors of in-process patterns reject such leases.
     pub(crate) fn is_remote(&self) -> bool {
-        self.state().is_remote()
+        self.state().control.connection().is_some()
     }
 
     pub(crate) fn has_holder(&self, holder: &Holder<K>) -> bool {

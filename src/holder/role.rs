@@ -1,5 +1,13 @@
 //! How a key is held: by a plain lease, a permit, or a shared or exclusive lease.
 
+use crate::grantor::Pool;
+
+/// The largest limit of [`Holder::permit`](crate::Holder::permit) in process. Remote backends allow [`MAX_REMOTE_HOLDERS`].
+pub const MAX_PERMITS: usize = 1 << 16;
+
+/// The most permits, and the most concurrent readers, of one key on a remote backend such as PostgreSQL.
+pub const MAX_REMOTE_HOLDERS: usize = Pool::MAX_SLOTS as usize;
+
 /// The kind of a lease, as reported in [`Holding`](crate::Holding) and [`End`](crate::End).
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Hash)]
 #[non_exhaustive]

@@ -55,6 +55,7 @@ macro_rules! borrowed_forms {
     ($($borrowed:ty => $($key:ty),+;)+) => {
         $($(
             impl IntoKey<$key> for &$borrowed {
+                #[inline]
                 fn into_key(self) -> $key {
                     self.into()
                 }

@@ -51,7 +51,7 @@ impl<K: Key, S: BuildHasher + Send + Sync + 'static, C: Clock> Engine<K, S, C> {
     /// Returns the state of `Leases` that this table grants. If it `is_private`, they have an index of short leases.
     pub(crate) fn leases(self: &Arc<Self>, is_private: bool) -> Arc<LeasesState<K>> {
         self.stripes.start_measuring(self.rate);
-        let plain = Source { backend: self.clone(), keeper: self.clone() };
+        let plain = Source::new(self.clone(), self.clone());
         let mut leases = LeasesState::new(self.clone(), self.clone(), plain);
         // SAFETY: the state that owns the index keeps the table alive.
         leases.short = is_private.then(|| unsafe { ShortIndex::new(&self.stripes, &self.timers) });
@@ -70,7 +70,7 @@ impl<K: Key, S: BuildHasher + Send + Sync + 'static, C: Clock> Engine<K, S, C> {
     /// Returns the state of `Leases` for [unshared](crate::holder::unshared) leases, with this table's clock and thread.
     pub(crate) fn unshared_leases(self: &Arc<Self>) -> Arc<LeasesState<K>> {
         let unshared = Unshared::new(self.clone(), Cause::Expired);
-        let plain = Source { backend: self.clone(), keeper: unshared.clone() };
+        let plain = Source::new(self.clone(), unshared.clone());
         let mut leases = LeasesState::new(self.clone(), self.clone(), plain);
         leases.unshared = Some(unshared);
         Arc::new(leases)
@@ -360,6 +360,11 @@ impl<K: Key, S: BuildHasher + Send + Sync + 'static, C: Clock> Control<K> for En
 
     fn companion_host(self: Arc<Self>) -> Option<Arc<dyn CompanionHost<K>>> {
         Some(self)
+    }
+
+    #[cfg(feature = "tracing")]
+    fn blocker(&self, key: &K) -> Option<HolderId> {
+        Engine::inspect(self, key)?.holder
     }
 
     fn circles(&self, main_id: &dyn Fn(HolderId) -> HolderId) -> Vec<Circle<K>> {

@@ -13,7 +13,6 @@ mod request;
 
 pub use self::fenced::{FencedSlots, SlotToken};
 pub use self::held::{Permit, SharedLease};
-pub use self::request::{AcquireExclusive, AcquirePermit, AcquireShared, MAX_PERMITS};
-pub use super::remote::gate::MAX_REMOTE_HOLDERS;
-pub use super::role::Mode;
+pub use self::request::{AcquireExclusive, AcquirePermit, AcquireShared};
+pub use super::role::{MAX_PERMITS, MAX_REMOTE_HOLDERS, Mode};
 pub use crate::fence::SharedToken;

@@ -5,7 +5,7 @@ use core::time::Duration;
 use crate::holder::backend::permits;
 use crate::holder::error::{AcquireError, RevokeError, Unreachable};
 use crate::holder::leases::Leases;
-use crate::holder::remote::host;
+use crate::holder::remote::gate;
 use crate::holder::reply::Reply;
 use crate::holder::role::Mode;
 use crate::holder::state::LeasesState;
@@ -20,7 +20,7 @@ pub(super) fn source<K: Key>(leases: &LeasesState<K>) -> Result<&Source<K>, Acqu
     }
     let source = match leases.control.clone().companion_host() {
         Some(table) => permits::source(&leases.time, &table),
-        None => host::permits(leases)?,
+        None => gate::source(leases)?,
     };
     Ok(leases.permits.get_or_init(|| source))
 }

@@ -16,8 +16,8 @@ use crate::holder::acquire_all::{AcquireAll, Next};
 use crate::holder::error::AcquireError;
 use crate::holder::holder::Holder;
 use crate::holder::lease::Lease;
-use crate::holder::remote::gate::{GatedRequest, Granted, MAX_REMOTE_HOLDERS, with_own_token};
 use crate::holder::role::Role;
+use crate::holder::state::backend::Options;
 use crate::holder::state::{HolderState, Tenure};
 use crate::holder::time::composite::Composite;
 use crate::id::Token;
@@ -26,15 +26,12 @@ use crate::store::key::Key;
 use crate::sync::std_arc::Arc;
 use crate::waiting::queues::MaxWaiters;
 
-/// The largest limit of [`Holder::permit`] in process. Remote backends allow [`MAX_REMOTE_HOLDERS`].
-pub const MAX_PERMITS: usize = 1 << 16;
-
 impl<K: Key> Holder<K> {
     /// Returns a request for one of `limit` permits on a key: a FIFO semaphore whose permits expire unless renewed.
     ///
     /// Each permit occupies a [slot](Permit::slot) below its own `limit`, so if callers disagree, the largest limit bounds
     /// the number of holders. Permits do not conflict with other kinds of lease on the same key. The request fails if
-    /// `limit` is 0 or above [`MAX_PERMITS`], or above [`MAX_REMOTE_HOLDERS`] on a remote backend.
+    /// `limit` is 0 or above [`MAX_PERMITS`](super::MAX_PERMITS), or above [`MAX_REMOTE_HOLDERS`](super::MAX_REMOTE_HOLDERS) on a remote backend.
     ///
     /// # Example
     ///
@@ -58,7 +55,7 @@ impl<K: Key> Holder<K> {
     pub fn permit(&self, key: impl IntoKey<K>, limit: usize) -> AcquirePermit<K> {
         AcquirePermit(match u16::try_from(limit.wrapping_sub(1)) {
             Ok(last) => Request::new(self.state(), key.into_key(), Role::Permit(last)),
-            Err(_) => Request::failed(invalid_limit(limit)),
+            Err(_) => Request::failed(AcquireError::invalid_limit(limit)),
         })
     }
 
@@ -66,7 +63,7 @@ impl<K: Key> Holder<K> {
     ///
     /// It waits while an [exclusive](Self::exclusive) lease is held or queued. **It does not conflict with a plain
     /// [`acquire`](Self::acquire)**, so writers must use `exclusive`. On a remote backend, readers beyond
-    /// [`MAX_REMOTE_HOLDERS`] wait.
+    /// [`MAX_REMOTE_HOLDERS`](super::MAX_REMOTE_HOLDERS) wait.
     ///
     /// # Example
     ///
@@ -141,21 +138,15 @@ fn next_exclusive<K: Key>(
     Box::pin(AcquireExclusive(request))
 }
 
-#[cold]
-fn invalid_limit(limit: usize) -> AcquireError {
-    let allowed =
-        format!("1 to {MAX_PERMITS} in process, or 1 to {MAX_REMOTE_HOLDERS} on a remote backend");
-    AcquireError::Failed(
-        format!("a limit of {limit} permits is out of range: use {allowed}").into(),
-    )
-}
-
 /// Creates the holder's twin, and the backend if this is its first use.
 #[cold]
 fn create_twin<K: Key>(holder: &HolderState<K>) -> Result<&Arc<HolderState<K>>, AcquireError> {
     owners::source(&holder.leases)?;
     holder.create_twin().ok_or(AcquireError::HolderEnded)
 }
+
+/// A lease, and the token with which its holder fences.
+type Granted<K> = Result<(Lease<K>, Token), AcquireError>;
 
 struct Request<K: Key> {
     unsent: Option<(Arc<HolderState<K>>, K, Role)>,
@@ -167,8 +158,8 @@ struct Request<K: Key> {
 
 /// A request that its first attempt did not complete.
 enum Sent<K: Key> {
-    Local(Acquire<K>),
-    Remote(Composite<(Lease<K>, Token)>),
+    Single(Acquire<K>),
+    Composed(Composite<(Lease<K>, Token)>),
     Failed(AcquireError),
 }
 
@@ -220,35 +211,26 @@ impl<K: Key> Request<K> {
         max_waiters: MaxWaiters,
         queues: bool,
     ) -> ControlFlow<Lease<K>, Box<Sent<K>>> {
-        let remote = tenure.holder.leases.is_remote().then(|| tenure.clone());
-        ControlFlow::Continue(Box::new(match (Acquire::after(tenure, tried), remote) {
+        let composed = tenure.holder.source().compose.map(|compose| (compose, tenure.clone()));
+        ControlFlow::Continue(Box::new(match (Acquire::after(tenure, tried), composed) {
             (ControlFlow::Break(Ok(lease)), _) => return ControlFlow::Break(lease),
             (ControlFlow::Break(Err(error)), _) => Sent::Failed(error),
-            (ControlFlow::Continue(_), Some(_)) if max_waiters != MaxWaiters::UNBOUNDED => {
-                Sent::Failed(AcquireError::remote_max_waiters())
-            }
-            // The gate makes requests of its own, so this one is dropped unsent.
-            (ControlFlow::Continue(_), Some(tenure)) => Self::send_remote(&tenure, limit, queues),
             (ControlFlow::Continue(request), None) => {
                 let request = if queues { request.bounded(max_waiters) } else { request.if_free() };
-                Sent::Local(limit.into_iter().fold(request, Acquire::timeout))
+                Sent::Single(limit.into_iter().fold(request, Acquire::timeout))
             }
-        }))
-    }
-
-    fn send_remote(tenure: &Tenure<K>, limit: Option<Duration>, queues: bool) -> Sent<K> {
-        let (holder, role) = (&tenure.holder, tenure.role());
-        if let Role::Permit(last) = role {
-            if usize::from(last) >= MAX_REMOTE_HOLDERS {
-                return Sent::Failed(invalid_limit(usize::from(last) + 1));
-            }
-        }
-        let may_queue = queues && limit != Some(Duration::ZERO);
-        let request = GatedRequest::new(holder.clone(), tenure.key.clone(), role, may_queue);
-        Sent::Remote(Composite::new(holder.leases.time.clone(), async move {
-            match request.run().await {
-                Err(AcquireError::Held { .. }) if queues => Err(AcquireError::TimedOut),
-                result => result,
+            (ControlFlow::Continue(_), Some((compose, tenure))) => {
+                let may_queue = queues && limit != Some(Duration::ZERO);
+                let options =
+                    Options { queues: may_queue, max_waiters, takes_over: false, value: None };
+                let request = compose(&tenure, options);
+                Sent::Composed(Composite::new(tenure.holder.leases.time.clone(), async move {
+                    match request.await {
+                        Ok((held, token)) => Ok((Lease::new(held), token)),
+                        Err(AcquireError::Held { .. }) if queues => Err(AcquireError::TimedOut),
+                        Err(error) => Err(error),
+                    }
+                }))
             }
         }))
     }
@@ -258,25 +240,25 @@ impl<K: Key> Request<K> {
         let Some(lease) = self.begin() else { return Self::park(self.sent.take(), self.limit) };
         // It owns nothing now, which the compiler does not see.
         mem::forget(self);
-        Ok(with_own_token(lease))
+        Ok(lease.with_token())
     }
 
     #[cold]
     fn park(sent: Option<Box<Sent<K>>>, limit: Option<Duration>) -> Granted<K> {
         match *sent.expect("a request was polled after it was ready") {
-            Sent::Local(request) => request.wait().map(with_own_token),
-            Sent::Remote(mut request) => request.wait(limit),
+            Sent::Single(request) => request.wait().map(Lease::with_token),
+            Sent::Composed(mut request) => request.wait(limit),
             Sent::Failed(error) => Err(error),
         }
     }
 
     fn poll(&mut self, cx: &mut Context<'_>) -> Poll<Granted<K>> {
         if let Some(lease) = self.begin() {
-            return Poll::Ready(Ok(with_own_token(lease)));
+            return Poll::Ready(Ok(lease.with_token()));
         }
         match self.sent.as_deref_mut().expect("a request was polled after it was ready") {
-            Sent::Local(request) => Pin::new(request).poll(cx).map_ok(with_own_token),
-            Sent::Remote(request) => request.poll(self.limit, cx),
+            Sent::Single(request) => Pin::new(request).poll(cx).map_ok(Lease::with_token),
+            Sent::Composed(request) => request.poll(self.limit, cx),
             Sent::Failed(error) => Poll::Ready(Err(error.clone())),
         }
     }

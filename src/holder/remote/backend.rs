@@ -7,13 +7,12 @@ use core::any::Any;
 use core::task::Waker;
 use core::time::Duration;
 
-use super::gate::MAX_REMOTE_HOLDERS;
 use super::host::{Host, Request, ScopeLink};
 use crate::engine::inspect::LeaseInfo;
 use crate::holder::error::{AcquireError, RevokeError, Unreachable};
 use crate::holder::grant::Grant;
 use crate::holder::reply::Reply;
-use crate::holder::role::{Mode, READER_MARK, Role};
+use crate::holder::role::{MAX_REMOTE_HOLDERS, Mode, READER_MARK, Role};
 use crate::holder::state::backend::{Backend, Control, Options, Owners, Place, Turn};
 use crate::holder::state::{LeasesState, Tenure};
 use crate::monitor::stats::Stats;
@@ -69,6 +68,10 @@ impl<K: Key, H> Backend<K> for RemoteBackend<K, H> {
 
     fn leave(&self, own: &Tenure<K>, _: Place) -> (Option<Grant>, Option<Waker>) {
         self.host.leave(own.id())
+    }
+
+    fn window(&self) -> usize {
+        256
     }
 
     fn owners(&self, _: &LeasesState<K>, key: &K) -> Reply<Result<Owners, Unreachable>> {

@@ -40,7 +40,7 @@ where
     let remote = Remote::new(table.engine().clone(), grantor);
     let backend =
         Arc::new(RemoteBackend { host: remote.clone(), host_key: Box::new(K::clone), scope: None });
-    let plain = Source { backend: backend.clone(), keeper: remote.clone() };
+    let plain = Source::new(backend.clone(), remote.clone());
     let leases = Arc::new(LeasesState::new(remote.local.clone(), backend, plain));
     #[cfg(feature = "tracing")]
     leases.trace_expirations(&remote.local.events);

@@ -11,7 +11,7 @@
 //!
 //! All these leases are *provisional*, and so left out of reports and metrics, until one is returned to the caller.
 
-use core::future::{Future, poll_fn};
+use core::future::{Future, poll_fn, ready};
 use core::hash::BuildHasher;
 use core::ops::ControlFlow;
 use core::pin::Pin;
@@ -26,14 +26,13 @@ use crate::holder::acquire::Acquire;
 use crate::holder::acquire_all::{send, yield_once};
 use crate::holder::error::{AcquireError, Cause, Lost};
 use crate::holder::lease::Lease;
-use crate::holder::role::{READER_MARK, Role};
-use crate::holder::state::{HolderState, Tenure};
+use crate::holder::role::{MAX_REMOTE_HOLDERS, READER_MARK, Role};
+use crate::holder::state::backend::{Composed, Options, Source};
+use crate::holder::state::{HolderState, LeasesState, Tenure};
 use crate::id::Token;
 use crate::store::key::Key;
 use crate::sync::std_arc::Arc;
-
-/// The most permits, and the most concurrent readers, of one key on a remote backend such as PostgreSQL.
-pub const MAX_REMOTE_HOLDERS: usize = Pool::MAX_SLOTS as usize;
+use crate::waiting::queues::MaxWaiters;
 
 /// How often a request that does not queue tries a gate that readers are passing through. It also stops after
 /// the time of one [attempt](crate::grantor::Timing::attempt).
@@ -42,9 +41,38 @@ const GATE_TRIES: usize = 16 * MAX_REMOTE_HOLDERS;
 const HELD: AcquireError = AcquireError::Held { by: None };
 
 /// A lease, and the token with which its holder fences.
-pub(crate) type Granted<K> = Result<(Lease<K>, Token), AcquireError>;
+type Granted<K> = Result<(Lease<K>, Token), AcquireError>;
 
-pub(crate) struct GatedRequest<K: Key> {
+/// Returns the source of permits and shared leases on a connection.
+pub(crate) fn source<K: Key>(leases: &LeasesState<K>) -> Result<Source<K>, AcquireError> {
+    let reason = "permits and shared leases need the connection's own `Leases`";
+    let host = host::of(leases).ok_or_else(|| AcquireError::Failed(reason.into()))?;
+    Ok(Source {
+        backend: leases.plain.backend.clone(),
+        keeper: host.slots(),
+        compose: Some(compose),
+    })
+}
+
+fn compose<K: Key>(tenure: &Tenure<K>, options: Options<'_>) -> Composed<K> {
+    let (role, queues) = (tenure.role(), options.queues);
+    let rejection = match role {
+        _ if options.max_waiters != MaxWaiters::UNBOUNDED => AcquireError::remote_max_waiters(),
+        Role::Permit(last) if usize::from(last) >= MAX_REMOTE_HOLDERS => {
+            AcquireError::invalid_limit(usize::from(last) + 1)
+        }
+        _ => {
+            let (holder, key) = (tenure.holder.clone(), tenure.key.clone());
+            let request = GatedRequest { holder, key, role, queues, waiting_since: None };
+            return Box::pin(async {
+                request.run().await.map(|(lease, token)| (lease.into_tenure(), token))
+            });
+        }
+    };
+    Box::pin(ready(Err(rejection)))
+}
+
+struct GatedRequest<K: Key> {
     holder: Arc<HolderState<K>>,
     key: K,
     role: Role,
@@ -54,11 +82,7 @@ pub(crate) struct GatedRequest<K: Key> {
 }
 
 impl<K: Key> GatedRequest<K> {
-    pub(crate) fn new(holder: Arc<HolderState<K>>, key: K, role: Role, queues: bool) -> Self {
-        Self { holder, key, role, queues, waiting_since: None }
-    }
-
-    pub(crate) async fn run(mut self) -> Granted<K> {
+    async fn run(mut self) -> Granted<K> {
         if self.host().pools() {
             let role = self.role;
             let lease =
@@ -68,7 +92,7 @@ impl<K: Key> GatedRequest<K> {
                     |error| if let AcquireError::Held { .. } = error { HELD } else { error },
                 )?;
             lease.tenure().confirm();
-            return Ok(with_own_token(lease));
+            return Ok(lease.with_token());
         }
         let result = loop {
             match self.attempt().await {
@@ -101,7 +125,7 @@ impl<K: Key> GatedRequest<K> {
     async fn attempt(&mut self) -> Result<Granted<K>, Lost> {
         if let (Role::Permit(_), false) = (self.role, self.queues) {
             // Without the gate, so that concurrent attempts do not reject each other while slots are free.
-            return Ok(self.try_slot().await.map(with_own_token));
+            return Ok(self.try_slot().await.map(Lease::with_token));
         }
         let mut gate = match self.gate().await {
             Ok(gate) => gate,
@@ -110,7 +134,7 @@ impl<K: Key> GatedRequest<K> {
         if self.role == Role::Exclusive {
             let drained = gate.renew_until(self.drain()).await?;
             gate.renew()?;
-            return Ok(drained.map(|()| with_own_token(gate)));
+            return Ok(drained.map(|()| gate.with_token()));
         }
         let slot = gate.renew_until(self.slot()).await?;
         let token = gate.check()?;
@@ -246,12 +270,6 @@ impl<K: Key> Drop for GatedRequest<K> {
             self.host().count(|stats| stats.waiting -= 1);
         }
     }
-}
-
-#[inline(always)]
-pub(crate) fn with_own_token<K: Key>(lease: Lease<K>) -> (Lease<K>, Token) {
-    let token = lease.token();
-    (lease, token)
 }
 
 /// Waits for any of the requests, and removes it.

@@ -11,7 +11,7 @@ use crate::holder::grant::{Grant, Keeper};
 use crate::holder::reply::Reply;
 use crate::holder::role::Role;
 use crate::holder::state::LeasesState;
-use crate::holder::state::backend::{Options, Source, Turn};
+use crate::holder::state::backend::{Options, Turn};
 use crate::id::{HolderId, Token};
 use crate::monitor::stats::Stats;
 use crate::store::key::Key;
@@ -117,11 +117,4 @@ pub(super) trait Host<K>: Send + Sync {
 /// Returns the connection of some leases. Returns `None` for in-process leases and for a scope.
 pub(super) fn of<K: Key>(leases: &LeasesState<K>) -> Option<&Arc<dyn Host<K>>> {
     leases.control.connection()?.downcast_ref()
-}
-
-/// Returns the source of permits and shared leases on a connection.
-pub(crate) fn permits<K: Key>(leases: &LeasesState<K>) -> Result<Source<K>, AcquireError> {
-    let reason = "permits and shared leases need the connection's own `Leases`";
-    let host = of(leases).ok_or_else(|| AcquireError::Failed(reason.into()))?;
-    Ok(Source { backend: leases.plain.backend.clone(), keeper: host.slots() })
 }

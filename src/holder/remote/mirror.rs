@@ -355,6 +355,10 @@ impl<K: Key, S: BuildHasher + Send + Sync + 'static, C: Clock> Keeper for Remote
         false
     }
 
+    fn revokes_later(&self) -> bool {
+        true
+    }
+
     fn release(&self, lease: &Grant) {
         let lease = lease.handle();
         let grant = lease.local_id();

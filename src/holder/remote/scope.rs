@@ -102,7 +102,7 @@ impl<K: Key> Scope<K> {
         let backend =
             Arc::new(RemoteBackend { host, host_key: Box::new(text), scope: Some(link.clone()) });
         let with = |keeper| {
-            let plain = Source { backend: backend.clone(), keeper };
+            let plain = Source::new(backend.clone(), keeper);
             Arc::new(LeasesState::new(parent.time.clone(), backend.clone(), plain))
         };
         let unshared = Unshared::new(parent.time.clone(), Cause::Unreachable);

@@ -63,6 +63,10 @@ impl<K: Key, S: BuildHasher + Send + Sync + 'static, C: Clock> Keeper for Remote
         false
     }
 
+    fn revokes_later(&self) -> bool {
+        true
+    }
+
     fn release(&self, lease: &Grant) {
         let &Seated { id, token, .. } = lease.seated();
         self.0.update(|state, ctx| {

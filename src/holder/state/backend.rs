@@ -9,6 +9,7 @@
 
 use core::any::Any;
 use core::mem::MaybeUninit;
+use core::pin::Pin;
 use core::task::Waker;
 use core::time::Duration;
 
@@ -33,7 +34,19 @@ use crate::waiting::queues::MaxWaiters;
 pub(crate) struct Source<K: Key> {
     pub(crate) backend: Arc<dyn Backend<K>>,
     pub(crate) keeper: Arc<dyn Keeper>,
+    /// Serves a request that takes several requests to the backend. The tenure only describes it, and is never sent.
+    pub(crate) compose: Option<fn(&Tenure<K>, Options<'_>) -> Composed<K>>,
 }
+
+impl<K: Key> Source<K> {
+    pub(crate) fn new(backend: Arc<dyn Backend<K>>, keeper: Arc<dyn Keeper>) -> Self {
+        Self { backend, keeper, compose: None }
+    }
+}
+
+/// Yields a held tenure, and the token with which its holder fences.
+pub(crate) type Composed<K> =
+    Pin<Box<dyn Future<Output = Result<(Tenure<K>, Token), AcquireError>> + Send>>;
 
 /// How a request is made. Its tenure has the key, the holder and the role.
 #[derive(Clone, Copy)]
@@ -100,6 +113,11 @@ pub(crate) trait Backend<K: Key>: Send + Sync {
 
     /// Takes a request out of its queue. Returns its lease if it was granted one, and its waker if it was not woken.
     fn leave(&self, tenure: &Tenure<K>, place: Place) -> (Option<Grant>, Option<Waker>);
+
+    /// Returns how many requests are worth sending before the first one has its response.
+    fn window(&self) -> usize {
+        1
+    }
 
     /// Stores the names of each queue's waiters in the first holding that they wait for, if this process knows them.
     fn list_waiters(&self, _: &LeasesState<K>, _: Queues<'_, '_, K>) {}
@@ -171,6 +189,12 @@ pub(crate) trait Control<K: Key>: Send + Sync {
     }
 
     fn stats(&self) -> Stats;
+
+    /// Returns the id of the lease that a key's waiters wait for, if this process has their queue.
+    #[cfg(feature = "tracing")]
+    fn blocker(&self, _: &K) -> Option<HolderId> {
+        None
+    }
 
     /// Returns the deadlocks that this process can see. `main_id` returns the same for all ids of a holder.
     fn circles(&self, _main_id: &dyn Fn(HolderId) -> HolderId) -> Vec<Circle<K>> {

@@ -133,9 +133,14 @@ impl<K: Key> HolderState<K> {
     }
 
     #[inline(always)]
-    pub(crate) fn backend(&self) -> &dyn Backend<K> {
+    pub(crate) fn source(&self) -> &Source<K> {
         // SAFETY: `leases` keeps the source alive.
-        &*unsafe { self.source.as_ref() }.backend
+        unsafe { self.source.as_ref() }
+    }
+
+    #[inline(always)]
+    pub(crate) fn backend(&self) -> &dyn Backend<K> {
+        &*self.source().backend
     }
 
     #[inline(always)]
@@ -148,6 +153,14 @@ impl<K: Key> HolderState<K> {
     pub(crate) fn time(&self) -> &dyn Timebase {
         // SAFETY: `leases` keeps the clock alive.
         unsafe { self.time.as_ref() }
+    }
+
+    /// Starts the sweeper for the first request, and returns the current tick if a short lease can be granted then.
+    #[cold]
+    #[inline(never)]
+    pub(super) fn now_after_start(&self) -> Option<u64> {
+        self.leases.start_sweeper().ok()?;
+        self.time().now_if_granting(self.terms.granted_ticks)
     }
 
     /// Returns the lane for a request of the calling thread: the holder itself, unless it is contended.

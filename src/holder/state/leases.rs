@@ -89,11 +89,6 @@ impl<K: Key> LeasesState<K> {
         }
     }
 
-    /// Returns whether requests take a round trip, and other processes share the leases.
-    pub(crate) fn is_remote(&self) -> bool {
-        self.control.connection().is_some()
-    }
-
     /// Returns the backends that are in use.
     pub(crate) fn backends(&self) -> impl Iterator<Item = &dyn Backend<K>> {
         [&self.plain].into_iter().chain(self.permits.get()).map(|source| &*source.backend)

@@ -205,9 +205,8 @@ impl<K: Key> Tenure<K> {
         let index = unsafe { &*index };
         // 1. Hash the key. This is the only code of the user's, and nothing has to be undone if it panics.
         let (spot, term) = (index.spot(&key), holder.terms.granted_ticks);
-        let now = holder
-            .time()
-            .now_if_granting(term)
+        let now = (holder.time().now_if_granting(term))
+            .or_else(|| holder.now_after_start())
             .filter(|now| *now < Origin::LAST_GRANT && !holder.is_ended());
         // 2. Claim a roster slot, and enter its address into the index.
         let vacancy = holder.vacancy();
@@ -807,9 +806,8 @@ impl<K: Key> Tenure<K> {
         self.keep_began();
         // The deadline is later by the margin, so that the holder has all of the grace.
         let granted = grace.saturating_add(terms.margin_time);
-        // A check may find the grace over before this call returns, so the cause is marked first. A remote lease is
-        // marked when the grantor has confirmed.
-        let marks_first = !self.holder.leases.is_remote() && self.left().is_ok();
+        // A check may find the grace over before this call returns, so the cause is marked first.
+        let marks_first = !self.holder.keeper().revokes_later() && self.left().is_ok();
         // Relaxed: the keeper's revocation releases the mark to a thread that finds the lease ended.
         let is_first =
             marks_first && self.state.fetch_or(REVOKED, Ordering::Relaxed) & REVOKED == 0;

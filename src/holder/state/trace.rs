@@ -203,10 +203,7 @@ impl<K: Key> HolderState<K> {
 impl<K: Key> Tenure<K> {
     /// Emits an event if this request, which begins to wait, closes a circle of holders that wait for each other.
     pub(crate) fn trace_deadlock(&self) {
-        if !tracing::enabled!(tracing::Level::WARN)
-            || self.role() != Role::Plain
-            || self.holder.leases.is_remote()
-        {
+        if !tracing::enabled!(tracing::Level::WARN) || self.role() != Role::Plain {
             return;
         }
         // First, so that of two requests that close a circle at once, at least one finds the other.
@@ -229,7 +226,7 @@ impl<K: Key> Tenure<K> {
         let mut budget = SEARCH_MAX;
         for at in 0.. {
             let request = &requests.get(at)?.0;
-            let id = leases.control.inspect(&request.key).and_then(|found| found.holder);
+            let id = leases.control.blocker(&request.key);
             // A request that was handed the key waits for nobody.
             let Some(owner) = id
                 .filter(|id| *id != request.id())

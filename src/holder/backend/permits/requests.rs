@@ -40,7 +40,7 @@ pub(crate) fn source<K: Key>(
         (slots as Arc<dyn Any + Send + Sync>, on_close)
     });
     let slots = companion.downcast::<LocalSlots<K>>().expect("a table has one key type");
-    Source { backend: slots.clone(), keeper: slots }
+    Source::new(slots.clone(), slots)
 }
 
 impl<K: Key> LocalSlots<K> {
