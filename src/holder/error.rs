@@ -170,8 +170,8 @@ pub struct Lost {
 }
 
 impl Lost {
-    pub(crate) fn new(cause: Cause, left: Duration, holder: &Arc<str>, token: Token) -> Self {
-        Self { cause, holder: holder.clone(), token, left }
+    pub(crate) fn new(cause: Cause, left: Duration, holder: Arc<str>, token: Token) -> Self {
+        Self { cause, holder, token, left }
     }
 
     /// Returns how long the lease was still valid when this error was made: the rest of the grace after a revocation,

@@ -71,8 +71,8 @@ impl<K: Key> Holder<K> {
     /// ```
     #[inline]
     pub fn acquire(&self, key: impl IntoKey<K>) -> Acquire<K> {
-        let key = key.into_key();
-        Acquire::new(self.state.lane(), key, false)
+        // The reference first: its atomic increment would wait for the stores that copy the key.
+        Acquire::new(self.state.lane(), key.into_key(), false)
     }
 
     /// Acquires a resource if it is free. If [nothing else](crate::Leases::unshared) can want it, this makes no

@@ -7,6 +7,7 @@ use core::time::Duration;
 use super::ended::Over;
 use super::error::{AcquireError, RevokeError, Unreachable};
 use super::holder::Holder;
+use super::name::Name;
 use super::remote;
 use super::reply::Reply;
 use super::report::deadlock::Deadlock;
@@ -194,7 +195,7 @@ impl<K: Key> Leases<K> {
     #[must_use]
     #[doc(alias = "ttl")]
     pub fn holder(&self, name: impl Into<Arc<str>>, term: Duration) -> Holder<K> {
-        Holder::new(HolderState::new(self.state.clone(), name.into(), term))
+        Holder::new(HolderState::new(self.state.clone(), Name::new(name), term))
     }
 
     /// Returns the name of the holder that has a resource at the moment, and does not ask for the resource. By the time
@@ -251,7 +252,7 @@ impl<K: Key> Leases<K> {
     /// ```
     #[must_use]
     pub fn deadlocks(&self) -> Vec<Deadlock<K>> {
-        let named = |(holder, key): (Arc<HolderState<K>>, K)| (holder.name.clone(), key);
+        let named = |(holder, key): (Arc<HolderState<K>>, K)| (holder.name.to_shared(), key);
         let cycles = self.state.deadlocks().into_iter();
         cycles.map(|cycle| Deadlock { waits: cycle.into_iter().map(named).collect() }).collect()
     }

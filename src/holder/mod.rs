@@ -27,6 +27,7 @@ mod holder;
 mod kept;
 mod lease;
 mod leases;
+mod name;
 mod origin;
 pub mod permits;
 mod remote;

@@ -122,6 +122,7 @@ impl Handle {
     }
 
     /// Returns what identifies the grant in this table, also if the handle shows another token.
+    #[inline]
     pub(crate) fn local_id(&self) -> GrantId {
         GrantId { token: slot::token(self.identity, self.word().stamp()), ..self.id }
     }

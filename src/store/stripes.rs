@@ -85,6 +85,22 @@ impl Drop for HazardGuard<'_> {
     }
 }
 
+/// Where one thread counts. It stays on that thread.
+pub(crate) struct Tally<'a> {
+    stripes: &'a Stripes,
+    own: Option<&'a Stripe>,
+}
+
+impl Tally<'_> {
+    #[inline(always)]
+    pub(crate) fn add(self, event: Counter, n: u64) {
+        match self.own {
+            Some(stripe) => stripe.add(event, n),
+            None => self.stripes.add_slow(event, n),
+        }
+    }
+}
+
 /// The stripes of a table.
 pub(crate) struct Stripes {
     /// Indexed by the number of the thread, which is the only one that writes to the stripe.
@@ -127,12 +143,15 @@ impl Stripes {
         self.own.get(thread_number::number()).map(|stripe| &**stripe)
     }
 
+    /// Looks up where the calling thread counts, ahead of an event.
+    #[inline(always)]
+    pub(crate) fn tally(&self) -> Tally<'_> {
+        Tally { stripes: self, own: self.mine() }
+    }
+
     #[inline(always)]
     pub(crate) fn add(&self, event: Counter, n: u64) {
-        match self.mine() {
-            Some(stripe) => stripe.add(event, n),
-            None => self.add_slow(event, n),
-        }
+        self.tally().add(event, n);
     }
 
     #[cold]

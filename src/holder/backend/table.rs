@@ -103,7 +103,7 @@ impl<K: Key, S: BuildHasher + Send + Sync + 'static, C: Clock> Engine<K, S, C> {
 
     /// Gives a lease of the table its token. With an index, all tokens come from there. Returns `None` if the lease was
     /// replaced first: then the token may be larger than its successor's.
-    #[inline]
+    #[inline(always)]
     fn grant_for(&self, own: &Tenure<K>, handle: Handle) -> Option<Grant> {
         // A grant that raced with `close` has been undone. The request asks again, and fails.
         if self.events.reports().is_table_closed() && Engine::excludes_for(self, handle.id()) == 0 {
@@ -132,7 +132,7 @@ impl<K: Key, S: BuildHasher + Send + Sync + 'static, C: Clock> Engine<K, S, C> {
         {
             // The id may belong to another request by now.
             let former = own.holder.leases.plain_by_id(*by, &own.key).filter(|it| {
-                it.holder.name == own.holder.name && it.granted().is_some() && !it.is_revoked()
+                *it.holder.name == *own.holder.name && it.granted().is_some() && !it.is_revoked()
             });
             if let Some(former) = former {
                 result = self.take_over(own, &former);
@@ -232,7 +232,10 @@ impl<K: Key, S: BuildHasher + Send + Sync + 'static, C: Clock> Backend<K> for En
             }
         }
         may_wait?;
-        let ticks = Timebase::term_ticks(self, own.holder.terms.granted)?;
+        let ticks = own.holder.terms.granted_ticks;
+        if !self.passes_gate(ticks) {
+            Timebase::term_ticks(self, own.holder.terms.granted)?;
+        }
         let hash = Hash::of(&self.hasher, &own.key);
         match self.grant_or_queue(hash, (own.id(), ticks), &own.key, options.max_waiters, waker) {
             Ok(GrantedOrQueued::Granted(handle)) => Ok(granted(handle)),

@@ -53,7 +53,7 @@ impl<K: Key, H> Backend<K> for RemoteBackend<K, H> {
             key: (self.host_key)(&own.key),
             role: own.role(),
             id: own.id(),
-            holder: &own.holder.name,
+            holder: &own.holder.name.to_shared(),
             term: own.holder.terms.granted,
             margin: own.holder.terms.margin,
             options,

@@ -186,7 +186,7 @@ impl<K: Key> GatedRequest<K> {
     async fn try_slot(&self) -> Result<Lease<K>, AcquireError> {
         let mut slots = self.slots();
         let guess =
-            FixedState::default().hash_one((&self.holder.name, self.now())) as usize % slots.len();
+            FixedState::default().hash_one((&*self.holder.name, self.now())) as usize % slots.len();
         slots.rotate_left(guess);
         match self.request(slots[0])?.if_free().await {
             Err(AcquireError::Held { .. }) => {}

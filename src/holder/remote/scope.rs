@@ -12,6 +12,7 @@ use crate::grantor::{Listed, Payload, Timing};
 use crate::holder::error::{Cause, Lost};
 use crate::holder::lease::Lease;
 use crate::holder::leases::Leases;
+use crate::holder::name::Name;
 use crate::holder::reply::Reply;
 use crate::holder::role::Role;
 use crate::holder::state::backend::Source;
@@ -145,7 +146,8 @@ impl<K: Key> Scope<K> {
     /// Creates a stand-in for another process's grant, valid until a tick.
     pub(crate) fn shadow(&self, key: K, grant: &Listed, until: u64) -> Shadow<K> {
         // A term of zero means no margin: the shadow ends exactly at its deadline.
-        let holder = HolderState::new(self.shadows.clone(), grant.holder.clone(), Duration::ZERO);
+        let holder =
+            HolderState::new(self.shadows.clone(), Name::new(grant.holder.clone()), Duration::ZERO);
         let lease = self.unshared.grant(grant.token, until, 0);
         Shadow(Tenure::unshared(holder, key, lease))
     }

@@ -122,7 +122,7 @@ fn holding<K: Key>(tenure: &Tenure<K>) -> Option<Holding<K>> {
     Some(Holding {
         held_for: held_for(tenure)?,
         key: tenure.key.clone(),
-        holder: tenure.holder.name.clone(),
+        holder: tenure.holder.name.to_shared(),
         token: tenure.lease().token(),
         remaining: tenure.remaining(),
         waiting: Vec::new(),

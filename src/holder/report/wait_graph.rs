@@ -92,7 +92,7 @@ fn lasting_queues<K: Key>(leases: &LeasesState<K>) -> (Vec<Arc<str>>, Vec<Resour
         (!known.is_empty()).then_some(Resource { key, needs_one, holders: known, waiters })
     };
     let resources = pass().into_iter().filter_map(resource).collect();
-    (holders.iter().map(|holder| holder.name.clone()).collect(), resources)
+    (holders.iter().map(|holder| holder.name.to_shared()).collect(), resources)
 }
 
 /// Returns, for each holder and then for each resource, whether it stays blocked when all others have run.

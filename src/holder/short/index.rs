@@ -11,6 +11,7 @@ use crate::store::hash::Hash;
 use crate::store::hasher::DefaultHashBuilder;
 use crate::store::stripes::Stripes;
 use crate::sync::atomic::{AtomicU64, Ordering};
+use crate::sync::prefetch::prefetch_for_write;
 use crate::sync::seq_cst;
 use crate::sync::zeroed::zeroed;
 use crate::waiting::timers::Timers;
@@ -174,6 +175,12 @@ impl ShortIndex {
     #[inline(always)]
     pub(crate) fn spot<K: core::hash::Hash>(&self, key: &K) -> Spot {
         Spot((Hash::of(&self.hasher, key).bits() >> (u64::BITS - (Spot::BITS - 1))) as u32)
+    }
+
+    /// Starts to fetch a key's bucket, which then overlaps with reading the clock.
+    #[inline(always)]
+    pub(crate) fn prefetch(&self, spot: Spot) {
+        prefetch_for_write(&self.buckets()[spot.bucket()]);
     }
 
     /// Takes a cell for the roster slot at an address, and draws a token. Returns `None` if another request may want the

@@ -11,7 +11,7 @@ use crate::sync::atomic::{Ordering, fence};
 use crate::sync::once_box::OnceBox;
 use crate::sync::ordered_map::OrderedMap;
 use crate::sync::std_arc::Arc;
-use crate::sync::{Lock, epoch, panics, thread_number};
+use crate::sync::{AtomicCell, Lock, epoch, panics, thread_number};
 
 /// The number of caches. A thread starts at the one that its number selects.
 const CACHES: usize = if cfg!(leasehold_loom) { 1 } else { 16 };
@@ -22,14 +22,19 @@ const CACHED_SLOTS_MAX: usize = 8;
 /// The memory of a larger roster is returned at once, if no thread is pinned.
 const COLLECTED_SLOTS_MIN: usize = 256;
 
-/// No thread ever waits for this lock: it moves on to the next cache.
-type Cache<T> = CachePadded<Lock<Vec<Arc<Roster<T>>>>>;
+struct Cache<T: Pooled> {
+    /// The roster that was given back last. A holder per request needs no other, and gets it with one swap.
+    last: AtomicCell<Option<Arc<Roster<T>>>>,
+    /// No thread ever waits for this lock: it moves on to the next cache.
+    rest: Lock<Vec<Arc<Roster<T>>>>,
+}
+
 /// Maps the first id of each run of slots to its roster and its first index.
 type Directory<T> = OrderedMap<HolderId, (Arc<Roster<T>>, usize)>;
 
 pub(super) struct Rosters<T: Pooled> {
     directory: Directory<T>,
-    caches: OnceBox<[Cache<T>; CACHES]>,
+    caches: OnceBox<[CachePadded<Cache<T>>; CACHES]>,
 }
 
 impl<T: Pooled + Send + Sync + 'static> Rosters<T> {
@@ -40,8 +45,14 @@ impl<T: Pooled + Send + Sync + 'static> Rosters<T> {
     /// Returns an empty roster for a new holder.
     #[inline]
     pub(super) fn take(&self) -> Arc<Roster<T>> {
+        let last = self.caches.get().and_then(|all| own(all).last.swap(None));
+        last.unwrap_or_else(|| self.take_other())
+    }
+
+    #[inline(never)]
+    fn take_other(&self) -> Arc<Roster<T>> {
         let cached =
-            self.caches.get().and_then(|all| in_turn(all).find_map(|it| it.try_lock()?.pop()));
+            self.caches.get().and_then(|all| in_turn(all).find_map(|it| it.rest.try_lock()?.pop()));
         cached.unwrap_or_else(|| self.create())
     }
 
@@ -56,15 +67,23 @@ impl<T: Pooled + Send + Sync + 'static> Rosters<T> {
     /// Takes back the empty roster of a holder that was dropped.
     #[inline]
     pub(super) fn give_back(&self, roster: Arc<Roster<T>>) {
-        if roster.len() <= CACHED_SLOTS_MAX {
-            let empty = || core::array::from_fn(|_| Lock::new(Vec::new()).into());
-            for cache in in_turn(self.caches.get_or_init(empty)) {
-                if let Some(mut cache) = cache.try_lock().filter(|cache| cache.len() < CACHED_MAX) {
-                    return cache.push(roster);
-                }
-            }
+        if roster.len() > CACHED_SLOTS_MAX {
+            return self.unregister(roster);
         }
-        self.unregister(roster);
+        let empty = |_| Cache { last: AtomicCell::new(None), rest: Lock::new(Vec::new()) }.into();
+        let caches = self.caches.get_or_init(|| core::array::from_fn(empty));
+        if let Some(older) = own(caches).last.swap(Some(roster)) {
+            self.give_back_other(caches, older);
+        }
+    }
+
+    #[inline(never)]
+    fn give_back_other(&self, caches: &[CachePadded<Cache<T>>; CACHES], roster: Arc<Roster<T>>) {
+        let mut unlocked = in_turn(caches).filter_map(|cache| cache.rest.try_lock());
+        match unlocked.find(|rest| rest.len() < CACHED_MAX) {
+            Some(mut rest) => rest.push(roster),
+            None => self.unregister(roster),
+        }
     }
 
     #[cold]
@@ -106,6 +125,11 @@ impl<T: Pooled + Send + Sync + 'static> Rosters<T> {
         rosters.retain(|(_, index)| *index == 0);
         rosters.iter().flat_map(|(roster, _)| roster.entries()).collect()
     }
+}
+
+#[inline(always)]
+fn own<C>(caches: &[C; CACHES]) -> &C {
+    &caches[thread_number::number() % caches.len()]
 }
 
 /// Returns all caches, beginning with the calling thread's.

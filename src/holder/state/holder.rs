@@ -15,6 +15,7 @@ use super::roster::{Roster, Vacancy};
 use super::tenure::{Tenure, TenureData};
 use crate::holder::error::Cause;
 use crate::holder::grant::Keeper;
+use crate::holder::name::Name;
 use crate::holder::time::base::Timebase;
 use crate::id::HolderId;
 use crate::store::key::Key;
@@ -47,11 +48,11 @@ pub(crate) struct Terms {
 /// What the clones of a `Holder` and its requests and leases share.
 #[repr(C)]
 pub(crate) struct HolderState<K: Key> {
-    pub(crate) name: Arc<str>,
+    pub(crate) name: Name,
     /// The holder of which this is a lane.
     root: Option<Weak<Self>>,
     /// With the cold fields, keeps the `Arc`'s reference count off the cache lines of the hot ones.
-    _before: MaybeUninit<[u8; 24]>,
+    _before: MaybeUninit<[u8; 16]>,
     /// The keeper of `source`, without the indirection.
     keeper: NonNull<dyn Keeper>,
     /// The clock of `leases`, likewise.
@@ -81,10 +82,10 @@ unsafe impl<K: Key> Sync for HolderState<K> {}
 impl<K: Key> HolderState<K> {
     /// Returns the state of a new holder.
     #[inline]
-    pub(crate) fn new(leases: Arc<LeasesState<K>>, name: Arc<str>, term: Duration) -> Arc<Self> {
+    pub(crate) fn new(leases: Arc<LeasesState<K>>, name: Name, term: Duration) -> Arc<Self> {
         let rate = leases.rate;
-        let margin = rate.ticks_floor(term / 8);
         let (granted, ticks) = (term.saturating_add(term / 4), rate.ticks_floor(term));
+        let margin = ticks / 8;
         let terms = Terms {
             granted,
             granted_ticks: rate.ticks_floor(granted),
@@ -100,7 +101,7 @@ impl<K: Key> HolderState<K> {
     fn with(
         source: NonNull<Source<K>>,
         leases: Arc<LeasesState<K>>,
-        name: Arc<str>,
+        name: Name,
         terms: Terms,
         root: Option<Weak<Self>>,
     ) -> Arc<Self> {

@@ -113,7 +113,7 @@ impl<K: Key> LeasesState<K> {
 
     /// Returns the name of the holder that uses an id for this key.
     pub(crate) fn name(&self, id: HolderId, key: &K) -> Option<Arc<str>> {
-        Some(self.plain_by_id(id, key)?.holder.name.clone())
+        Some(self.plain_by_id(id, key)?.holder.name.to_shared())
     }
 
     /// Returns the valid lease on a key, if it is in the index of short leases.
@@ -130,7 +130,7 @@ impl<K: Key> LeasesState<K> {
     pub(crate) fn owner(&self, key: &K) -> Option<Arc<str>> {
         // In this order, as leases move from the index to the table.
         if let Some(short) = self.short_lease(key) {
-            return Some(short.holder.name.clone());
+            return Some(short.holder.name.to_shared());
         }
         let mut found = self.control.holder(key);
         loop {

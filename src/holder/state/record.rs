@@ -26,7 +26,7 @@ impl<K: Key> Tenure<K> {
     /// Records that the request waits, or has its lease since the time that `from` returns. Default: now.
     fn record_begin(&self, what: What, from: impl Fn() -> Option<Duration>) {
         self.record(|log, number| {
-            log.begin(number, what, (self.key.clone(), self.holder.name.clone()), from());
+            log.begin(number, what, (self.key.clone(), self.holder.name.to_shared()), from());
         });
         // It may have ended before this was recorded.
         if self.cause().is_some() {

@@ -508,9 +508,9 @@ impl<T: Pooled> Entry<T> {
     ///
     /// After `true`, the reference is neither used nor dropped.
     #[inline(always)]
-    pub(super) unsafe fn drop_unseen<'a, R>(
-        &'a self,
-        prepare: impl FnOnce(&'a T) -> Option<R>,
+    pub(super) unsafe fn drop_unseen<R>(
+        &self,
+        prepare: impl FnOnce() -> Option<R>,
         finish: impl FnOnce(R),
     ) -> bool {
         let slot = self.slot();
@@ -519,7 +519,7 @@ impl<T: Pooled> Entry<T> {
         if header & (SEEN | COUNT) != 1 {
             return false;
         }
-        let Some(prepared) = prepare(self) else { return false };
+        let Some(prepared) = prepare() else { return false };
         // Release: a thread that finds the slot private takes that for the release of the lease. Relaxed on failure.
         if slot.header.compare_exchange(header, 0, Ordering::Release, Ordering::Relaxed).is_err() {
             return false;

@@ -12,7 +12,7 @@
 
 use core::fmt;
 use core::mem::{self, MaybeUninit};
-use core::ptr::{self, NonNull};
+use core::ptr::NonNull;
 use core::task::{Poll, Waker};
 use core::time::Duration;
 
@@ -119,6 +119,7 @@ unsafe impl<K: Key> Pooled for TenureData<K> {
             // SAFETY: by the contract.
             unsafe { Self::discard_marked(&holder, state, short.flatten(), index, free) };
         }
+        drop(holder);
         drop(key);
     }
 }
@@ -143,9 +144,11 @@ impl<K: Key> TenureData<K> {
             // Nothing is left in the table: whoever releases a tenure's lease has a reference to the tenure.
             index.uncount(spot);
         }
+        if state & HAS_NOTES == 0 {
+            return free(&holder.roster);
+        }
         // SAFETY: only references to the tenure use its notes.
-        let extras =
-            (state & HAS_NOTES != 0).then(|| unsafe { holder.roster.notes(index).reset() });
+        let extras = unsafe { holder.roster.notes(index).reset() };
         free(&holder.roster);
         drop(extras);
     }
@@ -198,13 +201,12 @@ impl<K: Key> Tenure<K> {
         mut holder: Arc<HolderState<K>>,
         key: K,
     ) -> Result<Self, (Self, FirstTry)> {
-        let Some(index) = holder.leases.short.as_ref().map(ptr::from_ref) else {
-            return Self::start_without_index(holder, key);
-        };
-        // SAFETY: `holder` keeps the index alive, and later the tenure does.
-        let index = unsafe { &*index };
+        // SAFETY: `holder` keeps its leases alive, and later the tenure does.
+        let leases = unsafe { &*Arc::as_ptr(&holder.leases) };
+        let Some(index) = &leases.short else { return Self::start_without_index(holder, key) };
         // 1. Hash the key. This is the only code of the user's, and nothing has to be undone if it panics.
         let (spot, term) = (index.spot(&key), holder.terms.granted_ticks);
+        index.prefetch(spot);
         let now = (holder.time().now_if_granting(term))
             .or_else(|| holder.now_after_start())
             .filter(|now| *now < Origin::LAST_GRANT && !holder.is_ended());
@@ -217,6 +219,8 @@ impl<K: Key> Tenure<K> {
         // 3. Publish the lease. This CAS is the grant. It fails if a request for the table has found the slot first.
         let lease =
             LeaseCell::with(Grant::Apart(Apart::Short(ShortLease::new(token, cell, deadline))));
+        // SAFETY: as for `leases`. No load passes a CAS, so what step 4 needs is looked up before.
+        let (owner, stripe) = (unsafe { &*Arc::as_ptr(&holder) }, index.stripes().tally());
         let data = TenureData { holder, key, lease, state: AtomicU64::new(HELD | GRANTED | SHORT) };
         // SAFETY: the slot is of this holder's roster.
         let tenure = match unsafe { vacancy.publish_unless_vetoed(data) } {
@@ -228,9 +232,9 @@ impl<K: Key> Tenure<K> {
             }
         };
         // 4. Check what was set by threads that could not find the lease yet.
-        index.stripes().add(Counter::Grant, 1);
+        stripe.add(Counter::Grant, 1);
         index.scan_at(deadline + 1);
-        if tenure.holder.is_ended() || tenure.holder.leases.readers.is_watched_or_closed() {
+        if owner.is_ended() || leases.readers.is_watched_or_closed() {
             return Err((tenure, FirstTry::Granted));
         }
         Ok(tenure)
@@ -601,7 +605,7 @@ impl<K: Key> Tenure<K> {
     /// Returns the error for a lease that is over, or ends after `left`.
     #[cold]
     pub(crate) fn lost(&self, cause: Cause, left: Duration) -> Lost {
-        Lost::new(cause, left, &self.holder.name, self.lease().token())
+        Lost::new(cause, left, self.holder.name.to_shared(), self.lease().token())
     }
 }
 
@@ -877,28 +881,26 @@ impl<K: Key> Tenure<K> {
     /// After `true`, this reference is neither used nor dropped.
     #[inline(always)]
     pub(crate) unsafe fn release_unseen(&self) -> bool {
-        let prepare = |tenure: &TenureData<K>| {
+        let tenure: &TenureData<K> = self;
+        let prepare = || {
             if self.state() & !HAS_NOTES != HELD | GRANTED | SHORT {
                 return None;
             }
-            // SAFETY: a tenure with these marks was published with a short lease.
-            let (short, holder) =
-                (unsafe { tenure.lease.get().short().unwrap_unchecked() }, &*tenure.holder);
+            let holder = &*tenure.holder;
+            // SAFETY: a tenure with these marks was published with a short lease, by leases that have an index.
+            let (short, index) = unsafe {
+                tenure.lease.get().short().zip(holder.leases.short.as_ref()).unwrap_unchecked()
+            };
             // A lease that has expired counts as an overrun.
             let is_valid =
                 short.deadline.load().valid_for(holder.time().now()) > holder.terms.margin;
-            is_valid.then_some(short.cell)
+            is_valid.then(|| (short.cell, index.stripes().tally()))
         };
-        let holder = &self.holder;
         // SAFETY: by the contract. Only a thread that has seen a lease promotes it, so the cell is still its own.
         unsafe {
-            self.drop_unseen(prepare, |cell| {
+            self.drop_unseen(prepare, |(cell, stripe)| {
                 cell.clear();
-                holder
-                    .leases
-                    .short
-                    .iter()
-                    .for_each(|index| index.stripes().add(Counter::Release, 1));
+                stripe.add(Counter::Release, 1);
             })
         }
     }
@@ -986,7 +988,7 @@ impl<K: Key> Tenure<K> {
             if let Some(sending) = &sending {
                 self.record_end();
                 if state & (PHASE | PROVISIONAL) == HELD {
-                    let (key, holder) = (self.key.clone(), self.holder.name.clone());
+                    let (key, holder) = (self.key.clone(), self.holder.name.to_shared());
                     let (token, cause) = (self.lease().token(), ended(state, cause).1);
                     sending.send(&End { key, holder, token, cause, mode: self.mode() });
                 }

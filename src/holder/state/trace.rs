@@ -80,7 +80,7 @@ impl<K: Key> LeasesState<K> {
     /// Emits an event for a lease that expired, unless it was revoked before.
     fn trace_expiration(&self, ended: &EndEvent<K>) {
         let tenure = ended.holder.and_then(|id| self.plain_by_id(id, &ended.key));
-        let holder = tenure.as_ref().map(|it| it.holder.name.clone());
+        let holder = tenure.as_ref().map(|it| it.holder.name.to_shared());
         let tenure = tenure
             .filter(|it| it.granted().is_some_and(|it| it.token_in_table() == Some(ended.token)));
         if tenure.as_ref().is_some_and(Tenure::is_revoked) {
@@ -212,7 +212,7 @@ impl<K: Key> Tenure<K> {
         let steps = cycle.iter().zip(cycle.iter().cycle().skip(1));
         let texts = steps.map(|(waiter, next)| {
             let key = text_of(&waiter.key).unwrap_or_else(|| "a resource".to_owned());
-            format!("{} waits for {key}, which {} has", waiter.holder.name, next.holder.name)
+            format!("{} waits for {key}, which {} has", &*waiter.holder.name, &*next.holder.name)
         });
         let circle = texts.collect::<Vec<_>>().join("; ");
         tracing::warn!(holder = &*self.holder.name, circle, "holders wait for each other");

@@ -289,7 +289,7 @@ impl<K: Key, T> Hold<K, T> {
     /// Returns the error for a claim that the queue had ended, although its lease was valid to the end: a thread that
     /// looked for lost claims came between the release of the lease and the end of the claim.
     fn lost(&self, token: Token) -> Lost {
-        Lost::new(Cause::Expired, Duration::ZERO, &self.worker.name, token)
+        Lost::new(Cause::Expired, Duration::ZERO, self.worker.name.clone(), token)
     }
 }
 

@@ -238,7 +238,7 @@ impl<K: Key> Backend<K> for LocalSlots<K> {
             let waiters = queues.remove(&(key.clone(), matches!(mode, Mode::Permit { .. })));
             let requests = waiters.into_iter().flatten().filter_map(|id| leases.tenure(id));
             *waiting =
-                requests.filter(|it| it.key == *key).map(|it| it.holder.name.clone()).collect();
+                requests.filter(|it| it.key == *key).map(|it| it.holder.name.to_shared()).collect();
         }
     }
 
@@ -247,7 +247,7 @@ impl<K: Key> Backend<K> for LocalSlots<K> {
         loop {
             let grants = self.grants(leases, key);
             let named = grants.iter().filter_map(|(_, _, grant)| {
-                Some((tenure_of(leases, key, grant)?.holder.name.clone(), grant.mode()))
+                Some((tenure_of(leases, key, grant)?.holder.name.to_shared(), grant.mode()))
             });
             let owners: Owners = named.collect();
             // Holders that have left since may have been replaced. Those of other `Leases` have no names here.
