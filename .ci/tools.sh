@@ -63,12 +63,17 @@ with_cfg() {
     RUSTFLAGS="--cfg leasehold_$1" cargo "$2" --locked -p leasehold --target-dir "target/$1" "${@:3}"
 }
 
+# Selects the build that reaches page replacement soonest, with settings that compile quickly.
+use_tiny_fuzzers() {
+    export RUSTFLAGS="--cfg leasehold_tiny" CARGO_TARGET_DIR=$PWD/fuzz/target/tiny CARGO_PROFILE_RELEASE_{OPT_LEVEL=1,DEBUG=0}
+}
+
 # fuzz TARGET LIBFUZZER_ARGS... `RUSTC_BOOTSTRAP` unlocks AddressSanitizer without a nightly toolchain.
 fuzz() {
     need_cargo_tool cargo-fuzz 0.13.2
     # Addresses guide the fuzzer, so a repeatable run needs them fixed. Some containers forbid that.
     local fixed=(env)
     if setarch -R true 2>/dev/null; then fixed=(setarch -R); fi
-    RUSTC_BOOTSTRAP=1 "${fixed[@]}" cargo fuzz run "$1" -- \
+    RUSTC_BOOTSTRAP=1 "${fixed[@]}" cargo fuzz run --codegen-units 4 "$1" -- \
         -len_control=0 -max_len=1024 -verbosity=0 -print_final_stats=1 "${@:2}"
 }

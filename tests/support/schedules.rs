@@ -14,11 +14,11 @@ pub fn for_each_seed(schedule: impl Fn(u64)) {
     for_seeds(if full() { 100_000 } else { 1_000 }, schedule);
 }
 
-/// Runs a schedule with `count` seeds, or only with `LEASEHOLD_SEED`. A failure names its seed.
+/// Runs a schedule with `count` seeds, at most `LEASEHOLD_SEEDS`, or only with `LEASEHOLD_SEED`. A failure names its seed.
 pub fn for_seeds(count: u64, schedule: impl Fn(u64)) {
-    let only =
-        env::var("LEASEHOLD_SEED").ok().map(|seed| seed.parse().expect("a seed is a number"));
-    for seed in only.map_or(0..count, |seed: u64| seed..seed + 1) {
+    let number = |name| env::var(name).ok().map(|text| text.parse::<u64>().expect(name));
+    let count = number("LEASEHOLD_SEEDS").map_or(count, |most| count.min(most));
+    for seed in number("LEASEHOLD_SEED").map_or(0..count, |seed| seed..seed + 1) {
         let run = catch_unwind(AssertUnwindSafe(|| schedule(seed)));
         assert!(run.is_ok(), "run it again with LEASEHOLD_SEED={seed}");
     }
