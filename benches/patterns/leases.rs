@@ -1,6 +1,7 @@
 //! Every operation of `Leases`, `Holder` and `Lease`, beside each kind of load.
 
 use std::any::Any;
+use std::future::pending;
 use std::time::{Duration, Instant};
 
 use leasehold::metrics::Format;
@@ -43,6 +44,10 @@ const LOADS: &[(&str, Load)] = &[
         lease.renew_for(TERM).unwrap();
         Box::new((queued(lease.ended()), lease))
     }),
+    ("reported leases", |it, key| {
+        let reports = (key == 0).then(|| (it.leases.ends_bounded(100), it.leases.record(100)));
+        Box::new((it.me.acquire(key).wait().unwrap(), reports))
+    }),
     ("permits", |it, key| Box::new(it.me.permit(key, 2).wait().unwrap())),
     ("readers of a key", |it, _| Box::new(it.me.shared(0).wait().unwrap())),
     ("writers of a key", |it, number| match number {
@@ -63,6 +68,11 @@ const SINGLE: &[(&str, Operation)] = &[
     }),
     ("if_free", |it| drop(it.me.acquire(HELD).if_free().wait().unwrap_err())),
     ("queue and cancel", |it| drop(queued(it.me.acquire(HELD).timeout(TERM)))),
+    ("max_waiters", |it| {
+        drop(queued(it.me.acquire(HELD).max_waiters(1 << 20)));
+        let _reader = it.me.shared(0).if_free().wait();
+        drop(queued(it.me.exclusive(0).max_waiters(1 << 20)));
+    }),
     ("hand over", |it| {
         let lease = it.other().acquire(FREE).wait().unwrap();
         let request = queued(it.me.acquire(FREE));
@@ -71,6 +81,12 @@ const SINGLE: &[(&str, Operation)] = &[
     }),
     ("reacquire", |it| it.held = it.me.reacquire(HELD).wait().unwrap()),
     ("acquire_all", |it| drop(it.me.acquire_all([FREE, FREE - 2]).wait().unwrap())),
+    ("exclusive_all", |it| drop(it.me.exclusive_all([FREE, FREE - 2]).wait().unwrap())),
+    ("run, renew_until and release", |it| {
+        let mut lease = it.me.acquire(FREE).wait().unwrap();
+        drop(queued(Box::pin(lease.run(async |lease| lease.renew_until(pending::<()>()).await))));
+        lease.release().unwrap();
+    }),
     ("renew, check and watch", |it| {
         (it.pass)(Duration::from_micros(1));
         it.held.renew_for(TERM).and(it.held.renew()).and(it.held.watch().check()).unwrap();
@@ -96,6 +112,7 @@ const SINGLE: &[(&str, Operation)] = &[
 const REPORTS: &[(&str, Operation)] = &[
     ("stats", |it| drop(it.leases.stats().to_text(Format::Prometheus))),
     ("holdings", |it| drop(it.leases.holdings())),
+    ("owners of a key", |it| drop(it.leases.owners(0).wait())),
     ("deadlocks", |it| drop(it.leases.deadlocks())),
     ("all_deadlocks", |it| drop(it.leases.all_deadlocks())),
     ("ends", |it| drop(it.leases.ends())),
@@ -107,6 +124,7 @@ const FINAL: &[(&str, Operation)] = &[
     ("drop", |it| it.load.clear()),
     ("expire", |it| (it.pass)(TERM * 4)),
     ("end", |it| it.me.end()),
+    ("revoke_owners", |it| drop(it.leases.revoke_owners(0, TERM))),
     ("revoke_all", |it| drop(it.leases.revoke_all(TERM))),
     ("close", |it| drop(it.leases.close())),
 ];

@@ -140,8 +140,12 @@ impl<K> Readers<K> {
     pub(in crate::holder) fn add(&self, capacity: usize) -> Ends<K> {
         let mut outboxes = self.outboxes.lock();
         let outbox = Outbox::new(capacity, outboxes.is_over);
-        // Those of readers that are gone.
-        outboxes.list.retain(|outbox| Arc::strong_count(outbox) > 1);
+        if outboxes.list.len() == outboxes.list.capacity() {
+            // Removes those of readers that are gone. The spare room spreads the cost over the next calls.
+            outboxes.list.retain(|outbox| Arc::strong_count(outbox) > 1);
+            let readers = outboxes.list.len();
+            outboxes.list.reserve(readers);
+        }
         outboxes.list.push(outbox.clone());
         // Relaxed: the caller then scans for the requests that do not see it, which begins with a fence.
         self.flags.fetch_or(READ, Ordering::Relaxed);
@@ -217,10 +221,10 @@ impl<K: Clone> PendingEnd<'_, K> {
     /// Adds the end to the outbox of each reader.
     pub(in crate::holder) fn send(&self, end: &End<K>) {
         let list = self.0.outboxes.lock().list.clone();
-        let gone: Vec<_> = list.iter().filter(|outbox| !outbox.send(end.clone())).collect();
-        if !gone.is_empty() {
+        let gone = list.iter().filter(|outbox| !outbox.send(end.clone())).count();
+        if gone > 0 {
             let mut outboxes = self.0.outboxes.lock();
-            outboxes.list.retain(|outbox| !gone.iter().any(|other| Arc::ptr_eq(other, outbox)));
+            outboxes.list.retain(|outbox| !outbox.0.lock().is_abandoned);
             if outboxes.list.is_empty() {
                 // Relaxed: as in `add`.
                 self.0.flags.fetch_and(!READ, Ordering::Relaxed);
