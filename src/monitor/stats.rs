@@ -49,7 +49,8 @@ pub struct Stats {
     pub renewals: u64,
     /// Leases that their holders released, or that ended with their holder.
     pub releases: u64,
-    /// Leases that expired. A lease is counted when a sweep or another operation finds that it has expired.
+    /// Leases that expired. A lease is counted when a sweep or another operation finds that it has expired. If a thread
+    /// is paused inside a release until then, its lease counts here although the release succeeds.
     pub expirations: u64,
     /// Leases that were revoked and ended at once, with [`Revoke::Now`](crate::table::Revoke::Now).
     pub revocations: u64,
