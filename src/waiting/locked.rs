@@ -31,9 +31,9 @@ impl<K> LockedQueues<K> {
     /// Returns whether the key of a new slot may have waiters in a queue without a slot. The caller asks after it has
     /// searched the page.
     pub(crate) fn has_orphans(&self) -> bool {
-        // Relaxed: a search that found a buried slot, with Acquire, sees what was counted before the slot was buried
-        // (invariant P14).
-        self.orphans.load(Ordering::Relaxed) > 0
+        // Acquire: pairs with `remove_orphan`. A search that found a buried slot sees what was counted before the slot
+        // was buried (invariant P14).
+        self.orphans.load(Ordering::Acquire) > 0
     }
 
     pub(crate) fn add_orphan(&self) {
@@ -42,8 +42,8 @@ impl<K> LockedQueues<K> {
     }
 
     pub(crate) fn remove_orphan(&self) {
-        // Relaxed: a thread that sees it late looks at the queues for nothing.
-        self.orphans.fetch_sub(1, Ordering::Relaxed);
+        // Release: a thread that finds the orphan gone finds its new slot in the next search.
+        self.orphans.fetch_sub(1, Ordering::Release);
     }
 
     /// Returns the number of waiters for the resource in a slot.

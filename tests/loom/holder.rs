@@ -13,14 +13,14 @@ use loom::sync::Arc;
 use loom::sync::atomic::{AtomicU64, Ordering::Relaxed};
 use loom::thread;
 
-use crate::support::{Identity, Racer, explore};
+use crate::support::{Identity, Racer, explore, stamps_left};
 
 pub(crate) const TERM: Duration = Duration::from_millis(8);
 pub(crate) const LIMIT: Duration = Duration::from_millis(9);
 
 pub(crate) struct World {
     pub(crate) clock: ManualClock,
-    table: LeaseTable<u64, Identity, ManualClock>,
+    pub(crate) table: LeaseTable<u64, Identity, ManualClock>,
     pub(crate) leases: Leases<u64>,
 }
 
@@ -222,6 +222,30 @@ fn a_restart_against_the_release_of_the_former_lease() {
     });
 }
 
+/// A lease is handed over while another thread asks for the owner, which always has a name.
+fn owner_against_a_hand_over(earlier_grants: usize) {
+    explore(2, &["ann", "bob"], move |outcomes| {
+        let world = World::new();
+        (0..earlier_grants).for_each(|_| world.assert_free());
+        let lease = world.holder("ann").acquire(1).wait().unwrap();
+        assert_eq!(stamps_left(lease.token()), 1 - earlier_grants as u64);
+        let mut waits = Box::pin(world.holder("bob").acquire(1));
+        assert!(waits.as_mut().poll(&mut Context::from_waker(Waker::noop())).is_pending());
+        let ((), owner) = outcomes.race_two(|| drop(lease), move || world.leases.owner(1).wait());
+        outcomes.reach(owner.unwrap().expect("the key has a holder or a waiter"));
+    });
+}
+
+#[test]
+fn the_owner_against_a_hand_over_in_place() {
+    owner_against_a_hand_over(0);
+}
+
+#[test]
+fn the_owner_against_a_hand_over_to_a_new_slot() {
+    owner_against_a_hand_over(1);
+}
+
 /// A thread ends a lease while another one closes: a reader receives the end, and then learns that there are no more.
 #[test]
 fn closing_against_the_end_of_a_lease() {
@@ -400,6 +424,7 @@ fn the_end_of_a_holder_against_its_growth() {
             }),
         ]);
         assert!(leases.iter().flatten().all(|lease| lease.check().is_err()));
+        assert!(ann.acquire(4).wait().is_err(), "each lane has ended");
         outcomes.reach(if leases[1].is_none() { "refused" } else { "granted, and ended" });
     });
 }

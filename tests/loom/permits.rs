@@ -4,6 +4,7 @@ use std::pin::Pin;
 use std::task::{Context, Poll, Waker};
 use std::time::Duration;
 
+use leasehold::{Cause, Leases};
 use loom::thread;
 
 use crate::holder::{LIMIT, TERM, World};
@@ -25,6 +26,48 @@ fn renewal_against_a_successor() {
         let successor = successor.join().unwrap();
         assert_eq!((permit.check().is_ok(), successor.is_err()), (renewed, renewed));
         outcomes.reach(if renewed { "renewed" } else { "replaced" });
+    });
+}
+
+/// One thread reclaims an expired lease for a waiter, which another thread polls. Once the waiter has it, the former
+/// holder's cached deadline counts no more, even if the clock steps back.
+#[test]
+fn a_reclaimed_lease_against_a_clock_that_steps_back() {
+    explore(2, &["collected", "waiting"], |outcomes| {
+        let (world, cx) = (World::new(), || Context::from_waker(Waker::noop()));
+        let old = world.holder("ann").exclusive(1).wait().unwrap();
+        let mut next = world.holder("bob").exclusive(1);
+        assert!(Pin::new(&mut next).poll(&mut cx()).is_pending());
+        world.clock.advance(TERM * 2);
+        let (cy, clock) = (world.holder("cy"), world.clock.clone());
+        let reclaim = move || drop(cy.exclusive(1).if_free().wait());
+        let collect = move || {
+            let polled = Pin::new(&mut next).poll(&mut cx());
+            if polled.is_ready() {
+                clock.step_back(TERM * 2);
+                assert_eq!(old.check().unwrap_err().cause, Cause::Expired);
+            }
+            (polled.is_ready(), old, next)
+        };
+        let ((), (is_collected, ..)) = outcomes.race_two(reclaim, collect);
+        outcomes.reach(if is_collected { "collected" } else { "waiting" });
+    });
+}
+
+/// Other leases of the table revoke a lease while its holder renews it and caches the new deadline.
+#[test]
+fn a_revocation_by_other_leases_against_a_renewal() {
+    explore(2, &["renewed", "revoked"], |outcomes| {
+        let world = World::new();
+        let other = Leases::from(world.table.clone());
+        let mut lease = world.holder("ann").exclusive(1).wait().unwrap();
+        world.clock.advance(TERM / 2);
+        let ((renewed, lease), ()) = outcomes.race_two(
+            move || (lease.renew(), lease),
+            move || drop(other.revoke_owners(1, Duration::ZERO)),
+        );
+        assert_eq!(lease.check().unwrap_err().cause, Cause::Revoked);
+        outcomes.reach(if renewed.is_ok() { "renewed" } else { "revoked" });
     });
 }
 
