@@ -35,7 +35,7 @@ pub(crate) struct Source<K: Key> {
     pub(crate) backend: Arc<dyn Backend<K>>,
     pub(crate) keeper: Arc<dyn Keeper>,
     /// Serves a request that takes several requests to the backend. The tenure only describes it, and is never sent.
-    pub(crate) compose: Option<fn(&Tenure<K>, Options<'_>) -> Composed<K>>,
+    pub(crate) compose: Option<Compose<K>>,
 }
 
 impl<K: Key> Source<K> {
@@ -43,6 +43,8 @@ impl<K: Key> Source<K> {
         Self { backend, keeper, compose: None }
     }
 }
+
+type Compose<K> = fn(&Tenure<K>, Options<'_>) -> Composed<K>;
 
 /// Yields a held tenure, and the token with which its holder fences.
 pub(crate) type Composed<K> =
