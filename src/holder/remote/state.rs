@@ -110,10 +110,12 @@ struct Question<K> {
     topic: Topic,
     /// The token of the grant that is being revoked, once it is known.
     token: Option<Token>,
-    /// Only this grant is to be revoked. If another one is found, this one is over.
+    /// Only this grant of this process is to be revoked. If another one is found, this one is over.
     only: Option<Token>,
     /// When a grant that is being revoked must be over, if the grantor can be reached.
     until: u64,
+    /// [`RemoteState::lost_releases`] when it was asked.
+    lost_before: u64,
     found: Option<Found>,
     waker: Option<Waker>,
     /// No future waits for the answer.
@@ -228,8 +230,9 @@ impl<K> RemoteState<K> {
     ) -> Effects<K> {
         let id = call.id;
         let (found, waker, is_abandoned) = (None, None, false);
-        let until = self.revoked_by(topic.grace(), ctx);
-        let question = Question { call, topic, token, only, until, found, waker, is_abandoned };
+        let (until, lost_before) = (self.revoked_by(topic.grace(), ctx), self.lost_releases);
+        let question =
+            Question { call, topic, token, only, until, lost_before, found, waker, is_abandoned };
         self.questions.insert(id, question);
         let mut effects = Effects::new();
         self.look_at_question(id, ctx, &mut effects);
@@ -429,6 +432,9 @@ impl<K> RemoteState<K> {
         self.metrics.stats.unanswered += u64::from(has_failed);
         let is_given_up = match question.token {
             None => question.call.unanswered >= ctx.timing.attempts,
+            // A release is lost after a whole promise without an answer. A shutdown has nothing to wait for then. Another
+            // process may still reach the grantor, and use all of its grace.
+            Some(_) if question.only.is_some() && self.lost_releases > question.lost_before => true,
             Some(_) => question.until <= ctx.now,
         };
         if is_given_up {

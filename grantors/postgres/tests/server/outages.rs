@@ -1,16 +1,16 @@
-//! Outages in which the server answers, but rejects the client for a while.
+//! Outages: the server rejects the client for a while, cannot commit, or is gone.
 
 use std::time::Duration;
 
-use leasehold::AcquireError;
 use leasehold::grantor::Timing;
 use leasehold::leadership::Election;
 use leasehold::registry::Registry;
 use leasehold::shards::Shards;
+use leasehold::{AcquireError, Unreachable};
 use leasehold_postgres::connect;
 use tokio::time::{sleep, timeout};
 
-use crate::support::{DEADLINE, LONG, PASSWORD, Server, client, server, until};
+use crate::support::{DEADLINE, LONG, PASSWORD, Server, client, eventually, server, until};
 
 const PROMISE: Duration = Duration::from_secs(2);
 
@@ -125,17 +125,45 @@ async fn a_missing_synchronous_standby_blocks_one_session_per_client() {
 }
 
 #[tokio::test]
+async fn a_shutdown_without_a_server_ends_when_the_leases_have_lapsed() {
+    let server = Server::start();
+    let (leases, admin) = (server.connect(PROMISE * 3).await.unwrap(), server.client().await);
+    let (ann, election) =
+        (leases.holder("ann", LONG), Election::<()>::on(&leases, "a").await.unwrap());
+    let shards = Shards::on(&leases, "a", 1).await.unwrap();
+    let mut member = shards.member("ann", LONG).drain_limit(LONG);
+    let _held = (
+        ann.acquire("a").await.unwrap(),
+        ann.permit("a", 1).await.unwrap(),
+        election.candidate("ann", LONG).campaign(()).await.unwrap(),
+        member.recv_async().await.unwrap(),
+    );
+    let (dismissed, closed, revoked) = (shards.close(), leases.close(), leases.revoke_all(LONG));
+    until(&admin, "SELECT FROM leasehold.lease WHERE grace_ends IS NOT NULL HAVING count(*) >= 4")
+        .await;
+    server.control("stop");
+    let ended = timeout(DEADLINE, async { tokio::join!(dismissed, closed, revoked) }).await;
+    assert_eq!(ended.unwrap().2, Err(Unreachable));
+}
+
+#[tokio::test]
 async fn a_short_lived_client_sweeps_old_rows() {
-    let connect = || server().connect(LONG).schema("swept");
+    let connect = || server().connect(LONG).schema("short_lived");
     connect().await.unwrap();
     let admin = server().client().await;
-    let old = "INSERT INTO swept.lease (key, space, token, expires)
-        SELECT n::text, '', n, now() - n * interval '45 minutes' FROM generate_series(1, 50) n";
-    admin.batch_execute(old).await.unwrap();
-    // A sweep gives up on a server that is too slow.
-    crate::support::eventually("a sweep", async || {
-        drop(connect().await.unwrap());
-        admin.query("TABLE swept.lease", &[]).await.unwrap().len() == 1
-    })
-    .await;
+    for is_queue in [false, true] {
+        let old = "INSERT INTO short_lived.lease (key, space, token, expires)
+            SELECT n::text, '', n, now() - n * interval '45 minutes' FROM generate_series(1, 50) n ON CONFLICT DO NOTHING";
+        admin.batch_execute(old).await.unwrap();
+        // A sweep gives up on a server that is too slow.
+        eventually("a sweep", async || {
+            if is_queue {
+                drop(connect().claims().await.unwrap());
+            } else {
+                drop(connect().await.unwrap());
+            }
+            admin.query("TABLE short_lived.lease", &[]).await.unwrap().len() == 1
+        })
+        .await;
+    }
 }
