@@ -143,7 +143,8 @@ fn keyword_pairs(mut text: &str) -> Option<Vec<(&str, Vec<u8>)>> {
             match (chars.next(), quoted.is_some()) {
                 (None, true) => return None,
                 (None, false) | (Some('\''), true) => break,
-                (Some(c), false) if c.is_ascii_whitespace() => break,
+                // C's `isspace`, which includes the vertical tab.
+                (Some(' ' | '\t'..='\r'), false) => break,
                 (Some('\\'), _) => value.extend(chars.next()),
                 (Some(c), _) => value.push(c),
             }

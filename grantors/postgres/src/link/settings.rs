@@ -204,20 +204,26 @@ impl<'a> Parameters<'a> {
     }
 
     fn service(&self, name: &[u8]) -> Result<Values, ConnectError> {
-        let own = (self.env)("PGSERVICEFILE").map(PathBuf::from);
-        let own = own.or_else(|| user_file(self.env, ".pg_service.conf", ".pg_service.conf"));
+        let named = (self.env)("PGSERVICEFILE").filter(|it| !it.is_empty()).map(PathBuf::from);
+        let default = user_file(self.env, ".pg_service.conf", ".pg_service.conf");
+        let own = named.or(default.filter(|path| path.exists()));
         let system = match (self.env)("PGSYSCONFDIR") {
             Some(directory) => vec![PathBuf::from(directory)],
             None => SYSTEM_DIRECTORIES.map(PathBuf::from).into(),
         };
         let system = system.into_iter().map(|directory| directory.join("pg_service.conf"));
-        let mut files = own.into_iter().chain(system).flat_map(fs::read);
-        match files.find_map(|file| conninfo::service(&file, name)) {
-            Some(Ok(values)) => Ok(values),
-            Some(Err(unknown @ ParseError::Unknown(_))) => Err(rejected(unknown)),
-            Some(Err(_)) => Err(self.invalid("service", "has an invalid line in its service file")),
-            None => Err(self.invalid("service", "is not defined in any service file")),
+        for path in own.into_iter().chain(system.filter(|path| path.exists())) {
+            // Skipping a file could select a later entry that lacks its `sslmode`.
+            let file = fs::read(&path).map_err(|error| {
+                self.invalid("service", &format!("needs the file {}: {error}", path.display()))
+            })?;
+            let Some(entry) = conninfo::service(&file, name) else { continue };
+            return entry.map_err(|error| match error {
+                ParseError::Unknown(_) => rejected(error),
+                _ => self.invalid("service", "has an invalid line in its service file"),
+            });
         }
+        Err(self.invalid("service", "is not defined in any service file"))
     }
 
     fn invalid(&self, name: &str, reason: &str) -> ConnectError {

@@ -18,7 +18,7 @@ const SESSION: &str = "SELECT DISTINCT concat_ws(' ', usename, ssl, nullif(nulli
 const SERVICE: &str = ".pg_service.conf";
 const ROOT: &str = ".postgresql/root.crt";
 
-/// The string, a variable, a file in the home folder, its contents, and the session ("" if there is none). In contents,
+/// The string, variables, a file in the home folder, its contents, and the session ("" if there is none). In contents,
 /// `CA` is the root certificate, and `PW` the password.
 type Case = (&'static str, &'static str, &'static str, &'static [u8], &'static str);
 
@@ -52,7 +52,17 @@ const WITH_TLS: &[Case] = &[
 const WITHOUT_TLS: &[Case] = &[
     ("", "", ".postgresql/postgresql.crt", b"CA", "psql f"),
     ("", "", ROOT, b"not a certificate", "psql f"),
+    // No way to require TLS ends in plaintext.
     ("sslmode=require", "", ROOT, b"CA", ""),
+    ("sslmode=disable requiressl=1", "", "", b"", ""),
+    ("application_name=a\x0bsslmode=require", "", "", b"", ""),
+    ("postgres://?sslmode=disable&ssl=true", "", "", b"", ""),
+    ("channel_binding=require", "", "", b"", ""),
+    ("", "PGSSLMODE=verify-full", ROOT, b"CA", ""),
+    ("", "PGREQUIRESSL=1", "", b"", ""),
+    ("service=a", "PGREQUIRESSL=1", SERVICE, b"[a]\nuser=psql2", ""),
+    ("service=a", "PGSSLMODE=disable", SERVICE, b"[a]\nsslmode=require\nsslmode=disable", ""),
+    ("service=a", "PGSERVICEFILE=missing PGSYSCONFDIR=.", "pg_service.conf", b"[a]\nuser=psql2", ""),
 ];
 
 async fn compare(server: &Server, ca: &[u8], cases: &[Case]) {
@@ -63,7 +73,7 @@ async fn compare(server: &Server, ca: &[u8], cases: &[Case]) {
         admin.batch_execute(&create).await.unwrap();
     }
     let home = server.folder().join("psql");
-    for &(text, variable, file, contents, expected) in cases {
+    for &(text, variables, file, contents, expected) in cases {
         let _ = fs::remove_dir_all(&home);
         fs::create_dir_all(home.join(".postgresql")).unwrap();
         if !file.is_empty() {
@@ -77,8 +87,8 @@ async fn compare(server: &Server, ca: &[u8], cases: &[Case]) {
             program.current_dir(&home).env_clear().env("HOME", &home).envs(defaults);
             program.env("CONNECT_TO", text).env("OBSERVE_AT", server.url());
             program.env("PGPORT", server.port().to_string()).env("PGCONNECT_TIMEOUT", "90");
-            let output =
-                program.env("PGPASSWORD", PASSWORD).envs(variable.split_once('=')).output();
+            let variables = variables.split(' ').filter_map(|it| it.split_once('='));
+            let output = program.env("PGPASSWORD", PASSWORD).envs(variables).output();
             eventually("its end", async || admin.query(SESSION, &[]).await.unwrap().is_empty())
                 .await;
             let output = String::from_utf8(output.unwrap().stdout).unwrap();
@@ -89,7 +99,7 @@ async fn compare(server: &Server, ca: &[u8], cases: &[Case]) {
             session(Command::new(program("psql")).args(["-XAtwc", &query, "-d", text])).await;
         let mut child = Command::new(env::current_exe().unwrap());
         let ours = session(child.args(["psql::both_read", "--nocapture"])).await;
-        assert_eq!([ours, theirs], [expected; 2], "{text} {variable} {}", contents.escape_ascii());
+        assert_eq!([ours, theirs], [expected; 2], "{text} {variables} {}", contents.escape_ascii());
     }
 }
 
