@@ -145,17 +145,6 @@ impl fmt::Display for ConnectError {
 
 impl Error for ConnectError {}
 
-/// PgBouncer reports every error as a protocol violation. These texts mark the ones that a retry does not fix.
-const POOLER_REJECTIONS: &[&str] = &[
-    "authentication failed",
-    "login rejected",
-    "no such ",
-    "not allowed",
-    " required",
-    "unsupported startup",
-    "wrong password",
-];
-
 impl ConnectError {
     /// Classifies the error of a statement that sets up a connection.
     pub(crate) fn of(error: &tokio_postgres::Error, server: String, schema: &str) -> Self {
@@ -170,14 +159,12 @@ impl ConnectError {
         let reason = reason(error);
         let io = iter::successors(error.source(), |it| (*it).source())
             .find_map(|cause| cause.downcast_ref().map(io::Error::kind));
-        let is_temporary = match error.code().map(SqlState::code) {
-            Some("08P01") => !POOLER_REJECTIONS.iter().any(|text| reason.contains(text)),
-            // `ALLOW_CONNECTIONS false`, or a mistake in `options`: neither passes by itself.
-            Some("55000" | "55P02") => false,
-            // Some poolers report a failed login as an internal error.
-            Some("XX000") => false,
-            Some("25006") => return Self::ReadOnly { server },
-            Some(code) => matches!(Class::of_code(code), Class::Disconnected | Class::Transient),
+        let is_temporary = match error.code() {
+            Some(&SqlState::READ_ONLY_SQL_TRANSACTION) => return Self::ReadOnly { server },
+            Some(code) => matches!(
+                Class::of_login(code.code(), &reason),
+                Class::Disconnected | Class::Transient
+            ),
             None if reason == "database does not allow writes" => return Self::ReadOnly { server },
             None if reason == "server does not support TLS" => return Self::NoTls { server },
             // In TLS 1.3, the server rejects a client certificate after the client has finished the handshake.

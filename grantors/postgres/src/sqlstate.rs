@@ -5,6 +5,17 @@
 
 use tokio_postgres::Error;
 
+/// PgBouncer reports every error as a protocol violation. These texts mark the ones that a retry does not fix.
+const POOLER_REJECTIONS: &[&str] = &[
+    "authentication failed",
+    "login rejected",
+    "no such ",
+    "not allowed",
+    " required",
+    "unsupported startup",
+    "wrong password",
+];
+
 /// Who is at fault, and what a retry needs.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Class {
@@ -31,6 +42,18 @@ impl Class {
             Some(code) => Self::of_code(code.code()),
             None if error.is_closed() || is_io() => Self::Disconnected,
             None => Self::Invalid,
+        }
+    }
+
+    /// Classifies the SQLSTATE of a failed login, where a few codes have another meaning.
+    pub(crate) fn of_login(code: &str, message: &str) -> Self {
+        match code {
+            "08P01" if POOLER_REJECTIONS.iter().any(|text| message.contains(text)) => Self::Denied,
+            // `ALLOW_CONNECTIONS false`, or a mistake in `options`: neither passes by itself.
+            "55000" | "55P02" => Self::Denied,
+            // Some poolers report a failed login as an internal error.
+            "XX000" => Self::Denied,
+            _ => Self::of_code(code),
         }
     }
 
