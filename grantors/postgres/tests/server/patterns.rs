@@ -7,10 +7,11 @@ use leasehold::leadership::Election;
 use leasehold::registry::Registry;
 use leasehold::shards::Shards;
 use leasehold_postgres::{GuardError, guard, guard_leader};
+use tokio::time::timeout;
 
 use crate::pooler::Pooler;
 use crate::proxy::Proxy;
-use crate::support::{LONG, Server, eventually, server, to};
+use crate::support::{DEADLINE, LONG, Server, eventually, server, to};
 
 async fn open(port: u16, promise: Duration, space: &str) -> Leases {
     to(port, promise).name_space(space).await.unwrap()
@@ -65,6 +66,28 @@ async fn an_observer_catches_up_on_notifications_that_were_lost_with_its_connect
     proxy.silence(false);
     proxy.cut();
     eventually("the entry", async || observer.get("mail").is_some()).await;
+}
+
+#[tokio::test]
+async fn closing_hands_the_shards_over_although_the_member_is_not_polled() {
+    for space in ["closed group", "closed connection"] {
+        let port = server().port();
+        let (here, there) = (open(port, LONG, space).await, open(port, LONG, space).await);
+        let group = Shards::on(&here, "a", 16).await.unwrap();
+        let mut idle = group.member("ann", LONG);
+        let shard = idle.recv_async().await.unwrap();
+        if space == "closed group" {
+            drop(group.close())
+        } else {
+            drop(here.close())
+        }
+        drop(shard);
+        let mut next = Shards::on(&there, "a", 16).await.unwrap().member("bob", LONG);
+        let mut held = Vec::new();
+        while held.len() < 16 {
+            held.push(timeout(DEADLINE, next.recv_async()).await.expect(space).unwrap());
+        }
+    }
 }
 
 #[tokio::test]

@@ -55,7 +55,8 @@ impl Pooler {
 
 #[cfg(feature = "sqlx")]
 #[tokio::test]
-async fn guard_sqlx_leaves_no_prepared_statement_in_a_pooled_session() {
+async fn sqlx_calls_leave_no_prepared_statement_in_a_pooled_session() {
+    use leasehold_postgres::claims::PushOptions;
     use sqlx::Connection;
 
     use crate::support::{LONG, server, url};
@@ -63,13 +64,15 @@ async fn guard_sqlx_leaves_no_prepared_statement_in_a_pooled_session() {
     let pooler = Pooler::start(server());
     let leases = server().connect(LONG).await.unwrap();
     let lease = leases.holder("ann", LONG).acquire("pooled sqlx").await.unwrap();
+    let jobs = server().connect(LONG).name_space("pooled sqlx").claims().await.unwrap();
     let options: sqlx::postgres::PgConnectOptions = url(pooler.port).parse().unwrap();
     let options = options.extra_float_digits(None);
     // More clients than the pool has sessions.
-    for _ in 0..4 {
+    for key in ["a", "b", "c", "d"] {
         let mut client = sqlx::PgConnection::connect_with(&options).await.unwrap();
         let mut transaction = client.begin().await.unwrap();
         leasehold_postgres::guard_sqlx(&mut transaction, &lease).await.unwrap();
+        jobs.push_in_sqlx(&mut transaction, key, "", PushOptions::new()).await.unwrap();
         transaction.commit().await.unwrap();
     }
 }

@@ -6,7 +6,7 @@ use std::process::Command;
 use std::sync::OnceLock;
 use std::time::Duration;
 
-use leasehold::{AcquireError, ListError};
+use leasehold::{AcquireError, Holder, ListError};
 use leasehold_postgres::tokio_postgres::Client;
 use leasehold_postgres::{connect, guard};
 use tokio::task::spawn_blocking;
@@ -239,21 +239,31 @@ async fn revision_6(name: &str, promise: Duration) -> (Process, String) {
 #[tokio::test(flavor = "multi_thread")]
 async fn permits_and_shared_leases_of_revision_6_exclude_new_ones_during_and_after_a_migration() {
     let (mut old, url) = revision_6("pools", AMPLE).await;
-    assert_eq!(["permit p", "shared r", "exclusive w"].map(|line| old.ask(line)), ["true"; 3]);
+    let lines = ["permit p", "permit full", "permit full", "shared r", "exclusive w"];
+    assert_eq!(lines.map(|line| old.ask(line)), ["true"; 5]);
+    let assert_excluded = async |me: &Holder| {
+        let errors = [
+            me.acquire("kept").if_free().await.err(),
+            me.permit("full", 2).if_free().await.err(),
+            me.shared("w").if_free().await.err(),
+            me.exclusive("w").if_free().await.err(),
+            me.exclusive("r").if_free().await.err(),
+        ];
+        assert!(
+            errors.iter().all(|it| matches!(it, Some(AcquireError::Held { .. }))),
+            "{errors:?}"
+        );
+    };
     // This one goes through the gate as well.
     let unmigrated = connect(&url).await.unwrap().holder("early", LONG);
     let migration = tokio::spawn(connect(&url).migrate().into_future());
     while !migration.is_finished() {
         assert_eq!(["shared w", "exclusive r"].map(|line| old.ask(line)), ["false"; 2]);
+        assert_excluded(&unmigrated).await;
     }
     let (new, admin) = (migration.await.unwrap().unwrap().holder("new", LONG), client(&url).await);
-    for me in [&unmigrated, &new] {
-        assert!(me.acquire("kept").if_free().await.is_err());
-        assert!(
-            me.shared("w").if_free().await.is_err() && me.exclusive("w").if_free().await.is_err()
-        );
-        assert!(me.exclusive("r").if_free().await.is_err());
-    }
+    assert_excluded(&unmigrated).await;
+    assert_excluded(&new).await;
     let (permit, reader) = (new.permit("p", 2).await.unwrap(), new.shared("r").await.unwrap());
     assert!(new.permit("p", 2).if_free().await.is_err());
     assert_eq!(old.ask("permit p"), "false");
@@ -261,7 +271,7 @@ async fn permits_and_shared_leases_of_revision_6_exclude_new_ones_during_and_aft
     // New requests wait for the old client, and hold back its later ones.
     let (next, writer) = (tokio::spawn(new.permit("p", 2)), tokio::spawn(new.exclusive("r")));
     until(&admin, "SELECT FROM leasehold.lease_waiters HAVING count(*) = 2").await;
-    assert_eq!(["shared r", "clear"].map(|line| old.ask(line)), ["false", "3"]);
+    assert_eq!(["shared r", "clear"].map(|line| old.ask(line)), ["false", "5"]);
     let _next = next.await.unwrap().unwrap();
     assert!(!writer.is_finished());
     let token = reader.token().into_inner();
