@@ -88,11 +88,14 @@ async fn kill_when(state: &'static str) {
         admin.batch_execute(&revoke).await.unwrap();
     }
     if ["draining", "closing"].contains(&state) {
-        // They outlast the promise in which the grace began.
+        // They outlast the promise in which the grace began, also in their holder's view.
+        let own = first.holder("first", LONG).acquire("own").await.unwrap();
+        drop(first.revoke("own", Duration::MAX));
         let renewed = format!("{rows} AND grace_ends IS NOT NULL AND expires > clock_timestamp()");
         until(&admin, &count(&renewed, 7)).await;
-        tokio::time::sleep(PROMISE).await;
+        tokio::time::sleep(PROMISE + PROMISE / 6).await;
         assert_eq!(admin.query(&count(&renewed, 7), &[]).await.unwrap().len(), 1, "{state}");
+        assert!(own.check().is_ok(), "{state}");
     }
     let (next, _shards) = take_all(&successor, "successor").await;
     drop((process, held));

@@ -10,12 +10,13 @@ use leasehold::{AcquireError, Unreachable};
 use leasehold_postgres::connect;
 use tokio::time::{sleep, timeout};
 
+use crate::logged;
 use crate::support::{DEADLINE, LONG, PASSWORD, Server, client, eventually, server, until};
 
 const PROMISE: Duration = Duration::from_secs(2);
 
-/// Begins and ends an outage of the role and the database called `NAME`.
-async fn everything_recovers_from(name: &str, begin: &str, end: &str) {
+/// Begins and ends an outage of the role and the database called `NAME`. `cause` is a part of the server's error.
+async fn everything_recovers_from([name, begin, end, cause]: [&str; 4]) {
     let (admin, url) = (server().client().await, server().database(name, "").await);
     let role = format!(
         "CREATE ROLE {name} LOGIN PASSWORD '{PASSWORD}'; GRANT CREATE ON DATABASE {name} TO {name}"
@@ -38,6 +39,10 @@ async fn everything_recovers_from(name: &str, begin: &str, end: &str) {
     let candidate = election.candidate("ann", LONG);
     let outage = async {
         assert_eq!(ann.acquire("now").if_free().await.unwrap_err(), AcquireError::Unreachable);
+        // On a slow server, the attempts so far may only have timed out.
+        let rejections = || logged::lines().iter().filter(|line| line.contains(cause)).count();
+        let before = rejections();
+        eventually(cause, async || rejections() > before).await;
         admin.batch_execute(&end.replace("NAME", name)).await.unwrap();
     };
     let all = async {
@@ -59,31 +64,34 @@ async fn everything_recovers_from(name: &str, begin: &str, end: &str) {
 async fn a_rejected_login_or_a_missing_privilege_is_an_outage_for_a_running_client() {
     let password = format!("ALTER ROLE NAME PASSWORD '{PASSWORD}'");
     let outages = [
-        ("no_login", "ALTER ROLE NAME NOLOGIN", "ALTER ROLE NAME LOGIN"),
-        ("rotated", "ALTER ROLE NAME PASSWORD 'other'", &password),
-        (
+        ["no_login", "ALTER ROLE NAME NOLOGIN", "ALTER ROLE NAME LOGIN", r#"role "no_login""#],
+        ["rotated", "ALTER ROLE NAME PASSWORD 'other'", &password, r#"user "rotated""#],
+        [
             "closed",
             "UPDATE pg_database SET datallowconn = false WHERE datname = 'NAME'",
             "ALTER DATABASE NAME ALLOW_CONNECTIONS true",
-        ),
-        (
+            r#"database "closed""#,
+        ],
+        [
             "no_connect",
             "REVOKE CONNECT ON DATABASE NAME FROM PUBLIC",
             "GRANT CONNECT ON DATABASE NAME TO PUBLIC",
-        ),
-        (
+            r#"database "no_connect""#,
+        ],
+        [
             "read_only",
             "ALTER DATABASE NAME SET default_transaction_read_only = on",
             "ALTER DATABASE NAME RESET ALL",
-        ),
-        (
+            "is read-only",
+        ],
+        [
             "no_table",
             "REVOKE ALL ON leasehold.lease FROM NAME",
             "GRANT ALL ON leasehold.lease TO NAME",
-        ),
+            "denied for table lease",
+        ],
     ];
-    let all = outages.map(|(name, begin, end)| everything_recovers_from(name, begin, end));
-    futures_util::future::join_all(all).await;
+    futures_util::future::join_all(outages.map(everything_recovers_from)).await;
 }
 
 #[tokio::test]

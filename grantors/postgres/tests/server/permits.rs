@@ -110,7 +110,8 @@ async fn each_request_of_a_burst_is_one_message_and_none_waits() {
             && readers.iter().all(Result::is_ok)
             && writers.iter().all(Result::is_ok)
     );
-    assert_eq!(*sent.lock().unwrap(), 64 + 64 + 10);
+    let sent = *sent.lock().unwrap();
+    assert_eq!(sent, 64 + 64 + 10);
     let state = "SELECT (SELECT is_called FROM burst.waiter_place_seq), count(*) FROM burst.lease WHERE key ~ '^shared/[0-9]'";
     let state = server().client().await.query_one(state, &[]).await.unwrap();
     assert_eq!(
@@ -136,7 +137,12 @@ async fn readers_behind_a_writer_enter_together() {
         );
         until(&admin, &format!("SELECT FROM {schema}.waiter HAVING count(*) = 64")).await;
         drop(writer);
-        assert!(readers.join_all().await.iter().all(Result::is_ok));
+        let readers = readers.join_all().await;
+        assert!(readers.iter().all(Result::is_ok));
+        let commits =
+            format!("SELECT DISTINCT xmin::text FROM {schema}.lease WHERE id IS NOT NULL");
+        let commits = admin.query(&commits, &[]).await.unwrap().len();
+        assert!(commits <= 48, "{schema}: 64 readers took {commits} transactions");
         let left = format!(
             "SELECT id FROM {schema}.lease_slot_request UNION SELECT id FROM {schema}.lease_request"
         );

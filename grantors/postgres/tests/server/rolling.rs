@@ -336,7 +336,7 @@ async fn a_client_of_revision_6_shares_its_queue_after_a_migration() {
         [OK, "claimed", OK]
     );
     let jobs = connect(&url).name_space("jobs").migrate().claims().await.unwrap();
-    let job = jobs.worker("new", LONG).next().await.unwrap();
+    let job = jobs.worker("new", LONG).next().timeout(DEADLINE).await.unwrap();
     assert_eq!((job.key(), &*job.item()), ("ready", "from old"));
     jobs.push("new", "").await.unwrap();
     assert_eq!(["next", "finish new", "finish claimed"].map(|line| old.ask(line)), ["new", OK, OK]);
