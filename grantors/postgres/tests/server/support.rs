@@ -43,7 +43,9 @@ password_encryption = 'scram-sha-256'
 
 /// Returns the path of a server binary. `LEASEHOLD_POSTGRES_BIN` selects the folder of PostgreSQL's.
 pub(crate) fn program(name: &str) -> PathBuf {
-    if let Some(folder) = env::var_os("LEASEHOLD_POSTGRES_BIN").filter(|_| name != "pgbouncer") {
+    // `psql` is the oracle for connection parameters, some of which its version 12 lacks.
+    let is_selected = !["pgbouncer", "psql"].contains(&name);
+    if let Some(folder) = env::var_os("LEASEHOLD_POSTGRES_BIN").filter(|_| is_selected) {
         return Path::new(&folder).join(name);
     }
     let installed = fs::read_dir("/usr/lib/postgresql").into_iter().flatten().flatten();
