@@ -32,8 +32,7 @@ fn no_ends_are_kept_for_a_reader_that_is_gone() {
     for _ in 0..2 {
         drop(ann.acquire(key.clone()).wait().unwrap());
     }
-    // The table has a key, and so has this test.
-    assert_eq!(Arc::strong_count(&key), 2);
+    assert_eq!(Arc::strong_count(&key), 1);
 }
 
 #[test]

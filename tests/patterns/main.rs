@@ -10,4 +10,5 @@ mod reads;
 mod registry;
 mod remote;
 mod shards;
+#[cfg(not(leasehold_tiny))]
 mod values;
