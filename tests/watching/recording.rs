@@ -126,8 +126,7 @@ fn every_recording_has_all_and_ends_with_its_last_clone() {
     drop(me.acquire(key.clone()).wait().unwrap());
     assert_eq!((spans(&clone).len(), spans(&two).len()), (2, 2));
     drop((clone, two));
-    // The table has a key, and so has this test.
-    assert_eq!(Arc::strong_count(&key), 2);
+    assert_eq!(Arc::strong_count(&key), 1);
 }
 
 #[test]
