@@ -77,9 +77,9 @@ async fn closing_hands_the_shards_over_although_the_member_is_not_polled() {
         let mut idle = group.member("ann", LONG);
         let shard = idle.recv_async().await.unwrap();
         if space == "closed group" {
-            drop(group.close())
+            drop(group.close());
         } else {
-            drop(here.close())
+            drop(here.close());
         }
         drop(shard);
         let mut next = Shards::on(&there, "a", 16).await.unwrap().member("bob", LONG);
