@@ -82,7 +82,8 @@ impl Run {
         let (start, mut best) = (Instant::now(), self.sizes.map(&time));
         let scales = |[small, large]: [Duration; 2]| large <= small * GROWTH_MAX;
         for run in 1..if self.is_smoke_test { 1 } else { 10 } {
-            if run >= 3 && scales(best) || start.elapsed().as_secs() >= 5 {
+            let secs = start.elapsed().as_secs();
+            if scales(best) && (run >= 3 || secs >= 1) || secs >= 30 {
                 break;
             }
             best = [0, 1].map(|size| best[size].min(time(self.sizes[size])));
