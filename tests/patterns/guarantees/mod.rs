@@ -307,15 +307,19 @@ fn reports_show_the_holder_its_waiters_and_each_end() {
 
 #[test]
 fn reports_leave_out_a_lease_that_expired_unnoticed() {
-    check_all_but(&[Kind::Claim], |it| {
-        let _hung = it.acquire("ann");
-        it.pass(SECOND * 5);
-        let stats = it.base.stats();
-        assert!(stats.held >= 1 && stats.longest_held == Some(SECOND * 5), "{stats:?}");
-        it.jump(TERM * 100);
-        let stats = it.base.stats();
-        assert!(stats.expirations >= 1, "{stats:?}");
-        assert_eq!((stats.held, stats.longest_held), (0, None));
-        assert_eq!(it.base.watch()().holdings, []);
-    });
+    // A renewal stores the time of the grant, which then outlives the lease.
+    for renews in [false, true] {
+        check_all_but(&[Kind::Claim], |it| {
+            let mut hung = it.acquire("ann");
+            it.pass(TERM / 2);
+            assert!(!renews || hung.renew().is_ok());
+            let stats = it.base.stats();
+            assert!(stats.held >= 1 && stats.longest_held == Some(TERM / 2), "{stats:?}");
+            it.jump(TERM * 100);
+            let stats = it.base.stats();
+            assert!(stats.expirations >= 1, "{stats:?}");
+            assert_eq!((stats.held, stats.longest_held), (0, None));
+            assert_eq!(it.base.watch()().holdings, []);
+        });
+    }
 }
