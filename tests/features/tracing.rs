@@ -183,3 +183,19 @@ fn a_request_that_closes_a_circle_names_all_of_it() {
         [format!("WARN holders wait for each other: holder=\"cid\" circle={circle:?}")]
     );
 }
+
+/// Without the limit, queueing n requests in a chain would take quadratic time.
+#[test]
+fn the_search_for_a_circle_follows_at_most_256_requests() {
+    for (length, expected) in [(250, 1), (260, 0)] {
+        let events = events(|world| {
+            let holders = Vec::from_iter((0..length).map(|_| world.holder("link")));
+            let links = || holders.iter().zip(0..);
+            let _leases = Vec::from_iter(links().map(|(it, key)| it.acquire(key).wait().unwrap()));
+            let next = links().map(|(it, key)| Task::waiting(it.acquire((key + 1) % length)));
+            let _waiting = Vec::from_iter(next);
+            assert_eq!(world.leases.deadlocks().len(), 1);
+        });
+        assert_eq!(events.len(), expected, "in a circle of {length}");
+    }
+}
