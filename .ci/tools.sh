@@ -2,12 +2,14 @@
 # shellcheck shell=bash disable=SC2154
 cache=${LEASEHOLD_TOOLS:-${XDG_CACHE_HOME:-$HOME/.cache}/leasehold}
 
-# Only downloads have a timeout: an interrupted installation leaves the packages unusable.
-apt_install() {
+# Only downloads have a timeout: an interrupted installation leaves the packages unusable. Steps take turns.
+apt_install() (
+    exec 9>"$scratch/apt.lock"
+    flock 9
     timeout 300 apt-get update
     timeout 600 apt-get install --yes --download-only "$@"
-    DEBIAN_FRONTEND=noninteractive apt-get install --yes "$@" </dev/null
-}
+    DEBIAN_FRONTEND=noninteractive apt-get install --yes "$@" </dev/null 9>&-
+)
 
 # The feature `native-tls` links to OpenSSL.
 need_openssl() {
