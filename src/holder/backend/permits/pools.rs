@@ -53,7 +53,7 @@ impl<K> Deref for PoolKey<K> {
     }
 }
 
-/// One key's semaphore or read-write lock. It exists while it has a holder.
+/// One key's semaphore or read-write lock. It exists while it has a holder, or as its shard's [spare](Pools::retire).
 pub(super) struct Pool<K> {
     pub(super) key: PoolKey<K>,
     pub(super) at: Address,
@@ -146,14 +146,16 @@ pub(super) struct Pools<K> {
     buckets: Vec<usize>,
     /// The serial of the newest pool.
     serials: u64,
+    /// The only index whose pool may have no holder.
+    spare: usize,
 }
 
 impl<K: Clone> Pools<K> {
     pub(super) fn new() -> Self {
-        Self { slab: Slab::new(), buckets: vec![NONE; 8], serials: 0 }
+        Self { slab: Slab::new(), buckets: vec![NONE; 8], serials: 0, spare: NONE }
     }
 
-    /// Frees the memory of a table that has no pools. A lookup may be between two rounds, so the serials go on.
+    /// Frees the memory of a table that has no pool but the spare. A lookup may be between two rounds, so the serials go on.
     pub(super) fn shrink(&mut self) {
         *self = Self { serials: self.serials, ..Self::new() };
     }
@@ -217,6 +219,19 @@ impl<K: Clone> Pools<K> {
         }
     }
 
+    /// Keeps a pool that has lost its last holder as the spare, so that a recurring key is not inserted again. Returns
+    /// the key of the pool that was removed instead: the former spare, or this one.
+    #[inline(always)]
+    pub(super) fn retire(&mut self, index: usize) -> Option<PoolKey<K>> {
+        // A user's key may own resources, and a crowd would hand out its slots in another order than a new pool.
+        let Pool { key: PoolKey::Standard(_), crowd: None, .. } = self.slab[index] else {
+            return Some(self.remove(index));
+        };
+        let former = core::mem::replace(&mut self.spare, index);
+        let is_idle = former != index && self.slab.get(former).is_some_and(|it| !it.is_held());
+        is_idle.then(|| self.remove(former))
+    }
+
     /// Removes a pool, and returns its key.
     #[inline(always)]
     pub(super) fn remove(&mut self, index: usize) -> PoolKey<K> {
@@ -229,5 +244,27 @@ impl<K: Clone> Pools<K> {
         }
         *link = pool.next;
         pool.key
+    }
+}
+
+#[cfg(all(test, not(any(leasehold_loom, leasehold_shuttle))))]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn only_the_last_idle_pool_is_kept() {
+        let at = |key| Address { hash: Hash::from_bits(key), is_permit: true };
+        let mut pools = Pools::new();
+        let [a, b, c] = [1, 2, 3].map(|key| pools.insert(at(key), PoolKey::Standard(key)));
+        let custom = pools.insert(at(4), PoolKey::Custom(Arc::new(4)));
+        let retire = |pools: &mut Pools<u64>, index| pools.retire(index).map(|key| *key);
+        assert_eq!(
+            [a, a, custom, b].map(|it| retire(&mut pools, it)),
+            [None, None, Some(4), Some(1)]
+        );
+        // The spare has a holder again.
+        pools.slab[b].newest_grant = 0;
+        assert_eq!(retire(&mut pools, c), None);
+        assert_eq!([1, 2, 3].map(|key| pools.find(at(key), |_| true)), [None, Some(b), Some(c)]);
     }
 }

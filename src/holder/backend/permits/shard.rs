@@ -199,8 +199,8 @@ impl<K: Clone> Shard<K> {
         iter::successors(entry(self.pools.slab[pool].newest_grant), move |it| entry(it.1.older))
     }
 
-    /// Releases a live grant for which nobody waits, and returns the key if that was its last holder. Returns `None` if
-    /// nothing has changed.
+    /// Releases a live grant for which nobody waits, and returns a key to drop after the lock, if any. Returns `None`
+    /// if nothing has changed.
     #[inline(always)]
     pub(super) fn try_release(&mut self, lease: &Seated) -> Option<Option<PoolKey<K>>> {
         let pool = self.find(lease).filter(|(it, _)| !it.is_expired)?.0.pool;
@@ -209,7 +209,7 @@ impl<K: Clone> Shard<K> {
         }
         self.remove(lease.seat.index as usize);
         self.stats.releases += 1;
-        Some(if self.pools.slab[pool].is_held() { None } else { Some(self.pools.remove(pool)) })
+        Some(if self.pools.slab[pool].is_held() { None } else { self.pools.retire(pool) })
     }
 
     /// Removes a grant. Returns its pool, which the caller [serves](Self::serve) next.
