@@ -361,6 +361,8 @@ impl<K: Key> Lease<K> {
 
     fn end_seen(self) -> Result<(), Lost> {
         if self.tenure.end_plainly().is_some() {
+            // SAFETY: the lease is neither used nor dropped after this.
+            unsafe { ManuallyDrop::new(self).leave_after(|tenure| drop(Release(tenure))) };
             return Ok(());
         }
         match give_up(&self.tenure) {
@@ -382,22 +384,40 @@ fn give_up<K: Key>(tenure: &Tenure<K>) -> Option<Cause> {
 impl<K: Key> Drop for Lease<K> {
     #[inline]
     fn drop(&mut self) {
-        // SAFETY: the field is not used again after `true`, and is never dropped.
-        if !unsafe { self.tenure.release_unseen() } {
-            self.release_seen();
+        // SAFETY: the field is not used again after `true` or `release_seen`, and is never dropped.
+        unsafe {
+            if !self.tenure.release_unseen() {
+                self.release_seen();
+            }
         }
     }
 }
 
 impl<K: Key> Lease<K> {
     /// Does the work of `drop` for a lease that is not short, or that another thread knows.
+    ///
+    /// # Safety
+    ///
+    /// As for [`leave_after`](Self::leave_after).
     #[inline(never)]
-    fn release_seen(&mut self) {
+    unsafe fn release_seen(&mut self) {
+        let release = |tenure: &Tenure<K>| match tenure.end_plainly() {
+            Some(lease) => tenure.holder.keeper().release(lease),
+            None => release_slow(tenure),
+        };
+        // SAFETY: by the contract.
+        unsafe { self.leave_after(release) };
+    }
+
+    /// Calls `release`, and then drops the reference to the tenure, also if that call panics.
+    ///
+    /// # Safety
+    ///
+    /// The lease is neither used nor dropped again.
+    #[inline(always)]
+    unsafe fn leave_after(&mut self, release: impl FnOnce(&Tenure<K>)) {
         let leave = Leave(&mut self.tenure);
-        match leave.0.end_plainly() {
-            Some(lease) => leave.0.holder.keeper().release(lease),
-            None => release_slow(leave.0),
-        }
+        release(leave.0);
         // By hand, as the compiler does not inline a destructor that unwinding needs too.
         // SAFETY: as in `Leave`, which is disarmed.
         unsafe { ManuallyDrop::take(ManuallyDrop::new(leave).0) }.leave();
