@@ -135,6 +135,20 @@ struct State<K> {
     count: u64,
     /// The process does not run: answers wait.
     is_paused: bool,
+    /// How many messages are being delivered.
+    deliveries: usize,
+}
+
+/// A delivery causes further messages, which are delivered within it. This bounds that recursion.
+const DELIVERIES_MAX: usize = 64;
+
+/// Counts a delivery until it returns or panics.
+struct Delivery<'a, K>(&'a Mutex<State<K>>);
+
+impl<K> Drop for Delivery<'_, K> {
+    fn drop(&mut self) {
+        self.0.lock().deliveries -= 1;
+    }
 }
 
 /// A message on the network, in either direction.
@@ -214,12 +228,18 @@ impl<K: Send + Sync + 'static> Network<K> {
     fn run(&self) {
         loop {
             let now = self.clock.now();
-            // A statement of its own, so that the lock is free afterwards.
-            let next = self.state.lock().next(now);
-            match next {
-                Some(Packet::Request(request)) => self.grantor.submit(request),
-                Some(Packet::Answer(message, answer)) => message.deliver(answer),
-                None => return,
+            let mut state = self.state.lock();
+            // Each of those calls looks for more messages after its delivery.
+            if state.deliveries == DELIVERIES_MAX {
+                return;
+            }
+            let Some(packet) = state.next(now) else { return };
+            state.deliveries += 1;
+            drop(state);
+            let _delivery = Delivery(&self.state);
+            match packet {
+                Packet::Request(request) => self.grantor.submit(request),
+                Packet::Answer(message, answer) => message.deliver(answer),
             }
         }
     }
@@ -287,6 +307,7 @@ impl<K: Send + Sync + 'static> Faults<K> {
             in_transit: BTreeMap::new(),
             count: 0,
             is_paused: false,
+            deliveries: 0,
         };
         let network = Arc::new_cyclic(|own: &Weak<Network<K>>| Network {
             grantor: Box::new(grantor),

@@ -120,6 +120,18 @@ fn one_holder_can_be_cut_off() {
     assert!(cluster.wait(ann, timing().promise()).unwrap().is_ok());
 }
 
+#[test]
+fn a_large_backlog_arrives_without_overflowing_the_stack() {
+    let cluster = Cluster::<u64>::new(timing(), 1);
+    let (here, there) = (cluster.process(), cluster.process());
+    let (ann, bob) = (here.leases().holder("ann", TERM), there.leases().holder("bob", TERM));
+    let leases = Vec::from_iter((0..2_000).map(|key| ann.acquire(key).wait().unwrap()));
+    here.faults().set(Trouble::blocked());
+    drop(leases);
+    here.faults().set(Trouble::none());
+    assert!((0..2_000).all(|key| bob.acquire(key).if_free().wait().is_ok()));
+}
+
 /// A grantor that answers when the test does.
 #[derive(Clone, Default)]
 struct ByHand(Arc<Mutex<Vec<Request<u64>>>>);
