@@ -1,12 +1,27 @@
 //! Seeds and random choices for simulations.
 
 use std::env;
+use std::fmt::Debug;
 use std::panic::{AssertUnwindSafe, catch_unwind};
+use std::str::FromStr;
 use std::time::Duration;
 
 /// Returns whether `LEASEHOLD_FULL=1` selects the long runs.
 pub fn full() -> bool {
     env::var_os("LEASEHOLD_FULL").is_some_and(|value| value == "1")
+}
+
+fn number<T: FromStr<Err: Debug>>(name: &str) -> Option<T> {
+    env::var(name).ok().map(|text| text.parse().expect(name))
+}
+
+/// Returns how often to repeat a test: `quick`, or in a long run `long`. `LEASEHOLD_SEEDS` lowers that towards `quick`.
+pub fn rounds<T: FromStr<Err: Debug> + Ord>(quick: T, long: T) -> T {
+    match number::<T>("LEASEHOLD_SEEDS") {
+        _ if !full() => quick,
+        Some(most) => most.clamp(quick, long),
+        None => long,
+    }
 }
 
 /// Runs a short schedule with 1,000 seeds, or 100,000 in a long run.
@@ -16,9 +31,8 @@ pub fn for_each_seed(schedule: impl Fn(u64)) {
 
 /// Runs a schedule with `count` seeds, at most `LEASEHOLD_SEEDS`, or only with `LEASEHOLD_SEED`. A failure names its seed.
 pub fn for_seeds(count: u64, schedule: impl Fn(u64)) {
-    let number = |name| env::var(name).ok().map(|text| text.parse::<u64>().expect(name));
     let count = number("LEASEHOLD_SEEDS").map_or(count, |most| count.min(most));
-    for seed in number("LEASEHOLD_SEED").map_or(0..count, |seed| seed..seed + 1) {
+    for seed in number::<u64>("LEASEHOLD_SEED").map_or(0..count, |seed| seed..seed + 1) {
         let run = catch_unwind(AssertUnwindSafe(|| schedule(seed)));
         assert!(run.is_ok(), "run it again with LEASEHOLD_SEED={seed}");
     }

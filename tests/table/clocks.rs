@@ -165,7 +165,7 @@ fn inv_18_a_clock_that_falls_by_half_its_range_leaves_room_for_new_keys() {
 /// Under a clock that jumps both ways, by microseconds to weeks, tokens rise and no lost lease comes back.
 #[test]
 fn inv_18_a_clock_that_jumps_at_random_revives_nothing() {
-    for seed in 0..if full() { 5_000 } else { 50 } {
+    for seed in 0..rounds(50, 5_000) {
         let mut rng = Rng::with_seed(seed);
         let (table, clock) = table();
         let mut newest = [0; 8];

@@ -170,7 +170,7 @@ impl Model {
 #[test]
 fn inv_45_each_grant_has_one_end_and_it_is_that_of_the_model() {
     let only = std::env::var("LEASEHOLD_SEED").ok().and_then(|seed| seed.parse::<u64>().ok());
-    let seeds = if full() { 0..3000 } else { 0..60 };
+    let seeds = 0..rounds(60, 3000);
     let mut causes = HashSet::new();
     for seed in only.map_or(seeds, |seed| seed..seed + 1) {
         let listened = Arc::default();
@@ -412,7 +412,7 @@ fn a_subscription_may_be_dropped_while_ends_are_reported() {
                 }
             });
         }
-        for round in 0..if full() { 20_000 } else { 500 } {
+        for round in 0..rounds(500, 20_000) {
             let mut ends = table.subscribe(1 + round % 5).unwrap();
             for _ in 0..round % 7 {
                 let _ = ends.try_recv();
@@ -472,7 +472,7 @@ fn race(seed: u64) {
 
 #[test]
 fn racing_threads_leave_one_end_for_each_grant() {
-    for seed in 0..if full() { 50 } else { 3 } {
+    for seed in 0..rounds(3, 50) {
         race(seed);
     }
 }

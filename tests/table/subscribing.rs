@@ -102,7 +102,7 @@ fn a_thread_may_wait_in_other_tables_and_after_the_listener() {
 #[test]
 fn no_release_is_missed_after_a_subscription() {
     const THREADS: u64 = 3;
-    for round in 0..if full() { 20_000 } else { 100 } {
+    for round in 0..rounds(100, 20_000) {
         let table: LeaseTable<u64> =
             LeaseTable::builder().shards(1).sweep_by_hand().build().unwrap();
         let (subscribed, granted) = (AtomicBool::new(false), AtomicU64::new(0));
@@ -164,7 +164,7 @@ fn subscriptions_end_when_the_last_lease_of_a_closed_table_is_over() {
 /// Also the ends of leases that other threads release or acquire while the table is closed.
 #[test]
 fn every_end_was_reported_when_the_subscriptions_are_over() {
-    for round in 0..if full() { 20_000 } else { 100 } {
+    for round in 0..rounds(100, 20_000) {
         let table: LeaseTable<u64> =
             LeaseTable::builder().shards(1).sweep_by_hand().build().unwrap();
         let mut ends = table.subscribe(100_000).unwrap();

@@ -210,7 +210,7 @@ fn inv_39_a_lease_keeps_the_table_and_ends_it() {
 
 #[test]
 fn inv_40_a_table_that_is_dropped_at_once_leaves_no_thread() {
-    for round in 0..if full() { 5000 } else { 300 } {
+    for round in 0..rounds(300, 5000) {
         let table = swept("t-at-once").build().unwrap();
         if round % 3 == 0 {
             std::mem::forget(table.try_acquire(&1, holder(1), DAY).unwrap());

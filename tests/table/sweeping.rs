@@ -102,7 +102,7 @@ fn inv_22_leases_that_are_no_longer_renewed_are_reported_a_tick_late() {
 
 #[test]
 fn inv_22_sweeps_that_come_when_they_are_due_are_a_tick_late() {
-    for seed in 0..if full() { 2000 } else { 12 } {
+    for seed in 0..rounds(12, 2000) {
         drive_by_next_in(seed, 1);
         drive_by_next_in(seed, 16);
     }

@@ -94,7 +94,7 @@ fn inv_45_random_waiting_does_what_plain_queues_do() {
 /// Fewer and longer runs, in which stamps run out and pages fill.
 #[test]
 fn inv_45_long_schedules_do_too() {
-    for seed in 0..if full() { 1000 } else { 20 } {
+    for seed in 0..rounds(20, 1000) {
         run(1_000_000 + seed, 3000, |_, _| {});
     }
 }
