@@ -161,7 +161,7 @@ fn gaps_in_table(sources: &[Source], results: &str, page: &str) -> Vec<String> {
             "the tables are not those of the source: `cargo run -p tools --bin orderings -- --page`".into(),
         );
     }
-    let reason = "no model fails without it: write one, or the reason into";
+    let reason = "no model is known to fail without it: run `orderings`, write a model, or put the reason into";
     problems.extend(known.unexplained().map(|open| format!("{open}: {reason} {}", results::PATH)));
     problems
 }
@@ -176,8 +176,10 @@ fn every_atomic_operation_is_in_the_table() {
     sources.pop();
     let unknown = format!("{results}src/z.rs\n  f a.load, acquire: no model fails in 5 s\n");
     assert_eq!(gaps_in_table(&sources, &unknown, &page).len(), 1);
-    let unexplained = Results::parse("src/a.rs\n  f a.load, acquire: no model makes it\n");
-    assert_eq!(unexplained.unexplained().count(), 1);
+    for verdict in ["no model makes it", "not tried"] {
+        let results = Results::parse(&format!("src/a.rs\n  f a.load, acquire: {verdict}\n"));
+        assert_eq!(results.unexplained().count(), 1);
+    }
 }
 
 // ---- leftovers -----------------------------------------------------------------------------------

@@ -105,11 +105,11 @@ impl Results {
         part != "seqcst" && whole.is_some_and(|whole| matches!(whole.verdict, Verdict::Fails(_)))
     }
 
-    /// Returns the orderings without which no model fails, though that has no reason yet.
+    /// Returns the orderings that have neither a model that fails without them nor a reason, also if they were not tried.
     pub(crate) fn unexplained(&self) -> impl Iterator<Item = String> {
         let is_open = |(key, outcome): &(&Weakening, &Outcome)| {
             outcome.reason.is_empty()
-                && matches!(outcome.verdict, Verdict::Passes(_) | Verdict::Unreached)
+                && !matches!(outcome.verdict, Verdict::Fails(_))
                 && !self.is_settled(key)
         };
         let open = self.0.iter().filter(is_open);
