@@ -17,7 +17,7 @@ use crate::error::{Held, TryAcquireError};
 use crate::holder::error::{AcquireError, Cause, RevokeError, Unreachable};
 use crate::holder::grant::Grant;
 use crate::holder::reply::Reply;
-use crate::holder::role::Mode;
+use crate::holder::role::{Mode, Role};
 use crate::holder::short::index::{Occupant, ShortIndex};
 use crate::holder::state::backend::{
     Backend, Control, Options, Place, Queue, Queues, Source, Turn,
@@ -196,6 +196,18 @@ impl<K: Key, S: BuildHasher + Send + Sync + 'static, C: Clock> Engine<K, S, C> {
     }
 }
 
+/// Waits for the end of a lease in the table that no holder has, as [`end_of_unheld`] does.
+fn end_in_table<K: Key>(
+    leases: &LeasesState<K>,
+    key: K,
+    token: Token,
+    request: Option<Tenure<K>>,
+) -> Reply<Result<(), RevokeError>> {
+    let table = leases.control.clone();
+    let remaining = move || Some(table.inspect(&key).filter(|it| it.token == token)?.remaining);
+    end_of_unheld(leases.time.clone(), remaining, request)
+}
+
 impl<K: Key, S: BuildHasher + Send + Sync + 'static, C: Clock> Backend<K> for Engine<K, S, C> {
     fn first_try(&self, own: &Tenure<K>, cell: &mut MaybeUninit<Grant>) -> FirstTry {
         if let (Some(index), Some(spot)) = (&own.holder.leases.short, own.spot()) {
@@ -285,6 +297,20 @@ impl<K: Key, S: BuildHasher + Send + Sync + 'static, C: Clock> Backend<K> for En
                 waiters.iter().filter_map(|waiter| leases.name(waiter.holder, key)).collect();
         }
     }
+
+    fn revoke_uncollected(
+        &self,
+        leases: &LeasesState<K>,
+        grace: Duration,
+    ) -> Vec<Reply<Result<(), RevokeError>>> {
+        let revoke = |request: Tenure<K>| {
+            let found = self.inspect(&request.key).filter(|it| it.holder == Some(request.id()))?;
+            self.revoke_unclaimed(&request, &found, grace)
+                .then(|| end_in_table(leases, request.key.clone(), found.token, Some(request)))
+        };
+        let requests = leases.tenures().into_iter().filter(Tenure::is_asking);
+        requests.filter(|it| it.role() == Role::Plain).filter_map(revoke).collect()
+    }
 }
 
 impl<K: Key, S: BuildHasher + Send + Sync + 'static, C: Clock> Control<K> for Engine<K, S, C> {
@@ -331,11 +357,7 @@ impl<K: Key, S: BuildHasher + Send + Sync + 'static, C: Clock> Control<K> for En
                 }
             };
             if is_revoked {
-                let table = leases.control.clone();
-                let remaining = move || {
-                    Some(table.inspect(&key).filter(|it| it.token == found.token)?.remaining)
-                };
-                return end_of_unheld(leases.time.clone(), remaining, tenure);
+                return end_in_table(leases, key, found.token, tenure);
             }
         }
         Reply::new(async { Err(RevokeError::NotHeld) })
@@ -346,9 +368,13 @@ impl<K: Key, S: BuildHasher + Send + Sync + 'static, C: Clock> Control<K> for En
         leases: &LeasesState<K>,
         grace: Duration,
     ) -> Vec<Reply<Result<(), RevokeError>>> {
+        // These first, so that a lease that is collected meanwhile is found held.
+        let mut replies =
+            Vec::from_iter(leases.backends().flat_map(|it| it.revoke_uncollected(leases, grace)));
         let revoked =
             leases.tenures().into_iter().filter(|it| it.held().is_some() && it.revoke(grace));
-        revoked.map(end_of).collect()
+        replies.extend(revoked.map(end_of));
+        replies
     }
 
     fn close(&self, leases: &LeasesState<K>) {

@@ -144,6 +144,15 @@ pub(crate) trait Backend<K: Key>: Send + Sync {
         Vec::new()
     }
 
+    /// Revokes the leases that were handed to requests of these leases, which have not been polled since.
+    fn revoke_uncollected(
+        &self,
+        _: &LeasesState<K>,
+        _grace: Duration,
+    ) -> Vec<Reply<Result<(), RevokeError>>> {
+        Vec::new()
+    }
+
     /// Returns the metrics that [`Control::stats`] does not include.
     fn stats(&self) -> Stats {
         Stats::default()

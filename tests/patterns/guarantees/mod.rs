@@ -212,11 +212,14 @@ const GRANTED_ON_POLL: [Kind; 3] = [Kind::Claim, Kind::ClaimOnLeases, Kind::Shar
 
 #[test]
 fn a_lease_that_was_handed_over_can_be_revoked_before_it_is_collected() {
-    for grace in [SECOND * 5, TERM * 2] {
+    let revocations: [fn(&Subject, Duration); 2] =
+        [|it, grace| drop((it.revoke)(grace)), |it, grace| it.base.revoke_all(grace)];
+    for (revoke, grace) in revocations.into_iter().flat_map(|it| [(it, SECOND * 5), (it, TERM * 2)])
+    {
         check_all_but(&GRANTED_ON_POLL, |it| {
             let (first, mut second, third) = (it.acquire("ann"), it.queue("bob"), it.queue("cy"));
             drop(first);
-            drop((it.revoke)(grace));
+            revoke(it, grace);
             runs_out(it, granted(&mut second), third, grace);
         });
     }

@@ -98,19 +98,19 @@ impl<K: Key> LocalSlots<K> {
     /// Revokes a grant that no holder of these leases has: its request was not polled yet, or is of other `Leases`.
     fn revoke_unheld(
         &self,
-        (at, index, serial): (Address, usize, u64),
+        (shard, index, serial): (u16, usize, u64),
         request: Option<Tenure<K>>,
         grace: Duration,
     ) -> Option<Reply<Result<(), RevokeError>>> {
         let grace = self.time.ticks_at_most(grace);
-        self.update(at.shard(), |shard, now, deferred| {
+        self.update(shard, |shard, now, deferred| {
             shard.revoke((index, serial), now, grace, deferred)
         })?;
         // The request may be about to return the lease: the work is to learn of it at once, too.
         request.iter().for_each(Tenure::report_end);
         let slots = self.share();
         let remaining = move || {
-            let deadline = slots.lock(at.shard()).by_serial(index, serial)?.deadline;
+            let deadline = slots.lock(shard).by_serial(index, serial)?.deadline;
             Some(slots.time.rate().duration_floor(deadline.checked_sub(slots.time.now())?))
         };
         Some(end_of_unheld(self.time.clone(), remaining, request))
@@ -268,7 +268,7 @@ impl<K: Key> Backend<K> for LocalSlots<K> {
             leases, key, &grant,
         ) {
             Some(held) if held.granted().is_some() => held.revoke(grace).then(|| end_of(held)),
-            request => self.revoke_unheld((at, index, grant.serial), request, grace),
+            request => self.revoke_unheld((at.shard(), index, grant.serial), request, grace),
         };
         let mut last = Vec::new();
         loop {
@@ -280,6 +280,22 @@ impl<K: Key> Backend<K> for LocalSlots<K> {
                 return replies;
             }
         }
+    }
+
+    fn revoke_uncollected(
+        &self,
+        leases: &LeasesState<K>,
+        grace: Duration,
+    ) -> Vec<Reply<Result<(), RevokeError>>> {
+        let grants_of = |shard| {
+            let place = |(index, grant): (_, &Seating)| ((shard, index, grant.serial), grant.id);
+            Vec::from_iter(self.lock(shard).grants.iter().map(place))
+        };
+        // If the id was reused, the grant is gone, and its serial matches nothing.
+        let revoke = |(place, id)| {
+            self.revoke_unheld(place, Some(leases.tenure(id).filter(Tenure::is_asking)?), grace)
+        };
+        (0..SHARDS).flat_map(grants_of).filter_map(revoke).collect()
     }
 
     fn stats(&self) -> Stats {
