@@ -611,12 +611,12 @@ impl<K: Key, T> State<K, T> {
     }
 
     /// Schedules the next look at a claim after some time, if it is the current one and its result is not being handed
-    /// on.
+    /// on. The queue is not told when a revocation shortens a long grace, so it looks at least every 1.25 terms.
     pub(super) fn look_at_after(&mut self, id: ClaimId, time: u64) {
-        if self.claimed(id).is_some_and(|claimed| claimed.due < u64::MAX) {
-            // By the time of the queue, which never goes back: a clock may.
-            self.look_at(id, self.now.saturating_add(time));
-        }
+        let Some(claimed) = self.claimed(id).filter(|it| it.due < u64::MAX) else { return };
+        let time = time.min(claimed.term.saturating_add(claimed.term.div_ceil(4)));
+        // By the time of the queue, which never goes back: a clock may.
+        self.look_at(id, self.now.saturating_add(time));
     }
 
     /// Returns whether the worker of a claim, which has released its lease, may still be about to end the claim. It has

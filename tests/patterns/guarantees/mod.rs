@@ -207,6 +207,19 @@ fn revoke_all_reaches_the_lease_and_a_second_grace_only_shortens() {
     });
 }
 
+#[test]
+fn a_long_grace_that_is_cut_short_frees_the_resource_within_a_term_and_a_quarter() {
+    check_all_but(&[Kind::Claim], |it| {
+        let (_hung, mut waiter) = (it.acquire("ann"), it.queue("bob"));
+        it.base.revoke_all(TERM * 100);
+        it.pass(TERM * 2);
+        assert!(waiter.run().is_none());
+        it.base.revoke_all(Duration::ZERO);
+        it.pass(RECLAIMED + SECOND);
+        assert_eq!(granted(&mut waiter).check(), Ok(()));
+    });
+}
+
 /// Workers of these kinds get their lease when they are polled, not before.
 const GRANTED_ON_POLL: [Kind; 3] = [Kind::Claim, Kind::ClaimOnLeases, Kind::Shard];
 
