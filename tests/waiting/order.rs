@@ -229,6 +229,8 @@ fn hand_overs_are_told_as_what_ended_the_lease() {
     sweep_all(&table, 10);
     clock.advance(TERM + TICK);
     refusal(table.try_acquire(&1, holder(6), TERM));
+    let stats = table.stats();
+    assert_eq!((stats.releases, stats.revocations, stats.expirations), (1, 1, 2));
     let ended = received(&mut ends);
     let ended: Vec<_> = ended.iter().map(|it| (it.holder, it.cause, it.held_for)).collect();
     let expected = [
