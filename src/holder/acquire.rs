@@ -5,6 +5,8 @@
 //!    whether it is the request's turn.
 //! 3. [`hold`](Acquire::hold) makes a [`Lease`] of the grant.
 //!
+//! An uncontended plain request skips these steps: [`Tenure::start_plain`] grants it.
+//!
 //! If the future is dropped on the way, it leaves the queue, and what it was granted goes to the next request.
 
 use core::fmt;

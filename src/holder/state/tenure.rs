@@ -204,22 +204,22 @@ impl<K: Key> Tenure<K> {
         // SAFETY: `holder` keeps its leases alive, and later the tenure does.
         let leases = unsafe { &*Arc::as_ptr(&holder.leases) };
         let Some(index) = &leases.short else { return Self::start_without_index(holder, key) };
-        // 1. Hash the key. This is the only code of the user's, and nothing has to be undone if it panics.
+        // Hash the key. This is the only code of the user's, and nothing has to be undone if it panics.
         let (spot, term) = (index.spot(&key), holder.terms.granted_ticks);
         index.prefetch(spot);
         let now = (holder.time().now_if_granting(term))
             .or_else(|| holder.now_after_start())
             .filter(|now| *now < Origin::LAST_GRANT && !holder.is_ended());
-        // 2. Claim a roster slot, and enter its address into the index.
+        // Steps 1 to 3 of `docs/internals/short-leases.md`: claim a roster slot, and enter its address into the index.
         let vacancy = holder.vacancy();
         let entered = now.and_then(|now| Some((index.enter(spot, vacancy.address())?, now + term)));
         let Some(((cell, token), deadline)) = entered else {
             return Self::start_in_table(vacancy, holder, key, spot);
         };
-        // 3. Publish the lease. This CAS is the grant. It fails if a request for the table has found the slot first.
+        // Step 4: publish the lease. This CAS is the grant. It fails if a request for the table has found the slot first.
         let lease =
             LeaseCell::with(Grant::Apart(Apart::Short(ShortLease::new(token, cell, deadline))));
-        // SAFETY: as for `leases`. No load passes a CAS, so what step 4 needs is looked up before.
+        // SAFETY: as for `leases`. No load passes a CAS, so what is needed after it is looked up before.
         let (owner, stripe) = (unsafe { &*Arc::as_ptr(&holder) }, index.stripes().tally());
         let data = TenureData { holder, key, lease, state: AtomicU64::new(HELD | GRANTED | SHORT) };
         // SAFETY: the slot is of this holder's roster.
@@ -231,7 +231,7 @@ impl<K: Key> Tenure<K> {
                 return Self::start_in_table(vacancy, holder, key, spot);
             }
         };
-        // 4. Check what was set by threads that could not find the lease yet.
+        // Check what was set by threads that could not find the lease yet.
         stripe.add(Counter::Grant, 1);
         index.scan_at(deadline + 1);
         if owner.is_ended() || leases.readers.is_watched_or_closed() {
@@ -816,12 +816,13 @@ impl<K: Key> Tenure<K> {
         let is_first =
             marks_first && self.state.fetch_or(REVOKED, Ordering::Relaxed) & REVOKED == 0;
         let is_revoked = self.holder.keeper().revoke(self.lease(), granted, terms.margin);
-        if is_first && !is_revoked {
-            // Relaxed: the mark only names the cause.
-            self.state.fetch_and(!REVOKED, Ordering::Relaxed);
-        }
-        if is_first && is_revoked && self.state() & HAS_CLEANUP != 0 {
-            self.wake_watchers();
+        if is_first {
+            if !is_revoked {
+                // Relaxed: the mark only names the cause.
+                self.state.fetch_and(!REVOKED, Ordering::Relaxed);
+            } else if self.state() & HAS_CLEANUP != 0 {
+                self.wake_watchers();
+            }
         }
         if is_revoked {
             if let (true, Some(index)) = (self.is_short(), &self.holder.leases.short) {
