@@ -265,7 +265,8 @@ impl<K: Key> Leases<K> {
     /// not lengthen it.
     ///
     /// The grace replaces the rest of the term, also if it is longer. If the holder hangs, the next request is granted an
-    /// eighth of the holder's term after the grace.
+    /// eighth of the holder's term after the grace. The reply can be as late if the lease was handed to a request that
+    /// is not being polled.
     ///
     /// This reaches only the plain lease; [`revoke_owners`](Self::revoke_owners) reaches every kind.
     ///

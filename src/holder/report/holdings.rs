@@ -42,7 +42,8 @@ impl<K: Key> Leases<K> {
     /// Returns all leases that are held, the oldest one first: who holds what, since when, and who waits for it.
     ///
     /// Each entry is as of one moment, but not all as of the same. Leases that were acquired from the
-    /// [table](crate::table) directly are not among them.
+    /// [table](crate::table) directly are not among them. Nor is one that was handed to a request which has not been
+    /// polled since, as it has no token yet; [`owners`](Self::owners) names that holder.
     ///
     /// # Example
     ///

@@ -21,6 +21,9 @@ impl<K: Key> Leases<K> {
     /// A wait for a permit counts only if every holder of the key's permits is blocked too. A holder that waits only
     /// for itself is not reported, as another of its tasks may hold the lease. Remote leases report nothing.
     ///
+    /// A waiter counts as waiting for the key's holders, not for the waiters ahead of it. So a cycle leaves out a
+    /// queued writer that holds a reader back.
+    ///
     /// # Example
     ///
     /// Two readers each want to write:

@@ -135,8 +135,8 @@ impl<K: Key, T> Claim<K, T> {
     /// Passes the result on, and then finishes the item. Returns what `hand_on` returns.
     ///
     /// `hand_on` runs only if the claim is the current one, and no other worker is given the item while it runs,
-    /// however long that takes. So keep it short. The key cannot be pushed again before it has returned. If it panics,
-    /// the attempt has failed, and the item is tried again.
+    /// however long that takes. So keep it short: if it outlasts the term, the metrics count an overrun. The key cannot
+    /// be pushed again before it has returned. If it panics, the attempt has failed, and the item is tried again.
     ///
     /// # Errors
     ///

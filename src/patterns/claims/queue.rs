@@ -30,7 +30,7 @@ const MAX_ATTEMPTS: u32 = 5;
 /// |---|---|
 /// | text keys | `Claims::new()` |
 /// | other keys | `Claims::<u64, Job>::default()` |
-/// | leases that other parts of the program see, and can [revoke](Leases::revoke_all) | `Claims::from(leases)`. A key that another holder has is skipped |
+/// | leases that other parts of the program see, and can [revoke](Leases::revoke_all) | `Claims::from(leases)`. An item whose key another holder has is delayed and tried again |
 /// | a clock that tests move | `Claims::from(table)`, with a [`LeaseTable`] |
 ///
 /// When the last clone is dropped, the queue is [closed](Self::close).

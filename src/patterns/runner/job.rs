@@ -88,7 +88,7 @@ impl<T, K> Job<T, K> {
     /// # Errors
     ///
     /// Returns [`Lost`] if the lease has expired or was revoked, or the shutdown deadline has passed. Stop working:
-    /// another worker may have the job.
+    /// another worker may have the job. At that deadline the runner releases the lease, so the cause is `Released`.
     #[doc(alias = "heartbeat")]
     pub fn renew(&self) -> Result<Token, Lost> {
         self.claim().renew(None)
@@ -139,7 +139,7 @@ impl<T, K> Job<T, K> {
     }
 
     /// Returns whether the handler should stop: the runner is [shutting down](super::Running::shutdown), or the lease
-    /// was revoked or has ended.
+    /// was revoked or has ended. It is also true once the handler has returned.
     ///
     /// During the grace of a shutdown the lease stays valid and [`renew`](Self::renew) succeeds, so the handler can
     /// save its progress and [give the job back](Self::give_back).
@@ -185,7 +185,7 @@ impl<T, K> Job<T, K> {
     }
 
     /// Makes the job go back to the queue when the handler returns, with `Ok` or `Err`, and counts no attempt. A panic
-    /// or a hang still counts.
+    /// or a hang still counts. This overrides a permanent error, and discards the [`on_finish`](Self::on_finish) callbacks.
     ///
     /// If the handler was [asked to stop](Self::is_stopping), the job keeps its place. Otherwise it goes behind the
     /// ready jobs, from the fourth time in a row after a delay of 10 ms that doubles up to 1 s.
@@ -197,7 +197,8 @@ impl<T, K> Job<T, K> {
     /// Calls `publish` if this attempt is the one that finishes the job, after the handler has returned `Ok`. A slow
     /// attempt and its retry never both publish. Several callbacks run in the order of their registration.
     ///
-    /// Keep `publish` short: it runs on the worker's thread or task, and is never cancelled.
+    /// Keep `publish` short: it runs on the worker's thread or task, and is never cancelled. It cannot register
+    /// further callbacks. If one of several panics and the job is retried, those before it have run and will run again.
     ///
     /// | Queue | `publish` runs | If it panics |
     /// |---|---|---|

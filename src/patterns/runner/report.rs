@@ -16,7 +16,8 @@ pub struct Summary {
     /// Jobs that went back to the queue without counting an attempt: given back, revoked, or interrupted at the
     /// shutdown deadline.
     pub returned: u64,
-    /// Attempts whose end the queue did not confirm, because it was unreachable. These jobs may run again.
+    /// Attempts whose end the queue did not confirm, because it was unreachable or the shutdown deadline came first.
+    /// These jobs may run again.
     pub unconfirmed: u64,
 }
 
