@@ -73,9 +73,6 @@ use_tiny_fuzzers() {
 # fuzz TARGET LIBFUZZER_ARGS... `RUSTC_BOOTSTRAP` unlocks AddressSanitizer without a nightly toolchain.
 fuzz() {
     need_cargo_tool cargo-fuzz 0.13.2
-    # Addresses guide the fuzzer, so a repeatable run needs them fixed. Some containers forbid that.
-    local fixed=(env)
-    if setarch -R true 2>/dev/null; then fixed=(setarch -R); fi
-    RUSTC_BOOTSTRAP=1 "${fixed[@]}" cargo fuzz run --codegen-units 4 "$1" -- \
+    RUSTC_BOOTSTRAP=1 cargo fuzz run --codegen-units 4 "$1" -- \
         -len_control=0 -max_len=1024 -verbosity=0 -print_final_stats=1 "${@:2}"
 }
