@@ -5,7 +5,7 @@
 //!    whether it is the request's turn.
 //! 3. [`hold`](Acquire::hold) makes a [`Lease`] of the grant.
 //!
-//! An uncontended plain request skips these steps: [`Tenure::start_plain`] grants it.
+//! An uncontended plain request ends in step 1, in [`Tenure::start_plain`]. [`wait`](Acquire::wait) calls that directly.
 //!
 //! If the future is dropped on the way, it leaves the queue, and what it was granted goes to the next request.
 
