@@ -52,9 +52,15 @@ impl Census {
     /// Panics unless every instance was dropped exactly once.
     #[track_caller]
     pub fn assert_all_gone(&self) {
+        self.assert_none_dropped_twice();
         let state = self.state.lock().unwrap();
-        assert_eq!(state.dropped_twice, 0, "keys were dropped twice");
         assert_eq!(state.alive.len(), 0, "keys leaked, of {} born", state.born);
+    }
+
+    #[track_caller]
+    pub fn assert_none_dropped_twice(&self) {
+        let dropped_twice = self.state.lock().unwrap().dropped_twice;
+        assert_eq!(dropped_twice, 0, "keys were dropped twice");
     }
 
     fn birth(&self) -> u64 {

@@ -9,6 +9,7 @@ pub mod ledger;
 pub mod model;
 #[allow(unsafe_code, reason = "it keeps a guard and its table together")]
 pub mod owned;
+pub mod panics;
 pub mod process;
 pub mod schedules;
 pub mod slow_key;

@@ -9,7 +9,7 @@ use std::time::Duration;
 
 use leasehold::clock::ManualClock;
 use leasehold::table::{DefaultHashBuilder, LeaseTable};
-use leasehold::{Holder, Lease, Leases};
+use leasehold::{Holder, Key, Lease, Leases};
 
 /// A term whose eighths and thirds are whole numbers.
 pub const TERM: Duration = Duration::from_secs(24);
@@ -18,37 +18,32 @@ pub const TICK: Duration = Duration::from_micros(1);
 pub const LIMIT: Duration = Duration::from_secs(27);
 pub const RECLAIMED: Duration = Duration::from_secs(30);
 
-pub struct World {
+/// Where uncontended leases are kept.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Tier {
+    /// On the fast path, as users get them. Short leases are not in the table, so tests only sweep that.
+    Fast,
+    /// In a table that has other callers.
+    Shared,
+}
+
+pub const TIERS: [Tier; 2] = [Tier::Fast, Tier::Shared];
+
+pub struct World<K: Key = u64> {
     pub clock: ManualClock,
-    pub table: LeaseTable<u64, DefaultHashBuilder, ManualClock>,
-    pub leases: Leases<u64>,
+    pub table: LeaseTable<K, DefaultHashBuilder, ManualClock>,
+    pub leases: Leases<K>,
 }
 
 impl World {
-    /// Returns leases with the fast path, as users get them. Short leases are not in the table, so tests only sweep that.
+    /// Returns leases with the fast path.
     pub fn new() -> Self {
-        Self::with(Leases::with_private_table)
+        Self::of(Tier::Fast)
     }
 
     /// Returns leases that share the table with its own callers.
     pub fn shared() -> Self {
-        Self::with(|table| table.clone().into())
-    }
-
-    /// Returns whether nothing is held.
-    pub fn is_empty(&self) -> bool {
-        self.table.is_empty() && self.leases.holdings().is_empty()
-    }
-
-    fn with(leases: fn(&LeaseTable<u64, DefaultHashBuilder, ManualClock>) -> Leases<u64>) -> Self {
-        let clock = ManualClock::new();
-        let table =
-            LeaseTable::builder().shards(1).clock(clock.clone()).sweep_by_hand().build().unwrap();
-        Self { clock, leases: leases(&table), table }
-    }
-
-    pub fn holder(&self, name: &str) -> Holder<u64> {
-        self.leases.holder(name, TERM)
+        Self::of(Tier::Shared)
     }
 
     pub fn acquire(&self, name: &str, key: u64) -> Lease<u64> {
@@ -57,6 +52,28 @@ impl World {
 
     pub fn is_free(&self, key: u64) -> bool {
         self.holder("a stranger").acquire(key).if_free().wait().is_ok()
+    }
+}
+
+impl<K: Key> World<K> {
+    pub fn of(tier: Tier) -> Self {
+        let clock = ManualClock::new();
+        let table =
+            LeaseTable::builder().shards(1).clock(clock.clone()).sweep_by_hand().build().unwrap();
+        let leases = match tier {
+            Tier::Fast => Leases::with_private_table(&table),
+            Tier::Shared => table.clone().into(),
+        };
+        Self { clock, table, leases }
+    }
+
+    /// Returns whether nothing is held.
+    pub fn is_empty(&self) -> bool {
+        self.table.is_empty() && self.leases.holdings().is_empty()
+    }
+
+    pub fn holder(&self, name: &str) -> Holder<K> {
+        self.leases.holder(name, TERM)
     }
 
     /// Does the work of the table's thread.
