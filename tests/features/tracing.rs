@@ -11,8 +11,10 @@ use leasehold::table::LeaseTable;
 use tracing::field::{Field, Visit};
 use tracing::span::{Attributes, Id, Record};
 use tracing::{Event, Metadata, Subscriber};
+use tracing_subscriber::filter::{LevelFilter, Targets};
+use tracing_subscriber::layer::{Context, Layer, SubscriberExt};
 
-use crate::support::{LIMIT, RECLAIMED, TERM, TICK, Task, World};
+use crate::support::{LIMIT, RECLAIMED, TERM, TICK, Task, World, own_process};
 
 /// Keeps the events, one line each. Tokens differ from run to run, and are left out.
 #[derive(Clone, Default)]
@@ -48,6 +50,24 @@ impl Subscriber for Lines {
     fn record_follows_from(&self, _: &Id, _: &Id) {}
     fn enter(&self, _: &Id) {}
     fn exit(&self, _: &Id) {}
+}
+
+impl<S: Subscriber> Layer<S> for Lines {
+    fn on_event(&self, event: &Event<'_>, _: Context<'_, S>) {
+        Subscriber::event(self, event);
+    }
+}
+
+impl log::Log for Lines {
+    fn enabled(&self, _: &log::Metadata<'_>) -> bool {
+        true
+    }
+
+    fn log(&self, record: &log::Record<'_>) {
+        self.0.lock().unwrap().push(record.args().to_string());
+    }
+
+    fn flush(&self) {}
 }
 
 /// Returns the events of a run.
@@ -197,5 +217,50 @@ fn the_search_for_a_circle_follows_at_most_256_requests() {
             assert_eq!(world.leases.deadlocks().len(), 1);
         });
         assert_eq!(events.len(), expected, "in a circle of {length}");
+    }
+}
+
+/// Causes each event of a lease once.
+fn cause_every_event(world: &World) {
+    let (ann, bob) = (world.holder("ann"), world.holder("bob"));
+    let leases = (ann.acquire(1).wait().unwrap(), bob.acquire(2).wait().unwrap());
+    drop((Task::waiting(ann.acquire(2)), Task::waiting(bob.acquire(1))));
+    drop(world.leases.revoke(1, Duration::ZERO));
+    world.jump(RECLAIMED + TICK);
+    drop(leases);
+}
+
+#[test]
+fn a_layer_that_excludes_this_crate_gets_every_event_of_the_application() {
+    let (all, own) = (Lines::default(), Lines::default());
+    let subscriber = tracing_subscriber::registry()
+        .with(all.clone().with_filter(LevelFilter::INFO))
+        .with(own.clone().with_filter(Targets::new().with_target("app", LevelFilter::INFO)));
+    tracing::subscriber::with_default(subscriber, || {
+        let (world, fail) = (World::new(), || tracing::error!(target: "app", "failed"));
+        let _lease = world.acquire("ann", 1);
+        for _ in 0..10 {
+            let _waiting = Task::waiting(world.holder("bob").acquire(1));
+            fail();
+        }
+        cause_every_event(&World::new());
+        fail();
+    });
+    assert_eq!(*own.0.lock().unwrap(), ["ERROR failed:"; 11]);
+    assert_eq!(all.0.lock().unwrap().len(), 11 + 5);
+}
+
+#[test]
+fn without_a_subscriber_every_event_reaches_the_log_crate() {
+    own_process!();
+    let lines = Lines::default();
+    log::set_logger(Box::leak(Box::new(lines.clone()))).unwrap();
+    log::set_max_level(log::LevelFilter::Info);
+    cause_every_event(&World::new());
+    let lines = lines.0.lock().unwrap();
+    for event in
+        ["wait for each other", "being revoked", "was lost", "lease expired", "released after"]
+    {
+        assert!(lines.iter().any(|line| line.contains(event)), "no {event:?} in {lines:?}");
     }
 }

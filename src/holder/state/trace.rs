@@ -203,7 +203,9 @@ impl<K: Key> HolderState<K> {
 impl<K: Key> Tenure<K> {
     /// Emits an event if this request, which begins to wait, closes a circle of holders that wait for each other.
     pub(crate) fn trace_deadlock(&self) {
-        if !tracing::enabled!(tracing::Level::WARN) || self.role() != Role::Plain {
+        // Do not ask `tracing::enabled!` first. It is false if only a `log` logger listens, and a per-layer filter
+        // applies its verdict to the thread's next event, which would be the application's.
+        if self.role() != Role::Plain {
             return;
         }
         // First, so that of two requests that close a circle at once, at least one finds the other.
