@@ -76,6 +76,7 @@ pub(super) struct Group {
 }
 
 impl Group {
+    #[inline]
     pub(super) fn new(leases: Leases<u64>, shards: usize, peers: Option<Peers>) -> Self {
         let holdings = vec![None; shards];
         let (plan, members) = (Plan::new(shards), BTreeMap::new());
@@ -91,6 +92,7 @@ impl Group {
     }
 
     /// Opens a group that spans processes, unless another process has a different count.
+    #[inline]
     pub(super) async fn open(
         connection: Connection,
         prefix: String,
@@ -136,6 +138,7 @@ impl Group {
 
     /// Registers the lease on a place, so that [`close`](Self::close) releases it. The member may never be polled again,
     /// and other processes cannot take over its shards until the lease ends.
+    #[inline]
     pub(super) fn release_on_close(&self, lease: &Lease<u64>) {
         let mut state = self.state.lock();
         let (mut seats, ended): (Vec<_>, Vec<_>) =
@@ -151,6 +154,7 @@ impl Group {
     }
 
     /// Adds a member, which has the lease on a place.
+    #[inline]
     pub(super) fn join(
         &self,
         place: usize,
@@ -189,6 +193,7 @@ impl Group {
     }
 
     /// Removes a member whose membership is over. Its work goes on until the next owners ask for its shards.
+    #[inline]
     pub(super) fn leave(&self, seat: Seat) {
         let mut state = self.state.lock();
         if !state.has(seat) {
@@ -205,6 +210,7 @@ impl Group {
     }
 
     /// Asks the workers of this process to let go of the shards that the plan gives to other processes.
+    #[inline]
     fn hand_over(&self) {
         let Some(peers) = &self.peers else { return };
         let now = self.leases.now();
@@ -233,6 +239,7 @@ impl Group {
     }
 
     /// Records the lease of a shard, if the member is still to own it.
+    #[inline]
     pub(super) fn record(
         self: &Arc<Self>,
         seat: Seat,
@@ -256,6 +263,7 @@ impl Group {
     }
 
     /// Asks the worker that has a shard to let go of it.
+    #[inline]
     pub(super) fn ask_for(&self, shard: u64) {
         let holding = self.state.lock().holdings[shard as usize].clone();
         if let Some(holding) = holding.filter(|it| it.watch.cause().is_none()) {
@@ -265,6 +273,7 @@ impl Group {
     }
 
     /// Grants no more shards, and tells the members so. Workers keep the shards that they have.
+    #[inline]
     fn dismiss_members(&self) {
         let mut state = self.state.lock();
         state.is_closed = true;
@@ -278,6 +287,7 @@ impl Group {
     }
 
     /// Grants no more shards, and asks all workers to let go of theirs.
+    #[inline]
     pub(super) fn close(&self) -> Reply<()> {
         self.dismiss_members();
         let holdings: Vec<_> = self.state.lock().holdings.iter().flatten().cloned().collect();
@@ -292,6 +302,7 @@ impl Group {
 
 impl Sink for Group {
     /// Updates the places of other processes in the plan.
+    #[inline]
     fn apply(self: Arc<Self>, listing: &Listing) {
         let Some(peers) = &self.peers else { return };
         let layout = peers.layout(self.kind());
@@ -314,6 +325,7 @@ impl Sink for Group {
 
 impl Holding {
     /// Revokes the lease, with the time that its worker may take.
+    #[inline]
     fn ask(&self) -> Reply<()> {
         self.watch.revoke(self.limit)
     }
@@ -330,6 +342,7 @@ impl State {
     }
 
     /// Returns what is to be sent to the members whose shards have changed.
+    #[inline]
     fn notices(&self, moves: &[Move]) -> Vec<Notice> {
         let mut notices = BTreeMap::<usize, Notice>::new();
         for moved in moves {
@@ -355,6 +368,7 @@ struct Notice {
 }
 
 /// Notifies members that their shards have changed.
+#[inline]
 fn send(notices: Vec<Notice>) {
     // First, so that a member that hangs does not keep the next owners waiting: what its requests were granted is
     // passed on. A member that runs repeats the requests for shards that are still its own.

@@ -80,6 +80,7 @@ enum Shard {
 }
 
 impl Member {
+    #[inline]
     pub(super) fn new(group: Arc<Group>, holder: Holder<u64>, limit: Duration) -> Self {
         let me = Identity { group, holder, inbox: Inbox::new() };
         let receiver = ShardReceiver { me, limit, shards: HashMap::new(), returned: 0 };
@@ -102,6 +103,7 @@ impl Member {
     /// # let _ = member;
     /// ```
     #[must_use]
+    #[inline]
     pub fn drain_limit(mut self, limit: Duration) -> Self {
         self.receiver.limit = limit;
         self
@@ -125,6 +127,7 @@ impl Member {
     /// member.end();
     /// assert!(member.recv().is_none() && shard.check().is_err());
     /// ```
+    #[inline]
     pub fn recv(&mut self) -> Option<Lease<u64>> {
         block_on(pin!(self.next_shard()))
     }
@@ -155,6 +158,7 @@ impl Member {
     /// }
     /// assert_eq!(mine.len(), 3);
     /// ```
+    #[inline]
     pub fn recv_timeout(&mut self, timeout: Duration) -> Result<Lease<u64>, RecvTimeoutError> {
         // A timeout that is too long to be represented means no timeout.
         let until = time::now().checked_add(timeout);
@@ -192,6 +196,7 @@ impl Member {
     /// # });
     /// # Ok::<(), Box<dyn std::error::Error>>(())
     /// ```
+    #[inline]
     pub async fn recv_async(&mut self) -> Option<Lease<u64>> {
         // A shard whose work fails at once is always ready again. Its loop must not starve the thread's other tasks.
         poll_fn(|cx| {
@@ -206,6 +211,7 @@ impl Member {
         self.next_shard().await
     }
 
+    #[inline]
     async fn next_shard(&mut self) -> Option<Lease<u64>> {
         loop {
             if self.membership.is_none() {
@@ -252,6 +258,7 @@ impl Member {
     /// # Example
     ///
     /// See [`recv`](Self::recv).
+    #[inline]
     pub fn end(&self) {
         // First, so that the member does not take the refusal of its requests for the end of one membership.
         self.receiver.me.inbox.close();
@@ -285,6 +292,7 @@ impl Member {
     }
 
     /// Ends the membership, if there is one. The program keeps the leases that it has.
+    #[inline]
     fn leave(&mut self) {
         if let Some(membership) = self.membership.take() {
             self.receiver.me.group.leave(membership.seat);
@@ -295,6 +303,7 @@ impl Member {
 }
 
 impl Drop for Member {
+    #[inline]
     fn drop(&mut self) {
         self.leave();
     }
@@ -302,6 +311,7 @@ impl Drop for Member {
 
 impl ShardReceiver {
     /// Returns the next lease that was granted, or `None` if there are no more.
+    #[inline]
     fn poll_next(&mut self, seat: Seat, cx: &mut Context<'_>) -> Poll<Option<Lease<u64>>> {
         loop {
             match self.me.inbox.next(cx.waker()) {
@@ -321,6 +331,7 @@ impl ShardReceiver {
 
     /// Brings a shard into line with the plan: requests its lease, returns the lease when it is granted, or drops the
     /// request. This is called after a change of the plan, at the end of the lease, and when it was granted.
+    #[inline]
     fn look_at(&mut self, shard: u64, seat: Seat) -> Poll<Option<Lease<u64>>> {
         let inbox = self.me.inbox.clone();
         let signal = waker_fn(move || inbox.add([shard]));

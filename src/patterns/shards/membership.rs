@@ -39,6 +39,7 @@ pub(super) struct Identity {
 
 impl Identity {
     /// Joins the group, waiting out any outage. `None`: the member was ended or rejected, or the group closed.
+    #[inline]
     pub(super) async fn join(self) -> Option<Membership> {
         let mut least = 0;
         if let Some(peers) = &self.group.peers {
@@ -75,6 +76,7 @@ impl Identity {
     }
 
     /// Returns whether the holder of a new seat may join. Rejects the member if it conflicts with another process.
+    #[inline]
     async fn agrees(&self, peers: &Peers) -> bool {
         let layout = peers.layout(self.group.kind());
         for retries in (0..=PATIENCE).rev() {
@@ -95,6 +97,7 @@ impl Identity {
     }
 
     /// Begins a membership with the lease on a place. The group removes the member when that lease is over.
+    #[inline]
     fn begin(&self, place: usize, lease: Lease<u64>) -> Membership {
         let seat = self.group.join(place, &lease, &self.holder, &self.inbox);
         let waker = weak_waker(Arc::downgrade(&self.group), move |group| group.leave(seat));

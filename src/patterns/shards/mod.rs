@@ -27,6 +27,8 @@
 //!
 //! [Shard ownership](crate::docs::shards) is the guide.
 
+// Functions that use leases are `#[inline]`, so that only programs that call them compile them. Otherwise every build of
+// this crate would instantiate the table and the holders for `u64`.
 mod error;
 mod even;
 mod group;
@@ -85,6 +87,7 @@ impl Shards {
     ///
     /// See [`Shards`].
     #[must_use]
+    #[inline]
     pub fn new(count: u64) -> Self {
         Self::with_leases(count, Leases::default())
     }
@@ -110,6 +113,7 @@ impl Shards {
     /// # Ok::<(), Box<dyn std::error::Error>>(())
     /// ```
     #[must_use]
+    #[inline]
     pub fn with_leases(count: u64, leases: Leases<u64>) -> Self {
         leases.assert_of_this_process();
         Self { group: Arc::new(Group::new(leases, checked(count), None)) }
@@ -150,6 +154,7 @@ impl Shards {
     /// # Ok::<(), Box<dyn std::error::Error>>(())
     /// ```
     #[must_use = "the reply contains the group"]
+    #[inline]
     pub fn on(leases: &Leases, name: &str, count: u64) -> Reply<Result<Self, OpenError>> {
         let shards = checked(count);
         let (connection, prefix) = (remote::connect(leases), remote::prefix("shards", name));
@@ -171,6 +176,7 @@ impl Shards {
     ///
     /// See [`on`](Self::on). It works the same after [`new`](Self::new).
     #[must_use]
+    #[inline]
     pub fn even(self) -> Self {
         assert!(self.group.make_even(), "call `even` before creating members");
         self
@@ -243,6 +249,7 @@ impl Shards {
     /// # Example
     ///
     /// See [`Shards`].
+    #[inline]
     pub fn owner(&self, shard: u64) -> Reply<Result<Option<Arc<str>>, Unreachable>> {
         // Above the shards are the keys of members.
         let shard = shard.min(self.group.shards as u64);
@@ -280,6 +287,7 @@ impl Shards {
     /// assert!(member.recv().is_none());
     /// # worker.join().unwrap();
     /// ```
+    #[inline]
     pub fn close(&self) -> Reply<()> {
         self.group.close()
     }

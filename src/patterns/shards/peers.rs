@@ -27,6 +27,7 @@ pub(super) struct Peers {
 }
 
 impl Peers {
+    #[inline]
     pub(super) fn new(
         connection: Connection,
         prefix: String,
