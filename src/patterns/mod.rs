@@ -3,6 +3,7 @@
 mod changes;
 pub mod claims;
 pub mod flights;
+mod hash_index;
 pub mod leadership;
 pub mod map;
 mod next_error;

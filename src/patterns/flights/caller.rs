@@ -14,13 +14,12 @@ use core::future::Future;
 use core::mem;
 use core::pin::Pin;
 use core::task::{Context, Poll, Waker};
-use std::collections::HashMap;
 
 use slab::Slab;
 
 use crate::holder::{Acquire, AcquireError, Holder, Lease, Wakers, wake_all};
+use crate::patterns::hash_index::HashIndex;
 use crate::patterns::striped::Striped;
-use crate::store::hasher::DefaultHashBuilder;
 use crate::store::key::Key;
 use crate::sync::Lock;
 use crate::sync::std_arc::Arc;
@@ -38,22 +37,21 @@ pub(super) struct Shared<K: Key, T> {
 /// The flights of some keys.
 pub(super) struct Stripe<K: Key, T> {
     /// The flights that new callers join.
-    pub(super) open: HashMap<K, usize, DefaultHashBuilder>,
+    pub(super) open: HashIndex<(K, usize)>,
     /// All flights that have callers.
     flights: Slab<Flight<K, T>>,
 }
 
 impl<K: Key, T> Default for Stripe<K, T> {
     fn default() -> Self {
-        Self { open: HashMap::default(), flights: Slab::new() }
+        Self { open: HashIndex::default(), flights: Slab::new() }
     }
 }
 
 impl<K: Key, T> Stripe<K, T> {
     /// Stops new callers from joining a flight. The key may have a newer one, after `forget`.
-    fn close(&mut self, key: &K, index: usize) -> Option<K> {
-        self.open.get(key).filter(|open| **open == index)?;
-        self.open.remove_entry(key).map(|(key, _)| key)
+    fn close(&mut self, hash: u64, index: usize) -> Option<(K, usize)> {
+        self.open.remove(hash, |open| open.1 == index)
     }
 }
 
@@ -145,7 +143,7 @@ impl<'a, K: Key, T: Send + Sync + 'static> Caller<'a, K, T> {
         let hash = shared.stripes.hash(&key);
         let mut stripe = shared.stripes.get(hash).lock();
         let Stripe { open, flights } = &mut *stripe;
-        let (index, part) = if let Some(&index) = open.get(&key) {
+        let (index, part) = if let Some(&mut (_, index)) = open.find(hash, |open| open.0 == key) {
             let flight = &mut flights[index];
             // If nobody leads yet, one of the followers is about to.
             if flight.followers - usize::from(flight.followers == flight.callers) >= max_waiters {
@@ -156,7 +154,7 @@ impl<'a, K: Key, T: Send + Sync + 'static> Caller<'a, K, T> {
             (index, Part::Follows)
         } else {
             // First, so that nothing has changed if a method of the key panics.
-            open.insert(key.clone(), flights.vacant_key());
+            open.insert(hash, (key.clone(), flights.vacant_key()));
             let (wakers, request) = (Wakers::default(), Request::Taken);
             let flight =
                 Flight { callers: 1, followers: 1, wakers, result: None, request, is_due: false };
@@ -277,7 +275,7 @@ impl<'a, K: Key, T: Send + Sync + 'static> Caller<'a, K, T> {
         }
         let result = flight.result.insert(Arc::new(value)).clone();
         let (request, wakers) = (flight.withdraw(), flight.wakers.take());
-        let key = stripe.close(&self.key, self.index);
+        let key = stripe.close(self.hash, self.index);
         let garbage = self.leave(&mut stripe);
         drop(stripe);
         wake_all(wakers);
@@ -300,7 +298,7 @@ impl<'a, K: Key, T> Caller<'a, K, T> {
         let waker = flight.wakers.leave(&mut self.waker_index);
         let request = if flight.followers == 0 { flight.withdraw() } else { None };
         let last = (flight.callers == 0).then(|| {
-            let removed = (stripe.close(&self.key, self.index), stripe.flights.remove(self.index));
+            let removed = (stripe.close(self.hash, self.index), stripe.flights.remove(self.index));
             if stripe.flights.is_empty() && stripe.flights.capacity() > KEPT_CAPACITY {
                 *stripe = Stripe::default();
             }

@@ -142,13 +142,14 @@ impl<K: Key, T: Clone + Send + Sync + 'static> Flights<K, T> {
         K: Borrow<Q>,
     {
         let stripes = &self.shared.stripes;
-        let _removed = stripes.get(stripes.hash(key)).lock().open.remove_entry(key);
+        let hash = stripes.hash(key);
+        let _removed = stripes.get(hash).lock().open.remove(hash, |open| open.0.borrow() == key);
     }
 
     /// Returns the number of keys that have a flight for new callers to join.
     #[must_use]
     pub fn len(&self) -> usize {
-        self.shared.stripes.iter().map(|stripe| stripe.lock().open.len()).sum()
+        self.shared.stripes.iter().map(|stripe| stripe.lock().open.iter().count()).sum()
     }
 
     /// Returns whether no key has a flight for new callers to join.

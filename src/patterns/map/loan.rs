@@ -2,65 +2,93 @@
 //!
 //! A caller *borrows* a value: under the stripe's lock it moves the value out and leaves its ticket in the slot. It runs
 //! the user's closure without a lock, and then moves the value back. Unlike a mutex guard, such a [`Loan`] can be
-//! cancelled: [`evict`] removes the slot, and the borrower finds out when it returns.
+//! cancelled: [`Place::evict`] removes the slot, and the borrower finds out when it returns.
 //!
 //! A lease already excludes other writers, so loans collide only with readers and with late writers. A caller that finds
 //! a value lent retries for [`SPIN`], and then queues. A returned value goes straight to the first queued thread, so
 //! nobody starves. The spin outlasts a wake-up, so these hand-overs do not form a convoy.
+//!
+//! A caller compares keys only while it neither has a loan nor is queued for one. Otherwise it finds its slot by ticket,
+//! so a key that panics cannot strand a value.
 
 use core::borrow::Borrow;
-use core::hash::Hash;
 use core::num::NonZeroU64;
 use core::time::Duration;
-use std::collections::HashMap;
-use std::collections::hash_map::Entry;
 
-use crate::store::hasher::DefaultHashBuilder;
+use crate::patterns::hash_index::HashIndex;
 use crate::sync::{Lock, thread, time};
 
 /// Models have no time to spin in.
 const SPIN: Duration =
     Duration::from_micros(if cfg!(any(leasehold_loom, leasehold_shuttle)) { 0 } else { 200 });
-/// A stripe shrinks only if it has room for more entries than this.
-const KEPT_CAPACITY: usize = 16;
 
 /// Identifies a loan within its stripe.
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub(super) struct Ticket(NonZeroU64);
 
-/// The loan that has kept a value for too long.
-pub(super) struct Overdue(pub(super) Ticket);
+/// The loan that has outlasted a caller's [`Patience`].
+pub(super) struct Busy(pub(super) Ticket);
 
-struct Slot<V> {
+/// How long a caller waits for each earlier loan, and what happens then.
+#[derive(Clone, Copy)]
+pub(super) enum Patience {
+    /// Only this caller gives up.
+    GiveUp(Duration),
+    /// The loan counts as hung, so all callers give up until it ends.
+    DeclareHung(Duration),
+}
+
+struct Slot<K, V> {
+    key: K,
     /// `None` while the borrower has it.
     value: Option<V>,
     borrower: Option<Ticket>,
     /// Whether the key had a value, or was poisoned, when the last loan ended.
     is_listed: bool,
     is_poisoned: bool,
-    /// A waiter has timed out on this loan, so others need not wait.
-    is_overdue: bool,
+    is_hung: bool,
 }
 
-/// A parked thread. Its key's slot is lent to another ticket, and is not overdue.
-struct Waiter<K> {
-    key: K,
+impl<K, V> Slot<K, V> {
+    #[inline]
+    fn lend(&mut self, ticket: Ticket) -> Attempt<V> {
+        match *self.borrower.get_or_insert(ticket) {
+            // It was free, or was handed over to this ticket.
+            own if own == ticket => {
+                Attempt::Lent { value: self.value.take(), is_poisoned: self.is_poisoned }
+            }
+            other if self.is_hung => Attempt::Hung(other),
+            other => Attempt::Busy(other),
+        }
+    }
+}
+
+/// Returns a test for the slot that is lent to a ticket.
+#[inline]
+fn lent_to<K, V>(ticket: Ticket) -> impl Fn(&Slot<K, V>) -> bool {
+    move |slot| slot.borrower == Some(ticket)
+}
+
+/// A parked thread.
+struct Waiter {
     ticket: Ticket,
+    /// The current loan of its key, which is not hung.
+    behind: Ticket,
     thread: thread::Thread,
 }
 
 /// The values of some keys.
 pub(super) struct Stripe<K, V> {
-    slots: HashMap<K, Slot<V>, DefaultHashBuilder>,
+    slots: HashIndex<Slot<K, V>>,
     /// In arrival order, for all keys. There is at most one per thread.
-    waiters: Vec<Waiter<K>>,
+    waiters: Vec<Waiter>,
     tickets: u64,
     listed: usize,
 }
 
 impl<K, V> Default for Stripe<K, V> {
     fn default() -> Self {
-        Self { slots: HashMap::default(), waiters: Vec::new(), tickets: 0, listed: 0 }
+        Self { slots: HashIndex::default(), waiters: Vec::new(), tickets: 0, listed: 0 }
     }
 }
 
@@ -68,23 +96,16 @@ enum Attempt<V> {
     Lent { value: Option<V>, is_poisoned: bool },
     Absent,
     Busy(Ticket),
-    Overdue(Ticket),
+    Hung(Ticket),
 }
 
-impl<K: Hash + Eq + Clone, V> Stripe<K, V> {
+impl<K, V> Stripe<K, V> {
     pub(super) fn len(&self) -> usize {
         self.listed
     }
 
     pub(super) fn keys(&self) -> impl Iterator<Item = &K> {
-        self.slots.iter().filter(|(_, slot)| slot.is_listed).map(|(key, _)| key)
-    }
-
-    pub(super) fn contains<Q: Hash + Eq + ?Sized>(&self, key: &Q) -> bool
-    where
-        K: Borrow<Q>,
-    {
-        self.slots.get(key).is_some_and(|slot| slot.is_listed)
+        self.slots.iter().filter(|slot| slot.is_listed).map(|slot| &slot.key)
     }
 
     #[inline]
@@ -93,163 +114,164 @@ impl<K: Hash + Eq + Clone, V> Stripe<K, V> {
         Ticket(NonZeroU64::MIN.saturating_add(self.tickets))
     }
 
-    #[inline]
-    fn lend<Q: Hash + Eq + ?Sized>(&mut self, key: &Q, ticket: Ticket) -> Attempt<V>
-    where
-        K: Borrow<Q>,
-    {
-        let Some(slot) = self.slots.get_mut(key) else { return Attempt::Absent };
-        match *slot.borrower.get_or_insert(ticket) {
-            // It was free, or was handed over to this ticket.
-            own if own == ticket => {
-                Attempt::Lent { value: slot.value.take(), is_poisoned: slot.is_poisoned }
-            }
-            other if slot.is_overdue => Attempt::Overdue(other),
-            other => Attempt::Busy(other),
-        }
-    }
-
-    /// Queues the calling thread for a slot that is lent, unless it is queued already.
-    fn enqueue<Q: Hash + Eq + ?Sized>(&mut self, key: &Q, ticket: Ticket)
-    where
-        K: Borrow<Q>,
-    {
-        if self.waiters.iter().all(|waiter| waiter.ticket != ticket) {
-            let key = self.slots.get_key_value(key).expect("the slot is lent").0.clone();
-            self.waiters.push(Waiter { key, ticket, thread: thread::current() });
-        }
-    }
-
-    /// Wakes all waiters of a key, without the value.
-    fn dismiss<Q: Eq + ?Sized>(&mut self, key: &Q)
-    where
-        K: Borrow<Q>,
-    {
+    /// Marks a loan as hung, and wakes its waiters without the value.
+    fn declare_hung(&mut self, hash: u64, loan: Ticket) {
+        self.slots.find(hash, lent_to(loan)).expect("the slot is lent").is_hung = true;
         self.waiters.retain(|waiter| {
-            let stays = waiter.key.borrow() != key;
-            if !stays {
+            if waiter.behind == loan {
                 waiter.thread.unpark();
             }
-            stays
+            waiter.behind != loan
         });
     }
+}
 
-    /// Removes a slot. The caller drops the result after unlocking.
-    fn remove<Q: Hash + Eq + ?Sized>(&mut self, key: &Q) -> Option<(K, Slot<V>)>
-    where
-        K: Borrow<Q>,
-    {
-        let removed = self.slots.remove_entry(key)?;
-        self.listed -= usize::from(removed.1.is_listed);
-        if self.slots.capacity() > KEPT_CAPACITY.max(8 * self.slots.len()) {
-            self.slots.shrink_to(2 * self.slots.len());
+/// A key with its hash and its stripe.
+pub(super) struct Place<'a, K, V, Q: ?Sized = K> {
+    pub(super) stripe: &'a Lock<Stripe<K, V>>,
+    pub(super) hash: u64,
+    pub(super) key: &'a Q,
+}
+
+impl<'a, K: Eq + Clone, V> Place<'a, K, V> {
+    /// Borrows the key's value. If there is none, an unlisted slot reserves the key.
+    #[inline]
+    pub(super) fn take_or_reserve(&self, patience: Patience) -> Result<Loan<'a, K, V>, Busy> {
+        loop {
+            if let Some(loan) = self.take(patience)? {
+                return Ok(loan);
+            }
+            let key = self.key.clone();
+            let mut locked = self.stripe.lock();
+            if self.slot(&mut locked).is_none() {
+                let (borrower, value) = (Some(locked.ticket()), None);
+                let (is_listed, is_poisoned, is_hung) = (false, false, false);
+                let slot = Slot { key, value, borrower, is_listed, is_poisoned, is_hung };
+                locked.slots.insert(self.hash, slot);
+                let (stripe, hash) = (self.stripe, self.hash);
+                return Ok(Loan { value: None, is_poisoned, stripe, hash, ticket: borrower });
+            }
         }
-        Some(removed)
+    }
+}
+
+impl<'a, K: Borrow<Q>, V, Q: Eq + ?Sized> Place<'a, K, V, Q> {
+    #[inline]
+    fn slot<'s>(&self, locked: &'s mut Stripe<K, V>) -> Option<&'s mut Slot<K, V>> {
+        locked.slots.find(self.hash, |slot| slot.key.borrow() == self.key)
+    }
+
+    pub(super) fn is_listed(&self) -> bool {
+        self.slot(&mut self.stripe.lock()).is_some_and(|slot| slot.is_listed)
+    }
+
+    #[inline]
+    fn lend(&self, locked: &mut Stripe<K, V>, ticket: Ticket) -> Attempt<V> {
+        self.slot(locked).map_or(Attempt::Absent, |slot| slot.lend(ticket))
+    }
+
+    /// Borrows the key's value, or returns `None` if the key has no slot.
+    #[inline]
+    pub(super) fn take(&self, patience: Patience) -> Result<Option<Loan<'a, K, V>>, Busy> {
+        let mut locked = self.stripe.lock();
+        let ticket = locked.ticket();
+        let mut attempt = self.lend(&mut locked, ticket);
+        drop(locked);
+        if let Attempt::Busy(_) = attempt {
+            attempt = self.spin(ticket).unwrap_or_else(|| {
+                let attempt = self.wait(ticket, patience);
+                // The caller may be a task whose executor parks this thread too, and whose wake-up the wait has consumed.
+                thread::current().unpark();
+                attempt
+            });
+        }
+        match attempt {
+            Attempt::Lent { value, is_poisoned } => {
+                let (stripe, hash) = (self.stripe, self.hash);
+                Ok(Some(Loan { value, is_poisoned, stripe, hash, ticket: Some(ticket) }))
+            }
+            Attempt::Absent => Ok(None),
+            Attempt::Busy(other) | Attempt::Hung(other) => Err(Busy(other)),
+        }
+    }
+
+    /// Retries without queueing. Returns `None` if the value is still lent.
+    #[cold]
+    fn spin(&self, ticket: Ticket) -> Option<Attempt<V>> {
+        let end = time::now() + SPIN;
+        while time::now() < end {
+            std::thread::yield_now();
+            match self.lend(&mut self.stripe.lock(), ticket) {
+                Attempt::Busy(_) => {}
+                done => return Some(done),
+            }
+        }
+        None
+    }
+
+    #[cold]
+    fn wait(&self, ticket: Ticket, patience: Patience) -> Attempt<V> {
+        let (Patience::GiveUp(limit) | Patience::DeclareHung(limit)) = patience;
+        // The loan that is in the way, and until when it may be.
+        let mut awaited = None;
+        loop {
+            let now = time::now();
+            let mut locked = self.stripe.lock();
+            let queued = locked.waiters.iter().position(|waiter| waiter.ticket == ticket);
+            let behind = match queued {
+                Some(at) => locked.waiters[at].behind,
+                None => {
+                    let handed = locked.slots.find(self.hash, lent_to(ticket));
+                    let handed = handed.map(|slot| slot.lend(ticket));
+                    match handed.unwrap_or_else(|| self.lend(&mut locked, ticket)) {
+                        Attempt::Busy(other) => other,
+                        done => return done,
+                    }
+                }
+            };
+            awaited.take_if(|(earlier, _)| *earlier != behind);
+            let until = awaited.get_or_insert((behind, now.checked_add(limit))).1;
+            if until.is_some_and(|until| until <= now) {
+                locked.waiters.retain(|waiter| waiter.ticket != ticket);
+                if let Patience::DeclareHung(_) = patience {
+                    locked.declare_hung(self.hash, behind);
+                }
+                return Attempt::Busy(behind);
+            }
+            if queued.is_none() {
+                locked.waiters.push(Waiter { ticket, behind, thread: thread::current() });
+            }
+            drop(locked);
+            until.map_or_else(thread::park, time::park_until);
+        }
+    }
+
+    /// Removes the key's slot if it is still lent to a hung loan. Returns the value, in case the borrower has not taken
+    /// it yet.
+    pub(super) fn evict(&self, hung: Ticket) -> Option<Option<V>> {
+        let mut locked = self.stripe.lock();
+        // A hung loan has no waiters to wake.
+        let slot = locked.slots.remove(self.hash, lent_to(hung))?;
+        locked.listed -= usize::from(slot.is_listed);
+        drop(locked);
+        Some(slot.value)
     }
 }
 
 /// A value that is out of its slot. Dropping the loan returns it, with the current `is_poisoned`.
-pub(super) struct Loan<'a, K: Hash + Eq + Clone + Borrow<Q>, V, Q: Hash + Eq + ?Sized = K> {
+pub(super) struct Loan<'a, K, V> {
     pub(super) value: Option<V>,
     pub(super) is_poisoned: bool,
     stripe: &'a Lock<Stripe<K, V>>,
-    key: &'a Q,
+    hash: u64,
     /// `None` once the value was returned.
     ticket: Option<Ticket>,
 }
 
-impl<'a, K: Hash + Eq + Clone, V> Loan<'a, K, V> {
-    /// Borrows a key's value. If there is none, an unlisted slot reserves the key.
-    #[inline]
-    pub(super) fn take_or_reserve(
-        stripe: &'a Lock<Stripe<K, V>>,
-        key: &'a K,
-        max_wait: Duration,
-    ) -> Result<Self, Overdue> {
-        loop {
-            if let Some(loan) = Self::take(stripe, key, max_wait)? {
-                return Ok(loan);
-            }
-            let owned = key.clone();
-            let mut locked = stripe.lock();
-            let ticket = Some(locked.ticket());
-            if let Entry::Vacant(entry) = locked.slots.entry(owned) {
-                let (is_listed, is_poisoned, is_overdue) = (false, false, false);
-                entry.insert(Slot {
-                    value: None,
-                    borrower: ticket,
-                    is_listed,
-                    is_poisoned,
-                    is_overdue,
-                });
-                return Ok(Self { value: None, is_poisoned, stripe, key, ticket });
-            }
-        }
-    }
-}
-
-impl<'a, K: Hash + Eq + Clone + Borrow<Q>, V, Q: Hash + Eq + ?Sized> Loan<'a, K, V, Q> {
-    /// Borrows a key's value, or returns `None` if the key has no slot. Waits up to `max_wait` for each earlier loan.
-    #[inline]
-    pub(super) fn take(
-        stripe: &'a Lock<Stripe<K, V>>,
-        key: &'a Q,
-        max_wait: Duration,
-    ) -> Result<Option<Self>, Overdue> {
-        let mut locked = stripe.lock();
-        let ticket = locked.ticket();
-        let mut attempt = locked.lend(key, ticket);
-        drop(locked);
-        if let Attempt::Busy(_) = attempt {
-            attempt = Self::wait(stripe, key, ticket, max_wait);
-        }
-        match attempt {
-            Attempt::Lent { value, is_poisoned } => {
-                Ok(Some(Self { value, is_poisoned, stripe, key, ticket: Some(ticket) }))
-            }
-            Attempt::Absent => Ok(None),
-            Attempt::Busy(other) | Attempt::Overdue(other) => Err(Overdue(other)),
-        }
-    }
-
-    #[cold]
-    fn wait(stripe: &Lock<Stripe<K, V>>, key: &Q, ticket: Ticket, max: Duration) -> Attempt<V> {
-        let spin_end = time::now() + SPIN;
-        while time::now() < spin_end {
-            std::thread::yield_now();
-            match stripe.lock().lend(key, ticket) {
-                Attempt::Busy(_) => {}
-                done => return done,
-            }
-        }
-        // The loan that is in the way, and until when it may be.
-        let mut awaited = None;
-        let attempt = loop {
-            let now = time::now();
-            let mut locked = stripe.lock();
-            let other = match locked.lend(key, ticket) {
-                Attempt::Busy(other) => other,
-                done => break done,
-            };
-            awaited.take_if(|(earlier, _)| *earlier != other);
-            let until = awaited.get_or_insert((other, now.checked_add(max))).1;
-            if until.is_some_and(|until| until <= now) {
-                locked.slots.get_mut(key).expect("the slot is lent").is_overdue = true;
-                locked.dismiss(key);
-                break Attempt::Overdue(other);
-            }
-            locked.enqueue(key, ticket);
-            drop(locked);
-            until.map_or_else(thread::park, time::park_until);
-        };
-        // The caller may be a task whose executor parks this thread too, and whose wake-up the wait has consumed.
-        thread::current().unpark();
-        attempt
-    }
-
+impl<K, V> Loan<'_, K, V> {
     /// Returns whether the slot was evicted.
     pub(super) fn is_cancelled(&self) -> bool {
-        self.stripe.lock().slots.get(self.key).is_none_or(|slot| slot.borrower != self.ticket)
+        self.ticket.is_none_or(|it| self.stripe.lock().slots.find(self.hash, lent_to(it)).is_none())
     }
 
     /// Returns the value to its slot. Returns `false`, and keeps the value, if the slot was evicted.
@@ -258,29 +280,30 @@ impl<'a, K: Hash + Eq + Clone + Borrow<Q>, V, Q: Hash + Eq + ?Sized> Loan<'a, K,
         let Some(ticket) = self.ticket.take() else { return false };
         let mut locked = self.stripe.lock();
         let Stripe { slots, waiters, listed, .. } = &mut *locked;
-        let Some(slot) = slots.get_mut(self.key).filter(|slot| slot.borrower == Some(ticket))
-        else {
-            return false;
-        };
+        let Some(slot) = slots.find(self.hash, lent_to(ticket)) else { return false };
         let is_listed = self.value.is_some() || self.is_poisoned;
         *listed = *listed + usize::from(is_listed) - usize::from(slot.is_listed);
         slot.value = self.value.take();
-        (slot.borrower, slot.is_overdue) = (None, false);
-        (slot.is_listed, slot.is_poisoned) = (is_listed, self.is_poisoned);
-        if let Some(first) = waiters.iter().position(|waiter| waiter.key.borrow() == self.key) {
-            let waiter = waiters.remove(first);
-            slot.borrower = Some(waiter.ticket);
+        (slot.is_listed, slot.is_poisoned, slot.is_hung) = (is_listed, self.is_poisoned, false);
+        if let Some(first) = waiters.iter().position(|waiter| waiter.behind == ticket) {
+            let next = waiters.remove(first);
+            slot.borrower = Some(next.ticket);
+            for waiter in waiters.iter_mut().filter(|waiter| waiter.behind == ticket) {
+                waiter.behind = next.ticket;
+            }
             drop(locked);
-            waiter.thread.unpark();
-        } else if !is_listed {
-            let _removed = locked.remove(self.key);
+            next.thread.unpark();
+        } else if is_listed {
+            slot.borrower = None;
+        } else {
+            let _removed = slots.remove(self.hash, lent_to(ticket));
             drop(locked);
         }
         true
     }
 }
 
-impl<K: Hash + Eq + Clone + Borrow<Q>, V, Q: Hash + Eq + ?Sized> Drop for Loan<'_, K, V, Q> {
+impl<K, V> Drop for Loan<'_, K, V> {
     #[inline]
     fn drop(&mut self) {
         if self.ticket.is_some() {
@@ -289,35 +312,26 @@ impl<K: Hash + Eq + Clone + Borrow<Q>, V, Q: Hash + Eq + ?Sized> Drop for Loan<'
     }
 }
 
-/// Removes a key's slot if it is still lent to `ticket`. Returns the value, in case the borrower has not taken it yet.
-pub(super) fn evict<K: Hash + Eq + Clone, V>(
-    stripe: &Lock<Stripe<K, V>>,
-    key: &K,
-    ticket: Ticket,
-) -> Option<Option<V>> {
-    let mut locked = stripe.lock();
-    locked.slots.get(key).filter(|slot| slot.borrower == Some(ticket))?;
-    // An overdue slot has no waiters to wake.
-    let removed = locked.remove(key);
-    drop(locked);
-    removed.map(|(_, slot)| slot.value)
-}
-
 #[cfg(all(test, not(any(leasehold_loom, leasehold_shuttle))))]
 mod tests {
     use super::*;
 
     #[test]
     fn a_returned_value_goes_to_the_first_waiter_and_not_to_a_newcomer() {
-        let stripe = Lock::new(Stripe::<u8, u8>::default());
-        let mut loan = Loan::take_or_reserve(&stripe, &1, Duration::ZERO).ok().unwrap();
+        let stripe = &Lock::new(Stripe::<u8, u8>::default());
+        let place = Place { stripe, hash: 0, key: &1 };
+        let mut loan = place.take_or_reserve(Patience::GiveUp(Duration::ZERO)).ok().unwrap();
         loan.value = Some(7);
         let [first, second, newcomer] = [(); 3].map(|()| stripe.lock().ticket());
-        [first, second].into_iter().for_each(|ticket| stripe.lock().enqueue(&1, ticket));
+        let waiter =
+            |ticket| Waiter { ticket, behind: loan.ticket.unwrap(), thread: thread::current() };
+        stripe.lock().waiters.extend([first, second].map(waiter));
         drop(loan);
+        let retry = |ticket| place.wait(ticket, Patience::GiveUp(Duration::ZERO));
         for other in [newcomer, second] {
-            assert!(matches!(stripe.lock().lend(&1, other), Attempt::Busy(by) if by == first));
+            assert!(matches!(retry(other), Attempt::Busy(by) if by == first));
         }
-        assert!(matches!(stripe.lock().lend(&1, first), Attempt::Lent { value: Some(7), .. }));
+        assert!(matches!(retry(first), Attempt::Lent { value: Some(7), .. }));
+        assert!(stripe.lock().waiters.is_empty());
     }
 }

@@ -15,12 +15,11 @@ use core::time::Duration;
 use std::collections::HashSet;
 
 pub use self::error::{ReadError, UpdateError};
-use self::loan::{Loan, Overdue, Stripe, evict};
+use self::loan::{Busy, Loan, Patience, Place, Stripe};
 use super::striped::Striped;
 use crate::holder::{AcquireError, Holder, Lease, Leases};
 use crate::store::hasher::DefaultHashBuilder;
 use crate::store::key::Key;
-use crate::sync::Lock;
 use crate::sync::std_arc::Arc;
 
 /// A concurrent map in which only a key's current lease can change its value. Clones share the values.
@@ -166,28 +165,22 @@ impl<K: Key, V> LeasedMap<K, V> {
         leases: impl IntoIterator<Item = &'a Lease<K>>,
         change: impl FnOnce(&mut [&mut Option<V>]) -> R,
     ) -> Result<R, UpdateError> {
-        let mut leases: Vec<_> = leases.into_iter().enumerate().collect();
+        let leases = Vec::from_iter(leases);
         let mut keys =
             HashSet::with_capacity_and_hasher(leases.len(), DefaultHashBuilder::default());
-        if let Some((_, lease)) = leases.iter().find(|(_, lease)| !keys.insert(lease.key())) {
+        if let Some(lease) = leases.iter().find(|lease| !keys.insert(lease.key())) {
             return Err(lost_or(lease, UpdateError::DuplicateKey));
         }
-        // All callers borrow in one order, so a late holder cannot deadlock with its successor.
-        leases.sort_by_cached_key(|(_, lease)| self.stripes.hash(lease.key()));
-        let loans = leases.iter().map(|(position, lease)| Ok((*position, self.borrow(lease)?)));
-        let mut loans = loans.collect::<Result<Vec<_>, UpdateError>>()?;
-        loans.sort_unstable_by_key(|(position, _)| *position);
-        leases.iter().try_for_each(|(_, lease)| lease.check().map(drop))?;
+        let mut loans = self.borrow_all(&leases)?;
+        leases.iter().try_for_each(|lease| lease.check().map(drop))?;
 
-        loans.iter_mut().for_each(|(_, loan)| loan.is_poisoned = true);
-        let result = change(&mut Vec::from_iter(loans.iter_mut().map(|(_, loan)| &mut loan.value)));
-        if let Some((_, lease)) =
-            leases.iter().find(|(position, _)| loans[*position].1.is_cancelled())
-        {
-            return Err(lost_or(lease, UpdateError::Reset));
+        loans.iter_mut().for_each(|loan| loan.is_poisoned = true);
+        let result = change(&mut Vec::from_iter(loans.iter_mut().map(|loan| &mut loan.value)));
+        if let Some(at) = loans.iter().position(Loan::is_cancelled) {
+            return Err(lost_or(leases[at], UpdateError::Reset));
         }
         // A reset from here on counts as one that came just after the update.
-        loans.iter_mut().for_each(|(_, loan)| loan.is_poisoned = false);
+        loans.iter_mut().for_each(|loan| loan.is_poisoned = false);
         Ok(result)
     }
 
@@ -233,11 +226,11 @@ impl<K: Key, V> LeasedMap<K, V> {
     where
         K: Borrow<Q>,
     {
-        match Loan::take(self.stripe(key), key, self.max_wait) {
+        match self.place(key).take(Patience::DeclareHung(self.max_wait)) {
             Ok(Some(loan)) if loan.is_poisoned => Err(ReadError::Poisoned),
             Ok(Some(loan)) => Ok(loan.value.as_ref().map(view)),
             Ok(None) => Ok(None),
-            Err(Overdue(_)) => Err(ReadError::Hung),
+            Err(Busy(_)) => Err(ReadError::Hung),
         }
     }
 
@@ -247,7 +240,7 @@ impl<K: Key, V> LeasedMap<K, V> {
     where
         K: Borrow<Q>,
     {
-        self.stripe(key).lock().contains(key)
+        self.place(key).is_listed()
     }
 
     /// Returns the keys that have a value or are poisoned, in arbitrary order. Keys that are inserted or removed during
@@ -346,9 +339,10 @@ impl<K: Key, V> LeasedMap<K, V> {
     /// # Ok::<(), Box<dyn std::error::Error>>(())
     /// ```
     pub fn reset(&self, lease: &Lease<K>) -> Result<Option<V>, UpdateError> {
-        let (stripe, key) = (self.stripe_of(lease)?, lease.key());
+        let place = self.place_of(lease)?;
+        lease.check()?;
         loop {
-            let borrowed = Loan::take(stripe, key, self.max_wait);
+            let borrowed = place.take(Patience::DeclareHung(self.max_wait));
             lease.check()?;
             match borrowed {
                 Ok(None) => return Ok(None),
@@ -359,8 +353,8 @@ impl<K: Key, V> LeasedMap<K, V> {
                     return loan.give_back().then_some(value).ok_or_else(reset);
                 }
                 // The lease may end after the check. But while the same loan is out, no successor has used the key.
-                Err(Overdue(ticket)) => {
-                    if let Some(value) = evict(stripe, key, ticket) {
+                Err(Busy(ticket)) => {
+                    if let Some(value) = place.evict(ticket) {
                         return Ok(value);
                     }
                 }
@@ -371,27 +365,79 @@ impl<K: Key, V> LeasedMap<K, V> {
     /// Borrows the value of the lease's key. The caller checks the lease afterwards.
     #[inline]
     fn borrow<'a>(&'a self, lease: &'a Lease<K>) -> Result<Loan<'a, K, V>, UpdateError> {
-        let error = match Loan::take_or_reserve(self.stripe_of(lease)?, lease.key(), self.max_wait)
-        {
-            Ok(loan) if !loan.is_poisoned => return Ok(loan),
-            Ok(_) => UpdateError::Poisoned,
-            Err(Overdue(_)) => UpdateError::Hung,
+        let place = self.place_of(lease)?;
+        let loan = match place.take_or_reserve(Patience::GiveUp(Duration::ZERO)) {
+            Ok(loan) => loan,
+            Err(Busy(_)) => self.wait_for(&place, lease)?,
         };
-        Err(lost_or(lease, error))
+        unless_poisoned(loan, lease)
+    }
+
+    /// Waits for a value that is lent, unless the lease has ended.
+    #[cold]
+    fn wait_for<'a>(
+        &self,
+        place: &Place<'a, K, V>,
+        lease: &Lease<K>,
+    ) -> Result<Loan<'a, K, V>, UpdateError> {
+        lease.check()?;
+        let loan = place.take_or_reserve(Patience::DeclareHung(self.max_wait));
+        loan.map_err(|_| lost_or(lease, UpdateError::Hung))
+    }
+
+    /// Borrows the values of distinct keys. The caller checks the leases afterwards.
+    ///
+    /// If one value is busy, this returns the others before it waits. So a slow closure delays no other key, and two
+    /// calls cannot deadlock. Readers that are always busy with several of the keys would starve the call, so each round
+    /// waits longer before it returns the values.
+    fn borrow_all<'a>(
+        &'a self,
+        leases: &[&'a Lease<K>],
+    ) -> Result<Vec<Loan<'a, K, V>>, UpdateError> {
+        let places = leases.iter().map(|lease| self.place_of(lease));
+        let places = places.collect::<Result<Vec<_>, _>>()?;
+        let (mut awaited, mut limit) = (None, Duration::ZERO);
+        loop {
+            let mut loans = Vec::with_capacity(leases.len());
+            for (at, (place, lease)) in places.iter().zip(leases).enumerate() {
+                let kept = awaited.take_if(|(position, _)| *position == at).map(|(_, loan)| loan);
+                match kept.map_or_else(|| place.take_or_reserve(Patience::GiveUp(limit)), Ok) {
+                    Ok(loan) => loans.push(unless_poisoned(loan, lease)?),
+                    Err(Busy(_)) => break,
+                }
+            }
+            let busy = loans.len();
+            if busy == leases.len() {
+                return Ok(loans);
+            }
+            drop((loans, awaited));
+            leases.iter().try_for_each(|lease| lease.check().map(drop))?;
+            awaited = Some((busy, self.wait_for(&places[busy], leases[busy])?));
+            limit = limit.saturating_mul(2).max(Duration::from_millis(1));
+        }
     }
 
     #[inline]
-    fn stripe_of(&self, lease: &Lease<K>) -> Result<&Lock<Stripe<K, V>>, UpdateError> {
+    fn place_of<'a>(&'a self, lease: &'a Lease<K>) -> Result<Place<'a, K, V>, UpdateError> {
         if !self.leases.has_plain_lease(lease) {
             return Err(UpdateError::ForeignLease);
         }
-        Ok(self.stripe(lease.key()))
+        Ok(self.place(lease.key()))
     }
 
     #[inline]
-    fn stripe<Q: Hash + ?Sized>(&self, key: &Q) -> &Lock<Stripe<K, V>> {
-        self.stripes.get(self.stripes.hash(key))
+    fn place<'a, Q: Hash + ?Sized>(&'a self, key: &'a Q) -> Place<'a, K, V, Q> {
+        let hash = self.stripes.hash(key);
+        Place { stripe: self.stripes.get(hash), hash, key }
     }
+}
+
+#[inline]
+fn unless_poisoned<'a, K: Key, V>(
+    loan: Loan<'a, K, V>,
+    lease: &Lease<K>,
+) -> Result<Loan<'a, K, V>, UpdateError> {
+    if loan.is_poisoned { Err(lost_or(lease, UpdateError::Poisoned)) } else { Ok(loan) }
 }
 
 /// Prefers `Lost` to another error, because a holder without a lease must stop rather than repair the key.

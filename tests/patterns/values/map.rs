@@ -182,6 +182,75 @@ fn a_writer_waits_for_slow_readers() {
     assert_eq!(map.get(&1), Ok(Some(10)));
 }
 
+/// Runs `meanwhile` while another thread is inside a read of `key`.
+fn during_a_read<R>(map: &LeasedMap<u64, u64>, key: u64, meanwhile: impl FnOnce() -> R) -> R {
+    let ((entered, has_entered), (resume, resumed)) = (mpsc::channel(), mpsc::channel::<()>());
+    thread::scope(move |scope| {
+        scope.spawn(move || map.read(&key, |_| (entered.send(()), resumed.recv())));
+        has_entered.recv().unwrap();
+        let _resume = resume;
+        meanwhile()
+    })
+}
+
+#[test]
+fn a_write_with_a_lost_lease_does_not_wait_for_a_slow_read() {
+    let (world, map) = setup();
+    let late = [1, 2].map(|key| world.acquire("ann", key));
+    map.insert(&late[0], 0).unwrap();
+    world.jump(RECLAIMED + TICK);
+    let valid = world.acquire("bob", 1);
+    during_a_read(&map, 1, || {
+        assert_eq!(cause(map.update_all(&late, |_| ())), Cause::Expired);
+        assert_eq!(cause(map.update_all([&valid, &late[1]], |_| ())), Cause::Expired);
+        assert_eq!(cause(map.insert(&late[0], 1)), Cause::Expired);
+        assert_eq!(cause(map.reset(&late[0])), Cause::Expired);
+    });
+}
+
+#[test]
+fn an_update_that_waits_for_one_key_does_not_block_its_others() {
+    let (world, map) = setup();
+    let leases = [0, 1, 2].map(|key| world.acquire("ann", key));
+    leases.iter().for_each(|lease| map.update(lease, increment).unwrap());
+    for slow in 0..3 {
+        thread::scope(|scope| {
+            during_a_read(&map, slow, || {
+                scope.spawn(|| map.update_all(&leases, |all| increment(all[0])).unwrap());
+                for key in (0..3).filter(|key| *key != slow).cycle().take(20) {
+                    thread::sleep(Duration::from_millis(1));
+                    assert!(map.get(&key).is_ok());
+                }
+            });
+        });
+    }
+    assert_eq!(map.get(&0), Ok(Some(4)));
+}
+
+#[test]
+fn slow_readers_of_every_key_do_not_starve_an_update_of_all() {
+    let (world, map) = setup();
+    let (leases, is_done) =
+        ([0, 1, 2].map(|key| world.acquire("ann", key)), AtomicBool::new(false));
+    leases.iter().for_each(|lease| map.update(lease, increment).unwrap());
+    let (reads, read) = mpsc::channel();
+    thread::scope(|scope| {
+        for key in [0, 0, 1, 1, 2, 2] {
+            let (map, is_done, reads) = (&map, &is_done, &reads);
+            scope.spawn(move || {
+                while !is_done.load(SeqCst) {
+                    map.read(&key, |_| (reads.send(()), thread::sleep(Duration::from_millis(5))))
+                        .unwrap();
+                }
+            });
+        }
+        read.iter().take(12).count();
+        map.update_all(&leases, |all| increment(all[2])).unwrap();
+        is_done.store(true, SeqCst);
+    });
+    assert_eq!(map.get(&2), Ok(Some(2)));
+}
+
 #[test]
 fn retain_skips_held_keys_and_reports_closed_leases() {
     let (world, map) = setup();

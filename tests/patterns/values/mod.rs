@@ -6,6 +6,7 @@ mod flights_simulation;
 mod map;
 mod map_simulation;
 mod max_waiters;
+mod panicking_keys;
 
 use std::panic::{AssertUnwindSafe, catch_unwind, resume_unwind};
 
