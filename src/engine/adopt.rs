@@ -71,6 +71,8 @@ impl<K: Key, S: BuildHasher, C: Clock> Engine<K, S, C> {
 
     /// Makes a reserved grant, unless another thread has. The deadline is a tick of the clock, and may have passed.
     /// The metrics have counted the grant already.
+    ///
+    /// This may replace a page, which hashes and clones keys. If that panics, this call has not made the grant.
     pub(crate) fn adopt(
         &self,
         reserved: &Handle,
@@ -89,12 +91,14 @@ impl<K: Key, S: BuildHasher, C: Clock> Engine<K, S, C> {
             if word.stamp() >= id.stamp() {
                 return if word.is_dead() { Adoption::Gone } else { Adoption::Found };
             }
-            // The limit matters only if the clock has stepped back: no page would have room for the deadline.
-            let deadline = page.time(until.min(ctx.now.saturating_add(self.limits.max_term)));
-            if deadline > DEADLINE_MAX {
+            // The lease keeps the time that it has left, also if the clock has stepped back to before the page's floor.
+            let (time, left) = (page.time(ctx.now), until.saturating_sub(ctx.now));
+            if time + left.min(self.limits.max_term) > DEADLINE_MAX {
                 shard.replace_page(page, &ctx, false);
                 continue;
             }
+            // More than the longest term is left only after such a step, and no page may have room for all of it.
+            let deadline = if left == 0 { page.time(until) } else { DEADLINE_MAX.min(time + left) };
             page.raise_top(deadline);
             // The holder comes first, so the lease never appears without one.
             if slot.announce_holder(word, id.holder)

@@ -194,6 +194,11 @@ impl<K> Shard<K> {
         Some(next)
     }
 
+    /// Returns whether the shard has never had a key, and has drawn no token.
+    pub(crate) fn is_unused(&self) -> bool {
+        self.last_incarnation() < self.shards
+    }
+
     /// Returns the last incarnation that was drawn.
     pub(crate) fn last_incarnation(&self) -> u64 {
         // Relaxed: a grant that came before the call drew its incarnation before, so this finds that one or a later one.

@@ -262,9 +262,7 @@ impl<K: Key> Acquire<K> {
         if tenure.is_short() {
             // First, so that a rejection or a panic releases it.
             let lease = Lease::new(tenure);
-            return Some(
-                lease.tenure().admit().map(|()| lease).inspect(|it| it.tenure().record_grant()),
-            );
+            return Some(lease.tenure().admit_short().map(|()| lease));
         }
         let tenure = &*self.sent.insert(tenure);
         match tried {

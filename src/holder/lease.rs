@@ -455,6 +455,7 @@ struct Leave<'a, K: Key>(&'a mut ManuallyDrop<Tenure<K>>);
 impl<K: Key> Drop for Leave<'_, K> {
     #[cold]
     fn drop(&mut self) {
+        self.0.abandon();
         // SAFETY: the lease is being dropped, and does not use the field again.
         unsafe { ManuallyDrop::take(self.0) }.leave();
     }

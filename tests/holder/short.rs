@@ -2,12 +2,17 @@
 
 use std::hash::{Hash, Hasher};
 use std::panic::{AssertUnwindSafe, catch_unwind};
-use std::sync::atomic::{AtomicBool, Ordering::Relaxed};
+use std::sync::atomic::{AtomicBool, AtomicU64, Ordering::Relaxed};
+use std::time::Duration;
 
+use leasehold::clock::ManualClock;
 use leasehold::table::{HolderId, LeaseTable};
 use leasehold::{AcquireError, Cause, Leases};
 
+use crate::support::keys::{Census, Odd, Op, planned_panic};
 use crate::support::{LIMIT, RECLAIMED, TERM, TICK, Task, World};
+
+const DAY: Duration = Duration::from_secs(86_400);
 
 #[test]
 fn an_uncontended_lease_is_counted_and_never_enters_the_table() {
@@ -171,4 +176,77 @@ fn a_promotion_that_panics_leaves_the_lease_valid() {
     assert!(lease.renew().is_ok() && take().is_err());
     drop(lease);
     assert!(take().is_ok());
+}
+
+/// The page must be replaced before it can take the deadline, and each attempt at that clones the key.
+#[test]
+fn a_lease_whose_move_panics_to_the_end_leaves_the_index() {
+    let (clock, census) = (ManualClock::new(), Census::new());
+    let table = LeaseTable::builder().shards(1).clock(clock.clone()).sweep_by_hand();
+    let table = table.max_term(3 * DAY).build().unwrap();
+    let leases = Leases::with_private_table(&table);
+    let key = |id| Odd::new(id, &census);
+    clock.advance(49 * DAY);
+    let ann = leases.holder("ann", 2 * DAY);
+    // So many that the roster is freed with the holder.
+    let others: Vec<_> = (1..=20).map(|id| ann.acquire(key(id)).wait().unwrap()).collect();
+    let lease = ann.acquire(key(0)).wait().unwrap();
+    let clones = AtomicU64::new(0);
+    census.plan(move |op, id| {
+        // The first clone of the lease's key reserves its slot.
+        if op == Op::Clone && (id != 0 || clones.fetch_add(1, Relaxed) > 0) {
+            planned_panic();
+        }
+    });
+    // Makes the next sweep scan the index, and promote the lease.
+    drop(leases.holder("brief", 8 * TICK).acquire(key(99)).wait());
+    clock.advance(DAY + DAY / 2);
+    while table.sweep(100).unwrap().more {}
+    assert!(catch_unwind(AssertUnwindSafe(|| ann.end())).is_err());
+    assert!(catch_unwind(AssertUnwindSafe(|| drop(lease))).is_err());
+    census.unplan();
+    drop((others, ann));
+    // A cell that still pointed to the lease's slot would keep this lease out of the index.
+    let next = leases.holder("bob", TERM).acquire(key(0)).if_free().wait().unwrap();
+    assert!(next.check().is_ok() && table.inspect(&key(0)).is_none());
+    drop(next);
+    assert_eq!(leases.stats().held, 0);
+}
+
+#[test]
+fn a_used_table_keeps_its_leases_and_its_tokens() {
+    let table = LeaseTable::<u64>::new();
+    let _kept = table.try_acquire(&1, HolderId::mint(), TERM).unwrap().into_grant();
+    let released = table.try_acquire(&2, HolderId::mint(), TERM).unwrap().token();
+    let ann = Leases::from(table).holder("ann", TERM);
+    assert_eq!(ann.acquire(1).if_free().wait().unwrap_err(), AcquireError::Held { by: None });
+    assert!(ann.acquire(2).wait().unwrap().token() > released);
+}
+
+#[test]
+fn a_table_whose_permits_have_drawn_tokens_is_used() {
+    let table = LeaseTable::<u64>::builder().sweep_by_hand().build().unwrap();
+    let earlier =
+        Leases::from(table.clone()).holder("ann", TERM).exclusive(1).wait().unwrap().token();
+    assert!(Leases::from(table).holder("bob", TERM).acquire(1).wait().unwrap().token() > earlier);
+}
+
+#[test]
+fn a_promotion_keeps_the_time_that_is_left_after_the_clock_has_stepped_back() {
+    for (start, back) in [(DAY, 3 * TERM), (90 * DAY, 30 * DAY)] {
+        for is_granted_first in [false, true] {
+            let clock = ManualClock::starting_at(start.as_micros() as u64);
+            let table = LeaseTable::<u64>::builder().clock(clock.clone()).sweep_by_hand();
+            let leases = Leases::from(table.build().unwrap());
+            let take = || leases.holder("ann", TERM).acquire(1).wait().unwrap();
+            let first = is_granted_first.then(take);
+            clock.step_back(back);
+            let mut lease = first.unwrap_or_else(take);
+            let before = lease.renew().map(|_| lease.remaining());
+            assert!(leases.holder("bob", TERM).acquire(1).if_free().wait().is_err());
+            // Closing promotes every lease.
+            drop(leases.close());
+            assert_eq!(lease.check().map(|_| lease.remaining()), before, "{back:?}");
+        }
+    }
 }

@@ -273,6 +273,30 @@ fn a_late_token_against_the_successor() {
     });
 }
 
+/// The same while another key raises the bucket's other counters, which each draw reads.
+#[test]
+fn a_late_token_against_the_successor_and_another_key() {
+    explore(1, &["before", "not before"], |outcomes| {
+        let world = World::new();
+        let full = (world.take(2), world.take(3));
+        // The watch keeps key 1 in the table.
+        let _watch = world.take(1).watch();
+        drop(full);
+        let (clock, grab, cid) = (world.clock.clone(), world.grab(), world.holder("cid"));
+        let successor = Box::new(move || {
+            clock.advance(RECLAIMED);
+            grab()
+        });
+        let other = Box::new(move || (0..2).find_map(|_| cid.acquire(2).wait().ok().and(None)));
+        let leases = outcomes.race([other, world.grab(), successor]);
+        let mut tokens: Vec<(bool, Token)> =
+            leases.iter().flatten().map(|it| (it.check().is_ok(), it.token())).collect();
+        tokens.sort();
+        assert!(tokens.is_sorted_by(|first, second| first.1 < second.1), "{tokens:?}");
+        outcomes.reach(if tokens.len() == 2 { "before" } else { "not before" });
+    });
+}
+
 /// A scan that misses a new lease leaves the timer for the next one set.
 #[test]
 fn a_short_grant_against_the_scan() {
@@ -331,5 +355,36 @@ fn a_short_release_against_a_watch_that_is_dropped() {
         outcomes.race_two(move || drop(lease), move || drop(watch));
         world.work(world.take(1));
         outcomes.reach("released");
+    });
+}
+
+/// Another thread ends a lease after it was published, and before its request has marked it for the readers.
+#[test]
+fn a_takeover_against_a_short_grant_with_a_reader() {
+    explore(2, &["one", "two"], |outcomes| {
+        let world = World::new();
+        let mut ends = world.leases.ends();
+        let (first, second) = (world.holder("ann"), world.holder("ann"));
+        let (first, second) = outcomes.race_two(
+            move || first.acquire(1).if_free().wait().is_ok(),
+            move || second.reacquire(1).if_free().wait().is_ok(),
+        );
+        let granted = usize::from(first) + usize::from(second);
+        assert_eq!(std::iter::from_fn(|| ends.try_recv()).count(), granted);
+        outcomes.reach(if granted == 1 { "one" } else { "two" });
+    });
+}
+
+/// A request that fails has no end, and a lease has one.
+#[test]
+fn the_end_of_a_holder_against_a_short_grant_with_a_reader() {
+    explore(3, &["rejected", "ended"], |outcomes| {
+        let world = World::new();
+        let (mut ends, ann) = (world.leases.ends(), world.holder("ann"));
+        let requester = ann.clone();
+        let request = move || requester.acquire(1).wait().is_ok();
+        let is_granted = outcomes.race_two(request, move || ann.end()).0;
+        assert_eq!(ends.try_recv().is_some(), is_granted);
+        outcomes.reach(if is_granted { "ended" } else { "rejected" });
     });
 }

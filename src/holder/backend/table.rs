@@ -42,6 +42,8 @@ impl<K: Key, S: BuildHasher + Send + Sync + 'static, C: Clock> Engine<K, S, C> {
     /// Returns whether nothing but one `Leases` would ever see this table, so that leases need not be in it.
     pub(crate) fn is_private(self: &Arc<Self>) -> bool {
         Arc::strong_count(self) + Arc::weak_count(self) == 1
+            // The index knows neither the table's earlier leases nor their tokens.
+            && self.shards.iter().all(|shard| shard.is_unused())
             && !self.events.reports().is_on()
             && self.max_capacity == usize::MAX
             // The index is larger than such a table.

@@ -168,6 +168,12 @@ impl<K> Readers<K> {
         self.flags.load(Ordering::Relaxed) & RECORDED != 0
     }
 
+    /// Returns whether there is a reader or a recording.
+    pub(in crate::holder) fn is_watched(&self) -> bool {
+        // Relaxed: the caller has found a lease, whose request has seen every flag that was set before it began.
+        self.flags.load(Ordering::Relaxed) & (READ | RECORDED) != 0
+    }
+
     /// Records that the leases are closed. Returns whether this is the first call.
     pub(in crate::holder) fn set_closed(&self) -> bool {
         // Relaxed: as in `add`.

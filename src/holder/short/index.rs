@@ -293,10 +293,17 @@ impl ShortIndex {
     #[inline]
     pub(crate) fn draw_token(&self, spot: Spot) -> Token {
         let bucket = &self.buckets()[spot.bucket()];
-        // Relaxed: they come before the draw, so the next draw reads them or later values.
-        let short: u64 = bucket.short_draws.iter().map(|draws| draws.load(Ordering::Relaxed)).sum();
-        // AcqRel: if a successor has drawn first, the caller then finds that its own lease was replaced.
-        token(short + bucket.table_draws.fetch_add(1, Ordering::AcqRel) + 1)
+        let mut short = 0;
+        // The other counters are read between the load and the CAS. So the next draw reads them or later values.
+        let draw = |drawn| {
+            // Relaxed: the CAS releases these reads, and the next draw's load acquires them.
+            short = bucket.short_draws.iter().map(|draws| draws.load(Ordering::Relaxed)).sum();
+            Some(drawn + 1)
+        };
+        // AcqRel, Acquire: also, if a successor has drawn first, the caller then finds that its own lease was replaced.
+        let (Ok(drawn) | Err(drawn)) =
+            bucket.table_draws.fetch_update(Ordering::AcqRel, Ordering::Acquire, draw);
+        token(short + drawn + 1)
     }
 }
 

@@ -4,12 +4,13 @@
 //!
 //! ```text
 //! in the index --reserve--> moving --adopt--> in the table
-//!    |    ^-- slot evicted ---'
-//!    `--> released
+//!    |    ^-- slot evicted ---'|
+//!    `--> released <-- abandon-'
 //! ```
 //!
 //! While it is moving, the pointer is to the handle that the lease will have. That is all it takes to finish the move, so
-//! any thread that finds one does so, and none waits for a promoter that was paused.
+//! any thread that finds one does so, and none waits for a promoter that was paused. Finishing may replace a page, which
+//! runs the code of keys. If that panics in the lease's release, the move is abandoned.
 
 use core::hash::BuildHasher;
 use core::ptr::{self, NonNull};
@@ -31,7 +32,8 @@ use crate::sync::{epoch, pin};
 const IN_INDEX: *mut Handle = ptr::null_mut();
 /// Set in the pointer to a handle until the table has the lease.
 const MOVING: usize = 1;
-const RELEASED: *mut Handle = ptr::without_provenance_mut(2);
+/// The rest of the pointer is null, or the handle of a move that was abandoned.
+const RELEASED: usize = 2;
 
 pub(crate) struct ShortLease {
     pub(crate) token: Token,
@@ -71,7 +73,7 @@ impl ShortLease {
         match self.place() {
             place if place.is_null() => Some(Whereabouts::Index),
             place if place.addr() & MOVING != 0 => None,
-            place if place == RELEASED => Some(Whereabouts::Released),
+            place if place.addr() & RELEASED != 0 => Some(Whereabouts::Released),
             // SAFETY: the handle of a promoted lease stays as long as the lease.
             place => Some(Whereabouts::Table(unsafe { &*place })),
         }
@@ -100,7 +102,24 @@ impl ShortLease {
 
     /// Releases the lease, unless it has left the index.
     pub(crate) fn release(&self) -> bool {
-        let is_released = self.move_from(IN_INDEX, RELEASED);
+        self.release_from(IN_INDEX)
+    }
+
+    /// Releases the lease unless it has left the index for good, without finishing a move. If the table has adopted it
+    /// already, it expires there.
+    pub(crate) fn abandon(&self) -> bool {
+        loop {
+            match self.place() {
+                place if !place.is_null() && place.addr() & MOVING == 0 => return false,
+                place if self.release_from(place) => return true,
+                _ => {}
+            }
+        }
+    }
+
+    #[inline(always)]
+    fn release_from(&self, place: *mut Handle) -> bool {
+        let is_released = self.move_from(place, place.map_addr(|at| at & !MOVING | RELEASED));
         if is_released {
             // SAFETY: a lease keeps its index alive, and leaves it for good only once.
             unsafe { self.cell.clear() };
@@ -108,8 +127,8 @@ impl ShortLease {
         is_released
     }
 
-    /// Moves the lease to the table, unless it has left the index. The caller has had it counted. If this fails, or the
-    /// key's code panics, the lease stays where it is.
+    /// Moves the lease to the table, unless it has left the index. The caller has had it counted. If this fails, or a
+    /// key's code panics, the lease stays valid.
     pub(crate) fn promote<K: Key, S: BuildHasher, C: Clock>(
         &self,
         table: &Engine<K, S, C>,
@@ -163,6 +182,6 @@ impl ShortLease {
     /// Returns the box of a promoted lease's handle, which the last user of the lease frees.
     #[inline(always)]
     pub(crate) fn handle_to_free(&self) -> Option<NonNull<Handle>> {
-        NonNull::new(self.place().map_addr(|at| at & !(MOVING | RELEASED.addr())))
+        NonNull::new(self.place().map_addr(|at| at & !(MOVING | RELEASED)))
     }
 }

@@ -35,7 +35,7 @@ pub(crate) const SETTLED: u64 = 1 << 12;
 pub(crate) const UNLISTED: u64 = 1 << 13;
 /// The notes of the slot must be reset.
 pub(crate) const HAS_NOTES: u64 = 1 << 14;
-/// The lease is a step towards a remote permit, and is left out of reports.
+/// The lease is left out of reports: it is a step towards a remote permit, or its request has failed.
 pub(crate) const PROVISIONAL: u64 = 1 << 15;
 /// The lease is being taken over.
 pub(crate) const TAKEN: u64 = 1 << 16;

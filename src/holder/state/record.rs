@@ -40,10 +40,17 @@ impl<K: Key> Tenure<K> {
         self.record_begin(What::Wait, || None);
     }
 
-    /// Records the lease, if it was granted.
+    /// Records the lease, if it is held.
     #[cold]
     pub(crate) fn record_grant(&self) {
-        if let Some(lease) = self.held() {
+        if self.held().is_some() {
+            self.record_lease();
+        }
+    }
+
+    /// Records the lease, also if it has ended.
+    pub(crate) fn record_lease(&self) {
+        if let Some(lease) = self.granted().filter(|_| self.holder.leases.readers.is_recorded()) {
             let rate = self.holder.leases.rate;
             let began = || self.began().map(|tick| rate.duration_floor(tick));
             let seat = match self.mode() {

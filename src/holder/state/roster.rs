@@ -506,7 +506,8 @@ impl<T: Pooled> Entry<T> {
     ///
     /// # Safety
     ///
-    /// After `true`, the reference is neither used nor dropped.
+    /// After `true`, the reference is neither used nor dropped. The closures capture no reference to the value or to what
+    /// it keeps alive: an argument must stay valid for the whole call, and this one may free both.
     #[inline(always)]
     pub(super) unsafe fn drop_unseen<R>(
         &self,

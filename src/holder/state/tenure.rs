@@ -332,6 +332,29 @@ impl<K: Key> Tenure<K> {
         }
         Ok(())
     }
+
+    /// Like [`admit`](Self::admit), for a short lease that is published already. After an error the caller releases it.
+    pub(crate) fn admit_short(&self) -> Result<(), AcquireError> {
+        let withdraw = |state| cause_in(state).is_none().then_some(state | PROVISIONAL);
+        // Relaxed, both: the mark only filters reports.
+        let withdraw = || self.state.fetch_update(Ordering::Relaxed, Ordering::Relaxed, withdraw);
+        match self.admit() {
+            Err(error) if withdraw().is_ok() => return Err(error),
+            // If another thread has ended the lease and reported that, the request was granted.
+            _ => self.record_lease(),
+        }
+        Ok(())
+    }
+
+    /// Takes a short lease out of the index after its release has panicked. Runs no code of the key.
+    ///
+    /// Without this, the cell would outlive the roster slot that it points to.
+    #[cold]
+    pub(crate) fn abandon(&self) {
+        if let (Some(short), Some(index)) = (self.lease().short(), &self.holder.leases.short) {
+            index.stripes().add(Counter::Release, u64::from(short.abandon()));
+        }
+    }
 }
 
 // ---- 2. from the index to the table -----------------------------------------------------------------
@@ -882,22 +905,22 @@ impl<K: Key> Tenure<K> {
     /// After `true`, this reference is neither used nor dropped.
     #[inline(always)]
     pub(crate) unsafe fn release_unseen(&self) -> bool {
-        let tenure: &TenureData<K> = self;
         let prepare = || {
             if self.state() & !HAS_NOTES != HELD | GRANTED | SHORT {
                 return None;
             }
-            let holder = &*tenure.holder;
+            let holder = &*self.holder;
             // SAFETY: a tenure with these marks was published with a short lease, by leases that have an index.
             let (short, index) = unsafe {
-                tenure.lease.get().short().zip(holder.leases.short.as_ref()).unwrap_unchecked()
+                self.lease.get().short().zip(holder.leases.short.as_ref()).unwrap_unchecked()
             };
             // A lease that has expired counts as an overrun.
             let is_valid =
                 short.deadline.load().valid_for(holder.time().now()) > holder.terms.margin;
             is_valid.then(|| (short.cell, index.stripes().tally()))
         };
-        // SAFETY: by the contract. Only a thread that has seen a lease promotes it, so the cell is still its own.
+        // SAFETY: by the contract, and `prepare` borrows only this handle. Only a thread that has seen a lease promotes
+        // it, so the cell is still its own.
         unsafe {
             self.drop_unseen(prepare, |(cell, stripe)| {
                 cell.clear();
@@ -960,7 +983,10 @@ impl<K: Key> Tenure<K> {
         let mut sending = None;
         // 1. Store the cause, unless there is one.
         let end = |state| {
-            if state & REPORTS_END != 0 && sending.is_none() {
+            // A short lease is published before its request marks it.
+            let is_reported =
+                state & REPORTS_END != 0 || state & SHORT != 0 && readers.is_watched();
+            if is_reported && sending.is_none() {
                 // Counted before the end, so that closing waits for it.
                 sending = Some(readers.add_pending());
             }
