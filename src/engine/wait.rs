@@ -25,7 +25,7 @@ use crate::store::slot::Slot;
 use crate::store::slot_ref::SlotRef;
 use crate::store::stripes::Counter;
 use crate::store::word::Word;
-use crate::sync::pin;
+use crate::sync::{panics, pin};
 use crate::waiting::queues::{MaxWaiters, Ticket};
 use crate::waiting::waiters::{NotGranted, Request, WaitOutcome};
 
@@ -56,7 +56,7 @@ pub(crate) struct GiveBack<'a, K: Key, S: BuildHasher, C: Clock> {
 impl<K: Key, S: BuildHasher, C: Clock> Drop for GiveBack<'_, K, S, C> {
     fn drop(&mut self) {
         // An error means that the lease has ended already.
-        let _ = self.engine.release(self.handle);
+        panics::in_drop(|| _ = self.engine.release(self.handle));
     }
 }
 

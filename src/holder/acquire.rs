@@ -27,6 +27,7 @@ use crate::engine::first_try::FirstTry;
 use crate::grantor::Payload;
 use crate::store::key::Key;
 use crate::sync::convoy::block_for_lease;
+use crate::sync::panics;
 use crate::sync::std_arc::Arc;
 use crate::waiting::queues::MaxWaiters;
 
@@ -341,6 +342,13 @@ impl<K: Key> Acquire<K> {
         Err(error)
     }
 
+    /// Leaves the queue, and passes on what the request was granted.
+    #[cold]
+    #[inline(never)]
+    fn cancel(&mut self) {
+        panics::in_drop(|| drop(self.fail(AcquireError::TimedOut)));
+    }
+
     /// Ends the request because its timeout has passed, unless it was granted just now.
     fn give_up(&mut self) -> Granted<K> {
         let tenure = self.sent();
@@ -422,7 +430,7 @@ impl<K: Key> Drop for Queued<'_, K> {
     fn drop(&mut self) {
         let holder = &self.tenure.holder;
         if let (Some(lease), _) = holder.backend().leave(self.tenure, self.place) {
-            holder.keeper().release(&lease);
+            panics::in_drop(|| holder.keeper().release(&lease));
         }
     }
 }
@@ -453,8 +461,7 @@ impl<K: Key> Drop for Acquire<K> {
     #[inline]
     fn drop(&mut self) {
         if self.sent.is_some() {
-            // Leaves the queue, and passes on what it was granted.
-            let _ = self.fail(AcquireError::TimedOut);
+            self.cancel();
         }
     }
 }

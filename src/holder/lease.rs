@@ -18,6 +18,7 @@ use super::state::{Tenure, WeakTenure};
 use super::watch::Watch;
 use crate::id::Token;
 use crate::store::key::Key;
+use crate::sync::panics;
 use crate::sync::std_arc::Arc;
 use crate::sync::std_atomic::{AtomicBool, Ordering};
 
@@ -406,7 +407,7 @@ impl<K: Key> Lease<K> {
             None => release_slow(tenure),
         };
         // SAFETY: by the contract.
-        unsafe { self.leave_after(release) };
+        panics::in_drop(|| unsafe { self.leave_after(release) });
     }
 
     /// Calls `release`, and then drops the reference to the tenure, also if that call panics.
@@ -445,7 +446,7 @@ struct Release<'a, K: Key>(&'a Tenure<K>);
 
 impl<K: Key> Drop for Release<'_, K> {
     fn drop(&mut self) {
-        self.0.holder.keeper().release(self.0.lease());
+        self.0.release();
     }
 }
 
@@ -457,7 +458,7 @@ impl<K: Key> Drop for Leave<'_, K> {
     fn drop(&mut self) {
         self.0.abandon();
         // SAFETY: the lease is being dropped, and does not use the field again.
-        unsafe { ManuallyDrop::take(self.0) }.leave();
+        panics::in_drop(|| unsafe { ManuallyDrop::take(self.0) }.leave());
     }
 }
 
@@ -534,7 +535,7 @@ impl<K: Key> Drop for Renewed<'_, K> {
         self.end_event();
         self.tenure.unwatch(&mut self.waker_index);
         // One more term for the work. If the lease is lost, the work learns of it with its next renewal.
-        let _ = self.tenure.renew();
+        panics::in_drop(|| drop(self.tenure.renew()));
     }
 }
 

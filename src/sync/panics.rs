@@ -1,12 +1,23 @@
 //! Catches panics of the user's code, so that the table can finish what it is doing.
 
 use core::any::Any;
-use std::panic::{AssertUnwindSafe, catch_unwind};
+use std::panic::{AssertUnwindSafe, catch_unwind, resume_unwind};
 
 /// Runs code of the user's. Returns `None` if it panicked. The panic hook has reported the panic by then.
 #[inline]
 pub(crate) fn catch<R>(code: impl FnOnce() -> R) -> Option<R> {
     catch_unwind(AssertUnwindSafe(code)).map_err(discard).ok()
+}
+
+/// Runs the body of a destructor. If the thread is unwinding already, a second panic is caught, as it would abort.
+#[inline(always)]
+pub(crate) fn in_drop(body: impl FnOnce()) {
+    if let Err(payload) = catch_unwind(AssertUnwindSafe(body)) {
+        if !std::thread::panicking() {
+            resume_unwind(payload);
+        }
+        discard(payload);
+    }
 }
 
 /// Drops the payload of a panic. If that panics again, the second payload is leaked.

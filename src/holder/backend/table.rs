@@ -38,6 +38,13 @@ use crate::sync::wake::weak_waker;
 use crate::waiting::queues::Ticket;
 use crate::waiting::waiters::NotGranted;
 
+/// What became of a lease in the table before its request collected it.
+enum Confirmed {
+    Token(Token),
+    Undone,
+    Replaced,
+}
+
 impl<K: Key, S: BuildHasher + Send + Sync + 'static, C: Clock> Engine<K, S, C> {
     /// Returns whether nothing but one `Leases` would ever see this table, so that leases need not be in it.
     pub(crate) fn is_private(self: &Arc<Self>) -> bool {
@@ -105,20 +112,27 @@ impl<K: Key, S: BuildHasher + Send + Sync + 'static, C: Clock> Engine<K, S, C> {
 
     /// Gives a lease of the table its token. With an index, all tokens come from there. Returns `None` if the lease was
     /// replaced first: then the token may be larger than its successor's.
+    ///
+    /// Never panics, as the request may have left its queue already. If a key panics, the request asks again.
     #[inline(always)]
     fn grant_for(&self, own: &Tenure<K>, handle: Handle) -> Option<Grant> {
-        // A grant that raced with `close` has been undone. The request asks again, and fails.
-        if self.events.reports().is_table_closed() && Engine::excludes_for(self, handle.id()) == 0 {
-            return None;
-        }
-        let (Some(index), Some(spot)) = (&own.holder.leases.short, own.spot()) else {
-            return Some(Grant::Table(handle));
+        let confirm = || {
+            // A grant that raced with `close` has been undone. The request asks again, and fails.
+            let is_closed = self.events.reports().is_table_closed();
+            if is_closed && Engine::excludes_for(self, handle.id()) == 0 {
+                return Confirmed::Undone;
+            }
+            let (Some(index), Some(spot)) = (&own.holder.leases.short, own.spot()) else {
+                return Confirmed::Token(handle.token());
+            };
+            let token = index.draw_token(spot);
+            if self.is_latest(&handle) { Confirmed::Token(token) } else { Confirmed::Replaced }
         };
-        let token = index.draw_token(spot);
-        if self.is_latest(&handle) {
-            return Some(Grant::Table(handle.with_token(token)));
+        match panics::catch(confirm) {
+            Some(Confirmed::Token(token)) => return Some(Grant::Table(handle.with_token(token))),
+            Some(Confirmed::Undone) => {}
+            Some(Confirmed::Replaced) | None => _ = panics::catch(|| self.release(&handle)),
         }
-        drop(self.give_back(&handle));
         None
     }
 

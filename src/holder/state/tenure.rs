@@ -44,7 +44,7 @@ use crate::sync::std_arc::{Arc, Weak};
 use crate::sync::std_atomic::{AtomicBool, AtomicU64 as Count};
 use crate::sync::wake::{wake_all, waker_fn};
 use crate::sync::waker_set::Wakers;
-use crate::sync::{Lock, epoch};
+use crate::sync::{Lock, epoch, panics};
 
 /// One request of a holder, and the lease that it is granted. Each handle of the lease has a clone.
 pub(crate) type Tenure<K> = Entry<TenureData<K>>;
@@ -876,10 +876,12 @@ impl<K: Key> Tenure<K> {
         struct Taking<'a, K: Key>(&'a Tenure<K>);
         impl<K: Key> Drop for Taking<'_, K> {
             fn drop(&mut self) {
-                if self.0.left().is_ok() {
-                    // Relaxed: the mark only names the cause.
-                    self.0.state.fetch_and(!TAKEN, Ordering::Relaxed);
-                }
+                panics::in_drop(|| {
+                    if self.0.left().is_ok() {
+                        // Relaxed: the mark only names the cause.
+                        self.0.state.fetch_and(!TAKEN, Ordering::Relaxed);
+                    }
+                });
             }
         }
         // Relaxed: the CAS in the table releases the mark to a thread that finds the lease replaced.
@@ -964,9 +966,9 @@ impl<K: Key> Tenure<K> {
         struct Release<'a, K: Key>(&'a Tenure<K>);
         impl<K: Key> Drop for Release<'_, K> {
             fn drop(&mut self) {
-                if let Some(lease) = self.0.granted() {
+                if self.0.granted().is_some() {
                     let _settle = Settle(self.0);
-                    self.0.holder.keeper().release(lease);
+                    self.0.release();
                 }
             }
         }
@@ -975,6 +977,11 @@ impl<K: Key> Tenure<K> {
             // It was over before, and is released by the thread that ended it.
             mem::forget(release);
         }
+    }
+
+    /// Passes the release of a lease that has ended to its keeper: step 4. A destructor may call this.
+    pub(crate) fn release(&self) {
+        panics::in_drop(|| self.holder.keeper().release(self.lease()));
     }
 
     /// Ends the request or the lease if `may` allows that for its state: steps 1 to 3.
