@@ -1,24 +1,29 @@
 //! Threads that wait for a future.
 
-use core::future::Future;
-use core::pin::Pin;
+use core::future::{Future, poll_fn};
+use core::pin::{Pin, pin};
 use core::task::{Context, Poll, Waker};
 use std::task::Wake;
 use std::time::Instant;
 
 use crate::sync::std_arc::Arc;
-use crate::sync::{thread, time};
+use crate::sync::{Mutex, thread, time};
 
 /// Wakes a parked thread.
-struct Unpark(thread::Thread);
+struct Unpark {
+    thread: thread::Thread,
+    /// Whether it was woken since the last poll began.
+    is_woken: Mutex<bool>,
+}
 
 impl Wake for Unpark {
     fn wake(self: Arc<Self>) {
-        self.0.unpark();
+        self.wake_by_ref();
     }
 
     fn wake_by_ref(self: &Arc<Self>) {
-        self.0.unpark();
+        *self.is_woken.lock() = true;
+        self.thread.unpark();
     }
 }
 
@@ -33,10 +38,20 @@ pub(crate) fn block_on<F: Future + ?Sized>(mut future: Pin<&mut F>) -> F::Output
 
 /// Parks the thread until the future is ready. Returns `None` if the time was over before.
 pub(crate) fn block_until<F: Future + ?Sized>(
-    future: Pin<&mut F>,
+    mut future: Pin<&mut F>,
     until: Option<Instant>,
 ) -> Option<F::Output> {
-    poll_and_park(future, &Waker::from(Arc::new(Unpark(thread::current()))), until, || ())
+    let unpark = Arc::new(Unpark { thread: thread::current(), is_woken: Mutex::new(false) });
+    let future = poll_fn(|cx| {
+        *unpark.is_woken.lock() = false;
+        let polled = future.as_mut().poll(cx);
+        // The future may park this thread too, for example in a `std` channel, and so consume the wake-up.
+        if polled.is_pending() && *unpark.is_woken.lock() {
+            unpark.thread.unpark();
+        }
+        polled
+    });
+    poll_and_park(pin!(future), &unpark.clone().into(), until, || ())
 }
 
 /// Polls a future with a waker that unparks the calling thread, and calls `before_park` whenever it is pending.
