@@ -1,19 +1,14 @@
 //! A cache whose first fetch hangs. A hundred requests miss it at once; one of them takes over, and all get its page.
 
 use std::future::pending;
-use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering::Relaxed};
 use std::time::Duration;
 
-use leasehold::{Flights, Lease, LeasedMap, Leases};
+use leasehold::flights::SharedError;
+use leasehold::{Flights, Lease, LeasedMap};
 use tokio::{task::JoinSet, time::sleep};
 
-/// Every caller gets a clone of the error.
-type Error = Arc<dyn std::error::Error + Send + Sync>;
-
-fn shared(error: impl std::error::Error + Send + Sync + 'static) -> Error {
-    Arc::new(error)
-}
+type Error = Box<dyn std::error::Error + Send + Sync>;
 
 static FETCHES: AtomicUsize = AtomicUsize::new(0);
 
@@ -28,34 +23,36 @@ async fn fetch(path: &str) -> std::io::Result<String> {
 #[derive(Clone)]
 struct Cache {
     pages: LeasedMap<String, String>,
-    flights: Flights<String, Result<String, Error>>,
+    /// Every caller gets a clone of the result, so the error must be `Clone` too.
+    flights: Flights<String, Result<String, SharedError>>,
 }
 
 impl Cache {
     async fn get(&self, path: &str) -> Result<String, Error> {
-        if let Some(page) = self.pages.get(path).map_err(shared)? {
+        if let Some(page) = self.pages.get(path)? {
             return Ok(page);
         }
-        self.flights.run(path, async |lease| self.fill(lease).await).await.map_err(shared)?
+        let call =
+            self.flights.run(path, async |lease| self.fill(lease).await.map_err(SharedError::new));
+        Ok(call.await??)
     }
 
     async fn fill(&self, lease: &Lease) -> Result<String, Error> {
         // An earlier flight may have ended since the miss.
-        if let Some(page) = self.pages.get(lease.key()).map_err(shared)? {
+        if let Some(page) = self.pages.get(lease.key())? {
             return Ok(page);
         }
-        let page = fetch(lease.key()).await.map_err(shared)?;
+        let page = fetch(lease.key()).await?;
         // Fails if this fetch was replaced, so a late response cannot overwrite a newer page.
-        self.pages.insert(lease, page.clone()).map_err(shared)?;
+        self.pages.insert(lease, page.clone())?;
         Ok(page)
     }
 }
 
 #[tokio::main]
-async fn main() -> Result<(), Box<dyn std::error::Error>> {
-    let leases = Leases::new();
-    let flights = Flights::new(&leases, "cache", Duration::from_secs(1));
-    let cache = Cache { pages: LeasedMap::new(&leases), flights };
+async fn main() -> Result<(), Error> {
+    let flights = Flights::with_term(Duration::from_secs(1));
+    let cache = Cache { pages: LeasedMap::new(flights.leases()), flights };
 
     let mut requests = JoinSet::new();
     for _ in 0..100 {

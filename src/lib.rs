@@ -112,8 +112,8 @@ pub use events::subscription::RecvTimeoutError;
 pub use fence::{Fence, Fenced, StaleToken};
 pub use holder::permits;
 pub use holder::{
-    Acquire, AcquireAll, AcquireError, Cause, Deadlock, End, Ended, Ends, Holder, Holding, Lease,
-    Leases, ListError, Lost, Reply, RevokeError, Unreachable, Watch,
+    Acquire, AcquireAll, AcquireArray, AcquireError, Cause, Deadlock, End, Ended, Ends, Holder,
+    Holding, Lease, Leases, ListError, Lost, Reply, RevokeError, Unreachable, Watch,
 };
 pub use id::Token;
 pub use monitor::metrics;

@@ -125,6 +125,64 @@ impl<K: Key> AcquireAll<K> {
     }
 }
 
+/// A request for a fixed number of leases on distinct keys. Made by
+/// [`Holder::acquire_array`](crate::Holder::acquire_array), and otherwise like [`AcquireAll`].
+#[must_use = "a request is sent when it is awaited or waited for"]
+pub struct AcquireArray<K: Key, const N: usize> {
+    all: AcquireAll<K>,
+    has_duplicate: bool,
+}
+
+impl<K: Key, const N: usize> AcquireArray<K, N> {
+    pub(super) fn new(all: AcquireAll<K>) -> Self {
+        Self { has_duplicate: all.keys.len() < N, all }
+    }
+
+    /// Sets the longest time to wait, like [`AcquireAll::timeout`].
+    pub fn timeout(self, limit: Duration) -> Self {
+        Self { all: self.all.timeout(limit), ..self }
+    }
+
+    /// Bounds the waiters for each key, like [`AcquireAll::max_waiters`].
+    pub fn max_waiters(self, limit: usize) -> Self {
+        Self { all: self.all.max_waiters(limit), ..self }
+    }
+
+    /// Blocks the thread until all leases are granted. In async code, await the request instead.
+    ///
+    /// # Errors
+    ///
+    /// Fails with [`DuplicateKey`](AcquireError::DuplicateKey) if two keys are equal, before it acquires any. Otherwise
+    /// it fails like [`AcquireAll::wait`].
+    pub fn wait(self) -> Result<[Lease<K>; N], AcquireError> {
+        self.check_keys()?;
+        self.all.wait().map(into_array)
+    }
+
+    fn check_keys(&self) -> Result<(), AcquireError> {
+        if self.has_duplicate { Err(AcquireError::DuplicateKey) } else { Ok(()) }
+    }
+}
+
+fn into_array<K: Key, const N: usize>(leases: Vec<Lease<K>>) -> [Lease<K>; N] {
+    leases.try_into().expect("there is one lease for each distinct key")
+}
+
+impl<K: Key, const N: usize> Future for AcquireArray<K, N> {
+    type Output = Result<[Lease<K>; N], AcquireError>;
+
+    fn poll(mut self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<Self::Output> {
+        self.check_keys()?;
+        Pin::new(&mut self.all).poll(cx).map_ok(into_array)
+    }
+}
+
+impl<K: Key, const N: usize> fmt::Debug for AcquireArray<K, N> {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.debug_tuple("AcquireArray").field(&self.all).finish()
+    }
+}
+
 /// Makes attempts until one ends without losing a lease.
 async fn acquire_all<K: Key>(
     holder: Arc<HolderState<K>>,

@@ -47,6 +47,10 @@ pub enum AcquireError {
     Failed(Arc<str>),
     /// The key already has as many waiters as [`max_waiters`](crate::Acquire::max_waiters) allows.
     QueueFull,
+    /// A fill of [`Flights`](crate::Flights) has called its own key, directly or through other fills.
+    Deadlock,
+    /// [`acquire_array`](crate::Holder::acquire_array) was given the same key twice.
+    DuplicateKey,
 }
 
 impl AcquireError {
@@ -75,6 +79,8 @@ impl fmt::Display for AcquireError {
             Self::Closed => f.write_str("the lease table is closed and no longer grants leases"),
             Self::Unreachable => Unreachable.fmt(f),
             Self::Failed(reason) => f.write_str(reason),
+            Self::Deadlock => f.write_str("a fill waits for its own key: break the cycle of calls"),
+            Self::DuplicateKey => f.write_str("the same key was given twice: pass distinct keys"),
             Self::QueueFull => {
                 f.write_str("too many requests are waiting for this key: retry later")
             }

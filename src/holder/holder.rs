@@ -3,7 +3,7 @@
 use core::fmt;
 
 use super::acquire::Acquire;
-use super::acquire_all::AcquireAll;
+use super::acquire_all::{AcquireAll, AcquireArray};
 use super::error::AcquireError;
 use super::lease::Lease;
 use super::state::{HolderState, Tenure};
@@ -112,7 +112,7 @@ impl<K: Key> Holder<K> {
     }
 
     /// Returns a request for leases on several resources: all of them, or none. They come in the order of the keys, and
-    /// a resource that is named twice is acquired once.
+    /// a resource that is named twice is acquired once. To index the leases, use [`acquire_array`](Self::acquire_array).
     ///
     /// Requests that want the same resources never wait for each other without end, whatever the order in which they
     /// name them: each acquires them in the order of `Ord`, and keeps those that it has meanwhile. If it loses one, it
@@ -138,6 +138,28 @@ impl<K: Key> Holder<K> {
     {
         let keys = keys.into_iter().map(IntoKey::into_key).collect();
         AcquireAll::new(self.state.clone(), keys)
+    }
+
+    /// Like [`acquire_all`](Self::acquire_all), but returns an array with one lease for each key. If two keys are equal,
+    /// the request fails with [`AcquireError::DuplicateKey`].
+    ///
+    /// # Example
+    ///
+    /// ```
+    /// use leasehold::{AcquireError, Leases};
+    /// use std::time::Duration;
+    ///
+    /// let me = Leases::new().holder("teller", Duration::from_secs(5));
+    /// let [from, to] = me.acquire_array(["bob", "ann"]).wait()?;
+    /// assert_eq!([from.key(), to.key()], ["bob", "ann"]);
+    /// assert_eq!(me.acquire_array(["cat", "cat"]).wait().unwrap_err(), AcquireError::DuplicateKey);
+    /// # Ok::<(), AcquireError>(())
+    /// ```
+    pub fn acquire_array<Q: IntoKey<K>, const N: usize>(&self, keys: [Q; N]) -> AcquireArray<K, N>
+    where
+        K: Ord,
+    {
+        AcquireArray::new(self.acquire_all(keys))
     }
 
     /// Returns a request as [`acquire`](Self::acquire) does, which also takes the resource over if a holder of the same

@@ -12,6 +12,7 @@ use super::remote;
 use super::reply::Reply;
 use super::report::deadlock::Deadlock;
 use super::report::ends::Ends;
+use super::shutdown::Listener;
 use super::state::{HolderState, LeasesState};
 use super::time::base::Timebase;
 use super::time::sleep::Sleep;
@@ -320,6 +321,7 @@ impl<K: Key> Leases<K> {
     /// # Ok::<(), Box<dyn std::error::Error>>(())
     /// ```
     pub fn revoke_all(&self, grace: Duration) -> Reply<Result<(), Unreachable>> {
+        self.state.shutdown.revoke_all(self.now().saturating_add(self.rate().ticks_floor(grace)));
         let revoked = self.state.control.revoke_all(&self.state, grace);
         Reply::new(async {
             for revoked in revoked {
@@ -436,6 +438,7 @@ impl<K: Key> Leases<K> {
     /// ```
     pub fn close(&self) -> Reply<Result<(), Unreachable>> {
         let tenures = self.state.close();
+        self.state.shutdown.close();
         let control = self.state.control.clone();
         Reply::new(async move {
             for tenure in tenures {
@@ -443,6 +446,11 @@ impl<K: Key> Leases<K> {
             }
             control.settled().await
         })
+    }
+
+    /// Returns a listener for [`close`](Self::close), and for [`revoke_all`](Self::revoke_all) after that.
+    pub(crate) fn shutdown(&self) -> Listener {
+        self.state.shutdown.listen()
     }
 
     /// Starts the thread that wakes a [`Sleep`]. A pattern calls this before it waits for one, as there may be no lease

@@ -63,6 +63,11 @@ impl<K: Key> Watch<K> {
         self.tenure.check()
     }
 
+    /// Keeps the lease valid for another term, unless it is lost. The work's own background renewals continue.
+    pub(crate) fn extend(&self) {
+        _ = self.tenure.extend();
+    }
+
     /// Ends the lease because its holder is ended.
     pub(crate) fn end_for_holder(&self) {
         self.tenure.end_for_holder();

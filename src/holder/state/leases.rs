@@ -13,6 +13,7 @@ use crate::holder::report::ends::Readers;
 use crate::holder::report::recordings::Recordings;
 use crate::holder::role::Role;
 use crate::holder::short::index::ShortIndex;
+use crate::holder::shutdown::Shutdown;
 use crate::holder::time::base::Timebase;
 use crate::holder::unshared::Unshared;
 use crate::id::HolderId;
@@ -41,6 +42,7 @@ pub(crate) struct LeasesState<K: Key> {
     /// How many leases had expired before their holders dropped them.
     pub(crate) overruns: Count,
     takeovers: Lock<Takeovers>,
+    pub(crate) shutdown: Shutdown,
     /// The recordings that [`Leases::record`](crate::Leases::record) has begun.
     pub(crate) recordings: Recordings<K>,
     /// The source of permits and shared leases. The first such request creates it, so other programs do not compile it.
@@ -84,6 +86,7 @@ impl<K: Key> LeasesState<K> {
             readers: Readers::new(),
             overruns: Count::new(0),
             takeovers: Lock::new(Takeovers::default()),
+            shutdown: Shutdown::default(),
             recordings: Recordings::default(),
             permits: OnceBox::default(),
         }

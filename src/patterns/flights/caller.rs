@@ -1,116 +1,42 @@
 //! One caller's part in a flight: joining, waiting, taking over and sharing the result.
 //!
-//! A flight's *leader* is the caller that has the key's lease. The others are *followers*. However many follow, the
-//! flight has a single [`Request`] in the lease's queue, which belongs to none of them. When the leader's lease ends, that
-//! request is granted and wakes all followers, and the first to run takes the lease. So a follower that is never polled
-//! again delays nobody.
-//!
-//! While a flight has followers and no result, one of these holds: its request is queued, a follower is polling it, or all
-//! followers have been woken and the first to run will send a new one.
-//!
-//! Wakers, requests and results are woken, polled, cloned and dropped outside the stripe's lock.
+//! Each step changes the [`Flight`] under its lock. Between the steps, without a lock, the caller polls the flight's
+//! request and runs user code. Only joining hashes and compares the key, so leaving cannot fail.
 
+use core::cell::RefCell;
 use core::future::Future;
 use core::mem;
 use core::pin::Pin;
 use core::task::{Context, Poll, Waker};
+use std::borrow::Cow;
 
-use slab::Slab;
-
-use crate::holder::{Acquire, AcquireError, Holder, Lease, Wakers, wake_all};
-use crate::patterns::hash_index::HashIndex;
-use crate::patterns::striped::Striped;
+use super::flight::{Deferred, Flight, Request};
+use super::shared::{FlightId, Shared};
+use crate::holder::{Acquire, AcquireError, Cause, Lease, Leases, Watch};
 use crate::store::key::Key;
-use crate::sync::Lock;
+use crate::sync::locals;
 use crate::sync::std_arc::Arc;
-use crate::sync::wake::weak_waker;
 
-/// An idle stripe keeps room for this many flights.
-const KEPT_CAPACITY: usize = 16;
+/// A flight among those of all `Flights`.
+type Identity = (usize, FlightId);
 
-/// What the clones of a `Flights` share.
-pub(super) struct Shared<K: Key, T> {
-    pub(super) holder: Holder<K>,
-    pub(super) stripes: Striped<Stripe<K, T>>,
-}
-
-/// The flights of some keys.
-pub(super) struct Stripe<K: Key, T> {
-    /// The flights that new callers join.
-    pub(super) open: HashIndex<(K, usize)>,
-    /// All flights that have callers.
-    flights: Slab<Flight<K, T>>,
-}
-
-impl<K: Key, T> Default for Stripe<K, T> {
-    fn default() -> Self {
-        Self { open: HashIndex::default(), flights: Slab::new() }
-    }
-}
-
-impl<K: Key, T> Stripe<K, T> {
-    /// Stops new callers from joining a flight. The key may have a newer one, after `forget`.
-    fn close(&mut self, hash: u64, index: usize) -> Option<(K, usize)> {
-        self.open.remove(hash, |open| open.1 == index)
-    }
-}
-
-struct Flight<K: Key, T> {
-    callers: usize,
-    followers: usize,
-    wakers: Wakers,
-    result: Option<Arc<T>>,
-    request: Request<K>,
-    /// The request was woken after a follower last took it.
-    is_due: bool,
-}
-
-/// A flight's request for the next lease.
-enum Request<K: Key> {
-    Unsent,
-    /// A follower has taken it out, to poll it without the lock.
-    Taken,
-    /// With the waker that it is polled with.
-    Queued(Acquire<K>, Waker),
-}
-
-impl<K: Key, T> Flight<K, T> {
-    /// Takes the request if it needs a poll.
-    fn take_request(&mut self) -> Option<Request<K>> {
-        let needs_poll = match self.request {
-            Request::Unsent => true,
-            Request::Taken => false,
-            Request::Queued(..) => self.is_due,
-        };
-        needs_poll.then(|| {
-            self.is_due = false;
-            mem::replace(&mut self.request, Request::Taken)
-        })
-    }
-
-    /// Removes a queued request, for the caller to drop.
-    fn withdraw(&mut self) -> Option<Request<K>> {
-        matches!(self.request, Request::Queued(..))
-            .then(|| mem::replace(&mut self.request, Request::Unsent))
-    }
-}
-
-impl<K: Key, T> Shared<K, T> {
-    /// Wakes a flight's callers when its request can make progress. It is harmless if the index has been reused.
-    fn wake_flight(&self, hash: u64, index: usize) {
-        let mut stripe = self.stripes.get(hash).lock();
-        let Some(flight) = stripe.flights.get_mut(index) else { return };
-        flight.is_due = true;
-        let wakers = flight.wakers.take();
-        drop(stripe);
-        wake_all(wakers);
-    }
+locals! {
+    /// The flights whose fills this thread is polling, one inside the other.
+    static FILLING: RefCell<Vec<Identity>> = RefCell::new(Vec::new());
 }
 
 /// How a follower's wait ends.
-pub(super) enum Turn<K: Key, T> {
+pub(super) enum Outcome<K: Key, T> {
     Lead(Lease<K>),
     Done(Arc<T>),
+}
+
+/// What becomes of a leader's result if its lease has ended.
+#[derive(Clone, Copy, PartialEq)]
+pub(super) enum Late {
+    Share,
+    /// Only its own caller gets it, as it may be an error that only reports the lost lease.
+    Keep,
 }
 
 #[derive(Clone, Copy, PartialEq)]
@@ -118,87 +44,108 @@ enum Part {
     Follows,
     /// A follower that has taken the request.
     Polls,
-    /// It has been granted the lease, which may have ended since.
-    Leads,
+    /// It was granted the lease at this tick.
+    Leads(u64),
     Left,
 }
 
 /// A member of a flight. Dropping it leaves the flight.
 pub(super) struct Caller<'a, K: Key, T> {
-    shared: &'a Arc<Shared<K, T>>,
+    shared: Cow<'a, Arc<Shared<K, T>>>,
     key: K,
-    hash: u64,
-    index: usize,
+    id: FlightId,
+    seat: usize,
     part: Part,
-    waker_index: Option<usize>,
 }
 
 impl<'a, K: Key, T: Send + Sync + 'static> Caller<'a, K, T> {
-    /// Joins the key's open flight, or starts one.
+    /// Joins the key's flight, or starts one. Also returns the lease if the caller leads at once.
     pub(super) fn join(
-        shared: &'a Arc<Shared<K, T>>,
+        shared: Cow<'a, Arc<Shared<K, T>>>,
         key: K,
         max_waiters: usize,
-    ) -> Result<Self, AcquireError> {
-        let hash = shared.stripes.hash(&key);
-        let mut stripe = shared.stripes.get(hash).lock();
-        let Stripe { open, flights } = &mut *stripe;
-        let (index, part) = if let Some(&mut (_, index)) = open.find(hash, |open| open.0 == key) {
-            let flight = &mut flights[index];
-            // If nobody leads yet, one of the followers is about to.
-            if flight.followers - usize::from(flight.followers == flight.callers) >= max_waiters {
-                return Err(AcquireError::QueueFull);
+    ) -> Result<(Self, Option<Lease<K>>), AcquireError> {
+        // A full flight still admits one caller if it has no valid leader, and its followers have not taken over. They
+        // may have stalled.
+        let mut is_leaderless = false;
+        let (id, (seat, request)) = loop {
+            let (id, admitted) = shared.enter(&key, |flight| {
+                if flight.waiters() >= max_waiters && !(is_leaderless && flight.is_unattended()) {
+                    return Err(flight.is_unattended().then(|| flight.current_lease()));
+                }
+                let seat = flight.join();
+                Ok((seat, flight.take_request(seat)))
+            });
+            match admitted {
+                Ok(admitted) => break (id, admitted),
+                Err(Some(lease)) if lease.as_ref().is_none_or(|it| it.check().is_err()) => {
+                    is_leaderless = true;
+                }
+                Err(_) => return Err(AcquireError::QueueFull),
             }
-            flight.callers += 1;
-            flight.followers += 1;
-            (index, Part::Follows)
-        } else {
-            // First, so that nothing has changed if a method of the key panics.
-            open.insert(hash, (key.clone(), flights.vacant_key()));
-            let (wakers, request) = (Wakers::default(), Request::Taken);
-            let flight =
-                Flight { callers: 1, followers: 1, wakers, result: None, request, is_due: false };
-            (flights.insert(flight), Part::Polls)
         };
-        Ok(Self { shared, key, hash, index, part, waker_index: None })
+        let part = if request.is_some() { Part::Polls } else { Part::Follows };
+        let mut caller = Self { shared, key, id, seat, part };
+        let lease = request.map_or(Ok(None), |request| caller.advance(request))?;
+        Ok((caller, lease))
     }
 
     /// Waits for the flight's result or for the lease.
-    pub(super) fn poll_turn(&mut self, waker: &Waker) -> Poll<Result<Turn<K, T>, AcquireError>> {
-        loop {
-            let request = if self.part == Part::Polls {
-                // This caller has just started the flight.
-                Request::Unsent
-            } else {
-                match self.watch(waker, Flight::take_request) {
-                    Ok(Some(request)) => request,
-                    Ok(None) => return Poll::Pending,
-                    Err(result) => return Poll::Ready(Ok(Turn::Done(result))),
-                }
-            };
-            self.part = Part::Polls;
-            let polled = self.poll_request(request);
-            let mut stripe = self.stripe().lock();
-            let flight = &mut stripe.flights[self.index];
-            (self.part, flight.request) = (Part::Follows, Request::Unsent);
-            match polled {
-                // The leader has finished meanwhile, so a lease is not needed. The next round finds the result.
-                _ if flight.result.is_some() => drop(stripe),
-                // The next round takes it again if it was woken meanwhile.
-                Err(queued) => flight.request = queued,
-                Ok(granted) => {
-                    if granted.is_ok() {
-                        self.part = Part::Leads;
-                        flight.followers -= 1;
-                    }
-                    // One of the others sends the next request.
-                    let wakers = flight.wakers.take();
-                    drop(stripe);
-                    wake_all(wakers);
-                    return Poll::Ready(granted.map(Turn::Lead));
-                }
+    pub(super) fn poll_turn(&mut self, waker: &Waker) -> Poll<Result<Outcome<K, T>, AcquireError>> {
+        self.check_nesting()?;
+        let (seat, waker) = (self.seat, waker.clone());
+        let polled = self.update(|flight, part, deferred| {
+            if let Some(result) = flight.poll(seat, waker, deferred) {
+                *part = Part::Left;
+                return Err(result);
             }
+            Ok(flight.take_request(seat).inspect(|_| *part = Part::Polls))
+        });
+        let lease = match polled {
+            Err(result) => return Poll::Ready(Ok(Outcome::Done(result))),
+            Ok(Some(request)) => self.advance(request)?,
+            Ok(None) => None,
+        };
+        // If a result has come meanwhile, it has woken the waker.
+        lease.map_or(Poll::Pending, |lease| Poll::Ready(Ok(Outcome::Lead(lease))))
+    }
+
+    /// Polls the request that this caller has taken, and puts it back. Returns the lease if the caller leads now.
+    fn advance(&mut self, request: Request<K>) -> Result<Option<Lease<K>>, AcquireError> {
+        let seat = self.seat;
+        let lease = match self.poll_request(request) {
+            Ok(Ok(lease)) => lease,
+            Ok(Err(error)) => {
+                // The leader may have finished meanwhile.
+                let has_result = self.put_back(Request::Unsent);
+                return if has_result { Ok(None) } else { Err(error) };
+            }
+            Err(queued) => {
+                self.put_back(queued);
+                return Ok(None);
+            }
+        };
+        let (now, mut watch) = (self.leases().now(), Some(lease.watch()));
+        let has_allowance = self.update(|flight, part, deferred| {
+            flight.lead(seat, &mut watch, now);
+            *part = if watch.is_none() { Part::Leads(now) } else { Part::Follows };
+            flight.put_back(Request::Unsent, deferred);
+            flight.allowed_until().is_some()
+        });
+        if has_allowance {
+            self.shared.renew_leader(self.id);
         }
+        Ok(watch.is_none().then_some(lease))
+    }
+
+    /// Puts back a request that was not granted. Returns whether this caller has a result.
+    fn put_back(&mut self, request: Request<K>) -> bool {
+        let seat = self.seat;
+        self.update(|flight, part, deferred| {
+            *part = Part::Follows;
+            flight.put_back(request, deferred);
+            flight.has_result(seat)
+        })
     }
 
     /// Returns the request's response, or the request if it is still queued.
@@ -217,8 +164,7 @@ impl<'a, K: Key, T: Send + Sync + 'static> Caller<'a, K, T> {
             if let Poll::Ready(granted) = poll(&mut acquire, Waker::noop()) {
                 return Ok(granted);
             }
-            let (shared, hash, index) = (Arc::downgrade(self.shared), self.hash, self.index);
-            (acquire, weak_waker(shared, move |shared| shared.wake_flight(hash, index)))
+            (acquire, self.shared.waker(self.id, Shared::offer))
         };
         match poll(&mut acquire, &alarm) {
             Poll::Ready(granted) => Ok(granted),
@@ -226,85 +172,89 @@ impl<'a, K: Key, T: Send + Sync + 'static> Caller<'a, K, T> {
         }
     }
 
-    /// Waits for the result of a successor.
+    /// Waits for the result of another leader.
     pub(super) fn poll_result(&mut self, waker: &Waker) -> Poll<Arc<T>> {
-        self.watch(waker, |_| ()).err().map_or(Poll::Pending, Poll::Ready)
+        let (seat, waker) = (self.seat, waker.clone());
+        let result = self.update(|flight, part, deferred| {
+            flight.poll(seat, waker, deferred).inspect(|_| *part = Part::Left)
+        });
+        result.map_or(Poll::Pending, Poll::Ready)
     }
 
-    /// Registers the waker and calls `then` under the same lock. If the flight has a result, leaves and returns that.
-    fn watch<R>(&mut self, waker: &Waker, then: fn(&mut Flight<K, T>) -> R) -> Result<R, Arc<T>> {
-        // Holds the clone to register, and then the waker that it has replaced.
-        let mut spare = self.waker_index.is_none().then(|| waker.clone());
-        loop {
-            let mut stripe = self.stripe().lock();
-            let flight = &mut stripe.flights[self.index];
-            if let Some(result) = flight.result.clone() {
-                let _garbage = self.leave(&mut stripe);
-                drop(stripe);
-                return Err(result);
-            }
-            if let Some(waker) = spare.take() {
-                spare = flight.wakers.keep(&mut self.waker_index, waker);
-            } else if !flight.wakers.has(self.waker_index, waker) {
-                drop(stripe);
-                spare = Some(waker.clone());
-                continue;
-            }
-            let output = then(flight);
-            drop(stripe);
-            drop(spare);
-            return Ok(output);
-        }
-    }
-
-    /// Ends the fill of a leader, and returns what its caller gets. The value is shared only if the lease is still valid:
-    /// a late fill may have failed for no other reason than the lost lease.
-    pub(super) fn finish(mut self, lease: Lease<K>, value: T) -> T
+    /// Ends the fill of a leader, and returns what its caller gets.
+    pub(super) fn finish(mut self, lease: Lease<K>, value: T, late: Late) -> T
     where
         T: Clone,
     {
-        let is_valid = lease.check().is_ok();
-        let mut stripe = self.stripe().lock();
-        let flight = &mut stripe.flights[self.index];
-        if flight.result.is_some() || !is_valid || flight.callers == 1 {
-            let result = flight.result.clone();
-            let garbage = self.leave(&mut stripe);
-            drop(stripe);
-            drop((garbage, lease));
-            return result.map_or(value, Arc::unwrap_or_clone);
+        let (seat, mut value) = (self.seat, Some(value));
+        let lost = lease.check().err().filter(|_| late == Late::Keep).map(|lost| lost.cause);
+        let took = match (lost, self.part) {
+            (Some(Cause::Expired), Part::Leads(began)) => self.leases().now().saturating_sub(began),
+            _ => 0,
+        };
+        let result = self.update(|flight, part, deferred| {
+            *part = Part::Left;
+            if lost.is_none() {
+                let share = || Arc::new(value.take().expect("it is shared once"));
+                return flight.finish(seat, share, deferred);
+            }
+            let result = flight.leave(seat, deferred);
+            if result.is_none() {
+                flight.allow_for(took);
+            }
+            result
+        });
+        if took > 0 {
+            self.shared.renew_leader(self.id);
         }
-        let result = flight.result.insert(Arc::new(value)).clone();
-        let (request, wakers) = (flight.withdraw(), flight.wakers.take());
-        let key = stripe.close(self.hash, self.index);
-        let garbage = self.leave(&mut stripe);
-        drop(stripe);
-        wake_all(wakers);
-        // The request first, or it would be granted.
-        drop((request, lease, key, garbage));
-        Arc::unwrap_or_clone(result)
+        // After the flight's request was withdrawn, or that would be granted.
+        drop(lease);
+        result.map(Arc::unwrap_or_clone).or(value).expect("it was shared or kept")
+    }
+
+    /// Returns a view of a leader's lease.
+    pub(super) fn watch(&mut self) -> Watch<K> {
+        let seat = self.seat;
+        self.update(|flight, _, _| flight.lease_of(seat)).expect("the caller leads")
     }
 }
 
-impl<'a, K: Key, T> Caller<'a, K, T> {
-    fn stripe(&self) -> &'a Lock<Stripe<K, T>> {
-        self.shared.stripes.get(self.hash)
+impl<K: Key, T> Caller<'_, K, T> {
+    pub(super) fn leases(&self) -> &Leases<K> {
+        &self.shared.leases
     }
 
-    /// Leaves the flight, and removes it if this was its last caller. Returns what must be dropped after unlocking.
-    fn leave(&mut self, stripe: &mut Stripe<K, T>) -> impl Sized + use<K, T> {
-        let flight = &mut stripe.flights[self.index];
-        flight.callers -= 1;
-        flight.followers -= usize::from(mem::replace(&mut self.part, Part::Left) != Part::Leads);
-        let waker = flight.wakers.leave(&mut self.waker_index);
-        let request = if flight.followers == 0 { flight.withdraw() } else { None };
-        let last = (flight.callers == 0).then(|| {
-            let removed = (stripe.close(self.hash, self.index), stripe.flights.remove(self.index));
-            if stripe.flights.is_empty() && stripe.flights.capacity() > KEPT_CAPACITY {
-                *stripe = Stripe::default();
+    /// Changes the flight, and the caller's part with it. If a deferred drop panics, the two still agree.
+    fn update<R>(
+        &mut self,
+        change: impl FnOnce(&mut Flight<K, T>, &mut Part, &mut Deferred<K, T>) -> R,
+    ) -> R {
+        let change = |flight: &mut _, deferred: &mut _| change(flight, &mut self.part, deferred);
+        self.shared.update(self.id, change).expect("a flight outlives its callers")
+    }
+
+    fn identity(&self) -> Identity {
+        (Arc::as_ptr(&self.shared).addr(), self.id)
+    }
+
+    /// Fails if this thread is inside a fill of the same flight. The caller would wait for that fill to expire, and then
+    /// run the next one inside it, without end.
+    pub(super) fn check_nesting(&self) -> Result<(), AcquireError> {
+        let is_nested = FILLING.try_with(|filling| filling.borrow().contains(&self.identity()));
+        if is_nested.unwrap_or(false) { Err(AcquireError::Deadlock) } else { Ok(()) }
+    }
+
+    /// Calls `poll`, which polls this leader's fill.
+    pub(super) fn filling<R>(&self, poll: impl FnOnce() -> R) -> R {
+        struct Exit;
+        impl Drop for Exit {
+            fn drop(&mut self) {
+                _ = FILLING.try_with(|filling| filling.borrow_mut().pop());
             }
-            removed
-        });
-        (waker, request, last)
+        }
+        _ = FILLING.try_with(|filling| filling.borrow_mut().push(self.identity()));
+        let _exit = Exit;
+        poll()
     }
 }
 
@@ -313,15 +263,14 @@ impl<K: Key, T> Drop for Caller<'_, K, T> {
         if self.part == Part::Left {
             return;
         }
-        let mut stripe = self.stripe().lock();
-        let mut wakers = Vec::new();
-        if self.part == Part::Polls {
-            // A method of the key has panicked, and the request is gone. Another follower sends the next one.
-            let flight = &mut stripe.flights[self.index];
-            (flight.request, wakers) = (Request::Unsent, flight.wakers.take());
-        }
-        let _garbage = self.leave(&mut stripe);
-        drop(stripe);
-        wake_all(wakers);
+        let seat = self.seat;
+        let _result = self.update(|flight, part, deferred| {
+            let result = flight.leave(seat, deferred);
+            // The request was lost in a panic of the key.
+            if mem::replace(part, Part::Left) == Part::Polls {
+                flight.put_back(Request::Unsent, deferred);
+            }
+            result
+        });
     }
 }

@@ -1,21 +1,30 @@
 //! Single flight: concurrent calls for one key share one execution, and a hung execution is replaced.
 //!
-//! Start with [`Flights`]. The [manual](crate::docs::values#single-flight) covers caching and invalidation.
+//! Start with [`Flights`]. The [manual](crate::docs::values#single-flight) covers takeover, caching and invalidation.
+
+// `flight` has the state of one key and explains the protocol. `caller` is the one mechanism behind `run` and `join`.
 
 mod caller;
+mod error;
+mod fill;
+mod flight;
+mod join;
 mod run;
+mod shared;
 
 use core::borrow::Borrow;
 use core::fmt;
-use core::future::{Future, poll_fn};
+use core::future::{Future, IntoFuture};
 use core::hash::Hash;
-use core::pin::pin;
-use core::task::Poll;
 use core::time::Duration;
+use std::borrow::Cow;
 
-use self::caller::{Caller, Shared, Turn};
+use self::caller::Caller;
+pub use self::error::SharedError;
+use self::fill::complete;
+pub use self::join::{Follower, Join, Leader, Turn};
 pub use self::run::Run;
-use super::striped::Striped;
+use self::shared::Shared;
 use crate::holder::{AcquireError, Lease, Leases};
 use crate::store::into_key::IntoKey;
 use crate::store::key::Key;
@@ -25,19 +34,19 @@ use crate::sync::std_arc::Arc;
 ///
 /// Every caller brings a closure, its *fill*. One caller, the leader, runs its fill under the key's lease, and all callers
 /// get a clone of the result. If the leader is dropped, panics or hangs, exactly one waiter runs its own fill instead.
-/// Nothing is spawned, so a fill can borrow from its caller.
+/// Nothing is spawned, so a fill can borrow from its caller. To take part without a closure, use [`join`](Self::join).
 ///
-/// Results are not cached. To share errors too, use a `T` such as `Result<Page, Arc<Error>>`.
+/// Results are not cached. To share errors too, use a `T` such as `Result<Page, SharedError>`, with [`SharedError`].
 ///
 /// # Example
 ///
 /// ```
-/// use leasehold::{Flights, Leases};
+/// use leasehold::Flights;
 /// use std::time::Duration;
 ///
 /// # #[tokio::main(flavor = "current_thread")]
 /// # async fn main() -> Result<(), Box<dyn std::error::Error>> {
-/// let flights = Flights::new(&Leases::new(), "fetcher", Duration::from_secs(30));
+/// let flights = Flights::<String, String>::with_term(Duration::from_secs(30));
 /// let fetch = async |name: &'static str| {
 ///     tokio::task::yield_now().await;
 ///     format!("fetched by the {name} caller")
@@ -55,26 +64,38 @@ use crate::sync::std_arc::Arc;
 /// ```
 #[doc(alias("singleflight", "request coalescing", "stampede"))]
 pub struct Flights<K: Key, T> {
-    leases: Leases<K>,
     shared: Arc<Shared<K, T>>,
     max_waiters: usize,
 }
 
 impl<K: Key, T: Clone + Send + Sync + 'static> Flights<K, T> {
-    /// Returns flights whose leaders hold plain leases of `leases`, under the holder name `name`. A fill that neither
-    /// returns nor renews its lease within `term` has hung.
+    /// Returns flights with [leases](Self::leases) of their own. A fill that neither returns nor renews its lease within
+    /// `term` counts as hung.
+    #[must_use]
+    pub fn with_term(term: Duration) -> Self {
+        Self::new(&Leases::default(), "flight", term)
+    }
+
+    /// Like [`with_term`](Self::with_term), but leaders hold plain leases of `leases`, under the holder name `name`.
     ///
     /// With [remote](Leases::on) leases, one process at a time fills a key, and shares the result with its own callers.
+    ///
+    /// <div class="warning">
+    ///
+    /// All users of `leases` share one key space. If two `Flights` use it, and the fill for order 7 asks for user 7, that
+    /// fill stalls until its own lease expires. Use `with_term`, or keys that cannot collide.
+    ///
+    /// </div>
     #[must_use]
     pub fn new(leases: &Leases<K>, name: impl Into<Arc<str>>, term: Duration) -> Self {
-        let shared = Shared { holder: leases.holder(name, term), stripes: Striped::default() };
-        Self { leases: leases.clone(), shared: Arc::new(shared), max_waiters: usize::MAX }
+        let shared = Arc::new(Shared::new(leases.clone(), name.into(), term));
+        Self { shared, max_waiters: usize::MAX }
     }
 
     /// Makes a call fail with [`AcquireError::QueueFull`] if its flight already has `limit` waiters (default: no limit).
     ///
-    /// Zero counts as one, because only a waiter can replace a hung leader. The setting applies to this handle and its
-    /// future clones.
+    /// Zero counts as one. If the leader's lease has ended and no waiter has taken over yet, one more call is admitted
+    /// to do so. The setting applies to this handle and its future clones.
     #[must_use]
     pub fn max_waiters(mut self, limit: usize) -> Self {
         self.max_waiters = limit.max(1);
@@ -83,15 +104,28 @@ impl<K: Key, T: Clone + Send + Sync + 'static> Flights<K, T> {
 
     /// Joins the key's flight, or starts one, and returns its result. `fill` runs only if this caller becomes the leader.
     ///
+    /// Write the fill as `async |lease| { … }`. If you have a future, use [`run_future`](Self::run_future). To spawn the
+    /// call, use [`Join::run`].
+    ///
     /// The fill gets the key's lease, to [renew](Lease::renew) it during long work and to write to a
-    /// [`LeasedMap`](crate::LeasedMap). If the lease expires, a waiter starts its fill within 1.25 terms of the last
-    /// renewal. The late fill keeps running until the flight has a result, which its caller then gets too. If the late
-    /// fill returns first, only its own caller gets that value.
+    /// [`LeasedMap`](crate::LeasedMap). If the lease expires, a waiter starts its own fill within 1.25 terms of the last
+    /// renewal, and the two race:
+    ///
+    /// - If the successor returns first, the late fill is dropped, and its caller gets the successor's result.
+    /// - If the late fill returns first, only its own caller gets that value. Fills have then proved to be slow rather
+    ///   than hung, so the successor's lease is renewed for twice the time that the late fill took.
     ///
     /// # Errors
     ///
-    /// Fails if the [timeout](Run::timeout) passes, the flight is [full](Self::max_waiters), or the lease cannot be
-    /// acquired, for example after [`Leases::close`]. Errors of the fill are part of `T`.
+    /// Errors of the fill are part of `T`. The call itself fails with:
+    ///
+    /// - [`TimedOut`](AcquireError::TimedOut) if the [timeout](Run::timeout) passes.
+    /// - [`QueueFull`](AcquireError::QueueFull) if the flight is [full](Self::max_waiters).
+    /// - [`Deadlock`](AcquireError::Deadlock) if it is made inside a fill of the same key. Fills that wait for each other
+    ///   get this error once their leases have expired.
+    /// - [`Closed`](AcquireError::Closed) after [`Leases::close`]. A running fill can still finish, and is dropped only
+    ///   when the grace of a [revocation](Leases::revoke_all) ends.
+    /// - Any other error of [acquiring](crate::Acquire::wait) the lease.
     ///
     /// # Panics
     ///
@@ -105,51 +139,102 @@ impl<K: Key, T: Clone + Send + Sync + 'static> Flights<K, T> {
         key: impl IntoKey<K>,
         fill: impl AsyncFnOnce(&mut Lease<K>) -> T,
     ) -> Run<'_, K, impl Future<Output = Result<T, AcquireError>>> {
-        Run::new(&self.leases, self.call(key.into_key(), fill))
+        let key = key.into_key();
+        let join = move || Caller::join(Cow::Borrowed(&self.shared), key, self.max_waiters);
+        Run::new(Cow::Borrowed(self.leases()), complete(join, fill))
     }
 
-    async fn call(
-        &self,
-        key: K,
-        fill: impl AsyncFnOnce(&mut Lease<K>) -> T,
-    ) -> Result<T, AcquireError> {
-        let mut caller = Caller::join(&self.shared, key, self.max_waiters)?;
-        let mut lease = match poll_fn(|cx| caller.poll_turn(cx.waker())).await? {
-            Turn::Lead(lease) => lease,
-            Turn::Done(result) => return Ok(Arc::unwrap_or_clone(result)),
-        };
-        let filled = {
-            let mut fill = pin!(fill(&mut lease));
-            let first = poll_fn(|cx| match fill.as_mut().poll(cx) {
-                Poll::Ready(value) => Poll::Ready(Ok(value)),
-                Poll::Pending => caller.poll_result(cx.waker()).map(Err),
-            });
-            first.await
-        };
-        Ok(match filled {
-            Ok(value) => caller.finish(lease, value),
-            Err(of_successor) => Arc::unwrap_or_clone(of_successor),
-        })
-    }
-
-    /// Makes later calls for the key start a new flight. Call it when the source has changed, so that they do not get
-    /// the result of a fill that read it earlier.
+    /// Like [`run`](Self::run), for a fill that needs no lease. `fill` is polled only if this caller becomes the leader.
     ///
-    /// Current callers still get the old flight's result. Fills of one key never overlap while their leases are valid, so
-    /// the new flight waits for the old fill to return or expire.
+    /// # Example
+    ///
+    /// ```
+    /// use leasehold::Flights;
+    /// use std::time::Duration;
+    ///
+    /// let (flights, id) = (Flights::<u64, String>::with_term(Duration::from_secs(30)), 7);
+    /// let name = flights.run_future(id, async move { format!("user {id}") }).wait()?;
+    /// assert_eq!(name, "user 7");
+    /// # Ok::<(), leasehold::AcquireError>(())
+    /// ```
+    pub fn run_future(
+        &self,
+        key: impl IntoKey<K>,
+        fill: impl IntoFuture<Output = T>,
+    ) -> Run<'_, K, impl Future<Output = Result<T, AcquireError>>> {
+        self.run(key, async move |_| fill.await)
+    }
+
+    /// Joins the key's flight immediately, or starts one, and returns this caller's role. This never blocks.
+    ///
+    /// Both handles are `'static`, so a flight can be joined in one place and finished in another. They share flights with
+    /// callers of [`run`](Self::run).
+    ///
+    /// A follower must be ready to lead, because the leader may be dropped or hang. Even a flight's first caller starts as a
+    /// follower if it has to wait for the lease, as it does with remote leases.
+    ///
+    /// # Errors
+    ///
+    /// Fails if the flight is [full](Self::max_waiters) or the lease cannot be acquired, for example after
+    /// [`Leases::close`].
+    ///
+    /// # Example
+    ///
+    /// ```
+    /// use leasehold::flights::{Flights, Join, Turn};
+    /// use leasehold::AcquireError;
+    /// use std::time::Duration;
+    ///
+    /// async fn page(flights: &Flights<String, String>, path: &str) -> Result<String, AcquireError> {
+    ///     let leader = match flights.join(path)? {
+    ///         Join::Leader(leader) => leader,
+    ///         Join::Follower(follower) => match follower.timeout(Duration::from_secs(60)).await? {
+    ///             Turn::Done(page) => return Ok(page),
+    ///             Turn::Leader(leader) => leader,
+    ///         },
+    ///     };
+    ///     Ok(leader.finish(fetch(path).await))
+    /// }
+    /// # async fn fetch(path: &str) -> String {
+    /// #     tokio::task::yield_now().await;
+    /// #     format!("the page at {path}")
+    /// # }
+    /// # #[tokio::main(flavor = "current_thread")]
+    /// # async fn main() {
+    /// # let flights = Flights::with_term(Duration::from_secs(5));
+    /// # let (first, second) = tokio::join!(page(&flights, "/"), page(&flights, "/"));
+    /// # assert_eq!([first.unwrap(), second.unwrap()], ["the page at /"; 2]);
+    /// # }
+    /// ```
+    pub fn join(&self, key: impl IntoKey<K>) -> Result<Join<K, T>, AcquireError> {
+        let shared = Cow::Owned(self.shared.clone());
+        let (caller, lease) = Caller::join(shared, key.into_key(), self.max_waiters)?;
+        Ok(Join::new(caller, lease))
+    }
+
+    /// Keeps later calls for the key from getting the result of a fill that has already started. Call it when the source
+    /// has changed.
+    ///
+    /// Current callers can still get that result. Later callers wait until the fill returns or expires, and then share the
+    /// next one, however often this is called meanwhile.
     pub fn forget<Q: Hash + Eq + ?Sized>(&self, key: &Q)
     where
         K: Borrow<Q>,
     {
-        let stripes = &self.shared.stripes;
-        let hash = stripes.hash(key);
-        let _removed = stripes.get(hash).lock().open.remove(hash, |open| open.0.borrow() == key);
+        self.shared.forget(key);
+    }
+
+    /// Returns the leases that leaders hold, for example to [close](Leases::close) them or to create a
+    /// [`LeasedMap`](crate::LeasedMap) for fills to write to.
+    #[must_use]
+    pub fn leases(&self) -> &Leases<K> {
+        &self.shared.leases
     }
 
     /// Returns the number of keys that have a flight for new callers to join.
     #[must_use]
     pub fn len(&self) -> usize {
-        self.shared.stripes.iter().map(|stripe| stripe.lock().open.iter().count()).sum()
+        self.shared.len()
     }
 
     /// Returns whether no key has a flight for new callers to join.
@@ -161,7 +246,7 @@ impl<K: Key, T: Clone + Send + Sync + 'static> Flights<K, T> {
 
 impl<K: Key, T> Clone for Flights<K, T> {
     fn clone(&self) -> Self {
-        Self { leases: self.leases.clone(), shared: self.shared.clone(), ..*self }
+        Self { shared: self.shared.clone(), ..*self }
     }
 }
 

@@ -5,6 +5,7 @@ use core::future::Future;
 use core::pin::{Pin, pin};
 use core::task::{Context, Poll};
 use core::time::Duration;
+use std::borrow::Cow;
 
 use crate::holder::{AcquireError, Leases, Timeout, block_until};
 use crate::store::key::Key;
@@ -22,12 +23,12 @@ use crate::store::key::Key;
 pub struct Run<'a, K: Key, F> {
     /// Structurally pinned. `None` after the timeout.
     call: Option<F>,
-    leases: &'a Leases<K>,
+    leases: Cow<'a, Leases<K>>,
     timeout: Timeout,
 }
 
 impl<'a, K: Key, T, F: Future<Output = Result<T, AcquireError>>> Run<'a, K, F> {
-    pub(super) fn new(leases: &'a Leases<K>, call: F) -> Self {
+    pub(super) fn new(leases: Cow<'a, Leases<K>>, call: F) -> Self {
         Self { call: Some(call), leases, timeout: Timeout::default() }
     }
 
@@ -64,7 +65,7 @@ impl<K: Key, T, F: Future<Output = Result<T, AcquireError>>> Future for Run<'_, 
         // SAFETY: `call` is only used through its pin. `Run` has no `Drop`, and is `Unpin` only if `F` is.
         let (mut call, leases, timeout) = unsafe {
             let Self { call, leases, timeout } = self.get_unchecked_mut();
-            (Pin::new_unchecked(call), *leases, timeout)
+            (Pin::new_unchecked(call), &*leases, timeout)
         };
         let running = call.as_mut().as_pin_mut().expect("a call was polled after it was ready");
         let result = match running.poll(cx) {

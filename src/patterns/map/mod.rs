@@ -34,12 +34,11 @@ use crate::sync::std_arc::Arc;
 /// # Example
 ///
 /// ```
-/// use leasehold::{LeasedMap, Leases};
+/// use leasehold::LeasedMap;
 /// use std::time::Duration;
 ///
-/// let leases = Leases::new();
-/// let visits = LeasedMap::new(&leases);
-/// let me = leases.holder("worker 7", Duration::from_secs(30));
+/// let visits = LeasedMap::<String, u32>::default();
+/// let me = visits.leases().holder("worker 7", Duration::from_secs(30));
 ///
 /// let lease = me.acquire("/index").wait()?; // In async code: `.await?`
 /// visits.update(&lease, |count| *count.get_or_insert(0) += 1)?;
@@ -57,7 +56,8 @@ pub struct LeasedMap<K: Key, V> {
 }
 
 impl<K: Key, V> LeasedMap<K, V> {
-    /// Returns an empty map that accepts the plain leases of `leases`. Several maps can share one `Leases`.
+    /// Returns an empty map that accepts the plain leases of `leases`. Several maps can share one `Leases`. For a map
+    /// with leases of its own, use [`default`](Self::default).
     ///
     /// # Panics
     ///
@@ -81,6 +81,12 @@ impl<K: Key, V> LeasedMap<K, V> {
         self
     }
 
+    /// Returns the leases that guard the values. Writers get their [holders](Leases::holder) from them.
+    #[must_use]
+    pub fn leases(&self) -> &Leases<K> {
+        &self.leases
+    }
+
     /// Calls `change` with the value of the lease's key, and returns its result. `None` means that the key is absent:
     /// store `Some` to insert it, or `None` to remove it.
     ///
@@ -89,7 +95,7 @@ impl<K: Key, V> LeasedMap<K, V> {
     /// # Errors
     ///
     /// Returns [`Lost`](UpdateError::Lost) if the lease has ended, and [`ForeignLease`](UpdateError::ForeignLease) if it
-    /// is not from [`acquire`](Holder::acquire), `acquire_all` or `reacquire` on the map's `Leases`. The other
+    /// is not from [`acquire`](Holder::acquire), `acquire_all`, `acquire_array` or `reacquire` on the map's `Leases`. The other
     /// [errors](UpdateError) follow a closure that panicked or hung.
     ///
     /// # Panics
@@ -132,9 +138,52 @@ impl<K: Key, V> LeasedMap<K, V> {
         self.update(lease, Option::take)
     }
 
-    /// Updates several keys atomically. `change` gets their values in the order of the leases.
+    /// Updates a fixed number of keys atomically. `change` gets their values in the order of the leases.
     ///
-    /// Use [`acquire_all`](Holder::acquire_all) to acquire the leases without risking a deadlock.
+    /// # Errors
+    ///
+    /// Fails like [`update_all`](Self::update_all).
+    ///
+    /// # Panics
+    ///
+    /// A panic in `change` propagates, and poisons all the keys.
+    ///
+    /// # Example
+    ///
+    /// ```
+    /// use leasehold::LeasedMap;
+    /// use std::{error::Error, time::Duration};
+    ///
+    /// let balances = LeasedMap::<String, i64>::default();
+    /// let me = balances.leases().holder("teller", Duration::from_secs(30));
+    /// let transfer = |from: &str, to: &str, amount: i64| -> Result<(), Box<dyn Error>> {
+    ///     let [from, to] = me.acquire_array([from, to]).wait()?;
+    ///     Ok(balances.update_array([&from, &to], |[from, to]| {
+    ///         *from.get_or_insert(0) -= amount;
+    ///         *to.get_or_insert(0) += amount;
+    ///     })?)
+    /// };
+    /// transfer("ann", "bob", 20)?;
+    /// assert!(transfer("ann", "ann", 20).is_err());
+    /// assert_eq!((balances.get("ann")?, balances.get("bob")?), (Some(-20), Some(20)));
+    /// # Ok::<(), Box<dyn Error>>(())
+    /// ```
+    pub fn update_array<R, const N: usize>(
+        &self,
+        leases: [&Lease<K>; N],
+        change: impl FnOnce([&mut Option<V>; N]) -> R,
+    ) -> Result<R, UpdateError> {
+        self.update_all(leases, |values| {
+            let mut values = values.iter_mut();
+            change(core::array::from_fn(|_| &mut **values.next().expect("one for each lease")))
+        })
+    }
+
+    /// Updates any number of keys atomically. `change` gets their values in the order of the leases.
+    ///
+    /// [`acquire_all`](Holder::acquire_all) acquires the leases without risking a deadlock. It returns fewer leases than
+    /// keys if a key is repeated. So if each key has its own role, as in a transfer, use
+    /// [`update_array`](Self::update_array).
     ///
     /// # Errors
     ///
@@ -148,16 +197,14 @@ impl<K: Key, V> LeasedMap<K, V> {
     /// # Example
     ///
     /// ```
-    /// use leasehold::{LeasedMap, Leases};
+    /// use leasehold::LeasedMap;
     /// use std::time::Duration;
     ///
-    /// let leases = Leases::new();
-    /// let (me, balances) = (leases.holder("teller", Duration::from_secs(30)), LeasedMap::new(&leases));
-    /// balances.update_all(&me.acquire_all(["from", "to"]).wait()?, |both| {
-    ///     *both[0].get_or_insert(0) -= 20;
-    ///     *both[1].get_or_insert(0) += 20;
-    /// })?;
-    /// assert_eq!((balances.get("from")?, balances.get("to")?), (Some(-20), Some(20)));
+    /// let counts = LeasedMap::<String, u32>::default();
+    /// let me = counts.leases().holder("indexer", Duration::from_secs(30));
+    /// let tags = me.acquire_all(["rust", "locks", "rust"]).wait()?;
+    /// counts.update_all(&tags, |all| all.iter_mut().for_each(|count| *count.get_or_insert(0) += 1))?;
+    /// assert_eq!((counts.get("rust")?, counts.get("locks")?), (Some(1), Some(1)));
     /// # Ok::<(), Box<dyn std::error::Error>>(())
     /// ```
     pub fn update_all<'a, R>(
@@ -264,10 +311,13 @@ impl<K: Key, V> LeasedMap<K, V> {
         self.len() == 0
     }
 
-    /// Removes the idle entries for which `keep` returns `false`. Use it to evict or unload values.
+    /// Removes the idle entries for which `keep` returns `false`. Use it to evict values.
     ///
     /// `holder` leases each key for one call of `keep`. Keys that are held, awaited, poisoned or hung are skipped, so
     /// this never waits for a lease.
+    ///
+    /// Do no I/O in `keep`: if it hangs, the value is out of reach. To save a value before you evict it, lease its key,
+    /// save a copy and then [`remove`](Self::remove) it, as `examples/actors.rs` does.
     ///
     /// # Errors
     ///
@@ -444,6 +494,13 @@ fn unless_poisoned<'a, K: Key, V>(
 #[cold]
 fn lost_or<K: Key>(lease: &Lease<K>, error: UpdateError) -> UpdateError {
     lease.check().map_or_else(UpdateError::Lost, |_| error)
+}
+
+/// Returns an empty map with [leases](LeasedMap::leases) of its own.
+impl<K: Key, V> Default for LeasedMap<K, V> {
+    fn default() -> Self {
+        Self::new(&Leases::default())
+    }
 }
 
 impl<K: Key, V> Clone for LeasedMap<K, V> {

@@ -84,6 +84,20 @@ fn akka_7395_an_actor_with_a_backlog_is_not_unloaded() {
     assert!(actors.active.is_empty());
 }
 
+#[test]
+fn the_turn_after_a_hung_save_gets_the_state() {
+    let actors = Actors::new();
+    finish(&mut actors.send(1, 1, 1));
+    let _unload = Task::waiting(async {
+        let turn = actors.me.acquire(1).if_free().await.unwrap();
+        let _saved = (actors.active.get(&1), pending::<()>().await);
+        actors.active.remove(&turn)
+    });
+    let mut next = actors.send(1, 2, 1);
+    actors.world.pass(RECLAIMED + TICK);
+    assert_eq!(finish(&mut next), [1, 2]);
+}
+
 /// slawlor/ractor#445: idle workers were taken for stuck ones.
 #[test]
 fn ractor_445_an_idle_actor_does_not_expire() {

@@ -2,9 +2,10 @@
 
 use std::cell::Cell;
 use std::future::{pending, poll_fn};
+use std::pin::Pin;
 use std::sync::atomic::{AtomicU32, Ordering::SeqCst};
-use std::sync::mpsc;
-use std::task::Poll;
+use std::sync::{Arc, mpsc};
+use std::task::{Poll, Wake, Waker};
 use std::thread;
 use std::time::Duration;
 
@@ -179,6 +180,237 @@ fn with_remote_leases_one_process_fills_at_a_time() {
         near.run(1, async |_| far.run(1, async |_| 2).timeout(limit).wait().unwrap_or(0));
     assert_eq!(meanwhile.wait(), Ok(0));
     assert_eq!(far.run(1, async |_| 2).wait(), Ok(2));
+}
+
+#[test]
+fn a_slow_fill_runs_at_most_three_times_and_can_store_its_result() {
+    for eighths in [10, 12, 19] {
+        let world = World::new();
+        let (flights, cache) =
+            (Flights::new(&world.leases, "ann", TERM), LeasedMap::new(&world.leases));
+        let (now, fills) = (Cell::new(0), Cell::new(0));
+        let call = || {
+            flights.run(1, async |lease| {
+                fills.set(fills.get() + 1);
+                let end = now.get() + eighths;
+                poll_fn(|_| if now.get() >= end { Poll::Ready(()) } else { Poll::Pending }).await;
+                cache.insert(lease, ()).is_ok()
+            })
+        };
+        let mut calls = Vec::from_iter((0..100).map(|_| Task::waiting(call())));
+        let mut stored = 0;
+        for _ in 0..=2 * eighths + 1 {
+            world.pass(TERM / 8);
+            now.set(now.get() + 1);
+            calls.retain_mut(|call| {
+                call.poll().map(|it| stored += u32::from(it.unwrap())).is_none()
+            });
+        }
+        assert!(calls.is_empty() && fills.get() <= 3 && stored >= 98, "{fills:?}, {stored}");
+    }
+}
+
+#[test]
+fn hung_fills_after_a_slow_one_are_still_replaced() {
+    let source = Source::new();
+    let (mut slow, mut calls) = (source.call(), source.calls(4));
+    let mut pass = |time| {
+        for _ in 0..time {
+            source.world.pass(TERM / 8 + TICK);
+            assert!(calls.iter_mut().all(|call| call.run().is_none()));
+        }
+        source.fills.get()
+    };
+    assert_eq!(pass(12), 2);
+    source.is_open.set(true);
+    assert_eq!(slow.poll(), Some(Ok(1)));
+    source.is_open.set(false);
+    // The second fill began at 10 eighths, and gets 24. The third gets only a term.
+    assert_eq!(pass(22), 2);
+    let third = (0..6).find(|_| pass(1) == 3);
+    assert!(third.is_some());
+    assert_eq!(pass(10), 4);
+}
+
+#[test]
+fn callers_after_many_invalidations_share_the_next_fill() {
+    let source = Source::new();
+    let mut stale = source.call();
+    let calls = (0..20).map(|_| (source.flights.forget(&1), source.call()).1).collect();
+    source.is_open.set(true);
+    assert_eq!(stale.poll(), Some(Ok(1)));
+    source.is_open.set(false);
+    source.assert_one_takes_over(calls);
+}
+
+/// Sends its number when it is woken.
+struct Numbered(usize, mpsc::Sender<usize>);
+
+impl Wake for Numbered {
+    fn wake(self: Arc<Self>) {
+        self.1.send(self.0).unwrap();
+    }
+}
+
+#[test]
+fn waiters_and_watchers_are_woken_in_arrival_order() {
+    fn order<'a, T>(wait: impl Fn() -> Task<'a, T>, wake: impl FnOnce()) -> Vec<usize> {
+        let (woken, order) = mpsc::channel();
+        let arrive = |number| {
+            let (mut task, waker) =
+                (wait(), Waker::from(Arc::new(Numbered(number, woken.clone()))));
+            assert!(task.poll_with(&waker).is_none());
+            task
+        };
+        let mut tasks = Vec::from_iter((0..4).map(arrive));
+        tasks.drain(..2);
+        tasks.extend((4..7).map(arrive));
+        wake();
+        order.try_iter().collect()
+    }
+    let source = Source::new();
+    let leader = source.call();
+    assert_eq!(order(|| source.call(), || drop(leader)), [2, 3, 4, 5, 6]);
+    let lease = source.world.acquire("ann", 2);
+    let watch = lease.watch();
+    assert_eq!(order(|| Task::new(watch.ended()), || drop(lease)), [2, 3, 4, 5, 6]);
+}
+
+#[test]
+fn a_waiter_is_overtaken_only_once_unless_it_stalls() {
+    for stalls in [false, true] {
+        let source = Source::new();
+        let [leader, mut oldest, mut other, mut overtaker] = [(); 4].map(|()| source.call());
+        leader.cancel();
+        assert_eq!([overtaker.run(), other.run(), oldest.run()], [None, None, None]);
+        overtaker.cancel();
+        let mut newcomer = source.call();
+        assert_eq!((other.poll(), source.fills.get()), (None, 2));
+        source.is_open.set(true);
+        if stalls {
+            source.world.jump(Duration::from_millis(100) + TICK);
+            assert_eq!(other.run(), Some(Ok(3)));
+        }
+        assert_eq!([oldest.run(), newcomer.run()], [Some(Ok(3)), Some(Ok(3))]);
+    }
+}
+
+#[test]
+fn a_new_call_takes_over_a_full_flight_that_has_stalled() {
+    for has_taken_over in [false, true] {
+        let mut source = Source::new();
+        source.flights = source.flights.max_waiters(2);
+        let mut stalled = source.calls(3);
+        if has_taken_over {
+            // The waiters then stall before they have asked for the next lease.
+            stalled.remove(0);
+            assert_eq!(stalled[0].run(), None);
+            stalled.push(source.call());
+        }
+        let call = || Task::new(source.flights.run(1, async |_| 7)).poll();
+        source.world.pass(TERM);
+        assert_eq!(call(), Some(Err(AcquireError::QueueFull)));
+        source.world.pass(TERM / 4 + TICK);
+        assert_eq!(call(), Some(Ok(7)));
+        assert!(stalled.iter_mut().all(|call| call.run() == Some(Ok(7))));
+    }
+}
+
+#[test]
+fn a_fill_that_parks_its_thread_loses_no_wake_up() {
+    let flights = Flights::new(&World::new().leases, "fetcher", TERM);
+    let mut is_woken = false;
+    let fill = poll_fn(move |cx| {
+        if std::mem::replace(&mut is_woken, true) {
+            return Poll::Ready(7);
+        }
+        cx.waker().wake_by_ref();
+        // As a `std` channel does.
+        thread::park_timeout(Duration::ZERO);
+        Poll::Pending
+    });
+    let (done, result) = mpsc::channel();
+    thread::spawn(move || done.send(flights.run(1, async |_| fill.await).wait()));
+    assert_eq!(result.recv_timeout(Duration::from_secs(60)), Ok(Ok(7)));
+}
+
+#[test]
+fn a_hung_fill_fails_after_the_grace_of_a_shutdown() {
+    let grace = Duration::from_secs(1);
+    let close = |leases: &Leases<u64>| drop(leases.close());
+    let revoke_all = |leases: &Leases<u64>| drop(leases.revoke_all(grace));
+    let revoke = |leases: &Leases<u64>| drop(leases.revoke(1, grace));
+    let shutdowns: [(Duration, [&dyn Fn(&Leases<u64>); 2]); 4] = [
+        (TICK, [&close, &revoke_all]),
+        (TERM * 9, [&close, &revoke_all]),
+        (TICK, [&revoke_all, &close]),
+        (TICK, [&close, &revoke]),
+    ];
+    for (hung_for, steps) in shutdowns {
+        let source = Source::new();
+        let mut hung = source.call();
+        source.world.jump(hung_for);
+        for step in steps {
+            step(&source.world.leases);
+            assert_eq!(hung.run(), None);
+        }
+        source.world.jump(grace - TICK);
+        assert_eq!(hung.run(), None);
+        source.world.jump(TICK * 2);
+        assert_eq!(hung.run(), Some(Err(AcquireError::Closed)));
+    }
+}
+
+#[test]
+fn neither_closing_nor_revoking_alone_drops_a_slow_fill() {
+    for closes in [false, true] {
+        let source = Source::new();
+        let (mut slow, leases) = (source.call(), &source.world.leases);
+        drop(if closes { leases.close() } else { leases.revoke_all(TICK) });
+        source.world.pass(TERM * 2);
+        assert_eq!(slow.run(), None);
+        source.is_open.set(true);
+        assert_eq!(slow.poll(), Some(Ok(1)));
+    }
+}
+
+type Nested = Flights<u64, Result<(), AcquireError>>;
+
+/// Calls a key whose fill needs the next of `keys` keys, in a cycle.
+fn cyclic(
+    flights: &Nested,
+    key: u64,
+    keys: u64,
+) -> Pin<Box<dyn Future<Output = Result<(), AcquireError>> + '_>> {
+    let fill = async move {
+        let mut has_yielded = false;
+        let yield_once = poll_fn(|cx| {
+            cx.waker().wake_by_ref();
+            if std::mem::replace(&mut has_yielded, true) { Poll::Ready(()) } else { Poll::Pending }
+        });
+        yield_once.await;
+        cyclic(flights, (key + 1) % keys, keys).await
+    };
+    Box::pin(async move { flights.run_future(key, fill).await? })
+}
+
+#[test]
+fn fills_that_need_themselves_or_each_other_fail() {
+    for keys in 1..=4 {
+        let world = World::new();
+        let flights = Nested::new(&world.leases, "fetcher", TERM);
+        let mut calls =
+            Vec::from_iter((0..keys).map(|key| Task::waiting(cyclic(&flights, key, keys))));
+        for _ in 0..keys {
+            for _ in 0..8 {
+                calls.retain_mut(|call| {
+                    call.run().map(|it| assert_eq!(it, Err(AcquireError::Deadlock))).is_none()
+                });
+            }
+            world.jump(RECLAIMED + TICK);
+        }
+        assert!(calls.is_empty() && flights.is_empty(), "{keys} keys");
+    }
 }
 
 /// moka-rs/moka#240: a leader that was no longer polled blocked its key forever.

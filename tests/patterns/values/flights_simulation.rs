@@ -1,12 +1,14 @@
-//! `Flights` against a plain model, with fills that hang or panic and callers that stall or are cancelled.
+//! `Flights` against a plain model, with both kinds of call, fills that hang or panic, and callers that stall or are
+//! cancelled.
 
 use std::cell::Cell;
-use std::collections::HashMap;
 use std::future::poll_fn;
 use std::rc::Rc;
 use std::task::Poll;
+use std::time::Duration;
 
 use fastrand::Rng;
+use leasehold::flights::{Join, Turn};
 use leasehold::{AcquireError, Flights};
 
 use super::{crash, survive};
@@ -14,6 +16,8 @@ use crate::support::schedules::{Draw, for_each_seed};
 use crate::support::{RECLAIMED, TERM, TICK, Task, World};
 
 const KEYS: u64 = 2;
+/// How long a grant is reserved for a waiter that was overtaken.
+const RESERVED: Duration = Duration::from_millis(100);
 
 type Outcome = Result<u32, AcquireError>;
 
@@ -29,11 +33,15 @@ struct Caller<'a> {
     /// Also the value of its fill.
     id: u32,
     key: u64,
-    /// The id of the caller that started its flight.
-    flight: u32,
+    /// It used `join`, and not `run`.
+    has_joined: bool,
+    /// It must not get the result of a fill with a lower count. For a leader, the count of its own fill.
+    forgets: u32,
+    result: Option<u32>,
     task: Task<'a, Outcome>,
     fill: Rc<Cell<Fill>>,
     has_lease: bool,
+    was_polled: bool,
     is_stalled: bool,
 }
 
@@ -46,54 +54,81 @@ impl Caller<'_> {
 struct Simulation<'a> {
     flights: &'a Flights<u64, u32>,
     callers: Vec<Caller<'a>>,
-    open: HashMap<u64, u32>,
-    results: HashMap<u32, u32>,
+    /// For each key, the calls of `forget` that found a fill to invalidate.
+    forgets: [u32; KEYS as usize],
+}
+
+async fn follow_script(script: Rc<Cell<Fill>>, id: u32) -> u32 {
+    script.set(Fill::Running);
+    let step = poll_fn(|_| match script.get() {
+        Fill::Returns => Poll::Ready(id),
+        Fill::Panics => crash(),
+        _ => Poll::Pending,
+    });
+    step.await
+}
+
+async fn finish(join: Join<u64, u32>, fill: impl Future<Output = u32>) -> Outcome {
+    let leader = match join {
+        Join::Leader(leader) => leader,
+        Join::Follower(follower) => match follower.await? {
+            Turn::Done(result) => return Ok(result),
+            Turn::Leader(leader) => leader,
+        },
+    };
+    Ok(leader.finish(fill.await))
 }
 
 impl<'a> Simulation<'a> {
-    fn call(&mut self, id: u32, key: u64) {
+    fn call(&mut self, id: u32, key: u64, has_joined: bool) {
         let fill = Rc::new(Cell::new(Fill::NotStarted));
-        let script = fill.clone();
-        let task = Task::new(self.flights.run(key, async move |_| {
-            script.set(Fill::Running);
-            let step = poll_fn(|_| match script.get() {
-                Fill::Returns => Poll::Ready(id),
-                Fill::Panics => crash(),
-                _ => Poll::Pending,
-            });
-            step.await
-        }));
-        let flight = *self.open.entry(key).or_insert(id);
+        let script = follow_script(fill.clone(), id);
+        let (polls_now, task) = if has_joined {
+            let join = self.flights.join(key).unwrap();
+            (matches!(join, Join::Leader(_)), Task::new(finish(join, script)))
+        } else {
+            (true, Task::new(self.flights.run_future(key, script)))
+        };
         self.callers.push(Caller {
             id,
             key,
-            flight,
+            has_joined,
+            forgets: self.forgets[key as usize],
+            result: None,
             task,
             fill,
             has_lease: false,
+            was_polled: false,
             is_stalled: false,
         });
-        self.poll(self.callers.len() - 1, Task::poll);
+        if polls_now {
+            self.poll(self.callers.len() - 1, Task::poll);
+        }
     }
 
     /// Polls a caller, and compares what it gets with the model.
     fn poll(&mut self, at: usize, poll: fn(&mut Task<'a, Outcome>) -> Option<Outcome>) {
         let is_led = self.is_led(self.callers[at].key);
         let caller = &mut self.callers[at];
-        let (before, shared) = (caller.fill.get(), self.results.get(&caller.flight).copied());
+        let poll = if std::mem::replace(&mut caller.was_polled, true) { poll } else { Task::poll };
+        let (before, Caller { id, key, forgets, result, .. }) = (caller.fill.get(), &*caller);
+        let (id, key, forgets, result) = (*id, *key, *forgets, *result);
         let expected = match before {
             Fill::Panics => None,
-            Fill::Returns => Some(Some(Ok(shared.unwrap_or(caller.id)))),
-            Fill::NotStarted | Fill::Running => Some(shared.map(Ok)),
+            Fill::Returns => Some(Some(Ok(result.unwrap_or(id)))),
+            Fill::Running if caller.has_joined => Some(None),
+            Fill::NotStarted | Fill::Running => Some(result.map(Ok)),
         };
         assert_eq!(survive(|| poll(&mut caller.task)), expected);
         if caller.fill.get() != before {
-            assert!(!is_led && shared.is_none(), "a needless fill");
-            caller.has_lease = true;
+            assert!(!is_led && result.is_none(), "a needless fill");
+            (caller.has_lease, caller.forgets) = (true, self.forgets[key as usize]);
         }
-        if before == Fill::Returns && caller.has_lease && shared.is_none() {
-            self.results.insert(caller.flight, caller.id);
-            self.open.retain(|_, flight| *flight != caller.flight);
+        if before == Fill::Returns && (caller.has_lease || caller.has_joined) && result.is_none() {
+            for other in self.callers.iter_mut().filter(|it| it.key == key && it.forgets <= forgets)
+            {
+                other.result.get_or_insert(id);
+            }
         }
         if expected != Some(None) {
             self.remove(at);
@@ -102,15 +137,20 @@ impl<'a> Simulation<'a> {
 
     fn remove(&mut self, at: usize) {
         assert_eq!(self.callers.remove(at).task.cancel(), 0, "a waker was left behind");
-        self.open.retain(|_, flight| self.callers.iter().any(|caller| caller.flight == *flight));
     }
 
     fn is_led(&self, key: u64) -> bool {
         self.callers.iter().any(|caller| caller.key == key && caller.has_lease)
     }
 
-    /// Runs the callers that were woken. Afterwards nobody may wait in vain.
-    fn settle(&mut self) {
+    /// Returns the callers with which a new one would share a fill.
+    fn open(&self, key: u64) -> impl Iterator<Item = &Caller<'a>> {
+        let forgets = self.forgets[key as usize];
+        let waiting = self.callers.iter().filter(move |it| it.key == key && it.result.is_none());
+        waiting.filter(move |caller| caller.forgets == forgets)
+    }
+
+    fn run_woken(&mut self) {
         for _ in 0..2 {
             for at in (0..self.callers.len()).rev() {
                 if !self.callers[at].is_stalled {
@@ -118,15 +158,17 @@ impl<'a> Simulation<'a> {
                 }
             }
         }
-        let waits =
-            |caller: &&Caller<'_>| caller.follows() && !self.results.contains_key(&caller.flight);
-        let (stalled, active): (Vec<_>, Vec<_>) =
-            self.callers.iter().filter(waits).partition(|caller| caller.is_stalled);
-        for caller in &active {
-            // The lease may have gone to a forgotten flight of the key in which every follower is stalled.
-            let is_dormant = |flight| active.iter().all(|other| other.flight != flight);
-            let is_behind = stalled.iter().any(|it| it.key == caller.key && is_dormant(it.flight));
-            assert!(self.is_led(caller.key) || is_behind, "nobody took over");
+    }
+
+    /// Runs the callers that were woken. Afterwards nobody may wait in vain.
+    fn settle(&mut self, world: &World) {
+        self.run_woken();
+        if self.callers.iter().any(|caller| caller.is_stalled && caller.follows()) {
+            world.jump(RESERVED + TICK);
+            self.run_woken();
+        }
+        for caller in self.callers.iter().filter(|it| it.follows() && !it.is_stalled) {
+            assert!(self.is_led(caller.key), "nobody took over");
         }
     }
 
@@ -139,13 +181,14 @@ impl<'a> Simulation<'a> {
             }
             1 => {
                 self.flights.forget(&key);
-                self.open.remove(&key);
+                let has_started = self.open(key).any(|caller| !caller.follows());
+                self.forgets[key as usize] += u32::from(has_started);
             }
-            2..8 => self.call(id, key),
+            2..8 => self.call(id, key, random.bool()),
             _ if self.callers.is_empty() => {}
             8..10 => self.remove(at),
             10..12 => self.callers[at].is_stalled ^= true,
-            12..16 => self.settle(),
+            12..16 => self.settle(world),
             _ => {
                 if !self.callers[at].follows() {
                     self.callers[at].fill.set(if random.one_in(4) {
@@ -157,7 +200,8 @@ impl<'a> Simulation<'a> {
                 self.poll(at, Task::poll);
             }
         }
-        assert_eq!(self.flights.len(), self.open.len());
+        let open = (0..KEYS).filter(|key| self.open(*key).next().is_some());
+        assert_eq!(self.flights.len(), open.count());
     }
 }
 
@@ -166,8 +210,8 @@ fn flights_agree_with_their_model() {
     for_each_seed(|seed| {
         let (world, mut random) = (World::new(), Rng::with_seed(seed));
         let flights = &Flights::new(&world.leases, "fetcher", TERM);
-        let (callers, open, results) = Default::default();
-        let mut simulation = Simulation { flights, callers, open, results };
+        let (callers, forgets) = Default::default();
+        let mut simulation = Simulation { flights, callers, forgets };
         for id in 0..80 {
             simulation.step(id, &world, &mut random);
         }

@@ -252,6 +252,27 @@ fn slow_readers_of_every_key_do_not_starve_an_update_of_all() {
 }
 
 #[test]
+fn a_transfer_to_the_same_account_fails_and_changes_nothing() {
+    let (world, map) = setup();
+    let me = world.holder("teller");
+    let [from, to] = me.acquire_array([2, 1]).wait().unwrap();
+    map.update_array([&from, &to], |[from, to]| (*from, *to) = (Some(20), Some(10))).unwrap();
+    assert_eq!(map.update_array([&to, &to], |_| ()), Err(UpdateError::DuplicateKey));
+    let twice = Task::new(me.acquire_array([1, 3, 1])).poll().expect("it does not queue");
+    assert_eq!(twice.unwrap_err(), AcquireError::DuplicateKey);
+    let bounded = me.acquire_array([3, 1]).max_waiters(0).wait();
+    assert_eq!(bounded.unwrap_err(), AcquireError::QueueFull);
+    let timed = me.acquire_array([3, 1]).timeout(Duration::ZERO).wait();
+    assert_eq!(timed.unwrap_err(), AcquireError::TimedOut);
+    let mut next = Task::waiting(me.acquire_array([2, 1]));
+    drop((from, to));
+    assert_eq!(
+        next.run().unwrap().unwrap().map(|it| map.get(it.key())),
+        [Ok(Some(20)), Ok(Some(10))]
+    );
+}
+
+#[test]
 fn retain_skips_held_keys_and_reports_closed_leases() {
     let (world, map) = setup();
     let me = world.holder("ann");

@@ -2,7 +2,9 @@
 
 mod actors;
 mod flights;
+mod flights_arrivals;
 mod flights_simulation;
+mod joining;
 mod map;
 mod map_simulation;
 mod max_waiters;

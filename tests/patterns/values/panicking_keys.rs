@@ -159,8 +159,15 @@ impl<'a> Callers<'a> {
             cx.waker().wake_by_ref();
             Poll::Pending
         });
-        let call = Task::new(self.flights.run(self.trial.key(1), async move |_| fill.await));
-        self.calls.push(Some(call));
+        let key = self.trial.key(1);
+        let call = match self.calls.len() % 2 {
+            0 => Some(Task::new(self.flights.run_future(key, fill))),
+            _ => {
+                let join = self.trial.run(|| self.flights.join(key).unwrap());
+                join.map(|join| Task::new(join.run(async move |_| fill.await)))
+            }
+        };
+        self.calls.push(call);
         self.poll(self.calls.len() - 1, Task::poll);
     }
 

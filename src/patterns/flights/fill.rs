@@ -1,0 +1,76 @@
+//! Runs a caller's closure if the caller becomes the leader.
+
+use core::future::{Future, poll_fn};
+use core::pin::{Pin, pin};
+use core::task::{Context, Poll};
+
+use super::caller::{Caller, Late, Outcome};
+use crate::holder::{AcquireError, Cause, Ended, Lease, Listener, Phase, Timer};
+use crate::store::key::Key;
+use crate::sync::std_arc::Arc;
+
+/// Returns the result of the flight that `join` joins. It also returns the lease if the caller leads already.
+pub(super) async fn complete<'a, K: Key, T: Clone + Send + Sync + 'static>(
+    join: impl FnOnce() -> Result<(Caller<'a, K, T>, Option<Lease<K>>), AcquireError>,
+    fill: impl AsyncFnOnce(&mut Lease<K>) -> T,
+) -> Result<T, AcquireError> {
+    let (mut caller, lease) = join()?;
+    let mut lease = match lease {
+        Some(lease) => caller.check_nesting().map(|()| lease)?,
+        None => match poll_fn(|cx| caller.poll_turn(cx.waker())).await? {
+            Outcome::Lead(lease) => lease,
+            Outcome::Done(result) => return Ok(Arc::unwrap_or_clone(result)),
+        },
+    };
+    let filled = {
+        let (mut fill, mut stop) = (pin!(fill(&mut lease)), None);
+        let first = poll_fn(|cx| {
+            if let Poll::Ready(value) = caller.filling(|| fill.as_mut().poll(cx)) {
+                return Poll::Ready(Ok(value));
+            }
+            if let Poll::Ready(result) = caller.poll_result(cx.waker()) {
+                return Poll::Ready(Err(Ok(result)));
+            }
+            let stop = stop.get_or_insert_with(|| Stop::new(&caller));
+            stop.poll(&mut caller, cx).map(|()| Err(Err(AcquireError::Closed)))
+        });
+        first.await
+    };
+    match filled {
+        Ok(value) => Ok(caller.finish(lease, value, Late::Keep)),
+        Err(instead) => instead.map(Arc::unwrap_or_clone),
+    }
+}
+
+/// Waits until a shutdown gives up on a fill. On closed leases no successor can end a hung fill, so a revocation does.
+struct Stop<K: Key> {
+    shutdown: Listener,
+    /// For the grace of `revoke_all`, which also applies to fills whose leases have already expired.
+    timer: Timer,
+    ended: Option<Ended<K>>,
+}
+
+impl<K: Key> Stop<K> {
+    fn new<T>(caller: &Caller<'_, K, T>) -> Self {
+        Self { shutdown: caller.leases().shutdown(), timer: Timer::default(), ended: None }
+    }
+
+    fn poll<T: Send + Sync + 'static>(
+        &mut self,
+        caller: &mut Caller<'_, K, T>,
+        cx: &mut Context<'_>,
+    ) -> Poll<()> {
+        match self.shutdown.poll(cx.waker()) {
+            Phase::Open => return Poll::Pending,
+            Phase::Closed => {}
+            Phase::Revoked { until } if caller.leases().now() >= until => return Poll::Ready(()),
+            Phase::Revoked { until } => {
+                self.timer.clear();
+                self.timer.set(caller.leases().timebase(), until, || cx.waker().clone());
+            }
+        }
+        let ended = self.ended.get_or_insert_with(|| caller.watch().ended());
+        let is_revoked = Pin::new(ended).poll(cx) == Poll::Ready(Cause::Revoked);
+        if is_revoked { Poll::Ready(()) } else { Poll::Pending }
+    }
+}

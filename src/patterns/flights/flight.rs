@@ -1,0 +1,350 @@
+//! The callers of one key. This is plain data under the stripe's lock, and runs no user code.
+//!
+//! A caller that was granted the key's lease is a *leader*, also after that lease has ended. The others are *followers*.
+//!
+//! **Takeover.** However many follow, the flight has one [`Request`] in the lease's queue, which belongs to none of them.
+//! Its grant wakes the followers in arrival order, and the first to run takes the lease. So a follower that is never
+//! polled again delays nobody. While there are followers, the request is queued, or one of them is polling it, or they
+//! have been woken to do so.
+//!
+//! **Fairness.** An executor may always run the youngest follower first. So a follower that was overtaken, and has been
+//! polled since, is the *heir*: the next grant is reserved for it, for a short time in case it has stalled.
+//!
+//! **Invalidation.** `forget` starts a new *epoch* if a fill has begun in the current one. A result serves the callers of
+//! the epoch in which its fill began, and of all earlier ones.
+
+use core::task::Waker;
+use core::{iter, mem};
+
+use slab::Slab;
+
+use crate::holder::{Acquire, Timer, Watch, wake_all};
+use crate::store::key::Key;
+use crate::sync::std_arc::Arc;
+
+pub(super) struct Flight<K: Key, T> {
+    pub(super) key: K,
+    seats: Slab<Seat<K, T>>,
+    /// The ends of the list of seats that have no result yet, in arrival order.
+    first: Option<usize>,
+    last: Option<usize>,
+    arrivals: u64,
+    followers: usize,
+    epoch: u64,
+    /// The callers of the current epoch that have no result yet.
+    open: Counts,
+    request: Request<K>,
+    /// The request was woken after a follower last took it.
+    is_due: bool,
+    /// The arrival number of the youngest caller that has led.
+    overtaker: u64,
+    heir: Option<usize>,
+    /// Ends the heir's reservation.
+    pub(super) heir_timer: Timer,
+    /// The seat of the latest leader, and the tick at which it began.
+    current: Option<(usize, u64)>,
+    /// For how many ticks the flight keeps the current leader's lease valid. 0 until a fill has proved to be slow.
+    allowance: u64,
+    pub(super) renewal_timer: Timer,
+}
+
+struct Seat<K: Key, T> {
+    arrival: u64,
+    epoch: u64,
+    /// `None` for a follower.
+    lease: Option<Watch<K>>,
+    result: Option<Arc<T>>,
+    /// `None` if the caller was not polled since it was last woken.
+    waker: Option<Waker>,
+    previous: Option<usize>,
+    next: Option<usize>,
+}
+
+#[derive(Default)]
+struct Counts {
+    followers: usize,
+    leaders: usize,
+}
+
+/// A flight's request for the next lease.
+pub(super) enum Request<K: Key> {
+    Unsent,
+    /// A follower has taken it out, to poll it without the lock.
+    Taken,
+    /// With the waker that it is polled with.
+    Queued(Acquire<K>, Waker),
+}
+
+/// What a change leaves to wake and to drop. That runs user code, so this must be dropped after the lock.
+pub(super) struct Deferred<K: Key, T> {
+    wakers: Vec<Waker>,
+    replaced: Option<Waker>,
+    request: Option<Request<K>>,
+    seat: Option<Seat<K, T>>,
+}
+
+impl<K: Key, T> Default for Deferred<K, T> {
+    fn default() -> Self {
+        Self { wakers: Vec::new(), replaced: None, request: None, seat: None }
+    }
+}
+
+impl<K: Key, T> Drop for Deferred<K, T> {
+    fn drop(&mut self) {
+        wake_all(mem::take(&mut self.wakers));
+    }
+}
+
+// ---- joining and leaving ----------------------------------------------------------------------------
+
+impl<K: Key, T> Flight<K, T> {
+    pub(super) fn new(key: K) -> Self {
+        Self {
+            key,
+            seats: Slab::new(),
+            first: None,
+            last: None,
+            arrivals: 0,
+            followers: 0,
+            epoch: 0,
+            open: Counts::default(),
+            request: Request::Unsent,
+            is_due: false,
+            overtaker: 0,
+            heir: None,
+            heir_timer: Timer::default(),
+            current: None,
+            allowance: 0,
+            renewal_timer: Timer::default(),
+        }
+    }
+
+    pub(super) fn is_empty(&self) -> bool {
+        self.seats.is_empty()
+    }
+
+    /// Returns whether a new caller would share a fill with others.
+    pub(super) fn is_open(&self) -> bool {
+        self.open.followers + self.open.leaders > 0
+    }
+
+    /// Returns how many would wait with a new caller. If nobody leads yet, one of the followers is about to.
+    pub(super) fn waiters(&self) -> usize {
+        self.open.followers.saturating_sub(usize::from(self.open.leaders == 0))
+    }
+
+    /// Adds a follower, and returns its seat.
+    pub(super) fn join(&mut self) -> usize {
+        self.arrivals += 1;
+        let (arrival, epoch, previous) = (self.arrivals, self.epoch, self.last);
+        let (lease, result, waker, next) = (None, None, None, None);
+        let at = self.seats.insert(Seat { arrival, epoch, lease, result, waker, previous, next });
+        *previous.map_or(&mut self.first, |previous| &mut self.seats[previous].next) = Some(at);
+        self.last = Some(at);
+        self.followers += 1;
+        self.open.followers += 1;
+        at
+    }
+
+    pub(super) fn forget(&mut self) {
+        if self.open.leaders > 0 {
+            self.epoch += 1;
+            self.open = Counts::default();
+        }
+    }
+
+    /// Registers a caller's waker. If the caller has a result, it leaves instead, and gets that.
+    pub(super) fn poll(
+        &mut self,
+        at: usize,
+        waker: Waker,
+        deferred: &mut Deferred<K, T>,
+    ) -> Option<Arc<T>> {
+        deferred.replaced = self.seats[at].waker.replace(waker);
+        if self.has_result(at) { self.leave(at, deferred) } else { None }
+    }
+
+    pub(super) fn has_result(&self, at: usize) -> bool {
+        self.seats[at].result.is_some()
+    }
+
+    /// Removes a caller, and returns its result if it has one.
+    pub(super) fn leave(&mut self, at: usize, deferred: &mut Deferred<K, T>) -> Option<Arc<T>> {
+        if !self.has_result(at) {
+            self.unlink(at);
+        }
+        let result = deferred.seat.insert(self.seats.remove(at)).result.take();
+        if self.heir == Some(at) {
+            self.wake_followers(deferred);
+        }
+        if self.followers == 0 {
+            self.withdraw(deferred);
+        }
+        result
+    }
+
+    fn unlink(&mut self, at: usize) {
+        self.uncount(at);
+        let Seat { previous, next, .. } = self.seats[at];
+        *previous.map_or(&mut self.first, |previous| &mut self.seats[previous].next) = next;
+        *next.map_or(&mut self.last, |next| &mut self.seats[next].previous) = previous;
+        self.current.take_if(|(leader, _)| *leader == at);
+        if self.first.is_none() {
+            self.allowance = 0;
+        }
+    }
+
+    fn uncount(&mut self, at: usize) {
+        let seat = &self.seats[at];
+        let is_open = usize::from(seat.epoch == self.epoch);
+        if seat.lease.is_some() {
+            self.open.leaders -= is_open;
+        } else {
+            self.open.followers -= is_open;
+            self.followers -= 1;
+        }
+    }
+
+    /// Removes a leader whose fill has returned, and gives `result()` to the callers that it is fresh enough for, if there
+    /// are any others. Returns the flight's result, which is that of another leader if that one was faster.
+    pub(super) fn finish(
+        &mut self,
+        at: usize,
+        result: impl FnOnce() -> Arc<T>,
+        deferred: &mut Deferred<K, T>,
+    ) -> Option<Arc<T>> {
+        let (epoch, earlier) = (self.seats[at].epoch, self.leave(at, deferred));
+        if earlier.is_some() || self.first.is_none() {
+            return earlier;
+        }
+        let (result, mut cursor) = (result(), self.first);
+        while let Some(at) = cursor {
+            let seat = &mut self.seats[at];
+            cursor = seat.next;
+            if seat.epoch <= epoch {
+                seat.result = Some(result.clone());
+                deferred.wakers.extend(seat.waker.take());
+                self.unlink(at);
+            }
+        }
+        self.allowance = 0;
+        // Callers of a later epoch queue anew, behind the invalidation that may be waiting for the lease.
+        self.withdraw(deferred);
+        self.wake_followers(deferred);
+        Some(result)
+    }
+}
+
+// ---- the request and takeover -----------------------------------------------------------------------
+
+impl<K: Key, T> Flight<K, T> {
+    /// Returns whether the request waits for any follower to poll it.
+    pub(super) fn is_unattended(&self) -> bool {
+        self.heir.is_none() && self.needs_poll()
+    }
+
+    fn needs_poll(&self) -> bool {
+        match self.request {
+            Request::Unsent => true,
+            Request::Taken => false,
+            Request::Queued(..) => self.is_due,
+        }
+    }
+
+    /// Takes the request if this follower should poll it. The follower then calls [`put_back`](Self::put_back).
+    pub(super) fn take_request(&mut self, at: usize) -> Option<Request<K>> {
+        (self.needs_poll() && self.heir.is_none_or(|heir| heir == at)).then(|| {
+            self.end_reservation();
+            self.is_due = false;
+            mem::replace(&mut self.request, Request::Taken)
+        })
+    }
+
+    /// Returns the request: `Unsent` if it was granted or has failed.
+    pub(super) fn put_back(&mut self, request: Request<K>, deferred: &mut Deferred<K, T>) {
+        self.request = request;
+        if self.followers == 0 {
+            self.withdraw(deferred);
+        } else if self.needs_poll() {
+            self.wake_followers(deferred);
+        }
+    }
+
+    fn withdraw(&mut self, deferred: &mut Deferred<K, T>) {
+        self.end_reservation();
+        if let Request::Queued(..) = self.request {
+            deferred.request = Some(mem::replace(&mut self.request, Request::Unsent));
+        }
+    }
+
+    /// Wakes those who may poll the request, which can make progress. Returns whether it is reserved for an heir.
+    pub(super) fn offer(&mut self, deferred: &mut Deferred<K, T>) -> bool {
+        self.is_due = true;
+        let waiting = iter::successors(self.first, |at| self.seats[*at].next);
+        let mut overtaken = waiting.take_while(|at| self.seats[*at].arrival < self.overtaker);
+        let is_live =
+            |at: &usize| self.seats[*at].lease.is_none() && self.seats[*at].waker.is_some();
+        self.heir = self.heir.or_else(|| overtaken.find(is_live));
+        match self.heir {
+            Some(heir) => deferred.wakers.extend(self.seats[heir].waker.take()),
+            None => self.wake_followers(deferred),
+        }
+        self.heir.is_some()
+    }
+
+    /// Wakes all followers in arrival order, and lets any of them take the request.
+    pub(super) fn wake_followers(&mut self, deferred: &mut Deferred<K, T>) {
+        self.end_reservation();
+        let mut cursor = self.first;
+        while let Some(seat) = cursor.map(|at| &mut self.seats[at]) {
+            if seat.lease.is_none() {
+                deferred.wakers.extend(seat.waker.take());
+            }
+            cursor = seat.next;
+        }
+    }
+
+    fn end_reservation(&mut self) {
+        if self.heir.take().is_some() {
+            self.heir_timer.clear();
+        }
+    }
+
+    /// Makes a follower the leader, and takes `lease`. Does nothing if the follower has got a result meanwhile.
+    pub(super) fn lead(&mut self, at: usize, lease: &mut Option<Watch<K>>, now: u64) {
+        if self.has_result(at) {
+            return;
+        }
+        self.uncount(at);
+        self.open.leaders += 1;
+        let seat = &mut self.seats[at];
+        (seat.lease, seat.epoch) = (lease.take(), self.epoch);
+        self.overtaker = self.overtaker.max(seat.arrival);
+        // If a fill has outlasted its allowance, fills are hung rather than slow.
+        let replaced = self.current.replace((at, now));
+        if replaced.is_some_and(|(_, began)| now.saturating_sub(began) >= self.allowance) {
+            self.allowance = 0;
+        }
+    }
+
+    pub(super) fn lease_of(&self, at: usize) -> Option<Watch<K>> {
+        self.seats[at].lease.clone()
+    }
+
+    pub(super) fn current_lease(&self) -> Option<Watch<K>> {
+        self.lease_of(self.current?.0)
+    }
+
+    /// Records how long a fill took whose lease expired. Its successors may take twice as long.
+    pub(super) fn allow_for(&mut self, ticks: u64) {
+        if self.first.is_some() {
+            self.allowance = self.allowance.max(ticks.saturating_mul(2));
+        }
+    }
+
+    /// Returns until which tick the current leader's lease should stay valid, if it has an allowance.
+    pub(super) fn allowed_until(&self) -> Option<u64> {
+        let (_, began) = self.current.filter(|_| self.allowance > 0)?;
+        Some(began.saturating_add(self.allowance))
+    }
+}

@@ -1,0 +1,164 @@
+//! The flights of all keys, and what happens to them without a caller: grants and timers.
+
+use core::borrow::Borrow;
+use core::hash::Hash;
+use core::task::Waker;
+use core::time::Duration;
+
+use slab::Slab;
+
+use super::flight::{Deferred, Flight};
+use crate::holder::{Holder, Leases};
+use crate::patterns::hash_index::HashIndex;
+use crate::patterns::striped::Striped;
+use crate::store::key::Key;
+use crate::sync::std_arc::Arc;
+use crate::sync::wake::weak_waker;
+
+/// An idle stripe keeps room for this many flights.
+const KEPT_CAPACITY: usize = 16;
+/// A grant is reserved for an heir for this long, or for a sixteenth of the term if that is less.
+const RESERVATION_MAX: Duration = Duration::from_millis(100);
+
+/// What the clones of a `Flights` share.
+pub(super) struct Shared<K: Key, T> {
+    pub(super) leases: Leases<K>,
+    pub(super) holder: Holder<K>,
+    /// In ticks.
+    term: u64,
+    stripes: Striped<Stripe<K, T>>,
+}
+
+/// Finds a flight without its key. It is reused once the flight has no callers.
+#[derive(Clone, Copy, PartialEq)]
+pub(super) struct FlightId {
+    hash: u64,
+    index: usize,
+}
+
+struct Stripe<K: Key, T> {
+    by_key: HashIndex<FlightId>,
+    flights: Slab<Flight<K, T>>,
+    /// How many flights are [open](Flight::is_open).
+    open: usize,
+}
+
+impl<K: Key, T> Default for Stripe<K, T> {
+    fn default() -> Self {
+        Self { by_key: HashIndex::default(), flights: Slab::new(), open: 0 }
+    }
+}
+
+impl<K: Key, T> Stripe<K, T> {
+    fn find<Q: Eq + ?Sized>(&mut self, hash: u64, key: &Q) -> Option<FlightId>
+    where
+        K: Borrow<Q>,
+    {
+        self.by_key.find(hash, |id| self.flights[id.index].key.borrow() == key).copied()
+    }
+
+    fn change<R>(&mut self, id: FlightId, change: impl FnOnce(&mut Flight<K, T>) -> R) -> R {
+        let flight = &mut self.flights[id.index];
+        self.open -= usize::from(flight.is_open());
+        let output = change(flight);
+        self.open += usize::from(flight.is_open());
+        output
+    }
+}
+
+impl<K: Key, T> Shared<K, T> {
+    pub(super) fn new(leases: Leases<K>, name: Arc<str>, term: Duration) -> Self {
+        let (holder, term) = (leases.holder(name, term), leases.rate().ticks_floor(term));
+        Self { leases, holder, term, stripes: Striped::default() }
+    }
+
+    pub(super) fn len(&self) -> usize {
+        self.stripes.iter().map(|stripe| stripe.lock().open).sum()
+    }
+
+    pub(super) fn forget<Q: Hash + Eq + ?Sized>(&self, key: &Q)
+    where
+        K: Borrow<Q>,
+    {
+        let hash = self.stripes.hash(key);
+        let mut stripe = self.stripes.get(hash).lock();
+        if let Some(id) = stripe.find(hash, key) {
+            stripe.change(id, Flight::forget);
+        }
+    }
+
+    /// Calls `join` with the key's flight. If that is new, `join` must add a caller.
+    pub(super) fn enter<R>(
+        &self,
+        key: &K,
+        join: impl FnOnce(&mut Flight<K, T>) -> R,
+    ) -> (FlightId, R) {
+        let hash = self.stripes.hash(key);
+        let mut stripe = self.stripes.get(hash).lock();
+        let id = stripe.find(hash, key).unwrap_or_else(|| {
+            let id = FlightId { hash, index: stripe.flights.insert(Flight::new(key.clone())) };
+            stripe.by_key.insert(hash, id);
+            id
+        });
+        (id, stripe.change(id, join))
+    }
+
+    /// Changes a flight under its lock, and removes it if no caller is left. Returns `None` if it is gone.
+    pub(super) fn update<R>(
+        &self,
+        id: FlightId,
+        change: impl FnOnce(&mut Flight<K, T>, &mut Deferred<K, T>) -> R,
+    ) -> Option<R> {
+        let mut deferred = Deferred::default();
+        let mut stripe = self.stripes.get(id.hash).lock();
+        stripe.flights.get(id.index)?;
+        let output = stripe.change(id, |flight| change(flight, &mut deferred));
+        if stripe.flights[id.index].is_empty() {
+            stripe.by_key.remove(id.hash, |other| *other == id);
+            let _removed = stripe.flights.remove(id.index);
+            if stripe.flights.is_empty() && stripe.flights.capacity() > KEPT_CAPACITY {
+                stripe.flights = Slab::new();
+            }
+            drop(stripe);
+        }
+        Some(output)
+    }
+}
+
+// A late wake-up may reach another flight with the same index. None of these harms that flight.
+impl<K: Key, T: Send + Sync + 'static> Shared<K, T> {
+    pub(super) fn waker(self: &Arc<Self>, id: FlightId, act: fn(&Arc<Self>, FlightId)) -> Waker {
+        weak_waker(Arc::downgrade(self), move |shared| act(shared, id))
+    }
+
+    /// Wakes the followers that may poll the flight's request, which can make progress.
+    pub(super) fn offer(self: &Arc<Self>, id: FlightId) {
+        let reserved = self.leases.rate().ticks_floor(RESERVATION_MAX).min(self.term / 16);
+        let until = self.leases.now().saturating_add(reserved);
+        self.update(id, |flight, deferred| {
+            if flight.offer(deferred) {
+                let to_all = || self.waker(id, |it, id| _ = it.update(id, Flight::wake_followers));
+                flight.heir_timer.set(self.leases.timebase(), until, to_all);
+            }
+        });
+    }
+
+    /// Renews the current leader's lease, and repeats that until it covers the flight's allowance. It has a timer of its
+    /// own, because the fill's calls of `renew` and `renew_for` replace those of the lease.
+    pub(super) fn renew_leader(self: &Arc<Self>, id: FlightId) {
+        let now = self.leases.now();
+        let lease = self.update(id, |flight, _| {
+            flight.renewal_timer.clear();
+            let until = flight.allowed_until().filter(|until| *until > now)?;
+            if until - now > self.term {
+                let next = now.saturating_add((self.term / 3).max(1));
+                let again = || self.waker(id, Self::renew_leader);
+                flight.renewal_timer.set(self.leases.timebase(), next, again);
+            }
+            flight.current_lease()
+        });
+        if let Some(lease) = lease.flatten() {
+            lease.extend();
+        }
+    }
+}
