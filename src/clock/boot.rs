@@ -13,7 +13,7 @@ use super::{Clock, TickRate};
 /// | System | Source | Counts suspension |
 /// |---|---|---|
 /// | Linux, Android | `CLOCK_BOOTTIME` | yes |
-/// | macOS, iOS | `CLOCK_MONOTONIC` | yes |
+/// | macOS, iOS | `CLOCK_MONOTONIC_RAW` | yes |
 /// | Windows | [`Instant`](std::time::Instant) | yes |
 /// | others | [`Instant`](std::time::Instant) | unspecified |
 ///
@@ -63,8 +63,9 @@ impl Clock for BootClock {
 fn read() -> Duration {
     #[cfg(not(target_vendor = "apple"))]
     use libc::CLOCK_BOOTTIME as CLOCK;
+    // Apple derives `CLOCK_MONOTONIC` from the wall clock, so it can step back.
     #[cfg(target_vendor = "apple")]
-    use libc::CLOCK_MONOTONIC as CLOCK;
+    use libc::CLOCK_MONOTONIC_RAW as CLOCK;
 
     let mut time = core::mem::MaybeUninit::<libc::timespec>::zeroed();
     // SAFETY: the pointer is valid for a `timespec`, and all zeros is a valid one.

@@ -6,7 +6,8 @@ use core::time::Duration;
 use std::time::Instant;
 
 use super::calibration::{Clocks, SPAN, verify};
-use super::{Clock, TickRate};
+use super::{BootClock, Clock, TickRate};
+use crate::sync::fork::SetUp;
 use crate::sync::std_once::OnceLock;
 
 /// The processor's cycle counter, read as it is and cut to ticks of 0.55 to 1.1 µs.
@@ -30,7 +31,7 @@ use crate::sync::std_once::OnceLock;
 /// [`StdClock`](super::StdClock) or [`BootClock`](super::BootClock). Reading them takes two to three times as long.
 ///
 /// Without a counter that runs at a constant rate, this clock reads the system's monotonic clock instead, in ticks of
-/// 1.024 µs.
+/// 1.024 µs. In a process that was forked while another thread calibrated the counter, it reads a [`BootClock`].
 ///
 /// # Example
 ///
@@ -43,7 +44,8 @@ use crate::sync::std_once::OnceLock;
 /// ```
 #[derive(Clone)]
 pub struct QuantaClock {
-    counter: ::quanta::Clock,
+    /// `None` if the counter cannot be calibrated in this process.
+    counter: Option<::quanta::Clock>,
     /// Whether `counter` is the TSC, which [`now`](Clock::now) then reads without a call into `quanta`.
     is_tsc: bool,
     /// The number of the counter's low bits that are below a tick.
@@ -67,17 +69,30 @@ impl QuantaClock {
     /// ```
     #[must_use]
     pub fn new() -> Self {
-        static PLAN: OnceLock<(u32, TickRate)> = OnceLock::new();
-        let counter = ::quanta::Clock::new();
-        let (shift, rate) = *PLAN
-            .get_or_init(|| plan(checked_rate(&counter, counter.delta_as_nanos(0, 1 << SPAN))));
-        Self { is_tsc: is_tsc(&counter), counter, shift, rate }
+        static CLOCK: OnceLock<QuantaClock> = OnceLock::new();
+        static CALIBRATION: SetUp = SetUp::new();
+        if CLOCK.get().is_none() && !CALIBRATION.begin() {
+            // This `OnceLock` and quanta's own would wait for a thread that stayed in the parent.
+            return Self { counter: None, is_tsc: false, shift: 0, rate: BootClock.rate() };
+        }
+        let calibrate = || {
+            let counter = ::quanta::Clock::new();
+            Self::checked(counter.delta_as_nanos(0, 1 << SPAN), counter)
+        };
+        CLOCK.get_or_init(calibrate).clone()
+    }
+
+    /// Returns a clock on a counter of which 2^[`SPAN`] counts are said to last `claimed` nanoseconds.
+    fn checked(claimed: u64, counter: ::quanta::Clock) -> Self {
+        let nanos = checked_rate(&counter, claimed);
+        let (shift, rate) = plan(nanos);
+        Self { is_tsc: is_tsc(&counter, nanos), counter: Some(counter), shift, rate }
     }
 
     #[cfg_attr(target_arch = "x86_64", cold)]
     #[inline]
     fn raw(&self) -> u64 {
-        self.counter.raw()
+        self.counter.as_ref().map_or_else(|| BootClock.now(), ::quanta::Clock::raw)
     }
 }
 
@@ -92,9 +107,9 @@ fn read_tsc() -> u64 {
 }
 
 /// Returns whether `quanta` reads the TSC. If it reads the OS clock, a count lasts exactly 1 ns.
-fn is_tsc(counter: &::quanta::Clock) -> bool {
+fn is_tsc(counter: &::quanta::Clock, nanos: u64) -> bool {
     cfg!(target_arch = "x86_64")
-        && counter.delta_as_nanos(0, 1 << SPAN) != 1 << SPAN
+        && nanos != 1 << SPAN
         && [counter.raw(), read_tsc(), counter.raw()].is_sorted()
 }
 
@@ -140,8 +155,13 @@ fn checked_rate(counter: &::quanta::Clock, claimed: u64) -> u64 {
         }
     }
 
-    // Exactly 1 ns per count: quanta has found no usable counter, and reads the OS clock itself.
-    if claimed == 1 << SPAN { claimed } else { verify(claimed, &mut Real(counter, Instant::now())) }
+    // WebAssembly has no counter, and may have no `Instant`.
+    if cfg!(target_family = "wasm") {
+        return claimed;
+    }
+    // Exactly 1 ns per count is checked too. It is the rate of the OS clock, but quanta also reports it for a counter
+    // if the thread was paused before the first round of the calibration.
+    verify(claimed, &mut Real(counter, Instant::now()))
 }
 
 /// The longest tick in nanoseconds, where the counter is that fine.
@@ -245,16 +265,25 @@ mod tests {
     }
 
     #[test]
+    fn a_counter_that_quanta_left_at_its_initial_rate_is_corrected() {
+        let clock = QuantaClock::checked(1 << SPAN, ::quanta::Clock::new());
+        assert_ticks_take_their_time(&clock);
+    }
+
+    #[test]
     fn the_inlined_read_agrees_with_quanta() {
         let clock = QuantaClock::new();
         let by_quanta = QuantaClock { is_tsc: false, ..clock.clone() };
         assert!([by_quanta.now(), clock.now(), by_quanta.now()].is_sorted());
-        assert!(!is_tsc(&::quanta::Clock::mock().0));
+        assert!(!is_tsc(&::quanta::Clock::mock().0, 1 << 38));
     }
 
     #[test]
     fn ticks_take_about_their_time() {
-        let clock = QuantaClock::default();
+        assert_ticks_take_their_time(&QuantaClock::default());
+    }
+
+    fn assert_ticks_take_their_time(clock: &QuantaClock) {
         let outer = Instant::now();
         let start = clock.now();
         let inner = Instant::now();

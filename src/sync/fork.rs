@@ -3,7 +3,7 @@
 
 use crate::sync::std_atomic::{AtomicU64, Ordering};
 
-/// The number of forks between the process that first called [`watch`] and this one.
+/// Counts the forks between the process that first called [`watch`] and this one.
 static FORKS: AtomicU64 = AtomicU64::new(0);
 
 /// Returns a number that is larger in a child process than in its parent. It does not change within a process.
@@ -27,17 +27,43 @@ pub(crate) fn process() -> u64 {
 pub(crate) fn watch() {
     #[cfg(any(target_os = "linux", target_os = "android"))]
     {
-        use crate::sync::std_once::OnceLock;
+        use crate::sync::std_atomic::AtomicBool;
 
         extern "C" fn in_child() {
             // Relaxed: the child process has only this thread yet.
             FORKS.fetch_add(1, Ordering::Relaxed);
         }
-        static WATCHED: OnceLock<()> = OnceLock::new();
-        WATCHED.get_or_init(|| {
+        // Not a `OnceLock`, on which a child would wait forever if it is forked now. Threads that race register the
+        // handler twice, and then each fork counts twice.
+        static IS_WATCHED: AtomicBool = AtomicBool::new(false);
+        // Relaxed, both: the C library orders its list of handlers with a lock, which a fork takes too.
+        if !IS_WATCHED.load(Ordering::Relaxed) {
             // SAFETY: after a fork a handler may neither lock nor allocate, and this one does not. If the system has no
             // memory to register it, forks are not detected.
             let _ = unsafe { libc::pthread_atfork(None, None, Some(in_child)) };
-        });
+            IS_WATCHED.store(true, Ordering::Relaxed);
+        }
+    }
+}
+
+/// Remembers which process has begun a one-time initialisation. If a fork interrupts it, it never ends in the child.
+pub(crate) struct SetUp(AtomicU64);
+
+impl SetUp {
+    const NOT_BEGUN: u64 = u64::MAX;
+
+    pub(crate) const fn new() -> Self {
+        Self(AtomicU64::new(Self::NOT_BEGUN))
+    }
+
+    /// Returns whether the caller may run the unfinished initialisation or wait for it: no parent process has begun it.
+    pub(crate) fn begin(&self) -> bool {
+        watch();
+        // Only Unix forks, and WebAssembly has no process id.
+        let own = if cfg!(unix) { process() } else { 0 };
+        // Relaxed, both: only the value matters. The initialisation has its own synchronisation.
+        let first =
+            self.0.compare_exchange(Self::NOT_BEGUN, own, Ordering::Relaxed, Ordering::Relaxed);
+        first.err().is_none_or(|first| first == own)
     }
 }

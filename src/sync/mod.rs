@@ -57,8 +57,6 @@ pub(crate) mod std_arc {
     pub(crate) use std::sync::{Arc, Weak};
 }
 pub(crate) mod std_once {
-    #[cfg(not(any(leasehold_loom, leasehold_shuttle)))]
-    pub(crate) use std::sync::LazyLock;
     pub(crate) use std::sync::OnceLock;
 }
 /// A mutex that models do not see.

@@ -20,6 +20,12 @@ impl<T> Default for OnceBox<T> {
 }
 
 impl<T> OnceBox<T> {
+    /// Returns an empty box for a `static`. Unlike a `OnceLock`, it cannot hang a process that is forked while it is set.
+    #[cfg(not(any(leasehold_loom, leasehold_shuttle)))]
+    pub(crate) const fn new() -> Self {
+        Self(AtomicPtr::new(ptr::null_mut()), PhantomData)
+    }
+
     #[inline]
     pub(crate) fn get(&self) -> Option<&T> {
         // Acquire: pairs with the CAS in `init`.

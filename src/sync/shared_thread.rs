@@ -33,6 +33,8 @@ use std::io;
 use std::time::Instant;
 
 use crate::sync::deadlines::{DeadlineKey, Deadlines};
+#[cfg(not(any(leasehold_loom, leasehold_shuttle)))]
+use crate::sync::once_box::OnceBox;
 use crate::sync::panics::catch;
 use crate::sync::std_arc::{Arc, Weak};
 use crate::sync::std_once::OnceLock;
@@ -117,13 +119,18 @@ fn first(role: Role) -> Arc<SharedThread> {
         [Role::Sweeper, Role::Renewals].map(|role| SharedThread::new(role, 0))
     }
     #[cfg(not(any(leasehold_loom, leasehold_shuttle)))]
-    static FIRST: crate::sync::std_once::LazyLock<[Arc<SharedThread>; 2]> =
-        crate::sync::std_once::LazyLock::new(both);
+    let first = {
+        static FIRST: OnceBox<[Arc<SharedThread>; 2]> = OnceBox::new();
+        FIRST.get_or_init(both)
+    };
     #[cfg(any(leasehold_loom, leasehold_shuttle))]
-    crate::sync::model::lazy_static! {
-        static ref FIRST: [Arc<SharedThread>; 2] = both();
-    }
-    FIRST[role as usize].clone()
+    let first = {
+        crate::sync::model::lazy_static! {
+            static ref FIRST: [Arc<SharedThread>; 2] = both();
+        }
+        &*FIRST
+    };
+    first[role as usize].clone()
 }
 
 impl Schedule {

@@ -8,6 +8,7 @@ use std::time::{Duration, Instant};
 
 use crate::support::own_process;
 use leasehold::Leases;
+use leasehold::clock::QuantaClock;
 use leasehold::table::{Causes, EndCause, HolderId, LeaseTable, Sweeper};
 
 const LONG: Duration = Duration::from_secs(30);
@@ -56,6 +57,24 @@ fn a_child_waits_for_leases_that_expire() {
         assert!(succeeds_in_child(|| wait_for_expiration(&table, 3)), "in the child's child");
     }));
     wait_for_expiration(&table, 4);
+}
+
+/// The calibration spins for at least half a millisecond, and its check then sleeps. The first child that is forked
+/// meanwhile finds it unfinished.
+#[test]
+fn a_child_that_is_forked_during_the_calibration_has_a_clock() {
+    own_process!();
+    let (report, reports) = sync_channel(2);
+    std::thread::spawn(move || {
+        report.send(None).unwrap();
+        report.send(Some(QuantaClock::new())).unwrap();
+        // A thread that starts or exits holds a lock of the standard library.
+        std::thread::sleep(Duration::MAX);
+    });
+    reports.recv().unwrap();
+    while reports.try_recv().is_err() {
+        assert!(succeeds_in_child(|| wait_for_expiration(&LeaseTable::new(), 1)));
+    }
 }
 
 /// The thread that renews leases stays with the parent.

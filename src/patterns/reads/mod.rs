@@ -44,7 +44,7 @@ use crate::id::Token;
 use crate::store::key::Key;
 use crate::sync::Lock;
 use crate::sync::std_arc::Arc;
-use crate::sync::std_once::OnceLock;
+use crate::sync::std_atomic::{AtomicU16, Ordering};
 use crate::sync::thread_number;
 
 /// A value that any thread can read while the lease of its holder is valid. Clones share the value.
@@ -96,11 +96,19 @@ struct Served<T, K: Key> {
 
 /// Returns the number of stripes: as many as threads that are likely to read at the same time.
 fn stripes() -> usize {
-    // Asking the system takes longer than all the rest.
-    static STRIPES: OnceLock<usize> = OnceLock::new();
-    let processors = || thread::available_parallelism().map_or(1, usize::from);
+    // Asking the system takes longer than all the rest. A `OnceLock` would hang a process that is forked meanwhile.
+    static STRIPES: AtomicU16 = AtomicU16::new(0);
     // Each lock is a step of a model.
-    if cfg!(leasehold_loom) { 2 } else { *STRIPES.get_or_init(|| (4 * processors()).min(64)) }
+    if cfg!(leasehold_loom) {
+        return 2;
+    }
+    // Relaxed, both: any thread's result will do.
+    let mut stripes = STRIPES.load(Ordering::Relaxed);
+    if stripes == 0 {
+        stripes = (4 * thread::available_parallelism().map_or(1, usize::from)).min(64) as u16;
+        STRIPES.store(stripes, Ordering::Relaxed);
+    }
+    stripes.into()
 }
 
 impl<T, K: Key> ReadLease<T, K> {
