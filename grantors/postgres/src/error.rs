@@ -163,7 +163,7 @@ impl ConnectError {
             Some(&SqlState::READ_ONLY_SQL_TRANSACTION) => return Self::ReadOnly { server },
             Some(code) => matches!(
                 Class::of_login(code.code(), &reason),
-                Class::Disconnected | Class::Transient
+                Class::Disconnected | Class::Transient | Class::Exhausted
             ),
             None if reason == "database does not allow writes" => return Self::ReadOnly { server },
             None if reason == "server does not support TLS" => return Self::NoTls { server },

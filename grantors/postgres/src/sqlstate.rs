@@ -16,6 +16,15 @@ const POOLER_REJECTIONS: &[&str] = &[
     "wrong password",
 ];
 
+/// `program_limit_exceeded` usually means that a value is too large. These routines raise it for a limit of the whole
+/// server, which passes: transaction ids or multixacts are about to wrap around, or the queue of notifications is full.
+/// The routine identifies the error in any language, and the text if a proxy has dropped the routine.
+const SERVER_LIMITS: &[(&str, &str)] = &[
+    ("GetNewTransactionId", "wraparound"),
+    ("GetNewMultiXactId", "multixact"),
+    ("PreCommit_Notify", "NOTIFY queue"),
+];
+
 /// Who is at fault, and what a retry needs.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Class {
@@ -24,8 +33,11 @@ pub(crate) enum Class {
     /// The session cannot run the statement: the server is read-only, or is not in the state that the client found when
     /// it connected. Nothing was written. Retry on a new connection.
     Unusable,
-    /// The statement was rolled back, because of a conflict, a timeout or a lack of resources. Retry it.
+    /// The statement was rolled back, because of a conflict, a timeout or an internal error. Retry it.
     Transient,
+    /// The statement was rolled back, because the server lacks disk space, memory or transaction ids. Retry it. The
+    /// application's own statements probably fail too.
+    Exhausted,
     /// The role may not log in, or lacks a privilege, or the database is missing. An operator can end that at any time.
     Denied,
     /// The schema, a table or a function is missing.
@@ -38,8 +50,8 @@ impl Class {
     /// Classifies an error of the driver. One without a code is a lost connection, or a value that it cannot convert.
     pub(crate) fn of(error: &Error) -> Self {
         let is_io = || std::error::Error::source(error).is_some_and(|it| it.is::<std::io::Error>());
-        match error.code() {
-            Some(code) => Self::of_code(code.code()),
+        match error.as_db_error() {
+            Some(error) => Self::of_report(error.code().code(), error.routine(), error.message()),
             None if error.is_closed() || is_io() => Self::Disconnected,
             None => Self::Invalid,
         }
@@ -53,8 +65,17 @@ impl Class {
             "55000" | "55P02" => Self::Denied,
             // Some poolers report a failed login as an internal error.
             "XX000" => Self::Denied,
-            _ => Self::of_code(code),
+            _ => Self::of_report(code, None, message),
         }
+    }
+
+    /// Classifies an error of the server by its SQLSTATE, and by its origin where that code is ambiguous.
+    fn of_report(code: &str, routine: Option<&str>, message: &str) -> Self {
+        let is_it = |&(name, text)| routine == Some(name) || message.contains::<&str>(text);
+        if code == "54000" && SERVER_LIMITS.iter().any(is_it) {
+            return Self::Exhausted;
+        }
+        Self::of_code(code)
     }
 
     /// Classifies an SQLSTATE.
@@ -76,8 +97,10 @@ impl Class {
             // Data exception, integrity constraint, syntax error, program limit; this crate's own codes, and a
             // trigger's RAISE.
             ("22" | "23" | "42" | "54" | "LH", _) | (_, "P0001") => Self::Invalid,
-            // Transaction rollback (40), insufficient resources (53), object not in prerequisite state (55), system
-            // error (58), internal error (XX), and the rest.
+            // Insufficient resources.
+            ("53", _) => Self::Exhausted,
+            // Transaction rollback (40), object not in prerequisite state (55), system error (58), internal error (XX),
+            // and the rest.
             _ => Self::Transient,
         }
     }
@@ -88,11 +111,30 @@ fn outages_are_told_from_the_faults_of_a_statement() {
     for (class, codes) in [
         (Class::Disconnected, "08006 08P01 57P01 57P02 57P03 57P04 57P05 25P03 25P04 40003"),
         (Class::Unusable, "25006 25P02 0A000 20000 26000 42P05"),
-        (Class::Transient, "57014 40001 40P01 53100 53200 53300 55000 55P03 58030 XX000 ZZ999"),
+        (Class::Transient, "57014 40001 40P01 55000 55P03 58030 XX000 ZZ999"),
+        (Class::Exhausted, "53100 53200 53300"),
         (Class::Denied, "28000 28P01 3D000 42501"),
         (Class::Missing, "3F000 42P01 42883"),
         (Class::Invalid, "22P05 22021 23505 42601 54000 LH001 P0001"),
     ] {
         codes.split(' ').for_each(|code| assert_eq!(Class::of_code(code), class, "{code}"));
+    }
+}
+
+#[test]
+fn a_limit_of_the_server_is_told_from_a_value_that_is_too_large() {
+    for (class, routine, message) in [
+        (Class::Exhausted, Some("GetNewTransactionId"), "in another language"),
+        (Class::Exhausted, Some("GetNewMultiXactId"), "in another language"),
+        (Class::Exhausted, Some("PreCommit_Notify"), "in another language"),
+        (Class::Exhausted, None, "multixact \"members\" limit exceeded"),
+        (Class::Exhausted, None, "too many notifications in the NOTIFY queue"),
+        (
+            Class::Invalid,
+            Some("_bt_check_third_page"),
+            "index row size 2712 exceeds btree version 4 maximum",
+        ),
+    ] {
+        assert_eq!(Class::of_report("54000", routine, message), class, "{routine:?}: {message}");
     }
 }

@@ -107,7 +107,7 @@ impl Failure {
         let reason = reason(error);
         match Class::of(error) {
             Class::Disconnected | Class::Unusable => Self::Lost(reason),
-            Class::Transient => Self::Temporary(reason),
+            Class::Transient | Class::Exhausted => Self::Temporary(reason),
             Class::Invalid => Self::Value(reason),
             Class::Denied | Class::Missing => Self::Refused(reason),
         }

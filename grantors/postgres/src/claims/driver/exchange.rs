@@ -16,6 +16,7 @@ use super::updates::Update;
 use crate::claims::item::{Content, Grant, Item, Outcome, now};
 use crate::driver::exchange::{Failure, Setting, micros, patience, transact};
 use crate::link::Link;
+use crate::sqlstate::Class;
 
 type Malformed = Box<dyn Error + Sync + Send>;
 
@@ -158,6 +159,12 @@ impl Exchange {
             ..Response::default()
         };
         let rows = executor.execute(link, setting, &values).await;
+        if rows
+            .as_ref()
+            .is_err_and(|error| matches!(Class::of(error), Class::Exhausted | Class::Denied))
+        {
+            executor.refused_at = now();
+        }
         let rows = rows.map_err(|error| Failure::of_client(&error, executor.has_succeeded))?;
         executor.has_succeeded = true;
         for row in rows {
@@ -216,6 +223,8 @@ pub(super) struct Executor {
     is_pooled: bool,
     /// The role had the privileges that it needs, so their loss is an outage.
     has_succeeded: bool,
+    /// When the server last failed a statement for want of resources or privileges, by [`now`].
+    pub(super) refused_at: Duration,
 }
 
 impl Executor {

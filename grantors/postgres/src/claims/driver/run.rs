@@ -169,7 +169,7 @@ impl Driver {
     async fn exchange(&mut self) {
         let (handle, timing) = (self.handle.clone(), self.handle.timing);
         self.failing_since.get_or_insert_with(Instant::now);
-        let outage_at = self.session.failed_at;
+        let outage_at = self.session.failed_at.max(self.executor.refused_at);
         let link = match self.session.link().await {
             Ok(link) => link,
             Err(error) => return self.fail_asks(&error.to_string(), !error.is_final()),

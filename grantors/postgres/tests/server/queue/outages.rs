@@ -91,6 +91,48 @@ async fn claims_that_lapse_on_a_read_only_server_cost_no_attempt() {
     assert!(std::iter::from_fn(|| starts.try_recv().ok()).all(|attempt| attempt == 1));
 }
 
+/// A trigger raises the errors, as a real wraparound takes two billion transactions.
+#[tokio::test]
+async fn a_limit_of_the_server_is_an_outage_and_a_value_that_is_too_large_is_not() {
+    let url = server().database("limited", "").await;
+    let jobs = connect(&url).migrate().timing(Timing::new(AMPLE).unwrap()).claims().await.unwrap();
+    let admin = client(&url).await;
+    let fail_with = async |code: &str, message: &str| {
+        let sql = format!(
+            "CREATE OR REPLACE FUNCTION fail() RETURNS trigger LANGUAGE plpgsql
+                AS $$ BEGIN RAISE '{message}' USING ERRCODE = '{code}'; END $$;
+            CREATE TRIGGER fail BEFORE UPDATE ON leasehold.item FOR EACH ROW EXECUTE FUNCTION fail()"
+        );
+        admin.batch_execute(&sql).await.unwrap();
+    };
+    for (code, message) in [
+        ("54000", "database is not accepting commands to avoid wraparound data loss"),
+        ("53100", "could not extend file in a test"),
+    ] {
+        jobs.push_with("a", "", ONCE).await.unwrap();
+        let (gate, (started, mut starts)) = (Arc::new(Semaphore::new(0)), unbounded_channel());
+        let runner = jobs.runner("ann", LONG).backoff(SOON..=SOON).until_empty();
+        let passed = gate.clone();
+        let running = runner.spawn_tasks(tokio::spawn, move |_| {
+            let gate = passed.clone();
+            started.send(()).unwrap();
+            async move { if gate.is_closed() { Ok(()) } else { gate.acquire().await.map(drop) } }
+        });
+        starts.recv().await.unwrap();
+        fail_with(code, message).await;
+        gate.close();
+        let is_failure = |line: &String| line.contains("a job queue") && line.contains(message);
+        eventually("a failed statement", async || logged::lines().iter().any(is_failure)).await;
+        admin.batch_execute("DROP TRIGGER fail ON leasehold.item").await.unwrap();
+        let summary = timeout(DEADLINE, running.unwrap()).await.unwrap().unwrap();
+        assert_eq!(summary.finished, 1, "{message}");
+    }
+    jobs.push("b", "").await.unwrap();
+    fail_with("54000", "index row size 9000 exceeds maximum 8191").await;
+    let error = jobs.worker("ann", LONG).next().await.unwrap_err();
+    assert!(error.to_string().contains("index row size"), "{error}");
+}
+
 #[tokio::test]
 async fn refused_logins_fail_neither_a_waiting_worker_nor_a_job() {
     let admin = server().client().await;
