@@ -187,7 +187,8 @@ impl core::error::Error for InvalidHolder {}
 /// older than the newest one it has seen ([`Fence`](crate::Fence) and [`Fenced`](crate::Fenced) do this). Then a holder
 /// that was paused beyond its deadline does no harm.
 ///
-/// A renewal keeps the token. Tokens of different resources cannot be compared. A token is never 0.
+/// A renewal keeps the token. Tokens of different resources cannot be compared and are often equal, so only the key and
+/// the token together identify a grant. A token is never 0.
 ///
 /// The idea comes from the leases of Gray and Cheriton (SOSP 1989) and the sequencers of Chubby (Burrows, OSDI 2006).
 ///

@@ -1,11 +1,12 @@
 //! Exponential backoff with jitter.
 
-use core::hash::BuildHasher;
+use core::hash::{BuildHasher, Hash};
 use core::time::Duration;
 
 use foldhash::quality::FixedState;
 
 use crate::id::Token;
+use crate::sync::panics;
 
 /// The delay that follows a delay of zero, which doubling would never leave.
 const AFTER_ZERO: Duration = Duration::from_millis(10);
@@ -19,8 +20,9 @@ pub(super) struct Backoff {
 }
 
 impl Backoff {
-    /// Returns the delay after a failed attempt. Each attempt has its own token, which selects the jitter.
-    pub(super) fn delay(&self, attempt: u32, token: Token) -> Duration {
+    /// Returns the delay after a failed attempt. The key and the token select the jitter: tokens of different keys are
+    /// often equal.
+    pub(super) fn delay(&self, attempt: u32, key: &impl Hash, token: Token) -> Duration {
         let double =
             |delay: Duration, _| if delay.is_zero() { AFTER_ZERO } else { delay.saturating_mul(2) };
         // 94 doublings take a nanosecond to `Duration::MAX`.
@@ -28,7 +30,8 @@ impl Backoff {
         // At the maximum the range extends downwards, so that retries stay spread out.
         let high = base.saturating_add(base / 2).min(self.max);
         let low = (high - high / 3).max(self.min);
-        let random = FixedState::with_seed(self.seed).hash_one(token) as u8;
+        let hash = panics::catch(|| FixedState::with_seed(self.seed).hash_one((key, token)));
+        let random = hash.unwrap_or_default() as u8;
         low + (high - low) / 256 * u32::from(random)
     }
 }
@@ -45,7 +48,7 @@ mod tests {
             for &max in &bounds[index..] {
                 for attempt in [0, 1, 2, 33, 65, u32::MAX] {
                     let delay =
-                        Backoff { min, max, seed: 1 }.delay(attempt, Token::new(7).unwrap());
+                        Backoff { min, max, seed: 1 }.delay(attempt, &1, Token::new(7).unwrap());
                     assert!((min..=max).contains(&delay), "{min:?} {max:?} {attempt}");
                 }
             }

@@ -90,7 +90,7 @@ impl<T: Send + Sync + 'static, K: Key> Worker<T, K> {
             let _ = self.end(&job, Ending::With(Outcome::Return)).await;
             return;
         }
-        let delay = pool.settings.backoff.delay(job.attempt(), job.token());
+        let delay = pool.settings.backoff.delay(job.attempt(), job.key(), job.token());
         claim.delay_if_lost(delay);
         let overtime = || pool.sleep(pool.settings.term);
         if claim.poll_lost(&mut Context::from_waker(&self.alarm), &overtime).is_ready() {

@@ -86,7 +86,8 @@ impl Identity {
             let conflict = |grant| peers.conflict(grant, &layout);
             let Some(error) = grants.iter().find_map(conflict) else { return true };
             // Two that join together see each other. The side with the lowest token waits for the other to withdraw.
-            let oldest = grants.iter().min_by_key(|grant| grant.token);
+            // Tokens of different keys can be equal, and each process may list them in another order.
+            let oldest = grants.iter().min_by_key(|grant| (grant.token, &grant.key));
             if retries == 0 || oldest.and_then(conflict).is_some() {
                 self.reject(error);
                 break;
