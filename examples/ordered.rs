@@ -1,5 +1,5 @@
 //! A thread pool that runs each account's messages in submission order, and different accounts in parallel. One worker
-//! hangs and is replaced.
+//! hangs and is replaced. The queue is bounded, and so is each account's share of it: the others go on meanwhile.
 
 use std::collections::BTreeMap;
 use std::error::Error;
@@ -33,13 +33,21 @@ fn handle(job: Job<u32, u32>) -> Result<(), Lost> {
 }
 
 fn main() -> Result<(), Box<dyn Error>> {
-    let messages = Claims::default();
-    for id in 0..MESSAGES {
-        let account = id % ACCOUNTS;
-        messages.push_with(id, account, PushOptions::new().group(account))?;
-    }
-    let pool = messages.runner("pool", TERM).concurrency(4).until_empty();
-    let summary = pool.on_failure(|failure| println!("{failure}")).spawn_threads(handle)?.wait()?;
+    let messages = Claims::default().max_capacity(40).max_group_capacity(10);
+    let runner = messages.runner("pool", TERM).concurrency(4);
+    let running = runner.on_failure(|failure| println!("{failure}")).spawn_threads(handle)?;
+    thread::scope(|scope| {
+        for account in 0..ACCOUNTS {
+            let (messages, options) = (&messages, PushOptions::new().group(account));
+            scope.spawn(move || {
+                for id in (0..MESSAGES).filter(|id| id % ACCOUNTS == account) {
+                    messages.push_waiting(id, account).options(options).wait().expect("it is open");
+                }
+            });
+        }
+    });
+    messages.close();
+    let summary = running.wait()?;
 
     for account in 0..ACCOUNTS {
         let submitted: Vec<_> = (0..MESSAGES).filter(|id| id % ACCOUNTS == account).collect();

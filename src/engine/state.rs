@@ -24,6 +24,7 @@ use crate::store::memory::arena::TableArena;
 use crate::store::page::Page;
 use crate::store::stripes::Stripes;
 use crate::sync::atomic::{AtomicBool, AtomicU64, Ordering};
+use crate::sync::close_signal::CloseSignal;
 use crate::sync::pin::Pinned;
 use crate::sync::std_arc::{Arc, Weak};
 use crate::sync::wake::wake_all;
@@ -62,6 +63,7 @@ pub(crate) struct Engine<K, S, C> {
     /// much time is left at each renewal.
     pub(crate) renewal_gate: u64,
     pub(crate) closed: AtomicBool,
+    pub(crate) close_signal: CloseSignal,
     pub(crate) sweeper_thread: SweeperThread,
     pub(crate) timers: Timers,
     pub(crate) max_capacity: usize,
@@ -186,5 +188,6 @@ impl<K: Key, S: BuildHasher, C: Clock> Engine<K, S, C> {
         self.events.set_table_closed();
         // The sweeper ends the subscriptions when the last lease is over.
         self.due_pages.alarm().wake();
+        self.close_signal.raise();
     }
 }

@@ -181,7 +181,8 @@ impl<K: Key> Leases<K> {
     ///
     /// This succeeds with any term. If the term is zero, or longer than four fifths of the table's
     /// [`max_term`](crate::table::Builder::max_term) (10.4 days by default), each request of the holder fails, and says
-    /// so.
+    /// so. In particular, `Duration::MAX` does not mean "never expires". For that, choose an ordinary term and call
+    /// [`renew_for(Duration::MAX)`](crate::Lease::renew_for) on each lease.
     ///
     /// # Example
     ///
@@ -416,7 +417,8 @@ impl<K: Key> Leases<K> {
     /// later ones. Holders finish their work, and can renew. The reply is ready when the last lease is over; then the
     /// [ends](Self::ends) are over, too.
     ///
-    /// This is permanent. It closes the table, too, and so all other `Leases` that were made from it.
+    /// This is permanent. It closes the table, too, and so all other `Leases` that were made from it. Workers of a job
+    /// queue on these leases stop, and a registry, an election or a group of shards on them is closed.
     ///
     /// Work without an end of its own, such as that of a leader or of an idle actor, goes on.
     /// [`revoke_all`](Self::revoke_all) stops it.

@@ -20,6 +20,8 @@ pub struct QueueMetrics {
     pub buried: u64,
     /// How long the oldest ready job has been ready.
     pub oldest: Option<Duration>,
+    /// How long the oldest job that is held back only by its ordering group has waited.
+    pub oldest_blocked: Option<Duration>,
     /// The total number of finished jobs.
     pub finished: u64,
     /// The total number of failed attempts after which a retry was scheduled.
@@ -30,7 +32,7 @@ pub struct QueueMetrics {
 
 impl QueueMetrics {
     /// Returns each metric with the value of its `state` label.
-    pub(crate) fn figures(&self) -> [(Option<&'static str>, Figure<'static>); 8] {
+    pub(crate) fn figures(&self) -> [(Option<&'static str>, Figure<'static>); 9] {
         let figure =
             |name, unit, value, description| Figure { name, cause: None, unit, description, value };
         let depth = |state, jobs: u64| {
@@ -43,13 +45,23 @@ impl QueueMetrics {
         let counter = |name, count, description| {
             (None, figure(name, "{job}", Value::Counter(count), description))
         };
-        let age = Value::Gauge(self.oldest.unwrap_or_default().as_secs_f64());
+        let age = |name, age: Option<Duration>, description| {
+            (
+                None,
+                figure(name, "s", Value::Gauge(age.unwrap_or_default().as_secs_f64()), description),
+            )
+        };
         [
             depth("ready", self.ready),
             depth("claimed", self.claimed),
             depth("delayed", self.delayed),
             depth("buried", self.buried),
-            (None, figure("leasehold.queue.oldest.age", "s", age, "Age of the oldest ready job.")),
+            age("leasehold.queue.oldest.age", self.oldest, "Age of the oldest ready job."),
+            age(
+                "leasehold.queue.oldest_blocked.age",
+                self.oldest_blocked,
+                "Age of the oldest job that waits for its ordering group.",
+            ),
             counter("leasehold.queue.finished", self.finished, "Jobs that were finished."),
             counter("leasehold.queue.retries", self.retries, "Retries after failed attempts."),
             counter("leasehold.queue.dead_letters", self.dead_letters, "Jobs that were buried."),

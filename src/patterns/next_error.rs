@@ -24,7 +24,8 @@ use crate::sync::std_arc::Arc;
 pub enum NextError {
     /// The [timeout](crate::claims::Next::timeout) passed before there was an item.
     TimedOut,
-    /// The queue is closed and all its items are finished or buried, or it was [drained](crate::claims::Claims::drain).
+    /// The queue is closed and all its items are finished or buried, or it was [drained](crate::claims::Claims::drain),
+    /// or its leases were [closed](crate::Leases::close).
     Closed,
     /// The worker was [ended](crate::claims::Worker::end).
     WorkerEnded,

@@ -12,6 +12,7 @@ compile_error!(
 
 pub(crate) mod alarm;
 pub(crate) mod block_on;
+pub(crate) mod close_signal;
 pub(crate) mod convoy;
 pub(crate) mod deadlines;
 pub(crate) mod fork;

@@ -30,6 +30,7 @@ use crate::store::stripes::Stripes;
 use crate::store::word::TICK_BITS;
 use crate::sync::Lock;
 use crate::sync::atomic::{AtomicBool, AtomicU64};
+use crate::sync::close_signal::CloseSignal;
 use crate::sync::std_arc::Arc;
 use crate::sync::{Mutex, epoch};
 use crate::table::builder::error::{BuildError, SHARDS_MAX};
@@ -460,7 +461,7 @@ impl<K: Key, S: BuildHasher, C: Clock> Builder<K, S, C> {
         let arena = Arc::new(Arena::new(policy));
         let (shards, shortcut) =
             Shard::all((shards, depth), window, &arena, &due_pages, &stripes, &epoch::pin());
-        let engine = Engine {
+        let engine = Arc::new(Engine {
             rate,
             limits,
             capacity: Capacity::new(self.settings.max_capacity),
@@ -474,6 +475,7 @@ impl<K: Key, S: BuildHasher, C: Clock> Builder<K, S, C> {
             gate: AtomicU64::new(term_ticks - 1),
             renewal_gate: if self.settings.measured { 0 } else { term_ticks - 1 },
             closed: AtomicBool::new(false),
+            close_signal: CloseSignal::new(),
             sweeper_thread: SweeperThread::new(expiry.sweeper, expiry.is_shared),
             timers: Timers::new(expiry.alarm.clone()),
             max_capacity: self.settings.max_capacity.unwrap_or(usize::MAX),
@@ -486,8 +488,7 @@ impl<K: Key, S: BuildHasher, C: Clock> Builder<K, S, C> {
             interval_ticks: expiry.interval_ticks,
             nap_ticks: expiry.nap_ticks,
             _stop: StopSweeper(expiry.alarm),
-        };
-        let engine = Arc::new(engine);
+        });
         if expiry.starts_with_table {
             let started = engine.ensure_sweeper();
             started.map_err(|error| BuildError::SweeperThread { kind: error.kind() })?;

@@ -4,7 +4,7 @@ use std::collections::VecDeque;
 use std::time::Duration;
 
 use fastrand::Rng;
-use leasehold::claims::{Claim, PushOptions};
+use leasehold::claims::{Claim, PushError, PushOptions};
 use support::schedules::{Draw, for_seeds, full};
 use support::{RECLAIMED, TERM, TICK, Task};
 
@@ -63,6 +63,48 @@ fn pulsar_25706_a_hung_group_with_a_backlog_delays_no_other() {
     assert_eq!(ready(&me), [0]);
 }
 
+#[test]
+fn a_group_that_keeps_failing_leaves_the_capacity_to_the_others() {
+    let queue = Queue::new();
+    let jobs = queue.jobs.clone().max_capacity(100).max_group_capacity(10).max_attempts(u32::MAX);
+    let me = queue.worker("ann");
+    for key in 0..2_000 {
+        let group = key % 10;
+        let expected = if group == 0 && key >= 100 { Err(PushError::GroupFull(0)) } else { Ok(()) };
+        assert_eq!(jobs.push_with(key, group, PushOptions::new().group(group)), expected);
+        while let Ok(job) = try_claim(&me) {
+            if *job.item() == 0 { job.retry_in(TERM, "failed") } else { job.finish() }.unwrap();
+        }
+    }
+    assert_eq!(jobs.metrics().finished, 1_800);
+}
+
+#[test]
+fn the_age_of_the_oldest_blocked_item_shows_how_far_a_group_is_behind() {
+    const HOUR: Duration = Duration::from_secs(3_600);
+    let queue = Queue::new();
+    let ages = || (queue.jobs.stats().oldest, queue.jobs.metrics().oldest_blocked);
+    push(&queue, 0, 0, PushOptions::new());
+    claim(&queue.worker("ann")).retry_in(HOUR * 9, "failed").unwrap();
+    push(&queue, 1, 0, PushOptions::new().delay(HOUR));
+    assert_eq!(ages(), (None, None), "its own delay holds it back");
+    push(&queue, 2, 0, PushOptions::new());
+    queue.world.jump(HOUR);
+    push(&queue, 2, 0, PushOptions::new().rerun());
+    assert_eq!(ages(), (None, Some(HOUR)));
+    let text = queue.jobs.metrics().to_text(leasehold::metrics::Format::OpenMetrics, "jobs");
+    assert!(
+        text.contains(r#"leasehold_queue_oldest_blocked_age_seconds{queue="jobs"} 3600"#),
+        "{text}"
+    );
+    queue.jobs.remove(2).unwrap();
+    assert_eq!(ages(), (None, Some(Duration::ZERO)));
+    queue.jobs.remove(0).unwrap();
+    assert_eq!(ages(), (Some(Duration::ZERO), None));
+}
+
+const GROUP_CAPACITY: usize = 3;
+
 /// A FIFO of keys per group. An item's value is its group.
 #[derive(Default)]
 struct Model {
@@ -85,8 +127,12 @@ impl Model {
         let (key, group) = (random.u64(..12), random.u64(..3));
         match random.u8(..16) {
             0..5 if !self.is_claimed(key) => {
-                push(queue, key, group, PushOptions::new().rerun());
-                if !self.groups[group as usize].contains(&key) {
+                let pushed =
+                    queue.jobs.push_with(key, group, PushOptions::new().rerun().group(group));
+                let members = &self.groups[group as usize];
+                let is_full = members.len() >= GROUP_CAPACITY && !members.contains(&key);
+                assert_eq!(pushed.err(), is_full.then_some(PushError::GroupFull(group)));
+                if !is_full && !members.contains(&key) {
                     self.forget(key);
                     self.groups[group as usize].push_back(key);
                 }
@@ -126,12 +172,13 @@ impl Model {
 fn groups_agree_with_their_model() {
     for_seeds(if full() { 20_000 } else { 200 }, |seed| {
         let (queue, mut model, mut random) = (Queue::new(), Model::default(), Rng::with_seed(seed));
-        let _ = queue.jobs.clone().max_attempts(u32::MAX);
+        let _ = queue.jobs.clone().max_attempts(u32::MAX).max_group_capacity(GROUP_CAPACITY);
         for _ in 0..120 {
             model.step(&queue, &mut random);
             let heads = model.groups.iter().filter(|group| !group.is_empty()).count();
             let (all, stats) = (model.groups.iter().flatten().count(), queue.jobs.stats());
             assert_eq!((stats.ready + stats.claimed, stats.delayed), (heads, all - heads));
+            assert_eq!(stats.oldest_blocked.is_some(), all > heads);
         }
         model.claims.clear();
         let rest = queue.jobs.drain().wait();

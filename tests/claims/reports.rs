@@ -119,6 +119,7 @@ fn metrics_show_depth_age_retries_and_dead_letters() {
         r#"leasehold_queue_jobs{queue="a\"b",state="delayed"} 2"#,
         r#"leasehold_queue_jobs{queue="a\"b",state="buried"} 3"#,
         r#"leasehold_queue_oldest_age_seconds{queue="a\"b"} 24"#,
+        r#"leasehold_queue_oldest_blocked_age_seconds{queue="a\"b"} 0"#,
         r#"leasehold_queue_finished_total{queue="a\"b"} 1"#,
         r#"leasehold_queue_retries_total{queue="a\"b"} 2"#,
         r#"leasehold_queue_dead_letters_total{queue="a\"b"} 3"#,

@@ -129,3 +129,14 @@ fn a_release_reports_the_loss_from_the_limit_on() {
         assert_eq!(lease.release().map_err(|lost| lost.cause), expected);
     }
 }
+
+#[test]
+fn the_error_for_an_endless_term_names_a_way_that_works() {
+    let world = World::new();
+    let error = world.leases.holder("ann", Duration::MAX).acquire(1).wait().unwrap_err();
+    assert!(error.to_string().contains("`renew_for(Duration::MAX)`"), "{error}");
+    let mut lease = world.acquire("ann", 1);
+    lease.renew_for(Duration::MAX).unwrap();
+    world.pass(TERM * 10);
+    assert!(lease.check().is_ok());
+}

@@ -3,6 +3,7 @@
 
 extern crate support;
 
+mod closing;
 mod guarantees;
 mod leadership;
 mod permits;

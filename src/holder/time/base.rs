@@ -10,6 +10,7 @@ use crate::engine::state::Engine;
 use crate::error::TryAcquireError;
 use crate::holder::error::AcquireError;
 use crate::store::key::Key;
+use crate::sync::close_signal::CloseSignal;
 use crate::sync::std_arc::Arc;
 use crate::waiting::timers::TimerId;
 
@@ -42,6 +43,9 @@ pub(crate) trait Timebase: Send + Sync {
 
     /// Fails if the calling thread must not queue.
     fn may_wait(&self) -> Result<(), AcquireError>;
+
+    /// Returns the signal that is raised when the table is closed.
+    fn close_signal(&self) -> &CloseSignal;
 
     /// Wakes a task when the clock has reached a tick. [`Timer`](super::timer::Timer) wraps this.
     fn wake_at(&self, tick: u64, waker: Waker) -> TimerId;
@@ -102,6 +106,10 @@ impl<K: Key, S: BuildHasher + Send + Sync + 'static, C: Clock> Timebase for Engi
         Ok(())
     }
 
+    fn close_signal(&self) -> &CloseSignal {
+        &self.close_signal
+    }
+
     fn wake_at(&self, tick: u64, waker: Waker) -> TimerId {
         self.timers.set(tick, waker)
     }
@@ -115,10 +123,14 @@ impl<K: Key, S: BuildHasher + Send + Sync + 'static, C: Clock> Timebase for Engi
 pub(crate) fn acquire_error(refusal: TryAcquireError) -> AcquireError {
     match refusal {
         TryAcquireError::Closed => AcquireError::Closed,
-        TryAcquireError::TermTooLong { max, .. } => {
+        TryAcquireError::TermTooLong { max, requested } => {
             // The table's term includes the margins, a quarter.
-            let max = max - max / 5;
-            AcquireError::Failed(format!("the holder's term is longer than {max:?}").into())
+            let mut reason = format!("the holder's term is longer than {:?}", max - max / 5);
+            // No table grants so much, so it probably stands for "forever".
+            if requested > Duration::from_secs(13 * 24 * 3600) {
+                reason += ": use an ordinary term, and `renew_for(Duration::MAX)` for a lease that must not expire";
+            }
+            AcquireError::Failed(reason.into())
         }
         TryAcquireError::TermZero => AcquireError::Failed(
             "the holder's term is zero or shorter than one clock tick: create the holder with a longer term".into(),

@@ -23,12 +23,15 @@ use core::fmt;
 pub enum PushError<T> {
     /// The queue has an item with this key, which is not finished yet. See [`rerun`](super::PushOptions::rerun).
     Exists(T),
-    /// The queue was [closed](super::Claims::close) or [drained](super::Claims::drain).
+    /// The queue was [closed](super::Claims::close) or [drained](super::Claims::drain). Or it is full, and will stay
+    /// so because its leases were closed.
     Closed(T),
     /// The queue is at its [capacity](super::Claims::max_capacity).
     Full(T),
     /// The item's [term](super::PushOptions::term) is zero or longer than the [limit](crate::docs::limits).
     InvalidTerm(T),
+    /// The item's ordering group is at its [capacity](super::Claims::max_group_capacity).
+    GroupFull(T),
 }
 
 impl<T> PushError<T> {
@@ -48,6 +51,7 @@ impl<T> PushError<T> {
             Self::Exists(item)
             | Self::Closed(item)
             | Self::Full(item)
+            | Self::GroupFull(item)
             | Self::InvalidTerm(item) => item,
         }
     }
@@ -60,6 +64,7 @@ impl<T> fmt::Debug for PushError<T> {
             Self::Closed(_) => "Closed(..)",
             Self::Full(_) => "Full(..)",
             Self::InvalidTerm(_) => "InvalidTerm(..)",
+            Self::GroupFull(_) => "GroupFull(..)",
         })
     }
 }
@@ -73,6 +78,7 @@ impl<T> fmt::Display for PushError<T> {
             Self::Closed(_) => "the queue was closed: it takes no more items",
             Self::Full(_) => "the queue is full: retry later, or raise `max_capacity`",
             Self::InvalidTerm(_) => "the item's term is zero or longer than the maximum term",
+            Self::GroupFull(_) => "the item's group is full: retry later, or raise `max_group_capacity`",
         })
     }
 }

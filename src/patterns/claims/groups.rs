@@ -1,7 +1,7 @@
 //! Ordering groups. Only a group's first item, its *head*, is ready, delayed or claimed. The others are blocked.
 
 use core::num::NonZeroU64;
-use std::collections::{BTreeMap, HashMap};
+use std::collections::{BTreeMap, BTreeSet, HashMap};
 
 use crate::store::hasher::DefaultHashBuilder;
 
@@ -10,9 +10,16 @@ pub(super) type Group = NonZeroU64;
 
 #[derive(Default)]
 pub(super) struct Groups {
-    heads: HashMap<Group, usize, DefaultHashBuilder>,
-    /// The blocked entries, by group and place.
-    blocked: BTreeMap<(Group, u64), usize>,
+    members: HashMap<Group, Members, DefaultHashBuilder>,
+    /// The blocked entries by group and place, with the tick at which each would have been ready.
+    blocked: BTreeMap<(Group, u64), (usize, u64)>,
+    /// Those ticks, with the places.
+    by_age: BTreeSet<(u64, u64)>,
+}
+
+struct Members {
+    head: usize,
+    blocked: usize,
 }
 
 impl Groups {
@@ -20,31 +27,57 @@ impl Groups {
         self.blocked.len()
     }
 
+    /// Returns the number of items in a group.
+    pub(super) fn len(&self, group: Group) -> usize {
+        self.members.get(&group).map_or(0, |members| 1 + members.blocked)
+    }
+
+    /// Returns the earliest tick at which a blocked item would have been ready.
+    pub(super) fn blocked_since(&self) -> Option<u64> {
+        self.by_age.first().map(|(since, _)| *since)
+    }
+
     /// Returns whether the entry is its group's head, which it becomes if there is none. Otherwise it is now blocked.
-    pub(super) fn admit(&mut self, group: Group, place: u64, id: usize) -> bool {
-        let is_head = *self.heads.entry(group).or_insert(id) == id;
-        if !is_head {
-            self.blocked.insert((group, place), id);
+    pub(super) fn admit(&mut self, group: Group, place: u64, id: usize, since: u64) -> bool {
+        let members = self.members.entry(group).or_insert(Members { head: id, blocked: 0 });
+        if members.head != id {
+            members.blocked += 1;
+            self.blocked.insert((group, place), (id, since));
+            self.by_age.insert((since, place));
         }
-        is_head
+        members.head == id
+    }
+
+    /// Removes a blocked entry, and returns it with what is left of its group.
+    fn unblock(&mut self, group: Group, place: u64) -> Option<(usize, &mut Members)> {
+        let (id, since) = self.blocked.remove(&(group, place))?;
+        self.by_age.remove(&(since, place));
+        let members = self.members.get_mut(&group)?;
+        members.blocked -= 1;
+        Some((id, members))
     }
 
     pub(super) fn remove_blocked(&mut self, group: Group, place: u64) {
-        self.blocked.remove(&(group, place));
+        self.unblock(group, place);
     }
 
-    /// If the entry is its group's head, removes it and returns the next entry, which the caller admits.
+    /// If the entry is its group's head, removes it and returns the new head, which the caller schedules.
     pub(super) fn advance(&mut self, group: Group, id: usize) -> Option<usize> {
-        self.heads.get(&group).filter(|head| **head == id)?;
-        self.heads.remove(&group);
-        let next = *self.blocked.range((group, 0)..=(group, u64::MAX)).next()?.0;
-        self.blocked.remove(&next)
+        self.members.get(&group).filter(|members| members.head == id)?;
+        let Some((&(_, place), _)) = self.blocked.range((group, 0)..=(group, u64::MAX)).next()
+        else {
+            self.members.remove(&group);
+            return None;
+        };
+        let (next, members) = self.unblock(group, place)?;
+        members.head = next;
+        Some(next)
     }
 
     /// Returns the blocked entries in the order of their arrival.
     pub(super) fn into_blocked(self) -> Vec<usize> {
         let mut blocked = Vec::from_iter(self.blocked);
         blocked.sort_unstable_by_key(|((_, place), _)| *place);
-        blocked.into_iter().map(|(_, id)| id).collect()
+        blocked.into_iter().map(|(_, (id, _))| id).collect()
     }
 }

@@ -99,7 +99,8 @@ impl PushOptions {
     ///
     /// An item blocks the later ones of its group until it is finished, buried or removed, so also during its delay and
     /// between its retries. Priorities do not reorder a group. A [rerun](Self::rerun) in the same group keeps the item's
-    /// position, and an unburied item goes to the back.
+    /// position, and an unburied item goes to the back. In a bounded queue, also set
+    /// [`max_group_capacity`](super::Claims::max_group_capacity), or one stuck group can fill it.
     ///
     /// Groups are identified by a 64-bit hash of `name`, so use one type for all names: `7_u32` and `7_u64` differ.
     ///
@@ -181,4 +182,7 @@ pub struct Stats {
     pub buried: usize,
     /// For how long the oldest of the ready items has been ready. If this rises, there are too few workers.
     pub oldest: Option<Duration>,
+    /// For how long the oldest item that only its [group](PushOptions::group) holds back has waited. If this rises, a
+    /// group is stuck or falling behind.
+    pub oldest_blocked: Option<Duration>,
 }

@@ -1,12 +1,13 @@
-//! The two FIFO lines at a queue: workers that wait for an item, and producers that wait for capacity.
+//! The FIFO lines at a queue: workers that wait for an item, and producers that wait for capacity.
 //!
-//! Both are keyed by ticket. Earlier arrivals have smaller tickets.
+//! All are keyed by ticket. Earlier arrivals have smaller tickets.
 
 use core::mem;
 use core::task::Waker;
 use std::collections::{BTreeMap, BTreeSet};
 
 use super::entry::Asker;
+use super::groups::Group;
 
 #[derive(Default)]
 pub(super) struct WorkerLine {
@@ -48,6 +49,65 @@ impl WorkerLine {
 
     pub(super) fn pop_of_worker(&mut self, worker: u64) -> Option<Waker> {
         self.leave(self.by_worker.range((worker, 0)..=(worker, u64::MAX)).next()?.1)
+    }
+}
+
+/// A producer's places in line. It waits for its group first, so that a full group takes no capacity from the others.
+#[derive(Default)]
+pub(super) struct Tickets {
+    pub(super) group: Option<(Group, u64)>,
+    pub(super) queue: Option<u64>,
+}
+
+impl Tickets {
+    pub(super) fn is_empty(&self) -> bool {
+        self.group.is_none() && self.queue.is_none()
+    }
+}
+
+/// A line for each group at which producers wait or have a reservation.
+pub(super) struct GroupLines {
+    capacity: usize,
+    lines: BTreeMap<Group, ProducerLine>,
+}
+
+impl GroupLines {
+    pub(super) fn new() -> Self {
+        Self { capacity: usize::MAX, lines: BTreeMap::new() }
+    }
+
+    /// Sets the capacity of every group, and returns those that have a line.
+    pub(super) fn set_capacity(&mut self, capacity: usize) -> Vec<Group> {
+        self.capacity = capacity;
+        self.lines.values_mut().for_each(|line| line.capacity = capacity);
+        self.lines.keys().copied().collect()
+    }
+
+    /// Returns whether a producer may add to a group of `len` items.
+    pub(super) fn has_room(&self, group: Group, len: usize, ticket: Option<u64>) -> bool {
+        self.lines.get(&group).map_or(len < self.capacity, |line| line.has_room(len, ticket))
+    }
+
+    pub(super) fn join(&mut self, group: Group, ticket: u64, waker: Waker) -> Option<Waker> {
+        let new = || ProducerLine { capacity: self.capacity, ..ProducerLine::new() };
+        self.lines.entry(group).or_insert_with(new).join(ticket, waker)
+    }
+
+    pub(super) fn leave(&mut self, group: Group, ticket: u64) -> Option<Waker> {
+        let line = self.lines.get_mut(&group)?;
+        let waker = line.leave(ticket);
+        if line.is_empty() && line.admitted == 0 {
+            self.lines.remove(&group);
+        }
+        waker
+    }
+
+    pub(super) fn admit(&mut self, group: Group, len: usize, wakes: &mut Vec<Waker>) {
+        self.lines.get_mut(&group).into_iter().for_each(|line| line.admit(len, wakes));
+    }
+
+    pub(super) fn admit_all(&mut self, wakes: &mut Vec<Waker>) {
+        self.lines.values_mut().for_each(|line| line.admit_all(wakes));
     }
 }
 

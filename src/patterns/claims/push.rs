@@ -8,6 +8,7 @@ use core::time::Duration;
 use super::entry::Item;
 use super::error::PushError;
 use super::item::PushOptions;
+use super::line::Tickets;
 use super::shared::{Owner, Shared};
 use super::state::Rejected;
 use crate::holder::{Timeout, block_until};
@@ -19,7 +20,7 @@ pub(super) fn try_push<K: Key, T>(
     shared: &Shared<K, T>,
     (key, value): (K, T),
     options: PushOptions,
-    ticket: &mut Option<u64>,
+    tickets: &mut Tickets,
     mut waker: Option<Waker>,
 ) -> Result<(), (K, PushError<T>)> {
     if options.term.is_some_and(|term| shared.leases.check_term(term).is_err()) {
@@ -29,10 +30,16 @@ pub(super) fn try_push<K: Key, T>(
     let mut lease_key = shared.leases.is_unshared().then(|| key.clone());
     let new = Arc::new(Item { key, hash, value: Arc::new(value), options });
     let pushed = shared.change_key(&new.key, hash, |state, existing| {
-        let pushed = state.push(&new, existing, &mut lease_key, *ticket);
-        let replaced = match waker.take_if(|_| pushed == Err(Rejected::Full)) {
-            Some(waker) => state.wait_for_room(ticket, waker),
-            None => ticket.take().and_then(|ticket| state.producers.leave(ticket)),
+        let pushed = state.push(&new, existing, &mut lease_key, tickets);
+        let replaced = match (pushed, waker.take()) {
+            (Err(Rejected::Full), Some(waker)) => state.wait_for_room(None, tickets, waker),
+            (Err(Rejected::GroupFull(group)), Some(waker)) => {
+                state.wait_for_room(Some(group), tickets, waker)
+            }
+            (_, unused) => {
+                waker = unused;
+                state.leave_producers(tickets)
+            }
         };
         (pushed, replaced)
     });
@@ -45,12 +52,13 @@ pub(super) fn try_push<K: Key, T>(
             Rejected::Closed => PushError::Closed(value),
             Rejected::Exists => PushError::Exists(value),
             Rejected::Full => PushError::Full(value),
+            Rejected::GroupFull(_) => PushError::GroupFull(value),
         };
         (key, error)
     })
 }
 
-/// A push that waits while the queue is full: await it in a task, or [wait](Self::wait) for it in a thread. Created by
+/// A push that waits while the queue or the item's group is full: await it in a task, or [wait](Self::wait) for it in a thread. Created by
 /// [`Claims::push_waiting`](super::Claims::push_waiting).
 ///
 /// Waiting producers are given capacity in FIFO order, and later pushes cannot take it from them.
@@ -68,23 +76,27 @@ pub struct Push<K: Key, T> {
     queue: Arc<Owner<K, T>>,
     item: Option<(K, T)>,
     options: PushOptions,
-    ticket: Option<u64>,
+    tickets: Tickets,
     timeout: Timeout,
 }
 
 impl<K: Key, T> Push<K, T> {
     pub(super) fn new(queue: Arc<Owner<K, T>>, key: K, item: T) -> Self {
         let (item, options) = (Some((key, item)), PushOptions::new());
-        Self { queue, item, options, ticket: None, timeout: Timeout::default() }
+        Self { queue, item, options, tickets: Tickets::default(), timeout: Timeout::default() }
     }
 
     /// Sets the options of the item. A delay counts from when the item enters the queue.
     pub fn options(mut self, options: PushOptions) -> Self {
+        if options.group != self.options.group && !self.tickets.is_empty() {
+            drop(self.queue.0.change(|state| state.leave_producers(&mut self.tickets)));
+        }
         self.options = options;
         self
     }
 
-    /// Sets the longest time to wait (default: no limit), after which the push fails with [`PushError::Full`].
+    /// Sets the longest time to wait (default: no limit), after which the push fails with [`PushError::Full`] or
+    /// [`PushError::GroupFull`].
     pub fn timeout(mut self, limit: Duration) -> Self {
         self.timeout.limit = Some(limit);
         self
@@ -103,7 +115,7 @@ impl<K: Key, T> Push<K, T> {
 
     fn try_push(&mut self, waker: Option<Waker>) -> Result<(), (K, PushError<T>)> {
         let item = self.item.take().expect("a push was polled after it completed");
-        try_push(&self.queue.0, item, self.options, &mut self.ticket, waker)
+        try_push(&self.queue.0, item, self.options, &mut self.tickets, waker)
     }
 
     /// Tries one last time, and leaves the line.
@@ -121,7 +133,9 @@ impl<K: Key, T> Future for Push<K, T> {
     fn poll(self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<Self::Output> {
         let this = self.get_mut();
         match this.try_push(Some(cx.waker().clone())) {
-            Err((key, PushError::Full(item))) => this.item = Some((key, item)),
+            Err((key, PushError::Full(item) | PushError::GroupFull(item))) => {
+                this.item = Some((key, item))
+            }
             done => return Poll::Ready(done.map_err(|(_, error)| error)),
         }
         this.timeout.poll(this.queue.0.leases.timebase(), cx).map(|()| this.give_up())
@@ -130,8 +144,8 @@ impl<K: Key, T> Future for Push<K, T> {
 
 impl<K: Key, T> Drop for Push<K, T> {
     fn drop(&mut self) {
-        if let Some(ticket) = self.ticket {
-            drop(self.queue.0.change(|state| state.producers.leave(ticket)));
+        if !self.tickets.is_empty() {
+            drop(self.queue.0.change(|state| state.leave_producers(&mut self.tickets)));
         }
     }
 }

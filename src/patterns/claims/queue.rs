@@ -8,6 +8,7 @@ use super::backend::InProcess;
 use super::entry::{Entry, Failures, Item};
 use super::error::PushError;
 use super::item::{PushOptions, Stats, Unfinished};
+use super::line::Tickets;
 use super::push::{Push, try_push};
 use super::shared::{Owner, Shared};
 use super::state::State;
@@ -110,7 +111,8 @@ where
     }
 }
 
-/// Has the workers hold these leases, so that other parts of the program see them.
+/// Has the workers hold these leases, so that other parts of the program see them. Closing the leases stops the workers,
+/// and leaves the items for [`drain`](Claims::drain).
 ///
 /// # Panics
 ///
@@ -166,6 +168,38 @@ impl<K: Key, T: Send + Sync + 'static> Claims<K, T> {
         self
     }
 
+    /// Sets how many items each [ordering group](PushOptions::group) may have (default: no limit), so that a stuck group
+    /// cannot use up the [capacity](Self::max_capacity) of the queue.
+    ///
+    /// At the limit, [`push_with`](Self::push_with) fails with [`PushError::GroupFull`]. A
+    /// [`push_waiting`](Self::push_waiting) waits, and delays no push to another group. If one producer serves several
+    /// groups, it should not wait. Buried items do not count, and [`unbury`](Self::unbury) ignores the limit, as does a
+    /// rerun that moves a running item to another group.
+    ///
+    /// # Panics
+    ///
+    /// Panics if `items` is zero.
+    ///
+    /// # Example
+    ///
+    /// ```
+    /// use leasehold::claims::{Claims, PushError, PushOptions};
+    ///
+    /// let jobs = Claims::new().max_capacity(100).max_group_capacity(1);
+    /// let of = |account| PushOptions::new().group(account);
+    /// jobs.push_with("open", (), of("ann"))?;
+    /// assert_eq!(jobs.push_with("deposit", (), of("ann")), Err(PushError::GroupFull(())));
+    /// jobs.push_with("close", (), of("bob"))?;
+    /// # Ok::<(), PushError<()>>(())
+    /// ```
+    #[must_use = "this returns the queue"]
+    #[track_caller]
+    pub fn max_group_capacity(self, items: usize) -> Self {
+        assert!(items > 0, "the capacity of a group must be at least 1");
+        self.shared().change(|state| state.set_group_capacity(items));
+        self
+    }
+
     /// Adds an item, which can be claimed at once, with the lowest priority.
     ///
     /// # Errors
@@ -184,7 +218,7 @@ impl<K: Key, T: Send + Sync + 'static> Claims<K, T> {
     /// # Errors
     ///
     /// Returns the item in a [`PushError`] if an unfinished item has this key and this is no
-    /// [rerun](PushOptions::rerun), the term is invalid, or the queue is full or closed.
+    /// [rerun](PushOptions::rerun), the term is invalid, its group is full, or the queue is full or closed.
     ///
     /// # Example
     ///
@@ -195,7 +229,7 @@ impl<K: Key, T: Send + Sync + 'static> Claims<K, T> {
         item: T,
         options: PushOptions,
     ) -> Result<(), PushError<T>> {
-        try_push(self.shared(), (key.into_key(), item), options, &mut None, None)
+        try_push(self.shared(), (key.into_key(), item), options, &mut Tickets::default(), None)
             .map_err(|(_, error)| error)
     }
 

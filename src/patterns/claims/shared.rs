@@ -14,6 +14,7 @@ use super::state::State;
 use crate::holder::{Cause, Holder, Leases, wake_all};
 use crate::store::hasher::DefaultHashBuilder;
 use crate::store::key::Key;
+use crate::sync::close_signal::CloseListener;
 use crate::sync::std_arc::{Arc, Weak};
 use crate::sync::std_atomic::AtomicBool;
 use crate::sync::wake::weak_waker;
@@ -36,6 +37,12 @@ impl<K: Key, T> Drop for Owner<K, T> {
     }
 }
 
+impl<K: Key, T: Send + Sync> CloseListener for Shared<K, T> {
+    fn on_close(&self) {
+        self.change(State::stop_delivery);
+    }
+}
+
 /// A worker, as its clones and requests share it.
 pub(super) struct WorkerState<K: Key, T> {
     pub(super) shared: Arc<Shared<K, T>>,
@@ -53,7 +60,7 @@ impl<K: Key, T> Shared<K, T> {
     where
         T: Send + Sync + 'static,
     {
-        Arc::new_cyclic(|weak: &Weak<Self>| Self {
+        let shared = Arc::new_cyclic(|weak: &Weak<Self>| Self {
             hasher: DefaultHashBuilder::default(),
             state: Lock::new(State::new(leases.rate(), max_attempts)),
             on_timer: weak_waker(weak.clone(), |shared| {
@@ -61,7 +68,9 @@ impl<K: Key, T> Shared<K, T> {
                 shared.end_lost_claims();
             }),
             leases,
-        })
+        });
+        shared.leases.timebase().close_signal().listen(Arc::downgrade(&shared) as _);
+        shared
     }
 
     pub(super) fn hash(&self, key: &K) -> u64

@@ -31,7 +31,7 @@ use super::dues::Dues;
 use super::entry::{Asker, ClaimId, Claimed, Entry, Failures, Item, Outcome, Reserved, Stage};
 use super::groups::{Group, Groups};
 use super::item::Stats;
-use super::line::{ProducerLine, WorkerLine};
+use super::line::{GroupLines, ProducerLine, Tickets, WorkerLine};
 use super::ready::Ready;
 use crate::clock::TickRate;
 use crate::holder::{Cause, Holder, Timer, Watch};
@@ -42,11 +42,12 @@ use crate::store::key::Key;
 use crate::sync::std_arc::Arc;
 
 /// Why an item is not added.
-#[derive(PartialEq)]
+#[derive(Clone, Copy, PartialEq)]
 pub(super) enum Rejected {
     Closed,
     Exists,
     Full,
+    GroupFull(Group),
 }
 
 /// Why a worker that asks gets no item.
@@ -82,6 +83,7 @@ pub(super) struct State<K: Key, T> {
     reruns: BTreeMap<usize, (Arc<Item<K, T>>, u64)>,
     waiting: WorkerLine,
     pub(super) producers: ProducerLine,
+    group_producers: GroupLines,
     /// Items that are reserved for workers that waited, by their tickets.
     offers: BTreeMap<u64, usize>,
     /// Of the futures that wait until no item is claimed.
@@ -107,7 +109,8 @@ pub(super) struct State<K: Key, T> {
     next_number: u64,
     pub(super) max_attempts: u32,
     is_closed: bool,
-    is_drained: bool,
+    /// No item is delivered any more: the queue was drained, or its leases are closed.
+    is_stopped: bool,
 }
 
 impl<K: Key, T> State<K, T> {
@@ -124,6 +127,7 @@ impl<K: Key, T> State<K, T> {
             reruns: BTreeMap::new(),
             waiting: WorkerLine::default(),
             producers: ProducerLine::new(),
+            group_producers: GroupLines::new(),
             offers: BTreeMap::new(),
             drains: BTreeMap::new(),
             wakes: Vec::new(),
@@ -139,7 +143,7 @@ impl<K: Key, T> State<K, T> {
             next_number: 0,
             max_attempts,
             is_closed: false,
-            is_drained: false,
+            is_stopped: false,
         }
     }
 
@@ -180,7 +184,7 @@ impl<K: Key, T> State<K, T> {
 
     /// Reserves ready items and free capacity for those that wait, and wakes those that have nothing to wait for.
     pub(super) fn serve(&mut self) {
-        while self.ready.len() > 0 && !self.is_drained {
+        while self.ready.len() > 0 && !self.is_stopped {
             let Some((ticket, asker, waker)) = self.waiting.pop() else { break };
             let id = self.reserve_first(ticket, asker);
             self.offers.insert(ticket, id);
@@ -211,7 +215,7 @@ impl<K: Key, T> State<K, T> {
 
     /// Returns whether no worker is given an item any more.
     fn is_over(&self) -> bool {
-        self.is_drained || self.is_closed && self.len() == 0
+        self.is_stopped || self.is_closed && self.len() == 0
     }
 
     /// Returns the tick for which the timer has to be set, if any.
@@ -240,23 +244,35 @@ impl<K: Key, T> State<K, T> {
         ids.map(|id| (id, &self.entries[id].item))
     }
 
-    /// Adds an item. `existing` is the entry that has its key, and `ticket` the producer's place in line.
+    /// Adds an item. `existing` is the entry that has its key, and `tickets` the producer's places in line.
     pub(super) fn push(
         &mut self,
         item: &Arc<Item<K, T>>,
         existing: Option<usize>,
         lease_key: &mut Option<K>,
-        ticket: Option<u64>,
+        tickets: &Tickets,
     ) -> Result<(), Rejected> {
-        if self.is_closed {
+        // A producer that waited was woken by the stop, and has no capacity reserved.
+        if self.is_closed || self.is_stopped && !tickets.is_empty() {
             return Err(Rejected::Closed);
         }
         if existing.is_some() && !item.options.rerun {
             return Err(Rejected::Exists);
         }
         let needs_room = existing.is_none_or(|id| matches!(self.entries[id].stage, Stage::Buried));
-        if needs_room && !self.producers.has_room(self.len(), ticket) {
-            return Err(Rejected::Full);
+        // Without delivery, the room would never come.
+        let full = |rejected| Err(if self.is_stopped { Rejected::Closed } else { rejected });
+        if let Some(group) = item.options.group {
+            let is_in_group = |id: usize| self.entries[id].item.options.group == Some(group);
+            let ticket = tickets.group.map(|(_, ticket)| ticket);
+            if (needs_room || !existing.is_some_and(is_in_group))
+                && !self.group_producers.has_room(group, self.groups.len(group), ticket)
+            {
+                return full(Rejected::GroupFull(group));
+            }
+        }
+        if needs_room && !self.producers.has_room(self.len(), tickets.queue) {
+            return full(Rejected::Full);
         }
         let ready_at = self.after(item.options.delay);
         if let Some(id) = existing {
@@ -269,15 +285,43 @@ impl<K: Key, T> State<K, T> {
         Ok(())
     }
 
-    /// Queues a producer. Returns the waker that it waited with before.
+    /// Queues a producer at its full group, or else at the queue. Returns the waker that it waited with before.
     pub(super) fn wait_for_room(
         &mut self,
-        ticket: &mut Option<u64>,
+        group: Option<Group>,
+        tickets: &mut Tickets,
         waker: Waker,
     ) -> Option<Waker> {
-        let ticket = *ticket.get_or_insert_with(|| self.number());
         self.is_quiet = false;
-        self.producers.join(ticket, waker)
+        let Some(group) = group else {
+            let ticket = *tickets.queue.get_or_insert_with(|| self.number());
+            return self.producers.join(ticket, waker);
+        };
+        // The group may have filled up while the producer waited at the queue.
+        let former = tickets.queue.take().and_then(|ticket| self.producers.leave(ticket));
+        let (_, ticket) = *tickets.group.get_or_insert_with(|| (group, self.number()));
+        self.group_producers.join(group, ticket, waker).or(former)
+    }
+
+    /// Takes a producer out of its lines, and passes its reservations on. Returns its waker.
+    #[inline]
+    pub(super) fn leave_producers(&mut self, tickets: &mut Tickets) -> Option<Waker> {
+        let waker = tickets.queue.take().and_then(|ticket| self.producers.leave(ticket));
+        let Some((group, ticket)) = tickets.group.take() else { return waker };
+        let waker = self.group_producers.leave(group, ticket).or(waker);
+        self.admit_to_group(group);
+        waker
+    }
+
+    /// Reserves the free capacity of a group for the producers that wait for it.
+    fn admit_to_group(&mut self, group: Group) {
+        self.group_producers.admit(group, self.groups.len(group), &mut self.wakes);
+        self.is_quiet &= self.wakes.is_empty();
+    }
+
+    pub(super) fn set_group_capacity(&mut self, items: usize) {
+        let waited_for = self.group_producers.set_capacity(items);
+        waited_for.into_iter().for_each(|group| self.admit_to_group(group));
     }
 
     /// Replaces the item of an entry, now or when its claim ends.
@@ -296,7 +340,13 @@ impl<K: Key, T> State<K, T> {
             }
             Stage::Blocked if has_same_group => {
                 self.replace(id, item);
-                self.entries[id].since = ready_at;
+                let entry = &mut self.entries[id];
+                // Without a delay it keeps its age, as a ready item does.
+                entry.since =
+                    if ready_at <= self.now { entry.since.min(ready_at) } else { ready_at };
+                let group = entry.item.options.group.expect("only a group blocks");
+                self.groups.remove_blocked(group, entry.place);
+                self.groups.admit(group, entry.place, id, entry.since);
             }
             _ => {
                 self.leave_stage(id);
@@ -398,7 +448,7 @@ impl<K: Key, T> State<K, T> {
         let place = self.number();
         let entry = &mut self.entries[id];
         (entry.place, entry.since) = (place, at);
-        if entry.item.options.group.is_some_and(|group| !self.groups.admit(group, place, id)) {
+        if entry.item.options.group.is_some_and(|group| !self.groups.admit(group, place, id, at)) {
             entry.stage = Stage::Blocked;
         } else if at <= self.now {
             entry.stage = Stage::Ready;
@@ -427,6 +477,7 @@ impl<K: Key, T> State<K, T> {
         if let Some(next) = self.groups.advance(group, id) {
             self.schedule(next, self.entries[next].since.max(self.now));
         }
+        self.admit_to_group(group);
     }
 
     // ---- claims --------------------------------------------------------------------------------
@@ -782,13 +833,24 @@ impl<K: Key, T> State<K, T> {
 
     pub(super) fn close(&mut self) {
         self.is_closed = true;
+        self.dismiss_producers();
+    }
+
+    fn dismiss_producers(&mut self) {
         self.producers.admit_all(&mut self.wakes);
+        self.group_producers.admit_all(&mut self.wakes);
+        self.is_quiet = false;
+    }
+
+    pub(super) fn drain(&mut self) {
+        self.is_closed = true;
+        self.stop_delivery();
     }
 
     /// Gives no item to a worker any more. Items that are reserved for workers that waited are taken back.
-    pub(super) fn drain(&mut self) {
-        self.close();
-        self.is_drained = true;
+    pub(super) fn stop_delivery(&mut self) {
+        self.is_stopped = true;
+        self.dismiss_producers();
         for (number, entry) in mem::take(&mut self.offers) {
             self.end(ClaimId { entry, number }, Outcome::NotClaimed);
         }
@@ -825,20 +887,22 @@ impl<K: Key, T> State<K, T> {
 
     pub(super) fn stats(&self) -> Stats {
         let oldest = self.ready.firsts().map(|id| self.entries[id].since).min();
+        let blocked_for = self.groups.blocked_since().and_then(|since| self.now.checked_sub(since));
         Stats {
             ready: self.ready.len(),
             claimed: self.claimed_count,
             delayed: self.delayed.len() + self.groups.blocked_count(),
             buried: self.buried.len(),
             oldest: oldest.map(|since| self.rate.duration_floor(self.now - since)),
+            oldest_blocked: blocked_for.map(|ticks| self.rate.duration_floor(ticks)),
         }
     }
 
     pub(super) fn metrics(&self) -> QueueMetrics {
-        let Stats { ready, claimed, delayed, buried, oldest } = self.stats();
+        let Stats { ready, claimed, delayed, buried, oldest, oldest_blocked } = self.stats();
         let [ready, claimed, delayed, buried] =
             [ready, claimed, delayed, buried].map(|it| it as u64);
-        QueueMetrics { ready, claimed, delayed, buried, oldest, ..self.totals }
+        QueueMetrics { ready, claimed, delayed, buried, oldest, oldest_blocked, ..self.totals }
     }
 }
 
@@ -859,7 +923,7 @@ mod tests {
         let item =
             Arc::new(Item { key: 1, hash: 1, value: Arc::new(()), options: Default::default() });
         for _ in 0..1_000 {
-            assert!(state.push(&item, None, &mut None, None).is_ok());
+            assert!(state.push(&item, None, &mut None, &Tickets::default()).is_ok());
             let (entry, number) = state.ask(asker, false, &mut None, &mut None).ok().unwrap();
             assert!(state.finish(ClaimId { entry, number }).is_some());
         }

@@ -26,6 +26,7 @@ use crate::patterns::remote::{Listing, Sink};
 use crate::store::hasher::DefaultHashBuilder;
 use crate::store::key::Key;
 use crate::sync::Lock;
+use crate::sync::close_signal::CloseListener;
 use crate::sync::std_arc::Arc;
 use crate::sync::wake::weak_waker;
 
@@ -109,6 +110,12 @@ impl<K: Key, V> State<K, V> {
     fn snapshot(&self, missed: u64) -> Change<K, V> {
         let entries = self.entries.values().cloned().collect();
         Change { number: self.feed.number(), event: Event::Snapshot { entries, missed } }
+    }
+}
+
+impl<K: Key, V: Send + Sync + 'static> CloseListener for Directory<K, V> {
+    fn on_close(&self) {
+        self.close();
     }
 }
 

@@ -194,7 +194,9 @@ impl<K: Key, V: Send + Sync + 'static> Default for Registry<K, V> {
 impl<K: Key, V: Send + Sync + 'static> From<Leases<K>> for Registry<K, V> {
     fn from(leases: Leases<K>) -> Self {
         leases.assert_of_this_process();
-        Self { owners: Arc::new(Owners { directory: Arc::new(Directory::new(leases, None)) }) }
+        let directory = Arc::new(Directory::new(leases, None));
+        directory.leases.timebase().close_signal().listen(Arc::downgrade(&directory) as _);
+        Self { owners: Arc::new(Owners { directory }) }
     }
 }
 

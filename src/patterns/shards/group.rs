@@ -28,6 +28,7 @@ use crate::holder::{Connection, Holder, Lease, Leases, Reply, Watch};
 use crate::id::Token;
 use crate::patterns::remote::{Listing, OpenError, Sink};
 use crate::sync::Lock;
+use crate::sync::close_signal::CloseListener;
 use crate::sync::std_arc::{Arc, Weak};
 use crate::sync::wake::waker_fn;
 
@@ -297,6 +298,12 @@ impl Group {
                 reply.await;
             }
         })
+    }
+}
+
+impl CloseListener for Group {
+    fn on_close(&self) {
+        self.dismiss_members();
     }
 }
 

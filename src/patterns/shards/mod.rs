@@ -116,7 +116,9 @@ impl Shards {
     #[inline]
     pub fn with_leases(count: u64, leases: Leases<u64>) -> Self {
         leases.assert_of_this_process();
-        Self { group: Arc::new(Group::new(leases, checked(count), None)) }
+        let group = Arc::new(Group::new(leases, checked(count), None));
+        group.leases.timebase().close_signal().listen(Arc::downgrade(&group) as _);
+        Self { group }
     }
 
     /// Opens the group called `name`, whose members can be in any process that uses the same grantor. See [across

@@ -35,6 +35,38 @@ fn invalid_settings_are_rejected_at_the_start() {
     }
 }
 
+/// On shared leases most keys have the same token.
+#[test]
+fn retries_are_spread_out_although_the_tokens_are_equal() {
+    let (queue, mut executor) = (Queue::of_leases().filled(200), Executor::new(0));
+    let runner = queue.jobs.runner("ann", TERM).backoff(100 * SECOND..=900 * SECOND);
+    let _running = runner.spawn_tasks(executor.spawner(), |_| ready(Err("failed"))).unwrap();
+    executor.settle();
+    queue.world.jump(100 * SECOND);
+    for fifth in 1..=5 {
+        let before = queue.jobs.stats().delayed;
+        queue.world.jump(10 * SECOND);
+        let due = before - queue.jobs.stats().delayed;
+        assert!((15..70).contains(&due), "{due} retries in fifth {fifth} of the range");
+    }
+}
+
+#[test]
+fn an_idle_runner_stops_when_its_leases_are_closed() {
+    let by_leases: fn(&World) = |world| drop(world.leases.close());
+    for close in [by_leases, |world| world.table.close()] {
+        for queue in [Queue::new(), Queue::of_leases()] {
+            let mut executor = Executor::new(0);
+            let runner = queue.jobs.runner("ann", TERM).concurrency(2);
+            let mut running = Task::waiting(runner.spawn_tasks(executor.spawner(), hang).unwrap());
+            executor.settle();
+            close(&queue.world);
+            executor.settle();
+            assert_eq!(running.run(), Some(Ok(Default::default())));
+        }
+    }
+}
+
 #[test]
 fn retries_double_up_to_the_limit_and_are_spread_out() {
     let (queue, mut executor) = (Queue::with(100), Executor::new(0));

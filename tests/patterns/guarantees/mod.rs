@@ -275,7 +275,7 @@ fn closing_fails_requests_and_lets_the_holder_finish() {
 
 #[test]
 fn closing_the_table_fails_waiters_at_once() {
-    check_all_but(&GRANTED_ON_POLL, |it| {
+    check_all(|it| {
         let (lease, mut waiter) = (it.acquire("ann"), it.queue("bob"));
         it.base.close_table();
         assert!(matches!(waiter.run(), Some(None)));

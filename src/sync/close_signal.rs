@@ -1,0 +1,44 @@
+//! Tells the patterns that are built on a table when it is closed.
+
+use crate::sync::std_arc::Weak;
+use crate::sync::{Mutex, panics};
+
+/// Has waits of its own, which must end when no lease can be granted any more.
+pub(crate) trait CloseListener: Send + Sync {
+    /// Is called once, with no lock held.
+    fn on_close(&self);
+}
+
+/// The listeners, or `None` once the signal was raised.
+pub(crate) struct CloseSignal(Mutex<Option<Vec<Weak<dyn CloseListener>>>>);
+
+impl CloseSignal {
+    pub(crate) fn new() -> Self {
+        Self(Mutex::new(Some(Vec::new())))
+    }
+
+    /// Adds a listener, or calls it now if the signal was raised.
+    pub(crate) fn listen(&self, listener: Weak<dyn CloseListener>) {
+        let mut guard = self.0.lock();
+        let Some(listeners) = &mut *guard else {
+            drop(guard);
+            return notify(&listener);
+        };
+        if listeners.len() == listeners.capacity() {
+            listeners.retain(|listener| listener.strong_count() > 0);
+            // At least as many additions come before the next scan.
+            listeners.reserve(listeners.len());
+        }
+        listeners.push(listener);
+    }
+
+    pub(crate) fn raise(&self) {
+        let listeners = self.0.lock().take();
+        listeners.iter().flatten().for_each(notify);
+    }
+}
+
+fn notify(listener: &Weak<dyn CloseListener>) {
+    // This may drop the listener, and with it keys and values.
+    panics::catch(|| listener.upgrade().map(|listener| listener.on_close()));
+}
