@@ -26,7 +26,7 @@ use leasehold::clock::ManualClock;
 use leasehold::table::{HolderId, LeaseTable};
 use leasehold::{Key, Leases};
 
-const LIMITS: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/instructions.limits");
+const LIMITS: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/../instructions.limits");
 
 /// How far a count may be above its limit, in per cent.
 const SLACK: u64 = 2;
