@@ -136,7 +136,7 @@ impl<K: Key, S: BuildHasher, C: Clock> Engine<K, S, C> {
         K: Borrow<Q>,
         Q: std::hash::Hash + Eq + ?Sized,
     {
-        self.revoke_if(key, how, |_| true)
+        self.revoke_if(key, how, &|_| true)
     }
 
     /// Revokes the lease on a resource if `is_meant` accepts it. Otherwise changes nothing.
@@ -144,7 +144,7 @@ impl<K: Key, S: BuildHasher, C: Clock> Engine<K, S, C> {
         &self,
         key: &Q,
         how: Revoke,
-        is_meant: impl Fn(&LeaseInfo) -> bool,
+        is_meant: &dyn Fn(&LeaseInfo) -> bool,
     ) -> Result<LeaseInfo, NotHeld>
     where
         K: Borrow<Q>,
@@ -157,7 +157,7 @@ impl<K: Key, S: BuildHasher, C: Clock> Engine<K, S, C> {
             let ctx = self.ctx(now, &pinned);
             let found = self.shard(hash).find(hash, key, &ctx).ok_or(NotHeld)?;
             let time = found.page.time(now);
-            let info = self.info(&found, now).filter(&is_meant).ok_or(NotHeld)?;
+            let info = self.info(&found, now).filter(is_meant).ok_or(NotHeld)?;
             // The resource goes to the first waiter. If another thread changes the word first, decide again.
             if how == Revoke::Now && found.word.is_waited() {
                 let ending = HandOverFrom::Lease(Cause::Revoked);

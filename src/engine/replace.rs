@@ -104,11 +104,13 @@ impl<K: Clone> ReplacementPlan<K> {
     /// Adds the reports of the expired leases that are left behind. The page must be frozen, so that they are final.
     fn with_ends<S>(mut self, page: &Page<K>, ctx: &Ctx<'_, K, S>) -> Self {
         if self.expired > 0 && ctx.events.emits(EndCause::Expired) {
-            let slots = page.slots().iter().map(Slot::word).enumerate();
-            let ended = slots
-                .filter(|&(index, word)| word.is_leased() && !self.keeps(index))
-                .filter_map(|(index, word)| ctx.report(page, index, word, EndCause::Expired));
-            self.ended = ended.collect();
+            for (index, word) in page.slots().iter().map(Slot::word).enumerate() {
+                if word.is_leased() && !self.keeps(index) {
+                    if let Some(ended) = ctx.report(page, index, word, EndCause::Expired) {
+                        self.ended.push(ended);
+                    }
+                }
+            }
         }
         self
     }

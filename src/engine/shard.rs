@@ -127,17 +127,20 @@ impl<K> Shard<K> {
         K: 'static,
     {
         let mut pages = Vec::with_capacity(shards << depth);
-        pages.extend((0..shards).flat_map(|shard| HashRange::all(shard, depth)).map(|range| {
-            let page = arena.take(window, range, stripes, pinned);
-            page.page().open(due_pages);
-            page.into_page()
-        }));
+        for shard in 0..shards {
+            for range in HashRange::all(shard, depth) {
+                let page = arena.take(window, range, stripes, pinned);
+                page.page().open(due_pages);
+                pages.push(page.into_page());
+            }
+        }
         let shortcut = Shortcut::new(&pages, shards.ilog2());
-        let of_pages = |(number, pages)| {
+        let mut all = Vec::with_capacity(shards);
+        for (number, pages) in pages.chunks(1 << depth).enumerate() {
             let incarnations = (number as u64, shards as u64);
-            CachePadded::new(Self::new(pages, incarnations, shortcut.clone(), arena, due_pages))
-        };
-        (pages.chunks(1 << depth).enumerate().map(of_pages).collect(), shortcut)
+            all.push(Self::new(pages, incarnations, shortcut.clone(), arena, due_pages).into());
+        }
+        (all.into(), shortcut)
     }
 
     /// Makes a shard with these pages. Their number is a power of two, and they are in the order of their prefixes.

@@ -13,7 +13,6 @@
 //! the directory, and finds the page that has it now. So a page can be replaced at any time: the thread that opens the
 //! successors puts them on the stack. See "Expiry" in `docs/internals/protocol.md`.
 
-use core::cmp::Reverse;
 use core::hash::BuildHasher;
 use core::time::Duration;
 
@@ -163,9 +162,7 @@ impl<K: Key, S: BuildHasher, C: Clock> Engine<K, S, C> {
                 Some(tick) => schedules.schedule_scan(page.hash_range(), tick),
             }
         }
-        // The wheel returns entries that are due already in the order in which they were inserted.
-        due.sort_unstable_by_key(|&(tick, _)| tick);
-        due.into_iter().for_each(|(tick, range)| schedules.schedule_scan(range, tick));
+        schedules.schedule_overdue(due);
     }
 
     /// Visits the pages that have been due for longest: several together, so that the processor fetches their memory at
@@ -202,7 +199,7 @@ impl<K: Key, S: BuildHasher, C: Clock> Engine<K, S, C> {
             self.visit_scheduled(state, index, &ctx, swept);
         }
         drop(pinned);
-        self.deliver_ended(state, swept);
+        swept.panics += self.events.deliver_swept(&mut state.ended);
         len > 0
     }
 
@@ -345,19 +342,6 @@ impl<K: Key, S: BuildHasher, C: Clock> Engine<K, S, C> {
                 // Another thread began to replace the page: finish that, and visit the successor.
                 PageFindings::Frozen => shard.replace_page(page, ctx, false),
             }
-        }
-    }
-
-    /// Reports the leases that the visits ended, to subscriptions and to the listener. This thread holds no lock and no
-    /// pin here, as the listener is the user's code.
-    fn deliver_ended(&self, state: &mut SweepState<K>, swept: &mut Swept) {
-        // The lease that expired first is reported first. A scan finds them in the order of the slots.
-        if !state.ended.is_sorted_by_key(|ended| Reverse(ended.late)) {
-            state.ended.sort_unstable_by_key(|ended| Reverse(ended.late));
-        }
-        self.events.post_all(&state.ended);
-        for ended in state.ended.drain(..) {
-            swept.panics += u64::from(!self.events.call(ended));
         }
     }
 

@@ -72,10 +72,12 @@ impl<K: Key, S: BuildHasher + Send + Sync + 'static, C: Clock> Engine<K, S, C> {
         drop(state);
         let pinned = pin::pin();
         let now = self.clock.now();
-        for page in self.shards.iter().flat_map(|shard| shard.pages_from(0, &pinned)) {
-            // Raised first: a page whose due tick is early enough already would not be put on the stack.
-            page.due.visit();
-            self.due_pages.add(page, page.time(now));
+        for shard in &self.shards {
+            for page in shard.pages_from(0, &pinned) {
+                // Raised first: a page whose due tick is early enough already would not be put on the stack.
+                page.due.visit();
+                self.due_pages.add(page, page.time(now));
+            }
         }
     }
 }

@@ -3,6 +3,7 @@
 //! Subscriptions get a report at once, from the thread that ended the lease. The listener is the user's code and may
 //! take any time, so it is called by sweeps only. Reports of other threads wait for it in a queue.
 
+use core::cmp::Reverse;
 use core::ptr;
 
 use crate::clock::TickRate;
@@ -16,12 +17,49 @@ use crate::sync::panics::catch;
 use crate::sync::pin::{self, Pinned};
 use crate::sync::queue::SegQueue;
 use crate::sync::std_arc::{Arc, Weak};
+use crate::sync::std_once::OnceLock;
 use crate::sync::{Lock, UnsafeCell, seq_cst};
 
 /// Whether tables can report ends and can be swept. `false` only in a build that benchmarks compare with.
 pub(crate) const EVENTS: bool = !cfg!(leasehold_without_events);
 
-pub(crate) type Listener<K> = Arc<dyn Fn(&EndEvent<K>) + Send + Sync>;
+type Callback<K> = dyn Fn(&EndEvent<K>) + Send + Sync;
+
+/// The callback of [`Builder::listener`](crate::table::Builder::listener).
+pub(crate) struct Listener<K> {
+    callback: Arc<Callback<K>>,
+    delivery: fn() -> Delivery<K>,
+}
+
+impl<K: Clone> Listener<K> {
+    pub(crate) fn new(callback: Arc<Callback<K>>) -> Self {
+        Self { callback, delivery: Delivery::new }
+    }
+}
+
+impl<K> Clone for Listener<K> {
+    fn clone(&self) -> Self {
+        Self { callback: self.callback.clone(), ..*self }
+    }
+}
+
+/// The functions that deliver reports. A listener or a subscription supplies them, so that a program with neither does
+/// not compile them.
+struct Delivery<K> {
+    emit: fn(&Hub<K>, EndEvent<K>, u64, &Pinned),
+    swept: fn(&Hub<K>, &mut Vec<EndEvent<K>>) -> u64,
+    queued: fn(&Hub<K>) -> Option<bool>,
+}
+
+impl<K: Clone> Delivery<K> {
+    fn new() -> Self {
+        Self {
+            emit: Hub::post_and_queue,
+            swept: Hub::post_and_call,
+            queued: |hub| Some(hub.call(hub.queue.pop()?)),
+        }
+    }
+}
 
 /// The readers own their mailboxes. So if a subscription is dropped, its buffer is freed, even while it is in this
 /// list.
@@ -73,7 +111,9 @@ pub(crate) struct Hub<K> {
     /// What a grant must do for reports; 0 if nothing: the bits of the [`Causes`] that are reported now, [`TIMED`],
     /// [`COMPLETE`] and [`TABLE_CLOSED`]. A table without a listener reports ends only while it has subscriptions.
     reported: AtomicU64,
-    listener: Option<Listener<K>>,
+    listener: Option<Arc<Callback<K>>>,
+    /// Set before any cause is reported.
+    delivery: OnceLock<Delivery<K>>,
     /// Reports for the listener, which the next sweep delivers.
     queue: SegQueue<EndEvent<K>>,
     /// The mailboxes of the subscriptions. The list is replaced as a whole, and the old one freed a grace period later.
@@ -100,7 +140,8 @@ impl<K> Hub<K> {
             selected,
             reported: AtomicU64::new(reported | timed),
             switching: Lock::new(()),
-            listener,
+            delivery: listener.as_ref().map_or_else(OnceLock::new, |it| (it.delivery)().into()),
+            listener: listener.map(|it| it.callback),
             rate,
             alarm,
             queue: SegQueue::new(),
@@ -159,7 +200,7 @@ impl<K> Hub<K> {
 
     /// Returns the number of reports that wait for the listener.
     pub(crate) fn queued(&self) -> usize {
-        // SeqCst: pairs with the fence in `emit`. The sweeper has set its alarm before it, and looks at the queue
+        // SeqCst: pairs with the fence in `post_and_queue`. The sweeper has set its alarm before it, and looks at the queue
         // after.
         fence(Ordering::SeqCst);
         self.queue.len()
@@ -168,7 +209,17 @@ impl<K> Hub<K> {
     /// Reports the end of a lease: to the subscriptions now, and to the listener at the next sweep. Readers that wait
     /// are woken when the pin is over.
     #[cold]
-    pub(crate) fn emit(&self, ended: EndEvent<K>, now: u64, pinned: &Pinned)
+    pub(crate) fn emit(&self, ended: EndEvent<K>, now: u64, pinned: &Pinned) {
+        (self.delivery().emit)(self, ended, now, pinned);
+    }
+
+    fn delivery(&self) -> &Delivery<K> {
+        self.delivery
+            .get()
+            .expect("a report is made only after a listener or subscription was added")
+    }
+
+    fn post_and_queue(&self, ended: EndEvent<K>, now: u64, pinned: &Pinned)
     where
         K: Clone,
     {
@@ -232,27 +283,36 @@ impl<K> Hub<K> {
         self.reported.fetch_and(TIMED | TABLE_CLOSED | complete | causes, Ordering::SeqCst);
     }
 
-    /// Puts the reports of a sweep into the mailboxes of the subscriptions.
-    pub(crate) fn post_all(&self, ended: &[EndEvent<K>])
+    /// Drains the reports of a sweep to the subscriptions and the listener. Returns how many of them panicked.
+    ///
+    /// The caller holds no lock and no pin, as the listener is the user's code.
+    pub(crate) fn deliver_swept(&self, ended: &mut Vec<EndEvent<K>>) -> u64 {
+        if ended.is_empty() { 0 } else { (self.delivery().swept)(self, ended) }
+    }
+
+    fn post_and_call(&self, ended: &mut Vec<EndEvent<K>>) -> u64
     where
         K: Clone,
     {
-        if !ended.is_empty() {
-            let pinned = pin::pin();
-            ended.iter().for_each(|ended| self.post(ended, &pinned));
+        // The lease that expired first is reported first. A scan finds them in the order of the slots.
+        if !ended.is_sorted_by_key(|ended| Reverse(ended.late)) {
+            ended.sort_unstable_by_key(|ended| Reverse(ended.late));
         }
+        let pinned = pin::pin();
+        ended.iter().for_each(|ended| self.post(ended, &pinned));
+        drop(pinned);
+        ended.drain(..).map(|ended| u64::from(!self.call(ended))).sum()
     }
 
     /// Passes the next report in the queue to the listener. Returns whether that went without a panic, or `None` if the
     /// queue is empty.
     pub(crate) fn deliver_queued(&self) -> Option<bool> {
-        let ended = self.queue.pop()?;
-        Some(self.call(ended))
+        (self.delivery.get()?.queued)(self)
     }
 
     /// Passes a report to the listener. Returns `false` if the listener panicked, or the key did when it was dropped.
     /// Such a panic does not keep other reports from being delivered.
-    pub(crate) fn call(&self, ended: EndEvent<K>) -> bool {
+    fn call(&self, ended: EndEvent<K>) -> bool {
         let delivered = self.listener.as_ref().is_none_or(|listener| {
             let _calling = Calling::begin(self.number());
             catch(|| listener(&ended)).is_some()
@@ -288,7 +348,7 @@ impl<K> Hub<K> {
         capacity: usize,
     ) -> Result<(Subscription<K>, bool), SubscribeError>
     where
-        K: Send + Sync + 'static,
+        K: Clone + Send + Sync + 'static,
     {
         if capacity == 0 {
             return Err(SubscribeError::CapacityZero);
@@ -300,8 +360,9 @@ impl<K> Hub<K> {
     /// Makes a subscription to ends of some causes. Returns also what was reported before.
     pub(crate) fn subscribe_to(&self, causes: Causes, capacity: usize) -> (Subscription<K>, u64)
     where
-        K: Send + Sync + 'static,
+        K: Clone + Send + Sync + 'static,
     {
+        self.delivery.get_or_init(Delivery::new);
         let mailbox = Arc::new(Mailbox::new(causes, capacity));
         let pinned = epoch::pin();
         let switching = self.switching.lock();

@@ -188,6 +188,13 @@ impl Schedule {
         self.reschedule(index);
     }
 
+    /// Schedules the scans of ranges whose ticks have passed, the earliest first.
+    pub(crate) fn schedule_overdue(&mut self, mut due: Vec<(u64, HashRange)>) {
+        // The wheel returns entries that are due already in the order in which they were inserted.
+        due.sort_unstable_by_key(|&(tick, _)| tick);
+        due.into_iter().for_each(|(tick, range)| self.schedule_scan(range, tick));
+    }
+
     /// Returns the schedule of a range, and makes one if there is none.
     fn index_of(&mut self, range: HashRange) -> u32 {
         let entry = match self.by_range.entry(range.bits()) {

@@ -10,7 +10,6 @@ use super::holder::Holder;
 use super::name::Name;
 use super::remote;
 use super::reply::Reply;
-use super::report::deadlock::Deadlock;
 use super::report::ends::Ends;
 use super::shutdown::Listener;
 use super::state::{HolderState, LeasesState};
@@ -66,6 +65,9 @@ impl Leases {
     ///
     /// See [`Leases`].
     #[must_use]
+    // An optimised build compiles the table for `String` only if the program calls this. A debug build shares the
+    // library's copy among all crates.
+    #[cfg_attr(not(debug_assertions), inline)]
     pub fn new() -> Self {
         Self::default()
     }
@@ -223,42 +225,6 @@ impl<K: Key> Leases<K> {
         self.state.control.owner(&self.state, key.into_key())
     }
 
-    /// Returns holders that wait for each other in a circle: for logs, if work stands still. Such a circle ends when a
-    /// lease in it expires, is revoked, or a request reaches its [`timeout`](crate::Acquire::timeout).
-    ///
-    /// It compares holders. If several tasks share a holder, one task may hold the lease while another one waits. Then the
-    /// circle may not be a deadlock. There may be more circles than are reported, but each holder that is in one is in a
-    /// reported one. This sees only plain leases; [`all_deadlocks`](Self::all_deadlocks) sees every kind.
-    ///
-    /// # Example
-    ///
-    /// ```
-    /// use leasehold::Leases;
-    /// use std::{thread, time::Duration};
-    ///
-    /// let leases = Leases::new();
-    /// thread::scope(|scope| {
-    ///     for (name, first, second) in [("ann", "from", "to"), ("bob", "to", "from")] {
-    ///         let me = leases.holder(name, Duration::from_millis(200));
-    ///         scope.spawn(move || {
-    ///             let _first = me.acquire(first).wait();
-    ///             thread::sleep(Duration::from_millis(50));
-    ///             me.acquire(second).wait() // Better: `acquire_all`.
-    ///         });
-    ///     }
-    ///     thread::sleep(Duration::from_millis(100));
-    ///     for deadlock in leases.deadlocks() {
-    ///         println!("{deadlock}"); // ann waits for "to", which bob holds, and bob waits for "from", which ann holds: …
-    ///     }
-    /// });
-    /// ```
-    #[must_use]
-    pub fn deadlocks(&self) -> Vec<Deadlock<K>> {
-        let named = |(holder, key): (Arc<HolderState<K>>, K)| (holder.name.to_shared(), key);
-        let cycles = self.state.deadlocks().into_iter();
-        cycles.map(|cycle| Deadlock { waits: cycle.into_iter().map(named).collect() }).collect()
-    }
-
     /// Takes a lease from its holder, which has the time of `grace` to finish. The request is sent when this returns.
     ///
     /// From now on the holder cannot renew the lease, and a [`renew_until`](crate::Lease::renew_until) that waits
@@ -402,7 +368,7 @@ impl<K: Key> Leases<K> {
         let time = leases.time.clone();
         let log = Log::new(capacity, Box::new(move || time.rate().duration_floor(time.now())));
         let log = Arc::new(log);
-        leases.recordings.add(&log, &leases.readers);
+        leases.recordings.add(log.clone(), &leases.readers);
         for tenure in leases.tenures() {
             tenure.report_end();
             if tenure.granted().is_none() {

@@ -9,6 +9,7 @@ pub(crate) type Edge = (usize, usize);
 
 /// Returns simple cycles, as indices of `edges`, such that every node that is on a cycle is on a returned one. Each
 /// cycle begins at its lowest node, and they are sorted by that.
+#[inline]
 pub(crate) fn cycles(edges: &[Edge]) -> Vec<Vec<usize>> {
     let nodes = edges.iter().map(|&(from, to)| from.max(to) + 1).max().unwrap_or(0);
     let mut forward = Search::new(nodes, edges.iter().copied());
@@ -35,6 +36,7 @@ pub(crate) fn cycles(edges: &[Edge]) -> Vec<Vec<usize>> {
 }
 
 /// Climbs both search trees from `start` in turns, so that the cost follows the length of the cycle.
+#[inline]
 fn cycle_through(start: usize, backward: &mut Search, forward: &mut Search) -> Vec<usize> {
     let (mut out, mut back) = (Vec::new(), Vec::new());
     let meeting = loop {

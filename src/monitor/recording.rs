@@ -1,6 +1,7 @@
 //! A recording of who held what, and its pictures.
 
 pub(crate) mod log;
+// The larger functions of the exporters are `#[inline]`, so that only programs that call them compile them.
 mod svg;
 mod timeline;
 mod trace;

@@ -153,17 +153,16 @@ impl Stats {
 }
 
 impl<K: Key, S: BuildHasher, C: Clock> Engine<K, S, C> {
-    /// Reads all figures. Looks at every slot if the table stores when leases are granted.
+    /// Reads all metrics except `longest_held`, which takes a scan of every slot.
     pub(crate) fn read_stats(&self) -> Stats {
         Stats {
             waiting: self.shards.iter().map(|shard| shard.queues.lock().len() as u64).sum(),
-            longest_held: self.longest_held(),
             ..Stats::read(&self.stripes, self.rate)
         }
     }
 
     /// Returns for how long the oldest lease has been held, if the table stores when leases are granted.
-    fn longest_held(&self) -> Option<Duration> {
+    pub(crate) fn longest_held(&self) -> Option<Duration> {
         if !self.events.is_timed() {
             return None;
         }

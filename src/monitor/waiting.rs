@@ -5,7 +5,7 @@ use core::hash::BuildHasher;
 use core::time::Duration;
 use std::collections::HashSet;
 
-use crate::clock::Clock;
+use crate::clock::{Clock, TickRate};
 use crate::engine::shard::Shard;
 use crate::engine::state::Engine;
 use crate::id::{HolderId, Token};
@@ -81,6 +81,16 @@ pub struct Circle<K> {
     pub links: Vec<Link<K>>,
 }
 
+/// Describes the requests of a queue at the tick `now`.
+fn waiters_of(requests: &[(Ticket, Request)], now: u64, rate: TickRate) -> Vec<Waiter> {
+    let waiter = |(_, request): &(Ticket, Request)| Waiter {
+        holder: request.holder,
+        waited: rate.duration_floor(now.saturating_sub(request.now)),
+        term: rate.duration_floor(request.ticks),
+    };
+    requests.iter().map(waiter).collect()
+}
+
 /// A queue and the lease that it waits for, at one moment.
 struct QueueSnapshot<K> {
     waiting: Waiting<K>,
@@ -88,14 +98,6 @@ struct QueueSnapshot<K> {
 }
 
 impl<K: Key, S: BuildHasher, C: Clock> Engine<K, S, C> {
-    fn waiter(&self, request: Request, now: u64) -> Waiter {
-        Waiter {
-            holder: request.holder,
-            waited: self.rate.duration_floor(now.saturating_sub(request.now)),
-            term: self.rate.duration_floor(request.ticks),
-        }
-    }
-
     /// Returns the waiters for a resource, the next one first.
     pub(crate) fn waiters<Q>(&self, key: &Q) -> Vec<Waiter>
     where
@@ -111,24 +113,27 @@ impl<K: Key, S: BuildHasher, C: Clock> Engine<K, S, C> {
         };
         let identity = found.page.slot(found.index).identity();
         let requests = shard.queues.lock().requests(identity);
-        requests.into_iter().map(|(_, request)| self.waiter(request, now)).collect()
+        waiters_of(&requests, now, self.rate)
     }
 
     /// Returns all resources that have waiters.
     pub(crate) fn waiting(&self) -> Vec<Waiting<K>> {
-        self.snapshots().into_iter().map(|snapshot| snapshot.waiting).collect()
+        let mut waiting = Vec::new();
+        self.snapshots(&mut |snapshot| waiting.push(snapshot.waiting));
+        waiting
     }
 
-    /// Returns the queues of all resources that have waiters.
-    fn snapshots(&self) -> Vec<QueueSnapshot<K>> {
-        self.shards.iter().flat_map(|shard| self.snapshots_in(shard)).collect()
-    }
-
-    fn snapshots_in(&self, shard: &Shard<K>) -> Vec<QueueSnapshot<K>> {
-        let queues = shard.queues.lock().queued_slots();
-        let pinned = pin::pin();
-        let snapshot = |(hash, identity)| self.snapshot_of(shard, hash, identity, &pinned);
-        queues.into_iter().filter_map(snapshot).collect()
+    /// Passes the queue of each resource that has waiters to `visit`.
+    fn snapshots(&self, visit: &mut dyn FnMut(QueueSnapshot<K>)) {
+        for shard in &self.shards {
+            let queues = shard.queues.lock().queued_slots();
+            let pinned = pin::pin();
+            for (hash, identity) in queues {
+                if let Some(snapshot) = self.snapshot_of(shard, hash, identity, &pinned) {
+                    visit(snapshot);
+                }
+            }
+        }
     }
 
     /// Returns the waiters for the resource in a slot and its holder, both as of the same moment. Returns `None` if
@@ -162,32 +167,24 @@ impl<K: Key, S: BuildHasher, C: Clock> Engine<K, S, C> {
                 key,
                 holder: slot.holder_of(word.stamp()),
                 token: slot::token(identity, word.stamp()),
-                waiters: tickets.iter().map(|(_, request)| self.waiter(*request, now)).collect(),
+                waiters: waiters_of(&tickets, now, self.rate),
             };
             return Some(QueueSnapshot { waiting, tickets });
         }
     }
 
-    /// Returns the cycles of holders that wait for each other. Ids for which `main_id` returns the same belong to one
-    /// holder. That it waits for a resource that it holds under another id is no cycle: it has several tasks.
+    /// Returns the cycles of holders that wait for each other.
     ///
     /// All links of a cycle must have existed at the same moment, but the queues are read one after the other. So this
     /// reads all queues twice, and keeps the links that both passes have found: they existed from the end of the first
     /// pass to the beginning of the second.
-    pub(crate) fn circles(&self, main_id: &dyn Fn(HolderId) -> HolderId) -> Vec<Circle<K>> {
-        let first = self.snapshots();
-        let edges: HashSet<_> = first.iter().flat_map(edges_of).collect();
-        let second = self.snapshots();
-        let mut links = Vec::new();
-        for snapshot in second {
-            for (edge, link) in edges_of(&snapshot).zip(links_of(&snapshot.waiting)) {
-                let (waiter, holder) = (main_id(link.waiter), main_id(link.holder));
-                let is_own = waiter == holder && link.waiter != link.holder;
-                if edges.contains(&edge) && !is_own {
-                    links.push(Link { waiter, holder, ..link });
-                }
-            }
-        }
+    pub(crate) fn circles(&self) -> Vec<Circle<K>> {
+        let (mut edges, mut links) = (HashSet::new(), Vec::new());
+        self.snapshots(&mut |first| edges.extend(edges_of(&first)));
+        self.snapshots(&mut |second| {
+            let found = edges_of(&second).zip(links_of(&second.waiting));
+            links.extend(found.filter(|(edge, _)| edges.contains(edge)).map(|(_, link)| link));
+        });
         circles_of(&links)
     }
 }

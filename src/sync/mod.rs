@@ -121,7 +121,11 @@ pub(crate) mod thread {
 
     /// Starts a thread that is not joined.
     pub(crate) fn spawn(name: &str, run: impl FnOnce() + Send + 'static) -> std::io::Result<()> {
-        std::thread::Builder::new().name(name.into()).spawn(run).map(drop)
+        // Not generic, so that it is compiled once.
+        fn boxed(name: &str, run: Box<dyn FnOnce() + Send>) -> std::io::Result<()> {
+            std::thread::Builder::new().name(name.into()).spawn(run).map(drop)
+        }
+        boxed(name, Box::new(run))
     }
 }
 #[cfg(any(leasehold_loom, leasehold_shuttle))]

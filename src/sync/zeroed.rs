@@ -11,8 +11,11 @@ use std::alloc::{alloc_zeroed, handle_alloc_error};
 /// Outside of models, zeroed memory is a valid `T`.
 pub(crate) unsafe fn zeroed<T>(len: usize, zero: fn() -> T) -> Box<[T]> {
     let layout = Layout::array::<T>(len).expect("it fits into the address space");
-    if cfg!(any(leasehold_loom, leasehold_shuttle)) || layout.size() == 0 {
+    if const { cfg!(any(leasehold_loom, leasehold_shuttle)) || size_of::<T>() == 0 } {
         return (0..len).map(|_| zero()).collect();
+    }
+    if len == 0 {
+        return Box::default();
     }
     // SAFETY: the layout is not empty and is that of the slice, whose values are valid by the contract.
     unsafe {

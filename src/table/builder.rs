@@ -14,6 +14,7 @@ use core::time::Duration;
 use crate::clock::{Clock, QuantaClock, TickRate};
 use crate::engine::shard::{Limits, Shard};
 use crate::engine::state::Engine;
+use crate::events::hub::Hub;
 use crate::expiry::sweep_state::SweepState;
 use crate::expiry::sweeper::{StopSweeper, SweeperThread};
 use crate::id::TableId;
@@ -34,7 +35,7 @@ use crate::sync::close_signal::CloseSignal;
 use crate::sync::std_arc::Arc;
 use crate::sync::{Mutex, epoch};
 use crate::table::builder::error::{BuildError, SHARDS_MAX};
-use crate::table::builder::expiry_settings::Expiry;
+use crate::table::builder::expiry_settings::{Expiry, ExpiryParts};
 use crate::table::lease_table::LeaseTable;
 use crate::waiting::timers::Timers;
 
@@ -128,6 +129,26 @@ impl Settings {
             }
             _ => Ok(()),
         }
+    }
+
+    fn stripes(&self, processors: usize, rate: TickRate) -> Stripes {
+        let stripes = if self.small { Stripes::small() } else { Stripes::new(processors) };
+        if self.measured {
+            stripes.start_measuring(rate);
+        }
+        stripes
+    }
+
+    /// Returns the longest term, and the limits in ticks.
+    fn checked_limits(
+        &self,
+        shards: usize,
+        rate: TickRate,
+    ) -> Result<(Duration, Limits), BuildError> {
+        let (longest, max_term) = self.checked_max_term(rate)?;
+        let retention = self.checked_retention(rate)?;
+        let reach = retention.next_multiple_of(4);
+        Ok((longest, Limits { shard_bits: shards.ilog2(), max_term, retention, reach }))
     }
 
     fn checked_max_term(&self, rate: TickRate) -> Result<(Duration, u64), BuildError> {
@@ -435,6 +456,7 @@ impl<K: Key, S: BuildHasher, C: Clock> Builder<K, S, C> {
     }
 
     /// Makes the table for a machine with so many processors.
+    #[cold]
     fn build_for(self, processors: usize) -> Result<LeaseTable<K, S, C>, BuildError>
     where
         S: Send + Sync + 'static,
@@ -444,18 +466,14 @@ impl<K: Key, S: BuildHasher, C: Clock> Builder<K, S, C> {
         let clock = self.clock.get();
         // Asked once: a clock that gives another answer later does not change the limits that were checked.
         let rate = clock.rate();
-        let (max_term, term_ticks) = self.settings.checked_max_term(rate)?;
-        let retention = self.settings.checked_retention(rate)?;
-        let reach = retention.next_multiple_of(4);
-        let limits = Limits { shard_bits: shards.ilog2(), max_term: term_ticks, retention, reach };
+        let (max_term, limits) = self.settings.checked_limits(shards, rate)?;
+        let Limits { max_term: term_ticks, retention, reach, .. } = limits;
         let window = TickWindow { now: clock.now(), reach, max_term: term_ticks };
         let depth = initial_depth(self.settings.capacity, shards);
         let admission = self.settings.admission(shards, depth, retention);
-        let stripes = if self.settings.small { Stripes::small() } else { Stripes::new(processors) };
-        if self.settings.measured {
-            stripes.start_measuring(rate);
-        }
-        let expiry = self.expiry.into_parts(rate)?;
+        let stripes = self.settings.stripes(processors, rate);
+        let Expiry { causes, listener, sweeper, by_hand } = self.expiry;
+        let expiry = ExpiryParts::new(causes, listener.is_some(), sweeper, by_hand, rate)?;
         let due_pages = Arc::new(DuePages::new(expiry.alarm.clone()));
         let policy = self.settings.policy(expiry.layout(), shards << depth);
         let arena = Arc::new(Arena::new(policy));
@@ -482,7 +500,7 @@ impl<K: Key, S: BuildHasher, C: Clock> Builder<K, S, C> {
             companion: Lock::new(None),
             hasher: self.hasher,
             clock,
-            events: expiry.events,
+            events: Hub::new(expiry.causes, expiry.is_timed, listener, rate, expiry.alarm.clone()),
             due_pages,
             sweep_state: Mutex::new(Some(Box::new(SweepState::new()))),
             interval_ticks: expiry.interval_ticks,

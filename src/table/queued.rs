@@ -73,7 +73,7 @@ impl<K: Key, S: BuildHasher, C: Clock> LeaseTable<K, S, C> {
     #[doc(hidden)]
     #[must_use]
     pub fn circles(&self) -> Vec<Circle<K>> {
-        self.engine.circles(&|id| id)
+        self.engine.circles()
     }
 }
 

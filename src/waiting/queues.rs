@@ -187,7 +187,7 @@ impl<K> Queues<K> {
 
     /// Returns the first waiter for the resource in a slot. If the slot has no waiters, returns the first one in the
     /// orphan that the slot was made for.
-    #[inline]
+    #[inline(always)]
     pub(crate) fn first(&self, identity: u64, orphan: Option<Serial>) -> Option<FirstWaiter> {
         let own = self.find(identity).filter(|&queue| self.queues[queue].len > 0);
         let index = own.or_else(|| self.orphans[self.find_orphan(orphan?)?].queue.into())?;
@@ -291,6 +291,7 @@ impl<K> Queues<K> {
     }
 
     /// Gives a queue its new slot, if it is an orphan. Returns the orphan's key to drop.
+    #[inline]
     pub(crate) fn adopt(&mut self, first: FirstWaiter, identity: u64) -> Option<Arc<K>> {
         let at = self.orphans.iter().position(|orphan| orphan.queue == first.queue)?;
         let Orphan { queue, key } = self.orphans.swap_remove(at);
@@ -329,11 +330,15 @@ impl<K> Queues<K> {
 
     /// Sends all waiters away, and accepts no others. Returns the signals that wake them, and the keys of orphans to
     /// drop.
+    #[cold]
     pub(crate) fn close(&mut self) -> (Vec<Waker>, Vec<Arc<K>>) {
         self.closed = true;
-        let queues: Vec<usize> = self.queues.iter().map(|(index, _)| index).collect();
-        let send_away = |queue| self.send_away(queue, NotGranted::Closed);
-        let signals = queues.into_iter().flat_map(send_away).collect();
+        let mut signals = Vec::new();
+        for queue in 0..self.queues.capacity() {
+            if self.queues.contains(queue) {
+                signals.append(&mut self.send_away(queue, NotGranted::Closed));
+            }
+        }
         self.queues.clear();
         self.by_identity.clear();
         (signals, self.orphans.drain(..).map(|orphan| orphan.key).collect())

@@ -59,6 +59,7 @@ pub(crate) enum WaiterEntry {
 pub(crate) const NO_WAITER: u32 = u32::MAX;
 
 /// Returns the index of something that lies in memory as 32 bits.
+#[inline]
 pub(crate) fn to_u32(index: usize) -> u32 {
     u32::try_from(index).ok().filter(|index| *index != NO_WAITER).expect("fewer than 2^32 waiters")
 }

@@ -4,7 +4,6 @@ use core::hash::BuildHasher;
 use core::mem::{self, MaybeUninit};
 use core::task::Waker;
 use core::time::Duration;
-use std::collections::HashMap;
 
 use super::revoked::{end_of, end_of_unheld};
 use crate::clock::Clock;
@@ -17,17 +16,15 @@ use crate::error::{Held, TryAcquireError};
 use crate::holder::error::{AcquireError, Cause, RevokeError, Unreachable};
 use crate::holder::grant::Grant;
 use crate::holder::reply::Reply;
-use crate::holder::role::{Mode, Role};
+use crate::holder::role::Role;
 use crate::holder::short::index::{Occupant, ShortIndex};
-use crate::holder::state::backend::{
-    Backend, Control, Options, Place, Queue, Queues, Source, Turn,
-};
+use crate::holder::state::backend::{Backend, Control, Options, Place, Queue, Source, Turn};
 use crate::holder::state::{LeasesState, Tenure};
 use crate::holder::time::base::{Timebase, acquire_error};
 use crate::holder::unshared::Unshared;
 use crate::id::{HolderId, Token};
 use crate::monitor::stats::Stats;
-use crate::monitor::waiting::{Circle, Waiting};
+use crate::monitor::waiting::Waiting;
 use crate::store::handle::{GrantId, Handle};
 use crate::store::hash::Hash;
 use crate::store::key::Key;
@@ -295,23 +292,13 @@ impl<K: Key, S: BuildHasher + Send + Sync + 'static, C: Clock> Backend<K> for En
     }
 
     fn queues(&self) -> Vec<Queue<K>> {
-        let queue = |it: Waiting<K>| Queue {
-            key: it.key,
-            needs_one: false,
-            holders: Vec::from_iter(it.holder.map(|id| (id, it.token.get()))),
-            waiters: it.waiters.iter().map(|waiter| waiter.holder).collect(),
-        };
-        self.waiting().into_iter().map(queue).collect()
-    }
-
-    fn list_waiters(&self, leases: &LeasesState<K>, holdings: Queues<'_, '_, K>) {
-        let mut queues: HashMap<K, _> =
-            self.waiting().into_iter().map(|it| (it.key, it.waiters)).collect();
-        for (key, _, waiting) in holdings.filter(|(_, mode, _)| *mode == Mode::Plain) {
-            let waiters = queues.remove(key).unwrap_or_default();
-            *waiting =
-                waiters.iter().filter_map(|waiter| leases.name(waiter.holder, key)).collect();
+        let mut queues = Vec::new();
+        for Waiting { key, holder, token, waiters } in self.waiting() {
+            let holders = Vec::from_iter(holder.map(|id| (id, token.get())));
+            let waiters = waiters.iter().map(|waiter| waiter.holder).collect();
+            queues.push(Queue { key, needs_one: false, holders, waiters });
         }
+        queues
     }
 
     fn revoke_uncollected(
@@ -365,12 +352,13 @@ impl<K: Key, S: BuildHasher + Send + Sync + 'static, C: Clock> Control<K> for En
                         return end_of(tenure.clone());
                     }
                     // The holder has ended it and is about to release it, or its id was reused.
-                    self.revoke_if(&key, Revoke::After(grace), |it| it.token == found.token).is_ok()
+                    self.revoke_if(&key, Revoke::After(grace), &|it| it.token == found.token)
+                        .is_ok()
                 }
                 Some((waiter, None)) => self.revoke_unclaimed(waiter, &found, grace),
-                None => {
-                    self.revoke_if(&key, Revoke::After(grace), |it| it.token == found.token).is_ok()
-                }
+                None => self
+                    .revoke_if(&key, Revoke::After(grace), &|it| it.token == found.token)
+                    .is_ok(),
             };
             if is_revoked {
                 return end_in_table(leases, key, found.token, tenure);
@@ -410,9 +398,5 @@ impl<K: Key, S: BuildHasher + Send + Sync + 'static, C: Clock> Control<K> for En
     #[cfg(feature = "tracing")]
     fn blocker(&self, key: &K) -> Option<HolderId> {
         Engine::inspect(self, key)?.holder
-    }
-
-    fn circles(&self, main_id: &dyn Fn(HolderId) -> HolderId) -> Vec<Circle<K>> {
-        Engine::circles(self, main_id)
     }
 }

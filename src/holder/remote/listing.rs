@@ -36,6 +36,7 @@ impl Leases {
     /// # Ok::<(), Box<dyn std::error::Error>>(())
     /// ```
     #[must_use = "the reply contains the leases"]
+    #[inline] // Not generic, so the library would compile it for every program.
     pub fn list(&self, prefix: &str) -> Reply<Result<Vec<Listed>, ListError>> {
         let grants = match Connection::of(self) {
             Some(remote) if remote.lists() => remote.query(Query::Prefix(prefix.to_owned()), None),

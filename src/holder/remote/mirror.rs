@@ -174,7 +174,7 @@ where
                 {
                     // The thread of that request may not have noted yet that the table has the lease.
                     let is_same = |found: &LeaseInfo| found.token == held.token;
-                    let _ = self.local.revoke_if(&*key, Revoke::Now, is_same);
+                    let _ = self.local.revoke_if(&*key, Revoke::Now, &is_same);
                 }
                 // A release has come in between, at most once.
                 Err(TryAcquireError::Held(_)) if strangers == 0 => strangers += 1,

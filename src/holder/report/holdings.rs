@@ -1,10 +1,11 @@
 //! Who holds what, since when, and who waits for it.
 
 use core::time::Duration;
+use std::collections::HashMap;
 
 use crate::holder::leases::Leases;
-use crate::holder::role::Mode;
-use crate::holder::state::Tenure;
+use crate::holder::role::{Mode, Role};
+use crate::holder::state::{LeasesState, Tenure};
 use crate::id::Token;
 use crate::monitor::stats::Stats;
 use crate::store::key::Key;
@@ -64,12 +65,7 @@ impl<K: Key> Leases<K> {
         let leases = self.state();
         let mut holdings: Vec<_> = leases.tenures().iter().filter_map(holding).collect();
         holdings.sort_by_key(|holding| core::cmp::Reverse(holding.held_for));
-        for backend in leases.backends() {
-            backend.list_waiters(
-                leases,
-                &mut holdings.iter_mut().map(|it| (&it.key, it.mode, &mut it.waiting)),
-            );
-        }
+        add_waiters(leases, &mut holdings);
         holdings
     }
 
@@ -129,4 +125,23 @@ fn holding<K: Key>(tenure: &Tenure<K>) -> Option<Holding<K>> {
         waiting: Vec::new(),
         mode: tenure.mode(),
     })
+}
+
+/// Stores the names of each queue's waiters in the first holding that they wait for.
+fn add_waiters<K: Key>(leases: &LeasesState<K>, holdings: &mut [Holding<K>]) {
+    // A key has up to three queues: for its plain lease, its permits, and its shared and exclusive leases.
+    let plain = leases.plain.backend.queues();
+    let others = leases.permits.get().map_or_else(Vec::new, |permits| permits.backend.queues());
+    let mut queues = HashMap::new();
+    for (is_plain, of_backend) in [(true, &plain), (false, &others)] {
+        queues.extend(of_backend.iter().map(|it| ((&it.key, is_plain, it.needs_one), &it.waiters)));
+    }
+    for Holding { key, mode, waiting, .. } in holdings {
+        let (is_plain, is_permit) = (*mode == Mode::Plain, matches!(mode, Mode::Permit { .. }));
+        let Some(waiters) = queues.remove(&(&*key, is_plain, is_permit)) else { continue };
+        // An id may belong to another request by now.
+        let requests = waiters.iter().filter_map(|&id| leases.tenure(id));
+        let same = requests.filter(|it| it.key == *key && (it.role() == Role::Plain) == is_plain);
+        *waiting = same.map(|it| it.holder.name.to_shared()).collect();
+    }
 }

@@ -1,12 +1,12 @@
 //! The list of recordings to which leases report.
 
 use super::ends::Readers;
-use crate::monitor::recording::log::Log;
+use crate::monitor::recording::log::Record;
 use crate::sync::Lock;
 use crate::sync::std_arc::{Arc, Weak};
 
 /// The recordings of some leases. The program owns their logs, and a recording ends when it drops the log.
-pub(crate) struct Recordings<K>(Lock<Vec<Weak<Log<K>>>>);
+pub(crate) struct Recordings<K>(Lock<Vec<Weak<dyn Record<K>>>>);
 
 impl<K> Default for Recordings<K> {
     fn default() -> Self {
@@ -16,15 +16,15 @@ impl<K> Default for Recordings<K> {
 
 impl<K> Recordings<K> {
     /// Adds the log of a new recording. From now on new leases are marked, so that they report to it.
-    pub(in crate::holder) fn add(&self, log: &Arc<Log<K>>, readers: &Readers<K>) {
+    pub(in crate::holder) fn add(&self, log: Arc<dyn Record<K>>, readers: &Readers<K>) {
         let mut logs = self.0.lock();
-        logs.push(Arc::downgrade(log));
+        logs.push(Arc::downgrade(&log));
         // Under the lock, as in `logs`: so the last one to change the list decides.
         readers.set_recorded(true);
     }
 
     /// Returns the logs that the program still has. If there are none, leases need not be marked any more.
-    pub(in crate::holder) fn logs(&self, readers: &Readers<K>) -> Vec<Arc<Log<K>>> {
+    pub(in crate::holder) fn logs(&self, readers: &Readers<K>) -> Vec<Arc<dyn Record<K>>> {
         let mut logs = self.0.lock();
         let live: Vec<_> = logs.iter().filter_map(Weak::upgrade).collect();
         if live.len() < logs.len() {

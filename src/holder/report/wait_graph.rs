@@ -15,6 +15,40 @@ use crate::store::key::Key;
 use crate::sync::std_arc::Arc;
 
 impl<K: Key> Leases<K> {
+    /// Returns wait-for cycles among holders, to diagnose a stall. A cycle ends when one of its leases expires or is
+    /// revoked, or when one of its requests [times out](crate::Acquire::timeout).
+    ///
+    /// If several tasks share a holder, one may hold a lease while another waits, so the cycle may not be a deadlock.
+    /// Not every cycle is reported, but every holder that is in one is in a reported one. This sees only plain leases;
+    /// [`all_deadlocks`](Self::all_deadlocks) sees every kind.
+    ///
+    /// # Example
+    ///
+    /// ```
+    /// use leasehold::Leases;
+    /// use std::{thread, time::Duration};
+    ///
+    /// let leases = Leases::new();
+    /// thread::scope(|scope| {
+    ///     for (name, first, second) in [("ann", "from", "to"), ("bob", "to", "from")] {
+    ///         let me = leases.holder(name, Duration::from_millis(200));
+    ///         scope.spawn(move || {
+    ///             let _first = me.acquire(first).wait();
+    ///             thread::sleep(Duration::from_millis(50));
+    ///             me.acquire(second).wait() // Better: `acquire_all`.
+    ///         });
+    ///     }
+    ///     thread::sleep(Duration::from_millis(100));
+    ///     for deadlock in leases.deadlocks() {
+    ///         println!("{deadlock}"); // ann waits for "to", which bob holds, and bob waits for "from", which ann holds: …
+    ///     }
+    /// });
+    /// ```
+    #[must_use]
+    pub fn deadlocks(&self) -> Vec<Deadlock<K>> {
+        deadlocks(self.state(), || self.state().plain.backend.queues())
+    }
+
     /// Returns deadlocks as [`deadlocks`](Self::deadlocks) does, and also those that involve permits or shared or
     /// exclusive leases.
     ///
@@ -45,13 +79,21 @@ impl<K: Key> Leases<K> {
     /// ```
     #[must_use]
     pub fn all_deadlocks(&self) -> Vec<Deadlock<K>> {
-        let (names, queues) = lasting_queues(self.state());
-        let (edges, keys) = edges(&queues, &blocked(names.len(), &queues));
-        let wait = |edge: usize| Some((names.get(edges[edge].0)?.clone(), keys[edge].clone()));
-        let deadlock =
-            |cycle: Vec<_>| Deadlock { waits: cycle.into_iter().filter_map(wait).collect() };
-        cycles(&edges).into_iter().map(deadlock).collect()
+        let leases = self.state();
+        deadlocks(leases, || Vec::from_iter(leases.backends().flat_map(|it| it.queues())))
     }
+}
+
+/// Returns the deadlocks among the queues that `pass` reads, each from its oldest holder.
+fn deadlocks<K: Key>(
+    leases: &LeasesState<K>,
+    pass: impl Fn() -> Vec<Queue<K>>,
+) -> Vec<Deadlock<K>> {
+    let (names, queues) = lasting_queues(leases, &pass);
+    let (edges, keys) = edges(&queues, &blocked(names.len(), &queues));
+    let wait = |edge: usize| Some((names.get(edges[edge].0)?.clone(), keys[edge].clone()));
+    let deadlock = |cycle: Vec<_>| Deadlock { waits: cycle.into_iter().filter_map(wait).collect() };
+    cycles(&edges).into_iter().map(deadlock).collect()
 }
 
 /// A queue whose holders and waiters are numbered by holder, each once.
@@ -63,8 +105,10 @@ struct Resource<K> {
 }
 
 /// Returns the holders' names and the waits that existed at one moment: between two passes that both found them.
-fn lasting_queues<K: Key>(leases: &LeasesState<K>) -> (Vec<Arc<str>>, Vec<Resource<K>>) {
-    let pass = || Vec::from_iter(leases.backends().flat_map(|backend| backend.queues()));
+fn lasting_queues<K: Key>(
+    leases: &LeasesState<K>,
+    pass: &dyn Fn() -> Vec<Queue<K>>,
+) -> (Vec<Arc<str>>, Vec<Resource<K>>) {
     let (mut grants, mut waits) = (HashSet::new(), HashMap::new());
     for queue in pass() {
         grants.extend(queue.holders);
@@ -81,21 +125,27 @@ fn lasting_queues<K: Key>(leases: &LeasesState<K>) -> (Vec<Arc<str>>, Vec<Resour
     };
     let resource = |Queue { key, needs_one, holders, waiters }: Queue<K>| {
         let lasting = holders.iter().filter(|grant| grants.contains(*grant));
-        let mut known = Vec::from_iter(lasting.filter_map(|&(id, _)| number(id)));
+        let known = Vec::from_iter(lasting.filter_map(|&(id, _)| number(id)));
         // Any other holder may return its permit.
         if needs_one && known.len() < holders.len() {
             return None;
         }
         let waiters = waiters.into_iter().filter(|id| waits.get(id) == Some(&key));
-        let mut waiters = Vec::from_iter(waiters.filter_map(&mut number));
-        for list in [&mut known, &mut waiters] {
-            list.sort_unstable();
-            list.dedup();
-        }
+        let waiters = Vec::from_iter(waiters.filter_map(&mut number));
         (!known.is_empty()).then_some(Resource { key, needs_one, holders: known, waiters })
     };
-    let resources = pass().into_iter().filter_map(resource).collect();
-    (holders.iter().map(|holder| holder.name.to_shared()).collect(), resources)
+    let mut resources: Vec<_> = pass().into_iter().filter_map(resource).collect();
+    // Renumber the holders by age, so that the report does not depend on the order of the queues.
+    let mut by_age = Vec::from_iter(holders.iter().map(|holder| holder.first_id()).zip(0..));
+    by_age.sort_unstable();
+    let mut ranks = vec![0; by_age.len()];
+    by_age.iter().enumerate().for_each(|(rank, &(_, number))| ranks[number] = rank);
+    for list in resources.iter_mut().flat_map(|it| [&mut it.holders, &mut it.waiters]) {
+        list.iter_mut().for_each(|number| *number = ranks[*number]);
+        list.sort_unstable();
+        list.dedup();
+    }
+    (by_age.iter().map(|&(_, number)| holders[number].name.to_shared()).collect(), resources)
 }
 
 /// Returns, for each holder and then for each resource, whether it stays blocked when all others have run.

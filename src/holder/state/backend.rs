@@ -25,7 +25,6 @@ use crate::holder::reply::Reply;
 use crate::holder::role::{Mode, Role};
 use crate::id::{HolderId, Token};
 use crate::monitor::stats::Stats;
-use crate::monitor::waiting::Circle;
 use crate::store::key::Key;
 use crate::sync::std_arc::Arc;
 use crate::waiting::queues::MaxWaiters;
@@ -78,10 +77,6 @@ pub(crate) enum Turn {
     Again,
 }
 
-/// The holdings of a report, each with the list of those who wait for it.
-pub(crate) type Queues<'a, 'h, K> =
-    &'a mut dyn Iterator<Item = (&'h K, Mode, &'h mut Vec<Arc<str>>)>;
-
 /// The names and modes of a key's holders.
 pub(crate) type Owners = Vec<(Arc<str>, Mode)>;
 
@@ -120,9 +115,6 @@ pub(crate) trait Backend<K: Key>: Send + Sync {
     fn window(&self) -> usize {
         1
     }
-
-    /// Stores the names of each queue's waiters in the first holding that they wait for, if this process knows them.
-    fn list_waiters(&self, _: &LeasesState<K>, _: Queues<'_, '_, K>) {}
 
     /// Returns the resources that have waiters, if this process knows them.
     fn queues(&self) -> Vec<Queue<K>> {
@@ -205,11 +197,6 @@ pub(crate) trait Control<K: Key>: Send + Sync {
     #[cfg(feature = "tracing")]
     fn blocker(&self, _: &K) -> Option<HolderId> {
         None
-    }
-
-    /// Returns the deadlocks that this process can see. `main_id` returns the same for all ids of a holder.
-    fn circles(&self, _main_id: &dyn Fn(HolderId) -> HolderId) -> Vec<Circle<K>> {
-        Vec::new()
     }
 
     /// Returns how many messages got no response in time.

@@ -121,9 +121,13 @@ impl<T: Pooled + Send + Sync + 'static> Rosters<T> {
     pub(super) fn entries(&self) -> Vec<Entry<T>> {
         // SeqCst: as in `Roster::entries`, for a roster that is registered meanwhile.
         fence(Ordering::SeqCst);
-        let mut rosters = self.directory.values();
-        rosters.retain(|(_, index)| *index == 0);
-        rosters.iter().flat_map(|(roster, _)| roster.entries()).collect()
+        let mut entries = Vec::new();
+        for (roster, index) in self.directory.values() {
+            if index == 0 {
+                roster.entries().for_each(|entry| entries.push(entry));
+            }
+        }
+        entries
     }
 }
 

@@ -234,7 +234,7 @@ impl<K: Key> HolderState<K> {
         root.twin().map_or(root, |twin| twin).identity()
     }
 
-    pub(super) fn first_id(&self) -> HolderId {
+    pub(crate) fn first_id(&self) -> HolderId {
         self.roster.id(0)
     }
 

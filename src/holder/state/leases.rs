@@ -1,11 +1,7 @@
 //! The state of a `Leases`: finding requests by id, and closing.
 
-use core::cell::RefCell;
-use std::collections::HashMap;
-
 use super::backend::{Backend, Control, Source};
 use super::directory::Rosters;
-use super::holder::HolderState;
 use super::tenure::{Tenure, TenureData};
 use crate::clock::TickRate;
 use crate::holder::error::AcquireError;
@@ -17,7 +13,6 @@ use crate::holder::shutdown::Shutdown;
 use crate::holder::time::base::Timebase;
 use crate::holder::unshared::Unshared;
 use crate::id::HolderId;
-use crate::monitor::waiting::Circle;
 use crate::store::key::Key;
 use crate::sync::Lock;
 use crate::sync::once_box::OnceBox;
@@ -65,9 +60,6 @@ impl<K: Key> Drop for Takeover<'_, K> {
         self.0.close_table_after(|takeovers| takeovers.running -= 1);
     }
 }
-
-/// A deadlock: each holder waits for a key that the next one has.
-type Cycle<K> = Vec<(Arc<HolderState<K>>, K)>;
 
 impl<K: Key> LeasesState<K> {
     pub(crate) fn new(
@@ -145,30 +137,6 @@ impl<K: Key> LeasesState<K> {
             }
             found = again;
         }
-    }
-
-    /// Returns the cycles of holders that wait for each other.
-    pub(crate) fn deadlocks(&self) -> Vec<Cycle<K>> {
-        // One id stands for all requests of a holder. Keeping the holders alive keeps their ids and addresses unique.
-        let holders = RefCell::new(HashMap::new());
-        let circles = self.control.circles(&|id| {
-            let Some(tenure) = self.tenure(id).filter(|it| it.role() == Role::Plain) else {
-                return id;
-            };
-            let mut holders = holders.borrow_mut();
-            holders
-                .entry(tenure.holder.identity())
-                .or_insert_with(|| tenure.holder.clone())
-                .first_id()
-        });
-        let holders = holders.into_inner().into_values();
-        let holders: HashMap<_, _> = holders.map(|holder| (holder.first_id(), holder)).collect();
-        // A holder that is gone by now waits no more.
-        let cycle = |circle: Circle<K>| {
-            let links = circle.links.into_iter();
-            links.map(|link| Some((holders.get(&link.waiter)?.clone(), link.key))).collect()
-        };
-        circles.into_iter().filter_map(cycle).collect()
     }
 
     /// Starts the thread that ends expired leases and hands them over, unless it runs or the table is swept by hand.

@@ -8,19 +8,19 @@ use core::time::Duration;
 use super::Tenure;
 use crate::holder::error::Cause;
 use crate::holder::role::Mode;
-use crate::monitor::recording::log::{EXPIRED, Log, RELEASED, Seat, What};
+use crate::monitor::recording::log::{EXPIRED, RELEASED, Record, Seat, What};
 use crate::store::key::Key;
 
 impl<K: Key> Tenure<K> {
     /// Reports something to each recording, with a number that no other request has at the same time.
-    fn record(&self, report: impl Fn(&Log<K>, usize)) {
+    fn record(&self, report: impl Fn(&dyn Record<K>, usize)) {
         let leases = &self.holder.leases;
         if !leases.readers.is_recorded() || self.is_provisional() {
             return;
         }
         let number = core::ptr::from_ref(&**self).addr();
         let logs = leases.recordings.logs(&leases.readers);
-        logs.iter().for_each(|log| report(log, number));
+        logs.iter().for_each(|log| report(&**log, number));
     }
 
     /// Records that the request waits, or has its lease since the time that `from` returns. Default: now.

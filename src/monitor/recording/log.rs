@@ -55,6 +55,18 @@ impl<K> Clone for Entry<K> {
     }
 }
 
+/// What leases report to a [`Log`]. They call it as a trait object, so that only programs that record compile it.
+pub(crate) trait Record<K>: Send + Sync {
+    /// Notes that a request waits, or was granted its lease at `from`. Does nothing if that was noted before.
+    fn begin(&self, request: usize, what: What, names: (K, Arc<str>), from: Option<Duration>);
+
+    /// Notes that a lease was renewed.
+    fn renew(&self, request: usize);
+
+    /// Notes that a request gave up, or that its lease ended.
+    fn end(&self, request: usize, how: &'static str);
+}
+
 /// Records what the holder's side reports. Times are those of the leases' clock.
 pub(crate) struct Log<K> {
     time: Box<dyn Fn() -> Duration + Send + Sync>,
@@ -89,9 +101,10 @@ impl<K> Log<K> {
         let began = (time(), SystemTime::now());
         Self { time, began, capacity, entries: Mutex::new(entries) }
     }
+}
 
-    /// Notes that a request waits, or was granted its lease at `from`. Does nothing if that was noted before.
-    pub(crate) fn begin(
+impl<K: Send + Sync> Record<K> for Log<K> {
+    fn begin(
         &self,
         request: usize,
         what: What,
@@ -121,16 +134,14 @@ impl<K> Log<K> {
         drop(gone);
     }
 
-    /// Notes that a lease was renewed.
-    pub(crate) fn renew(&self, request: usize) {
+    fn renew(&self, request: usize) {
         let now = (self.time)();
         if let Some(entry) = self.entries.lock().open.get_mut(&request) {
             entry.renewed = now;
         }
     }
 
-    /// Notes that a request gave up, or that its lease ended.
-    pub(crate) fn end(&self, request: usize, how: &'static str) {
+    fn end(&self, request: usize, how: &'static str) {
         let now = (self.time)();
         let mut entries = self.entries.lock();
         let ended = entries.open.remove(&request);
@@ -139,7 +150,9 @@ impl<K> Log<K> {
         // As in `begin`.
         drop(gone);
     }
+}
 
+impl<K> Log<K> {
     /// Notes that a write was refused because of its token.
     pub(crate) fn refuse(&self, key: K, token: Token) {
         let (now, what) = ((self.time)(), What::Refused(token));

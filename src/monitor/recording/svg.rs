@@ -50,6 +50,7 @@ const HATCH: &str = "<defs><pattern id=\"lh-hatch\" width=\"6\" height=\"6\" pat
     patternTransform=\"rotate(45)\"><line class=\"lh-hatch\" y2=\"6\" stroke-width=\"3\"/></pattern></defs>";
 
 /// Writes a timeline as a picture, with colours for light and dark pages.
+#[inline]
 pub(crate) fn write(timeline: &Timeline) -> String {
     let names = timeline.lanes.iter().map(|lane| lane.name.chars().count());
     let left = 26.0 + CHARACTER * names.max().unwrap_or(0).min(NAME) as f64;
@@ -119,12 +120,14 @@ impl Picture {
     }
 
     /// Returns the colour of a holder. The first eight differ.
+    #[inline]
     fn colour(&mut self, holder: &str) -> usize {
         let next = self.colours.len() % HOLDERS.len();
         *self.colours.entry(holder.to_owned()).or_insert(next)
     }
 
     /// Draws what happened to a resource: its leases with their labels, and the requests that waited.
+    #[inline]
     fn lane(&mut self, lane: &Lane) {
         let y = self.y;
         self.text("lh-ink", Anchor::Start, (12.0, y + 17.0), &shortened(&lane.name, NAME));
@@ -141,6 +144,7 @@ impl Picture {
         self.y += 12.0;
     }
 
+    #[inline]
     fn lease(&mut self, lease: &Span, y: f64) {
         let (from, until) = (self.x(lease.from), self.x(lease.until));
         let (width, colour) = ((until - from).max(1.0), self.colour(&lease.holder));
@@ -175,6 +179,7 @@ impl Picture {
     }
 
     /// Says which leases were lost, and which writes were refused. A label for which there is no room is left out.
+    #[inline]
     fn labels(&mut self, lane: &Lane) {
         let lost = lane
             .leases
@@ -199,6 +204,7 @@ impl Picture {
         }
     }
 
+    #[inline]
     fn wait(&mut self, wait: &Span) {
         let (from, until, y) = (self.x(wait.from), self.x(wait.until), self.y + 8.0);
         self.add(format_args!("<path class=\"lh-wait\" d=\"M{from:.1} {y:.1}H{until:.1}\"/>"));
@@ -210,6 +216,7 @@ impl Picture {
     }
 
     /// Explains the signs that are in the picture.
+    #[inline]
     fn legend(&mut self, timeline: &Timeline) {
         let mut leases = timeline.lanes.iter().flat_map(|lane| &lane.leases).flatten();
         let mut notes = vec![format!("from {}", timeline.clock(Duration::ZERO))];
@@ -224,6 +231,7 @@ impl Picture {
     }
 
     /// Draws the times, with lines down to `bottom`.
+    #[inline]
     fn axis(&mut self, timeline: &Timeline, bottom: f64) {
         for (at, label) in timeline.ticks() {
             let x = self.x(at);

@@ -1,8 +1,9 @@
 //! A recording, arranged for a reader: one lane for each resource.
 
+use core::cmp::Reverse;
 use core::fmt;
 use core::time::Duration;
-use std::collections::{BTreeSet, HashMap};
+use std::collections::{BinaryHeap, HashMap};
 use std::time::{SystemTime, UNIX_EPOCH};
 
 use crate::id::Token;
@@ -144,16 +145,16 @@ impl Lane {
 /// Puts each span into the first row that is free when it begins. The spans are sorted by their beginnings.
 fn rows(spans: Vec<Span>) -> Vec<Vec<Span>> {
     let mut rows: Vec<Vec<Span>> = Vec::new();
-    let (mut free, mut busy_until) = (BTreeSet::new(), BTreeSet::new());
+    let (mut free, mut busy_until) = (BinaryHeap::new(), BinaryHeap::new());
     for span in spans {
-        while busy_until.first().is_some_and(|&(until, _)| until <= span.from) {
-            free.extend(busy_until.pop_first().map(|(_, row)| row));
+        while busy_until.peek().is_some_and(|&Reverse((until, _))| until <= span.from) {
+            free.extend(busy_until.pop().map(|Reverse((_, row))| Reverse(row)));
         }
-        let row = free.pop_first().unwrap_or_else(|| {
+        let Reverse(row) = free.pop().unwrap_or_else(|| {
             rows.push(Vec::new());
-            rows.len() - 1
+            Reverse(rows.len() - 1)
         });
-        busy_until.insert((span.until, row));
+        busy_until.push(Reverse((span.until, row)));
         rows[row].push(span);
     }
     rows
@@ -218,6 +219,7 @@ fn utc(time: SystemTime) -> String {
 mod tests {
     use super::*;
     use crate::monitor::recording::log::Log;
+    use crate::monitor::recording::log::Record;
 
     #[test]
     fn dates_are_those_of_the_calendar() {

@@ -6,6 +6,7 @@ use crate::monitor::recording::timeline::{Lane, Span, Timeline};
 
 /// Writes a timeline as trace events. Each resource is a thread of the trace, and the requests that waited for it are
 /// in further threads below.
+#[inline]
 pub(crate) fn write(timeline: &Timeline) -> String {
     let mut events = vec![event("M", "process_name", 0, r#""args":{"name":"leases"}"#)];
     if timeline.dropped > 0 {
@@ -37,6 +38,7 @@ fn event(phase: &str, name: &str, thread: usize, rest: &str) -> String {
     format!(r#"{{"ph":"{phase}","name":{},"pid":1,"tid":{thread},{rest}}}"#, quoted(name))
 }
 
+#[inline]
 fn span_event(timeline: &Timeline, thread: usize, span: &Span) -> String {
     let (from, length) = (span.from.as_micros(), (span.until - span.from).as_micros());
     let at = timeline.clock(span.from);

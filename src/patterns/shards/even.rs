@@ -21,6 +21,7 @@ impl Homes {
     }
 
     /// Returns the owner of each shard. `present` has the places that are taken, in ascending order.
+    #[inline]
     pub(super) fn owners(&mut self, present: &[usize]) -> Vec<Option<usize>> {
         let mut owners = vec![None; self.shards];
         let Some(highest) = present.last() else { return owners };
@@ -48,6 +49,7 @@ impl Homes {
     }
 
     /// Adds or removes places. Removing one undoes its addition exactly, so the result does not depend on history.
+    #[inline]
     fn resize(&mut self, places: usize) {
         let shards = self.shards;
         let share = |place: usize, places: usize| (shards - place).div_ceil(places);

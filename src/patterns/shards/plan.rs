@@ -89,6 +89,7 @@ impl Plan {
     }
 
     /// Takes a free place. Returns the shards that move.
+    #[inline]
     pub(super) fn take(&mut self, place: usize) -> Vec<Move> {
         self.taken.resize(self.taken.len().max(place + 1), false);
         self.taken[place] = true;
@@ -108,6 +109,7 @@ impl Plan {
     }
 
     /// Gives up a place. Returns the shards that move.
+    #[inline]
     pub(super) fn leave(&mut self, place: usize) -> Vec<Move> {
         self.taken[place] = false;
         if let Some(moves) = self.even_moves() {
@@ -122,6 +124,7 @@ impl Plan {
     }
 
     /// Returns the moves that restore the even plan, or `None` for the default plan.
+    #[inline]
     fn even_moves(&mut self) -> Option<Vec<Move>> {
         let present = self.homes.is_some().then(|| self.present())?;
         let owners = self.homes.as_mut()?.owners(&present).into_iter().enumerate();
@@ -141,6 +144,7 @@ impl Plan {
     }
 
     /// Chooses the seed of the next place: that with which the shares are most equal if all places are taken.
+    #[inline]
     fn add_seed(&mut self) {
         let place = self.seeds.len();
         let tries = (WEIGHTS / self.owners.len() as u64).clamp(1, TRIES);

@@ -42,7 +42,7 @@ pub(crate) struct Shortcut<K> {
     /// If there are many pages: a bit for each, which is set when the page is replaced.
     replaced: Arc<[AtomicU64]>,
     /// If there are few pages: each of them. Null while a page is being replaced, and after it was split.
-    entries: Arc<[AtomicPtr<Page<K>>]>,
+    entries: Arc<[AtomicPtr<()>]>,
 }
 
 impl<K> Clone for Shortcut<K> {
@@ -56,13 +56,11 @@ unsafe impl<K: Send + Sync> Send for Shortcut<K> {}
 // SAFETY: the fields of pages are atomics, and only threads that have the table look at them.
 unsafe impl<K: Send + Sync> Sync for Shortcut<K> {}
 
-impl<K> Shortcut<K> {
-    /// Makes a shortcut to the pages of a new table, in the order of their hashes. If there are many and they do not
-    /// lie one behind the other, they count as replaced.
-    pub(crate) fn new(pages: &[NonNull<Page<K>>], shard_bits: u32) -> Self {
+impl Shortcut<()> {
+    /// Does the work of [`new`](Self::new), which only compares addresses, once for all key types.
+    fn erased(pages: &[NonNull<Page<()>>], shard_bits: u32) -> Self {
         let (first, depth) = (pages[0], pages.len().ilog2().max(1));
-        let distance =
-            |a: NonNull<Page<K>>, b: NonNull<Page<K>>| b.addr().get().wrapping_sub(a.addr().get());
+        let distance = |a: NonNull<_>, b: NonNull<_>| b.addr().get().wrapping_sub(a.addr().get());
         let stride = pages.get(1).map_or(0, |&second| distance(first, second));
         let is_run = u32::try_from(stride).is_ok()
             && pages.windows(2).all(|two| distance(two[0], two[1]) == stride);
@@ -70,7 +68,7 @@ impl<K> Shortcut<K> {
         let is_many = depth >= DEPTH_MANY;
         let bits = if is_many { pages.len() / 64 } else { 0 };
         let entries = if is_many { 0 } else { 1 << depth };
-        let entry = |index: usize| AtomicPtr::new(pages[index % pages.len()].as_ptr());
+        let entry = |index: usize| AtomicPtr::new(pages[index % pages.len()].as_ptr().cast());
         Self {
             depth,
             shard_bits,
@@ -79,6 +77,17 @@ impl<K> Shortcut<K> {
             replaced: (0..bits).map(|_| AtomicU64::new(all)).collect(),
             entries: (0..entries).map(entry).collect(),
         }
+    }
+}
+
+impl<K> Shortcut<K> {
+    /// Makes a shortcut to the pages of a new table, in the order of their hashes. If there are many and they do not
+    /// lie one behind the other, they count as replaced.
+    pub(crate) fn new(pages: &[NonNull<Page<K>>], shard_bits: u32) -> Self {
+        let erased: Vec<_> = pages.iter().map(|page| page.cast()).collect();
+        let Shortcut { depth, first, stride, replaced, entries, .. } =
+            Shortcut::erased(&erased, shard_bits);
+        Self { depth, shard_bits, first: first.cast(), stride, replaced, entries }
     }
 
     /// Returns a page of the table, which is most likely that of the hash. If it may not be in the cache, also
@@ -98,7 +107,7 @@ impl<K> Shortcut<K> {
         // SAFETY: if there are few pages, they have `1 << depth` entries, and the index has `depth` bits.
         let entry = unsafe { self.entries.get_unchecked(index) };
         // Acquire: pairs with `resume`, so that this thread sees the page's memory initialised.
-        NonNull::new(entry.load(Ordering::Acquire))
+        NonNull::new(entry.load(Ordering::Acquire).cast())
     }
 
     #[inline(always)]
@@ -153,7 +162,7 @@ impl<K> Shortcut<K> {
             loop {
                 // AcqRel: Release hands over the page's memory, and the entry that `newest` has read. Acquire, so that
                 // a thread that stores after another one finds, when it asks again, at least what that one found.
-                self.entries[index].swap(page, Ordering::AcqRel);
+                self.entries[index].swap(page.cast(), Ordering::AcqRel);
                 let found = newest();
                 if found == page {
                     break;

@@ -4,6 +4,7 @@ use core::hash::BuildHasher;
 
 use crate::clock::Clock;
 use crate::events::ended::{Causes, EndEvent};
+use crate::events::hub::Listener;
 use crate::expiry::sweeper::Sweeper;
 use crate::store::key::Key;
 use crate::sync::std_arc::Arc;
@@ -60,7 +61,7 @@ impl<K: Key, S: BuildHasher, C: Clock> Builder<K, S, C> {
     /// # Ok::<(), Box<dyn std::error::Error>>(())
     /// ```
     pub fn listener(mut self, listener: impl Fn(&EndEvent<K>) + Send + Sync + 'static) -> Self {
-        self.expiry.listener = Some(Arc::new(listener));
+        self.expiry.listener = Some(Listener::new(Arc::new(listener)));
         self
     }
 

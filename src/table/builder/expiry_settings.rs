@@ -5,7 +5,7 @@ use core::time::Duration;
 
 use crate::clock::TickRate;
 use crate::events::ended::Causes;
-use crate::events::hub::{Hub, Listener};
+use crate::events::hub::Listener;
 use crate::expiry::sweeper::Sweeper;
 use crate::store::memory::grant_times::PageLayout;
 use crate::sync::alarm::Alarm;
@@ -54,8 +54,10 @@ impl<K> fmt::Debug for Expiry<K> {
 }
 
 /// The parts of a table that these settings make.
-pub(crate) struct ExpiryParts<K> {
-    pub(crate) events: Hub<K>,
+pub(crate) struct ExpiryParts {
+    pub(crate) causes: Causes,
+    /// Whether the table stores when leases are granted.
+    pub(crate) is_timed: bool,
     pub(crate) alarm: Arc<Alarm>,
     pub(crate) interval_ticks: u64,
     pub(crate) nap_ticks: u64,
@@ -67,17 +69,20 @@ pub(crate) struct ExpiryParts<K> {
     pub(crate) is_shared: bool,
 }
 
-impl<K> ExpiryParts<K> {
-    /// Returns the layout of the table's pages. It depends on whether the table stores when leases are granted.
+impl ExpiryParts {
+    /// Returns the layout of the table's pages.
     pub(crate) fn layout(&self) -> PageLayout {
-        if self.events.is_timed() { PageLayout::Timed } else { PageLayout::Plain }
+        if self.is_timed { PageLayout::Timed } else { PageLayout::Plain }
     }
-}
 
-impl<K> Expiry<K> {
-    /// Checks the settings, and makes the parts of the table.
-    pub(crate) fn into_parts(self, rate: TickRate) -> Result<ExpiryParts<K>, BuildError> {
-        let Self { causes, listener, sweeper, by_hand } = self;
+    /// Checks the settings of an [`Expiry`], and makes the parts of the table.
+    pub(crate) fn new(
+        causes: Option<Causes>,
+        has_listener: bool,
+        sweeper: Option<Sweeper>,
+        by_hand: bool,
+        rate: TickRate,
+    ) -> Result<Self, BuildError> {
         if by_hand && sweeper.is_some() {
             return Err(BuildError::SweeperByHand);
         }
@@ -85,20 +90,21 @@ impl<K> Expiry<K> {
             return Err(BuildError::NoCauses);
         }
         // The listener is called by sweeps.
-        let starts_with_table = sweeper.is_some() || listener.is_some() && !by_hand;
-        let is_shared = sweeper.is_none() && listener.is_none();
+        let starts_with_table = sweeper.is_some() || has_listener && !by_hand;
+        let is_shared = sweeper.is_none() && !has_listener;
         let sweeper = (!by_hand).then(|| sweeper.unwrap_or_default());
         if sweeper.as_ref().is_some_and(|sweeper| sweeper.name.contains('\0')) {
             return Err(BuildError::SweeperName);
         }
-        let is_timed = causes.is_some() || listener.is_some();
+        let is_timed = causes.is_some() || has_listener;
         let causes = causes.unwrap_or(Causes::ALL);
         let interval = sweeper.clone().unwrap_or_default().interval;
         // At least one tick, so that the sweeper's thread sleeps, unless the interval is zero.
         let interval_ticks = rate.ticks_floor(interval).max(u64::from(!interval.is_zero()));
         let alarm = Arc::new(Alarm::new(interval_ticks));
-        Ok(ExpiryParts {
-            events: Hub::new(causes, is_timed, listener, rate, alarm.clone()),
+        Ok(Self {
+            causes,
+            is_timed,
             alarm,
             interval_ticks,
             // A model has no time: there it sleeps until it is woken.

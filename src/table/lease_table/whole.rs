@@ -141,7 +141,7 @@ impl<K: Key, S: BuildHasher, C: Clock> LeaseTable<K, S, C> {
     /// ```
     #[must_use]
     pub fn stats(&self) -> Stats {
-        self.engine.read_stats()
+        Stats { longest_held: self.engine.longest_held(), ..self.engine.read_stats() }
     }
 
     /// Returns the id of the table. Each of its [`Grant`](crate::table::Grant)s has this id.

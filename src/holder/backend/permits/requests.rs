@@ -7,7 +7,6 @@ use core::any::Any;
 use core::mem::{self, MaybeUninit};
 use core::task::Waker;
 use core::time::Duration;
-use std::collections::HashMap;
 
 use super::pools::{Address, PoolKey};
 use super::shard::{Outcome, Request, Seating, Shard};
@@ -18,9 +17,9 @@ use crate::holder::backend::revoked::{end_of, end_of_unheld};
 use crate::holder::error::{AcquireError, RevokeError, Unreachable};
 use crate::holder::grant::{Grant, Seat};
 use crate::holder::reply::Reply;
-use crate::holder::role::{Mode, Role};
+use crate::holder::role::Role;
 use crate::holder::short::index::Spot;
-use crate::holder::state::backend::{Backend, Options, Owners, Place, Queue, Queues, Source, Turn};
+use crate::holder::state::backend::{Backend, Options, Owners, Place, Queue, Source, Turn};
 use crate::holder::state::{LeasesState, Tenure};
 use crate::holder::time::base::Timebase;
 use crate::monitor::stats::Stats;
@@ -229,17 +228,6 @@ impl<K: Key> Backend<K> for LocalSlots<K> {
             waiters,
         };
         queues.map(own_key).collect()
-    }
-
-    fn list_waiters(&self, leases: &LeasesState<K>, holdings: Queues<'_, '_, K>) {
-        let by_key = self.queues().into_iter().map(|it| ((it.key, it.needs_one), it.waiters));
-        let mut queues: HashMap<_, _> = by_key.collect();
-        for (key, mode, waiting) in holdings.filter(|(_, mode, _)| *mode != Mode::Plain) {
-            let waiters = queues.remove(&(key.clone(), matches!(mode, Mode::Permit { .. })));
-            let requests = waiters.into_iter().flatten().filter_map(|id| leases.tenure(id));
-            *waiting =
-                requests.filter(|it| it.key == *key).map(|it| it.holder.name.to_shared()).collect();
-        }
     }
 
     fn owners(&self, leases: &LeasesState<K>, key: &K) -> Reply<Result<Owners, Unreachable>> {
