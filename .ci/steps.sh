@@ -4,8 +4,8 @@
 export CARGO_TERM_COLOR=never RUST_BACKTRACE=1
 
 usage() {
-    echo "usage: $0 [--keep-going] [--skip STEP]... [STEP]..."
-    echo "Runs all steps by default, and installs missing tools. See CONTRIBUTING.md."
+    echo "usage: $0 [--list] [--keep-going] [--install] [--skip STEP]... [STEP]..."
+    echo "Runs all steps by default. --install allows installing system packages. See CONTRIBUTING.md."
     echo "steps: ${steps[*]}"
 }
 
@@ -56,6 +56,8 @@ main() {
     while (($#)); do
         case $1 in
             -h | --help) usage; return ;;
+            --list) printf '%s\n' "${steps[@]}"; return ;;
+            --install) export LEASEHOLD_INSTALL=1 ;;
             --keep-going) keep_going=true ;;
             --skip) require_step "${2-}"; skipped+="$2 "; shift ;;
             *) require_step "$1"; chosen+=("$1") ;;

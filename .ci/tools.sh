@@ -2,13 +2,21 @@
 # shellcheck shell=bash disable=SC2154
 cache=${LEASEHOLD_TOOLS:-${XDG_CACHE_HOME:-$HOME/.cache}/leasehold}
 
-# Only downloads have a timeout: an interrupted installation leaves the packages unusable. Steps take turns.
+# Installs system packages in CI or with `--install`, and otherwise names them. Steps take turns.
 apt_install() (
+    if [[ ${CI:-false} == false && ${LEASEHOLD_INSTALL-} != 1 ]]; then
+        echo "This step needs these system packages (by their Debian names): $*" >&2
+        echo "Install them, or pass --install to have apt-get do it." >&2
+        exit 1
+    fi
+    local as_root=(env)
+    ((EUID == 0)) || as_root=(sudo env)
     exec 9>"$scratch/apt.lock"
     flock 9
-    timeout 300 apt-get update
-    timeout 600 apt-get install --yes --download-only "$@"
-    DEBIAN_FRONTEND=noninteractive apt-get install --yes "$@" </dev/null 9>&-
+    # Only downloads have a timeout: an interrupted installation leaves the packages unusable.
+    "${as_root[@]}" timeout 300 apt-get update
+    "${as_root[@]}" timeout 600 apt-get install --yes --no-install-recommends --download-only "$@"
+    "${as_root[@]}" DEBIAN_FRONTEND=noninteractive apt-get install --yes --no-install-recommends "$@" </dev/null 9>&-
 )
 
 # The feature `native-tls` links to OpenSSL.
@@ -36,6 +44,15 @@ need_cargo_tool() {
     PATH=$root/bin:$PATH
 }
 
+# need_prebuilt_tool NAME VERSION: like `need_cargo_tool`, but from conda-forge if there is micromamba.
+need_prebuilt_tool() {
+    local root=$cache/$1-$2
+    if [[ ! -x $root/bin/$1 ]] && command -v micromamba; then
+        micromamba create --quiet --yes --prefix "$root" -c conda-forge "$1=$2"
+    fi
+    need_cargo_tool "$@"
+}
+
 # need_rust VERSION: puts that toolchain first in the path, from conda-forge if there is micromamba, or from rustup.
 need_rust() {
     local root=$cache/rust-$1
@@ -58,6 +75,24 @@ need_rust_src() {
     root=$cache/rust-src-$version
     [[ -x $root/bin/rustc ]] || micromamba create --quiet --yes --prefix "$root" -c conda-forge rust{,-src}="$version"
     PATH=$root/bin:$PATH
+}
+
+# need_target TARGET: makes sure that the toolchain has that standard library. conda-forge has fewer targets for the
+# latest Rust, so there this switches to an earlier one.
+need_target() {
+    local version=1.94.0 root
+    command -v micromamba || { rustup target add "$1"; return; }
+    root=$cache/rust-$version-$1
+    [[ -x $root/bin/rustc ]] ||
+        micromamba create --quiet --yes --prefix "$root" -c conda-forge {rust,"rust-std-$1"}=$version
+    PATH=$root/bin:$PATH
+}
+
+# readme_program README DIR: makes the README's first example the program of a package that lacks only its manifest.
+readme_program() {
+    mkdir -p "$2/src"
+    cp Cargo.lock "$2"
+    awk '/^```/ && inside { exit } inside; /^```rust$/ { inside = 1 }' "$1" >"$2/src/main.rs"
 }
 
 # with_cfg tiny|loom|shuttle COMMAND ARGS...: runs cargo on that build of the library.

@@ -1,5 +1,6 @@
 //! Runs a test in a child process.
 
+use std::ffi::OsStr;
 use std::process::Command;
 use std::{env, thread};
 
@@ -26,7 +27,12 @@ pub fn is_child() -> bool {
 pub fn this_test() -> Command {
     let thread = thread::current();
     let name = thread.name().expect("the harness names each thread after its test");
-    let mut command = Command::new(env::current_exe().unwrap());
+    // Cargo does not tell a test by which emulator it is run.
+    let runner = env::var("LEASEHOLD_RUNNER").unwrap_or_default();
+    let program = env::current_exe().unwrap();
+    let mut words = runner.split_whitespace().map(OsStr::new).chain([program.as_os_str()]);
+    let mut command = Command::new(words.next().unwrap());
+    command.args(words);
     command.args(["--exact", name, "--nocapture"]).env(CHILD, "1");
     command
 }

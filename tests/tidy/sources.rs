@@ -79,6 +79,6 @@ pub(crate) fn pages() -> Vec<Source> {
 
 /// Returns the pages, and the documents in the root folder.
 pub(crate) fn documents() -> impl Iterator<Item = Source> {
-    let at_root = ["README.md", "CHANGELOG.md", "CONTRIBUTING.md"].map(Source::read);
+    let at_root = ["README.md", "CHANGELOG.md", "CONTRIBUTING.md", "SECURITY.md"].map(Source::read);
     pages().into_iter().chain(at_root)
 }

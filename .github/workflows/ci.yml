@@ -1,0 +1,76 @@
+name: CI
+
+on:
+  push:
+    branches: [main]
+  pull_request:
+
+permissions:
+  contents: read
+
+concurrency:
+  group: ${{ github.workflow }}-${{ github.ref }}
+  cancel-in-progress: ${{ github.event_name == 'pull_request' }}
+
+defaults:
+  run:
+    shell: bash
+
+jobs:
+  plan:
+    runs-on: ubuntu-24.04
+    timeout-minutes: 5
+    outputs:
+      steps: ${{ steps.plan.outputs.steps }}
+      rust: ${{ steps.plan.outputs.rust }}
+    steps:
+      - uses: actions/checkout@v4
+      # The limits on instructions and build cost hold for one compiler.
+      - id: plan
+        run: |
+          echo "steps=$(bash .ci/run --list | jq --raw-input --null-input --compact-output '[inputs]')" >>"$GITHUB_OUTPUT"
+          echo "rust=$(awk '$1 == "compiler" { print $3 }' benches/instructions.limits)" >>"$GITHUB_OUTPUT"
+
+  gate:
+    name: ${{ matrix.step }}
+    needs: plan
+    runs-on: ubuntu-24.04
+    timeout-minutes: 45
+    strategy:
+      fail-fast: false
+      matrix:
+        step: ${{ fromJSON(needs.plan.outputs.steps) }}
+    env:
+      RUST: ${{ needs.plan.outputs.rust }}
+      STEP: ${{ matrix.step }}
+    steps:
+      # `semver` and `postgres` compare with earlier commits.
+      - uses: actions/checkout@v4
+        with:
+          fetch-depth: 0
+      - if: matrix.step == 'semver' || matrix.step == 'deny'
+        uses: actions/cache@v4
+        with:
+          path: ~/.cache/leasehold
+          key: tools-${{ matrix.step }}-${{ hashFiles('.ci/run') }}
+      - run: |
+          rustup toolchain install --profile minimal --component clippy,rustfmt "$RUST"
+          rustup default "$RUST"
+      - run: bash .ci/run "$STEP"
+
+  platforms:
+    name: test on ${{ matrix.os }}
+    runs-on: ${{ matrix.os }}
+    timeout-minutes: 45
+    strategy:
+      fail-fast: false
+      matrix:
+        os: [ubuntu-24.04-arm, macos-latest, windows-latest]
+    steps:
+      # Tests compare text with files of the repository.
+      - run: git config --global core.autocrlf false
+      - uses: actions/checkout@v4
+      - run: |
+          rustup toolchain install --profile minimal --no-self-update stable
+          rustup default stable
+      - run: cargo test --locked --no-fail-fast
