@@ -5,6 +5,7 @@ use std::task::{Context, Waker};
 use std::time::Duration;
 
 use leasehold::clock::ManualClock;
+use leasehold::flights::{Join, Turn};
 use leasehold::table::LeaseTable;
 use leasehold::{Flights, LeasedMap, Leases};
 use loom::thread;
@@ -51,5 +52,61 @@ fn followers_against_a_dropped_leader() {
             flights.is_empty() && leases.holder("ann", TERM).acquire(1).if_free().wait().is_ok()
         );
         outcomes.reach(if results.0 == results.1 { "one fill" } else { "two fills" });
+    });
+}
+
+/// A leader finishes while another thread invalidates the key and joins. That caller leads, and never gets the old result.
+#[test]
+fn a_finish_against_an_invalidation() {
+    explore(2, &["at once", "after a wait"], |outcomes| {
+        let flights = Flights::new(&leases(), "fetcher", TERM);
+        let Ok(Join::Leader(stale)) = flights.join(1) else { panic!("the key is free") };
+        let finisher = thread::spawn(move || stale.finish(1));
+        flights.forget(&1);
+        let (outcome, fresh) = match flights.join(1).unwrap() {
+            Join::Leader(leader) => ("at once", leader),
+            Join::Follower(follower) => match follower.wait().unwrap() {
+                Turn::Leader(leader) => ("after a wait", leader),
+                Turn::Done(_) => panic!("a stale result"),
+            },
+        };
+        assert_eq!((finisher.join().unwrap(), fresh.finish(2), flights.len()), (1, 2, 0));
+        outcomes.reach(outcome);
+    });
+}
+
+/// A leader whose lease was taken finishes while a follower takes over. The two agree on the result.
+#[test]
+fn a_late_finish_against_a_takeover() {
+    explore(2, &["the late result", "the successor's"], |outcomes| {
+        let leases = leases();
+        let flights = Flights::new(&leases, "fetcher", TERM);
+        let Ok(Join::Leader(late)) = flights.join(1) else { panic!("the key is free") };
+        let next = flights.join(1).unwrap();
+        drop(leases.holder("fetcher", TERM).reacquire(1).wait().unwrap());
+        let finisher = thread::spawn(move || late.finish(1));
+        let result = next.run(async |_| 2).wait().unwrap();
+        assert_eq!((finisher.join().unwrap(), flights.len()), (result, 0));
+        outcomes.reach(if result == 1 { "the late result" } else { "the successor's" });
+    });
+}
+
+/// Two threads update the same two keys, in opposite orders. They neither deadlock nor see half an update.
+#[test]
+fn updates_of_two_keys_in_opposite_orders() {
+    explore(2, &["first", "second"], |outcomes| {
+        let map = LeasedMap::new(&leases()).max_wait(Duration::MAX);
+        let both = map.leases().holder("ann", TERM).acquire_array([1, 2]).wait().unwrap();
+        let (both, shared) = (std::sync::Arc::new(both), map.clone());
+        let increment = |[one, other]: [&mut Option<u8>; 2]| {
+            assert_eq!(one, other);
+            *one = Some(one.unwrap_or(0) + 1);
+            std::mem::replace(other, *one)
+        };
+        let theirs = both.clone();
+        let other = thread::spawn(move || shared.update_array([&theirs[1], &theirs[0]], increment));
+        let before = map.update_array(both.each_ref(), increment).unwrap();
+        assert_ne!(other.join().unwrap(), Ok(before));
+        outcomes.reach(if before.is_none() { "first" } else { "second" });
     });
 }

@@ -3,27 +3,18 @@
 //! Each step changes the [`Flight`] under its lock. Between the steps, without a lock, the caller polls the flight's
 //! request and runs user code. Only joining hashes and compares the key, so leaving cannot fail.
 
-use core::cell::RefCell;
 use core::future::Future;
 use core::mem;
 use core::pin::Pin;
 use core::task::{Context, Poll, Waker};
 use std::borrow::Cow;
 
+use super::cycles::{NestedWait, Node};
 use super::flight::{Deferred, Flight, Request};
 use super::shared::{FlightId, Shared};
 use crate::holder::{Acquire, AcquireError, Cause, Lease, Leases, Watch};
 use crate::store::key::Key;
-use crate::sync::locals;
 use crate::sync::std_arc::Arc;
-
-/// A flight among those of all `Flights`.
-type Identity = (usize, FlightId);
-
-locals! {
-    /// The flights whose fills this thread is polling, one inside the other.
-    static FILLING: RefCell<Vec<Identity>> = RefCell::new(Vec::new());
-}
 
 /// How a follower's wait ends.
 pub(super) enum Outcome<K: Key, T> {
@@ -56,6 +47,7 @@ pub(super) struct Caller<'a, K: Key, T> {
     id: FlightId,
     seat: usize,
     part: Part,
+    nested: Option<NestedWait>,
 }
 
 impl<'a, K: Key, T: Send + Sync + 'static> Caller<'a, K, T> {
@@ -85,15 +77,16 @@ impl<'a, K: Key, T: Send + Sync + 'static> Caller<'a, K, T> {
             }
         };
         let part = if request.is_some() { Part::Polls } else { Part::Follows };
-        let mut caller = Self { shared, key, id, seat, part };
+        let mut caller = Self { shared, key, id, seat, part, nested: None };
         let lease = request.map_or(Ok(None), |request| caller.advance(request))?;
         Ok((caller, lease))
     }
 
     /// Waits for the flight's result or for the lease.
     pub(super) fn poll_turn(&mut self, waker: &Waker) -> Poll<Result<Outcome<K, T>, AcquireError>> {
-        self.check_nesting()?;
-        let (seat, waker) = (self.seat, waker.clone());
+        self.nested = None;
+        let (seat, nested) = (self.seat, NestedWait::new(waker));
+        let waker = nested.as_ref().map_or_else(|| waker.clone(), NestedWait::waker);
         let polled = self.update(|flight, part, deferred| {
             if let Some(result) = flight.poll(seat, waker, deferred) {
                 *part = Part::Left;
@@ -106,8 +99,15 @@ impl<'a, K: Key, T: Send + Sync + 'static> Caller<'a, K, T> {
             Ok(Some(request)) => self.advance(request)?,
             Ok(None) => None,
         };
+        if let Some(lease) = lease {
+            return Poll::Ready(Ok(Outcome::Lead(lease)));
+        }
+        if nested.as_ref().is_some_and(|nested| nested.closes_cycle(self.node())) {
+            return Poll::Ready(Err(AcquireError::Deadlock));
+        }
         // If a result has come meanwhile, it has woken the waker.
-        lease.map_or(Poll::Pending, |lease| Poll::Ready(Ok(Outcome::Lead(lease))))
+        self.nested = nested;
+        Poll::Pending
     }
 
     /// Polls the request that this caller has taken, and puts it back. Returns the lease if the caller leads now.
@@ -233,28 +233,8 @@ impl<K: Key, T> Caller<'_, K, T> {
         self.shared.update(self.id, change).expect("a flight outlives its callers")
     }
 
-    fn identity(&self) -> Identity {
+    pub(super) fn node(&self) -> Node {
         (Arc::as_ptr(&self.shared).addr(), self.id)
-    }
-
-    /// Fails if this thread is inside a fill of the same flight. The caller would wait for that fill to expire, and then
-    /// run the next one inside it, without end.
-    pub(super) fn check_nesting(&self) -> Result<(), AcquireError> {
-        let is_nested = FILLING.try_with(|filling| filling.borrow().contains(&self.identity()));
-        if is_nested.unwrap_or(false) { Err(AcquireError::Deadlock) } else { Ok(()) }
-    }
-
-    /// Calls `poll`, which polls this leader's fill.
-    pub(super) fn filling<R>(&self, poll: impl FnOnce() -> R) -> R {
-        struct Exit;
-        impl Drop for Exit {
-            fn drop(&mut self) {
-                _ = FILLING.try_with(|filling| filling.borrow_mut().pop());
-            }
-        }
-        _ = FILLING.try_with(|filling| filling.borrow_mut().push(self.identity()));
-        let _exit = Exit;
-        poll()
     }
 }
 

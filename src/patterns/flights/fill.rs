@@ -5,6 +5,7 @@ use core::pin::{Pin, pin};
 use core::task::{Context, Poll};
 
 use super::caller::{Caller, Late, Outcome};
+use super::cycles::{filling, is_filling};
 use crate::holder::{AcquireError, Cause, Ended, Lease, Listener, Phase, Timer};
 use crate::store::key::Key;
 use crate::sync::std_arc::Arc;
@@ -16,16 +17,20 @@ pub(super) async fn complete<'a, K: Key, T: Clone + Send + Sync + 'static>(
 ) -> Result<T, AcquireError> {
     let (mut caller, lease) = join()?;
     let mut lease = match lease {
-        Some(lease) => caller.check_nesting().map(|()| lease)?,
+        Some(lease) => lease,
         None => match poll_fn(|cx| caller.poll_turn(cx.waker())).await? {
             Outcome::Lead(lease) => lease,
             Outcome::Done(result) => return Ok(Arc::unwrap_or_clone(result)),
         },
     };
+    // The lease of the outer fill has expired. Without this check, fills would nest until the stack overflows.
+    if is_filling(caller.node()) {
+        return Err(AcquireError::Deadlock);
+    }
     let filled = {
         let (mut fill, mut stop) = (pin!(fill(&mut lease)), None);
         let first = poll_fn(|cx| {
-            if let Poll::Ready(value) = caller.filling(|| fill.as_mut().poll(cx)) {
+            if let Poll::Ready(value) = filling(caller.node(), || fill.as_mut().poll(cx)) {
                 return Poll::Ready(Ok(value));
             }
             if let Poll::Ready(result) = caller.poll_result(cx.waker()) {

@@ -142,7 +142,7 @@ impl<K: Key, T: Clone + Send + Sync + 'static> Follower<K, T> {
     ///
     /// # Errors
     ///
-    /// Fails if the [timeout](Self::timeout) passes, if it is called from a fill of the same key, or if the lease cannot
+    /// Fails if the [timeout](Self::timeout) passes, if fills would wait for each other, or if the lease cannot
     /// be acquired, for example after [`Leases::close`](crate::Leases::close).
     pub fn wait(mut self) -> Result<Turn<K, T>, AcquireError> {
         let until = self.timeout.take_deadline();

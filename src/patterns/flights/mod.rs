@@ -5,6 +5,7 @@
 // `flight` has the state of one key and explains the protocol. `caller` is the one mechanism behind `run` and `join`.
 
 mod caller;
+mod cycles;
 mod error;
 mod fill;
 mod flight;
@@ -121,8 +122,8 @@ impl<K: Key, T: Clone + Send + Sync + 'static> Flights<K, T> {
     ///
     /// - [`TimedOut`](AcquireError::TimedOut) if the [timeout](Run::timeout) passes.
     /// - [`QueueFull`](AcquireError::QueueFull) if the flight is [full](Self::max_waiters).
-    /// - [`Deadlock`](AcquireError::Deadlock) if it is made inside a fill of the same key. Fills that wait for each other
-    ///   get this error once their leases have expired.
+    /// - [`Deadlock`](AcquireError::Deadlock) if it is made inside a fill that its own flight waits for, directly or
+    ///   through other fills. A cycle through a spawned task is not detected.
     /// - [`Closed`](AcquireError::Closed) after [`Leases::close`]. A running fill can still finish, and is dropped only
     ///   when the grace of a [revocation](Leases::revoke_all) ends.
     /// - Any other error of [acquiring](crate::Acquire::wait) the lease.

@@ -376,41 +376,52 @@ fn neither_closing_nor_revoking_alone_drops_a_slow_fill() {
 
 type Nested = Flights<u64, Result<(), AcquireError>>;
 
-/// Calls a key whose fill needs the next of `keys` keys, in a cycle.
-fn cyclic(
-    flights: &Nested,
-    key: u64,
-    keys: u64,
-) -> Pin<Box<dyn Future<Output = Result<(), AcquireError>> + '_>> {
+/// Calls one of `cycle`, whose fill needs the next.
+fn cyclic<'a>(
+    cycle: &'a [(&Nested, u64)],
+    at: usize,
+) -> Pin<Box<dyn Future<Output = Result<(), AcquireError>> + 'a>> {
     let fill = async move {
-        let mut has_yielded = false;
-        let yield_once = poll_fn(|cx| {
-            cx.waker().wake_by_ref();
-            if std::mem::replace(&mut has_yielded, true) { Poll::Ready(()) } else { Poll::Pending }
-        });
-        yield_once.await;
-        cyclic(flights, (key + 1) % keys, keys).await
+        tokio::task::yield_now().await;
+        cyclic(cycle, (at + 1) % cycle.len()).await
     };
-    Box::pin(async move { flights.run_future(key, fill).await? })
+    Box::pin(async move { cycle[at].0.run_future(cycle[at].1, fill).await? })
 }
 
 #[test]
 fn fills_that_need_themselves_or_each_other_fail() {
-    for keys in 1..=4 {
-        let world = World::new();
-        let flights = Nested::new(&world.leases, "fetcher", TERM);
-        let mut calls =
-            Vec::from_iter((0..keys).map(|key| Task::waiting(cyclic(&flights, key, keys))));
-        for _ in 0..keys {
-            for _ in 0..8 {
-                calls.retain_mut(|call| {
-                    call.run().map(|it| assert_eq!(it, Err(AcquireError::Deadlock))).is_none()
-                });
-            }
-            world.jump(RECLAIMED + TICK);
+    let worlds = [World::new(), World::new()];
+    let [one, other] = &worlds.each_ref().map(|it| Nested::new(&it.leases, "fetcher", TERM));
+    let nodes = [(one, 1), (one, 2), (other, 1), (other, 3)];
+    for (length, callers, has_expired) in (1..=4)
+        .flat_map(|n| (1..=n).flat_map(move |callers| [(n, callers, false), (n, callers, true)]))
+    {
+        let cycle = &nodes[..length];
+        let mut calls = Vec::from_iter((0..callers).map(|at| Task::waiting(cyclic(cycle, at))));
+        if has_expired {
+            worlds.iter().for_each(|world| world.jump(RECLAIMED + TICK));
         }
-        assert!(calls.is_empty() && flights.is_empty(), "{keys} keys");
+        for _ in 0..10 {
+            calls.retain_mut(|call| {
+                call.run().map(|it| assert_eq!(it, Err(AcquireError::Deadlock))).is_none()
+            });
+        }
+        assert!(calls.is_empty() && one.is_empty() && other.is_empty(), "{length}, {callers}");
     }
+}
+
+#[test]
+fn a_fill_that_has_got_what_it_waited_for_is_in_no_cycle() {
+    let source = Source::new();
+    let (flights, mut first) = (&source.flights, source.call());
+    let needs = |key, other| {
+        flights.run(key, async move |_| flights.run(other, async |_| 0).await.unwrap() + 10)
+    };
+    let mut outer = Task::waiting(needs(2, 1));
+    source.is_open.set(true);
+    assert_eq!(first.poll(), Some(Ok(1)));
+    let mut reverse = Task::waiting(needs(1, 2));
+    assert_eq!((outer.run(), reverse.run()), (Some(Ok(11)), Some(Ok(21))));
 }
 
 /// moka-rs/moka#240: a leader that was no longer polled blocked its key forever.
