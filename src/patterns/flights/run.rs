@@ -10,7 +10,8 @@ use std::borrow::Cow;
 use crate::holder::{AcquireError, Leases, Timeout, block_until};
 use crate::store::key::Key;
 
-/// A call of [`Flights::run`](super::Flights::run). Await it in a task, or [wait](Self::wait) for it in a thread.
+/// The future of [`Flights::run`](super::Flights::run) and its variants. Await it in a task, or [wait](Self::wait) for it
+/// in a thread.
 ///
 /// # Cancel safety
 ///
@@ -19,7 +20,7 @@ use crate::store::key::Key;
 /// # Panics
 ///
 /// Panics if it is polled after it was ready.
-#[must_use = "a call joins its flight when it is awaited or waited for"]
+#[must_use = "a fill runs only when its call is awaited or waited for"]
 pub struct Run<'a, K: Key, F> {
     /// Structurally pinned. `None` after the timeout.
     call: Option<F>,

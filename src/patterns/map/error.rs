@@ -15,8 +15,8 @@ pub enum ReadError {
     Hung,
 }
 
-/// The error of [`LeasedMap::update`](super::LeasedMap::update) and the other writes. No caller will see a change from
-/// the failed call.
+/// The error of [`LeasedMap::update`](super::LeasedMap::update) and the other writes. A write that fails has no visible
+/// effect on any value.
 #[derive(Clone, Debug, PartialEq, Eq)]
 #[non_exhaustive]
 pub enum UpdateError {
@@ -28,9 +28,10 @@ pub enum UpdateError {
     Hung,
     /// This call's closure hung, and the key was [reset](super::LeasedMap::reset) meanwhile.
     Reset,
-    /// The lease is not a plain lease of the map's `Leases`, so it does not exclude the map's other writers.
+    /// The lease does not exclude the map's other writers: it is from other `Leases`, or is a permit, a shared or an
+    /// exclusive lease.
     ForeignLease,
-    /// [`update_all`](super::LeasedMap::update_all) was given the same key twice.
+    /// [`update_all`](super::LeasedMap::update_all) or `update_array` was given the same key twice.
     DuplicateKey,
 }
 

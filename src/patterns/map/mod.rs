@@ -27,9 +27,11 @@ use crate::sync::std_arc::Arc;
 /// If a holder hangs, its lease expires and the next holder finds the value as it was last updated. The hung holder's
 /// later writes fail, even if the successor has not written yet or has removed the key.
 ///
-/// Values are accessed in short closures, which cannot `.await`. Do slow work between two updates, while holding the
-/// lease. No closure, and no `clone` or `drop` of a value, runs under a lock that other keys need. Keys are hashed,
-/// compared and cloned under such a lock, so their methods must not call the map.
+/// Values are accessed in short closures, which cannot `.await`. For slow work, hold the lease, [`get`](Self::get) a clone
+/// and [`insert`](Self::insert) the result. A slow closure, `clone` or `drop` of a value does not block other keys.
+///
+/// Keys are compared and cloned under a lock, so their methods must not call the map. If one of them panics, the
+/// operation has taken effect either completely or not at all.
 ///
 /// # Example
 ///
@@ -364,8 +366,8 @@ impl<K: Key, V> LeasedMap<K, V> {
 
     /// Removes the lease's key even if it is poisoned or hung, so that it can be used again.
     ///
-    /// Returns the value as a panic left it, for the caller to repair and [`insert`](Self::insert). A hung closure still
-    /// has its value, so the result is then `None`, and that closure's update will fail.
+    /// For a poisoned key, this returns the value as the panic left it, which you can repair and [`insert`](Self::insert).
+    /// For a hung key it returns `None`, because the closure still has the value. That closure's update will fail.
     ///
     /// # Errors
     ///

@@ -411,6 +411,17 @@ fn fills_that_need_themselves_or_each_other_fail() {
 }
 
 #[test]
+fn a_fill_whose_lease_has_expired_cannot_lead_its_own_flight_again() {
+    let world = World::new();
+    let flights = Nested::new(&world.leases, "fetcher", TERM);
+    let outer = flights.run(1, async |_| {
+        world.jump(RECLAIMED + TICK);
+        flights.run(1, async |_| Ok(())).wait()?
+    });
+    assert_eq!(outer.wait(), Ok(Err(AcquireError::Deadlock)));
+}
+
+#[test]
 fn a_fill_that_has_got_what_it_waited_for_is_in_no_cycle() {
     let source = Source::new();
     let (flights, mut first) = (&source.flights, source.call());
