@@ -340,7 +340,8 @@ fn a_hung_fill_fails_after_the_grace_of_a_shutdown() {
     let close = |leases: &Leases<u64>| drop(leases.close());
     let revoke_all = |leases: &Leases<u64>| drop(leases.revoke_all(grace));
     let revoke = |leases: &Leases<u64>| drop(leases.revoke(1, grace));
-    let shutdowns: [(Duration, [&dyn Fn(&Leases<u64>); 2]); 4] = [
+    type Step<'a> = &'a dyn Fn(&Leases<u64>);
+    let shutdowns: [(Duration, [Step<'_>; 2]); 4] = [
         (TICK, [&close, &revoke_all]),
         (TERM * 9, [&close, &revoke_all]),
         (TICK, [&revoke_all, &close]),
