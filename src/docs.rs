@@ -9,6 +9,7 @@
 //! | [`mistakes`] | failure modes and pitfalls |
 //! | [`metrics`] | metrics and tracing |
 //! | [`permits`] | semaphores and read-write locks |
+//! | [`pool`] | thread pool |
 //! | [`claims`] | job queue |
 //! | [`leadership`] | leader election |
 //! | [`registry`] | service discovery |
@@ -43,6 +44,7 @@ page!(terms, "../docs/terms.md");
 page!(metrics, "../docs/metrics.md");
 page!(mistakes, "../docs/mistakes.md");
 page!(permits, "../docs/permits.md");
+page!(pool, "../docs/pool.md");
 page!(claims, "../docs/claims.md");
 page!(leadership, "../docs/leadership.md");
 page!(registry, "../docs/registry.md");

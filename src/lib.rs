@@ -30,6 +30,7 @@
 //! | Observing a lease from another thread or task | [`Watch`], [`Ended`], [`Ends`] |
 //! | Rejecting late writes | [`Fenced`], [`Fence`] |
 //! | Semaphores and read-write locks | [`permits`] |
+//! | A thread pool that survives hung work | [`Pool`] |
 //! | Job queues | [`claims`], [`runner`] |
 //! | Leader election | [`leadership`] |
 //! | Service discovery | [`registry`] |
@@ -121,6 +122,7 @@ pub use monitor::pauses::PauseMonitor;
 pub use monitor::recording::Recording;
 pub use patterns::flights::{self, Flights};
 pub use patterns::map::{self, LeasedMap};
+pub use patterns::pool::{self, Pool};
 pub use patterns::{OpenError, Value, claims, leadership, reads, registry, runner, shards};
 #[cfg(leasehold_loom)]
 #[doc(hidden)]

@@ -17,6 +17,7 @@ mod measure;
 mod memory;
 mod peers;
 mod permits;
+mod pool;
 mod report;
 mod threads;
 mod timers;
@@ -65,6 +66,7 @@ const LEGEND: &str = "\
 #   resource to and fro, each time; waiters_1000: each of so many, from queueing to the end of its lease
 # claim_finish: an item claimed and finished with ten more waiting, against a send and a receive; and with a million
 #   _of_leases: with leases that others see, too
+# pool_N: a trivial closure and its result, N at a time, on eight threads
 # bytes_per_waiter: on the heap, and the future itself";
 
 fn main() -> Result<(), Box<dyn std::error::Error>> {
@@ -122,6 +124,7 @@ fn run(mut report: Report, pace: Pace, traces: &[Trace]) -> Vec<Row> {
     wheel::wheel(&mut report, pace);
     handover::handover(&mut report, pace);
     claims::claims(&mut report, pace);
+    pool::pool(&mut report, pace);
     permits::permits(&mut report, pace);
     values::values(&mut report, pace);
     let rows = keyed::keyed(&mut report, pace, traces);

@@ -85,6 +85,7 @@ impl Level {
             (name, "lockable") if name.starts_with("values_") => Self::AtMost(0.8),
             (name, "lockmap") if name.starts_with("values_") => Self::AtMost(2.5),
             (_, "async_singleflight") => Self::AtMost(1.0),
+            (_, "spawn_blocking") => Self::AtMost(1.25),
             (_, "kameo") => Self::AtMost(0.5),
             ("allocs_per_op", _) => Self::AtMost(0.0),
             ("grant_release_key64k" | "grant_release_key64k_t2", _) => Self::AtMost(1.05),

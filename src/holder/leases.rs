@@ -5,16 +5,18 @@ use core::hash::BuildHasher;
 use core::time::Duration;
 
 use super::ended::Over;
-use super::error::{AcquireError, RevokeError, Unreachable};
+use super::error::{AcquireError, Cause, RevokeError, Unreachable};
 use super::holder::Holder;
 use super::name::Name;
 use super::remote;
 use super::reply::Reply;
 use super::report::ends::Ends;
 use super::shutdown::Listener;
+use super::state::backend::Source;
 use super::state::{HolderState, LeasesState};
 use super::time::base::Timebase;
 use super::time::sleep::Sleep;
+use super::unshared::Unshared;
 use crate::clock::{BootClock, Clock, TickRate};
 use crate::grantor::Grantor;
 use crate::monitor::recording::Recording;
@@ -448,6 +450,16 @@ impl<K: Key> Leases<K> {
         C: Clock,
     {
         Self { state: table.engine().unshared_leases() }
+    }
+
+    /// Returns [unshared](Self::unshared) leases on the table of these.
+    pub(crate) fn to_unshared(&self) -> Self {
+        let LeasesState { time, control, plain, .. } = &*self.state;
+        let unshared = Unshared::new(time.clone(), Cause::Expired);
+        let plain = Source::new(plain.backend.clone(), unshared.clone());
+        let mut state = LeasesState::new(time.clone(), control.clone(), plain);
+        state.unshared = Some(unshared);
+        Self { state: Arc::new(state) }
     }
 
     pub(super) fn from_state(state: Arc<LeasesState<K>>) -> Self {

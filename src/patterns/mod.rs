@@ -1,4 +1,4 @@
-//! Ready-made patterns, built on `holder`: leased maps, single flight, a job queue, elections, a registry, shards and read leases.
+//! Ready-made patterns, built on `holder`: leased maps, single flight, a job queue, a thread pool, elections, a registry, shards and read leases.
 
 mod changes;
 pub mod claims;
@@ -7,6 +7,7 @@ mod hash_index;
 pub mod leadership;
 pub mod map;
 mod next_error;
+pub mod pool;
 pub mod reads;
 pub mod registry;
 mod remote;

@@ -26,3 +26,12 @@ fn discard(payload: Box<dyn Any + Send>) {
     let dropped = catch_unwind(AssertUnwindSafe(|| drop(payload)));
     dropped.unwrap_or_else(core::mem::forget);
 }
+
+/// Returns the message of a panic, and drops its payload.
+pub(crate) fn message(payload: Box<dyn Any + Send>) -> String {
+    let formatted = payload.downcast_ref::<String>().map(String::as_str);
+    let message = formatted.or(payload.downcast_ref::<&str>().copied());
+    let message = message.unwrap_or("no message").to_owned();
+    discard(payload);
+    message
+}

@@ -8,6 +8,7 @@ mod hostile;
 mod invariants;
 mod isolation;
 mod model;
+mod pool;
 mod producers;
 mod queue;
 mod reports;

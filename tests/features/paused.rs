@@ -3,6 +3,7 @@
 use std::thread;
 
 use leasehold::claims::{Claims, PushOptions};
+use leasehold::pool::{Pool, PoolError};
 use leasehold::{AcquireError, Cause, Flights, Lease, LeasedMap, Leases};
 use tokio::runtime::Handle;
 use tokio::time::{Duration, Instant, advance, sleep, timeout};
@@ -127,4 +128,22 @@ async fn a_runner_refuses_threads_while_the_clock_is_paused() {
     jobs.close();
     assert_eq!(running.wait(), Err(error));
     assert_eq!((jobs.stats().ready, jobs.metrics().finished), (1, 1));
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_pool_holds_the_clock_while_a_closure_works() {
+    let pool = Pool::builder(1, TERM).clock_of(&Leases::on_tokio()).build().unwrap();
+    // Real time, in which the runtime would jump to the end of the term.
+    let slow = pool.run(|_| thread::sleep(Duration::from_millis(30)));
+    assert_eq!(takes(Duration::ZERO, slow).await, Ok(()));
+    takes(HOUR, sleep(HOUR)).await;
+
+    let ((start, started), (_gate, opened)) =
+        (tokio::sync::oneshot::channel(), std::sync::mpsc::channel::<()>());
+    let hung = pool.run_keyed(1, move |_| _ = (start.send(()), opened.recv()));
+    let next = pool.run_keyed(1, |_| 7);
+    started.await.unwrap();
+    advance(TERM * 2).await;
+    assert_eq!((hung.await, next.await), (Err(PoolError::Hung), Ok(7)));
+    pool.shutdown(HOUR).await;
 }

@@ -198,6 +198,13 @@ impl<K: Key, T> Claim<K, T> {
         self.end(Outcome::Buried(ErrorFormat::default().describe(&reason).into()))
     }
 
+    /// Finishes the item even if the lease is lost, unless the queue has ended the claim. Returns whether both were in time.
+    pub(crate) fn finish_anyway(self) -> bool {
+        let Self { hold, lease } = self;
+        let token = lease.token();
+        lease.release().is_ok() & hold.finish(token).is_ok()
+    }
+
     pub(super) fn id(&self) -> ClaimId {
         self.hold.id
     }

@@ -396,6 +396,14 @@ impl<K: Key, T> State<K, T> {
         Some(self.remove(id))
     }
 
+    /// Removes the items that are ready, delayed or blocked.
+    pub(super) fn take_unclaimed(&mut self) -> Vec<Entry<K, T>> {
+        let waiting =
+            self.entries.iter().filter(|(_, entry)| !matches!(entry.stage, Stage::Buried));
+        let ids: Vec<_> = waiting.map(|(id, _)| id).collect();
+        ids.into_iter().filter_map(|id| self.remove_unclaimed(id)).collect()
+    }
+
     /// Makes a buried item ready again, with no failed attempts. `false`: it is not buried.
     pub(super) fn unbury(&mut self, id: usize) -> bool {
         let is_buried = matches!(self.entries[id].stage, Stage::Buried);

@@ -192,6 +192,12 @@ impl<T: Send + Sync + 'static, K: Key> Runner<T, K> {
         Self { source, settings, term_check: leases.check_term(term), attach }
     }
 
+    /// Lets threads run on tokio's paused clock. The caller keeps it from jumping while they work.
+    pub(crate) fn allow_paused_clock(mut self) -> Self {
+        self.settings.is_clock_paused = Box::new(|| false);
+        self
+    }
+
     fn into_pool(self, workers: Workers) -> Result<Arc<Pool<T, K>>, RunError> {
         self.settings.check_clock(workers)?;
         let Backoff { min, max, .. } = self.settings.backoff;

@@ -20,6 +20,7 @@ use super::backoff::Backoff;
 use super::error_text::ErrorFormat;
 use super::job::Job;
 use super::report::{Failure, RunError, Summary};
+use super::stop::StopSignal;
 use crate::holder::{Reply, wake_all};
 use crate::patterns::next_error::NextError;
 use crate::store::key::Key;
@@ -82,6 +83,8 @@ pub(super) enum Tally {
 pub(super) struct Pool<T, K> {
     pub(super) settings: Settings<K>,
     pub(super) workers: Workers,
+    /// Is raised when the runner has its result.
+    pub(super) done: StopSignal,
     state: Lock<State<T, K>>,
 }
 
@@ -105,8 +108,8 @@ pub(super) struct State<T, K> {
     pub(super) alarms: Vec<usize>,
     /// Failed attempts that the backend has reported, for the supervisor to pass on.
     pub(super) failures: Vec<(K, u32, String)>,
-    /// The shutdown deadline, until the supervisor picks it up.
-    pub(super) deadline: Option<Reply<()>>,
+    /// Shutdown deadlines, until the supervisor picks them up.
+    pub(super) deadlines: Vec<Reply<()>>,
     pub(super) summary: Summary,
     pub(super) error: Option<RunError>,
     pub(super) is_done: bool,
@@ -163,7 +166,7 @@ impl<T: Send + Sync + 'static, K: Key> Pool<T, K> {
             target: settings.concurrency.min(INITIAL_WORKERS),
             alarms: Vec::new(),
             failures: Vec::new(),
-            deadline: None,
+            deadlines: Vec::new(),
             summary: Summary::default(),
             error: None,
             is_done: false,
@@ -171,7 +174,7 @@ impl<T: Send + Sync + 'static, K: Key> Pool<T, K> {
             handle: None,
             wakes: Vec::new(),
         });
-        Arc::new(Self { settings, workers, state })
+        Arc::new(Self { settings, workers, done: StopSignal::new(), state })
     }
 
     /// Runs `change` under the lock, then calls the wakers that it queued.

@@ -7,6 +7,7 @@ use core::{fmt, mem};
 
 use super::pool::Pool;
 use super::report::{RunError, Summary};
+use super::stop::StopSignal;
 use crate::holder::{Reply, block_on};
 use crate::store::key::Key;
 use crate::sync::panics;
@@ -65,6 +66,13 @@ impl Running {
         self.0.shutdown(grace);
         Reply::new(self)
     }
+
+    /// Sets a shutdown deadline, and goes on claiming until then. The reply is ready when the runner has stopped.
+    pub(crate) fn stop_after(&self, grace: Duration) -> Reply<()> {
+        self.0.set_deadline(grace);
+        let pool = self.0.clone();
+        Reply::new(async move { pool.done().raised().await })
+    }
 }
 
 impl Future for Running {
@@ -84,24 +92,35 @@ impl fmt::Debug for Running {
 /// A [`Pool`] of any key and item type.
 pub(super) trait Control: Send + Sync {
     fn shutdown(&self, grace: Duration);
+    fn set_deadline(&self, grace: Duration);
+    fn done(&self) -> &StopSignal;
     fn poll_done(&self, cx: &Context<'_>) -> Poll<Result<Summary, RunError>>;
 }
 
 impl<T: Send + Sync + 'static, K: Key> Control for Pool<T, K> {
     fn shutdown(&self, grace: Duration) {
-        // A timer waits for the next tick at least, which a manual clock may never reach.
-        let deadline = if grace.is_zero() { Reply::new(async {}) } else { self.sleep(grace) };
         self.stop(None);
         // No job begins after `stop`, so these are all.
-        let jobs: Vec<_> = self.change(|state| {
-            state.deadline = Some(deadline);
-            state.wake_supervisor();
-            state.slots.iter().filter_map(|(_, slot)| slot.job.clone()).collect()
-        });
+        let jobs: Vec<_> = self
+            .change(|state| state.slots.iter().filter_map(|(_, slot)| slot.job.clone()).collect());
+        self.set_deadline(grace);
         for job in jobs {
             job.claim().stop_signal().raise();
             panics::catch(|| drop(job));
         }
+    }
+
+    fn set_deadline(&self, grace: Duration) {
+        // A timer waits for the next tick at least, which a manual clock may never reach.
+        let deadline = if grace.is_zero() { Reply::new(async {}) } else { self.sleep(grace) };
+        self.change(|state| {
+            state.deadlines.push(deadline);
+            state.wake_supervisor();
+        });
+    }
+
+    fn done(&self) -> &StopSignal {
+        &self.done
     }
 
     fn poll_done(&self, cx: &Context<'_>) -> Poll<Result<Summary, RunError>> {

@@ -24,7 +24,7 @@ const CLEANUP_LIMIT: Duration = Duration::from_secs(2);
 /// Publishes the runner's result when it is dropped.
 pub(super) struct Supervisor<T: Send + Sync + 'static, K: Key> {
     pool: Arc<Pool<T, K>>,
-    deadline: Option<Reply<()>>,
+    deadlines: Vec<Reply<()>>,
     /// Runs after a thread could not be started.
     pause: Option<Reply<()>>,
     /// Jobs that it has taken from their workers and returned to the queue.
@@ -35,7 +35,7 @@ pub(super) struct Supervisor<T: Send + Sync + 'static, K: Key> {
 
 impl<T: Send + Sync + 'static, K: Key> Supervisor<T, K> {
     pub(super) fn new(pool: Arc<Pool<T, K>>) -> Self {
-        Self { pool, deadline: None, pause: None, returns: Vec::new(), has_exited: false }
+        Self { pool, deadlines: Vec::new(), pause: None, returns: Vec::new(), has_exited: false }
     }
 
     pub(super) async fn run(mut self, spawn: impl Fn(Worker<T, K>) -> io::Result<()>) {
@@ -50,9 +50,9 @@ impl<T: Send + Sync + 'static, K: Key> Supervisor<T, K> {
         cx: &mut Context<'_>,
         spawn: &impl Fn(Worker<T, K>) -> io::Result<()>,
     ) -> Poll<()> {
-        let (alarms, deadline) =
-            self.listen(cx, |state| (mem::take(&mut state.alarms), state.deadline.take()));
-        self.deadline = self.deadline.take().or(deadline);
+        let (alarms, deadlines) = self
+            .listen(cx, |state| (mem::take(&mut state.alarms), mem::take(&mut state.deadlines)));
+        self.deadlines.extend(deadlines);
         for slot in alarms {
             // This may run the destructor of an item.
             panics::catch(|| self.check_lease(slot));
@@ -67,8 +67,12 @@ impl<T: Send + Sync + 'static, K: Key> Supervisor<T, K> {
                 self.pause = Some(self.pool.sleep(RETRY_PAUSE));
             }
         }
-        let is_idle = self.pool.change(|state| state.source.is_none() && state.active() == 0);
-        ready_if(is_idle || self.deadline.as_mut().is_some_and(|deadline| has_passed(deadline, cx)))
+        // A runner that still claims has no worker only if all its threads are hung. A shutdown does not wait for those.
+        let is_stopping = !self.deadlines.is_empty();
+        let is_idle = self
+            .pool
+            .change(|state| (is_stopping || state.source.is_none()) && state.active() == 0);
+        ready_if(is_idle || self.deadlines.iter_mut().any(|deadline| has_passed(deadline, cx)))
     }
 
     /// Abandons the worker in a slot if its lease is lost.
@@ -111,6 +115,7 @@ impl<T: Send + Sync + 'static, K: Key> Supervisor<T, K> {
 
     /// Returns the running jobs to the queue, and waits a limited time for that to take effect.
     async fn clean_up(&mut self) {
+        self.pool.stop(None);
         self.return_jobs();
         let (workers, mut limit) = (self.pool.workers, self.pool.sleep(CLEANUP_LIMIT));
         poll_fn(|cx| {
@@ -157,6 +162,7 @@ impl<T: Send + Sync + 'static, K: Key> Drop for Supervisor<T, K> {
             state.is_done = true;
             state.wakes.extend(state.handle.take());
         });
+        self.pool.done.raise();
     }
 }
 

@@ -206,13 +206,7 @@ async fn catch_panic<F: Future>(future: F) -> Result<F::Output, String> {
     let mut future = pin!(future);
     poll_fn(|cx| match catch_unwind(AssertUnwindSafe(|| future.as_mut().poll(cx))) {
         Ok(poll) => poll.map(Ok),
-        Err(payload) => {
-            let formatted = payload.downcast_ref::<String>().map(String::as_str);
-            let message = formatted.or(payload.downcast_ref::<&str>().copied());
-            let message = message.unwrap_or("no message").to_owned();
-            panics::catch(|| drop(payload));
-            Poll::Ready(Err(message))
-        }
+        Err(payload) => Poll::Ready(Err(panics::message(payload))),
     })
     .await
 }

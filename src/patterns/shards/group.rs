@@ -302,6 +302,7 @@ impl Group {
 }
 
 impl CloseListener for Group {
+    #[inline]
     fn on_close(&self) {
         self.dismiss_members();
     }

@@ -1,0 +1,49 @@
+//! Why a closure has no result.
+
+use core::error::Error;
+use core::fmt;
+
+use crate::sync::std_arc::Arc;
+
+/// Why a closure that was submitted to a [`Pool`](super::Pool) has no result.
+#[derive(Clone, Debug, PartialEq, Eq)]
+#[non_exhaustive]
+pub enum PoolError {
+    /// The closure neither returned nor renewed its lease within the term. It may still be running.
+    Hung,
+    /// The closure panicked with this message.
+    Panicked(Arc<str>),
+    /// The caller's [timeout](super::Run::timeout) passed. The closure may be running, but will not be started.
+    TimedOut,
+    /// The pool or the key is at its [capacity](super::Builder::max_capacity). The closure was not started.
+    Full,
+    /// All threads are hung, and so are the [replacements](super::Builder::max_hung_threads). The closure was not
+    /// started. The pool recovers when a hung closure returns.
+    Exhausted,
+    /// The pool was [shut down](super::Pool::shutdown). The closure was not started.
+    Closed,
+    /// The closure was still running when the grace of a [shutdown](super::Pool::shutdown) ended.
+    Interrupted,
+    /// A thread of the pool waited for the result, which could deadlock. The closure may be running, but will not be
+    /// started.
+    Reentrant,
+}
+
+impl fmt::Display for PoolError {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.write_str(match self {
+            Self::Hung => "the closure hung: if it is only slow, renew its lease or raise the pool's term",
+            Self::Panicked(message) => return write!(f, "the closure panicked: {message}"),
+            Self::TimedOut => "timed out waiting for the closure",
+            Self::Full => "the pool is full: retry later, or raise `max_capacity` or `max_key_capacity`",
+            Self::Exhausted => "all threads of the pool are hung, and `max_hung_threads` allows no more",
+            Self::Closed => "the pool was shut down before the closure started",
+            Self::Interrupted => "the closure was still running at the pool's shutdown deadline",
+            Self::Reentrant => {
+                "a closure cannot wait for its own pool: call the code directly, detach it, or use a second pool"
+            }
+        })
+    }
+}
+
+impl Error for PoolError {}

@@ -1,0 +1,189 @@
+//! Random scripts against a plain model. After each step the test waits until the threads have caught up with the model.
+
+use std::collections::VecDeque;
+use std::time::Duration;
+
+use fastrand::Rng;
+use leasehold::Token;
+use leasehold::pool::{PoolError, Run, Work};
+
+use super::{Gate, Gated, PATIENCE, Rig};
+use crate::support::schedules::{Draw, for_seeds, full};
+use crate::support::{LIMIT, TERM};
+
+const CAPACITY: usize = 6;
+const KEY_CAPACITY: usize = 3;
+
+struct Closure {
+    key: Option<u64>,
+    value: u64,
+    /// `None` if the caller has left.
+    run: Option<Run<u64>>,
+    gate: Gate,
+}
+
+impl Closure {
+    #[track_caller]
+    fn ends_with(&mut self, outcome: Result<u64, PoolError>) {
+        if let Some(run) = self.run.take() {
+            assert_eq!(run.timeout(PATIENCE).wait(), outcome, "closure {}", self.value);
+        }
+    }
+}
+
+struct Model {
+    rig: Rig,
+    threads: usize,
+    max_threads: usize,
+    /// In the order in which they get threads.
+    ready: VecDeque<Closure>,
+    /// Behind a ready or running closure with the same key.
+    blocked: Vec<Closure>,
+    running: Vec<(Closure, Work)>,
+    hung: Vec<Gate>,
+    tokens: [Option<Token>; 3],
+    is_closed: bool,
+}
+
+impl Model {
+    fn keys(&self) -> impl Iterator<Item = Option<u64>> {
+        self.ready
+            .iter()
+            .chain(&self.blocked)
+            .chain(self.running.iter().map(|it| &it.0))
+            .map(|it| it.key)
+    }
+
+    fn submit(&mut self, key: Option<u64>, value: u64) {
+        let Gated { run, gate } = self.rig.submit(key, value);
+        let mut closure = Closure { key, value, run: Some(run), gate };
+        let same_key = self.keys().filter(|other| key.is_some() && *other == key).count();
+        let rejection = if self.is_closed {
+            PoolError::Closed
+        } else if self.keys().count() >= CAPACITY || same_key >= KEY_CAPACITY {
+            PoolError::Full
+        } else if self.hung.len() == self.max_threads {
+            PoolError::Exhausted
+        } else if same_key > 0 {
+            return self.blocked.push(closure);
+        } else {
+            return self.ready.push_back(closure);
+        };
+        closure.ends_with(Err(rejection));
+        closure.gate.assert_never_starts();
+    }
+
+    fn free(&mut self, key: Option<u64>) {
+        if let Some(at) = self.blocked.iter().position(|it| it.key == key) {
+            self.ready.push_back(self.blocked.remove(at));
+        }
+    }
+
+    fn fail_queued(&mut self, error: &PoolError) {
+        for mut closure in self.ready.drain(..).chain(self.blocked.drain(..)) {
+            closure.ends_with(Err(error.clone()));
+            closure.gate.assert_never_starts();
+        }
+    }
+
+    fn cancel_queued(&mut self, at: usize) {
+        let mut closure = match self.ready.remove(at) {
+            Some(head) => {
+                self.free(head.key);
+                head
+            }
+            None => self.blocked.remove(at - self.ready.len()),
+        };
+        closure.run = None;
+        closure.gate.assert_never_starts();
+    }
+
+    /// Lets time pass in which all running closures renew their leases, except one.
+    fn hang(&mut self, at: usize) {
+        let (mut closure, work) = self.running.remove(at);
+        work.renew().unwrap();
+        for _ in 0..3 {
+            self.running.iter().for_each(|(_, work)| _ = work.renew().unwrap());
+            self.rig.world.jump(LIMIT / 3);
+        }
+        // The replacement may start a closure, which is all right once the clock has stopped.
+        closure.ends_with(Err(PoolError::Hung));
+        assert!(work.check().is_err());
+        self.free(closure.key);
+        self.hung.push(closure.gate);
+        if self.hung.len() == self.max_threads {
+            self.fail_queued(&PoolError::Exhausted);
+        }
+    }
+
+    fn step(&mut self, random: &mut Rng, value: u64) {
+        let (queued, running) = (self.ready.len() + self.blocked.len(), self.running.len());
+        match random.u8(..20) {
+            0..9 => self.submit(random.bool().then(|| random.u64(..3)), value),
+            9..13 if running > 0 => {
+                let (Closure { key, value, run, gate }, _) =
+                    self.running.remove(random.usize(..running));
+                drop(gate);
+                run.into_iter().for_each(|run| assert_eq!(run.timeout(PATIENCE).wait(), Ok(value)));
+                self.free(key);
+            }
+            13 | 14 if queued > 0 => self.cancel_queued(random.usize(..queued)),
+            15 if running > 0 => self.running[random.usize(..running)].0.run = None,
+            16 | 17 if running > 0 => self.hang(random.usize(..running)),
+            18 if !self.hung.is_empty() => drop(self.hung.remove(random.usize(..self.hung.len()))),
+            19 if random.one_in(10) => {
+                self.is_closed = true;
+                drop(self.rig.pool.shutdown(TERM * 1_000));
+            }
+            _ => {}
+        }
+    }
+
+    /// Starts what has a thread, and compares.
+    fn catch_up(&mut self) {
+        while self.running.len() < self.threads.min(self.max_threads - self.hung.len()) {
+            let Some(closure) = self.ready.pop_front() else { break };
+            let work = closure.gate.started();
+            if let Some(key) = closure.key {
+                assert!(self.tokens[key as usize].replace(work.token()) < Some(work.token()));
+            }
+            self.running.push((closure, work));
+        }
+        self.rig.reaches([
+            self.ready.len() + self.blocked.len(),
+            self.running.len(),
+            self.hung.len(),
+        ]);
+        for (closure, work) in &self.running {
+            assert_eq!(work.is_cancelled(), closure.run.is_none());
+        }
+    }
+}
+
+#[test]
+fn a_pool_agrees_with_its_model() {
+    for_seeds(if full() { 5_000 } else { 40 }, |seed| {
+        let mut random = Rng::with_seed(seed);
+        let (threads, spare) = (random.usize(1..4), random.usize(..3));
+        let mut model = Model {
+            rig: Rig::with(threads, |pool| {
+                pool.max_hung_threads(spare).max_capacity(CAPACITY).max_key_capacity(KEY_CAPACITY)
+            }),
+            threads,
+            max_threads: threads + spare,
+            ready: VecDeque::new(),
+            blocked: Vec::new(),
+            running: Vec::new(),
+            hung: Vec::new(),
+            tokens: [None; 3],
+            is_closed: false,
+        };
+        for value in 0..80 {
+            model.step(&mut random, value);
+            model.catch_up();
+        }
+        assert_eq!(model.rig.pool.shutdown(Duration::ZERO).wait_timeout(PATIENCE), Some(()));
+        model.running.iter_mut().for_each(|(it, _)| it.ends_with(Err(PoolError::Interrupted)));
+        model.fail_queued(&PoolError::Closed);
+    });
+}
