@@ -9,18 +9,21 @@ mod holders;
 mod interleaved;
 mod invariants;
 mod keys;
+mod panics;
 mod requests;
 mod reuse;
 mod revoking;
 // That build has no other crates.
 #[cfg(not(leasehold_tiny))]
 mod runtimes;
+mod script;
 mod several;
 mod short;
 mod shutdown;
 mod simulation;
 mod terms;
 mod threads;
+mod tiers;
 mod waits;
 
 // Modules that import `crate::World` also run in `tests/grantor`, against remote leases.

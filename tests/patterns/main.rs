@@ -11,5 +11,6 @@ mod reads;
 mod registry;
 mod remote;
 mod shards;
+mod tiers;
 #[cfg(not(leasehold_tiny))]
 mod values;

@@ -2,6 +2,7 @@
 
 use std::collections::HashSet;
 use std::hash::{Hash, Hasher};
+use std::sync::atomic::{AtomicBool, Ordering::Relaxed};
 use std::sync::{Arc, Mutex};
 
 /// An operation on a key.
@@ -21,6 +22,7 @@ type Hook = Arc<dyn Fn(Op, u64) + Send + Sync>;
 #[derive(Default)]
 pub struct Census {
     state: Mutex<State>,
+    collides: AtomicBool,
 }
 
 #[derive(Default)]
@@ -39,6 +41,11 @@ impl Census {
     /// Calls `hook` with the key's number at every operation from now on.
     pub fn plan(&self, hook: impl Fn(Op, u64) + Send + Sync + 'static) {
         self.state.lock().unwrap().hook = Some(Arc::new(hook));
+    }
+
+    /// Gives the keys below 8 one hash. Call it before any of them is used.
+    pub fn collide(&self) {
+        self.collides.store(true, Relaxed);
     }
 
     pub fn unplan(&self) {
@@ -101,7 +108,9 @@ impl std::fmt::Debug for Odd {
 impl Hash for Odd {
     fn hash<H: Hasher>(&self, hasher: &mut H) {
         self.census.happens(Op::Hash, self.id);
-        self.id.hash(hasher);
+        if self.id >= 8 || !self.census.collides.load(Relaxed) {
+            self.id.hash(hasher);
+        }
     }
 }
 
@@ -113,6 +122,18 @@ impl PartialEq for Odd {
 }
 
 impl Eq for Odd {}
+
+impl Ord for Odd {
+    fn cmp(&self, other: &Self) -> std::cmp::Ordering {
+        self.id.cmp(&other.id)
+    }
+}
+
+impl PartialOrd for Odd {
+    fn partial_cmp(&self, other: &Self) -> Option<std::cmp::Ordering> {
+        Some(self.cmp(other))
+    }
+}
 
 impl Clone for Odd {
     fn clone(&self) -> Self {

@@ -14,6 +14,7 @@ pub mod process;
 pub mod schedules;
 pub mod slow_key;
 pub mod table;
+pub mod tiers;
 mod world;
 
 pub use world::*;

@@ -16,7 +16,7 @@ use std::panic::{self, AssertUnwindSafe, catch_unwind, resume_unwind};
 use std::sync::atomic::{AtomicU64, Ordering::Relaxed};
 use std::sync::{Arc, Once};
 
-use crate::keys::{Census, OPS, Odd, Op};
+use super::keys::{Census, OPS, Odd, Op};
 
 /// Selects the calls that panic.
 #[derive(Clone, Copy, Debug)]

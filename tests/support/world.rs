@@ -107,6 +107,27 @@ impl Wake for Wakes {
     }
 }
 
+/// A waker that records whether it was woken.
+pub struct Flag(Arc<Wakes>);
+
+impl Flag {
+    pub fn new(is_set: bool) -> Self {
+        Self(Arc::new(Wakes(AtomicUsize::new(is_set.into()))))
+    }
+
+    pub fn is_set(&self) -> bool {
+        self.0.0.load(Ordering::SeqCst) > 0
+    }
+
+    pub fn clear(&self) {
+        self.0.0.store(0, Ordering::SeqCst);
+    }
+
+    pub fn waker(&self) -> Waker {
+        self.0.clone().into()
+    }
+}
+
 /// A future that the test polls.
 pub struct Task<'a, T> {
     future: Option<Pin<Box<dyn Future<Output = T> + 'a>>>,

@@ -1,0 +1,70 @@
+//! The fast path and a shared table agree on random scripts. `support::tiers` lists how they may differ.
+
+use fastrand::Rng;
+use support::TERM;
+use support::keys::{Census, Odd};
+use support::schedules::{Draw, for_seeds, rounds};
+use support::table::{build, holder};
+use support::tiers::{Subject, assert_agree};
+
+use crate::script::{self, Action, Driver, KEYS};
+
+/// Calls `test` with a script, and with whether its holders hang at the end.
+fn for_scripts(count: u64, test: impl Fn(&[Action], bool, u64)) {
+    for_seeds(rounds(count, 100 * count), |seed| {
+        let random = &mut Rng::with_seed(seed);
+        let length = *random.pick(&[20, 60, 60, 150]);
+        test(&script::random(random, length), random.bool(), seed);
+    });
+}
+
+#[test]
+fn the_tiers_agree() {
+    for_scripts(600, |script, hang, _| {
+        assert_agree(script, |tier, script, log| {
+            let mut driver = Driver::new(Subject::new(tier), &|key| key, log);
+            driver.run(script);
+            driver.finish(hang);
+        });
+    });
+}
+
+#[test]
+fn the_tiers_agree_on_keys_with_one_hash() {
+    for_scripts(200, |script, hang, _| {
+        assert_agree(script, |tier, script, log| {
+            let census = Census::new();
+            census.collide();
+            let key = |key| Odd::new(key, &census);
+            let mut driver = Driver::new(Subject::new(tier), &key, log);
+            driver.run(script);
+            driver.finish(hang);
+            census.assert_none_dropped_twice();
+        });
+    });
+}
+
+#[test]
+fn the_tiers_agree_on_a_table_that_was_used_before() {
+    for_scripts(50, |script, hang, seed| {
+        assert_agree(script, |tier, script, log| {
+            let (random, clock) = (&mut Rng::with_seed(seed), leasehold::clock::ManualClock::new());
+            let table = build(&clock, |setup| setup.shards(1).sweep_by_hand());
+            let mut history = Vec::new();
+            for key in (0..KEYS).filter(|key| seed >> key & 1 == 1) {
+                let lease = table.try_acquire(&key, holder(1 << 40), TERM * 5 / 4).unwrap();
+                let is_held = random.bool();
+                history.push((key, lease.token(), is_held));
+                if is_held {
+                    _ = lease.into_grant();
+                }
+            }
+            let mut driver = Driver::new(Subject::from_table(tier, table, clock), &|key| key, log);
+            history
+                .into_iter()
+                .for_each(|(key, token, is_held)| driver.inherit(key, token, is_held));
+            driver.run(script);
+            driver.finish(hang);
+        });
+    });
+}
