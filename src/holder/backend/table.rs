@@ -65,7 +65,7 @@ impl<K: Key, S: BuildHasher + Send + Sync + 'static, C: Clock> Engine<K, S, C> {
         if is_private {
             let table = Arc::downgrade(self);
             self.timers.set_standing_waker(weak_waker(Arc::downgrade(&leases), move |leases| {
-                table.upgrade().inspect(|table| table.promote_all(leases));
+                table.upgrade().inspect(|table| table.scan(leases));
             }));
         }
         #[cfg(feature = "tracing")]
@@ -82,22 +82,54 @@ impl<K: Key, S: BuildHasher + Send + Sync + 'static, C: Clock> Engine<K, S, C> {
         Arc::new(leases)
     }
 
-    /// Moves the short lease in a cell of these leases' index to the table.
-    #[cold]
-    fn promote(&self, cell: &Occupant<'_>, veto: bool) -> Result<(), TryAcquireError> {
+    /// Returns the short lease in a cell of these leases' index.
+    fn short_in(cell: &Occupant<'_>, veto: bool) -> Option<Tenure<K>> {
         // SAFETY: an index belongs to the leases of one table, and so has its key type.
-        let Some(tenure) = (unsafe { Tenure::<K>::short_in(cell, veto) }) else { return Ok(()) };
+        unsafe { Tenure::short_in(cell, veto) }
+    }
+
+    /// Moves a short lease to the table. Its watchers [use timers](Tenure::use_timers) by now.
+    #[cold]
+    fn move_to_table(&self, tenure: &Tenure<K>) -> Result<(), TryAcquireError> {
         tenure.count_for_promotion();
         tenure.lease().short().map_or(Ok(()), |short| short.promote(self, &tenure.key, tenure.id()))
+    }
+
+    #[cold]
+    fn promote(&self, cell: &Occupant<'_>, veto: bool) -> Result<(), TryAcquireError> {
+        let Some(tenure) = Self::short_in(cell, veto) else { return Ok(()) };
+        tenure.use_timers();
+        self.move_to_table(&tenure)
+    }
+
+    /// Promotes a lease to make room, unless it is watched: setting its timers would take a lock.
+    #[cold]
+    fn evict(&self, cell: &Occupant<'_>) -> Result<(), TryAcquireError> {
+        let tenure = Self::short_in(cell, false).filter(Tenure::use_timers_if_unwatched);
+        tenure.map_or(Ok(()), |tenure| self.move_to_table(&tenure))
+    }
+
+    /// Scans the index on the sweeper's thread. Gives watchers their timers, and promotes the leases that are not young,
+    /// so that none of them causes another scan.
+    fn scan(&self, leases: &LeasesState<K>) {
+        let Some(index) = &leases.short else { return };
+        for cell in index.occupants() {
+            panics::catch(|| {
+                let Some(tenure) = Self::short_in(&cell, false) else { return };
+                tenure.use_timers_if_watched();
+                match tenure.deadline_if_young() {
+                    Some(deadline) => index.scan_at(deadline + 1),
+                    None => drop(self.promote(&cell, false)),
+                }
+            });
+        }
     }
 
     /// Promotes the short leases that may have the key of a request. From then on the table knows all about that key.
     #[inline]
     fn promote_rivals(&self, own: &Tenure<K>) -> Result<(), TryAcquireError> {
-        let (Some(index), Some(spot)) = (&own.holder.leases.short, own.spot()) else {
-            return Ok(());
-        };
-        index.rivals(spot).try_for_each(|cell| self.promote(&cell, true))
+        let Some(index) = &own.holder.leases.short else { return Ok(()) };
+        index.rivals(index.spot(&own.key)).try_for_each(|cell| self.promote(&cell, true))
     }
 
     /// Promotes all short leases, so that the table reports them when they expire. One that cannot be promoted stays valid.
@@ -119,10 +151,10 @@ impl<K: Key, S: BuildHasher + Send + Sync + 'static, C: Clock> Engine<K, S, C> {
             if is_closed && Engine::excludes_for(self, handle.id()) == 0 {
                 return Confirmed::Undone;
             }
-            let (Some(index), Some(spot)) = (&own.holder.leases.short, own.spot()) else {
+            let (Some(index), Some(spot)) = (&own.holder.leases.short, own.counted()) else {
                 return Confirmed::Token(handle.token());
             };
-            let token = index.draw_token(spot);
+            let token = index.draw_token(spot.untagged());
             if self.is_latest(&handle) { Confirmed::Token(token) } else { Confirmed::Replaced }
         };
         match panics::catch(confirm) {
@@ -223,9 +255,9 @@ fn end_in_table<K: Key>(
 
 impl<K: Key, S: BuildHasher + Send + Sync + 'static, C: Clock> Backend<K> for Engine<K, S, C> {
     fn first_try(&self, own: &Tenure<K>, cell: &mut MaybeUninit<Grant>) -> FirstTry {
-        if let (Some(index), Some(spot)) = (&own.holder.leases.short, own.spot()) {
+        if let (Some(index), Some(spot)) = (&own.holder.leases.short, own.counted()) {
             // Only makes room for later requests, so a failure does not matter.
-            let _ = index.victim(spot).map(|cell| self.promote(&cell, false));
+            let _ = index.victim(spot).map(|cell| self.evict(&cell));
         }
         if self.promote_rivals(own).is_err() {
             return FirstTry::Skipped;

@@ -17,6 +17,7 @@ use core::{iter, mem};
 use std::collections::VecDeque;
 
 use futures_core::Stream;
+use slab::Slab;
 
 use crate::events::subscription::RecvTimeoutError;
 use crate::holder::error::Cause;
@@ -47,67 +48,48 @@ pub struct End<K = String> {
 }
 
 /// The ends that one reader has not received yet.
-struct Outbox<K>(Lock<Queue<K>>);
-
-struct Queue<K> {
+struct Outbox<K> {
     ends: VecDeque<End<K>>,
     /// The most ends that are kept, and how many were discarded because of that.
     capacity: usize,
     missed: u64,
     /// Of the reader, while it waits.
     waker: Option<Waker>,
-    /// There are no more ends.
-    is_over: bool,
-    /// The reader is gone.
-    is_abandoned: bool,
 }
 
 impl<K> Outbox<K> {
-    fn new(capacity: usize, is_over: bool) -> Arc<Self> {
-        let ends = VecDeque::new();
-        Arc::new(Self(Lock::new(Queue {
-            ends,
-            capacity,
-            missed: 0,
-            waker: None,
-            is_over,
-            is_abandoned: false,
-        })))
+    /// Adds an end. Returns the reader's waker and the end that was discarded, for when the lock is free.
+    #[inline]
+    fn push(&mut self, end: End<K>) -> (Option<WakeNow>, Option<End<K>>) {
+        self.ends.push_back(end);
+        let discarded = if self.ends.len() > self.capacity { self.ends.pop_front() } else { None };
+        self.missed += u64::from(discarded.is_some());
+        (self.waker.take().map(|waker| WakeNow(Some(waker))), discarded)
     }
+}
 
-    /// Adds an end. `false`: the reader is gone.
-    fn send(&self, end: End<K>) -> bool {
-        let mut queue = self.0.lock();
-        if queue.is_abandoned {
-            drop(queue);
-            return false;
-        }
-        queue.ends.push_back(end);
-        // Dropped last, when the lock is free.
-        let discarded =
-            if queue.ends.len() > queue.capacity { queue.ends.pop_front() } else { None };
-        queue.missed += u64::from(discarded.is_some());
-        let waker = queue.waker.take();
-        drop(queue);
-        wake_all(waker);
-        true
-    }
+/// Wakes a reader when it is dropped, also if the drop of a key has panicked before.
+struct WakeNow(Option<Waker>);
 
-    /// Closes the outbox: there are no more ends.
-    fn close(&self) {
-        let mut queue = self.0.lock();
-        queue.is_over = true;
-        let waker = queue.waker.take();
-        drop(queue);
-        wake_all(waker);
+impl Drop for WakeNow {
+    fn drop(&mut self) {
+        wake_all(self.0.take());
     }
 }
 
 /// The outboxes of all readers.
 struct Outboxes<K> {
-    list: Vec<Arc<Outbox<K>>>,
+    list: Slab<Outbox<K>>,
     /// There are no more ends, for later readers either.
     is_over: bool,
+}
+
+/// What every end writes, on a cache line that new requests do not read.
+#[repr(align(64))]
+struct Shared<K> {
+    /// The number of pending ends: see the head of this file.
+    pending: AtomicU64,
+    outboxes: Lock<Outboxes<K>>,
 }
 
 /// The bit of [`Readers::flags`] that is set if there are readers.
@@ -119,11 +101,9 @@ const CLOSED: u64 = 4;
 
 /// The readers of the ends of leases, and the count of ends that may still be sent to them.
 pub(in crate::holder) struct Readers<K> {
-    outboxes: Lock<Outboxes<K>>,
+    shared: Arc<Shared<K>>,
     /// A bit each for readers, recordings and closing, so that a new request checks one word.
     flags: AtomicU64,
-    /// The number of pending ends: see the head of this file.
-    pending: AtomicU64,
 }
 
 /// One that is counted as pending, until this is dropped. The drop of the last one closes the outboxes.
@@ -131,25 +111,24 @@ pub(in crate::holder) struct PendingEnd<'a, K>(&'a Readers<K>);
 
 impl<K> Readers<K> {
     pub(in crate::holder) fn new() -> Self {
-        let outboxes = Lock::new(Outboxes { list: Vec::new(), is_over: false });
-        Self { outboxes, flags: AtomicU64::new(0), pending: AtomicU64::new(1) }
+        let outboxes = Lock::new(Outboxes { list: Slab::new(), is_over: false });
+        let shared = Arc::new(Shared { pending: AtomicU64::new(1), outboxes });
+        Self { shared, flags: AtomicU64::new(0) }
     }
 
     /// Adds a reader. The caller then marks each request and lease that there is. Later ones are marked if
     /// [`flags`](Self::flags) says so.
     pub(in crate::holder) fn add(&self, capacity: usize) -> Ends<K> {
-        let mut outboxes = self.outboxes.lock();
-        let outbox = Outbox::new(capacity, outboxes.is_over);
-        if outboxes.list.len() == outboxes.list.capacity() {
-            // Removes those of readers that are gone. The spare room spreads the cost over the next calls.
-            outboxes.list.retain(|outbox| Arc::strong_count(outbox) > 1);
-            let readers = outboxes.list.len();
-            outboxes.list.reserve(readers);
-        }
-        outboxes.list.push(outbox.clone());
+        let mut outboxes = self.shared.outboxes.lock();
+        let index = outboxes.list.insert(Outbox {
+            ends: VecDeque::new(),
+            capacity,
+            missed: 0,
+            waker: None,
+        });
         // Relaxed: the caller then scans for the requests that do not see it, which begins with a fence.
         self.flags.fetch_or(READ, Ordering::Relaxed);
-        Ends { outbox }
+        Ends { shared: self.shared.clone(), index }
     }
 
     /// Stores whether leases are recorded. The caller then marks them as for a reader.
@@ -196,7 +175,7 @@ impl<K> Readers<K> {
     pub(in crate::holder) fn add_pending(&self) -> PendingEnd<'_, K> {
         // Relaxed: the caller ends or marks a lease after this. If closing finds that lease over, it subtracts its own
         // one after this addition.
-        self.pending.fetch_add(1, Ordering::Relaxed);
+        self.shared.pending.fetch_add(1, Ordering::Relaxed);
         PendingEnd(self)
     }
 
@@ -208,11 +187,11 @@ impl<K> Readers<K> {
     /// Closes the outboxes of all readers after the last end.
     #[cold]
     fn close(&self) {
-        let mut outboxes = self.outboxes.lock();
+        let mut outboxes = self.shared.outboxes.lock();
         outboxes.is_over = true;
-        let list = outboxes.list.clone();
+        let wakers = Vec::from_iter(outboxes.list.iter_mut().filter_map(|(_, it)| it.waker.take()));
         drop(outboxes);
-        list.iter().for_each(|outbox| outbox.close());
+        wake_all(wakers);
     }
 }
 
@@ -225,24 +204,32 @@ impl<K> PendingEnd<'_, K> {
 
 impl<K: Clone> PendingEnd<'_, K> {
     /// Adds the end to the outbox of each reader.
-    pub(in crate::holder) fn send(&self, end: &End<K>) {
-        let list = self.0.outboxes.lock().list.clone();
-        let gone = list.iter().filter(|outbox| !outbox.send(end.clone())).count();
-        if gone > 0 {
-            let mut outboxes = self.0.outboxes.lock();
-            outboxes.list.retain(|outbox| !outbox.0.lock().is_abandoned);
-            if outboxes.list.is_empty() {
-                // Relaxed: as in `add`.
-                self.0.flags.fetch_and(!READ, Ordering::Relaxed);
-            }
+    pub(in crate::holder) fn send(&self, end: End<K>) {
+        // Declared before the lock is taken, as keys are cloned and dropped without it.
+        let (mut end, mut copies) = (Some(end), Vec::new());
+        let mut outboxes = self.0.shared.outboxes.lock();
+        while outboxes.list.len() > copies.len() + 1 {
+            let readers = outboxes.list.len();
+            drop(outboxes);
+            copies.resize_with(readers - 1, || end.clone().expect("it was not sent yet"));
+            outboxes = self.0.shared.outboxes.lock();
         }
+        if outboxes.list.is_empty() {
+            // Relaxed: as in `add`.
+            self.0.flags.fetch_and(!READ, Ordering::Relaxed);
+        }
+        let mut readers = outboxes.list.iter_mut().map(|(_, outbox)| outbox);
+        let _first = readers.next().and_then(|outbox| Some(outbox.push(end.take()?)));
+        let _others = (!copies.is_empty())
+            .then(|| Vec::from_iter(readers.filter_map(|outbox| Some(outbox.push(copies.pop()?)))));
+        drop(outboxes);
     }
 }
 
 impl<K> Drop for PendingEnd<'_, K> {
     fn drop(&mut self) {
         // AcqRel: the thread that subtracts the last one finds all ends in the outboxes.
-        if self.0.pending.fetch_sub(1, Ordering::AcqRel) == 1 {
+        if self.0.shared.pending.fetch_sub(1, Ordering::AcqRel) == 1 {
             self.0.close();
         }
     }
@@ -250,7 +237,7 @@ impl<K> Drop for PendingEnd<'_, K> {
 
 impl<K> Drop for Readers<K> {
     fn drop(&mut self) {
-        self.outboxes.get_mut().list.drain(..).for_each(|outbox| outbox.close());
+        self.close();
     }
 }
 
@@ -265,7 +252,9 @@ impl<K> Drop for Readers<K> {
 /// [`Ended`](crate::Ended) and a lease that was [forgotten](core::mem::forget) keep their holder. If there may be one,
 /// close the leases.
 pub struct Ends<K = String> {
-    outbox: Arc<Outbox<K>>,
+    shared: Arc<Shared<K>>,
+    /// Of its outbox.
+    index: usize,
 }
 
 impl<K> Ends<K> {
@@ -359,7 +348,7 @@ impl<K> Ends<K> {
     /// # Ok::<(), leasehold::AcquireError>(())
     /// ```
     pub fn try_recv(&mut self) -> Option<End<K>> {
-        self.outbox.0.lock().ends.pop_front()
+        self.shared.outboxes.lock().list[self.index].ends.pop_front()
     }
 
     /// Returns an iterator that blocks the thread until there is an end, and is over when there are no more.
@@ -385,7 +374,7 @@ impl<K> Ends<K> {
     /// Returns how many ends a [bounded](crate::Leases::ends_bounded) reader has discarded because it fell behind.
     #[must_use]
     pub fn missed(&self) -> u64 {
-        self.outbox.0.lock().missed
+        self.shared.outboxes.lock().list[self.index].missed
     }
 }
 
@@ -395,34 +384,27 @@ impl<K> Stream for Ends<K> {
     fn poll_next(self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<Option<End<K>>> {
         // The user's code: cloned and dropped while the lock is free.
         let mut waker = Some(cx.waker().clone());
-        let mut queue = self.outbox.0.lock();
-        if let Some(end) = queue.ends.pop_front() {
-            drop(queue);
-            return Poll::Ready(Some(end));
+        let mut outboxes = self.shared.outboxes.lock();
+        let end = outboxes.list[self.index].ends.pop_front();
+        if end.is_some() || outboxes.is_over {
+            return Poll::Ready(end);
         }
-        if queue.is_over {
-            drop(queue);
-            return Poll::Ready(None);
-        }
-        mem::swap(&mut queue.waker, &mut waker);
-        drop(queue);
+        mem::swap(&mut outboxes.list[self.index].waker, &mut waker);
         Poll::Pending
     }
 }
 
 impl<K> Drop for Ends<K> {
     fn drop(&mut self) {
-        let mut queue = self.outbox.0.lock();
-        queue.is_abandoned = true;
-        let left = (mem::take(&mut queue.ends), queue.waker.take());
-        drop(queue);
-        // Keys and wakers are the user's code: they are dropped here.
-        drop(left);
+        // A statement of its own: keys and wakers are user code, and are dropped when the lock is free.
+        let outbox = self.shared.outboxes.lock().list.remove(self.index);
+        drop(outbox);
     }
 }
 
 impl<K> fmt::Debug for Ends<K> {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.debug_struct("Ends").field("unread", &self.outbox.0.lock().ends.len()).finish()
+        let unread = self.shared.outboxes.lock().list[self.index].ends.len();
+        f.debug_struct("Ends").field("unread", &unread).finish()
     }
 }

@@ -50,24 +50,39 @@ struct Bucket {
 
 const _: () = assert!(IS_MODEL || size_of::<Bucket>() == 64);
 
-/// The bits of a key's hash that the index uses: `[spilled 1 | bucket 11 | tag 8 | count 6]`.
+/// The bits of a key's hash that the index uses: `[tag 8 | bucket 11 | count 6]`.
 #[derive(Clone, Copy)]
 pub(crate) struct Spot(pub(crate) u32);
 
-impl Spot {
-    pub(crate) const BITS: u32 = 26;
+/// The count that a request has raised: `[spilled 1 | bucket 11 | count 6]`.
+#[derive(Clone, Copy)]
+pub(crate) struct Counted(pub(crate) u32);
+
+impl Counted {
+    pub(crate) const BITS: u32 = Spot::TAG_SHIFT + 1;
     /// The request was counted in [`Bucket::spilled`].
-    const SPILLED: u32 = 1 << (Self::BITS - 1);
+    const SPILLED: u32 = 1 << Spot::TAG_SHIFT;
+
+    /// Returns a spot with the same bucket and count, and any tag.
+    #[inline(always)]
+    pub(crate) fn untagged(self) -> Spot {
+        Spot(self.0)
+    }
+}
+
+impl Spot {
+    const TAG_SHIFT: u32 = 17;
+    const BITS: u32 = Self::TAG_SHIFT + 8;
 
     #[inline(always)]
     #[allow(clippy::modulo_one, reason = "the models have one bucket")]
     fn bucket(self) -> usize {
-        (self.0 >> 14) as usize % BUCKETS
+        (self.0 >> 6) as usize % BUCKETS
     }
 
     #[inline(always)]
     fn tag(self) -> u64 {
-        u64::from(self.0 >> 6) << TAG_SHIFT & TAG
+        u64::from(self.0 >> Self::TAG_SHIFT) << TAG_SHIFT
     }
 
     /// Returns the word of the key's count, and the cell that it tries first.
@@ -165,7 +180,7 @@ impl ShortIndex {
         unsafe { self.stripes.as_ref() }
     }
 
-    /// Makes sure that the sweeper promotes a published lease by a tick, at which it may have expired.
+    /// Makes sure that the sweeper scans the index by a tick. The scan sees what the caller has published or marked.
     #[inline(always)]
     pub(crate) fn scan_at(&self, tick: u64) {
         // SAFETY: by the contract of `new`.
@@ -174,7 +189,7 @@ impl ShortIndex {
 
     #[inline(always)]
     pub(crate) fn spot<K: core::hash::Hash>(&self, key: &K) -> Spot {
-        Spot((Hash::of(&self.hasher, key).bits() >> (u64::BITS - (Spot::BITS - 1))) as u32)
+        Spot((Hash::of(&self.hasher, key).bits() >> (u64::BITS - Spot::BITS)) as u32)
     }
 
     /// Starts to fetch a key's bucket, which then overlaps with reading the clock.
@@ -232,7 +247,7 @@ impl ShortIndex {
     /// Counts a request that is going to use the table. No short lease on its key is granted until [`uncount`](Self::uncount)
     /// is called with the result.
     #[inline]
-    pub(crate) fn count(&self, spot: Spot) -> Spot {
+    pub(crate) fn count(&self, spot: Spot) -> Counted {
         let (bucket, shift) = (&self.buckets()[spot.bucket()], spot.count_shift());
         let raise =
             |counts: u64| (counts >> shift & COUNT_MAX < COUNT_MAX).then(|| counts + (1 << shift));
@@ -245,14 +260,15 @@ impl ShortIndex {
             bucket.spilled.fetch_add(1, Ordering::SeqCst);
         }
         seq_cst();
-        Spot(spot.0 | if is_full { Spot::SPILLED } else { 0 })
+        Counted(spot.0 % Counted::SPILLED + if is_full { Counted::SPILLED } else { 0 })
     }
 
     #[inline]
-    pub(crate) fn uncount(&self, counted: Spot) {
-        let bucket = &self.buckets()[counted.bucket()];
-        let (word, one) = match counted.0 & Spot::SPILLED {
-            0 => (&bucket.counts[counted.side()], 1 << counted.count_shift()),
+    pub(crate) fn uncount(&self, counted: Counted) {
+        let spot = counted.untagged();
+        let bucket = &self.buckets()[spot.bucket()];
+        let (word, one) = match counted.0 & Counted::SPILLED {
+            0 => (&bucket.counts[spot.side()], 1 << spot.count_shift()),
             _ => (&bucket.spilled, 1),
         };
         // Release: the next short lease sees the work and the draw of this one.
@@ -272,7 +288,8 @@ impl ShortIndex {
 
     /// Returns a cell whose lease should be promoted, because long leases keep a counted request out of a bucket.
     #[inline]
-    pub(crate) fn victim(&self, counted: Spot) -> Option<Occupant<'_>> {
+    pub(crate) fn victim(&self, counted: Counted) -> Option<Occupant<'_>> {
+        let counted = counted.untagged();
         let bucket = &self.buckets()[counted.bucket()];
         // Relaxed: a heuristic.
         let read = |word: &AtomicU64| word.load(Ordering::Relaxed);

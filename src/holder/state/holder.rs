@@ -70,8 +70,10 @@ pub(crate) struct HolderState<K: Key> {
     twin: OnceBox<Option<Arc<Self>>>,
     #[cfg(feature = "tracing")]
     pub(super) waits: OnceBox<crate::sync::Lock<super::trace::Waits>>,
+    /// The name as ends have it. Each lane has its own, so that threads share no reference count.
+    shared_name: OnceBox<Arc<str>>,
     /// Does the same for the next holder's count.
-    _after: MaybeUninit<[u8; 24]>,
+    _after: MaybeUninit<[u8; 16]>,
 }
 
 // SAFETY: the pointers stand for references to values that are `Send + Sync` like the other fields.
@@ -122,6 +124,7 @@ impl<K: Key> HolderState<K> {
             is_ended: AtomicBool::new(false),
             lanes: OnceBox::default(),
             name,
+            shared_name: OnceBox::default(),
             root,
             _before: MaybeUninit::uninit(),
             _after: MaybeUninit::uninit(),
@@ -154,6 +157,11 @@ impl<K: Key> HolderState<K> {
     pub(crate) fn time(&self) -> &dyn Timebase {
         // SAFETY: `leases` keeps the clock alive.
         unsafe { self.time.as_ref() }
+    }
+
+    /// Returns the name, and allocates it at most once.
+    pub(super) fn shared_name(&self) -> Arc<str> {
+        self.shared_name.get_or_init(|| self.name.to_shared()).clone()
     }
 
     /// Starts the sweeper for the first request, and returns the current tick if a short lease can be granted then.

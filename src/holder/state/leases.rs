@@ -11,6 +11,7 @@ use crate::holder::role::Role;
 use crate::holder::short::index::ShortIndex;
 use crate::holder::shutdown::Shutdown;
 use crate::holder::time::base::Timebase;
+use crate::holder::time::standing::StandingRenewal;
 use crate::holder::unshared::Unshared;
 use crate::id::HolderId;
 use crate::store::key::Key;
@@ -29,6 +30,8 @@ pub(crate) struct LeasesState<K: Key> {
     /// The readers of [`Leases::ends`](crate::Leases::ends).
     pub(in crate::holder) readers: Readers<K>,
     pub(crate) rate: TickRate,
+    /// Makes the renewal thread scan `short`.
+    pub(super) renewal_scan: StandingRenewal,
     pub(crate) control: Arc<dyn Control<K>>,
     pub(crate) plain: Source<K>,
     /// The keeper of `plain`, if its leases are granted without a request.
@@ -74,6 +77,7 @@ impl<K: Key> LeasesState<K> {
             plain,
             unshared: None,
             short: None,
+            renewal_scan: StandingRenewal::new(),
             rosters: Rosters::new(),
             readers: Readers::new(),
             overruns: Count::new(0),

@@ -6,7 +6,7 @@
 
 use crate::holder::error::Cause;
 use crate::holder::role::Role;
-use crate::holder::short::index::Spot;
+use crate::holder::short::index::Counted;
 
 /// The bits of the phase: [`HELD`], [`ASKING`], or the cause of its end.
 pub(crate) const PHASE: u64 = 0b1111;
@@ -41,23 +41,26 @@ pub(crate) const PROVISIONAL: u64 = 1 << 15;
 pub(crate) const TAKEN: u64 = 1 << 16;
 /// The lease was granted in the index of short leases. It may have been promoted since.
 pub(crate) const SHORT: u64 = 1 << 17;
-/// The index counts the tenure as using the table, under the [`Spot`] in the next bits, until it is dropped.
+/// The index counts the tenure as using the table, under the [`Counted`] in the bits below the role, until it is dropped.
 pub(crate) const COUNTED: u64 = 1 << 18;
-const SPOT_SHIFT: u32 = 19;
-const _: () = assert!(SPOT_SHIFT + Spot::BITS <= ROLE_SHIFT);
+/// The watchers and renewals of a short lease use timers, and no longer rely on the scans of the index.
+pub(crate) const TIMED: u64 = 1 << 19;
+const SPOT_SHIFT: u32 = 21;
+const _: () = assert!(SPOT_SHIFT + Counted::BITS <= ROLE_SHIFT);
 /// The highest bits are the [`Role`], which never changes.
 pub(crate) const ROLE_SHIFT: u32 = u64::BITS - Role::BITS;
 
 /// Returns the marks of a tenure that the index has counted.
 #[inline(always)]
-pub(crate) fn counted(spot: Spot) -> u64 {
+pub(crate) fn counted(spot: Counted) -> u64 {
     COUNTED | u64::from(spot.0) << SPOT_SHIFT
 }
 
 /// Undoes [`counted`].
 #[inline(always)]
-pub(crate) fn spot_in(state: u64) -> Option<Spot> {
-    (state & COUNTED != 0).then_some(Spot((state >> SPOT_SHIFT) as u32 & ((1 << Spot::BITS) - 1)))
+pub(crate) fn spot_in(state: u64) -> Option<Counted> {
+    let bits = (state >> SPOT_SHIFT) as u32 & ((1 << Counted::BITS) - 1);
+    (state & COUNTED != 0).then_some(Counted(bits))
 }
 
 /// Returns the state of a new request.

@@ -20,6 +20,7 @@ mod roster;
 mod tenure;
 #[cfg(feature = "tracing")]
 mod trace;
+mod watching;
 
 pub(super) use holder::HolderState;
 pub(super) use leases::LeasesState;

@@ -8,12 +8,12 @@
 //! ```
 //!
 //! The sections of this file follow that order. No lock is held while a backend is called or the user's code runs: wakers,
-//! and the methods of keys.
+//! and the methods of keys. [`watching`](super::watching) has the watchers and the renewals in the background.
 
 use core::fmt;
 use core::mem::{self, MaybeUninit};
 use core::ptr::NonNull;
-use core::task::{Poll, Waker};
+use core::task::Waker;
 use core::time::Duration;
 
 use super::backend::Place;
@@ -31,7 +31,7 @@ use crate::holder::error::{AcquireError, Cause, Lost};
 use crate::holder::grant::{Apart, Grant, NotRenewed};
 use crate::holder::report::ends::End;
 use crate::holder::role::{Mode, Role};
-use crate::holder::short::index::{Occupant, Spot};
+use crate::holder::short::index::{Counted, Occupant, Spot};
 use crate::holder::short::lease::ShortLease;
 use crate::holder::time::timer::Timer;
 use crate::id::{HolderId, Token};
@@ -41,8 +41,8 @@ use crate::store::stripes::Counter;
 use crate::sync::atomic::{AtomicU64, Ordering};
 use crate::sync::once_box::OnceBox;
 use crate::sync::std_arc::{Arc, Weak};
-use crate::sync::std_atomic::{AtomicBool, AtomicU64 as Count};
-use crate::sync::wake::{wake_all, waker_fn};
+use crate::sync::std_atomic::AtomicU64 as Count;
+use crate::sync::wake::wake_all;
 use crate::sync::waker_set::Wakers;
 use crate::sync::{Lock, epoch, panics};
 
@@ -68,32 +68,40 @@ pub(crate) struct Notes {
 }
 
 impl Notes {
-    /// Prepares the notes for the slot's next tenure, and returns the extras to drop.
+    /// Prepares the notes for the slot's next tenure. Returns the extras to drop, unless that tenure may `reuse` them.
     ///
     /// # Safety
     ///
     /// The caller has exclusive access.
-    #[cold]
-    unsafe fn reset(&self) -> Option<Box<Lock<Extras>>> {
-        // Relaxed, both: freeing the slot releases them.
+    #[inline]
+    unsafe fn reset(&self, reuse: bool) -> Option<Box<Lock<Extras>>> {
+        // Relaxed, all: freeing the slot releases them.
         self.began.store(0, Ordering::Relaxed);
-        self.generation.fetch_add(1, Ordering::Relaxed);
+        self.generation.store(self.generation.load(Ordering::Relaxed) + 1, Ordering::Relaxed);
         // SAFETY: by the contract.
-        unsafe { self.extras.take() }
+        let extras = unsafe { self.extras.get_mut() }?;
+        extras.get_mut().renewal_due = None;
+        // SAFETY: the same.
+        if reuse { None } else { unsafe { self.extras.take() } }
     }
 }
 
-/// What watchers and background renewals need. It is cleaned up at the end.
+/// The slots of a roster up to this index keep their extras, so that watching a lease allocates nothing.
+const REUSED_EXTRAS: usize = 1024;
+
+/// What watchers and background renewals need. Without the mark [`HAS_CLEANUP`], it has no waker and no timer.
 #[derive(Default)]
 pub(crate) struct Extras {
     /// Of futures that wait for the end of the lease, or for its revocation.
-    pub(crate) wakers: Wakers,
-    /// The lease is renewed in the background until this tick.
-    pub(crate) renewed_until: u64,
+    pub(super) wakers: Wakers,
+    /// With the mark [`RENEWED_IN_BACKGROUND`], the lease is renewed until this tick.
+    pub(super) renewed_until: u64,
+    /// The next renewal in the background, while it has no timer: its tick, and the process that asked for it.
+    pub(super) renewal_due: Option<(u64, u64)>,
     /// The timer for the next renewal in the background.
-    pub(crate) renewal: Timer,
-    /// The timer by which the table's sweeper checks whether the lease is over.
-    pub(crate) check: Timer,
+    pub(super) renewal: Timer,
+    /// The timer by which the table's sweeper checks whether the lease has expired.
+    pub(super) check: Timer,
 }
 
 // SAFETY: `Tenure::insert` uses the roster of `holder`. Zeroed notes are two zeros and an empty box.
@@ -109,7 +117,7 @@ unsafe impl<K: Key> Pooled for TenureData<K> {
     unsafe fn discard(self, index: usize, free: impl FnOnce(&Roster<Self>)) {
         let Self { holder, key, state, lease } = self;
         let state = state.into_inner();
-        if state & (HAS_NOTES | COUNTED) == 0 {
+        if state & (HAS_NOTES | HAS_CLEANUP | COUNTED) == 0 {
             free(&holder.roster);
         } else {
             let short = (state & SHORT != 0).then(|| {
@@ -144,11 +152,12 @@ impl<K: Key> TenureData<K> {
             // Nothing is left in the table: whoever releases a tenure's lease has a reference to the tenure.
             index.uncount(spot);
         }
-        if state & HAS_NOTES == 0 {
+        if state & (HAS_NOTES | HAS_CLEANUP) == 0 {
             return free(&holder.roster);
         }
+        let reuse = state & HAS_CLEANUP == 0 && index < REUSED_EXTRAS;
         // SAFETY: only references to the tenure use its notes.
-        let extras = unsafe { holder.roster.notes(index).reset() };
+        let extras = unsafe { holder.roster.notes(index).reset(reuse) };
         free(&holder.roster);
         drop(extras);
     }
@@ -378,7 +387,7 @@ impl<K: Key> Tenure<K> {
 
     /// Has the index count a short lease as using the table, once.
     pub(crate) fn count_for_promotion(&self) {
-        if let (None, Some(index)) = (self.spot(), &self.holder.leases.short) {
+        if let (None, Some(index)) = (self.counted(), &self.holder.leases.short) {
             let spot = index.count(index.spot(&self.key));
             let mark = |state| (state & COUNTED == 0).then_some(state | counted(spot));
             // Release, Acquire: a thread that finds the mark clears the cell only after the count was raised.
@@ -573,9 +582,7 @@ impl<K: Key> Tenure<K> {
     #[cold]
     #[inline(never)]
     fn renew_slow(&self) -> Result<Token, Lost> {
-        if self.state() & RENEWED_IN_BACKGROUND != 0 {
-            self.set_renewed_until(0);
-        }
+        self.stop_renewing();
         self.extend()
     }
 
@@ -632,199 +639,7 @@ impl<K: Key> Tenure<K> {
     }
 }
 
-// ---- 6. renewals in the background ------------------------------------------------------------------
-//
-// While the work makes a long call or waits for an event, the renewal thread renews the lease three times in a term. It
-// runs no code of the user's that might delay it. If the table is swept by hand, the sweeps do its work.
-
-impl<K: Key> Tenure<K> {
-    /// Renews the lease in the background until `limit` has passed.
-    pub(crate) fn renew_in_background(&self, limit: Duration) {
-        let time = self.holder.time();
-        let limit = time.rate().ticks_floor(limit);
-        let now = time.now();
-        self.set_renewed_until(now.saturating_add(limit));
-        self.schedule_renewal(now);
-    }
-
-    /// Limits the renewals in the background to one more, after which the lease is valid for another term. Does nothing
-    /// if the wait for the event is over: by now the lease may be renewed for a long call.
-    pub(crate) fn renew_once_more(&self, is_over: &AtomicBool) {
-        let soon = self.holder.time().now().saturating_add(self.holder.terms.third);
-        let mut extras = self.extras().lock();
-        // Relaxed: it is set before the lock is taken for the renewals of a later call.
-        if !is_over.load(Ordering::Relaxed) {
-            extras.renewed_until = extras.renewed_until.min(soon.saturating_add(1));
-        }
-    }
-
-    /// Sets the tick until which the lease is renewed in the background. 0 ends these renewals.
-    fn set_renewed_until(&self, tick: u64) {
-        let mut extras = self.extras().lock();
-        extras.renewed_until = tick;
-        // Relaxed, both: the lock has the tick, and the bit releases nothing else.
-        if tick > 0 {
-            self.state.fetch_or(RENEWED_IN_BACKGROUND, Ordering::Relaxed);
-        } else {
-            self.state.fetch_and(!RENEWED_IN_BACKGROUND, Ordering::Relaxed);
-        }
-    }
-
-    /// Sets the timer for the next renewal in the background, a third of the term from now, unless there is one.
-    fn schedule_renewal(&self, now: u64) {
-        let (time, tick) = (&self.holder.leases.time, now.saturating_add(self.holder.terms.third));
-        let mut extras = self.extras().lock();
-        if self.mark_cleanup() {
-            extras.renewal.set_renewal(time, now, tick, || waker(self, Self::run_renewal));
-        }
-    }
-
-    /// Renews the lease when the timer fires, if that is still wanted. This wakes no future, as that runs code of the
-    /// user's, which could keep this thread from renewing other leases. The sweeper does that.
-    fn run_renewal(&self) {
-        let (keeper, terms) = (self.holder.keeper(), &self.holder.terms);
-        let now = self.holder.time().now();
-        let mut extras = self.extras().lock();
-        extras.renewal.clear();
-        let is_wanted = extras.renewed_until > now && cause_in(self.state()).is_none();
-        self.unmark_if_clean(&extras);
-        drop(extras);
-        if !is_wanted {
-            return;
-        }
-        let lease = self.lease();
-        if keeper.renewable_for(lease) >= terms.enough || self.move_deadline().is_ok() {
-            self.schedule_renewal(now);
-        } else {
-            self.schedule_check(now);
-        }
-    }
-}
-
-// ---- 7. watchers ------------------------------------------------------------------------------------
-//
-// Nothing watches most leases: the worker's next call finds the end, or the next request for the key does. If a future
-// waits for the end, or ends are reported, the sweeper checks the lease when its term is over, and wakes the futures.
-// `mark_cleanup` and `unmark_if_clean` are called under the lock of the extras.
-
-impl<K: Key> Tenure<K> {
-    /// Marks the lease, so that its end is found in time and sent to the readers of ends, also if the worker hangs.
-    #[cold]
-    pub(crate) fn report_end(&self) {
-        // Release: a thread that ends the lease after this finds the reader for which it is marked. If the lease is
-        // granted after this, `hold` finds the mark.
-        self.state.fetch_or(REPORTS_END, Ordering::Release);
-        self.schedule_end_check();
-    }
-
-    /// Sets a timer by which the sweeper checks the lease when its term is over, or before.
-    fn schedule_end_check(&self) {
-        if self.granted().is_some() {
-            if let Ok(left) = self.left() {
-                self.schedule_check(self.holder.time().now().saturating_add(left));
-            }
-        }
-    }
-
-    /// Sets a timer by which the sweeper checks the lease at a tick, or before.
-    pub(crate) fn schedule_check(&self, tick: u64) {
-        let mut extras = self.extras().lock();
-        if self.mark_cleanup() {
-            extras.check.set(&self.holder.leases.time, tick, || waker(self, Self::run_check));
-        }
-    }
-
-    /// Checks the lease when the timer fires, on the sweeper's thread. If it is over, this ends it and wakes the
-    /// futures.
-    fn run_check(&self) {
-        let mut extras = self.extras().lock();
-        extras.check.clear();
-        let is_watched = !extras.wakers.is_empty();
-        self.unmark_if_clean(&extras);
-        drop(extras);
-        if is_watched || self.state() & (RENEWED_IN_BACKGROUND | REPORTS_END) != 0 {
-            self.schedule_end_check();
-        }
-    }
-
-    /// Marks that the end has something to clean up. Returns `false` if the lease is over.
-    pub(crate) fn mark_cleanup(&self) -> bool {
-        // Relaxed: all changes of the state have one order, so a thread that ends the lease after this finds the mark.
-        // The lock has what it cleans up.
-        cause_in(self.state.fetch_or(HAS_CLEANUP, Ordering::Relaxed)).is_none()
-    }
-
-    /// Removes the mark if there is nothing to clean up.
-    pub(crate) fn unmark_if_clean(&self, extras: &Extras) {
-        if extras.wakers.is_empty() && !extras.check.is_set() && !extras.renewal.is_set() {
-            // Relaxed: as in `mark_cleanup`.
-            self.state.fetch_and(!HAS_CLEANUP, Ordering::Relaxed);
-        }
-    }
-
-    /// Registers a future, which is woken when the lease is revoked and when it ends. Returns the state after that.
-    pub(crate) fn watch(&self, waker_index: &mut Option<usize>, waker: &Waker) -> u64 {
-        if self.extras().lock().wakers.has(*waker_index, waker) {
-            return self.state();
-        }
-        let waker = waker.clone();
-        let mut extras = self.extras().lock();
-        let replaced = extras.wakers.keep(waker_index, waker);
-        let is_open = self.mark_cleanup();
-        let is_looked_at = extras.check.is_set();
-        drop(extras);
-        drop(replaced);
-        if is_open && !is_looked_at {
-            self.schedule_end_check();
-        }
-        self.state()
-    }
-
-    /// Removes a future that was registered.
-    #[inline]
-    pub(crate) fn unwatch(&self, waker_index: &mut Option<usize>) {
-        if waker_index.is_some() {
-            let mut extras = self.extras().lock();
-            let waker = extras.wakers.leave(waker_index);
-            self.unmark_if_clean(&extras);
-            drop(extras);
-            drop(waker);
-        }
-    }
-
-    /// Returns the cause of the end, or registers a future for it.
-    pub(crate) fn poll_end(&self, waker_index: &mut Option<usize>, waker: &Waker) -> Poll<Cause> {
-        let cause = cause_in(self.state()).or_else(|| cause_in(self.watch(waker_index, waker)));
-        if cause.is_some() {
-            self.unwatch(waker_index);
-        }
-        cause.map_or(Poll::Pending, Poll::Ready)
-    }
-
-    /// Returns whether the next request can be granted, or registers a future for that. After a release or the end of
-    /// the holder, this waits until the table has the release.
-    pub(crate) fn poll_over(&self, waker_index: &mut Option<usize>, waker: &Waker) -> Poll<()> {
-        let state = self.watch(waker_index, waker);
-        match cause_in(state) {
-            _ if state & SETTLED != 0 => {}
-            None => return Poll::Pending,
-            Some(Cause::Released | Cause::HolderEnded) if state & UNLISTED == 0 => {
-                return Poll::Pending;
-            }
-            Some(_) => {}
-        }
-        self.unwatch(waker_index);
-        Poll::Ready(())
-    }
-
-    /// Wakes the futures that wait for the end. They look at the state again.
-    pub(crate) fn wake_watchers(&self) {
-        let wakers = self.extras().lock().wakers.take();
-        wake_all(wakers);
-    }
-}
-
-// ---- 8. revocation and takeover ---------------------------------------------------------------------
+// ---- 6. revocation and takeover ---------------------------------------------------------------------
 
 impl<K: Key> Tenure<K> {
     /// Revokes this lease, and no later one on the resource. `false`: it is over.
@@ -890,7 +705,7 @@ impl<K: Key> Tenure<K> {
     }
 }
 
-// ---- 9. the end -------------------------------------------------------------------------------------
+// ---- 7. the end -------------------------------------------------------------------------------------
 //
 // 1. The state gets the cause.
 // 2. The futures that wait for the end are woken.
@@ -908,7 +723,7 @@ impl<K: Key> Tenure<K> {
     #[inline(always)]
     pub(crate) unsafe fn release_unseen(&self) -> bool {
         let prepare = || {
-            if self.state() & !HAS_NOTES != HELD | GRANTED | SHORT {
+            if self.state() & !(HAS_NOTES | RENEWED_IN_BACKGROUND) != HELD | GRANTED | SHORT {
                 return None;
             }
             let holder = &*self.holder;
@@ -937,7 +752,7 @@ impl<K: Key> Tenure<K> {
     pub(crate) fn end_plainly(&self) -> Option<&Grant> {
         let state = self.state();
         // The marks from `SHORT` on do not concern the end.
-        if state & (SHORT - 1) & !(HAS_NOTES | UNLISTED) != HELD | GRANTED {
+        if state & (SHORT - 1) & !(HAS_NOTES | UNLISTED | RENEWED_IN_BACKGROUND) != HELD | GRANTED {
             return None;
         }
         let lease = self.granted_in(state)?;
@@ -1022,24 +837,13 @@ impl<K: Key> Tenure<K> {
             if let Some(sending) = &sending {
                 self.record_end();
                 if state & (PHASE | PROVISIONAL) == HELD {
-                    let (key, holder) = (self.key.clone(), self.holder.name.to_shared());
+                    let (key, holder) = (self.key.clone(), self.holder.shared_name());
                     let (token, cause) = (self.lease().token(), ended(state, cause).1);
-                    sending.send(&End { key, holder, token, cause, mode: self.mode() });
+                    sending.send(End { key, holder, token, cause, mode: self.mode() });
                 }
             }
         }
         done.map(drop).map_err(|state| cause_in(state).unwrap_or(cause))
-    }
-
-    /// Cleans up the extras: wakes the futures that wait for the end, and cancels the timers.
-    #[cold]
-    fn clean_up(&self) {
-        let mut extras = self.extras().lock();
-        extras.check.clear();
-        extras.renewal.clear();
-        let wakers = extras.wakers.take();
-        drop(extras);
-        wake_all(wakers);
     }
 
     /// Drops the reference of the request's future or of the lease, which has left nothing in the table.
@@ -1085,7 +889,7 @@ impl<K: Key> Tenure<K> {
 
     /// Returns the lease, if it was granted by a state that this tenure has had.
     #[inline]
-    fn granted_in(&self, state: u64) -> Option<&Grant> {
+    pub(super) fn granted_in(&self, state: u64) -> Option<&Grant> {
         // SAFETY: it was written before the state that says so.
         (state & GRANTED != 0).then(|| unsafe { self.lease.get() })
     }
@@ -1122,7 +926,7 @@ impl<K: Key> Tenure<K> {
 
     /// Returns where the index has counted the tenure, if it has.
     #[inline]
-    pub(crate) fn spot(&self) -> Option<Spot> {
+    pub(crate) fn counted(&self) -> Option<Counted> {
         spot_in(self.state())
     }
 
@@ -1206,7 +1010,14 @@ impl<K: Key> Tenure<K> {
         self.notes()
     }
 
+    /// Returns whether the deadline was moved, or was about to be.
+    pub(super) fn was_renewed(&self) -> bool {
+        // Relaxed: as in `began`.
+        self.state() & HAS_NOTES != 0 && self.notes().began.load(Ordering::Relaxed) != 0
+    }
+
     /// Returns the extras, and makes them if there are none.
+    #[inline]
     pub(super) fn extras(&self) -> &Lock<Extras> {
         self.notes().extras.get_or_init(|| {
             self.use_notes();
@@ -1222,10 +1033,4 @@ impl<K: Key> Tenure<K> {
             .field("ended", &self.cause())
             .finish_non_exhaustive()
     }
-}
-
-/// Returns a waker that calls a method of a tenure, unless the tenure was dropped.
-fn waker<K: Key>(tenure: &Tenure<K>, act: fn(&Tenure<K>)) -> Waker {
-    let tenure = tenure.downgrade();
-    waker_fn(move || tenure.upgrade().iter().for_each(act))
 }
