@@ -110,9 +110,9 @@ impl<K: Key, S: BuildHasher, C: Clock> Engine<K, S, C> {
         }
     }
 
-    /// Returns `true` only if the key of a lease was not granted again since, even if the lease has expired.
+    /// Returns `true` only if a lease is still as its handle last saw it, so that its key was not granted again.
     #[inline]
-    pub(crate) fn is_latest(&self, handle: &Handle) -> bool {
+    pub(crate) fn is_unchanged(&self, handle: &Handle) -> bool {
         // SAFETY: handles are used with the table that made them, which `self` keeps.
         let (page, slot) = unsafe { handle.at::<K>().get() };
         let word = slot.word();
@@ -121,6 +121,5 @@ impl<K: Key, S: BuildHasher, C: Clock> Engine<K, S, C> {
             && handle.is_in(slot)
             && page.is_open()
             && slot.is_still(word)
-            || self.excludes_for(handle.local_id()) > 0
     }
 }

@@ -27,6 +27,7 @@ use crate::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use crate::sync::close_signal::CloseSignal;
 use crate::sync::pin::Pinned;
 use crate::sync::std_arc::{Arc, Weak};
+use crate::sync::std_once::OnceLock;
 use crate::sync::wake::wake_all;
 use crate::sync::{Lock, Mutex};
 use crate::waiting::timers::Timers;
@@ -69,6 +70,8 @@ pub(crate) struct Engine<K, S, C> {
     pub(crate) max_capacity: usize,
     /// The [companion](super::companion), and the waker that tells it that the table is closed.
     pub(crate) companion: Lock<Option<(Weak<dyn Any + Send + Sync>, Waker)>>,
+    /// Closes the queues of the index of short leases, if there is one in front of the table.
+    pub(crate) on_close: OnceLock<Waker>,
 }
 
 impl<K, S, C> Engine<K, S, C> {
@@ -183,7 +186,7 @@ impl<K: Key, S: BuildHasher, C: Clock> Engine<K, S, C> {
         self.gate.store(0, Ordering::Relaxed);
         self.shards.iter().for_each(|shard| shard.queues.close());
         let on_close = self.companion.lock().as_ref().map(|(_, on_close)| on_close.clone());
-        wake_all(on_close);
+        wake_all(on_close.into_iter().chain(self.on_close.get().cloned()));
         // After that, so that no lease is handed over any more.
         self.events.set_table_closed();
         // The sweeper ends the subscriptions when the last lease is over.

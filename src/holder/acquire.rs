@@ -1,11 +1,10 @@
 //! A request for a lease, from its first poll to the grant:
 //!
-//! 1. [`begin`](Acquire::begin) adds a [`Tenure`] to its holder, and makes a first attempt. Most requests are granted here.
-//! 2. [`poll_turn`](Acquire::poll_turn) asks the backend, which grants, queues or rejects the request. Later polls check
-//!    whether it is the request's turn.
-//! 3. [`hold`](Acquire::hold) makes a [`Lease`] of the grant.
-//!
-//! An uncontended plain request ends in step 1, in [`Tenure::start_plain`]. [`wait`](Acquire::wait) calls that directly.
+//! 1. [`Tenure::start_plain`] grants a free key. Most requests end here.
+//! 2. A thread that finds its key held [waits outside the queue](Acquire::wait_for) for a moment.
+//! 3. [`resume`](Acquire::resume) queues the request behind a short lease. Otherwise it leaves it to the backend.
+//! 4. [`poll_turn`](Acquire::poll_turn) asks the backend, which grants, queues or rejects the request. Later polls check
+//!    whether it is the request's turn, and make a [`Lease`] of the grant.
 //!
 //! If the future is dropped on the way, it leaves the queue, and what it was granted goes to the next request.
 
@@ -20,13 +19,15 @@ use core::time::Duration;
 use super::error::{AcquireError, Cause};
 use super::grant::Grant;
 use super::lease::Lease;
+use super::short::queue::NEVER;
 use super::state::backend::{Options, Place, Turn};
-use super::state::{HolderState, Tenure};
+use super::state::contention::{Blocked, NotQueued};
+use super::state::{HolderState, Start, Tenure};
 use super::time::timeout::Timeout;
 use crate::engine::first_try::FirstTry;
 use crate::grantor::Payload;
 use crate::store::key::Key;
-use crate::sync::convoy::block_for_lease;
+use crate::sync::convoy::{Spin, block_for_lease, relax};
 use crate::sync::panics;
 use crate::sync::std_arc::Arc;
 use crate::waiting::queues::MaxWaiters;
@@ -34,7 +35,9 @@ use crate::waiting::queues::MaxWaiters;
 /// A request for a lease: await it in a task, or [wait](Self::wait) for it in a thread. Made by
 /// [`Holder::acquire`](crate::Holder::acquire).
 ///
-/// Requests for one resource are served in the order in which they were first polled, from threads and tasks alike.
+/// Requests for one resource wait in one FIFO queue, from threads and tasks alike, and no request passes a queued one. A
+/// task queues when it is first polled. A thread spins briefly first, unless it asks for [`strict_fifo`](Self::strict_fifo).
+///
 /// Two requests exclude each other even if the same holder makes both: a holder that requests a resource which it already
 /// has waits until its own lease ends.
 ///
@@ -72,7 +75,11 @@ pub struct Acquire<K: Key = String> {
     max_waiters: MaxWaiters,
     queues: bool,
     takes_over: bool,
+    spins: bool,
 }
+
+/// How often a request that finds its key held, and then finds no lease on it, starts again before it uses the table.
+const RETRIES: u32 = if cfg!(any(leasehold_loom, leasehold_shuttle)) { 1 } else { 8 };
 
 type Granted<K> = Result<Lease<K>, AcquireError>;
 
@@ -88,6 +95,7 @@ impl<K: Key> Acquire<K> {
             max_waiters: MaxWaiters::UNBOUNDED,
             queues: true,
             takes_over,
+            spins: !takes_over,
         }
     }
 
@@ -101,8 +109,11 @@ impl<K: Key> Acquire<K> {
             max_waiters: MaxWaiters::UNBOUNDED,
             queues: true,
             takes_over: false,
+            spins: false,
         };
-        request.resume(tenure, tried).map_or(ControlFlow::Continue(request), ControlFlow::Break)
+        request
+            .resume_tried(tenure, tried)
+            .map_or(ControlFlow::Continue(request), ControlFlow::Break)
     }
 
     /// Sets the longest time to wait, from the first poll on. Default: no limit.
@@ -180,6 +191,31 @@ impl<K: Key> Acquire<K> {
         self
     }
 
+    /// Makes [`wait`](Self::wait) queue at once, so that threads are served in the exact order of their calls.
+    ///
+    /// By default, a thread that finds its key held spins and yields for at most 200 µs, plus the time for which the
+    /// operating system does not run it, and only then queues. Later requests can overtake it in that time. Without that
+    /// wait, more threads than CPUs on one key form a lock convoy, which costs a context switch per lease.
+    ///
+    /// Tasks, and requests with [`max_waiters`](Self::max_waiters), always queue at once.
+    ///
+    /// # Example
+    ///
+    /// ```
+    /// use leasehold::Leases;
+    /// use std::time::Duration;
+    ///
+    /// let me = Leases::new().holder("ann", Duration::from_secs(5));
+    /// let ticket = me.acquire("printer").strict_fifo().wait()?;
+    /// assert!(ticket.check().is_ok());
+    /// # Ok::<(), leasehold::AcquireError>(())
+    /// ```
+    #[doc(alias = "fair")]
+    pub fn strict_fifo(mut self) -> Self {
+        self.spins = false;
+        self
+    }
+
     /// Sets the value that a remote grantor stores with the grant. Only for remote leases: the in-process fast path of
     /// `wait` would leak it.
     pub(crate) fn with_value(mut self, value: Payload) -> Self {
@@ -187,11 +223,14 @@ impl<K: Key> Acquire<K> {
         self
     }
 
-    /// Parks the thread until the lease is granted.
+    /// Blocks the thread until the lease is granted.
+    ///
+    /// If the key is held, the thread spins and yields for at most 200 µs before it queues and parks. See
+    /// [`strict_fifo`](Self::strict_fifo).
     ///
     /// Do not call this in an async task: it blocks the runtime's thread, and the task that would release the lease may
-    /// need that thread. Await the request there. A job in a rayon pool has the same problem if a lease is held across
-    /// a `join`: [what goes wrong](crate::docs::mistakes) has the code for both.
+    /// need that thread. Await the request there. A rayon job has the same problem if it holds a lease across a `join`.
+    /// See the [pitfalls](crate::docs::mistakes).
     ///
     /// # Errors
     ///
@@ -220,11 +259,43 @@ impl<K: Key> Acquire<K> {
         let Some((holder, key)) = this.unsent.take() else { return this.take_rest().park() };
         match Tenure::start_plain(holder, key) {
             Ok(held) => Ok(Lease::new(held)),
-            Err((tenure, tried)) => {
-                let mut rest = this.take_rest();
-                rest.resume(tenure, tried).unwrap_or_else(|| rest.park())
-            }
+            Err(Start::Unadmitted(tenure)) => admit(tenure),
+            Err(start) => this.take_rest().wait_for(start),
         }
+    }
+
+    /// Continues a thread's request. Waits outside the queue first, so that the queue can drain: see [`Spin`].
+    #[inline(never)]
+    fn wait_for(&mut self, mut start: Start<K>) -> Granted<K> {
+        let spins = self.spins && self.may_queue() && self.max_waiters == MaxWaiters::UNBOUNDED;
+        let mut spin = Spin::new(self.timeout.limit);
+        let done = loop {
+            let again = match start {
+                Start::Blocked(blocked) if blocked.needs_table() => blocked.send(),
+                Start::Blocked(blocked) if spins && blocked.outwait(&mut spin) => {
+                    start_again(blocked)
+                }
+                Start::Tried(tenure, FirstTry::Busy) if spins && spin.pause() => tenure.try_again(),
+                // Queueing needs the waker of `park`.
+                Start::Blocked(blocked) if self.may_queue() => {
+                    self.unsent = Some(blocked.unsend());
+                    break None;
+                }
+                start => break self.resume(start, Waker::noop()),
+            };
+            match again {
+                Ok(held) => return Ok(Lease::new(held)),
+                Err(again) => start = again,
+            }
+        };
+        if let Some(Poll::Ready(done)) = done {
+            return done;
+        }
+        // Never zero: such a request would not queue.
+        let rest =
+            |limit: Duration| limit.saturating_sub(spin.elapsed()).max(Duration::from_nanos(1));
+        self.timeout.limit = self.timeout.limit.map(|it| if it.is_zero() { it } else { rest(it) });
+        self.park()
     }
 
     /// Moves everything except `unsent` into a new request.
@@ -247,24 +318,80 @@ impl<K: Key> Acquire<K> {
         block_for_lease(Pin::new(&mut *self), until).unwrap_or_else(|| self.give_up())
     }
 
-    /// Sends the request, unless it was sent. `None`: the backend must be asked.
+    /// Continues a request that the fast path has not completed. `None`: it is sent, and the backend must be asked.
     #[inline(always)]
-    fn begin(&mut self) -> Option<Granted<K>> {
-        let (holder, key) = self.unsent.take()?;
-        match Tenure::start_plain(holder, key) {
-            Ok(held) => Some(Ok(Lease::new(held))),
-            Err((tenure, tried)) => self.resume(tenure, tried),
+    fn resume(&mut self, start: Start<K>, waker: &Waker) -> Option<Poll<Granted<K>>> {
+        match start {
+            Start::Blocked(blocked) => self.queue(blocked, waker, 0),
+            Start::Tried(tenure, tried) => self.resume_tried(tenure, tried).map(Poll::Ready),
+            Start::Unadmitted(tenure) => Some(Poll::Ready(admit(tenure))),
         }
     }
 
-    /// Continues a request that its first attempt has not completed. Returns as [`begin`](Self::begin) does.
+    /// Queues a request behind a short lease. Returns as [`resume`](Self::resume) does.
     #[inline(never)]
-    fn resume(&mut self, tenure: Tenure<K>, tried: FirstTry) -> Option<Granted<K>> {
-        if tenure.is_short() {
-            // First, so that a rejection or a panic releases it.
-            let lease = Lease::new(tenure);
-            return Some(lease.tenure().admit_short().map(|()| lease));
+    fn queue(
+        &mut self,
+        blocked: Blocked<K>,
+        waker: &Waker,
+        tries: u32,
+    ) -> Option<Poll<Granted<K>>> {
+        // The queue's timer wakes the task, so a wait that is not polled in between needs no timer of its own.
+        let timeout = self.timeout.start(blocked.leases().rate, || blocked.now).unwrap_or(NEVER);
+        if self.takes_over {
+            return self.start_over(blocked, NotQueued::NoRoom, waker, tries);
         }
+        match blocked.queue(self.options(), timeout, waker) {
+            Ok(tenure) => Some(self.admit_queued(tenure)),
+            Err((blocked, why)) => self.start_over(blocked, why, waker, tries),
+        }
+    }
+
+    /// Continues a request that has not queued behind a short lease.
+    #[inline(never)]
+    fn start_over(
+        &mut self,
+        blocked: Blocked<K>,
+        why: NotQueued,
+        waker: &Waker,
+        tries: u32,
+    ) -> Option<Poll<Granted<K>>> {
+        let again = match why {
+            NotQueued::Held(by) => {
+                return Some(Poll::Ready(self.reject(AcquireError::Held { by: Some(by) })));
+            }
+            NotQueued::Full => return Some(Poll::Ready(Err(AcquireError::QueueFull))),
+            NotQueued::NoRival if tries < RETRIES => {
+                relax(tries);
+                start_again(blocked)
+            }
+            NotQueued::NoRival | NotQueued::NoRoom => blocked.send(),
+        };
+        match again {
+            Ok(held) => Some(Poll::Ready(Ok(Lease::new(held)))),
+            Err(Start::Blocked(blocked)) => self.queue(blocked, waker, tries + 1),
+            Err(start) => self.resume(start, waker),
+        }
+    }
+
+    /// Continues a request that has just queued behind a short lease.
+    #[inline(always)]
+    fn admit_queued(&mut self, tenure: Tenure<K>) -> Poll<Granted<K>> {
+        let tenure = &*self.sent.insert(tenure);
+        if let Err(error) = tenure.admit() {
+            return Poll::Ready(self.fail(error));
+        }
+        if tenure.holder.leases.readers.is_recorded() {
+            tenure.record_wait();
+        }
+        #[cfg(feature = "tracing")]
+        tenure.trace_deadlock();
+        Poll::Pending
+    }
+
+    /// Continues a request after the first attempt of its backend. `None`: the backend must be asked.
+    #[inline(never)]
+    fn resume_tried(&mut self, tenure: Tenure<K>, tried: FirstTry) -> Option<Granted<K>> {
         let tenure = &*self.sent.insert(tenure);
         match tried {
             // SAFETY: the attempt has stored the lease.
@@ -331,10 +458,37 @@ impl<K: Key> Acquire<K> {
         Some(done)
     }
 
-    /// Ends the request, which was not granted.
+    /// Makes a lease of a grant that the backend has published.
+    #[inline(always)]
+    fn take_held(&mut self, is_fresh: bool) -> Lease<K> {
+        let mut lease = Lease::new(self.sent.take().expect("it was granted to this request"));
+        if lease.tenure().is_reported() {
+            lease.tenure().report_grant();
+        }
+        if !is_fresh {
+            // As in `hold_late`.
+            let _ = lease.renew();
+        }
+        lease
+    }
+
+    /// Ends a request that its backend has rejected.
+    fn reject(&mut self, error: AcquireError) -> Granted<K> {
+        match error {
+            AcquireError::Held { .. } if self.timeout.is_zero() && self.queues => {
+                self.fail(AcquireError::TimedOut)
+            }
+            error => self.fail(error),
+        }
+    }
+
+    /// Ends the request, whose caller gets no lease.
     #[cold]
     fn fail(&mut self, error: AcquireError) -> Granted<K> {
-        if let Some(tenure) = self.sent.take() {
+        if let Some(held) = self.sent.take_if(|tenure| tenure.is_short()) {
+            // A panic has come between a takeover and `take_held`.
+            drop(Lease::new(held));
+        } else if let Some(tenure) = self.sent.take() {
             // If its holder was ended, that cause stays.
             let _ = tenure.end(Cause::Released);
             tenure.leave();
@@ -363,7 +517,31 @@ impl<K: Key> Acquire<K> {
         self.queues && !self.timeout.is_zero()
     }
 
+    #[inline(always)]
+    fn options(&self) -> Options<'_> {
+        let Self { max_waiters, takes_over, .. } = *self;
+        Options { queues: self.may_queue(), max_waiters, takes_over, value: self.value.as_ref() }
+    }
+
+    /// Polls a request that was sent.
+    #[inline(never)]
+    fn poll_sent(&mut self, cx: &mut Context<'_>) -> Poll<Granted<K>> {
+        // SAFETY: this is the request's future.
+        if let Some(is_fresh) = unsafe { self.sent().collect_if_heir() } {
+            return Poll::Ready(Ok(self.take_held(is_fresh)));
+        }
+        if let Poll::Ready(done) = self.poll_turn(cx) {
+            return Poll::Ready(done);
+        }
+        // A single attempt ends with the backend's response.
+        let (false, Some(tenure)) = (self.timeout.is_zero(), &self.sent) else {
+            return Poll::Pending;
+        };
+        self.timeout.poll(&tenure.holder.leases.time, cx).map(|()| self.give_up())
+    }
+
     /// Asks for the resource, or finds out whether it is this request's turn.
+    #[inline(never)]
     fn poll_turn(&mut self, cx: &mut Context<'_>) -> Poll<Granted<K>> {
         loop {
             let tenure = self.sent.as_ref().expect("a request was polled after it was ready");
@@ -379,16 +557,7 @@ impl<K: Key> Acquire<K> {
             let queued = place.map(|place| Queued { tenure, place });
             let turn = match &queued {
                 Some(queued) => backend.turn(tenure, queued.place, cx.waker()),
-                None => {
-                    let value = self.value.as_ref();
-                    let options = Options {
-                        queues: self.may_queue(),
-                        max_waiters: self.max_waiters,
-                        takes_over: self.takes_over,
-                        value,
-                    };
-                    backend.ask(tenure, options, cx.waker())
-                }
+                None => backend.ask(tenure, self.options(), cx.waker()),
             };
             // Whatever became of the request, its place in the queue is over, or is in `turn`.
             mem::forget(queued);
@@ -411,13 +580,26 @@ impl<K: Key> Acquire<K> {
                         return Poll::Ready(done);
                     }
                 }
-                Err(AcquireError::Held { .. }) if self.timeout.is_zero() && self.queues => {
-                    return Poll::Ready(self.fail(AcquireError::TimedOut));
-                }
-                Err(error) => return Poll::Ready(self.fail(error)),
+                Ok(Turn::Held { is_fresh }) => return Poll::Ready(Ok(self.take_held(is_fresh))),
+                Err(error) => return Poll::Ready(self.reject(error)),
             }
         }
     }
+}
+
+/// Makes a lease of a short one that readers of ends must know of, or that must not be granted after all.
+#[inline(never)]
+fn admit<K: Key>(tenure: Tenure<K>) -> Granted<K> {
+    // First, so that a rejection or a panic releases it.
+    let lease = Lease::new(tenure);
+    lease.tenure().admit_short().map(|()| lease)
+}
+
+/// Takes a request back to the fast path.
+#[inline(never)]
+fn start_again<K: Key>(blocked: Blocked<K>) -> Result<Tenure<K>, Start<K>> {
+    let (holder, key) = blocked.unsend();
+    Tenure::start_plain(holder, key)
 }
 
 /// A place in a queue, which is left when this is dropped.
@@ -443,17 +625,16 @@ impl<K: Key> Future for Acquire<K> {
 
     fn poll(self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<Granted<K>> {
         let this = self.get_mut();
-        if let Some(done) = this.begin() {
-            return Poll::Ready(done);
+        if let Some((holder, key)) = this.unsent.take() {
+            let start = match Tenure::start_plain(holder, key) {
+                Ok(held) => return Poll::Ready(Ok(Lease::new(held))),
+                Err(start) => start,
+            };
+            if let Some(poll) = this.resume(start, cx.waker()) {
+                return poll;
+            }
         }
-        if let Poll::Ready(done) = this.poll_turn(cx) {
-            return Poll::Ready(done);
-        }
-        // A single attempt ends with the backend's response.
-        let (false, Some(tenure)) = (this.timeout.is_zero(), &this.sent) else {
-            return Poll::Pending;
-        };
-        this.timeout.poll(&tenure.holder.leases.time, cx).map(|()| this.give_up())
+        this.poll_sent(cx)
     }
 }
 

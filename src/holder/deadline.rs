@@ -32,6 +32,11 @@ impl Origin {
 pub(crate) struct Until(u64);
 
 impl Until {
+    #[inline(always)]
+    pub(crate) fn at(time: u64) -> Self {
+        Self(time << TIME_SHIFT)
+    }
+
     /// Returns the last tick at which the lease excludes others. It is valid before that tick.
     #[inline(always)]
     pub(crate) fn time(self) -> u64 {
@@ -60,6 +65,13 @@ impl Until {
 }
 
 pub(crate) struct Deadline(AtomicU64);
+
+impl From<Until> for Deadline {
+    #[inline(always)]
+    fn from(until: Until) -> Self {
+        Self(AtomicU64::new(until.0))
+    }
+}
 
 impl Deadline {
     #[inline(always)]
@@ -107,6 +119,19 @@ impl Deadline {
         loop {
             let seen = self.check(now, 0)?;
             if self.change(seen, seen.time().min(now + grace) << TIME_SHIFT | CLOSING) {
+                return Some(seen);
+            }
+        }
+    }
+
+    /// Marks the lease as expired for a takeover, unless it is being revoked. Returns its former state.
+    pub(crate) fn cut_short(&self, now: u64) -> Option<Until> {
+        loop {
+            let seen = self.load();
+            if seen.is_closing() && seen.valid_for(now) > 0 {
+                return None;
+            }
+            if self.change(seen, seen.0 | EXPIRED) {
                 return Some(seen);
             }
         }

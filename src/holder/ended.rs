@@ -54,16 +54,23 @@ impl<K: Key> Ended<K> {
     pub(crate) async fn unless_over<F: Future>(mut self, work: F) -> Result<F::Output, Lost> {
         let mut work = pin!(work);
         self.tenure.check()?;
-        let next = poll_fn(|cx| {
-            if self.tenure.cause().is_none() {
-                if let Poll::Ready(output) = work.as_mut().poll(cx) {
-                    return Poll::Ready(Ok(output));
-                }
+        poll_fn(|cx| self.poll_work(work.as_mut(), cx)).await
+    }
+
+    /// Polls the work unless the lease has ended.
+    #[inline(always)]
+    pub(super) fn poll_work<F: Future>(
+        &mut self,
+        work: Pin<&mut F>,
+        cx: &mut Context<'_>,
+    ) -> Poll<Result<F::Output, Lost>> {
+        if self.tenure.cause().is_none() {
+            if let Poll::Ready(output) = work.poll(cx) {
+                return Poll::Ready(Ok(output));
             }
-            // Last, so that work which is ready at once needs no waker and no timer.
-            Pin::new(&mut self).poll(cx).map(|cause| Err(self.tenure.lost(cause, Duration::ZERO)))
-        });
-        next.await
+        }
+        // Last, so that work which is ready at once needs no waker.
+        Pin::new(&mut *self).poll(cx).map(|cause| Err(self.tenure.lost(cause, Duration::ZERO)))
     }
 }
 

@@ -11,6 +11,7 @@ use core::pin::pin;
 use core::task::{Context, Poll, Waker};
 use core::time::Duration;
 use std::task::Wake;
+use std::thread;
 
 use super::ended::Ended;
 use super::error::{Cause, Lost};
@@ -109,8 +110,8 @@ impl<K: Key> Lease<K> {
     /// until the next [`renew`](Self::renew) or [`renew_until`](Self::renew_until). If the call hangs, the
     /// lease ends at most 1.25 terms after the limit.
     ///
-    /// [`Duration::MAX`] means no limit: for a thread that blocks on its inbox. It calls `renew` when a message has
-    /// arrived, and learns only then if the lease was lost meanwhile.
+    /// [`Duration::MAX`] means no limit, so a hang in that call is never noticed. To keep a lease while idle, use
+    /// [`renew_until`](Self::renew_until) in a task. In a thread, wait with a timeout, and renew between the waits.
     ///
     /// # Errors
     ///
@@ -328,8 +329,11 @@ impl<K: Key> Lease<K> {
     /// # Ok::<(), Box<dyn std::error::Error>>(())
     /// ```
     pub async fn run<T>(&mut self, work: impl AsyncFnOnce(&mut Self) -> T) -> Result<T, Lost> {
-        let ended = self.ended();
-        ended.unless_over(work(self)).await
+        // As `unless_over`, without moving the work into one more future.
+        let mut ended = self.ended();
+        self.tenure.check()?;
+        let mut work = pin!(work(self));
+        poll_fn(|cx| ended.poll_work(work.as_mut(), cx)).await
     }
 
     /// Releases the lease, as its drop does, and reports whether it was valid to the end.
@@ -361,9 +365,9 @@ impl<K: Key> Lease<K> {
     }
 
     fn end_seen(self) -> Result<(), Lost> {
-        if self.tenure.end_plainly().is_some() {
+        if let Some(at) = self.tenure.end_plainly() {
             // SAFETY: the lease is neither used nor dropped after this.
-            unsafe { ManuallyDrop::new(self).leave_after(|tenure| drop(Release(tenure))) };
+            unsafe { ManuallyDrop::new(self).leave_after(|tenure| tenure.release_at(at)) };
             return Ok(());
         }
         match give_up(&self.tenure) {
@@ -388,7 +392,7 @@ impl<K: Key> Drop for Lease<K> {
         // SAFETY: the field is not used again after `true` or `release_seen`, and is never dropped.
         unsafe {
             if !self.tenure.release_unseen() {
-                self.release_seen();
+                if thread::panicking() { self.release_in_unwind() } else { self.release_seen() }
             }
         }
     }
@@ -403,11 +407,23 @@ impl<K: Key> Lease<K> {
     #[inline(never)]
     unsafe fn release_seen(&mut self) {
         let release = |tenure: &Tenure<K>| match tenure.end_plainly() {
-            Some(lease) => tenure.holder.keeper().release(lease),
+            Some(at) => tenure.release_at(at),
             None => release_slow(tenure),
         };
         // SAFETY: by the contract.
-        panics::in_drop(|| unsafe { self.leave_after(release) });
+        unsafe { self.leave_after(release) };
+    }
+
+    /// Like [`release_seen`](Self::release_seen), but discards the panic of a key, which would abort the process.
+    ///
+    /// # Safety
+    ///
+    /// As for [`leave_after`](Self::leave_after).
+    #[cold]
+    #[inline(never)]
+    unsafe fn release_in_unwind(&mut self) {
+        // SAFETY: by the contract.
+        panics::catch(|| unsafe { self.release_seen() });
     }
 
     /// Calls `release`, and then drops the reference to the tenure, also if that call panics.

@@ -86,6 +86,7 @@ impl Drop for HazardGuard<'_> {
 }
 
 /// Where one thread counts. It stays on that thread.
+#[derive(Clone, Copy)]
 pub(crate) struct Tally<'a> {
     stripes: &'a Stripes,
     own: Option<&'a Stripe>,

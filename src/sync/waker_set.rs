@@ -9,48 +9,72 @@ use slab::Slab;
 /// drops it when the lock is free.
 #[derive(Default)]
 pub(crate) struct Wakers {
+    /// The waker of a future that found the set empty. Most sets never have a second one.
+    oldest: Option<Option<Waker>>,
     /// Each with its arrival number, as the slab reuses indices in any order.
-    futures: Slab<(u64, Option<Waker>)>,
+    others: Slab<(u64, Option<Waker>)>,
     arrivals: u64,
 }
 
+/// The index of [`Wakers::oldest`].
+const OLDEST: usize = usize::MAX;
 /// An empty set keeps room for this many futures.
 const KEPT_CAPACITY: usize = 64;
 
 impl Wakers {
     /// Returns whether the future with this index is woken by this waker.
+    #[inline]
     pub(crate) fn has(&self, index: Option<usize>, waker: &Waker) -> bool {
-        let kept = index.and_then(|index| self.futures[index].1.as_ref());
+        let kept = match index {
+            None => None,
+            Some(OLDEST) => self.oldest.as_ref().and_then(Option::as_ref),
+            Some(index) => self.others[index].1.as_ref(),
+        };
         kept.is_some_and(|kept| kept.will_wake(waker))
     }
 
     /// Stores the waker of a future, and sets its index the first time. Returns the waker that this one replaces.
+    #[inline]
     pub(crate) fn keep(&mut self, index: &mut Option<usize>, waker: Waker) -> Option<Waker> {
-        let index = *index.get_or_insert_with(|| {
-            self.arrivals += 1;
-            self.futures.insert((self.arrivals, None))
-        });
-        self.futures[index].1.replace(waker)
+        match *index.get_or_insert_with(|| if self.is_empty() { OLDEST } else { self.add() }) {
+            OLDEST => self.oldest.replace(Some(waker)).flatten(),
+            index => self.others[index].1.replace(waker),
+        }
+    }
+
+    fn add(&mut self) -> usize {
+        self.arrivals += 1;
+        self.others.insert((self.arrivals, None))
     }
 
     /// Removes a future, and returns its waker.
+    #[inline]
     pub(crate) fn leave(&mut self, index: &mut Option<usize>) -> Option<Waker> {
-        let (_, waker) = self.futures.remove(index.take()?);
-        if self.futures.is_empty() && self.futures.capacity() > KEPT_CAPACITY {
-            self.futures = Slab::new();
+        match index.take()? {
+            OLDEST => self.oldest.take().flatten(),
+            index => self.remove(index),
+        }
+    }
+
+    fn remove(&mut self, index: usize) -> Option<Waker> {
+        let (_, waker) = self.others.remove(index);
+        if self.others.is_empty() && self.others.capacity() > KEPT_CAPACITY {
+            self.others = Slab::new();
         }
         waker
     }
 
+    #[inline]
     pub(crate) fn is_empty(&self) -> bool {
-        self.futures.is_empty()
+        self.oldest.is_none() && self.others.is_empty()
     }
 
     /// Takes the wakers in arrival order, for [`wake_all`](super::wake::wake_all). The futures keep their indices.
     pub(crate) fn take(&mut self) -> Vec<Waker> {
-        let taken = self.futures.iter_mut().filter_map(|(_, (at, it))| Some((*at, it.take()?)));
+        let taken = self.others.iter_mut().filter_map(|(_, (at, it))| Some((*at, it.take()?)));
         let mut taken = Vec::from_iter(taken);
         taken.sort_unstable_by_key(|(arrival, _)| *arrival);
-        taken.into_iter().map(|(_, waker)| waker).collect()
+        let oldest = self.oldest.as_mut().and_then(Option::take);
+        oldest.into_iter().chain(taken.into_iter().map(|(_, waker)| waker)).collect()
     }
 }

@@ -498,6 +498,7 @@ impl<K: Key, S: BuildHasher, C: Clock> Builder<K, S, C> {
             timers: Timers::new(expiry.alarm.clone()),
             max_capacity: self.settings.max_capacity.unwrap_or(usize::MAX),
             companion: Lock::new(None),
+            on_close: Default::default(),
             hasher: self.hasher,
             clock,
             events: Hub::new(expiry.causes, expiry.is_timed, listener, rate, expiry.alarm.clone()),

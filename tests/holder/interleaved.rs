@@ -72,7 +72,10 @@ fn odd_leases() -> (Leases<Odd>, Arc<Census>) {
 #[test]
 fn a_takeover_spares_a_permit_that_inherits_the_id_of_the_former_lease() {
     for comparisons in 0..3 {
-        let (leases, census) = odd_leases();
+        // Only the table knows leases by their ids.
+        let table =
+            LeaseTable::builder().clock(ManualClock::new()).sweep_by_hand().build().unwrap();
+        let (leases, census) = (Leases::from(table.clone()), Census::new());
         let (ann, key) = (leases.holder("ann", TERM), || Odd::new(1, &census));
         let old = leases.holder("ann", TERM).acquire(key()).wait().unwrap();
         // Stands in for another thread, which runs during one of the takeover's key comparisons.

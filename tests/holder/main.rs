@@ -10,6 +10,7 @@ mod interleaved;
 mod invariants;
 mod keys;
 mod panics;
+mod queues;
 mod requests;
 mod reuse;
 mod revoking;

@@ -1,18 +1,31 @@
 //! Short leases: the fast path, and what promotes a lease to the table.
 
-use std::hash::{Hash, Hasher};
+use std::hash::{BuildHasher, Hash, Hasher};
 use std::panic::{AssertUnwindSafe, catch_unwind};
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering::Relaxed};
 use std::time::Duration;
 
 use leasehold::clock::ManualClock;
 use leasehold::table::{HolderId, LeaseTable};
-use leasehold::{AcquireError, Cause, Leases};
+use leasehold::{AcquireError, Cause, Key, Leases};
 
 use crate::support::keys::{Census, Odd, Op, planned_panic};
 use crate::support::{LIMIT, RECLAIMED, TERM, TICK, Task, World};
 
 const DAY: Duration = Duration::from_secs(86_400);
+
+/// Makes the sweeper scan the index, which promotes the leases that are no longer young. Takes [`SCAN`].
+fn scan<K: Key, S: BuildHasher + Send + Sync + 'static>(
+    leases: &Leases<K>,
+    (table, clock): (&LeaseTable<K, S, ManualClock>, &ManualClock),
+    unused: K,
+) {
+    drop(leases.holder("brief", 8 * TICK).acquire(unused).wait().unwrap());
+    clock.advance(SCAN);
+    while table.sweep(100).unwrap().more {}
+}
+
+const SCAN: Duration = Duration::from_micros(11);
 
 #[test]
 fn an_uncontended_lease_is_counted_and_never_enters_the_table() {
@@ -32,11 +45,15 @@ fn a_promoted_lease_keeps_its_token_and_deadline() {
     let world = World::new();
     let lease = world.acquire("ann", 1);
     let token = lease.token();
-    world.clock.advance(TERM / 2);
+    scan(&world.leases, (&world.table, &world.clock), 9);
+    assert!(world.table.is_empty(), "it is young");
+    let age = 3 * TERM / 4;
+    world.clock.advance(age - 2 * SCAN);
+    scan(&world.leases, (&world.table, &world.clock), 9);
     let mut next = Task::waiting(world.holder("bob").acquire(1));
-    assert_eq!(world.table.inspect(&1).unwrap().remaining, RECLAIMED - TERM / 2);
-    assert_eq!((lease.check(), lease.remaining()), (Ok(token), LIMIT - TERM / 2));
-    world.jump(RECLAIMED - TERM / 2);
+    assert_eq!(world.table.inspect(&1).unwrap().remaining, RECLAIMED - age);
+    assert_eq!((lease.check(), lease.remaining()), (Ok(token), LIMIT - age));
+    world.jump(RECLAIMED - age);
     assert!(next.run().is_none());
     world.jump(TICK);
     assert!(next.run().unwrap().unwrap().token() > token);
@@ -50,6 +67,9 @@ fn tokens_rise_and_the_fast_path_returns_after_contention() {
     for waiters in 0..8 {
         let first = world.acquire("ann", 1);
         assert!(world.table.is_empty(), "after {waiters} waiters");
+        world.clock.advance(3 * TERM / 4);
+        scan(&world.leases, (&world.table, &world.clock), 9);
+        assert!(!world.table.is_empty());
         let queue: Vec<_> =
             (0..waiters).map(|_| Task::waiting(world.holder("bob").acquire(1))).collect();
         tokens.push(first.token());
@@ -93,6 +113,7 @@ fn a_promotion_keeps_an_expiry_and_a_revocation() {
     drop(world.leases.revoke(2, 2 * TERM));
     world.clock.advance(LIMIT);
     assert!(expired.check().is_err());
+    scan(&world.leases, (&world.table, &world.clock), 9);
     assert!(!world.is_free(1) && !world.is_free(2));
     assert!(world.table.inspect(&1).is_none() && world.table.inspect(&2).unwrap().closing);
     assert_eq!(revoked.renew().unwrap_err().cause, Cause::Revoked);
@@ -165,15 +186,16 @@ fn keys_with_one_hash_exclude_only_themselves() {
 
 #[test]
 fn a_promotion_that_panics_leaves_the_lease_valid() {
-    let ann = Leases::<Colliding>::default().holder("ann", 100 * TERM);
-    let take = || ann.acquire(Colliding(FRAGILE)).if_free().wait();
-    // The first request starts the sweeper, in the table.
-    drop(ann.acquire(Colliding(0)).wait());
+    let clock = ManualClock::new();
+    let table = LeaseTable::builder().clock(clock.clone()).sweep_by_hand().build().unwrap();
+    let leases = Leases::with_private_table(&table);
+    let take = || leases.holder("ann", TERM).acquire(Colliding(FRAGILE)).if_free().wait();
     let mut lease = take().unwrap();
+    clock.advance(3 * TERM / 4);
     CLONE_PANICS.store(true, Relaxed);
-    assert!(catch_unwind(AssertUnwindSafe(take)).is_err());
+    scan(&leases, (&table, &clock), Colliding(0));
     CLONE_PANICS.store(false, Relaxed);
-    assert!(lease.renew().is_ok() && take().is_err());
+    assert!(table.is_empty() && lease.renew().is_ok() && take().is_err());
     drop(lease);
     assert!(take().is_ok());
 }
@@ -198,10 +220,8 @@ fn a_lease_whose_move_panics_to_the_end_leaves_the_index() {
             planned_panic();
         }
     });
-    // Makes the next sweep scan the index, and promote the lease.
-    drop(leases.holder("brief", 8 * TICK).acquire(key(99)).wait());
     clock.advance(DAY + DAY / 2);
-    while table.sweep(100).unwrap().more {}
+    scan(&leases, (&table, &clock), key(99));
     assert!(catch_unwind(AssertUnwindSafe(|| ann.end())).is_err());
     assert!(catch_unwind(AssertUnwindSafe(|| drop(lease))).is_err());
     census.unplan();
@@ -237,16 +257,21 @@ fn a_promotion_keeps_the_time_that_is_left_after_the_clock_has_stepped_back() {
         for is_granted_first in [false, true] {
             let clock = ManualClock::starting_at(start.as_micros() as u64);
             let table = LeaseTable::<u64>::builder().clock(clock.clone()).sweep_by_hand();
-            let leases = Leases::from(table.build().unwrap());
-            let take = || leases.holder("ann", TERM).acquire(1).wait().unwrap();
+            let table = table.build().unwrap();
+            let leases = Leases::with_private_table(&table);
+            let take = || {
+                let mut lease = leases.holder("ann", TERM).acquire(1).wait().unwrap();
+                clock.advance(TERM / 2);
+                lease.renew().map(|_| lease).unwrap()
+            };
             let first = is_granted_first.then(take);
             clock.step_back(back);
-            let mut lease = first.unwrap_or_else(take);
-            let before = lease.renew().map(|_| lease.remaining());
+            let lease = first.unwrap_or_else(take);
+            let before = lease.remaining();
+            scan(&leases, (&table, &clock), 9);
+            assert!(table.inspect(&1).is_some());
             assert!(leases.holder("bob", TERM).acquire(1).if_free().wait().is_err());
-            // Closing promotes every lease.
-            drop(leases.close());
-            assert_eq!(lease.check().map(|_| lease.remaining()), before, "{back:?}");
+            assert!(lease.remaining().abs_diff(before) <= SCAN, "{back:?}");
         }
     }
 }

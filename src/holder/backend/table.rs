@@ -17,8 +17,9 @@ use crate::holder::error::{AcquireError, Cause, RevokeError, Unreachable};
 use crate::holder::grant::Grant;
 use crate::holder::reply::Reply;
 use crate::holder::role::Role;
-use crate::holder::short::index::{Occupant, ShortIndex};
+use crate::holder::short::index::{Cell, ShortIndex};
 use crate::holder::state::backend::{Backend, Control, Options, Place, Queue, Source, Turn};
+use crate::holder::state::contention::Rival;
 use crate::holder::state::{LeasesState, Tenure};
 use crate::holder::time::base::{Timebase, acquire_error};
 use crate::holder::unshared::Unshared;
@@ -34,13 +35,6 @@ use crate::sync::std_arc::Arc;
 use crate::sync::wake::weak_waker;
 use crate::waiting::queues::Ticket;
 use crate::waiting::waiters::NotGranted;
-
-/// What became of a lease in the table before its request collected it.
-enum Confirmed {
-    Token(Token),
-    Undone,
-    Replaced,
-}
 
 impl<K: Key, S: BuildHasher + Send + Sync + 'static, C: Clock> Engine<K, S, C> {
     /// Returns whether nothing but one `Leases` would ever see this table, so that leases need not be in it.
@@ -67,6 +61,9 @@ impl<K: Key, S: BuildHasher + Send + Sync + 'static, C: Clock> Engine<K, S, C> {
             self.timers.set_standing_waker(weak_waker(Arc::downgrade(&leases), move |leases| {
                 table.upgrade().inspect(|table| table.scan(leases));
             }));
+            let _ = self.on_close.set(weak_waker(Arc::downgrade(&leases), |leases| {
+                leases.queues.get().inspect(|queues| queues.close());
+            }));
         }
         #[cfg(feature = "tracing")]
         leases.trace_expirations(&self.events);
@@ -82,60 +79,41 @@ impl<K: Key, S: BuildHasher + Send + Sync + 'static, C: Clock> Engine<K, S, C> {
         Arc::new(leases)
     }
 
-    /// Returns the short lease in a cell of these leases' index.
-    fn short_in(cell: &Occupant<'_>, veto: bool) -> Option<Tenure<K>> {
-        // SAFETY: an index belongs to the leases of one table, and so has its key type.
-        unsafe { Tenure::short_in(cell, veto) }
-    }
-
-    /// Moves a short lease to the table. Its watchers [use timers](Tenure::use_timers) by now.
+    /// Moves a short lease to the table, unless it has a queue. Its watchers [use timers](Tenure::use_timers) by now.
     #[cold]
-    fn move_to_table(&self, tenure: &Tenure<K>) -> Result<(), TryAcquireError> {
-        tenure.count_for_promotion();
+    fn promote(&self, tenure: &Tenure<K>) -> Result<(), TryAcquireError> {
+        tenure.count_in_index();
         tenure.lease().short().map_or(Ok(()), |short| short.promote(self, &tenure.key, tenure.id()))
     }
 
+    /// Promotes the lease in a cell to make room, unless it is waited for or watched: that would take a lock.
     #[cold]
-    fn promote(&self, cell: &Occupant<'_>, veto: bool) -> Result<(), TryAcquireError> {
-        let Some(tenure) = Self::short_in(cell, veto) else { return Ok(()) };
-        tenure.use_timers();
-        self.move_to_table(&tenure)
+    fn evict(&self, leases: &LeasesState<K>, cell: Cell) {
+        let is_idle = |it: &Rival<K>| {
+            it.lease().is_some_and(|lease| !lease.is_waited())
+                && it.tenure.use_timers_if_unwatched()
+        };
+        // A failure only leaves the bucket full.
+        let _ = leases.occupant(cell, false).filter(is_idle).map(|it| self.promote(&it.tenure));
     }
 
-    /// Promotes a lease to make room, unless it is watched: setting its timers would take a lock.
-    #[cold]
-    fn evict(&self, cell: &Occupant<'_>) -> Result<(), TryAcquireError> {
-        let tenure = Self::short_in(cell, false).filter(Tenure::use_timers_if_unwatched);
-        tenure.map_or(Ok(()), |tenure| self.move_to_table(&tenure))
-    }
-
-    /// Scans the index on the sweeper's thread. Gives watchers their timers, and promotes the leases that are not young,
-    /// so that none of them causes another scan.
+    /// Scans the index on the sweeper's thread. Reclaims expired leases, gives watchers their timers, and promotes the
+    /// leases that are no longer young, so that none of them causes scan after scan.
     fn scan(&self, leases: &LeasesState<K>) {
         let Some(index) = &leases.short else { return };
-        for cell in index.occupants() {
+        for cell in index.occupied() {
             panics::catch(|| {
-                let Some(tenure) = Self::short_in(&cell, false) else { return };
-                tenure.use_timers_if_watched();
-                match tenure.deadline_if_young() {
-                    Some(deadline) => index.scan_at(deadline + 1),
-                    None => drop(self.promote(&cell, false)),
+                let now = self.clock.now();
+                let Some(tenure) = leases.check_cell(cell, now) else { return };
+                let Some(lease) = tenure.lease().short() else { return };
+                if !tenure.is_young(lease, now) {
+                    tenure.use_timers();
+                    panics::catch(|| self.promote(&tenure));
+                }
+                if !lease.has_left() {
+                    index.scan_at(lease.deadline.load().time().max(now) + 1);
                 }
             });
-        }
-    }
-
-    /// Promotes the short leases that may have the key of a request. From then on the table knows all about that key.
-    #[inline]
-    fn promote_rivals(&self, own: &Tenure<K>) -> Result<(), TryAcquireError> {
-        let Some(index) = &own.holder.leases.short else { return Ok(()) };
-        index.rivals(index.spot(&own.key)).try_for_each(|cell| self.promote(&cell, true))
-    }
-
-    /// Promotes all short leases, so that the table reports them when they expire. One that cannot be promoted stays valid.
-    fn promote_all(&self, leases: &LeasesState<K>) {
-        for cell in leases.short.iter().flat_map(ShortIndex::occupants) {
-            panics::catch(|| self.promote(&cell, false));
         }
     }
 
@@ -145,24 +123,27 @@ impl<K: Key, S: BuildHasher + Send + Sync + 'static, C: Clock> Engine<K, S, C> {
     /// Never panics, as the request may have left its queue already. If a key panics, the request asks again.
     #[inline(always)]
     fn grant_for(&self, own: &Tenure<K>, handle: Handle) -> Option<Grant> {
-        let confirm = || {
-            // A grant that raced with `close` has been undone. The request asks again, and fails.
-            let is_closed = self.events.reports().is_table_closed();
-            if is_closed && Engine::excludes_for(self, handle.id()) == 0 {
-                return Confirmed::Undone;
-            }
-            let (Some(index), Some(spot)) = (&own.holder.leases.short, own.counted()) else {
-                return Confirmed::Token(handle.token());
-            };
-            let token = index.draw_token(spot.untagged());
-            if self.is_latest(&handle) { Confirmed::Token(token) } else { Confirmed::Replaced }
-        };
-        match panics::catch(confirm) {
-            Some(Confirmed::Token(token)) => return Some(Grant::Table(handle.with_token(token))),
-            Some(Confirmed::Undone) => {}
-            Some(Confirmed::Replaced) | None => _ = panics::catch(|| self.release(&handle)),
+        let index = own.holder.leases.short.as_ref().zip(own.counted());
+        let token = index.map(|(index, counted)| index.draw_token(counted.untagged()));
+        let is_sure = !self.events.reports().is_table_closed()
+            && (token.is_none() || self.is_unchanged(&handle));
+        if !is_sure && !self.confirm(&handle) {
+            return None;
         }
-        None
+        let token = token.unwrap_or(handle.token());
+        Some(Grant::Table(handle.with_token(token)))
+    }
+
+    /// Returns whether the key of a lease was not granted again, even if the lease has expired. If not, releases it.
+    #[cold]
+    fn confirm(&self, handle: &Handle) -> bool {
+        let is_latest = panics::catch(|| Engine::excludes_for(self, handle.id()) > 0);
+        // A grant that raced with `close` has been undone already.
+        if is_latest.is_none_or(|is_latest| !is_latest && !self.events.reports().is_table_closed())
+        {
+            panics::catch(|| self.release(handle));
+        }
+        is_latest == Some(true)
     }
 
     /// Grants a free key, or takes it over. Otherwise returns the lease in the way.
@@ -203,7 +184,7 @@ impl<K: Key, S: BuildHasher + Send + Sync + 'static, C: Clock> Engine<K, S, C> {
         mem::forget(back);
         if matches!(taken, Err(TryAcquireError::Held(_))) && former.end(Cause::Taken).is_ok() {
             // A caller of the raw table is revoking it, which its holder had not noticed.
-            former.holder.keeper().release(former.lease());
+            former.release();
             return self.acquire(&own.key, own.id(), term, |handle| handle);
         }
         taken
@@ -253,14 +234,17 @@ fn end_in_table<K: Key>(
     end_of_unheld(leases.time.clone(), remaining, request)
 }
 
+/// Waits for the end of a lease in the index that was revoked before its request had collected it.
+fn end_of_heir<K: Key>(leases: &LeasesState<K>, heir: Rival<K>) -> Reply<Result<(), RevokeError>> {
+    let request = heir.tenure.clone();
+    end_of_unheld(leases.time.clone(), move || heir.grace_left(), Some(request))
+}
+
 impl<K: Key, S: BuildHasher + Send + Sync + 'static, C: Clock> Backend<K> for Engine<K, S, C> {
     fn first_try(&self, own: &Tenure<K>, cell: &mut MaybeUninit<Grant>) -> FirstTry {
-        if let (Some(index), Some(spot)) = (&own.holder.leases.short, own.counted()) {
-            // Only makes room for later requests, so a failure does not matter.
-            let _ = index.victim(spot).map(|cell| self.evict(&cell));
-        }
-        if self.promote_rivals(own).is_err() {
-            return FirstTry::Skipped;
+        let (leases, counted) = (&own.holder.leases, own.counted());
+        if let Some(cell) = leases.short.as_ref().and_then(|index| index.victim(counted?)) {
+            self.evict(leases, cell);
         }
         Engine::first_try(self, &own.key, own.id(), own.holder.terms.granted_ticks, |handle| {
             self.grant_for(own, handle).map_or(FirstTry::Skipped, |lease| {
@@ -276,7 +260,15 @@ impl<K: Key, S: BuildHasher + Send + Sync + 'static, C: Clock> Backend<K> for En
         options: Options<'_>,
         waker: &Waker,
     ) -> Result<Turn, AcquireError> {
-        self.promote_rivals(own).map_err(acquire_error)?;
+        let ticks = own.holder.terms.granted_ticks;
+        if !self.passes_gate(ticks) {
+            Timebase::term_ticks(self, own.holder.terms.granted)?;
+        }
+        if own.holder.leases.short.is_some() {
+            if let Some(turn) = own.contend(options, waker)? {
+                return Ok(turn);
+            }
+        }
         let granted = |handle| self.grant_for(own, handle).map_or(Turn::Again, Turn::Granted);
         if !options.queues {
             return self.grant_or_reject(own, options.takes_over).map(granted);
@@ -289,10 +281,6 @@ impl<K: Key, S: BuildHasher + Send + Sync + 'static, C: Clock> Backend<K> for En
             }
         }
         may_wait?;
-        let ticks = own.holder.terms.granted_ticks;
-        if !self.passes_gate(ticks) {
-            Timebase::term_ticks(self, own.holder.terms.granted)?;
-        }
         let hash = Hash::of(&self.hasher, &own.key);
         match self.grant_or_queue(hash, (own.id(), ticks), &own.key, options.max_waiters, waker) {
             Ok(GrantedOrQueued::Granted(handle)) => Ok(granted(handle)),
@@ -309,6 +297,9 @@ impl<K: Key, S: BuildHasher + Send + Sync + 'static, C: Clock> Backend<K> for En
     }
 
     fn turn(&self, own: &Tenure<K>, place: Place, waker: &Waker) -> Result<Turn, AcquireError> {
+        if place.is_in_index() {
+            return own.turn_at(place, waker);
+        }
         match self.poll_outcome(Hash::from_bits(place.queue), Ticket::of(place.ticket), waker) {
             Ok(handle) => Ok(self.grant_for(own, handle).map_or(Turn::Again, Turn::Served)),
             Err(NotGranted::Waiting) => Ok(Turn::Waits(place)),
@@ -318,6 +309,9 @@ impl<K: Key, S: BuildHasher + Send + Sync + 'static, C: Clock> Backend<K> for En
     }
 
     fn leave(&self, own: &Tenure<K>, place: Place) -> (Option<Grant>, Option<Waker>) {
+        if place.is_in_index() {
+            return (None, own.leave_at(place));
+        }
         let queues = &self.shard(Hash::from_bits(place.queue)).queues;
         let (outcome, waker) = queues.lock().remove(Ticket::of(place.ticket));
         (outcome.ok().and_then(|handle| self.grant_for(own, handle)), waker)
@@ -339,6 +333,10 @@ impl<K: Key, S: BuildHasher + Send + Sync + 'static, C: Clock> Backend<K> for En
         grace: Duration,
     ) -> Vec<Reply<Result<(), RevokeError>>> {
         let revoke = |request: Tenure<K>| {
+            let heir = leases.valid_rival(&request.key).filter(|it| it.tenure.id() == request.id());
+            if let Some(heir) = heir {
+                return heir.revoke_heir(grace).then(|| end_of_heir(leases, heir));
+            }
             let found = self.inspect(&request.key).filter(|it| it.holder == Some(request.id()))?;
             self.revoke_unclaimed(&request, &found, grace)
                 .then(|| end_in_table(leases, request.key.clone(), found.token, Some(request)))
@@ -372,10 +370,16 @@ impl<K: Key, S: BuildHasher + Send + Sync + 'static, C: Clock> Control<K> for En
         key: K,
         grace: Duration,
     ) -> Reply<Result<(), RevokeError>> {
-        if let Some(short) = leases.short_lease(&key).filter(|it| it.revoke(grace)) {
-            return end_of(short);
-        }
         // Whenever a revocation fails, the lease has ended meanwhile, and another holder may have the key.
+        while let Some(rival) = leases.valid_rival(&key) {
+            if rival.lease().is_some() {
+                if rival.tenure.revoke(grace) {
+                    return end_of(rival.tenure);
+                }
+            } else if rival.revoke_heir(grace) {
+                return end_of_heir(leases, rival);
+            }
+        }
         while let Some(found) = self.inspect(&key) {
             let tenure = found.holder.and_then(|id| leases.plain_by_id(id, &key));
             let is_revoked = match tenure.as_ref().map(|it| (it, it.granted())) {
@@ -413,9 +417,7 @@ impl<K: Key, S: BuildHasher + Send + Sync + 'static, C: Clock> Control<K> for En
         replies
     }
 
-    fn close(&self, leases: &LeasesState<K>) {
-        // A closed table stops reporting once it is empty.
-        self.promote_all(leases);
+    fn close(&self, _: &LeasesState<K>) {
         Engine::close(self);
     }
 

@@ -8,7 +8,7 @@ use crate::engine::state::Engine;
 use crate::holder::deadline::{Deadline, Origin};
 use crate::holder::error::Cause;
 use crate::holder::grant::{Grant, Keeper, NotRenewed, cause_of};
-use crate::holder::short::lease::{ShortLease, Whereabouts};
+use crate::holder::short::lease::{Ending, ShortLease, Whereabouts};
 use crate::holder::time::base::Timebase;
 use crate::store::handle::{GrantId, Handle, Valid};
 use crate::store::key::Key;
@@ -20,7 +20,7 @@ enum Changed<'a, R> {
     /// In the index, with this result, at this time.
     Short(R, u64),
     NotYet(&'a Handle),
-    Released,
+    Ended(Cause),
 }
 
 impl<K: Key, S: BuildHasher + Send + Sync + 'static, C: Clock> Engine<K, S, C> {
@@ -56,7 +56,8 @@ impl<K: Key, S: BuildHasher + Send + Sync + 'static, C: Clock> Engine<K, S, C> {
         loop {
             match short.find(self) {
                 Whereabouts::Table(handle) => return Changed::NotYet(handle),
-                Whereabouts::Released => return Changed::Released,
+                Whereabouts::Ended(Ending::Released) => return Changed::Ended(Cause::Released),
+                Whereabouts::Ended(Ending::Reclaimed) => return Changed::Ended(Cause::Expired),
                 Whereabouts::Index => {
                     let now = Origin::CLOCK.time(self.clock.now());
                     let result = change(&short.deadline, now);
@@ -66,29 +67,6 @@ impl<K: Key, S: BuildHasher + Send + Sync + 'static, C: Clock> Engine<K, S, C> {
                 }
             }
         }
-    }
-
-    /// Releases a short lease that is in the index. Otherwise returns its handle, if it was promoted.
-    #[inline(never)]
-    fn release_short<'a>(&self, short: &'a ShortLease) -> Option<&'a Handle> {
-        loop {
-            match short.find(self) {
-                Whereabouts::Table(handle) => return Some(handle),
-                Whereabouts::Released => break,
-                Whereabouts::Index if !short.release() => {}
-                Whereabouts::Index if short.deadline.load().is_expired() => {
-                    self.stripes.add(Counter::Expiration, 1);
-                    break;
-                }
-                Whereabouts::Index => {
-                    self.stripes.add(Counter::Release, 1);
-                    return None;
-                }
-            }
-        }
-        // As in the table, for a lease that had ended before.
-        self.stripes.add(Counter::Stale, 1);
-        None
     }
 
     /// Extends a lease so that it outlasts the grace, and revokes it. The metrics do not count a renewal.
@@ -125,7 +103,7 @@ impl<K: Key, S: BuildHasher + Send + Sync + 'static, C: Clock> Keeper for Engine
         match self.change_short(lease, Deadline::excludes_for) {
             Changed::Short(ticks, _) => ticks,
             Changed::NotYet(handle) => Engine::excludes_for(self, handle.local_id()),
-            Changed::Released => 0,
+            Changed::Ended(_) => 0,
         }
     }
 
@@ -138,7 +116,7 @@ impl<K: Key, S: BuildHasher + Send + Sync + 'static, C: Clock> Keeper for Engine
             Changed::NotYet(handle) => {
                 self.check_ahead(handle.local_id(), Some(handle), ahead).map_err(cause_of)
             }
-            Changed::Released => Err(Cause::Released),
+            Changed::Ended(cause) => Err(cause),
         }
     }
 
@@ -159,7 +137,7 @@ impl<K: Key, S: BuildHasher + Send + Sync + 'static, C: Clock> Keeper for Engine
                 return renewed.map_err(|error| NotRenewed::of(error, cause_of));
             }
             Changed::Short(None, _) => Cause::Expired,
-            Changed::Released => Cause::Released,
+            Changed::Ended(cause) => cause,
         };
         self.stripes.add(Counter::Stale, 1);
         Err(NotRenewed::Lost(cause))
@@ -179,16 +157,17 @@ impl<K: Key, S: BuildHasher + Send + Sync + 'static, C: Clock> Keeper for Engine
             Changed::NotYet(handle) => {
                 self.revoke_with_grace(handle.local_id(), Some(handle), grace, ahead)
             }
-            Changed::Short(None, _) | Changed::Released => false,
+            Changed::Short(None, _) | Changed::Ended(_) => false,
         }
     }
 
+    /// Releases a lease that is in the table. [`Tenure::release`](crate::holder::state::Tenure::release) ends one in the index.
     fn release(&self, lease: &Grant) {
-        if let Some(handle) =
-            lease.short().map_or_else(|| Some(lease.handle()), |short| self.release_short(short))
-        {
-            // An error means that the lease has ended already.
-            let _ = self.release_as(handle, Handle::local_id);
-        }
+        let handle = match lease.short().map(ShortLease::peek) {
+            Some(Some(Whereabouts::Table(handle))) => handle,
+            _ => lease.handle(),
+        };
+        // An error means that the lease has ended already.
+        let _ = self.release_as(handle, Handle::local_id);
     }
 }

@@ -93,11 +93,13 @@ impl<K: Key> Leases<K> {
     pub fn stats(&self) -> Stats {
         let leases = self.state();
         let ages = leases.tenures().into_iter().filter_map(|tenure| held_for(&tenure));
+        let stats = leases.backends().fold(leases.control.stats(), |sum, it| sum.plus(&it.stats()));
         Stats {
+            waiting: stats.waiting + leases.queues.get().map_or(0, |queues| queues.len()),
             longest_held: ages.max(),
             // Relaxed: a figure, on which nothing rests.
             overruns: leases.overruns.load(Ordering::Relaxed),
-            ..leases.backends().fold(leases.control.stats(), |sum, it| sum.plus(&it.stats()))
+            ..stats
         }
     }
 }
@@ -130,8 +132,7 @@ fn holding<K: Key>(tenure: &Tenure<K>) -> Option<Holding<K>> {
 /// Stores the names of each queue's waiters in the first holding that they wait for.
 fn add_waiters<K: Key>(leases: &LeasesState<K>, holdings: &mut [Holding<K>]) {
     // A key has up to three queues: for its plain lease, its permits, and its shared and exclusive leases.
-    let plain = leases.plain.backend.queues();
-    let others = leases.permits.get().map_or_else(Vec::new, |permits| permits.backend.queues());
+    let (plain, others) = (leases.plain_queues(), leases.permit_queues());
     let mut queues = HashMap::new();
     for (is_plain, of_backend) in [(true, &plain), (false, &others)] {
         queues.extend(of_backend.iter().map(|it| ((&it.key, is_plain, it.needs_one), &it.waiters)));

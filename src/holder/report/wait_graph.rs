@@ -46,7 +46,7 @@ impl<K: Key> Leases<K> {
     /// ```
     #[must_use]
     pub fn deadlocks(&self) -> Vec<Deadlock<K>> {
-        deadlocks(self.state(), || self.state().plain.backend.queues())
+        deadlocks(self.state(), || self.state().plain_queues())
     }
 
     /// Returns deadlocks as [`deadlocks`](Self::deadlocks) does, and also those that involve permits or shared or
@@ -80,7 +80,9 @@ impl<K: Key> Leases<K> {
     #[must_use]
     pub fn all_deadlocks(&self) -> Vec<Deadlock<K>> {
         let leases = self.state();
-        deadlocks(leases, || Vec::from_iter(leases.backends().flat_map(|it| it.queues())))
+        deadlocks(leases, || {
+            Vec::from_iter(leases.plain_queues().into_iter().chain(leases.permit_queues()))
+        })
     }
 }
 

@@ -28,6 +28,8 @@ const BUCKETS: usize = if IS_MODEL {
 /// A cell has the tag of its key in these bits of an address. No platform uses them unless a program asks for that.
 const TAG_SHIFT: u32 = 48;
 const TAG: u64 = 0xff << TAG_SHIFT;
+/// Set in a cell that was handed to its occupant. The address of a slot is even.
+const INHERITED: u64 = 1;
 /// The largest value of a count in [`Bucket::counts`], which has two bits.
 const COUNT_MAX: u64 = 0b11;
 /// A request that finds both cells taken evicts one lease after so many others have used the table.
@@ -36,7 +38,7 @@ const EVICT_EVERY: u64 = 4;
 #[derive(Default)]
 #[repr(C)]
 struct Bucket {
-    /// The address of a roster slot with a tag, or 0. Only its lease clears it, or the thread that promotes that.
+    /// The address of a roster slot with a tag, or 0. Only the thread that ends or promotes its occupant changes it.
     cells: [AtomicU64; 2],
     /// The tokens drawn by the occupants of each cell. Only the occupant writes it, so that needs no read-modify-write.
     short_draws: [AtomicU64; 2],
@@ -46,6 +48,19 @@ struct Bucket {
     counts: [AtomicU64; 2],
     /// Those whose count was full. While there is one, the bucket grants nothing.
     spilled: AtomicU64,
+}
+
+impl Bucket {
+    /// Draws a token for the occupant of a cell, which has acquired the draws of all earlier leases on its key.
+    #[inline(always)]
+    fn draw_for(&self, side: usize) -> Token {
+        // Relaxed, all: only the occupant writes its counter.
+        let own = self.short_draws[side].load(Ordering::Relaxed) + 1;
+        self.short_draws[side].store(own, Ordering::Relaxed);
+        let others = self.short_draws[side ^ 1].load(Ordering::Relaxed)
+            + self.table_draws.load(Ordering::Relaxed);
+        token(own + others)
+    }
 }
 
 const _: () = assert!(IS_MODEL || size_of::<Bucket>() == 64);
@@ -97,8 +112,8 @@ impl Spot {
     }
 }
 
-/// A cell that a request has taken.
-#[derive(Clone, Copy)]
+/// A cell of an index.
+#[derive(Clone, Copy, PartialEq)]
 pub(crate) struct Cell(NonNull<AtomicU64>);
 
 // SAFETY: it stands for a reference to an atomic.
@@ -118,16 +133,56 @@ impl Cell {
         // Release: the next grant sees the work of this lease, its draw, and its count if it was promoted.
         unsafe { self.0.as_ref() }.store(0, Ordering::Release);
     }
+
+    /// Returns a number that is the same for both cells of a bucket, and rises by one from bucket to bucket.
+    #[inline(always)]
+    pub(crate) fn cache_line(self) -> usize {
+        self.0.as_ptr().addr() / 64
+    }
+
+    /// Hands the cell to the published roster slot at an address, for the same key.
+    ///
+    /// # Safety
+    ///
+    /// The index is alive, and no other thread changes the cell.
+    #[inline]
+    pub(crate) unsafe fn pass(self, address: usize) {
+        // SAFETY: by the contract.
+        let cell = unsafe { self.0.as_ref() };
+        // Relaxed: the tag stays as long as the cell is not empty.
+        let tag = cell.load(Ordering::Relaxed) & TAG;
+        // SeqCst: releases the slot, and comes before the heir's request for a scan.
+        cell.store(address as u64 | tag | INHERITED, Ordering::SeqCst);
+    }
+
+    /// Returns what the cell has. A pin keeps that slot allocated.
+    ///
+    /// # Safety
+    ///
+    /// The index is alive.
+    #[inline]
+    pub(crate) unsafe fn occupant(self) -> Option<Occupant> {
+        // SAFETY: by the contract.
+        // Acquire: pairs with the CAS in `enter`, and with `pass` and `clear`.
+        Some(Occupant(unsafe { self.0.as_ref() }.load(Ordering::Acquire))).filter(|it| it.0 != 0)
+    }
 }
 
-/// The address of the roster slot in a cell.
-pub(crate) struct Occupant<'a>(&'a AtomicU64);
+/// The content of a cell at one moment.
+#[derive(Clone, Copy, PartialEq)]
+pub(crate) struct Occupant(u64);
 
-impl Occupant<'_> {
-    /// Returns the address. The caller is pinned, which keeps the slot allocated.
-    pub(crate) fn address(&self) -> Option<usize> {
-        // Acquire: pairs with the CAS in `enter` and with `Cell::clear`.
-        Some((self.0.load(Ordering::Acquire) & !TAG) as usize).filter(|address| *address != 0)
+impl Occupant {
+    /// Returns the address of the roster slot.
+    #[inline]
+    pub(crate) fn address(self) -> usize {
+        (self.0 & !(TAG | INHERITED)) as usize
+    }
+
+    /// Returns whether the cell was handed to this occupant, which then never passed through [`ShortIndex::enter`].
+    #[inline]
+    pub(crate) fn is_inherited(self) -> bool {
+        self.0 & INHERITED != 0
     }
 }
 
@@ -216,7 +271,11 @@ impl ShortIndex {
         if address & TAG != 0 {
             return None;
         }
-        if take(side).is_err() {
+        if let Err(found) = take(side) {
+            if found & TAG == spot.tag() {
+                // Taking the other cell would only make that request back off too.
+                return None;
+            }
             side ^= 1;
             take(side).ok()?;
         }
@@ -236,12 +295,43 @@ impl ShortIndex {
             unsafe { cell.clear() };
             return None;
         }
-        // Relaxed, all: the loads above have acquired the draws of all earlier leases on the key.
-        let own = bucket.short_draws[side].load(Ordering::Relaxed) + 1;
-        bucket.short_draws[side].store(own, Ordering::Relaxed);
-        let others = bucket.short_draws[side ^ 1].load(Ordering::Relaxed)
-            + bucket.table_draws.load(Ordering::Relaxed);
-        Some((cell, token(own + others)))
+        // The loads above have acquired the draws of all earlier leases on the key.
+        Some((cell, bucket.draw_for(side)))
+    }
+
+    /// Returns whether a request that [`enter`](Self::enter) has rejected, and that has no rival, should try again.
+    pub(crate) fn has_room(&self, spot: Spot) -> bool {
+        let bucket = &self.buckets()[spot.bucket()];
+        // Relaxed: a hint.
+        let read = |word: &AtomicU64| word.load(Ordering::Relaxed);
+        let counted = read(&bucket.counts[spot.side()]) >> spot.count_shift() & COUNT_MAX;
+        counted | read(&bucket.spilled) == 0 && bucket.cells.iter().any(|cell| read(cell) == 0)
+    }
+
+    /// Returns whether a cell has room for an address beside the tag.
+    #[inline(always)]
+    pub(crate) fn fits(address: usize) -> bool {
+        address as u64 & TAG == 0
+    }
+
+    /// Returns the number of a cell of this index.
+    #[inline(always)]
+    pub(crate) fn number_of(&self, cell: Cell) -> usize {
+        let offset = cell.0.as_ptr().addr() - self.buckets.as_ptr().addr();
+        offset / size_of::<Bucket>() * 2 + offset % size_of::<Bucket>() / size_of::<AtomicU64>()
+    }
+
+    /// Undoes [`number_of`](Self::number_of).
+    #[inline(always)]
+    pub(crate) fn cell(&self, number: usize) -> Cell {
+        Cell(NonNull::from(&self.buckets()[number / 2].cells[number % 2]))
+    }
+
+    /// Draws a token for the heir of a cell, under the lock through which it has inherited.
+    #[inline]
+    pub(crate) fn draw_for_occupant(&self, cell: Cell) -> Token {
+        let number = self.number_of(cell);
+        self.buckets()[number / 2].draw_for(number % 2)
     }
 
     /// Counts a request that is going to use the table. No short lease on its key is granted until [`uncount`](Self::uncount)
@@ -277,18 +367,18 @@ impl ShortIndex {
 
     /// Returns the cells that may have a lease on a key.
     #[inline]
-    pub(crate) fn rivals(&self, spot: Spot) -> impl Iterator<Item = Occupant<'_>> {
+    pub(crate) fn rivals(&self, spot: Spot) -> impl Iterator<Item = Cell> {
         let is_rival = move |cell: &&AtomicU64| {
             // SeqCst: see the head of this file.
             let cell = cell.load(Ordering::SeqCst);
             cell != 0 && cell & TAG == spot.tag()
         };
-        self.buckets()[spot.bucket()].cells.iter().filter(is_rival).map(Occupant)
+        self.buckets()[spot.bucket()].cells.iter().filter(is_rival).map(|cell| Cell(cell.into()))
     }
 
     /// Returns a cell whose lease should be promoted, because long leases keep a counted request out of a bucket.
     #[inline]
-    pub(crate) fn victim(&self, counted: Counted) -> Option<Occupant<'_>> {
+    pub(crate) fn victim(&self, counted: Counted) -> Option<Cell> {
         let counted = counted.untagged();
         let bucket = &self.buckets()[counted.bucket()];
         // Relaxed: a heuristic.
@@ -297,13 +387,14 @@ impl ShortIndex {
         let is_due = bucket.cells.iter().all(|cell| read(cell) != 0)
             && read(&bucket.table_draws) % EVICT_EVERY == EVICT_EVERY - 1
             && read(&bucket.counts[counted.side()]) >> counted.count_shift() & COUNT_MAX == 1;
-        is_due.then(|| Occupant(&bucket.cells[counted.side()]))
+        is_due.then(|| Cell(NonNull::from(&bucket.cells[counted.side()])))
     }
 
     /// Returns the cells that are taken. The caller has made a fence.
-    pub(crate) fn occupants(&self) -> impl Iterator<Item = Occupant<'_>> {
+    pub(crate) fn occupied(&self) -> impl Iterator<Item = Cell> {
         let cells = self.buckets().iter().flat_map(|bucket| &bucket.cells);
-        cells.map(Occupant).filter(|cell| cell.address().is_some())
+        // Relaxed: the caller reads the cell again.
+        cells.filter(|cell| cell.load(Ordering::Relaxed) != 0).map(|cell| Cell(cell.into()))
     }
 
     /// Draws a token for a lease that is not short. It is larger than all that were drawn for the key before.

@@ -72,6 +72,10 @@ pub(crate) enum Turn {
     Granted(Grant),
     /// It was granted some time ago, so the lease may need a renewal, or have expired.
     Served(Grant),
+    /// The backend has published the lease in the tenure. Unless it is fresh, it needs a renewal.
+    Held {
+        is_fresh: bool,
+    },
     Waits(Place),
     /// The queue was given up: ask again.
     Again,
@@ -116,7 +120,7 @@ pub(crate) trait Backend<K: Key>: Send + Sync {
         1
     }
 
-    /// Returns the resources that have waiters, if this process knows them.
+    /// Returns the resources that have waiters, if this process knows them. Those in the index of short leases are missing.
     fn queues(&self) -> Vec<Queue<K>> {
         Vec::new()
     }
@@ -193,7 +197,7 @@ pub(crate) trait Control<K: Key>: Send + Sync {
 
     fn stats(&self) -> Stats;
 
-    /// Returns the id of the lease that a key's waiters wait for, if this process has their queue.
+    /// Returns the id of the lease in the table that a key's waiters wait for, if this process has their queue.
     #[cfg(feature = "tracing")]
     fn blocker(&self, _: &K) -> Option<HolderId> {
         None

@@ -30,6 +30,11 @@ impl LeaseCell {
         Self(UnsafeCell::new(MaybeUninit::new(Content { lease: ManuallyDrop::new(lease) })))
     }
 
+    #[inline(always)]
+    pub(super) fn waiting_at(place: Place) -> Self {
+        Self(UnsafeCell::new(MaybeUninit::new(Content { place })))
+    }
+
     /// Lets `write` store a lease in place.
     ///
     /// # Safety

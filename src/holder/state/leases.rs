@@ -1,6 +1,6 @@
 //! The state of a `Leases`: finding requests by id, and closing.
 
-use super::backend::{Backend, Control, Source};
+use super::backend::{Backend, Control, Queue, Source};
 use super::directory::Rosters;
 use super::tenure::{Tenure, TenureData};
 use crate::clock::TickRate;
@@ -9,6 +9,7 @@ use crate::holder::report::ends::Readers;
 use crate::holder::report::recordings::Recordings;
 use crate::holder::role::Role;
 use crate::holder::short::index::ShortIndex;
+use crate::holder::short::queue::Queues;
 use crate::holder::shutdown::Shutdown;
 use crate::holder::time::base::Timebase;
 use crate::holder::time::standing::StandingRenewal;
@@ -30,6 +31,8 @@ pub(crate) struct LeasesState<K: Key> {
     /// The readers of [`Leases::ends`](crate::Leases::ends).
     pub(in crate::holder) readers: Readers<K>,
     pub(crate) rate: TickRate,
+    /// The waiters behind the leases in `short`. The first one creates them.
+    pub(crate) queues: OnceBox<Queues>,
     /// Makes the renewal thread scan `short`.
     pub(super) renewal_scan: StandingRenewal,
     pub(crate) control: Arc<dyn Control<K>>,
@@ -77,6 +80,7 @@ impl<K: Key> LeasesState<K> {
             plain,
             unshared: None,
             short: None,
+            queues: OnceBox::default(),
             renewal_scan: StandingRenewal::new(),
             rosters: Rosters::new(),
             readers: Readers::new(),
@@ -91,6 +95,11 @@ impl<K: Key> LeasesState<K> {
     /// Returns the backends that are in use.
     pub(crate) fn backends(&self) -> impl Iterator<Item = &dyn Backend<K>> {
         [&self.plain].into_iter().chain(self.permits.get()).map(|source| &*source.backend)
+    }
+
+    /// Returns the keys that have waiters for a permit, or for a shared or exclusive lease.
+    pub(crate) fn permit_queues(&self) -> Vec<Queue<K>> {
+        self.permits.get().map_or_else(Vec::new, |permits| permits.backend.queues())
     }
 
     /// Returns the request or the lease that has an id now. An id that was read earlier may have been reused.
@@ -115,21 +124,11 @@ impl<K: Key> LeasesState<K> {
         Some(self.plain_by_id(id, key)?.holder.name.to_shared())
     }
 
-    /// Returns the valid lease on a key, if it is in the index of short leases.
-    pub(crate) fn short_lease(&self, key: &K) -> Option<Tenure<K>> {
-        let index = self.short.as_ref()?;
-        // SAFETY: the index is that of these leases.
-        let mut rivals = index
-            .rivals(index.spot(key))
-            .filter_map(|cell| unsafe { Tenure::short_in(&cell, false) });
-        rivals.find(|it| it.key == *key && it.holder.keeper().check(it.lease(), 0).is_ok())
-    }
-
     /// Returns the name of the holder that has a resource.
     pub(crate) fn owner(&self, key: &K) -> Option<Arc<str>> {
         // In this order, as leases move from the index to the table.
-        if let Some(short) = self.short_lease(key) {
-            return Some(short.holder.name.to_shared());
+        if let Some(rival) = self.valid_rival(key) {
+            return Some(rival.tenure.holder.name.to_shared());
         }
         let mut found = self.control.holder(key);
         loop {

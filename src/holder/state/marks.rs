@@ -45,6 +45,9 @@ pub(crate) const SHORT: u64 = 1 << 17;
 pub(crate) const COUNTED: u64 = 1 << 18;
 /// The watchers and renewals of a short lease use timers, and no longer rely on the scans of the index.
 pub(crate) const TIMED: u64 = 1 << 19;
+/// The request has queued in the index, or its short lease was handed its cell. Such a cell must not point to a private
+/// slot even for a moment.
+pub(crate) const INHERITED: u64 = 1 << 20;
 const SPOT_SHIFT: u32 = 21;
 const _: () = assert!(SPOT_SHIFT + Counted::BITS <= ROLE_SHIFT);
 /// The highest bits are the [`Role`], which never changes.

@@ -10,6 +10,7 @@
 //! [`backend`] connect it to what grants the leases.
 
 pub(super) mod backend;
+pub(super) mod contention;
 mod directory;
 mod holder;
 mod lease_cell;
@@ -24,4 +25,4 @@ mod watching;
 
 pub(super) use holder::HolderState;
 pub(super) use leases::LeasesState;
-pub(super) use tenure::{Tenure, WeakTenure};
+pub(super) use tenure::{Start, Tenure, WeakTenure};

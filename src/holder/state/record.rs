@@ -43,14 +43,14 @@ impl<K: Key> Tenure<K> {
     /// Records the lease, if it is held.
     #[cold]
     pub(crate) fn record_grant(&self) {
-        if self.held().is_some() {
+        if self.held().is_some() && self.holder.leases.readers.is_recorded() {
             self.record_lease();
         }
     }
 
     /// Records the lease, also if it has ended.
     pub(crate) fn record_lease(&self) {
-        if let Some(lease) = self.granted().filter(|_| self.holder.leases.readers.is_recorded()) {
+        if let Some(lease) = self.granted() {
             let rate = self.holder.leases.rate;
             let began = || self.began().map(|tick| rate.duration_floor(tick));
             let seat = match self.mode() {

@@ -291,6 +291,16 @@ impl<T: Pooled> Roster<T> {
         segment.vacancy(index - len)
     }
 
+    /// Frees a slot that was claimed and never published.
+    ///
+    /// # Safety
+    ///
+    /// The slot is of this roster, and the caller does not use it again.
+    pub(super) unsafe fn give_back(&self, vacancy: &Vacancy<T>) {
+        // SAFETY: by the contract.
+        self.free(unsafe { vacancy.slot.as_ref() }, vacancy.index);
+    }
+
     /// Frees a private slot.
     #[inline(always)]
     fn free(&self, slot: &Slot<T>, index: usize) {
@@ -468,6 +478,12 @@ impl<T: Pooled> Entry<T> {
     fn slot(&self) -> &Slot<T> {
         // SAFETY: this reference keeps the value alive, and the value its roster.
         unsafe { self.0.as_ref() }
+    }
+
+    /// Returns the slot's address, for [`at_or_veto`](Self::at_or_veto).
+    #[inline(always)]
+    pub(super) fn address(&self) -> usize {
+        self.0.as_ptr().expose_provenance()
     }
 
     #[cfg(leasehold_loom)]

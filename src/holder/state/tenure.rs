@@ -17,6 +17,7 @@ use core::task::Waker;
 use core::time::Duration;
 
 use super::backend::Place;
+use super::contention::Blocked;
 use super::holder::HolderState;
 use super::lease_cell::LeaseCell;
 use super::marks::{
@@ -31,8 +32,8 @@ use crate::holder::error::{AcquireError, Cause, Lost};
 use crate::holder::grant::{Apart, Grant, NotRenewed};
 use crate::holder::report::ends::End;
 use crate::holder::role::{Mode, Role};
-use crate::holder::short::index::{Counted, Occupant, Spot};
-use crate::holder::short::lease::ShortLease;
+use crate::holder::short::index::{Counted, ShortIndex, Spot};
+use crate::holder::short::lease::{Ending, ShortLease, Whereabouts};
 use crate::holder::time::timer::Timer;
 use crate::id::{HolderId, Token};
 use crate::store::handle::Handle;
@@ -44,7 +45,7 @@ use crate::sync::std_arc::{Arc, Weak};
 use crate::sync::std_atomic::AtomicU64 as Count;
 use crate::sync::wake::wake_all;
 use crate::sync::waker_set::Wakers;
-use crate::sync::{Lock, epoch, panics};
+use crate::sync::{Lock, panics};
 
 /// One request of a holder, and the lease that it is granted. Each handle of the lease has a clone.
 pub(crate) type Tenure<K> = Entry<TenureData<K>>;
@@ -177,6 +178,9 @@ impl<K: Key> WeakTenure<K> {
     }
 }
 
+/// The tick at which a lease was ended, if the clock was read for that.
+pub(crate) struct EndedAt(Option<u64>);
+
 /// [Settles](Tenure::settle) a tenure when it is dropped, also if the code of a key panics.
 struct Settle<'a, K: Key>(&'a Tenure<K>);
 
@@ -202,28 +206,41 @@ impl<K: Key> Drop for GiveUp<'_, K> {
 // A request enters its holder's roster before it reads the flags that reject it. So `Holder::end` and `Leases::close`,
 // which set a flag and then scan the rosters, miss no request.
 
+/// A plain request that the fast path has not completed.
+pub(crate) enum Start<K: Key> {
+    /// It holds a short lease, and has yet to be [admitted](Tenure::admit_short).
+    Unadmitted(Tenure<K>),
+    /// It has got no cell. Its key may be held in the index.
+    Blocked(Blocked<K>),
+    /// It is published, and its backend was tried once, with this result.
+    Tried(Tenure<K>, FirstTry),
+}
+
+impl<K: Key> From<(Tenure<K>, FirstTry)> for Start<K> {
+    #[inline(always)]
+    fn from((tenure, tried): (Tenure<K>, FirstTry)) -> Self {
+        Self::Tried(tenure, tried)
+    }
+}
+
 impl<K: Key> Tenure<K> {
-    /// Begins a request for a plain lease. This is the whole uncontended acquire. Returns as [`start`](Self::start) does,
-    /// except that a [short](Self::is_short) lease in `Err` is held, and has yet to be [admitted](Self::admit).
+    /// Begins a request for a plain lease. This is the whole uncontended acquire. `Ok` is a held lease that nothing watches.
     #[inline]
-    pub(crate) fn start_plain(
-        mut holder: Arc<HolderState<K>>,
-        key: K,
-    ) -> Result<Self, (Self, FirstTry)> {
+    pub(crate) fn start_plain(mut holder: Arc<HolderState<K>>, key: K) -> Result<Self, Start<K>> {
         // SAFETY: `holder` keeps its leases alive, and later the tenure does.
         let leases = unsafe { &*Arc::as_ptr(&holder.leases) };
         let Some(index) = &leases.short else { return Self::start_without_index(holder, key) };
         // Hash the key. This is the only code of the user's, and nothing has to be undone if it panics.
         let (spot, term) = (index.spot(&key), holder.terms.granted_ticks);
         index.prefetch(spot);
-        let now = (holder.time().now_if_granting(term))
-            .or_else(|| holder.now_after_start())
-            .filter(|now| *now < Origin::LAST_GRANT && !holder.is_ended());
+        let now = holder.time().now_if_granting(term).or_else(|| holder.now_after_start());
+        let Some(now) = now.filter(|now| *now < Origin::LAST_GRANT && !holder.is_ended()) else {
+            return Self::start_in_table(holder.vacancy(), holder, key, spot);
+        };
         // Steps 1 to 3 of `docs/internals/short-leases.md`: claim a roster slot, and enter its address into the index.
-        let vacancy = holder.vacancy();
-        let entered = now.and_then(|now| Some((index.enter(spot, vacancy.address())?, now + term)));
-        let Some(((cell, token), deadline)) = entered else {
-            return Self::start_in_table(vacancy, holder, key, spot);
+        let (vacancy, deadline) = (holder.vacancy(), now + term);
+        let Some((cell, token)) = index.enter(spot, vacancy.address()) else {
+            return Self::start_blocked(vacancy, holder, key, (spot, now));
         };
         // Step 4: publish the lease. This CAS is the grant. It fails if a request for the table has found the slot first.
         let lease =
@@ -237,37 +254,65 @@ impl<K: Key> Tenure<K> {
             Err(TenureData { holder, key, .. }) => {
                 // SAFETY: the lease was never published, so no other thread clears its cell.
                 unsafe { cell.clear() };
-                return Self::start_in_table(vacancy, holder, key, spot);
+                return Self::start_blocked(vacancy, holder, key, (spot, now));
             }
         };
         // Check what was set by threads that could not find the lease yet.
         stripe.add(Counter::Grant, 1);
         index.scan_at(deadline + 1);
         if owner.is_ended() || leases.readers.is_watched_or_closed() {
-            return Err((tenure, FirstTry::Granted));
+            return Err(Start::Unadmitted(tenure));
         }
         Ok(tenure)
     }
 
     #[inline(never)]
-    fn start_without_index(holder: Arc<HolderState<K>>, key: K) -> Result<Self, (Self, FirstTry)> {
-        Self::start(holder, key, Role::Plain)
+    fn start_without_index(holder: Arc<HolderState<K>>, key: K) -> Result<Self, Start<K>> {
+        Ok(Self::start(holder, key, Role::Plain)?)
     }
 
-    /// Continues a request that gets no short lease.
+    /// Continues a request that has got no cell.
+    #[inline(always)]
+    fn start_blocked(
+        vacancy: Vacancy<TenureData<K>>,
+        holder: Arc<HolderState<K>>,
+        key: K,
+        (spot, now): (Spot, u64),
+    ) -> Result<Self, Start<K>> {
+        if !ShortIndex::fits(vacancy.address()) {
+            return Self::start_in_table(vacancy, holder, key, spot);
+        }
+        // SAFETY: the slot is of this holder's roster.
+        Err(Start::Blocked(unsafe { Blocked::new(vacancy, holder, key, (spot, now)) }))
+    }
+
+    /// Continues a request that is going to use the table, unless it finds its key in the index.
     #[inline(never)]
-    fn start_in_table(
+    pub(super) fn start_in_table(
         vacancy: Vacancy<TenureData<K>>,
         holder: Arc<HolderState<K>>,
         key: K,
         spot: Spot,
-    ) -> Result<Self, (Self, FirstTry)> {
-        let asked =
-            ASKING | holder.leases.short.as_ref().map_or(0, |index| counted(index.count(spot)));
+    ) -> Result<Self, Start<K>> {
+        let index = holder.leases.index();
+        let asked = ASKING | counted(index.count(spot));
+        let has_rival = index.rivals(spot).next().is_some();
         let data =
             TenureData { holder, key, lease: LeaseCell::new(), state: AtomicU64::new(asked) };
         // SAFETY: the slot is of this holder's roster.
-        Self::attempt(unsafe { vacancy.publish(data) }, asked)
+        let tenure = unsafe { vacancy.publish(data) };
+        if has_rival {
+            return Err(Start::Tried(tenure, FirstTry::Skipped));
+        }
+        Ok(Self::attempt(tenure, asked)?)
+    }
+
+    /// Repeats the first attempt of a request that has found its key [busy](FirstTry::Busy) in the table.
+    pub(crate) fn try_again(self) -> Result<Self, Start<K>> {
+        match self.state() {
+            state if state & (SHORT - 1) == ASKING => Ok(Self::attempt(self, state)?),
+            _ => Err(Start::Tried(self, FirstTry::Skipped)),
+        }
     }
 
     /// Begins a request, and tries its backend once. `Ok` is a held lease that nothing watches. Otherwise the caller
@@ -328,6 +373,7 @@ impl<K: Key> Tenure<K> {
     }
 
     /// Checks a new request against what its holder and its leases were told before they could find it.
+    #[inline]
     pub(crate) fn admit(&self) -> Result<(), AcquireError> {
         let leases = &self.holder.leases;
         if self.holder.is_ended() {
@@ -350,43 +396,21 @@ impl<K: Key> Tenure<K> {
         match self.admit() {
             Err(error) if withdraw().is_ok() => return Err(error),
             // If another thread has ended the lease and reported that, the request was granted.
-            _ => self.record_lease(),
+            _ if self.holder.leases.readers.is_recorded() => self.record_lease(),
+            _ => {}
         }
         Ok(())
-    }
-
-    /// Takes a short lease out of the index after its release has panicked. Runs no code of the key.
-    ///
-    /// Without this, the cell would outlive the roster slot that it points to.
-    #[cold]
-    pub(crate) fn abandon(&self) {
-        if let (Some(short), Some(index)) = (self.lease().short(), &self.holder.leases.short) {
-            index.stripes().add(Counter::Release, u64::from(short.abandon()));
-        }
     }
 }
 
 // ---- 2. from the index to the table -----------------------------------------------------------------
 //
-// Before a request uses the table, it promotes the short leases that may have its key.
+// A request is counted before it uses the table, and so is a short lease before it is promoted. Both stay counted until
+// they are dropped. [`contention`](super::contention) has the requests that find their key in the index.
 
 impl<K: Key> Tenure<K> {
-    /// Returns the short lease in a cell. With `veto`, a request that has the cell but no lease yet will not get one.
-    ///
-    /// # Safety
-    ///
-    /// The cell is in the index of leases with keys of type `K`.
-    pub(crate) unsafe fn short_in(cell: &Occupant<'_>, veto: bool) -> Option<Self> {
-        let pinned = epoch::pin();
-        // SAFETY: by the contract it is the address of a slot. Its roster is freed only after the pin has ended.
-        let tenure = unsafe { Self::at_or_veto(cell.address()?, veto) };
-        drop(pinned);
-        // The slot may have been reused. Promoting another short lease does no harm.
-        tenure.filter(Self::is_short)
-    }
-
-    /// Has the index count a short lease as using the table, once.
-    pub(crate) fn count_for_promotion(&self) {
+    /// Has the index count the tenure as using the table, once.
+    pub(crate) fn count_in_index(&self) {
         if let (None, Some(index)) = (self.counted(), &self.holder.leases.short) {
             let spot = index.count(index.spot(&self.key));
             let mark = |state| (state & COUNTED == 0).then_some(state | counted(spot));
@@ -395,6 +419,12 @@ impl<K: Key> Tenure<K> {
                 index.uncount(spot);
             }
         }
+    }
+
+    /// Finishes the promotion of a short lease, as the keeper does before every answer.
+    #[cold]
+    pub(super) fn finish_move(&self) {
+        self.holder.keeper().excludes_for(self.lease());
     }
 }
 
@@ -746,22 +776,27 @@ impl<K: Key> Tenure<K> {
         }
     }
 
-    /// Ends a valid lease as released with one CAS, if nothing watches it. Returns the lease, which the caller releases
-    /// in the table. `None`: nothing has changed, and the caller uses [`end`](Self::end).
+    /// Ends a valid lease as released with one CAS, if nothing watches it. The caller then calls
+    /// [`release_at`](Self::release_at) with the result. `None`: nothing has changed, and it uses [`end`](Self::end).
     #[inline(always)]
-    pub(crate) fn end_plainly(&self) -> Option<&Grant> {
+    pub(crate) fn end_plainly(&self) -> Option<EndedAt> {
         let state = self.state();
         // The marks from `SHORT` on do not concern the end.
         if state & (SHORT - 1) & !(HAS_NOTES | UNLISTED | RENEWED_IN_BACKGROUND) != HELD | GRANTED {
             return None;
         }
-        let lease = self.granted_in(state)?;
-        let released = ended(state, Cause::Released).0;
-        let is_valid = self.holder.keeper().valid_for(lease) > self.holder.terms.margin;
+        let (lease, released) = (self.granted_in(state)?, ended(state, Cause::Released).0);
+        let (left, at) = match lease.short().filter(|it| it.is_in_index()) {
+            Some(short) => {
+                let now = self.holder.time().now();
+                (short.deadline.load().valid_for(now), Some(now))
+            }
+            None => (self.holder.keeper().valid_for(lease), None),
+        };
         // Release: as in `state`. Relaxed on failure: the caller starts again.
         let end =
             || self.state.compare_exchange(state, released, Ordering::Release, Ordering::Relaxed);
-        (is_valid && end().is_ok()).then_some(lease)
+        (left > self.holder.terms.margin && end().is_ok()).then_some(EndedAt(at))
     }
 
     /// Ends the request or the lease for its holder. The caller releases it. `Err`: it was over before,
@@ -794,9 +829,59 @@ impl<K: Key> Tenure<K> {
         }
     }
 
-    /// Passes the release of a lease that has ended to its keeper: step 4. A destructor may call this.
+    /// Gives back a lease that has ended: step 4. A destructor may call this.
     pub(crate) fn release(&self) {
-        panics::in_drop(|| self.holder.keeper().release(self.lease()));
+        panics::in_drop(|| self.release_at(EndedAt(None)));
+    }
+
+    /// Like [`release`](Self::release), for a caller that may have read the clock.
+    #[inline(always)]
+    pub(crate) fn release_at(&self, EndedAt(now): EndedAt) {
+        let lease = self.lease();
+        match (lease.short(), now) {
+            // An expiry that a concurrent check finds after the end would only change a metric.
+            (Some(short), Some(now)) if self.try_end_in_index(short, Ending::Released, || now) => {
+                self.holder.leases.index().stripes().add(Counter::Release, 1);
+            }
+            (Some(short), _) if self.release_short(short) => {}
+            _ => self.holder.keeper().release(lease),
+        }
+    }
+
+    /// Releases a short lease in the index. Returns `false` if it is in the table.
+    #[inline(never)]
+    fn release_short(&self, short: &ShortLease) -> bool {
+        let counter = loop {
+            if self.end_in_index(short, Ending::Released) {
+                if !short.deadline.load().is_expired() {
+                    break Counter::Release;
+                }
+                self.holder.leases.index().stripes().add(Counter::Expiration, 1);
+                break Counter::Stale;
+            }
+            match short.peek() {
+                Some(Whereabouts::Table(_)) => return false,
+                // As in the table, for a lease that had ended before.
+                Some(Whereabouts::Ended(_)) => break Counter::Stale,
+                Some(Whereabouts::Index) => {}
+                None => self.finish_move(),
+            }
+        };
+        self.holder.leases.index().stripes().add(counter, 1);
+        true
+    }
+
+    /// Takes a short lease out of the index after its release has panicked. Runs no code of a key.
+    ///
+    /// Without this, the cell would outlive the roster slot that it points to.
+    #[cold]
+    pub(crate) fn abandon(&self) {
+        let Some(short) = self.lease().short() else { return };
+        while !short.has_left() {
+            if short.abandon_move() || self.end_in_index(short, Ending::Released) {
+                self.holder.leases.index().stripes().add(Counter::Release, 1);
+            }
+        }
     }
 
     /// Ends the request or the lease if `may` allows that for its state: steps 1 to 3.
@@ -835,7 +920,9 @@ impl<K: Key> Tenure<K> {
             }
             // 3. Report the end.
             if let Some(sending) = &sending {
-                self.record_end();
+                if readers.is_recorded() {
+                    self.record_end();
+                }
                 if state & (PHASE | PROVISIONAL) == HELD {
                     let (key, holder) = (self.key.clone(), self.holder.shared_name());
                     let (token, cause) = (self.lease().token(), ended(state, cause).1);
@@ -943,6 +1030,12 @@ impl<K: Key> Tenure<K> {
     /// Returns whether the lease is being revoked, or was.
     pub(crate) fn is_revoked(&self) -> bool {
         self.state() & REVOKED != 0
+    }
+
+    /// Returns whether something waits for the end of the lease, or is sent it.
+    #[inline]
+    pub(crate) fn is_reported(&self) -> bool {
+        self.state() & (HAS_CLEANUP | REPORTS_END) != 0
     }
 
     pub(crate) fn is_provisional(&self) -> bool {

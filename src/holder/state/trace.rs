@@ -31,7 +31,7 @@ use crate::events::subscription::Subscription;
 use crate::holder::error::Cause;
 use crate::holder::grant::{Apart, Grant};
 use crate::holder::role::Role;
-use crate::holder::short::lease::Whereabouts;
+use crate::holder::short::lease::{Ending, Whereabouts};
 use crate::id::{HolderId, Token};
 use crate::store::key::Key;
 use crate::sync::Lock;
@@ -122,16 +122,19 @@ impl<K: Key> Tenure<K> {
     /// Emits an event for a short lease that expired and was released before it reached the table, which would have.
     pub(crate) fn trace_short_expiry(&self) {
         let place = self.lease().short().and_then(|short| short.peek());
-        if matches!(place, Some(Whereabouts::Released)) && self.cause() == Some(Cause::Expired) {
+        if matches!(place, Some(Whereabouts::Ended(Ending::Released)))
+            && self.cause() == Some(Cause::Expired)
+        {
             self.trace_expiry();
         }
     }
 
-    fn trace_expiry(&self) {
+    /// Emits an event for a lease that expired outside the table. It has no token unless its request has collected it.
+    pub(super) fn trace_expiry(&self) {
         tracing::warn!(
             holder = &*self.holder.name,
             key = text_of(&self.key),
-            token = self.lease().token().get(),
+            token = self.granted().map(|lease| lease.token().get()),
             "a lease expired"
         );
     }
@@ -228,7 +231,7 @@ impl<K: Key> Tenure<K> {
         let mut budget = SEARCH_MAX;
         for at in 0.. {
             let request = &requests.get(at)?.0;
-            let id = leases.control.blocker(&request.key);
+            let id = leases.rival_id(&request.key).or_else(|| leases.control.blocker(&request.key));
             // A request that was handed the key waits for nobody.
             let Some(owner) = id
                 .filter(|id| *id != request.id())

@@ -122,6 +122,9 @@ impl<K: Key> Tenure<K> {
         drop(replaced);
         if cause_in(state).is_none() && !has_timer {
             self.schedule_end_check(state);
+        } else if self.granted_in(state).is_some() {
+            // The timer may be due already.
+            let _ = self.check();
         }
         self.state()
     }
@@ -260,7 +263,8 @@ impl<K: Key> Tenure<K> {
     pub(crate) fn use_timers(&self) {
         let state = self.mark(TIMED);
         let Some((short, _)) = self.scanned(state & !TIMED) else { return };
-        if state & (HAS_CLEANUP | REPORTS_END) != 0 {
+        let has_wakers = || state & HAS_CLEANUP != 0 && !self.extras().lock().wakers.is_empty();
+        if state & REPORTS_END != 0 || has_wakers() {
             self.schedule_check(
                 short.deadline.load().time().saturating_sub(self.holder.terms.margin),
             );
@@ -294,11 +298,10 @@ impl<K: Key> Tenure<K> {
         self.state.fetch_update(Ordering::Relaxed, Ordering::Relaxed, mark).is_ok()
     }
 
-    /// Returns the deadline of a short lease that is in the first half of its first term, and is not being revoked.
-    pub(crate) fn deadline_if_young(&self) -> Option<u64> {
-        let until = self.lease().short()?.deadline.load();
-        let left = until.renewable_for(self.holder.time().now());
-        (left > self.holder.terms.granted_ticks / 2 && !self.was_renewed()).then(|| until.time())
+    /// Returns whether a short lease is in the first half of its first term, and is not being revoked.
+    pub(crate) fn is_young(&self, lease: &ShortLease, now: u64) -> bool {
+        lease.deadline.load().renewable_for(now) > self.holder.terms.granted_ticks / 2
+            && !self.was_renewed()
     }
 }
 
@@ -306,10 +309,9 @@ impl<K: Key> LeasesState<K> {
     /// Scans the index on the renewal thread, and gives timers to the leases that are renewed in the background.
     fn scan_for_renewals(&self) {
         self.renewal_scan.reset();
-        for cell in self.short.iter().flat_map(ShortIndex::occupants) {
+        for cell in self.short.iter().flat_map(ShortIndex::occupied) {
             panics::catch(|| {
-                // SAFETY: the index is that of these leases.
-                let tenure = unsafe { Tenure::<K>::short_in(&cell, false) };
+                let tenure = self.occupant(cell, false).map(|it| it.tenure);
                 tenure
                     .filter(|it| it.state() & RENEWED_IN_BACKGROUND != 0)
                     .inspect(Tenure::use_timers);

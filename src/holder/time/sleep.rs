@@ -20,6 +20,10 @@ impl Sleep {
     /// Waits until some time has passed.
     pub(in crate::holder) fn new(time: Arc<dyn Timebase>, after: Duration) -> Self {
         let tick = time.now().saturating_add(time.rate().ticks_floor(after)).saturating_add(1);
+        Self::until(time, tick)
+    }
+
+    pub(super) fn until(time: Arc<dyn Timebase>, tick: u64) -> Self {
         Self { time, tick, timer: Timer::default() }
     }
 }

@@ -1,5 +1,6 @@
 //! The timeout of a request that can be awaited in a task or waited for in a thread.
 
+use core::num::NonZeroU64;
 use core::pin::Pin;
 use core::task::{Context, Poll};
 use core::time::Duration;
@@ -7,6 +8,7 @@ use std::time::Instant;
 
 use super::base::Timebase;
 use super::sleep::Sleep;
+use crate::clock::TickRate;
 use crate::sync::std_arc::Arc;
 use crate::sync::time;
 
@@ -16,6 +18,8 @@ use crate::sync::time;
 pub(crate) struct Timeout {
     /// `None`: the request waits forever.
     pub(crate) limit: Option<Duration>,
+    /// The tick at which the limit has passed, once a task has started to wait.
+    tick: Option<NonZeroU64>,
     /// Boxed, because most requests never wait.
     sleep: Option<Box<Sleep>>,
 }
@@ -30,7 +34,7 @@ impl Timeout {
     /// Returns whether a task has started to wait.
     #[inline]
     pub(crate) fn is_running(&self) -> bool {
-        self.sleep.is_some()
+        self.tick.is_some()
     }
 
     /// Returns the deadline for a thread that blocks now. [`poll`](Self::poll) stays pending from here on.
@@ -38,16 +42,27 @@ impl Timeout {
         self.limit.take().and_then(|limit| time::now().checked_add(limit))
     }
 
-    /// Returns `Ready` once the limit has passed since the first call.
+    /// Starts the timeout of a task unless it runs, and returns its tick. The caller has the task woken then.
+    #[inline]
+    pub(crate) fn start(&mut self, rate: TickRate, now: impl FnOnce() -> u64) -> Option<u64> {
+        let limit = self.limit?;
+        let tick = || NonZeroU64::MIN.saturating_add(now().saturating_add(rate.ticks_floor(limit)));
+        Some(self.tick.get_or_insert_with(tick).get())
+    }
+
+    /// Returns `Ready` once the limit has passed since the start, which is the first call at the latest.
     #[inline]
     pub(crate) fn poll(&mut self, time: &Arc<dyn Timebase>, cx: &mut Context<'_>) -> Poll<()> {
         match self.limit {
             None => Poll::Pending,
             Some(Duration::ZERO) => Poll::Ready(()),
-            Some(limit) => {
-                let start = || Box::new(Sleep::new(time.clone(), limit));
-                Pin::new(self.sleep.get_or_insert_with(start)).poll(cx)
-            }
+            Some(_) => self.poll_timer(time, cx),
         }
+    }
+
+    fn poll_timer(&mut self, time: &Arc<dyn Timebase>, cx: &mut Context<'_>) -> Poll<()> {
+        let Some(tick) = self.start(time.rate(), || time.now()) else { return Poll::Pending };
+        Pin::new(self.sleep.get_or_insert_with(|| Box::new(Sleep::until(time.clone(), tick))))
+            .poll(cx)
     }
 }

@@ -1,5 +1,8 @@
 //! Models of short leases: the index, promotion, and tokens across both tiers. A model's index has one bucket of two cells.
 
+mod queues;
+mod watchers;
+
 use std::rc::Rc;
 use std::task::{Context, Poll, Waker};
 use std::time::Duration;
@@ -13,6 +16,8 @@ use crate::holder::{LIMIT, TERM};
 use crate::support::{Identity, Racer, explore};
 
 const RECLAIMED: Duration = Duration::from_micros(10_001);
+/// The age at which a scan promotes a lease.
+const OLD: Duration = Duration::from_millis(6);
 const TICK: Duration = Duration::from_micros(1);
 
 #[derive(Clone)]
@@ -65,10 +70,17 @@ impl World {
         Box::new(move || me.acquire(1).if_free().wait().ok())
     }
 
-    /// Makes the next sweep promote all short leases, before the others expire.
-    fn make_scan_due(&self) {
+    /// Makes the next sweep scan the index, and moves the clock by `time`.
+    fn make_scan_due(&self, time: Duration) {
         drop(self.leases.holder("brief", 8 * TICK).acquire(9).wait().unwrap());
-        self.clock.advance(11 * TICK);
+        self.clock.advance(time);
+    }
+
+    /// Returns a lease on key 1 that the next sweep promotes.
+    fn old_lease(&self) -> Lease<u64> {
+        let lease = self.take(1);
+        self.make_scan_due(OLD);
+        lease
     }
 
     fn sweeper(&self) -> impl FnOnce() + use<> {
@@ -123,7 +135,8 @@ fn a_short_request_against_one_for_the_table() {
 fn a_short_request_against_a_spilled_one() {
     explore(2, &["one", "both"], |outcomes| {
         let world = World::new();
-        let first = world.take(1);
+        let first = world.old_lease();
+        world.sweeper()();
         let mut waiters = [(); 2].map(|()| Box::pin(world.holder("idle").acquire(1)));
         for waiter in &mut waiters {
             assert!(waiter.as_mut().poll(&mut Context::from_waker(Waker::noop())).is_pending());
@@ -150,30 +163,12 @@ fn a_short_request_against_a_spilled_one() {
     });
 }
 
-/// A waiter promotes the lease while its holder releases it: the waiter is granted the key in any case.
-#[test]
-fn a_release_against_a_promotion_by_a_waiter() {
-    explore(3, &["granted"], |outcomes| {
-        let world = World::new();
-        let (lease, bob) = (world.take(1), world.holder("bob"));
-        let (first, second) = (world.clone(), world.clone());
-        outcomes.race_two(
-            move || first.work(lease),
-            move || second.work(bob.acquire(1).wait().unwrap()),
-        );
-        let stats = world.leases.stats();
-        assert_eq!((stats.grants, stats.releases, stats.held), (2, 2, 0));
-        outcomes.reach("granted");
-    });
-}
-
 /// However late a promoter resumes, a key that was released is free.
 #[test]
 fn a_release_against_a_promotion_by_the_sweeper() {
     explore(3, &["free"], |outcomes| {
         let world = World::new();
-        let lease = world.take(1);
-        world.make_scan_due();
+        let lease = world.old_lease();
         let (worker, again) = (world.clone(), world.attempt());
         let release = move || {
             worker.work(lease);
@@ -185,17 +180,16 @@ fn a_release_against_a_promotion_by_the_sweeper() {
     });
 }
 
+/// A request that finds the lease moving finishes the move.
 #[test]
 fn two_promoters_of_one_lease() {
     explore(2, &["promoted"], |outcomes| {
         let world = World::new();
-        let lease = world.take(1);
-        let reject = |me: Holder<u64>| move || me.acquire(1).if_free().wait().unwrap_err();
-        let (first, second) =
-            outcomes.race_two(reject(world.holder("bob")), reject(world.holder("cid")));
-        let held = AcquireError::Held { by: Some("ann".into()) };
-        assert_eq!((first, second), (held.clone(), held));
-        assert_eq!(lease.remaining(), LIMIT);
+        let (lease, bob) = (world.old_lease(), world.holder("bob"));
+        let reject = move || bob.acquire(1).if_free().wait().unwrap_err();
+        let (rejected, ()) = outcomes.race_two(reject, world.sweeper());
+        assert_eq!(rejected, AcquireError::Held { by: Some("ann".into()) });
+        assert_eq!((lease.remaining(), world.table.len()), (LIMIT - OLD, 1));
         world.work(lease);
         world.work(world.take(1));
         outcomes.reach("promoted");
@@ -207,10 +201,8 @@ fn two_promoters_of_one_lease() {
 fn a_renewal_against_a_promotion() {
     explore(3, &["renewed"], |outcomes| {
         let world = World::new();
-        let mut lease = world.take(1);
-        world.clock.advance(LIMIT - TICK);
-        let (lease, rival) = outcomes.race_two(move || lease.renew().map(|_| lease), world.grab());
-        assert!(rival.is_none());
+        let mut lease = world.old_lease();
+        let (lease, ()) = outcomes.race_two(move || lease.renew().map(|_| lease), world.sweeper());
         assert_eq!(lease.unwrap().remaining(), LIMIT);
         outcomes.reach("renewed");
     });
@@ -221,11 +213,11 @@ fn a_renewal_against_a_promotion() {
 fn a_promotion_against_the_eviction_of_its_slot() {
     explore(1, &["promoted"], |outcomes| {
         let world = World::new();
-        let lease = world.take(1);
+        let lease = world.old_lease();
         let table = world.table.clone();
-        let (rival, ()) = outcomes.race_two(world.grab(), move || table.evict_beside(&1));
-        assert!(rival.is_none());
-        assert_eq!(lease.remaining(), LIMIT);
+        outcomes.race_two(world.sweeper(), move || table.evict_beside(&1));
+        assert!(world.grab()().is_none());
+        assert_eq!((lease.remaining(), world.table.len()), (LIMIT - OLD, 1));
         outcomes.reach("promoted");
     });
 }
@@ -235,18 +227,22 @@ fn a_promotion_against_the_eviction_of_its_slot() {
 fn a_paused_promotion_of_an_expired_lease_keeps_the_metrics_balanced() {
     explore(1, &["moved once", "moved twice"], |outcomes| {
         let world = World::new();
-        let lease = world.take(1);
-        world.clock.advance(RECLAIMED);
-        let table = world.table.clone();
+        let lease = world.old_lease();
+        let (table, clock) = (world.table.clone(), world.clock.clone());
         let evict = move || {
+            // A step that loom sees, so that the promoter can be paused before the clock moves.
+            table.evict_beside(&1);
+            clock.advance(RECLAIMED);
             table.evict_beside(&1);
             table.evict_beside(&1);
             assert!(lease.release().is_err());
         };
-        drop(outcomes.race_two(world.grab(), evict).0.expect("the lease has expired"));
+        outcomes.race_two(world.sweeper(), evict);
+        world.work(world.take(1));
+        world.sweeper()();
         let stats = world.leases.stats();
         assert_eq!(stats.grants, stats.releases + stats.expirations);
-        outcomes.reach(if stats.grants == 2 { "moved once" } else { "moved twice" });
+        outcomes.reach(if stats.grants == 3 { "moved once" } else { "moved twice" });
     });
 }
 
@@ -302,7 +298,7 @@ fn a_late_token_against_the_successor_and_another_key() {
 fn a_short_grant_against_the_scan() {
     explore(3, &["reported"], |outcomes| {
         let world = World::new();
-        world.make_scan_due();
+        world.make_scan_due(11 * TICK);
         let (_hung, ()) = outcomes.race_two(world.grab(), world.sweeper());
         world.clock.advance(RECLAIMED);
         world.sweeper()();

@@ -1,0 +1,282 @@
+//! Models of the queues behind short leases.
+
+use std::pin::Pin;
+use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering::Relaxed};
+use std::task::{Context, Poll, Wake, Waker};
+
+use leasehold::{Acquire, AcquireError, Cause, Lease};
+
+use super::{LIMIT, OLD, RECLAIMED, TERM, TICK, World};
+use crate::support::explore;
+
+#[derive(Default)]
+pub(super) struct Flag(AtomicBool);
+
+impl Flag {
+    pub(super) fn take(&self) -> bool {
+        self.0.swap(false, Relaxed)
+    }
+}
+
+impl Wake for Flag {
+    fn wake(self: Arc<Self>) {
+        self.0.store(true, Relaxed);
+    }
+}
+
+/// A request for key 1, which is polled again only after it was woken.
+struct Task {
+    request: Acquire<u64>,
+    woken: Arc<Flag>,
+}
+
+impl Task {
+    fn new(request: Acquire<u64>) -> Self {
+        Self { request, woken: Arc::new(Flag(AtomicBool::new(true))) }
+    }
+
+    fn waiting(world: &World, name: &str) -> Self {
+        let mut task = Self::new(world.holder(name).acquire(1));
+        assert!(task.run().is_none());
+        task
+    }
+
+    fn run(&mut self) -> Option<Result<Lease<u64>, AcquireError>> {
+        let waker = Waker::from(self.woken.clone());
+        let poll = || Pin::new(&mut self.request).poll(&mut Context::from_waker(&waker));
+        match self.woken.take().then(poll)? {
+            Poll::Ready(result) => Some(result),
+            Poll::Pending => None,
+        }
+    }
+
+    fn granted(mut self) -> Lease<u64> {
+        self.run().expect("it was woken, and is ready").unwrap()
+    }
+}
+
+fn assert_balanced(world: &World, grants: std::ops::RangeInclusive<u64>) {
+    let stats = world.leases.stats();
+    assert!(grants.contains(&stats.grants), "{stats:?}");
+    assert_eq!((stats.held, stats.waiting), (0, 0), "{stats:?}");
+}
+
+/// The waiter is granted the key, whether it joins before the release, after it, or in the middle.
+#[test]
+fn a_release_against_the_first_waiter() {
+    explore(3, &["granted"], |outcomes| {
+        let world = World::new();
+        let (lease, bob) = (world.take(1), world.holder("bob"));
+        let (first, second) = (world.clone(), world.clone());
+        outcomes.race_two(
+            move || first.work(lease),
+            move || second.work(bob.acquire(1).wait().unwrap()),
+        );
+        assert_balanced(&world, 2..=2);
+        outcomes.reach("granted");
+    });
+}
+
+/// The new request may have compared its key with the lease, the heir, or the heir's lease. It never passes the queue.
+#[test]
+fn a_second_waiter_against_a_hand_over() {
+    explore(2, &["queued", "granted"], |outcomes| {
+        let world = World::new();
+        let (lease, bob, worker) = (world.take(1), Task::waiting(&world, "bob"), world.clone());
+        let mut cid = Task::new(world.holder("cid").acquire(1));
+        let hand_over = move || {
+            worker.work(lease);
+            worker.work(bob.granted());
+        };
+        let ((), (early, cid)) = outcomes.race_two(hand_over, move || (cid.run(), cid));
+        outcomes.reach(if early.is_some() { "granted" } else { "queued" });
+        world.work(early.map_or_else(|| cid.granted(), Result::unwrap));
+        assert_balanced(&world, 3..=3);
+    });
+}
+
+/// The second waiter is woken, whether the first one has left as a waiter or as the heir.
+#[test]
+fn a_waiter_leaves_during_a_hand_over() {
+    explore(3, &["as a waiter", "as the heir"], |outcomes| {
+        let world = World::new();
+        let (lease, worker) = (world.take(1), world.clone());
+        let [bob, cid] = ["bob", "cid"].map(|name| Task::waiting(&world, name));
+        outcomes.race_two(move || worker.work(lease), move || drop(bob));
+        world.work(cid.granted());
+        assert_balanced(&world, 2..=3);
+        outcomes.reach(if world.leases.stats().grants == 2 {
+            "as a waiter"
+        } else {
+            "as the heir"
+        });
+    });
+}
+
+/// The same if another thread ends the first waiter's holder while the waiter collects its lease.
+#[test]
+fn the_end_of_a_holder_against_its_heir() {
+    explore(3, &["rejected", "ended"], |outcomes| {
+        let world = World::new();
+        let (lease, bob) = (world.take(1), world.holder("bob"));
+        let mut heir = Task::new(bob.acquire(1));
+        assert!(heir.run().is_none());
+        let cid = Task::waiting(&world, "cid");
+        drop(lease);
+        let (result, ()) = outcomes.race_two(move || heir.run().unwrap(), move || bob.end());
+        world.work(cid.granted());
+        outcomes.reach(if result.is_ok() { "ended" } else { "rejected" });
+    });
+}
+
+/// A request on its way to the table finds the key in the index, although the lease that it saw has been handed over,
+/// and its slot was reused.
+#[test]
+fn a_request_for_the_table_against_a_hand_over() {
+    explore(2, &["rejected"], |outcomes| {
+        let world = World::new();
+        let ann = world.holder("ann");
+        let (lease, bob) = (ann.acquire(1).wait().unwrap(), Task::waiting(&world, "bob"));
+        let hand_over = move || {
+            drop(lease);
+            (ann.acquire(2).wait().unwrap(), bob.granted())
+        };
+        // A takeover does not stop at the first rival, as `if_free` alone would.
+        let cid = world.holder("cid");
+        let (_leases, result) =
+            outcomes.race_two(hand_over, move || cid.reacquire(1).if_free().wait());
+        assert!(matches!(result, Err(AcquireError::Held { .. })), "{result:?}");
+        outcomes.reach("rejected");
+    });
+}
+
+/// A lease is either promoted or gets a queue in the index. Its waiter is served in both cases.
+#[test]
+fn a_promotion_against_the_first_waiter() {
+    explore(2, &["in the index", "in the table"], |outcomes| {
+        let world = World::new();
+        let (lease, requester) = (world.old_lease(), world.clone());
+        let (bob, ()) =
+            outcomes.race_two(move || Task::waiting(&requester, "bob"), world.sweeper());
+        outcomes.reach(if world.table.is_empty() { "in the index" } else { "in the table" });
+        let cid = Task::waiting(&world, "cid");
+        assert_eq!(lease.remaining(), LIMIT - OLD);
+        world.work(lease);
+        world.work(bob.granted());
+        world.work(cid.granted());
+    });
+}
+
+/// Either the renewal succeeds and the waiter stays, or the waiter gets the key and the renewal fails.
+#[test]
+fn a_renewal_against_the_timer_of_its_queue() {
+    explore(3, &["renewed", "reclaimed"], |outcomes| {
+        let world = World::new();
+        let (mut lease, mut bob) = (world.take(1), Task::waiting(&world, "bob"));
+        world.clock.advance(LIMIT - TICK);
+        let (clock, sweep, leases) = (world.clock.clone(), world.sweeper(), world.leases.clone());
+        let reclaim = move || {
+            // A step that loom sees, so that the renewal can be paused before the clock moves.
+            assert!(leases.owner(1).wait().unwrap().is_some());
+            clock.advance(RECLAIMED - LIMIT + TICK);
+            sweep();
+        };
+        let ((is_renewed, _lease), ()) =
+            outcomes.race_two(move || (lease.renew().is_ok(), lease), reclaim);
+        assert_eq!(bob.run().is_none(), is_renewed);
+        outcomes.reach(if is_renewed { "renewed" } else { "reclaimed" });
+        if is_renewed {
+            world.clock.advance(RECLAIMED);
+            world.sweeper()();
+            drop(bob.granted());
+        }
+    });
+}
+
+/// The key is handed over once.
+#[test]
+fn a_late_release_against_the_timer_of_its_queue() {
+    explore(3, &["handed over"], |outcomes| {
+        let world = World::new();
+        let lease = world.take(1);
+        let [bob, mut cid] = ["bob", "cid"].map(|name| Task::waiting(&world, name));
+        world.clock.advance(RECLAIMED);
+        let (released, ()) = outcomes.race_two(move || lease.release(), world.sweeper());
+        assert_eq!(released.unwrap_err().cause, Cause::Expired);
+        assert!(cid.run().is_none());
+        world.work(bob.granted());
+        world.work(cid.granted());
+        assert_balanced(&world, 3..=3);
+        outcomes.reach("handed over");
+    });
+}
+
+/// The last heir gives up the queue's timer. A scan that still finds it an heir leaves the next one due.
+#[test]
+fn an_heir_against_the_scan() {
+    explore(3, &["reported"], |outcomes| {
+        let world = World::new();
+        let (lease, bob) = (world.take(1), Task::waiting(&world, "bob"));
+        world.make_scan_due(11 * TICK);
+        let inherit = move || {
+            drop(lease);
+            bob.granted()
+        };
+        let (_hung, ()) = outcomes.race_two(inherit, world.sweeper());
+        world.clock.advance(RECLAIMED);
+        world.sweeper()();
+        assert_eq!(world.leases.stats().expirations, 1);
+        outcomes.reach("reported");
+    });
+}
+
+/// The takeover passes the waiter only if it has replaced the lease.
+#[test]
+fn a_takeover_against_a_hand_over() {
+    explore(2, &["taken", "released"], |outcomes| {
+        let world = World::new();
+        let (lease, mut bob, ann) =
+            (world.take(1), Task::waiting(&world, "bob"), world.holder("ann"));
+        let (_, taken) =
+            outcomes.race_two(move || drop(lease), move || ann.reacquire(1).if_free().wait());
+        outcomes.reach(if taken.is_ok() { "taken" } else { "released" });
+        if let Ok(taken) = taken {
+            assert!(bob.run().is_none() && taken.check().is_ok());
+            world.work(taken);
+        }
+        world.work(bob.granted());
+    });
+}
+
+/// A revocation reaches the lease, the heir or the heir's lease, and never finds the key free.
+#[test]
+fn a_revocation_against_a_hand_over() {
+    explore(2, &["the first", "the second"], |outcomes| {
+        let world = World::new();
+        let (lease, bob, leases) =
+            (world.take(1), Task::waiting(&world, "bob"), world.leases.clone());
+        let inherit = move || {
+            drop(lease);
+            bob.granted()
+        };
+        let (mut lease, reply) = outcomes.race_two(inherit, move || leases.revoke(1, TERM));
+        outcomes.reach(if lease.renew().is_ok() { "the first" } else { "the second" });
+        drop(lease);
+        assert_eq!(reply.wait(), Ok(()));
+    });
+}
+
+/// A request that joins while the leases close does not stay in the queue.
+#[test]
+fn closing_against_the_first_waiter() {
+    explore(2, &["closed"], |outcomes| {
+        let world = World::new();
+        let (_lease, leases) = (world.take(1), world.leases.clone());
+        let mut bob = Task::new(world.holder("bob").acquire(1));
+        let ((early, mut bob), _) =
+            outcomes.race_two(move || (bob.run(), bob), move || leases.close());
+        assert_eq!(early.or_else(|| bob.run()).map(Result::unwrap_err), Some(AcquireError::Closed));
+        outcomes.reach("closed");
+    });
+}

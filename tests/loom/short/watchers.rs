@@ -1,0 +1,75 @@
+//! Models of watchers and renewals that rely on the scans of the index.
+
+use std::pin::Pin;
+use std::sync::Arc;
+use std::task::{Context, Waker};
+use std::time::Duration;
+
+use leasehold::{Ended, Lease};
+
+use super::queues::Flag;
+use super::{LIMIT, OLD, TERM, TICK, World};
+use crate::support::explore;
+
+/// Returns a racer that registers a watcher.
+fn watch(lease: &Lease<u64>) -> impl FnOnce() -> (Ended<u64>, Arc<Flag>) + use<> {
+    let (mut ended, woken) = (lease.ended(), Arc::<Flag>::default());
+    move || {
+        let waker = Waker::from(woken.clone());
+        assert!(Pin::new(&mut ended).poll(&mut Context::from_waker(&waker)).is_pending());
+        (ended, woken)
+    }
+}
+
+fn assert_woken_after(world: &World, time: Duration, woken: &Flag) {
+    world.clock.advance(time - TICK);
+    world.sweeper()();
+    assert!(!woken.take());
+    world.clock.advance(TICK);
+    world.sweeper()();
+    assert!(woken.take());
+}
+
+/// A scan that misses the mark leaves the next one due at the end of the term.
+#[test]
+fn a_watcher_against_the_scan() {
+    explore(3, &["woken"], |outcomes| {
+        let world = World::new();
+        let lease = world.take(1);
+        world.make_scan_due(11 * TICK);
+        let ((_ended, woken), ()) = outcomes.race_two(watch(&lease), world.sweeper());
+        assert_woken_after(&world, LIMIT - 11 * TICK, &woken);
+        outcomes.reach("woken");
+    });
+}
+
+/// No scan finds a promoted lease, so either the promoter or the watcher sets a timer.
+#[test]
+fn a_watcher_against_a_promotion() {
+    explore(2, &["woken"], |outcomes| {
+        let world = World::new();
+        let lease = world.old_lease();
+        let ((_ended, woken), ()) = outcomes.race_two(watch(&lease), world.sweeper());
+        assert_eq!(world.table.len(), 1);
+        assert_woken_after(&world, LIMIT - OLD, &woken);
+        outcomes.reach("woken");
+    });
+}
+
+/// A scan for renewals that misses the mark leaves the next one due.
+#[test]
+fn a_background_renewal_against_its_scan() {
+    explore(3, &["renewed"], |outcomes| {
+        let world = World::new();
+        let mut lease = world.take(1);
+        // Its own deadline is later than the end of this model, so that only the scans for renewals run.
+        world.holder("bob").acquire(9).wait().unwrap().renew_for(TERM).unwrap();
+        world.clock.advance(TERM / 3);
+        let renew = move || lease.renew_for(Duration::MAX).map(|_| lease).unwrap();
+        let (lease, ()) = outcomes.race_two(renew, world.sweeper());
+        world.clock.advance(TERM / 3);
+        world.sweeper()();
+        assert_eq!(lease.remaining(), LIMIT);
+        outcomes.reach("renewed");
+    });
+}
