@@ -134,7 +134,7 @@ impl<K: Key, T> Future for Push<K, T> {
         let this = self.get_mut();
         match this.try_push(Some(cx.waker().clone())) {
             Err((key, PushError::Full(item) | PushError::GroupFull(item))) => {
-                this.item = Some((key, item))
+                this.item = Some((key, item));
             }
             done => return Poll::Ready(done.map_err(|(_, error)| error)),
         }

@@ -443,7 +443,7 @@ impl<K: Key, T: Send + Sync + 'static> Claims<K, T> {
 
     /// Removes the items that wait for a worker, and returns them.
     pub(crate) fn take_unclaimed(&self) -> Vec<Arc<T>> {
-        let entries = self.shared().change_now(State::take_unclaimed);
+        let entries = self.shared().change(State::take_unclaimed);
         entries.into_iter().map(|entry| entry.item.value.clone()).collect()
     }
 

@@ -9,9 +9,10 @@ use super::error::PoolError;
 use super::task::{AnyTask, HungThreads, Work};
 use crate::holder::{Lease, Reply};
 use crate::patterns::claims::{Claim, Claims, NextError, Worker};
+use crate::patterns::runner::Running;
 use crate::patterns::runner::backend::{Backend, BackendClaim, Delivery, Outcome};
 use crate::sync::std_arc::Arc;
-use crate::sync::{locals, panics};
+use crate::sync::{Lock, locals, panics};
 
 locals! {
     /// The pool to which this thread belongs. The thread keeps it alive.
@@ -24,6 +25,8 @@ pub(super) struct Shared {
     pub(super) hung: HungThreads,
     /// With so many hung threads, the runner has none left and starts no more.
     pub(super) max_threads: usize,
+    /// The runner, once the pool is closed.
+    pub(super) closing: Lock<Option<Arc<Running>>>,
 }
 
 impl Shared {
@@ -41,20 +44,34 @@ impl Shared {
         ptr::eq(OWNER.with(Cell::get), self)
     }
 
-    /// Fails the queued tasks if no thread is left to run them. A push and a hang each call this afterwards, so whichever
-    /// comes second finds both.
+    /// Rejects new tasks. The runner stops when its threads find the queue empty.
+    #[inline]
+    pub(super) fn close(&self, running: &Arc<Running>) {
+        self.queue.close();
+        *self.closing.lock() = Some(running.clone());
+        self.fail_if_exhausted();
+    }
+
+    /// If no thread is left, fails the queued tasks, and stops the runner of a closed pool. A hang calls this afterwards,
+    /// and so do a push and a close, so whichever comes second finds both.
     #[inline]
     pub(super) fn fail_if_exhausted(&self) -> bool {
-        let is_exhausted = *self.hung.lock() >= self.max_threads;
-        if is_exhausted {
-            self.fail_queued(&PoolError::Exhausted);
+        let hung = self.hung.lock();
+        if *hung < self.max_threads {
+            return false;
         }
-        is_exhausted
+        // Under the lock, or this could take tasks that were submitted after a thread has returned.
+        let queued = self.queue.take_unclaimed();
+        let closing = self.closing.lock().take();
+        drop(hung);
+        self.fail(queued, &PoolError::Exhausted);
+        drop(closing.map(|running| running.stop_after(Duration::ZERO)));
+        true
     }
 
     #[inline]
-    fn fail_queued(&self, error: &PoolError) {
-        for task in self.queue.take_unclaimed() {
+    fn fail(&self, tasks: Vec<Arc<AnyTask>>, error: &PoolError) {
+        for task in tasks {
             task.settle(Some(error.clone()), &self.hung);
             panics::catch(|| drop(task));
         }
@@ -91,7 +108,7 @@ impl Drop for Source {
     #[inline]
     fn drop(&mut self) {
         self.shared.queue.close();
-        self.shared.fail_queued(&PoolError::Closed);
+        self.shared.fail(self.shared.queue.take_unclaimed(), &PoolError::Closed);
     }
 }
 

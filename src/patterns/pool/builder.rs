@@ -118,6 +118,7 @@ impl Builder {
         let shared = Arc::new(Shared {
             queue: queue.max_capacity(max_capacity).max_group_capacity(max_key_capacity),
             hung: Lock::new(0),
+            closing: Lock::new(None),
             max_threads: threads.saturating_add(max_hung_threads),
         });
         let (source, pool) = (Source::new(shared.clone(), term), shared.clone());
@@ -128,7 +129,7 @@ impl Builder {
             pool.execute(&Work(job));
             Ok::<(), Infallible>(())
         })?;
-        let clock = PausedClock::new(&leases, term);
+        let (running, clock) = (Arc::new(running), PausedClock::new(&leases, term));
         Ok(Pool(Arc::new(Owner { shared, running, clock, submitted: Lock::new(0) })))
     }
 }

@@ -40,7 +40,7 @@ pub struct Pool(pub(super) Arc<Owner>);
 /// Closes the queue when no handle is left that could submit a closure.
 pub(super) struct Owner {
     pub(super) shared: Arc<Shared>,
-    pub(super) running: Running,
+    pub(super) running: Arc<Running>,
     pub(super) clock: PausedClock,
     /// The number of submissions, each of which is the key of its job.
     pub(super) submitted: Lock<u64>,
@@ -49,7 +49,7 @@ pub(super) struct Owner {
 impl Drop for Owner {
     #[inline]
     fn drop(&mut self) {
-        self.shared.queue.close();
+        self.shared.close(&self.running);
     }
 }
 
@@ -150,7 +150,7 @@ impl Pool {
     #[must_use = "wait for the reply before the process exits"]
     #[inline]
     pub fn shutdown(&self, grace: Duration) -> Reply<()> {
-        self.0.shared.queue.close();
+        self.0.shared.close(&self.0.running);
         self.0.running.stop_after(grace)
     }
 }

@@ -100,7 +100,7 @@ impl fmt::Debug for Work {
 
 pub(super) type AnyTask = Arc<dyn Task>;
 
-/// The number of threads that are still in a closure whose task is settled. It is locked after a slot.
+/// The number of threads that are still in a closure whose task is settled. It is locked after a slot, and before the queue.
 pub(super) type HungThreads = Lock<usize>;
 
 /// A [`Slot`] of any result type.

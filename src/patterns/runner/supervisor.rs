@@ -67,11 +67,7 @@ impl<T: Send + Sync + 'static, K: Key> Supervisor<T, K> {
                 self.pause = Some(self.pool.sleep(RETRY_PAUSE));
             }
         }
-        // A runner that still claims has no worker only if all its threads are hung. A shutdown does not wait for those.
-        let is_stopping = !self.deadlines.is_empty();
-        let is_idle = self
-            .pool
-            .change(|state| (is_stopping || state.source.is_none()) && state.active() == 0);
+        let is_idle = self.pool.change(|state| state.source.is_none() && state.active() == 0);
         ready_if(is_idle || self.deadlines.iter_mut().any(|deadline| has_passed(deadline, cx)))
     }
 
