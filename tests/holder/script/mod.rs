@@ -191,7 +191,7 @@ const MENU: &[(usize, Make)] = &[
     (2, |r, mix| Action::RevokeOwners(r.u64(..mix.keys), time(r))),
     (1, |r, _| Action::RevokeAll(time(r))),
     (1, |r, _| if r.bool() { Action::Close } else { Action::Sweep }),
-    (4, |r, mix| r.pick(&[Action::Owner, Action::Owners])(r.u64(..mix.keys))),
+    (4, |r, mix| [Action::Owner, Action::Owners][r.usize(..2)](r.u64(..mix.keys))),
     (4, |_, _| Action::Holdings),
     (2, |_, _| Action::Deadlocks),
     (4, |_, _| Action::Stats),
