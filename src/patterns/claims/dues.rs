@@ -36,6 +36,7 @@ fn current<K: Key, T>(
 
 impl Dues {
     #[inline(always)]
+    #[inline]
     pub(super) fn push(&mut self, due: u64, id: ClaimId, worker: u64) {
         self.heap.push(Reverse((due, id)));
         if self.by_worker.is_some() {
@@ -44,6 +45,7 @@ impl Dues {
     }
 
     #[cold]
+    #[inline]
     fn index(&mut self, worker: u64, id: ClaimId) {
         match &mut self.by_worker {
             Some(index) if index.len() < 2 * self.heap.len() => _ = index.insert((worker, id)),

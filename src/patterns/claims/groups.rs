@@ -38,6 +38,7 @@ impl Groups {
     }
 
     /// Returns whether the entry is its group's head, which it becomes if there is none. Otherwise it is now blocked.
+    #[inline]
     pub(super) fn admit(&mut self, group: Group, place: u64, id: usize, since: u64) -> bool {
         let members = self.members.entry(group).or_insert(Members { head: id, blocked: 0 });
         if members.head != id {
@@ -49,6 +50,7 @@ impl Groups {
     }
 
     /// Removes a blocked entry, and returns it with what is left of its group.
+    #[inline]
     fn unblock(&mut self, group: Group, place: u64) -> Option<(usize, &mut Members)> {
         let (id, since) = self.blocked.remove(&(group, place))?;
         self.by_age.remove(&(since, place));
@@ -57,11 +59,13 @@ impl Groups {
         Some((id, members))
     }
 
+    #[inline]
     pub(super) fn remove_blocked(&mut self, group: Group, place: u64) {
         self.unblock(group, place);
     }
 
     /// If the entry is its group's head, removes it and returns the new head, which the caller schedules.
+    #[inline]
     pub(super) fn advance(&mut self, group: Group, id: usize) -> Option<usize> {
         self.members.get(&group).filter(|members| members.head == id)?;
         let Some((&(_, place), _)) = self.blocked.range((group, 0)..=(group, u64::MAX)).next()
@@ -75,6 +79,7 @@ impl Groups {
     }
 
     /// Returns the blocked entries in the order of their arrival.
+    #[inline]
     pub(super) fn into_blocked(self) -> Vec<usize> {
         let mut blocked = Vec::from_iter(self.blocked);
         blocked.sort_unstable_by_key(|((_, place), _)| *place);

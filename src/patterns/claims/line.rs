@@ -23,6 +23,7 @@ impl WorkerLine {
         self.waiting.is_empty()
     }
 
+    #[inline]
     pub(super) fn join(&mut self, ticket: u64, asker: Asker, until_empty: bool, waker: Waker) {
         self.waiting.insert(ticket, (asker, waker));
         self.by_worker.insert((asker.worker, ticket));
@@ -31,6 +32,7 @@ impl WorkerLine {
         }
     }
 
+    #[inline]
     pub(super) fn leave(&mut self, ticket: u64) -> Option<Waker> {
         let (asker, waker) = self.waiting.remove(&ticket)?;
         self.by_worker.remove(&(asker.worker, ticket));
@@ -38,15 +40,18 @@ impl WorkerLine {
         Some(waker)
     }
 
+    #[inline]
     pub(super) fn pop(&mut self) -> Option<(u64, Asker, Waker)> {
         let (&ticket, &(asker, _)) = self.waiting.first_key_value()?;
         Some((ticket, asker, self.leave(ticket)?))
     }
 
+    #[inline]
     pub(super) fn pop_until_empty(&mut self) -> Option<Waker> {
         self.leave(*self.until_empty.first()?)
     }
 
+    #[inline]
     pub(super) fn pop_of_worker(&mut self, worker: u64) -> Option<Waker> {
         self.leave(self.by_worker.range((worker, 0)..=(worker, u64::MAX)).next()?.1)
     }
@@ -77,6 +82,7 @@ impl GroupLines {
     }
 
     /// Sets the capacity of every group, and returns those that have a line.
+    #[inline]
     pub(super) fn set_capacity(&mut self, capacity: usize) -> Vec<Group> {
         self.capacity = capacity;
         self.lines.values_mut().for_each(|line| line.capacity = capacity);
@@ -88,11 +94,13 @@ impl GroupLines {
         self.lines.get(&group).map_or(len < self.capacity, |line| line.has_room(len, ticket))
     }
 
+    #[inline]
     pub(super) fn join(&mut self, group: Group, ticket: u64, waker: Waker) -> Option<Waker> {
         let new = || ProducerLine { capacity: self.capacity, ..ProducerLine::new() };
         self.lines.entry(group).or_insert_with(new).join(ticket, waker)
     }
 
+    #[inline]
     pub(super) fn leave(&mut self, group: Group, ticket: u64) -> Option<Waker> {
         let line = self.lines.get_mut(&group)?;
         let waker = line.leave(ticket);
@@ -102,10 +110,12 @@ impl GroupLines {
         waker
     }
 
+    #[inline]
     pub(super) fn admit(&mut self, group: Group, len: usize, wakes: &mut Vec<Waker>) {
         self.lines.get_mut(&group).into_iter().for_each(|line| line.admit(len, wakes));
     }
 
+    #[inline]
     pub(super) fn admit_all(&mut self, wakes: &mut Vec<Waker>) {
         self.lines.values_mut().for_each(|line| line.admit_all(wakes));
     }
@@ -138,11 +148,13 @@ impl ProducerLine {
     }
 
     /// Queues a producer, or replaces and returns its waker.
+    #[inline]
     pub(super) fn join(&mut self, ticket: u64, waker: Waker) -> Option<Waker> {
         self.waiting.insert(ticket, waker)
     }
 
     /// Removes a producer, and frees its reservation if it has one.
+    #[inline]
     pub(super) fn leave(&mut self, ticket: u64) -> Option<Waker> {
         let waker = self.waiting.remove(&ticket);
         self.admitted -= usize::from(waker.is_none());
@@ -150,6 +162,7 @@ impl ProducerLine {
     }
 
     /// Admits as many producers as fit into a queue of `len` items.
+    #[inline]
     pub(super) fn admit(&mut self, len: usize, wakes: &mut Vec<Waker>) {
         while self.has_room(len, None) {
             let Some((_, waker)) = self.waiting.pop_first() else { break };
@@ -159,6 +172,7 @@ impl ProducerLine {
     }
 
     /// Admits all producers, so that they find the queue closed.
+    #[inline]
     pub(super) fn admit_all(&mut self, wakes: &mut Vec<Waker>) {
         self.admitted += self.waiting.len();
         wakes.extend(mem::take(&mut self.waiting).into_values());

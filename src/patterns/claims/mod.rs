@@ -31,6 +31,7 @@
 //!
 //! [The page on claims](crate::docs::claims) says what happens when workers fail.
 
+// Functions that are not generic but change a B-tree are `#[inline]`, so that only programs with a queue compile them.
 mod backend;
 mod claim;
 mod dues;

@@ -61,12 +61,14 @@ impl Ready {
     }
 
     /// Puts a popped item back in its place.
+    #[inline]
     pub(super) fn restore(&mut self, priority: u8, place: u64, id: usize) {
         self.level(priority).restored.insert(place, id);
         self.len += 1;
     }
 
     /// Removes a listed item.
+    #[inline]
     pub(super) fn remove(&mut self, priority: u8, place: u64) {
         let level = self.level(priority);
         if level.restored.remove(&place).is_none() {

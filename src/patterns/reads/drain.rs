@@ -41,6 +41,7 @@ impl Readers {
     }
 
     /// Begins a round, whose value will be served under the lease with a token.
+    #[inline]
     pub(super) fn begin(readers: &Arc<Self>, token: Token) -> Round {
         let mut rounds = readers.0.lock();
         rounds.count += 1;
@@ -52,6 +53,7 @@ impl Readers {
 }
 
 impl Drop for Round {
+    #[inline]
     fn drop(&mut self) {
         let mut rounds = self.readers.0.lock();
         // Futures wait only for the oldest round. An empty list is skipped, as it may have many vacant slots.
