@@ -36,7 +36,6 @@ fn current<K: Key, T>(
 
 impl Dues {
     #[inline(always)]
-    #[inline]
     pub(super) fn push(&mut self, due: u64, id: ClaimId, worker: u64) {
         self.heap.push(Reverse((due, id)));
         if self.by_worker.is_some() {
