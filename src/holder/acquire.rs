@@ -319,7 +319,7 @@ impl<K: Key> Acquire<K> {
     }
 
     /// Continues a request that the fast path has not completed. `None`: it is sent, and the backend must be asked.
-    #[inline(always)]
+    #[inline(never)]
     fn resume(&mut self, start: Start<K>, waker: &Waker) -> Option<Poll<Granted<K>>> {
         match start {
             Start::Blocked(blocked) => self.queue(blocked, waker, 0),
@@ -626,11 +626,12 @@ impl<K: Key> Future for Acquire<K> {
     fn poll(self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<Granted<K>> {
         let this = self.get_mut();
         if let Some((holder, key)) = this.unsent.take() {
-            let start = match Tenure::start_plain(holder, key) {
+            let poll = match Tenure::start_plain(holder, key) {
                 Ok(held) => return Poll::Ready(Ok(Lease::new(held))),
-                Err(start) => start,
+                Err(Start::Blocked(blocked)) => this.queue(blocked, cx.waker(), 0),
+                Err(start) => this.resume(start, cx.waker()),
             };
-            if let Some(poll) = this.resume(start, cx.waker()) {
+            if let Some(poll) = poll {
                 return poll;
             }
         }

@@ -392,7 +392,7 @@ impl<K: Key> Drop for Lease<K> {
         // SAFETY: the field is not used again after `true` or `release_seen`, and is never dropped.
         unsafe {
             if !self.tenure.release_unseen() {
-                if thread::panicking() { self.release_in_unwind() } else { self.release_seen() }
+                self.release_seen(false);
             }
         }
     }
@@ -405,7 +405,11 @@ impl<K: Key> Lease<K> {
     ///
     /// As for [`leave_after`](Self::leave_after).
     #[inline(never)]
-    unsafe fn release_seen(&mut self) {
+    unsafe fn release_seen(&mut self, is_caught: bool) {
+        if !is_caught && thread::panicking() {
+            // SAFETY: by the contract.
+            return unsafe { self.release_in_unwind() };
+        }
         let release = |tenure: &Tenure<K>| match tenure.end_plainly() {
             Some(at) => tenure.release_at(at),
             None => release_slow(tenure),
@@ -423,7 +427,7 @@ impl<K: Key> Lease<K> {
     #[inline(never)]
     unsafe fn release_in_unwind(&mut self) {
         // SAFETY: by the contract.
-        panics::catch(|| unsafe { self.release_seen() });
+        panics::catch(|| unsafe { self.release_seen(true) });
     }
 
     /// Calls `release`, and then drops the reference to the tenure, also if that call panics.

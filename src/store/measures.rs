@@ -65,10 +65,10 @@ impl Measures {
         }
     }
 
-    #[cold]
+    #[inline(never)]
     pub(crate) fn add(&self, what: Measure, ticks: u64) {
-        let part =
-            &self.parts[thread_number::get_or_assign() & (self.parts.len() - 1)][what as usize];
+        // A thread that has no number yet shares a part.
+        let part = &self.parts[thread_number::number() & (self.parts.len() - 1)][what as usize];
         // A linear search: only short times can be frequent.
         let bucket = self.bounds.iter().take_while(|bound| **bound < ticks).count();
         // Relaxed, both: no decision depends on these figures.

@@ -314,24 +314,32 @@ impl ShortIndex {
         address as u64 & TAG == 0
     }
 
-    /// Returns the number of a cell of this index.
+    /// Returns the distance of a cell from the start of this index, in bytes.
     #[inline(always)]
-    pub(crate) fn number_of(&self, cell: Cell) -> usize {
-        let offset = cell.0.as_ptr().addr() - self.buckets.as_ptr().addr();
-        offset / size_of::<Bucket>() * 2 + offset % size_of::<Bucket>() / size_of::<AtomicU64>()
+    pub(crate) fn offset_of(&self, cell: Cell) -> usize {
+        cell.0.as_ptr().addr() - self.buckets.as_ptr().addr()
     }
 
-    /// Undoes [`number_of`](Self::number_of).
+    /// Returns the bucket and the side of the cell at an offset.
     #[inline(always)]
-    pub(crate) fn cell(&self, number: usize) -> Cell {
-        Cell(NonNull::from(&self.buckets()[number / 2].cells[number % 2]))
+    #[allow(clippy::modulo_one, reason = "the models have one bucket")]
+    fn locate(&self, offset: usize) -> (&Bucket, usize) {
+        let side = offset % size_of::<Bucket>() / size_of::<AtomicU64>() % 2;
+        (&self.buckets()[offset / size_of::<Bucket>() % BUCKETS], side)
+    }
+
+    /// Undoes [`offset_of`](Self::offset_of).
+    #[inline(always)]
+    pub(crate) fn cell_at(&self, offset: usize) -> Cell {
+        let (bucket, side) = self.locate(offset);
+        Cell(NonNull::from(&bucket.cells[side]))
     }
 
     /// Draws a token for the heir of a cell, under the lock through which it has inherited.
-    #[inline]
+    #[inline(always)]
     pub(crate) fn draw_for_occupant(&self, cell: Cell) -> Token {
-        let number = self.number_of(cell);
-        self.buckets()[number / 2].draw_for(number % 2)
+        let (bucket, side) = self.locate(self.offset_of(cell));
+        bucket.draw_for(side)
     }
 
     /// Counts a request that is going to use the table. No short lease on its key is granted until [`uncount`](Self::uncount)
@@ -370,10 +378,19 @@ impl ShortIndex {
     pub(crate) fn rivals(&self, spot: Spot) -> impl Iterator<Item = Cell> {
         let is_rival = move |cell: &&AtomicU64| {
             // SeqCst: see the head of this file.
-            let cell = cell.load(Ordering::SeqCst);
-            cell != 0 && cell & TAG == spot.tag()
+            has_tag(cell.load(Ordering::SeqCst), spot)
         };
         self.buckets()[spot.bucket()].cells.iter().filter(is_rival).map(|cell| Cell(cell.into()))
+    }
+
+    /// Returns a cell that may have a lease on a key. Unlike [`rivals`](Self::rivals), this is only a hint.
+    #[inline(always)]
+    pub(crate) fn first_rival(&self, spot: Spot) -> Option<Cell> {
+        let [first, second] = &self.buckets()[spot.bucket()].cells;
+        // Relaxed: a hint.
+        let is_rival = |cell: &AtomicU64| has_tag(cell.load(Ordering::Relaxed), spot);
+        let cell = if is_rival(first) { first } else { Some(second).filter(|it| is_rival(it))? };
+        Some(Cell(cell.into()))
     }
 
     /// Returns a cell whose lease should be promoted, because long leases keep a counted request out of a bucket.
@@ -413,6 +430,11 @@ impl ShortIndex {
             bucket.table_draws.fetch_update(Ordering::AcqRel, Ordering::Acquire, draw);
         token(short + drawn + 1)
     }
+}
+
+#[inline(always)]
+fn has_tag(cell: u64, spot: Spot) -> bool {
+    cell != 0 && cell & TAG == spot.tag()
 }
 
 #[inline(always)]

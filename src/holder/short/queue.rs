@@ -199,7 +199,7 @@ impl Waiters {
     #[inline(always)]
     fn unlink(&mut self, queue: &mut Queue, ticket: u32, stage: Stage) -> Option<Waker> {
         let waiter = self.at(ticket);
-        let (previous, next) = (waiter.previous, waiter.next);
+        let (previous, next, waker) = (waiter.previous, waiter.next, waiter.waker.take());
         if mem::replace(&mut waiter.stage, stage) == Stage::Filed {
             self.unfile(ticket);
         }
@@ -213,7 +213,7 @@ impl Waiters {
                 next => self.at(next).previous = previous,
             }
         }
-        self.at(ticket).waker.take()
+        waker
     }
 
     /// Files the timeouts of the waiters that have joined a queue since the timer fired last. They are at its end.
@@ -364,6 +364,13 @@ impl Queues {
 }
 
 impl<'a> Line<'a> {
+    /// Returns whether the cell points to the slot at an address.
+    #[inline(always)]
+    pub(crate) fn is_occupied_by(self, address: usize) -> bool {
+        // SAFETY: the cell is of `index`.
+        unsafe { self.cell.occupant() }.is_some_and(|it| it.address() == address)
+    }
+
     /// Returns the queue for the key of an occupant. Begins one if the occupant is a lease without waiters.
     #[inline(always)]
     fn queue_behind(self, stripe: &mut Stripe, ahead: Ahead<'_>) -> Option<usize> {
@@ -454,11 +461,12 @@ impl<'a> Line<'a> {
         }
         let (first, counters) = (queue.first, self.index.stripes().tally());
         let request = waiters.at(first).request;
+        let waker = waiters.unlink(queue, first, Stage::Heir);
         self.appoint(queue, alarm, first, request, now);
         counters.add(Counter::Grant, 1);
         counters.add(Counter::HandOver, 1);
         self.index.stripes().measure(Measure::WaitDuration, || now.saturating_sub(request.now));
-        waiters.unlink(queue, first, Stage::Heir).map(WakeOnDrop::new)
+        waker.map(WakeOnDrop::new)
     }
 
     /// Like [`pass`](Self::pass), after an heir that gets no lease.

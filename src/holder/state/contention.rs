@@ -22,7 +22,7 @@ use crate::engine::first_try::FirstTry;
 use crate::holder::deadline::Origin;
 use crate::holder::error::AcquireError;
 use crate::holder::grant::{Apart, Grant};
-use crate::holder::short::index::{Cell, ShortIndex, Spot};
+use crate::holder::short::index::{Cell, Occupant, ShortIndex, Spot};
 use crate::holder::short::lease::{Ending, ShortLease};
 use crate::holder::short::queue::{Ahead, Line, NEVER, NotCollected, NotJoined, Queues, Request};
 use crate::store::key::Key;
@@ -36,12 +36,12 @@ use crate::sync::{epoch, panics, seq_cst};
 
 /// The time after which the check of a queue is repeated if it has panicked.
 const RETRY: Duration = Duration::from_secs(1);
-/// Set in the ticket of a [`Place`] that is in the index. Its queue is the number of the cell.
+/// Set in the ticket of a [`Place`] that is in the index. Its queue is the offset of the cell.
 const IN_INDEX: usize = 1 << (usize::BITS - 1);
 
 impl Place {
     fn behind(index: &ShortIndex, cell: Cell, ticket: u32) -> Self {
-        Self { queue: index.number_of(cell) as u64, ticket: ticket as usize | IN_INDEX }
+        Self { queue: index.offset_of(cell) as u64, ticket: ticket as usize | IN_INDEX }
     }
 
     /// Returns whether a plain request waits in the index, and not in the table.
@@ -77,7 +77,12 @@ impl<K: Key> LeasesState<K> {
     /// Returns the queue of a cell. The first call creates the queues.
     #[inline(always)]
     fn line(self: &Arc<Self>, cell: Cell) -> Line<'_> {
-        self.queues.get().unwrap_or_else(|| self.create_queues()).line(self.index(), cell)
+        self.line_in(self.index(), cell)
+    }
+
+    #[inline(always)]
+    fn line_in<'a>(self: &'a Arc<Self>, index: &'a ShortIndex, cell: Cell) -> Line<'a> {
+        self.queues.get().unwrap_or_else(|| self.create_queues()).line(index, cell)
     }
 
     #[cold]
@@ -91,30 +96,29 @@ impl<K: Key> LeasesState<K> {
     ///
     /// With `veto`, makes an unpublished request's CAS fail. Then `None` means that whichever lease the cell has next
     /// will have seen the caller's count.
-    #[inline(never)]
     pub(crate) fn occupant(&self, cell: Cell, veto: bool) -> Option<Rival<K>> {
-        self.occupant_inline(cell, veto)
-    }
-
-    #[inline(always)]
-    fn occupant_inline(&self, cell: Cell, veto: bool) -> Option<Rival<K>> {
         loop {
-            let pinned = epoch::pin();
-            // SAFETY: the cell is of this index.
-            let seen = unsafe { cell.occupant() }?;
-            // SAFETY: a cell has the address of a slot with this key type. Its roster is freed only after the pin has ended.
-            let tenure = unsafe { Tenure::<K>::at_or_veto(seen.address(), veto) };
-            drop(pinned);
-            let rival = tenure.map(|tenure| Rival { tenure, cell });
+            let (seen, rival) = self.glimpse(cell, veto)?;
             let has_left = rival.as_ref().and_then(Rival::lease).is_some_and(ShortLease::has_left);
             // A hand-over changes the cell first. So if it is unchanged now, no heir has followed what was found. But an
             // heir's slot is published, so a failure to share it shows that the address has left and come back.
-            // SAFETY: as above.
+            // SAFETY: the cell is of this index.
             if unsafe { cell.occupant() } == Some(seen) && (rival.is_some() || !seen.is_inherited())
             {
                 return rival.filter(|_| !has_left);
             }
         }
+    }
+
+    /// Returns the content of a cell, and what the slot at that address has now, which may be another request.
+    #[inline(always)]
+    fn glimpse(&self, cell: Cell, veto: bool) -> Option<(Occupant, Option<Rival<K>>)> {
+        let _pinned = epoch::pin();
+        // SAFETY: the cell is of this index.
+        let seen = unsafe { cell.occupant() }?;
+        // SAFETY: a cell has the address of a slot with this key type. Its roster is freed only after the pin has ended.
+        let tenure = unsafe { Tenure::<K>::at_or_veto(seen.address(), veto) };
+        Some((seen, tenure.map(|tenure| Rival { tenure, cell })))
     }
 
     /// Returns the occupant of the index that has a key.
@@ -384,7 +388,7 @@ impl<K: Key> Blocked<K> {
 
     #[inline]
     fn has_rival(&self) -> bool {
-        self.leases().index().rivals(self.spot).next().is_some()
+        self.leases().index().first_rival(self.spot).is_some()
     }
 
     /// Returns whether only the table can serve the request.
@@ -395,21 +399,34 @@ impl<K: Key> Blocked<K> {
 
     /// Waits outside the queue until the key leaves the index. Returns `false` if that takes too long.
     pub(crate) fn outwait(&self, spin: &mut Spin) -> bool {
-        let (leases, mut is_compared) = (self.leases(), false);
+        let mut is_compared = false;
         while spin.pause() {
             if !self.has_rival() {
                 return true;
             }
             // Another key may have the same tag. Finding out slows the rival's release, so it waits for the first yield.
-            if spin.yields() && !mem::replace(&mut is_compared, true) {
-                let mut occupants =
-                    leases.index().rivals(self.spot).filter_map(|it| leases.occupant(it, false));
-                if occupants.any(|it| it.tenure.key != self.key) {
-                    break;
-                }
+            if spin.yields() && !mem::replace(&mut is_compared, true) && self.has_stranger() {
+                break;
             }
         }
         false
+    }
+
+    /// Returns whether a lease on another key has the tag.
+    fn has_stranger(&self) -> bool {
+        let leases = self.leases();
+        let mut occupants =
+            leases.index().rivals(self.spot).filter_map(|it| leases.occupant(it, false));
+        occupants.any(|it| it.tenure.key != self.key)
+    }
+
+    #[inline(never)]
+    fn why_not(&self) -> NotQueued {
+        if self.needs_table() || self.has_stranger() {
+            NotQueued::NoRoom
+        } else {
+            NotQueued::NoRival
+        }
     }
 
     /// Queues behind the lease on the key. `timeout` is the tick at which the task must be woken. The request has yet to
@@ -422,21 +439,13 @@ impl<K: Key> Blocked<K> {
         waker: &Waker,
     ) -> Result<Tenure<K>, (Self, NotQueued)> {
         let leases = self.leases();
-        let mut cells = leases.index().rivals(self.spot);
-        let rival = loop {
-            let Some(cell) = cells.next() else {
-                drop(cells);
-                let why = if self.needs_table() { NotQueued::NoRoom } else { NotQueued::NoRival };
-                return Err((self, why));
-            };
-            if let Some(rival) = leases.occupant_inline(cell, false) {
-                break rival;
-            }
+        // A glimpse suffices, as the queue confirms it.
+        let rival =
+            leases.index().first_rival(self.spot).and_then(|cell| leases.glimpse(cell, false)?.1);
+        let Some(rival) = rival.filter(|rival| rival.tenure.key == self.key) else {
+            let why = self.why_not();
+            return Err((self, why));
         };
-        drop(cells);
-        if rival.tenure.key != self.key {
-            return Err((self, NotQueued::NoRoom));
-        }
         let ahead = rival.ahead();
         if rival.reclaim_if_due(ahead, self.now) == Standing::Left {
             return Err((self, NotQueued::NoRival));
@@ -447,10 +456,16 @@ impl<K: Key> Blocked<K> {
         let (address, term) = (self.claim.vacancy.address(), self.claim.holder.terms.granted_ticks);
         let (request, mut waker) =
             (Request { address, term, now: self.now, timeout }, Some(waker.clone()));
-        let tenure = match rival.line().join(ahead, request, options.max_waiters, &mut waker) {
+        // Borrowed from the rival, as publishing moves the holder.
+        let (leases, index) = (&rival.tenure.holder.leases, rival.tenure.holder.leases.index());
+        let tenure = match leases.line_in(index, rival.cell).join(
+            ahead,
+            request,
+            options.max_waiters,
+            &mut waker,
+        ) {
             Ok((ticket, _lock)) => {
-                let place =
-                    LeaseCell::waiting_at(Place::behind(leases.index(), rival.cell, ticket));
+                let place = LeaseCell::waiting_at(Place::behind(index, rival.cell, ticket));
                 self.claim.publish(self.key, place, ASKING | QUEUED | INHERITED)
             }
             Err(NotJoined::Moved) => return Err((self, NotQueued::NoRival)),
@@ -537,8 +552,11 @@ impl<K: Key> Tenure<K> {
     /// Returns the queue and the ticket of a place in the index.
     #[inline(always)]
     fn line_of(&self, place: Place) -> (Line<'_>, u32) {
-        let leases = &self.holder.leases;
-        (leases.line(leases.index().cell(place.queue as usize)), (place.ticket & !IN_INDEX) as u32)
+        let (leases, index) = (&self.holder.leases, self.holder.leases.index());
+        (
+            leases.line_in(index, index.cell_at(place.queue as usize)),
+            (place.ticket & !IN_INDEX) as u32,
+        )
     }
 
     /// Collects the lease of a request that has [queued from the fast path](Blocked::queue), if it is the heir. Returns
@@ -554,14 +572,15 @@ impl<K: Key> Tenure<K> {
         }
         // SAFETY: only the future writes the place.
         let place = Some(unsafe { self.lease.place() }).filter(|place| place.is_in_index())?;
-        // SAFETY: the cell is of this index.
-        let occupant = unsafe { self.holder.leases.index().cell(place.queue as usize).occupant() };
-        occupant.filter(|it| it.address() == self.address())?;
+        let (line, ticket) = self.line_of(place);
+        if !line.is_occupied_by(self.address()) {
+            return None;
+        }
         // First: after a panic, the request still has its place.
         let now = self.holder.time().now();
         // SAFETY: by the contract.
         unsafe { self.take_place() }.ok()??;
-        match self.collect(place, now) {
+        match self.collect((line, ticket), now) {
             Ok(Turn::Held { is_fresh }) => Some(is_fresh),
             _ => None,
         }
@@ -578,12 +597,12 @@ impl<K: Key> Tenure<K> {
 
     #[inline(never)]
     fn collect_late(&self, place: Place, now: u64) -> Result<Turn, AcquireError> {
-        self.collect(place, now)
+        self.collect(self.line_of(place), now)
     }
 
     /// Gives up the place of a request that has left its queue, for a lease if it is the heir.
     #[inline(always)]
-    fn collect(&self, place: Place, now: u64) -> Result<Turn, AcquireError> {
+    fn collect(&self, (line, ticket): (Line<'_>, u32), now: u64) -> Result<Turn, AcquireError> {
         let hold = |lease| {
             // SAFETY: the future has taken back its place.
             unsafe { self.store(Grant::Apart(Apart::Short(lease))) };
@@ -597,7 +616,7 @@ impl<K: Key> Tenure<K> {
             seq_cst();
             is_held
         };
-        let ((line, ticket), terms) = (self.line_of(place), &self.holder.terms);
+        let terms = &self.holder.terms;
         match line.collect(ticket, (now, terms.margin), hold) {
             Ok(until) => Ok(Turn::Held { is_fresh: until.renewable_for(now) >= terms.enough }),
             Err(NotCollected::Expired) => {

@@ -63,6 +63,7 @@ impl<K: Key> Tenure<K> {
     }
 
     /// Makes the sweeper check the lease when its term has passed, or before. Ends it if it has expired already.
+    #[inline]
     fn schedule_end_check(&self, state: u64) {
         if let Some((short, index)) = self.scanned(state) {
             let (until, margin) = (short.deadline.load(), self.holder.terms.margin);
@@ -71,9 +72,14 @@ impl<K: Key> Tenure<K> {
             }
         }
         if self.granted_in(state).is_some() {
-            if let Ok(left) = self.left() {
-                self.schedule_check(self.holder.time().now().saturating_add(left));
-            }
+            self.time_end_check();
+        }
+    }
+
+    #[inline(never)]
+    fn time_end_check(&self) {
+        if let Ok(left) = self.left() {
+            self.schedule_check(self.holder.time().now().saturating_add(left));
         }
     }
 

@@ -4,6 +4,7 @@ use std::pin::Pin;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering::Relaxed};
 use std::task::{Context, Poll, Wake, Waker};
+use std::time::Duration;
 
 use leasehold::{Acquire, AcquireError, Cause, Lease};
 
@@ -142,10 +143,10 @@ fn a_request_for_the_table_against_a_hand_over() {
             drop(lease);
             (ann.acquire(2).wait().unwrap(), bob.granted())
         };
-        // A takeover does not stop at the first rival, as `if_free` alone would.
-        let cid = world.holder("cid");
+        // The longest term misses the fast path, so the request is counted before it first reads the cell.
+        let cid = world.leases.holder("cid", Duration::from_secs(898_560));
         let (_leases, result) =
-            outcomes.race_two(hand_over, move || cid.reacquire(1).if_free().wait());
+            outcomes.race_two(hand_over, move || cid.acquire(1).if_free().wait());
         assert!(matches!(result, Err(AcquireError::Held { .. })), "{result:?}");
         outcomes.reach("rejected");
     });
@@ -209,6 +210,27 @@ fn a_late_release_against_the_timer_of_its_queue() {
         world.work(cid.granted());
         assert_balanced(&world, 3..=3);
         outcomes.reach("handed over");
+    });
+}
+
+/// The timer removes the mark of a lease whose waiters have left, while the next one joins.
+#[test]
+fn a_waiter_against_the_end_of_an_empty_queue() {
+    explore(2, &["served"], |outcomes| {
+        let world = World::new();
+        let mut lease = world.take(1);
+        drop(Task::waiting(&world, "bob"));
+        world.clock.advance(OLD);
+        lease.renew().unwrap();
+        world.clock.advance(RECLAIMED - OLD);
+        let requester = world.clone();
+        let (cid, ()) =
+            outcomes.race_two(move || Task::waiting(&requester, "cid"), world.sweeper());
+        world.clock.advance(OLD);
+        world.sweeper()();
+        world.work(cid.granted());
+        assert!(lease.check().is_err());
+        outcomes.reach("served");
     });
 }
 
