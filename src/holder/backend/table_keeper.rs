@@ -39,12 +39,6 @@ impl<K: Key, S: BuildHasher + Send + Sync + 'static, C: Clock> Engine<K, S, C> {
         self.check_fast(handle).map_or((0, false), |valid| (valid.remaining, valid.closing))
     }
 
-    /// Finds a lease that has moved, so that a renewal does not depend on where it is.
-    #[cold]
-    fn renewable_after_check(&self, lease: &Grant) -> u64 {
-        Keeper::check(self, lease, 0).ok().filter(|it| !it.closing).map_or(0, |it| it.remaining)
-    }
-
     /// Changes the deadline of a lease that is in the index. If the lease was promoted meanwhile, the change may be lost,
     /// and the caller repeats it in the table.
     fn change_short<'a, R>(
@@ -92,11 +86,8 @@ impl<K: Key, S: BuildHasher + Send + Sync + 'static, C: Clock> Keeper for Engine
 
     #[inline]
     fn renewable_for(&self, lease: &Grant) -> u64 {
-        match self.peek_at(lease) {
-            (0, _) => self.renewable_after_check(lease),
-            (remaining, false) => remaining,
-            (_, true) => 0,
-        }
+        let (remaining, is_closing) = self.peek_at(lease);
+        if is_closing { 0 } else { remaining }
     }
 
     fn excludes_for(&self, lease: &Grant) -> u64 {

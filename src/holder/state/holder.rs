@@ -13,6 +13,7 @@ use super::backend::{Backend, Source};
 use super::leases::LeasesState;
 use super::roster::{Roster, Vacancy};
 use super::tenure::{Tenure, TenureData};
+use crate::holder::deadline::Origin;
 use crate::holder::error::Cause;
 use crate::holder::grant::Keeper;
 use crate::holder::name::Name;
@@ -169,7 +170,12 @@ impl<K: Key> HolderState<K> {
     #[inline(never)]
     pub(super) fn now_after_start(&self) -> Option<u64> {
         self.leases.start_sweeper().ok()?;
-        self.time().now_if_granting(self.terms.granted_ticks)
+        self.time().now_if_granting(self.terms.granted_ticks).filter(|now| self.may_grant_at(*now))
+    }
+
+    #[inline(always)]
+    pub(super) fn may_grant_at(&self, now: u64) -> bool {
+        now < Origin::LAST_GRANT && !self.is_ended()
     }
 
     /// Returns the lane for a request of the calling thread: the holder itself, unless it is contended.

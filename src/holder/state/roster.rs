@@ -527,7 +527,7 @@ impl<T: Pooled> Entry<T> {
     #[inline(always)]
     pub(super) unsafe fn drop_unseen<R>(
         &self,
-        prepare: impl FnOnce() -> Option<R>,
+        prepare: impl FnOnce(&T) -> Option<R>,
         finish: impl FnOnce(R),
     ) -> bool {
         let slot = self.slot();
@@ -536,7 +536,9 @@ impl<T: Pooled> Entry<T> {
         if header & (SEEN | COUNT) != 1 {
             return false;
         }
-        let Some(prepared) = prepare() else { return false };
+        // SAFETY: as in `deref`.
+        let value = unsafe { (*slot.value.get()).assume_init_ref() };
+        let Some(prepared) = prepare(value) else { return false };
         // Release: a thread that finds the slot private takes that for the release of the lease. Relaxed on failure.
         if slot.header.compare_exchange(header, 0, Ordering::Release, Ordering::Relaxed).is_err() {
             return false;

@@ -12,7 +12,7 @@
 
 use core::fmt;
 use core::mem::{self, MaybeUninit};
-use core::ptr::NonNull;
+use core::ptr::{self, NonNull};
 use core::task::Waker;
 use core::time::Duration;
 
@@ -27,7 +27,6 @@ use super::marks::{
 };
 use super::roster::{Entry, Pooled, Roster, Vacancy};
 use crate::engine::first_try::FirstTry;
-use crate::holder::deadline::Origin;
 use crate::holder::error::{AcquireError, Cause, Lost};
 use crate::holder::grant::{Apart, Grant, NotRenewed};
 use crate::holder::report::ends::End;
@@ -233,9 +232,12 @@ impl<K: Key> Tenure<K> {
         // Hash the key. This is the only code of the user's, and nothing has to be undone if it panics.
         let (spot, term) = (index.spot(&key), holder.terms.granted_ticks);
         index.prefetch(spot);
-        let now = holder.time().now_if_granting(term).or_else(|| holder.now_after_start());
-        let Some(now) = now.filter(|now| *now < Origin::LAST_GRANT && !holder.is_ended()) else {
-            return Self::start_in_table(holder.vacancy(), holder, key, spot);
+        let now = match holder.time().now_if_granting(term) {
+            Some(now) if holder.may_grant_at(now) => now,
+            _ => match holder.now_after_start() {
+                Some(now) => now,
+                None => return Self::start_in_table(holder.vacancy(), holder, key, spot),
+            },
         };
         // Steps 1 to 3 of `docs/internals/short-leases.md`: claim a roster slot, and enter its address into the index.
         let (vacancy, deadline) = (holder.vacancy(), now + term);
@@ -621,8 +623,8 @@ impl<K: Key> Tenure<K> {
         if let Some(cause) = cause_in(self.state()) {
             return Err(self.lost(cause, Duration::ZERO));
         }
-        let (lease, terms) = (self.lease(), &self.holder.terms);
-        if self.holder.keeper().renewable_for(lease) >= terms.enough {
+        let lease = self.lease();
+        if self.has_whole_term() {
             return Ok(lease.token());
         }
         match self.move_deadline() {
@@ -633,6 +635,19 @@ impl<K: Key> Tenure<K> {
             }
             Err(NotRenewed::Lost(cause)) => Err(self.end_as(cause)),
         }
+    }
+
+    /// Returns whether the lease needs no renewal.
+    pub(super) fn has_whole_term(&self) -> bool {
+        let (lease, keeper) = (self.lease(), self.holder.keeper());
+        let left = match keeper.renewable_for(lease) {
+            // The lease may have moved to or within the table, which must not decide whether it is renewed.
+            0 if lease.token_in_table().is_some() => {
+                keeper.check(lease, 0).ok().filter(|it| !it.closing).map_or(0, |it| it.remaining)
+            }
+            left => left,
+        };
+        left >= self.holder.terms.enough
     }
 
     /// Moves the deadline to the granted term from now.
@@ -752,21 +767,25 @@ impl<K: Key> Tenure<K> {
     /// After `true`, this reference is neither used nor dropped.
     #[inline(always)]
     pub(crate) unsafe fn release_unseen(&self) -> bool {
-        let prepare = || {
-            if self.state() & !(HAS_NOTES | RENEWED_IN_BACKGROUND) != HELD | GRANTED | SHORT {
+        let prepare = |tenure: &TenureData<K>| {
+            // Relaxed: the header has acquired what other references did, and none is left.
+            if tenure.state.load(Ordering::Relaxed) & !(HAS_NOTES | RENEWED_IN_BACKGROUND)
+                != HELD | GRANTED | SHORT
+            {
                 return None;
             }
-            let holder = &*self.holder;
+            let holder = &*tenure.holder;
             // SAFETY: a tenure with these marks was published with a short lease, by leases that have an index.
             let (short, index) = unsafe {
-                self.lease.get().short().zip(holder.leases.short.as_ref()).unwrap_unchecked()
+                tenure.lease.get().short().zip(holder.leases.short.as_ref()).unwrap_unchecked()
             };
             // A lease that has expired counts as an overrun.
             let is_valid =
                 short.deadline.load().valid_for(holder.time().now()) > holder.terms.margin;
-            is_valid.then(|| (short.cell, index.stripes().tally()))
+            // SAFETY: the holder keeps the counters alive until after `finish`, the only use.
+            is_valid.then(|| (short.cell, unsafe { &*ptr::from_ref(index.stripes()) }.tally()))
         };
-        // SAFETY: by the contract, and `prepare` borrows only this handle. Only a thread that has seen a lease promotes
+        // SAFETY: by the contract, and the closures capture nothing. Only a thread that has seen a lease promotes
         // it, so the cell is still its own.
         unsafe {
             self.drop_unseen(prepare, |(cell, stripe)| {

@@ -241,7 +241,7 @@ impl<K: Key> Tenure<K> {
     /// Renews the lease when the timer fires, if that is still wanted. This wakes no future, as that runs user code,
     /// which could keep this thread from renewing other leases. The sweeper does that.
     fn run_renewal(&self) {
-        let (keeper, terms) = (self.holder.keeper(), &self.holder.terms);
+        let terms = &self.holder.terms;
         let now = self.holder.time().now();
         let mut extras = self.extras().lock();
         extras.renewal.clear();
@@ -253,7 +253,7 @@ impl<K: Key> Tenure<K> {
         if !is_wanted {
             return;
         }
-        if keeper.renewable_for(self.lease()) >= terms.enough || self.move_deadline().is_ok() {
+        if self.has_whole_term() || self.move_deadline().is_ok() {
             self.schedule_renewal(&mut self.extras().lock(), now, now.saturating_add(terms.third));
         } else {
             self.schedule_check(now);
