@@ -116,3 +116,25 @@ fn a_holder_ends_its_leases_though_the_key_of_a_waiting_request_panics() {
     census.unplan();
     assert_eq!(lease.check().unwrap_err().cause, Cause::HolderEnded);
 }
+
+/// The key's `Clone` stands for any user code that blocks on a `std` channel, which parks the thread.
+#[test]
+fn a_thread_keeps_a_wake_up_that_user_code_in_its_request_has_consumed() {
+    let (leases, census) = odd_leases();
+    let ann = leases.holder("ann", TERM);
+    let lease = Mutex::new(Some(ann.acquire(Odd::new(1, &census)).wait().unwrap()));
+    // A recording clones the key after the request has queued.
+    let _recording = leases.record(16);
+    let request = ann.acquire(Odd::new(1, &census)).strict_fifo();
+    census.plan(move |op, _| {
+        let lease = lease.lock().unwrap().take_if(|_| op == Op::Clone);
+        if lease.is_some() {
+            drop(lease);
+            std::thread::park();
+        }
+    });
+    let (sender, granted) = mpsc::channel();
+    std::thread::spawn(move || sender.send(request.wait().is_ok()));
+    assert_eq!(granted.recv_timeout(10 * TERM), Ok(true));
+    census.unplan();
+}

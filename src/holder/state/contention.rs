@@ -162,7 +162,7 @@ impl<K: Key> LeasesState<K> {
             // SAFETY: under the queue's lock, these are the addresses of published slots with this key type.
             let share = |address: &usize| unsafe { Tenure::<K>::at_or_veto(*address, false) };
             queues.for_each(&mut |turn, all| {
-                found.push((turn, Vec::from_iter(all.iter().filter_map(share))))
+                found.push((turn, Vec::from_iter(all.iter().filter_map(share))));
             });
         }
         let queue = |(turn, tenures): (u64, Vec<Tenure<K>>)| Queue {
