@@ -198,11 +198,19 @@ impl<K: Key, T> Claim<K, T> {
         self.end(Outcome::Buried(ErrorFormat::default().describe(&reason).into()))
     }
 
-    /// Finishes the item even if the lease is lost, unless the queue has ended the claim. Returns whether both were in time.
-    pub(crate) fn finish_anyway(self) -> bool {
-        let Self { hold, lease } = self;
-        let token = lease.token();
-        lease.release().is_ok() & hold.finish(token).is_ok()
+    /// Ends the claim even if its lease is lost. The item is finished, unless the lease is lost and `is_untouched` holds:
+    /// then it goes back to its place.
+    pub(crate) fn end_anyway(self, is_untouched: impl FnOnce() -> bool) -> Ending {
+        let Self { mut hold, lease } = self;
+        let (token, was_valid) = (lease.token(), lease.release().is_ok());
+        if !was_valid && is_untouched() {
+            hold.give_back(Outcome::NotClaimed);
+            Ending::GivenBack
+        } else if hold.finish(token).is_ok() && was_valid {
+            Ending::InTime
+        } else {
+            Ending::Late
+        }
     }
 
     pub(super) fn id(&self) -> ClaimId {
@@ -244,6 +252,14 @@ impl<K: Key, T> fmt::Debug for Claim<K, T> {
             .field("attempt", &self.attempt())
             .finish_non_exhaustive()
     }
+}
+
+/// The result of [`Claim::end_anyway`].
+pub(crate) enum Ending {
+    InTime,
+    /// If the queue noticed that first, it still has the item.
+    Late,
+    GivenBack,
 }
 
 /// A worker's hold on an item. If it is dropped, the item goes back to the queue.

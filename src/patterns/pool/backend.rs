@@ -1,4 +1,5 @@
-//! The queue of closures as a backend of the runner. Each task has one attempt, and leaves the queue however that ends.
+//! The queue of closures as a backend of the runner. A task leaves the queue with the claim under which it has started,
+//! however that ends.
 
 use core::cell::Cell;
 use core::future::ready;
@@ -8,7 +9,7 @@ use core::time::Duration;
 use super::error::PoolError;
 use super::task::{AnyTask, HungThreads, Work};
 use crate::holder::{Lease, Reply};
-use crate::patterns::claims::{Claim, Claims, NextError, Worker};
+use crate::patterns::claims::{Claim, Claims, Ending, NextError, Worker};
 use crate::patterns::runner::Running;
 use crate::patterns::runner::backend::{Backend, BackendClaim, Delivery, Outcome};
 use crate::sync::std_arc::Arc;
@@ -27,6 +28,8 @@ pub(super) struct Shared {
     pub(super) max_threads: usize,
     /// The runner, once the pool is closed.
     pub(super) closing: Lock<Option<Arc<Running>>>,
+    /// The runner claims no more tasks.
+    pub(super) is_stopped: Lock<bool>,
 }
 
 impl Shared {
@@ -34,7 +37,7 @@ impl Shared {
     #[inline]
     pub(super) fn execute(&self, work: &Work) {
         OWNER.with(|owner| owner.set(self));
-        // After a long pause of this thread, the key's next closure may be running already.
+        // After a long pause of this thread, the task goes to another one.
         if work.check().is_ok() {
             work.0.item().execute(work, &self.hung);
         }
@@ -67,6 +70,13 @@ impl Shared {
         self.fail(queued, &PoolError::Exhausted);
         drop(closing.map(|running| running.stop_after(Duration::ZERO)));
         true
+    }
+
+    #[inline]
+    fn fail_if_stopped(&self) {
+        if *self.is_stopped.lock() {
+            self.fail(self.queue.take_unclaimed(), &PoolError::Closed);
+        }
     }
 
     #[inline]
@@ -108,7 +118,8 @@ impl Drop for Source {
     #[inline]
     fn drop(&mut self) {
         self.shared.queue.close();
-        self.shared.fail(self.shared.queue.take_unclaimed(), &PoolError::Closed);
+        *self.shared.is_stopped.lock() = true;
+        self.shared.fail_if_stopped();
     }
 }
 
@@ -124,12 +135,19 @@ impl TaskClaim {
     fn settle(&mut self, error: Option<PoolError>) {
         let Some(claim) = self.claim.take() else { return };
         let (id, task) = (*claim.key(), claim.item());
-        let was_valid = claim.finish_anyway();
-        if !was_valid {
-            // The queue may have noticed the expiry first, and buried the task.
-            self.shared.queue.remove(id);
-        }
-        let error = if was_valid { error } else { Some(PoolError::Hung) };
+        let is_in_time = match claim.end_anyway(|| task.is_queued()) {
+            Ending::InTime => true,
+            Ending::Late => {
+                self.shared.queue.remove(id);
+                false
+            }
+            // The thread was paused before it started the closure, which is not the closure's fault.
+            Ending::GivenBack => {
+                self.shared.fail_if_exhausted();
+                return self.shared.fail_if_stopped();
+            }
+        };
+        let error = if is_in_time { error } else { Some(PoolError::Hung) };
         let has_failed = error.is_some();
         task.settle(error, &self.shared.hung);
         if has_failed {

@@ -114,11 +114,13 @@ impl Builder {
             ));
         }
         let leases = clock.unwrap_or_else(|| Leases::unshared(&LeaseTable::new()));
-        let queue = Claims::from(leases.clone()).max_attempts(1);
+        // The queue buries nothing. A closure still runs once, as the first thread takes it out of its task.
+        let queue = Claims::from(leases.clone()).max_attempts(u32::MAX);
         let shared = Arc::new(Shared {
             queue: queue.max_capacity(max_capacity).max_group_capacity(max_key_capacity),
             hung: Lock::new(0),
             closing: Lock::new(None),
+            is_stopped: Lock::new(false),
             max_threads: threads.saturating_add(max_hung_threads),
         });
         let (source, pool) = (Source::new(shared.clone(), term), shared.clone());

@@ -112,6 +112,8 @@ pub(super) trait Task: Send + Sync {
     fn settle(&self, error: Option<PoolError>, hung: &HungThreads);
 
     fn is_cancelled(&self) -> bool;
+
+    fn is_queued(&self) -> bool;
 }
 
 type Closure<R> = Box<dyn FnOnce(&Work) -> R + Send>;
@@ -189,6 +191,13 @@ impl<R: Send> Task for Slot<R> {
         let Some(closure) = self.0.lock().take_closure(Stage::Running) else { return };
         let result = catch_unwind(AssertUnwindSafe(|| closure(work)))
             .map_err(|payload| PoolError::Panicked(panics::message(payload).into()));
+        // The queue may have delivered the task again, and that claim must not pass a late result on.
+        let result = if work.check().is_ok() {
+            result
+        } else {
+            panics::catch(|| drop(result));
+            Err(PoolError::Hung)
+        };
         let mut state = self.0.lock();
         if matches!(state.stage, Stage::Running) {
             state.stage = Stage::Returned(result);
@@ -225,5 +234,9 @@ impl<R: Send> Task for Slot<R> {
 
     fn is_cancelled(&self) -> bool {
         self.0.lock().is_cancelled
+    }
+
+    fn is_queued(&self) -> bool {
+        matches!(self.0.lock().stage, Stage::Queued(_))
     }
 }

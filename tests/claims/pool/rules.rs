@@ -2,13 +2,17 @@
 
 use std::cell::RefCell;
 use std::panic::resume_unwind;
+use std::sync::atomic::{AtomicUsize, Ordering::SeqCst};
 use std::sync::mpsc::{RecvTimeoutError, Sender, channel};
 use std::sync::{Arc, Mutex};
 use std::thread;
 use std::time::Duration;
 
+use leasehold::Leases;
+use leasehold::clock::{Clock, ManualClock, TickRate};
 use leasehold::pool::{Pool, PoolError};
 use leasehold::runner::RunError;
+use leasehold::table::LeaseTable;
 
 use super::{Gated, PATIENCE, Rig};
 use crate::support::keys::planned_panic;
@@ -214,4 +218,42 @@ fn racing_callers_keep_their_order_and_each_gets_an_outcome() {
             });
         }
     });
+}
+
+/// A manual clock that jumps right after a pool's thread has read it for the n-th time, as if that thread were paused.
+struct Pausing(ManualClock, AtomicUsize);
+
+impl Clock for Pausing {
+    fn now(&self) -> u64 {
+        let now = self.0.now();
+        if thread::current().name() == Some("leasehold-job") && self.1.fetch_sub(1, SeqCst) == 0 {
+            self.0.advance(RECLAIMED * 2);
+        }
+        now
+    }
+
+    fn rate(&self) -> TickRate {
+        self.0.rate()
+    }
+}
+
+#[test]
+fn a_pause_before_a_closure_starts_does_not_count_as_its_hang() {
+    for reads in 0..20 {
+        let clock = Pausing(ManualClock::new(), AtomicUsize::new(reads));
+        let leases =
+            Leases::from(LeaseTable::builder().clock(clock).sweep_by_hand().build().unwrap());
+        let (pool, (start, started)) =
+            (Pool::builder(1, TERM).clock_of(&leases).build().unwrap(), channel());
+        let runs = [1, 2, 3].map(|number| {
+            let start = start.clone();
+            pool.run_keyed(0, move |_| start.send(number).unwrap())
+        });
+        drop(start);
+        let hung = runs.map(|run| run.timeout(PATIENCE).wait()).into_iter().filter(Result::is_err);
+        assert!(matches!(&Vec::from_iter(hung)[..], [] | [Err(PoolError::Hung)]));
+        let mut started = Vec::from_iter(started);
+        started.sort_unstable();
+        assert_eq!(started, [1, 2, 3], "with a pause after {reads} reads");
+    }
 }
