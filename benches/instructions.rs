@@ -12,9 +12,10 @@
 
 use std::collections::BTreeMap;
 use std::fmt::Write as _;
+use std::future::poll_fn;
 use std::hash::{BuildHasherDefault, DefaultHasher};
 use std::hint::black_box;
-use std::pin::pin;
+use std::pin::{Pin, pin};
 use std::process::{Command, ExitCode};
 use std::task::{Context, Poll, Waker};
 use std::time::Duration;
@@ -24,7 +25,7 @@ use foldhash::fast::FixedState;
 use leasehold::claims::Claims;
 use leasehold::clock::ManualClock;
 use leasehold::table::{HolderId, LeaseTable};
-use leasehold::{Key, Leases};
+use leasehold::{Acquire, Holder, Key, Lease, LeasedMap, Leases};
 
 const LIMITS: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/../instructions.limits");
 
@@ -57,7 +58,14 @@ const OPERATIONS: &[(&str, Run)] = &[
     ("lease_holder_per_request", lease_holder_per_request),
     ("lease_one_off", lease_one_off),
     ("lease_one_off_str", lease_one_off_str),
-    ("lease_hand_over", lease_hand_over),
+    ("meet", meet),
+    ("queue", |times| queue(times, |request| request)),
+    ("queue_timeout", |times| queue(times, |request| request.timeout(TERM / 60))),
+    ("free_async", free_async),
+    ("free_run", free_run),
+    ("free_renew_for", free_renew_for),
+    ("free_ends", free_ends),
+    ("map_update", map_update),
     ("permit_acquire_drop", permit_acquire_drop),
     ("claim_finish", claim_finish),
 ];
@@ -236,17 +244,97 @@ fn lease_one_off_str(times: u64) {
     });
 }
 
-/// A task queues for a resource, the holder releases it, and the task receives the lease.
-fn lease_hand_over(times: u64) {
-    let all = Leases::<u64>::default().holder("all", TERM);
-    let mut held = Some(all.acquire(1).wait().expect("it is free"));
-    let mut context = Context::from_waker(Waker::noop());
-    counted(times, || {
-        let mut waiting = pin!(all.acquire(1).into_future());
-        assert!(waiting.as_mut().poll(&mut context).is_pending());
-        drop(held.take());
-        let Poll::Ready(Ok(lease)) = waiting.poll(&mut context) else { panic!("not handed over") };
-        held = Some(lease);
+fn poll<F: Future>(future: Pin<&mut F>) -> Poll<F::Output> {
+    future.poll(&mut Context::from_waker(Waker::noop()))
+}
+
+fn granted(request: Pin<&mut Acquire<u64>>) -> Lease<u64> {
+    let Poll::Ready(Ok(lease)) = poll(request) else { panic!("not granted") };
+    lease
+}
+
+/// Counts an operation on 1,024 keys in turn, once it has grown all that it needs.
+fn count_warm(times: u64, leases: &Leases<u64>, mut operation: impl FnMut(&Holder<u64>, u64)) {
+    let (ann, mut key) = (leases.holder("ann", TERM), 0);
+    let mut step = || {
+        key = (key + 1) % 1024;
+        operation(&ann, key);
+    };
+    (0..times).for_each(|_| step());
+    counted(times, step);
+}
+
+/// A task takes a free key, another one queues for it, and both release it in turn.
+fn meet(times: u64) {
+    count_warm(times, &Leases::default(), |ann, key| {
+        let first = granted(pin!(ann.acquire(key)));
+        let mut second = pin!(ann.acquire(key));
+        assert!(poll(second.as_mut()).is_pending());
+        drop(first);
+        drop(granted(second));
+    });
+}
+
+/// One step of a standing queue of four tasks: a release, the hand-over, and a new request at the back.
+fn queue(times: u64, configure: impl Fn(Acquire<u64>) -> Acquire<u64>) {
+    let leases = Leases::default();
+    let ann = leases.holder("ann", TERM);
+    let join = |place: &mut Acquire<u64>| assert!(poll(Pin::new(place)).is_pending());
+    let mut held = Some(ann.acquire(0).wait().expect("it is free"));
+    let mut waiters = [(); 4].map(|()| configure(ann.acquire(0)));
+    waiters.iter_mut().for_each(join);
+    let mut front = 0;
+    count_warm(times, &leases, |ann, _| {
+        held = None;
+        let place = &mut waiters[front % 4];
+        held = Some(granted(Pin::new(place)));
+        *place = configure(ann.acquire(0));
+        join(place);
+        front += 1;
+    });
+}
+
+fn free_async(times: u64) {
+    count_warm(times, &Leases::default(), |ann, key| {
+        drop(black_box(granted(pin!(ann.acquire(key)))));
+    });
+}
+
+/// A free key, and `run` with work that is pending once.
+fn free_run(times: u64) {
+    count_warm(times, &Leases::default(), |ann, key| {
+        let mut lease = ann.acquire(key).wait().expect("it is free");
+        let mut polls = [Poll::Pending, Poll::Ready(())].into_iter();
+        let work = poll_fn(move |_| polls.next().expect("it is polled twice"));
+        let mut running = pin!(lease.run(async |_| work.await));
+        assert!(poll(running.as_mut()).is_pending());
+        assert!(matches!(poll(running), Poll::Ready(Ok(()))));
+    });
+}
+
+fn free_renew_for(times: u64) {
+    count_warm(times, &Leases::default(), |ann, key| {
+        let mut lease = ann.acquire(key).wait().expect("it is free");
+        black_box(lease.renew_for(6 * TERM).expect("it is held"));
+    });
+}
+
+/// A free key, while the ends of leases have a reader.
+fn free_ends(times: u64) {
+    let leases = Leases::default();
+    let _ends = leases.ends_bounded(16);
+    count_warm(times, &leases, |ann, key| {
+        drop(black_box(ann.acquire(key).wait().expect("it is free")));
+    });
+}
+
+/// A free key, and an update of its value.
+fn map_update(times: u64) {
+    let leases = Leases::default();
+    let map = LeasedMap::<u64, u64>::new(&leases);
+    count_warm(times, &leases, |ann, key| {
+        let lease = ann.acquire(key).wait().expect("it is free");
+        map.update(&lease, |value| *value.get_or_insert(0) += 1).expect("it is held");
     });
 }
 

@@ -9,8 +9,6 @@ mod leases;
 )]
 #[path = "ratios/keyed/locks.rs"]
 mod locks;
-#[path = "ratios/keyed/tasks.rs"]
-mod tasks;
 #[expect(dead_code, reason = "the other benches and `ratios` need the rest")]
 #[path = "ratios/threads.rs"]
 mod threads;
@@ -45,21 +43,12 @@ fn compare<K: BenchKey>(criterion: &mut Criterion, mix: Mix, threads: usize) {
     group.finish();
 }
 
-fn contended(criterion: &mut Criterion) {
-    let runtime = tasks::runtime();
-    let mut group = criterion.benchmark_group("keyed_tasks256_keys64");
-    group.throughput(Throughput::Elements(tasks::OPERATIONS.into()));
-    group.bench_function("shared", |bencher| bencher.iter(|| tasks::with_leases(&runtime)));
-    group.bench_function("dashmap_tokio", |bencher| bencher.iter(|| tasks::with_mutexes(&runtime)));
-    group.finish();
-}
-
 criterion_group! {
     name = benches;
     config = Criterion::default()
         .sample_size(20)
         .warm_up_time(Duration::from_millis(300))
         .measurement_time(Duration::from_secs(1));
-    targets = blocking, contended
+    targets = blocking
 }
 criterion_main!(benches);

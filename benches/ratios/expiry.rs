@@ -1,4 +1,4 @@
-//! Expiry: the cost of sweeps and of reported ends, and that a table without a listener does not pay for them.
+//! Expiry: the cost of sweeps and of reported ends.
 
 use std::hint::black_box;
 use std::sync::Arc;
@@ -8,7 +8,7 @@ use std::time::{Duration, Instant};
 use leasehold::clock::ManualClock;
 use leasehold::table::{Grant, LeaseTable};
 
-use crate::cells::{pair, read_clock};
+use crate::cells::read_clock;
 use crate::leases::{Keys, TERM, holder, key};
 use crate::measure::{Figure, Pace, Round, Side, quantile};
 use crate::report::Report;
@@ -22,26 +22,6 @@ pub(crate) const STEP: Duration = Duration::from_millis(1);
 const BUDGET: usize = 256;
 
 pub(crate) type Table = LeaseTable<u64, leasehold::table::DefaultHashBuilder, ManualClock>;
-
-/// Compares grant and release in a table without a listener with the same code built without events.
-pub(crate) fn listener_none(report: &mut Report, pace: Pace) {
-    let table = LeaseTable::<u64>::new();
-    let resource = table.resource(&1).expect("a new table");
-    let ours = || {
-        let lease = resource.try_acquire(holder(0), TERM).expect("it is free");
-        black_box(lease.token());
-        lease.release().expect("it is held");
-    };
-    let before = leasehold_without_events::table::LeaseTable::<u64>::new();
-    let before = before.resource(&1).expect("a new table");
-    let me = leasehold_without_events::table::HolderId::new(1).expect("not 0");
-    let theirs = || {
-        let lease = before.try_acquire(me, TERM).expect("it is free");
-        black_box(lease.token());
-        lease.release().expect("it is held");
-    };
-    pair(report, pace, "listener_none/before", ours, theirs);
-}
 
 /// Sweeps until nothing is due, and returns how long that took.
 pub(crate) fn sweep(table: &Table) -> Duration {

@@ -1,10 +1,8 @@
-//! Hand-over: the time from a release until the next waiter goes on, for threads, for tasks, and for a thousand
-//! waiters.
+//! Hand-over: the time from a release until the next waiter goes on, for a parked thread and for a thousand waiters.
 
 use std::future::Future;
 use std::hint::{black_box, spin_loop};
 use std::pin::Pin;
-use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::task::{Context, Waker};
 use std::thread;
@@ -14,7 +12,7 @@ use leasehold::{Holder, Leases};
 use parking_lot::MutexGuard;
 
 use crate::leases::TERM;
-use crate::measure::{Figure, Pace, Side, compare, quantile};
+use crate::measure::{Figure, Pace, quantile};
 use crate::memory::HEAP;
 use crate::report::Report;
 
@@ -89,66 +87,6 @@ fn threads(report: &mut Report, pace: Pace) {
     report.times(name, Figure::of(&ours, &theirs));
 }
 
-/// Returns a runtime with one thread for each task.
-fn runtime() -> tokio::runtime::Runtime {
-    let mut builder = tokio::runtime::Builder::new_multi_thread();
-    builder.worker_threads(2).build().expect("threads")
-}
-
-/// Runs two tasks. Each one lets the other run while it holds the resource, so that the other has to wait.
-fn two_tasks<F: Future<Output = ()> + Send + 'static>(
-    runtime: &tokio::runtime::Runtime,
-    task: impl Fn(usize) -> F,
-) -> Duration {
-    let start = Instant::now();
-    let tasks = [task(0), task(1)].map(|task| runtime.spawn(task));
-    for task in tasks {
-        runtime.block_on(task).expect("a measured task");
-    }
-    start.elapsed()
-}
-
-fn tasks(report: &mut Report, pace: Pace) {
-    let name = "handover_async/tokio_mutex";
-    if !report.wants(name) {
-        return;
-    }
-    let runtime = runtime();
-    let holders = holders();
-    let mutex = Arc::new(tokio::sync::Mutex::new(()));
-    let leases = |times: u64| {
-        two_tasks(&runtime, |me| {
-            let holder = holders[me].clone();
-            async move {
-                for _ in 0..times {
-                    let lease = holder.acquire(1).await.expect("it is passed on");
-                    tokio::task::yield_now().await;
-                    drop(lease);
-                }
-            }
-        })
-    };
-    let guards = |times: u64| {
-        two_tasks(&runtime, |_| {
-            let mutex = mutex.clone();
-            async move {
-                for _ in 0..times {
-                    let guard = mutex.lock().await;
-                    tokio::task::yield_now().await;
-                    drop(guard);
-                }
-            }
-        })
-    };
-    let sides = vec![
-        Side::new("ours", |round| leases(round.operations / 2)),
-        Side::new(name, |round| guards(round.operations / 2)),
-    ];
-    for (name, figure) in compare(sides, pace) {
-        report.times(name, figure);
-    }
-}
-
 /// Returns the nanoseconds for each of `waiters` tasks that queue for one resource, get it, and release it.
 fn crowd(waiters: usize) -> f64 {
     let [ann, bob] = holders();
@@ -204,7 +142,6 @@ fn memory(report: &mut Report) {
 
 pub(crate) fn handover(report: &mut Report, pace: Pace) {
     threads(report, pace);
-    tasks(report, pace);
     crowds(report, pace);
     memory(report);
 }

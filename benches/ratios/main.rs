@@ -27,7 +27,7 @@ mod wheel;
 use std::ffi::OsString;
 use std::path::PathBuf;
 
-use keyed::chart::{Chart, Row, Table};
+use keyed::chart::{Chart, Table};
 use keyed::replay::Trace;
 use lexopt::ValueExt;
 use measure::Pace;
@@ -36,14 +36,16 @@ use report::Report;
 const HELP: &str = "\
 Measures the table against the clock and other maps, and prints one line a cell.
 
-Usage: ratios [--quick] [--only SUBSTRING] [--trace FILE]... [--key-bytes N] [--chart FILE]
+Usage: ratios [--quick] [--only SUBSTRING | --headline [--chart FILE]] [--trace FILE]... [--key-bytes N]
 
   --quick           fewer and shorter rounds: under a minute, and less steady
   --only SUBSTRING  only the cells with this in their names, say `key1m` or `/dashmap`;
-                    `keyed` compares `Leases` with other keyed locks in two to three minutes
-  --trace FILE      also replays an access trace: big-endian keys, decompressed with `xz` if FILE ends in .xz
+                    `keyed`, `guarded` and `contended` compare `Leases` with other keyed locks
+  --headline        only a free key, a guarded request and contended keys, with tables: under two minutes
+  --chart FILE      also draws those as SVG
+  --trace FILE      replays an access trace instead of a synthetic one: big-endian keys, decompressed with `xz`
+                    if FILE ends in .xz
   --key-bytes N     the size of a key in the traces, from 1 to 8; 4 by default
-  --chart FILE      also draws the `keyed` results as SVG
 
 Paths are relative to the repository.";
 
@@ -54,28 +56,30 @@ const LEGEND: &str = "\
 # floor: one clock read and two 64-bit compare-exchanges on one word
 # best: the peer that is strongest against leasehold there
 # keyed_*: `Leases` with a holder per thread (own), for all threads (shared) or per request (each)
+# guarded_*, contended_*: wall time / requests of all workers; p999: 99.9th percentile of the waits for a key
 # permits_K_of_N: an uncontended permit while K of N are held; plain: a plain lease
 # values_*: an update of one of 1,024 values; a flight with 1 or 100 callers; a call to one of 10,000 actors
 # grow_*: single grants, medians over repetitions
 # sweep_per_expiration: of a million leases that expire, each reported; sweep_steady: share of the time that
 #   passes, while a million leases are renewed and none expires
 # grant_while_sweeping: 99th percentile, while a million leases expire within a second
-# timers: grant, two renewals, an expiration and an event, against a timer set, reset twice and fired
+# timers_whole: grant, two renewals, an expiration and an event, against a timer set, reset twice and fired
 # wheel: an entry filed and fired, of a million, without a table
-# handover: from a release to the return of a thread that had parked; handover_async: two tasks that pass a
-#   resource to and fro, each time; waiters_1000: each of so many, from queueing to the end of its lease
+# handover: from a release to the return of a thread that had parked
+# waiters_1000: each of so many, from queueing to the end of its lease
 # claim_finish: an item claimed and finished with ten more waiting, against a send and a receive; and with a million
 #   _of_leases: with leases that others see, too
 # pool_N: a trivial closure and its result, N at a time, on eight threads
 # bytes_per_waiter: on the heap, and the future itself";
 
 fn main() -> Result<(), Box<dyn std::error::Error>> {
-    let (mut pace, mut only, mut chart) = (Pace::FULL, None, None);
+    let (mut pace, mut only, mut chart, mut is_headline) = (None, None, None, false);
     let (mut traces, mut key_bytes) = (Vec::new(), 4);
     let mut arguments = lexopt::Parser::from_env();
     while let Some(argument) = arguments.next()? {
         match argument {
-            lexopt::Arg::Long("quick") => pace = Pace::QUICK,
+            lexopt::Arg::Long("quick") => pace = Some(Pace::QUICK),
+            lexopt::Arg::Long("headline") => is_headline = true,
             // Cargo passes this to every bench.
             lexopt::Arg::Long("bench") => {}
             lexopt::Arg::Long("only") => only = Some(arguments.value()?.string()?),
@@ -89,16 +93,26 @@ fn main() -> Result<(), Box<dyn std::error::Error>> {
             other => return Err(other.unexpected().into()),
         }
     }
-    let traces = traces.iter().map(|file| Trace::read(file, key_bytes, pace.replayed));
-    let rows = run(Report::new(only), pace, &traces.collect::<Result<Vec<_>, _>>()?);
-    if !rows.is_empty() {
-        print!("\n{}", Table(&rows));
+    if is_headline && only.is_some() || !is_headline && chart.is_some() {
+        return Err("`--chart` needs `--headline`, which excludes `--only`".into());
     }
+    let pace = pace.unwrap_or(if is_headline { Pace::HEADLINE } else { Pace::FULL });
+    let traces = traces.iter().map(|file| Trace::read(file, key_bytes, pace.replayed));
+    let mut traces = traces.collect::<Result<Vec<_>, _>>()?;
+    if traces.is_empty() {
+        traces.push(Trace::zipf(pace.replayed));
+    }
+    println!("{LEGEND}");
+    let mut report = Report::new(only);
+    if !is_headline {
+        run(report, pace, &traces);
+        return Ok(());
+    }
+    let cases = keyed::headline(&mut report, pace, &traces);
+    report.finish();
+    print!("{}", Table(&cases));
     if let Some(file) = chart {
-        if rows.is_empty() {
-            return Err("nothing to chart: select the timings with `--only keyed`".into());
-        }
-        std::fs::write(&file, Chart(&rows).to_string())
+        std::fs::write(&file, Chart(&cases).to_string())
             .map_err(|error| format!("cannot write {}: {error}", file.display()))?;
     }
     Ok(())
@@ -109,14 +123,12 @@ fn path(argument: OsString) -> PathBuf {
     PathBuf::from(env!("CARGO_MANIFEST_DIR")).join("..").join(argument)
 }
 
-fn run(mut report: Report, pace: Pace, traces: &[Trace]) -> Vec<Row> {
-    println!("{LEGEND}");
+fn run(mut report: Report, pace: Pace, traces: &[Trace]) {
     cells::handles(&mut report, pace);
     cells::refusal(&mut report, pace);
     cells::sizes(&mut report, pace);
     growth::growth(&mut report, pace);
     memory::memory(&mut report);
-    expiry::listener_none(&mut report, pace);
     expiry::expirations(&mut report, pace);
     expiry::steady(&mut report, pace);
     expiry::grants_while_sweeping(&mut report, pace);
@@ -127,7 +139,6 @@ fn run(mut report: Report, pace: Pace, traces: &[Trace]) -> Vec<Row> {
     pool::pool(&mut report, pace);
     permits::permits(&mut report, pace);
     values::values(&mut report, pace);
-    let rows = keyed::keyed(&mut report, pace, traces);
+    keyed::keyed(&mut report, pace, traces);
     report.finish();
-    rows
 }

@@ -20,6 +20,9 @@ pub(crate) struct Pace {
     pub(crate) one_off_keys: u64,
     /// The number of requests that are replayed from the start of a trace.
     pub(crate) replayed: usize,
+    /// The number of requests in one run of a guarded workload, and of a contended one.
+    pub(crate) guarded: usize,
+    pub(crate) contended: usize,
 }
 
 impl Pace {
@@ -29,13 +32,19 @@ impl Pace {
         repetitions: 21,
         one_off_keys: 30_000_000,
         replayed: 600_000,
+        guarded: 200_000,
+        contended: 60_000,
     };
+    /// Fits the headline cases into two minutes.
+    pub(crate) const HEADLINE: Self = Self { replayed: 150_000, contended: 40_000, ..Self::FULL };
     pub(crate) const QUICK: Self = Self {
         side: Duration::from_millis(110),
         part: Duration::from_millis(2),
         repetitions: 3,
         one_off_keys: 3_000_000,
         replayed: 60_000,
+        guarded: 20_000,
+        contended: 6_000,
     };
 
     /// With fewer rounds a median would say little.

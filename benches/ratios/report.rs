@@ -22,8 +22,16 @@ impl Report {
 
     /// Prints a cell that compares two times.
     pub(crate) fn times(&mut self, name: &str, figure: Figure) {
+        self.times_and_waits(name, figure, None);
+    }
+
+    /// Prints a cell that compares two times, with the 99.9th percentiles of the waits in nanoseconds.
+    pub(crate) fn times_and_waits(&mut self, name: &str, figure: Figure, waits: Option<[f64; 2]>) {
         let Figure { ours, reference, ratio } = figure;
-        let text = format!("ours_ns {ours:.2} ref_ns {reference:.2} ratio {ratio:.3}");
+        let mut text = format!("ours_ns {ours:.2} ref_ns {reference:.2} ratio {ratio:.3}");
+        if let Some([ours, reference]) = waits {
+            text += &format!(" ours_p999_ns {ours:.0} ref_p999_ns {reference:.0}");
+        }
         self.cell(name, &text, ratio, &format!("{ratio:.3}"));
     }
 
@@ -72,11 +80,9 @@ impl Level {
             ("bytes_per_resource", _) => Self::AtMost(64.0),
             ("sweep_per_expiration", "clock") => Self::AtMost(40.0),
             ("sweep_steady", _) => Self::AtMost(0.005),
-            ("timers", _) => Self::AtMost(0.5),
             ("grant_while_sweeping", "grant") => Self::AtMost(2.0),
-            ("listener_none", "before") => Self::AtMost(1.03),
             ("wheel", "btreemap") => Self::AtMost(0.5),
-            ("handover", _) | ("handover_async", _) => Self::AtMost(1.3),
+            ("handover", _) => Self::AtMost(1.3),
             ("waiters_1000", _) => Self::AtMost(1.3),
             ("claim_finish", "channel") => Self::AtMost(10.0),
             // The limit grows like the logarithm of the backlog.
@@ -91,7 +97,6 @@ impl Level {
             ("grant_release_key64k" | "grant_release_key64k_t2", _) => Self::AtMost(1.05),
             (keys, "best") if keys.starts_with("grant_release_key") => Self::AtMost(0.8),
             (keys, _) if keys.starts_with("grant_release_key") => Self::Below(1.0),
-            ("keyed_tasks256_keys64", _) => Self::AtMost(1.5),
             ("keyed_million", _) => Self::AtMost(1.05),
             ("keyed_heap_after_one_offs", _) => Self::AtMost(32.0),
             ("keyed_heap_per_one_off_day", _) => Self::AtMost(3.0),
@@ -105,8 +110,21 @@ impl Level {
             (cell, _) if cell.starts_with("keyed_hot") || cell.starts_with("keyed_once") => {
                 Self::AtMost(if cell.ends_with("_each") { 2.5 } else { 1.1 })
             }
-            _ => return None,
+            (cell, _) => return Self::of_waiting(cell),
         })
+    }
+
+    fn of_waiting(cell: &str) -> Option<Self> {
+        Some(Self::AtMost(match cell {
+            "guarded_run_t1" | "guarded_renew_for_t1" | "guarded_renew_for_t2" => 0.7,
+            "guarded_run_t2" => 0.5,
+            "guarded_renew_until_t1" | "guarded_renew_until_t2" => 1.0,
+            "guarded_ends_t1" | "guarded_ends_t2" | "contended_tasks_mean" => 1.0,
+            "contended_threads_mean" => 1.05,
+            "contended_threads_worst" => 1.5,
+            "contended_tasks_worst" => 2.0,
+            _ => return None,
+        }))
     }
 
     /// Returns the level, and whether the value reaches it.

@@ -19,35 +19,25 @@ use crate::leases::{holder, key};
 use crate::measure::{Figure, Pace};
 use crate::report::Report;
 
-const DELAY_QUEUE: &str = "timers/delayqueue";
-const HASH_WHEEL: &str = "timers/hhwt";
-
 /// The time between a grant and a renewal, and between two renewals.
 const PAUSE: Duration = Duration::from_secs(1);
 
-const DELAY_QUEUE_WHOLE: &str = "timers_whole/delayqueue";
-const HASH_WHEEL_WHOLE: &str = "timers_whole/hhwt";
+const DELAY_QUEUE: &str = "timers_whole/delayqueue";
+const HASH_WHEEL: &str = "timers_whole/hhwt";
 
 pub(crate) fn timers(report: &mut Report, pace: Pace) {
-    let cells = [DELAY_QUEUE, HASH_WHEEL, DELAY_QUEUE_WHOLE, HASH_WHEEL_WHOLE];
-    if !cells.into_iter().any(|cell| report.wants(cell)) {
+    if !report.wants(DELAY_QUEUE) && !report.wants(HASH_WHEEL) {
         return;
     }
     let leases = if pace.repetitions < 7 { 200_000 } else { 1_000_000 };
-    let (mut timing, mut whole, mut queue, mut wheel) = (vec![], vec![], vec![], vec![]);
+    let (mut ours, mut queue, mut wheel) = (vec![], vec![], vec![]);
     for _ in 0..pace.repetitions.clamp(2, 5) {
-        let (operations, sweeps) = table(leases);
-        // The cost of the same operations in a build without expiry.
-        let plain = plain(leases);
-        timing.push((operations - plain).max(0.0) + sweeps);
-        whole.push(operations + sweeps);
+        ours.push(table(leases));
         queue.push(delay_queue(leases));
         wheel.push(hash_wheel(leases));
     }
-    report.times(DELAY_QUEUE, Figure::of(&timing, &queue));
-    report.times(HASH_WHEEL, Figure::of(&timing, &wheel));
-    report.times(DELAY_QUEUE_WHOLE, Figure::of(&whole, &queue));
-    report.times(HASH_WHEEL_WHOLE, Figure::of(&whole, &wheel));
+    report.times(DELAY_QUEUE, Figure::of(&ours, &queue));
+    report.times(HASH_WHEEL, Figure::of(&ours, &wheel));
 }
 
 /// Adds up the time that operations take.
@@ -82,48 +72,27 @@ fn steps() -> u128 {
     (SPAN + 3 * PAUSE).as_nanos() / STEP.as_nanos() + 2
 }
 
-/// Grants each lease, and renews it twice; returns the leases.
-macro_rules! grant_and_renew {
-    ($table:expr, $clock:expr, $holder:expr, $leases:expr, $watch:expr) => {{
-        let grant =
-            |index| $table.try_acquire(&key(index), $holder, delay(index)).expect("it is free");
-        let held: Vec<_> = $watch.time(|| (0..$leases).map(grant).collect());
-        for _ in 0..2 {
-            $clock.advance(PAUSE);
-            $watch.time(|| {
-                for (index, lease) in held.iter().enumerate() {
-                    lease.renew(delay(index)).expect("it is held");
-                }
-            });
-        }
-        held
-    }};
-}
-
-/// Returns the cost of grants and renewals, and that of sweeps.
-fn table(leases: usize) -> (f64, f64) {
+/// Returns the cost of a grant, two renewals and the sweeps.
+fn table(leases: usize) -> f64 {
     let (table, clock, received) = table_with_listener();
-    let (mut operations, mut sweeps) = (Watch::new(leases), Watch::new(leases));
-    let held = grant_and_renew!(table, clock, holder(0), leases, operations);
+    let mut watch = Watch::new(leases);
+    let grant =
+        |index| table.try_acquire(&key(index), holder(0), delay(index)).expect("it is free");
+    let held: Vec<_> = watch.time(|| (0..leases).map(grant).collect());
+    for _ in 0..2 {
+        clock.advance(PAUSE);
+        watch.time(|| {
+            for (index, lease) in held.iter().enumerate() {
+                lease.renew(delay(index)).expect("it is held");
+            }
+        });
+    }
     held.into_iter().for_each(std::mem::forget);
     for _ in 0..steps() {
         clock.advance(STEP);
-        sweeps.spent += sweep(&table);
+        watch.spent += sweep(&table);
     }
     assert_eq!(received.load(Ordering::Relaxed), leases as u64, "an event for each");
-    (operations.nanos_each(), sweeps.nanos_each())
-}
-
-/// Returns the cost of grants and renewals in the build without sweeps and events.
-fn plain(leases: usize) -> f64 {
-    use leasehold_without_events::clock::ManualClock;
-    use leasehold_without_events::table::{HolderId, LeaseTable};
-    let clock = ManualClock::new();
-    let table = LeaseTable::<u64>::builder().clock(clock.clone()).build().expect("the defaults");
-    let me = HolderId::new(1).expect("not 0");
-    let mut watch = Watch::new(leases);
-    let held = grant_and_renew!(table, clock, me, leases, watch);
-    held.into_iter().for_each(std::mem::forget);
     watch.nanos_each()
 }
 

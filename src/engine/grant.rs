@@ -17,7 +17,7 @@ use crate::engine::shard::{Ctx, Shard};
 use crate::engine::state::Engine;
 use crate::error::{Held, TryAcquireError};
 use crate::events::ended::{EndCause, EndEvent};
-use crate::events::hub::{EVENTS, Hub};
+use crate::events::hub::Hub;
 use crate::id::{HolderId, Token};
 use crate::store::handle::{GrantId, Handle, NewGrant};
 use crate::store::hash::Hash;
@@ -213,7 +213,7 @@ impl<K: Key, S: BuildHasher, C: Clock> Engine<K, S, C> {
     /// Returns whether the sweeper looks at a page when a lease with this deadline is over.
     #[inline(always)]
     pub(crate) fn is_expiration_scheduled(&self, page: &Page<K>, deadline: u64) -> bool {
-        !EVENTS || !page.due.is_after(past(deadline))
+        !page.due.is_after(past(deadline))
     }
 }
 

@@ -20,9 +20,6 @@ use crate::sync::std_arc::{Arc, Weak};
 use crate::sync::std_once::OnceLock;
 use crate::sync::{Lock, UnsafeCell, seq_cst};
 
-/// Whether tables can report ends and can be swept. `false` only in a build that benchmarks compare with.
-pub(crate) const EVENTS: bool = !cfg!(leasehold_without_events);
-
 type Callback<K> = dyn Fn(&EndEvent<K>) + Send + Sync;
 
 /// The callback of [`Builder::listener`](crate::table::Builder::listener).
@@ -159,7 +156,7 @@ impl<K> Hub<K> {
     pub(crate) fn reports(&self) -> Reports {
         // SeqCst: a grant has exchanged its word before. If it does not find that releases are reported, the thread
         // that subscribes finds the lease: see `subscribe`.
-        Reports(if EVENTS { self.reported.load(Ordering::SeqCst) } else { 0 })
+        Reports(self.reported.load(Ordering::SeqCst))
     }
 
     /// Returns whether the table stores when each lease was granted.

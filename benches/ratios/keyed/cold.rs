@@ -3,7 +3,6 @@
 use std::hint::black_box;
 use std::time::Instant;
 
-use super::chart::Row;
 use super::locks::{Lock, Subject};
 use super::workload::BenchKey;
 use super::{against_best, is_selected};
@@ -15,10 +14,10 @@ const OTHER_WORK: usize = 4 << 20;
 const CACHE_LINE: usize = 64;
 const REQUESTS_PER_ROUND: usize = 500;
 
-pub(super) fn cold(report: &mut Report, pace: Pace) -> Option<Row> {
+pub(super) fn cold(report: &mut Report, pace: Pace) {
     let workload = "keyed_cold";
     if !is_selected(report, workload) {
-        return None;
+        return;
     }
     let locks = [&Lock::OURS[..], &Lock::PEERS].concat();
     let subjects: Vec<_> = locks.iter().map(|lock| lock.build::<String>(1)).collect();
@@ -38,8 +37,7 @@ pub(super) fn cold(report: &mut Report, pace: Pace) -> Option<Row> {
             rounds.push(median - medians[locks.len()]);
         }
     }
-    let label = "Cold caches, one-off String keys, median".into();
-    Some(against_best(report, workload, label, &locks, &nanos))
+    against_best(report, workload, &locks, &nanos);
 }
 
 fn latency(lock: Option<&dyn Subject<String>>, request: usize, memory: &mut [u8]) -> f64 {

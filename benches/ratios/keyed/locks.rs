@@ -88,6 +88,9 @@ pub(crate) trait Subject<K>: Sync {
     /// Locks and unlocks a key, given the number of the calling thread.
     fn cycle(&self, thread: usize, key: &K);
 
+    /// Locks a key while `work` runs.
+    fn hold(&self, thread: usize, key: &K, work: &mut dyn FnMut());
+
     /// Locks the long-held keys, passes the gate, and returns the time that the requests take.
     fn replay(&self, thread: usize, script: &Script<K>, gate: &Gate) -> Duration;
 }
@@ -95,6 +98,11 @@ pub(crate) trait Subject<K>: Sync {
 impl<K, L: KeyedLock<K>> Subject<K> for L {
     fn cycle(&self, thread: usize, key: &K) {
         drop(black_box(self.guard(thread, key)));
+    }
+
+    fn hold(&self, thread: usize, key: &K, work: &mut dyn FnMut()) {
+        let _guard = self.guard(thread, key);
+        work();
     }
 
     fn replay(&self, thread: usize, script: &Script<K>, gate: &Gate) -> Duration {

@@ -5,15 +5,16 @@
 use std::collections::{HashMap, HashSet};
 use std::path::Path;
 use std::process::{Command, Stdio};
+use std::sync::Arc;
 use std::time::Duration;
 use std::{fs, io, thread};
 
-use super::chart::Row;
+use super::chart::Bar;
 use super::locks::{Lock, Script};
 use super::workload::{BenchKey, Mix};
-use super::{against_best, cell_name, is_selected};
+use super::{Row, against_best, cell_name, is_selected};
 use crate::leases::key;
-use crate::measure::{Figure, Pace, order};
+use crate::measure::{Pace, order};
 use crate::report::Report;
 use crate::threads::Gate;
 
@@ -40,6 +41,17 @@ impl Trace {
             name: file.file_stem().unwrap_or_default().to_string_lossy().into_owned(),
             keys: bytes.chunks(key_bytes).take(limit).map(number).collect(),
         })
+    }
+
+    /// Returns a synthetic trace, for runs without files.
+    pub(crate) fn zipf(length: usize) -> Self {
+        Self { name: "zipf".into(), keys: Mix::Zipf.keys(0, 1, length as u64) }
+    }
+
+    /// Returns `length` keys: equal parts from the start of each trace, which repeats if it is too short.
+    pub(super) fn sample(traces: &[Self], length: usize) -> Arc<[u64]> {
+        let parts = traces.iter().flat_map(|it| it.keys.iter().cycle().take(length / traces.len()));
+        parts.copied().collect()
     }
 
     fn scripts<K: BenchKey>(&self, shape: Shape) -> Vec<Script<K>> {
@@ -72,7 +84,7 @@ fn decompress(file: &Path) -> io::Result<Vec<u8>> {
 }
 
 #[derive(Clone, Copy)]
-struct Shape {
+pub(super) struct Shape {
     threads: usize,
     /// The number of keys that each thread keeps locked.
     in_flight: usize,
@@ -80,47 +92,44 @@ struct Shape {
     long_held: usize,
 }
 
-const LONG_HELD: Shape = Shape { threads: 1, in_flight: 1, long_held: 10_000 };
-
-/// Returns one row for each scenario: the geometric mean over the traces, key types and numbers of requests in flight.
-pub(super) fn traces(report: &mut Report, pace: Pace, traces: &[Trace]) -> Vec<Row> {
-    let on = |threads| [1, 256].map(|in_flight| Shape { threads, in_flight, long_held: 0 });
-    let scenarios = [
-        ("t1", "Access traces, 1 thread", &on(1)[..]),
-        ("t2", "Access traces, 2 threads", &on(2)),
-        ("long_held", "Access traces beside 10,000 held keys", &[LONG_HELD]),
-    ];
-    let mut rows = Vec::new();
-    for (scenario, label, shapes) in scenarios {
-        let workload = format!("keyed_traces_{scenario}");
-        if traces.is_empty() || !is_selected(report, &workload) {
-            continue;
-        }
-        let mut parts = Vec::new();
-        for trace in traces {
-            for &shape in shapes {
-                let name = format!("{workload}_{}_flight{}", trace.name, shape.in_flight);
-                parts.push(compare::<u64>(report, pace, &name, trace, shape));
-                parts.push(compare::<String>(report, pace, &name, trace, shape));
-            }
-        }
-        rows.push(summarise(report, &workload, label, &parts));
-    }
-    rows
+const fn on(threads: usize, in_flight: usize) -> Shape {
+    Shape { threads, in_flight, long_held: 0 }
 }
 
-/// Replays the Zipf mix beside long-held keys, which needs no file.
-pub(super) fn long_held(report: &mut Report, pace: Pace) -> Option<Row> {
-    let workload = "keyed_long_held";
-    if !is_selected(report, workload) {
+type Scenario = (&'static str, &'static [Shape]);
+
+pub(super) const SCENARIOS: [Scenario; 3] = [
+    ("t1", &[on(1, 1), on(1, 256)]),
+    ("t2", &[on(2, 1), on(2, 256)]),
+    ("long_held", &[Shape { long_held: 10_000, ..on(1, 1) }]),
+];
+
+/// Returns the geometric mean over the traces, key types and shapes, if the scenario is selected.
+pub(super) fn traces(
+    report: &mut Report,
+    pace: Pace,
+    traces: &[Trace],
+    (scenario, shapes): Scenario,
+) -> Option<Row> {
+    let workload = format!("keyed_traces_{scenario}");
+    if !is_selected(report, &workload) {
         return None;
     }
-    let trace = Trace { name: "zipf".into(), keys: Mix::Zipf.keys(0, 1, pace.replayed as u64 / 2) };
-    let parts = [
-        compare::<u64>(report, pace, workload, &trace, LONG_HELD),
-        compare::<String>(report, pace, workload, &trace, LONG_HELD),
-    ];
-    Some(summarise(report, workload, "Zipf keys beside 10,000 held keys", &parts))
+    let mut parts = [const { Vec::new() }; 3];
+    for trace in traces {
+        for &shape in shapes {
+            let name = format!("{workload}_{}_flight{}", trace.name, shape.in_flight);
+            for compare in [compare::<u64>, compare::<String>] {
+                let row = compare(report, pace, &name, trace, shape);
+                parts.iter_mut().zip(row).for_each(|(bars, bar)| bars.push(bar));
+            }
+        }
+    }
+    let means = parts.map(|bars| Bar::mean(workload.clone(), &bars));
+    for (mean, lock) in means.iter().zip(Lock::OURS) {
+        mean.report(report, &cell_name(&workload, lock));
+    }
+    Some(means)
 }
 
 fn compare<K: BenchKey>(
@@ -139,7 +148,7 @@ fn compare<K: BenchKey>(
         }
     }
     let workload = format!("{name}_{}", K::NAME.to_lowercase());
-    against_best(report, &workload, String::new(), &locks, &nanos)
+    against_best(report, &workload, &locks, &nanos)
 }
 
 /// Replays the scripts on a new lock, one thread each, so that the time includes the lock's growth.
@@ -152,21 +161,4 @@ fn nanos_per_request<K: BenchKey>(lock: Lock, scripts: &[Script<K>]) -> f64 {
     });
     let requests: usize = scripts.iter().map(|script| script.requests.len()).sum();
     time.as_nanos() as f64 / requests as f64
-}
-
-/// Returns the geometric mean of the parts, each of which was compared with its own fastest peer.
-fn summarise(report: &mut Report, workload: &str, label: &str, parts: &[Row]) -> Row {
-    let mean = |value: &dyn Fn(&Row) -> f64| {
-        (parts.iter().map(|part| value(part).ln()).sum::<f64>() / parts.len() as f64).exp()
-    };
-    let reference = mean(&|part| part.peer_nanos);
-    let ratios = std::array::from_fn(|side| {
-        let ratio = mean(&|part| part.ratios[side].expect("every side was measured"));
-        let figure = Figure { ours: ratio * reference, reference, ratio };
-        report.times(&cell_name(workload, Lock::OURS[side]), figure);
-        Some(ratio)
-    });
-    let is_unanimous = parts.iter().all(|part| part.peer == parts[0].peer);
-    let peer = if is_unanimous { parts[0].peer } else { "varies" };
-    Row { label: label.into(), ratios, peer, peer_nanos: reference }
 }

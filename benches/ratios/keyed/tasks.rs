@@ -1,62 +1,157 @@
-//! Contention: 256 tokio tasks lock 64 keys, and yield while they hold one.
+//! Async keyed locks, and 256 tokio tasks that send requests through one.
 
 use std::sync::Arc;
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
 use dashmap::DashMap;
 use foldhash::fast::RandomState;
-use leasehold::Leases;
+use leasehold::{Ends, Holder, Leases};
+use lockable::LockPool;
 use tokio::runtime::{Builder, Runtime};
 use tokio::task::yield_now;
+use tokio::time::timeout;
 
-use super::locks::TERM;
-use crate::leases::key;
+use super::waits::{Backlog, Sample, now, spin};
 
-const TASKS: usize = 256;
-const STEPS: usize = 300;
-/// The number of acquisitions in one run.
-pub(crate) const OPERATIONS: u32 = (TASKS * STEPS) as u32;
+pub(super) const TASKS: usize = 256;
+/// The term, and the limit of every timeout.
+pub(super) const TERM: Duration = Duration::from_secs(30);
 
-pub(crate) fn runtime() -> Runtime {
-    Builder::new_multi_thread().worker_threads(2).build().expect("two threads can be started")
+/// What protects a request from a hang. All but `None` bound its wait.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(super) enum Guard {
+    None,
+    Timeout,
+    /// A peer has a second timeout for this and the next two, around the work.
+    Run,
+    RenewFor,
+    RenewUntil,
 }
 
-/// Times one run in which the tasks share a holder.
-pub(crate) fn with_leases(runtime: &Runtime) -> Duration {
-    let holder = Leases::<u64>::default().holder("all", TERM);
-    run(runtime, holder, |holder, task| async move {
-        for key in keys(task) {
-            let _lease = holder.acquire(key).await.expect("there is no timeout");
-            yield_now().await;
+/// What a task does while it holds its key.
+#[derive(Clone, Copy)]
+pub(super) enum Work {
+    Yield,
+    Spin(u32),
+}
+
+impl Work {
+    async fn run(self) {
+        match self {
+            Self::Yield => yield_now().await,
+            Self::Spin(nanos) => spin(nanos),
         }
-    })
-}
-
-/// Times one run with a `DashMap` of tokio mutexes.
-pub(crate) fn with_mutexes(runtime: &Runtime) -> Duration {
-    let map = Arc::new(DashMap::<u64, Arc<tokio::sync::Mutex<()>>, RandomState>::default());
-    run(runtime, map, |map, task| async move {
-        for key in keys(task) {
-            let mutex = map.entry(key).or_default().clone();
-            let _guard = mutex.lock_owned().await;
-            yield_now().await;
-        }
-    })
-}
-
-fn keys(task: usize) -> impl Iterator<Item = u64> {
-    (task * STEPS..(task + 1) * STEPS).map(|index| key(index) >> 58)
-}
-
-fn run<T: Clone, F>(runtime: &Runtime, locks: T, task: fn(T, usize) -> F) -> Duration
-where
-    F: Future<Output = ()> + Send + 'static,
-{
-    let start = Instant::now();
-    let tasks: Vec<_> =
-        (0..TASKS).map(|number| runtime.spawn(task(locks.clone(), number))).collect();
-    for task in tasks {
-        runtime.block_on(task).expect("tasks do not panic");
     }
-    start.elapsed()
+}
+
+pub(super) trait AsyncLock: Send + Sync + 'static {
+    /// Locks a key, works, and unlocks it. Returns the [time](now) of the grant.
+    fn request(&self, key: u64, guard: Guard, work: Work) -> impl Future<Output = u64> + Send;
+}
+
+/// One holder for all tasks.
+pub(super) struct Ours {
+    holder: Holder<u64>,
+    _ends: Option<Ends<u64>>,
+}
+
+impl Ours {
+    pub(super) fn new(reads_ends: bool) -> Self {
+        let leases = Leases::default();
+        let _ends = reads_ends.then(|| leases.ends_bounded(1024));
+        Self { holder: leases.holder("all", TERM), _ends }
+    }
+}
+
+impl AsyncLock for Ours {
+    async fn request(&self, key: u64, guard: Guard, work: Work) -> u64 {
+        let request = self.holder.acquire(key);
+        let request = if guard == Guard::None { request } else { request.timeout(TERM) };
+        let mut lease = request.await.expect("no request waits that long");
+        let granted = now();
+        match guard {
+            Guard::None | Guard::Timeout => work.run().await,
+            Guard::Run => lease.run(async move |_| work.run().await).await.expect("it is held"),
+            Guard::RenewFor => {
+                lease.renew_for(10 * TERM).expect("it is held");
+                work.run().await;
+            }
+            Guard::RenewUntil => lease.renew_until(work.run()).await.expect("it is held"),
+        }
+        granted
+    }
+}
+
+/// Does for a peer what a lease does by itself, except that a timeout cannot stop work that blocks its thread.
+async fn with_timeouts(lock: impl Future, guard: Guard, work: Work) -> u64 {
+    let _held = match guard {
+        Guard::None => lock.await,
+        _ => timeout(TERM, lock).await.expect("no request waits that long"),
+    };
+    let granted = now();
+    match guard {
+        Guard::None | Guard::Timeout => work.run().await,
+        _ => timeout(TERM, work.run()).await.expect("the work is short"),
+    }
+    granted
+}
+
+impl AsyncLock for LockPool<u64> {
+    fn request(&self, key: u64, guard: Guard, work: Work) -> impl Future<Output = u64> + Send {
+        with_timeouts(self.async_lock(key), guard, work)
+    }
+}
+
+/// A `DashMap` of tokio mutexes.
+pub(super) struct Mutexes {
+    map: DashMap<u64, Arc<tokio::sync::Mutex<()>>, RandomState>,
+    removes_idle: bool,
+}
+
+impl Mutexes {
+    pub(super) fn new(removes_idle: bool) -> Self {
+        Self { map: DashMap::default(), removes_idle }
+    }
+}
+
+impl AsyncLock for Mutexes {
+    async fn request(&self, key: u64, guard: Guard, work: Work) -> u64 {
+        let mutex = self.map.entry(key).or_default().clone();
+        let granted = with_timeouts(mutex.lock_owned(), guard, work).await;
+        if self.removes_idle {
+            self.map.remove_if(&key, |_, mutex| Arc::strong_count(mutex) == 1);
+        }
+        granted
+    }
+}
+
+pub(super) fn runtime(threads: usize) -> Runtime {
+    Builder::new_multi_thread().worker_threads(threads).enable_time().build().expect("threads")
+}
+
+/// Times the tasks while they work off a backlog.
+pub(super) fn run(
+    runtime: &Runtime,
+    backlog: Backlog,
+    lock: impl AsyncLock,
+    (guard, work): (Guard, Work),
+) -> Sample {
+    let shared = Arc::new((backlog, lock));
+    let spawn = |_| {
+        let shared = shared.clone();
+        runtime.spawn(async move {
+            let ((backlog, lock), mut waits) = (&*shared, Vec::new());
+            while let Some(batch) = backlog.take() {
+                for &key in batch {
+                    let asked = now();
+                    waits.push(lock.request(key, guard, work).await.saturating_sub(asked));
+                }
+            }
+            waits
+        })
+    };
+    Sample::of(|| {
+        let tasks: Vec<_> = (0..TASKS).map(spawn).collect();
+        tasks.into_iter().map(|task| runtime.block_on(task).expect("a measured task")).collect()
+    })
 }

@@ -1,0 +1,136 @@
+//! Requests that wait: all workers draw from the same keys, which are those of the traces, or 64, four or one.
+
+use std::sync::Arc;
+use std::thread;
+
+use lockable::LockPool;
+use tokio::runtime::Runtime;
+
+use super::chart::Bar;
+use super::locks::Lock;
+use super::replay::Trace;
+use super::tasks::{self, Guard, Mutexes, Ours, TASKS, Work};
+use super::waits::{Backlog, Runner, Sample, compare, now, spin};
+use crate::leases::key;
+use crate::measure::Pace;
+use crate::report::Report;
+
+/// The number of requests that a worker takes from the backlog at once.
+const BATCH: usize = 16;
+
+#[derive(Clone, Copy)]
+enum Workers {
+    /// So many threads, which work for so many nanoseconds with a key, and for as long between two.
+    Threads(usize, u32),
+    /// Tasks on two threads, and the name of what they do.
+    Tasks(&'static str, Guard, Work),
+}
+
+const THREADS: &[Workers] = &[
+    Workers::Threads(2, 200),
+    Workers::Threads(2, 2_000),
+    Workers::Threads(16, 200),
+    Workers::Threads(16, 2_000),
+];
+const ASYNC: &[Workers] = &[
+    Workers::Tasks("yield", Guard::None, Work::Yield),
+    Workers::Tasks("work200", Guard::None, Work::Spin(200)),
+    Workers::Tasks("timeout", Guard::Timeout, Work::Yield),
+];
+
+impl Workers {
+    fn name(self) -> String {
+        match self {
+            Self::Threads(count, nanos) => format!("{count}_work{nanos}"),
+            Self::Tasks(name, ..) => format!("{TASKS}_{name}"),
+        }
+    }
+
+    fn measure(self, name: &str, keys: &Arc<[u64]>, runtime: &Runtime, pace: Pace) -> Bar {
+        let backlog = || Backlog::new(keys, BATCH);
+        let mut bars = match self {
+            Self::Threads(count, nanos) => {
+                let locks = [Lock::SharedHolder, Lock::Lockmap, Lock::Lockable, Lock::LeakyDashmap];
+                let runs = locks.map(|lock| move || threads(lock, count, nanos, &backlog()));
+                let names = ["leases", "lockmap", "lockable", "dashmap"];
+                let sides: Vec<Runner<'_>> =
+                    names.into_iter().zip(&runs).map(|(name, run)| (name, run as _)).collect();
+                compare(name, &sides[..1], &sides[1..], pace)
+            }
+            Self::Tasks(_, guard, work) => {
+                let ours = || tasks::run(runtime, backlog(), Ours::new(false), (guard, work));
+                let dashmap = || tasks::run(runtime, backlog(), Mutexes::new(false), (guard, work));
+                let lockable = || tasks::run(runtime, backlog(), LockPool::new(), (guard, work));
+                compare(
+                    name,
+                    &[("leases", &ours)],
+                    &[("dashmap", &dashmap), ("lockable", &lockable)],
+                    pace,
+                )
+            }
+        };
+        bars.remove(0)
+    }
+}
+
+fn threads(lock: Lock, count: usize, nanos: u32, backlog: &Backlog) -> Sample {
+    let lock = lock.build::<u64>(count);
+    let work = |thread| {
+        let mut waits = Vec::new();
+        while let Some(batch) = backlog.take() {
+            for key in batch {
+                let asked = now();
+                lock.hold(thread, key, &mut || {
+                    waits.push(now().saturating_sub(asked));
+                    spin(nanos);
+                });
+                spin(nanos);
+            }
+        }
+        waits
+    };
+    Sample::of(|| {
+        thread::scope(|scope| {
+            let threads: Vec<_> =
+                (0..count).map(|thread| scope.spawn(move || work(thread))).collect();
+            threads.into_iter().map(|thread| thread.join().expect("a measured thread")).collect()
+        })
+    })
+}
+
+/// Returns the geometric mean and the worst case, for tasks and for threads.
+pub(crate) fn contended(report: &mut Report, pace: Pace, traces: &[Trace]) -> Vec<Bar> {
+    let among = |count| (0..pace.contended).map(|index| (key(index) >> 33) % count).collect();
+    let key_sets: [(_, Arc<[u64]>); 4] = [
+        ("trace", Trace::sample(traces, pace.contended)),
+        ("keys64", among(64)),
+        ("keys4", among(4)),
+        ("key1", among(1)),
+    ];
+    let (runtime, mut bars) = (tasks::runtime(2), Vec::new());
+    for (kind, title, all) in [("tasks", "Tasks", ASYNC), ("threads", "Threads", THREADS)] {
+        let [mean, worst] = ["mean", "worst"].map(|it| format!("contended_{kind}_{it}/best"));
+        let mut parts = Vec::new();
+        for ((set, keys), workers) in
+            key_sets.iter().flat_map(|set| all.iter().map(move |it| (set, it)))
+        {
+            let label = format!("{set}_{kind}{}", workers.name());
+            let cell = format!("contended_{label}/best");
+            if [&cell, &mean, &worst].iter().any(|cell| report.wants(cell)) {
+                let bar = workers.measure(&format!("contended_{label}"), keys, &runtime, pace);
+                bar.report(report, &cell);
+                parts.push(bar);
+            }
+        }
+        let count = key_sets.len() * all.len();
+        if parts.len() == count {
+            let bar = Bar::mean(format!("{title}, mean of {count} workloads"), &parts);
+            bar.report(report, &mean);
+            bars.push(bar);
+            parts.sort_by(|a, b| b.figure.ratio.total_cmp(&a.figure.ratio));
+            parts[0].report(report, &worst);
+            bars.push(Bar { label: format!("{title}, the worst of them"), ..parts.remove(0) });
+        }
+    }
+    bars
+}
