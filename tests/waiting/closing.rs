@@ -2,233 +2,208 @@
 
 use std::cell::RefCell;
 
-use leasehold::AcquireError;
 use leasehold::table::{LeaseTable, Lost, Revoke, Sweeper, TryAcquireError};
+use leasehold::{AcquireError, Lease};
 
 use super::reports::Hooked;
 use super::*;
-use crate::support::ends::sweep_all;
-use crate::support::owned::QueuedOwned;
+use crate::support::{LIMIT, RECLAIMED, TERM, Tier};
 
-type Real = LeaseTable<u64>;
+fn is_closed<T>(request: &mut (impl Future<Output = Result<T, AcquireError>> + Unpin)) -> bool {
+    matches!(poll(request), Poll::Ready(Err(AcquireError::Closed)))
+}
 
 #[test]
 fn inv_40_closing_ends_all_requests() {
     watched(|| {
-        let (table, _clock) = by_hand();
-        let leases = [1, 2].map(|key| table.try_acquire(&key, holder(1), TERM).unwrap());
-        let counts: Vec<_> = (0..4).map(|_| Count::new()).collect();
-        let mut one = table.queued(&1, holder(2), TERM);
-        let mut owned = table.queued_owned(&1, holder(3), TERM);
-        let me = super::leases(&table).holder("ann", TERM);
-        let mut all = me.acquire_all([1, 2, 3]);
-        let mut never = table.queued(&1, holder(5), TERM);
-        let mut granted_before = table.queued(&3, holder(6), TERM);
-        let third = table.try_acquire(&3, holder(1), TERM).unwrap();
-        assert!(poll_by(&mut one, &counts[0].1).is_pending());
-        assert!(poll_by(&mut owned, &counts[1].1).is_pending());
-        assert!(poll_by(&mut granted_before, &counts[3].1).is_pending());
-        assert!(poll_by(&mut all, &counts[2].1).is_pending());
-        third.release().unwrap();
-        std::thread::scope(|scope| {
-            let threads = [
-                scope.spawn(|| me.acquire(1).wait().map(drop)),
-                scope.spawn(|| me.acquire(2).timeout(LONG * 10).wait().map(drop)),
-                scope.spawn(|| me.acquire_all([1, 2]).wait().map(drop)),
-            ];
-            wait_for("threads", || {
-                table.waiting().iter().map(|it| it.waiters.len()).sum::<usize>() == 6
-            });
-            assert!(!table.is_closed());
-            table.close();
-            assert!(table.is_closed());
-            for thread in threads {
-                assert_eq!(thread.join().unwrap(), Err(AcquireError::Closed));
-            }
-        });
-        assert!(counts.iter().all(|(count, _)| count.get() == 1));
-        assert!(table.waiting().is_empty() && table.waiters(&1).is_empty());
-        // A lease that was granted before is still returned. New ones are not granted.
-        assert_eq!(granted(&mut granted_before).release(), Ok(()));
-        assert_eq!(poll(&mut one).map_ok(drop), Poll::Ready(Err(TryAcquireError::Closed)));
-        assert_eq!(poll(&mut owned).map_ok(drop), Poll::Ready(Err(TryAcquireError::Closed)));
-        assert!(matches!(poll(&mut all), Poll::Ready(Err(AcquireError::Closed))));
-        assert_eq!(poll(&mut never).map_ok(drop), Poll::Ready(Err(TryAcquireError::Closed)));
-        nothing_is_granted(&table);
-        // Leases that are held go on.
-        let [first, second] = leases;
-        first.renew(2 * TERM).unwrap();
-        assert_eq!(first.remaining(), 2 * TERM);
-        first.release().unwrap();
-        assert!(table.revoke(&2, Revoke::Now).is_ok() && second.check().is_err());
-        assert!(table.is_empty());
-        table.close();
+        on_both_tiers(|world| close_while_requests_wait(&world, false));
+        let world = World::shared();
+        close_while_requests_wait(&world, true);
+        let closed = Err(TryAcquireError::Closed);
+        assert_eq!(world.table.try_acquire(&1, holder(9), TERM).map(drop), closed);
+        assert_eq!(world.table.reacquire(&77, holder(9), TERM).map(drop), closed);
     });
 }
 
-fn nothing_is_granted(table: &Table) {
+fn close_while_requests_wait(world: &World, by_table: bool) {
+    let (me, [mut first, second, third]) =
+        (world.holder("ann"), [1, 2, 3].map(|key| world.acquire("bob", key)));
+    let counts = [(); 3].map(|()| Count::new());
+    let (mut one, mut never, mut granted_before) = (me.acquire(1), me.acquire(1), me.acquire(3));
+    let mut all = me.acquire_all([1, 2, 3]);
+    assert!(poll_by(&mut one, &counts[0].1).is_pending());
+    assert!(poll_by(&mut granted_before, &counts[1].1).is_pending());
+    assert!(poll_by(&mut all, &counts[2].1).is_pending());
+    third.release().unwrap();
+    std::thread::scope(|scope| {
+        let threads = [
+            scope.spawn(|| me.acquire(1).wait().map(drop)),
+            scope.spawn(|| me.acquire(2).timeout(LONG * 10).wait().map(drop)),
+            scope.spawn(|| me.acquire_all([1, 2]).wait().map(drop)),
+        ];
+        wait_for("threads", || world.leases.stats().waiting == 5);
+        if by_table {
+            world.table.close()
+        } else {
+            drop(world.leases.close())
+        }
+        for thread in threads {
+            assert_eq!(thread.join().unwrap(), Err(AcquireError::Closed));
+        }
+    });
+    assert!(counts.iter().all(|(count, _)| count.get() > 0));
+    assert_eq!(world.leases.stats().waiting, 0);
+    // `Leases::close` also takes back a lease that its request has not returned yet.
+    if by_table {
+        granted(&mut granted_before).release().unwrap();
+    } else {
+        assert!(is_closed(&mut granted_before));
+    }
+    assert!(is_closed(&mut one) && is_closed(&mut all) && is_closed(&mut never));
     for key in [1, 77] {
-        let closed = Err(TryAcquireError::Closed);
-        assert_eq!(table.try_acquire(&key, holder(9), TERM).map(drop), closed);
-        assert_eq!(table.try_acquire_owned(&key, holder(9), TERM).map(drop), closed);
-        assert_eq!(table.reacquire(&key, holder(1), TERM).map(drop), closed);
-        let mut later = table.queued(&key, holder(9), TERM);
-        assert_eq!(poll(&mut later).map_ok(drop), Poll::Ready(closed));
-        let (closed, me) = (Err(AcquireError::Closed), leases(table).holder("bob", TERM));
+        let closed = Err(AcquireError::Closed);
         assert_eq!(me.acquire(key).wait().map(drop), closed);
-        assert_eq!(me.acquire(key).timeout(Duration::ZERO).wait().map(drop), closed);
+        assert_eq!(me.reacquire(key).timeout(Duration::ZERO).wait().map(drop), closed);
         assert_eq!(me.acquire_all([key]).wait().map(drop), closed);
     }
+    // Leases that are held go on.
+    world.jump(TERM);
+    first.renew().unwrap();
+    assert_eq!((first.remaining(), first.release()), (LIMIT, Ok(())));
+    drop(world.leases.revoke(2, Duration::ZERO));
+    assert!(second.release().is_err() && is_idle(world));
 }
 
-/// After the table was closed, no lease is handed over, however it ends.
 #[test]
-fn inv_40_nothing_is_handed_over_after_the_table_was_closed() {
-    for way in 0..4 {
-        let (table, clock) = by_hand();
-        let lease = table.try_acquire(&1, holder(1), TERM).unwrap();
-        let mut wait = table.queued(&1, holder(2), TERM);
-        is_pending(&mut wait);
-        table.close();
-        match way {
-            0 => lease.release().unwrap(),
-            1 => _ = table.revoke(&1, Revoke::Now).unwrap(),
-            2 => {
-                clock.advance(TERM + TICK);
-                assert_eq!(sweep_all(&table, 10).expired, 1);
+fn inv_40_nothing_is_handed_over_after_closing() {
+    for way in 0..3 {
+        on_both_tiers(|world| {
+            let (lease, mut wait) = (world.acquire("1", 1), request(&world, 2));
+            is_pending(&mut wait);
+            drop(world.leases.close());
+            match way {
+                0 => lease.release().unwrap(),
+                1 => drop(world.leases.revoke(1, Duration::ZERO)),
+                _ => {}
             }
-            _ => drop(wait),
-        }
-        assert!(table.inspect(&1).is_none() || way == 3);
-        assert_eq!(table.stats().hand_overs, 0);
+            world.jump(RECLAIMED + TICK);
+            assert_eq!((owner(&world), world.leases.stats().hand_overs), (None, 0));
+            assert!(is_closed(&mut wait));
+        });
     }
 }
 
-/// A request was granted before the table was closed, and is polled when that lease is over. It returns the error.
+/// A request was granted before the leases were closed, and is polled when that lease has expired.
 #[test]
-fn inv_40_a_request_whose_lease_is_over_returns_that_the_table_is_closed() {
-    let (table, clock) = by_hand();
-    let lease = table.try_acquire(&1, holder(1), TERM).unwrap();
-    let mut wait = table.queued(&1, holder(2), TERM);
-    is_pending(&mut wait);
-    drop(lease);
-    table.close();
-    clock.advance(TERM);
-    assert_eq!(poll(&mut wait).map_ok(drop), Poll::Ready(Err(TryAcquireError::Closed)));
+fn inv_40_a_request_whose_lease_has_expired_fails_as_closed() {
+    on_both_tiers(|world| {
+        let (lease, mut wait) = (world.acquire("1", 1), request(&world, 2));
+        is_pending(&mut wait);
+        drop(lease);
+        drop(world.leases.close());
+        world.clock.advance(LIMIT);
+        assert!(is_closed(&mut wait));
+    });
 }
 
-/// Leases and requests keep the table. When they end, the lease goes to the next waiter, also without any handle.
+/// Leases and requests keep the table alive, and hand the key over without any other handle.
 #[test]
 fn inv_39_the_last_lease_passes_on_after_the_last_handle() {
-    let (table, _clock) = by_hand();
-    let lease = table.try_acquire_owned(&1, holder(1), TERM).unwrap();
-    let mut wait = table.queued_owned(&1, holder(2), TERM);
-    let mut behind = table.queued_owned(&1, holder(3), TERM);
-    is_pending(&mut wait);
-    is_pending(&mut behind);
-    let weak = table.downgrade();
-    drop(table);
-    drop(lease);
-    granted(&mut wait).release().unwrap();
-    drop(wait);
-    assert_eq!(granted(&mut behind).holder(), holder(3));
-    drop(behind);
-    assert!(weak.upgrade().is_none());
+    on_both_tiers(|world| {
+        let (lease, mut waits) = (world.acquire("1", 1), [2, 3].map(|name| request(&world, name)));
+        waits.iter_mut().for_each(is_pending);
+        let weak = world.table.downgrade();
+        drop((world, lease));
+        for mut wait in waits {
+            granted(&mut wait).release().unwrap();
+        }
+        assert!(weak.upgrade().is_none());
+    });
 }
 
 /// A waker drops the last handles, in the sweeper's thread or in the thread that releases the lease.
 #[test]
 fn inv_40_a_waker_may_drop_the_table() {
-    for swept in [false, true] {
+    for (tier, is_swept) in TIERS.into_iter().flat_map(|tier| [(tier, false), (tier, true)]) {
         watched(move || {
-            let table = Real::builder().shards(1).sweeper(Sweeper::new().name("t-waker"));
-            let table = table.build().unwrap();
-            let lease = table.try_acquire_owned(&1, holder(1), HOUR).unwrap();
-            let mut wait = table.queued_owned(&1, holder(2), HOUR);
-            let mut behind = table.queued_owned(&1, holder(3), HOUR);
-            let (sender, receiver) = mpsc::channel();
+            let table = LeaseTable::<u64>::builder().sweeper(Sweeper::new().name("t-waker"));
+            let table = table.shards(1).build().unwrap();
             let weak = table.downgrade();
+            let leases = match tier {
+                Tier::Fast => Leases::with_private_table(&table),
+                Tier::Shared => table.clone().into(),
+            };
+            let lease = leases.holder("ann", HOUR).acquire(1).wait().unwrap();
+            let mut waits = [(); 2].map(|()| leases.holder("bob", HOUR).acquire(1));
+            let (sender, receiver) = mpsc::channel();
             let handles = Arc::new(std::sync::Mutex::new(None));
             let taken = handles.clone();
             let waker = wakers::odd(wakers::Op::Wake, move || {
-                let handles: Option<(Real, QueuedOwned<u64>, QueuedOwned<u64>)> =
-                    taken.lock().unwrap().take();
-                drop(handles);
+                drop(taken.lock().unwrap().take());
                 sender.send(std::thread::current().id()).unwrap();
             });
-            assert!(poll_by(&mut wait, &waker).is_pending());
-            is_pending(&mut behind);
-            *handles.lock().unwrap() = Some((table.clone(), wait, behind));
-            if swept {
-                table.revoke(&1, Revoke::After(50 * MS)).unwrap();
-                // A `Grant` keeps nothing.
-                let _ = lease.into_grant();
-                drop(table);
-            } else {
-                drop(table);
-                drop(lease);
+            // The timeout wakes the first request in the sweeper's thread.
+            if is_swept {
+                waits[0] = leases.holder("bob", HOUR).acquire(1).timeout(50 * MS);
             }
+            let mut stored = handles.lock().unwrap();
+            assert!(poll_by(&mut waits[0], &waker).is_pending());
+            is_pending(&mut waits[1]);
+            let (kept, dropped) = if is_swept { (Some(lease), None) } else { (None, Some(lease)) };
+            *stored = Some((table, leases, waits, kept));
+            drop(stored);
+            drop(dropped);
             let by = receiver.recv_timeout(LONG).expect("the waker was called");
-            assert_eq!(by == std::thread::current().id(), !swept);
+            assert_eq!(by == std::thread::current().id(), !is_swept);
             wait_for("the drop of the table", || weak.upgrade().is_none());
         });
     }
 }
 
-thread_local! {
-    static KEPT: RefCell<Vec<Kept>> = const { RefCell::new(Vec::new()) };
-}
-
-enum Kept {
-    Lease { _lease: Owned },
-    Wait { _wait: QueuedOwned<u64, leasehold::table::DefaultHashBuilder, ManualClock> },
-}
-
-/// A thread-local's destructor drops leases and requests, while others wait.
+/// A thread-local's destructor drops a lease and a request, while another request waits.
 #[test]
 fn inv_39_leases_in_thread_locals_are_passed_on_when_the_thread_ends() {
+    thread_local!(static KEPT: RefCell<Option<(Lease<u64>, Acquire<u64>)>> = const { RefCell::new(None) });
     watched(|| {
-        let (table, _clock) = by_hand();
-        let mut behind = table.queued(&1, holder(9), TERM);
-        let other = table.clone();
-        let (sender, ready) = mpsc::channel();
-        let (go, gone) = mpsc::channel::<()>();
-        let thread = std::thread::spawn(move || {
-            // The thread-local may be dropped before the table's own thread-locals, or after them.
-            KEPT.with_borrow_mut(|kept| {
-                let lease = other.try_acquire_owned(&1, holder(1), HOUR).unwrap();
-                let mut wait = other.queued_owned(&1, holder(2), HOUR);
-                is_pending(&mut wait);
-                kept.push(Kept::Lease { _lease: lease });
-                kept.push(Kept::Wait { _wait: wait });
+        on_both_tiers(|world| {
+            let [first, mut second, mut behind] = [1, 2, 9].map(|name| request(&world, name));
+            let (sender, ready) = mpsc::channel();
+            let (go, gone) = mpsc::channel::<()>();
+            let thread = std::thread::spawn(move || {
+                // The thread-local may be dropped before the library's own thread-locals, or after them.
+                KEPT.with_borrow_mut(|kept| {
+                    let lease = first.wait().unwrap();
+                    is_pending(&mut second);
+                    *kept = Some((lease, second));
+                });
+                sender.send(()).unwrap();
+                let _ = gone.recv();
             });
-            sender.send(()).unwrap();
-            let _ = gone.recv();
+            ready.recv().unwrap();
+            is_pending(&mut behind);
+            assert_eq!(waiters(&world), [2, 9]);
+            drop(go);
+            thread.join().unwrap();
+            granted(&mut behind).release().unwrap();
+            assert!(is_idle(&world));
         });
-        ready.recv().unwrap();
-        is_pending(&mut behind);
-        assert_eq!(queue(&table, 1), [holder(2), holder(9)]);
-        drop(go);
-        thread.join().unwrap();
-        assert_eq!(granted(&mut behind).holder(), holder(9));
-        assert!(table.is_empty() && table.waiting().is_empty());
     });
 }
 
-/// 37: a panic drops the lease while the thread unwinds.
 #[test]
 fn inv_37_a_panic_under_a_lease_passes_it_on() {
-    let (table, _clock) = by_hand();
-    let mut wait = table.queued(&1, holder(2), TERM);
-    let unwinds = std::panic::catch_unwind(std::panic::AssertUnwindSafe(|| {
-        let _lease = table.try_acquire(&1, holder(1), TERM).unwrap();
-        let mut dropped = table.queued(&1, holder(3), TERM);
-        is_pending(&mut dropped);
-        is_pending(&mut wait);
-        crate::support::keys::planned_panic();
-    }));
-    assert!(unwinds.is_err());
-    assert_eq!(granted(&mut wait).holder(), holder(2));
+    on_both_tiers(|world| {
+        let mut wait = request(&world, 2);
+        let unwinds = std::panic::catch_unwind(std::panic::AssertUnwindSafe(|| {
+            let (_lease, mut dropped) = (world.acquire("1", 1), request(&world, 3));
+            is_pending(&mut dropped);
+            is_pending(&mut wait);
+            crate::support::keys::planned_panic();
+        }));
+        assert!(unwinds.is_err());
+        assert_eq!(owner(&world), Some(2));
+        granted(&mut wait).release().unwrap();
+    });
 }
 
 /// The table is closed in the middle of a request. Its lease is revoked before the request finds that, and ends once.

@@ -2,7 +2,6 @@
 //! move between threads.
 
 use async_executor::Executor;
-use leasehold::table::{HolderId, LeaseTable};
 use tokio::runtime;
 
 use super::*;
@@ -11,24 +10,28 @@ const TASKS: u64 = 8;
 const ROUNDS: u64 = 100;
 
 /// Works under the lease, excludes other tasks, and counts how often.
-async fn work(table: LeaseTable<u64>, inside: Arc<AtomicU64>, total: Arc<AtomicU64>, n: u64) {
+async fn work(leases: Leases<u64>, inside: Arc<AtomicU64>, total: Arc<AtomicU64>, n: u64) {
+    let me = leases.holder("ann", HOUR);
     for round in 0..ROUNDS {
-        let id = HolderId::mint();
         if (round + n) % 3 == 0 {
-            let me = Leases::from(table.clone()).holder("ann", HOUR);
             let leases = me.acquire_all([2, 1, 3]).await.unwrap();
             assert_eq!(leases.len(), 3);
             visit(&inside, &total).await;
         } else if (round + n) % 3 == 1 {
-            let lease = table.queued_owned(&1, id, HOUR).await.unwrap();
-            visit(&inside, &total).await;
-            lease.release().unwrap();
+            let mut lease = me.acquire(1).timeout(HOUR).await.unwrap();
+            lease.renew_until(visit(&inside, &total)).await.unwrap();
         } else {
-            let lease = table.queued(&1, id, HOUR).await.unwrap();
+            let lease = me.acquire(1).await.unwrap();
             visit(&inside, &total).await;
             lease.release().unwrap();
         }
     }
+}
+
+/// Returns leases on the system's clock: with the fast path, and on a shared table.
+fn both_tiers() -> [Leases<u64>; 2] {
+    let table = LeaseTable::new();
+    [Leases::default(), table.clone().into()]
 }
 
 async fn visit(inside: &AtomicU64, total: &AtomicU64) {
@@ -54,30 +57,29 @@ impl Future for Yield {
 }
 
 /// Runs the tasks with an executor, and checks what they did.
-fn runs(run: impl FnOnce(Vec<Pin<Box<dyn Future<Output = ()> + Send>>>) + Send + 'static) {
-    watched(move || {
-        let table: LeaseTable<u64> = LeaseTable::new();
-        let (inside, total) = (Arc::new(AtomicU64::new(0)), Arc::new(AtomicU64::new(0)));
-        let task = |n| {
-            let work = work(table.clone(), inside.clone(), total.clone(), n);
-            Box::pin(work) as Pin<Box<dyn Future<Output = ()> + Send>>
-        };
-        let tasks = (0..TASKS).map(task).collect();
-        // Held until all tasks wait. How often they meet after that depends on the executor.
-        let first = table.try_acquire_owned(&1, HolderId::mint(), HOUR).unwrap();
-        std::thread::scope(|scope| {
-            let table = &table;
-            scope.spawn(move || {
-                let waiting = || table.waiting().iter().map(|it| it.waiters.len() as u64).sum();
-                wait_for("all of them", || TASKS == waiting());
-                first.release().unwrap();
+fn runs(run: fn(Vec<Pin<Box<dyn Future<Output = ()> + Send>>>)) {
+    for leases in both_tiers() {
+        watched(move || {
+            let (inside, total) = (Arc::new(AtomicU64::new(0)), Arc::new(AtomicU64::new(0)));
+            let task = |n| {
+                let work = work(leases.clone(), inside.clone(), total.clone(), n);
+                Box::pin(work) as Pin<Box<dyn Future<Output = ()> + Send>>
+            };
+            let tasks = (0..TASKS).map(task).collect();
+            // Held until all tasks wait. How often they meet after that depends on the executor.
+            let first = leases.holder("bob", HOUR).acquire(1).wait().unwrap();
+            std::thread::scope(|scope| {
+                scope.spawn(|| {
+                    wait_for("all of them", || leases.stats().waiting == TASKS);
+                    first.release().unwrap();
+                });
+                run(tasks);
             });
-            run(tasks);
+            assert_eq!(total.load(SeqCst), TASKS * ROUNDS);
+            let stats = leases.stats();
+            assert!((stats.held, stats.waiting) == (0, 0) && stats.waits >= TASKS, "{stats:?}");
         });
-        assert_eq!(total.load(SeqCst), TASKS * ROUNDS);
-        assert!(table.is_empty() && table.waiting().is_empty());
-        assert!(table.stats().waits >= TASKS);
-    });
+    }
 }
 
 #[test]
@@ -146,16 +148,16 @@ fn each_on_a_thread_of_its_own() {
 #[test]
 fn inv_30_a_time_out_of_the_runtime_drops_the_future() {
     watched(|| {
-        let table: LeaseTable<u64> = LeaseTable::new();
         let runtime = runtime::Builder::new_current_thread().enable_time().build().unwrap();
-        runtime.block_on(async {
-            let lease = table.queued(&1, holder(1), HOUR).await.unwrap();
-            let wait = table.queued(&1, holder(2), HOUR);
-            assert!(tokio::time::timeout(MS, wait).await.is_err());
-            let wait = Leases::from(table.clone()).holder("ann", HOUR).acquire_all([2, 1, 3]);
-            assert!(tokio::time::timeout(MS, wait).await.is_err());
-            assert!(table.waiting().is_empty() && table.len() == 1);
-            assert_eq!(lease.check(), Ok(lease.token()));
-        });
+        for leases in both_tiers() {
+            runtime.block_on(async {
+                let me = leases.holder("ann", HOUR);
+                let lease = me.acquire(2).await.unwrap();
+                assert!(tokio::time::timeout(MS, me.acquire(2)).await.is_err());
+                assert!(tokio::time::timeout(MS, me.acquire_all([2, 1, 3])).await.is_err());
+                assert_eq!((leases.stats().held, leases.stats().waiting), (1, 0));
+                assert_eq!(lease.check(), Ok(lease.token()));
+            });
+        }
     });
 }

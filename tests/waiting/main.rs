@@ -31,6 +31,7 @@ mod reports;
 mod simulation;
 mod wakers;
 
+use std::fmt::Display;
 use std::future::Future;
 use std::pin::Pin;
 use std::sync::atomic::{AtomicU64, Ordering::SeqCst};
@@ -39,11 +40,11 @@ use std::task::{Context, Poll, Wake, Waker};
 use std::time::{Duration, Instant};
 
 use crate::support::table::*;
-use leasehold::Leases;
+use crate::support::{TIERS, World};
 use leasehold::clock::ManualClock;
-use leasehold::table::{HolderId, LeaseGuard, LeaseTable, TryAcquireError};
+use leasehold::table::{HolderId, LeaseGuard, LeaseTable};
+use leasehold::{Acquire, Leases};
 
-type Guard<'t, K = u64> = LeaseGuard<'t, K, leasehold::table::DefaultHashBuilder, ManualClock>;
 type Owned<K = u64> = OwnedLease<K, leasehold::table::DefaultHashBuilder, ManualClock>;
 
 /// The longest time to wait for a thread. If it is over, the test fails instead of hanging.
@@ -59,6 +60,34 @@ fn by_hand<K: leasehold::Key>() -> (Table<K>, ManualClock) {
 /// Returns the same leases as users see them.
 fn leases<K: leasehold::Key>(table: &Table<K>) -> Leases<K> {
     Leases::from(table.clone())
+}
+
+/// Runs a test on the fast path and on a shared table.
+fn on_both_tiers(test: impl Fn(World)) {
+    for tier in TIERS {
+        eprintln!("on {tier:?}");
+        test(World::of(tier));
+    }
+}
+
+/// Returns a request for key 1, from a new holder whose name is that number.
+fn request(world: &World, name: usize) -> Acquire<u64> {
+    world.holder(&name.to_string()).acquire(1)
+}
+
+/// Returns the number of the holder of key 1.
+fn owner(world: &World) -> Option<usize> {
+    world.leases.owner(1).wait().unwrap().map(|name| name.parse().unwrap())
+}
+
+/// Returns the numbers of the holders that wait behind the only lease, in order. Its request must have returned it.
+fn waiters(world: &World) -> Vec<usize> {
+    world.leases.holdings()[0].waiting.iter().map(|name| name.parse().unwrap()).collect()
+}
+
+fn is_idle(world: &World) -> bool {
+    let stats = world.leases.stats();
+    world.is_empty() && (stats.held, stats.waiting) == (0, 0)
 }
 
 /// Waits in this thread until the lease is granted.
@@ -86,7 +115,7 @@ fn is_pending<F: Future + Unpin>(future: &mut F) {
 }
 
 #[track_caller]
-fn granted<T, F: Future<Output = Result<T, TryAcquireError>> + Unpin>(future: &mut F) -> T {
+fn granted<T, E: Display>(future: &mut (impl Future<Output = Result<T, E>> + Unpin)) -> T {
     match poll(future) {
         Poll::Ready(Ok(lease)) => lease,
         Poll::Ready(Err(error)) => panic!("{error}"),
@@ -118,10 +147,6 @@ impl Count {
 /// Returns the holders that wait, in their order.
 fn queue(table: &Table, key: u64) -> Vec<HolderId> {
     table.waiters(&key).into_iter().map(|waiter| waiter.holder).collect()
-}
-
-fn holder_of(table: &Table, key: u64) -> Option<HolderId> {
-    table.inspect(&key).and_then(|info| info.holder)
 }
 
 /// Waits until `is_so` returns true.
