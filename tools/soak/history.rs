@@ -8,17 +8,16 @@ use std::task::{Context, Poll, Waker};
 use std::time::Duration;
 
 use fastrand::Rng;
-use leasehold::Token;
 use leasehold::clock::{Clock, ManualClock};
 use leasehold::table::{
-    DefaultHashBuilder, HolderId, LeaseGuard, Queued, RenewError, Revoke, TryAcquireError,
+    DefaultHashBuilder, HolderId, LeaseGuard, RenewError, Revoke, TryAcquireError,
 };
 use leasehold::testing::history::{Call, Checker, Event, Log, Outcome, Summary, Violation};
+use leasehold::{Acquire, AcquireError, Lease, Leases, Token};
 
 use crate::plan::{Plan, Table};
 
 type Guard<'t> = LeaseGuard<'t, u64, DefaultHashBuilder, ManualClock>;
-type Request<'t> = Queued<'t, u64, DefaultHashBuilder, ManualClock>;
 type Answer<'t> = Result<Guard<'t>, TryAcquireError>;
 
 /// The grants that were waited for: resource, token, and a tick not later than that from which the term counts.
@@ -28,21 +27,26 @@ type Answer<'t> = Result<Guard<'t>, TryAcquireError>;
 pub(crate) type Since = Mutex<HashMap<(u64, Token), u64>>;
 
 /// A request that waits, and is polled now and then.
-struct Waiting<'t> {
+struct Waiting {
     key: u64,
-    ticks: u64,
+    /// An eighth of the holder's term. The table grants ten of these, and the holder counts on nine.
+    eighth: u64,
+    /// Stands for the holder in the history.
+    id: HolderId,
     call: Call,
-    request: Request<'t>,
+    request: Acquire<u64>,
 }
 
 pub(crate) struct Worker<'t> {
     table: &'t Table,
+    /// Shares the table, and makes the requests that wait.
+    queue: &'t Leases<u64>,
     plan: &'t Plan,
     since: &'t Since,
     random: Rng,
     log: Log,
     leases: Vec<(u64, Guard<'t>)>,
-    waiting: Vec<Waiting<'t>>,
+    waiting: Vec<Waiting>,
     /// The last lease that each holder was granted.
     newest: HashMap<HolderId, Token>,
     /// The next key that no other thread uses.
@@ -51,7 +55,7 @@ pub(crate) struct Worker<'t> {
 
 impl<'t> Worker<'t> {
     pub(crate) fn new(
-        (table, plan, since): (&'t Table, &'t Plan, &'t Since),
+        (table, queue, plan, since): (&'t Table, &'t Leases<u64>, &'t Plan, &'t Since),
         random: Rng,
         log: Log,
         number: u64,
@@ -59,6 +63,7 @@ impl<'t> Worker<'t> {
         let (leases, waiting, newest) = (Vec::new(), Vec::new(), HashMap::new());
         Self {
             table,
+            queue,
             plan,
             since,
             random,
@@ -85,7 +90,10 @@ impl<'t> Worker<'t> {
         match self.random.u64(..64) {
             0..=15 => self.acquire(),
             16..=17 => self.wait(),
-            18..=21 => self.begin_to_wait(),
+            18..=21 => {
+                let waiting = self.request();
+                self.waiting.push(waiting);
+            }
             22..=29 => self.poll(),
             30 => drop((!self.waiting.is_empty()).then(|| self.waiting.remove(0))),
             31..=36 => self.check(),
@@ -127,15 +135,23 @@ impl<'t> Worker<'t> {
         }
     }
 
-    /// Does the same for a request that has waited.
-    fn waited(&mut self, (key, ticks): (u64, u64), call: Call, answer: Answer<'t>) {
-        if let Ok(lease) = &answer {
-            let now = self.table.clock().now();
-            let left = lease.remaining().as_micros() as u64;
-            let since = if left > 0 { (now + left).saturating_sub(ticks) } else { 0 };
-            self.since.lock().unwrap().insert((key, lease.token()), since);
-        }
-        self.answered((key, ticks), call, answer);
+    /// Writes down the grant to a request that has waited, and drops the lease.
+    fn waited(&mut self, waiting: Waiting, answer: Result<Lease<u64>, AcquireError>) {
+        let lease = match answer {
+            Ok(lease) => lease,
+            // The table is full, or closed.
+            Err(AcquireError::Failed(_) | AcquireError::Closed) => return,
+            Err(other) => panic!("{other}"),
+        };
+        let (Waiting { key, eighth, id, call, .. }, token) = (waiting, lease.token());
+        let now = self.table.clock().now();
+        let left = lease.remaining().as_micros() as u64;
+        let since = if left > 0 { (now + left).saturating_sub(9 * eighth) } else { 0 };
+        self.since.lock().unwrap().insert((key, token), since);
+        self.log.end(call, Outcome::Granted { token, term_ticks: 10 * eighth });
+        let call = self.log.begin(key, id);
+        drop(lease);
+        self.log.end(call, Outcome::Dropped { token });
     }
 
     fn acquire(&mut self) {
@@ -146,29 +162,23 @@ impl<'t> Worker<'t> {
         self.answered((key, ticks), call, answer);
     }
 
-    /// Waits like a thread.
-    fn wait(&mut self) {
+    fn request(&mut self) -> Waiting {
         let (key, ticks) = self.draw();
-        let me = HolderId::mint();
-        let call = self.log.begin(key, me);
-        let answer = pollster::block_on(self.table.queued(&key, me, Duration::from_micros(ticks)));
-        self.waited((key, ticks), call, answer);
+        let (eighth, id) = (ticks.div_ceil(8), HolderId::mint());
+        let request = self.queue.holder("waiter", Duration::from_micros(8 * eighth)).acquire(key);
+        Waiting { key, eighth, id, call: self.log.begin(key, id), request }
     }
 
-    fn begin_to_wait(&mut self) {
-        let (key, ticks) = self.draw();
-        let me = HolderId::mint();
-        let call = self.log.begin(key, me);
-        let request = self.table.queued(&key, me, Duration::from_micros(ticks));
-        self.waiting.push(Waiting { key, ticks, call, request });
+    fn wait(&mut self) {
+        let mut waiting = self.request();
+        let answer = pollster::block_on(&mut waiting.request);
+        self.waited(waiting, answer);
     }
 
     fn poll(&mut self) {
         let Some(mut waiting) = self.waiting.pop() else { return };
         match Pin::new(&mut waiting.request).poll(&mut Context::from_waker(Waker::noop())) {
-            Poll::Ready(answer) => {
-                self.waited((waiting.key, waiting.ticks), waiting.call, answer);
-            }
+            Poll::Ready(answer) => self.waited(waiting, answer),
             Poll::Pending => self.waiting.insert(0, waiting),
         }
     }

@@ -24,6 +24,8 @@ const SWEEPS_MAX: Duration = Duration::from_secs(20);
 pub(crate) struct Totals {
     stats: Stats,
     recorded: u64,
+    short_hand_overs: u64,
+    short_hangs: u64,
 }
 
 impl Totals {
@@ -36,6 +38,12 @@ impl Totals {
         total.revocations += more.revocations;
         total.evictions += more.evictions;
         self.recorded += life.recorded;
+        self.short_hand_overs += life.short_hand_overs;
+        self.short_hangs += life.short_hangs;
+    }
+
+    pub(crate) fn has_reached_the_fast_path(&self) -> bool {
+        self.short_hand_overs > 0 && self.short_hangs > 0
     }
 }
 
@@ -45,7 +53,8 @@ impl fmt::Display for Totals {
             self.stats;
         write!(f, "{grants} grants ({} in histories), {waits} waits, ", self.recorded)?;
         write!(f, "{hand_overs} hand-overs, {expirations} expirations, ")?;
-        write!(f, "{revocations} revocations, {evictions} evictions")
+        write!(f, "{revocations} revocations, {evictions} evictions; outside the table: ")?;
+        write!(f, "{} hand-overs, {} hangs stopped", self.short_hand_overs, self.short_hangs)
     }
 }
 
@@ -66,8 +75,7 @@ pub(crate) fn live(plan: &Plan) -> Totals {
     if plan.retention.is_none() {
         start_probation(&table);
     }
-    let recorded = use_table(&table, &clock, plan, &mut random);
-    let stats = table.stats();
+    let totals = use_table(&table, &clock, plan, &mut random);
     if plan.end == End::Dropped {
         // A thread that sweeps the table may be the one that drops it.
         drop((table, ends));
@@ -75,7 +83,7 @@ pub(crate) fn live(plan: &Plan) -> Totals {
         settle(table, ends, &clock, plan, &heard);
     }
     wait_for_threads();
-    Totals { stats, recorded }
+    totals
 }
 
 /// Grows a table until it evicts one-off keys. The clock stands still, so none is evicted for its age.
@@ -98,23 +106,21 @@ fn wait_for_threads() {
     }
 }
 
-/// Has all threads and tasks use the table until they are done. Returns the number of grants in the history.
-fn use_table(table: &Table, clock: &ManualClock, plan: &Plan, random: &mut Rng) -> u64 {
+/// Has all threads and tasks use the table until they are done.
+fn use_table(table: &Table, clock: &ManualClock, plan: &Plan, random: &mut Rng) -> Totals {
     let ticks = clock.clone();
     let recorder = Recorder::new(move || ticks.now());
     // Holders have keys of their own, so their short leases need not exclude the table's. Its reports would miss them.
-    let leases = if plan.has_listener || plan.reads_ends || random.u32(..8) == 0 {
-        Leases::from(table.clone())
-    } else {
-        Leases::with_private_table(table)
-    };
-    let tokens = holders::Tokens::new(plan);
+    let is_fast = !plan.has_listener && !plan.reads_ends && random.u32(..8) > 0;
+    let queue = Leases::from(table.clone());
+    let leases = if is_fast { Leases::with_private_table(table) } else { queue.clone() };
+    let (tokens, fast_path) = (holders::Tokens::new(plan), &holders::FastPath::default());
     let since = history::Since::default();
     let is_over = AtomicBool::new(false);
     let executor = Executor::new();
     let holder = |random| {
         let hung = Vec::new();
-        holders::Worker { leases: &leases, plan, tokens: &tokens, random, hung }
+        holders::Worker { leases: &leases, table, fast_path, plan, tokens: &tokens, random, hung }
     };
     let tasks: Vec<_> =
         (0..plan.tasks).map(|_| executor.spawn(holder(random.fork()).run())).collect();
@@ -123,7 +129,7 @@ fn use_table(table: &Table, clock: &ManualClock, plan: &Plan, random: &mut Rng) 
         let mover = threads.spawn(|| move_time(table, clock, plan, time, &is_over));
         let workers: Vec<_> = (0..plan.threads)
             .map(|number| {
-                let shared = (table, plan, &since);
+                let shared = (table, &queue, plan, &since);
                 let worker = history::Worker::new(shared, random.fork(), recorder.log(), number);
                 threads.spawn(|| worker.run())
             })
@@ -140,7 +146,12 @@ fn use_table(table: &Table, clock: &ManualClock, plan: &Plan, random: &mut Rng) 
         mover.join().expect("no panic");
     });
     let events = recorder.take();
-    if plan.steps_back { 0 } else { history::check(events, &since).granted }
+    Totals {
+        stats: table.stats(),
+        recorded: if plan.steps_back { 0 } else { history::check(events, &since).granted },
+        short_hand_overs: fast_path.hand_overs.load(Relaxed),
+        short_hangs: fast_path.hangs.load(Relaxed),
+    }
 }
 
 /// Moves the clock, and sweeps, until all others are done.

@@ -12,6 +12,7 @@
 //! - the answers that the threads got are a [history](leasehold::testing::history) that a correct table can have;
 //! - tokens rise, as every thread and task sees them;
 //! - at the end each grant has ended once, each end was reported once, and a sweep has nothing left to do;
+//! - leases are handed over, and their hangs are noticed, outside the table too;
 //! - everything is done in time. A table that takes too long ends the program.
 //!
 //! Before each table its seed is stored in a line that `--verbose` prints, and that a failure prints in any case.
@@ -33,6 +34,9 @@ use plan::Plan;
 
 /// The number of seconds that a table may take. One takes some tenths of a second.
 const SECS_MAX: u64 = 60;
+
+/// A run of more tables must have handed over and stopped leases outside the table.
+const TABLES_FOR_COVERAGE: u64 = 50;
 
 struct Options {
     seed: u64,
@@ -118,6 +122,12 @@ fn main() {
             printed = Instant::now();
         }
         if is_over {
+            // The tiny build's index is so small that the other leases can fill it.
+            let is_exempt = number < TABLES_FOR_COVERAGE || cfg!(leasehold_tiny);
+            assert!(
+                is_exempt || total.has_reached_the_fast_path(),
+                "the fast path was not reached"
+            );
             break;
         }
     }

@@ -54,7 +54,7 @@ pub(crate) struct Plan {
     pub(crate) swept_by: SweptBy,
     pub(crate) has_listener: bool,
     pub(crate) end: End,
-    /// Whether anything reads the ends of leases. A release takes its fast path only if nothing does.
+    /// Whether the table has a subscription. A release takes its fast path only without one.
     pub(crate) reads_ends: bool,
 }
 
@@ -85,9 +85,9 @@ impl Plan {
             max_capacity,
             retention: random.choice(retentions).filter(|_| random.bool()),
             swept_by,
-            has_listener: random.u32(..3) == 0,
+            has_listener: random.u32(..4) == 0,
             end: random.choice([End::Settled, End::Settled, End::Closed, End::Dropped]).unwrap(),
-            reads_ends: random.bool(),
+            reads_ends: random.u32(..4) == 0,
         }
     }
 
