@@ -7,7 +7,22 @@ use arbitrary::Arbitrary;
 use crate::choice::choice;
 
 #[derive(Debug, Arbitrary)]
-pub struct Input {
+pub enum Input {
+    Modelled(Calls),
+    Scripted(Script),
+}
+
+/// The seeds of a script's mix and of each of its actions.
+#[derive(Debug, Arbitrary)]
+pub struct Script {
+    pub(super) mix: u16,
+    pub(super) collide: bool,
+    pub(super) hang: bool,
+    pub(super) actions: Vec<u16>,
+}
+
+#[derive(Debug, Arbitrary)]
+pub struct Calls {
     pub(super) hashes: Hashes,
     pub(super) keys: u8,
     /// Turns the fast path off, and lets the table have callers of its own.
@@ -70,7 +85,7 @@ impl Hash for Key {
     }
 }
 
-impl Input {
+impl Calls {
     pub(super) fn key(&self, choice: u8) -> Key {
         let number = choice % (1 + self.keys % 16);
         let hash = match self.hashes {

@@ -4,6 +4,7 @@
 
 mod input;
 mod model;
+mod scripted;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::hash::{BuildHasherDefault, DefaultHasher};
@@ -15,7 +16,7 @@ use leasehold::{AcquireError, Ends, Holder, Lease, Leases, Lost, Token};
 
 pub use self::input::Input;
 
-use self::input::{Key, Kind, Op};
+use self::input::{Calls, Key, Kind, Op};
 use self::model::{Model, PERMITS, Request, Stage};
 use crate::support::Task;
 use crate::support::schedules::ticks;
@@ -27,11 +28,14 @@ const OPS_MAX: usize = 200;
 
 /// Performs the operations of the input, and panics where the model disagrees.
 pub fn run(input: &Input) {
-    let mut run = Run::new(input);
-    for &op in input.ops.iter().take(OPS_MAX) {
-        run.step(op);
+    match input {
+        Input::Modelled(calls) => {
+            let mut run = Run::new(calls);
+            calls.ops.iter().take(OPS_MAX).for_each(|&op| run.step(op));
+            run.finish();
+        }
+        Input::Scripted(script) => scripted::run(script),
     }
-    run.finish();
     super::collect();
 }
 
@@ -91,7 +95,7 @@ async fn send(holder: Holder<Key>, key: Key, kind: Kind, queues: bool) -> Outcom
 
 /// The maps are keyed by a request's index in the model.
 struct Run<'a> {
-    input: &'a Input,
+    input: &'a Calls,
     model: Model,
     clock: ManualClock,
     table: LeaseTable<Key, BuildHasherDefault<DefaultHasher>, ManualClock>,
@@ -107,7 +111,7 @@ struct Run<'a> {
 }
 
 impl<'a> Run<'a> {
-    fn new(input: &'a Input) -> Self {
+    fn new(input: &'a Calls) -> Self {
         let clock = ManualClock::new();
         let builder = LeaseTable::builder().shards(1).hasher(BuildHasherDefault::default());
         let table = builder.clock(clock.clone()).sweep_by_hand().build().unwrap();

@@ -216,7 +216,7 @@ impl Guarantees {
     /// Returns a time after which every lease is reclaimed that is not renewed in the background any more.
     pub(crate) fn until_all_reclaimed(&self) -> Duration {
         let stepped_back = self.grants.iter().map(|grant| grant.stepped_back).max();
-        self.peak - self.now + stepped_back.unwrap_or_default() + 4 * support::TERM
+        self.peak - self.now + stepped_back.unwrap_or_default() + 4 * crate::support::TERM
     }
 
     /// Returns whether a lease must have ended by now.

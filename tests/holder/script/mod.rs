@@ -8,9 +8,9 @@ mod held;
 
 use std::time::Duration;
 
+use crate::support::schedules::Draw;
+use crate::support::{TERM, TICK};
 use fastrand::Rng;
-use support::schedules::Draw;
-use support::{TERM, TICK};
 
 pub(crate) use self::driver::Driver;
 
@@ -121,6 +121,12 @@ pub(crate) enum Action {
 /// Returns a random script. Each has its own mix of actions: leaving some out lets queues grow deep, or lets leases stay
 /// unobserved, as the fast path needs.
 pub(crate) fn random(random: &mut Rng, length: usize) -> Vec<Action> {
+    let seeds: Vec<_> = (0..length).map(|_| random.u16(..)).collect();
+    from_seeds(random, &seeds)
+}
+
+/// Returns a script with a random mix, and one action for each seed. A fuzzer can then change one action at a time.
+pub(crate) fn from_seeds(random: &mut Rng, seeds: &[u16]) -> Vec<Action> {
     let mix = Mix {
         keys: random.u64(1..=KEYS),
         kinds: random.pick::<&[Kind]>(&[
@@ -143,7 +149,11 @@ pub(crate) fn random(random: &mut Rng, length: usize) -> Vec<Action> {
         let factor = if index < ALWAYS { random.usize(1..4) } else { *random.pick(&[0, 0, 1, 2]) };
         menu.extend(std::iter::repeat_n(make, weight * factor));
     }
-    (0..length).map(|_| random.pick(&menu)(random, &mix)).collect()
+    let action = |&seed: &u16| {
+        let random = &mut Rng::with_seed(seed.into());
+        random.pick(&menu)(random, &mix)
+    };
+    seeds.iter().map(action).collect()
 }
 
 struct Mix {

@@ -6,10 +6,10 @@ use std::panic::{AssertUnwindSafe, catch_unwind};
 use std::rc::Rc;
 use std::time::Duration;
 
+use crate::support::TICK;
+use crate::support::keys::planned_panic;
 use leasehold::permits::Mode;
 use leasehold::{Cause, Leases};
-use support::TICK;
-use support::keys::planned_panic;
 
 use super::{Driver, Event, Numbered, Output, Purpose};
 use crate::script::held::{self, Held, with_lease};

@@ -12,13 +12,13 @@ use std::rc::Rc;
 use std::task::{Poll, Waker};
 use std::time::Duration;
 
+use crate::support::keys::Odd;
+use crate::support::panics::Trial;
+use crate::support::tiers::{Log, Subject};
+use crate::support::{Flag, TERM};
 use leasehold::clock::Clock;
 use leasehold::permits::Mode;
 use leasehold::{Cause, Ends, Holder, Key, Lost, Recording, Token, Watch};
-use support::keys::Odd;
-use support::panics::Trial;
-use support::tiers::{Log, Subject};
-use support::{Flag, TERM};
 
 use super::guarantees::{Guarantees, Who};
 use super::held::{Granted, Held};

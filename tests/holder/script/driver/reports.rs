@@ -2,9 +2,9 @@
 
 use std::collections::BTreeSet;
 
+use crate::support::tiers::{comparable, events};
 use leasehold::permits::Mode;
 use leasehold::{Deadlock, End, Token};
-use support::tiers::{comparable, events};
 
 use super::{Driver, Numbered};
 use crate::script::Action;

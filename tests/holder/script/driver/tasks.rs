@@ -6,9 +6,9 @@ use std::rc::Rc;
 use std::task::{Context, Poll, Waker};
 use std::time::Duration;
 
+use crate::support::Flag;
 use leasehold::permits::Mode;
 use leasehold::{AcquireError, Cause};
-use support::Flag;
 
 use super::{Driver, Event, Job, Numbered, Output, Purpose};
 use crate::script::guarantees::Who;

@@ -1,0 +1,28 @@
+//! Runs the scripts of `tests/holder` on the fast path. They have what the model lacks: timeouts, bounded queues,
+//! watchers, background renewals, recordings and a clock that steps back.
+
+use fastrand::Rng;
+
+use super::OPS_MAX;
+use super::input::Script;
+use crate::script::{self, Driver};
+use crate::support::Tier;
+use crate::support::keys::{Census, Odd};
+use crate::support::tiers::{Log, PrintOnFailure, Subject};
+
+pub(super) fn run(input: &Script) {
+    let seeds = &input.actions[..input.actions.len().min(OPS_MAX)];
+    let mut actions = script::from_seeds(&mut Rng::with_seed(input.mix.into()), seeds);
+    // The fuzzer treats a leak as a failure.
+    actions.retain(|action| !matches!(action, script::Action::Leak(_)));
+    let (census, log) = (Census::new(), Log::default());
+    let _print = PrintOnFailure(&log);
+    if input.collide {
+        census.collide();
+    }
+    let key = |number| Odd::new(number, &census);
+    let mut driver = Driver::new(Subject::new(Tier::Fast), &key, &log);
+    driver.run(&actions);
+    driver.finish(input.hang);
+    census.assert_none_dropped_twice();
+}
