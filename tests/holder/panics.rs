@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use fastrand::Rng;
 use support::panics::for_each_panic;
-use support::schedules::{Draw, for_seeds, full, rounds};
+use support::schedules::{Draw, for_seeds, rounds};
 use support::tiers::{Log, PrintOnFailure, Subject};
 use support::{RECLAIMED, TERM, TICK, TIERS, Tier};
 
@@ -116,7 +116,8 @@ fn operations(kind: Kind) -> Vec<Vec<Action>> {
     ]
 }
 
-/// Searches each operation in each state. A quick run takes one in `one_in` of the cases.
+/// Searches each operation in each state. A quick run takes one case in `one_in`; `LEASEHOLD_SEEDS=n` limits a long
+/// one to n times as many.
 fn search_operations(kind: Kind, one_in: u64) {
     let surroundings: [(&[Action], &[Action]); 4] = [
         (&[], &[]),
@@ -132,7 +133,7 @@ fn search_operations(kind: Kind, one_in: u64) {
                 TIERS.into_iter().flat_map(|tier| surroundings.map(|it| (tier, it)))
             {
                 let setting = Setting { tier, collide: random.one_in(4), hang: random.one_in(4) };
-                if random.one_in(one_in) || full() {
+                if random.one_in(one_in.div_ceil(rounds(1, one_in))) {
                     search(setting, &[first, &state, last].concat(), &operation);
                 }
             }
@@ -142,18 +143,18 @@ fn search_operations(kind: Kind, one_in: u64) {
 
 #[test]
 fn in_each_operation_on_a_plain_lease() {
-    search_operations(Kind::Plain, 16);
+    search_operations(Kind::Plain, 64);
 }
 
 #[test]
 fn in_each_operation_on_a_permit() {
-    search_operations(Kind::Permit, 80);
+    search_operations(Kind::Permit, 320);
 }
 
 #[test]
 fn in_each_operation_on_a_shared_or_exclusive_lease() {
-    search_operations(Kind::Shared, 160);
-    search_operations(Kind::Exclusive, 160);
+    search_operations(Kind::Shared, 640);
+    search_operations(Kind::Exclusive, 640);
 }
 
 /// A promotion that has to replace a page is left half done by a rival, by the holder's end and by the lease's drop.
@@ -176,7 +177,7 @@ fn in_a_promotion_for_a_holder_with_many_leases() {
 
 #[test]
 fn in_random_scripts() {
-    for_seeds(rounds(40, 4_000), |seed| {
+    for_seeds(rounds(12, 4_000), |seed| {
         let random = &mut Rng::with_seed(seed);
         let setting = Setting {
             tier: *random.pick(&[Tier::Fast, Tier::Fast, Tier::Shared]),

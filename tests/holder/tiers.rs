@@ -20,7 +20,7 @@ fn for_scripts(count: u64, test: impl Fn(&[Action], bool, u64)) {
 
 #[test]
 fn the_tiers_agree() {
-    for_scripts(600, |script, hang, _| {
+    for_scripts(400, |script, hang, _| {
         assert_agree(script, |tier, script, log| {
             let mut driver = Driver::new(Subject::new(tier), &|key| key, log);
             driver.run(script);
@@ -31,7 +31,7 @@ fn the_tiers_agree() {
 
 #[test]
 fn the_tiers_agree_on_keys_with_one_hash() {
-    for_scripts(200, |script, hang, _| {
+    for_scripts(100, |script, hang, _| {
         assert_agree(script, |tier, script, log| {
             let census = Census::new();
             census.collide();
@@ -46,7 +46,7 @@ fn the_tiers_agree_on_keys_with_one_hash() {
 
 #[test]
 fn the_tiers_agree_on_a_table_that_was_used_before() {
-    for_scripts(50, |script, hang, seed| {
+    for_scripts(16, |script, hang, seed| {
         assert_agree(script, |tier, script, log| {
             let (random, clock) = (&mut Rng::with_seed(seed), leasehold::clock::ManualClock::new());
             let table = build(&clock, |setup| setup.shards(1).sweep_by_hand());

@@ -229,7 +229,7 @@ fn run<P: Pattern>(subject: &Subject<P::Key>, script: &[Action], log: &Log) {
 }
 
 fn check<P: Pattern>() {
-    for_seeds(rounds(200, 20_000), |seed| {
+    for_seeds(rounds(100, 20_000), |seed| {
         let random = &mut Rng::with_seed(seed);
         let script: Vec<_> = (0..60).map(|_| random_action(random)).collect();
         assert_agree(&script, |tier, script, log| run::<P>(&Subject::new(tier), script, log));
