@@ -45,7 +45,7 @@ pub enum TryAcquireError {
     Closed,
 }
 
-/// The reason why a resource could not be looked up: it is new, and there is no room for it.
+/// The error of a resource lookup when the key is new and the table has no room for it.
 ///
 /// # Example
 ///
@@ -73,7 +73,7 @@ pub enum ResourceError {
     Exhausted,
 }
 
-/// The lease because of which a request was refused.
+/// The current lease that caused a request to be rejected.
 ///
 /// # Example
 ///
@@ -138,7 +138,8 @@ pub enum RenewError {
     Lost(Lost),
 }
 
-/// The way in which a holder lost a lease of the table. A [`Lease`](crate::Lease) has [another error](crate::Lost).
+/// The reason why a lease of the table was lost. A [`Lease`](crate::Lease) uses [`leasehold::Lost`](crate::Lost)
+/// instead.
 ///
 /// # Example
 ///

@@ -6,21 +6,21 @@ use crate::id::Token;
 use crate::sync::Mutex;
 use crate::sync::atomic::{AtomicU64, Ordering};
 
-/// Admits tokens, and refuses a token if a higher one was admitted before.
+/// Tracks the highest fencing token of a resource, and rejects lower ones.
 ///
-/// Use it where the work that a lease protects is done: ask the fence before each write.
+/// Call [`admit`](Self::admit) before each write to the protected resource.
 ///
-/// # What is not promised
+/// # Limits
 ///
-/// - **The check and the write are two steps.** A holder that was admitted and then paused can write after a newer
-///   holder did. The fence makes this less likely, but does not exclude it. For a value in memory, use [`Fenced`],
-///   which does both in one step. For a database, compare the token in the same transaction or statement as the write.
-/// - **A fence is not stored.** A new fence admits any token. If a [grantor elsewhere](crate::Leases::on) grants the leases,
-///   first admit the highest token that was stored with the data. The tokens of a process begin again when it starts: then
-///   a new fence is right as it is.
-/// - **One fence is for one resource.** Tokens of different resources cannot be compared.
-/// - **Memory is ordered only up to the admission.** A thread that reads a token from the fence sees what the admitting
-///   thread did before it was admitted. What that thread writes afterwards needs its own synchronisation.
+/// - **The check and the write are not atomic.** A holder that is paused after its check can write after its successor.
+///   The fence narrows this race but does not close it. For a value in memory, use [`Fenced`], which checks and writes
+///   under one lock. For a database, compare the token in the same transaction or statement as the write.
+/// - **A fence is not persistent.** A new fence admits any token. With [distributed leases](crate::Leases::on), first
+///   admit the highest token stored with the data. In-process tokens start over with the process, so they need an empty
+///   fence.
+/// - **Use one fence per resource.** Tokens of different resources are not comparable.
+/// - **Only earlier writes are synchronised.** A thread that reads a token from the fence sees what the admitting
+///   thread did before `admit`. Later writes need their own synchronisation.
 ///
 /// # Example
 ///
@@ -44,7 +44,7 @@ pub struct Fence {
 }
 
 impl Fence {
-    /// Makes a fence that has admitted no token yet.
+    /// Creates a fence that has admitted no token yet.
     ///
     /// # Example
     ///
@@ -60,7 +60,7 @@ impl Fence {
         Self { highest: AtomicU64::new(0) }
     }
 
-    /// Makes a fence that has admitted no token yet.
+    /// Creates a fence that has admitted no token yet.
     #[cfg(any(leasehold_loom, leasehold_shuttle))]
     #[must_use]
     pub fn new() -> Self {
@@ -73,8 +73,7 @@ impl Fence {
     ///
     /// # Errors
     ///
-    /// [`StaleToken`] if a higher token was admitted before. The lease of this token is over, and the caller must not
-    /// do what it was about to do.
+    /// [`StaleToken`] if a higher token was admitted before. The caller's lease has ended, and it must not write.
     ///
     /// # Example
     ///
@@ -128,17 +127,16 @@ impl fmt::Debug for Fence {
     }
 }
 
-/// A value that only the newest grant can write. The token is checked and the value is written under one lock.
+/// A value that rejects writes with stale fencing tokens. It checks the token and writes under one lock.
 ///
-/// # What is not promised
+/// # Limits
 ///
-/// - **The writer's lease may have expired.** Its holder can write until a newer token arrives here. Until then no
-///   newer holder has written the value.
-/// - **Tokens of two resources cannot be compared.** Use one `Fenced` for each resource.
+/// - **An expired lease can still write**, until a successor presents its token here.
+/// - **Use one `Fenced` per resource.** Tokens of different resources are not comparable.
 /// - **It is not lock-free.** If a thread is suspended within its closure, all other calls wait. Compute before the
 ///   call, and only store within the closure.
-/// - **Nothing is undone.** If a closure panics, the value stays as the closure left it, the token stays admitted, and
-///   the lock is free. The value is not marked as poisoned.
+/// - **There is no rollback or poisoning.** If a closure panics, the value stays as the closure left it, the token
+///   stays admitted, and the lock is released.
 /// - **Calls cannot be nested.** A closure that uses the same `Fenced` deadlocks.
 ///
 /// # Example
@@ -169,7 +167,7 @@ struct Inner<T> {
 }
 
 impl<T> Fenced<T> {
-    /// Makes a fenced value. Any token may write it first.
+    /// Creates a fenced value that accepts any token for its first write.
     ///
     /// # Example
     ///
@@ -185,13 +183,13 @@ impl<T> Fenced<T> {
 
     /// Calls `write` with the value, unless a token higher than `token` wrote before.
     ///
-    /// If `write` panics, the panic goes on to the caller. `token` stays admitted, and the value stays as `write` left
-    /// it.
+    /// If `write` panics, the panic propagates to the caller. `token` stays admitted, and the value stays as `write`
+    /// left it.
     ///
     /// # Errors
     ///
-    /// [`StaleToken`] if a higher token wrote or [read](Self::read_shared) before.
-    /// The lease of this token is over, and `write` was not called.
+    /// [`StaleToken`] if a higher token wrote or [read](Self::read_shared) before. The caller's lease has ended, and
+    /// `write` was not called.
     ///
     /// # Example
     ///
@@ -219,8 +217,8 @@ impl<T> Fenced<T> {
 
     /// Calls `read` with the value. This needs no token.
     ///
-    /// The value may change as soon as `read` has returned. To change the value depending on what it is, do both in one
-    /// call of [`write`](Self::write).
+    /// The value may change as soon as `read` has returned. For a read-modify-write, use one call of
+    /// [`write`](Self::write).
     ///
     /// # Example
     ///
@@ -341,10 +339,10 @@ impl SharedToken {
     }
 }
 
-/// The error of a token that is refused because a higher one came before. The lease of the refused token is over.
+/// The error of presenting a fencing token that is lower than one already admitted. The token's lease has ended.
 ///
-/// A fence knows only tokens. Log the resource beside it; [`Lost`](crate::Lost) and the debug output of a
-/// [`Lease`](crate::Lease) name the holder of a token.
+/// It contains only tokens, so log the key with it. To find a token's holder, see [`Lost`](crate::Lost) or the `Debug`
+/// output of a [`Lease`](crate::Lease).
 ///
 /// # Example
 ///
@@ -360,7 +358,7 @@ impl SharedToken {
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 #[non_exhaustive]
 pub struct StaleToken {
-    /// The token that was refused.
+    /// The rejected token.
     pub offered: Token,
     /// The highest token that was admitted before.
     pub highest: Token,

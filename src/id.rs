@@ -7,9 +7,9 @@ use crate::sync::process;
 
 /// Identifies the holder of a lease: a number from 1 to 2^46 − 1.
 ///
-/// The table compares holders only by this number: two workers that use the same number are one holder. Make an id of a
-/// number of your own with [`HolderId::new`] (a worker's index, an actor's address), or get a new one from
-/// [`HolderId::mint`]. Minted ids begin at 2^45, so they never equal a smaller number of your own.
+/// The table compares holders only by this number: two workers that use the same number are one holder. Use your own
+/// number with [`HolderId::new`] (a worker's index, an actor's address), or get a new one from [`HolderId::mint`].
+/// Minted ids begin at 2^45, so they never equal a smaller number of your own.
 ///
 /// # Example
 ///
@@ -52,7 +52,7 @@ impl HolderId {
     /// ```
     pub const FIRST_MINTED: u64 = 1 << (Self::BITS - 1);
 
-    /// Makes a holder id from a number of your own.
+    /// Creates a holder id from your own number.
     ///
     /// # Errors
     ///
@@ -183,9 +183,9 @@ impl core::error::Error for InvalidHolder {}
 
 /// A fencing token: the number of a grant. It is larger than that of every earlier grant of the same resource.
 ///
-/// Send the token with every request to the system that the lease protects, and let that system refuse a token that is
-/// older than the newest one it has seen ([`Fence`](crate::Fence) and [`Fenced`](crate::Fenced) do this). Then a holder
-/// that was paused beyond its deadline does no harm.
+/// Send the token with every request to the protected system, which must reject tokens below the highest that it has
+/// seen. [`Fence`](crate::Fence) and [`Fenced`](crate::Fenced) do this in memory. A paused holder then cannot overwrite
+/// its successor's writes.
 ///
 /// A renewal keeps the token. Tokens of different resources cannot be compared and are often equal, so only the key and
 /// the token together identify a grant. A token is never 0.

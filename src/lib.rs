@@ -1,4 +1,4 @@
-//! Leases for threads and async tasks: keyed locks with a TTL and fencing tokens, built on a lock-free table.
+//! Leases for threads and async tasks: keyed locks with a TTL and fencing tokens. An uncontended lease is lock-free.
 //!
 //! A worker that hangs while holding a mutex blocks the others forever. A lease expires one *term* (its TTL) after the
 //! last renewal (its heartbeat), and passes to the next waiter. Each lease carries a *fencing token* larger than all
@@ -6,19 +6,20 @@
 //! its token.
 //!
 //! ```
-//! use leasehold::{Fenced, Leases};
+//! use leasehold::{LeasedMap, Leases};
 //! use std::time::Duration;
 //!
 //! let leases = Leases::new();
-//! let report = Fenced::new(String::new()); // Checks the token of every write.
+//! let texts = LeasedMap::<String, String>::new(&leases); // Only a key's current lease can change its value.
 //!
 //! let me = leases.holder("worker 7", Duration::from_secs(30));
 //! let mut lease = me.acquire("report").wait()?; // In async code: `.await?`
 //! for part in ["one ", "two "] {
-//!     let token = lease.renew()?; // Fails if the lease was lost.
-//!     report.write(token, |text| text.push_str(part))?;
+//!     lease.renew()?; // The heartbeat. Fails if the lease was lost.
+//!     texts.update(&lease, |text| text.get_or_insert_default().push_str(part))?; // So does this.
 //! }
-//! assert_eq!(report.into_inner(), "one two ");
+//! drop(lease); // Hands the key to the next waiter.
+//! assert_eq!(texts.get("report")?.unwrap(), "one two ");
 //! # Ok::<(), Box<dyn std::error::Error>>(())
 //! ```
 //!
@@ -55,32 +56,34 @@
 //!
 //! # Limits
 //!
-//! No lease can stop a paused worker from resuming after it expires, so safety depends on the protected resource
-//! [checking tokens](docs::guide#fencing). Leases are local to one process unless you use a [backend](docs::places).
+//! No lease can stop a paused worker from resuming after it expires, so data outside a [`LeasedMap`] must
+//! [check tokens](docs::guide#fencing). Leases are local to one process unless you use a [backend](docs::distributed).
 #![cfg_attr(docsrs, feature(doc_cfg))]
 #![cfg_attr(
     leasehold_shuttle,
     allow(clippy::large_enum_variant, reason = "shuttle's atomics are large")
 )]
 
-// The layers, from above. A file imports from its own folder or from a lower layer, and modules of one layer do not
-// know each other. `tests/tidy` checks it. Where to begin: `engine/grant.rs`, with `docs/internals/protocol.md` beside it.
+// The layers, top first. A file imports only from its own folder or a lower layer, which `tests/tidy` checks.
 //
-//  11  testing/    for tests: a cluster, a faulty network, a store, and a checker of histories
-//  10  patterns/   claims, leadership, a registry, shards and read leases, built on the holder
-//   9  holder/     what most users see: Leases, Holder, Lease
-//   8  table/      the public face of the table: LeaseTable, Builder, LeaseGuard
-//      grantor/    the contract with grantors elsewhere
-//   7  monitor/    figures, recordings, who waits for whom, deadlocks, pauses of the process
+// Start with the path that users run: `Tenure::start_plain` in `holder/state/tenure.rs`, explained in
+// `docs/internals/short-leases.md`. The table behind it starts at `engine/grant.rs` and `docs/internals/protocol.md`.
+//
+//  11  testing/    a simulated cluster, fault injection, an in-memory backend, a history checker
+//  10  patterns/   leased map, single flight, job queue and runner, thread pool, election, registry, shards, read leases
+//   9  holder/     Leases, Holder, Lease and permits, with the fast path in `state` and `short`
+//   8  table/      the low-level API: LeaseTable, Builder, LeaseGuard
+//      grantor/    the contract for remote backends
+//   7  monitor/    metrics, recordings, deadlock and pause detection
 //   6  engine/     the operations on leases, one file each: grant, hold, hand over, replace, sweep ...
-//   5  waiting/    queues of requests that wait
-//      expiry/     when the sweeper must look at which page
+//   5  waiting/    the table's wait queues
+//      expiry/     sweep scheduling
 //   4  store/      the lock-free store: word, slot, page, directory
-//      events/     reports of leases that ended
+//      events/     end events
 //   3  clock/      time
 //      wheel/      a timer wheel
-//      fence.rs    refusing late tokens
-//      error.rs    what can go wrong
+//      fence.rs    rejecting stale tokens
+//      error.rs    the table's errors
 //   2  id.rs       HolderId, Token, TableId
 //   1  sync/       atomics, locks, grace periods, parking, wakers: real ones or a model's
 pub mod clock;
@@ -111,19 +114,21 @@ pub mod wheel;
 pub use compat::*;
 pub use events::subscription::RecvTimeoutError;
 pub use fence::{Fence, Fenced, StaleToken};
+#[doc(no_inline)]
+pub use grantor::{ListError, OpenError, Value};
 pub use holder::permits;
 pub use holder::{
-    Acquire, AcquireAll, AcquireArray, AcquireError, Cause, Deadlock, End, Ended, Ends, Holder,
-    Holding, Lease, Leases, ListError, Lost, Reply, RevokeError, Unreachable, Watch,
+    Acquire, AcquireAll, AcquireArray, AcquireError, Cause, End, Ended, Ends, Holder, Lease,
+    Leases, Lost, Reply, RevokeError, Unreachable, Watch,
 };
 pub use id::Token;
 pub use monitor::metrics;
-pub use monitor::pauses::PauseMonitor;
-pub use monitor::recording::Recording;
+#[doc(no_inline)]
+pub use monitor::metrics::{Deadlock, Holding, PauseMonitor, Recording};
 pub use patterns::flights::{self, Flights};
 pub use patterns::map::{self, LeasedMap};
 pub use patterns::pool::{self, Pool};
-pub use patterns::{OpenError, Value, claims, leadership, reads, registry, runner, shards};
+pub use patterns::{claims, leadership, reads, registry, runner, shards};
 #[cfg(leasehold_loom)]
 #[doc(hidden)]
 pub use store::directory::modelled::ShortcutModel;

@@ -12,33 +12,30 @@ use super::{Clock, TickRate};
 use crate::sync::std_arc::Arc;
 use crate::sync::std_atomic::{AtomicBool, AtomicU64, Ordering};
 
-/// A clock in which a pause of the process does not count.
+/// A coarse clock that stops while the process is paused.
 ///
-/// If the whole process stands still for longer than a term, as a stopped process or a frozen container does, no holder
-/// can renew its lease. By the other clocks all leases have expired when the process goes on, and the first requests
-/// get the resources, although no worker did anything wrong. By this clock the leases have nearly as much time left as
-/// before the pause.
+/// No holder can renew while its process is stopped or its container is frozen. On the other clocks, a pause longer
+/// than the term therefore expires every lease, although the workers are healthy. On this clock, leases keep nearly all
+/// the time that they had left.
 ///
-/// The clock is a number that a background thread advances once in each period. If the thread wakes late, at most 100
-/// ms of the delay count as time. A tick is the period, which is 1 ms by default. Terms count in whole ticks, so a term
-/// must be at least as long as the period. Reading the clock is one load, which makes it the cheapest of all clocks.
+/// A background thread advances a counter by one tick per period (default: 1 ms). If the thread wakes late, at most 100
+/// ms of the delay counts. Terms are measured in whole ticks, so they must be at least one period long. A reading is
+/// one atomic load, which makes this the cheapest clock.
 ///
-/// # What is not promised
+/// # Limits
 ///
-/// - **Time for others.** This clock falls behind all others, by every pause. A grantor in another process, a database
-///   or a client that counts by a clock of its own has seen a lease end which is still valid here. So use this clock
-///   only for leases whose holders, and all that relies on them, are in this process.
-/// - **Punctuality.** If the machine is so busy that the thread runs late by more than 100 ms, that also counts as a
-///   pause, even though other threads may have been running. Leases then last longer: after a crash, others wait for
-///   longer than a term. If the thread never runs again, no lease expires.
-/// - **Short pauses.** A pause of less than 100 ms counts. Of each longer one up to 100 ms and a period count. So use
-///   terms of a second or more.
-/// - **Time in a forked child.** The thread stays behind in the parent, so the child's copy stands still. Leases there
-///   never expire.
-/// - **Terms better than a period.** A lease may end up to a period before its term has passed.
+/// - **It falls behind real time** with every pause. A database or another process can consider a lease expired that is
+///   still valid here. Use this clock only if the holders and everything that relies on them are in this process.
+/// - **Overload delays expiry.** If the clock's thread runs more than 100 ms late, that counts as a pause even though
+///   other threads may have run. Waiters then wait longer than a term after a crash. If the thread never runs again, no
+///   lease expires.
+/// - **Short pauses still count.** Each pause advances the clock by up to 100 ms plus one period, so use terms of a
+///   second or more.
+/// - **It stops in a forked child**, because the thread stays in the parent. Leases in the child never expire.
+/// - **Its resolution is one period.** A lease may expire up to a period early.
 ///
-/// The clock never steps back, and all cores read one number. Holders and the table read the same number, so no two
-/// leases on a resource are valid at once, however late the thread is.
+/// The clock is monotonic, and holders and the table read the same counter. So two leases on a resource are never valid
+/// at once, however late the thread is.
 ///
 /// Clones share the thread. It ends soon after the last clone is dropped, and the drop does not wait for it.
 ///
@@ -81,7 +78,7 @@ pub struct CoarseClock {
 }
 
 impl CoarseClock {
-    /// The shortest period, 100 µs: a thread that sleeps less than that hardly sleeps.
+    /// The shortest period, 100 µs. With less, the thread would hardly sleep.
     ///
     /// # Example
     ///
@@ -112,11 +109,11 @@ impl CoarseClock {
     /// ```
     pub const PERIOD_DEFAULT: Duration = Duration::from_millis(1);
 
-    /// Makes a clock with ticks of 1 ms, and starts its thread.
+    /// Creates a clock with ticks of 1 ms, and starts its thread.
     ///
     /// # Errors
     ///
-    /// [`CoarseClockError::Thread`] if the system starts no thread.
+    /// [`CoarseClockError::Thread`] if the thread cannot be spawned.
     ///
     /// # Example
     ///
@@ -131,13 +128,13 @@ impl CoarseClock {
         Self::with_period(Self::PERIOD_DEFAULT)
     }
 
-    /// Makes a clock with ticks of `period`, and starts its thread.
+    /// Creates a clock with ticks of `period`, and starts its thread.
     ///
     /// # Errors
     ///
     /// - [`CoarseClockError::Period`] if `period` is not within [`PERIOD_MIN`](Self::PERIOD_MIN) and
     ///   [`PERIOD_MAX`](Self::PERIOD_MAX).
-    /// - [`CoarseClockError::Thread`] if the system starts no thread.
+    /// - [`CoarseClockError::Thread`] if the thread cannot be spawned.
     ///
     /// # Example
     ///
@@ -248,7 +245,7 @@ impl Drop for Stopper {
     }
 }
 
-/// No [`CoarseClock`] was made.
+/// The error of creating a [`CoarseClock`].
 ///
 /// # Example
 ///
@@ -262,14 +259,14 @@ impl Drop for Stopper {
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 #[non_exhaustive]
 pub enum CoarseClockError {
-    /// The period is not within the limits.
+    /// The period is out of range.
     Period {
-        /// The period of the call.
+        /// The requested period.
         requested: Duration,
     },
-    /// The system started no thread.
+    /// The clock's thread could not be spawned.
     Thread {
-        /// The error of the system.
+        /// The kind of OS error.
         kind: io::ErrorKind,
     },
 }

@@ -9,10 +9,10 @@ use super::{Clock, TickRate};
 use crate::sync::std_arc::Arc;
 use crate::sync::std_atomic::{AtomicU64, Ordering};
 
-/// A clock that a test moves by hand, in ticks of exactly 1 µs.
+/// A mock clock for tests, which moves only when told to. A tick is exactly 1 µs.
 ///
-/// Moving it wakes no thread: the next operation finds that a lease is over. It does not order memory, either. A thread
-/// that must see the new time has to learn of it by a join, a channel or the like.
+/// Advancing it wakes no thread: the next operation or sweep finds that a lease has expired. It does not synchronise
+/// memory either, so use a join or a channel if another thread must see the new time.
 ///
 /// Clones share the time. Durations are rounded down to whole ticks, as a table rounds a term. So if you advance the
 /// clock by a lease's term, it is exactly at the lease's deadline. The time stops at 0 and at `u64::MAX`.
@@ -50,7 +50,7 @@ impl ManualClock {
     /// ```
     pub const START: u64 = 3_600_000_000;
 
-    /// Makes a clock at the tick [`START`](Self::START).
+    /// Creates a clock at the tick [`START`](Self::START).
     ///
     /// # Example
     ///
@@ -65,7 +65,7 @@ impl ManualClock {
         Self::starting_at(Self::START)
     }
 
-    /// Makes a clock at a given tick, to test near a boundary.
+    /// Creates a clock at a given tick, to test near a boundary.
     ///
     /// # Example
     ///

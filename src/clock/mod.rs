@@ -1,4 +1,4 @@
-//! Clocks for tables: the [`Clock`] trait, its implementations, and the rate of their ticks.
+//! Time sources: the [`Clock`] trait, hardware and OS clocks, and a manual clock for tests.
 
 mod boot;
 mod calibration;
@@ -21,45 +21,43 @@ pub use self::tokio::TokioClock;
 
 use crate::sync::std_arc::Arc;
 
-/// A source of ticks: the time by which a table's leases begin and end.
+/// A time source, in ticks, by which leases expire.
 ///
-/// # What is not promised
+/// # Limits
 ///
-/// - **Wall time.** A tick has no date. Ticks of two clocks cannot be compared, even if the clocks are of one type, and
-///   a tick means nothing in another process.
-/// - **That a term takes as long as it says.** A lease lasts for its term *in ticks*. If the clock pauses, runs slow or
-///   steps back, leases last longer. If it runs fast or jumps forward, they end earlier. Two leases on a resource are
-///   never valid at one tick all the same, as the table and the holders read the same clock.
-/// - **That a holder has stopped when its lease is over.** No clock can ensure that. But a [`Fence`](crate::Fence) can
-///   reject a late write once a successor has presented its token.
-/// - **An order of other memory.** Reading a clock synchronises with nothing.
+/// - **Ticks are not wall time.** They are not comparable between clocks, even of one type, or between processes.
+/// - **Terms are measured in ticks.** If the clock pauses, runs slow or steps back, leases last longer. If it runs fast
+///   or jumps forward, they expire earlier. Two leases on a resource are still never valid at the same tick, because
+///   the table and the holders read the same clock.
+/// - **Expiry does not stop a holder.** No clock can do that, but a [`Fence`](crate::Fence) can reject a late write
+///   once a successor has presented its token.
+/// - **Reading a clock does not synchronise memory.**
 ///
-/// # Which clock does what
+/// # Choosing a clock
 ///
 /// | | [`QuantaClock`] (the default) | [`StdClock`] | [`CoarseClock`] | [`ManualClock`] |
 /// |---|---|---|---|---|
 /// | reads | the cycle counter | the system's monotonic clock | one atomic that a thread advances | one atomic that the test advances |
 /// | a tick | 0.55 to 1.1 µs, calibrated | 1.024 µs | the period, 1 ms by default | 1 µs |
-/// | machine suspended | by hardware: time stops, goes on, or starts again from zero | time stops on Linux and macOS, goes on on Windows | time stops | nothing |
-/// | process stopped | time goes on | time goes on | time stops | nothing |
+/// | machine suspended | by hardware: time stops, continues, or restarts from zero | time stops on Linux and macOS, continues on Windows | time stops | no effect |
+/// | process stopped | time continues | time continues | time stops | no effect |
 /// | steps back | when a hypervisor or a resume moves the counter | never | never | when the test says so |
-/// | across cores | as well as the counters are synchronised | as well as the system makes it | one number for all | one number for all, and a skew for a thread that asks |
+/// | across cores | as consistent as the counters | as consistent as the OS clock | one shared value | one shared value, with an optional skew per thread |
 ///
 /// [`BootClock`], which remote leases use, behaves like `StdClock` but also counts the time in suspend.
 ///
-/// Changes of the wall clock (by hand, by NTP, for a leap second) move none of them. NTP also trims
-/// the speed of the system's monotonic clock, and so of `StdClock` and `CoarseClock`, by at most 500
-/// parts in a million.
+/// Steps of the wall clock (manual, NTP or leap seconds) affect none of them. NTP does slew the system's monotonic
+/// clock, and so `StdClock` and `CoarseClock`, by at most 500 ppm.
 ///
-/// # Implementing it
+/// # Implementing a clock
 ///
 /// The table calls [`now`](Self::now) in every operation, so it should be fast. It must neither block nor panic nor use
 /// the table.
 ///
-/// Readings may start at any tick below 2^63, and should not fall. If one falls nevertheless, on one thread or on all,
-/// nothing panics, and a lease that was reported as lost stays lost. Other leases last longer by as much. Two cores may
-/// disagree by less than a tick: a lease is valid before its deadline and can be taken over only after it, which leaves
-/// room for that.
+/// Readings may start at any tick below 2^63, and should be monotonic. If the clock does step back, on one thread or on
+/// all, nothing panics and a lease that was reported lost stays lost. Other leases last correspondingly longer. Cores
+/// may disagree by less than a tick, because a lease is valid only before its deadline and can be taken over only after
+/// it.
 ///
 /// # Example
 ///
@@ -85,7 +83,7 @@ use crate::sync::std_arc::Arc;
 /// assert!(clock.now() < until);
 /// ```
 pub trait Clock: Send + Sync + 'static {
-    /// Returns the present tick.
+    /// Returns the current tick.
     fn now(&self) -> u64;
 
     /// Returns how long a tick lasts. A table calls this once, when it is built, so the rate must not change.

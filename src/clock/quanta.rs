@@ -10,22 +10,21 @@ use super::{BootClock, Clock, TickRate};
 use crate::sync::fork::SetUp;
 use crate::sync::std_once::OnceLock;
 
-/// The processor's cycle counter, read as it is and cut to ticks of 0.55 to 1.1 µs.
+/// The default clock: the CPU's cycle counter, in ticks of 0.55 to 1.1 µs.
 ///
-/// # What is not promised
+/// # Limits
 ///
-/// - **An exact rate.** The counter is calibrated once per process and then checked against the OS clock, in a way that
-///   preemption cannot distort. The error is at most 0.05%, unless the OS clock is too coarse to show that. The rate is
-///   the same for every table of the process, and is not corrected later. A result that no counter can have (below
-///   10 kHz, above 128 GHz) is taken for 1 GHz.
-/// - **Time in suspend.** Some hardware stops the counter, some goes on, and some starts again from zero. After a
-///   restart from zero, leases that were granted before last longer, by as much as the counter fell.
-/// - **Never a step back.** This clock returns what the counter says. A virtual machine that is moved or restored may
-///   see the counter jump either way. The clock does not ask whether the operating system has found the counter
-///   unstable.
-/// - **One time on all cores.** The counters of one machine are normally in step within some nanoseconds, and reads are
-///   not serialised with the instructions around them. Both are far below a tick. If cores are further apart, a lease
-///   ends early or late by as much, depending on the core that looks.
+/// - **The rate is approximate.** The counter is calibrated once per process and then checked against the OS clock, in
+///   a way that preemption cannot distort. The error is at most 0.05%, unless the OS clock is too coarse to show that.
+///   The rate is the same for every table of the process, and is not corrected later. An implausible result (below 10
+///   kHz, above 128 GHz) is replaced by 1 GHz.
+/// - **Suspension depends on the hardware.** The counter may stop, continue or restart from zero. After a restart,
+///   existing leases last longer by as much as the counter fell.
+/// - **It is not always monotonic.** Migrating or restoring a virtual machine can make the counter jump either way. The
+///   clock does not check whether the OS has marked the counter unstable.
+/// - **Cores can disagree.** Their counters are normally within a few nanoseconds, and reads are not serialised with
+///   the surrounding instructions. Both effects are far below a tick. A larger skew makes a lease expire that much
+///   early or late, depending on which core checks it.
 ///
 /// If any of this matters (on a laptop, or on a machine whose kernel prefers another clock source), use
 /// [`StdClock`](super::StdClock) or [`BootClock`](super::BootClock). Reading them takes two to three times as long.
@@ -54,7 +53,7 @@ pub struct QuantaClock {
 }
 
 impl QuantaClock {
-    /// Makes a clock on the best counter of this machine.
+    /// Creates a clock on the best counter of this machine.
     ///
     /// The first call in a process calibrates the counter, which takes up to 200 ms, and checks the result, which
     /// normally takes 1 ms.

@@ -27,11 +27,11 @@ const _: () = {
     assert!(longest.leading_zeros() >= FRACTION);
 };
 
-/// The time that one tick of a [`Clock`](crate::clock::Clock) lasts: 1 ns to 1 s.
+/// The duration of one tick of a [`Clock`](crate::clock::Clock), from 1 ns to 1 s.
 ///
-/// A rate is what the clock was made or calibrated to. The clock may run faster or slower than that, which no
-/// conversion can correct. The length of a tick is stored as a whole number of 2^-34 ns. This is exact for every whole
-/// number of nanoseconds, and for every `nanos / 2^k` up to k = 34.
+/// This is the nominal or calibrated rate. The clock may run faster or slower than that, which no conversion can
+/// correct. The length of a tick is stored as a whole number of 2^-34 ns. This is exact for every whole number of
+/// nanoseconds, and for every `nanos / 2^k` up to k = 34.
 ///
 /// No conversion overflows or panics. Each says which way it rounds, because a lease needs both: a holder rounds so
 /// that it stops early, and a grantor so that it takes the resource back late.
@@ -260,7 +260,7 @@ impl fmt::Debug for TickRate {
     }
 }
 
-/// The clock's rate is outside what a [`TickRate`] holds.
+/// The error of a tick length outside the range of a [`TickRate`].
 ///
 /// # Example
 ///

@@ -6,14 +6,14 @@ use super::{Clock, TickRate};
 
 /// The system's monotonic clock ([`std::time::Instant`]), in ticks of 1024 ns since construction.
 ///
-/// # What is not promised
+/// # Limits
 ///
-/// - **Time in suspend.** Linux and macOS do not count it, so a lease is still valid when a laptop is opened again.
-///   Windows counts it. [`BootClock`](super::BootClock) counts it on all three.
-/// - **Speed.** A reading takes two to three times as long as one of [`QuantaClock`](super::QuantaClock). If the system
-///   has no fast path for it, it takes a system call.
+/// - **Suspension is not counted on Linux and macOS**, so a lease is still valid when a laptop resumes. Windows counts
+///   it. [`BootClock`](super::BootClock) counts it on all three.
+/// - **It is slower.** A reading takes two to three times as long as one of [`QuantaClock`](super::QuantaClock). If the
+///   system has no fast path for it, it takes a system call.
 ///
-/// The clock never steps back, on one thread or between cores, as far as the system keeps its own promise.
+/// The clock is monotonic, also across cores, provided that the OS clock is.
 ///
 /// A copy has the same origin, and so the same ticks.
 ///
@@ -48,7 +48,7 @@ pub(super) fn ticks(time: Duration) -> u64 {
 }
 
 impl StdClock {
-    /// Makes a clock whose tick 0 is now.
+    /// Creates a clock whose tick 0 is now.
     ///
     /// # Example
     ///

@@ -42,8 +42,7 @@ use crate::sync::pin::{self, Pinned};
 #[non_exhaustive]
 #[cfg_attr(feature = "serde", derive(serde::Serialize, serde::Deserialize))]
 pub struct LeaseInfo {
-    /// The holder. `None` if the lease was granted just now, and the thread that was granted it has not stored the
-    /// holder yet.
+    /// The holder, or `None` if a concurrent grant has not stored it yet.
     pub holder: Option<HolderId>,
     /// The fencing token.
     pub token: Token,
@@ -51,8 +50,8 @@ pub struct LeaseInfo {
     pub remaining: Duration,
     /// Whether the lease was revoked with [`Revoke::After`].
     pub closing: bool,
-    /// For how long the lease has been held. `None` if the table does not store when leases are granted, which
-    /// [`Builder::events`](crate::table::Builder::events) makes it do.
+    /// How long the lease has been held. `None` unless the table stores grant times, which
+    /// [`Builder::events`](crate::table::Builder::events) enables.
     pub held_for: Option<Duration>,
 }
 

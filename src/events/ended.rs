@@ -133,7 +133,7 @@ impl fmt::Debug for Causes {
     }
 }
 
-/// The report of a lease that ended: its resource, its holder, and why it ended.
+/// An event for a lease that has ended, with its key, holder and cause.
 ///
 /// Received from a [`Subscription`](crate::table::Subscription), or passed to the
 /// [listener](crate::table::Builder::listener).
@@ -165,10 +165,11 @@ pub struct EndEvent<K> {
     pub token: Token,
     /// Why the lease ended.
     pub cause: EndCause,
-    /// The time from the grant until the end. An expired lease ended at its deadline. `None` if the table does not
-    /// store when leases are granted: it does so if it was built with [`events`](crate::table::Builder::events) or a
-    /// [`listener`](crate::table::Builder::listener). Also `None` if `holder` is, or if the first subscription was made
-    /// at that moment.
+    /// The time from the grant to the end, which for an expired lease is its deadline.
+    ///
+    /// This is `None` unless the table was built with [`events`](crate::table::Builder::events) or a
+    /// [`listener`](crate::table::Builder::listener), which make it store grant times. It is also `None` if `holder`
+    /// is, or if the event raced with the first subscription.
     pub held_for: Option<Duration>,
     /// The time from the deadline until the expired lease was found. Zero for all other causes.
     pub late: Duration,

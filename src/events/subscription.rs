@@ -40,7 +40,7 @@ pub enum SubscribeError {
     CapacityZero,
     /// The thread that finds expired leases could not be started.
     SweeperThread {
-        /// The error of the system.
+        /// The kind of OS error.
         kind: std::io::ErrorKind,
     },
 }
@@ -59,8 +59,7 @@ impl fmt::Display for SubscribeError {
 
 impl Error for SubscribeError {}
 
-/// Why a `recv_timeout` returned nothing: that of a [`Subscription`], of [`Ends`](crate::Ends), of the changes of a registry,
-/// or of a member of a group of shards.
+/// The error of `recv_timeout` on [`Ends`](crate::Ends), a [`Subscription`], a stream of changes or a shard member.
 ///
 /// # Example
 ///
@@ -78,9 +77,9 @@ impl Error for SubscribeError {}
 /// ```
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum RecvTimeoutError {
-    /// Nothing came within the timeout.
+    /// Nothing arrived within the timeout.
     Timeout,
-    /// Everything was received, and nothing more will come.
+    /// The stream is closed and empty.
     Closed,
 }
 
@@ -95,17 +94,16 @@ impl fmt::Display for RecvTimeoutError {
 
 impl Error for RecvTimeoutError {}
 
-/// Receives a report for each lease of a table that ends. Made by
+/// A bounded receiver with one event for each lease of a table that ends. Created by
 /// [`LeaseTable::subscribe`](crate::table::LeaseTable::subscribe).
 ///
-/// Threads call [`recv`](Self::recv), and tasks [`recv_async`](Self::recv_async) or the methods of a [`Stream`].
-/// Reports wait here until they are received, up to the capacity of the subscription. While it is full, further reports
-/// are dropped and [counted](Self::lost), so a slow reader never delays the table.
+/// In a thread, call [`recv`](Self::recv). In a task, call [`recv_async`](Self::recv_async) or use it as a [`Stream`].
+/// While the buffer is full, new events are dropped and [counted](Self::lost), so a slow receiver never delays the
+/// table.
 ///
-/// A subscription is over when every report was received, and either the table was dropped, or it was
-/// [closed](crate::table::LeaseTable::close) and its last lease has ended. It does not keep its table alive. The
-/// reports of one resource arrive in the order of their tokens, unless two threads end leases on it at nearly the same
-/// time.
+/// The stream closes when the table is dropped, or is [closed](crate::table::LeaseTable::close) and its last lease has
+/// ended. A subscription does not keep its table alive. Events for one resource arrive in token order, unless two
+/// threads end leases on it at nearly the same time.
 ///
 /// # Example
 ///
@@ -131,7 +129,7 @@ impl<K> Subscription<K> {
         Self { mailbox, table }
     }
 
-    /// Returns the next report, and blocks the thread until there is one. Returns `None` if there are no more.
+    /// Blocks the thread until the next event. Returns `None` once the stream is closed and empty.
     ///
     /// # Example
     ///
@@ -152,12 +150,12 @@ impl<K> Subscription<K> {
         block_on(pin!(self.recv_async()))
     }
 
-    /// Returns the next report, and blocks the thread until there is one or `timeout` has passed by the system's clock.
+    /// Blocks the thread until the next event, or until `timeout` has elapsed on the system clock.
     ///
     /// # Errors
     ///
     /// - [`RecvTimeoutError::Timeout`] if no lease ended in that time.
-    /// - [`RecvTimeoutError::Closed`] if there are no more reports.
+    /// - [`RecvTimeoutError::Closed`] if the stream is closed and empty.
     ///
     /// # Example
     ///
@@ -169,13 +167,13 @@ impl<K> Subscription<K> {
         received.ok_or(RecvTimeoutError::Timeout)?.ok_or(RecvTimeoutError::Closed)
     }
 
-    /// Returns the next report as soon as there is one, for tasks on any executor. Returns `None` if there are no more.
+    /// Waits for the next event, on any executor. Returns `None` once the stream is closed and empty.
     ///
     /// The thread that ends the next lease wakes the task.
     ///
     /// # Cancel safety
     ///
-    /// If the future is dropped, no report is lost.
+    /// This is cancel safe: dropping the future loses no event.
     ///
     /// # Example
     ///
@@ -197,7 +195,7 @@ impl<K> Subscription<K> {
         poll_fn(|cx| Pin::new(&mut *self).poll_next(cx)).await
     }
 
-    /// Returns the next report, if there is one. Never waits.
+    /// Returns the next buffered event, without waiting.
     ///
     /// # Example
     ///
@@ -212,7 +210,7 @@ impl<K> Subscription<K> {
         self.mailbox.queue.pop()
     }
 
-    /// Returns how many reports this subscription has lost so far because it was full.
+    /// Returns how many events were dropped because the buffer was full.
     ///
     /// # Example
     ///

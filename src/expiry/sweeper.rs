@@ -11,8 +11,8 @@ use crate::sync::{Lock, fork};
 /// Settings of the background thread that ends expired leases, reports them, and evicts idle resources. Passed to
 /// [`Builder::sweeper`](crate::table::Builder::sweeper).
 ///
-/// The table then has this thread for itself. Without it, one thread sweeps all tables from which
-/// [`Leases`](crate::Leases) have requested a lease, or that have subscriptions, except for those with a listener.
+/// These settings give the table a dedicated thread. Otherwise, tables without a listener share one thread, which
+/// sweeps them once they have a subscription or a request through [`Leases`](crate::Leases).
 ///
 /// The thread sleeps until the next lease expires, and ends when the table is dropped. It sleeps by the system's clock:
 /// in tests with a [`ManualClock`](crate::clock::ManualClock), call

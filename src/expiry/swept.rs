@@ -45,8 +45,8 @@ pub struct Swept {
     pub more: bool,
     /// The time until the next sweep is due, or `None` if nothing is scheduled.
     ///
-    /// A lease that is granted meanwhile may expire earlier. And if the table has a listener, the reports of other
-    /// threads wait for the next sweep. So a loop that needs either in time sleeps for less.
+    /// A lease granted in the meantime may expire earlier, and other threads' events reach the listener only in the
+    /// next sweep. Sleep for less if either latency matters.
     pub next_in: Option<Duration>,
     /// The tick of the clock at which the next sweep is due.
     pub(crate) next_tick: Option<u64>,

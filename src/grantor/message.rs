@@ -11,9 +11,10 @@ use crate::id::{HolderId, Token};
 use crate::sync::std_arc::{Arc, Weak};
 use crate::sync::std_atomic::{AtomicU64, Ordering};
 
-/// Names a request and the grant that it gets, among those of all processes. It is random, and has 128 bits.
+/// A random 128-bit id for a request and its grant, unique across processes.
 ///
-/// Store it with the grant, as a number or as text: a request that is repeated finds its own grant by it.
+/// Store it with the grant, as a number or as text. It is the idempotency key by which a retried request finds its
+/// grant.
 ///
 /// # Example
 ///

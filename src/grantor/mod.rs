@@ -1,34 +1,32 @@
-//! Leases that several processes share: the contract between a program and the service that grants its leases, such as
-//! a database.
+//! Backends for distributed leases: the [`Grantor`] trait and its contract.
 //!
-//! Users write `Leases::on(grantor)` in place of `Leases::new()`, and nothing else changes. This module is for authors
-//! of a [`Grantor`]. [Writing a grantor](crate::docs::grantors) is the guide, and
-//! [`testing::conformance`](crate::testing::conformance) checks the result.
+//! To use a backend, replace `Leases::new()` with `Leases::on(grantor)`: see [distributed
+//! leases](crate::docs::distributed). To write one, follow [implementing a backend](crate::docs::grantors) and test it
+//! with [`testing::conformance`](crate::testing::conformance). A *promise* is the server-side TTL of a grant.
 //!
-//! # Who does what
+//! # Responsibilities
 //!
-//! | the leases of the process | the grantor |
+//! | The client (`Leases`) | The grantor |
 //! |---|---|
-//! | send a message for each request, and repeat it if there is no answer | answers each message, or drops it |
-//! | renew each grant at a third of what was promised | keeps each promise |
-//! | let a lease end early if there is no answer | grants a resource again late |
-//! | look after queues, steps, waits and causes | has one queue for each resource |
+//! | sends each request, and retries if there is no response | responds to each request, or drops it |
+//! | renews each grant after a third of its promise | keeps each promise |
+//! | ends a lease early if there is no response | errs towards granting a resource again late |
+//! | handles local queues, heartbeats, waits and causes | keeps one queue per resource |
 //!
 //! # The rules
 //!
-//! 1. **`submit` does not block.** It answers at once, or later from any thread.
-//! 2. **No answer means "unknown".** A request that is dropped is repeated with the same id. Drop it if the connection
-//!    is lost, or if your service gave no clear answer. Never guess.
-//! 3. **A repeated id finds its own grant**, with the same token or a larger one. While it waits, it keeps its place,
-//!    and the newest message gets the answer.
-//! 4. **Tokens rise** with each grant of a resource, over restarts and expired grants too.
-//! 5. **Requests that wait are granted in their order.** They stay with the grantor until they are granted or released.
-//! 6. **A promise is kept.** No other request is granted the resource before the time that was promised last is over,
-//!    unless the holder has released it. A revocation does not shorten a promise: the grantor refuses to renew, and
-//!    waits.
-//! 7. **A release ends only what has its id**, whether that was granted or waits. A second release does nothing, and a
-//!    late renewal does not bring the grant back.
-//! 8. **A grant expires by its own promise**, and not by the settings of the process that looks.
+//! 1. **`submit` does not block.** Respond immediately, or later from any thread.
+//! 2. **No response means "unknown".** A dropped request is retried with the same id. Drop a request if the connection
+//!    is lost or the outcome is unclear. Never guess.
+//! 3. **Requests are idempotent.** A retried id finds its own grant, with the same token or a larger one. If it is
+//!    still waiting, it keeps its place in the queue, and the newest message gets the response.
+//! 4. **Tokens increase** with each grant of a resource, even across restarts and expiries.
+//! 5. **Waiters are served in FIFO order.** They stay queued at the grantor until they are granted or released.
+//! 6. **A promise is kept.** Do not grant the resource to another request until the latest promise has elapsed or the
+//!    holder has released it. A revocation does not shorten a promise: reject renewals, and wait.
+//! 7. **A release affects only its own id**, whether granted or waiting. A second release does nothing, and a late
+//!    renewal does not revive the grant.
+//! 8. **A grant expires by its own promise**, not by the settings of the process that checks it.
 //!
 //! # Values and listing
 //!
@@ -54,11 +52,11 @@
 //!
 //! # Time
 //!
-//! A grantor says for how long a grant is kept, and not until when: clocks of two machines differ. The holder counts
-//! from the moment at which the request was sent, and the service from the moment at which it arrived, which is later.
-//! So no holder believes that it has more time than it was given, if its clock goes on while the process or the machine
-//! is paused; otherwise a [fence](crate::Fence) rejects its writes once a successor has presented its token. [`Timing`]
-//! has the settings, and takes a margin off the promise.
+//! A grantor responds with a duration, not a deadline, because the clocks of two machines differ. The holder counts
+//! from when it sent the request, and the service from when the request arrived, which is later. So a holder never
+//! overestimates its time, provided that its clock keeps running while the process or machine is paused. If it does
+//! not, a [fence](crate::Fence) rejects its writes once a successor has presented its token. [`Timing`] subtracts a
+//! safety margin from the promise.
 
 mod listed;
 pub(crate) mod message;
@@ -66,22 +64,24 @@ mod pool;
 mod request;
 mod timing;
 
+pub use crate::holder::ListError;
+pub use crate::patterns::{OpenError, Value};
 pub use listed::{Listed, Payload};
 pub use message::RequestId;
 pub use pool::Pool;
 pub use request::{Ask, Find, List, Release, Renew, Request, Revoke};
 pub use timing::{Timing, TimingError};
 
-/// Grants leases to the processes that are connected to it. See the [rules](self#the-rules).
+/// A connection to a service that grants leases to several processes. It must follow the [rules](self#the-rules).
 ///
-/// [`Leases::on`](crate::Leases::on) makes leases of it.
+/// Pass it to [`Leases::on`](crate::Leases::on).
 ///
-/// The last reference to a grantor may be dropped on any thread, also on one of its own. That thread cannot wait for
-/// itself.
+/// A grantor may be dropped on any thread, including one that it spawned, so its `Drop` must not join the current
+/// thread.
 ///
 /// # Example
 ///
-/// A grantor that passes all requests on to a thread, which has the connection:
+/// A grantor that forwards all requests to a thread that owns the connection:
 ///
 /// ```
 /// use leasehold::grantor::{Grantor, Request, Timing};
@@ -120,10 +120,10 @@ pub use timing::{Timing, TimingError};
 /// ```
 #[doc(alias("backend"))]
 pub trait Grantor<K>: Send + Sync + 'static {
-    /// Takes a request, and does not block. The answer is given by the request's own methods, before this returns or
-    /// later, on any thread.
+    /// Accepts a request without blocking. Respond through the request's methods, before this returns or later from any
+    /// thread.
     ///
-    /// It may be called by any thread, and again while a request is answered.
+    /// This can be called from any thread, and reentrantly from within a response.
     fn submit(&self, request: Request<K>);
 
     /// Returns the settings of the connection.

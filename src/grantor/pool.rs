@@ -14,22 +14,23 @@
 /// ```
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Pool {
-    /// Wants any slot below `limit`.
+    /// Requests any slot below `limit`.
     Permit {
         /// From 1 to [`MAX_SLOTS`](Self::MAX_SLOTS).
         limit: u16,
     },
-    /// Wants any slot, while the gate is free.
+    /// Requests any slot, while the gate is free.
     Shared,
-    /// Wants the gate, while all slots are free.
+    /// Requests the gate, while all slots are free.
     Exclusive,
 }
 
 impl Pool {
-    /// The most slots of a pool. It is part of the stored format: an older writer would overlook further ones.
+    /// The maximum number of slots in a pool. It is part of the stored format, because an older writer would miss
+    /// further slots.
     pub const MAX_SLOTS: u16 = 64;
 
-    /// Returns how many slots, from slot 0 on, the request is about.
+    /// Returns how many slots the request covers, starting from slot 0.
     #[must_use]
     pub fn slots(self) -> u16 {
         match self {

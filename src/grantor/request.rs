@@ -11,17 +11,16 @@ use super::pool::Pool;
 use crate::id::Token;
 use crate::sync::std_arc::Arc;
 
-/// A request to a grantor. Each one is answered by its own methods. One that is dropped is answered "unknown", and is
-/// repeated.
+/// A request to a grantor. Respond by calling one of its methods. Dropping it means "unknown", and the client retries.
 ///
-/// There may be more kinds later. Drop what you do not know.
+/// More variants may be added. Drop those that you do not know.
 #[non_exhaustive]
 pub enum Request<K> {
-    /// Asks for a resource.
+    /// Acquires a resource.
     Ask(Ask<K>),
     /// Renews a grant.
     Renew(Renew<K>),
-    /// Ends a grant, or a request that waits.
+    /// Releases a grant, or cancels a waiting request.
     Release(Release<K>),
     /// Revokes the grant of another holder.
     Revoke(Revoke<K>),
@@ -63,10 +62,10 @@ macro_rules! request {
     };
 }
 
-/// Asks for a resource. If it is held, the request waits until it is granted, in the order in which requests arrived,
-/// unless it does not [queue](Self::queues).
+/// A request to acquire a resource. If the resource is held, the request waits in FIFO order, unless it does not
+/// [queue](Self::queues).
 ///
-/// If the id has a grant already, that is the answer.
+/// If the id already has a grant, respond with that grant.
 pub struct Ask<K> {
     pub(crate) message: Message<K>,
     pub(crate) holder: Arc<str>,
@@ -91,7 +90,7 @@ impl<K> Ask<K> {
         &self.holder
     }
 
-    /// Returns whether the request waits if the resource is held. If not, the answer is [`held`](Self::held).
+    /// Returns whether the request waits if the resource is held. If not, respond with [`held`](Self::held).
     #[must_use]
     pub fn queues(&self) -> bool {
         self.queues
@@ -130,36 +129,36 @@ impl<K> Ask<K> {
         Waker::from(Arc::new(NoticeWaker(message)))
     }
 
-    /// Counts the time of the grant from now. Call this before each statement for a request that has waited: otherwise
-    /// the time counts from when the request was submitted, and the holder has to ask once more.
+    /// Restarts the grant's timer. Call this before each statement for a request that has waited. Otherwise the time
+    /// counts from the submission, and the holder needs another round trip.
     pub fn sending(&mut self) {
         self.message.mark_sent();
     }
 
-    /// Reports that the resource is held and the request now waits for it. This is not an answer, and may be repeated.
+    /// Reports that the resource is held and the request now waits for it. This is not a response, and may be repeated.
     /// Without it, the request is missing from the wait [metrics](crate::metrics::Stats).
     pub fn queued(&self) {
         self.message.queued();
     }
 
-    /// Answers that the resource was granted to this request, and is kept for so long from when the request was sent:
-    /// see [`Timing::keeps`](super::Timing::keeps).
+    /// Responds that the request was granted, and is valid for `keeps` from when the request was sent. See
+    /// [`Timing::keeps`](super::Timing::keeps).
     pub fn granted(self, token: Token, keeps: Duration) {
         self.message.answer(Answer::Granted { token, keeps, slot: None });
     }
 
-    /// Answers like [`granted`](Self::granted) that a permit or a reader was granted a slot of its [pool](Self::pool).
+    /// Responds like [`granted`](Self::granted) that a permit or a reader was granted a slot of its [pool](Self::pool).
     /// Later requests about the grant have the [slot's key](Pool::slot_key).
     pub fn granted_slot(self, slot: u16, token: Token, keeps: Duration) {
         self.message.answer(Answer::Granted { token, keeps, slot: Some(slot) });
     }
 
-    /// Answers that the resource is held, to a request that does not wait.
+    /// Responds to a request that does not queue that the resource is held.
     pub fn held(self, by: Option<&str>) {
         self.message.answer(Answer::Held(by.map(Arc::from)));
     }
 
-    /// Answers that the resource cannot be granted, now or later. The text says why, and what to do.
+    /// Responds with a permanent failure. `reason` should say what is wrong and how to fix it.
     pub fn failed(self, reason: &str) {
         self.message.answer(Answer::Failed(reason.into()));
     }
@@ -180,7 +179,7 @@ impl<K: Send + Sync> Wake for NoticeWaker<K> {
     }
 }
 
-/// Renews a grant: the resource is kept for another promise.
+/// A request to renew a grant for another promise.
 pub struct Renew<K> {
     pub(crate) message: Message<K>,
     pub(crate) token: Token,
@@ -209,37 +208,39 @@ impl<K> Renew<K> {
         self.value.as_ref()
     }
 
-    /// Answers that the resource is kept for so long from when this was sent.
+    /// Responds that the grant was renewed for `keeps`, counted from when the request was sent.
     pub fn kept(self, keeps: Duration) {
         self.message.answer(Answer::Kept(keeps));
     }
 
-    /// Answers that the grant was revoked, and not renewed. Its holder must finish within this time from when the
-    /// request was sent: the rest of the grace. The grantor keeps the resource for as long, even if it promised less
-    /// before. So a holder that crashes blocks it for the whole grace: prefer [`draining`](Self::draining).
+    /// Responds that the grant was revoked and not renewed. The holder must finish within `left`, the rest of the grace
+    /// period, counted from when the request was sent.
+    ///
+    /// The grantor must reserve the resource for that long, even if it promised less before. A crashed holder then
+    /// blocks the resource for the whole grace period, so prefer [`draining`](Self::draining).
     pub fn revoked(self, left: Duration) {
         self.draining(left, left);
     }
 
-    /// Answers that the grant was revoked, and its holder must finish within `left`, but that the resource is kept only
-    /// for `keeps`, as after [`kept`](Self::kept). The holder keeps renewing until the grace ends, so its crash frees the
-    /// resource after one promise. Both times count from when the request was sent.
+    /// Responds that the grant was revoked, and its holder must finish within `left`, but that the resource is kept
+    /// only for `keeps`, as after [`kept`](Self::kept). The holder keeps renewing until the grace ends, so its crash
+    /// frees the resource after one promise. Both times count from when the request was sent.
     pub fn draining(self, left: Duration, keeps: Duration) {
         self.message.answer(Answer::Revoked { left, keeps: keeps.min(left) });
     }
 
-    /// Answers that a holder with the same name has [taken over](Ask::takes_over) the resource.
+    /// Responds that a holder with the same name has [taken over](Ask::takes_over) the resource.
     pub fn taken(self) {
         self.message.answer(Answer::Taken);
     }
 
-    /// Answers that there is no such grant: its promise is over, or it was released.
+    /// Responds that there is no such grant, because it has expired or was released.
     pub fn over(self) {
         self.message.answer(Answer::Over);
     }
 }
 
-/// Ends a grant, or a request that waits: whatever has this id. The next request is granted the resource.
+/// A request to release the grant, or cancel the waiting request, with this id. The resource passes to the next waiter.
 pub struct Release<K> {
     pub(crate) message: Message<K>,
 }
@@ -253,15 +254,15 @@ impl<K> Release<K> {
         self.message.id
     }
 
-    /// Answers that the grantor has nothing more with this id, or never had.
+    /// Responds that nothing with this id remains, or ever existed.
     pub fn released(self) {
         self.message.answer(Answer::Released);
     }
 }
 
-/// Revokes a grant. The grantor refuses to renew it, and answers when it is over.
+/// A request to revoke a grant. The grantor rejects its renewals, and responds when it has ended.
 ///
-/// A second revocation can shorten the grace, and not lengthen it.
+/// A second revocation can shorten the grace period, but not extend it.
 pub struct Revoke<K> {
     pub(crate) message: Message<K>,
     pub(crate) token: Token,
@@ -271,32 +272,32 @@ pub struct Revoke<K> {
 request!(Revoke, token, grace);
 
 impl<K> Revoke<K> {
-    /// Returns the id of the request. If it is repeated, the newest message gets the answer.
+    /// Returns the id of the request. If it is retried, the newest message gets the response.
     #[must_use]
     pub fn id(&self) -> RequestId {
         self.message.id
     }
 
-    /// Returns the token of the grant that is to end. Later grants of the resource are not meant.
+    /// Returns the token of the grant to revoke. Later grants of the resource are not affected.
     #[must_use]
     pub fn token(&self) -> Token {
         self.token
     }
 
-    /// Returns for how long the holder may go on, from when it can learn of the revocation.
+    /// Returns the grace period, counted from when the holder can learn of the revocation.
     #[must_use]
     pub fn grace(&self) -> Duration {
         self.grace
     }
 
-    /// Answers that the grant is over, or was over before: the holder has released it, or the grace and all that was
-    /// promised have passed.
+    /// Responds that the grant has ended: the holder released it, or both the grace period and the promise have
+    /// elapsed.
     pub fn over(self) {
         self.message.answer(Answer::Over);
     }
 }
 
-/// Asks who holds a resource, and does not ask for the resource.
+/// A query for the current holder of a resource.
 pub struct Find<K> {
     pub(crate) message: Message<K>,
 }
@@ -304,12 +305,12 @@ pub struct Find<K> {
 request!(Find,);
 
 impl<K> Find<K> {
-    /// Answers with the name of the holder, and the token of its grant.
+    /// Responds with the name of the holder, and the token of its grant.
     pub fn held(self, by: &str, token: Token) {
         self.message.answer(Answer::HeldBy(by.into(), token));
     }
 
-    /// Answers that the resource is not held.
+    /// Responds that the resource is not held.
     pub fn not_held(self) {
         self.message.answer(Answer::NotHeld);
     }
@@ -357,8 +358,8 @@ impl<K> Request<K> {
         self.message().stored_key.as_deref()
     }
 
-    /// Returns the id. All requests about one grant have the same; those that revoke or find a grant have their own. If
-    /// a request is repeated, it has the same id, and the newest message gets the answer.
+    /// Returns the id. All requests about one grant share an id, except that revocations and queries have their own. A
+    /// retry has the same id, and the newest message gets the response.
     #[must_use]
     pub fn id(&self) -> RequestId {
         self.message().id

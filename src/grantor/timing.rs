@@ -4,7 +4,8 @@ use core::error::Error;
 use core::fmt;
 use core::time::Duration;
 
-/// The times of a connection to a grantor. One value has to be chosen, the promise, and the rest follows from it.
+/// The timeouts of a connection to a grantor. Choose the promise (the server-side TTL), and the rest is derived from
+/// it.
 ///
 /// ```text
 ///  0                 1/3 of the rest                    8 s       10 s
@@ -14,8 +15,7 @@ use core::time::Duration;
 ///                                                       |- margin -|
 /// ```
 ///
-/// A longer promise survives a longer outage of the service. If a process crashes, others wait for its leases for as
-/// long.
+/// A longer promise survives a longer outage, but a crashed process also blocks its keys for that long.
 ///
 /// # Example
 ///
@@ -41,8 +41,8 @@ pub struct Timing {
 }
 
 impl Timing {
-    /// Returns the times for leases that the grantor promises for `promise` with each renewal. The margin is a fifth of
-    /// that, and two attempts to renew a lease fit before it.
+    /// Creates the timing for a server-side TTL of `promise`. The margin is a fifth of it, and two renewal attempts fit
+    /// before the margin.
     ///
     /// # Errors
     ///
@@ -59,8 +59,8 @@ impl Timing {
         Ok(Self { promise, margin, attempts: 2, attempt: (promise - margin) / 4 })
     }
 
-    /// Sets the time between the end of a lease for its holder and the next grant. What the holder began in time may
-    /// last for as long. The attempts become longer or shorter with it.
+    /// Sets the safety margin between a lease's end for its holder and the next grant. An operation that the holder
+    /// started in time has this long to finish. The attempts' timeouts are adjusted to fit.
     ///
     /// # Errors
     ///
@@ -90,8 +90,8 @@ impl Timing {
         Ok(Self { margin, attempt: each, ..self })
     }
 
-    /// Sets how many attempts to renew a lease must fit before the margin, and the longest time that one of them waits
-    /// for its answer. A slow attempt takes no time from the next one.
+    /// Sets how many renewal attempts must fit before the margin, and the timeout of each. A slow attempt does not
+    /// shorten the next one.
     ///
     /// # Errors
     ///
@@ -117,7 +117,7 @@ impl Timing {
         Ok(Self { attempts, attempt: each, ..self })
     }
 
-    /// Returns for how long the service keeps a resource for its holder after each renewal.
+    /// Returns the server-side TTL: how long the service reserves a resource after each renewal.
     #[must_use]
     pub fn promise(&self) -> Duration {
         self.promise
@@ -129,8 +129,8 @@ impl Timing {
         self.margin
     }
 
-    /// Returns for how long the holder may rely on a renewal: the promise without the margin. This is what a grantor
-    /// answers with.
+    /// Returns how long the holder may rely on a renewal: the promise minus the margin. A grantor responds with this
+    /// value.
     #[must_use]
     pub fn keeps(&self) -> Duration {
         self.promise - self.margin
@@ -142,14 +142,14 @@ impl Timing {
         self.attempts
     }
 
-    /// Returns the longest time that one attempt waits for its answer.
+    /// Returns the timeout of one attempt.
     #[must_use]
     pub fn attempt(&self) -> Duration {
         self.attempt
     }
 }
 
-/// Times that cannot hold.
+/// The error of an invalid [`Timing`].
 ///
 /// # Example
 ///
@@ -179,9 +179,9 @@ pub enum TimingError {
     TooManyAttempts {
         /// The number of attempts.
         attempts: u32,
-        /// The time of each.
+        /// The timeout of each.
         each: Duration,
-        /// The time for all of them.
+        /// The time available for all of them.
         room: Duration,
     },
 }

@@ -32,23 +32,22 @@ use crate::sync::panics;
 use crate::sync::std_arc::Arc;
 use crate::waiting::queues::MaxWaiters;
 
-/// A request for a lease: await it in a task, or [wait](Self::wait) for it in a thread. Made by
+/// A request for a lease: await it in a task, or [wait](Self::wait) for it in a thread. Created by
 /// [`Holder::acquire`](crate::Holder::acquire).
 ///
 /// Requests for one resource wait in one FIFO queue, from threads and tasks alike, and no request passes a queued one. A
 /// task queues when it is first polled. A thread spins briefly first, unless it asks for [`strict_fifo`](Self::strict_fifo).
 ///
-/// Two requests exclude each other even if the same holder makes both: a holder that requests a resource which it already
-/// has waits until its own lease ends.
+/// Leases are not reentrant: a holder that requests a key which it already holds waits until its own lease ends.
 ///
 /// # Cancel safety
 ///
-/// A program may drop a request at any moment. It then leaves the queue, and what it was granted by then goes to the
-/// next request.
+/// You can drop a request at any time. It leaves the queue, and a lease that it was just granted passes to the next
+/// waiter.
 ///
 /// # Panics
 ///
-/// If it is polled after it was ready.
+/// Panics if polled after it has completed.
 ///
 /// # Example
 ///
@@ -116,11 +115,11 @@ impl<K: Key> Acquire<K> {
             .map_or(ControlFlow::Continue(request), ControlFlow::Break)
     }
 
-    /// Sets the longest time to wait, from the first poll on. Default: no limit.
+    /// Sets the timeout, counted from the first poll. Default: no limit.
     ///
-    /// It needs no runtime's timer. A lease that is granted at the very end is returned. With zero the request does not
-    /// wait at all. [`wait`](Self::wait) measures the time by the system's clock, and a task by the clock of the
-    /// leases.
+    /// With zero, the request never queues. If the grant races with the timeout, the lease is returned. No runtime
+    /// timer is needed: an awaited request uses the clock of the leases, and [`wait`](Self::wait) uses the system
+    /// clock.
     ///
     /// # Example
     ///
@@ -132,12 +131,12 @@ impl<K: Key> Acquire<K> {
 
     /// Makes the request fail with [`AcquireError::Held`] if the resource is held, instead of waiting.
     ///
-    /// For leases of this process, `.if_free().wait()` never parks the thread, so a task may call it, too. A [grantor
-    /// elsewhere](crate::Leases::on) has to answer first: await the request there.
+    /// On in-process leases, `.if_free().wait()` never parks the thread, so async code may call it too. On a [remote
+    /// backend](crate::Leases::on) it waits for the response, so await the request instead.
     ///
     /// # Example
     ///
-    /// A node that is asked for a key leads it, or redirects to the node that does:
+    /// A node either becomes the leader for a key, or redirects to the node that is:
     ///
     /// ```
     /// use leasehold::{AcquireError, Leases};
@@ -235,11 +234,11 @@ impl<K: Key> Acquire<K> {
     /// # Errors
     ///
     /// - [`TimedOut`](AcquireError::TimedOut), [`HolderEnded`](AcquireError::HolderEnded) or
-    ///   [`Closed`](AcquireError::Closed): the wait is over, and nothing was granted.
+    ///   [`Closed`](AcquireError::Closed): the wait ended without a grant.
     /// - [`Held`](AcquireError::Held) or [`Unreachable`](AcquireError::Unreachable): only for requests that do not
     ///   wait.
     /// - [`QueueFull`](AcquireError::QueueFull): only with [`max_waiters`](Self::max_waiters).
-    /// - [`Failed`](AcquireError::Failed): the request can never be granted. The text says why.
+    /// - [`Failed`](AcquireError::Failed): the request can never be granted. The message says why.
     ///
     /// # Example
     ///

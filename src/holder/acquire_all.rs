@@ -28,16 +28,16 @@ type MakeRequest<K> = fn(&HolderState<K>, K, Option<Duration>, MaxWaiters) -> Ne
 /// A request without a timeout fails after so many consecutive attempts that lost a lease without ever waiting.
 const OVERRUNS_MAX: u32 = 16;
 
-/// A request for several leases, all or none: await it in a task, or [wait](Self::wait) for it in a thread. Made by
+/// A request for several leases, all or none: await it in a task, or [wait](Self::wait) for it in a thread. Created by
 /// [`Holder::acquire_all`](crate::Holder::acquire_all) and [`Holder::exclusive_all`](crate::Holder::exclusive_all).
 ///
 /// # Cancel safety
 ///
-/// If it is dropped, it gives back what it was granted by then, and leaves the queue.
+/// Dropping the request releases the leases that it has acquired so far, and leaves the queue.
 ///
 /// # Panics
 ///
-/// If it is polled after it was ready.
+/// Panics if polled after it has completed.
 #[must_use = "a request is sent when it is awaited or waited for"]
 pub struct AcquireAll<K: Key = String> {
     holder: Arc<HolderState<K>>,
@@ -70,7 +70,7 @@ impl<K: Key + Ord> AcquireAll<K> {
 }
 
 impl<K: Key> AcquireAll<K> {
-    /// Sets the longest time to wait for all of them, from the first poll on. Default: no limit.
+    /// Sets the timeout for acquiring all keys, counted from the first poll. Default: no limit.
     ///
     /// With zero, the request tries each key once and never queues. It still waits for a remote backend to respond.
     ///
@@ -100,13 +100,12 @@ impl<K: Key> AcquireAll<K> {
         self
     }
 
-    /// Parks the thread until all leases are granted. Do not call this in an async task: it blocks the runtime's
-    /// thread. Await the request there.
+    /// Blocks the thread until all leases are granted. In async code, await the request instead.
     ///
     /// # Errors
     ///
-    /// [`AcquireError`]: the timeout has passed, the holder was ended, the leases were closed, one of the requests
-    /// can never be granted, or the term is too short to renew this many leases. Then none of the leases is held.
+    /// Fails like [`Acquire::wait`], and with [`Failed`](AcquireError::Failed) if the term is too short to renew this
+    /// many leases. After an error, none of the leases is held.
     pub fn wait(mut self) -> Granted<K> {
         let limit = self.limit;
         self.send().wait(limit)
@@ -125,7 +124,7 @@ impl<K: Key> AcquireAll<K> {
     }
 }
 
-/// A request for a fixed number of leases on distinct keys. Made by
+/// A request for a fixed number of leases on distinct keys. Created by
 /// [`Holder::acquire_array`](crate::Holder::acquire_array), and otherwise like [`AcquireAll`].
 #[must_use = "a request is sent when it is awaited or waited for"]
 pub struct AcquireArray<K: Key, const N: usize> {

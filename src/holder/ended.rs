@@ -11,11 +11,11 @@ use super::state::Tenure;
 use crate::store::key::Key;
 use crate::sync::block_on::block_on;
 
-/// Waits for the end of a lease, and returns its cause. Made by [`Lease::ended`](crate::Lease::ended).
+/// A future that completes with the [`Cause`] when a lease ends. Created by [`Lease::ended`](crate::Lease::ended).
 ///
 /// # Cancel safety
 ///
-/// If it is dropped, it leaves nothing behind.
+/// This future is cancel safe. Dropping it does not affect the lease.
 ///
 /// # Example
 ///
@@ -45,7 +45,7 @@ impl<K: Key> Ended<K> {
         Self { tenure, waker_index: None }
     }
 
-    /// Parks the thread until the lease is over, and returns the cause.
+    /// Blocks the thread until the lease has ended, and returns the cause.
     pub fn wait(self) -> Cause {
         block_on(pin!(self))
     }

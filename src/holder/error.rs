@@ -8,7 +8,7 @@ use super::role::{MAX_PERMITS, MAX_REMOTE_HOLDERS};
 use crate::id::Token;
 use crate::sync::std_arc::Arc;
 
-/// Why a request for a lease failed. The caller holds nothing, and waits no longer.
+/// The error of a failed request for a lease. The request holds nothing and has left the queue.
 ///
 /// # Example
 ///
@@ -27,23 +27,22 @@ use crate::sync::std_arc::Arc;
 #[derive(Clone, Debug, PartialEq, Eq)]
 #[non_exhaustive]
 pub enum AcquireError {
-    /// Another request holds the lease, or waits for it. Only [`if_free`](crate::Acquire::if_free) returns this.
+    /// The key is held or has waiters. Only requests with [`if_free`](crate::Acquire::if_free) return this.
     Held {
         /// The name of the holder; `None` if it is not known.
         by: Option<Arc<str>>,
     },
-    /// The [timeout](crate::Acquire::timeout) passed before the lease was granted.
+    /// The [timeout](crate::Acquire::timeout) elapsed before the lease was granted.
     TimedOut,
     /// The holder was [ended](crate::Holder::end).
     HolderEnded,
     /// The leases were [closed](crate::Leases::close).
     Closed,
-    /// The grantor did not answer, so it is not known whether the resource is held. What it may have granted is given
-    /// back. Only requests that do not wait return this, and only those to a [grantor elsewhere](crate::Leases::on).
+    /// The [remote backend](crate::Leases::on) did not respond, so it is unknown whether the key is held. Any lease
+    /// that it did grant is released. Only requests that do not queue return this.
     Unreachable,
-    /// The request cannot be granted: its term is zero or too long, or there is no room for another resource, the
-    /// system refused to start a thread, or a listener would have to wait for a lease of its own table. The text says
-    /// which.
+    /// The request cannot be granted, for the reason in the message. For example, its term is zero or too long, the
+    /// table is full, a thread could not be spawned, or a listener would have to wait for a lease of its own table.
     Failed(Arc<str>),
     /// The key already has as many waiters as [`max_waiters`](crate::Acquire::max_waiters) allows.
     QueueFull,
@@ -90,7 +89,7 @@ impl fmt::Display for AcquireError {
 
 impl Error for AcquireError {}
 
-/// Why a lease ended.
+/// The reason why a lease ended.
 ///
 /// # Example
 ///
@@ -109,20 +108,20 @@ impl Error for AcquireError {}
 #[cfg_attr(feature = "serde", derive(serde::Serialize, serde::Deserialize))]
 #[cfg_attr(feature = "serde", serde(rename_all = "snake_case"))]
 pub enum Cause {
-    /// The holder released or dropped it. A panic and an early return drop it too, so this does not mean that the work
-    /// is finished.
+    /// The holder released or dropped the lease. A panic or an early return drops it too, so the work may be
+    /// unfinished.
     Released,
-    /// The work did not renew it within its term.
+    /// The lease was not renewed within its term.
     Expired,
-    /// It was [revoked](crate::Leases::revoke). If the holder then releases it before the grace is over, it ends as
-    /// [`Released`](Self::Released).
+    /// The lease was [revoked](crate::Leases::revoke). If the holder releases it within the grace period, it ends as
+    /// [`Released`](Self::Released) instead.
     Revoked,
-    /// A holder of the same name [reacquired](crate::Holder::reacquire) it.
+    /// A holder of the same name [reacquired](crate::Holder::reacquire) the key.
     Taken,
-    /// The grantor could not be reached until its promise was nearly over, which may be long before the end of the
-    /// term. This does not happen to leases of this process.
+    /// The remote backend did not confirm a renewal before its server-side TTL ran low, which can be long before the
+    /// term ends. In-process leases never end this way.
     Unreachable,
-    /// Its holder was [ended](crate::Holder::end).
+    /// The holder was [ended](crate::Holder::end).
     HolderEnded,
     /// The lease belonged to another process, and the grantor no longer lists it. Only observers of an election or a
     /// registry see this; they do not learn the actual cause.
@@ -143,10 +142,10 @@ impl fmt::Display for Cause {
     }
 }
 
-/// The work must stop: its lease is over, or is being revoked.
+/// The error of using a lease that has ended or is being revoked. The holder must stop its work.
 ///
-/// The message names the holder and the token. Log the [key](crate::Lease::key) beside it. Leases of the table have an
-/// error of their own, [`table::Lost`](crate::table::Lost).
+/// The message names the holder and the token, so log the [key](crate::Lease::key) with it. The low-level API has its
+/// own error, [`table::Lost`](crate::table::Lost).
 ///
 /// # Example
 ///
@@ -166,7 +165,7 @@ impl fmt::Display for Cause {
 #[derive(Clone, Debug, PartialEq, Eq)]
 #[non_exhaustive]
 pub struct Lost {
-    /// Why.
+    /// The reason why the lease was lost.
     pub cause: Cause,
     /// The name of the holder that lost the lease.
     pub holder: Arc<str>,
@@ -180,8 +179,8 @@ impl Lost {
         Self { cause, holder, token, left }
     }
 
-    /// Returns how long the lease was still valid when this error was made: the rest of the grace after a revocation,
-    /// and zero if the lease is over.
+    /// Returns the time that the holder had left when this error occurred: the rest of the grace period after a
+    /// revocation, or zero if the lease has ended.
     #[must_use]
     pub fn left(&self) -> Duration {
         self.left
@@ -207,7 +206,7 @@ impl fmt::Display for Lost {
 
 impl Error for Lost {}
 
-/// Why a lease was not revoked.
+/// The error of [`Leases::revoke`](crate::Leases::revoke) and [`Leases::revoke_owners`](crate::Leases::revoke_owners).
 ///
 /// # Example
 ///
@@ -222,7 +221,7 @@ impl Error for Lost {}
 pub enum RevokeError {
     /// No holder has a valid lease on the resource.
     NotHeld,
-    /// The grantor could not be reached. This does not happen to leases of this process.
+    /// The remote backend did not respond. In-process leases never return this.
     Unreachable,
 }
 
@@ -237,7 +236,7 @@ impl fmt::Display for RevokeError {
 
 impl Error for RevokeError {}
 
-/// The grantor could not be reached. This does not happen to leases of this process.
+/// The error of a call to which the remote backend did not respond. In-process leases never return this.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Unreachable;
 

@@ -12,7 +12,7 @@ use crate::store::into_key::IntoKey;
 use crate::store::key::Key;
 use crate::sync::std_arc::Arc;
 
-/// A worker, a node or an actor that holds leases, all of them for the same term. Made by
+/// A named worker, node or actor that acquires leases, all with the same term (TTL). Created by
 /// [`Leases::holder`](crate::Leases::holder).
 ///
 /// Clones are the same holder. Dropping a holder does not end its leases; [`end`](Self::end) does.
@@ -49,8 +49,10 @@ impl<K: Key> Holder<K> {
         &self.state
     }
 
-    /// Returns a request for a lease on a resource: await it, or [wait](Acquire::wait) for it. It waits until no other
-    /// request holds the resource. `acquire(key).if_free().wait()` does not wait: see [`if_free`](Acquire::if_free).
+    /// Returns a request for the lease on a key. Await it in a task, or call [`wait`](Acquire::wait) in a thread.
+    ///
+    /// The request waits until the key is free. To bound the wait, use [`timeout`](Acquire::timeout) or
+    /// [`if_free`](Acquire::if_free).
     ///
     /// This is a plain lease. It does not conflict with [permits, shared or exclusive leases](crate::permits) on the key.
     ///
@@ -111,12 +113,12 @@ impl<K: Key> Holder<K> {
         Some(Lease::new(Tenure::unshared(holder.lane(), key.take()?, lease)))
     }
 
-    /// Returns a request for leases on several resources: all of them, or none. They come in the order of the keys, and
-    /// a resource that is named twice is acquired once. To index the leases, use [`acquire_array`](Self::acquire_array).
+    /// Returns a request for leases on several keys, all or none. The leases are returned in the order of `keys`, and a
+    /// repeated key is acquired once. For exactly one lease per key, use [`acquire_array`](Self::acquire_array).
     ///
-    /// Requests that want the same resources never wait for each other without end, whatever the order in which they
-    /// name them: each acquires them in the order of `Ord`, and keeps those that it has meanwhile. If it loses one, it
-    /// begins again. This does not help holders that acquire one by one, in an order of their own.
+    /// Such requests cannot deadlock with each other, because each acquires its keys in `Ord` order. While it waits for
+    /// a key, it renews the leases that it already has, and starts again if it loses one. Holders that acquire keys one
+    /// by one in another order can still deadlock with it.
     ///
     /// These are plain leases: they exclude neither readers nor writers. For that, use
     /// [`exclusive_all`](Self::exclusive_all).
@@ -162,15 +164,14 @@ impl<K: Key> Holder<K> {
         AcquireArray::new(self.acquire_all(keys))
     }
 
-    /// Returns a request as [`acquire`](Self::acquire) does, which also takes the resource over if a holder of the same
-    /// name has it. This is for a worker that was restarted, and need not wait until the lease of its former self
-    /// expires.
+    /// Returns a request like [`acquire`](Self::acquire) that also takes the key over from a holder of the same name. A
+    /// restarted worker uses this to avoid waiting for its previous lease to expire.
     ///
-    /// The former lease ends with [`Cause::Taken`](crate::Cause::Taken), and the new token is larger. Requests that
-    /// wait keep their places. A lease that is being revoked is not taken over. Once in 2^17 grants of a resource, the
-    /// requests that wait for it come first.
+    /// The previous lease ends with [`Cause::Taken`](crate::Cause::Taken), and the new one has a larger token. Waiters
+    /// keep their places in the queue. There are two exceptions: a lease that is being revoked is not taken over, and
+    /// once in 2^17 grants of a key, its waiters are served first.
     ///
-    /// Two workers that run at the same time must have different names, or they take their leases from each other.
+    /// Concurrent workers must have different names, or they keep taking the lease from each other.
     ///
     /// With [remote leases](crate::Leases::on), this does not wait for the former holder to find out. If that process is
     /// alive but cut off, its checks succeed and its [read leases](crate::reads) keep serving for up to
@@ -194,8 +195,8 @@ impl<K: Key> Holder<K> {
         Acquire::new(self.state.lane(), key.into_key(), true)
     }
 
-    /// Ends the holder. Its requests that wait fail, and so do all later ones. Then all its leases end, with
-    /// [`Cause::HolderEnded`](crate::Cause::HolderEnded), and the next requests for them are granted.
+    /// Ends the holder permanently. Its waiting and future requests fail. Then its leases end with
+    /// [`Cause::HolderEnded`](crate::Cause::HolderEnded) and pass to their next waiters.
     ///
     /// # Example
     ///
@@ -219,7 +220,7 @@ impl<K: Key> Holder<K> {
         self.state.refuse_waiting();
     }
 
-    /// Returns the holder's name. It is for people, and for [`reacquire`](Self::reacquire).
+    /// Returns the holder's name, which appears in logs and errors and is compared by [`reacquire`](Self::reacquire).
     ///
     /// # Example
     ///

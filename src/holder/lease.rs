@@ -23,18 +23,17 @@ use crate::sync::panics;
 use crate::sync::std_arc::Arc;
 use crate::sync::std_atomic::{AtomicBool, Ordering};
 
-/// A lease on a resource. It lasts for one term after its work last renewed it, and is released when it is dropped.
+/// A held lock on a key. It is released on drop, and expires one term (TTL) after its last renewal.
 ///
-/// The work calls [`renew`](Self::renew) before each step, and passes the token on to what the lease protects. For one
-/// call that may take longer than a term it calls [`renew_for`](Self::renew_for) before, and while it waits for an
-/// event it uses [`renew_until`](Self::renew_until). Work that hangs loses its lease after a term, and another holder
-/// goes on.
+/// Call [`renew`](Self::renew), the heartbeat, before each step of the work, and pass its token to the protected
+/// resource. Use [`renew_for`](Self::renew_for) before a call that may outlast the term, and
+/// [`renew_until`](Self::renew_until) to wait for an event. If the work hangs, the lease expires and the next waiter
+/// takes over.
 ///
-/// Only one place in a program can renew a lease, since that takes `&mut self`. Other threads and tasks have a
-/// [`Watch`].
+/// Renewing takes `&mut self`, so only the lease's owner can keep it alive. Give other threads and tasks a [`Watch`].
 ///
-/// `let _ = …` drops a lease at once: write `let _lease = …`. The compiler's lint `let_underscore_drop`, which is off
-/// by default, finds this. A lease that is forgotten with [`core::mem::forget`] expires after its term.
+/// `let _ = …` releases a lease immediately, so write `let _lease = …`. The opt-in lint `let_underscore_drop` catches
+/// this mistake. A lease leaked with [`core::mem::forget`] expires after its term.
 ///
 /// # Example
 ///
@@ -80,12 +79,13 @@ impl<K: Key> Lease<K> {
         &self.tenure
     }
 
-    /// Renews the lease before a step of the work, and returns its fencing token. From now on the lease is valid for at
-    /// least one term.
+    /// Renews the lease and returns its fencing token. The lease is then valid for at least one term, unless it is
+    /// revoked or taken over or its holder is ended.
     ///
     /// # Errors
     ///
-    /// [`Lost`]: stop. The lease is over, or it is being revoked; then [`left`](Lost::left) is the time to finish.
+    /// [`Lost`] if the lease has ended or is being revoked. Stop the work; [`left`](Lost::left) is the time left to
+    /// finish.
     ///
     /// # Example
     ///
@@ -106,16 +106,18 @@ impl<K: Key> Lease<K> {
         self.tenure.renew()
     }
 
-    /// Renews the lease before one long call, and keeps renewing it in the background until `limit` has passed, or
-    /// until the next [`renew`](Self::renew) or [`renew_until`](Self::renew_until). If the call hangs, the
+    /// Renews the lease, and keeps renewing it in the background during one long call. Background renewal stops after
+    /// `limit`, or at the next [`renew`](Self::renew) or [`renew_until`](Self::renew_until). If the call hangs, the
     /// lease ends at most 1.25 terms after the limit.
     ///
-    /// [`Duration::MAX`] means no limit, so a hang in that call is never noticed. To keep a lease while idle, use
-    /// [`renew_until`](Self::renew_until) in a task. In a thread, wait with a timeout, and renew between the waits.
+    /// [`Duration::MAX`] means no limit, which disables hang detection. To keep a lease while idle, use
+    /// [`renew_until`](Self::renew_until) in a task. In a thread, wait for at most half a term at a time, and renew
+    /// between the waits.
     ///
     /// # Errors
     ///
-    /// [`Lost`]: stop. The lease is over, or it is being revoked; then [`left`](Lost::left) is the time to finish.
+    /// [`Lost`] if the lease has ended or is being revoked. Stop the work; [`left`](Lost::left) is the time left to
+    /// finish.
     ///
     /// # Example
     ///
@@ -136,20 +138,21 @@ impl<K: Key> Lease<K> {
         Ok(token)
     }
 
-    /// Waits for an event, and renews the lease in the background meanwhile. When this returns, the lease is valid
-    /// for at least one term, so that a hang in the handling of the event is noticed. So is a runtime that hangs: from
-    /// the event on, the task has a term to run.
+    /// Awaits `event`, renewing the lease in the background while it is pending.
     ///
-    /// There is no limit, so this is for events, such as a message or another lease, and not for work.
+    /// Background renewal stops when the event wakes the task, so a blocked runtime loses the lease a term later. When
+    /// this returns, the lease is valid for at least one term, in which to handle the event.
+    ///
+    /// There is no time limit, so use this to wait for a message or another lease, not to run work.
     ///
     /// # Errors
     ///
-    /// [`Lost`]: the lease is over, or it is being revoked; then [`left`](Lost::left) is the time to finish. This
-    /// returns as soon as that happens. The event was not taken then: no message is lost.
+    /// [`Lost`] as soon as the lease ends or is revoked; [`left`](Lost::left) is the time left to finish. The event is
+    /// then dropped before it completes, so a cancel-safe receive loses no message.
     ///
     /// # Cancel safety
     ///
-    /// If the event is cancel safe, so is this. The lease is valid for a term after the future was dropped.
+    /// This is cancel safe if `event` is. After cancellation, the lease stays valid for one term.
     ///
     /// # Example
     ///
@@ -190,14 +193,14 @@ impl<K: Key> Lease<K> {
         .await
     }
 
-    /// Returns the token if the lease is valid, and changes nothing. During the grace after a revocation it is still
-    /// valid, so that the holder can write its last results.
+    /// Returns the token if the lease is valid, without renewing it. A revoked lease is still valid during its grace
+    /// period, so that the holder can write its last results.
     ///
-    /// The answer is true of one moment during the call. What the lease protects must check the token, too.
+    /// The lease can expire right after the check, so the protected resource must still check the token.
     ///
     /// # Errors
     ///
-    /// [`Lost`]: the lease is over.
+    /// [`Lost`] if the lease has ended.
     ///
     /// # Example
     ///
@@ -214,7 +217,7 @@ impl<K: Key> Lease<K> {
         self.tenure.check()
     }
 
-    /// Returns a view of the lease for other threads and tasks. It can check the lease, and not renew it.
+    /// Returns a handle with which other threads and tasks can check the lease, but not renew it.
     ///
     /// # Example
     ///
@@ -224,7 +227,7 @@ impl<K: Key> Lease<K> {
         Watch::new(Tenure::clone(&self.tenure))
     }
 
-    /// Returns a future for the end of the lease, which a thread can [wait](Ended::wait) for, too.
+    /// Returns a future that completes when the lease ends. A thread can [wait](Ended::wait) for it.
     ///
     /// # Example
     ///
@@ -233,8 +236,8 @@ impl<K: Key> Lease<K> {
         Ended::new(Tenure::clone(&self.tenure))
     }
 
-    /// Returns the fencing token: larger than that of every earlier lease on the resource. What the lease protects
-    /// refuses a token that is smaller than one it has seen; see [`Fenced`](crate::Fenced).
+    /// Returns the fencing token, which is larger than that of every earlier lease on the key. The protected resource
+    /// should reject tokens below the highest that it has seen, as [`Fenced`](crate::Fenced) does.
     ///
     /// # Example
     ///
@@ -253,7 +256,7 @@ impl<K: Key> Lease<K> {
         self.tenure.lease().token()
     }
 
-    /// Returns the resource.
+    /// Returns the key.
     ///
     /// # Example
     ///
@@ -270,7 +273,8 @@ impl<K: Key> Lease<K> {
         &self.tenure.key
     }
 
-    /// Returns how long the lease is valid if it is not renewed; zero if it is over. Up to 9/8 of the term.
+    /// Returns how long the lease stays valid without a renewal, or zero if it has ended. This can be up to 9/8 of the
+    /// term.
     ///
     /// # Example
     ///
@@ -288,19 +292,19 @@ impl<K: Key> Lease<K> {
         self.tenure.remaining()
     }
 
-    /// Runs the work, and drops it as soon as the lease is over. The work renews the lease itself. If the lease is
-    /// revoked, the work can go on until the grace is over.
+    /// Runs `work`, and cancels it as soon as the lease ends. The work must renew the lease itself. After a revocation,
+    /// it can continue through the grace period.
     ///
-    /// If the lease ends during the last step, the result is returned all the same. [`release`](Self::release) then
-    /// reports whether the lease was valid to the end.
+    /// If the lease ends during the work's last poll, its result is still returned. Use [`release`](Self::release) to
+    /// learn whether the lease was valid to the end.
     ///
     /// # Errors
     ///
-    /// [`Lost`]: the lease ended, and the work was dropped before it was done.
+    /// [`Lost`] if the lease ended and the work was cancelled.
     ///
     /// # Cancel safety
     ///
-    /// If the future is dropped, the work is dropped, and the lease stays as it is.
+    /// Dropping the future drops the work, but does not release the lease.
     ///
     /// # Example
     ///
@@ -336,11 +340,11 @@ impl<K: Key> Lease<K> {
         poll_fn(|cx| ended.poll_work(work.as_mut(), cx)).await
     }
 
-    /// Releases the lease, as its drop does, and reports whether it was valid to the end.
+    /// Releases the lease. Unlike dropping it, this reports whether it was valid to the end.
     ///
     /// # Errors
     ///
-    /// [`Lost`]: it ended before. Another holder may have begun the same work.
+    /// [`Lost`] if the lease had already ended. Another holder may have started the same work.
     ///
     /// # Example
     ///

@@ -27,13 +27,16 @@ use crate::sync::std_arc::Arc;
 use crate::sync::std_atomic::Ordering;
 use crate::table::lease_table::LeaseTable;
 
-/// Grants leases on resources, each to one holder at a time. Clones grant the same leases.
+/// A set of keyed locks with a TTL. Each key is leased to one [`Holder`] at a time.
 ///
-/// | to have | write |
+/// Create one at startup and clone it. Clones share their leases; separate instances do not exclude each other.
+///
+/// | For | Use |
 /// |---|---|
-/// | text keys | `Leases::new()` |
-/// | other keys | `Leases::<u64>::default()`, as for a `HashMap` with another hasher. `Leases::<u64>::new()` does not compile |
-/// | settings, a hasher or a clock of your own | `Leases::from(table)`, with a [`LeaseTable`] |
+/// | string keys | `Leases::new()` |
+/// | other keys | `Leases::<u64>::default()`; `new` exists only for `String` |
+/// | a custom configuration, hasher or clock | `Leases::from(table)`, with a [`LeaseTable`] |
+/// | leases shared between processes | [`Leases::on`] |
 ///
 /// # Example
 ///
@@ -59,7 +62,7 @@ impl<K: Key> Clone for Leases<K> {
 }
 
 impl Leases {
-    /// Returns leases of this process, with text keys. For other keys, use [`default`](Self::default).
+    /// Creates in-process leases with string keys. For other key types, use [`default`](Self::default).
     ///
     /// The first call in a process calibrates the clock, which takes up to 200 ms.
     ///
@@ -81,17 +84,18 @@ impl<K: Key> Default for Leases<K> {
     }
 }
 
-/// Grants the leases of a table. What the table grants to its own callers excludes these leases, and they exclude it.
+/// Creates leases on a configured table. These leases and those acquired directly from the table exclude each other.
 ///
-/// Make this once for a table, and clone it: each has names and figures of its own. If the table is swept by hand, its
-/// sweeps also make the renewals in the background, and notice when leases expire.
+/// Convert a table once and clone the result, because each conversion tracks its own holder names and metrics. If the
+/// table is swept by hand, those sweeps also drive background renewal and expiry notifications.
 ///
-/// Pass the table's only handle if you can. If the program keeps another one, or the table has events, a maximum capacity
-/// or is `small`, every lease must be in the table, which takes two to three times as long.
+/// Pass the only handle to an unused table if you can. The fast path is disabled if another handle exists, or if the
+/// table has granted leases before, has events or a maximum capacity, or is `small`. Every lease then goes through the
+/// table, which is slower.
 ///
 /// # Example
 ///
-/// Tests move the time by hand:
+/// A test with a manual clock:
 ///
 /// ```
 /// use leasehold::Leases;
@@ -130,9 +134,9 @@ impl<K: Key> Leases<K> {
         Self { state: table.engine().leases(true) }
     }
 
-    /// Returns leases that a grantor elsewhere grants, such as a database, so that several processes share them.
+    /// Creates distributed leases, which several processes share through a backend such as a database.
     ///
-    /// [Where the grantor lives](crate::docs::places) says what is different for holders.
+    /// See [distributed leases](crate::docs::distributed) for how they differ from in-process leases.
     ///
     /// # Example
     ///
@@ -159,8 +163,8 @@ impl<K: Key> Leases<K> {
         Self::with_table(grantor, table.expect("the default settings are valid"))
     }
 
-    /// Returns leases that a grantor elsewhere grants, as [`on`](Self::on) does, with a table of your own for the
-    /// leases of this process. This is for tests that move the time by hand. Use the table for nothing else.
+    /// Creates distributed leases like [`on`](Self::on), but tracks them locally in the given table. This lets tests
+    /// use a manual clock. Do not use the table for anything else.
     ///
     /// Outside tests, give the table a [`BootClock`], as `on` does. The other clocks can stop while the machine is
     /// suspended, and a holder would then resume with a lease that the grantor has given to another process.
@@ -176,17 +180,16 @@ impl<K: Key> Leases<K> {
         Self { state: remote::leases_state(&table, Box::new(grantor)) }
     }
 
-    /// Returns a new holder, whose leases last for one `term` after the work last renewed them. If your work makes one
-    /// call that may take longer than `term`, use [`renew_for`](crate::Lease::renew_for). Otherwise another holder
-    /// starts the same work.
+    /// Creates a holder whose leases expire one `term` (the TTL) after their last renewal. Before a call that may take
+    /// longer than `term`, use [`renew_for`](crate::Lease::renew_for), or another holder can take over mid-call.
     ///
-    /// The name is for people: it identifies the holder in logs and errors. See [`Holder::reacquire`] for the one
-    /// exception.
+    /// The name identifies the holder in logs and errors. It need not be unique, unless you use [`Holder::reacquire`].
     ///
-    /// This succeeds with any term. If the term is zero, or longer than four fifths of the table's
-    /// [`max_term`](crate::table::Builder::max_term) (10.4 days by default), each request of the holder fails, and says
-    /// so. In particular, `Duration::MAX` does not mean "never expires". For that, choose an ordinary term and call
-    /// [`renew_for(Duration::MAX)`](crate::Lease::renew_for) on each lease.
+    /// An invalid term is reported when the holder acquires: every request fails with [`AcquireError::Failed`]. The
+    /// term must be above zero and at most four fifths of the table's [`max_term`](crate::table::Builder::max_term),
+    /// which allows 10.4 days by default. In particular, `Duration::MAX` does not mean "never expires". For that,
+    /// choose an ordinary term and call [`renew_for(Duration::MAX)`](crate::Lease::renew_for) on each lease, which
+    /// gives up hang detection.
     ///
     /// # Example
     ///
@@ -204,8 +207,8 @@ impl<K: Key> Leases<K> {
         Holder::new(HolderState::new(self.state.clone(), Name::new(name), term))
     }
 
-    /// Returns the name of the holder that has a resource at the moment, and does not ask for the resource. By the time
-    /// of the answer it may be over.
+    /// Returns the name of a key's current holder, without acquiring the key. The result may be stale by the time you
+    /// read it.
     ///
     /// The name is `None` if the resource is free, or was acquired from the [table](crate::table) directly. This sees
     /// only plain leases; [`owners`](Self::owners) sees every kind.
@@ -227,22 +230,24 @@ impl<K: Key> Leases<K> {
         self.state.control.owner(&self.state, key.into_key())
     }
 
-    /// Takes a lease from its holder, which has the time of `grace` to finish. The request is sent when this returns.
+    /// Revokes the lease on a key, giving its holder a `grace` period to finish. The revocation proceeds even if you
+    /// drop the reply, which completes when the lease has ended.
     ///
-    /// From now on the holder cannot renew the lease, and a [`renew_until`](crate::Lease::renew_until) that waits
-    /// returns. Checks still succeed, so that the holder can write its last results. The lease ends when the holder
-    /// releases it, or when the grace is over; then the reply is ready. A second revocation can shorten the grace, and
-    /// not lengthen it.
+    /// During the grace period, renewals fail and a pending [`renew_until`](crate::Lease::renew_until) returns an
+    /// error. [`check`](crate::Lease::check) still succeeds, so the holder can write its last results. The lease ends
+    /// when the holder releases it or the grace period elapses. A second revocation can shorten the grace period, but
+    /// not extend it.
     ///
-    /// The grace replaces the rest of the term, also if it is longer. If the holder hangs, the next request is granted an
-    /// eighth of the holder's term after the grace. The reply can be as late if the lease was handed to a request that
-    /// is not being polled.
+    /// The grace period replaces the rest of the term, even if it is longer. If the holder hangs, the next waiter gets
+    /// the lease an eighth of the holder's term after the grace period. The reply can be delayed as much if the lease
+    /// was handed to a request that is not being polled.
     ///
-    /// This reaches only the plain lease; [`revoke_owners`](Self::revoke_owners) reaches every kind.
+    /// This revokes only the plain lease; [`revoke_owners`](Self::revoke_owners) revokes every kind.
     ///
     /// # Errors
     ///
-    /// The reply is [`RevokeError::NotHeld`] if there is no valid lease on the resource.
+    /// The reply is [`RevokeError::NotHeld`] if the key has no valid lease, and [`RevokeError::Unreachable`] if a
+    /// remote backend did not respond.
     ///
     /// # Example
     ///
@@ -262,10 +267,10 @@ impl<K: Key> Leases<K> {
         self.state.control.revoke(&self.state, key.into_key(), grace)
     }
 
-    /// [Revokes](Self::revoke) the leases of all holders, each with the same grace. The reply is ready when the last of
-    /// them is over.
+    /// [Revokes](Self::revoke) the leases of all holders, each with the same grace period. The reply completes when the
+    /// last of them has ended.
     ///
-    /// With [`close`](Self::close) before it, this shuts a program down. Otherwise the next requests are granted.
+    /// To shut down, call [`close`](Self::close) first. Otherwise the keys pass to their next waiters.
     ///
     /// # Example
     ///
@@ -302,15 +307,15 @@ impl<K: Key> Leases<K> {
         })
     }
 
-    /// Returns the ends of all leases from now on, with their causes: one place at which a thread or a task learns of
-    /// them. An end is reported also if the worker hangs.
+    /// Subscribes to an event for each lease that ends from now on, with its key, holder and cause. An expiry is
+    /// reported even if the worker hangs.
     ///
-    /// While there is a reader, each lease also sets a timer, under a lock that all leases share, and clones its key.
-    /// Ends that are not read are kept without limit: use [`ends_bounded`](Self::ends_bounded) if the reader may stall.
+    /// While a receiver exists, each lease also clones its key and sets a timer, under a lock that all leases share.
+    /// The channel is unbounded: use [`ends_bounded`](Self::ends_bounded) if the receiver may stall.
     ///
     /// # Example
     ///
-    /// A supervisor gives the work of a worker that hangs to another one:
+    /// A supervisor detects a hung worker:
     ///
     /// ```
     /// use leasehold::{Cause, Leases};
@@ -330,8 +335,8 @@ impl<K: Key> Leases<K> {
         self.ends_bounded(usize::MAX)
     }
 
-    /// Returns a reader as [`ends`](Self::ends) does, which keeps only the newest `capacity` unread ends.
-    /// [`Ends::missed`] counts the others. With a capacity of 0, it only counts.
+    /// Subscribes like [`ends`](Self::ends), but buffers only the newest `capacity` unread events. [`Ends::missed`]
+    /// counts the discarded ones. With a capacity of 0, the receiver only counts.
     ///
     /// # Example
     ///
@@ -355,11 +360,11 @@ impl<K: Key> Leases<K> {
         ends
     }
 
-    /// Begins to record who holds what, who waits, and how leases end. The recording keeps the newest `capacity`
-    /// entries, of some 200 bytes each, and as many of leases and requests that go on.
+    /// Starts recording grants, waits and ends of leases. The recording keeps the newest `capacity` finished entries,
+    /// and up to as many for leases and requests still in progress. An entry takes about 200 bytes.
     ///
-    /// While it lasts, each lease takes about two microseconds longer, and a lock that all leases share. Leases that were acquired from the
-    /// [table](crate::table) directly are not recorded.
+    /// While a recording exists, every lease is slower and takes a lock that all leases share. Leases acquired directly
+    /// from the [table](crate::table) are not recorded.
     ///
     /// # Example
     ///
@@ -381,15 +386,15 @@ impl<K: Key> Leases<K> {
         Recording::new(log)
     }
 
-    /// Closes the leases: no more are granted. Requests that wait fail with [`AcquireError::Closed`], and so do all
-    /// later ones. Holders finish their work, and can renew. The reply is ready when the last lease is over; then the
-    /// [ends](Self::ends) are over, too.
+    /// Stops granting leases. Waiting and future requests fail with [`AcquireError::Closed`], while current holders can
+    /// still renew and finish their work. The reply completes when the last lease has ended, which also closes the
+    /// [`ends`](Self::ends) streams.
     ///
-    /// This is permanent. It closes the table, too, and so all other `Leases` that were made from it. Workers of a job
-    /// queue on these leases stop, and a registry, an election or a group of shards on them is closed.
+    /// Closing is permanent. It also closes the underlying table, and so all other `Leases` made from that table. Job
+    /// queue workers on these leases stop, and registries, elections and shard groups on them close.
     ///
-    /// Work without an end of its own, such as that of a leader or of an idle actor, goes on.
-    /// [`revoke_all`](Self::revoke_all) stops it.
+    /// A holder that renews indefinitely, such as a leader or an idle actor, keeps running. Stop it with
+    /// [`revoke_all`](Self::revoke_all).
     ///
     /// # Example
     ///
@@ -429,8 +434,8 @@ impl<K: Key> Leases<K> {
         self.state.start_sweeper()
     }
 
-    /// Returns how many messages to a [grantor elsewhere](Self::on) were not answered in time. Have it watched: if it
-    /// rises, leases are in danger. It is zero for leases of this process.
+    /// Returns the number of requests to a [remote backend](Self::on) that failed or timed out. Alert on this counter:
+    /// it rises before leases are lost. It is always zero for in-process leases.
     ///
     /// # Example
     ///
@@ -524,9 +529,11 @@ impl<K: Key> Leases<K> {
         self.rate().duration_floor(self.now())
     }
 
-    /// Returns how many leases had expired before their holders released or dropped them. Each is work that may have
-    /// run twice: the term is too short, or a long call has no [`renew_for`](crate::Lease::renew_for) before it. Have
-    /// it watched. A worker that never comes back is not counted; the [`ends`](Self::ends) report it.
+    /// Returns the number of leases that expired before their holders released or dropped them.
+    ///
+    /// Alert on this counter: each overrun is work that may have run twice. Either the term is too short, or a long
+    /// call lacks a [`renew_for`](crate::Lease::renew_for). A worker that hangs forever is not counted, but
+    /// [`ends`](Self::ends) reports it.
     ///
     /// # Example
     ///

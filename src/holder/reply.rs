@@ -9,7 +9,8 @@ use core::time::Duration;
 use crate::sync::block_on::{block_on, block_until};
 use crate::sync::time;
 
-/// The answer to a request that was sent already: ignore it, await it, or [wait](Self::wait) for it.
+/// A future for the result of an operation that has already started. Await it, [wait](Self::wait) for it, or drop it:
+/// dropping does not cancel the operation.
 ///
 /// # Example
 ///
@@ -25,7 +26,7 @@ pub struct Reply<T> {
 }
 
 impl<T> Reply<T> {
-    /// Returns a reply that is ready when the future is. This is for crates that send requests of their own.
+    /// Wraps a future for the result of an operation that has already started. This is for backend crates.
     ///
     /// # Example
     ///
@@ -41,19 +42,19 @@ impl<T> Reply<T> {
         Self { answer: Box::pin(answer) }
     }
 
-    /// Parks the thread until the answer has arrived.
+    /// Blocks the thread until the result is ready. In async code, await the reply instead.
     pub fn wait(mut self) -> T {
         block_on(self.answer.as_mut())
     }
 
-    /// Parks the thread until the answer has arrived, or `limit` has passed by the system's clock. Returns `None` in
-    /// that case; the caller can wait again.
+    /// Blocks the thread until the result is ready or `limit` has elapsed on the system clock. Returns `None` on
+    /// timeout, after which you can wait again.
     ///
-    /// A task uses the time-out of its runtime.
+    /// In async code, use the runtime's timeout instead.
     ///
     /// # Panics
     ///
-    /// If it has returned the answer before.
+    /// May panic if the result was already returned.
     ///
     /// # Example
     ///

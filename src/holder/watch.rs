@@ -13,12 +13,13 @@ use crate::id::Token;
 use crate::store::key::Key;
 use crate::sync::std_arc::Arc;
 
-/// A view of a lease for other threads and tasks: it checks the lease and waits for its end, and cannot renew it. So a
-/// worker that hangs loses its lease, whatever its helpers do. Made by [`Lease::watch`](crate::Lease::watch).
+/// A read-only handle to a lease, for other threads and tasks. Created by [`Lease::watch`](crate::Lease::watch).
+///
+/// It can check the lease and wait for its end, but cannot renew it, so it never keeps a hung worker's lease alive.
 ///
 /// # Example
 ///
-/// A helper flushes what the leader has produced, as long as the leader leads:
+/// A background thread flushes the leader's output while the lease is valid:
 ///
 /// ```
 /// use leasehold::Leases;
@@ -52,12 +53,12 @@ impl<K: Key> Watch<K> {
         Self { tenure }
     }
 
-    /// Returns the token if the lease is valid. A reader reads the value first, and calls this afterwards: if it
-    /// succeeds, the value was read under the lease.
+    /// Returns the token if the lease is valid. To validate a read, call this after reading: if it succeeds, the value
+    /// was read under the lease.
     ///
     /// # Errors
     ///
-    /// [`Lost`]: the lease is over. During the grace after a revocation it is still valid.
+    /// [`Lost`] if the lease has ended. A revoked lease is still valid during its grace period.
     #[inline]
     pub fn check(&self) -> Result<Token, Lost> {
         self.tenure.check()
@@ -73,7 +74,7 @@ impl<K: Key> Watch<K> {
         self.tenure.end_for_holder();
     }
 
-    /// Returns a future for the end of the lease, which a thread can wait for, too.
+    /// Returns a future that completes when the lease ends. A thread can [wait](Ended::wait) for it.
     pub fn ended(&self) -> Ended<K> {
         Ended::new(self.tenure.clone())
     }
@@ -100,13 +101,13 @@ impl<K: Key> Watch<K> {
         self.tenure.lease().token()
     }
 
-    /// Returns the resource.
+    /// Returns the key.
     #[must_use]
     pub fn key(&self) -> &K {
         &self.tenure.key
     }
 
-    /// Returns how long the lease is valid if the work does not renew it; zero if it is over.
+    /// Returns how long the lease stays valid without a renewal, or zero if it has ended.
     #[must_use]
     pub fn remaining(&self) -> Duration {
         self.tenure.remaining()

@@ -3,7 +3,7 @@
 use crate::monitor::histogram::Histogram;
 use crate::monitor::stats::Stats;
 
-/// One figure of [`Stats`], with what an exporter needs to know about it.
+/// One metric of [`Stats`], with the metadata that an exporter needs.
 ///
 /// # Example
 ///
@@ -11,15 +11,15 @@ use crate::monitor::stats::Stats;
 #[derive(Clone, Copy, Debug, PartialEq)]
 #[non_exhaustive]
 pub struct Figure<'a> {
-    /// The name by the conventions of OpenTelemetry, such as `leasehold.grants`. It does not have the unit in it.
+    /// The OpenTelemetry-style name, without a unit, such as `leasehold.grants`.
     pub name: &'static str,
-    /// The cause that is counted, if there are several figures of this name: a label with the name `cause`.
+    /// The value of the `cause` label, if several series share this name.
     pub cause: Option<&'static str>,
     /// The unit: `s` for seconds, or what is counted, such as `{lease}`.
     pub unit: &'static str,
-    /// What the figure says, in one sentence.
+    /// A one-sentence description.
     pub description: &'static str,
-    /// The figure itself.
+    /// The current value.
     pub value: Value<'a>,
 }
 
@@ -30,11 +30,11 @@ pub struct Figure<'a> {
 /// See [`Stats::iter`].
 #[derive(Clone, Copy, Debug, PartialEq)]
 pub enum Value<'a> {
-    /// A number that only rises.
+    /// A monotonic counter.
     Counter(u64),
-    /// A number that rises and falls.
+    /// A value that can rise and fall.
     Gauge(f64),
-    /// Durations.
+    /// A distribution of durations.
     Histogram(&'a Histogram),
 }
 
@@ -116,7 +116,7 @@ const METRICS: &[Metric<Stats>] = &[
 ];
 
 impl Stats {
-    /// Returns the figures, each with its name and its unit. Figures of one name follow each other.
+    /// Returns each metric with its name and unit. Series that share a name are adjacent.
     ///
     /// # Example
     ///

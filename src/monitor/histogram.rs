@@ -6,8 +6,7 @@ use core::time::Duration;
 use crate::clock::TickRate;
 use crate::store::measures::{BOUNDS, BUCKETS};
 
-/// Durations, counted in buckets. The bounds of the buckets are 1, 2 and 5 times each power of ten, from a
-/// millisecond to 5000 seconds.
+/// A histogram of durations. Its bucket bounds are 1, 2 and 5 times each power of ten, from 1 ms to 5000 s.
 ///
 /// # Example
 ///
@@ -54,7 +53,7 @@ impl Histogram {
         self.counts
     }
 
-    /// Returns how many durations there were.
+    /// Returns the number of samples.
     ///
     /// # Example
     ///
@@ -79,9 +78,9 @@ impl Histogram {
         self.sum
     }
 
-    /// Returns a bound that a share `q` of the durations did not exceed: the median for 0.5, the longest for 1. It is
-    /// the upper bound of a bucket, so it may be up to 2.5 times too long. Returns zero if there were no durations,
-    /// and [`Duration::MAX`] for those above 5000 seconds.
+    /// Returns an upper bound for the quantile `q`: the median for 0.5, the maximum for 1. The result is a bucket
+    /// bound, so it can be up to 2.5 times too high. It is zero for an empty histogram, and [`Duration::MAX`] above
+    /// 5000 s.
     ///
     /// # Example
     ///
@@ -97,8 +96,7 @@ impl Histogram {
         found.map_or(Duration::MAX, |(bound, _)| bound)
     }
 
-    /// Returns the upper bound of each bucket, and how many durations did not exceed it. The last bound is
-    /// [`Duration::MAX`].
+    /// Returns each bucket's upper bound and cumulative count. The last bound is [`Duration::MAX`].
     ///
     /// # Example
     ///

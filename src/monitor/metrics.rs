@@ -1,14 +1,18 @@
-//! Figures, and how to export them.
+//! Metrics, Prometheus export and diagnostics.
 //!
-//! [`Leases::stats`](crate::Leases::stats) returns [`Stats`]. A program that Prometheus scrapes answers with
-//! [`Stats::to_text`]. With the feature `metrics`, a `Reporter` sets the figures in the recorder of the `metrics`
-//! crate. Other exporters [iterate](Stats::iter) over the figures.
+//! [`Leases::stats`](crate::Leases::stats) returns [`Stats`]. Serve [`Stats::to_text`] from a Prometheus endpoint, or
+//! use [`Stats::iter`] for another exporter. With the `metrics` feature, a `Reporter` publishes to the `metrics` crate.
 //!
-//! [Watching leases](crate::docs::watching) has queries and alerts.
+//! To diagnose a stall, see [`Holding`], [`Deadlock`] and [`Recording`]. To choose a term, see [`PauseMonitor`].
+//!
+//! [Metrics and tracing](crate::docs::metrics) has queries and alerts.
 
+pub use crate::holder::{Deadlock, Holding};
 pub use crate::monitor::figures::{Figure, Value};
 pub use crate::monitor::histogram::Histogram;
+pub use crate::monitor::pauses::PauseMonitor;
 pub use crate::monitor::queue::QueueMetrics;
+pub use crate::monitor::recording::Recording;
 #[cfg(feature = "metrics")]
 pub use crate::monitor::reporter::Reporter;
 pub use crate::monitor::stats::Stats;

@@ -13,14 +13,14 @@ const INTERVAL: Duration = Duration::from_millis(10);
 /// Each doubling of the length has 8 buckets, so a bucket's pauses differ by an eighth at most.
 const BUCKETS: usize = 496;
 
-/// Measures the pauses of the process, and counts those that would have cost a lease of a given term.
+/// Measures process pauses, to help you choose a term (TTL).
 ///
-/// If a process, its machine or a busy processor keeps a worker from running for longer than the term, the worker loses
-/// its lease although it did nothing wrong. How often that happens depends on where the program runs. Run this monitor
-/// there, under load, for a day or so, and choose the term by its figures: [choosing the term](crate::docs::terms).
+/// A healthy worker loses its lease if it is paused or descheduled for longer than the term. How often that happens
+/// depends on the deployment, so run this monitor there, under load, for about a day. See [choosing a
+/// term](crate::docs::terms).
 ///
-/// A thread sleeps for 10 ms again and again, and notes how much later than that it runs. So a pause is measured up to
-/// 10 ms too short. The figures take 4 KB, however long it runs. The thread ends when the monitor is dropped.
+/// A background thread repeatedly sleeps for 10 ms and records how late it wakes, so it underestimates a pause by up to
+/// 10 ms. The samples take a constant 4 KB. The thread stops when the monitor is dropped.
 ///
 /// # What is not measured
 ///
@@ -45,11 +45,11 @@ pub struct PauseMonitor {
 }
 
 impl PauseMonitor {
-    /// Starts to measure, in a thread.
+    /// Starts the monitor's thread.
     ///
     /// # Errors
     ///
-    /// The system's error if it starts no thread.
+    /// Fails if the thread cannot be spawned.
     ///
     /// # Example
     ///
@@ -74,8 +74,8 @@ impl PauseMonitor {
         self.pauses.lock().longest
     }
 
-    /// Returns how many pauses were longer than `limit`. With a term as the limit, this is how many of them would have
-    /// cost a lease, even if it had been renewed just before.
+    /// Returns the number of pauses longer than `limit`. With a term as the limit, these would have expired even a
+    /// freshly renewed lease.
     ///
     /// Pauses that are shorter than `limit` by up to an eighth may be counted, too.
     ///
@@ -87,8 +87,8 @@ impl PauseMonitor {
         self.pauses.lock().longer_than(limit)
     }
 
-    /// Returns a term that would have survived all pauses so far: twice the time of the longest pause and the longest
-    /// step together, and at least one second. A step is what the work does between two renewals.
+    /// Returns a term that would have survived all pauses so far: 2 × (longest pause + `longest_step`), and at least
+    /// one second. A step is the work between two renewals.
     ///
     /// # Example
     ///

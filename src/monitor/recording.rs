@@ -14,13 +14,13 @@ use crate::monitor::recording::timeline::Timeline;
 use crate::store::into_key::IntoKey;
 use crate::sync::std_arc::Arc;
 
-/// Records who held which resource, who waited for it, how leases ended, and which writes were refused. Made by
+/// A timeline of leases, waits and rejected writes, for debugging. Created by
 /// [`Leases::record`](crate::Leases::record).
 ///
-/// It keeps the newest entries, so it can run for as long as the program does. When something has gone wrong, write
-/// it to a file: as [trace events](Self::to_trace), which one can search and zoom, or as a [picture](Self::to_svg).
+/// It keeps only the newest entries, so it can stay on in production. After an incident, export it as searchable [trace
+/// events](Self::to_trace) or as an [SVG image](Self::to_svg).
 ///
-/// Clones are the same recording. It ends when the last one is dropped.
+/// Clones share one recording, which stops when the last of them is dropped.
 ///
 /// # Example
 ///
@@ -58,8 +58,8 @@ impl<K> Recording<K> {
         Self { log }
     }
 
-    /// Records that a write was refused, as its lease was over. Only the program knows of this: a
-    /// [`Fenced`](crate::Fenced) value or a database refuses the write.
+    /// Records a rejected write. Call this when a [`Fenced`](crate::Fenced) value or a database rejects a token,
+    /// because the leases cannot observe that themselves.
     ///
     /// # Example
     ///
@@ -68,7 +68,7 @@ impl<K> Recording<K> {
         self.log.refuse(key.into_key(), stale.offered);
     }
 
-    /// Forgets what is over. What goes on is kept.
+    /// Discards finished entries, and keeps those still in progress.
     ///
     /// # Example
     ///
@@ -89,9 +89,9 @@ impl<K> Recording<K> {
 }
 
 impl<K: fmt::Debug> Recording<K> {
-    /// Writes the recording as trace events, in JSON. [Perfetto](https://ui.perfetto.dev) and `chrome://tracing` open
-    /// such a file. Each resource has a lane, in which its leases have the names of their holders. Each entry has its
-    /// date and time, in UTC, counted from the start of the recording by the clock of the leases.
+    /// Returns the recording as JSON trace events, for [Perfetto](https://ui.perfetto.dev) or `chrome://tracing`. Each
+    /// key has a track, on which its leases are labelled with their holders. Timestamps are in UTC, and advance from
+    /// the start of the recording by the clock of the leases.
     ///
     /// # Example
     ///
@@ -101,9 +101,9 @@ impl<K: fmt::Debug> Recording<K> {
         trace::write(&Timeline::of(&self.log.snapshot()))
     }
 
-    /// Draws the recording as an SVG, for a document or a report. It has colours for light and for dark pages.
+    /// Renders the recording as an SVG image that suits both light and dark pages.
     ///
-    /// This is for some dozens of leases. For more, use [`to_trace`](Self::to_trace).
+    /// The image is readable for a few dozen leases. For more, use [`to_trace`](Self::to_trace).
     ///
     /// # Example
     ///

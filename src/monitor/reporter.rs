@@ -12,12 +12,11 @@ use crate::monitor::queue::QueueMetrics;
 use crate::monitor::stats::Stats;
 use crate::store::measures::{BOUNDS, BUCKETS};
 
-/// Sets the figures of leases in the recorder of the [`metrics`](https://docs.rs/metrics) crate. Call
-/// [`report`](Self::report) when your exporter is asked for the figures, or every few seconds: in between, nothing is
-/// done for them.
+/// An exporter for the [`metrics`](https://docs.rs/metrics) crate. It does nothing in the background, so call
+/// [`report`](Self::report) on each scrape or every few seconds.
 ///
-/// The names are those of [`Stats::iter`]. With a name of their own, several [`Leases`](crate::Leases) differ by the
-/// label `leases`. To have buckets in Prometheus, set them in your exporter: use [`Reporter::buckets`].
+/// It uses the metric names of [`Stats::iter`], with the reporter's name as the label `leases`. To get histogram
+/// buckets in Prometheus, configure your exporter with [`Reporter::buckets`].
 ///
 /// # Example
 ///
@@ -39,7 +38,7 @@ pub struct Reporter {
 }
 
 impl Reporter {
-    /// Makes a reporter for leases with a name.
+    /// Creates a reporter whose metrics have this name as the label `leases`.
     ///
     /// # Example
     ///
@@ -49,7 +48,7 @@ impl Reporter {
         Self { leases: leases.into(), reported: HashMap::new() }
     }
 
-    /// Returns the upper bounds of the buckets in seconds, for the settings of an exporter.
+    /// Returns the histogram bucket bounds in seconds, for configuring an exporter.
     ///
     /// # Example
     ///
@@ -63,7 +62,7 @@ impl Reporter {
         BOUNDS.map(|bound| bound.as_secs_f64())
     }
 
-    /// Sets the figures in the recorder of the program.
+    /// Publishes the metrics to the installed recorder.
     ///
     /// # Example
     ///
@@ -76,7 +75,7 @@ impl Reporter {
         }
     }
 
-    /// Sets the metrics of a job queue in the recorder, with this reporter's name as the label `queue`.
+    /// Publishes the metrics of a job queue, with this reporter's name as the label `queue`.
     pub fn report_queue(&mut self, metrics: &QueueMetrics) {
         for (state, figure) in metrics.figures() {
             let mut labels = vec![Label::new("queue", self.leases.clone())];

@@ -13,14 +13,14 @@ use crate::store::slot::Slot;
 use crate::store::stripes::{Counter, Stripes};
 use crate::sync::pin;
 
-/// What has happened to leases so far, how many there are, and how near they came to being lost. Returned by
+/// The metrics of a set of leases: counters, gauges and latency histograms. Returned by
 /// [`Leases::stats`](crate::Leases::stats) and [`LeaseTable::stats`](crate::table::LeaseTable::stats).
 ///
-/// The figures are read one after the other. So while other threads use the leases, they may be of slightly different
-/// moments. Once these threads are done, each number is exact.
+/// This is not an atomic snapshot: under concurrent use, the fields may be from slightly different instants. Each is
+/// exact once the leases are quiescent.
 ///
-/// [Iterate](Self::iter) over the figures to export them, or [write them as text](Self::to_text) for Prometheus.
-/// [Watching leases](crate::docs::watching) says which of them to look at.
+/// Export the metrics with [`to_text`](Self::to_text) for Prometheus, or with [`iter`](Self::iter). [Metrics and
+/// tracing](crate::docs::metrics) says which to alert on.
 ///
 /// # Example
 ///
@@ -42,10 +42,10 @@ use crate::sync::pin;
 pub struct Stats {
     /// Leases that were granted.
     pub grants: u64,
-    /// Acquisitions that were refused because another holder had the resource or others waited for it.
+    /// Acquisitions that were rejected because the key was held or had waiters.
     pub refusals: u64,
-    /// Renewals that succeeded. Of the renewals of a [`Lease`](crate::Lease), those that moved the deadline: most find
-    /// that enough time is left, and are not counted.
+    /// Successful renewals. For a [`Lease`](crate::Lease), only those that moved the deadline count; most find enough
+    /// time left and do not.
     pub renewals: u64,
     /// Leases that their holders released, or that ended with their holder.
     pub releases: u64,
@@ -54,12 +54,12 @@ pub struct Stats {
     pub expirations: u64,
     /// Leases that were revoked and ended at once, with [`Revoke::Now`](crate::table::Revoke::Now).
     pub revocations: u64,
-    /// Leases that were revoked with a grace, as [`Leases::revoke`](crate::Leases::revoke) does. Each of them also
-    /// counts as released or as expired, by what ended it.
+    /// Leases that were revoked with a grace period, as by [`Leases::revoke`](crate::Leases::revoke). Each also counts
+    /// as a release or an expiration when it ends.
     pub notices: u64,
     /// Leases that ended because the same holder was granted the resource again.
     pub takeovers: u64,
-    /// Renewals and releases that failed because the lease was over.
+    /// Renewals and releases that failed because the lease had ended.
     pub stale: u64,
     /// Leases that had expired before their holders released or dropped them: see
     /// [`Leases::overruns`](crate::Leases::overruns). Always 0 for a table.
@@ -74,15 +74,15 @@ pub struct Stats {
     pub held: u64,
     /// Requests that wait in a queue now.
     pub waiting: u64,
-    /// For how long the oldest lease has been held. `None` if there is no lease; or if a table does not store when
-    /// leases are granted, which [`Builder::events`](crate::table::Builder::events) makes it do.
+    /// The age of the oldest held lease. `None` if no lease is held, or for a table that does not store grant times,
+    /// which [`Builder::events`](crate::table::Builder::events) enables.
     pub longest_held: Option<Duration>,
     /// How long requests waited in a queue until they were granted.
     pub wait_duration: Histogram,
-    /// How long after their deadlines expired leases were ended, so that others could have the resource.
+    /// The delay between an expired lease's deadline and the moment its key was freed.
     pub expiration_delay: Histogram,
-    /// How long leases were still valid when they were renewed. A renewal in the lowest buckets was a near miss: a
-    /// pause of the process that long would have cost the lease.
+    /// The time that leases had left when they were renewed. A sample in the lowest buckets is a near miss: a pause of
+    /// that length would have expired the lease.
     pub renewal_remaining: Histogram,
     /// Remote leases that were lost because the backend did not confirm a renewal in time.
     pub unreachable: u64,

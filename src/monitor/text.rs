@@ -8,7 +8,7 @@ use crate::monitor::histogram::Histogram;
 use crate::monitor::queue::QueueMetrics;
 use crate::monitor::stats::Stats;
 
-/// The text in which a scraper reads figures.
+/// A text exposition format for metrics.
 ///
 /// # Example
 ///
@@ -22,8 +22,7 @@ pub enum Format {
 }
 
 impl Format {
-    /// Returns the content type of the text, for the header of an HTTP response. Prometheus 3 refuses a response
-    /// without it.
+    /// Returns the value for the HTTP `Content-Type` header. Prometheus 3 rejects a response without it.
     ///
     /// # Example
     ///
@@ -38,8 +37,7 @@ impl Format {
 }
 
 impl Stats {
-    /// Writes the figures as text, for a handler that Prometheus scrapes. If a program has several
-    /// [`Leases`](crate::Leases), use [`to_text`].
+    /// Renders the metrics for a Prometheus endpoint. For several [`Leases`](crate::Leases), use [`to_text`].
     ///
     /// # Example
     ///
@@ -58,8 +56,8 @@ impl Stats {
     }
 }
 
-/// Writes the figures of several [`Leases`](crate::Leases) or tables as one text. The label `leases` has the name of
-/// each.
+/// Renders the metrics of several [`Leases`](crate::Leases) or tables as one text, with each name as the label
+/// `leases`.
 ///
 /// # Example
 ///
@@ -76,7 +74,7 @@ pub fn to_text<'a>(format: Format, stats: impl IntoIterator<Item = (&'a str, Sta
     to_text_with_queues(format, stats, [])
 }
 
-/// Writes the metrics of named leases and job queues as one text. Separate texts cannot be concatenated in general, as
+/// Renders the metrics of named leases and job queues as one text. Separate texts cannot be concatenated in general, as
 /// each metric may be described only once.
 ///
 /// # Example
@@ -106,8 +104,8 @@ pub fn to_text_with_queues<'a>(
 }
 
 impl QueueMetrics {
-    /// Writes the metrics as text for Prometheus, with `queue` as a label. For several queues, or together with leases,
-    /// use [`to_text_with_queues`].
+    /// Renders the metrics as text for Prometheus, with `queue` as a label. For several queues, or together with
+    /// leases, use [`to_text_with_queues`].
     ///
     /// # Example
     ///

@@ -17,8 +17,7 @@ use crate::sync::pin::{self, Pinned};
 use crate::waiting::queues::Ticket;
 use crate::waiting::waiters::Request;
 
-/// A holder that waits for a resource, since when, and for which term. Returned by
-/// [`LeaseTable::waiters`](crate::table::LeaseTable::waiters).
+/// A queued request for a resource. Returned by [`LeaseTable::waiters`](crate::table::LeaseTable::waiters).
 ///
 /// # Example
 ///
@@ -29,9 +28,9 @@ use crate::waiting::waiters::Request;
 pub struct Waiter {
     /// The holder that waits.
     pub holder: HolderId,
-    /// The time that it has waited by the table's clock, rounded down.
+    /// How long it has waited on the table's clock, rounded down.
     pub waited: Duration,
-    /// The term that it asks for.
+    /// The requested term.
     pub term: Duration,
 }
 
@@ -47,8 +46,7 @@ pub struct Waiter {
 pub struct Waiting<K> {
     /// The resource.
     pub key: K,
-    /// The current holder. `None` if the lease was granted just now, and the thread that was granted it has not stored
-    /// the holder yet.
+    /// The current holder, or `None` if a concurrent grant has not stored its holder yet.
     pub holder: Option<HolderId>,
     /// The fencing token of the current lease.
     pub token: Token,

@@ -168,13 +168,13 @@ pub(super) trait Source<T>: Send + Sync {
     fn set_max_unread(&mut self, changes: usize);
 }
 
-/// Receives changes, one after the other.
+/// An ordered stream of changes to an election or a registry.
 ///
-/// Threads call [`recv`](Self::recv) or [`iter`](Self::iter), and tasks [`recv_async`](Self::recv_async) or the methods
-/// of a [`Stream`]. `None` means that there can be no more changes.
+/// In a thread, call [`recv`](Self::recv) or [`iter`](Self::iter). In a task, call [`recv_async`](Self::recv_async) or
+/// use it as a [`Stream`]. `None` means that the stream has ended.
 ///
-/// A watcher that is slow delays no other. If it leaves more than 1024 changes unread, they are dropped, and it
-/// receives a snapshot in their place, with the number of changes that it missed.
+/// A slow receiver does not delay others. If it lags by more than 1024 changes, they are replaced by a snapshot that
+/// says how many it missed.
 ///
 /// # Example
 ///
@@ -207,8 +207,8 @@ impl<T: 'static> Changes<T> {
 }
 
 impl<T> Changes<T> {
-    /// Sets how many changes may wait to be received (default: 1024). With zero, the watcher always receives the newest
-    /// state, and the number of changes before it.
+    /// Sets how many unread changes are buffered (default: 1024). With zero, the receiver always gets the newest state
+    /// and the number of changes that it missed.
     ///
     /// # Example
     ///
@@ -233,7 +233,7 @@ impl<T> Changes<T> {
         self
     }
 
-    /// Returns the next change, and blocks the thread until there is one. Returns `None` if there are no more.
+    /// Blocks the thread until the next change. Returns `None` once the stream has ended.
     ///
     /// # Example
     ///
@@ -250,7 +250,7 @@ impl<T> Changes<T> {
         block_on(pin!(self.recv_async()))
     }
 
-    /// Returns the next change, and blocks the thread until there is one or `timeout` has passed by the system's clock.
+    /// Blocks the thread until the next change, or until `timeout` has elapsed on the system clock.
     ///
     /// # Errors
     ///
@@ -277,7 +277,7 @@ impl<T> Changes<T> {
         received.ok_or(RecvTimeoutError::Timeout)?.ok_or(RecvTimeoutError::Closed)
     }
 
-    /// Returns the next change as soon as there is one, for tasks on any executor. Returns `None` if there are no more.
+    /// Waits for the next change, on any executor. Returns `None` once the stream has ended.
     ///
     /// # Cancel safety
     ///
@@ -299,7 +299,7 @@ impl<T> Changes<T> {
         poll_fn(|cx| self.source.poll_change(Some(cx.waker()))).await
     }
 
-    /// Returns the next change, if there is one. Never waits.
+    /// Returns the next buffered change, without waiting.
     ///
     /// # Example
     ///
@@ -318,7 +318,7 @@ impl<T> Changes<T> {
         }
     }
 
-    /// Returns an iterator that blocks the thread until there is a change, and is over when there are no more.
+    /// Returns a blocking iterator over the changes, which ends when the stream does.
     ///
     /// # Example
     ///

@@ -1,4 +1,4 @@
-//! One leader among candidates, and observers that see every change.
+//! Leader election, in one process or across several.
 //!
 //! ```
 //! use leasehold::leadership::Election;
@@ -15,16 +15,17 @@
 //! # Ok::<(), Box<dyn std::error::Error>>(())
 //! ```
 //!
-//! To wait is to campaign, and to hold is to lead. A leader that hangs is replaced after a term.
+//! Candidates queue for one lease, and its holder is the leader. A hung leader is replaced after a term (TTL).
+//! Observers receive every change of leader.
 //!
-//! | to | use |
+//! | To | Use |
 //! |---|---|
-//! | stand for leader, lead, and resign | [`Election::candidate`], [`Candidate::campaign`], [`Leadership`] |
-//! | learn who leads | [`Election::leader`], [`Election::find_leader`], [`Election::observe`] |
-//! | have the leader step down | [`Election::revoke`] |
+//! | campaign, lead and resign | [`Election::candidate`], [`Candidate::campaign`], [`Leadership`] |
+//! | find or observe the leader | [`Election::leader`], [`Election::find_leader`], [`Election::observe`] |
+//! | make the leader step down | [`Election::revoke`] |
 //! | elect one leader among several processes | [`Election::on`] |
 //!
-//! [The guide](crate::docs::leadership) shows what happens when a leader hangs, crashes or is slow.
+//! The [manual](crate::docs::leadership) covers leaders that hang, crash or are slow.
 
 use core::fmt;
 use core::future::Future;
@@ -47,11 +48,11 @@ use crate::table::lease_table::LeaseTable;
 pub use super::changes::Changes;
 pub use super::registry::{FindError, SetError};
 
-/// An election: it has one leader at a time. Clones are the same election. Make one for each thing that is to be led.
+/// An election with at most one leader at a time. Create one for each role. Clones share the election.
 ///
-/// A leader shows a value to others, such as its address. If there is none to show, it is `()`.
+/// The leader publishes a value of type `V`, such as its address. The default, `()`, publishes nothing.
 ///
-/// `Election::from(leases)` uses leases with settings or a clock of your own. Give it leases that nothing else uses.
+/// For a custom configuration or clock, use `Election::from(leases)` with leases that nothing else uses.
 ///
 /// # Example
 ///
@@ -85,12 +86,12 @@ impl<V: Send + Sync + 'static> Default for Election<V> {
     }
 }
 
-/// Has the leader hold the only lease of these leases. If their table is swept by hand, its sweeps replace a leader
-/// that hangs.
+/// Creates an election on the single key of `leases`. If their table is swept by hand, those sweeps replace a hung
+/// leader.
 ///
 /// # Panics
 ///
-/// If the leases are remote: use [`Election::on`].
+/// Panics if the leases are remote: use [`Election::on`].
 impl<V: Send + Sync + 'static> From<Leases<()>> for Election<V> {
     fn from(leases: Leases<()>) -> Self {
         // One leader that expires is no accident of many.
@@ -99,7 +100,7 @@ impl<V: Send + Sync + 'static> From<Leases<()>> for Election<V> {
 }
 
 impl<V: Send + Sync + 'static> Election<V> {
-    /// Returns an election that has no candidates yet.
+    /// Creates an in-process election.
     ///
     /// # Example
     ///
@@ -117,7 +118,8 @@ impl<V: Send + Sync + 'static> Election<V> {
     ///
     /// # Errors
     ///
-    /// [`OpenError`]: the name is invalid, or the leases have no grantor that can list and responds.
+    /// [`OpenError`] if the name is invalid, the leases are in-process, or their backend cannot list or does not
+    /// respond.
     ///
     /// # Example
     ///
@@ -152,11 +154,10 @@ impl<V: Send + Sync + 'static> Election<V> {
         })
     }
 
-    /// Returns a new candidate. It leads for one `term` after its work last renewed the leadership. If the work makes
-    /// one call that may take longer than `term`, use [`renew_for`](Lease::renew_for). Otherwise the next candidate
-    /// leads.
+    /// Creates a candidate whose leadership expires one `term` (the TTL) after its last renewal. Before a call that may
+    /// take longer than `term`, use [`renew_for`](Lease::renew_for), or the next candidate takes over.
     ///
-    /// The name is for people. Observers see it.
+    /// The name identifies the candidate to observers.
     ///
     /// # Example
     ///
@@ -172,7 +173,7 @@ impl<V: Send + Sync + 'static> Election<V> {
         Candidate { provider: self.registry.provider(name, term) }
     }
 
-    /// Returns who leads; `None` if there is no leader with a valid lease.
+    /// Returns the current leader, or `None` if no candidate has a valid lease.
     ///
     /// # Example
     ///
@@ -192,7 +193,7 @@ impl<V: Send + Sync + 'static> Election<V> {
         self.registry.get(&()).map(Leader)
     }
 
-    /// Returns a future for the leader. It waits until there is one: await it, or [wait](FindLeader::wait) for it.
+    /// Returns a future that completes when there is a leader. A thread can [wait](FindLeader::wait) for it.
     ///
     /// # Example
     ///
@@ -208,10 +209,10 @@ impl<V: Send + Sync + 'static> Election<V> {
         FindLeader(self.registry.find(()))
     }
 
-    /// Returns the changes from now on: first who leads at present, and then every change, in order.
+    /// Returns a stream that yields the current state, and then every change in order.
     ///
-    /// The changes are over when there can be no more: the election was [closed](Self::close), or it was dropped with
-    /// all its candidates. [Across processes](Self::on), only closing ends them.
+    /// The stream ends once the election is [closed](Self::close), or dropped with all its candidates. [Across
+    /// processes](Self::on), only closing ends it.
     ///
     /// # Example
     ///
@@ -250,12 +251,12 @@ impl<V: Send + Sync + 'static> Election<V> {
         self.registry.refresh()
     }
 
-    /// Makes the leader step down within the time of `grace`: for a roll-out, or to move the work. The reply is ready
-    /// when it has.
+    /// Makes the leader step down within `grace`, for example for a rollout. The reply completes when its leadership
+    /// has ended.
     ///
-    /// From now on the leader cannot renew its lease, and a [`renew_until`](Lease::renew_until) that waits returns. It
-    /// can finish what it has begun. The next candidate leads as soon as it resigns, or an eighth of its term after
-    /// the grace.
+    /// During the grace period, the leader can finish its work, but renewals fail and a pending
+    /// [`renew_until`](Lease::renew_until) returns an error. The next candidate takes over when the leader resigns, or
+    /// an eighth of the leader's term after the grace period.
     ///
     /// # Errors
     ///
@@ -280,8 +281,8 @@ impl<V: Send + Sync + 'static> Election<V> {
         self.registry.revoke((), grace)
     }
 
-    /// Closes the election: all campaigns fail, now and later. The leader can go on. When it has resigned, the reply is
-    /// ready, and the [changes](Self::observe) are over.
+    /// Closes the election, so that waiting and future campaigns fail. The current leader continues. When its
+    /// leadership ends, the reply completes and [observers' streams](Self::observe) end.
     ///
     /// # Example
     ///
@@ -299,9 +300,9 @@ impl<V: Send + Sync + 'static> Election<V> {
     }
 }
 
-/// A thread, a task or a node that wants to lead. Made by [`Election::candidate`].
+/// A thread, task or node that can campaign for leadership. Created by [`Election::candidate`].
 ///
-/// Clones are the same candidate. To drop one ends nothing; [`end`](Self::end) does.
+/// Clones are the same candidate. Dropping a candidate does not end its leadership; [`end`](Self::end) does.
 ///
 /// # Example
 ///
@@ -317,12 +318,12 @@ impl<V: Send + Sync + 'static> Clone for Candidate<V> {
 }
 
 impl<V: Send + Sync + 'static> Candidate<V> {
-    /// Returns a request to lead, and to show `value` to others: await it, or [wait](Campaign::wait) for it. It waits
+    /// Returns a request to become the leader and publish `value`. Await it, or [wait](Campaign::wait) for it. It waits
     /// until no other candidate leads.
     ///
     /// # Example
     ///
-    /// A task that leads whenever it is its turn:
+    /// A task that campaigns again whenever it loses leadership:
     ///
     /// ```
     /// use leasehold::{Cause, Lost, leadership::Election};
@@ -350,7 +351,8 @@ impl<V: Send + Sync + 'static> Candidate<V> {
         Campaign(self.provider.register((), value))
     }
 
-    /// Ends the candidate. Its campaigns fail, now and later. If it leads, the next candidate leads at once.
+    /// Ends the candidate permanently. Its waiting and future campaigns fail. If it leads, the next candidate takes
+    /// over immediately.
     ///
     /// # Example
     ///
@@ -379,17 +381,17 @@ impl<V: Send + Sync + 'static> Candidate<V> {
     }
 }
 
-/// A request to lead: await it in a task, or [wait](Self::wait) for it in a thread. Made by [`Candidate::campaign`].
+/// A request to lead: await it in a task, or [wait](Self::wait) for it in a thread. Created by [`Candidate::campaign`].
 ///
 /// Campaigns succeed in the order in which they were first polled.
 ///
 /// # Cancel safety
 ///
-/// A program may drop a campaign at any moment. It then leaves the queue.
+/// You can drop a campaign at any time. It leaves the queue.
 ///
 /// # Panics
 ///
-/// If it is polled after it was ready.
+/// Panics if polled after it has completed.
 ///
 /// # Example
 ///
@@ -408,7 +410,7 @@ impl<V: Send + Sync + 'static> Candidate<V> {
 pub struct Campaign<V: Send + Sync + 'static = ()>(Register<(), V>);
 
 impl<V: Send + Sync + 'static> Campaign<V> {
-    /// Sets the longest time to wait, from the first poll on. Default: no limit.
+    /// Sets the timeout, counted from the first poll. Default: no limit.
     ///
     /// # Example
     ///
@@ -441,12 +443,12 @@ impl<V: Send + Sync + 'static> Campaign<V> {
         Self(self.0.max_waiters(limit))
     }
 
-    /// Parks the thread until the candidate leads. Do not call this in an async task: await the campaign there.
+    /// Blocks the thread until the candidate leads. In async code, await the campaign instead.
     ///
     /// # Errors
     ///
-    /// [`AcquireError`]: the timeout has passed, the candidate was ended, the election is closed, or the campaign can
-    /// never succeed. With [`if_free`](Self::if_free), another candidate leads.
+    /// [`AcquireError`] if the timeout elapses, the candidate was ended, the election is closed, or the campaign can
+    /// never succeed. With [`if_free`](Self::if_free), it also fails if another candidate leads.
     ///
     /// # Example
     ///
@@ -464,11 +466,11 @@ impl<V: Send + Sync + 'static> Future for Campaign<V> {
     }
 }
 
-/// The leadership, as the leader's work has it. The next candidate leads when this is dropped, or when its lease ends.
+/// The leader's guard. The next candidate takes over when this is dropped or its lease ends.
 ///
-/// This is a [`Lease`], too. The work renews it before each step, and passes the token on to what it writes to. While
-/// it waits for events, it uses [`renew_until`](Lease::renew_until), which also returns when the leader is to step
-/// down. A leader that hangs is replaced after a term.
+/// It dereferences to its [`Lease`]. Renew it before each step, and pass the token with every write. Wait for events
+/// with [`renew_until`](Lease::renew_until), which fails when the leader must step down. A hung leader is replaced
+/// after a term.
 ///
 /// # Example
 ///
@@ -493,7 +495,7 @@ impl<V: Send + Sync + 'static> Leadership<V> {
     ///
     /// # Errors
     ///
-    /// [`Lost`]: the leadership is over, and nothing has changed.
+    /// [`Lost`] if the leadership has ended. The value is unchanged.
     ///
     /// # Panics
     ///
@@ -535,11 +537,10 @@ impl<V: Send + Sync + 'static> Leadership<V> {
         self.0.published()
     }
 
-    /// Runs the work until it is done or the leadership ends. In that case the work is dropped. The work renews the
-    /// leadership itself.
+    /// Runs `work`, and cancels it as soon as the leadership ends. The work must renew the leadership itself.
     ///
-    /// Resign, or drop the leadership, after this: then the next leader never begins before the work has stopped,
-    /// unless the work hangs.
+    /// Resign or drop the leadership only after this returns. The next leader then never starts before the work has
+    /// stopped, unless the work hangs.
     ///
     /// # Errors
     ///
@@ -557,12 +558,12 @@ impl<V: Send + Sync + 'static> Leadership<V> {
         ended.unless_over(work(self)).await
     }
 
-    /// Ends the leadership, as the drop does, and reports whether it was valid to the end. The next candidate leads at
-    /// once.
+    /// Resigns, so that the next candidate takes over immediately. Unlike dropping, this reports whether the leadership
+    /// was valid to the end.
     ///
     /// # Errors
     ///
-    /// [`Lost`]: it ended before. Another candidate may have led since.
+    /// [`Lost`] if the leadership had already ended. Another candidate may have led since.
     ///
     /// # Example
     ///
@@ -586,7 +587,7 @@ impl<V: Send + Sync + 'static> DerefMut for Leadership<V> {
     }
 }
 
-/// The leader, as others see it. It does not change: after a [proclamation](Leadership::proclaim) there is a new one.
+/// An immutable snapshot of the leader. A [proclamation](Leadership::proclaim) produces a new one.
 ///
 /// # Example
 ///
@@ -600,7 +601,7 @@ impl<V: Send + Sync + 'static> Leader<V> {
         self.0.provider()
     }
 
-    /// Returns the value that the leader shows.
+    /// Returns the leader's published value.
     #[must_use]
     pub fn value(&self) -> &V {
         self.0.value()
@@ -612,7 +613,7 @@ impl<V: Send + Sync + 'static> Leader<V> {
         self.lease().token()
     }
 
-    /// Returns a view of the leader's lease: whether it is valid, and a future for its end.
+    /// Returns a handle for checking the leader's lease and waiting for its end.
     #[must_use]
     pub fn lease(&self) -> &Watch<()> {
         self.0.lease()
@@ -629,13 +630,13 @@ impl<V: Send + Sync + 'static> Clone for Leader<V> {
 #[derive(Debug)]
 #[non_exhaustive]
 pub struct Change<V: Send + Sync + 'static = ()> {
-    /// Who leads from now on. A leader that has proclaimed a new value has the same token as before.
+    /// The leader after this change, if any. A leader that has proclaimed a new value keeps its token.
     pub leader: Option<Leader<V>>,
-    /// Why the last leadership ended, if there is no leader now. Between two leaders there is always such a change.
+    /// Why the previous leadership ended, if there is no leader now. Two leaders are always separated by such a change.
     pub ended: Option<Cause>,
-    /// The number of the change: one more than that of the change before, if none was missed.
+    /// The sequence number, which increases by one unless changes were missed.
     pub number: u64,
-    /// How many changes the observer missed just before this one, as it was too slow.
+    /// How many changes the observer missed just before this one, because it lagged.
     pub missed: u64,
 }
 
@@ -651,12 +652,12 @@ impl<V: Send + Sync + 'static> From<registry::Change<(), V>> for Change<V> {
     }
 }
 
-/// Waits until there is a leader. Await it in a task, or [wait](Self::wait) for it in a thread. Made by
-/// [`Election::find_leader`].
+/// A future that completes when there is a leader. Await it in a task, or [wait](Self::wait) for it in a thread.
+/// Created by [`Election::find_leader`].
 ///
 /// # Cancel safety
 ///
-/// If it is dropped, it leaves nothing behind.
+/// This future is cancel safe.
 ///
 /// # Example
 ///
@@ -665,7 +666,7 @@ impl<V: Send + Sync + 'static> From<registry::Change<(), V>> for Change<V> {
 pub struct FindLeader<V: Send + Sync + 'static = ()>(Find<(), V>);
 
 impl<V: Send + Sync + 'static> FindLeader<V> {
-    /// Sets the longest time to wait, from the first poll on. Default: no limit.
+    /// Sets the timeout, counted from the first poll. Default: no limit.
     ///
     /// # Example
     ///
@@ -674,11 +675,11 @@ impl<V: Send + Sync + 'static> FindLeader<V> {
         Self(self.0.timeout(limit))
     }
 
-    /// Parks the thread until there is a leader.
+    /// Blocks the thread until there is a leader.
     ///
     /// # Errors
     ///
-    /// [`FindError`]: the timeout has passed, or the election is closed and has no leader.
+    /// [`FindError`] if the timeout elapses, or the election is closed and has no leader.
     ///
     /// # Example
     ///

@@ -5,7 +5,7 @@ use core::fmt;
 
 use crate::sync::std_arc::Arc;
 
-/// Why a worker was given no item.
+/// The error of a request for the next item.
 ///
 /// # Example
 ///
@@ -22,15 +22,15 @@ use crate::sync::std_arc::Arc;
 #[derive(Clone, Debug, PartialEq, Eq)]
 #[non_exhaustive]
 pub enum NextError {
-    /// The [timeout](crate::claims::Next::timeout) passed before there was an item.
+    /// The [timeout](crate::claims::Next::timeout) elapsed before an item was ready.
     TimedOut,
     /// The queue is closed and all its items are finished or buried, or it was [drained](crate::claims::Claims::drain),
     /// or its leases were [closed](crate::Leases::close).
     Closed,
     /// The worker was [ended](crate::claims::Worker::end).
     WorkerEnded,
-    /// No item can be claimed: the worker's term is zero or too long, there is no room for another lease, or the system
-    /// refused to start a thread. The text says which.
+    /// No item can be claimed, for the reason in the message: the worker's term is zero or too long, the table is full,
+    /// or a thread could not be spawned.
     Failed(Arc<str>),
     /// No item is ready, delayed or claimed, and the request was made [`until_empty`](crate::claims::Next::until_empty).
     Empty,

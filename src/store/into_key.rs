@@ -5,16 +5,15 @@ use std::path::{Path, PathBuf};
 
 use crate::sync::std_arc::Arc;
 
-/// A value from which a key of type `K` is made: the key itself, a reference to it, or a borrowed form, such as `&str`
-/// for text keys.
+/// Conversion into a key of type `K`, from the key itself, a reference to it, or a borrowed form such as `&str`.
 ///
-/// The borrowed forms are those of `String`, `Vec<T>`, `PathBuf`, `OsString` and `CString`, and of a `Box` or an `Arc`
-/// of what these lead to. In a pair, text can be given as `&str`: `("shard", 3)` for `(String, u32)`. For a key type of
-/// your own, implement this trait for a reference to its borrowed form.
+/// Borrowed forms are implemented for `String`, `Vec<T>`, `PathBuf`, `OsString` and `CString`, and for a `Box` or `Arc`
+/// of their `Deref` targets. A pair accepts `&str` for a `String`, as in `("shard", 3)` for `(String, u32)`. For your
+/// own key type, implement this trait for a reference to its borrowed form.
 ///
 /// [`Holder::acquire`](crate::Holder::acquire) takes the value.
-/// [`LeaseTable::try_acquire`](crate::table::LeaseTable::try_acquire) takes a reference, and makes a key of it only if
-/// the resource is new.
+/// [`LeaseTable::try_acquire`](crate::table::LeaseTable::try_acquire) takes a reference, and converts it only if the
+/// resource is new.
 ///
 /// # Example
 ///

@@ -12,7 +12,7 @@ use core::mem::MaybeUninit;
 use crate::sync::UnsafeCell;
 use crate::sync::atomic::{AtomicU64, Ordering};
 
-/// The bounds of a table's keys. Every type that meets them is a key.
+/// The trait bounds of a key. Every type that meets them implements this trait.
 ///
 /// The table clones a key when it inserts the key, and when it replaces the key's page. So cheap clones (integers,
 /// `Arc<str>`) make a growing table faster.

@@ -54,7 +54,7 @@ const RETENTION_MAX: Duration = DAY.saturating_mul(3);
 /// The largest initial capacity; a table may grow beyond.
 const CAPACITY_MAX: usize = if usize::BITS > 36 { 1 << 36 } else { 1 << 26 };
 
-/// Settings of a [`LeaseTable`], all with defaults.
+/// A builder for a [`LeaseTable`]. Every setting has a default.
 ///
 /// # Example
 ///
@@ -209,10 +209,9 @@ impl<K: Key> Builder<K> {
 }
 
 impl<K: Key, S: BuildHasher, C: Clock> Builder<K, S, C> {
-    /// Sets the number of resources for which the table has room from the start (default: 0, which is one page for each
-    /// shard).
+    /// Sets the initial capacity in resources (default: 0, which allocates one page per shard).
     ///
-    /// Up to this number the table hardly has to grow. Some pages are still split, as keys do not spread evenly.
+    /// The table rarely grows below this number, although uneven hashing still splits some pages.
     ///
     /// # Example
     ///
@@ -228,13 +227,12 @@ impl<K: Key, S: BuildHasher, C: Clock> Builder<K, S, C> {
         self
     }
 
-    /// Sets the largest number of resources that the table knows (default: no limit). If all of them are held, a
-    /// request for a new one fails with [`Full`](crate::table::TryAcquireError::Full). If some are idle, these are
-    /// evicted first.
+    /// Sets the maximum number of resources (default: no limit). At the limit, a new resource evicts idle ones. If all
+    /// are held, the request fails with [`Full`](crate::table::TryAcquireError::Full).
     ///
-    /// Such a table counts its resources in one place, to which every first request for a resource writes. Before a
-    /// request fails, the table searches all its pages for idle resources. A resource that another thread is just
-    /// adding or evicting counts, too. So at the limit a request may fail a moment too early.
+    /// With a limit, every insertion writes to one shared counter, and a request scans all pages for idle resources
+    /// before it fails. Resources that other threads are inserting or evicting count too, so a request can fail
+    /// slightly below the limit.
     ///
     /// # Example
     ///
@@ -258,8 +256,8 @@ impl<K: Key, S: BuildHasher, C: Clock> Builder<K, S, C> {
 
     /// Sets the number of shards: a power of two up to 4096 (default: about four for each processor).
     ///
-    /// More shards let more threads add new resources, or wait for leases, at the same time. Grants of free resources
-    /// that the table knows do not depend on it.
+    /// More shards reduce contention when threads insert new resources or wait for leases. They do not affect
+    /// uncontended grants of existing resources.
     ///
     /// # Example
     ///
@@ -277,10 +275,10 @@ impl<K: Key, S: BuildHasher, C: Clock> Builder<K, S, C> {
     /// Makes the table small: with `u64` keys it takes at most 8 KB, on any number of processors (default: about 10 KB
     /// for each processor).
     ///
-    /// Use this if the program has many tables with some dozens of resources each, for example one for each tenant or
-    /// connection. A small table grows like any other, and does the same. It has one shard, unless
-    /// [`shards`](Self::shards) sets another number. Only the first 2 threads of the process that use any table are as
-    /// fast in it as in others. Further threads take some 10 ns longer for a lease, and share their counters.
+    /// Use this for many tables of a few dozen resources each, such as one per tenant or connection. A small table
+    /// grows and behaves like any other. It has one shard, unless you set [`shards`](Self::shards). Only the first 2
+    /// threads of the process to use any table run at full speed in it. Further threads share their counters, and take
+    /// about 10 ns longer per lease.
     ///
     /// # Example
     ///
@@ -296,11 +294,10 @@ impl<K: Key, S: BuildHasher, C: Clock> Builder<K, S, C> {
         self
     }
 
-    /// Makes the table fill the histograms of its [`Stats`](crate::metrics::Stats): how late expired leases are ended,
-    /// and how much time is left when a lease is renewed (default: only what [`Leases`](crate::Leases) do is measured).
+    /// Enables the histograms of [`Stats`](crate::metrics::Stats) for direct use of the table: the expiration delay,
+    /// and the time left at renewal. By default, only operations through [`Leases`](crate::Leases) are measured.
     ///
-    /// A renewal then takes about five times as many instructions. Grants, checks and releases take no more than
-    /// without.
+    /// A renewal then takes about five times as many instructions. Grants, checks and releases are not affected.
     ///
     /// # Example
     ///
@@ -322,8 +319,8 @@ impl<K: Key, S: BuildHasher, C: Clock> Builder<K, S, C> {
     /// Sets the longest term that is granted (default and maximum: 13 days, or 2^41 ticks if the clock's ticks are
     /// shorter than 0.55 µs).
     ///
-    /// A term must be longer than the pauses that its holder may suffer, and short enough for others to wait if the
-    /// holder crashed. A limit here finds mistakes of units.
+    /// A term must be longer than its holder's pauses, but short enough that others can wait it out after a crash. A
+    /// limit here catches unit mistakes.
     ///
     /// # Example
     ///
@@ -351,8 +348,8 @@ impl<K: Key, S: BuildHasher, C: Clock> Builder<K, S, C> {
     /// So request ids and other one-off keys do not accumulate. If evicted keys keep returning, the table grows to fit
     /// them. Setting a retention turns this policy off.
     ///
-    /// Sweeps evict the resource after one to two of these times. A full table evicts it at once, to make room. After
-    /// an eviction, the next request adds the resource again, which takes longer than a grant. Tokens go on rising.
+    /// Sweeps evict a resource after one to two retention periods, and a full table evicts it immediately. The next
+    /// request then inserts the resource again, which is slower than a grant. Tokens keep increasing across evictions.
     ///
     /// # Example
     ///
@@ -391,7 +388,7 @@ impl<K: Key, S: BuildHasher, C: Clock> Builder<K, S, C> {
     }
 
     /// Sets the hasher (default: [`DefaultHashBuilder`]). It may be weak, as the table mixes the bits of each hash. But
-    /// keys with equal hashes share a page, so the table has room for only some dozens of them.
+    /// keys with equal hashes share a page, so the table has room for only a few dozen of them.
     ///
     /// # Example
     ///
@@ -408,7 +405,7 @@ impl<K: Key, S: BuildHasher, C: Clock> Builder<K, S, C> {
         Builder { settings, hasher, clock, expiry }
     }
 
-    /// Sets the clock (default: a [`QuantaClock`], which is made with the table).
+    /// Sets the clock (default: a [`QuantaClock`], which is created with the table).
     ///
     /// # Example
     ///
@@ -427,7 +424,7 @@ impl<K: Key, S: BuildHasher, C: Clock> Builder<K, S, C> {
         Builder { settings, hasher, clock: ClockSetting::Given(clock), expiry }
     }
 
-    /// Makes the table.
+    /// Builds the table.
     ///
     /// # Errors
     ///
@@ -527,7 +524,7 @@ fn initial_depth(capacity: usize, shards: usize) -> u32 {
 }
 
 impl<K: Key> LeaseTable<K> {
-    /// Makes a table with the default settings.
+    /// Creates a table with the default settings.
     ///
     /// # Panics
     ///
@@ -546,7 +543,7 @@ impl<K: Key> LeaseTable<K> {
         Self::builder().build().expect("the default settings are valid")
     }
 
-    /// Returns a builder, for a table with other settings than the defaults.
+    /// Returns a builder for a table with custom settings.
     ///
     /// # Example
     ///

@@ -16,8 +16,8 @@ use crate::sync::pin;
 
 /// A lease as a plain value. It is `Copy` and borrows nothing, so it can be sent through a queue or stored in a struct.
 ///
-/// Dropping a grant does not release its lease. The lease ends by [`LeaseTable::release`], at its deadline, or with a
-/// guard that [`LeaseGuard::from_grant`] makes of the grant. A grant may outlive its table.
+/// Dropping a grant does not release its lease. Call [`LeaseTable::release`], convert it with
+/// [`LeaseGuard::from_grant`], or let it expire. A grant may outlive its table.
 ///
 /// [`LeaseTable::release`]: crate::table::LeaseTable::release
 /// [`LeaseGuard::from_grant`]: crate::table::LeaseGuard::from_grant

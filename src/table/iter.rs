@@ -9,11 +9,10 @@ use crate::store::key::Key;
 use crate::sync::pin;
 use crate::sync::std_arc::Arc;
 
-/// An iterator over the valid leases of a table, each as it was at one moment. Returned by
-/// [`LeaseTable::iter`](super::LeaseTable::iter).
+/// An iterator over the valid leases of a table. Returned by [`LeaseTable::iter`](super::LeaseTable::iter).
 ///
-/// A lease that is valid during the whole iteration is returned once. A lease that begins or ends meanwhile may be
-/// returned or not. Nothing is locked, so no other thread has to wait.
+/// The iteration is weakly consistent and takes no locks. A lease that is valid throughout is returned exactly once,
+/// and one that begins or ends meanwhile may be missed.
 ///
 /// # Example
 ///

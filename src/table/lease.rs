@@ -46,13 +46,13 @@ pub enum Status {
 
 /// A lease that is released when it is dropped. It borrows its table or [`Resource`](crate::table::Resource).
 ///
-/// If the guard is forgotten ([`core::mem::forget`]), the lease expires at its deadline, and the next request is
-/// granted. If the guard is dropped after that, the lease of the next holder does not change.
+/// If the guard is leaked ([`core::mem::forget`]), the lease expires at its deadline. Dropping an expired guard does
+/// not affect the next holder's lease.
 ///
 /// All methods take `&self`, and the guard is `Sync`: one thread may renew the lease while another works under it. The
 /// methods are lock-free and never block, with one exception. If a request
-/// [waits](crate::docs::holding#waiting-for-a-lease) for the resource, to release or drop the guard takes the lock of the
-/// shard's queues, and wakes the next waiter.
+/// [waits](crate::docs::holding#waiting-for-a-lease) for the resource, releasing or dropping the guard takes the lock
+/// of the shard's queues, and wakes the next waiter.
 ///
 /// # Example
 ///
@@ -92,7 +92,7 @@ impl<'t, K: Key, S: BuildHasher, C: Clock> LeaseGuard<'t, K, S, C> {
         (this.engine, unsafe { ptr::read(&raw const this.handle) })
     }
 
-    /// Turns the guard into a plain value. The lease goes on.
+    /// Converts the guard into a plain value, without releasing the lease.
     ///
     /// # Example
     ///
@@ -172,10 +172,10 @@ impl<K: Key, S: BuildHasher, C: Clock> LeaseGuard<'_, K, S, C> {
         self.engine.key_of(&self.handle)
     }
 
-    /// Returns how long the lease is still valid; zero if it is over.
+    /// Returns how long the lease stays valid, or zero if it has ended.
     ///
-    /// The time is rounded down to whole ticks of the clock, so it is never more than the table allows. Stop your work
-    /// some time before it is over.
+    /// The time is rounded down to whole ticks, so it is never an overestimate. Leave a margin when you schedule work
+    /// by it.
     ///
     /// # Example
     ///
@@ -202,8 +202,7 @@ impl<K: Key, S: BuildHasher, C: Clock> LeaseGuard<'_, K, S, C> {
     /// Checks whether the lease is valid, and returns its token. A lease that was reported as lost stays lost, even if
     /// the clock steps back.
     ///
-    /// The result is true at one moment during the call, and may be out of date when you act on it. So pass the token
-    /// on to what the lease protects.
+    /// The lease can expire right after the check, so pass the token to the protected resource.
     ///
     /// # Errors
     ///
@@ -269,8 +268,8 @@ impl<K: Key, S: BuildHasher, C: Clock> LeaseGuard<'_, K, S, C> {
     ///
     /// - [`RenewError::TermZero`], [`RenewError::TermTooLong`]: the term is not allowed. The lease did not change.
     /// - [`RenewError::Closing`]: the lease is being revoked. It is valid for a while, but cannot be renewed.
-    /// - [`RenewError::Lost`]: the lease has ended. From its deadline on it cannot be renewed, even if no other holder
-    ///   has asked for the resource.
+    /// - [`RenewError::Lost`]: the lease has ended. An expired lease cannot be renewed, even if no other holder has
+    ///   requested the resource.
     ///
     /// # Example
     ///
@@ -298,7 +297,7 @@ impl<K: Key, S: BuildHasher, C: Clock> LeaseGuard<'_, K, S, C> {
     /// Ends the lease now.
     ///
     /// This does not read the clock. `Ok` proves that no other holder was granted the resource since this lease was
-    /// granted, even if its term was over meanwhile.
+    /// granted, even if its term has elapsed.
     ///
     /// # Errors
     ///

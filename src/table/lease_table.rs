@@ -23,18 +23,18 @@ use crate::table::iter::Iter;
 use crate::table::lease::LeaseGuard;
 use crate::table::resource::Resource;
 
-/// A lock-free table of leases: who holds which resource, until when, with which fencing token.
+/// A lock-free table that maps each key to its holder, deadline and fencing token.
 ///
 /// This is a handle: cloning it is cheap. The table is dropped with the last handle and the last [`Resource`].
 ///
-/// No method waits for a lease. To wait, make [`Leases`](crate::Leases) of the table: `Leases::from(table)`.
+/// No method waits for a lease. To wait, convert the table into [`Leases`](crate::Leases) with `Leases::from(table)`.
 ///
-/// # What is not promised
+/// # Limits
 ///
-/// A holder that was paused may not know that its lease is over, and act late. What the lease protects can refuse the
-/// late token: see [`Fenced`](crate::Fenced).
+/// A paused holder can resume after its lease has expired, so the protected resource must reject stale tokens: see
+/// [`Fenced`](crate::Fenced).
 ///
-/// [`try_acquire`](Self::try_acquire) never comes before requests that [wait](crate::docs::holding).
+/// [`try_acquire`](Self::try_acquire) never overtakes [waiters](crate::docs::holding).
 ///
 /// # Example
 ///
@@ -71,12 +71,11 @@ impl<K: Key, S: BuildHasher, C: Clock> LeaseTable<K, S, C> {
         &self.engine
     }
 
-    /// Grants `key` to `holder` for `term`, if the resource is free. A request is refused even if the same holder has
-    /// the lease. To get its own lease back, a holder calls [`reacquire`](Self::reacquire).
+    /// Grants `key` to `holder` for `term` if the resource is free. Leases are not reentrant, so this also fails if
+    /// `holder` already has the lease. To replace its own lease, a holder calls [`reacquire`](Self::reacquire).
     ///
-    /// If the current lease has expired, this ends it. If requests wait for the resource, the first of them gets it,
-    /// and this call is refused. The call reads the clock once. It never blocks, except for a short lock if requests
-    /// wait for the resource.
+    /// If the current lease has expired, this ends it. If the resource has waiters, the first of them gets it and this
+    /// call fails. The call reads the clock once. It never blocks, except for a short lock if there are waiters.
     ///
     /// The key may be given in a borrowed form, such as `&str` for `String`. It is cloned if the resource is new.
     ///
@@ -119,8 +118,8 @@ impl<K: Key, S: BuildHasher, C: Clock> LeaseTable<K, S, C> {
         self.engine.acquire(key, holder, term, |handle| LeaseGuard::new(&self.engine, handle))
     }
 
-    /// Grants `key` to `holder` for `term`, also if `holder` has the resource already. Use this for a holder that has
-    /// lost its guard.
+    /// Grants `key` to `holder` for `term`, even if `holder` already has it. Use this for a holder that has lost its
+    /// guard.
     ///
     /// The new lease has a larger token, and the earlier guard is [lost](Lost::GrantedAgain) at once. Requests that
     /// wait for the resource keep their places.
@@ -128,11 +127,11 @@ impl<K: Key, S: BuildHasher, C: Clock> LeaseTable<K, S, C> {
     /// # Errors
     ///
     /// [`TryAcquireError`]: another holder has the resource, the lease is being revoked, the term is not allowed, or
-    /// there is no room. Then the caller has no new lease, and an earlier one goes on.
+    /// there is no room. Then the caller has no new lease, and keeps its earlier one.
     ///
-    /// There is one exception. About one call in 2^17 has to move the resource to another slot, and ends the earlier
-    /// lease before that. If a request waits, another holder comes first, or there is no room, that call is refused
-    /// nevertheless.
+    /// There is one exception. About one call in 2^17 must move the resource to another slot, which ends the earlier
+    /// lease first. That call can then still fail if there is a waiter, another holder wins the race, or there is no
+    /// room.
     ///
     /// # Panics
     ///
@@ -169,10 +168,10 @@ impl<K: Key, S: BuildHasher, C: Clock> LeaseTable<K, S, C> {
         Ok(LeaseGuard::new(&self.engine, handle))
     }
 
-    /// Looks up a resource, and adds it to the table if it is new.
+    /// Returns a handle to a resource, inserting the key if it is new.
     ///
-    /// Use this for a resource that is acquired again and again: a grant through a [`Resource`] hashes no key, and
-    /// rarely compares one.
+    /// Use this for a resource that is acquired repeatedly: a grant through a [`Resource`] hashes no key, and rarely
+    /// compares one.
     ///
     /// # Errors
     ///
@@ -359,7 +358,7 @@ impl<K, S, C> fmt::Debug for LeaseTable<K, S, C> {
 }
 
 impl<'t, K: Key, S: BuildHasher, C: Clock> LeaseGuard<'t, K, S, C> {
-    /// Makes a guard of a grant by value.
+    /// Converts a grant into a guard, which releases the lease on drop.
     ///
     /// # Errors
     ///

@@ -1,14 +1,14 @@
-//! The lease table: the engine below [`Leases`](crate::Leases), for hot paths, and for a clock or a hasher of your own.
+//! The low-level lease table, for hot paths and custom clocks or hashers.
 //!
 //! Most programs use [`Leases`](crate::Leases), which waits, renews in the background, and reports how a lease ended.
-//! Use the table if you need
+//! Use the table to:
 //!
-//! - a fast lease: [`try_acquire`](LeaseTable::try_acquire), or a [`Resource`] that was looked up once
-//!   (see [performance](crate::docs::performance));
-//! - to [look up](LeaseTable::inspect), [iterate](LeaseTable::iter) or [revoke](LeaseTable::revoke) leases;
-//! - settings: [`Builder`] has the table's capacity, clock, hasher, sweeper and listener. `Leases::from(table)` then
-//!   grants the leases of that table;
-//! - to see the table as a whole: [`stats`](LeaseTable::stats), [who waits for what](LeaseTable::waiting).
+//! - acquire with the least overhead, through [`try_acquire`](LeaseTable::try_acquire) or a cached [`Resource`] (see
+//!   [performance](crate::docs::performance));
+//! - [inspect](LeaseTable::inspect), [iterate over](LeaseTable::iter) or [revoke](LeaseTable::revoke) leases;
+//! - configure the capacity, clock, hasher, sweeper or listener with a [`Builder`], and then call
+//!   `Leases::from(table)`;
+//! - read table-wide [metrics](LeaseTable::stats) and [wait queues](LeaseTable::waiting).
 //!
 //! ```
 //! use leasehold::table::{HolderId, LeaseTable};

@@ -17,7 +17,7 @@ use crate::sync::atomic::{AtomicU64, Ordering};
 use crate::sync::std_arc::Arc;
 use crate::table::lease::LeaseGuard;
 
-/// A resource that was looked up once. To acquire it again hashes no key, and rarely compares one.
+/// A cached lookup of one key. Acquiring through it never hashes the key, and rarely compares it.
 ///
 /// It keeps its table alive, but not the resource in it: the table may evict a resource that is not in use, and the
 /// next request adds it again. Threads can share a `Resource`, or have clones of it.
@@ -66,11 +66,10 @@ impl<K: Key, S: BuildHasher, C: Clock> Resource<K, S, C> {
         &self.key
     }
 
-    /// Grants the resource to `holder` for `term`, if it is free. A request is refused even if the same holder has the
-    /// lease.
+    /// Grants the resource to `holder` for `term`, if it is free. This also fails if `holder` already has the lease.
     ///
     /// If the current lease has expired, this ends it. If requests wait for the resource, the first of them gets it,
-    /// and this call is refused.
+    /// and this call fails.
     ///
     /// # Errors
     ///
@@ -103,7 +102,7 @@ impl<K: Key, S: BuildHasher, C: Clock> Resource<K, S, C> {
         Ok(LeaseGuard::new(&self.engine, handle))
     }
 
-    /// Grants the resource to `holder` for `term`, also if `holder` has it already. Use this for a holder that has lost
+    /// Grants the resource to `holder` for `term`, even if `holder` already has it. Use this for a holder that has lost
     /// its guard.
     ///
     /// The new lease has a larger token, and the earlier guard is lost at once. Requests that wait for the resource
@@ -140,7 +139,7 @@ impl<K: Key, S: BuildHasher, C: Clock> Resource<K, S, C> {
         Ok(LeaseGuard::new(&self.engine, handle))
     }
 
-    /// Returns the requests that wait for the resource, the next one first. All are as of one moment.
+    /// Returns an atomic snapshot of the resource's waiters, in queue order.
     ///
     /// # Example
     ///

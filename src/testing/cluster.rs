@@ -1,4 +1,4 @@
-//! Several processes in one test, with one clock that the test moves.
+//! A deterministic simulation of several processes, on one manual clock.
 
 use core::fmt;
 use core::future::Future;
@@ -17,9 +17,10 @@ use crate::sync::Mutex;
 use crate::sync::std_arc::{Arc, Weak};
 use crate::table::lease_table::LeaseTable;
 
-/// Processes that share leases, a grantor, and the network between them. All of it goes by one clock, which stands
-/// still until the test lets time [pass](Self::pass). So a test of an outage of an hour takes no time, and a seed leads
-/// to the same faults each time.
+/// Simulated processes that share a grantor over a faulty network.
+///
+/// They share one clock, which moves only when the test lets time [pass](Self::pass). An hour's outage therefore runs
+/// without waiting, and a seed always reproduces the same faults.
 ///
 /// # Example
 ///
@@ -71,7 +72,7 @@ struct Node<K: Key> {
 }
 
 impl<K: Key> Cluster<K> {
-    /// Makes a cluster whose leases are in memory.
+    /// Creates a cluster with an in-memory grantor.
     ///
     /// # Example
     ///
@@ -85,8 +86,8 @@ impl<K: Key> Cluster<K> {
         Self::of(connect, move || store.run(), clock, timing, seed)
     }
 
-    /// Makes a cluster with a grantor of yours, which goes by this clock. `connect` returns a connection for one
-    /// process, and `run` makes the grantor do what is due when the clock was moved.
+    /// Creates a cluster with your own grantor, which must use `clock`. `connect` returns a connection for one process,
+    /// and `run` makes the grantor process whatever is due after the clock has moved.
     #[must_use]
     pub fn of<G: Grantor<K>>(
         connect: impl Fn(Timing) -> G + 'static,
@@ -118,14 +119,13 @@ impl<K: Key> Cluster<K> {
         Process { node }
     }
 
-    /// Returns the clock. If you move it yourself, all processes stand still meanwhile, as if the machine was
-    /// suspended.
+    /// Returns the clock. Advancing it directly runs no process, which simulates a suspended machine.
     #[must_use]
     pub fn clock(&self) -> &ManualClock {
         &self.clock
     }
 
-    /// Lets time pass, while the grantor and all processes run that are not [paused](Process::pause).
+    /// Advances the clock, running the grantor and all processes that are not [paused](Process::pause).
     ///
     /// # Example
     ///
@@ -158,7 +158,7 @@ impl<K: Key> Cluster<K> {
         nodes.iter().for_each(|node| node.run());
     }
 
-    /// Lets time pass until a future is ready. `None`: it was not ready within `limit`.
+    /// Advances the clock until a future completes. Returns `None` if it does not complete within `limit`.
     ///
     /// # Example
     ///
@@ -223,8 +223,8 @@ impl<K: Key> Process<K> {
         &self.node.faults
     }
 
-    /// Suspends the process: it renews nothing and gets no answer, and the time goes on. What it has sent arrives. The
-    /// test must not use its leases until it goes on.
+    /// Pauses the process while time continues. It renews nothing and receives no responses, but requests that it has
+    /// already sent arrive. Do not use its leases until it resumes.
     ///
     /// # Example
     ///
@@ -247,7 +247,7 @@ impl<K: Key> Process<K> {
         self.node.faults.pause(true);
     }
 
-    /// Resumes the process. The answers that it has missed arrive when the cluster [runs](Cluster::run).
+    /// Resumes the process. The responses that it has missed arrive when the cluster [runs](Cluster::run).
     ///
     /// # Example
     ///

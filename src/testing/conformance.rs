@@ -1,7 +1,7 @@
-//! Checks whether a [`Grantor`] keeps the rules, your own or another.
+//! A conformance test suite for implementations of [`Grantor`].
 //!
-//! It sends the messages that the leases of several processes would send, and looks at the answers and their times.
-//! Each rule has a test of its own, on resources with new names, so a database can be used again.
+//! It sends the requests that several processes would, and checks the responses and their timing. Each rule has its own
+//! test, which uses fresh keys, so you can reuse a database.
 
 mod checks;
 mod probe;
@@ -12,19 +12,19 @@ use core::time::Duration;
 use self::probe::Bench;
 use crate::grantor::{Grantor, Timing, TimingError};
 
-/// What a grantor has to do. The [contract](crate::grantor#the-rules) has the same rules in words.
+/// A rule of the grantor [contract](crate::grantor#the-rules).
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 #[non_exhaustive]
 pub enum Rule {
-    /// `submit` returns at once, also if the request has to wait.
+    /// `submit` returns immediately, even if the request has to wait.
     DoesNotBlock,
-    /// A request that is repeated with the same id finds its own grant, or its place in the queue.
+    /// A request that is retried with the same id finds its own grant, or its place in the queue.
     FindsItsOwnGrant,
-    /// Each grant of a resource has a larger token than the one before, also if that has expired.
+    /// Each grant of a resource has a larger token than the one before, even if that has expired.
     TokensRise,
     /// Requests that wait are granted in the order in which they arrived.
     ServesInOrder,
-    /// No other request is granted a resource before the time that was promised last is over.
+    /// No other request is granted a resource until the latest promise has elapsed.
     KeepsPromises,
     /// A grant that is not renewed ends, and the next request gets the resource.
     GrantsWhatExpired,
@@ -38,12 +38,12 @@ pub enum Rule {
     ForgetsWhoLeft,
     /// A grant that is revoked is not renewed. Its holder learns of it, and the revoker learns of the end.
     Revokes,
-    /// A revocation takes no time from the holder that it was promised before.
+    /// A revocation does not shorten a promise.
     RevokesGently,
     /// A request takes over from a holder with the same name only, before the requests that wait. The former holder
     /// learns of it.
     TakesOver,
-    /// A question for the holder is answered with its name and token.
+    /// A query for the holder returns its name and token.
     FindsHolders,
     /// A listing has exactly the live grants under a literal prefix, each with its id, holder and token.
     ListsLiveGrants,
@@ -51,8 +51,8 @@ pub enum Rule {
     StoresValues,
     /// The highest version of a value wins, even during the grace of a revocation.
     KeepsTheNewestValue,
-    /// A grant that is [draining](crate::grantor::Renew::draining) ends a promise after its last renewal. A grantor that
-    /// never answers so keeps this rule.
+    /// A grant that is [draining](crate::grantor::Renew::draining) ends a promise after its last renewal. A grantor
+    /// that never responds that way passes.
     DrainsByItsPromise,
     /// A pool has no more permits than its limit, and readers or one writer, in FIFO order and with rising tokens.
     GrantsPools,
@@ -90,7 +90,7 @@ impl Rule {
     pub const POOLS: &[Self] = &[Self::GrantsPools, Self::SharesPools];
 }
 
-/// A rule that a grantor breaks.
+/// A violation of a rule.
 #[derive(Clone, Debug, PartialEq, Eq)]
 #[non_exhaustive]
 pub struct Broken {
@@ -110,8 +110,8 @@ impl fmt::Display for Broken {
 ///
 /// # Example
 ///
-/// By the system's clock, this takes about twenty promises. Give it connections to one store, each as for a process of
-/// its own:
+/// On the system clock, this takes about twenty promises. Give it connections to one store, each of which stands for a
+/// process:
 ///
 /// ```no_run
 /// use leasehold::testing::conformance::Conformance;
@@ -121,7 +121,7 @@ impl fmt::Display for Broken {
 /// Conformance::new(move |timing| store.connect(timing)).assert();
 /// ```
 ///
-/// A store that goes by a clock of the test is tested in no time:
+/// A store with a manual clock is tested without waiting:
 ///
 /// ```
 /// use leasehold::clock::ManualClock;
@@ -145,7 +145,7 @@ pub struct Conformance<G> {
 }
 
 impl<G: Grantor<String>> Conformance<G> {
-    /// Makes a suite for the grantor to which this function connects. Each connection stands for a process.
+    /// Creates a suite for the grantor to which this function connects. Each connection stands for a process.
     ///
     /// # Example
     ///
@@ -155,14 +155,14 @@ impl<G: Grantor<String>> Conformance<G> {
     }
 
     /// Sets the promise of most connections. Default: 1 s. Choose a longer one if your service takes more than a tenth
-    /// of it for an answer.
+    /// of it to respond.
     #[must_use]
     pub fn promise(self, promise: Duration) -> Self {
         Self { promise, ..self }
     }
 
-    /// Sets a function that lets time pass (default: the suite sleeps). It moves the clock of the grantor, and runs
-    /// what is due. Answers must be there when `submit` or the function returns.
+    /// Sets a function that advances time instead of sleeping. It must move the grantor's clock and run whatever is
+    /// due. Responses must be complete when `submit` or this function returns.
     #[must_use]
     pub fn by_hand(self, pass: impl Fn(Duration) + 'static) -> Self {
         Self { pass: Some(Box::new(pass)), ..self }
@@ -191,8 +191,8 @@ impl<G: Grantor<String>> Conformance<G> {
     ///
     /// # Panics
     ///
-    /// If a rule is broken: the message has all that are. Also if the promise is [too short](TimingError::TooShort), or
-    /// if the grantor panics.
+    /// Panics with a list of all broken rules, if there are any. Also panics if the promise is [too
+    /// short](TimingError::TooShort), or if the grantor panics.
     pub fn assert(&self) {
         let broken: Vec<String> = self.run().iter().map(Broken::to_string).collect();
         assert!(broken.is_empty(), "the grantor breaks rules:\n{}", broken.join("\n"));

@@ -1,4 +1,4 @@
-//! A network that delays, loses, repeats and reorders messages, by a seed.
+//! Seeded fault injection: delayed, lost, duplicated and reordered messages.
 
 use core::fmt;
 use core::time::Duration;
@@ -10,7 +10,7 @@ use crate::grantor::{Grantor, Request, RequestId, Timing};
 use crate::sync::Mutex;
 use crate::sync::std_arc::{Arc, Weak};
 
-/// What happens to messages. All chances are in per cent.
+/// The faults to inject. Probabilities are percentages.
 ///
 /// # Example
 ///
@@ -32,20 +32,20 @@ pub struct Trouble {
 }
 
 impl Trouble {
-    /// Returns a network without trouble: all messages arrive at once.
+    /// Returns no faults: all messages arrive immediately.
     #[must_use]
     pub const fn none() -> Self {
         let delay = Duration::ZERO;
         Self { is_blocked: false, delay, lose_requests: 0, lose_answers: 0, repeat: 0 }
     }
 
-    /// Returns a network that is cut off: no message arrives until this trouble is over. Then all of them do, late.
+    /// Returns a network partition. Messages are held back until it is lifted, and then all arrive late.
     #[must_use]
     pub const fn blocked() -> Self {
         Self { is_blocked: true, ..Self::none() }
     }
 
-    /// Delays each message by a time of its own, up to `most`. So later messages overtake earlier ones.
+    /// Delays each message by a random time of up to `most`, which also reorders them.
     #[must_use]
     pub const fn delay(self, most: Duration) -> Self {
         Self { delay: most, ..self }
@@ -57,7 +57,7 @@ impl Trouble {
         Self { lose_requests: chance, ..self }
     }
 
-    /// Sets the chance that an answer is lost, in per cent: the grantor has done what was requested. The sender notices
+    /// Sets the chance that a response is lost, in per cent: the grantor has executed the request. The sender notices
     /// every second loss.
     #[must_use]
     pub const fn lose_answers(self, chance: u8) -> Self {
@@ -77,11 +77,10 @@ impl Default for Trouble {
     }
 }
 
-/// A connection to a grantor on which messages are delayed, lost, repeated and reordered. Clones are the same
-/// connection.
+/// A wrapper around a grantor that delays, loses, duplicates and reorders its messages. Clones share the connection.
 ///
-/// The same seed and the same requests lead to the same faults. Delays go by a clock, and messages that were delayed
-/// arrive when [`run`](Self::run) is called. [`Cluster`](super::cluster::Cluster) does so, and moves the clock.
+/// The same seed and requests reproduce the same faults. Delayed messages arrive when they are due on the clock and
+/// [`run`](Self::run) is called. A [`Cluster`](super::cluster::Cluster) advances the clock and calls `run` for you.
 ///
 /// # Example
 ///
@@ -292,7 +291,7 @@ impl<K: Send + Sync + 'static> Client<K> for Network<K> {
 }
 
 impl<K: Send + Sync + 'static> Faults<K> {
-    /// Puts a network before a connection of one process. At first there is [no trouble](Trouble::none).
+    /// Wraps one process's connection, initially with [no faults](Trouble::none).
     ///
     /// # Example
     ///
@@ -318,8 +317,8 @@ impl<K: Send + Sync + 'static> Faults<K> {
         Self { network }
     }
 
-    /// Sets what happens to the messages of all holders that have no trouble of their own. Messages that can arrive now
-    /// are delivered.
+    /// Sets the faults for all holders without an [override](Self::set_for), and delivers the messages that can now
+    /// arrive.
     ///
     /// # Example
     ///
@@ -329,7 +328,7 @@ impl<K: Send + Sync + 'static> Faults<K> {
         self.run();
     }
 
-    /// Sets what happens to the messages of the holders with this name. `None`: what happens to all.
+    /// Overrides the faults for holders with this name. `None` removes the override.
     pub fn set_for(&self, holder: &str, trouble: Option<Trouble>) {
         let mut state = self.network.state.lock();
         match trouble {

@@ -1,8 +1,8 @@
-//! Records what threads ask of a lease table and what it answers, and checks whether all answers can be true.
+//! A history checker: records concurrent calls on a lease table, and finds results that no valid order explains.
 //!
-//! Each thread of a test writes its calls into a [`Log`]. Then a [`Checker`] looks for answers that contradict each
-//! other, such as two valid leases on one resource. A stress test that only counts how often two threads met in a
-//! critical section finds such an error by luck. The answers show it whenever it happened.
+//! Each thread of a test records its calls in a [`Log`]. A [`Checker`] then searches for contradictory results, such as
+//! two valid leases on one resource. A stress test that only counts overlaps in a critical section finds such a bug by
+//! luck, whereas the history shows it whenever it occurred.
 //!
 //! # Example
 //!
@@ -26,7 +26,7 @@
 //! # Ok::<(), leasehold::table::InvalidHolder>(())
 //! ```
 //!
-//! # What is not promised
+//! # Limits
 //!
 //! - **Sound, not complete.** A [`Violation`] is a proof, given the premises below. A [`Summary`] is not: it says that
 //!   no rule below found a contradiction in what this run happened to do.
@@ -49,11 +49,11 @@
 //!    checker as it is to the table. Where the table counts in coarser ticks than its clock, or the reading of a
 //!    counter may move a little among the instructions around it, allow for it with [`Checker::slack`].
 //!
-//! # When
+//! # Time
 //!
-//! Two scales, for two questions:
+//! The checker uses two time scales:
 //!
-//! | question | answered by |
+//! | Question | Decided by |
 //! |---|---|
 //! | which of two calls came first? | their place in the order of returns: one counter |
 //! | was a call before or after a deadline? | ticks of the table's clock |
@@ -71,9 +71,9 @@
 //! to *r + t* if that is more. The lease is valid iff *now < D*, reclaimable iff *now > D*. A revocation with grace, at
 //! reading *v*, lowers *D* to *v + grace* if that is less. Since a reading is known to its call's `before` and `after`,
 //! *D* is known to two bounds, the least and the greatest. That a token is granted once makes the check cheap (Gibbons
-//! and Korach, 1997): each answer names the grant that it is about, so no order of effects needs to be searched for.
+//! and Korach, 1997): each result names the grant that it is about, so no order of effects needs to be searched for.
 //!
-//! For each violation: what is found, on one resource, and why no interleaving explains it.
+//! Each violation concerns one resource. The list gives what was found, and why no interleaving explains it.
 //!
 //! - [`TokenTwice`](Violation::TokenTwice): two grants with one token. Tokens are distinct.
 //! - [`TokenOrder`](Violation::TokenOrder): a grant that precedes another has the larger token. Its effect came first,
@@ -90,17 +90,17 @@
 //! - [`EndedTwice`](Violation::EndedTwice): two successful ends of one lease, each a release or a revocation at once.
 //!   The one that took effect first left nothing for the other.
 //! - [`Revived`](Violation::Revived): a call that found a token current is preceded by an end of it, or by a report
-//!   that it is over. An end is for good, and so is a report: a caller that learns that a lease is over may rely on it.
-//!   (A grantor breaks this if a renewal that read the clock in time may still succeed after such a report.) A release
-//!   may follow a failed check or renewal, though, since an expired lease that was not granted again can be given back;
-//!   and a refusal or a revocation may follow any report, since at *now = D* a lease is neither valid nor reclaimable.
+//!   that it was lost. Both are permanent: a caller that is told that a lease was lost may rely on it. (A grantor
+//!   breaks this if a renewal that read the clock in time may still succeed after such a report.) A release may follow
+//!   a failed check or renewal, though, since an expired lease that was not granted again can be given back; and a
+//!   refusal or a revocation may follow any report, since at *now = D* a lease is neither valid nor reclaimable.
 //! - [`Outlived`](Violation::Outlived): a check or renewal succeeded with its `before` at or past the greatest *D*, so
 //!   that its reading was, too. The greatest *D* is `after` plus term of the grant and of every renewal with a smaller
 //!   `before`. A renewal with a larger one needs one that came earlier to explain itself; at the end of that chain is
 //!   one with a smaller `before`, and it explains this call as well.
 //! - [`RenewedClosing`](Violation::RenewedClosing): a renewal succeeded and is preceded by a revocation with grace. A
 //!   lease that is closing is not renewed.
-//! - [`LostEarly`](Violation::LostEarly): a call that found the lease over has its `after` before the least *D* (of the
+//! - [`LostEarly`](Violation::LostEarly): a call that found the lease lost has its `after` before the least *D* (of the
 //!   grant and the renewals that precede the call), and nothing that may have ended the lease, newer grants included,
 //!   began before the call returned. Its reading was before *D*, and only the deadline was left to end it.
 

@@ -1,12 +1,12 @@
-//! For tests: processes without a network, and evidence that leases keep their word.
+//! Test support: an in-memory backend, fault injection and a history checker.
 //!
-//! | module | what it is for |
+//! | Module | Provides |
 //! |---|---|
-//! | [`cluster`] | several processes with one clock, which can be paused and cut off |
-//! | [`faults`] | a network that delays, loses, repeats and reorders messages, by a seed |
-//! | [`store`] | a grantor in memory, in place of a database |
-//! | [`conformance`] | whether your own [`Grantor`](crate::grantor::Grantor) keeps the rules |
-//! | [`history`] | record the calls of threads on a table and the answers; check that these can be true |
+//! | [`cluster`] | simulated processes on one manual clock, with pauses and partitions |
+//! | [`faults`] | seeded message delay, loss, duplication and reordering |
+//! | [`store`] | an in-memory backend that replaces the database |
+//! | [`conformance`] | a test suite for your own [`Grantor`](crate::grantor::Grantor) |
+//! | [`history`] | a recorder and checker for concurrent calls on a table |
 
 pub mod cluster;
 pub mod conformance;

@@ -1,4 +1,4 @@
-//! Leases with several holders: a keyed semaphore and a keyed read-write lock, both with a TTL.
+//! Keyed semaphores and read-write locks, with a TTL per holder.
 //!
 //! Start with [`Holder::permit`](crate::Holder::permit), or with [`Holder::shared`](crate::Holder::shared) and
 //! [`Holder::exclusive`](crate::Holder::exclusive). The [manual](crate::docs::permits) covers fencing, fairness and limits.

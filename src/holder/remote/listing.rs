@@ -78,7 +78,7 @@ impl<K: Key> Lease<K> {
     }
 }
 
-/// Why [`Leases::list`] failed.
+/// The error of [`Leases::list`].
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 #[non_exhaustive]
 pub enum ListError {

@@ -4,7 +4,7 @@ use core::fmt;
 
 use crate::sync::std_arc::Arc;
 
-/// Holders that wait for each other in a circle. Returned by [`Leases::deadlocks`](crate::Leases::deadlocks).
+/// A wait-for cycle among holders. Returned by [`Leases::deadlocks`](crate::Leases::deadlocks).
 ///
 /// # Example
 ///
@@ -12,8 +12,8 @@ use crate::sync::std_arc::Arc;
 #[derive(Clone, Debug, PartialEq, Eq)]
 #[non_exhaustive]
 pub struct Deadlock<K = String> {
-    /// Each holder, by name, and the resource that it waits for. The next holder has that resource; that of the last
-    /// one belongs to the first.
+    /// Each holder's name and the key that it waits for. That key is held by the next holder in the list, and the last
+    /// key by the first holder.
     pub waits: Vec<(Arc<str>, K)>,
 }
 

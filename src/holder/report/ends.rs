@@ -29,7 +29,7 @@ use crate::sync::std_arc::Arc;
 use crate::sync::wake::wake_all;
 use crate::sync::{Lock, time};
 
-/// A lease that ended. Received from [`Ends`].
+/// An event for a lease that has ended. Received from [`Ends`].
 #[derive(Clone, Debug, PartialEq, Eq)]
 #[non_exhaustive]
 #[cfg_attr(feature = "serde", derive(serde::Serialize, serde::Deserialize))]
@@ -241,16 +241,15 @@ impl<K> Drop for Readers<K> {
     }
 }
 
-/// Receives the ends of leases. Made by [`Leases::ends`](crate::Leases::ends).
+/// A receiver with one event for each lease that ends. Created by [`Leases::ends`](crate::Leases::ends).
 ///
-/// Threads call [`recv`](Self::recv) or [`iter`](Self::iter), and tasks [`recv_async`](Self::recv_async) or the methods
-/// of a [`Stream`]. Each end is kept until it is received, unless the reader is
+/// In a thread, call [`recv`](Self::recv) or [`iter`](Self::iter). In a task, call [`recv_async`](Self::recv_async) or
+/// use it as a [`Stream`]. Events are buffered until received, unless the receiver is
 /// [bounded](crate::Leases::ends_bounded).
 ///
-/// `None` means that the last lease has ended and that there can be no other: the leases were
-/// [closed](crate::Leases::close), or the `Leases` and all their holders were dropped. A [`Watch`](crate::Watch), an
-/// [`Ended`](crate::Ended) and a lease that was [forgotten](core::mem::forget) keep their holder. If there may be one,
-/// close the leases.
+/// The stream closes after the last lease has ended, once the leases are [closed](crate::Leases::close) or the `Leases`
+/// and all their holders are dropped. A [`Watch`](crate::Watch), an [`Ended`](crate::Ended) or a
+/// [leaked](core::mem::forget) lease keeps its holder alive, so prefer to close explicitly.
 pub struct Ends<K = String> {
     shared: Arc<Shared<K>>,
     /// Of its outbox.
@@ -258,7 +257,7 @@ pub struct Ends<K = String> {
 }
 
 impl<K> Ends<K> {
-    /// Returns the next end, and blocks the thread until there is one. Returns `None` if there are no more.
+    /// Blocks the thread until the next event. Returns `None` once the stream is closed and empty.
     ///
     /// # Example
     ///
@@ -281,12 +280,12 @@ impl<K> Ends<K> {
         block_on(pin!(self.recv_async()))
     }
 
-    /// Returns the next end, and blocks the thread until there is one or `timeout` has passed by the system's clock.
+    /// Blocks the thread until the next event, or until `timeout` has elapsed on the system clock.
     ///
     /// # Errors
     ///
     /// - [`RecvTimeoutError::Timeout`] if no lease ended in that time.
-    /// - [`RecvTimeoutError::Closed`] if there are no more ends.
+    /// - [`RecvTimeoutError::Closed`] if the stream is closed and empty.
     ///
     /// # Example
     ///
@@ -305,11 +304,11 @@ impl<K> Ends<K> {
         received.ok_or(RecvTimeoutError::Timeout)?.ok_or(RecvTimeoutError::Closed)
     }
 
-    /// Returns the next end as soon as there is one, for tasks on any executor. Returns `None` if there are no more.
+    /// Waits for the next event, on any executor. Returns `None` once the stream is closed and empty.
     ///
     /// # Cancel safety
     ///
-    /// If the future is dropped, no end is lost.
+    /// This is cancel safe: dropping the future loses no event.
     ///
     /// # Example
     ///
@@ -331,7 +330,7 @@ impl<K> Ends<K> {
         poll_fn(|cx| Pin::new(&mut *self).poll_next(cx)).await
     }
 
-    /// Returns the next end, if there is one. Never waits.
+    /// Returns the next buffered event, without waiting.
     ///
     /// # Example
     ///
@@ -351,7 +350,7 @@ impl<K> Ends<K> {
         self.shared.outboxes.lock().list[self.index].ends.pop_front()
     }
 
-    /// Returns an iterator that blocks the thread until there is an end, and is over when there are no more.
+    /// Returns a blocking iterator over the events, which ends when the stream does.
     ///
     /// # Example
     ///
@@ -371,7 +370,7 @@ impl<K> Ends<K> {
         iter::from_fn(|| self.recv())
     }
 
-    /// Returns how many ends a [bounded](crate::Leases::ends_bounded) reader has discarded because it fell behind.
+    /// Returns how many events a [bounded](crate::Leases::ends_bounded) receiver has discarded because it fell behind.
     #[must_use]
     pub fn missed(&self) -> u64 {
         self.shared.outboxes.lock().list[self.index].missed

@@ -12,7 +12,7 @@ use crate::store::key::Key;
 use crate::sync::std_arc::Arc;
 use crate::sync::std_atomic::Ordering;
 
-/// A lease that is held. Returned by [`Leases::holdings`].
+/// A snapshot of a held lease. Returned by [`Leases::holdings`].
 ///
 /// # Example
 ///
@@ -27,12 +27,12 @@ pub struct Holding<K = String> {
     pub holder: Arc<str>,
     /// The fencing token of the lease.
     pub token: Token,
-    /// For how long the lease has been held.
+    /// How long the lease has been held.
     pub held_for: Duration,
-    /// How long the lease is valid if its work does not renew it.
+    /// How long the lease stays valid without a renewal.
     pub remaining: Duration,
-    /// The names of the holders that wait for the resource, the next one first.
-    /// If a key has several permits or readers, only the oldest lists them.
+    /// The names of the waiting holders, in queue order. If a key has several permits or readers, only the oldest lists
+    /// them.
     pub waiting: Vec<Arc<str>>,
     /// Whether it is a plain lease, a permit, or a shared or exclusive lease.
     #[cfg_attr(feature = "serde", serde(default))]
@@ -40,11 +40,11 @@ pub struct Holding<K = String> {
 }
 
 impl<K: Key> Leases<K> {
-    /// Returns all leases that are held, the oldest one first: who holds what, since when, and who waits for it.
+    /// Returns all held leases, oldest first, with their holders, ages and waiters.
     ///
-    /// Each entry is as of one moment, but not all as of the same. Leases that were acquired from the
-    /// [table](crate::table) directly are not among them. Nor is one that was handed to a request which has not been
-    /// polled since, as it has no token yet; [`owners`](Self::owners) names that holder.
+    /// The list is not an atomic snapshot: entries are read one at a time. It omits leases acquired directly from the
+    /// [table](crate::table). It also omits a lease handed to a request that has not been polled since, because that
+    /// has no token yet; [`owners`](Self::owners) names its holder.
     ///
     /// # Example
     ///
@@ -69,11 +69,11 @@ impl<K: Key> Leases<K> {
         holdings
     }
 
-    /// Returns the figures: what has happened to leases so far, how many there are, and how near they came to being
-    /// lost. Export them to your monitoring: [watching leases](crate::docs::watching).
+    /// Returns the metrics of these leases: counters, gauges and latency histograms. See [metrics and
+    /// tracing](crate::docs::metrics) for how to export them.
     ///
-    /// The figures include those of the table, if leases are also acquired from the [table](crate::table) directly.
-    /// Nothing is measured on fast paths. The call itself looks at every lease.
+    /// The metrics include leases acquired directly from the [table](crate::table). Nothing is timed on the fast path,
+    /// but this call scans every lease.
     ///
     /// # Example
     ///

@@ -13,22 +13,21 @@ use crate::patterns::runner::backend::ErrorFormat;
 use crate::store::key::Key;
 use crate::sync::std_arc::Arc;
 
-/// An item that a worker has claimed, with its lease. Made by [`Worker::next`](super::Worker::next).
+/// A claimed item and its lease. Returned by [`Worker::next`](super::Worker::next).
 ///
-/// It is used as the [`Lease`] that it has: the work calls [`renew`](Lease::renew) before each step. Work that hangs
-/// for a term loses the claim, and the item goes to another worker. From then on the methods here fail, and change
-/// nothing.
+/// It dereferences to its [`Lease`], so call [`renew`](Lease::renew) before each step. If the worker hangs for a term,
+/// the claim expires and the item goes to another worker. Ending an expired claim fails and changes nothing.
 ///
-/// | the worker | and then the item | is that a failed attempt? |
+/// | The worker | The item | Counts an attempt |
 /// |---|---|---|
-/// | calls [`finish`](Self::finish) | is gone | |
+/// | calls [`finish`](Self::finish) | is removed | |
 /// | calls [`retry_in`](Self::retry_in) | is ready after the delay | yes |
-/// | calls [`bury`](Self::bury) | is not tried again | yes |
+/// | calls [`bury`](Self::bury) | becomes a dead letter | yes |
 /// | drops the claim | is ready at once; from the fourth drop in a row, after 10 ms doubling to 1 s | no |
 /// | panics | is ready at once | yes |
-/// | hangs, or forgets the claim | is ready when the lease is over | yes |
+/// | hangs, or leaks the claim | is ready when the lease expires | yes |
 ///
-/// An item that comes back is behind those of its priority that are ready already. After too many failed attempts it is
+/// A returned item queues behind the ready items of its priority. After too many failed attempts it is
 /// [buried](super::Claims::buried).
 ///
 /// # Example
@@ -59,7 +58,7 @@ impl<K: Key, T> Claim<K, T> {
         Self { lease, hold }
     }
 
-    /// Returns the item. This is a reference of its own, so that the work can renew the lease while it reads the item.
+    /// Returns the item. The `Arc` does not borrow the claim, so you can renew while you use the item.
     ///
     /// # Example
     ///
@@ -69,7 +68,7 @@ impl<K: Key, T> Claim<K, T> {
         self.hold.item.value.clone()
     }
 
-    /// Returns the number of this attempt: 1, and one more after each that failed.
+    /// Returns the number of this attempt, starting at 1.
     ///
     /// # Example
     ///
@@ -91,7 +90,7 @@ impl<K: Key, T> Claim<K, T> {
         self.hold.failures.as_ref().map_or(0, |failures| failures.count).saturating_add(1)
     }
 
-    /// Returns why the last attempt failed: the error that its worker gave, or how that worker was lost.
+    /// Returns why the previous attempt failed: its worker's error, or how that worker lost its claim.
     ///
     /// # Example
     ///
@@ -101,14 +100,14 @@ impl<K: Key, T> Claim<K, T> {
         self.hold.failures.as_ref().map(|failures| &*failures.last_error)
     }
 
-    /// Finishes the item: it leaves the queue, and its key can be pushed again.
+    /// Finishes (acknowledges) the item. It leaves the queue, and its key can be pushed again.
     ///
-    /// This succeeds once for each item, so a worker that passes its result on afterwards passes on the only one. If
-    /// results of one key must not overtake each other, use [`finish_with`](Self::finish_with).
+    /// This succeeds at most once per item, so a result published afterwards is never a duplicate. To also keep the
+    /// results of one key in order, use [`finish_with`](Self::finish_with).
     ///
     /// # Errors
     ///
-    /// [`Lost`]: the claim was over before. Drop the result, as another worker does the same work.
+    /// [`Lost`] if the claim had already ended. Discard the result, because another worker redoes the work.
     ///
     /// # Example
     ///
@@ -132,15 +131,15 @@ impl<K: Key, T> Claim<K, T> {
         hold.finish(token)
     }
 
-    /// Passes the result on, and then finishes the item. Returns what `hand_on` returns.
+    /// Calls `hand_on` to publish the result, then finishes the item. Returns what `hand_on` returns.
     ///
-    /// `hand_on` runs only if the claim is the current one, and no other worker is given the item while it runs,
-    /// however long that takes. So keep it short: if it outlasts the term, the metrics count an overrun. The key cannot
-    /// be pushed again before it has returned. If it panics, the attempt has failed, and the item is tried again.
+    /// `hand_on` runs only if this claim is current. Until it returns, no other worker gets the item and the key cannot
+    /// be pushed again, however long that takes. Keep it short: if it outlasts the term, the metrics count an overrun.
+    /// If it panics, the attempt fails and the item is retried.
     ///
     /// # Errors
     ///
-    /// [`Lost`]: the claim was over before, and `hand_on` was not called.
+    /// [`Lost`] if the claim had already ended. `hand_on` was not called.
     ///
     /// # Example
     ///
@@ -169,13 +168,13 @@ impl<K: Key, T> Claim<K, T> {
         hold.finish(token).map(|()| result)
     }
 
-    /// Ends a failed attempt. The item can be claimed again after `delay`, and its next worker sees the error.
+    /// Fails this attempt and schedules a retry after `delay`. The next worker sees `error`.
     ///
     /// If this was the last attempt, the item is buried: see [`max_attempts`](super::Claims::max_attempts).
     ///
     /// # Errors
     ///
-    /// [`Lost`]: the claim was over before. The item is with another worker, or goes to one.
+    /// [`Lost`] if the claim had already ended. The item goes, or has gone, to another worker.
     ///
     /// # Example
     ///
@@ -184,12 +183,12 @@ impl<K: Key, T> Claim<K, T> {
         self.end(Outcome::Failed(ErrorFormat::default().describe(&error).into(), delay))
     }
 
-    /// Ends the last attempt: the item makes no sense, and is not tried again. It stays in the queue, and can be
-    /// [listed](super::Claims::buried), [pushed again](super::Claims::unbury) and [removed](super::Claims::remove).
+    /// Buries (dead-letters) the item, so that it is not retried. It stays in the queue, where you can
+    /// [list](super::Claims::buried), [requeue](super::Claims::unbury) or [remove](super::Claims::remove) it.
     ///
     /// # Errors
     ///
-    /// [`Lost`]: the claim was over before. The item is with another worker, or goes to one.
+    /// [`Lost`] if the claim had already ended. The item goes, or has gone, to another worker.
     ///
     /// # Example
     ///

@@ -3,7 +3,7 @@
 use core::error::Error;
 use core::fmt;
 
-/// Why an item was not pushed. Has the item.
+/// The error of a failed push. It returns the item to the caller.
 ///
 /// # Example
 ///
@@ -21,7 +21,7 @@ use core::fmt;
 #[derive(Clone, Copy, PartialEq, Eq)]
 #[non_exhaustive]
 pub enum PushError<T> {
-    /// The queue has an item with this key, which is not finished yet. See [`rerun`](super::PushOptions::rerun).
+    /// An unfinished item already has this key. See [`rerun`](super::PushOptions::rerun).
     Exists(T),
     /// The queue was [closed](super::Claims::close) or [drained](super::Claims::drain). Or it is full, and will stay
     /// so because its leases were closed.

@@ -7,8 +7,7 @@ use std::hash::{BuildHasher, BuildHasherDefault, DefaultHasher, Hash};
 use super::groups::Group;
 use crate::sync::std_arc::Arc;
 
-/// When an item is to be worked on, before which others, and for how long. Used with
-/// [`Claims::push_with`](super::Claims::push_with).
+/// The delay, priority, term and ordering group of an item. Used with [`Claims::push_with`](super::Claims::push_with).
 ///
 /// # Example
 ///
@@ -42,23 +41,23 @@ impl PushOptions {
         Self { delay: Duration::ZERO, priority: 0, term: None, rerun: false, group: None }
     }
 
-    /// Sets the time after which the item can be claimed (default: at once).
+    /// Sets the delay before the item can be claimed (default: none).
     #[must_use]
     pub const fn delay(mut self, delay: Duration) -> Self {
         self.delay = delay;
         self
     }
 
-    /// Sets the priority (default: 0, the lowest). An item is claimed before all items with a lower priority, and after
-    /// those with the same priority that were ready before it.
+    /// Sets the priority (default: 0, the lowest). Higher priorities are claimed first, and equal ones in the order in
+    /// which they became ready.
     #[must_use]
     pub const fn priority(mut self, priority: u8) -> Self {
         self.priority = priority;
         self
     }
 
-    /// Sets the term of the claims on this item (default: that of the worker). Work on the item that makes no progress
-    /// for this time is given to another worker.
+    /// Sets the term (visibility timeout) of claims on this item (default: the worker's term). If its worker does not
+    /// renew within this time, the item goes to another worker.
     #[must_use]
     pub const fn term(mut self, term: Duration) -> Self {
         self.term = Some(term);
@@ -130,7 +129,7 @@ impl PushOptions {
     }
 }
 
-/// An item that no worker has finished. Returned by [`Claims::buried`](super::Claims::buried) and
+/// A buried or drained item. Returned by [`Claims::buried`](super::Claims::buried) and
 /// [`Claims::drain`](super::Claims::drain).
 #[non_exhaustive]
 pub struct Unfinished<K, T> {
@@ -140,7 +139,7 @@ pub struct Unfinished<K, T> {
     pub item: Arc<T>,
     /// How many attempts have failed.
     pub attempts: u32,
-    /// Why the last of them failed.
+    /// The error of the last failed attempt.
     pub last_error: Option<Arc<str>>,
     /// The cursor for the next page.
     pub(super) place: u64,
@@ -168,21 +167,21 @@ impl<K: fmt::Debug, T> fmt::Debug for Unfinished<K, T> {
     }
 }
 
-/// How many items a queue has, by what they wait for. Returned by [`Claims::stats`](super::Claims::stats).
+/// The number of items in each state. Returned by [`Claims::stats`](super::Claims::stats).
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 #[non_exhaustive]
 pub struct Stats {
     /// Items that the next worker can claim.
     pub ready: usize,
-    /// Items that workers have.
+    /// Items that workers have claimed.
     pub claimed: usize,
     /// Items that wait for their delay, or for an earlier item of their [group](PushOptions::group).
     pub delayed: usize,
-    /// Items that are not tried again.
+    /// Dead letters, which are not retried.
     pub buried: usize,
-    /// For how long the oldest of the ready items has been ready. If this rises, there are too few workers.
+    /// How long the oldest of the ready items has been ready. If this rises, there are too few workers.
     pub oldest: Option<Duration>,
-    /// For how long the oldest item that only its [group](PushOptions::group) holds back has waited. If this rises, a
-    /// group is stuck or falling behind.
+    /// How long the oldest item that only its [group](PushOptions::group) holds back has waited. If this rises, a group
+    /// is stuck or falling behind.
     pub oldest_blocked: Option<Duration>,
 }

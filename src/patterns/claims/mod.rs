@@ -1,7 +1,7 @@
-//! A queue whose items are worked on under a lease.
+//! An in-memory job queue with retries and dead letters.
 //!
-//! A worker claims the next item, and has it as long as it makes progress. If the worker hangs, crashes or forgets the
-//! item, the item goes to another worker, and the first one cannot finish it any more.
+//! A worker claims an item under a lease, and keeps it for as long as it renews. If the worker hangs, panics or leaks
+//! its claim, the item goes to another worker, and the first can no longer finish it.
 //!
 //! ```
 //! use leasehold::claims::Claims;
@@ -19,17 +19,17 @@
 //! # Ok::<(), Box<dyn std::error::Error>>(())
 //! ```
 //!
-//! | to | use |
+//! | To | Use |
 //! |---|---|
 //! | add items, with a delay, a priority or a term | [`Claims::push`], [`PushOptions`] |
 //! | run a handler for each item, with retries and shutdown | [`Claims::runner`] |
-//! | slow down producers | [`Claims::max_capacity`], [`Claims::push_waiting`] |
+//! | apply backpressure | [`Claims::max_capacity`], [`Claims::push_waiting`] |
 //! | claim one item, or several | [`Worker::next`], [`Worker::next_batch`] |
-//! | end a claim: the work is done, is to be tried again, or makes no sense | [`Claim`] |
-//! | look after items that cannot be processed | [`Claims::buried`], [`Claims::unbury`] |
-//! | end when all is done, or shut down before | [`Claims::close`], [`Claims::drain`] |
+//! | finish, retry or bury an item | [`Claim`] |
+//! | inspect and requeue dead letters | [`Claims::buried`], [`Claims::unbury`] |
+//! | shut down, with or without finishing the backlog | [`Claims::close`], [`Claims::drain`] |
 //!
-//! [The page on claims](crate::docs::claims) says what happens when workers fail.
+//! The [manual](crate::docs::claims) covers what happens when workers fail.
 
 // Functions that are not generic but change a B-tree are `#[inline]`, so that only programs with a queue compile them.
 mod backend;

@@ -71,20 +71,19 @@ impl<K: Key, T> Hold<K, T> {
     }
 }
 
-/// A request for the next item: await it in a task, or [wait](Self::wait) for it in a thread. Made by
+/// A request for the next item: await it in a task, or [wait](Self::wait) for it in a thread. Created by
 /// [`Worker::next`](super::Worker::next).
 ///
-/// Workers that wait are served in the order in which they began to wait, threads and tasks alike. During a backlog
-/// of more than a hundred items, an awaited request may yield to the executor once, unless its timeout is zero.
+/// Waiting threads and tasks share one FIFO queue. During a backlog of more than a hundred items, an awaited request
+/// may yield to the executor once, unless its timeout is zero.
 ///
 /// # Cancel safety
 ///
-/// A program may drop a request at any moment. An item that was reserved for it goes to the next worker, and no attempt
-/// is counted.
+/// You can drop a request at any time. An item reserved for it goes to the next worker, and no attempt is counted.
 ///
 /// # Panics
 ///
-/// If it is polled after it was ready.
+/// Panics if polled after it has completed.
 ///
 /// # Example
 ///
@@ -125,10 +124,9 @@ impl<K: Key, T> Next<K, T> {
         self.worker.as_ref().expect(OVER)
     }
 
-    /// Sets the longest time to wait, from the first poll on. Default: no limit. With zero the request does not wait at
-    /// all.
+    /// Sets the timeout, counted from the first poll. Default: no limit. With zero, the request does not wait.
     ///
-    /// It needs no runtime's timer.
+    /// No runtime timer is needed.
     ///
     /// # Example
     ///
@@ -162,11 +160,11 @@ impl<K: Key, T> Next<K, T> {
         self
     }
 
-    /// Parks the thread until there is an item.
+    /// Blocks the thread until it has claimed an item.
     ///
     /// # Errors
     ///
-    /// [`NextError`]: the timeout has passed, the queue is closed and empty, the worker was ended, or no item can ever
+    /// [`NextError`] if the timeout elapses, the queue is closed and empty, the worker was ended, or no item can ever
     /// be claimed.
     ///
     /// # Example
@@ -329,17 +327,16 @@ impl<K: Key, T> fmt::Debug for Next<K, T> {
     }
 }
 
-/// A request for several items: it waits until there is one, and then takes those that are ready, up to a limit. Made
-/// by [`Worker::next_batch`](super::Worker::next_batch).
+/// A request for a batch of items. It waits for the first, then adds those that are ready, up to a limit. Created by
+/// [`Worker::next_batch`](super::Worker::next_batch).
 ///
 /// # Cancel safety
 ///
-/// A program may drop a request at any moment. Items that were reserved for it go to the next worker, and no attempt is
-/// counted.
+/// You can drop a request at any time. Items reserved for it go to the next worker, and no attempt is counted.
 ///
 /// # Panics
 ///
-/// If it is polled after it was ready.
+/// Panics if polled after it has completed.
 #[must_use = "a request is sent when it is awaited or waited for"]
 pub struct NextBatch<K: Key, T> {
     first: Next<K, T>,
@@ -364,12 +361,11 @@ impl<K: Key, T> NextBatch<K, T> {
         self
     }
 
-    /// Parks the thread until there is an item, and returns it with the others that are ready.
+    /// Blocks the thread until there is an item, and returns it with the others that are ready.
     ///
     /// # Errors
     ///
-    /// [`NextError`]: the timeout has passed, the queue is closed and empty, the worker was ended, or no item can ever
-    /// be claimed.
+    /// Fails like [`Next::wait`].
     pub fn wait(self) -> Result<Vec<Claim<K, T>>, NextError> {
         let Self { first, worker, max } = self;
         first.wait().map(|first| and_more(&worker, first, max))

@@ -25,14 +25,14 @@ use crate::table::lease_table::LeaseTable;
 /// How many attempts an item has, unless the user says otherwise.
 const MAX_ATTEMPTS: u32 = 5;
 
-/// A queue of items of type `T` with unique keys, which workers claim. Clones are the same queue.
+/// An in-memory job queue whose items have unique keys. Clones share the queue.
 ///
-/// | to have | write |
+/// | For | Use |
 /// |---|---|
-/// | text keys | `Claims::new()` |
+/// | string keys | `Claims::new()` |
 /// | other keys | `Claims::<u64, Job>::default()` |
-/// | leases that other parts of the program see, and can [revoke](Leases::revoke_all) | `Claims::from(leases)`. An item whose key another holder has is delayed and tried again |
-/// | a clock that tests move | `Claims::from(table)`, with a [`LeaseTable`] |
+/// | claims that the rest of the program can see and [revoke](Leases::revoke_all) | `Claims::from(leases)`. An item whose key another holder has is delayed and tried again |
+/// | a manual clock in tests | `Claims::from(table)`, with a [`LeaseTable`] |
 ///
 /// When the last clone is dropped, the queue is [closed](Self::close).
 ///
@@ -61,7 +61,7 @@ impl<K: Key, T> Clone for Claims<K, T> {
 }
 
 impl<T: Send + Sync + 'static> Claims<String, T> {
-    /// Returns an empty queue with text keys.
+    /// Creates an empty queue with string keys.
     ///
     /// # Example
     ///
@@ -78,7 +78,7 @@ impl<K: Key, T: Send + Sync + 'static> Default for Claims<K, T> {
     }
 }
 
-/// Uses the clock and the sweeps of a table, for tests that move the time by hand. The leases of the claims are not in
+/// Creates a queue that uses a table's clock and sweeps, for tests with a manual clock. Its claims are not stored in
 /// the table.
 ///
 /// # Example
@@ -111,12 +111,12 @@ where
     }
 }
 
-/// Has the workers hold these leases, so that other parts of the program see them. Closing the leases stops the workers,
-/// and leaves the items for [`drain`](Claims::drain).
+/// Creates a queue whose claims are leases of `leases`, so the rest of the program can see and revoke them. Closing the
+/// leases stops the workers, and leaves the items for [`drain`](Claims::drain).
 ///
 /// # Panics
 ///
-/// If a grantor elsewhere grants the leases.
+/// Panics if the leases are remote.
 impl<K: Key, T: Send + Sync + 'static> From<Leases<K>> for Claims<K, T> {
     fn from(leases: Leases<K>) -> Self {
         leases.assert_of_this_process();
@@ -125,8 +125,8 @@ impl<K: Key, T: Send + Sync + 'static> From<Leases<K>> for Claims<K, T> {
 }
 
 impl<K: Key, T: Send + Sync + 'static> Claims<K, T> {
-    /// Sets how often an item is tried (default: 5). When that many attempts have failed, the item is
-    /// [buried](Self::buried). Every item is tried at least once, so 0 also means no retries.
+    /// Sets how many attempts may fail before an item is [buried](Self::buried) (default: 5). Every item is tried at
+    /// least once, so both 0 and 1 mean no retries.
     ///
     /// # Example
     ///
@@ -213,7 +213,7 @@ impl<K: Key, T: Send + Sync + 'static> Claims<K, T> {
         self.push_with(key, item, PushOptions::new())
     }
 
-    /// Adds an item with a delay, a priority or a term of its own.
+    /// Adds an item with options, such as a delay or a priority.
     ///
     /// # Errors
     ///
@@ -269,11 +269,10 @@ impl<K: Key, T: Send + Sync + 'static> Claims<K, T> {
         Runner::new(InProcess(worker), &self.shared().leases, term)
     }
 
-    /// Returns a new worker, whose claims last for one `term` after the work last renewed them. If your work makes one
-    /// call that may take longer than `term`, use [`renew_for`](crate::Lease::renew_for). Otherwise another worker is
-    /// given the same item.
+    /// Creates a worker whose claims expire one `term` (the TTL) after their last renewal. Before a call that may take
+    /// longer than `term`, use [`renew_for`](crate::Lease::renew_for), or another worker gets the same item.
     ///
-    /// The name is for people.
+    /// The name is only a label, and need not be unique.
     ///
     /// # Example
     ///
@@ -283,9 +282,8 @@ impl<K: Key, T: Send + Sync + 'static> Claims<K, T> {
         Worker::new(self.shared().clone(), name.into(), term, false)
     }
 
-    /// Returns the items that are not tried again, those first that were buried first: a worker
-    /// [buried](super::Claim::bury) them, or all their [attempts](Self::max_attempts) have failed. They keep their
-    /// keys.
+    /// Returns the dead letters, in the order in which they were buried. These are items that a worker
+    /// [buried](super::Claim::bury) or that used all their [attempts](Self::max_attempts). Their keys stay reserved.
     ///
     /// # Example
     ///
@@ -336,7 +334,7 @@ impl<K: Key, T: Send + Sync + 'static> Claims<K, T> {
         page.into_iter().map(|(item, failures, place)| unfinished(&item, failures, place)).collect()
     }
 
-    /// Makes a buried item ready again. Its failed attempts count from zero. Returns whether there was one with this key.
+    /// Requeues a buried item and resets its attempts. Returns `false` if no buried item has this key.
     ///
     /// # Example
     ///
@@ -347,8 +345,8 @@ impl<K: Key, T: Send + Sync + 'static> Claims<K, T> {
             .change_key(&key, shared.hash(&key), |state, id| id.is_some_and(|id| state.unbury(id)))
     }
 
-    /// Removes an item that is ready, delayed or buried, and returns it. Returns `None` if there is none, or if a
-    /// worker has it.
+    /// Removes an item that is ready, delayed or buried, and returns it. Returns `None` if there is none, or if it is
+    /// claimed.
     ///
     /// # Example
     ///
@@ -368,7 +366,7 @@ impl<K: Key, T: Send + Sync + 'static> Claims<K, T> {
         removed.map(|entry| entry.item.value.clone())
     }
 
-    /// Returns how many items there are, by what they wait for.
+    /// Returns the number of items in each state.
     ///
     /// # Example
     ///
@@ -398,10 +396,10 @@ impl<K: Key, T: Send + Sync + 'static> Claims<K, T> {
         self.shared().change_current(|state| state.metrics())
     }
 
-    /// Closes the queue: it takes no more items. Workers go on until all are finished or buried. From then on their
-    /// requests fail with [`NextError::Closed`](super::NextError::Closed).
+    /// Closes the queue to new items. Workers continue until every item is finished or buried, and then their requests
+    /// fail with [`NextError::Closed`](super::NextError::Closed).
     ///
-    /// To work off the items in a way that also applies to PostgreSQL, use [`until_empty`](super::Next::until_empty).
+    /// To finish a backlog in a way that also works on PostgreSQL, use [`until_empty`](super::Next::until_empty).
     ///
     /// # Example
     ///
@@ -410,12 +408,12 @@ impl<K: Key, T: Send + Sync + 'static> Claims<K, T> {
         self.shared().change(State::close);
     }
 
-    /// Shuts the queue down: it takes no more items, and gives none to workers. Those that have items can finish them.
-    /// The reply is ready when no item is claimed any more, and has the items that are left, for the next start of the
-    /// program. Buried items stay [where they are](Self::buried).
+    /// Shuts the queue down: it neither accepts nor delivers items, but current claims can finish. The reply completes
+    /// when no item is claimed, and returns the remaining items so that you can persist them. [Buried](Self::buried)
+    /// items stay in the queue.
     ///
-    /// A worker that stops early drops its claim. The item is then among those that are left, and no attempt was
-    /// counted. To stop a worker that goes on, [end](Worker::end) it.
+    /// To stop early, a worker drops its claim. That item is returned with the others, and no attempt is counted. To
+    /// force a worker to give up its claims, [end](Worker::end) it.
     ///
     /// # Example
     ///

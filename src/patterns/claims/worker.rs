@@ -11,10 +11,10 @@ use crate::store::key::Key;
 use crate::sync::std_arc::Arc;
 use crate::sync::std_atomic::{AtomicBool, Ordering};
 
-/// A worker of a queue: it claims items, one or several at a time, all of them for the same term. Made by
+/// A consumer that claims items, singly or in batches, with one default term (TTL). Created by
 /// [`Claims::worker`](super::Claims::worker).
 ///
-/// Clones are the same worker. To drop one ends nothing; [`end`](Self::end) does.
+/// Clones are the same worker. Dropping a worker does not end its claims; [`end`](Self::end) does.
 ///
 /// # Example
 ///
@@ -94,10 +94,9 @@ impl<K: Key, T> Worker<K, T> {
         Next::new(self.state.clone())
     }
 
-    /// Returns a request for up to `max` items, and for one at least. It waits until there is one, and then takes those
-    /// that are ready.
+    /// Returns a request for between one and `max` items. It waits for the first, then adds those that are ready.
     ///
-    /// Each item has a lease of its own, which the worker must renew, also while it works on another one.
+    /// Each item has its own lease, so renew all of them while you work through the batch.
     ///
     /// One bad item cannot take the others down. An item that has failed an attempt, or was dropped four times in a row,
     /// is delivered alone. A panic or a hang counts an attempt for the whole batch, but buries none of it: even with
@@ -125,8 +124,8 @@ impl<K: Key, T> Worker<K, T> {
         NextBatch::new(self.state.clone(), max)
     }
 
-    /// Ends the worker. Its requests that wait fail, and so do all later ones. All its claims end, and their items go
-    /// to other workers at once. As work was lost, an attempt is counted.
+    /// Ends the worker permanently. Its waiting and future requests fail. Each of its claims counts as a failed
+    /// attempt, and the items go to other workers immediately.
     ///
     /// # Example
     ///
@@ -158,7 +157,7 @@ impl<K: Key, T> Worker<K, T> {
         shared.end_lost_claims();
     }
 
-    /// Returns the worker's name. It is for people.
+    /// Returns the worker's name.
     #[must_use]
     pub fn name(&self) -> &str {
         &self.state.name

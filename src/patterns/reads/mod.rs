@@ -1,8 +1,8 @@
-//! Serving reads locally while a lease is safely held.
+//! Read leases: serving reads from memory while a lease is valid.
 //!
-//! The holder of a lease keeps a value, such as a price list or the state of an account. Other threads read the value
-//! directly, without asking the holder, as long as its lease is valid. Otherwise they get the name of the present
-//! holder, or the answer of a function that asks for the confirmed value.
+//! A lease's holder publishes a value, such as a price list or an account's state. While the lease is valid, other
+//! threads read that value directly, without a round trip to the holder. Otherwise they are redirected to the current
+//! holder, or fall back to a function that fetches the authoritative value.
 //!
 //! ```
 //! use leasehold::reads::ReadLease;
@@ -23,7 +23,7 @@
 //! # Ok::<(), Box<dyn std::error::Error>>(())
 //! ```
 //!
-//! [Read leases](crate::docs::reads) is the guide.
+//! See the [manual](crate::docs::reads).
 
 mod drain;
 mod owner;
@@ -50,9 +50,9 @@ use crate::sync::thread_number;
 /// A value that any thread can read while the lease of its holder is valid. Clones share the value.
 ///
 /// The holder [serves](Self::serve) the value under its lease. A read checks the lease and never extends it. Readers do
-/// not disturb each other: each thread writes to a cache line of its own.
+/// not contend, because each thread writes only to its own cache line.
 ///
-/// All leases under which a `ReadLease` serves must be leases on one resource, as their tokens are compared.
+/// Serve a `ReadLease` only under leases on one key, because it compares their tokens.
 ///
 /// # Example
 ///
@@ -112,7 +112,7 @@ fn stripes() -> usize {
 }
 
 impl<T, K: Key> ReadLease<T, K> {
-    /// Makes a place for a value that is not served yet.
+    /// Creates a read lease that serves no value yet.
     ///
     /// # Example
     ///
@@ -128,9 +128,8 @@ impl<T, K: Key> ReadLease<T, K> {
         Self { shared: Arc::new(Shared { latest, stripes, readers: Readers::new(), remote }) }
     }
 
-    /// Serves a value under a lease, in place of the last one. The holder calls this when it has loaded the value, and
-    /// again when the value is to be replaced. If it changes the value in place, as with a lock inside, it need not
-    /// call this again.
+    /// Publishes a value under a lease, replacing the previous one. Call this after loading the value, and for each
+    /// replacement. Changes through interior mutability need no further call.
     ///
     /// A read that begins after this returns gets the new value.
     ///
@@ -140,12 +139,12 @@ impl<T, K: Key> ReadLease<T, K> {
     ///
     /// # Errors
     ///
-    /// [`Lost`]: the lease is over. What a later holder serves stays as it is.
+    /// [`Lost`] if the lease has ended. A later holder's value is left unchanged.
     ///
     /// # Panics
     ///
-    /// If the lease is on another resource than an earlier one, and this is noticed by its token; or if its key is not
-    /// the one given to [`on`](ReadLease::on).
+    /// Panics if the lease's key is not the one given to [`on`](ReadLease::on), or if its token reveals that it is for
+    /// a different key than an earlier lease.
     ///
     /// # Example
     ///
@@ -194,11 +193,11 @@ impl<T, K: Key> ReadLease<T, K> {
 
     /// Reads the value, and then checks the lease under which it is served.
     ///
-    /// The function may run although the lease is over. Then its result is dropped.
+    /// `read` may run even though the lease has ended. Its result is then discarded.
     ///
     /// # Errors
     ///
-    /// [`Redirect`]: no valid lease serves the value here. It names the present holder of the resource.
+    /// [`Redirect`] if no valid lease serves the value here. It names the current holder, if known.
     ///
     /// # Example
     ///
@@ -230,7 +229,7 @@ impl<T, K: Key> ReadLease<T, K> {
         Err(self.redirect())
     }
 
-    /// Reads the value if a valid lease serves it, and otherwise returns what `confirm` does: it asks the holder, or a
+    /// Reads the value if a valid lease serves it. Otherwise calls `confirm`, which should ask the holder or a
     /// database.
     ///
     /// # Example
@@ -281,10 +280,10 @@ impl<T, K: Key> ReadLease<T, K> {
         }
     }
 
-    /// Enters a section in which the value is read, for what must not go on while the next holder works. The section
-    /// ends when the result is dropped. [`revoke`](Self::revoke) and [`drain`](Self::drain) wait for that.
+    /// Returns a read guard, for reads that must not overlap with the next holder's work. [`revoke`](Self::revoke) and
+    /// [`drain`](Self::drain) wait until the guard is dropped.
     ///
-    /// The lease was valid when the section began, and can end meanwhile: see [`Reading::check`].
+    /// The lease is valid when the guard is created, but can end while it is held: see [`Reading::check`].
     ///
     /// # Errors
     ///
@@ -316,10 +315,10 @@ impl<T, K: Key> ReadLease<T, K> {
         entered.map(|inside| Reading { inside }).ok_or_else(|| self.redirect())
     }
 
-    /// Revokes the lease under which the value is served, and waits until all readers have left that entered under this
-    /// lease or an earlier one. The request is sent when this returns.
+    /// Revokes the serving lease. The reply completes when all read guards from that lease and earlier ones have been
+    /// dropped. The revocation proceeds even if you drop the reply.
     ///
-    /// The holder has the time of `grace` to finish, and reads are served meanwhile. There is no limit for readers.
+    /// The holder has `grace` to finish, during which reads are still served. Readers have no time limit.
     ///
     /// # Example
     ///
@@ -340,8 +339,8 @@ impl<T, K: Key> ReadLease<T, K> {
         })
     }
 
-    /// Waits until all readers have left that entered under an earlier lease than this one. A new holder calls this
-    /// before it changes anything outside of the value that they may still use, such as a file.
+    /// Waits until all read guards from leases before this one have been dropped. A new holder calls this before it
+    /// changes external state that those readers may still use, such as a file.
     ///
     /// # Example
     ///
@@ -497,10 +496,10 @@ impl<T, K: Key> fmt::Debug for ReadLease<T, K> {
     }
 }
 
-/// A section in which a value is read. Made by [`ReadLease::enter`].
+/// A read guard. Created by [`ReadLease::enter`].
 ///
-/// It gives access to the value as it was served when the section began. While the section lasts, a
-/// [revocation](ReadLease::revoke) is not complete. So keep it as short as a lock.
+/// It dereferences to the value that was served when it was created. A [revocation](ReadLease::revoke) waits for it, so
+/// hold it as briefly as a lock.
 ///
 /// # Example
 ///
@@ -511,12 +510,12 @@ pub struct Reading<T, K: Key = String> {
 }
 
 impl<T, K: Key> Reading<T, K> {
-    /// Returns the token of the lease if it is still valid. A reader calls this after it has read: if it succeeds, the
-    /// value was read under the lease.
+    /// Returns the lease's token if it is still valid. Call this after reading: if it succeeds, the value was read
+    /// under the lease.
     ///
     /// # Errors
     ///
-    /// [`Lost`]: the lease is over.
+    /// [`Lost`] if the lease has ended.
     ///
     /// # Example
     ///
@@ -553,20 +552,20 @@ impl<T: fmt::Debug, K: Key> fmt::Debug for Reading<T, K> {
     }
 }
 
-/// An answer, and where it was served from.
+/// The result of a read, and its source.
 ///
 /// # Example
 ///
 /// See [`ReadLease::read`].
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Answer<R> {
-    /// What the read has returned, or the confirmation.
+    /// The return value of `read` or `confirm`.
     pub value: R,
     /// Where it was served from.
     pub source: Source,
 }
 
-/// Where an answer was served from.
+/// The source of a read's result.
 ///
 /// # Example
 ///
@@ -576,11 +575,11 @@ pub struct Answer<R> {
 pub enum Source {
     /// It was read from memory, and the lease with this token was valid afterwards.
     Lease(Token),
-    /// No valid lease served the value, and the caller's `confirm` returned the answer.
+    /// No valid lease served the value, and the caller's `confirm` returned the result.
     Confirmed,
 }
 
-/// No valid lease serves the value here.
+/// The error of a read when no valid lease serves the value here.
 ///
 /// # Example
 ///
@@ -588,9 +587,8 @@ pub enum Source {
 #[derive(Clone, Debug, PartialEq, Eq)]
 #[non_exhaustive]
 pub struct Redirect {
-    /// The name of the present holder, which answers, or will serve the value soon. `None`: no holder has the resource,
-    /// or this process does not know it. Without [`ReadLease::on`], only local holders are known, and only once a value
-    /// has been served.
+    /// The name of the current holder, to which to send the read. `None` if the key is free or this process does not
+    /// know its holder. Without [`ReadLease::on`], only local holders are known, and only once a value has been served.
     pub to: Option<Arc<str>>,
 }
 

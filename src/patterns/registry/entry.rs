@@ -7,9 +7,9 @@ use crate::holder::{Cause, Watch};
 use crate::store::key::Key;
 use crate::sync::std_arc::Arc;
 
-/// A value that a provider has registered under a key. Clones are cheap, and show the same value.
+/// A value that a provider has registered under a key. Cloning is cheap.
 ///
-/// An entry does not change. If the provider replaces the value, readers get a new entry.
+/// An entry is immutable. If the provider replaces the value, readers get a new entry.
 ///
 /// # Example
 ///
@@ -70,11 +70,10 @@ impl<K: Key, V> Entry<K, V> {
         &self.record.provider
     }
 
-    /// Returns a view of the lease on which the entry rests: whether it is valid, its fencing token, and a future for
-    /// its end.
+    /// Returns a handle to the entry's lease, for checking it, reading its fencing token or waiting for its end.
     ///
-    /// For an entry of another process, the view follows this process's listings. It ends with [`Cause::Gone`] when the
-    /// lease is no longer listed, and with [`Cause::Unreachable`] when the last listing is too old.
+    /// For an entry of another process, the handle follows this process's listings. It ends with [`Cause::Gone`] when
+    /// the lease is no longer listed, and with [`Cause::Unreachable`] when the last listing is too old.
     #[must_use]
     pub fn lease(&self) -> &Watch<K> {
         &self.record.lease
@@ -102,8 +101,8 @@ impl<K: Key + fmt::Debug, V: fmt::Debug> fmt::Debug for Entry<K, V> {
 #[derive(Debug)]
 #[non_exhaustive]
 pub struct Change<K: Key, V> {
-    /// The number of the change: one more than that of the change before. The number of a snapshot is that of the last
-    /// change in it.
+    /// The sequence number, which increases by one per change. A snapshot has the number of the last change that it
+    /// includes.
     pub number: u64,
     /// What happened.
     pub event: Event<K, V>,
@@ -113,8 +112,8 @@ pub struct Change<K: Key, V> {
 #[derive(Debug)]
 #[non_exhaustive]
 pub enum Event<K: Key, V> {
-    /// All entries that there are. A watcher receives this first, and again if it was too slow to receive every change.
-    /// It replaces all that the watcher knows.
+    /// All current entries, which replace the watcher's state. A watcher receives this first, and again whenever it has
+    /// lagged.
     Snapshot {
         /// The entries. Some may be overdue: then the [check](Watch::check) of their lease fails.
         entries: Vec<Entry<K, V>>,
@@ -123,8 +122,8 @@ pub enum Event<K: Key, V> {
     },
     /// A provider registered a value, or replaced its value.
     Set(Entry<K, V>),
-    /// The lease of an entry expired. If only few leases expired, `Removed` follows at once. If many expired at the
-    /// same time, the entry stays for some time, and the watcher chooses whether to use it.
+    /// The entry's lease expired. `Removed` normally follows immediately. After a mass expiry the entry is [kept for a
+    /// while](super::Registry::keep_overdue), and the watcher decides whether to use it.
     Overdue(Entry<K, V>),
     /// An entry was removed, as its lease ended.
     Removed(Entry<K, V>, Cause),

@@ -14,12 +14,12 @@ use crate::holder::{Timeout, block_until};
 use crate::store::key::Key;
 use crate::sync::std_arc::Arc;
 
-/// Waits until a key has an owner, and returns its entry. Await it in a task, or [wait](Self::wait) for it in a thread.
-/// Made by [`Registry::find`](super::Registry::find).
+/// A future that completes with a key's entry once it is registered. Await it in a task, or [wait](Self::wait) for it
+/// in a thread. Created by [`Registry::find`](super::Registry::find).
 ///
 /// # Cancel safety
 ///
-/// If it is dropped, it leaves nothing behind.
+/// This future is cancel safe.
 ///
 /// # Example
 ///
@@ -47,7 +47,7 @@ impl<K: Key, V: Send + Sync + 'static> Find<K, V> {
         Self { directory, key, id: None, timeout: Timeout::default() }
     }
 
-    /// Sets the longest time to wait, from the first poll on. Default: no limit. It needs no runtime's timer.
+    /// Sets the timeout, counted from the first poll. Default: no limit. No runtime timer is needed.
     ///
     /// # Example
     ///
@@ -57,11 +57,11 @@ impl<K: Key, V: Send + Sync + 'static> Find<K, V> {
         self
     }
 
-    /// Parks the thread until the key has an owner.
+    /// Blocks the thread until the key has an owner.
     ///
     /// # Errors
     ///
-    /// [`FindError`]: the timeout has passed, or the registry is closed and the key has no owner.
+    /// [`FindError`] if the timeout elapses, or the registry is closed and the key has no owner.
     ///
     /// # Example
     ///
@@ -115,7 +115,7 @@ impl<K: Key, V: Send + Sync + 'static> fmt::Debug for Find<K, V> {
     }
 }
 
-/// Why no entry was found.
+/// The error of waiting for an entry or a leader.
 ///
 /// # Example
 ///
@@ -125,7 +125,7 @@ impl<K: Key, V: Send + Sync + 'static> fmt::Debug for Find<K, V> {
 pub enum FindError {
     /// The [timeout](Find::timeout) passed before the key had an owner.
     TimedOut,
-    /// The key has no owner, and gets none: the registry was [closed](super::Registry::close) or dropped.
+    /// The key has no owner, and never will: the registry was [closed](super::Registry::close) or dropped.
     Closed,
 }
 

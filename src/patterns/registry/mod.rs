@@ -1,4 +1,4 @@
-//! Values that live as long as the lease of their owner: addresses of services, references to actors.
+//! Service discovery: entries, such as addresses, that expire with their owner's lease.
 //!
 //! ```
 //! use leasehold::registry::Registry;
@@ -14,14 +14,14 @@
 //! # Ok::<(), Box<dyn std::error::Error>>(())
 //! ```
 //!
-//! | to | use |
+//! | To | Use |
 //! |---|---|
 //! | register a value, and keep or replace it | [`Registry::provider`], [`Provider::register`], [`Registration`] |
-//! | look a key up, or wait until it has an owner | [`Registry::get`], [`Registry::find`] |
+//! | get an entry, or wait until it is registered | [`Registry::get`], [`Registry::find`] |
 //! | see every change, in order | [`Registry::watch`] |
 //! | share the registry between processes | [`Registry::on`] |
 //!
-//! [The guide](crate::docs::registry) shows what happens when owners hang, crash or are slow.
+//! The [manual](crate::docs::registry) covers owners that hang, crash or are slow.
 
 mod directory;
 mod entry;
@@ -54,14 +54,14 @@ pub use find::{Find, FindError};
 pub(super) use mirror::KeyFormat;
 pub use provider::{Provider, Register, Registration};
 
-/// Values under keys. Each has one owner, and is removed when the owner's lease ends. Clones are the same registry.
+/// A map in which each entry has one owner, and is removed when that owner's lease ends. Clones share the registry.
 ///
-/// [`Registry::new`] has text keys; for others write `Registry::<u64, _>::default()`. `Registry::from(leases)` uses
-/// leases with settings or a clock of your own. Give it leases that nothing else uses.
+/// [`Registry::new`] has string keys; for others, use `Registry::<u64, _>::default()`. For a custom configuration or
+/// clock, use `Registry::from(leases)` with leases that nothing else uses.
 ///
 /// # Example
 ///
-/// An actor is found by its number, as long as it makes progress:
+/// An actor can be found by its id for as long as it renews its registration:
 ///
 /// ```
 /// use leasehold::registry::Registry;
@@ -103,7 +103,7 @@ impl<K: Key, V: Send + Sync + 'static> Clone for Registry<K, V> {
 }
 
 impl<V: Send + Sync + 'static> Registry<String, V> {
-    /// Returns an empty registry with text keys.
+    /// Creates an empty in-process registry with string keys.
     ///
     /// # Example
     ///
@@ -123,7 +123,8 @@ impl<K: Key, V: Value> Registry<K, V> {
     ///
     /// # Errors
     ///
-    /// [`OpenError`]: the name is invalid, or the leases have no grantor that can list and responds.
+    /// [`OpenError`] if the name is invalid, the leases are in-process, or their backend cannot list or does not
+    /// respond.
     ///
     /// # Example
     ///
@@ -186,11 +187,12 @@ impl<K: Key, V: Send + Sync + 'static> Default for Registry<K, V> {
     }
 }
 
-/// Has the owners of values hold these leases. If their table is swept by hand, its sweeps remove what has expired.
+/// Creates a registry whose entries are held under `leases`. If their table is swept by hand, those sweeps remove
+/// expired entries.
 ///
 /// # Panics
 ///
-/// If the leases are remote: use [`Registry::on`].
+/// Panics if the leases are remote: use [`Registry::on`].
 impl<K: Key, V: Send + Sync + 'static> From<Leases<K>> for Registry<K, V> {
     fn from(leases: Leases<K>) -> Self {
         leases.assert_of_this_process();
@@ -201,12 +203,12 @@ impl<K: Key, V: Send + Sync + 'static> From<Leases<K>> for Registry<K, V> {
 }
 
 impl<K: Key, V: Send + Sync + 'static> Registry<K, V> {
-    /// Sets how long entries stay as *overdue* if many leases expire at the same time (default: 30 s). With zero, every
-    /// entry is removed as soon as its lease expires.
+    /// Sets how long entries stay as *overdue* after a mass expiry (default: 30 s). With zero, every entry is removed
+    /// as soon as its lease expires.
     ///
-    /// If the whole process was suspended, all leases expire, although the owners are well. So if at least half of the
-    /// entries, and no fewer than three, expire within a term, they are not removed until this time has passed or they
-    /// have a new owner. [`get`](Self::get) does not return them, and [`get_or_overdue`](Self::get_or_overdue) does.
+    /// A process-wide pause expires every lease, although the owners are healthy. So when at least half of the entries,
+    /// and at least three, expire within one term, they are kept until `limit` elapses or they get a new owner.
+    /// [`get`](Self::get) hides overdue entries, and [`get_or_overdue`](Self::get_or_overdue) returns them.
     ///
     /// # Example
     ///
@@ -223,10 +225,10 @@ impl<K: Key, V: Send + Sync + 'static> Registry<K, V> {
         self
     }
 
-    /// Returns a new provider, whose entries last for one `term` after its work last renewed them. If the work makes
-    /// one call that may take longer than `term`, use [`renew_for`](crate::Lease::renew_for).
+    /// Creates a provider whose entries expire one `term` (the TTL) after their last renewal. Before a call that may
+    /// take longer than `term`, use [`renew_for`](crate::Lease::renew_for).
     ///
-    /// The name is for people. Readers see it with the value.
+    /// The name identifies the provider to readers.
     ///
     /// # Example
     ///
@@ -266,8 +268,8 @@ impl<K: Key, V: Send + Sync + 'static> Registry<K, V> {
         self.owners.directory.get_valid(key)
     }
 
-    /// Returns the entry of a key, also if it is [overdue](Self::keep_overdue): its lease expired together with many
-    /// others, and its value is probably still right.
+    /// Returns the entry of a key, even if it is [overdue](Self::keep_overdue): its lease expired together with many
+    /// others, and its value is probably still correct.
     ///
     /// # Example
     ///
@@ -290,8 +292,8 @@ impl<K: Key, V: Send + Sync + 'static> Registry<K, V> {
         self.owners.directory.get(key)
     }
 
-    /// Returns a future for the entry of a key. It waits until the key has an owner: await it, or [wait](Find::wait)
-    /// for it.
+    /// Returns a future that completes with a key's entry once it is registered. A thread can [wait](Find::wait) for
+    /// it.
     ///
     /// # Example
     ///
@@ -313,7 +315,7 @@ impl<K: Key, V: Send + Sync + 'static> Registry<K, V> {
         Find::new(self.owners.directory.clone(), key.into_key())
     }
 
-    /// Returns all entries of this moment, in no particular order. Some may be [overdue](Self::keep_overdue): then the
+    /// Returns all current entries, in no particular order. Some may be [overdue](Self::keep_overdue): then the
     /// [check](crate::Watch::check) of their lease fails.
     ///
     /// # Example
@@ -334,11 +336,10 @@ impl<K: Key, V: Send + Sync + 'static> Registry<K, V> {
         self.owners.directory.entries()
     }
 
-    /// Returns the changes from now on: first a snapshot of all entries, and then every change, each with a number that
-    /// is one more than the last.
+    /// Returns a stream that yields a snapshot of all entries, and then every change with consecutive sequence numbers.
     ///
-    /// The changes are over when there can be no more: the registry was [closed](Self::close), or it was dropped with
-    /// all providers and registrations. [Across processes](Self::on), only closing ends them.
+    /// The stream ends once the registry is [closed](Self::close), or dropped with all its providers and registrations.
+    /// [Across processes](Self::on), only closing ends it.
     ///
     /// # Example
     ///
@@ -398,8 +399,8 @@ impl<K: Key, V: Send + Sync + 'static> Registry<K, V> {
         self.owners.directory.mirror.as_ref().map_or(0, Mirror::undecodable)
     }
 
-    /// Takes a key from its owner, which has the time of `grace` to finish. Until then readers still find the entry.
-    /// The reply is ready when the lease is over.
+    /// Revokes a key's registration, giving its owner `grace` to finish. Readers still find the entry during that time.
+    /// The reply completes when the lease has ended.
     ///
     /// # Errors
     ///
@@ -422,8 +423,8 @@ impl<K: Key, V: Send + Sync + 'static> Registry<K, V> {
         self.owners.directory.leases.revoke(key, grace)
     }
 
-    /// Closes the registry: requests that wait fail, and so do all later ones. Entries stay until their leases end.
-    /// Then the reply is ready, and the [changes](Self::watch) are over.
+    /// Closes the registry, so that waiting and future requests fail. Entries stay until their leases end. After the
+    /// last one, the reply completes and [watchers' streams](Self::watch) end.
     ///
     /// # Example
     ///

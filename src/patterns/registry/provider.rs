@@ -18,10 +18,10 @@ use crate::store::into_key::IntoKey;
 use crate::store::key::Key;
 use crate::sync::std_arc::Arc;
 
-/// A node or a worker that registers values, all of them for the same term. Made by
+/// A node or worker that registers values, all with the same term (TTL). Created by
 /// [`Registry::provider`](super::Registry::provider).
 ///
-/// Clones are the same provider. To drop one removes nothing; [`end`](Self::end) does.
+/// Clones are the same provider. Dropping a provider does not remove its entries; [`end`](Self::end) does.
 ///
 /// # Example
 ///
@@ -97,7 +97,7 @@ impl<K: Key, V: Send + Sync + 'static> Provider<K, V> {
         Register { provider: self.clone(), acquire, value: Some(value) }
     }
 
-    /// Ends the provider. Its requests that wait fail, and so do all later ones. All its entries are removed.
+    /// Ends the provider permanently, and removes its entries. Its waiting and future requests fail.
     ///
     /// # Example
     ///
@@ -117,18 +117,18 @@ impl<K: Key, V: Send + Sync + 'static> Provider<K, V> {
     }
 }
 
-/// A request to register a value: await it in a task, or [wait](Self::wait) for it in a thread. Made by
+/// A request to register a value: await it in a task, or [wait](Self::wait) for it in a thread. Created by
 /// [`Provider::register`].
 ///
 /// Requests for one key are served in the order in which they were first polled.
 ///
 /// # Cancel safety
 ///
-/// A program may drop a request at any moment. It then leaves the queue, and the value is dropped.
+/// You can drop a request at any time. It leaves the queue, and the value is dropped.
 ///
 /// # Panics
 ///
-/// If it is polled after it was ready.
+/// Panics if polled after it has completed.
 ///
 /// # Example
 ///
@@ -155,7 +155,7 @@ pub struct Register<K: Key, V: Send + Sync + 'static> {
 type Registered<K, V> = Result<Registration<K, V>, AcquireError>;
 
 impl<K: Key, V: Send + Sync + 'static> Register<K, V> {
-    /// Sets the longest time to wait, from the first poll on. Default: no limit.
+    /// Sets the timeout, counted from the first poll. Default: no limit.
     ///
     /// # Example
     ///
@@ -192,16 +192,16 @@ impl<K: Key, V: Send + Sync + 'static> Register<K, V> {
         self
     }
 
-    /// Parks the thread until the value is registered. Do not call this in an async task: await the request there.
+    /// Blocks the thread until the value is registered. In async code, await the request instead.
     ///
     /// # Errors
     ///
-    /// [`AcquireError`]: the timeout has passed, the provider was ended, the registry is closed, or the request can
-    /// never be granted. With [`if_free`](Self::if_free), the key has an owner.
+    /// [`AcquireError`] if the timeout elapses, the provider was ended, the registry is closed, or the request can
+    /// never be granted. With [`if_free`](Self::if_free), it also fails if the key has an owner.
     ///
     /// # Panics
     ///
-    /// If the request was polled before, and was ready.
+    /// Panics if the request has already completed.
     ///
     /// # Example
     ///
@@ -234,11 +234,10 @@ impl<K: Key, V: Send + Sync + 'static> fmt::Debug for Register<K, V> {
     }
 }
 
-/// A value that is registered, as its owner has it. It is removed when this is dropped, or when its lease ends.
+/// The owner's guard for an entry. The entry is removed when this is dropped or its lease ends.
 ///
-/// This is a [`Lease`], too. The work renews it before each step, and an owner that waits for messages keeps it with
-/// [`renew_until`](Lease::renew_until) or [`renew_for`](Lease::renew_for). Work that hangs loses its entry after a
-/// term.
+/// It dereferences to its [`Lease`]. Renew it before each step, and use [`renew_until`](Lease::renew_until) to wait for
+/// messages or [`renew_for`](Lease::renew_for) for a long call. A hung owner loses its entry after a term.
 ///
 /// # Example
 ///
@@ -274,8 +273,8 @@ impl<K: Key, V: Send + Sync + 'static> Registration<K, V> {
     ///
     /// # Errors
     ///
-    /// [`Lost`]: the lease is over, and nothing has changed. During the grace after a revocation the value can be
-    /// replaced.
+    /// [`Lost`] if the lease has ended, which leaves the value unchanged. A revoked lease can still set the value
+    /// during its grace period.
     ///
     /// # Panics
     ///
@@ -355,8 +354,7 @@ impl<K: Key, V: Send + Sync + 'static> Registration<K, V> {
         }
     }
 
-    /// Runs the work until it is done or the lease ends. In that case the work is dropped. The work renews the lease
-    /// itself.
+    /// Runs `work`, and cancels it as soon as the lease ends. The work must renew the lease itself.
     ///
     /// # Errors
     ///
@@ -374,11 +372,11 @@ impl<K: Key, V: Send + Sync + 'static> Registration<K, V> {
         ended.unless_over(work(self)).await
     }
 
-    /// Removes the entry, as the drop does, and reports whether the lease was valid to the end.
+    /// Removes the entry. Unlike dropping, this reports whether the lease was valid to the end.
     ///
     /// # Errors
     ///
-    /// [`Lost`]: it ended before. Another owner may have registered a value since.
+    /// [`Lost`] if the lease had already ended. Another owner may have registered a value since.
     ///
     /// # Example
     ///

@@ -1,4 +1,4 @@
-//! A job runner: you write a handler, and it takes care of concurrency, retries, hung jobs and shutdown.
+//! A job runner that handles concurrency, retries, hung jobs and shutdown for your handler.
 //!
 //! The same runner and the same handler work on the [in-process queue](crate::claims::Claims::runner) and on the
 //! PostgreSQL queue of `leasehold-postgres`, with threads or with tasks on any executor.

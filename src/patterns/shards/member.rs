@@ -22,19 +22,21 @@ use crate::sync::{Mutex, time};
 /// `recv_async` yields to the executor after this many shards have come back without a wait.
 const YIELD_AFTER: u32 = 128;
 
-/// A member of a group, which receives the shards that it owns. Made by [`Shards::member`](super::Shards::member).
+/// A member of a shard group, which receives the shards assigned to it. Created by
+/// [`Shards::member`](super::Shards::member).
 ///
-/// Each shard comes as a [`Lease`], whose [key](Lease::key) is the number of the shard. Give it to a thread or a task
-/// of its own: the member must receive again within its term, or it loses its membership. While it waits for the next
-/// shard it keeps its membership.
+/// Each shard arrives as a [`Lease`] whose [key](Lease::key) is the shard's number. Process it on a separate thread or
+/// task, because the member must call a receive method again within its term or lose its membership. The membership is
+/// renewed while it waits for a shard.
 ///
-/// To drop a member ends no lease. The other members take its shards over, and ask the workers first.
+/// Dropping a member leaves the group without ending its leases. The other members then revoke its shards with a grace
+/// period, and take them over.
 ///
 /// # Panics
 ///
-/// All methods that receive panic if a lease cannot be granted at all: the term is zero or too long, the table is full,
-/// or the system refuses to start a thread. [Across processes](super::Shards::on) they return no shard instead, and
-/// [`error`](Self::error) says why.
+/// The receive methods panic if no lease can be granted: the term is zero or too long, the table is full, or a thread
+/// cannot be spawned. [Across processes](super::Shards::on) they return no shard instead, and [`error`](Self::error)
+/// says why.
 ///
 /// # Example
 ///
@@ -87,10 +89,10 @@ impl Member {
         Self { membership: None, joining: Mutex::new(None), receiver }
     }
 
-    /// Sets how long a worker of this member may take to let go of its shard when that is to move (default: the term).
-    /// After that its lease is over, and the next owner begins.
+    /// Sets the grace period in which this member's workers must release a reassigned shard (default: the term). After
+    /// that, the lease ends and the next owner starts.
     ///
-    /// A worker that hangs keeps its shard for as long, if it is asked in the meantime.
+    /// A hung worker also keeps its shard for this long, if the shard is reassigned before its lease expires.
     ///
     /// # Example
     ///
@@ -109,11 +111,12 @@ impl Member {
         self
     }
 
-    /// Returns the next shard that this member owns, and blocks the thread until there is one. The first call joins the
-    /// group. Returns `None` if the member was [ended](Self::end) or [rejected](Self::error), or the group
+    /// Blocks the thread until this member is assigned a shard, and returns its lease. The first call joins the group.
+    /// Returns `None` if the member was [ended](Self::end) or [rejected](Self::error), or the group
     /// [closed](super::Shards::close).
     ///
-    /// A shard comes again if its lease has ended while the member still owns it: the work has dropped it, or hung.
+    /// A shard is delivered again if its worker drops the lease or hangs while the shard is still assigned to this
+    /// member.
     ///
     /// # Example
     ///
@@ -132,14 +135,14 @@ impl Member {
         block_on(pin!(self.next_shard()))
     }
 
-    /// Returns the next shard, and blocks the thread until there is one or `timeout` has passed by the system's clock.
+    /// Receives like [`recv`](Self::recv), but gives up when `timeout` has elapsed on the system clock.
     ///
-    /// For a thread that works on its shards itself: it calls this with zero between two steps.
+    /// A thread that processes its own shards calls this with a zero timeout between steps.
     ///
     /// # Errors
     ///
     /// - [`RecvTimeoutError::Timeout`] if no shard came in that time.
-    /// - [`RecvTimeoutError::Closed`] if there are no more.
+    /// - [`RecvTimeoutError::Closed`] if the member will receive no more shards.
     ///
     /// # Example
     ///
@@ -166,9 +169,8 @@ impl Member {
         received.ok_or(RecvTimeoutError::Timeout)?.ok_or(RecvTimeoutError::Closed)
     }
 
-    /// Returns the next shard as soon as there is one, for tasks on any executor. The first call joins the group.
-    /// Returns `None` if the member was [ended](Self::end) or [rejected](Self::error), or the group
-    /// [closed](super::Shards::close).
+    /// Waits for the next shard, on any executor. The first call joins the group. Returns `None` if the member was
+    /// [ended](Self::end) or [rejected](Self::error), or the group [closed](super::Shards::close).
     ///
     /// # Cancel safety
     ///
@@ -241,7 +243,7 @@ impl Member {
         }
     }
 
-    /// Returns an iterator that blocks the thread until there is a shard, and is over when there are no more.
+    /// Returns a blocking iterator that calls [`recv`](Self::recv) until that returns `None`.
     ///
     /// # Example
     ///
@@ -276,7 +278,7 @@ impl Member {
         self.receiver.me.inbox.error()
     }
 
-    /// Returns the member's name, by which [`Shards::owner`](super::Shards::owner) answers.
+    /// Returns the member's name, as [`Shards::owner`](super::Shards::owner) reports it.
     ///
     /// # Example
     ///

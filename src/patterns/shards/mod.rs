@@ -1,8 +1,8 @@
-//! A fixed number of shards, shared out among the members that are there.
+//! Shard assignment and rebalancing.
 //!
-//! Work is divided into shards, such as partitions of a queue or ranges of accounts, and each shard is worked on by one
-//! member at a time, under a lease with a fencing token. Members join and leave, hang and crash. Each receives its
-//! share of the shards, and only those move that must.
+//! Work is divided into a fixed number of shards, such as queue partitions or ranges of accounts. One member at a time
+//! owns each shard, under a lease with a fencing token. When members join, leave, hang or crash, as few shards as
+//! possible move.
 //!
 //! ```
 //! use leasehold::shards::Shards;
@@ -25,7 +25,7 @@
 //! }
 //! ```
 //!
-//! [Shard ownership](crate::docs::shards) is the guide.
+//! See the [manual](crate::docs::shards).
 
 // Functions that use leases are `#[inline]`, so that only programs that call them compile them. Otherwise every build of
 // this crate would instantiate the table and the holders for `u64`.
@@ -54,7 +54,7 @@ use crate::sync::std_arc::Arc;
 /// More shards than any program has members, and a table of their owners still fits into a few megabytes.
 const MOST: u64 = 1 << 20;
 
-/// A fixed number of shards, and the members among which they are shared out. Clones are the same group.
+/// A group that distributes a fixed number of shards among its live members. Clones share the group.
 ///
 /// # Example
 ///
@@ -75,7 +75,7 @@ pub struct Shards {
 }
 
 impl Shards {
-    /// Makes a group with `count` shards, which have the numbers from zero on.
+    /// Creates an in-process group with the shards `0..count`.
     ///
     /// Ten times as many shards as members are enough. The number cannot change while the program runs.
     ///
@@ -92,8 +92,8 @@ impl Shards {
         Self::with_leases(count, Leases::default())
     }
 
-    /// Makes a group on leases with settings of your own, such as a clock that tests move. Give the group leases that
-    /// nothing else uses: it has keys for the shards and for the members.
+    /// Creates a group on leases with a custom configuration or clock. Nothing else may use those leases, because the
+    /// group takes keys for both its shards and its members.
     ///
     /// # Panics
     ///
@@ -129,8 +129,8 @@ impl Shards {
     ///
     /// # Errors
     ///
-    /// [`OpenError`]: another process uses a different count, the name is invalid, or the leases have no grantor that
-    /// can list and responds.
+    /// [`OpenError`] if another process uses a different count, the name is invalid, the leases are in-process, or
+    /// their backend cannot list or does not respond.
     ///
     /// # Panics
     ///
@@ -184,10 +184,10 @@ impl Shards {
         self
     }
 
-    /// Returns a new member, whose leases last for one `term` after its work last renewed them. It joins the group when
-    /// it first [receives](Member::recv).
+    /// Creates a member whose leases expire one `term` (the TTL) after their last renewal. It joins the group when it
+    /// first [receives](Member::recv).
     ///
-    /// The name is for people: [`owner`](Self::owner) returns it.
+    /// The name identifies the member in [`owner`](Self::owner).
     ///
     /// # Example
     ///
@@ -198,7 +198,7 @@ impl Shards {
         Member::new(self.group.clone(), self.group.leases.holder(name, term), term)
     }
 
-    /// Returns the shard to which a key belongs: always the same one for equal keys, in all runs of a program.
+    /// Returns the shard of a key. Equal keys map to the same shard in every run of a program.
     ///
     /// A key and its borrowed form, such as `String` and `str`, belong to one shard. Integer keys map alike in all
     /// builds and on all platforms. For other types [`Hash`] does not guarantee that, so use
@@ -244,9 +244,9 @@ impl Shards {
         ((u128::from(hash) * self.group.shards as u128) >> 64) as u64
     }
 
-    /// Returns the name of the member whose worker has a shard at the moment. By the time of the answer it may be over.
+    /// Returns the name of the member that holds a shard's lease. The result may be stale by the time you read it.
     ///
-    /// The name is `None` while no worker has the shard, and if there is no shard with this number.
+    /// The name is `None` if the shard is not held or does not exist.
     ///
     /// # Example
     ///
@@ -272,8 +272,8 @@ impl Shards {
         self.group.shards as u64
     }
 
-    /// Shuts the group down: members receive no more shards, and all workers are asked to finish within the
-    /// [limits](Member::drain_limit) of their members. The reply is ready when all leases of shards are over.
+    /// Shuts the group down. Members receive no more shards, and every shard is revoked with its member's [drain
+    /// limit](Member::drain_limit) as the grace period. The reply completes when all those leases have ended.
     ///
     /// # Example
     ///

@@ -6,7 +6,7 @@ use core::time::Duration;
 
 use crate::store::hash_range::RANGE_SHARDS_MAX;
 
-/// Settings that make no table.
+/// The error of [`Builder::build`](crate::table::Builder::build).
 ///
 /// # Example
 ///
@@ -29,7 +29,7 @@ pub enum BuildError {
     CapacityTooLarge {
         /// The setting.
         capacity: usize,
-        /// The largest.
+        /// The maximum.
         max: usize,
     },
     /// `capacity` is above `max_capacity`.
@@ -65,7 +65,7 @@ pub enum BuildError {
     SweeperName,
     /// The sweeper's thread could not be started.
     SweeperThread {
-        /// The error of the system.
+        /// The kind of OS error.
         kind: std::io::ErrorKind,
     },
 }

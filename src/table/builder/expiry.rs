@@ -11,12 +11,12 @@ use crate::sync::std_arc::Arc;
 use crate::table::builder::Builder;
 
 impl<K: Key, S: BuildHasher, C: Clock> Builder<K, S, C> {
-    /// Sets which ends of leases the table reports to its [`listener`](Self::listener) and to
+    /// Sets which causes of a lease's end the table reports to its [`listener`](Self::listener) and to
     /// [subscriptions](crate::table::LeaseTable::subscribe) (default: all).
     ///
-    /// With this setting the table also stores when each lease was granted, which takes eight bytes a slot. So reports
-    /// say [for how long](EndEvent::held_for) a lease was held. Without `Released` among the causes, a release costs no
-    /// more if there are subscriptions.
+    /// This also makes the table store grant times, at eight bytes per slot, so that events say [how
+    /// long](EndEvent::held_for) a lease was held. If `causes` omits `Released`, subscriptions add no cost to a
+    /// release.
     ///
     /// # Example
     ///
@@ -33,17 +33,16 @@ impl<K: Key, S: BuildHasher, C: Clock> Builder<K, S, C> {
         self
     }
 
-    /// Sets a function that is called once for the end of each lease, in no particular order. Of two leases of one
-    /// resource, the later one has the larger token.
+    /// Sets a callback that runs once for each lease that ends, in no particular order. Use the tokens to order the
+    /// events of one resource.
     ///
-    /// The [`sweeper`](Self::sweeper)'s thread calls it, which starts with the table; or the caller, if the table is
-    /// [swept by hand](Self::sweep_by_hand). It is never called inside a grant or a release, and under no lock. Reports
-    /// wait in memory until the next sweep. Those that wait when the table is dropped are lost. If the listener panics,
-    /// it is still called for the next end.
+    /// It runs on the [`sweeper`](Self::sweeper) thread, which starts with the table, or in your own sweeps if the
+    /// table is [swept by hand](Self::sweep_by_hand). It never runs inside a grant or release, or under a lock. Events
+    /// are buffered until the next sweep, and are lost if the table is dropped first. A listener that panics is still
+    /// called for later events.
     ///
-    /// The listener may use the table, but cannot wait for a lease: the thread that calls it is the one that hands
-    /// expired leases over. If it needs a handle of the table, give it a [weak
-    /// one](crate::table::LeaseTable::downgrade), or the table is never dropped.
+    /// The listener may use the table, but cannot wait for a lease, because its thread is the one that hands expired
+    /// leases over. Give it a [weak handle](crate::table::LeaseTable::downgrade), or the table is never dropped.
     ///
     /// # Example
     ///
@@ -65,12 +64,12 @@ impl<K: Key, S: BuildHasher, C: Clock> Builder<K, S, C> {
         self
     }
 
-    /// Gives the table a thread of its own that [sweeps](crate::table::LeaseTable::sweep) it, and starts the thread
-    /// with the table.
+    /// Gives the table a dedicated thread that [sweeps](crate::table::LeaseTable::sweep) it, started when the table is
+    /// built.
     ///
-    /// By default, a table with a [`listener`](Self::listener) has such a thread, and all other tables share one. The
-    /// shared thread sweeps a table from its first subscription or its first request through [`Leases`](crate::Leases)
-    /// on. Before that, leases expire all the same, and idle resources are evicted only to make room.
+    /// By default, a table with a [`listener`](Self::listener) has a dedicated thread, and all others share one. The
+    /// shared thread starts sweeping a table at its first subscription or first request through
+    /// [`Leases`](crate::Leases). Until then, leases still expire, but idle resources are evicted only to make room.
     ///
     /// # Example
     ///
@@ -80,8 +79,8 @@ impl<K: Key, S: BuildHasher, C: Clock> Builder<K, S, C> {
         self
     }
 
-    /// Starts no thread: the caller [sweeps](crate::table::LeaseTable::sweep), in a loop of its own. Requests that wait
-    /// for a lease, subscriptions and the listener depend on these sweeps.
+    /// Disables the sweeper thread, so you must call [`sweep`](crate::table::LeaseTable::sweep) yourself. Waiters,
+    /// subscriptions and the listener depend on those sweeps.
     ///
     /// # Example
     ///

@@ -9,7 +9,7 @@ use crate::store::key::Key;
 use crate::table::lease_table::LeaseTable;
 
 impl<K: Key, S: BuildHasher, C: Clock> LeaseTable<K, S, C> {
-    /// Returns the requests that wait for a resource, the next one first. All are as of one moment.
+    /// Returns an atomic snapshot of a resource's waiters, in queue order.
     ///
     /// Requests wait through [`Leases`](crate::Leases). Each has a holder id of its own.
     ///
@@ -41,8 +41,7 @@ impl<K: Key, S: BuildHasher, C: Clock> LeaseTable<K, S, C> {
         self.engine().waiters(key)
     }
 
-    /// Returns every resource that requests wait for. Each entry is as of one moment, but not all of them as of the
-    /// same.
+    /// Returns every resource that has waiters. Each entry is consistent, but the list is not an atomic snapshot.
     ///
     /// # Example
     ///
@@ -57,12 +56,11 @@ impl<K: Key, S: BuildHasher, C: Clock> LeaseTable<K, S, C> {
         self.engine().waiting()
     }
 
-    /// Closes the table: requests that wait fail, and so do all later ones. Holders finish their work, and can renew
-    /// their leases.
+    /// Closes the table, so that waiting and future requests fail. Current holders can still renew and finish their
+    /// work.
     ///
-    /// When the last lease is over, the next sweep ends the [subscriptions](Self::subscribe). So to wait until
-    /// everything is over, read a subscription to its end. A request that is being granted when the table is closed may
-    /// get a lease that is over already.
+    /// After the last lease has ended, the next sweep closes the [subscriptions](Self::subscribe), so read one to its
+    /// end to wait for shutdown. A request that races with `close` may get a lease that has already ended.
     ///
     /// # Example
     ///

@@ -15,8 +15,8 @@ use crate::table::lease_table::LeaseTable;
 impl<K: Key, S: BuildHasher, C: Clock> LeaseTable<K, S, C> {
     /// Iterates over the valid leases, with clones of their keys.
     ///
-    /// A lease that is valid during the whole iteration is returned once. A lease that begins or ends meanwhile may be
-    /// returned or not. No other thread has to wait.
+    /// The iteration is weakly consistent and blocks no other thread. A lease that is valid throughout is returned
+    /// exactly once, and one that begins or ends meanwhile may be missed.
     ///
     /// # Example
     ///
@@ -38,7 +38,7 @@ impl<K: Key, S: BuildHasher, C: Clock> LeaseTable<K, S, C> {
 
     /// Returns the number of valid leases.
     ///
-    /// This looks at every slot of the table. While a page is being replaced, its leases may count twice.
+    /// This scans every slot of the table. While a page is being replaced, its leases may count twice.
     ///
     /// # Example
     ///
@@ -58,7 +58,7 @@ impl<K: Key, S: BuildHasher, C: Clock> LeaseTable<K, S, C> {
         self.engine.count(Word::is_valid)
     }
 
-    /// Returns whether no lease is valid. This looks at every slot of the table.
+    /// Returns whether no lease is valid. This scans every slot of the table.
     ///
     /// # Example
     ///
@@ -78,7 +78,7 @@ impl<K: Key, S: BuildHasher, C: Clock> LeaseTable<K, S, C> {
         self.len() == 0
     }
 
-    /// Returns the number of resources that the table knows, held or not. This looks at every slot of the table.
+    /// Returns the number of resources in the table, held or not. This scans every slot of the table.
     ///
     /// # Example
     ///
@@ -120,10 +120,10 @@ impl<K: Key, S: BuildHasher, C: Clock> LeaseTable<K, S, C> {
         pages + self.engine.shortcut.bytes() + shards + rest
     }
 
-    /// Returns the table's figures: what has happened so far, and how many leases there are.
+    /// Returns the table's metrics.
     ///
     /// This reads the counters of each thread, and takes the lock of each shard for a moment. If the table stores when
-    /// leases are granted, it looks at every slot.
+    /// leases are granted, it scans every slot.
     ///
     /// # Example
     ///
@@ -184,9 +184,8 @@ impl<K: Key, S: BuildHasher, C: Clock> LeaseTable<K, S, C> {
     /// Call this in a loop if the table is [swept by hand](crate::table::Builder::sweep_by_hand). Otherwise a
     /// background thread does it.
     ///
-    /// A call visits at most `budget` pages, but at least 1, and begins with those that have been due for longest. A
-    /// page has up to 48 leases, and a visit takes some microseconds, without the listener. The rest waits for the next
-    /// call.
+    /// A call visits at most `budget` pages, but at least 1, most overdue first. A page has up to 48 leases, and a
+    /// visit takes a few microseconds, excluding the listener. The rest waits for the next call.
     ///
     /// # Errors
     ///
@@ -199,12 +198,11 @@ impl<K: Key, S: BuildHasher, C: Clock> LeaseTable<K, S, C> {
         self.engine.sweep(budget)
     }
 
-    /// Returns a subscription to the ends of leases from now on, which holds up to `capacity` reports.
+    /// Subscribes to an event for each lease that ends from now on, buffering up to `capacity` of them.
     ///
-    /// The first subscription looks at every slot of the table, and starts the
-    /// [sweeper](crate::table::Builder::sweeper)'s thread, so that expired leases are reported in time. While there are
-    /// subscriptions, each release is slower, as it is reported. To leave releases out, see
-    /// [`Builder::events`](crate::table::Builder::events).
+    /// The first subscription scans every slot of the table, and starts the [sweeper](crate::table::Builder::sweeper)'s
+    /// thread, so that expired leases are reported in time. While there are subscriptions, each release is slower, as
+    /// it is reported. To leave releases out, see [`Builder::events`](crate::table::Builder::events).
     ///
     /// # Errors
     ///

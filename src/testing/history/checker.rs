@@ -5,10 +5,10 @@ use super::rules::Lease;
 use super::summary::Summary;
 use super::violation::{First, Violation};
 
-/// Looks for answers in a history that contradict each other.
+/// Searches a history for contradictory results.
 ///
-/// What is looked for, and why it proves what it claims, is in the [module's documentation](super). A history of *n*
-/// events takes O(*n* log *n*): about a second for a million.
+/// The [module's documentation](super) has the rules and their proofs. A history of *n* events takes O(*n* log *n*):
+/// about a second for a million.
 ///
 /// For an example see [`Recorder`](super::Recorder).
 ///
@@ -33,7 +33,7 @@ pub struct Checker {
 }
 
 impl Checker {
-    /// Returns a checker without [slack](Self::slack): it takes every tick at its word.
+    /// Creates a checker that compares ticks exactly, without [slack](Self::slack).
     ///
     /// # Example
     ///

@@ -4,10 +4,10 @@ use core::fmt;
 
 use crate::id::{HolderId, Token};
 
-/// One call: when, on what, by whom, and what it answered.
+/// One recorded call, with its timing, resource, holder and outcome.
 ///
-/// A [`Log`](super::Log) makes these. The fields are open so that a history may also come from elsewhere: a server's
-/// log, or a test of the checker.
+/// A [`Log`](super::Log) creates these. The fields are public so that a history may also come from a server's log or a
+/// test of the checker.
 ///
 /// # Example
 ///
@@ -39,11 +39,11 @@ pub struct Event<R = u64> {
     pub began: u64,
     /// The place of this call in the order of returns, counted from 1.
     pub returned: u64,
-    /// What the lease is on.
+    /// The resource.
     pub resource: R,
     /// The holder that made the call. Only that of a grant matters to the checker.
     pub holder: HolderId,
-    /// What came of it.
+    /// The result of the call.
     pub outcome: Outcome,
 }
 
@@ -112,7 +112,7 @@ impl<R: fmt::Debug> fmt::Display for Event<R> {
     }
 }
 
-/// What a call on a lease table came to. Lengths are in ticks of the table's clock.
+/// The result of a call on a lease table. Durations are in ticks of the table's clock.
 ///
 /// # Example
 ///
@@ -128,21 +128,21 @@ impl<R: fmt::Debug> fmt::Display for Event<R> {
 pub enum Outcome {
     /// A lease was granted.
     Granted {
-        /// The number of the grant.
+        /// The fencing token.
         token: Token,
         /// How long from the grant to the deadline.
         term_ticks: u64,
     },
-    /// The same for a holder that may have had the resource already, and took it over from itself.
+    /// A lease was granted to a holder that may have taken it over from itself.
     Reacquired {
-        /// The number of the grant.
+        /// The fencing token.
         token: Token,
         /// How long from the grant to the deadline.
         term_ticks: u64,
     },
     /// No lease was granted.
     Refused {
-        /// The lease that was named as the one in the way, if one was.
+        /// The conflicting lease, if the error named one.
         by: Option<Token>,
     },
     /// A renewal succeeded.
@@ -152,13 +152,13 @@ pub enum Outcome {
         /// How long from the renewal to the deadline, unless that was later already.
         term_ticks: u64,
     },
-    /// A renewal failed, and not because the lease was over: it is closing, or the term was too long. Says nothing
+    /// A renewal failed, and not because the lease had ended: it is closing, or the term was too long. Says nothing
     /// about the lease.
     RenewRefused {
         /// The lease.
         token: Token,
     },
-    /// A renewal failed because the lease was over.
+    /// A renewal failed because the lease had ended.
     RenewLost {
         /// The lease.
         token: Token,
@@ -168,12 +168,12 @@ pub enum Outcome {
         /// The lease.
         token: Token,
     },
-    /// A release failed because the lease was over.
+    /// A release failed because the lease had ended.
     ReleaseLost {
         /// The lease.
         token: Token,
     },
-    /// A guard was dropped: a release that does not say how it went.
+    /// A guard was dropped, which is a release with an unknown result.
     Dropped {
         /// The lease.
         token: Token,
@@ -183,7 +183,7 @@ pub enum Outcome {
         /// The lease.
         token: Token,
     },
-    /// A check found the lease over.
+    /// A check found that the lease had ended.
     CheckLost {
         /// The lease.
         token: Token,

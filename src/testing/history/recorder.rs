@@ -149,8 +149,7 @@ impl<R> fmt::Debug for Recorder<R> {
     }
 }
 
-/// What one thread did. A plain vector until it is finished or dropped, also by a panic; then it is part of the
-/// recorder's history.
+/// One thread's calls. They are added to the recorder's history when the log is finished or dropped, even by a panic.
 ///
 /// For an example see [`Recorder`].
 ///
@@ -175,7 +174,7 @@ pub struct Log<R = u64> {
 }
 
 impl<R> Log<R> {
-    /// Makes room for so many more events, so that no growth of the log falls into a race.
+    /// Reserves room for `events` more events, so that the log does not reallocate during a race.
     ///
     /// # Example
     ///
@@ -266,7 +265,7 @@ impl<R> fmt::Debug for Log<R> {
     }
 }
 
-/// A call that has begun. If it is dropped, nothing is recorded: right only for a call that had no effect.
+/// A call in progress. Dropping it records nothing, which is correct only if the call had no effect.
 ///
 /// For an example see [`Recorder`].
 ///

@@ -4,7 +4,7 @@ use core::fmt;
 
 use super::event::Outcome;
 
-/// What a history without a violation had in it, so that a test can distinguish a quiet run from a good one.
+/// The event counts of a valid history. Assert on them to make sure that a test exercised what it should.
 ///
 /// # Example
 ///

@@ -4,7 +4,7 @@ use core::fmt;
 
 use super::event::Event;
 
-/// Answers that cannot all be true, wherever in their spans the calls took effect.
+/// Results that contradict each other, whenever within their spans the calls took effect.
 ///
 /// Each variant has the events that contradict each other; [`Display`](fmt::Display) says in words what is wrong. The
 /// rules are in the [module's documentation](super).
@@ -29,8 +29,8 @@ use super::event::Event;
 #[derive(Clone, Debug, PartialEq, Eq)]
 #[non_exhaustive]
 pub enum Violation<R = u64> {
-    /// Not of the table, but of the record: the clock stepped back within a call, or its place in the order of returns
-    /// is impossible. Nothing can be said about such a history.
+    /// The record itself is invalid: the clock stepped back within a call, or the call's place in the order of returns
+    /// is impossible. Such a history proves nothing about the table.
     Malformed {
         /// The call.
         event: Event<R>,
@@ -74,7 +74,7 @@ pub enum Violation<R = u64> {
         /// The call.
         event: Event<R>,
     },
-    /// A call said that a token was current after another had ended it, or had said that it was over.
+    /// A call said that a token was current after another had ended it, or had said that it had ended.
     Revived {
         /// The call that had returned.
         over: Event<R>,
@@ -120,7 +120,7 @@ pub enum Violation<R = u64> {
 }
 
 impl<R> Violation<R> {
-    /// Returns the call whose answer is the contradiction. A [`Checker`](super::Checker) that finds several violations
+    /// Returns the call whose result is the contradiction. A [`Checker`](super::Checker) that finds several violations
     /// returns the one whose culprit returned first, as the others may follow from it.
     ///
     /// # Example

@@ -1,8 +1,8 @@
-//! A grantor in memory: it stands for a database in tests, and shows what a [`Grantor`] has to do.
+//! An in-memory backend for tests, and the reference implementation of [`Grantor`].
 //!
-//! [`Store`] has the leases, and each [`Connection`] is one process. Everything happens under one lock, as in a
-//! database with one transaction at a time; answers are given when it is free. Keys are hashed and compared under the
-//! lock.
+//! A [`Store`] holds the leases, and each [`Connection`] stands for one process. One lock serialises all requests, like
+//! a database that runs one transaction at a time. Keys are hashed and compared under that lock, and responses are sent
+//! after it is released.
 
 mod pools;
 
@@ -25,7 +25,7 @@ use crate::sync::Mutex;
 use crate::sync::shared_thread::{Job, JobId, SharedThread};
 use crate::sync::std_arc::{Arc, Weak};
 
-/// The leases of several processes, in memory. Clones have the same leases.
+/// An in-memory lease store that simulated processes share. Clones share the store.
 ///
 /// # Example
 ///
@@ -473,11 +473,11 @@ impl<K: Key> Drop for Shared<K> {
 }
 
 impl<K: Key> Store<K> {
-    /// Makes a store that goes by the system's clock.
+    /// Creates a store that uses the system clock.
     ///
     /// # Panics
     ///
-    /// If the system refuses to start a thread.
+    /// Panics if its thread cannot be spawned.
     ///
     /// # Example
     ///
@@ -491,7 +491,7 @@ impl<K: Key> Store<K> {
         Self { shared }
     }
 
-    /// Makes a store that goes by a clock of the test. Call [`run`](Self::run) when you have moved it.
+    /// Creates a store that uses a manual clock. Call [`run`](Self::run) after advancing it.
     ///
     /// # Example
     ///
@@ -501,7 +501,7 @@ impl<K: Key> Store<K> {
         Self { shared: Arc::new(Self::shared(Arc::new(clock), None, None)) }
     }
 
-    /// Makes a store that breaks a rule, to see whether a test notices.
+    /// Creates a store that deliberately breaks a rule, to check that a test detects it.
     ///
     /// # Example
     ///
@@ -527,8 +527,8 @@ impl<K: Key> Store<K> {
         Connection { store: self.shared.clone(), timing, is_extended: false }
     }
 
-    /// Ends the grants whose time is over, and grants their resources to the next requests. Only a store that goes by
-    /// the test's clock needs this.
+    /// Ends expired grants, and passes their resources to the next waiters. Only a store with a manual clock needs
+    /// this.
     pub fn run(&self) {
         self.shared.run();
     }
