@@ -5,6 +5,7 @@
 //! - In `src`, synchronisation comes through `sync`, so that loom sees it.
 //! - In `src`, each atomic operation has a comment with its orderings and the reason, and is in `docs/internals/orderings.md`.
 //! - No note says that something is still to be done.
+//! - Public docs use standard terms, not paraphrases.
 //! - Each line of `tests/INVARIANTS.md` has a test.
 //! - Files, invariants and models that documents and comments name exist. Links of pages work everywhere.
 //!
@@ -14,6 +15,7 @@ mod imports;
 mod lexer;
 mod orderings;
 mod sources;
+mod wording;
 
 use std::path::Path;
 
@@ -202,6 +204,31 @@ fn nothing_is_left_for_later() {
     assert_none(sources.flat_map(|source| leftovers(&source)).collect());
     let mark = ["// TO", "DO: soon"].concat();
     assert_eq!(leftovers(&Source::of("a.rs", &mark)).len(), 1);
+}
+
+// ---- wording -------------------------------------------------------------------------------------
+
+#[test]
+fn public_docs_use_standard_terms() {
+    let is_hidden =
+        |path: &str| ["modelled", "wheel", "fuzzing"].iter().any(|it| path.contains(it));
+    let sources: Vec<Source> = library().filter(|source| !is_hidden(&source.path)).collect();
+    let above_limit = |(phrase, better, limit)| {
+        let files = wording::uses(phrase, &sources);
+        (files.len() > limit)
+            .then(|| format!("\"{phrase}\" is allowed {limit} times (write: {better}): {files:?}"))
+    };
+    assert_none(wording::PARAPHRASES.into_iter().filter_map(above_limit).collect());
+
+    let count = |text| wording::uses("is over", &[Source::of("src/a.rs", text)]).len();
+    assert_eq!(count("/// It is\n/// over.\n#[inline]\npub fn f() {}"), 1);
+    assert_eq!(
+        count("pub enum E {\n    /// It is over.\n    A,\n}\n/// It is over.\nfn f() {}"),
+        1
+    );
+    assert_eq!(count("//! It is over.\npub mod a;"), 1);
+    assert_eq!(count("//! It is over.\n/// It is over.\npub(crate) fn f() {}"), 0);
+    assert_eq!(count("/// `is over` is overdue.\n/// ```\n/// is over\n/// ```\npub fn f() {}"), 0);
 }
 
 // ---- references ----------------------------------------------------------------------------------
