@@ -310,8 +310,8 @@ impl<K: Key> Leases<K> {
     /// Subscribes to an event for each lease that ends from now on, with its key, holder and cause. An expiry is
     /// reported even if the worker hangs.
     ///
-    /// While a receiver exists, each lease also clones its key and sets a timer, under a lock that all leases share.
-    /// The channel is unbounded: use [`ends_bounded`](Self::ends_bounded) if the receiver may stall.
+    /// While a receiver exists, every release also clones its key and takes a lock that all leases share. The channel is
+    /// unbounded: use [`ends_bounded`](Self::ends_bounded) if the receiver may stall.
     ///
     /// # Example
     ///

@@ -61,7 +61,7 @@ impl<K: fmt::Debug> fmt::Display for Failure<'_, K> {
 pub enum RunError {
     /// A setting is invalid. The text says which.
     Invalid(Arc<str>),
-    /// The system refused to start the first thread, or the queue failed while running
+    /// The first thread could not be spawned, or the queue failed while running
     /// [until empty](super::Runner::until_empty). The text has the cause.
     Failed(Arc<str>),
     /// The executor dropped one of the runner's tasks.
