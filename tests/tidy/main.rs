@@ -23,6 +23,7 @@ use orderings::page;
 use orderings::results::{self, Results};
 use orderings::sites;
 use sources::{Source, all, documents, pages, root};
+use wording::PublicDocs;
 
 const FUNCTION_LINES: usize = 60;
 
@@ -213,20 +214,23 @@ fn public_docs_use_standard_terms() {
     let is_hidden =
         |path: &str| ["modelled", "wheel", "fuzzing"].iter().any(|it| path.contains(it));
     let sources: Vec<Source> = library().filter(|source| !is_hidden(&source.path)).collect();
+    let docs = PublicDocs::of(&sources);
     let above_limit = |(phrase, better, limit)| {
-        let files = wording::uses(phrase, &sources);
+        let files = docs.uses(phrase);
         (files.len() > limit)
             .then(|| format!("\"{phrase}\" is allowed {limit} times (write: {better}): {files:?}"))
     };
     assert_none(wording::PARAPHRASES.into_iter().filter_map(above_limit).collect());
 
-    let count = |text| wording::uses("is over", &[Source::of("src/a.rs", text)]).len();
+    let count = |text| PublicDocs::of(&[Source::of("src/a.rs", text)]).uses("is over").len();
     assert_eq!(count("/// It is\n/// over.\n#[inline]\npub fn f() {}"), 1);
     assert_eq!(
         count("pub enum E {\n    /// It is over.\n    A,\n}\n/// It is over.\nfn f() {}"),
         1
     );
-    assert_eq!(count("//! It is over.\npub mod a;"), 1);
+    let module =
+        [Source::of("src/a.rs", "//! It is over."), Source::of("src/lib.rs", "pub mod a;")];
+    assert_eq!(PublicDocs::of(&module).uses("is over"), ["src/a.rs"]);
     assert_eq!(count("//! It is over.\n/// It is over.\npub(crate) fn f() {}"), 0);
     assert_eq!(count("/// `is over` is overdue.\n/// ```\n/// is over\n/// ```\npub fn f() {}"), 0);
 }

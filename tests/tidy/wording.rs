@@ -2,7 +2,7 @@
 
 use crate::sources::Source;
 
-/// Each paraphrase, what to write instead, and how often the public docs may have it. Lower a limit when you can.
+/// Each paraphrase, what to write instead, and how often the public docs may have it.
 pub(crate) const PARAPHRASES: [(&str, &str, usize); 10] = [
     ("answer", "response, result", 0),
     ("are over", "have ended, have expired", 0),
@@ -52,19 +52,37 @@ fn words_of(docs: &[&str]) -> Vec<String> {
     words.map(str::to_owned).collect()
 }
 
-/// Returns the file of each use of a phrase, also with a regular ending on its last word.
-pub(crate) fn uses<'s>(phrase: &str, sources: &'s [Source]) -> Vec<&'s str> {
-    let forms = ["", "s", "d", "ed", "ing"].map(|ending| format!("{phrase}{ending}"));
-    let lines = sources.iter().flat_map(|source| source.text.lines());
-    let modules: Vec<_> =
-        lines.filter_map(|line| line.strip_prefix("pub mod ")?.strip_suffix(';')).collect();
-    let mut found = Vec::new();
-    for source in sources {
-        let module = source.path.trim_end_matches(".rs").trim_end_matches("/mod");
-        let name = module.rsplit('/').next().unwrap_or(module);
-        let words = words_of(&public_docs(source, name == "lib" || modules.contains(&name)));
-        let runs = words.windows(phrase.split(' ').count());
-        found.extend(runs.filter(|run| forms.contains(&run.join(" "))).map(|_| &*source.path));
+/// Returns the path of a file's module: `src/a` for `src/a.rs` and `src/a/mod.rs`, and `src` for the root.
+fn module_of(source: &Source) -> &str {
+    source.path.trim_end_matches(".rs").trim_end_matches("/mod").trim_end_matches("/lib")
+}
+
+/// The path of each file, with the words of its public docs.
+pub(crate) struct PublicDocs(Vec<(String, Vec<String>)>);
+
+impl PublicDocs {
+    pub(crate) fn of(sources: &[Source]) -> Self {
+        let mut public_modules = vec!["src".to_owned()];
+        for source in sources {
+            let names = source.text.lines().filter_map(|line| line.strip_prefix("pub mod "));
+            let names = names.filter_map(|name| name.strip_suffix(';'));
+            public_modules.extend(names.map(|name| format!("{}/{name}", module_of(source))));
+        }
+        let words = |source: &Source| {
+            let is_public = public_modules.iter().any(|module| module == module_of(source));
+            (source.path.clone(), words_of(&public_docs(source, is_public)))
+        };
+        Self(sources.iter().map(words).collect())
     }
-    found
+
+    /// Returns the file of each use of a phrase, also with a regular ending on its last word.
+    pub(crate) fn uses(&self, phrase: &str) -> Vec<&str> {
+        let forms = ["", "s", "d", "ed", "ing"].map(|ending| format!("{phrase}{ending}"));
+        let mut found = Vec::new();
+        for (path, words) in &self.0 {
+            let runs = words.windows(phrase.split(' ').count());
+            found.extend(runs.filter(|run| forms.contains(&run.join(" "))).map(|_| path.as_str()));
+        }
+        found
+    }
 }
