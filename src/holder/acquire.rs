@@ -507,6 +507,12 @@ impl<K: Key> Acquire<K> {
         let tenure = self.sent();
         // SAFETY: this is the request's future.
         let place = unsafe { tenure.take_place() }.ok().flatten();
+        if let Some(place) = place.filter(|place| tenure.waits_in_index(*place)) {
+            return match tenure.collect_or_leave(place) {
+                Some(is_fresh) => Ok(self.take_held(is_fresh)),
+                None => self.fail(AcquireError::TimedOut),
+            };
+        }
         let lease = place.and_then(|place| tenure.holder.backend().leave(tenure, place).0);
         let done = lease.and_then(|lease| self.hold_late(lease));
         done.unwrap_or_else(|| self.fail(AcquireError::TimedOut))
@@ -544,6 +550,10 @@ impl<K: Key> Acquire<K> {
     fn poll_turn(&mut self, cx: &mut Context<'_>) -> Poll<Granted<K>> {
         loop {
             let tenure = self.sent.as_ref().expect("a request was polled after it was ready");
+            if tenure.is_short() {
+                // The last poll has panicked after a takeover. Other threads read the lease by now.
+                return Poll::Ready(Ok(self.take_held(false)));
+            }
             let backend = tenure.holder.backend();
             // While the place is taken out, only this request may leave the queue.
             // SAFETY: this is the request's future.

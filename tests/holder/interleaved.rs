@@ -6,7 +6,7 @@ use std::pin::Pin;
 use std::sync::{Arc, Mutex, mpsc};
 use std::task::{Context, Wake, Waker};
 
-use leasehold::clock::ManualClock;
+use leasehold::clock::{Clock, ManualClock, TickRate};
 use leasehold::table::LeaseTable;
 use leasehold::{Cause, Lease, Leases};
 
@@ -137,4 +137,47 @@ fn a_thread_keeps_a_wake_up_that_user_code_in_its_request_has_consumed() {
     std::thread::spawn(move || sender.send(request.wait().is_ok()));
     assert_eq!(granted.recv_timeout(10 * TERM), Ok(true));
     census.unplan();
+}
+
+#[test]
+fn a_takeover_that_is_polled_again_after_a_panic_returns_its_lease() {
+    let (leases, census) = odd_leases();
+    let (_ends, key) = (leases.ends(), || Odd::new(1, &census));
+    let old = leases.holder("ann", TERM).acquire(key()).wait().unwrap();
+    let mut takeover = Task::new(leases.holder("ann", TERM).reacquire(key()));
+    // The report of the old lease's end clones its key.
+    census.plan(|op, _| {
+        if op == Op::Clone {
+            planned_panic();
+        }
+    });
+    assert!(catch_unwind(AssertUnwindSafe(|| takeover.poll())).is_err());
+    census.unplan();
+    assert!(takeover.poll().unwrap().unwrap().check().unwrap() > old.token());
+}
+
+/// The clock is read after the request has found itself still waiting, and before it gives up.
+#[test]
+fn a_request_that_is_served_as_its_timeout_passes_returns_the_lease() {
+    type Hook = Mutex<Option<Box<dyn FnOnce() + Send>>>;
+    struct Hooked(ManualClock, Arc<Hook>);
+    impl Clock for Hooked {
+        fn now(&self) -> u64 {
+            let hook = self.1.lock().unwrap().take();
+            hook.into_iter().for_each(|hook| hook());
+            self.0.now()
+        }
+
+        fn rate(&self) -> TickRate {
+            self.0.rate()
+        }
+    }
+    let (clock, hook) = (ManualClock::new(), Arc::<Hook>::default());
+    let table = LeaseTable::<u64>::builder().clock(Hooked(clock.clone(), hook.clone()));
+    let ann = Leases::from(table.sweep_by_hand().build().unwrap()).holder("ann", TERM);
+    let first = ann.acquire(1).wait().unwrap();
+    let mut second = Task::waiting(ann.acquire(1).timeout(TERM / 2));
+    clock.advance(TERM);
+    *hook.lock().unwrap() = Some(Box::new(move || drop(first)));
+    assert!(second.poll().unwrap().unwrap().check().is_ok());
 }

@@ -218,7 +218,7 @@ impl ShortLease {
         let adoption = table.adopt(unsafe { &*handle }, (until.time(), state), &pinned);
         if adoption != Adoption::Gone {
             if self.move_from(moving, handle) {
-                // SAFETY: as in `release`.
+                // SAFETY: as in `end_from`.
                 unsafe { self.cell.clear() };
             } else if adoption == Adoption::Made && self.place() != handle {
                 // This thread was paused until the table had expired and evicted the lease, and another one gave up the

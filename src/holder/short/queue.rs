@@ -586,6 +586,21 @@ impl<'a> Line<'a> {
         (error, self.pass_again(stripe, queue, now))
     }
 
+    /// Removes a waiter that is still in its queue. Otherwise returns `false`, and the caller [collects](Self::collect).
+    pub(crate) fn leave_if_queued(self, ticket: u32) -> bool {
+        let mut stripe = self.stripe.lock();
+        let (Stage::New | Stage::Filed, Some(queue)) =
+            (stripe.waiters.at(ticket).stage, stripe.find(self.cell))
+        else {
+            return false;
+        };
+        let Stripe { queues, waiters, .. } = &mut *stripe;
+        let _waker = waiters.unlink(&mut queues[queue], ticket, Stage::Closed);
+        waiters.remove(ticket);
+        drop(stripe);
+        true
+    }
+
     /// Removes a waiter. If it was the heir, passes the cell on. Returns its waker, unless that was woken.
     pub(crate) fn leave(self, ticket: u32, now: u64) -> Option<Waker> {
         let mut stripe = self.stripe.lock();

@@ -22,6 +22,7 @@ use crate::engine::first_try::FirstTry;
 use crate::holder::deadline::Origin;
 use crate::holder::error::AcquireError;
 use crate::holder::grant::{Apart, Grant};
+use crate::holder::role::Role;
 use crate::holder::short::index::{Cell, Occupant, ShortIndex, Spot};
 use crate::holder::short::lease::{Ending, ShortLease};
 use crate::holder::short::queue::{Ahead, Line, NEVER, NotCollected, NotJoined, Queues, Request};
@@ -627,6 +628,23 @@ impl<K: Key> Tenure<K> {
             Err(NotCollected::Passed) => Ok(Turn::Again),
             Err(NotCollected::Closed) => Err(AcquireError::Closed),
         }
+    }
+
+    /// Returns whether a place of this request, which may have any backend, is in the index.
+    pub(crate) fn waits_in_index(&self, place: Place) -> bool {
+        self.holder.leases.short.is_some() && self.role() == Role::Plain && place.is_in_index()
+    }
+
+    /// Gives up a place in the index after a timeout. An heir collects its lease, and returns whether that is fresh.
+    pub(crate) fn collect_or_leave(&self, place: Place) -> Option<bool> {
+        let (line, ticket) = self.line_of(place);
+        if line.leave_if_queued(ticket) {
+            return None;
+        }
+        let Ok(Turn::Held { is_fresh }) = self.collect_late(place, self.now_or_zero()) else {
+            return None;
+        };
+        Some(is_fresh)
     }
 
     /// Takes a request out of its queue in the index, and passes on what it was handed. Returns the queue's waker.

@@ -3,7 +3,8 @@
 //! Nothing watches most leases: the worker's next call finds the end, or the next request for the key does. If a future
 //! waits for the end, or ends are reported, the sweeper checks the lease when its term has passed. While the work makes
 //! a long call or waits for an event, the renewal thread renews the lease three times in a term. That thread runs no
-//! user code that might delay it. If the table is swept by hand, the sweeps do its work.
+//! waker of the user's, which might delay it. It drops a key only if the lease is dropped while the thread inspects it.
+//! If the table is swept by hand, the sweeps do its work.
 //!
 //! Nearly all of these timers would be cancelled within microseconds, so a short lease sets none. It only marks its state,
 //! and asks for a scan of the index by the tick at which the timer would fire. That is one load, because an earlier scan
