@@ -110,12 +110,14 @@ mod waiting;
 #[doc(hidden)]
 pub mod wheel;
 
+#[doc(no_inline)]
+pub use self::grantor::{ListError, OpenError, Value};
+#[doc(no_inline)]
+pub use self::metrics::{Deadlock, Holding, PauseMonitor, Recording};
 #[doc(hidden)]
 pub use compat::*;
 pub use events::subscription::RecvTimeoutError;
 pub use fence::{Fence, Fenced, StaleToken};
-#[doc(no_inline)]
-pub use grantor::{ListError, OpenError, Value};
 pub use holder::permits;
 pub use holder::{
     Acquire, AcquireAll, AcquireArray, AcquireError, Cause, End, Ended, Ends, Holder, Lease,
@@ -123,8 +125,6 @@ pub use holder::{
 };
 pub use id::Token;
 pub use monitor::metrics;
-#[doc(no_inline)]
-pub use monitor::metrics::{Deadlock, Holding, PauseMonitor, Recording};
 pub use patterns::flights::{self, Flights};
 pub use patterns::map::{self, LeasedMap};
 pub use patterns::pool::{self, Pool};
