@@ -147,7 +147,8 @@ impl<K: Key> Relay<K> {
             let waker = |act: fn(&Self)| weak_waker(relay.clone(), move |relay| act(relay));
             Self {
                 time: holder.leases.time.clone(),
-                patience: holder.terms.third,
+                // One tick more, so that it never ties with a renewal that the same sweep has scheduled.
+                patience: holder.terms.third.saturating_add(1),
                 on_event: waker(Self::wake_task),
                 on_loss: waker(Self::report_loss),
                 on_hang: waker(Self::stop_renewing),

@@ -9,7 +9,7 @@
 //!   [stops comparing](Log::stop_comparing) if the clock steps back that far, and still checks the guarantees.
 //! - **What depends on the hasher's random seed**, such as which request finds another key's permit expired before the
 //!   sweep does. A difference counts if three runs show it.
-//! - **Metrics of the storage**: `evictions`.
+//! - **Metrics of the storage**: `evictions`, and `expiration_delay`, which the table does not measure for every expiry.
 //! - **When an expiry is counted**: by the next sweep at the latest, so metrics are compared only after one. A lease
 //!   that is given back before anything has found it expired can count as released.
 
@@ -114,7 +114,6 @@ pub fn comparable(stats: &Stats, is_prompt: bool) -> Vec<String> {
     lines.push(format!("histograms: {:?}", histograms.map(|it| (it.count(), it.sum()))));
     if is_prompt {
         lines.extend(lines!(expirations, stale));
-        lines.push(format!("delays: {}", stats.expiration_delay.count()));
     }
     lines
 }
