@@ -111,7 +111,7 @@ mod waiting;
 pub mod wheel;
 
 #[doc(no_inline)]
-pub use self::grantor::{ListError, OpenError, Value};
+pub use self::grantor::{ListError, OpenError};
 #[doc(no_inline)]
 pub use self::metrics::{Deadlock, Holding, PauseMonitor, Recording};
 #[doc(hidden)]
@@ -128,7 +128,7 @@ pub use monitor::metrics;
 pub use patterns::flights::{self, Flights};
 pub use patterns::map::{self, LeasedMap};
 pub use patterns::pool::{self, Pool};
-pub use patterns::{claims, leadership, reads, registry, runner, shards};
+pub use patterns::{Value, claims, leadership, reads, registry, runner, shards};
 #[cfg(leasehold_loom)]
 #[doc(hidden)]
 pub use store::directory::modelled::ShortcutModel;

@@ -65,7 +65,8 @@ mod request;
 mod timing;
 
 pub use crate::holder::ListError;
-pub use crate::patterns::{OpenError, Value};
+// Not `Value`: a program that imports all of this module and of `metrics` would find two.
+pub use crate::patterns::OpenError;
 pub use listed::{Listed, Payload};
 pub use message::RequestId;
 pub use pool::Pool;
