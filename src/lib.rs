@@ -121,7 +121,7 @@ pub use fence::{Fence, Fenced, StaleToken};
 pub use holder::permits;
 pub use holder::{
     Acquire, AcquireAll, AcquireArray, AcquireError, Cause, End, Ended, Ends, Holder, Lease,
-    Leases, Lost, Reply, RevokeError, Unreachable, Watch,
+    Leases, LeasesBuilder, Lost, Reply, RevokeError, Unreachable, Watch,
 };
 pub use id::Token;
 pub use monitor::metrics;

@@ -3,6 +3,7 @@
 use core::error::Error;
 use core::fmt;
 use core::time::Duration;
+use std::io;
 
 use super::role::{MAX_PERMITS, MAX_REMOTE_HOLDERS};
 use crate::id::Token;
@@ -88,6 +89,24 @@ impl fmt::Display for AcquireError {
 }
 
 impl Error for AcquireError {}
+
+/// Wraps the error, which [`io::Error::downcast`] returns. A key that is held, or whose queue is full, has the kind
+/// [`ResourceBusy`](io::ErrorKind::ResourceBusy), and a timeout [`TimedOut`](io::ErrorKind::TimedOut).
+impl From<AcquireError> for io::Error {
+    fn from(error: AcquireError) -> Self {
+        use AcquireError as E;
+        let kind = match error {
+            // Not `WouldBlock`, which async I/O takes for a promise of a wake-up.
+            E::Held { .. } | E::QueueFull => io::ErrorKind::ResourceBusy,
+            E::TimedOut => io::ErrorKind::TimedOut,
+            E::Unreachable => io::ErrorKind::NotConnected,
+            E::Deadlock => io::ErrorKind::Deadlock,
+            E::DuplicateKey => io::ErrorKind::InvalidInput,
+            E::HolderEnded | E::Closed | E::Failed(_) => io::ErrorKind::Other,
+        };
+        Self::new(kind, error)
+    }
+}
 
 /// The reason why a lease ended.
 ///

@@ -17,6 +17,7 @@ use super::state::{HolderState, LeasesState};
 use super::time::base::Timebase;
 use super::time::sleep::Sleep;
 use super::unshared::Unshared;
+use super::watch::Watch;
 use crate::clock::{BootClock, Clock, TickRate};
 use crate::grantor::Grantor;
 use crate::monitor::recording::Recording;
@@ -34,8 +35,9 @@ use crate::table::lease_table::LeaseTable;
 /// | For | Use |
 /// |---|---|
 /// | string keys | `Leases::new()` |
-/// | other keys | `Leases::<u64>::default()`; `new` exists only for `String` |
-/// | a custom configuration, hasher or clock | `Leases::from(table)`, with a [`LeaseTable`] |
+/// | other keys | `Leases::<u64>::default()` or `Leases::<u64>::builder().build()`; `new` exists only for `String` |
+/// | a custom clock or hasher, or manual sweeps | [`Leases::builder`] |
+/// | a capacity, events, or access to the table | `Leases::from(table)`, with a [`LeaseTable`] |
 /// | leases shared between processes | [`Leases::on`] |
 ///
 /// # Example
@@ -62,7 +64,8 @@ impl<K: Key> Clone for Leases<K> {
 }
 
 impl Leases {
-    /// Creates in-process leases with string keys. For other key types, use [`default`](Self::default).
+    /// Creates in-process leases with string keys. For other key types, use [`default`](Self::default) or
+    /// [`builder`](Self::builder).
     ///
     /// The first call in a process calibrates the clock, which takes up to 200 ms.
     ///
@@ -95,23 +98,16 @@ impl<K: Key> Default for Leases<K> {
 ///
 /// # Example
 ///
-/// A test with a manual clock:
+/// For a clock, a hasher or manual sweeps, use [`Leases::builder`], which keeps the fast path. Other settings need a table:
 ///
 /// ```
-/// use leasehold::Leases;
-/// use leasehold::clock::ManualClock;
-/// use leasehold::table::LeaseTable;
+/// use leasehold::{Leases, table::LeaseTable};
 /// use std::time::Duration;
 ///
-/// let clock = ManualClock::new();
-/// let table = LeaseTable::<u64>::builder().clock(clock.clone()).sweep_by_hand().build()?;
-/// let leases = Leases::from(table.clone());
-/// let mut lease = leases.holder("ann", Duration::from_secs(8)).acquire(1).wait()?;
-/// clock.advance(Duration::from_secs(8));
-/// lease.renew()?;
-/// clock.advance(Duration::from_secs(9));
-/// table.sweep(100)?; // Ends what has expired.
-/// assert!(lease.renew().is_err());
+/// let leases = Leases::from(LeaseTable::<u64>::builder().max_capacity(1).build()?);
+/// let me = leases.holder("ann", Duration::from_secs(30));
+/// let _first = me.acquire(1).wait()?;
+/// assert!(me.acquire(2).wait().is_err());
 /// # Ok::<(), Box<dyn std::error::Error>>(())
 /// ```
 impl<K: Key, S, C> From<LeaseTable<K, S, C>> for Leases<K>
@@ -423,6 +419,28 @@ impl<K: Key> Leases<K> {
         })
     }
 
+    /// Does all background work that is due, for leases that are [swept by hand](crate::LeasesBuilder::sweep_by_hand).
+    /// It hands expired leases to their waiters, makes background renewals, and fires the timeouts of tasks.
+    ///
+    /// Returns the time until the next sweep is due, or `None` if nothing is scheduled. A later request can make one due
+    /// sooner. If another call is sweeping, this does nothing and returns zero.
+    ///
+    /// # Example
+    ///
+    /// See [`builder`](Self::builder).
+    pub fn sweep(&self) -> Option<Duration> {
+        self.state.time.sweep_due()
+    }
+
+    /// Returns the leases and the waiting requests of all holders, each with whether it is held. Only those that are
+    /// have a token. Runs no code of a key, except that it may drop one.
+    pub(crate) fn requests(&self) -> Vec<(Watch<K>, bool)> {
+        let tenures = self.state.tenures().into_iter();
+        // In this order, so that a request which is granted in between is not missed.
+        let live = tenures.filter(|it| it.is_asking() || it.held().is_some());
+        live.map(|it| (it.granted().is_some(), it)).map(|(is, it)| (Watch::new(it), is)).collect()
+    }
+
     /// Returns a listener for [`close`](Self::close), and for [`revoke_all`](Self::revoke_all) after that.
     pub(crate) fn shutdown(&self) -> Listener {
         self.state.shutdown.listen()
@@ -557,6 +575,35 @@ impl<K: Key> Leases<K> {
 
 impl<K: Key> fmt::Debug for Leases<K> {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.debug_struct("Leases").field("overruns", &self.overruns()).finish_non_exhaustive()
+        let requests = self.requests();
+        let held = requests.iter().filter(|(_, is_held)| *is_held).count();
+        f.debug_struct("Leases")
+            .field("held", &held)
+            .field("waiting", &(requests.len() - held))
+            .field("overruns", &self.overruns())
+            .field("closed", &self.state.readers.is_closed())
+            .field("remote", &self.state.control.connection().is_some())
+            .field("fast_path", &self.state.short.is_some())
+            .finish_non_exhaustive()
+    }
+}
+
+impl<K: Key> Holder<K> {
+    /// Returns the leases that created this holder.
+    ///
+    /// # Example
+    ///
+    /// ```
+    /// use leasehold::Leases;
+    /// use std::time::Duration;
+    ///
+    /// let me = Leases::new().holder("ann", Duration::from_secs(5));
+    /// let _lease = me.acquire("report").wait()?;
+    /// assert_eq!(me.leases().stats().held, 1);
+    /// # Ok::<(), leasehold::AcquireError>(())
+    /// ```
+    #[must_use]
+    pub fn leases(&self) -> Leases<K> {
+        Leases { state: self.state().leases.clone() }
     }
 }

@@ -15,6 +15,7 @@
 mod acquire;
 mod acquire_all;
 mod backend;
+mod builder;
 mod deadline;
 mod ended;
 mod error;
@@ -53,6 +54,7 @@ pub(crate) use time::timer::Timer;
 
 pub use acquire::Acquire;
 pub use acquire_all::{AcquireAll, AcquireArray};
+pub use builder::LeasesBuilder;
 pub use ended::Ended;
 pub use error::{AcquireError, Cause, Lost, RevokeError, Unreachable};
 pub use holder::Holder;

@@ -4,6 +4,7 @@
 extern crate support;
 
 mod attacks;
+mod builder;
 mod ends;
 mod holders;
 mod interleaved;

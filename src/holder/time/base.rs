@@ -41,6 +41,9 @@ pub(crate) trait Timebase: Send + Sync {
     /// Starts the thread that fires timers and hands expired leases over.
     fn start_sweeper(self: Arc<Self>) -> io::Result<()>;
 
+    /// Does the work of that thread, and returns the time until more is due.
+    fn sweep_due(&self) -> Option<Duration>;
+
     /// Fails if the calling thread must not queue.
     fn may_wait(&self) -> Result<(), AcquireError>;
 
@@ -93,6 +96,16 @@ impl<K: Key, S: BuildHasher + Send + Sync + 'static, C: Clock> Timebase for Engi
 
     fn start_sweeper(self: Arc<Self>) -> io::Result<()> {
         self.ensure_sweeper()
+    }
+
+    fn sweep_due(&self) -> Option<Duration> {
+        loop {
+            match self.sweep(usize::MAX) {
+                Ok(swept) if swept.more => {}
+                Ok(swept) => return swept.next_in,
+                Err(_) => return Some(Duration::ZERO),
+            }
+        }
     }
 
     #[inline]

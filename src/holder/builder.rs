@@ -1,0 +1,70 @@
+//! The builder of `Leases`: the settings of a table that keep the fast path on.
+
+use core::hash::BuildHasher;
+
+use super::leases::Leases;
+use crate::clock::{Clock, QuantaClock};
+use crate::store::hasher::DefaultHashBuilder;
+use crate::store::key::Key;
+use crate::table::builder::Builder;
+use crate::table::lease_table::LeaseTable;
+
+impl<K: Key> Leases<K> {
+    /// Returns a builder for in-process leases with any key type, clock or hasher. They have the same fast path as those
+    /// of [`new`](Leases::new), so a test on a manual clock runs the code that you ship.
+    ///
+    /// # Example
+    ///
+    /// ```
+    /// use leasehold::{Leases, clock::ManualClock};
+    /// use std::time::Duration;
+    ///
+    /// let clock = ManualClock::new();
+    /// let leases = Leases::<u64>::builder().clock(clock.clone()).sweep_by_hand().build();
+    /// let mut ends = leases.ends();
+    /// let _hung = leases.holder("ann", Duration::from_secs(8)).acquire(7).wait()?;
+    ///
+    /// clock.advance(Duration::from_secs(11));
+    /// leases.sweep();
+    /// assert_eq!(ends.try_recv().unwrap().key, 7);
+    /// # Ok::<(), leasehold::AcquireError>(())
+    /// ```
+    pub fn builder() -> LeasesBuilder<K> {
+        LeasesBuilder(LeaseTable::builder())
+    }
+}
+
+/// The settings of [`Leases`]. Created by [`Leases::builder`], which has an example.
+#[derive(Clone, Debug)]
+#[must_use = "call `build` to create the leases"]
+pub struct LeasesBuilder<K = String, S = DefaultHashBuilder, C = QuantaClock>(Builder<K, S, C>);
+
+impl<K: Key, S: BuildHasher + Send + Sync + 'static, C: Clock> LeasesBuilder<K, S, C> {
+    /// Sets the clock (default: a [`QuantaClock`]).
+    pub fn clock<C2: Clock>(self, clock: C2) -> LeasesBuilder<K, S, C2> {
+        LeasesBuilder(self.0.clock(clock))
+    }
+
+    /// Sets the hasher of the table (default: [`DefaultHashBuilder`]).
+    ///
+    /// The fast path keeps its own randomly seeded hasher, and plain leases that collide there move to the table. Permits
+    /// and shared and exclusive leases use only the hasher of the fast path.
+    pub fn hasher<S2: BuildHasher + Send + Sync + 'static>(
+        self,
+        hasher: S2,
+    ) -> LeasesBuilder<K, S2, C> {
+        LeasesBuilder(self.0.hasher(hasher))
+    }
+
+    /// Starts no thread, and leaves its work to [`Leases::sweep`] (default: a thread that all leases share).
+    pub fn sweep_by_hand(self) -> Self {
+        Self(self.0.sweep_by_hand())
+    }
+
+    /// Creates the leases.
+    #[must_use]
+    #[expect(clippy::missing_panics_doc, reason = "these settings are valid with every clock")]
+    pub fn build(self) -> Leases<K> {
+        self.0.build().expect("the settings are valid").into()
+    }
+}
