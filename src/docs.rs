@@ -3,6 +3,7 @@
 //! | Page | Contents |
 //! |---|---|
 //! | [`guide`] | glossary, fencing, testing, guarantees |
+//! | [`lock`] | keyed locks that never expire, and their reports |
 //! | [`values`] | leased maps, single flight and actors |
 //! | [`holding`] | renewing a lease (heartbeats), waiting, shutdown |
 //! | [`terms`] | choosing a term (TTL) |
@@ -38,6 +39,7 @@ macro_rules! page {
 }
 
 page!(guide, "../docs/guide.md");
+page!(lock, "../docs/lock.md");
 page!(values, "../docs/values.md");
 page!(holding, "../docs/holding.md");
 page!(terms, "../docs/terms.md");

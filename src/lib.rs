@@ -25,6 +25,7 @@
 //!
 //! | For | See |
 //! |---|---|
+//! | Keyed locks that never expire, and report hangs | [`KeyedLock`], [`KeyedRwLock`] |
 //! | Acquiring and renewing leases | [`Leases`], [`Holder`], [`Lease`] |
 //! | Values that only a key's lease can change | [`LeasedMap`] |
 //! | Single flight | [`Flights`] |
@@ -126,6 +127,7 @@ pub use holder::{
 pub use id::Token;
 pub use monitor::metrics;
 pub use patterns::flights::{self, Flights};
+pub use patterns::lock::{self, KeyedLock, KeyedRwLock};
 pub use patterns::map::{self, LeasedMap};
 pub use patterns::pool::{self, Pool};
 pub use patterns::{Value, claims, leadership, reads, registry, runner, shards};

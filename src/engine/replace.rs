@@ -167,7 +167,7 @@ where
 
     /// Decides which slots are copied, by the retention and then by the admission policy.
     fn plan<S>(&self, page: &Page<K>, ctx: &Ctx<'_, K, S>, force: bool) -> ReplacementPlan<K> {
-        let mut plan = ReplacementPlan::of(page, ctx, force);
+        let mut plan = ReplacementPlan::of(page, ctx, force || ctx.limits.evicts_idle);
         if plan.needs_split() && plan.on_probation != 0 && !ctx.admission.admits(self.page_count())
         {
             plan.evict_on_probation();

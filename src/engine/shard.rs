@@ -35,6 +35,8 @@ pub(crate) struct Limits {
     pub(crate) shard_bits: u32,
     pub(crate) max_term: u64,
     pub(crate) retention: u64,
+    /// Whether a page replacement keeps only held keys, whatever the retention.
+    pub(crate) evicts_idle: bool,
     /// How far back the time of a new page reaches; see [`TickWindow`].
     pub(crate) reach: u64,
 }

@@ -49,6 +49,7 @@ pub(crate) use lease::Renewed;
 pub(crate) use remote::host::Grants;
 pub(crate) use remote::scope::{Connection, Query, Scope, Shadow};
 pub(crate) use shutdown::{Listener, Phase};
+pub(crate) use time::base::Timebase;
 pub(crate) use time::timeout::Timeout;
 pub(crate) use time::timer::Timer;
 

@@ -1,10 +1,11 @@
-//! Ready-made patterns, built on `holder`: leased maps, single flight, a job queue, a thread pool, elections, a registry, shards and read leases.
+//! Ready-made patterns, built on `holder`: keyed locks, leased maps, single flight, a job queue, a thread pool, elections, a registry, shards and read leases.
 
 mod changes;
 pub mod claims;
 pub mod flights;
 mod hash_index;
 pub mod leadership;
+pub mod lock;
 pub mod map;
 mod next_error;
 pub mod pool;

@@ -27,6 +27,7 @@ pub(crate) mod hasher;
 pub(crate) mod insertion;
 pub(crate) mod into_key;
 pub(crate) mod key;
+pub(crate) mod key_text;
 pub(crate) mod measures;
 pub(crate) mod memory;
 pub(crate) mod page;

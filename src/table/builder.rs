@@ -92,6 +92,7 @@ struct Settings {
     shards: Option<usize>,
     max_term: Option<Duration>,
     retention: Option<Duration>,
+    evicts_idle: bool,
     huge_pages: bool,
     small: bool,
     measured: bool,
@@ -148,7 +149,8 @@ impl Settings {
         let (longest, max_term) = self.checked_max_term(rate)?;
         let retention = self.checked_retention(rate)?;
         let reach = retention.next_multiple_of(4);
-        Ok((longest, Limits { shard_bits: shards.ilog2(), max_term, retention, reach }))
+        let (shard_bits, evicts_idle) = (shards.ilog2(), self.evicts_idle);
+        Ok((longest, Limits { shard_bits, max_term, retention, evicts_idle, reach }))
     }
 
     fn checked_max_term(&self, rate: TickRate) -> Result<(Duration, u64), BuildError> {
@@ -197,6 +199,7 @@ impl<K: Key> Builder<K> {
                 shards: None,
                 max_term: None,
                 retention: None,
+                evicts_idle: false,
                 huge_pages: true,
                 small: false,
                 measured: false,
@@ -363,6 +366,12 @@ impl<K: Key, S: BuildHasher, C: Clock> Builder<K, S, C> {
     /// ```
     pub fn retention(mut self, retention: Duration) -> Self {
         self.settings.retention = Some(retention);
+        self
+    }
+
+    /// Makes a full page evict all its idle keys. On a clock that stands still, even a retention of zero never ends.
+    pub(crate) fn evict_idle_keys(mut self) -> Self {
+        self.settings.evicts_idle = true;
         self
     }
 

@@ -4,7 +4,7 @@ use std::thread;
 
 use leasehold::claims::{Claims, PushOptions};
 use leasehold::pool::{Pool, PoolError};
-use leasehold::{AcquireError, Cause, Flights, Lease, LeasedMap, Leases};
+use leasehold::{AcquireError, Cause, Flights, KeyedLock, Lease, LeasedMap, Leases};
 use tokio::runtime::Handle;
 use tokio::time::{Duration, Instant, advance, sleep, timeout};
 
@@ -146,4 +146,15 @@ async fn a_pool_holds_the_clock_while_a_closure_works() {
     advance(TERM * 2).await;
     assert_eq!((hung.await, next.await), (Err(PoolError::Hung), Ok(7)));
     pool.shutdown(HOUR).await;
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_keyed_lock_times_out_and_reports_but_does_not_expire() {
+    let (sender, mut reports) = tokio::sync::mpsc::unbounded_channel();
+    let lock = KeyedLock::<u64>::new().warn_after(TERM).clock_of(&Leases::<u64>::on_tokio());
+    let lock = lock.on_report_with(move |report| _ = sender.send(report.key));
+    let (_guard, start) = (lock.lock(1).await, Instant::now());
+    assert_eq!(reports.recv().await, Some(1));
+    assert!((TERM..TERM * 4 / 3).contains(&start.elapsed()));
+    assert!(takes(HOUR, lock.lock(1).timeout(HOUR)).await.is_err());
 }

@@ -4,10 +4,10 @@ use std::fmt::{Debug, Write};
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
-use leasehold::Leases;
 use leasehold::claims::Claims;
 use leasehold::clock::ManualClock;
 use leasehold::table::LeaseTable;
+use leasehold::{KeyedLock, Leases};
 use tracing::field::{Field, Visit};
 use tracing::span::{Attributes, Id, Record};
 use tracing::{Event, Metadata, Subscriber};
@@ -263,4 +263,26 @@ fn without_a_subscriber_every_event_reaches_the_log_crate() {
     {
         assert!(lines.iter().any(|line| line.contains(event)), "no {event:?} in {lines:?}");
     }
+}
+
+#[test]
+fn a_guard_that_is_held_too_long_is_named_and_again_when_it_is_dropped() {
+    let mut site = String::new();
+    let events = events(|world| {
+        let lock = KeyedLock::<u64>::new().warn_after(TERM).clock_of(&world.leases);
+        let (guard, line) = (lock.lock(1).wait(), line!());
+        site = format!("{}:{line}:35", file!());
+        let _waiter = Task::waiting(lock.lock(1));
+        world.pass(TERM * 2);
+        drop(guard);
+    });
+    let expected = [
+        format!(
+            r#"WARN a key has been locked for too long: key="1" site={site} held_for=24s waiters=1"#
+        ),
+        format!(
+            r#"WARN a key was unlocked after a long time: key="1" site={site} held_for=42s waiters=1"#
+        ),
+    ];
+    assert_eq!(events, expected);
 }

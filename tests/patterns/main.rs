@@ -1,4 +1,4 @@
-//! Leader election, read leases, the registry, shards, leased maps and single flight.
+//! Keyed locks, leader election, read leases, the registry, shards, leased maps and single flight.
 #![cfg(not(any(leasehold_loom, leasehold_shuttle)))]
 
 extern crate support;
@@ -6,6 +6,8 @@ extern crate support;
 mod closing;
 mod guarantees;
 mod leadership;
+#[cfg(not(leasehold_tiny))]
+mod lock;
 mod permits;
 mod reads;
 mod registry;

@@ -5,6 +5,7 @@ extern crate support;
 
 mod fork;
 mod huge_pages;
+mod lock;
 mod lock_free;
 mod memory;
 mod page_lives;

@@ -6,10 +6,14 @@ use std::thread;
 
 use crate::support::{World, own_process};
 
-fn resident_mib() -> u64 {
+pub(super) fn resident_kib() -> u64 {
     let status = std::fs::read_to_string("/proc/self/status").unwrap();
     let line = status.lines().find(|line| line.starts_with("RssAnon")).unwrap();
-    line.split_whitespace().nth(1).unwrap().parse::<u64>().unwrap() >> 10
+    line.split_whitespace().nth(1).unwrap().parse().unwrap()
+}
+
+fn resident_mib() -> u64 {
+    resident_kib() >> 10
 }
 
 #[test]

@@ -12,14 +12,11 @@
 //! holders: if tasks share a holder, the one that has a lease need not be the one that waits. There is no event for a
 //! grant, a renewal or a release in time.
 
-use core::any::Any;
-use core::fmt::Display;
 use core::iter;
 use core::pin::Pin;
 use core::task::{Context, Poll, Waker};
 use core::time::Duration;
 use std::collections::HashSet;
-use std::path::PathBuf;
 use std::task::Wake;
 
 use futures_core::Stream;
@@ -34,6 +31,7 @@ use crate::holder::role::Role;
 use crate::holder::short::lease::{Ending, Whereabouts};
 use crate::id::{HolderId, Token};
 use crate::store::key::Key;
+use crate::store::key_text::text_of;
 use crate::sync::Lock;
 use crate::sync::std_arc::{Arc, Weak};
 
@@ -259,16 +257,4 @@ impl<K: Key> Tenure<K> {
         }
         None
     }
-}
-
-/// Returns a key as text, if its type is one that many programs use. Others need not have a text.
-fn text_of(key: &dyn Any) -> Option<String> {
-    fn text<T: Display + 'static>(key: &dyn Any) -> Option<String> {
-        key.downcast_ref::<T>().map(T::to_string)
-    }
-    let texts = [text::<String>, text::<Arc<str>>, text::<Box<str>>, text::<&'static str>];
-    let small = [text::<u8>, text::<u16>, text::<u32>, text::<i32>];
-    let large = [text::<u64>, text::<i64>, text::<usize>, text::<u128>];
-    let known = texts.into_iter().chain(small).chain(large).find_map(|text| text(key));
-    known.or_else(|| key.downcast_ref::<PathBuf>().map(|path| path.display().to_string()))
 }

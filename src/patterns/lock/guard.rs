@@ -1,0 +1,102 @@
+//! The guards. Each wraps one kind of lease.
+
+use core::fmt;
+use core::future::Future;
+use core::pin::Pin;
+use core::task::{Context, Poll};
+
+use super::request::{Limits, Locked};
+use super::sited::Sited;
+use crate::holder::permits::{AcquireExclusive, AcquireShared, SharedLease, SharedToken};
+use crate::holder::{Acquire, AcquireError, Holder, Lease};
+use crate::id::Token;
+use crate::store::key::Key;
+
+/// The guard of one key. Other crates can neither name nor implement this.
+pub trait Single: Locked {
+    /// The user's key.
+    type Key: Key;
+
+    /// Returns the request for its lease.
+    fn request(holder: &Holder<Sited<Self::Key>>, key: Sited<Self::Key>) -> Self::Pending;
+}
+
+macro_rules! guard {
+    ($(#[$doc:meta])* $name:ident($lease:ident), $token:ident, $method:ident -> $pending:ident) => {
+        $(#[$doc])*
+        ///
+        /// Dropping it unlocks the key, also during a panic: there is no poisoning. It does not borrow the lock, and can
+        /// move to another thread or be held across `.await`. If it is leaked, the key stays locked.
+        #[must_use = "the key is unlocked as soon as the guard is dropped"]
+        pub struct $name<K: Key = String>($lease<Sited<K>>);
+
+        impl<K: Key> $name<K> {
+            /// Returns the key.
+            #[must_use]
+            pub fn key(&self) -> &K {
+                &self.0.key().key
+            }
+
+            /// Returns the [fencing token](crate::docs::guide#fencing), which is larger than that of every guard that was
+            /// dropped before this one got the key.
+            #[must_use]
+            pub fn token(&self) -> $token {
+                self.0.token()
+            }
+        }
+
+        impl<K: Key + fmt::Debug> fmt::Debug for $name<K> {
+            fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+                let mut fields = f.debug_struct(stringify!($name));
+                fields.field("key", self.key()).field("token", &self.token()).finish()
+            }
+        }
+
+        impl<K: Key> Single for $name<K> {
+            type Key = K;
+
+            #[inline(always)]
+            fn request(holder: &Holder<Sited<K>>, key: Sited<K>) -> Self::Pending {
+                holder.$method(key)
+            }
+        }
+
+        impl<K: Key> Locked for $name<K> {
+            type Pending = $pending<Sited<K>>;
+
+            #[inline(always)]
+            fn limit(pending: Self::Pending, limits: Limits) -> Self::Pending {
+                let pending = limits.timeout.into_iter().fold(pending, $pending::timeout);
+                limits.max_waiters.into_iter().fold(pending, $pending::max_waiters)
+            }
+
+            #[inline(always)]
+            fn wait(pending: Self::Pending) -> Result<Self, AcquireError> {
+                pending.wait().map(Self)
+            }
+
+            #[inline(always)]
+            fn poll(
+                pending: &mut Self::Pending,
+                cx: &mut Context<'_>,
+            ) -> Poll<Result<Self, AcquireError>> {
+                Pin::new(pending).poll(cx).map_ok(Self)
+            }
+        }
+    };
+}
+
+guard! {
+    /// Exclusive access to a key of a [`KeyedLock`](super::KeyedLock).
+    Guard(Lease), Token, acquire -> Acquire
+}
+
+guard! {
+    /// Shared access to a key of a [`KeyedRwLock`](super::KeyedRwLock).
+    ReadGuard(SharedLease), SharedToken, shared -> AcquireShared
+}
+
+guard! {
+    /// Exclusive access to a key of a [`KeyedRwLock`](super::KeyedRwLock).
+    WriteGuard(Lease), Token, exclusive -> AcquireExclusive
+}

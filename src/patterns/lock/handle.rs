@@ -1,0 +1,281 @@
+//! The two locks.
+
+use core::fmt;
+use core::time::Duration;
+
+use super::guard::{Guard, ReadGuard, Single, WriteGuard};
+use super::inner::Inner;
+use super::report::Report;
+use super::request::Request;
+use super::several::Several;
+use super::sited::Sited;
+use super::time::Time;
+use crate::holder::Leases;
+use crate::store::into_key::IntoKey;
+use crate::store::key::Key;
+use crate::sync::std_arc::Arc;
+
+/// A mutex for each key, for threads and tasks. It never expires, and keys need no cleanup.
+///
+/// Share it in a `static` or an `Arc`. It is not reentrant: a caller that locks a key twice waits for itself. To let a
+/// waiter take over from a holder that hangs, use [`Leases`] instead. See the [manual](crate::docs::lock).
+///
+/// # Example
+///
+/// ```
+/// use leasehold::KeyedLock;
+/// use std::time::Duration;
+///
+/// static INVOICES: KeyedLock<u64> = KeyedLock::new().warn_after(Duration::from_secs(10));
+///
+/// async fn pay(invoice: u64) {
+///     let _guard = INVOICES.lock(invoice).await; // In a thread: `.wait()`
+///     // No other caller pays this invoice now.
+/// }
+/// # pollster::block_on(pay(42));
+/// ```
+#[doc(alias("keyed mutex", "lock map", "named lock"))]
+pub struct KeyedLock<K: Key = String>(Inner<K>);
+
+/// A read-write lock for each key, for threads and tasks. Otherwise it is like [`KeyedLock`].
+///
+/// Readers and writers share one FIFO queue, so a waiting writer holds back later readers. A caller that reads a key
+/// twice can therefore deadlock, and a reader cannot upgrade.
+///
+/// # Example
+///
+/// ```
+/// use leasehold::KeyedRwLock;
+///
+/// static TABLES: KeyedRwLock = KeyedRwLock::new();
+///
+/// let readers = [TABLES.read("users").wait(), TABLES.read("users").wait()]; // In a task: `.await`
+/// assert!(TABLES.try_write("users").is_none());
+/// drop(readers);
+/// let _writer = TABLES.write("users").wait();
+/// assert!(TABLES.try_read("users").is_none());
+/// ```
+pub struct KeyedRwLock<K: Key = String>(Inner<K>);
+
+#[inline(always)]
+#[track_caller]
+fn one<G: Single>(lock: &Inner<G::Key>, key: impl IntoKey<G::Key>) -> Request<'_, G> {
+    Request::new(G::request(lock.holder(), Sited::here(key.into_key())), &lock.time)
+}
+
+#[track_caller]
+fn several<G: Single<Key: Ord>>(
+    lock: &Inner<G::Key>,
+    keys: impl IntoIterator<Item: IntoKey<G::Key>>,
+) -> Request<'_, Vec<G>> {
+    let keys = keys.into_iter().map(IntoKey::into_key).collect();
+    Request::new(Several::new(lock.holder(), keys), &lock.time)
+}
+
+macro_rules! settings {
+    () => {
+        /// Returns a lock with no key locked. It allocates on first use, so apply all settings before that.
+        #[must_use]
+        pub const fn new() -> Self {
+            Self(Inner::new())
+        }
+
+        /// Makes the lock [report](crate::docs::lock#reports) each guard that is held for longer than `limit`, and again
+        /// when that is dropped (default: no reports). The guard keeps its key.
+        ///
+        /// The crate's timer thread scans the guards four times per `limit`, and at most every millisecond. So a guard
+        /// is reported after 1 to 1.25 times the limit, and locking reads no clock. The first use of the lock starts
+        /// that thread, and panics if the system cannot.
+        ///
+        /// Reports go to the [callback](Self::on_report), and with the feature `tracing` to a warning. If there is
+        /// neither, they go to standard error.
+        #[must_use]
+        pub const fn warn_after(mut self, limit: Duration) -> Self {
+            self.0.warn_after(limit);
+            self
+        }
+
+        /// Sets a function that receives the reports of [`warn_after`](Self::warn_after).
+        ///
+        /// It must not block. A guard's first report runs on the timer thread, which all locks and leases share. The
+        /// second normally runs in the guard's drop, before the key is unlocked. A panic in it is caught.
+        #[must_use]
+        pub const fn on_report(mut self, callback: fn(&Report<K>)) -> Self {
+            self.0.callbacks.function = Some(callback);
+            self
+        }
+
+        /// Like [`on_report`](Self::on_report), for a closure that captures. This is not `const`. If both are set, both
+        /// are called.
+        #[must_use]
+        pub fn on_report_with(
+            mut self,
+            callback: impl Fn(&Report<K>) + Send + Sync + 'static,
+        ) -> Self {
+            self.0.callbacks.closure = Some(Arc::new(callback));
+            self
+        }
+
+        /// Makes reports and awaited timeouts use the clock and the sweeps of `leases`, for
+        /// [tests](crate::docs::lock#testing). The lock shares no keys with them.
+        #[must_use]
+        pub fn clock_of<Q: Key>(mut self, leases: &Leases<Q>) -> Self {
+            self.0.time = Time::of(leases.timebase().clone());
+            self
+        }
+    };
+}
+
+macro_rules! size {
+    () => {
+        /// Returns the number of keys that are locked. This visits every guard and waiter, and is approximate while
+        /// other threads use the lock.
+        #[must_use]
+        pub fn len(&self) -> usize {
+            self.0.len()
+        }
+
+        /// Returns whether [`len`](Self::len) is zero.
+        #[must_use]
+        pub fn is_empty(&self) -> bool {
+            self.len() == 0
+        }
+    };
+}
+
+impl<K: Key> KeyedLock<K> {
+    settings!();
+
+    /// Returns a request for a key. Await it or [wait](Request::wait) for it to get the guard.
+    ///
+    /// Waiters are served in FIFO order. A thread spins for up to 200 µs before it queues, and can be overtaken meanwhile.
+    #[inline(always)]
+    #[track_caller]
+    pub fn lock(&self, key: impl IntoKey<K>) -> Request<'_, Guard<K>> {
+        one(&self.0, key)
+    }
+
+    /// Locks a key if it is free. This never waits, so a task may call it.
+    #[inline]
+    #[must_use]
+    #[track_caller]
+    pub fn try_lock(&self, key: impl IntoKey<K>) -> Option<Guard<K>> {
+        self.lock(key).now_or_never()
+    }
+
+    /// Returns a request for several keys. It yields one guard for each distinct key, in ascending order.
+    ///
+    /// It locks them in that order, and keeps those that it has while it waits. So such requests cannot deadlock with
+    /// each other. If it fails or is dropped, it unlocks them all.
+    ///
+    /// # Example
+    ///
+    /// ```
+    /// let accounts = leasehold::KeyedLock::<u32>::new();
+    /// let guards = accounts.lock_all([7, 3, 7]).wait();
+    /// assert!(guards.iter().map(|guard| *guard.key()).eq([3, 7]));
+    /// ```
+    #[track_caller]
+    pub fn lock_all<Q: IntoKey<K>>(
+        &self,
+        keys: impl IntoIterator<Item = Q>,
+    ) -> Request<'_, Vec<Guard<K>>>
+    where
+        K: Ord,
+    {
+        several(&self.0, keys)
+    }
+
+    /// Returns whether a key is locked. That may have changed by the time this returns.
+    #[must_use]
+    pub fn is_locked(&self, key: impl IntoKey<K>) -> bool {
+        let owner = |leases: Leases<Sited<K>>| leases.owner(Sited::here(key.into_key())).wait();
+        matches!(self.0.leases().map(owner), Some(Ok(Some(_))))
+    }
+
+    size!();
+}
+
+impl<K: Key> KeyedRwLock<K> {
+    settings!();
+
+    /// Returns a request for shared access to a key. It waits while a writer has the key or is queued for it.
+    #[inline]
+    #[track_caller]
+    pub fn read(&self, key: impl IntoKey<K>) -> Request<'_, ReadGuard<K>> {
+        one(&self.0, key)
+    }
+
+    /// Returns a request for exclusive access to a key. It waits for all earlier readers and writers.
+    #[inline]
+    #[track_caller]
+    pub fn write(&self, key: impl IntoKey<K>) -> Request<'_, WriteGuard<K>> {
+        one(&self.0, key)
+    }
+
+    /// Locks a key for reading if no writer has it or is queued for it. This never waits.
+    #[must_use]
+    #[track_caller]
+    pub fn try_read(&self, key: impl IntoKey<K>) -> Option<ReadGuard<K>> {
+        self.read(key).now_or_never()
+    }
+
+    /// Locks a key for writing if it is free. This never waits.
+    #[must_use]
+    #[track_caller]
+    pub fn try_write(&self, key: impl IntoKey<K>) -> Option<WriteGuard<K>> {
+        self.write(key).now_or_never()
+    }
+
+    /// Returns a request to read several keys, like [`KeyedLock::lock_all`]. To mix reads and writes without deadlock,
+    /// lock the keys one by one in ascending order.
+    #[track_caller]
+    pub fn read_all<Q: IntoKey<K>>(
+        &self,
+        keys: impl IntoIterator<Item = Q>,
+    ) -> Request<'_, Vec<ReadGuard<K>>>
+    where
+        K: Ord,
+    {
+        several(&self.0, keys)
+    }
+
+    /// Returns a request to write several keys, like [`KeyedLock::lock_all`].
+    #[track_caller]
+    pub fn write_all<Q: IntoKey<K>>(
+        &self,
+        keys: impl IntoIterator<Item = Q>,
+    ) -> Request<'_, Vec<WriteGuard<K>>>
+    where
+        K: Ord,
+    {
+        several(&self.0, keys)
+    }
+
+    /// Returns whether a key has a reader or a writer. That may have changed by the time this returns.
+    #[must_use]
+    pub fn is_locked(&self, key: impl IntoKey<K>) -> bool {
+        let owners = |leases: Leases<Sited<K>>| leases.owners(Sited::here(key.into_key())).wait();
+        matches!(self.0.leases().map(owners), Some(Ok(owners)) if !owners.is_empty())
+    }
+
+    size!();
+}
+
+macro_rules! traits {
+    ($($name:ident),*) => {$(
+        impl<K: Key> Default for $name<K> {
+            fn default() -> Self {
+                Self::new()
+            }
+        }
+
+        impl<K: Key> fmt::Debug for $name<K> {
+            fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+                f.debug_struct(stringify!($name)).field("len", &self.len()).finish_non_exhaustive()
+            }
+        }
+    )*};
+}
+
+traits!(KeyedLock, KeyedRwLock);

@@ -1,0 +1,36 @@
+//! Keyed locks that never expire, and can report a guard that is held too long.
+//!
+//! [`KeyedLock`] replaces a map of mutexes, and [`KeyedRwLock`] a map of read-write locks. Both serve threads and tasks.
+//!
+//! ```
+//! use leasehold::KeyedLock;
+//!
+//! static INVOICES: KeyedLock<u64> = KeyedLock::new();
+//!
+//! let guard = INVOICES.lock(42).wait(); // In a task: `.await`
+//! assert!(INVOICES.try_lock(42).is_none());
+//! drop(guard);
+//! assert!(INVOICES.is_empty());
+//! ```
+//!
+//! [The manual](crate::docs::lock) covers reports, fairness, limits and testing.
+
+// A lock is one holder of private `Leases` whose clock stands still, so a guard is a lease that never expires. Timeouts
+// and reports use a second clock, which runs.
+
+mod error;
+mod guard;
+mod handle;
+mod inner;
+mod monitor;
+mod report;
+mod request;
+mod several;
+mod sited;
+mod time;
+
+pub use error::LockError;
+pub use guard::{Guard, ReadGuard, WriteGuard};
+pub use handle::{KeyedLock, KeyedRwLock};
+pub use report::Report;
+pub use request::{LimitedRequest, Request};

@@ -1,0 +1,83 @@
+//! The report of a guard that is held too long, and where it goes.
+
+use core::fmt;
+use core::panic::Location;
+use core::time::Duration;
+
+use crate::id::Token;
+use crate::store::key::Key;
+use crate::store::key_text::text_of;
+use crate::sync::panics;
+use crate::sync::std_arc::Arc;
+
+/// A guard that has been held for longer than [`warn_after`](super::KeyedLock::warn_after) allows.
+///
+/// It displays as `key 42 has been locked for 10.0s at pay.rs:17:27, with 3 waiting`.
+#[derive(Clone, Debug, PartialEq, Eq)]
+#[non_exhaustive]
+pub struct Report<K = String> {
+    /// The key that is locked.
+    pub key: K,
+    /// The call that locked it. Mark your own wrappers `#[track_caller]` to get their callers.
+    pub site: &'static Location<'static>,
+    /// The guard's token. With the key, it matches the two reports of one guard.
+    pub token: Token,
+    /// The time since a scan first saw the guard. It was locked up to a quarter of `warn_after` earlier.
+    pub held_for: Duration,
+    /// The number of requests that waited for the key at the latest scan.
+    pub waiters: usize,
+    /// Whether this is the guard's second report, which its drop makes.
+    pub is_released: bool,
+}
+
+impl<K> Report<K> {
+    /// Returns the message without the key.
+    fn predicate(&self) -> String {
+        let Self { site, held_for, waiters, .. } = self;
+        let verb = if self.is_released { "was" } else { "has been" };
+        format!("{verb} locked for {held_for:.1?} at {site}, with {waiters} waiting")
+    }
+}
+
+impl<K: fmt::Debug> fmt::Display for Report<K> {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        write!(f, "key {:?} {}", self.key, self.predicate())
+    }
+}
+
+type Closure<K> = Arc<dyn Fn(&Report<K>) + Send + Sync>;
+
+/// The callbacks of a lock. There are two, because a `const fn` can neither allocate a closure nor drop one.
+#[derive(Clone)]
+pub(super) struct Callbacks<K> {
+    pub(super) function: Option<fn(&Report<K>)>,
+    pub(super) closure: Option<Closure<K>>,
+}
+
+impl<K: Key> Callbacks<K> {
+    /// Delivers a report to each recipient, even if another one panics.
+    pub(super) fn send(&self, report: &Report<K>) {
+        if cfg!(feature = "tracing") || self.function.is_none() && self.closure.is_none() {
+            panics::catch(|| log(report));
+        }
+        panics::catch(|| self.function.map(|function| function(report)));
+        panics::catch(|| self.closure.as_ref().map(|closure| closure(report)));
+    }
+}
+
+#[cfg(feature = "tracing")]
+fn log<K: Key>(report: &Report<K>) {
+    let Report { site, held_for, waiters, .. } = report;
+    let (key, token) = (text_of(&report.key), report.token.get());
+    if report.is_released {
+        tracing::warn!(key, token, %site, ?held_for, waiters, "a key was unlocked after a long time");
+    } else {
+        tracing::warn!(key, token, %site, ?held_for, waiters, "a key has been locked for too long");
+    }
+}
+
+#[cfg(not(feature = "tracing"))]
+fn log<K: Key>(report: &Report<K>) {
+    let key = text_of(&report.key).map_or("a key".to_owned(), |key| format!("key {key}"));
+    eprintln!("leasehold: {key} {}", report.predicate());
+}

@@ -1,0 +1,45 @@
+//! The two clocks of a lock: that of its leases, which stands still, and that of timeouts and reports.
+
+use crate::clock::{Clock, StdClock, TickRate};
+use crate::holder::Timebase;
+use crate::sync::std_arc::Arc;
+use crate::sync::std_once::OnceLock;
+use crate::table::lease_table::LeaseTable;
+
+/// A clock on which no lease expires.
+pub(super) struct StoppedClock;
+
+impl Clock for StoppedClock {
+    #[inline(always)]
+    fn now(&self) -> u64 {
+        1
+    }
+
+    fn rate(&self) -> TickRate {
+        TickRate::from_nanos(1_000).expect("a microsecond is a valid tick")
+    }
+}
+
+/// The clock that runs, with its timers. It is created when a report or the timeout of a task first needs it.
+pub(super) struct Time(OnceLock<Arc<dyn Timebase>>);
+
+impl Time {
+    pub(super) const fn new() -> Self {
+        Self(OnceLock::new())
+    }
+
+    pub(super) fn of(time: Arc<dyn Timebase>) -> Self {
+        Self(time.into())
+    }
+
+    // Inline, so that only programs which need this table compile it.
+    #[inline]
+    pub(super) fn get(&self) -> &Arc<dyn Timebase> {
+        self.0.get_or_init(|| {
+            let table = LeaseTable::<()>::builder().small().clock(StdClock::new()).build();
+            let engine = table.expect("the settings are valid").engine().clone();
+            engine.ensure_sweeper().expect("failed to start the timer thread of a keyed lock");
+            engine
+        })
+    }
+}

@@ -1,0 +1,138 @@
+//! The guarantees of `docs/guide.md` that apply without expiry, for both forms of the lock.
+
+use std::panic::{AssertUnwindSafe, catch_unwind};
+use std::sync::atomic::{AtomicU64, AtomicUsize, Ordering::Relaxed};
+use std::thread;
+
+use leasehold::lock::{Guard, LimitedRequest, ReadGuard, Request, WriteGuard};
+use leasehold::{KeyedLock, KeyedRwLock};
+
+use super::{SECOND, Time};
+use crate::support::Task;
+use crate::support::keys::{Census, Odd, Op, planned_panic};
+use crate::support::panics::for_each_panic;
+
+macro_rules! guarantees {
+    ($module:ident, $lock:ident, $method:ident, $try:ident) => {
+        mod $module {
+            use super::*;
+
+            #[test]
+            fn waiters_are_served_in_order_and_a_cancelled_one_passes_its_turn_on() {
+                let lock = $lock::<u64>::new();
+                let first = lock.$method(1).wait();
+                let [mut bob, cy, mut di] = [1; 3].map(|key| Task::waiting(lock.$method(key)));
+                let token = first.token();
+                drop(first);
+                assert!(di.run().is_none() && lock.$try(1).is_none());
+                let second = bob.run().unwrap();
+                assert!(second.token() > token);
+                drop(second);
+                assert_eq!(cy.cancel(), 0);
+                assert_eq!(*di.run().unwrap().key(), 1);
+                assert!(lock.is_empty());
+            }
+
+            #[test]
+            fn nothing_expires_whatever_the_clock_does() {
+                let time = Time::new();
+                let lock = $lock::<u64>::new().clock_of(&time.leases);
+                let (held, _) = (lock.$method(1).wait(), std::mem::forget(lock.$method(2).wait()));
+                let mut waiters = [1, 2].map(|key| Task::waiting(lock.$method(key)));
+                time.jump(SECOND * 3600 * 24 * 365 * 100);
+                assert!(waiters.iter_mut().all(|waiter| waiter.poll().is_none()));
+                drop(held);
+                time.jump(SECOND * 3600 * 24 * 365);
+                assert!(lock.$try(1).is_none(), "a waiter keeps its turn");
+                assert!(waiters[0].run().is_some() && lock.is_locked(2));
+            }
+
+            #[test]
+            fn a_panic_unlocks() {
+                let lock = $lock::<u64>::new();
+                let mut waiter = None;
+                let work = AssertUnwindSafe(|| {
+                    let _guard = lock.$method(1).wait();
+                    waiter = Some(Task::waiting(lock.$method(1)));
+                    planned_panic()
+                });
+                assert!(catch_unwind(work).is_err());
+                assert!(waiter.unwrap().run().is_some());
+            }
+
+            #[test]
+            fn a_guard_outlives_its_lock() {
+                let guard = $lock::<u64>::new().$method(7).wait();
+                assert_eq!(thread::spawn(move || *guard.key()).join().unwrap(), 7);
+            }
+
+            #[test]
+            fn a_key_that_panics_stays_usable() {
+                for_each_panic(|trial| {
+                    let (lock, key) = ($lock::<Odd>::new(), || trial.key(1));
+                    let first = trial.run(|| lock.$method(key()).wait());
+                    let mut second = Task::new(async { lock.$method(key()).await });
+                    let early = trial.run(|| second.poll());
+                    trial.run(|| drop(first));
+                    if matches!(early, Some(None)) {
+                        trial.run(|| drop(second.run().expect("it is its turn")));
+                    }
+                    trial.run(|| drop((early, second)));
+                    assert!(lock.$try(key()).is_some() && lock.is_empty());
+                });
+            }
+
+            #[test]
+            fn threads_and_tasks_exclude_each_other() {
+                let (lock, counts) = ($lock::<u64>::new(), [0, 0].map(AtomicU64::new));
+                let work = |is_task: bool| {
+                    for key in (0..2).cycle().take(1_000) {
+                        let request = lock.$method(key);
+                        let _guard =
+                            if is_task { pollster::block_on(request) } else { request.wait() };
+                        let count = &counts[key as usize];
+                        let seen = count.load(Relaxed);
+                        if seen % 64 == 0 {
+                            thread::yield_now();
+                        }
+                        count.store(seen + 1, Relaxed);
+                    }
+                };
+                thread::scope(|scope| {
+                    for is_task in [false, false, true, true] {
+                        scope.spawn(move || work(is_task));
+                    }
+                });
+                assert_eq!(counts.map(AtomicU64::into_inner), [2_000; 2]);
+            }
+        }
+    };
+}
+
+guarantees!(mutex, KeyedLock, lock, try_lock);
+guarantees!(writer, KeyedRwLock, write, try_write);
+
+/// The table would clone and compare the key.
+#[test]
+fn an_uncontended_lock_takes_the_fast_path() {
+    static OTHER_CALLS: AtomicUsize = AtomicUsize::new(0);
+    let (census, time) = (Census::new(), Time::new());
+    census
+        .plan(|op, _| _ = OTHER_CALLS.fetch_add(matches!(op, Op::Clone | Op::Eq).into(), Relaxed));
+    for lock in
+        [KeyedLock::<Odd>::new(), KeyedLock::new().warn_after(SECOND).clock_of(&time.leases)]
+    {
+        (0..100).for_each(|id| drop(lock.lock(Odd::new(id % 10, &census)).wait()));
+        census.assert_all_gone();
+    }
+    assert_eq!(OTHER_CALLS.load(Relaxed), 0);
+}
+
+#[test]
+fn the_types_cross_threads() {
+    fn shared<T: Send + Sync + Unpin + 'static>() {}
+    shared::<(KeyedLock, KeyedRwLock, Guard, ReadGuard, WriteGuard)>();
+    shared::<(Request<'static, Guard>, LimitedRequest<'static, Vec<Guard>>)>();
+    fn sent<T: Send + Unpin + 'static>() {}
+    sent::<(Request<'static, ReadGuard>, LimitedRequest<'static, Vec<WriteGuard>>)>();
+}

@@ -1,0 +1,162 @@
+//! Reports of guards that are held too long.
+
+use std::sync::mpsc::{self, Receiver};
+use std::sync::{Arc, Mutex};
+use std::time::Duration;
+
+use leasehold::lock::Report;
+use leasehold::{KeyedLock, KeyedRwLock};
+
+use super::{SECOND, Time};
+use crate::support::Task;
+use crate::support::keys::planned_panic;
+
+/// A scan every two seconds.
+const LIMIT: Duration = Duration::from_secs(8);
+
+fn channel() -> (impl Fn(&Report<u64>) + Send + Sync, Receiver<Report<u64>>) {
+    let (sender, reports) = mpsc::channel();
+    (move |report: &Report<u64>| sender.send(report.clone()).unwrap(), reports)
+}
+
+fn watched(time: &Time) -> (KeyedLock<u64>, Receiver<Report<u64>>) {
+    let (send, reports) = channel();
+    (KeyedLock::new().warn_after(LIMIT).on_report_with(send).clock_of(&time.leases), reports)
+}
+
+#[test]
+fn a_guard_is_reported_once_and_again_on_release() {
+    let time = Time::new();
+    let (lock, reports) = watched(&time);
+    let (guard, line) = (lock.lock(42).wait(), line!());
+    let mut waiters = Vec::from([42; 3].map(|key| Task::waiting(lock.lock(key))));
+    time.pass(9);
+    assert!(reports.try_recv().is_err());
+    time.pass(1);
+    let first = reports.try_recv().unwrap();
+    assert_eq!((first.site.file(), first.site.line(), first.token), (file!(), line, guard.token()));
+    let site = first.site;
+    assert_eq!(
+        first.to_string(),
+        format!("key 42 has been locked for 8.0s at {site}, with 3 waiting")
+    );
+
+    waiters.pop();
+    time.pass(51);
+    assert!(reports.try_recv().is_err() && waiters[0].poll().is_none());
+    drop(guard);
+    let second = reports.try_recv().unwrap();
+    assert_eq!(
+        second.to_string(),
+        format!("key 42 was locked for 59.0s at {site}, with 2 waiting")
+    );
+    drop(waiters[0].run().unwrap());
+    time.pass(20);
+    assert!(reports.try_recv().is_err());
+}
+
+#[test]
+fn a_key_that_is_always_locked_by_short_guards_is_not_reported() {
+    let time = Time::new();
+    let (lock, reports) = watched(&time);
+    // Fresh keys have equal tokens, and follow each other in one slot.
+    for key in [1; 10].into_iter().chain(2..12) {
+        let _guard = lock.lock(key).wait();
+        time.pass(7);
+    }
+    assert!(reports.try_recv().is_err());
+}
+
+#[test]
+fn a_report_names_the_site_of_the_guard_and_not_of_its_predecessor() {
+    let time = Time::new();
+    let (lock, reports) = watched(&time);
+    let first = lock.lock(1).wait();
+    let (mut waiter, all) = (Task::waiting(lock.lock_all([1])), line!());
+    drop(first);
+    let _second = waiter.run().unwrap();
+    let (_third, tried) = (lock.try_lock(2), line!());
+    time.pass(10);
+    let mut lines = Vec::from_iter(reports.try_iter().map(|it| (it.key, it.site.line())));
+    lines.sort_unstable();
+    assert_eq!(lines, [(1, all), (2, tried)]);
+    drop((_second, _third));
+}
+
+#[test]
+fn each_reader_is_reported_with_the_waiting_writer() {
+    let (time, (send, reports)) = (Time::new(), channel());
+    let tables = KeyedRwLock::new().warn_after(LIMIT).on_report_with(send).clock_of(&time.leases);
+    let readers = [1, 1].map(|key| tables.read(key).wait());
+    let mut writer = Task::waiting(tables.write(1));
+    let next = || Vec::from_iter(reports.try_iter().map(|it| (it.waiters, it.is_released)));
+    time.pass(10);
+    assert_eq!(next(), [(1, false); 2]);
+    drop(readers);
+    assert_eq!(next(), [(1, true); 2]);
+    let writer = writer.run().unwrap();
+    time.pass(10);
+    drop(writer);
+    assert_eq!(next(), [(0, false), (0, true)]);
+}
+
+#[test]
+fn guards_in_the_table_are_reported_too() {
+    let time = Time::new();
+    let (lock, reports) = watched(&time);
+    let guards = lock.lock_all(0..5_000).wait();
+    time.pass(10);
+    assert_eq!(reports.try_iter().count(), 5_000);
+    drop(guards);
+    assert_eq!(reports.try_iter().filter(|it| it.is_released).count(), 5_000);
+}
+
+#[test]
+fn a_callback_that_panics_harms_nothing() {
+    let time = Time::new();
+    let (lock, reports) = watched(&time);
+    let lock = lock.on_report(|_| planned_panic());
+    for _ in 0..2 {
+        let guard = lock.lock(1).wait();
+        time.pass(20);
+        drop(guard);
+        assert!(reports.try_iter().map(|it| it.is_released).eq([false, true]) && lock.is_empty());
+    }
+}
+
+#[test]
+fn a_release_during_the_first_report_is_reported() {
+    let (time, (send, reports)) = (Time::new(), channel());
+    let held = Arc::new(Mutex::new(None));
+    let to_drop = held.clone();
+    let lock =
+        KeyedLock::new().warn_after(LIMIT).clock_of(&time.leases).on_report_with(move |it| {
+            send(it);
+            drop(to_drop.lock().unwrap().take());
+        });
+    *held.lock().unwrap() = Some(lock.lock(1).wait());
+    time.pass(20);
+    assert!(reports.try_iter().map(|it| it.is_released).eq([false, true]));
+}
+
+#[test]
+fn dropping_the_lock_stops_its_scans() {
+    let time = Time::new();
+    let (lock, _reports) = watched(&time);
+    drop(lock.lock(1).wait());
+    assert_eq!(time.leases.sweep(), Some(LIMIT / 4));
+    drop(lock);
+    assert_eq!(time.leases.sweep(), None);
+}
+
+#[test]
+fn extreme_limits_are_accepted() {
+    for (limit, expected) in [(Duration::ZERO, 1), (Duration::MAX, 0)] {
+        let time = Time::new();
+        let (lock, reports) = watched(&time);
+        let lock = lock.warn_after(limit);
+        let _guard = lock.lock(1).wait();
+        (0..3).for_each(|_| time.jump(SECOND * 3600));
+        assert_eq!(reports.try_iter().count(), expected);
+    }
+}

@@ -1,0 +1,178 @@
+//! Random calls on both forms of the lock, compared with a list of requests for each key.
+
+use std::any::Any;
+use std::sync::mpsc;
+
+use leasehold::lock::{LockError, Report};
+use leasehold::{KeyedLock, KeyedRwLock};
+
+use super::{SECOND, Time};
+use crate::support::Task;
+use crate::support::schedules::{for_seeds, rounds};
+
+const KEYS: u64 = 3;
+/// In seconds. The lock scans every second, and time passes in steps of that.
+const LIMIT: u32 = 4;
+
+/// A guard, and its token unless it is a reader's.
+type Held = (Box<dyn Any>, Option<u64>);
+
+struct Subject(KeyedLock<u64>, KeyedRwLock<u64>);
+
+/// The keys from `KEYS` on are those of the read-write lock.
+impl Subject {
+    fn request(&self, ask: Ask) -> Task<'_, Result<Held, LockError>> {
+        macro_rules! task {
+            ($request:expr, $token:expr) => {{
+                let mut request = $request.max_waiters(ask.max_waiters);
+                if let Some(seconds) = ask.timeout {
+                    // Clear of the steps of the clock.
+                    request = request.timeout((SECOND * seconds).saturating_sub(SECOND / 2));
+                }
+                Task::new(async move {
+                    let guard = request.await?;
+                    let token = Some(&guard).and_then($token);
+                    Ok((Box::new(guard) as Box<dyn Any>, token))
+                })
+            }};
+        }
+        match ask {
+            Ask { key: ..KEYS, .. } => task!(self.0.lock(ask.key), |it| Some(it.token().get())),
+            Ask { reads: true, .. } => task!(self.1.read(ask.key), |_| None),
+            _ => task!(self.1.write(ask.key), |it| Some(it.token().get())),
+        }
+    }
+
+    fn is_locked(&self, key: u64) -> bool {
+        self.0.is_locked(key) || self.1.is_locked(key)
+    }
+}
+
+#[derive(Clone, Copy)]
+struct Ask {
+    key: u64,
+    reads: bool,
+    timeout: Option<u32>,
+    max_waiters: usize,
+}
+
+struct Entry<'a> {
+    ask: Ask,
+    /// The second of the request, and later that of the grant.
+    since: u32,
+    task: Task<'a, Result<Held, LockError>>,
+    held: Option<Held>,
+}
+
+#[derive(Default)]
+struct Model<'a> {
+    /// In the order of arrival.
+    entries: Vec<Entry<'a>>,
+    tokens: [u64; 2 * KEYS as usize],
+    now: u32,
+    /// The key of each report that is due, and whether it is for a release.
+    reports: Vec<(u64, bool)>,
+}
+
+impl<'a> Model<'a> {
+    /// Returns whether no earlier request conflicts with this one.
+    fn has_turn(&self, at: usize) -> bool {
+        let ask = self.entries[at].ask;
+        self.entries[..at].iter().all(|it| it.ask.key != ask.key || it.ask.reads && ask.reads)
+    }
+
+    fn ask(&mut self, subject: &'a Subject, ask: Ask) {
+        let at = self.entries.len();
+        let waits = |at: &usize| self.entries[*at].ask.key == ask.key && !self.has_turn(*at);
+        let is_full = (0..at).filter(waits).count() >= ask.max_waiters;
+        self.entries.push(Entry { ask, since: self.now, task: subject.request(ask), held: None });
+        let result = self.entries[at].task.poll();
+        self.compare(at, result, is_full);
+    }
+
+    /// Polls a waiter if it was woken, so a lost wake-up fails the comparison.
+    fn run(&mut self, at: usize) {
+        if self.entries[at].held.is_none() {
+            let result = self.entries[at].task.run();
+            self.compare(at, result, false);
+        }
+    }
+
+    fn compare(&mut self, at: usize, result: Option<Result<Held, LockError>>, is_full: bool) {
+        let Entry { ask, since, .. } = self.entries[at];
+        let expected = match ask.timeout {
+            _ if self.has_turn(at) => Some(Ok(())),
+            Some(limit) if self.now >= since + limit => Some(Err(LockError::TimedOut)),
+            _ => is_full.then_some(Err(LockError::QueueFull)),
+        };
+        assert_eq!(result.as_ref().map(|it| it.as_ref().map(drop).map_err(|it| *it)), expected);
+        match result {
+            Some(Ok(held)) => {
+                if let Some(token) = held.1 {
+                    assert!(token > std::mem::replace(&mut self.tokens[ask.key as usize], token));
+                }
+                (self.entries[at].held, self.entries[at].since) = (Some(held), self.now);
+            }
+            Some(Err(_)) => drop(self.entries.remove(at)),
+            None => {}
+        }
+    }
+
+    fn remove(&mut self, at: usize) {
+        let entry = self.entries.remove(at);
+        if entry.held.is_some() && self.now > entry.since + LIMIT {
+            self.reports.push((entry.ask.key, true));
+        }
+    }
+
+    fn tick(&mut self) {
+        self.now += 1;
+        let is_due = |it: &&Entry<'_>| it.held.is_some() && self.now == it.since + LIMIT + 1;
+        let due = Vec::from_iter(self.entries.iter().filter(is_due).map(|it| (it.ask.key, false)));
+        self.reports.extend(due);
+    }
+}
+
+fn random_ask(rng: &mut fastrand::Rng) -> Ask {
+    let key = rng.u64(..2 * KEYS);
+    Ask {
+        key,
+        reads: key >= KEYS && rng.bool(),
+        timeout: rng.bool().then(|| rng.u32(..4)),
+        max_waiters: if rng.u8(..4) == 0 { rng.usize(..3) } else { 1_000 },
+    }
+}
+
+#[test]
+fn the_locks_agree_with_the_model() {
+    for_seeds(rounds(100, 20_000), |seed| {
+        let (mut rng, time) = (fastrand::Rng::with_seed(seed), Time::new());
+        let (sender, reports) = mpsc::channel();
+        let send = move |it: &Report<u64>| sender.send((it.key, it.is_released)).unwrap();
+        let (limit, leases) = (SECOND * LIMIT, &time.leases);
+        let subject = Subject(
+            KeyedLock::new().warn_after(limit).on_report_with(send.clone()).clock_of(leases),
+            KeyedRwLock::new().warn_after(limit).on_report_with(send).clock_of(leases),
+        );
+        let mut model = Model::default();
+        for _ in 0..200 {
+            match (rng.u8(..10), rng.choice(0..model.entries.len())) {
+                (0..3, _) | (_, None) => model.ask(&subject, random_ask(&mut rng)),
+                (3..6, Some(at)) => model.run(at),
+                (6..8, Some(at)) => model.remove(at),
+                _ => {
+                    time.pass(1);
+                    model.tick();
+                }
+            }
+            let is_locked = |key: &u64| model.entries.iter().any(|it| it.ask.key == *key);
+            let locked = Vec::from_iter((0..2 * KEYS).filter(is_locked));
+            assert_eq!(Vec::from_iter((0..2 * KEYS).filter(|key| subject.is_locked(*key))), locked);
+            assert_eq!(subject.0.len() + subject.1.len(), locked.len());
+            let mut found = Vec::from_iter(reports.try_iter());
+            found.sort_unstable();
+            model.reports.sort_unstable();
+            assert_eq!(found, std::mem::take(&mut model.reports));
+        }
+    });
+}
