@@ -7,7 +7,7 @@ use lockable::LockPool;
 use tokio::runtime::Runtime;
 
 use super::chart::Bar;
-use super::locks::Lock;
+use super::locks::{Lock, keyed_lock};
 use super::replay::Trace;
 use super::tasks::{self, Guard, Mutexes, Ours, TASKS, Work};
 use super::waits::{Backlog, Runner, Sample, compare, now, spin};
@@ -46,30 +46,42 @@ impl Workers {
         }
     }
 
-    fn measure(self, name: &str, keys: &Arc<[u64]>, runtime: &Runtime, pace: Pace) -> Bar {
+    /// Returns the results of `Leases`, and of `KeyedLock` without and with reports.
+    fn measure(self, name: &str, keys: &Arc<[u64]>, runtime: &Runtime, pace: Pace) -> Vec<Bar> {
         let backlog = || Backlog::new(keys, BATCH);
-        let mut bars = match self {
+        match self {
             Self::Threads(count, nanos) => {
-                let locks = [Lock::SharedHolder, Lock::Lockmap, Lock::Lockable, Lock::LeakyDashmap];
+                let locks = [
+                    Lock::SharedHolder,
+                    Lock::Plain,
+                    Lock::Reporting,
+                    Lock::Lockmap,
+                    Lock::Lockable,
+                    Lock::LeakyDashmap,
+                ];
                 let runs = locks.map(|lock| move || threads(lock, count, nanos, &backlog()));
-                let names = ["leases", "lockmap", "lockable", "dashmap"];
+                let names = ["leases", "lock", "lock_reports", "lockmap", "lockable", "dashmap"];
                 let sides: Vec<Runner<'_>> =
                     names.into_iter().zip(&runs).map(|(name, run)| (name, run as _)).collect();
-                compare(name, &sides[..1], &sides[1..], pace)
+                compare(name, &sides[..3], &sides[3..], pace)
             }
             Self::Tasks(_, guard, work) => {
                 let ours = || tasks::run(runtime, backlog(), Ours::new(false), (guard, work));
+                let [plain, reporting] = [false, true].map(|reports| {
+                    move || {
+                        tasks::run(runtime, backlog(), keyed_lock::<u64>(reports), (guard, work))
+                    }
+                });
                 let dashmap = || tasks::run(runtime, backlog(), Mutexes::new(false), (guard, work));
                 let lockable = || tasks::run(runtime, backlog(), LockPool::new(), (guard, work));
                 compare(
                     name,
-                    &[("leases", &ours)],
+                    &[("leases", &ours), ("lock", &plain), ("lock_reports", &reporting)],
                     &[("dashmap", &dashmap), ("lockable", &lockable)],
                     pace,
                 )
             }
-        };
-        bars.remove(0)
+        }
     }
 }
 
@@ -117,7 +129,11 @@ pub(crate) fn contended(report: &mut Report, pace: Pace, traces: &[Trace]) -> Ve
             let label = format!("{set}_{kind}{}", workers.name());
             let cell = format!("contended_{label}/best");
             if [&cell, &mean, &worst].iter().any(|cell| report.wants(cell)) {
-                let bar = workers.measure(&format!("contended_{label}"), keys, &runtime, pace);
+                let mut ours = workers.measure(&format!("contended_{label}"), keys, &runtime, pace);
+                let bar = ours.remove(0);
+                for lock in ours {
+                    lock.report(report, &format!("contended_{label}_{}/best", lock.label));
+                }
                 bar.report(report, &cell);
                 parts.push(bar);
             }

@@ -22,6 +22,9 @@ pub(crate) enum Lock {
     OwnHolder,
     SharedHolder,
     HolderPerRequest,
+    /// `KeyedLock`, without and with reports.
+    Plain,
+    Reporting,
     Lockmap,
     Lockable,
     KeyMutex,
@@ -35,8 +38,8 @@ pub(crate) enum Lock {
 }
 
 impl Lock {
-    pub(crate) const OURS: [Self; 3] =
-        [Self::OwnHolder, Self::SharedHolder, Self::HolderPerRequest];
+    pub(crate) const OURS: [Self; 5] =
+        [Self::OwnHolder, Self::SharedHolder, Self::HolderPerRequest, Self::Plain, Self::Reporting];
     pub(crate) const PEERS: [Self; 5] =
         [Self::Lockmap, Self::Lockable, Self::KeyMutex, Self::Keyed, Self::Dashmap];
 
@@ -45,6 +48,8 @@ impl Lock {
             Self::OwnHolder => "own",
             Self::SharedHolder => "shared",
             Self::HolderPerRequest => "each",
+            Self::Plain => "lock",
+            Self::Reporting => "lock_reports",
             Self::Lockmap => "lockmap",
             Self::Lockable => "lockable",
             Self::KeyMutex => "key-mutex",
@@ -63,6 +68,8 @@ impl Lock {
             }
             Self::SharedHolder => Box::new(Leases::default().holder("all", TERM)),
             Self::HolderPerRequest => Box::new(Leases::default()),
+            Self::Plain => Box::new(keyed_lock(false)),
+            Self::Reporting => Box::new(keyed_lock(true)),
             Self::Lockmap => Box::new(lockmap::LockMap::new()),
             Self::Lockable => Box::new(lockable::LockPool::new()),
             Self::KeyMutex => Box::new(key_mutex::KeyMutex::new()),
@@ -72,6 +79,12 @@ impl Lock {
             Self::Table => Box::new((LeaseTable::new(), HolderId::mint())),
         }
     }
+}
+
+/// Returns a `KeyedLock`. With reports, it is scanned every 25 ms, so that a measurement includes scans.
+pub(crate) fn keyed_lock<K: Key>(reports: bool) -> leasehold::KeyedLock<K> {
+    let lock = leasehold::KeyedLock::new();
+    if reports { lock.warn_after(Duration::from_millis(100)).on_report(|_| ()) } else { lock }
 }
 
 /// What one thread does in a replay.
@@ -140,6 +153,12 @@ impl<K: Key + Debug> KeyedLock<K> for Vec<Holder<K>> {
 impl<K: Key + Debug> KeyedLock<K> for Leases<K> {
     fn guard<'a>(&'a self, _: usize, key: &'a K) -> impl Sized + 'a {
         self.holder("request", TERM).acquire(key).wait().expect("there is no timeout")
+    }
+}
+
+impl<K: Key> KeyedLock<K> for leasehold::KeyedLock<K> {
+    fn guard<'a>(&'a self, _: usize, key: &'a K) -> impl Sized + 'a {
+        self.lock(key).wait()
     }
 }
 

@@ -22,7 +22,7 @@ use crate::measure::{Figure, Pace, Side, compare, quantile, rounds};
 use crate::report::Report;
 
 /// The results of one workload for each of [`Lock::OURS`].
-type Row = [Bar; 3];
+type Row = [Bar; Lock::OURS.len()];
 
 /// Runs the selected benchmarks.
 pub(crate) fn keyed(report: &mut Report, pace: Pace, traces: &[Trace]) {
@@ -48,7 +48,7 @@ pub(crate) fn keyed(report: &mut Report, pace: Pace, traces: &[Trace]) {
 pub(crate) fn headline(report: &mut Report, pace: Pace, traces: &[Trace]) -> [Case; 3] {
     let mut free = Vec::new();
     for (scenario, threads) in replay::SCENARIOS.into_iter().zip(["1 thread", "2 threads"]) {
-        let [_, shared, each] =
+        let [_, shared, each, ..] =
             replay::traces(report, pace, traces, scenario).expect("all is selected");
         free.push(Bar { label: format!("One holder, {threads}"), ..shared });
         free.push(Bar { label: format!("A holder per request, {threads}"), ..each });

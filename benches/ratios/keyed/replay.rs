@@ -115,7 +115,7 @@ pub(super) fn traces(
     if !is_selected(report, &workload) {
         return None;
     }
-    let mut parts = [const { Vec::new() }; 3];
+    let mut parts = [const { Vec::new() }; Lock::OURS.len()];
     for trace in traces {
         for &shape in shapes {
             let name = format!("{workload}_{}_flight{}", trace.name, shape.in_flight);

@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use dashmap::DashMap;
 use foldhash::fast::RandomState;
-use leasehold::{Ends, Holder, Leases};
+use leasehold::{Ends, Holder, KeyedLock, Leases};
 use lockable::LockPool;
 use tokio::runtime::{Builder, Runtime};
 use tokio::task::yield_now;
@@ -78,6 +78,19 @@ impl AsyncLock for Ours {
             }
             Guard::RenewUntil => lease.renew_until(work.run()).await.expect("it is held"),
         }
+        granted
+    }
+}
+
+/// Bounds only the wait, as nothing expires.
+impl AsyncLock for KeyedLock<u64> {
+    async fn request(&self, key: u64, guard: Guard, work: Work) -> u64 {
+        let _held = match guard {
+            Guard::None => self.lock(key).await,
+            _ => self.lock(key).timeout(TERM).await.expect("no request waits that long"),
+        };
+        let granted = now();
+        work.run().await;
         granted
     }
 }
