@@ -255,11 +255,11 @@ impl<'a, K: Numbered> Driver<'a, K> {
                 }
             }
             Action::Ask(_) | Action::Prepare(_) | Action::Block(_) | Action::AskAll(_) => {
-                self.request(action)
+                self.request(action);
             }
             Action::RunWoken => self.run_woken(),
             Action::CheckWatch(n) | Action::AwaitWatch(n) | Action::DropWatch(n) => {
-                self.act_on_watch(action, n)
+                self.act_on_watch(action, n);
             }
             Action::Holdings
             | Action::Deadlocks
@@ -267,7 +267,7 @@ impl<'a, K: Numbered> Driver<'a, K> {
             | Action::Ends
             | Action::Record => self.report(action),
             Action::Advance(_) | Action::StepBack(_) | Action::Sweep | Action::Pass(_) => {
-                self.move_time(action)
+                self.move_time(action);
             }
             Action::Hoard(..) | Action::DropHoard | Action::Churn(_) => self.use_other_keys(action),
             Action::DropEnds => {
