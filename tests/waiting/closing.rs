@@ -43,9 +43,9 @@ fn close_while_requests_wait(world: &World, by_table: bool) {
         ];
         wait_for("threads", || world.leases.stats().waiting == 5);
         if by_table {
-            world.table.close()
+            world.table.close();
         } else {
-            drop(world.leases.close())
+            drop(world.leases.close());
         }
         for thread in threads {
             assert_eq!(thread.join().unwrap(), Err(AcquireError::Closed));

@@ -56,14 +56,16 @@ impl Future for Yield {
     }
 }
 
+type BoxedTask = Pin<Box<dyn Future<Output = ()> + Send>>;
+
 /// Runs the tasks with an executor, and checks what they did.
-fn runs(run: fn(Vec<Pin<Box<dyn Future<Output = ()> + Send>>>)) {
+fn runs(run: fn(Vec<BoxedTask>)) {
     for leases in both_tiers() {
         watched(move || {
             let (inside, total) = (Arc::new(AtomicU64::new(0)), Arc::new(AtomicU64::new(0)));
             let task = |n| {
                 let work = work(leases.clone(), inside.clone(), total.clone(), n);
-                Box::pin(work) as Pin<Box<dyn Future<Output = ()> + Send>>
+                Box::pin(work) as BoxedTask
             };
             let tasks = (0..TASKS).map(task).collect();
             // Held until all tasks wait. How often they meet after that depends on the executor.

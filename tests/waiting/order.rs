@@ -14,8 +14,10 @@ fn rejection(request: Acquire<u64>) -> Option<usize> {
     }
 }
 
+type EndLease = fn(&World, &Holder<u64>, Lease<u64>);
+
 /// How the lease that is waited for ends.
-const ENDS: [fn(&World, &Holder<u64>, Lease<u64>); 6] = [
+const ENDS: [EndLease; 6] = [
     |_, _, lease| lease.release().unwrap(),
     |_, _, lease| drop(lease),
     |_, holder, lease| {
