@@ -202,6 +202,7 @@ fn a_promotion_that_panics_leaves_the_lease_valid() {
 
 /// The page must be replaced before it can take the deadline, and each attempt at that clones the key.
 #[test]
+#[cfg_attr(leasehold_tiny, ignore = "the tiny index has no room for 21 leases")]
 fn a_lease_whose_move_panics_to_the_end_leaves_the_index() {
     let (clock, census) = (ManualClock::new(), Census::new());
     let table = LeaseTable::builder().shards(1).clock(clock.clone()).sweep_by_hand();
