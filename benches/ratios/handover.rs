@@ -1,4 +1,4 @@
-//! Hand-over: the time from a release until the next waiter goes on, for a parked thread and for a thousand waiters.
+//! Hand-over: the time from a release until the next waiter resumes, for a parked thread and for a thousand waiters.
 
 use std::future::Future;
 use std::hint::{black_box, spin_loop};

@@ -228,7 +228,7 @@ impl<K: Key, T> Flight<K, T> {
             }
         }
         self.allowance = 0;
-        // Callers of a later epoch queue anew, behind the invalidation that may be waiting for the lease.
+        // Callers of a later epoch queue again, behind the invalidation that may be waiting for the lease.
         self.withdraw(deferred);
         self.wake_followers(deferred);
         Some(result)

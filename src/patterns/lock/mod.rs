@@ -15,7 +15,7 @@
 //!
 //! [The manual](crate::docs::lock) covers reports, fairness, limits and testing.
 
-// A lock is one holder of private `Leases` whose clock stands still, so a guard is a lease that never expires. Timeouts
+// A lock is one holder of private `Leases` whose clock is frozen, so a guard is a lease that never expires. Timeouts
 // and reports use a second clock, which runs.
 
 mod error;

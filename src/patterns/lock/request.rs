@@ -13,7 +13,7 @@ use crate::holder::{AcquireError, Timeout, block_until};
 /// The limits of a request.
 #[derive(Clone, Copy, Debug, Default)]
 pub struct Limits {
-    /// Only a thread can measure one that is not zero: the clock of the leases stands still.
+    /// Only a thread can measure one that is not zero: the clock of the leases is frozen.
     pub(super) timeout: Option<Duration>,
     pub(super) max_waiters: Option<usize>,
 }
