@@ -17,17 +17,17 @@
 //! 12. [`visit`], [`sweep`], [`sweeper_thread`]: ending expired leases, and evicting idle resources
 //! 13. [`subscribe`]: subscribing to the ends of leases
 //! 14. [`wait`]: joining a queue, checking whether the resource was granted, leaving
-//! 15. [`first_try`], [`adopt`], [`companion`]: what only `Leases` need
+//! 15. [`first_try`], [`adopt`], [`permit_host`]: what only `Leases` need
 
 pub(crate) mod acquire;
 pub(crate) mod adopt;
-pub(crate) mod companion;
 pub(crate) mod first_try;
 pub(crate) mod grant;
 pub(crate) mod hand_over;
 pub(crate) mod hold;
 pub(crate) mod insert;
 pub(crate) mod inspect;
+pub(crate) mod permit_host;
 pub(crate) mod reacquire;
 pub(crate) mod replace;
 pub(crate) mod report;

@@ -111,8 +111,8 @@ pub(crate) struct Counters {
     /// of a table have the same incarnation: pages go from shard to shard, and a stale handle knows its lease by the
     /// incarnation.
     incarnations: AtomicU64,
-    /// The last token that the [companion](super::companion) drew, or 0.
-    pub(crate) companion_token: Lock<u64>,
+    /// The last token that the [permit table](super::permit_host) drew, or 0.
+    pub(crate) permit_token: Lock<u64>,
 }
 
 impl<K> Shard<K> {
@@ -159,7 +159,7 @@ impl<K> Shard<K> {
             due_pages: due_pages.clone(),
             counters: CachePadded::new(Counters {
                 incarnations: AtomicU64::new(number),
-                companion_token: Lock::new(0),
+                permit_token: Lock::new(0),
             }),
             shards,
             pages: AtomicU64::new(pages.len() as u64),

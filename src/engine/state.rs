@@ -68,8 +68,8 @@ pub(crate) struct Engine<K, S, C> {
     pub(crate) sweeper_thread: SweeperThread,
     pub(crate) timers: Timers,
     pub(crate) max_capacity: usize,
-    /// The [companion](super::companion), and the waker that tells it that the table is closed.
-    pub(crate) companion: Lock<Option<(Weak<dyn Any + Send + Sync>, Waker)>>,
+    /// The [permit table](super::permit_host), and the waker that tells it that the table is closed.
+    pub(crate) permit_table: Lock<Option<(Weak<dyn Any + Send + Sync>, Waker)>>,
     /// Closes the queues of the index of short leases, if there is one in front of the table.
     pub(crate) on_close: OnceLock<Waker>,
 }
@@ -185,7 +185,7 @@ impl<K: Key, S: BuildHasher, C: Clock> Engine<K, S, C> {
         self.closed.store(true, Ordering::Relaxed);
         self.gate.store(0, Ordering::Relaxed);
         self.shards.iter().for_each(|shard| shard.queues.close());
-        let on_close = self.companion.lock().as_ref().map(|(_, on_close)| on_close.clone());
+        let on_close = self.permit_table.lock().as_ref().map(|(_, on_close)| on_close.clone());
         wake_all(on_close.into_iter().chain(self.on_close.get().cloned()));
         // After that, so that no lease is handed over any more.
         self.events.set_table_closed();

@@ -25,25 +25,25 @@ pub(crate) enum Grant {
 pub(crate) enum Apart {
     Short(ShortLease),
     Unshared { token: Token, deadline: Deadline },
-    Seated(Seated),
+    Permit(PermitGrant),
 }
 
 const _: () = assert!(
     cfg!(any(leasehold_loom, leasehold_shuttle)) || size_of::<Grant>() == size_of::<Handle>()
 );
 
-/// A permit, or a shared or exclusive lease.
-pub(crate) struct Seated {
+/// The holder's side of a permit, or of a shared or exclusive lease.
+pub(crate) struct PermitGrant {
     pub(crate) token: Token,
     pub(crate) id: HolderId,
-    pub(crate) seat: Seat,
+    pub(crate) entry: PermitRef,
     /// A copy of the deadline, for checks that take no lock. 0: the keeper decides.
     pub(crate) deadline: AtomicU64,
 }
 
-/// Where the backend of permits keeps a grant, and the permit's slot.
+/// Locates a grant's entry in the permit table, and names the permit's slot.
 #[derive(Clone, Copy, Default)]
-pub(crate) struct Seat {
+pub(crate) struct PermitRef {
     pub(crate) index: u32,
     pub(crate) shard: u16,
     pub(crate) slot: u16,
@@ -51,8 +51,13 @@ pub(crate) struct Seat {
 
 impl Grant {
     #[inline(always)]
-    pub(crate) fn new_seated(token: Token, id: HolderId, seat: Seat, deadline: u64) -> Self {
-        Self::Apart(Apart::Seated(Seated { token, id, seat, deadline: AtomicU64::new(deadline) }))
+    pub(crate) fn new_permit(token: Token, id: HolderId, entry: PermitRef, deadline: u64) -> Self {
+        Self::Apart(Apart::Permit(PermitGrant {
+            token,
+            id,
+            entry,
+            deadline: AtomicU64::new(deadline),
+        }))
     }
 
     #[inline(always)]
@@ -62,7 +67,7 @@ impl Grant {
             Self::Apart(
                 Apart::Short(ShortLease { token, .. })
                 | Apart::Unshared { token, .. }
-                | Apart::Seated(Seated { token, .. }),
+                | Apart::Permit(PermitGrant { token, .. }),
             ) => *token,
         }
     }
@@ -88,8 +93,8 @@ impl Grant {
     }
 
     #[inline(always)]
-    pub(crate) fn seated(&self) -> &Seated {
-        if let Self::Apart(Apart::Seated(seated)) = self { seated } else { wrong_keeper() }
+    pub(crate) fn permit(&self) -> &PermitGrant {
+        if let Self::Apart(Apart::Permit(permit)) = self { permit } else { wrong_keeper() }
     }
 
     #[inline(always)]

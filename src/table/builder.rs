@@ -503,7 +503,7 @@ impl<K: Key, S: BuildHasher, C: Clock> Builder<K, S, C> {
             sweeper_thread: SweeperThread::new(expiry.sweeper, expiry.is_shared),
             timers: Timers::new(expiry.alarm.clone()),
             max_capacity: self.settings.max_capacity.unwrap_or(usize::MAX),
-            companion: Lock::new(None),
+            permit_table: Lock::new(None),
             on_close: Default::default(),
             hasher: self.hasher,
             clock,

@@ -1,4 +1,4 @@
-//! Models of in-process permits: the cached deadline, and the holder's twin.
+//! Models of in-process permits: the cached deadline, and the permit holder.
 
 use std::pin::Pin;
 use std::task::{Context, Poll, Waker};
@@ -71,7 +71,7 @@ fn a_revocation_by_other_leases_against_a_renewal() {
     });
 }
 
-/// A holder's first permit creates its twin while another thread ends the holder. No permit survives.
+/// A holder's first permit creates its permit holder while another thread ends the holder. No permit survives.
 #[test]
 fn the_first_permit_against_the_end_of_its_holder() {
     explore(2, &["granted", "rejected"], |outcomes| {

@@ -7,9 +7,9 @@ use core::time::Duration;
 
 use super::revoked::{end_of, end_of_unheld};
 use crate::clock::Clock;
-use crate::engine::companion::CompanionHost;
 use crate::engine::first_try::FirstTry;
 use crate::engine::inspect::{LeaseInfo, Revoke};
+use crate::engine::permit_host::PermitHost;
 use crate::engine::state::Engine;
 use crate::engine::wait::{GrantedOrQueued, NotQueued};
 use crate::error::{Held, TryAcquireError};
@@ -425,7 +425,7 @@ impl<K: Key, S: BuildHasher + Send + Sync + 'static, C: Clock> Control<K> for En
         self.read_stats()
     }
 
-    fn companion_host(self: Arc<Self>) -> Option<Arc<dyn CompanionHost<K>>> {
+    fn permit_host(self: Arc<Self>) -> Option<Arc<dyn PermitHost<K>>> {
         Some(self)
     }
 

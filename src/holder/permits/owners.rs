@@ -18,7 +18,7 @@ pub(super) fn source<K: Key>(leases: &LeasesState<K>) -> Result<&Source<K>, Acqu
     if let Some(source) = leases.permits.get() {
         return Ok(source);
     }
-    let source = match leases.control.clone().companion_host() {
+    let source = match leases.control.clone().permit_host() {
         Some(table) => permits::source(&leases.time, &table),
         None => gate::source(leases)?,
     };

@@ -138,11 +138,13 @@ fn next_exclusive<K: Key>(
     Box::pin(AcquireExclusive(request))
 }
 
-/// Creates the holder's twin, and the backend if this is its first use.
+/// Creates the permit holder, and the backend if this is its first use.
 #[cold]
-fn create_twin<K: Key>(holder: &HolderState<K>) -> Result<&Arc<HolderState<K>>, AcquireError> {
+fn create_permit_holder<K: Key>(
+    holder: &HolderState<K>,
+) -> Result<&Arc<HolderState<K>>, AcquireError> {
     owners::source(&holder.leases)?;
-    holder.create_twin().ok_or(AcquireError::HolderEnded)
+    holder.create_permit_holder().ok_or(AcquireError::HolderEnded)
 }
 
 /// A lease, and the token with which its holder fences.
@@ -166,9 +168,9 @@ enum Sent<K: Key> {
 impl<K: Key> Request<K> {
     #[inline(always)]
     fn new(holder: &HolderState<K>, key: K, role: Role) -> Self {
-        match holder.twin().map_or_else(|| create_twin(holder), Ok) {
-            Ok(twin) => Self {
-                unsent: Some((twin.lane(), key, role)),
+        match holder.permit_holder().map_or_else(|| create_permit_holder(holder), Ok) {
+            Ok(permit_holder) => Self {
+                unsent: Some((permit_holder.lane(), key, role)),
                 sent: None,
                 limit: None,
                 max_waiters: MaxWaiters::UNBOUNDED,

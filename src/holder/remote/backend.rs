@@ -182,7 +182,7 @@ impl<K: Key, H: Key> Control<K> for RemoteBackend<K, H> {
 pub(super) fn stored_role<K: Key>(tenure: &Tenure<K>) -> Role {
     match tenure.role() {
         role @ (Role::Permit(_) | Role::Shared(_)) => {
-            role.with_slot(tenure.lease().seated().seat.slot)
+            role.with_slot(tenure.lease().permit().entry.slot)
         }
         role => role,
     }

@@ -16,7 +16,7 @@ use crate::engine::inspect::{LeaseInfo, Revoke};
 use crate::error::{Lost as TableLost, RenewError, TryAcquireError};
 use crate::grantor::Pool;
 use crate::holder::error::{AcquireError, Cause};
-use crate::holder::grant::{Grant, Keeper, NotRenewed, Seat, cause_of};
+use crate::holder::grant::{Grant, Keeper, NotRenewed, PermitRef, cause_of};
 use crate::holder::role::{READER_MARK, Role};
 use crate::holder::state::backend::{Place, Turn};
 use crate::holder::time::base::{Timebase, acquire_error};
@@ -145,10 +145,10 @@ where
                 } else {
                     0
                 };
-                return Ok(Some(Grant::new_seated(
+                return Ok(Some(Grant::new_permit(
                     *token,
                     id,
-                    Seat { slot, ..Seat::default() },
+                    PermitRef { slot, ..PermitRef::default() },
                     0,
                 )));
             }

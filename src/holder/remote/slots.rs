@@ -12,7 +12,7 @@ use super::state::Effects;
 use crate::clock::Clock;
 use crate::error::Lost;
 use crate::holder::error::Cause;
-use crate::holder::grant::{Grant, Keeper, NotRenewed, Seated};
+use crate::holder::grant::{Grant, Keeper, NotRenewed, PermitGrant};
 use crate::holder::time::base::Timebase;
 use crate::store::handle::Valid;
 use crate::store::key::Key;
@@ -22,7 +22,7 @@ pub(super) struct RemoteSlots<K: Key, S, C>(pub(super) Arc<Remote<K, S, C>>);
 
 impl<K: Key, S: BuildHasher + Send + Sync + 'static, C: Clock> RemoteSlots<K, S, C> {
     fn check_with_grace(&self, lease: &Grant, ahead: u64) -> Result<(Valid, Duration), Cause> {
-        let &Seated { id, token, .. } = lease.seated();
+        let &PermitGrant { id, token, .. } = lease.permit();
         self.0
             .check_unmirrored(id, token, ahead)
             .unwrap_or_else(|| Err(self.0.cause(id, Lost::Expired)))
@@ -39,7 +39,7 @@ impl<K: Key, S: BuildHasher + Send + Sync + 'static, C: Clock> Keeper for Remote
     }
 
     fn excludes_for(&self, lease: &Grant) -> u64 {
-        self.0.time_until_free(lease.seated().id)
+        self.0.time_until_free(lease.permit().id)
     }
 
     fn check(&self, lease: &Grant, ahead: u64) -> Result<Valid, Cause> {
@@ -47,17 +47,17 @@ impl<K: Key, S: BuildHasher + Send + Sync + 'static, C: Clock> Keeper for Remote
     }
 
     fn began(&self, lease: &Grant) -> Option<u64> {
-        self.0.state.lock().tenures.get(&lease.seated().id).map(|tenure| tenure.began)
+        self.0.state.lock().tenures.get(&lease.permit().id).map(|tenure| tenure.began)
     }
 
     fn renew(&self, lease: &Grant, term: u64, ahead: u64) -> Result<(), NotRenewed> {
-        self.0.extend_term(lease.seated().id, term, Metrics::renewed);
+        self.0.extend_term(lease.permit().id, term, Metrics::renewed);
         let (valid, grace) = self.check_with_grace(lease, ahead).map_err(NotRenewed::Lost)?;
         if valid.closing { Err(NotRenewed::Revoked(grace)) } else { Ok(()) }
     }
 
     fn revoke(&self, lease: &Grant, grace: Duration, _: u64) -> bool {
-        let &Seated { id, token, .. } = lease.seated();
+        let &PermitGrant { id, token, .. } = lease.permit();
         self.0.extend_term(id, self.0.local.ticks_at_most(grace), |_, _, _| {});
         self.0.revoke_own(id, token, grace);
         false
@@ -68,7 +68,7 @@ impl<K: Key, S: BuildHasher + Send + Sync + 'static, C: Clock> Keeper for Remote
     }
 
     fn release(&self, lease: &Grant) {
-        let &Seated { id, token, .. } = lease.seated();
+        let &PermitGrant { id, token, .. } = lease.permit();
         self.0.update(|state, ctx| {
             let mut effects = Effects::new();
             if state.granted(id, token).is_some() {

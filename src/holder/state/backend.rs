@@ -15,9 +15,9 @@ use core::time::Duration;
 
 use super::leases::LeasesState;
 use super::tenure::Tenure;
-use crate::engine::companion::CompanionHost;
 use crate::engine::first_try::FirstTry;
 use crate::engine::inspect::LeaseInfo;
+use crate::engine::permit_host::PermitHost;
 use crate::grantor::Payload;
 use crate::holder::error::{AcquireError, RevokeError, Unreachable};
 use crate::holder::grant::{Grant, Keeper};
@@ -219,7 +219,7 @@ pub(crate) trait Control<K: Key>: Send + Sync {
     }
 
     /// Returns the table, if it grants the leases itself.
-    fn companion_host(self: Arc<Self>) -> Option<Arc<dyn CompanionHost<K>>> {
+    fn permit_host(self: Arc<Self>) -> Option<Arc<dyn PermitHost<K>>> {
         None
     }
 

@@ -58,7 +58,7 @@ pub(crate) struct HolderState<K: Key> {
     keeper: NonNull<dyn Keeper>,
     /// The clock of `leases`, likewise.
     time: NonNull<dyn Timebase>,
-    /// The source of plain leases in `leases`, or for a twin that of permits.
+    /// The source of plain leases in `leases`, or for a permit holder that of permits.
     source: NonNull<Source<K>>,
     pub(crate) leases: Arc<LeasesState<K>>,
     pub(super) roster: ManuallyDrop<Arc<Roster<TenureData<K>>>>,
@@ -68,7 +68,7 @@ pub(crate) struct HolderState<K: Key> {
     lanes: OnceBox<Vec<Arc<Self>>>,
     /// A copy of the holder whose backend grants permits and shared leases. Set by the first such request, or to none by
     /// [`end`](Self::end).
-    twin: OnceBox<Option<Arc<Self>>>,
+    permit_holder: OnceBox<Option<Arc<Self>>>,
     #[cfg(feature = "tracing")]
     pub(super) waits: OnceBox<crate::sync::Lock<super::trace::Waits>>,
     /// The name as ends have it. Each lane has its own, so that threads share no reference count.
@@ -116,7 +116,7 @@ impl<K: Key> HolderState<K> {
             keeper: NonNull::from(&*unsafe { source.as_ref() }.keeper),
             source,
             time: NonNull::from(&*leases.time),
-            twin: OnceBox::default(),
+            permit_holder: OnceBox::default(),
             #[cfg(feature = "tracing")]
             waits: OnceBox::default(),
             roster,
@@ -186,16 +186,16 @@ impl<K: Key> HolderState<K> {
     }
 
     #[inline(always)]
-    pub(crate) fn twin(&self) -> Option<&Arc<Self>> {
-        self.twin.get()?.as_ref()
+    pub(crate) fn permit_holder(&self) -> Option<&Arc<Self>> {
+        self.permit_holder.get()?.as_ref()
     }
 
-    /// Returns the twin, or `None` if the holder was ended without one. The leases have their source of permits.
-    pub(crate) fn create_twin(&self) -> Option<&Arc<Self>> {
+    /// Returns the permit holder, or `None` if the holder was ended without one. The leases have their source of permits.
+    pub(crate) fn create_permit_holder(&self) -> Option<&Arc<Self>> {
         let source = NonNull::from(self.leases.permits.get()?);
-        let twin =
+        let permit_holder =
             || Some(Self::with(source, self.leases.clone(), self.name.clone(), self.terms, None));
-        self.twin.get_or_init(twin).as_ref()
+        self.permit_holder.get_or_init(permit_holder).as_ref()
     }
 
     /// Claims a slot for a request. May replace a lane by its holder.
@@ -241,11 +241,11 @@ impl<K: Key> HolderState<K> {
         self.root.as_ref().map_or(ptr::from_ref(self), Weak::as_ptr).addr()
     }
 
-    /// Like [`identity`](Self::identity), but the same for a holder and its twin.
+    /// Like [`identity`](Self::identity), but the same for a holder and its permit holder.
     pub(crate) fn family(&self) -> usize {
         let root = self.root.as_ref().and_then(Weak::upgrade);
         let root = root.as_deref().unwrap_or(self);
-        root.twin().map_or(root, |twin| twin).identity()
+        root.permit_holder().map_or(root, |permit_holder| permit_holder).identity()
     }
 
     pub(crate) fn first_id(&self) -> HolderId {
@@ -288,12 +288,14 @@ impl<K: Key> HolderState<K> {
             // Relaxed: the scan begins with a fence.
             lane.is_ended.store(true, Ordering::Relaxed);
         }
-        for_all([Self::refuse_waiting, Self::end_twin, Self::end_leases], |step| step(self));
+        for_all([Self::refuse_waiting, Self::end_permit_holder, Self::end_leases], |step| {
+            step(self)
+        });
     }
 
-    fn end_twin(&self) {
-        if let Some(twin) = self.twin.get_or_init(|| None) {
-            twin.end();
+    fn end_permit_holder(&self) {
+        if let Some(permit_holder) = self.permit_holder.get_or_init(|| None) {
+            permit_holder.end();
         }
     }
 

@@ -370,8 +370,8 @@ impl<K: Key> Tenure<K> {
     }
 
     /// Begins a request whose lease is not reported until it is [confirmed](Self::confirm).
-    pub(crate) fn provisional(twin: Arc<HolderState<K>>, key: K, role: Role) -> Self {
-        Self::insert(twin, key, LeaseCell::new, asking(role) | PROVISIONAL)
+    pub(crate) fn provisional(permit_holder: Arc<HolderState<K>>, key: K, role: Role) -> Self {
+        Self::insert(permit_holder, key, LeaseCell::new, asking(role) | PROVISIONAL)
     }
 
     /// Checks a new request against what its holder and its leases were told before they could find it.
@@ -1068,7 +1068,7 @@ impl<K: Key> Tenure<K> {
     /// Returns the kind of a granted lease.
     pub(crate) fn mode(&self) -> Mode {
         match self.role() {
-            Role::Permit(_) => Mode::Permit { slot: self.lease().seated().seat.slot.into() },
+            Role::Permit(_) => Mode::Permit { slot: self.lease().permit().entry.slot.into() },
             Role::Shared(_) => Mode::Shared,
             Role::Exclusive => Mode::Exclusive,
             Role::Plain | Role::PermitGate | Role::SharedGate => Mode::Plain,

@@ -5,10 +5,10 @@
 
 use core::time::Duration;
 
-use super::shard::Seating;
-use super::slots::LocalSlots;
+use super::shard::PermitEntry;
+use super::table::PermitTable;
 use crate::holder::error::Cause;
-use crate::holder::grant::{Grant, Keeper, NotRenewed, Seated};
+use crate::holder::grant::{Grant, Keeper, NotRenewed, PermitGrant};
 use crate::monitor::stats::Stats;
 use crate::store::handle::Valid;
 use crate::store::key::Key;
@@ -16,21 +16,21 @@ use crate::sync::atomic::Ordering;
 
 /// Sets the holder's copy of the deadline. The caller holds the shard's lock.
 #[inline(always)]
-fn cache(lease: &Seated, deadline: u64) {
+fn cache(lease: &PermitGrant, deadline: u64) {
     // Relaxed: it publishes nothing else, and the lock orders it before the next grant.
     lease.deadline.store(deadline, Ordering::Relaxed);
 }
 
-impl<K: Key> LocalSlots<K> {
+impl<K: Key> PermitTable<K> {
     /// Changes a grant that is valid `ahead` ticks from now. Otherwise marks it as expired.
     fn with_valid<R>(
         &self,
-        lease: &Seated,
+        lease: &PermitGrant,
         ahead: u64,
-        change: impl FnOnce(&mut Seating, &mut Stats, u64) -> R,
+        change: impl FnOnce(&mut PermitEntry, &mut Stats, u64) -> R,
     ) -> Result<R, Cause> {
-        let index = lease.seat.index as usize;
-        self.update(lease.seat.shard, |shard, now, _| {
+        let index = lease.entry.index as usize;
+        self.update(lease.entry.shard, |shard, now, _| {
             cache(lease, 0);
             let (grant, stats) = shard.find(lease).ok_or(Cause::Expired)?;
             if !grant.check(now.saturating_add(ahead)) {
@@ -45,17 +45,17 @@ impl<K: Key> LocalSlots<K> {
     }
 
     #[cold]
-    fn deadline_under_lock(&self, lease: &Seated) -> u64 {
-        let mut shard = self.lock(lease.seat.shard);
+    fn deadline_under_lock(&self, lease: &PermitGrant) -> u64 {
+        let mut shard = self.lock(lease.entry.shard);
         let grant = shard.find(lease);
         grant.map_or(0, |(grant, _)| grant.renewable_until())
     }
 
     /// Releases a lease that others wait for, or that may have expired.
     #[inline(never)]
-    fn release_slow(&self, lease: &Seated) {
-        let index = lease.seat.index as usize;
-        self.update(lease.seat.shard, |shard, now, deferred| {
+    fn release_slow(&self, lease: &PermitGrant) {
+        let index = lease.entry.index as usize;
+        self.update(lease.entry.shard, |shard, now, deferred| {
             let Some((grant, stats)) = shard.find(lease) else {
                 shard.stats.stale += 1;
                 return;
@@ -69,9 +69,9 @@ impl<K: Key> LocalSlots<K> {
     }
 }
 
-impl<K: Key> Keeper for LocalSlots<K> {
+impl<K: Key> Keeper for PermitTable<K> {
     fn valid_for(&self, lease: &Grant) -> u64 {
-        let (lease, now) = (lease.seated(), self.time.now());
+        let (lease, now) = (lease.permit(), self.time.now());
         // Relaxed: as in `cache`.
         let copy = lease.deadline.load(Ordering::Relaxed);
         if self.trusts(copy) { copy } else { self.deadline_under_lock(lease) }.saturating_sub(now)
@@ -82,15 +82,15 @@ impl<K: Key> Keeper for LocalSlots<K> {
     }
 
     fn excludes_for(&self, lease: &Grant) -> u64 {
-        let lease = lease.seated();
-        self.update(lease.seat.shard, |shard, now, _| {
+        let lease = lease.permit();
+        self.update(lease.entry.shard, |shard, now, _| {
             let grant = shard.find(lease);
             grant.map_or(0, |(grant, _)| grant.deadline.saturating_add(1).saturating_sub(now))
         })
     }
 
     fn check(&self, lease: &Grant, ahead: u64) -> Result<Valid, Cause> {
-        self.with_valid(lease.seated(), ahead, |grant, _, now| Valid {
+        self.with_valid(lease.permit(), ahead, |grant, _, now| Valid {
             remaining: grant.deadline - now - ahead,
             closing: grant.is_revoked,
         })
@@ -98,7 +98,7 @@ impl<K: Key> Keeper for LocalSlots<K> {
 
     fn renew(&self, lease: &Grant, term: u64, ahead: u64) -> Result<(), NotRenewed> {
         let rate = self.time.rate();
-        let renewed = self.with_valid(lease.seated(), ahead, |grant, stats, now| {
+        let renewed = self.with_valid(lease.permit(), ahead, |grant, stats, now| {
             let remaining = rate.duration_floor(grant.deadline - now - ahead);
             if grant.is_revoked {
                 return Err(NotRenewed::Revoked(remaining));
@@ -109,22 +109,22 @@ impl<K: Key> Keeper for LocalSlots<K> {
             Ok(())
         });
         renewed.unwrap_or_else(|lost| {
-            self.lock(lease.seated().seat.shard).stats.stale += 1;
+            self.lock(lease.permit().entry.shard).stats.stale += 1;
             Err(NotRenewed::Lost(lost))
         })
     }
 
     fn revoke(&self, lease: &Grant, grace: Duration, ahead: u64) -> bool {
         let grace = self.time.ticks_at_most(grace);
-        let revoke = |grant: &mut Seating, stats: &mut Stats, now: u64| {
+        let revoke = |grant: &mut PermitEntry, stats: &mut Stats, now: u64| {
             grant.revoke(now.saturating_add(grace), stats);
         };
-        self.with_valid(lease.seated(), ahead, revoke).is_ok()
+        self.with_valid(lease.permit(), ahead, revoke).is_ok()
     }
 
     fn release(&self, lease: &Grant) {
-        let lease = lease.seated();
-        let mut shard = self.lock(lease.seat.shard);
+        let lease = lease.permit();
+        let mut shard = self.lock(lease.entry.shard);
         cache(lease, 0);
         let released = shard.try_release(lease);
         drop(shard);

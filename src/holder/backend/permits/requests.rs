@@ -9,13 +9,13 @@ use core::task::Waker;
 use core::time::Duration;
 
 use super::pools::{Address, PoolKey};
-use super::shard::{Outcome, Request, Seating, Shard};
-use super::slots::{LocalSlots, SHARDS};
-use crate::engine::companion::CompanionHost;
+use super::shard::{Outcome, PermitEntry, Request, Shard};
+use super::table::{PermitTable, SHARDS};
 use crate::engine::first_try::FirstTry;
+use crate::engine::permit_host::PermitHost;
 use crate::holder::backend::revoked::{end_of, end_of_unheld};
 use crate::holder::error::{AcquireError, RevokeError, Unreachable};
-use crate::holder::grant::{Grant, Seat};
+use crate::holder::grant::{Grant, PermitRef};
 use crate::holder::reply::Reply;
 use crate::holder::role::Role;
 use crate::holder::short::index::Spot;
@@ -31,18 +31,18 @@ use crate::sync::wake::weak_waker;
 /// Returns the table's backend for permits, and creates it if no `Leases` has one.
 pub(crate) fn source<K: Key>(
     time: &Arc<dyn Timebase>,
-    table: &Arc<dyn CompanionHost<K>>,
+    table: &Arc<dyn PermitHost<K>>,
 ) -> Source<K> {
-    let companion = table.companion(&|| {
-        let slots = LocalSlots::new(time.clone(), table.clone());
-        let on_close = weak_waker(Arc::downgrade(&slots), |slots| slots.close());
-        (slots as Arc<dyn Any + Send + Sync>, on_close)
+    let shared = table.permit_table(&|| {
+        let permits = PermitTable::new(time.clone(), table.clone());
+        let on_close = weak_waker(Arc::downgrade(&permits), |permits| permits.close());
+        (permits as Arc<dyn Any + Send + Sync>, on_close)
     });
-    let slots = companion.downcast::<LocalSlots<K>>().expect("a table has one key type");
-    Source::new(slots.clone(), slots)
+    let permits = shared.downcast::<PermitTable<K>>().expect("a table has one key type");
+    Source::new(permits.clone(), permits)
 }
 
-impl<K: Key> LocalSlots<K> {
+impl<K: Key> PermitTable<K> {
     /// Hashes a key. If the leases have an index of short leases, the lower half is the key's spot there.
     #[inline(always)]
     fn hash(&self, leases: &LeasesState<K>, key: &K) -> Hash {
@@ -68,8 +68,8 @@ impl<K: Key> LocalSlots<K> {
         };
         let grant = &mut shard.grants[index];
         grant.token = Some(token);
-        let seat = Seat { shard: at.shard(), index: index as u32, slot: grant.slot };
-        Grant::new_seated(token, grant.id, seat, grant.renewable_until())
+        let entry = PermitRef { shard: at.shard(), index: index as u32, slot: grant.slot };
+        Grant::new_permit(token, grant.id, entry, grant.renewable_until())
     }
 
     /// Orders the key's later plain leases after a grant. Call it without the lock, as it compares keys.
@@ -81,7 +81,7 @@ impl<K: Key> LocalSlots<K> {
     }
 
     /// Returns the valid grants on a key, with their shards and indices.
-    fn grants(&self, leases: &LeasesState<K>, key: &K) -> Vec<(Address, usize, Seating)> {
+    fn grants(&self, leases: &LeasesState<K>, key: &K) -> Vec<(Address, usize, PermitEntry)> {
         let (hash, mut found) = (self.hash(leases, key), Vec::new());
         for at in [false, true].map(|is_permit| Address { hash, is_permit }) {
             let (lookup, shard) = self.find(at, key, false);
@@ -107,10 +107,10 @@ impl<K: Key> LocalSlots<K> {
         })?;
         // The request may be about to return the lease: the work is to learn of it at once, too.
         request.iter().for_each(Tenure::report_end);
-        let slots = self.share();
+        let permits = self.share();
         let remaining = move || {
-            let deadline = slots.lock(shard).by_serial(index, serial)?.deadline;
-            Some(slots.time.rate().duration_floor(deadline.checked_sub(slots.time.now())?))
+            let deadline = permits.lock(shard).by_serial(index, serial)?.deadline;
+            Some(permits.time.rate().duration_floor(deadline.checked_sub(permits.time.now())?))
         };
         Some(end_of_unheld(self.time.clone(), remaining, request))
     }
@@ -123,14 +123,14 @@ fn request<K: Key>(own: &Tenure<K>) -> Request {
 }
 
 /// Returns the request or the lease that has a grant. Its id may have been reused since the grant was read.
-fn tenure_of<K: Key>(leases: &LeasesState<K>, key: &K, grant: &Seating) -> Option<Tenure<K>> {
+fn tenure_of<K: Key>(leases: &LeasesState<K>, key: &K, grant: &PermitEntry) -> Option<Tenure<K>> {
     leases.tenure(grant.id).filter(|it| {
         let is_other = |lease: &Grant| grant.token.is_some_and(|token| token != lease.token());
         it.role() == grant.role && it.key == *key && !it.granted().is_some_and(is_other)
     })
 }
 
-impl<K: Key> Backend<K> for LocalSlots<K> {
+impl<K: Key> Backend<K> for PermitTable<K> {
     fn first_try(&self, own: &Tenure<K>, cell: &mut MaybeUninit<Grant>) -> FirstTry {
         let (at, terms) = (self.address(own), &own.holder.terms);
         let (mut lookup, mut shard) = self.find(at, &own.key, true);
@@ -252,7 +252,7 @@ impl<K: Key> Backend<K> for LocalSlots<K> {
         key: &K,
         grace: Duration,
     ) -> Vec<Reply<Result<(), RevokeError>>> {
-        let revoke = |&(at, index, grant): &(Address, usize, Seating)| match tenure_of(
+        let revoke = |&(at, index, grant): &(Address, usize, PermitEntry)| match tenure_of(
             leases, key, &grant,
         ) {
             Some(held) if held.granted().is_some() => held.revoke(grace).then(|| end_of(held)),
@@ -276,7 +276,8 @@ impl<K: Key> Backend<K> for LocalSlots<K> {
         grace: Duration,
     ) -> Vec<Reply<Result<(), RevokeError>>> {
         let grants_of = |shard| {
-            let place = |(index, grant): (_, &Seating)| ((shard, index, grant.serial), grant.id);
+            let place =
+                |(index, grant): (_, &PermitEntry)| ((shard, index, grant.serial), grant.id);
             Vec::from_iter(self.lock(shard).grants.iter().map(place))
         };
         // If the id was reused, the grant is gone, and its serial matches nothing.

@@ -12,7 +12,7 @@ use slab::Slab;
 
 use super::pools::{NONE, Pool, PoolKey, Pools};
 use crate::clock::TickRate;
-use crate::holder::grant::Seated;
+use crate::holder::grant::PermitGrant;
 use crate::holder::role::{Mode, Role};
 use crate::holder::state::backend::Queue;
 use crate::holder::time::timer::Timer;
@@ -24,7 +24,7 @@ pub(super) const NEVER: u64 = u64::MAX;
 
 /// A lease that keeps others out.
 #[derive(Clone, Copy)]
-pub(super) struct Seating {
+pub(super) struct PermitEntry {
     /// No other grant of the shard has the same.
     pub(super) serial: u64,
     /// `None` until its request has collected it.
@@ -45,7 +45,7 @@ pub(super) struct Seating {
     pub(super) is_expired: bool,
 }
 
-impl Seating {
+impl PermitEntry {
     /// Returns whether the lease is valid at a tick. If not, it stays expired.
     pub(super) fn check(&mut self, tick: u64) -> bool {
         self.is_expired |= self.deadline <= tick;
@@ -119,7 +119,7 @@ impl<K> Drop for Deferred<K> {
 
 pub(super) struct Shard<K> {
     pub(super) pools: Pools<K>,
-    pub(super) grants: Slab<Seating>,
+    pub(super) grants: Slab<PermitEntry>,
     pub(super) waiters: Slab<Waiter>,
     /// When to check each index of `grants` for expiry. A check outlives its grant and serves the next ones at that index,
     /// so that granting, renewing and releasing rarely touch the heap.
@@ -159,7 +159,7 @@ impl<K: Clone> Shard<K> {
         let (slot, deadline, older) =
             (found.admit(role)?, now.saturating_add(term), found.newest_grant);
         self.stats.grants += 1;
-        let index = self.grants.insert(Seating {
+        let index = self.grants.insert(PermitEntry {
             serial: self.stats.grants,
             token: None,
             id,
@@ -183,18 +183,19 @@ impl<K: Clone> Shard<K> {
 
     /// Returns the grant of a lease, unless it was released or reclaimed.
     #[inline(always)]
-    pub(super) fn find(&mut self, lease: &Seated) -> Option<(&mut Seating, &mut Stats)> {
+    pub(super) fn find(&mut self, lease: &PermitGrant) -> Option<(&mut PermitEntry, &mut Stats)> {
         // The index may have gone to another key, whose tokens can be the same. The id is the lease's own until its drop.
-        let is_it = |grant: &&mut Seating| grant.id == lease.id && grant.token == Some(lease.token);
-        Some((self.grants.get_mut(lease.seat.index as usize).filter(is_it)?, &mut self.stats))
+        let is_it =
+            |grant: &&mut PermitEntry| grant.id == lease.id && grant.token == Some(lease.token);
+        Some((self.grants.get_mut(lease.entry.index as usize).filter(is_it)?, &mut self.stats))
     }
 
-    pub(super) fn by_serial(&self, index: usize, serial: u64) -> Option<&Seating> {
+    pub(super) fn by_serial(&self, index: usize, serial: u64) -> Option<&PermitEntry> {
         self.grants.get(index).filter(|grant| grant.serial == serial)
     }
 
     /// Returns the grants of a pool and their indices, newest first.
-    pub(super) fn grants_of(&self, pool: usize) -> impl Iterator<Item = (usize, &Seating)> {
+    pub(super) fn grants_of(&self, pool: usize) -> impl Iterator<Item = (usize, &PermitEntry)> {
         let entry = |index| Some((index, self.grants.get(index)?));
         iter::successors(entry(self.pools.slab[pool].newest_grant), move |it| entry(it.1.older))
     }
@@ -202,12 +203,12 @@ impl<K: Clone> Shard<K> {
     /// Releases a live grant for which nobody waits, and returns a key to drop after the lock, if any. Returns `None`
     /// if nothing has changed.
     #[inline(always)]
-    pub(super) fn try_release(&mut self, lease: &Seated) -> Option<Option<PoolKey<K>>> {
+    pub(super) fn try_release(&mut self, lease: &PermitGrant) -> Option<Option<PoolKey<K>>> {
         let pool = self.find(lease).filter(|(it, _)| !it.is_expired)?.0.pool;
         if self.pools.slab[pool].has_waiters() {
             return None;
         }
-        self.remove(lease.seat.index as usize);
+        self.remove(lease.entry.index as usize);
         self.stats.releases += 1;
         Some(if self.pools.slab[pool].is_held() { None } else { self.pools.retire(pool) })
     }
@@ -215,7 +216,7 @@ impl<K: Clone> Shard<K> {
     /// Removes a grant. Returns its pool, which the caller [serves](Self::serve) next.
     #[inline(always)]
     pub(super) fn remove(&mut self, index: usize) -> usize {
-        let Seating { pool, slot, older, newer, .. } = self.grants.remove(index);
+        let PermitEntry { pool, slot, older, newer, .. } = self.grants.remove(index);
         let found = &mut self.pools.slab[pool];
         found.vacate(slot);
         *self.grants.get_mut(newer).map_or(&mut found.newest_grant, |it| &mut it.older) = older;
@@ -346,7 +347,7 @@ impl<K: Clone> Shard<K> {
                 continue;
             }
             self.check_at[index] = NEVER;
-            let Some(&Seating { deadline, .. }) = self.grants.get(index) else { continue };
+            let Some(&PermitEntry { deadline, .. }) = self.grants.get(index) else { continue };
             if now <= deadline {
                 self.add_check(index, deadline);
             } else {

@@ -8,7 +8,7 @@ use crossbeam_utils::CachePadded;
 
 use super::pools::{Address, PoolKey};
 use super::shard::{Deferred, Shard};
-use crate::engine::companion::CompanionHost;
+use crate::engine::permit_host::PermitHost;
 use crate::holder::time::base::Timebase;
 use crate::store::key::Key;
 use crate::sync::Lock;
@@ -18,9 +18,9 @@ use crate::sync::wake::weak_waker;
 
 pub(super) const SHARDS: u16 = if cfg!(any(leasehold_loom, leasehold_shuttle)) { 1 } else { 64 };
 
-pub(super) struct LocalSlots<K> {
+pub(super) struct PermitTable<K> {
     pub(super) time: Arc<dyn Timebase>,
-    pub(super) table: Arc<dyn CompanionHost<K>>,
+    pub(super) table: Arc<dyn PermitHost<K>>,
     own: Weak<Self>,
     /// A holder's copy of its deadline counts only if it is later than this. It covers the grants that were reclaimed
     /// or shortened without their holders, whose copies would look valid, for example after the clock has stepped back.
@@ -54,8 +54,8 @@ fn is_standard<K: 'static>() -> bool {
     is_one_of!(String, &'static str, Arc<str>, u32, i32, u64, i64, usize, u128)
 }
 
-impl<K: Key> LocalSlots<K> {
-    pub(super) fn new(time: Arc<dyn Timebase>, table: Arc<dyn CompanionHost<K>>) -> Arc<Self> {
+impl<K: Key> PermitTable<K> {
+    pub(super) fn new(time: Arc<dyn Timebase>, table: Arc<dyn PermitHost<K>>) -> Arc<Self> {
         let rate = time.rate();
         let shards = array::from_fn(|_| Box::new(Lock::new(Shard::new(rate)).into()));
         let distrusted_until = AtomicU64::new(0);
@@ -144,7 +144,7 @@ impl<K: Key> LocalSlots<K> {
 
     #[cold]
     fn set_timer(&self, number: u16, shard: &mut Shard<K>) {
-        let sweep = || weak_waker(self.own.clone(), move |slots| slots.sweep(number));
+        let sweep = || weak_waker(self.own.clone(), move |permits| permits.sweep(number));
         shard.timer.set(&self.time, shard.first_check() + 1, sweep);
     }
 

@@ -1,6 +1,6 @@
-//! What a table does for its *companion*: the backend of permits and shared leases, which keeps them outside the table.
+//! What a table does for its permit table, which keeps permits and shared leases outside it.
 //!
-//! All `Leases` of a table share one companion. Where plain leases have the table's tokens, it draws from
+//! All `Leases` of a table share one permit table. Where plain leases have the table's tokens, it draws from
 //! incarnations of its own, and buries the slot of the key, so that the next plain lease gets a later incarnation.
 
 use core::any::Any;
@@ -18,9 +18,9 @@ use crate::sync::pin;
 use crate::sync::std_arc::Arc;
 
 /// A table without its hasher and clock in the type.
-pub(crate) trait CompanionHost<K>: Send + Sync {
-    /// Returns the companion. If there is none, `create` makes it, with a waker for when the table closes.
-    fn companion(
+pub(crate) trait PermitHost<K>: Send + Sync {
+    /// Returns the permit table. If there is none, `create` makes it, with a waker for when the table closes.
+    fn permit_table(
         &self,
         create: &dyn Fn() -> (Arc<dyn Any + Send + Sync>, Waker),
     ) -> Arc<dyn Any + Send + Sync>;
@@ -34,16 +34,16 @@ pub(crate) trait CompanionHost<K>: Send + Sync {
     fn raise_tokens(&self, hash: Hash, key: &K, token: Token);
 }
 
-impl<K: Key, S: BuildHasher + Send + Sync, C: Clock> CompanionHost<K> for Engine<K, S, C> {
-    fn companion(
+impl<K: Key, S: BuildHasher + Send + Sync, C: Clock> PermitHost<K> for Engine<K, S, C> {
+    fn permit_table(
         &self,
         create: &dyn Fn() -> (Arc<dyn Any + Send + Sync>, Waker),
     ) -> Arc<dyn Any + Send + Sync> {
-        let mut known = self.companion.lock();
-        known.as_ref().and_then(|(companion, _)| companion.upgrade()).unwrap_or_else(|| {
-            let (companion, on_close) = create();
-            *known = Some((Arc::downgrade(&companion), on_close));
-            companion
+        let mut known = self.permit_table.lock();
+        known.as_ref().and_then(|(permits, _)| permits.upgrade()).unwrap_or_else(|| {
+            let (permits, on_close) = create();
+            *known = Some((Arc::downgrade(&permits), on_close));
+            permits
         })
     }
 
@@ -53,7 +53,7 @@ impl<K: Key, S: BuildHasher + Send + Sync, C: Clock> CompanionHost<K> for Engine
 
     fn draw_token(&self, hash: Hash) -> Token {
         let shard = self.shard(hash);
-        let mut last = shard.counters.companion_token.lock();
+        let mut last = shard.counters.permit_token.lock();
         let (incarnation, stamp) = token_parts(*last);
         // An incarnation lasts until its stamps run out, or an inserted key draws a later one.
         let is_current = (1..STAMP_MAX).contains(&stamp) && shard.last_incarnation() == incarnation;
