@@ -192,9 +192,9 @@ impl<K: Key> Acquire<K> {
 
     /// Makes [`wait`](Self::wait) queue at once, so that threads are served in the exact order of their calls.
     ///
-    /// By default, a thread that finds its key held spins and yields for at most 200 µs, plus the time for which the
-    /// operating system does not run it, and only then queues. Later requests can overtake it in that time. Without that
-    /// wait, more threads than CPUs on one key form a lock convoy, which costs a context switch per lease.
+    /// By default, a thread that finds its key held spins and yields before it queues. That takes at most 200 µs,
+    /// or longer if the thread is descheduled, and later requests can overtake it meanwhile. The spinning prevents a lock
+    /// convoy: with more threads than CPUs on one key, strict FIFO costs a context switch per lease.
     ///
     /// Tasks, and requests with [`max_waiters`](Self::max_waiters), always queue at once.
     ///

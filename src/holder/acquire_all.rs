@@ -85,7 +85,7 @@ impl<K: Key> AcquireAll<K> {
     /// let _to = ann.acquire("to").wait()?;
     /// let late = bob.acquire_all(["from", "to"]).timeout(Duration::from_millis(5)).wait();
     /// assert_eq!(late.unwrap_err(), AcquireError::TimedOut);
-    /// assert!(ann.acquire("from").if_free().wait().is_ok()); // It was given back.
+    /// assert!(ann.acquire("from").if_free().wait().is_ok()); // The failed request released it.
     /// # Ok::<(), AcquireError>(())
     /// ```
     pub fn timeout(mut self, limit: Duration) -> Self {

@@ -47,7 +47,7 @@ pub enum AcquireError {
     Failed(Arc<str>),
     /// The key already has as many waiters as [`max_waiters`](crate::Acquire::max_waiters) allows.
     QueueFull,
-    /// A fill of [`Flights`](crate::Flights) has called its own key, directly or through other fills.
+    /// A closure passed to [`Flights::run`](crate::Flights::run) waited for its own key, directly or through other flights.
     Deadlock,
     /// [`acquire_array`](crate::Holder::acquire_array) was given the same key twice.
     DuplicateKey,
@@ -137,8 +137,8 @@ pub enum Cause {
     Revoked,
     /// A holder of the same name [reacquired](crate::Holder::reacquire) the key.
     Taken,
-    /// The remote backend did not confirm a renewal before its server-side TTL ran low, which can be long before the
-    /// term ends. In-process leases never end this way.
+    /// The remote backend confirmed no renewal, and its server-side TTL was about to expire. This can happen long before
+    /// the term ends. In-process leases never end this way.
     Unreachable,
     /// The holder was [ended](crate::Holder::end).
     HolderEnded,
@@ -255,7 +255,7 @@ impl fmt::Display for RevokeError {
 
 impl Error for RevokeError {}
 
-/// The error of a call to which the remote backend did not respond. In-process leases never return this.
+/// The error returned when a remote backend does not respond. In-process leases never return this.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Unreachable;
 

@@ -23,7 +23,7 @@ use crate::sync::std_arc::Arc;
 /// use leasehold::Leases;
 /// use std::time::Duration;
 ///
-/// let leases = Leases::new(); // One for the program.
+/// let leases = Leases::new(); // Create one at startup.
 /// let me = leases.holder("worker 7", Duration::from_secs(30));
 /// let mut lease = me.acquire("report").wait()?;
 /// lease.renew()?;

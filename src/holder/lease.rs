@@ -42,12 +42,12 @@ use crate::sync::std_atomic::{AtomicBool, Ordering};
 /// use leasehold::Leases;
 /// use std::time::Duration;
 ///
-/// let leases = Leases::new(); // One for the program.
+/// let leases = Leases::new(); // Create one at startup.
 /// let report = Fenced::new(Vec::new());
 /// let me = leases.holder("worker 7", Duration::from_secs(30));
 /// let mut lease = me.acquire("report").wait()?;
 /// for part in ["one", "two"] {
-///     report.write(lease.renew()?, |report| report.push(part))?; // Another term, and the token; or stop.
+///     report.write(lease.renew()?, |report| report.push(part))?; // The heartbeat. Fails if the lease was lost.
 /// }
 /// lease.release()?; // Or drop it.
 /// # Ok::<(), Box<dyn std::error::Error>>(())
@@ -129,7 +129,7 @@ impl<K: Key> Lease<K> {
     /// let mut lease = me.acquire("report").wait()?;
     /// lease.renew_for(Duration::from_secs(20))?;
     /// thread::sleep(Duration::from_secs(3)); // One call, longer than the term.
-    /// lease.renew()?; // From here on, a step that hangs for a term is noticed.
+    /// lease.renew()?; // Ends background renewal, so hangs are detected again.
     /// # Ok::<(), Box<dyn std::error::Error>>(())
     /// ```
     pub fn renew_for(&mut self, limit: Duration) -> Result<Token, Lost> {
@@ -354,7 +354,7 @@ impl<K: Key> Lease<K> {
     ///
     /// let me = Leases::new().holder("worker 7", Duration::from_millis(20));
     /// let lease = me.acquire("report").wait()?;
-    /// thread::sleep(Duration::from_millis(100)); // One call of five terms, and no `renew_for`.
+    /// thread::sleep(Duration::from_millis(100)); // A call that takes five terms, without `renew_for`.
     /// assert_eq!(lease.release().unwrap_err().cause, Cause::Expired);
     /// # Ok::<(), leasehold::AcquireError>(())
     /// ```

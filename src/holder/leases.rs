@@ -142,7 +142,7 @@ impl<K: Key> Leases<K> {
     /// use leasehold::testing::store::Store;
     /// use std::time::Duration;
     ///
-    /// let store = Store::new(); // In place of a database.
+    /// let store = Store::new(); // An in-memory stand-in for a database.
     /// let timing = Timing::new(Duration::from_secs(10))?;
     /// let here = Leases::<String>::on(store.connect(timing)); // One process,
     /// let there = Leases::<String>::on(store.connect(timing)); // and another one.
@@ -235,8 +235,8 @@ impl<K: Key> Leases<K> {
     /// not extend it.
     ///
     /// The grace period replaces the rest of the term, even if it is longer. If the holder hangs, the next waiter gets
-    /// the lease an eighth of the holder's term after the grace period. The reply can be delayed as much if the lease
-    /// was handed to a request that is not being polled.
+    /// the lease an eighth of the holder's term after the grace period. If the lease was handed to a request that is
+    /// not being polled, the reply can also take that long.
     ///
     /// This revokes only the plain lease; [`revoke_owners`](Self::revoke_owners) revokes every kind.
     ///
@@ -277,13 +277,13 @@ impl<K: Key> Leases<K> {
     /// let leases = Leases::new();
     /// let mut lead = leases.holder("node 1", Duration::from_secs(5)).acquire("leader").wait()?;
     /// let leader = thread::spawn(move || {
-    ///     while lead.renew().is_ok() { // A leader has no end of its own.
+    ///     while lead.renew().is_ok() { // Runs until it is revoked.
     ///         thread::sleep(Duration::from_millis(1));
     ///     }
     /// });
     ///
-    /// let mut closed = leases.close(); // No new work.
-    /// if closed.wait_timeout(Duration::from_millis(20)).is_none() { // Time for what runs.
+    /// let mut closed = leases.close(); // Rejects new requests.
+    /// if closed.wait_timeout(Duration::from_millis(20)).is_none() { // Let running work finish.
     ///     // From now on `renew` fails, and there are two seconds to stop.
     ///     leases.revoke_all(Duration::from_secs(2)).wait()?;
     /// }
@@ -419,7 +419,7 @@ impl<K: Key> Leases<K> {
         })
     }
 
-    /// Does all background work that is due, for leases that are [swept by hand](crate::LeasesBuilder::sweep_by_hand).
+    /// Runs the background work that is due, for leases built with [`sweep_by_hand`](crate::LeasesBuilder::sweep_by_hand).
     /// It hands expired leases to their waiters, makes background renewals, and fires the timeouts of tasks.
     ///
     /// Returns the time until the next sweep is due, or `None` if nothing is scheduled. A later request can make one due
@@ -561,7 +561,7 @@ impl<K: Key> Leases<K> {
     ///
     /// let leases = Leases::new();
     /// let lease = leases.holder("ann", Duration::from_millis(10)).acquire("report").wait()?;
-    /// thread::sleep(Duration::from_millis(50)); // One call of five terms.
+    /// thread::sleep(Duration::from_millis(50)); // A call that takes five terms.
     /// drop(lease);
     /// assert_eq!(leases.overruns(), 1);
     /// # Ok::<(), leasehold::AcquireError>(())

@@ -18,7 +18,7 @@ use crate::sync::time;
 /// use leasehold::Leases;
 ///
 /// let leases = Leases::new();
-/// leases.close(); // Sent, and not waited for.
+/// leases.close(); // Takes effect even if the reply is never awaited.
 /// assert_eq!(leases.close().wait(), Ok(()));
 /// ```
 pub struct Reply<T> {

@@ -8,7 +8,7 @@
 //! let me = election.candidate("node 1", Duration::from_secs(5));
 //! let mut lead = me.campaign("10.0.0.1:80").wait()?; // Waits until no other candidate leads. In a task: `.await?`
 //! for _step in 0..3 {
-//!     let token = lead.renew()?; // Before each step: another term, or stop.
+//!     let token = lead.renew()?; // The heartbeat. Fails if the leadership was lost.
 //!     println!("leads under token {token}");
 //! }
 //! lead.resign()?; // Or drop it. The next candidate leads at once.

@@ -80,7 +80,7 @@ impl<K: Key> Holder<K> {
     ///
     /// let mut writer = me.exclusive("price").wait()?;
     /// price.write(writer.renew()?, |price| *price = 12)?;
-    /// assert!(price.read_shared(token, |price| *price).is_err()); // A writer has come between.
+    /// assert!(price.read_shared(token, |price| *price).is_err()); // A later writer has fenced this reader out.
     /// # Ok::<(), Box<dyn std::error::Error>>(())
     /// ```
     #[inline]

@@ -19,8 +19,8 @@ impl<K: Key> Leases<K> {
     /// revoked, or when one of its requests [times out](crate::Acquire::timeout).
     ///
     /// If several tasks share a holder, one may hold a lease while another waits, so the cycle may not be a deadlock.
-    /// Not every cycle is reported, but every holder that is in one is in a reported one. This sees only plain leases;
-    /// [`all_deadlocks`](Self::all_deadlocks) sees every kind.
+    /// Where cycles overlap, some are omitted, but each deadlocked holder appears at least once. This sees only plain
+    /// leases; [`all_deadlocks`](Self::all_deadlocks) sees every kind.
     ///
     /// # Example
     ///

@@ -40,7 +40,7 @@ use crate::sync::std_arc::Arc;
 /// jobs.push("report", vec!["one", "two"])?;
 /// let mut job = jobs.worker("worker 7", Duration::from_secs(30)).next().wait()?;
 /// for _part in &*job.item() {
-///     job.renew()?; // Before each step: another term, or stop.
+///     job.renew()?; // The heartbeat. Fails if the claim was lost.
 /// }
 /// job.finish()?;
 /// # Ok::<(), Box<dyn std::error::Error>>(())
@@ -118,7 +118,7 @@ impl<K: Key, T> Claim<K, T> {
     /// let jobs = Claims::new();
     /// jobs.push("report", ())?;
     /// let slow = jobs.worker("slow", Duration::from_millis(20)).next().wait()?;
-    /// let next = jobs.worker("next", Duration::from_secs(30)).next().wait()?; // Waits until the lease is over.
+    /// let next = jobs.worker("next", Duration::from_secs(30)).next().wait()?; // Waits until the lease expires.
     /// assert!(slow.finish().is_err());
     /// next.finish()?;
     /// # Ok::<(), Box<dyn std::error::Error>>(())

@@ -10,10 +10,10 @@
 //! let pages = Claims::new();
 //! pages.push("home", "https://example.com/")?;
 //!
-//! let me = pages.worker("worker 7", Duration::from_secs(30)); // Who works, and for which term.
+//! let me = pages.worker("worker 7", Duration::from_secs(30)); // A name and a term (TTL).
 //! let mut page = me.next().wait()?; // In a task: `.await?`
 //! for _part in page.item().split('/') {
-//!     page.renew()?; // Before each step: another term, or stop.
+//!     page.renew()?; // The heartbeat. Fails if the claim was lost.
 //! }
 //! page.finish()?; // Succeeds once for each item.
 //! # Ok::<(), Box<dyn std::error::Error>>(())
@@ -29,7 +29,7 @@
 //! | inspect and requeue dead letters | [`Claims::buried`], [`Claims::unbury`] |
 //! | shut down, with or without finishing the backlog | [`Claims::close`], [`Claims::drain`] |
 //!
-//! The [manual](crate::docs::claims) covers what happens when workers fail.
+//! The [manual](crate::docs::claims) covers retries, ordering, metrics and shutdown.
 
 // Functions that are not generic but change a B-tree are `#[inline]`, so that only programs with a queue compile them.
 mod backend;

@@ -70,7 +70,7 @@ pub struct Flights<K: Key, T> {
 }
 
 impl<K: Key, T: Clone + Send + Sync + 'static> Flights<K, T> {
-    /// Returns flights with [leases](Self::leases) of their own. A fill that neither returns nor renews its lease within
+    /// Creates a `Flights` with its own [leases](Self::leases). A fill that neither returns nor renews its lease within
     /// `term` counts as hung.
     #[must_use]
     pub fn with_term(term: Duration) -> Self {
@@ -95,8 +95,8 @@ impl<K: Key, T: Clone + Send + Sync + 'static> Flights<K, T> {
 
     /// Makes a call fail with [`AcquireError::QueueFull`] if its flight already has `limit` waiters (default: no limit).
     ///
-    /// Zero counts as one. If the leader's lease has ended and no waiter has taken over yet, one more call is admitted
-    /// to do so. The setting applies to this handle and its future clones.
+    /// A limit of zero is treated as one. If the leader's lease has ended and no waiter has taken over yet, one extra call
+    /// is admitted so that it can take over. The setting applies to this handle and its future clones.
     #[must_use]
     pub fn max_waiters(mut self, limit: usize) -> Self {
         self.max_waiters = limit.max(1);
@@ -113,8 +113,8 @@ impl<K: Key, T: Clone + Send + Sync + 'static> Flights<K, T> {
     /// renewal, and the two race:
     ///
     /// - If the successor returns first, the late fill is dropped, and its caller gets the successor's result.
-    /// - If the late fill returns first, only its own caller gets that value. Fills have then proved to be slow rather
-    ///   than hung, so the successor's lease is renewed for twice the time that the late fill took.
+    /// - If the late fill returns first, only its own caller gets that value. The work was evidently slow rather than
+    ///   hung, so the successor's lease is renewed in the background, for twice as long as the late fill took.
     ///
     /// # Errors
     ///
@@ -213,11 +213,11 @@ impl<K: Key, T: Clone + Send + Sync + 'static> Flights<K, T> {
         Ok(Join::new(caller, lease))
     }
 
-    /// Keeps later calls for the key from getting the result of a fill that has already started. Call it when the source
-    /// has changed.
+    /// Invalidates the key's running fill, so that later calls do not get its result. Call this when the source data has
+    /// changed.
     ///
-    /// Current callers can still get that result. Later callers wait until the fill returns or expires, and then share the
-    /// next one, however often this is called meanwhile.
+    /// Current callers can still get that result. Later callers wait until the fill returns or expires, and then all
+    /// share one new fill, even if you call this repeatedly.
     pub fn forget<Q: Hash + Eq + ?Sized>(&self, key: &Q)
     where
         K: Borrow<Q>,

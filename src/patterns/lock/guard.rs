@@ -37,8 +37,8 @@ macro_rules! guard {
                 &self.0.key().key
             }
 
-            /// Returns the [fencing token](crate::docs::guide#fencing), which is larger than that of every guard that was
-            /// dropped before this one got the key.
+            /// Returns the [fencing token](crate::docs::guide#fencing), which is larger than those of all guards that
+            /// released the key before this one acquired it.
             #[must_use]
             pub fn token(&self) -> $token {
                 self.0.token()

@@ -56,8 +56,8 @@ impl Drop for Owner {
 impl Pool {
     /// Submits a closure now, and returns a handle for its result. Closures start in submission order.
     ///
-    /// The closure must return or [renew](Work::renew) its lease within each term, which begins when it starts. It runs
-    /// at most once. It may submit to its own pool, but [not wait](PoolError::Reentrant) for the result.
+    /// Once it has started, the closure must return or [renew](Work::renew) its lease within one term (TTL), or it counts as
+    /// hung. It runs at most once. It may submit to its own pool, but [not wait](PoolError::Reentrant) for the result.
     ///
     /// # Example
     ///
@@ -73,8 +73,8 @@ impl Pool {
     /// Submits a closure as [`run`](Self::run) does. Closures with the same key run one at a time, in submission order.
     /// Those that wait for their key occupy no thread.
     ///
-    /// A closure that hangs gives up its key although it is still running. Call [`Work::check`] under the lock that
-    /// guards the data, or fence writes with [`Work::token`].
+    /// A hung closure loses its key, so the key's next closure can overlap with it. Call [`Work::check`] under the lock
+    /// that guards the data, or fence writes with [`Work::token`].
     ///
     /// Keys are identified by a 64-bit hash, so use one type for all of them: `7_u32` and `7_u64` differ.
     ///

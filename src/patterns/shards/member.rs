@@ -156,7 +156,7 @@ impl Member {
     ///     while let Ok(shard) = member.recv_timeout(Duration::ZERO) {
     ///         mine.push(shard);
     ///     }
-    ///     // One step for each shard. If it is to move, or is lost, the lease is dropped here.
+    ///     // Do one step per shard, and drop the leases that were revoked or lost.
     ///     mine.retain_mut(|shard| shard.renew().is_ok());
     /// }
     /// assert_eq!(mine.len(), 3);

@@ -14,13 +14,13 @@
 //! # thread::spawn(move || { thread::sleep(Duration::from_millis(50)); shards_of_all.close() });
 //! for mut shard in member.iter() {
 //!     thread::spawn(move || {
-//!         // Load what belongs to shard `shard.key()`. Its former owner has finished.
+//!         // Load the state of shard `shard.key()`. The former owner's lease has ended.
 //!         while let Ok(token) = shard.renew() {
-//!             // One step, with the token.
+//!             // Do one step, and fence its writes with the token.
 //!             # let _ = token;
 //!             # thread::sleep(Duration::from_millis(5));
 //!         }
-//!         // The shard is to move: store the rest. When the lease is dropped, the next owner begins.
+//!         // The shard must move. Save its state; dropping the lease starts the next owner.
 //!     });
 //! }
 //! ```
