@@ -30,6 +30,15 @@ pub(super) enum Late {
     Keep,
 }
 
+/// What a leader finds when it checks its flight.
+pub(super) enum News<T> {
+    Nothing,
+    /// Another leader has finished.
+    Done(Arc<T>),
+    /// The leases are closed.
+    Closed,
+}
+
 #[derive(Clone, Copy, PartialEq)]
 enum Part {
     Follows,
@@ -156,29 +165,34 @@ impl<'a, K: Key, T: Send + Sync + 'static> Caller<'a, K, T> {
         let poll = |acquire: &mut Acquire<K>, waker: &Waker| {
             Pin::new(acquire).poll(&mut Context::from_waker(waker))
         };
-        let (mut acquire, alarm) = if let Request::Queued(acquire, alarm) = request {
-            (acquire, alarm)
+        let mut queued = if let Request::Queued(queued) = request {
+            queued
         } else {
             // An uncontended request needs no waker.
             let mut acquire = self.shared.holder.acquire(&self.key);
             if let Poll::Ready(granted) = poll(&mut acquire, Waker::noop()) {
                 return Ok(granted);
             }
-            (acquire, self.shared.waker(self.id, Shared::offer))
+            Box::new((acquire, self.shared.waker(self.id, Shared::offer)))
         };
-        match poll(&mut acquire, &alarm) {
+        let (acquire, alarm) = &mut *queued;
+        match poll(acquire, alarm) {
             Poll::Ready(granted) => Ok(granted),
-            Poll::Pending => Err(Request::Queued(acquire, alarm)),
+            Poll::Pending => Err(Request::Queued(queued)),
         }
     }
 
-    /// Waits for the result of another leader.
-    pub(super) fn poll_result(&mut self, waker: &Waker) -> Poll<Arc<T>> {
+    /// Checks a leader's flight, and registers a waker for news.
+    pub(super) fn poll_news(&mut self, waker: &Waker) -> News<T> {
         let (seat, waker) = (self.seat, waker.clone());
-        let result = self.update(|flight, part, deferred| {
-            flight.poll(seat, waker, deferred).inspect(|_| *part = Part::Left)
-        });
-        result.map_or(Poll::Pending, Poll::Ready)
+        self.update(|flight, part, deferred| match flight.poll(seat, waker, deferred) {
+            Some(result) => {
+                *part = Part::Left;
+                News::Done(result)
+            }
+            None if flight.is_closed => News::Closed,
+            None => News::Nothing,
+        })
     }
 
     /// Ends the fill of a leader, and returns what its caller gets.

@@ -4,7 +4,7 @@ use core::future::{Future, poll_fn};
 use core::pin::{Pin, pin};
 use core::task::{Context, Poll};
 
-use super::caller::{Caller, Late, Outcome};
+use super::caller::{Caller, Late, News, Outcome};
 use super::cycles::{filling, is_filling};
 use crate::holder::{AcquireError, Cause, Ended, Lease, Listener, Phase, Timer};
 use crate::store::key::Key;
@@ -33,11 +33,14 @@ pub(super) async fn complete<'a, K: Key, T: Clone + Send + Sync + 'static>(
             if let Poll::Ready(value) = filling(caller.node(), || fill.as_mut().poll(cx)) {
                 return Poll::Ready(Ok(value));
             }
-            if let Poll::Ready(result) = caller.poll_result(cx.waker()) {
-                return Poll::Ready(Err(Ok(result)));
+            match caller.poll_news(cx.waker()) {
+                News::Nothing => Poll::Pending,
+                News::Done(result) => Poll::Ready(Err(Ok(result))),
+                News::Closed => {
+                    let stop = stop.get_or_insert_with(|| Box::new(Stop::new(&caller)));
+                    stop.poll(&mut caller, cx).map(|()| Err(Err(AcquireError::Closed)))
+                }
             }
-            let stop = stop.get_or_insert_with(|| Stop::new(&caller));
-            stop.poll(&mut caller, cx).map(|()| Err(Err(AcquireError::Closed)))
         });
         first.await
     };

@@ -22,8 +22,12 @@ use crate::holder::{Acquire, Timer, Watch, wake_all};
 use crate::store::key::Key;
 use crate::sync::std_arc::Arc;
 
+/// An idle stripe keeps this many flights, and an idle flight this many seats.
+pub(super) const KEPT_CAPACITY: usize = 16;
+
 pub(super) struct Flight<K: Key, T> {
-    pub(super) key: K,
+    /// `None` while the flight has no callers, and is only kept for reuse.
+    pub(super) key: Option<K>,
     seats: Slab<Seat<K, T>>,
     /// The ends of the list of seats that have no result yet, in arrival order.
     first: Option<usize>,
@@ -46,6 +50,8 @@ pub(super) struct Flight<K: Key, T> {
     /// For how many ticks the flight keeps the current leader's lease valid. 0 until a fill has proved to be slow.
     allowance: u64,
     pub(super) renewal_timer: Timer,
+    /// The leases were closed, so no successor can end a hung fill.
+    pub(super) is_closed: bool,
 }
 
 struct Seat<K: Key, T> {
@@ -71,8 +77,8 @@ pub(super) enum Request<K: Key> {
     Unsent,
     /// A follower has taken it out, to poll it without the lock.
     Taken,
-    /// With the waker that it is polled with.
-    Queued(Acquire<K>, Waker),
+    /// With the waker that it is polled with. Boxed, as most flights never queue.
+    Queued(Box<(Acquire<K>, Waker)>),
 }
 
 /// What a change leaves to wake and to drop. That runs user code, so this must be dropped after the lock.
@@ -90,17 +96,20 @@ impl<K: Key, T> Default for Deferred<K, T> {
 }
 
 impl<K: Key, T> Drop for Deferred<K, T> {
+    #[inline]
     fn drop(&mut self) {
-        wake_all(mem::take(&mut self.wakers));
+        if !self.wakers.is_empty() {
+            wake_all(mem::take(&mut self.wakers));
+        }
     }
 }
 
 // ---- joining and leaving ----------------------------------------------------------------------------
 
 impl<K: Key, T> Flight<K, T> {
-    pub(super) fn new(key: K) -> Self {
+    pub(super) fn new() -> Self {
         Self {
-            key,
+            key: None,
             seats: Slab::new(),
             first: None,
             last: None,
@@ -116,7 +125,27 @@ impl<K: Key, T> Flight<K, T> {
             current: None,
             allowance: 0,
             renewal_timer: Timer::default(),
+            is_closed: false,
         }
+    }
+
+    /// Prepares a flight without callers for another key, and returns its own. Arrival numbers and epochs keep counting.
+    #[inline]
+    pub(super) fn retire(&mut self) -> Option<K> {
+        if self.seats.capacity() > KEPT_CAPACITY {
+            self.seats = Slab::new();
+        }
+        if self.renewal_timer.is_set() {
+            self.renewal_timer.clear();
+        }
+        self.key.take()
+    }
+
+    /// Records that the leases are closed, and takes the wakers of the leaders.
+    pub(super) fn close(&mut self) -> impl Iterator<Item = Waker> {
+        self.is_closed = true;
+        let leaders = self.seats.iter_mut().filter(|(_, seat)| seat.lease.is_some());
+        leaders.filter_map(|(_, seat)| seat.waker.take())
     }
 
     pub(super) fn is_empty(&self) -> bool {
@@ -134,6 +163,7 @@ impl<K: Key, T> Flight<K, T> {
     }
 
     /// Adds a follower, and returns its seat.
+    #[inline]
     pub(super) fn join(&mut self) -> usize {
         self.arrivals += 1;
         let (arrival, epoch, previous) = (self.arrivals, self.epoch, self.last);
@@ -169,6 +199,7 @@ impl<K: Key, T> Flight<K, T> {
     }
 
     /// Removes a caller, and returns its result if it has one.
+    #[inline]
     pub(super) fn leave(&mut self, at: usize, deferred: &mut Deferred<K, T>) -> Option<Arc<T>> {
         if !self.has_result(at) {
             self.unlink(at);
@@ -183,6 +214,7 @@ impl<K: Key, T> Flight<K, T> {
         result
     }
 
+    #[inline]
     fn unlink(&mut self, at: usize) {
         self.uncount(at);
         let Seat { previous, next, .. } = self.seats[at];
@@ -194,6 +226,7 @@ impl<K: Key, T> Flight<K, T> {
         }
     }
 
+    #[inline]
     fn uncount(&mut self, at: usize) {
         let seat = &self.seats[at];
         let is_open = usize::from(seat.epoch == self.epoch);
@@ -261,6 +294,7 @@ impl<K: Key, T> Flight<K, T> {
     }
 
     /// Returns the request: `Unsent` if it was granted or has failed.
+    #[inline]
     pub(super) fn put_back(&mut self, request: Request<K>, deferred: &mut Deferred<K, T>) {
         self.request = request;
         if self.followers == 0 {
@@ -270,6 +304,7 @@ impl<K: Key, T> Flight<K, T> {
         }
     }
 
+    #[inline]
     fn withdraw(&mut self, deferred: &mut Deferred<K, T>) {
         self.end_reservation();
         if let Request::Queued(..) = self.request {
@@ -304,6 +339,7 @@ impl<K: Key, T> Flight<K, T> {
         }
     }
 
+    #[inline]
     fn end_reservation(&mut self) {
         if self.heir.take().is_some() {
             self.heir_timer.clear();
@@ -311,6 +347,7 @@ impl<K: Key, T> Flight<K, T> {
     }
 
     /// Makes a follower the leader, and takes `lease`. Does nothing if the follower has got a result meanwhile.
+    #[inline]
     pub(super) fn lead(&mut self, at: usize, lease: &mut Option<Watch<K>>, now: u64) {
         if self.has_result(at) {
             return;

@@ -89,8 +89,7 @@ impl<K: Key, T: Clone + Send + Sync + 'static> Flights<K, T> {
     /// </div>
     #[must_use]
     pub fn new(leases: &Leases<K>, name: impl Into<Arc<str>>, term: Duration) -> Self {
-        let shared = Arc::new(Shared::new(leases.clone(), name.into(), term));
-        Self { shared, max_waiters: usize::MAX }
+        Self { shared: Shared::new(leases.clone(), name.into(), term), max_waiters: usize::MAX }
     }
 
     /// Makes a call fail with [`AcquireError::QueueFull`] if its flight already has `limit` waiters (default: no limit).

@@ -5,18 +5,15 @@ use core::hash::Hash;
 use core::task::Waker;
 use core::time::Duration;
 
-use slab::Slab;
-
-use super::flight::{Deferred, Flight};
-use crate::holder::{Holder, Leases};
+use super::flight::{Deferred, Flight, KEPT_CAPACITY};
+use crate::holder::{Holder, Leases, Listener, Phase, wake_all};
 use crate::patterns::hash_index::HashIndex;
 use crate::patterns::striped::Striped;
 use crate::store::key::Key;
+use crate::sync::Lock;
 use crate::sync::std_arc::Arc;
 use crate::sync::wake::weak_waker;
 
-/// An idle stripe keeps room for this many flights.
-const KEPT_CAPACITY: usize = 16;
 /// A grant is reserved for an heir for this long, or for a sixteenth of the term if that is less.
 const RESERVATION_MAX: Duration = Duration::from_millis(100);
 
@@ -27,6 +24,8 @@ pub(super) struct Shared<K: Key, T> {
     /// In ticks.
     term: u64,
     stripes: Striped<Stripe<K, T>>,
+    /// One listener for all fills, so that those of different keys share no lock.
+    shutdown: Lock<Listener>,
 }
 
 /// Finds a flight without its key. It is reused once the flight has no callers.
@@ -38,14 +37,16 @@ pub(super) struct FlightId {
 
 struct Stripe<K: Key, T> {
     by_key: HashIndex<FlightId>,
-    flights: Slab<Flight<K, T>>,
+    flights: Vec<Flight<K, T>>,
+    /// The indices of the flights that have no key. Reusing one costs far less than building and dropping it.
+    idle: Vec<usize>,
     /// How many flights are [open](Flight::is_open).
     open: usize,
 }
 
 impl<K: Key, T> Default for Stripe<K, T> {
     fn default() -> Self {
-        Self { by_key: HashIndex::default(), flights: Slab::new(), open: 0 }
+        Self { by_key: HashIndex::default(), flights: Vec::new(), idle: Vec::new(), open: 0 }
     }
 }
 
@@ -54,9 +55,23 @@ impl<K: Key, T> Stripe<K, T> {
     where
         K: Borrow<Q>,
     {
-        self.by_key.find(hash, |id| self.flights[id.index].key.borrow() == key).copied()
+        let has_key =
+            |id: &FlightId| self.flights[id.index].key.as_ref().map(K::borrow) == Some(key);
+        self.by_key.find(hash, has_key).copied()
     }
 
+    #[inline]
+    fn insert(&mut self, hash: u64, key: K) -> FlightId {
+        let index = self.idle.pop().unwrap_or_else(|| {
+            self.flights.push(Flight::new());
+            self.flights.len() - 1
+        });
+        self.flights[index].key = Some(key);
+        self.by_key.insert(hash, FlightId { hash, index });
+        FlightId { hash, index }
+    }
+
+    #[inline(always)]
     fn change<R>(&mut self, id: FlightId, change: impl FnOnce(&mut Flight<K, T>) -> R) -> R {
         let flight = &mut self.flights[id.index];
         self.open -= usize::from(flight.is_open());
@@ -64,14 +79,20 @@ impl<K: Key, T> Stripe<K, T> {
         self.open += usize::from(flight.is_open());
         output
     }
+
+    /// Removes a flight that has no callers, and returns its key. The caller drops that when the lock is free.
+    fn remove(&mut self, id: FlightId) -> Option<K> {
+        self.by_key.remove(id.hash, |other| *other == id);
+        let key = self.flights[id.index].retire();
+        self.idle.push(id.index);
+        if self.idle.len() == self.flights.len() && self.idle.len() > KEPT_CAPACITY {
+            (self.flights, self.idle) = (Vec::new(), Vec::new());
+        }
+        key
+    }
 }
 
 impl<K: Key, T> Shared<K, T> {
-    pub(super) fn new(leases: Leases<K>, name: Arc<str>, term: Duration) -> Self {
-        let (holder, term) = (leases.holder(name, term), leases.rate().ticks_floor(term));
-        Self { leases, holder, term, stripes: Striped::default() }
-    }
-
     pub(super) fn len(&self) -> usize {
         self.stripes.iter().map(|stripe| stripe.lock().open).sum()
     }
@@ -95,15 +116,12 @@ impl<K: Key, T> Shared<K, T> {
     ) -> (FlightId, R) {
         let hash = self.stripes.hash(key);
         let mut stripe = self.stripes.get(hash).lock();
-        let id = stripe.find(hash, key).unwrap_or_else(|| {
-            let id = FlightId { hash, index: stripe.flights.insert(Flight::new(key.clone())) };
-            stripe.by_key.insert(hash, id);
-            id
-        });
+        let id = stripe.find(hash, key).unwrap_or_else(|| stripe.insert(hash, key.clone()));
         (id, stripe.change(id, join))
     }
 
     /// Changes a flight under its lock, and removes it if no caller is left. Returns `None` if it is gone.
+    #[inline(always)]
     pub(super) fn update<R>(
         &self,
         id: FlightId,
@@ -111,17 +129,37 @@ impl<K: Key, T> Shared<K, T> {
     ) -> Option<R> {
         let mut deferred = Deferred::default();
         let mut stripe = self.stripes.get(id.hash).lock();
-        stripe.flights.get(id.index)?;
+        stripe.flights.get(id.index)?.key.as_ref()?;
         let output = stripe.change(id, |flight| change(flight, &mut deferred));
         if stripe.flights[id.index].is_empty() {
-            stripe.by_key.remove(id.hash, |other| *other == id);
-            let _removed = stripe.flights.remove(id.index);
-            if stripe.flights.is_empty() && stripe.flights.capacity() > KEPT_CAPACITY {
-                stripe.flights = Slab::new();
-            }
+            let _key = stripe.remove(id);
             drop(stripe);
         }
         Some(output)
+    }
+}
+
+impl<K: Key, T: Send + Sync + 'static> Shared<K, T> {
+    pub(super) fn new(leases: Leases<K>, name: Arc<str>, term: Duration) -> Arc<Self> {
+        let (holder, term) = (leases.holder(name, term), leases.rate().ticks_floor(term));
+        let (stripes, shutdown) = (Striped::default(), Lock::new(leases.shutdown()));
+        let shared = Arc::new(Self { leases, holder, term, stripes, shutdown });
+        shared.watch_shutdown();
+        shared
+    }
+
+    /// Tells all flights if the leases are closed, and otherwise waits for that. A flight that starts after its stripe was
+    /// visited gets no lease.
+    fn watch_shutdown(self: &Arc<Self>) {
+        let again = weak_waker(Arc::downgrade(self), Self::watch_shutdown);
+        if let Phase::Open = self.shutdown.lock().poll(&again) {
+            return;
+        }
+        for stripe in self.stripes.iter() {
+            let leaders: Vec<_> =
+                stripe.lock().flights.iter_mut().flat_map(Flight::close).collect();
+            wake_all(leaders);
+        }
     }
 }
 
