@@ -20,6 +20,7 @@ use super::unshared::Unshared;
 use super::watch::Watch;
 use crate::clock::{BootClock, Clock, TickRate};
 use crate::grantor::Grantor;
+use crate::id::HolderId;
 use crate::monitor::recording::Recording;
 use crate::monitor::recording::log::Log;
 use crate::store::into_key::IntoKey;
@@ -439,6 +440,20 @@ impl<K: Key> Leases<K> {
         // In this order, so that a request which is granted in between is not missed.
         let live = tenures.filter(|it| it.is_asking() || it.held().is_some());
         live.map(|it| (it.granted().is_some(), it)).map(|(is, it)| (Watch::new(it), is)).collect()
+    }
+
+    /// Returns the requests that were handed a key for which others wait, and have not been polled since. Each comes with
+    /// its id and a number that its next grant will not have. Only the key of these watches may be read.
+    pub(crate) fn uncollected(&self) -> Vec<(Watch<K>, (HolderId, u64))> {
+        let mut found = Vec::new();
+        for queue in self.state.plain_queues().into_iter().chain(self.state.permit_queues()) {
+            for (id, number) in queue.holders {
+                let request =
+                    self.state.tenure(id).filter(|it| it.is_asking() && it.key == queue.key);
+                found.extend(request.map(|it| (Watch::new(it), (id, number))));
+            }
+        }
+        found
     }
 
     /// Returns a listener for [`close`](Self::close), and for [`revoke_all`](Self::revoke_all) after that.

@@ -1,7 +1,8 @@
 //! Finds guards that are held too long, without help from the hot path.
 //!
 //! A scan lists the lock's requests. A key never has the same token twice, so a guard that two scans have seen was held
-//! for all the time between them.
+//! for all the time between them. A request that was handed its key and is no longer polled blocks the key just as
+//! a guard does, so it counts as one.
 
 use core::hash::BuildHasher;
 use core::mem;
@@ -13,7 +14,7 @@ use super::report::{Callbacks, Report};
 use super::sited::Sited;
 use super::time::Time;
 use crate::holder::{Leases, Timebase, Timer, Watch};
-use crate::id::Token;
+use crate::id::{HolderId, Token};
 use crate::store::key::Key;
 use crate::sync::std_arc::Arc;
 use crate::sync::wake::{waker_fn, weak_waker};
@@ -30,9 +31,16 @@ pub(super) struct Monitor<K: Key> {
     /// For how many ticks a guard may be held.
     limit: u64,
     hasher: RandomState,
-    /// The guards of the latest scan, by the hash of their key and their token. That keeps no key alive.
-    guards: Lock<HashMap<(u64, Token), Seen<K>>>,
+    /// The owners of the latest scan, with the hash of their key. That keeps no key alive.
+    guards: Lock<HashMap<(u64, Owner), Seen<K>>>,
     timer: Lock<Timer>,
+}
+
+/// Identifies one grant of a key.
+#[derive(Clone, Copy, PartialEq, Eq, Hash)]
+enum Owner {
+    Guard(Token),
+    Unpolled((HolderId, u64)),
 }
 
 struct Seen<K> {
@@ -80,25 +88,39 @@ impl<K: Key> Monitor<K> {
     /// Reports the guards that have reached the limit. Only one scan runs at a time, and it holds no lock meanwhile.
     fn scan(&self) {
         // An age starts after one listing and ends before another, so it is never too large.
-        let (before, requests, after) = (self.time.now(), self.leases.requests(), self.time.now());
-        let (mut held, mut waiters) = (Vec::new(), HashMap::<u64, usize>::new());
+        let (before, requests) = (self.time.now(), self.leases.requests());
+        let has_waiters = requests.iter().any(|(_, is_held)| !is_held);
+        let unpolled = has_waiters.then(|| panics::catch(|| self.leases.uncollected())).flatten();
+        let (after, unpolled) = (self.time.now(), unpolled.unwrap_or_default());
+
+        let hash = |it: &Watch<Sited<K>>| panics::catch(|| self.hasher.hash_one(it.key()));
+        let (mut owners, mut waiters) = (Vec::new(), HashMap::<u64, usize>::new());
         for (request, is_held) in &requests {
-            match panics::catch(|| self.hasher.hash_one(request.key())) {
-                Some(hash) if *is_held => held.push((hash, request)),
+            match hash(request) {
+                Some(hash) if *is_held => {
+                    owners.push((hash, Owner::Guard(request.token()), request))
+                }
                 Some(hash) => *waiters.entry(hash).or_default() += 1,
                 None => {}
             }
         }
+        for (request, grant) in &unpolled {
+            let Some(hash) = hash(request) else { continue };
+            waiters.entry(hash).and_modify(|count| *count = count.saturating_sub(1));
+            owners.push((hash, Owner::Unpolled(*grant), request));
+        }
+
         let (mut known, mut guards) = (mem::take(&mut *self.guards.lock()), HashMap::new());
-        for (hash, guard) in held {
-            let (id, waiters) = ((hash, guard.token()), waiters.get(&hash).copied().unwrap_or(0));
+        for (hash, owner, guard) in owners {
+            let (id, waiters) = ((hash, owner), waiters.get(&hash).copied().unwrap_or(0));
             let mut seen = known.remove(&id).unwrap_or(Seen { since: after, pending: None });
             if let Some(pending) = &seen.pending {
                 pending.lock().iter_mut().for_each(|report| report.waiters = waiters);
             } else if let Some(age) = before.checked_sub(seen.since).filter(|it| *it >= self.limit)
             {
                 // If the key's `Clone` panics, the next scan tries again.
-                seen.pending = panics::catch(|| self.report(guard, seen.since, age, waiters));
+                seen.pending =
+                    panics::catch(|| self.report(guard, owner, seen.since, age, waiters));
             }
             guards.insert(id, seen);
         }
@@ -109,13 +131,19 @@ impl<K: Key> Monitor<K> {
     fn report(
         &self,
         guard: &Watch<Sited<K>>,
+        owner: Owner,
         since: u64,
         age: u64,
         waiters: usize,
     ) -> Arc<Lock<Option<Report<K>>>> {
         let Sited { key, site } = guard.key().clone();
-        let (token, held_for) = (guard.token(), self.time.rate().duration_floor(age));
-        let report = Report { key, site, token, held_for, waiters, is_released: false };
+        let (token, is_unpolled) = match owner {
+            Owner::Guard(token) => (token, false),
+            Owner::Unpolled(_) => (Token::new(1).expect("not 0"), true),
+        };
+        let held_for = self.time.rate().duration_floor(age);
+        let report =
+            Report { key, site, token, held_for, waiters, is_unpolled, is_released: false };
         self.callbacks.send(&report);
 
         let pending = Arc::new(Lock::new(Some(report)));

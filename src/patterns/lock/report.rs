@@ -20,12 +20,16 @@ pub struct Report<K = String> {
     pub key: K,
     /// The call that locked it. Mark your own wrappers `#[track_caller]` to get their callers.
     pub site: &'static Location<'static>,
-    /// The guard's token. With the key, it matches the two reports of one guard.
+    /// The guard's token. With the key, it matches the two reports of one guard. It is 1 for an
+    /// [unpolled](Self::is_unpolled) request, which has none yet.
     pub token: Token,
     /// The time since a scan first saw the guard. It was locked up to a quarter of `warn_after` earlier.
     pub held_for: Duration,
     /// The number of requests that waited for the key at the latest scan.
     pub waiters: usize,
+    /// Whether the key has no guard, but was handed to a request that is no longer polled while others wait. This happens
+    /// when a `select!` on `&mut request` takes another branch, and that branch locks the key again.
+    pub is_unpolled: bool,
     /// Whether this is the guard's second report, which its drop makes.
     pub is_released: bool,
 }
@@ -35,7 +39,8 @@ impl<K> Report<K> {
     fn predicate(&self) -> String {
         let Self { site, held_for, waiters, .. } = self;
         let verb = if self.is_released { "was" } else { "has been" };
-        format!("{verb} locked for {held_for:.1?} at {site}, with {waiters} waiting")
+        let by = if self.is_unpolled { " by an unpolled request" } else { "" };
+        format!("{verb} locked for {held_for:.1?}{by} at {site}, with {waiters} waiting")
     }
 }
 
@@ -67,12 +72,12 @@ impl<K: Key> Callbacks<K> {
 
 #[cfg(feature = "tracing")]
 fn log<K: Key>(report: &Report<K>) {
-    let Report { site, held_for, waiters, .. } = report;
+    let Report { site, held_for, waiters, is_unpolled, .. } = report;
     let (key, token) = (text_of(&report.key), report.token.get());
     if report.is_released {
-        tracing::warn!(key, token, %site, ?held_for, waiters, "a key was unlocked after a long time");
+        tracing::warn!(key, token, %site, ?held_for, waiters, is_unpolled, "a key was unlocked after a long time");
     } else {
-        tracing::warn!(key, token, %site, ?held_for, waiters, "a key has been locked for too long");
+        tracing::warn!(key, token, %site, ?held_for, waiters, is_unpolled, "a key has been locked for too long");
     }
 }
 

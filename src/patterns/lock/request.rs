@@ -38,7 +38,8 @@ pub trait Locked: Sized {
 /// # Cancel safety
 ///
 /// Dropping the request leaves the queue, and unlocks whatever it was granted. As with any fair lock, a request that
-/// stays alive but is no longer polled blocks its key once its turn has come.
+/// stays alive but is no longer polled blocks its key once its turn has come. That is
+/// [reported](super::Report::is_unpolled) like a guard.
 ///
 /// # Panics
 ///

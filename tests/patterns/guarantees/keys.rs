@@ -34,7 +34,7 @@ fn life(it: &Subject, closes: bool) {
         }
         let valid = leases.iter().filter(|it| survive(|| it.check()) == Some(Ok(()))).count();
         // Two readers are neighbours once the writer between them has panicked.
-        assert!(valid <= if it.kind == Kind::Shared { 2 } else { 1 });
+        assert!(valid <= if matches!(it.kind, Kind::Shared | Kind::RwLock) { 2 } else { 1 });
         match step {
             0 if closes => _ = (survive(|| it.base.close_table()), survive(|| drop(leases.pop()))),
             0 => _ = survive(|| drop(leases.pop())),
@@ -102,7 +102,7 @@ fn a_key_may_call_the_reports() {
 /// The hook stands for another thread that closes the leases at that moment.
 #[test]
 fn a_grant_that_races_with_close_fails_or_is_valid() {
-    for_all_but(&FIXED_KEYS, |kind| {
+    for_all_but(&[FIXED_KEYS, Kind::LOCKS].concat(), |kind| {
         for moment in 0..12 {
             let (it, calls) = (Subject::new(kind), AtomicUsize::new(0));
             let close = it.close.clone();

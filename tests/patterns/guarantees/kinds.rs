@@ -15,7 +15,7 @@ use leasehold::permits::{Mode, Permit, SharedLease};
 use leasehold::registry::Registry;
 use leasehold::shards::Shards;
 use leasehold::table::{DefaultHashBuilder, LeaseTable};
-use leasehold::{Cause, Key, Lease, Leases, Lost, Token};
+use leasehold::{Cause, Key, KeyedLock, KeyedRwLock, Lease, Leases, Lost, Token};
 
 use crate::support::keys::{Census, Odd};
 use crate::support::{TERM, Task};
@@ -35,6 +35,9 @@ pub(super) enum Kind {
     Registration,
     /// All workers belong to one member, as a second member would rebalance.
     Shard,
+    Lock,
+    /// Workers read and write in turn, as for `Shared`.
+    RwLock,
 }
 
 /// Whether short plain leases stay out of the table.
@@ -45,7 +48,9 @@ pub(super) enum Path {
 }
 
 impl Kind {
-    pub(super) const ALL: [Self; 9] = [
+    /// The kinds that never expire, and cannot be revoked, closed or watched.
+    pub(super) const LOCKS: [Self; 2] = [Self::Lock, Self::RwLock];
+    pub(super) const LEASES: [Self; 9] = [
         Self::Plain,
         Self::Permit,
         Self::Shared,
@@ -56,6 +61,10 @@ impl Kind {
         Self::Registration,
         Self::Shard,
     ];
+
+    pub(super) fn is_lock(self) -> bool {
+        Self::LOCKS.contains(&self)
+    }
 
     /// Returns the mode of the first worker's lease.
     pub(super) fn mode(self) -> Mode {
@@ -125,6 +134,30 @@ macro_rules! held {
 
 held!(Permit, SharedLease);
 
+/// The guard of a lock, with its token.
+struct Locked<G> {
+    token: Token,
+    _guard: G,
+}
+
+impl<G> Held for Locked<G> {
+    fn token(&self) -> Token {
+        self.token
+    }
+    fn check(&self) -> Result<(), Cause> {
+        Ok(())
+    }
+    fn renew(&mut self) -> Result<(), Cause> {
+        unreachable!("a lock has no term")
+    }
+    fn renew_for(&mut self, _: Duration) -> Result<(), Cause> {
+        unreachable!("a lock has no term")
+    }
+    fn ended(&self) -> Task<'static, Cause> {
+        unreachable!("a lock cannot be watched")
+    }
+}
+
 /// Yields `None` if the request fails.
 pub(super) type Request = Task<'static, Option<Box<dyn Held>>>;
 
@@ -137,6 +170,10 @@ fn request<T: 'static, E, H: Held + 'static>(
 
 fn lease<K: Key>(lease: Lease<K>) -> Guard<Box<Lease<K>>> {
     Guard(Box::new(lease))
+}
+
+fn locked<G: 'static>(guard: G, token: fn(&G) -> Token) -> Box<dyn Held> {
+    Box::new(Locked { token: token(&guard), _guard: guard })
 }
 
 /// What `Leases` reports about the resource.
@@ -259,6 +296,41 @@ impl Subject {
             Kind::Registration => plain.with_registry(leases.into(), key),
             Kind::Leadership => plain.with_election(path),
             Kind::Shard => plain.with_shard(path),
+            Kind::Lock | Kind::RwLock => plain.with_lock(&leases, key),
+        }
+    }
+
+    /// The locks report their guards, so that scans meet the keys too.
+    fn with_lock(
+        self,
+        time: &Leases<Odd>,
+        key: impl Fn() -> Odd + Clone + Send + Sync + 'static,
+    ) -> Self {
+        let mutex = KeyedLock::new().warn_after(TERM).on_report(|_| ()).clock_of(time);
+        let rw_lock = KeyedRwLock::new().warn_after(TERM).on_report(|_| ()).clock_of(time);
+        let (locks, kind, reads_next) = (Arc::new((mutex, rw_lock)), self.kind, Cell::new(true));
+        Self {
+            observe: with(&(locks.clone(), key.clone()), |(locks, key)| {
+                Arc::new(move || {
+                    _ = (locks.0.len(), locks.0.is_locked(key()));
+                    _ = (locks.1.len(), locks.1.is_locked(key()));
+                })
+            }),
+            start: Box::new(move |_| {
+                let (locks, key, reads) =
+                    (locks.clone(), key(), reads_next.replace(!reads_next.get()));
+                let request = Task::new(async move {
+                    Some(if kind == Kind::Lock {
+                        locked(locks.0.lock(key).await, |it| it.token())
+                    } else if reads {
+                        locked(locks.1.read(key).await, |it| it.token().into_inner())
+                    } else {
+                        locked(locks.1.write(key).await, |it| it.token())
+                    })
+                });
+                (request, Box::new(|| unreachable!("a lock has no workers")))
+            }),
+            ..self
         }
     }
 

@@ -18,15 +18,21 @@ const SECOND: Duration = Duration::from_secs(1);
 
 /// Runs a scenario for each kind, and names all kinds for which it fails.
 fn for_all_but(skipped: &[Kind], scenario: impl Fn((Kind, Path))) {
-    let kinds = Kind::ALL.into_iter().filter(|kind| !skipped.contains(kind));
-    let kinds = kinds.flat_map(|kind| [(kind, Path::Fast), (kind, Path::SharedTable)]);
+    let leases = [Path::Fast, Path::SharedTable].map(|path| Kind::LEASES.map(|kind| (kind, path)));
+    let kinds = leases.into_iter().flatten().chain(Kind::LOCKS.map(|kind| (kind, Path::Fast)));
+    let kinds = kinds.filter(|(kind, _)| !skipped.contains(kind));
     let failed: Vec<_> =
         kinds.filter(|&kind| catch_unwind(AssertUnwindSafe(|| scenario(kind))).is_err()).collect();
     assert!(failed.is_empty(), "failed for {failed:?}");
 }
 
-fn check_all_but(skipped: &[Kind], scenario: impl Fn(&Subject)) {
+fn check_with_locks(skipped: &[Kind], scenario: impl Fn(&Subject)) {
     for_all_but(skipped, |kind| scenario(&Subject::new(kind)));
+}
+
+/// Runs a scenario that needs a term, a revocation, a shutdown or a report of `Leases`, none of which a lock has.
+fn check_all_but(skipped: &[Kind], scenario: impl Fn(&Subject)) {
+    check_with_locks(&[skipped, &Kind::LOCKS].concat(), scenario);
 }
 
 fn check_all(scenario: impl Fn(&Subject)) {
@@ -61,12 +67,12 @@ fn granted(request: &mut Request) -> Box<dyn Held> {
 
 #[test]
 fn a_release_hands_over_with_a_larger_token() {
-    check_all(|it| {
+    check_with_locks(&[], |it| {
         let (first, mut waiter) = (it.acquire("ann"), it.queue("bob"));
-        let (token, mut ended) = (first.token(), first.ended());
+        let (token, ended) = (first.token(), (!it.kind.is_lock()).then(|| first.ended()));
         drop(first);
         assert!(granted(&mut waiter).token() > token);
-        assert_eq!(ended.poll(), Some(Cause::Released));
+        assert!(ended.is_none_or(|mut ended| ended.poll() == Some(Cause::Released)));
     });
 }
 
@@ -125,7 +131,7 @@ fn background_renewals_end_at_their_limit() {
 
 #[test]
 fn waiters_are_served_in_order_and_a_cancelled_one_passes_its_turn_on() {
-    check_all_but(&[Kind::Shard], |it| {
+    check_with_locks(&[Kind::Shard], |it| {
         let mut lease = it.acquire("ann");
         let mut waiters = Vec::from(["bob", "cy", "di", "ed", "flo"].map(|name| it.queue(name)));
         for _ in 0..3 {

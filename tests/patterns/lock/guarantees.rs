@@ -1,4 +1,4 @@
-//! The guarantees of `docs/guide.md` that apply without expiry, for both forms of the lock.
+//! What both forms of the lock guarantee beyond the suite that they share with the leases.
 
 use std::panic::{AssertUnwindSafe, catch_unwind};
 use std::sync::atomic::{AtomicU64, AtomicUsize, Ordering::Relaxed};
@@ -16,22 +16,6 @@ macro_rules! guarantees {
     ($module:ident, $lock:ident, $method:ident, $try:ident) => {
         mod $module {
             use super::*;
-
-            #[test]
-            fn waiters_are_served_in_order_and_a_cancelled_one_passes_its_turn_on() {
-                let lock = $lock::<u64>::new();
-                let first = lock.$method(1).wait();
-                let [mut bob, cy, mut di] = [1; 3].map(|key| Task::waiting(lock.$method(key)));
-                let token = first.token();
-                drop(first);
-                assert!(di.run().is_none() && lock.$try(1).is_none());
-                let second = bob.run().unwrap();
-                assert!(second.token() > token);
-                drop(second);
-                assert_eq!(cy.cancel(), 0);
-                assert_eq!(*di.run().unwrap().key(), 1);
-                assert!(lock.is_empty());
-            }
 
             #[test]
             fn nothing_expires_whatever_the_clock_does() {

@@ -1,5 +1,6 @@
 //! Reports of guards that are held too long.
 
+use std::collections::VecDeque;
 use std::sync::mpsc::{self, Receiver};
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
@@ -109,6 +110,55 @@ fn guards_in_the_table_are_reported_too() {
     assert_eq!(reports.try_iter().count(), 5_000);
     drop(guards);
     assert_eq!(reports.try_iter().filter(|it| it.is_released).count(), 5_000);
+}
+
+#[test]
+fn a_request_that_is_no_longer_polled_is_reported_while_others_wait() {
+    fn check<'a, G: 'a, F: Future<Output = G> + 'a>(
+        time: &Time,
+        reports: &Receiver<Report<u64>>,
+        lock: impl Fn() -> F,
+    ) {
+        let first = Task::new(lock()).poll();
+        let (stalled, mut behind) = (Task::waiting(lock()), Task::waiting(lock()));
+        drop(first);
+        time.pass(9);
+        assert!(reports.try_iter().all(|it| it.key != 0));
+        time.pass(21);
+        let [report] = &Vec::from_iter(reports.try_iter().filter(|it| it.key == 0))[..] else {
+            panic!("not one report")
+        };
+        let text = format!("by an unpolled request at {}, with 1 waiting", report.site);
+        assert_eq!(report.to_string(), format!("key 0 has been locked for 8.0s {text}"));
+        drop(stalled);
+        assert!(reports.try_recv().is_ok_and(|it| it.is_released && it.is_unpolled));
+        assert!(behind.run().is_some());
+    }
+    let time = Time::new();
+    let (lock, reports) = watched(&time);
+    check(&time, &reports, || lock.lock(0));
+    // With a full index, the key is in the table.
+    let _others = lock.lock_all(1..20_000).wait();
+    check(&time, &reports, || lock.lock(0));
+    let (send, reports) = channel();
+    let lock = KeyedRwLock::new().warn_after(LIMIT).on_report_with(send).clock_of(&time.leases);
+    check(&time, &reports, || lock.write(0));
+}
+
+#[test]
+fn a_queue_that_keeps_moving_is_not_reported_although_each_scan_finds_an_unpolled_request() {
+    let time = Time::new();
+    let (lock, reports) = watched(&time);
+    let first = lock.lock(1).wait();
+    let mut queue = VecDeque::from([1; 2].map(|key| Task::waiting(lock.lock(key))));
+    drop(first);
+    for _ in 0..20 {
+        time.pass(2);
+        let guard = queue.pop_front().unwrap().run().unwrap();
+        queue.push_back(Task::waiting(lock.lock(1)));
+        drop(guard);
+    }
+    assert!(reports.try_recv().is_err());
 }
 
 #[test]

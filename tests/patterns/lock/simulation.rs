@@ -62,6 +62,10 @@ struct Entry<'a> {
     since: u32,
     task: Task<'a, Result<Held, LockError>>,
     held: Option<Held>,
+    /// The scans in a row at which it had its turn, was not polled, and blocked others.
+    unpolled_scans: u32,
+    /// Each report of it is repeated at its end.
+    reports: usize,
 }
 
 #[derive(Default)]
@@ -85,7 +89,8 @@ impl<'a> Model<'a> {
         let at = self.entries.len();
         let waits = |at: &usize| self.entries[*at].ask.key == ask.key && !self.has_turn(*at);
         let is_full = (0..at).filter(waits).count() >= ask.max_waiters;
-        self.entries.push(Entry { ask, since: self.now, task: subject.request(ask), held: None });
+        let (since, task) = (self.now, subject.request(ask));
+        self.entries.push(Entry { ask, since, task, held: None, unpolled_scans: 0, reports: 0 });
         let result = self.entries[at].task.poll();
         self.compare(at, result, is_full);
     }
@@ -120,16 +125,23 @@ impl<'a> Model<'a> {
 
     fn remove(&mut self, at: usize) {
         let entry = self.entries.remove(at);
-        if entry.held.is_some() && self.now > entry.since + LIMIT {
-            self.reports.push((entry.ask.key, true));
-        }
+        self.reports.extend(std::iter::repeat_n((entry.ask.key, true), entry.reports));
     }
 
     fn tick(&mut self) {
         self.now += 1;
-        let is_due = |it: &&Entry<'_>| it.held.is_some() && self.now == it.since + LIMIT + 1;
-        let due = Vec::from_iter(self.entries.iter().filter(is_due).map(|it| (it.ask.key, false)));
-        self.reports.extend(due);
+        for at in 0..self.entries.len() {
+            let key = self.entries[at].ask.key;
+            let waits = |other| !self.has_turn(other) && self.entries[other].ask.key == key;
+            let blocks = self.has_turn(at) && (0..self.entries.len()).any(waits);
+            let entry = &mut self.entries[at];
+            entry.unpolled_scans = if blocks { entry.unpolled_scans + 1 } else { 0 };
+            let scans = entry.held.as_ref().map_or(entry.unpolled_scans, |_| self.now - entry.since);
+            if scans == LIMIT + 1 {
+                entry.reports += 1;
+                self.reports.push((key, false));
+            }
+        }
     }
 }
 
