@@ -71,6 +71,9 @@ impl Wakers {
 
     /// Takes the wakers in arrival order, for [`wake_all`](super::wake::wake_all). The futures keep their indices.
     pub(crate) fn take(&mut self) -> Vec<Waker> {
+        if self.others.is_empty() {
+            return Vec::from_iter(self.oldest.as_mut().and_then(Option::take));
+        }
         let taken = self.others.iter_mut().filter_map(|(_, (at, it))| Some((*at, it.take()?)));
         let mut taken = Vec::from_iter(taken);
         taken.sort_unstable_by_key(|(arrival, _)| *arrival);

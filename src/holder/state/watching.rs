@@ -79,8 +79,10 @@ impl<K: Key> Tenure<K> {
 
     #[inline(never)]
     fn time_end_check(&self) {
+        // First, so that a pause between the two reads makes the timer early rather than late.
+        let now = self.holder.time().now();
         if let Ok(left) = self.left() {
-            self.schedule_check(self.holder.time().now().saturating_add(left));
+            self.schedule_check(now.saturating_add(left));
         }
     }
 

@@ -34,10 +34,14 @@ impl Future for Sleep {
     fn poll(self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<()> {
         let this = self.get_mut();
         this.timer.clear();
-        if this.time.now() >= this.tick {
-            return Poll::Ready(());
+        if this.time.now() < this.tick {
+            this.timer.set(&this.time, this.tick, || cx.waker().clone());
         }
-        this.timer.set(&this.time, this.tick, || cx.waker().clone());
-        Poll::Pending
+        // Again, as another thread may have advanced a manual clock and swept just before the timer was set.
+        if this.time.now() < this.tick && this.timer.is_set() {
+            Poll::Pending
+        } else {
+            Poll::Ready(())
+        }
     }
 }

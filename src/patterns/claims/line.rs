@@ -16,6 +16,8 @@ pub(super) struct WorkerLine {
     by_worker: BTreeSet<(u64, u64)>,
     /// The tickets of requests that fail when the queue is empty.
     until_empty: BTreeSet<u64>,
+    /// The request that came last is served first.
+    pub(super) is_lifo: bool,
 }
 
 impl WorkerLine {
@@ -42,7 +44,9 @@ impl WorkerLine {
 
     #[inline]
     pub(super) fn pop(&mut self) -> Option<(u64, Asker, Waker)> {
-        let (&ticket, &(asker, _)) = self.waiting.first_key_value()?;
+        let mut waiting = self.waiting.iter();
+        let (&ticket, &(asker, _)) =
+            if self.is_lifo { waiting.next_back() } else { waiting.next() }?;
         Some((ticket, asker, self.leave(ticket)?))
     }
 

@@ -256,6 +256,13 @@ impl<K: Key, T: Send + Sync + 'static> Claims<K, T> {
         Push::new(self.owner.clone(), key.into_key(), item)
     }
 
+    /// Gives each item to the worker that has waited for the shortest time. If workers are interchangeable, that is the
+    /// one most likely to be awake, with a warm cache.
+    pub(crate) fn latest_worker_first(self) -> Self {
+        self.shared().change(|state| state.waiting.is_lifo = true);
+        self
+    }
+
     /// Returns a [`Runner`], which calls a handler for each item and takes care of retries, hung jobs and shutdown.
     ///
     /// A handler that neither returns nor [renews](crate::runner::Job::renew) within `term` counts as hung. The name

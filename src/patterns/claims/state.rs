@@ -81,7 +81,7 @@ pub(super) struct State<K: Key, T> {
     buried: BTreeMap<u64, usize>,
     /// By entry: the item that replaces a claimed one when the claim ends, and when it is ready.
     reruns: BTreeMap<usize, (Arc<Item<K, T>>, u64)>,
-    waiting: WorkerLine,
+    pub(super) waiting: WorkerLine,
     pub(super) producers: ProducerLine,
     group_producers: GroupLines,
     /// Items that are reserved for workers that waited, by their tickets.

@@ -115,7 +115,7 @@ impl Builder {
         }
         let leases = clock.unwrap_or_else(|| Leases::unshared(&LeaseTable::new()));
         // The queue buries nothing. A closure still runs once, as the first thread takes it out of its task.
-        let queue = Claims::from(leases.clone()).max_attempts(u32::MAX);
+        let queue = Claims::from(leases.clone()).max_attempts(u32::MAX).latest_worker_first();
         let shared = Arc::new(Shared {
             queue: queue.max_capacity(max_capacity).max_group_capacity(max_key_capacity),
             hung: Lock::new(0),
@@ -127,7 +127,7 @@ impl Builder {
         let runner = Runner::new(source, &leases, term)
             .concurrency(threads)
             .max_hung_threads(max_hung_threads);
-        let running = runner.allow_paused_clock().spawn_threads(move |job| {
+        let running = runner.for_closures().spawn_threads(move |job| {
             pool.execute(&Work(job));
             Ok::<(), Infallible>(())
         })?;

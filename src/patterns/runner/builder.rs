@@ -10,13 +10,14 @@ use super::backend::{Backend, Report};
 use super::backoff::Backoff;
 use super::claim_cell::{AnyClaim, ClaimCell};
 use super::job::Job;
-use super::pool::{Pool, Settings, Source, Workers};
+use super::pool::{Jobs, Pool, Settings, Source, Workers};
 use super::report::{Failure, RunError};
 use super::running::Running;
 use super::supervisor::Supervisor;
 use super::worker::Worker;
 use crate::holder::{AcquireError, Leases, Reply, block_on};
 use crate::store::key::Key;
+use crate::sync::convoy::block_for_work;
 use crate::sync::std_arc::Arc;
 use crate::sync::thread;
 
@@ -147,10 +148,11 @@ impl<T: Send + Sync + 'static, K: Key> Runner<T, K> {
         handler: impl Fn(Job<T, K>) -> Result<(), E> + Send + Sync + 'static,
     ) -> Result<Running, RunError> {
         let (pool, handler) = (self.into_pool(Workers::Threads)?, Arc::new(handler));
+        let spins = pool.settings.jobs == Jobs::Closures;
         let spawn_worker = move |worker: Worker<T, K>| {
             let handler = handler.clone();
             let handler = move |job| ready(handler(job));
-            thread::spawn("leasehold-job", || block_on(pin!(worker.run(handler))))
+            thread::spawn("leasehold-job", move || block_for_work(pin!(worker.run(handler)), spins))
         };
         let supervisor = Supervisor::new(pool.clone());
         thread::spawn("leasehold-runner", || block_on(pin!(supervisor.run(spawn_worker))))
@@ -179,6 +181,7 @@ impl<T: Send + Sync + 'static, K: Key> Runner<T, K> {
         let (min, max) = (Duration::from_secs(1), Duration::from_secs(3600));
         let (clock, same_clock) = (leases.clone(), leases.clone());
         let settings = Settings {
+            jobs: Jobs::Any,
             term,
             concurrency: 1,
             max_hung_threads: 64,
@@ -192,9 +195,9 @@ impl<T: Send + Sync + 'static, K: Key> Runner<T, K> {
         Self { source, settings, term_check: leases.check_term(term), attach }
     }
 
-    /// Lets threads run on tokio's paused clock. The caller keeps it from jumping while they work.
-    pub(crate) fn allow_paused_clock(mut self) -> Self {
-        self.settings.is_clock_paused = Box::new(|| false);
+    /// Tells the runner that it serves a thread pool.
+    pub(crate) fn for_closures(mut self) -> Self {
+        self.settings.jobs = Jobs::Closures;
         self
     }
 

@@ -40,6 +40,7 @@ type NextJob<T, K> = Pin<Box<dyn Future<Output = Result<Job<T, K>, NextError>> +
 type OnFailure<K> = Box<dyn Fn(Failure<'_, K>) + Send + Sync>;
 
 pub(super) struct Settings<K> {
+    pub(super) jobs: Jobs,
     pub(super) term: Duration,
     pub(super) concurrency: usize,
     pub(super) max_hung_threads: usize,
@@ -56,7 +57,7 @@ pub(super) struct Settings<K> {
 impl<K> Settings<K> {
     /// Fails if the queue's clock would skip ahead while a handler works, so that its job would look hung.
     pub(super) fn check_clock(&self, workers: Workers) -> Result<(), RunError> {
-        if workers == Workers::Threads && (self.is_clock_paused)() {
+        if (workers, self.jobs) == (Workers::Threads, Jobs::Any) && (self.is_clock_paused)() {
             let reason = "threads cannot follow tokio's paused clock, which jumps while they work: use \
                 `spawn_tasks`, or a `ManualClock`";
             return Err(RunError::Invalid(reason.into()));
@@ -69,6 +70,15 @@ impl<K> Settings<K> {
 pub(super) enum Workers {
     Threads,
     Tasks,
+}
+
+/// What a runner may assume about its jobs.
+#[derive(Clone, Copy, PartialEq)]
+pub(super) enum Jobs {
+    Any,
+    /// Those of a [thread pool](crate::Pool). Nothing retries or revokes them, and the pool keeps a paused clock from
+    /// jumping. So a lease needs no watcher until half of its term has passed, which most jobs never reach.
+    Closures,
 }
 
 /// How the summary counts an attempt.
@@ -106,6 +116,8 @@ pub(super) struct State<T, K> {
     target: usize,
     /// Slots whose lease may have ended.
     pub(super) alarms: Vec<usize>,
+    /// A job has begun whose lease the supervisor has to start watching.
+    pub(super) has_unwatched: bool,
     /// Failed attempts that the backend has reported, for the supervisor to pass on.
     pub(super) failures: Vec<(K, u32, String)>,
     /// Shutdown deadlines, until the supervisor picks them up.
@@ -165,6 +177,7 @@ impl<T: Send + Sync + 'static, K: Key> Pool<T, K> {
             abandoned: 0,
             target: settings.concurrency.min(INITIAL_WORKERS),
             alarms: Vec::new(),
+            has_unwatched: false,
             failures: Vec::new(),
             deadlines: Vec::new(),
             summary: Summary::default(),
@@ -178,12 +191,15 @@ impl<T: Send + Sync + 'static, K: Key> Pool<T, K> {
     }
 
     /// Runs `change` under the lock, then calls the wakers that it queued.
+    #[inline]
     pub(super) fn change<R>(&self, change: impl FnOnce(&mut State<T, K>) -> R) -> R {
         let mut state = self.state.lock();
         let result = change(&mut state);
-        let wakes = core::mem::take(&mut state.wakes);
-        drop(state);
-        wake_all(wakes);
+        if !state.wakes.is_empty() {
+            let wakes = core::mem::take(&mut state.wakes);
+            drop(state);
+            wake_all(wakes);
+        }
         result
     }
 
@@ -210,6 +226,10 @@ impl<T: Send + Sync + 'static, K: Key> Pool<T, K> {
             }
             state.slots[slot].job = Some(job.clone());
             state.busy += 1;
+            if self.settings.jobs == Jobs::Closures && !state.has_unwatched {
+                state.has_unwatched = true;
+                state.wake_supervisor();
+            }
             if state.busy > state.target / 2 && state.target < self.settings.concurrency {
                 state.target = self.settings.concurrency.min(state.target * 2);
                 state.wake_supervisor();

@@ -17,6 +17,9 @@ impl StopSignal {
     pub(super) fn raise(&self) {
         let mut state = self.0.lock();
         state.0 = true;
+        if state.1.is_empty() {
+            return;
+        }
         let wakers = state.1.take();
         drop(state);
         wake_all(wakers);

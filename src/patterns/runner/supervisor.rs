@@ -27,6 +27,8 @@ pub(super) struct Supervisor<T: Send + Sync + 'static, K: Key> {
     deadlines: Vec<Reply<()>>,
     /// Runs after a thread could not be started.
     pause: Option<Reply<()>>,
+    /// Runs until the next [scan](Self::scan).
+    next_scan: Option<Reply<()>>,
     /// Jobs that it has taken from their workers and returned to the queue.
     returns: Vec<(Job<T, K>, Confirmation)>,
     /// Distinguishes a normal exit from a task that the executor dropped.
@@ -35,7 +37,8 @@ pub(super) struct Supervisor<T: Send + Sync + 'static, K: Key> {
 
 impl<T: Send + Sync + 'static, K: Key> Supervisor<T, K> {
     pub(super) fn new(pool: Arc<Pool<T, K>>) -> Self {
-        Self { pool, deadlines: Vec::new(), pause: None, returns: Vec::new(), has_exited: false }
+        let (deadlines, returns) = (Vec::new(), Vec::new());
+        Self { pool, deadlines, pause: None, next_scan: None, returns, has_exited: false }
     }
 
     pub(super) async fn run(mut self, spawn: impl Fn(Worker<T, K>) -> io::Result<()>) {
@@ -53,7 +56,7 @@ impl<T: Send + Sync + 'static, K: Key> Supervisor<T, K> {
         let (alarms, deadlines) = self
             .listen(cx, |state| (mem::take(&mut state.alarms), mem::take(&mut state.deadlines)));
         self.deadlines.extend(deadlines);
-        for slot in alarms {
+        for slot in alarms.into_iter().chain(self.scan(cx)) {
             // This may run the destructor of an item.
             panics::catch(|| self.check_lease(slot));
         }
@@ -71,13 +74,33 @@ impl<T: Send + Sync + 'static, K: Key> Supervisor<T, K> {
         ready_if(is_idle || self.deadlines.iter_mut().any(|deadline| has_passed(deadline, cx)))
     }
 
-    /// Abandons the worker in a slot if its lease is lost.
+    /// Returns the slots whose leases may have no watcher yet, at most twice in a term.
+    fn scan(&mut self, cx: &mut Context<'_>) -> Vec<usize> {
+        let mut slots = Vec::new();
+        while self.next_scan.as_mut().is_none_or(|timer| has_passed(timer, cx)) {
+            self.next_scan = None;
+            if !self.pool.change(|state| mem::take(&mut state.has_unwatched)) {
+                break;
+            }
+            // Before the slots are listed, so that it fires in time for every job that the list misses.
+            self.next_scan = Some(self.pool.sleep(self.pool.settings.term / 2));
+            slots = self.pool.change(|state| state.slots.iter().map(|(slot, _)| slot).collect());
+        }
+        slots
+    }
+
+    /// Abandons the worker in a slot if its lease is lost, and otherwise watches the lease.
     fn check_lease(&mut self, slot: usize) {
         let pool = self.pool.clone();
         let Some(job) = pool.change(|state| state.slots.get(slot)?.job.clone()) else { return };
         let (alarm, overtime) = (pool.alarm(slot), || pool.sleep(pool.settings.term));
         let lost = job.claim().poll_lost(&mut Context::from_waker(&alarm), &overtime);
-        let Poll::Ready(cause) = lost else { return };
+        let Poll::Ready(cause) = lost else {
+            // A manual clock may have been advanced and swept just before the watcher's timer was set. Then this ends
+            // the lease, which raises the alarm.
+            let _ = job.check();
+            return;
+        };
         let taken = pool.change(|state| {
             // The handler may have returned meanwhile, and the worker may be running its next job.
             let current = state.slots.get(slot)?.job.as_ref()?;

@@ -11,7 +11,7 @@ use std::panic::{AssertUnwindSafe, catch_unwind};
 use super::backend::Outcome;
 use super::claim_cell::{Ending, Requests};
 use super::job::Job;
-use super::pool::{Pool, RETRY_PAUSE, Source, State, Tally, Workers};
+use super::pool::{Jobs, Pool, RETRY_PAUSE, Source, State, Tally, Workers};
 use super::report::{Failure, RunError};
 use crate::patterns::next_error::NextError;
 use crate::store::key::Key;
@@ -90,12 +90,7 @@ impl<T: Send + Sync + 'static, K: Key> Worker<T, K> {
             let _ = self.end(&job, Ending::With(Outcome::Return)).await;
             return;
         }
-        let delay = pool.settings.backoff.delay(job.attempt(), job.key(), job.token());
-        claim.delay_if_lost(delay);
-        let overtime = || pool.sleep(pool.settings.term);
-        if claim.poll_lost(&mut Context::from_waker(&self.alarm), &overtime).is_ready() {
-            self.alarm.wake_by_ref();
-        }
+        let delay = if pool.settings.jobs == Jobs::Any { self.watch(&job) } else { Duration::ZERO };
 
         let format = pool.settings.error_format;
         let work = async { handler(job.clone()).await.map_err(|error| format.examine(&error)) };
@@ -114,6 +109,18 @@ impl<T: Send + Sync + 'static, K: Key> Worker<T, K> {
             (Some(Err(error)), _) => Tally::Failed(error),
         };
         pool.count(&job, tally);
+    }
+
+    /// Prepares for the loss of a job's lease. Returns the delay of the job's next attempt.
+    fn watch(&self, job: &Job<T, K>) -> Duration {
+        let (pool, claim) = (&self.pool, job.claim());
+        let delay = pool.settings.backoff.delay(job.attempt(), job.key(), job.token());
+        claim.delay_if_lost(delay);
+        let overtime = || pool.sleep(pool.settings.term);
+        if claim.poll_lost(&mut Context::from_waker(&self.alarm), &overtime).is_ready() {
+            self.alarm.wake_by_ref();
+        }
+        delay
     }
 
     /// Ends a claim and waits for the confirmation. Returns `None` if the runner has stopped and the claim has lapsed.
@@ -135,22 +142,34 @@ impl<T: Send + Sync + 'static, K: Key> Worker<T, K> {
         .await
     }
 
-    /// Awaits `future`, or drops it and returns `None` once `is_interrupted` holds.
+    /// Awaits `future`, or drops it and returns `None` once `is_interrupted` holds. The first poll is not interrupted.
     async fn unless<F: Future>(
         &self,
         is_interrupted: impl Fn(&State<T, K>) -> bool,
         future: F,
     ) -> Option<F::Output> {
-        let mut future = pin!(future);
+        let (mut future, mut is_first) = (pin!(future), true);
         poll_fn(|cx| {
-            let mut waker = Some(cx.waker().clone());
-            let is_interrupted = self.pool.change(|state| {
-                mem::swap(&mut state.slots[self.slot].waker, &mut waker);
-                is_interrupted(state)
-            });
-            if is_interrupted { Poll::Ready(None) } else { future.as_mut().poll(cx).map(Some) }
+            let is_first = mem::take(&mut is_first);
+            if !is_first && self.listen(cx, &is_interrupted) {
+                return Poll::Ready(None);
+            }
+            match future.as_mut().poll(cx) {
+                // Most futures are ready at once, and need no waker in the slot.
+                Poll::Pending if is_first && self.listen(cx, &is_interrupted) => Poll::Ready(None),
+                polled => polled.map(Some),
+            }
         })
         .await
+    }
+
+    /// Registers for an interruption, and returns whether it has happened.
+    fn listen(&self, cx: &Context<'_>, is_interrupted: &dyn Fn(&State<T, K>) -> bool) -> bool {
+        let mut waker = Some(cx.waker().clone());
+        self.pool.change(|state| {
+            mem::swap(&mut state.slots[self.slot].waker, &mut waker);
+            is_interrupted(state)
+        })
     }
 }
 

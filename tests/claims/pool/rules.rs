@@ -88,6 +88,20 @@ fn a_hung_closure_that_returns_late_changes_no_result_and_ends_its_thread() {
     rig.reaches([0, 0, 0]);
 }
 
+/// The supervisor finds running closures by scans, which must come in time wherever the closure starts between two.
+#[test]
+fn a_hang_is_reported_when_its_lease_ends_however_long_ago_the_previous_closure_ran() {
+    for eighths in 0..10 {
+        let rig = Rig::new(1);
+        assert_eq!(rig.start(None).0.finish(), Ok(7));
+        rig.world.pass(TERM / 8 * eighths);
+        let (hung, _work) = rig.start(None);
+        rig.world.pass(TERM + TERM / 8);
+        rig.world.jump(TICK);
+        assert_eq!(hung.run.timeout(PATIENCE).wait(), Err(PoolError::Hung), "{eighths}");
+    }
+}
+
 #[test]
 fn the_lease_decides_even_if_no_sweep_has_noticed_its_end() {
     for (time, outcome) in

@@ -136,7 +136,8 @@ impl<'a> Model<'a> {
             let blocks = self.has_turn(at) && (0..self.entries.len()).any(waits);
             let entry = &mut self.entries[at];
             entry.unpolled_scans = if blocks { entry.unpolled_scans + 1 } else { 0 };
-            let scans = entry.held.as_ref().map_or(entry.unpolled_scans, |_| self.now - entry.since);
+            let scans =
+                entry.held.as_ref().map_or(entry.unpolled_scans, |_| self.now - entry.since);
             if scans == LIMIT + 1 {
                 entry.reports += 1;
                 self.reports.push((key, false));
