@@ -37,6 +37,11 @@ impl Until {
         Self(time << TIME_SHIFT)
     }
 
+    /// Returns the same deadline for a lease that is being revoked.
+    pub(crate) fn closing(self) -> Self {
+        Self(self.0 | CLOSING)
+    }
+
     /// Returns the last tick at which the lease excludes others. It is valid before that tick.
     #[inline(always)]
     pub(crate) fn time(self) -> u64 {
@@ -112,6 +117,12 @@ impl Deadline {
                 return Some(seen);
             }
         }
+    }
+
+    /// Gives a lease that passes the [check](Self::check) another state, even if it is being revoked. Returns whether
+    /// it did. Callers exclude each other, so only a check can interfere.
+    pub(crate) fn replace(&self, now: u64, ahead: u64, next: Until) -> bool {
+        self.check(now, ahead).is_some_and(|seen| self.change(seen, next.0))
     }
 
     /// Ends a valid lease within `grace`. Returns its former state.

@@ -7,6 +7,7 @@ use core::time::Duration;
 
 use super::deadline::Deadline;
 use super::error::Cause;
+use super::remote::grant::RemoteGrant;
 use super::short::lease::{ShortLease, Whereabouts};
 use crate::error::{Lost as TableLost, RenewError};
 use crate::id::{HolderId, Token};
@@ -15,7 +16,7 @@ use crate::sync::atomic::AtomicU64;
 
 /// What a backend returns for a request, and its [`Keeper`] gets back.
 pub(crate) enum Grant {
-    /// A lease in the table. For a remote grantor, the table has a mirror of it.
+    /// A lease in the table.
     Table(Handle),
     /// Nested, so that a `Grant` needs no tag and is as large as a handle.
     Apart(Apart),
@@ -24,8 +25,13 @@ pub(crate) enum Grant {
 /// A lease that was not granted by the table.
 pub(crate) enum Apart {
     Short(ShortLease),
-    Unshared { token: Token, deadline: Deadline },
+    Unshared {
+        token: Token,
+        deadline: Deadline,
+    },
     Permit(PermitGrant),
+    /// The only grant that needs to be dropped.
+    Remote(RemoteGrant),
 }
 
 const _: () = assert!(
@@ -67,7 +73,8 @@ impl Grant {
             Self::Apart(
                 Apart::Short(ShortLease { token, .. })
                 | Apart::Unshared { token, .. }
-                | Apart::Permit(PermitGrant { token, .. }),
+                | Apart::Permit(PermitGrant { token, .. })
+                | Apart::Remote(RemoteGrant { token, .. }),
             ) => *token,
         }
     }
@@ -97,6 +104,21 @@ impl Grant {
         if let Self::Apart(Apart::Permit(permit)) = self { permit } else { wrong_keeper() }
     }
 
+    /// Returns the slot of a permit or a shared lease.
+    pub(crate) fn slot(&self) -> u16 {
+        self.as_remote().map_or_else(|| self.permit().entry.slot, |remote| remote.slot)
+    }
+
+    #[inline(always)]
+    pub(crate) fn as_remote(&self) -> Option<&RemoteGrant> {
+        if let Self::Apart(Apart::Remote(remote)) = self { Some(remote) } else { None }
+    }
+
+    #[inline(always)]
+    pub(crate) fn remote(&self) -> &RemoteGrant {
+        self.as_remote().unwrap_or_else(|| wrong_keeper())
+    }
+
     #[inline(always)]
     pub(crate) fn unshared(&self) -> &Deadline {
         if let Self::Apart(Apart::Unshared { deadline, .. }) = self {
@@ -119,12 +141,11 @@ pub(crate) enum NotRenewed {
     Lost(Cause),
 }
 
-impl NotRenewed {
-    /// Converts the table's error. `cause` explains a lease that has ended.
-    pub(crate) fn of(error: RenewError, cause: impl FnOnce(TableLost) -> Cause) -> Self {
+impl From<RenewError> for NotRenewed {
+    fn from(error: RenewError) -> Self {
         match error {
             RenewError::Closing { remaining } => Self::Revoked(remaining),
-            RenewError::Lost(lost) => Self::Lost(cause(lost)),
+            RenewError::Lost(lost) => Self::Lost(cause_of(lost)),
             // Keepers pass ticks, which the table does not check.
             RenewError::TermZero | RenewError::TermTooLong { .. } => Self::Lost(Cause::Expired),
         }
@@ -155,22 +176,12 @@ pub(crate) trait Keeper: Send + Sync {
     /// Checks a lease as of `ahead` ticks from now. If it has expired by then, it can never be renewed.
     fn check(&self, lease: &Grant, ahead: u64) -> Result<Valid, Cause>;
 
-    /// Returns when a lease was granted, if that does not follow from its first deadline.
-    fn began(&self, _lease: &Grant) -> Option<u64> {
-        None
-    }
-
     /// Moves the deadline to `term` from now, if the lease is still valid `ahead` ticks from now.
     fn renew(&self, lease: &Grant, term: u64, ahead: u64) -> Result<(), NotRenewed>;
 
     /// Stops renewals, and moves the deadline to `grace` from now. A second call can only shorten the lease. Returns
-    /// `false` if the lease has ended, or its holder is notified later.
+    /// `false` if the lease has ended, or is remote: then the grantor notifies its holder later.
     fn revoke(&self, lease: &Grant, grace: Duration, ahead: u64) -> bool;
-
-    /// Returns whether [`revoke`](Self::revoke) only asks for the revocation, which the keeper reports later.
-    fn revokes_later(&self) -> bool {
-        false
-    }
 
     /// Ends a lease, unless it has ended.
     fn release(&self, lease: &Grant);

@@ -160,8 +160,8 @@ impl<K: Key> Leases<K> {
         Self::with_table(grantor, table.expect("the default settings are valid"))
     }
 
-    /// Creates distributed leases like [`on`](Self::on), but tracks them locally in the given table. This lets tests
-    /// use a manual clock. Do not use the table for anything else.
+    /// Creates distributed leases like [`on`](Self::on), but with the clock and the sweeper of the given table. This lets
+    /// tests use a manual clock. Do not use the table for anything else.
     ///
     /// Outside tests, give the table a [`BootClock`], as `on` does. The other clocks can stop while the machine is
     /// suspended, and a holder would then resume with a lease that the grantor has given to another process.
@@ -411,12 +411,12 @@ impl<K: Key> Leases<K> {
     pub fn close(&self) -> Reply<Result<(), Unreachable>> {
         let tenures = self.state.close();
         self.state.shutdown.close();
-        let control = self.state.control.clone();
+        let remote = self.state.remote().cloned();
         Reply::new(async move {
             for tenure in tenures {
                 Over::new(tenure).await;
             }
-            control.settled().await
+            if let Some(remote) = remote { remote.settled().await } else { Ok(()) }
         })
     }
 
@@ -477,7 +477,7 @@ impl<K: Key> Leases<K> {
     /// ```
     #[must_use]
     pub fn unanswered(&self) -> u64 {
-        self.state.control.unanswered()
+        if self.is_remote() { self.state.control.stats().unanswered } else { 0 }
     }
 
     /// Returns leases on resources that nothing else can want, with the clock and the thread of a table. Use no other
@@ -492,10 +492,10 @@ impl<K: Key> Leases<K> {
 
     /// Returns [unshared](Self::unshared) leases on the table of these.
     pub(crate) fn to_unshared(&self) -> Self {
-        let LeasesState { time, control, plain, .. } = &*self.state;
+        let LeasesState { time, control, locality, plain, .. } = &*self.state;
         let unshared = Unshared::new(time.clone(), Cause::Expired);
         let plain = Source::new(plain.backend.clone(), unshared.clone());
-        let mut state = LeasesState::new(time.clone(), control.clone(), plain);
+        let mut state = LeasesState::new(time.clone(), control.clone(), locality.clone(), plain);
         state.unshared = Some(unshared);
         Self { state: Arc::new(state) }
     }
@@ -546,7 +546,7 @@ impl<K: Key> Leases<K> {
     /// keeps in this one.
     pub(crate) fn assert_of_this_process(&self) {
         assert!(
-            self.state.control.connection().is_none(),
+            !self.is_remote(),
             "this constructor needs leases of this process; with remote ones, use `Election::on`, `Registry::on` or \
              `Shards::on`, and for a job queue `leasehold_postgres::connect(url).claims()`"
         );
@@ -597,7 +597,7 @@ impl<K: Key> fmt::Debug for Leases<K> {
             .field("waiting", &(requests.len() - held))
             .field("overruns", &self.overruns())
             .field("closed", &self.state.readers.is_closed())
-            .field("remote", &self.state.control.connection().is_some())
+            .field("remote", &self.is_remote())
             .field("fast_path", &self.state.short.is_some())
             .finish_non_exhaustive()
     }

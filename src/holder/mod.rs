@@ -46,7 +46,7 @@ pub(crate) use crate::sync::block_on::{block_on, block_until};
 pub(crate) use crate::sync::wake::wake_all;
 pub(crate) use crate::sync::waker_set::Wakers;
 pub(crate) use lease::Renewed;
-pub(crate) use remote::host::Grants;
+pub(crate) use remote::replies::Grants;
 pub(crate) use remote::scope::{Connection, Query, Scope, Shadow};
 pub(crate) use shutdown::{Listener, Phase};
 pub(crate) use time::base::Timebase;

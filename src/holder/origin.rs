@@ -10,7 +10,7 @@ use crate::sync::std_arc::Arc;
 impl<K: Key> Leases<K> {
     /// Returns whether other processes share the leases. Constructors of in-process patterns reject such leases.
     pub(crate) fn is_remote(&self) -> bool {
-        self.state().control.connection().is_some()
+        self.state().remote().is_some()
     }
 
     pub(crate) fn has_holder(&self, holder: &Holder<K>) -> bool {

@@ -6,7 +6,10 @@ use std::time::Duration;
 
 use leasehold::claims::Claims;
 use leasehold::clock::ManualClock;
+use leasehold::grantor::Timing;
 use leasehold::table::LeaseTable;
+use leasehold::testing::cluster::Cluster;
+use leasehold::testing::faults::Trouble;
 use leasehold::{KeyedLock, Leases};
 use tracing::field::{Field, Visit};
 use tracing::span::{Attributes, Id, Record};
@@ -102,6 +105,26 @@ fn a_worker_that_hangs_is_named_and_again_when_it_comes_back() {
     });
     let expected = [
         r#"WARN a lease expired: holder="ann" key="1""#,
+        r#"WARN a lease was released after it had expired: holder="ann" key="1""#,
+    ];
+    assert_eq!(events, expected);
+}
+
+#[test]
+fn a_remote_lease_is_named_when_its_worker_hangs_or_its_promise_runs_out() {
+    let events = events(|_| {
+        let cluster = Cluster::<u64>::new(Timing::new(TERM).unwrap(), 1);
+        let process = cluster.process();
+        let _hung = process.leases().holder("ann", TERM).acquire(1).wait().unwrap();
+        cluster.pass(TERM * 2);
+        let _cut_off = process.leases().holder("bob", TERM * 9).acquire(2).wait().unwrap();
+        process.faults().set(Trouble::blocked());
+        cluster.pass(TERM * 2);
+    });
+    let expected = [
+        r#"WARN a lease expired: holder="ann" key="1""#,
+        r#"WARN a lease expired: holder="bob" key="2""#,
+        r#"INFO a lease was lost: holder="bob" key="2" cause=its grantor could not be reached"#,
         r#"WARN a lease was released after it had expired: holder="ann" key="1""#,
     ];
     assert_eq!(events, expected);

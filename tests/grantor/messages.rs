@@ -169,3 +169,28 @@ fn a_grantor_may_refuse_a_request_for_good_and_take_a_grant_back() {
     renew.over();
     assert_eq!(lease.check().unwrap_err().cause, Cause::Revoked);
 }
+
+/// The grantor sends no notice here, and the former holder hangs.
+#[test]
+fn a_key_that_is_granted_again_ends_and_releases_the_former_lease_of_the_process() {
+    let grantor = ByHand::default();
+    let table = LeaseTable::<u64>::builder().clock(ManualClock::new()).sweep_by_hand();
+    let leases = Leases::with_table(grantor.clone(), table.build().unwrap());
+    let (ann, mut ends) = (leases.holder("ann", TERM), leases.ends());
+    let next = || grantor.0.lock().unwrap().pop().expect("a message was sent");
+    let [former, other, later] = [(1, 7), (2, 8), (1, 9)].map(|(key, token)| {
+        let mut request = Task::waiting(ann.reacquire(key));
+        let Request::Ask(ask) = next() else { panic!("it asks") };
+        ask.granted(Token::new(token).unwrap(), timing().keeps());
+        request.run().unwrap().unwrap()
+    });
+    let end = ends.try_recv().expect("it is reported before the later grant");
+    assert_eq!((end.token, end.cause), (former.token(), Cause::Taken));
+    assert!(other.check().is_ok() && later.check().is_ok());
+    drop((other, later));
+    for _ in 0..3 {
+        let Request::Release(release) = next() else { panic!("each grant is released") };
+        release.released();
+    }
+    assert_eq!(Task::new(leases.close()).poll(), Some(Ok(())));
+}

@@ -1,5 +1,5 @@
-//! A thread is suspended at the worst moment, such as after the grantor has answered, and before the lease is in the
-//! table.
+//! A thread is suspended at the worst moment, such as after the grantor has answered, and before the request has
+//! collected its lease.
 
 use std::cell::Cell;
 use std::hash::{BuildHasher, DefaultHasher};

@@ -19,7 +19,7 @@ pub(crate) struct World {
 }
 
 impl World {
-    /// Remote leases are always mirrored in the table.
+    /// Remote leases have no fast path to turn off.
     pub(crate) fn shared() -> Self {
         Self::new()
     }

@@ -5,25 +5,21 @@ use std::task::{Context, Wake, Waker};
 use std::thread;
 use std::time::Duration;
 
-use leasehold::clock::ManualClock;
-use leasehold::table::{DefaultHashBuilder, LeaseTable};
-use leasehold::{Cause, Ended, RecvTimeoutError, Watch};
+use leasehold::{Cause, Ended, Leases, RecvTimeoutError, Watch};
 
 use crate::World;
 use crate::support::{LIMIT, RECLAIMED, TERM, TICK, Task};
 
-type Table = LeaseTable<u64, DefaultHashBuilder, ManualClock>;
-
-/// A waker that notes whether the lease is valid when it is called, and whether the table still has it.
+/// A waker that notes whether the lease is valid when it is called, and whether its backend still has it.
 struct Witness {
     watch: Watch<u64>,
-    table: Table,
+    leases: Leases<u64>,
     saw: Mutex<Option<(bool, bool)>>,
 }
 
 impl Wake for Witness {
     fn wake(self: Arc<Self>) {
-        let saw = (self.watch.check().is_ok(), self.table.inspect(&1).is_some());
+        let saw = (self.watch.check().is_ok(), self.leases.stats().held == 1);
         *self.saw.lock().unwrap() = Some(saw);
     }
 }
@@ -33,7 +29,7 @@ fn a_lease_is_invalid_before_its_watchers_wake_and_they_wake_before_it_is_grante
     let world = World::shared();
     let lease = world.acquire("ann", 1);
     let saw = Mutex::new(None);
-    let witness = Arc::new(Witness { watch: lease.watch(), table: world.table.clone(), saw });
+    let witness = Arc::new(Witness { watch: lease.watch(), leases: world.leases.clone(), saw });
     let waker = Waker::from(witness.clone());
     let mut ended = Box::pin(lease.ended());
     assert!(ended.as_mut().poll(&mut Context::from_waker(&waker)).is_pending());

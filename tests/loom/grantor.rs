@@ -24,14 +24,16 @@ const TICK: Duration = Duration::from_micros(1);
 /// A resource that is never granted.
 const HELD: u64 = 2;
 
-/// Grants at once, and keeps renewals until the model answers them.
+/// Grants at once, even a key that is held, and keeps renewals until the model answers them.
 #[derive(Clone, Default)]
-struct Slow(Arc<Mutex<Vec<Renew<u64>>>>);
+struct Slow(Arc<Mutex<Vec<Renew<u64>>>>, Arc<std::sync::atomic::AtomicU64>);
 
 impl Grantor<u64> for Slow {
     fn submit(&self, request: Request<u64>) {
         match request {
-            Request::Ask(ask) if *ask.key() != HELD => ask.granted(Token::new(7).unwrap(), KEEPS),
+            Request::Ask(ask) if *ask.key() != HELD => {
+                ask.granted(Token::new(self.1.fetch_add(1, Relaxed) + 1).unwrap(), KEEPS);
+            }
             Request::Renew(renew) => self.0.lock().unwrap().push(renew),
             Request::Release(release) => release.released(),
             _ => {}
@@ -62,42 +64,94 @@ impl World {
     /// Returns a lease whose renewal was sent at half of its time, and not answered.
     fn lease_in_renewal(&self) -> (Lease<u64>, Renew<u64>) {
         let lease = self.leases.holder("ann", TERM).acquire(1).wait().unwrap();
+        (lease, self.next_renewal())
+    }
+
+    /// Lets half of the promise pass, and returns the renewal that is sent then.
+    fn next_renewal(&self) -> Renew<u64> {
         self.clock.advance(KEEPS / 2);
         let _swept = self.table.sweep(1).unwrap();
-        let renew = self.renewals.0.lock().unwrap().pop().expect("a renewal is due");
-        (lease, renew)
+        self.renewals.0.lock().unwrap().pop().expect("a renewal is due")
     }
-}
 
-/// The grantor answers a renewal while the time is over: the lease is longer, or it is over and stays so.
-#[test]
-fn the_answer_to_a_renewal_against_the_end_of_the_promise() {
-    explore(3, &["kept", "surrendered"], |outcomes| {
-        let world = World::new();
-        let (lease, renew) = world.lease_in_renewal();
-        world.clock.advance(KEEPS / 2 - TICK);
+    /// Races a response that extends the promise with a check at the tick when the former promise ends. Returns
+    /// whether the lease was kept. Otherwise it has ended with `cause`, and stays so.
+    fn is_kept(&self, lease: &Lease<u64>, cause: Cause, respond: impl FnOnce() + 'static) -> bool {
+        self.clock.advance(KEEPS / 2 - TICK);
         // Loom does not see the clock: by this it finds that the order of the two matters.
         let order = loom::sync::Arc::new(AtomicU64::new(0));
         let first = order.clone();
         let answering = thread::spawn(move || {
             first.store(1, Relaxed);
-            renew.kept(KEEPS);
+            respond();
         });
         order.load(Relaxed);
-        world.clock.advance(TICK);
+        self.clock.advance(TICK);
         let seen = lease.check();
         answering.join().unwrap();
         assert_eq!(lease.check(), seen, "what a holder has learned stays true");
-        match seen {
-            Ok(_) => {
-                assert_eq!(lease.remaining(), KEEPS / 2);
-                outcomes.reach("kept");
-            }
-            Err(lost) => {
-                assert_eq!(lost.cause, Cause::Unreachable);
-                outcomes.reach("surrendered");
-            }
-        }
+        let is_kept = seen.map_err(|lost| assert_eq!(lost.cause, cause)).is_ok();
+        assert_eq!(lease.remaining(), if is_kept { KEEPS / 2 } else { Duration::ZERO });
+        // The connection agrees with the holder: it renews the lease only if that was kept.
+        let _swept = self.table.sweep(1).unwrap();
+        assert_eq!(self.renewals.0.lock().unwrap().len(), usize::from(is_kept));
+        is_kept
+    }
+}
+
+/// The grantor answers a renewal as the promise runs out: the lease is longer, or it has ended and stays so.
+#[test]
+fn the_answer_to_a_renewal_against_the_end_of_the_promise() {
+    explore(3, &["kept", "surrendered"], |outcomes| {
+        let world = World::new();
+        let (lease, renew) = world.lease_in_renewal();
+        let is_kept = world.is_kept(&lease, Cause::Unreachable, || renew.kept(KEEPS));
+        outcomes.reach(if is_kept { "kept" } else { "surrendered" });
+    });
+}
+
+/// The same for a response that both revokes the lease and extends its promise. The cause tells which came first.
+#[test]
+fn a_revocation_against_the_end_of_the_promise() {
+    explore(3, &["kept", "surrendered"], |outcomes| {
+        let world = World::new();
+        let (lease, renew) = world.lease_in_renewal();
+        let is_kept = world.is_kept(&lease, Cause::Unreachable, || renew.draining(TERM, KEEPS));
+        assert_eq!(world.leases.stats().notices, u64::from(is_kept));
+        outcomes.reach(if is_kept { "kept" } else { "surrendered" });
+    });
+}
+
+/// The same for a lease that is being revoked already, with a grace period that is longer than the promise.
+#[test]
+fn the_renewal_of_a_revoked_lease_against_the_end_of_the_promise() {
+    explore(3, &["kept", "surrendered"], |outcomes| {
+        let world = World::new();
+        let (mut lease, renew) = world.lease_in_renewal();
+        renew.draining(TERM, KEEPS);
+        let renew = world.next_renewal();
+        let is_kept = world.is_kept(&lease, Cause::Revoked, || renew.draining(TERM, KEEPS));
+        assert_eq!(lease.renew().unwrap_err().cause, Cause::Revoked);
+        outcomes.reach(if is_kept { "kept" } else { "surrendered" });
+    });
+}
+
+/// Two requests of one process collect grants of the same key at once: only the later grant is valid.
+#[test]
+fn a_grant_against_a_later_one_of_the_same_key() {
+    explore(2, &["taken over", "asked again"], |outcomes| {
+        let world = World::new();
+        let acquire = || {
+            let holder = world.leases.holder("ann", TERM);
+            move || holder.reacquire(1).wait().unwrap()
+        };
+        let mut leases = <[_; 2]>::from(outcomes.race_two(acquire(), acquire()));
+        leases.sort_by_key(Lease::token);
+        let [earlier, later] = leases;
+        assert_eq!(earlier.check().unwrap_err().cause, Cause::Taken);
+        assert!(later.check().is_ok());
+        assert_eq!(world.leases.stats().held, 1);
+        outcomes.reach(if later.token().get() == 2 { "taken over" } else { "asked again" });
     });
 }
 
@@ -115,7 +169,7 @@ fn release_against_the_answer_to_a_renewal() {
         let (released, renewed) = outcomes.race_two(|| lease.release(), answer);
         assert_eq!(released, Ok(()));
         assert_eq!(watch.check().unwrap_err().cause, Cause::Released);
-        assert!(world.table.is_empty(), "the renewal did not bring it back");
+        assert_eq!(world.leases.stats().held, 0, "the renewal did not bring it back");
         outcomes.reach(if renewed { "renewed before" } else { "released before" });
         assert!(world.leases.holder("bob", TERM).acquire(1).wait().is_ok());
     });
@@ -139,7 +193,7 @@ fn release_against_the_news_of_a_take_over() {
         answering.join().unwrap();
         let cause = ended.wait();
         assert_eq!(released.err().map_or(Cause::Released, |lost| lost.cause), cause);
-        assert!(world.table.is_empty());
+        assert_eq!(world.leases.stats().held, 0);
         outcomes.reach(if cause == Cause::Taken { "taken" } else { "released" });
     });
 }

@@ -18,7 +18,9 @@ use crate::holder::grant::Grant;
 use crate::holder::reply::Reply;
 use crate::holder::role::Role;
 use crate::holder::short::index::{Cell, ShortIndex};
-use crate::holder::state::backend::{Backend, Control, Options, Place, Queue, Source, Turn};
+use crate::holder::state::backend::{
+    Backend, Control, LocalControl, Locality, Options, Place, Queue, Source, Turn,
+};
 use crate::holder::state::contention::Rival;
 use crate::holder::state::{LeasesState, Tenure};
 use crate::holder::time::base::{Timebase, acquire_error};
@@ -52,7 +54,7 @@ impl<K: Key, S: BuildHasher + Send + Sync + 'static, C: Clock> Engine<K, S, C> {
     pub(crate) fn leases(self: &Arc<Self>, is_private: bool) -> Arc<LeasesState<K>> {
         self.stripes.start_measuring(self.rate);
         let plain = Source::new(self.clone(), self.clone());
-        let mut leases = LeasesState::new(self.clone(), self.clone(), plain);
+        let mut leases = self.leases_with(plain);
         // SAFETY: the state that owns the index keeps the table alive.
         leases.short = is_private.then(|| unsafe { ShortIndex::new(&self.stripes, &self.timers) });
         let leases = Arc::new(leases);
@@ -74,9 +76,13 @@ impl<K: Key, S: BuildHasher + Send + Sync + 'static, C: Clock> Engine<K, S, C> {
     pub(crate) fn unshared_leases(self: &Arc<Self>) -> Arc<LeasesState<K>> {
         let unshared = Unshared::new(self.clone(), Cause::Expired);
         let plain = Source::new(self.clone(), unshared.clone());
-        let mut leases = LeasesState::new(self.clone(), self.clone(), plain);
+        let mut leases = self.leases_with(plain);
         leases.unshared = Some(unshared);
         Arc::new(leases)
+    }
+
+    fn leases_with(self: &Arc<Self>, plain: Source<K>) -> LeasesState<K> {
+        LeasesState::new(self.clone(), self.clone(), Locality::Local(self.clone()), plain)
     }
 
     /// Moves a short lease to the table, unless it has a queue. Its watchers [use timers](Tenure::use_timers) by now.
@@ -229,8 +235,9 @@ fn end_in_table<K: Key>(
     token: Token,
     request: Option<Tenure<K>>,
 ) -> Reply<Result<(), RevokeError>> {
-    let table = leases.control.clone();
-    let remaining = move || Some(table.inspect(&key).filter(|it| it.token == token)?.remaining);
+    let table = leases.local().cloned();
+    let remaining =
+        move || Some(table.as_ref()?.inspect(&key).filter(|it| it.token == token)?.remaining);
     end_of_unheld(leases.time.clone(), remaining, request)
 }
 
@@ -347,10 +354,6 @@ impl<K: Key, S: BuildHasher + Send + Sync + 'static, C: Clock> Backend<K> for En
 }
 
 impl<K: Key, S: BuildHasher + Send + Sync + 'static, C: Clock> Control<K> for Engine<K, S, C> {
-    fn inspect(&self, key: &K) -> Option<LeaseInfo> {
-        Engine::inspect(self, key)
-    }
-
     fn holder(&self, key: &K) -> Option<(HolderId, Option<Token>)> {
         self.holder_or_heir(key)
     }
@@ -417,20 +420,21 @@ impl<K: Key, S: BuildHasher + Send + Sync + 'static, C: Clock> Control<K> for En
         replies
     }
 
-    fn close(&self, _: &LeasesState<K>) {
+    fn close(&self) {
         Engine::close(self);
     }
 
     fn stats(&self) -> Stats {
         self.read_stats()
     }
+}
 
-    fn permit_host(self: Arc<Self>) -> Option<Arc<dyn PermitHost<K>>> {
-        Some(self)
+impl<K: Key, S: BuildHasher + Send + Sync + 'static, C: Clock> LocalControl<K> for Engine<K, S, C> {
+    fn inspect(&self, key: &K) -> Option<LeaseInfo> {
+        Engine::inspect(self, key)
     }
 
-    #[cfg(feature = "tracing")]
-    fn blocker(&self, key: &K) -> Option<HolderId> {
-        Engine::inspect(self, key)?.holder
+    fn permit_host(self: Arc<Self>) -> Arc<dyn PermitHost<K>> {
+        self
     }
 }

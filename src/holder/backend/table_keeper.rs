@@ -125,7 +125,7 @@ impl<K: Key, S: BuildHasher + Send + Sync + 'static, C: Clock> Keeper for Engine
             }
             Changed::NotYet(handle) => {
                 let renewed = self.renew_ahead(handle.local_id(), term, Some(handle), ahead);
-                return renewed.map_err(|error| NotRenewed::of(error, cause_of));
+                return renewed.map_err(NotRenewed::from);
             }
             Changed::Short(None, _) => Cause::Expired,
             Changed::Ended(cause) => cause,

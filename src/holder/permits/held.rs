@@ -27,7 +27,7 @@ impl<K: Key> Permit<K> {
     #[inline]
     #[must_use]
     pub fn slot(&self) -> usize {
-        self.lease.tenure().lease().permit().entry.slot.into()
+        self.lease.tenure().lease().slot().into()
     }
 
     /// Returns the fencing token, for [`FencedSlots::write`](super::FencedSlots::write).

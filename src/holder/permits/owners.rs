@@ -18,8 +18,8 @@ pub(super) fn source<K: Key>(leases: &LeasesState<K>) -> Result<&Source<K>, Acqu
     if let Some(source) = leases.permits.get() {
         return Ok(source);
     }
-    let source = match leases.control.clone().permit_host() {
-        Some(table) => permits::source(&leases.time, &table),
+    let source = match leases.local() {
+        Some(table) => permits::source(&leases.time, &table.clone().permit_host()),
         None => gate::source(leases)?,
     };
     Ok(leases.permits.get_or_init(|| source))

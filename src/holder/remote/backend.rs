@@ -4,33 +4,87 @@
 //! connection share one sweeper, one batch of renewals and one set of metrics.
 
 use core::any::Any;
+use core::hash::BuildHasher;
 use core::task::Waker;
 use core::time::Duration;
 
-use super::host::{Host, Request, ScopeLink};
-use crate::engine::inspect::LeaseInfo;
+use super::connection::ScopeLink;
+use super::driver::Remote;
+use crate::clock::Clock;
+use crate::grantor::Grantor;
 use crate::holder::error::{AcquireError, RevokeError, Unreachable};
-use crate::holder::grant::Grant;
+use crate::holder::grant::{Grant, Keeper};
 use crate::holder::reply::Reply;
 use crate::holder::role::{MAX_REMOTE_HOLDERS, Mode, READER_MARK, Role};
-use crate::holder::state::backend::{Backend, Control, Options, Owners, Place, Turn};
+use crate::holder::state::backend::{
+    Backend, Control, Locality, Options, Owners, Place, RemoteControl, Source, Turn,
+};
 use crate::holder::state::{LeasesState, Tenure};
+use crate::id::{HolderId, Token};
 use crate::monitor::stats::Stats;
 use crate::store::key::Key;
 use crate::sync::std_arc::Arc;
+use crate::table::lease_table::LeaseTable;
 use crate::waiting::queues::MaxWaiters;
 
-/// Serves leases with keys of type `K` through a connection with keys of type `H`.
-pub(super) struct RemoteBackend<K, H> {
-    pub(super) host: Arc<dyn Host<H>>,
-    pub(super) host_key: Box<dyn Fn(&K) -> H + Send + Sync>,
-    pub(super) scope: Option<Arc<ScopeLink>>,
+/// Returns the state of `Leases` that a grantor grants. The table supplies their clock and timers.
+pub(crate) fn leases_state<K: Key, S, C>(
+    table: &LeaseTable<K, S, C>,
+    grantor: Box<dyn Grantor<K>>,
+) -> Arc<LeasesState<K>>
+where
+    S: BuildHasher + Send + Sync + 'static,
+    C: Clock,
+{
+    let remote = Remote::new(table.engine().clone(), grantor);
+    RemoteBackend::own(&remote).leases(remote)
 }
 
-impl<K, H> RemoteBackend<K, H> {
+/// Serves leases with keys of type `K` through a connection with keys of type `R`.
+pub(super) struct RemoteBackend<K: Key, R: Key> {
+    remote: Arc<Remote<R>>,
+    remote_key: Box<dyn Fn(&K) -> R + Send + Sync>,
+    serves: Serves<K>,
+}
+
+/// Whose leases a backend serves.
+enum Serves<K: Key> {
+    /// Those of the connection itself. This is `remote` again, with the key type of the leases.
+    Connection(Arc<Remote<K>>),
+    Scope(ScopeLink),
+}
+
+impl<K: Key> RemoteBackend<K, K> {
+    fn own(remote: &Arc<Remote<K>>) -> Arc<Self> {
+        let serves = Serves::Connection(remote.clone());
+        Arc::new(Self { remote: remote.clone(), remote_key: Box::new(K::clone), serves })
+    }
+}
+
+impl<K: Key, R: Key> RemoteBackend<K, R> {
+    /// Creates the backend of a scope. `remote_key` returns the key under which the grantor stores a lease.
+    pub(super) fn scoped(
+        remote: Arc<Remote<R>>,
+        remote_key: Box<dyn Fn(&K) -> R + Send + Sync>,
+        scope: ScopeLink,
+    ) -> Arc<Self> {
+        Arc::new(Self { remote, remote_key, serves: Serves::Scope(scope) })
+    }
+
+    /// Returns the state of `Leases` that this backend serves.
+    pub(super) fn leases(self: &Arc<Self>, keeper: Arc<dyn Keeper>) -> Arc<LeasesState<K>> {
+        let (time, plain) = (self.remote.time.clone(), Source::new(self.clone(), keeper));
+        Arc::new(LeasesState::new(time, self.clone(), Locality::Remote(self.clone()), plain))
+    }
+
+    fn scope(&self) -> Option<&ScopeLink> {
+        if let Serves::Scope(scope) = &self.serves { Some(scope) } else { None }
+    }
+
     /// Returns every role in which the grantor can store a permit, a reader or a writer of a key.
     fn roles(&self, key: &K) -> impl Iterator<Item = (Role, Mode)> {
-        let is_supported = self.host.stored_key(&(self.host_key)(key), Role::Exclusive).is_some();
+        let is_supported =
+            self.remote.derived_key(&(self.remote_key)(key), Role::Exclusive).is_some();
         let slots = 0..MAX_REMOTE_HOLDERS as u16;
         let readers = slots.clone().map(|slot| (Role::Shared(slot), Mode::Shared));
         let permits = slots.map(|slot| (Role::Permit(slot), Mode::Permit { slot: slot.into() }));
@@ -39,7 +93,7 @@ impl<K, H> RemoteBackend<K, H> {
     }
 }
 
-impl<K: Key, H> Backend<K> for RemoteBackend<K, H> {
+impl<K: Key, R: Key> Backend<K> for RemoteBackend<K, R> {
     fn ask(
         &self,
         own: &Tenure<K>,
@@ -49,25 +103,17 @@ impl<K: Key, H> Backend<K> for RemoteBackend<K, H> {
         if options.max_waiters != MaxWaiters::UNBOUNDED {
             return Err(AcquireError::remote_max_waiters());
         }
-        self.host.send(Request {
-            key: (self.host_key)(&own.key),
-            role: own.role(),
-            id: own.id(),
-            holder: &own.holder.name.to_shared(),
-            term: own.holder.terms.granted,
-            margin: own.holder.terms.margin,
-            options,
-            scope: self.scope.as_ref(),
-        })?;
-        self.host.turn(own.id(), waker)
+        own.expect_remote_grant();
+        self.remote.send(own, (self.remote_key)(&own.key), options, self.scope())?;
+        self.remote.turn(own.id(), waker)
     }
 
     fn turn(&self, own: &Tenure<K>, _: Place, waker: &Waker) -> Result<Turn, AcquireError> {
-        self.host.turn(own.id(), waker)
+        self.remote.turn(own.id(), waker)
     }
 
     fn leave(&self, own: &Tenure<K>, _: Place) -> (Option<Grant>, Option<Waker>) {
-        self.host.leave(own.id())
+        self.remote.leave(own.id())
     }
 
     fn window(&self) -> usize {
@@ -75,7 +121,7 @@ impl<K: Key, H> Backend<K> for RemoteBackend<K, H> {
     }
 
     fn owners(&self, _: &LeasesState<K>, key: &K) -> Reply<Result<Owners, Unreachable>> {
-        let find = |(role, mode)| (self.host.find((self.host_key)(key), role), mode);
+        let find = |(role, mode)| (self.remote.find((self.remote_key)(key), role), mode);
         let replies: Vec<_> = self.roles(key).map(find).collect();
         Reply::new(async {
             let mut owners = Vec::new();
@@ -96,18 +142,18 @@ impl<K: Key, H> Backend<K> for RemoteBackend<K, H> {
         key: &K,
         grace: Duration,
     ) -> Vec<Reply<Result<(), RevokeError>>> {
-        let revoke = |(role, _)| self.host.revoke((self.host_key)(key), role, None, grace);
+        let revoke = |(role, _)| self.remote.revoke_key((self.remote_key)(key), role, None, grace);
         self.roles(key).map(revoke).collect()
     }
 }
 
-impl<K: Key, H: Key> Control<K> for RemoteBackend<K, H> {
-    fn inspect(&self, key: &K) -> Option<LeaseInfo> {
-        self.host.inspect(&(self.host_key)(key))
+impl<K: Key, R: Key> Control<K> for RemoteBackend<K, R> {
+    fn holder(&self, key: &K) -> Option<(HolderId, Option<Token>)> {
+        self.remote.holder(&(self.remote_key)(key)).map(|(id, token)| (id, Some(token)))
     }
 
     fn owner(&self, _: &LeasesState<K>, key: K) -> Reply<Result<Option<Arc<str>>, Unreachable>> {
-        let found = self.host.find((self.host_key)(&key), Role::Plain);
+        let found = self.remote.find((self.remote_key)(&key), Role::Plain);
         Reply::new(async { Ok(found.await?.map(|(holder, _)| holder)) })
     }
 
@@ -117,7 +163,7 @@ impl<K: Key, H: Key> Control<K> for RemoteBackend<K, H> {
         key: K,
         grace: Duration,
     ) -> Reply<Result<(), RevokeError>> {
-        self.host.revoke((self.host_key)(&key), Role::Plain, None, grace)
+        self.remote.revoke_key((self.remote_key)(&key), Role::Plain, None, grace)
     }
 
     fn revoke_all(
@@ -128,62 +174,56 @@ impl<K: Key, H: Key> Control<K> for RemoteBackend<K, H> {
         let revoke = |tenure: &Tenure<K>| {
             // By its token: another holder may have the key by now.
             let token = tenure.held()?.token();
-            Some(self.host.revoke(
-                (self.host_key)(&tenure.key),
+            Some(self.remote.revoke_key(
+                (self.remote_key)(&tenure.key),
                 stored_role(tenure),
                 Some(token),
                 grace,
             ))
         };
         let mut revoked: Vec<_> = leases.tenures().iter().filter_map(revoke).collect();
-        if self.scope.is_none() {
-            revoked.extend(self.host.revoke_scopes(grace));
+        if self.scope().is_none() {
+            revoked.extend(self.remote.revoke_scopes(grace));
         }
         revoked
     }
 
-    fn close(&self, _: &LeasesState<K>) {
-        self.host.close(self.scope.as_deref());
-    }
-
-    fn settled(&self) -> Reply<Result<(), Unreachable>> {
-        self.host.settled(self.scope.as_ref().map(|scope| scope.origin))
+    fn close(&self) {
+        self.remote.close(self.scope());
     }
 
     fn stats(&self) -> Stats {
-        self.host.stats()
+        self.remote.stats()
+    }
+}
+
+impl<K: Key, R: Key> RemoteControl<K> for RemoteBackend<K, R> {
+    fn connection(&self) -> Option<&Arc<Remote<K>>> {
+        if let Serves::Connection(remote) = &self.serves { Some(remote) } else { None }
     }
 
-    fn unanswered(&self) -> u64 {
-        self.host.stats().unanswered
+    fn settled(&self) -> Reply<Result<(), Unreachable>> {
+        self.remote.settled(self.scope().map(|scope| scope.origin))
     }
 
     fn store_name(&self) -> Option<&str> {
-        self.host.grantor().store_name()
+        self.remote.grantor.store_name()
     }
 
     fn stored_key(&self, key: &K, role: Role) -> Option<String> {
-        let key = (self.host_key)(key);
-        match self.scope {
+        let key = (self.remote_key)(key);
+        match self.scope() {
+            // The connection of a scope has text keys.
             Some(_) => (&key as &dyn Any).downcast_ref().cloned(),
-            None => self.host.stored_key(&key, role),
+            None => self.remote.derived_key(&key, role),
         }
-    }
-
-    fn connection(&self) -> Option<&dyn Any> {
-        Some(match &self.scope {
-            Some(scope) => scope,
-            None => &self.host,
-        })
     }
 }
 
 /// Returns the role of a granted lease, with the slot that it has got.
 pub(super) fn stored_role<K: Key>(tenure: &Tenure<K>) -> Role {
     match tenure.role() {
-        role @ (Role::Permit(_) | Role::Shared(_)) => {
-            role.with_slot(tenure.lease().permit().entry.slot)
-        }
+        role @ (Role::Permit(_) | Role::Shared(_)) => role.with_slot(tenure.lease().slot()),
         role => role,
     }
 }

@@ -5,61 +5,69 @@ use core::hash::BuildHasher;
 use core::task::Waker;
 
 use super::call::{RemoteCall, SendContext, TimingTicks};
-use super::state::{Change, Effects, RemoteState};
-use crate::clock::Clock;
+use super::state::{Effects, RemoteState};
+use crate::clock::{Clock, TickRate};
 use crate::engine::state::Engine;
 use crate::grantor::Grantor;
 use crate::grantor::message::{Answer, Client, Message};
+use crate::holder::error::AcquireError;
 use crate::holder::role::Role;
-use crate::holder::state::LeasesState;
 use crate::holder::time::base::Timebase;
 use crate::holder::time::timer::Timer;
 use crate::id::HolderId;
 use crate::store::key::Key;
 use crate::sync::Lock;
 use crate::sync::std_arc::{Arc, Weak};
-use crate::sync::std_once::OnceLock;
 use crate::sync::wake::{wake_all, weak_waker};
 
-/// A table whose leases are granted elsewhere.
-pub(super) struct Remote<K: Key, S, C> {
-    pub(super) local: Arc<Engine<K, S, C>>,
+/// A connection to a grantor.
+pub(crate) struct Remote<K: Key> {
+    pub(super) time: Arc<dyn Timebase>,
+    pub(super) rate: TickRate,
+    /// Hashes a key with the table's hasher. Fails if the key was acquired from the table directly.
+    pub(super) hash_key: HashKey<K>,
     pub(super) grantor: Box<dyn Grantor<K>>,
     /// [`Grantor::pools`], read once so that all steps of a request agree.
     pub(super) pools: bool,
     timing: TimingTicks,
-    pub(super) own: Weak<Self>,
-    pub(super) leases: OnceLock<Weak<LeasesState<K>>>,
+    own: Weak<Self>,
     pub(super) state: Lock<RemoteState<K>>,
     /// When [`run`](Self::run) is called next.
     next_run: Lock<Timer>,
 }
 
-impl<K: Key, S, C> Remote<K, S, C>
-where
-    S: BuildHasher + Send + Sync + 'static,
-    C: Clock,
-{
-    pub(super) fn new(local: Arc<Engine<K, S, C>>, grantor: Box<dyn Grantor<K>>) -> Arc<Self> {
+type HashKey<K> = Box<dyn Fn(&K) -> Result<u64, AcquireError> + Send + Sync>;
+
+impl<K: Key> Remote<K> {
+    /// Creates a connection that uses the clock, timers and hasher of a table. It stores nothing in the table.
+    pub(super) fn new<S, C>(table: Arc<Engine<K, S, C>>, grantor: Box<dyn Grantor<K>>) -> Arc<Self>
+    where
+        S: BuildHasher + Send + Sync + 'static,
+        C: Clock,
+    {
+        let (time, rate) = (table.clone(), table.rate);
+        let hash_key = Box::new(move |key: &K| match table.inspect(key) {
+            None => Ok(table.hasher.hash_one(key)),
+            Some(_) => Err(AcquireError::Failed(
+                "the table of this process has leases of its own: give the grantor another one"
+                    .into(),
+            )),
+        });
         Arc::new_cyclic(|own| Self {
-            state: Lock::new(RemoteState::new(local.rate)),
-            timing: TimingTicks::new(grantor.timing(), local.rate),
+            time,
+            rate,
+            hash_key,
+            state: Lock::new(RemoteState::new(rate)),
+            timing: TimingTicks::new(grantor.timing(), rate),
             pools: grantor.pools(),
-            local,
             grantor,
             own: own.clone(),
-            leases: OnceLock::new(),
             next_run: Lock::new(Timer::default()),
         })
     }
 
-    /// Returns a waker that tells a holder that its lease was revoked or has ended.
-    pub(super) fn end_notice(&self, id: HolderId) -> Waker {
-        let scope = self.state.lock().tenures.get(&id).and_then(|tenure| tenure.scope.clone());
-        match scope.as_ref().and_then(|scope| scope.end_notice.get()) {
-            Some(notice) => notice(id),
-            None => end_notice(self.leases.get().cloned().unwrap_or_default(), id),
-        }
+    pub(super) fn to_arc(&self) -> Arc<Self> {
+        self.own.upgrade().expect("it was called by a reference")
     }
 
     /// Returns the text under which the grantor stores a role of a key. `None`: the role is plain, or unsupported.
@@ -84,7 +92,7 @@ where
 
     /// Returns what messages are made with at present.
     pub(super) fn ctx(&self) -> SendContext<K> {
-        SendContext { client: self.own.clone(), now: self.local.clock.now(), timing: self.timing }
+        SendContext { client: self.own.clone(), now: self.time.now(), timing: self.timing }
     }
 
     /// Changes the state under its lock, and then performs the effects.
@@ -106,36 +114,18 @@ where
         }
     }
 
-    /// Changes the leases in the table, wakes tasks, and sends messages.
+    /// Wakes tasks, and sends messages.
     fn perform(&self, effects: Effects<K>) {
-        let Effects { changes, requests, wakers, notices, dropped } = effects;
-        for (grant, change) in changes {
-            // A lease that is over by now stays so.
-            match change {
-                Change::Extend { until, ahead } => {
-                    let _ = self.local.renew_until(grant, until, None, ahead);
-                }
-                Change::Revoke(until) => {
-                    self.local.revoke_grant(grant, until);
-                }
-                Change::End => {
-                    let _ = self.local.release_slow(grant, None);
-                }
-            }
-        }
+        let Effects { requests, wakers, dropped } = effects;
         wakers.into_iter().for_each(|waker| self.wake(waker));
-        for id in notices {
-            self.wake(self.end_notice(id));
-        }
         drop(dropped);
         requests.into_iter().for_each(|request| self.grantor.submit(request));
     }
 
     /// Wakes a task on the thread that sweeps the table. If there is none, this thread wakes it.
     fn wake(&self, waker: Waker) {
-        let sweeper = &self.local.sweeper_thread;
-        if sweeper.is_started() && !sweeper.is_by_hand() {
-            self.local.timers.set(0, waker);
+        if self.time.is_swept() && !self.time.is_swept_by_hand() {
+            self.time.wake_at(0, waker);
         } else {
             wake_all([waker]);
         }
@@ -143,9 +133,9 @@ where
 
     /// Sets a timer that calls [`run`](Self::run) at a tick, or before.
     fn run_at(&self, tick: u64) {
-        let (time, now): (Arc<dyn Timebase>, _) = (self.local.clone(), self.local.clock.now());
+        let now = self.time.now();
         let waker = || weak_waker(self.own.clone(), |remote| remote.run());
-        self.next_run.lock().set_renewal(&time, now, tick, waker);
+        self.next_run.lock().set_renewal(&self.time, now, tick, waker);
     }
 
     /// Sends the messages that are due, and ends the leases that are over.
@@ -155,26 +145,9 @@ where
     }
 }
 
-/// Returns a waker that tells a holder of `leases` that its lease was revoked or has ended.
-pub(super) fn end_notice<K: Key>(leases: Weak<LeasesState<K>>, id: HolderId) -> Waker {
-    weak_waker(leases, move |leases| {
-        if let Some(tenure) = leases.tenure(id).filter(|tenure| tenure.granted().is_some()) {
-            // If it is over, this ends the tenure, and wakes the futures that wait for its end.
-            if tenure.left().is_ok() {
-                // It is being revoked, and ends earlier.
-                tenure.report_end();
-            }
-        }
-    })
-}
-
-impl<K: Key, S, C> Client<K> for Remote<K, S, C>
-where
-    S: BuildHasher + Send + Sync + 'static,
-    C: Clock,
-{
+impl<K: Key> Client<K> for Remote<K> {
     fn now(&self) -> u64 {
-        self.local.clock.now()
+        self.time.now()
     }
 
     fn receive(&self, message: &Message<K>, answer: Answer) {

@@ -19,7 +19,7 @@ use core::task::Poll;
 
 use foldhash::fast::FixedState;
 
-use super::host::{self, Host};
+use super::driver::Remote;
 use crate::engine::first_try::FirstTry;
 use crate::grantor::Pool;
 use crate::holder::acquire::Acquire;
@@ -46,10 +46,10 @@ type Granted<K> = Result<(Lease<K>, Token), AcquireError>;
 /// Returns the source of permits and shared leases on a connection.
 pub(crate) fn source<K: Key>(leases: &LeasesState<K>) -> Result<Source<K>, AcquireError> {
     let reason = "permits and shared leases need the connection's own `Leases`";
-    let host = host::of(leases).ok_or_else(|| AcquireError::Failed(reason.into()))?;
+    leases.connection().ok_or_else(|| AcquireError::Failed(reason.into()))?;
     Ok(Source {
         backend: leases.plain.backend.clone(),
-        keeper: host.slots(),
+        keeper: leases.plain.keeper.clone(),
         compose: Some(compose),
     })
 }
@@ -83,7 +83,7 @@ struct GatedRequest<K: Key> {
 
 impl<K: Key> GatedRequest<K> {
     async fn run(mut self) -> Granted<K> {
-        if self.host().pools() {
+        if self.remote().pools {
             let role = self.role;
             let lease =
                 if self.queues { self.request(role)?.await } else { self.try_request(role).await };
@@ -110,11 +110,11 @@ impl<K: Key> GatedRequest<K> {
         };
         match &result {
             Ok((lease, _)) => {
-                self.host().count_grant(lease.tenure().id(), self.waiting_since);
+                self.remote().count_grant(lease.tenure().id(), self.waiting_since);
                 lease.tenure().confirm();
             }
             Err(AcquireError::Held { .. }) => {
-                self.host().count(|stats| stats.refusals += 1);
+                self.remote().count(|stats| stats.refusals += 1);
                 return Err(HELD);
             }
             Err(_) => {}
@@ -153,8 +153,8 @@ impl<K: Key> GatedRequest<K> {
     /// Asks without queueing, and then queues if this request does. Otherwise it retries while readers pass the gate.
     async fn try_request(&mut self, role: Role) -> Result<Lease<K>, AcquireError> {
         // With pools, a rejection without a name means that the slots are taken.
-        let retries_unnamed = !self.host().pools();
-        let patience = self.host().grantor().timing().attempt();
+        let retries_unnamed = !self.remote().pools;
+        let patience = self.remote().grantor.timing().attempt();
         let until = self.now().saturating_add(self.holder.time().rate().ticks_floor(patience));
         for _ in 0..GATE_TRIES {
             match self.request(role)?.if_free().await {
@@ -192,7 +192,7 @@ impl<K: Key> GatedRequest<K> {
             Err(AcquireError::Held { .. }) => {}
             result => return result,
         }
-        let find = |&slot| (slot, self.host().find(self.key.clone(), slot));
+        let find = |&slot| (slot, self.remote().find(self.key.clone(), slot));
         for (slot, owner) in slots[1..].iter().map(find).collect::<Vec<_>>() {
             if owner.await.map_err(|_| AcquireError::Unreachable)?.is_none() {
                 match self.request(slot)?.if_free().await {
@@ -230,7 +230,7 @@ impl<K: Key> GatedRequest<K> {
         let is_held = matches!(error, AcquireError::Held { .. });
         if self.queues && is_held && self.waiting_since.is_none() {
             self.waiting_since = Some(self.now());
-            self.host().count(|stats| {
+            self.remote().count(|stats| {
                 stats.refusals += 1;
                 stats.waits += 1;
                 stats.waiting += 1;
@@ -255,8 +255,8 @@ impl<K: Key> GatedRequest<K> {
         }
     }
 
-    fn host(&self) -> &dyn Host<K> {
-        &**host::of(&self.holder.leases).expect("its host made the backend")
+    fn remote(&self) -> &Remote<K> {
+        self.holder.leases.connection().expect("`source` has checked it")
     }
 
     fn now(&self) -> u64 {
@@ -267,7 +267,7 @@ impl<K: Key> GatedRequest<K> {
 impl<K: Key> Drop for GatedRequest<K> {
     fn drop(&mut self) {
         if self.waiting_since.is_some() {
-            self.host().count(|stats| stats.waiting -= 1);
+            self.remote().count(|stats| stats.waiting -= 1);
         }
     }
 }

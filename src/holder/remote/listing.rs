@@ -63,18 +63,15 @@ impl<K: Key> Lease<K> {
     /// Backends use this to check the lease inside a transaction.
     #[must_use]
     pub fn stored_key(&self) -> Option<String> {
-        self.tenure()
-            .holder
-            .leases
-            .control
-            .stored_key(self.key(), super::backend::stored_role(self.tenure()))
+        let remote = self.tenure().holder.leases.remote()?;
+        remote.stored_key(self.key(), super::backend::stored_role(self.tenure()))
     }
 
     /// Returns the [`store_name`](crate::grantor::Grantor::store_name) of the lease's grantor, such as a database schema.
     /// Returns `None` for an in-process lease.
     #[must_use]
     pub fn store_name(&self) -> Option<&str> {
-        self.tenure().holder.leases.control.store_name()
+        self.tenure().holder.leases.remote()?.store_name()
     }
 }
 

@@ -1,6 +1,4 @@
 //! The metrics of remote leases, with the meanings that they have in process.
-//!
-//! The local table cannot supply them: it sees no waits or refusals, and cannot tell an outage from a hung worker.
 
 use super::tenure::{RemoteTenure, Stage};
 use crate::clock::TickRate;
@@ -38,33 +36,32 @@ impl Metrics {
         }
     }
 
-    /// Counts a renewal by the work, before it moves `work_until`.
-    pub(super) fn renewed<K>(&mut self, tenure: &mut RemoteTenure<K>, now: u64) {
+    /// Counts a renewal by the work, which had `left` ticks of its term left.
+    pub(super) fn renewed<K>(&mut self, tenure: &mut RemoteTenure<K>, left: u64, now: u64) {
         // In process, a renewal within a margin of the previous one finds enough time left and is not counted. Here
         // every call arrives if the promise is shorter than the term.
         if tenure.counted_at.is_some_and(|last| now.saturating_sub(last) > tenure.margin) {
             tenure.counted_at = Some(now);
             self.stats.renewals += 1;
-            let left = tenure.work_until.saturating_sub(tenure.margin).saturating_sub(now);
             self.stats.renewal_remaining.record(self.rate.duration_floor(left));
         }
     }
 
-    /// Counts the end of a lease, once. A lease that is still valid is being released.
+    /// Counts the end of a lease, once.
     pub(super) fn ended<K>(&mut self, tenure: &mut RemoteTenure<K>, now: u64) {
         if tenure.counted_at.take().is_none() {
             return;
         }
         self.stats.held -= 1;
-        match if tenure.is_over(now) { tenure.cause() } else { Cause::Released } {
+        match tenure.cause() {
             Cause::Released | Cause::HolderEnded | Cause::Gone => self.stats.releases += 1,
             Cause::Taken => self.stats.takeovers += 1,
             Cause::Unreachable => self.stats.unreachable += 1,
-            Cause::Revoked if !tenure.is_revoked => self.stats.revocations += 1,
+            Cause::Revoked if !tenure.limits.is_revoked => self.stats.revocations += 1,
             // A revocation with a grace was counted as a notice, and now the grace has run out.
             Cause::Revoked | Cause::Expired => {
                 self.stats.expirations += 1;
-                if let Some(late) = now.checked_sub(tenure.work_until.saturating_add(1)) {
+                if let Some(late) = now.checked_sub(tenure.limits.work_until.saturating_add(1)) {
                     self.stats.expiration_delay.record(self.rate.duration_floor(late));
                 }
             }

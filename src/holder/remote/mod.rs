@@ -1,64 +1,59 @@
-//! Leases that a grantor elsewhere grants: the table of this process, behind which each lease has a grant of its own.
+//! Remote leases: those that a [grantor](crate::grantor) grants, so that they span processes.
 //!
-//! # Why a table of this process
+//! # One deadline
 //!
-//! The work renews its lease at each step, and looks at it before each write. That must not take a round trip. So the
-//! lease is in a table of this process as if that had granted it, and the parts above do not know the difference:
-//! steps, long calls, waits, watches and ends are the same code. Its deadline in the table is the earlier one of two
-//! times:
+//! The work checks its lease before each write and renews it at each step, so neither may take a round trip. Each grant
+//! has a [`Deadline`](super::deadline::Deadline) word, as a short lease does, and a check only reads that word and the
+//! clock. The deadline is the earlier of two times:
 //!
-//! - the term of its work, which the work moves;
-//! - the promise of the grantor, which this module moves with each renewal that was answered.
+//! - the end of the term, which the work's renewals move;
+//! - the end of the grantor's promise, which the responses to background renewals move.
 //!
-//! One word in the table decides whether the lease is over. So an answer that comes too late finds it over, and does
-//! not bring it back.
+//! Both move under the lock of the connection's state, and only if a CAS on the word finds the lease valid. A check
+//! that finds the deadline passed marks the word as expired. So a late response never revives a lease. A revocation
+//! replaces the term by the grace period, and the promise is renewed until it covers that.
 //!
-//! # Why the queue is the grantor's
+//! # One queue, at the grantor
 //!
-//! The table could have a queue too, and ask the grantor for the first in line only. Then a process with a hundred
-//! waiters would wait as long as one with a single waiter, a lease that goes on to the next waiter would keep its
-//! grant, and so its token, and a request that [takes over](crate::Holder::reacquire) would have to pass two queues. So
-//! each request is sent to the grantor, and gets a grant and a token of its own, also if another holder of this process
-//! had the resource before. The table then only has leases that the grantor has granted, and nothing waits in it.
+//! Each request is sent to the grantor and gets a token of its own, even if another holder of this process has the key.
+//! With a local queue in front, a process with a hundred waiters would be served as often as one with a single waiter,
+//! and a [takeover](crate::Holder::reacquire) would have to pass two queues. If the grantor grants a key on which this
+//! process still has a lease, the grantor is right: the former lease ends.
 //!
-//! If the table still has a lease on a resource that the grantor grants again, the grantor is right: the former lease
-//! ends.
+//! # Threads
 //!
-//! # Who does what
+//! Responses arrive on the grantor's threads, and timers fire on the [renewal thread](crate::sync::shared_thread).
+//! Neither runs user code: wakers and reports of ends run on the sweeper, so one that blocks costs no other holder its
+//! lease. The grantor is called with no lock held, as it may respond at once.
 //!
-//! - `state`: all requests, grants and releases of the process, as plain data under a lock
-//! - `tenure`: one request and its grant, with the rules for its end; `publication`: its value
-//! - `call`: the messages of one request; `due_queue`: when to send the next one
-//! - `driver`: changes the state and performs the effects; receives responses and timers
-//! - `backend`: what `Leases` call; `host`: what that calls in turn; `connection`, `replies`: its implementation
-//! - `mirror`: keeps plain leases in the table; `slots`: keeps the other kinds; `gate`: requests those
-//! - `scope`: the leases of a pattern on a connection; `listing`: leases as the grantor stores them
-//! - `metrics`: counts what happens to the leases
+//! # Files
 //!
-//! Answers arrive on the grantor's threads, and what is due is done on the thread that [renews
-//! leases](crate::sync::shared_thread). Neither runs code of the user's: wakers and reports of ends run on the thread that sweeps
-//! the table, so that one that blocks costs no other holder its lease.
-//!
-//! The grantor is called when no lock is held, as it may answer at once.
+//! | layer | files |
+//! |---|---|
+//! | what `Leases` and patterns call | `backend`; `gate` for permits and shared leases; `scope`; `listing` |
+//! | the methods of a connection | `requests` to acquire; `keeper` to hold; `replies`; `connection` |
+//! | the lock, the timer and the effects | `driver` |
+//! | plain data under that lock | `state`, with a `tenure` per request; `call`, `due_queue`, `publication`, `metrics` |
+//! | shared with the holder | `grant` |
 
 mod backend;
 mod call;
 mod connection;
-mod driver;
+pub(super) mod driver;
 mod due_queue;
 pub(super) mod gate;
-pub(super) mod host;
+pub(super) mod grant;
+mod keeper;
 pub(super) mod listing;
 mod metrics;
-mod mirror;
 mod publication;
-mod replies;
+pub(super) mod replies;
+mod requests;
 pub(super) mod scope;
-mod slots;
 mod state;
 mod tenure;
 
-pub(crate) use self::connection::leases_state;
+pub(crate) use self::backend::leases_state;
 
 #[cfg(all(test, not(any(leasehold_loom, leasehold_shuttle))))]
 mod tests {

@@ -1,27 +1,93 @@
-//! Requests whose callers wait for the grantor's response: `owner`, `revoke`, `close` and listings.
+//! Requests whose callers wait for the grantor's response: `owner`, `revoke`, `close`, listings and values.
 
-use core::future::Future;
-use core::hash::BuildHasher;
+use core::future::{Future, poll_fn};
 use core::pin::Pin;
-use core::task::{Context, Poll};
+use core::task::{Context, Poll, Waker};
+use core::time::Duration;
 
 use super::call::RemoteCall;
 use super::driver::Remote;
 use super::state::{Found, Topic};
-use crate::clock::Clock;
-use crate::grantor::RequestId;
 use crate::grantor::message::Origin;
-use crate::holder::error::Unreachable;
+use crate::grantor::{Listed, Payload, RequestId};
+use crate::holder::error::{RevokeError, Unreachable};
 use crate::holder::reply::Reply;
-use crate::id::Token;
+use crate::holder::role::Role;
+use crate::id::{HolderId, Token};
 use crate::store::key::Key;
 use crate::sync::std_arc::Arc;
 
-impl<K: Key, S, C> Remote<K, S, C>
-where
-    S: BuildHasher + Send + Sync + 'static,
-    C: Clock,
-{
+/// The result of a listing.
+pub(crate) type Grants = Result<Arc<[Listed]>, Unreachable>;
+/// The name and token of a key's holder, if it has one.
+type Owner = Option<(Arc<str>, Token)>;
+
+impl<K: Key> Remote<K> {
+    /// Asks the grantor who holds a key.
+    pub(super) fn find(&self, key: K, role: Role) -> Reply<Result<Owner, Unreachable>> {
+        let answered = self.ask_grantor(self.call(key, role, None), Topic::Owner, (None, None));
+        Reply::new(async {
+            match answered.await {
+                Found::HeldBy(holder, token) => Ok(Some((holder, token))),
+                Found::Unreachable => Err(Unreachable),
+                _ => Ok(None),
+            }
+        })
+    }
+
+    /// Asks the grantor for the grants under a prefix.
+    pub(super) fn list(&self, prefix: K, notice: Option<Waker>) -> Reply<Grants> {
+        let call = self.call(prefix, Role::Plain, None);
+        let answered = self.ask_grantor(call, Topic::List(notice), (None, None));
+        Reply::new(async {
+            if let Found::Listed(grants) = answered.await { Ok(grants) } else { Err(Unreachable) }
+        })
+    }
+
+    /// Asks the grantor to revoke the lease with this token, or the current one. The reply is ready when it has ended.
+    pub(super) fn revoke_key(
+        &self,
+        key: K,
+        role: Role,
+        token: Option<Token>,
+        grace: Duration,
+    ) -> Reply<Result<(), RevokeError>> {
+        let answered =
+            self.ask_grantor(self.call(key, role, None), Topic::Revoke(grace), (None, token));
+        Reply::new(async {
+            match answered.await {
+                Found::Over | Found::HeldBy(..) | Found::Listed(_) => Ok(()),
+                Found::NotHeld => Err(RevokeError::NotHeld),
+                Found::Unreachable => Err(RevokeError::Unreachable),
+            }
+        })
+    }
+
+    /// Sends a new value for a lease, and repeats it until it is acknowledged or the lease ends.
+    pub(super) fn publish(&self, id: HolderId, token: Token, value: Payload) {
+        self.update(|state, ctx| state.publish(id, token, value, ctx));
+    }
+
+    /// Waits until the current value of a lease is acknowledged. Never ready if the lease ends first.
+    pub(super) fn published(&self, id: HolderId, token: Token) -> Reply<()> {
+        let remote = self.to_arc();
+        let version =
+            self.state.lock().granted(id, token).map_or(u64::MAX, |it| it.value.version());
+        Reply::new(poll_fn(move |cx| {
+            // Declared first, so that it is dropped after the lock is released.
+            let waker = cx.waker().clone();
+            let mut state = remote.state.lock();
+            let Some(tenure) = state.granted(id, token) else { return Poll::Pending };
+            if tenure.value.stored >= version {
+                return Poll::Ready(());
+            }
+            if !tenure.value.wakers.iter().any(|known| known.will_wake(&waker)) {
+                tenure.value.wakers.push(waker);
+            }
+            Poll::Pending
+        }))
+    }
+
     /// Sends a question to the grantor, and returns a future for the answer.
     /// [`question`](super::state::RemoteState::question) explains the tokens.
     pub(super) fn ask_grantor(
@@ -29,19 +95,19 @@ where
         call: RemoteCall<K>,
         topic: Topic,
         tokens: (Option<Token>, Option<Token>),
-    ) -> Answered<K, S, C> {
-        if !self.local.sweeper_thread.is_started() {
+    ) -> Answered<K> {
+        if !self.time.is_swept() {
             // If there is no thread for the waker, it is called by the grantor's.
-            let _ = self.local.ensure_sweeper();
+            let _ = self.time.clone().start_sweeper();
         }
         let id = call.id;
         self.update(|state, ctx| state.question(call, topic, tokens, ctx));
-        let remote = self.own.upgrade().expect("it was called by a reference");
-        Answered { remote, id }
+        Answered { remote: self.to_arc(), id }
     }
 
-    pub(super) fn settled_in(&self, scope: Option<Origin>) -> Reply<Result<(), Unreachable>> {
-        let remote = self.own.upgrade().expect("it was called by a reference");
+    /// Waits until the grantor has confirmed all releases: those of one scope, or all.
+    pub(super) fn settled(&self, scope: Option<Origin>) -> Reply<Result<(), Unreachable>> {
+        let remote = self.to_arc();
         let mut state = self.state.lock();
         state.settling_scopes += usize::from(scope.is_some());
         // What was lost before is over by now.
@@ -50,12 +116,12 @@ where
 }
 
 /// Waits for the answer to a question.
-pub(super) struct Answered<K: Key, S, C> {
-    remote: Arc<Remote<K, S, C>>,
+pub(super) struct Answered<K: Key> {
+    remote: Arc<Remote<K>>,
     id: RequestId,
 }
 
-impl<K: Key, S, C> Future for Answered<K, S, C> {
+impl<K: Key> Future for Answered<K> {
     type Output = Found;
 
     fn poll(self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<Found> {
@@ -68,7 +134,7 @@ impl<K: Key, S, C> Future for Answered<K, S, C> {
     }
 }
 
-impl<K: Key, S, C> Drop for Answered<K, S, C> {
+impl<K: Key> Drop for Answered<K> {
     fn drop(&mut self) {
         let mut state = self.remote.state.lock();
         let dropped = state.abandon(self.id);
@@ -78,8 +144,8 @@ impl<K: Key, S, C> Drop for Answered<K, S, C> {
 }
 
 /// Waits until the grantor has confirmed all releases.
-struct Settled<K: Key, S, C> {
-    remote: Arc<Remote<K, S, C>>,
+struct Settled<K: Key> {
+    remote: Arc<Remote<K>>,
     /// `None`: of all scopes, and of the table itself.
     scope: Option<Origin>,
     lost_before: u64,
@@ -87,7 +153,7 @@ struct Settled<K: Key, S, C> {
     waker_index: Option<usize>,
 }
 
-impl<K: Key, S, C> Future for Settled<K, S, C> {
+impl<K: Key> Future for Settled<K> {
     type Output = Result<(), Unreachable>;
 
     fn poll(self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<Self::Output> {
@@ -111,7 +177,7 @@ impl<K: Key, S, C> Future for Settled<K, S, C> {
     }
 }
 
-impl<K: Key, S, C> Drop for Settled<K, S, C> {
+impl<K: Key> Drop for Settled<K> {
     fn drop(&mut self) {
         let mut state = self.remote.state.lock();
         state.settling_scopes -= usize::from(self.scope.is_some());

@@ -5,8 +5,9 @@ use core::task::Waker;
 use core::time::Duration;
 
 use super::backend::RemoteBackend;
-use super::driver::end_notice;
-use super::host::{self, Grants, Host, ScopeLink};
+use super::connection::ScopeLink;
+use super::driver::Remote;
+use super::replies::Grants;
 use crate::grantor::message::Origin;
 use crate::grantor::{Listed, Payload, Timing};
 use crate::holder::error::{Cause, Lost};
@@ -15,7 +16,6 @@ use crate::holder::leases::Leases;
 use crate::holder::name::Name;
 use crate::holder::reply::Reply;
 use crate::holder::role::Role;
-use crate::holder::state::backend::Source;
 use crate::holder::state::{HolderState, LeasesState, Tenure};
 use crate::holder::unshared::Unshared;
 use crate::holder::watch::Watch;
@@ -23,7 +23,6 @@ use crate::id::Token;
 use crate::store::key::Key;
 use crate::sync::Mutex;
 use crate::sync::std_arc::Arc;
-use crate::sync::std_once::OnceLock;
 use crate::sync::wake::weak_waker;
 
 /// Selects grants.
@@ -42,11 +41,11 @@ pub(crate) struct Connection(Leases);
 impl Connection {
     /// Returns `None` for in-process leases.
     pub(crate) fn of(leases: &Leases) -> Option<Self> {
-        host::of(leases.state()).map(|_| Self(leases.clone()))
+        leases.state().connection().map(|_| Self(leases.clone()))
     }
 
-    fn host(&self) -> &Arc<dyn Host<String>> {
-        host::of(self.0.state()).expect("`of` has checked it")
+    fn remote(&self) -> &Arc<Remote<String>> {
+        self.0.state().connection().expect("`of` has checked it")
     }
 
     pub(crate) fn leases(&self) -> &Leases {
@@ -54,19 +53,19 @@ impl Connection {
     }
 
     pub(crate) fn lists(&self) -> bool {
-        self.host().grantor().lists()
+        self.remote().grantor.lists()
     }
 
     pub(crate) fn timing(&self) -> Timing {
-        self.host().grantor().timing()
+        self.remote().grantor.timing()
     }
 
     /// Asks the grantor for its live grants. It may wake `notice` when those under a prefix change.
     pub(crate) fn query(&self, query: Query, notice: Option<Waker>) -> Reply<Grants> {
         match query {
-            Query::Prefix(prefix) => self.host().list(prefix, notice),
+            Query::Prefix(prefix) => self.remote().list(prefix, notice),
             Query::Key(key) => {
-                let found = self.host().find(key.clone(), Role::Plain);
+                let found = self.remote().find(key.clone(), Role::Plain);
                 Reply::new(async move {
                     let grant =
                         found.await?.map(|(holder, token)| Listed::new(0, key, &holder, token));
@@ -94,22 +93,11 @@ impl<K: Key> Scope<K> {
         text: impl Fn(&K) -> String + Send + Sync + 'static,
     ) -> Self {
         let origin = Origin::mint();
-        let link = Arc::new(ScopeLink {
-            origin,
-            is_closed: Mutex::new(false),
-            end_notice: OnceLock::new(),
-        });
-        let (host, parent) = (connection.host().clone(), connection.0.state());
-        let backend =
-            Arc::new(RemoteBackend { host, host_key: Box::new(text), scope: Some(link.clone()) });
-        let with = |keeper| {
-            let plain = Source::new(backend.clone(), keeper);
-            Arc::new(LeasesState::new(parent.time.clone(), backend.clone(), plain))
-        };
-        let unshared = Unshared::new(parent.time.clone(), Cause::Unreachable);
-        let (state, shadows) = (with(parent.plain.keeper.clone()), with(unshared.clone()));
-        let weak = Arc::downgrade(&state);
-        let _ = link.end_notice.set(Box::new(move |id| end_notice(weak.clone(), id)));
+        let (remote, link) =
+            (connection.remote(), ScopeLink { origin, is_closed: Mutex::new(false) });
+        let backend = RemoteBackend::scoped(remote.clone(), Box::new(text), link);
+        let unshared = Unshared::new(remote.time.clone(), Cause::Unreachable);
+        let (state, shadows) = (backend.leases(remote.clone()), backend.leases(unshared.clone()));
         Self { connection, origin, leases: Leases::from_state(state), shadows, unshared }
     }
 
@@ -129,17 +117,17 @@ impl<K: Key> Scope<K> {
     /// Calls a method of the pattern when the connection's leases are closed, or now if they already are.
     pub(crate) fn on_close<T: Send + Sync + 'static>(&self, pattern: &Arc<T>, close: fn(&T)) {
         let waker = weak_waker(Arc::downgrade(pattern), move |pattern| close(pattern));
-        self.connection.host().wake_on_close(self.origin, Some(waker));
+        self.connection.remote().wake_on_close(self.origin, Some(waker));
     }
 
     /// Sends a new value for a lease in the background.
     pub(crate) fn publish(&self, lease: &Lease<K>, value: Payload) {
-        self.connection.host().publish(lease.tenure().id(), lease.token(), value);
+        self.connection.remote().publish(lease.tenure().id(), lease.token(), value);
     }
 
     /// Waits until the grantor has stored the current value of a lease, or a later one.
     pub(crate) fn published(&self, lease: &Lease<K>) -> Reply<Result<(), Lost>> {
-        let stored = self.connection.host().published(lease.tenure().id(), lease.token());
+        let stored = self.connection.remote().published(lease.tenure().id(), lease.token());
         Reply::new(lease.ended().unless_over(stored))
     }
 
@@ -155,7 +143,7 @@ impl<K: Key> Scope<K> {
 
 impl<K: Key> Drop for Scope<K> {
     fn drop(&mut self) {
-        self.connection.host().wake_on_close(self.origin, None);
+        self.connection.remote().wake_on_close(self.origin, None);
     }
 }
 

@@ -1,4 +1,4 @@
-//! What a process knows of the leases that a grantor elsewhere has granted it: plain data under a lock.
+//! What a process knows of the leases that a grantor has granted it: plain data under a lock.
 //!
 //! | what | until | messages |
 //! |---|---|---|
@@ -9,16 +9,17 @@
 //! Each of them has a [`RemoteCall`], which repeats its message until there is an answer, and is in the [`DueQueue`]
 //! with the tick at which that is due.
 //!
-//! Each change returns its [`Effects`]: messages to send, leases to change, tasks to wake. The caller performs them
+//! Each change returns its [`Effects`]: messages to send and tasks to wake. The caller performs them
 //! when the lock is free, as they run code of the grantor and of the user.
 
 use core::mem;
 use core::task::Waker;
 use core::time::Duration;
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 use super::call::{RemoteCall, SendContext};
 use super::due_queue::DueQueue;
+use super::grant::RemoteGrant;
 use super::metrics::Metrics;
 use super::tenure::{RemoteTenure, Stage};
 use crate::clock::TickRate;
@@ -27,7 +28,6 @@ use crate::grantor::{Find, List, Listed, Payload, Release, Request, RequestId, R
 use crate::holder::error::{AcquireError, Cause};
 use crate::id::{HolderId, Token};
 use crate::monitor::stats::Stats;
-use crate::store::handle::GrantId;
 use crate::sync::std_arc::Arc;
 use crate::sync::waker_set::Wakers;
 
@@ -39,33 +39,17 @@ enum DueItem {
     Question(RequestId),
 }
 
-/// How a lease in the table changes.
-pub(super) enum Change {
-    /// Its deadline is this tick, unless it is over as of `ahead` ticks from now.
-    Extend {
-        until: u64,
-        ahead: u64,
-    },
-    /// It is being revoked, and ends at this tick.
-    Revoke(u64),
-    End,
-}
-
 /// What follows from a change of the state. The caller does it when the lock is free.
 pub(super) struct Effects<K> {
-    pub(super) changes: Vec<(GrantId, Change)>,
     pub(super) requests: Vec<Request<K>>,
     pub(super) wakers: Vec<Waker>,
-    /// Requests whose leases were revoked or have ended. Their holders are notified.
-    pub(super) notices: Vec<HolderId>,
     /// Only to be dropped: keys and wakers run the user's code then.
     pub(super) dropped: (Vec<RemoteTenure<K>>, Vec<Arc<K>>),
 }
 
 impl<K> Effects<K> {
     pub(super) fn new() -> Self {
-        let (changes, requests, wakers) = (Vec::new(), Vec::new(), Vec::new());
-        Self { changes, requests, wakers, notices: Vec::new(), dropped: (Vec::new(), Vec::new()) }
+        Self { requests: Vec::new(), wakers: Vec::new(), dropped: (Vec::new(), Vec::new()) }
     }
 }
 
@@ -125,6 +109,8 @@ struct Question<K> {
 /// All that one process has asked of a grantor.
 pub(super) struct RemoteState<K> {
     pub(super) tenures: BTreeMap<HolderId, RemoteTenure<K>>,
+    /// The tenures that have collected a plain lease, by the hash of its key. No id is `None`, which only begins a range.
+    by_key: BTreeSet<(u64, Option<HolderId>)>,
     releases: BTreeMap<RequestId, PendingRelease<K>>,
     questions: BTreeMap<RequestId, Question<K>>,
     due_queue: DueQueue<DueItem>,
@@ -146,6 +132,7 @@ impl<K> RemoteState<K> {
     pub(super) fn new(rate: TickRate) -> Self {
         Self {
             tenures: BTreeMap::new(),
+            by_key: BTreeSet::new(),
             releases: BTreeMap::new(),
             questions: BTreeMap::new(),
             due_queue: DueQueue::new(),
@@ -193,13 +180,33 @@ impl<K> RemoteState<K> {
 
     /// Removes a request, and releases its grant at the grantor.
     pub(super) fn release(&mut self, id: HolderId, ctx: &SendContext<K>, effects: &mut Effects<K>) {
-        let Some(mut tenure) = self.tenures.remove(&id) else { return };
-        self.metrics.ended(&mut tenure, ctx.now);
-        self.due_queue.remove(DueItem::Tenure(id));
-        if !tenure.is_released {
-            self.send_release(tenure.call.with_same_id(), tenure.promised_until, ctx, effects);
+        self.end(id, Cause::Released, ctx, effects);
+        let Some(tenure) = self.tenures.remove(&id) else { return };
+        if let Some(hash) = tenure.key_hash {
+            self.by_key.remove(&(hash, Some(id)));
         }
         effects.dropped.0.push(tenure);
+    }
+
+    /// Ends a request or its lease, and sends the release without waiting for the holder, which may hang. Returns the
+    /// waker that tells the holder.
+    pub(super) fn end(
+        &mut self,
+        id: HolderId,
+        cause: Cause,
+        ctx: &SendContext<K>,
+        effects: &mut Effects<K>,
+    ) -> Option<Waker> {
+        let tenure = self.tenures.get_mut(&id)?;
+        tenure.end(cause, ctx.now);
+        self.metrics.ended(tenure, ctx.now);
+        self.due_queue.remove(DueItem::Tenure(id));
+        let notice = tenure.notice.clone();
+        if !mem::replace(&mut tenure.is_released, true) {
+            let (call, promised_until) = (tenure.call.with_same_id(), tenure.limits.promised_until);
+            self.send_release(call, promised_until, ctx, effects);
+        }
+        Some(notice)
     }
 
     /// Sends a release for a grant, or for a request that waits. It is repeated until the grantor confirms it.
@@ -276,38 +283,20 @@ impl<K> RemoteState<K> {
         self.questions.remove(&id).map(|question| question.call.key)
     }
 
-    /// Returns whether a request has this grant in the table.
-    pub(super) fn has(&self, id: HolderId, grant: GrantId) -> bool {
-        let stage = self.tenures.get(&id).map(|tenure| &tenure.stage);
-        matches!(stage, Some(Stage::Held(_, own)) if own.token == grant.token)
+    /// Indexes a tenure by the hash of its key, until it is removed.
+    pub(super) fn index(&mut self, id: HolderId, hash: u64) {
+        if let Some(tenure) = self.tenures.get_mut(&id) {
+            tenure.key_hash = Some(hash);
+            self.by_key.insert((hash, Some(id)));
+        }
     }
 
-    /// Notes that the table has the lease of a request.
-    pub(super) fn hold(
-        &mut self,
-        id: HolderId,
-        (token, grant): (Token, GrantId),
-        ctx: &SendContext<K>,
-    ) -> Effects<K> {
-        let mut effects = Effects::new();
-        let Some(tenure) = self.tenures.get_mut(&id) else { return effects };
-        tenure.stage = Stage::Held(token, grant);
-        // It is short at first, and its holder does not know it yet. Answers may have come since.
-        let until = tenure.deadline();
-        effects.changes.push((
-            grant,
-            match tenure.over {
-                None if !tenure.is_draining => Change::Extend { until, ahead: 0 },
-                _ => Change::End,
-            },
-        ));
-        if tenure.is_revoked {
-            effects.changes.push((grant, Change::Revoke(until)));
-        }
-        if let Some(due) = tenure.due(ctx) {
-            self.due_queue.set(DueItem::Tenure(id), due);
-        }
-        effects
+    /// Returns the id, token and key of each valid lease that is indexed under a hash.
+    pub(super) fn indexed(&self, hash: u64, now: u64) -> Vec<(HolderId, Token, Arc<K>)> {
+        let ids = self.by_key.range((hash, None)..).take_while(|(other, _)| *other == hash);
+        let tenures = ids.filter_map(|(_, id)| self.tenures.get(id.as_ref()?));
+        let valid = tenures.filter_map(|it| Some((it.valid_grant(now)?, &it.call.key)));
+        valid.map(|(grant, key)| (grant.id, grant.token, key.clone())).collect()
     }
 
     /// Returns the tenure that has this grant. The id alone may belong to another request by now.
@@ -377,16 +366,13 @@ impl<K> RemoteState<K> {
                     effects.requests.push(tenure.ask(ctx));
                 }
             }
-            Stage::Granted(_) | Stage::Held(..) if tenure.free_at(ctx) <= ctx.now => {
-                // The time of the work is over, or the promise. The holder may not have noticed, as it hangs.
-                (tenure.over, tenure.is_released) = (Some(tenure.cause()), true);
-                self.metrics.ended(tenure, ctx.now);
-                effects.notices.push(id);
-                let (call, promised_until) = (tenure.call.with_same_id(), tenure.promised_until);
-                self.send_release(call, promised_until, ctx, effects);
-                return;
+            // The term or the promise has run out. The holder may not have noticed, as it hangs.
+            Stage::Granted(_) if tenure.free_at(ctx) <= ctx.now => {
+                let cause = tenure.cause();
+                let notice = self.end(id, cause, ctx, effects);
+                return effects.wakers.extend(notice);
             }
-            Stage::Granted(token) | Stage::Held(token, _)
+            Stage::Granted(RemoteGrant { token, .. })
                 if is_due && tenure.needs_renewals(ctx.now) =>
             {
                 self.metrics.stats.unanswered += u64::from(tenure.call.unanswered > 0);
@@ -554,7 +540,7 @@ impl<K: 'static> RemoteState<K> {
         let tenure =
             tenure.filter(|tenure| tenure.call.id == message.id && !tenure.is_over(ctx.now));
         if let Some(tenure) = tenure {
-            if let Stage::Granted(token) | Stage::Held(token, _) = tenure.stage {
+            if let Some(token) = tenure.token() {
                 effects.requests.push(tenure.renew(token, ctx));
             }
         }
@@ -617,7 +603,8 @@ fn receive_for_tenure<K: 'static>(
     match (answer, &tenure.stage) {
         (Answer::Unknown, _) => tenure.call.retry(message, ctx),
         (Answer::Granted { token, keeps, slot }, Stage::Asked) => {
-            let is_granted = tenure.grant((token, slot), message, rate.ticks_floor(keeps), ctx);
+            let is_granted =
+                tenure.grant((sender, token, slot), message, rate.ticks_floor(keeps), ctx);
             if is_granted {
                 if tenure.is_whole() {
                     metrics.granted(tenure, now);
@@ -634,79 +621,28 @@ fn receive_for_tenure<K: 'static>(
         }
         // An earlier message was granted after a later one was refused: the grant is to be ended with the request.
         (Answer::Granted { .. }, Stage::Refused(_)) => tenure.is_released = false,
-        (
-            Answer::Kept(keeps) | Answer::Granted { keeps, .. },
-            Stage::Granted(_) | Stage::Held(..),
-        ) => {
-            let is_longer = tenure.extend(message, rate.ticks_floor(keeps), ctx);
-            if let (true, &Stage::Held(_, grant)) = (is_longer, &tenure.stage) {
-                let (until, ahead) = (tenure.deadline(), tenure.margin);
-                effects.changes.push((grant, Change::Extend { until, ahead }));
-            }
+        (Answer::Kept(keeps) | Answer::Granted { keeps, .. }, Stage::Granted(_)) => {
+            tenure.extend_promise(message, rate.ticks_floor(keeps), ctx);
         }
-        (Answer::Revoked { left, keeps }, Stage::Granted(_) | Stage::Held(..))
-            if !tenure.is_over(now) =>
-        {
-            metrics.stats.notices += u64::from(!tenure.is_revoked);
+        (Answer::Revoked { left, keeps }, Stage::Granted(_)) => {
             let after = |time| message.sent.saturating_add(rate.ticks_floor(time));
             if keeps < left {
-                tenure.drain(after(keeps / 3).max(now));
+                // Only a part of the grace period is promised, so the renewals go on.
+                (tenure.call.unanswered, tenure.call.next) = (0, after(keeps / 3).max(now));
             }
-            let is_news = revoke(tenure, after(left), after(keeps), effects);
-            effects.notices.extend(is_news.then_some(sender));
+            let is_first = !tenure.limits.is_revoked;
+            if tenure.revoke(now, after(left), after(keeps)) {
+                metrics.stats.notices += u64::from(is_first);
+                effects.wakers.push(tenure.notice.clone());
+            }
         }
-        (answer @ (Answer::Taken | Answer::Over), Stage::Granted(_) | Stage::Held(..)) => {
+        (answer @ (Answer::Taken | Answer::Over), Stage::Granted(_)) => {
             // If the grantor has ended a grant before its time, that is a revocation without a grace.
-            let cause = if answer == Answer::Taken { Cause::Taken } else { Cause::Revoked };
-            end(tenure, cause, now, effects);
+            tenure.end(if answer == Answer::Taken { Cause::Taken } else { Cause::Revoked }, now);
             metrics.ended(tenure, now);
             tenure.is_released = true;
-            effects.notices.push(sender);
+            effects.wakers.push(tenure.notice.clone());
         }
         _ => {}
-    }
-}
-
-/// Handles a revocation whose grace ends at one tick, and is promised until another. Returns whether the grace is news.
-fn revoke<K>(
-    tenure: &mut RemoteTenure<K>,
-    until: u64,
-    promised: u64,
-    effects: &mut Effects<K>,
-) -> bool {
-    let until_with_margin = until.saturating_add(tenure.margin);
-    // A second revocation can only shorten the grace.
-    let is_first = !mem::replace(&mut tenure.is_revoked, true);
-    let is_news = is_first || until_with_margin < tenure.work_until;
-    if is_news {
-        tenure.work_until = until_with_margin;
-    }
-    tenure.promised_until = tenure.promised_until.max(promised);
-    match tenure.stage {
-        Stage::Held(_, grant) if tenure.is_draining => effects.changes.push((grant, Change::End)),
-        Stage::Held(_, grant) => {
-            let deadline = tenure.deadline();
-            if is_first {
-                let (until, ahead) = (deadline, tenure.margin);
-                effects.changes.push((grant, Change::Extend { until, ahead }));
-            }
-            effects.changes.push((grant, Change::Revoke(deadline)));
-        }
-        _ => {}
-    }
-    is_news
-}
-
-/// Ends a lease now, unless it is over.
-pub(super) fn end<K>(
-    tenure: &mut RemoteTenure<K>,
-    cause: Cause,
-    now: u64,
-    effects: &mut Effects<K>,
-) {
-    let cause = if tenure.is_over(now) { tenure.cause() } else { cause };
-    tenure.over.get_or_insert(cause);
-    if let Stage::Held(_, grant) = tenure.stage {
-        effects.changes.push((grant, Change::End));
     }
 }

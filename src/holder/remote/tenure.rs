@@ -1,32 +1,40 @@
 //! What a process knows of one request to a grantor, and of the grant that it gets.
-//!
-//! Two times end a lease, and the earlier one counts:
-//!
-//! - `work_until`: the term of the work, which each renewal by the work moves;
-//! - `promised_until`: the promise of the grantor, which this process renews in the background.
 
 use core::task::Waker;
 
 use super::call::{RemoteCall, SendContext};
-use super::host::ScopeLink;
+use super::grant::RemoteGrant;
 use super::publication::Publication;
 use crate::grantor::message::Message;
 use crate::grantor::{Ask, Pool, Renew, Request};
 use crate::holder::error::{AcquireError, Cause};
 use crate::holder::role::Role;
-use crate::id::Token;
-use crate::store::handle::GrantId;
+use crate::id::{HolderId, Token};
 use crate::sync::std_arc::Arc;
 
 /// How far a request has come.
 pub(super) enum Stage {
     /// The grantor was asked, and has not answered.
     Asked,
-    /// The grantor has granted the resource. The request's future has not looked since.
-    Granted(Token),
+    Granted(RemoteGrant),
     Refused(AcquireError),
-    /// The table has the lease.
-    Held(Token, GrantId),
+}
+
+/// The two times that end a lease. Its deadline follows from the earlier one.
+#[derive(Clone, Copy, Default)]
+pub(super) struct Limits {
+    /// When the term or the grace period ends, plus the holder's margin. Each renewal by the work moves it.
+    pub(super) work_until: u64,
+    /// Until when the holder may rely on the grantor's promise, which is renewed in the background.
+    pub(super) promised_until: u64,
+    pub(super) is_revoked: bool,
+}
+
+impl Limits {
+    /// Returns the deadline. As for every lease, that is later than the end for its holder by the margin.
+    fn deadline(self, margin: u64) -> u64 {
+        self.work_until.min(self.promised_until.saturating_add(margin))
+    }
 }
 
 /// One request to a grantor, and the lease that it is granted. Its holder has a
@@ -40,25 +48,22 @@ pub(super) struct RemoteTenure<K> {
     pub(super) pool: Option<Pool>,
     pub(super) queues: bool,
     pub(super) takes_over: bool,
-    pub(super) scope: Option<Arc<ScopeLink>>,
+    /// It belongs to a [scope](super::scope).
+    pub(super) is_scoped: bool,
     pub(super) value: Publication,
     pub(super) stage: Stage,
     /// Of the request's future, while it waits.
     pub(super) waker: Option<Waker>,
+    /// Tells the holder that its lease was revoked or has ended. Cloning and dropping it runs no user code.
+    pub(super) notice: Waker,
+    /// Under which hash the state has indexed it, once it has collected a plain lease.
+    pub(super) key_hash: Option<u64>,
     /// For how long the work renews the lease, with the margin. In ticks, as are all times here.
     pub(super) term: u64,
     pub(super) margin: u64,
-    /// When this process learned of the grant.
-    pub(super) began: u64,
-    /// When the time of the work is over, with the margin.
-    pub(super) work_until: u64,
-    /// When the promise is over for the holder.
-    pub(super) promised_until: u64,
-    pub(super) is_revoked: bool,
-    /// Its grace is longer than the promise, so the renewals go on. A revoked lease in the table cannot be extended, so
-    /// this one has no mirror any more.
-    pub(super) is_draining: bool,
-    /// Why the lease is over, if it is known to be.
+    /// They change only together with the deadline, so they tell why a lease has expired.
+    pub(super) limits: Limits,
+    /// Why the lease has ended, once the connection has ended it.
     pub(super) over: Option<Cause>,
     /// The grantor has nothing of it any more, or was asked to end it.
     pub(super) is_released: bool,
@@ -71,33 +76,34 @@ pub(super) struct RemoteTenure<K> {
 }
 
 impl<K> RemoteTenure<K> {
-    /// Returns the tick at which the lease ends for its holder.
-    pub(super) fn limit(&self) -> u64 {
-        self.work_until.saturating_sub(self.margin).min(self.promised_until)
+    /// Returns the grant, once there is one.
+    pub(super) fn granted(&self) -> Option<&RemoteGrant> {
+        if let Stage::Granted(grant) = &self.stage { Some(grant) } else { None }
     }
 
-    /// Returns the deadline that the lease has in the table: later than its end by the holder's margin.
-    pub(super) fn deadline(&self) -> u64 {
-        self.work_until.min(self.promised_until.saturating_add(self.margin))
-    }
-
-    /// Returns whether the lease is over for its holder.
-    pub(super) fn is_over(&self, now: u64) -> bool {
-        self.over.is_some() || now >= self.limit()
-    }
-
-    /// Returns the token, once the request was granted.
     pub(super) fn token(&self) -> Option<Token> {
-        match self.stage {
-            Stage::Granted(token) | Stage::Held(token, _) => Some(token),
-            Stage::Asked | Stage::Refused(_) => None,
-        }
+        self.granted().map(|grant| grant.token)
+    }
+
+    /// Returns the grant if it is valid for its holder. If not, it never is again.
+    pub(super) fn valid_grant(&self, now: u64) -> Option<&RemoteGrant> {
+        self.granted().filter(|grant| grant.check(now, self.margin).is_some())
+    }
+
+    /// Returns whether a lease that was granted has ended for its holder.
+    pub(super) fn is_over(&self, now: u64) -> bool {
+        self.valid_grant(now).is_none()
+    }
+
+    /// Returns the rest of the term, or of the grace period.
+    pub(super) fn work_left(&self, now: u64) -> u64 {
+        self.limits.work_until.saturating_sub(self.margin).saturating_sub(now)
     }
 
     /// Returns whether renewals are still sent. They stop once the whole grace of a revocation is promised.
     pub(super) fn needs_renewals(&self, now: u64) -> bool {
-        let is_promised =
-            self.is_revoked && self.promised_until.saturating_add(self.margin) >= self.work_until;
+        let limits = self.limits;
+        let is_promised = limits.is_revoked && limits.deadline(self.margin) == limits.work_until;
         !self.is_over(now) && (!is_promised || self.value.pending.is_some())
     }
 
@@ -112,11 +118,11 @@ impl<K> RemoteTenure<K> {
         Some(self.renew(token, ctx))
     }
 
-    /// Returns why the lease is over, if nothing but the time has ended it.
+    /// Returns why a lease has ended.
     pub(super) fn cause(&self) -> Cause {
-        self.over.unwrap_or(if self.is_revoked {
+        self.over.unwrap_or(if self.limits.is_revoked {
             Cause::Revoked
-        } else if self.promised_until < self.work_until.saturating_sub(self.margin) {
+        } else if self.limits.deadline(self.margin) < self.limits.work_until {
             Cause::Unreachable
         } else {
             Cause::Expired
@@ -125,7 +131,7 @@ impl<K> RemoteTenure<K> {
 
     /// Returns when the grantor may grant the resource again: what the holder began in time may last until then.
     pub(super) fn free_at(&self, ctx: &SendContext<K>) -> u64 {
-        self.work_until.min(self.promised_until.saturating_add(ctx.timing.margin)).saturating_add(1)
+        self.limits.deadline(ctx.timing.margin).saturating_add(1)
     }
 
     /// Returns the tick at which something is due: the next message, or the end of the lease.
@@ -133,8 +139,8 @@ impl<K> RemoteTenure<K> {
         match self.stage {
             Stage::Refused(_) => None,
             Stage::Asked => Some(self.call.next),
-            Stage::Granted(_) | Stage::Held(..) if self.over.is_some() => None,
-            Stage::Granted(_) | Stage::Held(..) => {
+            Stage::Granted(_) if self.over.is_some() => None,
+            Stage::Granted(_) => {
                 let free_at = self.free_at(ctx);
                 Some(if self.needs_renewals(ctx.now) {
                     free_at.min(self.call.next)
@@ -167,15 +173,10 @@ impl<K> RemoteTenure<K> {
         self.waker.take()
     }
 
-    /// Records that only a part of the grace is promised, and when to renew it.
-    pub(super) fn drain(&mut self, renew_at: u64) {
-        (self.is_draining, self.call.unanswered, self.call.next) = (true, 0, renew_at);
-    }
-
     /// Accepts a grant that is kept for `keeps` ticks from when the message was sent. Returns `false` if it is too old.
     pub(super) fn grant(
         &mut self,
-        (token, slot): (Token, Option<u16>),
+        (id, token, slot): (HolderId, Token, Option<u16>),
         message: &Message<K>,
         keeps: u64,
         ctx: &SendContext<K>,
@@ -184,46 +185,82 @@ impl<K> RemoteTenure<K> {
         K: 'static,
     {
         let now = ctx.now;
-        let until = message.sent.saturating_add(keeps);
-        if until < now.saturating_add(keeps / 2) {
-            // The answer took long, and the promise may be over soon: ask again, and find the same grant.
-            self.call.next = now;
+        // The next message was to ask again, a promise later. Now it is due, unless `extend_promise` finds otherwise.
+        self.call.next = now;
+        let promised_until = message.sent.saturating_add(keeps);
+        if promised_until < now.saturating_add(keeps / 2) {
+            // The response took long, and the promise may end soon: ask again, and find the same grant.
             return false;
         }
-        self.stage = Stage::Granted(token);
         if let Some(slot) = slot.filter(|_| self.pool.is_some()) {
             self.role = self.role.with_slot(slot);
             self.call.move_to_slot(slot);
         }
-        (self.began, self.promised_until) = (now, until);
-        self.work_until = now.saturating_add(self.term);
-        // The next message was to ask again, a promise later. If more than a third has passed, the first renewal is
-        // due.
-        self.call.next = now;
-        self.extend(message, keeps, ctx);
+        let slot = if let Role::Permit(slot) | Role::Shared(slot) = self.role { slot } else { 0 };
+        let work_until = now.saturating_add(self.term);
+        self.limits = Limits { work_until, promised_until, is_revoked: false };
+        let deadline = self.limits.deadline(self.margin);
+        self.stage = Stage::Granted(RemoteGrant::new(token, id, slot, now, deadline));
+        self.extend_promise(message, keeps, ctx);
         true
     }
 
-    /// Extends the lease, as the grantor has promised to keep it for `keeps` ticks from when the message was sent.
-    /// Returns whether the lease is longer now.
-    pub(super) fn extend(
+    /// Records that the grantor keeps the lease for `keeps` ticks from when the message was sent.
+    pub(super) fn extend_promise(
         &mut self,
         message: &Message<K>,
         keeps: u64,
         ctx: &SendContext<K>,
-    ) -> bool {
+    ) {
         self.call.unanswered = 0;
-        // The next renewal comes at a third. If this answer was late, a later message is on its way.
+        // The next renewal comes at a third. If this response was late, a later message is on its way.
         let third = message.sent.saturating_add(keeps / 3);
         if third > ctx.now {
             self.call.next = third;
         }
-        let until = message.sent.saturating_add(keeps);
-        // A lease that is over stays over.
-        let is_longer = until > self.promised_until && !self.is_over(ctx.now) && !self.is_revoked;
-        if is_longer {
-            self.promised_until = until;
+        let promised_until = message.sent.saturating_add(keeps);
+        if promised_until > self.limits.promised_until && !self.limits.is_revoked {
+            self.set_limits(ctx.now, Limits { promised_until, ..self.limits });
         }
-        is_longer
+    }
+
+    /// Gives the work `term` ticks from now. Returns `false` if the lease is being revoked or has ended.
+    pub(super) fn extend_term(&mut self, now: u64, term: u64) -> bool {
+        let work_until = self.limits.work_until.max(now.saturating_add(term));
+        !self.limits.is_revoked && self.set_limits(now, Limits { work_until, ..self.limits })
+    }
+
+    /// Records a revocation whose grace period ends at one tick, and is promised until another. Returns whether the
+    /// grace period is news for the holder.
+    pub(super) fn revoke(&mut self, now: u64, grace_until: u64, promised_until: u64) -> bool {
+        let (former, until) = (self.limits, grace_until.saturating_add(self.margin));
+        // The first revocation replaces the term. A second one can only shorten the grace period.
+        let is_news = !former.is_revoked || until < former.work_until;
+        let limits = Limits {
+            work_until: if is_news { until } else { former.work_until },
+            promised_until: former.promised_until.max(promised_until),
+            is_revoked: true,
+        };
+        self.set_limits(now, limits) && is_news
+    }
+
+    /// Changes the limits and the deadline, unless the lease has ended. Returns whether it did.
+    fn set_limits(&mut self, now: u64, limits: Limits) -> bool {
+        let (margin, deadline) = (self.margin, limits.deadline(self.margin));
+        let moves = |grant: &RemoteGrant| grant.move_to(now, margin, deadline, limits.is_revoked);
+        // One CAS decides between this and a check that finds the former deadline passed.
+        let has_moved = self.granted().is_some_and(moves);
+        if has_moved {
+            self.limits = limits;
+        }
+        has_moved
+    }
+
+    /// Ends the lease now. If it had ended before, that cause stays.
+    pub(super) fn end(&mut self, cause: Cause, now: u64) {
+        self.over = Some(if self.is_over(now) { self.cause() } else { cause });
+        if let Some(grant) = self.granted() {
+            grant.deadline.release();
+        }
     }
 }

@@ -3,11 +3,11 @@
 //! | trait | for | in process | remote |
 //! |---|---|---|---|
 //! | [`Backend`] | requesting a lease | `backend/table`, `backend/permits` | `remote/backend` |
-//! | [`Keeper`] | holding one; no key | the same, and `unshared` | `remote/mirror`, `remote/slots` |
+//! | [`Keeper`] | holding one; no key | the same, and `unshared` | `remote/keeper` |
 //! | [`Control`] | `owner`, `revoke`, `close`, reports | `backend/table` | `remote/backend` |
+//! | [`Locality`] | the calls that only one side has | [`LocalControl`] | [`RemoteControl`] |
 //! | [`Timebase`](crate::holder::time::base::Timebase) | the clock and timers; no key | the table | the table |
 
-use core::any::Any;
 use core::mem::MaybeUninit;
 use core::pin::Pin;
 use core::task::Waker;
@@ -21,6 +21,7 @@ use crate::engine::permit_host::PermitHost;
 use crate::grantor::Payload;
 use crate::holder::error::{AcquireError, RevokeError, Unreachable};
 use crate::holder::grant::{Grant, Keeper};
+use crate::holder::remote::driver::Remote;
 use crate::holder::reply::Reply;
 use crate::holder::role::{Mode, Role};
 use crate::id::{HolderId, Token};
@@ -157,13 +158,8 @@ pub(crate) trait Backend<K: Key>: Send + Sync {
 
 /// Serves the calls of `Leases` that concern other holders' leases, or all of them.
 pub(crate) trait Control<K: Key>: Send + Sync {
-    /// Returns a key's lease in the table of this process.
-    fn inspect(&self, key: &K) -> Option<LeaseInfo>;
-
-    /// Returns the holder and token of that lease. A hand-over that is under way may have no token yet.
-    fn holder(&self, key: &K) -> Option<(HolderId, Option<Token>)> {
-        self.inspect(key).and_then(|lease| Some((lease.holder?, Some(lease.token))))
-    }
+    /// Returns the request of this process that holds a key, and its token. During a hand-over it may have no token yet.
+    fn holder(&self, key: &K) -> Option<(HolderId, Option<Token>)>;
 
     /// Returns the name of a key's holder, in any process.
     fn owner(
@@ -188,43 +184,38 @@ pub(crate) trait Control<K: Key>: Send + Sync {
     ) -> Vec<Reply<Result<(), RevokeError>>>;
 
     /// Rejects all requests, waiting and future ones.
-    fn close(&self, leases: &LeasesState<K>);
-
-    /// Waits until all releases so far have taken effect.
-    fn settled(&self) -> Reply<Result<(), Unreachable>> {
-        Reply::new(async { Ok(()) })
-    }
+    fn close(&self);
 
     fn stats(&self) -> Stats;
+}
 
-    /// Returns the id of the lease in the table that a key's waiters wait for, if this process has their queue.
-    #[cfg(feature = "tracing")]
-    fn blocker(&self, _: &K) -> Option<HolderId> {
-        None
-    }
+/// Where leases are granted.
+#[derive(Clone)]
+pub(crate) enum Locality<K: Key> {
+    Local(Arc<dyn LocalControl<K>>),
+    Remote(Arc<dyn RemoteControl<K>>),
+}
 
-    /// Returns how many messages got no response in time.
-    fn unanswered(&self) -> u64 {
-        0
-    }
+/// The calls of `Leases` that only a table can serve. The trait hides its hasher and clock.
+pub(crate) trait LocalControl<K: Key>: Send + Sync {
+    /// Returns a key's lease in the table.
+    fn inspect(&self, key: &K) -> Option<LeaseInfo>;
+
+    fn permit_host(self: Arc<Self>) -> Arc<dyn PermitHost<K>>;
+}
+
+/// The calls of `Leases` that only a grantor can serve. The trait hides the key type of the connection, and keeps its
+/// code out of programs that have only in-process leases.
+pub(crate) trait RemoteControl<K: Key>: Send + Sync {
+    /// Returns the connection, unless the leases are a scope of it.
+    fn connection(&self) -> Option<&Arc<Remote<K>>>;
+
+    /// Waits until the grantor has confirmed all releases so far.
+    fn settled(&self) -> Reply<Result<(), Unreachable>>;
 
     /// Returns the name of the store that has the leases.
-    fn store_name(&self) -> Option<&str> {
-        None
-    }
+    fn store_name(&self) -> Option<&str>;
 
     /// Returns the key under which a lease is stored, if that is not its own.
-    fn stored_key(&self, _: &K, _: Role) -> Option<String> {
-        None
-    }
-
-    /// Returns the table, if it grants the leases itself.
-    fn permit_host(self: Arc<Self>) -> Option<Arc<dyn PermitHost<K>>> {
-        None
-    }
-
-    /// Returns the connection to a grantor, which only [`remote`](crate::holder::remote) can use.
-    fn connection(&self) -> Option<&dyn Any> {
-        None
-    }
+    fn stored_key(&self, key: &K, role: Role) -> Option<String>;
 }

@@ -1,10 +1,13 @@
 //! The cell in which a tenure stores its place in a queue, and later its lease.
 
 use core::mem::{ManuallyDrop, MaybeUninit};
+use core::ptr;
 
 use super::backend::Place;
+use crate::holder::deadline::Deadline;
 use crate::holder::grant::Grant;
 use crate::sync::UnsafeCell;
+use crate::sync::std_arc::Arc;
 
 /// Only the request's future writes it. The tenure's [state](super::marks) says what it has, and who may read
 /// that.
@@ -53,6 +56,17 @@ impl LeaseCell {
     pub(super) unsafe fn get(&self) -> &Grant {
         // SAFETY: by the contract.
         self.0.with(|cell| unsafe { &*(*cell).assume_init_ref().lease })
+    }
+
+    /// Takes what the lease owns: the deadline of a remote grant. Nothing else drops it.
+    ///
+    /// # Safety
+    ///
+    /// A lease was written before. This is called once, and the lease is not used after the result is dropped.
+    #[inline(always)]
+    pub(super) unsafe fn take_owned(&self) -> Option<Arc<Deadline>> {
+        // SAFETY: by the contract.
+        unsafe { self.get().as_remote().map(|remote| ptr::read(&raw const remote.deadline)) }
     }
 
     /// # Safety

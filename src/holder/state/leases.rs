@@ -1,10 +1,11 @@
 //! The state of a `Leases`: finding requests by id, and closing.
 
-use super::backend::{Backend, Control, Queue, Source};
+use super::backend::{Backend, Control, LocalControl, Locality, Queue, RemoteControl, Source};
 use super::directory::Rosters;
 use super::tenure::{Tenure, TenureData};
 use crate::clock::TickRate;
 use crate::holder::error::AcquireError;
+use crate::holder::remote::driver::Remote;
 use crate::holder::report::ends::Readers;
 use crate::holder::report::recordings::Recordings;
 use crate::holder::role::Role;
@@ -36,6 +37,7 @@ pub(crate) struct LeasesState<K: Key> {
     /// Makes the renewal thread scan `short`.
     pub(super) renewal_scan: StandingRenewal,
     pub(crate) control: Arc<dyn Control<K>>,
+    pub(crate) locality: Locality<K>,
     pub(crate) plain: Source<K>,
     /// The keeper of `plain`, if its leases are granted without a request.
     pub(crate) unshared: Option<Arc<Unshared>>,
@@ -71,12 +73,14 @@ impl<K: Key> LeasesState<K> {
     pub(crate) fn new(
         time: Arc<dyn Timebase>,
         control: Arc<dyn Control<K>>,
+        locality: Locality<K>,
         plain: Source<K>,
     ) -> Self {
         Self {
             rate: time.rate(),
             time,
             control,
+            locality,
             plain,
             unshared: None,
             short: None,
@@ -90,6 +94,21 @@ impl<K: Key> LeasesState<K> {
             recordings: Recordings::default(),
             permits: OnceBox::default(),
         }
+    }
+
+    /// Returns the table, if it grants the leases.
+    pub(crate) fn local(&self) -> Option<&Arc<dyn LocalControl<K>>> {
+        if let Locality::Local(table) = &self.locality { Some(table) } else { None }
+    }
+
+    /// Returns the remote backend, if a grantor grants the leases.
+    pub(crate) fn remote(&self) -> Option<&Arc<dyn RemoteControl<K>>> {
+        if let Locality::Remote(remote) = &self.locality { Some(remote) } else { None }
+    }
+
+    /// Returns the connection to that grantor, unless the leases are only a scope of it.
+    pub(crate) fn connection(&self) -> Option<&Arc<Remote<K>>> {
+        self.remote()?.connection()
     }
 
     /// Returns the backends that are in use.
@@ -172,7 +191,7 @@ impl<K: Key> LeasesState<K> {
         let is_due = takeovers.is_closing && takeovers.running == 0;
         drop(takeovers);
         if is_due {
-            self.control.close(self);
+            self.control.close();
         }
     }
 

@@ -33,7 +33,7 @@ pub(crate) const DISMISSED: u64 = 1 << 11;
 pub(crate) const SETTLED: u64 = 1 << 12;
 /// The lease is in no table, and its holder does not list it.
 pub(crate) const UNLISTED: u64 = 1 << 13;
-/// The notes of the slot must be reset.
+/// The notes of the slot must be reset, and a remote grant must be dropped.
 pub(crate) const HAS_NOTES: u64 = 1 << 14;
 /// The lease is left out of reports: it is a step towards a remote permit, or its request has failed.
 pub(crate) const PROVISIONAL: u64 = 1 << 15;

@@ -124,6 +124,10 @@ unsafe impl<K: Key> Pooled for TenureData<K> {
                 // SAFETY: a short lease is written before its tenure is published.
                 unsafe { lease.get() }.short().and_then(ShortLease::handle_to_free)
             });
+            if state & (GRANTED | SHORT) == GRANTED {
+                // SAFETY: the mark says that there is a lease, and no reference to it is left.
+                drop(unsafe { lease.take_owned() });
+            }
             // SAFETY: by the contract.
             unsafe { Self::discard_marked(&holder, state, short.flatten(), index, free) };
         }
@@ -544,10 +548,27 @@ impl<K: Key> Tenure<K> {
             Ok(state) => Some(state & (HAS_CLEANUP | REPORTS_END) != 0),
             Err(_) => {
                 // SAFETY: by the contract.
-                self.holder.keeper().release(unsafe { self.lease.get() });
+                unsafe { self.release_stored() };
                 None
             }
         }
+    }
+
+    /// Releases and drops a lease that was never published.
+    ///
+    /// # Safety
+    ///
+    /// As for [`hold`](Self::hold), which has failed.
+    #[cold]
+    unsafe fn release_stored(&self) {
+        // SAFETY: by the contract, no other thread reads the cell, and this one does not after the release.
+        let (lease, _owned) = unsafe { (self.lease.get(), self.lease.take_owned()) };
+        self.holder.keeper().release(lease);
+    }
+
+    /// Keeps the tenure off the fast path of [`discard`](Pooled::discard), which would leak a remote grant.
+    pub(crate) fn expect_remote_grant(&self) {
+        self.use_notes();
     }
 
     /// Reports a lease that was just granted, for whose end something waits already.
@@ -693,8 +714,9 @@ impl<K: Key> Tenure<K> {
         self.keep_began();
         // The deadline is later by the margin, so that the holder has all of the grace.
         let granted = grace.saturating_add(terms.margin_time);
-        // A check may find the grace over before this call returns, so the cause is marked first.
-        let marks_first = !self.holder.keeper().revokes_later() && self.left().is_ok();
+        // A check may find the grace over before this call returns, so the cause is marked first. A remote lease
+        // is marked only when the grantor has confirmed the revocation.
+        let marks_first = self.lease().as_remote().is_none() && self.left().is_ok();
         // Relaxed: the keeper's revocation releases the mark to a thread that finds the lease ended.
         let is_first =
             marks_first && self.state.fetch_or(REVOKED, Ordering::Relaxed) & REVOKED == 0;
@@ -1068,7 +1090,7 @@ impl<K: Key> Tenure<K> {
     /// Returns the kind of a granted lease.
     pub(crate) fn mode(&self) -> Mode {
         match self.role() {
-            Role::Permit(_) => Mode::Permit { slot: self.lease().permit().entry.slot.into() },
+            Role::Permit(_) => Mode::Permit { slot: self.lease().slot().into() },
             Role::Shared(_) => Mode::Shared,
             Role::Exclusive => Mode::Exclusive,
             Role::Plain | Role::PermitGate | Role::SharedGate => Mode::Plain,
@@ -1088,7 +1110,7 @@ impl<K: Key> Tenure<K> {
             return Some(began);
         }
         let (lease, keeper) = (self.granted()?, self.holder.keeper());
-        keeper.began(lease).or_else(|| {
+        lease.as_remote().map(|remote| remote.began).or_else(|| {
             let remaining = match keeper.valid_for(lease) {
                 0 => keeper.check(lease, 0).ok()?.remaining,
                 remaining => remaining,

@@ -104,9 +104,16 @@ impl<K: Key> Tenure<K> {
         // The process that holds a lease reports its loss, not those that observe it.
         let is_unshared = matches!(self.lease(), Grant::Apart(Apart::Unshared { .. }));
         let is_shadow = || matches!(cause, Cause::Gone | Cause::Unreachable) && is_unshared;
-        if cause == Cause::Expired && !matches!(self.lease(), Grant::Table(_)) && !self.is_short() {
+        let has_expired = match cause {
+            Cause::Expired => !matches!(self.lease(), Grant::Table(_)) && !self.is_short(),
+            // The grantor's promise has expired.
+            Cause::Unreachable => self.lease().as_remote().is_some(),
+            _ => false,
+        };
+        if has_expired {
             self.trace_expiry();
-        } else if !matches!(cause, Cause::Released | Cause::Expired) && !is_shadow() {
+        }
+        if !matches!(cause, Cause::Released | Cause::Expired) && !is_shadow() {
             tracing::info!(
                 holder = &*self.holder.name,
                 key = text_of(&self.key),
@@ -229,7 +236,9 @@ impl<K: Key> Tenure<K> {
         let mut budget = SEARCH_MAX;
         for at in 0.. {
             let request = &requests.get(at)?.0;
-            let id = leases.rival_id(&request.key).or_else(|| leases.control.blocker(&request.key));
+            let id = leases
+                .rival_id(&request.key)
+                .or_else(|| leases.local()?.inspect(&request.key)?.holder);
             // A request that was handed the key waits for nobody.
             let Some(owner) = id
                 .filter(|id| *id != request.id())

@@ -47,6 +47,11 @@ pub(crate) trait Timebase: Send + Sync {
     /// Fails if the calling thread must not queue.
     fn may_wait(&self) -> Result<(), AcquireError>;
 
+    /// Closes the table, so that it grants no more leases.
+    fn close(&self);
+
+    fn is_closed(&self) -> bool;
+
     /// Returns the signal that is raised when the table is closed.
     fn close_signal(&self) -> &CloseSignal;
 
@@ -117,6 +122,14 @@ impl<K: Key, S: BuildHasher + Send + Sync + 'static, C: Clock> Timebase for Engi
             ));
         }
         Ok(())
+    }
+
+    fn close(&self) {
+        Engine::close(self);
+    }
+
+    fn is_closed(&self) -> bool {
+        Engine::is_closed(self)
     }
 
     fn close_signal(&self) -> &CloseSignal {
