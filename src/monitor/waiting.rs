@@ -1,4 +1,4 @@
-//! The requests that wait for each resource, and deadlocks: holders that wait for each other in a circle.
+//! The requests that wait for each resource, and deadlocks: holders that wait for each other in a cycle.
 
 use core::borrow::Borrow;
 use core::hash::BuildHasher;
@@ -69,7 +69,7 @@ pub struct Link<K> {
     pub token: Token,
 }
 
-/// Holders that wait for each other in a circle. None of them gets its resource until a lease expires, is revoked, or a
+/// A wait-for cycle among holders. None of them gets its resource until a lease expires, is revoked, or a
 /// waiter gives up.
 #[derive(Clone, Debug, PartialEq, Eq)]
 #[non_exhaustive]

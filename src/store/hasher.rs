@@ -23,7 +23,7 @@ pub struct DefaultHashBuilder(State);
 
 #[cfg(not(any(leasehold_loom, leasehold_shuttle)))]
 type State = foldhash::fast::RandomState;
-/// A model must do the same in each execution. So its keys have the same hashes each time.
+/// Loom needs deterministic runs, so the seed is fixed.
 #[cfg(any(leasehold_loom, leasehold_shuttle))]
 type State = foldhash::fast::FixedState;
 

@@ -714,7 +714,7 @@ impl<K: Key> Tenure<K> {
         self.keep_began();
         // The deadline is later by the margin, so that the holder has all of the grace.
         let granted = grace.saturating_add(terms.margin_time);
-        // A check may find the grace over before this call returns, so the cause is marked first. A remote lease
+        // Mark the cause first, or a concurrent check could report `Expired`. A remote lease
         // is marked only when the grantor has confirmed the revocation.
         let marks_first = self.lease().as_remote().is_none() && self.left().is_ok();
         // Relaxed: the keeper's revocation releases the mark to a thread that finds the lease ended.

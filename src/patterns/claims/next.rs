@@ -265,13 +265,13 @@ impl<K: Key, T> Next<K, T> {
         }
     }
 
-    /// Leaves the line, as the time is over. An item that was reserved just now is returned.
+    /// Leaves the wait queue after a timeout. Returns the item, if one was reserved meanwhile.
     fn give_up(&mut self) -> Result<Claim<K, T>, NextError> {
         let claimed = self.leave().and_then(|reserved| self.claim(reserved));
         claimed.unwrap_or(Err(NextError::TimedOut))
     }
 
-    /// Leaves the line. Returns the item that was reserved for this request by then.
+    /// Leaves the wait queue. Returns the item that was reserved for this request by then.
     fn leave(&mut self) -> Option<Reserved<K, T>> {
         let ticket = self.ticket.take()?;
         self.worker().shared.change(|state| state.leave(ticket)).ok()

@@ -15,7 +15,7 @@ use crate::holder::{Timeout, block_until};
 use crate::store::key::Key;
 use crate::sync::std_arc::Arc;
 
-/// Tries to add an item. With a waker, the producer waits in line if the queue is full; otherwise it leaves the line.
+/// Tries to add an item. With a waker, the producer waits if the queue is full. Without one, it stops waiting.
 pub(super) fn try_push<K: Key, T>(
     shared: &Shared<K, T>,
     (key, value): (K, T),
@@ -118,7 +118,7 @@ impl<K: Key, T> Push<K, T> {
         try_push(&self.queue.0, item, self.options, &mut self.tickets, waker)
     }
 
-    /// Tries one last time, and leaves the line.
+    /// Tries one last time, and leaves the wait queue.
     fn give_up(&mut self) -> Result<(), PushError<T>> {
         self.try_push(None).map_err(|(_, error)| error)
     }

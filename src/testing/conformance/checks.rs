@@ -101,7 +101,7 @@ fn tokens_rise<G: Grantor<String>>(bench: &Bench<'_, G>) -> Checked {
     let first = one.ask("ann", &key);
     let mut last = bench.token(&first)?;
     let second = two.ask("bob", &key);
-    // Two connections may be overtaken by each other on their way.
+    // Requests on different connections can be reordered.
     bench.pass(bench.timing.promise() / 50);
     one.release(&first);
     for (next, before) in [(&second, "a release"), (&one.ask("carl", &key), "an expired grant")] {
@@ -123,7 +123,7 @@ fn serves_in_order<G: Grantor<String>>(bench: &Bench<'_, G>) -> Checked {
     for name in 0..6 {
         let process = &processes[name % 3];
         waiting.push((process, process.ask(&format!("waiter {name}"), &key)));
-        // Two connections may be overtaken by each other on their way.
+        // Requests on different connections can be reordered.
         bench.pass(bench.timing.promise() / 50);
     }
     let mut holder = &processes[0];
