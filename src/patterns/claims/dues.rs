@@ -5,10 +5,9 @@
 use core::cmp::Reverse;
 use std::collections::{BTreeSet, BinaryHeap};
 
-use slab::Slab;
-
 use super::entry::{ClaimId, Claimed, Entry, Stage};
 use crate::store::key::Key;
+use crate::sync::key_index::KeyIndex;
 
 /// Stale elements that are always tolerated, so that a small heap is not rebuilt all the time.
 const STALE_MIN: usize = 64;
@@ -23,7 +22,7 @@ pub(super) struct Dues {
 
 /// Returns the claim of a heap element, unless the element is stale.
 fn current<K: Key, T>(
-    entries: &Slab<Entry<K, T>>,
+    entries: &KeyIndex<Entry<K, T>>,
     (due, id): (u64, ClaimId),
 ) -> Option<&Claimed<K>> {
     match &entries.get(id.entry)?.stage {
@@ -54,7 +53,7 @@ impl Dues {
 
     /// Rebuilds the heap if it is much larger than the number of `claims`.
     #[inline]
-    pub(super) fn clean<K: Key, T>(&mut self, entries: &Slab<Entry<K, T>>, claims: usize) {
+    pub(super) fn clean<K: Key, T>(&mut self, entries: &KeyIndex<Entry<K, T>>, claims: usize) {
         if self.heap.len() > 2 * claims + STALE_MIN {
             self.heap.retain(|Reverse(due)| current(entries, *due).is_some());
         }
@@ -64,7 +63,7 @@ impl Dues {
     #[inline]
     pub(super) fn first<K: Key, T>(
         &mut self,
-        entries: &Slab<Entry<K, T>>,
+        entries: &KeyIndex<Entry<K, T>>,
         limit: u64,
     ) -> Option<(u64, ClaimId)> {
         loop {
@@ -79,7 +78,7 @@ impl Dues {
     /// Returns the claims of a worker. Some of them may be over.
     pub(super) fn of_worker<K: Key, T>(
         &mut self,
-        entries: &Slab<Entry<K, T>>,
+        entries: &KeyIndex<Entry<K, T>>,
         worker: u64,
     ) -> Vec<ClaimId> {
         let index = self.by_worker.get_or_insert_with(|| {
@@ -105,7 +104,7 @@ mod tests {
 
     #[test]
     fn finished_claims_leave_little_behind() {
-        let (mut dues, entries) = (Dues::default(), Slab::<Entry<u64, ()>>::new());
+        let (mut dues, entries) = (Dues::default(), KeyIndex::<Entry<u64, ()>>::new());
         assert!(dues.of_worker(&entries, 1).is_empty());
         for number in 1..1_000 {
             dues.push(number, ClaimId { number, entry: 0 }, 2);

@@ -16,7 +16,6 @@ const DROP_BACKOFF_MAX: Duration = Duration::from_secs(1);
 /// What does not change while an item is in the queue.
 pub(super) struct Item<K, T> {
     pub(super) key: K,
-    pub(super) hash: u64,
     pub(super) value: Arc<T>,
     pub(super) options: PushOptions,
 }
@@ -40,22 +39,11 @@ pub(super) struct Entry<K: Key, T> {
     pub(super) place: u64,
     /// When the item became ready, or will.
     pub(super) since: u64,
-    /// Another item whose key has the same hash.
-    pub(super) next_alike: Option<usize>,
 }
 
 impl<K: Key, T> Entry<K, T> {
     pub(super) fn new(item: Arc<Item<K, T>>, lease_key: Option<K>) -> Self {
-        Self {
-            item,
-            failures: None,
-            drops: 0,
-            lease_key,
-            stage: Stage::Ready,
-            place: 0,
-            since: 0,
-            next_alike: None,
-        }
+        Self { item, failures: None, drops: 0, lease_key, stage: Stage::Ready, place: 0, since: 0 }
     }
 
     /// Returns the number of failed attempts.

@@ -28,9 +28,9 @@ pub(super) fn try_push<K: Key, T>(
     }
     let hash = shared.hash(&key);
     let mut lease_key = shared.leases.is_unshared().then(|| key.clone());
-    let new = Arc::new(Item { key, hash, value: Arc::new(value), options });
+    let new = Arc::new(Item { key, value: Arc::new(value), options });
     let pushed = shared.change_key(&new.key, hash, |state, existing| {
-        let pushed = state.push(&new, existing, &mut lease_key, tickets);
+        let pushed = state.push(&new, hash, existing, &mut lease_key, tickets);
         let replaced = match (pushed, waker.take()) {
             (Err(Rejected::Full), Some(waker)) => state.wait_for_room(None, tickets, waker),
             (Err(Rejected::GroupFull(group)), Some(waker)) => {

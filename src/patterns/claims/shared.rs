@@ -15,6 +15,7 @@ use crate::holder::{Cause, Holder, Leases, wake_all};
 use crate::store::hasher::DefaultHashBuilder;
 use crate::store::key::Key;
 use crate::sync::close_signal::CloseListener;
+use crate::sync::key_index::Search;
 use crate::sync::std_arc::{Arc, Weak};
 use crate::sync::std_atomic::AtomicBool;
 use crate::sync::wake::weak_waker;
@@ -142,50 +143,42 @@ impl<K: Key, T> Shared<K, T> {
         result
     }
 
+    /// Begins a change at the present time, after ending the claims that have expired.
+    fn lock_current(&self) -> impl DerefMut<Target = State<K, T>> {
+        let mut state = self.lock_now();
+        if !state.is_claim_due() {
+            return state;
+        }
+        self.unlock(state);
+        self.end_lost_claims();
+        self.lock_now()
+    }
+
     /// Changes the state at the present time, after ending the claims that have expired.
     pub(super) fn change_current<R>(&self, change: impl FnOnce(&mut State<K, T>) -> R) -> R {
-        let mut state = self.lock_now();
-        if state.is_claim_due() {
-            self.unlock(state);
-            self.end_lost_claims();
-            state = self.lock_now();
-        }
+        let mut state = self.lock_current();
         let result = change(&mut state);
         self.unlock(state);
         result
     }
 
-    /// Calls `change` once on the current state, with the entry that has `key`.
-    ///
-    /// `Eq` is user code, so the items with this hash are compared without the lock, until a pass finds no new ones.
+    /// Like [`change_current`](Self::change_current), and passes the entry that has `key`.
     pub(super) fn change_key<R>(
         &self,
         key: &K,
         hash: u64,
-        mut change: impl FnMut(&mut State<K, T>, Option<usize>) -> R,
+        change: impl FnOnce(&mut State<K, T>, Option<usize>) -> R,
     ) -> R {
-        // Sorted by address, with whether the key is equal.
-        let mut compared: Vec<(Arc<Item<K, T>>, bool)> = Vec::new();
-        loop {
-            let pass = self.change_current(|state| {
-                let (mut found, mut new) = (None, Vec::new());
-                for (id, item) in state.alike(hash) {
-                    match compared.binary_search_by_key(&Arc::as_ptr(item), |it| Arc::as_ptr(&it.0))
-                    {
-                        Ok(at) => found = found.or(compared[at].1.then_some(id)),
-                        Err(_) => new.push(item.clone()),
-                    }
-                }
-                if new.is_empty() { Ok(change(state, found)) } else { Err(new) }
-            });
-            match pass {
-                Ok(result) => return result,
-                Err(new) => {
-                    compared.extend(new.iter().map(|item| (item.clone(), item.key == *key)));
-                }
-            }
-            compared.sort_unstable_by_key(|it| Arc::as_ptr(&it.0));
-        }
+        let (mut state, found) = self.lock_key(key, hash);
+        let result = change(&mut state, found);
+        self.unlock(state);
+        result
+    }
+
+    /// Is not generic over the change, so that the search is compiled once.
+    fn lock_key(&self, key: &K, hash: u64) -> (impl DerefMut<Target = State<K, T>>, Option<usize>) {
+        let has_key = |item: &Arc<Item<K, T>>| item.key == *key;
+        Search::new(hash).find(|_| self.lock_current(), |state| self.unlock(state), has_key)
     }
 
     /// Ends the claims whose leases are over, and offers their items again.

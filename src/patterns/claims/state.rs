@@ -23,9 +23,7 @@
 use core::task::Waker;
 use core::time::Duration;
 use core::{iter, mem};
-use std::collections::{BTreeMap, BTreeSet, HashMap};
-
-use slab::Slab;
+use std::collections::{BTreeMap, BTreeSet};
 
 use super::dues::Dues;
 use super::entry::{Asker, ClaimId, Claimed, Entry, Failures, Item, Outcome, Reserved, Stage};
@@ -37,8 +35,8 @@ use crate::clock::TickRate;
 use crate::holder::{Cause, Holder, Timer, Watch};
 use crate::id::Token;
 use crate::monitor::queue::QueueMetrics;
-use crate::store::hasher::DefaultHashBuilder;
 use crate::store::key::Key;
+use crate::sync::key_index::{Indexed, KeyIndex};
 use crate::sync::std_arc::Arc;
 
 /// Why an item is not added.
@@ -70,9 +68,7 @@ const YIELD_INTERVAL: u8 = 128;
 const YIELD_SLICE: Duration = Duration::from_micros(20);
 
 pub(super) struct State<K: Key, T> {
-    entries: Slab<Entry<K, T>>,
-    /// The first item for each hash of a key. [`Entry::next_alike`] leads to the others.
-    by_hash: HashMap<u64, usize, DefaultHashBuilder>,
+    entries: KeyIndex<Entry<K, T>>,
     ready: Ready,
     delayed: BTreeSet<(u64, u64, usize)>,
     groups: Groups,
@@ -113,11 +109,23 @@ pub(super) struct State<K: Key, T> {
     is_stopped: bool,
 }
 
+impl<K: Key, T> Indexed for State<K, T> {
+    type Value = Entry<K, T>;
+    type Candidate = Arc<Item<K, T>>;
+
+    fn index(&self) -> &KeyIndex<Entry<K, T>> {
+        &self.entries
+    }
+
+    fn candidate(entry: &Entry<K, T>) -> Arc<Item<K, T>> {
+        entry.item.clone()
+    }
+}
+
 impl<K: Key, T> State<K, T> {
     pub(super) fn new(rate: TickRate, max_attempts: u32) -> Self {
         Self {
-            entries: Slab::new(),
-            by_hash: HashMap::default(),
+            entries: KeyIndex::new(),
             ready: Ready::default(),
             delayed: BTreeSet::new(),
             groups: Groups::default(),
@@ -237,17 +245,11 @@ impl<K: Key, T> State<K, T> {
 
     // ---- items by key --------------------------------------------------------------------------
 
-    /// Returns the items whose keys have a hash. The caller compares the keys when the lock is free.
-    pub(super) fn alike(&self, hash: u64) -> impl Iterator<Item = (usize, &Arc<Item<K, T>>)> {
-        let ids =
-            iter::successors(self.by_hash.get(&hash).copied(), |id| self.entries[*id].next_alike);
-        ids.map(|id| (id, &self.entries[id].item))
-    }
-
     /// Adds an item. `existing` is the entry that has its key, and `tickets` the producer's places in line.
     pub(super) fn push(
         &mut self,
         item: &Arc<Item<K, T>>,
+        hash: u64,
         existing: Option<usize>,
         lease_key: &mut Option<K>,
         tickets: &Tickets,
@@ -278,8 +280,7 @@ impl<K: Key, T> State<K, T> {
         if let Some(id) = existing {
             self.rerun(id, item.clone(), ready_at);
         } else {
-            let id = self.entries.insert(Entry::new(item.clone(), lease_key.take()));
-            self.entries[id].next_alike = self.by_hash.insert(item.hash, id);
+            let id = self.entries.insert(hash, Entry::new(item.clone(), lease_key.take()));
             self.schedule(id, ready_at);
         }
         Ok(())
@@ -369,18 +370,6 @@ impl<K: Key, T> State<K, T> {
     #[inline(always)]
     fn remove(&mut self, id: usize) -> Entry<K, T> {
         let entry = self.entries.remove(id);
-        let hash = entry.item.hash;
-        // Nearly always it is the only one with its hash.
-        let first = self.by_hash.remove(&hash).filter(|first| *first != id);
-        if let Some(first) = first.or(entry.next_alike) {
-            self.by_hash.insert(hash, first);
-        }
-        if let Some(mut before) = first {
-            while self.entries[before].next_alike != Some(id) {
-                before = self.entries[before].next_alike.expect("it is among those with its hash");
-            }
-            self.entries[before].next_alike = entry.next_alike;
-        }
         if let Some(group) = entry.item.options.group {
             self.leave_group(group, id);
         }
@@ -928,10 +917,9 @@ mod tests {
             is_panicking: false,
             is_runner: false,
         };
-        let item =
-            Arc::new(Item { key: 1, hash: 1, value: Arc::new(()), options: Default::default() });
+        let item = Arc::new(Item { key: 1, value: Arc::new(()), options: Default::default() });
         for _ in 0..1_000 {
-            assert!(state.push(&item, None, &mut None, &Tickets::default()).is_ok());
+            assert!(state.push(&item, 1, None, &mut None, &Tickets::default()).is_ok());
             let (entry, number) = state.ask(asker, false, &mut None, &mut None).ok().unwrap();
             assert!(state.finish(ClaimId { entry, number }).is_some());
         }

@@ -5,9 +5,7 @@
 //! after its key was granted again, the new entry removes the old one. In both cases watchers see the end of one owner
 //! before the next owner.
 //!
-//! Keys are the user's code, so none is hashed, compared or dropped under the lock. Entries are ordered by the hash of
-//! their key, and then by a number that rises. A search takes the entries of one hash out one by one, each time under
-//! the lock, and compares them when the lock is free. There is rarely more than one.
+//! Keys are the user's code, so none is hashed, compared or dropped under the lock: see [`KeyIndex`].
 
 use core::borrow::Borrow;
 use core::hash::{BuildHasher, Hash};
@@ -17,7 +15,6 @@ use core::time::Duration;
 use std::collections::{BTreeMap, BTreeSet};
 
 use super::entry::{Change, Entry, Event};
-use super::index::{EntryId, Index};
 use super::mirror::{Entries, Mirror};
 use super::overdue::Overdue;
 use crate::holder::{Cause, Leases, Timer};
@@ -27,6 +24,7 @@ use crate::store::hasher::DefaultHashBuilder;
 use crate::store::key::Key;
 use crate::sync::Lock;
 use crate::sync::close_signal::CloseListener;
+use crate::sync::key_index::{EntryId, Indexed, KeyIndex, Scan, Search};
 use crate::sync::std_arc::Arc;
 use crate::sync::wake::weak_waker;
 
@@ -43,11 +41,9 @@ pub(super) struct Directory<K: Key, V> {
 
 /// Plain data under the lock.
 struct State<K: Key, V> {
-    entries: Index<Entry<K, V>>,
+    entries: KeyIndex<Entry<K, V>>,
     /// The entries that belong to other processes.
     foreign: BTreeSet<EntryId>,
-    /// The number of the last id.
-    last_number: u64,
     /// How many entries have been removed.
     removed: u64,
     overdue: Overdue<EntryId>,
@@ -62,11 +58,26 @@ struct State<K: Key, V> {
 
 type Changed<K, V> = Later<Change<K, V>>;
 
+impl<K: Key, V> Indexed for State<K, V> {
+    type Value = Entry<K, V>;
+    type Candidate = Entry<K, V>;
+
+    fn index(&self) -> &KeyIndex<Entry<K, V>> {
+        &self.entries
+    }
+
+    fn candidate(entry: &Entry<K, V>) -> Entry<K, V> {
+        entry.clone()
+    }
+}
+
 impl<K: Key, V> State<K, V> {
-    /// Returns a new id for a key with this hash.
-    fn new_id(&mut self, hash: u64) -> EntryId {
-        self.last_number += 1;
-        EntryId { hash, number: self.last_number }
+    fn entry(&self, id: EntryId) -> Option<&Entry<K, V>> {
+        self.entries.get(self.entries.position(id)?)
+    }
+
+    fn all(&self) -> Vec<Entry<K, V>> {
+        self.entries.iter().map(|(_, entry)| entry.clone()).collect()
     }
 
     /// Sends an event to the watchers.
@@ -75,18 +86,23 @@ impl<K: Key, V> State<K, V> {
     }
 
     /// Adds an entry, and wakes the requests that wait for its key.
-    fn add(&mut self, id: EntryId, entry: Entry<K, V>, later: &mut Changed<K, V>) {
-        self.entries.push(id, entry.clone());
-        let [first, last] = [0, u64::MAX].map(|number| EntryId { number, ..id });
+    fn add(&mut self, hash: u64, entry: Entry<K, V>, later: &mut Changed<K, V>) -> EntryId {
+        let at = self.entries.insert(hash, entry.clone());
+        let [first, last] = [0, u64::MAX].map(|serial| EntryId { hash, serial });
         let finders = self.finders.range_mut(first..=last);
         later.wakers.extend(finders.filter_map(|(_, waker)| waker.take()));
         self.send(Event::Set(entry), later);
+        self.entries.id(at)
     }
 
     /// Removes an entry, if it is there.
     fn remove(&mut self, id: EntryId, cause: Cause, later: &mut Changed<K, V>) {
         self.overdue.remove(id);
-        if let Some(entry) = self.entries.remove(id) {
+        if let Some(at) = self.entries.position(id) {
+            let entry = self.entries.remove(at);
+            if self.entries.is_sparse() {
+                self.entries.compact();
+            }
             self.removed += 1;
             self.foreign.remove(&id);
             self.send(Event::Removed(entry, cause), later);
@@ -96,7 +112,7 @@ impl<K: Key, V> State<K, V> {
 
     /// Removes an entry that was overdue, with the cause of its lease's end.
     fn remove_overdue(&mut self, id: EntryId, later: &mut Changed<K, V>) {
-        let cause = self.entries.get(id).and_then(|entry| entry.lease().cause());
+        let cause = self.entry(id).and_then(|entry| entry.lease().cause());
         self.remove(id, cause.unwrap_or(Cause::Expired), later);
     }
 
@@ -108,7 +124,7 @@ impl<K: Key, V> State<K, V> {
     }
 
     fn snapshot(&self, missed: u64) -> Change<K, V> {
-        let entries = self.entries.values().cloned().collect();
+        let entries = self.all();
         Change { number: self.feed.number(), event: Event::Snapshot { entries, missed } }
     }
 }
@@ -122,9 +138,8 @@ impl<K: Key, V: Send + Sync + 'static> CloseListener for Directory<K, V> {
 impl<K: Key, V> Directory<K, V> {
     pub(super) fn new(leases: Leases<K>, mirror: Option<Mirror<K, V>>) -> Self {
         let state = State {
-            entries: Index::new(),
+            entries: KeyIndex::new(),
             foreign: BTreeSet::new(),
-            last_number: 0,
             removed: 0,
             overdue: Overdue::new(KEEP_OVERDUE),
             timer: Timer::default(),
@@ -139,25 +154,16 @@ impl<K: Key, V> Directory<K, V> {
         self.state.lock().overdue.set_keep(limit);
     }
 
-    /// Returns an id before all ids with the hash of a key, from which a search begins.
-    fn start<Q: Hash + ?Sized>(&self, key: &Q) -> EntryId {
-        EntryId { hash: self.hasher.hash_one(key), number: 0 }
-    }
-
     /// Returns the entry of a key, whether or not its lease is valid.
     pub(super) fn get<Q>(&self, key: &Q) -> Option<Entry<K, V>>
     where
         K: Borrow<Q>,
         Q: Hash + Eq + ?Sized,
     {
-        let mut id = self.start(key);
-        loop {
-            let next = self.state.lock().entries.after(id);
-            let (next, entry) = next?;
-            if entry.key().borrow() == key {
-                return Some(entry);
-            }
-            id = next;
+        let has_key = |entry: &Entry<K, V>| entry.key().borrow() == key;
+        match Search::new(self.hasher.hash_one(key)).scan(|| self.state.lock(), drop, has_key) {
+            Scan::Match(_, entry) => Some(entry),
+            Scan::End(_) => None,
         }
     }
 
@@ -171,7 +177,7 @@ impl<K: Key, V> Directory<K, V> {
     }
 
     pub(super) fn entries(&self) -> Vec<Entry<K, V>> {
-        self.state.lock().entries.values().cloned().collect()
+        self.state.lock().all()
     }
 
     pub(super) fn len(&self) -> usize {
@@ -193,30 +199,30 @@ impl<K: Key, V: Send + Sync + 'static> Directory<K, V> {
     /// If the lease is over by now, nothing is entered: the key may have had a later owner since.
     fn insert(self: &Arc<Self>, entry: Entry<K, V>, is_foreign: bool) -> Option<EntryId> {
         let token = entry.lease().token();
-        let mut last = self.start(entry.key());
+        let hash = self.hasher.hash_one(entry.key());
+        let mut search = Search::new(hash);
+        let has_key = |other: &Entry<K, V>| other.key() == entry.key();
         let mut former = None;
         // How many entries had been removed when the lease was found valid.
         let mut valid_at = None;
         let mut later = Later::new();
         let mut state = loop {
-            let mut state = self.state.lock();
             // 1. Compare all entries of this hash.
-            if let Some((next, other)) = state.entries.after(last) {
-                drop(state);
-                if other.key() == entry.key() {
-                    // It is over, has a larger token, or this process has not yet heard of its end.
-                    let over = other.lease().check().err().map_or(Cause::Gone, |it| it.cause);
-                    former = Some((next, over, other.lease().token()));
+            let mut state = match search.scan(|| self.state.lock(), drop, has_key) {
+                Scan::End(state) => state,
+                Scan::Match(id, other) => {
+                    // It has ended, has a larger token, or this process has not yet heard of its end.
+                    let cause = other.lease().check().err().map_or(Cause::Gone, |it| it.cause);
+                    former = Some((id, cause, other.lease().token()));
+                    continue;
                 }
-                last = next;
-                continue;
-            }
+            };
             // 2. Check the lease. If no entry is removed after that, no later owner can have come and gone.
             if valid_at == Some(state.removed) {
                 break state;
             }
             valid_at = Some(state.removed);
-            let id = state.new_id(last.hash);
+            let id = state.entries.unused_id(hash);
             drop(state);
             if entry.lease().check().is_err() {
                 return Some(id);
@@ -226,15 +232,17 @@ impl<K: Key, V: Send + Sync + 'static> Directory<K, V> {
         if state.is_closed && !is_foreign {
             return None;
         }
-        let id = state.new_id(last.hash);
         // The tokens are equal if a foreign entry returns after an outage.
-        if former.is_none_or(|(.., former)| former <= token) {
+        let id = if former.is_none_or(|(.., former)| former <= token) {
             if let Some((former, cause, _)) = former {
                 state.remove(former, cause, &mut later);
             }
+            let id = state.add(hash, entry, &mut later);
             state.foreign.extend(is_foreign.then_some(id));
-            state.add(id, entry, &mut later);
-        }
+            id
+        } else {
+            state.entries.unused_id(hash)
+        };
         drop(state);
         self.follow(id);
         later.run();
@@ -247,8 +255,8 @@ impl<K: Key, V: Send + Sync + 'static> Directory<K, V> {
         let mut later = Later::new();
         let mut state = self.state.lock();
         let is_held = !state.overdue.contains(id);
-        let present = state.entries.get_mut(id).filter(|_| is_held);
-        let replaced = present.map(|present| mem::replace(present, entry.clone()));
+        let present = state.entries.position(id).filter(|_| is_held);
+        let replaced = present.map(|at| mem::replace(&mut state.entries[at], entry.clone()));
         let is_replaced = replaced.is_some();
         if is_replaced {
             state.send(Event::Set(entry), &mut later);
@@ -260,7 +268,7 @@ impl<K: Key, V: Send + Sync + 'static> Directory<K, V> {
     }
 
     fn entry(&self, id: EntryId) -> Option<Entry<K, V>> {
-        self.state.lock().entries.get(id).cloned()
+        self.state.lock().entry(id).cloned()
     }
 
     /// Registers the directory with the lease of an entry, to remove the entry when the lease ends.
@@ -276,7 +284,7 @@ impl<K: Key, V: Send + Sync + 'static> Directory<K, V> {
     fn end(self: &Arc<Self>, id: EntryId, cause: Cause, term: Duration) {
         let (now, mut later) = (self.leases.time(), Later::new());
         let mut state = self.state.lock();
-        let entry = state.entries.get(id).filter(|_| !state.overdue.contains(id)).cloned();
+        let entry = state.entry(id).filter(|_| !state.overdue.contains(id)).cloned();
         let is_overdue = entry.is_some()
             && matches!(cause, Cause::Expired | Cause::Unreachable)
             && !state.is_closed
@@ -343,9 +351,9 @@ impl<K: Key, V: Send + Sync + 'static> Directory<K, V> {
 
     /// Registers a request, which is woken when its key gets an owner. `false`: no key gets one any more.
     pub(super) fn wait_for(&self, key: &K, id: &mut Option<EntryId>, waker: &Waker) -> bool {
-        let (start, waker) = (self.start(key), waker.clone());
+        let (hash, waker) = (self.hasher.hash_one(key), waker.clone());
         let mut state = self.state.lock();
-        let id = *id.get_or_insert_with(|| state.new_id(start.hash));
+        let id = *id.get_or_insert_with(|| state.entries.unused_id(hash));
         let replaced = state.finders.insert(id, Some(waker));
         let is_open = !state.is_closed;
         drop(state);

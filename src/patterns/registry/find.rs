@@ -9,9 +9,9 @@ use core::time::Duration;
 
 use super::directory::Directory;
 use super::entry::Entry;
-use super::index::EntryId;
 use crate::holder::{Timeout, block_until};
 use crate::store::key::Key;
+use crate::sync::key_index::EntryId;
 use crate::sync::std_arc::Arc;
 
 /// A future that completes with a key's entry once it is registered. Await it in a task, or [wait](Self::wait) for it

@@ -27,7 +27,6 @@ mod directory;
 mod entry;
 mod error;
 mod find;
-mod index;
 mod mirror;
 mod overdue;
 mod provider;

@@ -1,21 +1,19 @@
 //! The keys that have permits, readers or a writer, and the rule for admitting one more.
 
-use core::iter;
 use core::ops::Deref;
 use std::collections::BTreeMap;
-
-use slab::Slab;
 
 use crate::holder::role::Role;
 use crate::holder::state::backend::Place;
 use crate::store::hash::Hash;
+use crate::sync::key_index::KeyIndex;
 use crate::sync::std_arc::Arc;
 
-/// Ends a chain.
+/// Ends a list of grants.
 pub(super) const NONE: usize = usize::MAX;
 
 /// Where to look for a key's semaphore, or for its read-write lock.
-#[derive(Clone, Copy, PartialEq, Eq)]
+#[derive(Clone, Copy)]
 pub(super) struct Address {
     pub(super) hash: Hash,
     pub(super) is_permit: bool,
@@ -30,6 +28,12 @@ impl Address {
     #[inline(always)]
     pub(super) fn shard(self) -> u16 {
         (self.hash.bits() >> 48) as u16
+    }
+
+    /// Returns the hash for the shard's index, whose top bit keeps a key's two pools apart.
+    #[inline(always)]
+    pub(super) fn index_hash(self) -> u64 {
+        self.hash.bits() & u64::MAX >> 1 | u64::from(self.is_permit) << 63
     }
 }
 
@@ -56,11 +60,7 @@ impl<K> Deref for PoolKey<K> {
 /// One key's semaphore or read-write lock. It exists while it has a holder, or as its shard's [spare](Pools::retire).
 pub(super) struct Pool<K> {
     pub(super) key: PoolKey<K>,
-    pub(super) at: Address,
-    /// Later pools of the shard have larger numbers.
-    pub(super) serial: u64,
-    /// The next pool in the same bucket.
-    next: usize,
+    pub(super) is_permit: bool,
     /// The head of the list of its grants.
     pub(super) newest_grant: usize,
     /// This slot and all higher ones are free.
@@ -139,84 +139,34 @@ impl<K> Pool<K> {
     }
 }
 
-/// A chained hash table with stable indices. Unlike a `HashMap`, it removes and grows without calling the key's methods.
+/// The pools of a shard.
 pub(super) struct Pools<K> {
-    pub(super) slab: Slab<Pool<K>>,
-    /// The heads of the chains. The length is a power of two.
-    buckets: Vec<usize>,
-    /// The serial of the newest pool.
-    serials: u64,
-    /// The only index whose pool may have no holder.
+    pub(super) index: KeyIndex<Pool<K>>,
+    /// The only position whose pool may have no holder.
     spare: usize,
 }
 
-impl<K: Clone> Pools<K> {
+impl<K> Pools<K> {
     pub(super) fn new() -> Self {
-        Self { slab: Slab::new(), buckets: vec![NONE; 8], serials: 0, spare: NONE }
+        Self { index: KeyIndex::new(), spare: NONE }
     }
 
-    /// Frees the memory of a table that has no pool but the spare. A lookup may be between two rounds, so the serials go on.
+    /// Frees the memory of a shard that has no pool but the spare, whose key runs no user code.
     pub(super) fn shrink(&mut self) {
-        *self = Self { serials: self.serials, ..Self::new() };
+        let spare = core::mem::replace(&mut self.spare, NONE);
+        if self.index.get(spare).is_some() {
+            self.remove(spare);
+        }
+        self.index.compact();
     }
 
-    #[inline(always)]
-    fn bucket(&self, at: Address) -> usize {
-        at.hash.bits() as usize & (self.buckets.len() - 1)
-    }
-
-    /// Returns the pools with an address, and their indices.
-    #[inline(always)]
-    fn chain(&self, at: Address) -> impl Iterator<Item = (usize, &Pool<K>)> {
-        let entry = |index| Some((index, self.slab.get(index)?));
-        let chain =
-            iter::successors(entry(self.buckets[self.bucket(at)]), move |it| entry(it.1.next));
-        chain.filter(move |(_, pool)| pool.at == at)
-    }
-
-    #[inline(always)]
-    pub(super) fn find(&self, at: Address, is_it: impl Fn(&Pool<K>) -> bool) -> Option<usize> {
-        self.chain(at).find(|(_, pool)| is_it(pool)).map(|(index, _)| index)
-    }
-
-    /// Returns the serials and keys of the pools with an address that are newer than `serial`, and advances that.
-    pub(super) fn keys_after(&self, at: Address, serial: &mut u64) -> Vec<(u64, PoolKey<K>)> {
-        let after = core::mem::replace(serial, self.serials);
-        let newer = self.chain(at).filter(|(_, pool)| pool.serial > after);
-        newer.map(|(_, pool)| (pool.serial, pool.key.clone())).collect()
-    }
-
-    /// Adds a pool for a key that has none, and returns its index.
+    /// Adds a pool for a key that has none, and returns its position.
     #[inline(always)]
     pub(super) fn insert(&mut self, at: Address, key: PoolKey<K>) -> usize {
-        let bucket = self.bucket(at);
-        self.serials += 1;
-        let pool = Pool {
-            key,
-            at,
-            serial: self.serials,
-            next: self.buckets[bucket],
-            newest_grant: NONE,
-            unused: 0,
-            has_writer: false,
-            crowd: None,
-        };
-        let index = self.slab.insert(pool);
-        self.buckets[bucket] = index;
-        if self.slab.len() > self.buckets.len() {
-            self.grow();
-        }
-        index
-    }
-
-    #[cold]
-    fn grow(&mut self) {
-        self.buckets = vec![NONE; 2 * self.buckets.len()];
-        let mask = self.buckets.len() - 1;
-        for (index, pool) in &mut self.slab {
-            pool.next =
-                core::mem::replace(&mut self.buckets[pool.at.hash.bits() as usize & mask], index);
-        }
+        let is_permit = at.is_permit;
+        let pool =
+            Pool { key, is_permit, newest_grant: NONE, unused: 0, has_writer: false, crowd: None };
+        self.index.insert(at.index_hash(), pool)
     }
 
     /// Keeps a pool that has lost its last holder as the spare, so that a recurring key is not inserted again. Returns
@@ -224,26 +174,18 @@ impl<K: Clone> Pools<K> {
     #[inline(always)]
     pub(super) fn retire(&mut self, index: usize) -> Option<PoolKey<K>> {
         // A user's key may own resources, and a crowd would hand out its slots in another order than a new pool.
-        let Pool { key: PoolKey::Standard(_), crowd: None, .. } = self.slab[index] else {
+        let Pool { key: PoolKey::Standard(_), crowd: None, .. } = self.index[index] else {
             return Some(self.remove(index));
         };
         let former = core::mem::replace(&mut self.spare, index);
-        let is_idle = former != index && self.slab.get(former).is_some_and(|it| !it.is_held());
+        let is_idle = former != index && self.index.get(former).is_some_and(|it| !it.is_held());
         is_idle.then(|| self.remove(former))
     }
 
     /// Removes a pool, and returns its key.
     #[inline(always)]
     pub(super) fn remove(&mut self, index: usize) -> PoolKey<K> {
-        let pool = self.slab.remove(index);
-        let bucket = self.bucket(pool.at);
-        let mut link = &mut self.buckets[bucket];
-        while *link != index {
-            let next = *link;
-            link = &mut self.slab[next].next;
-        }
-        *link = pool.next;
-        pool.key
+        self.index.remove(index).key
     }
 }
 
@@ -263,8 +205,11 @@ mod tests {
             [None, None, Some(4), Some(1)]
         );
         // The spare has a holder again.
-        pools.slab[b].newest_grant = 0;
+        pools.index[b].newest_grant = 0;
         assert_eq!(retire(&mut pools, c), None);
-        assert_eq!([1, 2, 3].map(|key| pools.find(at(key), |_| true)), [None, Some(b), Some(c)]);
+        assert_eq!(
+            [1, 2, 3].map(|key| pools.index.with_hash(at(key).index_hash()).next()),
+            [None, Some(b), Some(c)]
+        );
     }
 }

@@ -173,7 +173,7 @@ impl<K: Key> Backend<K> for PermitTable<K> {
         if !options.queues {
             return Err(AcquireError::Held { by: None });
         }
-        if options.max_waiters.is_reached(|| shard.pools.slab[pool].waiter_count()) {
+        if options.max_waiters.is_reached(|| shard.pools.index[pool].waiter_count()) {
             return Err(AcquireError::QueueFull);
         }
         self.time.may_wait()?;

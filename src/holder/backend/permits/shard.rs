@@ -18,6 +18,7 @@ use crate::holder::state::backend::Queue;
 use crate::holder::time::timer::Timer;
 use crate::id::{HolderId, Token};
 use crate::monitor::stats::Stats;
+use crate::sync::key_index::{Indexed, KeyIndex};
 use crate::sync::wake::WakeOnDrop;
 
 pub(super) const NEVER: u64 = u64::MAX;
@@ -133,6 +134,19 @@ pub(super) struct Shard<K> {
     rate: TickRate,
 }
 
+impl<K: Clone> Indexed for Shard<K> {
+    type Value = Pool<K>;
+    type Candidate = PoolKey<K>;
+
+    fn index(&self) -> &KeyIndex<Pool<K>> {
+        &self.pools.index
+    }
+
+    fn candidate(pool: &Pool<K>) -> PoolKey<K> {
+        pool.key.clone()
+    }
+}
+
 impl<K: Clone> Shard<K> {
     pub(super) fn new(rate: TickRate) -> Self {
         Self {
@@ -150,12 +164,12 @@ impl<K: Clone> Shard<K> {
     /// Grants a new request if there is room and nobody waits. Returns the index of the grant.
     #[inline(always)]
     pub(super) fn try_grant(&mut self, pool: usize, request: Request, now: u64) -> Option<usize> {
-        if self.pools.slab[pool].has_waiters() { None } else { self.grant(pool, request, now) }
+        if self.pools.index[pool].has_waiters() { None } else { self.grant(pool, request, now) }
     }
 
     #[inline(always)]
     fn grant(&mut self, pool: usize, request: Request, now: u64) -> Option<usize> {
-        let (found, Request { id, role, term, margin }) = (&mut self.pools.slab[pool], request);
+        let (found, Request { id, role, term, margin }) = (&mut self.pools.index[pool], request);
         let (slot, deadline, older) =
             (found.admit(role)?, now.saturating_add(term), found.newest_grant);
         self.stats.grants += 1;
@@ -197,7 +211,7 @@ impl<K: Clone> Shard<K> {
     /// Returns the grants of a pool and their indices, newest first.
     pub(super) fn grants_of(&self, pool: usize) -> impl Iterator<Item = (usize, &PermitEntry)> {
         let entry = |index| Some((index, self.grants.get(index)?));
-        iter::successors(entry(self.pools.slab[pool].newest_grant), move |it| entry(it.1.older))
+        iter::successors(entry(self.pools.index[pool].newest_grant), move |it| entry(it.1.older))
     }
 
     /// Releases a live grant for which nobody waits, and returns a key to drop after the lock, if any. Returns `None`
@@ -205,19 +219,19 @@ impl<K: Clone> Shard<K> {
     #[inline(always)]
     pub(super) fn try_release(&mut self, lease: &PermitGrant) -> Option<Option<PoolKey<K>>> {
         let pool = self.find(lease).filter(|(it, _)| !it.is_expired)?.0.pool;
-        if self.pools.slab[pool].has_waiters() {
+        if self.pools.index[pool].has_waiters() {
             return None;
         }
         self.remove(lease.entry.index as usize);
         self.stats.releases += 1;
-        Some(if self.pools.slab[pool].is_held() { None } else { self.pools.retire(pool) })
+        Some(if self.pools.index[pool].is_held() { None } else { self.pools.retire(pool) })
     }
 
     /// Removes a grant. Returns its pool, which the caller [serves](Self::serve) next.
     #[inline(always)]
     pub(super) fn remove(&mut self, index: usize) -> usize {
         let PermitEntry { pool, slot, older, newer, .. } = self.grants.remove(index);
-        let found = &mut self.pools.slab[pool];
+        let found = &mut self.pools.index[pool];
         found.vacate(slot);
         *self.grants.get_mut(newer).map_or(&mut found.newest_grant, |it| &mut it.older) = older;
         if let Some(older) = self.grants.get_mut(older) {
@@ -258,7 +272,7 @@ impl<K: Clone> Shard<K> {
         self.stats.waiting += 1;
         let (arrival, outcome) = (self.stats.waits, Outcome::Waiting);
         let index = self.waiters.insert(Waiter { waker, outcome, request, pool, arrival, since });
-        self.pools.slab[pool].queue().insert(arrival, index);
+        self.pools.index[pool].queue().insert(arrival, index);
         index
     }
 
@@ -273,7 +287,7 @@ impl<K: Clone> Shard<K> {
         match outcome {
             Outcome::Waiting => {
                 self.stats.waiting -= 1;
-                self.pools.slab[pool].queue().remove(&arrival);
+                self.pools.index[pool].queue().remove(&arrival);
                 self.serve(pool, now, deferred);
                 (None, waker)
             }
@@ -287,17 +301,17 @@ impl<K: Clone> Shard<K> {
     /// Grants the waiters at the front of a queue while there is room. Removes the pool if it is left empty.
     pub(super) fn serve(&mut self, pool: usize, now: u64, deferred: &mut Deferred<K>) {
         loop {
-            let Some(first) = self.pools.slab[pool].waiters().next() else { break };
+            let Some(first) = self.pools.index[pool].waiters().next() else { break };
             let Waiter { request, since, .. } = self.waiters[first];
             let Some(index) = self.grant(pool, request, now) else { break };
-            self.pools.slab[pool].queue().pop_first();
+            self.pools.index[pool].queue().pop_first();
             self.waiters[first].outcome = Outcome::Granted { index, serial: self.stats.grants };
             deferred.wakers.extend(self.waiters[first].waker.take());
             self.stats.waiting -= 1;
             self.stats.hand_overs += 1;
             self.stats.wait_duration.record(self.rate.duration_floor(now.saturating_sub(since)));
         }
-        if !self.pools.slab[pool].is_held() {
+        if !self.pools.index[pool].is_held() {
             deferred.keys.push(self.pools.remove(pool));
         }
     }
@@ -308,7 +322,7 @@ impl<K: Clone> Shard<K> {
             if let Outcome::Waiting = waiter.outcome {
                 waiter.outcome = Outcome::Closed;
                 deferred.wakers.extend(waiter.waker.take());
-                self.pools.slab[waiter.pool].queue().remove(&waiter.arrival);
+                self.pools.index[waiter.pool].queue().remove(&waiter.arrival);
             }
         }
         self.stats.waiting = 0;
@@ -375,12 +389,12 @@ impl<K: Clone> Shard<K> {
 
     /// Returns the pools that have waiters.
     pub(super) fn queues(&self) -> Vec<Queue<PoolKey<K>>> {
-        // Most shards have no waiters, and the slab is as long as their largest burst.
+        // Most shards have no waiters, and the index is as long as their largest burst.
         let pools =
-            self.pools.slab.iter().take(if self.stats.waiting == 0 { 0 } else { usize::MAX });
+            self.pools.index.iter().take(if self.stats.waiting == 0 { 0 } else { usize::MAX });
         let queue = |(index, pool): (usize, &Pool<K>)| Queue {
             key: pool.key.clone(),
-            needs_one: pool.at.is_permit,
+            needs_one: pool.is_permit,
             holders: self.grants_of(index).map(|(_, grant)| (grant.id, grant.serial)).collect(),
             waiters: pool.waiters().map(|index| self.waiters[index].request.id).collect(),
         };

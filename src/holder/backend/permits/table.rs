@@ -13,6 +13,7 @@ use crate::holder::time::base::Timebase;
 use crate::store::key::Key;
 use crate::sync::Lock;
 use crate::sync::atomic::{AtomicU64, Ordering};
+use crate::sync::key_index::Search;
 use crate::sync::std_arc::{Arc, Weak};
 use crate::sync::wake::weak_waker;
 
@@ -72,9 +73,6 @@ impl<K: Key> PermitTable<K> {
     }
 
     /// Locks a key's shard and looks for its pool. If the caller `inserts`, the result can make a missing one.
-    ///
-    /// A user's key is compared with the candidates while the lock is free. Pools are numbered, so each further round
-    /// compares only those that are new.
     #[inline(always)]
     pub(super) fn find(
         &self,
@@ -82,31 +80,25 @@ impl<K: Key> PermitTable<K> {
         key: &K,
         inserts: bool,
     ) -> (Lookup<K>, impl DerefMut<Target = Shard<K>>) {
-        let (mut compared, mut equal, mut copy) = (0, None, None);
-        loop {
-            if is_standard::<K>() {
-                let shard = self.lock(at.shard());
-                return (Lookup { pool: shard.pools.find(at, |it| *it.key == *key), copy }, shard);
-            }
-            if inserts && equal.is_none() && copy.is_none() {
+        let (hash, mut copy) = (at.index_hash(), None);
+        if is_standard::<K>() {
+            let shard = self.lock(at.shard());
+            let index = &shard.pools.index;
+            let pool = index.with_hash(hash).find(|pool| *index[*pool].key == *key);
+            return (Lookup { pool, copy }, shard);
+        }
+        let lock = |has_match| {
+            if has_match {
+                // Dropped now, because a panic after the request was queued would lose its place.
+                drop(copy.take());
+            } else if inserts && copy.is_none() {
                 copy = Some(PoolKey::Custom(Arc::new(key.clone())));
             }
-            let shard = self.lock(at.shard());
-            if let Some(serial) = equal.take() {
-                match shard.pools.find(at, |it| it.serial == serial) {
-                    None => continue,
-                    pool => return (Lookup { pool, copy }, shard),
-                }
-            }
-            let candidates = shard.pools.keys_after(at, &mut compared);
-            if candidates.is_empty() {
-                return (Lookup { pool: None, copy }, shard);
-            }
-            drop(shard);
-            equal = candidates.iter().find(|(_, other)| **other == *key).map(|it| it.0);
-            // Dropped now, because a panic after the request was queued would lose its place.
-            copy = copy.filter(|_| equal.is_none());
-        }
+            self.lock(at.shard())
+        };
+        let (shard, pool) =
+            Search::new(hash).find(lock, drop, |other: &PoolKey<K>| **other == *key);
+        (Lookup { pool, copy }, shard)
     }
 
     /// Changes a shard at the current time, and then wakes the waiters that were served.

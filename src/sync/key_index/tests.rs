@@ -1,0 +1,121 @@
+use core::cell::{Cell, RefCell};
+use std::panic::{AssertUnwindSafe, catch_unwind};
+use std::rc::Rc;
+
+use super::*;
+
+/// A key that runs a closure when it is dropped.
+struct Key(u64, Option<Box<dyn FnOnce()>>);
+
+impl Drop for Key {
+    fn drop(&mut self) {
+        self.1.take().into_iter().for_each(|on_drop| on_drop());
+    }
+}
+
+impl Indexed for KeyIndex<Rc<Key>> {
+    type Value = Rc<Key>;
+    type Candidate = Rc<Key>;
+
+    fn index(&self) -> &Self {
+        self
+    }
+
+    fn candidate(value: &Rc<Key>) -> Rc<Key> {
+        value.clone()
+    }
+}
+
+/// The cell is the lock. It panics where a mutex would deadlock.
+struct Table(RefCell<KeyIndex<Rc<Key>>>);
+
+impl Table {
+    fn new() -> Self {
+        Self(RefCell::new(KeyIndex::new()))
+    }
+
+    /// Makes three hashes, of which two share a bucket.
+    fn hash(key: u64) -> u64 {
+        [0, 1, 1 << 32][key as usize % 3]
+    }
+
+    fn insert(&self, key: Key) {
+        self.0.borrow_mut().insert(Self::hash(key.0), Rc::new(key));
+    }
+
+    fn position(&self, key: u64) -> Option<usize> {
+        self.0.borrow().iter().find(|(_, it)| it.0 == key).map(|(at, _)| at)
+    }
+
+    fn toggle(&self, key: u64) {
+        let Some(at) = self.position(key) else { return self.insert(Key(key, None)) };
+        let removed = self.0.borrow_mut().remove(at);
+        drop(removed);
+    }
+
+    fn find(&self, key: u64, in_eq: impl Fn()) -> Option<usize> {
+        let has_key = |other: &Rc<Key>| {
+            in_eq();
+            other.0 == key
+        };
+        Search::new(Self::hash(key)).find(|_| self.0.borrow_mut(), drop, has_key).1
+    }
+}
+
+#[test]
+fn a_search_is_current_although_comparisons_change_the_index() {
+    for seed in 0..200_u64 {
+        let (table, state) = (Table::new(), Cell::new(seed));
+        let below = |limit: u64| {
+            state.set(state.get().wrapping_mul(6_364_136_223_846_793_005).wrapping_add(1));
+            (state.get() >> 33) % limit
+        };
+        for _ in 0..100 {
+            let key = below(40);
+            let found = table.find(key, || match below(8) {
+                0 => table.0.borrow_mut().compact(),
+                1 | 2 => table.toggle(key),
+                3 | 4 => table.toggle(below(40)),
+                _ => {}
+            });
+            assert_eq!(found, table.position(key), "seed {seed}");
+            table.toggle(key);
+            let index = table.0.borrow();
+            assert_eq!(index.len(), index.iter().count());
+            assert!(index.iter().all(|(at, _)| index.position(index.id(at)) == Some(at)));
+        }
+    }
+}
+
+#[test]
+fn each_colliding_key_is_compared_once_and_a_panic_changes_nothing() {
+    let (table, comparisons) = (Table::new(), Cell::new(0));
+    (0..30).for_each(|key| table.toggle(key));
+    assert!(catch_unwind(AssertUnwindSafe(|| table.find(3, || panic!("in Eq")))).is_err());
+    assert_eq!(table.find(30, || comparisons.set(comparisons.get() + 1)), None);
+    assert_eq!(comparisons.get(), 10);
+    assert_eq!(table.find(3, || ()), Some(3));
+}
+
+#[test]
+fn the_last_reference_to_a_key_is_dropped_without_the_lock() {
+    let table = Rc::new(Table::new());
+    let reenters = table.clone();
+    table.insert(Key(0, Some(Box::new(move || reenters.toggle(0)))));
+    // The comparison removes the entry, whose destructor then inserts its successor.
+    let is_first = Cell::new(true);
+    let found = table.find(0, || is_first.take().then(|| table.toggle(0)).unwrap_or_default());
+    assert_eq!(found, Some(0));
+}
+
+#[test]
+fn the_memory_of_a_past_peak_is_given_back() {
+    let mut index = KeyIndex::new();
+    (0..10_000).for_each(|key| _ = index.insert(key, key));
+    let last = index.id(9_999);
+    assert!(!index.is_sparse());
+    (0..9_999).for_each(|at| assert_eq!(index.remove(at), at as u64));
+    assert!(index.is_sparse());
+    index.compact();
+    assert_eq!((index.values.capacity(), index.position(last), index[0]), (1, Some(0), 9_999));
+}
