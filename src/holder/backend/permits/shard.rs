@@ -230,7 +230,9 @@ impl<K: Clone> Shard<K> {
     /// Removes a grant. Returns its pool, which the caller [serves](Self::serve) next.
     #[inline(always)]
     pub(super) fn remove(&mut self, index: usize) -> usize {
-        let PermitEntry { pool, slot, older, newer, .. } = self.grants.remove(index);
+        let PermitEntry { pool, slot, older, newer, .. } = self.grants[index];
+        // `Slab::remove` is too large to be inlined, and copies the whole entry out.
+        self.grants.try_remove(index);
         let found = &mut self.pools.index[pool];
         found.vacate(slot);
         *self.grants.get_mut(newer).map_or(&mut found.newest_grant, |it| &mut it.older) = older;
