@@ -380,7 +380,7 @@ impl<K: Key> Acquire<K> {
         if let Err(error) = tenure.admit() {
             return Poll::Ready(self.fail(error));
         }
-        if tenure.holder.leases.readers.is_recorded() {
+        if tenure.holder.leases.flags.is_recorded() {
             tenure.record_wait();
         }
         #[cfg(feature = "tracing")]

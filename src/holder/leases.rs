@@ -352,7 +352,7 @@ impl<K: Key> Leases<K> {
     /// ```
     #[must_use]
     pub fn ends_bounded(&self, capacity: usize) -> Ends<K> {
-        let ends = self.state.readers.add(capacity);
+        let ends = self.state.readers.add(capacity, &self.state.flags);
         self.state.tenures().iter().for_each(|tenure| tenure.report_end());
         ends
     }
@@ -372,7 +372,7 @@ impl<K: Key> Leases<K> {
         let time = leases.time.clone();
         let log = Log::new(capacity, Box::new(move || time.rate().duration_floor(time.now())));
         let log = Arc::new(log);
-        leases.recordings.add(log.clone(), &leases.readers);
+        leases.recordings.add(log.clone(), &leases.flags);
         for tenure in leases.tenures() {
             tenure.report_end();
             if tenure.granted().is_none() {
@@ -596,7 +596,7 @@ impl<K: Key> fmt::Debug for Leases<K> {
             .field("held", &held)
             .field("waiting", &(requests.len() - held))
             .field("overruns", &self.overruns())
-            .field("closed", &self.state.readers.is_closed())
+            .field("closed", &self.state.flags.is_closed())
             .field("remote", &self.is_remote())
             .field("fast_path", &self.state.short.is_some())
             .finish_non_exhaustive()

@@ -19,6 +19,7 @@ mod builder;
 mod deadline;
 mod ended;
 mod error;
+mod flags;
 mod grant;
 #[expect(
     clippy::module_inception,

@@ -21,6 +21,7 @@ use slab::Slab;
 
 use crate::events::subscription::RecvTimeoutError;
 use crate::holder::error::Cause;
+use crate::holder::flags::Flags;
 use crate::holder::role::Mode;
 use crate::id::Token;
 use crate::sync::atomic::{AtomicU64, Ordering};
@@ -92,18 +93,9 @@ struct Shared<K> {
     outboxes: Lock<Outboxes<K>>,
 }
 
-/// The bit of [`Readers::flags`] that is set if there are readers.
-const READ: u64 = 1;
-/// The bit of [`Readers::flags`] that is set if leases are recorded.
-const RECORDED: u64 = 2;
-/// The leases are closed.
-const CLOSED: u64 = 4;
-
 /// The readers of the ends of leases, and the count of ends that may still be sent to them.
 pub(in crate::holder) struct Readers<K> {
     shared: Arc<Shared<K>>,
-    /// A bit each for readers, recordings and closing, so that a new request checks one word.
-    flags: AtomicU64,
 }
 
 /// One that is counted as pending, until this is dropped. The drop of the last one closes the outboxes.
@@ -113,12 +105,12 @@ impl<K> Readers<K> {
     pub(in crate::holder) fn new() -> Self {
         let outboxes = Lock::new(Outboxes { list: Slab::new(), is_over: false });
         let shared = Arc::new(Shared { pending: AtomicU64::new(1), outboxes });
-        Self { shared, flags: AtomicU64::new(0) }
+        Self { shared }
     }
 
-    /// Adds a reader. The caller then marks each request and lease that there is. Later ones are marked if
-    /// [`flags`](Self::flags) says so.
-    pub(in crate::holder) fn add(&self, capacity: usize) -> Ends<K> {
+    /// Adds a reader. The caller then marks each request and lease that there is. Later ones are marked because
+    /// of the flag.
+    pub(in crate::holder) fn add(&self, capacity: usize, flags: &Flags) -> Ends<K> {
         let mut outboxes = self.shared.outboxes.lock();
         let index = outboxes.list.insert(Outbox {
             ends: VecDeque::new(),
@@ -126,49 +118,8 @@ impl<K> Readers<K> {
             missed: 0,
             waker: None,
         });
-        // Relaxed: the caller then scans for the requests that do not see it, which begins with a fence.
-        self.flags.fetch_or(READ, Ordering::Relaxed);
+        flags.set_read(true);
         Ends { shared: self.shared.clone(), index }
-    }
-
-    /// Stores whether leases are recorded. The caller then marks them as for a reader.
-    pub(in crate::holder) fn set_recorded(&self, is_recorded: bool) {
-        // Relaxed, both: as in `add`.
-        if is_recorded {
-            self.flags.fetch_or(RECORDED, Ordering::Relaxed);
-        } else {
-            self.flags.fetch_and(!RECORDED, Ordering::Relaxed);
-        }
-    }
-
-    /// Returns whether leases are recorded.
-    pub(in crate::holder) fn is_recorded(&self) -> bool {
-        // Relaxed: as in `add`.
-        self.flags.load(Ordering::Relaxed) & RECORDED != 0
-    }
-
-    /// Returns whether there is a reader or a recording.
-    pub(in crate::holder) fn is_watched(&self) -> bool {
-        // Relaxed: the caller has found a lease, whose request has seen every flag that was set before it began.
-        self.flags.load(Ordering::Relaxed) & (READ | RECORDED) != 0
-    }
-
-    /// Records that the leases are closed. Returns whether this is the first call.
-    pub(in crate::holder) fn set_closed(&self) -> bool {
-        // Relaxed: as in `add`.
-        self.flags.fetch_or(CLOSED, Ordering::Relaxed) & CLOSED == 0
-    }
-
-    pub(in crate::holder) fn is_closed(&self) -> bool {
-        // Relaxed: the caller has just read the word in `is_watched_or_closed`.
-        self.flags.load(Ordering::Relaxed) & CLOSED != 0
-    }
-
-    /// Returns whether a new request must report its end, or must fail.
-    #[inline]
-    pub(in crate::holder) fn is_watched_or_closed(&self) -> bool {
-        // SeqCst: a new request sees a flag, or the scan that follows the flag sees the request.
-        self.flags.load(Ordering::SeqCst) != 0
     }
 
     /// Counts one more end as pending.
@@ -203,8 +154,8 @@ impl<K> PendingEnd<'_, K> {
 }
 
 impl<K: Clone> PendingEnd<'_, K> {
-    /// Adds the end to the outbox of each reader.
-    pub(in crate::holder) fn send(&self, end: End<K>) {
+    /// Adds the end to the outbox of each reader. If there is none, clears their flag.
+    pub(in crate::holder) fn send(&self, end: End<K>, flags: &Flags) {
         // Declared before the lock is taken, as keys are cloned and dropped without it.
         let (mut end, mut copies) = (Some(end), Vec::new());
         let mut outboxes = self.0.shared.outboxes.lock();
@@ -215,8 +166,7 @@ impl<K: Clone> PendingEnd<'_, K> {
             outboxes = self.0.shared.outboxes.lock();
         }
         if outboxes.list.is_empty() {
-            // Relaxed: as in `add`.
-            self.0.flags.fetch_and(!READ, Ordering::Relaxed);
+            flags.set_read(false);
         }
         let mut readers = outboxes.list.iter_mut().map(|(_, outbox)| outbox);
         let _first = readers.next().and_then(|outbox| Some(outbox.push(end.take()?)));

@@ -1,6 +1,6 @@
 //! The list of recordings to which leases report.
 
-use super::ends::Readers;
+use crate::holder::flags::Flags;
 use crate::monitor::recording::log::Record;
 use crate::sync::Lock;
 use crate::sync::std_arc::{Arc, Weak};
@@ -16,20 +16,20 @@ impl<K> Default for Recordings<K> {
 
 impl<K> Recordings<K> {
     /// Adds the log of a new recording. From now on new leases are marked, so that they report to it.
-    pub(in crate::holder) fn add(&self, log: Arc<dyn Record<K>>, readers: &Readers<K>) {
+    pub(in crate::holder) fn add(&self, log: Arc<dyn Record<K>>, flags: &Flags) {
         let mut logs = self.0.lock();
         logs.push(Arc::downgrade(&log));
         // Under the lock, as in `logs`: so the last one to change the list decides.
-        readers.set_recorded(true);
+        flags.set_recorded(true);
     }
 
     /// Returns the logs that the program still has. If there are none, leases need not be marked any more.
-    pub(in crate::holder) fn logs(&self, readers: &Readers<K>) -> Vec<Arc<dyn Record<K>>> {
+    pub(in crate::holder) fn logs(&self, flags: &Flags) -> Vec<Arc<dyn Record<K>>> {
         let mut logs = self.0.lock();
         let live: Vec<_> = logs.iter().filter_map(Weak::upgrade).collect();
         if live.len() < logs.len() {
             logs.retain(|log| log.strong_count() > 0);
-            readers.set_recorded(!logs.is_empty());
+            flags.set_recorded(!logs.is_empty());
         }
         live
     }

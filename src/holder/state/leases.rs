@@ -5,6 +5,7 @@ use super::directory::Rosters;
 use super::tenure::{Tenure, TenureData};
 use crate::clock::TickRate;
 use crate::holder::error::AcquireError;
+use crate::holder::flags::Flags;
 use crate::holder::remote::driver::Remote;
 use crate::holder::report::ends::Readers;
 use crate::holder::report::recordings::Recordings;
@@ -31,6 +32,7 @@ pub(crate) struct LeasesState<K: Key> {
     pub(crate) time: Arc<dyn Timebase>,
     /// The readers of [`Leases::ends`](crate::Leases::ends).
     pub(in crate::holder) readers: Readers<K>,
+    pub(crate) flags: Flags,
     pub(crate) rate: TickRate,
     /// The waiters behind the leases in `short`. The first one creates them.
     pub(crate) queues: OnceBox<Queues>,
@@ -88,6 +90,7 @@ impl<K: Key> LeasesState<K> {
             renewal_scan: StandingRenewal::new(),
             rosters: Rosters::new(),
             readers: Readers::new(),
+            flags: Flags::new(),
             overruns: Count::new(0),
             takeovers: Lock::new(Takeovers::default()),
             shutdown: Shutdown::default(),
@@ -198,7 +201,7 @@ impl<K: Key> LeasesState<K> {
     /// Closes the table, which grants no more leases. Returns the tenures that may still be in it.
     pub(crate) fn close(&self) -> Vec<Tenure<K>> {
         self.close_table_after(|takeovers| takeovers.is_closing = true);
-        let is_first = self.readers.set_closed();
+        let is_first = self.flags.close();
         // What is granted from now on was asked for before, and is among them.
         let mut tenures = self.tenures();
         tenures.iter().for_each(Tenure::close);

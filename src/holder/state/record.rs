@@ -15,11 +15,11 @@ impl<K: Key> Tenure<K> {
     /// Reports something to each recording, with a number that no other request has at the same time.
     fn record(&self, report: impl Fn(&dyn Record<K>, usize)) {
         let leases = &self.holder.leases;
-        if !leases.readers.is_recorded() || self.is_provisional() {
+        if !leases.flags.is_recorded() || self.is_provisional() {
             return;
         }
         let number = core::ptr::from_ref(&**self).addr();
-        let logs = leases.recordings.logs(&leases.readers);
+        let logs = leases.recordings.logs(&leases.flags);
         logs.iter().for_each(|log| report(&**log, number));
     }
 
@@ -43,7 +43,7 @@ impl<K: Key> Tenure<K> {
     /// Records the lease, if it is held.
     #[cold]
     pub(crate) fn record_grant(&self) {
-        if self.held().is_some() && self.holder.leases.readers.is_recorded() {
+        if self.held().is_some() && self.holder.leases.flags.is_recorded() {
             self.record_lease();
         }
     }

@@ -266,7 +266,7 @@ impl<K: Key> Tenure<K> {
         // Check what was set by threads that could not find the lease yet.
         stripe.add(Counter::Grant, 1);
         index.scan_at(deadline + 1);
-        if owner.is_ended() || leases.readers.is_watched_or_closed() {
+        if owner.is_ended() || leases.flags.is_watched_or_closed() {
             return Err(Start::Unadmitted(tenure));
         }
         Ok(tenure)
@@ -335,7 +335,7 @@ impl<K: Key> Tenure<K> {
     #[inline(always)]
     fn attempt(tenure: Self, asked: u64) -> Result<Self, (Self, FirstTry)> {
         let holder = &*tenure.holder;
-        if holder.is_ended() || holder.leases.readers.is_watched_or_closed() {
+        if holder.is_ended() || holder.leases.flags.is_watched_or_closed() {
             return Err((tenure, FirstTry::Skipped));
         }
         // The code of the key may panic.
@@ -385,8 +385,8 @@ impl<K: Key> Tenure<K> {
         if self.holder.is_ended() {
             return Err(AcquireError::HolderEnded);
         }
-        if leases.readers.is_watched_or_closed() {
-            if leases.readers.is_closed() {
+        if leases.flags.is_watched_or_closed() {
+            if leases.flags.is_closed() {
                 return Err(AcquireError::Closed);
             }
             self.report_end();
@@ -402,7 +402,7 @@ impl<K: Key> Tenure<K> {
         match self.admit() {
             Err(error) if withdraw().is_ok() => return Err(error),
             // If another thread has ended the lease and reported that, the request was granted.
-            _ if self.holder.leases.readers.is_recorded() => self.record_lease(),
+            _ if self.holder.leases.flags.is_recorded() => self.record_lease(),
             _ => {}
         }
         Ok(())
@@ -927,13 +927,12 @@ impl<K: Key> Tenure<K> {
 
     /// Ends the request or the lease if `may` allows that for its state: steps 1 to 3.
     fn end_from(&self, cause: Cause, may: impl Fn(u64) -> bool) -> Result<(), Cause> {
-        let readers = &self.holder.leases.readers;
+        let (readers, flags) = (&self.holder.leases.readers, &self.holder.leases.flags);
         let mut sending = None;
         // 1. Store the cause, unless there is one.
         let end = |state| {
             // A short lease is published before its request marks it.
-            let is_reported =
-                state & REPORTS_END != 0 || state & SHORT != 0 && readers.is_watched();
+            let is_reported = state & REPORTS_END != 0 || state & SHORT != 0 && flags.is_watched();
             if is_reported && sending.is_none() {
                 // Counted before the end, so that closing waits for it.
                 sending = Some(readers.add_pending());
@@ -961,13 +960,13 @@ impl<K: Key> Tenure<K> {
             }
             // 3. Report the end.
             if let Some(sending) = &sending {
-                if readers.is_recorded() {
+                if flags.is_recorded() {
                     self.record_end();
                 }
                 if state & (PHASE | PROVISIONAL) == HELD {
                     let (key, holder) = (self.key.clone(), self.holder.shared_name());
                     let (token, cause) = (self.lease().token(), ended(state, cause).1);
-                    sending.send(End { key, holder, token, cause, mode: self.mode() });
+                    sending.send(End { key, holder, token, cause, mode: self.mode() }, flags);
                 }
             }
         }
