@@ -5,22 +5,15 @@ use core::hash::BuildHasher;
 use core::time::Duration;
 
 use super::ended::Over;
-use super::error::{AcquireError, Cause, RevokeError, Unreachable};
+use super::error::{RevokeError, Unreachable};
 use super::holder::Holder;
 use super::name::Name;
 use super::remote;
 use super::reply::Reply;
 use super::report::ends::Ends;
-use super::shutdown::Listener;
-use super::state::backend::Source;
 use super::state::{HolderState, LeasesState};
-use super::time::base::Timebase;
-use super::time::sleep::Sleep;
-use super::unshared::Unshared;
-use super::watch::Watch;
-use crate::clock::{BootClock, Clock, TickRate};
+use crate::clock::{BootClock, Clock};
 use crate::grantor::Grantor;
-use crate::id::HolderId;
 use crate::monitor::recording::Recording;
 use crate::monitor::recording::log::Log;
 use crate::store::into_key::IntoKey;
@@ -182,7 +175,7 @@ impl<K: Key> Leases<K> {
     ///
     /// The name identifies the holder in logs and errors. It need not be unique, unless you use [`Holder::reacquire`].
     ///
-    /// An invalid term is reported when the holder acquires: every request fails with [`AcquireError::Failed`]. The
+    /// An invalid term is reported when the holder acquires: every request fails with [`AcquireError::Failed`](crate::AcquireError::Failed). The
     /// term must be above zero and at most four fifths of the table's [`max_term`](crate::table::Builder::max_term),
     /// which allows 10.4 days by default. In particular, `Duration::MAX` does not mean "never expires". For that,
     /// choose an ordinary term and call [`renew_for(Duration::MAX)`](crate::Lease::renew_for) on each lease, which
@@ -383,7 +376,7 @@ impl<K: Key> Leases<K> {
         Recording::new(log)
     }
 
-    /// Stops granting leases. Waiting and future requests fail with [`AcquireError::Closed`], while current holders can
+    /// Stops granting leases. Waiting and future requests fail with [`AcquireError::Closed`](crate::AcquireError::Closed), while current holders can
     /// still renew and finish their work. The reply completes when the last lease has ended, which also closes the
     /// [`ends`](Self::ends) streams.
     ///
@@ -433,40 +426,6 @@ impl<K: Key> Leases<K> {
         self.state.time.sweep_due()
     }
 
-    /// Returns the leases and the waiting requests of all holders, each with whether it is held. Only those that are
-    /// have a token. Runs no code of a key, except that it may drop one.
-    pub(crate) fn requests(&self) -> Vec<(Watch<K>, bool)> {
-        let tenures = self.state.tenures().into_iter();
-        // In this order, so that a request which is granted in between is not missed.
-        let live = tenures.filter(|it| it.is_asking() || it.held().is_some());
-        live.map(|it| (it.granted().is_some(), it)).map(|(is, it)| (Watch::new(it), is)).collect()
-    }
-
-    /// Returns the requests that were handed a key for which others wait, and have not been polled since. Each comes with
-    /// its id and a number that its next grant will not have. Only the key of these watches may be read.
-    pub(crate) fn uncollected(&self) -> Vec<(Watch<K>, (HolderId, u64))> {
-        let mut found = Vec::new();
-        for queue in self.state.plain_queues().into_iter().chain(self.state.permit_queues()) {
-            for (id, number) in queue.holders {
-                let request =
-                    self.state.tenure(id).filter(|it| it.is_asking() && it.key == queue.key);
-                found.extend(request.map(|it| (Watch::new(it), (id, number))));
-            }
-        }
-        found
-    }
-
-    /// Returns a listener for [`close`](Self::close), and for [`revoke_all`](Self::revoke_all) after that.
-    pub(crate) fn shutdown(&self) -> Listener {
-        self.state.shutdown.listen()
-    }
-
-    /// Starts the thread that wakes a [`Sleep`]. A pattern calls this before it waits for one, as there may be no lease
-    /// yet.
-    pub(crate) fn start_sweeper(&self) -> Result<(), AcquireError> {
-        self.state.start_sweeper()
-    }
-
     /// Returns the number of requests to a [remote backend](Self::on) that failed or timed out. Alert on this counter:
     /// it rises before leases are lost. It is always zero for in-process leases.
     ///
@@ -480,26 +439,6 @@ impl<K: Key> Leases<K> {
         if self.is_remote() { self.state.control.stats().unanswered } else { 0 }
     }
 
-    /// Returns leases on resources that nothing else can want, with the clock and the thread of a table. Use no other
-    /// request of their holders than [`Holder::claim`].
-    pub(crate) fn unshared<S, C>(table: &LeaseTable<K, S, C>) -> Self
-    where
-        S: BuildHasher + Send + Sync + 'static,
-        C: Clock,
-    {
-        Self { state: table.engine().unshared_leases() }
-    }
-
-    /// Returns [unshared](Self::unshared) leases on the table of these.
-    pub(crate) fn to_unshared(&self) -> Self {
-        let LeasesState { time, control, locality, plain, .. } = &*self.state;
-        let unshared = Unshared::new(time.clone(), Cause::Expired);
-        let plain = Source::new(plain.backend.clone(), unshared.clone());
-        let mut state = LeasesState::new(time.clone(), control.clone(), locality.clone(), plain);
-        state.unshared = Some(unshared);
-        Self { state: Arc::new(state) }
-    }
-
     pub(super) fn from_state(state: Arc<LeasesState<K>>) -> Self {
         Self { state }
     }
@@ -507,59 +446,6 @@ impl<K: Key> Leases<K> {
     /// Returns the state that all clones share.
     pub(super) fn state(&self) -> &Arc<LeasesState<K>> {
         &self.state
-    }
-
-    /// Returns a future that is ready when some time has passed on the clock by which these leases expire.
-    pub(crate) fn sleep(&self, after: Duration) -> Sleep {
-        Sleep::new(self.state.time.clone(), after)
-    }
-
-    /// Returns that clock, with its timers.
-    pub(crate) fn timebase(&self) -> &Arc<dyn Timebase> {
-        &self.state.time
-    }
-
-    /// Returns the present tick of that clock.
-    #[inline]
-    pub(crate) fn now(&self) -> u64 {
-        self.state.time.now()
-    }
-
-    /// Returns whether that clock is tokio's and is paused.
-    pub(crate) fn is_clock_paused(&self) -> bool {
-        self.state.time.is_paused()
-    }
-
-    pub(crate) fn rate(&self) -> TickRate {
-        self.state.rate
-    }
-
-    /// Checks that a holder with this term could be granted leases. The table's term is a quarter longer.
-    pub(crate) fn check_term(&self, term: Duration) -> Result<(), AcquireError> {
-        match self.state.time.term_ticks(term.saturating_add(term / 4)) {
-            Ok(_) | Err(AcquireError::Closed) => Ok(()),
-            Err(error) => Err(error),
-        }
-    }
-
-    /// Panics if a grantor elsewhere grants these leases. A pattern calls this if other processes could change what it
-    /// keeps in this one.
-    pub(crate) fn assert_of_this_process(&self) {
-        assert!(
-            !self.is_remote(),
-            "this constructor needs leases of this process; with remote ones, use `Election::on`, `Registry::on` or \
-             `Shards::on`, and for a job queue `leasehold_postgres::connect(url).claims()`"
-        );
-    }
-
-    /// Returns whether these leases are [unshared](Self::unshared).
-    pub(crate) fn is_unshared(&self) -> bool {
-        self.state.unshared.is_some()
-    }
-
-    /// Returns the present time of that clock, counted from an arbitrary moment.
-    pub(crate) fn time(&self) -> Duration {
-        self.rate().duration_floor(self.now())
     }
 
     /// Returns the number of leases that expired before their holders released or dropped them.

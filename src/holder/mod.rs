@@ -20,6 +20,7 @@ mod deadline;
 mod ended;
 mod error;
 mod flags;
+mod for_patterns;
 mod grant;
 #[expect(
     clippy::module_inception,
@@ -30,7 +31,6 @@ mod kept;
 mod lease;
 mod leases;
 mod name;
-mod origin;
 pub mod permits;
 mod remote;
 mod reply;

@@ -1,0 +1,156 @@
+//! The methods of `Leases` that only the patterns need.
+
+use core::hash::BuildHasher;
+use core::time::Duration;
+
+use super::error::{AcquireError, Cause};
+use super::holder::Holder;
+use super::lease::Lease;
+use super::leases::Leases;
+use super::role::Role;
+use super::shutdown::Listener;
+use super::state::LeasesState;
+use super::state::backend::Source;
+use super::time::base::Timebase;
+use super::time::sleep::Sleep;
+use super::unshared::Unshared;
+use super::watch::Watch;
+use crate::clock::{Clock, TickRate};
+use crate::id::HolderId;
+use crate::store::key::Key;
+use crate::sync::std_arc::Arc;
+use crate::table::lease_table::LeaseTable;
+
+// ---- the clock --------------------------------------------------------------------------------------
+
+impl<K: Key> Leases<K> {
+    /// Returns the clock by which these leases expire, with its timers.
+    pub(crate) fn timebase(&self) -> &Arc<dyn Timebase> {
+        &self.state().time
+    }
+
+    /// Returns the present tick of that clock.
+    #[inline]
+    pub(crate) fn now(&self) -> u64 {
+        self.state().time.now()
+    }
+
+    /// Returns the present time of that clock, counted from an arbitrary moment.
+    pub(crate) fn time(&self) -> Duration {
+        self.rate().duration_floor(self.now())
+    }
+
+    pub(crate) fn rate(&self) -> TickRate {
+        self.state().rate
+    }
+
+    /// Returns whether that clock is tokio's and is paused.
+    pub(crate) fn is_clock_paused(&self) -> bool {
+        self.state().time.is_paused()
+    }
+
+    /// Returns a future that is ready when some time has passed on that clock.
+    pub(crate) fn sleep(&self, after: Duration) -> Sleep {
+        Sleep::new(self.state().time.clone(), after)
+    }
+
+    /// Starts the thread that wakes a [`Sleep`]. A pattern calls this before it waits for one, as there may be no lease
+    /// yet.
+    pub(crate) fn start_sweeper(&self) -> Result<(), AcquireError> {
+        self.state().start_sweeper()
+    }
+
+    /// Checks that a holder with this term could be granted leases. The table's term is a quarter longer.
+    pub(crate) fn check_term(&self, term: Duration) -> Result<(), AcquireError> {
+        match self.state().time.term_ticks(term.saturating_add(term / 4)) {
+            Ok(_) | Err(AcquireError::Closed) => Ok(()),
+            Err(error) => Err(error),
+        }
+    }
+}
+
+// ---- unshared leases --------------------------------------------------------------------------------
+
+impl<K: Key> Leases<K> {
+    /// Returns leases on resources that nothing else can want, with the clock and the thread of a table. Use no other
+    /// request of their holders than [`Holder::claim`].
+    pub(crate) fn unshared<S, C>(table: &LeaseTable<K, S, C>) -> Self
+    where
+        S: BuildHasher + Send + Sync + 'static,
+        C: Clock,
+    {
+        Self::from_state(table.engine().unshared_leases())
+    }
+
+    /// Returns [unshared](Self::unshared) leases on the table of these.
+    pub(crate) fn to_unshared(&self) -> Self {
+        let LeasesState { time, control, locality, plain, .. } = &**self.state();
+        let unshared = Unshared::new(time.clone(), Cause::Expired);
+        let plain = Source::new(plain.backend.clone(), unshared.clone());
+        let mut state = LeasesState::new(time.clone(), control.clone(), locality.clone(), plain);
+        state.unshared = Some(unshared);
+        Self::from_state(Arc::new(state))
+    }
+
+    /// Returns whether these leases are [unshared](Self::unshared).
+    pub(crate) fn is_unshared(&self) -> bool {
+        self.state().unshared.is_some()
+    }
+}
+
+// ---- the kind of leases, their requests, and shutdown -----------------------------------------------
+
+impl<K: Key> Leases<K> {
+    /// Panics if the leases are remote. A pattern calls this if other processes could change its local state.
+    pub(crate) fn assert_of_this_process(&self) {
+        assert!(
+            !self.is_remote(),
+            "this constructor needs leases of this process; with remote ones, use `Election::on`, `Registry::on` or \
+             `Shards::on`, and for a job queue `leasehold_postgres::connect(url).claims()`"
+        );
+    }
+
+    /// Returns the leases and the waiting requests of all holders, each with whether it is held. Only those that are
+    /// have a token. Runs no code of a key, except that it may drop one.
+    pub(crate) fn requests(&self) -> Vec<(Watch<K>, bool)> {
+        let tenures = self.state().tenures().into_iter();
+        // In this order, so that a request which is granted in between is not missed.
+        let live = tenures.filter(|it| it.is_asking() || it.held().is_some());
+        live.map(|it| (it.granted().is_some(), it)).map(|(is, it)| (Watch::new(it), is)).collect()
+    }
+
+    /// Returns the requests that were handed a key for which others wait, and have not been polled since. Each comes with
+    /// its id and a number that its next grant will not have. Only the key of these watches may be read.
+    pub(crate) fn uncollected(&self) -> Vec<(Watch<K>, (HolderId, u64))> {
+        let mut found = Vec::new();
+        for queue in self.state().plain_queues().into_iter().chain(self.state().permit_queues()) {
+            for (id, number) in queue.holders {
+                let request =
+                    self.state().tenure(id).filter(|it| it.is_asking() && it.key == queue.key);
+                found.extend(request.map(|it| (Watch::new(it), (id, number))));
+            }
+        }
+        found
+    }
+
+    /// Returns a listener for [`close`](Self::close), and for [`revoke_all`](Self::revoke_all) after that.
+    pub(crate) fn shutdown(&self) -> Listener {
+        self.state().shutdown.listen()
+    }
+
+    /// Returns whether other processes share the leases. Constructors of in-process patterns reject such leases.
+    pub(crate) fn is_remote(&self) -> bool {
+        self.state().remote().is_some()
+    }
+
+    pub(crate) fn has_holder(&self, holder: &Holder<K>) -> bool {
+        Arc::ptr_eq(&holder.state().leases, self.state())
+    }
+
+    /// Returns whether these leases granted `lease`, and not as a permit or a shared or exclusive lease.
+    #[inline]
+    pub(crate) fn has_plain_lease(&self, lease: &Lease<K>) -> bool {
+        let tenure = lease.tenure();
+        Arc::ptr_eq(&tenure.holder.leases, self.state()) && tenure.role() == Role::Plain
+    }
+}
