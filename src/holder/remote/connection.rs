@@ -1,7 +1,5 @@
 //! The calls that concern a whole connection or scope: metrics, closing, and revoking all leases.
 
-use core::mem;
-use core::task::Waker;
 use core::time::Duration;
 
 use super::driver::Remote;
@@ -13,7 +11,6 @@ use crate::id::HolderId;
 use crate::monitor::stats::Stats;
 use crate::store::key::Key;
 use crate::sync::Mutex;
-use crate::sync::wake::wake_all;
 
 /// What a connection knows about one of its [scopes](super::scope).
 pub(super) struct ScopeLink {
@@ -50,27 +47,9 @@ impl<K: Key> Remote<K> {
                 state.close(Some(scope.origin))
             });
         }
+        // The patterns on the connection listen for this, and close their scopes.
         self.time.close();
-        let mut scopes = Vec::new();
-        self.update(|state, _| {
-            scopes.extend(mem::take(&mut state.on_close).into_values());
-            state.close(None)
-        });
-        wake_all(scopes);
-    }
-
-    /// Sets or removes the waker that tells a scope that the connection is closed.
-    pub(super) fn wake_on_close(&self, scope: Origin, waker: Option<Waker>) {
-        let mut state = self.state.lock();
-        match waker {
-            // `close` closes the table before it takes the wakers under this lock.
-            Some(waker) if self.time.is_closed() => {
-                drop(state);
-                waker.wake();
-            }
-            Some(waker) => drop(state.on_close.insert(scope, waker)),
-            None => drop(state.on_close.remove(&scope)),
-        }
+        self.update(|state, _| state.close(None));
     }
 
     /// Revokes the leases of all scopes.

@@ -23,7 +23,6 @@ use crate::id::Token;
 use crate::store::key::Key;
 use crate::sync::Mutex;
 use crate::sync::std_arc::Arc;
-use crate::sync::wake::weak_waker;
 
 /// Selects grants.
 #[derive(Clone)]
@@ -114,12 +113,6 @@ impl<K: Key> Scope<K> {
         Origin::of(grant.id) == self.origin
     }
 
-    /// Calls a method of the pattern when the connection's leases are closed, or now if they already are.
-    pub(crate) fn on_close<T: Send + Sync + 'static>(&self, pattern: &Arc<T>, close: fn(&T)) {
-        let waker = weak_waker(Arc::downgrade(pattern), move |pattern| close(pattern));
-        self.connection.remote().wake_on_close(self.origin, Some(waker));
-    }
-
     /// Sends a new value for a lease in the background.
     pub(crate) fn publish(&self, lease: &Lease<K>, value: Payload) {
         self.connection.remote().publish(lease.tenure().id(), lease.token(), value);
@@ -138,12 +131,6 @@ impl<K: Key> Scope<K> {
             HolderState::new(self.shadows.clone(), Name::new(grant.holder.clone()), Duration::ZERO);
         let lease = self.unshared.grant(grant.token, until, 0);
         Shadow(Tenure::unshared(holder, key, lease))
-    }
-}
-
-impl<K: Key> Drop for Scope<K> {
-    fn drop(&mut self) {
-        self.connection.remote().wake_on_close(self.origin, None);
     }
 }
 

@@ -122,8 +122,6 @@ pub(super) struct RemoteState<K> {
     pub(super) settling: Wakers,
     /// How many of those futures wait for one scope only. They check for themselves after each change.
     pub(super) settling_scopes: usize,
-    /// Tells the scopes that the table is closed.
-    pub(super) on_close: BTreeMap<Origin, Waker>,
 }
 
 // ---- requests of this process ----------------------------------------------------------------------
@@ -141,7 +139,6 @@ impl<K> RemoteState<K> {
             lost_releases: 0,
             settling: Wakers::default(),
             settling_scopes: 0,
-            on_close: BTreeMap::new(),
         }
     }
 

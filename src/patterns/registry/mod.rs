@@ -167,9 +167,7 @@ impl<K: Key, V: Value> Registry<K, V> {
             let mirror = Mirror::new(connection, prefix, keys, own.clone());
             Directory::new(mirror.scope.leases().clone(), Some(mirror))
         });
-        if let Some(mirror) = &directory.mirror {
-            mirror.scope.on_close(&directory, Directory::close);
-        }
+        directory.leases.timebase().close_signal().listen(Arc::downgrade(&directory) as _);
         Ok(Self { owners: Arc::new(Owners { directory }) })
     }
 

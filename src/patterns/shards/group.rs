@@ -105,7 +105,7 @@ impl Group {
             Self::new(peers.scope.leases().clone(), shards, Some(peers))
         });
         let peers = group.peers.as_ref().expect("it was just set");
-        peers.scope.on_close(&group, Self::dismiss_members);
+        group.leases.timebase().close_signal().listen(Arc::downgrade(&group) as _);
         for grant in peers.list_all().await?.iter() {
             if let Some(theirs) = peers.other_count(grant) {
                 return Err(OpenError::ShardCount { ours, theirs, member: grant.holder.clone() });
