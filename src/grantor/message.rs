@@ -62,9 +62,9 @@ impl fmt::Debug for RequestId {
 /// Marks the request ids of one pattern instance: the two halves of each id XOR to this random number. So the instance
 /// recognizes its own grants in a listing without remembering the requests that it has given up.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
-pub(crate) struct Origin(u64);
+pub(crate) struct ScopeId(u64);
 
-impl Origin {
+impl ScopeId {
     pub(crate) fn mint() -> Self {
         Self::of(RequestId::mint().0)
     }
@@ -73,7 +73,7 @@ impl Origin {
         Self((id >> 64) as u64 ^ id as u64)
     }
 
-    /// Returns the id of this origin that has the same lower half.
+    /// Returns the id of this scope that has the same lower half.
     pub(crate) fn mark(self, id: RequestId) -> RequestId {
         let low = id.0 as u64;
         RequestId(u128::from(low ^ self.0) << 64 | u128::from(low))

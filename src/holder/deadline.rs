@@ -12,9 +12,9 @@ const TIME_MAX: u64 = 1 << 60;
 
 /// The tick from which deadlines count. So they leave room for the flags, wherever the clock begins.
 #[derive(Clone, Copy)]
-pub(crate) struct Origin(pub(crate) u64);
+pub(crate) struct Epoch(pub(crate) u64);
 
-impl Origin {
+impl Epoch {
     /// Short leases count from the clock's own origin.
     pub(crate) const CLOCK: Self = Self(0);
     /// No short lease is granted from this tick on.

@@ -10,7 +10,7 @@
 
 use core::time::Duration;
 
-use crate::holder::deadline::{Deadline, Origin};
+use crate::holder::deadline::{Deadline, Epoch};
 use crate::holder::error::Cause;
 use crate::holder::grant::{Apart, Grant, Keeper, NotRenewed};
 use crate::holder::time::base::Timebase;
@@ -21,26 +21,26 @@ use crate::sync::std_arc::Arc;
 /// The keeper of leases that nothing else can want. They need no request, so there is no backend beside it.
 pub(crate) struct Unshared {
     time: Arc<dyn Timebase>,
-    origin: Origin,
+    epoch: Epoch,
     /// Why a lease has ended when its deadline has passed.
     expiry: Cause,
 }
 
 impl Unshared {
     pub(crate) fn new(time: Arc<dyn Timebase>, expiry: Cause) -> Arc<Self> {
-        Arc::new(Self { origin: Origin(time.now()), time, expiry })
+        Arc::new(Self { epoch: Epoch(time.now()), time, expiry })
     }
 
     /// Grants a lease for `term` ticks from the tick `from` on.
     #[inline]
     pub(crate) fn grant(&self, token: Token, from: u64, term: u64) -> Grant {
-        let deadline = Deadline::new(self.origin.time(from) + term);
+        let deadline = Deadline::new(self.epoch.time(from) + term);
         Grant::Apart(Apart::Unshared { token, deadline })
     }
 
     #[inline]
     fn now(&self) -> u64 {
-        self.origin.time(self.time.now())
+        self.epoch.time(self.time.now())
     }
 
     fn cause(&self, lease: &Grant) -> Cause {

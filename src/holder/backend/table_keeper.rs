@@ -5,7 +5,7 @@ use core::time::Duration;
 
 use crate::clock::Clock;
 use crate::engine::state::Engine;
-use crate::holder::deadline::{Deadline, Origin};
+use crate::holder::deadline::{Deadline, Epoch};
 use crate::holder::error::Cause;
 use crate::holder::grant::{Grant, Keeper, NotRenewed, cause_of};
 use crate::holder::short::lease::{Ending, ShortLease, Whereabouts};
@@ -53,7 +53,7 @@ impl<K: Key, S: BuildHasher + Send + Sync + 'static, C: Clock> Engine<K, S, C> {
                 Whereabouts::Ended(Ending::Released) => return Changed::Ended(Cause::Released),
                 Whereabouts::Ended(Ending::Reclaimed) => return Changed::Ended(Cause::Expired),
                 Whereabouts::Index => {
-                    let now = Origin::CLOCK.time(self.clock.now());
+                    let now = Epoch::CLOCK.time(self.clock.now());
                     let result = change(&short.deadline, now);
                     if short.is_still_in_index() {
                         return Changed::Short(result, now);

@@ -203,7 +203,7 @@ impl<K: Key, R: Key> RemoteControl<K> for RemoteBackend<K, R> {
     }
 
     fn settled(&self) -> Reply<Result<(), Unreachable>> {
-        self.remote.settled(self.scope().map(|scope| scope.origin))
+        self.remote.settled(self.scope().map(|scope| scope.id))
     }
 
     fn store_name(&self) -> Option<&str> {

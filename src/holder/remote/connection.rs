@@ -3,7 +3,7 @@
 use core::time::Duration;
 
 use super::driver::Remote;
-use crate::grantor::message::Origin;
+use crate::grantor::message::ScopeId;
 use crate::holder::error::RevokeError;
 use crate::holder::reply::Reply;
 use crate::holder::role::Role;
@@ -14,7 +14,7 @@ use crate::sync::Mutex;
 
 /// What a connection knows about one of its [scopes](super::scope).
 pub(super) struct ScopeLink {
-    pub(super) origin: Origin,
+    pub(super) id: ScopeId,
     /// Read and written under the lock of the connection's state.
     pub(super) is_closed: Mutex<bool>,
 }
@@ -44,7 +44,7 @@ impl<K: Key> Remote<K> {
         if let Some(scope) = scope {
             return self.update(|state, _| {
                 *scope.is_closed.lock() = true;
-                state.close(Some(scope.origin))
+                state.close(Some(scope.id))
             });
         }
         // The patterns on the connection listen for this, and close their scopes.

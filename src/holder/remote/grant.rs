@@ -1,6 +1,6 @@
 //! A remote lease as its holder and the connection share it.
 
-use crate::holder::deadline::{Deadline, Origin, Until};
+use crate::holder::deadline::{Deadline, Epoch, Until};
 use crate::id::{HolderId, Token};
 use crate::store::handle::Valid;
 use crate::sync::std_arc::Arc;
@@ -23,13 +23,13 @@ pub(crate) struct RemoteGrant {
 
 impl RemoteGrant {
     pub(super) fn new(token: Token, id: HolderId, slot: u16, now: u64, deadline: u64) -> Self {
-        let deadline = Arc::new(Deadline::new(Origin(now).time(deadline)));
+        let deadline = Arc::new(Deadline::new(Epoch(now).time(deadline)));
         Self { token, id, slot, began: now, deadline }
     }
 
     /// Converts a tick of the clock to the time of the deadline.
     pub(super) fn time(&self, tick: u64) -> u64 {
-        Origin(self.began).time(tick)
+        Epoch(self.began).time(tick)
     }
 
     /// Checks the lease as of `ahead` ticks after `now`. If it has expired by then, it stays expired.

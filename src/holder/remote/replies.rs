@@ -8,7 +8,7 @@ use core::time::Duration;
 use super::call::RemoteCall;
 use super::driver::Remote;
 use super::state::{Found, Topic};
-use crate::grantor::message::Origin;
+use crate::grantor::message::ScopeId;
 use crate::grantor::{Listed, Payload, RequestId};
 use crate::holder::error::{RevokeError, Unreachable};
 use crate::holder::reply::Reply;
@@ -106,7 +106,7 @@ impl<K: Key> Remote<K> {
     }
 
     /// Waits until the grantor has confirmed all releases: those of one scope, or all.
-    pub(super) fn settled(&self, scope: Option<Origin>) -> Reply<Result<(), Unreachable>> {
+    pub(super) fn settled(&self, scope: Option<ScopeId>) -> Reply<Result<(), Unreachable>> {
         let remote = self.to_arc();
         let mut state = self.state.lock();
         state.settling_scopes += usize::from(scope.is_some());
@@ -147,7 +147,7 @@ impl<K: Key> Drop for Answered<K> {
 struct Settled<K: Key> {
     remote: Arc<Remote<K>>,
     /// `None`: of all scopes, and of the table itself.
-    scope: Option<Origin>,
+    scope: Option<ScopeId>,
     lost_before: u64,
     /// The index of its waker, which is woken when all releases are confirmed.
     waker_index: Option<usize>,

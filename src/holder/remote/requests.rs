@@ -41,7 +41,7 @@ impl<K: Key> Remote<K> {
         let (pool, stored_role) = if self.pools { pooled(role) } else { (None, role) };
         let mut call = self.call(key, stored_role, Some(id));
         if let Some(scope) = scope {
-            call.id = scope.origin.mark(call.id);
+            call.id = scope.id.mark(call.id);
         }
         let tenure = RemoteTenure {
             call,

@@ -8,7 +8,7 @@ use super::backend::RemoteBackend;
 use super::connection::ScopeLink;
 use super::driver::Remote;
 use super::replies::Grants;
-use crate::grantor::message::Origin;
+use crate::grantor::message::ScopeId;
 use crate::grantor::{Listed, Payload, Timing};
 use crate::holder::error::{Cause, Lost};
 use crate::holder::lease::Lease;
@@ -78,7 +78,7 @@ impl Connection {
 /// The leases of one pattern on a connection. They have their own key type, and can be closed on their own.
 pub(crate) struct Scope<K: Key> {
     connection: Connection,
-    origin: Origin,
+    id: ScopeId,
     leases: Leases<K>,
     shadows: Arc<LeasesState<K>>,
     /// The keeper of `shadows`. They expire only if the grantor cannot be reached.
@@ -91,13 +91,12 @@ impl<K: Key> Scope<K> {
         connection: Connection,
         text: impl Fn(&K) -> String + Send + Sync + 'static,
     ) -> Self {
-        let origin = Origin::mint();
-        let (remote, link) =
-            (connection.remote(), ScopeLink { origin, is_closed: Mutex::new(false) });
+        let id = ScopeId::mint();
+        let (remote, link) = (connection.remote(), ScopeLink { id, is_closed: Mutex::new(false) });
         let backend = RemoteBackend::scoped(remote.clone(), Box::new(text), link);
         let unshared = Unshared::new(remote.time.clone(), Cause::Unreachable);
         let (state, shadows) = (backend.leases(remote.clone()), backend.leases(unshared.clone()));
-        Self { connection, origin, leases: Leases::from_state(state), shadows, unshared }
+        Self { connection, id, leases: Leases::from_state(state), shadows, unshared }
     }
 
     pub(crate) fn connection(&self) -> &Connection {
@@ -110,7 +109,7 @@ impl<K: Key> Scope<K> {
 
     /// Returns whether this scope requested a grant, even if it has not heard of the grant yet or has released it.
     pub(crate) fn owns(&self, grant: &Listed) -> bool {
-        Origin::of(grant.id) == self.origin
+        ScopeId::of(grant.id) == self.id
     }
 
     /// Sends a new value for a lease in the background.

@@ -23,7 +23,7 @@ use super::grant::RemoteGrant;
 use super::metrics::Metrics;
 use super::tenure::{RemoteTenure, Stage};
 use crate::clock::TickRate;
-use crate::grantor::message::{Answer, Message, Origin};
+use crate::grantor::message::{Answer, Message, ScopeId};
 use crate::grantor::{Find, List, Listed, Payload, Release, Request, RequestId, Revoke};
 use crate::holder::error::{AcquireError, Cause};
 use crate::id::{HolderId, Token};
@@ -148,7 +148,7 @@ impl<K> RemoteState<K> {
     }
 
     /// Returns whether the grantor has confirmed the end of all that it has granted, to one scope or to any.
-    pub(super) fn is_settled(&self, scope: Option<Origin>) -> bool {
+    pub(super) fn is_settled(&self, scope: Option<ScopeId>) -> bool {
         let held = self.tenures.values().filter(|it| it.token().is_some() && !it.is_released);
         !self.releases.keys().chain(held.map(|it| &it.call.id)).any(|id| is_in(*id, scope))
     }
@@ -320,7 +320,7 @@ impl<K> RemoteState<K> {
     }
 
     /// Refuses the requests that wait: those of one scope, or all.
-    pub(super) fn close(&mut self, scope: Option<Origin>) -> Effects<K> {
+    pub(super) fn close(&mut self, scope: Option<ScopeId>) -> Effects<K> {
         let mut effects = Effects::new();
         for tenure in self.tenures.values_mut().filter(|it| is_in(it.call.id, scope)) {
             if let Stage::Asked = tenure.stage {
@@ -583,8 +583,8 @@ impl<K: 'static> RemoteState<K> {
 }
 
 /// Returns whether a request belongs to a scope. `None` stands for the whole table.
-fn is_in(id: RequestId, scope: Option<Origin>) -> bool {
-    scope.is_none_or(|scope| scope == Origin::of(id.get()))
+fn is_in(id: RequestId, scope: Option<ScopeId>) -> bool {
+    scope.is_none_or(|scope| scope == ScopeId::of(id.get()))
 }
 
 /// Handles the answer to a request for a lease, or to a renewal.

@@ -23,7 +23,7 @@ use crossbeam_utils::CachePadded;
 
 use super::index::{Cell, ShortIndex};
 use super::lease::{Ending, ShortLease};
-use crate::holder::deadline::{Deadline, Origin, Until};
+use crate::holder::deadline::{Deadline, Epoch, Until};
 use crate::holder::time::base::Timebase;
 use crate::holder::time::timer::Timer;
 use crate::id::Token;
@@ -441,7 +441,7 @@ impl<'a> Line<'a> {
         request: Request,
         now: u64,
     ) {
-        let until = Until::at(Origin::CLOCK.time(now) + request.term);
+        let until = Until::at(Epoch::CLOCK.time(now) + request.term);
         (queue.heir, queue.until, queue.hand_overs) = (ticket, until, queue.hand_overs + 1);
         // SAFETY: the cell is of this index, and changes only under this lock while it has a queue.
         unsafe { self.cell.pass(request.address) };

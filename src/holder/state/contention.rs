@@ -19,7 +19,7 @@ use super::marks::{ASKING, GRANTED, HELD, INHERITED, PHASE, QUEUED, SHORT};
 use super::roster::Vacancy;
 use super::tenure::{Start, Tenure, TenureData};
 use crate::engine::first_try::FirstTry;
-use crate::holder::deadline::Origin;
+use crate::holder::deadline::Epoch;
 use crate::holder::error::AcquireError;
 use crate::holder::grant::{Apart, Grant};
 use crate::holder::role::Role;
@@ -222,7 +222,7 @@ impl<K: Key> Rival<K> {
             Ahead::Lease(lease) if lease.is_in_index() && now <= lease.deadline.load().time() => {
                 Standing::Holds
             }
-            _ => self.reclaim(Origin::CLOCK.time(now)),
+            _ => self.reclaim(Epoch::CLOCK.time(now)),
         }
     }
 
@@ -264,7 +264,7 @@ impl<K: Key> Rival<K> {
         let holder = &self.tenure.holder;
         // The deadline is later by the margin, so that the holder has all of the grace.
         let grace = holder.time().ticks_at_most(grace.saturating_add(holder.terms.margin_time));
-        let now = Origin::CLOCK.time(holder.time().now());
+        let now = Epoch::CLOCK.time(holder.time().now());
         let mut former = None;
         self.line().with_heir(self.tenure.address(), &mut |deadline| {
             deadline.renew(now, holder.terms.margin, grace);

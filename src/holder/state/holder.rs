@@ -13,7 +13,7 @@ use super::backend::{Backend, Source};
 use super::leases::LeasesState;
 use super::roster::{Roster, Vacancy};
 use super::tenure::{Tenure, TenureData};
-use crate::holder::deadline::Origin;
+use crate::holder::deadline::Epoch;
 use crate::holder::error::Cause;
 use crate::holder::grant::Keeper;
 use crate::holder::name::Name;
@@ -175,7 +175,7 @@ impl<K: Key> HolderState<K> {
 
     #[inline(always)]
     pub(super) fn may_grant_at(&self, now: u64) -> bool {
-        now < Origin::LAST_GRANT && !self.is_ended()
+        now < Epoch::LAST_GRANT && !self.is_ended()
     }
 
     /// Returns the lane for a request of the calling thread: the holder itself, unless it is contended.
