@@ -29,6 +29,7 @@ pub enum Tier {
 
 pub const TIERS: [Tier; 2] = [Tier::Fast, Tier::Shared];
 
+#[derive(Clone)]
 pub struct World<K: Key = u64> {
     pub clock: ManualClock,
     pub table: LeaseTable<K, DefaultHashBuilder, ManualClock>,

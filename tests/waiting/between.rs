@@ -1,10 +1,12 @@
-//! A lease changes between a request's look at it and the request's entry in its queue.
+//! A lease changes between a request's check of it and the request's entry in its queue.
 
-use leasehold::table::{Grant, Revoke};
+use std::sync::Mutex;
+
+use leasehold::Lease;
 
 use super::wakers::{Op, odd};
 use super::*;
-use crate::support::ends::sweep_all;
+use crate::support::{RECLAIMED, TERM};
 
 /// What happens to the lease in between. A waker does it when it is cloned, which is just then.
 #[derive(Clone, Copy, Debug)]
@@ -31,88 +33,79 @@ const ALL: [Then; 7] = [
     Then::SplitAndReleased,
 ];
 
-/// Does it. Returns the lease of the third holder, if there is one.
-fn happens(then: Then, table: &Table, clock: &ManualClock, lease: Grant) -> Option<Grant> {
-    let fill = || {
+/// Does it to the lease in `held`, and leaves there the last lease that was not released.
+fn happens(then: Then, world: &World, held: &mut Option<Lease<u64>>) {
+    if matches!(then, Then::Split | Then::SplitAndReleased) {
         for key in 2..2 + 2 * SLOTS {
-            table.try_acquire(&key, holder(5), TERM).unwrap().into_grant();
-        }
-    };
-    match then {
-        Then::Renewed => table.renew(lease, 2 * TERM).unwrap(),
-        Then::Released => table.release(lease).unwrap(),
-        Then::Revoked => drop(table.revoke(&1, Revoke::Now).unwrap()),
-        Then::Taken => {
-            table.release(lease).unwrap();
-            return Some(table.try_acquire(&1, holder(3), TERM).unwrap().into_grant());
-        }
-        Then::Expired => {
-            clock.advance(TERM);
-            clock.advance_ticks(1);
-        }
-        Then::Split => fill(),
-        Then::SplitAndReleased => {
-            fill();
-            table.release(lease).unwrap();
+            world.table.try_acquire(&key, holder(5), HOUR).unwrap().into_grant();
         }
     }
-    None
+    match then {
+        Then::Renewed => _ = held.as_mut().unwrap().renew().unwrap(),
+        Then::Released | Then::SplitAndReleased => *held = None,
+        Then::Revoked => {
+            drop(world.leases.revoke(1, Duration::ZERO));
+            world.clock.advance(TERM / 8 + TICK);
+        }
+        Then::Taken => {
+            *held = None;
+            *held = request(world, 3).if_free().wait().ok();
+        }
+        Then::Expired => world.clock.advance(RECLAIMED + TICK),
+        Then::Split => {}
+    }
 }
 
-/// Whatever happens in between, the request is granted at once, or when the present holder releases its lease.
+/// Whatever happens in between, the request is granted at once, or when the present lease ends.
 #[test]
-fn between_the_look_and_the_queue() {
+fn between_the_check_and_the_queue() {
     for then in ALL {
-        let (table, clock) = by_hand::<u64>();
-        let lease = table.try_acquire(&1, holder(1), TERM).unwrap().into_grant();
-        let third = Arc::new(std::sync::Mutex::new(None));
-        let (other, others_clock, found) = (table.clone(), clock.clone(), third.clone());
-        let waker = odd(Op::Clone, move || {
-            *found.lock().unwrap() = happens(then, &other, &others_clock, lease);
+        watched_on_both_tiers(move |world| {
+            let held = Arc::new(Mutex::new(Some(world.acquire("1", 1))));
+            let (inner, changed, (runs, ran)) = (world.clone(), held.clone(), Count::new());
+            let waker = odd(Op::Clone, move || {
+                happens(then, &inner, &mut changed.lock().unwrap());
+                ran.wake();
+            });
+            let mut waiter = request(&world, 2);
+            let got = match poll_by(&mut waiter, &waker) {
+                Poll::Ready(done) => done.unwrap(),
+                Poll::Pending => {
+                    // If the lease has expired, the sweep hands it over.
+                    world.sweep();
+                    held.lock().unwrap().take_if(|lease| lease.check().is_ok());
+                    assert_eq!(owner(&world), Some(2), "{then:?}");
+                    granted(&mut waiter)
+                }
+            };
+            assert_eq!((runs.get(), got.check()), (1, Ok(got.token())), "{then:?}");
+            assert_eq!(owner(&world), Some(2), "{then:?}");
+            got.release().unwrap();
+            assert!(world.leases.stats().waiting == 0 && world.is_free(1), "{then:?}");
         });
-        let mut waiter = table.queued(&1, holder(2), TERM);
-        let at_once = match poll_by(&mut waiter, &waker) {
-            Poll::Ready(done) => Some(done.unwrap()),
-            Poll::Pending => None,
-        };
-        let frees = matches!(then, Then::Released | Then::Revoked | Then::SplitAndReleased);
-        assert!(at_once.is_some() || !frees, "{then:?}: it is free");
-        let got = at_once.unwrap_or_else(|| {
-            assert_eq!(table.waiters(&1).len(), 1, "{then:?}");
-            let holds = third.lock().unwrap().take().unwrap_or(lease);
-            // If the lease has expired, the sweep hands it over.
-            sweep_all(&table, 64);
-            if table.check(holds).is_ok() {
-                table.release(holds).unwrap();
-            }
-            granted(&mut waiter)
-        });
-        assert_eq!(got.check(), Ok(got.token()), "{then:?}");
-        assert_eq!(table.inspect(&1).unwrap().token, got.token(), "{then:?}");
-        got.release().unwrap();
-        assert!(table.waiting().is_empty() && table.inspect(&1).is_none(), "{then:?}");
     }
 }
 
 /// A request takes over an expired lease at once, also if no sweep has found it.
 #[test]
 fn a_request_does_not_wait_for_an_expired_lease() {
-    let (table, clock) = by_hand::<u64>();
-    let old = table.try_acquire(&1, holder(1), TERM).unwrap().into_grant();
-    clock.advance(TERM);
-    is_pending(&mut table.queued(&1, holder(2), TERM));
-    clock.advance_ticks(1);
-    let new = granted(&mut table.queued(&1, holder(2), TERM));
-    assert!(new.token() > old.token());
+    on_both_tiers(|world| {
+        let old = world.acquire("1", 1);
+        world.clock.advance(RECLAIMED);
+        is_pending(&mut request(&world, 2));
+        world.clock.advance_ticks(1);
+        assert!(granted(&mut request(&world, 2)).token() > old.token());
+    });
 }
 
 /// Two requests exclude each other, even if they are of one holder.
 #[test]
 fn a_request_waits_for_a_lease_of_its_own_holder() {
-    let (table, _clock) = by_hand::<u64>();
-    let old = table.try_acquire(&1, holder(1), TERM).unwrap();
-    let mut again = table.queued(&1, holder(1), TERM);
-    is_pending(&mut again);
-    old.release().unwrap();
-    granted(&mut again).release().unwrap();
+    on_both_tiers(|world| {
+        let me = world.holder("1");
+        let (old, mut again) = (me.acquire(1).wait().unwrap(), me.acquire(1));
+        is_pending(&mut again);
+        old.release().unwrap();
+        granted(&mut again).release().unwrap();
+    });
 }

@@ -2,11 +2,14 @@
 
 use std::time::Instant;
 
-use leasehold::table::{LeaseTable, Revoke};
-use leasehold::{AcquireError, Leases};
+use leasehold::AcquireError;
 
 use super::*;
-use crate::support::ends::sweep_all;
+use crate::support::{LIMIT, RECLAIMED, TERM};
+
+fn wait_for_waiters(world: &World, count: usize) {
+    wait_for("the waiters", || waiters(world).len() == count);
+}
 
 /// The table's clock stands still all the time, and no sweep runs.
 #[test]
@@ -54,18 +57,14 @@ fn inv_21_the_longest_time_out_is_none() {
 
 #[test]
 fn inv_16_the_term_counts_from_the_grant() {
-    watched(|| {
-        let (table, clock) = by_hand();
-        let lease = table.try_acquire(&1, holder(1), 2 * HOUR).unwrap();
+    watched_on_both_tiers(|world| {
+        let lease = world.leases.holder("1", 2 * HOUR).acquire(1).wait().unwrap();
         std::thread::scope(|scope| {
-            let waits = scope.spawn(|| {
-                let lease = wait(&table, 1, holder(2), TERM);
-                (lease.remaining(), lease.check().is_ok())
-            });
-            wait_for("its place", || table.waiters(&1).len() == 1);
-            clock.advance(HOUR);
+            let waits = scope.spawn(|| request(&world, 2).wait().unwrap());
+            wait_for_waiters(&world, 1);
+            world.clock.advance(HOUR);
             lease.release().unwrap();
-            assert_eq!(waits.join().unwrap(), (TERM, true));
+            assert_eq!(waits.join().unwrap().remaining(), LIMIT);
         });
     });
 }
@@ -74,32 +73,26 @@ fn inv_16_the_term_counts_from_the_grant() {
 /// returns with a lease that was valid a moment ago.
 #[test]
 fn inv_16_a_thread_that_comes_too_late_waits_again() {
-    watched(|| {
-        let (table, clock) = by_hand();
-        let lease = table.try_acquire(&1, holder(1), TERM).unwrap();
+    watched_on_both_tiers(|world| {
+        let lease = world.acquire("1", 1);
         std::thread::scope(|scope| {
-            let waits: Vec<_> = (0..3)
-                .map(|n| {
-                    let table = &table;
-                    scope.spawn(move || wait(table, 1, holder(2 + n), TERM).check().is_ok())
-                })
-                .collect();
-            wait_for("their places", || table.waiters(&1).len() == 3);
+            let waits = [2, 3, 4]
+                .map(|name| request(&world, name))
+                .map(|request| scope.spawn(|| request.wait().unwrap().check().is_ok()));
+            wait_for_waiters(&world, 3);
             lease.release().unwrap();
-            let (give_up, mut pause) = (Instant::now() + LONG, Duration::ZERO);
+            let mut pause = Duration::ZERO;
             while waits.iter().any(|wait| !wait.is_finished()) {
-                clock.advance(TERM + TICK);
-                sweep_all(&table, 10);
+                world.jump(RECLAIMED + TICK);
                 // Each round leaves more time, so that it is enough on the slowest machine in the end.
                 std::thread::sleep(pause);
                 pause += MS / 4;
-                assert!(Instant::now() < give_up);
             }
-            let valid: Vec<_> = waits.into_iter().map(|wait| wait.join().unwrap()).collect();
+            let valid = waits.map(|wait| wait.join().unwrap());
             // The clock may move once more between the return and the check, but hardly each time.
-            assert!(valid.contains(&true), "they returned with leases that were over");
+            assert!(valid.contains(&true), "they returned with expired leases");
         });
-        assert!(table.waiting().is_empty());
+        assert!(is_idle(&world));
     });
 }
 
@@ -181,74 +174,62 @@ fn inv_33_many_time_outs_lose_no_lease() {
     });
 }
 
-/// The thread that the first wait starts hands expired leases over.
+/// The sweeper's thread hands expired leases over.
 #[test]
 fn inv_29_an_expired_lease_is_passed_on_without_another_request() {
-    watched(|| {
-        let table: LeaseTable<u64> = LeaseTable::new();
-        std::mem::forget(table.try_acquire(&1, holder(1), MS).unwrap());
+    in_real_time(|leases| {
         std::thread::scope(|scope| {
-            let waits: Vec<_> = (0..5)
-                .map(|n| {
-                    let table = &table;
-                    scope.spawn(move || {
-                        // Forgotten, too, so that each thread waits for an expiration.
-                        std::mem::forget(wait(table, 1, holder(2 + n), 50 * MS));
-                    })
-                })
-                .collect();
-            waits.into_iter().for_each(|wait| wait.join().unwrap());
+            for _ in 0..6 {
+                // Forgotten, so that the next thread waits for an expiration.
+                let request = leases.holder("ann", 50 * MS).acquire(1);
+                scope.spawn(|| std::mem::forget(request.wait().unwrap()));
+            }
         });
-        assert!(table.stats().expirations >= 5 - 1);
+        wait_for("five expirations", || leases.stats().expirations >= 5);
     });
 }
 
-/// If a thread is woken for no reason, it looks again, and waits on.
+/// If a thread is woken for no reason, it checks again, and waits on.
 #[test]
 fn inv_29_a_thread_that_is_unparked_for_nothing_waits_on() {
-    watched(|| {
-        let (table, _clock) = by_hand();
-        let lease = table.try_acquire(&1, holder(1), TERM).unwrap();
+    watched_on_both_tiers(|world| {
+        let lease = world.acquire("1", 1);
         std::thread::scope(|scope| {
-            let waits = scope.spawn(|| {
-                let lease = wait(&table, 1, holder(2), TERM);
-                lease.check().unwrap();
-                lease.holder()
-            });
-            wait_for("its place", || table.waiters(&1).len() == 1);
+            let waits = scope.spawn(|| request(&world, 2).wait().unwrap());
+            wait_for_waiters(&world, 1);
             for _ in 0..100 {
                 waits.thread().unpark();
                 std::thread::yield_now();
             }
-            assert!(!waits.is_finished() && table.waiters(&1).len() == 1);
-            table.revoke(&1, Revoke::Now).unwrap();
-            assert_eq!(waits.join().unwrap(), holder(2));
+            assert!(!waits.is_finished() && waiters(&world) == [2]);
+            drop(lease);
+            let lease = waits.join().unwrap();
+            assert!(lease.check().is_ok() && owner(&world) == Some(2));
         });
-        assert!(lease.check().is_err());
     });
 }
 
 /// Threads exclude each other, and all of them are served.
 #[test]
 fn inv_35_threads_in_a_loop_are_all_served() {
-    watched(|| {
-        let table: LeaseTable<u64> = LeaseTable::new();
-        let (total, inside) = (AtomicU64::new(0), AtomicU64::new(0));
+    in_real_time(|leases| {
+        let inside = AtomicU64::new(0);
         std::thread::scope(|scope| {
-            for n in 0..4 {
-                let (table, total, inside) = (&table, &total, &inside);
+            for thread in 0..4 {
+                let (me, inside) = (leases.holder("ann", HOUR), &inside);
                 scope.spawn(move || {
                     for _ in 0..1000 {
-                        let lease = wait(table, 1, holder(1 + n), HOUR);
+                        let request = me.acquire(1);
+                        let request = if thread < 2 { request.strict_fifo() } else { request };
+                        let lease = request.wait().unwrap();
                         assert_eq!(inside.fetch_add(1, SeqCst), 0);
-                        total.fetch_add(1, SeqCst);
                         assert_eq!(inside.fetch_sub(1, SeqCst), 1);
                         lease.release().unwrap();
                     }
                 });
             }
         });
-        assert_eq!(total.into_inner(), 4000);
-        assert!(table.is_empty() && table.waiting().is_empty());
+        let stats = leases.stats();
+        assert_eq!((stats.grants, stats.held, stats.waiting), (4000, 0, 0));
     });
 }

@@ -1,4 +1,5 @@
-//! Requests that wait for leases, through `Leases` where users see them, and through the table's queue.
+//! Requests that wait for leases. `pages`, `keys`, `reports` and `simulation` test the table's own queue through
+//! `LeaseTable::queued`. The others wait as users do, through a `Holder`.
 //!
 //! Tests move the clock and poll the futures themselves where that is possible. A test that waits for a thread allows a
 //! minute, and never expects that something happens soon.
@@ -6,12 +7,12 @@
 //! - `order`: 15, 16, 34, 35: first come, first served, however a lease ends.
 //! - `pages`: 12, 15, 35: queues outlive their slots and pages. 43: a queue keeps no memory.
 //! - `futures`: 29, 30, 31, 36: futures that are dropped, forgotten, or moved to another task.
-//! - `wakers`: 32, 37: wakers that panic, block, or use the table.
+//! - `wakers`: 32, 37: wakers that panic, block, or use the leases.
 //! - `blocking`: 16, 20, 21, 33, 35: threads that wait, and time-outs.
 //! - `keys`: 38: keys whose code panics while requests wait.
 //! - `closing`: 39, 40: the table is closed or dropped.
 //! - `reports`: reports of waiters and of deadlocks.
-//! - `between`: a lease changes between the request's look at it and the entry in its queue.
+//! - `between`: a lease changes between the request's check of it and the entry in its queue.
 //! - `executors`: the futures under several executors.
 //! - `simulation`: 45: random schedules against a model.
 #![cfg(not(leasehold_loom))]
@@ -40,12 +41,10 @@ use std::task::{Context, Poll, Wake, Waker};
 use std::time::{Duration, Instant};
 
 use crate::support::table::*;
-use crate::support::{TIERS, World};
+use crate::support::{TIERS, Tier, World};
 use leasehold::clock::ManualClock;
-use leasehold::table::{HolderId, LeaseGuard, LeaseTable};
+use leasehold::table::{HolderId, LeaseTable};
 use leasehold::{Acquire, Leases};
-
-type Owned<K = u64> = OwnedLease<K, leasehold::table::DefaultHashBuilder, ManualClock>;
 
 /// The longest time to wait for a thread. If it is over, the test fails instead of hanging.
 const LONG: Duration = Duration::from_secs(60);
@@ -70,6 +69,27 @@ fn on_both_tiers(test: impl Fn(World)) {
     }
 }
 
+/// Does the same as [`on_both_tiers`], and fails if the test does not end.
+#[track_caller]
+fn watched_on_both_tiers(test: impl Fn(World) + Send + 'static) {
+    watched(move || on_both_tiers(test));
+}
+
+/// Runs a test on both tiers, with the system's clock and the sweeper's thread.
+#[track_caller]
+fn in_real_time(test: impl Fn(Leases<u64>) + Send + 'static) {
+    watched(move || {
+        for tier in TIERS {
+            eprintln!("on {tier:?}");
+            let table = LeaseTable::builder().shards(1).build().unwrap();
+            test(match tier {
+                Tier::Fast => Leases::with_private_table(&table),
+                Tier::Shared => table.clone().into(),
+            });
+        }
+    });
+}
+
 /// Returns a request for key 1, from a new holder whose name is that number.
 fn request(world: &World, name: usize) -> Acquire<u64> {
     world.holder(&name.to_string()).acquire(1)
@@ -88,16 +108,6 @@ fn waiters(world: &World) -> Vec<usize> {
 fn is_idle(world: &World) -> bool {
     let stats = world.leases.stats();
     world.is_empty() && (stats.held, stats.waiting) == (0, 0)
-}
-
-/// Waits in this thread until the lease is granted.
-fn wait<C: leasehold::clock::Clock>(
-    table: &LeaseTable<u64, leasehold::table::DefaultHashBuilder, C>,
-    key: u64,
-    id: HolderId,
-    term: Duration,
-) -> LeaseGuard<'_, u64, leasehold::table::DefaultHashBuilder, C> {
-    pollster::block_on(table.queued(&key, id, term)).unwrap()
 }
 
 /// Polls with a waker that does nothing.

@@ -159,7 +159,9 @@ fn no_cycle_is_reported_that_did_not_exist() {
                     // It never waits while it holds anything.
                     for n in 0..1500 {
                         let key = (n + thread) % 3;
-                        let lease = wait(table, key, holder(1 + thread), HOUR);
+                        let lease =
+                            pollster::block_on(table.queued(&key, holder(1 + thread), HOUR))
+                                .unwrap();
                         lease.release().unwrap();
                     }
                     done.fetch_add(1, SeqCst);
