@@ -154,11 +154,10 @@ fn every_ordering_has_its_reason() {
 }
 
 /// Returns what is missing or wrong in the table of all atomic operations.
-fn gaps_in_table(sources: &[Source], results: &str, page: &str) -> Vec<String> {
-    let found = sites::find(sources);
+fn gaps_in_table(found: &sites::Found, results: &str, page: &str) -> Vec<String> {
     let mut known = Results::parse(results);
     known.update(&found.sites);
-    let mut problems = found.problems;
+    let mut problems = found.problems.clone();
     if known.to_text() != results || page::with_tables(page, &found.sites, &known) != page {
         problems.push(
             "the tables are not those of the source: `cargo run -p tools --bin orderings -- --page`".into(),
@@ -172,13 +171,13 @@ fn gaps_in_table(sources: &[Source], results: &str, page: &str) -> Vec<String> {
 #[test]
 fn every_atomic_operation_is_in_the_table() {
     let [results, page] = [results::PATH, page::PATH].map(|path| Source::read(path).text);
-    let mut sources = all(&["src"]);
-    assert_none(gaps_in_table(&sources, &results, &page));
-    sources.push(Source::of("src/a.rs", "fn f() {\n    a.load(Ordering::Relaxed);\n}\n"));
-    assert_eq!(gaps_in_table(&sources, &results, &page).len(), 1);
-    sources.pop();
+    let mut found = sites::find(&all(&["src"]));
+    assert_none(gaps_in_table(&found, &results, &page));
     let unknown = format!("{results}src/z.rs\n  f a.load, acquire: no model fails in 5 s\n");
-    assert_eq!(gaps_in_table(&sources, &unknown, &page).len(), 1);
+    assert_eq!(gaps_in_table(&found, &unknown, &page).len(), 1);
+    let new = Source::of("src/z.rs", "fn f() {\n    a.load(Ordering::Relaxed);\n}\n");
+    found.sites.extend(sites::find(&[new]).sites);
+    assert_eq!(gaps_in_table(&found, &results, &page).len(), 1);
     for verdict in ["no model makes it", "not tried"] {
         let results = Results::parse(&format!("src/a.rs\n  f a.load, acquire: {verdict}\n"));
         assert_eq!(results.unexplained().count(), 1);
