@@ -1,7 +1,7 @@
 # Runs the steps of a script: the functions `step_NAME`, in the order of the array `steps`.
 # Those in the array `background` start at once, at the lowest priority, to use the cores that the others leave idle.
 # shellcheck shell=bash disable=SC2154
-export CARGO_TERM_COLOR=never RUST_BACKTRACE=1
+export CARGO_TERM_COLOR=never RUST_BACKTRACE=1 LEASEHOLD_ALL_SEEDS=1
 
 usage() {
     echo "usage: $0 [--list] [--keep-going] [--install] [--skip STEP]... [STEP]..."

@@ -30,8 +30,14 @@ pub fn for_each_seed(schedule: impl Fn(u64)) {
 }
 
 /// Runs a schedule with `count` seeds, at most `LEASEHOLD_SEEDS`, or only with `LEASEHOLD_SEED`. A failure names its seed.
+///
+/// A plain `cargo test` runs the first fifth of the seeds. The gate sets `LEASEHOLD_ALL_SEEDS`.
 pub fn for_seeds(count: u64, schedule: impl Fn(u64)) {
-    let count = number("LEASEHOLD_SEEDS").map_or(count, |most| count.min(most));
+    let count = match number("LEASEHOLD_SEEDS") {
+        Some(most) => count.min(most),
+        None if full() || env::var_os("LEASEHOLD_ALL_SEEDS").is_some() => count,
+        None => count.div_ceil(5),
+    };
     for seed in number::<u64>("LEASEHOLD_SEED").map_or(0..count, |seed| seed..seed + 1) {
         let run = catch_unwind(AssertUnwindSafe(|| schedule(seed)));
         assert!(run.is_ok(), "run it again with LEASEHOLD_SEED={seed}");

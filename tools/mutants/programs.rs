@@ -205,6 +205,7 @@ impl Program {
         let mut command = Command::new(&self.file);
         command.current_dir(copy).env(VARIABLE, mutant.to_string()).env("RUST_BACKTRACE", "0");
         command.envs(reached.map(|path| (REACHED, path)));
+        command.env("LEASEHOLD_ALL_SEEDS", "1");
         // Models are explored for as long as it takes to reach their outcomes.
         command.env("LEASEHOLD_LOOM_SECS", "1").args(["--test-threads", "2"]);
         if self.is_model {
