@@ -410,3 +410,19 @@ impl<'a> Run<'a> {
         assert!(expected.is_empty(), "the ends of {expected:?} were not reported");
     }
 }
+
+/// Runs the model without a fuzzer. The scripts have such tests in `tests/holder`.
+#[test]
+fn random_calls_agree_with_the_model() {
+    use arbitrary::{Arbitrary, Unstructured};
+
+    crate::support::schedules::for_seeds(2_000, |seed| {
+        let mut bytes = [0; 8 * OPS_MAX];
+        fastrand::Rng::with_seed(seed).fill(&mut bytes);
+        let bytes = &mut Unstructured::new(&bytes);
+        let mut calls = Calls::arbitrary(bytes).unwrap();
+        // From random bytes, `arbitrary` would end the list after one operation on average.
+        calls.ops.resize_with(OPS_MAX, || Op::arbitrary(bytes).unwrap());
+        run(&Input::Modelled(calls));
+    });
+}
