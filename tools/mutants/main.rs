@@ -4,6 +4,7 @@
 //! cargo run --release -p tools --bin mutants                          # a hundred, by seed 1
 //! cargo run --release -p tools --bin mutants -- --seed 7 --count 20
 //! cargo run --release -p tools --bin mutants -- --at src/sync/alarm.rs:72
+//! cargo run --release -p tools --bin mutants -- --in src/holder --suites tests
 //! ```
 //!
 //! 1. The seed draws mutants from all places where an operator, a condition or a result can be changed, or a statement
@@ -41,6 +42,8 @@ struct Options {
     jobs: usize,
     /// Only the mutants of these lines.
     at: Vec<(String, usize)>,
+    /// Only the mutants of the files whose paths begin with this.
+    prefix: String,
     suites: Vec<String>,
     /// Only these programs, if there are any.
     tests: Vec<String>,
@@ -49,15 +52,25 @@ struct Options {
     list: bool,
 }
 
-const USAGE: &str = "usage: mutants [--seed N] [--count N] [--jobs N] [--at PATH:LINE] [--suites tests,tiny,loom,shuttle]
-               [--tests NAME,NAME] [--all] [--fresh] [--list]";
+const USAGE: &str = "usage: mutants [--seed N] [--count N] [--jobs N] [--at PATH:LINE] [--in PATH]
+               [--suites tests,tiny,loom,shuttle] [--tests NAME,NAME] [--all] [--fresh] [--list]";
 
 fn options() -> Result<Options, lexopt::Error> {
     let suites = SUITES.iter().map(|suite| suite.name.to_string()).collect();
     let jobs = std::thread::available_parallelism().map_or(1, usize::from);
-    let (at, tests, seed, count) = (Vec::new(), Vec::new(), 1, 100);
-    let mut options =
-        Options { seed, count, jobs, at, suites, tests, all: false, fresh: false, list: false };
+    let (at, prefix, tests, seed, count) = (Vec::new(), String::new(), Vec::new(), 1, 100);
+    let mut options = Options {
+        seed,
+        count,
+        jobs,
+        at,
+        prefix,
+        suites,
+        tests,
+        all: false,
+        fresh: false,
+        list: false,
+    };
     let mut args = lexopt::Parser::from_env();
     while let Some(arg) = args.next()? {
         match arg {
@@ -69,6 +82,7 @@ fn options() -> Result<Options, lexopt::Error> {
                 let (path, line) = place.split_once(':').ok_or("--at takes PATH:LINE")?;
                 options.at.push((path.into(), line.parse().map_err(|_| "--at takes PATH:LINE")?));
             }
+            Long("in") => options.prefix = args.value()?.string()?,
             Long("suites") => {
                 options.suites = args.value()?.string()?.split(',').map(Into::into).collect();
             }
@@ -113,6 +127,7 @@ fn shuffled(sources: &[Source], options: &Options) -> VecDeque<Drawn> {
             all.push(Drawn { file, mutant, name });
         }
     }
+    all.retain(|drawn| sources[drawn.file].path.starts_with(&options.prefix));
     if !options.at.is_empty() {
         all.retain(|drawn| {
             options.at.contains(&(sources[drawn.file].path.clone(), drawn.mutant.line))

@@ -226,14 +226,16 @@ impl Program {
                 return Ok(if status.success() {
                     Ended::Passed
                 } else {
-                    Ended::Failed(failed(&text()?))
+                    let names = Some(failed(&text()?)).filter(|names| !names.is_empty());
+                    Ended::Failed(names.unwrap_or_else(|| vec!["(the program ended early)".into()]))
                 });
             }
-            let panicked = if self.is_model { panicked(&text()?) } else { Vec::new() };
-            if !panicked.is_empty() || Instant::now() > until {
+            // The first failure is enough, and the mutant may make a later test hang.
+            let names = if self.is_model { panicked(&text()?) } else { failed(&text()?) };
+            if !names.is_empty() || Instant::now() > until {
                 child.kill()?;
                 child.wait()?;
-                return Ok(if panicked.is_empty() { Ended::Late } else { Ended::Failed(panicked) });
+                return Ok(if names.is_empty() { Ended::Late } else { Ended::Failed(names) });
             }
             std::thread::sleep(nap);
             nap = (nap * 2).min(Duration::from_millis(200));
@@ -244,12 +246,7 @@ impl Program {
 /// Returns the tests that the test harness reports as failed.
 fn failed(output: &str) -> Vec<String> {
     let name = |line: &str| Some(line.strip_prefix("test ")?.split_once(" ... ")?.0.to_string());
-    let mut names: Vec<_> =
-        output.lines().filter(|line| line.ends_with("FAILED")).filter_map(name).collect();
-    if names.is_empty() {
-        names.push("(the program ended early)".into());
-    }
-    names
+    output.lines().filter(|line| line.ends_with("FAILED")).filter_map(name).collect()
 }
 
 /// Returns the tests whose threads have panicked.
