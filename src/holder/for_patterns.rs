@@ -119,18 +119,10 @@ impl<K: Key> Leases<K> {
         live.map(|it| (it.granted().is_some(), it)).map(|(is, it)| (Watch::new(it), is)).collect()
     }
 
-    /// Returns the requests that were handed a key for which others wait, and have not been polled since. Each comes with
-    /// its id and a number that its next grant will not have. Only the key of these watches may be read.
-    pub(crate) fn uncollected(&self) -> Vec<(Watch<K>, (HolderId, u64))> {
-        let mut found = Vec::new();
-        for queue in self.state().plain_queues().into_iter().chain(self.state().permit_queues()) {
-            for (id, number) in queue.holders {
-                let request =
-                    self.state().tenure(id).filter(|it| it.is_asking() && it.key == queue.key);
-                found.extend(request.map(|it| (Watch::new(it), (id, number))));
-            }
-        }
-        found
+    /// Returns the [ids](Watch::id) of the requests that wait in a queue.
+    pub(crate) fn waiter_ids(&self) -> Vec<HolderId> {
+        let queues = self.state().plain_queues().into_iter().chain(self.state().permit_queues());
+        queues.flat_map(|queue| queue.waiters).collect()
     }
 
     /// Returns a listener for [`close`](Self::close), and for [`revoke_all`](Self::revoke_all) after that.

@@ -178,8 +178,7 @@ impl<K: Key> Leases<K> {
     /// An invalid term is reported when the holder acquires: every request fails with [`AcquireError::Failed`](crate::AcquireError::Failed). The
     /// term must be above zero and at most four fifths of the table's [`max_term`](crate::table::Builder::max_term),
     /// which allows 10.4 days by default. In particular, `Duration::MAX` does not mean "never expires". For that,
-    /// choose an ordinary term and call [`renew_for(Duration::MAX)`](crate::Lease::renew_for) on each lease, which
-    /// gives up hang detection.
+    /// use a [`KeyedLock`](crate::KeyedLock), or call [`renew_for(Duration::MAX)`](crate::Lease::renew_for) on a lease.
     ///
     /// # Example
     ///

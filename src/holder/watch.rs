@@ -9,7 +9,7 @@ use super::error::{Cause, Lost};
 use super::reply::Reply;
 use super::state::Tenure;
 use super::state::marks::cause_in;
-use crate::id::Token;
+use crate::id::{HolderId, Token};
 use crate::store::key::Key;
 use crate::sync::std_arc::Arc;
 
@@ -51,6 +51,21 @@ impl<K: Key> Clone for Watch<K> {
 impl<K: Key> Watch<K> {
     pub(super) fn new(tenure: Tenure<K>) -> Self {
         Self { tenure }
+    }
+
+    /// Returns the current tick of the lease's clock.
+    pub(crate) fn now(&self) -> u64 {
+        self.tenure.holder.time().now()
+    }
+
+    /// Returns the id of the request. Later requests reuse it.
+    pub(crate) fn id(&self) -> HolderId {
+        self.tenure.id()
+    }
+
+    /// Returns a number that no later request with the same id has.
+    pub(crate) fn serial(&self) -> u64 {
+        self.tenure.serial()
     }
 
     /// Returns the token if the lease is valid. To validate a read, call this after reading: if it succeeds, the value

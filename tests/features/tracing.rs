@@ -1,7 +1,7 @@
 //! The `tracing` feature: which events are emitted, and which are not.
 
 use std::fmt::{Debug, Write};
-use std::sync::{Arc, Mutex};
+use std::sync::{Arc, Mutex, mpsc};
 use std::time::Duration;
 
 use leasehold::claims::Claims;
@@ -10,14 +10,14 @@ use leasehold::grantor::Timing;
 use leasehold::table::LeaseTable;
 use leasehold::testing::cluster::Cluster;
 use leasehold::testing::faults::Trouble;
-use leasehold::{KeyedLock, Leases};
+use leasehold::{KeyedLock, Leases, Pool};
 use tracing::field::{Field, Visit};
 use tracing::span::{Attributes, Id, Record};
 use tracing::{Event, Metadata, Subscriber};
 use tracing_subscriber::filter::{LevelFilter, Targets};
 use tracing_subscriber::layer::{Context, Layer, SubscriberExt};
 
-use crate::support::{LIMIT, RECLAIMED, TERM, TICK, Task, World, own_process};
+use crate::support::{LIMIT, RECLAIMED, TERM, TICK, Task, World, own_process, process};
 
 /// Keeps the events, one line each. Tokens differ from run to run, and are left out.
 #[derive(Clone, Default)]
@@ -301,11 +301,40 @@ fn a_guard_that_is_held_too_long_is_named_and_again_when_it_is_dropped() {
     });
     let expected = [
         format!(
-            r#"WARN a key has been locked for too long: key="1" site={site} held_for=24s waiters=1"#
+            r#"WARN a key has been locked for too long: key="1" site={site} held_for=24s waiters=1 is_unpolled=false"#
         ),
         format!(
-            r#"WARN a key was unlocked after a long time: key="1" site={site} held_for=42s waiters=1"#
+            r#"WARN a key was unlocked after a long time: key="1" site={site} held_for=42s waiters=1 is_unpolled=false"#
         ),
     ];
     assert_eq!(events, expected);
+}
+
+#[test]
+fn without_a_subscriber_a_report_goes_to_standard_error() {
+    if !process::is_child() {
+        let stderr = String::from_utf8(process::this_test().output().unwrap().stderr).unwrap();
+        return assert!(stderr.contains("key (7, 'a') has been locked for 24.0s"), "{stderr}");
+    }
+    let world = World::new();
+    let lock = KeyedLock::<(u8, char)>::new().warn_after(TERM).debug_keys().clock_of(&world.leases);
+    let _guard = lock.lock((7, 'a')).wait();
+    world.pass(TERM * 2);
+}
+
+#[test]
+fn a_detached_closure_that_hangs_is_named_by_its_call_site() {
+    own_process!();
+    let (lines, world, (send, started)) = (Lines::default(), World::new(), mpsc::channel());
+    tracing::subscriber::set_global_default(lines.clone()).unwrap();
+    let pool = Pool::builder(1, TERM).clock_of(&world.leases).build().unwrap();
+    let hang = move |_: &_| (send.send(()), std::thread::sleep(Duration::MAX));
+    let (submitted, line) = (pool.run(hang).detach(), line!());
+    assert_eq!((submitted, started.recv()), (Ok(()), Ok(())));
+    world.jump(LIMIT);
+    assert_eq!(pool.run(|_| 7).wait(), Ok(7));
+    let expected =
+        format!("given up on a closure: site={}:{line}:35 error=the closure hung", file!());
+    let lines = lines.0.lock().unwrap();
+    assert!(lines.iter().any(|it| it.contains(&expected)), "{lines:?}");
 }

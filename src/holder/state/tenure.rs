@@ -1122,9 +1122,14 @@ impl<K: Key> Tenure<K> {
     }
 
     pub(crate) fn downgrade(&self) -> WeakTenure<K> {
-        self.use_notes();
         let holder = Arc::downgrade(&self.holder);
-        WeakTenure { holder, index: self.index(), generation: self.generation() }
+        WeakTenure { holder, index: self.index(), generation: self.serial() }
+    }
+
+    /// Returns the generation of the slot, and makes sure that its next tenure has another one.
+    pub(crate) fn serial(&self) -> u64 {
+        self.use_notes();
+        self.generation()
     }
 
     fn generation(&self) -> u64 {

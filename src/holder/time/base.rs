@@ -154,7 +154,7 @@ pub(crate) fn acquire_error(refusal: TryAcquireError) -> AcquireError {
             let mut reason = format!("the holder's term is longer than {:?}", max - max / 5);
             // No table grants so much, so it probably stands for "forever".
             if requested > Duration::from_secs(13 * 24 * 3600) {
-                reason += ": use an ordinary term, and `renew_for(Duration::MAX)` for a lease that must not expire";
+                reason += ": use a `KeyedLock`, or an ordinary term and `renew_for(Duration::MAX)` for a lease that must not expire";
             }
             AcquireError::Failed(reason.into())
         }

@@ -39,7 +39,8 @@ impl SharedError {
         Self(error.into().into())
     }
 
-    /// Returns the wrapped error, for example to downcast it.
+    /// Returns the wrapped error, for example to downcast it. An `anyhow::Error` hides its own type once it is wrapped:
+    /// to match on that, share an `Arc<anyhow::Error>` instead.
     #[must_use]
     pub fn get_ref(&self) -> &(dyn Error + Send + Sync + 'static) {
         &*self.0

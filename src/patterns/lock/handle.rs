@@ -88,10 +88,28 @@ macro_rules! settings {
         /// that thread, and panics if the system cannot.
         ///
         /// Reports go to the [callback](Self::on_report), and with the feature `tracing` to a warning. If there is
-        /// neither, they go to standard error.
+        /// neither a callback nor a subscriber, they go to standard error.
         #[must_use]
         pub const fn warn_after(mut self, limit: Duration) -> Self {
             self.0.warn_after(limit);
+            self
+        }
+
+        /// Makes warnings and standard error show keys with `Debug`. By default they show only strings, paths and common
+        /// integers.
+        ///
+        /// # Example
+        ///
+        /// ```
+        /// # use {leasehold::KeyedLock, std::time::Duration};
+        /// static SEATS: KeyedLock<(u32, char)> = KeyedLock::new().warn_after(Duration::from_secs(10)).debug_keys();
+        /// ```
+        #[must_use]
+        pub const fn debug_keys(mut self) -> Self
+        where
+            K: fmt::Debug,
+        {
+            self.0.callbacks.key_text = Some(|key| format!("{key:?}"));
             self
         }
 

@@ -33,7 +33,7 @@ struct Live<K: Key> {
 
 impl<K: Key> Inner<K> {
     pub(super) const fn new() -> Self {
-        let callbacks = Callbacks { function: None, closure: None };
+        let callbacks = Callbacks { function: None, closure: None, key_text: None };
         Self { live: OnceLock::new(), warn_after: None, callbacks, time: Time::new() }
     }
 

@@ -7,7 +7,7 @@
 use core::hash::BuildHasher;
 use core::mem;
 use core::time::Duration;
-use std::collections::HashMap;
+use std::collections::{HashMap, HashSet};
 use std::hash::RandomState;
 
 use super::report::{Callbacks, Report};
@@ -31,22 +31,26 @@ pub(super) struct Monitor<K: Key> {
     /// For how many ticks a guard may be held.
     limit: u64,
     hasher: RandomState,
-    /// The owners of the latest scan, with the hash of their key. That keeps no key alive.
-    guards: Lock<HashMap<(u64, Owner), Seen<K>>>,
+    /// The owners of the latest scan.
+    guards: Lock<HashMap<OwnerId, Seen<K>>>,
     timer: Lock<Timer>,
 }
+
+/// An owner with the hash of its key, which keeps no key alive.
+type OwnerId = (u64, Owner);
 
 /// Identifies one grant of a key.
 #[derive(Clone, Copy, PartialEq, Eq, Hash)]
 enum Owner {
     Guard(Token),
-    Unpolled((HolderId, u64)),
+    Unpolled(HolderId, u64),
 }
 
 struct Seen<K> {
     /// A tick at which the guard was already held.
     since: u64,
-    /// Once the guard is reported: its second report, until the release takes that.
+    /// Once the guard is reported: its second report, until the release takes that. For an unpolled
+    /// request, the first scan that misses it does.
     pending: Option<Arc<Lock<Option<Report<K>>>>>,
 }
 
@@ -88,43 +92,58 @@ impl<K: Key> Monitor<K> {
     /// Reports the guards that have reached the limit. Only one scan runs at a time, and it holds no lock meanwhile.
     fn scan(&self) {
         // An age starts after one listing and ends before another, so it is never too large.
-        let (before, requests) = (self.time.now(), self.leases.requests());
-        let has_waiters = requests.iter().any(|(_, is_held)| !is_held);
-        let unpolled = has_waiters.then(|| panics::catch(|| self.leases.uncollected())).flatten();
-        let (after, unpolled) = (self.time.now(), unpolled.unwrap_or_default());
-
-        let hash = |it: &Watch<Sited<K>>| panics::catch(|| self.hasher.hash_one(it.key()));
-        let (mut owners, mut waiters) = (Vec::new(), HashMap::<u64, usize>::new());
-        for (request, is_held) in &requests {
-            match hash(request) {
-                Some(hash) if *is_held => {
-                    owners.push((hash, Owner::Guard(request.token()), request))
-                }
-                Some(hash) => *waiters.entry(hash).or_default() += 1,
-                None => {}
-            }
-        }
-        for (request, grant) in &unpolled {
-            let Some(hash) = hash(request) else { continue };
-            waiters.entry(hash).and_modify(|count| *count = count.saturating_sub(1));
-            owners.push((hash, Owner::Unpolled(*grant), request));
-        }
-
+        let (before, (owners, waiters), after) = (self.time.now(), self.list(), self.time.now());
         let (mut known, mut guards) = (mem::take(&mut *self.guards.lock()), HashMap::new());
-        for (hash, owner, guard) in owners {
-            let (id, waiters) = ((hash, owner), waiters.get(&hash).copied().unwrap_or(0));
+        for (id @ (hash, owner), guard) in owners {
+            let waiters = waiters.get(&hash).copied().unwrap_or(0);
             let mut seen = known.remove(&id).unwrap_or(Seen { since: after, pending: None });
-            if let Some(pending) = &seen.pending {
-                pending.lock().iter_mut().for_each(|report| report.waiters = waiters);
-            } else if let Some(age) = before.checked_sub(seen.since).filter(|it| *it >= self.limit)
-            {
+            let age = before.checked_sub(seen.since).filter(|age| *age >= self.limit);
+            let held_for = age.map(|age| self.time.rate().duration_floor(age));
+            if let (Some(pending), Some(held_for)) = (&seen.pending, held_for) {
+                pending
+                    .lock()
+                    .iter_mut()
+                    .for_each(|it| (it.waiters, it.held_for) = (waiters, held_for));
+            } else if let Some(held_for) = held_for {
                 // If the key's `Clone` panics, the next scan tries again.
                 seen.pending =
-                    panics::catch(|| self.report(guard, owner, seen.since, age, waiters));
+                    panics::catch(|| self.report(&guard, owner, seen.since, held_for, waiters));
             }
             guards.insert(id, seen);
+            // It may be the last reference to its key.
+            panics::catch(|| drop(guard));
         }
         *self.guards.lock() = guards;
+        for ((_, owner), seen) in known {
+            let pending = seen.pending.filter(|_| matches!(owner, Owner::Unpolled(..)));
+            if let Some(report) = pending.and_then(|it| it.lock().take()) {
+                panics::catch(|| self.callbacks.send(&Report { is_released: true, ..report }));
+            }
+        }
+    }
+
+    /// Returns who has a key, and how many wait for each hash.
+    fn list(&self) -> (Vec<(OwnerId, Watch<Sited<K>>)>, HashMap<u64, usize>) {
+        let requests = self.leases.requests();
+        let queued: Option<HashSet<HolderId>> = match requests.iter().all(|(_, is_held)| *is_held) {
+            true => None,
+            false => panics::catch(|| self.leases.waiter_ids().into_iter().collect()),
+        };
+        let (mut owners, mut waiters) = (Vec::new(), HashMap::new());
+        for (request, is_held) in requests {
+            let Some(hash) = panics::catch(|| self.hasher.hash_one(request.key())) else {
+                continue;
+            };
+            if is_held {
+                owners.push(((hash, Owner::Guard(request.token())), request));
+            } else if queued.as_ref().is_none_or(|ids| ids.contains(&request.id())) {
+                *waiters.entry(hash).or_default() += 1;
+            } else {
+                // If it is only about to queue, the next scan does not find it here.
+                owners.push(((hash, Owner::Unpolled(request.id(), request.serial())), request));
+            }
+        }
+        (owners, waiters)
     }
 
     /// Reports a guard, and makes its release report it again.
@@ -133,20 +152,22 @@ impl<K: Key> Monitor<K> {
         guard: &Watch<Sited<K>>,
         owner: Owner,
         since: u64,
-        age: u64,
+        held_for: Duration,
         waiters: usize,
     ) -> Arc<Lock<Option<Report<K>>>> {
         let Sited { key, site } = guard.key().clone();
         let (token, is_unpolled) = match owner {
             Owner::Guard(token) => (token, false),
-            Owner::Unpolled(_) => (Token::new(1).expect("not 0"), true),
+            Owner::Unpolled(..) => (Token::new(1).expect("not 0"), true),
         };
-        let held_for = self.time.rate().duration_floor(age);
         let report =
             Report { key, site, token, held_for, waiters, is_unpolled, is_released: false };
         self.callbacks.send(&report);
 
         let pending = Arc::new(Lock::new(Some(report)));
+        if is_unpolled {
+            return pending;
+        }
         let (second, time, callbacks) =
             (pending.clone(), self.time.clone(), self.callbacks.clone());
         let on_release = waker_fn(move || {

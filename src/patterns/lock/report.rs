@@ -18,7 +18,8 @@ use crate::sync::std_arc::Arc;
 pub struct Report<K = String> {
     /// The key that is locked.
     pub key: K,
-    /// The call that locked it. Mark your own wrappers `#[track_caller]` to get their callers.
+    /// The call that locked it. To get the callers of your own wrapper, mark it `#[track_caller]` and let it return the
+    /// [`Request`](super::Request): the attribute has no effect on an `async fn`.
     pub site: &'static Location<'static>,
     /// The guard's token. With the key, it matches the two reports of one guard. It is 1 for an
     /// [unpolled](Self::is_unpolled) request, which has none yet.
@@ -27,10 +28,11 @@ pub struct Report<K = String> {
     pub held_for: Duration,
     /// The number of requests that waited for the key at the latest scan.
     pub waiters: usize,
-    /// Whether the key has no guard, but was handed to a request that is no longer polled while others wait. This happens
-    /// when a `select!` on `&mut request` takes another branch, and that branch locks the key again.
+    /// Whether the key has no guard, but was handed to a request that is no longer polled. This happens
+    /// when a `select!` on `&mut request` takes another branch, and that branch runs for long.
     pub is_unpolled: bool,
-    /// Whether this is the guard's second report, which its drop makes.
+    /// Whether this is the guard's second report, which its drop makes. That of an unpolled request comes with the
+    /// first scan after it was polled or dropped.
     pub is_released: bool,
 }
 
@@ -57,32 +59,40 @@ type Closure<K> = Arc<dyn Fn(&Report<K>) + Send + Sync>;
 pub(super) struct Callbacks<K> {
     pub(super) function: Option<fn(&Report<K>)>,
     pub(super) closure: Option<Closure<K>>,
+    /// Formats a key for the log.
+    pub(super) key_text: Option<fn(&K) -> String>,
 }
 
 impl<K: Key> Callbacks<K> {
     /// Delivers a report to each recipient, even if another one panics.
     pub(super) fn send(&self, report: &Report<K>) {
-        if cfg!(feature = "tracing") || self.function.is_none() && self.closure.is_none() {
-            panics::catch(|| log(report));
-        }
+        panics::catch(|| {
+            let key =
+                || self.key_text.map_or_else(|| text_of(&report.key), |it| Some(it(&report.key)));
+            if !trace(report, key) && self.function.is_none() && self.closure.is_none() {
+                let key = key().map_or("a key".to_owned(), |key| format!("key {key}"));
+                eprintln!("leasehold: {key} {}", report.predicate());
+            }
+        });
         panics::catch(|| self.function.map(|function| function(report)));
         panics::catch(|| self.closure.as_ref().map(|closure| closure(report)));
     }
 }
 
+/// Emits a warning. Returns whether there is a subscriber: another crate may have enabled the feature.
 #[cfg(feature = "tracing")]
-fn log<K: Key>(report: &Report<K>) {
+fn trace<K>(report: &Report<K>, key: impl Fn() -> Option<String>) -> bool {
     let Report { site, held_for, waiters, is_unpolled, .. } = report;
-    let (key, token) = (text_of(&report.key), report.token.get());
+    let (key, token) = (key(), report.token.get());
     if report.is_released {
         tracing::warn!(key, token, %site, ?held_for, waiters, is_unpolled, "a key was unlocked after a long time");
     } else {
         tracing::warn!(key, token, %site, ?held_for, waiters, is_unpolled, "a key has been locked for too long");
     }
+    !tracing::dispatcher::get_default(|it| it.is::<tracing::subscriber::NoSubscriber>())
 }
 
 #[cfg(not(feature = "tracing"))]
-fn log<K: Key>(report: &Report<K>) {
-    let key = text_of(&report.key).map_or("a key".to_owned(), |key| format!("key {key}"));
-    eprintln!("leasehold: {key} {}", report.predicate());
+fn trace<K>(_: &Report<K>, _: impl Fn() -> Option<String>) -> bool {
+    false
 }

@@ -63,6 +63,7 @@ impl Pool {
     ///
     /// See [`Pool`] and [`Work`].
     #[doc(alias("spawn", "execute", "submit"))]
+    #[track_caller]
     pub fn run<R: Send + 'static>(
         &self,
         closure: impl FnOnce(&Work) -> R + Send + 'static,
@@ -89,6 +90,7 @@ impl Pool {
     /// assert!(first.wait()? < second.wait()?);
     /// # Ok::<(), Box<dyn std::error::Error>>(())
     /// ```
+    #[track_caller]
     pub fn run_keyed<R: Send + 'static>(
         &self,
         key: impl Hash,
@@ -97,6 +99,7 @@ impl Pool {
         self.submit(PushOptions::new().group(key), Box::new(closure))
     }
 
+    #[track_caller]
     fn submit<R: Send + 'static>(
         &self,
         options: PushOptions,

@@ -91,11 +91,14 @@ impl<R> Future for Run<R> {
             // Even if a thread is free now, so that the mistake does not show only under load.
             Ok(queued) if queued.pool.owns_this_thread() => PoolError::Reentrant,
             Ok(Queued { pool, slot, .. }) => {
-                if let Poll::Ready(outcome) = slot.poll(cx) {
+                let leases = pool.queue.leases();
+                let timeout =
+                    this.timeout.start(leases.rate(), || leases.now()).unwrap_or(u64::MAX);
+                if let Poll::Ready(outcome) = slot.poll(cx, timeout) {
                     this.submitted = None;
                     return Poll::Ready(outcome);
                 }
-                core::task::ready!(this.timeout.poll(pool.queue.leases().timebase(), cx));
+                core::task::ready!(this.timeout.poll(leases.timebase(), cx));
                 PoolError::TimedOut
             }
         };

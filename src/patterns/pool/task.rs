@@ -87,7 +87,7 @@ impl Work {
     #[must_use]
     #[inline]
     pub fn is_cancelled(&self) -> bool {
-        self.0.item().is_cancelled() || self.check().is_err()
+        self.0.item().is_cancelled(&|| self.0.now()) || self.check().is_err()
     }
 }
 
@@ -105,13 +105,14 @@ pub(super) type HungThreads = Lock<usize>;
 
 /// A [`Slot`] of any result type.
 pub(super) trait Task: Send + Sync {
-    /// Runs the closure, unless the task is cancelled or settled.
+    /// Runs the closure, unless the task is cancelled, timed out or settled.
     fn execute(&self, work: &Work, hung: &HungThreads);
 
     /// Gives the caller an error, or else the closure's result.
     fn settle(&self, error: Option<PoolError>, hung: &HungThreads);
 
-    fn is_cancelled(&self) -> bool;
+    /// Returns whether the caller has left or timed out. `now` reads the clock.
+    fn is_cancelled(&self, now: &dyn Fn() -> u64) -> bool;
 
     fn is_queued(&self) -> bool;
 }
@@ -123,8 +124,12 @@ pub(super) struct Slot<R>(Lock<State<R>>);
 struct State<R> {
     stage: Stage<R>,
     is_cancelled: bool,
+    /// The tick at which the caller's timeout passes. A task that is not polled then cannot cancel the closure itself.
+    timeout: u64,
     waker: Option<Waker>,
     hold: Option<ClockHold>,
+    #[cfg(feature = "tracing")]
+    site: &'static core::panic::Location<'static>,
 }
 
 enum Stage<R> {
@@ -137,23 +142,28 @@ enum Stage<R> {
 }
 
 impl<R> Slot<R> {
+    #[track_caller]
     pub(super) fn new(closure: Closure<R>, hold: Option<ClockHold>) -> Self {
         Self(Lock::new(State {
             stage: Stage::Queued(closure),
             is_cancelled: false,
+            timeout: u64::MAX,
             waker: None,
             hold,
+            #[cfg(feature = "tracing")]
+            site: core::panic::Location::caller(),
         }))
     }
 
-    /// Takes the outcome if the task is settled.
-    pub(super) fn poll(&self, cx: &Context<'_>) -> Poll<Result<R, PoolError>> {
+    /// Takes the outcome if the task is settled. `timeout` is the tick until which the caller waits.
+    pub(super) fn poll(&self, cx: &Context<'_>, timeout: u64) -> Poll<Result<R, PoolError>> {
         let mut waker = Some(cx.waker().clone());
         let mut state = self.0.lock();
         if let Stage::Settled(outcome) = &mut state.stage {
             return Poll::Ready(outcome.take().expect("the caller polls until it has the outcome"));
         }
         mem::swap(&mut state.waker, &mut waker);
+        state.timeout = timeout;
         Poll::Pending
     }
 
@@ -188,9 +198,17 @@ impl<R> State<R> {
 
 impl<R: Send> Task for Slot<R> {
     fn execute(&self, work: &Work, hung: &HungThreads) {
-        let Some(closure) = self.0.lock().take_closure(Stage::Running) else { return };
-        let result = catch_unwind(AssertUnwindSafe(|| closure(work)))
-            .map_err(|payload| PoolError::Panicked(panics::message(payload).into()));
+        let (closure, timeout) = {
+            let mut state = self.0.lock();
+            (state.take_closure(Stage::Running), state.timeout)
+        };
+        let Some(closure) = closure else { return };
+        let run = || {
+            let is_wanted = timeout == u64::MAX || work.0.now() < timeout;
+            is_wanted.then(|| closure(work)).ok_or(PoolError::TimedOut)
+        };
+        let result = catch_unwind(AssertUnwindSafe(run))
+            .unwrap_or_else(|payload| Err(PoolError::Panicked(panics::message(payload).into())));
         // The queue may have delivered the task again, and that claim must not pass a late result on.
         let result = if work.check().is_ok() {
             result
@@ -223,17 +241,27 @@ impl<R: Send> Task for Slot<R> {
                 (Some(Err(error.unwrap_or(PoolError::Hung))), Some(stage))
             }
         };
+        #[cfg(feature = "tracing")]
+        let warning = match (&outcome, &unused) {
+            (Some(Err(error)), Some(_)) => Some((error.clone(), state.site)),
+            _ => None,
+        };
         state.stage = Stage::Settled(outcome);
         let (waker, hold) = (state.waker.take(), state.hold.take());
         drop(state);
+        #[cfg(feature = "tracing")]
+        if let Some((error, site)) = warning {
+            panics::catch(|| tracing::warn!(%site, %error, "the pool has given up on a closure"));
+        }
         // In this order, or a paused clock could jump before the caller has run.
         wake_all(waker);
         drop(hold);
         panics::catch(|| drop(unused));
     }
 
-    fn is_cancelled(&self) -> bool {
-        self.0.lock().is_cancelled
+    fn is_cancelled(&self, now: &dyn Fn() -> u64) -> bool {
+        let State { is_cancelled, timeout, .. } = *self.0.lock();
+        is_cancelled || timeout < u64::MAX && now() >= timeout
     }
 
     fn is_queued(&self) -> bool {

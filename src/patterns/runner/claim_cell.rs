@@ -32,6 +32,7 @@ pub(super) enum Ending {
 /// A [`ClaimCell`] of any backend. This keeps the backend out of the handler's signature.
 pub(super) trait AnyClaim: Send + Sync {
     fn token(&self) -> Token;
+    fn now(&self) -> u64;
     fn check(&self) -> Result<Token, Lost>;
     /// Renews the lease, and keeps renewing it for `background`.
     fn renew(&self, background: Option<Duration>) -> Result<Token, Lost>;
@@ -113,6 +114,10 @@ impl<C: BackendClaim> ClaimCell<C> {
 impl<C: BackendClaim> AnyClaim for ClaimCell<C> {
     fn token(&self) -> Token {
         self.watch.token()
+    }
+
+    fn now(&self) -> u64 {
+        self.watch.now()
     }
 
     fn check(&self) -> Result<Token, Lost> {

@@ -59,6 +59,21 @@ fn work_whose_caller_has_timed_out_or_left_is_never_started() {
     [thread.gate, task.gate, left.gate].iter().for_each(|gate| gate.assert_never_starts());
 }
 
+/// The same, for a caller that polls once and then takes another branch of a `select!`.
+#[test]
+fn a_timeout_cancels_the_closure_although_its_caller_is_not_polled() {
+    let rig = Rig::new(1);
+    let ((first, work), queued) = (rig.start(None), rig.submit(None, 0));
+    let mut runs = [first.run, queued.run].map(|run| Task::waiting(run.timeout(TERM / 2)));
+    rig.world.jump(TERM / 2);
+    assert!(!work.is_cancelled());
+    rig.world.jump(TICK);
+    assert!(work.is_cancelled());
+    drop(first.gate);
+    queued.gate.assert_never_starts();
+    assert_eq!(runs[1].run(), Some(Err(PoolError::TimedOut)));
+}
+
 /// rust-lang/rls#702
 #[test]
 fn a_stream_of_hanging_work_hits_the_bounds_on_the_queue_and_on_threads() {

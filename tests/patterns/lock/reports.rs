@@ -51,7 +51,7 @@ fn a_guard_is_reported_once_and_again_on_release() {
         second.to_string(),
         format!("key 42 was locked for 59.0s at {site}, with 2 waiting")
     );
-    drop(waiters[0].run().unwrap());
+    drop((waiters[0].run().unwrap(), waiters));
     time.pass(20);
     assert!(reports.try_recv().is_err());
 }
@@ -113,7 +113,7 @@ fn guards_in_the_table_are_reported_too() {
 }
 
 #[test]
-fn a_request_that_is_no_longer_polled_is_reported_while_others_wait() {
+fn a_request_that_is_no_longer_polled_is_reported() {
     fn check<'a, G: 'a, F: Future<Output = G> + 'a>(
         time: &Time,
         reports: &Receiver<Report<u64>>,
@@ -131,8 +131,10 @@ fn a_request_that_is_no_longer_polled_is_reported_while_others_wait() {
         let text = format!("by an unpolled request at {}, with 1 waiting", report.site);
         assert_eq!(report.to_string(), format!("key 0 has been locked for 8.0s {text}"));
         drop(stalled);
-        assert!(reports.try_recv().is_ok_and(|it| it.is_released && it.is_unpolled));
         assert!(behind.run().is_some());
+        time.pass(10);
+        let second = reports.try_iter().find(|it| it.key == 0).unwrap();
+        assert_eq!(second.to_string(), format!("key 0 was locked for 28.0s {text}"));
     }
     let time = Time::new();
     let (lock, reports) = watched(&time);

@@ -62,10 +62,8 @@ struct Entry<'a> {
     since: u32,
     task: Task<'a, Result<Held, LockError>>,
     held: Option<Held>,
-    /// The scans in a row at which it had its turn, was not polled, and blocked others.
+    /// The scans in a row at which it had its turn and was not polled.
     unpolled_scans: u32,
-    /// Each report of it is repeated at its end.
-    reports: usize,
 }
 
 #[derive(Default)]
@@ -76,6 +74,8 @@ struct Model<'a> {
     now: u32,
     /// The key of each report that is due, and whether it is for a release.
     reports: Vec<(u64, bool)>,
+    /// The keys of reported requests that were polled or dropped since the last scan.
+    resumed: Vec<u64>,
 }
 
 impl<'a> Model<'a> {
@@ -90,7 +90,7 @@ impl<'a> Model<'a> {
         let waits = |at: &usize| self.entries[*at].ask.key == ask.key && !self.has_turn(*at);
         let is_full = (0..at).filter(waits).count() >= ask.max_waiters;
         let (since, task) = (self.now, subject.request(ask));
-        self.entries.push(Entry { ask, since, task, held: None, unpolled_scans: 0, reports: 0 });
+        self.entries.push(Entry { ask, since, task, held: None, unpolled_scans: 0 });
         let result = self.entries[at].task.poll();
         self.compare(at, result, is_full);
     }
@@ -113,6 +113,7 @@ impl<'a> Model<'a> {
         assert_eq!(result.as_ref().map(|it| it.as_ref().map(drop).map_err(|it| *it)), expected);
         match result {
             Some(Ok(held)) => {
+                self.resume(at);
                 if let Some(token) = held.1 {
                     assert!(token > std::mem::replace(&mut self.tokens[ask.key as usize], token));
                 }
@@ -123,24 +124,30 @@ impl<'a> Model<'a> {
         }
     }
 
+    fn resume(&mut self, at: usize) {
+        if std::mem::take(&mut self.entries[at].unpolled_scans) > LIMIT {
+            self.resumed.push(self.entries[at].ask.key);
+        }
+    }
+
     fn remove(&mut self, at: usize) {
+        self.resume(at);
         let entry = self.entries.remove(at);
-        self.reports.extend(std::iter::repeat_n((entry.ask.key, true), entry.reports));
+        if entry.held.is_some() && self.now > entry.since + LIMIT {
+            self.reports.push((entry.ask.key, true));
+        }
     }
 
     fn tick(&mut self) {
         self.now += 1;
+        self.reports.extend(self.resumed.drain(..).map(|key| (key, true)));
         for at in 0..self.entries.len() {
-            let key = self.entries[at].ask.key;
-            let waits = |other| !self.has_turn(other) && self.entries[other].ask.key == key;
-            let blocks = self.has_turn(at) && (0..self.entries.len()).any(waits);
-            let entry = &mut self.entries[at];
-            entry.unpolled_scans = if blocks { entry.unpolled_scans + 1 } else { 0 };
+            let (has_turn, entry) = (self.has_turn(at), &mut self.entries[at]);
+            entry.unpolled_scans += u32::from(has_turn && entry.held.is_none());
             let scans =
                 entry.held.as_ref().map_or(entry.unpolled_scans, |_| self.now - entry.since);
             if scans == LIMIT + 1 {
-                entry.reports += 1;
-                self.reports.push((key, false));
+                self.reports.push((entry.ask.key, false));
             }
         }
     }
