@@ -105,6 +105,7 @@ impl Grant {
     }
 
     /// Returns the slot of a permit or a shared lease.
+    #[inline(always)]
     pub(crate) fn slot(&self) -> u16 {
         self.as_remote().map_or_else(|| self.permit().entry.slot, |remote| remote.slot)
     }
