@@ -1,13 +1,14 @@
 //! What only the in-process backend offers.
 
-use std::sync::RwLock;
-use std::sync::atomic::{AtomicBool, Ordering::SeqCst};
+use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering::SeqCst};
+use std::sync::{Arc, Mutex, RwLock};
 use std::thread;
 
-use leasehold::AcquireError;
 use leasehold::permits::{MAX_PERMITS, Permit};
+use leasehold::{AcquireError, Leases};
 
 use super::HELD;
+use crate::support::keys::{Census, Odd};
 use crate::support::{RECLAIMED, TERM, TICK, Task, World};
 
 #[test]
@@ -32,6 +33,32 @@ fn many_keys_keep_their_own_permits() {
     world.jump(RECLAIMED + TICK);
     assert_eq!((world.leases.stats().held, world.leases.stats().expirations), (0, 1_000));
     assert!(permit(2_997).unwrap().token().into_parts() > held[999].token().into_parts());
+}
+
+/// The hook stands for another thread that asks for the key at that moment.
+#[test]
+fn a_request_during_any_call_of_a_colliding_key_finds_the_same_semaphore() {
+    for moment in 0.. {
+        let (census, calls) = (Census::new(), Arc::new(AtomicUsize::new(0)));
+        census.collide();
+        let (ann, keys) = (Leases::<Odd>::default().holder("ann", TERM * 100), census.clone());
+        let permit = move |id| ann.permit(Odd::new(id, &keys), 1).if_free().wait().ok();
+        let _others = [1, 2].map(|id| permit(id).unwrap());
+        let rival = Arc::new(Mutex::new(None));
+        let (counted, ask, won) = (calls.clone(), permit.clone(), rival.clone());
+        census.plan(move |_, _| {
+            if counted.fetch_add(1, SeqCst) == moment {
+                *won.lock().unwrap() = ask(3);
+            }
+        });
+        let own = permit(3);
+        census.unplan();
+        assert_ne!(own.is_some(), rival.lock().unwrap().is_some(), "in call {moment}");
+        if calls.load(SeqCst) <= moment {
+            assert!(moment >= 4, "the key is hashed, cloned, and compared twice");
+            break;
+        }
+    }
 }
 
 #[test]
