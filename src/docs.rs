@@ -23,7 +23,7 @@
 //! | [`upgrading`] | moved, renamed and removed items |
 //!
 //! For contributors, [`protocol`] explains and proves the table's algorithm, [`short_leases`] the fast path in front
-//! of it, and [`orderings`] justifies each atomic operation.
+//! of it, and [`permit_internals`] the backend of permits. [`orderings`] justifies each atomic operation.
 
 /// Makes a module of a page.
 ///
@@ -59,6 +59,7 @@ page!(performance, "../docs/performance.md");
 page!(upgrading, "../docs/upgrading.md");
 page!(protocol, "../docs/internals/protocol.md");
 page!(short_leases, "../docs/internals/short-leases.md");
+page!(permit_internals, "../docs/internals/permits.md");
 page!(orderings, "../docs/internals/orderings.md");
 
 // Other names of two pages, which released code may link to.

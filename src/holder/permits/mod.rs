@@ -3,8 +3,7 @@
 //! Start with [`Holder::permit`](crate::Holder::permit), or with [`Holder::shared`](crate::Holder::shared) and
 //! [`Holder::exclusive`](crate::Holder::exclusive). The [manual](crate::docs::permits) covers fencing, fairness and limits.
 
-// Each is an ordinary `Lease` whose tenure has a `Role`, so renewal, watching, shutdown and reporting are the same code.
-// Only the backend differs: `backend/permits` in process, and `remote/gate` on top of `remote/slots` for a grantor.
+// The backend is `backend/permits` in process, and `remote/gate` for a grantor.
 
 mod fenced;
 mod held;

@@ -1,8 +1,7 @@
 //! The in-process backend for permits and for shared and exclusive leases.
 //!
-//! A word of the table has room for one holder, so these leases live in a `PermitTable`
-//! [beside it](crate::engine::permit_host), in shards with a lock each. They use the table's clock, sweeper and limits on
-//! terms. Every decision is made under the lock, and no method of a user's key runs there.
+//! A word of the table has room for one holder, so these leases live [beside it](crate::engine::permit_host).
+//! `docs/internals/permits.md` explains the design.
 //!
 //! | file | job |
 //! |---|---|

@@ -1,7 +1,4 @@
 //! Requests for permits and for shared and exclusive leases, and what an operator can do with them by key.
-//!
-//! A grant gets its token when its request collects it. That happens under the lock and only if the grant still exists, so
-//! a successor's token is always drawn later.
 
 use core::any::Any;
 use core::mem::{self, MaybeUninit};

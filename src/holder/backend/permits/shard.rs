@@ -1,7 +1,4 @@
 //! The grants and waiters of some keys: plain data under one lock. Times are ticks.
-//!
-//! Waiters are served strictly from the front, and a new request never passes one. So a waiting writer holds back later
-//! readers. A waiter is granted its lease when room appears, not when it is polled, so a hung one costs only its own slot.
 
 use core::cmp::Reverse;
 use core::iter;
@@ -23,7 +20,7 @@ use crate::sync::wake::WakeOnDrop;
 
 pub(super) const NEVER: u64 = u64::MAX;
 
-/// A lease that keeps others out.
+/// The shard's side of a permit, or of a shared or exclusive lease.
 #[derive(Clone, Copy)]
 pub(super) struct PermitEntry {
     /// No other grant of the shard has the same.
