@@ -45,8 +45,8 @@ pub(crate) const SUITES: [Suite; 4] = [
 /// Reads the source and not the library, so that it finds every mutant.
 const LEFT_OUT: [&str; 1] = ["tidy"];
 
-/// The time limit for a program that has not been measured.
-pub(crate) const SLOWEST: Duration = Duration::from_secs(1800);
+/// The longest time without output for a program that has not been measured.
+const SLOWEST: Duration = Duration::from_secs(1800);
 
 #[derive(Clone, Debug)]
 pub(crate) struct Program {
@@ -55,6 +55,8 @@ pub(crate) struct Program {
     is_model: bool,
     /// How long it takes without a mutant.
     pub(crate) takes: Duration,
+    /// The longest time without output in that run, which is about that of its slowest test.
+    silence: Duration,
     /// The mutants that it came past in one run without any.
     pub(crate) reached: HashSet<u32>,
 }
@@ -65,7 +67,7 @@ pub(crate) enum Ended {
     Passed,
     /// These tests failed.
     Failed(Vec<String>),
-    /// It took too long. The test is named if the program said so.
+    /// No test ended for too long.
     Late,
 }
 
@@ -141,7 +143,7 @@ impl Suite {
             let (name, _) = file.file_name()?.to_str()?.rsplit_once('-')?;
             let name = name.to_string();
             let (is_model, takes, reached) = (self.are_models, Duration::ZERO, HashSet::new());
-            Some(Program { name, file, is_model, takes, reached })
+            Some(Program { name, file, is_model, takes, silence: takes, reached })
         };
         let programs = text.lines().filter_map(program);
         Ok(programs.filter(|program| !LEFT_OUT.contains(&&*program.name)).collect())
@@ -154,51 +156,42 @@ impl Program {
         let path = scratch.join("reached.bin");
         File::create(&path)?;
         let begun = Instant::now();
-        let ended = self.run_with(0, SLOWEST, copy, scratch, Some(&path))?;
-        self.takes = begun.elapsed();
+        let (ended, silence) = self.run(0, SLOWEST, copy, scratch, Some(&path))?;
+        (self.takes, self.silence) = (begun.elapsed(), silence);
         let numbers = fs::read(&path)?;
         let number = |bytes: &[u8]| u32::from_le_bytes(bytes.try_into().expect("four bytes"));
         self.reached = numbers.chunks_exact(4).map(number).collect();
         Ok(ended)
     }
 
-    /// Runs the program with a mutant. If it takes too long, it is measured again without one, as the machine may be
-    /// busier than before: then the mutant gets more time.
+    /// Runs the program with a mutant. If a test takes too long, the program is measured again without one, as the machine
+    /// may be busier than before: then the mutant gets more time.
     pub(crate) fn try_mutant(&self, mutant: u32, copy: &Path, scratch: &Path) -> io::Result<Ended> {
-        let mut takes = self.takes;
+        let mut usual = self.silence;
         loop {
-            let ended = self.run(mutant, Duration::from_secs(20) + takes * 5, copy, scratch)?;
+            let limit = Duration::from_secs(10) + usual * 3;
+            let (ended, _) = self.run(mutant, limit, copy, scratch, None)?;
             if !matches!(ended, Ended::Late) {
                 return Ok(ended);
             }
-            let start = Instant::now();
-            self.run(0, SLOWEST, copy, scratch)?;
-            if start.elapsed() < takes * 2 {
+            let (_, silence) = self.run(0, SLOWEST, copy, scratch, None)?;
+            if silence < usual * 2 {
                 return Ok(ended);
             }
-            takes = start.elapsed();
+            usual = silence;
         }
     }
 
-    /// Runs the program with a mutant, or with none if the number is 0.
-    pub(crate) fn run(
-        &self,
-        mutant: u32,
-        limit: Duration,
-        copy: &Path,
-        scratch: &Path,
-    ) -> io::Result<Ended> {
-        self.run_with(mutant, limit, copy, scratch, None)
-    }
-
-    fn run_with(
+    /// Runs the program with a mutant, or with none if the number is 0, until it has printed nothing for `limit`. Also
+    /// returns the longest time without output.
+    fn run(
         &self,
         mutant: u32,
         limit: Duration,
         copy: &Path,
         scratch: &Path,
         reached: Option<&Path>,
-    ) -> io::Result<Ended> {
+    ) -> io::Result<(Ended, Duration)> {
         let thread = std::thread::current().id();
         let path = scratch.join(format!("{}-{mutant}-{thread:?}.txt", self.name.replace('/', "-")));
         let output = File::create(&path)?;
@@ -207,38 +200,49 @@ impl Program {
         command.envs(reached.map(|path| (REACHED, path)));
         command.env("LEASEHOLD_ALL_SEEDS", "1");
         // Models are explored for as long as it takes to reach their outcomes.
-        command.env("LEASEHOLD_LOOM_SECS", "1").args(["--test-threads", "2"]);
+        command.env("LEASEHOLD_LOOM_SECS", "1");
+        command.env("RUST_TEST_THREADS", std::env::var("RUST_TEST_THREADS").unwrap_or("2".into()));
         if self.is_model {
             command.arg("--nocapture");
         }
         let child =
             command.stdin(Stdio::null()).stdout(output.try_clone()?).stderr(output).spawn()?;
-        let ended = self.watch(child, Instant::now() + limit, &path)?;
+        let ended = self.watch(child, limit, &path)?;
         fs::remove_file(path)?;
         Ok(ended)
     }
 
-    fn watch(&self, mut child: Child, until: Instant, output: &Path) -> io::Result<Ended> {
-        let text = || fs::read(output).map(|bytes| String::from_utf8_lossy(&bytes).into_owned());
-        let mut nap = Duration::from_millis(5);
+    fn watch(
+        &self,
+        mut child: Child,
+        limit: Duration,
+        output: &Path,
+    ) -> io::Result<(Ended, Duration)> {
+        let (mut nap, mut silence) = (Duration::from_millis(5), Duration::ZERO);
+        let (mut length, mut printed) = (0, Instant::now());
         loop {
-            if let Some(status) = child.try_wait()? {
-                return Ok(if status.success() {
-                    Ended::Passed
-                } else {
-                    let names = Some(failed(&text()?)).filter(|names| !names.is_empty());
-                    Ended::Failed(names.unwrap_or_else(|| vec!["(the program ended early)".into()]))
-                });
+            let status = child.try_wait()?;
+            let text = String::from_utf8_lossy(&fs::read(output)?).into_owned();
+            silence = silence.max(printed.elapsed());
+            if text.len() > length {
+                (length, printed) = (text.len(), Instant::now());
             }
-            // The first failure is enough, and the mutant may make a later test hang.
-            let names = if self.is_model { panicked(&text()?) } else { failed(&text()?) };
-            if !names.is_empty() || Instant::now() > until {
-                child.kill()?;
-                child.wait()?;
-                return Ok(if names.is_empty() { Ended::Late } else { Ended::Failed(names) });
-            }
-            std::thread::sleep(nap);
-            nap = (nap * 2).min(Duration::from_millis(200));
+            let names = if self.is_model { panicked(&text) } else { failed(&text) };
+            let ended = match status {
+                Some(status) if status.success() => Ended::Passed,
+                // The first failure is enough, and the mutant may make a later test hang.
+                _ if !names.is_empty() => Ended::Failed(names),
+                Some(_) => Ended::Failed(vec!["(the program ended early)".into()]),
+                None if silence > limit => Ended::Late,
+                None => {
+                    std::thread::sleep(nap);
+                    nap = (nap * 2).min(Duration::from_millis(200));
+                    continue;
+                }
+            };
+            child.kill()?;
+            child.wait()?;
+            return Ok((ended, silence));
         }
     }
 }
