@@ -2,6 +2,7 @@
 #![cfg_attr(docsrs, feature(doc_cfg))]
 
 pub mod claims;
+mod clock;
 mod connect;
 mod connection;
 mod driver;

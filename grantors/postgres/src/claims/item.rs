@@ -5,11 +5,11 @@ use std::hash::{Hash, Hasher};
 use std::sync::{Arc, Mutex, MutexGuard, OnceLock, PoisonError, Weak};
 use std::time::Duration;
 
-use leasehold::clock::{BootClock, Clock};
 use leasehold::{Cause, Token, Watch};
 use tokio::sync::oneshot;
 
 use super::error::EndError;
+use crate::clock::now;
 
 /// The longest error text that is stored, in bytes.
 const MAX_ERROR: usize = 64 << 10;
@@ -130,12 +130,6 @@ pub(super) fn storable(mut text: String) -> Arc<str> {
         text.replace_range(end.unwrap_or(0).., "...");
     }
     text.replace('\0', " ").into()
-}
-
-/// Returns the time on a clock that keeps running while the machine is suspended.
-pub(super) fn now() -> Duration {
-    let clock = BootClock::new();
-    clock.rate().duration_floor(clock.now())
 }
 
 impl Item {

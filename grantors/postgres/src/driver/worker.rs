@@ -11,17 +11,17 @@ use std::time::Duration;
 
 use leasehold::Key;
 use leasehold::grantor::{Pool, Request, Timing};
-use log::Level;
 use tokio::sync::mpsc::{UnboundedReceiver, UnboundedSender};
 use tokio::time::{Instant, timeout, timeout_at};
 
 use super::event::Event;
-use super::exchange::{Answer, Failure, Setting, Verdict, shielded, sweep, sweep_at_start};
+use super::exchange::{Answer, Failure, Setting, Verdict, shielded, sweep_at_start};
 use super::leases::exchange;
 use super::listings::Listings;
 use super::queue::{Entry, Queue};
-use crate::error::{ConnectError, reason};
-use crate::link::{Address, Link, News};
+use super::session::Session;
+use crate::error::ConnectError;
+use crate::link::{Address, News};
 use crate::migration::{Installed, POOLS};
 
 /// How many requests one statement has at most. It then takes some tens of milliseconds.
@@ -36,30 +36,21 @@ const FIRST_LOOK: Duration = Duration::from_millis(20);
 const SWEEP: Duration = Duration::from_secs(600);
 /// The same, if the last sweep has left rows.
 const SWEEP_AGAIN: Duration = Duration::from_secs(1);
-/// The time between the first attempt to connect again and the second one.
-const FIRST_PAUSE: Duration = Duration::from_millis(50);
 
 pub(crate) struct Worker<K> {
-    address: Address,
+    session: Session,
     /// The name space of the keys.
     space: String,
     timing: Timing,
     /// Different from that of all other workers.
     number: i64,
     events: UnboundedReceiver<Event<K>>,
-    /// For the events of new connections.
-    sender: UnboundedSender<Event<K>>,
-    link: Option<Link>,
-    /// How many connections there were.
-    links: u64,
     queue: Queue<K>,
     /// By which holders learn at once that their grants were revoked or taken over. By ids.
     notices: HashMap<u128, Waker>,
     listings: Listings<K>,
     /// How many requests the next statement has at most.
     batch: usize,
-    /// When to try to connect again, and the time after that attempt.
-    retry: (Instant, Duration),
     sweep: Instant,
     /// A statement has succeeded, so the role had the privileges that it needs.
     has_succeeded: bool,
@@ -74,28 +65,27 @@ impl<K: Key> Worker<K> {
         (space, timing): (String, Timing),
         (sender, events): (UnboundedSender<Event<K>>, UnboundedReceiver<Event<K>>),
     ) -> Result<Self, ConnectError> {
-        let link = address.open((0, None), &sender, Event::News).await?;
+        let schema = address.schema.clone();
+        let listener = move |news| drop(sender.send(Event::News(news)));
+        let mut session = Session::new("a lease client", address, timing, listener);
+        let link = session.start().await?;
         let sweep = Instant::now()
-            + if sweep_at_start(&link.client, &address.schema, timing).await {
+            + if sweep_at_start(&link.client, &schema, timing).await {
                 SWEEP_AGAIN
             } else {
                 // Programs that start together do not sweep together again.
                 SWEEP.mul_f64(0.5 + f64::from(std::process::id() % 100) / 100.0)
             };
         Ok(Self {
-            address,
+            session,
             space,
             timing,
             number: RandomState::new().hash_one(std::process::id()) as i64,
             events,
-            sender,
-            link: Some(link),
-            links: 1,
             queue: Queue::new(),
             notices: HashMap::new(),
             listings: Listings::new(),
             batch: BATCH,
-            retry: (Instant::now(), FIRST_PAUSE),
             sweep,
             has_succeeded: false,
             closing: None,
@@ -106,7 +96,7 @@ impl<K: Key> Worker<K> {
     pub(crate) async fn run(mut self) {
         while self.closing.is_none_or(|until| self.queue.has_releases() && Instant::now() < until) {
             self.wait().await;
-            if self.link.is_none() && !self.reconnect().await {
+            if self.session.current().is_none() && !self.reconnect().await {
                 continue;
             }
             let mut batches = vec![self.queue.take(self.batch)];
@@ -122,12 +112,12 @@ impl<K: Key> Worker<K> {
 
     /// Waits until there is something to do.
     async fn wait(&mut self) {
-        let next = match self.link {
-            Some(ref link) => {
+        let next = match self.session.current() {
+            Some(link) => {
                 let next = self.queue.next().into_iter();
                 next.chain(self.listings.next(link)).fold(self.sweep, Instant::min)
             }
-            None => self.retry.0,
+            None => self.session.retry_at(),
         };
         if let Ok(Some(event)) = timeout_at(next, self.events.recv()).await {
             self.note(event);
@@ -159,8 +149,8 @@ impl<K: Key> Worker<K> {
                 }
             }
             Event::News(News::Lost(number)) => {
-                if self.link.as_ref().is_some_and(|link| link.number == number) {
-                    self.lose("the server has closed it");
+                if self.session.current().is_some_and(|link| link.number == number) {
+                    self.session.lose("the server closed it");
                 }
             }
             Event::Close => self.closing = Some(Instant::now() + self.timing.promise()),
@@ -169,64 +159,25 @@ impl<K: Key> Worker<K> {
 
     // ---- the connection ----------------------------------------------------------------------------------
 
-    fn lose(&mut self, reason: &str) {
-        log::warn!("the connection for leases is lost: {reason}. It is made again");
-        self.link = None;
-        self.retry = (Instant::now(), FIRST_PAUSE);
-    }
-
-    /// Connects again, if it is time to. Returns whether there is a connection.
+    /// Connects again, unless the session is backing off. Returns whether there is a connection.
     async fn reconnect(&mut self) -> bool {
-        let (at, pause) = self.retry;
-        if Instant::now() < at {
+        // `wait` sleeps through the backoff instead, because it can receive events meanwhile.
+        if Instant::now() < self.session.retry_at() {
             return false;
         }
-        let number = self.links;
-        self.links += 1;
-        let limit = Some(self.timing.attempt());
-        match self.address.open((number, limit), &self.sender, Event::News).await {
-            Ok(link) => {
-                log::info!("there is a connection for leases again");
-                self.link = Some(link);
-                true
-            }
-            Err(error) => {
-                // Once for each outage.
-                let level = if pause == FIRST_PAUSE { Level::Warn } else { Level::Debug };
-                log::log!(level, "no leases can be granted or renewed: {error}");
-                let longest = self.timing.attempt() / 4;
-                self.retry = (Instant::now() + pause, (pause * 2).min(longest));
-                if error.is_final() {
-                    let asks = self.queue.take_asks();
-                    refuse(asks, &error.to_string());
-                }
-                false
-            }
+        let Err(error) = self.session.link().await else { return true };
+        if error.is_final() {
+            refuse(self.queue.take_asks(), &error.to_string());
         }
+        false
     }
 
-    /// Deletes rows that are not used any more, now and then.
+    /// Deletes unused rows, if that is due.
     async fn sweep(&mut self) {
-        let Some(link) = self.link.as_ref().filter(|_| Instant::now() >= self.sweep) else {
-            return;
-        };
-        // Renewals wait meanwhile, so it must not take long.
-        let limit = self.timing.attempt() / 8;
-        let swept =
-            timeout(self.timing.attempt(), sweep(&link.client, &self.address.schema, limit));
-        let pause = match swept.await {
-            Ok(Ok(true)) => SWEEP_AGAIN,
-            Ok(Ok(false)) => SWEEP,
-            Ok(Err(error)) => {
-                log::debug!("rows that are not used were not deleted: {}", reason(&error));
-                SWEEP
-            }
-            Err(_) => {
-                self.lose("a statement has no answer");
-                SWEEP
-            }
-        };
-        self.sweep = Instant::now() + pause;
+        if self.session.current().is_some() && Instant::now() >= self.sweep {
+            let pause = if self.session.sweep().await { SWEEP_AGAIN } else { SWEEP };
+            self.sweep = Instant::now() + pause;
+        }
     }
 
     // ---- requests ----------------------------------------------------------------------------------------
@@ -234,7 +185,7 @@ impl<K: Key> Worker<K> {
     /// Sends requests, and answers them. Returns them in two parts if they are to be sent one after the other, as one
     /// of them has a value that the database does not accept.
     async fn send(&mut self, mut batch: Vec<Entry<K>>) -> Option<(Vec<Entry<K>>, Vec<Entry<K>>)> {
-        let Some(link) = &self.link else {
+        let Some(link) = self.session.current() else {
             self.put_back(batch, Duration::ZERO);
             return None;
         };
@@ -248,7 +199,7 @@ impl<K: Key> Worker<K> {
         }
         let Self { space, timing, number: process, .. } = &*self;
         let setting =
-            Setting { schema: &self.address.schema, space, timing: *timing, process: *process };
+            Setting { schema: self.session.schema(), space, timing: *timing, process: *process };
         let answers = exchange(link, setting, &mut batch);
         let answers = timeout(self.timing.attempt(), answers);
         let failure = match answers.await {
@@ -269,7 +220,7 @@ impl<K: Key> Worker<K> {
         };
         match failure {
             Failure::Lost(reason) => {
-                self.lose(&reason);
+                self.session.lose(&reason);
                 self.put_back(batch, Duration::ZERO);
             }
             Failure::Temporary(reason) => {
@@ -292,22 +243,22 @@ impl<K: Key> Worker<K> {
 
     /// Returns what the schema supports.
     pub(crate) fn installed(&self) -> Installed {
-        self.link.as_ref().map(|link| link.installed).unwrap_or_default()
+        self.session.current().map(|link| link.installed).unwrap_or_default()
     }
 
     async fn list(&mut self) {
-        let Some(link) = &self.link else { return };
-        let (schema, timing) = (&self.address.schema, self.timing);
+        let Some(link) = self.session.current() else { return };
+        let (schema, timing) = (self.session.schema(), self.timing);
         let setting = Setting { schema, space: &self.space, timing, process: self.number };
         match timeout(timing.attempt(), self.listings.run(link, setting)).await {
             Ok(Ok(())) => {}
-            Ok(Err(Failure::Lost(reason))) => self.lose(&reason),
+            Ok(Err(Failure::Lost(reason))) => self.session.lose(&reason),
             Ok(Err(
                 Failure::Temporary(reason) | Failure::Value(reason) | Failure::Refused(reason),
             )) => {
                 log::warn!("listing leases failed: {reason}");
             }
-            Err(_) => self.lose("a listing timed out"),
+            Err(_) => self.session.lose("a listing timed out"),
         }
     }
 
@@ -327,7 +278,7 @@ impl<K: Key> Worker<K> {
                 return self.queue.put_back(entry, pause);
             }
             Verdict::Waits => {
-                let is_notified = self.link.as_ref().is_some_and(|link| link.is_notified);
+                let is_notified = self.session.current().is_some_and(|link| link.is_notified);
                 let longest = promise / if is_notified { 10 } else { 50 };
                 // A release that crosses the request on its way finds no request to notify. So the first looks come soon.
                 let pause = entry.age().max(FIRST_LOOK).min(longest);

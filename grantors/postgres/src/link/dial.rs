@@ -9,11 +9,11 @@ use tokio_postgres::tls::{MakeTlsConnect, TlsConnect};
 use tokio_postgres::{AsyncMessage, Client, Config, Error, Socket};
 
 /// A client that has logged in. It works while the stream is polled.
-pub(super) type Session = (Client, BoxStream<'static, Result<AsyncMessage, Error>>);
+pub(super) type LoggedIn = (Client, BoxStream<'static, Result<AsyncMessage, Error>>);
 
 /// Opens a session with a TLS connector, whose types it hides.
 pub(crate) type Dial =
-    Arc<dyn Fn(Config) -> BoxFuture<'static, Result<Session, Error>> + Send + Sync>;
+    Arc<dyn Fn(Config) -> BoxFuture<'static, Result<LoggedIn, Error>> + Send + Sync>;
 
 pub(crate) fn dial<T>(tls: T) -> Dial
 where

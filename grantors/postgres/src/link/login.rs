@@ -15,7 +15,7 @@ use tokio_postgres::config::SslMode as Wire;
 use tokio_postgres::error::SqlState;
 use tokio_postgres::{Config, Error, NoTls};
 
-use super::dial::{Dial, Session, dial};
+use super::dial::{Dial, LoggedIn, dial};
 use super::settings::{Host, Settings, SslMode};
 use crate::error::{ConnectError, HAS_TLS, is_handshake, reason};
 
@@ -35,7 +35,7 @@ impl Login {
     pub(super) async fn run(
         self: Arc<Self>,
         retry: Option<Duration>,
-    ) -> Result<Session, ConnectError> {
+    ) -> Result<LoggedIn, ConnectError> {
         let Settings { hosts, timeout, .. } = &self.settings;
         // The last host has at least half of the time.
         let turn = (retry.unwrap_or(*timeout) / 2 / hosts.len() as u32).min(TURN);
@@ -57,7 +57,7 @@ impl Login {
         host: &Host,
         turn: Duration,
         limit: Duration,
-    ) -> Result<Session, ConnectError> {
+    ) -> Result<LoggedIn, ConnectError> {
         let silent = |_| ConnectError::silent(host.server(), limit);
         let mut addresses = Vec::from_iter(host.address);
         if addresses.is_empty() && !host.is_socket() {
@@ -82,12 +82,12 @@ impl Login {
     ///
     /// A host may drop all packets, or accept the connection and never respond. So the next attempt starts as soon as
     /// the previous one has failed, or has been silent for a turn.
-    async fn race<F: Future<Output = Result<Session, ConnectError>>>(
+    async fn race<F: Future<Output = Result<LoggedIn, ConnectError>>>(
         &self,
         count: usize,
         turn: Duration,
         open: impl Fn(usize) -> F,
-    ) -> Result<Session, Vec<ConnectError>> {
+    ) -> Result<LoggedIn, Vec<ConnectError>> {
         let random = self.settings.balances_load.then(|| RandomState::new().hash_one(()) as usize);
         let first = random.unwrap_or(0) % count;
         let mut order = (first..count).chain(0..first);
@@ -106,7 +106,7 @@ impl Login {
     }
 
     /// Logs in to one address, with or without TLS as `sslmode` says.
-    async fn negotiate(&self, host: &Host, config: Config) -> Result<Session, ConnectError> {
+    async fn negotiate(&self, host: &Host, config: Config) -> Result<LoggedIn, ConnectError> {
         // As in libpq, a Unix socket is never encrypted.
         let mode = if host.is_socket() { SslMode::Disable } else { self.settings.tls.mode };
         let wire = match mode {
@@ -147,7 +147,7 @@ impl Login {
         host: &Host,
         config: &Config,
         wire: Wire,
-    ) -> Result<Result<Session, Error>, ConnectError> {
+    ) -> Result<Result<LoggedIn, Error>, ConnectError> {
         let mut connectors = self.connectors(wire);
         let Some(first) = connectors.next() else {
             return Err(ConnectError::NoTls { server: host.server() });
@@ -180,7 +180,7 @@ impl Login {
 }
 
 /// Starts a session that is marked as direct, or an unmarked one if a pooler rejects the mark.
-async fn start(dial: Dial, mut config: Config, wire: Wire) -> Result<Session, Error> {
+async fn start(dial: Dial, mut config: Config, wire: Wire) -> Result<LoggedIn, Error> {
     let mut direct = config.ssl_mode(wire).clone();
     direct.options(format!("{} {IS_DIRECT}", config.get_options().unwrap_or_default()));
     // The codes of PgBouncer, Amazon RDS Proxy and Neon's proxy.

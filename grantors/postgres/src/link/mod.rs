@@ -9,17 +9,16 @@ mod tls;
 
 use std::future::Future;
 use std::pin::pin;
-use std::sync::{Arc, Mutex};
+use std::sync::Arc;
 use std::time::Duration;
 
 use futures_util::StreamExt;
 use futures_util::future::{Either, pending, select};
-use tokio::sync::mpsc::UnboundedSender;
 use tokio::task::{AbortHandle, JoinSet};
 use tokio::time::timeout;
 use tokio_postgres::{AsyncMessage, Client, Error};
 
-use self::dial::Session;
+use self::dial::LoggedIn;
 pub(crate) use self::dial::{Dial, dial};
 use self::login::Login;
 pub(crate) use self::settings::Settings;
@@ -35,6 +34,9 @@ pub(crate) enum News {
     Lost(u64),
 }
 
+/// Receives the [`News`] of a connection.
+pub(crate) type Listener = Arc<dyn Fn(News) + Send + Sync>;
+
 /// A connection that was opened, and has the right tables. Its drop closes it.
 pub(crate) struct Link {
     pub(crate) client: Client,
@@ -46,11 +48,7 @@ pub(crate) struct Link {
 }
 
 impl Link {
-    fn new(
-        (client, mut messages): Session,
-        number: u64,
-        report: impl Fn(News) + Send + 'static,
-    ) -> Self {
+    fn new((client, mut messages): LoggedIn, number: u64, report: Listener) -> Self {
         let driver = tokio::spawn(async move {
             while let Some(Ok(message)) = messages.next().await {
                 if let AsyncMessage::Notification(notification) = message {
@@ -75,7 +73,7 @@ pub(crate) struct Address {
     pub(crate) schema: Schema,
     login: Arc<Login>,
     /// At most one login that has outlasted its attempt to reconnect, and continues in the background.
-    slow_login: Mutex<JoinSet<Result<Session, ConnectError>>>,
+    slow_login: JoinSet<Result<LoggedIn, ConnectError>>,
 }
 
 impl Address {
@@ -90,36 +88,27 @@ impl Address {
             // What is not received by then is sent again, and must not arrive after that.
             settings.config.tcp_user_timeout(attempt);
         }
-        Self {
-            schema,
-            login: Arc::new(Login { settings, connector }),
-            slow_login: Mutex::default(),
-        }
+        Self { schema, login: Arc::new(Login { settings, connector }), slow_login: JoinSet::new() }
     }
 
     /// Returns the same address for another connection, which reconnects independently.
     pub(crate) fn fork(&self) -> Self {
-        Self {
-            schema: self.schema.clone(),
-            login: self.login.clone(),
-            slow_login: Mutex::default(),
-        }
+        Self { schema: self.schema.clone(), login: self.login.clone(), slow_login: JoinSet::new() }
     }
 
-    /// Opens a connection, and sends what it reports to the worker. A caller that will try again sets a `limit` for
-    /// each step. The default is `connect_timeout`.
-    pub(crate) async fn open<E: Send + 'static>(
-        &self,
-        (number, limit): (u64, Option<Duration>),
-        events: &UnboundedSender<E>,
-        event: fn(News) -> E,
+    /// Opens a connection. A caller that will try again sets a `limit` for each step. The default is `connect_timeout`.
+    pub(crate) async fn open(
+        &mut self,
+        number: u64,
+        limit: Option<Duration>,
+        listener: Listener,
     ) -> Result<Link, ConnectError> {
-        let session = match limit {
+        let logged_in = match limit {
             Some(limit) => self.log_in_again(limit).await?,
             None => self.login.clone().run(None).await?,
         };
-        let (events, limit) = (events.clone(), limit.unwrap_or(self.login.settings.timeout));
-        let mut link = Link::new(session, number, move |news| drop(events.send(event(news))));
+        let limit = limit.unwrap_or(self.login.settings.timeout);
+        let mut link = Link::new(logged_in, number, listener);
         link.installed = self.answer(limit, Installed::read(&link.client, &self.schema)).await?;
         link.installed.check(&self.schema)?;
         // Behind a pooler, the session that listens would be another one than that of the next statement.
@@ -136,9 +125,8 @@ impl Address {
     ///
     /// A login without a response is either slow, and needs all of `connect_timeout`, or lost, and must be replaced
     /// before the leases run out. The two look alike, so the oldest login continues while later calls try new ones.
-    async fn log_in_again(&self, limit: Duration) -> Result<Session, ConnectError> {
-        let slot = || self.slow_login.lock().expect("nothing panics under this lock");
-        let mut oldest = std::mem::take(&mut *slot());
+    async fn log_in_again(&mut self, limit: Duration) -> Result<LoggedIn, ConnectError> {
+        let mut oldest = std::mem::take(&mut self.slow_login);
         let login = self.login.clone().run(Some(limit));
         let new = if oldest.is_empty() {
             oldest.spawn(login);
@@ -152,7 +140,7 @@ impl Address {
             _ => Err(ConnectError::silent(self.login.settings.servers(), limit)),
         };
         if opened.is_err() {
-            *slot() = oldest;
+            self.slow_login = oldest;
         }
         opened
     }
@@ -171,7 +159,7 @@ impl Address {
 
     /// Makes the tables, unless they are there and have the right version.
     pub(crate) async fn migrate(&self) -> Result<(), ConnectError> {
-        let link = Link::new(self.login.clone().run(None).await?, 0, drop);
+        let link = Link::new(self.login.clone().run(None).await?, 0, Arc::new(drop));
         self.answer(migration::TIMEOUT, migration::run(&link.client, &self.schema)).await
     }
 }

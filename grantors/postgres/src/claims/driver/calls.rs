@@ -16,10 +16,10 @@ use tokio_postgres::error::SqlState;
 use tokio_postgres::types::{ToSql, Type};
 use tokio_postgres::{Client, Row};
 
-use super::session::Session;
 use crate::claims::error::CallError;
 use crate::driver::exchange::{shielded, transact};
 use crate::driver::exit::Unconfirmed;
+use crate::driver::session::Session;
 use crate::sqlstate::Class;
 
 /// The largest number of calls in flight.

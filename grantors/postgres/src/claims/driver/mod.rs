@@ -17,7 +17,6 @@ mod isolation;
 mod load;
 mod overflow;
 mod run;
-mod session;
 mod updates;
 
 pub(super) use asks::{Reporter, Wish};

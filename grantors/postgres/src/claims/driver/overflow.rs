@@ -12,9 +12,9 @@ use tokio::time::timeout;
 use super::exchange::{Exchange, Executor, Identity};
 use super::handle::{Handle, Overflow};
 use super::load::deliver;
-use super::session::Session;
 use crate::claims::options::MAX_BATCH;
 use crate::driver::exchange::Failure;
+use crate::driver::session::Session;
 
 /// The fewest items that are worth a second statement and its commit.
 pub(super) const MIN_ITEMS: usize = 100;

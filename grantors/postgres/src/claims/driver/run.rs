@@ -18,15 +18,17 @@ use super::exchange::{Effect, Exchange, Executor, Identity, Response};
 use super::handle::{Handle, ItemGrantor, Overflow, State};
 use super::load::deliver;
 use super::overflow::{self, Claimer};
-use super::session::Session;
 use super::updates::Update;
 use crate::claims::error::EndError;
 use crate::claims::item::Outcome;
 use crate::claims::options::MAX_BATCH;
-use crate::driver::exchange::{Failure, shielded, sweep, sweep_at_start};
+use crate::driver::exchange::{Failure, shielded, sweep_at_start};
+use crate::driver::session::Session;
 use crate::error::ConnectError;
 use crate::link::{Address, News};
 
+/// The subject of the sessions' log messages.
+const USER: &str = "a job queue";
 /// The first polling interval. It is short because a push that crosses a request finds nobody to notify.
 const FIRST_POLL: Duration = Duration::from_millis(20);
 /// The time between two sweeps for rows that crashed clients have left behind.
@@ -66,11 +68,14 @@ impl Driver {
         timing: Timing,
     ) -> Result<(ItemGrantor, Self), ConnectError> {
         let (sender, news) = unbounded_channel();
-        let link = address.open((0, None), &sender, |news| news).await?;
-        sweep_at_start(&link.client, &address.schema, timing).await;
+        let unheard = Session::new(USER, address.fork(), timing, drop);
+        let schema = address.schema.clone();
+        let mut session = Session::new(USER, address, timing, move |news| drop(sender.send(news)));
+        let link = session.start().await?;
+        sweep_at_start(&link.client, &schema, timing).await;
         let ((calls, incoming), (flushed, barrier)) = (unbounded_channel(), watch::channel(0));
         let handle = Arc::new(Handle {
-            schema: address.schema.clone(),
+            schema,
             space,
             timing,
             state: Mutex::default(),
@@ -84,13 +89,12 @@ impl Driver {
         });
         handle.lock(|state| state.is_migrated = link.installed.is_complete());
         let identity = Identity::random(timing.promise());
-        let unheard = Session::new(address.fork(), timing, unbounded_channel().0, None);
         let calls = Calls::new(timing, incoming, barrier);
         tokio::spawn(serve_calls(unheard, calls, Claimer::new(handle.clone(), identity.sibling())));
         tokio::spawn(listen(handle.clone(), news, identity.process));
         let driver = Self {
             handle: handle.clone(),
-            session: Session::new(address, timing, sender, Some(link)),
+            session,
             executor: Executor::default(),
             identity,
             has_backlog: false,
@@ -169,7 +173,7 @@ impl Driver {
     async fn exchange(&mut self) {
         let (handle, timing) = (self.handle.clone(), self.handle.timing);
         self.failing_since.get_or_insert_with(Instant::now);
-        let outage_at = self.session.failed_at.max(self.executor.refused_at);
+        let outage_at = self.session.failed_at().max(self.executor.refused_at);
         let link = match self.session.link().await {
             Ok(link) => link,
             Err(error) => return self.fail_asks(&error.to_string(), !error.is_final()),
@@ -389,10 +393,8 @@ impl Driver {
 
     async fn sweep(&mut self) {
         self.sweep_at = Instant::now() + SWEEP;
-        let (schema, attempt) = (&self.handle.schema, self.handle.timing.attempt());
-        let Ok(link) = self.session.link().await else { return };
-        if timeout(attempt, sweep(&link.client, schema, attempt / 8)).await.is_err() {
-            self.session.lose("a statement timed out");
+        if self.session.link().await.is_ok() {
+            self.session.sweep().await;
         }
     }
 }

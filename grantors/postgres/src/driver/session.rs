@@ -1,0 +1,143 @@
+//! A connection that is reopened, with exponential backoff, after it is lost.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use leasehold::grantor::Timing;
+use log::Level;
+use tokio::time::{Instant, sleep_until, timeout};
+
+use super::exchange::sweep;
+use crate::clock::now;
+use crate::error::{ConnectError, reason};
+use crate::link::{Address, Link, Listener, News};
+use crate::schema::Schema;
+
+/// The backoff after the first failed attempt. It doubles up to a quarter of [`Timing::attempt`].
+const FIRST_BACKOFF: Duration = Duration::from_millis(50);
+
+pub(crate) struct Session {
+    /// Who uses the connection, as the subject of log messages.
+    user: &'static str,
+    address: Address,
+    timing: Timing,
+    listener: Listener,
+    link: Option<Link>,
+    /// The last connection ended in an error, rather than by [`close`](Self::close).
+    was_lost: bool,
+    /// The number of the last attempt to connect.
+    attempts: u64,
+    /// Zero unless the last attempt failed.
+    backoff: Duration,
+    retry_at: Instant,
+    failed_at: Duration,
+}
+
+impl Session {
+    /// Creates a session that connects when it is first used. `listener` gets the news of all its connections.
+    pub(crate) fn new(
+        user: &'static str,
+        address: Address,
+        timing: Timing,
+        listener: impl Fn(News) + Send + Sync + 'static,
+    ) -> Self {
+        Self {
+            user,
+            address,
+            timing,
+            listener: Arc::new(listener),
+            link: None,
+            was_lost: false,
+            attempts: 0,
+            backoff: Duration::ZERO,
+            retry_at: Instant::now(),
+            failed_at: Duration::ZERO,
+        }
+    }
+
+    /// Opens the first connection. Nobody retries this, so each step may take all of `connect_timeout`.
+    pub(crate) async fn start(&mut self) -> Result<&Link, ConnectError> {
+        let link = self.address.open(self.attempts, None, self.listener.clone()).await?;
+        Ok(self.link.insert(link))
+    }
+
+    /// Returns the connection. If there is none, waits until [`retry_at`](Self::retry_at) and makes one attempt.
+    pub(crate) async fn link(&mut self) -> Result<&Link, ConnectError> {
+        if self.link.as_ref().is_some_and(|link| link.client.is_closed()) {
+            self.lose("the server closed it");
+        }
+        let link = match self.link.take() {
+            Some(link) => link,
+            None => self.reconnect().await?,
+        };
+        Ok(self.link.insert(link))
+    }
+
+    async fn reconnect(&mut self) -> Result<Link, ConnectError> {
+        sleep_until(self.retry_at).await;
+        self.attempts += 1;
+        let (limit, was_failing) = (self.timing.attempt(), !self.backoff.is_zero());
+        let link = self.address.open(self.attempts, Some(limit), self.listener.clone()).await;
+        self.backoff = match &link {
+            Ok(_) => {
+                if was_failing || self.was_lost {
+                    log::info!("{} has reconnected", self.user);
+                }
+                self.was_lost = false;
+                Duration::ZERO
+            }
+            Err(error) => {
+                self.failed_at = now();
+                // One warning for each outage.
+                let level = if was_failing { Level::Debug } else { Level::Warn };
+                log::log!(level, "{} cannot connect: {error}", self.user);
+                (self.backoff * 2).max(FIRST_BACKOFF).min(limit / 4)
+            }
+        };
+        self.retry_at = Instant::now() + self.backoff;
+        link
+    }
+
+    /// Returns the connection, without trying to open one.
+    pub(crate) fn current(&self) -> Option<&Link> {
+        self.link.as_ref()
+    }
+
+    pub(crate) fn schema(&self) -> &Schema {
+        &self.address.schema
+    }
+
+    /// Returns the earliest time of the next attempt to connect.
+    pub(crate) fn retry_at(&self) -> Instant {
+        self.retry_at
+    }
+
+    /// Returns when an attempt to connect last failed, by [`now`].
+    pub(crate) fn failed_at(&self) -> Duration {
+        self.failed_at
+    }
+
+    /// Drops a connection that is no longer usable.
+    pub(crate) fn lose(&mut self, reason: &str) {
+        log::warn!("{} lost its connection and will reconnect: {reason}", self.user);
+        (self.link, self.was_lost) = (None, true);
+    }
+
+    /// Closes the connection, and abandons a login that continues in the background.
+    pub(crate) fn close(&mut self) {
+        (self.link, self.address) = (None, self.address.fork());
+    }
+
+    /// Deletes unused rows, if there is a connection. Returns whether some are left.
+    pub(crate) async fn sweep(&mut self) -> bool {
+        let Some(link) = &self.link else { return false };
+        // Renewals wait meanwhile, so the server gets only a part of the attempt.
+        let attempt = self.timing.attempt();
+        match timeout(attempt, sweep(&link.client, self.schema(), attempt / 8)).await {
+            Ok(Ok(has_more)) => return has_more,
+            Ok(Err(error)) => log::debug!("unused rows were not deleted: {}", reason(&error)),
+            Err(_) => self.lose("a statement timed out"),
+        }
+        false
+    }
+}
