@@ -10,9 +10,12 @@ const TERM: Duration = Duration::from_secs(1_000);
 
 fn main() {
     let args: Vec<_> = env::args().skip(1).collect();
-    let [url, promise] = &args[..] else { return print!("{}", leasehold_postgres::sql("leasehold")) };
+    let [url, promise, flags @ ..] = &args[..] else { return print!("{}", leasehold_postgres::sql("leasehold")) };
     let timing = Timing::new(Duration::from_secs(promise.parse().unwrap())).unwrap();
-    let connect = || leasehold_postgres::connect(url).migrate().timing(timing);
+    let connect = || {
+        let connect = leasehold_postgres::connect(url).timing(timing);
+        if flags == ["--no-migrate"] { connect } else { connect.migrate() }
+    };
     let leases = connect().wait().unwrap();
     let jobs = connect().name_space("jobs").claims().wait().unwrap();
     let (holder, worker) = (leases.holder("old", TERM), jobs.worker("old", TERM));
@@ -26,7 +29,7 @@ fn main() {
                 Err(error) => format!("{error:?}"),
             },
             // Answers whether it was free.
-            #[cfg(permits)]
+            #[cfg(feature = "permits")]
             "permit" | "shared" | "exclusive" => {
                 let kept: Option<Box<dyn std::any::Any>> = match command {
                     "permit" => holder.permit(key, 2).if_free().wait().ok().map(|it| Box::new(it) as _),
@@ -35,12 +38,12 @@ fn main() {
                 };
                 kept.map(|it| pooled.push(it)).is_some().to_string()
             }
-            #[cfg(permits)]
+            #[cfg(feature = "permits")]
             "await_permit" => {
                 pooled.push(Box::new(holder.permit(key, 2).wait().unwrap()));
                 true.to_string()
             }
-            #[cfg(permits)]
+            #[cfg(feature = "permits")]
             "await_exclusive" => {
                 pooled.push(Box::new(holder.exclusive(key).wait().unwrap()));
                 true.to_string()

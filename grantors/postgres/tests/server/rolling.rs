@@ -1,9 +1,9 @@
-//! A rolling upgrade, with real clients of schema 4 and revision 6 that are built from the repository's history.
+//! Rolling upgrades, with real clients of earlier releases that are built from the repository's history.
 
 use std::fs;
-use std::path::{Path, PathBuf};
+use std::path::Path;
 use std::process::Command;
-use std::sync::OnceLock;
+use std::sync::{Mutex, PoisonError};
 use std::time::Duration;
 
 use leasehold::{AcquireError, Holder, ListError};
@@ -16,8 +16,12 @@ use crate::support::{AMPLE, DEADLINE, LONG, PASSWORD, client, run, server, until
 
 /// The last commit with schema 4.
 const SCHEMA_4: &str = "d84cfbe";
+/// The last commit with revision 5.
+const REVISION_5: &str = "dae512f";
 /// The last commit with revision 6.
-pub(crate) const REVISION_6: &str = "86be84c";
+const REVISION_6: &str = "86be84c";
+/// The latest release, which has revision 7.
+const LATEST: &str = "3c020d6";
 const OK: &str = "Ok(())";
 
 /// The privileges that the README lists, in a database that grants nothing to PUBLIC.
@@ -26,31 +30,55 @@ GRANT SELECT, INSERT, UPDATE, DELETE ON ALL TABLES IN SCHEMA leasehold TO app;
 GRANT USAGE ON ALL SEQUENCES IN SCHEMA leasehold TO app;
 GRANT EXECUTE ON ALL FUNCTIONS IN SCHEMA leasehold TO app;";
 
+/// The manifest of an old client. The release's sources lie outside its workspace, so Cargo tells them apart by their
+/// paths, and all releases can share one build of their dependencies.
+const MANIFEST: &str = r#"
+package = { name = "client-RELEASE", edition = "2024" }
+features.permits = []
+dependencies.leasehold.path = "../../releases/RELEASE"
+dependencies.leasehold-postgres = { path = "../../releases/RELEASE/grantors/postgres", default-features = false }
+profile.dev = { debug = false, incremental = false }
+workspace = {}
+"#;
+
 /// Builds the client of a release. Later runs reuse the build.
-pub(crate) fn old_client(release: &str) -> Command {
-    static BINARIES: [OnceLock<PathBuf>; 2] = [const { OnceLock::new() }; 2];
-    Command::new(BINARIES[usize::from(release == REVISION_6)].get_or_init(|| {
-        let root = Path::new(env!("CARGO_MANIFEST_DIR")).join("../..");
-        let folder = Path::new(env!("CARGO_TARGET_TMPDIR")).join(release);
-        let (main, source) =
-            (folder.join("grantors/postgres/src/main.rs"), include_str!("old_client.rs"));
-        if fs::read_to_string(&main).ok().as_deref() != Some(source) {
-            fs::create_dir_all(&folder).unwrap();
-            run(Command::new("git")
-                .current_dir(&root)
-                .args(["archive", release, "-o"])
-                .arg(folder.join("tar")));
-            run(Command::new("tar").current_dir(&folder).args(["-xf", "tar"]));
-            // These versions of the dependencies are already downloaded.
-            fs::copy(root.join("Cargo.lock"), folder.join("Cargo.lock")).unwrap();
-            fs::write(main, source).unwrap();
-        }
-        let build = "rustc -p leasehold-postgres --bin leasehold-postgres --no-default-features --target-dir target --";
-        let mut cargo = Command::new(env!("CARGO"));
-        cargo.args(build.split(' ')).args((release == REVISION_6).then_some("--cfg=permits"));
-        run(cargo.current_dir(&folder).env_remove("RUSTFLAGS"));
-        folder.join("target/debug/leasehold-postgres")
-    }))
+fn old_client(release: &'static str) -> Command {
+    static BUILT: Mutex<Vec<&str>> = Mutex::new(Vec::new());
+    let folder = Path::new(env!("CARGO_TARGET_TMPDIR")).join("rolling");
+    let mut built = BUILT.lock().unwrap_or_else(PoisonError::into_inner);
+    if !built.contains(&release) {
+        build_client(release, &folder);
+        built.push(release);
+    }
+    Command::new(folder.join(format!("target/debug/client-{release}")))
+}
+
+fn build_client(release: &str, folder: &Path) {
+    let root = Path::new(env!("CARGO_MANIFEST_DIR")).join("../..");
+    let [sources, package] = ["releases", "clients"].map(|name| folder.join(name).join(release));
+    let files = [
+        ("Cargo.toml", &*MANIFEST.replace("RELEASE", release)),
+        ("src/main.rs", include_str!("old_client.rs")),
+    ];
+    if files
+        .iter()
+        .any(|(name, text)| fs::read_to_string(package.join(name)).ok().as_deref() != Some(text))
+    {
+        fs::create_dir_all(&sources).unwrap();
+        fs::create_dir_all(package.join("src")).unwrap();
+        run(Command::new("git")
+            .current_dir(&root)
+            .args(["archive", release, "-o"])
+            .arg(sources.join("tar")));
+        run(Command::new("tar").current_dir(&sources).args(["-xf", "tar"]));
+        // These versions of the dependencies are already downloaded.
+        fs::copy(root.join("Cargo.lock"), package.join("Cargo.lock")).unwrap();
+        files.iter().for_each(|(name, text)| fs::write(package.join(name), text).unwrap());
+    }
+    let mut cargo = Command::new(env!("CARGO"));
+    cargo.args(["build", "--target-dir"]).arg(folder.join("target"));
+    cargo.args((release != SCHEMA_4).then_some("--features=permits"));
+    run(cargo.current_dir(&package).env_remove("RUSTFLAGS"));
 }
 
 async fn install_schema_4(admin: &Client) {
@@ -151,12 +179,12 @@ async fn a_new_client_that_may_not_migrate_works_on_schema_4() {
     jobs.worker("new", LONG).next().await.unwrap().finish().await.unwrap();
 }
 
-/// Returns the scripts of revision 5, from its last commit.
-fn revision_5() -> String {
+/// Returns the scripts of revision 5 or 6, from its last commit.
+fn scripts(release: &str, revision: &str) -> String {
     let scripts =
         "tokens leases listing guard queue claims claims_v4 maintenance operators version";
     let paths =
-        scripts.split(' ').map(|name| format!("dae512f:grantors/postgres/src/sql/{name}.sql"));
+        scripts.split(' ').map(|name| format!("{release}:grantors/postgres/src/sql/{name}.sql"));
     let output = Command::new("git")
         .current_dir(env!("CARGO_MANIFEST_DIR"))
         .arg("show")
@@ -167,14 +195,17 @@ fn revision_5() -> String {
     let sql = String::from_utf8(output.stdout).unwrap();
     sql.replace("{schema}", "leasehold")
         .replace("{channel}", "leasehold")
-        .replace("{revision}", "5")
+        .replace("{revision}", revision)
 }
 
 #[tokio::test]
 async fn a_client_of_revision_5_keeps_its_leases_and_jobs_while_another_migrates() {
     let (owner, app) = database("revised").await;
     let admin = client(&owner).await;
-    admin.batch_execute(&(revision_5() + &GRANTS.replace("app", "revised"))).await.unwrap();
+    admin
+        .batch_execute(&(scripts(REVISION_5, "5") + &GRANTS.replace("app", "revised")))
+        .await
+        .unwrap();
     // On an older schema, this client sends the statements of that time.
     let open = || connect(&app).timing(leasehold::grantor::Timing::new(LONG).unwrap()).migrate();
     let (leases, jobs) = (open().await.unwrap(), open().claims().await.unwrap());
@@ -227,18 +258,63 @@ async fn migrate_repairs_a_downgrade_by_an_old_script() {
     assert_eq!(functions().await, current);
 }
 
-/// Starts a client of revision 6, which installs that revision, and returns it with the database's URL.
-async fn revision_6(name: &str, promise: Duration) -> (Process, String) {
-    let url = server().database(name, "").await;
-    let mut old =
-        Process::spawn(old_client(REVISION_6).arg(&url).arg(promise.as_secs().to_string()));
+/// The schema on which an old client starts.
+#[derive(Clone, Copy)]
+enum Schema {
+    /// The one that the client installs.
+    Own,
+    Revision6,
+}
+
+/// Starts the client of a release on a new database, and returns it with the database's URL.
+async fn start(
+    name: &str,
+    release: &'static str,
+    schema: Schema,
+    promise: Duration,
+) -> (Process, String) {
+    let url = server().database(&format!("{name}_{release}_{}", schema as u8), "").await;
+    let mut command = old_client(release);
+    command.arg(&url).arg(promise.as_secs().to_string());
+    if let Schema::Revision6 = schema {
+        let sql =
+            format!("CREATE SCHEMA leasehold; DO $$ BEGIN {} END $$", scripts(REVISION_6, "6"));
+        client(&url).await.batch_execute(&sql).await.unwrap();
+        command.arg("--no-migrate");
+    }
+    let mut old = Process::spawn(&mut command);
     old.ask("acquire kept");
     (old, url)
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn permits_and_shared_leases_of_revision_6_exclude_new_ones_during_and_after_a_migration() {
-    let (mut old, url) = revision_6("pools", AMPLE).await;
+async fn the_latest_release_shares_leases_permits_and_jobs_with_this_one() {
+    excludes_new_clients(LATEST, Schema::Own).await;
+    shares_its_queue(LATEST, Schema::Own).await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn the_latest_release_keeps_working_while_this_one_migrates_revision_6() {
+    excludes_new_clients(LATEST, Schema::Revision6).await;
+    shares_its_queue(LATEST, Schema::Revision6).await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_client_before_revision_7_keeps_its_whole_grace_until_an_operator_cuts_it_short() {
+    keeps_its_whole_grace(SCHEMA_4, Schema::Revision6).await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+#[ignore = "builds a third release: `.ci/long rolling` runs it"]
+async fn a_client_of_revision_6_keeps_working_while_this_one_migrates() {
+    excludes_new_clients(REVISION_6, Schema::Own).await;
+    shares_its_queue(REVISION_6, Schema::Own).await;
+    keeps_its_whole_grace(REVISION_6, Schema::Own).await;
+}
+
+/// Checks that old and new leases, permits and shared leases exclude each other during and after a migration.
+async fn excludes_new_clients(release: &'static str, schema: Schema) {
+    let (mut old, url) = start("pools", release, schema, AMPLE).await;
     let lines = ["permit p", "permit full", "permit full", "shared r", "exclusive w"];
     assert_eq!(lines.map(|line| old.ask(line)), ["true"; 5]);
     let assert_excluded = async |me: &Holder| {
@@ -254,7 +330,7 @@ async fn permits_and_shared_leases_of_revision_6_exclude_new_ones_during_and_aft
             "{errors:?}"
         );
     };
-    // This one goes through the gate as well.
+    // On revision 6, this one goes through the gate as well.
     let unmigrated = connect(&url).await.unwrap().holder("early", LONG);
     let migration = tokio::spawn(connect(&url).migrate().into_future());
     while !migration.is_finished() {
@@ -282,6 +358,8 @@ async fn permits_and_shared_leases_of_revision_6_exclude_new_ones_during_and_aft
 
     // The old client waits for new holders.
     let reader = new.shared("w").await.unwrap();
+    // Before revision 7, a request passes the gate and then waits at a slot.
+    let place = if release == LATEST && matches!(schema, Schema::Own) { "gate" } else { "[0-9]" };
     for (line, held) in [
         ("await_permit p", Box::new(permit) as Box<dyn Send>),
         ("await_exclusive w", Box::new(reader)),
@@ -289,7 +367,9 @@ async fn permits_and_shared_leases_of_revision_6_exclude_new_ones_during_and_aft
         let waiting = spawn_blocking(move || (old.ask(line), old));
         until(
             &admin,
-            "SELECT FROM leasehold.lease_waiters WHERE waiter = 'old' AND key ~ '[0-9]$'",
+            &format!(
+                "SELECT FROM leasehold.lease_waiters WHERE waiter = 'old' AND key ~ '{place}$'"
+            ),
         )
         .await;
         assert!(!waiting.is_finished());
@@ -302,9 +382,8 @@ async fn permits_and_shared_leases_of_revision_6_exclude_new_ones_during_and_aft
     );
 }
 
-#[tokio::test(flavor = "multi_thread")]
-async fn a_client_of_revision_6_keeps_its_whole_grace_until_an_operator_cuts_it_short() {
-    let (mut old, url) = revision_6("graces", Duration::from_secs(10)).await;
+async fn keeps_its_whole_grace(release: &'static str, schema: Schema) {
+    let (mut old, url) = start("graces", release, schema, Duration::from_secs(10)).await;
     let admin = client(&url).await;
     let reserved = |key| {
         format!("SELECT FROM leasehold.lease WHERE key = '{key}' AND expires > now() + '900 years'")
@@ -328,9 +407,8 @@ async fn a_client_of_revision_6_keeps_its_whole_grace_until_an_operator_cuts_it_
     }
 }
 
-#[tokio::test(flavor = "multi_thread")]
-async fn a_client_of_revision_6_shares_its_queue_after_a_migration() {
-    let (mut old, url) = revision_6("queued", AMPLE).await;
+async fn shares_its_queue(release: &'static str, schema: Schema) {
+    let (mut old, url) = start("queued", release, schema, AMPLE).await;
     assert_eq!(
         ["push claimed", "next", "push ready"].map(|line| old.ask(line)),
         [OK, "claimed", OK]
