@@ -3,6 +3,9 @@
 //! Old and new clients share a schema during a rolling upgrade. So a change to the SQL raises [`REVISION`], keeps the
 //! signatures and results of existing functions, and takes no lock that blocks an existing table: it adds a side table
 //! rather than a column. A change that cannot keep old clients working also raises `oldest_client` in `version.sql`.
+//!
+//! A client that connected before a migration may go on using `claim_one.sql` and `finish_one.sql`, which change `item`
+//! directly.
 
 use std::time::Duration;
 
@@ -116,6 +119,11 @@ impl Installed {
     /// Returns whether the functions of a revision are there, and were not overwritten by an older script.
     pub(crate) fn has(self, revision: i32) -> bool {
         self.is_complete() && self.is_intact && self.revision >= revision
+    }
+
+    /// Returns whether the schema is exactly the one that this client would install.
+    pub(crate) fn is_current(self) -> bool {
+        self.has(REVISION) && self.revision == REVISION
     }
 
     fn is_usable(self) -> bool {

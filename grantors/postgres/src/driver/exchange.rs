@@ -179,7 +179,9 @@ pub(crate) async fn sweep(
     limit: Duration,
 ) -> Result<bool, Error> {
     // One message, and so one transaction. It waits for neither the disk nor a standby, as it can be repeated.
-    let statements = "SET LOCAL statement_timeout = {limit}; SET LOCAL synchronous_commit = off; SELECT {schema}.sweep()";
+    // It scans whole tables, which the fast path of a queue may have disabled in this session.
+    let statements = "SET LOCAL statement_timeout = {limit}; SET LOCAL synchronous_commit = off; \
+        SET LOCAL enable_seqscan TO DEFAULT; SET LOCAL enable_bitmapscan TO DEFAULT; SELECT {schema}.sweep()";
     let statements = statements.replace("{limit}", &limit.as_millis().max(1).to_string());
     let messages = client.simple_query(&schema.fill(&statements)).await?;
     let rows = messages.iter().filter_map(|message| match message {

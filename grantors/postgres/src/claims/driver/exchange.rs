@@ -11,6 +11,7 @@ use tokio_postgres::types::{FromSql, ToSql, Type};
 use tokio_postgres::{Row, Statement};
 
 use super::asks::{Backlog, Wish};
+use super::fast_path::{FastPath, Single};
 use super::isolation::Admission;
 use super::updates::Update;
 use crate::claims::item::{Content, Grant, Item, Outcome};
@@ -159,7 +160,7 @@ impl Exchange {
             valid_until: sent_at.saturating_add(timing.keeps()),
             ..Response::default()
         };
-        let rows = executor.execute(link, setting, &values).await;
+        let rows = executor.execute(link, setting, &values, self.as_single(&kinds, &sizes)).await;
         if rows
             .as_ref()
             .is_err_and(|error| matches!(Class::of(error), Class::Exhausted | Class::Denied))
@@ -177,6 +178,21 @@ impl Exchange {
             batch.items.sort_by_key(|item| item.grant().id);
         }
         Ok(response)
+    }
+
+    /// Returns the only thing that this exchange does, if the fast path can do it. `kinds` and `sizes` are as they are sent.
+    fn as_single(&self, kinds: &[&str], sizes: &[i32]) -> Option<Single<'_>> {
+        match (kinds, sizes) {
+            _ if self.unanswered.is_some() || self.was_waiting => None,
+            (["finish"], []) => Some(Single::Finish { id: claim_id(&self.updates[0].item) }),
+            ([], [1]) => Some(Single::Claim {
+                // The first claim of this statement, neither batched nor isolated.
+                id: format!("{:022x}0001000000", self.prefix),
+                worker: &self.asks[0].1.worker,
+                budget: self.budget,
+            }),
+            _ => None,
+        }
     }
 
     /// Returns the kind, the time and the error of an update, and whether to refund its attempt if the claim has lapsed.
@@ -220,6 +236,10 @@ impl Exchange {
 pub(super) struct Executor {
     /// The number of a connection, and the statement that is prepared on it.
     prepared: Option<(u64, Statement)>,
+    /// The connection runs no calls, whose plans the settings of the fast path would spoil.
+    allows_fast_path: bool,
+    /// Belongs to the connection of `prepared`.
+    fast_path: Option<FastPath>,
     /// A prepared statement has vanished or clashed, so a pooler shares the session after all.
     is_pooled: bool,
     /// The role had the privileges that it needs, so their loss is an outage.
@@ -229,15 +249,20 @@ pub(super) struct Executor {
 }
 
 impl Executor {
+    pub(super) fn with_fast_path() -> Self {
+        Self { allows_fast_path: true, ..Self::default() }
+    }
+
     async fn execute(
         &mut self,
         link: &Link,
         setting: Setting<'_>,
         values: &[(&(dyn ToSql + Sync), Type)],
+        single: Option<Single<'_>>,
     ) -> Result<Vec<Row>, tokio_postgres::Error> {
         let is_migrated = link.installed.is_complete();
         if is_migrated && link.is_notified && !self.is_pooled {
-            let rows = self.execute_prepared(link, setting, values).await;
+            let rows = self.execute_prepared(link, setting, values, single).await;
             let signs = [SqlState::INVALID_SQL_STATEMENT_NAME, SqlState::DUPLICATE_PSTATEMENT];
             let code = rows.as_ref().err().and_then(|error| error.code());
             self.is_pooled = code.is_some_and(|code| signs.contains(code));
@@ -258,6 +283,7 @@ impl Executor {
         link: &Link,
         setting: Setting<'_>,
         values: &[(&(dyn ToSql + Sync), Type)],
+        single: Option<Single<'_>>,
     ) -> Result<Vec<Row>, tokio_postgres::Error> {
         let statement = match self.prepared.clone() {
             Some((number, statement)) if number == link.number => statement,
@@ -272,10 +298,22 @@ impl Executor {
                 let (set, statement) =
                     join(link.client.batch_execute(&settings), link.client.prepare(&sql)).await;
                 let statement = set.and(statement)?;
-                self.prepared = Some((link.number, statement.clone()));
+                (self.prepared, self.fast_path) = (Some((link.number, statement.clone())), None);
                 statement
             }
         };
+        // A later revision may have other rules for claims, which only its functions know.
+        if let Some(single) =
+            single.filter(|_| self.allows_fast_path && link.installed.is_current())
+        {
+            let fast_path = match &mut self.fast_path {
+                Some(fast_path) => fast_path,
+                none => none.insert(FastPath::prepare(&link.client, setting.schema).await?),
+            };
+            if let Some(rows) = fast_path.run(&link.client, setting, &single).await? {
+                return Ok(rows);
+            }
+        }
         let values: Vec<&(dyn ToSql + Sync)> = values.iter().map(|(value, _)| *value).collect();
         link.client.query(&statement, &values).await
     }

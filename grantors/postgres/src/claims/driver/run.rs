@@ -95,7 +95,7 @@ impl Driver {
         let driver = Self {
             handle: handle.clone(),
             session,
-            executor: Executor::default(),
+            executor: Executor::with_fast_path(),
             identity,
             has_backlog: false,
             unanswered: None,

@@ -8,4 +8,5 @@ mod outages;
 mod payloads;
 mod postgres;
 mod reports;
+mod single;
 mod transactions;
