@@ -64,17 +64,15 @@ impl Table {
 
 #[test]
 fn a_search_is_current_although_comparisons_change_the_index() {
-    for seed in 0..200_u64 {
-        let (table, state) = (Table::new(), Cell::new(seed));
-        let below = |limit: u64| {
-            state.set(state.get().wrapping_mul(6_364_136_223_846_793_005).wrapping_add(1));
-            (state.get() >> 33) % limit
-        };
+    for seed in 0..200 {
+        let (table, random) = (Table::new(), RefCell::new(fastrand::Rng::with_seed(seed)));
+        let below = |limit| random.borrow_mut().u64(..limit);
         for _ in 0..100 {
             let key = below(40);
             let found = table.find(key, || match below(8) {
                 0 => table.0.borrow_mut().compact(),
-                1 | 2 => table.toggle(key),
+                1 => table.toggle(key),
+                2 => (0..2).for_each(|_| table.toggle(key)),
                 3 | 4 => table.toggle(below(40)),
                 _ => {}
             });
