@@ -289,7 +289,7 @@ impl<K: Key> HolderState<K> {
             lane.is_ended.store(true, Ordering::Relaxed);
         }
         for_all([Self::refuse_waiting, Self::end_permit_holder, Self::end_leases], |step| {
-            step(self)
+            step(self);
         });
     }
 
