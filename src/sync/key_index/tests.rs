@@ -102,7 +102,11 @@ fn the_last_reference_to_a_key_is_dropped_without_the_lock() {
     table.insert(Key(0, Some(Box::new(move || reenters.toggle(0)))));
     // The comparison removes the entry, whose destructor then inserts its successor.
     let is_first = Cell::new(true);
-    let found = table.find(0, || is_first.take().then(|| table.toggle(0)).unwrap_or_default());
+    let found = table.find(0, || {
+        if is_first.take() {
+            table.toggle(0);
+        }
+    });
     assert_eq!(found, Some(0));
 }
 
