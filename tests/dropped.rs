@@ -153,7 +153,8 @@ impl Grantor<u64> for Generous {
 fn remote_leases_leave_nothing_in_their_connection() {
     let _alone = alone();
     let table: Table = build(&ManualClock::new(), |setup| setup.sweep_by_hand());
-    let holder = Leases::with_table(Generous, table).holder("ann", 30 * SEC);
+    // The promise covers this term, so the lease needs no renewal and has nothing else to clean up.
+    let holder = Leases::with_table(Generous, table).holder("ann", SEC);
     let round = |key| drop(holder.acquire(key).wait().unwrap());
     (0..100).for_each(round);
     let before = ALLOCATED.load(SeqCst);

@@ -1,5 +1,7 @@
 //! Messages that are dropped or arrive in the wrong order. They must cost little time.
 
+use std::hash::{BuildHasherDefault, Hasher};
+use std::panic::{AssertUnwindSafe, catch_unwind};
 use std::sync::atomic::{AtomicUsize, Ordering};
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
@@ -170,12 +172,44 @@ fn a_grantor_may_refuse_a_request_for_good_and_take_a_grant_back() {
     assert_eq!(lease.check().unwrap_err().cause, Cause::Revoked);
 }
 
+/// Gives all keys one hash, and panics for the key 0.
+#[derive(Default)]
+struct Colliding;
+
+impl Hasher for Colliding {
+    fn write(&mut self, key: &[u8]) {
+        assert_ne!(key, [0; 8]);
+    }
+
+    fn finish(&self) -> u64 {
+        0
+    }
+}
+
+fn with_colliding_keys(grantor: &ByHand) -> Leases<u64> {
+    let table = LeaseTable::builder().hasher(BuildHasherDefault::<Colliding>::default());
+    let table = table.clock(ManualClock::new()).sweep_by_hand().build().unwrap();
+    Leases::with_table(grantor.clone(), table)
+}
+
+#[test]
+fn a_grant_is_released_if_its_key_panics_while_it_is_collected() {
+    let grantor = ByHand::default();
+    let leases = with_colliding_keys(&grantor);
+    let next = || grantor.0.lock().unwrap().pop();
+    let mut request = Task::waiting(leases.holder("ann", TERM).acquire(0));
+    let Some(Request::Ask(ask)) = next() else { panic!("it asks") };
+    ask.granted(Token::new(7).unwrap(), timing().keeps());
+    assert!(catch_unwind(AssertUnwindSafe(|| request.run())).is_err());
+    assert!(matches!(next(), Some(Request::Release(_))));
+    assert_eq!(leases.stats().held, 0);
+}
+
 /// The grantor sends no notice here, and the former holder hangs.
 #[test]
 fn a_key_that_is_granted_again_ends_and_releases_the_former_lease_of_the_process() {
     let grantor = ByHand::default();
-    let table = LeaseTable::<u64>::builder().clock(ManualClock::new()).sweep_by_hand();
-    let leases = Leases::with_table(grantor.clone(), table.build().unwrap());
+    let leases = with_colliding_keys(&grantor);
     let (ann, mut ends) = (leases.holder("ann", TERM), leases.ends());
     let next = || grantor.0.lock().unwrap().pop().expect("a message was sent");
     let [former, other, later] = [(1, 7), (2, 8), (1, 9)].map(|(key, token)| {

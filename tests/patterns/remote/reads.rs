@@ -27,6 +27,19 @@ fn a_redirect_names_the_holder_in_another_process_while_it_is_known() {
 }
 
 #[test]
+fn a_redirect_names_a_later_holder_in_this_process_without_asking_the_grantor() {
+    let (_cluster, [one]) = cluster(0);
+    let lease = now(one.leases().holder("ann", LONG).acquire("price")).unwrap();
+    let price = price(&one);
+    price.serve(&lease, 3).unwrap();
+    drop(lease);
+    let next = now(one.leases().holder("bob", LONG).acquire("price")).unwrap();
+    assert_eq!(price.enter().unwrap_err().to.as_deref(), Some("bob"));
+    drop(next);
+    assert_eq!(price.enter().unwrap_err().to, None);
+}
+
+#[test]
 fn a_disconnected_holder_stops_serving_before_its_namesake_acquires() {
     let (cluster, [one, two]) = cluster(0);
     let (price, lease) =
