@@ -4,10 +4,8 @@ use std::fmt;
 use std::sync::Arc;
 use std::time::Duration;
 
-use leasehold::clock::BootClock;
 use leasehold::metrics::QueueMetrics;
 use leasehold::runner::Runner;
-use leasehold::table::LeaseTable;
 use leasehold::{Leases, Reply, Unreachable};
 use tokio_postgres::types::Type;
 use tokio_postgres::{Row, Transaction};
@@ -73,11 +71,7 @@ const PAGE: (usize, usize) = (10_000, 4 << 20);
 impl Claims {
     pub(crate) fn new(grantor: ItemGrantor) -> Self {
         let driver = grantor.0.clone();
-        // No item comes again, so there is no use in keeping it.
-        let table =
-            LeaseTable::builder().clock(BootClock::new()).retention(Duration::from_millis(1));
-        let leases =
-            Leases::with_table(grantor, table.build().expect("the retention is short enough"));
+        let leases = Leases::on(grantor);
         Self { leases, driver, decode: |text| Ok(text.clone()), deferral: None }
     }
 
