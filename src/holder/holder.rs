@@ -109,8 +109,8 @@ impl<K: Key> Holder<K> {
             return None;
         }
         let term = holder.time().term_ticks(holder.terms.granted).ok()?;
-        let lease = holder.leases.unshared.as_ref()?.grant(token, now, term);
-        Some(Lease::new(Tenure::unshared(holder.lane(), key.take()?, lease)))
+        let (unshared, key) = (holder.leases.unshared.as_ref()?, key.take()?);
+        Some(Lease::new(Tenure::unshared(holder.lane(), key, unshared.grant(token, now, term))))
     }
 
     /// Returns a request for leases on several keys, all or none. The leases are returned in the order of `keys`, and a

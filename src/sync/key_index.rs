@@ -85,8 +85,9 @@ impl<T> KeyIndex<T> {
     /// Removes a value, which the caller drops after it has unlocked.
     #[inline(always)]
     pub(crate) fn remove(&mut self, at: usize) -> T {
+        let value = self.values[at].take().unwrap_or_else(|| vacant());
         self.chains.remove(at);
-        self.values[at].take().unwrap_or_else(|| vacant())
+        value
     }
 
     /// Returns whether most of the memory, and of the time to iterate, is left over from a past peak.

@@ -60,7 +60,7 @@ impl Dues {
     }
 
     /// Returns the first claim that is due by `limit`, and when it is due.
-    #[inline]
+    #[inline(always)]
     pub(super) fn first<K: Key, T>(
         &mut self,
         entries: &KeyIndex<Entry<K, T>>,

@@ -107,12 +107,14 @@ impl Chains {
         at
     }
 
+    /// Removes the entry at a position, which must not be vacant.
+    #[inline]
     pub(super) fn remove(&mut self, at: usize) {
         let Node { id, next } = self.nodes[at];
-        assert!(id.serial != VACANT, "the entry was removed before");
+        debug_assert_ne!(id.serial, VACANT);
         *self.link_to(id) = next;
-        self.nodes[at] = Node { id: EntryId { serial: VACANT, ..id }, next: self.free };
-        self.free = at;
+        let node = &mut self.nodes[at];
+        (node.id.serial, node.next) = (VACANT, mem::replace(&mut self.free, at));
         self.len -= 1;
     }
 
