@@ -153,8 +153,8 @@ impl<K: Key> Leases<K> {
         Self::with_table(grantor, table.expect("the default settings are valid"))
     }
 
-    /// Creates distributed leases like [`on`](Self::on), but with the clock and the sweeper of the given table. This lets
-    /// tests use a manual clock. Do not use the table for anything else.
+    /// Creates distributed leases like [`on`](Self::on), but with the clock, sweeper and limits of the given table. This
+    /// lets tests use a manual clock. The table neither stores nor reports the leases; do not use it for anything else.
     ///
     /// Outside tests, give the table a [`BootClock`], as `on` does. The other clocks can stop while the machine is
     /// suspended, and a holder would then resume with a lease that the grantor has given to another process.

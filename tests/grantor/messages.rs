@@ -172,6 +172,19 @@ fn a_grantor_may_refuse_a_request_for_good_and_take_a_grant_back() {
     assert_eq!(lease.check().unwrap_err().cause, Cause::Revoked);
 }
 
+#[test]
+fn the_capacity_of_the_table_bounds_the_valid_leases() {
+    let (clock, table) = (ManualClock::new(), LeaseTable::builder().max_capacity(2));
+    let table = table.clock(clock.clone()).sweep_by_hand().build().unwrap();
+    let store = leasehold::testing::store::Store::by_hand(clock);
+    let ann = Leases::<u64>::with_table(store.connect(timing()), table).holder("ann", TERM);
+    let [first, _second] = [1, 2].map(|key| ann.acquire(key).wait().unwrap());
+    let error = ann.acquire(3).wait().unwrap_err().to_string();
+    assert!(error.contains("max_capacity"), "{error}");
+    drop(first);
+    assert!(ann.acquire(3).if_free().wait().is_ok());
+}
+
 /// Gives all keys one hash, and panics for the key 0.
 #[derive(Default)]
 struct Colliding;

@@ -26,6 +26,8 @@ pub(crate) struct Remote<K: Key> {
     pub(super) rate: TickRate,
     /// Hashes a key with the table's hasher. Fails if the key was acquired from the table directly.
     pub(super) hash_key: HashKey<K>,
+    /// The table's bound on keys, which applies to the plain leases of this process.
+    pub(super) max_capacity: usize,
     pub(super) grantor: Box<dyn Grantor<K>>,
     /// [`Grantor::pools`], read once so that all steps of a request agree.
     pub(super) pools: bool,
@@ -39,13 +41,13 @@ pub(crate) struct Remote<K: Key> {
 type HashKey<K> = Box<dyn Fn(&K) -> Result<u64, AcquireError> + Send + Sync>;
 
 impl<K: Key> Remote<K> {
-    /// Creates a connection that uses the clock, timers and hasher of a table. It stores nothing in the table.
+    /// Creates a connection that uses the clock, timers, hasher and limits of a table. It stores nothing in the table.
     pub(super) fn new<S, C>(table: Arc<Engine<K, S, C>>, grantor: Box<dyn Grantor<K>>) -> Arc<Self>
     where
         S: BuildHasher + Send + Sync + 'static,
         C: Clock,
     {
-        let (time, rate) = (table.clone(), table.rate);
+        let (time, rate, max_capacity) = (table.clone(), table.rate, table.max_capacity);
         let hash_key = Box::new(move |key: &K| match table.inspect(key) {
             None => Ok(table.hasher.hash_one(key)),
             Some(_) => Err(AcquireError::Failed(
@@ -57,6 +59,7 @@ impl<K: Key> Remote<K> {
             time,
             rate,
             hash_key,
+            max_capacity,
             state: Lock::new(RemoteState::new(rate)),
             timing: TimingTicks::new(grantor.timing(), rate),
             pools: grantor.pools(),

@@ -9,12 +9,14 @@ use super::grant::RemoteGrant;
 use super::publication::Publication;
 use super::state::Effects;
 use super::tenure::{Limits, RemoteTenure, Stage};
+use crate::error::TryAcquireError;
 use crate::grantor::Pool;
 use crate::holder::error::{AcquireError, Cause};
 use crate::holder::grant::{Apart, Grant};
 use crate::holder::role::{READER_MARK, Role};
 use crate::holder::state::backend::{Options, Place, Turn};
 use crate::holder::state::{LeasesState, Tenure};
+use crate::holder::time::base::acquire_error;
 use crate::id::{HolderId, Token};
 use crate::store::key::Key;
 use crate::sync::panics;
@@ -136,6 +138,10 @@ impl<K: Key> Remote<K> {
         if let Some(key) = plain_key {
             if !self.supersede(&key, &grant)? {
                 return Ok(None);
+            }
+            let max_capacity = self.max_capacity;
+            if self.state.lock().holds_more_than(max_capacity, now) {
+                return Err(acquire_error(TryAcquireError::Full { max_capacity }));
             }
         }
         mem::forget(withdraw);

@@ -288,6 +288,13 @@ impl<K> RemoteState<K> {
         }
     }
 
+    /// Returns whether more than `limit` indexed leases are valid.
+    pub(super) fn holds_more_than(&self, limit: usize, now: u64) -> bool {
+        let tenures = self.by_key.iter().filter_map(|(_, id)| self.tenures.get(id.as_ref()?));
+        self.by_key.len() > limit
+            && tenures.filter_map(|it| it.valid_grant(now)).nth(limit).is_some()
+    }
+
     /// Returns the id, token and key of each valid lease that is indexed under a hash.
     pub(super) fn indexed(&self, hash: u64, now: u64) -> Vec<(HolderId, Token, Arc<K>)> {
         let ids = self.by_key.range((hash, None)..).take_while(|(other, _)| *other == hash);

@@ -60,13 +60,14 @@ impl<R> Run<R> {
         block_until(pin!(&mut self), until).unwrap_or(Err(PoolError::TimedOut))
     }
 
-    /// Lets the closure run without a caller. Its result or error is discarded.
+    /// Lets the closure run without a caller or a timeout. Its result or error is discarded.
     ///
     /// # Errors
     ///
     /// Returns [`PoolError::Full`], [`PoolError::Exhausted`] or [`PoolError::Closed`] if the pool rejected the closure.
     pub fn detach(mut self) -> Result<(), PoolError> {
-        self.submitted.take().map_or(Ok(()), |submitted| submitted.map(drop))
+        let Some(submitted) = self.submitted.take() else { return Ok(()) };
+        submitted.map(|queued| queued.slot.forget_timeout())
     }
 
     fn cancel(&mut self) {

@@ -167,6 +167,10 @@ impl<R> Slot<R> {
         Poll::Pending
     }
 
+    pub(super) fn forget_timeout(&self) {
+        self.0.lock().timeout = u64::MAX;
+    }
+
     pub(super) fn has_failed(&self, error: &PoolError) -> bool {
         matches!(&self.0.lock().stage, Stage::Settled(Some(Err(own))) if own == error)
     }

@@ -95,6 +95,10 @@ impl<T: Send + Sync + 'static, K: Key> Worker<T, K> {
         let format = pool.settings.error_format;
         let work = async { handler(job.clone()).await.map_err(|error| format.examine(&error)) };
         let is_abandoned = |state: &State<T, K>| state.slots[self.slot].is_abandoned;
+        // A pool's closure checks its own lease before it starts.
+        if pool.settings.jobs == Jobs::Any && pool.change(|state| is_abandoned(state)) {
+            return;
+        }
         let Some(result) = self.unless(is_abandoned, catch_panic(work)).await else { return };
         if pool.change(|state| state.take_job(self.slot)).is_none() {
             return;

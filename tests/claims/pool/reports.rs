@@ -74,6 +74,18 @@ fn a_timeout_cancels_the_closure_although_its_caller_is_not_polled() {
     assert_eq!(runs[1].run(), Some(Err(PoolError::TimedOut)));
 }
 
+#[test]
+fn detaching_a_closure_lifts_its_timeout() {
+    let rig = Rig::new(1);
+    let (first, queued) = (rig.start(None).0, rig.submit(None, 0));
+    let mut run = queued.run.timeout(TICK);
+    drop(Task::waiting(&mut run));
+    run.detach().unwrap();
+    rig.world.jump(TERM / 2);
+    assert_eq!(first.finish(), Ok(7));
+    assert!(!queued.gate.started().is_cancelled());
+}
+
 /// rust-lang/rls#702
 #[test]
 fn a_stream_of_hanging_work_hits_the_bounds_on_the_queue_and_on_threads() {

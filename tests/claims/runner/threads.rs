@@ -2,11 +2,14 @@
 
 use std::panic::resume_unwind;
 use std::sync::mpsc::{Receiver, Sender, channel};
+use std::sync::{Arc, Barrier};
 use std::time::Duration;
 
+use leasehold::claims::Claims;
 use leasehold::runner::{Runner, Running};
 
 use super::Job;
+use crate::support::keys::{Census, Odd, Op};
 use crate::support::{RECLAIMED, TERM, TICK};
 use crate::{Queue, claim};
 
@@ -67,4 +70,19 @@ fn a_bounded_queue_is_worked_off_despite_panics() {
     drop(jobs);
     let summary = running.unwrap().wait().unwrap();
     assert_eq!((summary.finished, summary.failed), (200, 200));
+}
+
+/// The runner hashes the key for the backoff, which stands in for a pause of the thread just before the handler.
+#[test]
+fn no_handler_starts_after_a_shutdown_has_returned_its_job() {
+    let (jobs, census) = (Claims::<Odd, ()>::default(), Census::new());
+    assert!(jobs.push(Odd::new(1, &census), ()).is_ok());
+    let pause = Arc::new(Barrier::new(2));
+    let (in_hash, (started, starts)) = (pause.clone(), channel());
+    census.plan(move |op, _| _ = matches!(op, Op::Hash).then(|| (in_hash.wait(), in_hash.wait())));
+    let running = jobs.runner("ann", TERM).spawn_threads(move |_| started.send(())).unwrap();
+    pause.wait();
+    assert_eq!(running.shutdown(Duration::ZERO).wait().unwrap().returned, 1);
+    pause.wait();
+    assert!(starts.recv().is_err(), "the handler ran");
 }
