@@ -38,6 +38,7 @@ pub(super) struct Monitor<K: Key> {
 
 /// An owner with the hash of its key, which keeps no key alive.
 type OwnerId = (u64, Owner);
+type Owners<K> = Vec<(OwnerId, Watch<Sited<K>>)>;
 
 /// Identifies one grant of a key.
 #[derive(Clone, Copy, PartialEq, Eq, Hash)]
@@ -123,7 +124,7 @@ impl<K: Key> Monitor<K> {
     }
 
     /// Returns who has a key, and how many wait for each hash.
-    fn list(&self) -> (Vec<(OwnerId, Watch<Sited<K>>)>, HashMap<u64, usize>) {
+    fn list(&self) -> (Owners<K>, HashMap<u64, usize>) {
         let requests = self.leases.requests();
         let queued: Option<HashSet<HolderId>> = match requests.iter().all(|(_, is_held)| *is_held) {
             true => None,
