@@ -348,8 +348,15 @@ impl<K: Key, S: BuildHasher + Send + Sync + 'static, C: Clock> Backend<K> for En
             self.revoke_unclaimed(&request, &found, grace)
                 .then(|| end_in_table(leases, request.key.clone(), found.token, Some(request)))
         };
-        let requests = leases.tenures().into_iter().filter(Tenure::is_asking);
-        requests.filter(|it| it.role() == Role::Plain).filter_map(revoke).collect()
+        let mut replies = Vec::new();
+        for request in leases.tenures() {
+            if request.is_asking() && request.role() == Role::Plain {
+                if let Some(reply) = revoke(request) {
+                    replies.push(reply);
+                }
+            }
+        }
+        replies
     }
 }
 
@@ -412,11 +419,15 @@ impl<K: Key, S: BuildHasher + Send + Sync + 'static, C: Clock> Control<K> for En
         grace: Duration,
     ) -> Vec<Reply<Result<(), RevokeError>>> {
         // These first, so that a lease that is collected meanwhile is found held.
-        let mut replies =
-            Vec::from_iter(leases.backends().flat_map(|it| it.revoke_uncollected(leases, grace)));
-        let revoked =
-            leases.tenures().into_iter().filter(|it| it.held().is_some() && it.revoke(grace));
-        replies.extend(revoked.map(end_of));
+        let mut replies = Vec::new();
+        for backend in leases.backends() {
+            replies.append(&mut backend.revoke_uncollected(leases, grace));
+        }
+        for tenure in leases.tenures() {
+            if tenure.held().is_some() && tenure.revoke(grace) {
+                replies.push(end_of(tenure));
+            }
+        }
         replies
     }
 

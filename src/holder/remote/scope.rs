@@ -35,20 +35,28 @@ pub(crate) enum Query {
 
 /// Leases that are known to come from a grantor.
 #[derive(Clone)]
-pub(crate) struct Connection(Leases);
+pub(crate) struct Connection {
+    leases: Leases,
+    /// A pointer, so that non-generic callers do not make the library compile the driver for every program.
+    query: fn(&Self, Query, Option<Waker>) -> Reply<Grants>,
+}
 
 impl Connection {
     /// Returns `None` for in-process leases.
+    #[cfg_attr(not(debug_assertions), inline)] // As `Leases::new`.
     pub(crate) fn of(leases: &Leases) -> Option<Self> {
-        leases.state().connection().map(|_| Self(leases.clone()))
+        leases
+            .state()
+            .connection()
+            .map(|_| Self { leases: leases.clone(), query: Self::send_query })
     }
 
     fn remote(&self) -> &Arc<Remote<String>> {
-        self.0.state().connection().expect("`of` has checked it")
+        self.leases.state().connection().expect("`of` has checked it")
     }
 
     pub(crate) fn leases(&self) -> &Leases {
-        &self.0
+        &self.leases
     }
 
     pub(crate) fn lists(&self) -> bool {
@@ -61,6 +69,11 @@ impl Connection {
 
     /// Asks the grantor for its live grants. It may wake `notice` when those under a prefix change.
     pub(crate) fn query(&self, query: Query, notice: Option<Waker>) -> Reply<Grants> {
+        (self.query)(self, query, notice)
+    }
+
+    #[cfg_attr(not(debug_assertions), inline)] // As `Leases::new`.
+    fn send_query(&self, query: Query, notice: Option<Waker>) -> Reply<Grants> {
         match query {
             Query::Prefix(prefix) => self.remote().list(prefix, notice),
             Query::Key(key) => {

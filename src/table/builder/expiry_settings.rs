@@ -93,7 +93,7 @@ impl ExpiryParts {
         let starts_with_table = sweeper.is_some() || has_listener && !by_hand;
         let is_shared = sweeper.is_none() && !has_listener;
         let sweeper = (!by_hand).then(|| sweeper.unwrap_or_default());
-        if sweeper.as_ref().is_some_and(|sweeper| sweeper.name.contains('\0')) {
+        if sweeper.as_ref().is_some_and(|sweeper| sweeper.name.as_bytes().contains(&0)) {
             return Err(BuildError::SweeperName);
         }
         let is_timed = causes.is_some() || has_listener;
