@@ -5,7 +5,7 @@ use std::panic::{AssertUnwindSafe, catch_unwind};
 use std::sync::Mutex;
 use std::task::{RawWaker, RawWakerVTable};
 
-use leasehold::Lease;
+use leasehold::{AcquireError, Lease};
 
 use super::*;
 use crate::support::keys::planned_panic;
@@ -214,6 +214,23 @@ fn inv_32_a_waker_may_use_the_leases_wherever_it_is_woken() {
             });
         }
     }
+}
+
+#[test]
+fn inv_32_a_waker_that_a_timeout_wakes_may_use_the_leases() {
+    watched_on_both_tiers(|world| {
+        let _lease = world.acquire("1", 1);
+        let (inner, (runs, ran)) = (world.clone(), Count::new());
+        let waker = odd(Op::Wake, move || {
+            use_all_of(&inner);
+            ran.wake();
+        });
+        let mut wait = request(&world, 2).timeout(SEC);
+        assert!(poll_by(&mut wait, &waker).is_pending());
+        world.jump(SEC + TICK);
+        assert_eq!(runs.get(), 1);
+        assert!(matches!(poll(&mut wait), Poll::Ready(Err(AcquireError::TimedOut))));
+    });
 }
 
 /// If a waker blocks in `wake`, only the thread that called it waits.

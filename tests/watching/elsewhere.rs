@@ -6,7 +6,7 @@ use leasehold::Leases;
 use leasehold::grantor::Timing;
 use leasehold::testing::cluster::Cluster;
 
-use crate::support::TERM;
+use crate::support::{TERM, Task};
 
 #[test]
 fn leases_of_a_grantor_elsewhere_have_their_age_and_their_recording() {
@@ -32,4 +32,18 @@ fn leases_of_a_grantor_elsewhere_have_their_age_and_their_recording() {
     let trace = recording.to_trace();
     let lasted = format!(r#""dur":{},"#, (TERM / 2 * 5).as_micros());
     assert!(trace.contains(&lasted) && trace.contains(r#""end":"released""#), "{trace}");
+}
+
+/// A request for a remote permit holds other leases on its way.
+#[test]
+fn a_remote_permit_is_reported_as_one_lease() {
+    let cluster = Cluster::new(Timing::new(Duration::from_secs(10)).unwrap(), 7);
+    let process = cluster.process();
+    let leases: &Leases = process.leases();
+    let [ann, bob] = ["ann", "bob"].map(|name| leases.holder(name, TERM));
+    let _permit = ann.permit("gpu", 1).wait().unwrap();
+    let _waiting = Task::waiting(bob.permit("gpu", 1));
+    cluster.pass(Duration::from_secs(1));
+    let holders: Vec<_> = leases.holdings().iter().map(|it| it.holder.to_string()).collect();
+    assert_eq!(holders, ["ann"]);
 }
