@@ -581,10 +581,7 @@ impl<K: Key> Tenure<K> {
         let now = self.holder.time().now();
         // SAFETY: by the contract.
         unsafe { self.take_place() }.ok()??;
-        match self.collect((line, ticket), now) {
-            Ok(Turn::Held { is_fresh }) => Some(is_fresh),
-            _ => None,
-        }
+        self.collect((line, ticket), now).ok()
     }
 
     /// Returns what has become of a request that waits in the index. The caller is its future, and has its place.
@@ -598,12 +595,17 @@ impl<K: Key> Tenure<K> {
 
     #[inline(never)]
     fn collect_late(&self, place: Place, now: u64) -> Result<Turn, AcquireError> {
-        self.collect(self.line_of(place), now)
+        match self.collect(self.line_of(place), now) {
+            Ok(is_fresh) => Ok(Turn::Held { is_fresh }),
+            Err(NotCollected::Expired | NotCollected::Passed) => Ok(Turn::Again),
+            Err(NotCollected::Closed) => Err(AcquireError::Closed),
+        }
     }
 
-    /// Gives up the place of a request that has left its queue, for a lease if it is the heir.
+    /// Gives up the place of a request that has left its queue, for a lease if it is the heir. Returns whether that
+    /// needs no renewal.
     #[inline(always)]
-    fn collect(&self, (line, ticket): (Line<'_>, u32), now: u64) -> Result<Turn, AcquireError> {
+    fn collect(&self, (line, ticket): (Line<'_>, u32), now: u64) -> Result<bool, NotCollected> {
         let hold = |lease| {
             // SAFETY: the future has taken back its place.
             unsafe { self.store(Grant::Apart(Apart::Short(lease))) };
@@ -618,16 +620,12 @@ impl<K: Key> Tenure<K> {
             is_held
         };
         let terms = &self.holder.terms;
-        match line.collect(ticket, (now, terms.margin), hold) {
-            Ok(until) => Ok(Turn::Held { is_fresh: until.renewable_for(now) >= terms.enough }),
-            Err(NotCollected::Expired) => {
-                #[cfg(feature = "tracing")]
-                panics::catch(|| self.trace_expiry());
-                Ok(Turn::Again)
-            }
-            Err(NotCollected::Passed) => Ok(Turn::Again),
-            Err(NotCollected::Closed) => Err(AcquireError::Closed),
+        let collected = line.collect(ticket, (now, terms.margin), hold);
+        #[cfg(feature = "tracing")]
+        if let Err(NotCollected::Expired) = collected {
+            panics::catch(|| self.trace_expiry());
         }
+        collected.map(|until| until.renewable_for(now) >= terms.enough)
     }
 
     /// Returns whether a place of this request, which may have any backend, is in the index.

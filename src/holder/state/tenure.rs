@@ -27,6 +27,7 @@ use super::marks::{
 };
 use super::roster::{Entry, Pooled, Roster, Vacancy};
 use crate::engine::first_try::FirstTry;
+use crate::holder::deadline::Deadline;
 use crate::holder::error::{AcquireError, Cause, Lost};
 use crate::holder::grant::{Apart, Grant, NotRenewed};
 use crate::holder::report::ends::End;
@@ -119,17 +120,16 @@ unsafe impl<K: Key> Pooled for TenureData<K> {
         let state = state.into_inner();
         if state & (HAS_NOTES | HAS_CLEANUP | COUNTED) == 0 {
             free(&holder.roster);
-        } else {
-            let short = (state & SHORT != 0).then(|| {
-                // SAFETY: a short lease is written before its tenure is published.
-                unsafe { lease.get() }.short().and_then(ShortLease::handle_to_free)
-            });
-            if state & (GRANTED | SHORT) == GRANTED {
-                // SAFETY: the mark says that there is a lease, and no reference to it is left.
-                drop(unsafe { lease.take_owned() });
-            }
+        } else if state & SHORT != 0 {
+            // SAFETY: a short lease is written before its tenure is published.
+            let promoted = unsafe { lease.get() }.short().and_then(ShortLease::handle_to_free);
             // SAFETY: by the contract.
-            unsafe { Self::discard_marked(&holder, state, short.flatten(), index, free) };
+            unsafe { Self::discard_marked(&holder, state, promoted, index, free) };
+        } else {
+            // SAFETY: the mark says that there is a lease, and no reference to it is left.
+            let owned = (state & GRANTED != 0).then(|| unsafe { lease.take_owned() });
+            // SAFETY: by the contract.
+            unsafe { Self::discard_owning(&holder, state, owned.flatten(), index, free) };
         }
         drop(holder);
         drop(key);
@@ -137,6 +137,24 @@ unsafe impl<K: Key> Pooled for TenureData<K> {
 }
 
 impl<K: Key> TenureData<K> {
+    /// Like [`discard_marked`](Self::discard_marked), for a tenure without a short lease. It is apart so that short leases
+    /// do not pay for dropping a remote grant.
+    ///
+    /// # Safety
+    ///
+    /// No reference to the tenure is left.
+    #[inline(never)]
+    unsafe fn discard_owning(
+        holder: &HolderState<K>,
+        state: u64,
+        _remote: Option<Arc<Deadline>>,
+        index: usize,
+        free: impl FnOnce(&Roster<Self>),
+    ) {
+        // SAFETY: by the contract.
+        unsafe { Self::discard_marked(holder, state, None, index, free) };
+    }
+
     /// Like [`discard`](Pooled::discard), for a tenure that has used the table or its notes.
     ///
     /// # Safety
