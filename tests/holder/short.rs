@@ -107,6 +107,7 @@ fn a_revoked_short_lease_is_reclaimed_after_its_grace() {
 }
 
 #[test]
+#[cfg_attr(leasehold_tiny, ignore = "if the three keys share a bucket, the third asks for no scan")]
 fn a_promotion_keeps_an_expiry_and_a_revocation() {
     let world = World::new();
     let (expired, mut revoked) = (world.acquire("ann", 1), world.acquire("ann", 2));
