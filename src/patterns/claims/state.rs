@@ -12,8 +12,8 @@
 //! An item of a [group](super::groups) is blocked before all this, until the earlier ones are finished or buried.
 //!
 //! If workers wait, no item is ready: [`State::serve`] runs at the end of every change, and reserves each ready item
-//! for the worker that has waited longest. From then on the item counts as claimed. A worker that does not come for it
-//! within its term loses it, as a worker does that hangs later.
+//! for the worker that has waited longest, or in a thread pool for the latest one. From then on the item counts as
+//! claimed. A worker that does not come for it within its term loses it, as a worker does that hangs later.
 //!
 //! No code of the user's runs here. Keys, items, leases and wakers that leave the state are returned, and the caller
 //! drops them when the lock is free.

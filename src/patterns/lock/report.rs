@@ -28,7 +28,7 @@ pub struct Report<K = String> {
     pub held_for: Duration,
     /// The number of requests that waited for the key at the latest scan.
     pub waiters: usize,
-    /// Whether the key has no guard, but was handed to a request that is no longer polled. This happens
+    /// Whether this reports a request that was handed the key and is no longer polled. This happens
     /// when a `select!` on `&mut request` takes another branch, and that branch runs for long.
     pub is_unpolled: bool,
     /// Whether this is the guard's second report, which its drop makes. That of an unpolled request comes with the

@@ -1,7 +1,8 @@
 //! The state that a runner's workers, supervisor and handle share.
 //!
 //! Each worker, thread or task, has a [`Slot`] and loops on its own: claim, run the handler, end the claim. The
-//! supervisor sleeps through all that, and acts only on a lost lease, a missing worker or a shutdown.
+//! supervisor sleeps through all that, and acts only on a lost lease, a missing worker or a shutdown. For a
+//! thread pool it also scans the slots, at most twice in a term.
 //!
 //! While the handler runs, its job is in the slot. **Whoever takes the job out ends its claim**: the worker when the
 //! handler returns, or the supervisor when the lease is lost or the deadline passes. In the second case the worker is
