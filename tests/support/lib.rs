@@ -4,6 +4,7 @@
 //! The table and `Leases` with the common key types are therefore compiled once instead of once per binary.
 
 pub mod ends;
+pub mod erased;
 pub mod keys;
 pub mod ledger;
 pub mod model;
@@ -46,5 +47,6 @@ pub fn instantiate(world: &World, keys: (u64, i32, String, keys::Odd)) {
     _ = Leases::<u64>::from(LeaseTable::new());
     _ = Leases::<Arc<str>>::default().holder("", TERM).acquire("").wait();
     _ = table::build_fixed::<u64>(&world.clock, |setup| setup);
+    _ = erased::on_clock(world.clock.clone()).build().map(Leases::from);
     _ = Timing::new(TERM).map(|timing| Cluster::<u64>::new(timing, 0).process());
 }
