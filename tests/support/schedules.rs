@@ -24,6 +24,12 @@ pub fn rounds<T: FromStr<Err: Debug> + Ord>(quick: T, long: T) -> T {
     }
 }
 
+/// Returns how often to repeat a race or a random schedule: a fifth of `count` in a plain `cargo test`, and `count` in a
+/// long run or with `LEASEHOLD_ALL_SEEDS`, which the gate sets.
+pub fn repeats(count: u64) -> u64 {
+    if full() || env::var_os("LEASEHOLD_ALL_SEEDS").is_some() { count } else { count.div_ceil(5) }
+}
+
 /// Runs a short schedule with 1,000 seeds, or 100,000 in a long run.
 pub fn for_each_seed(schedule: impl Fn(u64)) {
     for_seeds(if full() { 100_000 } else { 1_000 }, schedule);
@@ -31,13 +37,9 @@ pub fn for_each_seed(schedule: impl Fn(u64)) {
 
 /// Runs a schedule with `count` seeds, at most `LEASEHOLD_SEEDS`, or only with `LEASEHOLD_SEED`. A failure names its seed.
 ///
-/// A plain `cargo test` runs the first fifth of the seeds. The gate sets `LEASEHOLD_ALL_SEEDS`.
+/// Without these variables it runs the first [`repeats`] seeds.
 pub fn for_seeds(count: u64, schedule: impl Fn(u64)) {
-    let count = match number("LEASEHOLD_SEEDS") {
-        Some(most) => count.min(most),
-        None if full() || env::var_os("LEASEHOLD_ALL_SEEDS").is_some() => count,
-        None => count.div_ceil(5),
-    };
+    let count = number("LEASEHOLD_SEEDS").map_or_else(|| repeats(count), |most| count.min(most));
     for seed in number::<u64>("LEASEHOLD_SEED").map_or(0..count, |seed| seed..seed + 1) {
         let run = catch_unwind(AssertUnwindSafe(|| schedule(seed)));
         assert!(run.is_ok(), "run it again with LEASEHOLD_SEED={seed}");

@@ -10,7 +10,7 @@ use leasehold::table::{Builder, DefaultHashBuilder, Held, HolderId, LeaseTable, 
 pub use fastrand::Rng;
 
 pub use super::owned::{OwnedLease, Owning, OwningResource};
-pub use super::schedules::{Draw, for_seeds, full, rounds};
+pub use super::schedules::{Draw, for_seeds, full, repeats, rounds};
 
 pub type Table<K = u64> = LeaseTable<K, DefaultHashBuilder, ManualClock>;
 /// A table whose hashes, and so its tokens, are the same in every run.
