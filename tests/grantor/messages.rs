@@ -1,6 +1,5 @@
 //! Messages that are dropped or arrive in the wrong order. They must cost little time.
 
-use std::hash::{BuildHasherDefault, Hasher};
 use std::panic::{AssertUnwindSafe, catch_unwind};
 use std::sync::atomic::{AtomicUsize, Ordering};
 use std::sync::{Arc, Mutex};
@@ -15,6 +14,7 @@ use leasehold::testing::store::{Connection, Store};
 use leasehold::{AcquireError, Cause, Leases, Token};
 
 use crate::support::Task;
+use crate::support::erased::{AnyHash, on_clock};
 
 const TERM: Duration = Duration::from_secs(60);
 
@@ -185,23 +185,13 @@ fn the_capacity_of_the_table_bounds_the_valid_leases() {
     assert!(ann.acquire(3).if_free().wait().is_ok());
 }
 
-/// Gives all keys one hash, and panics for the key 0.
-#[derive(Default)]
-struct Colliding;
-
-impl Hasher for Colliding {
-    fn write(&mut self, key: &[u8]) {
-        assert_ne!(key, [0; 8]);
-    }
-
-    fn finish(&self) -> u64 {
-        0
-    }
-}
-
+/// Returns leases whose keys all have one hash. Hashing the key 0 panics.
 fn with_colliding_keys(grantor: &ByHand) -> Leases<u64> {
-    let table = LeaseTable::builder().hasher(BuildHasherDefault::<Colliding>::default());
-    let table = table.clock(ManualClock::new()).sweep_by_hand().build().unwrap();
+    let hasher = AnyHash::new(|key| {
+        assert_ne!(key, 0);
+        0
+    });
+    let table = on_clock(ManualClock::new()).hasher(hasher).sweep_by_hand().build().unwrap();
     Leases::with_table(grantor.clone(), table)
 }
 

@@ -2,7 +2,6 @@
 //! collected its lease.
 
 use std::cell::Cell;
-use std::hash::{BuildHasher, DefaultHasher};
 use std::rc::Rc;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
@@ -14,34 +13,24 @@ use leasehold::table::LeaseTable;
 use leasehold::testing::store::Store;
 use leasehold::{AcquireError, Leases};
 
+use crate::support::erased::{AnyHash, mix, on_clock};
+use crate::support::keys::{Census, Odd, Op, has_acted, meanwhile};
 use crate::support::{TERM, Task};
 
 const PROMISE: Duration = Duration::from_secs(10);
-
-/// Lets time pass when a key is hashed, once.
-#[derive(Clone)]
-struct Suspends {
-    clock: ManualClock,
-    ticks: Arc<AtomicU64>,
-}
-
-impl BuildHasher for Suspends {
-    type Hasher = DefaultHasher;
-
-    fn build_hasher(&self) -> DefaultHasher {
-        self.clock.advance_ticks(self.ticks.swap(0, Ordering::Relaxed));
-        DefaultHasher::new()
-    }
-}
 
 #[test]
 fn a_holder_that_was_suspended_while_it_was_granted_a_lease_does_not_count_the_promise_from_later()
 {
     for suspended in [Duration::from_secs(1), Duration::from_secs(7), Duration::from_secs(60)] {
         let (clock, ticks) = (ManualClock::new(), Arc::new(AtomicU64::new(0)));
-        let hasher = Suspends { clock: clock.clone(), ticks: ticks.clone() };
-        assert_ne!(hasher.hash_one(1), 0);
-        let table = LeaseTable::builder().hasher(hasher).clock(clock.clone()).sweep_by_hand();
+        // Lets time pass when a key is hashed, once.
+        let (time, due) = (clock.clone(), ticks.clone());
+        let hasher = AnyHash::new(move |key| {
+            time.advance_ticks(due.swap(0, Ordering::Relaxed));
+            mix(key)
+        });
+        let table = on_clock(clock.clone()).hasher(hasher).sweep_by_hand();
         let timing = Timing::new(PROMISE).unwrap();
         let store = Store::by_hand(clock.clone());
         let leases = Leases::with_table(store.connect(timing), table.build().unwrap());
@@ -55,20 +44,11 @@ fn a_holder_that_was_suspended_while_it_was_granted_a_lease_does_not_count_the_p
     }
 }
 
-thread_local!(static MEANWHILE: Cell<Option<Box<dyn FnOnce()>>> = const { Cell::new(None) });
-
-/// Cloning it takes so long that other threads do something, once.
-#[derive(PartialEq, Eq, Hash)]
-struct Slow;
-
-impl Clone for Slow {
-    fn clone(&self) -> Self {
-        MEANWHILE.take().into_iter().for_each(|act| act());
-        Self
-    }
+fn key() -> Odd {
+    Odd::new(1, &Census::new())
 }
 
-fn processes() -> [Leases<Slow>; 2] {
+fn processes() -> [Leases<Odd>; 2] {
     let (clock, timing) = (ManualClock::new(), Timing::new(PROMISE).unwrap());
     let store = Store::by_hand(clock.clone());
     [(); 2].map(|()| {
@@ -80,14 +60,14 @@ fn processes() -> [Leases<Slow>; 2] {
 #[test]
 fn revoking_all_leases_of_a_process_spares_one_that_another_process_is_granted_meanwhile() {
     let [here, there] = processes();
-    let lease = here.holder("ann", TERM).acquire(Slow).wait().unwrap();
+    let lease = here.holder("ann", TERM).acquire(key()).wait().unwrap();
     let next = Rc::new(Cell::new(None));
     let granted = next.clone();
-    MEANWHILE.set(Some(Box::new(move || {
+    meanwhile(Op::Clone, move || {
         drop(lease);
         let bob = there.holder("bob", TERM);
-        granted.set(Some(bob.acquire(Slow).if_free().wait().unwrap()));
-    })));
+        granted.set(Some(bob.acquire(key()).if_free().wait().unwrap()));
+    });
     let mut revoked = Task::new(here.revoke_all(TERM));
     assert!(next.take().expect("the key was cloned").renew().is_ok());
     assert_eq!(revoked.poll(), Some(Ok(())));
@@ -96,10 +76,10 @@ fn revoking_all_leases_of_a_process_spares_one_that_another_process_is_granted_m
 #[test]
 fn a_request_that_is_sent_while_the_leases_are_closed_is_refused() {
     let [here, there] = processes();
-    let _lease = there.holder("bob", TERM).acquire(Slow).wait().unwrap();
-    let mut request = Task::new(here.holder("ann", TERM).acquire(Slow));
-    MEANWHILE.set(Some(Box::new(move || drop(here.close()))));
+    let _lease = there.holder("bob", TERM).acquire(key()).wait().unwrap();
+    let mut request = Task::new(here.holder("ann", TERM).acquire(key()));
+    meanwhile(Op::Clone, move || drop(here.close()));
     let refused = request.poll().expect("it does not wait for the grantor");
-    assert!(MEANWHILE.take().is_none());
+    assert!(has_acted());
     assert_eq!(refused.unwrap_err(), AcquireError::Closed);
 }

@@ -1,12 +1,13 @@
 //! Building leases, and the small conveniences around them.
 
-use std::hash::{BuildHasher, DefaultHasher};
 use std::io::{self, ErrorKind};
+use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering::Relaxed};
 
-use leasehold::clock::ManualClock;
+use leasehold::clock::{Clock, ManualClock};
 use leasehold::{AcquireError, Leases};
 
+use crate::support::erased::{AnyHash, mix};
 use crate::support::{RECLAIMED, TERM, TICK, Task, World};
 
 #[test]
@@ -30,15 +31,12 @@ fn built_leases_have_the_fast_path_and_are_swept_by_hand() {
 #[test]
 fn keys_that_overflow_the_index_use_the_given_hasher() {
     static CALLS: AtomicUsize = AtomicUsize::new(0);
-    struct Counting;
-    impl BuildHasher for Counting {
-        type Hasher = DefaultHasher;
-        fn build_hasher(&self) -> DefaultHasher {
-            CALLS.fetch_add(1, Relaxed);
-            DefaultHasher::new()
-        }
-    }
-    let builder = Leases::<u64>::builder().hasher(Counting).clock(ManualClock::new());
+    let counting = AnyHash::new(|key| {
+        CALLS.fetch_add(1, Relaxed);
+        mix(key)
+    });
+    let clock: Arc<dyn Clock> = Arc::new(ManualClock::new());
+    let builder = Leases::<u64>::builder().hasher(counting).clock(clock);
     let me = builder.sweep_by_hand().build().holder("ann", TERM);
     let held = Vec::from_iter((0..5_000).map(|key| me.acquire(key).wait().unwrap()));
     assert!(CALLS.load(Relaxed) >= held.len() - 4_096);

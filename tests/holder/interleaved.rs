@@ -3,13 +3,14 @@
 use std::future::Future;
 use std::panic::{AssertUnwindSafe, catch_unwind};
 use std::pin::Pin;
-use std::sync::{Arc, Mutex, mpsc};
+use std::sync::{Arc, Mutex, OnceLock, mpsc};
 use std::task::{Context, Wake, Waker};
 
 use leasehold::clock::{Clock, ManualClock, TickRate};
 use leasehold::table::LeaseTable;
 use leasehold::{Cause, Lease, Leases};
 
+use crate::support::erased::on_clock;
 use crate::support::keys::{Census, Odd, Op, planned_panic};
 use crate::support::{TERM, Task, World};
 
@@ -27,12 +28,13 @@ fn at_the_end<A, H: Send + 'static>(
     hook: impl FnOnce() -> H + Send + 'static,
     act: impl FnOnce() -> A,
 ) -> (H, A) {
-    let (sender, receiver) = mpsc::channel();
-    let hook = Hook(Mutex::new(Some(Box::new(move || sender.send(hook()).unwrap()))));
+    let result = Arc::new(Mutex::new(None));
+    let slot = result.clone();
+    let hook = Hook(Mutex::new(Some(Box::new(move || *slot.lock().unwrap() = Some(hook())))));
     let mut ended = Task::new(lease.ended());
     assert_eq!(ended.poll_with(&Arc::new(hook).into()), None);
     let acted = act();
-    (receiver.try_recv().unwrap(), acted)
+    (result.lock().unwrap().take().unwrap(), acted)
 }
 
 fn is_ready(future: &mut (impl Future + Unpin)) -> bool {
@@ -80,18 +82,19 @@ fn a_takeover_spares_a_permit_that_inherits_the_id_of_the_former_lease() {
         let old = leases.holder("ann", TERM).acquire(key()).wait().unwrap();
         // Stands in for another thread, which runs during one of the takeover's key comparisons.
         let other = Mutex::new((0..comparisons, Some((old, ann.clone(), key()))));
-        let (sender, permit) = mpsc::channel();
+        let permit = Arc::new(OnceLock::new());
+        let slot = permit.clone();
         census.plan(move |op, _| {
             let Ok(mut other) = other.try_lock() else { return };
             let is_due = op == Op::Eq && other.0.next().is_none();
             if let Some((old, ann, key)) = other.1.take_if(|_| is_due) {
                 drop(old);
-                sender.send(ann.permit(key, 1).wait().unwrap()).unwrap();
+                slot.set(ann.permit(key, 1).wait().unwrap()).unwrap();
             }
         });
         let new = ann.reacquire(key()).wait().unwrap();
         assert!(new.check().is_ok());
-        assert_eq!(permit.try_recv().unwrap().check().err(), None);
+        assert_eq!(permit.get().unwrap().check().err(), None);
     }
 }
 
@@ -173,7 +176,7 @@ fn a_request_that_is_served_as_its_timeout_passes_returns_the_lease() {
         }
     }
     let (clock, hook) = (ManualClock::new(), Arc::<Hook>::default());
-    let table = LeaseTable::<u64>::builder().clock(Hooked(clock.clone(), hook.clone()));
+    let table = on_clock(Hooked(clock.clone(), hook.clone()));
     let ann = Leases::from(table.sweep_by_hand().build().unwrap()).holder("ann", TERM);
     let first = ann.acquire(1).wait().unwrap();
     let mut second = Task::waiting(ann.acquire(1).timeout(TERM / 2));

@@ -4,10 +4,9 @@ use std::panic::{AssertUnwindSafe, catch_unwind};
 use std::sync::Arc;
 use std::time::Duration;
 
-use leasehold::{AcquireError, Key, Leases};
+use leasehold::{AcquireError, IntoKey, Key, Leases};
 
-use crate::support::keys::{Census, Odd, Op};
-use crate::support::slow_key::SlowKey;
+use crate::support::keys::{Census, Odd, Op, meanwhile};
 use crate::support::table::table;
 use crate::support::{TERM, Task};
 
@@ -19,9 +18,8 @@ fn text_keys_of_any_kind_are_found_by_their_text() {
     let lease = ann.acquire("job").wait().unwrap();
     assert!(ann.acquire(&job).if_free().wait().is_err());
     assert!(ann.acquire(job).if_free().wait().is_err());
-    drop(lease);
-    let boxed = Leases::<Box<str>>::default();
-    assert_eq!(&**boxed.holder("ann", TERM).acquire("job").wait().unwrap().key(), "job");
+    assert_eq!(&**lease.key(), "job");
+    assert_eq!(&*IntoKey::<Box<str>>::into_key("job"), "job");
 }
 
 #[test]
@@ -37,12 +35,12 @@ fn no_ends_are_kept_for_a_reader_that_is_gone() {
 
 #[test]
 fn a_request_whose_holder_ends_while_it_is_granted_leaves_nothing_behind() {
-    let leases = Leases::<SlowKey>::default();
+    let (leases, key) = (Leases::<Odd>::from(table().0), Odd::new(1, &Census::new()));
     let (mut ends, ann) = (leases.ends(), leases.holder("ann", TERM));
     let same = ann.clone();
-    SlowKey::meanwhile(move || same.end());
-    assert_eq!(ann.acquire(SlowKey).wait().unwrap_err(), AcquireError::HolderEnded);
-    assert!(leases.holder("bob", TERM).acquire(SlowKey).if_free().wait().is_ok());
+    meanwhile(Op::Hash, move || same.end());
+    assert_eq!(ann.acquire(&key).wait().unwrap_err(), AcquireError::HolderEnded);
+    assert!(leases.holder("bob", TERM).acquire(&key).if_free().wait().is_ok());
     drop((ann, leases));
     assert_eq!(ends.try_recv().map(|end| end.holder), Some("bob".into()));
     let over = ends.recv_timeout(Duration::ZERO).map(drop);

@@ -1,6 +1,6 @@
 //! Leases reuse the slots and ids of earlier ones. Nothing of an earlier lease may show in a later one.
 
-use std::collections::BTreeMap;
+use std::collections::HashMap;
 use std::future::poll_fn;
 use std::task::Poll;
 use std::time::Duration;
@@ -46,7 +46,7 @@ fn every_lease_keeps_its_key_and_holder() {
     for_seeds(20, |seed| {
         let (world, mut rng) = (World::new(), fastrand::Rng::with_seed(seed));
         let mut holders = ["a", "b", "c"].map(|name| world.holder(name));
-        let (mut held, mut released) = (BTreeMap::new(), Vec::new());
+        let (mut held, mut released) = (HashMap::new(), Vec::new());
         for step in 0..600 {
             let (key, holder) = (rng.u64(..80), &mut holders[rng.usize(..3)]);
             match rng.u8(..50) {
@@ -74,7 +74,7 @@ fn every_lease_keeps_its_key_and_holder() {
         }
         let listed = world.leases.holdings().into_iter().map(|it| (it.key, it.holder.to_string()));
         let expected = held.iter().map(|(key, (name, _))| (*key, name.clone()));
-        assert_eq!(listed.collect::<BTreeMap<_, _>>(), expected.collect());
+        assert_eq!(listed.collect::<HashMap<_, _>>(), expected.collect());
         for (key, watch) in released {
             assert_eq!((*watch.key(), watch.check().unwrap_err().cause), (key, Cause::Released));
         }

@@ -8,6 +8,7 @@ use leasehold::clock::{Clock, ManualClock, TickRate};
 use leasehold::table::{LeaseTable, Revoke};
 use leasehold::{AcquireError, Leases};
 
+use super::support::erased::on_clock;
 use super::support::{RECLAIMED, TERM, TICK, Task, World};
 
 #[test]
@@ -247,7 +248,7 @@ impl Clock for Busy {
 
 fn busy_leases() -> (Busy, Leases<u64>) {
     let clock = Busy(ManualClock::new());
-    let table = LeaseTable::builder().shards(1).clock(clock.clone()).sweep_by_hand();
+    let table = on_clock(clock.clone()).shards(1).sweep_by_hand();
     (clock, table.build().unwrap().into())
 }
 

@@ -1,8 +1,8 @@
 //! Short leases: the fast path, and what promotes a lease to the table.
 
-use std::hash::{BuildHasher, Hash, Hasher};
+use std::hash::BuildHasher;
 use std::panic::{AssertUnwindSafe, catch_unwind};
-use std::sync::atomic::{AtomicBool, AtomicU64, Ordering::Relaxed};
+use std::sync::atomic::{AtomicU64, Ordering::Relaxed};
 use std::time::Duration;
 
 use leasehold::clock::ManualClock;
@@ -10,7 +10,7 @@ use leasehold::table::{HolderId, LeaseTable};
 use leasehold::{AcquireError, Cause, Key, Leases};
 
 use crate::support::keys::{Census, Odd, Op, planned_panic};
-use crate::support::{LIMIT, RECLAIMED, TERM, TICK, Task, World};
+use crate::support::{LIMIT, RECLAIMED, TERM, TICK, Task, Tier, World};
 
 const DAY: Duration = Duration::from_secs(86_400);
 
@@ -150,34 +150,17 @@ fn a_table_with_another_handle_or_a_limit_has_every_lease() {
     assert!(matches!(ann.acquire(2).wait(), Err(AcquireError::Failed(_))));
 }
 
-/// All these keys have one hash.
-#[derive(Debug, PartialEq, Eq)]
-struct Colliding(u64);
-
-static CLONE_PANICS: AtomicBool = AtomicBool::new(false);
-const FRAGILE: u64 = u64::MAX;
-
-impl Hash for Colliding {
-    fn hash<H: Hasher>(&self, _: &mut H) {}
-}
-
-impl Clone for Colliding {
-    fn clone(&self) -> Self {
-        assert!(self.0 != FRAGILE || !CLONE_PANICS.load(Relaxed), "on purpose");
-        Self(self.0)
-    }
-}
-
 #[test]
 fn keys_with_one_hash_exclude_only_themselves() {
-    let ann = Leases::<Colliding>::default().holder("ann", 100 * TERM);
-    let take = |key| ann.acquire(Colliding(key)).if_free().wait();
+    let (ann, census) = (World::<Odd>::of(Tier::Fast).holder("ann"), Census::new());
+    census.collide();
+    let take = |key| ann.acquire(Odd::new(key, &census)).if_free().wait();
     let mut last = [None; 3];
     for _ in 0..3 {
         let held = [0, 1, 2].map(|key| take(key).unwrap());
         for (lease, last) in held.iter().zip(&mut last) {
             assert_eq!(
-                take(lease.key().0).unwrap_err(),
+                take(lease.key().id).unwrap_err(),
                 AcquireError::Held { by: Some("ann".into()) }
             );
             assert!(last.replace(lease.token()) < Some(lease.token()));
@@ -187,15 +170,14 @@ fn keys_with_one_hash_exclude_only_themselves() {
 
 #[test]
 fn a_promotion_that_panics_leaves_the_lease_valid() {
-    let clock = ManualClock::new();
-    let table = LeaseTable::builder().clock(clock.clone()).sweep_by_hand().build().unwrap();
-    let leases = Leases::with_private_table(&table);
-    let take = || leases.holder("ann", TERM).acquire(Colliding(FRAGILE)).if_free().wait();
+    let (World { clock, table, leases }, census) = (World::of(Tier::Fast), Census::new());
+    census.collide();
+    let take = || leases.holder("ann", TERM).acquire(Odd::new(1, &census)).if_free().wait();
     let mut lease = take().unwrap();
     clock.advance(3 * TERM / 4);
-    CLONE_PANICS.store(true, Relaxed);
-    scan(&leases, (&table, &clock), Colliding(0));
-    CLONE_PANICS.store(false, Relaxed);
+    census.plan(|op, id| assert_ne!((op, id), (Op::Clone, 1), "on purpose"));
+    scan(&leases, (&table, &clock), Odd::new(0, &census));
+    census.unplan();
     assert!(table.is_empty() && lease.renew().is_ok() && take().is_err());
     drop(lease);
     assert!(take().is_ok());

@@ -1,6 +1,6 @@
 //! A key with a hook that a test calls at every operation on it, and a count of its instances.
 
-use std::collections::HashSet;
+use std::cell::RefCell;
 use std::hash::{Hash, Hasher};
 use std::sync::atomic::{AtomicBool, Ordering::Relaxed};
 use std::sync::{Arc, Mutex};
@@ -18,6 +18,20 @@ pub const OPS: [Op; 4] = [Op::Hash, Op::Eq, Op::Clone, Op::Drop];
 
 type Hook = Arc<dyn Fn(Op, u64) + Send + Sync>;
 
+type Act = Box<dyn FnOnce()>;
+
+thread_local!(static MEANWHILE: RefCell<Option<(Op, Act)>> = const { RefCell::new(None) });
+
+/// Runs `act` inside this thread's next `op` on a key, as if that took so long that another thread acted meanwhile.
+pub fn meanwhile(op: Op, act: impl FnOnce() + 'static) {
+    MEANWHILE.set(Some((op, Box::new(act))));
+}
+
+/// Returns whether the closure of the last [`meanwhile`] has run.
+pub fn has_acted() -> bool {
+    MEANWHILE.with_borrow(Option::is_none)
+}
+
 /// All instances that are alive, and the hook.
 #[derive(Default)]
 pub struct Census {
@@ -27,8 +41,9 @@ pub struct Census {
 
 #[derive(Default)]
 struct State {
-    alive: HashSet<u64>,
-    born: u64,
+    /// For each instance that was made, whether it is alive.
+    is_alive: Vec<bool>,
+    alive: usize,
     dropped_twice: u64,
     hook: Option<Hook>,
 }
@@ -53,7 +68,7 @@ impl Census {
     }
 
     pub fn alive(&self) -> usize {
-        self.state.lock().unwrap().alive.len()
+        self.state.lock().unwrap().alive
     }
 
     /// Panics unless every instance was dropped exactly once.
@@ -61,7 +76,7 @@ impl Census {
     pub fn assert_all_gone(&self) {
         self.assert_none_dropped_twice();
         let state = self.state.lock().unwrap();
-        assert_eq!(state.alive.len(), 0, "keys leaked, of {} born", state.born);
+        assert_eq!(state.alive, 0, "keys leaked, of {} born", state.is_alive.len());
     }
 
     #[track_caller]
@@ -70,15 +85,18 @@ impl Census {
         assert_eq!(dropped_twice, 0, "keys were dropped twice");
     }
 
-    fn birth(&self) -> u64 {
+    fn birth(&self) -> usize {
         let mut state = self.state.lock().unwrap();
-        state.born += 1;
-        let instance = state.born;
-        state.alive.insert(instance);
-        instance
+        state.alive += 1;
+        state.is_alive.push(true);
+        state.is_alive.len() - 1
     }
 
     fn happens(&self, op: Op, id: u64) {
+        let due = MEANWHILE.try_with(|it| it.borrow_mut().take_if(|(at, _)| *at == op));
+        if let Ok(Some((_, act))) = due {
+            act();
+        }
         // Called outside the lock, because the hook may block, panic, or set another hook.
         let hook = self.state.lock().unwrap().hook.clone();
         if let Some(hook) = hook {
@@ -89,7 +107,7 @@ impl Census {
 
 pub struct Odd {
     pub id: u64,
-    instance: u64,
+    instance: usize,
     census: Arc<Census>,
 }
 
@@ -146,7 +164,9 @@ impl Drop for Odd {
     fn drop(&mut self) {
         {
             let mut state = self.census.state.lock().unwrap();
-            if !state.alive.remove(&self.instance) {
+            if std::mem::take(&mut state.is_alive[self.instance]) {
+                state.alive -= 1;
+            } else {
                 state.dropped_twice += 1;
             }
         }

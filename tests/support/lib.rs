@@ -13,7 +13,6 @@ pub mod owned;
 pub mod panics;
 pub mod process;
 pub mod schedules;
-pub mod slow_key;
 pub mod table;
 pub mod tiers;
 mod world;

@@ -2,12 +2,13 @@
 
 use std::collections::BTreeMap;
 use std::mem;
-use std::sync::{Arc, OnceLock};
+use std::sync::Arc;
 use std::time::Duration;
 
 use leasehold::{Fenced, Lease, Leases, Recording};
 
-use crate::support::{LIMIT, RECLAIMED, TERM, TICK, Task, World};
+use crate::support::keys::{Census, Odd};
+use crate::support::{LIMIT, RECLAIMED, TERM, TICK, Task, Tier, World};
 
 /// A lease or a wait in a trace: its lane, its holder, its begin and its length in microseconds, and its end.
 type Span = (u64, String, u128, u128, String);
@@ -143,44 +144,22 @@ fn names_and_keys_are_escaped() {
     assert!(!picture.contains("<b>") && !picture.contains("<key>"));
 }
 
-/// A key that uses the recording whenever it is cloned or dropped, which would deadlock under its lock.
-#[derive(Debug, PartialEq, Eq, Hash)]
-struct Nosy(u64);
-
-static OWN: OnceLock<Recording<Nosy>> = OnceLock::new();
-
-fn look() {
-    if let Some(recording) = OWN.get() {
-        let _ = format!("{recording:?}");
-    }
-}
-
-impl Clone for Nosy {
-    fn clone(&self) -> Self {
-        look();
-        Self(self.0)
-    }
-}
-
-impl Drop for Nosy {
-    fn drop(&mut self) {
-        look();
-    }
-}
-
 #[test]
 fn no_code_of_a_key_runs_under_the_lock_of_a_recording() {
-    let leases = Leases::<Nosy>::default();
-    let recording = OWN.get_or_init(|| leases.record(2));
-    let me = leases.holder("ann", TERM);
-    for key in 0..20 {
-        let lease = me.acquire(Nosy(key % 5)).wait().unwrap();
-        let waiting = me.acquire(Nosy(key % 5)).timeout(Duration::ZERO).wait();
-        assert!(waiting.is_err());
+    let (world, census) = (World::<Odd>::of(Tier::Fast), Census::new());
+    let recording = Arc::new(world.leases.record(2));
+    // This would deadlock under the lock.
+    let own = recording.clone();
+    census.plan(move |_, _| drop(format!("{own:?}")));
+    let me = world.holder("ann");
+    for key in (0..20).map(|id| Odd::new(id % 5, &census)) {
+        let lease = me.acquire(&key).wait().unwrap();
+        assert!(me.acquire(key).timeout(Duration::ZERO).wait().is_err());
         drop(lease);
     }
-    assert_eq!(spans(recording).len(), 2);
+    assert_eq!(spans(&recording).len(), 2);
     recording.clear();
+    census.unplan();
 }
 
 /// What must have been recorded: the leases of each resource, which are over or still held.
