@@ -3,6 +3,7 @@
 //! This is a crate, not a module, because unoptimised builds reuse the generic code that a dependency has instantiated.
 //! The table and `Leases` with the common key types are therefore compiled once instead of once per binary.
 
+pub mod channel;
 pub mod ends;
 pub mod erased;
 pub mod keys;
