@@ -1,8 +1,8 @@
 //! Keys, items and wakers whose code panics, or uses the queue that calls it.
 
 use std::panic::{AssertUnwindSafe, catch_unwind, resume_unwind};
+use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering::SeqCst};
-use std::sync::{Arc, Mutex};
 use std::task::{Wake, Waker};
 use std::time::Duration;
 
@@ -10,15 +10,17 @@ use leasehold::claims::{Claim, Claims, PushOptions};
 use leasehold::clock::ManualClock;
 use leasehold::table::{DefaultHashBuilder, LeaseTable};
 
-use crate::support::keys::{Census, OPS, Odd, planned_panic};
+use crate::support::keys::{Census, OPS, Odd, Op, planned_panic};
 use crate::support::{TERM, Task};
 use crate::{Queue, claim};
 
 struct World {
     clock: ManualClock,
     table: LeaseTable<Odd, DefaultHashBuilder, ManualClock>,
-    jobs: Claims<Odd, u64>,
+    jobs: Claims<Odd, Odd>,
     census: Arc<Census>,
+    /// Items have a hook of their own.
+    items: Arc<Census>,
 }
 
 impl World {
@@ -31,14 +33,18 @@ impl World {
         } else {
             Claims::from(table.clone())
         };
-        Self { clock, table, jobs: jobs.max_attempts(u32::MAX), census }
+        Self { clock, table, jobs: jobs.max_attempts(u32::MAX), census, items: Census::new() }
     }
 
     fn key(&self, id: u64) -> Odd {
         Odd::new(id, &self.census)
     }
 
-    fn claim(&self) -> Option<Claim<Odd, u64>> {
+    fn item(&self, id: u64) -> Odd {
+        Odd::new(id, &self.items)
+    }
+
+    fn claim(&self) -> Option<Claim<Odd, Odd>> {
         self.jobs.worker("ann", TERM).next().timeout(Duration::ZERO).wait().ok()
     }
 
@@ -50,8 +56,8 @@ impl World {
     /// A little of everything that runs a key's code. The items 1 to 4 stay in the queue.
     fn exercise(&self) {
         let later = PushOptions::new().delay(TERM);
-        let _ = self.jobs.push_with(self.key(5), 5, later.priority(1));
-        let _ = self.jobs.push(self.key(5), 6);
+        let _ = self.jobs.push_with(self.key(5), self.item(5), later.priority(1));
+        let _ = self.jobs.push(self.key(5), self.item(6));
         for _ in 0..2 {
             let _ = self.claim().map(|job| job.retry_in(Duration::ZERO, "it failed"));
             let _ = self.claim().map(|job| job.bury("it never works"));
@@ -74,7 +80,7 @@ impl World {
         }
         let mut finished = Vec::new();
         while let Some(job) = self.claim() {
-            finished.push(*job.item());
+            finished.push(job.item().id);
             job.finish().unwrap();
         }
         finished.sort_unstable();
@@ -87,7 +93,7 @@ fn a_key_that_panics_loses_no_item() {
     for (op, is_shared) in OPS.into_iter().flat_map(|op| [(op, false), (op, true)]) {
         for call in 0.. {
             let world = World::new(is_shared);
-            (1..=4).for_each(|id| world.jobs.push(world.key(id), id).unwrap());
+            (1..=4).for_each(|id| world.jobs.push(world.key(id), world.item(id)).unwrap());
             let (calls, has_panicked) = (AtomicU64::new(0), Arc::new(AtomicBool::new(false)));
             let noted = has_panicked.clone();
             world.census.plan(move |happens, _| {
@@ -119,7 +125,7 @@ fn a_key_may_use_the_queue_whenever_it_is_called() {
 
 fn use_the_queue_in_a_key(is_shared: bool) {
     let world = World::new(is_shared);
-    (1..=4).for_each(|id| world.jobs.push(world.key(id), id).unwrap());
+    (1..=4).for_each(|id| world.jobs.push(world.key(id), world.item(id)).unwrap());
     let (jobs, is_inside) = (world.jobs.clone(), AtomicBool::new(false));
     world.census.plan(move |_, _| {
         if !is_inside.swap(true, SeqCst) {
@@ -134,18 +140,6 @@ fn use_the_queue_in_a_key(is_shared: bool) {
     assert_eq!(world.finish_all(), [1, 2, 3, 4]);
 }
 
-/// An item that uses its queue when it is dropped.
-struct Nested(u64, Arc<Mutex<Option<Claims<u64, Nested>>>>);
-
-impl Drop for Nested {
-    fn drop(&mut self) {
-        let jobs = self.1.lock().unwrap().clone();
-        if let Some(jobs) = jobs.filter(|_| self.0 < 50) {
-            jobs.push(self.0 + 1, Self(self.0 + 1, self.1.clone())).unwrap();
-        }
-    }
-}
-
 #[test]
 fn a_clock_at_its_end_ends_no_claim() {
     let queue = Queue::with(1);
@@ -158,15 +152,20 @@ fn a_clock_at_its_end_ends_no_claim() {
 
 #[test]
 fn an_item_may_push_another_when_it_is_dropped() {
-    let queue = Queue::new();
-    let own = Arc::new(Mutex::new(Some(queue.jobs.clone())));
-    queue.jobs.push(1, Nested(1, own.clone())).unwrap();
-    let ann = queue.worker("ann");
+    let world = Arc::new(World::new(false));
+    let own = world.clone();
+    world.items.plan(move |op, id| {
+        if op == Op::Drop && id < 50 {
+            own.jobs.push(own.key(id + 1), own.item(id + 1)).unwrap();
+        }
+    });
+    world.jobs.push(world.key(1), world.item(1)).unwrap();
     for key in 1..=50 {
-        assert_eq!(claim(&ann).finish_with(|| key), Ok(key));
+        let job = world.claim().unwrap();
+        assert_eq!((job.key().id, job.finish_with(|| key)), (key, Ok(key)));
     }
-    assert_eq!(queue.jobs.stats(), Default::default());
-    own.lock().unwrap().take();
+    assert_eq!(world.jobs.stats(), Default::default());
+    world.items.unplan();
 }
 
 struct Panics;

@@ -26,15 +26,15 @@ use leasehold::claims::{Claim, Claims, NextError, Worker};
 
 use support::{TERM, World};
 
-type Jobs<T = u64> = Claims<u64, T>;
+type Jobs = Claims<u64, u64>;
 
 /// A queue whose time moves when a test says so.
-struct Queue<T: Send + Sync + 'static = u64> {
+struct Queue {
     world: World,
-    jobs: Jobs<T>,
+    jobs: Jobs,
 }
 
-impl<T: Send + Sync + 'static> Queue<T> {
+impl Queue {
     /// A queue with leases of its own, as `Claims::new()` makes it.
     fn new() -> Self {
         let world = World::new();
@@ -47,12 +47,10 @@ impl<T: Send + Sync + 'static> Queue<T> {
         Self { jobs: world.leases.clone().into(), world }
     }
 
-    fn worker(&self, name: &str) -> Worker<u64, T> {
+    fn worker(&self, name: &str) -> Worker<u64, u64> {
         self.jobs.worker(name, TERM)
     }
-}
 
-impl Queue {
     /// A queue with the items 1, 2 … that are worth their keys.
     fn with(items: u64) -> Self {
         Self::new().filled(items)
@@ -65,16 +63,16 @@ impl Queue {
 }
 
 /// Claims an item that is ready.
-fn claim<T>(worker: &Worker<u64, T>) -> Claim<u64, T> {
+fn claim(worker: &Worker<u64, u64>) -> Claim<u64, u64> {
     try_claim(worker).unwrap()
 }
 
-fn try_claim<T>(worker: &Worker<u64, T>) -> Result<Claim<u64, T>, NextError> {
+fn try_claim(worker: &Worker<u64, u64>) -> Result<Claim<u64, u64>, NextError> {
     worker.next().timeout(Duration::ZERO).wait()
 }
 
 /// The keys of the items that are ready, in their order. They are given back.
-fn ready<T>(worker: &Worker<u64, T>) -> Vec<u64> {
+fn ready(worker: &Worker<u64, u64>) -> Vec<u64> {
     let all: Vec<_> = std::iter::from_fn(|| try_claim(worker).ok()).collect();
     all.iter().map(|claim| *claim.key()).collect()
 }

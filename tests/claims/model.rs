@@ -1,6 +1,6 @@
 //! What a queue of claims is to do, as plainly as it can be said: one thread, and no time but a number.
 
-use std::collections::{BTreeMap, BTreeSet, VecDeque};
+use std::collections::{BTreeMap, VecDeque};
 
 use leasehold::Cause;
 use leasehold::claims::PushError;
@@ -62,7 +62,7 @@ pub(crate) struct Model {
     reruns: BTreeMap<u64, Item>,
     pub(crate) capacity: usize,
     /// The workers whose requests fail when the queue is empty.
-    pub(crate) until_empty: BTreeSet<usize>,
+    pub(crate) until_empty: Vec<usize>,
     pub(crate) claims: Vec<Claim>,
     /// Requests that wait, and their workers.
     pub(crate) waiting: VecDeque<(usize, usize)>,

@@ -68,7 +68,7 @@ fn closing_the_leases_ends_every_wait_and_keeps_the_items() {
     assert_eq!(jobs.push_waiting(5, 5).wait(), Err(PushError::Closed(5)));
     assert_eq!(jobs.drain().wait().len(), 2);
 
-    let late = Jobs::<u64>::from(world.leases.clone());
+    let late = Jobs::from(world.leases.clone());
     assert_eq!(
         Task::new(late.worker("bob", TERM).next()).poll().unwrap().unwrap_err(),
         NextError::Closed

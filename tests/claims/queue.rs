@@ -6,7 +6,8 @@ use std::time::Duration;
 
 use leasehold::claims::{Claims, NextError, PushError, PushOptions};
 
-use crate::support::{TERM, TICK, Task};
+use crate::support::keys::{Census, Odd};
+use crate::support::{TERM, TICK, Task, Tier, World};
 use crate::{Queue, claim, ready, try_claim};
 
 const HOUR: Duration = Duration::from_secs(3600);
@@ -280,26 +281,20 @@ fn a_delayed_item_goes_to_the_worker_that_waits_and_not_to_a_newcomer() {
     assert_eq!(waits.run().unwrap().unwrap().key(), &1);
 }
 
-/// A key whose hash says nothing.
-#[derive(Clone, Debug, PartialEq, Eq)]
-struct Alike(u64);
-
-impl std::hash::Hash for Alike {
-    fn hash<H: std::hash::Hasher>(&self, _: &mut H) {}
-}
-
 #[test]
 fn keys_with_one_hash_are_distinguished() {
-    let jobs = Claims::<Alike, u64>::default();
-    (1..=4).for_each(|key| jobs.push(Alike(key), key).unwrap());
+    let (jobs, census) = (Claims::<Odd, Odd>::from(World::of(Tier::Fast).table), Census::new());
+    census.collide();
+    let odd = |id| Odd::new(id, &census);
+    (1..=4).for_each(|key| jobs.push(odd(key), odd(key)).unwrap());
     // From the middle, the front and the end of those with this hash.
     for key in [2, 4, 1] {
-        assert_eq!(jobs.remove(Alike(key)).as_deref(), Some(&key));
-        assert_eq!(jobs.remove(Alike(key)), None);
+        assert_eq!(jobs.remove(odd(key)).as_deref(), Some(&odd(key)));
+        assert_eq!(jobs.remove(odd(key)), None);
     }
-    assert!(matches!(jobs.push(Alike(3), 5), Err(PushError::Exists(5))));
+    assert_eq!(jobs.push(odd(3), odd(5)), Err(PushError::Exists(odd(5))));
     let job = jobs.worker("ann", HOUR).next().wait().unwrap();
-    assert_eq!((job.key(), *job.item()), (&Alike(3), 3));
+    assert_eq!((job.key().id, job.item().id), (3, 3));
     job.finish().unwrap();
-    jobs.push(Alike(3), 5).unwrap();
+    jobs.push(odd(3), odd(5)).unwrap();
 }

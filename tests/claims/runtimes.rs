@@ -6,6 +6,7 @@ use std::thread;
 use std::time::Duration;
 
 use leasehold::claims::{Claims, NextError};
+use leasehold::runner::Task;
 
 const TERM: Duration = Duration::from_secs(60);
 
@@ -16,14 +17,14 @@ fn threads_and_tasks_share_a_queue() {
     let tasks: Vec<_> = (0..10)
         .map(|number| {
             let (me, sum) = (jobs.worker(format!("task {number}"), TERM), sum.clone());
-            runtime.spawn(async move {
+            runtime.spawn(Box::pin(async move {
                 while let Ok(mut job) = me.next().await {
                     tokio::task::yield_now().await;
                     job.renew().unwrap();
                     let item = *job.item();
                     job.finish_with(|| sum.fetch_add(item, SeqCst)).unwrap();
                 }
-            })
+            }) as Task)
         })
         .collect();
     let threads = [0, 1].map(|number| {
@@ -46,7 +47,7 @@ fn threads_and_tasks_share_a_queue() {
 
 #[tokio::test]
 async fn a_time_limit_needs_no_timer_of_the_runtime() {
-    let jobs = Claims::<u64, ()>::default();
+    let jobs = Claims::<u64, u64>::default();
     let me = jobs.worker("ann", TERM);
     let late = me.next().timeout(Duration::from_millis(20)).await;
     assert_eq!(late.unwrap_err(), NextError::TimedOut);
@@ -56,8 +57,8 @@ async fn a_time_limit_needs_no_timer_of_the_runtime() {
 #[test]
 fn a_backlog_does_not_starve_the_timers_of_tokio() {
     for concurrency in [1, 8] {
-        let jobs = Claims::<u64, ()>::default();
-        (0..3_000).for_each(|key| jobs.push(key, ()).unwrap());
+        let jobs = Claims::<u64, u64>::default();
+        (0..3_000).for_each(|key| jobs.push(key, key).unwrap());
         let runtime = tokio::runtime::Builder::new_current_thread().enable_time().build().unwrap();
         let finished = runtime.block_on(async {
             let runner = jobs.runner("ann", Duration::from_secs(3600)).concurrency(concurrency);

@@ -58,7 +58,7 @@ impl Simulation {
             left: None,
         };
         simulation.model.capacity = capacity;
-        simulation.model.until_empty = [2, 4].into();
+        simulation.model.until_empty = vec![2, 4];
         for _ in 0..3 {
             let worker = simulation.new_worker();
             simulation.workers.push(worker);

@@ -63,16 +63,16 @@ fn each_result_is_handed_on_once_although_workers_fail() {
 
 #[test]
 fn a_thread_that_waits_gets_a_delayed_item_before_there_was_any_lease() {
-    let jobs = Claims::new();
-    jobs.push_with("report", (), PushOptions::new().delay(Duration::from_millis(20))).unwrap();
+    let jobs = Claims::<u64, u64>::default();
+    jobs.push_with(1, 1, PushOptions::new().delay(Duration::from_millis(20))).unwrap();
     let me = jobs.worker("ann", Duration::from_secs(60));
     me.next().timeout(Duration::from_secs(60)).wait().unwrap().finish().unwrap();
 }
 
 #[test]
 fn draining_waits_for_a_worker_that_hangs() {
-    let jobs = Claims::new();
-    jobs.push("report", ()).unwrap();
+    let jobs = Claims::<u64, u64>::default();
+    jobs.push(1, 1).unwrap();
     mem::forget(jobs.worker("ann", Duration::from_millis(20)).next().wait().unwrap());
     assert_eq!(jobs.drain().wait().len(), 1);
 }

@@ -240,7 +240,7 @@ fn a_claim_is_revoked_with_the_reads_that_it_serves() {
         let ann = queue.worker("ann");
         let mut job = claim(&ann);
         let reads = ReadLease::new();
-        reads.serve(&job, 5).unwrap();
+        reads.serve(&job, 5_u64).unwrap();
         let mut revoked = Task::waiting(reads.revoke(TERM / 2));
         assert_eq!(job.renew().unwrap_err().cause, Cause::Revoked);
         assert!(job.remaining() <= TERM / 2 && !job.remaining().is_zero());

@@ -1,11 +1,10 @@
 //! Closing the leases that a pattern was built on ends the pattern's own waits.
 
-use leasehold::Leases;
 use leasehold::leadership::Election;
 use leasehold::registry::{FindError, Registry};
 use leasehold::shards::Shards;
 
-use crate::support::{TERM, Task, World};
+use crate::support::{TERM, Task, Tier, World};
 
 #[test]
 fn a_registry_fails_its_lookups_and_ends_its_changes_with_the_last_entry() {
@@ -24,7 +23,7 @@ fn a_registry_fails_its_lookups_and_ends_its_changes_with_the_last_entry() {
 
 #[test]
 fn an_election_ends_its_changes() {
-    let leases = Leases::<()>::default();
+    let leases = World::<()>::of(Tier::Fast).leases;
     let election = Election::<u64>::from(leases.clone());
     let mut changes = election.observe();
     let mut observing = Task::waiting(async { while changes.recv_async().await.is_some() {} });

@@ -5,11 +5,11 @@ mod reports;
 mod rules;
 mod simulation;
 
-use std::sync::mpsc::{Receiver, Sender, channel};
 use std::time::{Duration, Instant};
 
 use leasehold::pool::{Builder, Pool, Run, Work};
 
+use crate::support::channel::{Receiver, Sender, channel};
 use crate::support::{LIMIT, TERM, World};
 
 /// How long a test waits for another thread.

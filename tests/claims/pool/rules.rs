@@ -3,7 +3,7 @@
 use std::cell::RefCell;
 use std::panic::resume_unwind;
 use std::sync::atomic::{AtomicUsize, Ordering::SeqCst};
-use std::sync::mpsc::{RecvTimeoutError, Sender, channel};
+use std::sync::mpsc::RecvTimeoutError;
 use std::sync::{Arc, Mutex};
 use std::thread;
 use std::time::Duration;
@@ -12,9 +12,10 @@ use leasehold::Leases;
 use leasehold::clock::{Clock, ManualClock, TickRate};
 use leasehold::pool::{Pool, PoolError};
 use leasehold::runner::RunError;
-use leasehold::table::LeaseTable;
 
 use super::{Gated, PATIENCE, Rig};
+use crate::support::channel::{Sender, channel};
+use crate::support::erased::on_clock;
 use crate::support::keys::planned_panic;
 use crate::support::{LIMIT, RECLAIMED, TERM, TICK, Task};
 
@@ -255,18 +256,17 @@ impl Clock for Pausing {
 fn a_pause_before_a_closure_starts_does_not_count_as_its_hang() {
     for reads in 0..20 {
         let clock = Pausing(ManualClock::new(), AtomicUsize::new(reads));
-        let leases =
-            Leases::from(LeaseTable::builder().clock(clock).sweep_by_hand().build().unwrap());
+        let leases = Leases::from(on_clock(clock).sweep_by_hand().build().unwrap());
         let (pool, (start, started)) =
             (Pool::builder(1, TERM).clock_of(&leases).build().unwrap(), channel());
-        let runs = [1, 2, 3].map(|number| {
+        let runs = [1_u64, 2, 3].map(|number| {
             let start = start.clone();
             pool.run_keyed(0, move |_| start.send(number).unwrap())
         });
         drop(start);
         let hung = runs.map(|run| run.timeout(PATIENCE).wait()).into_iter().filter(Result::is_err);
         assert!(matches!(&Vec::from_iter(hung)[..], [] | [Err(PoolError::Hung)]));
-        let mut started = Vec::from_iter(started);
+        let mut started = Vec::from_iter(started.iter());
         started.sort_unstable();
         assert_eq!(started, [1, 2, 3], "with a pause after {reads} reads");
     }

@@ -3,7 +3,6 @@
 use std::error::Error;
 use std::future::{pending, poll_fn, ready};
 use std::sync::Mutex;
-use std::sync::mpsc::{Receiver, channel};
 use std::task::Poll;
 use std::time::Duration;
 use std::{fmt, io};
@@ -11,13 +10,13 @@ use std::{fmt, io};
 use leasehold::Cause;
 use leasehold::runner::{Permanent, Running, Summary};
 
-use super::{Executor, Job};
+use super::{Boxed, Executor, Job, Work, fail};
+use crate::support::channel::{Receiver, channel};
 use crate::support::keys::planned_panic;
 use crate::support::{RECLAIMED, TERM, TICK, Task};
 use crate::{Queue, claim};
 
 const NOW: Duration = Duration::ZERO;
-type Boxed = Box<dyn Error + Send + Sync>;
 
 /// Starts a runner on a queue that gives each job one attempt, and returns the jobs that its handlers get.
 fn start<F>(
@@ -33,7 +32,7 @@ where
         executor.spawner(),
         move |job: Job| {
             let _ = started.send(job.clone());
-            handler(job)
+            Box::pin(handler(job)) as Work
         },
     );
     executor.settle();
@@ -148,13 +147,14 @@ fn only_the_attempt_that_finishes_publishes() {
     let ((started, starts), (report, reports)) = (channel(), channel());
     let runner = queue.jobs.runner("ann", TERM).backoff(NOW..=NOW).until_empty();
     let running = runner.on_failure(move |_| _ = report.send(())).spawn_threads(move |job| {
-        let (publish, attempt, (release, released)) = (publish.clone(), job.attempt(), channel());
+        let (publish, attempt, (release, released)) =
+            (publish.clone(), job.attempt(), channel::<()>());
         job.on_finish(
             move || if attempt == 3 { planned_panic() } else { _ = publish.send(attempt) },
         );
         if attempt == 1 {
             started.send(release).unwrap();
-            let _: Result<(), _> = released.recv();
+            let _ = released.recv();
         }
         if attempt == 2 { Err("failed") } else { Ok(()) }
     });
@@ -173,7 +173,7 @@ fn a_backoff_from_zero_grows() {
     let (queue, mut executor) = (Queue::with(1), Executor::new(0));
     let runner = queue.jobs.clone().max_attempts(25).runner("ann", TERM);
     let runner = runner.backoff(NOW..=Duration::from_secs(3600));
-    let _running = runner.spawn_tasks(executor.spawner(), |_| ready(Err("failed"))).unwrap();
+    let _running = runner.spawn_tasks(executor.spawner(), fail).unwrap();
     let retries = [0, 9, 7, 19, 12].map(|millis| {
         queue.world.jump(Duration::from_millis(millis));
         executor.settle();

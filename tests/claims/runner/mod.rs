@@ -5,14 +5,26 @@ mod simulation;
 mod tasks;
 mod threads;
 
-use std::sync::mpsc::{Receiver, Sender, channel};
+use std::pin::Pin;
 
 use fastrand::Rng;
 use leasehold::runner;
 
 use crate::support::Task;
+use crate::support::channel::{Receiver, Sender, channel};
 
 type Job = runner::Job<u64, u64>;
+type Boxed = Box<dyn std::error::Error + Send + Sync>;
+/// The future of most handlers here, because the runner's worker is compiled once for each type.
+type Work = Pin<Box<dyn Future<Output = Result<(), Boxed>> + Send>>;
+
+fn hang(_: Job) -> Work {
+    Box::pin(std::future::pending())
+}
+
+fn fail(_: Job) -> Work {
+    Box::pin(async { Err("failed".into()) })
+}
 
 /// Polls tasks only when they were woken, in a seeded random order.
 struct Executor {
@@ -28,7 +40,7 @@ impl Executor {
 
     fn spawner(&self) -> impl Fn(runner::Task) + use<> {
         let sender = self.spawned.0.clone();
-        move |task| drop(sender.send(task))
+        move |task| _ = sender.send(task)
     }
 
     fn round(&mut self) {

@@ -8,7 +8,7 @@ use std::time::Duration;
 use fastrand::Rng;
 use leasehold::runner::Summary;
 
-use super::{Executor, Job};
+use super::{Boxed, Executor, Job, Work};
 use crate::Queue;
 use crate::support::keys::planned_panic;
 use crate::support::schedules::{Draw, for_seeds, full};
@@ -88,7 +88,7 @@ impl Drop for Run {
     }
 }
 
-async fn handle(log: Arc<Mutex<Log>>, job: Job) -> Result<(), &'static str> {
+async fn handle(log: Arc<Mutex<Log>>, job: Job) -> Result<(), Boxed> {
     let (run, act) = Run::begin(log, &job);
     let is_long = matches!(act, Act::Slow | Act::Wait);
     let until = run.now() + if is_long { 2 * TERM } else { STEP * (job.token().get() % 2) as u32 };
@@ -116,8 +116,8 @@ async fn handle(log: Arc<Mutex<Log>>, job: Job) -> Result<(), &'static str> {
     .await;
     match act {
         Act::Succeed | Act::Slow | Act::Wait => {}
-        Act::Fail => return Err("failed"),
-        Act::Permanent => return Err(job.permanent("invalid")),
+        Act::Fail => return Err("failed".into()),
+        Act::Permanent => return Err(job.permanent("invalid").into()),
         Act::Panic => planned_panic(),
         Act::Hang => std::future::pending().await,
     }
@@ -130,7 +130,7 @@ fn run_once(queue: &Queue, log: &Arc<Mutex<Log>>, random: &mut Rng) -> Summary {
     log.lock().unwrap().concurrency = concurrency;
     let runner = queue.jobs.runner("ann", TERM).concurrency(concurrency).backoff(TERM..=TERM * 9);
     let shared = log.clone();
-    let handler = move |job| handle(shared.clone(), job);
+    let handler = move |job| Box::pin(handle(shared.clone(), job)) as Work;
     let running = runner.until_empty().spawn_tasks(executor.spawner(), handler).unwrap();
     let mut pass = |steps, random: &mut Rng| {
         for _ in 0..steps {

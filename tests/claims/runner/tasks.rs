@@ -1,8 +1,8 @@
 //! Settings, reports, and failures of the executor and the backend.
 
-use std::future::{pending, ready};
+use std::future::pending;
+use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering::SeqCst};
-use std::sync::{Arc, mpsc};
 use std::time::Duration;
 
 use leasehold::claims::NextError;
@@ -10,15 +10,12 @@ use leasehold::runner::backend::{Backend, BackendClaim, Delivery, Outcome};
 use leasehold::runner::{RunError, Runner};
 use leasehold::{Holder, Lease, Reply};
 
-use super::{Executor, Job};
+use super::{Executor, fail, hang};
 use crate::Queue;
+use crate::support::channel::channel;
 use crate::support::{LIMIT, TERM, TICK, Task, World};
 
 const SECOND: Duration = Duration::from_secs(1);
-
-async fn hang(_: Job) -> Result<(), String> {
-    pending().await
-}
 
 #[test]
 fn invalid_settings_are_rejected_at_the_start() {
@@ -40,7 +37,7 @@ fn invalid_settings_are_rejected_at_the_start() {
 fn retries_are_spread_out_although_the_tokens_are_equal() {
     let (queue, mut executor) = (Queue::of_leases().filled(200), Executor::new(0));
     let runner = queue.jobs.runner("ann", TERM).backoff(100 * SECOND..=900 * SECOND);
-    let _running = runner.spawn_tasks(executor.spawner(), |_| ready(Err("failed"))).unwrap();
+    let _running = runner.spawn_tasks(executor.spawner(), fail).unwrap();
     executor.settle();
     queue.world.jump(100 * SECOND);
     for fifth in 1..=5 {
@@ -71,7 +68,7 @@ fn an_idle_runner_stops_when_its_leases_are_closed() {
 fn retries_double_up_to_the_limit_and_are_spread_out() {
     let (queue, mut executor) = (Queue::with(100), Executor::new(0));
     let runner = queue.jobs.runner("ann", TERM).backoff(2 * SECOND..=9 * SECOND);
-    let _running = runner.spawn_tasks(executor.spawner(), |_| ready(Err("failed"))).unwrap();
+    let _running = runner.spawn_tasks(executor.spawner(), fail).unwrap();
     for (low, high) in [(2, 3), (4, 6), (6, 9), (6, 9)] {
         executor.settle();
         let half = SECOND * (high - low) / 2;
@@ -157,7 +154,7 @@ fn an_unreliable_backend_stops_a_batch_run_but_not_a_service_or_its_shutdown() {
     let (world, mut executor) = (World::new(), Executor::new(0));
     let runner = || Runner::new(Unreliable(world.holder("ann"), 0.into()), &world.leases, TERM);
     let batch = runner().until_empty().spawn_tasks(executor.spawner(), hang).unwrap();
-    let (report, reports) = mpsc::channel();
+    let (report, reports) = channel();
     let service = runner().on_failure(move |failure| report.send(failure.to_string()).unwrap());
     let service = service.spawn_tasks(executor.spawner(), hang).unwrap();
     let mut pass = |time| {

@@ -1,7 +1,6 @@
 //! Handlers that block real threads.
 
 use std::panic::resume_unwind;
-use std::sync::mpsc::{Receiver, Sender, channel};
 use std::sync::{Arc, Barrier};
 use std::time::Duration;
 
@@ -9,8 +8,9 @@ use leasehold::claims::Claims;
 use leasehold::runner::{Runner, Running};
 
 use super::Job;
+use crate::support::channel::{Receiver, Sender, channel};
 use crate::support::keys::{Census, Odd, Op};
-use crate::support::{RECLAIMED, TERM, TICK};
+use crate::support::{RECLAIMED, TERM, TICK, Tier, World};
 use crate::{Queue, claim};
 
 /// Starts handlers that send their job to the test, and succeed when it drops the sender that comes with it.
@@ -58,7 +58,7 @@ fn a_shutdown_takes_the_job_from_a_blocked_thread() {
 
 #[test]
 fn a_bounded_queue_is_worked_off_despite_panics() {
-    let jobs = Queue::<u64>::new().jobs.max_capacity(4);
+    let jobs = Queue::new().jobs.max_capacity(4);
     let runner = jobs.runner("ann", TERM).concurrency(3).backoff(Duration::ZERO..=Duration::ZERO);
     let runner = runner.on_failure(|_| resume_unwind(Box::new("a broken logger")));
     let running = runner.spawn_threads(|job| match job.last_error() {
@@ -75,8 +75,8 @@ fn a_bounded_queue_is_worked_off_despite_panics() {
 /// The runner hashes the key for the backoff, which stands in for a pause of the thread just before the handler.
 #[test]
 fn no_handler_starts_after_a_shutdown_has_returned_its_job() {
-    let (jobs, census) = (Claims::<Odd, ()>::default(), Census::new());
-    assert!(jobs.push(Odd::new(1, &census), ()).is_ok());
+    let (jobs, census) = (Claims::from(World::<Odd>::of(Tier::Fast).table), Census::new());
+    assert!(jobs.push(Odd::new(1, &census), Odd::new(1, &census)).is_ok());
     let pause = Arc::new(Barrier::new(2));
     let (in_hash, (started, starts)) = (pause.clone(), channel());
     census.plan(move |op, _| _ = matches!(op, Op::Hash).then(|| (in_hash.wait(), in_hash.wait())));

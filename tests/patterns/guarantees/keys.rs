@@ -1,12 +1,13 @@
 //! Keys whose methods panic or call back, for the kinds whose key type the user chooses.
 
 use std::panic::{AssertUnwindSafe, catch_unwind};
+use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering::SeqCst};
-use std::sync::{Arc, mpsc};
 use std::thread;
 
 use super::kinds::{Kind, Subject};
 use super::{SECOND, for_all_but};
+use crate::support::channel::channel;
 use crate::support::keys::planned_panic;
 use crate::support::{RECLAIMED, TERM};
 
@@ -49,7 +50,7 @@ fn life(it: &Subject, closes: bool) {
 
 #[test]
 fn a_panic_in_any_call_of_a_key_propagates_and_leaves_the_resource_usable() {
-    for_all_but(&FIXED_KEYS, |kind| {
+    for_all_but(&FIXED_KEYS, &|kind| {
         for (closes, is_watched) in [(false, false), (true, false), (false, true)] {
             for fatal in 0.. {
                 let (it, calls) = (Subject::new(kind), Arc::new(AtomicUsize::new(0)));
@@ -76,8 +77,8 @@ fn a_panic_in_any_call_of_a_key_propagates_and_leaves_the_resource_usable() {
 
 #[test]
 fn a_key_may_call_the_reports() {
-    for_all_but(&FIXED_KEYS, |kind| {
-        let (done, finished) = mpsc::channel();
+    for_all_but(&FIXED_KEYS, &|kind| {
+        let (done, finished) = channel();
         // On a thread, so that a deadlock fails the test instead of hanging it.
         thread::spawn(move || {
             for is_watched in [false, true] {
@@ -102,7 +103,7 @@ fn a_key_may_call_the_reports() {
 /// The hook stands for another thread that closes the leases at that moment.
 #[test]
 fn a_grant_that_races_with_close_fails_or_is_valid() {
-    for_all_but(&[FIXED_KEYS, Kind::LOCKS].concat(), |kind| {
+    for_all_but(&[FIXED_KEYS, Kind::LOCKS].concat(), &|kind| {
         for moment in 0..12 {
             let (it, calls) = (Subject::new(kind), AtomicUsize::new(0));
             let close = it.close.clone();

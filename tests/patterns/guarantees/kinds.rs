@@ -334,9 +334,9 @@ impl Subject {
         }
     }
 
-    fn with_claims(self, jobs: Claims<Odd, ()>, key: Odd) -> Self {
+    fn with_claims(self, jobs: Claims<Odd, Odd>, key: Odd) -> Self {
         let jobs = jobs.max_attempts(u32::MAX);
-        assert!(jobs.push(key, ()).is_ok());
+        assert!(jobs.push(key, value()).is_ok());
         Self {
             close: with(&jobs, |jobs| Arc::new(move || drop(jobs.drain()))),
             observe: with(&(jobs.clone(), self.observe), |(jobs, observe)| {
@@ -352,7 +352,7 @@ impl Subject {
 
     fn with_registry(
         self,
-        registry: Registry<Odd, ()>,
+        registry: Registry<Odd, Odd>,
         key: impl Fn() -> Odd + Clone + Send + Sync + 'static,
     ) -> Self {
         let both = (registry.clone(), key.clone());
@@ -366,7 +366,10 @@ impl Subject {
             }),
             start: Box::new(move |name| {
                 let provider = registry.provider(name, TERM);
-                (request(provider.register(key(), ()), Guard), Box::new(move || provider.end()))
+                (
+                    request(provider.register(key(), value()), Guard),
+                    Box::new(move || provider.end()),
+                )
             }),
             ..self
         }
@@ -374,14 +377,14 @@ impl Subject {
 
     fn with_election(self, path: Path) -> Self {
         let parts = Parts::<()>::new(&self.clock, path, |()| true);
-        let election = Election::<()>::from(parts.leases.clone());
+        let election = Election::<u64>::from(parts.leases.clone());
         Self {
             base: Box::new(parts),
             revoke: with(&election, |it| Box::new(move |grace| succeeds(it.revoke(grace)))),
             close: with(&election, |it| Arc::new(move || drop(it.close()))),
             start: Box::new(move |name| {
                 let candidate = election.candidate(name, TERM);
-                (request(candidate.campaign(()), Guard), Box::new(move || candidate.end()))
+                (request(candidate.campaign(0), Guard), Box::new(move || candidate.end()))
             }),
             ..self
         }
@@ -424,6 +427,11 @@ fn holders(kind: Kind, leases: Leases<Odd>, key: impl Fn() -> Odd + 'static) -> 
         };
         (request, Box::new(move || holder.end()))
     })
+}
+
+/// Returns a value without a hook.
+fn value() -> Odd {
+    Odd::new(0, &Census::new())
 }
 
 /// Passes a clone to `make`, for a closure that must own it.

@@ -17,7 +17,7 @@ use crate::support::{RECLAIMED, TERM, TICK};
 const SECOND: Duration = Duration::from_secs(1);
 
 /// Runs a scenario for each kind, and names all kinds for which it fails.
-fn for_all_but(skipped: &[Kind], scenario: impl Fn((Kind, Path))) {
+fn for_all_but(skipped: &[Kind], scenario: &dyn Fn((Kind, Path))) {
     let leases = [Path::Fast, Path::SharedTable].map(|path| Kind::LEASES.map(|kind| (kind, path)));
     let kinds = leases.into_iter().flatten().chain(Kind::LOCKS.map(|kind| (kind, Path::Fast)));
     let kinds = kinds.filter(|(kind, _)| !skipped.contains(kind));
@@ -26,16 +26,16 @@ fn for_all_but(skipped: &[Kind], scenario: impl Fn((Kind, Path))) {
     assert!(failed.is_empty(), "failed for {failed:?}");
 }
 
-fn check_with_locks(skipped: &[Kind], scenario: impl Fn(&Subject)) {
-    for_all_but(skipped, |kind| scenario(&Subject::new(kind)));
+fn check_with_locks(skipped: &[Kind], scenario: &dyn Fn(&Subject)) {
+    for_all_but(skipped, &|kind| scenario(&Subject::new(kind)));
 }
 
 /// Runs a scenario that needs a term, a revocation, a shutdown or a report of `Leases`, none of which a lock has.
-fn check_all_but(skipped: &[Kind], scenario: impl Fn(&Subject)) {
+fn check_all_but(skipped: &[Kind], scenario: &dyn Fn(&Subject)) {
     check_with_locks(&[skipped, &Kind::LOCKS].concat(), scenario);
 }
 
-fn check_all(scenario: impl Fn(&Subject)) {
+fn check_all(scenario: &dyn Fn(&Subject)) {
     check_all_but(&[], scenario);
 }
 
@@ -67,7 +67,7 @@ fn granted(request: &mut Request) -> Box<dyn Held> {
 
 #[test]
 fn a_release_hands_over_with_a_larger_token() {
-    check_with_locks(&[], |it| {
+    check_with_locks(&[], &|it| {
         let (first, mut waiter) = (it.acquire("ann"), it.queue("bob"));
         let (token, ended) = (first.token(), (!it.kind.is_lock()).then(|| first.ended()));
         drop(first);
@@ -78,7 +78,7 @@ fn a_release_hands_over_with_a_larger_token() {
 
 #[test]
 fn each_renewal_keeps_the_lease_for_a_term() {
-    check_all(|it| {
+    check_all(&|it| {
         let (mut lease, mut waiter) = (it.acquire("ann"), it.queue("bob"));
         for step in [TERM / 8, TERM - SECOND, SECOND, TERM - SECOND, TERM - SECOND] {
             it.pass(step);
@@ -90,7 +90,7 @@ fn each_renewal_keeps_the_lease_for_a_term() {
 
 #[test]
 fn a_hung_holder_loses_its_lease_before_the_waiter_gets_it() {
-    check_all(|it| {
+    check_all(&|it| {
         let (mut hung, mut waiter) = (it.acquire("ann"), it.queue("bob"));
         let mut ended = hung.ended();
         assert_eq!(ended.poll(), None);
@@ -108,7 +108,7 @@ fn a_hung_holder_loses_its_lease_before_the_waiter_gets_it() {
 
 #[test]
 fn a_leaked_lease_is_taken_over_within_a_term_and_a_quarter() {
-    check_all(|it| {
+    check_all(&|it| {
         std::mem::forget(it.acquire("ann"));
         let mut waiter = it.queue("bob");
         it.pass(RECLAIMED);
@@ -119,7 +119,7 @@ fn a_leaked_lease_is_taken_over_within_a_term_and_a_quarter() {
 
 #[test]
 fn background_renewals_end_at_their_limit() {
-    check_all(|it| {
+    check_all(&|it| {
         let (mut lease, mut waiter) = (it.acquire("ann"), it.queue("bob"));
         lease.renew_for(TERM * 3).unwrap();
         it.pass(TERM * 3);
@@ -131,7 +131,7 @@ fn background_renewals_end_at_their_limit() {
 
 #[test]
 fn waiters_are_served_in_order_and_a_cancelled_one_passes_its_turn_on() {
-    check_with_locks(&[Kind::Shard], |it| {
+    check_with_locks(&[Kind::Shard], &|it| {
         let mut lease = it.acquire("ann");
         let mut waiters = Vec::from(["bob", "cy", "di", "ed", "flo"].map(|name| it.queue(name)));
         for _ in 0..3 {
@@ -150,7 +150,7 @@ fn waiters_are_served_in_order_and_a_cancelled_one_passes_its_turn_on() {
 #[test]
 fn a_replaced_lease_stays_lost_when_the_clock_steps_back() {
     for back in [SECOND, SECOND * 4, SECOND * 10, RECLAIMED] {
-        check_all(|it| {
+        check_all(&|it| {
             // The holder does not look at its lease before the step.
             let (mut old, mut waiter) = (it.acquire("ann"), it.queue("bob"));
             it.pass(RECLAIMED + SECOND);
@@ -164,7 +164,7 @@ fn a_replaced_lease_stays_lost_when_the_clock_steps_back() {
 
 #[test]
 fn a_reported_loss_is_final_when_the_clock_steps_back() {
-    check_all(|it| {
+    check_all(&|it| {
         let mut lease = it.acquire("ann");
         it.clock.advance(RECLAIMED - SECOND);
         assert_eq!(lease.check(), Err(Cause::Expired));
@@ -191,7 +191,7 @@ fn a_revoked_holder_has_exactly_its_grace() {
         // A revoked job returns to its queue no sooner than its term would have ended.
         let is_short = grace < TERM;
         let skipped = [Kind::Claim, if is_short { Kind::ClaimOnLeases } else { Kind::Claim }];
-        check_all_but(&skipped, |it| {
+        check_all_but(&skipped, &|it| {
             let (lease, waiter) = (it.acquire("ann"), it.queue("bob"));
             let mut reply = (it.revoke)(grace);
             assert_eq!(reply.poll(), None);
@@ -203,7 +203,7 @@ fn a_revoked_holder_has_exactly_its_grace() {
 
 #[test]
 fn revoke_all_reaches_the_lease_and_a_second_grace_only_shortens() {
-    check_all_but(&[Kind::Claim], |it| {
+    check_all_but(&[Kind::Claim], &|it| {
         let mut lease = it.acquire("ann");
         [TERM, SECOND * 2, TERM].into_iter().for_each(|grace| it.base.revoke_all(grace));
         it.pass(SECOND);
@@ -215,7 +215,7 @@ fn revoke_all_reaches_the_lease_and_a_second_grace_only_shortens() {
 
 #[test]
 fn a_long_grace_that_is_cut_short_frees_the_resource_within_a_term_and_a_quarter() {
-    check_all_but(&[Kind::Claim], |it| {
+    check_all_but(&[Kind::Claim], &|it| {
         let (_hung, mut waiter) = (it.acquire("ann"), it.queue("bob"));
         it.base.revoke_all(TERM * 100);
         it.pass(TERM * 2);
@@ -235,7 +235,7 @@ fn a_lease_that_was_handed_over_can_be_revoked_before_it_is_collected() {
         [|it, grace| drop((it.revoke)(grace)), |it, grace| it.base.revoke_all(grace)];
     for (revoke, grace) in revocations.into_iter().flat_map(|it| [(it, SECOND * 5), (it, TERM * 2)])
     {
-        check_all_but(&GRANTED_ON_POLL, |it| {
+        check_all_but(&GRANTED_ON_POLL, &|it| {
             let (first, mut second, third) = (it.acquire("ann"), it.queue("bob"), it.queue("cy"));
             drop(first);
             revoke(it, grace);
@@ -247,7 +247,7 @@ fn a_lease_that_was_handed_over_can_be_revoked_before_it_is_collected() {
 #[test]
 fn the_reply_to_such_a_revocation_is_ready_at_the_release() {
     for is_collected in [false, true] {
-        check_all_but(&GRANTED_ON_POLL, |it| {
+        check_all_but(&GRANTED_ON_POLL, &|it| {
             let (first, mut second) = (it.acquire("ann"), it.queue("bob"));
             drop(first);
             let mut reply = (it.revoke)(TERM);
@@ -263,7 +263,7 @@ fn the_reply_to_such_a_revocation_is_ready_at_the_release() {
 #[test]
 fn closing_fails_requests_and_lets_the_holder_finish() {
     // Closing a group also revokes its shards.
-    check_all_but(&[Kind::Shard], |it| {
+    check_all_but(&[Kind::Shard], &|it| {
         let (mut lease, mut waiter) = (it.acquire("ann"), it.queue("bob"));
         (it.close)();
         assert!(matches!(waiter.run(), Some(None)));
@@ -281,7 +281,7 @@ fn closing_fails_requests_and_lets_the_holder_finish() {
 
 #[test]
 fn closing_the_table_fails_waiters_at_once() {
-    check_all(|it| {
+    check_all(&|it| {
         let (lease, mut waiter) = (it.acquire("ann"), it.queue("bob"));
         it.base.close_table();
         assert!(matches!(waiter.run(), Some(None)));
@@ -291,13 +291,13 @@ fn closing_the_table_fails_waiters_at_once() {
 
 #[test]
 fn ending_a_worker_ends_its_lease_and_its_request() {
-    check_all(|it| {
+    check_all(&|it| {
         let (mut request, end) = (it.start)("ann");
         let lease = request.poll().flatten().unwrap();
         end();
         assert_eq!(lease.check(), Err(Cause::HolderEnded));
     });
-    check_all_but(&[Kind::Shard], |it| {
+    check_all_but(&[Kind::Shard], &|it| {
         let mut workers = ["ann", "bob", "cy", "di"].map(|name| (it.start)(name));
         let _leases = workers.each_mut().map(|(request, _)| request.poll());
         (workers[2].1)();
@@ -309,7 +309,7 @@ fn ending_a_worker_ends_its_lease_and_its_request() {
 
 #[test]
 fn reports_show_the_holder_its_waiters_and_each_end() {
-    check_all_but(&[Kind::Claim], |it| {
+    check_all_but(&[Kind::Claim], &|it| {
         let mut report = it.base.watch();
         let (hung, mut waiter) = (it.acquire("ann"), it.queue("bob"));
         let waiting = (!GRANTED_ON_POLL.contains(&it.kind)).then(|| "bob".to_owned());
@@ -331,7 +331,7 @@ fn reports_show_the_holder_its_waiters_and_each_end() {
 fn reports_leave_out_a_lease_that_expired_unnoticed() {
     // A renewal stores the time of the grant, which then outlives the lease.
     for renews in [false, true] {
-        check_all_but(&[Kind::Claim], |it| {
+        check_all_but(&[Kind::Claim], &|it| {
             let mut hung = it.acquire("ann");
             it.pass(TERM / 2);
             assert!(!renews || hung.renew().is_ok());

@@ -7,7 +7,7 @@ use std::thread;
 use leasehold::lock::{Guard, LimitedRequest, ReadGuard, Request, WriteGuard};
 use leasehold::{KeyedLock, KeyedRwLock};
 
-use super::{SECOND, Time};
+use super::{SECOND, Time, odd};
 use crate::support::Task;
 use crate::support::keys::{Census, Odd, Op, planned_panic};
 use crate::support::panics::for_each_panic;
@@ -20,24 +20,25 @@ macro_rules! guarantees {
             #[test]
             fn nothing_expires_whatever_the_clock_does() {
                 let time = Time::new();
-                let lock = $lock::<u64>::new().clock_of(&time.leases);
-                let (held, _) = (lock.$method(1).wait(), std::mem::forget(lock.$method(2).wait()));
-                let mut waiters = [1, 2].map(|key| Task::waiting(lock.$method(key)));
+                let lock = $lock::<Odd>::new().clock_of(&time.leases);
+                let (held, _) =
+                    (lock.$method(odd(1)).wait(), std::mem::forget(lock.$method(odd(2)).wait()));
+                let mut waiters = [1, 2].map(|key| Task::waiting(lock.$method(odd(key))));
                 time.jump(SECOND * 3600 * 24 * 365 * 100);
                 assert!(waiters.iter_mut().all(|waiter| waiter.poll().is_none()));
                 drop(held);
                 time.jump(SECOND * 3600 * 24 * 365);
-                assert!(lock.$try(1).is_none(), "a waiter keeps its turn");
-                assert!(waiters[0].run().is_some() && lock.is_locked(2));
+                assert!(lock.$try(odd(1)).is_none(), "a waiter keeps its turn");
+                assert!(waiters[0].run().is_some() && lock.is_locked(odd(2)));
             }
 
             #[test]
             fn a_panic_unlocks() {
-                let lock = $lock::<u64>::new();
+                let lock = $lock::<Odd>::new();
                 let mut waiter = None;
                 let work = AssertUnwindSafe(|| {
-                    let _guard = lock.$method(1).wait();
-                    waiter = Some(Task::waiting(lock.$method(1)));
+                    let _guard = lock.$method(odd(1)).wait();
+                    waiter = Some(Task::waiting(lock.$method(odd(1))));
                     planned_panic()
                 });
                 assert!(catch_unwind(work).is_err());
@@ -46,8 +47,8 @@ macro_rules! guarantees {
 
             #[test]
             fn a_guard_outlives_its_lock() {
-                let guard = $lock::<u64>::new().$method(7).wait();
-                assert_eq!(thread::spawn(move || *guard.key()).join().unwrap(), 7);
+                let guard = $lock::<Odd>::new().$method(odd(7)).wait();
+                assert_eq!(thread::spawn(move || guard.key().id).join().unwrap(), 7);
             }
 
             #[test]
@@ -68,10 +69,10 @@ macro_rules! guarantees {
 
             #[test]
             fn threads_and_tasks_exclude_each_other() {
-                let (lock, counts) = ($lock::<u64>::new(), [0, 0].map(AtomicU64::new));
+                let (lock, counts) = ($lock::<Odd>::new(), [0, 0].map(AtomicU64::new));
                 let work = |is_task: bool| {
                     for key in (0..2).cycle().take(1_000) {
-                        let request = lock.$method(key);
+                        let request = lock.$method(odd(key));
                         let _guard =
                             if is_task { pollster::block_on(request) } else { request.wait() };
                         let count = &counts[key as usize];

@@ -6,12 +6,21 @@ mod requests;
 mod simulation;
 mod uses;
 
+use std::sync::{Arc, LazyLock};
 use std::time::Duration;
 
 use leasehold::Leases;
 use leasehold::clock::ManualClock;
 
+use crate::support::keys::{Census, Odd};
+
 const SECOND: Duration = Duration::from_secs(1);
+
+/// Returns a key without a hook. All tests use this type, because each key type compiles the table and its permits again.
+fn odd(id: u64) -> Odd {
+    static CENSUS: LazyLock<Arc<Census>> = LazyLock::new(Census::new);
+    Odd::new(id, &CENSUS)
+}
 
 /// The clock of timeouts and reports.
 struct Time {

@@ -1,26 +1,26 @@
 //! Reports of guards that are held too long.
 
 use std::collections::VecDeque;
-use std::sync::mpsc::{self, Receiver};
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
-use leasehold::lock::Report;
+use leasehold::lock::{Guard, Report};
 use leasehold::{KeyedLock, KeyedRwLock};
 
-use super::{SECOND, Time};
+use super::{SECOND, Time, odd};
 use crate::support::Task;
-use crate::support::keys::planned_panic;
+use crate::support::channel::{self, Receiver};
+use crate::support::keys::{Odd, planned_panic};
 
 /// A scan every two seconds.
 const LIMIT: Duration = Duration::from_secs(8);
 
-fn channel() -> (impl Fn(&Report<u64>) + Send + Sync, Receiver<Report<u64>>) {
-    let (sender, reports) = mpsc::channel();
-    (move |report: &Report<u64>| sender.send(report.clone()).unwrap(), reports)
+fn channel() -> (impl Fn(&Report<Odd>) + Send + Sync, Receiver<Report<Odd>>) {
+    let (sender, reports) = channel::channel();
+    (move |report: &Report<Odd>| sender.send(report.clone()).unwrap(), reports)
 }
 
-fn watched(time: &Time) -> (KeyedLock<u64>, Receiver<Report<u64>>) {
+fn watched(time: &Time) -> (KeyedLock<Odd>, Receiver<Report<Odd>>) {
     let (send, reports) = channel();
     (KeyedLock::new().warn_after(LIMIT).on_report_with(send).clock_of(&time.leases), reports)
 }
@@ -29,8 +29,8 @@ fn watched(time: &Time) -> (KeyedLock<u64>, Receiver<Report<u64>>) {
 fn a_guard_is_reported_once_and_again_on_release() {
     let time = Time::new();
     let (lock, reports) = watched(&time);
-    let (guard, line) = (lock.lock(42).wait(), line!());
-    let mut waiters = Vec::from([42; 3].map(|key| Task::waiting(lock.lock(key))));
+    let (guard, line) = (lock.lock(odd(42)).wait(), line!());
+    let mut waiters = Vec::from([42; 3].map(|key| Task::waiting(lock.lock(odd(key)))));
     time.pass(9);
     assert!(reports.try_recv().is_err());
     time.pass(1);
@@ -62,7 +62,7 @@ fn a_key_that_is_always_locked_by_short_guards_is_not_reported() {
     let (lock, reports) = watched(&time);
     // Fresh keys have equal tokens, and follow each other in one slot.
     for key in [1; 10].into_iter().chain(2..12) {
-        let _guard = lock.lock(key).wait();
+        let _guard = lock.lock(odd(key)).wait();
         time.pass(7);
     }
     assert!(reports.try_recv().is_err());
@@ -72,13 +72,13 @@ fn a_key_that_is_always_locked_by_short_guards_is_not_reported() {
 fn a_report_names_the_site_of_the_guard_and_not_of_its_predecessor() {
     let time = Time::new();
     let (lock, reports) = watched(&time);
-    let first = lock.lock(1).wait();
-    let (mut waiter, all) = (Task::waiting(lock.lock_all([1])), line!());
+    let first = lock.lock(odd(1)).wait();
+    let (mut waiter, all) = (Task::waiting(lock.lock_all([1].map(odd))), line!());
     drop(first);
     let _second = waiter.run().unwrap();
-    let (_third, tried) = (lock.try_lock(2), line!());
+    let (_third, tried) = (lock.try_lock(odd(2)), line!());
     time.pass(10);
-    let mut lines = Vec::from_iter(reports.try_iter().map(|it| (it.key, it.site.line())));
+    let mut lines = Vec::from_iter(reports.try_iter().map(|it| (it.key.id, it.site.line())));
     lines.sort_unstable();
     assert_eq!(lines, [(1, all), (2, tried)]);
     drop((_second, _third));
@@ -88,8 +88,8 @@ fn a_report_names_the_site_of_the_guard_and_not_of_its_predecessor() {
 fn each_reader_is_reported_with_the_waiting_writer() {
     let (time, (send, reports)) = (Time::new(), channel());
     let tables = KeyedRwLock::new().warn_after(LIMIT).on_report_with(send).clock_of(&time.leases);
-    let readers = [1, 1].map(|key| tables.read(key).wait());
-    let mut writer = Task::waiting(tables.write(1));
+    let readers = [1, 1].map(|key| tables.read(odd(key)).wait());
+    let mut writer = Task::waiting(tables.write(odd(1)));
     let next = || Vec::from_iter(reports.try_iter().map(|it| (it.waiters, it.is_released)));
     time.pass(10);
     assert_eq!(next(), [(1, false); 2]);
@@ -105,7 +105,7 @@ fn each_reader_is_reported_with_the_waiting_writer() {
 fn guards_in_the_table_are_reported_too() {
     let time = Time::new();
     let (lock, reports) = watched(&time);
-    let guards = lock.lock_all(0..5_000).wait();
+    let guards = lock.lock_all((0..5_000).map(odd)).wait();
     time.pass(10);
     assert_eq!(reports.try_iter().count(), 5_000);
     drop(guards);
@@ -116,16 +116,17 @@ fn guards_in_the_table_are_reported_too() {
 fn a_request_that_is_no_longer_polled_is_reported() {
     fn check<'a, G: 'a, F: Future<Output = G> + 'a>(
         time: &Time,
-        reports: &Receiver<Report<u64>>,
+        reports: &Receiver<Report<Odd>>,
         lock: impl Fn() -> F,
+        others: Vec<Guard<Odd>>,
     ) {
         let first = Task::new(lock()).poll();
         let (stalled, mut behind) = (Task::waiting(lock()), Task::waiting(lock()));
-        drop(first);
+        drop((first, others));
         time.pass(9);
-        assert!(reports.try_iter().all(|it| it.key != 0));
+        assert!(reports.try_iter().all(|it| it.key.id != 0));
         time.pass(21);
-        let [report] = &Vec::from_iter(reports.try_iter().filter(|it| it.key == 0))[..] else {
+        let [report] = &Vec::from_iter(reports.try_iter().filter(|it| it.key.id == 0))[..] else {
             panic!("not one report")
         };
         let text = format!("by an unpolled request at {}, with 1 waiting", report.site);
@@ -133,31 +134,30 @@ fn a_request_that_is_no_longer_polled_is_reported() {
         drop(stalled);
         assert!(behind.run().is_some());
         time.pass(10);
-        let second = reports.try_iter().find(|it| it.key == 0).unwrap();
+        let second = reports.try_iter().find(|it| it.key.id == 0).unwrap();
         assert_eq!(second.to_string(), format!("key 0 was locked for 28.0s {text}"));
     }
     let time = Time::new();
     let (lock, reports) = watched(&time);
-    check(&time, &reports, || lock.lock(0));
-    // With a full index, the key is in the table.
-    let _others = lock.lock_all(1..20_000).wait();
-    check(&time, &reports, || lock.lock(0));
+    check(&time, &reports, || lock.lock(odd(0)), Vec::new());
+    // With a full index, the requests go to the table.
+    check(&time, &reports, || lock.lock(odd(0)), lock.lock_all((1..20_000).map(odd)).wait());
     let (send, reports) = channel();
     let lock = KeyedRwLock::new().warn_after(LIMIT).on_report_with(send).clock_of(&time.leases);
-    check(&time, &reports, || lock.write(0));
+    check(&time, &reports, || lock.write(odd(0)), Vec::new());
 }
 
 #[test]
 fn a_queue_that_keeps_moving_is_not_reported_although_each_scan_finds_an_unpolled_request() {
     let time = Time::new();
     let (lock, reports) = watched(&time);
-    let first = lock.lock(1).wait();
-    let mut queue = VecDeque::from([1; 2].map(|key| Task::waiting(lock.lock(key))));
+    let first = lock.lock(odd(1)).wait();
+    let mut queue = VecDeque::from([1; 2].map(|key| Task::waiting(lock.lock(odd(key)))));
     drop(first);
     for _ in 0..20 {
         time.pass(2);
         let guard = queue.pop_front().unwrap().run().unwrap();
-        queue.push_back(Task::waiting(lock.lock(1)));
+        queue.push_back(Task::waiting(lock.lock(odd(1))));
         drop(guard);
     }
     assert!(reports.try_recv().is_err());
@@ -169,7 +169,7 @@ fn a_callback_that_panics_harms_nothing() {
     let (lock, reports) = watched(&time);
     let lock = lock.on_report(|_| planned_panic());
     for _ in 0..2 {
-        let guard = lock.lock(1).wait();
+        let guard = lock.lock(odd(1)).wait();
         time.pass(20);
         drop(guard);
         assert!(reports.try_iter().map(|it| it.is_released).eq([false, true]) && lock.is_empty());
@@ -186,7 +186,7 @@ fn a_release_during_the_first_report_is_reported() {
             send(it);
             drop(to_drop.lock().unwrap().take());
         });
-    *held.lock().unwrap() = Some(lock.lock(1).wait());
+    *held.lock().unwrap() = Some(lock.lock(odd(1)).wait());
     time.pass(20);
     assert!(reports.try_iter().map(|it| it.is_released).eq([false, true]));
 }
@@ -195,7 +195,7 @@ fn a_release_during_the_first_report_is_reported() {
 fn dropping_the_lock_stops_its_scans() {
     let time = Time::new();
     let (lock, _reports) = watched(&time);
-    drop(lock.lock(1).wait());
+    drop(lock.lock(odd(1)).wait());
     assert_eq!(time.leases.sweep(), Some(LIMIT / 4));
     drop(lock);
     assert_eq!(time.leases.sweep(), None);
@@ -207,7 +207,7 @@ fn extreme_limits_are_accepted() {
         let time = Time::new();
         let (lock, reports) = watched(&time);
         let lock = lock.warn_after(limit);
-        let _guard = lock.lock(1).wait();
+        let _guard = lock.lock(odd(1)).wait();
         (0..3).for_each(|_| time.jump(SECOND * 3600));
         assert_eq!(reports.try_iter().count(), expected);
     }

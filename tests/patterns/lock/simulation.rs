@@ -1,13 +1,14 @@
 //! Random calls on both forms of the lock, compared with a list of requests for each key.
 
 use std::any::Any;
-use std::sync::mpsc;
 
 use leasehold::lock::{LockError, Report};
 use leasehold::{KeyedLock, KeyedRwLock};
 
-use super::{SECOND, Time};
+use super::{SECOND, Time, odd};
 use crate::support::Task;
+use crate::support::channel::channel;
+use crate::support::keys::Odd;
 use crate::support::schedules::{for_seeds, rounds};
 
 const KEYS: u64 = 3;
@@ -17,7 +18,7 @@ const LIMIT: u32 = 4;
 /// A guard, and its token unless it is a reader's.
 type Held = (Box<dyn Any>, Option<u64>);
 
-struct Subject(KeyedLock<u64>, KeyedRwLock<u64>);
+struct Subject(KeyedLock<Odd>, KeyedRwLock<Odd>);
 
 /// The keys from `KEYS` on are those of the read-write lock.
 impl Subject {
@@ -37,14 +38,16 @@ impl Subject {
             }};
         }
         match ask {
-            Ask { key: ..KEYS, .. } => task!(self.0.lock(ask.key), |it| Some(it.token().get())),
-            Ask { reads: true, .. } => task!(self.1.read(ask.key), |_| None),
-            _ => task!(self.1.write(ask.key), |it| Some(it.token().get())),
+            Ask { key: ..KEYS, .. } => {
+                task!(self.0.lock(odd(ask.key)), |it| Some(it.token().get()))
+            }
+            Ask { reads: true, .. } => task!(self.1.read(odd(ask.key)), |_| None),
+            _ => task!(self.1.write(odd(ask.key)), |it| Some(it.token().get())),
         }
     }
 
     fn is_locked(&self, key: u64) -> bool {
-        self.0.is_locked(key) || self.1.is_locked(key)
+        self.0.is_locked(odd(key)) || self.1.is_locked(odd(key))
     }
 }
 
@@ -167,8 +170,8 @@ fn random_ask(rng: &mut fastrand::Rng) -> Ask {
 fn the_locks_agree_with_the_model() {
     for_seeds(rounds(100, 20_000), |seed| {
         let (mut rng, time) = (fastrand::Rng::with_seed(seed), Time::new());
-        let (sender, reports) = mpsc::channel();
-        let send = move |it: &Report<u64>| sender.send((it.key, it.is_released)).unwrap();
+        let (sender, reports) = channel();
+        let send = move |it: &Report<Odd>| sender.send((it.key.id, it.is_released)).unwrap();
         let (limit, leases) = (SECOND * LIMIT, &time.leases);
         let subject = Subject(
             KeyedLock::new().warn_after(limit).on_report_with(send.clone()).clock_of(leases),

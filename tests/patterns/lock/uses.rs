@@ -1,33 +1,34 @@
 //! Locks that real programs need, each without a map of mutexes.
 
-use std::sync::mpsc;
-
 use leasehold::lock::{Guard, Report};
 use leasehold::{KeyedLock, KeyedRwLock};
 
-use super::{SECOND, Time};
+use super::{SECOND, Time, odd};
 use crate::support::Task;
+use crate::support::channel::channel;
+use crate::support::keys::Odd;
 
 /// A chat server serialises the events of each room, skips a busy room in maintenance, and shows how many are busy.
 #[test]
 fn a_static_lock_per_room() {
-    static ROOMS: KeyedLock<u64> = KeyedLock::new();
+    static ROOMS: KeyedLock<Odd> = KeyedLock::new();
 
-    let event = pollster::block_on(ROOMS.lock(2));
-    let idle: Vec<Guard<u64>> = (1..=3).filter_map(|room| ROOMS.try_lock(room)).collect();
-    assert!(idle.iter().map(|room| *room.key()).eq([1, 3]));
+    let event = pollster::block_on(ROOMS.lock(odd(2)));
+    let idle: Vec<Guard<Odd>> = (1..=3).filter_map(|room| ROOMS.try_lock(odd(room))).collect();
+    assert!(idle.iter().map(|room| room.key().id).eq([1, 3]));
     drop(idle);
-    assert_eq!((ROOMS.len(), *event.key()), (1, 2));
+    assert_eq!((ROOMS.len(), event.key().id), (1, 2));
 }
 
 /// A database procedure reads a schema and alters one of its tables.
 #[test]
 fn readers_and_writers_over_several_keys() {
-    let (objects, schema) = (KeyedRwLock::<u64>::new(), 0);
-    let alter = async |table: u64| (objects.read(schema).await, objects.write(table).await);
+    let (objects, schema) = (KeyedRwLock::<Odd>::new(), 0);
+    let alter =
+        async |table: u64| (objects.read(odd(schema)).await, objects.write(odd(table)).await);
 
     let both = [1, 2].map(|table| Task::new(alter(table)).poll().unwrap());
-    let mut drop_schema = Task::waiting(objects.write_all([schema, 1, 2]));
+    let mut drop_schema = Task::waiting(objects.write_all([schema, 1, 2].map(odd)));
     let mut later = Task::waiting(alter(3));
     drop(both);
     assert!(later.run().is_none());
@@ -39,11 +40,11 @@ fn readers_and_writers_over_several_keys() {
 #[test]
 fn a_slow_operation_is_named_through_a_wrapper() {
     #[track_caller]
-    fn exclusive(tenants: &KeyedRwLock<u64>, tenant: u64) -> impl Future<Output: Sized> {
-        tenants.write(tenant)
+    fn exclusive(tenants: &KeyedRwLock<Odd>, tenant: u64) -> impl Future<Output: Sized> {
+        tenants.write(odd(tenant))
     }
-    let (time, (log, lines)) = (Time::new(), mpsc::channel());
-    let log = move |report: &Report<u64>| _ = log.send(report.site.line());
+    let (time, (log, lines)) = (Time::new(), channel());
+    let log = move |report: &Report<Odd>| _ = log.send(report.site.line());
     let tenants =
         KeyedRwLock::new().warn_after(SECOND * 4).on_report_with(log).clock_of(&time.leases);
 

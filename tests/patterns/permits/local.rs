@@ -4,12 +4,12 @@ use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering::SeqCst};
 use std::sync::{Arc, Mutex, RwLock};
 use std::thread;
 
+use leasehold::AcquireError;
 use leasehold::permits::{MAX_PERMITS, Permit};
-use leasehold::{AcquireError, Leases};
 
 use super::HELD;
 use crate::support::keys::{Census, Odd};
-use crate::support::{RECLAIMED, TERM, TICK, Task, World};
+use crate::support::{RECLAIMED, TERM, TICK, Task, Tier, World};
 
 #[test]
 fn the_largest_limit_can_be_filled() {
@@ -41,7 +41,7 @@ fn a_request_during_any_call_of_a_colliding_key_finds_the_same_semaphore() {
     for moment in 0.. {
         let (census, calls) = (Census::new(), Arc::new(AtomicUsize::new(0)));
         census.collide();
-        let (ann, keys) = (Leases::<Odd>::default().holder("ann", TERM * 100), census.clone());
+        let (ann, keys) = (World::<Odd>::of(Tier::Fast).holder("ann"), census.clone());
         let permit = move |id| ann.permit(Odd::new(id, &keys), 1).if_free().wait().ok();
         let _others = [1, 2].map(|id| permit(id).unwrap());
         let rival = Arc::new(Mutex::new(None));

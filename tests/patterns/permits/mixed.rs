@@ -76,7 +76,7 @@ fn leases_of_one_table_exclude_and_revoke_each_other() {
 
 #[test]
 fn owners_and_revoke_owners_reach_every_kind() {
-    on_both(|backend| {
+    on_both(&|backend| {
         let [ann, bob, cy, di] = ["ann", "bob", "cy", "di"].map(|name| backend.holder(name));
         let owners = |key| {
             let owners = backend.leases.owners(key).wait().unwrap();
@@ -108,7 +108,7 @@ fn owners_and_revoke_owners_reach_every_kind() {
 
 #[test]
 fn exclusive_all_takes_keys_in_order_and_keeps_them_while_it_waits() {
-    on_both(|backend| {
+    on_both(&|backend| {
         let [ann, bob, cy] = ["ann", "bob", "cy"].map(|name| backend.holder(name));
         let mut reader = ann.shared("b").wait().unwrap();
         let single = bob.exclusive_all(["b", "a"]).timeout(Duration::ZERO).wait();

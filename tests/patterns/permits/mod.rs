@@ -53,7 +53,7 @@ fn extended(seed: u64, n: u64) -> Cluster {
     Cluster::of(connect, move || store.run(), clock, Timing::new(PROMISE).unwrap(), seed)
 }
 
-fn on_both(scenario: impl Fn(&Backend)) {
+fn on_both(scenario: &dyn Fn(&Backend)) {
     println!("in process");
     let clock = ManualClock::new();
     let table =

@@ -16,7 +16,7 @@ fn take_all(backend: &Backend, limit: usize) -> Vec<Permit> {
 
 #[test]
 fn a_full_key_rejects_times_out_and_then_serves_in_order() {
-    on_both(|backend| {
+    on_both(&|backend| {
         let (mut held, bob) = (take_all(backend, 3), backend.holder("bob"));
         held.sort_by_key(Permit::slot);
         assert!(held.iter().map(Permit::slot).eq(0..3));
@@ -42,7 +42,7 @@ fn a_full_key_rejects_times_out_and_then_serves_in_order() {
 
 #[test]
 fn expired_permits_return_exactly_once() {
-    on_both(|backend| {
+    on_both(&|backend| {
         let mut hung = take_all(backend, 3);
         let mut healthy = hung.pop().unwrap();
         healthy.renew_for(Duration::MAX).unwrap();
@@ -62,7 +62,7 @@ fn expired_permits_return_exactly_once() {
 
 #[test]
 fn a_fence_rejects_only_the_replaced_holder() {
-    on_both(|backend| {
+    on_both(&|backend| {
         let gpus = FencedSlots::new([0; 3]);
         let mut held = take_all(backend, 3);
         let stale = held.pop().unwrap().token();
@@ -78,7 +78,7 @@ fn a_fence_rejects_only_the_replaced_holder() {
 #[test]
 fn a_waiter_that_is_cancelled_or_hangs_passes_its_permit_on() {
     for hangs in [false, true] {
-        on_both(|backend| {
+        on_both(&|backend| {
             let held = take_all(backend, 1);
             let [first, mut second] =
                 ["bob", "cy"].map(|name| Task::waiting(backend.holder(name).permit("gpu", 1)));
@@ -96,7 +96,7 @@ fn a_waiter_that_is_cancelled_or_hangs_passes_its_permit_on() {
 
 #[test]
 fn each_request_stays_below_its_own_limit() {
-    on_both(|backend| {
+    on_both(&|backend| {
         let (small, mut large) = (take_all(backend, 2), take_all(backend, 5));
         assert_eq!((small.len(), large.len()), (2, 3));
         large.retain(|permit| permit.slot() == 4);
@@ -108,7 +108,7 @@ fn each_request_stays_below_its_own_limit() {
 
 #[test]
 fn invalid_limits_and_terms_are_named() {
-    on_both(|backend| {
+    on_both(&|backend| {
         for limit in [0, MAX_PERMITS + 1, usize::MAX] {
             let error = backend.holder("ann").permit("gpu", limit).wait().unwrap_err();
             assert!(
@@ -128,7 +128,7 @@ fn invalid_limits_and_terms_are_named() {
 
 #[test]
 fn the_kinds_of_lease_on_one_key_are_independent() {
-    on_both(|backend| {
+    on_both(&|backend| {
         let ann = backend.holder("ann");
         let permit = ann.permit("gpu", 1).if_free().wait().unwrap();
         let plain = ann.acquire("gpu").if_free().wait().unwrap();
@@ -140,7 +140,7 @@ fn the_kinds_of_lease_on_one_key_are_independent() {
 
 #[test]
 fn reports_count_each_permit_once() {
-    on_both(|backend| {
+    on_both(&|backend| {
         let mut ends = backend.leases.ends();
         let mut held = take_all(backend, 2);
         let mut bob = Task::waiting(backend.holder("bob").permit("gpu", 2));
@@ -164,7 +164,7 @@ fn reports_count_each_permit_once() {
 
 #[test]
 fn ending_a_holder_ends_its_permits_and_requests() {
-    on_both(|backend| {
+    on_both(&|backend| {
         let [ann, bob, unused] = ["ann", "bob", "cy"].map(|name| backend.holder(name));
         let permit = ann.permit("gpu", 1).wait().unwrap();
         let [mut own, mut next] = [&ann, &bob].map(|it| Task::waiting(it.permit("gpu", 1)));
@@ -183,7 +183,7 @@ fn ending_a_holder_ends_its_permits_and_requests() {
 
 #[test]
 fn shutdown_rejects_waiters_and_revokes_holders() {
-    on_both(|backend| {
+    on_both(&|backend| {
         let mut held = take_all(backend, 2);
         let mut waiter = Task::waiting(backend.holder("bob").permit("gpu", 2));
         let mut closed = Task::waiting(backend.leases.close());

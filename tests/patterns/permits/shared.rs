@@ -10,7 +10,7 @@ use crate::support::{TERM, Task};
 
 #[test]
 fn a_waiting_writer_goes_before_later_readers() {
-    on_both(|backend| {
+    on_both(&|backend| {
         let me = backend.holder("ann");
         let modes = || backend.leases.holdings().iter().map(|it| it.mode).collect::<Vec<_>>();
         let [first, second] = [(); 2].map(|()| me.shared("doc").if_free().wait().unwrap());
@@ -33,7 +33,7 @@ fn a_waiting_writer_goes_before_later_readers() {
 
 #[test]
 fn a_live_reader_does_not_keep_a_dead_one_alive() {
-    on_both(|backend| {
+    on_both(&|backend| {
         let me = backend.holder("ann");
         let [mut live, dead] = [(); 2].map(|()| me.shared("doc").wait().unwrap());
         let mut writer = Task::waiting(backend.holder("bob").exclusive("doc"));
@@ -50,7 +50,7 @@ fn a_live_reader_does_not_keep_a_dead_one_alive() {
 
 #[test]
 fn an_attempt_to_upgrade_times_out_and_lets_readers_in_again() {
-    on_both(|backend| {
+    on_both(&|backend| {
         let me = backend.holder("ann");
         let mut reader = me.shared("doc").wait().unwrap();
         reader.renew_for(Duration::MAX).unwrap();
@@ -64,7 +64,7 @@ fn an_attempt_to_upgrade_times_out_and_lets_readers_in_again() {
 
 #[test]
 fn readers_and_writers_fence_each_other_but_readers_do_not() {
-    on_both(|backend| {
+    on_both(&|backend| {
         let (me, doc) = (backend.holder("ann"), Fenced::new(0));
         let hung = me.exclusive("doc").wait().unwrap();
         doc.write(hung.token(), |doc| *doc = 1).unwrap();

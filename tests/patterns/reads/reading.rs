@@ -10,7 +10,7 @@ use crate::support::{LIMIT, TERM, World};
 
 #[test]
 fn a_read_is_served_until_the_lease_ends_and_does_not_extend_it() {
-    let (world, count) = (World::new(), ReadLease::new());
+    let (world, count) = (World::new(), ReadLease::<u64, u64>::new());
     assert_eq!(count.read(|count| *count).unwrap_err().to, None);
     let lease = world.acquire("ann", 1);
     assert!(count.read(|count| *count).is_err(), "it is not served yet");
@@ -25,7 +25,7 @@ fn a_read_is_served_until_the_lease_ends_and_does_not_extend_it() {
 
 #[test]
 fn a_value_that_is_read_while_the_lease_ends_is_not_returned() {
-    let (world, count) = (World::new(), ReadLease::new());
+    let (world, count) = (World::new(), ReadLease::<u64, u64>::new());
     let mut lease = world.acquire("ann", 1);
     count.serve(&lease, 7).unwrap();
     let late = count.read(|count| {
@@ -48,7 +48,7 @@ fn a_value_that_is_read_while_the_lease_ends_is_not_returned() {
 
 #[test]
 fn a_redirect_names_the_present_holder() {
-    let (world, count) = (World::new(), ReadLease::new());
+    let (world, count) = (World::new(), ReadLease::<u64, u64>::new());
     let lease = world.acquire("ann", 1);
     count.serve(&lease, 7).unwrap();
     drop(lease);
@@ -62,7 +62,7 @@ fn a_redirect_names_the_present_holder() {
 
 #[test]
 fn inv_62_a_former_holder_does_not_replace_the_present_value() {
-    let (world, count) = (World::new(), ReadLease::new());
+    let (world, count) = (World::new(), ReadLease::<u64, u64>::new());
     let old = world.acquire("ann", 1);
     world.jump(LIMIT + TERM);
     let new = world.acquire("bob", 1);
@@ -75,7 +75,7 @@ fn inv_62_a_former_holder_does_not_replace_the_present_value() {
 
 #[test]
 fn values_can_be_replaced_under_one_lease() {
-    let (world, count) = (World::new(), ReadLease::new());
+    let (world, count) = (World::new(), ReadLease::<u64, u64>::new());
     let lease = world.acquire("ann", 1);
     count.serve(&lease, 1).unwrap();
     let reading = count.enter().unwrap();
@@ -85,7 +85,7 @@ fn values_can_be_replaced_under_one_lease() {
 
 #[test]
 fn a_lease_on_another_resource_is_noticed() {
-    let (world, count) = (World::new(), ReadLease::new());
+    let (world, count) = (World::new(), ReadLease::<u64, u64>::new());
     let one = world.acquire("ann", 1);
     world.acquire("ann", 2).release().unwrap();
     let two = world.acquire("ann", 2);
@@ -99,7 +99,7 @@ fn a_lease_on_another_resource_is_noticed() {
 
 #[test]
 fn a_read_that_panics_leaves_the_section() {
-    let (world, count) = (World::new(), ReadLease::new());
+    let (world, count) = (World::new(), ReadLease::<u64, u64>::new());
     let lease = world.acquire("ann", 1);
     count.serve(&lease, 7).unwrap();
     let read = || count.read(|_| std::panic::resume_unwind(Box::new("the reader fails")));

@@ -8,7 +8,7 @@ use crate::support::{LIMIT, RECLAIMED, TICK, World};
 /// whether its lease is over.
 #[test]
 fn tikv_964_a_holder_that_has_not_noticed_the_end_serves_no_read() {
-    let (world, count) = (World::new(), ReadLease::new());
+    let (world, count) = (World::new(), ReadLease::<u64, u64>::new());
     let lease = world.acquire("ann", 1);
     count.serve(&lease, 7).unwrap();
     // No sweep runs, and the holder is suspended.
@@ -19,7 +19,7 @@ fn tikv_964_a_holder_that_has_not_noticed_the_end_serves_no_read() {
 /// yugabyte/yugabyte-db#16: the old leader must stop to serve reads before a new one can accept writes.
 #[test]
 fn yugabyte_16_reads_end_before_the_next_holder_can_write() {
-    let (world, count) = (World::new(), ReadLease::new());
+    let (world, count) = (World::new(), ReadLease::<u64, u64>::new());
     let lease = world.acquire("ann", 1);
     count.serve(&lease, 7).unwrap();
     let mut served_until = None;
@@ -39,7 +39,7 @@ fn yugabyte_16_reads_end_before_the_next_holder_can_write() {
 /// hashicorp/consul#54: a leader that was cut off answered with old values after the next one had accepted writes.
 #[test]
 fn consul_54_a_read_that_was_under_way_returns_no_value_older_than_the_next_write() {
-    let (world, count) = (World::new(), ReadLease::new());
+    let (world, count) = (World::new(), ReadLease::<u64, u64>::new());
     let lease = world.acquire("ann", 1);
     count.serve(&lease, 7).unwrap();
     let mut next = None;

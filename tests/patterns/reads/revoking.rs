@@ -9,7 +9,7 @@ use crate::support::{LIMIT, TERM, Task, World};
 
 #[test]
 fn a_revocation_waits_for_the_holder_and_then_for_the_readers() {
-    let (world, count) = (World::new(), ReadLease::new());
+    let (world, count) = (World::new(), ReadLease::<u64, u64>::new());
     let mut lease = world.acquire("ann", 1);
     count.serve(&lease, 7).unwrap();
     let (early, mut revoked) = (count.enter().unwrap(), Task::waiting(count.revoke(TERM)));
@@ -28,7 +28,7 @@ fn a_revocation_waits_for_the_holder_and_then_for_the_readers() {
 
 #[test]
 fn the_next_holder_waits_for_the_readers_of_all_earlier_leases() {
-    let (world, count) = (World::new(), ReadLease::new());
+    let (world, count) = (World::new(), ReadLease::<u64, u64>::new());
     let mut readers = Vec::new();
     for number in 0..3 {
         let lease = world.acquire("ann", 1);
@@ -48,7 +48,7 @@ fn the_next_holder_waits_for_the_readers_of_all_earlier_leases() {
 
 #[test]
 fn a_revocation_that_is_cancelled_leaves_no_waker() {
-    let (world, count) = (World::new(), ReadLease::new());
+    let (world, count) = (World::new(), ReadLease::<u64, u64>::new());
     let lease = world.acquire("ann", 1);
     count.serve(&lease, 7).unwrap();
     assert_eq!(Task::waiting(count.revoke(TERM)).cancel(), 0);
@@ -65,7 +65,7 @@ fn a_revocation_that_is_cancelled_leaves_no_waker() {
 
 #[test]
 fn a_holder_that_hangs_does_not_keep_a_revocation_waiting() {
-    let (world, count) = (World::new(), ReadLease::new());
+    let (world, count) = (World::new(), ReadLease::<u64, u64>::new());
     let lease = world.acquire("ann", 1);
     count.serve(&lease, 7).unwrap();
     let mut revoked = Task::waiting(count.revoke(TERM));
@@ -76,12 +76,12 @@ fn a_holder_that_hangs_does_not_keep_a_revocation_waiting() {
 
 #[test]
 fn without_a_value_there_is_nothing_to_wait_for() {
-    ReadLease::<u32, u64>::new().revoke(TERM).wait();
+    ReadLease::<u64, u64>::new().revoke(TERM).wait();
 }
 
 #[test]
 fn a_section_can_end_on_another_thread() {
-    let (world, count) = (World::new(), ReadLease::new());
+    let (world, count) = (World::new(), ReadLease::<u64, u64>::new());
     let lease = world.acquire("ann", 1);
     count.serve(&lease, 7).unwrap();
     let readers: Vec<_> = (0..8).map(|_| count.enter().unwrap()).collect();

@@ -13,7 +13,8 @@ const ROUNDS: u64 = 2_000;
 /// read began.
 #[test]
 fn no_read_is_older_than_the_last_write_before_it() {
-    let (leases, written, is_over) = (Leases::new(), AtomicU64::new(0), AtomicBool::new(false));
+    let (leases, written, is_over) =
+        (Leases::<u64>::default(), AtomicU64::new(0), AtomicBool::new(false));
     let value = ReadLease::new();
     thread::scope(|scope| {
         for _ in 0..3 {
@@ -28,7 +29,7 @@ fn no_read_is_older_than_the_last_write_before_it() {
         }
         let holder = leases.holder("ann", Duration::from_secs(30));
         for number in 1..=ROUNDS {
-            let lease = holder.acquire("value").wait().unwrap();
+            let lease = holder.acquire(1).wait().unwrap();
             written.store(number, SeqCst);
             value.serve(&lease, number).unwrap();
         }
@@ -39,7 +40,8 @@ fn no_read_is_older_than_the_last_write_before_it() {
 /// After a revocation, no thread is in a section.
 #[test]
 fn a_revocation_is_over_when_no_reader_is_inside() {
-    let (leases, inside, is_over) = (Leases::new(), AtomicU64::new(0), AtomicBool::new(false));
+    let (leases, inside, is_over) =
+        (Leases::<u64>::default(), AtomicU64::new(0), AtomicBool::new(false));
     let value = ReadLease::new();
     thread::scope(|scope| {
         for _ in 0..3 {
@@ -55,7 +57,7 @@ fn a_revocation_is_over_when_no_reader_is_inside() {
         }
         let holder = leases.holder("ann", Duration::from_secs(30));
         for number in 1..=ROUNDS {
-            let lease = holder.acquire("value").wait().unwrap();
+            let lease = holder.acquire(1).wait().unwrap();
             value.serve(&lease, number).unwrap();
             value.revoke(Duration::ZERO).wait();
             assert_eq!(inside.load(SeqCst), 0);

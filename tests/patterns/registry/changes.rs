@@ -8,7 +8,8 @@ use leasehold::registry::{Event, Registry};
 use leasehold::{Cause, RecvTimeoutError};
 
 use super::watchers::Watcher;
-use crate::support::{RECLAIMED, TERM, TICK, Task, World};
+use crate::support::keys::{Census, Odd};
+use crate::support::{RECLAIMED, TERM, TICK, Task, Tier, World};
 
 fn registry(world: &World) -> Registry<u64, u64> {
     world.leases.clone().into()
@@ -83,18 +84,15 @@ fn a_waker_that_panics_keeps_no_other_watcher_waiting() {
 
 #[test]
 fn unread_changes_keep_no_value_beyond_the_limit() {
-    let world = World::new();
-    let registry = Registry::<u64, Arc<()>>::from(world.leases.clone());
-    let node = registry.provider("node", TERM);
-    let value = Arc::new(());
+    let registry = Registry::<Odd, Odd>::from(World::of(Tier::Fast).leases);
+    let (node, keys, values) = (registry.provider("node", TERM), Census::new(), Census::new());
+    let register = || drop(node.register(Odd::new(1, &keys), Odd::new(1, &values)).wait().unwrap());
     let unread = registry.watch().max_unread(3);
-    for _ in 0..3 {
-        drop(node.register(1, value.clone()).wait().unwrap());
-    }
-    assert_eq!(Arc::strong_count(&value), 1);
-    drop(node.register(1, value.clone()).wait().unwrap());
+    (0..3).for_each(|_| register());
+    values.assert_all_gone();
+    register();
     drop(unread);
-    assert_eq!(Arc::strong_count(&value), 1);
+    values.assert_all_gone();
 }
 
 #[test]
@@ -122,14 +120,14 @@ fn one_owner_ends_before_the_next_begins() {
 
 #[test]
 fn a_thread_can_wait_for_changes_with_a_limit() {
-    let registry = Registry::new();
+    let registry = Registry::<u64, u64>::default();
     let mut changes = registry.watch();
     assert!(changes.recv_timeout(Duration::from_secs(60)).is_ok());
     let none = changes.recv_timeout(Duration::from_millis(1));
     assert_eq!(none.unwrap_err(), RecvTimeoutError::Timeout);
     let owner = std::thread::spawn({
         let node = registry.provider("node", TERM);
-        move || drop(node.register("mail", 25).wait().unwrap())
+        move || drop(node.register(1, 25).wait().unwrap())
     });
     assert_eq!(changes.recv().unwrap().number, 1);
     owner.join().unwrap();

@@ -1,20 +1,17 @@
 //! The guarantees for owners and readers.
 
-use std::cell::RefCell;
-use std::hash::{Hash, Hasher};
 use std::panic::{AssertUnwindSafe, catch_unwind};
+use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
-use std::sync::{Arc, Weak};
 use std::time::Duration;
 
-use leasehold::clock::ManualClock;
 use leasehold::registry::{
     Change, Changes, Entry, Event, Find, FindError, Provider, Register, Registration, Registry,
 };
-use leasehold::table::LeaseTable;
-use leasehold::{AcquireError, Cause, Leases};
+use leasehold::{AcquireError, Cause};
 
-use crate::support::{LIMIT, RECLAIMED, TERM, TICK, Task, World};
+use crate::support::keys::{Census, Odd, Op, planned_panic};
+use crate::support::{LIMIT, RECLAIMED, TERM, TICK, Task, Tier, World};
 
 fn registry(world: &World) -> Registry<u64, u64> {
     world.leases.clone().into()
@@ -208,121 +205,71 @@ fn ten_thousand_entries_and_their_searches() {
     drop(owned);
 }
 
-type Pause = Box<dyn FnOnce()>;
-
-thread_local! {
-    /// A closure that runs while a thread is suspended, and the number of hashes of a key until then.
-    static PAUSE: RefCell<Option<(u32, Pause)>> = const { RefCell::new(None) };
-}
-
-#[derive(Clone, Debug, PartialEq, Eq)]
-struct Slow;
-
-impl Hash for Slow {
-    fn hash<H: Hasher>(&self, _: &mut H) {
-        let pause = PAUSE.with_borrow_mut(|pause| {
-            let (hashes, _) = pause.as_mut()?;
-            *hashes -= 1;
-            if *hashes == 0 { pause.take() } else { None }
-        });
-        pause.into_iter().for_each(|(_, pause)| pause());
-    }
-}
-
 #[test]
 fn an_owner_that_pauses_before_its_value_is_entered_does_not_come_after_a_later_one() {
-    let clock = ManualClock::new();
-    let table = LeaseTable::builder().shards(1).clock(clock.clone()).sweep_by_hand();
-    let registry = Registry::<Slow, u64>::from(Leases::from(table.build().unwrap()));
+    let (world, census) = (World::of(Tier::Fast), Census::new());
+    let registry = Registry::<Odd, Odd>::from(world.leases);
     let mut changes = registry.watch();
-    let next = registry.provider("next", TERM);
-    let pause = move || {
-        clock.advance(RECLAIMED + TICK);
-        drop(next.register(Slow, 2).if_free().wait().unwrap());
-    };
+    let (next, hashes) = (registry.provider("next", TERM), Arc::new(AtomicUsize::new(0)));
+    let (counted, odd) = (hashes.clone(), |id| Odd::new(id, &Census::new()));
     // The first hash is for the lease, and the second for the entry.
-    PAUSE.set(Some((2, Box::new(pause))));
-    let slow = registry.provider("slow", TERM).register(Slow, 1).wait().unwrap();
-    assert!(PAUSE.take().is_none() && registry.get(&Slow).is_none());
-    assert_eq!(slow.set(3).unwrap_err().cause, Cause::Expired);
+    census.plan(move |op, _| {
+        if op == Op::Hash && counted.fetch_add(1, Ordering::SeqCst) == 1 {
+            world.clock.advance(RECLAIMED + TICK);
+            drop(next.register(odd(0), odd(2)).if_free().wait().unwrap());
+        }
+    });
+    let slow =
+        registry.provider("slow", TERM).register(Odd::new(0, &census), odd(1)).wait().unwrap();
+    census.unplan();
+    assert!(hashes.load(Ordering::SeqCst) >= 2 && registry.get(&odd(0)).is_none());
+    assert_eq!(slow.set(odd(3)).unwrap_err().cause, Cause::Expired);
     let events = std::iter::from_fn(|| changes.try_recv()).map(|change| change.event);
     let values = events.filter_map(|event| match event {
-        Event::Set(entry) => Some(*entry.value()),
+        Event::Set(entry) => Some(entry.value().id),
         _ => None,
     });
     assert_eq!(values.collect::<Vec<_>>(), [2]);
 }
 
-/// A key whose code reads the registry.
-#[derive(Clone)]
-struct Curious(u64, Weak<AtomicBool>);
-
-static REGISTRY: std::sync::OnceLock<Registry<Curious, Loud>> = std::sync::OnceLock::new();
-
-impl Curious {
-    fn look(&self) {
-        // Only once, because a look hashes other keys.
-        if self.1.upgrade().is_some_and(|may| may.swap(false, Ordering::SeqCst)) {
-            assert!(REGISTRY.get().unwrap().entries().len() < 100);
-        }
-    }
-}
-
-impl Hash for Curious {
-    fn hash<H: Hasher>(&self, state: &mut H) {
-        self.look();
-        (self.0 % 10).hash(state); // Two or more have one hash.
-    }
-}
-
-impl PartialEq for Curious {
-    fn eq(&self, other: &Self) -> bool {
-        self.look();
-        assert!(self.0 != 99 && other.0 != 99, "this key cannot be compared");
-        self.0 == other.0
-    }
-}
-
-impl Eq for Curious {}
-
-impl Drop for Curious {
-    fn drop(&mut self) {
-        self.look();
-    }
-}
-
-/// A value that reads the registry when it is dropped, and may panic.
-struct Loud(u64);
-
-static DROPPED: AtomicUsize = AtomicUsize::new(0);
-
-impl Drop for Loud {
-    fn drop(&mut self) {
-        DROPPED.fetch_add(1, Ordering::SeqCst);
-        assert!(REGISTRY.get().unwrap().entries().len() < 100);
-        assert!(self.0 != 7 || std::thread::panicking(), "the value panics");
-    }
-}
-
 #[test]
 fn keys_and_values_may_call_back_and_panic() {
-    let registry = REGISTRY.get_or_init(|| Leases::default().into());
-    let may_look = Arc::new(AtomicBool::new(false));
-    let key = |number| Curious(number, Arc::downgrade(&may_look));
+    let registry = Registry::<Odd, Odd>::from(World::of(Tier::Fast).leases);
+    let (keys, values, may_look) = (Census::new(), Census::new(), Arc::new(AtomicBool::new(false)));
+    let (key, value) = (|id| Odd::new(id, &keys), |id| Odd::new(id, &values));
+    keys.collide();
+    let (own, may, seeks_zero) = (registry.clone(), may_look.clone(), AtomicBool::new(false));
+    keys.plan(move |op, id| {
+        // Only once, because a look hashes other keys.
+        if may.swap(false, Ordering::SeqCst) {
+            assert!(own.entries().len() < 100);
+        }
+        // Key 0 cannot be compared with the stored keys that have its hash.
+        if seeks_zero.swap((op, id) == (Op::Hash, 0), Ordering::SeqCst) && op == Op::Eq {
+            planned_panic();
+        }
+    });
+    let own = registry.clone();
+    values.plan(move |_, id| {
+        assert!(own.entries().len() < 100);
+        if id == 8 {
+            planned_panic();
+        }
+    });
     let node = registry.provider("node", TERM);
     let mut changes = registry.watch();
     let mut owned = Vec::new();
-    for number in 0..20 {
+    for number in 1..=20 {
         may_look.store(true, Ordering::SeqCst);
-        owned.push(node.register(key(number), Loud(number)).wait().unwrap());
-        may_look.store(true, Ordering::SeqCst);
-        assert_eq!(registry.get(&key(number)).unwrap().value().0, number);
+        owned.push(node.register(key(number), value(number)).wait().unwrap());
+        assert!(!may_look.swap(true, Ordering::SeqCst), "the key did not call back");
+        assert_eq!(registry.get(&key(number)).unwrap().value().id, number);
     }
     // A key that cannot be compared harms only those who look for it.
-    let lookup = || registry.get(&key(99)).is_none();
+    let lookup = || registry.get(&key(0)).is_none();
     assert!(catch_unwind(AssertUnwindSafe(lookup)).is_err());
     may_look.store(true, Ordering::SeqCst);
-    assert!(owned[7].set(Loud(100)).is_ok());
+    assert!(owned[7].set(value(100)).is_ok());
     // The last thread that knows a value drops it.
     let mut read = || while changes.try_recv().is_some() {};
     assert!(catch_unwind(AssertUnwindSafe(&mut read)).is_err(), "one value panics");
@@ -333,7 +280,9 @@ fn keys_and_values_may_call_back_and_panic() {
     let events: Vec<_> = std::iter::from_fn(|| changes.try_recv()).map(|it| it.event).collect();
     assert_eq!(events.iter().filter(|event| removed(event)).count(), 20);
     drop(events);
-    assert_eq!(DROPPED.load(Ordering::SeqCst), 21);
+    values.assert_all_gone();
+    keys.unplan();
+    values.unplan();
 }
 
 /// No other operation has started the thread that ends the search at its time-out.
@@ -359,7 +308,7 @@ fn a_request_to_register_gives_up_when_its_time_is_over() {
 
 #[test]
 fn an_awaited_find_with_a_zero_timeout_does_not_wait() {
-    let registry = Registry::<u64, String>::from(World::new().leases);
+    let registry = Registry::<u64, u64>::from(World::new().leases);
     let found = Task::new(registry.find(1).timeout(Duration::ZERO)).poll();
     assert_eq!(found.unwrap().unwrap_err(), FindError::TimedOut);
 }

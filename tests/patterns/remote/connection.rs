@@ -1,13 +1,13 @@
 //! Opening, listing and closing: what the patterns on one connection share.
 
 use std::panic::{AssertUnwindSafe, catch_unwind};
-use std::sync::mpsc::channel;
 
 use leasehold::reads::ReadLease;
 use leasehold::testing::faults::Trouble;
 use leasehold::{AcquireError, Cause, Leases, ListError, OpenError};
 
 use super::*;
+use crate::support::channel::channel;
 
 /// A grantor that implements only the required methods.
 struct Basic(Connection);
@@ -27,7 +27,7 @@ impl Grantor<String> for Basic {
 fn opening_says_why_it_fails() {
     let (cluster, [process]) = cluster(0);
     let open =
-        |leases, name| cluster.wait(Election::<String>::on(leases, name), PROMISE).unwrap().err();
+        |leases, name| cluster.wait(Election::<u64>::on(leases, name), PROMISE).unwrap().err();
     let (local, long) = (Leases::new(), "x".repeat(257));
     assert_eq!(open(&local, "boss"), Some(OpenError::InProcess));
     for name in ["", "a\0b", &long] {
@@ -49,14 +49,14 @@ fn a_grantor_that_cannot_list_serves_only_leases_and_read_leases() {
     assert_eq!(now(Shards::on(leases, "orders", 4)).err(), Some(OpenError::Unsupported));
     assert_eq!(now(leases.list("")), Err(ListError::Unsupported));
     let _lease = now(leases.holder("ann", LONG).acquire("price")).unwrap();
-    let price = now(ReadLease::<u32>::on(leases, "price")).unwrap();
+    let price = now(ReadLease::<u64>::on(leases, "price")).unwrap();
     assert_eq!(price.enter().unwrap_err().to.as_deref(), Some("ann"));
 }
 
 #[test]
 fn an_in_process_constructor_names_the_remote_one() {
-    let leases = cluster::<1>(0).1[0].leases().clone();
-    let panic = catch_unwind(AssertUnwindSafe(|| Registry::<_, String>::from(leases))).unwrap_err();
+    let leases = Cluster::<u64>::new(Timing::new(PROMISE).unwrap(), 0).process().leases().clone();
+    let panic = catch_unwind(AssertUnwindSafe(|| Registry::<_, u64>::from(leases))).unwrap_err();
     assert!(panic.downcast_ref::<&str>().unwrap().contains("`Registry::on`"));
 }
 
@@ -65,7 +65,7 @@ fn an_in_process_constructor_names_the_remote_one() {
 fn an_operator_lists_and_revokes_the_stored_keys() {
     let (cluster, _) = filtered();
     let (here, operator) = (cluster.process(), cluster.process());
-    let mut lead = now(election(&here).candidate("ann", LONG).campaign("a".into())).unwrap();
+    let mut lead = now(election(&here).candidate("ann", LONG).campaign(1)).unwrap();
     let odd = now(Registry::<u64, String>::on(here.leases(), "services/5%")).unwrap();
     let _entry = now(odd.provider("bob", LONG).register(7, "b".into())).unwrap();
     let mut member = shards(&here, 1).even().member("carl", LONG);
@@ -77,7 +77,7 @@ fn an_operator_lists_and_revokes_the_stored_keys() {
     let rows: Vec<_> =
         listed.iter().map(|it| (&*it.key, &*it.holder, it.value.as_deref())).collect();
     let expected: [(_, _, Option<&[u8]>); 5] = [
-        ("election/boss/leader", "ann", Some(b"a")),
+        ("election/boss/leader", "ann", Some(b"1")),
         ("plain", "dora", None),
         ("registry/services%2F5%25/7", "bob", Some(b"b")),
         ("shards/orders/0-of-1", "carl", None),
@@ -105,8 +105,8 @@ fn closing_a_pattern_leaves_the_rest_of_the_connection_open() {
     let _foreign = now(registry(&there).provider("bob", LONG).register(1, "b".into())).unwrap();
     let (ann, mut changes) = (services.provider("ann", LONG), services.watch());
     let own = now(ann.register(2, "a".into())).unwrap();
-    let lead = now(boss.candidate("ann", LONG).campaign("a".into())).unwrap();
-    let mut next = Task::waiting(boss.candidate("carl", LONG).campaign("c".into()));
+    let lead = now(boss.candidate("ann", LONG).campaign(1)).unwrap();
+    let mut next = Task::waiting(boss.candidate("carl", LONG).campaign(3));
     let mut waiting = Task::waiting(ann.register(1, "a".into()));
 
     let mut closed = Task::waiting(services.close());
@@ -126,7 +126,7 @@ fn closing_a_pattern_leaves_the_rest_of_the_connection_open() {
 #[test]
 fn closing_and_revoking_the_connection_covers_its_patterns() {
     let (_cluster, [here]) = cluster(0);
-    let mut lead = now(election(&here).candidate("ann", LONG).campaign("a".into())).unwrap();
+    let mut lead = now(election(&here).candidate("ann", LONG).campaign(1)).unwrap();
     let mut member = shards(&here, 1).member("ann", LONG);
     let mut shard = now(member.recv_async()).unwrap();
     let (mut receiving, mut finding) =

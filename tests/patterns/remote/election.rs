@@ -13,31 +13,31 @@ fn an_observer_follows_a_hand_over_without_waiting_for_a_poll() {
     let mut seen = || {
         cluster.pass(MOMENT);
         let changes = iter::from_fn(|| changes.try_recv());
-        Vec::from_iter(changes.map(|it| it.leader.map(|it| it.value().clone()).ok_or(it.ended)))
+        Vec::from_iter(changes.map(|it| it.leader.map(|it| *it.value()).ok_or(it.ended)))
     };
-    let lead = now(election(&one).candidate("ann", LONG).campaign("a".into())).unwrap();
-    let mut next = Task::waiting(election(&two).candidate("bob", LONG).campaign("b".into()));
-    assert_eq!(seen(), [Err(None), Ok("a".into())]);
-    lead.proclaim("ready".into()).unwrap();
-    assert_eq!(seen(), [Ok("ready".into())]);
+    let lead = now(election(&one).candidate("ann", LONG).campaign(1)).unwrap();
+    let mut next = Task::waiting(election(&two).candidate("bob", LONG).campaign(2));
+    assert_eq!(seen(), [Err(None), Ok(1)]);
+    lead.proclaim(3).unwrap();
+    assert_eq!(seen(), [Ok(3)]);
     cluster.pass(PROMISE * 3);
     assert_eq!(seen(), []);
     lead.resign().unwrap();
     let _lead = next.run().unwrap().unwrap();
-    assert_eq!(seen(), [Err(Some(Cause::Gone)), Ok("b".into())]);
+    assert_eq!(seen(), [Err(Some(Cause::Gone)), Ok(2)]);
 }
 
 #[test]
 fn being_named_as_leader_gives_no_authority() {
     let (cluster, [one, two, three]) = cluster(0);
-    let lead = now(election(&one).candidate("ann", LONG).campaign("old".into())).unwrap();
+    let lead = now(election(&one).candidate("ann", LONG).campaign(1)).unwrap();
     // A restarted process sees its own name, but does not take over.
     let restarted = election(&two);
-    let refused = now(restarted.candidate("ann", LONG).campaign("new".into()).if_free());
+    let refused = now(restarted.candidate("ann", LONG).campaign(3).if_free());
     assert_eq!(refused.unwrap_err(), AcquireError::Held { by: Some("ann".into()) });
     two.faults().set(Trouble::blocked());
     drop(lead);
-    let next = now(election(&three).candidate("bob", LONG).campaign("b".into())).unwrap();
+    let next = now(election(&three).candidate("bob", LONG).campaign(2)).unwrap();
     cluster.pass(KEEPS - MOMENT);
     let stale = restarted.leader().unwrap();
     assert!(stale.name() == "ann" && stale.token() < next.token());
@@ -50,8 +50,8 @@ fn being_named_as_leader_gives_no_authority() {
 #[test]
 fn a_crashed_leader_is_replaced_after_one_promise() {
     let (cluster, [one, two]) = cluster(0);
-    let mut lead = now(election(&one).candidate("ann", LONG).campaign("a".into())).unwrap();
-    let mut next = Task::waiting(election(&two).candidate("bob", LONG).campaign("b".into()));
+    let mut lead = now(election(&one).candidate("ann", LONG).campaign(1)).unwrap();
+    let mut next = Task::waiting(election(&two).candidate("bob", LONG).campaign(2));
     one.pause();
     cluster.pass(PROMISE - MOMENT);
     assert!(next.run().is_none());
@@ -63,19 +63,19 @@ fn a_crashed_leader_is_replaced_after_one_promise() {
 #[test]
 fn a_leader_revoked_by_another_process_wakes_and_can_still_proclaim() {
     let (cluster, [one, two]) = cluster(0);
-    let mut lead = now(election(&one).candidate("ann", LONG).campaign("a".into())).unwrap();
+    let mut lead = now(election(&one).candidate("ann", LONG).campaign(1)).unwrap();
     let (other, mut idle) =
         (election(&two), Task::waiting(lead.renew_until(std::future::pending::<()>())));
     let mut revoked = Task::waiting(other.revoke(LONG));
     assert_eq!(idle.run().unwrap().unwrap_err().cause, Cause::Revoked);
     drop(idle);
     one.faults().set(Trouble::none().lose_requests(100));
-    lead.proclaim("leaving".into()).unwrap();
+    lead.proclaim(3).unwrap();
     let mut published = Task::waiting(lead.published());
     one.faults().set(Trouble::none());
     cluster.pass(PROMISE / 2);
     assert_eq!(published.run(), Some(Ok(())));
-    assert_eq!(other.leader().unwrap().value(), "leaving");
+    assert_eq!(*other.leader().unwrap().value(), 3);
     drop(lead);
     assert_eq!(revoked.run(), Some(Ok(())));
 }
@@ -84,7 +84,7 @@ fn a_leader_revoked_by_another_process_wakes_and_can_still_proclaim() {
 fn a_process_does_not_mistake_its_unconfirmed_release_for_a_leader() {
     let (_cluster, [here]) = cluster(0);
     let (boss, second) = (election(&here), election(&here));
-    let lead = now(boss.candidate("ann", LONG).campaign("a".into())).unwrap();
+    let lead = now(boss.candidate("ann", LONG).campaign(1)).unwrap();
     here.faults().set_for("ann", Some(Trouble::blocked()));
     drop(lead);
     assert_eq!([now(boss.refresh()), now(second.refresh())], [Ok(()); 2]);

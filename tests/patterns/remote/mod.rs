@@ -41,7 +41,7 @@ fn now<T>(future: impl Future<Output = T>) -> T {
     Task::new(future).poll().expect("it is ready")
 }
 
-fn election(process: &Process) -> Election<String> {
+fn election(process: &Process) -> Election<u64> {
     now(Election::on(process.leases(), "boss")).unwrap()
 }
 

@@ -5,7 +5,7 @@ use leasehold::testing::faults::Trouble;
 
 use super::*;
 
-fn price(process: &Process) -> ReadLease<u32> {
+fn price(process: &Process) -> ReadLease<u64> {
     now(ReadLease::on(process.leases(), "price")).unwrap()
 }
 

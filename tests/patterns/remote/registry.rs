@@ -1,6 +1,5 @@
 //! A registry across processes.
 
-use std::sync::mpsc::channel;
 use std::{fmt, str};
 
 use leasehold::grantor::Listed;
@@ -9,6 +8,7 @@ use leasehold::testing::faults::Trouble;
 use leasehold::{AcquireError, Cause, Value};
 
 use super::*;
+use crate::support::channel::channel;
 
 #[test]
 fn entries_are_overdue_during_an_outage_and_correct_after_it() {

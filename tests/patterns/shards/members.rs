@@ -1,15 +1,14 @@
 //! Members that join, leave, hang and come back.
 
-use std::hash::{BuildHasher, DefaultHasher};
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
 use leasehold::clock::ManualClock;
 use leasehold::shards::Shards;
-use leasehold::table::LeaseTable;
 use leasehold::{Cause, Lease, RecvTimeoutError};
 
 use super::group::{DRAIN, Group, Mine, asked, receive};
+use crate::support::erased::{AnyHash, mix, on_clock};
 use crate::support::{RECLAIMED, TERM, TICK, Task};
 
 #[test]
@@ -261,33 +260,27 @@ fn a_term_that_no_lease_can_have_is_reported() {
 
 type Pause = Box<dyn FnOnce() + Send>;
 
-/// Runs a closure at the next hash of a key.
-#[derive(Clone, Default)]
-struct Pauses(Arc<Mutex<Option<Pause>>>);
-
-impl BuildHasher for Pauses {
-    type Hasher = DefaultHasher;
-
-    fn build_hasher(&self) -> DefaultHasher {
-        let pause = self.0.lock().unwrap().take();
-        pause.into_iter().for_each(|pause| pause());
-        DefaultHasher::new()
-    }
-}
-
 #[test]
 fn a_place_that_another_member_has_just_lost_can_be_taken() {
-    let (clock, pauses) = (ManualClock::new(), Pauses::default());
-    let table = LeaseTable::builder().shards(1).hasher(pauses.clone()).clock(clock.clone());
-    let shards = Shards::with_leases(1, table.sweep_by_hand().build().unwrap().into());
+    let (clock, pause) = (ManualClock::new(), Arc::new(Mutex::new(None::<Pause>)));
+    let at_next_hash = pause.clone();
+    let table = on_clock(clock.clone()).shards(1).hasher(AnyHash::new(move |key| {
+        let pause = at_next_hash.lock().unwrap().take();
+        pause.into_iter().for_each(|pause| pause());
+        mix(key)
+    }));
+    // A second handle turns off the fast path, which does not use the table's hasher.
+    let table = table.sweep_by_hand().build().unwrap();
+    let shards = Shards::with_leases(1, table.clone().into());
     let (mut hangs, mut late) = (shards.member("hangs", TERM), shards.member("late", TERM));
     // The late member has found the first place free, and is suspended before it asks for the lease.
-    *pauses.0.lock().unwrap() = Some(Box::new(move || {
+    *pause.lock().unwrap() = Some(Box::new(move || {
         std::mem::forget(hangs.recv().unwrap());
         std::mem::forget(hangs);
         clock.advance(RECLAIMED + TICK);
     }));
     assert!(late.recv_timeout(Duration::ZERO).is_ok());
+    assert!(pause.lock().unwrap().is_none(), "it did not pause");
 }
 
 #[test]

@@ -7,14 +7,14 @@ use leasehold::{AcquireError, Cause, Holder, LeasedMap, Lost};
 
 use crate::support::{RECLAIMED, TERM, TICK, Task, World};
 
-const HANG: u32 = 0;
+const HANG: u64 = 0;
 
-type Response = Result<Vec<u32>, Box<dyn Error>>;
+type Response = Result<Vec<u64>, Box<dyn Error>>;
 
 struct Actors {
     world: World,
     me: Holder<u64>,
-    active: LeasedMap<u64, Vec<u32>>,
+    active: LeasedMap<u64, Vec<u64>>,
 }
 
 impl Actors {
@@ -24,7 +24,7 @@ impl Actors {
     }
 
     /// Starts a call, whose handler takes two polls.
-    fn call(&self, id: u64, message: u32, mailbox: usize) -> Task<'_, Response> {
+    fn call(&self, id: u64, message: u64, mailbox: usize) -> Task<'_, Response> {
         Task::new(async move {
             let mut turn = self.me.acquire(id).max_waiters(mailbox).await?;
             let mut log = self.active.get(&id)?.unwrap_or_default();
@@ -38,7 +38,7 @@ impl Actors {
         })
     }
 
-    fn send(&self, id: u64, message: u32, mailbox: usize) -> Task<'_, Response> {
+    fn send(&self, id: u64, message: u64, mailbox: usize) -> Task<'_, Response> {
         let mut call = self.call(id, message, mailbox);
         assert!(call.poll().is_none());
         call
@@ -50,7 +50,7 @@ impl Actors {
     }
 }
 
-fn finish(call: &mut Task<'_, Response>) -> Vec<u32> {
+fn finish(call: &mut Task<'_, Response>) -> Vec<u64> {
     call.run().or_else(|| call.run()).expect("it is this call's turn").unwrap()
 }
 

@@ -3,26 +3,27 @@
 use std::cell::Cell;
 use std::future::{pending, poll_fn};
 use std::pin::Pin;
-use std::sync::atomic::{AtomicU32, Ordering::SeqCst};
-use std::sync::{Arc, mpsc};
+use std::sync::Arc;
+use std::sync::atomic::{AtomicU64, Ordering::SeqCst};
 use std::task::{Poll, Wake, Waker};
 use std::thread;
 use std::time::Duration;
 
 use leasehold::grantor::Timing;
-use leasehold::testing::store::Store;
+use leasehold::testing::cluster::Cluster;
 use leasehold::{AcquireError, Flights, LeasedMap, Leases};
 
 use super::{crash, survive};
+use crate::support::channel::{Sender, channel};
 use crate::support::{RECLAIMED, TERM, TICK, Task, World};
 
-type Call<'a> = Task<'a, Result<u32, AcquireError>>;
+type Call<'a> = Task<'a, Result<u64, AcquireError>>;
 
 /// Flights whose fills count themselves, and return their number once `is_open` is set.
 struct Source {
     world: World,
-    flights: Flights<u64, u32>,
-    fills: Cell<u32>,
+    flights: Flights<u64, u64>,
+    fills: Cell<u64>,
     is_open: Cell<bool>,
 }
 
@@ -33,7 +34,7 @@ impl Source {
         Self { world, flights, fills: Cell::new(0), is_open: Cell::new(false) }
     }
 
-    async fn fill(&self) -> u32 {
+    async fn fill(&self) -> u64 {
         self.fills.set(self.fills.get() + 1);
         let number = self.fills.get();
         poll_fn(|_| if self.is_open.get() { Poll::Ready(number) } else { Poll::Pending }).await
@@ -61,15 +62,17 @@ impl Source {
 #[test]
 fn an_error_reaches_every_caller_at_once() {
     let world = World::new();
-    let flights = Flights::<u64, Result<(), &str>>::new(&world.leases, "fetcher", TERM);
+    let flights = Nested::new(&world.leases, "fetcher", TERM);
     let fail = async || {
         tokio::task::yield_now().await;
-        Err("no connection")
+        Err(AcquireError::Unreachable)
     };
     let mut calls: Vec<_> =
         (0..100).map(|_| Task::waiting(flights.run(1, async |_| fail().await))).collect();
-    assert_eq!(calls[0].poll(), Some(Ok(Err("no connection"))));
-    assert!(calls[1..].iter_mut().all(|call| call.run() == Some(Ok(Err("no connection")))));
+    assert_eq!(calls[0].poll(), Some(Ok(Err(AcquireError::Unreachable))));
+    assert!(
+        calls[1..].iter_mut().all(|call| call.run() == Some(Ok(Err(AcquireError::Unreachable))))
+    );
     assert_eq!(flights.run(1, async |_| Ok(())).wait(), Ok(Ok(())), "it is not cached");
 }
 
@@ -126,8 +129,8 @@ fn closing_fails_the_waiters_and_lets_the_leader_finish() {
 #[test]
 fn a_blocked_thread_is_replaced_by_another() {
     let world = World::new();
-    let flights = &Flights::new(&world.leases, "fetcher", TERM);
-    let ((entered, has_entered), (resume, resumed)) = (mpsc::channel(), mpsc::channel());
+    let flights = &Flights::<u64, u64>::new(&world.leases, "fetcher", TERM);
+    let ((entered, has_entered), (resume, resumed)) = (channel(), channel());
     thread::scope(move |scope| {
         let hung = scope.spawn(move || {
             let fill = flights.run(1, async |_| {
@@ -137,18 +140,18 @@ fn a_blocked_thread_is_replaced_by_another() {
             fill.wait()
         });
         has_entered.recv().unwrap();
-        let next = scope.spawn(|| flights.run(1, async |_| "second").wait());
+        let next = scope.spawn(|| flights.run(1, async |_| 2).wait());
         world.jump(RECLAIMED + TICK);
-        assert_eq!(next.join().unwrap(), Ok("second"));
-        resume.send("late").unwrap();
-        assert_eq!(hung.join().unwrap(), Ok("second"));
+        assert_eq!(next.join().unwrap(), Ok(2));
+        resume.send(1).unwrap();
+        assert_eq!(hung.join().unwrap(), Ok(2));
     });
 }
 
 #[test]
 fn threads_never_overlap_their_fills_or_get_an_old_result() {
     let world = World::new();
-    let (flights, edges) = (Flights::new(&world.leases, "fetcher", TERM), AtomicU32::new(0));
+    let (flights, edges) = (Flights::new(&world.leases, "fetcher", TERM), AtomicU64::new(0));
     // `edges` is odd during a fill.
     let fill = || {
         let start = edges.fetch_add(1, SeqCst);
@@ -172,9 +175,10 @@ fn threads_never_overlap_their_fills_or_get_an_old_result() {
 
 #[test]
 fn with_remote_leases_one_process_fills_at_a_time() {
-    let (store, timing) = (Store::new(), Timing::new(TERM).unwrap());
-    let [here, there] = [(); 2].map(|()| Leases::<u64>::on(store.connect(timing)));
-    let [near, far] = [&here, &there].map(|leases| Flights::new(leases, "fetcher", TERM));
+    let cluster = Cluster::<u64>::new(Timing::new(TERM).unwrap(), 0);
+    let processes = [(); 2].map(|()| cluster.process());
+    let [near, far] =
+        processes.each_ref().map(|it| Flights::<u64, u64>::new(it.leases(), "fetcher", TERM));
     let limit = Duration::from_millis(20);
     let meanwhile =
         near.run(1, async |_| far.run(1, async |_| 2).timeout(limit).wait().unwrap_or(0));
@@ -194,7 +198,7 @@ fn a_slow_fill_runs_at_most_three_times_and_can_store_its_result() {
                 fills.set(fills.get() + 1);
                 let end = now.get() + eighths;
                 poll_fn(|_| if now.get() >= end { Poll::Ready(()) } else { Poll::Pending }).await;
-                cache.insert(lease, ()).is_ok()
+                u64::from(cache.insert(lease, 1_u64).is_ok())
             })
         };
         let mut calls = Vec::from_iter((0..100).map(|_| Task::waiting(call())));
@@ -202,9 +206,7 @@ fn a_slow_fill_runs_at_most_three_times_and_can_store_its_result() {
         for _ in 0..=2 * eighths + 1 {
             world.pass(TERM / 8);
             now.set(now.get() + 1);
-            calls.retain_mut(|call| {
-                call.poll().map(|it| stored += u32::from(it.unwrap())).is_none()
-            });
+            calls.retain_mut(|call| call.poll().map(|it| stored += it.unwrap()).is_none());
         }
         assert!(calls.is_empty() && fills.get() <= 3 && stored >= 98, "{fills:?}, {stored}");
     }
@@ -244,7 +246,7 @@ fn callers_after_many_invalidations_share_the_next_fill() {
 }
 
 /// Sends its number when it is woken.
-struct Numbered(usize, mpsc::Sender<usize>);
+struct Numbered(usize, Sender<usize>);
 
 impl Wake for Numbered {
     fn wake(self: Arc<Self>) {
@@ -255,7 +257,7 @@ impl Wake for Numbered {
 #[test]
 fn waiters_and_watchers_are_woken_in_arrival_order() {
     fn order<'a, T>(wait: impl Fn() -> Task<'a, T>, wake: impl FnOnce()) -> Vec<usize> {
-        let (woken, order) = mpsc::channel();
+        let (woken, order) = channel();
         let arrive = |number| {
             let (mut task, waker) =
                 (wait(), Waker::from(Arc::new(Numbered(number, woken.clone()))));
@@ -318,7 +320,7 @@ fn a_new_call_takes_over_a_full_flight_that_has_stalled() {
 
 #[test]
 fn a_fill_that_parks_its_thread_loses_no_wake_up() {
-    let flights = Flights::new(&World::new().leases, "fetcher", TERM);
+    let flights = Flights::<u64, u64>::new(&World::new().leases, "fetcher", TERM);
     let mut is_woken = false;
     let fill = poll_fn(move |cx| {
         if std::mem::replace(&mut is_woken, true) {
@@ -329,7 +331,7 @@ fn a_fill_that_parks_its_thread_loses_no_wake_up() {
         thread::park_timeout(Duration::ZERO);
         Poll::Pending
     });
-    let (done, result) = mpsc::channel();
+    let (done, result) = channel();
     thread::spawn(move || done.send(flights.run(1, async |_| fill.await).wait()));
     assert_eq!(result.recv_timeout(Duration::from_secs(60)), Ok(Ok(7)));
 }

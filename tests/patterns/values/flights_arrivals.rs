@@ -96,13 +96,13 @@ struct Caller<'a> {
     forgets: u32,
     earlier_fills: usize,
     has_timeout: bool,
-    task: Task<'a, Result<usize, AcquireError>>,
+    task: Task<'a, Result<u64, AcquireError>>,
 }
 
 struct Simulation<'a> {
     load: &'a Load,
     source: &'a Source,
-    flights: &'a Flights<u64, usize>,
+    flights: &'a Flights<u64, u64>,
     callers: Vec<Caller<'a>>,
     arrivals: usize,
 }
@@ -120,7 +120,7 @@ impl Simulation<'_> {
                 || source.now.get() >= began + load.fill_time && !load.hung.contains(&number);
             poll_fn(|_| if is_done() { Poll::Ready(()) } else { Poll::Pending }).await;
             source.fills.borrow_mut()[number].is_valid = lease.check().is_ok();
-            number
+            number as u64
         });
         let timeout = load.timeout.filter(|_| !random.one_in(5));
         let limit = timeout.map_or(Duration::MAX, |steps| TERM / STEPS * steps);
@@ -143,7 +143,7 @@ impl Simulation<'_> {
         let (caller, mut fills) = (self.callers.remove(at), self.source.fills.borrow_mut());
         match result {
             Ok(number) => {
-                let fill = &fills[number];
+                let fill = &fills[number as usize];
                 assert!(fill.forgets >= caller.forgets, "a stale result: {:?}", self.load);
                 assert!(fill.is_valid || fill.caller == id, "a late result: {:?}", self.load);
             }

@@ -19,7 +19,7 @@ const KEYS: u64 = 2;
 /// How long a grant is reserved for a waiter that was overtaken.
 const RESERVED: Duration = Duration::from_millis(100);
 
-type Outcome = Result<u32, AcquireError>;
+type Outcome = Result<u64, AcquireError>;
 
 #[derive(Clone, Copy, PartialEq)]
 enum Fill {
@@ -31,13 +31,13 @@ enum Fill {
 
 struct Caller<'a> {
     /// Also the value of its fill.
-    id: u32,
+    id: u64,
     key: u64,
     /// It used `join`, and not `run`.
     has_joined: bool,
     /// It must not get the result of a fill with a lower count. For a leader, the count of its own fill.
-    forgets: u32,
-    result: Option<u32>,
+    forgets: u64,
+    result: Option<u64>,
     task: Task<'a, Outcome>,
     fill: Rc<Cell<Fill>>,
     has_lease: bool,
@@ -52,13 +52,13 @@ impl Caller<'_> {
 }
 
 struct Simulation<'a> {
-    flights: &'a Flights<u64, u32>,
+    flights: &'a Flights<u64, u64>,
     callers: Vec<Caller<'a>>,
     /// For each key, the calls of `forget` that found a fill to invalidate.
-    forgets: [u32; KEYS as usize],
+    forgets: [u64; KEYS as usize],
 }
 
-async fn follow_script(script: Rc<Cell<Fill>>, id: u32) -> u32 {
+async fn follow_script(script: Rc<Cell<Fill>>, id: u64) -> u64 {
     script.set(Fill::Running);
     let step = poll_fn(|_| match script.get() {
         Fill::Returns => Poll::Ready(id),
@@ -68,7 +68,7 @@ async fn follow_script(script: Rc<Cell<Fill>>, id: u32) -> u32 {
     step.await
 }
 
-async fn finish(join: Join<u64, u32>, fill: impl Future<Output = u32>) -> Outcome {
+async fn finish(join: Join<u64, u64>, fill: impl Future<Output = u64>) -> Outcome {
     let leader = match join {
         Join::Leader(leader) => leader,
         Join::Follower(follower) => match follower.await? {
@@ -80,7 +80,7 @@ async fn finish(join: Join<u64, u32>, fill: impl Future<Output = u32>) -> Outcom
 }
 
 impl<'a> Simulation<'a> {
-    fn call(&mut self, id: u32, key: u64, has_joined: bool) {
+    fn call(&mut self, id: u64, key: u64, has_joined: bool) {
         let fill = Rc::new(Cell::new(Fill::NotStarted));
         let script = follow_script(fill.clone(), id);
         let (polls_now, task) = if has_joined {
@@ -172,7 +172,7 @@ impl<'a> Simulation<'a> {
         }
     }
 
-    fn step(&mut self, id: u32, world: &World, random: &mut Rng) {
+    fn step(&mut self, id: u64, world: &World, random: &mut Rng) {
         let (key, at) = (random.u64(..KEYS), random.usize(..self.callers.len().max(1)));
         match random.u8(..20) {
             0 => {
@@ -182,7 +182,7 @@ impl<'a> Simulation<'a> {
             1 => {
                 self.flights.forget(&key);
                 let has_started = self.open(key).any(|caller| !caller.follows());
-                self.forgets[key as usize] += u32::from(has_started);
+                self.forgets[key as usize] += u64::from(has_started);
             }
             2..8 => self.call(id, key, random.bool()),
             _ if self.callers.is_empty() => {}

@@ -5,23 +5,24 @@ use std::time::Duration;
 
 use leasehold::flights::{Follower, Join, Leader, Turn};
 use leasehold::grantor::Timing;
-use leasehold::testing::store::Store;
-use leasehold::{AcquireError, Flights, LeasedMap, Leases};
+use leasehold::testing::cluster::Cluster;
+use leasehold::{AcquireError, Flights, LeasedMap};
 
+use super::spawn;
 use crate::support::{RECLAIMED, TERM, TICK, Task, World};
 
-fn setup() -> (World, Flights<u64, u32>) {
+fn setup() -> (World, Flights<u64, u64>) {
     let world = World::new();
     let flights = Flights::new(&world.leases, "fetcher", TERM);
     (world, flights)
 }
 
-fn lead(flights: &Flights<u64, u32>) -> Leader<u64, u32> {
+fn lead(flights: &Flights<u64, u64>) -> Leader<u64, u64> {
     let Ok(Join::Leader(leader)) = flights.join(1) else { panic!("it should lead") };
     leader
 }
 
-fn follow(flights: &Flights<u64, u32>) -> Follower<u64, u32> {
+fn follow(flights: &Flights<u64, u64>) -> Follower<u64, u64> {
     let Ok(Join::Follower(follower)) = flights.join(1) else { panic!("it should follow") };
     follower
 }
@@ -81,9 +82,11 @@ fn a_full_or_closed_flight_rejects_the_call() {
 
 #[test]
 fn with_remote_leases_a_follower_leads_once_it_is_granted() {
-    let leases = Leases::<u64>::on(Store::new().connect(Timing::new(TERM).unwrap()));
+    let cluster = Cluster::<u64>::new(Timing::new(TERM).unwrap(), 0);
+    let process = cluster.process();
+    let leases = process.leases();
     let held = leases.holder("ann", TERM).acquire(1).wait().unwrap();
-    let flights = Flights::new(&leases, "fetcher", TERM);
+    let flights = Flights::new(leases, "fetcher", TERM);
     let (first, second) = (follow(&flights), follow(&flights));
     drop(held);
     let Ok(Turn::Leader(leader)) = first.wait() else { panic!("it should lead") };
@@ -95,18 +98,20 @@ fn with_remote_leases_a_follower_leads_once_it_is_granted() {
 async fn calls_with_borrowed_keys_can_be_spawned() {
     let flights = Flights::<String, usize>::with_term(TERM * 100);
     let (path, clone) = (String::from("/index"), flights.clone());
-    let direct = tokio::spawn(flights.join(path.as_str()).unwrap().run(async |it| it.key().len()));
-    let inside = tokio::spawn(async move {
+    let call = flights.join(path.as_str()).unwrap().run(async |it| it.key().len());
+    let direct = spawn(async { assert_eq!(call.await, Ok(6)) });
+    let inside = spawn(async move {
         let path = path.as_str();
         let fill = async move { (tokio::task::yield_now().await, path.len()).1 };
-        clone.run_future(path, fill).await
+        assert_eq!(clone.run_future(path, fill).await, Ok(6));
     });
-    assert_eq!((direct.await.unwrap(), inside.await.unwrap()), (Ok(6), Ok(6)));
+    direct.await.unwrap();
+    inside.await.unwrap();
 }
 
 #[test]
 fn flights_with_their_own_leases_do_not_share_keys() {
-    let [orders, users] = [(); 2].map(|()| Flights::<u64, u32>::with_term(TERM * 100));
+    let [orders, users] = [(); 2].map(|()| Flights::<u64, u64>::with_term(TERM * 100));
     let cache = LeasedMap::new(orders.leases());
     let order = orders.run(7, async |lease| {
         let user = users.run_future(7, async { 1 }).await.unwrap();

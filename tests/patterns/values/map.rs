@@ -1,17 +1,18 @@
 //! `LeasedMap`.
 
 use std::cell::Cell;
+use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering::SeqCst};
-use std::sync::{Arc, mpsc};
 use std::thread;
 use std::time::Duration;
 
 use leasehold::grantor::Timing;
 use leasehold::map::{ReadError, UpdateError};
 use leasehold::testing::cluster::Cluster;
-use leasehold::{AcquireError, Cause, LeasedMap};
+use leasehold::{AcquireError, Cause, Lease, LeasedMap, Leases};
 
-use super::{crash, survive};
+use super::{crash, spawn, survive};
+use crate::support::channel::channel;
 use crate::support::{RECLAIMED, TERM, TICK, Task, World};
 
 fn setup() -> (World, LeasedMap<u64, u64>) {
@@ -77,22 +78,21 @@ fn remote_leases_are_rejected() {
     let _ = LeasedMap::<u64, u64>::new(process.leases());
 }
 
-#[test]
-fn values_need_be_neither_clone_nor_sync() {
+#[allow(dead_code, reason = "it only has to compile")]
+fn values_need_be_neither_clone_nor_sync(leases: &Leases<u64>, lease: &Lease<u64>) {
     fn assert_shareable(_: &(impl Send + Sync + Clone)) {}
     struct Counter(Cell<u8>);
-    let world = World::new();
-    let map = LeasedMap::new(&world.leases);
+    let map = LeasedMap::new(leases);
     assert_shareable(&map);
-    map.insert(&world.acquire("ann", 1), Counter(Cell::new(3))).unwrap();
-    assert_eq!(map.clone().read(&1, |counter| counter.0.get()), Ok(Some(3)));
+    _ = map.insert(lease, Counter(Cell::new(3)));
+    _ = map.clone().read(&1, |counter| counter.0.get());
 }
 
 #[test]
 fn a_hung_closure_fails_its_successor_until_a_reset() {
     let (world, map) = setup();
     let map = map.max_wait(Duration::from_millis(5));
-    let ((entered, has_entered), (resume, resumed)) = (mpsc::channel(), mpsc::channel());
+    let ((entered, has_entered), (resume, resumed)) = (channel(), channel());
     let (map, hung) = (&map, world.acquire("ann", 1));
     thread::scope(move |scope| {
         let late = scope.spawn(move || {
@@ -160,7 +160,7 @@ fn a_writer_waits_for_slow_readers() {
     let (world, map) = setup();
     let (lease, is_done) = (world.acquire("ann", 1), AtomicBool::new(false));
     map.insert(&lease, 0).unwrap();
-    let (reads, read) = mpsc::channel();
+    let (reads, read) = channel();
     thread::scope(|scope| {
         for _ in 0..2 {
             scope.spawn(|| {
@@ -184,7 +184,7 @@ fn a_writer_waits_for_slow_readers() {
 
 /// Runs `meanwhile` while another thread is inside a read of `key`.
 fn during_a_read<R>(map: &LeasedMap<u64, u64>, key: u64, meanwhile: impl FnOnce() -> R) -> R {
-    let ((entered, has_entered), (resume, resumed)) = (mpsc::channel(), mpsc::channel::<()>());
+    let ((entered, has_entered), (resume, resumed)) = (channel(), channel::<()>());
     thread::scope(move |scope| {
         scope.spawn(move || map.read(&key, |_| (entered.send(()), resumed.recv())));
         has_entered.recv().unwrap();
@@ -233,7 +233,7 @@ fn slow_readers_of_every_key_do_not_starve_an_update_of_all() {
     let (leases, is_done) =
         ([0, 1, 2].map(|key| world.acquire("ann", key)), AtomicBool::new(false));
     leases.iter().for_each(|lease| map.update(lease, increment).unwrap());
-    let (reads, read) = mpsc::channel();
+    let (reads, read) = channel();
     thread::scope(|scope| {
         for key in [0, 0, 1, 1, 2, 2] {
             let (map, is_done, reads) = (&map, &is_done, &reads);
@@ -292,17 +292,19 @@ fn retain_skips_held_keys_and_reports_closed_leases() {
 #[tokio::test(start_paused = true)]
 async fn dashmap_79_tasks_of_one_thread_sleep_under_leases() {
     let (world, map) = setup();
-    let mut tasks = tokio::task::JoinSet::new();
+    let mut tasks = Vec::new();
     for task in 0..30 {
         let (me, map) = (world.holder("task"), map.clone());
-        tasks.spawn(async move {
+        tasks.push(spawn(async move {
             let lease = me.acquire(task % 3).await.unwrap();
             let before = map.get(lease.key()).unwrap().unwrap_or(0);
             tokio::time::sleep(Duration::from_secs(1)).await;
             map.insert(&lease, before + 1).unwrap();
-        });
+        }));
     }
-    tasks.join_all().await;
+    for task in tasks {
+        task.await.unwrap();
+    }
     assert_eq!([0, 1, 2].map(|key| map.get(&key)), [Ok(Some(10)); 3]);
 }
 
@@ -340,13 +342,13 @@ fn quickwit_4675_a_cancelled_handler_leaves_the_old_or_the_new_value() {
     let outcomes = [1, 2, 3, 4].map(|polls| {
         let world = World::new();
         let (map, before) = (LeasedMap::new(&world.leases), world.acquire("ann", 1));
-        map.insert(&before, (0, 0)).unwrap();
+        map.insert(&before, vec![0_u64, 0]).unwrap();
         let mut handler = Task::waiting(async {
             let lease = world.holder("bob").acquire(1).await.unwrap();
             let mut pair = map.get(&1).unwrap().unwrap();
-            pair.0 += 1;
+            pair[0] += 1;
             tokio::task::yield_now().await;
-            pair.1 += 1;
+            pair[1] += 1;
             tokio::task::yield_now().await;
             map.insert(&lease, pair).unwrap();
             tokio::task::yield_now().await;
@@ -356,7 +358,7 @@ fn quickwit_4675_a_cancelled_handler_leaves_the_old_or_the_new_value() {
         handler.cancel();
         map.remove(&world.acquire("cat", 1)).unwrap().unwrap()
     });
-    assert_eq!(outcomes, [(0, 0), (0, 0), (0, 0), (1, 1)]);
+    assert_eq!(outcomes, [[0, 0], [0, 0], [0, 0], [1, 1]]);
 }
 
 /// SF-Zhou/lockmap#38: a panic poisoned the lock of a whole shard.

@@ -14,10 +14,10 @@ const KEYS: u64 = 3;
 
 #[derive(Clone, Copy, Default)]
 struct Entry {
-    value: Option<u32>,
+    value: Option<u64>,
     is_poisoned: bool,
     /// The step whose closure has the value.
-    busy_with: Option<u32>,
+    busy_with: Option<u64>,
 }
 
 /// A lease and its holder. The lease is valid if it is the key's `current` one.
@@ -25,12 +25,12 @@ struct Worker(Holder<u64>, Lease<u64>);
 
 struct Simulation<'a> {
     world: &'a World,
-    map: &'a LeasedMap<u64, u32>,
+    map: &'a LeasedMap<u64, u64>,
     random: Rng,
     workers: Vec<Worker>,
     entries: [Entry; KEYS as usize],
     current: [Option<leasehold::Token>; KEYS as usize],
-    steps: u32,
+    steps: u64,
 }
 
 /// An error without the details of `Lost`.
@@ -145,7 +145,7 @@ impl Simulation<'_> {
         let obstacles: Vec<_> = leases.iter().filter_map(|lease| self.obstacle(lease)).collect();
         let (map, step, panics) = (self.map, self.steps, self.random.one_in(8));
         let new = Some(step).filter(|_| !self.random.one_in(4));
-        let mut change = |values: &mut [&mut Option<u32>]| {
+        let mut change = |values: &mut [&mut Option<u64>]| {
             assert_eq!(obstacles, [], "the closure must not run");
             for (lease, value) in leases.iter().zip(values) {
                 assert_eq!(std::mem::replace(*value, new), self.entries[index(lease)].value);
@@ -174,8 +174,8 @@ impl Simulation<'_> {
     fn commit(
         &mut self,
         leases: &[&Lease<u64>],
-        step: u32,
-        value: Option<u32>,
+        step: u64,
+        value: Option<u64>,
         result: Option<Result<(), Failure>>,
     ) {
         let (kept, reset): (Vec<&Lease<u64>>, Vec<_>) =

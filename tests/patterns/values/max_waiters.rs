@@ -10,8 +10,8 @@ use fastrand::Rng;
 use leasehold::grantor::Timing;
 use leasehold::leadership::Election;
 use leasehold::registry::Registry;
-use leasehold::testing::store::Store;
-use leasehold::{AcquireError, Flights, Holder, Leases};
+use leasehold::testing::cluster::Cluster;
+use leasehold::{AcquireError, Flights, Holder};
 
 use crate::support::schedules::{for_seeds, full};
 use crate::support::{RECLAIMED, TERM, TICK, Task, World};
@@ -95,20 +95,20 @@ fn a_full_queue_releases_the_other_keys_of_a_request() {
 #[test]
 fn campaigns_registrations_and_flights_are_bounded() {
     let candidate = Election::new().candidate("ann", TERM * 100);
-    let _lead = candidate.campaign(()).max_waiters(0).wait().unwrap();
-    assert_eq!(error(erase(candidate.campaign(()).max_waiters(0))), Some(AcquireError::QueueFull));
-
-    let world = World::new();
-    let provider = Registry::<u64, ()>::from(world.leases.clone()).provider("ann", TERM);
-    let _entry = provider.register(2, ()).wait().unwrap();
+    let _lead = candidate.campaign(0_u64).max_waiters(0).wait().unwrap();
     assert_eq!(
-        error(erase(provider.register(2, ()).max_waiters(0))),
+        error(erase(candidate.campaign(0_u64).max_waiters(0))),
         Some(AcquireError::QueueFull)
     );
 
+    let world = World::new();
+    let provider = Registry::<u64, u64>::from(world.leases.clone()).provider("ann", TERM);
+    let _entry = provider.register(2, 0).wait().unwrap();
+    assert_eq!(error(erase(provider.register(2, 0).max_waiters(0))), Some(AcquireError::QueueFull));
+
     for (limit, admitted, is_held) in [(0, 2, false), (3, 4, false), (3, 4, true)] {
         let _held = is_held.then(|| world.acquire("bob", 1));
-        let flights = Flights::<u64, ()>::new(&world.leases, "ann", TERM).max_waiters(limit);
+        let flights = Flights::<u64, u64>::new(&world.leases, "ann", TERM).max_waiters(limit);
         let call = || flights.run(1, async |_| pending().await);
         let _calls: Vec<_> = (0..admitted).map(|_| Task::waiting(call())).collect();
         assert_eq!(Task::new(call()).poll(), Some(Err(AcquireError::QueueFull)));
@@ -137,14 +137,14 @@ fn racing_threads_fill_a_queue_exactly() {
 
 #[test]
 fn remote_backends_reject_a_bound() {
-    let leases = Leases::<String>::on(Store::new().connect(Timing::new(TERM).unwrap()));
-    let me = leases.holder("ann", TERM);
+    let process = Cluster::<u64>::new(Timing::new(TERM).unwrap(), 0).process();
+    let me = process.leases().holder("ann", TERM);
     for request in [
-        erase(me.acquire("key").max_waiters(8)),
-        erase(me.acquire_all(["key", "other"]).max_waiters(8)),
-        erase(me.permit("key", 2).max_waiters(8)),
-        erase(me.shared("key").max_waiters(8)),
-        erase(me.exclusive("key").max_waiters(8)),
+        erase(me.acquire(1).max_waiters(8)),
+        erase(me.acquire_all([1, 2]).max_waiters(8)),
+        erase(me.permit(1, 2).max_waiters(8)),
+        erase(me.shared(1).max_waiters(8)),
+        erase(me.exclusive(1).max_waiters(8)),
     ] {
         assert!(
             matches!(error(request), Some(AcquireError::Failed(why)) if why.contains("`max_waiters`"))

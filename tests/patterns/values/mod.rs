@@ -24,3 +24,8 @@ fn survive<R>(code: impl FnOnce() -> R) -> Option<R> {
         result => result.ok(),
     }
 }
+
+/// Spawns a boxed task, because tokio's task is compiled once for each type of future.
+fn spawn(task: impl Future<Output = ()> + Send + 'static) -> tokio::task::JoinHandle<()> {
+    tokio::spawn(Box::pin(task) as leasehold::runner::Task)
+}

@@ -3,7 +3,6 @@
 
 use std::cell::Cell;
 use std::future::poll_fn;
-use std::sync::mpsc;
 use std::task::Poll;
 use std::thread;
 use std::time::Duration;
@@ -11,6 +10,7 @@ use std::time::Duration;
 use leasehold::{AcquireError, Flights, Lease, LeasedMap};
 
 use super::{crash, survive};
+use crate::support::channel::channel;
 use crate::support::keys::Odd;
 use crate::support::panics::{Trial, for_each_panic};
 use crate::support::{RECLAIMED, TERM, TICK, TIERS, Task, Tier, World};
@@ -128,7 +128,7 @@ fn threads_that_wait_for_a_value_get_it() {
                 let read = || assert_eq!(map.read(key, |value| (view(), *value).1), Ok(Some(10)));
                 if is_armed { trial.run(read).unwrap_or(()) } else { read() }
             };
-            let (enter, entered) = mpsc::channel();
+            let (enter, entered) = channel();
             thread::scope(|scope| {
                 scope.spawn(move || read(!is_waiter_armed, &|| (enter.send(()), linger()).1));
                 _ = entered.recv();
@@ -139,12 +139,12 @@ fn threads_that_wait_for_a_value_get_it() {
     }
 }
 
-type Call<'a> = Task<'a, Result<u32, AcquireError>>;
+type Call<'a> = Task<'a, Result<u64, AcquireError>>;
 
 /// Callers of one key, whose fills return 7 once `is_open` is set. A caller is `None` once it has returned or panicked.
 struct Callers<'a> {
     trial: &'a Trial,
-    flights: &'a Flights<Odd, u32>,
+    flights: &'a Flights<Odd, u64>,
     is_open: &'a Cell<bool>,
     calls: Vec<Option<Call<'a>>>,
 }
@@ -171,7 +171,7 @@ impl<'a> Callers<'a> {
         self.poll(self.calls.len() - 1, Task::poll);
     }
 
-    fn poll(&mut self, at: usize, poll: fn(&mut Call<'a>) -> Option<Result<u32, AcquireError>>) {
+    fn poll(&mut self, at: usize, poll: fn(&mut Call<'a>) -> Option<Result<u64, AcquireError>>) {
         let Some(mut call) = self.calls[at].take() else { return };
         let pending = self.trial.run(move || match poll(&mut call) {
             Some(result) => {
