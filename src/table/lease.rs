@@ -316,7 +316,7 @@ impl<K: Key, S: BuildHasher, C: Clock> LeaseGuard<'_, K, S, C> {
     /// # Ok::<(), Box<dyn std::error::Error>>(())
     /// ```
     // Always: only then does the handle stay in registers between a grant and its release.
-    #[inline(always)]
+    #[cfg_attr(not(debug_assertions), inline(always))]
     pub fn release(self) -> Result<(), Lost> {
         // Apart, so that there is no guard to be dropped, in memory, if anything panics.
         let (engine, handle) = self.into_parts();
@@ -335,7 +335,7 @@ impl<K: Key, S: BuildHasher, C: Clock> fmt::Debug for LeaseGuard<'_, K, S, C> {
 }
 
 impl<K: Key, S: BuildHasher, C: Clock> Drop for LeaseGuard<'_, K, S, C> {
-    #[inline(always)]
+    #[cfg_attr(not(debug_assertions), inline(always))]
     fn drop(&mut self) {
         // Lost already: then there is nothing to release.
         let _ = self.engine.release(&self.handle);

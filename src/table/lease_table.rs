@@ -103,7 +103,7 @@ impl<K: Key, S: BuildHasher, C: Clock> LeaseTable<K, S, C> {
     /// # Ok::<(), Box<dyn std::error::Error>>(())
     /// ```
     // Always: returned through memory, a lease costs as much as a compare-exchange more.
-    #[inline(always)]
+    #[cfg_attr(not(debug_assertions), inline(always))]
     pub fn try_acquire<Q>(
         &self,
         key: &Q,
