@@ -3,18 +3,29 @@
 /// Returns the lines of a file with spaces in place of comments and literals. All else stays in its line and column.
 pub(crate) fn code_of(text: &str) -> Vec<String> {
     let mut code = String::with_capacity(text.len());
-    let mut rest = text;
-    while let Some(next) = rest.chars().next() {
-        let may_begin = matches!(next, '/' | '"' | '\'' | 'r');
-        let skipped = if may_begin { skipped(rest, code.chars().next_back()) } else { 0 };
-        if skipped > 0 {
-            code.extend(rest[..skipped].chars().map(|c| if c == '\n' { c } else { ' ' }));
-            rest = &rest[skipped..];
-        } else {
-            code.push(next);
-            rest = &rest[next.len_utf8()..];
+    // Everything before `copied` is in `code`.
+    let (bytes, mut copied, mut at) = (text.as_bytes(), 0, 0);
+    while at < bytes.len() {
+        let len = match bytes[at] {
+            b'r' if !matches!(bytes.get(at + 1), Some(b'"' | b'#')) => 0,
+            b'/' | b'"' | b'\'' | b'r' => {
+                skipped(&text[at..], text[copied..at].chars().next_back())
+            }
+            _ => 0,
+        };
+        if len == 0 {
+            at += 1;
+            continue;
         }
+        code += &text[copied..at];
+        for (n, line) in text[at..at + len].split('\n').enumerate() {
+            code += if n == 0 { "" } else { "\n" };
+            code += &" ".repeat(line.chars().count());
+        }
+        at += len;
+        copied = at;
     }
+    code += &text[copied..];
     code.lines().map(str::to_owned).collect()
 }
 
@@ -63,6 +74,9 @@ fn raw(rest: &str) -> usize {
 
 /// Returns whether a function begins on a line of code.
 pub(crate) fn begins_function(line: &str) -> bool {
+    if !line.contains("fn") {
+        return false;
+    }
     let words = line.split(|c: char| !(c.is_alphanumeric() || c == '_'));
     // `fn` and a name: not a type like `fn() -> u64`.
     let words: Vec<&str> = words.collect();
@@ -74,19 +88,19 @@ pub(crate) fn body_lines(code: &[String], from: usize) -> Option<usize> {
     let (mut parens, mut braces) = (0_i32, 0_i32);
     for (count, line) in code[from..].iter().enumerate() {
         let start = if count == 0 { line.find("fn ").unwrap_or(0) } else { 0 };
-        for c in line[start..].chars() {
-            match c {
-                '(' | '[' => parens += 1,
-                ')' | ']' => parens -= 1,
-                ';' if parens == 0 && braces == 0 => return None,
-                '{' if parens == 0 => braces += 1,
-                '}' if parens == 0 => {
+        for byte in line[start..].trim_ascii().as_bytes() {
+            match byte {
+                b'(' | b'[' => parens += 1,
+                b')' | b']' => parens -= 1,
+                b';' if parens == 0 && braces == 0 => return None,
+                b'{' if parens == 0 => braces += 1,
+                b'}' if parens == 0 => {
                     braces -= 1;
                     if braces == 0 {
                         return Some(
                             code[from..=from + count]
                                 .iter()
-                                .filter(|line| !line.trim().is_empty())
+                                .filter(|line| !line.trim_ascii().is_empty())
                                 .count(),
                         );
                     }

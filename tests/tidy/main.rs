@@ -18,6 +18,7 @@ mod sources;
 mod wording;
 
 use std::path::Path;
+use std::sync::LazyLock;
 
 use orderings::page;
 use orderings::results::{self, Results};
@@ -32,16 +33,15 @@ fn assert_none(mut problems: Vec<String>) {
     assert!(problems.is_empty(), "\n{}\n", problems.join("\n"));
 }
 
-fn library() -> impl Iterator<Item = Source> {
-    all(&["src"]).into_iter()
-}
+/// The files of `src`, which the tests share so that each is read and lexed once.
+static LIBRARY: LazyLock<Vec<Source>> = LazyLock::new(|| all(&["src"]));
 
 // ---- length --------------------------------------------------------------------------------------
 
 fn long_functions(source: &Source) -> Vec<String> {
     let code = source.code();
     let function_at = |at: usize| {
-        let lines = lexer::body_lines(&code, at)?;
+        let lines = lexer::body_lines(code, at)?;
         let name = code[at].trim();
         (lines >= FUNCTION_LINES)
             .then(|| format!("{}:{}: {lines} lines: {name}", source.path, at + 1))
@@ -54,9 +54,9 @@ fn long_functions(source: &Source) -> Vec<String> {
 
 #[test]
 fn functions_are_short() {
-    let sources = all(&["src", "tests", "examples", "benches", "tools"]);
-    assert!(sources.len() > 50, "it looks in the wrong place");
-    assert_none(sources.iter().flat_map(long_functions).collect());
+    let sources = all(&["tests", "examples", "benches", "tools"]);
+    assert!(LIBRARY.len() > 50 && sources.len() > 50, "it looks in the wrong place");
+    assert_none(LIBRARY.iter().chain(&sources).flat_map(long_functions).collect());
     let long = format!(
         "impl A {{\n    fn f<T>(a: [u8; 2]) -> T\n    {{\n{}    }}\n}}\n",
         "        g(\"}\");\n".repeat(60)
@@ -70,8 +70,7 @@ fn functions_are_short() {
 
 #[test]
 fn imports_run_down_the_layers() {
-    let sources: Vec<Source> = library().collect();
-    assert_none(imports::wrong_imports(&sources));
+    assert_none(imports::wrong_imports(&LIBRARY));
     let wrong = [
         Source::of(
             "src/store/a.rs",
@@ -87,8 +86,7 @@ fn imports_run_down_the_layers() {
 
 #[test]
 fn files_do_not_import_each_other() {
-    let sources: Vec<Source> = library().collect();
-    assert_none(imports::import_loop(&sources).into_iter().collect());
+    assert_none(imports::import_loop(&LIBRARY).into_iter().collect());
     let wrong = [
         Source::of("src/store/a.rs", "use super::b::B;"),
         Source::of("src/store/b.rs", "fn f() { crate::store::c::g() }"),
@@ -115,8 +113,8 @@ fn other_doors(source: &Source) -> Vec<String> {
 
 #[test]
 fn synchronisation_comes_through_one_door() {
-    let sources = library().filter(|source| !source.path.starts_with("src/sync"));
-    assert_none(sources.flat_map(|source| other_doors(&source)).collect());
+    let sources = LIBRARY.iter().filter(|source| !source.path.starts_with("src/sync"));
+    assert_none(sources.flat_map(other_doors).collect());
     assert_eq!(other_doors(&Source::of("a.rs", "use std::sync::Arc;\n// std::sync\n")).len(), 1);
     assert_eq!(other_doors(&Source::of("a.rs", "use parking_lot::Mutex;\n")).len(), 1);
 }
@@ -136,7 +134,7 @@ fn bare_orderings(sources: &[Source]) -> Vec<String> {
 
 #[test]
 fn every_ordering_has_its_reason() {
-    assert_none(bare_orderings(&all(&["src"])));
+    assert_none(bare_orderings(&LIBRARY));
     let bare = |text| bare_orderings(&[Source::of("src/a.rs", text)]).len();
     let far = "fn f() {\n    // Acquire: of another function, and far from here.\n}\nfn g() {\n    a.load(Ordering::Acquire);\n}\n";
     assert_eq!(bare(far), 1);
@@ -171,7 +169,7 @@ fn gaps_in_table(found: &sites::Found, results: &str, page: &str) -> Vec<String>
 #[test]
 fn every_atomic_operation_is_in_the_table() {
     let [results, page] = [results::PATH, page::PATH].map(|path| Source::read(path).text);
-    let mut found = sites::find(&all(&["src"]));
+    let mut found = sites::find(&LIBRARY);
     assert_none(gaps_in_table(&found, &results, &page));
     let unknown = format!("{results}src/z.rs\n  f a.load, acquire: no model fails in 5 s\n");
     assert_eq!(gaps_in_table(&found, &unknown, &page).len(), 1);
@@ -212,7 +210,8 @@ fn nothing_is_left_for_later() {
 fn public_docs_use_standard_terms() {
     let is_hidden =
         |path: &str| ["modelled", "wheel", "fuzzing"].iter().any(|it| path.contains(it));
-    let sources: Vec<Source> = library().filter(|source| !is_hidden(&source.path)).collect();
+    let mut sources = all(&["src"]);
+    sources.retain(|source| !is_hidden(&source.path));
     let docs = PublicDocs::of(&sources);
     let above_limit = |(phrase, better, limit)| {
         let files = docs.uses(phrase);
@@ -239,7 +238,8 @@ fn public_docs_use_standard_terms() {
 /// Returns the paths of this repository's files that a text names.
 fn paths_in(text: &str) -> impl Iterator<Item = &str> {
     let is_of_path = |c: char| c.is_ascii_alphanumeric() || "_-./*<>…".contains(c);
-    let words = text.split(move |c| !is_of_path(c));
+    let lines = text.lines().filter(|line| line.contains(".rs") || line.contains(".md"));
+    let words = lines.flat_map(move |line| line.split(move |c| !is_of_path(c)));
     let folders = ["src/", "tests/", "docs/", "examples/", "benches/", "fuzz/"];
     words
         .map(|word| word.trim_start_matches("../").trim_end_matches('.'))
@@ -407,7 +407,7 @@ fn wrong_protocol_invariants(source: &Source, protocol: &str) -> Vec<String> {
 fn the_protocols_invariants_exist() {
     let protocol = Source::read("docs/internals/protocol.md").text;
     assert_none(
-        library().flat_map(|source| wrong_protocol_invariants(&source, &protocol)).collect(),
+        LIBRARY.iter().flat_map(|source| wrong_protocol_invariants(source, &protocol)).collect(),
     );
     let wrong = Source::of("a.rs", "// So it is (invariant P99).");
     assert_eq!(wrong_protocol_invariants(&wrong, &protocol).len(), 1);

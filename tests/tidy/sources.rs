@@ -2,6 +2,7 @@
 
 use std::fs;
 use std::path::{Path, PathBuf};
+use std::sync::OnceLock;
 
 use crate::lexer;
 
@@ -9,11 +10,12 @@ pub(crate) struct Source {
     /// The path from the root of the repository, with slashes.
     pub(crate) path: String,
     pub(crate) text: String,
+    code: OnceLock<Vec<String>>,
 }
 
 impl Source {
     pub(crate) fn of(path: &str, text: &str) -> Self {
-        Self { path: path.into(), text: text.into() }
+        Self { path: path.into(), text: text.into(), code: OnceLock::new() }
     }
 
     pub(crate) fn read(path: &str) -> Self {
@@ -22,8 +24,8 @@ impl Source {
     }
 
     /// Returns its lines without comments and literals.
-    pub(crate) fn code(&self) -> Vec<String> {
-        lexer::code_of(&self.text)
+    pub(crate) fn code(&self) -> &[String] {
+        self.code.get_or_init(|| lexer::code_of(&self.text))
     }
 
     /// Returns the line after which there are only tests.

@@ -78,10 +78,12 @@ impl PublicDocs {
     /// Returns the file of each use of a phrase, also with a regular ending on its last word.
     pub(crate) fn uses(&self, phrase: &str) -> Vec<&str> {
         let forms = ["", "s", "d", "ed", "ing"].map(|ending| format!("{phrase}{ending}"));
-        let mut found = Vec::new();
+        let (first, mut found) = (phrase.split(' ').next().unwrap_or(phrase), Vec::new());
         for (path, words) in &self.0 {
             let runs = words.windows(phrase.split(' ').count());
-            found.extend(runs.filter(|run| forms.contains(&run.join(" "))).map(|_| path.as_str()));
+            let is_use =
+                |run: &&[String]| run[0].starts_with(first) && forms.contains(&run.join(" "));
+            found.extend(runs.filter(is_use).map(|_| path.as_str()));
         }
         found
     }

@@ -108,16 +108,17 @@ impl Token<'_> {
 fn tokens_of(code: &[String]) -> Vec<Token<'_>> {
     let mut tokens = Vec::new();
     for (line, text) in code.iter().enumerate() {
-        let mut rest = text.as_str();
-        while let Some(first) = rest.chars().next() {
-            let is_of_word = |c: char| c.is_alphanumeric() || c == '_';
-            let word = rest.find(|c| !is_of_word(c)).unwrap_or(rest.len());
-            let len = word.max(first.len_utf8());
-            if !first.is_whitespace() {
-                let column = text[..text.len() - rest.len()].chars().count() + 1;
-                tokens.push(Token { text: &rest[..len], place: (line + 1, column) });
+        assert!(text.is_ascii(), "columns are counted in bytes: {text}");
+        let (bytes, mut at) = (text.as_bytes(), 0);
+        while at < bytes.len() {
+            let from = at;
+            while at < bytes.len() && (bytes[at].is_ascii_alphanumeric() || bytes[at] == b'_') {
+                at += 1;
             }
-            rest = &rest[len..];
+            at += usize::from(at == from);
+            if !bytes[from].is_ascii_whitespace() {
+                tokens.push(Token { text: &text[from..at], place: (line + 1, from + 1) });
+            }
         }
     }
     tokens
@@ -125,8 +126,8 @@ fn tokens_of(code: &[String]) -> Vec<Token<'_>> {
 
 /// If an attribute begins here that keeps an item for models or tests, returns where the item is.
 fn hidden_item(tokens: &[Token], at: usize) -> Option<(usize, usize)> {
-    let attribute: Vec<&str> = tokens[at..].iter().map(|token| token.text).take(4).collect();
-    if attribute != ["#", "[", "cfg", "("] {
+    let attribute = tokens[at..].iter().map(|token| token.text).take(4);
+    if tokens[at].text != "#" || !attribute.eq(["#", "[", "cfg", "("]) {
         return None;
     }
     let len = tokens[at..].iter().position(|token| token.text == "]")?;
@@ -200,21 +201,21 @@ enum Scope<'a> {
 
 struct Scan<'a> {
     source: &'a Source,
-    code: Vec<String>,
+    tokens: Vec<Token<'a>>,
 }
 
 impl<'a> Scan<'a> {
     fn new(source: &'a Source) -> Self {
-        Self { source, code: source.code() }
+        Self { source, tokens: tokens_of(source.code()) }
     }
 
     /// Returns the modules that the file declares for models or tests only, such as `src/sync/epoch`.
     fn hidden_modules(&self) -> Vec<String> {
-        let tokens = tokens_of(&self.code);
+        let tokens = &self.tokens;
         let folder = self.source.path.trim_end_matches(".rs");
         let folder =
             ["/mod", "/lib"].iter().find_map(|file| folder.strip_suffix(file)).unwrap_or(folder);
-        let items = (0..tokens.len()).filter_map(|at| hidden_item(&tokens, at));
+        let items = (0..tokens.len()).filter_map(|at| hidden_item(tokens, at));
         let module = |(from, to): (usize, usize)| {
             let item = &tokens[from..to];
             let at = item.iter().position(|token| token.text == "mod")?;
@@ -224,12 +225,12 @@ impl<'a> Scan<'a> {
     }
 
     fn run(&self, found: &mut Found) {
-        let tokens = tokens_of(&self.code);
+        let tokens = &self.tokens;
         // The blocks that are open, the one that is about to open, and the brackets that are open.
         let (mut scopes, mut next, mut brackets) = (Vec::new(), Scope::Other, Vec::new());
         let mut at = 0;
         while let Some(token) = tokens.get(at) {
-            if let Some((_, end)) = hidden_item(&tokens, at) {
+            if let Some((_, end)) = hidden_item(tokens, at) {
                 at = end;
                 continue;
             }
@@ -238,7 +239,7 @@ impl<'a> Scan<'a> {
                 "impl"
                     if at == 0 || [";", "}", "{", "]", "unsafe"].contains(&tokens[at - 1].text) =>
                 {
-                    next = Scope::Type(type_of(&tokens, at));
+                    next = Scope::Type(type_of(tokens, at));
                 }
                 "fn" if tokens[at + 1].is_word() => next = Scope::Function(tokens[at + 1].text),
                 ";" if brackets.is_empty() => next = Scope::Other,
@@ -249,7 +250,7 @@ impl<'a> Scan<'a> {
                 text if text.ends_with("Ordering") => {
                     let named = tokens.get(at + 3).map(|token| token.text);
                     if let Some(named) = ORDERINGS.into_iter().find(|name| Some(*name) == named) {
-                        self.add(&tokens, &brackets, &scopes, (token.place, named), found);
+                        self.add(tokens, &brackets, &scopes, (token.place, named), found);
                     }
                 }
                 _ => {}
@@ -305,14 +306,14 @@ impl<'a> Scan<'a> {
     /// Returns the reason for some orderings: from the nearest comment above a line, within its function, that names
     /// them. If there is none, returns nothing.
     fn reason(&self, line: usize, orderings: &[&str]) -> String {
-        let lines: Vec<&str> = self.source.text.lines().map(str::trim).collect();
+        let lines: Vec<&str> = self.source.text.lines().take(line).collect();
         let mut comment = String::new();
         for at in (0..line).rev() {
-            if let Some(text) = lines[at].strip_prefix("// ") {
+            if let Some(text) = lines[at].trim().strip_prefix("// ") {
                 comment = format!("{text} {comment}");
             } else if !comment.is_empty() && orderings.iter().all(|name| comment.contains(name)) {
                 return reason_in(comment.trim());
-            } else if lexer::begins_function(&self.code[at]) {
+            } else if lexer::begins_function(&self.source.code()[at]) {
                 break;
             } else {
                 comment.clear();
