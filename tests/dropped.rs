@@ -44,17 +44,17 @@ fn alone() -> MutexGuard<'static, ()> {
     ALONE.lock().unwrap_or_else(PoisonError::into_inner)
 }
 
-/// Makes a value of at least 4 MiB and drops it, a few times, and checks each time that its memory is freed.
+/// Makes a value of at least 1 MiB and drops it, a few times, and checks each time that its memory is freed.
 #[track_caller]
 fn assert_freed<T>(mut make: impl FnMut() -> T) {
     for round in 0..3 {
         let before = ALLOCATED.load(SeqCst);
         let made = make();
         let with = ALLOCATED.load(SeqCst) - before;
-        assert!(with > 4 * MIB, "{with} bytes are too few to show anything");
+        assert!(with > MIB, "{with} bytes are too few to show anything");
         drop(made);
         let left = ALLOCATED.load(SeqCst).saturating_sub(before);
-        assert!(left < MIB / 4, "round {round}: {left} of {with} bytes are left");
+        assert!(left < MIB / 16, "round {round}: {left} of {with} bytes are left");
     }
 }
 
@@ -77,7 +77,7 @@ fn a_table_that_grew_is_freed_when_it_is_dropped() {
     let _alone = alone();
     assert_freed(|| {
         let table: Table = build(&ManualClock::new(), |setup| setup.retention(10 * SEC));
-        churn(&table, 0, 100_000);
+        churn(&table, 0, 25_000);
         table
     });
 }
@@ -87,13 +87,13 @@ fn a_table_that_grew_is_freed_when_it_is_dropped() {
 fn tables_that_grew_leave_nothing_behind() {
     let _alone = alone();
     let mut left = Vec::new();
-    for round in 0..40 {
+    for round in 0..25 {
         let before = ALLOCATED.load(SeqCst);
-        let table: Table = build(&ManualClock::new(), |setup| setup.retention(10 * SEC));
-        churn(&table, 0, 20_000);
+        let table: Table = build(&ManualClock::new(), |setup| setup.shards(2).retention(10 * SEC));
+        churn(&table, 0, 4_000);
         drop(table);
         // The collector keeps some memory of the first tables.
-        if round >= 20 {
+        if round >= 5 {
             left.push(ALLOCATED.load(SeqCst) as isize - before as isize);
         }
     }

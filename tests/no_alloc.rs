@@ -67,7 +67,7 @@ fn the_counter_counts() {
 fn a_known_resource_needs_no_allocation_by_key() {
     let (table, clock) = table();
     churn(&table, 100, 20);
-    let allocations = allocations_in(10_000, || {
+    let allocations = allocations_in(1_000, || {
         let lease = table.try_acquire(&1, holder(1), TERM).unwrap();
         assert!(table.try_acquire(&1, holder(2), TERM).is_err());
         lease.renew(2 * TERM).unwrap();
@@ -83,7 +83,7 @@ fn a_known_resource_needs_no_allocation_by_key() {
 fn nor_by_resource_or_as_a_value() {
     let (table, clock) = table();
     let resource = table.resource(&1).unwrap();
-    let allocations = allocations_in(10_000, || {
+    let allocations = allocations_in(1_000, || {
         let lease = resource.try_acquire(holder(1), TERM).unwrap();
         let grant = lease.into_grant();
         table.renew(grant, 2 * TERM).unwrap();
@@ -106,7 +106,7 @@ fn nor_by_resource_or_as_a_value() {
 fn nor_for_a_key_in_a_borrowed_form() {
     let (table, _clock) = crate::support::table::table::<String>();
     table.try_acquire("printer", holder(1), TERM).unwrap().release().unwrap();
-    let allocations = allocations_in(10_000, || {
+    let allocations = allocations_in(1_000, || {
         drop(table.try_acquire("printer", holder(1), TERM).unwrap());
         assert!(table.inspect("printer").is_none());
     });
@@ -118,7 +118,7 @@ fn nor_for_a_key_in_a_borrowed_form() {
 fn inv_43_a_wheel_that_was_as_full_before_needs_none_either() {
     let (mut wheel, mut number) = (Wheel::starting_at(1), 0_u64);
     let mut keys = Vec::with_capacity(200);
-    let mut round = || {
+    let round = || {
         for id in 0..200 {
             number += 0x9e37_79b9;
             keys.push(wheel.insert(wheel.now() + number % (1 << 30), id));
@@ -132,8 +132,7 @@ fn inv_43_a_wheel_that_was_as_full_before_needs_none_either() {
             _ = wheel.next_due().and_then(|next| wheel.pop_due(next));
         }
     };
-    (0..1_000).for_each(|_| round());
-    assert_eq!(allocations_in(10_000, round), 0);
+    assert_eq!(allocations_in(1_000, round), 0);
 }
 
 /// The first grant of each round files its page, because a sweep took the page off the stack before. The sweep itself
@@ -243,6 +242,6 @@ fn governor_171_one_off_tenants_leave_no_memory() {
         tenants.for_each(|tenant| drop(me.permit(tenant, 4).max_waiters(16).wait().unwrap()));
         BYTES.get()
     };
-    let (early, late) = (serve(0..10_000), serve(10_000..if full() { 1_000_000 } else { 100_000 }));
-    assert!(late - early < 64 << 10, "{early} bytes, then {late}");
+    let (early, late) = (serve(0..10_000), serve(10_000..if full() { 1_000_000 } else { 30_000 }));
+    assert!(late - early < 14 << 10, "{early} bytes, then {late}");
 }

@@ -87,7 +87,12 @@ mod tests {
         for (number, key) in PATTERNS.into_iter().enumerate() {
             let hashes: Vec<_> = (0..4096).map(|i| Hash::of(hasher, &key(i))).collect();
             let distinct = |part: &dyn Fn(Hash) -> u64| {
-                hashes.iter().map(|&hash| part(hash)).collect::<HashSet<_>>().len()
+                let (mut is_seen, mut count) = ([false; 4096], 0);
+                for &hash in &hashes {
+                    count += usize::from(!is_seen[part(hash) as usize]);
+                    is_seen[part(hash) as usize] = true;
+                }
+                count
             };
             assert_eq!(distinct(&|hash| hash.home() as u64), SLOTS, "homes, {number}");
             // Of 4096 random numbers below 4096, 2589 are distinct, and 16 more or fewer as likely as not.

@@ -31,6 +31,7 @@ pub(crate) mod lease_table;
 mod modelled;
 pub(crate) mod queued;
 pub(crate) mod resource;
+mod stamps;
 pub(crate) mod weak;
 
 pub use self::builder::Builder;

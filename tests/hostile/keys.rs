@@ -257,10 +257,7 @@ fn inv_17_a_holder_that_is_refused_its_own_resource_learns_that_it_is_lost() {
     let clock = ManualClock::new();
     let table = build(&clock, |setup| setup.shards(1));
     let key = Odd::new(0, &census);
-    let mut lease = table.try_acquire(&key, holder(1), TERM).unwrap();
-    for _ in 2..STAMP_MAX {
-        lease = table.reacquire(&key, holder(1), TERM).unwrap();
-    }
+    let lease = last_of_its_slot(&table, &key);
     let (other, births, is_done) = (table.clone(), census.clone(), AtomicBool::new(false));
     census.plan(move |op, _| {
         if op == Op::Clone && !is_done.swap(true, SeqCst) {

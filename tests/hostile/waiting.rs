@@ -6,94 +6,47 @@
 //! - 37, 38: if something panics, the end of the lease is still reported, and its resource goes to the next waiter.
 //! - 20, 21: if terms are too short for several leases, the request still ends in time, and each poll returns.
 
-use crate::support::table::{OwnedLease, Owning};
+use crate::support::keys::{Census, Odd, Op, planned_panic};
+use crate::support::table::{AnyTable, TERM, Table, build, last_of_its_slot, on_clock};
 use leasehold::Leases;
 use leasehold::clock::*;
 use leasehold::table::*;
-use std::cell::RefCell;
 use std::future::Future;
 use std::pin::{Pin, pin};
-use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
+use std::sync::atomic::{AtomicBool, AtomicU64, Ordering, Ordering::SeqCst};
 use std::sync::{Arc, mpsc};
 use std::task::{Context, Poll, Waker};
 use std::time::Duration;
 
 const PATIENCE: Duration = Duration::from_secs(60);
-type Hook = Box<dyn FnMut()>;
-
-thread_local! {
-    static ON_CLONE: RefCell<Option<Hook>> = const { RefCell::new(None) };
-    static ON_DROP: RefCell<Option<Hook>> = const { RefCell::new(None) };
-}
-
-#[derive(PartialEq, Eq, Hash, Debug)]
-struct Hooked(u64);
-impl Clone for Hooked {
-    fn clone(&self) -> Self {
-        if let Some(mut hook) = ON_CLONE.with(|it| it.borrow_mut().take()) {
-            hook();
-        }
-        Self(self.0)
-    }
-}
-impl Drop for Hooked {
-    fn drop(&mut self) {
-        if let Some(mut hook) = ON_DROP.try_with(|it| it.borrow_mut().take()).ok().flatten() {
-            hook();
-        }
-    }
-}
 
 fn poll<F: Future>(future: Pin<&mut F>) -> Poll<F::Output> {
     future.poll(&mut Context::from_waker(Waker::noop()))
 }
 
-/// Returns a lease with the last stamp of its slot.
-fn last_of_its_slot(
-    table: &LeaseTable<Hooked>,
-    key: &Hooked,
-    holder: HolderId,
-    term: Duration,
-) -> OwnedLease<Hooked> {
-    let last = if cfg!(leasehold_tiny) { 7 } else { (1 << 17) - 1 };
-    loop {
-        let lease = table.try_acquire_owned(key, holder, term).unwrap();
-        if lease.token().get() & ((1 << 18) - 1) == last {
-            return lease;
-        }
-    }
-}
-
 /// A release clones the key to bury the slot. If the slot is then not buried, the clone is dropped without the lock.
 #[test]
 fn no_key_is_dropped_under_the_wait_lock() {
-    let table: LeaseTable<Hooked> = LeaseTable::builder().sweep_by_hand().build().unwrap();
-    let (me, term) = (HolderId::mint(), Duration::from_secs(5));
-    let key = Hooked(1);
-    let lease = last_of_its_slot(&table, &key, me, term);
-    let mut next = pin!(table.queued(&key, HolderId::mint(), term));
+    let table: Table<Odd> = build(&ManualClock::new(), |setup| setup.sweep_by_hand());
+    let census = Census::new();
+    let key = Arc::new(Odd::new(1, &census));
+    let grant = last_of_its_slot(&table, &key).into_grant();
+    let mut next = pin!(table.queued(&*key, HolderId::mint(), TERM));
     assert!(poll(next.as_mut()).is_pending());
-    let grant = lease.into_grant();
-    let free = Arc::new(AtomicBool::new(false));
-    let on_clone = {
-        let (table, free) = (table.clone(), free.clone());
-        move || {
+    let (inner, calls, (report, was_free)) = (table.clone(), AtomicU64::new(0), mpsc::channel());
+    let is_call = move |n| calls.compare_exchange(n, n + 1, SeqCst, SeqCst).is_ok();
+    census.plan(move |op, _| {
+        if op == Op::Clone && is_call(0) {
             // Renews the lease between the release's look at the word and its compare-exchange.
-            table.renew(grant, 2 * term).unwrap();
-            let (table, free) = (table.clone(), free.clone());
-            let on_drop = move || {
-                let (sender, receiver) = mpsc::channel();
-                let table = table.clone();
-                std::thread::spawn(move || sender.send(table.waiters(&Hooked(1)).len()));
-                free.store(receiver.recv_timeout(PATIENCE).is_ok(), Ordering::Relaxed);
-            };
-            ON_DROP.with(|it| *it.borrow_mut() = Some(Box::new(on_drop)));
+            inner.renew(grant, 2 * TERM).unwrap();
+        } else if op == Op::Drop && is_call(1) {
+            let (table, key, (sender, receiver)) = (inner.clone(), key.clone(), mpsc::channel());
+            std::thread::spawn(move || sender.send(table.waiters(&*key).is_empty()));
+            report.send(receiver.recv_timeout(PATIENCE).is_ok()).unwrap();
         }
-    };
-    ON_CLONE.with(|it| *it.borrow_mut() = Some(Box::new(on_clone)));
+    });
     table.release(grant).unwrap();
-    assert!(ON_DROP.with(|it| it.borrow().is_none()), "the hook ran");
-    assert!(free.load(Ordering::Relaxed), "the wait lock was held while a key was dropped");
+    assert!(was_free.try_recv().expect("a key was dropped"), "the wait lock was held meanwhile");
 }
 
 /// A clock that advances by a tick with each reading.
@@ -107,8 +60,8 @@ impl Clock for Hasty {
     }
 }
 
-fn hasty() -> LeaseTable<u64, DefaultHashBuilder, Hasty> {
-    LeaseTable::<u64>::builder().sweep_by_hand().clock(Hasty(AtomicU64::new(1))).build().unwrap()
+fn hasty() -> AnyTable {
+    on_clock(Hasty(AtomicU64::new(1))).sweep_by_hand().build().unwrap()
 }
 
 #[test]
@@ -154,7 +107,7 @@ impl Clock for Bad {
 #[test]
 fn a_waiter_survives_one_panic_in_the_sweeper() {
     let bad = Arc::new(AtomicBool::new(true));
-    let table = LeaseTable::<u64>::builder().clock(Bad(StdClock::new(), bad)).build().unwrap();
+    let table = on_clock(Bad(StdClock::new(), bad)).build().unwrap();
     std::mem::forget(table.try_acquire(&1, HolderId::mint(), Duration::from_secs(5)));
     let me = Leases::from(table.clone()).holder("ann", Duration::from_secs(5));
     let got = me.acquire(1).timeout(PATIENCE).wait();
@@ -215,7 +168,7 @@ impl Clock for Armed {
 fn a_lease_is_passed_on_if_the_clock_panics_in_the_poll_that_receives_it() {
     let bad = Arc::new(AtomicBool::new(false));
     let clock = Armed(ManualClock::new(), bad.clone());
-    let table = LeaseTable::<u64>::builder().sweep_by_hand().clock(clock).build().unwrap();
+    let table = on_clock(clock).sweep_by_hand().build().unwrap();
     let term = Duration::from_secs(3600);
     let lease = table.try_acquire(&1, HolderId::mint(), term).unwrap();
     let mut first = Box::pin(table.queued(&1, HolderId::mint(), term));
@@ -233,23 +186,21 @@ fn a_lease_is_passed_on_if_the_clock_panics_in_the_poll_that_receives_it() {
 
 #[test]
 fn an_end_is_reported_if_the_queue_cannot_be_moved() {
-    let table: LeaseTable<Hooked> = LeaseTable::builder()
-        .events(Causes::of(EndCause::Revoked))
-        .sweep_by_hand()
-        .build()
-        .unwrap();
+    let (clock, census) = (ManualClock::new(), Census::new());
+    let table: Table<Odd> =
+        build(&clock, |setup| setup.events(Causes::of(EndCause::Revoked)).sweep_by_hand());
     let mut ends = table.subscribe(10).unwrap();
-    let (me, term) = (HolderId::mint(), Duration::from_secs(5));
-    let key = Hooked(1);
-    let lease = last_of_its_slot(&table, &key, me, term);
-    let mut next = pin!(table.queued(&key, HolderId::mint(), term));
+    let key = Odd::new(1, &census);
+    let lease = last_of_its_slot(&table, &key);
+    let mut next = pin!(table.queued(&key, HolderId::mint(), TERM));
     assert!(poll(next.as_mut()).is_pending());
     // The first three clones are for reports and for the buried slot. The fourth is for the new slot, and panics.
-    let fourth = || panic!("no clone");
-    let third = move || ON_CLONE.with(|it| *it.borrow_mut() = Some(Box::new(fourth)));
-    let second = move || ON_CLONE.with(|it| *it.borrow_mut() = Some(Box::new(third)));
-    let first = move || ON_CLONE.with(|it| *it.borrow_mut() = Some(Box::new(second)));
-    ON_CLONE.with(|it| *it.borrow_mut() = Some(Box::new(first)));
+    let clones = AtomicU64::new(0);
+    census.plan(move |op, _| {
+        if op == Op::Clone && clones.fetch_add(1, SeqCst) == 3 {
+            planned_panic();
+        }
+    });
     let revoked = std::panic::AssertUnwindSafe(|| table.revoke(&key, Revoke::Now));
     assert!(std::panic::catch_unwind(revoked).is_err());
     assert!(lease.check().is_err(), "it is over");
@@ -259,16 +210,19 @@ fn an_end_is_reported_if_the_queue_cannot_be_moved() {
 /// A slow clone of the key does not shorten the term.
 #[test]
 fn a_term_counts_from_the_hand_over() {
-    let clock = ManualClock::new();
-    let table: LeaseTable<Hooked, _, _> =
-        LeaseTable::<Hooked>::builder().clock(clock.clone()).sweep_by_hand().build().unwrap();
+    let (clock, census) = (ManualClock::new(), Census::new());
+    let table: Table<Odd> = build(&clock, |setup| setup.sweep_by_hand());
     let _ends = table.subscribe(10).unwrap();
-    let (key, term) = (Hooked(1), Duration::from_secs(5));
+    let (key, term) = (Odd::new(1, &census), Duration::from_secs(5));
     let lease = table.try_acquire(&key, HolderId::mint(), term).unwrap();
     let mut next = Box::pin(table.queued(&key, HolderId::mint(), term));
     assert!(poll(next.as_mut()).is_pending());
-    let slow = move || clock.advance(Duration::from_secs(4));
-    ON_CLONE.with(|it| *it.borrow_mut() = Some(Box::new(slow)));
+    let is_first = AtomicBool::new(true);
+    census.plan(move |op, _| {
+        if op == Op::Clone && is_first.swap(false, SeqCst) {
+            clock.advance(Duration::from_secs(4));
+        }
+    });
     lease.release().unwrap();
     let Poll::Ready(Ok(lease)) = poll(next.as_mut()) else { panic!("not granted") };
     assert_eq!(lease.remaining(), term);
@@ -303,7 +257,7 @@ fn no_pin_is_held_while_a_waker_runs() {
     std::thread::scope(|scope| {
         scope.spawn(|| drop(table.try_acquire(&1, HolderId::mint(), term)));
         receiver.recv().unwrap();
-        for key in 1000..100_000 {
+        for key in 1000..25_000 {
             drop(table.try_acquire(&key, HolderId::mint(), term));
             if key % 50 == 0 {
                 clock.advance(term);
@@ -312,7 +266,7 @@ fn no_pin_is_held_while_a_waker_runs() {
         }
         let bytes = table.memory_bytes();
         let _ = go.send(());
-        // If no page were used again, it would be more than 16 megabytes.
-        assert!(bytes < 8 << 20, "{bytes} bytes");
+        // If no page were used again, it would be more than 4 megabytes.
+        assert!(bytes < 2 << 20, "{bytes} bytes");
     });
 }

@@ -36,8 +36,11 @@ fn only_reports_and_timeouts_of_waiting_tasks_start_a_thread() {
 
 /// Passes distinct keys through a window of locked ones, which is much larger than the index.
 fn assert_plateau<G>(lock: impl Fn(u64) -> G) {
-    const WINDOW: u64 = 10_000;
-    let (warm, end) = (100_000, if full() { 5_000_000 } else { 300_000 });
+    const WINDOW: u64 = 6_000;
+    let (warm, end, slack_kib) =
+        if full() { (100_000, 5_000_000, 3_072) } else { (15_000, 45_000, 450) };
+    // SAFETY: it only sets a flag of this process. One huge page would exceed the slack.
+    unsafe { libc::prctl(libc::PR_SET_THP_DISABLE, 1_usize, 0_usize, 0_usize, 0_usize) };
     let (mut window, mut early) = (Vec::from_iter((0..WINDOW).map(&lock)), 0);
     for key in WINDOW..end {
         // A key that returns passes the table's probation.
@@ -48,7 +51,7 @@ fn assert_plateau<G>(lock: impl Fn(u64) -> G) {
         }
     }
     println!("{early} KiB, then {}", resident_kib());
-    assert!(resident_kib() < early + 3_072);
+    assert!(resident_kib() < early + slack_kib);
 }
 
 #[test]

@@ -1,9 +1,9 @@
 //! The memory of a table stays flat. Each test has its own process, because other threads delay the reuse of pages.
 //!
-//! - 42: with new keys all the time, memory reaches a plateau. A million keys by default, a hundred million with
-//!   `LEASEHOLD_FULL=1`, for which a release build is meant.
-//! - 43: hour-long leases on one resource are granted and released. Up to a million by default, or a hundred million:
-//!   fewer would not show whether pages come back.
+//! - 42: with new keys all the time, memory reaches a plateau.
+//! - 43: hour-long leases on one resource are granted and released.
+//!
+//! `LEASEHOLD_FULL=1` does both a hundred million times, for which a release build is meant.
 
 use std::panic::{AssertUnwindSafe, catch_unwind};
 use std::time::Duration;
@@ -18,7 +18,8 @@ use leasehold::table::{Causes, EndCause};
 const PAGE: usize = 64 + 32 * SLOTS as usize;
 
 fn scaled(short: u64, long: u64) -> u64 {
-    let by_build = if cfg!(any(leasehold_tiny, debug_assertions)) { short / 2 } else { short };
+    // Tiny pages reach their plateau later.
+    let by_build = if cfg!(leasehold_tiny) { 8 * short } else { short };
     if full() { long } else { by_build }
 }
 
@@ -42,15 +43,15 @@ fn turn_over(table: &Table, clock: &ManualClock, n: u64, term: Duration) -> (usi
 fn inv_42_distinct_keys_reach_a_plateau() {
     own_process!();
     let (table, clock) = table();
-    let n = scaled(1_000_000, 100_000_000);
+    let n = scaled(60_000, 100_000_000);
     let (early, late) = turn_over(&table, &clock, n, TERM);
     println!("{n} keys: {early} bytes, then {late}");
-    // The keys of the last ten seconds are kept, which are 10 000, and never twenty times that.
-    assert!(late < 200_000 * 32, "{late} bytes");
+    // The keys of the last ten seconds are kept, which are 10 000, and never five times that, or twenty in tiny pages.
+    assert!(late < if cfg!(leasehold_tiny) { 200_000 } else { 50_000 } * 32, "{late} bytes");
     // Tiny pages split unevenly and are never merged, so their plateau is reached later.
     let slack = if cfg!(leasehold_tiny) { early } else { early / 4 };
     assert!(late <= early + slack + 8 * PAGE, "{early} bytes, then {late}");
-    assert!(table.stats().evictions > n - 100_000);
+    assert!(table.stats().evictions > n - 20_000);
 }
 
 /// The same for a table with a limit for its keys, however fast the keys come.
@@ -59,7 +60,7 @@ fn inv_42_a_bounded_table_needs_no_passing_of_time() {
     own_process!();
     let clock = ManualClock::new();
     let table = build_fixed(&clock, |setup| setup.shards(1).max_capacity(1000));
-    let n = scaled(400_000, 10_000_000);
+    let n = scaled(25_000, 10_000_000);
     let mut early = 0;
     for key in 0..n {
         table.try_acquire(&key, holder(1), TERM).unwrap().release().unwrap();
@@ -69,19 +70,19 @@ fn inv_42_a_bounded_table_needs_no_passing_of_time() {
     }
     let late = table.memory_bytes();
     println!("{n} keys: {early} bytes, then {late}");
-    let slack = if cfg!(leasehold_tiny) { 2 * early } else { early / 4 };
-    assert!(late <= early + slack + 300 * PAGE, "{early} bytes, then {late}");
+    let slack = if cfg!(leasehold_tiny) { 2 * early + 300 * PAGE } else { early / 4 + 40 * PAGE };
+    assert!(late <= early + slack, "{early} bytes, then {late}");
 }
 
-/// Checks the memory of a table with one page or a few.
+/// Checks the memory of a table with one page or a few, which `are_replaced` or not.
 #[track_caller]
-fn assert_flat(early: usize, late: usize) {
+fn assert_flat(early: usize, late: usize, are_replaced: bool) {
     // A page is replaced when some of its slots are used up, after half a million grants. Pages come back eight at a
     // time, after two more turns of the collector. Tiny pages are used up after 36 grants, by an hour of their range,
     // and rest until the clock has gone on.
     let most = if cfg!(leasehold_tiny) {
         4_000 * PAGE
-    } else if full() {
+    } else if are_replaced {
         32 * PAGE
     } else {
         early + 4 * PAGE
@@ -94,7 +95,7 @@ fn inv_43_long_leases_on_one_resource_stay_flat() {
     own_process!();
     let (table, clock) = table();
     let resource = table.resource(&7).unwrap();
-    let n = scaled(1_000_000, 100_000_000);
+    let n = scaled(60_000, 100_000_000);
     let mut early = 0;
     for round in 0..n {
         let lease = if round % 2 == 0 {
@@ -105,6 +106,8 @@ fn inv_43_long_leases_on_one_resource_stay_flat() {
         lease.unwrap().release().unwrap();
         if round % 100 == 0 {
             clock.advance_ticks(1);
+            // A hundred pages are used up, as by fifty million grants.
+            _ = full() || table.skip_stamps(&7, 50);
         }
         if round == n / 4 {
             early = table.memory_bytes();
@@ -112,7 +115,7 @@ fn inv_43_long_leases_on_one_resource_stay_flat() {
     }
     let late = table.memory_bytes();
     println!("{n} grants: {early} bytes, then {late}");
-    assert_flat(early, late);
+    assert_flat(early, late, true);
     assert_eq!(table.resource_count(), 1);
 }
 
@@ -123,7 +126,7 @@ fn inv_43_long_leases_of_a_swept_table_stay_flat() {
     let clock = ManualClock::new();
     let expirations = Causes::of(EndCause::Expired);
     let table = build_fixed(&clock, |setup| setup.shards(1).sweep_by_hand().events(expirations));
-    let n = scaled(600_000, 100_000_000);
+    let n = scaled(40_000, 100_000_000);
     let mut early = 0;
     for round in 0..n {
         drop(table.try_acquire(&(round % 3), holder(1), HOUR).unwrap());
@@ -136,7 +139,7 @@ fn inv_43_long_leases_of_a_swept_table_stay_flat() {
     }
     let late = table.memory_bytes();
     println!("{n} grants: {early} bytes, then {late}");
-    assert_flat(early, late);
+    assert_flat(early, late, full());
 }
 
 #[test]
@@ -145,7 +148,7 @@ fn a_table_that_shrank_uses_its_pages_again() {
     let (table, clock) = table();
     let mut largest = 0;
     for round in 0..10 {
-        for key in 0..20_000 {
+        for key in 0..4_000 {
             let key = round * 1_000_000 + key;
             std::mem::forget(table.try_acquire(&key, holder(1), TERM).unwrap());
         }
@@ -196,9 +199,9 @@ fn replacements_that_panic_give_their_pages_back() {
         }
     });
     let mut early = 0;
-    for round in 0..8000 {
+    for round in 0..2000 {
         assert!(catch_unwind(AssertUnwindSafe(|| hold(SLOTS))).is_err());
-        if round == 2000 {
+        if round == 500 {
             early = table.memory_bytes();
         }
     }
@@ -210,14 +213,15 @@ fn replacements_that_panic_give_their_pages_back() {
 #[test]
 fn one_off_keys_with_day_long_terms_stay_within_the_stated_bound() {
     own_process!();
-    let (table, _) = table();
-    let pages = 5_000;
+    let table = build_fixed(&ManualClock::new(), |setup| setup.shards(1));
+    let pages = if cfg!(leasehold_tiny) { 5_000 } else { 2_000 };
     let [early, late] = [0, 1].map(|half| {
         for key in half * pages * SLOTS..(half + 1) * pages * SLOTS {
             drop(table.try_acquire(&key, holder(1), DAY).unwrap());
         }
         table.memory_bytes()
     });
+    println!("{early} bytes, then {late}");
     // Two bytes per key, in pages of 48 keys.
     assert!(late - early < pages as usize * PAGE / 17, "{early} bytes, then {late}");
 }

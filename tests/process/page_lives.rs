@@ -14,7 +14,7 @@ use leasehold::table::{Lost, Revoke};
 /// Returns the results of a few hundred random operations, as text.
 fn trace(start: u64, seed: u64) -> Vec<String> {
     let clock = ManualClock::starting_at(start);
-    let table: FixedTable = build_fixed(&clock, |setup| setup.shards(2));
+    let table: AnyTable = build_fixed(&clock, |setup| setup.shards(2));
     let mut rng = Rng::with_seed(seed);
     let mut grants = Vec::new();
     let mut trace = Vec::new();
@@ -62,7 +62,7 @@ fn inv_24_every_start_behaves_like_the_first_hour() {
     starts.extend([3, 5, 1000, (1 << 21) - 1].into_iter().flat_map(|n| near(n << 42)));
     starts.extend(near(1 << 62));
     starts.extend([(1 << 63) - 1, (1 << 63) - (1 << 42), (1 << 63) - (1 << 41) + 1]);
-    for seed in 0..3 {
+    for_seeds(3, |seed| {
         let expected = trace(ManualClock::START, seed);
         for &start in &starts {
             let actual = trace(start, seed);
@@ -74,14 +74,14 @@ fn inv_24_every_start_behaves_like_the_first_hour() {
                 );
             }
         }
-    }
+    });
 }
 
 #[test]
 fn inv_24_a_lease_of_days_lives_through_decades_of_pages() {
     own_process!();
     let clock = ManualClock::new();
-    let table: FixedTable = build_fixed(&clock, |setup| setup.shards(1));
+    let table: AnyTable = build_fixed(&clock, |setup| setup.shards(1));
     let term = 12 * DAY;
     let lease = table.try_acquire(&0, holder(1), term).unwrap();
     let mut grant = table.try_acquire(&1, holder(1), term).unwrap().into_grant();

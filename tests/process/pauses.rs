@@ -7,9 +7,9 @@ use std::time::{Duration, Instant};
 use std::{io, ptr, thread};
 
 use leasehold::clock::{Clock, CoarseClock};
-use leasehold::table::LeaseTable;
 use leasehold::{AcquireError, Cause, Fenced, Leases, PauseMonitor};
 
+use crate::support::erased::on_clock;
 use crate::support::process::{is_child, this_test};
 
 /// Runs the calling test in a process of its own, and stops that process when it is [`ready`]. Returns what the
@@ -74,11 +74,11 @@ fn a_stopped_process_keeps_its_leases_by_the_clock_that_leaves_out_pauses() {
         return;
     }
     let clock = CoarseClock::new().unwrap();
-    let without_pauses = LeaseTable::builder().clock(clock.clone()).build().unwrap().into();
-    let by_default = Leases::new();
+    let without_pauses = on_clock(clock.clone()).build().unwrap().into();
+    let by_default = Leases::default();
     let report = Fenced::new("");
     let acquire =
-        |leases: &Leases, name| leases.holder(name, TERM).acquire("report").if_free().wait();
+        |leases: &Leases<u64>, name| leases.holder(name, TERM).acquire(1).if_free().wait();
     let mut lost = acquire(&by_default, "first").unwrap();
     let mut kept = acquire(&without_pauses, "first").unwrap();
     ready();

@@ -12,8 +12,10 @@ use leasehold::clock::ManualClock;
 
 /// The size of a page with `u64` keys, in bytes.
 const PAGE: u64 = 64 + 32 * SLOTS;
+/// How many pages the new keys of each phase fill.
+const PAGES: u64 = if cfg!(leasehold_tiny) { 1000 } else { 250 };
 
-fn memory_after(table: &FixedTable, clock: &ManualClock, first: u64, keys: u64) -> u64 {
+fn memory_after(table: &AnyTable, clock: &ManualClock, first: u64, keys: u64) -> u64 {
     for key in first..first + keys {
         table.try_acquire(&key, holder(1), TERM).unwrap().release().unwrap();
         if key % 100 == 0 {
@@ -26,12 +28,12 @@ fn memory_after(table: &FixedTable, clock: &ManualClock, first: u64, keys: u64) 
 #[test]
 fn inv_41_a_pin_for_ever_costs_a_page_for_each_replacement() {
     own_process!();
-    let keys = 1000 * SLOTS;
+    let keys = PAGES * SLOTS;
     let clock = ManualClock::new();
     let table = build_fixed(&clock, |setup| setup.shards(1));
     let lasting = table.try_acquire(&u64::MAX, holder(1), TERM_MAX).unwrap();
     let flat = memory_after(&table, &clock, 0, keys);
-    assert!(memory_after(&table, &clock, keys, keys) <= flat + flat / 4 + 100 * PAGE);
+    assert!(memory_after(&table, &clock, keys, keys) <= flat + flat / 4 + PAGES / 10 * PAGE);
 
     let (entered, pinned) = mpsc::channel();
     let (release, released) = mpsc::channel::<()>();
@@ -50,9 +52,9 @@ fn inv_41_a_pin_for_ever_costs_a_page_for_each_replacement() {
     let after = memory_after(&table, &clock, 10 * keys, keys);
     let held_back = after - before;
     println!("held back: {held_back} bytes, {} for each new key", held_back / keys);
-    assert!(held_back > 500 * PAGE, "the pin held back nothing: {held_back}");
+    assert!(held_back > PAGES / 2 * PAGE, "the pin held back nothing: {held_back}");
     // One page for each replacement. There is at most one replacement for a quarter of a page of new keys.
-    assert!(held_back < 4 * 1000 * PAGE + 100 * PAGE, "{held_back} bytes");
+    assert!(held_back < 4 * PAGES * PAGE + PAGES / 10 * PAGE, "{held_back} bytes");
 
     known_resources_hold_back_nothing(&table);
     assert_eq!(lasting.check(), Ok(lasting.token()));
@@ -64,12 +66,12 @@ fn inv_41_a_pin_for_ever_costs_a_page_for_each_replacement() {
     memory_after(&table, &clock, 20 * keys, SLOTS);
     let late = memory_after(&table, &clock, 30 * keys, keys / 2);
     // Tiny pages split unevenly, so the directory goes on growing for long.
-    let slack = if cfg!(leasehold_tiny) { after } else { 100 * PAGE };
+    let slack = if cfg!(leasehold_tiny) { after } else { PAGES / 10 * PAGE };
     assert!(late <= after + slack, "{after} bytes, then {late}");
 }
 
-fn known_resources_hold_back_nothing(table: &FixedTable) {
-    let n = if cfg!(leasehold_tiny) { 1 } else { 20_000 };
+fn known_resources_hold_back_nothing(table: &AnyTable) {
+    let n = if cfg!(leasehold_tiny) { 1 } else { 5_000 };
     churn(table, 7, 1);
     let before = table.memory_bytes();
     for _ in 0..n {

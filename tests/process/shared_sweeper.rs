@@ -3,14 +3,16 @@
 #![cfg(target_os = "linux")]
 
 use std::future::{Future, IntoFuture};
+use std::hash::BuildHasher;
 use std::pin::Pin;
 use std::sync::Mutex;
 use std::task::{Context, Poll, Waker};
 use std::time::{Duration, Instant};
 
+use crate::support::erased::on_clock;
 use crate::support::own_process;
 use leasehold::clock::{Clock, QuantaClock, TickRate};
-use leasehold::table::{DefaultHashBuilder, HolderId, LeaseTable};
+use leasehold::table::{HolderId, LeaseTable};
 use leasehold::{AcquireError, Lease, Leases};
 
 const LONG: Duration = Duration::from_secs(60);
@@ -41,7 +43,10 @@ fn poll(request: &mut Request) -> Poll<Result<Lease<u64>, AcquireError>> {
 }
 
 /// Waits for a lease whose holder has crashed. If the machine stalls, it may be free already: then again.
-fn wait_for_expiration<C: Clock>(table: &LeaseTable<u64, DefaultHashBuilder, C>) -> Request {
+fn wait_for_expiration<S, C: Clock>(table: &LeaseTable<u64, S, C>) -> Request
+where
+    S: BuildHasher + Send + Sync + 'static,
+{
     let next = Leases::from(table.clone()).holder("next", TERM);
     loop {
         std::mem::forget(table.try_acquire(&1, HolderId::mint(), TERM).unwrap());
@@ -96,7 +101,7 @@ impl Clock for Panics {
 #[test]
 fn a_table_whose_clock_panics_does_not_stop_the_others() {
     own_process!();
-    let panics = LeaseTable::<u64>::builder().clock(Panics::default()).build().unwrap();
+    let panics = on_clock(Panics::default()).build().unwrap();
     let _waiting = wait_for_expiration(&panics);
     let other = LeaseTable::new();
     let mut request = wait_for_expiration(&other);

@@ -46,7 +46,6 @@ pub fn instantiate(world: &World, keys: (u64, i32, String, keys::Odd)) {
     _ = (world.leases.revoke(0, TERM).wait(), world.leases.ends());
     _ = Leases::<u64>::from(LeaseTable::new());
     _ = Leases::<Arc<str>>::default().holder("", TERM).acquire("").wait();
-    _ = table::build_fixed::<u64>(&world.clock, |setup| setup);
     _ = erased::on_clock(world.clock.clone()).build().map(Leases::from);
     _ = Timing::new(TERM).map(|timing| Cluster::<u64>::new(timing, 0).process());
 }

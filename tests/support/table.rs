@@ -1,6 +1,7 @@
 //! A table on a manual clock, and the sizes of this build.
 
-use std::hash::{BuildHasher, BuildHasherDefault};
+use std::hash::BuildHasher;
+use std::sync::Arc;
 use std::time::Duration;
 
 use leasehold::Key;
@@ -9,14 +10,15 @@ use leasehold::table::{Builder, DefaultHashBuilder, Held, HolderId, LeaseTable, 
 
 pub use fastrand::Rng;
 
+pub use super::erased::{AnyHash, AnyTable, on_clock};
 pub use super::owned::{OwnedLease, Owning, OwningResource};
 pub use super::schedules::{Draw, for_seeds, full, repeats, rounds};
 
 pub type Table<K = u64> = LeaseTable<K, DefaultHashBuilder, ManualClock>;
-/// A table whose hashes, and so its tokens, are the same in every run.
-pub type FixedTable<K = u64> = LeaseTable<K, FixedHash, ManualClock>;
-pub type FixedHash = BuildHasherDefault<std::hash::DefaultHasher>;
 pub type Setup<K> = Builder<K, DefaultHashBuilder, ManualClock>;
+
+pub type AnyClock = Arc<dyn Clock>;
+pub type AnySetup = Builder<u64, AnyHash, AnyClock>;
 
 pub const NANO: Duration = Duration::from_nanos(1);
 /// One tick of the manual clock.
@@ -45,13 +47,9 @@ pub fn build<K: Key>(clock: &ManualClock, set: impl FnOnce(Setup<K>) -> Setup<K>
     set(LeaseTable::builder().clock(clock.clone())).build().expect("the settings are valid")
 }
 
-/// Does the same as [`build`], with hashes that are the same in every run.
-pub fn build_fixed<K: Key>(
-    clock: &ManualClock,
-    set: impl FnOnce(Setup<K>) -> Setup<K>,
-) -> FixedTable<K> {
-    let setup = set(LeaseTable::builder().clock(clock.clone()));
-    setup.hasher(FixedHash::default()).build().expect("the settings are valid")
+/// Does the same as [`build`], with hashes, and so tokens, that are the same in every run.
+pub fn build_fixed(clock: &ManualClock, set: impl FnOnce(AnySetup) -> AnySetup) -> AnyTable {
+    set(on_clock(clock.clone())).build().expect("the settings are valid")
 }
 
 /// Returns a table with one shard, whose pages soon fill and split, and its clock.
@@ -71,7 +69,7 @@ pub fn refusal<T>(outcome: Result<T, TryAcquireError>) -> Held {
 }
 
 /// Acquires and releases `n` new resources, from number `first` on, so that pages fill, split and are replaced.
-pub fn churn<S: BuildHasher>(table: &LeaseTable<u64, S, ManualClock>, first: u64, n: u64) {
+pub fn churn<S: BuildHasher, C: Clock>(table: &LeaseTable<u64, S, C>, first: u64, n: u64) {
     for key in first..first + n {
         let lease = table.try_acquire(&key, holder(9999), TERM).expect("a new resource is free");
         lease.release().expect("just granted");
@@ -79,13 +77,34 @@ pub fn churn<S: BuildHasher>(table: &LeaseTable<u64, S, ManualClock>, first: u64
 }
 
 /// Replaces every page at least once: advances by the retention, and fills the pages with new resources.
-pub fn replace_pages<S: BuildHasher>(
-    table: &LeaseTable<u64, S, ManualClock>,
+pub fn replace_pages<S: BuildHasher, C: Clock>(
+    table: &LeaseTable<u64, S, C>,
     clock: &ManualClock,
     first: u64,
 ) {
     clock.advance(11 * SEC);
     churn(table, first, 4 * SLOTS);
+}
+
+/// Acquires and releases a free resource, and skips stamps until its slot has at most `left` grants left.
+pub fn wear_out<K: Key>(table: &Table<K>, key: &K, left: u64) {
+    // The first grant may be the last one of its slot.
+    let is_worn = (0..2).any(|_| {
+        table.try_acquire(key, holder(9999), TICK).expect("it is free").release().unwrap();
+        table.skip_stamps(key, left)
+    });
+    assert!(is_worn, "its stamps were not skipped");
+}
+
+/// Returns a lease of holder 1 on a free resource, with the last stamp of its slot.
+pub fn last_of_its_slot<K: Key>(
+    table: &Table<K>,
+    key: &K,
+) -> OwnedLease<K, DefaultHashBuilder, ManualClock> {
+    wear_out(table, key, 1);
+    let lease = table.try_acquire_owned(key, holder(1), TERM).unwrap();
+    assert_eq!(lease.token().get() & STAMP_MAX, STAMP_MAX);
+    lease
 }
 
 /// Returns the ticks between the manual clock's start and now.

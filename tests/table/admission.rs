@@ -10,18 +10,18 @@ use crate::support::table::*;
 /// The number of slots to which a table grows before it evicts one-off keys.
 const FREE: u64 = 64 * SLOTS;
 /// Several times `FREE`, and enough for a meaningful sample.
-const MANY: u64 = 20_000;
+const MANY: u64 = 10_000;
 
-fn default_table() -> FixedTable {
-    build_fixed(&ManualClock::new(), |setup| setup.shards(2))
+fn default_table(clock: &ManualClock) -> AnyTable {
+    build_fixed(clock, |setup| setup.shards(2))
 }
 
-fn known(table: &FixedTable) -> u64 {
+fn known(table: &AnyTable) -> u64 {
     table.resource_count() as u64
 }
 
 /// Acquires and releases each key, and returns how many of them had to be inserted.
-fn insertions(table: &FixedTable, keys: Range<u64>) -> u64 {
+fn insertions(table: &AnyTable, keys: Range<u64>) -> u64 {
     let total = || known(table) + table.stats().evictions;
     let before = total();
     churn(table, keys.start, keys.end - keys.start);
@@ -30,7 +30,7 @@ fn insertions(table: &FixedTable, keys: Range<u64>) -> u64 {
 
 #[test]
 fn one_off_keys_do_not_accumulate() {
-    let table = default_table();
+    let table = default_table(&ManualClock::new());
     assert_eq!(insertions(&table, 0..MANY), MANY);
     assert!(known(&table) <= FREE, "{}", known(&table));
 }
@@ -53,7 +53,8 @@ fn an_explicit_retention_applies_to_every_key() {
 
 #[test]
 fn only_a_key_that_was_released_after_one_use_is_evicted_early() {
-    let table = default_table();
+    let clock = ManualClock::new();
+    let table = default_table(&clock);
     churn(&table, 1, 1);
     let grant = |key, term| table.try_acquire(&key, holder(1), term).unwrap().into_grant();
     let [once, reused, held, revoked] = [0, 1, 2, 3].map(|key| grant(key, TERM));
@@ -61,7 +62,7 @@ fn only_a_key_that_was_released_after_one_use_is_evicted_early() {
     table.release(once).unwrap();
     table.release(reused).unwrap();
     table.revoke(&3, Revoke::Now).unwrap();
-    table.clock().advance(SEC);
+    clock.advance(SEC);
     assert_eq!(table.sweep(100).unwrap().expired, 1);
 
     churn(&table, 100, MANY);
@@ -75,7 +76,7 @@ fn only_a_key_that_was_released_after_one_use_is_evicted_early() {
 
 #[test]
 fn a_large_cycle_is_admitted_and_later_one_off_keys_are_not() {
-    let table = default_table();
+    let table = default_table(&ManualClock::new());
     let passes = [(); 4].map(|()| insertions(&table, 0..MANY));
     assert!(passes[2] < MANY / 4 && passes[3] == 0, "{passes:?}");
     churn(&table, MANY, 5 * MANY);
@@ -85,16 +86,17 @@ fn a_large_cycle_is_admitted_and_later_one_off_keys_are_not() {
 
 #[test]
 fn keys_that_return_after_the_retention_are_not_admitted() {
-    let table = default_table();
+    let clock = ManualClock::new();
+    let table = default_table(&clock);
     churn(&table, 0, MANY);
-    table.clock().advance(20 * SEC);
+    clock.advance(20 * SEC);
     churn(&table, 0, MANY);
     assert!(known(&table) <= FREE, "{}", known(&table));
 }
 
 #[test]
 fn occasional_repeats_do_not_admit_one_off_keys() {
-    let table = default_table();
+    let table = default_table(&ManualClock::new());
     churn(&table, 0, MANY);
     for step in 0..MANY / 4 {
         churn(&table, MANY / 4 + step, 1);

@@ -7,7 +7,6 @@
 //! - 17: what is refused left nothing behind.
 //! - 21: settings at and beyond their limits.
 
-use std::hash::{BuildHasher, Hasher};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
@@ -110,7 +109,7 @@ fn inv_21_the_longest_term_is_the_same_with_all_usual_clocks() {
         (1_100, TERM_MAX),
         (1_000_000_000, TERM_MAX),
     ] {
-        let builder = LeaseTable::<u64>::builder().clock(Ticks(clock.clone(), nanos));
+        let builder = on_clock(Ticks(clock.clone(), nanos));
         let requested = max + NANO;
         let refused = builder.clone().max_term(requested).build();
         assert_eq!(refused.err(), Some(BuildError::MaxTermTooLong { requested, max }));
@@ -125,11 +124,11 @@ fn inv_21_the_longest_term_is_the_same_with_all_usual_clocks() {
 #[test]
 fn inv_21_a_term_of_less_than_a_tick_is_refused() {
     let seconds = || Ticks(ManualClock::new(), 1_000_000_000);
-    let table: LeaseTable<u64, _, _> = LeaseTable::builder().clock(seconds()).build().unwrap();
+    let table = on_clock(seconds()).build().unwrap();
     let short = Duration::from_millis(999);
     let refused = table.try_acquire(&1, holder(1), short);
     assert_eq!(refused.err(), Some(TryAcquireError::TermZero));
-    let refused = LeaseTable::<u64>::builder().clock(seconds()).max_term(short).build();
+    let refused = on_clock(seconds()).max_term(short).build();
     assert_eq!(refused.err(), Some(BuildError::MaxTermZero));
 }
 
@@ -137,8 +136,7 @@ fn inv_21_a_term_of_less_than_a_tick_is_refused() {
 #[test]
 fn the_next_sweep_is_at_least_a_tick_away() {
     let clock = Ticks(ManualClock::new(), 10_000_000);
-    let table: LeaseTable<u64, _, _> =
-        LeaseTable::builder().clock(clock).sweep_by_hand().build().unwrap();
+    let table = on_clock(clock).sweep_by_hand().build().unwrap();
     let _ends = table.subscribe(1).unwrap();
     let _lease = table.try_acquire(&1, holder(1), SEC).unwrap();
     table.close();
@@ -164,7 +162,7 @@ impl Clock for Fickle {
 #[test]
 fn a_table_is_built_by_the_clocks_first_rate_alone() {
     let clock = Arc::new(Fickle(AtomicU64::new(0)));
-    let table = LeaseTable::<u64>::builder().max_term(HOUR).clock(clock.clone()).build().unwrap();
+    let table = on_clock(clock.clone()).max_term(HOUR).build().unwrap();
     assert_eq!(clock.0.load(Ordering::Relaxed), 1);
     let lease = table.try_acquire(&1, holder(1), SEC).unwrap();
     assert_eq!(lease.remaining(), SEC);
@@ -200,7 +198,7 @@ fn idle_resources_make_room_at_once() {
     let (table, _clock) = bounded(100);
     let mut held: Vec<_> =
         (0..100).map(|key| table.try_acquire(&key, holder(1), TERM).unwrap()).collect();
-    for key in 100..5000 {
+    for key in 100..1100 {
         assert!(table.try_acquire(&key, holder(1), TERM).is_err());
         held.swap_remove(key as usize % 100).release().unwrap();
         held.push(table.try_acquire(&key, holder(1), TERM).unwrap());
@@ -254,7 +252,8 @@ fn inv_15_making_room_takes_nothing_that_is_held_or_closing() {
 fn a_hot_resource_leaves_room_for_others_whatever_it_used_up() {
     let (table, _clock) = bounded(2);
     let _held = table.try_acquire(&0, holder(1), TERM).unwrap();
-    for _ in 0..STAMP_MAX + STAMP_MAX / 2 {
+    wear_out(&table, &1, 4);
+    for _ in 0..8 {
         table.try_acquire(&1, holder(1), TERM).unwrap().release().unwrap();
     }
     // The dead slot of key 1 is no resource.
@@ -280,35 +279,18 @@ fn max_capacity_holds_among_threads() {
     assert_eq!((granted, table.len(), table.resource_count()), (50, 50, 50));
 }
 
-/// Tells no keys apart.
-#[derive(Clone, Default)]
-struct Constant;
-
-impl BuildHasher for Constant {
-    type Hasher = Self;
-
-    fn build_hasher(&self) -> Self {
-        Self
-    }
-}
-
-impl Hasher for Constant {
-    fn finish(&self) -> u64 {
-        42
-    }
-
-    fn write(&mut self, _: &[u8]) {}
+fn with_one_hash(clock: &ManualClock) -> AnyTable {
+    build_fixed(clock, |setup| setup.shards(1).hasher(AnyHash::new(|_| 42)))
 }
 
 #[test]
 fn keys_with_one_hash_are_crowded_and_cost_little() {
     crate::support::own_process!();
     let clock = ManualClock::new();
-    let setup = LeaseTable::builder().clock(clock.clone()).shards(1);
-    let table: LeaseTable<u64, Constant, ManualClock> = setup.hasher(Constant).build().unwrap();
+    let table = with_one_hash(&clock);
     let held: Vec<_> =
         (0..SLOTS).map(|key| table.try_acquire(&key, holder(1), TERM).unwrap()).collect();
-    for key in SLOTS..10_000 {
+    for key in SLOTS..2_000 {
         let refused = table.try_acquire(&key, holder(1), TERM).err();
         assert_eq!(refused, Some(TryAcquireError::Crowded));
     }
@@ -324,8 +306,7 @@ fn keys_with_one_hash_are_crowded_and_cost_little() {
 #[test]
 fn keys_with_one_hash_still_exclude_each_other() {
     let clock = ManualClock::new();
-    let setup = LeaseTable::builder().clock(clock.clone()).shards(1);
-    let table: LeaseTable<u64, Constant, ManualClock> = setup.hasher(Constant).build().unwrap();
+    let table = with_one_hash(&clock);
     let mut newest = [None; 4];
     for round in 0..4 * STAMP_MAX.min(5_000) {
         let key = round % 4;

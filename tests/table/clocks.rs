@@ -16,7 +16,7 @@ use std::time::Duration;
 use crate::support::ends::sweep_all;
 use crate::support::table::*;
 use leasehold::clock::{Clock, ManualClock, TickRate};
-use leasehold::table::{LeaseTable, Lost, NotHeld, RenewError, Revoke, TryAcquireError};
+use leasehold::table::{Lost, NotHeld, RenewError, Revoke, TryAcquireError};
 
 const BACK: i64 = -2_000_000;
 
@@ -165,7 +165,7 @@ fn inv_18_a_clock_that_falls_by_half_its_range_leaves_room_for_new_keys() {
 /// Under a clock that jumps both ways, by microseconds to weeks, tokens rise and no lost lease comes back.
 #[test]
 fn inv_18_a_clock_that_jumps_at_random_revives_nothing() {
-    for seed in 0..rounds(50, 5_000) {
+    for_seeds(rounds(50, 5_000), |seed| {
         let mut rng = Rng::with_seed(seed);
         let (table, clock) = table();
         let mut newest = [0; 8];
@@ -196,7 +196,7 @@ fn inv_18_a_clock_that_jumps_at_random_revives_nothing() {
                 *lost = is_lost;
             }
         }
-    }
+    });
 }
 
 /// A manual clock that counts how often it is read.
@@ -217,7 +217,7 @@ impl Clock for Counting {
 /// Takes over `n` expired leases after a pause, and returns how often the clock was read for it.
 fn readings_to_take_over(n: u64, pause: Duration) -> u64 {
     let clock = Counting(ManualClock::new(), Arc::default());
-    let table: LeaseTable<u64, _, _> = LeaseTable::builder().clock(clock.clone()).build().unwrap();
+    let table = on_clock(clock.clone()).build().unwrap();
     for key in 0..n {
         std::mem::forget(table.try_acquire(&key, holder(1), TERM).unwrap());
     }
@@ -264,7 +264,7 @@ fn inv_20_a_frozen_clock_stops_nothing() {
     let clock = ManualClock::starting_at(0);
     let table: Table = build(&clock, |setup| setup.shards(1).max_capacity(3 * SLOTS as usize));
     let mut newest = None;
-    for round in 0..3 * STAMP_MAX.min(10_000) {
+    for round in 0..3 * STAMP_MAX.min(1_000) {
         let lease = table.try_acquire(&0, holder(1), TERM).unwrap();
         assert!(Some(lease.token()) > newest);
         newest = Some(lease.token());

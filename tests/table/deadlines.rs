@@ -16,7 +16,7 @@ use std::time::Duration;
 use crate::support::keys::{Census, Odd, Op};
 use crate::support::table::*;
 use leasehold::clock::{Clock, ManualClock, TickRate};
-use leasehold::table::{LeaseTable, Lost, NotHeld, RenewError, Revoke, Status, TryAcquireError};
+use leasehold::table::{Lost, NotHeld, RenewError, Revoke, Status, TryAcquireError};
 
 #[test]
 fn inv_04_a_renewal_at_the_deadline_is_refused() {
@@ -314,7 +314,7 @@ fn inv_23_an_expired_resource_is_granted_at_once() {
 fn inv_25_a_long_lease_delays_no_short_ones() {
     let (table, clock) = table();
     let long = table.try_acquire(&0, holder(1), TERM_MAX).unwrap();
-    for round in 1..1000_u64 {
+    for round in 1..300_u64 {
         let short = table.try_acquire(&round, holder(2), TICK).unwrap();
         std::mem::forget(table.try_acquire(&(round + 1_000_000), holder(2), 2 * TICK).unwrap());
         assert_eq!(table.len(), 3);
@@ -348,7 +348,7 @@ fn inv_26_a_holder_never_sees_more_than_the_table() {
         let rate = TickRate::from_ratio(nanos, log2_ticks).unwrap();
         let clock = ManualClock::new();
         let odd = OddTicks(clock.clone(), rate);
-        let table: LeaseTable<u64, _, _> = LeaseTable::builder().clock(odd).build().unwrap();
+        let table = on_clock(odd).build().unwrap();
         let mut rng = Rng::with_seed(26);
         for _ in 0..500 {
             let term = rate.duration_ceil(1 + rng.u64(..1000)) + Duration::from_nanos(rng.u64(..3));

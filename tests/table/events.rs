@@ -6,8 +6,8 @@
 //! - 45: random operations. Each grant has one end, whose token, holder, cause and times are those of a plain model.
 //!   `LEASEHOLD_SEED` replays one.
 
+use std::cell::Cell;
 use std::collections::{BTreeMap, HashSet};
-use std::panic::{AssertUnwindSafe, catch_unwind};
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering::SeqCst};
 use std::sync::{Arc, Mutex};
 use std::time::{Duration, Instant};
@@ -41,7 +41,7 @@ struct Open {
 struct Model {
     rng: Rng,
     clock: ManualClock,
-    table: FixedTable,
+    table: AnyTable,
     ends: Subscription<u64>,
     open: BTreeMap<u64, Open>,
     ended: Vec<(Token, EndCause)>,
@@ -56,7 +56,7 @@ impl Model {
             move |ended: &EndEvent<u64>| seen.lock().unwrap().push((ended.token, ended.cause));
         let table =
             build_fixed(&clock, |setup| setup.shards(shards).sweep_by_hand().listener(listener));
-        let ends = table.subscribe(10_000).unwrap();
+        let ends = table.subscribe(1000).unwrap();
         Self { rng, clock, table, ends, open: BTreeMap::new(), ended: Vec::new() }
     }
 
@@ -169,24 +169,18 @@ impl Model {
 
 #[test]
 fn inv_45_each_grant_has_one_end_and_it_is_that_of_the_model() {
-    let only = std::env::var("LEASEHOLD_SEED").ok().and_then(|seed| seed.parse::<u64>().ok());
-    let seeds = 0..rounds(60, 3000);
-    let mut causes = HashSet::new();
-    for seed in only.map_or(seeds, |seed| seed..seed + 1) {
+    let causes = Cell::new(Causes::NONE);
+    for_seeds(rounds(60, 3000), |seed| {
         let listened = Arc::default();
         let mut model = Model::new(seed, &listened);
-        let run = catch_unwind(AssertUnwindSafe(|| (0..1000).for_each(|_| model.step())));
-        if let Err(panic) = run {
-            eprintln!("replay with LEASEHOLD_SEED={seed}");
-            std::panic::resume_unwind(panic);
-        }
+        (0..1000).for_each(|_| model.step());
         model.clock.advance(HOUR);
         sweep_all(&model.table, 3);
         model.take(0, None);
         assert!(model.open.is_empty(), "seed {seed}: {:?}", model.open);
         let Model { table, mut ended, ends, .. } = model;
         assert_eq!((ended.len() as u64, ends.lost()), (table.stats().grants, 0), "seed {seed}");
-        causes.extend(ended.iter().map(|(_, cause)| *cause));
+        causes.set(ended.iter().fold(causes.get(), |all, (_, cause)| all | *cause));
         let mut heard = listened.lock().unwrap().clone();
         for list in [&mut heard, &mut ended] {
             list.sort_unstable_by_key(|(token, cause)| (*token, *cause as u8));
@@ -196,8 +190,11 @@ fn inv_45_each_grant_has_one_end_and_it_is_that_of_the_model() {
             table.stats().expirations,
             ended.iter().filter(|t| t.1 == EndCause::Expired).count() as u64
         );
-    }
-    assert!(causes.len() == 4 || only.is_some(), "{causes:?}");
+    });
+    assert!(
+        causes.get() == Causes::ALL || std::env::var_os("LEASEHOLD_SEED").is_some(),
+        "{causes:?}"
+    );
 }
 
 /// Ends one lease by each cause.
@@ -438,7 +435,7 @@ fn race(seed: u64) {
         .sweeper(Sweeper::new().interval(Duration::from_micros(50)))
         .build()
         .unwrap();
-    let mut ends = table.subscribe(1 << 20).unwrap();
+    let mut ends = table.subscribe(2 * 4 * 4000).unwrap();
     std::thread::scope(|s| {
         for thread in 1..=4 {
             let table = &table;
@@ -472,7 +469,5 @@ fn race(seed: u64) {
 
 #[test]
 fn racing_threads_leave_one_end_for_each_grant() {
-    for seed in 0..rounds(3, 50) {
-        race(seed);
-    }
+    for_seeds(rounds(3, 50), race);
 }

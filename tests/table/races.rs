@@ -164,7 +164,7 @@ fn inv_14_creators_of_one_key_end_in_one_slot() {
 #[test]
 fn inv_14_also_while_the_page_is_replaced() {
     for almost_full in [SLOTS - 2, SLOTS - 1, SLOTS, SLOTS + 1] {
-        create_together(3, 150, almost_full);
+        create_together(3, repeats(150), almost_full);
     }
 }
 
@@ -176,7 +176,7 @@ fn inv_03_a_guard_of_an_ended_grant_takes_up_nothing_later() {
     let (last, newest, done) = (Mutex::new(first), AtomicU64::new(0), AtomicBool::new(false));
     std::thread::scope(|s| {
         s.spawn(|| {
-            for n in 0..100_000 {
+            for n in 0..repeats(100_000) {
                 let old = *last.lock().unwrap();
                 // The other thread may have released it already.
                 let _ = table.release(old);
@@ -210,7 +210,7 @@ fn inv_03_a_guard_of_an_ended_grant_takes_up_nothing_later() {
 #[test]
 fn inv_10_two_threads_of_one_holder_have_one_lease() {
     let (table, _clock) = table();
-    let rounds = 20_000;
+    let rounds = repeats(20_000);
     let start = Start::of(2);
     let granted = Mutex::new(Vec::new());
     std::thread::scope(|s| {

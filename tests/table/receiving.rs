@@ -22,14 +22,14 @@ use leasehold::clock::ManualClock;
 use leasehold::table::{Causes, Subscription};
 
 /// A waker that counts its calls, and then calls `and`.
-struct Counting<F> {
+struct Counting {
     wakes: AtomicU64,
-    and: F,
+    and: Box<dyn Fn() + Send + Sync>,
 }
 
-impl<F: Fn() + Send + Sync + 'static> Counting<F> {
-    fn new(and: F) -> Arc<Self> {
-        Arc::new(Self { wakes: AtomicU64::new(0), and })
+impl Counting {
+    fn new(and: impl Fn() + Send + Sync + 'static) -> Arc<Self> {
+        Arc::new(Self { wakes: AtomicU64::new(0), and: Box::new(and) })
     }
 
     fn wakes(&self) -> u64 {
@@ -37,7 +37,7 @@ impl<F: Fn() + Send + Sync + 'static> Counting<F> {
     }
 }
 
-impl<F: Fn() + Send + Sync + 'static> Wake for Counting<F> {
+impl Wake for Counting {
     fn wake(self: Arc<Self>) {
         self.wakes.fetch_add(1, SeqCst);
         (self.and)();
@@ -55,10 +55,7 @@ fn end(table: &Table, key: u64) {
     table.try_acquire(&key, holder(1), SEC).unwrap().release().unwrap();
 }
 
-fn is_pending<F>(ends: &mut Subscription<u64>, waker: &Arc<Counting<F>>) -> bool
-where
-    F: Fn() + Send + Sync + 'static,
-{
+fn is_pending(ends: &mut Subscription<u64>, waker: &Arc<Counting>) -> bool {
     let waker = Waker::from(waker.clone());
     Pin::new(ends).poll_next(&mut Context::from_waker(&waker)).is_pending()
 }

@@ -6,7 +6,7 @@
 
 use std::time::{Duration, Instant};
 
-use crate::support::table::{OwnedLease, Owning, OwningResource};
+use crate::support::table::{OwnedLease, Owning, OwningResource, for_seeds, full};
 use leasehold::clock::{Clock, QuantaClock};
 use leasehold::table::{HolderId, LeaseTable, RenewError, Resource, Revoke, TryAcquireError};
 use leasehold::testing::history::{Checker, Log, Outcome, Recorder, Summary};
@@ -158,14 +158,12 @@ fn record(seed: u64, run: Duration) -> Summary {
 
 #[test]
 fn inv_01_recorded_histories_are_explained_by_one_lease_at_a_time() {
-    let full = std::env::var_os("LEASEHOLD_FULL").is_some();
-    let seeds = if full { 60 } else { 3 };
-    for seed in 1..=seeds {
+    for_seeds(if full() { 60 } else { 3 }, |seed| {
         let summary = record(seed, Duration::from_millis(200));
         println!("{summary}");
         assert!(summary.granted > 1_000 && summary.refused > 0, "{summary}");
         assert!(summary.check_lost + summary.renew_lost > 0, "some were lost: {summary}");
-    }
+    });
 }
 
 /// Checks that the checker notices a fault in the events of a table.

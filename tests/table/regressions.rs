@@ -3,20 +3,13 @@
 use std::time::Duration;
 
 use leasehold::clock::{Clock, ManualClock};
-use leasehold::table::{
-    DefaultHashBuilder, HolderId, LeaseTable, Lost, RenewError, Revoke, Status, TryAcquireError,
-};
+use leasehold::table::{LeaseTable, Lost, RenewError, Revoke, Status, TryAcquireError};
 
-type Table = LeaseTable<u64, DefaultHashBuilder, ManualClock>;
+use crate::support::table::{AnyHash, DAY, Setup, Table, holder, on_clock};
 
 const TERM: Duration = Duration::from_secs(5);
-const DAY: Duration = Duration::from_secs(24 * 60 * 60);
 
-fn holder(number: u64) -> HolderId {
-    HolderId::new(number).unwrap()
-}
-
-fn builder(clock: &ManualClock) -> leasehold::table::Builder<u64, DefaultHashBuilder, ManualClock> {
+fn builder(clock: &ManualClock) -> Setup<u64> {
     LeaseTable::builder().shards(1).clock(clock.clone())
 }
 
@@ -96,32 +89,6 @@ fn a_lease_survives_the_replacement_of_its_page_after_a_step_back() {
     assert_eq!(lease.status(), Status::Held { remaining: TERM });
 }
 
-/// Two keys after another have the same hash, and so share a page.
-#[derive(Clone, Default)]
-struct Pairs(u64);
-
-impl std::hash::BuildHasher for Pairs {
-    type Hasher = Self;
-
-    fn build_hasher(&self) -> Self {
-        self.clone()
-    }
-}
-
-impl std::hash::Hasher for Pairs {
-    fn write(&mut self, _: &[u8]) {
-        unreachable!("keys are integers");
-    }
-
-    fn write_u64(&mut self, key: u64) {
-        self.0 = key / 2;
-    }
-
-    fn finish(&self) -> u64 {
-        self.0
-    }
-}
-
 /// A sweep replaces a page, and files just as many others as its budget allows: that there is nothing more to do before
 /// the lease in the new page expires it may not say, as it has yet to file that.
 #[test]
@@ -129,8 +96,9 @@ fn a_sweep_that_filed_what_it_may_has_more_to_do() {
     let (secs, millis) = (Duration::from_secs, Duration::from_millis);
     for pairs in 1..100 {
         let clock = ManualClock::new();
-        let builder = builder(&clock).hasher(Pairs::default()).retention(secs(1));
-        let table = builder.capacity(64 * 64).build().unwrap();
+        // Two consecutive keys have the same hash, and so share a page.
+        let builder = on_clock(clock.clone()).shards(1).hasher(AnyHash::new(|key| key / 2));
+        let table = builder.retention(secs(1)).capacity(64 * 64).build().unwrap();
         drop(table.try_acquire(&0, holder(1), TERM).unwrap());
         while table.sweep(100).unwrap().more {}
         clock.advance(millis(1900));

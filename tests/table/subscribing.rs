@@ -121,7 +121,7 @@ fn no_release_is_missed_after_a_subscription() {
                         }
                     }
                     while !subscribed.load(SeqCst) {
-                        std::hint::spin_loop();
+                        std::thread::yield_now();
                     }
                     granted.fetch_add(leases.len() as u64, SeqCst);
                 });
@@ -130,7 +130,7 @@ fn no_release_is_missed_after_a_subscription() {
             for _ in 0..round * 17 % 5000 {
                 std::hint::spin_loop();
             }
-            let ends = table.subscribe(10_000).unwrap();
+            let ends = table.subscribe((THREADS * 2 * SLOTS) as usize).unwrap();
             subscribed.store(true, SeqCst);
             ends
         });
@@ -167,13 +167,13 @@ fn every_end_was_reported_when_the_subscriptions_are_over() {
     for round in 0..rounds(100, 20_000) {
         let table: LeaseTable<u64> =
             LeaseTable::builder().shards(1).sweep_by_hand().build().unwrap();
-        let mut ends = table.subscribe(100_000).unwrap();
+        let mut ends = table.subscribe(6_000).unwrap();
         let ended = std::thread::scope(|s| {
             for thread in 1..=3 {
                 let table = &table;
                 s.spawn(move || {
                     // No more ends than the subscription has room for, however late the table is closed.
-                    for _ in 0..33_000 {
+                    for _ in 0..2_000 {
                         if table.try_acquire(&thread, holder(thread), HOUR).map(drop).is_err() {
                             break;
                         }

@@ -112,7 +112,9 @@ fn inv_37_it_survives_callbacks_and_keys_that_panic() {
     let census = Census::new();
     let heard = Arc::new(AtomicU64::new(0));
     let hears = heard.clone();
+    let clock = ManualClock::new();
     let table = LeaseTable::<Odd>::builder()
+        .clock(clock.clone())
         .sweeper(Sweeper::new().name("t-panics"))
         .listener(move |ended| {
             hears.fetch_add(1, SeqCst);
@@ -136,10 +138,12 @@ fn inv_37_it_survives_callbacks_and_keys_that_panic() {
         let lease = table.try_acquire(&Odd::new(id, &census), holder(1), 2 * MS).unwrap();
         if id % 2 == 0 { drop(lease) } else { std::mem::forget(lease) }
     }
+    clock.advance(3 * MS);
     wait_for("all ends", || heard.load(SeqCst) == 50);
     assert!(dropped.load(SeqCst) > 0, "no drop panicked");
     census.unplan();
     std::mem::forget(table.try_acquire(&Odd::new(100, &census), holder(1), 2 * MS).unwrap());
+    clock.advance(3 * MS);
     wait_for("one more", || heard.load(SeqCst) == 51);
     drop(table);
     wait_for("the keys", || census.alive() == 0);
@@ -241,11 +245,8 @@ impl Clock for Asked {
 fn inv_20_it_does_not_spin_on_a_clock_that_stands_still() {
     for term in [TICK, 3 * MS, HOUR] {
         let asked = Asked(ManualClock::new(), Arc::default());
-        let table = LeaseTable::<u64>::builder()
-            .clock(asked.clone())
-            .sweeper(Sweeper::new().name("t-manual"))
-            .build()
-            .unwrap();
+        let table =
+            on_clock(asked.clone()).sweeper(Sweeper::new().name("t-manual")).build().unwrap();
         for key in 0..10 {
             std::mem::forget(table.try_acquire(&key, holder(1), term).unwrap());
         }
@@ -269,7 +270,7 @@ fn inv_20_it_does_not_spin_on_a_clock_that_stands_still() {
 fn inv_20_it_does_not_spin_at_the_end_of_the_clock() {
     for now in [u64::MAX - 1, u64::MAX] {
         let asked = Asked(ManualClock::new(), Arc::default());
-        let builder = LeaseTable::<u64>::builder().clock(asked.clone());
+        let builder = on_clock(asked.clone());
         let table = builder.sweeper(Sweeper::new().name("t-end")).build().unwrap();
         drop(table.try_acquire(&1, holder(1), TICK).unwrap());
         asked.0.set(now);

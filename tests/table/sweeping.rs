@@ -24,20 +24,16 @@ fn micros(ticks: u64) -> Duration {
 }
 
 /// Returns a table that reports expirations, and a subscription.
-fn table_with_ends(clock: &ManualClock, shards: usize) -> (FixedTable, Subscription<u64>) {
+fn table_with_ends(clock: &ManualClock, shards: usize) -> (AnyTable, Subscription<u64>) {
     let expirations = Causes::of(EndCause::Expired);
     let table = build_fixed(clock, |setup| {
         setup.shards(shards).sweep_by_hand().events(expirations).retention(HOUR)
     });
-    let ends = table.subscribe(100_000).unwrap();
+    let ends = table.subscribe(3_000).unwrap();
     (table, ends)
 }
 
-fn hold<S: std::hash::BuildHasher + Send + Sync + 'static>(
-    table: &leasehold::table::LeaseTable<u64, S, ManualClock>,
-    key: u64,
-    term: Duration,
-) {
+fn hold(table: &AnyTable, key: u64, term: Duration) {
     std::mem::forget(table.try_acquire(&key, holder(1), term).expect("it is free"));
 }
 
@@ -102,10 +98,10 @@ fn inv_22_leases_that_are_no_longer_renewed_are_reported_a_tick_late() {
 
 #[test]
 fn inv_22_sweeps_that_come_when_they_are_due_are_a_tick_late() {
-    for seed in 0..rounds(12, 2000) {
+    for_seeds(rounds(12, 2000), |seed| {
         drive_by_next_in(seed, 1);
         drive_by_next_in(seed, 16);
-    }
+    });
 }
 
 #[test]
@@ -351,7 +347,7 @@ fn story(start: u64, shards: usize) -> Vec<(u64, u64, Option<Duration>, Duration
     let clock = ManualClock::starting_at(start);
     let mut rng = Rng::with_seed(24);
     let expirations = Causes::of(EndCause::Expired);
-    let table: FixedTable = build_fixed(&clock, |setup| {
+    let table: AnyTable = build_fixed(&clock, |setup| {
         setup.shards(shards).sweep_by_hand().events(expirations).retention(SEC)
     });
     let mut ends = table.subscribe(1000).unwrap();

@@ -20,15 +20,15 @@ fn expirations() -> Causes {
     Causes::of(EndCause::Expired)
 }
 
-fn table_with_ends(clock: &ManualClock, shards: usize) -> (FixedTable, Subscription<u64>) {
+fn table_with_ends(clock: &ManualClock, shards: usize) -> (AnyTable, Subscription<u64>) {
     let table =
         build_fixed(clock, |setup| setup.shards(shards).sweep_by_hand().events(expirations()));
-    let ends = table.subscribe(100_000).unwrap();
+    let ends = table.subscribe(3_000).unwrap();
     (table, ends)
 }
 
 /// Grants a lease and forgets its guard, so that it expires.
-fn hold(table: &FixedTable, key: u64, ticks: u64) -> Grant {
+fn hold(table: &AnyTable, key: u64, ticks: u64) -> Grant {
     table.try_acquire(&key, holder(1), ticks as u32 * TICK).expect("it is free").into_grant()
 }
 

@@ -41,7 +41,7 @@ fn inv_02_tokens_rise_over_every_way_a_lease_can_end() {
     let mut newest: Option<Token> = None;
     let mut old: Vec<Grant> = Vec::new();
     let mut rng = Rng::with_seed(2);
-    for round in 1..2000 {
+    for round in 1..repeats(2000) {
         let lease = granted_again(&table, 0);
         assert!(Some(lease.token()) > newest, "round {round}");
         newest = Some(lease.token());
@@ -68,7 +68,7 @@ fn inv_02_tokens_rise_over_every_way_a_lease_can_end() {
         }
         old.push(grant);
     }
-    let lease = table.try_acquire(&0, holder(1), TERM).unwrap();
+    let lease = granted_again(&table, 0);
     for grant in old {
         assert!(grant.token() < lease.token());
         assert_powerless(&table, 0, grant);
@@ -101,7 +101,8 @@ fn inv_02_tokens_rise_when_the_stamps_are_used_up() {
     let resource = table.resource(&7).unwrap();
     let mut newest = table.try_acquire(&7, holder(1), TERM).unwrap().into_grant();
     let kept = newest;
-    for n in 0..2 * STAMP_MAX + STAMP_MAX / 2 {
+    // Only the first slot is used up by grants alone.
+    for n in 0..STAMP_MAX + 3 * STAMP_MAX.min(100) {
         let by_key = n % 3 == 0;
         let lease = if by_key {
             table.try_acquire(&7, holder(1), TERM).or_else(|_| table.reacquire(&7, holder(1), TERM))
@@ -110,16 +111,21 @@ fn inv_02_tokens_rise_when_the_stamps_are_used_up() {
         };
         let lease = lease.unwrap();
         assert!(lease.token() > newest.token());
-        if n % (STAMP_MAX / 3) == 0 {
+        if n % (STAMP_MAX / 3) == 0 || n > STAMP_MAX {
             assert_powerless(&table, 7, newest);
             assert_powerless(&table, 7, kept);
         }
         newest = lease.into_grant();
         if n % 2 == 0 {
             table.release(newest).unwrap();
+            if n > STAMP_MAX {
+                _ = table.skip_stamps(&7, 100);
+            }
         }
     }
-    let _held = table.try_acquire(&7, holder(1), TERM).unwrap();
+    let incarnation = |grant: Grant| grant.token().get() >> 18;
+    assert!(incarnation(newest) >= incarnation(kept) + 3, "it has moved three times");
+    let _held = granted_again(&table, 7);
     assert_eq!(table.resource_count(), 1, "slots without stamps do not count");
 }
 
@@ -128,9 +134,7 @@ fn inv_02_tokens_rise_when_the_stamps_are_used_up() {
 fn inv_02_the_last_stamp_is_a_lease_like_any() {
     for step in 0..4 {
         let (table, clock) = table();
-        for _ in 0..STAMP_MAX - 3 {
-            table.try_acquire(&0, holder(1), TERM).unwrap().release().unwrap();
-        }
+        wear_out(&table, &0, 2);
         let mut before = table.try_acquire(&0, holder(1), TERM).unwrap().into_grant();
         for _ in 0..6 {
             match step {

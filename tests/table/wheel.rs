@@ -4,6 +4,7 @@ use std::collections::BTreeMap;
 use std::panic::{AssertUnwindSafe, catch_unwind};
 
 use crate::support::keys::planned_panic;
+use crate::support::schedules::repeats;
 use fastrand::Rng;
 use leasehold::wheel::{Due, Key, StaleKey, Wheel};
 
@@ -167,7 +168,7 @@ fn run(start: u64, seed: u64, steps: u32, bits: u64) {
 
 #[test]
 fn random_sequences_are_as_with_a_map() {
-    for seed in 0..60 {
+    for seed in 0..repeats(60) {
         run(seed * 0x0123_4567_89ab, seed, 400, 64);
         run(seed * 0x0123_4567_89ab, seed, 400, 20);
         run(seed, seed, 400, 8);

@@ -116,6 +116,9 @@ fn inv_33_granted_or_timed_out_and_never_both() {
                 let request = me.acquire(1).timeout(timeout);
                 let waits = scope.spawn(|| request.wait());
                 let until = Instant::now() + released_after;
+                if released_after > MS {
+                    std::thread::sleep(released_after);
+                }
                 while Instant::now() < until {
                     std::hint::spin_loop();
                 }

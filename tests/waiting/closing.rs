@@ -210,7 +210,7 @@ fn inv_37_a_panic_under_a_lease_passes_it_on() {
 #[test]
 fn a_lease_that_was_granted_too_late_ends_once() {
     let clock = Hooked(Arc::default());
-    let table = LeaseTable::<u64>::builder().clock(clock.clone()).shards(1).sweep_by_hand();
+    let table = on_clock(clock.clone()).shards(1).sweep_by_hand();
     let table = table.build().unwrap();
     drop(table.try_acquire(&1, holder(1), TERM).unwrap());
     let (hook, closes, revokes) = (clock.0.clone(), table.clone(), table.clone());

@@ -120,11 +120,7 @@ fn inv_38_waiters_of_a_queue_that_cannot_be_moved_ask_again() {
     let table: Table<Odd> = build(&clock, |setup| setup.shards(1).sweep_by_hand());
     let key = Odd::new(1, &census);
     for panics_at in 0..3 {
-        let mut lease = table.try_acquire(&key, holder(1), TERM).unwrap();
-        while lease.token().get() & STAMP_MAX != STAMP_MAX {
-            drop(lease);
-            lease = table.try_acquire(&key, holder(1), TERM).unwrap();
-        }
+        let lease = last_of_its_slot(&table, &key);
         let counts: Vec<_> = (0..3).map(|_| Count::new()).collect();
         let mut waits: Vec<_> = (0..3).map(|n| table.queued(&key, holder(2 + n), TERM)).collect();
         for (wait, (_, waker)) in waits.iter_mut().zip(&counts) {
@@ -177,11 +173,7 @@ fn inv_35_a_repeated_claim_is_for_the_queue_that_has_formed_by_then() {
             let (table, census) = (table.clone(), census.clone());
             move || {
                 let key = Odd::new(1, &census);
-                let mut lease = table.try_acquire_owned(&key, holder(1), TERM).unwrap();
-                while lease.token().get() & STAMP_MAX != STAMP_MAX {
-                    drop(lease);
-                    lease = table.try_acquire_owned(&key, holder(1), TERM).unwrap();
-                }
+                let lease = last_of_its_slot(&table, &key);
                 let mut wait = table.queued_owned(&key, holder(2), TERM);
                 is_pending(&mut wait);
                 // Suspends the thread that moves the queue in the second clone, which is for the new slot.

@@ -172,6 +172,12 @@ fn wait_for(what: &str, is_so: impl Fn() -> bool) {
 /// Runs a test in a thread of its own, and fails if it does not end.
 #[track_caller]
 fn watched(test: impl FnOnce() + Send + 'static) {
+    watch(Box::new(test));
+}
+
+/// Not generic, because a thread's code is compiled again for each closure that it runs.
+#[track_caller]
+fn watch(test: Box<dyn FnOnce() + Send>) {
     let (sender, done) = mpsc::channel::<()>();
     let thread = std::thread::spawn(move || {
         let _sender = sender;

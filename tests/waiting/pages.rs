@@ -111,12 +111,15 @@ fn inv_15_an_expired_lease_with_waiters_is_not_left_behind() {
     );
 }
 
-/// A resource uses up its slot's stamps again and again, while requests are in the queue all the time.
+/// A resource uses up its slot's stamps, while requests are in the queue all the time. In the tiny build it does so
+/// again and again.
 #[test]
 fn inv_35_stamps_that_run_out_keep_the_queue() {
     let (table, _clock) = by_hand();
-    let rounds = if cfg!(leasehold_tiny) { 300 } else { 3 * STAMP_MAX };
+    let rounds = 300;
+    wear_out(&table, &1, rounds / 2);
     let mut lease = table.try_acquire(&1, holder(1), TERM).unwrap();
+    let first = lease.token();
     let mut last = lease.token();
     let mut next = table.queued(&1, holder(2), TERM);
     is_pending(&mut next);
@@ -129,6 +132,7 @@ fn inv_35_stamps_that_run_out_keep_the_queue() {
         last = lease.token();
         next = behind;
     }
+    assert!(last.get() >> 18 > first.get() >> 18, "it is in another slot");
     assert_eq!(queue(&table, 1), [holder(rounds - 1)]);
     assert_eq!(table.stats().hand_overs, rounds - 3);
 }
@@ -140,12 +144,8 @@ fn inv_35_all_waiters_move_to_the_new_slot_in_their_order() {
     // The slot that is used up takes the only room.
     let table: Table = build(&clock, |setup| setup.shards(1).sweep_by_hand().max_capacity(1));
     let waiting = if cfg!(leasehold_tiny) { 3 * STAMP_MAX } else { 10 };
+    wear_out(&table, &1, 5);
     let mut lease = table.try_acquire(&1, holder(1), TERM).unwrap();
-    // Uses up all but four of the slot's stamps.
-    while lease.token().get() & STAMP_MAX < STAMP_MAX - 4 {
-        lease.release().unwrap();
-        lease = table.try_acquire(&1, holder(1), TERM).unwrap();
-    }
     let mut waits: Vec<_> = (0..waiting).map(|n| table.queued(&1, holder(10 + n), TERM)).collect();
     waits.iter_mut().for_each(is_pending);
     for (n, wait) in waits.iter_mut().enumerate() {

@@ -210,7 +210,7 @@ impl Clock for Hooked {
 fn a_report_is_of_one_moment() {
     for reads in 0.. {
         let clock = Hooked(Arc::default());
-        let table = LeaseTable::<u64>::builder().clock(clock.clone()).shards(1).sweep_by_hand();
+        let table = on_clock(clock.clone()).shards(1).sweep_by_hand();
         let table = table.build().unwrap();
         let lease = table.try_acquire_owned(&1, holder(1), TERM).unwrap();
         let mut waits = [2, 3].map(|id| table.queued(&1, holder(id), TERM));

@@ -94,7 +94,8 @@ fn a_page_with_many_dead_slots_is_replaced() {
     let hash = Hash::of(&engine.hasher, &1_u64);
     let page = || engine.shards[0].page(hash, &engine.limits, &pinned);
     let first = core::ptr::from_ref(page());
-    for _ in 0..6 * STAMP_MAX {
+    for _ in 0..6 * STAMP_MAX.min(10) {
+        _ = table.skip_stamps(&1, 9);
         let _lease = table.try_acquire(&1, me, TERM).unwrap();
         // Another key with this hash passes the same slots.
         assert!(!page().search_to_insert(hash, &2, &pinned).unwrap_err().is_worn);

@@ -6,10 +6,11 @@ use leasehold::testing::history::{Checker, Event, Outcome, Violation};
 
 use super::simulator::{deadline, history, insert};
 use super::story::*;
+use crate::support::schedules::repeats;
 
 #[test]
 fn a_correct_table_is_never_faulted() {
-    for seed in 0..1_500 {
+    for seed in 0..repeats(1_500) {
         // From calls that never overlap to calls that overlap with dozens of others.
         let width = [0, 1, 70, 300, 3_000][usize::try_from(seed % 5).unwrap()];
         let events = history(seed, 200, width);
@@ -55,8 +56,8 @@ struct Corruption {
 }
 
 fn corrupt(corruption: &Corruption) {
-    let mut corrupted = 0;
-    for seed in 0..400 {
+    let (seeds, mut corrupted) = (repeats(400), 0);
+    for seed in 0..seeds {
         let mut events = history(seed, 150, 0);
         let fits = |index: &usize| (corruption.places)(&events, *index);
         let places: Vec<usize> = (0..events.len()).filter(fits).collect();
@@ -69,7 +70,11 @@ fn corrupt(corruption: &Corruption) {
         assert!((corruption.finds)(&violation), "{name} at {place}, seed {seed}: {violation}");
         corrupted += 1;
     }
-    assert!(corrupted > 100, "{}: only {corrupted} histories had a place for it", corruption.name);
+    assert!(
+        corrupted > seeds / 4,
+        "{}: only {corrupted} histories had a place for it",
+        corruption.name
+    );
 }
 
 fn is_grant(event: &Event) -> bool {

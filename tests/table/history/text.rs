@@ -149,7 +149,7 @@ fn the_calls_of_a_thread_before_its_panic_are_kept() {
     let panicked = std::thread::spawn(move || {
         let call = log.begin(1, holder(1));
         log.end(call, granted(1, 1));
-        panic!("on purpose");
+        crate::support::keys::planned_panic();
     });
     assert!(panicked.join().is_err());
     assert_eq!(recorder.take().len(), 1);

@@ -121,30 +121,35 @@ fn work(grantor: &Grantor, mut log: Log, number: u64, rounds: u64) {
     }
 }
 
-fn run(faults: Faults) -> Result<Summary, Box<Violation>> {
+fn run(faults: Faults, rounds: u64) -> Result<Summary, Box<Violation>> {
     let start = Instant::now();
     let recorder = Recorder::new(move || Grantor::now(start));
     let grantor = Grantor { faults, start, leases: Mutex::default() };
     std::thread::scope(|threads| {
         for number in 1..=4 {
             let (grantor, log) = (&grantor, recorder.log());
-            threads.spawn(move || work(grantor, log, number, 2_000));
+            threads.spawn(move || work(grantor, log, number, rounds));
         }
     });
     Checker::new().check(&recorder.take())
 }
 
+/// Returns the lengths of 100 runs and a few short ones before them, which usually suffice.
+fn lengths() -> impl Iterator<Item = u64> {
+    [250, 500, 1_000].into_iter().chain([2_000; 100])
+}
+
 /// Runs with a fault until a violation shows.
 fn fault(faults: Faults) -> Violation {
-    let violation = (0..100).find_map(|_| run(faults).err());
+    let violation = lengths().find_map(|rounds| run(faults, rounds).err());
     *violation.expect("100 runs without a violation")
 }
 
 #[test]
 fn a_correct_grantor_has_no_violation() {
-    let mut runs = 0..100;
-    let all_reached = runs.any(|_| {
-        let summary = run(Faults::default()).unwrap_or_else(|violation| panic!("{violation}"));
+    let all_reached = lengths().any(|rounds| {
+        let summary =
+            run(Faults::default(), rounds).unwrap_or_else(|violation| panic!("{violation}"));
         let reached = [
             summary.granted,
             summary.refused,

@@ -19,7 +19,7 @@ use leasehold::table::{
     TryAcquireError,
 };
 
-type Owned = OwnedLease<u64, FixedHash, ManualClock>;
+type Owned = OwnedLease<u64, AnyHash, AnyClock>;
 
 const RETENTION: Duration = HOUR;
 /// Resources from here on are granted and released at once.
@@ -73,8 +73,8 @@ enum Handle {
 struct Simulation {
     rng: Rng,
     clock: ManualClock,
-    table: FixedTable,
-    resources: BTreeMap<u64, Resource<u64, FixedHash, ManualClock>>,
+    table: AnyTable,
+    resources: BTreeMap<u64, Resource<u64, AnyHash, AnyClock>>,
     model: BTreeMap<u64, Newest>,
     counts: Counts,
     handles: Vec<(u64, Token, Handle)>,
@@ -93,7 +93,7 @@ impl Simulation {
         Self::with(seed, |setup| setup)
     }
 
-    fn with(seed: u64, set: impl FnOnce(Setup<u64>) -> Setup<u64>) -> Self {
+    fn with(seed: u64, set: impl FnOnce(AnySetup) -> AnySetup) -> Self {
         let mut rng = Rng::with_seed(seed);
         let clock = ManualClock::starting_at((rng.u64(..3) << 42) + ManualClock::START);
         let shards = 1 << rng.u64(..3);
@@ -430,7 +430,7 @@ impl Simulation {
 }
 
 /// A guard that keeps the table.
-fn owned(table: &FixedTable, lease: LeaseGuard<'_, u64, FixedHash, ManualClock>) -> Owned {
+fn owned(table: &AnyTable, lease: LeaseGuard<'_, u64, AnyHash, AnyClock>) -> Owned {
     OwnedLease::from_grant(table, lease.into_grant()).expect("it was just granted")
 }
 

@@ -64,7 +64,7 @@ impl Drop for Replay {
     }
 }
 
-fn run(seed: u64, steps: usize, mut meddle: impl FnMut(usize, &FixedTable)) {
+fn run(seed: u64, steps: usize, mut meddle: impl FnMut(usize, &AnyTable)) {
     let mut replay = Replay { seed, done: Vec::new() };
     let mut rng = Rng::with_seed(seed);
     let settings = Settings {
@@ -94,8 +94,9 @@ fn inv_45_random_waiting_does_what_plain_queues_do() {
 /// Fewer and longer runs, in which stamps run out and pages fill.
 #[test]
 fn inv_45_long_schedules_do_too() {
-    for seed in 0..rounds(20, 1000) {
-        run(1_000_000 + seed, 3000, |_, _| {});
+    for seed in 0..repeats(rounds(20, 1000)) {
+        // The first few seeds already have different shards and retentions.
+        run(1_000_000 + 3 * seed, 3000, |_, _| {});
     }
 }
 

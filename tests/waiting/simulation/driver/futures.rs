@@ -4,10 +4,9 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering::SeqCst};
 use std::task::Wake;
 
-use leasehold::clock::ManualClock;
 use leasehold::table::Queued;
 
-use super::FixedHash;
+use super::{AnyClock, AnyHash};
 
 /// A waker that counts its calls.
 #[derive(Default)]
@@ -29,7 +28,7 @@ impl Wake for Count {
 pub(super) struct Waiting<'t> {
     pub(super) number: usize,
     pub(super) key: usize,
-    pub(super) future: Queued<'t, u64, FixedHash, ManualClock>,
+    pub(super) future: Queued<'t, u64, AnyHash, AnyClock>,
     pub(super) current: Arc<Count>,
     /// The wakers that were replaced, with their counts at that time.
     pub(super) earlier: Vec<(Arc<Count>, u64)>,

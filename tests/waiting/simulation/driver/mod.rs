@@ -21,7 +21,7 @@ use leasehold::table::{Held, LeaseGuard, Revoke, TryAcquireError};
 use self::futures::Waiting;
 use super::model::{Asked, Model, Polled};
 use crate::support::ends::sweep_all;
-use crate::support::table::{FixedHash, FixedTable, TERM, build_fixed, holder};
+use crate::support::table::{AnyClock, AnyHash, AnyTable, TERM, build_fixed, holder};
 
 /// The first key of [`Op::Churn`].
 const FRESH: u64 = 1000;
@@ -39,7 +39,7 @@ pub(crate) struct Settings {
 }
 
 impl Settings {
-    pub(crate) fn build(&self, clock: &ManualClock) -> FixedTable {
+    pub(crate) fn build(&self, clock: &ManualClock) -> AnyTable {
         build_fixed(clock, |setup| {
             let setup = setup.shards(self.shards).retention(micros(self.retention));
             let setup = setup.sweep_by_hand();
@@ -115,10 +115,10 @@ pub(crate) enum Op {
     Close,
 }
 
-type Lease<'t> = LeaseGuard<'t, u64, FixedHash, ManualClock>;
+type Lease<'t> = LeaseGuard<'t, u64, AnyHash, AnyClock>;
 
 pub(crate) struct Simulation<'t> {
-    table: &'t FixedTable,
+    table: &'t AnyTable,
     clock: &'t ManualClock,
     settings: Settings,
     model: Model,
@@ -139,7 +139,7 @@ fn micros(ticks: u64) -> Duration {
 }
 
 impl<'t> Simulation<'t> {
-    pub(crate) fn new(settings: Settings, table: &'t FixedTable, clock: &'t ManualClock) -> Self {
+    pub(crate) fn new(settings: Settings, table: &'t AnyTable, clock: &'t ManualClock) -> Self {
         let now = leasehold::clock::Clock::now(clock);
         let Settings { keys, retention, max_capacity, .. } = settings;
         let model = Model::new(keys, now, retention, max_capacity);
