@@ -7,10 +7,11 @@
 
 use std::cell::Cell;
 use std::panic::{AssertUnwindSafe, catch_unwind};
+use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering::SeqCst};
-use std::sync::{Arc, mpsc};
 use std::time::Duration;
 
+use crate::support::channel::{Receiver, Sender, channel};
 use crate::support::keys::{Census, OPS, Odd, Op, planned_panic};
 use crate::support::table::*;
 use leasehold::clock::ManualClock;
@@ -279,9 +280,9 @@ fn suspend_at(
     census: &Census,
     op: Op,
     id: impl Fn(u64) -> bool + Send + Sync + 'static,
-) -> (mpsc::Receiver<()>, mpsc::Sender<()>) {
-    let (entered, suspended) = mpsc::channel();
-    let (resume, resumed) = mpsc::channel::<()>();
+) -> (Receiver<()>, Sender<()>) {
+    let (entered, suspended) = channel();
+    let (resume, resumed) = channel::<()>();
     let (resumed, first) = (std::sync::Mutex::new(resumed), AtomicBool::new(true));
     census.plan(move |happens, on| {
         if happens == op && id(on) && first.swap(false, SeqCst) {
@@ -303,7 +304,7 @@ fn while_suspended(
     let (suspended, resume) = suspend_at(census, op, id);
     let victim = std::thread::spawn(victim);
     suspended.recv_timeout(Duration::from_secs(60)).expect("the victim never ran that code");
-    let (finished, done) = mpsc::channel();
+    let (finished, done) = channel();
     let others = std::thread::spawn(move || {
         others();
         finished.send(()).unwrap();

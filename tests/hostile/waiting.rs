@@ -6,6 +6,7 @@
 //! - 37, 38: if something panics, the end of the lease is still reported, and its resource goes to the next waiter.
 //! - 20, 21: if terms are too short for several leases, the request still ends in time, and each poll returns.
 
+use crate::support::channel::{Receiver, Sender, channel};
 use crate::support::keys::{Census, Odd, Op, planned_panic};
 use crate::support::table::{AnyTable, TERM, Table, build, last_of_its_slot, on_clock};
 use leasehold::Leases;
@@ -13,8 +14,8 @@ use leasehold::clock::*;
 use leasehold::table::*;
 use std::future::Future;
 use std::pin::{Pin, pin};
+use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering, Ordering::SeqCst};
-use std::sync::{Arc, mpsc};
 use std::task::{Context, Poll, Waker};
 use std::time::Duration;
 
@@ -33,14 +34,14 @@ fn no_key_is_dropped_under_the_wait_lock() {
     let grant = last_of_its_slot(&table, &key).into_grant();
     let mut next = pin!(table.queued(&*key, HolderId::mint(), TERM));
     assert!(poll(next.as_mut()).is_pending());
-    let (inner, calls, (report, was_free)) = (table.clone(), AtomicU64::new(0), mpsc::channel());
+    let (inner, calls, (report, was_free)) = (table.clone(), AtomicU64::new(0), channel());
     let is_call = move |n| calls.compare_exchange(n, n + 1, SeqCst, SeqCst).is_ok();
     census.plan(move |op, _| {
         if op == Op::Clone && is_call(0) {
             // Renews the lease between the release's look at the word and its compare-exchange.
             inner.renew(grant, 2 * TERM).unwrap();
         } else if op == Op::Drop && is_call(1) {
-            let (table, key, (sender, receiver)) = (inner.clone(), key.clone(), mpsc::channel());
+            let (table, key, (sender, receiver)) = (inner.clone(), key.clone(), channel());
             std::thread::spawn(move || sender.send(table.waiters(&*key).is_empty()));
             report.send(receiver.recv_timeout(PATIENCE).is_ok()).unwrap();
         }
@@ -66,7 +67,7 @@ fn hasty() -> AnyTable {
 
 #[test]
 fn a_request_for_several_leases_ends_in_time_if_the_terms_are_short() {
-    let (sender, receiver) = mpsc::channel();
+    let (sender, receiver) = channel();
     std::thread::spawn(move || {
         let table = hasty();
         let me = Leases::from(table).holder("hasty", Duration::from_micros(100));
@@ -78,7 +79,7 @@ fn a_request_for_several_leases_ends_in_time_if_the_terms_are_short() {
 
 #[test]
 fn a_poll_for_several_leases_returns_if_the_terms_are_short() {
-    let (sender, receiver) = mpsc::channel();
+    let (sender, receiver) = channel();
     std::thread::spawn(move || {
         let table = hasty();
         let me = Leases::from(table).holder("hasty", Duration::from_micros(100));
@@ -232,7 +233,7 @@ fn a_term_counts_from_the_hand_over() {
 #[test]
 fn no_pin_is_held_while_a_waker_runs() {
     crate::support::own_process!();
-    struct Blocks(std::sync::Mutex<mpsc::Receiver<()>>, mpsc::SyncSender<()>);
+    struct Blocks(std::sync::Mutex<Receiver<()>>, Sender<()>);
     impl std::task::Wake for Blocks {
         fn wake(self: Arc<Self>) {
             self.1.send(()).unwrap();
@@ -248,8 +249,8 @@ fn no_pin_is_held_while_a_waker_runs() {
         .unwrap();
     let term = Duration::from_secs(5);
     std::mem::forget(table.try_acquire(&1, HolderId::mint(), term).unwrap());
-    let (go, wait) = mpsc::channel();
-    let (sender, receiver) = mpsc::sync_channel(1);
+    let (go, wait) = channel();
+    let (sender, receiver) = channel();
     let waker: Waker = Arc::new(Blocks(std::sync::Mutex::new(wait), sender)).into();
     let mut next = Box::pin(table.queued(&1, HolderId::mint(), 1000 * term));
     assert!(next.as_mut().poll(&mut Context::from_waker(&waker)).is_pending());

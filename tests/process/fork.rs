@@ -3,9 +3,9 @@
 
 use std::panic::{AssertUnwindSafe, catch_unwind};
 use std::sync::OnceLock;
-use std::sync::mpsc::sync_channel;
 use std::time::{Duration, Instant};
 
+use crate::support::channel::channel;
 use crate::support::own_process;
 use leasehold::Leases;
 use leasehold::clock::QuantaClock;
@@ -64,7 +64,7 @@ fn a_child_waits_for_leases_that_expire() {
 #[test]
 fn a_child_that_is_forked_during_the_calibration_has_a_clock() {
     own_process!();
-    let (report, reports) = sync_channel(2);
+    let (report, reports) = channel();
     std::thread::spawn(move || {
         report.send(None).unwrap();
         report.send(Some(QuantaClock::new())).unwrap();
@@ -107,7 +107,7 @@ fn a_child_renews_its_leases_in_the_background() {
 fn a_child_that_was_forked_in_a_sweep_waits_for_leases_that_expire() {
     static TABLE: OnceLock<LeaseTable<u64>> = OnceLock::new();
     own_process!();
-    let (send, receive) = sync_channel(1);
+    let (send, receive) = channel();
     let table = LeaseTable::<u64>::builder()
         .events(Causes::of(EndCause::Expired))
         .sweeper(Sweeper::new())

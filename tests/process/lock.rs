@@ -1,12 +1,12 @@
 //! The threads and the memory of keyed locks.
 #![cfg(all(target_os = "linux", not(leasehold_tiny)))]
 
-use std::sync::mpsc;
 use std::time::Duration;
 
 use leasehold::{KeyedLock, KeyedRwLock};
 
 use super::rosters::resident_kib;
+use crate::support::channel::channel;
 use crate::support::schedules::full;
 use crate::support::{Task, own_process};
 
@@ -25,7 +25,7 @@ fn only_reports_and_timeouts_of_waiting_tasks_start_a_thread() {
     assert!(pollster::block_on(lock.lock(5_000).timeout(limit)).is_ok());
     assert_eq!(threads(), before);
 
-    let (sender, reports) = mpsc::channel();
+    let (sender, reports) = channel();
     let watched =
         KeyedLock::new().warn_after(limit).on_report_with(move |it| _ = sender.send(it.key));
     let _stuck = watched.lock(7_u64).wait();

@@ -4,8 +4,7 @@
 //!   a split. With new `u64` keys, 1600 bytes are held back for about 32 keys, the part of a page that is not kept: 50
 //!   bytes for each new key. Grants of known resources hold back nothing. All of it is freed when the pin ends.
 
-use std::sync::mpsc;
-
+use crate::support::channel::channel;
 use crate::support::own_process;
 use crate::support::table::*;
 use leasehold::clock::ManualClock;
@@ -35,8 +34,8 @@ fn inv_41_a_pin_for_ever_costs_a_page_for_each_replacement() {
     let flat = memory_after(&table, &clock, 0, keys);
     assert!(memory_after(&table, &clock, keys, keys) <= flat + flat / 4 + PAGES / 10 * PAGE);
 
-    let (entered, pinned) = mpsc::channel();
-    let (release, released) = mpsc::channel::<()>();
+    let (entered, pinned) = channel();
+    let (release, released) = channel::<()>();
     let other = table.clone();
     let thread = std::thread::spawn(move || {
         // For the table, this thread is in the middle of an operation.

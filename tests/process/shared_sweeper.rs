@@ -9,6 +9,7 @@ use std::sync::Mutex;
 use std::task::{Context, Poll, Waker};
 use std::time::{Duration, Instant};
 
+use crate::support::channel::channel;
 use crate::support::erased::on_clock;
 use crate::support::own_process;
 use leasehold::clock::{Clock, QuantaClock, TickRate};
@@ -112,7 +113,7 @@ fn a_table_whose_clock_panics_does_not_stop_the_others() {
 #[test]
 fn a_table_with_a_listener_has_a_thread_of_its_own() {
     own_process!();
-    let (send, receive) = std::sync::mpsc::channel::<()>();
+    let (send, receive) = channel::<()>();
     let receive = Mutex::new(receive);
     let builder = LeaseTable::<u64>::builder().listener(move |_| {
         // Blocks until the test is over.

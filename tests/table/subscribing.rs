@@ -3,10 +3,11 @@
 use std::future::Future;
 use std::pin::pin;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering::SeqCst};
-use std::sync::{Arc, Barrier, OnceLock, mpsc};
+use std::sync::{Arc, Barrier, OnceLock};
 use std::task::{Context, Poll, Waker};
 use std::time::Duration;
 
+use crate::support::channel::channel;
 use crate::support::ends::received;
 use crate::support::table::*;
 use leasehold::clock::ManualClock;
@@ -33,7 +34,7 @@ fn a_subscription_works_without_settings() {
 
 #[test]
 fn a_listener_works_without_a_sweeper() {
-    let (sender, ends) = mpsc::channel();
+    let (sender, ends) = channel();
     let builder = LeaseTable::<u64>::builder();
     let table = builder.listener(move |ended| sender.send(ended.clone()).unwrap()).build().unwrap();
     drop(table.try_acquire(&1, holder(1), HOUR).unwrap());
@@ -46,7 +47,7 @@ fn a_listener_works_without_a_sweeper() {
 /// for. So the request returns an error.
 #[test]
 fn a_listener_cannot_wait_for_a_lease_of_its_own_table() {
-    let (sender, waits) = mpsc::channel();
+    let (sender, waits) = channel();
     let leases = Arc::new(OnceLock::<Leases<u64>>::new());
     let other = Leases::<u64>::default();
     let elsewhere = other.holder("other", Duration::from_millis(20)).acquire(1).wait().unwrap();
@@ -87,7 +88,7 @@ fn a_thread_may_wait_in_other_tables_and_after_the_listener() {
     let clock = ManualClock::new();
     let other: Table = build(&clock, |setup| setup.sweep_by_hand().listener(|_| {}));
     let _elsewhere = other.try_acquire(&1, holder(1), HOUR).unwrap();
-    let (others, (sender, waited)) = (Leases::from(other.clone()), mpsc::channel());
+    let (others, (sender, waited)) = (Leases::from(other.clone()), channel());
     let table: Table = build(&clock, |setup| {
         setup.sweep_by_hand().listener(move |_| sender.send(waits(&others)).unwrap())
     });

@@ -8,8 +8,9 @@
 
 use std::cell::Cell;
 use std::collections::BTreeMap;
-use std::sync::{Arc, Mutex, mpsc};
+use std::sync::{Arc, Mutex};
 
+use crate::support::channel::channel;
 use crate::support::ends::{received, sweep_all};
 use crate::support::keys::{Census, Odd, Op, planned_panic};
 use crate::support::table::*;
@@ -307,7 +308,7 @@ fn inv_08_a_sweep_that_stalls_ends_no_live_lease() {
     let first = table.try_acquire_owned(&key, holder(1), SEC).unwrap();
     sweep_all(&table, 10);
     clock.advance(2 * SEC);
-    let (sender, tokens) = mpsc::channel();
+    let (sender, tokens) = channel();
     let (other, other_clock, births) = (table.clone(), clock.clone(), census.clone());
     census.plan(move |op, _| {
         if op == Op::Clone && !NESTED.replace(true) {
@@ -353,8 +354,8 @@ fn a_sweep_from_the_listener_is_refused() {
 #[test]
 fn inv_23_a_suspended_sweep_costs_only_lateness() {
     let clock = ManualClock::new();
-    let (entered, is_suspended) = mpsc::channel();
-    let (resume, goes_on) = mpsc::channel::<()>();
+    let (entered, is_suspended) = channel();
+    let (resume, goes_on) = channel::<()>();
     let (entered, goes_on) = (Mutex::new(entered), Mutex::new(goes_on));
     let count = Arc::new(Mutex::new(0_u64));
     let counts = count.clone();

@@ -5,7 +5,6 @@
 //! - A `Resource` stays usable when its page is replaced, when it is evicted, and when its stamps are used up (11).
 //! - Labels, and what `Debug` prints.
 
-use std::collections::BTreeMap;
 use std::sync::atomic::{AtomicBool, Ordering::Relaxed};
 
 use crate::support::table::*;
@@ -15,21 +14,23 @@ use leasehold::table::{Status, TryAcquireError};
 #[test]
 fn iteration_shows_the_live_leases() {
     let (table, clock) = table();
-    let mut kept = BTreeMap::new();
+    let mut kept = Vec::new();
     for key in 0..1000 {
         let lease = table.try_acquire_owned(&key, holder(1 + key), TERM).unwrap();
         if key % 3 == 0 {
-            kept.insert(key, lease);
+            kept.push(lease);
         }
     }
-    let seen: BTreeMap<u64, _> = table.iter().collect();
-    assert_eq!(seen.len(), table.iter().count(), "each key once");
-    assert_eq!(seen.keys().collect::<Vec<_>>(), kept.keys().collect::<Vec<_>>());
-    for (key, info) in &seen {
-        assert_eq!((info.holder, info.token), (Some(holder(1 + key)), kept[key].token()));
+    let mut seen = Vec::new();
+    for (key, info) in table.iter() {
+        let token = kept[key as usize / 3].token();
+        assert_eq!((info.holder, info.token), (Some(holder(1 + key)), token));
         assert_eq!((info.remaining, info.closing), (TERM, false));
-        assert_eq!(table.inspect(key), Some(*info));
+        assert_eq!(table.inspect(&key), Some(info));
+        seen.push(key);
     }
+    seen.sort_unstable();
+    assert!(seen.into_iter().eq((0..1000).step_by(3)), "each key once");
     assert_eq!(table.len(), kept.len());
     assert_eq!((&table).into_iter().count(), kept.len());
     clock.advance(TERM);

@@ -135,7 +135,7 @@ fn inv_40_a_waker_may_drop_the_table() {
             };
             let lease = leases.holder("ann", HOUR).acquire(1).wait().unwrap();
             let mut waits = [(); 2].map(|()| leases.holder("bob", HOUR).acquire(1));
-            let (sender, receiver) = mpsc::channel();
+            let (sender, receiver) = channel();
             let handles = Arc::new(std::sync::Mutex::new(None));
             let taken = handles.clone();
             let waker = wakers::odd(wakers::Op::Wake, move || {
@@ -167,8 +167,8 @@ fn inv_39_leases_in_thread_locals_are_passed_on_when_the_thread_ends() {
     watched(|| {
         on_both_tiers(|world| {
             let [first, mut second, mut behind] = [1, 2, 9].map(|name| request(&world, name));
-            let (sender, ready) = mpsc::channel();
-            let (go, gone) = mpsc::channel::<()>();
+            let (sender, ready) = channel();
+            let (go, gone) = channel::<()>();
             let thread = std::thread::spawn(move || {
                 // The thread-local may be dropped before the library's own thread-locals, or after them.
                 KEPT.with_borrow_mut(|kept| {

@@ -84,30 +84,23 @@ fn runs(run: fn(Vec<BoxedTask>)) {
     }
 }
 
-#[test]
-fn on_a_runtime_of_one_thread() {
-    runs(|tasks| {
-        let runtime = runtime::Builder::new_current_thread().build().unwrap();
-        runtime.block_on(async {
-            let tasks: Vec<_> = tasks.into_iter().map(tokio::spawn).collect();
-            for task in tasks {
-                task.await.unwrap();
-            }
-        });
+fn on_tokio(builder: &mut runtime::Builder, tasks: Vec<BoxedTask>) {
+    builder.build().unwrap().block_on(async {
+        let tasks: Vec<_> = tasks.into_iter().map(tokio::spawn).collect();
+        for task in tasks {
+            task.await.unwrap();
+        }
     });
 }
 
 #[test]
+fn on_a_runtime_of_one_thread() {
+    runs(|tasks| on_tokio(&mut runtime::Builder::new_current_thread(), tasks));
+}
+
+#[test]
 fn on_a_runtime_of_several_threads() {
-    runs(|tasks| {
-        let runtime = runtime::Builder::new_multi_thread().worker_threads(3).build().unwrap();
-        runtime.block_on(async {
-            let tasks: Vec<_> = tasks.into_iter().map(tokio::spawn).collect();
-            for task in tasks {
-                task.await.unwrap();
-            }
-        });
-    });
+    runs(|tasks| on_tokio(runtime::Builder::new_multi_thread().worker_threads(3), tasks));
 }
 
 #[test]

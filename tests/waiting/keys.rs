@@ -166,9 +166,9 @@ fn inv_35_a_repeated_claim_is_for_the_queue_that_has_formed_by_then() {
         let census = Census::new();
         let clock = ManualClock::new();
         let table: Table<Odd> = build(&clock, |setup| setup.shards(1).sweep_by_hand());
-        let (suspended, blocked) = mpsc::channel();
-        let (resume, resumed) = mpsc::channel::<()>();
-        let (send_wait, wait) = mpsc::channel();
+        let (suspended, blocked) = channel();
+        let (resume, resumed) = channel::<()>();
+        let (send_wait, wait) = channel();
         let meanwhile = {
             let (table, census) = (table.clone(), census.clone());
             move || {

@@ -35,11 +35,12 @@ mod wakers;
 use std::fmt::Display;
 use std::future::Future;
 use std::pin::Pin;
+use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering::SeqCst};
-use std::sync::{Arc, mpsc};
 use std::task::{Context, Poll, Wake, Waker};
 use std::time::{Duration, Instant};
 
+use crate::support::channel::{Sender, channel};
 use crate::support::table::*;
 use crate::support::{TIERS, Tier, World};
 use leasehold::clock::ManualClock;
@@ -178,12 +179,12 @@ fn watched(test: impl FnOnce() + Send + 'static) {
 /// Not generic, because a thread's code is compiled again for each closure that it runs.
 #[track_caller]
 fn watch(test: Box<dyn FnOnce() + Send>) {
-    let (sender, done) = mpsc::channel::<()>();
+    let (sender, done) = channel::<()>();
     let thread = std::thread::spawn(move || {
         let _sender = sender;
         test();
     });
-    let hangs = matches!(done.recv_timeout(LONG), Err(mpsc::RecvTimeoutError::Timeout));
+    let hangs = matches!(done.recv_timeout(LONG), Err(std::sync::mpsc::RecvTimeoutError::Timeout));
     assert!(!hangs, "it hangs");
     if let Err(panic) = thread.join() {
         std::panic::resume_unwind(panic);

@@ -247,8 +247,8 @@ fn inv_32_a_waker_that_blocks_holds_no_lock() {
     for end in ends {
         watched_on_both_tiers(move |world| {
             let first = world.acquire("1", 1);
-            let (sender, blocked) = mpsc::channel();
-            let (resume, resumed) = mpsc::channel::<()>();
+            let (sender, blocked) = channel();
+            let (resume, resumed) = channel::<()>();
             let waker = odd(Op::Wake, move || {
                 sender.send(()).unwrap();
                 let _ = resumed.recv();
@@ -389,7 +389,7 @@ fn inv_32_timers_go_on_after_a_panic() {
 /// The timers have the last waker of a request with a timeout. When it is dropped, it sets another timer.
 #[test]
 fn inv_32_a_waker_that_a_timer_drops_may_set_a_timer() {
-    struct Asks(World, mpsc::Sender<()>);
+    struct Asks(World, Sender<()>);
     impl Wake for Asks {
         fn wake(self: Arc<Self>) {}
     }
@@ -401,7 +401,7 @@ fn inv_32_a_waker_that_a_timer_drops_may_set_a_timer() {
     }
     watched_on_both_tiers(|world| {
         let _lease = world.acquire("1", 1);
-        let (sender, dropped) = mpsc::channel();
+        let (sender, dropped) = channel();
         let mut wait = request(&world, 2).timeout(TERM);
         let waker = Waker::from(Arc::new(Asks(world.clone(), sender)));
         assert!(poll_by(&mut wait, &waker).is_pending());

@@ -113,7 +113,7 @@ mod tests {
 
     #[test]
     fn only_the_earliest_tick_stays_scheduled_until_it_is_cleared_or_dropped() {
-        let builder = LeaseTable::<u32>::builder().clock(ManualClock::new());
+        let builder = LeaseTable::<u64>::builder().clock(ManualClock::new());
         let table = builder.sweep_by_hand().build().unwrap();
         let time: Arc<dyn Timebase> = table.engine().clone();
         let (scheduled, waker) = (|| table.engine().timers.next(), || Waker::noop().clone());

@@ -10,6 +10,7 @@ use crate::engine::wait::GrantedOrQueued;
 use crate::events::ended::Causes;
 use crate::id::HolderId;
 use crate::store::hash::Hash;
+use crate::store::hasher::DefaultHashBuilder;
 use crate::table::builder::{Builder, ClockSetting};
 use crate::table::lease_table::LeaseTable;
 use crate::waiting::queues::MaxWaiters;
@@ -43,8 +44,17 @@ unsafe impl GlobalAlloc for Counting {
 #[global_allocator]
 static COUNTING: Counting = Counting;
 
+type Setup = Builder<u64, DefaultHashBuilder, ManualClock>;
+
+fn new() -> Setup {
+    LeaseTable::builder().clock(ManualClock::new())
+}
+
 /// Makes a table as on a machine with so many processors, and returns it with a count of the bytes that it takes.
-fn build(builder: &Builder<u64>, processors: usize) -> (LeaseTable<u64>, impl Fn() -> usize) {
+fn build(
+    builder: &Setup,
+    processors: usize,
+) -> (LeaseTable<u64, DefaultHashBuilder, ManualClock>, impl Fn() -> usize) {
     // The first table of a thread also allocates what the thread keeps.
     for _ in 0..2 {
         drop(builder.clone().build_for(processors).unwrap());
@@ -56,7 +66,7 @@ fn build(builder: &Builder<u64>, processors: usize) -> (LeaseTable<u64>, impl Fn
 
 #[test]
 fn a_small_table_takes_at_most_8_kb_with_all_that_it_needs() {
-    let plain = LeaseTable::<u64>::builder().small().sweep_by_hand();
+    let plain = new().small().sweep_by_hand();
     let reports = plain.clone().events(Causes::ALL);
     for (builder, processors) in [(&plain, 1), (&plain, 64), (&plain, 1024), (&reports, 64)] {
         let (table, bytes) = build(builder, processors);
@@ -86,7 +96,6 @@ fn a_small_table_takes_at_most_8_kb_with_all_that_it_needs() {
 
 #[test]
 fn a_table_knows_what_it_takes() {
-    let new = LeaseTable::<u64>::builder;
     for builder in [new(), new().small(), new().histograms()] {
         for processors in [1, 64] {
             let (table, bytes) = build(&builder, processors);

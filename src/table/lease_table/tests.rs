@@ -7,19 +7,25 @@ use crate::error::{Lost, ResourceError, TryAcquireError};
 use crate::events::ended::Causes;
 use crate::id::HolderId;
 use crate::store::hash::Hash;
+use crate::store::hasher::DefaultHashBuilder;
 use crate::store::page::SLOTS;
 use crate::store::word::{DEADLINE_MAX, INCARNATION_MAX, STAMP_MAX};
 use crate::sync::alarm::Sleeper;
 use crate::sync::{pin, thread};
+use crate::table::builder::Builder;
 use crate::table::lease_table::LeaseTable;
 use crate::waiting::waiters::Request;
 
 const TERM: Duration = Duration::from_secs(60);
 
+fn builder() -> Builder<u64, DefaultHashBuilder, ManualClock> {
+    LeaseTable::builder().clock(ManualClock::new())
+}
+
 /// Releases are slower only as long as there is a subscription.
 #[test]
 fn reports_stop_with_the_last_subscription() {
-    let table: LeaseTable<u64> = LeaseTable::builder().sweep_by_hand().build().unwrap();
+    let table = builder().sweep_by_hand().build().unwrap();
     let (me, is_on) = (HolderId::new(1).unwrap(), || table.engine().events.reports().is_on());
     let end = || drop(table.try_acquire(&1, me, TERM).unwrap());
     assert!(!is_on());
@@ -37,7 +43,7 @@ fn reports_stop_with_the_last_subscription() {
 
 #[test]
 fn inv_12_incarnations_end_in_an_error_and_do_not_wrap() {
-    let table: LeaseTable<u64> = LeaseTable::builder().shards(1).build().unwrap();
+    let table = builder().shards(1).build().unwrap();
     let me = HolderId::new(1).unwrap();
     table.engine().shards[0].set_incarnations(INCARNATION_MAX - 1);
     let last = table.try_acquire(&1, me, TERM).unwrap();
@@ -58,7 +64,7 @@ fn inv_12_incarnations_end_in_an_error_and_do_not_wrap() {
 /// slot of the other.
 #[test]
 fn inv_11_no_two_keys_of_a_table_have_the_same_incarnation() {
-    let table: LeaseTable<u64> = LeaseTable::builder().shards(8).build().unwrap();
+    let table = builder().shards(8).build().unwrap();
     let me = HolderId::new(1).unwrap();
     let incarnation = |key| {
         table.try_acquire(&key, me, TERM).unwrap().token().get() >> crate::store::word::STAMP_BITS
@@ -69,7 +75,7 @@ fn inv_11_no_two_keys_of_a_table_have_the_same_incarnation() {
 
 #[test]
 fn inv_12_the_last_token_of_all_is_a_token() {
-    let table: LeaseTable<u64> = LeaseTable::builder().shards(1).build().unwrap();
+    let table = builder().shards(1).build().unwrap();
     let me = HolderId::new(1).unwrap();
     table.engine().shards[0].set_incarnations(INCARNATION_MAX - 1);
     let mut tokens = Vec::new();
@@ -88,7 +94,7 @@ fn inv_12_the_last_token_of_all_is_a_token() {
 /// What was granted so often that its slots were used up is not searched for among them.
 #[test]
 fn a_page_with_many_dead_slots_is_replaced() {
-    let table: LeaseTable<u64> = LeaseTable::builder().shards(1).build().unwrap();
+    let table = builder().shards(1).build().unwrap();
     let me = HolderId::new(1).unwrap();
     let (engine, pinned) = (table.engine(), pin::pin());
     let hash = Hash::of(&engine.hasher, &1_u64);
@@ -123,8 +129,7 @@ fn a_claim_raises_top_to_its_tick() {
 
 /// What is known of where pages lie leads look-ups to those that the directory leads to.
 fn assert_look_ups_go_to_the_pages_in_use(capacity: usize, keys: u64) {
-    let builder = LeaseTable::<u64>::builder().shards(2).capacity(capacity);
-    let table = builder.build().unwrap();
+    let table = builder().shards(2).capacity(capacity).build().unwrap();
     let me = HolderId::new(1).unwrap();
     let (engine, pinned) = (table.engine(), pin::pin());
     let pages = |key: u64| {
@@ -159,7 +164,7 @@ fn look_ups_in_large_tables_go_to_the_pages_in_use() {
 
 #[test]
 fn a_table_with_a_capacity_begins_with_a_run_of_pages() {
-    let table: LeaseTable<u64> = LeaseTable::builder().shards(2).capacity(200_000).build().unwrap();
+    let table = builder().shards(2).capacity(200_000).build().unwrap();
     let (engine, pinned) = (table.engine(), pin::pin());
     let pages: Vec<_> =
         engine.shards.iter().flat_map(|shard| shard.pages_from(0, &pinned)).collect();
@@ -172,7 +177,7 @@ fn a_table_with_a_capacity_begins_with_a_run_of_pages() {
 
 #[test]
 fn an_evicted_resource_is_gone() {
-    let table: LeaseTable<u64> = LeaseTable::builder().shards(1).max_capacity(1).build().unwrap();
+    let table = builder().shards(1).max_capacity(1).build().unwrap();
     let me = HolderId::new(1).unwrap();
     let grant = table.try_acquire(&1, me, TERM).unwrap().into_grant();
     table.release(grant).unwrap();
@@ -187,7 +192,7 @@ fn an_evicted_resource_is_gone() {
 #[test]
 fn a_refusal_stores_nothing_to_the_slot() {
     const UNIT: usize = 1 << 16;
-    let table: LeaseTable<u64> = LeaseTable::builder().shards(1).capacity(20_000).build().unwrap();
+    let table = builder().shards(1).capacity(20_000).build().unwrap();
     let (holds, asks) = (HolderId::new(1).unwrap(), HolderId::new(2).unwrap());
     let (engine, pinned) = (table.engine(), pin::pin());
     let bounds = |page: &crate::store::page::Page<u64>| {
@@ -229,7 +234,7 @@ const LONG: Duration = Duration::from_secs(60);
 /// The sweeper ends the subscriptions of a closed table. If nothing else is due, it sleeps until it is woken.
 #[test]
 fn closing_wakes_the_sweeper() {
-    let table: LeaseTable<u64> = LeaseTable::builder().sweep_by_hand().build().unwrap();
+    let table = builder().sweep_by_hand().build().unwrap();
     table.engine().due_pages.alarm().register(Sleeper::Thread(thread::current()));
     let since = Instant::now();
     table.close();
@@ -240,7 +245,7 @@ fn closing_wakes_the_sweeper() {
 /// Invariant P13. The sweeper may have looked at the stack just before a page is put there that is being opened.
 #[test]
 fn a_page_that_is_opened_wakes_the_sweeper() {
-    let table: LeaseTable<u64> = LeaseTable::builder().shards(1).sweep_by_hand().build().unwrap();
+    let table = builder().shards(1).sweep_by_hand().build().unwrap();
     let _lease = table.try_acquire(&1, HolderId::new(1).unwrap(), TERM).unwrap();
     let (engine, since) = (table.engine(), Instant::now());
     let alarm = engine.due_pages.alarm();
@@ -259,7 +264,7 @@ fn a_page_that_is_opened_wakes_the_sweeper() {
 /// The notice of a grantor elsewhere may come when the lease is over, and when the resource has its next one.
 #[test]
 fn a_late_revocation_of_a_grant_changes_nothing() {
-    let table: LeaseTable<u64> = LeaseTable::builder().shards(1).build().unwrap();
+    let table = builder().shards(1).build().unwrap();
     let me = HolderId::new(1).unwrap();
     let old = table.try_acquire(&1, me, TERM).unwrap().into_grant();
     table.release(old).unwrap();
@@ -272,7 +277,7 @@ fn a_late_revocation_of_a_grant_changes_nothing() {
 /// A thread is suspended after it has claimed a slot, before it writes a key there. Searches go on behind that slot.
 #[test]
 fn a_claimed_slot_without_a_key_ends_no_search() {
-    let table: LeaseTable<u64> = LeaseTable::builder().shards(1).build().unwrap();
+    let table = builder().shards(1).build().unwrap();
     let (engine, pinned) = (table.engine(), pin::pin());
     let hash = Hash::of(&engine.hasher, &1_u64);
     let page = engine.shards[0].page(hash, &engine.limits, &pinned);
@@ -341,7 +346,7 @@ fn no_word_is_later_than_the_top_of_its_page() {
 /// Old arrays are kept. Each has half the size of the next one.
 #[test]
 fn a_directory_knows_what_all_of_its_arrays_take() {
-    let table: LeaseTable<u64> = LeaseTable::builder().shards(1).build().unwrap();
+    let table = builder().shards(1).build().unwrap();
     let me = HolderId::new(1).unwrap();
     for key in 0..100 * SLOTS as u64 {
         std::mem::forget(table.try_acquire(&key, me, TERM).unwrap());

@@ -74,7 +74,7 @@ struct Simulation {
     rng: Rng,
     clock: ManualClock,
     table: AnyTable,
-    resources: BTreeMap<u64, Resource<u64, AnyHash, AnyClock>>,
+    resources: Vec<Option<Resource<u64, AnyHash, AnyClock>>>,
     model: BTreeMap<u64, Newest>,
     counts: Counts,
     handles: Vec<(u64, Token, Handle)>,
@@ -98,7 +98,7 @@ impl Simulation {
         let clock = ManualClock::starting_at((rng.u64(..3) << 42) + ManualClock::START);
         let shards = 1 << rng.u64(..3);
         let table = build_fixed(&clock, |setup| set(setup.shards(shards).retention(RETENTION)));
-        let resources = BTreeMap::new();
+        let resources = vec![None; 2 * SLOTS as usize];
         let keys = *rng.pick(&[1, 5, 2 * SLOTS]);
         let (model, counts, handles) = (BTreeMap::new(), Counts::default(), Vec::new());
         let latest = elapsed_of(&clock);
@@ -138,7 +138,8 @@ impl Simulation {
         let (key, ticks, now) = (self.key(), self.term(), self.now());
         let owner = holder(1 + self.rng.u64(..3));
         let (table, way) = (&self.table, self.rng.u64(..4));
-        let known = self.resources.entry(key).or_insert_with(|| table.resource(&key).unwrap());
+        let known =
+            self.resources[key as usize].get_or_insert_with(|| table.resource(&key).unwrap());
         let outcome = match way {
             0 => table.try_acquire_owned(&key, owner, micros(ticks)),
             1 => known.try_acquire_owned(owner, micros(ticks)),
@@ -368,12 +369,14 @@ impl Simulation {
         };
         let shown = |i: LeaseInfo| (i.holder, i.token, i.remaining, i.closing);
         let valid = self.model.iter().filter(|(_, newest)| newest.is_valid(now));
-        let expected: BTreeMap<u64, _> = valid.map(|(key, newest)| (*key, info(newest))).collect();
-        let found: BTreeMap<u64, _> = self.table.iter().map(|(k, i)| (k, shown(i))).collect();
-        assert_eq!(found, expected);
+        let expected: Vec<_> = valid.map(|(key, newest)| (*key, info(newest))).collect();
+        let found: Vec<_> = self.table.iter().map(|(key, info)| (key, shown(info))).collect();
+        let is_same = found.len() == expected.len() && expected.iter().all(|it| found.contains(it));
+        assert!(is_same, "{found:?} instead of {expected:?}");
         assert_eq!((self.table.len(), self.table.is_empty()), (found.len(), found.is_empty()));
         let key = self.key();
-        assert_eq!(self.table.inspect(&key).map(shown), expected.get(&key).copied());
+        let expected = self.model.get(&key).filter(|newest| newest.is_valid(now)).map(info);
+        assert_eq!(self.table.inspect(&key).map(shown), expected);
         assert!(self.table.resource_count() >= found.len());
     }
 

@@ -1,6 +1,6 @@
 //! What the table promises about waiting, as plain data: a queue for each resource, and a list of requests.
 
-use std::collections::{BTreeSet, VecDeque};
+use std::collections::VecDeque;
 
 use leasehold::table::TryAcquireError;
 
@@ -297,27 +297,24 @@ impl Model {
     // ---- reports -------------------------------------------------------------------------------
 
     /// Returns the links: a waiter, the key that it waits for, and the holder of the key.
-    pub(crate) fn links(&self) -> BTreeSet<(u64, usize, u64)> {
+    pub(crate) fn links(&self) -> Vec<(u64, usize, u64)> {
         let resources = self.resources.iter().enumerate();
         let held = resources.filter_map(|(key, it)| Some((key, it.lease?.holder, &it.queue)));
         held.flat_map(|(key, by, queue)| queue.iter().map(move |wish| (wish.holder, key, by)))
             .collect()
     }
 
-    /// Returns the holders that wait for themselves, over any number of links.
-    pub(crate) fn deadlocked(&self) -> BTreeSet<u64> {
-        let mut ways: BTreeSet<(u64, u64)> =
-            self.links().into_iter().map(|(waiter, _, by)| (waiter, by)).collect();
-        loop {
-            let longer = ways.iter().flat_map(|&(from, over)| {
-                let on = ways.iter().filter(move |way| way.0 == over);
-                on.map(move |way| (from, way.1))
-            });
-            let longer: BTreeSet<_> = longer.filter(|way| !ways.contains(way)).collect();
-            if longer.is_empty() {
-                return ways.into_iter().filter(|way| way.0 == way.1).map(|way| way.0).collect();
+    /// Returns whether a holder waits for itself, over any number of links.
+    pub(crate) fn is_deadlocked(&self, holder: u64) -> bool {
+        let (links, mut reached) = (self.links(), Vec::new());
+        // No path without a repetition is longer than this.
+        for _ in &links {
+            for &(waiter, _, by) in &links {
+                if (waiter == holder || reached.contains(&waiter)) && !reached.contains(&by) {
+                    reached.push(by);
+                }
             }
-            ways.extend(longer);
         }
+        reached.contains(&holder)
     }
 }

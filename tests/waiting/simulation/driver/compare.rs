@@ -1,7 +1,5 @@
 //! Compares a table with its model.
 
-use std::collections::BTreeSet;
-
 use super::super::model::Stand;
 use super::{Simulation, micros};
 use crate::support::ends::sweep_all;
@@ -42,17 +40,18 @@ impl Simulation<'_> {
 
     /// Compares the reports of waiters and of deadlocks.
     pub(super) fn report(&self) {
-        let mut seen: Vec<_> = self.table.waiting();
-        seen.sort_unstable_by_key(|waiting| waiting.key);
-        let seen = seen.iter().map(|it| (it.key as usize, it.holder, it.waiters.len()));
-        let resources = self.model.resources.iter().enumerate();
-        let waited = resources.filter(|(_, resource)| !resource.queue.is_empty());
-        let expected = waited.map(|(key, resource)| {
-            (key, resource.lease.map(|lease| holder(lease.holder)), resource.queue.len())
-        });
-        assert!(seen.eq(expected), "{:?}", self.table.waiting());
+        let seen = self.table.waiting();
+        let mut waited = 0;
+        for (key, resource) in self.model.resources.iter().enumerate() {
+            let found = seen.iter().find(|it| it.key == key as u64);
+            let by = resource.lease.map(|lease| holder(lease.holder));
+            let expected = (!resource.queue.is_empty()).then_some((by, resource.queue.len()));
+            assert_eq!(found.map(|it| (it.holder, it.waiters.len())), expected, "{seen:?}");
+            waited += usize::from(expected.is_some());
+        }
+        assert_eq!(seen.len(), waited, "{seen:?}");
         let links = self.model.links();
-        let mut found = BTreeSet::new();
+        let mut found = Vec::new();
         for circle in self.table.circles() {
             let mut before = circle.links.last().expect("one at least").holder;
             for link in circle.links {
@@ -60,10 +59,13 @@ impl Simulation<'_> {
                 assert!(links.contains(&(waiter, link.key as usize, by)), "{link:?}");
                 assert_eq!(before, link.waiter);
                 before = link.holder;
-                found.insert(waiter);
+                found.push(waiter);
             }
         }
-        assert_eq!(found, self.model.deadlocked(), "of {links:?}");
+        for (waiter, ..) in &links {
+            let is_deadlocked = self.model.is_deadlocked(*waiter);
+            assert_eq!(found.contains(waiter), is_deadlocked, "{waiter} of {links:?}");
+        }
     }
 
     /// Drops everything, and checks that nothing is left behind.
