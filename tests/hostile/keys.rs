@@ -14,6 +14,7 @@ use std::time::Duration;
 use crate::support::channel::{Receiver, Sender, channel};
 use crate::support::keys::{Census, OPS, Odd, Op, planned_panic};
 use crate::support::table::*;
+use crate::support::threads::spawn;
 use leasehold::clock::ManualClock;
 use leasehold::table::{Lost, TryAcquireError};
 
@@ -302,10 +303,10 @@ fn while_suspended(
     others: impl FnOnce() + Send + 'static,
 ) {
     let (suspended, resume) = suspend_at(census, op, id);
-    let victim = std::thread::spawn(victim);
+    let victim = spawn(victim);
     suspended.recv_timeout(Duration::from_secs(60)).expect("the victim never ran that code");
     let (finished, done) = channel();
-    let others = std::thread::spawn(move || {
+    let others = spawn(move || {
         others();
         finished.send(()).unwrap();
     });

@@ -9,6 +9,7 @@
 use crate::support::channel::{Receiver, Sender, channel};
 use crate::support::keys::{Census, Odd, Op, planned_panic};
 use crate::support::table::{AnyTable, TERM, Table, build, last_of_its_slot, on_clock};
+use crate::support::threads::{spawn, spawn_in};
 use leasehold::Leases;
 use leasehold::clock::*;
 use leasehold::table::*;
@@ -42,7 +43,7 @@ fn no_key_is_dropped_under_the_wait_lock() {
             inner.renew(grant, 2 * TERM).unwrap();
         } else if op == Op::Drop && is_call(1) {
             let (table, key, (sender, receiver)) = (inner.clone(), key.clone(), channel());
-            std::thread::spawn(move || sender.send(table.waiters(&*key).is_empty()));
+            spawn(move || sender.send(table.waiters(&*key).is_empty()));
             report.send(receiver.recv_timeout(PATIENCE).is_ok()).unwrap();
         }
     });
@@ -68,7 +69,7 @@ fn hasty() -> AnyTable {
 #[test]
 fn a_request_for_several_leases_ends_in_time_if_the_terms_are_short() {
     let (sender, receiver) = channel();
-    std::thread::spawn(move || {
+    spawn(move || {
         let table = hasty();
         let me = Leases::from(table).holder("hasty", Duration::from_micros(100));
         let got = me.acquire_all(0..100).timeout(Duration::from_millis(1)).wait();
@@ -80,7 +81,7 @@ fn a_request_for_several_leases_ends_in_time_if_the_terms_are_short() {
 #[test]
 fn a_poll_for_several_leases_returns_if_the_terms_are_short() {
     let (sender, receiver) = channel();
-    std::thread::spawn(move || {
+    spawn(move || {
         let table = hasty();
         let me = Leases::from(table).holder("hasty", Duration::from_micros(100));
         let mut all = pin!(me.acquire_all(0..100));
@@ -256,7 +257,7 @@ fn no_pin_is_held_while_a_waker_runs() {
     assert!(next.as_mut().poll(&mut Context::from_waker(&waker)).is_pending());
     clock.advance(2 * term);
     std::thread::scope(|scope| {
-        scope.spawn(|| drop(table.try_acquire(&1, HolderId::mint(), term)));
+        spawn_in(scope, || drop(table.try_acquire(&1, HolderId::mint(), term)));
         receiver.recv().unwrap();
         for key in 1000..25_000 {
             drop(table.try_acquire(&key, HolderId::mint(), term));

@@ -7,6 +7,7 @@ use std::time::{Duration, Instant};
 
 use crate::support::channel::channel;
 use crate::support::own_process;
+use crate::support::threads::spawn;
 use leasehold::Leases;
 use leasehold::clock::QuantaClock;
 use leasehold::table::{Causes, EndCause, HolderId, LeaseTable, Sweeper};
@@ -65,7 +66,7 @@ fn a_child_waits_for_leases_that_expire() {
 fn a_child_that_is_forked_during_the_calibration_has_a_clock() {
     own_process!();
     let (report, reports) = channel();
-    std::thread::spawn(move || {
+    spawn(move || {
         report.send(None).unwrap();
         report.send(Some(QuantaClock::new())).unwrap();
         // A thread that starts or exits holds a lock of the standard library.

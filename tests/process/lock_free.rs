@@ -10,6 +10,7 @@ use std::time::{Duration, Instant};
 use leasehold::Holder;
 use leasehold::clock::ManualClock;
 
+use crate::support::threads::spawn;
 use crate::support::{TERM, World};
 
 static IS_SUSPENDED: AtomicBool = AtomicBool::new(false);
@@ -51,7 +52,7 @@ fn a_suspended_thread_blocks_no_other_user_of_its_holder() {
     // SAFETY: the handler only uses atomics, the clock and `nanosleep`.
     unsafe { libc::signal(libc::SIGUSR1, suspend as *const () as libc::sighandler_t) };
     let (shared, clock) = (holder.clone(), world.clock.clone());
-    let victim = thread::spawn(move || {
+    let victim = spawn(move || {
         while !IS_DONE.load(SeqCst) {
             round(&shared, &clock, [1, 2]);
             // Bounds the grants per key, so that no page is replaced, which allocates.
@@ -82,7 +83,7 @@ fn a_thread_that_is_suspended_in_a_report_blocks_no_request() {
     // SAFETY: the handler only uses atomics, the clock and `nanosleep`.
     unsafe { libc::signal(libc::SIGUSR1, suspend as *const () as libc::sighandler_t) };
     let leases = world.leases.clone();
-    let victim = thread::spawn(move || {
+    let victim = spawn(move || {
         while !IS_DONE.load(SeqCst) {
             assert!(leases.stats().held >= 500);
             ROUNDS.fetch_add(1, SeqCst);

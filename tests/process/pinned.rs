@@ -7,6 +7,7 @@
 use crate::support::channel::channel;
 use crate::support::own_process;
 use crate::support::table::*;
+use crate::support::threads::spawn;
 use leasehold::clock::ManualClock;
 
 /// The size of a page with `u64` keys, in bytes.
@@ -37,7 +38,7 @@ fn inv_41_a_pin_for_ever_costs_a_page_for_each_replacement() {
     let (entered, pinned) = channel();
     let (release, released) = channel::<()>();
     let other = table.clone();
-    let thread = std::thread::spawn(move || {
+    let thread = spawn(move || {
         // For the table, this thread is in the middle of an operation.
         let guard = crossbeam_epoch::pin();
         let lease = other.try_acquire_owned(&(u64::MAX - 1), holder(2), TERM_MAX).unwrap();

@@ -4,6 +4,7 @@
 use std::sync::{Barrier, Mutex};
 use std::thread;
 
+use crate::support::threads::spawn_in;
 use crate::support::{World, own_process};
 
 pub(super) fn resident_kib() -> u64 {
@@ -24,13 +25,13 @@ fn threads_that_take_turns_share_the_slots_of_a_contended_holder() {
     // Collisions split the holder into a lane for each thread.
     thread::scope(|scope| {
         for key in [1, 2] {
-            scope.spawn(move || (0..100_000).for_each(|_| drop(take(key))));
+            spawn_in(scope, move || (0..100_000).for_each(|_| drop(take(key))));
         }
     });
     let (before, turn, all_alive) = (resident_mib(), Mutex::new(Vec::new()), Barrier::new(24));
     thread::scope(|scope| {
         for _ in 0..24 {
-            scope.spawn(|| {
+            spawn_in(scope, || {
                 let mut held = turn.lock().unwrap();
                 held.extend((0..8_000).map(take));
                 held.clear();

@@ -15,6 +15,7 @@ pub mod panics;
 pub mod process;
 pub mod schedules;
 pub mod table;
+pub mod threads;
 pub mod tiers;
 mod world;
 

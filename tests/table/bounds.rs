@@ -12,6 +12,7 @@ use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
 
 use crate::support::table::*;
+use crate::support::threads::spawn_in;
 use leasehold::clock::{Clock, ManualClock, TickRate};
 use leasehold::table::{BuildError, LeaseTable, Lost, ResourceError, Sweeper, TryAcquireError};
 
@@ -267,7 +268,7 @@ fn max_capacity_holds_among_threads() {
     let granted: usize = std::thread::scope(|s| {
         let worker = |first: u64| {
             let table = &table;
-            s.spawn(move || {
+            spawn_in(s, move || {
                 let acquire = |key| table.try_acquire(&key, holder(1), TERM).map(std::mem::forget);
                 let outcomes = (first..first + 40).map(acquire);
                 outcomes.filter(Result::is_ok).count()

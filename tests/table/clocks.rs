@@ -15,6 +15,7 @@ use std::time::Duration;
 
 use crate::support::ends::sweep_all;
 use crate::support::table::*;
+use crate::support::threads::spawn_in;
 use leasehold::clock::{Clock, ManualClock, TickRate};
 use leasehold::table::{Lost, NotHeld, RenewError, Revoke, TryAcquireError};
 
@@ -27,7 +28,7 @@ fn inv_18_a_lease_that_was_reported_lost_stays_lost_for_a_thread_that_is_behind(
     clock.advance(TERM);
     assert_eq!(lease.check(), Err(Lost::Expired));
     std::thread::scope(|s| {
-        s.spawn(|| {
+        spawn_in(s, || {
             let _skew = ManualClock::skew_this_thread(BACK);
             assert_eq!(lease.check(), Err(Lost::Expired));
             assert_eq!(lease.renew(TERM), Err(RenewError::Lost(Lost::Expired)));

@@ -15,6 +15,7 @@ use std::time::{Duration, Instant};
 use crate::support::ends::{received, sweep_all};
 use crate::support::keys::{Census, Odd, Op, planned_panic};
 use crate::support::table::*;
+use crate::support::threads::spawn_in;
 use leasehold::clock::ManualClock;
 use leasehold::table::{
     BuildError, Causes, EndCause, EndEvent, Grant, HolderId, LeaseTable, Lost, Revoke,
@@ -402,7 +403,7 @@ fn a_subscription_may_be_dropped_while_ends_are_reported() {
     std::thread::scope(|s| {
         for thread in 0..2 {
             let (table, census, stop) = (&table, &census, &stop);
-            s.spawn(move || {
+            spawn_in(s, move || {
                 while !stop.load(SeqCst) {
                     let key = Odd::new(thread, census);
                     drop(table.try_acquire(&key, holder(1), SEC));
@@ -439,7 +440,7 @@ fn race(seed: u64) {
     std::thread::scope(|s| {
         for thread in 1..=4 {
             let table = &table;
-            s.spawn(move || {
+            spawn_in(s, move || {
                 let mut rng = Rng::with_seed(seed << 8 | thread);
                 for _ in 0..4000 {
                     let (key, term) = (rng.u64(..2 * SLOTS), micros(20 + rng.of_bits(12)));

@@ -11,6 +11,7 @@ use std::cell::RefCell;
 use std::panic::{AssertUnwindSafe, catch_unwind};
 
 use crate::support::table::*;
+use crate::support::threads::spawn;
 use leasehold::clock::ManualClock;
 use leasehold::table::{DefaultHashBuilder, LeaseGuard, Lost, RenewError, Revoke, Status};
 
@@ -89,7 +90,7 @@ fn inv_37_a_panic_while_holding_releases() {
         assert!(table.try_acquire(&key, holder(2), TERM).is_ok());
     }
     let other = table.clone();
-    let thread = std::thread::spawn(move || {
+    let thread = spawn(move || {
         let _lease = other.try_acquire(&3, holder(1), HOUR).unwrap();
         crate::support::keys::planned_panic();
     });
@@ -121,7 +122,7 @@ fn inv_39_guards_dropped_in_destructors_of_thread_locals() {
     for touch_first in [false, true] {
         let (table, _clock) = table();
         let other = table.clone();
-        let thread = std::thread::spawn(move || {
+        let thread = spawn(move || {
             if touch_first {
                 other.try_acquire(&1, holder(1), TERM).unwrap().release().unwrap();
             }
@@ -140,7 +141,7 @@ fn inv_39_guards_dropped_in_destructors_of_thread_locals() {
 #[test]
 fn inv_39_a_destructor_may_be_the_tables_last_user() {
     let (table, _clock) = table();
-    let thread = std::thread::spawn(move || {
+    let thread = spawn(move || {
         let lease = table.try_acquire_owned(&1, holder(1), TERM).unwrap();
         LATE.set(Some(LateUser(table)));
         KEPT.with_borrow_mut(|kept| kept.push(lease));
@@ -163,7 +164,7 @@ fn inv_39_an_owned_lease_outlives_the_last_handle() {
     let last = resource.try_acquire_owned(holder(1), TERM).unwrap();
     drop(resource);
     assert!(last.check().is_ok());
-    std::thread::spawn(move || drop(last)).join().unwrap();
+    spawn(move || drop(last)).join().unwrap();
 }
 
 #[test]

@@ -10,6 +10,7 @@ use std::sync::atomic::{AtomicBool, AtomicU64, Ordering::SeqCst};
 use std::time::{Duration, Instant};
 
 use crate::support::table::*;
+use crate::support::threads::spawn_in;
 use leasehold::clock::ManualClock;
 use leasehold::table::{Grant, LeaseGuard, Lost, RenewError, TryAcquireError};
 
@@ -59,7 +60,7 @@ fn inv_06_a_renewal_races_a_takeover_and_one_wins() {
     let (start, lease) = (Start::of(2), Mutex::new(None::<Owned>));
     let taken: Mutex<Option<Result<Owned, TryAcquireError>>> = Mutex::new(None);
     let wins = std::thread::scope(|s| {
-        s.spawn(|| {
+        spawn_in(s, || {
             // For this thread the deadline has just passed.
             let _ahead = ManualClock::skew_this_thread(2);
             let mut rng = Rng::with_seed(1);
@@ -124,7 +125,7 @@ fn create_together(threads: u64, rounds: u64, fill: u64) {
     std::thread::scope(|s| {
         for number in 0..threads {
             let (table, clock, start, granted) = (&table, &clock, &start, &granted);
-            s.spawn(move || {
+            spawn_in(s, move || {
                 for round in 0..rounds {
                     if number == 0 {
                         clock.advance(11 * SEC);
@@ -175,7 +176,7 @@ fn inv_03_a_guard_of_an_ended_grant_takes_up_nothing_later() {
     let first: Grant = table.try_acquire(&0, holder(1), TERM).unwrap().into_grant();
     let (last, newest, done) = (Mutex::new(first), AtomicU64::new(0), AtomicBool::new(false));
     std::thread::scope(|s| {
-        s.spawn(|| {
+        spawn_in(s, || {
             for n in 0..repeats(100_000) {
                 let old = *last.lock().unwrap();
                 // The other thread may have released it already.
@@ -215,7 +216,7 @@ fn inv_10_two_threads_of_one_holder_have_one_lease() {
     let granted = Mutex::new(Vec::new());
     std::thread::scope(|s| {
         for _ in 0..2 {
-            s.spawn(|| {
+            spawn_in(s, || {
                 start.wait();
                 let since = Instant::now();
                 for _ in 0..rounds {

@@ -16,6 +16,7 @@ use std::time::Duration;
 use crate::support::ends::{received, sweep_all};
 use crate::support::keys::planned_panic;
 use crate::support::table::*;
+use crate::support::threads::{spawn, spawn_in};
 use futures_core::Stream;
 use leasehold::RecvTimeoutError;
 use leasehold::clock::ManualClock;
@@ -172,7 +173,7 @@ fn a_thread_that_waits_is_woken_by_the_end_of_a_lease() {
     // It has room for all ends, in case that the reader does not run for a while.
     let mut ends = table.subscribe(200).unwrap();
     std::thread::scope(|s| {
-        let reader = s.spawn(move || (0..200).map(|_| ends.recv().unwrap().key).sum::<u64>());
+        let reader = spawn_in(s, move || (0..200).map(|_| ends.recv().unwrap().key).sum::<u64>());
         for key in 0..200 {
             if key % 2 == 0 {
                 end(&table, key);
@@ -196,7 +197,7 @@ fn inv_40_readers_that_wait_learn_that_the_table_was_dropped() {
     let waker = Counting::new(|| {});
     let mut task = table.subscribe(10).unwrap();
     assert!(is_pending(&mut task, &waker));
-    let reader = std::thread::spawn(move || (ends.recv().map(|ended| ended.key), ends.recv()));
+    let reader = spawn(move || (ends.recv().map(|ended| ended.key), ends.recv()));
     end(&table, 1);
     drop(table);
     assert_eq!(reader.join().unwrap(), (Some(1), None));

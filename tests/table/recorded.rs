@@ -7,6 +7,7 @@
 use std::time::{Duration, Instant};
 
 use crate::support::table::{OwnedLease, Owning, OwningResource, for_seeds, full};
+use crate::support::threads::spawn_in;
 use leasehold::clock::{Clock, QuantaClock};
 use leasehold::table::{HolderId, LeaseTable, RenewError, Resource, Revoke, TryAcquireError};
 use leasehold::testing::history::{Checker, Log, Outcome, Recorder, Summary};
@@ -139,7 +140,7 @@ fn record(seed: u64, run: Duration) -> Summary {
                 grace_ticks: rate.ticks_floor(GRACE),
                 rng: fastrand::Rng::with_seed(seed * THREADS + n),
             };
-            s.spawn(move || {
+            spawn_in(s, move || {
                 let until = Instant::now() + run;
                 let mut filler = n << 32;
                 // The machine may stall until then.

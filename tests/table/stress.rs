@@ -13,6 +13,7 @@ use std::time::Duration;
 
 use crate::support::ledger::{Entry, Ledger};
 use crate::support::table::*;
+use crate::support::threads::spawn_in;
 use leasehold::Key;
 use leasehold::clock::{Clock, ManualClock};
 use leasehold::table::{DefaultHashBuilder, Grant, Resource, Revoke, TryAcquireError};
@@ -286,7 +287,7 @@ fn run<K: Numbered>(plan: Plan<K>) {
                 grants,
                 churned,
             };
-            s.spawn(move || worker.run())
+            spawn_in(s, move || worker.run())
         };
         let workers: Vec<_> = (0..plan.threads).map(spawn).collect();
         workers.into_iter().map(|worker| worker.join().expect("a worker panicked")).sum()

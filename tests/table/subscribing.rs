@@ -10,6 +10,7 @@ use std::time::Duration;
 use crate::support::channel::channel;
 use crate::support::ends::received;
 use crate::support::table::*;
+use crate::support::threads::spawn_in;
 use leasehold::clock::ManualClock;
 use leasehold::table::{Causes, EndCause, LeaseTable};
 use leasehold::{AcquireError, Leases, RecvTimeoutError};
@@ -111,7 +112,7 @@ fn no_release_is_missed_after_a_subscription() {
         let mut ends = std::thread::scope(|s| {
             for thread in 1..=THREADS {
                 let (table, subscribed, granted, begin) = (&table, &subscribed, &granted, &begin);
-                s.spawn(move || {
+                spawn_in(s, move || {
                     begin.wait();
                     let keys = (0..2 * SLOTS).map(|key| key * THREADS + thread);
                     let mut leases = Vec::new();
@@ -152,8 +153,9 @@ fn subscriptions_end_when_the_last_lease_of_a_closed_table_is_over() {
     assert_eq!(nothing, Err(RecvTimeoutError::Timeout), "its holder has not finished");
     lease.renew(2 * HOUR).unwrap();
     std::thread::scope(|s| {
-        let reader =
-            s.spawn(|| [ends.recv().map(|ended| ended.key), ends.recv().map(|ended| ended.key)]);
+        let reader = spawn_in(s, || {
+            [ends.recv().map(|ended| ended.key), ends.recv().map(|ended| ended.key)]
+        });
         lease.release().unwrap();
         assert_eq!(reader.join().unwrap(), [Some(1), None]);
     });
@@ -172,7 +174,7 @@ fn every_end_was_reported_when_the_subscriptions_are_over() {
         let ended = std::thread::scope(|s| {
             for thread in 1..=3 {
                 let table = &table;
-                s.spawn(move || {
+                spawn_in(s, move || {
                     // No more ends than the subscription has room for, however late the table is closed.
                     for _ in 0..2_000 {
                         if table.try_acquire(&thread, holder(thread), HOUR).map(drop).is_err() {

@@ -14,6 +14,7 @@ use crate::support::channel::channel;
 use crate::support::ends::{received, sweep_all};
 use crate::support::keys::{Census, Odd, Op, planned_panic};
 use crate::support::table::*;
+use crate::support::threads::spawn_in;
 use leasehold::clock::ManualClock;
 use leasehold::table::{Causes, EndCause, Grant, Lost, Subscription, Sweeping};
 
@@ -373,7 +374,7 @@ fn inv_23_a_suspended_sweep_costs_only_lateness() {
     std::thread::scope(|s| {
         // Moved here, so that it is dropped if this closure panics, and the sweep does not wait for ever.
         let resume = resume;
-        s.spawn(|| sweep_all(&table, 10));
+        spawn_in(s, || sweep_all(&table, 10));
         is_suspended.recv().unwrap();
         for round in 0..100 {
             assert_eq!(table.sweep(10), Err(Sweeping));

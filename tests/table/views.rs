@@ -8,6 +8,7 @@
 use std::sync::atomic::{AtomicBool, Ordering::Relaxed};
 
 use crate::support::table::*;
+use crate::support::threads::spawn_in;
 use leasehold::clock::ManualClock;
 use leasehold::table::{Status, TryAcquireError};
 
@@ -58,7 +59,7 @@ fn iteration_sees_each_lasting_lease_once_while_others_insert() {
     std::thread::scope(|s| {
         for first in [1_000_000_000, 2_000_000_000] {
             let (table, stop) = (&table, &stop);
-            s.spawn(move || disturb(table, first, stop));
+            spawn_in(s, move || disturb(table, first, stop));
         }
         for _ in 0..20 {
             let mut lasting: Vec<u64> =
@@ -118,7 +119,7 @@ fn statistics_are_exact_once_the_threads_are_joined() {
     for turn in 0..8 {
         let counts: Vec<[u64; 5]> = std::thread::scope(|s| {
             let table = &table;
-            let spawn = |worker| s.spawn(move || work(table, worker));
+            let spawn = |worker| spawn_in(s, move || work(table, worker));
             let workers: Vec<_> = (4 * turn..4 * turn + 4).map(spawn).collect();
             workers.into_iter().map(|worker| worker.join().unwrap()).collect()
         });
@@ -141,7 +142,7 @@ fn more_threads_than_have_counters_are_counted_too() {
     std::thread::scope(|s| {
         for worker in 0..300 {
             let (table, barrier) = (&table, &barrier);
-            s.spawn(move || {
+            spawn_in(s, move || {
                 // All at once, so that no thread's number is free again for another.
                 barrier.wait();
                 churn(table, 10 * worker, 10);

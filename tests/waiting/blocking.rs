@@ -41,8 +41,8 @@ fn inv_21_the_longest_time_out_is_none() {
         let lease = table.try_acquire(&1, holder(1), TERM).unwrap();
         let me = leases(&table).holder("ann", TERM);
         std::thread::scope(|scope| {
-            let one = scope.spawn(|| me.acquire(1).timeout(Duration::MAX).wait().map(drop));
-            let all = scope.spawn(|| {
+            let one = spawn_in(scope, || me.acquire(1).timeout(Duration::MAX).wait().map(drop));
+            let all = spawn_in(scope, || {
                 let all = me.acquire_all([1, 2]).timeout(Duration::MAX).wait();
                 all.map(|leases| leases.len())
             });
@@ -60,7 +60,7 @@ fn inv_16_the_term_counts_from_the_grant() {
     watched_on_both_tiers(|world| {
         let lease = world.leases.holder("1", 2 * HOUR).acquire(1).wait().unwrap();
         std::thread::scope(|scope| {
-            let waits = scope.spawn(|| request(&world, 2).wait().unwrap());
+            let waits = spawn_in(scope, || request(&world, 2).wait().unwrap());
             wait_for_waiters(&world, 1);
             world.clock.advance(HOUR);
             lease.release().unwrap();
@@ -78,7 +78,7 @@ fn inv_16_a_thread_that_comes_too_late_waits_again() {
         std::thread::scope(|scope| {
             let waits = [2, 3, 4]
                 .map(|name| request(&world, name))
-                .map(|request| scope.spawn(|| request.wait().unwrap().check().is_ok()));
+                .map(|request| spawn_in(scope, || request.wait().unwrap().check().is_ok()));
             wait_for_waiters(&world, 3);
             lease.release().unwrap();
             let mut pause = Duration::ZERO;
@@ -114,7 +114,7 @@ fn inv_33_granted_or_timed_out_and_never_both() {
             std::thread::scope(|scope| {
                 let timeout = Duration::from_micros(20 + round % 60);
                 let request = me.acquire(1).timeout(timeout);
-                let waits = scope.spawn(|| request.wait());
+                let waits = spawn_in(scope, || request.wait());
                 let until = Instant::now() + released_after;
                 if released_after > MS {
                     std::thread::sleep(released_after);
@@ -153,7 +153,7 @@ fn inv_33_many_time_outs_lose_no_lease() {
             for thread in 0..4_u64 {
                 let (inside, granted) = (&inside, &granted);
                 let me = front.holder("ann", HOUR);
-                scope.spawn(move || {
+                spawn_in(scope, move || {
                     for n in 0..500 {
                         let timeout = Duration::from_micros((n * 7 + thread * 13) % 50);
                         match me.acquire(1).timeout(timeout).wait() {
@@ -185,7 +185,7 @@ fn inv_29_an_expired_lease_is_passed_on_without_another_request() {
             for _ in 0..6 {
                 // Forgotten, so that the next thread waits for an expiration.
                 let request = leases.holder("ann", 50 * MS).acquire(1);
-                scope.spawn(|| std::mem::forget(request.wait().unwrap()));
+                spawn_in(scope, || std::mem::forget(request.wait().unwrap()));
             }
         });
         wait_for("five expirations", || leases.stats().expirations >= 5);
@@ -198,7 +198,7 @@ fn inv_29_a_thread_that_is_unparked_for_nothing_waits_on() {
     watched_on_both_tiers(|world| {
         let lease = world.acquire("1", 1);
         std::thread::scope(|scope| {
-            let waits = scope.spawn(|| request(&world, 2).wait().unwrap());
+            let waits = spawn_in(scope, || request(&world, 2).wait().unwrap());
             wait_for_waiters(&world, 1);
             for _ in 0..100 {
                 waits.thread().unpark();
@@ -220,7 +220,7 @@ fn inv_35_threads_in_a_loop_are_all_served() {
         std::thread::scope(|scope| {
             for thread in 0..4 {
                 let (me, inside) = (leases.holder("ann", HOUR), &inside);
-                scope.spawn(move || {
+                spawn_in(scope, move || {
                     for _ in 0..1000 {
                         let request = me.acquire(1);
                         let request = if thread < 2 { request.strict_fifo() } else { request };

@@ -37,9 +37,9 @@ fn close_while_requests_wait(world: &World, by_table: bool) {
     third.release().unwrap();
     std::thread::scope(|scope| {
         let threads = [
-            scope.spawn(|| me.acquire(1).wait().map(drop)),
-            scope.spawn(|| me.acquire(2).timeout(LONG * 10).wait().map(drop)),
-            scope.spawn(|| me.acquire_all([1, 2]).wait().map(drop)),
+            spawn_in(scope, || me.acquire(1).wait().map(drop)),
+            spawn_in(scope, || me.acquire(2).timeout(LONG * 10).wait().map(drop)),
+            spawn_in(scope, || me.acquire_all([1, 2]).wait().map(drop)),
         ];
         wait_for("threads", || world.leases.stats().waiting == 5);
         if by_table {
@@ -169,7 +169,7 @@ fn inv_39_leases_in_thread_locals_are_passed_on_when_the_thread_ends() {
             let [first, mut second, mut behind] = [1, 2, 9].map(|name| request(&world, name));
             let (sender, ready) = channel();
             let (go, gone) = channel::<()>();
-            let thread = std::thread::spawn(move || {
+            let thread = spawn(move || {
                 // The thread-local may be dropped before the library's own thread-locals, or after them.
                 KEPT.with_borrow_mut(|kept| {
                     let lease = first.wait().unwrap();

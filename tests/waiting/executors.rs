@@ -71,7 +71,7 @@ fn runs(run: fn(Vec<BoxedTask>)) {
             // Held until all tasks wait. How often they meet after that depends on the executor.
             let first = leases.holder("bob", HOUR).acquire(1).wait().unwrap();
             std::thread::scope(|scope| {
-                scope.spawn(|| {
+                spawn_in(scope, || {
                     wait_for("all of them", || leases.stats().waiting == TASKS);
                     first.release().unwrap();
                 });
@@ -112,7 +112,7 @@ fn on_an_executor_that_threads_share() {
         std::thread::scope(|scope| {
             for _ in 0..2 {
                 let (executor, stop) = (&executor, stop.clone());
-                scope.spawn(move || {
+                spawn_in(scope, move || {
                     pollster::block_on(executor.run(async {
                         while stop.load(SeqCst) < stopped {
                             Yield(false).await;
@@ -133,7 +133,7 @@ fn each_on_a_thread_of_its_own() {
     runs(|tasks| {
         std::thread::scope(|scope| {
             for task in tasks {
-                scope.spawn(|| pollster::block_on(task));
+                spawn_in(scope, || pollster::block_on(task));
             }
         });
     });

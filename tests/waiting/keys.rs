@@ -184,7 +184,7 @@ fn inv_35_a_repeated_claim_is_for_the_queue_that_has_formed_by_then() {
                         let _ = resumed.lock().unwrap().recv();
                     }
                 });
-                let releases = std::thread::spawn(move || drop(lease));
+                let releases = spawn(move || drop(lease));
                 blocked.recv_timeout(LONG).expect("the slot is buried");
                 send_wait.send((wait, releases)).unwrap();
             }

@@ -42,6 +42,7 @@ use std::time::{Duration, Instant};
 
 use crate::support::channel::{Sender, channel};
 use crate::support::table::*;
+use crate::support::threads::{spawn, spawn_in};
 use crate::support::{TIERS, Tier, World};
 use leasehold::clock::ManualClock;
 use leasehold::table::{HolderId, LeaseTable};
@@ -173,14 +174,8 @@ fn wait_for(what: &str, is_so: impl Fn() -> bool) {
 /// Runs a test in a thread of its own, and fails if it does not end.
 #[track_caller]
 fn watched(test: impl FnOnce() + Send + 'static) {
-    watch(Box::new(test));
-}
-
-/// Not generic, because a thread's code is compiled again for each closure that it runs.
-#[track_caller]
-fn watch(test: Box<dyn FnOnce() + Send>) {
     let (sender, done) = channel::<()>();
-    let thread = std::thread::spawn(move || {
+    let thread = spawn(move || {
         let _sender = sender;
         test();
     });

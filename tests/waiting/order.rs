@@ -80,7 +80,7 @@ fn inv_35_threads_and_tasks_are_served_in_one_order() {
         std::thread::scope(|scope| {
             for name in 0..10 {
                 let (request, order) = (request(&world, name), &order);
-                scope.spawn(move || {
+                spawn_in(scope, move || {
                     let lease =
                         if name % 2 == 0 { request.wait() } else { pollster::block_on(request) };
                     order.lock().unwrap().push(name);

@@ -155,7 +155,7 @@ fn no_cycle_is_reported_that_did_not_exist() {
         std::thread::scope(|scope| {
             for thread in 0..3_u64 {
                 let (table, done) = (&table, &done);
-                scope.spawn(move || {
+                spawn_in(scope, move || {
                     // It never waits while it holds anything.
                     for n in 0..1500 {
                         let key = (n + thread) % 3;

@@ -257,7 +257,7 @@ fn inv_32_a_waker_that_blocks_holds_no_lock() {
             assert!(poll_by(&mut wait, &waker).is_pending());
             is_pending(&mut behind);
             let other = world.clone();
-            let victim = std::thread::spawn(move || end(&other, first));
+            let victim = spawn(move || end(&other, first));
             blocked.recv_timeout(LONG).expect("it is woken");
             // All others go on, also with this key, this shard, and the request that was woken.
             let mut lease = granted(&mut wait);
@@ -353,7 +353,7 @@ fn inv_32_wakers_are_called_while_their_thread_ends() {
             });
             wait_and_drop(&world, 10)
         };
-        let woken = std::thread::scope(|scope| scope.spawn(run).join().unwrap());
+        let woken = std::thread::scope(|scope| spawn_in(scope, run).join().unwrap());
         assert_eq!(woken.get(), 10);
         assert!(is_idle(&world));
     });

@@ -5,6 +5,7 @@ use std::panic::{AssertUnwindSafe, catch_unwind};
 use leasehold::testing::history::{Checker, Event, Outcome, Recorder, Violation};
 
 use super::story::*;
+use crate::support::threads::spawn;
 
 #[test]
 fn every_violation_says_what_is_wrong() {
@@ -146,7 +147,7 @@ fn a_history_with_an_open_log_is_not_handed_out() {
 fn the_calls_of_a_thread_before_its_panic_are_kept() {
     let recorder = Recorder::new(|| 0);
     let mut log = recorder.log();
-    let panicked = std::thread::spawn(move || {
+    let panicked = spawn(move || {
         let call = log.begin(1, holder(1));
         log.end(call, granted(1, 1));
         crate::support::keys::planned_panic();

@@ -10,6 +10,7 @@ use leasehold::testing::history::{Checker, Log, Outcome, Recorder, Summary, Viol
 use parking_lot::Mutex;
 
 use super::story::{holder, token};
+use crate::support::threads::spawn_in;
 
 #[derive(Clone, Copy, Default)]
 struct Faults {
@@ -128,7 +129,7 @@ fn run(faults: Faults, rounds: u64) -> Result<Summary, Box<Violation>> {
     std::thread::scope(|threads| {
         for number in 1..=4 {
             let (grantor, log) = (&grantor, recorder.log());
-            threads.spawn(move || work(grantor, log, number, rounds));
+            spawn_in(threads, move || work(grantor, log, number, rounds));
         }
     });
     Checker::new().check(&recorder.take())
