@@ -124,6 +124,13 @@ impl<K: Key> Leases<K> {
         Self { state: table.engine().leases(true) }
     }
 
+    /// Returns the present tick of the clock by which these leases expire, for tests.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn tick_of_clock(&self) -> u64 {
+        self.state.time.now()
+    }
+
     /// Creates distributed leases, which several processes share through a backend such as a database.
     ///
     /// See [distributed leases](crate::docs::distributed) for how they differ from in-process leases.

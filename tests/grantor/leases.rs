@@ -7,6 +7,7 @@ use std::thread;
 use std::time::Duration;
 
 use leasehold::claims::Claims;
+use leasehold::clock::{BootClock, Clock};
 use leasehold::grantor::Timing;
 use leasehold::registry::Registry;
 use leasehold::shards::Shards;
@@ -141,4 +142,10 @@ fn wakers_do_not_run_on_the_grantors_thread() {
     assert!(next.as_mut().poll(&mut Context::from_waker(&waker)).is_pending());
     drop(lease); // The store answers on this thread.
     assert_ne!(woken.recv().unwrap(), thread::current().id());
+}
+
+#[test]
+fn remote_leases_use_the_clock_that_counts_suspension() {
+    let (leases, _) = processes();
+    assert!([BootClock::new().now(), leases.tick_of_clock(), BootClock::new().now()].is_sorted());
 }

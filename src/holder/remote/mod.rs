@@ -54,20 +54,3 @@ mod state;
 mod tenure;
 
 pub(crate) use self::backend::leases_state;
-
-#[cfg(all(test, not(any(leasehold_loom, leasehold_shuttle))))]
-mod tests {
-    use core::time::Duration;
-
-    use crate::Leases;
-    use crate::clock::{BootClock, Clock};
-    use crate::grantor::Timing;
-    use crate::testing::store::Store;
-
-    #[test]
-    fn remote_leases_use_the_clock_that_counts_suspension() {
-        let timing = Timing::new(Duration::from_secs(10)).unwrap();
-        let leases = Leases::<u64>::on(Store::new().connect(timing));
-        assert!([BootClock.now(), leases.now(), BootClock.now()].is_sorted());
-    }
-}
