@@ -9,6 +9,7 @@ use std::time::Instant;
 use crossbeam_utils::CachePadded;
 
 use super::{Clock, TickRate};
+use crate::sync::spawn_os_thread;
 use crate::sync::std_arc::Arc;
 use crate::sync::std_atomic::{AtomicBool, AtomicU64, Ordering};
 
@@ -154,15 +155,9 @@ impl CoarseClock {
         // At most 10^9: the period is at most a second.
         let rate = TickRate::from_nanos(period.as_nanos() as u64).map_err(|_| refused)?;
         let shared = Arc::new(Shared::default());
-        let thread = thread::Builder::new()
-            .name("leasehold-clock".into())
-            .spawn({
-                let (shared, start) = (Arc::clone(&shared), Instant::now());
-                move || shared.run(start, rate)
-            })
-            .map_err(|error| CoarseClockError::Thread { kind: error.kind() })?
-            .thread()
-            .clone();
+        let (ticking, start) = (Arc::clone(&shared), Instant::now());
+        let thread = spawn_os_thread("leasehold-clock", Box::new(move || ticking.run(start, rate)))
+            .map_err(|error| CoarseClockError::Thread { kind: error.kind() })?;
         let stopper = Arc::new(Stopper { shared: Arc::clone(&shared), thread });
         Ok(Self { shared, _stopper: stopper, rate })
     }

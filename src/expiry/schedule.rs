@@ -16,6 +16,7 @@ use foldhash::fast::FixedState;
 use crate::store::due::NEVER;
 use crate::store::hash_range::HashRange;
 use crate::sync::prefetch::prefetch;
+use crate::sync::sort::sort_by_rank;
 use crate::wheel::{self, Wheel};
 
 /// The number of slots that a scan returns at most: about half of those in use.
@@ -51,13 +52,13 @@ impl NextExpirations {
         } else {
             (deadlines, None)
         };
-        first.sort_unstable_by(|a, b| b.cmp(a));
+        first.sort_unstable();
         // If all deadlines are selected, the scan is due with the last of them. If it were due never, each grant would
         // put the page on the stack of due pages.
-        let last = || first.first().map_or(NEVER, |last| last.0);
+        let last = || first.last().map_or(NEVER, |last| last.0);
         let scan = beyond.unwrap_or_else(last);
         let mut selected = Self { base, len: first.len(), ..Self::NONE };
-        for (slot, &(tick, index)) in selected.slots.iter_mut().zip(&*first) {
+        for (slot, &(tick, index)) in selected.slots.iter_mut().zip(first.iter().rev()) {
             // A deadline that does not fit is so far away that an early visit does no harm.
             *slot = tick.min(u64::MAX >> INDEX_BITS) << INDEX_BITS | index as u64;
         }
@@ -191,7 +192,7 @@ impl Schedule {
     /// Schedules the scans of ranges whose ticks have passed, the earliest first.
     pub(crate) fn schedule_overdue(&mut self, mut due: Vec<(u64, HashRange)>) {
         // The wheel returns entries that are due already in the order in which they were inserted.
-        due.sort_unstable_by_key(|&(tick, _)| tick);
+        sort_by_rank(&mut due, |&(tick, _)| tick);
         due.into_iter().for_each(|(tick, range)| self.schedule_scan(range, tick));
     }
 

@@ -15,6 +15,7 @@ use super::lease::Lease;
 use super::state::HolderState;
 use super::time::composite::Composite;
 use crate::store::key::Key;
+use crate::sync::sort::sort_by_rank;
 use crate::sync::std_arc::Arc;
 use crate::waiting::queues::MaxWaiters;
 
@@ -195,7 +196,7 @@ async fn acquire_all<K: Key>(
         let mut kept = Kept::new(&holder);
         if let Ok(granted) = attempt(&holder, &keys, queues, how, &mut kept).await {
             let mut placed: Vec<_> = keys.iter().map(|key| key.1).zip(granted?).collect();
-            placed.sort_unstable_by_key(|(place, _)| *place);
+            sort_by_rank(&mut placed, |(place, _)| *place as u64);
             // Last, so that the terms start now. If even this is slow, the first leases are about to expire.
             let clock = holder.time();
             let too_late = clock.now().saturating_add(2 * holder.terms.third);

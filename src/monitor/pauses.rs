@@ -6,6 +6,7 @@ use std::time::Instant;
 use std::{io, thread};
 
 use crate::sync::Mutex;
+use crate::sync::spawn_os_thread;
 use crate::sync::std_arc::{Arc, Weak};
 
 /// How long the thread sleeps between two measurements.
@@ -58,9 +59,7 @@ impl PauseMonitor {
         let pauses = Arc::new(Mutex::new(Pauses::default()));
         // Taken here, so that a pause before the thread's first step counts.
         let (monitored, start) = (Arc::downgrade(&pauses), Instant::now());
-        thread::Builder::new()
-            .name("leasehold-pauses".into())
-            .spawn(move || measure(&monitored, start))?;
+        spawn_os_thread("leasehold-pauses", Box::new(move || measure(&monitored, start)))?;
         Ok(Self { pauses })
     }
 

@@ -119,6 +119,7 @@ impl QueueMetrics {
     /// # Ok::<(), Box<dyn std::error::Error>>(())
     /// ```
     #[must_use]
+    #[inline]
     pub fn to_text(&self, format: Format, queue: &str) -> String {
         to_text_with_queues(format, [], [(queue, *self)])
     }

@@ -24,6 +24,7 @@ pub(crate) mod pin;
 pub(crate) mod prefetch;
 pub(crate) mod queue;
 pub(crate) mod shared_thread;
+pub(crate) mod sort;
 pub(crate) mod thread_number;
 pub(crate) mod wake;
 pub(crate) mod waker_set;
@@ -117,17 +118,21 @@ pub(crate) fn seq_cst() {
     weakened::seq_cst();
 }
 
+/// Starts a thread that is not joined, and that models do not see. It is not generic, so that it is compiled once.
+pub(crate) fn spawn_os_thread(
+    name: &str,
+    run: Box<dyn FnOnce() + Send>,
+) -> std::io::Result<std::thread::Thread> {
+    Ok(std::thread::Builder::new().name(name.into()).spawn(run)?.thread().clone())
+}
+
 #[cfg(not(any(leasehold_loom, leasehold_shuttle)))]
 pub(crate) mod thread {
     pub(crate) use std::thread::{Thread, current, park, park_timeout};
 
     /// Starts a thread that is not joined.
     pub(crate) fn spawn(name: &str, run: impl FnOnce() + Send + 'static) -> std::io::Result<()> {
-        // Not generic, so that it is compiled once.
-        fn boxed(name: &str, run: Box<dyn FnOnce() + Send>) -> std::io::Result<()> {
-            std::thread::Builder::new().name(name.into()).spawn(run).map(drop)
-        }
-        boxed(name, Box::new(run))
+        crate::sync::spawn_os_thread(name, Box::new(run)).map(drop)
     }
 }
 #[cfg(any(leasehold_loom, leasehold_shuttle))]

@@ -28,9 +28,11 @@ pub(crate) mod modelled;
 
 use core::task::Waker;
 use core::time::Duration;
-use std::collections::BTreeMap;
+use std::collections::HashMap;
 use std::io;
 use std::time::Instant;
+
+use foldhash::fast::FixedState;
 
 use crate::sync::deadlines::{DeadlineKey, Deadlines};
 #[cfg(not(any(leasehold_loom, leasehold_shuttle)))]
@@ -84,7 +86,7 @@ struct Entry {
 #[derive(Default)]
 struct Schedule {
     due: Deadlines<Instant, Task>,
-    jobs: BTreeMap<u64, Entry>,
+    jobs: HashMap<u64, Entry, FixedState>,
     /// The number of the next job.
     next: u64,
     /// The [process](fork::process) in which the thread was started, until it ends.
@@ -149,7 +151,7 @@ impl Schedule {
     fn next(&mut self, role: Role) -> Next {
         self.sleeper = None;
         if role == Role::Sweeper && self.jobs.is_empty() {
-            self.runs_in = None;
+            (self.runs_in, self.jobs) = (None, HashMap::default());
             return Next::End;
         }
         let now = time::now();

@@ -71,13 +71,18 @@ impl Wakers {
 
     /// Takes the wakers in arrival order, for [`wake_all`](super::wake::wake_all). The futures keep their indices.
     pub(crate) fn take(&mut self) -> Vec<Waker> {
+        let mut taken = Vec::from_iter(self.oldest.as_mut().and_then(Option::take));
         if self.others.is_empty() {
-            return Vec::from_iter(self.oldest.as_mut().and_then(Option::take));
+            return taken;
         }
-        let taken = self.others.iter_mut().filter_map(|(_, (at, it))| Some((*at, it.take()?)));
-        let mut taken = Vec::from_iter(taken);
-        taken.sort_unstable_by_key(|(arrival, _)| *arrival);
-        let oldest = self.oldest.as_mut().and_then(Option::take);
-        oldest.into_iter().chain(taken.into_iter().map(|(_, waker)| waker)).collect()
+        let mut arrivals = Vec::with_capacity(self.others.len());
+        for (index, (arrival, _)) in &self.others {
+            arrivals.push((*arrival, index));
+        }
+        arrivals.sort_unstable();
+        for (_, index) in arrivals {
+            taken.extend(self.others[index].1.take());
+        }
+        taken
     }
 }

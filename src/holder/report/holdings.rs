@@ -9,6 +9,7 @@ use crate::holder::state::{LeasesState, Tenure};
 use crate::id::Token;
 use crate::monitor::stats::Stats;
 use crate::store::key::Key;
+use crate::sync::sort::{rank_of, sort_by_rank};
 use crate::sync::std_arc::Arc;
 use crate::sync::std_atomic::Ordering;
 
@@ -64,7 +65,7 @@ impl<K: Key> Leases<K> {
     pub fn holdings(&self) -> Vec<Holding<K>> {
         let leases = self.state();
         let mut holdings: Vec<_> = leases.tenures().iter().filter_map(holding).collect();
-        holdings.sort_by_key(|holding| core::cmp::Reverse(holding.held_for));
+        sort_by_rank(&mut holdings, |holding| u64::MAX - rank_of(holding.held_for));
         add_waiters(leases, &mut holdings);
         holdings
     }

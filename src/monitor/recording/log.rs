@@ -7,6 +7,7 @@ use std::time::SystemTime;
 
 use crate::id::Token;
 use crate::sync::Mutex;
+use crate::sync::sort::{rank_of, sort_by_rank};
 use crate::sync::std_arc::Arc;
 
 /// How a lease ended, for those ends of which a picture says more.
@@ -180,7 +181,8 @@ impl<K> Log<K> {
         let mut all: Vec<_> = entries.past.iter().chain(entries.open.values()).cloned().collect();
         let dropped = entries.dropped;
         drop(entries);
-        all.sort_by_key(|entry| (entry.from, entry.number));
+        sort_by_rank(&mut all, |entry| entry.number);
+        sort_by_rank(&mut all, |entry| rank_of(entry.from));
         Snapshot { entries: all, dropped, now: (self.time)(), began: self.began }
     }
 

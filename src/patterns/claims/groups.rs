@@ -4,6 +4,7 @@ use core::num::NonZeroU64;
 use std::collections::{BTreeMap, BTreeSet, HashMap};
 
 use crate::store::hasher::DefaultHashBuilder;
+use crate::sync::sort::sort_by_rank;
 
 /// The hash of a group's name.
 pub(super) type Group = NonZeroU64;
@@ -82,7 +83,7 @@ impl Groups {
     #[inline]
     pub(super) fn into_blocked(self) -> Vec<usize> {
         let mut blocked = Vec::from_iter(self.blocked);
-        blocked.sort_unstable_by_key(|((_, place), _)| *place);
+        sort_by_rank(&mut blocked, |((_, place), _)| *place);
         blocked.into_iter().map(|(_, (id, _))| id).collect()
     }
 }

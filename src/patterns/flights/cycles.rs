@@ -4,9 +4,13 @@
 //! to its own, until it is woken or leaves. Calls outside fills never touch this graph.
 
 use core::cell::RefCell;
+use core::mem;
 use core::task::Waker;
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::HashMap;
 use std::task::Wake;
+
+use foldhash::fast::FixedState;
+use slab::Slab;
 
 use super::shared::FlightId;
 use crate::sync::std_arc::Arc;
@@ -20,8 +24,52 @@ locals! {
     static FILLING: RefCell<Vec<Node>> = RefCell::new(Vec::new());
 }
 
-/// The target of each edge, by its source and the address of its [`Edges`].
-static GRAPH: Mutex<BTreeMap<(Node, usize), Node>> = Mutex::new(BTreeMap::new());
+static GRAPH: Mutex<Graph> =
+    Mutex::new(Graph { sources: HashMap::with_hasher(FixedState::with_seed(0)), searches: 0 });
+
+struct Graph {
+    /// The flights that have outgoing edges.
+    sources: HashMap<Node, Source, FixedState>,
+    searches: u64,
+}
+
+#[derive(Default)]
+struct Source {
+    targets: Slab<Node>,
+    /// The last search that has reached it.
+    search: u64,
+}
+
+impl Graph {
+    /// Returns whether a path leads from `start` to one of `goals`.
+    fn reaches(&mut self, start: Node, goals: &[Node]) -> bool {
+        self.searches += 1;
+        let mut unvisited = vec![start];
+        while let Some(node) = unvisited.pop() {
+            if goals.contains(&node) {
+                return true;
+            }
+            let Some(source) = self.sources.get_mut(&node) else { continue };
+            if mem::replace(&mut source.search, self.searches) != self.searches {
+                for (_, target) in &source.targets {
+                    unvisited.push(*target);
+                }
+            }
+        }
+        false
+    }
+
+    fn remove(&mut self, node: Node, edge: usize) {
+        let targets = &mut self.sources.get_mut(&node).expect("it has this edge").targets;
+        targets.remove(edge);
+        if targets.is_empty() {
+            self.sources.remove(&node);
+        }
+        if self.sources.is_empty() {
+            self.sources = HashMap::default();
+        }
+    }
+}
 
 /// Calls `poll`, which polls a fill of `flight`.
 pub(super) fn filling<R>(flight: Node, poll: impl FnOnce() -> R) -> R {
@@ -47,8 +95,8 @@ pub(super) struct NestedWait(Arc<Edges>);
 struct Edges {
     sources: Vec<Node>,
     waker: Waker,
-    /// Locked before the graph.
-    has_ended: Mutex<bool>,
+    /// Each edge as its source and its index there, or `None` once the wait has ended. Locked before the graph.
+    added: Mutex<Option<Vec<(Node, usize)>>>,
 }
 
 impl NestedWait {
@@ -56,7 +104,8 @@ impl NestedWait {
     pub(super) fn new(waker: &Waker) -> Option<Self> {
         let sources = FILLING.try_with(|filling| filling.borrow().clone()).ok()?;
         (!sources.is_empty()).then(|| {
-            Self(Arc::new(Edges { sources, waker: waker.clone(), has_ended: Mutex::new(false) }))
+            let added = Mutex::new(Some(Vec::new()));
+            Self(Arc::new(Edges { sources, waker: waker.clone(), added }))
         })
     }
 
@@ -68,20 +117,15 @@ impl NestedWait {
 
     /// Adds the edges to `target`, unless they would close a cycle. Returns whether they would.
     pub(super) fn closes_cycle(&self, target: Node) -> bool {
-        let has_ended = self.0.has_ended.lock();
-        if *has_ended {
-            return false;
-        }
+        let mut added = self.0.added.lock();
+        let Some(added) = &mut *added else { return false };
         let mut graph = GRAPH.lock();
-        let (mut reached, mut unvisited) = (BTreeSet::new(), vec![target]);
-        while let Some(node) = unvisited.pop() {
-            if self.0.sources.contains(&node) {
-                return true;
-            }
-            let next = graph.range((node, 0)..=(node, usize::MAX)).map(|(_, next)| *next);
-            unvisited.extend(next.filter(|next| reached.insert(*next)));
+        if graph.reaches(target, &self.0.sources) {
+            return true;
         }
-        graph.extend(self.0.keys().map(|key| (key, target)));
+        for &node in &self.0.sources {
+            added.push((node, graph.sources.entry(node).or_default().targets.insert(target)));
+        }
         false
     }
 }
@@ -93,15 +137,13 @@ impl Drop for NestedWait {
 }
 
 impl Edges {
-    fn keys(&self) -> impl Iterator<Item = (Node, usize)> {
-        self.sources.iter().map(|source| (*source, core::ptr::from_ref(self).addr()))
-    }
-
     fn end(&self) {
-        let mut has_ended = self.has_ended.lock();
-        if !core::mem::replace(&mut *has_ended, true) {
+        let mut added = self.added.lock();
+        if let Some(edges) = added.take() {
             let mut graph = GRAPH.lock();
-            self.keys().for_each(|key| _ = graph.remove(&key));
+            for (node, edge) in edges {
+                graph.remove(node, edge);
+            }
         }
     }
 }

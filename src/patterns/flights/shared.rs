@@ -29,7 +29,7 @@ pub(super) struct Shared<K: Key, T> {
 }
 
 /// Finds a flight without its key. It is reused once the flight has no callers.
-#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+#[derive(Clone, Copy, PartialEq, Eq, Hash)]
 pub(super) struct FlightId {
     hash: u64,
     index: usize,

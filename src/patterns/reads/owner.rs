@@ -15,6 +15,8 @@ pub(super) struct RemoteOwner {
 }
 
 impl RemoteOwner {
+    // Inline, as the library would otherwise compile the destructor of `Leases<String>` for all programs.
+    #[inline]
     pub(super) fn new(connection: Connection, key: String) -> Arc<Self> {
         Arc::new_cyclic(|own: &Weak<Self>| Self {
             leases: connection.leases().clone(),

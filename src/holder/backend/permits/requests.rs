@@ -22,6 +22,7 @@ use crate::holder::time::base::Timebase;
 use crate::monitor::stats::Stats;
 use crate::store::hash::Hash;
 use crate::store::key::Key;
+use crate::sync::sort::sort_by_rank;
 use crate::sync::std_arc::Arc;
 use crate::sync::wake::weak_waker;
 
@@ -85,9 +86,10 @@ impl<K: Key> PermitTable<K> {
             let now = self.time.now();
             let grants = lookup.pool.into_iter().flat_map(|pool| shard.grants_of(pool));
             let valid = grants.filter(|(_, grant)| !grant.is_expired && now < grant.deadline);
+            let start = found.len();
             found.extend(valid.map(|(index, grant)| (at, index, *grant)));
+            sort_by_rank(&mut found[start..], |(_, _, grant)| grant.serial);
         }
-        found.sort_by_key(|(at, _, grant)| (at.is_permit, grant.serial));
         found
     }
 
