@@ -30,7 +30,7 @@ use crate::store::word::{Cause, DEADLINE_MAX, STAMP_MAX, past};
 use crate::sync::seq_cst;
 use crate::sync::std_arc::Arc;
 use crate::sync::wake::WakeOnDrop;
-use crate::waiting::queues::{FirstWaiter, Queues, Serial};
+use crate::waiting::queues::{AnyKey, FirstWaiter, Queues, Serial};
 
 /// A hand-over that is not finished: the exchange is made, and the rest is left to do. The end of the lease is reported
 /// first, as the rest may panic.
@@ -101,8 +101,8 @@ impl HandOverFrom {
 }
 
 /// The result of steps 2 to 4, which run under the lock.
-enum LockedOutcome<K> {
-    Granted(GrantedWaiter<K>),
+enum LockedOutcome {
+    Granted(GrantedWaiter),
     /// All waiters had left: the lease was ended as usual.
     Vacant,
     /// The slot cannot be granted again, and its queue is an orphan.
@@ -113,7 +113,7 @@ enum LockedOutcome<K> {
 }
 
 /// The lease that the first waiter was granted.
-struct GrantedWaiter<K> {
+struct GrantedWaiter {
     /// In ticks of the page.
     deadline: u64,
     id: GrantId,
@@ -121,7 +121,7 @@ struct GrantedWaiter<K> {
     recorded: bool,
     signal: Waker,
     /// The key of the queue if it was an orphan. Dropped when the lock is free.
-    _key: Option<Arc<K>>,
+    _key: Option<AnyKey>,
 }
 
 impl<K: Key> Shard<K> {
@@ -191,7 +191,7 @@ impl<K: Key> Shard<K> {
     fn finish_waiter<S>(
         &self,
         found: &SlotRef<'_, K>,
-        granted: GrantedWaiter<K>,
+        granted: GrantedWaiter,
         ctx: &Ctx<'_, K, S>,
     ) -> Then<'_, K> {
         let GrantedWaiter { deadline, id, recorded, signal, _key } = granted;
@@ -211,7 +211,7 @@ impl<K: Key> Shard<K> {
         (ending, orphan): (Option<Cause>, Option<Serial>),
         bury: Option<&Arc<K>>,
         ctx: &Ctx<'_, K, S>,
-    ) -> LockedOutcome<K> {
+    ) -> LockedOutcome {
         let &SlotRef { page, index, word, .. } = found;
         let slot = page.slot(index);
         let time = page.time(ctx.now);
@@ -252,12 +252,12 @@ impl<K: Key> Shard<K> {
     /// Stores the holder, and gives the handle to the first waiter. This is step 4.
     fn grant_first<S>(
         &self,
-        queues: &mut Queues<K>,
+        queues: &mut Queues,
         found: &SlotRef<'_, K>,
         first: FirstWaiter,
         won: NewGrant,
         ctx: &Ctx<'_, K, S>,
-    ) -> GrantedWaiter<K> {
+    ) -> GrantedWaiter {
         let &SlotRef { page, index, .. } = found;
         let slot = page.slot(index);
         let (stamp, identity) = (won.granted.stamp(), slot.identity());
@@ -326,7 +326,12 @@ impl<K: Key> Shard<K> {
         let slot = found.page.slot(found.index);
         // SAFETY: the slot was found by a search, which finds published ones only, under a pin that still lasts.
         let is_its = |key: &K| unsafe { slot.with_key(|own| own == key) };
-        orphans.into_iter().find(|(_, key)| is_its(key)).map(|(serial, _)| serial)
+        for (serial, key) in &orphans {
+            if key.downcast_ref().is_some_and(is_its) {
+                return Some(*serial);
+            }
+        }
+        None
     }
 
     /// Stores the holder of a lease in the copy of its page, which was being replaced during the grant.

@@ -101,7 +101,7 @@ pub(crate) struct Shard<K> {
     shards: u64,
     /// The number of pages in use.
     pages: AtomicU64,
-    pub(crate) queues: Box<CachePadded<LockedQueues<K>>>,
+    pub(crate) queues: Box<CachePadded<LockedQueues>>,
     /// Padded, because every insertion writes them and every lookup reads `directory`.
     pub(crate) counters: CachePadded<Counters>,
 }

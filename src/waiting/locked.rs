@@ -8,28 +8,29 @@ use crate::sync::wake::WakeOnDrop;
 use crate::waiting::queues::Queues;
 
 /// The queues of a shard, and how many of them have lost their slot.
-pub(crate) struct LockedQueues<K> {
-    queues: Lock<Queues<K>>,
+pub(crate) struct LockedQueues {
+    queues: Lock<Queues>,
     /// The number of queues that have no slot at present. Read without the lock.
     orphans: AtomicU64,
 }
 
-impl<K> Default for LockedQueues<K> {
+impl Default for LockedQueues {
     fn default() -> Self {
         Self { queues: Lock::new(Queues::default()), orphans: AtomicU64::new(0) }
     }
 }
 
-impl<K> LockedQueues<K> {
+impl LockedQueues {
     /// Locks the queues. No code of the user's runs while they are locked: wakers, keys and handles are taken out, and
     /// dropped afterwards.
     #[inline(always)]
-    pub(crate) fn lock(&self) -> impl DerefMut<Target = Queues<K>> {
+    pub(crate) fn lock(&self) -> impl DerefMut<Target = Queues> {
         self.queues.lock()
     }
 
     /// Returns whether the key of a new slot may have waiters in a queue without a slot. The caller asks after it has
     /// searched the page.
+    #[inline]
     pub(crate) fn has_orphans(&self) -> bool {
         // Acquire: pairs with `remove_orphan`. A search that found a buried slot sees what was counted before the slot
         // was buried (invariant P14).
@@ -47,6 +48,7 @@ impl<K> LockedQueues<K> {
     }
 
     /// Returns the number of waiters for the resource in a slot.
+    #[inline]
     pub(crate) fn len_of(&self, identity: u64) -> usize {
         self.lock().len_of(identity)
     }
@@ -64,7 +66,7 @@ impl<K> LockedQueues<K> {
     }
 }
 
-impl<K> Drop for LockedQueues<K> {
+impl Drop for LockedQueues {
     fn drop(&mut self) {
         // Futures that do not keep their table find that it is gone.
         let (signals, _keys) = self.queues.get_mut().close();

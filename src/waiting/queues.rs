@@ -6,6 +6,7 @@
 //! A queue belongs to a *slot*, which it finds by the slot's identity. If that slot can no longer be granted, the queue
 //! is an *orphan* until its resource has another slot.
 
+use core::any::Any;
 use core::num::NonZeroU64;
 use core::task::Waker;
 use std::collections::HashMap;
@@ -72,26 +73,29 @@ struct Queue {
     len: u32,
 }
 
+/// The key of an orphan. Its type is erased, so that the queues are compiled once and not for each key type.
+pub(crate) type AnyKey = Arc<dyn Any + Send + Sync>;
+
 /// A queue without a slot, and the key of its resource.
-struct Orphan<K> {
+struct Orphan {
     queue: usize,
-    key: Arc<K>,
+    key: AnyKey,
 }
 
 /// The queues of a shard. The fields that each operation uses come first.
 #[repr(C)]
-pub(crate) struct Queues<K> {
+pub(crate) struct Queues {
     closed: bool,
     waiters: Waiters,
     queues: Slab<Queue>,
-    orphans: Vec<Orphan<K>>,
+    orphans: Vec<Orphan>,
     serials: u64,
     /// The number of queues at which the empty ones are removed.
     purge_at: usize,
     by_identity: HashMap<u64, usize, FixedState>,
 }
 
-impl<K> Default for Queues<K> {
+impl Default for Queues {
     fn default() -> Self {
         Self {
             waiters: Waiters::default(),
@@ -115,7 +119,8 @@ pub(crate) struct FirstWaiter {
     queue: usize,
 }
 
-impl<K> Queues<K> {
+impl Queues {
+    #[inline]
     pub(crate) fn is_closed(&self) -> bool {
         self.closed
     }
@@ -181,6 +186,7 @@ impl<K> Queues<K> {
     }
 
     /// Returns the number of waiters for the resource in a slot.
+    #[inline]
     pub(crate) fn len_of(&self, identity: u64) -> usize {
         self.find(identity).map_or(0, |queue| self.queues[queue].len as usize)
     }
@@ -230,6 +236,7 @@ impl<K> Queues<K> {
     }
 
     /// Removes a waiter, whether it still waits or not. Returns its outcome, and its signal to drop.
+    #[inline]
     pub(crate) fn remove(&mut self, ticket: Ticket) -> (WaitOutcome, Option<Waker>) {
         let waits = self.signal(ticket).is_some();
         let signal = waits.then(|| self.finish(ticket.0, Err(NotGranted::Waiting)));
@@ -259,7 +266,7 @@ impl<K> Queues<K> {
     // ---- orphans -------------------------------------------------------------------------------
 
     /// Makes the queue of a slot that cannot be granted again an orphan.
-    pub(crate) fn orphan(&mut self, first: FirstWaiter, key: Arc<K>) -> Serial {
+    pub(crate) fn orphan(&mut self, first: FirstWaiter, key: AnyKey) -> Serial {
         let queue = &mut self.queues[first.queue];
         self.by_identity.remove(&queue.identity);
         queue.identity = 0;
@@ -269,7 +276,7 @@ impl<K> Queues<K> {
     }
 
     /// Returns the orphans whose keys have this hash. The caller compares the keys when the lock is free.
-    pub(crate) fn orphans_of(&self, hash: Hash) -> Vec<(Serial, Arc<K>)> {
+    pub(crate) fn orphans_of(&self, hash: Hash) -> Vec<(Serial, AnyKey)> {
         let all = self.orphans.iter().map(|orphan| (&self.queues[orphan.queue], &orphan.key));
         let equal = all.filter(|(queue, _)| queue.hash == hash);
         equal.map(|(queue, key)| (queue.serial, key.clone())).collect()
@@ -292,20 +299,25 @@ impl<K> Queues<K> {
 
     /// Gives a queue its new slot, if it is an orphan. Returns the orphan's key to drop.
     #[inline]
-    pub(crate) fn adopt(&mut self, first: FirstWaiter, identity: u64) -> Option<Arc<K>> {
+    pub(crate) fn adopt(&mut self, first: FirstWaiter, identity: u64) -> Option<AnyKey> {
         let at = self.orphans.iter().position(|orphan| orphan.queue == first.queue)?;
+        Some(self.adopt_orphan(at, identity))
+    }
+
+    #[cold]
+    fn adopt_orphan(&mut self, at: usize, identity: u64) -> AnyKey {
         let Orphan { queue, key } = self.orphans.swap_remove(at);
         self.queues[queue].identity = identity;
         // The slot may have an empty queue of its own.
         if let Some(empty) = self.by_identity.insert(identity, queue) {
             self.queues.remove(empty);
         }
-        Some(key)
+        key
     }
 
     /// Removes an orphan, and has each of its waiters ask again for itself. Returns its key to drop, and the signals
     /// that wake the waiters. Returns `None` if the queue has a slot by now.
-    pub(crate) fn dissolve(&mut self, serial: Serial) -> Option<(Arc<K>, Vec<Waker>)> {
+    pub(crate) fn dissolve(&mut self, serial: Serial) -> Option<(AnyKey, Vec<Waker>)> {
         let at = self.find_orphan(serial)?;
         let Orphan { queue, key } = self.orphans.swap_remove(at);
         let signals = self.send_away(queue, NotGranted::AskAgain);
@@ -331,7 +343,7 @@ impl<K> Queues<K> {
     /// Sends all waiters away, and accepts no others. Returns the signals that wake them, and the keys of orphans to
     /// drop.
     #[cold]
-    pub(crate) fn close(&mut self) -> (Vec<Waker>, Vec<Arc<K>>) {
+    pub(crate) fn close(&mut self) -> (Vec<Waker>, Vec<AnyKey>) {
         self.closed = true;
         let mut signals = Vec::new();
         for queue in 0..self.queues.capacity() {

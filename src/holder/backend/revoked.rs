@@ -29,11 +29,20 @@ pub(super) fn end_of_unheld<K: Key>(
     remaining: impl Fn() -> Option<Duration> + Send + 'static,
     request: Option<Tenure<K>>,
 ) -> Reply<Result<(), RevokeError>> {
-    let mut request = request.map(Over::new);
+    let request = request.map(|request| Box::pin(Over::new(request)) as _);
+    poll_remaining(time, Box::new(remaining), request)
+}
+
+/// The part of [`end_of_unheld`] that is compiled once, and not for each key type and closure.
+fn poll_remaining(
+    time: Arc<dyn Timebase>,
+    remaining: Box<dyn Fn() -> Option<Duration> + Send>,
+    mut request: Option<Pin<Box<dyn Future<Output = ()> + Send>>>,
+) -> Reply<Result<(), RevokeError>> {
     Reply::new(async move {
         while let Some(remaining) = remaining() {
             let mut pause = pin!(Sleep::new(time.clone(), remaining / 8));
-            poll_fn(|cx| match request.take_if(|over| Pin::new(over).poll(cx).is_ready()) {
+            poll_fn(|cx| match request.take_if(|over| over.as_mut().poll(cx).is_ready()) {
                 Some(_) => Poll::Ready(()),
                 None => pause.as_mut().poll(cx),
             })

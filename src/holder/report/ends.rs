@@ -140,7 +140,10 @@ impl<K> Readers<K> {
     fn close(&self) {
         let mut outboxes = self.shared.outboxes.lock();
         outboxes.is_over = true;
-        let wakers = Vec::from_iter(outboxes.list.iter_mut().filter_map(|(_, it)| it.waker.take()));
+        let mut wakers = Vec::new();
+        for (_, outbox) in &mut outboxes.list {
+            wakers.extend(outbox.waker.take());
+        }
         drop(outboxes);
         wake_all(wakers);
     }
@@ -168,10 +171,15 @@ impl<K: Clone> PendingEnd<'_, K> {
         if outboxes.list.is_empty() {
             flags.set_read(false);
         }
-        let mut readers = outboxes.list.iter_mut().map(|(_, outbox)| outbox);
-        let _first = readers.next().and_then(|outbox| Some(outbox.push(end.take()?)));
-        let _others = (!copies.is_empty())
-            .then(|| Vec::from_iter(readers.filter_map(|outbox| Some(outbox.push(copies.pop()?)))));
+        let mut readers = outboxes.list.iter_mut();
+        let _first = readers.next().and_then(|(_, outbox)| Some(outbox.push(end.take()?)));
+        let _others = (!copies.is_empty()).then(|| {
+            let mut others = Vec::new();
+            for (_, outbox) in readers {
+                others.push(outbox.push(copies.pop().expect("each other reader has a copy")));
+            }
+            others
+        });
         drop(outboxes);
     }
 }

@@ -3,6 +3,8 @@
 //! The directory is lock-free, so a report never blocks a request. A roster stays registered while it is cached, so a
 //! holder per request needs neither an insertion nor new ids.
 
+use core::any::Any;
+
 use crossbeam_utils::CachePadded;
 
 use super::roster::{Entry, Pooled, Roster, Vacancy};
@@ -29,17 +31,50 @@ struct Cache<T: Pooled> {
     rest: Lock<Vec<Arc<Roster<T>>>>,
 }
 
+/// A roster whose type is erased, so that the directory is compiled once and not for each key type.
+type AnyRoster = Arc<dyn Any + Send + Sync>;
+
 /// Maps the first id of each run of slots to its roster and its first index.
-type Directory<T> = OrderedMap<HolderId, (Arc<Roster<T>>, usize)>;
+struct Directory(OrderedMap<HolderId, (AnyRoster, usize)>);
+
+impl Directory {
+    fn new() -> Self {
+        Self(OrderedMap::new())
+    }
+
+    fn insert(&self, first: HolderId, roster: AnyRoster, index: usize) {
+        self.0.insert(first, (roster, index));
+    }
+
+    fn remove(&self, first: HolderId) {
+        self.0.remove(first);
+    }
+
+    /// Returns the roster that has an id, and the index of its slot there.
+    fn find(&self, id: HolderId) -> Option<(AnyRoster, usize)> {
+        let (first, (roster, index)) = self.0.floor(id)?;
+        let offset = usize::try_from(id.get() - first.get()).ok();
+        Some((roster, index + offset.filter(|offset| *offset < index.max(1))?))
+    }
+
+    /// Visits each roster once.
+    fn for_each(&self, visit: &mut dyn FnMut(&dyn Any)) {
+        for (roster, index) in self.0.values() {
+            if index == 0 {
+                visit(&*roster);
+            }
+        }
+    }
+}
 
 pub(super) struct Rosters<T: Pooled> {
-    directory: Directory<T>,
+    directory: Directory,
     caches: OnceBox<[CachePadded<Cache<T>>; CACHES]>,
 }
 
 impl<T: Pooled + Send + Sync + 'static> Rosters<T> {
     pub(super) fn new() -> Self {
-        Self { directory: OrderedMap::new(), caches: OnceBox::default() }
+        Self { directory: Directory::new(), caches: OnceBox::default() }
     }
 
     /// Returns an empty roster for a new holder.
@@ -60,7 +95,7 @@ impl<T: Pooled + Send + Sync + 'static> Rosters<T> {
     fn create(&self) -> Arc<Roster<T>> {
         let id = HolderId::mint();
         let roster = Arc::new(Roster::new(id));
-        self.directory.insert(id, (roster.clone(), 0));
+        self.directory.insert(id, roster.clone(), 0);
         roster
     }
 
@@ -88,7 +123,7 @@ impl<T: Pooled + Send + Sync + 'static> Rosters<T> {
 
     #[cold]
     fn unregister(&self, roster: Arc<Roster<T>>) {
-        roster.first_ids().for_each(|id| self.directory.remove(id));
+        roster.for_each_first_id(|id| self.directory.remove(id));
         let is_large = roster.len() > COLLECTED_SLOTS_MIN;
         // A thread that has read the address of a slot from the index of short leases may still be about to use it.
         // SAFETY: the roster is empty, so any thread may drop it at any time.
@@ -104,7 +139,7 @@ impl<T: Pooled + Send + Sync + 'static> Rosters<T> {
     pub(super) fn grow(&self, roster: &Arc<Roster<T>>) -> Vacancy<T> {
         let register = |index| {
             let id = HolderId::mint_many(index);
-            self.directory.insert(id, (roster.clone(), index));
+            self.directory.insert(id, roster.clone(), index);
             id
         };
         roster.grow(register, |id| self.directory.remove(id))
@@ -112,23 +147,22 @@ impl<T: Pooled + Send + Sync + 'static> Rosters<T> {
 
     /// Returns the value that uses an id now. Ids are reused, also by other holders.
     pub(super) fn get(&self, id: HolderId) -> Option<Entry<T>> {
-        let (first, (roster, index)) = self.directory.floor(id)?;
-        let offset = usize::try_from(id.get() - first.get()).ok();
-        roster.get(index + offset.filter(|offset| *offset < index.max(1))?)
+        let (roster, index) = self.directory.find(id)?;
+        typed::<T>(&*roster).get(index)
     }
 
-    /// Returns the values of all rosters, with the guarantee of [`Roster::entries`].
+    /// Returns the values of all rosters, with the guarantee of [`Roster::add_entries`].
     pub(super) fn entries(&self) -> Vec<Entry<T>> {
-        // SeqCst: as in `Roster::entries`, for a roster that is registered meanwhile.
+        // SeqCst: as in `Roster::add_entries`, for a roster that is registered meanwhile.
         fence(Ordering::SeqCst);
         let mut entries = Vec::new();
-        for (roster, index) in self.directory.values() {
-            if index == 0 {
-                roster.entries().for_each(|entry| entries.push(entry));
-            }
-        }
+        self.directory.for_each(&mut |roster| typed::<T>(roster).add_entries(&mut entries));
         entries
     }
+}
+
+fn typed<T: Pooled + 'static>(roster: &dyn Any) -> &Roster<T> {
+    roster.downcast_ref().expect("all rosters of a directory have one type")
 }
 
 #[inline(always)]

@@ -253,9 +253,13 @@ impl<K: Key> HolderState<K> {
     }
 
     /// Returns the holder's requests and leases, in all its lanes, listed or not.
-    fn tenures(&self) -> impl Iterator<Item = Tenure<K>> {
-        let lanes = self.lanes.get().into_iter().flatten().map(|lane| &**lane);
-        iter::once(self).chain(lanes).flat_map(|lane| lane.roster.entries())
+    fn tenures(&self) -> Vec<Tenure<K>> {
+        let mut tenures = Vec::new();
+        self.roster.add_entries(&mut tenures);
+        for lane in self.lanes.get().map_or(&[][..], Vec::as_slice) {
+            lane.roster.add_entries(&mut tenures);
+        }
+        tenures
     }
 
     /// Returns the holder of which this is a lane, or else this one.
@@ -273,7 +277,7 @@ impl<K: Key> HolderState<K> {
     /// Refuses the requests that wait, and changes neither leases nor later requests.
     pub(crate) fn refuse_waiting(&self) {
         // Collected first: a waker may make another request.
-        for_all(self.tenures().collect::<Vec<_>>(), |tenure| {
+        for_all(self.tenures(), |tenure| {
             // If it was granted or has failed meanwhile, that is as well.
             if tenure.is_asking() && tenure.is_listed() {
                 let _ = tenure.end_if_asking(Cause::HolderEnded);

@@ -24,7 +24,7 @@
 //! # Inserting against scanning
 //!
 //! A request publishes itself and then reads flags such as "the holder has ended". The other side sets a flag and then
-//! [scans](Roster::entries). All four steps are sequentially consistent, so at least one side sees the other.
+//! [scans](Roster::add_entries). All four steps are sequentially consistent, so at least one side sees the other.
 
 use core::marker::PhantomData;
 use core::mem::{ManuallyDrop, MaybeUninit};
@@ -139,6 +139,11 @@ struct Segment<T: Pooled> {
     notes: OnceBox<Box<[T::Notes]>>,
 }
 
+/// Returns [`Segment::used`] for a new segment.
+fn run_counts(slots: usize) -> Box<[AtomicU64]> {
+    (0..if slots > 2 * RUN { slots / RUN } else { 0 }).map(|_| AtomicU64::new(0)).collect()
+}
+
 impl<T: Pooled> Segment<T> {
     /// Counts a slot that the caller has claimed, and returns it.
     #[inline(always)]
@@ -150,13 +155,18 @@ impl<T: Pooled> Segment<T> {
         Vacancy { slot: NonNull::from(&self.slots[offset]), index: self.slots.len() + offset }
     }
 
-    fn entries(&self) -> impl Iterator<Item = Entry<T>> {
-        // Acquire: pairs with `Roster::push`, so the release of a lease that is gone is visible.
-        let is_used = |run| {
-            self.used.get(run).is_none_or(|used: &AtomicU64| used.load(Ordering::Acquire) > 0)
-        };
-        let runs = self.slots.chunks(RUN).enumerate().filter(move |(run, _)| is_used(*run));
-        runs.flat_map(|(_, run)| run).filter_map(|slot| slot.share().ok())
+    fn add_entries(&self, entries: &mut Vec<Entry<T>>) {
+        for run in 0..self.slots.len().div_ceil(RUN) {
+            // Acquire: pairs with `Roster::push`, so the release of a lease that is gone is visible.
+            if self.used.get(run).is_some_and(|used| used.load(Ordering::Acquire) == 0) {
+                continue;
+            }
+            for slot in &self.slots[run * RUN..self.slots.len().min((run + 1) * RUN)] {
+                if let Ok(entry) = slot.share() {
+                    entries.push(entry);
+                }
+            }
+        }
     }
 }
 
@@ -221,18 +231,25 @@ impl<T: Pooled> Roster<T> {
             return false;
         }
         let mut reclaimed = 0;
-        for slot in self.segments().flat_map(|segment| &segment.slots) {
-            let header = slot.header();
-            if let Some(index) = loose_index(header).filter(|_| slot.claim(header)) {
-                self.push(slot, index);
-                reclaimed += 1;
+        self.for_each_segment(|segment| {
+            for slot in &segment.slots {
+                let header = slot.header();
+                if let Some(index) = loose_index(header).filter(|_| slot.claim(header)) {
+                    self.push(slot, index);
+                    reclaimed += 1;
+                }
             }
-        }
+        });
         4 * reclaimed >= len
     }
 
-    fn segments(&self) -> impl Iterator<Item = &Segment<T>> {
-        self.segments.get().into_iter().flatten().filter_map(OnceBox::get)
+    fn for_each_segment(&self, mut visit: impl FnMut(&Segment<T>)) {
+        let Some(segments) = self.segments.get() else { return };
+        for segment in segments {
+            if let Some(segment) = segment.get() {
+                visit(segment);
+            }
+        }
     }
 
     /// Claims a slot from the stack, if it has one. Calls `collided` whenever another thread wins a race.
@@ -275,8 +292,7 @@ impl<T: Pooled> Roster<T> {
         let segment = segment.get().unwrap_or_else(|| {
             // SAFETY: a zeroed slot is private and has no value.
             let (slots, notes) = (unsafe { zeroed(len, || Slot::new(0)) }, OnceBox::default());
-            let used =
-                (0..if len > 2 * RUN { len / RUN } else { 0 }).map(|_| AtomicU64::new(0)).collect();
+            let used = run_counts(len);
             let first_id = register(len);
             let segment = segment.get_or_init(|| Segment { first_id, slots, used, notes });
             if segment.first_id != first_id {
@@ -319,7 +335,7 @@ impl<T: Pooled> Roster<T> {
     fn push(&self, slot: &Slot<T>, index: usize) {
         if index >= 4 * RUN {
             let (segment, offset) = self.segment(index).expect("the slot is in a segment");
-            // Release: pairs with `Segment::entries`.
+            // Release: pairs with `Segment::add_entries`.
             segment.used[offset / RUN].fetch_sub(1, Ordering::Release);
         }
         // Relaxed: the CAS confirms it.
@@ -362,9 +378,10 @@ impl<T: Pooled> Roster<T> {
             [offset]
     }
 
-    /// Returns the first id of slot 0 and of each segment.
-    pub(super) fn first_ids(&self) -> impl Iterator<Item = HolderId> {
-        self.segments().map(|segment| segment.first_id).chain([self.first_id])
+    /// Visits the first id of each segment, and that of slot 0.
+    pub(super) fn for_each_first_id(&self, visit: impl Fn(HolderId)) {
+        self.for_each_segment(|segment| visit(segment.first_id));
+        visit(self.first_id);
     }
 
     /// Returns the number of slots, free or not.
@@ -383,11 +400,14 @@ impl<T: Pooled> Roster<T> {
         slot.share().ok()
     }
 
-    /// Returns all values. One that is missed sees every flag that the caller has set before.
-    pub(super) fn entries(&self) -> impl Iterator<Item = Entry<T>> {
+    /// Appends all values. One that is missed sees every flag that the caller has set before.
+    pub(super) fn add_entries(&self, entries: &mut Vec<Entry<T>>) {
         // SeqCst: orders the caller's flag before the scan; pairs with `Vacancy::publish`.
         fence(Ordering::SeqCst);
-        self.get(0).into_iter().chain(self.segments().flat_map(Segment::entries))
+        if let Some(first) = self.get(0) {
+            entries.push(first);
+        }
+        self.for_each_segment(|segment| segment.add_entries(entries));
     }
 }
 
@@ -438,7 +458,7 @@ impl<T: Pooled> Vacancy<T> {
     pub(super) unsafe fn publish(self, value: T) -> Entry<T> {
         // SAFETY: by the contract.
         let (slot, shared) = unsafe { self.write(value) };
-        // SeqCst: releases the value, and comes before the caller reads the flags; pairs with `Roster::entries`.
+        // SeqCst: releases the value, and comes before the caller reads the flags; pairs with `Roster::add_entries`.
         slot.header.store(shared, Ordering::SeqCst);
         seq_cst();
         Entry(self.slot, PhantomData)
