@@ -5,7 +5,6 @@ use core::time::Duration;
 use crate::holder::backend::permits;
 use crate::holder::error::{AcquireError, RevokeError, Unreachable};
 use crate::holder::leases::Leases;
-use crate::holder::remote::gate;
 use crate::holder::reply::Reply;
 use crate::holder::role::Mode;
 use crate::holder::state::LeasesState;
@@ -20,7 +19,13 @@ pub(super) fn source<K: Key>(leases: &LeasesState<K>) -> Result<&Source<K>, Acqu
     }
     let source = match leases.local() {
         Some(table) => permits::source(&leases.time, &table.clone().permit_host()),
-        None => gate::source(leases)?,
+        None => {
+            let reason = "permits and shared leases need the connection's own `Leases`";
+            let compose = leases.remote().and_then(|remote| remote.permits());
+            let compose = compose.ok_or_else(|| AcquireError::Failed(reason.into()))?;
+            let Source { backend, keeper, .. } = &leases.plain;
+            Source { backend: backend.clone(), keeper: keeper.clone(), compose: Some(compose) }
+        }
     };
     Ok(leases.permits.get_or_init(|| source))
 }

@@ -10,6 +10,7 @@ use core::time::Duration;
 
 use super::connection::ScopeLink;
 use super::driver::Remote;
+use super::gate;
 use crate::clock::Clock;
 use crate::grantor::Grantor;
 use crate::holder::error::{AcquireError, RevokeError, Unreachable};
@@ -17,7 +18,7 @@ use crate::holder::grant::{Grant, Keeper};
 use crate::holder::reply::Reply;
 use crate::holder::role::{MAX_REMOTE_HOLDERS, Mode, READER_MARK, Role};
 use crate::holder::state::backend::{
-    Backend, Control, Locality, Options, Owners, Place, RemoteControl, Source, Turn,
+    Backend, Compose, Control, Locality, Options, Owners, Place, RemoteControl, Source, Turn,
 };
 use crate::holder::state::{LeasesState, Tenure};
 use crate::id::{HolderId, Token};
@@ -49,14 +50,15 @@ pub(super) struct RemoteBackend<K: Key, R: Key> {
 
 /// Whose leases a backend serves.
 enum Serves<K: Key> {
-    /// Those of the connection itself. This is `remote` again, with the key type of the leases.
-    Connection(Arc<Remote<K>>),
+    /// Those of the connection itself. This is `remote` again, with the key type of the leases, and what serves
+    /// their permits.
+    Connection(Arc<Remote<K>>, Compose<K>),
     Scope(ScopeLink),
 }
 
 impl<K: Key> RemoteBackend<K, K> {
     fn own(remote: &Arc<Remote<K>>) -> Arc<Self> {
-        let serves = Serves::Connection(remote.clone());
+        let serves = Serves::Connection(remote.clone(), gate::compose);
         Arc::new(Self { remote: remote.clone(), remote_key: Box::new(K::clone), serves })
     }
 }
@@ -199,7 +201,11 @@ impl<K: Key, R: Key> Control<K> for RemoteBackend<K, R> {
 
 impl<K: Key, R: Key> RemoteControl<K> for RemoteBackend<K, R> {
     fn connection(&self) -> Option<&Arc<Remote<K>>> {
-        if let Serves::Connection(remote) = &self.serves { Some(remote) } else { None }
+        if let Serves::Connection(remote, _) = &self.serves { Some(remote) } else { None }
+    }
+
+    fn permits(&self) -> Option<Compose<K>> {
+        if let Serves::Connection(_, compose) = self.serves { Some(compose) } else { None }
     }
 
     fn settled(&self) -> Reply<Result<(), Unreachable>> {

@@ -27,8 +27,8 @@ use crate::holder::acquire_all::{send, yield_once};
 use crate::holder::error::{AcquireError, Cause, Lost};
 use crate::holder::lease::Lease;
 use crate::holder::role::{MAX_REMOTE_HOLDERS, READER_MARK, Role};
-use crate::holder::state::backend::{Composed, Options, Source};
-use crate::holder::state::{HolderState, LeasesState, Tenure};
+use crate::holder::state::backend::{Composed, Options};
+use crate::holder::state::{HolderState, Tenure};
 use crate::id::Token;
 use crate::store::key::Key;
 use crate::sync::std_arc::Arc;
@@ -43,18 +43,8 @@ const HELD: AcquireError = AcquireError::Held { by: None };
 /// A lease, and the token with which its holder fences.
 type Granted<K> = Result<(Lease<K>, Token), AcquireError>;
 
-/// Returns the source of permits and shared leases on a connection.
-pub(crate) fn source<K: Key>(leases: &LeasesState<K>) -> Result<Source<K>, AcquireError> {
-    let reason = "permits and shared leases need the connection's own `Leases`";
-    leases.connection().ok_or_else(|| AcquireError::Failed(reason.into()))?;
-    Ok(Source {
-        backend: leases.plain.backend.clone(),
-        keeper: leases.plain.keeper.clone(),
-        compose: Some(compose),
-    })
-}
-
-fn compose<K: Key>(tenure: &Tenure<K>, options: Options<'_>) -> Composed<K> {
+/// Serves a request for a permit, or for a shared or exclusive lease.
+pub(super) fn compose<K: Key>(tenure: &Tenure<K>, options: Options<'_>) -> Composed<K> {
     let (role, queues) = (tenure.role(), options.queues);
     let rejection = match role {
         _ if options.max_waiters != MaxWaiters::UNBOUNDED => AcquireError::remote_max_waiters(),

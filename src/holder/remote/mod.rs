@@ -41,7 +41,7 @@ mod call;
 mod connection;
 pub(super) mod driver;
 mod due_queue;
-pub(super) mod gate;
+mod gate;
 pub(super) mod grant;
 mod keeper;
 pub(super) mod listing;

@@ -44,7 +44,7 @@ impl<K: Key> Source<K> {
     }
 }
 
-type Compose<K> = fn(&Tenure<K>, Options<'_>) -> Composed<K>;
+pub(crate) type Compose<K> = fn(&Tenure<K>, Options<'_>) -> Composed<K>;
 
 /// Yields a held tenure, and the token with which its holder fences.
 pub(crate) type Composed<K> =
@@ -209,6 +209,9 @@ pub(crate) trait LocalControl<K: Key>: Send + Sync {
 pub(crate) trait RemoteControl<K: Key>: Send + Sync {
     /// Returns the connection, unless the leases are a scope of it.
     fn connection(&self) -> Option<&Arc<Remote<K>>>;
+
+    /// Returns what serves permits and shared leases, unless the leases are a scope.
+    fn permits(&self) -> Option<Compose<K>>;
 
     /// Waits until the grantor has confirmed all releases so far.
     fn settled(&self) -> Reply<Result<(), Unreachable>>;
