@@ -142,7 +142,7 @@ impl<K: Key> Acquire<K> {
     /// use leasehold::{AcquireError, Leases};
     /// use std::time::Duration;
     ///
-    /// let leases = Leases::<u32>::default();
+    /// let leases = Leases::<u64>::default();
     /// let (one, two) = (leases.holder("node 1", Duration::from_secs(5)), leases.holder("node 2", Duration::from_secs(5)));
     /// let lead = one.acquire(7).if_free().wait()?;
     /// match two.acquire(7).if_free().wait() {

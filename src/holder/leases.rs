@@ -317,7 +317,7 @@ impl<K: Key> Leases<K> {
     /// use leasehold::{Cause, Leases};
     /// use std::time::Duration;
     ///
-    /// let leases = Leases::<u32>::default();
+    /// let leases = Leases::<u64>::default();
     /// let mut ends = leases.ends();
     /// let [ann, bob] = ["ann", "bob"].map(|name| leases.holder(name, Duration::from_millis(200)));
     /// let [_one, mut two] = [ann.acquire(1).wait()?, bob.acquire(2).wait()?];

@@ -13,7 +13,7 @@ use crate::sync::std_arc::Arc;
 /// use leasehold::claims::{Claims, NextError};
 /// use std::time::Duration;
 ///
-/// let jobs = Claims::<u32, &str>::default();
+/// let jobs = Claims::<String, ()>::new();
 /// let me = jobs.worker("worker 7", Duration::from_secs(30));
 /// assert_eq!(me.next().timeout(Duration::ZERO).wait().unwrap_err(), NextError::TimedOut);
 /// jobs.close();

@@ -25,7 +25,7 @@ use crate::sync::std_arc::Arc;
 ///
 /// let by_name = Leases::<Arc<str>>::default();
 /// let lease = by_name.holder("ann", Duration::from_secs(5)).acquire("report").wait()?;
-/// let by_number = Leases::<u32>::default();
+/// let by_number = Leases::<u64>::default();
 /// let lease = by_number.holder("ann", Duration::from_secs(5)).acquire(7).wait()?;
 /// assert_eq!(lease.key(), &7);
 ///

@@ -316,7 +316,7 @@ impl<K> Ends<K> {
     /// use leasehold::Leases;
     /// use std::time::Duration;
     ///
-    /// let leases = Leases::<u32>::default();
+    /// let leases = Leases::<u64>::default();
     /// let mut ends = leases.ends();
     /// let held = leases.holder("ann", Duration::from_secs(5)).acquire_all([1, 2]).wait()?;
     /// leases.close();

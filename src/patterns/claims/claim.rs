@@ -37,9 +37,9 @@ use crate::sync::std_arc::Arc;
 /// use std::time::Duration;
 ///
 /// let jobs = Claims::new();
-/// jobs.push("report", vec!["one", "two"])?;
+/// jobs.push("report", "one\ntwo")?;
 /// let mut job = jobs.worker("worker 7", Duration::from_secs(30)).next().wait()?;
-/// for _part in &*job.item() {
+/// for _line in job.item().lines() {
 ///     job.renew()?; // The heartbeat. Fails if the claim was lost.
 /// }
 /// job.finish()?;

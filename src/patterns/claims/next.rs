@@ -91,7 +91,7 @@ impl<K: Key, T> Hold<K, T> {
 /// use leasehold::claims::{Claims, NextError};
 /// use std::time::Duration;
 ///
-/// let jobs = Claims::<u32, &str>::default();
+/// let jobs = Claims::<String, ()>::new();
 /// let me = jobs.worker("worker 7", Duration::from_secs(30));
 /// let none = me.next().timeout(Duration::from_millis(5)).wait();
 /// assert_eq!(none.unwrap_err(), NextError::TimedOut);

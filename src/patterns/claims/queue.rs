@@ -364,7 +364,7 @@ impl<K: Key, T: Send + Sync + 'static> Claims<K, T> {
     /// jobs.push("report", 7)?;
     /// assert_eq!(jobs.remove("report").as_deref(), Some(&7));
     /// assert_eq!(jobs.remove("report"), None);
-    /// # Ok::<(), leasehold::claims::PushError<u32>>(())
+    /// # Ok::<(), leasehold::claims::PushError<i32>>(())
     /// ```
     pub fn remove(&self, key: impl IntoKey<K>) -> Option<Arc<T>> {
         let (shared, key) = (self.shared(), key.into_key());

@@ -23,7 +23,7 @@ use crate::sync::std_atomic::{AtomicBool, Ordering};
 /// use std::thread;
 /// use std::time::Duration;
 ///
-/// let jobs = Claims::<u32, u32>::default();
+/// let jobs = Claims::<u64, u64>::default();
 /// for number in 1..=100 {
 ///     jobs.push(number, number)?;
 /// }
@@ -108,9 +108,9 @@ impl<K: Key, T> Worker<K, T> {
     /// use leasehold::claims::Claims;
     /// use std::time::Duration;
     ///
-    /// let rows = Claims::<u32, &str>::default();
-    /// for (number, row) in ["one", "two", "three"].into_iter().enumerate() {
-    ///     rows.push(number as u32, row)?;
+    /// let rows = Claims::new();
+    /// for row in ["one", "two", "three"] {
+    ///     rows.push(row, ())?;
     /// }
     /// let me = rows.worker("worker 7", Duration::from_secs(30));
     /// let batch = me.next_batch(100).wait()?;

@@ -47,11 +47,11 @@ impl<K: Key, T: Clone + Send + Sync + 'static> Join<K, T> {
     ///
     /// # #[tokio::main(flavor = "current_thread")]
     /// # async fn main() -> Result<(), Box<dyn std::error::Error>> {
-    /// let flights = Flights::<String, usize>::with_term(Duration::from_secs(30));
+    /// let flights = Flights::<String, String>::with_term(Duration::from_secs(30));
     /// let path = String::from("/index");
-    /// let task = tokio::spawn(flights.join(path.as_str())?.run(async |lease| lease.key().len()));
-    /// let length = tokio::time::timeout(Duration::from_secs(60), task).await???;
-    /// assert_eq!(length, 6);
+    /// let task = tokio::spawn(flights.join(path.as_str())?.run(async |lease| format!("GET {}", lease.key())));
+    /// let page = tokio::time::timeout(Duration::from_secs(60), task).await???;
+    /// assert_eq!(page, "GET /index");
     /// # Ok(())
     /// # }
     /// ```

@@ -189,7 +189,7 @@ impl<K: Key> KeyedLock<K> {
     /// # Example
     ///
     /// ```
-    /// let accounts = leasehold::KeyedLock::<u32>::new();
+    /// let accounts = leasehold::KeyedLock::<u64>::new();
     /// let guards = accounts.lock_all([7, 3, 7]).wait();
     /// assert!(guards.iter().map(|guard| *guard.key()).eq([3, 7]));
     /// ```

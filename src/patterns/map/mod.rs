@@ -39,7 +39,7 @@ use crate::sync::std_arc::Arc;
 /// use leasehold::LeasedMap;
 /// use std::time::Duration;
 ///
-/// let visits = LeasedMap::<String, u32>::default();
+/// let visits = LeasedMap::<String, i32>::default();
 /// let me = visits.leases().holder("worker 7", Duration::from_secs(30));
 ///
 /// let lease = me.acquire("/index").wait()?; // In async code: `.await?`
@@ -156,9 +156,9 @@ impl<K: Key, V> LeasedMap<K, V> {
     /// use leasehold::LeasedMap;
     /// use std::{error::Error, time::Duration};
     ///
-    /// let balances = LeasedMap::<String, i64>::default();
+    /// let balances = LeasedMap::<String, i32>::default();
     /// let me = balances.leases().holder("teller", Duration::from_secs(30));
-    /// let transfer = |from: &str, to: &str, amount: i64| -> Result<(), Box<dyn Error>> {
+    /// let transfer = |from: &str, to: &str, amount: i32| -> Result<(), Box<dyn Error>> {
     ///     let [from, to] = me.acquire_array([from, to]).wait()?;
     ///     Ok(balances.update_array([&from, &to], |[from, to]| {
     ///         *from.get_or_insert(0) -= amount;
@@ -202,7 +202,7 @@ impl<K: Key, V> LeasedMap<K, V> {
     /// use leasehold::LeasedMap;
     /// use std::time::Duration;
     ///
-    /// let counts = LeasedMap::<String, u32>::default();
+    /// let counts = LeasedMap::<String, i32>::default();
     /// let me = counts.leases().holder("indexer", Duration::from_secs(30));
     /// let tags = me.acquire_all(["rust", "locks", "rust"]).wait()?;
     /// counts.update_all(&tags, |all| all.iter_mut().for_each(|count| *count.get_or_insert(0) += 1))?;

@@ -67,7 +67,7 @@ pub use provider::{Provider, Register, Registration};
 /// use std::sync::mpsc;
 /// use std::time::Duration;
 ///
-/// let accounts = Registry::<u32, _>::default();
+/// let accounts = Registry::<u64, _>::default();
 /// let (sender, inbox) = mpsc::channel();
 /// let account = accounts.provider("node 1", Duration::from_secs(5)).register(7, sender).wait()?;
 /// accounts.get(&7).unwrap().value().send(100)?;

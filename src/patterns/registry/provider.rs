@@ -248,7 +248,7 @@ impl<K: Key, V: Send + Sync + 'static> fmt::Debug for Register<K, V> {
 ///
 /// # let runtime = tokio::runtime::Builder::new_current_thread().build()?;
 /// # runtime.block_on(async {
-/// let accounts = Registry::<u32, _>::default();
+/// let accounts = Registry::<u64, _>::default();
 /// let (sender, mut inbox) = mpsc::channel(8);
 /// let mut account = accounts.provider("node 1", Duration::from_secs(5)).register(7, sender).await?;
 /// # accounts.get(&7).unwrap().value().send(100).await?;

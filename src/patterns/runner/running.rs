@@ -54,7 +54,7 @@ impl Running {
     /// use leasehold::claims::Claims;
     /// use std::time::Duration;
     ///
-    /// let jobs = Claims::<u32, String>::default();
+    /// let jobs = Claims::<String, String>::new();
     /// let runner = jobs.runner("parser", Duration::from_secs(30));
     /// let running = runner.spawn_threads(|job| job.item().parse::<f64>().map(drop))?;
     /// let summary = running.shutdown(Duration::from_secs(10)).wait()?; // In a task: `.await?`
