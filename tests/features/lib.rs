@@ -1,0 +1,9 @@
+//! The optional features: `cargo test -p feature-tests`.
+#![cfg(test)]
+
+extern crate support;
+
+mod paused;
+mod recorder;
+mod serialising;
+mod tracing;
