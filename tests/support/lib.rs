@@ -4,6 +4,7 @@
 //! The table and `Leases` with the common key types are therefore compiled once instead of once per binary.
 
 pub mod channel;
+mod encoding;
 pub mod ends;
 pub mod erased;
 pub mod keys;
@@ -17,6 +18,7 @@ pub mod schedules;
 pub mod table;
 pub mod threads;
 pub mod tiers;
+pub mod vec_map;
 mod world;
 
 pub use world::*;

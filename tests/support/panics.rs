@@ -91,6 +91,10 @@ impl Trial {
 ///
 /// A failure prints its [`Plan`]. A scenario that never calls a key's method inside [`Trial::run`] fails.
 pub fn for_each_panic(scenario: impl Fn(&Trial)) {
+    run_trials(&scenario);
+}
+
+fn run_trials(scenario: &dyn Fn(&Trial)) {
     print_plan_on_failure();
     let mut panics = 0;
     let single = OPS.into_iter().flat_map(|op| [(Some(op), false), (Some(op), true)]);

@@ -39,6 +39,10 @@ pub fn for_each_seed(schedule: impl Fn(u64)) {
 ///
 /// Without these variables it runs the first [`repeats`] seeds.
 pub fn for_seeds(count: u64, schedule: impl Fn(u64)) {
+    run_seeds(count, &schedule);
+}
+
+fn run_seeds(count: u64, schedule: &dyn Fn(u64)) {
     let count = number("LEASEHOLD_SEEDS").map_or_else(|| repeats(count), |most| count.min(most));
     for seed in number::<u64>("LEASEHOLD_SEED").map_or(0..count, |seed| seed..seed + 1) {
         let run = catch_unwind(AssertUnwindSafe(|| schedule(seed)));
