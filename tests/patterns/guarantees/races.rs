@@ -7,6 +7,7 @@ use std::time::Duration;
 
 use leasehold::{Cause, Holder, Lease};
 
+use crate::support::schedules::repeats;
 use crate::support::{Task, World};
 
 type Request = fn(&Holder<u64>) -> Task<'static, Option<Lease<u64>>>;
@@ -35,7 +36,7 @@ fn a_key_that_is_always_handed_over_always_has_an_owner() {
                 let looks = (0..).take_while(|_| !is_done.load(SeqCst));
                 looks.filter(|_| leases.owners(1).wait().unwrap().is_empty()).count()
             });
-            for _ in 0..2_000 {
+            for _ in 0..repeats(2_000) {
                 let mut next = request(&me);
                 next.poll();
                 lease.take();
@@ -52,7 +53,7 @@ fn a_key_that_is_always_handed_over_always_has_an_owner() {
 fn a_check_that_races_with_a_revocation_reports_that() {
     for_each_case(|world, request| {
         let world = world();
-        for _ in 0..50 {
+        for _ in 0..repeats(50) {
             let lease = request(&world.holder("ann")).poll().flatten().unwrap();
             let (leases, start) = (&world.leases, Barrier::new(2));
             let lost = thread::scope(|scope| {

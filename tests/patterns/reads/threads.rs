@@ -7,6 +7,8 @@ use std::time::Duration;
 use leasehold::Leases;
 use leasehold::reads::ReadLease;
 
+use crate::support::schedules::repeats;
+
 const ROUNDS: u64 = 2_000;
 
 /// Holders follow each other, and each begins with a write. No read returns a value that was out of date before the
@@ -28,7 +30,7 @@ fn no_read_is_older_than_the_last_write_before_it() {
             });
         }
         let holder = leases.holder("ann", Duration::from_secs(30));
-        for number in 1..=ROUNDS {
+        for number in 1..=repeats(ROUNDS) {
             let lease = holder.acquire(1).wait().unwrap();
             written.store(number, SeqCst);
             value.serve(&lease, number).unwrap();
@@ -56,7 +58,7 @@ fn a_revocation_is_over_when_no_reader_is_inside() {
             });
         }
         let holder = leases.holder("ann", Duration::from_secs(30));
-        for number in 1..=ROUNDS {
+        for number in 1..=repeats(ROUNDS) {
             let lease = holder.acquire(1).wait().unwrap();
             value.serve(&lease, number).unwrap();
             value.revoke(Duration::ZERO).wait();
