@@ -1,9 +1,11 @@
 //! What a queue of claims is to do, as plainly as it can be said: one thread, and no time but a number.
 
-use std::collections::{BTreeMap, VecDeque};
+use std::collections::VecDeque;
 
 use leasehold::Cause;
 use leasehold::claims::PushError;
+
+use crate::support::vec_map::VecMap;
 
 /// In ticks, as are all times here.
 pub(crate) const TERM: u64 = 2400;
@@ -58,8 +60,8 @@ pub(crate) enum Answer {
 pub(crate) struct Model {
     pub(crate) now: u64,
     pub(crate) step: u64,
-    pub(crate) items: BTreeMap<u64, Item>,
-    reruns: BTreeMap<u64, Item>,
+    pub(crate) items: VecMap<u64, Item>,
+    reruns: VecMap<u64, Item>,
     pub(crate) capacity: usize,
     /// The workers whose requests fail when the queue is empty.
     pub(crate) until_empty: Vec<usize>,
@@ -110,7 +112,8 @@ impl Model {
 
     /// Replaces the item of a claim that has just ended, if a rerun was pushed.
     fn start_rerun(&mut self, claim: usize) {
-        if let Some((key, mut item)) = self.reruns.remove_entry(&self.claims[claim].key) {
+        let key = self.claims[claim].key;
+        if let Some(mut item) = self.reruns.remove(&key) {
             if !matches!(item.stage, Stage::Delayed(until) if until > self.now) {
                 item.stage = self.after(0);
             }

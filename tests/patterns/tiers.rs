@@ -18,7 +18,7 @@ use leasehold::registry::Registry;
 use leasehold::{Key, Lease, Leases};
 use support::schedules::{Draw, for_seeds, rounds};
 use support::tiers::{Log, Subject, assert_agree};
-use support::{Flag, TERM, TICK};
+use support::{Flag, TERM, TICK, Tier};
 
 const KEYS: u64 = 2;
 
@@ -229,10 +229,14 @@ fn run<P: Pattern>(subject: &Subject<P::Key>, script: &[Action], log: &Log) {
 }
 
 fn check<P: Pattern>() {
+    compare(|tier, script, log| run::<P>(&Subject::new(tier), script, log));
+}
+
+fn compare(run: fn(Tier, &[Action], &Log)) {
     for_seeds(rounds(100, 20_000), |seed| {
         let random = &mut Rng::with_seed(seed);
         let script: Vec<_> = (0..60).map(|_| random_action(random)).collect();
-        assert_agree(&script, |tier, script, log| run::<P>(&Subject::new(tier), script, log));
+        assert_agree(&script, run);
     });
 }
 

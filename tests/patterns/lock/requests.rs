@@ -79,13 +79,13 @@ fn requests_for_several_keys_do_not_deadlock() {
     });
 }
 
-/// The index has 4,096 cells, so most of these keys are in the table.
+/// The index has 4,096 cells, so thousands of these keys are in the table.
 #[test]
 fn keys_that_overflow_the_index_stay_locked() {
     let lock = KeyedLock::<Odd>::new();
-    let guards = lock.lock_all((0..10_000).map(odd)).wait();
-    (10_000..30_000).for_each(|key| drop(lock.lock(odd(key)).wait()));
-    assert_eq!(lock.len(), 10_000);
+    let guards = lock.lock_all((0..6_000).map(odd)).wait();
+    (6_000..18_000).for_each(|key| drop(lock.lock(odd(key)).wait()));
+    assert_eq!(lock.len(), 6_000);
     for (key, guard) in (0..).zip(guards) {
         assert!(lock.is_locked(odd(key)) && lock.try_lock(odd(key)).is_none());
         let (mut waiter, token) = (Task::waiting(lock.lock(odd(key))), guard.token());

@@ -47,7 +47,7 @@ impl Subject {
     }
 
     fn is_locked(&self, key: u64) -> bool {
-        self.0.is_locked(odd(key)) || self.1.is_locked(odd(key))
+        if key < KEYS { self.0.is_locked(odd(key)) } else { self.1.is_locked(odd(key)) }
     }
 }
 

@@ -5,7 +5,6 @@
 //! All that is done happens at a multiple of four ticks. Between two steps the clock stands still for a moment at the
 //! first tick after: then the registry decides about the entries that have just expired.
 
-use std::collections::BTreeMap;
 use std::panic::{AssertUnwindSafe, catch_unwind, resume_unwind};
 
 use fastrand::Rng;
@@ -15,6 +14,7 @@ use leasehold::{AcquireError, Cause};
 use super::watchers::{Known, Watcher};
 use crate::support::model::{Answer, KEYS, Model, TERM};
 use crate::support::schedules::{for_each_seed, ticks};
+use crate::support::vec_map::VecMap;
 use crate::support::{Task, World};
 
 const STEPS: usize = 50;
@@ -50,11 +50,11 @@ struct Simulation {
     requests: Vec<Option<(Request, u64)>>,
     /// By the lease's number in the model.
     owned: Vec<Option<Registration<u64, u64>>>,
-    shown: BTreeMap<u64, Shown>,
+    shown: VecMap<u64, Shown>,
     /// Until when each lease counts that expired lately.
     expired: Vec<u64>,
     /// The leases that were shown, by their keys and tokens.
-    entered: BTreeMap<(u64, u64), usize>,
+    entered: VecMap<(u64, u64), usize>,
     searches: Vec<(u64, Search)>,
     /// The first reads everything at once. The others are slow, and keep little.
     watchers: Vec<Watcher>,
@@ -74,9 +74,9 @@ impl Simulation {
             providers: Vec::new(),
             requests: Vec::new(),
             owned: Vec::new(),
-            shown: BTreeMap::new(),
+            shown: VecMap::new(),
             expired: Vec::new(),
-            entered: BTreeMap::new(),
+            entered: VecMap::new(),
             searches: Vec::new(),
             watchers,
             values: 0,
@@ -358,7 +358,7 @@ impl Simulation {
     }
 
     fn compare(&mut self) {
-        let expected: BTreeMap<u64, Known> =
+        let expected: VecMap<u64, Known> =
             self.shown.iter().map(|(key, shown)| (*key, shown.known)).collect();
         let watcher = &mut self.watchers[0];
         watcher.receive(usize::MAX);
@@ -392,7 +392,7 @@ impl Simulation {
         // The watcher that was never late has seen each end, with its cause.
         let first = &self.watchers[0];
         assert_eq!((first.missed, first.ends.len()), (0, self.entered.len()));
-        for (entry, lease) in &self.entered {
+        for (entry, lease) in self.entered.iter() {
             assert_eq!(Some(first.ends[entry]), self.model.leases[*lease].ended);
         }
         drop((self.owned, self.requests));

@@ -1,9 +1,9 @@
 //! A watcher that knows the registry only from the changes that it receives, and checks that they fit together.
 
-use std::collections::BTreeMap;
-
 use leasehold::Cause;
 use leasehold::registry::{Change, Changes, Entry, Event, Registry};
+
+use crate::support::vec_map::VecMap;
 
 /// What a watcher knows about an entry.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -15,13 +15,13 @@ pub(crate) struct Known {
 
 pub(crate) struct Watcher {
     changes: Changes<Change<u64, u64>>,
-    pub(crate) known: BTreeMap<u64, Known>,
+    pub(crate) known: VecMap<u64, Known>,
     /// The number of the last change.
     pub(crate) number: u64,
     pub(crate) missed: u64,
     /// The highest token of each key, and the causes of the leases that ended.
-    pub(crate) tokens: BTreeMap<u64, u64>,
-    pub(crate) ends: BTreeMap<(u64, u64), Cause>,
+    pub(crate) tokens: VecMap<u64, u64>,
+    pub(crate) ends: VecMap<(u64, u64), Cause>,
     is_new: bool,
 }
 
@@ -33,11 +33,11 @@ impl Watcher {
     pub(crate) fn new(registry: &Registry<u64, u64>, max_unread: usize) -> Self {
         Self {
             changes: registry.watch().max_unread(max_unread),
-            known: BTreeMap::new(),
+            known: VecMap::new(),
             number: 0,
             missed: 0,
-            tokens: BTreeMap::new(),
-            ends: BTreeMap::new(),
+            tokens: VecMap::new(),
+            ends: VecMap::new(),
             is_new: true,
         }
     }

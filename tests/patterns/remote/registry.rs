@@ -1,14 +1,13 @@
 //! A registry across processes.
 
-use std::{fmt, str};
-
 use leasehold::grantor::Listed;
 use leasehold::registry::SetError;
 use leasehold::testing::faults::Trouble;
-use leasehold::{AcquireError, Cause, Value};
+use leasehold::{AcquireError, Cause};
 
 use super::*;
 use crate::support::channel::channel;
+use crate::support::keys::{Census, Odd};
 
 #[test]
 fn entries_are_overdue_during_an_outage_and_correct_after_it() {
@@ -73,48 +72,21 @@ fn a_store_restored_from_a_backup_is_followed_even_if_its_tokens_repeat() {
     }
 }
 
-/// As a key, it prints only its last digit. As a value, it decodes only "good".
-#[derive(Clone, Debug, PartialEq, Eq, Hash)]
-struct Fussy(u8);
-
-impl fmt::Display for Fussy {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        (self.0 % 10).fmt(f)
-    }
-}
-
-impl str::FromStr for Fussy {
-    type Err = std::num::ParseIntError;
-
-    fn from_str(text: &str) -> Result<Self, Self::Err> {
-        text.parse().map(Self)
-    }
-}
-
-impl Value for Fussy {
-    fn encode(&self) -> Vec<u8> {
-        b"good".into()
-    }
-
-    fn decode(bytes: &[u8]) -> Option<Self> {
-        assert_ne!(bytes, b"panic");
-        (bytes == b"good").then_some(Self(0))
-    }
-}
-
+/// `support::encoding` says what does not decode.
 #[test]
 fn what_does_not_decode_is_skipped_and_counted_but_still_held() {
     let (cluster, [server, client]) = cluster(0);
     let ann = registry(&server).provider("ann", LONG);
     let entries = [(1, "bad"), (2, "panic"), (3, "good"), (14, "good"), (999, "good")];
     let entries = entries.map(|(key, value)| now(ann.register(key, value.into())).unwrap());
-    let services = now(Registry::<Fussy, Fussy>::on(client.leases(), "services")).unwrap();
-    let visible =
-        || (Vec::from_iter(services.entries().iter().map(|it| it.key().0)), services.undecodable());
-    assert_eq!(visible(), (vec![3], 4));
-    let register = |key| {
-        now(services.provider("bob", LONG).register(Fussy(key), Fussy(0)).if_free()).unwrap_err()
+    let services = now(Registry::<Odd, Odd>::on(client.leases(), "services")).unwrap();
+    let visible = || {
+        (Vec::from_iter(services.entries().iter().map(|it| it.key().id)), services.undecodable())
     };
+    assert_eq!(visible(), (vec![3], 4));
+    let odd = |id| Odd::new(id, &Census::new());
+    let register =
+        |key| now(services.provider("bob", LONG).register(odd(key), odd(0)).if_free()).unwrap_err();
     assert_eq!(register(1), AcquireError::Held { by: Some("ann".into()) });
     assert!(register(15).to_string().contains("does not parse back"));
     entries[0].set("good".into()).unwrap();

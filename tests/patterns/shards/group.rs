@@ -1,18 +1,18 @@
 //! Helpers for tests of a group of members.
 
-use std::collections::BTreeMap;
 use std::time::Duration;
 
 use leasehold::shards::{Member, Shards};
 use leasehold::{Cause, Lease};
 
+use crate::support::vec_map::VecMap;
 use crate::support::{TERM, World};
 
 /// Shorter than a term, and no fraction of one.
 pub(crate) const DRAIN: Duration = Duration::from_secs(10);
 
 /// The shards of one member.
-pub(crate) type Mine = BTreeMap<u64, Lease<u64>>;
+pub(crate) type Mine = VecMap<u64, Lease<u64>>;
 
 pub(crate) struct Group {
     pub(crate) world: World,

@@ -1,6 +1,5 @@
 //! The model of a group, as simple as possible: one thread, no futures, and the time is a number.
 
-use std::collections::BTreeSet;
 use std::sync::OnceLock;
 
 use super::group::{Group, Mine};
@@ -17,13 +16,12 @@ pub(crate) const STEP: u64 = 1_080;
 pub(crate) const MEMBERS: usize = 4;
 pub(crate) const SHARDS: usize = 7;
 
-/// Returns the place that owns a shard if these places are taken. It is the same as in a group whose members come and
+/// Returns the place that owns a shard if the places in this bit set are taken. It is the same as in a group whose members come and
 /// go one by one.
-fn owner(places: &BTreeSet<usize>, shard: usize) -> usize {
+fn owner(places: usize, shard: usize) -> usize {
     static OWNERS: OnceLock<Vec<Vec<usize>>> = OnceLock::new();
     let subsets = || (0..1 << MEMBERS).map(owners).collect();
-    let subset: usize = places.iter().map(|place| 1 << place).sum();
-    OWNERS.get_or_init(subsets)[subset][shard]
+    OWNERS.get_or_init(subsets)[places][shard]
 }
 
 fn owners(subset: usize) -> Vec<usize> {
@@ -112,12 +110,11 @@ impl Model {
         if self.members[member] != Presence::Waits || self.closed {
             return false;
         }
-        let mut taken: BTreeSet<_> = self.places.iter().flatten().copied().collect();
-        let free = (0..).find(|place| !taken.contains(place)).unwrap();
-        let place = *self.places[member].get_or_insert(free);
-        taken.insert(place);
+        let taken: usize = self.places.iter().flatten().map(|place| 1 << place).sum();
+        let place = *self.places[member].get_or_insert(taken.trailing_ones() as usize);
+        let taken = taken | 1 << place;
         let (life, mut changed) = (self.lives[member], false);
-        for shard in (0..SHARDS).filter(|shard| owner(&taken, *shard) == place) {
+        for shard in (0..SHARDS).filter(|shard| owner(taken, *shard) == place) {
             match &mut self.shards[shard] {
                 None => {
                     self.count += 1;

@@ -9,11 +9,12 @@ use std::task::{Poll, Wake, Waker};
 use std::thread;
 use std::time::Duration;
 
+use leasehold::flights::Run;
 use leasehold::grantor::Timing;
 use leasehold::testing::cluster::Cluster;
 use leasehold::{AcquireError, Flights, LeasedMap, Leases};
 
-use super::{crash, survive};
+use super::{crash, returns, survive};
 use crate::support::channel::{Sender, channel};
 use crate::support::{RECLAIMED, TERM, TICK, Task, World};
 
@@ -40,8 +41,12 @@ impl Source {
         poll_fn(|_| if self.is_open.get() { Poll::Ready(number) } else { Poll::Pending }).await
     }
 
+    fn run(&self) -> Run<'_, u64, impl Future<Output = Result<u64, AcquireError>>> {
+        self.flights.run(1, async |_| self.fill().await)
+    }
+
     fn call(&self) -> Call<'_> {
-        Task::waiting(self.flights.run(1, async |_| self.fill().await))
+        Task::waiting(self.run())
     }
 
     fn calls(&self, count: usize) -> Vec<Call<'_>> {
@@ -102,8 +107,7 @@ fn a_fill_that_renews_its_lease_is_not_replaced() {
 #[test]
 fn a_timeout_drops_the_fill_even_if_the_future_is_kept() {
     let source = Source::new();
-    let mut timed =
-        Box::pin(source.flights.run(1, async |_| source.fill().await).timeout(TERM / 2));
+    let mut timed = Box::pin(source.run().timeout(TERM / 2));
     let (mut leader, calls) = (Task::waiting(timed.as_mut()), source.calls(2));
     source.world.jump(TERM / 2 - TICK);
     assert_eq!(leader.run(), None);
@@ -140,7 +144,7 @@ fn a_blocked_thread_is_replaced_by_another() {
             fill.wait()
         });
         has_entered.recv().unwrap();
-        let next = scope.spawn(|| flights.run(1, async |_| 2).wait());
+        let next = scope.spawn(|| flights.run(1, returns(2)).wait());
         world.jump(RECLAIMED + TICK);
         assert_eq!(next.join().unwrap(), Ok(2));
         resume.send(1).unwrap();
@@ -181,9 +185,9 @@ fn with_remote_leases_one_process_fills_at_a_time() {
         processes.each_ref().map(|it| Flights::<u64, u64>::new(it.leases(), "fetcher", TERM));
     let limit = Duration::from_millis(20);
     let meanwhile =
-        near.run(1, async |_| far.run(1, async |_| 2).timeout(limit).wait().unwrap_or(0));
+        near.run(1, async |_| far.run(1, returns(2)).timeout(limit).wait().unwrap_or(0));
     assert_eq!(meanwhile.wait(), Ok(0));
-    assert_eq!(far.run(1, async |_| 2).wait(), Ok(2));
+    assert_eq!(far.run(1, returns(2)).wait(), Ok(2));
 }
 
 #[test]
@@ -309,7 +313,7 @@ fn a_new_call_takes_over_a_full_flight_that_has_stalled() {
             assert_eq!(stalled[0].run(), None);
             stalled.push(source.call());
         }
-        let call = || Task::new(source.flights.run(1, async |_| 7)).poll();
+        let call = || Task::new(source.flights.run(1, returns(7))).poll();
         source.world.pass(TERM);
         assert_eq!(call(), Some(Err(AcquireError::QueueFull)));
         source.world.pass(TERM / 4 + TICK);
@@ -429,7 +433,7 @@ fn a_fill_that_has_got_what_it_waited_for_is_in_no_cycle() {
     let source = Source::new();
     let (flights, mut first) = (&source.flights, source.call());
     let needs = |key, other| {
-        flights.run(key, async move |_| flights.run(other, async |_| 0).await.unwrap() + 10)
+        flights.run(key, async move |_| flights.run(other, returns(0)).await.unwrap() + 10)
     };
     let mut outer = Task::waiting(needs(2, 1));
     source.is_open.set(true);
@@ -483,7 +487,7 @@ fn xet_core_447_dropped_callers_leave_nothing() {
     assert_eq!(calls.into_iter().map(Task::cancel).sum::<usize>(), 0);
     assert!(source.flights.is_empty() && source.world.is_free(1));
     source.is_open.set(true);
-    assert_eq!(source.flights.run(1, async |_| source.fill().await).wait(), Ok(2));
+    assert_eq!(source.run().wait(), Ok(2));
 }
 
 /// google/guava#1881: a value that was loading during an invalidation was cached afterwards.

@@ -10,7 +10,7 @@ use fastrand::Rng;
 use leasehold::{AcquireError, Flights};
 
 use crate::support::schedules::{Draw, for_seeds, full};
-use crate::support::{TERM, Task, World};
+use crate::support::{Flag, TERM, Task, World};
 
 /// All times are in steps, of which a term has this many.
 const STEPS: u32 = 40;
@@ -104,13 +104,14 @@ struct Simulation<'a> {
     source: &'a Source,
     flights: &'a Flights<u64, u64>,
     callers: Vec<Caller<'a>>,
-    arrivals: usize,
+    /// For each caller that has arrived.
+    woken: Vec<Flag>,
 }
 
 impl Simulation<'_> {
     fn arrive(&mut self, random: &mut Rng) {
-        let Self { load, source, arrivals: id, .. } = *self;
-        self.arrivals += 1;
+        let (load, source, id) = (self.load, self.source, self.woken.len());
+        self.woken.push(Flag::new(false));
         let call = self.flights.run(1, async move |lease| {
             let (began, forgets, number) =
                 (source.now.get(), source.forgets.get(), source.fills.borrow().len());
@@ -137,9 +138,13 @@ impl Simulation<'_> {
 
     /// Polls a caller if it is woken or `is_ready`. Returns whether it has left.
     fn poll(&mut self, id: usize, is_ready: bool) -> bool {
+        let woken = &self.woken[id];
+        if !is_ready && !woken.is_set() {
+            return false;
+        }
+        woken.clear();
         let Ok(at) = self.callers.binary_search_by_key(&id, |it| it.id) else { return false };
-        let task = &mut self.callers[at].task;
-        let Some(result) = (if is_ready { task.poll() } else { task.run() }) else { return false };
+        let Some(result) = self.callers[at].task.poll_with(&woken.waker()) else { return false };
         let (caller, mut fills) = (self.callers.remove(at), self.source.fills.borrow_mut());
         match result {
             Ok(number) => {
@@ -159,7 +164,7 @@ impl Simulation<'_> {
     fn run_woken(&mut self, random: &mut Rng) {
         // A handover takes two rounds: one to take the lease, and one to request the next.
         let mut rounds = 2;
-        while rounds > 0 {
+        while rounds > 0 && self.callers.iter().any(|caller| self.woken[caller.id].is_set()) {
             let mut ids = Vec::from_iter(self.callers.iter().map(|caller| caller.id));
             match self.load.order {
                 Order::OldestFirst => {}
@@ -210,7 +215,8 @@ fn waits_and_fills_are_bounded() {
         let (world, random) = (World::new(), &mut Rng::with_seed(seed));
         let (load, source) = (&Load::draw(random), &Source::default());
         let flights = &Flights::new(&world.leases, "fetcher", TERM).max_waiters(load.max_waiters);
-        let mut simulation = Simulation { load, source, flights, callers: Vec::new(), arrivals: 0 };
+        let mut simulation =
+            Simulation { load, source, flights, callers: Vec::new(), woken: Vec::new() };
         (0..load.burst).for_each(|_| simulation.arrive(random));
         // Long enough for a starved caller to exceed its bound.
         let arrivals_end = load.bounds().0 + 2 * STEPS;

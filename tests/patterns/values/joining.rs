@@ -8,7 +8,7 @@ use leasehold::grantor::Timing;
 use leasehold::testing::cluster::Cluster;
 use leasehold::{AcquireError, Flights, LeasedMap};
 
-use super::spawn;
+use super::returns;
 use crate::support::{RECLAIMED, TERM, TICK, Task, World};
 
 fn setup() -> (World, Flights<u64, u64>) {
@@ -94,19 +94,22 @@ fn with_remote_leases_a_follower_leads_once_it_is_granted() {
     assert!(matches!(second.wait(), Ok(Turn::Done(7))));
 }
 
-#[tokio::test]
-async fn calls_with_borrowed_keys_can_be_spawned() {
-    let flights = Flights::<String, usize>::with_term(TERM * 100);
-    let (path, clone) = (String::from("/index"), flights.clone());
-    let call = flights.join(path.as_str()).unwrap().run(async |it| it.key().len());
-    let direct = spawn(async { assert_eq!(call.await, Ok(6)) });
-    let inside = spawn(async move {
+#[allow(dead_code, reason = "it only has to compile")]
+fn calls_with_borrowed_keys_can_be_spawned(flights: Flights<String, usize>, path: String) {
+    tokio::spawn(flights.join(path.as_str()).unwrap().run(async |it| it.key().len()));
+    tokio::spawn(async move {
         let path = path.as_str();
         let fill = async move { (tokio::task::yield_now().await, path.len()).1 };
-        assert_eq!(clone.run_future(path, fill).await, Ok(6));
+        flights.run_future(path, fill).await
     });
-    direct.await.unwrap();
-    inside.await.unwrap();
+}
+
+#[test]
+fn a_joined_call_can_be_run_later() {
+    let (_world, flights) = setup();
+    let call = flights.join(6).unwrap().run(async |lease| *lease.key());
+    drop(flights);
+    assert_eq!(call.wait(), Ok(6));
 }
 
 #[test]
@@ -114,7 +117,7 @@ fn flights_with_their_own_leases_do_not_share_keys() {
     let [orders, users] = [(); 2].map(|()| Flights::<u64, u64>::with_term(TERM * 100));
     let cache = LeasedMap::new(orders.leases());
     let order = orders.run(7, async |lease| {
-        let user = users.run_future(7, async { 1 }).await.unwrap();
+        let user = users.run(7, returns(1)).await.unwrap();
         cache.insert(lease, user).map_or(0, |_| user + 1)
     });
     assert_eq!(Task::new(order).poll(), Some(Ok(2)));

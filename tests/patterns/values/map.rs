@@ -9,10 +9,11 @@ use std::time::Duration;
 use leasehold::grantor::Timing;
 use leasehold::map::{ReadError, UpdateError};
 use leasehold::testing::cluster::Cluster;
-use leasehold::{AcquireError, Cause, Lease, LeasedMap, Leases};
+use leasehold::{AcquireError, Cause, Lease, LeasedMap, Leases, runner};
 
-use super::{crash, spawn, survive};
+use super::{crash, survive};
 use crate::support::channel::channel;
+use crate::support::schedules::repeats;
 use crate::support::{RECLAIMED, TERM, TICK, Task, World};
 
 fn setup() -> (World, LeasedMap<u64, u64>) {
@@ -295,12 +296,13 @@ async fn dashmap_79_tasks_of_one_thread_sleep_under_leases() {
     let mut tasks = Vec::new();
     for task in 0..30 {
         let (me, map) = (world.holder("task"), map.clone());
-        tasks.push(spawn(async move {
+        let task: runner::Task = Box::pin(async move {
             let lease = me.acquire(task % 3).await.unwrap();
             let before = map.get(lease.key()).unwrap().unwrap_or(0);
             tokio::time::sleep(Duration::from_secs(1)).await;
             map.insert(&lease, before + 1).unwrap();
-        }));
+        });
+        tasks.push(tokio::spawn(task));
     }
     for task in tasks {
         task.await.unwrap();
@@ -311,14 +313,14 @@ async fn dashmap_79_tasks_of_one_thread_sleep_under_leases() {
 /// xacrimon/dashmap#74: two threads that each needed two entries deadlocked.
 #[test]
 fn dashmap_74_transfers_in_opposite_orders_keep_the_sum() {
-    const KEYS: u64 = 200;
+    let accounts = repeats(200);
     let (world, map) = setup();
-    for key in 0..KEYS {
+    for key in 0..accounts {
         map.insert(&world.acquire("bank", key), 1_000).unwrap();
     }
     let transfer_all = |order: fn(u64, u64) -> [u64; 2], amount| {
         let me = world.holder("teller");
-        for keys in (0..KEYS).flat_map(|high| (0..high).map(move |low| order(low, high))) {
+        for keys in (0..accounts).flat_map(|high| (0..high).map(move |low| order(low, high))) {
             let transfer = |both: &mut [&mut Option<u64>]| {
                 *both[0].as_mut().unwrap() -= amount;
                 *both[1].as_mut().unwrap() += amount;
@@ -331,8 +333,8 @@ fn dashmap_74_transfers_in_opposite_orders_keep_the_sum() {
         transfer_all(|low, high| [high, low], 1);
     });
     // Each key has gained 1 from every lower key, and lost 1 to every higher one.
-    for key in 0..KEYS {
-        assert_eq!(map.get(&key), Ok(Some(1_000 + key - (KEYS - 1 - key))));
+    for key in 0..accounts {
+        assert_eq!(map.get(&key), Ok(Some(1_000 + key - (accounts - 1 - key))));
     }
 }
 

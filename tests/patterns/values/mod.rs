@@ -12,6 +12,8 @@ mod panicking_keys;
 
 use std::panic::{AssertUnwindSafe, catch_unwind, resume_unwind};
 
+use leasehold::Lease;
+
 /// Panics without calling the panic hook.
 fn crash() -> ! {
     resume_unwind(Box::new("a deliberate panic"))
@@ -25,7 +27,7 @@ fn survive<R>(code: impl FnOnce() -> R) -> Option<R> {
     }
 }
 
-/// Spawns a boxed task, because tokio's task is compiled once for each type of future.
-fn spawn(task: impl Future<Output = ()> + Send + 'static) -> tokio::task::JoinHandle<()> {
-    tokio::spawn(Box::pin(task) as leasehold::runner::Task)
+/// Returns a fill that is ready at once. A flight's call is compiled once for each type of fill.
+fn returns(value: u64) -> impl AsyncFnOnce(&mut Lease<u64>) -> u64 {
+    async move |_| value
 }
