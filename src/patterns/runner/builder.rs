@@ -1,7 +1,7 @@
 //! Configuring and starting a runner.
 
 use core::fmt::{self, Display};
-use core::future::ready;
+use core::future::{Ready, ready};
 use core::ops::RangeInclusive;
 use core::pin::{Pin, pin};
 use core::time::Duration;
@@ -9,12 +9,13 @@ use core::time::Duration;
 use super::backend::{Backend, Report};
 use super::backoff::Backoff;
 use super::claim_cell::{AnyClaim, ClaimCell};
+use super::error_text::{ErrorFormat, Examined};
 use super::job::Job;
 use super::pool::{Jobs, Pool, Settings, Source, Workers};
 use super::report::{Failure, RunError};
 use super::running::Running;
 use super::supervisor::Supervisor;
-use super::worker::Worker;
+use super::worker::{Handler, Worker};
 use crate::holder::{AcquireError, Leases, Reply, block_on};
 use crate::store::key::Key;
 use crate::sync::convoy::block_for_work;
@@ -23,6 +24,9 @@ use crate::sync::thread;
 
 /// A future that [`Runner::spawn_tasks`] passes to the executor.
 pub type Task = Pin<Box<dyn Future<Output = ()> + Send>>;
+
+/// The result of a handler that has run on a thread.
+type Returned = Ready<Result<(), Examined>>;
 
 /// Runs a handler for each job of a queue. Created by the queue's [`runner`](crate::claims::Claims::runner) method.
 ///
@@ -122,11 +126,10 @@ impl<T: Send + Sync + 'static, K: Key> Runner<T, K> {
         let (spawn, handler) = (Arc::new(spawn), Arc::new(handler));
         let spawn_supervisor = spawn.clone();
         let spawn_worker = move |worker: Worker<T, K>| {
-            let handler = handler.clone();
-            spawn(Box::pin(worker.run(move |job| handler(job))));
+            spawn(Box::pin(worker.run(handler.clone(), ErrorFormat::examine)));
             Ok(())
         };
-        spawn_supervisor(Box::pin(Supervisor::new(pool.clone()).run(spawn_worker)));
+        spawn_supervisor(Box::pin(Supervisor::new(pool.clone()).run(Box::new(spawn_worker))));
         Ok(Running(pool))
     }
 
@@ -147,13 +150,20 @@ impl<T: Send + Sync + 'static, K: Key> Runner<T, K> {
         self,
         handler: impl Fn(Job<T, K>) -> Result<(), E> + Send + Sync + 'static,
     ) -> Result<Running, RunError> {
-        let (pool, handler) = (self.into_pool(Workers::Threads)?, Arc::new(handler));
+        let format = self.settings.error_format;
+        self.start_threads(Arc::new(move |job| {
+            ready(handler(job).map_err(|it| format.examine(it)))
+        }))
+    }
+
+    /// Not generic over the handler or its error, so that all handlers of a queue share this code.
+    fn start_threads(self, handler: Arc<Handler<T, K, Returned>>) -> Result<Running, RunError> {
+        let pool = self.into_pool(Workers::Threads)?;
         let spins = pool.settings.jobs == Jobs::Closures;
-        let spawn_worker = move |worker: Worker<T, K>| {
-            let handler = handler.clone();
-            let handler = move |job| ready(handler(job));
-            thread::spawn("leasehold-job", move || block_for_work(pin!(worker.run(handler)), spins))
-        };
+        let spawn_worker = Box::new(move |worker: Worker<T, K>| {
+            let work = worker.run(handler.clone(), |_, examined| examined);
+            thread::spawn("leasehold-job", move || block_for_work(pin!(work), spins))
+        });
         let supervisor = Supervisor::new(pool.clone());
         thread::spawn("leasehold-runner", || block_on(pin!(supervisor.run(spawn_worker))))
             .map_err(|error| RunError::Failed(format!("cannot start a thread: {error}").into()))?;

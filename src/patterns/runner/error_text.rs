@@ -68,6 +68,9 @@ pub struct ErrorFormat {
     added: Option<Recognize>,
 }
 
+/// The text of a handler's error, and whether the error is permanent.
+pub(super) type Examined = (String, bool);
+
 type Recognize = fn(Erased<'_>) -> Option<&dyn Error>;
 
 impl ErrorFormat {
@@ -98,9 +101,9 @@ impl ErrorFormat {
     }
 
     /// Describes a handler's error, and returns whether it contains a [`Permanent`].
-    pub(super) fn examine<E: Display>(self, error: &E) -> (String, bool) {
+    pub(super) fn examine<E: Display>(self, error: E) -> Examined {
         SAW_PERMANENT.with(|saw| saw.set(false));
-        (self.describe(error), SAW_PERMANENT.with(Cell::get))
+        (self.describe(&error), SAW_PERMANENT.with(Cell::get))
     }
 }
 

@@ -21,6 +21,9 @@ use crate::sync::std_arc::Arc;
 /// How long a stopping runner waits for the queue's confirmations and for cancelled tasks to be dropped.
 const CLEANUP_LIMIT: Duration = Duration::from_secs(2);
 
+/// Starts a worker. It is boxed, so that the supervisor is not compiled again for each handler.
+pub(super) type Spawn<T, K> = Box<dyn Fn(Worker<T, K>) -> io::Result<()> + Send + Sync>;
+
 /// Publishes the runner's result when it is dropped.
 pub(super) struct Supervisor<T: Send + Sync + 'static, K: Key> {
     pool: Arc<Pool<T, K>>,
@@ -41,18 +44,14 @@ impl<T: Send + Sync + 'static, K: Key> Supervisor<T, K> {
         Self { pool, deadlines, pause: None, next_scan: None, returns, has_exited: false }
     }
 
-    pub(super) async fn run(mut self, spawn: impl Fn(Worker<T, K>) -> io::Result<()>) {
+    pub(super) async fn run(mut self, spawn: Spawn<T, K>) {
         poll_fn(|cx| self.poll_stopped(cx, &spawn)).await;
         self.clean_up().await;
         self.has_exited = true;
     }
 
     /// Supervises until the runner has stopped, and either its handlers have returned or the deadline has passed.
-    fn poll_stopped(
-        &mut self,
-        cx: &mut Context<'_>,
-        spawn: &impl Fn(Worker<T, K>) -> io::Result<()>,
-    ) -> Poll<()> {
+    fn poll_stopped(&mut self, cx: &mut Context<'_>, spawn: &Spawn<T, K>) -> Poll<()> {
         let (alarms, deadlines) = self
             .listen(cx, |state| (mem::take(&mut state.alarms), mem::take(&mut state.deadlines)));
         self.deadlines.extend(deadlines);

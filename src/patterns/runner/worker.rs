@@ -1,6 +1,5 @@
 //! The loop of one worker. A thread blocks on the same future that a task runs.
 
-use core::fmt::Display;
 use core::future::poll_fn;
 use core::mem;
 use core::pin::{Pin, pin};
@@ -10,6 +9,7 @@ use std::panic::{AssertUnwindSafe, catch_unwind};
 
 use super::backend::Outcome;
 use super::claim_cell::{Ending, Requests};
+use super::error_text::{ErrorFormat, Examined};
 use super::job::Job;
 use super::pool::{Jobs, Pool, RETRY_PAUSE, Source, State, Tally, Workers};
 use super::report::{Failure, RunError};
@@ -17,6 +17,9 @@ use crate::patterns::next_error::NextError;
 use crate::store::key::Key;
 use crate::sync::panics;
 use crate::sync::std_arc::Arc;
+
+/// Its type is erased, so that handlers with the same future share the code of the worker.
+pub(super) type Handler<T, K, F> = dyn Fn(Job<T, K>) -> F + Send + Sync;
 
 /// Owns a slot of the pool until it is dropped.
 pub(super) struct Worker<T: Send + Sync + 'static, K: Key> {
@@ -33,15 +36,15 @@ impl<T: Send + Sync + 'static, K: Key> Worker<T, K> {
     }
 
     /// Runs jobs until the runner stops or abandons this worker.
-    pub(super) async fn run<F, E>(mut self, handler: impl Fn(Job<T, K>) -> F)
-    where
-        F: Future<Output = Result<(), E>>,
-        E: Display,
-    {
+    pub(super) async fn run<F: Future<Output = Result<(), E>>, E>(
+        mut self,
+        handler: Arc<Handler<T, K, F>>,
+        examine: fn(ErrorFormat, E) -> Examined,
+    ) {
         while let Some(source) = self.source() {
             if let Some(job) = self.claim(source).await {
                 // The destructor of an item or of a cancelled handler may panic. The job's outcome is decided by then.
-                let _ = catch_panic(self.attempt(job, &handler)).await;
+                let _ = catch_panic(self.attempt(job, &*handler, examine)).await;
             }
         }
         self.has_exited = true;
@@ -76,11 +79,12 @@ impl<T: Send + Sync + 'static, K: Key> Worker<T, K> {
     }
 
     /// Runs the handler and records its result, unless the supervisor takes the job first.
-    async fn attempt<F, E>(&self, job: Job<T, K>, handler: &impl Fn(Job<T, K>) -> F)
-    where
-        F: Future<Output = Result<(), E>>,
-        E: Display,
-    {
+    async fn attempt<F: Future<Output = Result<(), E>>, E>(
+        &self,
+        job: Job<T, K>,
+        handler: &Handler<T, K, F>,
+        examine: fn(ErrorFormat, E) -> Examined,
+    ) {
         let (pool, claim) = (&self.pool, job.claim());
         // A test may pause the clock after the start.
         if let Err(error) = pool.settings.check_clock(pool.workers) {
@@ -93,7 +97,7 @@ impl<T: Send + Sync + 'static, K: Key> Worker<T, K> {
         let delay = if pool.settings.jobs == Jobs::Any { self.watch(&job) } else { Duration::ZERO };
 
         let format = pool.settings.error_format;
-        let work = async { handler(job.clone()).await.map_err(|error| format.examine(&error)) };
+        let work = async { handler(job.clone()).await.map_err(|error| examine(format, error)) };
         let is_abandoned = |state: &State<T, K>| state.slots[self.slot].is_abandoned;
         // A pool's closure checks its own lease before it starts.
         if pool.settings.jobs == Jobs::Any && pool.change(|state| is_abandoned(state)) {
@@ -189,8 +193,8 @@ impl<T: Send + Sync + 'static, K: Key> Drop for Worker<T, K> {
     }
 }
 
-/// What a handler returned, with the text of its error and whether that is permanent; or the message of its panic.
-type Handled = Result<Result<(), (String, bool)>, String>;
+/// What a handler returned, or the message of its panic.
+type Handled = Result<Result<(), Examined>, String>;
 
 /// Returns how to end the claim of a handler that has returned or panicked, and how that counts if it succeeds.
 fn decide<T, K>(job: &Job<T, K>, handled: Handled, delay: Duration) -> (Ending, Tally) {
