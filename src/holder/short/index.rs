@@ -409,9 +409,19 @@ impl ShortIndex {
 
     /// Returns the cells that are taken. The caller has made a fence.
     pub(crate) fn occupied(&self) -> impl Iterator<Item = Cell> {
-        let cells = self.buckets().iter().flat_map(|bucket| &bucket.cells);
-        // Relaxed: the caller reads the cell again.
-        cells.filter(|cell| cell.load(Ordering::Relaxed) != 0).map(|cell| Cell(cell.into()))
+        // A plain loop, because iterator adapters make this scan about twice as slow in an unoptimised build.
+        let (buckets, mut next) = (self.buckets(), 0);
+        core::iter::from_fn(move || {
+            while next < 2 * BUCKETS {
+                let cell = &buckets[next / 2].cells[next % 2];
+                next += 1;
+                // Relaxed: the caller reads the cell again.
+                if cell.load(Ordering::Relaxed) != 0 {
+                    return Some(Cell(cell.into()));
+                }
+            }
+            None
+        })
     }
 
     /// Draws a token for a lease that is not short. It is larger than all that were drawn for the key before.
