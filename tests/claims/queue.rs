@@ -7,6 +7,7 @@ use std::time::Duration;
 use leasehold::claims::{Claims, NextError, PushError, PushOptions};
 
 use crate::support::keys::{Census, Odd};
+use crate::support::threads::spawn;
 use crate::support::{TERM, TICK, Task, Tier, World};
 use crate::{Queue, claim, ready, try_claim};
 
@@ -47,7 +48,7 @@ fn a_worker_that_asks_finds_a_delayed_item_without_a_sweep() {
 fn a_thread_does_not_give_up_when_the_clock_of_the_leases_jumps() {
     let queue = Queue::new();
     let ann = queue.worker("ann");
-    let waits = thread::spawn(move || ann.next().timeout(HOUR).wait().map(drop));
+    let waits = spawn(move || ann.next().timeout(HOUR).wait().map(drop));
     for _ in 0..1_000 {
         queue.world.jump(HOUR);
         thread::yield_now();

@@ -8,6 +8,8 @@ use std::time::Duration;
 use leasehold::claims::{Claims, NextError};
 use leasehold::runner::Task;
 
+use crate::support::threads::spawn;
+
 const TERM: Duration = Duration::from_secs(60);
 
 #[test]
@@ -29,7 +31,7 @@ fn threads_and_tasks_share_a_queue() {
         .collect();
     let threads = [0, 1].map(|number| {
         let (me, sum) = (jobs.worker(format!("thread {number}"), TERM), sum.clone());
-        thread::spawn(move || {
+        spawn(move || {
             while let Ok(batch) = me.next_batch(3).wait() {
                 for job in batch {
                     let item = *job.item();

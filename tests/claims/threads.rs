@@ -10,6 +10,8 @@ use std::time::Duration;
 
 use leasehold::claims::{Claims, NextError, PushOptions};
 
+use crate::support::threads::spawn_in;
+
 const ITEMS: u64 = if cfg!(leasehold_tiny) { 300 } else { 3_000 };
 
 #[test]
@@ -53,7 +55,7 @@ fn each_result_is_handed_on_once_although_workers_fail() {
     };
     thread::scope(|scope| {
         for name in ["ann", "bob", "carl", "dora"] {
-            scope.spawn(move || work(name));
+            spawn_in(scope, move || work(name));
         }
     });
     let results = results.into_inner().unwrap();

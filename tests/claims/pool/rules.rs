@@ -17,6 +17,7 @@ use super::{Gated, PATIENCE, Rig};
 use crate::support::channel::{Sender, channel};
 use crate::support::erased::on_clock;
 use crate::support::keys::planned_panic;
+use crate::support::threads::spawn_in;
 use crate::support::{LIMIT, RECLAIMED, TERM, TICK, Task};
 
 thread_local! {
@@ -199,7 +200,7 @@ fn racing_callers_keep_their_order_and_each_gets_an_outcome() {
     thread::scope(|scope| {
         for key in 0..4 {
             let pool = &pool;
-            scope.spawn(move || {
+            spawn_in(scope, move || {
                 let (log, mut runs) = (Arc::new(Mutex::new(Vec::new())), Vec::new());
                 for number in 0..300 {
                     let log = log.clone();

@@ -3,12 +3,12 @@
 use std::panic::{AssertUnwindSafe, catch_unwind};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering::SeqCst};
-use std::thread;
 
 use super::kinds::{Kind, Subject};
 use super::{SECOND, for_all_but};
 use crate::support::channel::channel;
 use crate::support::keys::planned_panic;
+use crate::support::threads::spawn;
 use crate::support::{RECLAIMED, TERM};
 
 const FIXED_KEYS: [Kind; 2] = [Kind::Leadership, Kind::Shard];
@@ -80,7 +80,7 @@ fn a_key_may_call_the_reports() {
     for_all_but(&FIXED_KEYS, &|kind| {
         let (done, finished) = channel();
         // On a thread, so that a deadlock fails the test instead of hanging it.
-        thread::spawn(move || {
+        spawn(move || {
             for is_watched in [false, true] {
                 let it = Subject::new(kind);
                 let _reports = is_watched.then(|| it.base.watch());

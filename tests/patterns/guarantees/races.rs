@@ -8,6 +8,7 @@ use std::time::Duration;
 use leasehold::{Cause, Holder, Lease};
 
 use crate::support::schedules::repeats;
+use crate::support::threads::spawn_in;
 use crate::support::{Task, World};
 
 type Request = fn(&Holder<u64>) -> Task<'static, Option<Lease<u64>>>;
@@ -32,7 +33,7 @@ fn a_key_that_is_always_handed_over_always_has_an_owner() {
         let (me, leases) = (world.holder("ann"), &world.leases);
         let mut lease = request(&me).poll().flatten();
         let unowned = thread::scope(|scope| {
-            let observer = scope.spawn(|| {
+            let observer = spawn_in(scope, || {
                 let looks = (0..).take_while(|_| !is_done.load(SeqCst));
                 looks.filter(|_| leases.owners(1).wait().unwrap().is_empty()).count()
             });
@@ -57,7 +58,10 @@ fn a_check_that_races_with_a_revocation_reports_that() {
             let lease = request(&world.holder("ann")).poll().flatten().unwrap();
             let (leases, start) = (&world.leases, Barrier::new(2));
             let lost = thread::scope(|scope| {
-                scope.spawn(|| (start.wait(), drop(leases.revoke_owners(1, Duration::ZERO))));
+                spawn_in(scope, || {
+                    start.wait();
+                    drop(leases.revoke_owners(1, Duration::ZERO));
+                });
                 start.wait();
                 (0..).find_map(|_| lease.check().err()).unwrap()
             });

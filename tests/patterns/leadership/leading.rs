@@ -10,6 +10,7 @@ use leasehold::leadership::{
 use leasehold::{AcquireError, Cause, Fenced, Token};
 
 use super::{Vote, seen};
+use crate::support::threads::spawn_in;
 use crate::support::{LIMIT, RECLAIMED, TERM, TICK, Task};
 
 #[test]
@@ -181,7 +182,7 @@ fn threads_that_pause_never_write_after_the_next_leader() {
         for number in 0..4_u64 {
             let me = election.candidate(format!("thread {number}"), Duration::from_millis(8));
             let (log, late) = (&log, &late);
-            scope.spawn(move || {
+            spawn_in(scope, move || {
                 for round in number.. {
                     let campaign = me.campaign(number).timeout(Duration::from_secs(60));
                     let mut lead = campaign.wait().unwrap();

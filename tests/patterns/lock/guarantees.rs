@@ -11,6 +11,7 @@ use super::{SECOND, Time, odd};
 use crate::support::Task;
 use crate::support::keys::{Census, Odd, Op, planned_panic};
 use crate::support::panics::for_each_panic;
+use crate::support::threads::{spawn, spawn_in};
 
 macro_rules! guarantees {
     ($module:ident, $lock:ident, $method:ident, $try:ident) => {
@@ -48,7 +49,7 @@ macro_rules! guarantees {
             #[test]
             fn a_guard_outlives_its_lock() {
                 let guard = $lock::<Odd>::new().$method(odd(7)).wait();
-                assert_eq!(thread::spawn(move || guard.key().id).join().unwrap(), 7);
+                assert_eq!(spawn(move || guard.key().id).join().unwrap(), 7);
             }
 
             #[test]
@@ -85,7 +86,7 @@ macro_rules! guarantees {
                 };
                 thread::scope(|scope| {
                     for is_task in [false, false, true, true] {
-                        scope.spawn(move || work(is_task));
+                        spawn_in(scope, move || work(is_task));
                     }
                 });
                 assert_eq!(counts.map(AtomicU64::into_inner), [2_000; 2]);

@@ -9,6 +9,7 @@ use leasehold::{KeyedLock, KeyedRwLock};
 use super::{SECOND, Time, odd};
 use crate::support::Task;
 use crate::support::keys::Odd;
+use crate::support::threads::spawn_in;
 
 #[test]
 fn a_thread_times_out_by_the_system_clock() {
@@ -69,7 +70,7 @@ fn requests_for_several_keys_do_not_deadlock() {
     assert!(lock.lock_all([0_u64; 0].map(odd)).wait().is_empty());
     thread::scope(|scope| {
         for keys in [[1, 2, 3], [3, 2, 1], [2, 3, 2]] {
-            scope.spawn(move || {
+            spawn_in(scope, move || {
                 for _ in 0..300 {
                     let guards = lock.lock_all(keys.map(odd)).timeout(SECOND * 60).wait().unwrap();
                     assert!(guards.is_sorted_by(|a, b| a.key() < b.key()));

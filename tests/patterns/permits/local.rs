@@ -9,6 +9,7 @@ use leasehold::permits::{MAX_PERMITS, Permit};
 
 use super::HELD;
 use crate::support::keys::{Census, Odd};
+use crate::support::threads::spawn_in;
 use crate::support::{RECLAIMED, TERM, TICK, Task, Tier, World};
 
 #[test]
@@ -123,6 +124,6 @@ fn threads_that_share_a_holder_exclude_each_other() {
             slots[permit.slot()].store(false, SeqCst);
         }
     };
-    thread::scope(|scope| (0..4).for_each(|_| drop(scope.spawn(work))));
+    thread::scope(|scope| (0..4).for_each(|_| drop(spawn_in(scope, work))));
     assert_eq!((world.leases.stats().releases, world.leases.stats().held), (800, 0));
 }

@@ -1,10 +1,9 @@
 //! Revocations that wait for readers.
 
-use std::thread;
-
 use leasehold::Cause;
 use leasehold::reads::ReadLease;
 
+use crate::support::threads::spawn;
 use crate::support::{LIMIT, TERM, Task, World};
 
 #[test]
@@ -87,6 +86,6 @@ fn a_section_can_end_on_another_thread() {
     let readers: Vec<_> = (0..8).map(|_| count.enter().unwrap()).collect();
     drop(lease);
     let mut revoked = Task::waiting(count.revoke(TERM));
-    thread::spawn(move || drop(readers)).join().unwrap();
+    spawn(move || drop(readers)).join().unwrap();
     assert!(revoked.run().is_some());
 }

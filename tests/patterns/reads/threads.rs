@@ -8,6 +8,7 @@ use leasehold::Leases;
 use leasehold::reads::ReadLease;
 
 use crate::support::schedules::repeats;
+use crate::support::threads::spawn_in;
 
 const ROUNDS: u64 = 2_000;
 
@@ -20,7 +21,7 @@ fn no_read_is_older_than_the_last_write_before_it() {
     let value = ReadLease::new();
     thread::scope(|scope| {
         for _ in 0..3 {
-            scope.spawn(|| {
+            spawn_in(scope, || {
                 while !is_over.load(SeqCst) {
                     let before = written.load(SeqCst);
                     if let Ok(answer) = value.read(|value| *value) {
@@ -47,7 +48,7 @@ fn a_revocation_is_over_when_no_reader_is_inside() {
     let value = ReadLease::new();
     thread::scope(|scope| {
         for _ in 0..3 {
-            scope.spawn(|| {
+            spawn_in(scope, || {
                 while !is_over.load(SeqCst) {
                     if let Ok(reading) = value.enter() {
                         inside.fetch_add(1, SeqCst);

@@ -9,6 +9,7 @@ use leasehold::{Cause, RecvTimeoutError};
 
 use super::watchers::Watcher;
 use crate::support::keys::{Census, Odd};
+use crate::support::threads::spawn;
 use crate::support::{RECLAIMED, TERM, TICK, Task, Tier, World};
 
 fn registry(world: &World) -> Registry<u64, u64> {
@@ -125,7 +126,7 @@ fn a_thread_can_wait_for_changes_with_a_limit() {
     assert!(changes.recv_timeout(Duration::from_secs(60)).is_ok());
     let none = changes.recv_timeout(Duration::from_millis(1));
     assert_eq!(none.unwrap_err(), RecvTimeoutError::Timeout);
-    let owner = std::thread::spawn({
+    let owner = spawn({
         let node = registry.provider("node", TERM);
         move || drop(node.register(1, 25).wait().unwrap())
     });

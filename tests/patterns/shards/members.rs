@@ -227,14 +227,7 @@ fn a_receive_that_is_cancelled_loses_no_shard_and_leaves_no_waker() {
 #[test]
 fn thousands_of_shards_and_hundreds_of_members() {
     let group = Group::new(3_000);
-    let (mut members, mut mine) = group.members(1);
-    // The others join before the first lets go, so that each shard moves once.
-    for number in 1..100 {
-        members.push(group.member(number));
-        mine.push(Mine::new());
-        assert_eq!(receive(&mut members[number], &mut mine[number]), 0);
-    }
-    group.settle(&mut members, &mut mine);
+    let (mut members, mut mine) = group.members(100);
     let most = mine.iter().map(Mine::len).max().unwrap();
     assert!(most <= 40, "{most} of 30");
     members.truncate(50);

@@ -6,6 +6,8 @@ use std::time::Duration;
 
 use leasehold::shards::{Member, Shards};
 
+use crate::support::threads::spawn_in;
+
 const SHARDS: usize = 12;
 /// How often each member joins, at least, and how many steps each shard is worked on.
 const LIVES: u64 = 12;
@@ -29,7 +31,7 @@ impl Records {
     /// Has each shard worked on by a thread of its own, for one life of a member.
     fn live<'scope>(&'scope self, mut member: Member, scope: &'scope thread::Scope<'scope, '_>) {
         while let Ok(mut shard) = member.recv_timeout(Duration::from_millis(7)) {
-            scope.spawn(move || {
+            spawn_in(scope, move || {
                 let at = *shard.key() as usize;
                 assert_eq!(self.inside[at].fetch_add(1, Relaxed), 0, "shard {at} has two workers");
                 while shard.renew().is_ok() {
@@ -51,7 +53,7 @@ fn shards_have_one_worker_at_a_time_while_members_come_and_go() {
     thread::scope(|scope| {
         for number in 0..3 {
             let (shards, records) = (&shards, &records);
-            scope.spawn(move || {
+            spawn_in(scope, move || {
                 while !records.is_over.load(Relaxed) {
                     let member = shards.member(format!("node {number}"), Duration::from_secs(60));
                     records.live(member, scope);

@@ -16,6 +16,7 @@ use leasehold::{AcquireError, Flights, LeasedMap, Leases};
 
 use super::{crash, returns, survive};
 use crate::support::channel::{Sender, channel};
+use crate::support::threads::{spawn, spawn_in};
 use crate::support::{RECLAIMED, TERM, TICK, Task, World};
 
 type Call<'a> = Task<'a, Result<u64, AcquireError>>;
@@ -136,7 +137,7 @@ fn a_blocked_thread_is_replaced_by_another() {
     let flights = &Flights::<u64, u64>::new(&world.leases, "fetcher", TERM);
     let ((entered, has_entered), (resume, resumed)) = (channel(), channel());
     thread::scope(move |scope| {
-        let hung = scope.spawn(move || {
+        let hung = spawn_in(scope, move || {
             let fill = flights.run(1, async |_| {
                 entered.send(()).unwrap();
                 resumed.recv().unwrap()
@@ -144,7 +145,7 @@ fn a_blocked_thread_is_replaced_by_another() {
             fill.wait()
         });
         has_entered.recv().unwrap();
-        let next = scope.spawn(|| flights.run(1, returns(2)).wait());
+        let next = spawn_in(scope, || flights.run(1, returns(2)).wait());
         world.jump(RECLAIMED + TICK);
         assert_eq!(next.join().unwrap(), Ok(2));
         resume.send(1).unwrap();
@@ -165,7 +166,7 @@ fn threads_never_overlap_their_fills_or_get_an_old_result() {
     };
     thread::scope(|scope| {
         for _ in 0..4 {
-            scope.spawn(|| {
+            spawn_in(scope, || {
                 let mut last = 0;
                 for _ in 0..200 {
                     let result = flights.run(1, async |_| fill()).wait().unwrap();
@@ -336,7 +337,7 @@ fn a_fill_that_parks_its_thread_loses_no_wake_up() {
         Poll::Pending
     });
     let (done, result) = channel();
-    thread::spawn(move || done.send(flights.run(1, async |_| fill.await).wait()));
+    spawn(move || _ = done.send(flights.run(1, async |_| fill.await).wait()));
     assert_eq!(result.recv_timeout(Duration::from_secs(60)), Ok(Ok(7)));
 }
 

@@ -1,6 +1,5 @@
 //! `Flights::join`, and the other forms of a call.
 
-use std::thread;
 use std::time::Duration;
 
 use leasehold::flights::{Follower, Join, Leader, Turn};
@@ -9,6 +8,7 @@ use leasehold::testing::cluster::Cluster;
 use leasehold::{AcquireError, Flights, LeasedMap};
 
 use super::returns;
+use crate::support::threads::spawn;
 use crate::support::{RECLAIMED, TERM, TICK, Task, World};
 
 fn setup() -> (World, Flights<u64, u64>) {
@@ -32,8 +32,8 @@ fn a_follower_joins_at_the_call_and_outlives_the_flights() {
     let (world, flights) = setup();
     let (leader, unpolled, blocked) = (lead(&flights), follow(&flights), follow(&flights));
     drop(flights);
-    let blocked = thread::spawn(|| blocked.wait());
-    assert_eq!(thread::spawn(|| leader.finish(7)).join().unwrap(), 7);
+    let blocked = spawn(|| blocked.wait());
+    assert_eq!(spawn(|| leader.finish(7)).join().unwrap(), 7);
     assert!(world.is_free(1));
     assert!(matches!(
         (unpolled.wait(), blocked.join()),

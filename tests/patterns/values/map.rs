@@ -14,6 +14,7 @@ use leasehold::{AcquireError, Cause, Lease, LeasedMap, Leases, runner};
 use super::{crash, survive};
 use crate::support::channel::channel;
 use crate::support::schedules::repeats;
+use crate::support::threads::spawn_in;
 use crate::support::{RECLAIMED, TERM, TICK, Task, World};
 
 fn setup() -> (World, LeasedMap<u64, u64>) {
@@ -96,7 +97,7 @@ fn a_hung_closure_fails_its_successor_until_a_reset() {
     let ((entered, has_entered), (resume, resumed)) = (channel(), channel());
     let (map, hung) = (&map, world.acquire("ann", 1));
     thread::scope(move |scope| {
-        let late = scope.spawn(move || {
+        let late = spawn_in(scope, move || {
             map.update(&hung, |value| {
                 *value = Some(1);
                 entered.send(()).unwrap();
@@ -164,7 +165,7 @@ fn a_writer_waits_for_slow_readers() {
     let (reads, read) = channel();
     thread::scope(|scope| {
         for _ in 0..2 {
-            scope.spawn(|| {
+            spawn_in(scope, || {
                 while !is_done.load(SeqCst) {
                     let slowly = |count: &u64| {
                         reads.send(*count).unwrap();
@@ -187,7 +188,7 @@ fn a_writer_waits_for_slow_readers() {
 fn during_a_read<R>(map: &LeasedMap<u64, u64>, key: u64, meanwhile: impl FnOnce() -> R) -> R {
     let ((entered, has_entered), (resume, resumed)) = (channel(), channel::<()>());
     thread::scope(move |scope| {
-        scope.spawn(move || map.read(&key, |_| (entered.send(()), resumed.recv())));
+        spawn_in(scope, move || _ = map.read(&key, |_| (entered.send(()), resumed.recv())));
         has_entered.recv().unwrap();
         let _resume = resume;
         meanwhile()
@@ -217,7 +218,7 @@ fn an_update_that_waits_for_one_key_does_not_block_its_others() {
     for slow in 0..3 {
         thread::scope(|scope| {
             during_a_read(&map, slow, || {
-                scope.spawn(|| map.update_all(&leases, |all| increment(all[0])).unwrap());
+                spawn_in(scope, || map.update_all(&leases, |all| increment(all[0])).unwrap());
                 for key in (0..3).filter(|key| *key != slow).cycle().take(20) {
                     thread::sleep(Duration::from_millis(1));
                     assert!(map.get(&key).is_ok());
@@ -238,7 +239,7 @@ fn slow_readers_of_every_key_do_not_starve_an_update_of_all() {
     thread::scope(|scope| {
         for key in [0, 0, 1, 1, 2, 2] {
             let (map, is_done, reads) = (&map, &is_done, &reads);
-            scope.spawn(move || {
+            spawn_in(scope, move || {
                 while !is_done.load(SeqCst) {
                     map.read(&key, |_| (reads.send(()), thread::sleep(Duration::from_millis(5))))
                         .unwrap();
@@ -329,7 +330,7 @@ fn dashmap_74_transfers_in_opposite_orders_keep_the_sum() {
         }
     };
     thread::scope(|scope| {
-        scope.spawn(|| transfer_all(|low, high| [low, high], 2));
+        spawn_in(scope, || transfer_all(|low, high| [low, high], 2));
         transfer_all(|low, high| [high, low], 1);
     });
     // Each key has gained 1 from every lower key, and lost 1 to every higher one.

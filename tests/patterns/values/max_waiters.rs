@@ -14,6 +14,7 @@ use leasehold::testing::cluster::Cluster;
 use leasehold::{AcquireError, Flights, Holder};
 
 use crate::support::schedules::{for_seeds, full};
+use crate::support::threads::spawn_in;
 use crate::support::{RECLAIMED, TERM, TICK, Task, World};
 
 type Request = Task<'static, Result<Box<dyn Any>, AcquireError>>;
@@ -129,8 +130,9 @@ fn racing_threads_fill_a_queue_exactly() {
             barrier.wait();
             queued.len()
         };
-        let queued =
-            thread::scope(|scope| [(); 4].map(|()| scope.spawn(race)).map(|it| it.join().unwrap()));
+        let queued = thread::scope(|scope| {
+            [(); 4].map(|()| spawn_in(scope, race)).map(|it| it.join().unwrap())
+        });
         assert_eq!(queued.iter().sum::<usize>(), 150);
     }
 }

@@ -13,6 +13,7 @@ use super::{crash, survive};
 use crate::support::channel::channel;
 use crate::support::keys::Odd;
 use crate::support::panics::{Trial, for_each_panic};
+use crate::support::threads::spawn_in;
 use crate::support::{RECLAIMED, TERM, TICK, TIERS, Task, Tier, World};
 
 type Map = LeasedMap<Odd, u64>;
@@ -130,7 +131,7 @@ fn threads_that_wait_for_a_value_get_it() {
             };
             let (enter, entered) = channel();
             thread::scope(|scope| {
-                scope.spawn(move || read(!is_waiter_armed, &|| (enter.send(()), linger()).1));
+                spawn_in(scope, move || read(!is_waiter_armed, &|| (enter.send(()), linger()).1));
                 _ = entered.recv();
                 read(is_waiter_armed, &|| ());
             });
