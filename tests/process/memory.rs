@@ -116,6 +116,8 @@ fn inv_43_long_leases_on_one_resource_stay_flat() {
     let late = table.memory_bytes();
     println!("{n} grants: {early} bytes, then {late}");
     assert_flat(early, late, true);
+    // Held, because the last round may have used up its slot, which then does not count.
+    let _held = resource.try_acquire(holder(1), HOUR).unwrap();
     assert_eq!(table.resource_count(), 1);
 }
 

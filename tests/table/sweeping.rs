@@ -374,6 +374,8 @@ fn story(start: u64, shards: usize) -> Vec<(u64, u64, Option<Duration>, Duration
     clock.advance(DAY);
     sweep_all(&table, 2);
     ended.extend(received(&mut ends).into_iter().map(|e| (0, e.key, e.held_for, e.late)));
+    // Leases with the same deadline are reported in any order.
+    ended.chunk_by_mut(|a, b| (a.0, a.3) == (b.0, b.3)).for_each(<[_]>::sort_unstable);
     ended
 }
 
