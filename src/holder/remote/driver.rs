@@ -10,12 +10,11 @@ use crate::clock::{Clock, TickRate};
 use crate::engine::state::Engine;
 use crate::grantor::Grantor;
 use crate::grantor::message::{Answer, Client, Message};
-use crate::holder::error::{AcquireError, Unreachable};
-use crate::holder::reply::Reply;
+use crate::holder::error::AcquireError;
 use crate::holder::role::Role;
 use crate::holder::time::base::Timebase;
 use crate::holder::time::timer::Timer;
-use crate::id::{HolderId, Token};
+use crate::id::HolderId;
 use crate::store::key::Key;
 use crate::sync::Lock;
 use crate::sync::std_arc::{Arc, Weak};
@@ -32,8 +31,6 @@ pub(crate) struct Remote<K: Key> {
     pub(super) grantor: Box<dyn Grantor<K>>,
     /// [`Grantor::pools`], read once so that all steps of a request agree.
     pub(super) pools: bool,
-    /// [`find`](Self::find) as a pointer, so that programs with in-process permits do not compile the driver.
-    pub(super) find_owner: FindOwner<K>,
     timing: TimingTicks,
     own: Weak<Self>,
     pub(super) state: Lock<RemoteState<K>>,
@@ -41,9 +38,6 @@ pub(crate) struct Remote<K: Key> {
     next_run: Lock<Timer>,
 }
 
-/// The name and token of a key's holder, if it has one.
-pub(super) type Owner = Option<(Arc<str>, Token)>;
-type FindOwner<K> = fn(&Remote<K>, K, Role) -> Reply<Result<Owner, Unreachable>>;
 type HashKey<K> = Box<dyn Fn(&K) -> Result<u64, AcquireError> + Send + Sync>;
 
 impl<K: Key> Remote<K> {
@@ -69,7 +63,6 @@ impl<K: Key> Remote<K> {
             state: Lock::new(RemoteState::new(rate)),
             timing: TimingTicks::new(grantor.timing(), rate),
             pools: grantor.pools(),
-            find_owner: Self::find,
             grantor,
             own: own.clone(),
             next_run: Lock::new(Timer::default()),

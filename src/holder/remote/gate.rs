@@ -182,8 +182,7 @@ impl<K: Key> GatedRequest<K> {
             Err(AcquireError::Held { .. }) => {}
             result => return result,
         }
-        let remote = self.remote();
-        let find = |&slot| (slot, (remote.find_owner)(remote, self.key.clone(), slot));
+        let find = |&slot| (slot, self.remote().find(self.key.clone(), slot));
         for (slot, owner) in slots[1..].iter().map(find).collect::<Vec<_>>() {
             if owner.await.map_err(|_| AcquireError::Unreachable)?.is_none() {
                 match self.request(slot)?.if_free().await {

@@ -6,7 +6,7 @@ use core::task::{Context, Poll, Waker};
 use core::time::Duration;
 
 use super::call::RemoteCall;
-use super::driver::{Owner, Remote};
+use super::driver::Remote;
 use super::state::{Found, Topic};
 use crate::grantor::message::ScopeId;
 use crate::grantor::{Listed, Payload, RequestId};
@@ -19,6 +19,8 @@ use crate::sync::std_arc::Arc;
 
 /// The result of a listing.
 pub(crate) type Grants = Result<Arc<[Listed]>, Unreachable>;
+/// The name and token of a key's holder, if it has one.
+type Owner = Option<(Arc<str>, Token)>;
 
 impl<K: Key> Remote<K> {
     /// Asks the grantor who holds a key.
