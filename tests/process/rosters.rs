@@ -4,6 +4,7 @@
 use std::sync::{Barrier, Mutex};
 use std::thread;
 
+use crate::support::schedules::repeats;
 use crate::support::threads::spawn_in;
 use crate::support::{World, own_process};
 
@@ -25,7 +26,7 @@ fn threads_that_take_turns_share_the_slots_of_a_contended_holder() {
     // Collisions split the holder into a lane for each thread.
     thread::scope(|scope| {
         for key in [1, 2] {
-            spawn_in(scope, move || (0..100_000).for_each(|_| drop(take(key))));
+            spawn_in(scope, move || (0..repeats(100_000)).for_each(|_| drop(take(key))));
         }
     });
     let (before, turn, all_alive) = (resident_mib(), Mutex::new(Vec::new()), Barrier::new(24));
