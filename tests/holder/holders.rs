@@ -1,11 +1,12 @@
 //! Holders, their names, and the work that is run under a lease.
 
-use std::sync::Mutex;
+use std::sync::{Arc, Mutex};
+use std::task::Wake;
 
 use leasehold::table::Revoke;
-use leasehold::{AcquireError, Cause};
+use leasehold::{AcquireError, Cause, Holder};
 
-use crate::support::{LIMIT, RECLAIMED, TERM, TICK, Task, World};
+use crate::support::{LIMIT, RECLAIMED, TERM, TICK, TIERS, Task, World};
 
 #[test]
 fn a_lease_keeps_its_holder() {
@@ -233,4 +234,26 @@ fn a_restarted_holder_gets_a_resource_that_the_table_was_revoking() {
     let new = world.holder("node 1").reacquire(1).if_free().wait().unwrap();
     assert!(new.token() > old.token() && new.check().is_ok());
     assert_eq!(old.check().unwrap_err().cause, Cause::Taken);
+}
+
+#[test]
+fn the_end_of_a_holder_does_not_release_a_lease_that_has_ended_before() {
+    for world in TIERS.map(World::<u64>::of) {
+        let ann = world.holder("ann");
+        let lease = ann.acquire(1).wait().unwrap();
+        // The waker runs after the lease has ended, and before it is released.
+        let mut ended = Task::new(lease.ended());
+        assert_eq!(ended.poll_with(&Arc::new(EndsHolder(ann)).into()), None);
+        drop(lease);
+        let stats = world.leases.stats();
+        assert_eq!((stats.releases, stats.stale, stats.held), (1, 0, 0));
+    }
+}
+
+struct EndsHolder(Holder<u64>);
+
+impl Wake for EndsHolder {
+    fn wake(self: Arc<Self>) {
+        self.0.end();
+    }
 }

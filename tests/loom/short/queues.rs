@@ -302,3 +302,29 @@ fn closing_against_the_first_waiter() {
         outcomes.reach("closed");
     });
 }
+
+/// The cell has bob's slot, then cid's, and then bob's again. A lookup that finds bob's slot free in between must not
+/// take the unchanged cell for an empty one.
+#[test]
+fn a_lookup_against_an_heir_that_leaves_and_returns() {
+    explore(2, &["bob", "cid"], |outcomes| {
+        let world = World::new();
+        let (lease, bob) = (world.take(1), world.holder("bob"));
+        let mut first = Task::new(bob.acquire(1));
+        assert!(first.run().is_none());
+        let cid = Task::waiting(&world, "cid");
+        drop(lease);
+        let (first, leases) = (first.granted(), world.leases.clone());
+        let take_turns = move || {
+            drop(first);
+            // Saves a preemption, with which the search would take minutes.
+            loom::thread::yield_now();
+            let mut again = Task::new(bob.acquire(1));
+            assert!(again.run().is_none());
+            drop(cid.granted());
+            again
+        };
+        let (owner, _again) = outcomes.race_two(move || leases.owner(1).wait(), take_turns);
+        outcomes.reach(&*owner.unwrap().expect("the key is never free"));
+    });
+}

@@ -1,9 +1,14 @@
 //! Read leases across processes.
 
+use std::future::pending;
+
 use leasehold::reads::ReadLease;
 use leasehold::testing::faults::Trouble;
+use leasehold::{Cause, Leases};
 
 use super::*;
+use crate::support::ends::sweep_all;
+use crate::support::table::{Table, build};
 
 fn price(process: &Process) -> ReadLease<u64> {
     now(ReadLease::on(process.leases(), "price")).unwrap()
@@ -55,4 +60,36 @@ fn a_disconnected_holder_stops_serving_before_its_namesake_acquires() {
 fn serving_under_another_key_panics() {
     let (_cluster, [one]) = cluster(0);
     let _ = price(&one).serve(&now(one.leases().holder("ann", LONG).acquire("cost")).unwrap(), 3);
+}
+
+/// Sweeps while a revocation is being sent, as the sweeper's thread may.
+struct SweepsMeanwhile(Connection, Table<String>);
+
+impl Grantor<String> for SweepsMeanwhile {
+    fn submit(&self, request: Request<String>) {
+        let is_revocation = matches!(request, Request::Revoke(_));
+        self.0.submit(request);
+        if is_revocation {
+            sweep_all(&self.1, 100);
+        }
+    }
+
+    fn timing(&self) -> Timing {
+        self.0.timing()
+    }
+}
+
+#[test]
+fn a_notice_that_arrives_before_the_revoking_call_returns_wakes_the_holder() {
+    let clock = ManualClock::new();
+    let table = build(&clock, |setup| setup.sweep_by_hand());
+    let connection = Store::by_hand(clock.clone()).connect(Timing::new(PROMISE).unwrap());
+    let leases = Leases::with_table(SweepsMeanwhile(connection, table.clone()), table);
+    let mut lease = now(leases.holder("ann", LONG).acquire("price")).unwrap();
+    let price = ReadLease::new();
+    price.serve(&lease, 3_u64).unwrap();
+    let mut holding = Task::waiting(lease.renew_until(pending::<()>()));
+    let _revoked = price.revoke(KEEPS);
+    assert_eq!(holding.run().expect("it was woken").unwrap_err().cause, Cause::Revoked);
+    assert!(price.enter().is_ok(), "reads are served during the grace period");
 }
