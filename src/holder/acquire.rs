@@ -250,7 +250,7 @@ impl<K: Key> Acquire<K> {
     /// assert!(lease.check().is_ok());
     /// # Ok::<(), leasehold::AcquireError>(())
     /// ```
-    #[inline(always)]
+    #[cfg_attr(not(debug_assertions), inline(always))]
     pub fn wait(self) -> Granted<K> {
         // Neither a destructor nor a slow path gets its address, so the request stays in registers. One that was never
         // polled owns only its holder and key.

@@ -10,9 +10,9 @@ use crate::sync::pin;
 use crate::table::lease_table::LeaseTable;
 
 impl<K: Key, S: BuildHasher, C: Clock> LeaseTable<K, S, C> {
-    /// Raises the stamp of a resource as grants would, until its slot has at most `left` grants left, and at
-    /// least one. Returns `false`
-    /// and does nothing unless the last lease was released, no request waits, and no other thread interferes.
+    /// Raises the stamp of a resource as grants would, until its slot has at most `left` grants left, and at least one.
+    /// Returns `false` and does nothing unless the last lease was released, no request waits, and no other thread
+    /// interferes.
     #[doc(hidden)]
     #[must_use]
     pub fn skip_stamps(&self, key: &K, left: u64) -> bool {

@@ -308,7 +308,7 @@ macro_rules! request {
             /// # Errors
             ///
             /// As for [`Acquire::wait`].
-            #[inline(always)]
+            #[cfg_attr(not(debug_assertions), inline(always))]
             pub fn wait(self) -> Result<$output<K>, AcquireError> {
                 self.0.wait().map($make)
             }

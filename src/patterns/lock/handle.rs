@@ -167,7 +167,7 @@ impl<K: Key> KeyedLock<K> {
     /// Returns a request for a key. Await it or [wait](Request::wait) for it to get the guard.
     ///
     /// Waiters are served in FIFO order. A thread spins for up to 200 µs before it queues, and can be overtaken meanwhile.
-    #[inline(always)]
+    #[cfg_attr(not(debug_assertions), inline(always))]
     #[track_caller]
     pub fn lock(&self, key: impl IntoKey<K>) -> Request<'_, Guard<K>> {
         one(&self.0, key)

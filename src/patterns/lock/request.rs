@@ -58,7 +58,7 @@ impl<'a, G: Locked> Request<'a, G> {
     }
 
     /// Blocks the thread until it has the lock. In async code, await the request instead.
-    #[inline(always)]
+    #[cfg_attr(not(debug_assertions), inline(always))]
     pub fn wait(self) -> G {
         G::wait(self.pending).unwrap_or_else(|error| cannot_lock(&error))
     }
