@@ -6,9 +6,9 @@ use std::time::Duration;
 
 use leasehold::claims::{PushError, PushOptions};
 
+use crate::claims::{Jobs, Queue, claim, ready, try_claim};
 use crate::support::keys::planned_panic;
 use crate::support::{RECLAIMED, TERM, TICK, Task};
-use crate::{Jobs, Queue, claim, ready, try_claim};
 
 const HOUR: Duration = Duration::from_secs(3600);
 

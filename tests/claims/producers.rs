@@ -4,8 +4,8 @@ use std::time::Duration;
 
 use leasehold::claims::{NextError, PushError, PushOptions};
 
+use crate::claims::{Jobs, Queue, claim, ready};
 use crate::support::{RECLAIMED, TERM, TICK, Task, World};
-use crate::{Jobs, Queue, claim, ready};
 
 fn full_queue() -> Queue {
     let queue = Queue::with(1);

@@ -6,10 +6,10 @@ use std::time::Duration;
 
 use leasehold::claims::{Claims, NextError, PushError, PushOptions};
 
+use crate::claims::{Queue, claim, ready, try_claim};
 use crate::support::keys::{Census, Odd};
 use crate::support::threads::spawn;
 use crate::support::{TERM, TICK, Task, Tier, World};
-use crate::{Queue, claim, ready, try_claim};
 
 const HOUR: Duration = Duration::from_secs(3600);
 

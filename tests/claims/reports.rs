@@ -5,8 +5,8 @@ use std::time::Duration;
 use leasehold::claims::PushOptions;
 use leasehold::metrics::{Format, to_text_with_queues};
 
+use crate::claims::{Queue, claim, try_claim};
 use crate::support::{RECLAIMED, TERM, TICK};
-use crate::{Queue, claim, try_claim};
 
 const MINUTE: Duration = Duration::from_secs(60);
 

@@ -9,10 +9,10 @@ use fastrand::Rng;
 use leasehold::Reply;
 use leasehold::claims::{Claim, NextError, PushOptions, Unfinished, Worker};
 
-use crate::model::{Answer, MAX_ATTEMPTS, Model, Stage, TERM};
+use crate::claims::model::{Answer, MAX_ATTEMPTS, Model, Stage, TERM};
+use crate::claims::{Jobs, Queue};
 use crate::support::Task;
 use crate::support::schedules::for_each_seed;
-use crate::{Jobs, Queue};
 
 const STEPS: usize = 60;
 const KEYS: usize = 6;
@@ -210,7 +210,7 @@ impl Simulation {
                 self.workers[number] = self.new_worker();
             }
             10..12 => {
-                let is_buried = |item: &crate::model::Item| item.stage == Stage::Buried;
+                let is_buried = |item: &crate::claims::model::Item| item.stage == Stage::Buried;
                 let buried = self.model.items.get(&key).is_some_and(is_buried);
                 assert_eq!(self.jobs.unbury(key), buried);
                 if buried {
@@ -220,7 +220,7 @@ impl Simulation {
             }
             12..14 => {
                 let is_claimed =
-                    |item: &crate::model::Item| matches!(item.stage, Stage::Claimed(_));
+                    |item: &crate::claims::model::Item| matches!(item.stage, Stage::Claimed(_));
                 let free = self.model.items.get(&key).is_some_and(|item| !is_claimed(item));
                 assert_eq!(self.jobs.remove(key).is_some(), free);
                 if free {

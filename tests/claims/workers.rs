@@ -8,8 +8,8 @@ use leasehold::Cause;
 use leasehold::claims::{NextError, PushOptions};
 use leasehold::reads::ReadLease;
 
+use crate::claims::{Queue, claim, ready, try_claim};
 use crate::support::{LIMIT, RECLAIMED, TERM, TICK, Task};
-use crate::{Queue, claim, ready, try_claim};
 
 #[test]
 fn workers_that_wait_are_served_in_their_order() {

@@ -15,7 +15,7 @@ use leasehold::table::HolderId;
 use leasehold::testing::store::Store;
 use leasehold::{AcquireError, Cause, Leases};
 
-use crate::World;
+use super::World;
 
 const TERM: Duration = Duration::from_secs(60);
 
@@ -106,8 +106,8 @@ fn closing_waits_until_the_releases_have_arrived() {
 #[test]
 fn patterns_refuse_leases_that_other_processes_share() {
     let patterns: [fn(Leases<u64>); 3] = [
-        |leases| drop(Claims::<_, ()>::from(leases)),
-        |leases| drop(Registry::<_, ()>::from(leases)),
+        |leases| drop(Claims::<_, u64>::from(leases)),
+        |leases| drop(Registry::<_, u64>::from(leases)),
         |leases| drop(Shards::with_leases(1, leases)),
     ];
     for pattern in patterns {

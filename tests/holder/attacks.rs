@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use leasehold::{Cause, Leases};
 
-use crate::World;
+use super::World;
 use crate::support::{LIMIT, RECLAIMED, TERM, TICK, Task};
 
 #[test]

@@ -7,7 +7,7 @@ use std::time::Duration;
 
 use leasehold::{Cause, Ended, Leases, RecvTimeoutError, Watch};
 
-use crate::World;
+use super::World;
 use crate::support::{LIMIT, RECLAIMED, TERM, TICK, Task};
 
 /// A waker that notes whether the lease is valid when it is called, and whether its backend still has it.

@@ -9,9 +9,9 @@ use support::schedules::{Draw, for_seeds, rounds};
 use support::tiers::{Log, PrintOnFailure, Subject};
 use support::{RECLAIMED, TERM, TICK, TIERS, Tier};
 
-use crate::script::Action::{self, *};
-use crate::script::Limit::{IfFree, MaxWaiters, Timeout, Unlimited};
-use crate::script::{self, AGE, Driver, Kind, Request};
+use super::script::Action::{self, *};
+use super::script::Limit::{IfFree, MaxWaiters, Timeout, Unlimited};
+use super::script::{self, AGE, Driver, Kind, Request};
 
 const GRACE: Duration = Duration::from_secs(3);
 /// Lets a lease with a short term expire. The sweeper then scans the index, and promotes the leases that are old.

@@ -6,7 +6,7 @@ use std::time::Duration;
 use leasehold::table::LeaseTable;
 use leasehold::{AcquireError, Leases};
 
-use crate::World;
+use super::World;
 use crate::support::{RECLAIMED, TERM, TICK, Task};
 
 #[test]

@@ -8,8 +8,8 @@ use leasehold::clock::{Clock, ManualClock, TickRate};
 use leasehold::table::{LeaseTable, Revoke};
 use leasehold::{AcquireError, Leases};
 
-use super::support::erased::on_clock;
-use super::support::{RECLAIMED, TERM, TICK, Task, World};
+use crate::support::erased::on_clock;
+use crate::support::{RECLAIMED, TERM, TICK, Task, World};
 
 #[test]
 fn leases_come_in_the_order_in_which_their_keys_were_first_named() {

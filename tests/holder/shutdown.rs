@@ -4,7 +4,7 @@ use std::thread;
 
 use leasehold::{AcquireError, Cause, Leases};
 
-use crate::World;
+use super::World;
 use crate::support::{LIMIT, RECLAIMED, TERM, TICK, Task};
 
 #[test]

@@ -7,7 +7,7 @@ use support::schedules::{Draw, for_seeds, rounds};
 use support::table::{build, holder};
 use support::tiers::{Subject, assert_agree};
 
-use crate::script::{self, Action, Driver, KEYS};
+use super::script::{self, Action, Driver, KEYS};
 
 /// Calls `test` with a script, and with whether its holders hang at the end.
 fn for_scripts(count: u64, test: impl Fn(&[Action], bool, u64)) {

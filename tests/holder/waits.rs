@@ -7,7 +7,7 @@ use std::time::Duration;
 
 use leasehold::{Cause, Lost};
 
-use crate::World;
+use super::World;
 use crate::support::{LIMIT, RECLAIMED, TERM, TICK, Task};
 
 #[test]

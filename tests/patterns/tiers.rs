@@ -370,7 +370,7 @@ impl Pattern for Observed {
     }
 
     fn inspect(&self, _: u64) -> String {
-        let changes = crate::leadership::seen(&mut self.1.borrow_mut());
+        let changes = super::leadership::seen(&mut self.1.borrow_mut());
         format!("{:?} after {changes:?}", self.0.leader().map(|leader| *leader.value()))
     }
 

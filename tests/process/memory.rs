@@ -42,7 +42,7 @@ fn turn_over(table: &Table, clock: &ManualClock, n: u64, term: Duration) -> (usi
 #[test]
 fn inv_42_distinct_keys_reach_a_plateau() {
     own_process!();
-    let (table, clock) = table();
+    let (table, clock) = table::<u64>();
     let n = scaled(60_000, 100_000_000);
     let (early, late) = turn_over(&table, &clock, n, TERM);
     println!("{n} keys: {early} bytes, then {late}");
@@ -93,7 +93,7 @@ fn assert_flat(early: usize, late: usize, are_replaced: bool) {
 #[test]
 fn inv_43_long_leases_on_one_resource_stay_flat() {
     own_process!();
-    let (table, clock) = table();
+    let (table, clock) = table::<u64>();
     let resource = table.resource(&7).unwrap();
     let n = scaled(60_000, 100_000_000);
     let mut early = 0;
@@ -147,7 +147,7 @@ fn inv_43_long_leases_of_a_swept_table_stay_flat() {
 #[test]
 fn a_table_that_shrank_uses_its_pages_again() {
     own_process!();
-    let (table, clock) = table();
+    let (table, clock) = table::<u64>();
     let mut largest = 0;
     for round in 0..10 {
         for key in 0..4_000 {
@@ -173,7 +173,7 @@ fn a_table_that_shrank_uses_its_pages_again() {
 fn a_small_table_needs_memory_for_one_page_more() {
     own_process!();
     let clock = ManualClock::new();
-    let table = build(&clock, |setup| setup.small());
+    let table: Table = build(&clock, |setup| setup.small());
     let new = table.memory_bytes();
     for round in 0..100 {
         drop(table.try_acquire(&round, holder(1), TERM).unwrap());

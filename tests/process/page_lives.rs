@@ -112,14 +112,14 @@ fn inv_24_a_lease_of_days_lives_through_decades_of_pages() {
 #[test]
 fn inv_24_short_leases_are_exact_at_every_age_of_a_page() {
     own_process!();
-    let (table, clock) = table();
+    let (table, clock) = table::<u64>();
     // Just before, at and after the end of what a word can hold, and years later.
     let mut ages: Vec<u64> = (0..=16).map(|eighth| eighth << 39).collect();
     ages.extend((1 << 42) - 20_000_000..(1 << 42) - 19_999_990);
     ages.extend((1 << 42) - 10..(1 << 42) + 10);
     ages.extend([1 << 43, 1 << 45, 1 << 50]);
     for (n, &age) in ages.iter().enumerate() {
-        let (fresh, other_clock) = crate::support::table::table();
+        let (fresh, other_clock) = crate::support::table::table::<u64>();
         for (table, clock) in [(&table, &clock), (&fresh, &other_clock)] {
             clock.advance_ticks(age);
             let known = table.try_acquire(&0, holder(1), TERM).unwrap();
@@ -142,7 +142,7 @@ fn inv_24_short_leases_are_exact_at_every_age_of_a_page() {
 fn inv_24_an_old_page_takes_a_new_key() {
     own_process!();
     for age in [50 * DAY, 51 * DAY, 60 * DAY, 365 * DAY, 10_000 * DAY] {
-        let (table, clock) = table();
+        let (table, clock) = table::<u64>();
         let old = table.try_acquire(&1, holder(1), TERM).unwrap();
         clock.advance(age);
         let new = table.try_acquire(&2, holder(1), TERM).unwrap();
@@ -156,7 +156,7 @@ fn inv_24_an_old_page_takes_a_new_key() {
 #[test]
 fn inv_24_the_leases_of_an_old_page_stay_lost() {
     own_process!();
-    let (table, clock) = table();
+    let (table, clock) = table::<u64>();
     let lease = table.try_acquire(&1, holder(1), TERM_MAX).unwrap();
     let silent = table.try_acquire(&2, holder(1), TERM).unwrap();
     clock.advance(TERM_MAX);
@@ -179,7 +179,7 @@ fn clock_number(clock: &ManualClock) -> u64 {
 #[test]
 fn inv_11_a_handle_kept_for_years_fits_no_later_lease() {
     own_process!();
-    let (table, clock) = table();
+    let (table, clock) = table::<u64>();
     let mut kept = Vec::new();
     for round in 0..400 {
         clock.advance(60 * DAY);

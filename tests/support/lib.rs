@@ -24,12 +24,9 @@ mod world;
 pub use world::*;
 
 /// Instantiates the generic code that several test binaries need. It is never called.
-pub fn instantiate(world: &World, keys: (u64, i32, String, keys::Odd)) {
-    use std::sync::Arc;
-
+pub fn instantiate(world: &World, odd: keys::Odd) {
     use leasehold::table::{LeaseTable, Revoke};
-    use leasehold::testing::cluster::Cluster;
-    use leasehold::{Key, Leases, grantor::Timing};
+    use leasehold::{Key, Leases};
 
     fn on_manual_clock<K: Key>(key: K) {
         let (table, _) = table::table::<K>();
@@ -40,15 +37,12 @@ pub fn instantiate(world: &World, keys: (u64, i32, String, keys::Odd)) {
         _ = Leases::from(table).holder("", TERM).acquire(key).wait();
     }
 
-    on_manual_clock(keys.0);
-    on_manual_clock(keys.1);
-    on_manual_clock(keys.2);
-    on_manual_clock(keys.3);
+    on_manual_clock(0_u64);
+    on_manual_clock(odd);
     let mut lease = world.acquire("", 0);
     _ = (lease.renew(), lease.watch(), lease.release());
     _ = (world.leases.revoke(0, TERM).wait(), world.leases.ends());
     _ = Leases::<u64>::from(LeaseTable::new());
-    _ = Leases::<Arc<str>>::default().holder("", TERM).acquire("").wait();
+    _ = LeaseTable::<std::sync::Arc<str>>::new();
     _ = erased::on_clock(world.clock.clone()).build().map(Leases::from);
-    _ = Timing::new(TERM).map(|timing| Cluster::<u64>::new(timing, 0).process());
 }

@@ -45,6 +45,10 @@ pub(crate) const SUITES: [Suite; 4] = [
 /// Reads the source and not the library, so that it finds every mutant.
 const LEFT_OUT: [&str; 1] = ["tidy"];
 
+/// The modules of the binary `leases`. Each counts as a program, so that a mutant runs only those that reach it.
+const MODULES: [&str; 7] =
+    ["claims", "grantor", "holder", "patterns", "process", "waiting", "watching"];
+
 /// The longest time without output for a program that has not been measured.
 const SLOWEST: Duration = Duration::from_secs(1800);
 
@@ -126,8 +130,10 @@ impl Suite {
             cargo.args(self.targets);
         } else {
             cargo.args(self.targets.iter().filter(|target| !is_program(target)));
-            let target = |name: &String| {
-                if name == "lib" { "--lib".into() } else { format!("--test={name}") }
+            let target = |name: &String| match name.as_str() {
+                "lib" => "--lib".into(),
+                module if MODULES.contains(&module) => "--test=leases".into(),
+                _ => format!("--test={name}"),
             };
             cargo.args(only.iter().map(target));
         }
@@ -145,8 +151,19 @@ impl Suite {
             let (is_model, takes, reached) = (self.are_models, Duration::ZERO, HashSet::new());
             Some(Program { name, file, is_model, takes, silence: takes, reached })
         };
-        let programs = text.lines().filter_map(program);
-        Ok(programs.filter(|program| !LEFT_OUT.contains(&&*program.name)).collect())
+        let mut programs = Vec::new();
+        for program in text.lines().filter_map(program) {
+            if program.name == "leases" {
+                let is_chosen = |module: &&str| {
+                    only.is_empty() || only.iter().any(|it| it == module || it == "leases")
+                };
+                let module = |name: &str| Program { name: name.into(), ..program.clone() };
+                programs.extend(MODULES.into_iter().filter(is_chosen).map(module));
+            } else if !LEFT_OUT.contains(&&*program.name) {
+                programs.push(program);
+            }
+        }
+        Ok(programs)
     }
 }
 
@@ -202,6 +219,9 @@ impl Program {
         // Models are explored for as long as it takes to reach their outcomes.
         command.env("LEASEHOLD_LOOM_SECS", "1");
         command.env("RUST_TEST_THREADS", std::env::var("RUST_TEST_THREADS").unwrap_or("2".into()));
+        if MODULES.contains(&&*self.name) {
+            command.arg(format!("{}::", self.name));
+        }
         if self.is_model {
             command.arg("--nocapture");
         }

@@ -8,10 +8,10 @@ use leasehold::claims::Claims;
 use leasehold::runner::{Runner, Running};
 
 use super::Job;
+use crate::claims::{Queue, claim};
 use crate::support::channel::{Receiver, Sender, channel};
 use crate::support::keys::{Census, Odd, Op};
 use crate::support::{RECLAIMED, TERM, TICK, Tier, World};
-use crate::{Queue, claim};
 
 /// Starts handlers that send their job to the test, and succeed when it drops the sender that comes with it.
 fn start(runner: Runner<u64, u64>) -> (Running, Receiver<(Job, Sender<()>)>) {

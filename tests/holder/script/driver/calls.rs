@@ -11,9 +11,9 @@ use crate::support::keys::planned_panic;
 use leasehold::permits::Mode;
 use leasehold::{Cause, Leases};
 
+use super::super::held::{self, Held, with_lease};
+use super::super::{Action, KEYS, Limit, Request};
 use super::{Driver, Event, Numbered, Output, Purpose};
-use crate::script::held::{self, Held, with_lease};
-use crate::script::{Action, KEYS, Limit, Request};
 
 impl<K: Numbered> Driver<'_, K> {
     pub(super) fn request(&mut self, action: Action) {

@@ -6,8 +6,8 @@ use crate::support::tiers::{comparable, events};
 use leasehold::permits::Mode;
 use leasehold::{Deadlock, End, Token};
 
+use super::super::Action;
 use super::{Driver, Numbered};
-use crate::script::Action;
 
 impl<K: Numbered> Driver<'_, K> {
     pub(super) fn report(&mut self, action: Action) {

@@ -10,10 +10,10 @@ use crate::support::Flag;
 use leasehold::permits::Mode;
 use leasehold::{AcquireError, Cause};
 
+use super::super::guarantees::Who;
+use super::super::held::Granted;
+use super::super::{Action, Kind, Limit, Request};
 use super::{Driver, Event, Job, Numbered, Output, Purpose};
-use crate::script::guarantees::Who;
-use crate::script::held::Granted;
-use crate::script::{Action, Kind, Limit, Request};
 
 impl<K: Numbered> Driver<'_, K> {
     /// Adds a task, and returns its position.

@@ -15,9 +15,6 @@
 //! - `between`: a lease changes between the request's check of it and the entry in its queue.
 //! - `executors`: the futures under several executors.
 //! - `simulation`: 45: random schedules against a model.
-#![cfg(not(leasehold_loom))]
-
-extern crate support;
 
 mod between;
 mod blocking;
@@ -53,7 +50,7 @@ const LONG: Duration = Duration::from_secs(60);
 const MS: Duration = Duration::from_millis(1);
 
 /// Returns a table that only the test sweeps, and its clock.
-fn by_hand<K: leasehold::Key>() -> (Table<K>, ManualClock) {
+fn by_hand() -> (Table, ManualClock) {
     let clock = ManualClock::new();
     (build(&clock, |setup| setup.shards(1).sweep_by_hand()), clock)
 }

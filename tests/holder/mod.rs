@@ -1,7 +1,4 @@
 //! The holder's side: each rule of `docs/holding.md`, with a clock that the tests move.
-#![cfg(not(any(leasehold_loom, leasehold_shuttle)))]
-
-extern crate support;
 
 mod attacks;
 mod builder;
@@ -28,5 +25,5 @@ mod threads;
 mod tiers;
 mod waits;
 
-// Modules that import `crate::World` also run in `tests/grantor`, against remote leases.
+// Modules that import `super::World` also run in `tests/grantor`, against remote leases.
 use support::World;

@@ -1,7 +1,4 @@
 //! Work claims: each rule of `docs/claims.md`, with a clock that the tests move.
-#![cfg(not(any(leasehold_loom, leasehold_shuttle)))]
-
-extern crate support;
 
 mod groups;
 mod hostile;

@@ -2,9 +2,7 @@
 //!
 //! Tests of the holder's side that do not look at the table's queue run here a second time, because holders see no
 //! difference.
-#![cfg(not(any(leasehold_loom, leasehold_shuttle)))]
-
-extern crate support;
+#![allow(clippy::duplicate_mod, reason = "those modules get another `World` here")]
 
 #[path = "../holder/attacks.rs"]
 mod attacks;

@@ -1,7 +1,4 @@
 //! Keyed locks, leader election, read leases, the registry, shards, leased maps and single flight.
-#![cfg(not(any(leasehold_loom, leasehold_shuttle)))]
-
-extern crate support;
 
 mod closing;
 mod guarantees;

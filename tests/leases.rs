@@ -1,0 +1,14 @@
+//! The tests of `Leases` and of all that is built on them: `cargo test --test leases holder::`.
+//!
+//! They are one binary because they instantiate much of the same generic code, which each binary would compile again.
+#![cfg(not(any(leasehold_loom, leasehold_shuttle)))]
+
+extern crate support;
+
+mod claims;
+mod grantor;
+mod holder;
+mod patterns;
+mod process;
+mod waiting;
+mod watching;
