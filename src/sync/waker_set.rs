@@ -75,9 +75,11 @@ impl Wakers {
         if self.others.is_empty() {
             return taken;
         }
-        let mut arrivals = Vec::with_capacity(self.others.len());
-        for (index, (arrival, _)) in &self.others {
-            arrivals.push((*arrival, index));
+        let mut arrivals = Vec::new();
+        for (index, (arrival, waker)) in &self.others {
+            if waker.is_some() {
+                arrivals.push((*arrival, index));
+            }
         }
         arrivals.sort_unstable();
         for (_, index) in arrivals {

@@ -88,6 +88,7 @@ impl<K: Key> PermitTable<K> {
             let valid = grants.filter(|(_, grant)| !grant.is_expired && now < grant.deadline);
             let start = found.len();
             found.extend(valid.map(|(index, grant)| (at, index, *grant)));
+            drop(shard);
             sort_by_rank(&mut found[start..], |(_, _, grant)| grant.serial);
         }
         found
