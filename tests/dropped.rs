@@ -98,7 +98,7 @@ fn tables_that_grew_leave_nothing_behind() {
         }
     }
     let left: isize = left.into_iter().sum();
-    assert!(left < 20 * 1024, "{left} bytes of 20 tables are left");
+    assert!(left < 4 * 1024, "{left} bytes of 20 tables are left");
 }
 
 #[test]

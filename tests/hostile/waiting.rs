@@ -243,6 +243,7 @@ fn no_pin_is_held_while_a_waker_runs() {
     }
     let clock = ManualClock::new();
     let table = LeaseTable::<u64>::builder()
+        .shards(8)
         .clock(clock.clone())
         .retention(Duration::from_millis(1))
         .sweep_by_hand()

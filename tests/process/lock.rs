@@ -1,6 +1,7 @@
 //! The threads and the memory of keyed locks.
 #![cfg(all(target_os = "linux", not(leasehold_tiny)))]
 
+use std::thread;
 use std::time::Duration;
 
 use leasehold::{KeyedLock, KeyedRwLock};
@@ -37,8 +38,13 @@ fn only_reports_and_timeouts_of_waiting_tasks_start_a_thread() {
 /// Passes distinct keys through a window of locked ones, which is much larger than the index.
 fn assert_plateau<G>(lock: impl Fn(u64) -> G) {
     const WINDOW: u64 = 6_000;
-    let (warm, end, slack_kib) =
-        if full() { (100_000, 5_000_000, 3_072) } else { (15_000, 45_000, 450) };
+    // The number of shards follows that of the processors, and many shards take longer to reach their size.
+    let is_large = thread::available_parallelism().unwrap().get() > 8;
+    let (warm, end, slack_kib) = match (full(), is_large) {
+        (true, _) => (100_000, 5_000_000, 3_072),
+        (false, true) => (100_000, 300_000, 3_072),
+        (false, false) => (15_000, 45_000, 450),
+    };
     // SAFETY: it only sets a flag of this process. One huge page would exceed the slack.
     unsafe { libc::prctl(libc::PR_SET_THP_DISABLE, 1_usize, 0_usize, 0_usize, 0_usize) };
     let (mut window, mut early) = (Vec::from_iter((0..WINDOW).map(&lock)), 0);

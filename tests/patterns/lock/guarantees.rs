@@ -70,10 +70,11 @@ macro_rules! guarantees {
 
             #[test]
             fn threads_and_tasks_exclude_each_other() {
-                let (lock, counts) = ($lock::<Odd>::new(), [0, 0].map(AtomicU64::new));
+                // The mutex of an `Odd` key would order the threads.
+                let (lock, counts) = ($lock::<u64>::new(), [0, 0].map(AtomicU64::new));
                 let work = |is_task: bool| {
                     for key in (0..2).cycle().take(1_000) {
-                        let request = lock.$method(odd(key));
+                        let request = lock.$method(key);
                         let _guard =
                             if is_task { pollster::block_on(request) } else { request.wait() };
                         let count = &counts[key as usize];

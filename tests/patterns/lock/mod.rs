@@ -16,7 +16,7 @@ use crate::support::keys::{Census, Odd};
 
 const SECOND: Duration = Duration::from_secs(1);
 
-/// Returns a key without a hook. All tests use this type, because each key type compiles the table and its permits again.
+/// Returns a key without a hook. Every call of it takes one mutex, so races use `u64`.
 fn odd(id: u64) -> Odd {
     static CENSUS: LazyLock<Arc<Census>> = LazyLock::new(Census::new);
     Odd::new(id, &CENSUS)

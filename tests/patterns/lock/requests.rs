@@ -66,13 +66,13 @@ fn one_timeout_covers_all_keys_and_unlocks_them_while_the_future_lives() {
 
 #[test]
 fn requests_for_several_keys_do_not_deadlock() {
-    let lock = &KeyedLock::<Odd>::new();
-    assert!(lock.lock_all([0_u64; 0].map(odd)).wait().is_empty());
+    let lock = &KeyedLock::<u64>::new();
+    assert!(lock.lock_all([0_u64; 0]).wait().is_empty());
     thread::scope(|scope| {
         for keys in [[1, 2, 3], [3, 2, 1], [2, 3, 2]] {
             spawn_in(scope, move || {
                 for _ in 0..300 {
-                    let guards = lock.lock_all(keys.map(odd)).timeout(SECOND * 60).wait().unwrap();
+                    let guards = lock.lock_all(keys).timeout(SECOND * 60).wait().unwrap();
                     assert!(guards.is_sorted_by(|a, b| a.key() < b.key()));
                 }
             });
