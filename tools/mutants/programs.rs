@@ -56,6 +56,8 @@ const SLOWEST: Duration = Duration::from_secs(1800);
 pub(crate) struct Program {
     pub(crate) name: String,
     file: PathBuf,
+    /// The only one of the [`MODULES`] that it runs.
+    module: Option<&'static str>,
     is_model: bool,
     /// How long it takes without a mutant.
     pub(crate) takes: Duration,
@@ -149,7 +151,7 @@ impl Suite {
             let (name, _) = file.file_name()?.to_str()?.rsplit_once('-')?;
             let name = name.to_string();
             let (is_model, takes, reached) = (self.are_models, Duration::ZERO, HashSet::new());
-            Some(Program { name, file, is_model, takes, silence: takes, reached })
+            Some(Program { name, file, module: None, is_model, takes, silence: takes, reached })
         };
         let mut programs = Vec::new();
         for program in text.lines().filter_map(program) {
@@ -157,7 +159,11 @@ impl Suite {
                 let is_chosen = |module: &&str| {
                     only.is_empty() || only.iter().any(|it| it == module || it == "leases")
                 };
-                let module = |name: &str| Program { name: name.into(), ..program.clone() };
+                let module = |name: &'static str| Program {
+                    name: name.into(),
+                    module: Some(name),
+                    ..program.clone()
+                };
                 programs.extend(MODULES.into_iter().filter(is_chosen).map(module));
             } else if !LEFT_OUT.contains(&&*program.name) {
                 programs.push(program);
@@ -219,9 +225,7 @@ impl Program {
         // Models are explored for as long as it takes to reach their outcomes.
         command.env("LEASEHOLD_LOOM_SECS", "1");
         command.env("RUST_TEST_THREADS", std::env::var("RUST_TEST_THREADS").unwrap_or("2".into()));
-        if MODULES.contains(&&*self.name) {
-            command.arg(format!("{}::", self.name));
-        }
+        command.args(self.module.map(|module| format!("{module}::")));
         if self.is_model {
             command.arg("--nocapture");
         }
