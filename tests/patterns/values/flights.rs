@@ -146,6 +146,10 @@ fn a_blocked_thread_is_replaced_by_another() {
         });
         has_entered.recv().unwrap();
         let next = spawn_in(scope, || flights.run(1, returns(2)).wait());
+        // A jump in the middle of its request could leave it with a lease that has expired too.
+        while world.leases.stats().waiting == 0 {
+            thread::yield_now();
+        }
         world.jump(RECLAIMED + TICK);
         assert_eq!(next.join().unwrap(), Ok(2));
         resume.send(1).unwrap();
