@@ -160,7 +160,7 @@ fn queue(table: &Table, key: u64) -> Vec<HolderId> {
 
 /// Waits until `is_so` returns true.
 #[track_caller]
-fn wait_for(what: &str, is_so: impl Fn() -> bool) {
+pub(crate) fn wait_for(what: &str, is_so: impl Fn() -> bool) {
     let give_up = Instant::now() + LONG;
     while !is_so() {
         assert!(Instant::now() < give_up, "waited for: {what}");

@@ -409,7 +409,7 @@ impl ShortIndex {
 
     /// Returns the cells that are taken. The caller has made a fence.
     pub(crate) fn occupied(&self) -> impl Iterator<Item = Cell> {
-        // A plain loop, because iterator adapters make this scan about twice as slow in an unoptimised build.
+        // A plain loop, because iterator adapters slow this scan down in an unoptimised build.
         let (buckets, mut next) = (self.buckets(), 0);
         core::iter::from_fn(move || {
             while next < 2 * BUCKETS {

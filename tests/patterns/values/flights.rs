@@ -18,6 +18,7 @@ use super::{crash, returns, survive};
 use crate::support::channel::{Sender, channel};
 use crate::support::threads::{spawn, spawn_in};
 use crate::support::{RECLAIMED, TERM, TICK, Task, World};
+use crate::waiting::wait_for;
 
 type Call<'a> = Task<'a, Result<u64, AcquireError>>;
 
@@ -147,9 +148,7 @@ fn a_blocked_thread_is_replaced_by_another() {
         has_entered.recv().unwrap();
         let next = spawn_in(scope, || flights.run(1, returns(2)).wait());
         // A jump in the middle of its request could leave it with a lease that has expired too.
-        while world.leases.stats().waiting == 0 {
-            thread::yield_now();
-        }
+        wait_for("a waiter", || world.leases.stats().waiting > 0);
         world.jump(RECLAIMED + TICK);
         assert_eq!(next.join().unwrap(), Ok(2));
         resume.send(1).unwrap();
