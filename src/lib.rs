@@ -143,6 +143,12 @@ pub use store::page::modelled::{Look, PageModel, Part};
 #[doc(hidden)]
 pub use sync::shared_thread::modelled::ModelJob;
 
+/// The non-blocking log, for `leasehold-postgres`. Not part of the API.
+#[doc(hidden)]
+pub mod __log {
+    pub use crate::sync::log::{emit, never_block};
+}
+
 /// Its examples are tests.
 #[cfg(doctest)]
 #[doc = include_str!("../README.md")]

@@ -22,7 +22,7 @@ use crate::sync::panics::catch;
 use crate::sync::shared_thread::{Job, SharedThread};
 use crate::sync::std_arc::{Arc, Weak};
 use crate::sync::std_atomic::Ordering;
-use crate::sync::{fork, pin, thread};
+use crate::sync::{fork, log, pin, thread};
 
 impl<K: Key, S: BuildHasher + Send + Sync + 'static, C: Clock> Job for Engine<K, S, C> {
     fn run(&self) -> Option<Duration> {
@@ -84,6 +84,7 @@ impl<K: Key, S: BuildHasher + Send + Sync + 'static, C: Clock> Engine<K, S, C> {
 
 /// Sweeps a table until it is dropped, on a thread of its own.
 fn run<K: Key, S: BuildHasher, C: Clock>(table: &Weak<Engine<K, S, C>>, alarm: &Alarm) {
+    log::never_block();
     // Before the first look at the table: a thread that drops the table after that look can wake this one.
     alarm.register(Sleeper::Thread(thread::current()));
     loop {

@@ -452,6 +452,8 @@ impl<K: Key> Lease<K> {
 /// Releases a lease that is watched, has moved in the table, or has ended.
 #[inline(never)]
 fn release_slow<K: Key>(tenure: &Tenure<K>) {
+    #[cfg(feature = "tracing")]
+    let _after_release = crate::sync::log::Postpone::new();
     // Also if the code of a key panics, which a reader of ends is sent.
     let release = Release(tenure);
     if give_up(tenure) == Some(Cause::Expired) && !tenure.is_provisional() {

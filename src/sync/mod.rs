@@ -17,6 +17,7 @@ pub(crate) mod convoy;
 pub(crate) mod deadlines;
 pub(crate) mod fork;
 pub(crate) mod key_index;
+pub(crate) mod log;
 pub(crate) mod once_box;
 pub(crate) mod ordered_map;
 pub(crate) mod panics;

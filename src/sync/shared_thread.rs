@@ -42,7 +42,7 @@ use crate::sync::std_arc::{Arc, Weak};
 use crate::sync::std_once::OnceLock;
 use crate::sync::thread::{self, Thread};
 use crate::sync::wake::wake_all;
-use crate::sync::{Lock, fork, time};
+use crate::sync::{Lock, fork, log, time};
 
 /// Work that the shared thread does again and again for an owner, such as the sweeps of a table.
 pub(crate) trait Job: Send + Sync {
@@ -239,6 +239,7 @@ impl SharedThread {
     }
 
     fn run(&self) {
+        log::never_block();
         loop {
             // A statement of its own, so that the lock is free afterwards.
             let next = self.schedule.lock().next(self.role);

@@ -2,12 +2,13 @@
 
 use std::fmt::{Debug, Write};
 use std::sync::{Arc, Mutex, mpsc};
-use std::time::Duration;
+use std::task::{Context, Wake, Waker};
+use std::time::{Duration, Instant};
 
 use leasehold::claims::Claims;
 use leasehold::clock::ManualClock;
 use leasehold::grantor::Timing;
-use leasehold::table::LeaseTable;
+use leasehold::table::{LeaseTable, Sweeper};
 use leasehold::testing::cluster::Cluster;
 use leasehold::testing::faults::Trouble;
 use leasehold::{KeyedLock, Leases, Pool};
@@ -15,13 +16,26 @@ use tracing::field::{Field, Visit};
 use tracing::span::{Attributes, Id, Record};
 use tracing::{Event, Metadata, Subscriber};
 use tracing_subscriber::filter::{LevelFilter, Targets};
-use tracing_subscriber::layer::{Context, Layer, SubscriberExt};
+use tracing_subscriber::layer::{self, Layer, SubscriberExt};
 
 use crate::support::{LIMIT, RECLAIMED, TERM, TICK, Task, World, own_process, process};
 
 /// Keeps the events, one line each. Tokens differ from run to run, and are left out.
 #[derive(Clone, Default)]
 struct Lines(Arc<Mutex<Vec<String>>>);
+
+const PATIENCE: Duration = Duration::from_secs(30);
+
+impl Lines {
+    /// Waits for an event of a background thread, which reaches the subscriber through a queue.
+    fn wait_for(&self, text: &str) {
+        let give_up = Instant::now() + PATIENCE;
+        while !self.0.lock().unwrap().iter().any(|line| line.contains(text)) {
+            assert!(Instant::now() < give_up, "no {text:?} in {:?}", self.0);
+            std::thread::yield_now();
+        }
+    }
+}
 
 impl Visit for Lines {
     fn record_debug(&mut self, field: &Field, value: &dyn Debug) {
@@ -56,7 +70,7 @@ impl Subscriber for Lines {
 }
 
 impl<S: Subscriber> Layer<S> for Lines {
-    fn on_event(&self, event: &Event<'_>, _: Context<'_, S>) {
+    fn on_event(&self, event: &Event<'_>, _: layer::Context<'_, S>) {
         Subscriber::event(self, event);
     }
 }
@@ -335,6 +349,64 @@ fn a_detached_closure_that_hangs_is_named_by_its_call_site() {
     assert_eq!(pool.run(|_| 7).wait(), Ok(7));
     let expected =
         format!("given up on a closure: site={}:{line}:35 error=the closure hung", file!());
-    let lines = lines.0.lock().unwrap();
-    assert!(lines.iter().any(|it| it.contains(&expected)), "{lines:?}");
+    lines.wait_for(&expected);
+}
+
+/// A subscriber that blocks while the test holds the lock of its lines.
+#[test]
+fn a_blocked_subscriber_stops_no_expiry_and_gets_the_events_later() {
+    own_process!();
+    let lines = Lines::default();
+    tracing::subscriber::set_global_default(lines.clone()).unwrap();
+    let (blocked, term) = (lines.0.lock().unwrap(), Duration::from_millis(20));
+    let (send, ends) = mpsc::channel();
+    std::thread::spawn(move || {
+        let dedicated = LeaseTable::builder().sweeper(Sweeper::new()).build().unwrap();
+        for leases in [Leases::<u64>::default(), Leases::from(dedicated)] {
+            for key in 0..3 {
+                let lease = leases.holder("ann", term).acquire(key).wait().unwrap();
+                let (send, ended) = (send.clone(), lease.watch().ended());
+                std::mem::forget(lease);
+                // Only the sweeper may find the expiry, so the future is not polled again.
+                let (waker, mut ended) = (Waker::from(Arc::new(Signal(send))), Box::pin(ended));
+                if ended.as_mut().poll(&mut Context::from_waker(&waker)).is_ready() {
+                    waker.wake();
+                }
+                std::mem::forget(ended);
+                std::thread::sleep(term * 2);
+            }
+            std::mem::forget(leases);
+        }
+    });
+    for _ in 0..6 {
+        ends.recv_timeout(PATIENCE).expect("the sweeper is stuck");
+    }
+    drop(blocked);
+    lines.wait_for(r#"a lease expired: holder="ann" key="2""#);
+}
+
+struct Signal(mpsc::Sender<()>);
+
+impl Wake for Signal {
+    fn wake(self: Arc<Self>) {
+        let _ = self.0.send(());
+    }
+}
+
+#[test]
+fn a_blocked_subscriber_does_not_delay_an_unlock() {
+    let (lines, world) = (Lines::default(), World::new());
+    let lock = KeyedLock::<u64>::new().warn_after(TERM).clock_of(&world.leases);
+    let guard = lock.lock(1).wait();
+    tracing::subscriber::with_default(lines.clone(), || world.pass(TERM * 2));
+    std::thread::scope(|scope| {
+        let _blocked = lines.0.lock().unwrap();
+        scope.spawn(|| tracing::subscriber::with_default(lines.clone(), || drop(guard)));
+        let give_up = Instant::now() + PATIENCE;
+        while lock.try_lock(1).is_none() {
+            assert!(Instant::now() < give_up, "the key is still locked");
+            std::thread::yield_now();
+        }
+    });
+    lines.wait_for("a key was unlocked after a long time");
 }

@@ -16,7 +16,7 @@ const LONG: Duration = Duration::from_secs(30);
 const SHORT: Duration = Duration::from_millis(50);
 
 /// Runs `f` in a child process. Returns false if it panicked or took too long.
-fn succeeds_in_child(f: impl FnOnce()) -> bool {
+pub(super) fn succeeds_in_child(f: impl FnOnce()) -> bool {
     // SAFETY: no other thread uses the table, and the C library handles its own locks. The child does not return.
     let child = unsafe { libc::fork() };
     assert!(child >= 0, "no child process");

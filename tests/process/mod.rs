@@ -4,6 +4,7 @@ mod fork;
 mod huge_pages;
 mod lock;
 mod lock_free;
+mod log;
 mod memory;
 mod page_lives;
 mod pauses;

@@ -623,7 +623,7 @@ impl<K: Key> Tenure<K> {
         let collected = line.collect(ticket, (now, terms.margin), hold);
         #[cfg(feature = "tracing")]
         if let Err(NotCollected::Expired) = collected {
-            panics::catch(|| self.trace_expiry());
+            self.trace_expiry();
         }
         collected.map(|until| until.renewable_for(now) >= terms.enough)
     }

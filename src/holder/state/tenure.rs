@@ -753,6 +753,8 @@ impl<K: Key> Tenure<K> {
                 index.scan_at(time.now().saturating_add(time.ticks_at_most(granted) + 1));
             }
             #[cfg(feature = "tracing")]
+            let _after_waking = crate::sync::log::Postpone::new();
+            #[cfg(feature = "tracing")]
             self.trace_revocation(grace);
             self.note_revocation();
             self.report_end();

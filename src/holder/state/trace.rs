@@ -20,6 +20,7 @@ use std::collections::HashSet;
 use std::task::Wake;
 
 use futures_core::Stream;
+use tracing::{info, warn};
 
 use super::{HolderState, LeasesState, Tenure};
 use crate::events::ended::{Causes, EndCause, EndEvent};
@@ -32,8 +33,33 @@ use crate::holder::short::lease::{Ending, Whereabouts};
 use crate::id::{HolderId, Token};
 use crate::store::key::Key;
 use crate::store::key_text::text_of;
-use crate::sync::Lock;
 use crate::sync::std_arc::{Arc, Weak};
+use crate::sync::{Lock, log};
+
+enum Event {
+    Expired,
+    Overrun,
+    Revoked { grace: Duration },
+    Lost(Cause),
+}
+
+impl Event {
+    fn emit(self, holder: Option<Arc<str>>, key: Option<String>, token: Option<Token>) {
+        log::emit(Box::new(move || {
+            let (holder, token) = (holder.as_deref(), token.map(Token::get));
+            match self {
+                Self::Expired => warn!(holder, key, token, "a lease expired"),
+                Self::Overrun => {
+                    warn!(holder, key, token, "a lease was released after it had expired")
+                }
+                Self::Revoked { grace } => {
+                    info!(holder, key, token, ?grace, "a lease is being revoked")
+                }
+                Self::Lost(cause) => info!(holder, key, token, %cause, "a lease was lost"),
+            }
+        }));
+    }
+}
 
 /// Receives the expirations of a table, on the threads that find them. It lives as long as it waits for another one.
 struct Expirations<K: Key> {
@@ -88,12 +114,7 @@ impl<K: Key> LeasesState<K> {
         // With an index, a lease has its token only once its request has collected it.
         let token =
             tenure.map(|it| it.lease().token()).or(self.short.is_none().then_some(ended.token));
-        tracing::warn!(
-            holder = holder.as_deref(),
-            key = text_of(&ended.key),
-            token = token.map(Token::get),
-            "a lease expired"
-        );
+        Event::Expired.emit(holder, text_of(&ended.key), token);
     }
 }
 
@@ -114,13 +135,7 @@ impl<K: Key> Tenure<K> {
             self.trace_expiry();
         }
         if !matches!(cause, Cause::Released | Cause::Expired) && !is_shadow() {
-            tracing::info!(
-                holder = &*self.holder.name,
-                key = text_of(&self.key),
-                token = self.lease().token().get(),
-                cause = %cause,
-                "a lease was lost"
-            );
+            self.trace(Event::Lost(cause));
         }
     }
 
@@ -136,33 +151,22 @@ impl<K: Key> Tenure<K> {
 
     /// Emits an event for a lease that expired outside the table. It has no token unless its request has collected it.
     pub(super) fn trace_expiry(&self) {
-        tracing::warn!(
-            holder = &*self.holder.name,
-            key = text_of(&self.key),
-            token = self.granted().map(|lease| lease.token().get()),
-            "a lease expired"
-        );
+        self.trace(Event::Expired);
     }
 
     /// Emits an event for a lease that expired during the work.
     pub(crate) fn trace_overrun(&self) {
-        tracing::warn!(
-            holder = &*self.holder.name,
-            key = text_of(&self.key),
-            token = self.lease().token().get(),
-            "a lease was released after it had expired"
-        );
+        self.trace(Event::Overrun);
     }
 
     /// Emits an event for the beginning of a revocation.
     pub(crate) fn trace_revocation(&self, grace: Duration) {
-        tracing::info!(
-            holder = &*self.holder.name,
-            key = text_of(&self.key),
-            token = self.lease().token().get(),
-            grace = ?grace,
-            "a lease is being revoked"
-        );
+        self.trace(Event::Revoked { grace });
+    }
+
+    fn trace(&self, event: Event) {
+        let token = self.granted().map(|lease| lease.token());
+        event.emit(Some(self.holder.name.to_shared()), text_of(&self.key), token);
     }
 }
 
@@ -225,7 +229,10 @@ impl<K: Key> Tenure<K> {
             format!("{} waits for {key}, which {} has", &*waiter.holder.name, &*next.holder.name)
         });
         let circle = texts.collect::<Vec<_>>().join("; ");
-        tracing::warn!(holder = &*self.holder.name, circle, "holders wait for each other");
+        let holder = self.holder.name.to_shared();
+        log::emit(Box::new(move || {
+            warn!(holder = &*holder, circle, "holders wait for each other")
+        }));
     }
 
     /// Searches breadth first for a chain of requests from this one back to its holder.

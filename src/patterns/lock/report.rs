@@ -7,8 +7,8 @@ use core::time::Duration;
 use crate::id::Token;
 use crate::store::key::Key;
 use crate::store::key_text::text_of;
-use crate::sync::panics;
 use crate::sync::std_arc::Arc;
+use crate::sync::{log, panics};
 
 /// A guard that has been held for longer than [`warn_after`](super::KeyedLock::warn_after) allows.
 ///
@@ -71,7 +71,7 @@ impl<K: Key> Callbacks<K> {
                 || self.key_text.map_or_else(|| text_of(&report.key), |it| Some(it(&report.key)));
             if !trace(report, key) && self.function.is_none() && self.closure.is_none() {
                 let key = key().map_or("a key".to_owned(), |key| format!("key {key}"));
-                eprintln!("leasehold: {key} {}", report.predicate());
+                log::print(format!("{key} {}", report.predicate()));
             }
         });
         panics::catch(|| self.function.map(|function| function(report)));
@@ -82,17 +82,19 @@ impl<K: Key> Callbacks<K> {
 /// Emits a warning. Returns whether there is a subscriber: another crate may have enabled the feature.
 #[cfg(feature = "tracing")]
 fn trace<K>(report: &Report<K>, key: impl Fn() -> Option<String>) -> bool {
-    let Report { site, held_for, waiters, is_unpolled, .. } = report;
+    let Report { site, held_for, waiters, is_unpolled, is_released, .. } = *report;
     let (key, token) = (key(), report.token.get());
-    if report.is_released {
-        tracing::warn!(key, token, %site, ?held_for, waiters, is_unpolled, "a key was unlocked after a long time");
-    } else {
-        tracing::warn!(key, token, %site, ?held_for, waiters, is_unpolled, "a key has been locked for too long");
-    }
-    !tracing::dispatcher::get_default(|it| it.is::<tracing::subscriber::NoSubscriber>())
+    log::emit(Box::new(move || {
+        if is_released {
+            tracing::warn!(key, token, %site, ?held_for, waiters, is_unpolled, "a key was unlocked after a long time");
+        } else {
+            tracing::warn!(key, token, %site, ?held_for, waiters, is_unpolled, "a key has been locked for too long");
+        }
+    }));
+    log::has_subscriber()
 }
 
 #[cfg(not(feature = "tracing"))]
 fn trace<K>(_: &Report<K>, _: impl Fn() -> Option<String>) -> bool {
-    false
+    log::has_subscriber()
 }

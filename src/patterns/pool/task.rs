@@ -255,7 +255,8 @@ impl<R: Send> Task for Slot<R> {
         drop(state);
         #[cfg(feature = "tracing")]
         if let Some((error, site)) = warning {
-            panics::catch(|| tracing::warn!(%site, %error, "the pool has given up on a closure"));
+            let warn = move || tracing::warn!(%site, %error, "the pool has given up on a closure");
+            crate::sync::log::emit(Box::new(warn));
         }
         // In this order, or a paused clock could jump before the caller has run.
         wake_all(waker);

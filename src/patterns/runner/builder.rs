@@ -165,7 +165,11 @@ impl<T: Send + Sync + 'static, K: Key> Runner<T, K> {
             thread::spawn("leasehold-job", move || block_for_work(pin!(work), spins))
         });
         let supervisor = Supervisor::new(pool.clone());
-        thread::spawn("leasehold-runner", || block_on(pin!(supervisor.run(spawn_worker))))
+        let supervise = || {
+            crate::sync::log::never_block();
+            block_on(pin!(supervisor.run(spawn_worker)));
+        };
+        thread::spawn("leasehold-runner", supervise)
             .map_err(|error| RunError::Failed(format!("cannot start a thread: {error}").into()))?;
         Ok(Running(pool))
     }

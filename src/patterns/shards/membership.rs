@@ -123,7 +123,11 @@ impl Identity {
 
     fn reject(&self, error: MemberError) {
         #[cfg(feature = "tracing")]
-        tracing::error!(target: "leasehold", holder = self.holder.name(), %error, "a member was rejected");
+        let (holder, text) = (self.holder.name().to_owned(), error.to_string());
         self.inbox.reject(error);
+        #[cfg(feature = "tracing")]
+        crate::sync::log::emit(Box::new(move || {
+            tracing::error!(target: "leasehold", holder, error = %text, "a member was rejected");
+        }));
     }
 }

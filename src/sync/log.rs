@@ -1,0 +1,216 @@
+//! Logging that cannot stall a deadline. Everything that the crate prints or emits goes through here.
+//!
+//! A write to standard error blocks while its pipe is full or another thread holds its lock, and so does a subscriber
+//! that writes there. So the thread `leasehold-log` does the writing, from a bounded queue. It starts on demand and
+//! exits when idle. When the queue is full, entries are dropped, and their number is logged later.
+//!
+//! | caller | [`print`] | [`emit`] |
+//! |---|---|---|
+//! | a thread that has called [`never_block`] | queued | queued |
+//! | any other thread | queued | inline, so that it has the caller's span and scoped subscriber |
+//!
+//! The queue uses the primitives of `std`, which models do not see, and which share no state with a forked parent.
+
+use core::cell::{Cell, RefCell};
+use core::mem;
+use core::time::Duration;
+use std::io::{self, Write};
+#[cfg(any(leasehold_loom, leasehold_shuttle))]
+use std::sync::OnceLock as OnceBox;
+use std::sync::{Condvar, Mutex, MutexGuard, PoisonError};
+
+#[cfg(not(any(leasehold_loom, leasehold_shuttle)))]
+use crate::sync::once_box::OnceBox;
+use crate::sync::{fork, panics, spawn_os_thread};
+
+/// The number of entries that may wait, beside the batch that is being written.
+const CAPACITY: usize = 16_384;
+/// How long the thread waits for another entry before it exits.
+const KEEP_ALIVE: Duration = Duration::from_secs(1);
+
+type Entry = Box<dyn FnOnce() + Send>;
+
+/// What [`emit`] does on a thread.
+#[derive(Clone, Copy, PartialEq)]
+enum Mode {
+    Inline,
+    #[cfg_attr(not(feature = "tracing"), allow(dead_code))]
+    Postponed,
+    Queued,
+}
+
+std::thread_local! {
+    static MODE: Cell<Mode> = const { Cell::new(Mode::Inline) };
+    static POSTPONED: RefCell<Vec<Entry>> = const { RefCell::new(Vec::new()) };
+}
+
+/// Queues a line for standard error, with the prefix `leasehold: `. Write errors are ignored.
+pub(crate) fn print(line: String) {
+    Log::current().push(Box::new(move || write(&line)));
+}
+
+fn write(line: &str) {
+    // One write, so that other processes' output cannot split the line.
+    let _ = io::stderr().write_all(format!("leasehold: {line}\n").as_bytes());
+}
+
+/// Runs a closure that calls a subscriber or a logger, and catches its panic. It may be dropped instead, so it must own
+/// nothing of the user's.
+pub fn emit(event: Box<dyn FnOnce() + Send>) {
+    match MODE.get() {
+        Mode::Queued => Log::current().push(event),
+        // The list is gone while the thread exits.
+        Mode::Postponed if POSTPONED.try_with(|_| ()).is_ok() => {
+            POSTPONED.with_borrow_mut(|events| events.push(event));
+        }
+        Mode::Postponed | Mode::Inline => _ = panics::catch(event),
+    }
+}
+
+/// Makes [`emit`] queue the events of the calling thread. Every thread that keeps deadlines calls this first.
+pub fn never_block() {
+    MODE.set(Mode::Queued);
+}
+
+/// Returns whether `tracing` events have a subscriber. The feature alone does not tell: another crate may enable it.
+pub(crate) fn has_subscriber() -> bool {
+    #[cfg(feature = "tracing")]
+    return !tracing::dispatcher::get_default(|it| it.is::<tracing::subscriber::NoSubscriber>());
+    #[cfg(not(feature = "tracing"))]
+    false
+}
+
+/// Holds back the calling thread's inline events until it is dropped, so that a key is handed over first.
+#[cfg(feature = "tracing")]
+pub(crate) struct Postpone {
+    is_outermost: bool,
+}
+
+#[cfg(feature = "tracing")]
+impl Postpone {
+    pub(crate) fn new() -> Self {
+        let is_outermost = MODE.get() == Mode::Inline;
+        if is_outermost {
+            MODE.set(Mode::Postponed);
+        }
+        Self { is_outermost }
+    }
+}
+
+#[cfg(feature = "tracing")]
+impl Drop for Postpone {
+    fn drop(&mut self) {
+        if self.is_outermost {
+            MODE.set(Mode::Inline);
+            POSTPONED.try_with(RefCell::take).into_iter().flatten().for_each(emit);
+        }
+    }
+}
+
+#[derive(Default)]
+struct Queue {
+    entries: Vec<Entry>,
+    /// The number of entries that were dropped after those in `entries`.
+    dropped: u64,
+    has_thread: bool,
+    is_writing: bool,
+}
+
+/// The log of one process.
+struct Log {
+    queue: Mutex<Queue>,
+    /// Signals the first entry of a batch to the thread, and the end of a batch to an exiting process.
+    changed: Condvar,
+    process: u64,
+    /// A forked child leaves its copy of this log alone: the lock may be held, and the parent writes the entries.
+    of_child: OnceBox<Box<Log>>,
+}
+
+impl Log {
+    fn current() -> &'static Self {
+        static FIRST: OnceBox<Box<Log>> = OnceBox::new();
+        fork::watch();
+        // Only Unix forks, and WebAssembly has no process id.
+        let process = if cfg!(unix) { fork::process() } else { 0 };
+        let new = || {
+            let (queue, changed) = Default::default();
+            Box::new(Self { queue, changed, process, of_child: OnceBox::new() })
+        };
+        let mut log = FIRST.get_or_init(|| {
+            flush_at_exit();
+            new()
+        });
+        while log.process != process {
+            log = log.of_child.get_or_init(new);
+        }
+        log
+    }
+
+    fn lock(&self) -> MutexGuard<'_, Queue> {
+        self.queue.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+
+    fn push(&'static self, entry: Entry) {
+        let mut queue = self.lock();
+        if queue.entries.len() < CAPACITY {
+            queue.entries.push(entry);
+        } else {
+            queue.dropped += 1;
+        }
+        if !queue.has_thread {
+            // If the system refuses the thread, the entries wait, and the next one tries again.
+            queue.has_thread = spawn_os_thread("leasehold-log", Box::new(|| self.run())).is_ok();
+        } else if queue.entries.len() == 1 {
+            self.changed.notify_all();
+        }
+    }
+
+    fn run(&self) {
+        loop {
+            let mut queue = self.lock();
+            queue.is_writing = false;
+            self.changed.notify_all();
+            let woken =
+                self.changed.wait_timeout_while(queue, KEEP_ALIVE, |it| it.entries.is_empty());
+            let mut queue = woken.unwrap_or_else(PoisonError::into_inner).0;
+            if queue.entries.is_empty() {
+                queue.has_thread = false;
+                return;
+            }
+            queue.is_writing = true;
+            let (entries, dropped) = (mem::take(&mut queue.entries), mem::take(&mut queue.dropped));
+            drop(queue);
+            for entry in entries {
+                panics::catch(entry);
+            }
+            if dropped > 0 {
+                panics::catch(|| report_dropped(dropped));
+            }
+        }
+    }
+}
+
+fn report_dropped(dropped: u64) {
+    #[cfg(feature = "tracing")]
+    tracing::warn!(dropped, "the log was too slow, so events were dropped");
+    if !has_subscriber() {
+        write(&format!("the log was too slow, so {dropped} lines were dropped"));
+    }
+}
+
+/// Makes the process wait up to half a second for the queue when it exits. Its last lines often explain the exit.
+fn flush_at_exit() {
+    #[cfg(any(unix, windows))]
+    {
+        unsafe extern "C" {
+            safe fn atexit(callback: extern "C" fn()) -> core::ffi::c_int;
+        }
+        extern "C" fn flush() {
+            let log = Log::current();
+            let is_busy =
+                |it: &mut Queue| it.has_thread && (it.is_writing || !it.entries.is_empty());
+            drop(log.changed.wait_timeout_while(log.lock(), Duration::from_millis(500), is_busy));
+        }
+        atexit(flush);
+    }
+}
