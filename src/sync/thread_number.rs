@@ -8,6 +8,12 @@ pub(crate) use local::{get_or_assign, number};
 #[cfg(any(leasehold_loom, leasehold_shuttle))]
 pub(crate) use modelled::{get_or_assign, number};
 
+/// Like [`get_or_assign`], for hot paths.
+#[inline(always)]
+pub(crate) fn assigned() -> usize {
+    Some(number()).filter(|number| *number < NUMBERS).unwrap_or_else(get_or_assign)
+}
+
 /// The number of numbers. Further threads have none, nor do threads that are ending.
 pub(crate) const NUMBERS: usize = 64 * WORDS;
 /// Stands for the number of a thread that can have none.

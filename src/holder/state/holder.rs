@@ -181,7 +181,7 @@ impl<K: Key> HolderState<K> {
     /// Returns the lane for a request of the calling thread: the holder itself, unless it is contended.
     #[inline(always)]
     pub(crate) fn lane(self: &Arc<Self>) -> Arc<Self> {
-        let lane = self.lanes.get().and_then(|lanes| lanes.get(thread_number::number() % LANES));
+        let lane = self.lanes.get().and_then(|lanes| lanes.get(thread_number::assigned() % LANES));
         lane.unwrap_or(self).clone()
     }
 
