@@ -488,14 +488,18 @@ impl<K: Key> Tenure<K> {
         waker: &Waker,
     ) -> Result<Option<Turn>, AcquireError> {
         let leases = &self.holder.leases;
-        let spot = leases.index().spot(&self.key);
+        let (spot, mut is_repeated) = (leases.index().spot(&self.key), false);
         loop {
+            if mem::replace(&mut is_repeated, true) {
+                // The key has changed hands while `Eq` ran, and could do so every time. The count keeps new leases on it
+                // out of the index, so the next rival either stays or is the last.
+                self.count_in_index();
+            }
             let is_counted = self.counted().is_some();
             let Some(rival) = leases.rival(&self.key, spot, is_counted) else {
                 if is_counted {
                     return Ok(None);
                 }
-                self.count_in_index();
                 continue;
             };
             let now = self.holder.time().now();
