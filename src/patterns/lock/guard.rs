@@ -5,15 +5,17 @@ use core::future::Future;
 use core::pin::Pin;
 use core::task::{Context, Poll};
 
+use super::inner::Inner;
 use super::request::{Limits, Locked};
 use super::sited::Sited;
+use super::time::Time;
 use crate::holder::permits::{AcquireExclusive, AcquireShared, SharedLease, SharedToken};
 use crate::holder::{Acquire, AcquireError, Holder, Lease};
 use crate::id::Token;
 use crate::store::key::Key;
 
 /// The guard of one key. Other crates can neither name nor implement this.
-pub trait Single: Locked {
+pub trait Single: Locked<Lock = Inner<<Self as Single>::Key>> {
     /// The user's key.
     type Key: Key;
 
@@ -62,7 +64,12 @@ macro_rules! guard {
         }
 
         impl<K: Key> Locked for $name<K> {
+            type Lock = Inner<K>;
             type Pending = $pending<Sited<K>>;
+
+            fn time(lock: &Inner<K>) -> &Time {
+                &lock.time
+            }
 
             #[inline(always)]
             fn limit(pending: Self::Pending, limits: Limits) -> Self::Pending {
@@ -71,12 +78,13 @@ macro_rules! guard {
             }
 
             #[inline(always)]
-            fn wait(pending: Self::Pending) -> Result<Self, AcquireError> {
+            fn wait(_: &Inner<K>, pending: Self::Pending) -> Result<Self, AcquireError> {
                 pending.wait().map(Self)
             }
 
             #[inline(always)]
             fn poll(
+ _: &Inner<K>,
                 pending: &mut Self::Pending,
                 cx: &mut Context<'_>,
             ) -> Poll<Result<Self, AcquireError>> {

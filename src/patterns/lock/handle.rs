@@ -35,7 +35,7 @@ use crate::sync::std_arc::Arc;
 /// # pollster::block_on(pay(42));
 /// ```
 #[doc(alias("keyed mutex", "lock map", "named lock"))]
-pub struct KeyedLock<K: Key = String>(Inner<K>);
+pub struct KeyedLock<K = String>(Inner<K>);
 
 /// A read-write lock for each key, for threads and tasks. Otherwise it is like [`KeyedLock`].
 ///
@@ -55,21 +55,21 @@ pub struct KeyedLock<K: Key = String>(Inner<K>);
 /// let _writer = TABLES.write("users").wait();
 /// assert!(TABLES.try_read("users").is_none());
 /// ```
-pub struct KeyedRwLock<K: Key = String>(Inner<K>);
+pub struct KeyedRwLock<K = String>(Inner<K>);
 
 #[inline(always)]
 #[track_caller]
 fn one<G: Single>(lock: &Inner<G::Key>, key: impl IntoKey<G::Key>) -> Request<'_, G> {
-    Request::new(G::request(lock.holder(), Sited::here(key.into_key())), &lock.time)
+    Request::new(G::request(lock.holder(), Sited::here(key.into_key())), lock)
 }
 
+#[inline]
 #[track_caller]
 fn several<G: Single<Key: Ord>>(
     lock: &Inner<G::Key>,
     keys: impl IntoIterator<Item: IntoKey<G::Key>>,
 ) -> Request<'_, Vec<G>> {
-    let keys = keys.into_iter().map(IntoKey::into_key).collect();
-    Request::new(Several::new(lock.holder(), keys), &lock.time)
+    Request::new(Several::new(keys.into_iter().map(IntoKey::into_key)), lock)
 }
 
 macro_rules! settings {
@@ -207,8 +207,7 @@ impl<K: Key> KeyedLock<K> {
     /// Returns whether a key is locked. That may have changed by the time this returns.
     #[must_use]
     pub fn is_locked(&self, key: impl IntoKey<K>) -> bool {
-        let owner = |leases: Leases<Sited<K>>| leases.owner(Sited::here(key.into_key())).wait();
-        matches!(self.0.leases().map(owner), Some(Ok(Some(_))))
+        self.0.used_holder().is_some_and(|it| it.is_key_held(&Sited::here(key.into_key())))
     }
 
     size!();
@@ -274,7 +273,7 @@ impl<K: Key> KeyedRwLock<K> {
     #[must_use]
     pub fn is_locked(&self, key: impl IntoKey<K>) -> bool {
         let owners = |leases: Leases<Sited<K>>| leases.owners(Sited::here(key.into_key())).wait();
-        matches!(self.0.leases().map(owners), Some(Ok(owners)) if !owners.is_empty())
+        matches!(self.0.used_holder().map(|it| owners(it.leases())), Some(Ok(owners)) if !owners.is_empty())
     }
 
     size!();
@@ -282,15 +281,15 @@ impl<K: Key> KeyedRwLock<K> {
 
 macro_rules! traits {
     ($($name:ident),*) => {$(
-        impl<K: Key> Default for $name<K> {
+        impl<K> Default for $name<K> {
             fn default() -> Self {
-                Self::new()
+                Self(Inner::new())
             }
         }
 
-        impl<K: Key> fmt::Debug for $name<K> {
+        impl<K> fmt::Debug for $name<K> {
             fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-                f.debug_struct(stringify!($name)).field("len", &self.len()).finish_non_exhaustive()
+                f.debug_struct(stringify!($name)).field("len", &self.0.len()).finish_non_exhaustive()
             }
         }
     )*};

@@ -1,5 +1,6 @@
 //! What both forms of the lock consist of: settings, and leases that are created on first use.
 
+use core::ptr;
 use core::time::Duration;
 use std::collections::HashSet;
 
@@ -13,58 +14,84 @@ use crate::sync::std_arc::Arc;
 use crate::sync::std_once::OnceLock;
 use crate::table::lease_table::LeaseTable;
 
-/// Any valid term would do.
-const TERM: Duration = Duration::from_secs(3600);
+/// No lease expires, whatever its term. But each life of a table's page uses up the longest term that it has granted, and
+/// a page without time left waits for the clock, which here is forever. So the term is short.
+const TERM: Duration = Duration::from_millis(1);
 
-type StartMonitor<K> = fn(&Leases<Sited<K>>, &Time, &Callbacks<K>, Duration) -> Arc<Monitor<K>>;
+type StartMonitor<K> = fn(&Inner<K>, &dyn AnyLive, Duration) -> Arc<dyn Send + Sync>;
 
-pub(super) struct Inner<K: Key> {
-    live: OnceLock<Live<K>>,
-    /// The function is a pointer, so that a program without reports does not compile them.
+/// The state of a lock. No field needs `K: Key`, so users' types that contain a lock do not either.
+#[allow(missing_debug_implementations, reason = "only a sealed trait names it")]
+pub struct Inner<K> {
+    /// Always a `Live<K>`.
+    live: OnceLock<Box<dyn AnyLive>>,
+    /// The function is a pointer, so that a program without reports does not compile them. It also makes `K` invariant.
     warn_after: Option<(Duration, StartMonitor<K>)>,
     pub(super) callbacks: Callbacks<K>,
     pub(super) time: Time,
 }
 
+/// Every request reads it, so it shares its cache line with nothing.
+#[repr(align(64))]
 struct Live<K: Key> {
     holder: Holder<Sited<K>>,
-    _monitor: Option<Arc<Monitor<K>>>,
+    monitor: Option<Arc<dyn Send + Sync>>,
 }
 
-impl<K: Key> Inner<K> {
+/// A [`Live`] with any key type.
+trait AnyLive: Send + Sync {
+    /// Counts the keys that have a guard or a request. One with only a request has been handed to that.
+    fn len(&self) -> usize;
+}
+
+impl<K: Key> AnyLive for Live<K> {
+    fn len(&self) -> usize {
+        let requests = self.holder.leases().requests();
+        requests.iter().map(|(request, _)| request.key()).collect::<HashSet<_>>().len()
+    }
+}
+
+impl<K> Inner<K> {
     pub(super) const fn new() -> Self {
         let callbacks = Callbacks { function: None, closure: None, key_text: None };
         Self { live: OnceLock::new(), warn_after: None, callbacks, time: Time::new() }
     }
 
+    pub(super) fn len(&self) -> usize {
+        self.live.get().map_or(0, |live| live.len())
+    }
+}
+
+impl<K: Key> Inner<K> {
     pub(super) const fn warn_after(&mut self, limit: Duration) {
-        self.warn_after = Some((limit, Monitor::start));
+        self.warn_after = Some((limit, |lock, live, limit| {
+            Monitor::start(&Self::typed(live).holder.leases(), &lock.time, &lock.callbacks, limit)
+        }));
+    }
+
+    #[inline(always)]
+    fn typed(live: &dyn AnyLive) -> &Live<K> {
+        // SAFETY: only `start` creates one, and each stays with a lock of its key type.
+        unsafe { &*ptr::from_ref(live).cast() }
     }
 
     #[inline(always)]
     pub(super) fn holder(&self) -> &Holder<Sited<K>> {
-        &self.live.get_or_init(|| self.start()).holder
+        &Self::typed(&**self.live.get_or_init(|| self.start())).holder
     }
 
     #[cold]
-    fn start(&self) -> Live<K> {
+    fn start(&self) -> Box<dyn AnyLive> {
         // Sweeping by hand starts no thread, and nothing ever becomes due.
         let table = LeaseTable::builder().clock(StoppedClock).sweep_by_hand().evict_idle_keys();
         let leases = Leases::from(table.build().expect("the settings are valid"));
-        let monitor = self
-            .warn_after
-            .map(|(limit, start)| start(&leases, &self.time, &self.callbacks, limit));
-        Live { holder: leases.holder("keyed lock", TERM), _monitor: monitor }
+        let mut live = Live::<K> { holder: leases.holder("keyed lock", TERM), monitor: None };
+        live.monitor = self.warn_after.map(|(limit, start)| start(self, &live, limit));
+        Box::new(live)
     }
 
-    /// Returns the leases, unless the lock was never used.
-    pub(super) fn leases(&self) -> Option<Leases<Sited<K>>> {
-        self.live.get().map(|live| live.holder.leases())
-    }
-
-    /// Counts the keys that have a guard or a request. One with only a request has been handed to that.
-    pub(super) fn len(&self) -> usize {
-        let requests = self.leases().map_or_else(Vec::new, |leases| leases.requests());
-        requests.iter().map(|(request, _)| request.key()).collect::<HashSet<_>>().len()
+    /// Returns the holder, unless the lock was never used.
+    pub(super) fn used_holder(&self) -> Option<&Holder<Sited<K>>> {
+        Some(&Self::typed(&**self.live.get()?).holder)
     }
 }

@@ -20,17 +20,26 @@ pub struct Limits {
 
 /// What a request yields: a guard, or a `Vec` of guards. Other crates can neither name nor implement this.
 pub trait Locked: Sized {
+    /// What a request borrows, so that it writes no reference count that all threads share.
+    type Lock: 'static;
     /// The request for its leases.
     type Pending;
+
+    /// Returns the clock of timeouts.
+    fn time(lock: &Self::Lock) -> &Time;
 
     /// Sets the limits, before the first poll.
     fn limit(pending: Self::Pending, limits: Limits) -> Self::Pending;
 
     /// Blocks the thread until the request is ready.
-    fn wait(pending: Self::Pending) -> Result<Self, AcquireError>;
+    fn wait(lock: &Self::Lock, pending: Self::Pending) -> Result<Self, AcquireError>;
 
     /// Polls the request.
-    fn poll(pending: &mut Self::Pending, cx: &mut Context<'_>) -> Poll<Result<Self, AcquireError>>;
+    fn poll(
+        lock: &Self::Lock,
+        pending: &mut Self::Pending,
+        cx: &mut Context<'_>,
+    ) -> Poll<Result<Self, AcquireError>>;
 }
 
 /// A request for a guard `G`, or for a `Vec` of guards. Await it in a task, or [wait](Self::wait) for it in a thread.
@@ -47,20 +56,20 @@ pub trait Locked: Sized {
 #[must_use = "a request locks nothing until it is awaited or waited for"]
 pub struct Request<'a, G: Locked> {
     pending: G::Pending,
-    time: &'a Time,
+    lock: &'a G::Lock,
     is_polled: bool,
 }
 
 impl<'a, G: Locked> Request<'a, G> {
     #[inline(always)]
-    pub(super) fn new(pending: G::Pending, time: &'a Time) -> Self {
-        Self { pending, time, is_polled: false }
+    pub(super) fn new(pending: G::Pending, lock: &'a G::Lock) -> Self {
+        Self { pending, lock, is_polled: false }
     }
 
     /// Blocks the thread until it has the lock. In async code, await the request instead.
     #[cfg_attr(not(debug_assertions), inline(always))]
     pub fn wait(self) -> G {
-        G::wait(self.pending).unwrap_or_else(|error| cannot_lock(&error))
+        G::wait(self.lock, self.pending).unwrap_or_else(|error| cannot_lock(&error))
     }
 
     /// Makes the request fail with [`LockError::TimedOut`] if it has waited for `limit`. With zero, it does not wait.
@@ -89,9 +98,9 @@ impl<'a, G: Locked> Request<'a, G> {
     }
 
     fn limited(self) -> LimitedRequest<'a, G> {
-        let Self { pending, time, is_polled } = self;
+        let Self { pending, lock, is_polled } = self;
         let timeout = Timeout::default();
-        LimitedRequest { pending: Some(pending), time, is_polled, timeout, max_waiters: None }
+        LimitedRequest { pending: Some(pending), lock, is_polled, timeout, max_waiters: None }
     }
 
     /// Returns the guard if that takes no waiting.
@@ -111,7 +120,8 @@ impl<G: Locked> Future for Request<'_, G> {
     fn poll(self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<G> {
         let this = self.get_mut();
         this.is_polled = true;
-        G::poll(&mut this.pending, cx).map(|it| it.unwrap_or_else(|error| cannot_lock(&error)))
+        G::poll(this.lock, &mut this.pending, cx)
+            .map(|it| it.unwrap_or_else(|error| cannot_lock(&error)))
     }
 }
 
@@ -130,7 +140,7 @@ impl<G: Locked> fmt::Debug for Request<'_, G> {
 pub struct LimitedRequest<'a, G: Locked> {
     /// `None` once it is ready.
     pending: Option<G::Pending>,
-    time: &'a Time,
+    lock: &'a G::Lock,
     is_polled: bool,
     timeout: Timeout,
     max_waiters: Option<usize>,
@@ -166,12 +176,12 @@ impl<G: Locked> LimitedRequest<'_, G> {
     pub fn wait(mut self) -> Result<G, LockError> {
         let mut pending = self.pending.take().expect(POLLED_AGAIN);
         let result = if self.is_polled {
-            let request = pin!(poll_fn(|cx| G::poll(&mut pending, cx)));
+            let request = pin!(poll_fn(|cx| G::poll(self.lock, &mut pending, cx)));
             block_until(request, self.timeout.take_deadline())
                 .unwrap_or(Err(AcquireError::TimedOut))
         } else {
             let limits = Limits { timeout: self.timeout.limit, max_waiters: self.max_waiters };
-            G::wait(G::limit(pending, limits))
+            G::wait(self.lock, G::limit(pending, limits))
         };
         result.map_err(LockError::of)
     }
@@ -191,11 +201,11 @@ impl<G: Locked> Future for LimitedRequest<'_, G> {
             let limits = Limits { timeout, max_waiters: this.max_waiters };
             this.pending = this.pending.take().map(|pending| G::limit(pending, limits));
         }
-        let result = match G::poll(this.pending.as_mut().expect(POLLED_AGAIN), cx) {
+        let result = match G::poll(this.lock, this.pending.as_mut().expect(POLLED_AGAIN), cx) {
             Poll::Ready(result) => result.map_err(LockError::of),
             Poll::Pending if this.timeout.limit.is_none() => return Poll::Pending,
             Poll::Pending => {
-                core::task::ready!(this.timeout.poll(this.time.get(), cx));
+                core::task::ready!(this.timeout.poll(G::time(this.lock).get(), cx));
                 Err(LockError::TimedOut)
             }
         };

@@ -3,73 +3,109 @@
 use core::panic::Location;
 use core::task::{Context, Poll, ready};
 use core::{fmt, mem};
-use std::vec;
 
 use super::guard::Single;
+use super::inner::Inner;
 use super::request::{Limits, Locked};
 use super::sited::{Site, Sited};
-use crate::holder::{AcquireError, Holder};
+use super::time::Time;
+use crate::holder::AcquireError;
 use crate::sync::time;
 
 /// The state of a request for several keys.
 pub struct Several<G: Single> {
-    holder: Holder<Sited<G::Key>>,
+    rest: Keys<G::Key>,
     site: Site,
     limits: Limits,
     current: Option<G::Pending>,
-    rest: vec::IntoIter<G::Key>,
     guards: Vec<G>,
     is_done: bool,
 }
 
-impl<G: Single<Key: Ord>> Several<G> {
-    #[track_caller]
-    pub(super) fn new(holder: &Holder<Sited<G::Key>>, mut keys: Vec<G::Key>) -> Self {
-        keys.sort_unstable();
-        keys.dedup();
-        Self {
-            holder: holder.clone(),
-            site: Location::caller(),
-            limits: Limits::default(),
-            current: None,
-            guards: Vec::with_capacity(keys.len()),
-            rest: keys.into_iter(),
-            is_done: false,
+/// Distinct keys, which are taken in ascending order.
+enum Keys<K> {
+    /// The usual case, which needs no allocation. The first is the smaller one.
+    Pair(Option<K>, Option<K>),
+    /// In descending order.
+    Many(Vec<K>),
+}
+
+impl<K: Ord> Keys<K> {
+    #[inline(always)]
+    fn new(keys: impl Iterator<Item = K>) -> Self {
+        let mut keys = keys.fuse();
+        match (keys.next(), keys.next(), keys.next()) {
+            (Some(a), Some(b), Some(c)) => {
+                let mut keys = Vec::from_iter([a, b, c].into_iter().chain(keys));
+                keys.sort_unstable_by(|a, b| b.cmp(a));
+                keys.dedup();
+                Self::Many(keys)
+            }
+            (a, b, _) if a == b => Self::Pair(a, None),
+            (Some(a), Some(b), _) if b < a => Self::Pair(Some(b), Some(a)),
+            (a, b, _) => Self::Pair(a, b),
         }
     }
 }
 
+impl<G: Single<Key: Ord>> Several<G> {
+    #[inline(always)]
+    #[track_caller]
+    pub(super) fn new(keys: impl Iterator<Item = G::Key>) -> Self {
+        let rest = Keys::new(keys);
+        let guards = Vec::with_capacity(if let Keys::Many(keys) = &rest { keys.len() } else { 2 });
+        let (site, limits) = (Location::caller(), Limits::default());
+        Self { rest, site, limits, current: None, guards, is_done: false }
+    }
+}
+
 impl<G: Single> Several<G> {
-    /// Takes the request for the first key that is not locked yet.
-    fn next(&mut self) -> Option<G::Pending> {
+    /// Returns a request for the first key that has none yet.
+    #[inline(always)]
+    fn next(&mut self, lock: &Inner<G::Key>) -> Option<G::Pending> {
         assert!(!self.is_done, "a request was polled after it was ready");
-        self.current.take().or_else(|| {
-            let key = Sited { key: self.rest.next()?, site: self.site };
-            Some(G::limit(G::request(&self.holder, key), self.limits))
-        })
+        let key = match &mut self.rest {
+            Keys::Pair(first, second) => mem::replace(first, second.take()),
+            Keys::Many(keys) => keys.pop(),
+        };
+        let key = Sited { key: key?, site: self.site };
+        Some(G::limit(G::request(lock.holder(), key), self.limits))
     }
 }
 
 impl<G: Single> Locked for Vec<G> {
+    type Lock = Inner<G::Key>;
     type Pending = Several<G>;
+
+    fn time(lock: &Self::Lock) -> &Time {
+        &lock.time
+    }
 
     fn limit(pending: Several<G>, limits: Limits) -> Several<G> {
         Several { limits, ..pending }
     }
 
-    fn wait(mut pending: Several<G>) -> Result<Self, AcquireError> {
+    #[inline]
+    fn wait(lock: &Self::Lock, mut pending: Several<G>) -> Result<Self, AcquireError> {
         // One timeout covers all keys.
         let deadline = pending.limits.timeout.and_then(|limit| time::now().checked_add(limit));
-        while let Some(request) = pending.next() {
-            pending.guards.push(G::wait(request)?);
+        if let Some(request) = pending.current.take() {
+            pending.guards.push(G::wait(lock, request)?);
+        }
+        while let Some(request) = pending.next(lock) {
+            pending.guards.push(G::wait(lock, request)?);
             pending.limits.timeout = deadline.map(|it| it.saturating_duration_since(time::now()));
         }
         Ok(pending.guards)
     }
 
-    fn poll(pending: &mut Several<G>, cx: &mut Context<'_>) -> Poll<Result<Self, AcquireError>> {
-        while let Some(request) = pending.next() {
-            let guard = ready!(G::poll(pending.current.insert(request), cx));
+    fn poll(
+        lock: &Self::Lock,
+        pending: &mut Several<G>,
+        cx: &mut Context<'_>,
+    ) -> Poll<Result<Self, AcquireError>> {
+        while let Some(request) = pending.current.take().or_else(|| pending.next(lock)) {
+            let guard = ready!(G::poll(lock, pending.current.insert(request), cx));
             pending.current = None;
             pending.guards.push(guard?);
         }

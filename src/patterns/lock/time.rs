@@ -21,7 +21,8 @@ impl Clock for StoppedClock {
 }
 
 /// The clock that runs, with its timers. It is created when a report or the timeout of a task first needs it.
-pub(super) struct Time(OnceLock<Arc<dyn Timebase>>);
+#[allow(missing_debug_implementations, reason = "only a sealed trait names it")]
+pub struct Time(OnceLock<Arc<dyn Timebase>>);
 
 impl Time {
     pub(super) const fn new() -> Self {
