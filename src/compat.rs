@@ -27,7 +27,7 @@ pub use crate::table::{
 
 #[doc(hidden)]
 #[deprecated(note = "renamed to `RecvTimeoutError`")]
-pub type RecvError = crate::events::subscription::RecvTimeoutError;
+pub type RecvError = crate::events::receive::RecvTimeoutError;
 
 #[doc(hidden)]
 impl<K: Key, S: BuildHasher, C: Clock> Builder<K, S, C> {

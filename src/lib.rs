@@ -71,7 +71,8 @@
 // `docs/internals/short-leases.md`. The table behind it starts at `engine/grant.rs` and `docs/internals/protocol.md`.
 //
 //  11  testing/    a simulated cluster, fault injection, an in-memory backend, a history checker
-//  10  patterns/   leased map, single flight, job queue and runner, thread pool, election, registry, shards, read leases
+//  10  patterns/   the keyed lock, which is `Leases` on a stopped clock; leased map, single flight, job queue and runner,
+//                  thread pool, election, registry, shards, read leases
 //   9  holder/     Leases, Holder, Lease and permits, with the fast path in `state` and `short`
 //   8  table/      the low-level API: LeaseTable, Builder, LeaseGuard
 //      grantor/    the contract for remote backends
@@ -81,7 +82,8 @@
 //      expiry/     sweep scheduling
 //   4  store/      the lock-free store: word, slot, page, directory
 //      events/     end events
-//   3  clock/      time
+//      time/       timers, timeouts and the sweeper's schedule, with or without a table
+//   3  clock/      time sources
 //      wheel/      a timer wheel
 //      fence.rs    rejecting stale tokens
 //      error.rs    the table's errors
@@ -107,6 +109,7 @@ mod store;
 mod sync;
 pub mod table;
 pub mod testing;
+mod time;
 mod waiting;
 #[doc(hidden)]
 pub mod wheel;
@@ -117,7 +120,7 @@ pub use self::grantor::{ListError, OpenError};
 pub use self::metrics::{Deadlock, Holding, PauseMonitor, Recording};
 #[doc(hidden)]
 pub use compat::*;
-pub use events::subscription::RecvTimeoutError;
+pub use events::receive::RecvTimeoutError;
 pub use fence::{Fence, Fenced, StaleToken};
 pub use holder::permits;
 pub use holder::{

@@ -12,7 +12,6 @@ use crate::engine::shard::{Ctx, Limits, Shard};
 use crate::error::{RenewError, TryAcquireError};
 use crate::events::hub::Hub;
 use crate::expiry::sweep_state::SweepState;
-use crate::expiry::sweeper::{StopSweeper, SweeperThread};
 use crate::id::TableId;
 use crate::store::admission::Admission;
 use crate::store::capacity::Capacity;
@@ -23,14 +22,12 @@ use crate::store::key::Key;
 use crate::store::memory::arena::TableArena;
 use crate::store::page::Page;
 use crate::store::stripes::Stripes;
-use crate::sync::atomic::{AtomicBool, AtomicU64, Ordering};
-use crate::sync::close_signal::CloseSignal;
 use crate::sync::pin::Pinned;
 use crate::sync::std_arc::{Arc, Weak};
 use crate::sync::std_once::OnceLock;
 use crate::sync::wake::wake_all;
 use crate::sync::{Lock, Mutex};
-use crate::waiting::timers::Timers;
+use crate::time::TimeDriver;
 
 /// A table without its public face. [`LeaseTable`](crate::table::LeaseTable) and [`Leases`](crate::Leases) have shares
 /// of it.
@@ -49,24 +46,11 @@ pub(crate) struct Engine<K, S, C> {
     pub(crate) due_pages: Arc<DuePages<K>>,
     /// The state of the sweeper. A thread takes it out while it sweeps, so that nothing runs under the lock.
     pub(crate) sweep_state: Mutex<Option<Box<SweepState<K>>>>,
-    /// The sweeper's thread sleeps for at least this long, so a sweep may be this late.
-    pub(crate) interval_ticks: u64,
-    /// As long as anything is scheduled, the sweeper's thread sleeps for at most this long: the clock may have jumped.
-    pub(crate) nap_ticks: u64,
-    /// Wakes the sweeper's thread when the table is dropped, so that it ends.
-    pub(crate) _stop: StopSweeper,
+    pub(crate) time: TimeDriver,
     pub(crate) id: TableId,
-    pub(crate) max_term: Duration,
-    /// A term of 1 to `gate` ticks needs no further check. This is `max_term` in ticks, less one, and 0 once the table
-    /// is closed.
-    pub(crate) gate: AtomicU64,
     /// A renewal for a term of 1 to `renewal_gate` ticks needs no further check. This is 0 if the table measures how
     /// much time is left at each renewal.
     pub(crate) renewal_gate: u64,
-    pub(crate) closed: AtomicBool,
-    pub(crate) close_signal: CloseSignal,
-    pub(crate) sweeper_thread: SweeperThread,
-    pub(crate) timers: Timers,
     pub(crate) max_capacity: usize,
     /// The [permit table](super::permit_host), and the waker that tells it that the table is closed.
     pub(crate) permit_table: Lock<Option<(Weak<dyn Any + Send + Sync>, Waker)>>,
@@ -116,42 +100,15 @@ impl<K, S, C> Engine<K, S, C> {
 }
 
 impl<K: Key, S: BuildHasher, C: Clock> Engine<K, S, C> {
-    /// Returns a term in ticks, rounded down, so that a lease never lasts longer than its holder asked for. Returns an
-    /// error if the term is not allowed, or the table is closed.
-    #[inline]
+    /// Returns a term in ticks. Fails if it is out of range, or the table is closed.
+    #[inline(always)]
     pub(crate) fn term_ticks(&self, term: Duration) -> Result<u64, TryAcquireError> {
-        let ticks = self.rate.ticks_floor(term);
-        if !self.passes_gate(ticks) {
-            self.check_term_and_closed(term)?;
-        }
-        Ok(ticks)
+        self.time.term_ticks(term)
     }
 
-    /// Returns whether the table is open, and a term of so many ticks needs no further check.
     #[inline(always)]
     pub(crate) fn passes_gate(&self, ticks: u64) -> bool {
-        // Relaxed: a thread that has learned of the closing from another one finds 0 here. No other order matters.
-        ticks.wrapping_sub(1) < self.gate.load(Ordering::Relaxed)
-    }
-
-    /// Checks a term that the gate did not let through: it is very short or very long, or the table is closed.
-    #[cold]
-    #[inline(never)]
-    fn check_term_and_closed(&self, term: Duration) -> Result<(), TryAcquireError> {
-        self.check_term(term)?;
-        if self.is_closed() { Err(TryAcquireError::Closed) } else { Ok(()) }
-    }
-
-    /// Checks the bounds of a term. The upper one is compared as a duration: a term that is slightly longer than
-    /// `max_term` may have the same number of whole ticks.
-    fn check_term(&self, term: Duration) -> Result<(), TryAcquireError> {
-        if self.rate.ticks_floor(term) == 0 {
-            return Err(TryAcquireError::TermZero);
-        }
-        if term > self.max_term {
-            return Err(TryAcquireError::TermTooLong { requested: term, max: self.max_term });
-        }
-        Ok(())
+        self.time.passes_gate(ticks)
     }
 
     /// Returns the term of a renewal in ticks, rounded down. Returns an error if the term is not allowed. Unlike a
@@ -164,7 +121,7 @@ impl<K: Key, S: BuildHasher, C: Clock> Engine<K, S, C> {
     #[cold]
     #[inline(never)]
     fn renewal_ticks_slow(&self, term: Duration) -> Result<u64, RenewError> {
-        match self.check_term(term) {
+        match self.time.check_term(term) {
             Ok(()) => Ok(self.rate.ticks_floor(term)),
             Err(TryAcquireError::TermTooLong { requested, max }) => {
                 Err(RenewError::TermTooLong { requested, max })
@@ -174,23 +131,19 @@ impl<K: Key, S: BuildHasher, C: Clock> Engine<K, S, C> {
     }
 
     pub(crate) fn is_closed(&self) -> bool {
-        // Relaxed: as in `passes_gate`.
-        self.closed.load(Ordering::Relaxed)
+        self.time.is_closed()
     }
 
     /// Refuses all grants from now on, and ends all waiting with an error.
     pub(crate) fn close(&self) {
-        // Relaxed, both: as in `passes_gate`. A thread that finds the gate shut and the table still open is ordered
-        // before the closing, and is granted.
-        self.closed.store(true, Ordering::Relaxed);
-        self.gate.store(0, Ordering::Relaxed);
+        self.time.close_gate();
         self.shards.iter().for_each(|shard| shard.queues.close());
         let on_close = self.permit_table.lock().as_ref().map(|(_, on_close)| on_close.clone());
         wake_all(on_close.into_iter().chain(self.on_close.get().cloned()));
         // After that, so that no lease is handed over any more.
         self.events.set_table_closed();
         // The sweeper ends the subscriptions when the last lease is over.
-        self.due_pages.alarm().wake();
-        self.close_signal.raise();
+        self.time.alarm.wake();
+        self.time.close_signal.raise();
     }
 }

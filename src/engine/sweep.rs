@@ -33,11 +33,10 @@ use crate::sync::panics::catch;
 use crate::sync::prefetch::prefetch;
 use crate::sync::std_arc::Arc;
 use crate::sync::{epoch, pin};
+use crate::time::driver::RETRY;
 
 /// The number of queued reports that a sweep passes to the listener, for each page of its budget.
 const REPORTS_PER_PAGE: usize = 64;
-/// The minimum time after which a visit that panicked is repeated.
-pub(crate) const RETRY: Duration = Duration::from_secs(1);
 /// The number of pages whose memory is prefetched together.
 const BATCH: usize = 32;
 /// The time between two looks of the sweeper's thread at whether the last lease of a closed table is over.
@@ -75,10 +74,10 @@ impl<K: Key, S: BuildHasher, C: Clock> Engine<K, S, C> {
         // 1. If the clock has stepped back, schedule all pages again. That takes time for every page, so it is not done
         //    for the small differences between the clock readings of two threads.
         let schedules = state.schedules(now);
-        if now.saturating_add(self.interval_ticks) < schedules.now() {
+        if now.saturating_add(self.time.interval_ticks) < schedules.now() {
             schedules.turn_back(now);
         }
-        self.timers.fire(now);
+        self.time.timers.fire(now);
         let mut swept = Swept::default();
         self.deliver_queued(budget.saturating_mul(REPORTS_PER_PAGE), &mut swept);
         // 2. Schedule the due pages.
@@ -94,7 +93,7 @@ impl<K: Key, S: BuildHasher, C: Clock> Engine<K, S, C> {
             // may panic.
             catch(epoch::collect);
         }
-        let timer = Some(self.timers.next()).filter(|tick| *tick < u64::MAX);
+        let timer = Some(self.time.timers.next()).filter(|tick| *tick < u64::MAX);
         let next = state.schedules(now).next_due().into_iter().chain(timer).min();
         swept.more = next.is_some_and(|next| next <= now) || self.events.queued() > 0;
         swept.next_tick = next;
@@ -247,7 +246,7 @@ impl<K: Key, S: BuildHasher, C: Clock> Engine<K, S, C> {
 
     /// Returns after how many ticks a visit that panicked is repeated.
     fn retry_ticks(&self) -> u64 {
-        self.interval_ticks.max(self.rate.ticks_floor(RETRY)).max(1)
+        self.time.interval_ticks.max(self.rate.ticks_floor(RETRY)).max(1)
     }
 
     /// Begins a visit to a page.

@@ -7,4 +7,5 @@
 pub(crate) mod calling;
 pub(crate) mod ended;
 pub(crate) mod hub;
+pub(crate) mod receive;
 pub(crate) mod subscription;

@@ -6,7 +6,7 @@
 
 use core::error::Error;
 use core::future::poll_fn;
-use core::pin::{Pin, pin};
+use core::pin::Pin;
 use core::task::{Context, Poll, Waker};
 use core::time::Duration;
 use core::{fmt, ptr};
@@ -14,14 +14,14 @@ use core::{fmt, ptr};
 use futures_core::Stream;
 
 use crate::events::ended::{Causes, EndEvent};
+use crate::events::receive::{self, RecvTimeoutError};
+use crate::sync::UnsafeCell;
 use crate::sync::atomic::{AtomicBool, AtomicPtr, Ordering, fence};
-use crate::sync::block_on::{block_on, block_until};
 use crate::sync::panics::catch;
 use crate::sync::queue::ArrayQueue;
 use crate::sync::std_arc::Arc;
 use crate::sync::std_atomic::AtomicU64 as Count;
 use crate::sync::wake::WakeOnDrop;
-use crate::sync::{UnsafeCell, time};
 
 /// Why [`LeaseTable::subscribe`](crate::table::LeaseTable::subscribe) failed.
 ///
@@ -58,41 +58,6 @@ impl fmt::Display for SubscribeError {
 }
 
 impl Error for SubscribeError {}
-
-/// The error of `recv_timeout` on [`Ends`](crate::Ends), a [`Subscription`], a stream of changes or a shard member.
-///
-/// # Example
-///
-/// ```
-/// use leasehold::RecvTimeoutError;
-/// use leasehold::table::LeaseTable;
-/// use std::time::Duration;
-///
-/// let table: LeaseTable<u64> = LeaseTable::new();
-/// let mut ends = table.subscribe(10)?;
-/// assert_eq!(ends.recv_timeout(Duration::ZERO), Err(RecvTimeoutError::Timeout));
-/// drop(table);
-/// assert_eq!(ends.recv_timeout(Duration::MAX), Err(RecvTimeoutError::Closed));
-/// # Ok::<(), Box<dyn std::error::Error>>(())
-/// ```
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum RecvTimeoutError {
-    /// Nothing arrived within the timeout.
-    Timeout,
-    /// The stream is closed and empty.
-    Closed,
-}
-
-impl fmt::Display for RecvTimeoutError {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.write_str(match self {
-            Self::Timeout => "timed out waiting for an event",
-            Self::Closed => "the event stream is empty and closed",
-        })
-    }
-}
-
-impl Error for RecvTimeoutError {}
 
 /// A bounded receiver with one event for each lease of a table that ends. Created by
 /// [`LeaseTable::subscribe`](crate::table::LeaseTable::subscribe).
@@ -147,7 +112,7 @@ impl<K> Subscription<K> {
     /// # Ok::<(), Box<dyn std::error::Error>>(())
     /// ```
     pub fn recv(&mut self) -> Option<EndEvent<K>> {
-        block_on(pin!(self.recv_async()))
+        receive::recv(self.recv_async())
     }
 
     /// Blocks the thread until the next event, or until `timeout` has elapsed on the system clock.
@@ -161,10 +126,7 @@ impl<K> Subscription<K> {
     ///
     /// See [`RecvTimeoutError`].
     pub fn recv_timeout(&mut self, timeout: Duration) -> Result<EndEvent<K>, RecvTimeoutError> {
-        // A timeout that is too long to be represented means no timeout.
-        let until = time::now().checked_add(timeout);
-        let received = block_until(pin!(self.recv_async()), until);
-        received.ok_or(RecvTimeoutError::Timeout)?.ok_or(RecvTimeoutError::Closed)
+        receive::recv_timeout(self.recv_async(), timeout)
     }
 
     /// Waits for the next event, on any executor. Returns `None` once the stream is closed and empty.

@@ -7,5 +7,4 @@
 
 pub(crate) mod schedule;
 pub(crate) mod sweep_state;
-pub(crate) mod sweeper;
 pub(crate) mod swept;

@@ -23,13 +23,13 @@ use super::short::queue::NEVER;
 use super::state::backend::{Options, Place, Turn};
 use super::state::contention::{Blocked, NotQueued};
 use super::state::{HolderState, Start, Tenure};
-use super::time::timeout::Timeout;
 use crate::engine::first_try::FirstTry;
 use crate::grantor::Payload;
 use crate::store::key::Key;
 use crate::sync::convoy::{Spin, block_for_lease, relax};
 use crate::sync::panics;
 use crate::sync::std_arc::Arc;
+use crate::time::Timeout;
 use crate::waiting::queues::MaxWaiters;
 
 /// A request for a lease: await it in a task, or [wait](Self::wait) for it in a thread. Created by

@@ -9,11 +9,11 @@ use core::task::{Context, Poll, Waker};
 use core::time::Duration;
 
 use super::acquire::Acquire;
+use super::composite::Composite;
 use super::error::{AcquireError, Lost};
 use super::kept::Kept;
 use super::lease::Lease;
 use super::state::HolderState;
-use super::time::composite::Composite;
 use crate::store::key::Key;
 use crate::sync::sort::sort_by_rank;
 use crate::sync::std_arc::Arc;

@@ -6,8 +6,10 @@ use core::time::Duration;
 use std::io;
 
 use super::role::{MAX_PERMITS, MAX_REMOTE_HOLDERS};
+use crate::error::TryAcquireError;
 use crate::id::Token;
 use crate::sync::std_arc::Arc;
+use crate::time::Timebase;
 
 /// The error of a failed request for a lease. The request holds nothing and has left the queue.
 ///
@@ -266,3 +268,46 @@ impl fmt::Display for Unreachable {
 }
 
 impl Error for Unreachable {}
+
+/// The checks of a request that depend only on its time.
+impl dyn Timebase + '_ {
+    /// Converts the term of a request to ticks. Fails if it is out of range, or the leases are closed.
+    #[inline]
+    pub(crate) fn term_ticks(&self, term: Duration) -> Result<u64, AcquireError> {
+        self.driver().term_ticks(term).map_err(acquire_error)
+    }
+
+    /// Fails if the calling thread must not queue.
+    #[inline]
+    pub(crate) fn may_wait(&self) -> Result<(), AcquireError> {
+        // The thread that calls the listener is the one that hands expired leases over.
+        if self.is_in_listener() { Err(wait_in_listener()) } else { Ok(()) }
+    }
+}
+
+#[cold]
+fn wait_in_listener() -> AcquireError {
+    AcquireError::Failed(
+        "a listener cannot wait for a lease of its own table: use `if_free`, or wait in another thread".into(),
+    )
+}
+
+/// Converts a rejection that waiting would not overcome.
+pub(crate) fn acquire_error(refusal: TryAcquireError) -> AcquireError {
+    match refusal {
+        TryAcquireError::Closed => AcquireError::Closed,
+        TryAcquireError::TermTooLong { max, requested } => {
+            // The table's term includes the margins, a quarter.
+            let mut reason = format!("the holder's term is longer than {:?}", max - max / 5);
+            // No table grants so much, so it probably stands for "forever".
+            if requested > Duration::from_secs(13 * 24 * 3600) {
+                reason += ": use a `KeyedLock`, or an ordinary term and `renew_for(Duration::MAX)` for a lease that must not expire";
+            }
+            AcquireError::Failed(reason.into())
+        }
+        TryAcquireError::TermZero => AcquireError::Failed(
+            "the holder's term is zero or shorter than one clock tick: create the holder with a longer term".into(),
+        ),
+        other => AcquireError::Failed(other.to_string().into()),
+    }
+}

@@ -1,8 +1,8 @@
 //! The methods of `Leases` that only the patterns need.
 
-use core::hash::BuildHasher;
 use core::time::Duration;
 
+use super::backend::no_requests::NoRequests;
 use super::error::{AcquireError, Cause};
 use super::holder::Holder;
 use super::lease::Lease;
@@ -10,16 +10,14 @@ use super::leases::Leases;
 use super::role::Role;
 use super::shutdown::Listener;
 use super::state::LeasesState;
-use super::state::backend::Source;
-use super::time::base::Timebase;
-use super::time::sleep::Sleep;
+use super::state::backend::{Locality, Source};
 use super::unshared::Unshared;
 use super::watch::Watch;
-use crate::clock::{Clock, TickRate};
+use crate::clock::TickRate;
 use crate::id::HolderId;
 use crate::store::key::Key;
 use crate::sync::std_arc::Arc;
-use crate::table::lease_table::LeaseTable;
+use crate::time::{Sleep, Timebase};
 
 // ---- the clock --------------------------------------------------------------------------------------
 
@@ -72,22 +70,12 @@ impl<K: Key> Leases<K> {
 // ---- unshared leases --------------------------------------------------------------------------------
 
 impl<K: Key> Leases<K> {
-    /// Returns leases on resources that nothing else can want, with the clock and the thread of a table. Use no other
-    /// request of their holders than [`Holder::claim`].
-    pub(crate) fn unshared<S, C>(table: &LeaseTable<K, S, C>) -> Self
-    where
-        S: BuildHasher + Send + Sync + 'static,
-        C: Clock,
-    {
-        Self::from_state(table.engine().unshared_leases())
-    }
-
-    /// Returns [unshared](Self::unshared) leases on the table of these.
-    pub(crate) fn to_unshared(&self) -> Self {
-        let LeasesState { time, control, locality, plain, .. } = &**self.state();
-        let unshared = Unshared::new(time.clone(), Cause::Expired);
-        let plain = Source::new(plain.backend.clone(), unshared.clone());
-        let mut state = LeasesState::new(time.clone(), control.clone(), locality.clone(), plain);
+    /// Returns leases on resources that nothing else can want. They need no table, and their holders serve only
+    /// [`Holder::claim`].
+    pub(crate) fn unshared(time: Arc<dyn Timebase>) -> Self {
+        let (unshared, none) = (Unshared::new(time.clone(), Cause::Expired), Arc::new(NoRequests));
+        let plain = Source::new(none.clone(), unshared.clone());
+        let mut state = LeasesState::new(time, none, Locality::Unshared, plain);
         state.unshared = Some(unshared);
         Self::from_state(Arc::new(state))
     }

@@ -13,12 +13,11 @@ use core::time::Duration;
 use super::error::Lost;
 use super::lease::Lease;
 use super::state::{HolderState, WeakTenure};
-use super::time::base::Timebase;
-use super::time::timer::Timer;
 use crate::store::key::Key;
 use crate::sync::Lock;
 use crate::sync::std_arc::Arc;
 use crate::sync::wake::weak_waker;
+use crate::time::{Timebase, Timer};
 
 /// How many leases are added between two readings of the clock.
 const CLOCK_EVERY: usize = 16;

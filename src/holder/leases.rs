@@ -9,6 +9,7 @@ use super::error::{RevokeError, Unreachable};
 use super::holder::Holder;
 use super::name::Name;
 use super::remote;
+use super::remote::driver::Remote;
 use super::reply::Reply;
 use super::report::ends::Ends;
 use super::state::{HolderState, LeasesState};
@@ -153,11 +154,10 @@ impl<K: Key> Leases<K> {
     /// # drop(lease);
     /// # Ok::<(), Box<dyn std::error::Error>>(())
     /// ```
-    #[expect(clippy::missing_panics_doc, reason = "the default settings are valid")]
     #[doc(alias = "distributed lock")]
     pub fn on(grantor: impl Grantor<K>) -> Self {
-        let table = LeaseTable::builder().clock(BootClock::new()).build();
-        Self::with_table(grantor, table.expect("the default settings are valid"))
+        let time = crate::time::standalone(BootClock::new());
+        Self { state: remote::leases_state(Remote::new(time, Box::new(grantor))) }
     }
 
     /// Creates distributed leases like [`on`](Self::on), but with the clock, sweeper and limits of the given table. This
@@ -174,7 +174,8 @@ impl<K: Key> Leases<K> {
         S: BuildHasher + Send + Sync + 'static,
         C: Clock,
     {
-        Self { state: remote::leases_state(&table, Box::new(grantor)) }
+        let remote = Remote::on_table(table.engine().clone(), Box::new(grantor));
+        Self { state: remote::leases_state(remote) }
     }
 
     /// Creates a holder whose leases expire one `term` (the TTL) after their last renewal. Before a call that may take

@@ -10,12 +10,12 @@
 //! | `remote` | everything about leases that span processes |
 //! | `permits` | permits, and shared and exclusive leases |
 //! | `report` | ends, holdings, deadlocks and recordings |
-//! | `time` | the clock, timers and timeouts |
 
 mod acquire;
 mod acquire_all;
 mod backend;
 mod builder;
+mod composite;
 mod deadline;
 mod ended;
 mod error;
@@ -39,20 +39,19 @@ mod role;
 mod short;
 mod shutdown;
 mod state;
-mod time;
+#[cfg(feature = "tokio")]
+mod tokio;
 mod unshared;
 mod watch;
 
 pub(crate) use crate::sync::block_on::{block_on, block_until};
 pub(crate) use crate::sync::wake::wake_all;
 pub(crate) use crate::sync::waker_set::Wakers;
+pub(crate) use crate::time::{Timebase, Timeout, Timer};
 pub(crate) use lease::Renewed;
 pub(crate) use remote::replies::Grants;
 pub(crate) use remote::scope::{Connection, Query, Scope, Shadow};
 pub(crate) use shutdown::{Listener, Phase};
-pub(crate) use time::base::Timebase;
-pub(crate) use time::timeout::Timeout;
-pub(crate) use time::timer::Timer;
 
 pub use acquire::Acquire;
 pub use acquire_all::{AcquireAll, AcquireArray};

@@ -13,10 +13,10 @@ use core::time::Duration;
 use crate::holder::deadline::{Deadline, Epoch};
 use crate::holder::error::Cause;
 use crate::holder::grant::{Apart, Grant, Keeper, NotRenewed};
-use crate::holder::time::base::Timebase;
 use crate::id::Token;
 use crate::store::handle::Valid;
 use crate::sync::std_arc::Arc;
+use crate::time::Timebase;
 
 /// The keeper of leases that nothing else can want. They need no request, so there is no backend beside it.
 pub(crate) struct Unshared {

@@ -11,16 +11,15 @@
 use core::fmt;
 use core::future::poll_fn;
 use core::iter;
-use core::pin::{Pin, pin};
+use core::pin::Pin;
 use core::task::{Context, Poll, Waker};
 use core::time::Duration;
 use std::collections::{BTreeMap, VecDeque};
 
 use futures_core::Stream;
 
-use crate::events::subscription::RecvTimeoutError;
-use crate::holder::{block_on, block_until, wake_all};
-use crate::sync::time;
+use crate::events::receive::{self, RecvTimeoutError};
+use crate::holder::wake_all;
 
 /// How many changes a watcher may leave unread, if it does not set another number.
 const MAX_UNREAD: usize = 1024;
@@ -247,7 +246,7 @@ impl<T> Changes<T> {
     /// assert!(changes.recv().is_none()); // And there can be none.
     /// ```
     pub fn recv(&mut self) -> Option<T> {
-        block_on(pin!(self.recv_async()))
+        receive::recv(self.recv_async())
     }
 
     /// Blocks the thread until the next change, or until `timeout` has elapsed on the system clock.
@@ -271,10 +270,7 @@ impl<T> Changes<T> {
     /// assert_eq!(none.unwrap_err(), RecvTimeoutError::Timeout);
     /// ```
     pub fn recv_timeout(&mut self, timeout: Duration) -> Result<T, RecvTimeoutError> {
-        // A timeout that is too long to be represented means no timeout.
-        let until = time::now().checked_add(timeout);
-        let received = block_until(pin!(self.recv_async()), until);
-        received.ok_or(RecvTimeoutError::Timeout)?.ok_or(RecvTimeoutError::Closed)
+        receive::recv_timeout(self.recv_async(), timeout)
     }
 
     /// Waits for the next change, on any executor. Returns `None` once the stream has ended.

@@ -24,10 +24,6 @@ impl<K> DuePages<K> {
         Self { top: AtomicPtr::new(ptr::null_mut()), alarm }
     }
 
-    pub(crate) fn alarm(&self) -> &Arc<Alarm> {
-        &self.alarm
-    }
-
     /// Makes sure that the sweeper looks at a page at `tick`, a tick of the page, or earlier. The page cannot begin
     /// another life meanwhile.
     #[cold]

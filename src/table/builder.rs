@@ -16,7 +16,6 @@ use crate::engine::shard::{Limits, Shard};
 use crate::engine::state::Engine;
 use crate::events::hub::Hub;
 use crate::expiry::sweep_state::SweepState;
-use crate::expiry::sweeper::{StopSweeper, SweeperThread};
 use crate::id::TableId;
 use crate::store::admission::Admission;
 use crate::store::capacity::Capacity;
@@ -30,26 +29,20 @@ use crate::store::page::SLOTS;
 use crate::store::stripes::Stripes;
 use crate::store::word::TICK_BITS;
 use crate::sync::Lock;
-use crate::sync::atomic::{AtomicBool, AtomicU64};
-use crate::sync::close_signal::CloseSignal;
 use crate::sync::std_arc::Arc;
 use crate::sync::{Mutex, epoch};
 use crate::table::builder::error::{BuildError, SHARDS_MAX};
 use crate::table::builder::expiry_settings::{Expiry, ExpiryParts};
 use crate::table::lease_table::LeaseTable;
-use crate::waiting::timers::Timers;
+use crate::time::driver::{TERM_TICKS_MAX, TimeDriver, longest_term};
 
-const DAY: Duration = Duration::from_secs(24 * 3600);
-/// The longest term, in ticks: half the range of a word's tick.
-const TERM_TICKS_MAX: u64 = 1 << (TICK_BITS - 1);
-/// The longest term. It is below `TERM_TICKS_MAX` for every rate of a `QuantaClock`, so it is the same on all machines.
-const TERM_MAX: Duration = DAY.saturating_mul(13);
+const _: () = assert!(TERM_TICKS_MAX == 1 << (TICK_BITS - 1));
 /// The default retention of keys that were reused.
 const RETENTION_DEFAULT: Duration = Duration::from_secs(10);
 /// The longest retention, in ticks.
 const RETENTION_TICKS_MAX: u64 = 1 << (TICK_BITS - 3);
 /// The longest retention.
-const RETENTION_MAX: Duration = DAY.saturating_mul(3);
+const RETENTION_MAX: Duration = Duration::from_secs(3 * 24 * 3600);
 
 /// The largest initial capacity; a table may grow beyond.
 const CAPACITY_MAX: usize = if usize::BITS > 36 { 1 << 36 } else { 1 << 26 };
@@ -154,7 +147,7 @@ impl Settings {
     }
 
     fn checked_max_term(&self, rate: TickRate) -> Result<(Duration, u64), BuildError> {
-        let max = rate.duration_floor(TERM_TICKS_MAX).min(TERM_MAX);
+        let max = longest_term(rate);
         let requested = self.max_term.unwrap_or(max);
         match rate.ticks_floor(requested) {
             0 => Err(BuildError::MaxTermZero),
@@ -479,9 +472,10 @@ impl<K: Key, S: BuildHasher, C: Clock> Builder<K, S, C> {
         let admission = self.settings.admission(shards, depth, retention);
         let stripes = self.settings.stripes(processors, rate);
         let Expiry { causes, listener, sweeper, by_hand } = self.expiry;
-        let expiry = ExpiryParts::new(causes, listener.is_some(), sweeper, by_hand, rate)?;
-        let due_pages = Arc::new(DuePages::new(expiry.alarm.clone()));
+        let expiry = ExpiryParts::new(causes, listener.is_some(), sweeper, by_hand)?;
         let policy = self.settings.policy(expiry.layout(), shards << depth);
+        let time = TimeDriver::new(rate, max_term, expiry.sweeper);
+        let due_pages = Arc::new(DuePages::new(time.alarm.clone()));
         let arena = Arc::new(Arena::new(policy));
         let (shards, shortcut) =
             Shard::all((shards, depth), window, &arena, &due_pages, &stripes, &epoch::pin());
@@ -495,24 +489,16 @@ impl<K: Key, S: BuildHasher, C: Clock> Builder<K, S, C> {
             arena: TableArena(arena),
             stripes,
             id: TableId::mint(),
-            max_term,
-            gate: AtomicU64::new(term_ticks - 1),
             renewal_gate: if self.settings.measured { 0 } else { term_ticks - 1 },
-            closed: AtomicBool::new(false),
-            close_signal: CloseSignal::new(),
-            sweeper_thread: SweeperThread::new(expiry.sweeper, expiry.is_shared),
-            timers: Timers::new(expiry.alarm.clone()),
             max_capacity: self.settings.max_capacity.unwrap_or(usize::MAX),
             permit_table: Lock::new(None),
             on_close: Default::default(),
             hasher: self.hasher,
             clock,
-            events: Hub::new(expiry.causes, expiry.is_timed, listener, rate, expiry.alarm.clone()),
+            events: Hub::new(expiry.causes, expiry.is_timed, listener, rate, time.alarm.clone()),
             due_pages,
             sweep_state: Mutex::new(Some(Box::new(SweepState::new()))),
-            interval_ticks: expiry.interval_ticks,
-            nap_ticks: expiry.nap_ticks,
-            _stop: StopSweeper(expiry.alarm),
+            time,
         });
         if expiry.starts_with_table {
             let started = engine.ensure_sweeper();

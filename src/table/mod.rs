@@ -51,10 +51,10 @@ pub use crate::engine::inspect::{LeaseInfo, Revoke};
 pub use crate::error::{Held, Lost, NotHeld, RenewError, ResourceError, TryAcquireError};
 pub use crate::events::ended::{Causes, EndCause, EndEvent};
 pub use crate::events::subscription::{SubscribeError, Subscription};
-pub use crate::expiry::sweeper::Sweeper;
 pub use crate::expiry::swept::{Sweeping, Swept};
 pub use crate::id::{HolderId, InvalidHolder, TableId};
 #[doc(hidden)]
 pub use crate::monitor::waiting::{Circle, Link};
 pub use crate::monitor::waiting::{Waiter, Waiting};
 pub use crate::store::hasher::{DefaultHashBuilder, DefaultHasher};
+pub use crate::time::sweeper::Sweeper;

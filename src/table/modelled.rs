@@ -97,6 +97,6 @@ impl<K, S, C> LeaseTable<K, S, C> {
     #[doc(hidden)]
     #[must_use]
     pub fn sweeper_sleeps(&self) -> bool {
-        self.engine.due_pages.alarm().is_set()
+        self.engine.time.alarm.is_set()
     }
 }

@@ -136,7 +136,7 @@ where
         self.asked += 1;
         let engine = self.table.engine();
         let ticks = engine.term_ticks(self.term)?;
-        if !engine.sweeper_thread.is_started() {
+        if !engine.time.sweeper.is_started() {
             engine.ensure_sweeper().expect("the sweeper's thread starts");
         }
         let (request, max_waiters) = ((self.holder, ticks), MaxWaiters::UNBOUNDED);

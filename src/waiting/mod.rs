@@ -9,5 +9,4 @@
 
 pub(crate) mod locked;
 pub(crate) mod queues;
-pub(crate) mod timers;
 pub(crate) mod waiters;

@@ -11,7 +11,7 @@ const LAYERS: [&[&str]; 11] = [
     &["sync"],
     &["id"],
     &["clock", "wheel", "fence", "error"],
-    &["store", "events"],
+    &["store", "events", "time"],
     &["waiting", "expiry"],
     &["engine"],
     &["monitor"],

@@ -22,8 +22,17 @@ use crate::sites::{self, Change, Drawn, Mutant};
 pub(crate) const VARIABLE: &str = "LEASEHOLD_MUTANT";
 
 /// The folders in which mutants are made.
-const CORE: [&str; 8] =
-    ["engine", "events", "expiry", "holder/short", "holder/state", "store", "sync", "waiting"];
+const CORE: [&str; 9] = [
+    "engine",
+    "events",
+    "expiry",
+    "holder/short",
+    "holder/state",
+    "store",
+    "sync",
+    "time",
+    "waiting",
+];
 
 /// Parts of the paths of files that only tests and models are built with.
 const FOR_MODELS: [&str; 4] = ["tests.rs", "modelled", "sync/weakened.rs", "sync/epoch.rs"];

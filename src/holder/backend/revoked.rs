@@ -9,10 +9,9 @@ use crate::holder::ended::Over;
 use crate::holder::error::RevokeError;
 use crate::holder::reply::Reply;
 use crate::holder::state::Tenure;
-use crate::holder::time::base::Timebase;
-use crate::holder::time::sleep::Sleep;
 use crate::store::key::Key;
 use crate::sync::std_arc::Arc;
+use crate::time::{Sleep, Timebase};
 
 /// Waits for the end of a lease that a holder has.
 pub(super) fn end_of<K: Key>(tenure: Tenure<K>) -> Reply<Result<(), RevokeError>> {

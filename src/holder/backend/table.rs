@@ -13,7 +13,7 @@ use crate::engine::permit_host::PermitHost;
 use crate::engine::state::Engine;
 use crate::engine::wait::{GrantedOrQueued, NotQueued};
 use crate::error::{Held, TryAcquireError};
-use crate::holder::error::{AcquireError, Cause, RevokeError, Unreachable};
+use crate::holder::error::{AcquireError, Cause, RevokeError, Unreachable, acquire_error};
 use crate::holder::grant::Grant;
 use crate::holder::reply::Reply;
 use crate::holder::role::Role;
@@ -23,8 +23,6 @@ use crate::holder::state::backend::{
 };
 use crate::holder::state::contention::Rival;
 use crate::holder::state::{LeasesState, Tenure};
-use crate::holder::time::base::{Timebase, acquire_error};
-use crate::holder::unshared::Unshared;
 use crate::id::{HolderId, Token};
 use crate::monitor::stats::Stats;
 use crate::monitor::waiting::Waiting;
@@ -35,6 +33,7 @@ use crate::store::stripes::Counter;
 use crate::sync::panics;
 use crate::sync::std_arc::Arc;
 use crate::sync::wake::weak_waker;
+use crate::time::Timebase;
 use crate::waiting::queues::Ticket;
 use crate::waiting::waiters::NotGranted;
 
@@ -54,15 +53,20 @@ impl<K: Key, S: BuildHasher + Send + Sync + 'static, C: Clock> Engine<K, S, C> {
     pub(crate) fn leases(self: &Arc<Self>, is_private: bool) -> Arc<LeasesState<K>> {
         self.stripes.start_measuring(self.rate);
         let plain = Source::new(self.clone(), self.clone());
-        let mut leases = self.leases_with(plain);
+        let locality = Locality::Local(self.clone());
+        let mut leases = LeasesState::new(self.clone(), self.clone(), locality, plain);
         // SAFETY: the state that owns the index keeps the table alive.
-        leases.short = is_private.then(|| unsafe { ShortIndex::new(&self.stripes, &self.timers) });
+        leases.short =
+            is_private.then(|| unsafe { ShortIndex::new(&self.stripes, &self.time.timers) });
         let leases = Arc::new(leases);
         if is_private {
             let table = Arc::downgrade(self);
-            self.timers.set_standing_waker(weak_waker(Arc::downgrade(&leases), move |leases| {
-                table.upgrade().inspect(|table| table.scan(leases));
-            }));
+            self.time.timers.set_standing_waker(weak_waker(
+                Arc::downgrade(&leases),
+                move |leases| {
+                    table.upgrade().inspect(|table| table.scan(leases));
+                },
+            ));
             let _ = self.on_close.set(weak_waker(Arc::downgrade(&leases), |leases| {
                 leases.queues.get().inspect(|queues| queues.close());
             }));
@@ -70,19 +74,6 @@ impl<K: Key, S: BuildHasher + Send + Sync + 'static, C: Clock> Engine<K, S, C> {
         #[cfg(feature = "tracing")]
         leases.trace_expirations(&self.events);
         leases
-    }
-
-    /// Returns the state of `Leases` for [unshared](crate::holder::unshared) leases, with this table's clock and thread.
-    pub(crate) fn unshared_leases(self: &Arc<Self>) -> Arc<LeasesState<K>> {
-        let unshared = Unshared::new(self.clone(), Cause::Expired);
-        let plain = Source::new(self.clone(), unshared.clone());
-        let mut leases = self.leases_with(plain);
-        leases.unshared = Some(unshared);
-        Arc::new(leases)
-    }
-
-    fn leases_with(self: &Arc<Self>, plain: Source<K>) -> LeasesState<K> {
-        LeasesState::new(self.clone(), self.clone(), Locality::Local(self.clone()), plain)
     }
 
     /// Moves a short lease to the table, unless it has a queue. Its watchers [use timers](Tenure::use_timers) by now.
@@ -269,7 +260,7 @@ impl<K: Key, S: BuildHasher + Send + Sync + 'static, C: Clock> Backend<K> for En
     ) -> Result<Turn, AcquireError> {
         let ticks = own.holder.terms.granted_ticks;
         if !self.passes_gate(ticks) {
-            Timebase::term_ticks(self, own.holder.terms.granted)?;
+            self.term_ticks(own.holder.terms.granted).map_err(acquire_error)?;
         }
         if own.holder.leases.short.is_some() {
             if let Some(turn) = own.contend(options, waker)? {
@@ -280,7 +271,7 @@ impl<K: Key, S: BuildHasher + Send + Sync + 'static, C: Clock> Backend<K> for En
         if !options.queues {
             return self.grant_or_reject(own, options.takes_over).map(granted);
         }
-        let may_wait = self.may_wait();
+        let may_wait = <dyn Timebase>::may_wait(self);
         let attempts_first = options.takes_over || may_wait.is_err();
         if attempts_first {
             if let Ok(handle) = self.attempt_once(own, options.takes_over)? {

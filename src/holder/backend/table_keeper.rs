@@ -9,11 +9,11 @@ use crate::holder::deadline::{Deadline, Epoch};
 use crate::holder::error::Cause;
 use crate::holder::grant::{Grant, Keeper, NotRenewed, cause_of};
 use crate::holder::short::lease::{Ending, ShortLease, Whereabouts};
-use crate::holder::time::base::Timebase;
 use crate::store::handle::{GrantId, Handle, Valid};
 use crate::store::key::Key;
 use crate::store::measures::Measure;
 use crate::store::stripes::Counter;
+use crate::time::Timebase;
 
 /// Where a change of a lease has taken effect, or must be made.
 enum Changed<'a, R> {
@@ -135,7 +135,7 @@ impl<K: Key, S: BuildHasher + Send + Sync + 'static, C: Clock> Keeper for Engine
     }
 
     fn revoke(&self, lease: &Grant, grace: Duration, ahead: u64) -> bool {
-        let ticks = self.ticks_at_most(grace);
+        let ticks = <dyn Timebase>::ticks_at_most(self, grace);
         let revoke = |deadline: &Deadline, now| {
             deadline.renew(now, ahead, ticks);
             deadline.revoke(now, ticks)

@@ -4,15 +4,12 @@
 //! connection share one sweeper, one batch of renewals and one set of metrics.
 
 use core::any::Any;
-use core::hash::BuildHasher;
 use core::task::Waker;
 use core::time::Duration;
 
 use super::connection::ScopeLink;
 use super::driver::Remote;
 use super::gate;
-use crate::clock::Clock;
-use crate::grantor::Grantor;
 use crate::holder::error::{AcquireError, RevokeError, Unreachable};
 use crate::holder::grant::{Grant, Keeper};
 use crate::holder::reply::Reply;
@@ -25,19 +22,10 @@ use crate::id::{HolderId, Token};
 use crate::monitor::stats::Stats;
 use crate::store::key::Key;
 use crate::sync::std_arc::Arc;
-use crate::table::lease_table::LeaseTable;
 use crate::waiting::queues::MaxWaiters;
 
-/// Returns the state of `Leases` that a grantor grants. The table supplies their clock and timers.
-pub(crate) fn leases_state<K: Key, S, C>(
-    table: &LeaseTable<K, S, C>,
-    grantor: Box<dyn Grantor<K>>,
-) -> Arc<LeasesState<K>>
-where
-    S: BuildHasher + Send + Sync + 'static,
-    C: Clock,
-{
-    let remote = Remote::new(table.engine().clone(), grantor);
+/// Returns the state of `Leases` that a connection grants.
+pub(crate) fn leases_state<K: Key>(remote: Arc<Remote<K>>) -> Arc<LeasesState<K>> {
     RemoteBackend::own(&remote).leases(remote)
 }
 

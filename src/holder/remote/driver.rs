@@ -12,13 +12,13 @@ use crate::grantor::Grantor;
 use crate::grantor::message::{Answer, Client, Message};
 use crate::holder::error::AcquireError;
 use crate::holder::role::Role;
-use crate::holder::time::base::Timebase;
-use crate::holder::time::timer::Timer;
 use crate::id::HolderId;
+use crate::store::hasher::DefaultHashBuilder;
 use crate::store::key::Key;
 use crate::sync::Lock;
 use crate::sync::std_arc::{Arc, Weak};
 use crate::sync::wake::{wake_all, weak_waker};
+use crate::time::{Timebase, Timer};
 
 /// A connection to a grantor.
 pub(crate) struct Remote<K: Key> {
@@ -41,13 +41,25 @@ pub(crate) struct Remote<K: Key> {
 type HashKey<K> = Box<dyn Fn(&K) -> Result<u64, AcquireError> + Send + Sync>;
 
 impl<K: Key> Remote<K> {
+    /// Creates a connection with the default hasher and no bound on keys.
+    pub(in crate::holder) fn new(
+        time: Arc<dyn Timebase>,
+        grantor: Box<dyn Grantor<K>>,
+    ) -> Arc<Self> {
+        let hasher = DefaultHashBuilder::default();
+        Self::with(time, Box::new(move |key| Ok(hasher.hash_one(key))), usize::MAX, grantor)
+    }
+
     /// Creates a connection that uses the clock, timers, hasher and limits of a table. It stores nothing in the table.
-    pub(super) fn new<S, C>(table: Arc<Engine<K, S, C>>, grantor: Box<dyn Grantor<K>>) -> Arc<Self>
+    pub(in crate::holder) fn on_table<S, C>(
+        table: Arc<Engine<K, S, C>>,
+        grantor: Box<dyn Grantor<K>>,
+    ) -> Arc<Self>
     where
         S: BuildHasher + Send + Sync + 'static,
         C: Clock,
     {
-        let (time, rate, max_capacity) = (table.clone(), table.rate, table.max_capacity);
+        let (time, max_capacity) = (table.clone(), table.max_capacity);
         let hash_key = Box::new(move |key: &K| match table.inspect(key) {
             None => Ok(table.hasher.hash_one(key)),
             Some(_) => Err(AcquireError::Failed(
@@ -55,6 +67,16 @@ impl<K: Key> Remote<K> {
                     .into(),
             )),
         });
+        Self::with(time, hash_key, max_capacity, grantor)
+    }
+
+    fn with(
+        time: Arc<dyn Timebase>,
+        hash_key: HashKey<K>,
+        max_capacity: usize,
+        grantor: Box<dyn Grantor<K>>,
+    ) -> Arc<Self> {
+        let rate = time.rate();
         Arc::new_cyclic(|own| Self {
             time,
             rate,

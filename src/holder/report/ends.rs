@@ -10,7 +10,7 @@
 
 use core::fmt;
 use core::future::poll_fn;
-use core::pin::{Pin, pin};
+use core::pin::Pin;
 use core::task::{Context, Poll, Waker};
 use core::time::Duration;
 use core::{iter, mem};
@@ -19,16 +19,15 @@ use std::collections::VecDeque;
 use futures_core::Stream;
 use slab::Slab;
 
-use crate::events::subscription::RecvTimeoutError;
+use crate::events::receive::{self, RecvTimeoutError};
 use crate::holder::error::Cause;
 use crate::holder::flags::Flags;
 use crate::holder::role::Mode;
 use crate::id::Token;
+use crate::sync::Lock;
 use crate::sync::atomic::{AtomicU64, Ordering};
-use crate::sync::block_on::{block_on, block_until};
 use crate::sync::std_arc::Arc;
 use crate::sync::wake::wake_all;
-use crate::sync::{Lock, time};
 
 /// An event for a lease that has ended. Received from [`Ends`].
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -235,7 +234,7 @@ impl<K> Ends<K> {
     /// # Ok::<(), leasehold::AcquireError>(())
     /// ```
     pub fn recv(&mut self) -> Option<End<K>> {
-        block_on(pin!(self.recv_async()))
+        receive::recv(self.recv_async())
     }
 
     /// Blocks the thread until the next event, or until `timeout` has elapsed on the system clock.
@@ -256,10 +255,7 @@ impl<K> Ends<K> {
     /// assert_eq!(nothing, Err(RecvTimeoutError::Timeout));
     /// ```
     pub fn recv_timeout(&mut self, timeout: Duration) -> Result<End<K>, RecvTimeoutError> {
-        // A timeout that is too long to be represented means no timeout.
-        let until = time::now().checked_add(timeout);
-        let received = block_until(pin!(self.recv_async()), until);
-        received.ok_or(RecvTimeoutError::Timeout)?.ok_or(RecvTimeoutError::Closed)
+        receive::recv_timeout(self.recv_async(), timeout)
     }
 
     /// Waits for the next event, on any executor. Returns `None` once the stream is closed and empty.

@@ -14,7 +14,7 @@ use crate::sync::atomic::{AtomicU64, Ordering};
 use crate::sync::prefetch::prefetch_for_write;
 use crate::sync::seq_cst;
 use crate::sync::zeroed::zeroed;
-use crate::waiting::timers::Timers;
+use crate::time::timers::Timers;
 
 const IS_MODEL: bool = cfg!(any(leasehold_loom, leasehold_shuttle));
 /// 128 KiB. With 512 keys held, 3 % of new ones find both of their cells taken.

@@ -24,14 +24,13 @@ use crossbeam_utils::CachePadded;
 use super::index::{Cell, ShortIndex};
 use super::lease::{Ending, ShortLease};
 use crate::holder::deadline::{Deadline, Epoch, Until};
-use crate::holder::time::base::Timebase;
-use crate::holder::time::timer::Timer;
 use crate::id::Token;
 use crate::store::measures::Measure;
 use crate::store::stripes::Counter;
 use crate::sync::Lock;
 use crate::sync::std_arc::Arc;
 use crate::sync::wake::WakeOnDrop;
+use crate::time::{Timebase, Timer};
 use crate::waiting::queues::MaxWaiters;
 use crate::waiting::waiters::{NO_WAITER, to_u32};
 

@@ -6,7 +6,6 @@
 //! | [`Keeper`] | holding one; no key | the same, and `unshared` | `remote/keeper` |
 //! | [`Control`] | `owner`, `revoke`, `close`, reports | `backend/table` | `remote/backend` |
 //! | [`Locality`] | the calls that only one side has | [`LocalControl`] | [`RemoteControl`] |
-//! | [`Timebase`](crate::holder::time::base::Timebase) | the clock and timers; no key | the table | the table |
 
 use core::mem::MaybeUninit;
 use core::pin::Pin;
@@ -194,6 +193,8 @@ pub(crate) trait Control<K: Key>: Send + Sync {
 pub(crate) enum Locality<K: Key> {
     Local(Arc<dyn LocalControl<K>>),
     Remote(Arc<dyn RemoteControl<K>>),
+    /// Nowhere: the leases are [unshared](crate::holder::unshared).
+    Unshared,
 }
 
 /// The calls of `Leases` that only a table can serve. The trait hides its hasher and clock.

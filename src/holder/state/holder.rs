@@ -17,13 +17,13 @@ use crate::holder::deadline::Epoch;
 use crate::holder::error::Cause;
 use crate::holder::grant::Keeper;
 use crate::holder::name::Name;
-use crate::holder::time::base::Timebase;
 use crate::id::HolderId;
 use crate::store::key::Key;
 use crate::sync::atomic::{AtomicBool, Ordering};
 use crate::sync::once_box::OnceBox;
 use crate::sync::std_arc::{Arc, Weak};
 use crate::sync::thread_number;
+use crate::time::Timebase;
 
 const LANES: usize = if cfg!(any(leasehold_loom, leasehold_shuttle)) { 2 } else { 32 };
 /// A lane's further requests use the holder's own roster, so that its memory does not grow with the number of threads.

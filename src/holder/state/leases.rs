@@ -13,8 +13,6 @@ use crate::holder::role::Role;
 use crate::holder::short::index::ShortIndex;
 use crate::holder::short::queue::Queues;
 use crate::holder::shutdown::Shutdown;
-use crate::holder::time::base::Timebase;
-use crate::holder::time::standing::StandingRenewal;
 use crate::holder::unshared::Unshared;
 use crate::id::HolderId;
 use crate::store::key::Key;
@@ -22,6 +20,7 @@ use crate::sync::Lock;
 use crate::sync::once_box::OnceBox;
 use crate::sync::std_arc::Arc;
 use crate::sync::std_atomic::AtomicU64 as Count;
+use crate::time::{StandingRenewal, Timebase};
 
 /// What the clones of a `Leases` and all its holders share. The alignment keeps it off the cache line of its reference
 /// count, which every new holder writes.

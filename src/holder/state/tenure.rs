@@ -34,7 +34,6 @@ use crate::holder::report::ends::End;
 use crate::holder::role::{Mode, Role};
 use crate::holder::short::index::{Counted, ShortIndex, Spot};
 use crate::holder::short::lease::{Ending, ShortLease, Whereabouts};
-use crate::holder::time::timer::Timer;
 use crate::id::{HolderId, Token};
 use crate::store::handle::Handle;
 use crate::store::key::Key;
@@ -46,6 +45,7 @@ use crate::sync::std_atomic::AtomicU64 as Count;
 use crate::sync::wake::wake_all;
 use crate::sync::waker_set::Wakers;
 use crate::sync::{Lock, panics};
+use crate::time::Timer;
 
 /// One request of a holder, and the lease that it is granted. Each handle of the lease has a clone.
 pub(crate) type Tenure<K> = Entry<TenureData<K>>;

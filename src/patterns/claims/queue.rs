@@ -13,7 +13,7 @@ use super::push::{Push, try_push};
 use super::shared::{Owner, Shared};
 use super::state::State;
 use super::worker::Worker;
-use crate::clock::Clock;
+use crate::clock::{Clock, QuantaClock};
 use crate::holder::{Leases, Reply};
 use crate::monitor::queue::QueueMetrics;
 use crate::patterns::runner::Runner;
@@ -21,6 +21,7 @@ use crate::store::into_key::IntoKey;
 use crate::store::key::Key;
 use crate::sync::std_arc::Arc;
 use crate::table::lease_table::LeaseTable;
+use crate::time::standalone;
 
 /// How many attempts an item has, unless the user says otherwise.
 const MAX_ATTEMPTS: u32 = 5;
@@ -74,7 +75,7 @@ impl<T: Send + Sync + 'static> Claims<String, T> {
 
 impl<K: Key, T: Send + Sync + 'static> Default for Claims<K, T> {
     fn default() -> Self {
-        LeaseTable::<K>::new().into()
+        Leases::unshared(standalone(QuantaClock::new())).into()
     }
 }
 
@@ -107,7 +108,7 @@ where
     C: Clock,
 {
     fn from(table: LeaseTable<K, S, C>) -> Self {
-        Leases::unshared(&table).into()
+        Leases::unshared(table.engine().clone()).into()
     }
 }
 

@@ -1,10 +1,9 @@
 //! The two clocks of a lock: that of its leases, which stands still, and that of timeouts and reports.
 
 use crate::clock::{Clock, StdClock, TickRate};
-use crate::holder::Timebase;
 use crate::sync::std_arc::Arc;
 use crate::sync::std_once::OnceLock;
-use crate::table::lease_table::LeaseTable;
+use crate::time::{Timebase, standalone};
 
 /// A clock on which no lease expires.
 pub(super) struct StoppedClock;
@@ -33,14 +32,13 @@ impl Time {
         Self(time.into())
     }
 
-    // Inline, so that only programs which need this table compile it.
-    #[inline]
     pub(super) fn get(&self) -> &Arc<dyn Timebase> {
         self.0.get_or_init(|| {
-            let table = LeaseTable::<()>::builder().small().clock(StdClock::new()).build();
-            let engine = table.expect("the settings are valid").engine().clone();
-            engine.ensure_sweeper().expect("failed to start the timer thread of a keyed lock");
-            engine
+            let time = standalone(StdClock::new());
+            time.clone()
+                .start_sweeper()
+                .expect("failed to start the sweeper thread for a keyed lock");
+            time
         })
     }
 }

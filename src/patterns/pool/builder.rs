@@ -7,12 +7,13 @@ use super::backend::{Shared, Source};
 use super::handle::{Owner, Pool};
 use super::paused::PausedClock;
 use super::task::Work;
+use crate::clock::QuantaClock;
 use crate::holder::Leases;
 use crate::patterns::claims::Claims;
 use crate::patterns::runner::{RunError, Runner};
 use crate::sync::Lock;
 use crate::sync::std_arc::Arc;
-use crate::table::lease_table::LeaseTable;
+use crate::time::standalone;
 
 impl Pool {
     /// Starts a pool that runs up to `threads` closures at once. A closure that neither returns nor
@@ -96,7 +97,7 @@ impl Builder {
     #[inline]
     pub fn clock_of(self, leases: &Leases<u64>) -> Self {
         leases.assert_of_this_process();
-        Self { clock: Some(leases.to_unshared()), ..self }
+        Self { clock: Some(Leases::unshared(leases.timebase().clone())), ..self }
     }
 
     /// Starts the pool. Up to 64 threads start immediately, and more as they are needed. One more thread supervises them.
@@ -113,7 +114,7 @@ impl Builder {
                 "a pool's threads and capacities must be at least 1".into(),
             ));
         }
-        let leases = clock.unwrap_or_else(|| Leases::unshared(&LeaseTable::new()));
+        let leases = clock.unwrap_or_else(|| Leases::unshared(standalone(QuantaClock::new())));
         // The queue buries nothing. A closure still runs once, as the first thread takes it out of its task.
         let queue = Claims::from(leases.clone()).max_attempts(u32::MAX).latest_worker_first();
         let shared = Arc::new(Shared {

@@ -4,7 +4,7 @@
 use core::fmt;
 use core::future::{Future, poll_fn};
 use core::iter;
-use core::pin::{Pin, pin};
+use core::pin::Pin;
 use core::task::{Context, Poll};
 use core::time::Duration;
 use std::collections::HashMap;
@@ -13,11 +13,11 @@ use super::error::MemberError;
 use super::group::{Group, Seat};
 use super::inbox::{Inbox, Next, Waiting};
 use super::membership::{Identity, Membership};
-use crate::events::subscription::RecvTimeoutError;
-use crate::holder::{Acquire, AcquireError, Ended, Holder, Lease, Reply, block_on, block_until};
+use crate::events::receive::{self, RecvTimeoutError};
+use crate::holder::{Acquire, AcquireError, Ended, Holder, Lease, Reply};
+use crate::sync::Mutex;
 use crate::sync::std_arc::Arc;
 use crate::sync::wake::waker_fn;
-use crate::sync::{Mutex, time};
 
 /// `recv_async` yields to the executor after this many shards have come back without a wait.
 const YIELD_AFTER: u32 = 128;
@@ -132,7 +132,7 @@ impl Member {
     /// ```
     #[inline]
     pub fn recv(&mut self) -> Option<Lease<u64>> {
-        block_on(pin!(self.next_shard()))
+        receive::recv(self.next_shard())
     }
 
     /// Receives like [`recv`](Self::recv), but gives up when `timeout` has elapsed on the system clock.
@@ -163,10 +163,7 @@ impl Member {
     /// ```
     #[inline]
     pub fn recv_timeout(&mut self, timeout: Duration) -> Result<Lease<u64>, RecvTimeoutError> {
-        // A timeout that is too long to be represented means no timeout.
-        let until = time::now().checked_add(timeout);
-        let received = block_until(pin!(self.next_shard()), until);
-        received.ok_or(RecvTimeoutError::Timeout)?.ok_or(RecvTimeoutError::Closed)
+        receive::recv_timeout(self.next_shard(), timeout)
     }
 
     /// Waits for the next shard, on any executor. The first call joins the group. Returns `None` if the member was

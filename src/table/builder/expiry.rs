@@ -5,10 +5,10 @@ use core::hash::BuildHasher;
 use crate::clock::Clock;
 use crate::events::ended::{Causes, EndEvent};
 use crate::events::hub::Listener;
-use crate::expiry::sweeper::Sweeper;
 use crate::store::key::Key;
 use crate::sync::std_arc::Arc;
 use crate::table::builder::Builder;
+use crate::time::sweeper::Sweeper;
 
 impl<K: Key, S: BuildHasher, C: Clock> Builder<K, S, C> {
     /// Sets which causes of a lease's end the table reports to its [`listener`](Self::listener) and to

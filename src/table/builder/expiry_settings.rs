@@ -1,19 +1,12 @@
 //! The settings about the ends of leases: sweeps and events.
 
 use core::fmt;
-use core::time::Duration;
 
-use crate::clock::TickRate;
 use crate::events::ended::Causes;
 use crate::events::hub::Listener;
-use crate::expiry::sweeper::Sweeper;
 use crate::store::memory::grant_times::PageLayout;
-use crate::sync::alarm::Alarm;
-use crate::sync::std_arc::Arc;
 use crate::table::builder::error::BuildError;
-
-/// As long as anything is scheduled, a sweeper's thread sleeps for at most this long: the clock may have jumped.
-const NAP: Duration = Duration::from_secs(5);
+use crate::time::sweeper::{Sweeper, SweeperThread};
 
 /// The settings of a builder for sweeps and events.
 pub(crate) struct Expiry<K> {
@@ -58,15 +51,9 @@ pub(crate) struct ExpiryParts {
     pub(crate) causes: Causes,
     /// Whether the table stores when leases are granted.
     pub(crate) is_timed: bool,
-    pub(crate) alarm: Arc<Alarm>,
-    pub(crate) interval_ticks: u64,
-    pub(crate) nap_ticks: u64,
-    /// The settings of the sweeper's thread; `None` if the table is swept by hand.
-    pub(crate) sweeper: Option<Sweeper>,
+    pub(crate) sweeper: SweeperThread,
     /// Whether the thread starts with the table, and not only when it is first needed.
     pub(crate) starts_with_table: bool,
-    /// Whether the table shares the sweeper's thread with others. With a listener it does not: the listener may block.
-    pub(crate) is_shared: bool,
 }
 
 impl ExpiryParts {
@@ -81,7 +68,6 @@ impl ExpiryParts {
         has_listener: bool,
         sweeper: Option<Sweeper>,
         by_hand: bool,
-        rate: TickRate,
     ) -> Result<Self, BuildError> {
         if by_hand && sweeper.is_some() {
             return Err(BuildError::SweeperByHand);
@@ -91,6 +77,7 @@ impl ExpiryParts {
         }
         // The listener is called by sweeps.
         let starts_with_table = sweeper.is_some() || has_listener && !by_hand;
+        // A listener may block, and so needs a thread of its own.
         let is_shared = sweeper.is_none() && !has_listener;
         let sweeper = (!by_hand).then(|| sweeper.unwrap_or_default());
         if sweeper.as_ref().is_some_and(|sweeper| sweeper.name.as_bytes().contains(&0)) {
@@ -98,24 +85,7 @@ impl ExpiryParts {
         }
         let is_timed = causes.is_some() || has_listener;
         let causes = causes.unwrap_or(Causes::ALL);
-        let interval = sweeper.clone().unwrap_or_default().interval;
-        // At least one tick, so that the sweeper's thread sleeps, unless the interval is zero.
-        let interval_ticks = rate.ticks_floor(interval).max(u64::from(!interval.is_zero()));
-        let alarm = Arc::new(Alarm::new(interval_ticks));
-        Ok(Self {
-            causes,
-            is_timed,
-            alarm,
-            interval_ticks,
-            // A model has no time: there it sleeps until it is woken.
-            nap_ticks: if cfg!(any(leasehold_loom, leasehold_shuttle)) {
-                u64::MAX
-            } else {
-                rate.ticks_floor(NAP)
-            },
-            sweeper,
-            starts_with_table,
-            is_shared,
-        })
+        let sweeper = SweeperThread::new(sweeper, is_shared);
+        Ok(Self { causes, is_timed, sweeper, starts_with_table })
     }
 }

@@ -50,8 +50,8 @@ impl<K: Key, S: BuildHasher + Send + Sync + 'static> Builder<K, S> {
         // "By hand" makes the sweeps run the background renewals, too.
         let mut table = self.clock(TokioClock::current()).sweep_by_hand().build()?;
         // The task sleeps on the table's own clock, so it need not poll for jumps of it.
-        Arc::get_mut(&mut table.engine).expect("the table is new").nap_ticks = u64::MAX;
-        let alarm = table.engine.due_pages.alarm().clone();
+        Arc::get_mut(&mut table.engine).expect("the table is new").time.nap_ticks = u64::MAX;
+        let alarm = table.engine.time.alarm.clone();
         ::tokio::spawn(sweep(Arc::downgrade(&table.engine), alarm, timer));
         Ok(table)
     }

@@ -235,7 +235,7 @@ const LONG: Duration = Duration::from_secs(60);
 #[test]
 fn closing_wakes_the_sweeper() {
     let table = builder().sweep_by_hand().build().unwrap();
-    table.engine().due_pages.alarm().register(Sleeper::Thread(thread::current()));
+    table.engine().time.alarm.register(Sleeper::Thread(thread::current()));
     let since = Instant::now();
     table.close();
     thread::park_timeout(LONG);
@@ -248,7 +248,7 @@ fn a_page_that_is_opened_wakes_the_sweeper() {
     let table = builder().shards(1).sweep_by_hand().build().unwrap();
     let _lease = table.try_acquire(&1, HolderId::new(1).unwrap(), TERM).unwrap();
     let (engine, since) = (table.engine(), Instant::now());
-    let alarm = engine.due_pages.alarm();
+    let alarm = &engine.time.alarm;
     alarm.register(Sleeper::Thread(thread::current()));
     alarm.sleep_until(u64::MAX);
     let pinned = pin::pin();

@@ -18,13 +18,13 @@ use crate::holder::role::Role;
 use crate::holder::short::index::Spot;
 use crate::holder::state::backend::{Backend, Options, Owners, Place, Queue, Source, Turn};
 use crate::holder::state::{LeasesState, Tenure};
-use crate::holder::time::base::Timebase;
 use crate::monitor::stats::Stats;
 use crate::store::hash::Hash;
 use crate::store::key::Key;
 use crate::sync::sort::sort_by_rank;
 use crate::sync::std_arc::Arc;
 use crate::sync::wake::weak_waker;
+use crate::time::Timebase;
 
 /// Returns the table's backend for permits, and creates it if no `Leases` has one.
 pub(crate) fn source<K: Key>(

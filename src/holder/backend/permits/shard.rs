@@ -12,11 +12,11 @@ use crate::clock::TickRate;
 use crate::holder::grant::PermitGrant;
 use crate::holder::role::{Mode, Role};
 use crate::holder::state::backend::Queue;
-use crate::holder::time::timer::Timer;
 use crate::id::{HolderId, Token};
 use crate::monitor::stats::Stats;
 use crate::sync::key_index::{Indexed, KeyIndex};
 use crate::sync::wake::WakeOnDrop;
+use crate::time::Timer;
 
 pub(super) const NEVER: u64 = u64::MAX;
 

@@ -9,13 +9,13 @@ use crossbeam_utils::CachePadded;
 use super::pools::{Address, PoolKey};
 use super::shard::{Deferred, Shard};
 use crate::engine::permit_host::PermitHost;
-use crate::holder::time::base::Timebase;
 use crate::store::key::Key;
 use crate::sync::Lock;
 use crate::sync::atomic::{AtomicU64, Ordering};
 use crate::sync::key_index::Search;
 use crate::sync::std_arc::{Arc, Weak};
 use crate::sync::wake::weak_waker;
+use crate::time::Timebase;
 
 pub(super) const SHARDS: u16 = if cfg!(any(leasehold_loom, leasehold_shuttle)) { 1 } else { 64 };
 

@@ -5,11 +5,10 @@ use core::pin::Pin;
 use core::task::{Context, Poll};
 use core::time::Duration;
 
-use super::base::Timebase;
-use super::timeout::Timeout;
 use crate::holder::error::AcquireError;
 use crate::sync::convoy::block_for_lease;
 use crate::sync::std_arc::Arc;
+use crate::time::{Timebase, Timeout};
 
 type Request<T> = Pin<Box<dyn Future<Output = Result<T, AcquireError>> + Send>>;
 

@@ -1,12 +1,17 @@
-//! The settings of the sweeper's thread, and whether it was started.
+//! The sweeper's thread: its settings, and its start.
+//!
+//! Most sweepers are jobs of one [shared thread](crate::sync::shared_thread). A table has a thread of its own if it was
+//! built with a [`Sweeper`], or with a listener, which may block.
 
 use core::time::Duration;
 use std::borrow::Cow;
+use std::io;
 
-use crate::sync::alarm::Alarm;
-use crate::sync::std_arc::Arc;
+use crate::sync::alarm::{Alarm, Sleeper};
+use crate::sync::shared_thread::{Job, SharedThread};
+use crate::sync::std_arc::{Arc, Weak};
 use crate::sync::std_atomic::{AtomicU64, Ordering};
-use crate::sync::{Lock, fork};
+use crate::sync::{Lock, fork, log, thread};
 
 /// Settings of the background thread that ends expired leases, reports them, and evicts idle resources. Passed to
 /// [`Builder::sweeper`](crate::table::Builder::sweeper).
@@ -126,20 +131,29 @@ impl Sweeper {
 /// Whether the sweeper was started. It is started once in each process.
 pub(crate) struct SweeperThread {
     /// The settings, or `None` if the table is swept by hand.
-    pub(crate) sweeper: Option<Sweeper>,
+    sweeper: Option<Sweeper>,
     /// Whether the table is swept by the thread that it shares with others.
-    pub(crate) is_shared: bool,
+    is_shared: bool,
     /// Locked while the sweeper is started.
-    pub(crate) starting: Lock<()>,
+    starting: Lock<()>,
     /// The [generation](fork::generation) of the process in which the sweeper was started, plus 1. 0 if it was not
     /// started, and [`NO_THREAD`] if the table is swept by hand.
-    pub(crate) started: AtomicU64,
+    started: AtomicU64,
 }
 
 impl SweeperThread {
     pub(crate) fn new(sweeper: Option<Sweeper>, is_shared: bool) -> Self {
         let started = AtomicU64::new(if sweeper.is_some() { 0 } else { NO_THREAD });
         Self { sweeper, is_shared, starting: Lock::new(()), started }
+    }
+
+    pub(super) fn interval(&self) -> Duration {
+        self.sweeper.as_ref().unwrap_or(&Sweeper::new()).interval
+    }
+
+    /// Returns how many pages one sweep visits at most.
+    pub(crate) fn budget(&self) -> usize {
+        self.sweeper.as_ref().map_or(1, |sweeper| sweeper.budget)
     }
 
     /// Returns whether the table is swept by hand, so that no thread is to be started.
@@ -153,15 +167,50 @@ impl SweeperThread {
         // Relaxed: the lock orders the threads that start it, and the start of a thread orders what it sees.
         self.started.load(Ordering::Relaxed) > fork::generation()
     }
+
+    /// Starts the sweeper. A forked child has no copy of its parent's thread, and starts its own.
+    pub(super) fn start(
+        &self,
+        job: Weak<dyn Job>,
+        alarm: &Arc<Alarm>,
+        after_fork: &dyn Fn(),
+    ) -> io::Result<()> {
+        let Some(sweeper) = &self.sweeper else { return Ok(()) };
+        let _starting = self.starting.lock();
+        if self.is_started() {
+            return Ok(());
+        }
+        // Relaxed: the lock orders all stores.
+        if self.started.load(Ordering::Relaxed) > 0 {
+            after_fork();
+        }
+        fork::watch();
+        if self.is_shared {
+            alarm.register(Sleeper::Job(SharedThread::add(job)?));
+            alarm.wake();
+        } else {
+            let alarm = alarm.clone();
+            thread::spawn(&sweeper.name, move || run(&job, &alarm))?;
+        }
+        // Relaxed: as in `is_started`.
+        self.started.store(fork::generation() + 1, Ordering::Relaxed);
+        Ok(())
+    }
 }
 
 const NO_THREAD: u64 = u64::MAX;
 
-/// Dropped with the table, it ends the sweeper.
-pub(crate) struct StopSweeper(pub(crate) Arc<Alarm>);
-
-impl Drop for StopSweeper {
-    fn drop(&mut self) {
-        self.0.stop();
+/// Runs a sweeper on a thread of its own, until its table is dropped.
+fn run(job: &Weak<dyn Job>, alarm: &Alarm) {
+    log::never_block();
+    // Before the first upgrade, so that a later drop of the table wakes this thread.
+    alarm.register(Sleeper::Thread(thread::current()));
+    while let Some(job) = job.upgrade() {
+        let nap = job.run();
+        // Before sleeping, so that this thread does not keep the table. If all other handles are gone, this drops it.
+        drop(job);
+        if let Some(time) = nap {
+            thread::park_timeout(time);
+        }
     }
 }

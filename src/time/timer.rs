@@ -3,9 +3,9 @@
 use core::task::Waker;
 
 use super::base::Timebase;
+use super::timers::TimerId;
 use crate::sync::shared_thread::{RenewalId, SharedThread};
 use crate::sync::std_arc::Arc;
-use crate::waiting::timers::TimerId;
 
 /// Wakes a waker at the earliest tick that it was set for. Dropping the timer cancels it.
 ///
@@ -44,7 +44,7 @@ impl Timer {
         self.armed.is_some()
     }
 
-    /// Makes the table's sweeper wake a waker at `tick`, unless the timer fires by then anyway.
+    /// Makes the sweeper wake a waker at `tick`, unless the timer fires by then anyway.
     pub(crate) fn set(
         &mut self,
         time: &Arc<dyn Timebase>,
@@ -64,7 +64,7 @@ impl Timer {
 
     /// Like [`set`](Self::set), but on the thread that only renews leases. The waker must run no user code.
     ///
-    /// Falls back to the sweeper if the table is swept by hand or the thread cannot start. The caller reads `now` before
+    /// Falls back to the sweeper if sweeps are manual or the thread cannot start. The caller reads `now` before
     /// it locks, because a clock is user code.
     pub(crate) fn set_renewal(
         &mut self,
@@ -99,7 +99,7 @@ impl Timer {
 impl Drop for Armed {
     fn drop(&mut self) {
         match self {
-            Self::Sweeper(time, timer) => time.forget(*timer),
+            Self::Sweeper(time, timer) => time.driver().timers.clear(*timer),
             Self::Renewals(timer) => timer.cancel(),
         }
     }
@@ -116,7 +116,7 @@ mod tests {
         let builder = LeaseTable::<u64>::builder().clock(ManualClock::new());
         let table = builder.sweep_by_hand().build().unwrap();
         let time: Arc<dyn Timebase> = table.engine().clone();
-        let (scheduled, waker) = (|| table.engine().timers.next(), || Waker::noop().clone());
+        let (scheduled, waker) = (|| table.engine().time.timers.next(), || Waker::noop().clone());
         let mut timer = Timer::default();
         for (tick, earliest) in [(9, 9), (5, 5), (7, 5)] {
             timer.set(&time, tick, waker);

@@ -1,4 +1,4 @@
-//! A future that waits for a time of the table's clock, as `tokio::time::Sleep` does for tokio's.
+//! A future that waits for a time of a [`Timebase`], as `tokio::time::Sleep` does for tokio's.
 
 use core::future::Future;
 use core::pin::Pin;
@@ -9,7 +9,7 @@ use super::base::Timebase;
 use super::timer::Timer;
 use crate::sync::std_arc::Arc;
 
-/// A future that is ready at a tick of the table's clock. The table's sweeper wakes its task.
+/// A future that is ready at a tick of a clock. The sweeper wakes its task.
 pub(crate) struct Sleep {
     time: Arc<dyn Timebase>,
     tick: u64,
@@ -18,7 +18,7 @@ pub(crate) struct Sleep {
 
 impl Sleep {
     /// Waits until some time has passed.
-    pub(in crate::holder) fn new(time: Arc<dyn Timebase>, after: Duration) -> Self {
+    pub(crate) fn new(time: Arc<dyn Timebase>, after: Duration) -> Self {
         let tick = time.now().saturating_add(time.rate().ticks_floor(after)).saturating_add(1);
         Self::until(time, tick)
     }

@@ -1,4 +1,4 @@
-//! Timers, which wake tasks at a tick of the table's clock. The sweep does so.
+//! Timers, which wake tasks at a tick of a clock. The sweep does so.
 
 use core::iter;
 use core::task::Waker;
@@ -11,7 +11,7 @@ use crate::sync::std_arc::Arc;
 use crate::sync::std_once::OnceLock;
 use crate::sync::wake::WakeOnDrop;
 
-/// The wakers of tasks, by ticks of the table's clock.
+/// The wakers of tasks, by ticks of a clock.
 pub(crate) struct Timers {
     alarm: Arc<Alarm>,
     wakers: Lock<Deadlines<u64, Waker>>,

@@ -1,0 +1,30 @@
+//! Timers and timeouts on a [`Clock`](crate::clock::Clock), without an async runtime.
+//!
+//! A [`TimeDriver`] stores the timers, and schedules the sweeper that fires them. A [`Timebase`] is a driver with its
+//! clock. Every table is one, and fires its timers as part of each sweep. Code that needs time but no table uses
+//! [`standalone`].
+//!
+//! | type | for |
+//! |---|---|
+//! | [`Timer`] | waking a waker at a tick; re-armable |
+//! | [`Sleep`] | a future that is ready at a tick |
+//! | [`Timeout`] | a request that is either awaited or blocked on |
+//! | [`StandingRenewal`] | one timer that many leases share |
+
+mod base;
+pub(crate) mod driver;
+mod sleep;
+mod standalone;
+mod standing;
+pub(crate) mod sweeper;
+mod timeout;
+mod timer;
+pub(crate) mod timers;
+
+pub(crate) use base::Timebase;
+pub(crate) use driver::TimeDriver;
+pub(crate) use sleep::Sleep;
+pub(crate) use standalone::standalone;
+pub(crate) use standing::StandingRenewal;
+pub(crate) use timeout::Timeout;
+pub(crate) use timer::Timer;

@@ -1,0 +1,124 @@
+//! A [`Timebase`] without a table. Its sweeps only fire timers.
+
+use core::time::Duration;
+use std::io;
+
+use super::base::Timebase;
+use super::driver::{TimeDriver, longest_term};
+use super::sweeper::{Sweeper, SweeperThread};
+use crate::clock::Clock;
+use crate::sync::shared_thread::Job;
+use crate::sync::std_arc::Arc;
+
+/// Returns a timebase on `clock`. It joins the shared sweeper thread with its first timer, and leaves it when dropped.
+pub(crate) fn standalone(clock: impl Clock) -> Arc<dyn Timebase> {
+    let (rate, sweeper) = (clock.rate(), SweeperThread::new(Some(Sweeper::new()), true));
+    Arc::new(Standalone { driver: TimeDriver::new(rate, longest_term(rate), sweeper), clock })
+}
+
+struct Standalone<C> {
+    driver: TimeDriver,
+    clock: C,
+}
+
+impl<C: Clock> Standalone<C> {
+    /// Fires the timers that are due, and returns the tick of the next one.
+    fn fire(&self) -> Option<u64> {
+        self.driver.timers.fire(self.clock.now());
+        Some(self.driver.timers.next()).filter(|tick| *tick < u64::MAX)
+    }
+}
+
+impl<C: Clock> Job for Standalone<C> {
+    fn run(&self) -> Option<Duration> {
+        self.driver.run(&|| {
+            let now = self.clock.now();
+            match self.fire() {
+                // A waker has set a timer that was due already.
+                Some(next) if next <= now => None,
+                next => self.driver.plan_sleep(self.clock.now(), next, &|| false),
+            }
+        })
+    }
+}
+
+impl<C: Clock> Timebase for Standalone<C> {
+    fn driver(&self) -> &TimeDriver {
+        &self.driver
+    }
+
+    fn now(&self) -> u64 {
+        self.clock.now()
+    }
+
+    fn start_sweeper(self: Arc<Self>) -> io::Result<()> {
+        self.driver.start(Arc::downgrade(&self) as _, &|| ())
+    }
+
+    fn sweep_due(&self) -> Option<Duration> {
+        let next = self.fire()?;
+        Some(self.driver.rate.duration_ceil(next.saturating_sub(self.clock.now())))
+    }
+
+    fn close(&self) {
+        self.driver.close_gate();
+        self.driver.close_signal.raise();
+    }
+}
+
+#[cfg(all(test, not(any(leasehold_loom, leasehold_shuttle))))]
+mod tests {
+    use std::sync::mpsc;
+
+    use super::*;
+    use crate::clock::{ManualClock, StdClock};
+    use crate::error::TryAcquireError;
+    use crate::sync::wake::waker_fn;
+    use crate::time::Timer;
+
+    const HOUR: Duration = Duration::from_secs(3600);
+
+    /// Sets a timer that reports on a channel.
+    fn timer(time: &Arc<dyn Timebase>, after: Duration) -> (Timer, mpsc::Receiver<()>) {
+        let (mut timer, (fire, fired)) = (Timer::default(), mpsc::channel());
+        let tick = time.now() + time.rate().ticks_floor(after);
+        timer.set(time, tick, || waker_fn(move || fire.send(()).unwrap_or(())));
+        (timer, fired)
+    }
+
+    #[test]
+    fn the_first_timer_starts_the_sweeper_and_later_ones_fire_too() {
+        let time = standalone(StdClock::new());
+        assert!(!time.is_swept());
+        let (_late, late) = timer(&time, HOUR);
+        for millis in [0, 3, 3] {
+            let (_timer, fired) = timer(&time, Duration::from_millis(millis));
+            fired.recv_timeout(Duration::from_secs(60)).unwrap();
+        }
+        assert!(late.try_recv().is_err());
+    }
+
+    #[test]
+    fn a_manual_sweep_fires_what_is_due_and_returns_the_time_until_the_rest() {
+        let clock = ManualClock::new();
+        let time = standalone(clock.clone());
+        assert_eq!(time.sweep_due(), None);
+        let ((_first, first), (_second, second)) = (timer(&time, HOUR), timer(&time, 3 * HOUR));
+        clock.advance(HOUR);
+        assert_eq!(time.sweep_due(), Some(2 * HOUR));
+        // The sweeper may have taken the timer first, and not have woken it yet.
+        first.recv_timeout(Duration::from_secs(60)).unwrap();
+        assert!(second.try_recv().is_err());
+    }
+
+    #[test]
+    fn it_has_the_limits_of_a_default_table_and_rejects_terms_when_closed() {
+        let time = standalone(ManualClock::new());
+        let (max, requested) = (13 * 24 * HOUR, 14 * 24 * HOUR);
+        let ticks = |term| time.driver().term_ticks(term);
+        assert_eq!(ticks(max), Ok(time.ticks_at_most(Duration::MAX)));
+        assert_eq!(ticks(requested), Err(TryAcquireError::TermTooLong { requested, max }));
+        time.close();
+        assert_eq!(ticks(HOUR), Err(TryAcquireError::Closed));
+    }
+}
