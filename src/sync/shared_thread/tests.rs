@@ -66,7 +66,9 @@ fn a_removed_job_is_forgotten_at_once() {
     let (job, id) = job(&report, Some(LONG));
     id.remove();
     // The thread may still have it for a moment, if it runs.
+    let since = Instant::now();
     while Arc::weak_count(&job) > 0 || Arc::strong_count(&job) > 1 {
+        assert!(since.elapsed() < LONG / 2, "the thread still has the job");
         std::thread::yield_now();
     }
 }
