@@ -90,6 +90,25 @@ impl<T> KeyIndex<T> {
         value
     }
 
+    /// Returns the oldest value with a hash that `is_it` accepts. A panic in `is_it` changes nothing.
+    #[inline]
+    pub(crate) fn find(&mut self, hash: u64, is_it: impl Fn(&T) -> bool) -> Option<&mut T> {
+        let at = self.with_hash(hash).find(|at| self.get(*at).is_some_and(&is_it))?;
+        self.get_mut(at)
+    }
+
+    /// Removes the value that [`find`](Self::find) would return. It may [compact](Self::compact) the index, and does so
+    /// earlier than [`is_sparse`](Self::is_sparse) suggests, because its callers have an index per stripe.
+    #[inline]
+    pub(crate) fn take(&mut self, hash: u64, is_it: impl Fn(&T) -> bool) -> Option<T> {
+        let at = self.with_hash(hash).find(|at| is_it(&self[*at]))?;
+        let value = self.remove(at);
+        if self.values.len() > 8 * self.len().max(2) {
+            self.compact();
+        }
+        Some(value)
+    }
+
     /// Returns whether most of the memory, and of the time to iterate, is left over from a past peak.
     pub(crate) fn is_sparse(&self) -> bool {
         self.values.len() > 8 * self.len().max(64)

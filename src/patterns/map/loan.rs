@@ -15,7 +15,7 @@ use core::borrow::Borrow;
 use core::num::NonZeroU64;
 use core::time::Duration;
 
-use crate::patterns::hash_index::HashIndex;
+use crate::sync::key_index::KeyIndex;
 use crate::sync::{Lock, thread, time};
 
 /// Models have no time to spin in.
@@ -79,7 +79,7 @@ struct Waiter {
 
 /// The values of some keys.
 pub(super) struct Stripe<K, V> {
-    slots: HashIndex<Slot<K, V>>,
+    slots: KeyIndex<Slot<K, V>>,
     /// In arrival order, for all keys. There is at most one per thread.
     waiters: Vec<Waiter>,
     tickets: u64,
@@ -88,7 +88,7 @@ pub(super) struct Stripe<K, V> {
 
 impl<K, V> Default for Stripe<K, V> {
     fn default() -> Self {
-        Self { slots: HashIndex::default(), waiters: Vec::new(), tickets: 0, listed: 0 }
+        Self { slots: KeyIndex::new(), waiters: Vec::new(), tickets: 0, listed: 0 }
     }
 }
 
@@ -105,7 +105,7 @@ impl<K, V> Stripe<K, V> {
     }
 
     pub(super) fn keys(&self) -> impl Iterator<Item = &K> {
-        self.slots.iter().filter(|slot| slot.is_listed).map(|slot| &slot.key)
+        self.slots.iter().filter(|(_, slot)| slot.is_listed).map(|(_, slot)| &slot.key)
     }
 
     #[inline]
@@ -251,7 +251,7 @@ impl<'a, K: Borrow<Q>, V, Q: Eq + ?Sized> Place<'a, K, V, Q> {
     pub(super) fn evict(&self, hung: Ticket) -> Option<Option<V>> {
         let mut locked = self.stripe.lock();
         // A hung loan has no waiters to wake.
-        let slot = locked.slots.remove(self.hash, lent_to(hung))?;
+        let slot = locked.slots.take(self.hash, lent_to(hung))?;
         locked.listed -= usize::from(slot.is_listed);
         drop(locked);
         Some(slot.value)
@@ -296,7 +296,7 @@ impl<K, V> Loan<'_, K, V> {
         } else if is_listed {
             slot.borrower = None;
         } else {
-            let _removed = slots.remove(self.hash, lent_to(ticket));
+            let _removed = slots.take(self.hash, lent_to(ticket));
             drop(locked);
         }
         true

@@ -121,3 +121,16 @@ fn the_memory_of_a_past_peak_is_given_back() {
     index.compact();
     assert_eq!((index.values.capacity(), index.position(last), index[0]), (1, Some(0), 9_999));
 }
+
+#[test]
+fn taking_values_with_one_hash_keeps_the_others_and_frees_the_memory() {
+    let mut index = KeyIndex::new();
+    (0..100).for_each(|value| _ = index.insert(7, value));
+    for gone in (0..100).map(|step| step * 37 % 100) {
+        assert_eq!(index.find(7, |value| *value == gone).copied(), Some(gone));
+        assert_eq!(index.take(8, |value| *value == gone), None);
+        assert_eq!(index.take(7, |value| *value == gone), Some(gone));
+        assert_eq!(index.take(7, |value| *value == gone), None);
+    }
+    assert!(index.values.capacity() <= 16);
+}
