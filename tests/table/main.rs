@@ -18,7 +18,6 @@ mod receiving;
 mod recorded;
 mod regressions;
 mod revoking;
-mod simulation;
 mod stress;
 mod subscribing;
 mod sweeper;

@@ -385,7 +385,7 @@ fn wrong_invariants(list: &str, tests: &[Source]) -> Vec<String> {
 #[test]
 fn each_invariant_has_a_test() {
     let list = Source::read("tests/INVARIANTS.md").text;
-    assert_none(wrong_invariants(&list, &all(&["src", "tests", "grantors"])));
+    assert_none(wrong_invariants(&list, &all(&["src", "tests", "grantors", "fuzz/src"])));
     let tests = ["fn in", "v_1_x() {} fn in", "v_3_y() {}"].concat();
     let wrong = wrong_invariants("1. A.\n2. B.\n", &[Source::of("a.rs", &tests)]);
     assert_eq!(wrong.len(), 2);

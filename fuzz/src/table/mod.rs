@@ -385,3 +385,19 @@ fn holder_of(number: u8) -> HolderId {
 fn pick<T>(index: u8, among: &[T]) -> Option<usize> {
     usize::from(index).checked_rem(among.len())
 }
+
+/// Runs the model without a fuzzer. A failure prints its seed, and `LEASEHOLD_SEED` replays it.
+#[test]
+fn inv_45_random_operations_agree_with_the_model() {
+    use arbitrary::{Arbitrary, Unstructured};
+
+    crate::support::schedules::for_seeds(2_000, |seed| {
+        let mut bytes = [0; 16 * WORK_MAX];
+        fastrand::Rng::with_seed(seed).fill(&mut bytes);
+        let bytes = &mut Unstructured::new(&bytes);
+        let settings = Settings::arbitrary(bytes).unwrap();
+        // From random bytes, `arbitrary` would end the list after one operation on average.
+        let ops = (0..WORK_MAX).map(|_| Op::arbitrary(bytes).unwrap()).collect();
+        run(Input { settings, ops });
+    });
+}
