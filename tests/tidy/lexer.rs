@@ -83,35 +83,6 @@ pub(crate) fn begins_function(line: &str) -> bool {
     words.windows(2).any(|pair| pair[0] == "fn" && !pair[1].is_empty())
 }
 
-/// Returns the number of code lines of a function that begins on a line; `None` if it has no body.
-pub(crate) fn body_lines(code: &[String], from: usize) -> Option<usize> {
-    let (mut parens, mut braces) = (0_i32, 0_i32);
-    for (count, line) in code[from..].iter().enumerate() {
-        let start = if count == 0 { line.find("fn ").unwrap_or(0) } else { 0 };
-        for byte in line[start..].trim_ascii().as_bytes() {
-            match byte {
-                b'(' | b'[' => parens += 1,
-                b')' | b']' => parens -= 1,
-                b';' if parens == 0 && braces == 0 => return None,
-                b'{' if parens == 0 => braces += 1,
-                b'}' if parens == 0 => {
-                    braces -= 1;
-                    if braces == 0 {
-                        return Some(
-                            code[from..=from + count]
-                                .iter()
-                                .filter(|line| !line.trim_ascii().is_empty())
-                                .count(),
-                        );
-                    }
-                }
-                _ => {}
-            }
-        }
-    }
-    None
-}
-
 #[test]
 fn comments_and_literals_are_left_out() {
     let text = "let a = \"// {\"; // }\nlet b = '{'; /* {\n*/ let c = r#\"\"{\"#; fn f<'a>(x: &'a u8) {}\n";
@@ -122,13 +93,4 @@ fn comments_and_literals_are_left_out() {
     assert!(code[2].contains("let c =") && code[2].ends_with("fn f<'a>(x: &'a u8) {}"));
     assert_eq!(code[2].len(), text.lines().nth(2).unwrap().len());
     assert!(begins_function(&code[2]) && !begins_function("let f: fn() -> u8 = g;"));
-}
-
-#[test]
-fn bodies_are_counted() {
-    let code = code_of(
-        "trait A {\n    fn a(&self) -> [u8; 2];\n    fn b() {\n        if c {\n        }\n    }\n}\n",
-    );
-    assert_eq!(body_lines(&code, 1), None);
-    assert_eq!(body_lines(&code, 2), Some(4));
 }

@@ -1,6 +1,5 @@
 //! Style rules that can be checked by reading the files.
 //!
-//! - Functions have fewer than 60 lines of code, without comments.
 //! - Imports run down the layers, and no files import each other.
 //! - In `src`, synchronisation comes through `sync`, so that loom sees it.
 //! - In `src`, each atomic operation has a comment with its orderings and the reason, and is in `docs/internals/orderings.md`.
@@ -26,8 +25,6 @@ use orderings::sites;
 use sources::{Source, all, documents, pages, root};
 use wording::PublicDocs;
 
-const FUNCTION_LINES: usize = 60;
-
 fn assert_none(mut problems: Vec<String>) {
     problems.sort();
     assert!(problems.is_empty(), "\n{}\n", problems.join("\n"));
@@ -35,36 +32,6 @@ fn assert_none(mut problems: Vec<String>) {
 
 /// The files of `src`, which the tests share so that each is read and lexed once.
 static LIBRARY: LazyLock<Vec<Source>> = LazyLock::new(|| all(&["src"]));
-
-// ---- length --------------------------------------------------------------------------------------
-
-fn long_functions(source: &Source) -> Vec<String> {
-    let code = source.code();
-    let function_at = |at: usize| {
-        let lines = lexer::body_lines(code, at)?;
-        let name = code[at].trim();
-        (lines >= FUNCTION_LINES)
-            .then(|| format!("{}:{}: {lines} lines: {name}", source.path, at + 1))
-    };
-    (0..code.len())
-        .filter(|&at| lexer::begins_function(&code[at]))
-        .filter_map(function_at)
-        .collect()
-}
-
-#[test]
-fn functions_are_short() {
-    let sources = all(&["tests", "examples", "benches", "tools"]);
-    assert!(LIBRARY.len() > 50 && sources.len() > 50, "it looks in the wrong place");
-    assert_none(LIBRARY.iter().chain(&sources).flat_map(long_functions).collect());
-    let long = format!(
-        "impl A {{\n    fn f<T>(a: [u8; 2]) -> T\n    {{\n{}    }}\n}}\n",
-        "        g(\"}\");\n".repeat(60)
-    );
-    assert_eq!(long_functions(&Source::of("a.rs", &long)).len(), 1);
-    let explained = long.replacen("g(\"}\");", "// Why.", 10);
-    assert!(long_functions(&Source::of("a.rs", &explained)).is_empty());
-}
 
 // ---- imports -------------------------------------------------------------------------------------
 

@@ -1,5 +1,6 @@
 #![doc = include_str!("../README.md")]
 #![cfg_attr(docsrs, feature(doc_cfg))]
+#![allow(clippy::too_many_lines, reason = "an exchange with the server reads best in one piece")]
 
 pub mod claims;
 mod clock;

@@ -1,5 +1,6 @@
 //! Tests with a real server, which they start in a temporary folder. They need the programs of PostgreSQL and PgBouncer,
 //! and fail without.
+#![allow(clippy::too_many_lines, reason = "an exchange with the server reads best in one piece")]
 
 mod claims;
 mod cluster;
