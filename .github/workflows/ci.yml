@@ -24,7 +24,7 @@ jobs:
       steps: ${{ steps.plan.outputs.steps }}
       rust: ${{ steps.plan.outputs.rust }}
     steps:
-      - uses: actions/checkout@v4
+      - uses: actions/checkout@v5
       # The limits on instructions and build cost hold for one compiler.
       - id: plan
         run: |
@@ -45,11 +45,11 @@ jobs:
       STEP: ${{ matrix.step }}
     steps:
       # `semver` and `postgres` compare with earlier commits.
-      - uses: actions/checkout@v4
+      - uses: actions/checkout@v5
         with:
           fetch-depth: 0
       - if: matrix.step == 'semver' || matrix.step == 'deny'
-        uses: actions/cache@v4
+        uses: actions/cache@v5
         with:
           path: ~/.cache/leasehold
           key: tools-${{ matrix.step }}-${{ hashFiles('.ci/run') }}
@@ -69,7 +69,7 @@ jobs:
     steps:
       # Tests compare text with files of the repository.
       - run: git config --global core.autocrlf false
-      - uses: actions/checkout@v4
+      - uses: actions/checkout@v5
       - run: |
           rustup toolchain install --profile minimal --no-self-update stable
           rustup default stable
