@@ -157,7 +157,8 @@ impl<K: Key> Shard<K> {
         let cause = ending.map(EndCause::of);
         let mut ended = cause.and_then(|cause| ctx.report(page, index, word, cause));
         let holder = slot.holder_of(word.stamp());
-        // The last holder's id may still be stored late, or the stamps are used up: the slot cannot be granted again.
+        // The slot cannot be granted again if its stamps are exhausted, or if the previous winner has yet to store its
+        // holder id, which would overwrite the next holder's (invariant P8). The key is then reinserted in another slot.
         let bury = word.stamp() == STAMP_MAX || !slot.is_recording_over(word);
         // SAFETY: a word that is leased, or that a search found, is published, and callers pass no other. `ctx` is
         // pinned since before they found it.

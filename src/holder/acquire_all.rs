@@ -256,7 +256,8 @@ async fn attempt<K: Key>(
         let sent: Vec<_> = rest[..window].iter().map(|key| send(request(key).if_free())).collect();
         for response in sent {
             let Ok(lease) = kept.during(response).await? else {
-                // The next request repeats this one alone, and waits or reports the error.
+                // The key is busy, or the request failed. Reset the window to one, so that the next round asks for this
+                // key alone, and then queues for it or returns the error.
                 streak_start = kept.len();
                 break;
             };

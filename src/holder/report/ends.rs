@@ -209,7 +209,7 @@ impl<K> Drop for Readers<K> {
 /// [leaked](core::mem::forget) lease keeps its holder alive, so prefer to close explicitly.
 pub struct Ends<K = String> {
     shared: Arc<Shared<K>>,
-    /// Of its outbox.
+    /// The position of this receiver's outbox in `shared`.
     index: usize,
 }
 

@@ -295,7 +295,7 @@ impl Member {
     fn leave(&mut self) {
         if let Some(membership) = self.membership.take() {
             self.receiver.me.group.leave(membership.seat);
-            // The requests go with the membership, and what the program holds stays.
+            // Cancel the pending requests. Keep tracking the shards whose leases the program already has.
             self.receiver.shards.retain(|_, shard| matches!(shard, Shard::Held(_)));
         }
     }

@@ -39,11 +39,11 @@ pub(super) struct Move {
 pub(super) struct Plan {
     /// By shard: the place that is to own it. `None` if no place is taken.
     owners: Vec<Option<usize>>,
-    /// By place.
+    /// For each place, the seed from which its weight for each shard is hashed.
     seeds: Vec<u64>,
     /// By shard: the place with the highest weight among all that have seeds, and that weight.
     highest: Vec<(u64, usize)>,
-    /// By place.
+    /// For each place, whether a member has it.
     taken: Vec<bool>,
     /// `Some`: the [even plan](super::even) decides, and there are no seeds.
     homes: Option<Homes>,
