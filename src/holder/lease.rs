@@ -23,7 +23,7 @@ use crate::sync::panics;
 use crate::sync::std_arc::Arc;
 use crate::sync::std_atomic::{AtomicBool, Ordering};
 
-/// A held lock on a key. It is released on drop, and expires one term (TTL) after its last renewal.
+/// A held lock on a key. It is released on drop, and expires 1 to 9/8 terms (TTLs) after its last renewal.
 ///
 /// Call [`renew`](Self::renew), the heartbeat, before each step of the work, and pass its token to the protected
 /// resource. Use [`renew_for`](Self::renew_for) before a call that may outlast the term, and

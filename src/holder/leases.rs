@@ -178,8 +178,9 @@ impl<K: Key> Leases<K> {
         Self { state: remote::leases_state(remote) }
     }
 
-    /// Creates a holder whose leases expire one `term` (the TTL) after their last renewal. Before a call that may take
-    /// longer than `term`, use [`renew_for`](crate::Lease::renew_for), or another holder can take over mid-call.
+    /// Creates a holder whose leases have a TTL of `term`. After a grant or a renewal, a lease is valid for at least one
+    /// term and at most 9/8, and its key is free after at most 10/8. Before a call that may take longer than `term`, use
+    /// [`renew_for`](crate::Lease::renew_for), or another holder can take over mid-call.
     ///
     /// The name identifies the holder in logs and errors. It need not be unique, unless you use [`Holder::reacquire`].
     ///
