@@ -15,7 +15,7 @@ pub use crate::clock::{
 };
 #[doc(hidden)]
 #[deprecated(note = "import it from `leasehold::metrics`")]
-pub use crate::monitor::metrics::Stats;
+pub use crate::metrics::Stats;
 #[doc(hidden)]
 #[deprecated(note = "import it from `leasehold::table`")]
 pub use crate::table::{

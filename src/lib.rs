@@ -103,6 +103,7 @@ pub mod fuzzing;
 pub mod grantor;
 mod holder;
 mod id;
+pub mod metrics;
 mod monitor;
 mod patterns;
 mod store;
@@ -128,7 +129,6 @@ pub use holder::{
     Leases, LeasesBuilder, Lost, Reply, RevokeError, Unreachable, Watch,
 };
 pub use id::Token;
-pub use monitor::metrics;
 pub use patterns::flights::{self, Flights};
 pub use patterns::lock::{self, KeyedLock, KeyedRwLock};
 pub use patterns::map::{self, LeasedMap};

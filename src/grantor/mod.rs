@@ -58,15 +58,14 @@
 //! not, a [fence](crate::Fence) rejects its writes once a successor has presented its token. [`Timing`] subtracts a
 //! safety margin from the promise.
 
+pub(crate) mod error;
 mod listed;
 pub(crate) mod message;
 mod pool;
 mod request;
 mod timing;
 
-pub use crate::holder::ListError;
-// Not `Value`: a program that imports all of this module and of `metrics` would find two.
-pub use crate::patterns::OpenError;
+pub use error::{ListError, OpenError};
 pub use listed::{Listed, Payload};
 pub use message::RequestId;
 pub use pool::Pool;

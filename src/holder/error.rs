@@ -7,6 +7,7 @@ use std::io;
 
 use super::role::{MAX_PERMITS, MAX_REMOTE_HOLDERS};
 use crate::error::TryAcquireError;
+use crate::grantor::error::UNREACHABLE;
 use crate::id::Token;
 use crate::sync::std_arc::Arc;
 use crate::time::Timebase;
@@ -263,7 +264,7 @@ pub struct Unreachable;
 
 impl fmt::Display for Unreachable {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.write_str("the grantor cannot be reached")
+        f.write_str(UNREACHABLE)
     }
 }
 

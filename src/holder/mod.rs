@@ -61,7 +61,6 @@ pub use error::{AcquireError, Cause, Lost, RevokeError, Unreachable};
 pub use holder::Holder;
 pub use lease::Lease;
 pub use leases::Leases;
-pub use remote::listing::ListError;
 pub use reply::Reply;
 pub use report::deadlock::Deadlock;
 pub use report::ends::{End, Ends};

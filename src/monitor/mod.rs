@@ -10,7 +10,6 @@
 pub(crate) mod cycles;
 pub(crate) mod figures;
 pub(crate) mod histogram;
-pub mod metrics;
 pub(crate) mod pauses;
 pub(crate) mod queue;
 pub(crate) mod recording;

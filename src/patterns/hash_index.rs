@@ -52,10 +52,6 @@ impl<T> HashIndex<T> {
         }
         Some(removed)
     }
-
-    pub(super) fn iter(&self) -> impl Iterator<Item = &T> {
-        self.entries.values().chain(self.collided.values().flatten())
-    }
 }
 
 #[inline]
@@ -98,7 +94,7 @@ mod tests {
             assert_eq!(index.find(7, |entry| *entry == gone).copied(), Some(gone));
             assert_eq!(index.remove(7, |entry| *entry == gone), Some(gone));
             assert_eq!(index.remove(7, |entry| *entry == gone), None);
-            assert_eq!(index.iter().count(), left);
+            assert_eq!(index.entries.len() + index.collided.values().flatten().count(), left);
         }
         assert!(index.collided.is_empty());
     }

@@ -37,7 +37,8 @@ use core::time::Duration;
 use super::registry::{
     self, Entry, Event, Find, KeyFormat, Provider, Register, Registration, Registry,
 };
-use super::remote::{OpenError, Value};
+use super::remote::Value;
+use crate::grantor::OpenError;
 use crate::holder::{
     AcquireError, Cause, Lease, Leases, Lost, Reply, RevokeError, Unreachable, Watch,
 };

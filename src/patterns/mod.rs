@@ -16,4 +16,4 @@ pub mod runner;
 pub mod shards;
 mod striped;
 
-pub use remote::{OpenError, Value};
+pub use remote::Value;

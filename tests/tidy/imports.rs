@@ -21,7 +21,8 @@ const LAYERS: [&[&str]; 11] = [
     &["testing"],
 ];
 /// These are above all layers, and nothing imports from them.
-const ABOVE: [&str; 4] = ["src/lib.rs", "src/compat.rs", "src/docs.rs", "src/fuzzing.rs"];
+const ABOVE: [&str; 5] =
+    ["src/lib.rs", "src/metrics.rs", "src/compat.rs", "src/docs.rs", "src/fuzzing.rs"];
 
 type Module = Vec<String>;
 

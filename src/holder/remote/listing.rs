@@ -1,10 +1,7 @@
 //! Leases as their grantor stores them: listing those of all processes, and locating one.
 
-use core::error::Error;
-use core::fmt;
-
 use super::scope::{Connection, Query};
-use crate::grantor::Listed;
+use crate::grantor::{ListError, Listed};
 use crate::holder::error::Unreachable;
 use crate::holder::lease::Lease;
 use crate::holder::leases::Leases;
@@ -74,26 +71,3 @@ impl<K: Key> Lease<K> {
         self.tenure().holder.leases.remote()?.store_name()
     }
 }
-
-/// The error of [`Leases::list`].
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-#[non_exhaustive]
-pub enum ListError {
-    /// The grantor does not support [listing](crate::grantor#values-and-listing).
-    Unsupported,
-    /// The grantor did not respond. It is safe to try again.
-    Unreachable,
-}
-
-impl fmt::Display for ListError {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        match self {
-            Self::Unsupported => {
-                f.write_str("the grantor cannot list leases; upgrade it or migrate its schema")
-            }
-            Self::Unreachable => Unreachable.fmt(f),
-        }
-    }
-}
-
-impl Error for ListError {}

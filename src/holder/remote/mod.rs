@@ -44,7 +44,7 @@ mod due_queue;
 mod gate;
 pub(super) mod grant;
 mod keeper;
-pub(super) mod listing;
+mod listing;
 mod metrics;
 mod publication;
 pub(super) mod replies;

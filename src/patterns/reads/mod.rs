@@ -38,7 +38,7 @@ use crossbeam_utils::CachePadded;
 
 use self::drain::{Readers, Round, RoundId};
 use self::owner::RemoteOwner;
-use super::remote::OpenError;
+use crate::grantor::OpenError;
 use crate::holder::{Connection, Lease, Leases, Lost, Reply, Unreachable, Watch};
 use crate::id::Token;
 use crate::store::key::Key;

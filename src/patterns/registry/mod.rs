@@ -40,7 +40,8 @@ use core::time::Duration;
 use directory::Directory;
 use mirror::Mirror;
 
-use super::remote::{self, OpenError, Value};
+use super::remote::{self, Value};
+use crate::grantor::OpenError;
 use crate::holder::{Leases, Reply, RevokeError, Unreachable};
 use crate::store::into_key::IntoKey;
 use crate::store::key::Key;

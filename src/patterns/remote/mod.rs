@@ -8,7 +8,6 @@ mod open;
 mod poller;
 mod value;
 
-pub use open::OpenError;
 pub(super) use open::{connect, prefix};
 pub(super) use poller::{Listing, Poller, Sink};
 pub use value::Value;

@@ -3,7 +3,7 @@
 use core::error::Error;
 use core::fmt;
 
-use crate::patterns::remote::OpenError;
+use crate::grantor::OpenError;
 use crate::sync::std_arc::Arc;
 
 /// Why a member of a group that spans processes receives no shards.

@@ -47,7 +47,8 @@ pub use self::error::MemberError;
 use self::group::Group;
 use self::hash::StableHasher;
 pub use self::member::Member;
-use super::remote::{self, OpenError};
+use super::remote;
+use crate::grantor::OpenError;
 use crate::holder::{Leases, Reply, Unreachable};
 use crate::sync::std_arc::Arc;
 
