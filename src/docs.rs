@@ -4,6 +4,7 @@
 //! |---|---|
 //! | [`guide`] | glossary, fencing, testing, guarantees |
 //! | [`lock`] | keyed locks that never expire, and their reports |
+//! | [`sessions`] | lease servers: leases by key and token, with a value |
 //! | [`values`] | leased maps, single flight and actors |
 //! | [`holding`] | renewing a lease (heartbeats), waiting, shutdown |
 //! | [`terms`] | choosing a term (TTL) |
@@ -40,6 +41,7 @@ macro_rules! page {
 
 page!(guide, "../docs/guide.md");
 page!(lock, "../docs/lock.md");
+page!(sessions, "../docs/sessions.md");
 page!(values, "../docs/values.md");
 page!(holding, "../docs/holding.md");
 page!(terms, "../docs/terms.md");

@@ -165,6 +165,7 @@ pub fn unpack(bits: u64) -> Fields {
         word::State::Held => State::Held,
         word::State::Closing => State::Closing,
         word::State::Expired => State::Expired,
+        word::State::Bound | word::State::Far => unreachable!("no move of the model binds a lease"),
     };
     let (waited, frozen) = (word.is_waited(), word.is_frozen());
     Fields { tick, stamp: word.stamp(), state, waited, frozen }

@@ -27,6 +27,7 @@
 //! |---|---|
 //! | Keyed locks that never expire, and report hangs | [`KeyedLock`], [`KeyedRwLock`] |
 //! | Acquiring and renewing leases | [`Leases`], [`Holder`], [`Lease`] |
+//! | Leases for clients that come back with a key and a token | [`Sessions`] |
 //! | Values that only a key's lease can change | [`LeasedMap`] |
 //! | Single flight | [`Flights`] |
 //! | Observing a lease from another thread or task | [`Watch`], [`Ended`], [`Ends`] |
@@ -133,6 +134,7 @@ pub use patterns::flights::{self, Flights};
 pub use patterns::lock::{self, KeyedLock, KeyedRwLock};
 pub use patterns::map::{self, LeasedMap};
 pub use patterns::pool::{self, Pool};
+pub use patterns::sessions::{self, Sessions};
 pub use patterns::{Value, claims, leadership, reads, registry, runner, shards};
 #[cfg(leasehold_loom)]
 #[doc(hidden)]

@@ -82,7 +82,7 @@ impl<K: Key, S: BuildHasher, C: Clock> Engine<K, S, C> {
     /// Grants a resource by key, under a pin. The parameters are not a [`Request`], so that they stay in registers on
     /// the fast path, which does not call this.
     #[inline(never)]
-    fn acquire_pinned<Q>(
+    pub(crate) fn acquire_pinned<Q>(
         &self,
         hash: Hash,
         key: &Q,

@@ -268,7 +268,7 @@ impl<K: Key, S: BuildHasher, C: Clock> Engine<K, S, C> {
         self.try_renew::<false>(id, ticks_left, handle, ahead)
     }
 
-    fn count_renewal(&self, done: Result<(), RenewError>) -> Result<(), RenewError> {
+    pub(crate) fn count_renewal(&self, done: Result<(), RenewError>) -> Result<(), RenewError> {
         let counter = if done.is_ok() { Counter::Renewal } else { Counter::Stale };
         // A closing lease is still the caller's: its renewal is neither.
         if !matches!(done, Err(RenewError::Closing { .. })) {
@@ -431,7 +431,7 @@ impl<K: Key, S: BuildHasher, C: Clock> Engine<K, S, C> {
     }
 
     /// Returns why the lease of `stamp` is no longer in its slot.
-    fn lost_reason(slot: &Slot<K>, word: Word, stamp: u64) -> Lost {
+    pub(super) fn lost_reason(slot: &Slot<K>, word: Word, stamp: u64) -> Lost {
         if word.is_dead() && stamp != word.stamp() {
             // A later request found that the slot could not be granted again, and buried it. Its own grant is in
             // another slot.

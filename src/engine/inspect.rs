@@ -89,10 +89,15 @@ impl<K: Key, S: BuildHasher, C: Clock> Engine<K, S, C> {
         let &SlotRef { page, index, word, .. } = found;
         let slot = page.slot(index);
         let time = page.time(now);
-        word.is_valid(time).then(|| LeaseInfo {
+        let left = match word.is_bound() {
+            true => word.ticks_left(time, now),
+            false if word.is_valid(time) => word.tick() - time,
+            false => 0,
+        };
+        (left > 0).then(|| LeaseInfo {
             holder: slot.holder_of(word.stamp()),
             token: slot::token(slot.identity(), word.stamp()),
-            remaining: self.rate.duration_floor(word.tick() - time),
+            remaining: self.rate.duration_floor(left),
             closing: word.state() == State::Closing,
             held_for: self.events.held_for(page, index, word, now),
         })

@@ -68,9 +68,10 @@ impl<K: Clone> ReplacementPlan<K> {
                 // The slot has no key, or one that was not announced.
             } else if is_kept(word, time, retention, force) || may_have_waiters(word) {
                 plan.keep |= 1 << index;
-                if word.is_on_probation() {
+                // The retention of bound leases is long, so all their idle keys make room for others.
+                if word.is_on_probation() || ctx.limits.binds && word.is_idle() {
                     plan.on_probation |= 1 << index;
-                } else if word.is_leased() {
+                } else if word.is_leased() && !word.is_far() {
                     let deadline = page.clock_tick_from(word.tick(), ctx.now);
                     let (first, last) = plan.deadlines.unwrap_or((deadline, deadline));
                     plan.deadlines = Some((first.min(deadline), last.max(deadline)));
@@ -291,6 +292,10 @@ fn copy_slot<K: 'static, S>(
         // The last use is in the past. If the clock stepped back since, it seems to be in the future, and may be beyond
         // the range of the page.
         tick = tick.min(new.draft_time(ctx.now));
+    } else if word.is_far() {
+        // The copy keeps its deadline. This is only when the sweeper next checks it.
+        let left = word.ticks_left(0, ctx.now).min(ctx.limits.max_term);
+        tick = new.draft_time(ctx.now) + left - 1;
     } else if word.is_valid(old.time(ctx.now)) {
         // If the clock stepped back below the floor of the new page, the time of that page stands still for a while.
         // The lease keeps the time that it has left.

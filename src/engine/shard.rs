@@ -37,8 +37,17 @@ pub(crate) struct Limits {
     pub(crate) retention: u64,
     /// Whether a page replacement keeps only held keys, whatever the retention.
     pub(crate) evicts_idle: bool,
+    /// Whether the table is used only for [bound leases](super::bound).
+    pub(crate) binds: bool,
     /// How far back the time of a new page reaches; see [`TickWindow`].
     pub(crate) reach: u64,
+}
+
+impl Limits {
+    /// Returns the ticks that a page must have room for if its life begins at `now`.
+    pub(crate) fn window(&self, now: u64) -> TickWindow {
+        TickWindow { now, reach: self.reach, max_term: self.max_term, restarts: self.binds }
+    }
 }
 
 /// The context of one operation: the parts of the table that it uses, its pin, and its reading of the clock.
@@ -86,8 +95,7 @@ impl<K, S> Ctx<'_, K, S> {
 
     /// Returns the ticks that a new page must have room for.
     pub(crate) fn window(&self) -> TickWindow {
-        let Limits { reach, max_term, .. } = *self.limits;
-        TickWindow { now: self.now, reach, max_term }
+        self.limits.window(self.now)
     }
 }
 

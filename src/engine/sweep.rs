@@ -69,6 +69,16 @@ impl<K: Key, S: BuildHasher, C: Clock> Engine<K, S, C> {
         Ok(self.sweep_with(state, budget.max(1)))
     }
 
+    /// Sweeps on a caller's thread, while the table may also have a sweeper.
+    pub(crate) fn sweep_beside_sweeper(&self, budget: usize) -> Result<Swept, Sweeping> {
+        let swept = self.sweep(budget)?;
+        // A sweeper that is about to sleep looks for new work on the stack of due pages, which this sweep has emptied.
+        if swept.filed > 0 {
+            self.time.alarm.wake();
+        }
+        Ok(swept)
+    }
+
     fn sweep_with(&self, state: &mut SweepState<K>, budget: usize) -> Swept {
         let now = self.clock.now();
         // 1. If the clock has stepped back, schedule all pages again. That takes time for every page, so it is not done

@@ -14,7 +14,7 @@ use crate::store::page::{Page, SLOTS};
 use crate::store::slot::Slot;
 use crate::store::slot_ref::SlotRef;
 use crate::store::stripes::Counter;
-use crate::store::word::{Cause, State, Word};
+use crate::store::word::{Cause, DEADLINE_MAX, State, Word};
 use crate::sync::panics::catch;
 
 /// What a scan of a whole page found.
@@ -124,7 +124,11 @@ impl<K: Key, S: BuildHasher> Visit<'_, '_, K, S> {
             }
             if word.is_leased() {
                 if !word.is_reclaimable(time) {
-                    return SlotFindings::DueAfter(word.tick());
+                    return if word.is_far() {
+                        self.visit_far(index, word)
+                    } else {
+                        SlotFindings::DueAfter(word.tick())
+                    };
                 }
                 // The code of the key may panic. Then the visit goes on with the next slot, and this one is visited
                 // again later.
@@ -146,6 +150,23 @@ impl<K: Key, S: BuildHasher> Visit<'_, '_, K, S> {
             } else {
                 return SlotFindings::Nothing;
             }
+        }
+    }
+
+    /// Visits a lease with a far deadline. Until that has passed, the lease is checked once per longest term.
+    #[cold]
+    #[inline(never)]
+    fn visit_far(&mut self, index: usize, word: Word) -> SlotFindings {
+        let (now, time) = (self.ctx.now, self.page.time(self.ctx.now));
+        match word.ticks_left(time, now) {
+            u64::MAX => SlotFindings::Nothing,
+            // The deadline is out of the page's range. The caller replaces the page, as it does a frozen one.
+            0 if time > DEADLINE_MAX => SlotFindings::Frozen,
+            0 => {
+                _ = self.page.slot(index).transition(word, word.lapsed(time, now));
+                self.visit_slot(index)
+            }
+            left => SlotFindings::DueAfter(time + left.min(self.ctx.limits.max_term) - 1),
         }
     }
 

@@ -21,6 +21,8 @@ use crate::sync::std_once::OnceLock;
 use crate::sync::{Lock, UnsafeCell, seq_cst};
 
 type Callback<K> = dyn Fn(&EndEvent<K>) + Send + Sync;
+/// Takes the report of an expiry on the thread that found it. It must not block.
+pub(crate) type Sink<K> = Box<dyn Fn(EndEvent<K>, &Pinned) + Send + Sync>;
 
 /// The callback of [`Builder::listener`](crate::table::Builder::listener).
 pub(crate) struct Listener<K> {
@@ -109,6 +111,7 @@ pub(crate) struct Hub<K> {
     /// [`COMPLETE`] and [`TABLE_CLOSED`]. A table without a listener reports ends only while it has subscriptions.
     reported: AtomicU64,
     listener: Option<Arc<Callback<K>>>,
+    sink: Option<Sink<K>>,
     /// Set before any cause is reported.
     delivery: OnceLock<Delivery<K>>,
     /// Reports for the listener, which the next sweep delivers.
@@ -139,12 +142,33 @@ impl<K> Hub<K> {
             switching: Lock::new(()),
             delivery: listener.as_ref().map_or_else(OnceLock::new, |it| (it.delivery)().into()),
             listener: listener.map(|it| it.callback),
+            sink: None,
             rate,
             alarm,
             queue: SegQueue::new(),
             mailboxes: AtomicPtr::new(Self::boxed(Vec::new())),
             closed: Arc::new(Closed::new()),
         }
+    }
+
+    /// Passes every expiry to `sink`, without a queue that could lose it. The table is new, and gets no subscription.
+    pub(crate) fn set_sink(&mut self, sink: Sink<K>) {
+        fn emit<K>(hub: &Hub<K>, ended: EndEvent<K>, _: u64, pinned: &Pinned) {
+            hub.sink.as_ref().expect("it is set with this function")(ended, pinned);
+        }
+        let swept = |hub: &Self, ended: &mut Vec<EndEvent<K>>| {
+            Self::sort_by_deadline(ended);
+            let pinned = pin::pin();
+            ended.drain(..).for_each(|ended| emit(hub, ended, 0, &pinned));
+            0
+        };
+        self.delivery = Delivery { emit, swept, queued: |_| None }.into();
+        self.reported = AtomicU64::new(Causes::of(EndCause::Expired).bits());
+        self.sink = Some(sink);
+    }
+
+    pub(crate) fn has_sink(&self) -> bool {
+        self.sink.is_some()
     }
 
     fn boxed(mailboxes: Mailboxes<K>) -> *mut MailboxesCell<K> {
@@ -291,14 +315,18 @@ impl<K> Hub<K> {
     where
         K: Clone,
     {
-        // The lease that expired first is reported first. A scan finds them in the order of the slots.
-        if !ended.is_sorted_by_key(|ended| Reverse(ended.late)) {
-            ended.sort_unstable_by_key(|ended| Reverse(ended.late));
-        }
+        Self::sort_by_deadline(ended);
         let pinned = pin::pin();
         ended.iter().for_each(|ended| self.post(ended, &pinned));
         drop(pinned);
         ended.drain(..).map(|ended| u64::from(!self.call(ended))).sum()
+    }
+
+    /// Puts the lease that expired first in front. A scan finds them in the order of the slots.
+    fn sort_by_deadline(ended: &mut [EndEvent<K>]) {
+        if !ended.is_sorted_by_key(|ended| Reverse(ended.late)) {
+            ended.sort_unstable_by_key(|ended| Reverse(ended.late));
+        }
     }
 
     /// Passes the next report in the queue to the listener. Returns whether that went without a panic, or `None` if the

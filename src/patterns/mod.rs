@@ -13,6 +13,7 @@ pub mod reads;
 pub mod registry;
 mod remote;
 pub mod runner;
+pub mod sessions;
 pub mod shards;
 mod striped;
 

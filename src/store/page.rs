@@ -291,7 +291,8 @@ impl<K> Page<K> {
         }
     }
 
-    /// Lets the next life begin at tick 0. The page has rested while the clock went through a whole range of ticks.
+    /// Lets the next life begin at tick 0. The page has rested while the clock went through a whole range of ticks, or
+    /// its table has no unpinned operations.
     pub(crate) fn restart(&self) {
         // Relaxed: the page is private.
         self.top.store(0, Ordering::Relaxed);

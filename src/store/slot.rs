@@ -179,6 +179,17 @@ impl<K> Slot<K> {
         );
     }
 
+    /// Replaces the holder of the lease of `stamp`, which is `old` or was missed by a copy. Only the lease's winner calls
+    /// this, and changes the word afterwards. It has no effect once a later grant has stored its holder.
+    #[inline]
+    pub(crate) fn replace_holder(&self, stamp: u64, old: HolderId, new: HolderId) {
+        let replaceable = [word::holder_bits(stamp, old.get()), Self::unrecorded(stamp)];
+        let replace =
+            |seen| replaceable.contains(&seen).then(|| word::holder_bits(stamp, new.get()));
+        // Relaxed, both: the CAS of the word releases it.
+        let _ = self.holder.fetch_update(Ordering::Relaxed, Ordering::Relaxed, replace);
+    }
+
     /// Stores the holder of the grant that follows `word`, before that grant. All callers for one word pass the same
     /// holder. Returns `false` if the slot has changed.
     pub(crate) fn announce_holder(&self, word: Word, holder: HolderId) -> bool {

@@ -51,6 +51,12 @@ pub(crate) const TICK_SLACK: u64 = 4;
 /// The latest deadline of a lease.
 pub(crate) const DEADLINE_MAX: u64 = TICK_MAX - TICK_SLACK;
 
+/// The units in which a [far](State::Far) word counts its deadline, in ticks of the clock: the fine one as long as the
+/// count stays below [`FAR_COARSE_BIT`], and the coarse one after that. With ticks of 1 µs that is after 69 years.
+const FAR_FINE: u64 = 1_000;
+const FAR_COARSE: u64 = 1_000_000;
+const FAR_COARSE_BIT: u64 = 1 << (TICK_BITS - 1);
+
 const STATE_MASK: u64 = 0b0111;
 const FROZEN: u64 = 0b1000;
 const WAITED: u64 = 0b1_0000;
@@ -81,6 +87,12 @@ pub(crate) enum State {
     /// A lease that a check or a renewal found to be over. That is stored, so that the lease is not valid again if the
     /// clock steps back. Other holders can take the resource over by the same rule as from `Held`.
     Expired,
+    /// A lease that is [bound to a value](crate::engine::bound). The tick is the last one on which it is valid, and a
+    /// renewal may move it either way.
+    Bound,
+    /// A bound lease whose deadline is beyond the longest term. The tick is a coarse deadline by the clock itself. It
+    /// must [lapse](Word::lapsed) before it is reclaimable.
+    Far,
 }
 
 /// Returns the first tick that is past a deadline, at which another holder can be granted the resource. At the deadline
@@ -201,8 +213,9 @@ impl Word {
             2 => State::Vacant,
             3 => State::Held,
             4 => State::Closing,
-            // No word has 6 or 7.
-            _ => State::Expired,
+            5 => State::Expired,
+            6 => State::Bound,
+            _ => State::Far,
         }
     }
 
@@ -252,7 +265,38 @@ impl Word {
     /// Returns whether there is a lease that has expired, so that another holder can be granted the resource.
     #[inline]
     pub(crate) fn is_reclaimable(self, now: u64) -> bool {
-        self.is_leased() && now > self.tick()
+        now > self.tick()
+            && (State::Held as u64..State::Far as u64).contains(&(self.0 & STATE_MASK))
+    }
+
+    /// Returns whether the lease is bound to a value, with a near or a far deadline.
+    #[inline(always)]
+    pub(crate) fn is_bound(self) -> bool {
+        self.0 & STATE_MASK >= State::Bound as u64
+    }
+
+    #[inline(always)]
+    pub(crate) fn is_far(self) -> bool {
+        self.0 & STATE_MASK == State::Far as u64
+    }
+
+    /// Returns the ticks until a lease stops excluding others, or `u64::MAX` for never. `time` is the page's time at the
+    /// clock's tick `now`.
+    #[inline(always)]
+    pub(crate) fn ticks_left(self, time: u64, now: u64) -> u64 {
+        if !self.is_far() {
+            return past(self.tick()).saturating_sub(time);
+        }
+        self.far_deadline().map_or(u64::MAX, |deadline| deadline.saturating_sub(now))
+    }
+
+    /// Returns the clock's tick at which a far lease expires, if it ever does.
+    fn far_deadline(self) -> Option<u64> {
+        match self.tick() {
+            TICK_MAX => None,
+            count @ ..FAR_COARSE_BIT => Some(count * FAR_FINE),
+            count => Some((count - FAR_COARSE_BIT) * FAR_COARSE),
+        }
     }
 
     /// Returns whether the word is vacant, and neither frozen nor waited.
@@ -279,6 +323,12 @@ impl Word {
     #[inline]
     pub(crate) fn is_on_probation(self) -> bool {
         self.is_released() && self.stamp() == 2
+    }
+
+    /// Returns whether the key was granted at least once, and is free.
+    #[inline]
+    pub(crate) fn is_idle(self) -> bool {
+        self.state() == State::Vacant && self.stamp() >= 2
     }
 
     /// Returns whether there is a lease in the word, and the word is neither frozen nor waited.
@@ -357,6 +407,28 @@ impl Word {
         Self(self.0 & ((1 << TICK_SHIFT) - 1) | deadline << TICK_SHIFT)
     }
 
+    /// Binds a lease, or renews a bound one, so that `last` is its last valid tick (any leased state `→ Bound`).
+    #[inline(always)]
+    pub(crate) fn bound(self, last: u64) -> Self {
+        self.renewed(last).with_state(State::Bound)
+    }
+
+    /// Like [`bound`](Self::bound), for a deadline by the clock, which is rounded up (any leased state `→ Far`).
+    #[cold]
+    pub(crate) fn far(self, deadline: u64) -> Self {
+        let count = match deadline.div_ceil(FAR_FINE) {
+            count @ ..FAR_COARSE_BIT => count,
+            _ => (FAR_COARSE_BIT + deadline.div_ceil(FAR_COARSE)).min(TICK_MAX),
+        };
+        self.renewed(count).with_state(State::Far)
+    }
+
+    /// Gives a far lease that has expired its deadline in ticks of the page, which makes it reclaimable (`Far → Bound`).
+    pub(crate) fn lapsed(self, time: u64, now: u64) -> Self {
+        let overdue = self.far_deadline().map_or(0, |deadline| now - deadline);
+        self.bound(time.saturating_sub(past(overdue)))
+    }
+
     /// Revokes a lease with a grace that ends at `until` (`Held → Closing`, or `Closing` with less time). The deadline
     /// never rises.
     pub(crate) fn closing(self, until: u64) -> Self {
@@ -416,6 +488,7 @@ impl Word {
     pub(crate) fn rebased(self, tick: u64) -> Self {
         let tick = match self.state() {
             State::Vacant => tick & !CAUSE_MASK | self.tick() & CAUSE_MASK,
+            State::Far => self.tick(),
             _ => tick,
         };
         self.keep_waited(Self::new(tick, self.stamp(), self.state()))
@@ -497,6 +570,8 @@ impl Word {
             State::Expired => RenewStep::Expired,
             // Released, expired or revoked. A slot without a key has no lease.
             State::Vacant | State::Free | State::Claimed => RenewStep::Lost,
+            // These have their own renewal, and no handle.
+            State::Bound | State::Far => RenewStep::Lost,
         }
     }
 }

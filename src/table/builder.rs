@@ -6,7 +6,7 @@ pub(crate) mod expiry_settings;
 #[cfg(all(test, not(any(leasehold_loom, leasehold_shuttle, leasehold_tiny))))]
 mod tests;
 #[cfg(feature = "tokio")]
-mod tokio;
+pub(crate) mod tokio;
 
 use core::hash::BuildHasher;
 use core::time::Duration;
@@ -22,7 +22,7 @@ use crate::store::capacity::Capacity;
 use crate::store::due_pages::DuePages;
 use crate::store::hasher::DefaultHashBuilder;
 use crate::store::key::Key;
-use crate::store::memory::arena::{Arena, TableArena, TickWindow};
+use crate::store::memory::arena::{Arena, TableArena};
 use crate::store::memory::chunk::ChunkPolicy;
 use crate::store::memory::grant_times::PageLayout;
 use crate::store::page::SLOTS;
@@ -86,6 +86,7 @@ struct Settings {
     max_term: Option<Duration>,
     retention: Option<Duration>,
     evicts_idle: bool,
+    binds: bool,
     huge_pages: bool,
     small: bool,
     measured: bool,
@@ -98,8 +99,8 @@ impl Settings {
 
     fn admission(&self, shards: usize, depth: u32, retention_ticks: u64) -> Admission {
         match self.retention {
-            Some(_) => Admission::unconditional(),
-            None => Admission::by_reuse(shards, depth, retention_ticks),
+            Some(_) if !self.binds => Admission::unconditional(),
+            _ => Admission::by_reuse(shards, depth, retention_ticks),
         }
     }
 
@@ -142,8 +143,8 @@ impl Settings {
         let (longest, max_term) = self.checked_max_term(rate)?;
         let retention = self.checked_retention(rate)?;
         let reach = retention.next_multiple_of(4);
-        let (shard_bits, evicts_idle) = (shards.ilog2(), self.evicts_idle);
-        Ok((longest, Limits { shard_bits, max_term, retention, evicts_idle, reach }))
+        let (shard_bits, evicts_idle, binds) = (shards.ilog2(), self.evicts_idle, self.binds);
+        Ok((longest, Limits { shard_bits, max_term, retention, evicts_idle, binds, reach }))
     }
 
     fn checked_max_term(&self, rate: TickRate) -> Result<(Duration, u64), BuildError> {
@@ -193,6 +194,7 @@ impl<K: Key> Builder<K> {
                 max_term: None,
                 retention: None,
                 evicts_idle: false,
+                binds: false,
                 huge_pages: true,
                 small: false,
                 measured: false,
@@ -368,6 +370,12 @@ impl<K: Key, S: BuildHasher, C: Clock> Builder<K, S, C> {
         self
     }
 
+    /// Dedicates the table to [bound leases](crate::engine::bound). It retains idle keys only while it has room for them.
+    pub(crate) fn for_bound_leases(mut self, retention: Duration) -> Self {
+        self.settings.binds = true;
+        self.retention(retention)
+    }
+
     /// Sets whether a table of more than some megabytes asks the system for huge pages (default: yes). On Linux these
     /// are transparent pages of 2 MiB, by `madvise`.
     ///
@@ -466,8 +474,8 @@ impl<K: Key, S: BuildHasher, C: Clock> Builder<K, S, C> {
         // Asked once: a clock that gives another answer later does not change the limits that were checked.
         let rate = clock.rate();
         let (max_term, limits) = self.settings.checked_limits(shards, rate)?;
-        let Limits { max_term: term_ticks, retention, reach, .. } = limits;
-        let window = TickWindow { now: clock.now(), reach, max_term: term_ticks };
+        let Limits { max_term: term_ticks, retention, .. } = limits;
+        let window = limits.window(clock.now());
         let depth = initial_depth(self.settings.capacity, shards);
         let admission = self.settings.admission(shards, depth, retention);
         let stripes = self.settings.stripes(processors, rate);

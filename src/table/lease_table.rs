@@ -9,6 +9,7 @@ use core::hash::{BuildHasher, Hash};
 use core::time::Duration;
 
 use crate::clock::{Clock, QuantaClock};
+use crate::engine::by_key::LaterDeadline;
 use crate::engine::inspect::{LeaseInfo, Revoke};
 use crate::engine::state::Engine;
 use crate::error::{Lost, NotHeld, RenewError, ResourceError, TryAcquireError};
@@ -284,6 +285,58 @@ impl<K: Key, S: BuildHasher, C: Clock> LeaseTable<K, S, C> {
         self.expect_own(grant)?;
         let ticks = self.engine.renewal_ticks(term)?;
         self.engine.renew_slow(grant.id(), ticks, None)
+    }
+
+    /// Renews a lease as [`renew`](Self::renew) does, for a holder that has kept only its key and token.
+    ///
+    /// Tokens start over in each table. If clients can outlive the table, use [`Sessions`](crate::Sessions).
+    ///
+    /// # Errors
+    ///
+    /// As [`renew`](Self::renew). A token that the table does not know for this key is [`Lost::Gone`].
+    ///
+    /// # Example
+    ///
+    /// ```
+    /// use leasehold::table::{HolderId, LeaseTable};
+    /// use std::time::Duration;
+    ///
+    /// let (table, second) = (LeaseTable::<String>::new(), Duration::from_secs(1));
+    /// let token = table.try_acquire("job", HolderId::mint(), 10 * second)?.into_grant().token();
+    /// table.renew_by_key("job", token, 60 * second)?;
+    /// assert!(table.inspect("job").unwrap().remaining > 30 * second);
+    /// table.set_term("job", token, 30 * second)?;
+    /// assert!(table.inspect("job").unwrap().remaining <= 30 * second);
+    /// # Ok::<(), Box<dyn std::error::Error>>(())
+    /// ```
+    pub fn renew_by_key<Q>(&self, key: &Q, token: Token, term: Duration) -> Result<(), RenewError>
+    where
+        K: Borrow<Q>,
+        Q: Hash + Eq + ?Sized,
+    {
+        let (at, ticks) = (self.engine.locate(key), self.engine.renewal_ticks(term)?);
+        self.engine.count_renewal(self.engine.renew_by_key(at, token, ticks, LaterDeadline::Keep))
+    }
+
+    /// Sets a lease's deadline to `term` from now, even if that is earlier than before. The token stays the same.
+    ///
+    /// Only the holder should shorten its lease, as it is not notified. Others use [`revoke`](Self::revoke).
+    ///
+    /// # Errors
+    ///
+    /// As [`renew_by_key`](Self::renew_by_key), which also has an example.
+    pub fn set_term<Q>(&self, key: &Q, token: Token, term: Duration) -> Result<(), RenewError>
+    where
+        K: Borrow<Q>,
+        Q: Hash + Eq + ?Sized,
+    {
+        let (at, ticks) = (self.engine.locate(key), self.engine.renewal_ticks(term)?);
+        self.engine.count_renewal(self.engine.renew_by_key(
+            at,
+            token,
+            ticks,
+            LaterDeadline::Replace,
+        ))
     }
 
     /// Ends the lease of a grant now.

@@ -6,4 +6,5 @@ extern crate support;
 mod paused;
 mod recorder;
 mod serialising;
+mod sessions;
 mod tracing;

@@ -14,6 +14,7 @@ mod owned;
 mod permits;
 mod reads;
 mod registry;
+mod sessions;
 mod shards;
 mod short;
 mod support;

@@ -9,6 +9,7 @@ mod permits;
 mod reads;
 mod registry;
 mod remote;
+mod sessions;
 mod shards;
 mod tiers;
 #[cfg(not(leasehold_tiny))]

@@ -10,4 +10,5 @@ mod page_lives;
 mod pauses;
 mod pinned;
 mod rosters;
+mod sessions;
 mod shared_sweeper;

@@ -7,7 +7,7 @@ use std::time::{Duration, Instant};
 use std::{io, ptr, thread};
 
 use leasehold::clock::{Clock, CoarseClock};
-use leasehold::{AcquireError, Cause, Fenced, Leases, PauseMonitor};
+use leasehold::{AcquireError, Cause, Fenced, Leases, PauseMonitor, Sessions};
 
 use crate::support::erased::on_clock;
 use crate::support::process::{is_child, this_test};
@@ -97,4 +97,22 @@ fn a_stopped_process_keeps_its_leases_by_the_clock_that_leaves_out_pauses() {
     let next = acquire(&without_pauses, "next");
     let is_held = matches!(&next, Err(AcquireError::Held { by }) if by.as_deref() == Some("first"));
     answer(if is_held && kept.renew().is_ok() { "kept" } else { "lost" });
+}
+
+#[test]
+fn a_stopped_process_keeps_its_sessions_on_the_coarse_clock() {
+    if !is_child() {
+        assert!((0..5).any(|_| answer_after(2 * TERM) == "kept"));
+        return;
+    }
+    let clock = CoarseClock::new().unwrap();
+    let both = [Sessions::<u64, u64>::new(), Sessions::with_clock(clock.clone())];
+    let tokens = both.each_ref().map(|sessions| sessions.try_insert(1, 7, TERM).unwrap());
+    ready();
+    let resumed = clock.now();
+    while clock.now() < resumed + 2 {
+        thread::sleep(Duration::from_millis(1));
+    }
+    assert!(both[0].renew(&1, tokens[0], TERM).is_err());
+    answer(if both[1].renew(&1, tokens[1], TERM).is_ok() { "kept" } else { "lost" });
 }

@@ -7,6 +7,7 @@ mod admission;
 mod auto_traits;
 mod borrowed_keys;
 mod bounds;
+mod by_key;
 mod clocks;
 mod compat;
 mod deadlines;

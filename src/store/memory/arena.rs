@@ -42,6 +42,8 @@ pub(crate) struct TickWindow {
     pub(crate) reach: u64,
     /// The longest term, in ticks.
     pub(crate) max_term: u64,
+    /// Whether the life begins at tick 0. That is safe only if no operation on the table is unpinned.
+    pub(crate) restarts: bool,
 }
 
 impl TickWindow {
@@ -147,6 +149,9 @@ impl<K> Arena<K> {
             };
             // 3. Begin its next life above all ticks that it ever had. A vacant word stores its cause in the two lowest
             //    bits of the tick: with a floor that is a multiple of 4, that does not lead below the floor.
+            if window.restarts {
+                page.restart();
+            }
             let floor = (page.top() + TICK_SLACK).next_multiple_of(4);
             if floor <= window.floor_max() {
                 let base = window.now.wrapping_sub(floor + window.reach);
@@ -416,7 +421,7 @@ mod tests {
     #[test]
     fn a_window_leaves_room_for_a_floor_whatever_it_covers() {
         for now in [0, 1 << 40, u64::MAX >> 8] {
-            let window = TickWindow { now, reach: 8, max_term: 1_000 };
+            let window = TickWindow { now, reach: 8, max_term: 1_000, restarts: false };
             for latest in [0, now, now + 1_000, now + TICK_MAX, u64::MAX] {
                 let covering = window.covering_from(0).covering_until(latest);
                 assert!(covering.floor_max() >= 2 * TICK_SLACK, "{covering:?}");

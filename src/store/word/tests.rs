@@ -366,6 +366,7 @@ fn rank(word: Word) -> (u64, u8, u64, bool, bool) {
         // The deadline of a closing lease falls.
         State::Closing => (3, TICK_MAX - word.tick()),
         State::Expired => (4, 0),
+        State::Bound | State::Far => unreachable!("invariant P2 does not cover bound leases"),
         State::Vacant => (5, 0),
     };
     // The waited bit is set while there is a lease, and cleared while the slot is vacant.

@@ -52,13 +52,13 @@ impl<K: Key, S: BuildHasher + Send + Sync + 'static> Builder<K, S> {
         // The task sleeps on the table's own clock, so it need not poll for jumps of it.
         Arc::get_mut(&mut table.engine).expect("the table is new").time.nap_ticks = u64::MAX;
         let alarm = table.engine.time.alarm.clone();
-        ::tokio::spawn(sweep(Arc::downgrade(&table.engine), alarm, timer));
+        ::tokio::spawn(sweep(Arc::downgrade(&table.engine) as _, alarm, timer));
         Ok(table)
     }
 }
 
 /// Takes the same steps as a sweeper thread, with a waker in place of parking.
-async fn sweep(table: Weak<impl Job>, alarm: Arc<Alarm>, timer: Sleep) {
+pub(crate) async fn sweep(table: Weak<dyn Job>, alarm: Arc<Alarm>, timer: Sleep) {
     let mut timer = pin!(timer);
     poll_fn(|cx| {
         // Before the upgrade, so that a later drop of the table wakes this task.

@@ -1,0 +1,202 @@
+//! The settings of a `Sessions`, and how its table is set up.
+
+use core::fmt;
+use core::marker::PhantomData;
+use core::time::Duration;
+
+use super::clock::{IntoClock, ReadTime, SessionClock};
+use super::handle::Sessions;
+use super::outbox::discard;
+use super::shared::Shared;
+use super::token::{Issuer, SessionToken};
+use super::values::Values;
+use crate::clock::QuantaClock;
+use crate::events::ended::EndEvent;
+use crate::store::capacity::Capacity;
+use crate::store::key::Key;
+use crate::sync::pin::Pinned;
+use crate::sync::std_arc::Arc;
+use crate::table::LeaseTable;
+
+/// How long the table remembers that a key's session has expired, unless it needs the room.
+const RETENTION: Duration = Duration::from_secs(24 * 3600);
+/// Longer TTLs get a far deadline. Every clock of a `Sessions` allows this term.
+const NEAR_MAX: Duration = Duration::from_secs(13 * 24 * 3600);
+/// How often the sweeper reads a clock of the user's, which may jump at any time.
+const POLL: Duration = Duration::from_millis(20);
+
+/// The settings of a [`Sessions`]. Created by [`Sessions::builder`].
+///
+/// # Example
+///
+/// ```
+/// use leasehold::Sessions;
+/// use leasehold::sessions::TryInsertError;
+/// use std::time::Duration;
+///
+/// let sessions = Sessions::<u64, &str>::builder().max_capacity(1).build();
+/// sessions.try_insert(1, "ann", Duration::from_secs(30))?;
+/// let full = sessions.try_insert(2, "bob", Duration::from_secs(30));
+/// assert_eq!(full, Err(TryInsertError::Full { value: "bob" }));
+/// # Ok::<(), Box<dyn std::error::Error>>(())
+/// ```
+#[must_use = "call `build` to create the sessions"]
+pub struct SessionsBuilder<K, V> {
+    max_capacity: Option<usize>,
+    time: Time,
+    is_swept_by_hand: bool,
+    types: PhantomData<fn() -> (K, V)>,
+}
+
+enum Time {
+    Default,
+    Custom(ReadTime),
+    #[cfg(feature = "tokio")]
+    Tokio(Arc<super::tokio::RuntimeClock>),
+}
+
+impl<K: Key, V: Send + 'static> Sessions<K, V> {
+    /// Creates an empty set of sessions on the default clock, without a limit.
+    #[must_use]
+    pub fn new() -> Self {
+        Self::builder().build()
+    }
+
+    /// Creates an empty set of sessions on your own [clock](SessionsBuilder::clock).
+    ///
+    /// # Example
+    ///
+    /// ```
+    /// use leasehold::Sessions;
+    /// use std::time::{Duration, Instant};
+    ///
+    /// let start = Instant::now();
+    /// let sessions = Sessions::with_clock(move || start.elapsed());
+    /// sessions.try_insert(7_u64, "ann", Duration::from_secs(30))?;
+    /// # assert!(sessions.contains_key(&7_u64));
+    /// # Ok::<(), Box<dyn std::error::Error>>(())
+    /// ```
+    #[must_use]
+    pub fn with_clock<Kind>(clock: impl IntoClock<Kind>) -> Self {
+        Self::builder().clock(clock).build()
+    }
+
+    /// Creates an empty set of sessions on [tokio's clock](SessionsBuilder::tokio_clock).
+    #[cfg(feature = "tokio")]
+    #[cfg_attr(docsrs, doc(cfg(feature = "tokio")))]
+    #[must_use]
+    pub fn on_tokio() -> Self {
+        Self::builder().tokio_clock().build()
+    }
+
+    /// Returns a builder, to set a capacity or a clock.
+    pub fn builder() -> SessionsBuilder<K, V> {
+        let (time, types) = (Time::Default, PhantomData);
+        SessionsBuilder { max_capacity: None, time, is_swept_by_hand: false, types }
+    }
+}
+
+impl<K: Key, V: Send + 'static> Default for Sessions<K, V> {
+    fn default() -> Self {
+        Self::new()
+    }
+}
+
+impl<K: Key, V: Send + 'static> SessionsBuilder<K, V> {
+    /// Sets the maximum number of sessions (default: no limit). Further inserts fail with `Full`.
+    ///
+    /// Expired sessions do not count, even if nobody has received them yet. With a limit, all inserts and removals write
+    /// one shared counter.
+    pub fn max_capacity(self, sessions: usize) -> Self {
+        Self { max_capacity: Some(sessions), ..self }
+    }
+
+    /// Sets the clock (default: [`QuantaClock`]): a closure that returns the time since any fixed origin, or a
+    /// [`Clock`](crate::clock::Clock). It is read to the microsecond, on any thread, and must not use the sessions.
+    ///
+    /// | To | Pass |
+    /// |---|---|
+    /// | use your program's time source | `move \|\| Duration::from_millis(time.now_ms())` |
+    /// | test without sleeping | a [`ManualClock`](crate::clock::ManualClock) |
+    /// | keep sessions alive while the process is stopped | a [`CoarseClock`](crate::clock::CoarseClock) |
+    ///
+    /// Every call sees a jump of the clock at once. Receivers and inserts that are already waiting see it within 20 ms.
+    #[doc(alias("pause", "time source"))]
+    pub fn clock<Kind>(self, clock: impl IntoClock<Kind>) -> Self {
+        Self { time: Time::Custom(clock.into_read_time()), ..self }
+    }
+
+    /// Uses tokio's clock, which tests can pause and advance. This works outside a runtime too.
+    ///
+    /// The sessions follow the first runtime in which they are created or used, and the system's clock until then. A task
+    /// on that runtime sweeps them, so enable its timers.
+    #[cfg(feature = "tokio")]
+    #[cfg_attr(docsrs, doc(cfg(feature = "tokio")))]
+    pub fn tokio_clock(self) -> Self {
+        Self { time: Time::Tokio(super::tokio::RuntimeClock::new()), ..self }
+    }
+
+    /// Turns the background sweeps off, for deterministic simulations. Sessions still expire on time for every call, but
+    /// a waiting receiver or insert is woken only by a call for that key, or by [`Sessions::sweep`].
+    pub fn sweep_by_hand(self) -> Self {
+        Self { is_swept_by_hand: true, ..self }
+    }
+
+    /// Creates the sessions.
+    ///
+    /// # Panics
+    ///
+    /// If the clock panics.
+    #[must_use]
+    pub fn build(self) -> Sessions<K, V> {
+        #[cfg(feature = "tokio")]
+        let mut runtime = None;
+        let (clock, nap, is_by_hand) = match self.time {
+            Time::Default => {
+                (SessionClock::Quanta(QuantaClock::new()), None, self.is_swept_by_hand)
+            }
+            Time::Custom(read) => (SessionClock::custom(read), Some(POLL), self.is_swept_by_hand),
+            #[cfg(feature = "tokio")]
+            Time::Tokio(clock) => {
+                runtime = Some(clock.clone());
+                // It brings its own sweeper, which sleeps on this very clock.
+                (SessionClock::custom(Box::new(move || clock.now())), Some(Duration::MAX), true)
+            }
+        };
+        let table = LeaseTable::builder().clock(clock).max_term(NEAR_MAX).histograms();
+        let table = if is_by_hand { table.sweep_by_hand() } else { table };
+        let table = if cfg!(leasehold_loom) { table.shards(1) } else { table };
+        let mut table =
+            table.for_bound_leases(RETENTION).build().expect("the settings are valid").engine;
+
+        let (values, issuer) = (Arc::new(Values::new()), Issuer::mint());
+        let capacity = Arc::new(Capacity::new(self.max_capacity));
+        let (sink_values, sink_capacity) = (values.clone(), capacity.clone());
+        let sink = move |ended: EndEvent<K>, pinned: &Pinned| match ended.holder {
+            Some(id) => {
+                sink_capacity.release(1);
+                let token = SessionToken { issuer, fence: ended.token };
+                sink_values.expire(id, ended.key, token, pinned);
+            }
+            // The lease was never bound, so its inserter still has the value.
+            None => discard([ended]),
+        };
+        let new = Arc::get_mut(&mut table).expect("the table is new");
+        new.events.set_sink(Box::new(sink));
+        if let Some(nap) = nap {
+            new.time.nap_ticks = new.rate.ticks_floor(nap);
+        }
+        #[cfg(feature = "tokio")]
+        if let Some(clock) = runtime.filter(|_| !self.is_swept_by_hand) {
+            clock.attach(Arc::downgrade(&table) as _, table.time.alarm.clone());
+        }
+        Sessions(Arc::new(Shared { time: table.clone(), table, values, capacity, issuer }))
+    }
+}
+
+impl<K, V> fmt::Debug for SessionsBuilder<K, V> {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        let mut builder = f.debug_struct("SessionsBuilder");
+        builder.field("max_capacity", &self.max_capacity).finish_non_exhaustive()
+    }
+}

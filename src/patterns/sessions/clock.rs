@@ -1,0 +1,70 @@
+//! The clock of a `Sessions`: the default one, or the user's, without a type parameter.
+
+use core::time::Duration;
+
+use crate::clock::{Clock, QuantaClock, TickRate};
+
+/// The current time, since any fixed origin.
+pub(super) type ReadTime = Box<dyn Fn() -> Duration + Send + Sync>;
+
+/// A time source for [`Sessions`](super::Sessions): a closure that returns the time since any fixed origin, or a
+/// [`Clock`].
+///
+/// The parameter only tells these two cases apart, and is always inferred.
+pub trait IntoClock<Kind> {
+    #[doc(hidden)]
+    fn into_read_time(self) -> ReadTime;
+}
+
+impl<F: Fn() -> Duration + Send + Sync + 'static> IntoClock<Duration> for F {
+    fn into_read_time(self) -> ReadTime {
+        Box::new(self)
+    }
+}
+
+impl<C: Clock> IntoClock<TickRate> for C {
+    fn into_read_time(self) -> ReadTime {
+        let rate = self.rate();
+        Box::new(move || rate.duration_floor(self.now()))
+    }
+}
+
+pub(super) enum SessionClock {
+    Quanta(QuantaClock),
+    /// Counts microseconds from `origin`.
+    Custom {
+        read: ReadTime,
+        origin: Duration,
+    },
+}
+
+impl SessionClock {
+    pub(super) fn custom(read: ReadTime) -> Self {
+        // Whole seconds, so that rounding a far deadline does not move one of whole milliseconds. A day earlier, so that
+        // the clock can step back.
+        let origin = Duration::from_secs(read().as_secs().saturating_sub(24 * 3600));
+        Self::Custom { read, origin }
+    }
+}
+
+impl Clock for SessionClock {
+    #[inline(always)]
+    fn now(&self) -> u64 {
+        #[inline(never)]
+        fn micros(read: &ReadTime, origin: Duration) -> u64 {
+            // Time stops after 36,000 years, well within the range of a table.
+            read().saturating_sub(origin).as_micros().min(1 << 60) as u64
+        }
+        match self {
+            Self::Quanta(clock) => clock.now(),
+            Self::Custom { read, origin } => micros(read, *origin),
+        }
+    }
+
+    fn rate(&self) -> TickRate {
+        match self {
+            Self::Quanta(clock) => clock.rate(),
+            Self::Custom { .. } => TickRate::from_nanos(1_000).expect("1 µs is a valid tick"),
+        }
+    }
+}

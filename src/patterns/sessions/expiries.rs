@@ -1,0 +1,127 @@
+//! The receiver of expired sessions.
+
+use core::fmt;
+use core::future::poll_fn;
+use core::pin::Pin;
+use core::task::{Context, Poll};
+use core::time::Duration;
+
+use futures_core::Stream;
+
+use super::outbox::{Expired, Outbox, discard};
+use super::shared::{SWEEP_BUDGET, Table, catch_up};
+use crate::events::receive::{self, RecvTimeoutError};
+use crate::store::key::Key;
+use crate::sync::std_arc::{Arc, Weak};
+
+/// Receives the sessions that expire, with their values. Created by [`Sessions::expired`](super::Sessions::expired).
+///
+/// The queue is unbounded, so a slow receiver loses nothing and delays nothing. Several receivers share it, and each
+/// session goes to one of them. Dropping the last receiver drops what is queued.
+///
+/// It is also a [`Stream`]. The stream ends once the last clone of the `Sessions` is dropped and the queue is empty.
+#[must_use = "without a receiver, expired values are dropped"]
+pub struct Expiries<K, V> {
+    outbox: Arc<Outbox<K, V>>,
+    table: Weak<Table<K>>,
+    /// The place of this receiver's waker in the outbox.
+    waker: Option<usize>,
+}
+
+impl<K: Key, V> Expiries<K, V> {
+    pub(super) fn new(outbox: Arc<Outbox<K, V>>, table: Weak<Table<K>>) -> Self {
+        outbox.mail.lock().readers += 1;
+        Self { outbox, table, waker: None }
+    }
+
+    /// Waits for the next expiry, on any executor. Returns `None` at the end of the stream.
+    ///
+    /// # Cancel safety
+    ///
+    /// Dropping the future loses no session.
+    pub async fn recv_async(&mut self) -> Option<Expired<K, V>> {
+        poll_fn(|cx| self.poll_recv(cx)).await
+    }
+
+    /// Blocks the thread until the next expiry. Returns `None` at the end of the stream.
+    pub fn recv(&mut self) -> Option<Expired<K, V>> {
+        receive::recv(self.recv_async())
+    }
+
+    /// Blocks the thread until the next expiry, for at most `timeout` on the system's clock.
+    ///
+    /// # Errors
+    ///
+    /// [`RecvTimeoutError`]: nothing expired in time, or the stream has ended.
+    pub fn recv_timeout(&mut self, timeout: Duration) -> Result<Expired<K, V>, RecvTimeoutError> {
+        receive::recv_timeout(self.recv_async(), timeout)
+    }
+
+    /// Returns the next session that has expired by now, or `None` if there is none.
+    ///
+    /// It sweeps if nothing is queued, or waits briefly for a sweep that is under way. So a test can advance its clock and
+    /// call this straight away.
+    pub fn try_recv(&mut self) -> Option<Expired<K, V>> {
+        let pop = || self.outbox.mail.lock().pop();
+        pop().or_else(|| {
+            catch_up(&*self.table.upgrade()?, &|| self.outbox.mail.lock().has_next());
+            pop()
+        })
+    }
+
+    /// Returns an iterator that calls [`try_recv`](Self::try_recv) until that returns `None`.
+    pub fn try_iter(&mut self) -> impl Iterator<Item = Expired<K, V>> {
+        core::iter::from_fn(|| self.try_recv())
+    }
+
+    /// Returns an iterator that blocks for each expiry, until the stream ends.
+    pub fn iter(&mut self) -> impl Iterator<Item = Expired<K, V>> {
+        core::iter::from_fn(|| self.recv())
+    }
+
+    fn poll_recv(&mut self, cx: &Context<'_>) -> Poll<Option<Expired<K, V>>> {
+        if let next @ Some(_) = self.outbox.mail.lock().pop() {
+            return Poll::Ready(next);
+        }
+        // The sweeper cannot tell when a simulated clock jumps.
+        if let Some(table) = self.table.upgrade() {
+            if table.sweep_beside_sweeper(SWEEP_BUDGET).is_ok_and(|swept| swept.more) {
+                cx.waker().wake_by_ref();
+            }
+        }
+        // A waker is user code, so it is cloned before the lock is taken, and the old one is dropped after.
+        let mut waker = Some(cx.waker().clone());
+        let mut mail = self.outbox.mail.lock();
+        if mail.has_next() || mail.is_closed {
+            return Poll::Ready(mail.pop());
+        }
+        waker = waker.take().and_then(|waker| mail.wakers.keep(&mut self.waker, waker));
+        drop(mail);
+        drop(waker);
+        Poll::Pending
+    }
+}
+
+impl<K: Key, V> Stream for Expiries<K, V> {
+    type Item = Expired<K, V>;
+
+    fn poll_next(self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<Option<Expired<K, V>>> {
+        self.get_mut().poll_recv(cx)
+    }
+}
+
+impl<K, V> Drop for Expiries<K, V> {
+    fn drop(&mut self) {
+        let mut mail = self.outbox.mail.lock();
+        mail.readers -= 1;
+        let (_waker, unread) = (mail.wakers.leave(&mut self.waker), mail.take_unread());
+        drop(mail);
+        discard(unread);
+    }
+}
+
+impl<K, V> fmt::Debug for Expiries<K, V> {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.debug_struct("Expiries").finish_non_exhaustive()
+    }
+}

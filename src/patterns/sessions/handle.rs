@@ -1,0 +1,321 @@
+//! The sessions as programs use them.
+
+use core::borrow::Borrow;
+use core::fmt;
+use core::hash::Hash;
+use core::time::Duration;
+
+use super::error::{SessionError, TryInsertError};
+use super::expiries::Expiries;
+use super::insert::{self, Insert};
+use super::session::Session;
+use super::shared::{Shared, catch_up};
+use super::token::SessionToken;
+use crate::engine::bound::{OPENING, Wanted};
+use crate::monitor::stats::Stats;
+use crate::store::into_key::IntoKey;
+use crate::store::key::Key;
+use crate::store::stripes::Counter;
+use crate::store::word::Cause;
+use crate::sync::std_arc::Arc;
+use crate::table::iter::Iter;
+
+/// A concurrent map of leases for clients that come back with a key and a token. Each has a value, and expires exactly
+/// one TTL after its insert or its last renewal. Clones are the same map.
+///
+/// At its deadline a session is gone for every call, and its key is free. Each value comes out exactly once: from
+/// [`remove`](Self::remove), from [`revoke`](Self::revoke), or as an [expiry](Self::expired). Any TTL is valid:
+/// [`Duration::ZERO`] expires at once, and [`Duration::MAX`] never. The [manual](crate::docs::sessions) has the other
+/// guarantees, and the limits.
+///
+/// # Closures
+///
+/// Calls that use a session's value take turns, as with a mutex per key. A closure that blocks or panics affects no other
+/// key, and does not delay its own session's renewal or the insert after its deadline. After a panic the session goes
+/// on, with the value as the closure left it.
+///
+/// A closure may use other keys. If it uses its own value through the `Sessions`, that call panics instead of
+/// deadlocking.
+///
+/// # Example
+///
+/// ```
+/// use leasehold::Sessions;
+/// use leasehold::clock::ManualClock;
+/// use leasehold::sessions::SessionError;
+/// use std::time::Duration;
+///
+/// let clock = ManualClock::new(); // In production: `Sessions::new()`
+/// let workers = Sessions::<String, Vec<u32>>::with_clock(clock.clone());
+/// let mut expired = workers.expired();
+/// let ttl = Duration::from_secs(5);
+///
+/// let token = workers.try_insert("ann", vec![], ttl)?;
+/// workers.renew("ann", token, ttl)?; // The heartbeat.
+/// workers.update("ann", token, |jobs| jobs.push(7))?;
+///
+/// clock.advance(ttl); // Ann has vanished.
+/// assert_eq!(workers.renew("ann", token, ttl), Err(SessionError::Expired));
+/// assert_eq!(expired.try_recv().unwrap().value, [7]); // Queue her jobs again.
+/// # Ok::<(), Box<dyn std::error::Error>>(())
+/// ```
+#[doc(alias("session store", "lease server", "ttl map", "heartbeat"))]
+pub struct Sessions<K, V>(pub(super) Arc<Shared<K, V>>);
+
+impl<K: Key, V: Send + 'static> Sessions<K, V> {
+    /// Starts a session that expires after `ttl`, and returns its token. It never overtakes a waiting
+    /// [`insert`](Self::insert).
+    ///
+    /// # Errors
+    ///
+    /// [`TryInsertError`], with the value: the key has a session, or there is no room.
+    ///
+    /// # Example
+    ///
+    /// ```
+    /// # use std::time::Duration;
+    /// let locks = leasehold::Sessions::<String, &str>::new();
+    /// locks.try_insert("report.pdf", "ann", Duration::from_secs(30))?;
+    /// let held = locks.try_insert("report.pdf", "bob", Duration::from_secs(30)).unwrap_err();
+    /// assert!(held.remaining() <= Some(Duration::from_secs(30)));
+    /// assert_eq!((held.into_value(), locks.get("report.pdf")), ("bob", Some("ann")));
+    /// # Ok::<(), Box<dyn std::error::Error>>(())
+    /// ```
+    pub fn try_insert(
+        &self,
+        key: impl IntoKey<K>,
+        value: V,
+        ttl: Duration,
+    ) -> Result<SessionToken, TryInsertError<V>> {
+        insert::try_insert(&self.0, &key.into_key(), value, ttl)
+    }
+
+    /// Starts a session once its key is free. Await the result, or call [`wait`](Insert::wait).
+    ///
+    /// Inserts of one key are served in FIFO order, from their first poll. The TTL counts from when the token is
+    /// returned. An insert that is not polled for a whole TTL after its turn has come goes to the back of the queue.
+    ///
+    /// # Example
+    ///
+    /// ```
+    /// # use std::time::Duration;
+    /// let locks = leasehold::Sessions::<u64, &str>::new();
+    /// let first = locks.try_insert(7, "ann", Duration::from_millis(10))?;
+    /// let insert = locks.insert(7, "bob", Duration::from_secs(30)).timeout(Duration::from_secs(60));
+    /// assert!(insert.wait()? > first); // In async code: `.await?`
+    /// # Ok::<(), Box<dyn std::error::Error>>(())
+    /// ```
+    pub fn insert(&self, key: impl IntoKey<K>, value: V, ttl: Duration) -> Insert<'_, K, V> {
+        Insert::new(&self.0, key.into_key(), value, ttl)
+    }
+
+    /// Sets a session's deadline to `ttl` from now, which may be earlier than before. This is one CAS, and takes no lock.
+    ///
+    /// # Errors
+    ///
+    /// [`SessionError`]: the session has ended, or the token is not its token.
+    #[inline]
+    pub fn renew<Q>(&self, key: &Q, token: SessionToken, ttl: Duration) -> Result<(), SessionError>
+    where
+        K: Borrow<Q>,
+        Q: Hash + Eq + ?Sized,
+    {
+        let shared = &*self.0;
+        let at = shared.table.locate(key);
+        let renewed = shared.table.renew_bound(at, shared.wanted(token), shared.ticks(ttl));
+        renewed.map_err(|why| shared.error(why))
+    }
+
+    /// Changes a session's value, and returns the [closure](Self#closures)'s result. The deadline stays.
+    ///
+    /// # Errors
+    ///
+    /// [`SessionError`]: the session has ended, or the token is not its token. The closure has not run.
+    pub fn update<Q, R>(
+        &self,
+        key: &Q,
+        token: SessionToken,
+        change: impl FnOnce(&mut V) -> R,
+    ) -> Result<R, SessionError>
+    where
+        K: Borrow<Q>,
+        Q: Hash + Eq + ?Sized,
+    {
+        Ok(change(&mut *self.session(key, self.0.wanted(token))?))
+    }
+
+    /// Ends a session, and returns its value.
+    ///
+    /// # Errors
+    ///
+    /// [`SessionError`]: the session has ended, or the token is not its token.
+    pub fn remove<Q>(&self, key: &Q, token: SessionToken) -> Result<V, SessionError>
+    where
+        K: Borrow<Q>,
+        Q: Hash + Eq + ?Sized,
+    {
+        let removed = self.session(key, self.0.wanted(token)).and_then(Session::remove);
+        removed.inspect_err(|_| self.0.table.stripes.add(Counter::Stale, 1))
+    }
+
+    /// Ends a key's session without its token, and returns its value. Returns `None` if the key has no session.
+    pub fn revoke<Q>(&self, key: &Q) -> Option<V>
+    where
+        K: Borrow<Q>,
+        Q: Hash + Eq + ?Sized,
+    {
+        self.session(key, Wanted::Any).ok()?.end(Cause::Revoked).ok()
+    }
+
+    /// Passes a key's session to a [closure](Self#closures), which can check the value and then change, renew or remove
+    /// it in the same step. Use this if clients identify themselves by something other than a token.
+    ///
+    /// # Errors
+    ///
+    /// [`SessionError::NotFound`] or [`SessionError::Expired`] if the key has no session. The closure has not run.
+    ///
+    /// # Example
+    ///
+    /// ```
+    /// # use std::time::Duration;
+    /// let (locks, ttl) = (leasehold::Sessions::<u64, &str>::new(), Duration::from_secs(30));
+    /// locks.try_insert(7, "ann", ttl)?;
+    /// let unlock = |owner| locks.with(&7, |lock| *lock == owner && lock.remove().is_ok());
+    /// assert_eq!((unlock("bob"), unlock("ann")), (Ok(false), Ok(true)));
+    /// # Ok::<(), Box<dyn std::error::Error>>(())
+    /// ```
+    pub fn with<Q, R>(
+        &self,
+        key: &Q,
+        act: impl FnOnce(Session<'_, K, V>) -> R,
+    ) -> Result<R, SessionError>
+    where
+        K: Borrow<Q>,
+        Q: Hash + Eq + ?Sized,
+    {
+        self.session(key, Wanted::Any).map(act)
+    }
+
+    /// Passes a session's value to a [closure](Self#closures). Returns `None` if the key has no session.
+    pub fn read<Q, R>(&self, key: &Q, read: impl FnOnce(&V) -> R) -> Option<R>
+    where
+        K: Borrow<Q>,
+        Q: Hash + Eq + ?Sized,
+    {
+        Some(read(&*self.session(key, Wanted::Any).ok()?))
+    }
+
+    /// Returns a clone of a session's value, or `None` if the key has no session.
+    #[must_use]
+    pub fn get<Q>(&self, key: &Q) -> Option<V>
+    where
+        K: Borrow<Q>,
+        Q: Hash + Eq + ?Sized,
+        V: Clone,
+    {
+        self.read(key, V::clone)
+    }
+
+    /// Returns the time until a key's session expires, which is [`Duration::MAX`] for never. Returns `None` if the key
+    /// has no session.
+    #[must_use]
+    pub fn remaining<Q>(&self, key: &Q) -> Option<Duration>
+    where
+        K: Borrow<Q>,
+        Q: Hash + Eq + ?Sized,
+    {
+        self.0.ticks_left(self.0.table.locate(key)).ok().map(|left| self.0.duration(left))
+    }
+
+    /// Returns whether a key has a session.
+    #[must_use]
+    pub fn contains_key<Q>(&self, key: &Q) -> bool
+    where
+        K: Borrow<Q>,
+        Q: Hash + Eq + ?Sized,
+    {
+        self.remaining(key).is_some()
+    }
+
+    /// Returns a receiver of the sessions that expire from now on. Create it before the first insert: while there is no
+    /// receiver, expired values are dropped, on a background thread.
+    pub fn expired(&self) -> Expiries<K, V> {
+        Expiries::new(self.0.values.outbox.clone(), Arc::downgrade(&self.0.table))
+    }
+
+    /// Passes each session to a [closure](Self#closures), in no particular order, and collects the results.
+    ///
+    /// This is not an atomic snapshot. It includes every session that exists throughout the call exactly once.
+    ///
+    /// # Example
+    ///
+    /// ```
+    /// # use std::time::Duration;
+    /// let servers = leasehold::Sessions::<u64, &str>::new();
+    /// servers.try_insert(7, "10.0.0.7", Duration::MAX)?;
+    /// let listed = servers.list(|id, server| (id, *server, server.remaining()));
+    /// assert_eq!(listed, [(7, "10.0.0.7", Duration::MAX)]);
+    /// # Ok::<(), Box<dyn std::error::Error>>(())
+    /// ```
+    pub fn list<R>(&self, mut each: impl FnMut(K, Session<'_, K, V>) -> R) -> Vec<R> {
+        let visit = |key| self.session(&key, Wanted::Any).ok().map(|session| each(key, session));
+        self.keys().into_iter().filter_map(visit).collect()
+    }
+
+    /// Returns the keys that have a session, as [`list`](Self::list) does, but without waiting for any closure.
+    #[must_use]
+    pub fn keys(&self) -> Vec<K> {
+        let leases = Iter::new(self.0.table.clone());
+        let bound = leases.filter(|(_, lease)| lease.holder.is_some_and(|id| id != OPENING));
+        bound.map(|(key, _)| key).collect()
+    }
+
+    /// Returns the number of sessions. This scans the table; `stats().held` is a cheap estimate.
+    #[must_use]
+    pub fn len(&self) -> usize {
+        self.0.table.count_bound()
+    }
+
+    /// Returns whether there are no sessions. This scans the table.
+    #[must_use]
+    pub fn is_empty(&self) -> bool {
+        self.len() == 0
+    }
+
+    /// Returns the [metrics](crate::docs::metrics). Inserts count as `grants`, and removals as `releases`.
+    #[must_use]
+    pub fn stats(&self) -> Stats {
+        self.0.table.read_stats()
+    }
+
+    /// Ends the sessions that have expired by now: queues their values, and wakes the inserts that wait for their keys.
+    /// A background sweeper does this already, unless you [turn it off](super::SessionsBuilder::sweep_by_hand).
+    pub fn sweep(&self) {
+        catch_up(&self.0.table, &|| false);
+    }
+
+    #[inline]
+    fn session<Q>(&self, key: &Q, wanted: Wanted) -> Result<Session<'_, K, V>, SessionError>
+    where
+        K: Borrow<Q>,
+        Q: Hash + Eq + ?Sized,
+    {
+        match self.0.borrow_value(self.0.table.locate(key), wanted) {
+            Ok(borrowed) => Ok(Session::new(&self.0, borrowed)),
+            Err(why) => Err(self.0.error(why)),
+        }
+    }
+}
+
+impl<K, V> Clone for Sessions<K, V> {
+    fn clone(&self) -> Self {
+        Self(self.0.clone())
+    }
+}
+
+impl<K, V> fmt::Debug for Sessions<K, V> {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        let held = Stats::read(&self.0.table.stripes, self.0.table.rate).held;
+        f.debug_struct("Sessions").field("held", &held).finish_non_exhaustive()
+    }
+}

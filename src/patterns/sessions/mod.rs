@@ -1,0 +1,31 @@
+//! Leases by key and token, each with an exact TTL and a value: the state of a lease server.
+//!
+//! A client inserts a session, goes away, and comes back with the key and its [`SessionToken`]. If it does not come back
+//! in time, the server receives the session's value from [`Expiries`] and cleans up. Start at [`Sessions`], or read the
+//! [manual](crate::docs::sessions).
+
+// The table decides everything about a session: `src/engine/bound.rs` has the protocol. This folder adds the values.
+
+mod builder;
+mod clock;
+mod error;
+mod expiries;
+mod handle;
+mod insert;
+mod outbox;
+mod session;
+mod shared;
+mod token;
+#[cfg(feature = "tokio")]
+mod tokio;
+mod values;
+
+pub use builder::SessionsBuilder;
+pub use clock::IntoClock;
+pub use error::{InsertError, SessionError, TryInsertError};
+pub use expiries::Expiries;
+pub use handle::Sessions;
+pub use insert::Insert;
+pub use outbox::Expired;
+pub use session::Session;
+pub use token::{ParseTokenError, SessionToken};

@@ -1,0 +1,99 @@
+//! Tokio's clock for sessions that may be created outside a runtime.
+//!
+//! The clock is the system's until it is first read inside a runtime, and continues on that runtime's from then on. A
+//! paused runtime jumps to its next timer, so it must know the next expiry: a task of the runtime sweeps. The shared
+//! sweeper thread stands in before that task exists, and after the runtime has dropped it.
+
+use core::time::Duration;
+use std::time::Instant;
+
+use ::tokio::runtime::Handle;
+
+use crate::clock::{Clock, TokioClock};
+use crate::sync::alarm::{Alarm, Sleeper};
+use crate::sync::shared_thread::{Job, SharedThread};
+use crate::sync::std_arc::{Arc, Weak};
+use crate::sync::std_once::OnceLock;
+use crate::sync::{Mutex, log};
+use crate::table::builder::tokio::sweep;
+
+pub(super) struct RuntimeClock {
+    origin: Instant,
+    /// The runtime's clock, and the time that had passed when it took over.
+    runtime: OnceLock<(TokioClock, Duration)>,
+    table: OnceLock<(Weak<dyn Job>, Arc<Alarm>)>,
+    has_task: Mutex<bool>,
+}
+
+impl RuntimeClock {
+    pub(super) fn new() -> Arc<Self> {
+        let (runtime, table) = Default::default();
+        Arc::new(Self { origin: Instant::now(), runtime, table, has_task: Mutex::new(false) })
+    }
+
+    /// Starts sweeping the table that runs on this clock.
+    pub(super) fn attach(self: &Arc<Self>, table: Weak<dyn Job>, alarm: Arc<Alarm>) {
+        self.table.get_or_init(|| (table, alarm));
+        self.now();
+        if self.runtime.get().is_none() {
+            self.sweep_on_thread();
+        }
+    }
+
+    pub(super) fn now(self: &Arc<Self>) -> Duration {
+        if self.runtime.get().is_none() && Handle::try_current().is_ok() {
+            self.sweep_in_task();
+        }
+        match self.runtime.get() {
+            Some((clock, before)) => *before + Duration::from_micros(clock.now()),
+            None => self.origin.elapsed(),
+        }
+    }
+
+    fn sweep_in_task(self: &Arc<Self>) {
+        /// Hands the sweeps back when the task ends.
+        struct Task(Weak<RuntimeClock>);
+        impl Drop for Task {
+            fn drop(&mut self) {
+                self.0.upgrade().iter().for_each(RuntimeClock::sweep_on_thread);
+            }
+        }
+        let Some((table, alarm)) = self.table.get().cloned() else { return };
+        let before = Duration::from_millis(self.origin.elapsed().as_millis() as u64 + 1);
+        if self.runtime.set((TokioClock::current(), before)).is_ok() {
+            *self.has_task.lock() = true;
+            alarm.stop();
+            let task = Task(Arc::downgrade(self));
+            ::tokio::spawn(async move {
+                let _task = task;
+                sweep(table, alarm, ::tokio::time::sleep(Duration::ZERO)).await;
+            });
+        }
+    }
+
+    fn sweep_on_thread(self: &Arc<Self>) {
+        let Some((table, alarm)) = self.table.get() else { return };
+        // Keeps the table, whose drop removes the job, until the job is registered.
+        let Some(_table) = table.upgrade() else { return };
+        *self.has_task.lock() = false;
+        match SharedThread::add(Arc::downgrade(self) as _) {
+            Ok(job) => {
+                alarm.register(Sleeper::Job(job));
+                alarm.wake();
+            }
+            Err(error) => log::print(format!("sessions have no sweeper thread: {error}")),
+        }
+    }
+}
+
+impl Job for RuntimeClock {
+    fn run(&self) -> Option<Duration> {
+        let Some((table, alarm)) = self.table.get() else { return Some(Duration::MAX) };
+        let pause = table.upgrade().map_or(Some(Duration::MAX), |table| table.run());
+        if *self.has_task.lock() {
+            // The task took over during this run, which may have overwritten its alarm.
+            alarm.wake();
+        }
+        pause
+    }
+}

@@ -1,0 +1,174 @@
+//! Loom models of `Sessions`. In each, every value must come out exactly once.
+
+use std::pin::pin;
+use std::task::{Context, Waker};
+use std::time::Duration;
+
+use leasehold::Sessions;
+use leasehold::clock::ManualClock;
+use leasehold::sessions::{Expiries, SessionError};
+
+use crate::support::{TERM, explore};
+
+fn sessions() -> (Sessions<u64, u64>, Expiries<u64, u64>, ManualClock) {
+    let clock = ManualClock::new();
+    let sessions = Sessions::builder().clock(clock.clone()).sweep_by_hand().build();
+    let expired = sessions.expired();
+    (sessions, expired, clock)
+}
+
+fn values(expired: &mut Expiries<u64, u64>) -> Vec<u64> {
+    expired.try_iter().map(|it| it.value).collect()
+}
+
+/// Runs `act` on a thread whose clock is `ahead` of the others', as if they had read it earlier and were then paused.
+fn later<T>(ahead: Duration, act: impl FnOnce() -> T) -> T {
+    AHEAD.with(|it| it.set(ahead));
+    act()
+}
+
+loom::thread_local!(static AHEAD: std::cell::Cell<Duration> = Default::default());
+
+fn skewed() -> (Sessions<u64, u64>, Expiries<u64, u64>) {
+    let sessions = Sessions::builder().clock(|| AHEAD.with(|it| it.get())).sweep_by_hand().build();
+    let expired = sessions.expired();
+    (sessions, expired)
+}
+
+/// Either the renewal wins and nothing expires, or the session is delivered and the renewal fails.
+#[test]
+fn a_session_renewal_against_the_sweeper() {
+    explore(3, &["renewed", "expired"], |outcomes| {
+        let (sessions, mut expired) = skewed();
+        let token = sessions.try_insert(1, 7, TERM).unwrap();
+        let (one, other) = (sessions.clone(), sessions.clone());
+        let (renewed, ()) = outcomes.race_two(
+            move || one.renew(&1, token, 2 * TERM),
+            move || later(TERM, || other.sweep()),
+        );
+        let (delivered, left) = later(TERM, || (values(&mut expired), sessions.get(&1)));
+        match renewed {
+            Ok(()) => assert_eq!((delivered, left), (vec![], Some(7))),
+            Err(error) => {
+                assert_eq!((error, delivered, left), (SessionError::Expired, vec![7], None))
+            }
+        }
+        outcomes.reach(if renewed.is_ok() { "renewed" } else { "expired" });
+    });
+}
+
+/// A renewal that read the clock in time cannot revive a session that a reader has seen expired.
+#[test]
+fn a_session_renewal_against_a_reader_after_the_deadline() {
+    explore(3, &["renewed", "expired"], |outcomes| {
+        let (sessions, _expired) = skewed();
+        let token = sessions.try_insert(1, 7, TERM).unwrap();
+        let other = sessions.clone();
+        let (renewed, seen) = outcomes.race_two(
+            move || sessions.renew(&1, token, Duration::MAX).is_ok(),
+            move || later(TERM, || other.get(&1)),
+        );
+        assert_eq!(seen, renewed.then_some(7));
+        outcomes.reach(if renewed { "renewed" } else { "expired" });
+    });
+}
+
+/// Whichever of the two ends the expired session delivers its value, and never the successor's.
+#[test]
+fn a_successors_insert_against_the_sweeper() {
+    explore(3, &["done"], |outcomes| {
+        let (sessions, mut expired, clock) = sessions();
+        let first = sessions.try_insert(1, 7, TERM).unwrap();
+        clock.advance(TERM);
+        let (one, other) = (sessions.clone(), sessions.clone());
+        let (next, ()) =
+            outcomes.race_two(move || one.try_insert(1, 8, TERM).unwrap(), move || other.sweep());
+        assert!(next > first);
+        assert_eq!((values(&mut expired), sessions.remove(&1, next)), (vec![7], Ok(8)));
+        outcomes.reach("done");
+    });
+}
+
+/// The inserter is paused for longer than its TTL, before or after the CAS that binds its value.
+#[test]
+fn a_slow_insert_against_the_sweeper() {
+    explore(2, &["expired", "alive"], |outcomes| {
+        let (sessions, mut expired) = skewed();
+        let (one, other) = (sessions.clone(), sessions.clone());
+        let (token, ()) = outcomes.race_two(
+            move || one.try_insert(1, 7, TERM).unwrap(),
+            move || later(2 * TERM, || other.sweep()),
+        );
+        let removed = sessions.remove(&1, token).ok();
+        let delivered = later(2 * TERM, || values(&mut expired));
+        assert_eq!(Vec::from_iter(removed.into_iter().chain(delivered)), [7]);
+        outcomes.reach(if removed.is_some() { "alive" } else { "expired" });
+    });
+}
+
+/// The copy of the page may miss the inserter's holder field, which leads to the value.
+#[test]
+fn a_session_insert_against_a_page_replacement() {
+    explore(2, &["done"], |outcomes| {
+        let (sessions, _expired, _) = sessions();
+        sessions.try_insert(1, 1, Duration::MAX).unwrap();
+        let insert = |key: u64| {
+            let sessions = sessions.clone();
+            move || sessions.try_insert(key, key, TERM).unwrap()
+        };
+        outcomes.race_two(insert(2), insert(3));
+        assert_eq!([1, 2, 3].map(|key| sessions.revoke(&key)), [1, 2, 3].map(Some));
+        outcomes.reach("done");
+    });
+}
+
+/// The expiry has the update exactly if the update succeeded.
+#[test]
+fn a_session_update_against_the_sweeper() {
+    explore(3, &["updated", "too late"], |outcomes| {
+        let (sessions, mut expired) = skewed();
+        let token = sessions.try_insert(1, 7, TERM).unwrap();
+        let (one, other) = (sessions.clone(), sessions.clone());
+        let (is_updated, ()) = outcomes.race_two(
+            move || one.update(&1, token, |value| *value += 1).is_ok(),
+            move || later(TERM, || other.sweep()),
+        );
+        assert_eq!(values(&mut expired), [7 + u64::from(is_updated)]);
+        outcomes.reach(if is_updated { "updated" } else { "too late" });
+    });
+}
+
+/// The successor's value takes the cell of the removed one. A stale caller must not reach it, and a waiting one is woken.
+#[test]
+fn a_session_update_against_a_removal_and_a_successor() {
+    explore(3, &["updated", "too late"], |outcomes| {
+        let (sessions, _expired, _) = sessions();
+        let token = sessions.try_insert(1, 7, TERM).unwrap();
+        let (one, other) = (sessions.clone(), sessions.clone());
+        let (is_updated, removed) = outcomes.race_two(
+            move || one.update(&1, token, |value| *value += 1).is_ok(),
+            move || (other.remove(&1, token), other.try_insert(1, 100, TERM)).0,
+        );
+        assert_eq!((removed, sessions.get(&1)), (Ok(7 + u64::from(is_updated)), Some(100)));
+        outcomes.reach(if is_updated { "updated" } else { "too late" });
+    });
+}
+
+/// A receiver that is about to wait does not miss an expiry, and a cancelled insert passes its key on.
+#[test]
+fn a_receiver_and_a_cancelled_insert_against_an_expiry() {
+    explore(2, &["done"], |outcomes| {
+        let (sessions, mut expired) = skewed();
+        sessions.try_insert(1, 7, TERM).unwrap();
+        let (one, other) = (sessions.clone(), sessions.clone());
+        let receive = move || {
+            _ = pin!(one.insert(1, 8, 9 * TERM))
+                .poll(&mut Context::from_waker(Waker::noop()))
+                .map(|it| one.remove(&1, it.unwrap()));
+            expired.recv().unwrap().value
+        };
+        let (received, _) = outcomes.race_two(receive, move || later(TERM, || other.get(&1)));
+        assert_eq!((received, sessions.try_insert(1, 9, TERM).is_ok()), (7, true));
+        outcomes.reach("done");
+    });
+}
