@@ -8,6 +8,7 @@ pub mod packing;
 #[path = "../../tests/holder/script/mod.rs"]
 #[allow(dead_code, reason = "it is written for the tests")]
 mod script;
+pub mod sessions;
 // A module here, so that only the parts in use are compiled with instrumentation.
 #[path = "../../tests/support/lib.rs"]
 #[allow(dead_code, unreachable_pub, unused_imports, reason = "it is written as a crate")]
