@@ -61,13 +61,13 @@ fn request(address: &str, request: &str, body: &str) -> (u16, String) {
     finish(open(address, request, "default", body.len()), body)
 }
 
-/// The job service, which is killed if a test leaves it running.
+/// A server, which is killed if a test leaves it running.
 struct Service(Child);
 
 impl Service {
     /// Starts the service, and returns it with its output and its address.
-    fn start() -> (Self, BufReader<ChildStdout>, String) {
-        let mut command = Command::new(env!("CARGO_BIN_EXE_jobs"));
+    fn start(program: &str) -> (Self, BufReader<ChildStdout>, String) {
+        let mut command = Command::new(program);
         let mut service = Self(command.arg("127.0.0.1:0").stdout(Stdio::piped()).spawn().unwrap());
         let mut printed = BufReader::new(service.0.stdout.take().unwrap());
         let mut first = String::new();
@@ -87,7 +87,7 @@ impl Drop for Service {
 /// ended before a streamed body did) and tower-rs/tower#793 (excess requests waited without bound).
 #[test]
 fn a_tenant_is_limited_across_routes_and_streams_and_then_gets_429() {
-    let (_service, _printed, address) = Service::start();
+    let (_service, _printed, address) = Service::start(env!("CARGO_BIN_EXE_jobs"));
     // The handlers have returned once a response arrives, but the bodies stay open.
     let streams = [(); 4].map(|()| {
         let mut stream = open(&address, "POST /echo", "busy", 2);
@@ -115,7 +115,7 @@ fn a_tenant_is_limited_across_routes_and_streams_and_then_gets_429() {
 #[test]
 #[cfg(unix)]
 fn jobs_are_done_once_although_workers_crash_and_hang() {
-    let (mut service, mut printed, address) = Service::start();
+    let (mut service, mut printed, address) = Service::start(env!("CARGO_BIN_EXE_jobs"));
     let address = &address;
 
     let texts = [
@@ -149,4 +149,40 @@ fn jobs_are_done_once_although_workers_crash_and_hang() {
     let mut rest = String::new();
     printed.read_to_string(&mut rest).unwrap();
     assert!(rest.ends_with("3 jobs are done\n"), "{rest}");
+}
+
+#[test]
+fn a_session_is_created_refreshed_read_and_deleted_or_expires() {
+    let (_service, mut printed, address) = Service::start(env!("CARGO_BIN_EXE_sessions"));
+    let call = |method, path: &str| request(&address, &format!("{method} /sessions/{path}"), "");
+    let create = |text| request(&address, "POST /sessions/api?ttl_ms=600000", text);
+    let (status, old) = create("first");
+    assert_eq!((status, create("rival").0), (201, 409));
+    assert_eq!(call("PUT", &format!("api?token={old}&ttl_ms=900000")).0, 200);
+    assert_eq!(call("GET", "api"), (200, "first".into()));
+    assert_eq!(call("DELETE", &format!("api?token={old}")), (200, "first".into()));
+    assert_eq!([call("GET", "api").0, call("DELETE", &format!("api?token={old}")).0], [404; 2]);
+
+    let (_, token) = create("second");
+    for (method, path, expected) in [
+        ("PUT", format!("api?token={old}&ttl_ms=1"), 403),
+        ("DELETE", format!("api?token={}", "f".repeat(32)), 403),
+        ("DELETE", format!("other?token={token}"), 404),
+        ("DELETE", "api?token=%ff".into(), 400),
+        ("DELETE", "api".into(), 400),
+        ("GET", "%ff".into(), 400),
+    ] {
+        assert_eq!(call(method, &path).0, expected, "{method} {path}");
+    }
+    for ttl in ["", "0", "-1", "1.5", "soon", "86400001", "99999999999999999999999"] {
+        assert_eq!(call("PUT", &format!("api?token={token}&ttl_ms={ttl}")).0, 400, "{ttl}");
+        assert_eq!(call("POST", &format!("new?ttl_ms={ttl}")).0, 400, "{ttl}");
+    }
+    assert_eq!([call("GET", "api").0, call("GET", "new").0], [200, 404]);
+
+    assert_eq!(call("PUT", &format!("api?token={token}&ttl_ms=1")).0, 200);
+    let mut line = String::new();
+    printed.read_line(&mut line).unwrap();
+    assert_eq!(line, "\"api\" expired with \"second\"\n");
+    assert_eq!(call("PUT", &format!("api?token={token}&ttl_ms=1000")).0, 410);
 }
