@@ -19,6 +19,7 @@ mod peers;
 mod permits;
 mod pool;
 mod report;
+mod sessions;
 mod threads;
 mod timers;
 mod values;
@@ -59,6 +60,7 @@ const LEGEND: &str = "\
 # guarded_*, contended_*: wall time / requests of all workers; p999: 99.9th percentile of the waits for a key
 # permits_K_of_N: an uncontended permit while K of N are held; plain: a plain lease
 # values_*: an update of one of 1,024 values; a flight with 1 or 100 callers; a call to one of 10,000 actors
+# sessions_SIZE_*: with so many live sessions; timers: the better of `DelayQueue` and moka; scan: a `DashMap`
 # grow_*: single grants, medians over repetitions
 # sweep_per_expiration: of a million leases that expire, each reported; sweep_steady: share of the time that
 #   passes, while a million leases are renewed and none expires
@@ -138,6 +140,7 @@ fn run(mut report: Report, pace: Pace, traces: &[Trace]) {
     claims::claims(&mut report, pace);
     pool::pool(&mut report, pace);
     permits::permits(&mut report, pace);
+    sessions::sessions(&mut report, pace);
     values::values(&mut report, pace);
     keyed::keyed(&mut report, pace, traces);
     report.finish();
