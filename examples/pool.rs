@@ -1,5 +1,5 @@
 //! A thread pool that renders pages. One render hangs and one panics: their callers get errors, and the other pages are
-//! rendered. Then it applies each account's deposits in submission order.
+//! rendered. A slow export gets a term of its own. Then the pool applies each account's deposits in submission order.
 
 use std::error::Error;
 use std::sync::Mutex;
@@ -21,7 +21,10 @@ fn render(page: u32) -> String {
 
 #[tokio::main]
 async fn main() -> Result<(), Box<dyn Error>> {
-    let pool = Pool::new(2, Duration::from_secs(2))?;
+    let pool = Pool::builder(2, Duration::from_secs(2)).thread_name("renderer").build()?;
+
+    let slow = pool.with_term(Duration::from_secs(600))?;
+    let export = slow.run(|_| thread::sleep(Duration::from_secs(3)));
 
     let renders: Vec<_> = (0..10).map(|page| (page, pool.run(move |_| render(page)))).collect();
     for (page, html) in renders {
@@ -32,6 +35,7 @@ async fn main() -> Result<(), Box<dyn Error>> {
             Err(error) => return Err(error.into()),
         }
     }
+    export.await?;
     assert_eq!(pool.stats().hung, 1);
 
     for deposit in 0..400 {

@@ -42,11 +42,6 @@ impl<K: Key> Leases<K> {
         self.state().rate
     }
 
-    /// Returns whether that clock is tokio's and is paused.
-    pub(crate) fn is_clock_paused(&self) -> bool {
-        self.state().time.is_paused()
-    }
-
     /// Returns a future that is ready when some time has passed on that clock.
     pub(crate) fn sleep(&self, after: Duration) -> Sleep {
         Sleep::new(self.state().time.clone(), after)

@@ -53,11 +53,6 @@ impl<K: Key> Watch<K> {
         Self { tenure }
     }
 
-    /// Returns the current tick of the lease's clock.
-    pub(crate) fn now(&self) -> u64 {
-        self.tenure.holder.time().now()
-    }
-
     /// Returns the id of the request. Later requests reuse it.
     pub(crate) fn id(&self) -> HolderId {
         self.tenure.id()

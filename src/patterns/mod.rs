@@ -15,6 +15,8 @@ mod remote;
 pub mod runner;
 pub mod sessions;
 pub mod shards;
+mod stop_signal;
 mod striped;
+mod threads;
 
 pub use remote::Value;

@@ -22,10 +22,6 @@ impl Unpark {
         Self { thread: thread::current(), is_woken: Mutex::new(false) }
     }
 
-    pub(super) fn is_woken(&self) -> bool {
-        *self.is_woken.lock()
-    }
-
     pub(super) fn unpark(&self) {
         *self.is_woken.lock() = true;
         self.thread.unpark();

@@ -133,14 +133,3 @@ pub(crate) fn block_for_lease<F: Future + ?Sized>(
     WOKE_AT.with(|at| at.set(has_parked.get().then(time::now)));
     output
 }
-
-/// Runs the loop of a worker thread. If it `spins`, it stays awake for a moment whenever it runs out of work, which saves
-/// the next job a wake-up.
-pub(crate) fn block_for_work<F: Future<Output = ()>>(work: Pin<&mut F>, spins: bool) {
-    let unpark = Arc::new(Unpark::new());
-    let spin = || {
-        let mut spin = Spin::new(Some(SHORT_HOLD));
-        while spins && !unpark.is_woken() && spin.pause() {}
-    };
-    poll_and_park(work, (&unpark.clone().into(), &unpark), None, spin);
-}

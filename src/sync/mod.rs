@@ -21,6 +21,7 @@ pub(crate) mod log;
 pub(crate) mod once_box;
 pub(crate) mod ordered_map;
 pub(crate) mod panics;
+pub(crate) mod parker;
 pub(crate) mod pin;
 pub(crate) mod prefetch;
 pub(crate) mod queue;
@@ -60,6 +61,7 @@ pub(crate) mod std_atomic {
 pub(crate) mod std_arc {
     pub(crate) use std::sync::{Arc, Weak};
 }
+#[cfg(feature = "tokio")]
 pub(crate) use std::sync::mpsc as std_channel;
 pub(crate) mod std_once {
     pub(crate) use std::sync::OnceLock;

@@ -23,7 +23,7 @@ impl Sleep {
         Self::until(time, tick)
     }
 
-    pub(super) fn until(time: Arc<dyn Timebase>, tick: u64) -> Self {
+    pub(crate) fn until(time: Arc<dyn Timebase>, tick: u64) -> Self {
         Self { time, tick, timer: Timer::default() }
     }
 }

@@ -197,21 +197,6 @@ impl<K: Key, T> Claim<K, T> {
         self.end(Outcome::Buried(ErrorFormat::default().describe(&reason).into()))
     }
 
-    /// Ends the claim even if its lease is lost. The item is finished, unless the lease is lost and `is_untouched` holds:
-    /// then it goes back to its place.
-    pub(crate) fn end_anyway(self, is_untouched: impl FnOnce() -> bool) -> Ending {
-        let Self { mut hold, lease } = self;
-        let (token, was_valid) = (lease.token(), lease.release().is_ok());
-        if !was_valid && is_untouched() {
-            hold.give_back(Outcome::NotClaimed);
-            Ending::GivenBack
-        } else if hold.finish(token).is_ok() && was_valid {
-            Ending::InTime
-        } else {
-            Ending::Late
-        }
-    }
-
     pub(super) fn id(&self) -> ClaimId {
         self.hold.id
     }
@@ -251,14 +236,6 @@ impl<K: Key, T> fmt::Debug for Claim<K, T> {
             .field("attempt", &self.attempt())
             .finish_non_exhaustive()
     }
-}
-
-/// The result of [`Claim::end_anyway`].
-pub(crate) enum Ending {
-    InTime,
-    /// If the queue noticed that first, it still has the item.
-    Late,
-    GivenBack,
 }
 
 /// A worker's hold on an item. If it is dropped, the item goes back to the queue.

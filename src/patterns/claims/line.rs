@@ -16,8 +16,6 @@ pub(super) struct WorkerLine {
     by_worker: BTreeSet<(u64, u64)>,
     /// The tickets of requests that fail when the queue is empty.
     until_empty: BTreeSet<u64>,
-    /// The request that came last is served first.
-    pub(super) is_lifo: bool,
 }
 
 impl WorkerLine {
@@ -44,9 +42,7 @@ impl WorkerLine {
 
     #[inline]
     pub(super) fn pop(&mut self) -> Option<(u64, Asker, Waker)> {
-        let mut waiting = self.waiting.iter();
-        let (&ticket, &(asker, _)) =
-            if self.is_lifo { waiting.next_back() } else { waiting.next() }?;
+        let (&ticket, &(asker, _)) = self.waiting.first_key_value()?;
         Some((ticket, asker, self.leave(ticket)?))
     }
 

@@ -50,7 +50,6 @@ mod worker;
 
 pub use super::next_error::NextError;
 pub use claim::Claim;
-pub(crate) use claim::Ending;
 pub use error::PushError;
 pub use item::{PushOptions, Stats, Unfinished};
 pub use next::{Next, NextBatch};

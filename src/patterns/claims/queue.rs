@@ -257,13 +257,6 @@ impl<K: Key, T: Send + Sync + 'static> Claims<K, T> {
         Push::new(self.owner.clone(), key.into_key(), item)
     }
 
-    /// Gives each item to the worker that has waited for the shortest time. If workers are interchangeable, that is the
-    /// one most likely to be awake, with a warm cache.
-    pub(crate) fn latest_worker_first(self) -> Self {
-        self.shared().change(|state| state.waiting.is_lifo = true);
-        self
-    }
-
     /// Returns a [`Runner`], which calls a handler for each item and takes care of retries, hung jobs and shutdown.
     ///
     /// A handler that neither returns nor [renews](crate::runner::Job::renew) within `term` counts as hung. The name
@@ -445,16 +438,6 @@ impl<K: Key, T: Send + Sync + 'static> Claims<K, T> {
             let rest = rest.await.into_iter();
             rest.map(|entry| unfinished(&entry.item, entry.failures, entry.place)).collect()
         })
-    }
-
-    /// Removes the items that wait for a worker, and returns them.
-    pub(crate) fn take_unclaimed(&self) -> Vec<Arc<T>> {
-        let entries = self.shared().change(State::take_unclaimed);
-        entries.into_iter().map(|entry| entry.item.value.clone()).collect()
-    }
-
-    pub(crate) fn leases(&self) -> &Leases<K> {
-        &self.shared().leases
     }
 
     fn shared(&self) -> &Arc<Shared<K, T>> {

@@ -77,7 +77,7 @@ pub(super) struct State<K: Key, T> {
     buried: BTreeMap<u64, usize>,
     /// By entry: the item that replaces a claimed one when the claim ends, and when it is ready.
     reruns: BTreeMap<usize, (Arc<Item<K, T>>, u64)>,
-    pub(super) waiting: WorkerLine,
+    waiting: WorkerLine,
     pub(super) producers: ProducerLine,
     group_producers: GroupLines,
     /// Items that are reserved for workers that waited, by their tickets.
@@ -383,14 +383,6 @@ impl<K: Key, T> State<K, T> {
         }
         self.leave_stage(id);
         Some(self.remove(id))
-    }
-
-    /// Removes the items that are ready, delayed or blocked.
-    pub(super) fn take_unclaimed(&mut self) -> Vec<Entry<K, T>> {
-        let waiting =
-            self.entries.iter().filter(|(_, entry)| !matches!(entry.stage, Stage::Buried));
-        let ids: Vec<_> = waiting.map(|(id, _)| id).collect();
-        ids.into_iter().filter_map(|id| self.remove_unclaimed(id)).collect()
     }
 
     /// Makes a buried item ready again, with no failed attempts. `false`: it is not buried.

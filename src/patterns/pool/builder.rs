@@ -1,43 +1,44 @@
 //! Configuring and starting a pool.
 
-use core::convert::Infallible;
+use core::fmt;
 use core::time::Duration;
+use std::io;
 
-use super::backend::{Shared, Source};
+use super::clock::PoolClock;
 use super::handle::{Owner, Pool};
-use super::paused::PausedClock;
-use super::task::Work;
-use crate::clock::QuantaClock;
+use super::queue::{Limits, Queue};
+use super::state::{Phase, Shared, State};
+use super::supervision::supervise;
+use super::worker::hire;
+use crate::clock::StdClock;
 use crate::holder::Leases;
-use crate::patterns::claims::Claims;
-use crate::patterns::runner::{RunError, Runner};
+use crate::patterns::runner::RunError;
+use crate::patterns::stop_signal::StopSignal;
+use crate::patterns::threads::{ThreadSettings, ThreadSupervisor};
 use crate::sync::Lock;
 use crate::sync::std_arc::Arc;
-use crate::time::standalone;
 
 impl Pool {
     /// Starts a pool that runs up to `threads` closures at once. A closure that neither returns nor
-    /// [renews](Work::renew) within `term` counts as hung.
+    /// [renews](super::Work::renew) within `term` counts as hung.
     ///
     /// # Errors
     ///
-    /// Returns [`RunError::Invalid`] if `threads` is zero or the term is zero or too long, and [`RunError::Failed`] if no
-    /// thread can be started.
-    #[inline]
+    /// Returns [`RunError::Invalid`] if `threads` is zero or the term is zero or longer than 13 days, and
+    /// [`RunError::Failed`] if the first two threads cannot be started.
     pub fn new(threads: usize, term: Duration) -> Result<Self, RunError> {
         Self::builder(threads, term).build()
     }
 
     /// Returns a builder for a pool with limits, or on another clock. The arguments are those of [`new`](Self::new).
-    #[inline]
     pub fn builder(threads: usize, term: Duration) -> Builder {
         Builder {
             threads,
             term,
             max_hung_threads: 64,
-            max_capacity: usize::MAX,
-            max_key_capacity: usize::MAX,
-            clock: None,
+            limits: Limits { capacity: usize::MAX, key_capacity: usize::MAX, key_hung_threads: 8 },
+            thread_settings: ThreadSettings::new(),
+            clock: PoolClock::System(StdClock::new()),
         }
     }
 }
@@ -53,39 +54,65 @@ impl Pool {
 /// let pool = Pool::builder(8, Duration::from_secs(30)).max_capacity(1_000).max_hung_threads(16).build()?;
 /// # Ok::<(), leasehold::runner::RunError>(())
 /// ```
-#[derive(Debug)]
 #[must_use = "call `build` to start the pool"]
 pub struct Builder {
     threads: usize,
     term: Duration,
     max_hung_threads: usize,
-    max_capacity: usize,
-    max_key_capacity: usize,
-    clock: Option<Leases<u64>>,
+    limits: Limits,
+    thread_settings: ThreadSettings,
+    clock: PoolClock,
 }
 
 impl Builder {
     /// Sets how many closures may be queued or running (default: no limit). Further ones fail with
     /// [`Full`](super::PoolError::Full). Hung closures do not count.
     #[doc(alias("bounded", "queue size"))]
-    #[inline]
     pub fn max_capacity(self, closures: usize) -> Self {
-        Self { max_capacity: closures, ..self }
+        Self { limits: Limits { capacity: closures, ..self.limits }, ..self }
     }
 
     /// Sets the same limit for each [key](Pool::run_keyed) (default: no limit), so that one slow key cannot fill the pool.
-    #[inline]
     pub fn max_key_capacity(self, closures: usize) -> Self {
-        Self { max_key_capacity: closures, ..self }
+        Self { limits: Limits { key_capacity: closures, ..self.limits }, ..self }
     }
 
     /// Sets how many hung threads are replaced at a time (default: 64).
     ///
     /// Each further one lowers the concurrency until a hung closure returns. While no thread is left, closures fail with
     /// [`Exhausted`](super::PoolError::Exhausted).
-    #[inline]
     pub fn max_hung_threads(self, threads: usize) -> Self {
         Self { max_hung_threads: threads, ..self }
+    }
+
+    /// Sets how many threads the closures of one [key](Pool::run_keyed) may leave hung (default: 8). While that many
+    /// are, the key's closures fail with [`Exhausted`](super::PoolError::Exhausted), and other keys go on.
+    ///
+    /// With 1, closures of one key never overlap. Keep it below [`max_hung_threads`](Self::max_hung_threads).
+    pub fn max_key_hung_threads(self, threads: usize) -> Self {
+        Self { limits: Limits { key_hung_threads: threads, ..self.limits }, ..self }
+    }
+
+    /// Sets the name of the threads that run closures (default: `leasehold-job`). Linux shows the first 15 bytes.
+    pub fn thread_name(mut self, name: impl Into<String>) -> Self {
+        self.thread_settings.name = name.into();
+        self
+    }
+
+    /// Sets the stack size of the pool's threads in bytes (default: that of [`std::thread`]).
+    pub fn thread_stack_size(mut self, bytes: usize) -> Self {
+        self.thread_settings.stack_size = Some(bytes);
+        self
+    }
+
+    /// Calls `gate` before each thread starts, and takes its error for the system's. This is for the crate's tests.
+    #[doc(hidden)]
+    pub fn thread_gate(
+        mut self,
+        gate: impl Fn() -> io::Result<()> + Send + Sync + 'static,
+    ) -> Self {
+        self.thread_settings.gate = Some(Arc::new(gate));
+        self
     }
 
     /// Makes the pool use the clock and the sweeps of `leases`, for [tests](crate::docs::pool#testing). Their keys and
@@ -97,42 +124,70 @@ impl Builder {
     #[inline]
     pub fn clock_of(self, leases: &Leases<u64>) -> Self {
         leases.assert_of_this_process();
-        Self { clock: Some(Leases::unshared(leases.timebase().clone())), ..self }
+        Self { clock: PoolClock::Of(leases.timebase().clone()), ..self }
     }
 
-    /// Starts the pool. Up to 64 threads start immediately, and more as they are needed. One more thread supervises them.
+    /// Starts the pool, with one thread for closures and one that supervises. More start as closures need them, and
+    /// exit after ten idle seconds.
     ///
     /// # Errors
     ///
-    /// Returns [`RunError::Invalid`] if the number of threads or a capacity is zero, or the term is zero or too long.
-    /// Returns [`RunError::Failed`] if no thread can be started.
-    #[inline]
+    /// Returns [`RunError::Invalid`] if the number of threads, a capacity or `max_key_hung_threads` is zero, the term is
+    /// zero or longer than 13 days, or the thread name contains NUL. Returns [`RunError::Failed`] if one of the
+    /// two threads cannot be started.
     pub fn build(self) -> Result<Pool, RunError> {
-        let Self { threads, term, max_hung_threads, max_capacity, max_key_capacity, clock } = self;
-        if threads.min(max_capacity).min(max_key_capacity) == 0 {
-            return Err(RunError::Invalid(
-                "a pool's threads and capacities must be at least 1".into(),
-            ));
-        }
-        let leases = clock.unwrap_or_else(|| Leases::unshared(standalone(QuantaClock::new())));
-        // The queue buries nothing. A closure still runs once, as the first thread takes it out of its task.
-        let queue = Claims::from(leases.clone()).max_attempts(u32::MAX).latest_worker_first();
-        let shared = Arc::new(Shared {
-            queue: queue.max_capacity(max_capacity).max_group_capacity(max_key_capacity),
-            hung: Lock::new(0),
-            closing: Lock::new(None),
-            is_stopped: Lock::new(false),
-            max_threads: threads.saturating_add(max_hung_threads),
-        });
-        let (source, pool) = (Source::new(shared.clone(), term), shared.clone());
-        let runner = Runner::new(source, &leases, term)
-            .concurrency(threads)
-            .max_hung_threads(max_hung_threads);
-        let running = runner.for_closures().spawn_threads(move |job| {
-            pool.execute(&Work(job));
-            Ok::<(), Infallible>(())
+        let validity = self.check().map_err(|reason| RunError::Invalid(reason.into()))?;
+        let Self { threads, max_hung_threads, limits, thread_settings, clock, .. } = self;
+        let supervisor = ThreadSupervisor::new(thread_settings);
+        let thread_limits = [threads, threads.saturating_add(max_hung_threads)];
+        let state = Lock::new(State::new(Queue::new(limits), thread_limits, supervisor.clone()));
+        let (done, others_done) = (StopSignal::new(), StopSignal::new());
+        let shared = Arc::new(Shared { state, clock, supervisor, done, others_done });
+        start(&shared, validity).map_err(|error| {
+            RunError::Failed(format!("cannot start a thread of the pool: {error}").into())
         })?;
-        let (running, clock) = (Arc::new(running), PausedClock::new(&leases, term));
-        Ok(Pool(Arc::new(Owner { shared, running, clock, submitted: Lock::new(0) })))
+        let owner = Owner {
+            #[cfg(feature = "tokio")]
+            paused: super::paused::PausedClock::new(&shared.clock),
+            shared,
+        };
+        Ok(Pool { owner: Arc::new(owner), validity })
+    }
+
+    /// Checks the settings, and returns the validity of a lease.
+    fn check(&self) -> Result<u64, String> {
+        let Limits { capacity, key_capacity, key_hung_threads } = self.limits;
+        if [self.threads, capacity, key_capacity, key_hung_threads].contains(&0) {
+            return Err(
+                "a pool's threads, capacities and hung threads per key must be at least 1".into()
+            );
+        }
+        self.thread_settings.check()?;
+        self.clock.validity(self.term)
+    }
+}
+
+/// Starts the threads without which a pool could not work.
+fn start(pool: &Arc<Shared>, validity: u64) -> io::Result<()> {
+    if let PoolClock::Of(time) = &pool.clock {
+        time.clone().start_sweeper()?;
+        time.close_signal().listen(Arc::<Shared>::downgrade(pool));
+    }
+    let (seat, parker) = pool.state.lock().add_seat();
+    hire(pool, (seat, parker.clone()))?;
+    supervise(pool, validity).inspect_err(|_| {
+        pool.state.lock().phase = Phase::Stopped;
+        parker.unpark();
+    })
+}
+
+impl fmt::Debug for Builder {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.debug_struct("Builder")
+            .field("threads", &self.threads)
+            .field("term", &self.term)
+            .field("max_hung_threads", &self.max_hung_threads)
+            .field("limits", &self.limits)
+            .finish_non_exhaustive()
     }
 }

@@ -2,6 +2,7 @@
 
 use core::error::Error;
 use core::fmt;
+use std::io;
 
 use crate::sync::std_arc::Arc;
 
@@ -17,8 +18,9 @@ pub enum PoolError {
     TimedOut,
     /// The pool or the key is at its [capacity](super::Builder::max_capacity). The closure was not started.
     Full,
-    /// All threads are hung, and so are the [replacements](super::Builder::max_hung_threads). The closure was not
-    /// started. The pool recovers when a hung closure returns.
+    /// No thread is left for the closure, which was not started. Either [too many threads](super::Builder::max_hung_threads)
+    /// are hung, or [too many with its key](super::Builder::max_key_hung_threads), or all are and the system cannot
+    /// start a replacement. The pool recovers when that changes.
     Exhausted,
     /// The pool was [shut down](super::Pool::shutdown). The closure was not started.
     Closed,
@@ -36,7 +38,9 @@ impl fmt::Display for PoolError {
             Self::Panicked(message) => return write!(f, "the closure panicked: {message}"),
             Self::TimedOut => "timed out waiting for the closure",
             Self::Full => "the pool is full: retry later, or raise `max_capacity` or `max_key_capacity`",
-            Self::Exhausted => "all threads of the pool are hung, and `max_hung_threads` allows no more",
+            Self::Exhausted => {
+                "the pool's threads are hung, and `max_hung_threads`, `max_key_hung_threads` or the system allows no more"
+            }
             Self::Closed => "the pool was shut down before the closure started",
             Self::Interrupted => "the closure was still running at the pool's shutdown deadline",
             Self::Reentrant => {
@@ -47,3 +51,17 @@ impl fmt::Display for PoolError {
 }
 
 impl Error for PoolError {}
+
+impl From<PoolError> for io::Error {
+    fn from(error: PoolError) -> Self {
+        use PoolError as E;
+        let kind = match error {
+            E::Hung | E::TimedOut => io::ErrorKind::TimedOut,
+            E::Full | E::Exhausted => io::ErrorKind::ResourceBusy,
+            E::Reentrant => io::ErrorKind::Deadlock,
+            // Not `Interrupted`, which I/O loops retry.
+            E::Panicked(_) | E::Closed | E::Interrupted => io::ErrorKind::Other,
+        };
+        Self::new(kind, error)
+    }
+}

@@ -1,18 +1,18 @@
 //! The pool as programs use it: submitting closures, and shutting down.
 
+use core::any::Any;
 use core::fmt;
-use core::hash::Hash;
+use core::hash::{BuildHasher, BuildHasherDefault, Hash};
 use core::time::Duration;
+use std::hash::DefaultHasher;
 
-use super::backend::Shared;
-use super::error::PoolError;
-use super::paused::PausedClock;
-use super::run::{Queued, Run};
-use super::task::{Slot, Work};
+use super::run::{Run, Submitted};
+use super::state::{Duty, Shared};
+use super::task::{Notice, Slot, Task};
+use super::work::Work;
 use crate::holder::Reply;
-use crate::patterns::claims::{PushError, PushOptions};
-use crate::patterns::runner::Running;
-use crate::sync::Lock;
+use crate::patterns::runner::RunError;
+use crate::patterns::threads::OwnSeat;
 use crate::sync::std_arc::Arc;
 
 /// A thread pool that returns each closure's result, and replaces threads that hang. Clones are the same pool.
@@ -35,21 +35,22 @@ use crate::sync::std_arc::Arc;
 /// ```
 #[derive(Clone)]
 #[doc(alias("thread pool", "spawn_blocking", "executor", "watchdog"))]
-pub struct Pool(pub(super) Arc<Owner>);
+pub struct Pool {
+    pub(super) owner: Arc<Owner>,
+    /// The ticks for which the leases of this handle's closures are valid.
+    pub(super) validity: u64,
+}
 
-/// Closes the queue when no handle is left that could submit a closure.
+/// Closes the pool when no handle is left that could submit a closure.
 pub(super) struct Owner {
     pub(super) shared: Arc<Shared>,
-    pub(super) running: Arc<Running>,
-    pub(super) clock: PausedClock,
-    /// The number of submissions, each of which is the key of its job.
-    pub(super) submitted: Lock<u64>,
+    #[cfg(feature = "tokio")]
+    pub(super) paused: Option<super::paused::PausedClock>,
 }
 
 impl Drop for Owner {
-    #[inline]
     fn drop(&mut self) {
-        self.shared.close(&self.running);
+        self.shared.state.lock().close(None);
     }
 }
 
@@ -57,7 +58,7 @@ impl Pool {
     /// Submits a closure now, and returns a handle for its result. Closures start in submission order.
     ///
     /// Once it has started, the closure must return or [renew](Work::renew) its lease within one term (TTL), or it counts as
-    /// hung. It runs at most once. It may submit to its own pool, but [not wait](PoolError::Reentrant) for the result.
+    /// hung. It runs at most once. It may submit to its own pool, but [not wait](super::PoolError::Reentrant) for the result.
     ///
     /// # Example
     ///
@@ -68,7 +69,7 @@ impl Pool {
         &self,
         closure: impl FnOnce(&Work) -> R + Send + 'static,
     ) -> Run<R> {
-        self.submit(PushOptions::new(), Box::new(closure))
+        self.submit(None, closure)
     }
 
     /// Submits a closure as [`run`](Self::run) does. Closures with the same key run one at a time, in submission order.
@@ -96,46 +97,71 @@ impl Pool {
         key: impl Hash,
         closure: impl FnOnce(&Work) -> R + Send + 'static,
     ) -> Run<R> {
-        self.submit(PushOptions::new().group(key), Box::new(closure))
+        self.submit(Some(BuildHasherDefault::<DefaultHasher>::default().hash_one(key)), closure)
     }
 
     #[track_caller]
     fn submit<R: Send + 'static>(
         &self,
-        options: PushOptions,
-        closure: Box<dyn FnOnce(&Work) -> R + Send>,
+        key: Option<u64>,
+        closure: impl FnOnce(&Work) -> R + Send + 'static,
     ) -> Run<R> {
-        let Owner { shared, clock, submitted, .. } = &*self.0;
-        let slot = Arc::new(Slot::new(closure, clock.hold()));
-        let id = {
-            let mut submitted = submitted.lock();
-            *submitted += 1;
-            *submitted
-        };
-        Run::new(match shared.queue.push_with(id, slot.clone(), options) {
-            Ok(()) if shared.fail_if_exhausted() && slot.has_failed(&PoolError::Exhausted) => {
-                Err(PoolError::Exhausted)
-            }
-            Ok(()) => Ok(Queued { pool: shared.clone(), id, slot }),
-            Err(PushError::Full(_) | PushError::GroupFull(_)) => Err(PoolError::Full),
-            Err(_) => Err(PoolError::Closed),
-        })
+        #[cfg(feature = "tracing")]
+        let span = tracing::Span::current();
+        let slot = Slot::new(move |work: &dyn Any| {
+            #[cfg(feature = "tracing")]
+            let _entered = span.entered();
+            closure(work.downcast_ref().expect("a worker passes its lease"))
+        });
+        let task = Arc::new(Task::new(key, self.validity, self.notice(), slot));
+        Run::new(Submitted::new(&self.owner.shared, task))
+    }
+
+    fn notice(&self) -> Notice {
+        #[cfg(feature = "tokio")]
+        if let Some(paused) = &self.owner.paused {
+            let rate = self.owner.shared.clock.rate();
+            return Notice::holding(paused.hold(rate.duration_ceil(self.validity) * 8 / 9));
+        }
+        Notice::default()
+    }
+
+    /// Returns a handle to the same pool whose closures have another term.
+    ///
+    /// # Errors
+    ///
+    /// Returns [`RunError::Invalid`] if the term is zero or longer than 13 days.
+    ///
+    /// # Example
+    ///
+    /// ```
+    /// use leasehold::Pool;
+    /// use std::time::Duration;
+    ///
+    /// let pool = Pool::new(8, Duration::from_secs(5))?;
+    /// let backup = pool.with_term(Duration::from_secs(600))?.run(|_| "may take ten minutes");
+    /// backup.wait()?;
+    /// # Ok::<(), std::io::Error>(())
+    /// ```
+    pub fn with_term(&self, term: Duration) -> Result<Self, RunError> {
+        let validity = self.owner.shared.clock.validity(term);
+        let validity = validity.map_err(|reason| RunError::Invalid(reason.into()))?;
+        Ok(Self { owner: self.owner.clone(), validity })
     }
 
     /// Returns how many closures are queued, running and hung.
     #[must_use]
-    #[inline]
     pub fn stats(&self) -> Stats {
-        let Shared { queue, hung, .. } = &*self.0.shared;
-        let jobs = queue.stats();
-        Stats { queued: jobs.ready + jobs.delayed, running: jobs.claimed, hung: *hung.lock() }
+        let state = self.owner.shared.state.lock();
+        Stats { queued: state.queue.len(), running: state.queue.running(), hung: state.hung }
     }
 
-    /// Rejects new closures, and gives those that are queued or running `grace` to finish. The reply is ready when they
-    /// have, or at the deadline. It does not wait for hung threads.
+    /// Rejects new closures, and gives those that are queued or running `grace` to finish. They can
+    /// [find out](Work::is_stopping). The reply is ready when they have finished and the threads have destroyed their
+    /// thread-locals, or at the deadline. It waits neither for hung threads, nor for a closure that waits for it.
     ///
-    /// At the deadline, queued closures fail with [`PoolError::Closed`]. Running ones fail with
-    /// [`PoolError::Interrupted`] and lose their leases. The shutdown proceeds even if the reply is dropped, and a second
+    /// At the deadline, queued closures fail with [`Closed`](super::PoolError::Closed). Running ones fail with
+    /// [`Interrupted`](super::PoolError::Interrupted) and lose their leases. The shutdown proceeds even if the reply is dropped, and a second
     /// call can only shorten the grace.
     ///
     /// # Example
@@ -151,15 +177,32 @@ impl Pool {
     /// # Ok::<(), Box<dyn std::error::Error>>(())
     /// ```
     #[must_use = "wait for the reply before the process exits"]
-    #[inline]
     pub fn shutdown(&self, grace: Duration) -> Reply<()> {
-        self.0.shared.close(&self.0.running);
-        self.0.running.stop_after(grace)
+        let pool = self.owner.shared.clone();
+        let ticks = pool.clock.rate().ticks_floor(grace).saturating_add(1);
+        // Without a grace it must not wait for the next tick, which a manual clock may never reach.
+        let deadline = if grace.is_zero() { 0 } else { pool.clock.now().saturating_add(ticks) };
+        let mut state = pool.state.lock();
+        state.close(Some(deadline));
+        let signals = Vec::from_iter(state.seats.iter().filter_map(|(_, seat)| match &seat.duty {
+            Duty::Running(task) => Some(task.stop_signal()),
+            _ => None,
+        }));
+        drop(state);
+        signals.iter().for_each(|signal| signal.raise());
+        Reply::new(async move {
+            let Some(seat) = OwnSeat::under(&pool.supervisor) else {
+                return pool.done.raised().await;
+            };
+            // Another thread takes this one's place, to finish the queued closures.
+            pool.state.lock().set_active(seat, false);
+            pool.supervisor.wake();
+            pool.others_done.raised().await;
+        })
     }
 }
 
 impl fmt::Debug for Pool {
-    #[inline]
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.debug_struct("Pool").field("stats", &self.stats()).finish()
     }
@@ -173,6 +216,7 @@ pub struct Stats {
     pub queued: usize,
     /// Closures that have a thread and a valid lease.
     pub running: usize,
-    /// Closures that have lost their leases and not returned yet. Each keeps its thread.
+    /// Threads that the pool has given up on, and that have not exited yet. They are in a closure that has lost its
+    /// lease, or have spent a term in a destructor or a waker.
     pub hung: usize,
 }

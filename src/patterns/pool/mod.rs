@@ -14,21 +14,28 @@
 //!
 //! [The manual](crate::docs::pool) covers hangs, ordering, limits and testing.
 
-// A pool is a runner on a private job queue, whose items are closures and whose ordering groups are the keys.
+// To follow a closure, read `Pool::submit`, `Worker::run` and `task`. Three rules hold throughout:
 //
-// Nothing here is generic, so each function that reaches the queue or the runner is `#[inline]`. Otherwise they would
-// be compiled with the library, also for programs that have no pool.
+// - User code, which includes wakers and destructors, runs on the caller's thread or on one that is watched.
+// - Whichever thread the system refuses, callers get an error or the pool recovers.
+// - A closure starts at most once, and its error tells whether it has.
 
-mod backend;
 mod builder;
+mod clock;
 mod error;
 mod handle;
+#[cfg(feature = "tokio")]
 mod paused;
+mod queue;
 mod run;
+mod state;
+mod supervision;
 mod task;
+mod work;
+mod worker;
 
 pub use builder::Builder;
 pub use error::PoolError;
 pub use handle::{Pool, Stats};
 pub use run::Run;
-pub use task::Work;
+pub use work::Work;

@@ -1,47 +1,73 @@
 //! Keeps tokio's paused clock from jumping while a closure is pending.
 //!
 //! A paused runtime jumps to its next timer whenever it is idle. It is idle while its tasks wait for another thread, so
-//! every closure would look hung. It does not jump while a `spawn_blocking` call runs, and so one stands in for each closure.
+//! every closure would look hung. It does not jump while a `spawn_blocking` call runs, and so one stands in for the pool.
 
 use core::time::Duration;
+use std::time::Instant;
 
-use crate::holder::Leases;
-use crate::sync::std_channel;
+use tokio::runtime::Handle;
 
-/// Holds the clock until it is dropped.
-pub(super) type ClockHold = std_channel::Sender<()>;
+use super::clock::PoolClock;
+use crate::sync::std_arc::{Arc, Weak};
+use crate::sync::{Mutex, std_channel};
+use crate::time::Timebase;
+
+/// Sends the stand-in a later deadline, or `None` to end it.
+type Extend = std_channel::Sender<Option<Instant>>;
+
+/// Holds the clock until all clones are dropped.
+pub(super) type ClockHold = Arc<Extend>;
 
 pub(super) struct PausedClock {
-    #[cfg(feature = "tokio")]
-    of: Option<(tokio::runtime::Handle, Leases<u64>, Duration)>,
+    runtime: Handle,
+    time: Arc<dyn Timebase>,
+    hold: Mutex<Weak<Extend>>,
 }
 
-#[cfg(feature = "tokio")]
 impl PausedClock {
-    #[inline]
-    pub(super) fn new(leases: &Leases<u64>, term: Duration) -> Self {
-        let runtime = tokio::runtime::Handle::try_current().ok();
-        Self { of: runtime.map(|runtime| (runtime, leases.clone(), term)) }
+    pub(super) fn new(clock: &PoolClock) -> Option<Self> {
+        let PoolClock::Of(time) = clock else { return None };
+        Some(Self {
+            runtime: Handle::try_current().ok()?,
+            time: time.clone(),
+            hold: Mutex::default(),
+        })
     }
 
-    /// Holds the clock if it is paused, for at most one term of real time.
-    #[inline]
-    pub(super) fn hold(&self) -> Option<ClockHold> {
-        let (runtime, _, term) =
-            self.of.as_ref().filter(|(_, leases, _)| leases.is_clock_paused())?;
-        let ((hold, released), term) = (std_channel::channel(), *term);
-        runtime.spawn_blocking(move || released.recv_timeout(term));
+    /// Holds the clock if it is paused, for at most `term` of real time.
+    pub(super) fn hold(&self, term: Duration) -> Option<ClockHold> {
+        if !self.time.is_paused() {
+            return None;
+        }
+        let (mut current, mut until) = (self.hold.lock(), Instant::now() + term);
+        if let Some(hold) = current.upgrade().filter(|hold| hold.send(Some(until)).is_ok()) {
+            return Some(hold);
+        }
+        let (extend, extensions) = std_channel::channel();
+        let hold = Arc::new(extend);
+        *current = Arc::downgrade(&hold);
+        // A runtime that shuts down drops its tasks first, and then waits for blocking calls.
+        let end = EndOnDrop(current.clone());
+        let sentinel = self.runtime.spawn(async move {
+            let _end = end;
+            core::future::pending::<()>().await;
+        });
+        self.runtime.spawn_blocking(move || {
+            let left = |until: Instant| until.saturating_duration_since(Instant::now());
+            while let Ok(Some(extended)) = extensions.recv_timeout(left(until)) {
+                until = until.max(extended);
+            }
+            sentinel.abort();
+        });
         Some(hold)
     }
 }
 
-#[cfg(not(feature = "tokio"))]
-impl PausedClock {
-    pub(super) fn new(_: &Leases<u64>, _: Duration) -> Self {
-        Self {}
-    }
+struct EndOnDrop(Weak<Extend>);
 
-    pub(super) fn hold(&self) -> Option<ClockHold> {
-        None
+impl Drop for EndOnDrop {
+    fn drop(&mut self) {
+        let _ = self.0.upgrade().map(|hold| hold.send(None));
     }
 }

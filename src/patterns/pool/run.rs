@@ -2,14 +2,18 @@
 
 use core::fmt;
 use core::pin::{Pin, pin};
-use core::task::{Context, Poll};
+use core::task::{Context, Poll, ready};
 use core::time::Duration;
 
-use super::backend::Shared;
+use super::clock::PoolClock;
 use super::error::PoolError;
-use super::task::Slot;
-use crate::holder::{Timeout, block_until};
+use super::state::Shared;
+use super::task::{Caller, TaskRef};
+use crate::holder::block_until;
+use crate::patterns::threads::OwnSeat;
+use crate::sync::deadlines::DeadlineKey;
 use crate::sync::std_arc::Arc;
+use crate::time::Timeout;
 
 /// The result of a closure that was submitted to a [`Pool`](super::Pool): await it in a task, or [wait](Self::wait) for
 /// it in a thread.
@@ -17,7 +21,8 @@ use crate::sync::std_arc::Arc;
 /// # Cancel safety
 ///
 /// Dropping it cancels the closure. If that has not started, it never does, and frees its capacity. If it has, it runs
-/// on, keeps its key, and can [find out](super::Work::is_cancelled). `&mut Run` can be used in `select!`.
+/// on, keeps its key, and can [find out](super::Work::is_cancelled). `&mut Run` can be used in `select!`. A closure or a
+/// result that is dropped with it cannot panic in the caller.
 ///
 /// # Panics
 ///
@@ -25,23 +30,90 @@ use crate::sync::std_arc::Arc;
 #[must_use = "dropping this cancels the closure: await it, or call `wait` or `detach`"]
 pub struct Run<R> {
     /// `None` once it has completed.
-    submitted: Option<Result<Queued<R>, PoolError>>,
+    submitted: Option<Result<Submitted, PoolError>>,
     timeout: Timeout,
+    /// Only the submitter knows that `R` is `'static`.
+    take_result: fn(&TaskRef) -> Option<R>,
 }
 
-pub(super) struct Queued<R> {
-    pub(super) pool: Arc<Shared>,
-    pub(super) id: u64,
-    pub(super) slot: Arc<Slot<R>>,
+pub(super) struct Submitted {
+    pool: Arc<Shared>,
+    task: TaskRef,
+    /// Its index in the queue.
+    index: usize,
+    /// Its entry among the supervisor's timeouts.
+    timer: Option<DeadlineKey<u64>>,
 }
 
 const COMPLETED: &str = "the result of a closure was already returned";
 
-impl<R> Run<R> {
-    pub(super) fn new(submitted: Result<Queued<R>, PoolError>) -> Self {
-        Self { submitted: Some(submitted), timeout: Timeout::default() }
+impl Submitted {
+    pub(super) fn new(pool: &Arc<Shared>, task: TaskRef) -> Result<Self, PoolError> {
+        Ok(Self { index: pool.submit(&task)?, pool: pool.clone(), task, timer: None })
     }
 
+    /// Polls for the outcome. After an error, the caller has [left](Self::leave).
+    fn poll(&mut self, timeout: &mut Timeout, cx: &mut Context<'_>) -> Poll<Result<(), PoolError>> {
+        // Even if a thread is free now, so that the mistake does not show only under load.
+        let error = if OwnSeat::under(&self.pool.supervisor).is_some() {
+            PoolError::Reentrant
+        } else {
+            let clock = &self.pool.clock;
+            let tick = timeout.limit.and_then(|_| timeout.start(clock.rate(), || clock.now()));
+            if let Poll::Ready(outcome) = self.task.poll(cx.waker(), tick.unwrap_or(u64::MAX)) {
+                return Poll::Ready(outcome);
+            }
+            let Some(tick) = tick else { return Poll::Pending };
+            match clock {
+                PoolClock::Of(time) => ready!(timeout.poll(time, cx)),
+                PoolClock::System(_) if timeout.is_zero() || clock.now() >= tick => {}
+                PoolClock::System(_) => {
+                    self.set_timer(tick);
+                    return Poll::Pending;
+                }
+            }
+            PoolError::TimedOut
+        };
+        self.leave(Caller::Cancelled);
+        Poll::Ready(Err(error))
+    }
+
+    fn set_timer(&mut self, tick: u64) {
+        if self.timer.is_none() {
+            let mut state = self.pool.state.lock();
+            self.timer = Some(state.timeouts.insert(tick, self.task.clone()));
+            if tick < state.next_scan {
+                state.next_scan = tick;
+                self.pool.supervisor.wake();
+            }
+        }
+    }
+
+    fn leave(&self, caller: Caller) {
+        self.task.leave(caller, || self.pool.state.lock().queue.cancel(self.index, &self.task));
+    }
+}
+
+impl Drop for Submitted {
+    fn drop(&mut self) {
+        if let Some(timer) = self.timer {
+            self.pool.state.lock().timeouts.remove(timer);
+        }
+    }
+}
+
+impl<R: 'static> Run<R> {
+    pub(super) fn new(submitted: Result<Submitted, PoolError>) -> Self {
+        let take_result = |task: &TaskRef| {
+            let mut result = None::<R>;
+            task.payload.take_result(&mut result);
+            result
+        };
+        Self { submitted: Some(submitted), timeout: Timeout::default(), take_result }
+    }
+}
+
+impl<R> Run<R> {
     /// Sets the longest time to wait for the result, in the queue and on a thread together (default: no limit). It counts
     /// from the first poll or from `wait`, and needs no runtime's timer. When it passes, the closure is cancelled.
     pub fn timeout(mut self, limit: Duration) -> Self {
@@ -67,50 +139,28 @@ impl<R> Run<R> {
     /// Returns [`PoolError::Full`], [`PoolError::Exhausted`] or [`PoolError::Closed`] if the pool rejected the closure.
     pub fn detach(mut self) -> Result<(), PoolError> {
         let Some(submitted) = self.submitted.take() else { return Ok(()) };
-        submitted.map(|queued| queued.slot.forget_timeout())
-    }
-
-    fn cancel(&mut self) {
-        let Some(Ok(Queued { pool, id, slot })) = self.submitted.take() else { return };
-        if let Some(_unstarted) = slot.cancel() {
-            // If a thread has claimed the task meanwhile, it finds no closure and finishes it.
-            pool.queue.remove(id);
-        }
+        submitted.map(|submitted| submitted.leave(Caller::Detached))
     }
 }
-
-// The result is moved, never pinned.
-impl<R> Unpin for Run<R> {}
 
 impl<R> Future for Run<R> {
     type Output = Result<R, PoolError>;
 
     fn poll(self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<Self::Output> {
-        let this = self.get_mut();
-        let error = match this.submitted.as_ref().expect(COMPLETED) {
-            Err(rejected) => rejected.clone(),
-            // Even if a thread is free now, so that the mistake does not show only under load.
-            Ok(queued) if queued.pool.owns_this_thread() => PoolError::Reentrant,
-            Ok(Queued { pool, slot, .. }) => {
-                let leases = pool.queue.leases();
-                let timeout =
-                    this.timeout.start(leases.rate(), || leases.now()).unwrap_or(u64::MAX);
-                if let Poll::Ready(outcome) = slot.poll(cx, timeout) {
-                    this.submitted = None;
-                    return Poll::Ready(outcome);
-                }
-                core::task::ready!(this.timeout.poll(leases.timebase(), cx));
-                PoolError::TimedOut
-            }
+        let Self { submitted, timeout, take_result } = self.get_mut();
+        let outcome = match submitted.as_mut().expect(COMPLETED) {
+            Err(rejected) => Err(rejected.clone()),
+            Ok(submitted) => ready!(submitted.poll(timeout, cx))
+                .map(|()| take_result(&submitted.task).expect("the closure has returned")),
         };
-        this.cancel();
-        Poll::Ready(Err(error))
+        *submitted = None;
+        Poll::Ready(outcome)
     }
 }
 
 impl<R> Drop for Run<R> {
     fn drop(&mut self) {
-        self.cancel();
+        self.submitted.iter().flatten().for_each(|submitted| submitted.leave(Caller::Cancelled));
     }
 }
 

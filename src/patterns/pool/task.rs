@@ -1,275 +1,337 @@
-//! A submitted closure and its result, shared by the caller and the pool.
+//! A submitted closure, its lease and its result, in one allocation.
 //!
-//! A thread [executes](Task::execute) the closure and leaves its result in the slot. The caller sees it only once the
-//! task is [settled](Task::settle), which happens once, when its claim ends. So the lease decides between the result and
-//! `Hung`, and a closure that returns late changes nothing.
+//! ```text
+//!  Queued ──start──▶ Running ──▶ Ended ──settle──▶ the caller sees the outcome
+//!     └──────────────────────────▲
+//! ```
 //!
-//! Closures, results and wakers are user code. They are called and dropped when the slot's lock is free.
+//! Each step is taken once, under the task's lock. So a closure starts at most once, its error tells whether it has, and
+//! of a result and an expiry only the first counts. Settling is a step of its own because the pool frees the closure's
+//! key and capacity in between.
+//!
+//! Whoever ends a task clears its [`Payload`], unless that is a result for which the caller waits. Dropping a task
+//! therefore runs no user code.
 
-use core::task::{Context, Poll, Waker};
-use core::time::Duration;
-use core::{fmt, mem};
-use std::panic::{AssertUnwindSafe, catch_unwind};
+use core::any::Any;
+use core::mem;
+use core::task::{Poll, Waker};
 
 use super::error::PoolError;
-use super::paused::ClockHold;
-use crate::holder::{Lost, wake_all};
-use crate::id::Token;
-use crate::patterns::runner::Job;
+use crate::holder::{Cause, wake_all};
+use crate::patterns::stop_signal::StopSignal;
 use crate::sync::std_arc::Arc;
-use crate::sync::{Lock, panics};
+use crate::sync::{Lock, Mutex, panics};
 
-/// The lease under which a closure runs. Clones refer to the same lease, so a helper thread can renew it.
-///
-/// # Example
-///
-/// ```
-/// use leasehold::{Lost, Pool};
-/// use std::time::Duration;
-///
-/// let pool = Pool::new(2, Duration::from_secs(30))?;
-/// let import = pool.run(|work| {
-///     for row in ["one", "two"] {
-///         let token = work.renew()?; // A heartbeat before each step.
-///         println!("writing {row} with token {token}");
-///     }
-///     Ok::<_, Lost>(2)
-/// });
-/// assert_eq!(import.wait()??, 2);
-/// # Ok::<(), Box<dyn std::error::Error>>(())
-/// ```
-#[derive(Clone)]
-pub struct Work(pub(super) Job<AnyTask, u64>);
+pub(super) type TaskRef = Arc<Task<dyn Payload>>;
 
-impl Work {
-    /// Renews the lease for another term, and returns the fencing token. A closure that runs longer than the term calls
-    /// this before each step.
-    ///
-    /// # Errors
-    ///
-    /// Returns [`Lost`] if the lease has expired, or the shutdown deadline has passed. Stop working: the caller has an
-    /// error, and the key's next closure may be running.
-    #[doc(alias = "heartbeat")]
-    #[inline]
-    pub fn renew(&self) -> Result<Token, Lost> {
-        self.0.renew()
-    }
-
-    /// Renews the lease, and keeps renewing it in the background for up to `limit` or until the next
-    /// [`renew`](Self::renew). Call this before a single step that may take longer than the term.
-    ///
-    /// # Errors
-    ///
-    /// Returns [`Lost`] if the lease has expired, or the shutdown deadline has passed.
-    #[inline]
-    pub fn renew_for(&self, limit: Duration) -> Result<Token, Lost> {
-        self.0.renew_for(limit)
-    }
-
-    /// Returns the fencing token if the lease is still valid, without renewing it.
-    ///
-    /// # Errors
-    ///
-    /// Returns [`Lost`] if the lease has ended.
-    #[inline]
-    pub fn check(&self) -> Result<Token, Lost> {
-        self.0.check()
-    }
-
-    /// Returns the fencing token, which is larger than that of every earlier closure with the same key.
-    #[must_use]
-    #[inline]
-    pub fn token(&self) -> Token {
-        self.0.token()
-    }
-
-    /// Returns whether nobody will read the result: the caller has timed out or left, or the lease has ended.
-    #[must_use]
-    #[inline]
-    pub fn is_cancelled(&self) -> bool {
-        self.0.item().is_cancelled(&|| self.0.now()) || self.check().is_err()
-    }
-}
-
-impl fmt::Debug for Work {
-    #[inline]
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.debug_struct("Work").field("token", &self.token()).finish_non_exhaustive()
-    }
-}
-
-pub(super) type AnyTask = Arc<dyn Task>;
-
-/// The number of threads that are still in a closure whose task is settled. It is locked after a slot, and before the queue.
-pub(super) type HungThreads = Lock<usize>;
-
-/// A [`Slot`] of any result type.
-pub(super) trait Task: Send + Sync {
-    /// Runs the closure, unless the task is cancelled, timed out or settled.
-    fn execute(&self, work: &Work, hung: &HungThreads);
-
-    /// Gives the caller an error, or else the closure's result.
-    fn settle(&self, error: Option<PoolError>, hung: &HungThreads);
-
-    /// Returns whether the caller has left or timed out. `now` reads the clock.
-    fn is_cancelled(&self, now: &dyn Fn() -> u64) -> bool;
-
-    fn is_queued(&self) -> bool;
-}
-
-type Closure<R> = Box<dyn FnOnce(&Work) -> R + Send>;
-
-pub(super) struct Slot<R>(Lock<State<R>>);
-
-struct State<R> {
-    stage: Stage<R>,
-    is_cancelled: bool,
-    /// The tick at which the caller's timeout passes. A task that is not polled then cannot cancel the closure itself.
-    timeout: u64,
-    waker: Option<Waker>,
-    hold: Option<ClockHold>,
+pub(super) struct Task<P: ?Sized> {
+    /// The hash of its key.
+    pub(super) key: Option<u64>,
+    /// The ticks for which its lease is valid after a renewal.
+    pub(super) validity: u64,
     #[cfg(feature = "tracing")]
     site: &'static core::panic::Location<'static>,
+    state: Lock<State>,
+    pub(super) payload: P,
 }
 
-enum Stage<R> {
-    Queued(Closure<R>),
+struct State {
+    stage: Stage,
+    is_settled: bool,
+    caller: Caller,
+    /// The tick at which the caller's timeout passes. A task that is not polled then cannot cancel the closure itself.
+    timeout: u64,
+    renewed_at: u64,
+    /// The ticks of the last `renew_for`.
+    extension: u64,
+    notice: Notice,
+}
+
+enum Stage {
+    Queued,
     Running,
-    /// The result waits for the claim to end.
-    Returned(Result<R, PoolError>),
-    /// `None` if the caller has taken the outcome, or does not want it.
-    Settled(Option<Result<R, PoolError>>),
+    Ended(Result<(), PoolError>),
 }
 
-impl<R> Slot<R> {
+#[derive(Clone, Copy, PartialEq)]
+pub(super) enum Caller {
+    Waiting,
+    Detached,
+    Cancelled,
+}
+
+/// Who is to be told that a task is settled. Telling them runs user code.
+#[derive(Default)]
+#[must_use]
+pub(super) struct Notice {
+    waker: Option<Waker>,
+    stop: Option<Arc<StopSignal>>,
+    #[cfg(feature = "tokio")]
+    hold: Option<super::paused::ClockHold>,
+    #[cfg(feature = "tracing")]
+    warning: Option<Box<dyn FnOnce() + Send>>,
+}
+
+impl Notice {
+    #[cfg(feature = "tokio")]
+    pub(super) fn holding(hold: Option<super::paused::ClockHold>) -> Self {
+        Self { hold, ..Self::default() }
+    }
+
+    /// Returns whether delivering it runs user code.
+    pub(super) fn has_recipient(&self) -> bool {
+        #[cfg(feature = "tracing")]
+        if self.warning.is_some() {
+            return true;
+        }
+        self.waker.is_some() || self.stop.is_some()
+    }
+
+    /// Drops the hold last, or a paused clock could jump before the caller has run.
+    pub(super) fn deliver(self) {
+        wake_all(self.waker);
+        self.stop.iter().for_each(|stop| stop.raise());
+        #[cfg(feature = "tracing")]
+        self.warning.into_iter().for_each(crate::sync::log::emit);
+    }
+}
+
+impl<P> Task<P> {
     #[track_caller]
-    pub(super) fn new(closure: Closure<R>, hold: Option<ClockHold>) -> Self {
-        Self(Lock::new(State {
-            stage: Stage::Queued(closure),
-            is_cancelled: false,
+    pub(super) fn new(key: Option<u64>, validity: u64, notice: Notice, payload: P) -> Self {
+        let state = Lock::new(State {
+            stage: Stage::Queued,
+            is_settled: false,
+            caller: Caller::Waiting,
             timeout: u64::MAX,
-            waker: None,
-            hold,
+            renewed_at: 0,
+            extension: 0,
+            notice,
+        });
+        Self {
+            key,
+            validity,
             #[cfg(feature = "tracing")]
             site: core::panic::Location::caller(),
-        }))
-    }
-
-    /// Takes the outcome if the task is settled. `timeout` is the tick until which the caller waits.
-    pub(super) fn poll(&self, cx: &Context<'_>, timeout: u64) -> Poll<Result<R, PoolError>> {
-        let mut waker = Some(cx.waker().clone());
-        let mut state = self.0.lock();
-        if let Stage::Settled(outcome) = &mut state.stage {
-            return Poll::Ready(outcome.take().expect("the caller polls until it has the outcome"));
+            state,
+            payload,
         }
-        mem::swap(&mut state.waker, &mut waker);
-        state.timeout = timeout;
-        Poll::Pending
-    }
-
-    pub(super) fn forget_timeout(&self) {
-        self.0.lock().timeout = u64::MAX;
-    }
-
-    pub(super) fn has_failed(&self, error: &PoolError) -> bool {
-        matches!(&self.0.lock().stage, Stage::Settled(Some(Err(own))) if own == error)
-    }
-
-    /// Tells the pool that the caller has left. Returns the closure if it had not started.
-    pub(super) fn cancel(&self) -> Option<Closure<R>> {
-        let mut state = self.0.lock();
-        state.is_cancelled = true;
-        let unused = (state.waker.take(), state.hold.take());
-        let closure = state.take_closure(Stage::Settled(None));
-        drop(state);
-        drop(unused);
-        closure
     }
 }
 
-impl<R> State<R> {
-    /// Takes the closure and enters the next stage, if the task is queued.
-    fn take_closure(&mut self, next: Stage<R>) -> Option<Closure<R>> {
-        match mem::replace(&mut self.stage, next) {
-            Stage::Queued(closure) => Some(closure),
-            other => {
-                self.stage = other;
-                None
+impl State {
+    /// Returns the tick at which the lease expires. One that is found expired stays so if the clock steps back.
+    fn check(&mut self, now: u64, validity: u64) -> Result<u64, Cause> {
+        let expiry = self.renewed_at.saturating_add(self.extension).saturating_add(validity);
+        match self.stage {
+            Stage::Ended(Err(PoolError::Hung)) => Err(Cause::Expired),
+            Stage::Ended(_) => Err(Cause::Released),
+            _ if now < expiry => Ok(expiry),
+            _ => {
+                self.stage = Stage::Ended(Err(PoolError::Hung));
+                Err(Cause::Expired)
             }
         }
     }
+
+    fn renew(&mut self, now: u64, extension: u64) {
+        // `now` may be stale, as it is read before the lock.
+        (self.renewed_at, self.extension) = (self.renewed_at.max(now), extension);
+    }
 }
 
-impl<R: Send> Task for Slot<R> {
-    fn execute(&self, work: &Work, hung: &HungThreads) {
-        let (closure, timeout) = {
-            let mut state = self.0.lock();
-            (state.take_closure(Stage::Running), state.timeout)
-        };
-        let Some(closure) = closure else { return };
-        let run = || {
-            let is_wanted = timeout == u64::MAX || work.0.now() < timeout;
-            is_wanted.then(|| closure(work)).ok_or(PoolError::TimedOut)
-        };
-        let result = catch_unwind(AssertUnwindSafe(run))
-            .unwrap_or_else(|payload| Err(PoolError::Panicked(panics::message(payload).into())));
-        // The queue may have delivered the task again, and that claim must not pass a late result on.
-        let result = if work.check().is_ok() {
-            result
-        } else {
-            panics::catch(|| drop(result));
-            Err(PoolError::Hung)
-        };
-        let mut state = self.0.lock();
+// ---- the worker's side ------------------------------------------------------------------------------
+
+impl Task<dyn Payload> {
+    /// Starts the lease. Returns `false` if the caller has left or timed out, or the pool has failed the task.
+    pub(super) fn start(&self, now: u64) -> bool {
+        let mut state = self.state.lock();
+        let starts = matches!(state.stage, Stage::Queued) && now < state.timeout;
+        if starts {
+            state.stage = Stage::Running;
+            state.renew(now, 0);
+        }
+        starts
+    }
+
+    /// Checks the lease, and renews it if there is an `extension`.
+    pub(super) fn check(&self, now: u64, extension: Option<u64>) -> Result<(), Cause> {
+        let mut state = self.state.lock();
+        state.check(now, self.validity)?;
+        extension.into_iter().for_each(|extension| state.renew(now, extension));
+        Ok(())
+    }
+
+    /// Ends a closure that has returned or panicked. If nobody will read the result, this drops it under the lease.
+    pub(super) fn finish(&self, now: u64, outcome: Result<(), PoolError>) {
+        let mut state = self.state.lock();
+        if state.check(now, self.validity).is_err() || state.caller != Caller::Waiting {
+            state.renew(now, 0);
+            drop(state);
+            self.clear();
+            state = self.state.lock();
+        }
         if matches!(state.stage, Stage::Running) {
-            state.stage = Stage::Returned(result);
-            return;
+            state.stage = Stage::Ended(outcome);
+        }
+    }
+
+    pub(super) fn is_cancelled(&self, now: u64) -> bool {
+        let mut state = self.state.lock();
+        state.caller == Caller::Cancelled
+            || now >= state.timeout
+            || state.check(now, self.validity).is_err()
+    }
+
+    /// Returns the signal that is raised when the task is settled. One that is created later is not raised.
+    pub(super) fn stop_signal(&self) -> Arc<StopSignal> {
+        self.state.lock().notice.stop.get_or_insert_with(|| Arc::new(StopSignal::new())).clone()
+    }
+
+    /// Drops the closure or the result.
+    pub(super) fn clear(&self) {
+        panics::catch(|| self.payload.clear());
+    }
+}
+
+// ---- the pool's side --------------------------------------------------------------------------------
+
+impl Task<dyn Payload> {
+    /// Returns the tick at which to check a task that has a thread again, or `None` if it is hung.
+    pub(super) fn expiry(&self, now: u64) -> Option<u64> {
+        let mut state = self.state.lock();
+        if matches!(state.stage, Stage::Queued) {
+            // The thread is about to start it, and may have read the clock long ago. No lease may expire earlier
+            // than the tick that this returns.
+            state.renew(now, 0);
+        }
+        match state.check(now, self.validity) {
+            Err(Cause::Expired) => None,
+            checked => Some(checked.unwrap_or(u64::MAX)),
+        }
+    }
+
+    /// Shows the caller the outcome, which is `error` unless the task has ended. Also returns whether this has ended it
+    /// before its start, so that its closure remains to be [dropped](Self::clear).
+    pub(super) fn settle(&self, error: PoolError) -> (Notice, bool) {
+        let mut state = self.state.lock();
+        let is_unstarted = matches!(state.stage, Stage::Queued);
+        match (&state.stage, error) {
+            (Stage::Ended(_), _) => {}
+            (Stage::Queued, PoolError::Interrupted) => {
+                state.stage = Stage::Ended(Err(PoolError::Closed));
+            }
+            (_, error) => state.stage = Stage::Ended(Err(error)),
+        }
+        state.is_settled = true;
+        #[cfg(feature = "tracing")]
+        if let Stage::Ended(Err(error)) = &state.stage {
+            if !matches!(error, PoolError::Panicked(_) | PoolError::TimedOut) {
+                let (site, error) = (self.site, error.clone());
+                state.notice.warning = Some(Box::new(move || {
+                    tracing::warn!(%site, %error, "the pool has given up on a closure");
+                }));
+            }
+        }
+        (mem::take(&mut state.notice), is_unstarted)
+    }
+}
+
+// ---- the caller's side ------------------------------------------------------------------------------
+
+impl Task<dyn Payload> {
+    /// Returns the outcome if the task is settled. After `Ok`, the payload is the result.
+    pub(super) fn poll(&self, waker: &Waker, timeout: u64) -> Poll<Result<(), PoolError>> {
+        let mut own = None;
+        loop {
+            let mut state = self.state.lock();
+            if let (Stage::Ended(outcome), true) = (&state.stage, state.is_settled) {
+                return Poll::Ready(outcome.clone());
+            }
+            if own.is_some() {
+                mem::swap(&mut state.notice.waker, &mut own);
+                state.timeout = timeout;
+                return Poll::Pending;
+            }
+            // Cloning a waker is user code, and so is dropping the one that it replaces.
+            drop(state);
+            own = Some(waker.clone());
+        }
+    }
+
+    pub(super) fn waker(&self) -> Option<Waker> {
+        self.state.lock().notice.waker.take()
+    }
+
+    /// Records that the caller has left. `dequeue` is called if that cancels the closure before its start.
+    pub(super) fn leave(&self, caller: Caller, dequeue: impl FnOnce()) {
+        let mut state = self.state.lock();
+        (state.caller, state.timeout) = (caller, u64::MAX);
+        let waker = state.notice.waker.take();
+        #[cfg(feature = "tokio")]
+        state.notice.hold.take_if(|_| caller == Caller::Cancelled);
+        let has_result = matches!(state.stage, Stage::Ended(Ok(())));
+        let cancels = caller == Caller::Cancelled && matches!(state.stage, Stage::Queued);
+        if cancels {
+            state.stage = Stage::Ended(Err(PoolError::TimedOut));
         }
         drop(state);
-        // The thread is hung until this destructor has returned, too.
-        panics::catch(|| drop(result));
-        *hung.lock() -= 1;
-    }
-
-    fn settle(&self, error: Option<PoolError>, hung: &HungThreads) {
-        let mut state = self.0.lock();
-        let (outcome, unused) = match (mem::replace(&mut state.stage, Stage::Running), error) {
-            (Stage::Settled(outcome), _) => (outcome, None),
-            (Stage::Returned(result), None) => (Some(result), None),
-            // The deadline has not interrupted what had not started.
-            (queued @ Stage::Queued(_), Some(PoolError::Interrupted)) => {
-                (Some(Err(PoolError::Closed)), Some(queued))
-            }
-            (stage, error) => {
-                *hung.lock() += usize::from(matches!(stage, Stage::Running));
-                (Some(Err(error.unwrap_or(PoolError::Hung))), Some(stage))
-            }
-        };
-        #[cfg(feature = "tracing")]
-        let warning = match (&outcome, &unused) {
-            (Some(Err(error)), Some(_)) => Some((error.clone(), state.site)),
-            _ => None,
-        };
-        state.stage = Stage::Settled(outcome);
-        let (waker, hold) = (state.waker.take(), state.hold.take());
-        drop(state);
-        #[cfg(feature = "tracing")]
-        if let Some((error, site)) = warning {
-            let warn = move || tracing::warn!(%site, %error, "the pool has given up on a closure");
-            crate::sync::log::emit(Box::new(warn));
+        if cancels {
+            dequeue();
         }
-        // In this order, or a paused clock could jump before the caller has run.
-        wake_all(waker);
-        drop(hold);
-        panics::catch(|| drop(unused));
+        if cancels || has_result {
+            self.clear();
+        }
+        panics::catch(|| drop(waker));
+    }
+}
+
+// ---- the closure and its result ---------------------------------------------------------------------
+
+/// A [`Slot`] of any type. The task's stage gives one thread at a time the right to call it.
+pub(super) trait Payload: Send + Sync {
+    /// Calls the closure, and stores its result.
+    fn run(&self, argument: &dyn Any);
+
+    /// Moves the result into an `Option` of its type.
+    fn take_result(&self, into: &mut dyn Any);
+
+    fn clear(&self);
+}
+
+pub(super) struct Slot<F, R>(Mutex<Content<F, R>>);
+
+enum Content<F, R> {
+    Closure(F),
+    Result(R),
+    Empty,
+}
+
+impl<F: FnOnce(&dyn Any) -> R, R> Slot<F, R> {
+    pub(super) fn new(closure: F) -> Self {
+        Self(Mutex::new(Content::Closure(closure)))
     }
 
-    fn is_cancelled(&self, now: &dyn Fn() -> u64) -> bool {
-        let State { is_cancelled, timeout, .. } = *self.0.lock();
-        is_cancelled || timeout < u64::MAX && now() >= timeout
+    fn take(&self) -> Content<F, R> {
+        mem::replace(&mut self.0.lock(), Content::Empty)
+    }
+}
+
+impl<F: FnOnce(&dyn Any) -> R + Send, R: Send + 'static> Payload for Slot<F, R> {
+    fn run(&self, argument: &dyn Any) {
+        if let Content::Closure(closure) = self.take() {
+            let result = closure(argument);
+            *self.0.lock() = Content::Result(result);
+        }
     }
 
-    fn is_queued(&self) -> bool {
-        matches!(self.0.lock().stage, Stage::Queued(_))
+    fn take_result(&self, into: &mut dyn Any) {
+        if let (Content::Result(result), Some(into)) = (self.take(), into.downcast_mut()) {
+            *into = Some::<R>(result);
+        }
+    }
+
+    fn clear(&self) {
+        drop(self.take());
     }
 }

@@ -1,32 +1,29 @@
 //! Configuring and starting a runner.
 
 use core::fmt::{self, Display};
-use core::future::{Ready, ready};
+use core::future::ready;
 use core::ops::RangeInclusive;
-use core::pin::{Pin, pin};
+use core::pin::Pin;
 use core::time::Duration;
+use std::io;
 
 use super::backend::{Backend, Report};
 use super::backoff::Backoff;
 use super::claim_cell::{AnyClaim, ClaimCell};
-use super::error_text::{ErrorFormat, Examined};
+use super::error_text::ErrorFormat;
 use super::job::Job;
-use super::pool::{Jobs, Pool, Settings, Source, Workers};
+use super::pool::{Pool, Settings, Source};
 use super::report::{Failure, RunError};
 use super::running::Running;
 use super::supervisor::Supervisor;
-use super::worker::{Handler, Worker};
-use crate::holder::{AcquireError, Leases, Reply, block_on};
+use super::worker::{Handler, Returned, Worker};
+use crate::holder::{AcquireError, Leases};
+use crate::patterns::threads::{ThreadSettings, ThreadSupervisor};
 use crate::store::key::Key;
-use crate::sync::convoy::block_for_work;
 use crate::sync::std_arc::Arc;
-use crate::sync::thread;
 
 /// A future that [`Runner::spawn_tasks`] passes to the executor.
 pub type Task = Pin<Box<dyn Future<Output = ()> + Send>>;
-
-/// The result of a handler that has run on a thread.
-type Returned = Ready<Result<(), Examined>>;
 
 /// Runs a handler for each job of a queue. Created by the queue's [`runner`](crate::claims::Claims::runner) method.
 ///
@@ -61,6 +58,7 @@ pub struct Runner<T, K = String> {
 
 impl<T: Send + Sync + 'static, K: Key> Runner<T, K> {
     /// Sets how many jobs run at once (default: 1). Up to 64 workers start immediately, and more as they are needed.
+    /// Surplus threads exit after they have been idle for 10 to 20 seconds.
     pub fn concurrency(mut self, limit: usize) -> Self {
         self.settings.concurrency = limit;
         self
@@ -99,6 +97,28 @@ impl<T: Send + Sync + 'static, K: Key> Runner<T, K> {
         self
     }
 
+    /// Sets the name of the threads that run the handler (default: `leasehold-job`). Linux shows the first 15 bytes.
+    pub fn thread_name(mut self, name: impl Into<String>) -> Self {
+        self.settings.threads.name = name.into();
+        self
+    }
+
+    /// Sets the stack size of the runner's threads in bytes (default: that of [`std::thread`]).
+    pub fn thread_stack_size(mut self, bytes: usize) -> Self {
+        self.settings.threads.stack_size = Some(bytes);
+        self
+    }
+
+    /// Calls `gate` before each thread starts, and takes its error for the system's. This is for the crate's tests.
+    #[doc(hidden)]
+    pub fn thread_gate(
+        mut self,
+        gate: impl Fn() -> io::Result<()> + Send + Sync + 'static,
+    ) -> Self {
+        self.settings.threads.gate = Some(Arc::new(gate));
+        self
+    }
+
     /// Starts running an async handler on any executor.
     ///
     /// `spawn` starts a detached task: pass `tokio::spawn`, or `|task| smol::spawn(task).detach()`. A handler whose
@@ -122,11 +142,12 @@ impl<T: Send + Sync + 'static, K: Key> Runner<T, K> {
         F: Future<Output = Result<(), E>> + Send + 'static,
         E: Display + 'static,
     {
-        let pool = self.into_pool(Workers::Tasks)?;
+        let pool = self.into_pool(None)?;
         let (spawn, handler) = (Arc::new(spawn), Arc::new(handler));
         let spawn_supervisor = spawn.clone();
-        let spawn_worker = move |worker: Worker<T, K>| {
-            spawn(Box::pin(worker.run(handler.clone(), ErrorFormat::examine)));
+        let spawn_worker = move |mut worker: Worker<T, K>| {
+            let handler = handler.clone();
+            spawn(Box::pin(async move { worker.run(handler, ErrorFormat::examine).await }));
             Ok(())
         };
         spawn_supervisor(Box::pin(Supervisor::new(pool.clone()).run(Box::new(spawn_worker))));
@@ -136,12 +157,15 @@ impl<T: Send + Sync + 'static, K: Key> Runner<T, K> {
     /// Starts running a blocking handler on a pool of threads.
     ///
     /// A thread whose lease expires is [replaced](Self::max_hung_threads) and no longer counts towards the concurrency.
-    /// It exits when its handler returns, and the result is ignored.
+    /// It exits when its handler returns, and the result is ignored. A thread that spends a term in a callback or a
+    /// destructor is replaced too.
     ///
     /// # Errors
     ///
     /// Returns [`RunError::Invalid`] if the concurrency is zero, the backoff range is empty, the term is zero or too
-    /// long, or the queue follows tokio's paused clock. Returns [`RunError::Failed`] if no thread can be started.
+    /// long, the thread name contains NUL, or the queue follows tokio's paused clock. Returns [`RunError::Failed`] if
+    /// the supervising thread cannot be started. If a worker cannot, the runner logs that,
+    /// [reports](Self::on_failure) it and retries.
     ///
     /// # Example
     ///
@@ -158,19 +182,26 @@ impl<T: Send + Sync + 'static, K: Key> Runner<T, K> {
 
     /// Not generic over the handler or its error, so that all handlers of a queue share this code.
     fn start_threads(self, handler: Arc<Handler<T, K, Returned>>) -> Result<Running, RunError> {
-        let pool = self.into_pool(Workers::Threads)?;
-        let spins = pool.settings.jobs == Jobs::Closures;
-        let spawn_worker = Box::new(move |worker: Worker<T, K>| {
-            let work = worker.run(handler.clone(), |_, examined| examined);
-            thread::spawn("leasehold-job", move || block_for_work(pin!(work), spins))
-        });
-        let supervisor = Supervisor::new(pool.clone());
-        let supervise = || {
-            crate::sync::log::never_block();
-            block_on(pin!(supervisor.run(spawn_worker)));
+        let refused = |error| {
+            RunError::Failed(format!("cannot start a thread of the job runner: {error}").into())
         };
-        thread::spawn("leasehold-runner", supervise)
-            .map_err(|error| RunError::Failed(format!("cannot start a thread: {error}").into()))?;
+        self.settings.check_clock()?;
+        self.settings.threads.check().map_err(|reason| RunError::Invalid(reason.into()))?;
+        let threads = ThreadSupervisor::new(self.settings.threads.clone());
+        let pool = self.into_pool(Some(threads.clone()))?;
+        // Before the workers, which could take the last thread that the system allows.
+        pool.settings.time.clone().start_sweeper().map_err(refused)?;
+        let employer = threads.clone();
+        let spawn_worker = Box::new(move |mut worker: Worker<T, K>| {
+            let handler = handler.clone();
+            let started = employer.hire(move || {
+                worker.run_on_thread(handler);
+                Box::new(move || drop(worker))
+            });
+            started.inspect_err(|error| employer.log_refusal(error))
+        });
+        let policy = Box::pin(Supervisor::new(pool.clone()).run(spawn_worker));
+        threads.start("leasehold-runner", policy).map_err(refused)?;
         Ok(Running(pool))
     }
 
@@ -193,9 +224,7 @@ impl<T: Send + Sync + 'static, K: Key> Runner<T, K> {
             })
         });
         let (min, max) = (Duration::from_secs(1), Duration::from_secs(3600));
-        let (clock, same_clock) = (leases.clone(), leases.clone());
         let settings = Settings {
-            jobs: Jobs::Any,
             term,
             concurrency: 1,
             max_hung_threads: 64,
@@ -203,27 +232,23 @@ impl<T: Send + Sync + 'static, K: Key> Runner<T, K> {
             until_empty: false,
             error_format,
             on_failure: Box::new(|_| {}),
-            is_clock_paused: Box::new(move || same_clock.is_clock_paused()),
-            sleep: Box::new(move |time| Reply::new(clock.sleep(time))),
+            time: leases.timebase().clone(),
+            threads: ThreadSettings::new(),
         };
         Self { source, settings, term_check: leases.check_term(term), attach }
     }
 
-    /// Tells the runner that it serves a thread pool.
-    pub(crate) fn for_closures(mut self) -> Self {
-        self.settings.jobs = Jobs::Closures;
-        self
-    }
-
-    fn into_pool(self, workers: Workers) -> Result<Arc<Pool<T, K>>, RunError> {
-        self.settings.check_clock(workers)?;
+    fn into_pool(
+        self,
+        threads: Option<Arc<ThreadSupervisor>>,
+    ) -> Result<Arc<Pool<T, K>>, RunError> {
         let Backoff { min, max, .. } = self.settings.backoff;
         let invalid = match self.term_check {
             Err(error) => error.to_string(),
             _ if self.settings.concurrency == 0 => "the concurrency must be at least 1".to_owned(),
             _ if min > max => format!("the backoff starts at {min:?}, above its limit of {max:?}"),
             _ => {
-                let pool = Pool::new(self.source, self.settings, workers);
+                let pool = Pool::new(self.source, self.settings, threads);
                 (self.attach)(pool.reporter());
                 return Ok(pool);
             }

@@ -6,9 +6,9 @@ use core::task::{Context, Poll, Waker, ready};
 use core::time::Duration;
 
 use super::backend::{BackendClaim, Outcome};
-use super::stop::StopSignal;
 use crate::holder::{Cause, Ended, Lost, Renewed, Reply, Watch};
 use crate::id::Token;
+use crate::patterns::stop_signal::StopSignal;
 use crate::sync::{Lock, panics};
 
 pub(super) type Confirmation = Reply<Result<(), String>>;
@@ -32,7 +32,6 @@ pub(super) enum Ending {
 /// A [`ClaimCell`] of any backend. This keeps the backend out of the handler's signature.
 pub(super) trait AnyClaim: Send + Sync {
     fn token(&self) -> Token;
-    fn now(&self) -> u64;
     fn check(&self) -> Result<Token, Lost>;
     /// Renews the lease, and keeps renewing it for `background`.
     fn renew(&self, background: Option<Duration>) -> Result<Token, Lost>;
@@ -114,10 +113,6 @@ impl<C: BackendClaim> ClaimCell<C> {
 impl<C: BackendClaim> AnyClaim for ClaimCell<C> {
     fn token(&self) -> Token {
         self.watch.token()
-    }
-
-    fn now(&self) -> u64 {
-        self.watch.now()
     }
 
     fn check(&self) -> Result<Token, Lost> {

@@ -250,11 +250,6 @@ impl<T, K> Job<T, K> {
         self.0.context.as_deref()?.downcast_ref()
     }
 
-    /// Returns the current tick of the lease's clock.
-    pub(crate) fn now(&self) -> u64 {
-        self.claim().now()
-    }
-
     pub(super) fn claim(&self) -> &dyn AnyClaim {
         &*self.0.claim
     }

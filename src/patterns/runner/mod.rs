@@ -49,7 +49,6 @@ mod job;
 mod pool;
 mod report;
 mod running;
-mod stop;
 mod supervisor;
 mod worker;
 

@@ -1,8 +1,8 @@
 //! The state that a runner's workers, supervisor and handle share.
 //!
 //! Each worker, thread or task, has a [`Slot`] and loops on its own: claim, run the handler, end the claim. The
-//! supervisor sleeps through all that, and acts only on a lost lease, a missing worker or a shutdown. For a
-//! thread pool it also scans the slots, at most twice in a term.
+//! supervisor sleeps through all that, and acts only on a lost lease, a missing worker or a shutdown. With threads it
+//! also scans the slots once per term, for those that block outside their handler.
 //!
 //! While the handler runs, its job is in the slot. **Whoever takes the job out ends its claim**: the worker when the
 //! handler returns, or the supervisor when the lease is lost or the deadline passes. In the second case the worker is
@@ -10,6 +10,7 @@
 //!
 //! The pool's lock is innermost: claims, wakers and callbacks are called only after releasing it.
 
+use core::mem;
 use core::pin::Pin;
 use core::task::Waker;
 use core::time::Duration;
@@ -18,21 +19,20 @@ use slab::Slab;
 
 use super::backend::Report;
 use super::backoff::Backoff;
+use super::claim_cell::Confirmation;
 use super::error_text::ErrorFormat;
 use super::job::Job;
 use super::report::{Failure, RunError, Summary};
-use super::stop::StopSignal;
 use crate::holder::{Reply, wake_all};
 use crate::patterns::next_error::NextError;
+use crate::patterns::threads::{Errand, ThreadSettings, ThreadSupervisor, Watchdog};
 use crate::store::key::Key;
 use crate::sync::std_arc::Arc;
 use crate::sync::wake::weak_waker;
 use crate::sync::{Lock, panics};
+use crate::time::{Sleep, Timebase};
 
-/// The pause after a failure to claim a job or to start a thread.
-pub(super) const RETRY_PAUSE: Duration = Duration::from_secs(1);
-
-/// The most workers that start at once. Beyond that, the pool doubles whenever more than half of it is busy.
+/// The most workers that start at once. Beyond that, there are twice as many as are busy.
 const INITIAL_WORKERS: usize = 64;
 
 /// A backend's `next`, with its types erased.
@@ -41,7 +41,6 @@ type NextJob<T, K> = Pin<Box<dyn Future<Output = Result<Job<T, K>, NextError>> +
 type OnFailure<K> = Box<dyn Fn(Failure<'_, K>) + Send + Sync>;
 
 pub(super) struct Settings<K> {
-    pub(super) jobs: Jobs,
     pub(super) term: Duration,
     pub(super) concurrency: usize,
     pub(super) max_hung_threads: usize,
@@ -49,37 +48,26 @@ pub(super) struct Settings<K> {
     pub(super) until_empty: bool,
     pub(super) error_format: ErrorFormat,
     pub(super) on_failure: OnFailure<K>,
-    /// Returns whether the queue's clock is tokio's and is paused.
-    pub(super) is_clock_paused: Box<dyn Fn() -> bool + Send + Sync>,
-    /// Starts a timer on the queue's clock.
-    pub(super) sleep: Box<dyn Fn(Duration) -> Reply<()> + Send + Sync>,
+    /// The queue's clock.
+    pub(super) time: Arc<dyn Timebase>,
+    pub(super) threads: ThreadSettings,
 }
 
 impl<K> Settings<K> {
-    /// Fails if the queue's clock would skip ahead while a handler works, so that its job would look hung.
-    pub(super) fn check_clock(&self, workers: Workers) -> Result<(), RunError> {
-        if (workers, self.jobs) == (Workers::Threads, Jobs::Any) && (self.is_clock_paused)() {
+    /// Fails if the queue's clock would skip ahead while a thread works, so that its job would look hung.
+    pub(super) fn check_clock(&self) -> Result<(), RunError> {
+        if self.time.is_paused() {
             let reason = "threads cannot follow tokio's paused clock, which jumps while they work: use \
                 `spawn_tasks`, or a `ManualClock`";
             return Err(RunError::Invalid(reason.into()));
         }
         Ok(())
     }
-}
 
-#[derive(Clone, Copy, PartialEq)]
-pub(super) enum Workers {
-    Threads,
-    Tasks,
-}
-
-/// What a runner may assume about its jobs.
-#[derive(Clone, Copy, PartialEq)]
-pub(super) enum Jobs {
-    Any,
-    /// Those of a [thread pool](crate::Pool). Nothing retries or revokes them, and the pool keeps a paused clock from
-    /// jumping. So a lease needs no watcher until half of its term has passed, which most jobs never reach.
-    Closures,
+    /// Returns the number of workers to have while so many are busy.
+    pub(super) fn workers_for(&self, busy: usize) -> usize {
+        self.concurrency.min(INITIAL_WORKERS.max(2 * busy))
+    }
 }
 
 /// How the summary counts an attempt.
@@ -93,15 +81,18 @@ pub(super) enum Tally {
 
 pub(super) struct Pool<T, K> {
     pub(super) settings: Settings<K>,
-    pub(super) workers: Workers,
-    /// Is raised when the runner has its result.
-    pub(super) done: StopSignal,
+    /// `None` if the workers are tasks.
+    pub(super) threads: Option<Arc<ThreadSupervisor>>,
     state: Lock<State<T, K>>,
 }
 
 pub(super) struct Slot<T, K> {
     pub(super) job: Option<Job<T, K>>,
     pub(super) is_abandoned: bool,
+    /// The thread is surplus, and exits instead of claiming a job.
+    pub(super) is_retired: bool,
+    /// Is set while a thread is awake. Outside the handler it also runs user code, such as callbacks and destructors.
+    pub(super) watchdog: Option<Watchdog>,
     /// Interrupts the worker when the runner stops or abandons it.
     pub(super) waker: Option<Waker>,
 }
@@ -111,14 +102,20 @@ pub(super) struct State<T, K> {
     pub(super) source: Option<Source<T, K>>,
     pub(super) slots: Slab<Slot<T, K>>,
     /// The number of slots with a job.
-    busy: usize,
+    pub(super) busy: usize,
+    /// The largest `busy` since the supervisor last lowered `target`.
+    pub(super) peak: usize,
     abandoned: usize,
     /// The number of workers to keep, not counting abandoned ones.
-    target: usize,
+    pub(super) target: usize,
     /// Slots whose lease may have ended.
     pub(super) alarms: Vec<usize>,
-    /// A job has begun whose lease the supervisor has to start watching.
-    pub(super) has_unwatched: bool,
+    /// A watchdog was set since the supervisor's last scan.
+    pub(super) has_new_watchdog: bool,
+    /// The supervisor scans again within a term, so it need not be told of a new watchdog.
+    pub(super) will_scan: bool,
+    /// Jobs that the supervisor has returned to the queue, until that confirms it.
+    pub(super) returns: Vec<(Job<T, K>, Confirmation)>,
     /// Failed attempts that the backend has reported, for the supervisor to pass on.
     pub(super) failures: Vec<(K, u32, String)>,
     /// Shutdown deadlines, until the supervisor picks them up.
@@ -128,6 +125,8 @@ pub(super) struct State<T, K> {
     pub(super) is_done: bool,
     pub(super) supervisor: Option<Waker>,
     pub(super) handle: Option<Waker>,
+    /// Replaces `handle` if a handler waits for the shutdown. It waits only for the other workers.
+    pub(super) handle_on_worker: Option<Waker>,
     /// Woken after the lock is released.
     pub(super) wakes: Vec<Waker>,
 }
@@ -151,34 +150,51 @@ impl<T, K> State<T, K> {
         Some(job)
     }
 
-    /// Takes the job from a worker and tells the worker to exit. The caller must end the claim.
+    /// Tells a worker to exit, and takes its job if it has one. The caller must end the claim.
     pub(super) fn abandon(&mut self, slot: usize) -> Option<Job<T, K>> {
-        let job = self.take_job(slot)?;
         self.slots[slot].is_abandoned = true;
         self.abandoned += 1;
         self.wakes.extend(self.slots[slot].waker.take());
-        Some(job)
+        self.wakes.extend(self.handle_on_worker.take());
+        self.take_job(slot)
+    }
+
+    /// Starts or restarts the watchdog of a thread.
+    pub(super) fn watch(&mut self, slot: usize, watchdog: Watchdog) {
+        self.slots[slot].watchdog = Some(watchdog);
+        self.has_new_watchdog = true;
+        if !mem::replace(&mut self.will_scan, true) {
+            self.wake_supervisor();
+        }
     }
 
     /// Removes the slot of a worker that has exited.
     pub(super) fn remove(&mut self, slot: usize) -> Slot<T, K> {
         let slot = self.slots.remove(slot);
         self.abandoned -= usize::from(slot.is_abandoned);
+        self.wakes.extend(self.handle_on_worker.take());
         self.wake_supervisor();
         slot
     }
 }
 
 impl<T: Send + Sync + 'static, K: Key> Pool<T, K> {
-    pub(super) fn new(source: Source<T, K>, settings: Settings<K>, workers: Workers) -> Arc<Self> {
+    pub(super) fn new(
+        source: Source<T, K>,
+        settings: Settings<K>,
+        threads: Option<Arc<ThreadSupervisor>>,
+    ) -> Arc<Self> {
         let state = Lock::new(State {
             source: Some(source),
             slots: Slab::new(),
             busy: 0,
             abandoned: 0,
-            target: settings.concurrency.min(INITIAL_WORKERS),
+            peak: 0,
+            target: settings.workers_for(0),
             alarms: Vec::new(),
-            has_unwatched: false,
+            has_new_watchdog: false,
+            will_scan: false,
+            returns: Vec::new(),
             failures: Vec::new(),
             deadlines: Vec::new(),
             summary: Summary::default(),
@@ -186,9 +202,10 @@ impl<T: Send + Sync + 'static, K: Key> Pool<T, K> {
             is_done: false,
             supervisor: None,
             handle: None,
+            handle_on_worker: None,
             wakes: Vec::new(),
         });
-        Arc::new(Self { settings, workers, done: StopSignal::new(), state })
+        Arc::new(Self { settings, threads, state })
     }
 
     /// Runs `change` under the lock, then calls the wakers that it queued.
@@ -197,7 +214,7 @@ impl<T: Send + Sync + 'static, K: Key> Pool<T, K> {
         let mut state = self.state.lock();
         let result = change(&mut state);
         if !state.wakes.is_empty() {
-            let wakes = core::mem::take(&mut state.wakes);
+            let wakes = mem::take(&mut state.wakes);
             drop(state);
             wake_all(wakes);
         }
@@ -207,32 +224,36 @@ impl<T: Send + Sync + 'static, K: Key> Pool<T, K> {
     /// Adds a slot if a worker is missing and the limits allow one.
     pub(super) fn add_slot(&self) -> Option<usize> {
         let Settings { concurrency, max_hung_threads, .. } = self.settings;
-        let limit = match self.workers {
-            Workers::Threads => concurrency.saturating_add(max_hung_threads),
+        let limit = match self.threads {
+            Some(_) => concurrency.saturating_add(max_hung_threads),
             // A task is replaced only after its handler was dropped, so the concurrency limit is exact.
-            Workers::Tasks => concurrency,
+            None => concurrency,
         };
         self.change(|state| {
             let is_missing = state.source.is_some() && state.active() < state.target;
-            let slot = Slot { job: None, is_abandoned: false, waker: None };
+            let slot = Slot {
+                job: None,
+                is_abandoned: false,
+                is_retired: false,
+                watchdog: None,
+                waker: None,
+            };
             (is_missing && state.slots.len() < limit).then(|| state.slots.insert(slot))
         })
     }
 
-    /// Puts a job into a slot. Returns `false` if the runner has stopped meanwhile.
+    /// Puts a job into a slot. Returns `false` if the runner has stopped or abandoned the worker meanwhile.
     pub(super) fn begin_job(&self, slot: usize, job: &Job<T, K>) -> bool {
         self.change(|state| {
-            if state.source.is_none() {
+            if state.source.is_none() || state.slots[slot].is_abandoned {
                 return false;
             }
             state.slots[slot].job = Some(job.clone());
             state.busy += 1;
-            if self.settings.jobs == Jobs::Closures && !state.has_unwatched {
-                state.has_unwatched = true;
-                state.wake_supervisor();
-            }
-            if state.busy > state.target / 2 && state.target < self.settings.concurrency {
-                state.target = self.settings.concurrency.min(state.target * 2);
+            state.peak = state.peak.max(state.busy);
+            let wanted = self.settings.workers_for(state.busy);
+            if state.target < wanted {
+                state.target = wanted;
                 state.wake_supervisor();
             }
             true
@@ -288,7 +309,32 @@ impl<T: Send + Sync + 'static, K: Key> Pool<T, K> {
     }
 
     pub(super) fn sleep(&self, time: Duration) -> Reply<()> {
-        (self.settings.sleep)(time)
+        Reply::new(Sleep::new(self.settings.time.clone(), time))
+    }
+
+    /// Returns the tick at which a term that begins at `now` ends.
+    pub(super) fn term_from(&self, now: u64) -> u64 {
+        now.saturating_add(self.settings.time.rate().ticks_floor(self.settings.term))
+    }
+
+    /// Returns a watchdog for the next term, if the workers are threads.
+    pub(super) fn watchdog(&self) -> Option<Watchdog> {
+        self.threads.as_ref().map(|_| Watchdog::new(self.term_from(self.settings.time.now())))
+    }
+
+    /// Runs user code for the supervisor: on another thread if it has a thread, and otherwise at once.
+    pub(super) fn delegate(&self, kind: Errand, errand: impl FnOnce() + Send + 'static) {
+        match &self.threads {
+            Some(threads) => threads.delegate(kind, errand),
+            None => _ = panics::catch(errand),
+        }
+    }
+
+    /// Drops a job for the supervisor.
+    pub(super) fn dispose(&self, job: Job<T, K>) {
+        if let Some(delivery) = Arc::into_inner(job.0) {
+            self.delegate(Errand::Dispose, || drop(delivery));
+        }
     }
 
     /// Returns a waker that makes the supervisor check the lease in a slot.

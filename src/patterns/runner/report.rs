@@ -2,6 +2,7 @@
 
 use core::error::Error;
 use core::fmt;
+use std::io;
 
 use crate::sync::std_arc::Arc;
 
@@ -36,7 +37,7 @@ pub enum Failure<'a, K = String> {
         /// What went wrong.
         error: &'a str,
     },
-    /// The runner could not claim a job or start a thread. It tries again after a second.
+    /// The runner could not claim a job or start a thread. It tries again within a second.
     #[non_exhaustive]
     Runner {
         /// What went wrong.
@@ -55,7 +56,8 @@ impl<K: fmt::Debug> fmt::Display for Failure<'_, K> {
     }
 }
 
-/// Why a runner did not start, or stopped early. Jobs that it did not finish stay in the queue.
+/// Why a runner or a [`Pool`](crate::Pool) did not start, or why a runner stopped early. Jobs that it did not finish stay
+/// in the queue.
 #[derive(Clone, Debug, PartialEq, Eq)]
 #[non_exhaustive]
 pub enum RunError {
@@ -71,8 +73,8 @@ pub enum RunError {
 impl fmt::Display for RunError {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
-            Self::Invalid(reason) => write!(f, "invalid job runner setting: {reason}"),
-            Self::Failed(reason) => write!(f, "the job runner failed: {reason}"),
+            Self::Invalid(reason) => write!(f, "invalid setting: {reason}"),
+            Self::Failed(reason) => f.write_str(reason),
             Self::Cancelled => f.write_str(
                 "a task of the job runner was dropped: keep the executor running, and detach spawned tasks",
             ),
@@ -81,3 +83,13 @@ impl fmt::Display for RunError {
 }
 
 impl Error for RunError {}
+
+impl From<RunError> for io::Error {
+    fn from(error: RunError) -> Self {
+        let is_invalid = matches!(error, RunError::Invalid(_));
+        Self::new(
+            if is_invalid { io::ErrorKind::InvalidInput } else { io::ErrorKind::Other },
+            error,
+        )
+    }
+}

@@ -7,8 +7,8 @@ use core::{fmt, mem};
 
 use super::pool::Pool;
 use super::report::{RunError, Summary};
-use super::stop::StopSignal;
 use crate::holder::{Reply, block_on};
+use crate::patterns::threads::OwnSeat;
 use crate::store::key::Key;
 use crate::sync::panics;
 use crate::sync::std_arc::Arc;
@@ -40,7 +40,10 @@ impl Running {
     /// Jobs that are still running at the deadline go back to the queue without counting an attempt. Their tasks are
     /// cancelled. A thread cannot be: its next [`renew`](super::Job::renew) fails, and its result is ignored.
     ///
-    /// The shutdown proceeds even if the reply is dropped. If a task blocks its thread, the reply comes up to two
+    /// Until the deadline, the reply also waits for the destructors of the threads' thread-locals. A handler on a thread
+    /// that waits for the reply does not wait for itself.
+    ///
+    /// The shutdown proceeds even if the reply is dropped. If a task or a callback blocks, the reply comes up to two
     /// seconds after the deadline. If the database does not respond, it comes then or when all claims have lapsed,
     /// whichever is first, and counts the jobs as [unconfirmed](Summary::unconfirmed).
     ///
@@ -66,13 +69,6 @@ impl Running {
         self.0.shutdown(grace);
         Reply::new(self)
     }
-
-    /// Sets a shutdown deadline, and goes on claiming until then. The reply is ready when the runner has stopped.
-    pub(crate) fn stop_after(&self, grace: Duration) -> Reply<()> {
-        self.0.set_deadline(grace);
-        let pool = self.0.clone();
-        Reply::new(async move { pool.done().raised().await })
-    }
 }
 
 impl Future for Running {
@@ -92,44 +88,37 @@ impl fmt::Debug for Running {
 /// A [`Pool`] of any key and item type.
 pub(super) trait Control: Send + Sync {
     fn shutdown(&self, grace: Duration);
-    fn set_deadline(&self, grace: Duration);
-    fn done(&self) -> &StopSignal;
     fn poll_done(&self, cx: &Context<'_>) -> Poll<Result<Summary, RunError>>;
 }
 
 impl<T: Send + Sync + 'static, K: Key> Control for Pool<T, K> {
     fn shutdown(&self, grace: Duration) {
         self.stop(None);
+        // A timer waits for the next tick at least, which a manual clock may never reach.
+        let deadline = if grace.is_zero() { Reply::new(async {}) } else { self.sleep(grace) };
         // No job begins after `stop`, so these are all.
-        let jobs: Vec<_> = self
-            .change(|state| state.slots.iter().filter_map(|(_, slot)| slot.job.clone()).collect());
-        self.set_deadline(grace);
+        let jobs: Vec<_> = self.change(|state| {
+            state.deadlines.push(deadline);
+            state.wake_supervisor();
+            state.slots.iter().filter_map(|(_, slot)| slot.job.clone()).collect()
+        });
         for job in jobs {
             job.claim().stop_signal().raise();
             panics::catch(|| drop(job));
         }
     }
 
-    fn set_deadline(&self, grace: Duration) {
-        // A timer waits for the next tick at least, which a manual clock may never reach.
-        let deadline = if grace.is_zero() { Reply::new(async {}) } else { self.sleep(grace) };
-        self.change(|state| {
-            state.deadlines.push(deadline);
-            state.wake_supervisor();
-        });
-    }
-
-    fn done(&self) -> &StopSignal {
-        &self.done
-    }
-
     fn poll_done(&self, cx: &Context<'_>) -> Poll<Result<Summary, RunError>> {
         let mut waker = Some(cx.waker().clone());
+        let own = self.threads.as_deref().and_then(OwnSeat::under);
         self.change(|state| {
-            if state.is_done {
+            let is_last =
+                |own: usize| state.active() == usize::from(!state.slots[own].is_abandoned);
+            if state.is_done || state.source.is_none() && own.is_some_and(is_last) {
                 return Poll::Ready(state.error.clone().map_or(Ok(state.summary), Err));
             }
-            mem::swap(&mut state.handle, &mut waker);
+            let kept = if own.is_some() { &mut state.handle_on_worker } else { &mut state.handle };
+            mem::swap(kept, &mut waker);
             Poll::Pending
         })
     }

@@ -1,4 +1,7 @@
 //! Keeps the pool at its size, takes jobs from hung workers, and enforces the shutdown deadline.
+//!
+//! It is a task, or the policy of a [`ThreadSupervisor`](crate::patterns::threads::ThreadSupervisor). Then it
+//! [delegates](Pool::delegate) whatever may run user code.
 
 use core::future::poll_fn;
 use core::mem;
@@ -8,15 +11,17 @@ use core::time::Duration;
 use std::io;
 
 use super::backend::Outcome;
-use super::claim_cell::{Confirmation, Ending};
+use super::claim_cell::{Ending, Requests};
 use super::job::Job;
-use super::pool::{Pool, RETRY_PAUSE, State, Tally, Workers};
+use super::pool::{Pool, Slot, State, Tally};
 use super::report::{Failure, RunError};
 use super::worker::Worker;
 use crate::holder::{Cause, Reply};
+use crate::patterns::threads::{Errand, KEEP_ALIVE, PATIENCE};
 use crate::store::key::Key;
 use crate::sync::panics;
 use crate::sync::std_arc::Arc;
+use crate::time::Sleep;
 
 /// How long a stopping runner waits for the queue's confirmations and for cancelled tasks to be dropped.
 const CLEANUP_LIMIT: Duration = Duration::from_secs(2);
@@ -28,25 +33,26 @@ pub(super) type Spawn<T, K> = Box<dyn Fn(Worker<T, K>) -> io::Result<()> + Send 
 pub(super) struct Supervisor<T: Send + Sync + 'static, K: Key> {
     pool: Arc<Pool<T, K>>,
     deadlines: Vec<Reply<()>>,
-    /// Runs after a thread could not be started.
-    pause: Option<Reply<()>>,
     /// Runs until the next [scan](Self::scan).
-    next_scan: Option<Reply<()>>,
-    /// Jobs that it has taken from their workers and returned to the queue.
-    returns: Vec<(Job<T, K>, Confirmation)>,
+    next_scan: Option<Sleep>,
+    /// Runs until surplus threads are [retired](Self::retire) again.
+    keep_alive: Option<Reply<()>>,
     /// Distinguishes a normal exit from a task that the executor dropped.
     has_exited: bool,
 }
 
 impl<T: Send + Sync + 'static, K: Key> Supervisor<T, K> {
     pub(super) fn new(pool: Arc<Pool<T, K>>) -> Self {
-        let (deadlines, returns) = (Vec::new(), Vec::new());
-        Self { pool, deadlines, pause: None, next_scan: None, returns, has_exited: false }
+        Self { pool, deadlines: Vec::new(), next_scan: None, keep_alive: None, has_exited: false }
     }
 
     pub(super) async fn run(mut self, spawn: Spawn<T, K>) {
         poll_fn(|cx| self.poll_stopped(cx, &spawn)).await;
+        let is_at_deadline = self.pool.change(|state| state.active() > 0);
         self.clean_up().await;
+        // It owns the handler.
+        self.pool.delegate(Errand::Dispose, || drop(spawn));
+        self.flush(Errand::Dispose, if is_at_deadline { PATIENCE } else { CLEANUP_LIMIT });
         self.has_exited = true;
     }
 
@@ -55,37 +61,79 @@ impl<T: Send + Sync + 'static, K: Key> Supervisor<T, K> {
         let (alarms, deadlines) = self
             .listen(cx, |state| (mem::take(&mut state.alarms), mem::take(&mut state.deadlines)));
         self.deadlines.extend(deadlines);
-        for slot in alarms.into_iter().chain(self.scan(cx)) {
-            // This may run the destructor of an item.
+        for slot in alarms {
             panics::catch(|| self.check_lease(slot));
         }
         self.report(cx);
-        while self.pause.as_mut().is_none_or(|pause| has_passed(pause, cx)) {
-            self.pause = None;
+        self.scan(cx, self.pool.settings.time.now());
+        self.retire(cx);
+        while self.pool.threads.as_ref().is_none_or(|threads| threads.may_hire()) {
             let Some(slot) = self.pool.add_slot() else { break };
             if let Err(error) = spawn(Worker::new(self.pool.clone(), slot)) {
-                self.pool
-                    .report(Failure::Runner { error: &format!("cannot start a thread: {error}") });
-                self.pause = Some(self.pool.sleep(RETRY_PAUSE));
+                let (pool, error) = (self.pool.clone(), format!("cannot start a thread: {error}"));
+                self.pool.delegate(Errand::Notify, move || {
+                    pool.report(Failure::Runner { error: &error });
+                });
             }
         }
         let is_idle = self.pool.change(|state| state.source.is_none() && state.active() == 0);
         ready_if(is_idle || self.deadlines.iter_mut().any(|deadline| has_passed(deadline, cx)))
     }
 
-    /// Returns the slots whose leases may have no watcher yet, at most twice in a term.
-    fn scan(&mut self, cx: &mut Context<'_>) -> Vec<usize> {
-        let mut slots = Vec::new();
-        while self.next_scan.as_mut().is_none_or(|timer| has_passed(timer, cx)) {
-            self.next_scan = None;
-            if !self.pool.change(|state| mem::take(&mut state.has_unwatched)) {
-                break;
+    /// Abandons the threads whose watchdogs have expired by `now`.
+    fn scan(&mut self, cx: &mut Context<'_>, now: u64) {
+        let pool = &self.pool;
+        let Some(threads) = &pool.threads else { return };
+        let next = pool.change(|state| {
+            // A watchdog that is set from here on expires no earlier.
+            let mut next = mem::take(&mut state.has_new_watchdog).then(|| pool.term_from(now));
+            let mut hung = Vec::new();
+            // The lease covers a thread that has a job.
+            for (index, slot) in
+                state.slots.iter_mut().filter(|it| it.1.job.is_none() && !it.1.is_abandoned)
+            {
+                let Some(watchdog) = &mut slot.watchdog else { continue };
+                if watchdog.is_hung(now, threads) {
+                    hung.push(index);
+                } else if now < watchdog.until {
+                    next = Some(next.unwrap_or(u64::MAX).min(watchdog.until));
+                }
             }
-            // Before the slots are listed, so that it fires in time for every job that the list misses.
-            self.next_scan = Some(self.pool.sleep(self.pool.settings.term / 2));
-            slots = self.pool.change(|state| state.slots.iter().map(|(slot, _)| slot).collect());
+            hung.into_iter().for_each(|slot| _ = state.abandon(slot));
+            state.will_scan = next.is_some_and(|tick| tick < u64::MAX);
+            next.filter(|_| state.will_scan)
+        });
+        self.next_scan = next.map(|tick| Sleep::until(pool.settings.time.clone(), tick));
+        if self.next_scan.as_mut().is_some_and(|timer| Pin::new(timer).poll(cx).is_ready()) {
+            cx.waker().wake_by_ref();
         }
-        slots
+    }
+
+    /// Lowers the number of threads to what the last period needed, down to one if it had no job.
+    fn retire(&mut self, cx: &mut Context<'_>) {
+        let pool = &self.pool;
+        if self.keep_alive.take_if(|timer| has_passed(timer, cx)).is_some() {
+            pool.change(|state| {
+                let peak = mem::replace(&mut state.peak, state.busy);
+                state.target = if peak == 0 { 1 } else { pool.settings.workers_for(peak) };
+                let stays = |slot: &&mut Slot<T, K>| !slot.is_abandoned && !slot.is_retired;
+                let slots =
+                    Vec::from_iter(state.slots.iter_mut().map(|(_, slot)| slot).filter(stays));
+                let surplus = slots.len().saturating_sub(state.target);
+                for slot in slots.into_iter().filter(|slot| slot.job.is_none()).take(surplus) {
+                    slot.is_retired = true;
+                    state.wakes.extend(slot.waker.take());
+                }
+            });
+        }
+        if self.keep_alive.is_none()
+            && pool.threads.is_some()
+            && pool.change(|state| state.target > 1)
+        {
+            self.keep_alive = Some(pool.sleep(KEEP_ALIVE));
+            // The next poll registers the waker.
+            cx.waker().wake_by_ref();
+        }
     }
 
     /// Abandons the worker in a slot if its lease is lost, and otherwise watches the lease.
@@ -98,7 +146,7 @@ impl<T: Send + Sync + 'static, K: Key> Supervisor<T, K> {
             // A manual clock may have been advanced and swept just before the watcher's timer was set. Then this ends
             // the lease, which raises the alarm.
             let _ = job.check();
-            return;
+            return pool.dispose(job);
         };
         let taken = pool.change(|state| {
             // The handler may have returned meanwhile, and the worker may be running its next job.
@@ -106,28 +154,49 @@ impl<T: Send + Sync + 'static, K: Key> Supervisor<T, K> {
             if Arc::ptr_eq(&current.0, &job.0) { state.abandon(slot) } else { None }
         });
         if taken.is_none() {
-            return;
+            return pool.dispose(job);
         }
+        drop(taken);
         if cause == Cause::Revoked {
             return self.give_back(job);
         }
         let tally = if job.claim().is_cut_off() { Tally::Unconfirmed } else { Tally::Failed };
-        job.claim().discard();
-        pool.count(&job, tally(format!("the worker lost its lease: {cause}")));
+        self.end(job, move |pool, job| {
+            job.claim().discard();
+            pool.count(&job, tally(format!("the worker lost its lease: {cause}")));
+            pool.dispose(job);
+        });
+    }
+
+    /// Ends the claim of a job that was taken from its worker. That runs wakers, callbacks and destructors.
+    fn end(&self, job: Job<T, K>, end: impl FnOnce(&Pool<T, K>, Job<T, K>) + Send + 'static) {
+        let (pool, mut requests) = (self.pool.clone(), Requests::default());
+        job.claim().request(&mut |made| mem::swap(made, &mut requests));
+        if !requests.on_finish.is_empty() {
+            self.pool.delegate(Errand::Dispose, || drop(requests));
+        }
+        self.pool.delegate(Errand::Notify, move || end(&pool, job));
     }
 
     /// Counts the returns that the queue has confirmed, and passes on the failures that it has reported.
     fn report(&mut self, cx: &mut Context<'_>) {
-        for (job, mut confirmation) in mem::take(&mut self.returns) {
+        for (job, mut confirmation) in self.pool.change(|state| mem::take(&mut state.returns)) {
             let Poll::Ready(result) = Pin::new(&mut confirmation).poll(cx) else {
-                self.returns.push((job, confirmation));
+                self.pool.change(|state| state.returns.push((job, confirmation)));
                 continue;
             };
-            self.pool.count(&job, result.map_or_else(Tally::Failed, |()| Tally::Returned));
-            panics::catch(|| drop(job));
+            let pool = self.pool.clone();
+            self.pool.delegate(Errand::Notify, move || {
+                pool.count(&job, result.map_or_else(Tally::Failed, |()| Tally::Returned));
+                drop(confirmation);
+                pool.dispose(job);
+            });
         }
         for (key, attempt, error) in self.pool.change(|state| mem::take(&mut state.failures)) {
-            self.pool.report(Failure::Attempt { key: &key, attempt, error: &error });
+            let pool = self.pool.clone();
+            let report =
+                move || pool.report(Failure::Attempt { key: &key, attempt, error: &error });
+            self.pool.delegate(Errand::Notify, report);
         }
     }
 
@@ -135,29 +204,46 @@ impl<T: Send + Sync + 'static, K: Key> Supervisor<T, K> {
     async fn clean_up(&mut self) {
         self.pool.stop(None);
         self.return_jobs();
-        let (workers, mut limit) = (self.pool.workers, self.pool.sleep(CLEANUP_LIMIT));
+        self.flush(Errand::Notify, CLEANUP_LIMIT);
+        let (has_threads, mut limit) =
+            (self.pool.threads.is_some(), self.pool.sleep(CLEANUP_LIMIT));
         poll_fn(|cx| {
-            let have_exited = self.listen(cx, |state| match workers {
-                Workers::Threads => state.active() == 0,
-                Workers::Tasks => state.slots.is_empty(),
-            });
+            self.listen(cx, |_| ());
+            // The grace has ended, so every watchdog has expired.
+            self.scan(cx, u64::MAX);
             self.report(cx);
-            ready_if(have_exited && self.returns.is_empty() || has_passed(&mut limit, cx))
+            let is_clean = self.pool.change(|state| {
+                let have_exited =
+                    if has_threads { state.active() == 0 } else { state.slots.is_empty() };
+                have_exited && state.returns.is_empty() && state.failures.is_empty()
+            });
+            ready_if(is_clean || has_passed(&mut limit, cx))
         })
         .await;
+        self.flush(Errand::Notify, CLEANUP_LIMIT);
+    }
+
+    fn flush(&self, kind: Errand, patience: Duration) {
+        self.pool.threads.iter().for_each(|threads| threads.flush(kind, patience));
     }
 
     fn return_jobs(&mut self) {
         let jobs: Vec<_> = self.pool.change(|state| {
-            let slots: Vec<_> = state.slots.iter().map(|(slot, _)| slot).collect();
+            let slots: Vec<_> =
+                state.slots.iter().filter(|it| it.1.job.is_some()).map(|it| it.0).collect();
             slots.into_iter().filter_map(|slot| state.abandon(slot)).collect()
         });
         jobs.into_iter().for_each(|job| self.give_back(job));
     }
 
     fn give_back(&mut self, job: Job<T, K>) {
-        let confirmation = job.claim().end(Ending::With(Outcome::Return));
-        self.returns.push((job, confirmation));
+        self.end(job, |pool, job| {
+            let confirmation = job.claim().end(Ending::With(Outcome::Return));
+            pool.change(|state| {
+                state.returns.push((job, confirmation));
+                state.wake_supervisor();
+            });
+        });
     }
 
     /// Reads the state and registers for its next change in one step, so that no wakeup is lost.
@@ -180,7 +266,6 @@ impl<T: Send + Sync + 'static, K: Key> Drop for Supervisor<T, K> {
             state.is_done = true;
             state.wakes.extend(state.handle.take());
         });
-        self.pool.done.raise();
     }
 }
 

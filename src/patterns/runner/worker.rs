@@ -1,6 +1,6 @@
 //! The loop of one worker. A thread blocks on the same future that a task runs.
 
-use core::future::poll_fn;
+use core::future::{Ready, poll_fn};
 use core::mem;
 use core::pin::{Pin, pin};
 use core::task::{Context, Poll, Waker};
@@ -11,15 +11,23 @@ use super::backend::Outcome;
 use super::claim_cell::{Ending, Requests};
 use super::error_text::{ErrorFormat, Examined};
 use super::job::Job;
-use super::pool::{Jobs, Pool, RETRY_PAUSE, Source, State, Tally, Workers};
+use super::pool::{Pool, Source, State, Tally};
 use super::report::{Failure, RunError};
+use crate::holder::block_on;
 use crate::patterns::next_error::NextError;
+use crate::patterns::threads::OwnSeat;
 use crate::store::key::Key;
 use crate::sync::panics;
 use crate::sync::std_arc::Arc;
 
+/// The pause after a failure to claim a job.
+const RETRY_PAUSE: Duration = Duration::from_secs(1);
+
 /// Its type is erased, so that handlers with the same future share the code of the worker.
 pub(super) type Handler<T, K, F> = dyn Fn(Job<T, K>) -> F + Send + Sync;
+
+/// The result of a handler that has run on a thread.
+pub(super) type Returned = Ready<Result<(), Examined>>;
 
 /// Owns a slot of the pool until it is dropped.
 pub(super) struct Worker<T: Send + Sync + 'static, K: Key> {
@@ -37,7 +45,7 @@ impl<T: Send + Sync + 'static, K: Key> Worker<T, K> {
 
     /// Runs jobs until the runner stops or abandons this worker.
     pub(super) async fn run<F: Future<Output = Result<(), E>>, E>(
-        mut self,
+        &mut self,
         handler: Arc<Handler<T, K, F>>,
         examine: fn(ErrorFormat, E) -> Examined,
     ) {
@@ -50,14 +58,36 @@ impl<T: Send + Sync + 'static, K: Key> Worker<T, K> {
         self.has_exited = true;
     }
 
-    fn source(&self) -> Option<Source<T, K>> {
-        self.pool
-            .change(|state| state.source.clone().filter(|_| !state.slots[self.slot].is_abandoned))
+    /// Blocks the calling thread on [`run`](Self::run), under a watchdog whenever it is awake.
+    pub(super) fn run_on_thread(&mut self, handler: Arc<Handler<T, K, Returned>>) {
+        let (pool, slot) = (self.pool.clone(), self.slot);
+        let _seat = pool.threads.as_ref().map(|threads| OwnSeat::enter(threads, slot));
+        let mut work = pin!(self.run(handler, |_, examined| examined));
+        block_on(pin!(poll_fn(|cx| {
+            if let Some(watchdog) = pool.watchdog() {
+                pool.change(|state| state.watch(slot, watchdog));
+            }
+            let polled = work.as_mut().poll(cx);
+            // After the last poll, the watchdog covers the destructors of the thread-locals.
+            if polled.is_pending() {
+                pool.change(|state| state.slots[slot].watchdog = None);
+            }
+            polled
+        })));
     }
 
-    /// Waits for a job. Returns `None` if the runner stops first, or the queue fails.
+    fn source(&self) -> Option<Source<T, K>> {
+        self.pool.change(|state| if self.is_dismissed(state) { None } else { state.source.clone() })
+    }
+
+    fn is_dismissed(&self, state: &State<T, K>) -> bool {
+        let slot = &state.slots[self.slot];
+        state.source.is_none() || slot.is_abandoned || slot.is_retired
+    }
+
+    /// Waits for a job. Returns `None` if the worker is dismissed first, or the queue fails.
     async fn claim(&self, source: Source<T, K>) -> Option<Job<T, K>> {
-        let is_stopped = |state: &State<T, K>| state.source.is_none();
+        let is_stopped = |state: &State<T, K>| self.is_dismissed(state);
         let until_empty = self.pool.settings.until_empty;
         let error = match self.unless(is_stopped, catch_panic(source(until_empty))).await? {
             Ok(Ok(job)) => return Some(job),
@@ -87,24 +117,28 @@ impl<T: Send + Sync + 'static, K: Key> Worker<T, K> {
     ) {
         let (pool, claim) = (&self.pool, job.claim());
         // A test may pause the clock after the start.
-        if let Err(error) = pool.settings.check_clock(pool.workers) {
+        if let Some(Err(error)) = pool.threads.as_ref().map(|_| pool.settings.check_clock()) {
             pool.stop(Some(error));
         }
         if !pool.begin_job(self.slot, &job) {
             let _ = self.end(&job, Ending::With(Outcome::Return)).await;
             return;
         }
-        let delay = if pool.settings.jobs == Jobs::Any { self.watch(&job) } else { Duration::ZERO };
+        let delay = self.watch(&job);
 
         let format = pool.settings.error_format;
         let work = async { handler(job.clone()).await.map_err(|error| examine(format, error)) };
         let is_abandoned = |state: &State<T, K>| state.slots[self.slot].is_abandoned;
-        // A pool's closure checks its own lease before it starts.
-        if pool.settings.jobs == Jobs::Any && pool.change(|state| is_abandoned(state)) {
+        if pool.change(|state| is_abandoned(state)) {
             return;
         }
         let Some(result) = self.unless(is_abandoned, catch_panic(work)).await else { return };
-        if pool.change(|state| state.take_job(self.slot)).is_none() {
+        let watchdog = pool.watchdog();
+        let taken = pool.change(|state| {
+            watchdog.into_iter().for_each(|watchdog| state.watch(self.slot, watchdog));
+            state.take_job(self.slot)
+        });
+        if taken.is_none() {
             return;
         }
 
@@ -183,7 +217,7 @@ impl<T: Send + Sync + 'static, K: Key> Worker<T, K> {
 
 impl<T: Send + Sync + 'static, K: Key> Drop for Worker<T, K> {
     fn drop(&mut self) {
-        if !self.has_exited && self.pool.workers == Workers::Tasks {
+        if !self.has_exited && self.pool.threads.is_none() {
             self.pool.stop(Some(RunError::Cancelled));
         }
         // Before the slot is removed, which may let the runner report that it is done.

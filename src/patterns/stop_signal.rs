@@ -1,7 +1,7 @@
-//! The signal that asks a handler to stop.
+//! The signal that asks a handler or a closure to stop, or tells that all have.
 
 use core::future::poll_fn;
-use core::task::Poll;
+use core::task::{Poll, Waker};
 
 use crate::holder::{Wakers, wake_all};
 use crate::sync::Lock;
@@ -15,14 +15,14 @@ impl StopSignal {
     }
 
     pub(super) fn raise(&self) {
+        wake_all(self.raise_quietly());
+    }
+
+    /// Raises the flag, and leaves waking the tasks to the caller.
+    pub(super) fn raise_quietly(&self) -> Vec<Waker> {
         let mut state = self.0.lock();
         state.0 = true;
-        if state.1.is_empty() {
-            return;
-        }
-        let wakers = state.1.take();
-        drop(state);
-        wake_all(wakers);
+        state.1.take()
     }
 
     pub(super) fn is_raised(&self) -> bool {

@@ -1,0 +1,47 @@
+//! The clock of a pool.
+
+use core::time::Duration;
+
+use crate::clock::{Clock, StdClock, TickRate};
+use crate::sync::std_arc::Arc;
+use crate::time::Timebase;
+
+/// No less than what a table allows, and few enough ticks that sums cannot overflow.
+const MAX_TERM: Duration = Duration::from_secs(13 * 24 * 3600);
+
+#[derive(Clone)]
+pub(super) enum PoolClock {
+    /// The supervisor keeps all deadlines by itself, so the pool needs no other thread.
+    System(StdClock),
+    /// The clock of some leases, which may stand still or jump. Their sweeps fire the timers.
+    Of(Arc<dyn Timebase>),
+}
+
+impl PoolClock {
+    pub(super) fn now(&self) -> u64 {
+        match self {
+            Self::System(clock) => clock.now(),
+            Self::Of(time) => time.now(),
+        }
+    }
+
+    pub(super) fn rate(&self) -> TickRate {
+        match self {
+            Self::System(clock) => clock.rate(),
+            Self::Of(time) => time.rate(),
+        }
+    }
+
+    /// Returns the ticks for which a lease is valid after a renewal: 9/8 of the term, as for every lease.
+    pub(super) fn validity(&self, term: Duration) -> Result<u64, String> {
+        let (rate, problem) = (self.rate(), "the term of a thread pool");
+        if rate.ticks_floor(term) == 0 {
+            Err(format!("{problem} must be at least one clock tick, and is {term:?}"))
+        } else if term > MAX_TERM {
+            let advice = "a closure without a limit calls `renew_for(Duration::MAX)`";
+            Err(format!("{problem} must be at most 13 days: {advice}"))
+        } else {
+            Ok(rate.ticks_floor(term + term / 8))
+        }
+    }
+}

@@ -1,0 +1,252 @@
+//! The state that a pool's handles, workers and supervisor share.
+//!
+//! One lock covers the queue and a [`Seat`] for each worker. It is taken before a task's lock. No user code runs under
+//! either, and no clock is read.
+//!
+//! **No ready closure is left without a thread.** Whoever makes one ready, or takes a thread away, then calls
+//! [`State::dispatch`] under the same lock. That wakes an idle worker, or else the supervisor, unless as many workers
+//! are already on their way to the queue as closures are ready. A worker becomes idle only in the critical section in
+//! which it finds no closure, and its [`Parker`] keeps a wake-up that comes before it parks.
+
+use core::mem;
+use core::task::Waker;
+
+use slab::Slab;
+
+use super::clock::PoolClock;
+use super::error::PoolError;
+use super::queue::Queue;
+use super::task::{Notice, TaskRef};
+use crate::patterns::stop_signal::StopSignal;
+use crate::patterns::threads::{Errand, ThreadSupervisor, Watchdog};
+use crate::sync::Lock;
+use crate::sync::close_signal::CloseListener;
+use crate::sync::deadlines::Deadlines;
+use crate::sync::parker::Parker;
+use crate::sync::std_arc::Arc;
+
+pub(super) struct Shared {
+    pub(super) state: Lock<State>,
+    pub(super) clock: PoolClock,
+    pub(super) supervisor: Arc<ThreadSupervisor>,
+    /// Is raised when the pool has stopped.
+    pub(super) done: StopSignal,
+    /// Is raised when only closures are left that wait for the shutdown themselves.
+    pub(super) others_done: StopSignal,
+}
+
+pub(super) struct State {
+    pub(super) queue: Queue,
+    pub(super) seats: Slab<Seat>,
+    /// The idle workers. The last one is woken first, so that surplus ones stay idle and exit.
+    pub(super) idle: Vec<usize>,
+    /// The idle worker that may be spinning. There is at most one, and it is not in `idle`.
+    pub(super) spinner: Option<usize>,
+    /// The number of workers that are [`Duty::Searching`].
+    pub(super) searching: usize,
+    /// The number of workers that count towards `threads`: not hung, not exiting, and not waiting for the shutdown.
+    pub(super) active: usize,
+    pub(super) hung: usize,
+    pub(super) threads: usize,
+    /// The limit on all workers, hung ones included.
+    pub(super) max_threads: usize,
+    pub(super) last_token: u64,
+    /// The supervisor's next scan is at most so many ticks after its last one. So it need not be told of a lease that
+    /// is valid for at least as long.
+    pub(super) scan_interval: u64,
+    /// The shortest validity of the leases that have begun since the last scan.
+    pub(super) shortest_validity: u64,
+    /// The timeouts of tasks that await a result, on the system clock.
+    pub(super) timeouts: Deadlines<u64, TaskRef>,
+    /// The tick until which the supervisor sleeps.
+    pub(super) next_scan: u64,
+    pub(super) phase: Phase,
+    supervisor: Arc<ThreadSupervisor>,
+}
+
+#[derive(Clone, Copy, PartialEq)]
+pub(super) enum Phase {
+    Open,
+    /// The pool rejects closures, and finishes those that it has.
+    Draining,
+    /// The same, until this tick. Running closures are asked to stop.
+    ShuttingDown(u64),
+    Stopped,
+}
+
+pub(super) struct Seat {
+    pub(super) duty: Duty,
+    pub(super) parker: Arc<Parker>,
+    /// Whether it is counted in [`State::active`].
+    pub(super) is_active: bool,
+}
+
+pub(super) enum Duty {
+    /// It was started or woken, and will check the queue.
+    Searching,
+    /// It has had no closure since this tick.
+    Idle(u64),
+    Running(TaskRef),
+    /// It tells the caller of its last closure.
+    Notifying(Watchdog),
+    /// It is to exit, or destroys its thread-locals.
+    Exiting(Watchdog),
+    /// It exits when it regains control. The closure that it is in has this key.
+    Hung(Option<u64>),
+}
+
+impl State {
+    pub(super) fn new(
+        queue: Queue,
+        [threads, max_threads]: [usize; 2],
+        supervisor: Arc<ThreadSupervisor>,
+    ) -> Self {
+        Self {
+            queue,
+            seats: Slab::new(),
+            idle: Vec::new(),
+            spinner: None,
+            searching: 0,
+            active: 0,
+            hung: 0,
+            threads,
+            max_threads,
+            last_token: 0,
+            scan_interval: u64::MAX,
+            shortest_validity: u64::MAX,
+            timeouts: Deadlines::default(),
+            next_scan: u64::MAX,
+            phase: Phase::Open,
+            supervisor,
+        }
+    }
+
+    /// Finds a thread for a closure that has none. The caller unparks the result when it has released the lock.
+    #[must_use]
+    pub(super) fn dispatch(&mut self) -> Option<Arc<Parker>> {
+        if self.queue.ready() <= self.searching {
+            return None;
+        }
+        let Some(seat) = self.spinner.take().or_else(|| self.idle.pop()) else {
+            if self.needs_thread() {
+                self.supervisor.wake();
+            }
+            return None;
+        };
+        self.searching += 1;
+        self.seats[seat].duty = Duty::Searching;
+        Some(self.seats[seat].parker.clone())
+    }
+
+    /// Returns whether a closure is waiting for a thread that the limits allow. No worker is idle then.
+    pub(super) fn needs_thread(&self) -> bool {
+        self.queue.ready() > self.searching
+            && self.active < self.threads
+            && self.seats.len() < self.max_threads
+    }
+
+    /// Adds the seat of a worker that is about to start.
+    pub(super) fn add_seat(&mut self) -> (usize, Arc<Parker>) {
+        let parker = Parker::new();
+        (self.searching, self.active) = (self.searching + 1, self.active + 1);
+        let seat = Seat { duty: Duty::Searching, parker: parker.clone(), is_active: true };
+        (self.seats.insert(seat), parker)
+    }
+
+    /// Removes the seat of a worker that has exited, or could not start.
+    pub(super) fn remove_seat(&mut self, seat: usize) {
+        self.set_active(seat, false);
+        match self.seats.remove(seat).duty {
+            Duty::Searching => self.searching -= 1,
+            Duty::Hung(key) => {
+                self.hung -= 1;
+                key.into_iter().for_each(|key| self.queue.remove_hung(key));
+            }
+            _ => {}
+        }
+    }
+
+    pub(super) fn set_active(&mut self, seat: usize, is_active: bool) {
+        let was_active = mem::replace(&mut self.seats[seat].is_active, is_active);
+        self.active = self.active + usize::from(is_active) - usize::from(was_active);
+    }
+
+    /// Gives up on a worker. If it has a closure, that loses its lease and its key, and fails with `error`.
+    pub(super) fn abandon(&mut self, seat: usize, error: PoolError) {
+        self.set_active(seat, false);
+        self.hung += 1;
+        if let Duty::Running(task) = mem::replace(&mut self.seats[seat].duty, Duty::Hung(None)) {
+            self.seats[seat].duty = Duty::Hung(task.key);
+            let blocked = task.key.map(|key| self.queue.add_hung(key)).unwrap_or_default();
+            self.queue.release(task.key);
+            self.fail(task, error);
+            blocked.into_iter().for_each(|task| self.fail(task, PoolError::Exhausted));
+        }
+        if self.hung == self.max_threads {
+            self.fail_queued(&PoolError::Exhausted);
+        }
+    }
+
+    pub(super) fn fail_queued(&mut self, error: &PoolError) {
+        self.queue.take_all().into_iter().for_each(|task| self.fail(task, error.clone()));
+    }
+
+    fn fail(&self, task: TaskRef, error: PoolError) {
+        let notice = self.settle(task, error);
+        if notice.has_recipient() {
+            self.supervisor.delegate(Errand::Notify, || notice.deliver());
+        }
+    }
+
+    /// Settles a task that has left the queue, with `error` unless it has ended.
+    pub(super) fn settle(&self, task: TaskRef, error: PoolError) -> Notice {
+        let (notice, is_unstarted) = task.settle(error);
+        if is_unstarted {
+            self.supervisor.delegate(Errand::Dispose, move || task.clear());
+        }
+        notice
+    }
+
+    /// Rejects further closures. With a deadline, it also ends the others then.
+    pub(super) fn close(&mut self, deadline: Option<u64>) {
+        self.phase = match (self.phase, deadline) {
+            (Phase::Open, None) => Phase::Draining,
+            (Phase::Open | Phase::Draining, Some(tick)) => Phase::ShuttingDown(tick),
+            (Phase::ShuttingDown(earlier), Some(tick)) => Phase::ShuttingDown(tick.min(earlier)),
+            (unchanged, _) => unchanged,
+        };
+        self.supervisor.wake();
+    }
+}
+
+impl Shared {
+    /// Queues a task, and returns its index in the queue. A rejected task's closure is dropped here.
+    pub(super) fn submit(&self, task: &TaskRef) -> Result<usize, PoolError> {
+        let mut state = self.state.lock();
+        let is_exhausted = state.hung == state.max_threads;
+        let pushed = match state.phase {
+            Phase::Open => state.queue.push(task, is_exhausted),
+            _ => Err(PoolError::Closed),
+        };
+        let worker = state.dispatch();
+        drop(state);
+        worker.iter().for_each(|worker| worker.unpark());
+        pushed.inspect_err(|_| task.clear())
+    }
+
+    /// Has an errand thread run wakers.
+    pub(super) fn wake_later(&self, wakers: Vec<Waker>) {
+        for waker in wakers {
+            self.supervisor.delegate(Errand::Notify, || waker.wake());
+        }
+    }
+}
+
+/// The leases whose clock the pool uses were closed.
+impl CloseListener for Shared {
+    fn on_close(&self) {
+        let mut state = self.state.lock();
+        state.close(None);
+        state.fail_queued(&PoolError::Closed);
+    }
+}

@@ -1,0 +1,147 @@
+//! The loop of a pool's thread.
+
+use core::mem;
+use core::time::Duration;
+use std::io;
+use std::panic::{AssertUnwindSafe, catch_unwind};
+
+use super::error::PoolError;
+use super::state::{Duty, Phase, Shared, State};
+use super::task::{Notice, TaskRef};
+use super::work::Work;
+use crate::id::Token;
+use crate::patterns::threads::{OwnSeat, Watchdog};
+use crate::sync::convoy::Spin;
+use crate::sync::panics;
+use crate::sync::parker::Parker;
+use crate::sync::std_arc::Arc;
+
+/// How long a worker that has run out of closures stays awake, which saves the next one a wake-up.
+const SPIN: Duration = Duration::from_micros(20);
+
+struct Worker {
+    pool: Arc<Shared>,
+    seat: usize,
+    parker: Arc<Parker>,
+}
+
+enum Next {
+    Run(TaskRef, Token),
+    Park { spins: bool },
+    Exit,
+}
+
+/// Starts the thread of a [new seat](State::add_seat), or removes that seat.
+pub(super) fn hire(pool: &Arc<Shared>, (seat, parker): (usize, Arc<Parker>)) -> io::Result<()> {
+    let worker = Worker { pool: pool.clone(), seat, parker };
+    let started = pool.supervisor.hire(move || {
+        worker.run();
+        Box::new(move || {
+            worker.pool.state.lock().remove_seat(seat);
+            worker.pool.supervisor.wake();
+        })
+    });
+    started.inspect_err(|_| pool.state.lock().remove_seat(seat))
+}
+
+impl Worker {
+    fn run(&self) {
+        // Each `Work` borrows this reference in turn, so that a closure does not write the pool's reference count.
+        let mut pool = self.pool.clone();
+        let mut now = pool.clock.now();
+        let mut state = self.pool.state.lock();
+        loop {
+            match self.next(&mut state, now) {
+                Next::Run(task, token) => {
+                    let peer = state.dispatch();
+                    drop(state);
+                    peer.iter().for_each(|peer| peer.unpark());
+                    let work = Work { task, pool, token };
+                    now = self.execute(&work);
+                    Work { pool, .. } = work;
+                    drop(work.task);
+                    state = self.pool.state.lock();
+                    let Some(notice) = self.release(&mut state, now) else { return };
+                    // Otherwise one critical section ends this closure and takes the next.
+                    if notice.has_recipient() {
+                        // The waker may block, so the key's next closure does not wait for this thread.
+                        let peer = state.dispatch();
+                        drop(state);
+                        peer.iter().for_each(|peer| peer.unpark());
+                        notice.deliver();
+                        state = self.pool.state.lock();
+                    }
+                }
+                Next::Park { spins } => {
+                    drop(state);
+                    let mut spin = Spin::new(Some(SPIN));
+                    while spins && !self.parker.has_token() && spin.pause() {}
+                    self.parker.park(None);
+                    state = self.pool.state.lock();
+                }
+                Next::Exit => return,
+            }
+        }
+    }
+
+    /// Takes a closure, or becomes idle.
+    fn next(&self, state: &mut State, now: u64) -> Next {
+        match state.seats[self.seat].duty {
+            Duty::Exiting(_) | Duty::Hung(_) => return Next::Exit,
+            _ if state.phase == Phase::Stopped => return Next::Exit,
+            Duty::Searching => state.searching -= 1,
+            _ => {}
+        }
+        let Some(task) = state.queue.pop() else {
+            state.queue.shrink();
+            state.seats[self.seat].duty = Duty::Idle(now);
+            let spins = *state.spinner.get_or_insert(self.seat) == self.seat;
+            if !spins {
+                state.idle.push(self.seat);
+            }
+            if state.phase != Phase::Open {
+                self.pool.supervisor.wake();
+            }
+            return Next::Park { spins };
+        };
+        state.shortest_validity = state.shortest_validity.min(task.validity);
+        if task.validity < state.scan_interval {
+            state.scan_interval = task.validity;
+            self.pool.supervisor.wake();
+        }
+        state.seats[self.seat].duty = Duty::Running(task.clone());
+        state.last_token += 1;
+        Next::Run(task, Token::new(state.last_token).expect("it counts from 1"))
+    }
+
+    /// Runs a closure under its lease, unless it is no longer wanted. Returns the tick at which it has returned.
+    fn execute(&self, work: &Work) -> u64 {
+        let (task, clock) = (&work.task, &self.pool.clock);
+        // Read after the closure has left the queue, or its lease could begin before its submission.
+        let now = clock.now();
+        if !task.start(now) {
+            return now;
+        }
+        // Not while the caller's waker runs, which may poll for the result at once.
+        let _seat = OwnSeat::enter(&self.pool.supervisor, self.seat);
+        let outcome = catch_unwind(AssertUnwindSafe(|| task.payload.run(work)))
+            .map_err(|payload| PoolError::Panicked(panics::message(payload).into()));
+        let now = clock.now();
+        task.finish(now, outcome);
+        now
+    }
+
+    /// Frees the key and the capacity of the worker's closure, and settles it. Returns `None` if the supervisor has.
+    fn release(&self, state: &mut State, now: u64) -> Option<Notice> {
+        let duty = &mut state.seats[self.seat].duty;
+        let Duty::Running(task) = duty else { return None };
+        let watchdog = Watchdog::new(now.saturating_add(task.validity));
+        let Duty::Running(task) = mem::replace(duty, Duty::Notifying(watchdog)) else {
+            return None;
+        };
+        state.set_active(self.seat, true);
+        state.queue.release(task.key);
+        // A task that has not ended was not started, because its caller's timeout had passed.
+        Some(state.settle(task, PoolError::TimedOut))
+    }
+}

@@ -1,0 +1,58 @@
+//! Starts threads, and tells when they have exited.
+
+use core::cell::Cell;
+use std::io;
+
+use crate::sync::std_arc::Arc;
+use crate::sync::{panics, thread};
+
+pub(super) const IS_MODEL: bool = cfg!(any(leasehold_loom, leasehold_shuttle));
+
+/// Is asked before each thread starts. Tests refuse threads with it.
+type Gate = Arc<dyn Fn() -> io::Result<()> + Send + Sync>;
+
+#[derive(Clone)]
+pub(crate) struct ThreadSettings {
+    /// The name of the workers.
+    pub(crate) name: String,
+    pub(crate) stack_size: Option<usize>,
+    pub(crate) gate: Option<Gate>,
+}
+
+impl ThreadSettings {
+    pub(crate) fn new() -> Self {
+        Self { name: "leasehold-job".into(), stack_size: None, gate: None }
+    }
+
+    pub(crate) fn check(&self) -> Result<(), &'static str> {
+        if self.name.contains('\0') { Err("a thread name cannot contain NUL") } else { Ok(()) }
+    }
+
+    pub(super) fn spawn(&self, name: &str, run: Box<dyn FnOnce() + Send>) -> io::Result<()> {
+        self.gate.as_ref().map_or(Ok(()), |gate| gate())?;
+        let Some(bytes) = self.stack_size else { return thread::spawn(name, run) };
+        std::thread::Builder::new().name(name.into()).stack_size(bytes).spawn(run).map(drop)
+    }
+}
+
+struct OnExit(Cell<Option<Box<dyn FnOnce()>>>);
+
+impl Drop for OnExit {
+    fn drop(&mut self) {
+        // A panic in the destructor of a thread-local would abort.
+        panics::catch(|| self.0.take().map(|on_exit| on_exit()));
+    }
+}
+
+/// Runs the body of a new thread, and calls what that returns once the thread's thread-locals are destroyed.
+pub(super) fn run_to_exit(body: impl FnOnce() -> Box<dyn FnOnce()>) {
+    std::thread_local! {
+        static ON_EXIT: OnExit = const { OnExit(Cell::new(None)) };
+    }
+    if IS_MODEL {
+        return body()();
+    }
+    // Thread-locals are destroyed in reverse order of their first use, so this one goes last. A join would tell the
+    // same, but needs a thread that may block.
+    ON_EXIT.with(|on_exit| on_exit.0.set(Some(body())));
+}

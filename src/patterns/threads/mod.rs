@@ -1,0 +1,15 @@
+//! The supervisor of threads, which the thread pool and the runner's `spawn_threads` share.
+//!
+//! It keeps deadlines, so it must survive whatever user code and the system do:
+//!
+//! - It sleeps on the system clock when it retries, so it needs no other thread to recover from a refused one.
+//! - It passes user code, such as wakers and destructors, to short-lived [errand](Errand) threads.
+//! - It gives workers that run user code outside a lease a [`Watchdog`].
+
+mod errands;
+mod launch;
+mod supervisor;
+
+pub(super) use errands::{Errand, PATIENCE};
+pub(super) use launch::ThreadSettings;
+pub(super) use supervisor::{KEEP_ALIVE, OwnSeat, ThreadSupervisor, Watchdog};

@@ -1,0 +1,230 @@
+//! The supervisor's thread: it polls its owner's policy, and starts workers and errand threads.
+
+use core::cell::Cell;
+use core::pin::Pin;
+use core::ptr;
+use core::task::{Context, Waker};
+use core::time::Duration;
+use std::io;
+use std::time::Instant;
+
+use super::errands::{Errand, Errands, PATIENCE};
+use super::launch::{IS_MODEL, ThreadSettings, run_to_exit};
+use crate::sync::parker::Parker;
+use crate::sync::std_arc::Arc;
+use crate::sync::{Mutex, locals, log, panics, time};
+
+/// How long a surplus worker stays idle before it exits, on its owner's clock.
+pub(crate) const KEEP_ALIVE: Duration = Duration::from_secs(10);
+/// The pause after the system has refused a worker doubles from the first of these to the second.
+const BACKOFF: [Duration; 2] = [Duration::from_millis(10), Duration::from_secs(1)];
+/// How long an overdue [`Watchdog`] waits on the system clock before it reports a hang.
+const CONFIRMATION: Duration = Duration::from_millis(250);
+
+pub(crate) struct ThreadSupervisor {
+    settings: ThreadSettings,
+    parker: Arc<Parker>,
+    state: Mutex<State>,
+}
+
+struct State {
+    /// When the thread polls again at the latest. Each poll asks anew.
+    wake_at: Option<Instant>,
+    /// The end and the length of the pause, if the last worker was refused.
+    backoff: Option<(Instant, Duration)>,
+    errands: [Errands; 2],
+}
+
+impl State {
+    fn wake_by(&mut self, at: Instant) {
+        self.wake_at = Some(self.wake_at.map_or(at, |earlier| earlier.min(at)));
+    }
+}
+
+impl ThreadSupervisor {
+    pub(crate) fn new(settings: ThreadSettings) -> Arc<Self> {
+        let state =
+            State { wake_at: None, backoff: None, errands: [(); 2].map(|()| Errands::new()) };
+        Arc::new(Self { settings, parker: Parker::new(), state: Mutex::new(state) })
+    }
+
+    /// Starts the thread. It exits when `policy` has completed and each errand has found a thread.
+    pub(crate) fn start(
+        self: &Arc<Self>,
+        name: &str,
+        policy: Pin<Box<dyn Future<Output = ()> + Send>>,
+    ) -> io::Result<()> {
+        let (this, mut policy) = (self.clone(), Some(policy));
+        let run = move || {
+            if !IS_MODEL {
+                log::never_block();
+            }
+            let waker = Waker::from(this.parker.clone());
+            loop {
+                policy.take_if(|it| it.as_mut().poll(&mut Context::from_waker(&waker)).is_ready());
+                if !this.staff_errands() && policy.is_none() {
+                    return;
+                }
+                let until = this.state.lock().wake_at.take();
+                this.parker.park(until);
+            }
+        };
+        self.settings.spawn(name, Box::new(run))
+    }
+
+    /// Makes the thread poll its policy.
+    pub(crate) fn wake(&self) {
+        self.parker.unpark();
+    }
+
+    /// Makes the thread poll again within `delay`. Only the policy calls this.
+    pub(crate) fn wake_after(&self, delay: Duration) {
+        time::now().checked_add(delay).into_iter().for_each(|at| self.state.lock().wake_by(at));
+    }
+
+    /// Returns `false` during the pause after a refused worker, and then polls again at its end.
+    pub(crate) fn may_hire(&self) -> bool {
+        let mut state = self.state.lock();
+        let pause = state.backoff.filter(|(until, _)| time::now() < *until);
+        pause.inspect(|(until, _)| state.wake_by(*until)).is_none()
+    }
+
+    /// Starts a worker. What `work` returns is called when the thread exits, after the destructors of its thread-locals.
+    pub(crate) fn hire(
+        &self,
+        work: impl FnOnce() -> Box<dyn FnOnce()> + Send + 'static,
+    ) -> io::Result<()> {
+        let started = self.settings.spawn(&self.settings.name, Box::new(|| run_to_exit(work)));
+        let previous = self.state.lock().backoff.take();
+        if started.is_err() {
+            let pause = previous.map_or(BACKOFF[0], |(_, pause)| BACKOFF[1].min(pause * 2));
+            self.state.lock().backoff = Some((time::now() + pause, pause));
+            self.wake_after(pause);
+        }
+        started
+    }
+
+    /// Logs the error of [`hire`](Self::hire), if it is the first in a row.
+    pub(crate) fn log_refusal(&self, error: &io::Error) {
+        if self.state.lock().backoff.is_some_and(|(_, pause)| pause == BACKOFF[0]) {
+            let line =
+                format!("cannot start a `{}` thread, and will retry: {error}", self.settings.name);
+            if log::has_subscriber() {
+                #[cfg(feature = "tracing")]
+                log::emit(Box::new(move || tracing::warn!("{line}")));
+            } else {
+                log::print(line);
+            }
+        }
+    }
+
+    /// Has another thread run user code, and catch its panic. Errands of one kind start in order.
+    pub(crate) fn delegate(&self, kind: Errand, errand: impl FnOnce() + Send + 'static) {
+        self.state.lock().errands[kind as usize].push(Box::new(errand));
+        self.wake();
+    }
+
+    /// Waits until the errands of a kind have run, or have made no progress for `patience`. Only the policy calls this.
+    pub(crate) fn flush(self: &Arc<Self>, kind: Errand, patience: Duration) {
+        let end = time::now() + patience;
+        loop {
+            self.staff_errands();
+            let stalls_at = self.state.lock().errands[kind as usize].stalls_at(patience);
+            let now = time::now();
+            let Some(until) = stalls_at.map(|at| at.min(end)).filter(|at| now < *at) else { break };
+            self.parker.park(Some(until.min(now + PATIENCE)));
+        }
+        // This may have consumed a wake-up that was meant for the policy.
+        self.wake();
+    }
+
+    /// Starts a thread for errands that have none, or only blocked ones. Returns whether errands are still queued.
+    fn staff_errands(self: &Arc<Self>) -> bool {
+        let mut are_queued = false;
+        for kind in [Errand::Notify, Errand::Dispose] {
+            let (mut state, now) = (self.state.lock(), time::now());
+            let errands = &mut state.errands[kind as usize];
+            if !errands.may_need_thread() {
+                continue;
+            }
+            if let Some(at) = errands.stalls_at(PATIENCE).filter(|at| now < *at) {
+                are_queued = true;
+                state.wake_by(at);
+                continue;
+            }
+            errands.add_thread();
+            state.wake_by(now + PATIENCE);
+            drop(state);
+            let this = self.clone();
+            let run = Box::new(move || this.run_errands(kind));
+            // A model has too few threads.
+            if !IS_MODEL && self.settings.spawn("leasehold-errand", run).is_ok() {
+                are_queued = true;
+            } else if IS_MODEL || kind == Errand::Notify {
+                self.run_errands(kind);
+            } else {
+                are_queued = true;
+                self.state.lock().errands[kind as usize].threads -= 1;
+            }
+        }
+        are_queued
+    }
+
+    fn run_errands(&self, kind: Errand) {
+        let next = || self.state.lock().errands[kind as usize].pop();
+        while let Some(errand) = next() {
+            panics::catch(errand);
+        }
+        self.wake();
+    }
+}
+
+/// The deadline of user code that a worker runs outside a lease, such as a waker or the destructor of a thread-local.
+pub(crate) struct Watchdog {
+    /// A tick of the owner's clock.
+    pub(crate) until: u64,
+    confirms_at: Option<Instant>,
+}
+
+impl Watchdog {
+    pub(crate) fn new(until: u64) -> Self {
+        Self { until, confirms_at: None }
+    }
+
+    /// Returns whether the worker is hung. Nobody can tell when a worker leaves such code, so a test's clock may jump
+    /// while it is there. Hence it must also stay there for a moment of real time.
+    pub(crate) fn is_hung(&mut self, now: u64, supervisor: &ThreadSupervisor) -> bool {
+        if now < self.until {
+            return false;
+        }
+        let at = *self.confirms_at.get_or_insert_with(|| time::now() + CONFIRMATION);
+        supervisor.state.lock().wake_by(at);
+        at <= time::now()
+    }
+}
+
+locals! {
+    static OWN_SEAT: Cell<(*const ThreadSupervisor, usize)> = Cell::new((ptr::null(), 0));
+}
+
+/// Marks the calling thread as a worker of a supervisor, until it is dropped. A worker must not wait for itself.
+pub(crate) struct OwnSeat(());
+
+impl OwnSeat {
+    pub(crate) fn enter(supervisor: &ThreadSupervisor, seat: usize) -> Self {
+        OWN_SEAT.with(|own| own.set((supervisor, seat)));
+        Self(())
+    }
+
+    /// Returns the seat of the calling thread, if it works for this supervisor.
+    pub(crate) fn under(supervisor: &ThreadSupervisor) -> Option<usize> {
+        let (own, seat) = OWN_SEAT.with(Cell::get);
+        ptr::eq(own, supervisor).then_some(seat)
+    }
+}
+
+impl Drop for OwnSeat {
+    fn drop(&mut self) {
+        OWN_SEAT.with(|own| own.set((ptr::null(), 0)));
+    }
+}
