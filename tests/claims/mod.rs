@@ -1,6 +1,7 @@
 //! Work claims: each rule of `docs/claims.md`, with a clock that the tests move.
 
 mod groups;
+mod hazards;
 mod hostile;
 mod invariants;
 mod isolation;

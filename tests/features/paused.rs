@@ -1,5 +1,6 @@
 //! Leases on tokio's paused clock.
 
+use std::sync::mpsc;
 use std::thread;
 
 use leasehold::claims::{Claims, PushOptions};
@@ -146,6 +147,39 @@ async fn a_pool_holds_the_clock_while_a_closure_works() {
     advance(TERM * 2).await;
     assert_eq!((hung.await, next.await), (Err(PoolError::Hung), Ok(7)));
     pool.shutdown(HOUR).await;
+}
+
+fn paused_runtime() -> tokio::runtime::Builder {
+    let mut builder = tokio::runtime::Builder::new_current_thread();
+    builder.enable_time().start_paused(true);
+    builder
+}
+
+#[test]
+fn a_stuck_closure_does_not_delay_the_end_of_its_runtime() {
+    let ((_gate, opened), (end, ended)) = (mpsc::channel::<()>(), mpsc::channel());
+    thread::spawn(move || {
+        paused_runtime().build().unwrap().block_on(async {
+            let pool = Pool::builder(1, HOUR).clock_of(&Leases::on_tokio()).build().unwrap();
+            pool.run(move |_| opened.recv()).detach().unwrap();
+        });
+        end.send(())
+    });
+    assert_eq!(ended.recv_timeout(Duration::from_secs(60)), Ok(()));
+}
+
+#[test]
+fn a_backlog_holds_the_clock_for_one_term_in_all() {
+    let (term, (_gate, opened)) = (Duration::from_millis(200), mpsc::channel::<()>());
+    // With one thread, a term for each closure would take minutes.
+    paused_runtime().max_blocking_threads(1).build().unwrap().block_on(async {
+        let pool = Pool::builder(1, term).clock_of(&Leases::on_tokio()).build().unwrap();
+        let start = std::time::Instant::now();
+        pool.run(move |work| (work.renew_for(HOUR), opened.recv())).detach().unwrap();
+        (0..1_100).for_each(|_| pool.run(|_| ()).detach().unwrap());
+        sleep(term / 2).await;
+        assert!((term..term * 300).contains(&start.elapsed()), "{:?}", start.elapsed());
+    });
 }
 
 #[tokio::test(start_paused = true)]

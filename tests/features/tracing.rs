@@ -410,3 +410,13 @@ fn a_blocked_subscriber_does_not_delay_an_unlock() {
     });
     lines.wait_for("a key was unlocked after a long time");
 }
+
+#[test]
+fn a_closure_runs_in_the_span_of_its_caller() {
+    own_process!();
+    tracing::subscriber::set_global_default(tracing_subscriber::registry()).unwrap();
+    let (pool, span) = (Pool::new(1, TERM).unwrap(), tracing::info_span!("request"));
+    let current = || pool.run(|_| tracing::Span::current().id());
+    assert!(span.id().is_some());
+    assert_eq!([span.in_scope(current).wait(), current().wait()], [Ok(span.id()), Ok(None)]);
+}

@@ -12,6 +12,7 @@ mod mirror;
 #[allow(dead_code, unreachable_pub, reason = "the models use a part")]
 mod owned;
 mod permits;
+mod pool;
 mod reads;
 mod registry;
 mod sessions;

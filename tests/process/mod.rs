@@ -9,6 +9,7 @@ mod memory;
 mod page_lives;
 mod pauses;
 mod pinned;
+mod pool;
 mod rosters;
 mod sessions;
 mod shared_sweeper;

@@ -1,19 +1,20 @@
 //! The thread pool: real threads on the manual clock. A test moves the clock only after its closures have started.
 
+mod faults;
 mod guarantees;
 mod reports;
 mod rules;
+mod search;
 mod simulation;
+mod threads;
 
 use std::time::{Duration, Instant};
 
 use leasehold::pool::{Builder, Pool, Run, Work};
 
+use super::hazards::PATIENCE;
 use crate::support::channel::{Receiver, Sender, channel};
 use crate::support::{LIMIT, TERM, World};
-
-/// How long a test waits for another thread.
-const PATIENCE: Duration = Duration::from_secs(60);
 
 struct Rig {
     world: World,

@@ -1,5 +1,6 @@
 //! The runner, on the manual clock.
 
+mod faults;
 mod handlers;
 mod simulation;
 mod tasks;

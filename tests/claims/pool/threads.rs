@@ -1,0 +1,94 @@
+//! Which threads a pool starts and ends, and what it does if the system refuses one.
+
+use std::hint::black_box;
+use std::sync::Arc;
+use std::thread;
+use std::time::Duration;
+
+use leasehold::Reply;
+use leasehold::pool::{Pool, PoolError};
+use leasehold::runner::RunError;
+
+use super::{Gated, PATIENCE, Rig};
+use crate::claims::hazards::{Allowance, OnDrop, eventually};
+use crate::support::TERM;
+
+#[test]
+fn threads_have_the_name_and_the_stack_that_were_set() {
+    let pool = Pool::builder(1, TERM).thread_name("renderer").thread_stack_size(64 << 20);
+    let run = pool.build().unwrap().run(|_| {
+        black_box(&[black_box(1_u8); 4 << 20]);
+        thread::current().name().map(String::from)
+    });
+    assert_eq!(run.wait(), Ok(Some("renderer".into())));
+}
+
+#[test]
+fn idle_threads_exit_except_for_one() {
+    let (rig, alive) = (Rig::new(8), Arc::new(()));
+    let all_run = Arc::new(std::sync::Barrier::new(5));
+    let runs = [(); 5].map(|()| {
+        let (alive, all_run) = (alive.clone(), all_run.clone());
+        rig.pool.run(move |_| _ = (OnDrop::new(|| drop(alive)).keep_until_exit(), all_run.wait()))
+    });
+    runs.into_iter().for_each(|run| run.timeout(PATIENCE).wait().unwrap());
+    rig.world.jump(Duration::from_secs(9));
+    assert_eq!(rig.submit(None, 1).finish(), Ok(1));
+    assert_eq!(Arc::strong_count(&alive), 1 + 5);
+    eventually("four threads exit", || {
+        rig.world.jump(Duration::from_secs(1));
+        Arc::strong_count(&alive) == 1 + 1
+    });
+    assert_eq!([(); 8].map(|()| rig.start(None).0).map(Gated::finish), [const { Ok(7) }; 8]);
+}
+
+#[test]
+fn a_pool_does_not_start_without_its_first_two_threads() {
+    for allowed in [0, 1] {
+        let (system, alive) = (Allowance::of(allowed).gate(), Arc::new(()));
+        let held = alive.clone();
+        let pool = Pool::builder(8, TERM).thread_gate(move || system().map(|()| _ = &held)).build();
+        assert!(matches!(pool, Err(RunError::Failed(text)) if text.contains("thread of the pool")));
+        eventually("nothing of the pool is left", || Arc::strong_count(&alive) == 1);
+    }
+}
+
+#[test]
+fn a_pool_works_with_the_threads_that_it_gets_and_recovers() {
+    let system = Allowance::of(3);
+    let rig = Rig::with(8, |pool| pool.thread_gate(system.gate()));
+    let [first, rest @ ..] = [(); 9].map(|()| rig.submit(None, 7));
+    rig.reaches([7, 2, 0]);
+    assert_eq!(first.finish(), Ok(7));
+    rig.reaches([6, 2, 0]);
+    // The clock stands still, and nothing sweeps.
+    system.lift();
+    rig.reaches([0, 8, 0]);
+    assert_eq!(rest.map(Gated::finish), [const { Ok(7) }; 8]);
+}
+
+#[test]
+fn callers_are_told_if_a_hung_thread_cannot_be_replaced() {
+    let system = Allowance::of(2);
+    let rig = Rig::with(1, |pool| pool.thread_gate(system.gate()));
+    let ((hung, _), queued) = (rig.start(None), rig.submit(None, 0));
+    rig.expire();
+    assert_eq!(hung.run.timeout(PATIENCE).wait(), Err(PoolError::Hung));
+    assert_eq!(queued.run.timeout(PATIENCE).wait(), Err(PoolError::Exhausted));
+    assert_eq!(rig.submit(None, 0).finish(), Err(PoolError::Exhausted));
+    system.lift();
+    assert_eq!(rig.submit(None, 8).finish(), Ok(8));
+    queued.gate.assert_never_starts();
+}
+
+#[test]
+fn deadlines_on_the_system_clock_need_no_further_thread() {
+    let pool = Pool::builder(1, TERM).thread_gate(Allowance::of(2).gate()).build().unwrap();
+    let (_open, opened) = crate::support::channel::channel::<()>();
+    let hung = pool.run(move |work| (work.renew_for(Duration::MAX), opened.recv()));
+    let mut impatient = Reply::new(pool.run(|_| ()).timeout(Duration::from_millis(5)));
+    assert_eq!(impatient.wait_timeout(PATIENCE), Some(Err(PoolError::TimedOut)));
+    eventually("it starts", || pool.stats().running == 1);
+    assert_eq!(pool.shutdown(Duration::from_millis(100)).wait_timeout(PATIENCE), Some(()));
+    assert!(matches!(hung.wait(), Err(PoolError::Interrupted | PoolError::Closed)));
+}
