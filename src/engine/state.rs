@@ -101,9 +101,20 @@ impl<K, S, C> Engine<K, S, C> {
 
 impl<K: Key, S: BuildHasher, C: Clock> Engine<K, S, C> {
     /// Returns a term in ticks. Fails if it is out of range, or the table is closed.
-    #[inline(always)]
+    #[inline]
     pub(crate) fn term_ticks(&self, term: Duration) -> Result<u64, TryAcquireError> {
-        self.time.term_ticks(term)
+        let ticks = self.rate.ticks_floor(term);
+        if !self.passes_gate(ticks) {
+            self.check_term_and_closed(term)?;
+        }
+        Ok(ticks)
+    }
+
+    /// Takes `self`, so that the hot path keeps no pointer to the driver in a register.
+    #[cold]
+    #[inline(never)]
+    fn check_term_and_closed(&self, term: Duration) -> Result<(), TryAcquireError> {
+        self.time.check_term_and_closed(term)
     }
 
     #[inline(always)]

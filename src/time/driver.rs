@@ -96,7 +96,7 @@ impl TimeDriver {
     /// Checks a term that the gate did not let through: it is very short or very long, or the driver is closed.
     #[cold]
     #[inline(never)]
-    fn check_term_and_closed(&self, term: Duration) -> Result<(), TryAcquireError> {
+    pub(crate) fn check_term_and_closed(&self, term: Duration) -> Result<(), TryAcquireError> {
         self.check_term(term)?;
         if self.is_closed() { Err(TryAcquireError::Closed) } else { Ok(()) }
     }
