@@ -7,7 +7,10 @@ use crate::sync::atomic::{AtomicPtr, Ordering};
 
 /// Like `OnceLock<Box<T>>`, but one word large and lock-free: racing threads each build a value, and the first CAS
 /// wins. Outside of models, zeroed memory is an empty box.
-pub(crate) struct OnceBox<T>(AtomicPtr<T>, PhantomData<Box<T>>);
+///
+/// The pointer is untyped, so that its atomic operations are compiled once. The marker makes the box own a `T`, and
+/// keeps it invariant.
+pub(crate) struct OnceBox<T>(AtomicPtr<()>, PhantomData<(Box<T>, fn(T))>);
 
 // SAFETY: any thread may set the value, read it, or drop it.
 unsafe impl<T: Send + Sync> Sync for OnceBox<T> {}
@@ -31,7 +34,7 @@ impl<T> OnceBox<T> {
         // Acquire: pairs with the CAS in `init`.
         let value = self.0.load(Ordering::Acquire);
         // SAFETY: it is null, or a box that lives until `take`.
-        unsafe { value.as_ref() }
+        unsafe { value.cast::<T>().as_ref() }
     }
 
     #[inline]
@@ -43,13 +46,18 @@ impl<T> OnceBox<T> {
     fn init(&self, make: impl FnOnce() -> T) -> &T {
         let new = Box::into_raw(Box::new(make()));
         // Release, Acquire: the winner publishes its value, and the loser reads it.
-        match self.0.compare_exchange(ptr::null_mut(), new, Ordering::Release, Ordering::Acquire) {
+        match self.0.compare_exchange(
+            ptr::null_mut(),
+            new.cast(),
+            Ordering::Release,
+            Ordering::Acquire,
+        ) {
             // SAFETY: as in `get`.
             Ok(_) => unsafe { &*new },
             // SAFETY: `new` was never shared, and `winner` lives as in `get`.
             Err(winner) => unsafe {
                 drop(Box::from_raw(new));
-                &*winner
+                &*winner.cast()
             },
         }
     }
@@ -64,7 +72,7 @@ impl<T> OnceBox<T> {
     pub(crate) unsafe fn get_mut(&self) -> Option<&mut T> {
         // Relaxed: the caller has exclusive access.
         // SAFETY: it is null, or the box of `init`, to which nothing else refers.
-        unsafe { self.0.load(Ordering::Relaxed).as_mut() }
+        unsafe { self.0.load(Ordering::Relaxed).cast::<T>().as_mut() }
     }
 
     /// Empties the box.
@@ -78,7 +86,7 @@ impl<T> OnceBox<T> {
         let value = self.0.load(Ordering::Relaxed);
         self.0.store(ptr::null_mut(), Ordering::Relaxed);
         // SAFETY: it is the box of `init`, and by the contract nothing refers to it.
-        (!value.is_null()).then(|| unsafe { Box::from_raw(value) })
+        (!value.is_null()).then(|| unsafe { Box::from_raw(value.cast()) })
     }
 }
 

@@ -6,7 +6,11 @@ use std::panic::{AssertUnwindSafe, catch_unwind, resume_unwind};
 /// Runs code of the user's. Returns `None` if it panicked. The panic hook has reported the panic by then.
 #[inline]
 pub(crate) fn catch<R>(code: impl FnOnce() -> R) -> Option<R> {
-    catch_unwind(AssertUnwindSafe(code)).map_err(discard).ok()
+    match catch_unwind(AssertUnwindSafe(code)) {
+        Ok(value) => return Some(value),
+        Err(payload) => discard(payload),
+    }
+    None
 }
 
 /// Runs the body of a destructor. If the thread is unwinding already, a second panic is caught, as it would abort.

@@ -51,15 +51,17 @@ impl Timer {
         tick: u64,
         waker: impl FnOnce() -> Waker,
     ) {
-        if self.fires_by(tick) {
-            return;
+        if !self.fires_by(tick) {
+            self.arm(time, tick, waker());
         }
+    }
+
+    fn arm(&mut self, time: &Arc<dyn Timebase>, tick: u64, waker: Waker) {
         if !time.is_swept() {
             // If the system refuses to start the thread, the next request for a lease reports that.
             let _ = time.clone().start_sweeper();
         }
-        *self =
-            Self { tick, armed: Some(Armed::Sweeper(time.clone(), time.wake_at(tick, waker()))) };
+        *self = Self { tick, armed: Some(Armed::Sweeper(time.clone(), time.wake_at(tick, waker))) };
     }
 
     /// Like [`set`](Self::set), but on the thread that only renews leases. The waker must run no user code.
@@ -71,7 +73,7 @@ impl Timer {
         time: &Arc<dyn Timebase>,
         now: u64,
         tick: u64,
-        waker: impl Fn() -> Waker,
+        waker: &dyn Fn() -> Waker,
     ) {
         if matches!(&self.armed, Some(Armed::Renewals(timer)) if timer.is_stale()) {
             // The thread stayed behind in a fork. Only leases whose work asks again are renewed in the child.
@@ -124,7 +126,7 @@ mod tests {
         }
         timer.clear();
         assert_eq!(scheduled(), u64::MAX);
-        timer.set_renewal(&time, 0, 20, waker);
+        timer.set_renewal(&time, 0, 20, &waker);
         assert_eq!(scheduled(), 20, "a table that is swept by hand has no renewal thread");
         drop(timer);
         assert_eq!(scheduled(), u64::MAX);

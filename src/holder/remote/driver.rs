@@ -160,7 +160,7 @@ impl<K: Key> Remote<K> {
     fn run_at(&self, tick: u64) {
         let now = self.time.now();
         let waker = || weak_waker(self.own.clone(), |remote| remote.run());
-        self.next_run.lock().set_renewal(&self.time, now, tick, waker);
+        self.next_run.lock().set_renewal(&self.time, now, tick, &waker);
     }
 
     /// Sends the messages that are due, and ends the leases that are over.

@@ -237,7 +237,7 @@ impl<K: Key> Tenure<K> {
     fn schedule_renewal(&self, extras: &mut Extras, now: u64, tick: u64) {
         if cause_in(self.mark(HAS_CLEANUP)).is_none() {
             let time = &self.holder.leases.time;
-            extras.renewal.set_renewal(time, now, tick, || waker(self, Self::run_renewal));
+            extras.renewal.set_renewal(time, now, tick, &|| waker(self, Self::run_renewal));
         }
     }
 
