@@ -3,15 +3,23 @@
 # shellcheck shell=bash disable=SC2154
 build_cost_limits=.ci/build-cost.limits
 
-# Prints the compiler, and the counts of the library and of a one-line program with its own key type.
+# Prints the compiler and the counts of the library and of three programs: one lease with its own key type, the README's
+# first example, and a pool.
 count_build_cost() {
-    local user=$scratch/cost target=$PWD/target/build-cost
-    mkdir -p "$user/src"
-    cp Cargo.lock "$user"
+    local user=$scratch/cost target=$PWD/target/build-cost name
+    mkdir -p "$user/src/bin"
     cat >"$user/Cargo.toml" <<TOML
 package = { name = "program", edition = "2024" }
 dependencies = { leasehold.path = '$PWD' }
 TOML
+    readme_program README.md "$user"
+    mv "$user/src/main.rs" "$user/src/bin/readme.rs"
+    cat >"$user/src/bin/pool.rs" <<'RUST'
+fn main() {
+    let pool = leasehold::Pool::new(2, std::time::Duration::from_secs(5)).unwrap();
+    assert_eq!(pool.run(|_| 7).wait().unwrap(), 7);
+}
+RUST
     cat >"$user/src/main.rs" <<'RUST'
 #[derive(Clone, PartialEq, Eq, Hash)]
 struct Id(u64);
@@ -28,7 +36,9 @@ RUST
     echo "compiler $(rustc --version), $(uname -m)"
     # Instructions are the indented lines.
     echo "library $(grep -c '^  ' "$target"/release/deps/leasehold-*.ll)"
-    echo "program $(grep -c '^  ' "$target"/release/deps/program-*.ll)"
+    for name in program readme pool; do
+        echo "$name $(grep -c '^  ' "$target/release/deps/$name"-*.ll)"
+    done
 }
 
 # Fails if a count is more than 2% above its limit. With `LEASEHOLD_WRITE=1`, makes the counts the limits instead.
