@@ -25,7 +25,7 @@
 //!
 //! | For | See |
 //! |---|---|
-//! | Keyed locks that never expire, and report hangs | [`KeyedLock`], [`KeyedRwLock`] |
+//! | Keyed locks that never expire, and report hangs | [`KeyedLock`], [`KeyedRwLock`], [`LockedMap`] |
 //! | Acquiring and renewing leases | [`Leases`], [`Holder`], [`Lease`] |
 //! | Leases for clients that come back with a key and a token | [`Sessions`] |
 //! | Values that only a key's lease can change | [`LeasedMap`] |
@@ -131,7 +131,7 @@ pub use holder::{
 };
 pub use id::Token;
 pub use patterns::flights::{self, Flights};
-pub use patterns::lock::{self, KeyedLock, KeyedRwLock};
+pub use patterns::lock::{self, KeyedLock, KeyedRwLock, LockedMap};
 pub use patterns::map::{self, LeasedMap};
 pub use patterns::pool::{self, Pool};
 pub use patterns::sessions::{self, Sessions};

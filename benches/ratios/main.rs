@@ -59,8 +59,9 @@ const LEGEND: &str = "\
 # keyed_*: `Leases` with a holder per thread (own), for all threads (shared) or per request (each)
 # guarded_*, contended_*: wall time / requests of all workers; p999: 99.9th percentile of the waits for a key
 # permits_K_of_N: an uncontended permit while K of N are held; plain: a plain lease
-# values_*: an update of one of 1,024 values; a flight with 1 or 100 callers; a call to one of 10,000 actors
 # sessions_SIZE_*: with so many live sessions; timers: the better of `DelayQueue` and moka; scan: a `DashMap`
+# values_*: an update of one of 1,024 values, in a `LeasedMap` or through a guard (churn: an insertion or a removal);
+#   a flight with 1 or 100 callers; a call to one of 10,000 actors
 # grow_*: single grants, medians over repetitions
 # sweep_per_expiration: of a million leases that expire, each reported; sweep_steady: share of the time that
 #   passes, while a million leases are renewed and none expires

@@ -1,4 +1,4 @@
-//! `LeasedMap`, `Flights` and actors built on them, against libraries without a TTL. Every peer that takes a hasher gets
+//! `LockedMap`, `LeasedMap`, `Flights` and actors, against libraries without a TTL. Every peer that takes a hasher gets
 //! ours.
 
 use std::future::poll_fn;
@@ -13,7 +13,7 @@ use dashmap::DashMap;
 use foldhash::fast::RandomState;
 use kameo::actor::{ActorRef, Spawn};
 use kameo::message::{self, Message};
-use leasehold::{Flights, Holder, LeasedMap, Leases};
+use leasehold::{Flights, Holder, LeasedMap, Leases, LockedMap};
 use lockable::{LockableHashMap, SyncLimit};
 use lockmap::LockMap;
 use tokio::runtime::{Builder, Runtime};
@@ -30,8 +30,10 @@ const ACTORS: usize = 10_000;
 
 pub(crate) fn values(report: &mut Report, pace: Pace) {
     type Measure = fn(usize, Pace) -> Vec<(&'static str, Figure)>;
-    let cells: [(&str, &[&str], Measure); 4] = [
+    let cells: [(&str, &[&str], Measure); 6] = [
         ("update", &["lockable", "lockmap"], updates),
+        ("guard", &["lockable", "lockmap"], guards),
+        ("guard_churn", &["lockable", "lockmap"], churn),
         ("flight", &["async_singleflight"], |threads, pace| flights(1, threads, pace)),
         ("flight100", &["async_singleflight"], |threads, pace| flights(CALLERS, threads, pace)),
         ("actor_call", &["kameo"], actor_calls),
@@ -60,17 +62,48 @@ fn side<'a>(name: &'static str, threads: usize, operation: impl Fn(u64) + Sync +
     })
 }
 
-/// Locks a key and increments its value.
+/// Acquires a key's lease and increments its value.
 fn updates(threads: usize, pace: Pace) -> Vec<(&'static str, Figure)> {
     let leases = Leases::default();
     let (me, ours) = (leases.holder("worker", TERM), LeasedMap::<u64, u64>::new(&leases));
+    against_increments(threads, pace, |key| {
+        let lease = me.acquire(key).wait().expect("there is no timeout");
+        ours.update(&lease, |count| *count.get_or_insert(0) += 1).expect("the lease is valid");
+    })
+}
+
+/// Locks a key and increments its value through the guard.
+fn guards(threads: usize, pace: Pace) -> Vec<(&'static str, Figure)> {
+    let ours = LockedMap::<u64, u64>::new();
+    against_increments(threads, pace, |key| *ours.lock(key).wait().get_or_insert(0) += 1)
+}
+
+/// Locks a key, and removes its value or inserts one.
+fn churn(threads: usize, pace: Pace) -> Vec<(&'static str, Figure)> {
+    let ours = LockedMap::<u64, u64>::new();
+    let lockable = LockableHashMap::<u64, u64>::new();
+    let lockmap = LockMap::<u64, u64, _>::with_hasher(RandomState::default());
+    let toggle = |value: &mut Option<u64>| *value = value.xor(Some(1));
+    let sides = vec![
+        side("ours", threads, |key| toggle(&mut ours.lock(key).wait())),
+        side("lockable", threads, |key| {
+            let Ok(mut guard) = lockable.blocking_lock(key, SyncLimit::no_limit());
+            guard.remove().or_else(|| guard.insert(1));
+        }),
+        side("lockmap", threads, |key| toggle(lockmap.entry(key).get_mut())),
+    ];
+    compare(sides, pace)
+}
+
+fn against_increments(
+    threads: usize,
+    pace: Pace,
+    ours: impl Fn(u64) + Sync,
+) -> Vec<(&'static str, Figure)> {
     let lockable = LockableHashMap::<u64, u64>::new();
     let lockmap = LockMap::<u64, u64, _>::with_hasher(RandomState::default());
     let sides = vec![
-        side("ours", threads, |key| {
-            let lease = me.acquire(key).wait().expect("there is no timeout");
-            ours.update(&lease, |count| *count.get_or_insert(0) += 1).expect("the lease is valid");
-        }),
+        side("ours", threads, ours),
         side("lockable", threads, |key| {
             let Ok(mut guard) = lockable.blocking_lock(key, SyncLimit::no_limit());
             *guard.value_or_insert(0) += 1;

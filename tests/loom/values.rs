@@ -1,5 +1,8 @@
-//! Loom models of leased maps and single flight. Both use plain locks, so these look for lost wake-ups and late writes.
+//! Loom models of leased maps, locked maps and single flight. They use plain locks, so these look for lost wake-ups and late writes.
 
+use std::cell::Cell;
+use std::hash::{Hash, Hasher};
+use std::panic::{AssertUnwindSafe, catch_unwind};
 use std::pin::Pin;
 use std::task::{Context, Waker};
 use std::time::Duration;
@@ -7,7 +10,7 @@ use std::time::Duration;
 use leasehold::clock::ManualClock;
 use leasehold::flights::{Join, Turn};
 use leasehold::table::LeaseTable;
-use leasehold::{Flights, LeasedMap, Leases};
+use leasehold::{Flights, LeasedMap, Leases, LockedMap};
 use loom::thread;
 
 use crate::support::{Identity, TERM, explore};
@@ -108,5 +111,51 @@ fn updates_of_two_keys_in_opposite_orders() {
         let before = map.update_array(both.each_ref(), increment).unwrap();
         assert_ne!(other.join().unwrap(), Ok(before));
         outcomes.reach(if before.is_none() { "first" } else { "second" });
+    });
+}
+
+/// One thread inserts a value while another removes it. Each sees what the other left, and no entry remains empty.
+#[test]
+fn an_insertion_against_a_removal_through_guards() {
+    explore(2, &["removed", "kept"], |outcomes| {
+        let map = std::sync::Arc::new(LockedMap::<u64, u8>::new());
+        // The first use initialises cells that loom does not see.
+        drop(map.lock(1).wait());
+        let shared = map.clone();
+        let inserter = thread::spawn(move || assert_eq!(shared.lock(1).wait().replace(7), None));
+        let removed = map.lock(1).wait().take();
+        inserter.join().unwrap();
+        assert_eq!(map.len(), usize::from(removed.is_none()));
+        assert_eq!(removed.xor(*map.lock(1).wait()), Some(7));
+        outcomes.reach(if removed.is_some() { "removed" } else { "kept" });
+    });
+}
+
+/// Two threads get past the lock with a key whose hash changes. The value still has one user at a time.
+#[test]
+fn two_guards_of_an_inconsistent_key() {
+    loom::thread_local!(static HASHES: Cell<[u64; 2]> = Cell::new([0; 2]));
+    /// The values hash it first, and the lock next.
+    #[derive(Clone, PartialEq, Eq)]
+    struct Fickle;
+    impl Hash for Fickle {
+        fn hash<H: Hasher>(&self, hasher: &mut H) {
+            HASHES.with(|it| it.replace([it.get()[1]; 2]))[0].hash(hasher);
+        }
+    }
+    fn increment(map: &LockedMap<Fickle, u8>, hash: u64) -> u8 {
+        HASHES.with(|it| it.set([0, hash]));
+        let work = AssertUnwindSafe(|| *map.lock(Fickle).wait().get_or_insert(0) += 1);
+        catch_unwind(work).is_ok().into()
+    }
+    explore(2, &["in turn", "rejected"], |outcomes| {
+        let map = std::sync::Arc::new(LockedMap::new());
+        increment(&map, 0);
+        let shared = map.clone();
+        let other = thread::spawn(move || increment(&shared, 1));
+        let done = increment(&map, 2) + other.join().unwrap();
+        HASHES.with(Cell::take);
+        assert_eq!(*map.lock(Fickle).wait(), Some(1 + done));
+        outcomes.reach(if done == 2 { "in turn" } else { "rejected" });
     });
 }

@@ -73,11 +73,11 @@ fn several<G: Single<Key: Ord>>(
 }
 
 macro_rules! settings {
-    () => {
+    ($($values:expr)?) => {
         /// Returns a lock with no key locked. It allocates on first use, so apply all settings before that.
         #[must_use]
         pub const fn new() -> Self {
-            Self(Inner::new())
+            Self(Inner::new() $(, $values)?)
         }
 
         /// Makes the lock [report](crate::docs::lock#reports) each guard that is held for longer than `limit`, and again
@@ -143,6 +143,8 @@ macro_rules! settings {
         }
     };
 }
+
+pub(super) use settings;
 
 macro_rules! size {
     () => {

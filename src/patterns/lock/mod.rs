@@ -1,6 +1,7 @@
 //! Keyed locks that never expire, and can report a guard that is held too long.
 //!
-//! [`KeyedLock`] replaces a map of mutexes, and [`KeyedRwLock`] a map of read-write locks. Both serve threads and tasks.
+//! [`KeyedLock`] replaces a map of mutexes, and [`KeyedRwLock`] a map of read-write locks. [`LockedMap`] also stores
+//! a value for each key. All serve threads and tasks.
 //!
 //! ```
 //! use leasehold::KeyedLock;
@@ -22,15 +23,18 @@ mod error;
 mod guard;
 mod handle;
 mod inner;
+mod map;
 mod monitor;
 mod report;
 mod request;
 mod several;
 mod sited;
 mod time;
+mod values;
 
 pub use error::LockError;
 pub use guard::{Guard, ReadGuard, WriteGuard};
 pub use handle::{KeyedLock, KeyedRwLock};
+pub use map::{LockedMap, ValueGuard};
 pub use report::Report;
 pub use request::{LimitedRequest, Request};

@@ -5,6 +5,7 @@ mod reports;
 mod requests;
 mod simulation;
 mod uses;
+mod values;
 
 use std::sync::{Arc, LazyLock};
 use std::time::Duration;
