@@ -47,7 +47,7 @@ mod watch;
 pub(crate) use crate::sync::block_on::{block_on, block_until};
 pub(crate) use crate::sync::wake::wake_all;
 pub(crate) use crate::sync::waker_set::Wakers;
-pub(crate) use crate::time::{Timebase, Timeout, Timer};
+pub(crate) use crate::time::{Timeout, Timer};
 pub(crate) use lease::Renewed;
 pub(crate) use remote::replies::Grants;
 pub(crate) use remote::scope::{Connection, Query, Scope, Shadow};

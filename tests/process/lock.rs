@@ -2,14 +2,17 @@
 #![cfg(all(target_os = "linux", not(leasehold_tiny)))]
 
 use std::thread;
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
 use leasehold::{KeyedLock, KeyedRwLock};
 
 use super::rosters::resident_kib;
 use crate::support::channel::channel;
+use crate::support::process::{is_child, this_test};
 use crate::support::schedules::full;
-use crate::support::{Task, own_process};
+use crate::support::{TERM, Task, World, own_process};
+
+const LONG: Duration = Duration::from_secs(60);
 
 fn threads() -> usize {
     std::fs::read_dir("/proc/self/task").unwrap().count()
@@ -30,9 +33,51 @@ fn only_reports_and_timeouts_of_waiting_tasks_start_a_thread() {
     let watched =
         KeyedLock::new().warn_after(limit).on_report_with(move |it| _ = sender.send(it.key));
     let _stuck = watched.lock(7_u64).wait();
-    assert_eq!(reports.recv_timeout(Duration::from_secs(60)), Ok(7_u64));
+    assert_eq!(reports.recv_timeout(LONG), Ok(7_u64));
     assert!(pollster::block_on(lock.lock(1).timeout(limit)).is_err());
-    assert_eq!(threads(), before + 1);
+    // The sweeper and one reporter. A second reporter, started while the first was busy, exits.
+    let give_up = Instant::now() + LONG;
+    while threads() != before + 2 {
+        assert!(Instant::now() < give_up, "{} threads after {before}", threads());
+        thread::yield_now();
+    }
+}
+
+#[test]
+fn a_blocked_callback_stops_no_timeout_and_no_report_of_another_lock() {
+    own_process!();
+    let (limit, (sender, events)) = (Duration::from_millis(1), channel());
+    let watched = |blocks: bool| {
+        let sender = sender.clone();
+        KeyedLock::<u64>::new().warn_after(limit).on_report_with(move |it| {
+            _ = sender.send(it.key);
+            thread::sleep(if blocks { Duration::MAX } else { Duration::ZERO });
+        })
+    };
+    let (blocked, other) = (watched(true), watched(false));
+    std::mem::forget(blocked.lock(1).wait());
+    assert_eq!(events.recv_timeout(LONG), Ok(1));
+    let _stuck = other.lock(2).wait();
+    assert_eq!(events.recv_timeout(LONG), Ok(2));
+    assert!(pollster::block_on(blocked.lock(1).timeout(limit * 50)).is_err());
+    assert!(events.try_recv().is_err(), "a second scan has overlapped the first");
+}
+
+#[test]
+fn standard_error_gets_a_few_guards_of_each_key_and_a_count() {
+    if !is_child() {
+        let stderr = String::from_utf8(this_test().output().unwrap().stderr).unwrap();
+        let count = |text| stderr.matches(text).count();
+        let lines = ["key 1 has been", "key 1 was", "key 2 has been", "has been", "was", "\n"];
+        assert_eq!(lines.map(count), [3, 3, 1, 24, 24, 50], "{stderr}");
+        return assert_eq!([": 9997 more guards", ": 80 more guards"].map(count), [1, 1]);
+    }
+    let world = World::new();
+    let lock = KeyedRwLock::<u64>::new().warn_after(TERM).clock_of(&world.leases);
+    for keys in [Vec::from_iter([1; 10_000].into_iter().chain([2])), Vec::from_iter(100..200)] {
+        let _readers = Vec::from_iter(keys.into_iter().map(|key| lock.read(key).wait()));
+        (0..2).for_each(|_| world.jump(TERM));
+    }
 }
 
 /// Passes distinct keys through a window of locked ones, which is much larger than the index.

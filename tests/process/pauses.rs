@@ -7,8 +7,9 @@ use std::time::{Duration, Instant};
 use std::{io, ptr, thread};
 
 use leasehold::clock::{Clock, CoarseClock};
-use leasehold::{AcquireError, Cause, Fenced, Leases, PauseMonitor, Sessions};
+use leasehold::{AcquireError, Cause, Fenced, KeyedLock, Leases, PauseMonitor, Sessions};
 
+use crate::support::channel::channel;
 use crate::support::erased::on_clock;
 use crate::support::process::{is_child, this_test};
 
@@ -59,6 +60,33 @@ fn a_stopped_process_has_a_pause() {
         thread::sleep(Duration::from_millis(1));
     }
     answer(if pauses.longest() > PAUSE / 2 { "measured" } else { "not measured" });
+}
+
+/// The guard is reported only when the process has run for long enough, and its reports leave out the pause.
+#[test]
+fn a_pause_does_not_count_towards_the_age_of_a_guard() {
+    const LIMIT: Duration = Duration::from_millis(400);
+    const PAUSE: Duration = Duration::from_secs(1);
+    if !is_child() {
+        return assert_eq!(answer_after(PAUSE), "left out");
+    }
+    let ((sender, reports), start) = (channel(), Instant::now());
+    let lock = KeyedLock::<u64>::new().warn_after(LIMIT);
+    let lock = lock.on_report_with(move |it| _ = sender.send(it.held_for));
+    let guard = lock.lock(1).wait();
+    // A scan sees the guard before the pause.
+    thread::sleep(LIMIT / 2);
+    ready();
+    let first = reports.recv_timeout(Duration::from_secs(60)).unwrap();
+    drop(guard);
+    let second = reports.recv_timeout(Duration::from_secs(60)).unwrap();
+    let ran = start.elapsed() - PAUSE;
+    let is_left_out = LIMIT <= first && first <= second && second < ran + LIMIT / 2;
+    answer(&if is_left_out {
+        "left out".into()
+    } else {
+        format!("{first:?}, {second:?} of {ran:?}")
+    });
 }
 
 /// Long enough that the time for which the child runs, and the part of the pause that counts, take little of it.

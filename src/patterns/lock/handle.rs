@@ -74,7 +74,8 @@ fn several<G: Single<Key: Ord>>(
 
 macro_rules! settings {
     ($($values:expr)?) => {
-        /// Returns a lock with no key locked. It allocates on first use, so apply all settings before that.
+        /// Returns a lock with no key locked. It allocates on first use. A setting that changes later takes effect with
+        /// the next request.
         #[must_use]
         pub const fn new() -> Self {
             Self(Inner::new() $(, $values)?)
@@ -83,15 +84,15 @@ macro_rules! settings {
         /// Makes the lock [report](crate::docs::lock#reports) each guard that is held for longer than `limit`, and again
         /// when that is dropped (default: no reports). The guard keeps its key.
         ///
-        /// The crate's timer thread scans the guards four times per `limit`, and at most every millisecond. So a guard
-        /// is reported after 1 to 1.25 times the limit, and locking reads no clock. The first use of the lock starts
-        /// that thread, and panics if the system cannot.
+        /// A background thread scans the guards four times per `limit`, and at most every millisecond. So a guard is
+        /// reported after 1 to 1.25 times the limit, and locking reads no clock. The first request starts the sweeper
+        /// thread, and panics if the system cannot.
         ///
         /// Reports go to the [callback](Self::on_report), and with the feature `tracing` to a warning. If there is
-        /// neither a callback nor a subscriber, they go to standard error.
+        /// neither a callback nor a subscriber, they go to standard error, at a bounded rate.
         #[must_use]
         pub const fn warn_after(mut self, limit: Duration) -> Self {
-            self.0.warn_after(limit);
+            self.0.change().warn_after(limit);
             self
         }
 
@@ -109,17 +110,17 @@ macro_rules! settings {
         where
             K: fmt::Debug,
         {
-            self.0.callbacks.key_text = Some(|key| format!("{key:?}"));
+            self.0.change().callbacks.key_text = Some(|key| format!("{key:?}"));
             self
         }
 
         /// Sets a function that receives the reports of [`warn_after`](Self::warn_after).
         ///
-        /// It must not block. A guard's first report runs on the timer thread, which all locks and leases share. The
-        /// second normally runs in the guard's drop, before the key is unlocked. A panic in it is caught.
+        /// A guard's first report runs on a background thread, where blocking delays only this lock's reports. The
+        /// second normally runs in the guard's drop, where blocking delays the unlock. A panic is caught.
         #[must_use]
         pub const fn on_report(mut self, callback: fn(&Report<K>)) -> Self {
-            self.0.callbacks.function = Some(callback);
+            self.0.change().callbacks.function = Some(callback);
             self
         }
 
@@ -130,7 +131,7 @@ macro_rules! settings {
             mut self,
             callback: impl Fn(&Report<K>) + Send + Sync + 'static,
         ) -> Self {
-            self.0.callbacks.closure = Some(Arc::new(callback));
+            self.0.change().callbacks.closure = Some(Arc::new(callback));
             self
         }
 
@@ -138,7 +139,7 @@ macro_rules! settings {
         /// [tests](crate::docs::lock#testing). The lock shares no keys with them.
         #[must_use]
         pub fn clock_of<Q: Key>(mut self, leases: &Leases<Q>) -> Self {
-            self.0.time = Time::of(leases.timebase().clone());
+            self.0.change().time = Time::of(leases.timebase().clone());
             self
         }
     };

@@ -1,7 +1,7 @@
 //! What both forms of the lock consist of: settings, and leases that are created on first use.
 
-use core::ptr;
 use core::time::Duration;
+use core::{mem, ptr};
 use std::collections::HashSet;
 
 use super::monitor::Monitor;
@@ -10,6 +10,7 @@ use super::sited::Sited;
 use super::time::{StoppedClock, Time};
 use crate::holder::{Holder, Leases};
 use crate::store::key::Key;
+use crate::sync::Mutex;
 use crate::sync::std_arc::Arc;
 use crate::sync::std_once::OnceLock;
 use crate::table::lease_table::LeaseTable;
@@ -25,6 +26,8 @@ type StartMonitor<K> = fn(&Inner<K>, &dyn AnyLive, Duration) -> Arc<dyn Send + S
 pub struct Inner<K> {
     /// Always a `Live<K>`.
     live: OnceLock<Box<dyn AnyLive>>,
+    /// Set once the monitor follows the settings. A `const fn` can neither start nor drop one, so the next request does.
+    applied: OnceLock<()>,
     /// The function is a pointer, so that a program without reports does not compile them. It also makes `K` invariant.
     warn_after: Option<(Duration, StartMonitor<K>)>,
     pub(super) callbacks: Callbacks<K>,
@@ -35,7 +38,7 @@ pub struct Inner<K> {
 #[repr(align(64))]
 struct Live<K: Key> {
     holder: Holder<Sited<K>>,
-    monitor: Option<Arc<dyn Send + Sync>>,
+    monitor: Mutex<Option<Arc<dyn Send + Sync>>>,
 }
 
 /// A [`Live`] with any key type.
@@ -54,7 +57,20 @@ impl<K: Key> AnyLive for Live<K> {
 impl<K> Inner<K> {
     pub(super) const fn new() -> Self {
         let callbacks = Callbacks { function: None, closure: None, key_text: None };
-        Self { live: OnceLock::new(), warn_after: None, callbacks, time: Time::new() }
+        Self {
+            live: OnceLock::new(),
+            applied: OnceLock::new(),
+            warn_after: None,
+            callbacks,
+            time: Time::new(),
+        }
+    }
+
+    /// Returns the settings for a change, which the next request applies.
+    pub(super) const fn change(&mut self) -> &mut Self {
+        // It owns no memory.
+        mem::forget(mem::replace(&mut self.applied, OnceLock::new()));
+        self
     }
 
     pub(super) fn len(&self) -> usize {
@@ -77,17 +93,30 @@ impl<K: Key> Inner<K> {
 
     #[inline(always)]
     pub(super) fn holder(&self) -> &Holder<Sited<K>> {
-        &Self::typed(&**self.live.get_or_init(|| self.start())).holder
+        match (self.applied.get(), self.used_holder()) {
+            (Some(()), Some(holder)) => holder,
+            _ => self.apply_settings(),
+        }
     }
 
     #[cold]
-    fn start(&self) -> Box<dyn AnyLive> {
+    fn apply_settings(&self) -> &Holder<Sited<K>> {
+        let live = &**self.live.get_or_init(Self::start);
+        let mut outdated = None;
+        self.applied.get_or_init(|| {
+            let monitor = self.warn_after.map(|(limit, start)| start(self, live, limit));
+            outdated = mem::replace(&mut *Self::typed(live).monitor.lock(), monitor);
+        });
+        // It may own a callback, whose destructor must not hold up other requests.
+        drop(outdated);
+        &Self::typed(live).holder
+    }
+
+    fn start() -> Box<dyn AnyLive> {
         // Sweeping by hand starts no thread, and nothing ever becomes due.
         let table = LeaseTable::builder().clock(StoppedClock).sweep_by_hand().evict_idle_keys();
         let leases = Leases::from(table.build().expect("the settings are valid"));
-        let mut live = Live::<K> { holder: leases.holder("keyed lock", TERM), monitor: None };
-        live.monitor = self.warn_after.map(|(limit, start)| start(self, &live, limit));
-        Box::new(live)
+        Box::new(Live::<K> { holder: leases.holder("keyed lock", TERM), monitor: Mutex::new(None) })
     }
 
     /// Returns the holder, unless the lock was never used.

@@ -29,6 +29,7 @@ mod report;
 mod request;
 mod several;
 mod sited;
+mod ticker;
 mod time;
 mod values;
 

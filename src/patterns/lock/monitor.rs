@@ -10,10 +10,11 @@ use core::time::Duration;
 use std::collections::{HashMap, HashSet};
 use std::hash::RandomState;
 
-use super::report::{Callbacks, Report};
+use super::report::{Callbacks, LogBudget, Report};
 use super::sited::Sited;
+use super::ticker::Ticker;
 use super::time::Time;
-use crate::holder::{Leases, Timebase, Timer, Watch};
+use crate::holder::{Leases, Watch};
 use crate::id::{HolderId, Token};
 use crate::store::key::Key;
 use crate::sync::std_arc::Arc;
@@ -22,18 +23,17 @@ use crate::sync::{Lock, panics};
 
 /// The number of scans in the time for which a guard may be held.
 const SCANS: u64 = 4;
-const PERIOD_MIN: Duration = Duration::from_millis(1);
 
 pub(super) struct Monitor<K: Key> {
     leases: Leases<Sited<K>>,
-    time: Arc<dyn Timebase>,
+    ticker: Arc<Ticker>,
     callbacks: Callbacks<K>,
     /// For how many ticks a guard may be held.
     limit: u64,
     hasher: RandomState,
     /// The owners of the latest scan.
     guards: Lock<HashMap<OwnerId, Seen<K>>>,
-    timer: Lock<Timer>,
+    budget: Lock<LogBudget>,
 }
 
 /// An owner with the hash of its key, which keeps no key alive.
@@ -52,8 +52,11 @@ struct Seen<K> {
     since: u64,
     /// Once the guard is reported: its second report, until the release takes that. For an unpolled
     /// request, the first scan that misses it does.
-    pending: Option<Arc<Lock<Option<Report<K>>>>>,
+    pending: Option<Pending<K>>,
 }
+
+/// A second report, and whether it goes to standard error, as the first did.
+type Pending<K> = Arc<Lock<Option<(Report<K>, bool)>>>;
 
 impl<K: Key> Monitor<K> {
     /// Starts the scans. They stop when the result is dropped.
@@ -63,52 +66,42 @@ impl<K: Key> Monitor<K> {
         callbacks: &Callbacks<K>,
         limit: Duration,
     ) -> Arc<Self> {
-        let time = time.get().clone();
-        let ticks = time.rate().ticks_floor(limit);
-        let monitor = Arc::new(Self {
+        let rate = time.get().rate();
+        let ticks = rate.ticks_floor(limit);
+        let limit = ticks.saturating_add((rate.duration_floor(ticks) < limit).into());
+        let monitor = Arc::new_cyclic(|this| Self {
             leases: leases.clone(),
+            ticker: Ticker::new(time, limit.div_ceil(SCANS), weak_waker(this.clone(), Self::scan)),
             callbacks: callbacks.clone(),
-            limit: ticks.saturating_add((time.rate().duration_floor(ticks) < limit).into()),
-            time,
+            limit,
             hasher: RandomState::new(),
             guards: Lock::new(HashMap::new()),
-            timer: Lock::new(Timer::default()),
+            budget: Lock::new(LogBudget::default()),
         });
-        monitor.schedule();
+        monitor.ticker.schedule();
         monitor
     }
 
-    fn schedule(self: &Arc<Self>) {
-        let period = self.limit.div_ceil(SCANS).max(self.time.rate().ticks_floor(PERIOD_MIN));
-        let due = self.time.now().saturating_add(period.max(1));
-        let run = |monitor: &Arc<Self>| {
-            panics::catch(|| monitor.scan());
-            monitor.schedule();
-        };
-        let mut timer = self.timer.lock();
-        timer.clear();
-        timer.set(&self.time, due, || weak_waker(Arc::downgrade(self), run));
-    }
-
     /// Reports the guards that have reached the limit. Only one scan runs at a time, and it holds no lock meanwhile.
-    fn scan(&self) {
+    fn scan(self: &Arc<Self>) {
         // An age starts after one listing and ends before another, so it is never too large.
-        let (before, (owners, waiters), after) = (self.time.now(), self.list(), self.time.now());
+        let (before, (owners, waiters), after) =
+            (self.ticker.now(), self.list(), self.ticker.now());
         let (mut known, mut guards) = (mem::take(&mut *self.guards.lock()), HashMap::new());
-        for (id @ (hash, owner), guard) in owners {
+        for (id @ (hash, _), guard) in owners {
             let waiters = waiters.get(&hash).copied().unwrap_or(0);
             let mut seen = known.remove(&id).unwrap_or(Seen { since: after, pending: None });
             let age = before.checked_sub(seen.since).filter(|age| *age >= self.limit);
-            let held_for = age.map(|age| self.time.rate().duration_floor(age));
+            let held_for = age.map(|age| self.ticker.duration(age));
             if let (Some(pending), Some(held_for)) = (&seen.pending, held_for) {
                 pending
                     .lock()
                     .iter_mut()
-                    .for_each(|it| (it.waiters, it.held_for) = (waiters, held_for));
+                    .for_each(|(it, _)| (it.waiters, it.held_for) = (waiters, held_for));
             } else if let Some(held_for) = held_for {
                 // If the key's `Clone` panics, the next scan tries again.
                 seen.pending =
-                    panics::catch(|| self.report(&guard, owner, seen.since, held_for, waiters));
+                    panics::catch(|| self.report(&guard, id, seen.since, held_for, waiters));
             }
             guards.insert(id, seen);
             // It may be the last reference to its key.
@@ -117,10 +110,12 @@ impl<K: Key> Monitor<K> {
         *self.guards.lock() = guards;
         for ((_, owner), seen) in known {
             let pending = seen.pending.filter(|_| matches!(owner, Owner::Unpolled(..)));
-            if let Some(report) = pending.and_then(|it| it.lock().take()) {
-                panics::catch(|| self.callbacks.send(&Report { is_released: true, ..report }));
+            if let Some((report, prints)) = pending.and_then(|it| it.lock().take()) {
+                let report = Report { is_released: true, ..report };
+                panics::catch(move || self.callbacks.send(&report, prints));
             }
         }
+        self.budget.lock().end_scan(self.ticker.duration(after));
     }
 
     /// Returns who has a key, and how many wait for each hash.
@@ -151,11 +146,11 @@ impl<K: Key> Monitor<K> {
     fn report(
         &self,
         guard: &Watch<Sited<K>>,
-        owner: Owner,
+        (hash, owner): OwnerId,
         since: u64,
         held_for: Duration,
         waiters: usize,
-    ) -> Arc<Lock<Option<Report<K>>>> {
+    ) -> Pending<K> {
         let Sited { key, site } = guard.key().clone();
         let (token, is_unpolled) = match owner {
             Owner::Guard(token) => (token, false),
@@ -163,18 +158,20 @@ impl<K: Key> Monitor<K> {
         };
         let report =
             Report { key, site, token, held_for, waiters, is_unpolled, is_released: false };
-        self.callbacks.send(&report);
+        let prints = self.callbacks.has_no_recipient()
+            && self.budget.lock().admit(hash, self.ticker.duration(self.ticker.now()));
+        self.callbacks.send(&report, prints);
 
-        let pending = Arc::new(Lock::new(Some(report)));
+        let pending = Arc::new(Lock::new(Some((report, prints))));
         if is_unpolled {
             return pending;
         }
-        let (second, time, callbacks) =
-            (pending.clone(), self.time.clone(), self.callbacks.clone());
+        let (second, ticker, callbacks) =
+            (pending.clone(), self.ticker.clone(), self.callbacks.clone());
         let on_release = waker_fn(move || {
-            let Some(report) = second.lock().take() else { return };
-            let held_for = time.rate().duration_floor(time.now().saturating_sub(since));
-            callbacks.send(&Report { held_for, is_released: true, ..report });
+            let Some((report, prints)) = second.lock().take() else { return };
+            let held_for = ticker.duration(ticker.now().saturating_sub(since));
+            callbacks.send(&Report { held_for, is_released: true, ..report }, prints);
         });
         if guard.wake_when_over(&on_release).is_some() {
             // It was released meanwhile. If that has woken the waker too, only one call finds the report.

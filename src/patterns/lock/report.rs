@@ -24,7 +24,8 @@ pub struct Report<K = String> {
     /// The guard's token. With the key, it matches the two reports of one guard. It is 1 for an
     /// [unpolled](Self::is_unpolled) request, which has none yet.
     pub token: Token,
-    /// The time since a scan first saw the guard. It was locked up to a quarter of `warn_after` earlier.
+    /// The time since a scan first saw the guard. It was locked up to a quarter of `warn_after` earlier. Of a pause of
+    /// the whole process, such as by `SIGSTOP`, at most such a quarter and 10 ms count.
     pub held_for: Duration,
     /// The number of requests that waited for the key at the latest scan.
     pub waiters: usize,
@@ -64,26 +65,31 @@ pub(super) struct Callbacks<K> {
 }
 
 impl<K: Key> Callbacks<K> {
-    /// Delivers a report to each recipient, even if another one panics.
-    pub(super) fn send(&self, report: &Report<K>) {
-        panics::catch(|| {
-            let key =
-                || self.key_text.map_or_else(|| text_of(&report.key), |it| Some(it(&report.key)));
-            if !trace(report, key) && self.function.is_none() && self.closure.is_none() {
-                let key = key().map_or("a key".to_owned(), |key| format!("key {key}"));
-                log::print(format!("{key} {}", report.predicate()));
-            }
-        });
+    /// Returns whether there is neither a callback nor a subscriber.
+    pub(super) fn has_no_recipient(&self) -> bool {
+        self.function.is_none() && self.closure.is_none() && !log::has_subscriber()
+    }
+
+    /// Delivers a report to each recipient, even if another one panics, and to standard error if it `prints`.
+    pub(super) fn send(&self, report: &Report<K>, prints: bool) {
+        let key = || self.key_text.map_or_else(|| text_of(&report.key), |it| Some(it(&report.key)));
+        #[cfg(feature = "tracing")]
+        panics::catch(|| trace(report, key()));
+        if prints {
+            let key = panics::catch(key).flatten();
+            let key = key.map_or("a key".to_owned(), |key| format!("key {key}"));
+            log::print(format!("{key} {}", report.predicate()));
+        }
         panics::catch(|| self.function.map(|function| function(report)));
         panics::catch(|| self.closure.as_ref().map(|closure| closure(report)));
     }
 }
 
-/// Emits a warning. Returns whether there is a subscriber: another crate may have enabled the feature.
+/// Emits a warning.
 #[cfg(feature = "tracing")]
-fn trace<K>(report: &Report<K>, key: impl Fn() -> Option<String>) -> bool {
+fn trace<K>(report: &Report<K>, key: Option<String>) {
     let Report { site, held_for, waiters, is_unpolled, is_released, .. } = *report;
-    let (key, token) = (key(), report.token.get());
+    let token = report.token.get();
     log::emit(Box::new(move || {
         if is_released {
             tracing::warn!(key, token, %site, ?held_for, waiters, is_unpolled, "a key was unlocked after a long time");
@@ -91,10 +97,43 @@ fn trace<K>(report: &Report<K>, key: impl Fn() -> Option<String>) -> bool {
             tracing::warn!(key, token, %site, ?held_for, waiters, is_unpolled, "a key has been locked for too long");
         }
     }));
-    log::has_subscriber()
 }
 
-#[cfg(not(feature = "tracing"))]
-fn trace<K>(_: &Report<K>, _: impl Fn() -> Option<String>) -> bool {
-    log::has_subscriber()
+/// Bounds the guards that one lock prints to standard error per [`WINDOW`], and counts the others.
+#[derive(Default)]
+pub(super) struct LogBudget {
+    /// The hashes of the keys that were printed in the current window.
+    printed: Vec<u64>,
+    window_end: Duration,
+    omitted: u64,
+    /// The earliest time for the next count.
+    next_count: Duration,
+}
+
+const WINDOW: Duration = Duration::from_secs(1);
+const GUARDS_MAX: usize = 20;
+/// So that the readers of one key do not crowd out the other keys.
+const GUARDS_PER_KEY_MAX: usize = 3;
+
+impl LogBudget {
+    /// Returns whether a guard may be printed.
+    pub(super) fn admit(&mut self, hash: u64, now: Duration) -> bool {
+        if now >= self.window_end {
+            self.printed.clear();
+            self.window_end = now.saturating_add(WINDOW);
+        }
+        let of_key = self.printed.iter().filter(|it| **it == hash).count();
+        let has_room = self.printed.len() < GUARDS_MAX && of_key < GUARDS_PER_KEY_MAX;
+        self.printed.extend(has_room.then_some(hash));
+        self.omitted += u64::from(!has_room);
+        has_room
+    }
+
+    /// Prints the number of omitted guards, at most once per window.
+    pub(super) fn end_scan(&mut self, now: Duration) {
+        if self.omitted > 0 && now >= self.next_count {
+            log::print(format!("{} more guards have been held for too long", self.omitted));
+            (self.omitted, self.next_count) = (0, now.saturating_add(WINDOW));
+        }
+    }
 }

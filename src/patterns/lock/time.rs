@@ -21,19 +21,23 @@ impl Clock for StoppedClock {
 
 /// The clock that runs, with its timers. It is created when a report or the timeout of a task first needs it.
 #[allow(missing_debug_implementations, reason = "only a sealed trait names it")]
-pub struct Time(OnceLock<Arc<dyn Timebase>>);
+pub struct Time {
+    base: OnceLock<Arc<dyn Timebase>>,
+    /// Whether it comes from `clock_of`.
+    pub(super) is_borrowed: bool,
+}
 
 impl Time {
     pub(super) const fn new() -> Self {
-        Self(OnceLock::new())
+        Self { base: OnceLock::new(), is_borrowed: false }
     }
 
     pub(super) fn of(time: Arc<dyn Timebase>) -> Self {
-        Self(time.into())
+        Self { base: time.into(), is_borrowed: true }
     }
 
     pub(super) fn get(&self) -> &Arc<dyn Timebase> {
-        self.0.get_or_init(|| {
+        self.base.get_or_init(|| {
             let time = standalone(StdClock::new());
             time.clone()
                 .start_sweeper()

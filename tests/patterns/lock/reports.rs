@@ -192,6 +192,27 @@ fn a_release_during_the_first_report_is_reported() {
 }
 
 #[test]
+fn settings_that_change_after_the_first_use_apply_from_the_next_request() {
+    let (time, (send, reports)) = (Time::new(), channel());
+    let lock = KeyedLock::new().clock_of(&time.leases).on_report_with(send);
+    let _guard = lock.lock(odd(1)).wait();
+    let reports_after = |lock: &KeyedLock<Odd>, seconds, reports: &Receiver<Report<Odd>>| {
+        assert!(lock.is_locked(odd(1)) && lock.try_lock(odd(1)).is_none());
+        time.pass(seconds);
+        reports.try_iter().count()
+    };
+    let lock = lock.warn_after(LIMIT);
+    assert_eq!(reports_after(&lock, 10, &reports), 1);
+
+    let lock = lock.warn_after(LIMIT * 2);
+    assert_eq!([19, 1].map(|seconds| reports_after(&lock, seconds, &reports)), [0, 1]);
+
+    let (send, later) = channel();
+    assert_eq!(reports_after(&lock.on_report_with(send), 20, &later), 1);
+    assert!(reports.try_recv().is_err());
+}
+
+#[test]
 fn dropping_the_lock_stops_its_scans() {
     let time = Time::new();
     let (lock, _reports) = watched(&time);

@@ -1,0 +1,116 @@
+//! Runs the scans of one lock, and measures time for them.
+//!
+//! A scan runs the user's code, so the sweeper only hands it to a reporter thread. The sweeper's timer keeps ticking during a
+//! scan. If it is late, the process was probably stopped, and that time does not count towards a guard's age.
+
+use core::task::Waker;
+use core::time::Duration;
+use std::io;
+
+use super::time::Time;
+use crate::sync::std_arc::Arc;
+use crate::sync::std_channel::{Sender, channel};
+use crate::sync::wake::{wake_all, weak_waker};
+use crate::sync::{Lock, Mutex, fork, log, spawn_os_thread};
+use crate::time::{Timebase, Timer};
+
+const PERIOD_MIN: Duration = Duration::from_millis(1);
+/// How late a tick may be without counting as a pause.
+const JITTER: Duration = Duration::from_millis(10);
+
+pub(super) struct Ticker {
+    time: Arc<dyn Timebase>,
+    period: u64,
+    jitter: u64,
+    /// Owns nothing of the user's, so the sweeper may drop it.
+    scan: Waker,
+    state: Lock<State>,
+}
+
+#[derive(Default)]
+struct State {
+    timer: Timer,
+    /// The total length of the pauses before the timer was set.
+    paused: u64,
+    is_scanning: bool,
+}
+
+impl Ticker {
+    /// Returns a ticker that wakes `scan` `period` ticks after the previous scan, once it is [scheduled](Self::schedule).
+    pub(super) fn new(time: &Time, period: u64, scan: Waker) -> Arc<Self> {
+        let ticks = |it| time.get().rate().ticks_floor(it);
+        Arc::new(Self {
+            time: time.get().clone(),
+            period: period.max(ticks(PERIOD_MIN)).max(1),
+            // A test's clock jumps on purpose.
+            jitter: if time.is_borrowed { u64::MAX } else { ticks(JITTER) },
+            scan,
+            state: Lock::new(State::default()),
+        })
+    }
+
+    /// Returns the current tick, less the pauses. It stands still while the timer is overdue.
+    pub(super) fn now(&self) -> u64 {
+        let state = self.state.lock();
+        self.time.now().min(state.timer.tick().saturating_add(self.jitter)) - state.paused
+    }
+
+    pub(super) fn duration(&self, ticks: u64) -> Duration {
+        self.time.rate().duration_floor(ticks)
+    }
+
+    /// Sets the timer to one period from now.
+    pub(super) fn schedule(self: &Arc<Self>) {
+        let mut state = self.state.lock();
+        let now = self.time.now();
+        state.paused += now.saturating_sub(state.timer.tick().saturating_add(self.jitter));
+        state.timer.clear();
+        let waker = || weak_waker(Arc::downgrade(self), Self::tick);
+        state.timer.set(&self.time, now.saturating_add(self.period), waker);
+    }
+
+    fn tick(self: &Arc<Self>) {
+        self.schedule();
+        if core::mem::replace(&mut self.state.lock().is_scanning, true) {
+            return;
+        }
+        // A test that sweeps by hand expects its reports when the sweep returns.
+        if self.time.is_swept_by_hand() {
+            self.run();
+        } else if hand_to_reporter(self.clone()).is_err() {
+            // The next tick tries again.
+            self.state.lock().is_scanning = false;
+        }
+    }
+
+    fn run(self: &Arc<Self>) {
+        wake_all([self.scan.clone()]);
+        self.schedule();
+        self.state.lock().is_scanning = false;
+    }
+}
+
+/// The idle reporter thread, with its [process](fork::process). Nobody waits for this mutex, as a fork may copy it locked.
+static IDLE: Mutex<Option<(u64, Sender<Arc<Ticker>>)>> = Mutex::new(None);
+
+/// Runs a scan on the idle reporter thread, or on a new one. So a callback that blocks delays only its own lock's reports.
+fn hand_to_reporter(ticker: Arc<Ticker>) -> io::Result<()> {
+    let idle = IDLE.try_lock().and_then(|mut idle| idle.take());
+    match idle.filter(|(process, _)| *process == fork::process()) {
+        Some((_, thread)) => thread.send(ticker).map_err(|_| io::ErrorKind::BrokenPipe.into()),
+        None => spawn_os_thread("leasehold-reports", Box::new(|| report(ticker))).map(drop),
+    }
+}
+
+fn report(first: Arc<Ticker>) {
+    log::never_block();
+    let mut next = Some(first);
+    while next.take().map(|ticker| ticker.run()).is_some() {
+        // This replaces any other idle thread, which loses its sender and exits.
+        let (sender, receiver) = channel();
+        let Some(mut idle) = IDLE.try_lock() else { return };
+        *idle = Some((fork::process(), sender));
+        drop(idle);
+        next = receiver.recv().ok();
+    }
+}
