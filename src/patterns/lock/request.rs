@@ -74,7 +74,7 @@ impl<'a, G: Locked> Request<'a, G> {
 
     /// Makes the request fail with [`LockError::TimedOut`] if it has waited for `limit`. With zero, it does not wait.
     ///
-    /// This needs no runtime. The first task that has to wait with a timeout starts the crate's timer thread.
+    /// This needs no runtime. The first task that has to wait with a timeout starts the crate's sweeper thread.
     ///
     /// # Example
     ///
@@ -135,7 +135,7 @@ impl<G: Locked> fmt::Debug for Request<'_, G> {
 ///
 /// # Panics
 ///
-/// Panics as a `Request` does, and if a task needs the timer thread and the system cannot start it.
+/// Panics as a `Request` does, and if a task needs the sweeper thread and the system cannot start it.
 #[must_use = "a request locks nothing until it is awaited or waited for"]
 pub struct LimitedRequest<'a, G: Locked> {
     /// `None` once it is ready.
