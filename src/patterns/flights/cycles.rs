@@ -2,10 +2,13 @@
 //!
 //! A thread knows whose fills it is polling. A follower that is polled inside them adds an edge from each of their flights
 //! to its own, until it is woken or leaves. Calls outside fills never touch this graph.
+//!
+//! A fill that waits under a timeout gets no edge: it will go on by itself, which ends any cycle through it.
 
-use core::cell::RefCell;
+use core::cell::{Cell, RefCell};
 use core::mem;
 use core::task::Waker;
+use core::time::Duration;
 use std::collections::HashMap;
 use std::task::Wake;
 
@@ -22,7 +25,12 @@ pub(super) type Node = (usize, FlightId);
 locals! {
     /// The flights whose fills this thread is polling, one inside the other.
     static FILLING: RefCell<Vec<Node>> = RefCell::new(Vec::new());
+    /// How many of those fills, from the outermost, wait under a timeout for the call that is being polled.
+    static TIMED: Cell<usize> = Cell::new(0);
 }
+
+/// A longer timeout stands for none.
+const TIMEOUT_MAX: Duration = Duration::from_secs(100 * 365 * 24 * 3600);
 
 static GRAPH: Mutex<Graph> =
     Mutex::new(Graph { sources: HashMap::with_hasher(FixedState::with_seed(0)), searches: 0 });
@@ -84,6 +92,39 @@ pub(super) fn filling<R>(flight: Node, poll: impl FnOnce() -> R) -> R {
     poll()
 }
 
+/// Tells the followers that are polled during its lifetime which timeouts can end their wait.
+pub(super) struct TimeoutScope {
+    outer: usize,
+}
+
+impl TimeoutScope {
+    /// For the poll of a call. Without a timeout of its own, those of the enclosing calls apply.
+    #[inline]
+    pub(super) fn polling(limit: Option<Duration>) -> Option<Self> {
+        limit
+            .is_some_and(|limit| limit <= TIMEOUT_MAX)
+            .then(|| Self::enter(FILLING.try_with(|filling| filling.borrow().len()).unwrap_or(0)))
+    }
+
+    /// For a call that blocks the thread, so that no enclosing call can time out.
+    #[inline]
+    pub(super) fn blocking(limit: Option<Duration>) -> Self {
+        Self::polling(limit).unwrap_or_else(|| Self::enter(0))
+    }
+
+    #[inline]
+    fn enter(timed: usize) -> Self {
+        Self { outer: TIMED.with(|it| it.replace(timed)) }
+    }
+}
+
+impl Drop for TimeoutScope {
+    #[inline]
+    fn drop(&mut self) {
+        TIMED.with(|it| it.set(self.outer));
+    }
+}
+
 /// Returns whether this thread is inside a fill of `flight`.
 pub(super) fn is_filling(flight: Node) -> bool {
     FILLING.try_with(|filling| filling.borrow().contains(&flight)).unwrap_or(false)
@@ -100,9 +141,13 @@ struct Edges {
 }
 
 impl NestedWait {
-    /// Returns `None` if this thread is not inside a fill.
+    /// Returns `None` if this thread is not inside a fill that waits without a timeout.
     pub(super) fn new(waker: &Waker) -> Option<Self> {
-        let sources = FILLING.try_with(|filling| filling.borrow().clone()).ok()?;
+        let sources = FILLING
+            .try_with(|filling| {
+                Vec::from_iter(filling.borrow().iter().skip(TIMED.with(Cell::get)).copied())
+            })
+            .ok()?;
         (!sources.is_empty()).then(|| {
             let added = Mutex::new(Some(Vec::new()));
             Self(Arc::new(Edges { sources, waker: waker.clone(), added }))

@@ -1,6 +1,7 @@
 //! Runs a caller's closure if the caller becomes the leader.
 
-use core::future::{Future, poll_fn};
+use core::future::{Future, IntoFuture, poll_fn};
+use core::mem;
 use core::pin::{Pin, pin};
 use core::task::{Context, Poll};
 
@@ -47,6 +48,52 @@ pub(super) async fn complete<'a, K: Key, T: Clone + Send + Sync + 'static>(
     match filled {
         Ok(value) => Ok(caller.finish(lease, value, Late::Keep)),
         Err(instead) => instead.map(Arc::unwrap_or_clone),
+    }
+}
+
+/// Like [`complete`], for a future. An async closure that awaited it would store it three times.
+pub(super) fn complete_in_place<'a, K: Key, T: Clone + Send + Sync + 'static>(
+    join: impl FnOnce() -> Result<(Caller<'a, K, T>, Option<Lease<K>>), AcquireError>,
+    fill: impl IntoFuture<Output = T>,
+) -> impl Future<Output = Result<T, AcquireError>> {
+    let mut slot = Slot::Unstarted(fill);
+    async move {
+        // SAFETY: a captured variable that is only borrowed stays in the block's future, which is pinned, until its drop.
+        let fill = InPlace(unsafe { Pin::new_unchecked(&mut slot) });
+        complete(join, async move |_| fill.await).await
+    }
+}
+
+enum Slot<F: IntoFuture> {
+    Unstarted(F),
+    /// Only this is structurally pinned.
+    Running(F::IntoFuture),
+    Empty,
+}
+
+/// Runs the future of a slot, and drops it when it is dropped: a cancelled fill must be gone before its lease is.
+struct InPlace<'a, F: IntoFuture>(Pin<&'a mut Slot<F>>);
+
+impl<F: IntoFuture> Future for InPlace<'_, F> {
+    type Output = F::Output;
+
+    fn poll(mut self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<F::Output> {
+        // SAFETY: this moves only an unstarted fill.
+        let slot = unsafe { self.0.as_mut().get_unchecked_mut() };
+        if let Slot::Unstarted(_) = slot {
+            if let Slot::Unstarted(fill) = mem::replace(slot, Slot::Empty) {
+                *slot = Slot::Running(fill.into_future());
+            }
+        }
+        let Slot::Running(fill) = slot else { unreachable!("it was polled after a panic") };
+        // SAFETY: the slot is pinned, and a running fill leaves it only by being dropped.
+        unsafe { Pin::new_unchecked(fill) }.poll(cx)
+    }
+}
+
+impl<F: IntoFuture> Drop for InPlace<'_, F> {
+    fn drop(&mut self) {
+        self.0.set(Slot::Empty);
     }
 }
 

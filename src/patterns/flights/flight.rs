@@ -37,6 +37,8 @@ pub(super) struct Flight<K: Key, T> {
     epoch: u64,
     /// The callers of the current epoch that have no result yet.
     open: Counts,
+    /// The arrival number of the last caller before the latest `forget`.
+    forgotten: u64,
     request: Request<K>,
     /// The request was woken after a follower last took it.
     is_due: bool,
@@ -70,6 +72,8 @@ struct Seat<K: Key, T> {
 struct Counts {
     followers: usize,
     leaders: usize,
+    /// The followers that arrived after the latest `forget`. Only they count towards `max_waiters`.
+    newcomers: usize,
 }
 
 /// A flight's request for the next lease.
@@ -117,6 +121,7 @@ impl<K: Key, T> Flight<K, T> {
             followers: 0,
             epoch: 0,
             open: Counts::default(),
+            forgotten: 0,
             request: Request::Unsent,
             is_due: false,
             overtaker: 0,
@@ -159,7 +164,7 @@ impl<K: Key, T> Flight<K, T> {
 
     /// Returns how many would wait with a new caller. If nobody leads yet, one of the followers is about to.
     pub(super) fn waiters(&self) -> usize {
-        self.open.followers.saturating_sub(usize::from(self.open.leaders == 0))
+        self.open.newcomers.saturating_sub(usize::from(self.open.leaders == 0))
     }
 
     /// Adds a follower, and returns its seat.
@@ -173,10 +178,12 @@ impl<K: Key, T> Flight<K, T> {
         self.last = Some(at);
         self.followers += 1;
         self.open.followers += 1;
+        self.open.newcomers += 1;
         at
     }
 
     pub(super) fn forget(&mut self) {
+        (self.forgotten, self.open.newcomers) = (self.arrivals, 0);
         if self.open.leaders > 0 {
             self.epoch += 1;
             self.open = Counts::default();
@@ -234,6 +241,7 @@ impl<K: Key, T> Flight<K, T> {
             self.open.leaders -= is_open;
         } else {
             self.open.followers -= is_open;
+            self.open.newcomers -= usize::from(seat.arrival > self.forgotten);
             self.followers -= 1;
         }
     }

@@ -8,6 +8,7 @@ use core::time::Duration;
 use std::borrow::Cow;
 
 use super::caller::{Caller, Late, Outcome};
+use super::cycles::TimeoutScope;
 use super::fill::complete;
 use super::run::Run;
 use crate::holder::{AcquireError, Lease, Timeout, block_until};
@@ -142,9 +143,10 @@ impl<K: Key, T: Clone + Send + Sync + 'static> Follower<K, T> {
     ///
     /// # Errors
     ///
-    /// Fails if the [timeout](Self::timeout) passes, if fills would wait for each other, or if the lease cannot
+    /// Fails if the [timeout](Self::timeout) passes, if fills would wait for each other forever, or if the lease cannot
     /// be acquired, for example after [`Leases::close`](crate::Leases::close).
     pub fn wait(mut self) -> Result<Turn<K, T>, AcquireError> {
+        let _scope = TimeoutScope::blocking(self.timeout.limit);
         let until = self.timeout.take_deadline();
         let turn = poll_fn(|cx| Pin::new(&mut self).poll(cx));
         block_until(pin!(turn), until).unwrap_or(Err(AcquireError::TimedOut))
@@ -161,6 +163,7 @@ impl<K: Key, T: Clone + Send + Sync + 'static> Future for Follower<K, T> {
         let this = self.get_mut();
         // Taken out, so that it leaves the flight when it is ready or panics, even if this future is kept.
         let mut caller = this.caller.take().expect(POLLED_AFTER_READY);
+        let _scope = TimeoutScope::polling(this.timeout.limit);
         let turn = match caller.poll_turn(cx.waker()) {
             Poll::Ready(outcome) => outcome.map(|outcome| match outcome {
                 Outcome::Lead(lease) => Turn::Leader(Leader { caller, lease }),

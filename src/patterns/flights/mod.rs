@@ -22,7 +22,7 @@ use std::borrow::Cow;
 
 use self::caller::Caller;
 pub use self::error::SharedError;
-use self::fill::complete;
+use self::fill::{complete, complete_in_place};
 pub use self::join::{Follower, Join, Leader, Turn};
 pub use self::run::Run;
 use self::shared::Shared;
@@ -71,7 +71,7 @@ pub struct Flights<K: Key, T> {
 
 impl<K: Key, T: Clone + Send + Sync + 'static> Flights<K, T> {
     /// Creates a `Flights` with its own [leases](Self::leases). A fill that neither returns nor renews its lease within
-    /// `term` counts as hung.
+    /// `term` counts as hung. The term saturates at about ten days, and must not be zero, or every call fails.
     #[must_use]
     pub fn with_term(term: Duration) -> Self {
         Self::new(&Leases::default(), "flight", term)
@@ -122,7 +122,8 @@ impl<K: Key, T: Clone + Send + Sync + 'static> Flights<K, T> {
     /// - [`TimedOut`](AcquireError::TimedOut) if the [timeout](Run::timeout) passes.
     /// - [`QueueFull`](AcquireError::QueueFull) if the flight is [full](Self::max_waiters).
     /// - [`Deadlock`](AcquireError::Deadlock) if it is made inside a fill that its own flight waits for, directly or
-    ///   through other fills. A cycle through a spawned task is not detected.
+    ///   through other fills, unless a call in that cycle has a [timeout](Run::timeout). A cycle through a spawned task is
+    ///   not detected.
     /// - [`Closed`](AcquireError::Closed) after [`Leases::close`]. A running fill can still finish, and is dropped only
     ///   when the grace of a [revocation](Leases::revoke_all) ends.
     /// - Any other error of [acquiring](crate::Acquire::wait) the lease.
@@ -162,7 +163,9 @@ impl<K: Key, T: Clone + Send + Sync + 'static> Flights<K, T> {
         key: impl IntoKey<K>,
         fill: impl IntoFuture<Output = T>,
     ) -> Run<'_, K, impl Future<Output = Result<T, AcquireError>>> {
-        self.run(key, async move |_| fill.await)
+        let key = key.into_key();
+        let join = move || Caller::join(Cow::Borrowed(&self.shared), key, self.max_waiters);
+        Run::new(Cow::Borrowed(self.leases()), complete_in_place(join, fill))
     }
 
     /// Joins the key's flight immediately, or starts one, and returns this caller's role. This never blocks.
@@ -172,6 +175,14 @@ impl<K: Key, T: Clone + Send + Sync + 'static> Flights<K, T> {
     ///
     /// A follower must be ready to lead, because the leader may be dropped or hang. Even a flight's first caller starts as a
     /// follower if it has to wait for the lease, as it does with remote leases.
+    ///
+    /// <div class="warning">
+    ///
+    /// The leader is chosen by this call, not by a poll. A task that joins a key twice and awaits the second handle first
+    /// waits for itself, for up to 1.25 terms. Poll both handles together, as the example does, or use [`run`](Self::run),
+    /// which joins at its first poll.
+    ///
+    /// </div>
     ///
     /// # Errors
     ///
@@ -199,11 +210,12 @@ impl<K: Key, T: Clone + Send + Sync + 'static> Flights<K, T> {
     /// #     tokio::task::yield_now().await;
     /// #     format!("the page at {path}")
     /// # }
+    ///
     /// # #[tokio::main(flavor = "current_thread")]
     /// # async fn main() {
-    /// # let flights = Flights::with_term(Duration::from_secs(5));
-    /// # let (first, second) = tokio::join!(page(&flights, "/"), page(&flights, "/"));
-    /// # assert_eq!([first.unwrap(), second.unwrap()], ["the page at /"; 2]);
+    /// let flights = Flights::with_term(Duration::from_secs(5));
+    /// let (first, second) = tokio::join!(page(&flights, "/"), page(&flights, "/"));
+    /// assert_eq!([first.unwrap(), second.unwrap()], ["the page at /"; 2]);
     /// # }
     /// ```
     pub fn join(&self, key: impl IntoKey<K>) -> Result<Join<K, T>, AcquireError> {
@@ -216,7 +228,7 @@ impl<K: Key, T: Clone + Send + Sync + 'static> Flights<K, T> {
     /// changed.
     ///
     /// Current callers can still get that result. Later callers wait until the fill returns or expires, and then all
-    /// share one new fill, even if you call this repeatedly.
+    /// share one new fill, even if you call this repeatedly. Each call restarts the count of [`max_waiters`](Self::max_waiters).
     pub fn forget<Q: Hash + Eq + ?Sized>(&self, key: &Q)
     where
         K: Borrow<Q>,

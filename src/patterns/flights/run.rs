@@ -7,6 +7,7 @@ use core::task::{Context, Poll};
 use core::time::Duration;
 use std::borrow::Cow;
 
+use super::cycles::TimeoutScope;
 use crate::holder::{AcquireError, Leases, Timeout, block_until};
 use crate::store::key::Key;
 
@@ -54,6 +55,7 @@ impl<'a, K: Key, T, F: Future<Output = Result<T, AcquireError>>> Run<'a, K, F> {
     /// Panics if this caller's fill does, or if the call was already awaited to its end.
     pub fn wait(mut self) -> Result<T, AcquireError> {
         let call = self.call.expect("a call was polled after it was ready");
+        let _scope = TimeoutScope::blocking(self.timeout.limit);
         let until = self.timeout.take_deadline();
         block_until(pin!(call), until).unwrap_or(Err(AcquireError::TimedOut))
     }
@@ -69,6 +71,7 @@ impl<K: Key, T, F: Future<Output = Result<T, AcquireError>>> Future for Run<'_, 
             (Pin::new_unchecked(call), &*leases, timeout)
         };
         let running = call.as_mut().as_pin_mut().expect("a call was polled after it was ready");
+        let _scope = TimeoutScope::polling(timeout.limit);
         let result = match running.poll(cx) {
             Poll::Ready(result) => result,
             Poll::Pending if timeout.poll(leases.timebase(), cx).is_ready() => {

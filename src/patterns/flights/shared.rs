@@ -16,6 +16,8 @@ use crate::sync::wake::weak_waker;
 
 /// A grant is reserved for an heir for this long, or for a sixteenth of the term if that is less.
 const RESERVATION_MAX: Duration = Duration::from_millis(100);
+/// The longest term that a holder can have.
+const TERM_MAX: Duration = Duration::from_secs(13 * 24 * 3600 * 4 / 5);
 
 /// What the clones of a `Flights` share.
 pub(super) struct Shared<K: Key, T> {
@@ -141,6 +143,7 @@ impl<K: Key, T> Shared<K, T> {
 
 impl<K: Key, T: Send + Sync + 'static> Shared<K, T> {
     pub(super) fn new(leases: Leases<K>, name: Arc<str>, term: Duration) -> Arc<Self> {
+        let term = term.min(TERM_MAX);
         let (holder, term) = (leases.holder(name, term), leases.rate().ticks_floor(term));
         let (stripes, shutdown) = (Striped::default(), Lock::new(leases.shutdown()));
         let shared = Arc::new(Self { leases, holder, term, stripes, shutdown });
