@@ -9,6 +9,7 @@ mod attacks;
 mod conformance;
 #[path = "../holder/ends.rs"]
 mod ends;
+mod grace;
 mod invariants;
 mod leases;
 mod messages;

@@ -20,10 +20,12 @@ pub(super) struct TimingTicks {
     pub(super) pause: u64,
     pub(super) promise: u64,
     pub(super) margin: u64,
+    /// The table's longest term, which also limits a grace period.
+    pub(super) max_term: u64,
 }
 
 impl TimingTicks {
-    pub(super) fn new(timing: Timing, rate: TickRate) -> Self {
+    pub(super) fn new(timing: Timing, rate: TickRate, max_term: u64) -> Self {
         let ticks = |time| rate.ticks_floor(time).max(1);
         Self {
             attempts: timing.attempts(),
@@ -31,6 +33,7 @@ impl TimingTicks {
             pause: ticks(timing.attempt() / 8),
             promise: ticks(timing.promise()),
             margin: rate.ticks_floor(timing.margin()),
+            max_term,
         }
     }
 }

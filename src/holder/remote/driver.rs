@@ -3,6 +3,7 @@
 use core::any::Any;
 use core::hash::BuildHasher;
 use core::task::Waker;
+use core::time::Duration;
 
 use super::call::{RemoteCall, SendContext, TimingTicks};
 use super::state::{Effects, RemoteState};
@@ -77,13 +78,14 @@ impl<K: Key> Remote<K> {
         grantor: Box<dyn Grantor<K>>,
     ) -> Arc<Self> {
         let rate = time.rate();
+        let max_term = time.ticks_at_most(Duration::MAX);
         Arc::new_cyclic(|own| Self {
             time,
             rate,
             hash_key,
             max_capacity,
             state: Lock::new(RemoteState::new(rate)),
-            timing: TimingTicks::new(grantor.timing(), rate),
+            timing: TimingTicks::new(grantor.timing(), rate, max_term),
             pools: grantor.pools(),
             grantor,
             own: own.clone(),

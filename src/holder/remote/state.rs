@@ -635,7 +635,7 @@ fn receive_for_tenure<K: 'static>(
                 (tenure.call.unanswered, tenure.call.next) = (0, after(keeps / 3).max(now));
             }
             let is_first = !tenure.limits.is_revoked;
-            if tenure.revoke(now, after(left), after(keeps)) {
+            if tenure.revoke(after(left), after(keeps), ctx) {
                 metrics.stats.notices += u64::from(is_first);
                 effects.wakers.push(tenure.notice.clone());
             }

@@ -232,8 +232,15 @@ impl<K> RemoteTenure<K> {
 
     /// Records a revocation whose grace period ends at one tick, and is promised until another. Returns whether the
     /// grace period is news for the holder.
-    pub(super) fn revoke(&mut self, now: u64, grace_until: u64, promised_until: u64) -> bool {
-        let (former, until) = (self.limits, grace_until.saturating_add(self.margin));
+    pub(super) fn revoke(
+        &mut self,
+        grace_until: u64,
+        promised_until: u64,
+        ctx: &SendContext<K>,
+    ) -> bool {
+        let (former, now) = (self.limits, ctx.now);
+        let until =
+            grace_until.saturating_add(self.margin).min(now.saturating_add(ctx.timing.max_term));
         // The first revocation replaces the term. A second one can only shorten the grace period.
         let is_news = !former.is_revoked || until < former.work_until;
         let limits = Limits {
