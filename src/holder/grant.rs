@@ -9,6 +9,7 @@ use super::deadline::Deadline;
 use super::error::Cause;
 use super::remote::grant::RemoteGrant;
 use super::short::lease::{ShortLease, Whereabouts};
+use super::short::lock::ShortLock;
 use crate::error::{Lost as TableLost, RenewError};
 use crate::id::{HolderId, Token};
 use crate::store::handle::{Handle, Valid};
@@ -30,6 +31,7 @@ pub(crate) enum Apart {
         deadline: Deadline,
     },
     Permit(PermitGrant),
+    Lock(ShortLock),
     /// The only grant that needs to be dropped.
     Remote(RemoteGrant),
 }
@@ -74,6 +76,7 @@ impl Grant {
                 Apart::Short(ShortLease { token, .. })
                 | Apart::Unshared { token, .. }
                 | Apart::Permit(PermitGrant { token, .. })
+                | Apart::Lock(ShortLock { token, .. })
                 | Apart::Remote(RemoteGrant { token, .. }),
             ) => *token,
         }
@@ -92,6 +95,11 @@ impl Grant {
     #[inline(always)]
     pub(crate) fn short(&self) -> Option<&ShortLease> {
         if let Self::Apart(Apart::Short(short)) = self { Some(short) } else { None }
+    }
+
+    #[inline(always)]
+    pub(crate) fn lock(&self) -> Option<&ShortLock> {
+        if let Self::Apart(Apart::Lock(lock)) = self { Some(lock) } else { None }
     }
 
     #[inline(always)]

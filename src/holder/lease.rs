@@ -409,7 +409,7 @@ impl<K: Key> Lease<K> {
     ///
     /// As for [`leave_after`](Self::leave_after).
     #[inline(never)]
-    unsafe fn release_seen(&mut self, is_caught: bool) {
+    pub(super) unsafe fn release_seen(&mut self, is_caught: bool) {
         if !is_caught && thread::panicking() {
             // SAFETY: by the contract.
             return unsafe { self.release_in_unwind() };

@@ -8,7 +8,7 @@ use core::pin::Pin;
 use core::task::{Context, Poll};
 use core::time::Duration;
 
-use super::held::{Permit, SharedLease};
+use super::held::{LockLease, Permit, SharedLease};
 use super::owners;
 use crate::engine::first_try::FirstTry;
 use crate::holder::acquire::Acquire;
@@ -127,6 +127,23 @@ impl<K: Key> Holder<K> {
     }
 }
 
+// For the private holder of a `KeyedRwLock`.
+impl<K: Key> Holder<K> {
+    #[inline(always)]
+    pub(crate) fn read_lock(&self, key: K) -> AcquireLock<K> {
+        AcquireLock(Request::new(self.state(), key, Role::Shared(0)))
+    }
+
+    #[inline(always)]
+    pub(crate) fn write_lock(&self, key: K) -> AcquireLock<K> {
+        AcquireLock(Request::new(self.state(), key, Role::Exclusive))
+    }
+
+    pub(crate) fn is_rw_locked(&self, key: &K) -> bool {
+        self.state().leases.is_rw_locked(key)
+    }
+}
+
 fn next_exclusive<K: Key>(
     holder: &HolderState<K>,
     key: K,
@@ -150,7 +167,8 @@ fn create_permit_holder<K: Key>(
 /// A lease, and the token with which its holder fences.
 type Granted<K> = Result<(Lease<K>, Token), AcquireError>;
 
-struct Request<K: Key> {
+/// With `IS_LOCK`, the request is a keyed lock's, and tries the index first.
+struct Request<K: Key, const IS_LOCK: bool = false> {
     unsent: Option<(Arc<HolderState<K>>, K, Role)>,
     sent: Option<Box<Sent<K>>>,
     limit: Option<Duration>,
@@ -165,7 +183,7 @@ enum Sent<K: Key> {
     Failed(AcquireError),
 }
 
-impl<K: Key> Request<K> {
+impl<K: Key, const IS_LOCK: bool> Request<K, IS_LOCK> {
     #[inline(always)]
     fn new(holder: &HolderState<K>, key: K, role: Role) -> Self {
         match holder.permit_holder().map_or_else(|| create_permit_holder(holder), Ok) {
@@ -195,7 +213,11 @@ impl<K: Key> Request<K> {
     #[inline(always)]
     fn begin(&mut self) -> Option<Lease<K>> {
         let (holder, key, role) = self.unsent.take()?;
-        match Tenure::start(holder, key, role) {
+        let started = match IS_LOCK {
+            true => Tenure::start_lock(holder, key, role),
+            false => Tenure::start(holder, key, role),
+        };
+        match started {
             Ok(held) => Some(Lease::new(held)),
             Err((tenure, tried)) => {
                 Self::send(tenure, tried, self.limit, self.max_waiters, self.queues)
@@ -267,7 +289,7 @@ impl<K: Key> Request<K> {
 }
 
 macro_rules! request {
-    ($(#[$doc:meta])* $name:ident -> $output:ident, $make:expr) => {
+    ($(#[$doc:meta])* $name:ident -> $output:ident, $make:expr $(, $is_lock:literal)?) => {
         $(#[$doc])*
         ///
         /// Await it in a task, or [wait](Self::wait) for it in a thread.
@@ -280,7 +302,7 @@ macro_rules! request {
         ///
         /// May panic if it is polled after it was ready.
         #[must_use = "a request is sent when it is awaited or waited for"]
-        pub struct $name<K: Key = String>(Request<K>);
+        pub struct $name<K: Key = String>(Request<K $(, $is_lock)?>);
 
         impl<K: Key> $name<K> {
             /// Sets the longest time to wait, like [`Acquire::timeout`]. Default: no limit. Call it before the first poll.
@@ -346,4 +368,9 @@ request! {
 request! {
     /// A request for an exclusive lease, returned by [`Holder::exclusive`].
     AcquireExclusive -> Lease, |(lease, _)| lease
+}
+
+request! {
+    /// A request of a `KeyedRwLock`.
+    AcquireLock -> LockLease, |(lease, _)| LockLease(mem::ManuallyDrop::new(lease)), true
 }

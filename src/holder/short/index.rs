@@ -28,8 +28,10 @@ const BUCKETS: usize = if IS_MODEL {
 /// A cell has the tag of its key in these bits of an address. No platform uses them unless a program asks for that.
 const TAG_SHIFT: u32 = 48;
 const TAG: u64 = 0xff << TAG_SHIFT;
-/// Set in a cell that was handed to its occupant. The address of a slot is even.
+/// Set in a cell that was handed to its occupant. The address of a slot is a multiple of 8.
 const INHERITED: u64 = 1;
+/// Set in the cell of a reader. Two readers of one key can have both cells.
+const READS: u64 = 2;
 /// The largest value of a count in [`Bucket::counts`], which has two bits.
 const COUNT_MAX: u64 = 0b11;
 /// A request that finds both cells taken evicts one lease after so many others have used the table.
@@ -134,6 +136,28 @@ impl Cell {
         unsafe { self.0.as_ref() }.store(0, Ordering::Release);
     }
 
+    /// Marks the occupant as a reader.
+    ///
+    /// # Safety
+    ///
+    /// The index is alive, and the caller is the occupant.
+    pub(crate) unsafe fn share(self) {
+        // SAFETY: by the contract.
+        // Release: a reader that finds the mark sees what the occupant has written.
+        unsafe { self.0.as_ref() }.fetch_or(READS, Ordering::Release);
+    }
+
+    /// Returns whether the cell has an occupant that is not a reader.
+    ///
+    /// # Safety
+    ///
+    /// The index is alive.
+    #[inline]
+    pub(crate) unsafe fn excludes(self) -> bool {
+        // SAFETY: by the contract.
+        unsafe { self.occupant() }.is_some_and(|it| it.0 & READS == 0)
+    }
+
     /// Returns a number that is the same for both cells of a bucket, and rises by one from bucket to bucket.
     #[inline(always)]
     pub(crate) fn cache_line(self) -> usize {
@@ -176,7 +200,7 @@ impl Occupant {
     /// Returns the address of the roster slot.
     #[inline]
     pub(crate) fn address(self) -> usize {
-        (self.0 & !(TAG | INHERITED)) as usize
+        (self.0 & !(TAG | INHERITED | READS)) as usize
     }
 
     /// Returns whether the cell was handed to this occupant, which then never passed through [`ShortIndex::enter`].
@@ -254,15 +278,17 @@ impl ShortIndex {
     }
 
     /// Takes a cell for the roster slot at an address, and draws a token. Returns `None` if another request may want the
-    /// same key, or both cells are taken.
+    /// same key, unless it is a reader and the caller `reads` too, or if both cells are taken.
     #[inline(always)]
-    pub(crate) fn enter(&self, spot: Spot, address: usize) -> Option<(Cell, Token)> {
+    pub(crate) fn enter(&self, spot: Spot, address: usize, reads: bool) -> Option<(Cell, Token)> {
         let (bucket, address) = (&self.buckets()[spot.bucket()], address as u64);
+        let mode = if reads { READS } else { 0 };
+        let conflicts = |cell: u64| cell & TAG == spot.tag() && cell & mode == 0;
         // SeqCst: see the head of this file. Relaxed on failure.
         let take = |side: usize| {
             bucket.cells[side].compare_exchange(
                 0,
-                address | spot.tag(),
+                address | spot.tag() | mode,
                 Ordering::SeqCst,
                 Ordering::Relaxed,
             )
@@ -272,7 +298,7 @@ impl ShortIndex {
             return None;
         }
         if let Err(found) = take(side) {
-            if found & TAG == spot.tag() {
+            if conflicts(found) {
                 // Taking the other cell would only make that request back off too.
                 return None;
             }
@@ -288,15 +314,14 @@ impl ShortIndex {
         let counted =
             bucket.counts[spot.side()].load(Ordering::SeqCst) >> spot.count_shift() & COUNT_MAX;
         // SeqCst: the same.
-        if counted | bucket.spilled.load(Ordering::SeqCst) != 0
-            || other != 0 && other & TAG == spot.tag()
-        {
+        if counted | bucket.spilled.load(Ordering::SeqCst) != 0 || other != 0 && conflicts(other) {
             // SAFETY: this thread has just taken the cell.
             unsafe { cell.clear() };
             return None;
         }
-        // The loads above have acquired the draws of all earlier leases on the key.
-        Some((cell, bucket.draw_for(side)))
+        // The loads above have acquired the draws of all earlier leases on the key. Two readers may draw at once, and
+        // without a CAS could get the same token.
+        Some((cell, if reads { self.draw_token(spot) } else { bucket.draw_for(side) }))
     }
 
     /// Returns whether a request that [`enter`](Self::enter) has rejected, and that has no rival, should try again.

@@ -9,4 +9,5 @@
 
 pub(super) mod index;
 pub(super) mod lease;
+pub(super) mod lock;
 pub(super) mod queue;

@@ -130,6 +130,14 @@ pub(crate) trait Backend<K: Key>: Send + Sync {
         Reply::new(async { Ok(Vec::new()) })
     }
 
+    /// Returns whether a key has a shared or exclusive lease in the permit table.
+    fn is_held(&self, _: &LeasesState<K>, _: &K) -> bool {
+        false
+    }
+
+    /// Makes the writer of a keyed lock a reader. Only the permit table has such leases.
+    fn downgrade(&self, _: &Grant) {}
+
     /// Revokes the leases on a key that [`Control::revoke`] does not reach.
     fn revoke_owners(
         &self,

@@ -124,7 +124,7 @@ impl<K: Key> LeasesState<K> {
 
     /// Returns the occupant of the index that has a key.
     #[inline]
-    fn rival(&self, key: &K, spot: Spot, veto: bool) -> Option<Rival<K>> {
+    pub(super) fn rival(&self, key: &K, spot: Spot, veto: bool) -> Option<Rival<K>> {
         let mut rivals = self.index().rivals(spot).filter_map(|cell| self.occupant(cell, veto));
         rivals.find(|rival| rival.tenure.key == *key)
     }
@@ -272,7 +272,7 @@ impl<K: Key> Rival<K> {
         });
         let Some(former) = former else { return false };
         holder.leases.index().stripes().add(Counter::Notice, u64::from(!former.is_closing()));
-        // Its future may be about to return the lease: the work is to learn of the revocation at once.
+        // The heir may be collecting its lease right now. The mark makes it check the lease, and so notice the revocation.
         self.tenure.report_end();
         true
     }
@@ -588,7 +588,8 @@ impl<K: Key> Tenure<K> {
         self.collect((line, ticket), now).ok()
     }
 
-    /// Returns what has become of a request that waits in the index. The caller is its future, and has its place.
+    /// Polls a request that is queued in the index: updates its waker, or collects its lease. The caller is its future,
+    /// and has [taken](Self::take_place) its place.
     pub(crate) fn turn_at(&self, place: Place, waker: &Waker) -> Result<Turn, AcquireError> {
         let (line, ticket) = self.line_of(place);
         if line.keep_waiting(ticket, waker) {

@@ -18,6 +18,7 @@ mod leases;
 pub(super) mod marks;
 mod record;
 mod roster;
+mod rw_lock;
 mod tenure;
 #[cfg(feature = "tracing")]
 mod trace;

@@ -263,7 +263,7 @@ impl<K: Key> Tenure<K> {
         };
         // Steps 1 to 3 of `docs/internals/short-leases.md`: claim a roster slot, and enter its address into the index.
         let (vacancy, deadline) = (holder.vacancy(), now + term);
-        let Some((cell, token)) = index.enter(spot, vacancy.address()) else {
+        let Some((cell, token)) = index.enter(spot, vacancy.address(), false) else {
             return Self::start_blocked(vacancy, holder, key, (spot, now));
         };
         // Step 4: publish the lease. This CAS is the grant. It fails if a request for the table has found the slot first.
@@ -351,7 +351,7 @@ impl<K: Key> Tenure<K> {
     }
 
     #[inline(always)]
-    fn attempt(tenure: Self, asked: u64) -> Result<Self, (Self, FirstTry)> {
+    pub(super) fn attempt(tenure: Self, asked: u64) -> Result<Self, (Self, FirstTry)> {
         let holder = &*tenure.holder;
         if holder.is_ended() || holder.leases.flags.is_watched_or_closed() {
             return Err((tenure, FirstTry::Skipped));
@@ -700,7 +700,7 @@ impl<K: Key> Tenure<K> {
         Ok(())
     }
 
-    /// Stores when the lease was granted, before the first deadline, from which that follows, is moved.
+    /// Saves the time of the grant. It is derived from the first deadline, so call this before the deadline changes.
     pub(crate) fn keep_began(&self) {
         // Relaxed, both: as in `began`.
         if self.notes().began.load(Ordering::Relaxed) == 0 {
@@ -764,8 +764,8 @@ impl<K: Key> Tenure<K> {
 
     /// Records that the lease is being revoked, and wakes the futures that wait for its end or for an event.
     pub(crate) fn note_revocation(&self) {
-        // Relaxed: all changes of the state have one order. So a future that does not find this has marked the state
-        // before, and is woken.
+        // Relaxed: a watcher registers with a read-modify-write of the same word. Either it sees `REVOKED`, or this
+        // sees its `HAS_CLEANUP` and wakes it.
         let state = self.state.fetch_or(REVOKED, Ordering::Relaxed);
         if state & REVOKED == 0 && state & HAS_CLEANUP != 0 {
             self.wake_watchers();

@@ -1,5 +1,6 @@
 //! The guards. Each wraps one kind of lease.
 
+use core::convert::identity;
 use core::fmt;
 use core::future::Future;
 use core::pin::Pin;
@@ -9,7 +10,7 @@ use super::inner::Inner;
 use super::request::{Limits, Locked};
 use super::sited::Sited;
 use super::time::Time;
-use crate::holder::permits::{AcquireExclusive, AcquireShared, SharedLease, SharedToken};
+use crate::holder::permits::{AcquireLock, LockLease, SharedToken};
 use crate::holder::{Acquire, AcquireError, Holder, Lease};
 use crate::id::Token;
 use crate::store::key::Key;
@@ -24,7 +25,7 @@ pub trait Single: Locked<Lock = Inner<<Self as Single>::Key>> {
 }
 
 macro_rules! guard {
-    ($(#[$doc:meta])* $name:ident($lease:ident), $token:ident, $method:ident -> $pending:ident) => {
+    ($(#[$doc:meta])* $name:ident($lease:ident), $token:ident = $wrap:expr, $method:ident -> $pending:ident) => {
         $(#[$doc])*
         ///
         /// Dropping it unlocks the key, also during a panic: there is no poisoning. It does not borrow the lock, and can
@@ -43,7 +44,7 @@ macro_rules! guard {
             /// released the key before this one acquired it.
             #[must_use]
             pub fn token(&self) -> $token {
-                self.0.token()
+                $wrap(self.0.token())
             }
         }
 
@@ -96,15 +97,36 @@ macro_rules! guard {
 
 guard! {
     /// Exclusive access to a key of a [`KeyedLock`](super::KeyedLock).
-    Guard(Lease), Token, acquire -> Acquire
+    Guard(Lease), Token = identity, acquire -> Acquire
 }
 
 guard! {
     /// Shared access to a key of a [`KeyedRwLock`](super::KeyedRwLock).
-    ReadGuard(SharedLease), SharedToken, shared -> AcquireShared
+    ReadGuard(LockLease), SharedToken = SharedToken, read_lock -> AcquireLock
 }
 
 guard! {
     /// Exclusive access to a key of a [`KeyedRwLock`](super::KeyedRwLock).
-    WriteGuard(Lease), Token, exclusive -> AcquireExclusive
+    WriteGuard(LockLease), Token = identity, write_lock -> AcquireLock
+}
+
+impl<K: Key> WriteGuard<K> {
+    /// Turns this into a read guard, without letting a writer in between. The readers at the head of the queue get the key
+    /// too, and those behind a waiting writer keep waiting.
+    ///
+    /// The guard keeps its token, and [reports](crate::docs::lock#reports) keep its call site and its age.
+    ///
+    /// # Example
+    ///
+    /// ```
+    /// let tables: leasehold::KeyedRwLock = leasehold::KeyedRwLock::new();
+    /// let writer = tables.write("users").wait();
+    /// let _reader = writer.downgrade();
+    /// assert!(tables.try_read("users").is_some());
+    /// assert!(tables.try_write("users").is_none());
+    /// ```
+    pub fn downgrade(self) -> ReadGuard<K> {
+        self.0.downgrade();
+        ReadGuard(self.0)
+    }
 }

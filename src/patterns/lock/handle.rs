@@ -40,7 +40,7 @@ pub struct KeyedLock<K = String>(Inner<K>);
 /// A read-write lock for each key, for threads and tasks. Otherwise it is like [`KeyedLock`].
 ///
 /// Readers and writers share one FIFO queue, so a waiting writer holds back later readers. A caller that reads a key
-/// twice can therefore deadlock, and a reader cannot upgrade.
+/// twice can therefore deadlock, and a reader cannot upgrade. A writer can [downgrade](WriteGuard::downgrade).
 ///
 /// # Example
 ///
@@ -275,8 +275,7 @@ impl<K: Key> KeyedRwLock<K> {
     /// Returns whether a key has a reader or a writer. That may have changed by the time this returns.
     #[must_use]
     pub fn is_locked(&self, key: impl IntoKey<K>) -> bool {
-        let owners = |leases: Leases<Sited<K>>| leases.owners(Sited::here(key.into_key())).wait();
-        matches!(self.0.used_holder().map(|it| owners(it.leases())), Some(Ok(owners)) if !owners.is_empty())
+        self.0.used_holder().is_some_and(|it| it.is_rw_locked(&Sited::here(key.into_key())))
     }
 
     size!();

@@ -8,11 +8,14 @@ use core::time::Duration;
 use super::shard::PermitEntry;
 use super::table::PermitTable;
 use crate::holder::error::Cause;
-use crate::holder::grant::{Grant, Keeper, NotRenewed, PermitGrant};
+use crate::holder::grant::{Apart, Grant, Keeper, NotRenewed, PermitGrant};
 use crate::monitor::stats::Stats;
 use crate::store::handle::Valid;
 use crate::store::key::Key;
 use crate::sync::atomic::Ordering;
+
+/// The validity of a keyed lock's reader or writer in the index. Nothing renews or revokes those.
+const FOREVER: u64 = u64::MAX / 2;
 
 /// Sets the holder's copy of the deadline. The caller holds the shard's lock.
 #[inline(always)]
@@ -71,7 +74,8 @@ impl<K: Key> PermitTable<K> {
 
 impl<K: Key> Keeper for PermitTable<K> {
     fn valid_for(&self, lease: &Grant) -> u64 {
-        let (lease, now) = (lease.permit(), self.time.now());
+        let Grant::Apart(Apart::Permit(lease)) = lease else { return FOREVER };
+        let now = self.time.now();
         // Relaxed: as in `cache`.
         let copy = lease.deadline.load(Ordering::Relaxed);
         if self.trusts(copy) { copy } else { self.deadline_under_lock(lease) }.saturating_sub(now)
@@ -90,7 +94,10 @@ impl<K: Key> Keeper for PermitTable<K> {
     }
 
     fn check(&self, lease: &Grant, ahead: u64) -> Result<Valid, Cause> {
-        self.with_valid(lease.permit(), ahead, |grant, _, now| Valid {
+        let Grant::Apart(Apart::Permit(lease)) = lease else {
+            return Ok(Valid { remaining: FOREVER, closing: false });
+        };
+        self.with_valid(lease, ahead, |grant, _, now| Valid {
             remaining: grant.deadline - now - ahead,
             closing: grant.is_revoked,
         })
@@ -123,6 +130,9 @@ impl<K: Key> Keeper for PermitTable<K> {
     }
 
     fn release(&self, lease: &Grant) {
+        if let Some(lock) = lease.lock() {
+            return self.release_lock(lock);
+        }
         let lease = lease.permit();
         let mut shard = self.lock(lease.entry.shard);
         cache(lease, 0);

@@ -10,7 +10,9 @@
 //! | `table` | the locks and timers around the shards, and finding a key |
 //! | `requests` | granting and queueing; the views and revocations by key |
 //! | `keeper` | checking, renewing and releasing |
+//! | `adoption` | the readers and writers of a keyed lock that began in the index |
 
+mod adoption;
 mod keeper;
 mod pools;
 mod requests;

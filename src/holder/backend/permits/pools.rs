@@ -65,7 +65,7 @@ pub(super) struct Pool<K> {
     pub(super) newest_grant: usize,
     /// This slot and all higher ones are free.
     unused: u32,
-    has_writer: bool,
+    pub(super) has_writer: bool,
     crowd: Option<Box<Crowd>>,
 }
 
@@ -142,13 +142,15 @@ impl<K> Pool<K> {
 /// The pools of a shard.
 pub(super) struct Pools<K> {
     pub(super) index: KeyIndex<Pool<K>>,
-    /// The only position whose pool may have no holder.
+    /// The only position whose pool may have no holder, unless it is pinned.
     spare: usize,
+    /// The hashes whose pools stay while they are idle, once for each search that needs that.
+    pub(super) pinned: Vec<u64>,
 }
 
 impl<K> Pools<K> {
     pub(super) fn new() -> Self {
-        Self { index: KeyIndex::new(), spare: NONE }
+        Self { index: KeyIndex::new(), spare: NONE, pinned: Vec::new() }
     }
 
     /// Frees the memory of a shard that has no pool but the spare, whose key runs no user code.
@@ -175,16 +177,32 @@ impl<K> Pools<K> {
     pub(super) fn retire(&mut self, index: usize) -> Option<PoolKey<K>> {
         // A user's key may own resources, and a crowd would hand out its slots in another order than a new pool.
         let Pool { key: PoolKey::Standard(_), crowd: None, .. } = self.index[index] else {
-            return Some(self.remove(index));
+            return self.remove_unless_pinned(index);
         };
         let former = core::mem::replace(&mut self.spare, index);
         let is_idle = former != index && self.index.get(former).is_some_and(|it| !it.is_held());
         is_idle.then(|| self.remove(former))
     }
 
+    /// Removes an idle pool and returns its key, unless its hash is pinned.
+    pub(super) fn remove_unless_pinned(&mut self, index: usize) -> Option<PoolKey<K>> {
+        (!self.pinned.contains(&self.index.id(index).hash)).then(|| self.remove(index))
+    }
+
+    /// Ends one pin of a hash. Adds the keys of the pools that only this one has kept.
+    pub(super) fn unpin(&mut self, hash: u64, keys: &mut Vec<PoolKey<K>>) {
+        let pin = self.pinned.iter().position(|it| *it == hash).expect("it was pinned");
+        self.pinned.swap_remove(pin);
+        for pool in Vec::from_iter(self.index.with_hash(hash)) {
+            if !self.index[pool].is_held() {
+                keys.extend(self.remove_unless_pinned(pool));
+            }
+        }
+    }
+
     /// Removes a pool, and returns its key.
     #[inline(always)]
-    pub(super) fn remove(&mut self, index: usize) -> PoolKey<K> {
+    fn remove(&mut self, index: usize) -> PoolKey<K> {
         self.index.remove(index).key
     }
 }

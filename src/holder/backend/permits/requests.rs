@@ -133,6 +133,9 @@ fn tenure_of<K: Key>(leases: &LeasesState<K>, key: &K, grant: &PermitEntry) -> O
 impl<K: Key> Backend<K> for PermitTable<K> {
     fn first_try(&self, own: &Tenure<K>, cell: &mut MaybeUninit<Grant>) -> FirstTry {
         let (at, terms) = (self.address(own), &own.holder.terms);
+        if own.counted().is_some() {
+            self.adopt_rivals(own, at);
+        }
         let (mut lookup, mut shard) = self.find(at, &own.key, true);
         let Some(now) = self.time.now_if_granting(terms.granted_ticks) else {
             return FirstTry::Skipped;
@@ -244,6 +247,16 @@ impl<K: Key> Backend<K> for PermitTable<K> {
                 return Reply::new(async { Ok(owners) });
             }
         }
+    }
+
+    fn is_held(&self, leases: &LeasesState<K>, key: &K) -> bool {
+        let at = Address { hash: self.hash(leases, key), is_permit: false };
+        let (lookup, shard) = self.find(at, key, false);
+        lookup.pool.is_some_and(|pool| shard.pools.index[pool].is_held())
+    }
+
+    fn downgrade(&self, lease: &Grant) {
+        self.downgrade_grant(lease);
     }
 
     fn revoke_owners(

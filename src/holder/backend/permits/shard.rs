@@ -164,8 +164,9 @@ impl<K: Clone> Shard<K> {
         if self.pools.index[pool].has_waiters() { None } else { self.grant(pool, request, now) }
     }
 
+    /// Grants a request if there is room, whoever waits.
     #[inline(always)]
-    fn grant(&mut self, pool: usize, request: Request, now: u64) -> Option<usize> {
+    pub(super) fn grant(&mut self, pool: usize, request: Request, now: u64) -> Option<usize> {
         let (found, Request { id, role, term, margin }) = (&mut self.pools.index[pool], request);
         let (slot, deadline, older) =
             (found.admit(role)?, now.saturating_add(term), found.newest_grant);
@@ -237,6 +238,14 @@ impl<K: Clone> Shard<K> {
             older.newer = newer;
         }
         pool
+    }
+
+    /// Makes a writer's grant a reader's, and serves the readers that wait for that.
+    pub(super) fn downgrade(&mut self, index: usize, now: u64, deferred: &mut Deferred<K>) {
+        let grant = &mut self.grants[index];
+        let pool = grant.pool;
+        (grant.role, self.pools.index[pool].has_writer) = (Role::Shared(0), false);
+        self.serve(pool, now, deferred);
     }
 
     /// Revokes a grant without its holder. Returns `None` if it has ended.
@@ -311,7 +320,7 @@ impl<K: Clone> Shard<K> {
             self.stats.wait_duration.record(self.rate.duration_floor(now.saturating_sub(since)));
         }
         if !self.pools.index[pool].is_held() {
-            deferred.keys.push(self.pools.remove(pool));
+            deferred.keys.extend(self.pools.remove_unless_pinned(pool));
         }
     }
 

@@ -1,8 +1,8 @@
 //! The shards behind their locks: changing one, and finding a key in it without running user code there.
 
 use core::any::TypeId;
-use core::array;
 use core::ops::DerefMut;
+use core::{array, mem};
 
 use crossbeam_utils::CachePadded;
 
@@ -10,11 +10,11 @@ use super::pools::{Address, PoolKey};
 use super::shard::{Deferred, Shard};
 use crate::engine::permit_host::PermitHost;
 use crate::store::key::Key;
-use crate::sync::Lock;
 use crate::sync::atomic::{AtomicU64, Ordering};
 use crate::sync::key_index::Search;
 use crate::sync::std_arc::{Arc, Weak};
 use crate::sync::wake::weak_waker;
+use crate::sync::{Lock, panics};
 use crate::time::Timebase;
 
 pub(super) const SHARDS: u16 = if cfg!(any(leasehold_loom, leasehold_shuttle)) { 1 } else { 64 };
@@ -30,13 +30,30 @@ pub(super) struct PermitTable<K> {
 }
 
 /// The result of looking for a key's pool.
-pub(super) struct Lookup<K> {
+pub(super) struct Lookup<'a, K: Key> {
     pub(super) pool: Option<usize>,
     /// The key for a new pool, if it had to be cloned in advance. Drop it after the lock.
     copy: Option<PoolKey<K>>,
+    _pin: Option<Pin<'a, K>>,
 }
 
-impl<K: Key> Lookup<K> {
+/// Keeps the idle pools of a hash, until it is dropped after the lock.
+struct Pin<'a, K: Key>(&'a PermitTable<K>, Address);
+
+impl<K: Key> Drop for Pin<'_, K> {
+    #[cold]
+    fn drop(&mut self) {
+        let Self(table, at) = *self;
+        // The request may be queued by now, and would lose its place if a key's `Drop` panicked.
+        panics::catch(|| {
+            table.update(at.shard(), |shard, _, later| {
+                shard.pools.unpin(at.index_hash(), &mut later.keys);
+            });
+        });
+    }
+}
+
+impl<K: Key> Lookup<'_, K> {
     #[inline(always)]
     pub(super) fn or_insert(&mut self, shard: &mut Shard<K>, at: Address, key: &K) -> usize {
         self.pool.unwrap_or_else(|| {
@@ -79,14 +96,15 @@ impl<K: Key> PermitTable<K> {
         at: Address,
         key: &K,
         inserts: bool,
-    ) -> (Lookup<K>, impl DerefMut<Target = Shard<K>>) {
+    ) -> (Lookup<'_, K>, impl DerefMut<Target = Shard<K>>) {
         let (hash, mut copy) = (at.index_hash(), None);
         if is_standard::<K>() {
             let shard = self.lock(at.shard());
             let index = &shard.pools.index;
             let pool = index.with_hash(hash).find(|pool| *index[*pool].key == *key);
-            return (Lookup { pool, copy }, shard);
+            return (Lookup { pool, copy, _pin: None }, shard);
         }
+        let (mut pin, mut had_match) = (None, false);
         let lock = |has_match| {
             if has_match {
                 // Dropped now, because a panic after the request was queued would lose its place.
@@ -94,11 +112,17 @@ impl<K: Key> PermitTable<K> {
             } else if inserts && copy.is_none() {
                 copy = Some(PoolKey::Custom(Arc::new(key.clone())));
             }
-            self.lock(at.shard())
+            let mut shard = self.lock(at.shard());
+            if mem::replace(&mut had_match, has_match) && pin.is_none() {
+                // The pool was removed while `Eq` ran. A rival that unlocks and locks again could do that every time.
+                shard.pools.pinned.push(hash);
+                pin = Some(Pin(self, at));
+            }
+            shard
         };
         let (shard, pool) =
             Search::new(hash).find(lock, drop, |other: &PoolKey<K>| **other == *key);
-        (Lookup { pool, copy }, shard)
+        (Lookup { pool, copy, _pin: pin }, shard)
     }
 
     /// Changes a shard at the current time, and then wakes the waiters that were served.
