@@ -116,6 +116,32 @@ fn an_uncontended_lock_takes_the_fast_path() {
 }
 
 #[test]
+fn a_free_key_and_a_second_reader_take_the_fast_path() {
+    let (census, lock) = (Census::new(), KeyedRwLock::<Odd>::new());
+    let key = || Odd::new(1, &census);
+    // Conflicts leave nothing behind.
+    drop((lock.write(key()).wait(), Task::waiting(lock.read(key()))));
+    census.plan(|op, _| assert!(!matches!(op, Op::Clone | Op::Eq), "{op:?}"));
+    drop([lock.read(key()).wait(), lock.read(key()).wait()]);
+    drop([lock.write(key()).wait().downgrade(), lock.read(key()).wait()]);
+    drop(lock.write(key()).wait());
+    census.assert_all_gone();
+}
+
+#[test]
+fn a_type_with_a_lock_needs_no_bound() {
+    #[derive(Debug, Default)]
+    struct Service<K> {
+        files: KeyedLock<K>,
+        tables: KeyedRwLock<K>,
+    }
+    let service = Service::<u64>::default();
+    let _guards = (service.files.lock_all([1, 2]).wait(), service.tables.read(1).wait());
+    let text = "Service { files: KeyedLock { len: 2, .. }, tables: KeyedRwLock { len: 1, .. } }";
+    assert_eq!(format!("{service:?}"), text);
+}
+
+#[test]
 fn the_types_cross_threads() {
     fn shared<T: Send + Sync + Unpin + 'static>() {}
     shared::<(KeyedLock, KeyedRwLock, Guard, ReadGuard, WriteGuard)>();

@@ -1,6 +1,7 @@
 //! Keyed locks that never expire.
 
 mod guarantees;
+mod readers;
 mod reports;
 mod requests;
 mod simulation;

@@ -65,6 +65,24 @@ fn one_timeout_covers_all_keys_and_unlocks_them_while_the_future_lives() {
 }
 
 #[test]
+fn several_keys_are_sorted_and_distinct_at_every_length() {
+    let lock = KeyedLock::<u64>::new();
+    let cases: [(&[u64], &[u64]); 6] = [
+        (&[4], &[4]),
+        (&[4, 4], &[4]),
+        (&[4, 5], &[4, 5]),
+        (&[5, 4], &[4, 5]),
+        (&[4, 4, 4], &[4]),
+        (&[6, 4, 5, 4], &[4, 5, 6]),
+    ];
+    for (keys, sorted) in cases {
+        assert!(lock.try_lock(4).is_some());
+        let guards = lock.lock_all(keys).timeout(Duration::ZERO).wait().unwrap();
+        assert_eq!(Vec::from_iter(guards.iter().map(|it| *it.key())), sorted);
+    }
+}
+
+#[test]
 fn requests_for_several_keys_do_not_deadlock() {
     let lock = &KeyedLock::<u64>::new();
     assert!(lock.lock_all([0_u64; 0]).wait().is_empty());

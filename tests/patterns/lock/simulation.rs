@@ -2,7 +2,7 @@
 
 use std::any::Any;
 
-use leasehold::lock::{LockError, Report};
+use leasehold::lock::{LockError, Report, WriteGuard};
 use leasehold::{KeyedLock, KeyedRwLock};
 
 use super::{SECOND, Time, odd};
@@ -127,6 +127,16 @@ impl<'a> Model<'a> {
         }
     }
 
+    /// Makes a writer a reader. It keeps its place and its age.
+    fn downgrade(&mut self, at: usize) {
+        let entry = &mut self.entries[at];
+        if let Some((guard, token)) = entry.held.take_if(|it| it.0.is::<WriteGuard<Odd>>()) {
+            let reader = guard.downcast::<WriteGuard<Odd>>().unwrap().downgrade();
+            entry.held = Some((Box::new(reader), token));
+            entry.ask.reads = true;
+        }
+    }
+
     fn resume(&mut self, at: usize) {
         if std::mem::take(&mut self.entries[at].unpolled_scans) > LIMIT {
             self.resumed.push(self.entries[at].ask.key);
@@ -179,10 +189,11 @@ fn the_locks_agree_with_the_model() {
         );
         let mut model = Model::default();
         for _ in 0..200 {
-            match (rng.u8(..10), rng.choice(0..model.entries.len())) {
+            match (rng.u8(..11), rng.choice(0..model.entries.len())) {
                 (0..3, _) | (_, None) => model.ask(&subject, random_ask(&mut rng)),
                 (3..6, Some(at)) => model.run(at),
                 (6..8, Some(at)) => model.remove(at),
+                (8, Some(at)) => model.downgrade(at),
                 _ => {
                     time.pass(1);
                     model.tick();

@@ -1,0 +1,134 @@
+//! Readers and writers: in the index, adopted by the permit table, and granted there.
+
+use std::collections::HashSet;
+use std::sync::atomic::{AtomicU64, Ordering::Relaxed};
+use std::thread;
+
+use leasehold::lock::WriteGuard;
+use leasehold::{Fenced, KeyedRwLock};
+
+use super::odd;
+use crate::support::Task;
+use crate::support::keys::Odd;
+use crate::support::panics::for_each_panic;
+use crate::support::threads::spawn_in;
+
+/// Returns the writer of key 1. One that `has_waited` was granted by the permit table.
+fn writer(lock: &KeyedRwLock<Odd>, has_waited: bool) -> WriteGuard<Odd> {
+    let earlier = has_waited.then(|| lock.write(odd(1)).wait());
+    let mut request = Task::new(lock.write(odd(1)));
+    let at_once = request.poll();
+    drop(earlier);
+    at_once.or_else(|| request.run()).unwrap()
+}
+
+#[test]
+fn a_downgrade_admits_the_readers_before_the_next_writer() {
+    for has_waited in [false, true] {
+        let lock = KeyedRwLock::<Odd>::new();
+        let first = writer(&lock, has_waited);
+        let mut early = [(); 2].map(|()| Task::waiting(lock.read(odd(1))));
+        let mut second = Task::waiting(lock.write(odd(1)));
+        let mut late = Task::waiting(lock.read(odd(1)));
+
+        let first = first.downgrade();
+        drop(early.each_mut().map(|it| it.run().expect("it was woken")));
+        assert!(second.poll().is_none() && late.poll().is_none());
+        assert!(lock.try_read(odd(1)).is_none() && lock.is_locked(odd(1)));
+        drop(first);
+        let second = second.run().unwrap();
+        assert!(late.poll().is_none());
+        drop((second, late.cancel()));
+        assert!(lock.is_empty() && !lock.is_locked(odd(1)));
+    }
+}
+
+#[test]
+fn a_downgraded_guard_excludes_writers_and_passes_its_own_fence() {
+    for has_waited in [false, true] {
+        let (lock, value) = (KeyedRwLock::<Odd>::new(), Fenced::new(0));
+        let guard = writer(&lock, has_waited);
+        value.write(guard.token(), |it| *it = 7).unwrap();
+        let guard = guard.downgrade();
+        let (token, other) = (guard.token(), lock.try_read(odd(1)).unwrap());
+        assert_eq!(value.read_shared(token, |it| *it), Ok(7));
+        drop(other);
+        assert!(lock.try_write(odd(1)).is_none());
+        drop(guard);
+        value.write(lock.try_write(odd(1)).unwrap().token(), |it| *it = 8).unwrap();
+        assert!(value.read_shared(token, |it| *it).is_err());
+    }
+}
+
+/// Two readers fit into the index, and the others use the permit table.
+#[test]
+fn a_writer_waits_for_every_reader_wherever_it_is() {
+    for last in 0..4 {
+        let lock = KeyedRwLock::<Odd>::new();
+        let mut readers = Vec::from_iter((0..4).map(|_| lock.read(odd(1)).wait()));
+        assert_eq!(readers.iter().map(|it| it.token()).collect::<HashSet<_>>().len(), 4);
+        let (mut writer, last) = (Task::waiting(lock.write(odd(1))), readers.remove(last));
+        drop(readers);
+        assert!(writer.poll().is_none() && lock.is_locked(odd(1)));
+        drop(last);
+        assert!(writer.run().is_some());
+    }
+}
+
+#[test]
+fn keys_that_overflow_the_index_stay_locked() {
+    let lock = KeyedRwLock::<u64>::new();
+    let guards = lock.write_all(0..6_000).wait();
+    for (key, guard) in (0..).zip(guards) {
+        assert!(lock.is_locked(key) && lock.try_read(key).is_none());
+        let _reader = guard.downgrade();
+        assert!(lock.try_read(key).is_some() && lock.try_write(key).is_none());
+    }
+    assert!(lock.is_empty());
+}
+
+#[test]
+fn a_key_that_panics_in_an_adoption_stays_usable() {
+    for_each_panic(|trial| {
+        let (lock, key) = (KeyedRwLock::<Odd>::new(), || trial.key(1));
+        let first = trial.run(|| lock.write(key()).wait().downgrade());
+        let second = trial.run(|| lock.read(key()).wait());
+        let is_read = first.is_some() || second.is_some();
+        let writer = trial.run(|| lock.try_write(key()));
+        assert!(writer.as_ref().is_none_or(|it| it.is_none() == is_read));
+        trial.run(|| lock.is_locked(key()));
+        trial.run(|| drop(first));
+        trial.run(|| drop(second));
+        trial.run(|| drop(writer));
+        assert!(lock.try_write(key()).is_some() && lock.is_empty());
+    });
+}
+
+#[test]
+fn readers_never_see_half_a_write() {
+    let (lock, values) = (&KeyedRwLock::<u64>::new(), &[0, 0].map(AtomicU64::new));
+    thread::scope(|scope| {
+        for seed in 0..4 {
+            spawn_in(scope, move || {
+                let mut rng = fastrand::Rng::with_seed(seed);
+                for round in 0..3_000 {
+                    let (key, yields) = (round % 2, rng.u8(..32) == 0);
+                    let (value, pause) = (&values[key as usize], || yields.then(thread::yield_now));
+                    let (_reader, seen) = if round % 3 == 0 {
+                        let writer = lock.write(key).wait();
+                        let seen = value.load(Relaxed);
+                        value.store(seen + 1, Relaxed);
+                        pause();
+                        value.store(seen + 2, Relaxed);
+                        (writer.downgrade(), seen + 2)
+                    } else {
+                        (lock.read(key).wait(), value.load(Relaxed))
+                    };
+                    pause();
+                    assert!(seen % 2 == 0 && value.load(Relaxed) == seen && lock.is_locked(key));
+                }
+            });
+        }
+    });
+    assert_eq!(values.each_ref().map(|it| it.load(Relaxed)), [4_000; 2]);
+}
