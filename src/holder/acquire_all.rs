@@ -109,19 +109,20 @@ impl<K: Key> AcquireAll<K> {
     /// many leases. After an error, none of the leases is held.
     pub fn wait(mut self) -> Granted<K> {
         let limit = self.limit;
-        self.send().wait(limit)
+        self.send().0.wait(limit)
     }
 
-    fn send(&mut self) -> &mut Composite<Vec<Lease<K>>> {
-        self.sent.get_or_insert_with(|| {
+    fn send(&mut self) -> (&mut Composite<Vec<Lease<K>>>, &HolderState<K>) {
+        let sent = self.sent.get_or_insert_with(|| {
             let all = acquire_all(
                 self.holder.clone(),
                 mem::take(&mut self.keys),
                 self.limit,
                 (self.max_waiters, self.make),
             );
-            Composite::new(self.holder.leases.time.clone(), all)
-        })
+            Composite::new(all)
+        });
+        (sent, &self.holder)
     }
 }
 
@@ -301,7 +302,8 @@ impl<K: Key> Future for AcquireAll<K> {
 
     fn poll(self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<Granted<K>> {
         let limit = self.limit;
-        self.get_mut().send().poll(limit, cx)
+        let (sent, holder) = self.get_mut().send();
+        sent.poll(limit, &holder.leases.time, cx)
     }
 }
 

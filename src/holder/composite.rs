@@ -15,17 +15,15 @@ type Request<T> = Pin<Box<dyn Future<Output = Result<T, AcquireError>> + Send>>;
 /// Runs a request and drops it at its time limit. A limit of zero sets no timer: such a request does not queue, and
 /// ends with the backend's response.
 pub(in crate::holder) struct Composite<T> {
-    time: Arc<dyn Timebase>,
     request: Option<Request<T>>,
     timeout: Timeout,
 }
 
 impl<T> Composite<T> {
     pub(in crate::holder) fn new(
-        time: Arc<dyn Timebase>,
         request: impl Future<Output = Result<T, AcquireError>> + Send + 'static,
     ) -> Self {
-        Self { time, request: Some(Box::pin(request)), timeout: Timeout::default() }
+        Self { request: Some(Box::pin(request)), timeout: Timeout::default() }
     }
 
     /// Blocks the thread until the request is ready.
@@ -40,15 +38,14 @@ impl<T> Composite<T> {
     pub(in crate::holder) fn poll(
         &mut self,
         limit: Option<Duration>,
+        time: &Arc<dyn Timebase>,
         cx: &mut Context<'_>,
     ) -> Poll<Result<T, AcquireError>> {
         let request = self.request.as_mut().expect("a request was polled after it was ready");
         self.timeout.limit = limit.filter(|limit| !limit.is_zero());
         let result = match request.as_mut().poll(cx) {
             Poll::Ready(result) => result,
-            Poll::Pending if self.timeout.poll(&self.time, cx).is_ready() => {
-                Err(AcquireError::TimedOut)
-            }
+            Poll::Pending if self.timeout.poll(time, cx).is_ready() => Err(AcquireError::TimedOut),
             Poll::Pending => return Poll::Pending,
         };
         // Releases what the request holds, even if the caller keeps the future.

@@ -139,7 +139,7 @@ impl<K: Key> Holder<K> {
         K: Ord,
     {
         let keys = keys.into_iter().map(IntoKey::into_key).collect();
-        AcquireAll::new(self.state.clone(), keys)
+        AcquireAll::new(self.state.lane(), keys)
     }
 
     /// Like [`acquire_all`](Self::acquire_all), but returns an array with one lease for each key. If two keys are equal,

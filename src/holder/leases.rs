@@ -12,7 +12,7 @@ use super::remote;
 use super::remote::driver::Remote;
 use super::reply::Reply;
 use super::report::ends::Ends;
-use super::state::{HolderState, LeasesState};
+use super::state::{Anchored, Anchors, HolderState, LeasesState};
 use crate::clock::{BootClock, Clock};
 use crate::grantor::Grantor;
 use crate::monitor::recording::Recording;
@@ -49,12 +49,12 @@ use crate::table::lease_table::LeaseTable;
 /// ```
 #[doc(alias("keyed lock", "named lock"))]
 pub struct Leases<K: Key = String> {
-    state: Arc<LeasesState<K>>,
+    state: Anchored<K, Anchors<K>>,
 }
 
 impl<K: Key> Clone for Leases<K> {
     fn clone(&self) -> Self {
-        Self { state: self.state.clone() }
+        Self { state: self.state.share() }
     }
 }
 
@@ -111,7 +111,7 @@ where
     C: Clock,
 {
     fn from(table: LeaseTable<K, S, C>) -> Self {
-        Self { state: table.engine().leases(table.engine().is_private()) }
+        Self::from_state(table.engine().leases(table.engine().is_private()))
     }
 }
 
@@ -122,7 +122,7 @@ impl<K: Key> Leases<K> {
     pub fn with_private_table<S: BuildHasher + Send + Sync + 'static, C: Clock>(
         table: &LeaseTable<K, S, C>,
     ) -> Self {
-        Self { state: table.engine().leases(true) }
+        Self::from_state(table.engine().leases(true))
     }
 
     /// Returns the present tick of the clock by which these leases expire, for tests.
@@ -157,7 +157,7 @@ impl<K: Key> Leases<K> {
     #[doc(alias = "distributed lock")]
     pub fn on(grantor: impl Grantor<K>) -> Self {
         let time = crate::time::standalone(BootClock::new());
-        Self { state: remote::leases_state(Remote::new(time, Box::new(grantor))) }
+        Self::from_state(remote::leases_state(Remote::new(time, Box::new(grantor))))
     }
 
     /// Creates distributed leases like [`on`](Self::on), but with the clock, sweeper and limits of the given table. This
@@ -175,7 +175,7 @@ impl<K: Key> Leases<K> {
         C: Clock,
     {
         let remote = Remote::on_table(table.engine().clone(), Box::new(grantor));
-        Self { state: remote::leases_state(remote) }
+        Self::from_state(remote::leases_state(remote))
     }
 
     /// Creates a holder whose leases have a TTL of `term`. After a grant or a renewal, a lease is valid for at least one
@@ -202,7 +202,7 @@ impl<K: Key> Leases<K> {
     #[must_use]
     #[doc(alias = "ttl")]
     pub fn holder(&self, name: impl Into<Arc<str>>, term: Duration) -> Holder<K> {
-        Holder::new(HolderState::new(self.state.clone(), Name::new(name), term))
+        Holder::new(HolderState::new(self.state.for_holder(), Name::new(name), term))
     }
 
     /// Returns the name of a key's current holder, without acquiring the key. The result may be stale by the time you
@@ -308,7 +308,7 @@ impl<K: Key> Leases<K> {
     /// Subscribes to an event for each lease that ends from now on, with its key, holder and cause. An expiry is
     /// reported even if the worker hangs.
     ///
-    /// While a receiver exists, every release also clones its key and takes a lock that all leases share. The channel is
+    /// While a receiver exists, every release also clones its key and takes a lock. The channel is
     /// unbounded: use [`ends_bounded`](Self::ends_bounded) if the receiver may stall.
     ///
     /// # Example
@@ -334,7 +334,8 @@ impl<K: Key> Leases<K> {
     }
 
     /// Subscribes like [`ends`](Self::ends), but buffers only the newest `capacity` unread events. [`Ends::missed`]
-    /// counts the discarded ones. With a capacity of 0, the receiver only counts.
+    /// counts the discarded ones. With a capacity of 0, the receiver only counts. Between two calls on the receiver, each
+    /// of up to 32 threads may keep that many in memory.
     ///
     /// # Example
     ///
@@ -353,7 +354,7 @@ impl<K: Key> Leases<K> {
     /// ```
     #[must_use]
     pub fn ends_bounded(&self, capacity: usize) -> Ends<K> {
-        let ends = self.state.readers.add(capacity, &self.state.flags);
+        let ends = Ends::new(&self.state.readers, capacity, &self.state.flags);
         self.state.tenures().iter().for_each(|tenure| tenure.report_end());
         ends
     }
@@ -448,7 +449,7 @@ impl<K: Key> Leases<K> {
     }
 
     pub(super) fn from_state(state: Arc<LeasesState<K>>) -> Self {
-        Self { state }
+        Self { state: Anchored::new(state) }
     }
 
     /// Returns the state that all clones share.
@@ -513,6 +514,6 @@ impl<K: Key> Holder<K> {
     /// ```
     #[must_use]
     pub fn leases(&self) -> Leases<K> {
-        Leases { state: self.state().leases.clone() }
+        Leases::from_state(self.state().leases.clone())
     }
 }

@@ -8,10 +8,13 @@ pub(crate) use local::{get_or_assign, number};
 #[cfg(any(leasehold_loom, leasehold_shuttle))]
 pub(crate) use modelled::{get_or_assign, number};
 
-/// Like [`get_or_assign`], for hot paths.
+/// The number of copies among which threads choose, so that they write different cache lines.
+pub(crate) const LANES: usize = if cfg!(any(leasehold_loom, leasehold_shuttle)) { 2 } else { 32 };
+
+/// Returns the calling thread's choice among [`LANES`] copies. Takes a number first if the thread has none.
 #[inline(always)]
-pub(crate) fn assigned() -> usize {
-    Some(number()).filter(|number| *number < NUMBERS).unwrap_or_else(get_or_assign)
+pub(crate) fn lane() -> usize {
+    Some(number()).filter(|number| *number < NUMBERS).unwrap_or_else(get_or_assign) % LANES
 }
 
 /// The number of numbers. Further threads have none, nor do threads that are ending.

@@ -3,10 +3,12 @@
 mod attacks;
 mod builder;
 mod ends;
+mod ends_of_threads;
 mod holders;
 mod interleaved;
 mod invariants;
 mod keys;
+mod overtaking;
 mod panics;
 mod queues;
 mod requests;

@@ -24,6 +24,7 @@ use crate::id::Token;
 use crate::store::into_key::IntoKey;
 use crate::store::key::Key;
 use crate::sync::std_arc::Arc;
+use crate::time::Timebase;
 use crate::waiting::queues::MaxWaiters;
 
 impl<K: Key> Holder<K> {
@@ -179,7 +180,7 @@ struct Request<K: Key, const IS_LOCK: bool = false> {
 /// A request that its first attempt did not complete.
 enum Sent<K: Key> {
     Single(Acquire<K>),
-    Composed(Composite<(Lease<K>, Token)>),
+    Composed(Arc<dyn Timebase>, Composite<(Lease<K>, Token)>),
     Failed(AcquireError),
 }
 
@@ -248,13 +249,16 @@ impl<K: Key, const IS_LOCK: bool> Request<K, IS_LOCK> {
                 let options =
                     Options { queues: may_queue, max_waiters, takes_over: false, value: None };
                 let request = compose(&tenure, options);
-                Sent::Composed(Composite::new(tenure.holder.leases.time.clone(), async move {
-                    match request.await {
-                        Ok((held, token)) => Ok((Lease::new(held), token)),
-                        Err(AcquireError::Held { .. }) if queues => Err(AcquireError::TimedOut),
-                        Err(error) => Err(error),
-                    }
-                }))
+                Sent::Composed(
+                    tenure.holder.leases.time.clone(),
+                    Composite::new(async move {
+                        match request.await {
+                            Ok((held, token)) => Ok((Lease::new(held), token)),
+                            Err(AcquireError::Held { .. }) if queues => Err(AcquireError::TimedOut),
+                            Err(error) => Err(error),
+                        }
+                    }),
+                )
             }
         }))
     }
@@ -271,7 +275,7 @@ impl<K: Key, const IS_LOCK: bool> Request<K, IS_LOCK> {
     fn park(sent: Option<Box<Sent<K>>>, limit: Option<Duration>) -> Granted<K> {
         match *sent.expect("a request was polled after it was ready") {
             Sent::Single(request) => request.wait().map(Lease::with_token),
-            Sent::Composed(mut request) => request.wait(limit),
+            Sent::Composed(_, mut request) => request.wait(limit),
             Sent::Failed(error) => Err(error),
         }
     }
@@ -282,7 +286,7 @@ impl<K: Key, const IS_LOCK: bool> Request<K, IS_LOCK> {
         }
         match self.sent.as_deref_mut().expect("a request was polled after it was ready") {
             Sent::Single(request) => Pin::new(request).poll(cx).map_ok(Lease::with_token),
-            Sent::Composed(request) => request.poll(self.limit, cx),
+            Sent::Composed(time, request) => request.poll(self.limit, time, cx),
             Sent::Failed(error) => Poll::Ready(Err(error.clone())),
         }
     }

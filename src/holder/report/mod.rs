@@ -3,5 +3,6 @@
 pub(super) mod deadlock;
 pub(super) mod ends;
 pub(super) mod holdings;
+pub(super) mod outboxes;
 pub(super) mod recordings;
 mod wait_graph;

@@ -16,9 +16,9 @@ use crate::sync::std_arc::Arc;
 use crate::sync::{AtomicCell, Lock, epoch, panics, thread_number};
 
 /// The number of caches. A thread starts at the one that its number selects.
-const CACHES: usize = if cfg!(leasehold_loom) { 1 } else { 16 };
+const CACHES: usize = if cfg!(leasehold_loom) { 1 } else { thread_number::LANES };
 /// The capacity of each cache.
-const CACHED_MAX: usize = 64;
+const CACHED_MAX: usize = 32;
 /// Larger rosters are freed with their holder.
 const CACHED_SLOTS_MAX: usize = 8;
 /// The memory of a larger roster is returned at once, if no thread is pinned.

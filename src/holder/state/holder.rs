@@ -9,8 +9,8 @@ use core::ptr::{self, NonNull};
 use core::time::Duration;
 use std::panic::{AssertUnwindSafe, catch_unwind, resume_unwind};
 
+use super::anchor::Anchored;
 use super::backend::{Backend, Source};
-use super::leases::LeasesState;
 use super::roster::{Roster, Vacancy};
 use super::tenure::{Tenure, TenureData};
 use crate::holder::deadline::Epoch;
@@ -22,10 +22,9 @@ use crate::store::key::Key;
 use crate::sync::atomic::{AtomicBool, Ordering};
 use crate::sync::once_box::OnceBox;
 use crate::sync::std_arc::{Arc, Weak};
-use crate::sync::thread_number;
+use crate::sync::thread_number::{self, LANES};
 use crate::time::Timebase;
 
-const LANES: usize = if cfg!(any(leasehold_loom, leasehold_shuttle)) { 2 } else { 32 };
 /// A lane's further requests use the holder's own roster, so that its memory does not grow with the number of threads.
 const LANE_SLOTS_MAX: usize = 256;
 
@@ -60,7 +59,7 @@ pub(crate) struct HolderState<K: Key> {
     time: NonNull<dyn Timebase>,
     /// The source of plain leases in `leases`, or for a permit holder that of permits.
     source: NonNull<Source<K>>,
-    pub(crate) leases: Arc<LeasesState<K>>,
+    pub(crate) leases: Anchored<K>,
     pub(super) roster: ManuallyDrop<Arc<Roster<TenureData<K>>>>,
     pub(crate) terms: Terms,
     is_ended: AtomicBool,
@@ -85,7 +84,7 @@ unsafe impl<K: Key> Sync for HolderState<K> {}
 impl<K: Key> HolderState<K> {
     /// Returns the state of a new holder.
     #[inline]
-    pub(crate) fn new(leases: Arc<LeasesState<K>>, name: Name, term: Duration) -> Arc<Self> {
+    pub(crate) fn new(leases: Anchored<K>, name: Name, term: Duration) -> Arc<Self> {
         let rate = leases.rate;
         let (granted, ticks) = (term.saturating_add(term / 4), rate.ticks_floor(term));
         let margin = ticks / 8;
@@ -103,7 +102,7 @@ impl<K: Key> HolderState<K> {
     #[inline(always)]
     fn with(
         source: NonNull<Source<K>>,
-        leases: Arc<LeasesState<K>>,
+        leases: Anchored<K>,
         name: Name,
         terms: Terms,
         root: Option<Weak<Self>>,
@@ -181,7 +180,7 @@ impl<K: Key> HolderState<K> {
     /// Returns the lane for a request of the calling thread: the holder itself, unless it is contended.
     #[inline(always)]
     pub(crate) fn lane(self: &Arc<Self>) -> Arc<Self> {
-        let lane = self.lanes.get().and_then(|lanes| lanes.get(thread_number::assigned() % LANES));
+        let lane = self.lanes.get().and_then(|lanes| lanes.get(thread_number::lane()));
         lane.unwrap_or(self).clone()
     }
 
@@ -193,8 +192,13 @@ impl<K: Key> HolderState<K> {
     /// Returns the permit holder, or `None` if the holder was ended without one. The leases have their source of permits.
     pub(crate) fn create_permit_holder(&self) -> Option<&Arc<Self>> {
         let source = NonNull::from(self.leases.permits.get()?);
-        let permit_holder =
-            || Some(Self::with(source, self.leases.clone(), self.name.clone(), self.terms, None));
+        let permit_holder = || match self.root.as_ref().and_then(Weak::upgrade) {
+            // Ending a holder reaches only its own.
+            Some(root) => root.create_permit_holder().cloned(),
+            None => {
+                Some(Self::with(source, self.leases.share(), self.name.clone(), self.terms, None))
+            }
+        };
         self.permit_holder.get_or_init(permit_holder).as_ref()
     }
 
@@ -230,7 +234,7 @@ impl<K: Key> HolderState<K> {
         if self.root.is_none() {
             let root = || Some(Arc::downgrade(self));
             let lane = |_| {
-                Self::with(self.source, self.leases.clone(), self.name.clone(), self.terms, root())
+                Self::with(self.source, self.leases.share(), self.name.clone(), self.terms, root())
             };
             self.lanes.get_or_init(|| (0..LANES).map(lane).collect());
         }
@@ -330,5 +334,44 @@ impl<K: Key> Drop for HolderState<K> {
         let roster = unsafe { ManuallyDrop::take(&mut self.roster) };
         // It is empty, as each tenure keeps its holder alive.
         self.leases.rosters.give_back(roster);
+    }
+}
+
+#[cfg(all(test, not(any(leasehold_loom, leasehold_shuttle))))]
+mod tests {
+    use std::collections::HashSet;
+    use std::sync::Barrier;
+    use std::thread;
+
+    use super::*;
+    use crate::holder::Leases;
+
+    fn split_holder() -> Arc<HolderState<String>> {
+        let leases = Anchored::new(Leases::new().state().clone());
+        let holder =
+            HolderState::new(leases.for_holder(), Name::new("ann"), Duration::from_secs(60));
+        holder.split();
+        holder
+    }
+
+    #[test]
+    fn new_threads_get_lanes_of_their_own() {
+        let (holder, all) = (split_holder(), Barrier::new(LANES + 1));
+        let lane = || (Arc::as_ptr(&holder.lane()).addr(), all.wait()).0;
+        let lanes: HashSet<_> = thread::scope(|scope| {
+            let threads = [(); LANES + 1].map(|()| scope.spawn(lane));
+            threads.into_iter().map(|it| it.join().unwrap()).collect()
+        });
+        // Other tests have numbers too, so some threads may share a lane.
+        assert!(lanes.len() > 1);
+    }
+
+    #[test]
+    fn ending_a_holder_ends_the_exclusive_leases_of_its_lanes() {
+        let holder = crate::holder::Holder::new(split_holder());
+        let leases = holder.exclusive_all(["a", "b"]).wait().unwrap();
+        holder.end();
+        assert!(leases.iter().all(|lease| lease.check().is_err()));
+        assert!(holder.exclusive_all(["c"]).wait().is_err());
     }
 }

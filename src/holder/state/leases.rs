@@ -2,12 +2,13 @@
 
 use super::backend::{Backend, Control, LocalControl, Locality, Queue, RemoteControl, Source};
 use super::directory::Rosters;
+use super::marks::SENDING;
 use super::tenure::{Tenure, TenureData};
 use crate::clock::TickRate;
 use crate::holder::error::AcquireError;
 use crate::holder::flags::Flags;
 use crate::holder::remote::driver::Remote;
-use crate::holder::report::ends::Readers;
+use crate::holder::report::outboxes::Readers;
 use crate::holder::report::recordings::Recordings;
 use crate::holder::role::Role;
 use crate::holder::short::index::ShortIndex;
@@ -23,7 +24,7 @@ use crate::sync::std_atomic::AtomicU64 as Count;
 use crate::time::{StandingRenewal, Timebase};
 
 /// What the clones of a `Leases` and all its holders share. The alignment keeps it off the cache line of its reference
-/// count, which every new holder writes.
+/// count.
 #[repr(C, align(64))]
 pub(crate) struct LeasesState<K: Key> {
     /// The fast path. Only leases that have their table to themselves have one.
@@ -202,8 +203,12 @@ impl<K: Key> LeasesState<K> {
         self.close_table_after(|takeovers| takeovers.is_closing = true);
         let is_first = self.flags.close();
         // What is granted from now on was asked for before, and is among them.
-        let mut tenures = self.tenures();
-        tenures.iter().for_each(Tenure::close);
+        let mut tenures = self.rosters.entries();
+        // A lease may be settled while another thread is still sending its end.
+        tenures
+            .iter()
+            .filter(|it| it.is_listed() || it.state() & SENDING != 0)
+            .for_each(Tenure::close);
         tenures.retain(Tenure::is_listed);
         // Only the first call subtracts what stands for leases that are not closed.
         if is_first {

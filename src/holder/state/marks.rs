@@ -48,7 +48,9 @@ pub(crate) const TIMED: u64 = 1 << 19;
 /// The request has queued in the index, or its short lease was handed its cell. Such a cell must not point to a private
 /// slot even for a moment.
 pub(crate) const INHERITED: u64 = 1 << 20;
-const SPOT_SHIFT: u32 = 21;
+/// The lease has ended, and the thread that ended it has yet to send that to the readers of ends.
+pub(crate) const SENDING: u64 = 1 << 21;
+const SPOT_SHIFT: u32 = 22;
 const _: () = assert!(SPOT_SHIFT + Counted::BITS <= ROLE_SHIFT);
 /// The highest bits are the [`Role`], which never changes.
 pub(crate) const ROLE_SHIFT: u32 = u64::BITS - Role::BITS;

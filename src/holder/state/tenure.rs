@@ -22,8 +22,8 @@ use super::holder::HolderState;
 use super::lease_cell::LeaseCell;
 use super::marks::{
     ASKING, AWAITED_BY_READERS, COUNTED, DISMISSED, GRANTED, HAS_CLEANUP, HAS_NOTES, HELD, PHASE,
-    PROVISIONAL, QUEUED, RENEWED_IN_BACKGROUND, REPORTS_END, REVOKED, ROLE_SHIFT, SETTLED, SHORT,
-    TAKEN, UNLISTED, asking, cause_in, counted, dismissed, ended, spot_in,
+    PROVISIONAL, QUEUED, RENEWED_IN_BACKGROUND, REPORTS_END, REVOKED, ROLE_SHIFT, SENDING, SETTLED,
+    SHORT, TAKEN, UNLISTED, asking, cause_in, counted, dismissed, ended, spot_in,
 };
 use super::roster::{Entry, Pooled, Roster, Vacancy};
 use crate::engine::first_try::FirstTry;
@@ -208,6 +208,19 @@ struct Settle<'a, K: Key>(&'a Tenure<K>);
 impl<K: Key> Drop for Settle<'_, K> {
     fn drop(&mut self) {
         self.0.settle();
+    }
+}
+
+/// Records that an end was sent when it is dropped, also if the code of a key panics.
+struct Sent<'a, K: Key>(&'a Tenure<K>);
+
+impl<K: Key> Drop for Sent<'_, K> {
+    #[inline]
+    fn drop(&mut self) {
+        // AcqRel: pairs with `close`, which either finds the end sent, or has counted it as pending.
+        if self.0.state.fetch_and(!SENDING, Ordering::AcqRel) & AWAITED_BY_READERS != 0 {
+            drop(self.0.holder.leases.readers.take_pending());
+        }
     }
 }
 
@@ -503,8 +516,10 @@ impl<K: Key> Tenure<K> {
         let pending = self.holder.leases.readers.add_pending();
         let close = |state| match state & (QUEUED | DISMISSED | AWAITED_BY_READERS) {
             QUEUED => Some(dismissed(state)),
-            0 if cause_in(state).is_none() => Some(state | AWAITED_BY_READERS),
-            // Another call has closed it, or its end was sent or is counted.
+            0 if cause_in(state).is_none() || state & SENDING != 0 => {
+                Some(state | AWAITED_BY_READERS)
+            }
+            // Another call has closed it, or it has no end left to send.
             _ => None,
         };
         // AcqRel, Acquire: pairs with `queue`; and as in `state`.
@@ -948,22 +963,19 @@ impl<K: Key> Tenure<K> {
     /// Ends the request or the lease if `may` allows that for its state: steps 1 to 3.
     fn end_from(&self, cause: Cause, may: impl Fn(u64) -> bool) -> Result<(), Cause> {
         let (readers, flags) = (&self.holder.leases.readers, &self.holder.leases.flags);
-        let mut sending = None;
+        let mut sending = 0;
         // 1. Store the cause, unless there is one.
         let end = |state| {
             // A short lease is published before its request marks it.
             let is_reported = state & REPORTS_END != 0 || state & SHORT != 0 && flags.is_watched();
-            if is_reported && sending.is_none() {
-                // Counted before the end, so that closing waits for it.
-                sending = Some(readers.add_pending());
-            }
-            (cause_in(state).is_none() && may(state)).then(|| dismissed(ended(state, cause).0))
+            sending = if is_reported { SENDING } else { 0 };
+            (cause_in(state).is_none() && may(state))
+                .then(|| dismissed(ended(state, cause).0) | sending)
         };
         // AcqRel, Acquire: as in `state`.
         let done = self.state.fetch_update(Ordering::AcqRel, Ordering::Acquire, end);
         if let Ok(state) = done {
-            // Dropped after the end was sent, also if the code of a key panics.
-            let _last = (state & AWAITED_BY_READERS != 0).then(|| readers.take_pending());
+            let _sent = (sending | state & AWAITED_BY_READERS != 0).then(|| Sent(self));
             // 2. Wake the futures that wait for the end.
             if state & HAS_CLEANUP != 0 {
                 self.clean_up();
@@ -979,14 +991,14 @@ impl<K: Key> Tenure<K> {
                 self.trace_loss(ended(state, cause).1);
             }
             // 3. Report the end.
-            if let Some(sending) = &sending {
+            if sending != 0 {
                 if flags.is_recorded() {
                     self.record_end();
                 }
                 if state & (PHASE | PROVISIONAL) == HELD {
                     let (key, holder) = (self.key.clone(), self.holder.shared_name());
                     let (token, cause) = (self.lease().token(), ended(state, cause).1);
-                    sending.send(End { key, holder, token, cause, mode: self.mode() }, flags);
+                    readers.send(End { key, holder, token, cause, mode: self.mode() }, flags);
                 }
             }
         }

@@ -1,0 +1,37 @@
+//! Models of the outboxes of `Leases::ends`. In a model, the second thread that sends an end gets a lane.
+
+use loom::thread;
+
+use crate::holder::World;
+use crate::support::explore;
+
+/// The reader waits while one end creates a lane and another uses it. Loom reports a lost wake-up as a deadlock.
+#[test]
+fn ends_in_a_lane_against_a_waiting_reader() {
+    explore(2, &["received"], |outcomes| {
+        let world = World::new();
+        let (mut ends, ann) = (world.leases.ends(), world.holder("ann"));
+        let [first, second, third] = [1, 2, 3].map(|key| ann.acquire(key).wait().unwrap());
+        drop(first);
+        let sender = thread::spawn(move || drop((second, third)));
+        assert_eq!(Vec::from_iter(ends.iter().take(3).map(|it| it.key)), [1, 2, 3]);
+        sender.join().unwrap();
+        outcomes.reach("received");
+    });
+}
+
+/// Closing may find the lease held, ended but not sent, or gone. The stream ends after the end in each case.
+#[test]
+fn an_end_in_a_lane_against_closing() {
+    explore(2, &["received"], |outcomes| {
+        let world = World::new();
+        let (mut ends, ann) = (world.leases.ends(), world.holder("ann"));
+        let [first, second] = [1, 2].map(|key| ann.acquire(key).wait().unwrap());
+        drop(first);
+        let sender = thread::spawn(move || drop(second));
+        drop(world.leases.close());
+        assert_eq!(Vec::from_iter(ends.iter().map(|it| it.key)), [1, 2]);
+        sender.join().unwrap();
+        outcomes.reach("received");
+    });
+}
