@@ -95,9 +95,10 @@ impl<K: Key, V> Values<K, V> {
         let first = stripe.0.lock().first.get(&hash).cloned();
         let first = first.filter(|entry| entry.key == *key);
         let entry = first.unwrap_or_else(|| Self::find_or_insert(stripe, key, hash));
-        // Acquire: pairs with the Release in the drop of the previous loan.
-        let was_lent = entry.is_lent.swap(true, Ordering::Acquire);
-        assert!(!was_lent, "a key is locked twice: its `Hash` or `Eq` is inconsistent");
+        // Acquire: pairs with the Release in the drop of the previous loan. Relaxed on failure: nothing is read.
+        let lent =
+            entry.is_lent.compare_exchange(false, true, Ordering::Acquire, Ordering::Relaxed);
+        assert!(lent.is_ok(), "a key is locked twice: its `Hash` or `Eq` is inconsistent");
         Loan(entry, PhantomData)
     }
 
