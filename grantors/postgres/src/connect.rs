@@ -185,6 +185,7 @@ impl<K: Key + fmt::Display> Connect<K> {
             match runtime.block_on(starting) {
                 Ok((handle, work)) => {
                     exit::wait_for_releases();
+                    leasehold::__log::never_block();
                     // If the caller does not wait any more, the handle is dropped, which ends the work.
                     let _ = started.send(Ok(handle));
                     runtime.block_on(work);

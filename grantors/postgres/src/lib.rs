@@ -11,6 +11,7 @@ mod error;
 mod guard;
 mod limits;
 mod link;
+mod logging;
 mod migration;
 mod schema;
 mod sqlstate;

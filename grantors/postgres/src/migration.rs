@@ -9,10 +9,12 @@
 
 use std::time::Duration;
 
+use log::Level;
 use tokio_postgres::error::SqlState;
 use tokio_postgres::{Client, Error};
 
 use crate::error::{ConnectError, reason};
+use crate::logging::log_at;
 use crate::schema::Schema;
 
 /// The revision that [`sql`] installs.
@@ -140,7 +142,8 @@ impl Installed {
         if !(self.is_complete() && self.is_intact) {
             let state =
                 if self.is_intact { "is outdated" } else { "was downgraded by an older migration" };
-            log::warn!(
+            log_at!(
+                Level::Warn,
                 "schema {schema} {state}, so fencing tokens can repeat after a failover: call `migrate` once"
             );
         }
@@ -168,7 +171,12 @@ pub(crate) async fn run(client: &Client, schema: &Schema) -> Result<(), Error> {
         Some(code) if code.code() == "LH002" => Ok(()),
         // An application may call `migrate` on a schema that only its administrator can change.
         Some(&SqlState::INSUFFICIENT_PRIVILEGE) if installed.is_usable() => {
-            log::warn!("only its owner can migrate schema {}: {}", schema.name(), reason(&error));
+            log_at!(
+                Level::Warn,
+                "only its owner can migrate schema {}: {}",
+                schema.name(),
+                reason(&error)
+            );
             Ok(())
         }
         _ => Err(error),

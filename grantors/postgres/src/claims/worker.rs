@@ -9,6 +9,7 @@ use std::time::Duration;
 
 use leasehold::claims::NextError;
 use leasehold::{AcquireError, Holder, Lease};
+use log::Level;
 use tokio::task::unconstrained;
 use tokio::time::Sleep;
 
@@ -19,6 +20,7 @@ use super::item::{Item, Outcome, storable};
 use super::options::MAX_BATCH;
 use super::payload::{Decode, decode_safely};
 use crate::limits::{MAX_HOLDER, check_text};
+use crate::logging::log_at;
 
 /// A worker of a queue: it claims items, one or several at a time, all of them for the same term. Made by
 /// [`Claims::worker`](super::Claims::worker).
@@ -107,7 +109,8 @@ impl<T: ?Sized> Worker<T> {
             .map_err(|reason| NextError::Failed(reason.into()))?;
         let valid = self.lease(Item::placeholder()).map(drop);
         if valid == Err(NextError::Closed) && !self.driver.has_been_asked() {
-            log::warn!(
+            log_at!(
+                Level::Warn,
                 "queue {:?} was closed before any worker asked for an item: to process the remaining items and then \
                  stop, use `until_empty` instead of `close`",
                 self.driver.space
@@ -150,7 +153,10 @@ impl<T: ?Sized> Worker<T> {
                 return Outcome::Buried(reason);
             };
             if is_first {
-                log::warn!("queue {space:?} leaves job {key:?} to other workers: {reason}");
+                log_at!(
+                    Level::Warn,
+                    "queue {space:?} leaves job {key:?} to other workers: {reason}"
+                );
             }
             Outcome::Deferred(delay)
         })

@@ -11,6 +11,7 @@ use super::exchange::sweep;
 use crate::clock::now;
 use crate::error::{ConnectError, reason};
 use crate::link::{Address, Link, Listener, News};
+use crate::logging::log_at;
 use crate::schema::Schema;
 
 /// The backoff after the first failed attempt. It doubles up to a quarter of [`Timing::attempt`].
@@ -81,7 +82,7 @@ impl Session {
         self.backoff = match &link {
             Ok(_) => {
                 if was_failing || self.was_lost {
-                    log::info!("{} has reconnected", self.user);
+                    log_at!(Level::Info, "{} has reconnected", self.user);
                 }
                 self.was_lost = false;
                 Duration::ZERO
@@ -90,7 +91,7 @@ impl Session {
                 self.failed_at = now();
                 // One warning for each outage.
                 let level = if was_failing { Level::Debug } else { Level::Warn };
-                log::log!(level, "{} cannot connect: {error}", self.user);
+                log_at!(level, "{} cannot connect: {error}", self.user);
                 (self.backoff * 2).max(FIRST_BACKOFF).min(limit / 4)
             }
         };
@@ -119,7 +120,7 @@ impl Session {
 
     /// Drops a connection that is no longer usable.
     pub(crate) fn lose(&mut self, reason: &str) {
-        log::warn!("{} lost its connection and will reconnect: {reason}", self.user);
+        log_at!(Level::Warn, "{} lost its connection and will reconnect: {reason}", self.user);
         (self.link, self.was_lost) = (None, true);
     }
 
@@ -135,7 +136,9 @@ impl Session {
         let attempt = self.timing.attempt();
         match timeout(attempt, sweep(&link.client, self.schema(), attempt / 8)).await {
             Ok(Ok(has_more)) => return has_more,
-            Ok(Err(error)) => log::debug!("unused rows were not deleted: {}", reason(&error)),
+            Ok(Err(error)) => {
+                log_at!(Level::Debug, "unused rows were not deleted: {}", reason(&error))
+            }
             Err(_) => self.lose("a statement timed out"),
         }
         false

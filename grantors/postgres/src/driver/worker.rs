@@ -11,6 +11,7 @@ use std::time::Duration;
 
 use leasehold::Key;
 use leasehold::grantor::{Pool, Request, Timing};
+use log::Level;
 use tokio::sync::mpsc::{UnboundedReceiver, UnboundedSender};
 use tokio::time::{Instant, timeout, timeout_at};
 
@@ -22,6 +23,7 @@ use super::queue::{Entry, Queue};
 use super::session::Session;
 use crate::error::ConnectError;
 use crate::link::{Address, News};
+use crate::logging::log_at;
 use crate::migration::{Installed, POOLS};
 
 /// How many requests one statement has at most. It then takes some tens of milliseconds.
@@ -224,7 +226,7 @@ impl<K: Key> Worker<K> {
                 self.put_back(batch, Duration::ZERO);
             }
             Failure::Temporary(reason) => {
-                log::warn!("requests for leases are sent again: {reason}");
+                log_at!(Level::Warn, "requests for leases are sent again: {reason}");
                 // The server may be too slow for so many.
                 self.batch = (batch.len() / 2).max(1);
                 self.put_back(batch, self.timing.attempt() / 8);
@@ -234,7 +236,7 @@ impl<K: Key> Worker<K> {
                 return Some((batch, other));
             }
             Failure::Value(reason) | Failure::Refused(reason) => {
-                log::warn!("requests for leases are refused: {reason}");
+                log_at!(Level::Warn, "requests for leases are refused: {reason}");
                 refuse(batch, &format!("PostgreSQL refuses: {reason}"));
             }
         }
@@ -256,7 +258,7 @@ impl<K: Key> Worker<K> {
             Ok(Err(
                 Failure::Temporary(reason) | Failure::Value(reason) | Failure::Refused(reason),
             )) => {
-                log::warn!("listing leases failed: {reason}");
+                log_at!(Level::Warn, "listing leases failed: {reason}");
             }
             Err(_) => self.session.lose("a listing timed out"),
         }

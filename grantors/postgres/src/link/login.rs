@@ -9,6 +9,7 @@ use std::time::Duration;
 
 use futures_util::stream::FuturesUnordered;
 use futures_util::{FutureExt, StreamExt};
+use log::Level;
 use tokio::net::lookup_host;
 use tokio::time::timeout;
 use tokio_postgres::config::SslMode as Wire;
@@ -18,6 +19,7 @@ use tokio_postgres::{Config, Error, NoTls};
 use super::dial::{Dial, LoggedIn, dial};
 use super::settings::{Host, Settings, SslMode};
 use crate::error::{ConnectError, HAS_TLS, is_handshake, reason};
+use crate::logging::log_at;
 
 /// How long a host may be silent before the next one is tried as well.
 const TURN: Duration = Duration::from_secs(1);
@@ -129,7 +131,7 @@ impl Login {
         };
         let second = self.start(host, &config, wire).await?;
         if second.is_ok() && wire == Wire::Disable {
-            log::warn!("connected to {} without TLS: {failed}", host.server());
+            log_at!(Level::Warn, "connected to {} without TLS: {failed}", host.server());
         }
         second.map_err(|second| match ConnectError::of_login(&second, host.server()) {
             // The handshake was only interrupted, and the server accepts nothing but TLS.
@@ -159,7 +161,7 @@ impl Login {
         for next in connectors {
             match start(next, config.clone(), wire).await {
                 Err(error) if is_handshake(&error) => {
-                    log::warn!("native-tls has failed too: {}", reason(&error));
+                    log_at!(Level::Warn, "native-tls has failed too: {}", reason(&error));
                 }
                 started => return Ok(started),
             }

@@ -10,7 +10,7 @@ mod tls;
 use std::future::Future;
 use std::pin::pin;
 use std::sync::Arc;
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
 use futures_util::StreamExt;
 use futures_util::future::{Either, pending, select};
@@ -44,6 +44,8 @@ pub(crate) struct Link {
     /// The server reports when a resource is free.
     pub(crate) is_notified: bool,
     pub(crate) installed: Installed,
+    /// How long a trivial query took when the connection was opened.
+    pub(crate) latency: Duration,
     driver: AbortHandle,
 }
 
@@ -58,7 +60,8 @@ impl Link {
             report(News::Lost(number));
         });
         let driver = driver.abort_handle();
-        Self { client, number, is_notified: false, installed: Installed::default(), driver }
+        let (installed, latency) = Default::default();
+        Self { client, number, is_notified: false, installed, latency, driver }
     }
 }
 
@@ -113,7 +116,10 @@ impl Address {
         link.installed.check(&self.schema)?;
         // Behind a pooler, the session that listens would be another one than that of the next statement.
         let is_direct = "SELECT WHERE current_setting('leasehold.direct', true) = 'on'";
-        if !self.answer(limit, link.client.query_typed(is_direct, &[])).await?.is_empty() {
+        let began = Instant::now();
+        let rows = self.answer(limit, link.client.query_typed(is_direct, &[])).await?;
+        link.latency = began.elapsed();
+        if !rows.is_empty() {
             let listen = self.schema.fill("LISTEN {schema}");
             self.answer(limit, link.client.batch_execute(&listen)).await?;
             link.is_notified = true;

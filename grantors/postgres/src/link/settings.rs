@@ -7,11 +7,13 @@ use std::path::{Path, PathBuf};
 use std::str::{self, FromStr};
 use std::time::Duration;
 
+use log::Level;
 use tokio_postgres::Config;
 use tokio_postgres::config::{ChannelBinding, SslNegotiation, TargetSessionAttrs};
 
 use super::conninfo::{self, PARAMETERS, ParseError, Values};
 use crate::error::ConnectError;
+use crate::logging::log_at;
 
 /// Looks up an environment variable.
 type Env<'a> = &'a dyn Fn(&str) -> Option<OsString>;
@@ -121,7 +123,11 @@ impl Settings {
         let path = self.passfile.as_ref().filter(|path| path.is_file())?;
         #[cfg(unix)]
         if std::os::unix::fs::MetadataExt::mode(&path.metadata().ok()?) & 0o077 != 0 {
-            log::warn!("ignoring the password file {}: its mode must be 0600", path.display());
+            log_at!(
+                Level::Warn,
+                "ignoring the password file {}: its mode must be 0600",
+                path.display()
+            );
             return None;
         }
         let user = self.config.get_user().map(String::from).or_else(|| whoami::username().ok())?;

@@ -6,6 +6,10 @@ use log::{LevelFilter, Log, Metadata, Record};
 
 static LINES: Mutex<Vec<String>> = Mutex::new(Vec::new());
 
+/// A record that contains this text blocks its thread while [`STALL`] is locked.
+pub(crate) const STALLED: &str = "stalls the log";
+pub(crate) static STALL: tokio::sync::Mutex<()> = tokio::sync::Mutex::const_new(());
+
 struct Logger;
 
 impl Log for Logger {
@@ -14,6 +18,11 @@ impl Log for Logger {
     }
 
     fn log(&self, record: &Record<'_>) {
+        if record.args().to_string().contains(STALLED) {
+            while STALL.try_lock().is_err() {
+                std::thread::sleep(std::time::Duration::from_millis(1));
+            }
+        }
         if record.level() <= LevelFilter::Info {
             eprintln!("{}: {}", record.level(), record.args());
         }

@@ -12,6 +12,7 @@ mod faults;
 mod guarding;
 mod hosts;
 mod invariants;
+mod latency;
 mod limits;
 mod logged;
 mod login;

@@ -13,9 +13,11 @@ use std::time::{Duration, Instant};
 
 use leasehold::claims::NextError;
 use leasehold::runner::backend::Report;
+use log::Level;
 
 use crate::claims::item::Item;
 use crate::driver::exit::Unconfirmed;
+use crate::logging::log_at;
 
 /// How long an orphan keeps its items at first.
 const GRACE: Duration = Duration::from_millis(50);
@@ -41,7 +43,7 @@ impl Reporter {
     }
 
     pub(crate) fn burial(&self, space: &str, key: &str, attempt: u32, reason: &str) {
-        log::warn!("queue {space:?} buries job {key:?}: {reason}");
+        log_at!(Level::Warn, "queue {space:?} buries job {key:?}: {reason}");
         if let Some(AssertUnwindSafe(report)) = self.0.get() {
             report(key.into(), attempt, reason.into());
         }

@@ -4,26 +4,20 @@ use std::error::Error;
 use std::hash::{BuildHasher, RandomState};
 use std::time::Duration;
 
-use futures_util::future::join;
 use leasehold::{Cause, Token};
-use tokio_postgres::error::SqlState;
+use tokio_postgres::Row;
 use tokio_postgres::types::{FromSql, ToSql, Type};
-use tokio_postgres::{Row, Statement};
 
 use super::asks::{Backlog, Wish};
-use super::fast_path::{FastPath, Single};
+use super::executor::{Executor, Single};
 use super::isolation::Admission;
 use super::updates::Update;
 use crate::claims::item::{Content, Grant, Item, Outcome};
 use crate::clock::now;
-use crate::driver::exchange::{Failure, Setting, micros, patience, transact};
+use crate::driver::exchange::{Failure, Setting, micros};
 use crate::link::Link;
-use crate::sqlstate::Class;
 
 type Malformed = Box<dyn Error + Sync + Send>;
-
-const EXCHANGE: &str = "SELECT * FROM {schema}.exchange_items(\
-    $1, $2, $3, $4, $5, $6, $7, $8, $9, $10, $11, $12, $13, $14, $15)";
 
 /// The end of the id of a suspect's claim.
 const ISOLATED: u32 = 0x50_1050;
@@ -160,15 +154,7 @@ impl Exchange {
             valid_until: sent_at.saturating_add(timing.keeps()),
             ..Response::default()
         };
-        let rows = executor.execute(link, setting, &values, self.as_single(&kinds, &sizes)).await;
-        if rows
-            .as_ref()
-            .is_err_and(|error| matches!(Class::of(error), Class::Exhausted | Class::Denied))
-        {
-            executor.refused_at = now();
-        }
-        let rows = rows.map_err(|error| Failure::of_client(&error, executor.has_succeeded))?;
-        executor.has_succeeded = true;
+        let rows = executor.execute(link, setting, &values, self.as_single(&kinds, &sizes)).await?;
         for row in rows {
             response
                 .read(&row, self, (space, sent_at))
@@ -231,94 +217,6 @@ impl Exchange {
     }
 }
 
-/// Runs the statement in the cheapest way that a connection allows.
-#[derive(Default)]
-pub(super) struct Executor {
-    /// The number of a connection, and the statement that is prepared on it.
-    prepared: Option<(u64, Statement)>,
-    /// The connection runs no calls, whose plans the settings of the fast path would spoil.
-    allows_fast_path: bool,
-    /// Belongs to the connection of `prepared`.
-    fast_path: Option<FastPath>,
-    /// A prepared statement has vanished or clashed, so a pooler shares the session after all.
-    is_pooled: bool,
-    /// The role had the privileges that it needs, so their loss is an outage.
-    has_succeeded: bool,
-    /// When the server last failed a statement for want of resources or privileges, by [`now`].
-    pub(super) refused_at: Duration,
-}
-
-impl Executor {
-    pub(super) fn with_fast_path() -> Self {
-        Self { allows_fast_path: true, ..Self::default() }
-    }
-
-    async fn execute(
-        &mut self,
-        link: &Link,
-        setting: Setting<'_>,
-        values: &[(&(dyn ToSql + Sync), Type)],
-        single: Option<Single<'_>>,
-    ) -> Result<Vec<Row>, tokio_postgres::Error> {
-        let is_migrated = link.installed.is_complete();
-        if is_migrated && link.is_notified && !self.is_pooled {
-            let rows = self.execute_prepared(link, setting, values, single).await;
-            let signs = [SqlState::INVALID_SQL_STATEMENT_NAME, SqlState::DUPLICATE_PSTATEMENT];
-            let code = rows.as_ref().err().and_then(|error| error.code());
-            self.is_pooled = code.is_some_and(|code| signs.contains(code));
-            if !self.is_pooled {
-                return rows;
-            }
-        }
-        let sql = if is_migrated { EXCHANGE } else { include_str!("exchange_v4.sql") };
-        let (sql, limit) = (setting.schema.fill(sql), patience(setting.timing));
-        let (rows, error) = transact(&link.client, (limit, limit, limit), &sql, values).await?;
-        // What was done without BEGIN is treated like a lost response.
-        error.map_or(Ok(rows), Err)
-    }
-
-    /// A session of our own can keep the settings and the plan, so each exchange is a single statement.
-    async fn execute_prepared(
-        &mut self,
-        link: &Link,
-        setting: Setting<'_>,
-        values: &[(&(dyn ToSql + Sync), Type)],
-        single: Option<Single<'_>>,
-    ) -> Result<Vec<Row>, tokio_postgres::Error> {
-        let statement = match self.prepared.clone() {
-            Some((number, statement)) if number == link.number => statement,
-            _ => {
-                let limit = patience(setting.timing).as_millis().clamp(1, i32::MAX as u128);
-                // Not READ WRITE: if an operator makes the server read-only, the queue must pause like its handlers.
-                let settings = format!(
-                    "SET SESSION CHARACTERISTICS AS TRANSACTION ISOLATION LEVEL READ COMMITTED; \
-                     SET statement_timeout = {limit}; SET lock_timeout = {limit}"
-                );
-                let sql = setting.schema.fill(EXCHANGE);
-                let (set, statement) =
-                    join(link.client.batch_execute(&settings), link.client.prepare(&sql)).await;
-                let statement = set.and(statement)?;
-                (self.prepared, self.fast_path) = (Some((link.number, statement.clone())), None);
-                statement
-            }
-        };
-        // A later revision may have other rules for claims, which only its functions know.
-        if let Some(single) =
-            single.filter(|_| self.allows_fast_path && link.installed.is_current())
-        {
-            let fast_path = match &mut self.fast_path {
-                Some(fast_path) => fast_path,
-                none => none.insert(FastPath::prepare(&link.client, setting.schema).await?),
-            };
-            if let Some(rows) = fast_path.run(&link.client, setting, &single).await? {
-                return Ok(rows);
-            }
-        }
-        let values: Vec<&(dyn ToSql + Sync)> = values.iter().map(|(value, _)| *value).collect();
-        link.client.query(&statement, &values).await
-    }
-}
-
 impl Response {
     fn read(
         &mut self,
@@ -353,7 +251,7 @@ impl Response {
             ("busy", Some(effect)) => *effect = Effect::Busy,
             ("buried", None) => {
                 self.burials += 1;
-                // Before revision 7 the row does not say which item it is.
+                // The server buried an item instead of granting it. Only revision 7 returns its key, which a report needs.
                 if let (Some(key), Some((_, wish))) = (row.try_get(7)?, exchange.asks.first()) {
                     let attempt = row.try_get::<_, i32>(5)?.unsigned_abs().max(1);
                     wish.reporter.burial(space, key, attempt, row.try_get(9)?);

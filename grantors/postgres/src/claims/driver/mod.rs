@@ -4,7 +4,7 @@
 //! requests for items ([`asks`]) that have collected meanwhile. The statement's size is bounded in both directions, so a
 //! renewal never waits long. Whatever may be large or slow uses the *call connection* ([`calls`], [`load`]).
 //! Between calls, that connection also helps to claim a backlog ([`overflow`]). Both pause for a job that may have
-//! killed its last process ([`isolation`]). A statement for a single item may take the [`fast_path`].
+//! killed its last process ([`isolation`]). A statement for a single item may take the fast path ([`executor`]).
 //!
 //! An item is claimed in the database first and leased afterwards: the worker that collects it acquires a lease, which
 //! [`ItemGrantor`] grants at once for the rest of the promise. From then on `leasehold` schedules its renewals and its end.
@@ -12,7 +12,7 @@
 mod asks;
 mod calls;
 mod exchange;
-mod fast_path;
+mod executor;
 mod handle;
 mod isolation;
 mod load;

@@ -7,9 +7,8 @@
 use std::sync::Arc;
 use std::time::Instant;
 
-use tokio::time::timeout;
-
-use super::exchange::{Exchange, Executor, Identity};
+use super::exchange::{Exchange, Identity};
+use super::executor::Executor;
 use super::handle::{Handle, Overflow};
 use super::load::deliver;
 use crate::claims::options::MAX_BATCH;
@@ -77,9 +76,7 @@ impl Claimer {
             budget,
             ..Exchange::default()
         };
-        let sent = exchange.send(&mut self.executor, link, handle.setting(self.identity));
-        let sent = timeout(handle.timing.attempt(), sent).await;
-        let response = sent.unwrap_or_else(|_| Err(Failure::Lost("a statement timed out".into())));
+        let response = exchange.send(&mut self.executor, link, handle.setting(self.identity)).await;
         if let Err(Failure::Lost(reason)) = &response {
             session.lose(reason);
         }

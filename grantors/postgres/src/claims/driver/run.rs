@@ -8,13 +8,15 @@ use std::time::{Duration, Instant};
 use futures_util::future::{Either, select};
 use leasehold::claims::NextError;
 use leasehold::grantor::{Request, Timing};
+use log::Level;
 use tokio::sync::mpsc::{UnboundedReceiver, unbounded_channel};
 use tokio::sync::{Notify, watch};
 use tokio::time::{sleep, timeout, timeout_at};
 
 use super::asks::Backlog;
 use super::calls::Calls;
-use super::exchange::{Effect, Exchange, Executor, Identity, Response};
+use super::exchange::{Effect, Exchange, Identity, Response};
+use super::executor::Executor;
 use super::handle::{Handle, ItemGrantor, Overflow, State};
 use super::load::deliver;
 use super::overflow::{self, Claimer};
@@ -26,6 +28,7 @@ use crate::driver::exchange::{Failure, shielded, sweep_at_start};
 use crate::driver::session::Session;
 use crate::error::ConnectError;
 use crate::link::{Address, News};
+use crate::logging::log_at;
 
 /// The subject of the sessions' log messages.
 const USER: &str = "a job queue";
@@ -232,18 +235,17 @@ impl Driver {
             link.is_notified && link.installed.is_complete() && !exchange.checks_empty;
         let longest = if is_notified { timing.promise() / 10 } else { timing.promise() / 50 };
         let began = Instant::now();
-        let sent = exchange.send(&mut self.executor, link, handle.setting(self.identity));
-        let response = timeout(timing.attempt(), sent).await;
+        let response = exchange.send(&mut self.executor, link, handle.setting(self.identity)).await;
         handle.lock(|state| state.invites_overflow = false);
         match response {
-            Ok(Ok(response)) if response.is_locked => {
+            Ok(response) if response.is_locked => {
                 handle.lock(|state| {
                     exchange.updates.into_iter().for_each(|it| state.updates.retry(it));
                 });
                 self.fail_asks("an earlier statement is still running", true);
                 sleep(FIRST_POLL).await;
             }
-            Ok(Ok(response)) => {
+            Ok(response) => {
                 if began.elapsed() < timing.attempt() / 3 {
                     self.limit = (self.limit * 2).min(MAX_BATCH);
                 }
@@ -251,8 +253,7 @@ impl Driver {
                 self.distribute(exchange, response);
                 self.flushed.send_modify(|flushed| *flushed = covered.max(*flushed));
             }
-            Ok(Err(failure)) => self.recover(exchange, failure).await,
-            Err(_) => self.recover(exchange, Failure::Lost("a statement timed out".into())).await,
+            Err(failure) => self.recover(exchange, failure).await,
         }
     }
 
@@ -264,15 +265,15 @@ impl Driver {
         let Ok(link) = self.session.link().await else { return };
         let (prefix, unanswered) = (identity.prefix + 1, Some(identity.prefix));
         let exchange = Exchange { prefix, unanswered, ..Exchange::default() };
-        let sent = exchange.send(&mut self.executor, link, handle.setting(identity));
-        let is_done = match timeout(handle.timing.attempt(), sent).await {
-            Ok(Ok(response)) => !response.is_locked,
-            // The next exchange reports these.
-            Ok(Err(failure)) => matches!(failure, Failure::Value(_) | Failure::Refused(_)),
-            Err(_) => {
-                self.session.lose("a statement timed out");
+        let is_done = match exchange.send(&mut self.executor, link, handle.setting(identity)).await
+        {
+            Ok(response) => !response.is_locked,
+            Err(Failure::Lost(reason)) => {
+                self.session.lose(&reason);
                 false
             }
+            // The next exchange reports these.
+            Err(failure) => matches!(failure, Failure::Value(_) | Failure::Refused(_)),
         };
         let again = overflow.postponed(Instant::now() + FIRST_POLL);
         handle.lock(|state| state.overflow = if is_done { Overflow::Idle } else { again });
@@ -343,7 +344,7 @@ impl Driver {
         let Exchange { updates, asks, waits, .. } = exchange;
         let (reason, pause) = match failure {
             Failure::Value(reason) | Failure::Refused(reason) => {
-                log::warn!("PostgreSQL rejects the requests of a job queue: {reason}");
+                log_at!(Level::Warn, "PostgreSQL rejects the requests of a job queue: {reason}");
                 (self.unanswered, self.is_waiting) = (None, false);
                 // The schema may have changed. A new connection checks it, and the leases repeat their requests.
                 self.session.lose(&reason);
@@ -355,7 +356,7 @@ impl Driver {
                 return sleep(FIRST_POLL).await;
             }
             Failure::Temporary(reason) => {
-                log::warn!("a job queue retries its requests: {reason}");
+                log_at!(Level::Warn, "a job queue retries its requests: {reason}");
                 (reason, self.handle.timing.attempt() / 8)
             }
             Failure::Lost(reason) => {
