@@ -5,6 +5,7 @@
 //! - In `src`, each atomic operation has a comment with its orderings and the reason, and is in `docs/internals/orderings.md`.
 //! - No note says that something is still to be done.
 //! - Public docs use standard terms, not paraphrases.
+//! - No new public name clashes with one of another module.
 //! - Each line of `tests/INVARIANTS.md` has a test.
 //! - Files, invariants and models that documents and comments name exist. Links of pages work everywhere.
 //!
@@ -12,6 +13,7 @@
 
 mod imports;
 mod lexer;
+mod names;
 mod orderings;
 mod sources;
 mod wording;
