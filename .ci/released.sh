@@ -1,0 +1,62 @@
+# The step `released`: runs the latest release's doc examples, examples and integration tests against today's source.
+# `semver` compares only signatures. `RELEASED_PARTS` selects some of: tests examples docs postgres.
+# shellcheck shell=bash disable=SC2154
+release=184b6f9
+
+# Released files that cannot compile, as they use hidden items. Today's versions run instead.
+replaced_files=(
+)
+
+# Released tests that check internals, or a result that was wrong.
+skipped_tests=(
+    rolling:: # builds other releases from the Git history
+)
+
+# Prints the doc comments and the pages of the release's crate in a folder, as one module per file.
+released_docs() {
+    local file
+    git ls-tree -r --name-only "$release" "$1"{src,docs,README.md} | grep -E '\.(rs|md)$' | while read -r file; do
+        echo '#[cfg(doctest)] #[doc = r########"'
+        git show "$release:$file" | if [[ $file == *.rs ]]; then sed -E 's|^ *//[/!] ?||; t; s/.*//'; else cat; fi
+        echo "\"########] mod released_${file//[^a-zA-Z0-9]/_} {}"
+    done
+}
+
+# Copies today's tree to a folder, with the release's programs and doc examples in place of today's.
+mix_release() {
+    local crate
+    rm -rf "$1"
+    mkdir -p "$1"
+    git ls-files -z | xargs -0 tar -c | tar -x -C "$1"
+    # Today's manifests stay, as they must match the lockfile.
+    git archive "$release" .ci {,grantors/postgres/}{tests,examples} demos | tar -xm -C "$1" --exclude=Cargo.toml
+    ((${#replaced_files[@]} == 0)) || tar -c "${replaced_files[@]}" | tar -x -C "$1"
+    for crate in "" grantors/postgres/; do
+        find "$1/$crate"{src,docs,README.md} -name '*.md' -exec truncate -s 0 {} +
+        find "$1/${crate}src" -name '*.rs' -exec sed -Ei 's|^( *//[/!]).*|\1|' {} +
+        released_docs "$crate" >>"$1/${crate}src/lib.rs"
+    done
+}
+
+step_released() {
+    local part failed=0 skip=("${skipped_tests[@]/#/--skip=}")
+    local test=(cargo test --locked --no-fail-fast) published=(-p leasehold -p leasehold-postgres)
+    export CARGO_TARGET_DIR=$PWD/target
+    need_postgres
+    mix_release target/released
+    cd target/released || return
+    for part in ${RELEASED_PARTS:-tests examples docs postgres}; do
+        # Not `tidy`, which checks the style of the source, nor the models, which need internals.
+        case $part in
+            tests)
+                "${test[@]}" -p leasehold --test={leases,table,hostile,dropped,no_alloc} -- "${skip[@]}" || failed=1
+                "${test[@]}" -p feature-tests -- "${skip[@]}" || failed=1
+                ;;
+            examples) bash .ci/run examples demos || failed=1 ;;
+            docs) "${test[@]}" "${published[@]}" --all-features --doc || failed=1 ;;
+            postgres) "${test[@]}" -p leasehold-postgres --test server -- --test-threads=4 "${skip[@]}" || failed=1 ;;
+            *) echo "unknown part: $part" >&2; failed=1 ;;
+        esac
+    done
+    return $failed
+}
