@@ -5,10 +5,12 @@ release=184b6f9
 
 # Released files that cannot compile, as they use hidden items. Today's versions run instead.
 replaced_files=(
+    tests/waiting/{keys,reports,simulation/driver/compare}.rs # `LeaseTable::circles`
 )
 
 # Released tests that check internals, or a result that was wrong.
 skipped_tests=(
+    only_reports_and_timeouts_of_waiting_tasks_start_a_thread # counts threads, and reports have one of their own
     rolling:: # builds other releases from the Git history
 )
 
@@ -41,10 +43,11 @@ mix_release() {
 step_released() {
     local part failed=0 skip=("${skipped_tests[@]/#/--skip=}")
     local test=(cargo test --locked --no-fail-fast) published=(-p leasehold -p leasehold-postgres)
-    export CARGO_TARGET_DIR=$PWD/target
+    # Not `target` itself: Cargo would mistake the two trees for each other.
+    export CARGO_TARGET_DIR=$PWD/target/released/build
     need_postgres
-    mix_release target/released
-    cd target/released || return
+    mix_release target/released/tree
+    cd target/released/tree || return
     for part in ${RELEASED_PARTS:-tests examples docs postgres}; do
         # Not `tidy`, which checks the style of the source, nor the models, which need internals.
         case $part in
