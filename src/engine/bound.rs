@@ -31,7 +31,7 @@ use crate::id::{HolderId, Token};
 use crate::store::hash::Hash;
 use crate::store::key::Key;
 use crate::store::measures::Measure;
-use crate::store::slot;
+use crate::store::slot::{self, Slot};
 use crate::store::slot_ref::SlotRef;
 use crate::store::stripes::Counter;
 use crate::store::word::{Cause, DEADLINE_MAX, State};
@@ -94,8 +94,13 @@ impl<K: Key, S: BuildHasher, C: Clock> Engine<K, S, C> {
         wanted: Wanted,
         pinned: &'g Pinned,
     ) -> Result<Live<'g, K>, NotBound> {
+        // A caller that has the token runs after the binding, so it may read the clock during the slot's cache miss.
+        // Other keys than integers may take long to compare.
+        let is_early = matches!(wanted, Wanted::Token(_)) && Slot::<K>::can_peek();
         loop {
-            let (found, now) = self.find_now(at, pinned).ok_or(NotBound::Absent)?;
+            let early = is_early.then(|| self.clock.now());
+            let found = self.find_slot(at, pinned).ok_or(NotBound::Absent)?;
+            let now = early.unwrap_or_else(|| self.clock.now());
             let live = Live { found, now, left: found.word.ticks_left(found.page.time(now), now) };
             let is_wanted = match wanted {
                 Wanted::Any => true,
@@ -145,12 +150,9 @@ impl<K: Key, S: BuildHasher, C: Clock> Engine<K, S, C> {
     pub(crate) fn bind(&self, lease: Known, value_id: HolderId, ticks: u64) -> bool {
         let pinned = pin::pin();
         // The lease may be past its deadline. As long as no thread has ended it, nobody has acted on that.
-        while let Some((found, now)) = self.find_now(lease, &pinned) {
-            if !found.word.is_leased() {
-                break;
-            }
+        while let Some(found) = self.find_slot(lease, &pinned).filter(|it| it.word.is_leased()) {
             found.slot.replace_holder(found.word.stamp(), OPENING, value_id);
-            if self.set_deadline(lease.hash, (found, now), ticks, &pinned) {
+            if self.set_deadline(lease.hash, (found, self.clock.now()), ticks, &pinned) {
                 return true;
             }
         }
@@ -218,8 +220,8 @@ impl<K: Key, S: BuildHasher, C: Clock> Engine<K, S, C> {
     #[cold]
     pub(crate) fn end_opening(&self, lease: Known) {
         let pinned = pin::pin();
-        while let Some(at) = self.find_now(lease, &pinned).filter(|(at, _)| at.word.is_leased()) {
-            self.end_found(lease.hash, at, Cause::Released, &pinned, &|| ());
+        while let Some(found) = self.find_slot(lease, &pinned).filter(|it| it.word.is_leased()) {
+            self.end_found(lease.hash, (found, self.clock.now()), Cause::Released, &pinned, &|| ());
         }
     }
 

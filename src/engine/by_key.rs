@@ -69,18 +69,26 @@ impl<K: Key, S: BuildHasher, C: Clock> Engine<K, S, C> {
         (hash, key)
     }
 
-    /// Returns a slot that is not frozen, and a reading of the clock from after the search, which may be slow.
+    /// Like [`locate`](Self::locate), for a key that is probably new. Its search ends only at an unused slot.
     #[inline(always)]
-    pub(super) fn find_now<'g>(
+    pub(crate) fn locate_new(&self, key: &K) -> Hash {
+        let hash = Hash::of(&self.hasher, key);
+        self.peek(hash).prefetch_probe(hash);
+        hash
+    }
+
+    /// Returns a slot that is not frozen. Unlike `Shard::find`, it reads the clock only to finish a page replacement.
+    #[inline(always)]
+    pub(super) fn find_slot<'g>(
         &'g self,
         at: impl Locate<K>,
         pinned: &'g Pinned,
-    ) -> Option<(SlotRef<'g, K>, u64)> {
+    ) -> Option<SlotRef<'g, K>> {
         loop {
             let page = self.shard(at.hash()).page(at.hash(), &self.limits, pinned);
             match at.search(page, pinned) {
                 Some((index, word)) if !word.is_frozen() => {
-                    return Some((SlotRef::new(page, index, word), self.clock.now()));
+                    return Some(SlotRef::new(page, index, word));
                 }
                 // A miss counts only in a page that was not frozen: the key may be in a successor.
                 None if !page.insertion().is_frozen() => return None,
@@ -105,15 +113,14 @@ impl<K: Key, S: BuildHasher, C: Clock> Engine<K, S, C> {
         let (incarnation, stamp) = token_parts(token.get());
         let pinned = pin::pin();
         loop {
-            let (SlotRef { page, slot, word, .. }, now) =
-                self.find_now(at, &pinned).ok_or(Lost::Gone)?;
+            let SlotRef { page, slot, word, .. } = self.find_slot(at, &pinned).ok_or(Lost::Gone)?;
             // The token comes from outside, so this slot may never have issued it. Stamp 1 is the claim's.
             if slot.identity() != at.hash().identity(incarnation)
                 || !(2..=word.stamp()).contains(&stamp)
             {
                 return Err(Lost::Gone.into());
             }
-            let time = page.time(now);
+            let time = page.time(self.clock.now());
             let deadline = time + ticks;
             if deadline > DEADLINE_MAX {
                 // The page's base is too old for this deadline.

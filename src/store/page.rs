@@ -167,6 +167,14 @@ impl<K> Page<K> {
         }
     }
 
+    /// Prefetches the slots that a search for an absent key typically passes in a well-filled page.
+    #[inline(always)]
+    pub(crate) fn prefetch_probe(&self, hash: Hash) {
+        for step in (0..SLOTS / 4).step_by(2) {
+            prefetch(&raw const self.slots[(hash.home() + step) % SLOTS]);
+        }
+    }
+
     // ---- time ----------------------------------------------------------------------------------
 
     /// Returns the page's time at a tick of the clock. It is never below the floor, even if the clock steps back. A

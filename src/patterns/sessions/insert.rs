@@ -30,7 +30,7 @@ pub(super) fn try_insert<K: Key, V: Send + 'static>(
     ttl: Duration,
 ) -> Result<SessionToken, TryInsertError<V>> {
     let (table, ticks, mut value) = (&*shared.table, shared.ticks(ttl), Some(value));
-    let (hash, _) = table.locate(key);
+    let hash = table.locate_new(key);
     // Without a sweeper, calls still find expired sessions. The next insert tries to start it again.
     shared.ensure_sweeper();
     loop {
