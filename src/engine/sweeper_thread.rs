@@ -61,7 +61,7 @@ impl<K: Key, S: BuildHasher + Send + Sync + 'static, C: Clock> Timebase for Engi
 
     fn sweep_due(&self) -> Option<Duration> {
         loop {
-            match self.sweep(usize::MAX) {
+            match self.sweep_beside_sweeper(usize::MAX) {
                 Ok(swept) if swept.more => {}
                 Ok(swept) => return swept.next_in,
                 Err(_) => return Some(Duration::ZERO),

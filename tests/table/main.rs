@@ -14,6 +14,7 @@ mod deadlines;
 mod events;
 mod guards;
 mod history;
+mod manual_sweeps;
 mod races;
 mod receiving;
 mod recorded;
