@@ -61,6 +61,7 @@ pub(crate) mod std_atomic {
 pub(crate) mod std_arc {
     pub(crate) use std::sync::{Arc, Weak};
 }
+#[cfg(feature = "tokio")]
 pub(crate) use std::sync::mpsc as std_channel;
 pub(crate) mod std_once {
     pub(crate) use std::sync::OnceLock;

@@ -9,7 +9,7 @@ use std::io;
 
 use super::time::Time;
 use crate::sync::std_arc::Arc;
-use crate::sync::std_channel::{Sender, channel};
+use crate::sync::thread::{self, Thread};
 use crate::sync::wake::{wake_all, weak_waker};
 use crate::sync::{Lock, Mutex, fork, log, spawn_os_thread};
 use crate::time::{Timebase, Timer};
@@ -90,27 +90,39 @@ impl Ticker {
     }
 }
 
-/// The idle reporter thread, with its [process](fork::process). Nobody waits for this mutex, as a fork may copy it locked.
-static IDLE: Mutex<Option<(u64, Sender<Arc<Ticker>>)>> = Mutex::new(None);
+/// A reporter thread that waits for a scan.
+struct Idle {
+    process: u64,
+    thread: Thread,
+    inbox: Arc<Mutex<Option<Arc<Ticker>>>>,
+}
+
+/// Nobody waits for this mutex, as a fork may copy it locked.
+static IDLE: Mutex<Option<Idle>> = Mutex::new(None);
 
 /// Runs a scan on the idle reporter thread, or on a new one. So a callback that blocks delays only its own lock's reports.
 fn hand_to_reporter(ticker: Arc<Ticker>) -> io::Result<()> {
     let idle = IDLE.try_lock().and_then(|mut idle| idle.take());
-    match idle.filter(|(process, _)| *process == fork::process()) {
-        Some((_, thread)) => thread.send(ticker).map_err(|_| io::ErrorKind::BrokenPipe.into()),
-        None => spawn_os_thread("leasehold-reports", Box::new(|| report(ticker))).map(drop),
-    }
+    let Some(idle) = idle.filter(|idle| idle.process == fork::process()) else {
+        return spawn_os_thread("leasehold-reports", Box::new(|| report(ticker))).map(drop);
+    };
+    *idle.inbox.lock() = Some(ticker);
+    idle.thread.unpark();
+    Ok(())
 }
 
+/// Runs scans, until it finishes one while another reporter is idle.
 fn report(first: Arc<Ticker>) {
     log::never_block();
-    let mut next = Some(first);
-    while next.take().map(|ticker| ticker.run()).is_some() {
-        // This replaces any other idle thread, which loses its sender and exits.
-        let (sender, receiver) = channel();
-        let Some(mut idle) = IDLE.try_lock() else { return };
-        *idle = Some((fork::process(), sender));
-        drop(idle);
-        next = receiver.recv().ok();
+    let inbox = Arc::new(Mutex::new(Some(first)));
+    loop {
+        let Some(ticker) = inbox.lock().take() else {
+            thread::park();
+            continue;
+        };
+        ticker.run();
+        let Some(mut idle) = IDLE.try_lock().filter(|idle| idle.is_none()) else { return };
+        let (process, thread) = (fork::process(), thread::current());
+        *idle = Some(Idle { process, thread, inbox: inbox.clone() });
     }
 }
