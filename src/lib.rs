@@ -147,6 +147,8 @@ pub use store::page::modelled::{Look, PageModel, Part};
 #[cfg(leasehold_loom)]
 #[doc(hidden)]
 pub use sync::shared_thread::modelled::ModelJob;
+#[doc(hidden)]
+pub use sync::thread_number::EAGER_LANES as __EAGER_LANES;
 
 /// The non-blocking log, for `leasehold-postgres`. Not part of the API.
 #[doc(hidden)]

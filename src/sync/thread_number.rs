@@ -2,6 +2,7 @@
 //! again.
 
 use crate::sync::std_atomic::{AtomicU64, Ordering};
+use crate::sync::std_once::OnceLock;
 
 #[cfg(not(any(leasehold_loom, leasehold_shuttle)))]
 pub(crate) use local::{get_or_assign, number};
@@ -10,6 +11,9 @@ pub(crate) use modelled::{get_or_assign, number};
 
 /// The number of copies among which threads choose, so that they write different cache lines.
 pub(crate) const LANES: usize = if cfg!(any(leasehold_loom, leasehold_shuttle)) { 2 } else { 32 };
+
+/// Once set, a holder splits into lanes when its roster grows. For `benches/sharing`, whose threads never collide.
+pub static EAGER_LANES: OnceLock<()> = OnceLock::new();
 
 /// Returns the calling thread's choice among [`LANES`] copies. Takes a number first if the thread has none.
 #[inline(always)]

@@ -224,7 +224,12 @@ impl<K: Key> HolderState<K> {
                 self.vacancy()
             }
             None if self.roster.reclaim() => self.further_vacancy(),
-            None => self.leases.rosters.grow(&self.roster),
+            None => {
+                if thread_number::EAGER_LANES.get().is_some() {
+                    self.split();
+                }
+                self.leases.rosters.grow(&self.roster)
+            }
         }
     }
 
