@@ -3,7 +3,6 @@
 mod changes;
 pub mod claims;
 pub mod flights;
-mod hash_index;
 pub mod leadership;
 pub mod lock;
 pub mod map;

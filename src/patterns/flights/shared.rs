@@ -7,10 +7,10 @@ use core::time::Duration;
 
 use super::flight::{Deferred, Flight, KEPT_CAPACITY};
 use crate::holder::{Holder, Leases, Listener, Phase, wake_all};
-use crate::patterns::hash_index::HashIndex;
 use crate::patterns::striped::Striped;
 use crate::store::key::Key;
 use crate::sync::Lock;
+use crate::sync::key_index::KeyIndex;
 use crate::sync::std_arc::Arc;
 use crate::sync::wake::weak_waker;
 
@@ -38,7 +38,7 @@ pub(super) struct FlightId {
 }
 
 struct Stripe<K: Key, T> {
-    by_key: HashIndex<FlightId>,
+    by_key: KeyIndex<FlightId>,
     flights: Vec<Flight<K, T>>,
     /// The indices of the flights that have no key. Reusing one costs far less than building and dropping it.
     idle: Vec<usize>,
@@ -48,7 +48,7 @@ struct Stripe<K: Key, T> {
 
 impl<K: Key, T> Default for Stripe<K, T> {
     fn default() -> Self {
-        Self { by_key: HashIndex::default(), flights: Vec::new(), idle: Vec::new(), open: 0 }
+        Self { by_key: KeyIndex::new(), flights: Vec::new(), idle: Vec::new(), open: 0 }
     }
 }
 
@@ -84,7 +84,7 @@ impl<K: Key, T> Stripe<K, T> {
 
     /// Removes a flight that has no callers, and returns its key. The caller drops that when the lock is free.
     fn remove(&mut self, id: FlightId) -> Option<K> {
-        self.by_key.remove(id.hash, |other| *other == id);
+        self.by_key.take(id.hash, |other| *other == id);
         let key = self.flights[id.index].retire();
         self.idle.push(id.index);
         if self.idle.len() == self.flights.len() && self.idle.len() > KEPT_CAPACITY {
