@@ -50,10 +50,10 @@ impl Event {
             match self {
                 Self::Expired => warn!(holder, key, token, "a lease expired"),
                 Self::Overrun => {
-                    warn!(holder, key, token, "a lease was released after it had expired")
+                    warn!(holder, key, token, "a lease was released after it had expired");
                 }
                 Self::Revoked { grace } => {
-                    info!(holder, key, token, ?grace, "a lease is being revoked")
+                    info!(holder, key, token, ?grace, "a lease is being revoked");
                 }
                 Self::Lost(cause) => info!(holder, key, token, %cause, "a lease was lost"),
             }
@@ -231,7 +231,7 @@ impl<K: Key> Tenure<K> {
         let circle = texts.collect::<Vec<_>>().join("; ");
         let holder = self.holder.name.to_shared();
         log::emit(Box::new(move || {
-            warn!(holder = &*holder, circle, "holders wait for each other")
+            warn!(holder = &*holder, circle, "holders wait for each other");
         }));
     }
 

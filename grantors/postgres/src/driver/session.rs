@@ -137,7 +137,7 @@ impl Session {
         match timeout(attempt, sweep(&link.client, self.schema(), attempt / 8)).await {
             Ok(Ok(has_more)) => return has_more,
             Ok(Err(error)) => {
-                log_at!(Level::Debug, "unused rows were not deleted: {}", reason(&error))
+                log_at!(Level::Debug, "unused rows were not deleted: {}", reason(&error));
             }
             Err(_) => self.lose("a statement timed out"),
         }
