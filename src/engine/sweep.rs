@@ -69,14 +69,14 @@ impl<K: Key, S: BuildHasher, C: Clock> Engine<K, S, C> {
         Ok(self.sweep_with(state, budget.max(1)))
     }
 
-    /// Sweeps on a caller's thread, while the table may also have a sweeper.
-    pub(crate) fn sweep_beside_sweeper(&self, budget: usize) -> Result<Swept, Sweeping> {
-        let swept = self.sweep(budget)?;
-        // A sweeper that is about to sleep looks for new work on the stack of due pages, which this sweep has emptied.
-        if swept.filed > 0 {
-            self.time.alarm.wake();
-        }
-        Ok(swept)
+    /// Returns whether a manual sweep may have scheduled a page before `next` since the sweeper's last sweep. It takes
+    /// such pages off the stack, where the sweeper would find them before it sleeps.
+    pub(crate) fn has_schedule_before(&self, next: Option<u64>) -> bool {
+        let mut state = self.sweep_state.lock();
+        // Without the state, such a sweep is under way.
+        let Some(state) = &mut *state else { return true };
+        let due = state.schedules.as_mut().and_then(|schedules| schedules.next_due());
+        due.is_some_and(|due| due < next.unwrap_or(u64::MAX))
     }
 
     fn sweep_with(&self, state: &mut SweepState<K>, budget: usize) -> Swept {

@@ -29,7 +29,11 @@ impl<K: Key, S: BuildHasher + Send + Sync + 'static, C: Clock> Job for Engine<K,
                 // bring it need not wake a thread that wakes by itself. The same if another thread is sweeping by hand.
                 _ => Some(0),
             };
-            let has_work = || !self.due_pages.is_empty() || self.events.queued() > 0;
+            let has_work = || {
+                !self.due_pages.is_empty()
+                    || self.events.queued() > 0
+                    || self.has_schedule_before(next)
+            };
             self.time.plan_sleep(self.clock.now(), next, &has_work)
         })
     }
@@ -61,7 +65,7 @@ impl<K: Key, S: BuildHasher + Send + Sync + 'static, C: Clock> Timebase for Engi
 
     fn sweep_due(&self) -> Option<Duration> {
         loop {
-            match self.sweep_beside_sweeper(usize::MAX) {
+            match self.sweep(usize::MAX) {
                 Ok(swept) if swept.more => {}
                 Ok(swept) => return swept.next_in,
                 Err(_) => return Some(Duration::ZERO),

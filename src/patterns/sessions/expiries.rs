@@ -85,7 +85,7 @@ impl<K: Key, V> Expiries<K, V> {
         }
         // The sweeper cannot tell when a simulated clock jumps.
         if let Some(table) = self.table.upgrade() {
-            if table.sweep_beside_sweeper(SWEEP_BUDGET).is_ok_and(|swept| swept.more) {
+            if table.sweep(SWEEP_BUDGET).is_ok_and(|swept| swept.more) {
                 cx.waker().wake_by_ref();
             }
         }

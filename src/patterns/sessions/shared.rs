@@ -52,7 +52,7 @@ impl<K, V> Drop for Shared<K, V> {
 pub(super) fn catch_up<K: Key>(table: &Table<K>, is_done: &dyn Fn() -> bool) {
     let mut give_up_at = None;
     while !is_done() {
-        match table.sweep_beside_sweeper(SWEEP_BUDGET) {
+        match table.sweep(SWEEP_BUDGET) {
             Ok(swept) if swept.more => give_up_at = None,
             Ok(_) => return,
             Err(_) => {

@@ -195,7 +195,7 @@ impl<K: Key, S: BuildHasher, C: Clock> LeaseTable<K, S, C> {
     ///
     /// See [`Swept`].
     pub fn sweep(&self, budget: usize) -> Result<Swept, Sweeping> {
-        self.engine.sweep_beside_sweeper(budget)
+        self.engine.sweep(budget)
     }
 
     /// Subscribes to an event for each lease that ends from now on, buffering up to `capacity` of them.
