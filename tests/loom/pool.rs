@@ -53,6 +53,13 @@ fn pool(threads: usize) -> (Pool, ManualClock, Table) {
     (pool.build().unwrap(), clock, table)
 }
 
+fn expire(clock: &ManualClock, table: &Table) {
+    clock.advance(TERM * 2);
+    // Loom does not see the clock, and would let the sweep miss a timer that was set before the jump.
+    loom::sync::atomic::fence(SeqCst);
+    let _ = table.sweep(usize::MAX).unwrap();
+}
+
 /// Counts its drops.
 struct Counted(Arc<AtomicUsize>);
 
@@ -101,8 +108,7 @@ fn a_result_races_with_its_expiry() {
             result
         });
         started.wait();
-        clock.advance(TERM * 2);
-        let _ = table.sweep(usize::MAX).unwrap();
+        expire(&clock, &table);
         let cause = lease.get().unwrap().check().unwrap_err().cause;
         let outcome = block_on(run);
         // The caller and the closure are told the same, and the key is free by then.
@@ -124,8 +130,7 @@ fn a_hang_is_found_whenever_the_supervisor_scans() {
         let (start, release) = (started.clone(), released.clone());
         let run = pool.run(move |_| (start.wake(), released.wait()));
         started.wait();
-        clock.advance(TERM * 2);
-        let _ = table.sweep(usize::MAX).unwrap();
+        expire(&clock, &table);
         assert_eq!(block_on(run), Err(PoolError::Hung));
         release.wake();
         block_on(pool.shutdown(Duration::MAX));
