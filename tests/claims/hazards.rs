@@ -7,6 +7,7 @@ use std::sync::atomic::{AtomicUsize, Ordering::SeqCst};
 use std::task::{Wake, Waker};
 use std::time::{Duration, Instant};
 
+use crate::support::Task;
 use crate::support::channel::{Receiver, Sender, channel};
 
 /// How long a test waits for another thread.
@@ -20,6 +21,18 @@ pub(super) fn eventually(what: &str, mut holds: impl FnMut() -> bool) {
         assert!(Instant::now() < give_up, "it never happened: {what}");
         std::thread::sleep(Duration::from_micros(500));
     }
+}
+
+/// Waits for a future, and polls it again only if it is woken. A `wait_timeout` would hide a lost wake-up.
+#[track_caller]
+pub(super) fn resolve<F: Future>(future: F) -> F::Output {
+    let mut task = Task::new(future);
+    let mut output = task.poll();
+    eventually("the future is woken", || {
+        output = output.take().or_else(|| task.run());
+        output.is_some()
+    });
+    output.unwrap()
 }
 
 pub(super) struct OnDrop(Option<Box<dyn FnOnce() + Send + Sync>>);

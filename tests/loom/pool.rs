@@ -86,7 +86,10 @@ fn a_closure_gets_a_second_thread_while_the_first_is_busy() {
     explore(2, &["done"], |outcomes| {
         let ((pool, ..), signal) = (pool(2), Arc::new(Signal::default()));
         let same = signal.clone();
-        let runs = [pool.run(move |_| signal.wait()), pool.run(|_| same.wake())];
+        let first = pool.run(move |_| signal.wait());
+        // So that the first schedules have the supervisor asleep, and not still starting.
+        (0..2).for_each(|_| loom::thread::yield_now());
+        let runs = [first, pool.run(|_| same.wake())];
         assert_eq!(runs.map(block_on), [Ok(()), Ok(())]);
         block_on(pool.shutdown(Duration::MAX));
         outcomes.reach("done");

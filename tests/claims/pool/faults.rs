@@ -7,12 +7,12 @@ use std::task::{Context, Poll, Waker};
 use std::thread;
 use std::time::Duration;
 
+use leasehold::Leases;
 use leasehold::clock::{Clock, ManualClock, TickRate};
 use leasehold::pool::{Pool, PoolError, Run};
-use leasehold::{Leases, Reply};
 
 use super::{Gated, PATIENCE, Rig};
-use crate::claims::hazards::{OnDrop, Trap, eventually};
+use crate::claims::hazards::{OnDrop, Trap, eventually, resolve};
 use crate::support::channel::channel;
 use crate::support::erased::on_clock;
 use crate::support::keys::planned_panic;
@@ -21,11 +21,6 @@ use crate::support::{Flag, LIMIT, TERM, TICK, Task};
 
 fn poll<R>(run: &mut Run<R>, waker: &Waker) -> Poll<Result<R, PoolError>> {
     Pin::new(run).poll(&mut Context::from_waker(waker))
-}
-
-#[track_caller]
-fn assert_replies(mut reply: Reply<()>) {
-    assert_eq!(reply.wait_timeout(PATIENCE), Some(()));
 }
 
 #[test]
@@ -66,7 +61,7 @@ fn a_shutdown_keeps_its_deadline_while_destructors_and_wakers_block() {
     assert!(poll(&mut other.run, &told.waker()).is_pending());
     let reply = rig.pool.shutdown(TERM / 2);
     rig.world.jump(TERM / 2 + TICK);
-    assert_replies(reply);
+    resolve(reply);
     in_destructor.entered();
     in_waker.entered();
     eventually("the other caller is woken", || told.is_set());
@@ -76,19 +71,17 @@ fn a_shutdown_keeps_its_deadline_while_destructors_and_wakers_block() {
 
 #[test]
 fn a_waker_that_blocks_at_its_timeout_delays_no_other_timeout() {
-    let (pool, (value, trap), (_open, opened)) =
-        (Pool::new(1, TERM).unwrap(), Trap::new(), channel::<()>());
+    let (pool, (_open, opened)) = (Pool::new(1, TERM).unwrap(), channel::<()>());
     pool.run(move |work| (work.renew_for(Duration::MAX), opened.recv())).detach().unwrap();
-    let (mut first, limit) =
-        (pool.run(|_| ()).timeout(Duration::from_millis(20)), Duration::from_millis(1));
-    let waker = value.into_waker();
+    let impatient = || pool.run(|_| ()).timeout(Duration::from_millis(20));
+    let (mut first, (value, trap)) = (impatient(), Trap::new());
+    let (waker, trap) = (value.into_waker(), trap);
     // On a busy machine, the timeout can pass within the first poll.
     while poll(&mut first, &waker).is_ready() {
-        first = pool.run(|_| ()).timeout(Duration::from_millis(20));
+        first = impatient();
     }
     trap.entered();
-    let mut second = Reply::new(pool.run(|_| ()).timeout(limit));
-    assert_eq!(second.wait_timeout(PATIENCE), Some(Err(PoolError::TimedOut)));
+    assert_eq!(resolve(impatient()), Err(PoolError::TimedOut));
 }
 
 #[test]
@@ -125,7 +118,7 @@ fn a_key_has_room_as_soon_as_its_caller_is_told_of_a_hang() {
     for _ in 0..repeats(200) {
         let (Gated { run, gate }, _) = rig.start(Some(1));
         rig.expire();
-        assert_eq!(run.timeout(PATIENCE).wait(), Err(PoolError::Hung));
+        assert_eq!(resolve(run), Err(PoolError::Hung));
         assert_eq!(rig.submit(Some(1), 8).finish(), Ok(8));
         drop(gate);
         rig.reaches([0, 0, 0]);
@@ -186,14 +179,14 @@ fn the_error_of_a_closure_whose_thread_was_paused_tells_whether_it_started() {
         clock.advance(TERM * 2);
         assert!(!table.sweep(usize::MAX).unwrap().more);
         if shuts_down {
-            assert_replies(pool.shutdown(Duration::ZERO));
+            resolve(pool.shutdown(Duration::ZERO));
         }
         drop(trap);
         assert_eq!(started.recv_timeout(PATIENCE).is_ok(), !shuts_down);
         clock.advance(LIMIT);
         assert!(!table.sweep(usize::MAX).unwrap().more);
         let error = if shuts_down { PoolError::Closed } else { PoolError::Hung };
-        assert_eq!(run.timeout(PATIENCE).wait(), Err(error));
+        assert_eq!(resolve(run), Err(error));
     }
 }
 
@@ -210,7 +203,7 @@ fn each_closure_hangs_after_its_own_term() {
         rig.world.jump(limit - TICK - passed);
         assert!(work.check().is_ok());
         rig.world.jump(TICK);
-        assert_eq!(run.timeout(PATIENCE).wait(), Err(PoolError::Hung));
+        assert_eq!(resolve(run), Err(PoolError::Hung));
         drop(gate);
         rig.reaches([0, 2 - hung, 0]);
         passed = limit;
@@ -219,13 +212,17 @@ fn each_closure_hangs_after_its_own_term() {
 
 #[test]
 fn a_renewal_ends_an_extension() {
-    let rig = Rig::new(1);
+    let mut rig = Rig::new(2);
     let (running, work) = rig.start(None);
     work.renew_for(Duration::MAX).unwrap();
-    rig.world.pass(TERM * 3);
+    // This hang shows that the supervisor has seen the extension.
+    rig.pool = rig.pool.with_term(TERM * 8).unwrap();
+    let (other, _) = rig.start(None);
+    rig.world.jump(TERM * 9);
+    assert_eq!(resolve(other.run), Err(PoolError::Hung));
     work.renew().unwrap();
     rig.expire();
-    assert_eq!(running.run.timeout(PATIENCE).wait(), Err(PoolError::Hung));
+    assert_eq!(resolve(running.run), Err(PoolError::Hung));
 }
 
 #[test]
@@ -244,9 +241,9 @@ fn a_closure_is_asked_to_stop_by_a_shutdown_and_by_the_end_of_its_lease() {
     assert_eq!(stopping.run(), Some(()));
     assert!(work.is_stopping() && !work.is_cancelled() && work.renew().is_ok());
     assert_eq!(running.finish(), Ok(7));
-    assert_replies(queued.gate.started().stopping());
+    resolve(queued.gate.started().stopping());
     assert_eq!(queued.finish(), Ok(8));
-    assert_replies(reply);
+    resolve(reply);
 }
 
 #[test]
@@ -263,7 +260,7 @@ fn a_shutdown_waits_for_thread_locals_until_its_deadline_or_for_a_term() {
             Some(time) => rig.world.jump(time),
             None => drop(flush),
         }
-        assert_replies(reply);
+        resolve(reply);
     }
 }
 
@@ -281,9 +278,9 @@ fn a_closure_that_waits_for_the_shutdown_waits_for_the_others_only() {
         let [same_key, other] = [1_u64, 2].map(|key| rig.pool.run_keyed(key, |_| ()));
         drop(open);
         // What is left needs the closure's key, or else its thread.
-        assert_eq!(run.timeout(PATIENCE).wait(), Ok(2 - spare));
-        assert_eq!([same_key, other].map(|run| run.timeout(PATIENCE).wait()), [Ok(()), Ok(())]);
-        assert_replies(rig.pool.shutdown(Duration::MAX));
+        assert_eq!(resolve(run), Ok(2 - spare));
+        assert_eq!([same_key, other].map(resolve), [Ok(()), Ok(())]);
+        resolve(rig.pool.shutdown(Duration::MAX));
     }
 }
 

@@ -5,12 +5,11 @@ use std::sync::Arc;
 use std::thread;
 use std::time::Duration;
 
-use leasehold::Reply;
 use leasehold::pool::{Pool, PoolError};
 use leasehold::runner::RunError;
 
-use super::{Gated, PATIENCE, Rig};
-use crate::claims::hazards::{Allowance, OnDrop, eventually};
+use super::{Gated, Rig};
+use crate::claims::hazards::{Allowance, OnDrop, eventually, resolve};
 use crate::support::TERM;
 
 #[test]
@@ -31,7 +30,7 @@ fn idle_threads_exit_except_for_one() {
         let (alive, all_run) = (alive.clone(), all_run.clone());
         rig.pool.run(move |_| _ = (OnDrop::new(|| drop(alive)).keep_until_exit(), all_run.wait()))
     });
-    runs.into_iter().for_each(|run| run.timeout(PATIENCE).wait().unwrap());
+    runs.into_iter().for_each(|run| resolve(run).unwrap());
     rig.world.jump(Duration::from_secs(9));
     assert_eq!(rig.submit(None, 1).finish(), Ok(1));
     assert_eq!(Arc::strong_count(&alive), 1 + 5);
@@ -73,8 +72,8 @@ fn callers_are_told_if_a_hung_thread_cannot_be_replaced() {
     let rig = Rig::with(1, |pool| pool.thread_gate(system.gate()));
     let ((hung, _), queued) = (rig.start(None), rig.submit(None, 0));
     rig.expire();
-    assert_eq!(hung.run.timeout(PATIENCE).wait(), Err(PoolError::Hung));
-    assert_eq!(queued.run.timeout(PATIENCE).wait(), Err(PoolError::Exhausted));
+    assert_eq!(resolve(hung.run), Err(PoolError::Hung));
+    assert_eq!(resolve(queued.run), Err(PoolError::Exhausted));
     assert_eq!(rig.submit(None, 0).finish(), Err(PoolError::Exhausted));
     system.lift();
     assert_eq!(rig.submit(None, 8).finish(), Ok(8));
@@ -86,9 +85,9 @@ fn deadlines_on_the_system_clock_need_no_further_thread() {
     let pool = Pool::builder(1, TERM).thread_gate(Allowance::of(2).gate()).build().unwrap();
     let (_open, opened) = crate::support::channel::channel::<()>();
     let hung = pool.run(move |work| (work.renew_for(Duration::MAX), opened.recv()));
-    let mut impatient = Reply::new(pool.run(|_| ()).timeout(Duration::from_millis(5)));
-    assert_eq!(impatient.wait_timeout(PATIENCE), Some(Err(PoolError::TimedOut)));
+    let impatient = pool.run(|_| ()).timeout(Duration::from_millis(5));
+    assert_eq!(resolve(impatient), Err(PoolError::TimedOut));
     eventually("it starts", || pool.stats().running == 1);
-    assert_eq!(pool.shutdown(Duration::from_millis(100)).wait_timeout(PATIENCE), Some(()));
+    resolve(pool.shutdown(Duration::from_millis(100)));
     assert!(matches!(hung.wait(), Err(PoolError::Interrupted | PoolError::Closed)));
 }
