@@ -4,9 +4,9 @@
 //! either, and no clock is read.
 //!
 //! **No ready closure is left without a thread.** Whoever makes one ready, or takes a thread away, then calls
-//! [`State::dispatch`] under the same lock. That wakes an idle worker, or else the supervisor, unless as many workers
-//! are already on their way to the queue as closures are ready. A worker becomes idle only in the critical section in
-//! which it finds no closure, and its [`Parker`] keeps a wake-up that comes before it parks.
+//! [`State::dispatch`] under the same lock. That wakes an idle worker, or else the supervisor, unless enough workers are
+//! already on their way to the queue. Each of those calls it again before it starts its closure. A worker becomes idle
+//! only in the critical section in which it finds no closure, and its [`Parker`] keeps a wake-up that comes early.
 
 use core::mem;
 use core::task::Waker;
@@ -40,8 +40,8 @@ pub(super) struct State {
     pub(super) seats: Slab<Seat>,
     /// The idle workers. The last one is woken first, so that surplus ones stay idle and exit.
     pub(super) idle: Vec<usize>,
-    /// The idle worker that may be spinning. There is at most one, and it is not in `idle`.
-    pub(super) spinner: Option<usize>,
+    /// The last closure took less time than a wake-up does.
+    pub(super) is_brief: bool,
     /// The number of workers that are [`Duty::Searching`].
     pub(super) searching: usize,
     /// The number of workers that count towards `threads`: not hung, not exiting, and not waiting for the shutdown.
@@ -105,7 +105,7 @@ impl State {
             queue,
             seats: Slab::new(),
             idle: Vec::new(),
-            spinner: None,
+            is_brief: false,
             searching: 0,
             active: 0,
             hung: 0,
@@ -124,10 +124,10 @@ impl State {
     /// Finds a thread for a closure that has none. The caller unparks the result when it has released the lock.
     #[must_use]
     pub(super) fn dispatch(&mut self) -> Option<Arc<Parker>> {
-        if self.queue.ready() <= self.searching {
+        if !self.lacks_searcher() {
             return None;
         }
-        let Some(seat) = self.spinner.take().or_else(|| self.idle.pop()) else {
+        let Some(seat) = self.idle.pop() else {
             if self.needs_thread() {
                 self.supervisor.wake();
             }
@@ -138,9 +138,16 @@ impl State {
         Some(self.seats[seat].parker.clone())
     }
 
-    /// Returns whether a closure is waiting for a thread that the limits allow. No worker is idle then.
+    /// Returns whether too few workers are on their way to the queue. Each ready closure gets one, as waking them in a
+    /// chain leaves cores idle. But two drain a batch of brief closures before further ones could arrive.
+    fn lacks_searcher(&self) -> bool {
+        self.searching < self.queue.ready() && !(self.is_brief && self.searching >= 2)
+    }
+
+    /// Returns whether a closure is waiting for a new thread that the limits allow.
     pub(super) fn needs_thread(&self) -> bool {
-        self.queue.ready() > self.searching
+        self.lacks_searcher()
+            && self.idle.is_empty()
             && self.active < self.threads
             && self.seats.len() < self.max_threads
     }

@@ -35,7 +35,7 @@ impl Supervision {
         let hung = state.hung;
         let mut next = self.scan(&mut state, now);
         let has_new_hangs = state.hung > hung;
-        // The successors of hung closures. After this, closures that lack a thread need a new one.
+        // The successors of hung closures.
         iter::from_fn(|| state.dispatch()).for_each(|worker| worker.unpark());
         next = next.min(self.retire(&mut state, now));
         while let Some(task) = state.timeouts.pop_due(now) {
@@ -102,7 +102,7 @@ impl Supervision {
         let keep_alive = self.pool.clock.rate().ticks_floor(KEEP_ALIVE);
         let (mut next, exit_by) = (u64::MAX, now.saturating_add(self.validity));
         let mut idle = mem::take(&mut state.idle);
-        let mut stays = |state: &mut State, seat: usize| {
+        idle.retain(|&seat| {
             let Duty::Idle(since) = state.seats[seat].duty else { unreachable!("it is listed") };
             let due = since.saturating_add(keep_alive);
             // An open pool keeps one worker, so that it works even if the system refuses further ones.
@@ -115,9 +115,7 @@ impl Supervision {
             state.seats[seat].parker.unpark();
             next = next.min(exit_by);
             false
-        };
-        idle.retain(|&seat| stays(state, seat));
-        state.spinner = state.spinner.filter(|&seat| stays(state, seat));
+        });
         state.idle = idle;
         // A busy worker does not report that it becomes idle.
         if state.active > 1 { next.min(now.saturating_add(keep_alive)) } else { next }

@@ -18,6 +18,8 @@ use crate::sync::std_arc::Arc;
 
 /// How long a worker that has run out of closures stays awake, which saves the next one a wake-up.
 const SPIN: Duration = Duration::from_micros(20);
+/// A closure that takes no longer than this is [brief](State::is_brief).
+const BRIEF: Duration = Duration::from_micros(3);
 
 struct Worker {
     pool: Arc<Shared>,
@@ -27,7 +29,7 @@ struct Worker {
 
 enum Next {
     Run(TaskRef, Token),
-    Park { spins: bool },
+    Park,
     Exit,
 }
 
@@ -48,7 +50,7 @@ impl Worker {
     fn run(&self) {
         // Each `Work` borrows this reference in turn, so that a closure does not write the pool's reference count.
         let mut pool = self.pool.clone();
-        let mut now = pool.clock.now();
+        let (mut now, brief) = (pool.clock.now(), pool.clock.rate().ticks_floor(BRIEF));
         let mut state = self.pool.state.lock();
         loop {
             match self.next(&mut state, now) {
@@ -57,10 +59,13 @@ impl Worker {
                     drop(state);
                     peer.iter().for_each(|peer| peer.unpark());
                     let work = Work { task, pool, token };
-                    now = self.execute(&work);
+                    // Read after the closure has left the queue, or its lease could begin before its submission.
+                    let start = work.pool.clock.now();
+                    now = self.execute(&work, start);
                     Work { pool, .. } = work;
                     drop(work.task);
                     state = self.pool.state.lock();
+                    state.is_brief = now.saturating_sub(start) <= brief;
                     let Some(notice) = self.release(&mut state, now) else { return };
                     // Otherwise one critical section ends this closure and takes the next.
                     if notice.has_recipient() {
@@ -72,10 +77,10 @@ impl Worker {
                         state = self.pool.state.lock();
                     }
                 }
-                Next::Park { spins } => {
+                Next::Park => {
                     drop(state);
                     let mut spin = Spin::new(Some(SPIN));
-                    while spins && !self.parker.has_token() && spin.pause() {}
+                    while !self.parker.has_token() && spin.pause() {}
                     self.parker.park(None);
                     state = self.pool.state.lock();
                 }
@@ -95,14 +100,11 @@ impl Worker {
         let Some(task) = state.queue.pop() else {
             state.queue.shrink();
             state.seats[self.seat].duty = Duty::Idle(now);
-            let spins = *state.spinner.get_or_insert(self.seat) == self.seat;
-            if !spins {
-                state.idle.push(self.seat);
-            }
+            state.idle.push(self.seat);
             if state.phase != Phase::Open {
                 self.pool.supervisor.wake();
             }
-            return Next::Park { spins };
+            return Next::Park;
         };
         state.shortest_validity = state.shortest_validity.min(task.validity);
         if task.validity < state.scan_interval {
@@ -115,18 +117,16 @@ impl Worker {
     }
 
     /// Runs a closure under its lease, unless it is no longer wanted. Returns the tick at which it has returned.
-    fn execute(&self, work: &Work) -> u64 {
-        let (task, clock) = (&work.task, &self.pool.clock);
-        // Read after the closure has left the queue, or its lease could begin before its submission.
-        let now = clock.now();
-        if !task.start(now) {
-            return now;
+    fn execute(&self, work: &Work, start: u64) -> u64 {
+        let task = &work.task;
+        if !task.start(start) {
+            return start;
         }
         // Not while the caller's waker runs, which may poll for the result at once.
         let _seat = OwnSeat::enter(&self.pool.supervisor, self.seat);
         let outcome = catch_unwind(AssertUnwindSafe(|| task.payload.run(work)))
             .map_err(|payload| PoolError::Panicked(panics::message(payload).into()));
-        let now = clock.now();
+        let now = self.pool.clock.now();
         task.finish(now, outcome);
         now
     }
