@@ -26,11 +26,13 @@ impl Pool {
     ///
     /// Returns [`RunError::Invalid`] if `threads` is zero or the term is zero or longer than 13 days, and
     /// [`RunError::Failed`] if the first two threads cannot be started.
+    #[inline]
     pub fn new(threads: usize, term: Duration) -> Result<Self, RunError> {
         Self::builder(threads, term).build()
     }
 
     /// Returns a builder for a pool with limits, or on another clock. The arguments are those of [`new`](Self::new).
+    #[inline]
     pub fn builder(threads: usize, term: Duration) -> Builder {
         Builder {
             threads,
@@ -68,11 +70,13 @@ impl Builder {
     /// Sets how many closures may be queued or running (default: no limit). Further ones fail with
     /// [`Full`](super::PoolError::Full). Hung closures do not count.
     #[doc(alias("bounded", "queue size"))]
+    #[inline]
     pub fn max_capacity(self, closures: usize) -> Self {
         Self { limits: Limits { capacity: closures, ..self.limits }, ..self }
     }
 
     /// Sets the same limit for each [key](Pool::run_keyed) (default: no limit), so that one slow key cannot fill the pool.
+    #[inline]
     pub fn max_key_capacity(self, closures: usize) -> Self {
         Self { limits: Limits { key_capacity: closures, ..self.limits }, ..self }
     }
@@ -81,6 +85,7 @@ impl Builder {
     ///
     /// Each further one lowers the concurrency until a hung closure returns. While no thread is left, closures fail with
     /// [`Exhausted`](super::PoolError::Exhausted).
+    #[inline]
     pub fn max_hung_threads(self, threads: usize) -> Self {
         Self { max_hung_threads: threads, ..self }
     }
@@ -89,6 +94,7 @@ impl Builder {
     /// are, the key's closures fail with [`Exhausted`](super::PoolError::Exhausted), and other keys go on.
     ///
     /// With 1, closures of one key never overlap. Keep it below [`max_hung_threads`](Self::max_hung_threads).
+    #[inline]
     pub fn max_key_hung_threads(self, threads: usize) -> Self {
         Self { limits: Limits { key_hung_threads: threads, ..self.limits }, ..self }
     }
@@ -100,6 +106,7 @@ impl Builder {
     }
 
     /// Sets the stack size of the pool's threads in bytes (default: that of [`std::thread`]).
+    #[inline]
     pub fn thread_stack_size(mut self, bytes: usize) -> Self {
         self.thread_settings.stack_size = Some(bytes);
         self
@@ -135,6 +142,7 @@ impl Builder {
     /// Returns [`RunError::Invalid`] if the number of threads, a capacity or `max_key_hung_threads` is zero, the term is
     /// zero or longer than 13 days, or the thread name contains NUL. Returns [`RunError::Failed`] if one of the
     /// two threads cannot be started.
+    #[inline]
     pub fn build(self) -> Result<Pool, RunError> {
         let validity = self.check().map_err(|reason| RunError::Invalid(reason.into()))?;
         let Self { threads, max_hung_threads, limits, thread_settings, clock, .. } = self;
@@ -155,6 +163,7 @@ impl Builder {
     }
 
     /// Checks the settings, and returns the validity of a lease.
+    #[inline]
     fn check(&self) -> Result<u64, String> {
         let Limits { capacity, key_capacity, key_hung_threads } = self.limits;
         if [self.threads, capacity, key_capacity, key_hung_threads].contains(&0) {
@@ -168,6 +177,7 @@ impl Builder {
 }
 
 /// Starts the threads without which a pool could not work.
+#[inline]
 fn start(pool: &Arc<Shared>, validity: u64) -> io::Result<()> {
     if let PoolClock::Of(time) = &pool.clock {
         time.clone().start_sweeper()?;
@@ -182,6 +192,7 @@ fn start(pool: &Arc<Shared>, validity: u64) -> io::Result<()> {
 }
 
 impl fmt::Debug for Builder {
+    #[inline]
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.debug_struct("Builder")
             .field("threads", &self.threads)

@@ -18,6 +18,7 @@ pub(super) enum PoolClock {
 }
 
 impl PoolClock {
+    #[inline]
     pub(super) fn now(&self) -> u64 {
         match self {
             Self::System(clock) => clock.now(),
@@ -25,6 +26,7 @@ impl PoolClock {
         }
     }
 
+    #[inline]
     pub(super) fn rate(&self) -> TickRate {
         match self {
             Self::System(clock) => clock.rate(),
@@ -33,6 +35,7 @@ impl PoolClock {
     }
 
     /// Returns the ticks for which a lease is valid after a renewal: 9/8 of the term, as for every lease.
+    #[inline]
     pub(super) fn validity(&self, term: Duration) -> Result<u64, String> {
         let (rate, problem) = (self.rate(), "the term of a thread pool");
         if rate.ticks_floor(term) == 0 {

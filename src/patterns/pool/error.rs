@@ -32,6 +32,7 @@ pub enum PoolError {
 }
 
 impl fmt::Display for PoolError {
+    #[inline]
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.write_str(match self {
             Self::Hung => "the closure hung: if it is only slow, renew its lease or raise the pool's term",
@@ -53,6 +54,7 @@ impl fmt::Display for PoolError {
 impl Error for PoolError {}
 
 impl From<PoolError> for io::Error {
+    #[inline]
     fn from(error: PoolError) -> Self {
         use PoolError as E;
         let kind = match error {

@@ -49,6 +49,7 @@ pub(super) struct Owner {
 }
 
 impl Drop for Owner {
+    #[inline]
     fn drop(&mut self) {
         self.shared.state.lock().close(None);
     }
@@ -117,6 +118,7 @@ impl Pool {
         Run::new(Submitted::new(&self.owner.shared, task))
     }
 
+    #[inline]
     fn notice(&self) -> Notice {
         #[cfg(feature = "tokio")]
         if let Some(paused) = &self.owner.paused {
@@ -143,6 +145,7 @@ impl Pool {
     /// backup.wait()?;
     /// # Ok::<(), std::io::Error>(())
     /// ```
+    #[inline]
     pub fn with_term(&self, term: Duration) -> Result<Self, RunError> {
         let validity = self.owner.shared.clock.validity(term);
         let validity = validity.map_err(|reason| RunError::Invalid(reason.into()))?;
@@ -151,6 +154,7 @@ impl Pool {
 
     /// Returns how many closures are queued, running and hung.
     #[must_use]
+    #[inline]
     pub fn stats(&self) -> Stats {
         let state = self.owner.shared.state.lock();
         Stats { queued: state.queue.len(), running: state.queue.running(), hung: state.hung }
@@ -177,6 +181,7 @@ impl Pool {
     /// # Ok::<(), Box<dyn std::error::Error>>(())
     /// ```
     #[must_use = "wait for the reply before the process exits"]
+    #[inline]
     pub fn shutdown(&self, grace: Duration) -> Reply<()> {
         let pool = self.owner.shared.clone();
         let ticks = pool.clock.rate().ticks_floor(grace).saturating_add(1);
@@ -203,6 +208,7 @@ impl Pool {
 }
 
 impl fmt::Debug for Pool {
+    #[inline]
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.debug_struct("Pool").field("stats", &self.stats()).finish()
     }

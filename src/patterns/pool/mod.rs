@@ -19,6 +19,8 @@
 // - User code, which includes wakers and destructors, runs on the caller's thread or on one that is watched.
 // - Whichever thread the system refuses, callers get an error or the pool recovers.
 // - A closure starts at most once, and its error tells whether it has.
+//
+// Functions that are not generic are `#[inline]`, so that only programs which have a pool compile them.
 
 mod builder;
 mod clock;

@@ -26,6 +26,7 @@ pub(super) struct PausedClock {
 }
 
 impl PausedClock {
+    #[inline]
     pub(super) fn new(clock: &PoolClock) -> Option<Self> {
         let PoolClock::Of(time) = clock else { return None };
         Some(Self {
@@ -36,6 +37,7 @@ impl PausedClock {
     }
 
     /// Holds the clock if it is paused, for at most `term` of real time.
+    #[inline]
     pub(super) fn hold(&self, term: Duration) -> Option<ClockHold> {
         if !self.time.is_paused() {
             return None;
@@ -67,6 +69,7 @@ impl PausedClock {
 struct EndOnDrop(Weak<Extend>);
 
 impl Drop for EndOnDrop {
+    #[inline]
     fn drop(&mut self) {
         let _ = self.0.upgrade().map(|hold| hold.send(None));
     }

@@ -54,6 +54,7 @@ struct Key {
 }
 
 impl List {
+    #[inline]
     fn push(&mut self, nodes: &mut Slab<Node>, index: usize) {
         let previous = self.last.replace(index);
         (nodes[index].previous, nodes[index].next) = (previous, None);
@@ -61,6 +62,7 @@ impl List {
         self.len += 1;
     }
 
+    #[inline]
     fn unlink(&mut self, nodes: &mut Slab<Node>, index: usize) {
         let Node { previous, next, .. } = nodes[index];
         *previous.map_or(&mut self.first, |it| &mut nodes[it].next) = next;
@@ -70,24 +72,29 @@ impl List {
 }
 
 impl Queue {
+    #[inline]
     pub(super) fn new(limits: Limits) -> Self {
         let (nodes, ready, keys) = Default::default();
         Self { nodes, ready, keys, running: 0, limits }
     }
 
+    #[inline]
     pub(super) fn len(&self) -> usize {
         self.nodes.len()
     }
 
+    #[inline]
     pub(super) fn ready(&self) -> usize {
         self.ready.len
     }
 
+    #[inline]
     pub(super) fn running(&self) -> usize {
         self.running
     }
 
     /// Queues a task, and returns its index for [`cancel`](Self::cancel). `is_exhausted`: the pool has no thread left.
+    #[inline]
     pub(super) fn push(&mut self, task: &TaskRef, is_exhausted: bool) -> Result<usize, PoolError> {
         let key = task.key.and_then(|key| self.keys.get(&key));
         let of_key = key.map_or(0, |key| usize::from(key.is_taken) + key.blocked.len);
@@ -112,6 +119,7 @@ impl Queue {
     }
 
     /// Takes the first task that is ready. It keeps its key and its capacity until it is [released](Self::release).
+    #[inline]
     pub(super) fn pop(&mut self) -> Option<TaskRef> {
         let index = self.ready.first?;
         self.ready.unlink(&mut self.nodes, index);
@@ -119,12 +127,14 @@ impl Queue {
         Some(self.nodes.remove(index).task)
     }
 
+    #[inline]
     pub(super) fn release(&mut self, key: Option<u64>) {
         self.running -= 1;
         key.into_iter().for_each(|key| self.pass_on(key));
     }
 
     /// Makes the next closure of a key ready.
+    #[inline]
     fn pass_on(&mut self, hash: u64) {
         let key = self.keys.get_mut(&hash).expect("a key that is taken has an entry");
         if let Some(index) = key.blocked.first {
@@ -139,12 +149,14 @@ impl Queue {
     }
 
     /// Removes a task, unless it has left the queue. Its index may belong to another by then.
+    #[inline]
     pub(super) fn cancel(&mut self, index: usize, task: &TaskRef) {
         if self.nodes.get(index).is_some_and(|node| Arc::ptr_eq(&node.task, task)) {
             self.remove(index);
         }
     }
 
+    #[inline]
     fn remove(&mut self, index: usize) -> TaskRef {
         let (key, is_ready) = (self.nodes[index].task.key, self.nodes[index].is_ready);
         if is_ready {
@@ -156,6 +168,7 @@ impl Queue {
         self.nodes.remove(index).task
     }
 
+    #[inline]
     pub(super) fn take_all(&mut self) -> Vec<TaskRef> {
         let indices = Vec::from_iter(self.nodes.iter().map(|(index, _)| index));
         let tasks = indices.into_iter().map(|index| self.remove(index)).collect();
@@ -164,6 +177,7 @@ impl Queue {
     }
 
     /// Counts a running closure of a key as hung. If that reaches the key's limit, returns its queued closures.
+    #[inline]
     pub(super) fn add_hung(&mut self, hash: u64) -> Vec<TaskRef> {
         let key = self.keys.get_mut(&hash).expect("a key that is taken has an entry");
         key.hung += 1;
@@ -177,6 +191,7 @@ impl Queue {
         tasks
     }
 
+    #[inline]
     pub(super) fn remove_hung(&mut self, hash: u64) {
         let key = self.keys.get_mut(&hash).expect("a key with a hung closure has an entry");
         key.hung -= 1;
@@ -186,6 +201,7 @@ impl Queue {
     }
 
     /// Frees the memory of a burst, once the queue is empty.
+    #[inline]
     pub(super) fn shrink(&mut self) {
         if self.nodes.is_empty() && self.nodes.capacity() > KEPT_CAPACITY {
             self.nodes = Slab::new();

@@ -48,11 +48,13 @@ pub(super) struct Submitted {
 const COMPLETED: &str = "the result of a closure was already returned";
 
 impl Submitted {
+    #[inline]
     pub(super) fn new(pool: &Arc<Shared>, task: TaskRef) -> Result<Self, PoolError> {
         Ok(Self { index: pool.submit(&task)?, pool: pool.clone(), task, timer: None })
     }
 
     /// Polls for the outcome. After an error, the caller has [left](Self::leave).
+    #[inline]
     fn poll(&mut self, timeout: &mut Timeout, cx: &mut Context<'_>) -> Poll<Result<(), PoolError>> {
         // Even if a thread is free now, so that the mistake does not show only under load.
         let error = if OwnSeat::under(&self.pool.supervisor).is_some() {
@@ -78,6 +80,7 @@ impl Submitted {
         Poll::Ready(Err(error))
     }
 
+    #[inline]
     fn set_timer(&mut self, tick: u64) {
         if self.timer.is_none() {
             let mut state = self.pool.state.lock();
@@ -89,12 +92,14 @@ impl Submitted {
         }
     }
 
+    #[inline]
     fn leave(&self, caller: Caller) {
         self.task.leave(caller, || self.pool.state.lock().queue.cancel(self.index, &self.task));
     }
 }
 
 impl Drop for Submitted {
+    #[inline]
     fn drop(&mut self) {
         if let Some(timer) = self.timer {
             self.pool.state.lock().timeouts.remove(timer);

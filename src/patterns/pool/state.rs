@@ -96,6 +96,7 @@ pub(super) enum Duty {
 }
 
 impl State {
+    #[inline]
     pub(super) fn new(
         queue: Queue,
         [threads, max_threads]: [usize; 2],
@@ -123,6 +124,7 @@ impl State {
 
     /// Finds a thread for a closure that has none. The caller unparks the result when it has released the lock.
     #[must_use]
+    #[inline]
     pub(super) fn dispatch(&mut self) -> Option<Arc<Parker>> {
         if !self.lacks_searcher() {
             return None;
@@ -140,11 +142,13 @@ impl State {
 
     /// Returns whether too few workers are on their way to the queue. Each ready closure gets one, as waking them in a
     /// chain leaves cores idle. But two drain a batch of brief closures before further ones could arrive.
+    #[inline]
     fn lacks_searcher(&self) -> bool {
         self.searching < self.queue.ready() && !(self.is_brief && self.searching >= 2)
     }
 
     /// Returns whether a closure is waiting for a new thread that the limits allow.
+    #[inline]
     pub(super) fn needs_thread(&self) -> bool {
         self.lacks_searcher()
             && self.idle.is_empty()
@@ -153,6 +157,7 @@ impl State {
     }
 
     /// Adds the seat of a worker that is about to start.
+    #[inline]
     pub(super) fn add_seat(&mut self) -> (usize, Arc<Parker>) {
         let parker = Parker::new();
         (self.searching, self.active) = (self.searching + 1, self.active + 1);
@@ -161,6 +166,7 @@ impl State {
     }
 
     /// Removes the seat of a worker that has exited, or could not start.
+    #[inline]
     pub(super) fn remove_seat(&mut self, seat: usize) {
         self.set_active(seat, false);
         match self.seats.remove(seat).duty {
@@ -173,12 +179,14 @@ impl State {
         }
     }
 
+    #[inline]
     pub(super) fn set_active(&mut self, seat: usize, is_active: bool) {
         let was_active = mem::replace(&mut self.seats[seat].is_active, is_active);
         self.active = self.active + usize::from(is_active) - usize::from(was_active);
     }
 
     /// Gives up on a worker. If it has a closure, that loses its lease and its key, and fails with `error`.
+    #[inline]
     pub(super) fn abandon(&mut self, seat: usize, error: PoolError) {
         self.set_active(seat, false);
         self.hung += 1;
@@ -194,10 +202,12 @@ impl State {
         }
     }
 
+    #[inline]
     pub(super) fn fail_queued(&mut self, error: &PoolError) {
         self.queue.take_all().into_iter().for_each(|task| self.fail(task, error.clone()));
     }
 
+    #[inline]
     fn fail(&self, task: TaskRef, error: PoolError) {
         let notice = self.settle(task, error);
         if notice.has_recipient() {
@@ -206,6 +216,7 @@ impl State {
     }
 
     /// Settles a task that has left the queue, with `error` unless it has ended.
+    #[inline]
     pub(super) fn settle(&self, task: TaskRef, error: PoolError) -> Notice {
         let (notice, is_unstarted) = task.settle(error);
         if is_unstarted {
@@ -215,6 +226,7 @@ impl State {
     }
 
     /// Rejects further closures. With a deadline, it also ends the others then.
+    #[inline]
     pub(super) fn close(&mut self, deadline: Option<u64>) {
         self.phase = match (self.phase, deadline) {
             (Phase::Open, None) => Phase::Draining,
@@ -228,6 +240,7 @@ impl State {
 
 impl Shared {
     /// Queues a task, and returns its index in the queue. A rejected task's closure is dropped here.
+    #[inline]
     pub(super) fn submit(&self, task: &TaskRef) -> Result<usize, PoolError> {
         let mut state = self.state.lock();
         let is_exhausted = state.hung == state.max_threads;
@@ -242,6 +255,7 @@ impl Shared {
     }
 
     /// Has an errand thread run wakers.
+    #[inline]
     pub(super) fn wake_later(&self, wakers: Vec<Waker>) {
         for waker in wakers {
             self.supervisor.delegate(Errand::Notify, || waker.wake());
@@ -251,6 +265,7 @@ impl Shared {
 
 /// The leases whose clock the pool uses were closed.
 impl CloseListener for Shared {
+    #[inline]
     fn on_close(&self) {
         let mut state = self.state.lock();
         state.close(None);

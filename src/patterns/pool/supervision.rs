@@ -23,12 +23,14 @@ struct Supervision {
     timer: Timer,
 }
 
+#[inline]
 pub(super) fn supervise(pool: &Arc<Shared>, validity: u64) -> io::Result<()> {
     let mut supervision = Supervision { pool: pool.clone(), validity, timer: Timer::default() };
     pool.supervisor.start("leasehold-pool", Box::pin(poll_fn(move |cx| supervision.poll(cx))))
 }
 
 impl Supervision {
+    #[inline]
     fn poll(&mut self, cx: &Context<'_>) -> Poll<()> {
         let (pool, now) = (&self.pool, self.pool.clock.now());
         let mut state = pool.state.lock();
@@ -71,6 +73,7 @@ impl Supervision {
     }
 
     /// Abandons the workers that are hung. Returns the tick of the next scan.
+    #[inline]
     fn scan(&self, state: &mut State, now: u64) -> u64 {
         let mut interval = mem::replace(&mut state.shortest_validity, u64::MAX);
         let (mut next, mut hung) = (u64::MAX, Vec::new());
@@ -98,6 +101,7 @@ impl Supervision {
     }
 
     /// Tells the idle workers that are not needed to exit. Returns the tick at which to check again.
+    #[inline]
     fn retire(&self, state: &mut State, now: u64) -> u64 {
         let keep_alive = self.pool.clock.rate().ticks_floor(KEEP_ALIVE);
         let (mut next, exit_by) = (u64::MAX, now.saturating_add(self.validity));
@@ -123,6 +127,7 @@ impl Supervision {
 
     /// Stops a closed pool once it is empty, or at its deadline. Returns whether only closures are left that wait for
     /// the shutdown, and whether it has stopped.
+    #[inline]
     fn wind_down(&self, state: &mut State, now: u64) -> (bool, bool) {
         if state.phase == Phase::Open {
             return (false, false);
@@ -143,6 +148,7 @@ impl Supervision {
     }
 
     /// Starts one worker. The next poll starts another, so that deadlines are kept in between.
+    #[inline]
     fn add_worker(&self) {
         let (pool, mut state) = (&self.pool, self.pool.state.lock());
         // Without a worker, each submission deserves an attempt, as the alternative is an error.
@@ -161,6 +167,7 @@ impl Supervision {
         pool.supervisor.wake();
     }
 
+    #[inline]
     fn sleep_until(&mut self, tick: u64, cx: &Context<'_>) {
         let Shared { clock, supervisor, .. } = &*self.pool;
         self.timer.clear();

@@ -74,11 +74,13 @@ pub(super) struct Notice {
 
 impl Notice {
     #[cfg(feature = "tokio")]
+    #[inline]
     pub(super) fn holding(hold: Option<super::paused::ClockHold>) -> Self {
         Self { hold, ..Self::default() }
     }
 
     /// Returns whether delivering it runs user code.
+    #[inline]
     pub(super) fn has_recipient(&self) -> bool {
         #[cfg(feature = "tracing")]
         if self.warning.is_some() {
@@ -88,6 +90,7 @@ impl Notice {
     }
 
     /// Drops the hold last, or a paused clock could jump before the caller has run.
+    #[inline]
     pub(super) fn deliver(self) {
         wake_all(self.waker);
         self.stop.iter().for_each(|stop| stop.raise());
@@ -121,6 +124,7 @@ impl<P> Task<P> {
 
 impl State {
     /// Returns the tick at which the lease expires. One that is found expired stays so if the clock steps back.
+    #[inline]
     fn check(&mut self, now: u64, validity: u64) -> Result<u64, Cause> {
         let expiry = self.renewed_at.saturating_add(self.extension).saturating_add(validity);
         match self.stage {
@@ -134,6 +138,7 @@ impl State {
         }
     }
 
+    #[inline]
     fn renew(&mut self, now: u64, extension: u64) {
         // `now` may be stale, as it is read before the lock.
         (self.renewed_at, self.extension) = (self.renewed_at.max(now), extension);
@@ -144,6 +149,7 @@ impl State {
 
 impl Task<dyn Payload> {
     /// Starts the lease. Returns `false` if the caller has left or timed out, or the pool has failed the task.
+    #[inline]
     pub(super) fn start(&self, now: u64) -> bool {
         let mut state = self.state.lock();
         let starts = matches!(state.stage, Stage::Queued) && now < state.timeout;
@@ -155,6 +161,7 @@ impl Task<dyn Payload> {
     }
 
     /// Checks the lease, and renews it if there is an `extension`.
+    #[inline]
     pub(super) fn check(&self, now: u64, extension: Option<u64>) -> Result<(), Cause> {
         let mut state = self.state.lock();
         state.check(now, self.validity)?;
@@ -163,6 +170,7 @@ impl Task<dyn Payload> {
     }
 
     /// Ends a closure that has returned or panicked. If nobody will read the result, this drops it under the lease.
+    #[inline]
     pub(super) fn finish(&self, now: u64, outcome: Result<(), PoolError>) {
         let mut state = self.state.lock();
         if state.check(now, self.validity).is_err() || state.caller != Caller::Waiting {
@@ -176,6 +184,7 @@ impl Task<dyn Payload> {
         }
     }
 
+    #[inline]
     pub(super) fn is_cancelled(&self, now: u64) -> bool {
         let mut state = self.state.lock();
         state.caller == Caller::Cancelled
@@ -184,11 +193,13 @@ impl Task<dyn Payload> {
     }
 
     /// Returns the signal that is raised when the task is settled. One that is created later is not raised.
+    #[inline]
     pub(super) fn stop_signal(&self) -> Arc<StopSignal> {
         self.state.lock().notice.stop.get_or_insert_with(|| Arc::new(StopSignal::new())).clone()
     }
 
     /// Drops the closure or the result.
+    #[inline]
     pub(super) fn clear(&self) {
         panics::catch(|| self.payload.clear());
     }
@@ -198,6 +209,7 @@ impl Task<dyn Payload> {
 
 impl Task<dyn Payload> {
     /// Returns the tick at which to check a task that has a thread again, or `None` if it is hung.
+    #[inline]
     pub(super) fn expiry(&self, now: u64) -> Option<u64> {
         let mut state = self.state.lock();
         if matches!(state.stage, Stage::Queued) {
@@ -213,6 +225,7 @@ impl Task<dyn Payload> {
 
     /// Shows the caller the outcome, which is `error` unless the task has ended. Also returns whether this has ended it
     /// before its start, so that its closure remains to be [dropped](Self::clear).
+    #[inline]
     pub(super) fn settle(&self, error: PoolError) -> (Notice, bool) {
         let mut state = self.state.lock();
         let is_unstarted = matches!(state.stage, Stage::Queued);
@@ -241,6 +254,7 @@ impl Task<dyn Payload> {
 
 impl Task<dyn Payload> {
     /// Returns the outcome if the task is settled. After `Ok`, the payload is the result.
+    #[inline]
     pub(super) fn poll(&self, waker: &Waker, timeout: u64) -> Poll<Result<(), PoolError>> {
         let mut own = None;
         loop {
@@ -259,6 +273,7 @@ impl Task<dyn Payload> {
         }
     }
 
+    #[inline]
     pub(super) fn waker(&self) -> Option<Waker> {
         self.state.lock().notice.waker.take()
     }

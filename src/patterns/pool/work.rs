@@ -44,6 +44,7 @@ impl Work {
     /// Returns [`Lost`] if the lease has expired, or the shutdown deadline has passed. Stop working: the caller has an
     /// error, and the key's next closure may be running.
     #[doc(alias = "heartbeat")]
+    #[inline]
     pub fn renew(&self) -> Result<Token, Lost> {
         self.check_and_extend(Some(0))
     }
@@ -54,6 +55,7 @@ impl Work {
     /// # Errors
     ///
     /// Returns [`Lost`] if the lease has expired, or the shutdown deadline has passed.
+    #[inline]
     pub fn renew_for(&self, limit: Duration) -> Result<Token, Lost> {
         self.check_and_extend(Some(self.pool.clock.rate().ticks_floor(limit)))
     }
@@ -63,18 +65,21 @@ impl Work {
     /// # Errors
     ///
     /// Returns [`Lost`] if the lease has ended.
+    #[inline]
     pub fn check(&self) -> Result<Token, Lost> {
         self.check_and_extend(None)
     }
 
     /// Returns the fencing token, which is larger than that of every earlier closure with the same key.
     #[must_use]
+    #[inline]
     pub fn token(&self) -> Token {
         self.token
     }
 
     /// Returns whether nobody will read the result: the caller has timed out or left, or the lease has ended.
     #[must_use]
+    #[inline]
     pub fn is_cancelled(&self) -> bool {
         self.task.is_cancelled(self.pool.clock.now())
     }
@@ -82,6 +87,7 @@ impl Work {
     /// Returns whether the closure should stop: the pool is [shutting down](super::Pool::shutdown), or the lease has
     /// ended. During the grace the lease stays valid, so the closure can save its progress and return a result.
     #[must_use]
+    #[inline]
     pub fn is_stopping(&self) -> bool {
         let phase = self.pool.state.lock().phase;
         matches!(phase, Phase::ShuttingDown(_)) || self.check().is_err()
@@ -106,6 +112,7 @@ impl Work {
     /// # Ok::<(), Box<dyn std::error::Error>>(())
     /// ```
     #[must_use = "await it, or call `wait`"]
+    #[inline]
     pub fn stopping(&self) -> Reply<()> {
         // In this order: a shutdown or an end that the check misses finds the signal.
         let signal = self.task.stop_signal();
@@ -115,6 +122,7 @@ impl Work {
         Reply::new(async move { signal.raised().await })
     }
 
+    #[inline]
     fn check_and_extend(&self, extension: Option<u64>) -> Result<Token, Lost> {
         let checked = self.task.check(self.pool.clock.now(), extension);
         checked.map_err(|cause| Lost::new(cause, Duration::ZERO, "pool".into(), self.token))?;
@@ -123,6 +131,7 @@ impl Work {
 }
 
 impl fmt::Debug for Work {
+    #[inline]
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.debug_struct("Work").field("token", &self.token()).finish_non_exhaustive()
     }

@@ -34,6 +34,7 @@ enum Next {
 }
 
 /// Starts the thread of a [new seat](State::add_seat), or removes that seat.
+#[inline]
 pub(super) fn hire(pool: &Arc<Shared>, (seat, parker): (usize, Arc<Parker>)) -> io::Result<()> {
     let worker = Worker { pool: pool.clone(), seat, parker };
     let started = pool.supervisor.hire(move || {
@@ -47,6 +48,7 @@ pub(super) fn hire(pool: &Arc<Shared>, (seat, parker): (usize, Arc<Parker>)) -> 
 }
 
 impl Worker {
+    #[inline]
     fn run(&self) {
         // Each `Work` borrows this reference in turn, so that a closure does not write the pool's reference count.
         let mut pool = self.pool.clone();
@@ -90,6 +92,7 @@ impl Worker {
     }
 
     /// Takes a closure, or becomes idle.
+    #[inline]
     fn next(&self, state: &mut State, now: u64) -> Next {
         match state.seats[self.seat].duty {
             Duty::Exiting(_) | Duty::Hung(_) => return Next::Exit,
@@ -117,6 +120,7 @@ impl Worker {
     }
 
     /// Runs a closure under its lease, unless it is no longer wanted. Returns the tick at which it has returned.
+    #[inline]
     fn execute(&self, work: &Work, start: u64) -> u64 {
         let task = &work.task;
         if !task.start(start) {
@@ -132,6 +136,7 @@ impl Worker {
     }
 
     /// Frees the key and the capacity of the worker's closure, and settles it. Returns `None` if the supervisor has.
+    #[inline]
     fn release(&self, state: &mut State, now: u64) -> Option<Notice> {
         let duty = &mut state.seats[self.seat].duty;
         let Duty::Running(task) = duty else { return None };

@@ -28,15 +28,18 @@ pub(super) struct Errands {
 }
 
 impl Errands {
+    #[inline]
     pub(super) fn new() -> Self {
         Self { queue: VecDeque::new(), threads: 0, progress: time::now() }
     }
 
+    #[inline]
     pub(super) fn push(&mut self, errand: Box<dyn FnOnce() + Send>) {
         self.queue.push_back(errand);
     }
 
     /// Returns the next errand for a thread. After `None`, that thread no longer counts.
+    #[inline]
     pub(super) fn pop(&mut self) -> Option<Box<dyn FnOnce() + Send>> {
         let errand = self.queue.pop_front();
         if errand.is_some() {
@@ -48,15 +51,18 @@ impl Errands {
     }
 
     /// Returns whether errands are queued, and may get another thread.
+    #[inline]
     pub(super) fn may_need_thread(&self) -> bool {
         !self.queue.is_empty() && self.threads < MAX_THREADS
     }
 
     /// Returns when the threads count as blocked, if they take no errand for `patience`. `None`: there are none.
+    #[inline]
     pub(super) fn stalls_at(&self, patience: Duration) -> Option<Instant> {
         (self.threads > 0).then(|| self.progress + patience)
     }
 
+    #[inline]
     pub(super) fn add_thread(&mut self) {
         (self.threads, self.progress) = (self.threads + 1, time::now());
     }

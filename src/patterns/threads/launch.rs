@@ -20,14 +20,17 @@ pub(crate) struct ThreadSettings {
 }
 
 impl ThreadSettings {
+    #[inline]
     pub(crate) fn new() -> Self {
         Self { name: "leasehold-job".into(), stack_size: None, gate: None }
     }
 
+    #[inline]
     pub(crate) fn check(&self) -> Result<(), &'static str> {
         if self.name.contains('\0') { Err("a thread name cannot contain NUL") } else { Ok(()) }
     }
 
+    #[inline]
     pub(super) fn spawn(&self, name: &str, run: Box<dyn FnOnce() + Send>) -> io::Result<()> {
         self.gate.as_ref().map_or(Ok(()), |gate| gate())?;
         let Some(bytes) = self.stack_size else { return thread::spawn(name, run) };
@@ -38,6 +41,7 @@ impl ThreadSettings {
 struct OnExit(Cell<Option<Box<dyn FnOnce()>>>);
 
 impl Drop for OnExit {
+    #[inline]
     fn drop(&mut self) {
         // A panic in the destructor of a thread-local would abort.
         panics::catch(|| self.0.take().map(|on_exit| on_exit()));

@@ -6,6 +6,8 @@
 //! - It passes user code, such as wakers and destructors, to short-lived [errand](Errand) threads.
 //! - It gives workers that run user code outside a lease a [`Watchdog`].
 
+// Functions that are not generic are `#[inline]`, so that only programs which use them compile them.
+
 mod errands;
 mod launch;
 mod supervisor;

@@ -36,12 +36,14 @@ struct State {
 }
 
 impl State {
+    #[inline]
     fn wake_by(&mut self, at: Instant) {
         self.wake_at = Some(self.wake_at.map_or(at, |earlier| earlier.min(at)));
     }
 }
 
 impl ThreadSupervisor {
+    #[inline]
     pub(crate) fn new(settings: ThreadSettings) -> Arc<Self> {
         let state =
             State { wake_at: None, backoff: None, errands: [(); 2].map(|()| Errands::new()) };
@@ -49,6 +51,7 @@ impl ThreadSupervisor {
     }
 
     /// Starts the thread. It exits when `policy` has completed and each errand has found a thread.
+    #[inline]
     pub(crate) fn start(
         self: &Arc<Self>,
         name: &str,
@@ -73,16 +76,19 @@ impl ThreadSupervisor {
     }
 
     /// Makes the thread poll its policy.
+    #[inline]
     pub(crate) fn wake(&self) {
         self.parker.unpark();
     }
 
     /// Makes the thread poll again within `delay`. Only the policy calls this.
+    #[inline]
     pub(crate) fn wake_after(&self, delay: Duration) {
         time::now().checked_add(delay).into_iter().for_each(|at| self.state.lock().wake_by(at));
     }
 
     /// Returns `false` during the pause after a refused worker, and then polls again at its end.
+    #[inline]
     pub(crate) fn may_hire(&self) -> bool {
         let mut state = self.state.lock();
         let pause = state.backoff.filter(|(until, _)| time::now() < *until);
@@ -105,6 +111,7 @@ impl ThreadSupervisor {
     }
 
     /// Logs the error of [`hire`](Self::hire), if it is the first in a row.
+    #[inline]
     pub(crate) fn log_refusal(&self, error: &io::Error) {
         if self.state.lock().backoff.is_some_and(|(_, pause)| pause == BACKOFF[0]) {
             let line =
@@ -125,6 +132,7 @@ impl ThreadSupervisor {
     }
 
     /// Waits until the errands of a kind have run, or have made no progress for `patience`. Only the policy calls this.
+    #[inline]
     pub(crate) fn flush(self: &Arc<Self>, kind: Errand, patience: Duration) {
         let end = time::now() + patience;
         loop {
@@ -139,6 +147,7 @@ impl ThreadSupervisor {
     }
 
     /// Starts a thread for errands that have none, or only blocked ones. Returns whether errands are still queued.
+    #[inline]
     fn staff_errands(self: &Arc<Self>) -> bool {
         let mut are_queued = false;
         for kind in [Errand::Notify, Errand::Dispose] {
@@ -170,6 +179,7 @@ impl ThreadSupervisor {
         are_queued
     }
 
+    #[inline]
     fn run_errands(&self, kind: Errand) {
         let next = || self.state.lock().errands[kind as usize].pop();
         while let Some(errand) = next() {
@@ -187,12 +197,14 @@ pub(crate) struct Watchdog {
 }
 
 impl Watchdog {
+    #[inline]
     pub(crate) fn new(until: u64) -> Self {
         Self { until, confirms_at: None }
     }
 
     /// Returns whether the worker is hung. Nobody can tell when a worker leaves such code, so a test's clock may jump
     /// while it is there. Hence it must also stay there for a moment of real time.
+    #[inline]
     pub(crate) fn is_hung(&mut self, now: u64, supervisor: &ThreadSupervisor) -> bool {
         if now < self.until {
             return false;
@@ -211,12 +223,14 @@ locals! {
 pub(crate) struct OwnSeat(());
 
 impl OwnSeat {
+    #[inline]
     pub(crate) fn enter(supervisor: &ThreadSupervisor, seat: usize) -> Self {
         OWN_SEAT.with(|own| own.set((supervisor, seat)));
         Self(())
     }
 
     /// Returns the seat of the calling thread, if it works for this supervisor.
+    #[inline]
     pub(crate) fn under(supervisor: &ThreadSupervisor) -> Option<usize> {
         let (own, seat) = OWN_SEAT.with(Cell::get);
         ptr::eq(own, supervisor).then_some(seat)
@@ -224,6 +238,7 @@ impl OwnSeat {
 }
 
 impl Drop for OwnSeat {
+    #[inline]
     fn drop(&mut self) {
         OWN_SEAT.with(|own| own.set((ptr::null(), 0)));
     }
