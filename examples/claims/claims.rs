@@ -55,7 +55,7 @@ fn main() -> ExitCode {
     };
     match claims(&args) {
         Ok(summary) => match summary.complaint() {
-            None => print(&summary.to_string(), ExitCode::SUCCESS),
+            None => print(&format!("{summary}{}\n", summary.story()), ExitCode::SUCCESS),
             Some(complaint) => print(&summary.to_string(), complain(&complaint, 1)),
         },
         Err(failure) => complain(&failure.to_string(), 1),

@@ -74,6 +74,19 @@ impl Summary {
         }
     }
 
+    /// Returns a sentence about a run that had no [complaint](Self::complaint).
+    pub(crate) fn story(&self) -> String {
+        let Tally { crashes, hangs, forgets, .. } = self.tally;
+        format!(
+            "Each of {} files was hashed and committed exactly once, although workers crashed, hung or leaked their lease \
+             {} times; {} leases expired and were taken over, and fencing rejected {} late writes.",
+            self.files,
+            crashes + hangs + forgets,
+            self.late.len(),
+            self.stale_rejected,
+        )
+    }
+
     /// Returns the time within which a share of `permille` of the grants were made; 0 if there were none.
     fn grant_ns(&self, permille: usize) -> u64 {
         quantile(&self.tally.grant_ns, permille)
