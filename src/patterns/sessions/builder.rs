@@ -112,7 +112,8 @@ impl<K: Key, V: Send + 'static> SessionsBuilder<K, V> {
     }
 
     /// Sets the clock (default: [`QuantaClock`]): a closure that returns the time since any fixed origin, or a
-    /// [`Clock`](crate::clock::Clock). It is read to the microsecond, on any thread, and must not use the sessions.
+    /// [`Clock`](crate::clock::Clock). It is read to the microsecond, also on the shared sweeper thread, so it must neither
+    /// block nor use the sessions. If it steps back, as a wall clock can, sessions last that much longer.
     ///
     /// | To | Pass |
     /// |---|---|

@@ -61,7 +61,7 @@ impl<K: Key, V> Expiries<K, V> {
     ///
     /// It sweeps if nothing is queued, or waits briefly for a sweep that is under way. So a test can advance its clock and
     /// call this straight away.
-    pub fn try_recv(&mut self) -> Option<Expired<K, V>> {
+    pub fn try_recv(&self) -> Option<Expired<K, V>> {
         let pop = || self.outbox.mail.lock().pop();
         pop().or_else(|| {
             catch_up(&*self.table.upgrade()?, &|| self.outbox.mail.lock().has_next());
@@ -70,7 +70,7 @@ impl<K: Key, V> Expiries<K, V> {
     }
 
     /// Returns an iterator that calls [`try_recv`](Self::try_recv) until that returns `None`.
-    pub fn try_iter(&mut self) -> impl Iterator<Item = Expired<K, V>> {
+    pub fn try_iter(&self) -> impl Iterator<Item = Expired<K, V>> {
         core::iter::from_fn(|| self.try_recv())
     }
 

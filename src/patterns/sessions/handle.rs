@@ -24,14 +24,15 @@ use crate::table::iter::Iter;
 /// one TTL after its insert or its last renewal. Clones are the same map.
 ///
 /// At its deadline a session is gone for every call, and its key is free. Each value comes out exactly once: from
-/// [`remove`](Self::remove), from [`revoke`](Self::revoke), or as an [expiry](Self::expired). Any TTL is valid:
+/// [`remove`](Self::remove), from [`revoke`](Self::revoke), or as an [expiry](Self::expired).
+/// Dropping the last clone drops the values of the live sessions. Any TTL is valid:
 /// [`Duration::ZERO`] expires at once, and [`Duration::MAX`] never. The [manual](crate::docs::sessions) has the other
 /// guarantees, and the limits.
 ///
 /// # Closures
 ///
-/// Calls that use a session's value take turns, as with a mutex per key. A closure that blocks or panics affects no other
-/// key, and does not delay its own session's renewal or the insert after its deadline. After a panic the session goes
+/// Calls that use a session's value take turns, as with a mutex per key. So `remove`, `revoke` and `list` wait for a
+/// running closure, until it returns or its session expires. Renewals and other keys do not. After a panic the session goes
 /// on, with the value as the closure left it.
 ///
 /// A closure may use other keys. If it uses its own value through the `Sessions`, that call panics instead of
@@ -47,7 +48,7 @@ use crate::table::iter::Iter;
 ///
 /// let clock = ManualClock::new(); // In production: `Sessions::new()`
 /// let workers = Sessions::<String, Vec<u32>>::with_clock(clock.clone());
-/// let mut expired = workers.expired();
+/// let expired = workers.expired();
 /// let ttl = Duration::from_secs(5);
 ///
 /// let token = workers.try_insert("ann", vec![], ttl)?;
@@ -93,7 +94,8 @@ impl<K: Key, V: Send + 'static> Sessions<K, V> {
     /// Starts a session once its key is free. Await the result, or call [`wait`](Insert::wait).
     ///
     /// Inserts of one key are served in FIFO order, from their first poll. The TTL counts from when the token is
-    /// returned. An insert that is not polled for a whole TTL after its turn has come goes to the back of the queue.
+    /// returned. Until then the key is reserved: it has no session, but `try_insert` fails. An insert that is not polled
+    /// within its TTL or 10 s after its turn has come goes to the back of the queue.
     ///
     /// # Example
     ///
@@ -126,6 +128,20 @@ impl<K: Key, V: Send + 'static> Sessions<K, V> {
         renewed.map_err(|why| shared.error(why))
     }
 
+    /// Checks a token, and returns the time until its session expires. It takes no lock.
+    ///
+    /// # Errors
+    ///
+    /// [`SessionError`]: the session has ended, or the token is not its token.
+    pub fn check<Q>(&self, key: &Q, token: SessionToken) -> Result<Duration, SessionError>
+    where
+        K: Borrow<Q>,
+        Q: Hash + Eq + ?Sized,
+    {
+        let left = self.0.ticks_left(self.0.table.locate(key), self.0.wanted(token));
+        left.map(|left| self.0.duration(left)).map_err(|why| self.0.error(why))
+    }
+
     /// Changes a session's value, and returns the [closure](Self#closures)'s result. The deadline stays.
     ///
     /// # Errors
@@ -141,7 +157,7 @@ impl<K: Key, V: Send + 'static> Sessions<K, V> {
         K: Borrow<Q>,
         Q: Hash + Eq + ?Sized,
     {
-        Ok(change(&mut *self.session(key, self.0.wanted(token))?))
+        self.visit(key, self.0.wanted(token), |mut session| change(&mut session))
     }
 
     /// Ends a session, and returns its value.
@@ -154,8 +170,10 @@ impl<K: Key, V: Send + 'static> Sessions<K, V> {
         K: Borrow<Q>,
         Q: Hash + Eq + ?Sized,
     {
-        let removed = self.session(key, self.0.wanted(token)).and_then(Session::remove);
-        removed.inspect_err(|_| self.0.table.stripes.add(Counter::Stale, 1))
+        let removed = self.visit(key, self.0.wanted(token), |session| session.remove());
+        removed
+            .and_then(|removed| removed)
+            .inspect_err(|_| self.0.table.stripes.add(Counter::Stale, 1))
     }
 
     /// Ends a key's session without its token, and returns its value. Returns `None` if the key has no session.
@@ -164,7 +182,7 @@ impl<K: Key, V: Send + 'static> Sessions<K, V> {
         K: Borrow<Q>,
         Q: Hash + Eq + ?Sized,
     {
-        self.session(key, Wanted::Any).ok()?.end(Cause::Revoked).ok()
+        self.with(key, |session| session.end(Cause::Revoked)).ok()?.ok()
     }
 
     /// Passes a key's session to a [closure](Self#closures), which can check the value and then change, renew or remove
@@ -193,7 +211,7 @@ impl<K: Key, V: Send + 'static> Sessions<K, V> {
         K: Borrow<Q>,
         Q: Hash + Eq + ?Sized,
     {
-        self.session(key, Wanted::Any).map(act)
+        self.visit(key, Wanted::Any, act)
     }
 
     /// Passes a session's value to a [closure](Self#closures). Returns `None` if the key has no session.
@@ -202,7 +220,7 @@ impl<K: Key, V: Send + 'static> Sessions<K, V> {
         K: Borrow<Q>,
         Q: Hash + Eq + ?Sized,
     {
-        Some(read(&*self.session(key, Wanted::Any).ok()?))
+        self.with(key, |session| read(&session)).ok()
     }
 
     /// Returns a clone of a session's value, or `None` if the key has no session.
@@ -224,7 +242,10 @@ impl<K: Key, V: Send + 'static> Sessions<K, V> {
         K: Borrow<Q>,
         Q: Hash + Eq + ?Sized,
     {
-        self.0.ticks_left(self.0.table.locate(key)).ok().map(|left| self.0.duration(left))
+        self.0
+            .ticks_left(self.0.table.locate(key), Wanted::Any)
+            .ok()
+            .map(|left| self.0.duration(left))
     }
 
     /// Returns whether a key has a session.
@@ -237,7 +258,7 @@ impl<K: Key, V: Send + 'static> Sessions<K, V> {
         self.remaining(key).is_some()
     }
 
-    /// Returns a receiver of the sessions that expire from now on. Create it before the first insert: while there is no
+    /// Returns a receiver of expired sessions. Create it before the first insert: while there is no
     /// receiver, expired values are dropped, on a background thread.
     pub fn expired(&self) -> Expiries<K, V> {
         Expiries::new(self.0.values.outbox.clone(), Arc::downgrade(&self.0.table))
@@ -258,7 +279,7 @@ impl<K: Key, V: Send + 'static> Sessions<K, V> {
     /// # Ok::<(), Box<dyn std::error::Error>>(())
     /// ```
     pub fn list<R>(&self, mut each: impl FnMut(K, Session<'_, K, V>) -> R) -> Vec<R> {
-        let visit = |key| self.session(&key, Wanted::Any).ok().map(|session| each(key, session));
+        let visit = |key: K| self.with(&key.clone(), |session| each(key, session)).ok();
         self.keys().into_iter().filter_map(visit).collect()
     }
 
@@ -295,14 +316,19 @@ impl<K: Key, V: Send + 'static> Sessions<K, V> {
     }
 
     #[inline]
-    fn session<Q>(&self, key: &Q, wanted: Wanted) -> Result<Session<'_, K, V>, SessionError>
+    fn visit<Q, R>(
+        &self,
+        key: &Q,
+        wanted: Wanted,
+        act: impl FnOnce(Session<'_, K, V>) -> R,
+    ) -> Result<R, SessionError>
     where
         K: Borrow<Q>,
         Q: Hash + Eq + ?Sized,
     {
-        match self.0.borrow_value(self.0.table.locate(key), wanted) {
-            Ok(borrowed) => Ok(Session::new(&self.0, borrowed)),
-            Err(why) => Err(self.0.error(why)),
+        match &mut self.0.borrow_value(self.0.table.locate(key), wanted) {
+            Ok((lease, loan)) => Ok(act(Session::new(&self.0, *lease, loan))),
+            Err(why) => Err(self.0.error(*why)),
         }
     }
 }

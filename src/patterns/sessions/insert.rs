@@ -8,7 +8,7 @@ use core::time::Duration;
 use super::error::{InsertError, TryInsertError};
 use super::shared::{NotOpened, Shared};
 use super::token::SessionToken;
-use crate::engine::bound::{NotBound, OPENING};
+use crate::engine::bound::{NotBound, OPENING, Wanted};
 use crate::engine::by_key::Known;
 use crate::engine::wait::GrantedOrQueued;
 use crate::error::TryAcquireError;
@@ -20,6 +20,9 @@ use crate::sync::panics;
 use crate::time::Timeout;
 use crate::waiting::queues::{MaxWaiters, Ticket};
 use crate::waiting::waiters::NotGranted;
+
+/// How long a key stays reserved at most for an insert that is not polled.
+const TURN_MAX: Duration = Duration::from_secs(10);
 
 /// Starts a session if its key is free.
 #[inline]
@@ -47,7 +50,9 @@ pub(super) fn try_insert<K: Key, V: Send + 'static>(
             },
             // A grant does not read far deadlines, so this lookup may still end the session.
             Err(TryAcquireError::Held(_)) => {
-                if let Ok(left) | Err(NotBound::Opening(left)) = shared.ticks_left((hash, key)) {
+                if let Ok(left) | Err(NotBound::Opening(left)) =
+                    shared.ticks_left((hash, key), Wanted::Any)
+                {
                     let remaining = shared.duration(left);
                     return Err(TryInsertError::Held { value: take(), remaining });
                 }
@@ -116,8 +121,8 @@ impl<'a, K: Key, V: Send + 'static> Insert<'a, K, V> {
         let Self { shared, hash, .. } = *self;
         let Some(ticket) = self.ticket else {
             let has_sweeper = shared.ensure_sweeper();
-            let (request, any) =
-                ((OPENING, shared.opening_ticks(self.ticks)), MaxWaiters::UNBOUNDED);
+            let turn = shared.opening_ticks(self.ticks.min(shared.ticks(TURN_MAX)));
+            let (request, any) = ((OPENING, turn), MaxWaiters::UNBOUNDED);
             return Poll::Ready(
                 match shared.table.grant_or_queue(hash, request, &self.key, any, cx.waker()) {
                     Ok(GrantedOrQueued::Granted(lease)) => Ok(Some(lease)),
@@ -134,7 +139,7 @@ impl<'a, K: Key, V: Send + 'static> Insert<'a, K, V> {
             );
         };
         // If the session ahead has expired, this hands its key over without waiting for the sweeper.
-        _ = shared.ticks_left((hash, &self.key));
+        _ = shared.ticks_left((hash, &self.key), Wanted::Any);
         match shared.table.poll_outcome(hash, ticket, cx.waker()) {
             Err(NotGranted::Waiting) => Poll::Pending,
             outcome => {

@@ -1,5 +1,6 @@
 //! One session, as a closure sees it.
 
+use core::cell::Cell;
 use core::fmt;
 use core::ops::{Deref, DerefMut};
 use core::time::Duration;
@@ -21,13 +22,19 @@ use crate::store::word::Cause;
 pub struct Session<'a, K: Key, V: Send + 'static> {
     shared: &'a Shared<K, V>,
     lease: Known,
-    loan: Loan<'a, K, V>,
+    /// The parts of a loan. The caller of the closure owns that, so leaking a `Session` leaks nothing.
+    value: &'a mut Option<V>,
+    is_removed: &'a Cell<bool>,
 }
 
 impl<'a, K: Key, V: Send + 'static> Session<'a, K, V> {
     #[inline]
-    pub(super) fn new(shared: &'a Shared<K, V>, (lease, loan): (Known, Loan<'a, K, V>)) -> Self {
-        Self { shared, lease, loan }
+    pub(super) fn new(
+        shared: &'a Shared<K, V>,
+        lease: Known,
+        loan: &'a mut Loan<'_, K, V>,
+    ) -> Self {
+        Self { shared, lease, value: &mut loan.value, is_removed: &loan.is_removed }
     }
 
     /// Returns the session's token.
@@ -39,7 +46,7 @@ impl<'a, K: Key, V: Send + 'static> Session<'a, K, V> {
     /// Returns the time until the session expires: zero if it has, and [`Duration::MAX`] if it never will.
     #[must_use]
     pub fn remaining(&self) -> Duration {
-        self.shared.duration(self.shared.ticks_left(self.lease).unwrap_or(0))
+        self.shared.duration(self.shared.ticks_left(self.lease, Wanted::Any).unwrap_or(0))
     }
 
     /// Sets the deadline to `ttl` from now, as [`Sessions::renew`](super::Sessions::renew) does.
@@ -63,14 +70,14 @@ impl<'a, K: Key, V: Send + 'static> Session<'a, K, V> {
     }
 
     #[inline]
-    pub(super) fn end(mut self, cause: Cause) -> Result<V, SessionError> {
+    pub(super) fn end(self, cause: Cause) -> Result<V, SessionError> {
         let ended = || {
-            self.loan.is_removed.set(true);
+            self.is_removed.set(true);
             // Before the next waiter is woken, which needs the room.
             self.shared.capacity.release(1);
         };
         let is_ended = self.shared.table.end_bound(self.lease, cause, &ended);
-        self.loan.value.take_if(|_| is_ended).ok_or(SessionError::Expired)
+        self.value.take_if(|_| is_ended).ok_or(SessionError::Expired)
     }
 }
 
@@ -78,13 +85,13 @@ impl<K: Key, V: Send + 'static> Deref for Session<'_, K, V> {
     type Target = V;
 
     fn deref(&self) -> &V {
-        self.loan.value.as_ref().expect("only `end` takes the value")
+        self.value.as_ref().expect("only `end` takes the value")
     }
 }
 
 impl<K: Key, V: Send + 'static> DerefMut for Session<'_, K, V> {
     fn deref_mut(&mut self) -> &mut V {
-        self.loan.value.as_mut().expect("only `end` takes the value")
+        self.value.as_mut().expect("only `end` takes the value")
     }
 }
 

@@ -102,8 +102,8 @@ impl<K: Key, V: Send + 'static> Shared<K, V> {
     }
 
     /// Returns the ticks until a session expires.
-    pub(super) fn ticks_left(&self, at: impl Locate<K>) -> Result<u64, NotBound> {
-        self.table.find_bound(at, Wanted::Any, &pin::pin()).map(|live| live.left)
+    pub(super) fn ticks_left(&self, at: impl Locate<K>, wanted: Wanted) -> Result<u64, NotBound> {
+        self.table.find_bound(at, wanted, &pin::pin()).map(|live| live.left)
     }
 
     /// Returns the term of the lease that precedes a session of `ticks`. It bounds how long an inserter that hangs before

@@ -43,6 +43,10 @@ pub struct SessionToken {
 }
 
 impl SessionToken {
+    /// A token that no session has. With `text.parse().unwrap_or(SessionToken::INVALID)`, a malformed token is rejected
+    /// like a wrong one.
+    pub const INVALID: Self = Self { issuer: Issuer(0), fence: Token::new(1).unwrap() };
+
     /// Returns the token's lower 64 bits, for a [`Fence`](crate::Fence) or a protocol with numeric tokens. They rise per
     /// key, but start over in each `Sessions`.
     #[must_use]

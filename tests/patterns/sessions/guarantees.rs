@@ -1,5 +1,6 @@
 //! What one thread can observe.
 
+use std::mem::ManuallyDrop;
 use std::panic::{AssertUnwindSafe, catch_unwind};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering::Relaxed};
@@ -17,7 +18,8 @@ use crate::support::{TICK, Task};
 #[test]
 fn at_its_deadline_a_session_is_gone_for_every_call_without_a_sweep() {
     type IsGone = fn(&Sessions<u64, u64>, SessionToken) -> bool;
-    let calls: [IsGone; 11] = [
+    let calls: [IsGone; 12] = [
+        |it, token| it.check(&1, token) == Err(SessionError::Expired),
         |it, token| it.renew(&1, token, TTL) == Err(SessionError::Expired),
         |it, token| it.update(&1, token, |_| ()) == Err(SessionError::Expired),
         |it, token| it.remove(&1, token) == Err(SessionError::Expired),
@@ -87,7 +89,7 @@ fn a_token_of_other_sessions_is_rejected_and_a_later_one_is_larger() {
     assert!(old < new && old.to_string() < new.to_string());
     // Even with the number of the very session.
     let forged = format!("{}{}", &old.to_string()[..16], &new.to_string()[16..]).parse().unwrap();
-    for token in [old, forged] {
+    for token in [old, forged, SessionToken::INVALID] {
         assert_eq!(later.remove(&1, token), Err(SessionError::NotOwner { remaining: TTL }));
         assert_eq!(later.renew(&2, token, TTL), Err(SessionError::NotFound));
     }
@@ -164,6 +166,7 @@ fn a_closure_that_panics_or_reenters_leaves_the_session_usable() {
     assert!(!update(&|| planned_panic()));
     assert!(!update(&|| _ = sessions.revoke(&1)));
     assert!(update(&|| sessions.renew(&1, token, DAY).unwrap()));
+    sessions.with(&1, |session| _ = ManuallyDrop::new(session)).unwrap();
     assert_eq!(sessions.remove(&1, token), Ok(10));
 }
 

@@ -33,9 +33,9 @@ fn an_insert_that_is_not_polled_loses_its_turn_but_not_its_value() {
     let (sessions, clock) = by_hand();
     let mut expired = sessions.expired();
     sessions.try_insert(1, 0, TTL).unwrap();
-    let [mut slow, mut next] = [1, 2].map(|it| Task::waiting(sessions.insert(1, it, TTL)));
+    let [mut slow, mut next] = [1, 2].map(|it| Task::waiting(sessions.insert(1, it, DAY)));
     sessions.revoke(&1);
-    clock.advance(TTL + TICK);
+    clock.advance(Duration::from_secs(10) + TICK);
     sessions.sweep();
     assert!(next.run().unwrap().is_ok() && slow.run().is_none());
     assert_eq!(sessions.revoke(&1), Some(2));
