@@ -25,8 +25,10 @@ use crate::sync::{Lock, locals};
 
 const STRIPES: u64 = if cfg!(any(leasehold_loom, leasehold_shuttle)) { 2 } else { 64 };
 
+type PaddedStripe<K, V> = CachePadded<Lock<Stripe<K, V>>>;
+
 pub(super) struct Values<K, V> {
-    stripes: Box<[CachePadded<Lock<Stripe<K, V>>>]>,
+    stripes: Box<[PaddedStripe<K, V>]>,
     pub(super) outbox: Arc<Outbox<K, V>>,
 }
 

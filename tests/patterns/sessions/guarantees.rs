@@ -36,7 +36,7 @@ fn at_its_deadline_a_session_is_gone_for_every_call_without_a_sweep() {
         for (number, is_gone) in calls.into_iter().enumerate() {
             for is_due in [false, true] {
                 let (sessions, clock) = by_hand();
-                let mut expired = sessions.expired();
+                let expired = sessions.expired();
                 let token = sessions.try_insert(1, 7, ttl).unwrap();
                 clock.advance(if is_due { ttl } else { ttl - TICK });
                 assert_eq!(is_gone(&sessions, token), is_due, "call {number}, {ttl:?}");
@@ -51,7 +51,7 @@ fn at_its_deadline_a_session_is_gone_for_every_call_without_a_sweep() {
 fn the_last_renewal_decides_the_deadline() {
     for [first, last] in [[DAY, TTL], [TTL, DAY], [Duration::MAX, TTL], [TTL, 20 * DAY]] {
         let (sessions, clock) = by_hand();
-        let mut expired = sessions.expired();
+        let expired = sessions.expired();
         let token = sessions.try_insert(1, 7, 2 * DAY).unwrap();
         for ttl in [first, last] {
             sessions.renew(&1, token, ttl).unwrap();
@@ -67,7 +67,7 @@ fn the_last_renewal_decides_the_deadline() {
 #[test]
 fn zero_has_expired_at_once_and_max_never_does() {
     let (sessions, clock) = by_hand();
-    let mut expired = sessions.expired();
+    let expired = sessions.expired();
     let zero = sessions.try_insert(0, 0, Duration::ZERO).unwrap();
     let never = sessions.try_insert(1, 1, Duration::MAX).unwrap();
     let cut = sessions.try_insert(2, 2, TTL).unwrap();
@@ -139,7 +139,7 @@ fn expired_sessions_leave_their_room_to_others() {
 #[test]
 fn a_session_that_expires_under_a_closure_is_delivered_with_its_changes() {
     let (sessions, clock) = by_hand();
-    let mut expired = sessions.expired();
+    let expired = sessions.expired();
     sessions.try_insert(1, 7, TTL).unwrap();
     let removed = sessions.with(&1, |mut session| {
         clock.advance(TTL);
@@ -194,7 +194,7 @@ fn every_value_comes_out_once_whichever_call_of_a_key_panics() {
         let clock = ManualClock::new();
         let builder = Sessions::<Odd, Arc<()>>::builder().clock(clock.clone());
         let (sessions, value) = (builder.max_capacity(3).sweep_by_hand().build(), Arc::new(()));
-        let mut expired = sessions.expired();
+        let expired = sessions.expired();
         let insert = |id| trial.run(|| sessions.try_insert(trial.key(id), value.clone(), TTL).ok());
         let tokens = [1, 2, 3].map(|id| insert(id).flatten());
         let mut waiter = Task::new(sessions.insert(trial.key(1), value.clone(), TTL));
@@ -207,7 +207,8 @@ fn every_value_comes_out_once_whichever_call_of_a_key_panics() {
         // The base of every page is too old after this, so the next calls replace pages.
         clock.advance(60 * DAY);
         trial.run(|| sessions.sweep());
-        (insert(3), insert(4));
+        insert(3);
+        insert(4);
         trial.run(|| is_waiting.then(|| waiter.poll()));
         trial.run(|| drop(waiter));
 

@@ -69,7 +69,7 @@ fn each_value_comes_out_once_with_all_its_updates() {
 fn a_slow_receiver_loses_none_of_a_mass_expiry_and_delays_nothing() {
     let clock = ManualClock::new();
     let sessions = Sessions::<u64, u64>::with_clock(clock.clone());
-    let (mut expired, count) = (sessions.expired(), repeats(50_000));
+    let (expired, count) = (sessions.expired(), repeats(50_000));
     (0..count).for_each(|key| _ = sessions.try_insert(key, key, TTL).unwrap());
     let token = sessions.try_insert(count, 0, DAY).unwrap();
     clock.advance(TTL);

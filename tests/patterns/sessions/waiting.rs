@@ -31,7 +31,7 @@ fn inserts_are_served_in_order_and_their_ttl_counts_from_their_start() {
 #[test]
 fn an_insert_that_is_not_polled_loses_its_turn_but_not_its_value() {
     let (sessions, clock) = by_hand();
-    let mut expired = sessions.expired();
+    let expired = sessions.expired();
     sessions.try_insert(1, 0, TTL).unwrap();
     let [mut slow, mut next] = [1, 2].map(|it| Task::waiting(sessions.insert(1, it, DAY)));
     sessions.revoke(&1);
