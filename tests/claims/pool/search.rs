@@ -167,7 +167,7 @@ impl Search {
             pool.max_hung_threads(random.usize(..4)).max_capacity(6)
         });
         saboteur.with(|state| {
-            state.odds = [[3, 6, 12], [0, 3, 8], [0, 1, 2]].map(|it| *random.pick(&it))
+            state.odds = [[3, 6, 12], [0, 3, 8], [0, 1, 2]].map(|it| *random.pick(&it));
         });
         Self { rig, saboteur, callers: Vec::new(), told: Vec::new(), is_shut_down: false }
     }
@@ -209,7 +209,7 @@ impl Search {
                 }
             }
             12 | 13 if !self.callers.is_empty() => {
-                drop(self.callers.remove(random.usize(..self.callers.len())))
+                drop(self.callers.remove(random.usize(..self.callers.len())));
             }
             14..17 => self.rig.world.jump(*random.pick(&[TERM / 3, LIMIT])),
             17 if number > 12 => {

@@ -112,9 +112,9 @@ fn a_shutdown_waits_for_thread_locals_until_its_deadline() {
         flush.entered();
         assert_eq!(reply.wait_timeout(Duration::from_millis(20)), None);
         if flushes {
-            drop(flush)
+            drop(flush);
         } else {
-            queue.world.jump(TERM / 2 + TICK)
+            queue.world.jump(TERM / 2 + TICK);
         }
         assert_eq!(reply.wait_timeout(PATIENCE).unwrap().unwrap().finished, 1);
     }
