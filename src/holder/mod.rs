@@ -63,6 +63,7 @@ pub use lease::Lease;
 pub use leases::Leases;
 pub use reply::Reply;
 pub use report::deadlock::Deadlock;
-pub use report::ends::{End, Ends};
+pub use report::end::End;
+pub use report::ends::Ends;
 pub use report::holdings::Holding;
 pub use watch::Watch;

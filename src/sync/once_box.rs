@@ -10,7 +10,9 @@ use crate::sync::atomic::{AtomicPtr, Ordering};
 ///
 /// The pointer is untyped, so that its atomic operations are compiled once. The marker makes the box own a `T`, and
 /// keeps it invariant.
-pub(crate) struct OnceBox<T>(AtomicPtr<()>, PhantomData<(Box<T>, fn(T))>);
+pub(crate) struct OnceBox<T>(AtomicPtr<()>, Owns<T>);
+
+type Owns<T> = PhantomData<(Box<T>, fn(T))>;
 
 // SAFETY: any thread may set the value, read it, or drop it.
 unsafe impl<T: Send + Sync> Sync for OnceBox<T> {}

@@ -25,7 +25,7 @@ fn the_grace_of_every_kind_of_lease_saturates_at_the_holders_max_term() {
         let pass = |millis| {
             for _ in 0..millis {
                 store.run();
-                table.sweep(100).unwrap();
+                _ = table.sweep(100).unwrap();
                 clock.advance(ms(1));
             }
         };

@@ -8,32 +8,12 @@ use core::{fmt, iter};
 
 use futures_core::Stream;
 
+use super::end::End;
 use super::outboxes::{Readers, Shared};
 use crate::events::receive::{self, RecvTimeoutError};
-use crate::holder::error::Cause;
 use crate::holder::flags::Flags;
-use crate::holder::role::Mode;
-use crate::id::Token;
 use crate::store::key::Key;
 use crate::sync::std_arc::Arc;
-
-/// An event for a lease that has ended. Received from [`Ends`].
-#[derive(Clone, Debug, PartialEq, Eq)]
-#[non_exhaustive]
-#[cfg_attr(feature = "serde", derive(serde::Serialize, serde::Deserialize))]
-pub struct End<K = String> {
-    /// The resource.
-    pub key: K,
-    /// The name of the holder.
-    pub holder: Arc<str>,
-    /// The token of the lease that ended. The resource may have been granted again since.
-    pub token: Token,
-    /// Why it ended.
-    pub cause: Cause,
-    /// Whether it is a plain lease, a permit, or a shared or exclusive lease.
-    #[cfg_attr(feature = "serde", serde(default))]
-    pub mode: Mode,
-}
 
 /// A receiver with one event for each lease that ends. Created by [`Leases::ends`](crate::Leases::ends).
 ///

@@ -1,6 +1,7 @@
 //! Reports about leases: their ends, who holds what, and recordings.
 
 pub(super) mod deadlock;
+pub(super) mod end;
 pub(super) mod ends;
 pub(super) mod holdings;
 pub(super) mod outboxes;

@@ -19,7 +19,7 @@ use std::time::Instant;
 use crossbeam_utils::CachePadded;
 use slab::Slab;
 
-use super::ends::End;
+use super::end::End;
 use crate::holder::flags::Flags;
 use crate::store::key::Key;
 use crate::sync::atomic::{AtomicU64, Ordering};

@@ -30,7 +30,7 @@ use crate::engine::first_try::FirstTry;
 use crate::holder::deadline::Deadline;
 use crate::holder::error::{AcquireError, Cause, Lost};
 use crate::holder::grant::{Apart, Grant, NotRenewed};
-use crate::holder::report::ends::End;
+use crate::holder::report::end::End;
 use crate::holder::role::{Mode, Role};
 use crate::holder::short::index::{Counted, ShortIndex, Spot};
 use crate::holder::short::lease::{Ending, ShortLease, Whereabouts};

@@ -70,7 +70,10 @@ fn two_readers_get_different_tokens() {
     explore(3, &["both"], |outcomes| {
         let world = World::new();
         let reader = |world: World| Box::new(move || world.lock().try_read(1).unwrap()) as Racer<_>;
-        let [first, second] = outcomes.race([reader(world.clone()), reader(world.clone())]);
+        let [first, second] = outcomes.race::<leasehold::lock::ReadGuard<u64>, 2>([
+            reader(world.clone()),
+            reader(world.clone()),
+        ]);
         assert_ne!(first.token(), second.token());
         assert!(!world.try_write()());
         drop((first, second));
