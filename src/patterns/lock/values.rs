@@ -70,7 +70,7 @@ impl<K, V> Values<K, V> {
 
     #[inline(always)]
     fn stripe(&self, hash: u64) -> &Arc<Stripe<K, V>> {
-        &self.stripes[(hash >> 32) as usize % STRIPES]
+        &self.stripes[(hash >> 32) as usize % self.stripes.len()]
     }
 
     pub(super) fn len(&self) -> usize {

@@ -202,6 +202,7 @@ fn plain_renew(word: Word, stamp: u64, now: u64, deadline: u64) -> RenewStep {
             RenewStep::Renew(Word::new(deadline, stamp, State::Held))
         }
         (.., State::Held) => RenewStep::Unchanged,
+        (.., State::Bound | State::Far) => RenewStep::Lost,
     }
 }
 

@@ -182,6 +182,8 @@ fn drop_against_falling_asleep() {
     explore(3, &["awake", "asleep"], |outcomes| {
         let table = builder(ManualClock::new()).build().unwrap();
         table.try_acquire(&1, holder(1), TERM).unwrap().into_grant();
+        // Otherwise the first schedule drops the table before the sweeper has done anything that loom could reorder.
+        thread::yield_now();
         reach(outcomes, &table);
         drop(table);
     });
