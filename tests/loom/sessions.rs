@@ -50,7 +50,7 @@ fn a_session_renewal_against_the_sweeper() {
         match renewed {
             Ok(()) => assert_eq!((delivered, left), (vec![], Some(7))),
             Err(error) => {
-                assert_eq!((error, delivered, left), (SessionError::Expired, vec![7], None))
+                assert_eq!((error, delivered, left), (SessionError::Expired, vec![7], None));
             }
         }
         outcomes.reach(if renewed.is_ok() { "renewed" } else { "expired" });
