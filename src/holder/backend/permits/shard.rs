@@ -115,9 +115,14 @@ impl<K> Drop for Deferred<K> {
     }
 }
 
+/// What every grant and release writes comes first, so that it shares a cache line with the lock.
+#[repr(C)]
 pub(super) struct Shard<K> {
-    pub(super) pools: Pools<K>,
     pub(super) grants: Slab<PermitEntry>,
+    /// The number of grants so far, and of releases that nobody waited for. `stats` lacks both.
+    granted: u64,
+    released: u64,
+    pub(super) pools: Pools<K>,
     pub(super) waiters: Slab<Waiter>,
     /// When to check each index of `grants` for expiry. A check outlives its grant and serves the next ones at that index,
     /// so that granting, renewing and releasing rarely touch the heap.
@@ -126,7 +131,7 @@ pub(super) struct Shard<K> {
     checks: BinaryHeap<Reverse<(u64, usize)>>,
     /// Fires one tick after the first check.
     pub(super) timer: Timer,
-    /// `grants` also numbers the grants, and `waits` the arrivals.
+    /// `waits` also numbers the arrivals.
     pub(super) stats: Stats,
     rate: TickRate,
 }
@@ -149,6 +154,8 @@ impl<K: Clone> Shard<K> {
         Self {
             pools: Pools::new(),
             grants: Slab::new(),
+            granted: 0,
+            released: 0,
             waiters: Slab::new(),
             check_at: Vec::new(),
             checks: BinaryHeap::new(),
@@ -170,9 +177,9 @@ impl<K: Clone> Shard<K> {
         let (found, Request { id, role, term, margin }) = (&mut self.pools.index[pool], request);
         let (slot, deadline, older) =
             (found.admit(role)?, now.saturating_add(term), found.newest_grant);
-        self.stats.grants += 1;
+        self.granted += 1;
         let index = self.grants.insert(PermitEntry {
-            serial: self.stats.grants,
+            serial: self.granted,
             token: None,
             id,
             role,
@@ -221,7 +228,7 @@ impl<K: Clone> Shard<K> {
             return None;
         }
         self.remove(lease.entry.index as usize);
-        self.stats.releases += 1;
+        self.released += 1;
         Some(if self.pools.index[pool].is_held() { None } else { self.pools.retire(pool) })
     }
 
@@ -313,7 +320,7 @@ impl<K: Clone> Shard<K> {
             let Waiter { request, since, .. } = self.waiters[first];
             let Some(index) = self.grant(pool, request, now) else { break };
             self.pools.index[pool].queue().pop_first();
-            self.waiters[first].outcome = Outcome::Granted { index, serial: self.stats.grants };
+            self.waiters[first].outcome = Outcome::Granted { index, serial: self.granted };
             deferred.wakers.extend(self.waiters[first].waker.take());
             self.stats.waiting -= 1;
             self.stats.hand_overs += 1;
@@ -392,7 +399,8 @@ impl<K: Clone> Shard<K> {
     }
 
     pub(super) fn stats(&self) -> Stats {
-        Stats { held: self.grants.len() as u64, ..self.stats }
+        let (held, releases) = (self.grants.len() as u64, self.released + self.stats.releases);
+        Stats { grants: self.granted, releases, held, ..self.stats }
     }
 
     /// Returns the pools that have waiters.

@@ -56,10 +56,11 @@ impl<K: Key> Drop for Pin<'_, K> {
 impl<K: Key> Lookup<'_, K> {
     #[inline(always)]
     pub(super) fn or_insert(&mut self, shard: &mut Shard<K>, at: Address, key: &K) -> usize {
-        self.pool.unwrap_or_else(|| {
-            let key = self.copy.take().unwrap_or_else(|| PoolKey::Standard(key.clone()));
-            shard.pools.insert(at, key)
-        })
+        if let Some(pool) = self.pool {
+            return pool;
+        }
+        let key = self.copy.take().unwrap_or_else(|| PoolKey::Standard(key.clone()));
+        shard.pools.insert(at, key)
     }
 }
 
