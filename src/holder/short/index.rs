@@ -34,6 +34,7 @@ const INHERITED: u64 = 1;
 const READS: u64 = 2;
 /// The largest value of a count in [`Bucket::counts`], which has two bits.
 const COUNT_MAX: u64 = 0b11;
+const ONE_SPILLED: u64 = 1 << 32;
 /// A request that finds both cells taken evicts one lease after so many others have used the table.
 const EVICT_EVERY: u64 = 4;
 
@@ -46,13 +47,24 @@ struct Bucket {
     short_draws: [AtomicU64; 2],
     /// The tokens drawn for leases in the table. A token is the sum of all three.
     table_draws: AtomicU64,
-    /// 64 counts of the requests and leases that use the table, by hash.
+    /// A counting Bloom filter of the requests and leases that use the table. Each raises two counts in one word.
     counts: [AtomicU64; 2],
-    /// Those whose count was full. While there is one, the bucket grants nothing.
+    /// Those that found a count full: their number from [`ONE_SPILLED`] on, and below it a mark for each one's hash. The
+    /// marks stay until the last one has left.
     spilled: AtomicU64,
 }
 
 impl Bucket {
+    /// Returns whether a request or lease on a key may be using the table.
+    #[inline(always)]
+    fn is_counted(&self, spot: Spot) -> bool {
+        // SeqCst: pairs with the CAS in `count`, and acquires what a request did before its `uncount`.
+        let counts = self.counts[spot.side()].load(Ordering::SeqCst);
+        // SeqCst: the same.
+        let spilled = self.spilled.load(Ordering::SeqCst);
+        counts >> spot.count_shift() & COUNT_MAX | spilled != 0 && spot.is_in(counts, spilled)
+    }
+
     /// Draws a token for the occupant of a cell, which has acquired the draws of all earlier leases on its key.
     #[inline(always)]
     fn draw_for(&self, side: usize) -> Token {
@@ -71,16 +83,16 @@ const _: () = assert!(IS_MODEL || size_of::<Bucket>() == 64);
 #[derive(Clone, Copy)]
 pub(crate) struct Spot(pub(crate) u32);
 
-/// The count that a request has raised: `[spilled 1 | bucket 11 | count 6]`.
+/// The counts that a request has raised: `[spilled 1 | part of the tag 5 | bucket 11 | count 6]`.
 #[derive(Clone, Copy)]
 pub(crate) struct Counted(pub(crate) u32);
 
 impl Counted {
-    pub(crate) const BITS: u32 = Spot::TAG_SHIFT + 1;
+    pub(crate) const BITS: u32 = Spot::TAG_SHIFT + 6;
     /// The request was counted in [`Bucket::spilled`].
-    const SPILLED: u32 = 1 << Spot::TAG_SHIFT;
+    const SPILLED: u32 = 1 << (Self::BITS - 1);
 
-    /// Returns a spot with the same bucket and count, and any tag.
+    /// Returns a spot with the same bucket and counts, but perhaps another tag.
     #[inline(always)]
     pub(crate) fn untagged(self) -> Spot {
         Spot(self.0)
@@ -111,6 +123,29 @@ impl Spot {
     #[inline(always)]
     fn count_shift(self) -> u32 {
         self.0 % 32 * 2
+    }
+
+    /// Returns the lowest bit of both of the key's counts. The tag selects the second among the other 31.
+    #[inline(always)]
+    fn ones(self) -> u64 {
+        let distance = (self.0 >> Self::TAG_SHIFT & 31).max(1);
+        (1 | 1_u64 << (2 * distance)).rotate_left(self.count_shift())
+    }
+
+    #[inline(always)]
+    fn spill_mark(self) -> u64 {
+        1 << (self.0 % 32)
+    }
+
+    /// Returns whether both of the key's counts are raised, or its mark among the spilled is set.
+    #[inline(always)]
+    fn is_in(self, counts: u64, spilled: u64) -> bool {
+        // Keeps this off the straight path. A real call would make that path save registers.
+        #[cold]
+        #[inline(always)]
+        fn unlikely() {}
+        unlikely();
+        (counts | counts >> 1) & self.ones() == self.ones() || spilled & self.spill_mark() != 0
     }
 }
 
@@ -310,11 +345,7 @@ impl ShortIndex {
         // First: a promotion raises the count before it clears the cell.
         // SeqCst: of two requests that take one cell each, at least one sees the other.
         let other = bucket.cells[side ^ 1].load(Ordering::SeqCst);
-        // SeqCst: pairs with the CAS in `count`, and acquires what a request did before its `uncount`.
-        let counted =
-            bucket.counts[spot.side()].load(Ordering::SeqCst) >> spot.count_shift() & COUNT_MAX;
-        // SeqCst: the same.
-        if counted | bucket.spilled.load(Ordering::SeqCst) != 0 || other != 0 && conflicts(other) {
+        if bucket.is_counted(spot) || other != 0 && conflicts(other) {
             // SAFETY: this thread has just taken the cell.
             unsafe { cell.clear() };
             return None;
@@ -328,9 +359,8 @@ impl ShortIndex {
     pub(crate) fn has_room(&self, spot: Spot) -> bool {
         let bucket = &self.buckets()[spot.bucket()];
         // Relaxed: a hint.
-        let read = |word: &AtomicU64| word.load(Ordering::Relaxed);
-        let counted = read(&bucket.counts[spot.side()]) >> spot.count_shift() & COUNT_MAX;
-        counted | read(&bucket.spilled) == 0 && bucket.cells.iter().any(|cell| read(cell) == 0)
+        !bucket.is_counted(spot)
+            && bucket.cells.iter().any(|cell| cell.load(Ordering::Relaxed) == 0)
     }
 
     /// Returns whether a cell has room for an address beside the tag.
@@ -371,16 +401,16 @@ impl ShortIndex {
     /// is called with the result.
     #[inline]
     pub(crate) fn count(&self, spot: Spot) -> Counted {
-        let (bucket, shift) = (&self.buckets()[spot.bucket()], spot.count_shift());
-        let raise =
-            |counts: u64| (counts >> shift & COUNT_MAX < COUNT_MAX).then(|| counts + (1 << shift));
+        let (bucket, ones) = (&self.buckets()[spot.bucket()], spot.ones());
+        let raise = |counts: u64| (counts & counts >> 1 & ones == 0).then(|| counts + ones);
         // SeqCst: see the head of this file. Relaxed on failure.
         let is_full = bucket.counts[spot.side()]
             .fetch_update(Ordering::SeqCst, Ordering::Relaxed, raise)
             .is_err();
         if is_full {
-            // SeqCst: the same.
-            bucket.spilled.fetch_add(1, Ordering::SeqCst);
+            let spill = |spilled: u64| Some((spilled + ONE_SPILLED) | spot.spill_mark());
+            // SeqCst, Relaxed: the same.
+            let _ = bucket.spilled.fetch_update(Ordering::SeqCst, Ordering::Relaxed, spill);
         }
         seq_cst();
         Counted(spot.0 % Counted::SPILLED + if is_full { Counted::SPILLED } else { 0 })
@@ -390,12 +420,14 @@ impl ShortIndex {
     pub(crate) fn uncount(&self, counted: Counted) {
         let spot = counted.untagged();
         let bucket = &self.buckets()[spot.bucket()];
-        let (word, one) = match counted.0 & Counted::SPILLED {
-            0 => (&bucket.counts[spot.side()], 1 << spot.count_shift()),
-            _ => (&bucket.spilled, 1),
-        };
-        // Release: the next short lease sees the work and the draw of this one.
-        word.fetch_sub(one, Ordering::Release);
+        if counted.0 & Counted::SPILLED == 0 {
+            // Release: the next short lease sees the work and the draw of this one.
+            bucket.counts[spot.side()].fetch_sub(spot.ones(), Ordering::Release);
+        } else {
+            let leave = |all: u64| Some(if all < 2 * ONE_SPILLED { 0 } else { all - ONE_SPILLED });
+            // Release: the same. Relaxed on failure.
+            let _ = bucket.spilled.fetch_update(Ordering::Release, Ordering::Relaxed, leave);
+        }
     }
 
     /// Returns the cells that may have a lease on a key.
@@ -428,7 +460,7 @@ impl ShortIndex {
         // If the counts would have rejected the request too, a free cell would not help.
         let is_due = bucket.cells.iter().all(|cell| read(cell) != 0)
             && read(&bucket.table_draws) % EVICT_EVERY == EVICT_EVERY - 1
-            && read(&bucket.counts[counted.side()]) >> counted.count_shift() & COUNT_MAX == 1;
+            && read(&bucket.counts[counted.side()]) >> 1 & counted.ones() != counted.ones();
         is_due.then(|| Cell(NonNull::from(&bucket.cells[counted.side()])))
     }
 
