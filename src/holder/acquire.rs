@@ -18,6 +18,7 @@ use core::time::Duration;
 
 use super::error::{AcquireError, Cause};
 use super::grant::Grant;
+use super::keyed_lock::LockLease;
 use super::lease::Lease;
 use super::short::queue::NEVER;
 use super::state::backend::{Options, Place, Turn};
@@ -252,11 +253,46 @@ impl<K: Key> Acquire<K> {
     /// ```
     #[cfg_attr(not(debug_assertions), inline(always))]
     pub fn wait(self) -> Granted<K> {
+        self.wait_as::<false>()
+    }
+
+    /// Like [`wait`](Self::wait), for the private holder of a keyed lock.
+    #[cfg_attr(not(debug_assertions), inline(always))]
+    pub(crate) fn wait_for_lock(self) -> Result<LockLease<K>, AcquireError> {
+        self.wait_as::<true>().map(LockLease::new)
+    }
+
+    /// Like [`poll`](Self::poll), for the same.
+    #[inline]
+    pub(crate) fn poll_for_lock(
+        self: Pin<&mut Self>,
+        cx: &mut Context<'_>,
+    ) -> Poll<Result<LockLease<K>, AcquireError>> {
+        self.get_mut().poll_as::<true>(cx).map_ok(LockLease::new)
+    }
+
+    #[inline(always)]
+    fn poll_as<const IS_LOCK: bool>(&mut self, cx: &mut Context<'_>) -> Poll<Granted<K>> {
+        if let Some((holder, key)) = self.unsent.take() {
+            let poll = match Tenure::start_plain::<IS_LOCK>(holder, key) {
+                Ok(held) => return Poll::Ready(Ok(Lease::new(held))),
+                Err(Start::Blocked(blocked)) => self.queue(blocked, cx.waker(), 0),
+                Err(start) => self.resume(start, cx.waker()),
+            };
+            if let Some(poll) = poll {
+                return poll;
+            }
+        }
+        self.poll_sent(cx)
+    }
+
+    #[cfg_attr(not(debug_assertions), inline(always))]
+    fn wait_as<const IS_LOCK: bool>(self) -> Granted<K> {
         // Neither a destructor nor a slow path gets its address, so the request stays in registers. One that was never
         // polled owns only its holder and key.
         let mut this = ManuallyDrop::new(self);
         let Some((holder, key)) = this.unsent.take() else { return this.take_rest().park() };
-        match Tenure::start_plain(holder, key) {
+        match Tenure::start_plain::<IS_LOCK>(holder, key) {
             Ok(held) => Ok(Lease::new(held)),
             Err(Start::Unadmitted(tenure)) => admit(tenure),
             Err(start) => this.take_rest().wait_for(start),
@@ -608,7 +644,7 @@ fn admit<K: Key>(tenure: Tenure<K>) -> Granted<K> {
 #[inline(never)]
 fn start_again<K: Key>(blocked: Blocked<K>) -> Result<Tenure<K>, Start<K>> {
     let (holder, key) = blocked.unsend();
-    Tenure::start_plain(holder, key)
+    Tenure::start_plain::<false>(holder, key)
 }
 
 /// A place in a queue, which is left when this is dropped.
@@ -633,18 +669,7 @@ impl<K: Key> Future for Acquire<K> {
     type Output = Granted<K>;
 
     fn poll(self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<Granted<K>> {
-        let this = self.get_mut();
-        if let Some((holder, key)) = this.unsent.take() {
-            let poll = match Tenure::start_plain(holder, key) {
-                Ok(held) => return Poll::Ready(Ok(Lease::new(held))),
-                Err(Start::Blocked(blocked)) => this.queue(blocked, cx.waker(), 0),
-                Err(start) => this.resume(start, cx.waker()),
-            };
-            if let Some(poll) = poll {
-                return poll;
-            }
-        }
-        this.poll_sent(cx)
+        self.get_mut().poll_as::<false>(cx)
     }
 }
 

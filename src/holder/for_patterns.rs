@@ -81,15 +81,6 @@ impl<K: Key> Leases<K> {
     }
 }
 
-// ---- keyed locks ------------------------------------------------------------------------------------
-
-impl<K: Key> Holder<K> {
-    /// Returns whether any holder has a plain lease on a key.
-    pub(crate) fn is_key_held(&self, key: &K) -> bool {
-        self.state().leases.owner(key).is_some()
-    }
-}
-
 // ---- the kind of leases, their requests, and shutdown -----------------------------------------------
 
 impl<K: Key> Leases<K> {

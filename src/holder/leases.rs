@@ -201,8 +201,10 @@ impl<K: Key> Leases<K> {
     /// ```
     #[must_use]
     #[doc(alias = "ttl")]
+    // The name and the term are usually constants, and most of the work on them folds.
+    #[cfg_attr(not(debug_assertions), inline(always))]
     pub fn holder(&self, name: impl Into<Arc<str>>, term: Duration) -> Holder<K> {
-        Holder::new(HolderState::new(self.state.for_holder(), Name::new(name), term))
+        Holder::new(HolderState::new(&self.state, Name::new(name), term))
     }
 
     /// Returns the name of a key's current holder, without acquiring the key. The result may be stale by the time you

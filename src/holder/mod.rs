@@ -28,6 +28,7 @@ mod grant;
 )]
 mod holder;
 mod kept;
+mod keyed_lock;
 mod lease;
 mod leases;
 mod name;
@@ -48,10 +49,12 @@ pub(crate) use crate::sync::block_on::{block_on, block_until};
 pub(crate) use crate::sync::wake::wake_all;
 pub(crate) use crate::sync::waker_set::Wakers;
 pub(crate) use crate::time::{Timeout, Timer};
+pub(crate) use keyed_lock::LockLease;
 pub(crate) use lease::Renewed;
 pub(crate) use remote::replies::Grants;
 pub(crate) use remote::scope::{Connection, Query, Scope, Shadow};
 pub(crate) use shutdown::{Listener, Phase};
+pub(crate) use state::STOPPED_AT;
 
 pub use acquire::Acquire;
 pub use acquire_all::{AcquireAll, AcquireArray};

@@ -35,3 +35,18 @@ fn an_end_in_a_lane_against_closing() {
         outcomes.reach("received");
     });
 }
+
+/// The holder leaves a reference in its anchor, unless the last handle has closed that. A leak would keep the stream open.
+#[test]
+fn the_last_holder_against_the_last_handle() {
+    explore(3, &["closed"], |outcomes| {
+        let world = World::new();
+        let (mut ends, ann) = (world.leases.ends(), world.holder("ann"));
+        let dropper = thread::spawn(move || drop(ann.acquire(1).wait()));
+        // It gets the roster of the other holder if that is gone.
+        drop((world.holder("bob").acquire(2).wait(), world));
+        dropper.join().unwrap();
+        assert_eq!(ends.iter().count(), 2);
+        outcomes.reach("closed");
+    });
+}

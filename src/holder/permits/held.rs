@@ -2,7 +2,6 @@
 
 use core::fmt;
 use core::future::Future;
-use core::mem::ManuallyDrop;
 use core::time::Duration;
 
 use super::fenced::SlotToken;
@@ -57,38 +56,6 @@ impl<K: Key> SharedLease<K> {
     #[must_use]
     pub fn token(&self) -> SharedToken {
         SharedToken(self.token)
-    }
-}
-
-/// A reader or writer of a `KeyedRwLock`.
-#[allow(missing_debug_implementations, reason = "only a sealed trait names it")]
-pub struct LockLease<K: Key>(pub(super) ManuallyDrop<Lease<K>>);
-
-impl<K: Key> LockLease<K> {
-    pub(crate) fn key(&self) -> &K {
-        self.0.key()
-    }
-
-    pub(crate) fn token(&self) -> Token {
-        self.0.token()
-    }
-
-    /// Makes a writer a reader.
-    pub(crate) fn downgrade(&self) {
-        let tenure = self.0.tenure();
-        tenure.holder.backend().downgrade(tenure.lease());
-    }
-}
-
-impl<K: Key> Drop for LockLease<K> {
-    #[inline]
-    fn drop(&mut self) {
-        // SAFETY: a lease was granted, and the field is not used again.
-        unsafe {
-            if !self.0.tenure().unlock_unseen() {
-                self.0.release_seen(false);
-            }
-        }
     }
 }
 

@@ -11,7 +11,6 @@ mod owners;
 mod request;
 
 pub use self::fenced::{FencedSlots, SlotToken};
-pub(crate) use self::held::LockLease;
 pub use self::held::{Permit, SharedLease};
 pub(crate) use self::request::AcquireLock;
 pub use self::request::{AcquireExclusive, AcquirePermit, AcquireShared};

@@ -8,7 +8,7 @@ use core::pin::Pin;
 use core::task::{Context, Poll};
 use core::time::Duration;
 
-use super::held::{LockLease, Permit, SharedLease};
+use super::held::{Permit, SharedLease};
 use super::owners;
 use crate::engine::first_try::FirstTry;
 use crate::holder::acquire::Acquire;
@@ -16,6 +16,7 @@ use crate::holder::acquire_all::{AcquireAll, Next};
 use crate::holder::composite::Composite;
 use crate::holder::error::AcquireError;
 use crate::holder::holder::Holder;
+use crate::holder::keyed_lock::LockLease;
 use crate::holder::lease::Lease;
 use crate::holder::role::Role;
 use crate::holder::state::backend::Options;
@@ -51,7 +52,7 @@ impl<K: Key> Holder<K> {
     /// assert_eq!(gpus.into_inner(), [1, 1]);
     /// # Ok::<(), Box<dyn std::error::Error>>(())
     /// ```
-    #[inline]
+    #[cfg_attr(not(debug_assertions), inline(always))]
     #[doc(alias("semaphore", "concurrency limit"))]
     pub fn permit(&self, key: impl IntoKey<K>, limit: usize) -> AcquirePermit<K> {
         AcquirePermit(match u16::try_from(limit.wrapping_sub(1)) {
@@ -138,10 +139,6 @@ impl<K: Key> Holder<K> {
     #[inline(always)]
     pub(crate) fn write_lock(&self, key: K) -> AcquireLock<K> {
         AcquireLock(Request::new(self.state(), key, Role::Exclusive))
-    }
-
-    pub(crate) fn is_rw_locked(&self, key: &K) -> bool {
-        self.state().leases.is_rw_locked(key)
     }
 }
 
@@ -376,5 +373,5 @@ request! {
 
 request! {
     /// A request of a `KeyedRwLock`.
-    AcquireLock -> LockLease, |(lease, _)| LockLease(mem::ManuallyDrop::new(lease)), true
+    AcquireLock -> LockLease, |(lease, _)| LockLease::new(lease), true
 }

@@ -16,7 +16,7 @@ use crate::holder::leases::Leases;
 use crate::holder::name::Name;
 use crate::holder::reply::Reply;
 use crate::holder::role::Role;
-use crate::holder::state::{Anchored, HolderState, Tenure};
+use crate::holder::state::{Anchored, Anchors, HolderState, Tenure};
 use crate::holder::unshared::Unshared;
 use crate::holder::watch::Watch;
 use crate::id::Token;
@@ -93,7 +93,7 @@ pub(crate) struct Scope<K: Key> {
     connection: Connection,
     id: ScopeId,
     leases: Leases<K>,
-    shadows: Anchored<K>,
+    shadows: Anchored<K, Anchors<K>>,
     /// The keeper of `shadows`. They expire only if the grantor cannot be reached.
     unshared: Arc<Unshared>,
 }
@@ -109,7 +109,7 @@ impl<K: Key> Scope<K> {
         let backend = RemoteBackend::scoped(remote.clone(), Box::new(text), link);
         let unshared = Unshared::new(remote.time.clone(), Cause::Unreachable);
         let (state, shadows) = (backend.leases(remote.clone()), backend.leases(unshared.clone()));
-        let shadows = Anchored::new(shadows).for_holder();
+        let shadows = Anchored::new(shadows);
         Self { connection, id, leases: Leases::from_state(state), shadows, unshared }
     }
 
@@ -141,7 +141,7 @@ impl<K: Key> Scope<K> {
     pub(crate) fn shadow(&self, key: K, grant: &Listed, until: u64) -> Shadow<K> {
         // A term of zero means no margin: the shadow ends exactly at its deadline.
         let holder =
-            HolderState::new(self.shadows.share(), Name::new(grant.holder.clone()), Duration::ZERO);
+            HolderState::new(&self.shadows, Name::new(grant.holder.clone()), Duration::ZERO);
         let lease = self.unshared.grant(grant.token, until, 0);
         Shadow(Tenure::unshared(holder, key, lease))
     }

@@ -63,6 +63,12 @@ impl<K> Outbox<K> {
         self.missed += u64::from(discarded.is_some());
         discarded
     }
+
+    /// Like [`push`](Self::push), but dropping the result also wakes the reader.
+    #[inline(always)]
+    fn deliver(&mut self, stamp: u64, end: End<K>) -> (WakeNow, Option<(u64, End<K>)>) {
+        (WakeNow(self.waker.take()), self.push((stamp, end)))
+    }
 }
 
 /// Wakes a reader when it is dropped, also if the drop of a key has panicked before.
@@ -92,6 +98,11 @@ struct Outboxes<K> {
 impl<K> Outboxes<K> {
     fn new(list: Slab<Outbox<K>>, epoch: Option<Instant>) -> CachePadded<Lock<Self>> {
         Lock::new(Self { list, epoch, sender: None, switches: 0, is_over: false }).into()
+    }
+
+    #[inline]
+    fn stamp(&self) -> u64 {
+        self.epoch.map_or(0, |epoch| (time::now() - epoch).as_nanos() as u64)
     }
 
     /// Records a sender at the main outboxes. Returns whether it must use a lane instead.
@@ -251,37 +262,43 @@ impl<K: Key> Readers<K> {
     }
 
     /// Adds an end to the outbox of each reader. If there is none, clears their flag.
+    #[inline]
     pub(in crate::holder) fn send(&self, end: End<K>, flags: &Flags) {
         let number = thread_number::lane();
-        let mut lane = self.0.lanes[number].get().map(|lane| &**lane);
-        // Declared before the lock is taken, as keys are cloned and dropped without it.
-        let mut copies = Vec::new();
-        let mut outboxes = loop {
-            let mut outboxes = lane.unwrap_or(&self.0.main).lock();
-            let readers = outboxes.list.len();
-            if lane.is_none() && outboxes.is_contended(number) {
-                lane = Some(self.0.create_lane(&mut outboxes, number));
-            } else if readers > copies.len() + 1 {
-                drop(outboxes);
-                copies.resize_with(readers - 1, || end.clone());
-            } else {
-                break outboxes;
-            }
-        };
-        let stamp = outboxes.epoch.map_or(0, |epoch| (time::now() - epoch).as_nanos() as u64);
-        let push =
-            |outbox: &mut Outbox<K>, end| (WakeNow(outbox.waker.take()), outbox.push((stamp, end)));
-        let mut readers = outboxes.list.iter_mut();
-        let Some((_, first)) = readers.next() else { return flags.set_read(false) };
-        let _first = push(first, end);
-        let _others = (!copies.is_empty()).then(|| {
-            let mut others = Vec::new();
-            for (_, outbox) in readers {
-                others.push(push(outbox, copies.pop().expect("each other reader has a copy")));
-            }
-            others
-        });
+        let lane = self.0.lanes[number].get();
+        let mut outboxes = lane.unwrap_or(&self.0.main).lock();
+        let is_moved = lane.is_none() && outboxes.is_contended(number);
+        if is_moved || outboxes.list.len() != 1 {
+            let lock = match is_moved {
+                true => self.0.create_lane(&mut outboxes, number),
+                false => &**lane.unwrap_or(&self.0.main),
+            };
+            drop(outboxes);
+            return Self::send_to_all(lock, end, flags);
+        }
+        let stamp = outboxes.stamp();
+        let _later = outboxes.list.iter_mut().next().map(|(_, outbox)| outbox.deliver(stamp, end));
         drop(outboxes);
+    }
+
+    #[inline(never)]
+    fn send_to_all(lock: &Lock<Outboxes<K>>, end: End<K>, flags: &Flags) {
+        // Declared before the lock is taken, as keys are cloned and dropped without it.
+        let (mut copies, mut later) = (vec![end], Vec::new());
+        let mut outboxes = lock.lock();
+        while outboxes.list.len() > copies.len() {
+            let readers = outboxes.list.len();
+            drop(outboxes);
+            (copies.len()..readers).for_each(|_| copies.push(copies[0].clone()));
+            outboxes = lock.lock();
+        }
+        if outboxes.list.is_empty() {
+            flags.set_read(false);
+        }
+        let stamp = outboxes.stamp();
+        for (_, outbox) in &mut outboxes.list {
+            later.push(outbox.deliver(stamp, copies.pop().expect("each reader has a copy")));
+        }
     }
 }
 

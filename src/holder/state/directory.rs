@@ -20,7 +20,7 @@ const CACHES: usize = if cfg!(leasehold_loom) { 1 } else { thread_number::LANES 
 /// The capacity of each cache.
 const CACHED_MAX: usize = 32;
 /// Larger rosters are freed with their holder.
-const CACHED_SLOTS_MAX: usize = 8;
+pub(super) const CACHED_SLOTS_MAX: usize = 8;
 /// The memory of a larger roster is returned at once, if no thread is pinned.
 const COLLECTED_SLOTS_MIN: usize = 256;
 

@@ -9,9 +9,9 @@ use core::ptr::{self, NonNull};
 use core::time::Duration;
 use std::panic::{AssertUnwindSafe, catch_unwind, resume_unwind};
 
-use super::anchor::Anchored;
+use super::anchor::{Anchored, Anchors, SharedRoster};
 use super::backend::{Backend, Source};
-use super::roster::{Roster, Vacancy};
+use super::roster::Vacancy;
 use super::tenure::{Tenure, TenureData};
 use crate::holder::deadline::Epoch;
 use crate::holder::error::Cause;
@@ -59,8 +59,8 @@ pub(crate) struct HolderState<K: Key> {
     time: NonNull<dyn Timebase>,
     /// The source of plain leases in `leases`, or for a permit holder that of permits.
     source: NonNull<Source<K>>,
-    pub(crate) leases: Anchored<K>,
-    pub(super) roster: ManuallyDrop<Arc<Roster<TenureData<K>>>>,
+    pub(crate) leases: ManuallyDrop<Anchored<K>>,
+    pub(super) roster: ManuallyDrop<SharedRoster<K>>,
     pub(crate) terms: Terms,
     is_ended: AtomicBool,
     /// Set by the first collision, or to none by [`end`](Self::end), so that no lane appears after it.
@@ -83,8 +83,8 @@ unsafe impl<K: Key> Sync for HolderState<K> {}
 
 impl<K: Key> HolderState<K> {
     /// Returns the state of a new holder.
-    #[inline]
-    pub(crate) fn new(leases: Anchored<K>, name: Name, term: Duration) -> Arc<Self> {
+    #[cfg_attr(not(debug_assertions), inline(always))]
+    pub(crate) fn new(leases: &Anchored<K, Anchors<K>>, name: Name, term: Duration) -> Arc<Self> {
         let rate = leases.rate;
         let (granted, ticks) = (term.saturating_add(term / 4), rate.ticks_floor(term));
         let margin = ticks / 8;
@@ -96,18 +96,18 @@ impl<K: Key> HolderState<K> {
             enough: ticks.saturating_add(margin),
             third: (ticks / 3).max(1),
         };
-        Self::with(NonNull::from(&leases.plain), leases, name, terms, None)
+        Self::with(NonNull::from(&leases.plain), leases.for_holder(), name, terms, None)
     }
 
     #[inline(always)]
     fn with(
         source: NonNull<Source<K>>,
-        leases: Anchored<K>,
+        (leases, roster): (Anchored<K>, SharedRoster<K>),
         name: Name,
         terms: Terms,
         root: Option<Weak<Self>>,
     ) -> Arc<Self> {
-        let roster = ManuallyDrop::new(leases.rosters.take());
+        let roster = ManuallyDrop::new(roster);
         // `Arc::new` would build it on the stack, and stall on copying it.
         let new = Arc::<Self>::new_uninit();
         let state = Self {
@@ -119,7 +119,7 @@ impl<K: Key> HolderState<K> {
             #[cfg(feature = "tracing")]
             waits: OnceBox::default(),
             roster,
-            leases,
+            leases: ManuallyDrop::new(leases),
             terms,
             is_ended: AtomicBool::new(false),
             lanes: OnceBox::default(),
@@ -134,6 +134,12 @@ impl<K: Key> HolderState<K> {
             Arc::as_ptr(&new).cast::<Self>().cast_mut().write(state);
             new.assume_init()
         }
+    }
+
+    /// Returns a holder with the same name and terms.
+    fn copy(&self, source: NonNull<Source<K>>, root: Option<Weak<Self>>) -> Arc<Self> {
+        let parts = (self.leases.share(), self.leases.rosters.take());
+        Self::with(source, parts, self.name.clone(), self.terms, root)
     }
 
     #[inline(always)]
@@ -195,9 +201,7 @@ impl<K: Key> HolderState<K> {
         let permit_holder = || match self.root.as_ref().and_then(Weak::upgrade) {
             // Ending a holder reaches only its own.
             Some(root) => root.create_permit_holder().cloned(),
-            None => {
-                Some(Self::with(source, self.leases.share(), self.name.clone(), self.terms, None))
-            }
+            None => Some(self.copy(source, None)),
         };
         self.permit_holder.get_or_init(permit_holder).as_ref()
     }
@@ -237,10 +241,7 @@ impl<K: Key> HolderState<K> {
     #[inline(never)]
     fn split(self: &Arc<Self>) {
         if self.root.is_none() {
-            let root = || Some(Arc::downgrade(self));
-            let lane = |_| {
-                Self::with(self.source, self.leases.share(), self.name.clone(), self.terms, root())
-            };
+            let lane = |_| self.copy(self.source, Some(Arc::downgrade(self)));
             self.lanes.get_or_init(|| (0..LANES).map(lane).collect());
         }
     }
@@ -335,10 +336,11 @@ fn for_all<T>(items: impl IntoIterator<Item = T>, act: impl Fn(T)) {
 impl<K: Key> Drop for HolderState<K> {
     #[inline]
     fn drop(&mut self) {
-        // SAFETY: the field is not used again.
-        let roster = unsafe { ManuallyDrop::take(&mut self.roster) };
-        // It is empty, as each tenure keeps its holder alive.
-        self.leases.rosters.give_back(roster);
+        // SAFETY: the fields are not used again.
+        let (leases, roster) =
+            unsafe { (ManuallyDrop::take(&mut self.leases), ManuallyDrop::take(&mut self.roster)) };
+        // The roster is empty, as each tenure keeps its holder alive.
+        leases.give_back(roster);
     }
 }
 
@@ -353,8 +355,7 @@ mod tests {
 
     fn split_holder() -> Arc<HolderState<String>> {
         let leases = Anchored::new(Leases::new().state().clone());
-        let holder =
-            HolderState::new(leases.for_holder(), Name::new("ann"), Duration::from_secs(60));
+        let holder = HolderState::new(&leases, Name::new("ann"), Duration::from_secs(60));
         holder.split();
         holder
     }

@@ -28,4 +28,5 @@ mod watching;
 pub(super) use anchor::{Anchored, Anchors};
 pub(super) use holder::HolderState;
 pub(super) use leases::LeasesState;
+pub(crate) use tenure::STOPPED_AT;
 pub(super) use tenure::{Start, Tenure, WeakTenure};

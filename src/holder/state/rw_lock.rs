@@ -1,12 +1,10 @@
 //! The fast path of a `KeyedRwLock`: a request takes a cell of the index, and uses the permit table only if it cannot.
-//!
-//! It is for the private leases of a lock, and relies on that: they have an index but no plain leases, they never expire,
-//! and nothing closes them or reads their ends. So it reads no clock and no flags.
+//! It relies on the lock's [private leases](crate::holder::keyed_lock), which have an index but no plain leases.
 
 use super::holder::HolderState;
 use super::lease_cell::LeaseCell;
 use super::leases::LeasesState;
-use super::marks::{GRANTED, HELD, PHASE, asking, counted};
+use super::marks::{GRANTED, HELD, INHERITED, PHASE, asking, counted};
 use super::roster::Vacancy;
 use super::tenure::{Tenure, TenureData};
 use crate::engine::first_try::FirstTry;
@@ -15,7 +13,7 @@ use crate::holder::role::Role;
 use crate::holder::short::index::{Counted, ShortIndex, Spot};
 use crate::holder::short::lock::ShortLock;
 use crate::store::key::Key;
-use crate::sync::atomic::AtomicU64;
+use crate::sync::atomic::{AtomicU64, Ordering};
 use crate::sync::std_arc::Arc;
 
 impl<K: Key> Tenure<K> {
@@ -73,16 +71,25 @@ impl<K: Key> Tenure<K> {
         occupants.filter(|it| it.key == self.key)
     }
 
-    /// Like [`release_unseen`](Self::release_unseen), for a reader or writer of a lock. Only a thread that has seen it can
-    /// adopt it.
+    /// Like [`release_unseen`](Self::release_unseen), for the guard of a keyed lock. Only a thread that has seen it can
+    /// adopt it, promote it or queue behind it.
     ///
     /// # Safety
     ///
     /// The tenure was granted. After `true`, this reference is neither used nor dropped.
     #[inline(always)]
     pub(crate) unsafe fn unlock_unseen(&self) -> bool {
+        // SAFETY: by the contract.
+        let cell = |tenure: &TenureData<K>| match unsafe { tenure.lease.get() } {
+            Grant::Apart(Apart::Lock(lock)) => Some(lock.cell),
+            Grant::Apart(Apart::Short(short)) => {
+                // Relaxed: as in `release_unseen`.
+                (tenure.state.load(Ordering::Relaxed) & INHERITED == 0).then_some(short.cell)
+            }
+            _ => None,
+        };
         // SAFETY: by the contract, and the closures capture nothing.
-        unsafe { self.drop_unseen(|it| Some(it.lease.get().lock()?.cell), |cell| cell.clear()) }
+        unsafe { self.drop_unseen(cell, |cell| cell.clear()) }
     }
 }
 

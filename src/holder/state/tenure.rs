@@ -47,6 +47,9 @@ use crate::sync::waker_set::Wakers;
 use crate::sync::{Lock, panics};
 use crate::time::Timer;
 
+/// The tick at which the clock of a keyed lock's leases stands still.
+pub(crate) const STOPPED_AT: u64 = 1;
+
 /// One request of a holder, and the lease that it is granted. Each handle of the lease has a clone.
 pub(crate) type Tenure<K> = Entry<TenureData<K>>;
 
@@ -259,16 +262,22 @@ impl<K: Key> From<(Tenure<K>, FirstTry)> for Start<K> {
 
 impl<K: Key> Tenure<K> {
     /// Begins a request for a plain lease. This is the whole uncontended acquire. `Ok` is a held lease that nothing watches.
+    ///
+    /// `IS_LOCK` skips what the leases of a [keyed lock](crate::holder::keyed_lock) do not need.
     #[inline]
-    pub(crate) fn start_plain(mut holder: Arc<HolderState<K>>, key: K) -> Result<Self, Start<K>> {
+    pub(crate) fn start_plain<const IS_LOCK: bool>(
+        mut holder: Arc<HolderState<K>>,
+        key: K,
+    ) -> Result<Self, Start<K>> {
         // SAFETY: `holder` keeps its leases alive, and later the tenure does.
         let leases = unsafe { &*Arc::as_ptr(&holder.leases) };
         let Some(index) = &leases.short else { return Self::start_without_index(holder, key) };
         // Hash the key. This is the only code of the user's, and nothing has to be undone if it panics.
         let (spot, term) = (index.spot(&key), holder.terms.granted_ticks);
         index.prefetch(spot);
-        let now = match holder.time().now_if_granting(term) {
-            Some(now) if holder.may_grant_at(now) => now,
+        let now = match if IS_LOCK { Some(STOPPED_AT) } else { holder.time().now_if_granting(term) }
+        {
+            Some(now) if IS_LOCK || holder.may_grant_at(now) => now,
             _ => match holder.now_after_start() {
                 Some(now) => now,
                 None => return Self::start_in_table(holder.vacancy(), holder, key, spot),
@@ -294,6 +303,9 @@ impl<K: Key> Tenure<K> {
                 return Self::start_blocked(vacancy, holder, key, (spot, now));
             }
         };
+        if IS_LOCK {
+            return Ok(tenure);
+        }
         // Check what was set by threads that could not find the lease yet.
         stripe.add(Counter::Grant, 1);
         index.scan_at(deadline + 1);

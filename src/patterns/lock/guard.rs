@@ -10,8 +10,8 @@ use super::inner::Inner;
 use super::request::{Limits, Locked};
 use super::sited::Sited;
 use super::time::Time;
-use crate::holder::permits::{AcquireLock, LockLease, SharedToken};
-use crate::holder::{Acquire, AcquireError, Holder, Lease};
+use crate::holder::permits::{AcquireLock, SharedToken};
+use crate::holder::{Acquire, AcquireError, Holder, LockLease};
 use crate::id::Token;
 use crate::store::key::Key;
 
@@ -25,13 +25,14 @@ pub trait Single: Locked<Lock = Inner<<Self as Single>::Key>> {
 }
 
 macro_rules! guard {
-    ($(#[$doc:meta])* $name:ident($lease:ident), $token:ident = $wrap:expr, $method:ident -> $pending:ident) => {
+    ($(#[$doc:meta])* $name:ident, $token:ident = $wrap:expr,
+     $method:ident -> $pending:ident::{$wait:ident, $poll:ident}) => {
         $(#[$doc])*
         ///
         /// Dropping it unlocks the key, also during a panic: there is no poisoning. It does not borrow the lock, and can
         /// move to another thread or be held across `.await`. If it is leaked, the key stays locked.
         #[must_use = "the key is unlocked as soon as the guard is dropped"]
-        pub struct $name<K: Key = String>($lease<Sited<K>>);
+        pub struct $name<K: Key = String>(LockLease<Sited<K>>);
 
         impl<K: Key> $name<K> {
             /// Returns the key.
@@ -80,16 +81,16 @@ macro_rules! guard {
 
             #[inline(always)]
             fn wait(_: &Inner<K>, pending: Self::Pending) -> Result<Self, AcquireError> {
-                pending.wait().map(Self)
+                pending.$wait().map(Self)
             }
 
             #[inline(always)]
             fn poll(
- _: &Inner<K>,
+                _: &Inner<K>,
                 pending: &mut Self::Pending,
                 cx: &mut Context<'_>,
             ) -> Poll<Result<Self, AcquireError>> {
-                Pin::new(pending).poll(cx).map_ok(Self)
+                Pin::new(pending).$poll(cx).map_ok(Self)
             }
         }
     };
@@ -97,17 +98,17 @@ macro_rules! guard {
 
 guard! {
     /// Exclusive access to a key of a [`KeyedLock`](super::KeyedLock).
-    Guard(Lease), Token = identity, acquire -> Acquire
+    Guard, Token = identity, acquire -> Acquire::{wait_for_lock, poll_for_lock}
 }
 
 guard! {
     /// Shared access to a key of a [`KeyedRwLock`](super::KeyedRwLock).
-    ReadGuard(LockLease), SharedToken = SharedToken, read_lock -> AcquireLock
+    ReadGuard, SharedToken = SharedToken, read_lock -> AcquireLock::{wait, poll}
 }
 
 guard! {
     /// Exclusive access to a key of a [`KeyedRwLock`](super::KeyedRwLock).
-    WriteGuard(LockLease), Token = identity, write_lock -> AcquireLock
+    WriteGuard, Token = identity, write_lock -> AcquireLock::{wait, poll}
 }
 
 impl<K: Key> WriteGuard<K> {

@@ -1,0 +1,58 @@
+//! What a keyed lock needs of its private leases. Their clock stands still, and nothing closes them or reads their ends or
+//! metrics, so their fast paths skip all that.
+
+use core::mem::ManuallyDrop;
+
+use super::holder::Holder;
+use super::lease::Lease;
+use crate::id::Token;
+use crate::store::key::Key;
+
+/// The guard of a keyed lock: a plain lease, a reader or a writer.
+#[allow(missing_debug_implementations, reason = "only a sealed trait names it")]
+pub struct LockLease<K: Key>(ManuallyDrop<Lease<K>>);
+
+impl<K: Key> LockLease<K> {
+    #[inline(always)]
+    pub(super) fn new(lease: Lease<K>) -> Self {
+        Self(ManuallyDrop::new(lease))
+    }
+
+    pub(crate) fn key(&self) -> &K {
+        self.0.key()
+    }
+
+    pub(crate) fn token(&self) -> Token {
+        self.0.token()
+    }
+
+    /// Makes a writer a reader.
+    pub(crate) fn downgrade(&self) {
+        let tenure = self.0.tenure();
+        tenure.holder.backend().downgrade(tenure.lease());
+    }
+}
+
+impl<K: Key> Drop for LockLease<K> {
+    #[inline]
+    fn drop(&mut self) {
+        // SAFETY: a lease was granted, and the field is not used again.
+        unsafe {
+            if !self.0.tenure().unlock_unseen() {
+                self.0.release_seen(false);
+            }
+        }
+    }
+}
+
+impl<K: Key> Holder<K> {
+    /// Returns whether any holder has a plain lease on a key.
+    pub(crate) fn is_key_held(&self, key: &K) -> bool {
+        self.state().leases.owner(key).is_some()
+    }
+
+    /// Returns whether a key has a reader or a writer.
+    pub(crate) fn is_rw_locked(&self, key: &K) -> bool {
+        self.state().leases.is_rw_locked(key)
+    }
+}
