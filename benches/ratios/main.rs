@@ -19,6 +19,7 @@ mod peers;
 mod permits;
 mod pool;
 mod report;
+mod requests;
 mod sessions;
 mod threads;
 mod timers;
@@ -59,6 +60,7 @@ const LEGEND: &str = "\
 # keyed_*: `Leases` with a holder per thread (own), for all threads (shared) or per request (each)
 # guarded_*, contended_*: wall time / requests of all workers; p999: 99.9th percentile of the waits for a key
 # permits_K_of_N: an uncontended permit while K of N are held; plain: a plain lease
+# requests_*: one of 1,024 keys per request; _4_keys: the threads share four; _new_keys: no key recurs
 # sessions_SIZE_*: with so many live sessions; timers: the better of `DelayQueue` and moka; scan: a `DashMap`
 # values_*: an update of one of 1,024 values, in a `LeasedMap` or through a guard (churn: an insertion or a removal);
 #   a flight with 1 or 100 callers; a call to one of 10,000 actors
@@ -141,6 +143,7 @@ fn run(mut report: Report, pace: Pace, traces: &[Trace]) {
     claims::claims(&mut report, pace);
     pool::pool(&mut report, pace);
     permits::permits(&mut report, pace);
+    requests::requests(&mut report, pace);
     sessions::sessions(&mut report, pace);
     values::values(&mut report, pace);
     keyed::keyed(&mut report, pace, traces);

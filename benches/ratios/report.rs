@@ -90,6 +90,7 @@ impl Level {
             (name, "plain") if name.starts_with("permits_") => Self::AtMost(2.0),
             (name, "lockable") if name.starts_with("values_") => Self::AtMost(0.8),
             (name, "lockmap") if name.starts_with("values_") => Self::AtMost(2.5),
+            (name, _) if name.starts_with("requests_") => return Self::of_request(name),
             (_, "async_singleflight") => Self::AtMost(1.0),
             (_, "spawn_blocking") => Self::AtMost(1.25),
             (_, "kameo") => Self::AtMost(0.5),
@@ -112,12 +113,24 @@ impl Level {
             ("keyed_traces_t1_own", _) => Self::AtMost(1.0),
             ("keyed_traces_t2_own", _) => Self::AtMost(0.6),
             ("keyed_traces_long_held_own", _) => Self::AtMost(1.5),
+            ("keyed_traces_long_held_lock", _) => Self::AtMost(1.25),
             ("keyed_cold_own", _) => Self::AtMost(2.0),
             (cell, _) if cell.starts_with("keyed_hot") || cell.starts_with("keyed_once") => {
                 Self::AtMost(if cell.ends_with("_each") { 2.5 } else { 1.1 })
             }
             (cell, _) => return Self::of_waiting(cell),
         })
+    }
+
+    fn of_request(cell: &str) -> Option<Self> {
+        Some(Self::AtMost(match cell.strip_prefix("requests_")? {
+            "read_t1" | "write_t1" | "read_4_keys_t1" | "read_4_keys_t2" => 1.25,
+            "read_t2" | "write_t2" => 1.0,
+            "permit_t1" | "permit_t2" | "new_holder_t1" => 1.5,
+            "pair_t1" => 1.1,
+            "pair_t2" | "new_holder_t2" => 0.7,
+            _ => return None,
+        }))
     }
 
     fn of_waiting(cell: &str) -> Option<Self> {

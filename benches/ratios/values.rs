@@ -52,7 +52,11 @@ pub(crate) fn values(report: &mut Report, pace: Pace) {
 }
 
 /// Returns a side whose threads each call `operation` with random keys of their own.
-fn side<'a>(name: &'static str, threads: usize, operation: impl Fn(u64) + Sync + 'a) -> Side<'a> {
+pub(crate) fn side<'a>(
+    name: &'static str,
+    threads: usize,
+    operation: impl Fn(u64) + Sync + 'a,
+) -> Side<'a> {
     Side::new(name, move |round| {
         together(threads, round.operations, |thread| {
             let (share, operation) = (RESIDENT / threads, &operation);

@@ -9,10 +9,12 @@ use super::report::Callbacks;
 use super::sited::Sited;
 use super::time::{StoppedClock, Time};
 use crate::holder::{Holder, Leases};
+use crate::store::hasher::DefaultHashBuilder;
 use crate::store::key::Key;
 use crate::sync::Mutex;
 use crate::sync::std_arc::Arc;
 use crate::sync::std_once::OnceLock;
+use crate::table::builder::Builder;
 use crate::table::lease_table::LeaseTable;
 
 /// No lease expires, whatever its term. But each life of a table's page uses up the longest term that it has granted, and
@@ -113,14 +115,31 @@ impl<K: Key> Inner<K> {
     }
 
     fn start() -> Box<dyn AnyLive> {
-        // Sweeping by hand starts no thread, and nothing ever becomes due.
-        let table = LeaseTable::builder().clock(StoppedClock).sweep_by_hand().evict_idle_keys();
-        let leases = Leases::from(table.build().expect("the settings are valid"));
+        let leases = Leases::from(table().build().expect("the settings are valid"));
         Box::new(Live::<K> { holder: leases.holder("keyed lock", TERM), monitor: Mutex::new(None) })
     }
 
     /// Returns the holder, unless the lock was never used.
     pub(super) fn used_holder(&self) -> Option<&Holder<Sited<K>>> {
         Some(&Self::typed(&**self.live.get()?).holder)
+    }
+}
+
+fn table<K: Key>() -> Builder<K, DefaultHashBuilder, StoppedClock> {
+    // Sweeping by hand starts no thread, and nothing ever becomes due.
+    LeaseTable::builder().clock(StoppedClock).sweep_by_hand().evict_idle_keys()
+}
+
+#[cfg(all(test, not(any(leasehold_loom, leasehold_shuttle, leasehold_tiny))))]
+mod tests {
+    use super::*;
+
+    /// Each key makes the table's only shard replace pages, which wear out after 1,000 lives with a term of an hour.
+    #[test]
+    fn distinct_keys_wear_out_no_page() {
+        let table = table::<u64>().shards(1).build().unwrap();
+        let holder = Leases::from(table.clone()).holder("", TERM);
+        (0..400_000).for_each(|key| drop(holder.acquire(key).wait().unwrap()));
+        assert_eq!(table.engine().arena.0.resting(), 0);
     }
 }

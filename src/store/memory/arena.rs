@@ -254,6 +254,11 @@ impl<K> Arena<K> {
         }
     }
 
+    #[cfg(all(test, not(any(leasehold_loom, leasehold_shuttle, leasehold_tiny))))]
+    pub(crate) fn resting(&self) -> usize {
+        self.resting.lock().len()
+    }
+
     /// Returns a page that has rested for long enough. It begins at tick 0 again.
     ///
     /// Only here does the proof depend on a bound: no thread stays within a single operation while the clock goes

@@ -1,0 +1,88 @@
+//! Readers, writers, permits, pairs of keys and a holder per request, against the fastest map of locks that removes idle
+//! entries. The peers have our hasher, and the 128 shards that they would choose on 32 CPUs.
+
+use std::hint::black_box;
+use std::sync::Arc;
+
+use dashmap::DashMap;
+use foldhash::fast::RandomState;
+use leasehold::{KeyedLock, KeyedRwLock, Leases};
+use lockmap::LockMap;
+use parking_lot::RwLock;
+use tokio::sync::Semaphore;
+
+use crate::leases::TERM;
+use crate::measure::{Pace, Side, compare};
+use crate::report::Report;
+use crate::values::side;
+
+const SHARDS: usize = 128;
+
+struct Entries<V>(DashMap<u64, Arc<V>, RandomState>, fn() -> V);
+
+impl<V> Entries<V> {
+    fn new(make: fn() -> V) -> Self {
+        Self(DashMap::with_hasher_and_shard_amount(RandomState::default(), SHARDS), make)
+    }
+
+    /// Uses a key's entry, and removes it if it is idle then.
+    fn with(&self, key: u64, work: impl FnOnce(&V)) {
+        let entry = self.0.entry(key).or_insert_with(|| Arc::new(self.1())).clone();
+        work(&entry);
+        drop(entry);
+        self.0.remove_if(&key, |_, entry| Arc::strong_count(entry) == 1);
+    }
+}
+
+fn unlock<G>(guard: G) {
+    drop(black_box(guard));
+}
+
+pub(crate) fn requests(report: &mut Report, pace: Pace) {
+    for threads in [1, 2] {
+        let mut run = |cell: &str, peer: &str, sides: [Side<'_>; 2]| {
+            let name = format!("requests_{cell}_t{threads}/{peer}");
+            if report.wants(&name) {
+                report.times(&name, compare(sides.into(), pace)[0].1);
+            }
+        };
+        macro_rules! run {
+            ($cell:literal, $ours:expr, $peer:literal, $theirs:expr) => {
+                run($cell, $peer, [side("ours", threads, $ours), side($peer, threads, $theirs)])
+            };
+        }
+
+        let (lock, locks) = (KeyedRwLock::<u64>::new(), Entries::new(RwLock::<()>::default));
+        let read = |key| unlock(lock.read(key).wait());
+        let write = |key| unlock(lock.write(key).wait());
+        let their_read = |key| locks.with(key, |it| unlock(it.read()));
+        let their_write = |key| locks.with(key, |it| unlock(it.write()));
+        run!("read", read, "dashmap", their_read);
+        run!("write", write, "dashmap", their_write);
+        run!("read_4_keys", |key| read(key % 4), "dashmap", |key| their_read(key % 4));
+        run!("write_4_keys", |key| write(key % 4), "dashmap", |key| their_write(key % 4));
+
+        let leases = Leases::<u64>::default();
+        let (me, semaphores) = (leases.holder("worker", TERM), Entries::new(|| Semaphore::new(4)));
+        let permit = |key| unlock(me.permit(key, 4).wait().expect("a slot is free"));
+        let their_permit = |key| semaphores.with(key, |it| unlock(it.try_acquire()));
+        // Far more keys than the permit table keeps idle pools for.
+        let spread = |key: u64| key ^ fastrand::u64(..1 << 20);
+        run!("permit", permit, "dashmap", their_permit);
+        run!("permit_new_keys", |key| permit(spread(key)), "dashmap", |key| their_permit(spread(
+            key
+        )));
+
+        let lock = KeyedLock::<u64>::new();
+        let map = LockMap::<u64, (), _>::with_capacity_and_shard_amount_and_hasher(
+            0,
+            SHARDS,
+            RandomState::default(),
+        );
+        let their_pair = |key: u64| unlock((map.entry(key.min(!key)), map.entry(key.max(!key))));
+        run!("pair", |key| unlock(lock.lock_all([key, !key]).wait()), "lockmap", their_pair);
+        let lease =
+            |key| unlock(leases.holder("request", TERM).acquire(key).wait().expect("it is free"));
+        run!("new_holder", lease, "lockmap", |key| unlock(map.entry(key)));
+    }
+}
