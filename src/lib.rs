@@ -68,13 +68,13 @@
 
 // The layers, top first. A file imports only from its own folder or a lower layer, which `tests/tidy` checks.
 //
-// Start with the path that users run: `Tenure::start_plain` in `holder/state/tenure.rs`, explained in
+// Start with the path that users run: `Tenure::start_plain` in `holder/index/fast_path.rs`, explained in
 // `docs/internals/short-leases.md`. The table behind it starts at `engine/grant.rs` and `docs/internals/protocol.md`.
 //
 //  11  testing/    a simulated cluster, fault injection, an in-memory backend, a history checker
 //  10  patterns/   the keyed lock, which is `Leases` on a stopped clock; leased map, single flight, job queue and runner,
 //                  thread pool, election, registry, shards, read leases
-//   9  holder/     Leases, Holder, Lease and permits, with the fast path in `state` and `short`
+//   9  holder/     Leases, Holder, Lease and permits, in layers of its own; the fast path is in `index`
 //   8  table/      the low-level API: LeaseTable, Builder, LeaseGuard
 //      grantor/    the contract for remote backends
 //   7  monitor/    metrics, recordings, deadlock and pause detection

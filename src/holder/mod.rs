@@ -1,72 +1,47 @@
 //! What most users see: `Leases` grant, a `Holder` requests, and its work keeps a `Lease`.
 //!
-//! Most files here are the public handles. To follow a lease, read `acquire`, then `state/tenure`.
+//! The folders are layers, top first. `tests/tidy` checks that imports run downwards.
 //!
-//! | folder | what is in it |
+//! | folder | contents |
 //! |---|---|
-//! | `state` | the data behind the handles, and in `state/backend` the seam to what grants the leases |
-//! | `backend` | the in-process backends |
-//! | `short` | the fast path: an index of held keys in front of the table |
-//! | `remote` | everything about leases that span processes |
-//! | `permits` | permits, and shared and exclusive leases |
-//! | `report` | ends, holdings, deadlocks and recordings |
+//! | `table`, `permits`, `remote` | three ways to grant, each behind the traits of `state/seam.rs` |
+//! | `report` | holdings and deadlocks, across all of them |
+//! | `api` | the public handles and futures |
+//! | `index` | the fourth way to grant: the fast path in front of the table, which `api` calls without a trait |
+//! | `state` | the data behind the handles, the life of a request, and the seam |
+//! | `common` | errors, and small parts that know no request |
+//!
+//! The state embeds some plain data of the layers above it, so those files rank below it: `buckets`, `queue`,
+//! `short_lease` and `short_lock` in `index`, and `grant` in `remote`. It also calls the methods that `index` adds to its
+//! types, to find or end a lease that is in the index.
 
-mod acquire;
-mod acquire_all;
-mod backend;
-mod builder;
-mod composite;
-mod deadline;
-mod ended;
-mod error;
-mod flags;
-mod for_patterns;
-mod grant;
-#[expect(
-    clippy::module_inception,
-    reason = "a folder for the holder's side, and a file for the holder"
-)]
-mod holder;
-mod kept;
-mod keyed_lock;
-mod lease;
-mod leases;
-mod name;
+mod api;
+mod common;
+mod index;
 pub mod permits;
 mod remote;
-mod reply;
 mod report;
-mod role;
-mod short;
-mod shutdown;
 mod state;
-#[cfg(feature = "tokio")]
-mod tokio;
-mod unshared;
-mod watch;
+mod table;
 
-pub(crate) use crate::sync::block_on::{block_on, block_until};
-pub(crate) use crate::sync::wake::wake_all;
-pub(crate) use crate::sync::waker_set::Wakers;
-pub(crate) use crate::time::{Timeout, Timer};
-pub(crate) use keyed_lock::LockLease;
-pub(crate) use lease::Renewed;
+pub(crate) use api::keyed_lock::LockLease;
+pub(crate) use api::lease::Renewed;
+pub(crate) use common::shutdown::{Listener, Phase};
+pub(crate) use index::fast_path::STOPPED_AT;
 pub(crate) use remote::replies::Grants;
 pub(crate) use remote::scope::{Connection, Query, Scope, Shadow};
-pub(crate) use shutdown::{Listener, Phase};
-pub(crate) use state::STOPPED_AT;
 
-pub use acquire::Acquire;
-pub use acquire_all::{AcquireAll, AcquireArray};
-pub use builder::LeasesBuilder;
-pub use ended::Ended;
-pub use error::{AcquireError, Cause, Lost, RevokeError, Unreachable};
-pub use holder::Holder;
-pub use lease::Lease;
-pub use leases::Leases;
-pub use reply::Reply;
+pub use api::acquire::Acquire;
+pub use api::acquire_all::{AcquireAll, AcquireArray};
+pub use api::builder::LeasesBuilder;
+pub use api::ended::Ended;
+pub use api::holder::Holder;
+pub use api::lease::Lease;
+pub use api::leases::Leases;
+pub use api::watch::Watch;
+pub use common::end_event::End;
+pub use common::ends::Ends;
+pub use common::error::{AcquireError, Cause, Lost, RevokeError, Unreachable};
+pub use common::reply::Reply;
 pub use report::deadlock::Deadlock;
-pub use report::end::End;
-pub use report::ends::Ends;
 pub use report::holdings::Holding;
-pub use watch::Watch;

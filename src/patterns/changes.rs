@@ -19,7 +19,7 @@ use std::collections::{BTreeMap, VecDeque};
 use futures_core::Stream;
 
 use crate::events::receive::{self, RecvTimeoutError};
-use crate::holder::wake_all;
+use crate::sync::wake::wake_all;
 
 /// How many changes a watcher may leave unread, if it does not set another number.
 const MAX_UNREAD: usize = 1024;

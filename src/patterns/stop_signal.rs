@@ -3,8 +3,9 @@
 use core::future::poll_fn;
 use core::task::{Poll, Waker};
 
-use crate::holder::{Wakers, wake_all};
 use crate::sync::Lock;
+use crate::sync::wake::wake_all;
+use crate::sync::waker_set::Wakers;
 
 /// A flag that is raised once, and the tasks that wait for it.
 pub(super) struct StopSignal(Lock<(bool, Wakers)>);

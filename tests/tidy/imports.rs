@@ -1,13 +1,13 @@
 //! The imports of each file of `src`, and the layer in which the file is.
 //!
-//! The layers are those of the map in `src/lib.rs`. Unit tests may import anything, and re-exports are no imports.
+//! The layers are those of the maps in `src/lib.rs` and `src/holder/mod.rs`. Unit tests may import anything.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 use crate::sources::Source;
 
 /// The layers from the lowest one up. Modules of one layer do not know each other.
-const LAYERS: [&[&str]; 11] = [
+const LAYERS: &[&[&str]] = &[
     &["sync"],
     &["id"],
     &["clock", "wheel", "fence", "error"],
@@ -16,6 +16,14 @@ const LAYERS: [&[&str]; 11] = [
     &["engine"],
     &["monitor"],
     &["table", "grantor"],
+    &["holder/common"],
+    &["holder/index/buckets", "holder/remote/grant"],
+    &["holder/index/short_lease", "holder/index/short_lock"],
+    &["holder/index/queue"],
+    &["holder/state"],
+    &["holder/index"],
+    &["holder/api"],
+    &["holder/table", "holder/permits", "holder/remote", "holder/report"],
     &["holder"],
     &["patterns"],
     &["testing"],
@@ -31,11 +39,6 @@ fn module_of(path: &str) -> Module {
     let path = path.trim_start_matches("src/").trim_end_matches(".rs");
     let path = path.strip_suffix("/mod").unwrap_or(path);
     path.split('/').filter(|part| *part != "lib").map(str::to_owned).collect()
-}
-
-fn layer_of(module: &[String]) -> Option<usize> {
-    let top = module.first()?;
-    LAYERS.iter().position(|layer| layer.contains(&top.as_str()))
 }
 
 /// Splits code into identifiers, `::`, and single other characters.
@@ -57,101 +60,130 @@ fn tokens_of(code: &str) -> Vec<&str> {
     tokens
 }
 
-/// Adds the paths of a tree such as `a::{b, c::D}` to `found`. Returns the position after it.
-fn read_tree(tokens: &[&str], mut at: usize, before: &[&str], found: &mut Vec<Module>) -> usize {
+/// A path in the code, from the root of the crate.
+struct Path {
+    to: Module,
+    /// The name under which `pub use` re-exports it.
+    export: Option<String>,
+}
+
+/// Adds the paths of a tree such as `a::{b, c::D}` to `found`, each with the name that it binds. Returns the position
+/// after the tree.
+fn read_tree(
+    tokens: &[&str],
+    mut at: usize,
+    before: &[String],
+    found: &mut Vec<(Module, String)>,
+) -> usize {
     let mut path = before.to_vec();
     while let Some(&token) = tokens.get(at) {
         at += 1;
-        if token == "{" {
-            while tokens.get(at).is_some_and(|next| *next != "}") {
-                at = read_tree(tokens, at, &path, found);
-                at += usize::from(tokens.get(at) == Some(&","));
+        match token {
+            "{" => {
+                while tokens.get(at).is_some_and(|next| *next != "}") {
+                    at = read_tree(tokens, at, &path, found);
+                    at += usize::from(tokens.get(at) == Some(&","));
+                }
+                return at + 1;
             }
-            return at + 1;
+            "crate" => path.clear(),
+            "super" => _ = path.pop(),
+            "self" => {}
+            name => path.push(name.to_owned()),
         }
-        path.push(token);
         if tokens.get(at) != Some(&"::") {
             break;
         }
         at += 1;
     }
-    found.push(path.into_iter().map(str::to_owned).collect());
-    // Skips the new name of an import.
-    if tokens.get(at) == Some(&"as") { at + 2 } else { at }
+    let is_renamed = tokens.get(at) == Some(&"as");
+    let name = if is_renamed { tokens[at + 1] } else { path.last().map_or("", String::as_str) };
+    found.push((path.clone(), name.to_owned()));
+    if is_renamed { at + 2 } else { at }
 }
 
-/// Returns the paths in a file's code that begin with `crate`, `super` or `self`, from the root of the crate.
-fn paths_in(source: &Source) -> Vec<Module> {
+/// Returns the paths in a file's code that begin with `crate`, `super` or `self`, or follow `use`.
+fn paths_in(source: &Source) -> Vec<Path> {
     let code = source.code();
     let until = source.tests_from().min(code.len());
     let code = code[..until].join("\n");
-    let tokens = tokens_of(&code);
-    let module = module_of(&source.path);
+    let (tokens, module) = (tokens_of(&code), module_of(&source.path));
     let mut paths = Vec::new();
     let mut at = 0;
-    let mut is_reexport = false;
     while at < tokens.len() {
-        match tokens[at] {
-            "use" => is_reexport = at > 0 && matches!(tokens[at - 1], "pub" | ")"),
-            ";" => is_reexport = false,
-            _ => {}
-        }
-        let begins = matches!(tokens[at], "crate" | "super" | "self")
-            && tokens.get(at + 1) == Some(&"::")
-            && (at == 0 || tokens[at - 1] != "::");
-        if !begins {
+        let before = |back: usize| at.checked_sub(back).map_or("", |at| tokens[at]);
+        let is_rooted =
+            matches!(tokens[at], "crate" | "super" | "self") && !matches!(before(1), "::" | "in");
+        if !(is_rooted || before(1) == "use") || tokens.get(at + 1) != Some(&"::") {
             at += 1;
             continue;
         }
-        let from = match tokens[at] {
-            "crate" => &[][..],
-            "super" => &module[..module.len().saturating_sub(1)],
-            _ => &module[..],
-        };
+        // The path of another crate seems to be below this module, and so leads to this file.
+        let is_export = before(1) == "use" && matches!(before(2), "pub" | ")");
         let mut found = Vec::new();
-        at = read_tree(&tokens, at + 2, &[], &mut found);
-        if !is_reexport {
-            paths.extend(found.into_iter().map(|path| [from, &path].concat()));
-        }
+        at = read_tree(&tokens, at, &module, &mut found);
+        paths.extend(
+            found.into_iter().map(|(to, name)| Path { to, export: is_export.then_some(name) }),
+        );
     }
     paths
 }
 
-/// Returns each file with the files that it imports from; `src/lib.rs` stands for a path that only the root knows.
-fn imports(sources: &[Source]) -> BTreeMap<String, Vec<String>> {
+/// Returns each file with the files that define what it imports or re-exports.
+fn imports(sources: &[Source]) -> BTreeMap<&str, BTreeSet<&str>> {
     let files: BTreeMap<Module, &str> =
         sources.iter().map(|source| (module_of(&source.path), source.path.as_str())).collect();
-    let file_of = |path: Module| {
-        let known = (1..=path.len()).rev().find_map(|len| files.get(&path[..len]));
-        known.copied().unwrap_or("src/lib.rs").to_owned()
-    };
-    let of = |source: &Source| {
-        let mut found: Vec<String> = paths_in(source).into_iter().map(file_of).collect();
-        found.sort();
-        found.dedup();
-        found.retain(|file| *file != source.path);
-        found
-    };
     let is_checked = |source: &&Source| {
         !ABOVE.contains(&source.path.as_str()) && !source.path.ends_with("tests.rs")
     };
-    sources.iter().filter(is_checked).map(|source| (source.path.clone(), of(source))).collect()
+    let paths: Vec<_> =
+        sources.iter().filter(is_checked).map(|it| (&*it.path, paths_in(it))).collect();
+    let mut exports = BTreeMap::new();
+    for (file, paths) in &paths {
+        let named = paths.iter().filter_map(|path| Some((path.export.clone()?, &path.to)));
+        exports.extend(named.map(|(name, to)| ([module_of(file), vec![name]].concat(), to)));
+    }
+    let file_of = |path: &Path| {
+        let mut to = &path.to;
+        loop {
+            // The root re-exports from all layers, so a path that only it knows stands for the root.
+            let len = (0..=to.len()).rfind(|len| files.contains_key(&to[..*len])).unwrap_or(0);
+            match to.get(..=len).and_then(|item| exports.get(item)) {
+                Some(&origin) if origin != to => to = origin,
+                _ => return files.get(&to[..len]).copied().unwrap_or("src/lib.rs"),
+            }
+        }
+    };
+    let mut imports = BTreeMap::new();
+    for (file, paths) in &paths {
+        // A `mod.rs` that only hands on the names of its files does not depend on them.
+        let is_handed_on =
+            |path: &&Path| path.export.is_some() && path.to.starts_with(&module_of(file));
+        let used = paths.iter().filter(|path| !is_handed_on(path));
+        imports.insert(*file, used.map(file_of).filter(|other| other != file).collect());
+    }
+    imports
+}
+
+/// Returns the layer of a module, and the entry of [`LAYERS`] that has it. The longest entry counts.
+fn layer_of(module: &[String]) -> Option<(usize, &'static str)> {
+    let entries =
+        LAYERS.iter().enumerate().flat_map(|(at, all)| all.iter().map(move |it| (at, *it)));
+    entries
+        .filter(|(_, entry)| module.starts_with(&module_of(entry)))
+        .max_by_key(|(_, it)| it.len())
 }
 
 /// Returns imports from a higher layer, from a neighbour on the same line, or from the root.
 pub(crate) fn wrong_imports(sources: &[Source]) -> Vec<String> {
     let mut problems = Vec::new();
     for (file, imported) in imports(sources) {
-        let module = module_of(&file);
-        let Some(layer) = layer_of(&module) else {
+        let Some((layer, own)) = layer_of(&module_of(file)) else {
             problems.push(format!("{file} is in no layer: add its module to `LAYERS`"));
             continue;
         };
         for other in imported {
-            let module_of_other = module_of(&other);
-            let is_below = layer_of(&module_of_other).is_some_and(|below| below < layer);
-            let is_own = module_of_other.first() == module.first();
-            if !is_below && !is_own {
+            if !layer_of(&module_of(other)).is_some_and(|(at, it)| at < layer || it == own) {
                 problems.push(format!("{file} imports from {other}, which is no layer below it"));
             }
         }
@@ -159,34 +191,22 @@ pub(crate) fn wrong_imports(sources: &[Source]) -> Vec<String> {
     problems
 }
 
-/// Returns a loop of files that import from each other, if there is one.
-pub(crate) fn import_loop(sources: &[Source]) -> Option<String> {
-    let mut imports = imports(sources);
-    // These files describe one object graph: leases list their holders, and holders their tenures.
-    let is_state = |file: &str| file.starts_with("src/holder/state/");
-    let outside = imports.iter().filter(|(file, _)| is_state(file)).flat_map(|(_, all)| all);
-    let outside: Vec<String> = outside.filter(|file| !is_state(file)).cloned().collect();
-    for (_, imported) in imports.iter_mut().filter(|(file, _)| is_state(file)) {
-        imported.clone_from(&outside);
-    }
-    // Removes files that import from no file that is left, until there are none of these.
-    loop {
-        let before = imports.len();
-        let left: Vec<String> = imports.keys().cloned().collect();
-        imports.retain(|_, imported| imported.iter().any(|file| left.contains(file)));
-        if imports.len() == before {
-            break;
+/// Returns the groups of files that import from each other, directly or not.
+pub(crate) fn cycles(sources: &[Source]) -> BTreeSet<Vec<&str>> {
+    let imports = imports(sources);
+    let reach = |from| {
+        let (mut reached, mut open) = (BTreeSet::new(), vec![from]);
+        while let Some(file) = open.pop() {
+            open.extend(imports.get(file).into_iter().flatten().filter(|it| reached.insert(**it)));
         }
-    }
-    let mut file = imports.keys().next()?;
-    let mut seen = Vec::new();
-    while !seen.contains(&file) {
-        seen.push(file);
-        file = imports[file].iter().find(|next| imports.contains_key(*next))?;
-    }
-    let start = seen.iter().position(|other| *other == file)?;
-    let files: Vec<&str> = seen[start..].iter().map(|file| file.as_str()).collect();
-    Some(format!("{} -> {}", files.join(" -> "), files[0]))
+        reached
+    };
+    let reached: BTreeMap<_, _> = imports.keys().map(|file| (*file, reach(*file))).collect();
+    let group = |(file, all): (&&str, &BTreeSet<_>)| {
+        let leads_back = |other: &&str| reached.get(other).is_some_and(|it| it.contains(file));
+        all.iter().copied().filter(leads_back).collect::<Vec<_>>()
+    };
+    reached.iter().map(group).filter(|group| !group.is_empty()).collect()
 }
 
 #[test]
@@ -194,6 +214,6 @@ fn paths_are_found() {
     let text = "use crate::a::{b, c::{D, e as f}};\npub(super) fn g() { super::h::i(self.j) }\n\
                 pub use self::k::L;\n// crate::m\n#[cfg(test)]\nuse crate::n;\n";
     let found = paths_in(&Source::of("src/x/y.rs", text));
-    let found: Vec<String> = found.into_iter().map(|path| path.join("::")).collect();
-    assert_eq!(found, ["a::b", "a::c::D", "a::c::e", "x::h::i"]);
+    let found: Vec<String> = found.into_iter().map(|path| path.to.join("::")).collect();
+    assert_eq!(found, ["a::b", "a::c::D", "a::c::e", "x::h::i", "x::y::k::L"]);
 }

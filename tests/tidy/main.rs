@@ -1,6 +1,6 @@
 //! Style rules that can be checked by reading the files.
 //!
-//! - Imports run down the layers, and no files import each other.
+//! - Imports run down the layers, also through `pub use`, and only the files in `CYCLES` import each other.
 //! - In `src`, synchronisation comes through `sync`, so that loom sees it.
 //! - In `src`, each atomic operation has a comment with its orderings and the reason, and is in `docs/internals/orderings.md`.
 //! - No note says that something is still to be done.
@@ -43,7 +43,7 @@ fn imports_run_down_the_layers() {
     let wrong = [
         Source::of(
             "src/store/a.rs",
-            "use crate::engine::b::B;\nuse crate::events::c;\nuse crate::D;",
+            "use crate::engine::b::B;\npub use crate::events::c;\nuse crate::D;",
         ),
         Source::of("src/engine/b.rs", "use crate::store::a;"),
         Source::of("src/events/c.rs", ""),
@@ -53,18 +53,28 @@ fn imports_run_down_the_layers() {
     assert_eq!(imports::wrong_imports(&wrong).len(), 4);
 }
 
+/// The only files that import each other. No group may have more than three.
+const CYCLES: [&[&str]; 2] = [
+    // A request that gets no cell leaves the fast path, and returns to it if its rival leaves.
+    &["src/holder/index/contention.rs", "src/holder/index/fast_path.rs"],
+    // Leases list their holders' requests, and pass them to the backend that they own.
+    &["src/holder/state/holder.rs", "src/holder/state/leases.rs", "src/holder/state/seam.rs"],
+];
+
 #[test]
 fn files_do_not_import_each_other() {
-    assert_none(imports::import_loop(&LIBRARY).into_iter().collect());
+    assert_eq!(Vec::from_iter(imports::cycles(&LIBRARY)), CYCLES);
+    // The loop closes through a re-export.
     let wrong = [
         Source::of("src/store/a.rs", "use super::b::B;"),
         Source::of("src/store/b.rs", "fn f() { crate::store::c::g() }"),
-        Source::of("src/store/c.rs", "use crate::store::{a, d};"),
+        Source::of("src/store/c.rs", "use crate::store::{A, d};"),
         Source::of("src/store/d.rs", ""),
+        Source::of("src/store/mod.rs", "pub use a::Z as A;"),
     ];
-    let found = imports::import_loop(&wrong).expect("a loop");
-    assert_eq!(found, "src/store/a.rs -> src/store/b.rs -> src/store/c.rs -> src/store/a.rs");
-    assert_eq!(imports::import_loop(&wrong[1..]), None);
+    let found = Vec::from_iter(imports::cycles(&wrong));
+    assert_eq!(found, [["src/store/a.rs", "src/store/b.rs", "src/store/c.rs"]]);
+    assert!(imports::cycles(&wrong[1..]).is_empty());
 }
 
 // ---- synchronisation -----------------------------------------------------------------------------

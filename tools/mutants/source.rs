@@ -26,7 +26,7 @@ const CORE: [&str; 9] = [
     "engine",
     "events",
     "expiry",
-    "holder/short",
+    "holder/index",
     "holder/state",
     "store",
     "sync",

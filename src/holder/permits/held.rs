@@ -6,9 +6,9 @@ use core::time::Duration;
 
 use super::fenced::SlotToken;
 use crate::fence::SharedToken;
-use crate::holder::ended::Ended;
-use crate::holder::error::Lost;
-use crate::holder::lease::Lease;
+use crate::holder::api::ended::Ended;
+use crate::holder::api::lease::Lease;
+use crate::holder::common::error::Lost;
 use crate::id::Token;
 use crate::store::key::Key;
 

@@ -2,13 +2,13 @@
 
 use core::time::Duration;
 
-use crate::holder::backend::permits;
-use crate::holder::error::{AcquireError, RevokeError, Unreachable};
-use crate::holder::leases::Leases;
-use crate::holder::reply::Reply;
-use crate::holder::role::Mode;
+use super::backend;
+use crate::holder::api::leases::Leases;
+use crate::holder::common::error::{AcquireError, RevokeError, Unreachable};
+use crate::holder::common::reply::Reply;
+use crate::holder::common::role::Mode;
 use crate::holder::state::LeasesState;
-use crate::holder::state::backend::{Owners, Source};
+use crate::holder::state::seam::{Owners, Source};
 use crate::store::into_key::IntoKey;
 use crate::store::key::Key;
 
@@ -18,7 +18,7 @@ pub(super) fn source<K: Key>(leases: &LeasesState<K>) -> Result<&Source<K>, Acqu
         return Ok(source);
     }
     let source = match leases.local() {
-        Some(table) => permits::source(&leases.time, &table.clone().permit_host()),
+        Some(table) => backend::source(&leases.time, &table.clone().permit_host()),
         None => {
             let reason = "permits and shared leases need the connection's own `Leases`";
             let compose = leases.remote().and_then(|remote| remote.permits());

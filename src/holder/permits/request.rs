@@ -11,15 +11,15 @@ use core::time::Duration;
 use super::held::{Permit, SharedLease};
 use super::owners;
 use crate::engine::first_try::FirstTry;
-use crate::holder::acquire::Acquire;
-use crate::holder::acquire_all::{AcquireAll, Next};
-use crate::holder::composite::Composite;
-use crate::holder::error::AcquireError;
-use crate::holder::holder::Holder;
-use crate::holder::keyed_lock::LockLease;
-use crate::holder::lease::Lease;
-use crate::holder::role::Role;
-use crate::holder::state::backend::Options;
+use crate::holder::api::acquire::Acquire;
+use crate::holder::api::acquire_all::{AcquireAll, Next};
+use crate::holder::api::composite::Composite;
+use crate::holder::api::holder::Holder;
+use crate::holder::api::keyed_lock::LockLease;
+use crate::holder::api::lease::Lease;
+use crate::holder::common::error::AcquireError;
+use crate::holder::common::role::Role;
+use crate::holder::state::seam::Options;
 use crate::holder::state::{HolderState, Tenure};
 use crate::id::Token;
 use crate::store::into_key::IntoKey;
@@ -56,8 +56,8 @@ impl<K: Key> Holder<K> {
     #[doc(alias("semaphore", "concurrency limit"))]
     pub fn permit(&self, key: impl IntoKey<K>, limit: usize) -> AcquirePermit<K> {
         AcquirePermit(match u16::try_from(limit.wrapping_sub(1)) {
-            Ok(last) => Request::new(self.state(), key.into_key(), Role::Permit(last)),
-            Err(_) => Request::failed(AcquireError::invalid_limit(limit)),
+            Ok(last) => PendingPermit::new(self.state(), key.into_key(), Role::Permit(last)),
+            Err(_) => PendingPermit::failed(AcquireError::invalid_limit(limit)),
         })
     }
 
@@ -88,7 +88,7 @@ impl<K: Key> Holder<K> {
     #[inline]
     #[doc(alias("RwLock", "read lock"))]
     pub fn shared(&self, key: impl IntoKey<K>) -> AcquireShared<K> {
-        AcquireShared(Request::new(self.state(), key.into_key(), Role::Shared(0)))
+        AcquireShared(PendingPermit::new(self.state(), key.into_key(), Role::Shared(0)))
     }
 
     /// Returns a request for an exclusive lease: the write side of a FIFO read-write lock.
@@ -102,7 +102,7 @@ impl<K: Key> Holder<K> {
     #[inline]
     #[doc(alias = "write lock")]
     pub fn exclusive(&self, key: impl IntoKey<K>) -> AcquireExclusive<K> {
-        AcquireExclusive(Request::new(self.state(), key.into_key(), Role::Exclusive))
+        AcquireExclusive(PendingPermit::new(self.state(), key.into_key(), Role::Exclusive))
     }
 
     /// Returns a request for [exclusive](Self::exclusive) leases on several keys, all or none. Like
@@ -133,12 +133,12 @@ impl<K: Key> Holder<K> {
 impl<K: Key> Holder<K> {
     #[inline(always)]
     pub(crate) fn read_lock(&self, key: K) -> AcquireLock<K> {
-        AcquireLock(Request::new(self.state(), key, Role::Shared(0)))
+        AcquireLock(PendingPermit::new(self.state(), key, Role::Shared(0)))
     }
 
     #[inline(always)]
     pub(crate) fn write_lock(&self, key: K) -> AcquireLock<K> {
-        AcquireLock(Request::new(self.state(), key, Role::Exclusive))
+        AcquireLock(PendingPermit::new(self.state(), key, Role::Exclusive))
     }
 }
 
@@ -148,7 +148,7 @@ fn next_exclusive<K: Key>(
     limit: Option<Duration>,
     max_waiters: MaxWaiters,
 ) -> Next<K> {
-    let mut request = Request::new(holder, key, Role::Exclusive);
+    let mut request = PendingPermit::new(holder, key, Role::Exclusive);
     (request.limit, request.max_waiters) = (limit, max_waiters);
     Box::pin(AcquireExclusive(request))
 }
@@ -166,7 +166,7 @@ fn create_permit_holder<K: Key>(
 type Granted<K> = Result<(Lease<K>, Token), AcquireError>;
 
 /// With `IS_LOCK`, the request is a keyed lock's, and tries the index first.
-struct Request<K: Key, const IS_LOCK: bool = false> {
+struct PendingPermit<K: Key, const IS_LOCK: bool = false> {
     unsent: Option<(Arc<HolderState<K>>, K, Role)>,
     sent: Option<Box<Sent<K>>>,
     limit: Option<Duration>,
@@ -181,7 +181,7 @@ enum Sent<K: Key> {
     Failed(AcquireError),
 }
 
-impl<K: Key, const IS_LOCK: bool> Request<K, IS_LOCK> {
+impl<K: Key, const IS_LOCK: bool> PendingPermit<K, IS_LOCK> {
     #[inline(always)]
     fn new(holder: &HolderState<K>, key: K, role: Role) -> Self {
         match holder.permit_holder().map_or_else(|| create_permit_holder(holder), Ok) {
@@ -303,7 +303,7 @@ macro_rules! request {
         ///
         /// May panic if it is polled after it was ready.
         #[must_use = "a request is sent when it is awaited or waited for"]
-        pub struct $name<K: Key = String>(Request<K $(, $is_lock)?>);
+        pub struct $name<K: Key = String>(PendingPermit<K $(, $is_lock)?>);
 
         impl<K: Key> $name<K> {
             /// Sets the longest time to wait, like [`Acquire::timeout`]. Default: no limit. Call it before the first poll.

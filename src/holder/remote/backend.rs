@@ -1,4 +1,4 @@
-//! The remote side of the [seam](crate::holder::state::backend), for a connection's own leases and for its scopes.
+//! The remote side of the [seam](crate::holder::state::seam), for a connection's own leases and for its scopes.
 //!
 //! A scope gives a pattern its own typed keys on top of the connection's text keys. So the leases of all patterns on a
 //! connection share one sweeper, one batch of renewals and one set of metrics.
@@ -10,12 +10,12 @@ use core::time::Duration;
 use super::connection::ScopeLink;
 use super::driver::Remote;
 use super::gate;
-use crate::holder::error::{AcquireError, RevokeError, Unreachable};
-use crate::holder::grant::{Grant, Keeper};
-use crate::holder::reply::Reply;
-use crate::holder::role::{MAX_REMOTE_HOLDERS, Mode, READER_MARK, Role};
-use crate::holder::state::backend::{
-    Backend, Compose, Control, Locality, Options, Owners, Place, RemoteControl, Source, Turn,
+use crate::holder::common::error::{AcquireError, RevokeError, Unreachable};
+use crate::holder::common::reply::Reply;
+use crate::holder::common::role::{MAX_REMOTE_HOLDERS, Mode, READER_MARK, Role};
+use crate::holder::state::grant::{Grant, Keeper, Place};
+use crate::holder::state::seam::{
+    Backend, Compose, Control, Locality, Options, Owners, RemoteControl, Source, Turn,
 };
 use crate::holder::state::{LeasesState, Tenure};
 use crate::id::{HolderId, Token};
@@ -25,8 +25,15 @@ use crate::sync::std_arc::Arc;
 use crate::waiting::queues::MaxWaiters;
 
 /// Returns the state of `Leases` that a connection grants.
-pub(crate) fn leases_state<K: Key>(remote: Arc<Remote<K>>) -> Arc<LeasesState<K>> {
+pub(super) fn leases_state<K: Key>(remote: Arc<Remote<K>>) -> Arc<LeasesState<K>> {
     RemoteBackend::own(&remote).leases(remote)
+}
+
+impl<K: Key> LeasesState<K> {
+    /// Returns the connection to the grantor, unless the leases are only a scope of it.
+    pub(super) fn connection(&self) -> Option<&Arc<Remote<K>>> {
+        self.remote()?.connection()?.downcast_ref()
+    }
 }
 
 /// Serves leases with keys of type `K` through a connection with keys of type `R`.
@@ -188,7 +195,7 @@ impl<K: Key, R: Key> Control<K> for RemoteBackend<K, R> {
 }
 
 impl<K: Key, R: Key> RemoteControl<K> for RemoteBackend<K, R> {
-    fn connection(&self) -> Option<&Arc<Remote<K>>> {
+    fn connection(&self) -> Option<&dyn Any> {
         if let Serves::Connection(remote, _) = &self.serves { Some(remote) } else { None }
     }
 

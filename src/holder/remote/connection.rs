@@ -4,9 +4,9 @@ use core::time::Duration;
 
 use super::driver::Remote;
 use crate::grantor::message::ScopeId;
-use crate::holder::error::RevokeError;
-use crate::holder::reply::Reply;
-use crate::holder::role::Role;
+use crate::holder::common::error::RevokeError;
+use crate::holder::common::reply::Reply;
+use crate::holder::common::role::Role;
 use crate::id::HolderId;
 use crate::monitor::stats::Stats;
 use crate::store::key::Key;

@@ -11,8 +11,8 @@ use crate::clock::{Clock, TickRate};
 use crate::engine::state::Engine;
 use crate::grantor::Grantor;
 use crate::grantor::message::{Answer, Client, Message};
-use crate::holder::error::AcquireError;
-use crate::holder::role::Role;
+use crate::holder::common::error::AcquireError;
+use crate::holder::common::role::Role;
 use crate::id::HolderId;
 use crate::store::hasher::DefaultHashBuilder;
 use crate::store::key::Key;
@@ -43,16 +43,13 @@ type HashKey<K> = Box<dyn Fn(&K) -> Result<u64, AcquireError> + Send + Sync>;
 
 impl<K: Key> Remote<K> {
     /// Creates a connection with the default hasher and no bound on keys.
-    pub(in crate::holder) fn new(
-        time: Arc<dyn Timebase>,
-        grantor: Box<dyn Grantor<K>>,
-    ) -> Arc<Self> {
+    pub(super) fn new(time: Arc<dyn Timebase>, grantor: Box<dyn Grantor<K>>) -> Arc<Self> {
         let hasher = DefaultHashBuilder::default();
         Self::with(time, Box::new(move |key| Ok(hasher.hash_one(key))), usize::MAX, grantor)
     }
 
     /// Creates a connection that uses the clock, timers, hasher and limits of a table. It stores nothing in the table.
-    pub(in crate::holder) fn on_table<S, C>(
+    pub(super) fn on_table<S, C>(
         table: Arc<Engine<K, S, C>>,
         grantor: Box<dyn Grantor<K>>,
     ) -> Arc<Self>

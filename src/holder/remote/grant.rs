@@ -1,6 +1,6 @@
 //! A remote lease as its holder and the connection share it.
 
-use crate::holder::deadline::{Deadline, Epoch, Until};
+use crate::holder::common::deadline::{Deadline, Epoch, Until};
 use crate::id::{HolderId, Token};
 use crate::store::handle::Valid;
 use crate::sync::std_arc::Arc;

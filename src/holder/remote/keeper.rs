@@ -6,8 +6,8 @@ use super::call::RemoteCall;
 use super::driver::Remote;
 use super::grant::RemoteGrant;
 use super::state::{Effects, RemoteState, Topic};
-use crate::holder::error::Cause;
-use crate::holder::grant::{Grant, Keeper, NotRenewed};
+use crate::holder::common::error::Cause;
+use crate::holder::state::grant::{Grant, Keeper, NotRenewed};
 use crate::store::handle::Valid;
 use crate::store::key::Key;
 

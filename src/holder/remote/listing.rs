@@ -2,10 +2,10 @@
 
 use super::scope::{Connection, Query};
 use crate::grantor::{ListError, Listed};
-use crate::holder::error::Unreachable;
-use crate::holder::lease::Lease;
-use crate::holder::leases::Leases;
-use crate::holder::reply::Reply;
+use crate::holder::api::lease::Lease;
+use crate::holder::api::leases::Leases;
+use crate::holder::common::error::Unreachable;
+use crate::holder::common::reply::Reply;
 use crate::store::key::Key;
 
 impl Leases {

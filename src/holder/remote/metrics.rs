@@ -2,7 +2,7 @@
 
 use super::tenure::{RemoteTenure, Stage};
 use crate::clock::TickRate;
-use crate::holder::error::Cause;
+use crate::holder::common::error::Cause;
 use crate::monitor::stats::Stats;
 
 /// The metrics of one connection. Updated under the lock of its state.

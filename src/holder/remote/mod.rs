@@ -3,7 +3,7 @@
 //! # One deadline
 //!
 //! The work checks its lease before each write and renews it at each step, so neither may take a round trip. Each grant
-//! has a [`Deadline`](super::deadline::Deadline) word, as a short lease does, and a check only reads that word and the
+//! has a [`Deadline`](crate::holder::common::deadline::Deadline) word, as a short lease does, and a check only reads that word and the
 //! clock. The deadline is the earlier of two times:
 //!
 //! - the end of the term, which the work's renewals move;
@@ -30,7 +30,7 @@
 //!
 //! | layer | files |
 //! |---|---|
-//! | what `Leases` and patterns call | `backend`; `gate` for permits and shared leases; `scope`; `listing` |
+//! | what `Leases` and patterns call | `connect`; `backend`; `gate` for permits and shared leases; `scope`; `listing` |
 //! | the methods of a connection | `requests` to acquire; `keeper` to hold; `replies`; `connection` |
 //! | the lock, the timer and the effects | `driver` |
 //! | plain data under that lock | `state`, with a `tenure` per request; `call`, `due_queue`, `publication`, `metrics` |
@@ -38,8 +38,9 @@
 
 mod backend;
 mod call;
+mod connect;
 mod connection;
-pub(super) mod driver;
+mod driver;
 mod due_queue;
 mod gate;
 pub(super) mod grant;
@@ -52,5 +53,3 @@ mod requests;
 pub(super) mod scope;
 mod state;
 mod tenure;
-
-pub(crate) use self::backend::leases_state;

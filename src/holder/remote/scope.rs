@@ -10,15 +10,15 @@ use super::driver::Remote;
 use super::replies::Grants;
 use crate::grantor::message::ScopeId;
 use crate::grantor::{Listed, Payload, Timing};
-use crate::holder::error::{Cause, Lost};
-use crate::holder::lease::Lease;
-use crate::holder::leases::Leases;
-use crate::holder::name::Name;
-use crate::holder::reply::Reply;
-use crate::holder::role::Role;
-use crate::holder::state::{Anchored, Anchors, HolderState, Tenure};
-use crate::holder::unshared::Unshared;
-use crate::holder::watch::Watch;
+use crate::holder::api::lease::Lease;
+use crate::holder::api::leases::Leases;
+use crate::holder::api::watch::Watch;
+use crate::holder::common::error::{Cause, Lost};
+use crate::holder::common::name::Name;
+use crate::holder::common::reply::Reply;
+use crate::holder::common::role::Role;
+use crate::holder::state::unshared::Unshared;
+use crate::holder::state::{Anchored, Anchors, HolderState, LeasesState, Tenure};
 use crate::id::Token;
 use crate::store::key::Key;
 use crate::sync::Mutex;
@@ -93,7 +93,7 @@ pub(crate) struct Scope<K: Key> {
     connection: Connection,
     id: ScopeId,
     leases: Leases<K>,
-    shadows: Anchored<K, Anchors<K>>,
+    shadows: Anchored<LeasesState<K>, Anchors<LeasesState<K>>>,
     /// The keeper of `shadows`. They expire only if the grantor cannot be reached.
     unshared: Arc<Unshared>,
 }

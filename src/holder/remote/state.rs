@@ -25,7 +25,7 @@ use super::tenure::{RemoteTenure, Stage};
 use crate::clock::TickRate;
 use crate::grantor::message::{Answer, Message, ScopeId};
 use crate::grantor::{Find, List, Listed, Payload, Release, Request, RequestId, Revoke};
-use crate::holder::error::{AcquireError, Cause};
+use crate::holder::common::error::{AcquireError, Cause};
 use crate::id::{HolderId, Token};
 use crate::monitor::stats::Stats;
 use crate::sync::std_arc::Arc;

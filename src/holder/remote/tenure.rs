@@ -7,8 +7,8 @@ use super::grant::RemoteGrant;
 use super::publication::Publication;
 use crate::grantor::message::Message;
 use crate::grantor::{Ask, Pool, Renew, Request};
-use crate::holder::error::{AcquireError, Cause};
-use crate::holder::role::Role;
+use crate::holder::common::error::{AcquireError, Cause};
+use crate::holder::common::role::Role;
 use crate::id::{HolderId, Token};
 use crate::sync::std_arc::Arc;
 

@@ -3,8 +3,8 @@
 use core::time::Duration;
 use std::collections::HashMap;
 
-use crate::holder::leases::Leases;
-use crate::holder::role::{Mode, Role};
+use crate::holder::api::leases::Leases;
+use crate::holder::common::role::{Mode, Role};
 use crate::holder::state::{LeasesState, Tenure};
 use crate::id::Token;
 use crate::monitor::stats::Stats;

@@ -6,9 +6,9 @@
 use std::collections::{HashMap, HashSet};
 
 use super::deadlock::Deadlock;
-use crate::holder::leases::Leases;
+use crate::holder::api::leases::Leases;
 use crate::holder::state::LeasesState;
-use crate::holder::state::backend::Queue;
+use crate::holder::state::seam::Queue;
 use crate::id::HolderId;
 use crate::monitor::cycles::cycles;
 use crate::store::key::Key;

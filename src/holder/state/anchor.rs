@@ -12,44 +12,48 @@ use core::ptr;
 
 use crossbeam_utils::CachePadded;
 
-use super::directory::CACHED_SLOTS_MAX;
-use super::leases::LeasesState;
-use super::roster::Roster;
-use super::tenure::TenureData;
-use crate::store::key::Key;
+use super::directory::{CACHED_SLOTS_MAX, Rosters};
+use super::roster::{Pooled, Roster};
 use crate::sync::atomic::{AtomicPtr, Ordering};
 use crate::sync::once_box::OnceBox;
 use crate::sync::std_arc::Arc;
 use crate::sync::thread_number::{self, LANES};
 
-pub(super) type SharedRoster<K> = Arc<Roster<TenureData<K>>>;
+/// The state behind an anchor.
+pub(crate) trait HasRosters {
+    type Entry: Pooled + Send + Sync + 'static;
+
+    fn rosters(&self) -> &Rosters<Self::Entry>;
+}
+
+pub(super) type SharedRoster<S> = Arc<Roster<<S as HasRosters>::Entry>>;
 
 /// The address in [`Anchor::spare`] once the handles are gone.
 const CLOSED: usize = 1;
 
 #[repr(align(64))]
-pub(crate) struct Anchor<K: Key> {
-    _state: Arc<LeasesState<K>>,
+pub(crate) struct Anchor<S: HasRosters> {
+    _state: Arc<S>,
     /// Null, [`CLOSED`], or an empty roster from `Arc::into_raw`, which also stands for one reference to this anchor.
-    spare: AtomicPtr<Roster<TenureData<K>>>,
+    spare: AtomicPtr<Roster<S::Entry>>,
 }
 
 /// What the clones of a `Leases` handle share. The alignment keeps it off the cache line of its reference count.
 #[repr(align(64))]
-pub(crate) struct Anchors<K: Key> {
-    state: Arc<LeasesState<K>>,
-    by_lane: [OnceBox<CachePadded<Arc<Anchor<K>>>>; LANES],
+pub(crate) struct Anchors<S: HasRosters> {
+    state: Arc<S>,
+    by_lane: [OnceBox<CachePadded<Arc<Anchor<S>>>>; LANES],
 }
 
 /// A reference to the state of some leases, which `O` keeps alive. A clone writes only the count of `O`.
-pub(crate) struct Anchored<K: Key, O = Anchor<K>> {
+pub(crate) struct Anchored<S: HasRosters, O = Anchor<S>> {
     /// A bitwise copy of the owner's reference, which saves an indirection.
-    state: ManuallyDrop<Arc<LeasesState<K>>>,
+    state: ManuallyDrop<Arc<S>>,
     owner: Arc<O>,
 }
 
-impl<K: Key> Anchored<K, Anchors<K>> {
-    pub(crate) fn new(state: Arc<LeasesState<K>>) -> Self {
+impl<S: HasRosters> Anchored<S, Anchors<S>> {
+    pub(crate) fn new(state: Arc<S>) -> Self {
         let by_lane = core::array::from_fn(|_| OnceBox::default());
         let owner = Arc::new(Anchors { state, by_lane });
         // SAFETY: the original lives as long as `owner`, and the copy is never dropped.
@@ -58,7 +62,7 @@ impl<K: Key> Anchored<K, Anchors<K>> {
 
     /// Returns a reference through the calling thread's anchor, and an empty roster.
     #[inline(always)]
-    pub(super) fn for_holder(&self) -> (Anchored<K>, SharedRoster<K>) {
+    pub(super) fn for_holder(&self) -> (Anchored<S>, SharedRoster<S>) {
         // Only the thread whose number is the lane's takes the spare, and others only fill a null. So it needs no swap.
         let own = self.owner.by_lane.get(thread_number::number()).and_then(OnceBox::get);
         // Acquire: pairs with the CAS in `give_back`.
@@ -73,20 +77,20 @@ impl<K: Key> Anchored<K, Anchors<K>> {
     }
 
     #[inline(never)]
-    fn without_spare(&self) -> (Anchored<K>, SharedRoster<K>) {
+    fn without_spare(&self) -> (Anchored<S>, SharedRoster<S>) {
         let spare = || AtomicPtr::new(ptr::null_mut());
         let create =
             || Arc::new(Anchor { _state: self.owner.state.clone(), spare: spare() }).into();
         let anchor = self.owner.by_lane[thread_number::lane()].get_or_init(create);
         // SAFETY: an anchor has a reference to the same state.
-        (unsafe { self.kept_by(Arc::clone(anchor)) }, self.rosters.take())
+        (unsafe { self.kept_by(Arc::clone(anchor)) }, self.rosters().take())
     }
 }
 
-impl<K: Key> Anchored<K> {
+impl<S: HasRosters> Anchored<S> {
     /// Drops the reference of a holder, and takes back its empty roster.
     #[inline(always)]
-    pub(super) fn give_back(self, roster: SharedRoster<K>) {
+    pub(in crate::holder) fn give_back(self, roster: SharedRoster<S>) {
         let (this, roster) = (ManuallyDrop::new(self), ManuallyDrop::new(roster));
         let (null, spare) = (ptr::null_mut(), Arc::as_ptr(&roster).cast_mut());
         // Release: the next holder finds the roster as this one left it. Relaxed on failure.
@@ -94,12 +98,12 @@ impl<K: Key> Anchored<K> {
             || this.owner.spare.compare_exchange(null, spare, Ordering::Release, Ordering::Relaxed);
         // After a success, the last handle may free the anchor at any moment.
         if roster.len() > CACHED_SLOTS_MAX || keep().is_err() {
-            ManuallyDrop::into_inner(this).rosters.give_back(ManuallyDrop::into_inner(roster));
+            ManuallyDrop::into_inner(this).rosters().give_back(ManuallyDrop::into_inner(roster));
         }
     }
 }
 
-impl<K: Key> Drop for Anchors<K> {
+impl<S: HasRosters> Drop for Anchors<S> {
     fn drop(&mut self) {
         for anchor in self.by_lane.iter().filter_map(OnceBox::get) {
             // Acquire: as in `for_holder`.
@@ -107,13 +111,13 @@ impl<K: Key> Drop for Anchors<K> {
             if !roster.is_null() {
                 // SAFETY: it is a roster with a reference to the anchor, as only this call closes that.
                 let (roster, _reference) = unsafe { (Arc::from_raw(roster), ptr::read(&**anchor)) };
-                self.state.rosters.give_back(roster);
+                self.state.rosters().give_back(roster);
             }
         }
     }
 }
 
-impl<K: Key, O> Anchored<K, O> {
+impl<S: HasRosters, O> Anchored<S, O> {
     /// Returns another such reference. It is not `clone`, which callers use to get a plain `Arc`.
     pub(crate) fn share(&self) -> Self {
         // SAFETY: it is the same owner.
@@ -124,14 +128,14 @@ impl<K: Key, O> Anchored<K, O> {
     ///
     /// `owner` keeps the state alive.
     #[inline(always)]
-    unsafe fn kept_by<P>(&self, owner: Arc<P>) -> Anchored<K, P> {
+    unsafe fn kept_by<P>(&self, owner: Arc<P>) -> Anchored<S, P> {
         // SAFETY: by the contract, and the copy is never dropped.
         Anchored { state: unsafe { ptr::read(&self.state) }, owner }
     }
 }
 
-impl<K: Key, O> Deref for Anchored<K, O> {
-    type Target = Arc<LeasesState<K>>;
+impl<S: HasRosters, O> Deref for Anchored<S, O> {
+    type Target = Arc<S>;
 
     #[inline(always)]
     fn deref(&self) -> &Self::Target {

@@ -67,13 +67,13 @@ impl Directory {
     }
 }
 
-pub(super) struct Rosters<T: Pooled> {
+pub(crate) struct Rosters<T: Pooled> {
     directory: Directory,
     caches: OnceBox<[CachePadded<Cache<T>>; CACHES]>,
 }
 
 impl<T: Pooled + Send + Sync + 'static> Rosters<T> {
-    pub(super) fn new() -> Self {
+    pub(in crate::holder) fn new() -> Self {
         Self { directory: Directory::new(), caches: OnceBox::default() }
     }
 
@@ -101,7 +101,7 @@ impl<T: Pooled + Send + Sync + 'static> Rosters<T> {
 
     /// Takes back the empty roster of a holder that was dropped.
     #[inline]
-    pub(super) fn give_back(&self, roster: Arc<Roster<T>>) {
+    pub(in crate::holder) fn give_back(&self, roster: Arc<Roster<T>>) {
         if roster.len() > CACHED_SLOTS_MAX {
             return self.unregister(roster);
         }
@@ -146,7 +146,7 @@ impl<T: Pooled + Send + Sync + 'static> Rosters<T> {
     }
 
     /// Returns the value that uses an id now. Ids are reused, also by other holders.
-    pub(super) fn get(&self, id: HolderId) -> Option<Entry<T>> {
+    pub(in crate::holder) fn get(&self, id: HolderId) -> Option<Entry<T>> {
         let (roster, index) = self.directory.find(id)?;
         typed::<T>(&*roster).get(index)
     }

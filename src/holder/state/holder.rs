@@ -1,4 +1,4 @@
-//! The state of a `Holder`: its terms, its roster, and ending all its leases.
+//! The state of a `Holder`: its terms, its roster of tenures, and ending all its leases.
 //!
 //! Every request writes its holder's reference count and roster. When two threads collide there, the holder splits
 //! into *lanes*: copies of itself with their own count and roster, among which threads choose by their number.
@@ -10,16 +10,17 @@ use core::time::Duration;
 use std::panic::{AssertUnwindSafe, catch_unwind, resume_unwind};
 
 use super::anchor::{Anchored, Anchors, SharedRoster};
-use super::backend::{Backend, Source};
-use super::roster::Vacancy;
-use super::tenure::{Tenure, TenureData};
-use crate::holder::deadline::Epoch;
-use crate::holder::error::Cause;
-use crate::holder::grant::Keeper;
-use crate::holder::name::Name;
+use super::grant::Keeper;
+use super::leases::LeasesState;
+use super::roster::{Entry, Vacancy};
+use super::seam::{Backend, Source};
+use super::tenure::lease_cell::LeaseCell;
+use crate::holder::common::deadline::Epoch;
+use crate::holder::common::error::Cause;
+use crate::holder::common::name::Name;
 use crate::id::HolderId;
 use crate::store::key::Key;
-use crate::sync::atomic::{AtomicBool, Ordering};
+use crate::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use crate::sync::once_box::OnceBox;
 use crate::sync::std_arc::{Arc, Weak};
 use crate::sync::thread_number::{self, LANES};
@@ -59,8 +60,8 @@ pub(crate) struct HolderState<K: Key> {
     time: NonNull<dyn Timebase>,
     /// The source of plain leases in `leases`, or for a permit holder that of permits.
     source: NonNull<Source<K>>,
-    pub(crate) leases: ManuallyDrop<Anchored<K>>,
-    pub(super) roster: ManuallyDrop<SharedRoster<K>>,
+    pub(crate) leases: ManuallyDrop<Anchored<LeasesState<K>>>,
+    pub(in crate::holder) roster: ManuallyDrop<SharedRoster<LeasesState<K>>>,
     pub(crate) terms: Terms,
     is_ended: AtomicBool,
     /// Set by the first collision, or to none by [`end`](Self::end), so that no lane appears after it.
@@ -69,7 +70,7 @@ pub(crate) struct HolderState<K: Key> {
     /// [`end`](Self::end).
     permit_holder: OnceBox<Option<Arc<Self>>>,
     #[cfg(feature = "tracing")]
-    pub(super) waits: OnceBox<crate::sync::Lock<super::trace::Waits>>,
+    pub(super) waits: OnceBox<crate::sync::Lock<Waits>>,
     /// The name as ends have it. Each lane has its own, so that threads share no reference count.
     shared_name: OnceBox<Arc<str>>,
     /// Does the same for the next holder's count.
@@ -81,10 +82,35 @@ unsafe impl<K: Key> Send for HolderState<K> {}
 // SAFETY: as for `Send`.
 unsafe impl<K: Key> Sync for HolderState<K> {}
 
+/// One request of a holder, and the lease that it is granted. Each handle of the lease has a clone.
+///
+/// It is an entry of the holder's roster, and keeps the holder alive. Its methods are in [`tenure`](super::tenure).
+pub(crate) type Tenure<K> = Entry<TenureData<K>>;
+
+pub(crate) struct TenureData<K: Key> {
+    pub(crate) holder: Arc<HolderState<K>>,
+    pub(crate) key: K,
+    pub(in crate::holder) lease: LeaseCell,
+    /// The phase and the marks: see [`marks`](super::tenure::marks).
+    pub(in crate::holder) state: AtomicU64,
+}
+
+/// The ids of a holder's requests that have begun to wait. Those that wait no more are removed in batches.
+#[cfg(feature = "tracing")]
+#[derive(Default)]
+pub(in crate::holder) struct Waits {
+    pub(super) ids: Vec<HolderId>,
+    pub(super) prune_at: usize,
+}
+
 impl<K: Key> HolderState<K> {
     /// Returns the state of a new holder.
     #[cfg_attr(not(debug_assertions), inline(always))]
-    pub(crate) fn new(leases: &Anchored<K, Anchors<K>>, name: Name, term: Duration) -> Arc<Self> {
+    pub(crate) fn new(
+        leases: &Anchored<LeasesState<K>, Anchors<LeasesState<K>>>,
+        name: Name,
+        term: Duration,
+    ) -> Arc<Self> {
         let rate = leases.rate;
         let (granted, ticks) = (term.saturating_add(term / 4), rate.ticks_floor(term));
         let margin = ticks / 8;
@@ -102,7 +128,7 @@ impl<K: Key> HolderState<K> {
     #[inline(always)]
     fn with(
         source: NonNull<Source<K>>,
-        (leases, roster): (Anchored<K>, SharedRoster<K>),
+        (leases, roster): (Anchored<LeasesState<K>>, SharedRoster<LeasesState<K>>),
         name: Name,
         terms: Terms,
         root: Option<Weak<Self>>,
@@ -166,20 +192,20 @@ impl<K: Key> HolderState<K> {
     }
 
     /// Returns the name, and allocates it at most once.
-    pub(super) fn shared_name(&self) -> Arc<str> {
+    pub(in crate::holder) fn shared_name(&self) -> Arc<str> {
         self.shared_name.get_or_init(|| self.name.to_shared()).clone()
     }
 
     /// Starts the sweeper for the first request, and returns the current tick if a short lease can be granted then.
     #[cold]
     #[inline(never)]
-    pub(super) fn now_after_start(&self) -> Option<u64> {
+    pub(in crate::holder) fn now_after_start(&self) -> Option<u64> {
         self.leases.start_sweeper().ok()?;
         self.time().now_if_granting(self.terms.granted_ticks).filter(|now| self.may_grant_at(*now))
     }
 
     #[inline(always)]
-    pub(super) fn may_grant_at(&self, now: u64) -> bool {
+    pub(in crate::holder) fn may_grant_at(&self, now: u64) -> bool {
         now < Epoch::LAST_GRANT && !self.is_ended()
     }
 
@@ -208,7 +234,7 @@ impl<K: Key> HolderState<K> {
 
     /// Claims a slot for a request. May replace a lane by its holder.
     #[inline(always)]
-    pub(super) fn vacancy(self: &mut Arc<Self>) -> Vacancy<TenureData<K>> {
+    pub(in crate::holder) fn vacancy(self: &mut Arc<Self>) -> Vacancy<TenureData<K>> {
         self.roster.claim_first(|| self.split()).unwrap_or_else(|| self.further_vacancy())
     }
 
@@ -279,7 +305,7 @@ impl<K: Key> HolderState<K> {
     }
 
     #[inline(always)]
-    pub(super) fn is_ended(&self) -> bool {
+    pub(in crate::holder) fn is_ended(&self) -> bool {
         // SeqCst: a new request sees the flag, or the scan in `end` sees the request.
         self.is_ended.load(Ordering::SeqCst)
     }

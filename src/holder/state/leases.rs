@@ -1,20 +1,20 @@
 //! The state of a `Leases`: finding requests by id, and closing.
 
-use super::backend::{Backend, Control, LocalControl, Locality, Queue, RemoteControl, Source};
+use super::anchor::HasRosters;
 use super::directory::Rosters;
-use super::marks::SENDING;
-use super::tenure::{Tenure, TenureData};
+use super::holder::{Tenure, TenureData};
+use super::seam::{Backend, Control, LocalControl, Locality, Queue, RemoteControl, Source};
+use super::tenure::marks::SENDING;
+use super::unshared::Unshared;
 use crate::clock::TickRate;
-use crate::holder::error::AcquireError;
-use crate::holder::flags::Flags;
-use crate::holder::remote::driver::Remote;
-use crate::holder::report::outboxes::Readers;
-use crate::holder::report::recordings::Recordings;
-use crate::holder::role::Role;
-use crate::holder::short::index::ShortIndex;
-use crate::holder::short::queue::Queues;
-use crate::holder::shutdown::Shutdown;
-use crate::holder::unshared::Unshared;
+use crate::holder::common::error::AcquireError;
+use crate::holder::common::flags::Flags;
+use crate::holder::common::outboxes::Readers;
+use crate::holder::common::recordings::Recordings;
+use crate::holder::common::role::Role;
+use crate::holder::common::shutdown::Shutdown;
+use crate::holder::index::buckets::ShortIndex;
+use crate::holder::index::queue::Queues;
 use crate::id::HolderId;
 use crate::store::key::Key;
 use crate::sync::Lock;
@@ -52,6 +52,15 @@ pub(crate) struct LeasesState<K: Key> {
     pub(crate) recordings: Recordings<K>,
     /// The source of permits and shared leases. The first such request creates it, so other programs do not compile it.
     pub(crate) permits: OnceBox<Source<K>>,
+}
+
+impl<K: Key> HasRosters for LeasesState<K> {
+    type Entry = TenureData<K>;
+
+    #[inline(always)]
+    fn rosters(&self) -> &Rosters<TenureData<K>> {
+        &self.rosters
+    }
 }
 
 /// A takeover ends one lease and then is granted another. Closing the table in between would lose both, so that is left
@@ -107,11 +116,6 @@ impl<K: Key> LeasesState<K> {
     /// Returns the remote backend, if a grantor grants the leases.
     pub(crate) fn remote(&self) -> Option<&Arc<dyn RemoteControl<K>>> {
         if let Locality::Remote(remote) = &self.locality { Some(remote) } else { None }
-    }
-
-    /// Returns the connection to that grantor, unless the leases are only a scope of it.
-    pub(crate) fn connection(&self) -> Option<&Arc<Remote<K>>> {
-        self.remote()?.connection()
     }
 
     /// Returns the backends that are in use.

@@ -1,32 +1,25 @@
-//! The data behind the public handles.
+//! The data behind the public handles, and the [`seam`] to what grants the leases.
 //!
 //! | data | one for each | files |
 //! |---|---|---|
 //! | [`LeasesState`] | `Leases` and its clones | `leases`, `anchor`, `directory` |
 //! | [`HolderState`] | `Holder` and its clones, or lane of a contended one | `holder`, `roster` |
-//! | [`Tenure`] | request, and the lease that it is granted | `tenure`, `marks`, `lease_cell`; hooks in `record`, `trace` |
+//! | [`Tenure`] | request, and the lease that it is granted | declared in `holder`; its methods are in `tenure/` |
+//! | [`Grant`](grant::Grant) | granted lease, as its backend keeps it | `grant`, `unshared` |
 //!
-//! Each keeps the one above alive, and can list those below, so the files of this folder form one unit. The traits in
-//! [`backend`] connect it to what grants the leases.
+//! A tenure keeps its holder alive, and a holder its leases. In the other direction, each can list those below it.
 
 mod anchor;
-pub(super) mod backend;
-pub(super) mod contention;
 mod directory;
-mod holder;
-mod lease_cell;
+pub(super) mod grant;
+pub(super) mod holder;
 mod leases;
-pub(super) mod marks;
-mod record;
-mod roster;
-mod rw_lock;
-mod tenure;
-#[cfg(feature = "tracing")]
-mod trace;
-mod watching;
+pub(super) mod roster;
+pub(super) mod seam;
+pub(super) mod tenure;
+pub(super) mod unshared;
 
 pub(super) use anchor::{Anchored, Anchors};
-pub(super) use holder::HolderState;
+pub(super) use holder::{HolderState, Tenure};
 pub(super) use leases::LeasesState;
-pub(crate) use tenure::STOPPED_AT;
-pub(super) use tenure::{Start, Tenure, WeakTenure};
+pub(super) use tenure::storage::WeakTenure;

@@ -78,7 +78,7 @@ pub(crate) unsafe trait Pooled: Sized {
     unsafe fn discard(self, index: usize, free: impl FnOnce(&Roster<Self>));
 }
 
-struct Slot<T> {
+struct RosterSlot<T> {
     header: AtomicU64,
     value: core::cell::UnsafeCell<MaybeUninit<T>>,
     /// Stands for `value` in models, where a reference reads it when it is taken and when it is dropped. Loom cannot
@@ -90,9 +90,9 @@ struct Slot<T> {
 }
 
 // SAFETY: the header admits either one writer or any number of readers to the value.
-unsafe impl<T: Send + Sync> Sync for Slot<T> {}
+unsafe impl<T: Send + Sync> Sync for RosterSlot<T> {}
 
-impl<T> Slot<T> {
+impl<T> RosterSlot<T> {
     fn new(header: u64) -> Self {
         Self {
             header: AtomicU64::new(header),
@@ -133,7 +133,7 @@ impl<T> Slot<T> {
 
 struct Segment<T: Pooled> {
     first_id: HolderId,
-    slots: Box<[Slot<T>]>,
+    slots: Box<[RosterSlot<T>]>,
     /// The slots in use, for each [`RUN`]. Empty in a small segment.
     used: Box<[AtomicU64]>,
     notes: OnceBox<Box<[T::Notes]>>,
@@ -173,10 +173,10 @@ impl<T: Pooled> Segment<T> {
 /// The slab. It is aligned so that the rosters of two threads share no cache line.
 #[repr(align(64))]
 pub(crate) struct Roster<T: Pooled> {
-    first: Slot<T>,
+    first: RosterSlot<T>,
     first_id: HolderId,
     /// The slot that was loose last, or null.
-    hint: AtomicPtr<Slot<T>>,
+    hint: AtomicPtr<RosterSlot<T>>,
     /// The top of the stack of free slots, with a tag that every pop increments.
     top: AtomicU64,
     /// The number of slots that were ever handed out.
@@ -186,9 +186,9 @@ pub(crate) struct Roster<T: Pooled> {
 }
 
 impl<T: Pooled> Roster<T> {
-    pub(super) fn new(first_id: HolderId) -> Self {
+    pub(in crate::holder) fn new(first_id: HolderId) -> Self {
         Self {
-            first: Slot::new(FREE),
+            first: RosterSlot::new(FREE),
             first_id,
             hint: AtomicPtr::new(ptr::null_mut()),
             top: AtomicU64::new(0),
@@ -199,7 +199,7 @@ impl<T: Pooled> Roster<T> {
     }
 
     #[inline(always)]
-    fn hinted(&self) -> Option<&Slot<T>> {
+    fn hinted(&self) -> Option<&RosterSlot<T>> {
         // Acquire: pairs with the store in `free`, so the slot's segment is visible.
         // SAFETY: slots live as long as the roster.
         unsafe { self.hint.load(Ordering::Acquire).as_ref() }
@@ -225,7 +225,7 @@ impl<T: Pooled> Roster<T> {
 
     /// Puts all loose slots on the stack, if the roster is about to double. Returns whether that makes doubling needless.
     #[cold]
-    pub(super) fn reclaim(&self) -> bool {
+    pub(in crate::holder) fn reclaim(&self) -> bool {
         let len = self.len();
         if !len.is_power_of_two() {
             return false;
@@ -291,7 +291,8 @@ impl<T: Pooled> Roster<T> {
         let len = 1 << number;
         let segment = segment.get().unwrap_or_else(|| {
             // SAFETY: a zeroed slot is private and has no value.
-            let (slots, notes) = (unsafe { zeroed(len, || Slot::new(0)) }, OnceBox::default());
+            let (slots, notes) =
+                (unsafe { zeroed(len, || RosterSlot::new(0)) }, OnceBox::default());
             let used = run_counts(len);
             let first_id = register(len);
             let segment = segment.get_or_init(|| Segment { first_id, slots, used, notes });
@@ -312,14 +313,14 @@ impl<T: Pooled> Roster<T> {
     /// # Safety
     ///
     /// The slot is of this roster, and the caller does not use it again.
-    pub(super) unsafe fn give_back(&self, vacancy: &Vacancy<T>) {
+    pub(in crate::holder) unsafe fn give_back(&self, vacancy: &Vacancy<T>) {
         // SAFETY: by the contract.
         self.free(unsafe { vacancy.slot.as_ref() }, vacancy.index);
     }
 
     /// Frees a private slot.
     #[inline(always)]
-    fn free(&self, slot: &Slot<T>, index: usize) {
+    fn free(&self, slot: &RosterSlot<T>, index: usize) {
         if index != 0 {
             if self.hinted().is_some_and(|hinted| loose_index(hinted.header()).is_some()) {
                 return self.push(slot, index);
@@ -332,7 +333,7 @@ impl<T: Pooled> Roster<T> {
     }
 
     #[inline(never)]
-    fn push(&self, slot: &Slot<T>, index: usize) {
+    fn push(&self, slot: &RosterSlot<T>, index: usize) {
         if index >= 4 * RUN {
             let (segment, offset) = self.segment(index).expect("the slot is in a segment");
             // Release: pairs with `Segment::add_entries`.
@@ -366,7 +367,7 @@ impl<T: Pooled> Roster<T> {
 
     /// Returns the id of a slot that the caller has claimed or refers to.
     #[inline(always)]
-    pub(super) fn id(&self, index: usize) -> HolderId {
+    pub(in crate::holder) fn id(&self, index: usize) -> HolderId {
         self.segment(index).map_or(self.first_id, |(segment, offset)| segment.first_id.plus(offset))
     }
 
@@ -392,7 +393,7 @@ impl<T: Pooled> Roster<T> {
     }
 
     /// Returns a reference to the value in a slot, if it has one.
-    pub(super) fn get(&self, index: usize) -> Option<Entry<T>> {
+    pub(in crate::holder) fn get(&self, index: usize) -> Option<Entry<T>> {
         let slot = match index {
             0 => &self.first,
             _ => self.segment(index).map(|(segment, offset)| &segment.slots[offset])?,
@@ -421,15 +422,15 @@ fn counted(header: u64) -> u64 {
 }
 
 /// A claimed slot without a value.
-pub(super) struct Vacancy<T> {
-    slot: NonNull<Slot<T>>,
+pub(in crate::holder) struct Vacancy<T> {
+    slot: NonNull<RosterSlot<T>>,
     index: usize,
 }
 
 impl<T: Pooled> Vacancy<T> {
     /// Returns the slot's address, for [`Entry::at_or_veto`].
     #[inline(always)]
-    pub(super) fn address(&self) -> usize {
+    pub(in crate::holder) fn address(&self) -> usize {
         self.slot.as_ptr().expose_provenance()
     }
 
@@ -439,7 +440,7 @@ impl<T: Pooled> Vacancy<T> {
     ///
     /// The slot was claimed from the value's roster.
     #[inline(always)]
-    unsafe fn write(&self, value: T) -> (&Slot<T>, u64) {
+    unsafe fn write(&self, value: T) -> (&RosterSlot<T>, u64) {
         // SAFETY: the value keeps the roster alive.
         let slot = unsafe { self.slot.as_ref() };
         // SAFETY: no other thread reads the value of a claimed or private slot.
@@ -455,7 +456,7 @@ impl<T: Pooled> Vacancy<T> {
     ///
     /// As for [`write`](Self::write).
     #[inline(always)]
-    pub(super) unsafe fn publish(self, value: T) -> Entry<T> {
+    pub(in crate::holder) unsafe fn publish(self, value: T) -> Entry<T> {
         // SAFETY: by the contract.
         let (slot, shared) = unsafe { self.write(value) };
         // SeqCst: releases the value, and comes before the caller reads the flags; pairs with `Roster::add_entries`.
@@ -470,7 +471,7 @@ impl<T: Pooled> Vacancy<T> {
     ///
     /// As for [`write`](Self::write).
     #[inline(always)]
-    pub(super) unsafe fn publish_unless_vetoed(&self, value: T) -> Result<Entry<T>, T> {
+    pub(in crate::holder) unsafe fn publish_unless_vetoed(&self, value: T) -> Result<Entry<T>, T> {
         // SAFETY: by the contract.
         let (slot, shared) = unsafe { self.write(value) };
         // SeqCst: as in `publish`. Relaxed on failure: the caller starts again.
@@ -486,7 +487,7 @@ impl<T: Pooled> Vacancy<T> {
 }
 
 /// A counted reference to a value in a roster, like an `Arc`.
-pub(crate) struct Entry<T: Pooled>(NonNull<Slot<T>>, PhantomData<Box<T>>);
+pub(crate) struct Entry<T: Pooled>(NonNull<RosterSlot<T>>, PhantomData<Box<T>>);
 
 // SAFETY: as for `Arc`.
 unsafe impl<T: Pooled + Send + Sync> Send for Entry<T> {}
@@ -495,25 +496,25 @@ unsafe impl<T: Pooled + Send + Sync> Sync for Entry<T> {}
 
 impl<T: Pooled> Entry<T> {
     #[inline(always)]
-    fn slot(&self) -> &Slot<T> {
+    fn slot(&self) -> &RosterSlot<T> {
         // SAFETY: this reference keeps the value alive, and the value its roster.
         unsafe { self.0.as_ref() }
     }
 
     /// Returns the slot's address, for [`at_or_veto`](Self::at_or_veto).
     #[inline(always)]
-    pub(super) fn address(&self) -> usize {
+    pub(in crate::holder) fn address(&self) -> usize {
         self.0.as_ptr().expose_provenance()
     }
 
     #[cfg(leasehold_loom)]
-    pub(super) fn index(&self) -> usize {
+    pub(in crate::holder) fn index(&self) -> usize {
         self.slot().index.get()
     }
 
     #[cfg(not(leasehold_loom))]
     #[inline(always)]
-    pub(super) fn index(&self) -> usize {
+    pub(in crate::holder) fn index(&self) -> usize {
         (self.slot().header() >> HIGH) as usize
     }
 
@@ -523,9 +524,9 @@ impl<T: Pooled> Entry<T> {
     /// # Safety
     ///
     /// The address is that of a [`Vacancy<T>`] whose roster is still allocated.
-    pub(super) unsafe fn at_or_veto(address: usize, veto: bool) -> Option<Self> {
+    pub(in crate::holder) unsafe fn at_or_veto(address: usize, veto: bool) -> Option<Self> {
         // SAFETY: by the contract.
-        let slot = unsafe { &*ptr::with_exposed_provenance::<Slot<T>>(address) };
+        let slot = unsafe { &*ptr::with_exposed_provenance::<RosterSlot<T>>(address) };
         loop {
             // Relaxed, both: the claimant only learns that it has lost. After a failure, `share` reads the header again.
             let forbid =
@@ -545,7 +546,7 @@ impl<T: Pooled> Entry<T> {
     /// After `true`, the reference is neither used nor dropped. The closures capture no reference to the value or to what
     /// it keeps alive: an argument must stay valid for the whole call, and this one may free both.
     #[inline(always)]
-    pub(super) unsafe fn drop_unseen<R>(
+    pub(in crate::holder) unsafe fn drop_unseen<R>(
         &self,
         prepare: impl FnOnce(&T) -> Option<R>,
         finish: impl FnOnce(R),
@@ -589,7 +590,7 @@ impl<T: Pooled> Entry<T> {
     ///
     /// The caller has dropped the last reference, which had this header.
     #[inline(always)]
-    unsafe fn discard(slot: NonNull<Slot<T>>, header: u64) {
+    unsafe fn discard(slot: NonNull<RosterSlot<T>>, header: u64) {
         let index = (header >> HIGH) as usize;
         // SAFETY: the slot is private and has a value, which keeps the roster alive until after `free`.
         unsafe {

@@ -16,12 +16,14 @@ use super::claim::{Claim, Hold};
 use super::entry::{Asker, Outcome, Reserved};
 use super::shared::WorkerState;
 use super::state::{NoItem, State};
-use crate::holder::{AcquireError, Lease, Timeout, block_until};
+use crate::holder::{AcquireError, Lease};
 use crate::id::Token;
 use crate::patterns::next_error::NextError;
 use crate::store::key::Key;
+use crate::sync::block_on::block_until;
 use crate::sync::std_arc::Arc;
 use crate::sync::std_atomic::Ordering;
+use crate::time::Timeout;
 
 impl<K: Key, T> WorkerState<K, T> {
     /// Returns what the state needs to know of this worker.

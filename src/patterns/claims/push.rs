@@ -11,9 +11,10 @@ use super::item::PushOptions;
 use super::line::Tickets;
 use super::shared::{Owner, Shared};
 use super::state::Rejected;
-use crate::holder::{Timeout, block_until};
 use crate::store::key::Key;
+use crate::sync::block_on::block_until;
 use crate::sync::std_arc::Arc;
+use crate::time::Timeout;
 
 /// Tries to add an item. With a waker, the producer waits if the queue is full. Without one, it stops waiting.
 pub(super) fn try_push<K: Key, T>(

@@ -32,12 +32,13 @@ use super::item::Stats;
 use super::line::{GroupLines, ProducerLine, Tickets, WorkerLine};
 use super::ready::Ready;
 use crate::clock::TickRate;
-use crate::holder::{Cause, Holder, Timer, Watch};
+use crate::holder::{Cause, Holder, Watch};
 use crate::id::Token;
 use crate::monitor::queue::QueueMetrics;
 use crate::store::key::Key;
 use crate::sync::key_index::{Indexed, KeyIndex};
 use crate::sync::std_arc::Arc;
+use crate::time::Timer;
 
 /// Why an item is not added.
 #[derive(Clone, Copy, PartialEq)]

@@ -7,9 +7,10 @@ use core::task::{Context, Poll};
 
 use super::caller::{Caller, Late, News, Outcome};
 use super::cycles::{filling, is_filling};
-use crate::holder::{AcquireError, Cause, Ended, Lease, Listener, Phase, Timer};
+use crate::holder::{AcquireError, Cause, Ended, Lease, Listener, Phase};
 use crate::store::key::Key;
 use crate::sync::std_arc::Arc;
+use crate::time::Timer;
 
 /// Returns the result of the flight that `join` joins. It also returns the lease if the caller leads already.
 pub(super) async fn complete<'a, K: Key, T: Clone + Send + Sync + 'static>(

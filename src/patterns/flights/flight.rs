@@ -18,9 +18,11 @@ use core::{iter, mem};
 
 use slab::Slab;
 
-use crate::holder::{Acquire, Timer, Watch, wake_all};
+use crate::holder::{Acquire, Watch};
 use crate::store::key::Key;
 use crate::sync::std_arc::Arc;
+use crate::sync::wake::wake_all;
+use crate::time::Timer;
 
 /// An idle stripe keeps this many flights, and an idle flight this many seats.
 pub(super) const KEPT_CAPACITY: usize = 16;

@@ -11,9 +11,11 @@ use super::caller::{Caller, Late, Outcome};
 use super::cycles::TimeoutScope;
 use super::fill::complete;
 use super::run::Run;
-use crate::holder::{AcquireError, Lease, Timeout, block_until};
+use crate::holder::{AcquireError, Lease};
 use crate::store::key::Key;
+use crate::sync::block_on::block_until;
 use crate::sync::std_arc::Arc;
+use crate::time::Timeout;
 
 /// A caller's role in a flight. Returned by [`Flights::join`](super::Flights::join).
 #[must_use = "dropping it leaves the flight"]

@@ -8,8 +8,10 @@ use core::time::Duration;
 use std::borrow::Cow;
 
 use super::cycles::TimeoutScope;
-use crate::holder::{AcquireError, Leases, Timeout, block_until};
+use crate::holder::{AcquireError, Leases};
 use crate::store::key::Key;
+use crate::sync::block_on::block_until;
+use crate::time::Timeout;
 
 /// The future of [`Flights::run`](super::Flights::run) and its variants. Await it in a task, or [wait](Self::wait) for it
 /// in a thread.

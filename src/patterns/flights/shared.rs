@@ -6,13 +6,13 @@ use core::task::Waker;
 use core::time::Duration;
 
 use super::flight::{Deferred, Flight, KEPT_CAPACITY};
-use crate::holder::{Holder, Leases, Listener, Phase, wake_all};
+use crate::holder::{Holder, Leases, Listener, Phase};
 use crate::patterns::striped::Striped;
 use crate::store::key::Key;
 use crate::sync::Lock;
 use crate::sync::key_index::KeyIndex;
 use crate::sync::std_arc::Arc;
-use crate::sync::wake::weak_waker;
+use crate::sync::wake::{wake_all, weak_waker};
 
 /// A grant is reserved for an heir for this long, or for a sixteenth of the term if that is less.
 const RESERVATION_MAX: Duration = Duration::from_millis(100);

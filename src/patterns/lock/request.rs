@@ -8,7 +8,9 @@ use core::time::Duration;
 
 use super::error::{LockError, cannot_lock};
 use super::time::Time;
-use crate::holder::{AcquireError, Timeout, block_until};
+use crate::holder::AcquireError;
+use crate::sync::block_on::block_until;
+use crate::time::Timeout;
 
 /// The limits of a request.
 #[derive(Clone, Copy, Debug, Default)]

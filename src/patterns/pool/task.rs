@@ -17,9 +17,10 @@ use core::mem;
 use core::task::{Poll, Waker};
 
 use super::error::PoolError;
-use crate::holder::{Cause, wake_all};
+use crate::holder::Cause;
 use crate::patterns::stop_signal::StopSignal;
 use crate::sync::std_arc::Arc;
+use crate::sync::wake::wake_all;
 use crate::sync::{Lock, Mutex, panics};
 
 pub(super) type TaskRef = Arc<Task<dyn Payload>>;

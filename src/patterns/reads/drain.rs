@@ -5,10 +5,11 @@ use core::pin::Pin;
 use core::task::{Context, Poll};
 use std::collections::BTreeSet;
 
-use crate::holder::{Wakers, wake_all};
 use crate::id::Token;
 use crate::sync::Lock;
 use crate::sync::std_arc::Arc;
+use crate::sync::wake::wake_all;
+use crate::sync::waker_set::Wakers;
 
 /// One call of `serve`: its lease, and its number among all calls. Later leases have larger tokens.
 pub(super) type RoundId = (Token, u64);

@@ -17,7 +17,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use super::entry::{Change, Entry, Event};
 use super::mirror::{Entries, Mirror};
 use super::overdue::Overdue;
-use crate::holder::{Cause, Leases, Timer};
+use crate::holder::{Cause, Leases};
 use crate::patterns::changes::{Feed, Later, Next, Source};
 use crate::patterns::remote::{Listing, Sink};
 use crate::store::hasher::DefaultHashBuilder;
@@ -27,6 +27,7 @@ use crate::sync::close_signal::CloseListener;
 use crate::sync::key_index::{EntryId, Indexed, KeyIndex, Scan, Search};
 use crate::sync::std_arc::Arc;
 use crate::sync::wake::weak_waker;
+use crate::time::Timer;
 
 /// How long overdue entries stay, if the registry does not set another time.
 const KEEP_OVERDUE: Duration = Duration::from_secs(30);

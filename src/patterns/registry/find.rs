@@ -9,10 +9,11 @@ use core::time::Duration;
 
 use super::directory::Directory;
 use super::entry::Entry;
-use crate::holder::{Timeout, block_until};
 use crate::store::key::Key;
+use crate::sync::block_on::block_until;
 use crate::sync::key_index::EntryId;
 use crate::sync::std_arc::Arc;
+use crate::time::Timeout;
 
 /// A future that completes with a key's entry once it is registered. Await it in a task, or [wait](Self::wait) for it
 /// in a thread. Created by [`Registry::find`](super::Registry::find).

@@ -13,11 +13,13 @@ use core::task::{Context, Poll, Waker};
 use core::time::Duration;
 
 use crate::grantor::Listed;
-use crate::holder::{Connection, Grants, Query, Reply, Timer, Unreachable, Wakers, wake_all};
+use crate::holder::{Connection, Grants, Query, Reply, Unreachable};
 use crate::sync::Lock;
 use crate::sync::panics::catch;
 use crate::sync::std_arc::{Arc, Weak};
-use crate::sync::wake::weak_waker;
+use crate::sync::wake::{wake_all, weak_waker};
+use crate::sync::waker_set::Wakers;
+use crate::time::Timer;
 
 /// Notices are coalesced for this long after a listing, plus [`PAUSE_PER_GRANT`] for each of its rows.
 const PAUSE: Duration = Duration::from_millis(10);

@@ -23,12 +23,12 @@ use super::claim_cell::Confirmation;
 use super::error_text::ErrorFormat;
 use super::job::Job;
 use super::report::{Failure, RunError, Summary};
-use crate::holder::{Reply, wake_all};
+use crate::holder::Reply;
 use crate::patterns::next_error::NextError;
 use crate::patterns::threads::{Errand, ThreadSettings, ThreadSupervisor, Watchdog};
 use crate::store::key::Key;
 use crate::sync::std_arc::Arc;
-use crate::sync::wake::weak_waker;
+use crate::sync::wake::{wake_all, weak_waker};
 use crate::sync::{Lock, panics};
 use crate::time::{Sleep, Timebase};
 

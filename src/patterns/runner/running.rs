@@ -7,9 +7,10 @@ use core::{fmt, mem};
 
 use super::pool::Pool;
 use super::report::{RunError, Summary};
-use crate::holder::{Reply, block_on};
+use crate::holder::Reply;
 use crate::patterns::threads::OwnSeat;
 use crate::store::key::Key;
+use crate::sync::block_on::block_on;
 use crate::sync::panics;
 use crate::sync::std_arc::Arc;
 

@@ -13,10 +13,10 @@ use super::error_text::{ErrorFormat, Examined};
 use super::job::Job;
 use super::pool::{Pool, Source, State, Tally};
 use super::report::{Failure, RunError};
-use crate::holder::block_on;
 use crate::patterns::next_error::NextError;
 use crate::patterns::threads::OwnSeat;
 use crate::store::key::Key;
+use crate::sync::block_on::block_on;
 use crate::sync::panics;
 use crate::sync::std_arc::Arc;
 

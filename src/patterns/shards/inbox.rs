@@ -5,9 +5,9 @@ use core::task::Waker;
 use std::collections::VecDeque;
 
 use super::error::MemberError;
-use crate::holder::wake_all;
 use crate::sync::Lock;
 use crate::sync::std_arc::Arc;
+use crate::sync::wake::wake_all;
 
 /// The shards that a member has to look at.
 pub(super) struct Inbox(Lock<Contents>);

@@ -1,0 +1,572 @@
+//! The lease, as its work has it: the work renews it before each step, and releases it by dropping it.
+//!
+//! [`Lease::renew_until`] is the difficult part: the task waits for an event, and the lease must neither expire
+//! meanwhile, nor be kept for a task that hangs afterwards. So the lease is renewed in the background until the event
+//! wakes the task. The event gets a waker of its own for that, the [`EventWaker`].
+
+use core::fmt;
+use core::future::{Future, poll_fn};
+use core::mem::ManuallyDrop;
+use core::pin::pin;
+use core::task::{Context, Poll, Waker};
+use core::time::Duration;
+use std::task::Wake;
+use std::thread;
+
+use super::ended::Ended;
+use super::watch::Watch;
+use crate::holder::common::error::{Cause, Lost};
+use crate::holder::state::{Tenure, WeakTenure};
+use crate::id::Token;
+use crate::store::key::Key;
+use crate::sync::panics;
+use crate::sync::std_arc::Arc;
+use crate::sync::std_atomic::{AtomicBool, Ordering};
+
+/// A held lock on a key. It is released on drop, and expires 1 to 9/8 terms (TTLs) after its last renewal.
+///
+/// Call [`renew`](Self::renew), the heartbeat, before each step of the work, and pass its token to the protected
+/// resource. Use [`renew_for`](Self::renew_for) before a call that may outlast the term, and
+/// [`renew_until`](Self::renew_until) to wait for an event. If the work hangs, the lease expires and the next waiter
+/// takes over.
+///
+/// Renewing takes `&mut self`, so only the lease's owner can keep it alive. Give other threads and tasks a [`Watch`].
+///
+/// `let _ = …` releases a lease immediately, so write `let _lease = …`. The opt-in lint `let_underscore_drop` catches
+/// this mistake. A lease leaked with [`core::mem::forget`] expires after its term.
+///
+/// # Example
+///
+/// ```
+/// use leasehold::Fenced;
+/// use leasehold::Leases;
+/// use std::time::Duration;
+///
+/// let leases = Leases::new(); // Create one at startup.
+/// let report = Fenced::new(Vec::new());
+/// let me = leases.holder("worker 7", Duration::from_secs(30));
+/// let mut lease = me.acquire("report").wait()?;
+/// for part in ["one", "two"] {
+///     report.write(lease.renew()?, |report| report.push(part))?; // The heartbeat. Fails if the lease was lost.
+/// }
+/// lease.release()?; // Or drop it.
+/// # Ok::<(), Box<dyn std::error::Error>>(())
+/// ```
+#[must_use = "a lease that is dropped at once is released at once"]
+pub struct Lease<K: Key = String> {
+    tenure: ManuallyDrop<Tenure<K>>,
+}
+
+impl<K: Key> Lease<K> {
+    pub(in crate::holder) fn new(tenure: Tenure<K>) -> Self {
+        Self { tenure: ManuallyDrop::new(tenure) }
+    }
+
+    #[inline(always)]
+    pub(in crate::holder) fn with_token(self) -> (Self, Token) {
+        let token = self.token();
+        (self, token)
+    }
+
+    /// Undoes [`new`](Self::new).
+    pub(in crate::holder) fn into_tenure(self) -> Tenure<K> {
+        // SAFETY: the lease is neither used nor dropped.
+        unsafe { ManuallyDrop::take(&mut ManuallyDrop::new(self).tenure) }
+    }
+
+    #[inline]
+    pub(in crate::holder) fn tenure(&self) -> &Tenure<K> {
+        &self.tenure
+    }
+
+    /// Renews the lease and returns its fencing token. The lease is then valid for at least one term, unless it is
+    /// revoked or taken over or its holder is ended.
+    ///
+    /// # Errors
+    ///
+    /// [`Lost`] if the lease has ended or is being revoked. Stop the work; [`left`](Lost::left) is the time left to
+    /// finish.
+    ///
+    /// # Example
+    ///
+    /// ```
+    /// use leasehold::{Cause, Leases};
+    /// use std::time::Duration;
+    ///
+    /// let me = Leases::new().holder("worker 7", Duration::from_secs(30));
+    /// let mut lease = me.acquire("report").wait()?;
+    /// assert_eq!(lease.renew()?, lease.token());
+    /// me.end();
+    /// assert_eq!(lease.renew().unwrap_err().cause, Cause::HolderEnded);
+    /// # Ok::<(), Box<dyn std::error::Error>>(())
+    /// ```
+    #[inline]
+    #[doc(alias("heartbeat", "keepalive"))]
+    pub fn renew(&mut self) -> Result<Token, Lost> {
+        self.tenure.renew()
+    }
+
+    /// Renews the lease, and keeps renewing it in the background during one long call. Background renewal stops after
+    /// `limit`, or at the next [`renew`](Self::renew) or [`renew_until`](Self::renew_until). If the call hangs, the
+    /// lease ends at most 1.25 terms after the limit.
+    ///
+    /// [`Duration::MAX`] means no limit, which disables hang detection. To keep a lease while idle, use
+    /// [`renew_until`](Self::renew_until) in a task. In a thread, wait for at most half a term at a time, and renew
+    /// between the waits.
+    ///
+    /// # Errors
+    ///
+    /// [`Lost`] if the lease has ended or is being revoked. Stop the work; [`left`](Lost::left) is the time left to
+    /// finish.
+    ///
+    /// # Example
+    ///
+    /// ```no_run
+    /// use leasehold::Leases;
+    /// use std::{thread, time::Duration};
+    ///
+    /// let me = Leases::new().holder("worker 7", Duration::from_secs(2));
+    /// let mut lease = me.acquire("report").wait()?;
+    /// lease.renew_for(Duration::from_secs(20))?;
+    /// thread::sleep(Duration::from_secs(3)); // One call, longer than the term.
+    /// lease.renew()?; // Ends background renewal, so hangs are detected again.
+    /// # Ok::<(), Box<dyn std::error::Error>>(())
+    /// ```
+    pub fn renew_for(&mut self, limit: Duration) -> Result<Token, Lost> {
+        let token = self.tenure.renew()?;
+        self.tenure.renew_in_background(limit);
+        Ok(token)
+    }
+
+    /// Awaits `event`, renewing the lease in the background while it is pending.
+    ///
+    /// Background renewal stops when the event wakes the task, so a blocked runtime loses the lease a term later. When
+    /// this returns, the lease is valid for at least one term, in which to handle the event.
+    ///
+    /// There is no time limit, so use this to wait for a message or another lease, not to run work.
+    ///
+    /// # Errors
+    ///
+    /// [`Lost`] as soon as the lease ends or is revoked; [`left`](Lost::left) is the time left to finish. The event is
+    /// then dropped before it completes, so a cancel-safe receive loses no message.
+    ///
+    /// # Cancel safety
+    ///
+    /// This is cancel safe if `event` is. After cancellation, the lease stays valid for one term.
+    ///
+    /// # Example
+    ///
+    /// ```
+    /// use leasehold::Leases;
+    /// use std::time::Duration;
+    ///
+    /// # let runtime = tokio::runtime::Builder::new_current_thread().build()?;
+    /// # runtime.block_on(async {
+    /// let me = Leases::new().holder("worker 7", Duration::from_secs(30));
+    /// let mut lease = me.acquire("account").await?;
+    /// let (sender, mut inbox) = tokio::sync::mpsc::channel(8);
+    /// # sender.send(100).await.unwrap();
+    /// # drop(sender);
+    /// while let Some(amount) = lease.renew_until(inbox.recv()).await? {
+    ///     println!("{amount}, under token {}", lease.token());
+    /// }
+    /// # Ok::<(), Box<dyn std::error::Error>>(())
+    /// # })?;
+    /// # Ok::<(), Box<dyn std::error::Error>>(())
+    /// ```
+    pub async fn renew_until<F: Future>(&mut self, event: F) -> Result<F::Output, Lost> {
+        let (mut event, tenure) = (pin!(event), self.tenure());
+        tenure.renew()?;
+        let mut renewed = None;
+        poll_fn(|cx| {
+            // An event that is there already takes no timer and no other waker.
+            if renewed.is_none() {
+                if let Poll::Ready(output) = event.as_mut().poll(cx) {
+                    return Poll::Ready(Ok(output));
+                }
+            }
+            let renewed = renewed.get_or_insert_with(|| Renewed::new(tenure));
+            // First: if the lease is lost, the event stays where it is.
+            let waker = renewed.renew(cx.waker())?;
+            event.as_mut().poll(&mut Context::from_waker(waker)).map(Ok)
+        })
+        .await
+    }
+
+    /// Returns the token if the lease is valid, without renewing it. A revoked lease is still valid during its grace
+    /// period, so that the holder can write its last results.
+    ///
+    /// The lease can expire right after the check, so the protected resource must still check the token.
+    ///
+    /// # Errors
+    ///
+    /// [`Lost`] if the lease has ended.
+    ///
+    /// # Example
+    ///
+    /// ```
+    /// use leasehold::Leases;
+    /// use std::time::Duration;
+    ///
+    /// let lease = Leases::new().holder("ann", Duration::from_secs(5)).acquire("report").wait()?;
+    /// assert_eq!(lease.check()?, lease.token());
+    /// # Ok::<(), Box<dyn std::error::Error>>(())
+    /// ```
+    #[inline]
+    pub fn check(&self) -> Result<Token, Lost> {
+        self.tenure.check()
+    }
+
+    /// Returns a handle with which other threads and tasks can check the lease, but not renew it.
+    ///
+    /// # Example
+    ///
+    /// See [`Watch`].
+    #[must_use]
+    pub fn watch(&self) -> Watch<K> {
+        Watch::new(Tenure::clone(&self.tenure))
+    }
+
+    /// Returns a future that completes when the lease ends. A thread can [wait](Ended::wait) for it.
+    ///
+    /// # Example
+    ///
+    /// See [`Ended`].
+    pub fn ended(&self) -> Ended<K> {
+        Ended::new(Tenure::clone(&self.tenure))
+    }
+
+    /// Returns the fencing token, which is larger than that of every earlier lease on the key. The protected resource
+    /// should reject tokens below the highest that it has seen, as [`Fenced`](crate::Fenced) does.
+    ///
+    /// # Example
+    ///
+    /// ```
+    /// use leasehold::Leases;
+    /// use std::time::Duration;
+    ///
+    /// let me = Leases::new().holder("ann", Duration::from_secs(5));
+    /// let first = me.acquire("report").wait()?.token();
+    /// assert!(me.acquire("report").wait()?.token() > first);
+    /// # Ok::<(), leasehold::AcquireError>(())
+    /// ```
+    #[inline]
+    #[must_use]
+    pub fn token(&self) -> Token {
+        self.tenure.lease().token()
+    }
+
+    /// Returns the key.
+    ///
+    /// # Example
+    ///
+    /// ```
+    /// use leasehold::Leases;
+    /// use std::time::Duration;
+    ///
+    /// let lease = Leases::new().holder("ann", Duration::from_secs(5)).acquire("report").wait()?;
+    /// assert_eq!(lease.key(), "report");
+    /// # Ok::<(), leasehold::AcquireError>(())
+    /// ```
+    #[must_use]
+    pub fn key(&self) -> &K {
+        &self.tenure.key
+    }
+
+    /// Returns how long the lease stays valid without a renewal, or zero if it has ended. This can be up to 9/8 of the
+    /// term.
+    ///
+    /// # Example
+    ///
+    /// ```
+    /// use leasehold::Leases;
+    /// use std::time::Duration;
+    ///
+    /// let lease = Leases::new().holder("ann", Duration::from_secs(8)).acquire("report").wait()?;
+    /// assert!(lease.remaining() > Duration::from_secs(8));
+    /// assert!(lease.remaining() <= Duration::from_secs(9));
+    /// # Ok::<(), leasehold::AcquireError>(())
+    /// ```
+    #[must_use]
+    pub fn remaining(&self) -> Duration {
+        self.tenure.remaining()
+    }
+
+    /// Runs `work`, and cancels it as soon as the lease ends. The work must renew the lease itself. After a revocation,
+    /// it can continue through the grace period.
+    ///
+    /// If the lease ends during the work's last poll, its result is still returned. Use [`release`](Self::release) to
+    /// learn whether the lease was valid to the end.
+    ///
+    /// # Errors
+    ///
+    /// [`Lost`] if the lease ended and the work was cancelled.
+    ///
+    /// # Cancel safety
+    ///
+    /// Dropping the future drops the work, but does not release the lease.
+    ///
+    /// # Example
+    ///
+    /// ```
+    /// use leasehold::Leases;
+    /// use std::time::Duration;
+    ///
+    /// # let runtime = tokio::runtime::Builder::new_current_thread().build()?;
+    /// # runtime.block_on(async {
+    /// let me = Leases::new().holder("worker 7", Duration::from_secs(30));
+    /// let mut lease = me.acquire("report").await?;
+    /// let parts = lease
+    ///     .run(async |lease| {
+    ///         let mut parts = 0;
+    ///         while parts < 3 && lease.renew().is_ok() {
+    ///             parts += 1; // A step.
+    ///             # tokio::task::yield_now().await;
+    ///         }
+    ///         parts
+    ///     })
+    ///     .await?;
+    /// assert_eq!(parts, 3);
+    /// lease.release()?;
+    /// # Ok::<(), Box<dyn std::error::Error>>(())
+    /// # })?;
+    /// # Ok::<(), Box<dyn std::error::Error>>(())
+    /// ```
+    pub async fn run<T>(&mut self, work: impl AsyncFnOnce(&mut Self) -> T) -> Result<T, Lost> {
+        // As `unless_over`, without moving the work into one more future.
+        let mut ended = self.ended();
+        self.tenure.check()?;
+        let mut work = pin!(work(self));
+        poll_fn(|cx| ended.poll_work(work.as_mut(), cx)).await
+    }
+
+    /// Releases the lease. Unlike dropping it, this reports whether it was valid to the end.
+    ///
+    /// # Errors
+    ///
+    /// [`Lost`] if the lease had already ended. Another holder may have started the same work.
+    ///
+    /// # Example
+    ///
+    /// ```
+    /// use leasehold::{Cause, Leases};
+    /// use std::{thread, time::Duration};
+    ///
+    /// let me = Leases::new().holder("worker 7", Duration::from_millis(20));
+    /// let lease = me.acquire("report").wait()?;
+    /// thread::sleep(Duration::from_millis(100)); // A call that takes five terms, without `renew_for`.
+    /// assert_eq!(lease.release().unwrap_err().cause, Cause::Expired);
+    /// # Ok::<(), leasehold::AcquireError>(())
+    /// ```
+    pub fn release(self) -> Result<(), Lost> {
+        // Not dropped while the key is, which may panic.
+        let this = ManuallyDrop::new(self);
+        // SAFETY: `this` is not used again after `true`.
+        if unsafe { this.tenure.release_unseen() } {
+            return Ok(());
+        }
+        ManuallyDrop::into_inner(this).end_seen()
+    }
+
+    fn end_seen(self) -> Result<(), Lost> {
+        if let Some(at) = self.tenure.end_plainly() {
+            // SAFETY: the lease is neither used nor dropped after this.
+            unsafe { ManuallyDrop::new(self).leave_after(|tenure| tenure.release_at(at)) };
+            return Ok(());
+        }
+        match give_up(&self.tenure) {
+            None | Some(Cause::Released) => Ok(()),
+            Some(cause) => Err(self.tenure.lost(cause, Duration::ZERO)),
+        }
+        // The drop passes the release on to the table.
+    }
+}
+
+/// Ends a lease as released. Returns the cause if it had ended before.
+fn give_up<K: Key>(tenure: &Tenure<K>) -> Option<Cause> {
+    tenure.cause().or_else(|| match tenure.check() {
+        Ok(_) => tenure.end(Cause::Released).err(),
+        Err(lost) => Some(lost.cause),
+    })
+}
+
+impl<K: Key> Drop for Lease<K> {
+    #[inline]
+    fn drop(&mut self) {
+        // SAFETY: the field is not used again after `true` or `release_seen`, and is never dropped.
+        unsafe {
+            if !self.tenure.release_unseen() {
+                self.release_seen(false);
+            }
+        }
+    }
+}
+
+impl<K: Key> Lease<K> {
+    /// Does the work of `drop` for a lease that is not short, or that another thread knows.
+    ///
+    /// # Safety
+    ///
+    /// As for [`leave_after`](Self::leave_after).
+    #[inline(never)]
+    pub(in crate::holder) unsafe fn release_seen(&mut self, is_caught: bool) {
+        if !is_caught && thread::panicking() {
+            // SAFETY: by the contract.
+            return unsafe { self.release_in_unwind() };
+        }
+        let release = |tenure: &Tenure<K>| match tenure.end_plainly() {
+            Some(at) => tenure.release_at(at),
+            None => release_slow(tenure),
+        };
+        // SAFETY: by the contract.
+        unsafe { self.leave_after(release) };
+    }
+
+    /// Like [`release_seen`](Self::release_seen), but discards the panic of a key, which would abort the process.
+    ///
+    /// # Safety
+    ///
+    /// As for [`leave_after`](Self::leave_after).
+    #[cold]
+    #[inline(never)]
+    unsafe fn release_in_unwind(&mut self) {
+        // SAFETY: by the contract.
+        panics::catch(|| unsafe { self.release_seen(true) });
+    }
+
+    /// Calls `release`, and then drops the reference to the tenure, also if that call panics.
+    ///
+    /// # Safety
+    ///
+    /// The lease is neither used nor dropped again.
+    #[inline(always)]
+    unsafe fn leave_after(&mut self, release: impl FnOnce(&Tenure<K>)) {
+        let leave = Leave(&mut self.tenure);
+        release(leave.0);
+        // By hand, as the compiler does not inline a destructor that unwinding needs too.
+        // SAFETY: as in `Leave`, which is disarmed.
+        unsafe { ManuallyDrop::take(ManuallyDrop::new(leave).0) }.leave();
+    }
+}
+
+/// Releases a lease that is watched, has moved in the table, or has ended.
+#[inline(never)]
+fn release_slow<K: Key>(tenure: &Tenure<K>) {
+    #[cfg(feature = "tracing")]
+    let _after_release = crate::sync::log::Postpone::new();
+    // Also if the code of a key panics, which a reader of ends is sent.
+    let release = Release(tenure);
+    if give_up(tenure) == Some(Cause::Expired) && !tenure.is_provisional() {
+        // Relaxed: a metric, on which nothing rests.
+        tenure.holder.leases.overruns.fetch_add(1, Ordering::Relaxed);
+        #[cfg(feature = "tracing")]
+        tenure.trace_overrun();
+    }
+    drop(release);
+    #[cfg(feature = "tracing")]
+    tenure.trace_short_expiry();
+}
+
+/// Releases a lease in the table when it is dropped.
+struct Release<'a, K: Key>(&'a Tenure<K>);
+
+impl<K: Key> Drop for Release<'_, K> {
+    fn drop(&mut self) {
+        self.0.release();
+    }
+}
+
+/// Gives up the reference of a lease that is being dropped, if its release panics.
+struct Leave<'a, K: Key>(&'a mut ManuallyDrop<Tenure<K>>);
+
+impl<K: Key> Drop for Leave<'_, K> {
+    #[cold]
+    fn drop(&mut self) {
+        self.0.abandon();
+        // SAFETY: the lease is being dropped, and does not use the field again.
+        panics::in_drop(|| unsafe { ManuallyDrop::take(self.0) }.leave());
+    }
+}
+
+// ---- waiting for an event --------------------------------------------------------------------------
+
+/// A lease that is renewed in the background while a task waits for an event. When this is dropped, the work has one
+/// more term.
+pub(crate) struct Renewed<'a, K: Key> {
+    tenure: &'a Tenure<K>,
+    /// The index of the task's waker, which is woken when the lease ends.
+    waker_index: Option<usize>,
+    /// The waker for the event: as the data that it shares with this, and as the event gets it.
+    event: Option<(Arc<EventWaker<K>>, Waker)>,
+}
+
+impl<'a, K: Key> Renewed<'a, K> {
+    /// Returns the wait of an owner that keeps its lease behind a lock, and so cannot lend it.
+    pub(crate) fn of(watch: &'a Watch<K>) -> Self {
+        Self::new(&watch.tenure)
+    }
+
+    fn new(tenure: &'a Tenure<K>) -> Self {
+        Self { tenure, waker_index: None, event: None }
+    }
+
+    /// Renews the lease, from now on in the background, and registers the task, which is woken when it is lost.
+    /// Returns the waker for the event.
+    pub(crate) fn renew(&mut self, waker: &Waker) -> Result<&Waker, Lost> {
+        if !self.event.as_ref().is_some_and(|(event, _)| event.waker.will_wake(waker)) {
+            self.end_event();
+            let (tenure, is_over) = (self.tenure.downgrade(), AtomicBool::new(false));
+            let event = Arc::new(EventWaker { tenure, waker: waker.clone(), is_over });
+            self.event = Some((event.clone(), event.into()));
+        }
+        self.tenure.watch(&mut self.waker_index, waker);
+        self.tenure.extend()?;
+        self.tenure.renew_in_background(Duration::MAX);
+        Ok(&self.event.as_ref().expect("just made").1)
+    }
+
+    /// Makes the event's waker leave the lease alone. The caller renews it after this.
+    fn end_event(&self) {
+        if let Some((event, _)) = &self.event {
+            // Relaxed: `renew_once_more` reads it under the lock that the next renewal takes.
+            event.is_over.store(true, Ordering::Relaxed);
+        }
+    }
+}
+
+/// Wakes the task for an event, and ends the renewals in the background: from now on the task has to run within a term,
+/// or it loses its lease.
+struct EventWaker<K: Key> {
+    tenure: WeakTenure<K>,
+    waker: Waker,
+    /// The task does not wait with this waker any more. A channel may keep it, and wake it much later.
+    is_over: AtomicBool,
+}
+
+impl<K: Key> Wake for EventWaker<K> {
+    fn wake(self: Arc<Self>) {
+        self.wake_by_ref();
+    }
+
+    fn wake_by_ref(self: &Arc<Self>) {
+        if let Some(tenure) = self.tenure.upgrade() {
+            tenure.renew_once_more(&self.is_over);
+        }
+        self.waker.wake_by_ref();
+    }
+}
+
+impl<K: Key> Drop for Renewed<'_, K> {
+    fn drop(&mut self) {
+        self.end_event();
+        self.tenure.unwatch(&mut self.waker_index);
+        // One more term for the work. If the lease is lost, the work learns of it with its next renewal.
+        panics::in_drop(|| drop(self.tenure.renew()));
+    }
+}
+
+impl<K: Key> fmt::Debug for Lease<K> {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        self.tenure.fmt_as("Lease", f)
+    }
+}

@@ -1,0 +1,26 @@
+//! The public handles and futures. They keep their data in [`state`](super::state).
+//!
+//! | files | contents |
+//! |---|---|
+//! | `leases`, `builder`, `tokio`, `unshared`, `for_patterns` | `Leases`, and their in-process constructors |
+//! | `holder`, `acquire` | `Holder`, and the future of one request |
+//! | `acquire_all`, `composite`, `kept` | requests for several keys |
+//! | `lease`, `keyed_lock`, `watch` | a held lease: for its worker, as the guard of a lock, and for observers |
+//! | `ended`, `revoked` | futures for the end of a lease |
+
+pub(super) mod acquire;
+pub(super) mod acquire_all;
+pub(super) mod builder;
+pub(super) mod composite;
+pub(super) mod ended;
+mod for_patterns;
+pub(super) mod holder;
+mod kept;
+pub(super) mod keyed_lock;
+pub(super) mod lease;
+pub(super) mod leases;
+pub(super) mod revoked;
+#[cfg(feature = "tokio")]
+mod tokio;
+mod unshared;
+pub(super) mod watch;

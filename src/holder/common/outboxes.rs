@@ -1,0 +1,325 @@
+//! The buffers between the threads that end leases and the readers of [ends](super::ends).
+//!
+//! Each reader has an outbox, and at first all outboxes are behind one *main* lock. Once threads take turns at that lock,
+//! each gets a *lane*: outboxes of its own, in which every end has a timestamp. A reader then locks all lanes at once, and
+//! merges them into its main outbox. If one end happened before another, the reader finds it no later, and its timestamp
+//! is no larger. So the order is the same as with one lock.
+//!
+//! A reader learns that there are no more ends when the leases were closed and the last end has been sent. So the
+//! [`Readers`] count what is *pending*, and close the outboxes when that count reaches zero:
+//!
+//! - one as long as the leases are not closed;
+//! - one for each request and lease that closing finds, unless its end was sent. The thread that ends it subtracts it.
+
+use core::task::{Poll, Waker};
+use core::{array, mem};
+use std::collections::VecDeque;
+use std::time::Instant;
+
+use crossbeam_utils::CachePadded;
+use slab::Slab;
+
+use super::end_event::End;
+use super::flags::Flags;
+use crate::store::key::Key;
+use crate::sync::atomic::{AtomicU64, Ordering};
+use crate::sync::once_box::OnceBox;
+use crate::sync::std_arc::Arc;
+use crate::sync::thread_number::{self, LANES};
+use crate::sync::wake::{wake_all, weak_waker};
+use crate::sync::{Lock, time};
+
+/// The main lock passes from one thread to another so often before threads get lanes.
+const SWITCHES_MAX: u32 = if cfg!(any(leasehold_loom, leasehold_shuttle)) { 0 } else { 64 };
+
+/// The ends that one reader has not received yet.
+struct Outbox<K> {
+    /// In a lane, each with the nanoseconds since [`Outboxes::epoch`].
+    ends: VecDeque<(u64, End<K>)>,
+    /// The most ends that are kept, and how many were discarded because of that.
+    capacity: usize,
+    missed: u64,
+    /// Set while the reader waits. In a lane, it is the relay.
+    waker: Option<Waker>,
+    /// Wakes the waker of the main outbox. It is not user code, so it can be cloned under a lock.
+    relay: Waker,
+}
+
+impl<K> Outbox<K> {
+    fn new(capacity: usize, relay: Waker) -> Self {
+        Self { ends: VecDeque::new(), capacity, missed: 0, waker: None, relay }
+    }
+
+    /// Returns the same reader's outbox for a lane. The reader may be waiting already.
+    fn for_lane(&self) -> Self {
+        Self { waker: Some(self.relay.clone()), ..Self::new(self.capacity, self.relay.clone()) }
+    }
+
+    /// Adds an end. Returns the one that was discarded, to be dropped when the lock is free.
+    #[inline]
+    fn push(&mut self, end: (u64, End<K>)) -> Option<(u64, End<K>)> {
+        self.ends.push_back(end);
+        let discarded = if self.ends.len() > self.capacity { self.ends.pop_front() } else { None };
+        self.missed += u64::from(discarded.is_some());
+        discarded
+    }
+
+    /// Like [`push`](Self::push), but dropping the result also wakes the reader.
+    #[inline(always)]
+    fn deliver(&mut self, stamp: u64, end: End<K>) -> (WakeNow, Option<(u64, End<K>)>) {
+        (WakeNow(self.waker.take()), self.push((stamp, end)))
+    }
+}
+
+/// Wakes a reader when it is dropped, also if the drop of a key has panicked before.
+struct WakeNow(Option<Waker>);
+
+impl Drop for WakeNow {
+    #[inline]
+    fn drop(&mut self) {
+        if self.0.is_some() {
+            wake_all(self.0.take());
+        }
+    }
+}
+
+/// The outboxes of all readers. A reader has the same index in the main ones and in each lane.
+struct Outboxes<K> {
+    list: Slab<Outbox<K>>,
+    /// The origin of timestamps. Set once there are lanes.
+    epoch: Option<Instant>,
+    /// The lane number of the last sender, and how often that has changed. These and `is_over` are unused in a lane.
+    sender: Option<usize>,
+    switches: u32,
+    /// There are no more ends, for later readers either.
+    is_over: bool,
+}
+
+impl<K> Outboxes<K> {
+    fn new(list: Slab<Outbox<K>>, epoch: Option<Instant>) -> CachePadded<Lock<Self>> {
+        Lock::new(Self { list, epoch, sender: None, switches: 0, is_over: false }).into()
+    }
+
+    #[inline]
+    fn stamp(&self) -> u64 {
+        self.epoch.map_or(0, |epoch| (time::now() - epoch).as_nanos() as u64)
+    }
+
+    /// Records a sender at the main outboxes. Returns whether it must use a lane instead.
+    #[inline]
+    fn is_contended(&mut self, lane: usize) -> bool {
+        if self.sender.replace(lane).is_some_and(|last| last != lane) {
+            self.switches = self.switches.saturating_add(1);
+        }
+        self.switches > SWITCHES_MAX
+    }
+}
+
+/// The outboxes, and the count of ends that may still be sent to them.
+pub(super) struct Shared<K> {
+    /// See the head of this file.
+    pending: AtomicU64,
+    main: CachePadded<Lock<Outboxes<K>>>,
+    /// Each is created under the main lock, which is always taken first.
+    lanes: [OnceBox<CachePadded<Lock<Outboxes<K>>>>; LANES],
+}
+
+impl<K> Shared<K> {
+    fn lanes(&self) -> impl Iterator<Item = &Lock<Outboxes<K>>> {
+        self.lanes.iter().filter_map(|lane| Some(&**lane.get()?))
+    }
+
+    #[cold]
+    fn create_lane(&self, main: &mut Outboxes<K>, number: usize) -> &Lock<Outboxes<K>> {
+        let epoch = *main.epoch.get_or_insert_with(time::now);
+        let list = main.list.iter().map(|(reader, outbox)| (reader, outbox.for_lane()));
+        self.lanes[number].get_or_init(|| Outboxes::new(list.collect(), Some(epoch)))
+    }
+
+    /// Moves a reader's ends from the lanes to its main outbox, in order, and returns those that it has no room for. If
+    /// there are none and the reader `waits`, the next end in any lane wakes it.
+    #[inline(never)]
+    fn merge(&self, main: &mut Outbox<K>, reader: usize, waits: bool) -> Vec<(u64, End<K>)> {
+        let mut lanes = Vec::from_iter(self.lanes().map(Lock::lock));
+        let mut discarded = Vec::new();
+        // The clock may be too coarse for two ends of one key. Their tokens then decide.
+        let rank = |it: &Outbox<K>| it.ends.front().map(|(stamp, end)| (*stamp, end.token));
+        while let Some((_, lane)) = (lanes.iter_mut().map(|lane| &mut lane.list[reader]))
+            .filter_map(|lane| Some((rank(lane)?, lane)))
+            .min_by_key(|(rank, _)| *rank)
+        {
+            discarded.extend(lane.ends.pop_front().and_then(|end| main.push(end)));
+        }
+        for lane in lanes.iter_mut().map(|lane| &mut lane.list[reader]) {
+            main.missed += mem::take(&mut lane.missed);
+            if waits && main.ends.is_empty() {
+                lane.waker.get_or_insert_with(|| main.relay.clone());
+            }
+        }
+        discarded
+    }
+
+    /// Returns a reader's next end. If there is none yet, the next one wakes `waker`.
+    #[inline]
+    pub(super) fn receive(&self, reader: usize, mut waker: Option<Waker>) -> Poll<Option<End<K>>> {
+        // Declared before the lock is taken, as keys are dropped without it.
+        let _discarded;
+        let mut main = self.main.lock();
+        let (has_lanes, is_over) = (main.epoch.is_some(), main.is_over);
+        let outbox = &mut main.list[reader];
+        // A bounded reader must not receive an end that newer ones in the lanes have displaced.
+        if has_lanes && (outbox.ends.is_empty() || outbox.capacity != usize::MAX) {
+            _discarded = self.merge(outbox, reader, waker.is_some());
+        }
+        let end = outbox.ends.pop_front();
+        if end.is_some() || is_over {
+            return Poll::Ready(end.map(|(_, end)| end));
+        }
+        if waker.is_some() {
+            mem::swap(&mut outbox.waker, &mut waker);
+        }
+        Poll::Pending
+    }
+
+    /// Returns how many ends a reader has not received yet, and how many it has missed.
+    pub(super) fn backlog(&self, reader: usize) -> (usize, u64) {
+        let mut main = self.main.lock();
+        let outbox = &mut main.list[reader];
+        let _discarded = self.merge(outbox, reader, false);
+        let backlog = (outbox.ends.len(), outbox.missed);
+        drop(main);
+        backlog
+    }
+
+    pub(super) fn remove(&self, reader: usize) {
+        let mut main = self.main.lock();
+        let _in_lanes = Vec::from_iter(self.lanes().map(|lane| lane.lock().list.remove(reader)));
+        let _outbox = main.list.remove(reader);
+        // Keys and wakers are user code, and are dropped when the lock is free.
+        drop(main);
+    }
+}
+
+/// The senders' side of the outboxes.
+pub(in crate::holder) struct Readers<K>(Arc<Shared<K>>);
+
+/// One that is counted as pending, until this is dropped. The drop of the last one closes the outboxes.
+pub(in crate::holder) struct PendingEnd<'a, K>(&'a Readers<K>);
+
+impl<K> Readers<K> {
+    pub(in crate::holder) fn new() -> Self {
+        let (main, lanes) =
+            (Outboxes::new(Slab::new(), None), array::from_fn(|_| OnceBox::default()));
+        Self(Arc::new(Shared { pending: AtomicU64::new(1), main, lanes }))
+    }
+
+    /// Counts one more end as pending.
+    pub(in crate::holder) fn add_pending(&self) -> PendingEnd<'_, K> {
+        // Relaxed: the caller marks a lease after this, and only a thread that finds the mark subtracts it.
+        self.0.pending.fetch_add(1, Ordering::Relaxed);
+        PendingEnd(self)
+    }
+
+    /// Returns one that was counted before, and [kept](PendingEnd::keep). Its drop subtracts it.
+    pub(in crate::holder) fn take_pending(&self) -> PendingEnd<'_, K> {
+        PendingEnd(self)
+    }
+
+    /// Closes the outboxes of all readers after the last end.
+    #[cold]
+    fn close(&self) {
+        let mut main = self.0.main.lock();
+        main.is_over = true;
+        let mut wakers = Vec::new();
+        for (_, outbox) in &mut main.list {
+            wakers.extend(outbox.waker.take());
+        }
+        drop(main);
+        wake_all(wakers);
+    }
+}
+
+impl<K: Key> Readers<K> {
+    /// Adds a reader, and returns its index. The caller then marks each request and lease that there is. Later ones are
+    /// marked because of the flag.
+    pub(super) fn add(&self, capacity: usize, flags: &Flags) -> (Arc<Shared<K>>, usize) {
+        let mut main = self.0.main.lock();
+        let reader = main.list.vacant_key();
+        let relay = weak_waker(Arc::downgrade(&self.0), move |shared| {
+            // A late call may wake the next reader with this index, which does no harm.
+            let waker = shared.main.lock().list.get_mut(reader).and_then(|it| it.waker.take());
+            wake_all(waker);
+        });
+        let outbox = Outbox::new(capacity, relay);
+        for lane in self.0.lanes() {
+            let list = &mut lane.lock().list;
+            *list = mem::take(list).into_iter().chain([(reader, outbox.for_lane())]).collect();
+        }
+        main.list.insert(outbox);
+        // Last: a sender clears it under the lock of outboxes that have no reader.
+        flags.set_read(true);
+        (self.0.clone(), reader)
+    }
+
+    /// Adds an end to the outbox of each reader. If there is none, clears their flag.
+    #[inline]
+    pub(in crate::holder) fn send(&self, end: End<K>, flags: &Flags) {
+        let number = thread_number::lane();
+        let lane = self.0.lanes[number].get();
+        let mut outboxes = lane.unwrap_or(&self.0.main).lock();
+        let is_moved = lane.is_none() && outboxes.is_contended(number);
+        if is_moved || outboxes.list.len() != 1 {
+            let lock = match is_moved {
+                true => self.0.create_lane(&mut outboxes, number),
+                false => &**lane.unwrap_or(&self.0.main),
+            };
+            drop(outboxes);
+            return Self::send_to_all(lock, end, flags);
+        }
+        let stamp = outboxes.stamp();
+        let _later = outboxes.list.iter_mut().next().map(|(_, outbox)| outbox.deliver(stamp, end));
+        drop(outboxes);
+    }
+
+    #[inline(never)]
+    fn send_to_all(lock: &Lock<Outboxes<K>>, end: End<K>, flags: &Flags) {
+        // Declared before the lock is taken, as keys are cloned and dropped without it.
+        let (mut copies, mut later) = (vec![end], Vec::new());
+        let mut outboxes = lock.lock();
+        while outboxes.list.len() > copies.len() {
+            let readers = outboxes.list.len();
+            drop(outboxes);
+            (copies.len()..readers).for_each(|_| copies.push(copies[0].clone()));
+            outboxes = lock.lock();
+        }
+        if outboxes.list.is_empty() {
+            flags.set_read(false);
+        }
+        let stamp = outboxes.stamp();
+        for (_, outbox) in &mut outboxes.list {
+            later.push(outbox.deliver(stamp, copies.pop().expect("each reader has a copy")));
+        }
+    }
+}
+
+impl<K> PendingEnd<'_, K> {
+    /// Leaves the end counted as pending.
+    pub(in crate::holder) fn keep(self) {
+        mem::forget(self);
+    }
+}
+
+impl<K> Drop for PendingEnd<'_, K> {
+    fn drop(&mut self) {
+        // AcqRel: the thread that subtracts the last one finds all ends in the outboxes.
+        if self.0.0.pending.fetch_sub(1, Ordering::AcqRel) == 1 {
+            self.0.close();
+        }
+    }
+}
+
+impl<K> Drop for Readers<K> {
+    fn drop(&mut self) {
+        self.close();
+    }
+}

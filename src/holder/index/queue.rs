@@ -1,0 +1,683 @@
+//! The requests that wait behind short leases: one FIFO queue for each cell of the index, under striped locks.
+//!
+//! A cell with a queue belongs to one key, and changes only under the queue's lock:
+//!
+//! 1. The first waiter [joins](Line::join), and marks the lease as *waited*. From then on the lease cannot end, and
+//!    cannot be promoted, without the lock.
+//! 2. The thread that ends the lease [hands the cell over](Line::hand_over): it points the cell to the first waiter,
+//!    which is the *heir* now, and wakes it. The cell is never empty in between, so no request passes the queue.
+//! 3. The heir [collects](Line::collect) its lease, and draws its token. An heir that leaves, or is not polled for a term,
+//!    passes the cell on as in step 2.
+//!
+//! Each stripe has one timer for the deadlines of its leases and heirs and for the timeouts of its waiters. It fires
+//! at the earliest tick that was asked for, so with steady traffic a waiter pays one comparison for it.
+//!
+//! This file knows addresses of roster slots, and no keys. An address is valid while its waiter has an entry, because
+//! a request removes the entry before it gives up its slot. No user code runs under a lock.
+
+use core::mem::{self, ManuallyDrop};
+use core::task::Waker;
+use std::collections::BTreeSet;
+
+use crossbeam_utils::CachePadded;
+
+use super::buckets::{Cell, ShortIndex};
+use super::short_lease::{Ending, ShortLease};
+use crate::holder::common::deadline::{Deadline, Epoch, Until};
+use crate::id::Token;
+use crate::store::measures::Measure;
+use crate::store::stripes::Counter;
+use crate::sync::Lock;
+use crate::sync::std_arc::Arc;
+use crate::sync::wake::WakeOnDrop;
+use crate::time::{Timebase, Timer};
+use crate::waiting::queues::MaxWaiters;
+use crate::waiting::waiters::{NO_WAITER, to_u32};
+
+const STRIPES: usize =
+    if cfg!(any(leasehold_loom, leasehold_shuttle, leasehold_tiny)) { 1 } else { 64 };
+/// A stripe without waiters keeps memory for this many.
+const KEPT_WAITERS: usize = 64;
+/// The tick of something that needs no timer.
+pub(crate) const NEVER: u64 = u64::MAX;
+
+/// A request that is about to queue. Times are in ticks.
+#[derive(Clone, Copy)]
+pub(crate) struct CellRequest {
+    /// Of its roster slot.
+    pub(crate) address: usize,
+    pub(crate) term: u64,
+    pub(crate) now: u64,
+    /// When its task must be woken at the latest, or [`NEVER`].
+    pub(crate) timeout: u64,
+}
+
+/// One cache line, which moves between the thread that waits and the one that hands over.
+#[repr(align(64))]
+struct CellWaiter {
+    request: CellRequest,
+    waker: Option<Waker>,
+    /// Stale in the first waiter, so that a hand-over does not write the second one.
+    previous: u32,
+    /// Also links the free entries.
+    next: u32,
+    stage: Stage,
+}
+
+#[derive(Clone, Copy, PartialEq)]
+enum Stage {
+    /// In its queue. The stripe's timer fires by its timeout, and has not fired since it joined.
+    New,
+    /// In its queue, and in [`Waiters::timeouts`] if it has a timeout that is still to come.
+    Filed,
+    Heir,
+    /// It was the heir for longer than its term.
+    Passed,
+    Closed,
+}
+
+/// The waiters of a stripe. A waiter's index is its *ticket*.
+struct Waiters {
+    entries: Vec<CellWaiter>,
+    free: u32,
+    used: u32,
+    /// The timeouts and tickets of the waiters that the timer has found waiting.
+    timeouts: BTreeSet<(u64, u32)>,
+}
+
+/// The waiters for one cell, as a doubly linked list.
+struct Queue {
+    cell: Cell,
+    first: u32,
+    last: u32,
+    len: u32,
+    /// The waiter that has the cell and has not collected its lease, or [`NO_WAITER`].
+    heir: u32,
+    /// The deadline of the heir's lease.
+    until: Until,
+    /// The token of the lease that the queue began with. All later leases in the cell have the same key.
+    since: Token,
+    hand_overs: u64,
+    /// When the occupant may have expired.
+    check_at: u64,
+}
+
+/// The timer of a stripe.
+struct StripeTimer {
+    timer: Timer,
+    on_timer: Waker,
+    time: Arc<dyn Timebase>,
+}
+
+#[repr(C)]
+struct Stripe {
+    queues: Vec<Queue>,
+    waiters: Waiters,
+    alarm: StripeTimer,
+}
+
+/// The queues of an index.
+pub(crate) struct Queues([CachePadded<Lock<Stripe>>; STRIPES]);
+
+/// The queue of one cell, which may be empty.
+#[derive(Clone, Copy)]
+pub(crate) struct Line<'a> {
+    index: &'a ShortIndex,
+    stripe: &'a Lock<Stripe>,
+    cell: Cell,
+}
+
+/// The occupant of a cell, whose key the caller has compared, and whose slot it keeps from being reused.
+#[derive(Clone, Copy)]
+pub(crate) enum Ahead<'a> {
+    Lease(&'a ShortLease),
+    /// The address of a request that was handed the cell.
+    Heir(usize),
+}
+
+pub(crate) enum NotJoined {
+    Full,
+    /// The key has left the cell, or the caller cannot tell. It inspects the cell again.
+    Moved,
+}
+
+/// Why a waiter that has left its queue has no lease.
+pub(crate) enum NotCollected {
+    /// It was not polled in time, and this call has passed the cell on.
+    Expired,
+    /// It has to ask again.
+    Passed,
+    Closed,
+}
+
+impl Waiters {
+    #[inline(always)]
+    fn at(&mut self, ticket: u32) -> &mut CellWaiter {
+        &mut self.entries[ticket as usize]
+    }
+
+    #[inline(always)]
+    fn insert(
+        &mut self,
+        request: CellRequest,
+        waker: Option<Waker>,
+        previous: u32,
+        stage: Stage,
+    ) -> u32 {
+        let ticket = if self.free == NO_WAITER { self.grow(request) } else { self.free };
+        let waiter = CellWaiter { request, waker, previous, next: NO_WAITER, stage };
+        // A free entry has no waker to drop.
+        self.free = ManuallyDrop::new(mem::replace(self.at(ticket), waiter)).next;
+        self.used += 1;
+        ticket
+    }
+
+    #[cold]
+    fn grow(&mut self, request: CellRequest) -> u32 {
+        let (previous, next) = (NO_WAITER, NO_WAITER);
+        self.entries.push(CellWaiter {
+            request,
+            waker: None,
+            previous,
+            next,
+            stage: Stage::Closed,
+        });
+        to_u32(self.entries.len() - 1)
+    }
+
+    /// Frees the entry of a waiter that is in no queue.
+    #[inline(always)]
+    fn remove(&mut self, ticket: u32) {
+        self.at(ticket).next = mem::replace(&mut self.free, ticket);
+        self.used -= 1;
+        if self.used == 0 && self.entries.len() > KEPT_WAITERS {
+            self.shrink();
+        }
+    }
+
+    #[cold]
+    fn shrink(&mut self) {
+        (self.entries, self.free) = (Vec::new(), NO_WAITER);
+    }
+
+    /// Takes a waiter out of its queue, and returns its waker.
+    #[inline(always)]
+    fn unlink(&mut self, queue: &mut Queue, ticket: u32, stage: Stage) -> Option<Waker> {
+        let waiter = self.at(ticket);
+        let (previous, next, waker) = (waiter.previous, waiter.next, waiter.waker.take());
+        if mem::replace(&mut waiter.stage, stage) == Stage::Filed {
+            self.unfile(ticket);
+        }
+        queue.len -= 1;
+        if queue.first == ticket {
+            queue.first = next;
+        } else {
+            self.at(previous).next = next;
+            match next {
+                NO_WAITER => queue.last = previous,
+                next => self.at(next).previous = previous,
+            }
+        }
+        waker
+    }
+
+    /// Files the timeouts of the waiters that have joined a queue since the timer fired last. They are at its end.
+    fn file(&mut self, queue: &Queue) {
+        let mut ticket = queue.last;
+        for _ in 0..queue.len {
+            let waiter = self.at(ticket);
+            let (timeout, previous) = (waiter.request.timeout, waiter.previous);
+            if mem::replace(&mut waiter.stage, Stage::Filed) == Stage::Filed {
+                break;
+            }
+            if timeout != NEVER {
+                self.timeouts.insert((timeout, ticket));
+            }
+            ticket = previous;
+        }
+    }
+
+    #[cold]
+    fn unfile(&mut self, ticket: u32) {
+        let timeout = self.at(ticket).request.timeout;
+        self.timeouts.remove(&(timeout, ticket));
+    }
+}
+
+impl StripeTimer {
+    #[inline(always)]
+    fn ring_by(&mut self, tick: u64) {
+        if tick < self.timer.tick() {
+            self.advance(tick);
+        }
+    }
+
+    #[cold]
+    fn advance(&mut self, tick: u64) {
+        self.timer.set(&self.time, tick, || self.on_timer.clone());
+    }
+
+    /// Makes the timer fire when a deadline of the queue's occupant has passed.
+    #[inline(always)]
+    fn check_after(&mut self, queue: &mut Queue, until: Until) {
+        queue.check_at = until.time() + 1;
+        self.ring_by(queue.check_at);
+    }
+}
+
+impl Stripe {
+    #[inline(always)]
+    fn find(&self, cell: Cell) -> Option<usize> {
+        self.queues.iter().position(|queue| queue.cell == cell)
+    }
+
+    /// Returns the queue of a cell if an heir at this address has it.
+    fn of_heir(&self, cell: Cell, address: usize) -> Option<usize> {
+        let queue = self.find(cell)?;
+        let heir = self.waiters.entries.get(self.queues[queue].heir as usize)?;
+        (heir.request.address == address).then_some(queue)
+    }
+}
+
+impl Queues {
+    /// Creates the queues. `on_timer` makes a waker that calls [`fire`](Self::fire) for a stripe, and owns no user data.
+    pub(crate) fn new(time: &Arc<dyn Timebase>, on_timer: &dyn Fn(usize) -> Waker) -> Self {
+        Self(core::array::from_fn(|number| {
+            let waiters = Waiters {
+                entries: Vec::new(),
+                free: NO_WAITER,
+                used: 0,
+                timeouts: BTreeSet::new(),
+            };
+            let alarm = StripeTimer {
+                timer: Timer::default(),
+                on_timer: on_timer(number),
+                time: time.clone(),
+            };
+            Lock::new(Stripe { queues: Vec::new(), waiters, alarm }).into()
+        }))
+    }
+
+    #[inline(always)]
+    #[allow(clippy::modulo_one, reason = "the models have one stripe")]
+    pub(crate) fn line<'a>(&'a self, index: &'a ShortIndex, cell: Cell) -> Line<'a> {
+        Line { index, stripe: &self.0[cell.cache_line() % STRIPES], cell }
+    }
+
+    /// Wakes the waiters of a stripe whose timeouts have passed, and returns the cells whose occupants may have expired.
+    /// Those are returned again at `retry`, unless the caller ends them or calls [`Line::keep_or_dissolve`].
+    pub(crate) fn fire(&self, stripe: usize, now: u64, retry: u64) -> Vec<Cell> {
+        let (mut wakers, mut cells, mut next) = (Vec::new(), Vec::new(), NEVER);
+        let mut stripe = self.0[stripe].lock();
+        let Stripe { queues, waiters, alarm } = &mut *stripe;
+        for queue in queues {
+            waiters.file(queue);
+            if queue.check_at <= now {
+                queue.check_at = retry;
+                cells.push(queue.cell);
+            }
+            next = next.min(queue.check_at);
+        }
+        while let Some(&(_, ticket)) = waiters.timeouts.first().filter(|(tick, _)| *tick <= now) {
+            waiters.timeouts.pop_first();
+            wakers.extend(waiters.at(ticket).waker.take().map(WakeOnDrop::new));
+        }
+        alarm.timer.clear();
+        alarm.ring_by(waiters.timeouts.first().map_or(next, |(tick, _)| next.min(*tick)));
+        drop(stripe);
+        cells
+    }
+
+    /// Sends all waiters away, except the heirs.
+    pub(crate) fn close(&self) {
+        for stripe in &self.0 {
+            let mut wakers = Vec::new();
+            let mut stripe = stripe.lock();
+            let Stripe { queues, waiters, .. } = &mut *stripe;
+            for queue in queues {
+                while queue.len > 0 {
+                    wakers.extend(
+                        waiters.unlink(queue, queue.first, Stage::Closed).map(WakeOnDrop::new),
+                    );
+                }
+            }
+            drop(stripe);
+        }
+    }
+
+    /// Returns the number of waiters, without the heirs.
+    pub(crate) fn len(&self) -> u64 {
+        let len = |stripe: &Stripe| stripe.queues.iter().map(|it| u64::from(it.len)).sum::<u64>();
+        self.0.iter().map(|stripe| len(&stripe.lock())).sum()
+    }
+
+    /// Calls `visit` under the lock for each queue with waiters. It gets a number that changes with the occupant of the
+    /// cell, and the addresses of that occupant and of the waiters, in order.
+    pub(crate) fn for_each(&self, visit: &mut dyn FnMut(u64, &[usize])) {
+        for stripe in &self.0 {
+            let stripe = stripe.lock();
+            for queue in stripe.queues.iter().filter(|queue| queue.len > 0) {
+                // SAFETY: the queues and their index have one owner.
+                let occupant = unsafe { queue.cell.occupant() }.expect("a queue has its cell");
+                let (mut addresses, mut ticket) = (vec![occupant.address()], queue.first);
+                for _ in 0..queue.len {
+                    let waiter = &stripe.waiters.entries[ticket as usize];
+                    addresses.push(waiter.request.address);
+                    ticket = waiter.next;
+                }
+                visit(queue.since.get().rotate_left(32) ^ queue.hand_overs, &addresses);
+            }
+        }
+    }
+}
+
+impl<'a> Line<'a> {
+    /// Returns whether the cell points to the slot at an address.
+    #[inline(always)]
+    pub(crate) fn is_occupied_by(self, address: usize) -> bool {
+        // SAFETY: the cell is of `index`.
+        unsafe { self.cell.occupant() }.is_some_and(|it| it.address() == address)
+    }
+
+    /// Returns the queue for the key of an occupant. Begins one if the occupant is a lease without waiters.
+    #[inline(always)]
+    fn queue_behind(self, stripe: &mut Stripe, ahead: Ahead<'_>) -> Option<usize> {
+        let lease = match ahead {
+            Ahead::Heir(address) => return stripe.of_heir(self.cell, address),
+            Ahead::Lease(lease) => lease,
+        };
+        if let Some(queue) = stripe.find(self.cell) {
+            // The lease may have been handed over since, even many times.
+            return (stripe.queues[queue].since <= lease.token).then_some(queue);
+        }
+        if !lease.mark_waited() {
+            return None;
+        }
+        let until = lease.deadline.load();
+        let mut queue = Queue {
+            cell: self.cell,
+            first: NO_WAITER,
+            last: NO_WAITER,
+            len: 0,
+            heir: NO_WAITER,
+            until,
+            since: lease.token,
+            hand_overs: 0,
+            check_at: NEVER,
+        };
+        stripe.alarm.check_after(&mut queue, until);
+        stripe.queues.push(queue);
+        Some(stripe.queues.len() - 1)
+    }
+
+    /// Appends a request, and takes its waker. Returns its ticket and the lock, under which the caller publishes its slot.
+    #[inline(always)]
+    pub(crate) fn join(
+        self,
+        ahead: Ahead<'_>,
+        request: CellRequest,
+        max_waiters: MaxWaiters,
+        waker: &mut Option<Waker>,
+    ) -> Result<(u32, impl Sized + use<'a>), NotJoined> {
+        let counters = self.index.stripes().tally();
+        let mut stripe = self.stripe.lock();
+        let queue = self.queue_behind(&mut stripe, ahead).ok_or(NotJoined::Moved)?;
+        let Stripe { queues, waiters, alarm } = &mut *stripe;
+        let queue = &mut queues[queue];
+        counters.add(Counter::Refusal, 1);
+        if max_waiters.is_reached(|| queue.len as usize) {
+            return Err(NotJoined::Full);
+        }
+        counters.add(Counter::Wait, 1);
+        let ticket = waiters.insert(request, waker.take(), queue.last, Stage::New);
+        match queue.len {
+            0 => queue.first = ticket,
+            _ => waiters.at(queue.last).next = ticket,
+        }
+        (queue.last, queue.len) = (ticket, queue.len + 1);
+        alarm.ring_by(request.timeout);
+        Ok((ticket, stripe))
+    }
+
+    /// Points the cell to a request, which is the heir from now on.
+    #[inline(always)]
+    fn appoint(
+        self,
+        queue: &mut Queue,
+        alarm: &mut StripeTimer,
+        ticket: u32,
+        request: CellRequest,
+        now: u64,
+    ) {
+        let until = Until::at(Epoch::CLOCK.time(now) + request.term);
+        (queue.heir, queue.until, queue.hand_overs) = (ticket, until, queue.hand_overs + 1);
+        // SAFETY: the cell is of this index, and changes only under this lock while it has a queue.
+        unsafe { self.cell.pass(request.address) };
+        alarm.check_after(queue, until);
+    }
+
+    /// Passes the cell to the first waiter, or frees it. The caller drops the result when the lock is free.
+    #[inline(always)]
+    fn pass(self, stripe: &mut Stripe, at: usize, now: u64) -> Option<WakeOnDrop> {
+        let Stripe { queues, waiters, alarm } = stripe;
+        let queue = &mut queues[at];
+        if queue.len == 0 {
+            queues.swap_remove(at);
+            // SAFETY: as in `appoint`.
+            unsafe { self.cell.clear() };
+            return None;
+        }
+        let (first, counters) = (queue.first, self.index.stripes().tally());
+        let request = waiters.at(first).request;
+        let waker = waiters.unlink(queue, first, Stage::Heir);
+        self.appoint(queue, alarm, first, request, now);
+        counters.add(Counter::Grant, 1);
+        counters.add(Counter::HandOver, 1);
+        self.index.stripes().measure(Measure::WaitDuration, || now.saturating_sub(request.now));
+        waker.map(WakeOnDrop::new)
+    }
+
+    /// Like [`pass`](Self::pass), after an heir that gets no lease.
+    #[cold]
+    fn pass_again(self, stripe: &mut Stripe, at: usize, now: u64) -> Option<WakeOnDrop> {
+        self.pass(stripe, at, now)
+    }
+
+    /// Ends a lease that is marked as waited. Returns `false` if it no longer is.
+    pub(crate) fn hand_over(self, lease: &ShortLease, ending: Ending, now: u64) -> bool {
+        let mut stripe = self.stripe.lock();
+        let Some(queue) = stripe.find(self.cell).filter(|_| lease.is_waited()) else {
+            return false;
+        };
+        let _wake = self.pass(&mut stripe, queue, now);
+        // After the cell has changed: a thread that finds the lease ended, and then still in the cell, has missed no heir.
+        lease.end_waited(ending);
+        drop(stripe);
+        true
+    }
+
+    /// Ends a lease unless it is being revoked, and makes a request the heir, ahead of all waiters. Returns its ticket.
+    pub(crate) fn take_over(self, lease: &ShortLease, request: CellRequest) -> Option<u32> {
+        let mut stripe = self.stripe.lock();
+        let queue =
+            self.queue_behind(&mut stripe, Ahead::Lease(lease)).filter(|_| lease.is_waited())?;
+        let was_valid = lease.deadline.cut_short(request.now)?.valid_for(request.now) > 0;
+        let Stripe { queues, waiters, alarm } = &mut *stripe;
+        let ticket = waiters.insert(request, None, NO_WAITER, Stage::Heir);
+        self.appoint(&mut queues[queue], alarm, ticket, request, request.now);
+        lease.end_waited(Ending::Reclaimed);
+        // As in the table, where a takeover follows a rejection.
+        self.index.stripes().add(Counter::Refusal, 1);
+        self.index.stripes().add(Counter::Grant, 1);
+        self.index.stripes().add(if was_valid { Counter::Taken } else { Counter::Expiration }, 1);
+        Some(ticket)
+    }
+
+    /// Returns whether a waiter is still in its queue. If so, `waker` wakes it from now on.
+    pub(crate) fn keep_waiting(self, ticket: u32, waker: &Waker) -> bool {
+        // User code: cloned and dropped while the lock is free.
+        let mut spare = None;
+        loop {
+            let mut stripe = self.stripe.lock();
+            let waiter = stripe.waiters.at(ticket);
+            let waits = matches!(waiter.stage, Stage::New | Stage::Filed);
+            if !waits || waiter.waker.as_ref().is_some_and(|it| it.will_wake(waker)) {
+                return waits;
+            }
+            if spare.is_some() {
+                mem::swap(&mut waiter.waker, &mut spare);
+                return true;
+            }
+            drop(stripe);
+            spare = Some(waker.clone());
+        }
+    }
+
+    /// Removes a waiter that has left its queue. An heir collects its lease, if that is valid for more than `margin`:
+    /// `hold` stores and publishes it, and returns `false` if the request was ended meanwhile. Returns the deadline.
+    #[inline(always)]
+    pub(crate) fn collect(
+        self,
+        ticket: u32,
+        (now, margin): (u64, u64),
+        hold: impl FnOnce(ShortLease) -> bool,
+    ) -> Result<Until, NotCollected> {
+        let mut stripe = self.stripe.lock();
+        if let Some(at) = stripe.find(self.cell) {
+            let queue = &mut stripe.queues[at];
+            let (until, is_waited) = (queue.until, queue.len > 0);
+            let lease = || {
+                ShortLease::inherited(
+                    self.index.draw_for_occupant(self.cell),
+                    self.cell,
+                    until,
+                    is_waited,
+                )
+            };
+            if queue.heir == ticket && until.valid_for(now) > margin && hold(lease()) {
+                queue.heir = NO_WAITER;
+                if !is_waited {
+                    // From now on the scan finds the lease if it expires.
+                    stripe.queues.swap_remove(at);
+                    self.index.scan_at(until.time() + 1);
+                }
+                stripe.waiters.remove(ticket);
+                return Ok(until);
+            }
+        }
+        let (error, _wake) = self.forfeit(&mut stripe, ticket, (now, margin));
+        drop(stripe);
+        Err(error)
+    }
+
+    /// Removes a waiter that has left its queue and gets no lease.
+    #[cold]
+    fn forfeit(
+        self,
+        stripe: &mut Stripe,
+        ticket: u32,
+        (now, margin): (u64, u64),
+    ) -> (NotCollected, Option<WakeOnDrop>) {
+        let (stage, counters) = (stripe.waiters.at(ticket).stage, self.index.stripes());
+        stripe.waiters.remove(ticket);
+        let Some(queue) = stripe.find(self.cell).filter(|_| stage == Stage::Heir) else {
+            counters.add(Counter::Stale, u64::from(stage == Stage::Passed));
+            return (
+                if stage == Stage::Closed { NotCollected::Closed } else { NotCollected::Passed },
+                None,
+            );
+        };
+        let has_expired = stripe.queues[queue].until.valid_for(now) <= margin;
+        counters.add(if has_expired { Counter::Expiration } else { Counter::Release }, 1);
+        counters.add(Counter::Stale, u64::from(has_expired));
+        let error = if has_expired { NotCollected::Expired } else { NotCollected::Passed };
+        (error, self.pass_again(stripe, queue, now))
+    }
+
+    /// Removes a waiter that is still in its queue. Otherwise returns `false`, and the caller [collects](Self::collect).
+    pub(crate) fn leave_if_queued(self, ticket: u32) -> bool {
+        let mut stripe = self.stripe.lock();
+        let (Stage::New | Stage::Filed, Some(queue)) =
+            (stripe.waiters.at(ticket).stage, stripe.find(self.cell))
+        else {
+            return false;
+        };
+        let Stripe { queues, waiters, .. } = &mut *stripe;
+        let _waker = waiters.unlink(&mut queues[queue], ticket, Stage::Closed);
+        waiters.remove(ticket);
+        drop(stripe);
+        true
+    }
+
+    /// Removes a waiter. If it was the heir, passes the cell on. Returns its waker, unless that was woken.
+    pub(crate) fn leave(self, ticket: u32, now: u64) -> Option<Waker> {
+        let mut stripe = self.stripe.lock();
+        let (waker, _wake) = match (stripe.waiters.at(ticket).stage, stripe.find(self.cell)) {
+            (Stage::New | Stage::Filed, Some(queue)) => {
+                let Stripe { queues, waiters, .. } = &mut *stripe;
+                (waiters.unlink(&mut queues[queue], ticket, Stage::Closed), None)
+            }
+            (Stage::Heir, Some(queue)) => {
+                let has_expired = stripe.queues[queue].until.is_expired();
+                self.index
+                    .stripes()
+                    .add(if has_expired { Counter::Expiration } else { Counter::Release }, 1);
+                self.index.stripes().add(Counter::Stale, u64::from(has_expired));
+                (None, self.pass_again(&mut stripe, queue, now))
+            }
+            (Stage::Passed, _) => {
+                self.index.stripes().add(Counter::Stale, 1);
+                (None, None)
+            }
+            _ => (None, None),
+        };
+        stripe.waiters.remove(ticket);
+        drop(stripe);
+        waker
+    }
+
+    /// Reads or changes the deadline of the heir at an address. Returns `None` if that is not the heir.
+    pub(crate) fn with_heir(self, address: usize, act: &mut dyn FnMut(&Deadline)) -> Option<Until> {
+        let mut stripe = self.stripe.lock();
+        let queue = stripe.of_heir(self.cell, address)?;
+        let Stripe { queues, alarm, .. } = &mut *stripe;
+        let deadline = Deadline::from(queues[queue].until);
+        act(&deadline);
+        let until = deadline.load();
+        queues[queue].until = until;
+        alarm.check_after(&mut queues[queue], until);
+        Some(until)
+    }
+
+    /// Passes the cell on if the heir at an address has it, and its deadline has passed. Returns that deadline.
+    pub(crate) fn skip_heir(self, address: usize, now: u64) -> Option<Until> {
+        let mut stripe = self.stripe.lock();
+        let queue = stripe
+            .of_heir(self.cell, address)
+            .filter(|it| stripe.queues[*it].until.time() < now)?;
+        let Queue { heir, until, .. } = stripe.queues[queue];
+        stripe.waiters.at(heir).stage = Stage::Passed;
+        let _wake = self.pass_again(&mut stripe, queue, now);
+        drop(stripe);
+        Some(until)
+    }
+
+    /// Keeps checking a lease that has waiters, and returns `true`. If all have left, removes its mark, and leaves it to
+    /// the scan again.
+    pub(crate) fn keep_or_dissolve(self, lease: &ShortLease) -> bool {
+        let mut stripe = self.stripe.lock();
+        let Some(queue) = stripe.find(self.cell).filter(|_| lease.is_waited()) else {
+            return false;
+        };
+        let Stripe { queues, alarm, .. } = &mut *stripe;
+        let (until, has_waiters) = (lease.deadline.load(), queues[queue].len > 0);
+        if has_waiters {
+            alarm.check_after(&mut queues[queue], until);
+        } else {
+            queues.swap_remove(queue);
+            lease.unmark_waited();
+            self.index.scan_at(until.time() + 1);
+        }
+        has_waiters
+    }
+}

@@ -1,0 +1,110 @@
+//! The fast path of a `KeyedRwLock`: a request takes a cell of the index, and uses the permit table only if it cannot.
+//! It relies on the lock's [private leases](crate::holder::api::keyed_lock), which have an index but no plain leases.
+
+use super::buckets::{Counted, ShortIndex, Spot};
+use super::short_lock::ShortLock;
+use crate::engine::first_try::FirstTry;
+use crate::holder::common::role::Role;
+use crate::holder::state::grant::{Apart, Grant};
+use crate::holder::state::holder::TenureData;
+use crate::holder::state::roster::Vacancy;
+use crate::holder::state::tenure::lease_cell::LeaseCell;
+use crate::holder::state::tenure::marks::{GRANTED, HELD, INHERITED, PHASE, asking, counted};
+use crate::holder::state::{HolderState, LeasesState, Tenure};
+use crate::store::key::Key;
+use crate::sync::atomic::{AtomicU64, Ordering};
+use crate::sync::std_arc::Arc;
+
+impl<K: Key> Tenure<K> {
+    /// Like [`start`](Self::start), for a reader or writer of a lock. The steps are those of
+    /// [`start_plain`](Self::start_plain).
+    #[inline(always)]
+    pub(crate) fn start_lock(
+        mut holder: Arc<HolderState<K>>,
+        key: K,
+        role: Role,
+    ) -> Result<Self, (Self, FirstTry)> {
+        // SAFETY: `holder` keeps its leases alive, and later the tenure does.
+        let index = unsafe { &*Arc::as_ptr(&holder.leases) }.index();
+        let (spot, reads) = (index.spot(&key), role != Role::Exclusive);
+        index.prefetch(spot);
+        let vacancy = holder.vacancy();
+        let Some((cell, token)) = index.enter(spot, vacancy.address(), reads) else {
+            return Self::start_in_pool(vacancy, holder, key, (spot, role));
+        };
+        let lease = LeaseCell::with(Grant::Apart(Apart::Lock(ShortLock::new(token, cell, reads))));
+        let state = AtomicU64::new(asking(role) & !PHASE | HELD | GRANTED);
+        // SAFETY: the slot is of this holder's roster.
+        match unsafe { vacancy.publish_unless_vetoed(TenureData { holder, key, lease, state }) } {
+            Ok(tenure) => Ok(tenure),
+            Err(TenureData { holder, key, .. }) => {
+                // SAFETY: the lock was never published, so no other thread clears its cell.
+                unsafe { cell.clear() };
+                Self::start_in_pool(vacancy, holder, key, (spot, role))
+            }
+        }
+    }
+
+    /// Continues a request in the permit table. Its count keeps later requests out of the index, so none passes it.
+    #[inline(never)]
+    fn start_in_pool(
+        vacancy: Vacancy<TenureData<K>>,
+        holder: Arc<HolderState<K>>,
+        key: K,
+        (spot, role): (Spot, Role),
+    ) -> Result<Self, (Self, FirstTry)> {
+        let asked = asking(role) | counted(holder.leases.index().count(spot));
+        let (lease, state) = (LeaseCell::new(), AtomicU64::new(asked));
+        // SAFETY: the slot is of this holder's roster.
+        Self::attempt(unsafe { vacancy.publish(TenureData { holder, key, lease, state }) }, asked)
+    }
+
+    /// Returns the occupants of the index that conflict with this counted request. Each is returned once it is certain to
+    /// have its cell, and no other can take one afterwards.
+    pub(crate) fn conflicting(&self, spot: Spot) -> impl Iterator<Item = Self> {
+        let (leases, reads) = (&self.holder.leases, self.role() != Role::Exclusive);
+        // SAFETY: the cells are of this index.
+        let cells =
+            leases.index().rivals(spot).filter(move |it| !reads || unsafe { it.excludes() });
+        let occupants = cells.filter_map(|cell| Some(leases.occupant(cell, true)?.tenure));
+        occupants.filter(|it| it.key == self.key)
+    }
+
+    /// Like [`release_unseen`](Self::release_unseen), for the guard of a keyed lock. Only a thread that has seen it can
+    /// adopt it, promote it or queue behind it.
+    ///
+    /// # Safety
+    ///
+    /// The tenure was granted. After `true`, this reference is neither used nor dropped.
+    #[inline(always)]
+    pub(crate) unsafe fn unlock_unseen(&self) -> bool {
+        // SAFETY: by the contract.
+        let cell = |tenure: &TenureData<K>| match unsafe { tenure.lease.get() } {
+            Grant::Apart(Apart::Lock(lock)) => Some(lock.cell),
+            Grant::Apart(Apart::Short(short)) => {
+                // Relaxed: as in `release_unseen`.
+                (tenure.state.load(Ordering::Relaxed) & INHERITED == 0).then_some(short.cell)
+            }
+            _ => None,
+        };
+        // SAFETY: by the contract, and the closures capture nothing.
+        unsafe { self.drop_unseen(cell, |cell| cell.clear()) }
+    }
+}
+
+impl<K: Key> LeasesState<K> {
+    /// Returns whether a key has a reader or a writer.
+    pub(crate) fn is_rw_locked(&self, key: &K) -> bool {
+        struct Count<'a>(&'a ShortIndex, Counted);
+        impl Drop for Count<'_> {
+            fn drop(&mut self) {
+                self.0.uncount(self.1);
+            }
+        }
+        let spot = self.index().spot(key);
+        // Without it, overlapping readers could stay ahead of the search by changing cells.
+        let _count = Count(self.index(), self.index().count(spot));
+        self.rival(key, spot, true).is_some()
+            || self.permits.get().is_some_and(|permits| permits.backend.is_held(self, key))
+    }
+}

@@ -1,0 +1,258 @@
+//! The keys that have permits, readers or a writer, and the rule for admitting one more.
+
+use core::mem;
+use core::ops::Deref;
+use std::collections::{BTreeMap, VecDeque};
+
+use crate::holder::common::role::Role;
+use crate::holder::state::grant::Place;
+use crate::store::hash::Hash;
+use crate::sync::key_index::KeyIndex;
+use crate::sync::std_arc::Arc;
+
+/// Ends a list of grants.
+pub(super) const NONE: usize = usize::MAX;
+
+/// The most idle pools that a shard keeps.
+const SPARES_MAX: usize = if cfg!(any(test, leasehold_tiny)) { 1 } else { 64 };
+
+/// Where to look for a key's semaphore, or for its read-write lock.
+#[derive(Clone, Copy)]
+pub(super) struct Address {
+    pub(super) hash: Hash,
+    pub(super) is_permit: bool,
+}
+
+impl Address {
+    /// Returns the address of a request that waits.
+    pub(super) fn of(place: Place, role: Role) -> Self {
+        Self { hash: Hash::from_bits(place.queue), is_permit: matches!(role, Role::Permit(_)) }
+    }
+
+    #[inline(always)]
+    pub(super) fn shard(self) -> u16 {
+        (self.hash.bits() >> 48) as u16
+    }
+
+    /// Returns the hash for the shard's index, whose top bit keeps a key's two pools apart.
+    #[inline(always)]
+    pub(super) fn index_hash(self) -> u64 {
+        self.hash.bits() & u64::MAX >> 1 | u64::from(self.is_permit) << 63
+    }
+}
+
+/// A key that can be cloned without running user code.
+#[derive(Clone)]
+pub(super) enum PoolKey<K> {
+    /// A string or an integer.
+    Standard(K),
+    Custom(Arc<K>),
+}
+
+impl<K> Deref for PoolKey<K> {
+    type Target = K;
+
+    #[inline(always)]
+    fn deref(&self) -> &K {
+        match self {
+            Self::Standard(key) => key,
+            Self::Custom(key) => key,
+        }
+    }
+}
+
+/// One key's semaphore or read-write lock. It exists while it has a holder, or as a [spare](Pools::retire).
+pub(super) struct Pool<K> {
+    pub(super) key: PoolKey<K>,
+    pub(super) is_permit: bool,
+    /// The head of the list of its grants.
+    pub(super) newest_grant: usize,
+    /// This slot and all higher ones are free.
+    unused: u32,
+    pub(super) has_writer: bool,
+    /// It is among [`Pools::spares`].
+    is_spare: bool,
+    crowd: Option<Box<Crowd>>,
+}
+
+/// What a pool needs only if several requests meet.
+#[derive(Default)]
+struct Crowd {
+    /// The free slots below `unused`.
+    free: Vec<u16>,
+    /// The shard's waiters for this pool, by arrival.
+    queue: BTreeMap<u64, usize>,
+}
+
+impl<K> Pool<K> {
+    /// Returns a slot for one more holder if there is room. Ignores the queue. The caller adds the grant.
+    #[inline(always)]
+    pub(super) fn admit(&mut self, role: Role) -> Option<u16> {
+        Some(match role {
+            Role::Permit(last) => self.take_slot(last)?,
+            Role::Shared(_) if !self.has_writer => 0,
+            Role::Exclusive if !self.is_held() => {
+                self.has_writer = true;
+                0
+            }
+            _ => return None,
+        })
+    }
+
+    #[inline(always)]
+    fn take_slot(&mut self, last: u16) -> Option<u16> {
+        if let Some(crowd) = &mut self.crowd {
+            // The first candidate fits, unless callers disagree on the limit.
+            if let Some(index) = crowd.free.iter().rposition(|slot| *slot <= last) {
+                return Some(crowd.free.swap_remove(index));
+            }
+        }
+        let slot = u16::try_from(self.unused).ok().filter(|slot| *slot <= last)?;
+        self.unused += 1;
+        Some(slot)
+    }
+
+    /// Frees the slot of a holder.
+    #[inline(always)]
+    pub(super) fn vacate(&mut self, slot: u16) {
+        self.has_writer = false;
+        if self.unused == u32::from(slot) + 1 {
+            self.unused -= 1;
+        } else if self.unused > 0 {
+            self.crowd.get_or_insert_default().free.push(slot);
+        }
+    }
+
+    pub(super) fn is_held(&self) -> bool {
+        self.newest_grant != NONE
+    }
+
+    #[inline(always)]
+    pub(super) fn has_waiters(&self) -> bool {
+        self.crowd.as_ref().is_some_and(|crowd| !crowd.queue.is_empty())
+    }
+
+    pub(super) fn waiter_count(&self) -> usize {
+        self.crowd.as_ref().map_or(0, |crowd| crowd.queue.len())
+    }
+
+    pub(super) fn waiters(&self) -> impl Iterator<Item = usize> {
+        self.crowd.iter().flat_map(|crowd| crowd.queue.values().copied())
+    }
+
+    pub(super) fn queue(&mut self) -> &mut BTreeMap<u64, usize> {
+        &mut self.crowd.get_or_insert_default().queue
+    }
+}
+
+/// The pools of a shard.
+pub(super) struct Pools<K> {
+    pub(super) index: KeyIndex<Pool<K>>,
+    /// The positions of the pools that may have no holder without being pinned, oldest first. Some may be stale.
+    spares: VecDeque<usize>,
+    /// The hashes whose pools stay while they are idle, once for each search that needs that.
+    pub(super) pinned: Vec<u64>,
+}
+
+impl<K> Pools<K> {
+    pub(super) fn new() -> Self {
+        Self { index: KeyIndex::new(), spares: VecDeque::new(), pinned: Vec::new() }
+    }
+
+    /// Frees the memory of a shard that has only spare pools, whose keys run no user code.
+    pub(super) fn shrink(&mut self) {
+        while !self.spares.is_empty() {
+            self.evict_spare();
+        }
+        self.spares.shrink_to_fit();
+        self.index.compact();
+    }
+
+    /// Adds a pool for a key that has none, and returns its position.
+    #[inline(always)]
+    pub(super) fn insert(&mut self, at: Address, key: PoolKey<K>) -> usize {
+        let is_permit = at.is_permit;
+        let pool = Pool {
+            key,
+            is_permit,
+            newest_grant: NONE,
+            unused: 0,
+            has_writer: false,
+            is_spare: false,
+            crowd: None,
+        };
+        self.index.insert(at.index_hash(), pool)
+    }
+
+    /// Keeps a pool that has lost its last holder as a spare, so that a recurring key is not inserted again. Returns the
+    /// key of the pool that was removed instead: the oldest spare, or this one.
+    #[inline(always)]
+    pub(super) fn retire(&mut self, index: usize) -> Option<PoolKey<K>> {
+        // A user's key may own resources, and a crowd would hand out its slots in another order than a new pool.
+        let Pool { key: PoolKey::Standard(_), crowd: None, is_spare, .. } = &mut self.index[index]
+        else {
+            return self.remove_unless_pinned(index);
+        };
+        if mem::replace(is_spare, true) {
+            return None;
+        }
+        self.spares.push_back(index);
+        if self.spares.len() > SPARES_MAX { self.evict_spare() } else { None }
+    }
+
+    /// Removes the oldest spare, unless it has a holder again.
+    #[inline(always)]
+    fn evict_spare(&mut self) -> Option<PoolKey<K>> {
+        let oldest = self.spares.pop_front()?;
+        let pool = self.index.get_mut(oldest)?;
+        pool.is_spare = false;
+        (!pool.is_held()).then(|| self.remove(oldest))
+    }
+
+    /// Removes an idle pool and returns its key, unless its hash is pinned.
+    pub(super) fn remove_unless_pinned(&mut self, index: usize) -> Option<PoolKey<K>> {
+        (!self.pinned.contains(&self.index.id(index).hash)).then(|| self.remove(index))
+    }
+
+    /// Ends one pin of a hash. Adds the keys of the pools that only this one has kept.
+    pub(super) fn unpin(&mut self, hash: u64, keys: &mut Vec<PoolKey<K>>) {
+        let pin = self.pinned.iter().position(|it| *it == hash).expect("it was pinned");
+        self.pinned.swap_remove(pin);
+        for pool in Vec::from_iter(self.index.with_hash(hash)) {
+            if !self.index[pool].is_held() {
+                keys.extend(self.remove_unless_pinned(pool));
+            }
+        }
+    }
+
+    /// Removes a pool, and returns its key.
+    #[inline(always)]
+    fn remove(&mut self, index: usize) -> PoolKey<K> {
+        self.index.remove(index).key
+    }
+}
+
+#[cfg(all(test, not(any(leasehold_loom, leasehold_shuttle))))]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn only_the_last_idle_pools_are_kept() {
+        let at = |key| Address { hash: Hash::from_bits(key), is_permit: true };
+        let mut pools = Pools::new();
+        let [a, b, c] = [1, 2, 3].map(|key| pools.insert(at(key), PoolKey::Standard(key)));
+        let custom = pools.insert(at(4), PoolKey::Custom(Arc::new(4)));
+        let retire = |pools: &mut Pools<u64>, index| pools.retire(index).map(|key| *key);
+        assert_eq!(
+            [a, a, custom, b].map(|it| retire(&mut pools, it)),
+            [None, None, Some(4), Some(1)]
+        );
+        // The spare has a holder again.
+        pools.index[b].newest_grant = 0;
+        assert_eq!(retire(&mut pools, c), None);
+        assert_eq!(
+            [1, 2, 3].map(|key| pools.index.with_hash(at(key).index_hash()).next()),
+            [None, Some(b), Some(c)]
+        );
+    }
+}

@@ -1,0 +1,204 @@
+//! A lease that was granted, and the interface through which its holder keeps it. Neither involves the key.
+//!
+//! A holder checks its leases *ahead* of time: a lease has expired for its holder some ticks before its deadline. What
+//! the holder began in time may last for that long before the next holder is granted the key.
+
+use core::time::Duration;
+
+use crate::error::{Lost as TableLost, RenewError};
+use crate::holder::common::deadline::Deadline;
+use crate::holder::common::error::Cause;
+use crate::holder::index::short_lease::{ShortLease, Whereabouts};
+use crate::holder::index::short_lock::ShortLock;
+use crate::holder::remote::grant::RemoteGrant;
+use crate::id::{HolderId, Token};
+use crate::store::handle::{Handle, Valid};
+use crate::sync::atomic::AtomicU64;
+
+/// Where a request waits. The backend chooses the numbers. It is valid until the request is served or leaves.
+#[derive(Clone, Copy, Default)]
+pub(crate) struct Place {
+    pub(crate) queue: u64,
+    pub(crate) ticket: usize,
+}
+
+/// What a backend returns for a request, and its [`Keeper`] gets back.
+pub(crate) enum Grant {
+    /// A lease in the table.
+    Table(Handle),
+    /// Nested, so that a `Grant` needs no tag and is as large as a handle.
+    Apart(Apart),
+}
+
+/// A lease that was not granted by the table.
+pub(crate) enum Apart {
+    Short(ShortLease),
+    Unshared {
+        token: Token,
+        deadline: Deadline,
+    },
+    Permit(PermitGrant),
+    Lock(ShortLock),
+    /// The only grant that needs to be dropped.
+    Remote(RemoteGrant),
+}
+
+const _: () = assert!(
+    cfg!(any(leasehold_loom, leasehold_shuttle)) || size_of::<Grant>() == size_of::<Handle>()
+);
+
+/// The holder's side of a permit, or of a shared or exclusive lease.
+pub(crate) struct PermitGrant {
+    pub(crate) token: Token,
+    pub(crate) id: HolderId,
+    pub(crate) entry: PermitRef,
+    /// A copy of the deadline, for checks that take no lock. 0: the keeper decides.
+    pub(crate) deadline: AtomicU64,
+}
+
+/// Locates a grant's entry in the permit table, and names the permit's slot.
+#[derive(Clone, Copy, Default)]
+pub(crate) struct PermitRef {
+    pub(crate) index: u32,
+    pub(crate) shard: u16,
+    pub(crate) slot: u16,
+}
+
+impl Grant {
+    #[inline(always)]
+    pub(crate) fn new_permit(token: Token, id: HolderId, entry: PermitRef, deadline: u64) -> Self {
+        Self::Apart(Apart::Permit(PermitGrant {
+            token,
+            id,
+            entry,
+            deadline: AtomicU64::new(deadline),
+        }))
+    }
+
+    #[inline(always)]
+    pub(crate) fn token(&self) -> Token {
+        match self {
+            Self::Table(handle) => handle.token(),
+            Self::Apart(
+                Apart::Short(ShortLease { token, .. })
+                | Apart::Unshared { token, .. }
+                | Apart::Permit(PermitGrant { token, .. })
+                | Apart::Lock(ShortLock { token, .. })
+                | Apart::Remote(RemoteGrant { token, .. }),
+            ) => *token,
+        }
+    }
+
+    /// Returns the token under which the table knows the lease, if it has it. Users may see another one.
+    pub(crate) fn token_in_table(&self) -> Option<Token> {
+        match (self, self.short().and_then(ShortLease::peek)) {
+            (Self::Table(handle), _) | (_, Some(Whereabouts::Table(handle))) => {
+                Some(handle.local_id().token)
+            }
+            _ => None,
+        }
+    }
+
+    #[inline(always)]
+    pub(crate) fn short(&self) -> Option<&ShortLease> {
+        if let Self::Apart(Apart::Short(short)) = self { Some(short) } else { None }
+    }
+
+    #[inline(always)]
+    pub(crate) fn lock(&self) -> Option<&ShortLock> {
+        if let Self::Apart(Apart::Lock(lock)) = self { Some(lock) } else { None }
+    }
+
+    #[inline(always)]
+    pub(crate) fn handle(&self) -> &Handle {
+        if let Self::Table(handle) = self { handle } else { wrong_keeper() }
+    }
+
+    #[inline(always)]
+    pub(crate) fn permit(&self) -> &PermitGrant {
+        if let Self::Apart(Apart::Permit(permit)) = self { permit } else { wrong_keeper() }
+    }
+
+    /// Returns the slot of a permit or a shared lease.
+    #[inline(always)]
+    pub(crate) fn slot(&self) -> u16 {
+        self.as_remote().map_or_else(|| self.permit().entry.slot, |remote| remote.slot)
+    }
+
+    #[inline(always)]
+    pub(crate) fn as_remote(&self) -> Option<&RemoteGrant> {
+        if let Self::Apart(Apart::Remote(remote)) = self { Some(remote) } else { None }
+    }
+
+    #[inline(always)]
+    pub(crate) fn remote(&self) -> &RemoteGrant {
+        self.as_remote().unwrap_or_else(|| wrong_keeper())
+    }
+
+    #[inline(always)]
+    pub(crate) fn unshared(&self) -> &Deadline {
+        if let Self::Apart(Apart::Unshared { deadline, .. }) = self {
+            deadline
+        } else {
+            wrong_keeper()
+        }
+    }
+}
+
+#[cold]
+fn wrong_keeper() -> ! {
+    panic!("a grant was passed to the keeper of another backend")
+}
+
+/// Why a lease was not renewed.
+pub(crate) enum NotRenewed {
+    /// It is being revoked, and stays valid for so long.
+    Revoked(Duration),
+    Lost(Cause),
+}
+
+impl From<RenewError> for NotRenewed {
+    fn from(error: RenewError) -> Self {
+        match error {
+            RenewError::Closing { remaining } => Self::Revoked(remaining),
+            RenewError::Lost(lost) => Self::Lost(cause_of(lost)),
+            // Keepers pass ticks, which the table does not check.
+            RenewError::TermZero | RenewError::TermTooLong { .. } => Self::Lost(Cause::Expired),
+        }
+    }
+}
+
+/// Returns why a lease has ended that the table reports as lost.
+pub(crate) fn cause_of(lost: TableLost) -> Cause {
+    match lost {
+        TableLost::Revoked => Cause::Revoked,
+        TableLost::Released => Cause::Released,
+        // Another holder was granted the key after the term, or the table has evicted it.
+        TableLost::Expired | TableLost::GrantedAgain { .. } | TableLost::Gone => Cause::Expired,
+    }
+}
+
+/// Keeps the leases that one backend has granted. Times are in ticks.
+pub(crate) trait Keeper: Send + Sync {
+    /// Returns the time until the deadline. 0: the lease has ended, or only [`check`](Self::check) can tell.
+    fn valid_for(&self, lease: &Grant) -> u64;
+
+    /// Like [`valid_for`](Self::valid_for), but returns 0 for a lease that is being revoked.
+    fn renewable_for(&self, lease: &Grant) -> u64;
+
+    /// Returns for how long a lease keeps others from its key, valid or not.
+    fn excludes_for(&self, lease: &Grant) -> u64;
+
+    /// Checks a lease as of `ahead` ticks from now. If it has expired by then, it can never be renewed.
+    fn check(&self, lease: &Grant, ahead: u64) -> Result<Valid, Cause>;
+
+    /// Moves the deadline to `term` from now, if the lease is still valid `ahead` ticks from now.
+    fn renew(&self, lease: &Grant, term: u64, ahead: u64) -> Result<(), NotRenewed>;
+
+    /// Stops renewals, and moves the deadline to `grace` from now. A second call can only shorten the lease. Returns
+    /// `false` if the lease has ended, or is remote: then the grantor notifies its holder later.
+    fn revoke(&self, lease: &Grant, grace: Duration, ahead: u64) -> bool;
+
+    /// Ends a lease, unless it has ended.
+    fn release(&self, lease: &Grant);
+}

@@ -1,0 +1,197 @@
+//! The memory of a tenure: its notes, weak references to it, and what dropping it frees.
+
+use core::ptr::NonNull;
+
+use super::marks::{COUNTED, GRANTED, HAS_CLEANUP, HAS_NOTES, SHORT, spot_in};
+use crate::holder::common::deadline::Deadline;
+use crate::holder::index::short_lease::ShortLease;
+use crate::holder::state::holder::{HolderState, Tenure, TenureData};
+use crate::holder::state::roster::{Pooled, Roster};
+use crate::store::handle::Handle;
+use crate::store::key::Key;
+use crate::sync::Lock;
+use crate::sync::atomic::Ordering;
+use crate::sync::once_box::OnceBox;
+use crate::sync::std_arc::{Arc, Weak};
+use crate::sync::std_atomic::AtomicU64 as Count;
+use crate::sync::waker_set::Wakers;
+use crate::time::Timer;
+
+/// The parts of a tenure that a short lease never touches.
+#[derive(Default)]
+pub(crate) struct Notes {
+    /// One more than the tick of the grant. 0: the lease was not renewed yet, so its deadline says when that was.
+    pub(super) began: Count,
+    /// Tells a [`WeakTenure`] whether the slot has been reused.
+    generation: Count,
+    extras: OnceBox<Lock<Extras>>,
+}
+
+impl Notes {
+    /// Prepares the notes for the slot's next tenure. Returns the extras to drop, unless that tenure may `reuse` them.
+    ///
+    /// # Safety
+    ///
+    /// The caller has exclusive access.
+    #[inline]
+    unsafe fn reset(&self, reuse: bool) -> Option<Box<Lock<Extras>>> {
+        // Relaxed, all: freeing the slot releases them.
+        self.began.store(0, Ordering::Relaxed);
+        self.generation.store(self.generation.load(Ordering::Relaxed) + 1, Ordering::Relaxed);
+        // SAFETY: by the contract.
+        let extras = unsafe { self.extras.get_mut() }?;
+        extras.get_mut().renewal_due = None;
+        // SAFETY: the same.
+        if reuse { None } else { unsafe { self.extras.take() } }
+    }
+}
+
+/// The slots of a roster up to this index keep their extras, so that watching a lease allocates nothing.
+const REUSED_EXTRAS: usize = 1024;
+
+/// What watchers and background renewals need. Without the mark [`HAS_CLEANUP`], it has no waker and no timer.
+#[derive(Default)]
+pub(crate) struct Extras {
+    /// Of futures that wait for the end of the lease, or for its revocation.
+    pub(super) wakers: Wakers,
+    /// With the mark [`RENEWED_IN_BACKGROUND`], the lease is renewed until this tick.
+    pub(super) renewed_until: u64,
+    /// The next renewal in the background, while it has no timer: its tick, and the process that asked for it.
+    pub(super) renewal_due: Option<(u64, u64)>,
+    /// The timer for the next renewal in the background.
+    pub(super) renewal: Timer,
+    /// The timer by which the table's sweeper checks whether the lease has expired.
+    pub(in crate::holder) check: Timer,
+}
+
+// SAFETY: `Tenure::insert` uses the roster of `holder`. Zeroed notes are two zeros and an empty box.
+unsafe impl<K: Key> Pooled for TenureData<K> {
+    type Notes = Notes;
+
+    #[inline(always)]
+    fn roster(&self) -> &Roster<Self> {
+        &self.holder.roster
+    }
+
+    #[inline(always)]
+    unsafe fn discard(self, index: usize, free: impl FnOnce(&Roster<Self>)) {
+        let Self { holder, key, state, lease } = self;
+        let state = state.into_inner();
+        if state & (HAS_NOTES | HAS_CLEANUP | COUNTED) == 0 {
+            free(&holder.roster);
+        } else if state & SHORT != 0 {
+            // SAFETY: a short lease is written before its tenure is published.
+            let promoted = unsafe { lease.get() }.short().and_then(ShortLease::handle_to_free);
+            // SAFETY: by the contract.
+            unsafe { Self::discard_marked(&holder, state, promoted, index, free) };
+        } else {
+            // SAFETY: the mark says that there is a lease, and no reference to it is left.
+            let owned = (state & GRANTED != 0).then(|| unsafe { lease.take_owned() });
+            // SAFETY: by the contract.
+            unsafe { Self::discard_owning(&holder, state, owned.flatten(), index, free) };
+        }
+        drop(holder);
+        drop(key);
+    }
+}
+
+impl<K: Key> TenureData<K> {
+    /// Like [`discard_marked`](Self::discard_marked), for a tenure without a short lease. It is apart so that short leases
+    /// do not pay for dropping a remote grant.
+    ///
+    /// # Safety
+    ///
+    /// No reference to the tenure is left.
+    #[inline(never)]
+    unsafe fn discard_owning(
+        holder: &HolderState<K>,
+        state: u64,
+        _remote: Option<Arc<Deadline>>,
+        index: usize,
+        free: impl FnOnce(&Roster<Self>),
+    ) {
+        // SAFETY: by the contract.
+        unsafe { Self::discard_marked(holder, state, None, index, free) };
+    }
+
+    /// Like [`discard`](Pooled::discard), for a tenure that has used the table or its notes.
+    ///
+    /// # Safety
+    ///
+    /// No reference to the tenure is left. `promoted` is the handle of its short lease.
+    #[inline(never)]
+    unsafe fn discard_marked(
+        holder: &HolderState<K>,
+        state: u64,
+        promoted: Option<NonNull<Handle>>,
+        index: usize,
+        free: impl FnOnce(&Roster<Self>),
+    ) {
+        // SAFETY: by the contract, nothing refers to the box any more.
+        drop(promoted.map(|handle| unsafe { Box::from_raw(handle.as_ptr()) }));
+        if let (Some(spot), Some(index)) = (spot_in(state), &holder.leases.short) {
+            // Nothing is left in the table: whoever releases a tenure's lease has a reference to the tenure.
+            index.uncount(spot);
+        }
+        if state & (HAS_NOTES | HAS_CLEANUP) == 0 {
+            return free(&holder.roster);
+        }
+        let reuse = state & HAS_CLEANUP == 0 && index < REUSED_EXTRAS;
+        // SAFETY: only references to the tenure use its notes.
+        let extras = unsafe { holder.roster.notes(index).reset(reuse) };
+        free(&holder.roster);
+        drop(extras);
+    }
+}
+
+/// A reference that does not keep a tenure alive, for timers and wakers.
+pub(crate) struct WeakTenure<K: Key> {
+    holder: Weak<HolderState<K>>,
+    index: usize,
+    generation: u64,
+}
+
+impl<K: Key> WeakTenure<K> {
+    pub(crate) fn upgrade(&self) -> Option<Tenure<K>> {
+        let tenure = self.holder.upgrade()?.roster.get(self.index)?;
+        (tenure.generation() == self.generation).then_some(tenure)
+    }
+}
+
+impl<K: Key> Tenure<K> {
+    pub(crate) fn downgrade(&self) -> WeakTenure<K> {
+        let holder = Arc::downgrade(&self.holder);
+        WeakTenure { holder, index: self.index(), generation: self.serial() }
+    }
+
+    /// Returns the generation of the slot, and makes sure that its next tenure has another one.
+    pub(crate) fn serial(&self) -> u64 {
+        self.use_notes();
+        self.generation()
+    }
+
+    fn generation(&self) -> u64 {
+        // Relaxed: it changes only while the slot is private.
+        self.notes().generation.load(Ordering::Relaxed)
+    }
+
+    pub(super) fn notes(&self) -> &Notes {
+        self.roster().notes(self.index())
+    }
+
+    /// Returns the notes for writing, so they are reset with the slot.
+    pub(super) fn use_notes(&self) -> &Notes {
+        // Relaxed: only the thread that drops the last reference reads the mark.
+        self.state.fetch_or(HAS_NOTES, Ordering::Relaxed);
+        self.notes()
+    }
+
+    /// Returns the extras, and makes them if there are none.
+    #[inline]
+    pub(super) fn extras(&self) -> &Lock<Extras> {
+        self.notes().extras.get_or_init(|| {
+            self.use_notes();
+            Lock::new(Extras::default())
+        })
+    }
+}

@@ -1,0 +1,270 @@
+//! Events for the [`tracing`](https://docs.rs/tracing) crate, with the feature of that name.
+//!
+//! | event | level | when |
+//! |---|---|---|
+//! | `a lease expired` | warn | a sweep or a request finds it, also if the worker never comes back |
+//! | `a lease was released after it had expired` | warn | the worker comes back: its work may have been done twice |
+//! | `a lease is being revoked` | info | [`Leases::revoke`](crate::Leases::revoke) |
+//! | `a lease was lost` | info | it ends because it was revoked or taken over, or its holder was ended |
+//! | `holders wait for each other` | warn | a request begins to wait, and closes a circle that a search of 256 requests finds |
+//!
+//! The fields are `holder`, `key` (if it is text, a path or a common integer), `token` and `cause`. A circle is one of
+//! holders: if tasks share a holder, the one that has a lease need not be the one that waits. There is no event for a
+//! grant, a renewal or a release in time.
+
+use core::iter;
+use core::pin::Pin;
+use core::task::{Context, Poll, Waker};
+use core::time::Duration;
+use std::collections::HashSet;
+use std::task::Wake;
+
+use futures_core::Stream;
+use tracing::{info, warn};
+
+use crate::events::ended::{Causes, EndCause, EndEvent};
+use crate::events::hub::Hub;
+use crate::events::subscription::Subscription;
+use crate::holder::common::error::Cause;
+use crate::holder::common::role::Role;
+use crate::holder::index::short_lease::{Ending, Whereabouts};
+use crate::holder::state::grant::{Apart, Grant};
+use crate::holder::state::holder::{HolderState, Tenure, Waits};
+use crate::holder::state::leases::LeasesState;
+use crate::id::{HolderId, Token};
+use crate::store::key::Key;
+use crate::store::key_text::text_of;
+use crate::sync::std_arc::{Arc, Weak};
+use crate::sync::{Lock, log};
+
+enum Event {
+    Expired,
+    Overrun,
+    Revoked { grace: Duration },
+    Lost(Cause),
+}
+
+impl Event {
+    fn emit(self, holder: Option<Arc<str>>, key: Option<String>, token: Option<Token>) {
+        log::emit(Box::new(move || {
+            let (holder, token) = (holder.as_deref(), token.map(Token::get));
+            match self {
+                Self::Expired => warn!(holder, key, token, "a lease expired"),
+                Self::Overrun => {
+                    warn!(holder, key, token, "a lease was released after it had expired");
+                }
+                Self::Revoked { grace } => {
+                    info!(holder, key, token, ?grace, "a lease is being revoked");
+                }
+                Self::Lost(cause) => info!(holder, key, token, %cause, "a lease was lost"),
+            }
+        }));
+    }
+}
+
+/// Receives the expirations of a table, on the threads that find them. It lives as long as it waits for another one.
+struct Expirations<K: Key> {
+    leases: Weak<LeasesState<K>>,
+    reports: Lock<Subscription<K>>,
+}
+
+impl<K: Key> Expirations<K> {
+    /// Emits events for the reports that there are, and waits for the next one.
+    fn receive(self: &Arc<Self>) {
+        let waker = Waker::from(self.clone());
+        loop {
+            let mut reports = self.reports.lock();
+            let next = Pin::new(&mut *reports).poll_next(&mut Context::from_waker(&waker));
+            drop(reports);
+            // If the leases are gone, nothing waits for the next one any more.
+            let (Poll::Ready(Some(ended)), Some(leases)) = (next, self.leases.upgrade()) else {
+                return;
+            };
+            if ended.cause == EndCause::Expired {
+                leases.trace_expiration(&ended);
+            }
+        }
+    }
+}
+
+impl<K: Key> Wake for Expirations<K> {
+    fn wake(self: Arc<Self>) {
+        self.receive();
+    }
+}
+
+impl<K: Key> LeasesState<K> {
+    /// Subscribes to the leases that expire, to emit an event for each.
+    pub(crate) fn trace_expirations(self: &Arc<Self>, events: &Hub<K>) {
+        // Each report is received at once, by the thread that makes it.
+        let reports = events.subscribe_to(Causes::of(EndCause::Expired), 1_000).0;
+        let (leases, reports) = (Arc::downgrade(self), Lock::new(reports));
+        Arc::new(Expirations { leases, reports }).receive();
+    }
+
+    /// Emits an event for a lease that expired, unless it was revoked before.
+    fn trace_expiration(&self, ended: &EndEvent<K>) {
+        let tenure = ended.holder.and_then(|id| self.plain_by_id(id, &ended.key));
+        let holder = tenure.as_ref().map(|it| it.holder.name.to_shared());
+        let tenure = tenure
+            .filter(|it| it.granted().is_some_and(|it| it.token_in_table() == Some(ended.token)));
+        if tenure.as_ref().is_some_and(Tenure::is_revoked) {
+            // Its grace is over: it ends as revoked.
+            return;
+        }
+        // With an index, a lease has its token only once its request has collected it.
+        let token =
+            tenure.map(|it| it.lease().token()).or(self.short.is_none().then_some(ended.token));
+        Event::Expired.emit(holder, text_of(&ended.key), token);
+    }
+}
+
+impl<K: Key> Tenure<K> {
+    /// Emits an event for the end of a lease that was neither released nor expired. The table reports those that
+    /// expire, if it has them.
+    pub(crate) fn trace_loss(&self, cause: Cause) {
+        // The process that holds a lease reports its loss, not those that observe it.
+        let is_unshared = matches!(self.lease(), Grant::Apart(Apart::Unshared { .. }));
+        let is_shadow = || matches!(cause, Cause::Gone | Cause::Unreachable) && is_unshared;
+        let has_expired = match cause {
+            Cause::Expired => !matches!(self.lease(), Grant::Table(_)) && !self.is_short(),
+            // The grantor's promise has expired.
+            Cause::Unreachable => self.lease().as_remote().is_some(),
+            _ => false,
+        };
+        if has_expired {
+            self.trace_expiry();
+        }
+        if !matches!(cause, Cause::Released | Cause::Expired) && !is_shadow() {
+            self.trace(Event::Lost(cause));
+        }
+    }
+
+    /// Emits an event for a short lease that expired and was released before it reached the table, which would have.
+    pub(crate) fn trace_short_expiry(&self) {
+        let place = self.lease().short().and_then(|short| short.peek());
+        if matches!(place, Some(Whereabouts::Ended(Ending::Released)))
+            && self.cause() == Some(Cause::Expired)
+        {
+            self.trace_expiry();
+        }
+    }
+
+    /// Emits an event for a lease that expired outside the table. It has no token unless its request has collected it.
+    pub(in crate::holder) fn trace_expiry(&self) {
+        self.trace(Event::Expired);
+    }
+
+    /// Emits an event for a lease that expired during the work.
+    pub(crate) fn trace_overrun(&self) {
+        self.trace(Event::Overrun);
+    }
+
+    /// Emits an event for the beginning of a revocation.
+    pub(crate) fn trace_revocation(&self, grace: Duration) {
+        self.trace(Event::Revoked { grace });
+    }
+
+    fn trace(&self, event: Event) {
+        let token = self.granted().map(|lease| lease.token());
+        event.emit(Some(self.holder.name.to_shared()), text_of(&self.key), token);
+    }
+}
+
+/// A search for a deadlock follows at most so many requests, so that queueing takes constant time.
+const SEARCH_MAX: usize = 256;
+
+impl<K: Key> HolderState<K> {
+    /// Returns a request of this holder by its id, if it waits for a plain lease.
+    fn waiter(&self, id: HolderId) -> Option<Tenure<K>> {
+        self.leases.tenure(id).filter(|it| {
+            it.is_asking() && it.role() == Role::Plain && it.holder.identity() == self.identity()
+        })
+    }
+
+    fn add_wait(&self, id: HolderId) {
+        let mut waits = self.waits.get_or_init(|| Lock::new(Waits::default())).lock();
+        waits.ids.push(id);
+        if waits.ids.len() > waits.prune_at {
+            let mut ids = waits.ids.clone();
+            ids.sort_unstable();
+            ids.dedup();
+            // Dropping a reference may drop a key, so they outlive the lock.
+            let found: Vec<_> =
+                ids.into_iter().filter_map(|id| self.leases.rosters.get(id)).collect();
+            waits.ids = found.iter().filter(|it| it.is_asking()).map(Tenure::id).collect();
+            waits.prune_at = 2 * waits.ids.len() + 8;
+            drop(waits);
+        }
+    }
+
+    /// Returns the ids of the newest requests that may be waiting.
+    fn newest_waits(&self, limit: usize) -> Vec<HolderId> {
+        self.waits.get().map_or_else(Vec::new, |waits| {
+            waits.lock().ids.iter().rev().take(limit).copied().collect()
+        })
+    }
+}
+
+impl<K: Key> Tenure<K> {
+    /// Emits an event if this request, which begins to wait, closes a circle of holders that wait for each other.
+    pub(crate) fn trace_deadlock(&self) {
+        // Do not ask `tracing::enabled!` first. It is false if only a `log` logger listens, and a per-layer filter
+        // applies its verdict to the thread's next event, which would be the application's.
+        if self.role() != Role::Plain {
+            return;
+        }
+        // First, so that of two requests that close a circle at once, at least one finds the other.
+        self.holder.root().add_wait(self.id());
+        let Some(cycle) = self.find_cycle() else { return };
+        let steps = cycle.iter().zip(cycle.iter().cycle().skip(1));
+        let texts = steps.map(|(waiter, next)| {
+            let key = text_of(&waiter.key).unwrap_or_else(|| "a resource".to_owned());
+            format!("{} waits for {key}, which {} has", &*waiter.holder.name, &*next.holder.name)
+        });
+        let circle = texts.collect::<Vec<_>>().join("; ");
+        let holder = self.holder.name.to_shared();
+        log::emit(Box::new(move || {
+            warn!(holder = &*holder, circle, "holders wait for each other");
+        }));
+    }
+
+    /// Searches breadth first for a chain of requests from this one back to its holder.
+    fn find_cycle(&self) -> Option<Vec<Self>> {
+        let leases = &self.holder.leases;
+        // Each request, with the index of the one that waits for its holder.
+        let (mut requests, mut visited) = (vec![(self.clone(), None)], HashSet::new());
+        let mut budget = SEARCH_MAX;
+        for at in 0.. {
+            let request = &requests.get(at)?.0;
+            let id = leases
+                .rival_id(&request.key)
+                .or_else(|| leases.local()?.inspect(&request.key)?.holder);
+            // A request that was handed the key waits for nobody.
+            let Some(owner) = id
+                .filter(|id| *id != request.id())
+                .and_then(|id| leases.plain_by_id(id, &request.key))
+            else {
+                continue;
+            };
+            if owner.holder.identity() == self.holder.identity() {
+                // Tasks that share a holder often wait for each other.
+                if at == 0 {
+                    return None;
+                }
+                let chain = iter::successors(Some(at), |at| requests[*at].1);
+                let mut cycle: Vec<_> = chain.map(|at| requests[at].0.clone()).collect();
+                cycle.reverse();
+                return Some(cycle);
+            }
+            if visited.insert(owner.holder.identity()) {
+                let ids = owner.holder.root().newest_waits(budget);
+                budget -= ids.len();
+                requests.extend(
+                    ids.into_iter().filter_map(|id| Some((owner.holder.waiter(id)?, Some(at)))),
+                );
+            }
+        }
+        None
+    }
+}

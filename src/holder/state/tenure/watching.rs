@@ -1,0 +1,337 @@
+//! Watchers of a lease, and its renewals in the background.
+//!
+//! Nothing watches most leases: the worker's next call finds the end, or the next request for the key does. If a future
+//! waits for the end, or ends are reported, the sweeper checks the lease when its term has passed. While the work makes
+//! a long call or waits for an event, the renewal thread renews the lease three times in a term. That thread runs no
+//! waker of the user's, which might delay it. It drops a key only if the lease is dropped while the thread inspects it.
+//! If the table is swept by hand, the sweeps do its work.
+//!
+//! Nearly all of these timers would be cancelled within microseconds, so a short lease sets none. It only marks its state,
+//! and asks for a scan of the index by the tick at which the timer would fire. That is one load, because an earlier scan
+//! is due anyway. The scan gives real timers to the marked leases that it finds.
+//!
+//! | race | decided by |
+//! |---|---|
+//! | a mark against a scan | The lease is marked and then reads when the next scan is due. A scan resets that tick and then reads the marks. All four steps are sequentially consistent |
+//! | a mark against leaving the index | A thread that promotes or reclaims a lease first sets [`TIMED`] in the same word. It finds the mark, or the marker finds the bit |
+
+use core::task::{Poll, Waker};
+use core::time::Duration;
+
+use super::marks::{
+    HAS_CLEANUP, HAS_NOTES, HELD, PHASE, RENEWED_IN_BACKGROUND, REPORTS_END, SETTLED, SHORT, TIMED,
+    UNLISTED, cause_in,
+};
+use super::storage::Extras;
+use crate::holder::common::error::Cause;
+use crate::holder::index::buckets::ShortIndex;
+use crate::holder::index::short_lease::ShortLease;
+use crate::holder::state::holder::Tenure;
+use crate::holder::state::leases::LeasesState;
+use crate::store::key::Key;
+use crate::sync::atomic::Ordering;
+use crate::sync::std_arc::Arc;
+use crate::sync::std_atomic::AtomicBool;
+use crate::sync::wake::{wake_all, waker_fn, weak_waker};
+use crate::sync::{fork, panics, seq_cst};
+
+/// The marks of a lease that something must happen to at some tick.
+const WATCHED: u64 = HAS_CLEANUP | REPORTS_END | RENEWED_IN_BACKGROUND;
+
+// ---- watchers ---------------------------------------------------------------------------------------
+
+impl<K: Key> Tenure<K> {
+    /// Sets marks, and returns the state before.
+    #[inline]
+    fn mark(&self, marks: u64) -> u64 {
+        // SeqCst: see the head of this file. Also, a thread that ends the lease finds the reader for which it is marked.
+        let state = self.state.fetch_or(marks, Ordering::SeqCst);
+        seq_cst();
+        state
+    }
+
+    /// Returns the lease and its index, if in this state the scans stand in for its timers.
+    #[inline]
+    fn scanned(&self, state: u64) -> Option<(&ShortLease, &ShortIndex)> {
+        let lease =
+            self.granted_in(state).filter(|_| state & (PHASE | SHORT | TIMED) == HELD | SHORT);
+        lease?.short().zip(self.holder.leases.short.as_ref())
+    }
+
+    /// Marks the lease, so that its end is found in time and sent to the readers of ends, also if the worker hangs. If
+    /// it is granted only later, `hold` finds the mark.
+    pub(crate) fn report_end(&self) {
+        self.schedule_end_check(self.mark(REPORTS_END));
+    }
+
+    /// Makes the sweeper check the lease when its term has passed, or before. Ends it if it has expired already.
+    #[inline]
+    fn schedule_end_check(&self, state: u64) {
+        if let Some((short, index)) = self.scanned(state) {
+            let (until, margin) = (short.deadline.load(), self.holder.terms.margin);
+            if until.renewable_for(self.holder.time().now()) > margin {
+                return index.scan_at(until.time() - margin);
+            }
+        }
+        if self.granted_in(state).is_some() {
+            self.time_end_check();
+        }
+    }
+
+    #[inline(never)]
+    fn time_end_check(&self) {
+        // First, so that a pause between the two reads makes the timer early rather than late.
+        let now = self.holder.time().now();
+        if let Ok(left) = self.left() {
+            self.schedule_check(now.saturating_add(left));
+        }
+    }
+
+    /// Sets a timer by which the sweeper checks the lease at a tick, or before.
+    fn schedule_check(&self, tick: u64) {
+        let mut extras = self.extras().lock();
+        if cause_in(self.mark(HAS_CLEANUP)).is_none() {
+            extras.check.set(&self.holder.leases.time, tick, || waker(self, Self::run_check));
+        }
+    }
+
+    /// Checks the lease when the timer fires, on the sweeper's thread. If it has expired, this ends it and wakes the
+    /// futures.
+    fn run_check(&self) {
+        let mut extras = self.extras().lock();
+        extras.check.clear();
+        let is_watched = !extras.wakers.is_empty();
+        self.unmark_if_clean(&extras);
+        drop(extras);
+        let state = self.state();
+        if is_watched || state & (RENEWED_IN_BACKGROUND | REPORTS_END) != 0 {
+            self.schedule_end_check(state);
+        }
+    }
+
+    /// Removes [`HAS_CLEANUP`] if there is nothing to clean up. That mark changes only under the lock of the extras.
+    #[inline]
+    fn unmark_if_clean(&self, extras: &Extras) {
+        if extras.wakers.is_empty() && !extras.check.is_set() && !extras.renewal.is_set() {
+            // Relaxed: the lock has what the mark stands for.
+            self.state.fetch_and(!HAS_CLEANUP, Ordering::Relaxed);
+        }
+    }
+
+    /// Registers a future, which is woken when the lease is revoked and when it ends. Returns the state after that.
+    pub(crate) fn watch(&self, waker_index: &mut Option<usize>, waker: &Waker) -> u64 {
+        let extras = self.extras();
+        if waker_index.is_some() && extras.lock().wakers.has(*waker_index, waker) {
+            return self.state();
+        }
+        let waker = waker.clone();
+        let mut extras = extras.lock();
+        let replaced = extras.wakers.keep(waker_index, waker);
+        let (state, has_timer) = (self.mark(HAS_CLEANUP), extras.check.is_set());
+        drop(extras);
+        drop(replaced);
+        if cause_in(state).is_none() && !has_timer {
+            self.schedule_end_check(state);
+        } else if self.granted_in(state).is_some() {
+            // The timer may be due already.
+            let _ = self.check();
+        }
+        self.state()
+    }
+
+    /// Removes a future that was registered.
+    #[inline]
+    pub(crate) fn unwatch(&self, waker_index: &mut Option<usize>) {
+        if waker_index.is_some() {
+            let mut extras = self.extras().lock();
+            let waker = extras.wakers.leave(waker_index);
+            self.unmark_if_clean(&extras);
+            drop(extras);
+            drop(waker);
+        }
+    }
+
+    /// Returns the cause of the end, or registers a future for it.
+    pub(crate) fn poll_end(&self, waker_index: &mut Option<usize>, waker: &Waker) -> Poll<Cause> {
+        let cause = cause_in(self.state()).or_else(|| cause_in(self.watch(waker_index, waker)));
+        if cause.is_some() {
+            self.unwatch(waker_index);
+        }
+        cause.map_or(Poll::Pending, Poll::Ready)
+    }
+
+    /// Returns whether the next request can be granted, or registers a future for that. After a release or the end of
+    /// the holder, this waits until the table has the release.
+    pub(crate) fn poll_over(&self, waker_index: &mut Option<usize>, waker: &Waker) -> Poll<()> {
+        let state = self.watch(waker_index, waker);
+        match cause_in(state) {
+            _ if state & SETTLED != 0 => {}
+            None => return Poll::Pending,
+            Some(Cause::Released | Cause::HolderEnded) if state & UNLISTED == 0 => {
+                return Poll::Pending;
+            }
+            Some(_) => {}
+        }
+        self.unwatch(waker_index);
+        Poll::Ready(())
+    }
+
+    /// Wakes the futures that wait for the end. They check the state again.
+    pub(crate) fn wake_watchers(&self) {
+        let wakers = self.extras().lock().wakers.take();
+        wake_all(wakers);
+    }
+
+    /// Wakes the futures of a lease that has ended, and cancels its timers.
+    #[cold]
+    pub(super) fn clean_up(&self) {
+        let mut extras = self.extras().lock();
+        extras.check.clear();
+        extras.renewal.clear();
+        let wakers = extras.wakers.take();
+        drop(extras);
+        wake_all(wakers);
+    }
+}
+
+// ---- renewals in the background ---------------------------------------------------------------------
+
+impl<K: Key> Tenure<K> {
+    /// Renews the lease in the background until `limit` has passed.
+    pub(crate) fn renew_in_background(&self, limit: Duration) {
+        let (leases, now) = (&self.holder.leases, self.holder.time().now());
+        let soon = now.saturating_add(self.holder.terms.third);
+        let mut extras = self.extras().lock();
+        extras.renewed_until = now.saturating_add(leases.rate.ticks_floor(limit));
+        if self.scanned(self.mark(RENEWED_IN_BACKGROUND | HAS_NOTES)).is_none() {
+            return self.schedule_renewal(&mut extras, now, soon);
+        }
+        // As with a timer, an earlier call may have made a renewal due sooner.
+        let due = extras.renewal_due.map(|(due, _)| due).filter(|due| *due > now);
+        let (due, process) = (due.map_or(soon, |due| due.min(soon)), fork::process());
+        extras.renewal_due = Some((due, process));
+        drop(extras);
+        let scan = || weak_waker(Arc::downgrade(leases), |leases| leases.scan_for_renewals());
+        leases.renewal_scan.set(&leases.time, (now, due), process, scan);
+    }
+
+    /// Limits the renewals in the background to one more, after which the lease is valid for another term. Does nothing
+    /// if the wait for the event has ended: by now the lease may be renewed for a long call.
+    pub(crate) fn renew_once_more(&self, is_over: &AtomicBool) {
+        let soon = self.holder.time().now().saturating_add(self.holder.terms.third);
+        let mut extras = self.extras().lock();
+        // Relaxed: it is set before the lock is taken for the renewals of a later call.
+        if !is_over.load(Ordering::Relaxed) {
+            extras.renewed_until = extras.renewed_until.min(soon.saturating_add(1));
+        }
+    }
+
+    /// Ends the renewals in the background, if there are any.
+    pub(super) fn stop_renewing(&self) {
+        if self.state() & RENEWED_IN_BACKGROUND != 0 {
+            // Relaxed: a renewal that misses this was under way already.
+            self.state.fetch_and(!RENEWED_IN_BACKGROUND, Ordering::Relaxed);
+        }
+    }
+
+    /// Sets the timer for the next renewal in the background, unless it fires by that tick anyway.
+    fn schedule_renewal(&self, extras: &mut Extras, now: u64, tick: u64) {
+        if cause_in(self.mark(HAS_CLEANUP)).is_none() {
+            let time = &self.holder.leases.time;
+            extras.renewal.set_renewal(time, now, tick, &|| waker(self, Self::run_renewal));
+        }
+    }
+
+    /// Renews the lease when the timer fires, if that is still wanted. This wakes no future, as that runs user code,
+    /// which could keep this thread from renewing other leases. The sweeper does that.
+    fn run_renewal(&self) {
+        let terms = &self.holder.terms;
+        let now = self.holder.time().now();
+        let mut extras = self.extras().lock();
+        extras.renewal.clear();
+        let is_renewed =
+            self.state() & (PHASE | RENEWED_IN_BACKGROUND) == HELD | RENEWED_IN_BACKGROUND;
+        let is_wanted = is_renewed && extras.renewed_until > now;
+        self.unmark_if_clean(&extras);
+        drop(extras);
+        if !is_wanted {
+            return;
+        }
+        if self.has_whole_term() || self.move_deadline().is_ok() {
+            self.schedule_renewal(&mut self.extras().lock(), now, now.saturating_add(terms.third));
+        } else {
+            self.schedule_check(now);
+        }
+    }
+}
+
+// ---- from scans to timers ---------------------------------------------------------------------------
+
+impl<K: Key> Tenure<K> {
+    /// Sets the timers that a short lease has left to the scans, and makes it set its own from now on.
+    #[cold]
+    pub(crate) fn use_timers(&self) {
+        let state = self.mark(TIMED);
+        let Some((short, _)) = self.scanned(state & !TIMED) else { return };
+        let has_wakers = || state & HAS_CLEANUP != 0 && !self.extras().lock().wakers.is_empty();
+        if state & REPORTS_END != 0 || has_wakers() {
+            self.schedule_check(
+                short.deadline.load().time().saturating_sub(self.holder.terms.margin),
+            );
+        }
+        if state & RENEWED_IN_BACKGROUND != 0 {
+            let now = self.holder.time().now();
+            let mut extras = self.extras().lock();
+            // After a fork, only leases whose work asks again are renewed.
+            match extras.renewal_due.take().filter(|(_, process)| *process == fork::process()) {
+                Some((due, _)) if due > now => self.schedule_renewal(&mut extras, now, due),
+                Some(_) => {
+                    drop(extras);
+                    self.run_renewal();
+                }
+                None => {}
+            }
+        }
+    }
+
+    /// Calls [`use_timers`](Self::use_timers) if there are timers to set.
+    pub(crate) fn use_timers_if_watched(&self) {
+        if self.state() & WATCHED != 0 {
+            self.use_timers();
+        }
+    }
+
+    /// Like [`use_timers`](Self::use_timers), but lock-free. Returns `false`, and does nothing, if there are timers to set.
+    pub(crate) fn use_timers_if_unwatched(&self) -> bool {
+        let mark = |state| (state & TIMED != 0 || state & WATCHED == 0).then_some(state | TIMED);
+        // Relaxed, both: all changes of the state have one order.
+        self.state.fetch_update(Ordering::Relaxed, Ordering::Relaxed, mark).is_ok()
+    }
+
+    /// Returns whether a short lease is in the first half of its first term, and is not being revoked.
+    pub(crate) fn is_young(&self, lease: &ShortLease, now: u64) -> bool {
+        lease.deadline.load().renewable_for(now) > self.holder.terms.granted_ticks / 2
+            && !self.was_renewed()
+    }
+}
+
+impl<K: Key> LeasesState<K> {
+    /// Scans the index on the renewal thread, and gives timers to the leases that are renewed in the background.
+    fn scan_for_renewals(&self) {
+        self.renewal_scan.reset();
+        for cell in self.short.iter().flat_map(ShortIndex::occupied) {
+            panics::catch(|| {
+                let tenure = self.occupant(cell, false).map(|it| it.tenure);
+                tenure
+                    .filter(|it| it.state() & RENEWED_IN_BACKGROUND != 0)
+                    .inspect(Tenure::use_timers);
+            });
+        }
+    }
+}
+
+/// Returns a waker that calls a method of a tenure, unless the tenure was dropped.
+fn waker<K: Key>(tenure: &Tenure<K>, act: fn(&Tenure<K>)) -> Waker {
+    let tenure = tenure.downgrade();
+    waker_fn(move || tenure.upgrade().iter().for_each(act))
+}

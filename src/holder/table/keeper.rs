@@ -1,0 +1,164 @@
+//! The keeper of in-process plain leases, whether they are in the table or [short](crate::holder::index).
+
+use core::hash::BuildHasher;
+use core::time::Duration;
+
+use crate::clock::Clock;
+use crate::engine::state::Engine;
+use crate::holder::common::deadline::{Deadline, Epoch};
+use crate::holder::common::error::Cause;
+use crate::holder::index::short_lease::{Ending, ShortLease, Whereabouts};
+use crate::holder::state::grant::{Grant, Keeper, NotRenewed, cause_of};
+use crate::store::handle::{GrantId, Handle, Valid};
+use crate::store::key::Key;
+use crate::store::measures::Measure;
+use crate::store::stripes::Counter;
+use crate::time::Timebase;
+
+/// Where a change of a lease has taken effect, or must be made.
+enum Changed<'a, R> {
+    /// In the index, with this result, at this time.
+    Short(R, u64),
+    NotYet(&'a Handle),
+    Ended(Cause),
+}
+
+impl<K: Key, S: BuildHasher + Send + Sync + 'static, C: Clock> Engine<K, S, C> {
+    /// Returns the time until the deadline, and whether the lease is being revoked. 0: only a full check can tell.
+    #[inline(always)]
+    fn peek_at(&self, lease: &Grant) -> (u64, bool) {
+        let handle = match lease.short().map(|short| (short, short.peek())) {
+            Some((short, Some(Whereabouts::Index))) => {
+                let (now, until) = (self.clock.now(), short.deadline.load());
+                return (until.valid_for(now), until.is_closing());
+            }
+            Some((_, Some(Whereabouts::Table(handle)))) => handle,
+            Some(_) => return (0, false),
+            None => lease.handle(),
+        };
+        self.check_fast(handle).map_or((0, false), |valid| (valid.remaining, valid.closing))
+    }
+
+    /// Changes the deadline of a lease that is in the index. If the lease was promoted meanwhile, the change may be lost,
+    /// and the caller repeats it in the table.
+    fn change_short<'a, R>(
+        &self,
+        lease: &'a Grant,
+        change: impl Fn(&Deadline, u64) -> R,
+    ) -> Changed<'a, R> {
+        let Some(short) = lease.short() else { return Changed::NotYet(lease.handle()) };
+        loop {
+            match short.find(self) {
+                Whereabouts::Table(handle) => return Changed::NotYet(handle),
+                Whereabouts::Ended(Ending::Released) => return Changed::Ended(Cause::Released),
+                Whereabouts::Ended(Ending::Reclaimed) => return Changed::Ended(Cause::Expired),
+                Whereabouts::Index => {
+                    let now = Epoch::CLOCK.time(self.clock.now());
+                    let result = change(&short.deadline, now);
+                    if short.is_still_in_index() {
+                        return Changed::Short(result, now);
+                    }
+                }
+            }
+        }
+    }
+
+    /// Extends a lease so that it outlasts the grace, and revokes it. The metrics do not count a renewal.
+    pub(super) fn revoke_with_grace(
+        &self,
+        id: GrantId,
+        handle: Option<&Handle>,
+        grace: Duration,
+        ahead: u64,
+    ) -> bool {
+        let until = self.clock.now().saturating_add(self.rate.ticks_floor(grace));
+        // If it has ended or is being revoked already, it stays as it is.
+        let _ = self.renew_until(id, until, handle, ahead);
+        self.revoke_grant(id, until)
+    }
+}
+
+impl<K: Key, S: BuildHasher + Send + Sync + 'static, C: Clock> Keeper for Engine<K, S, C> {
+    #[inline]
+    fn valid_for(&self, lease: &Grant) -> u64 {
+        self.peek_at(lease).0
+    }
+
+    #[inline]
+    fn renewable_for(&self, lease: &Grant) -> u64 {
+        let (remaining, is_closing) = self.peek_at(lease);
+        if is_closing { 0 } else { remaining }
+    }
+
+    fn excludes_for(&self, lease: &Grant) -> u64 {
+        match self.change_short(lease, Deadline::excludes_for) {
+            Changed::Short(ticks, _) => ticks,
+            Changed::NotYet(handle) => Engine::excludes_for(self, handle.local_id()),
+            Changed::Ended(_) => 0,
+        }
+    }
+
+    fn check(&self, lease: &Grant, ahead: u64) -> Result<Valid, Cause> {
+        match self.change_short(lease, |deadline, now| deadline.check(now, ahead)) {
+            Changed::Short(Some(until), now) => {
+                Ok(Valid { remaining: until.time() - now - ahead, closing: until.is_closing() })
+            }
+            Changed::Short(None, _) => Err(Cause::Expired),
+            Changed::NotYet(handle) => {
+                self.check_ahead(handle.local_id(), Some(handle), ahead).map_err(cause_of)
+            }
+            Changed::Ended(cause) => Err(cause),
+        }
+    }
+
+    fn renew(&self, lease: &Grant, term: u64, ahead: u64) -> Result<(), NotRenewed> {
+        let cause = match self.change_short(lease, |deadline, now| deadline.renew(now, ahead, term))
+        {
+            Changed::Short(Some(until), now) => {
+                let remaining = until.time() - now - ahead;
+                if until.is_closing() {
+                    return Err(NotRenewed::Revoked(self.rate.duration_floor(remaining)));
+                }
+                self.stripes.add(Counter::Renewal, 1);
+                self.stripes.measure(Measure::RenewalRemaining, || remaining);
+                return Ok(());
+            }
+            Changed::NotYet(handle) => {
+                let renewed = self.renew_ahead(handle.local_id(), term, Some(handle), ahead);
+                return renewed.map_err(NotRenewed::from);
+            }
+            Changed::Short(None, _) => Cause::Expired,
+            Changed::Ended(cause) => cause,
+        };
+        self.stripes.add(Counter::Stale, 1);
+        Err(NotRenewed::Lost(cause))
+    }
+
+    fn revoke(&self, lease: &Grant, grace: Duration, ahead: u64) -> bool {
+        let ticks = <dyn Timebase>::ticks_at_most(self, grace);
+        let revoke = |deadline: &Deadline, now| {
+            deadline.renew(now, ahead, ticks);
+            deadline.revoke(now, ticks)
+        };
+        match self.change_short(lease, revoke) {
+            Changed::Short(Some(former), _) => {
+                self.stripes.add(Counter::Notice, u64::from(!former.is_closing()));
+                true
+            }
+            Changed::NotYet(handle) => {
+                self.revoke_with_grace(handle.local_id(), Some(handle), grace, ahead)
+            }
+            Changed::Short(None, _) | Changed::Ended(_) => false,
+        }
+    }
+
+    /// Releases a lease that is in the table. [`Tenure::release`](crate::holder::state::Tenure::release) ends one in the index.
+    fn release(&self, lease: &Grant) {
+        let handle = match lease.short().map(ShortLease::peek) {
+            Some(Some(Whereabouts::Table(handle))) => handle,
+            _ => lease.handle(),
+        };
+        // An error means that the lease has ended already.
+        let _ = self.release_as(handle, Handle::local_id);
+    }
+}
