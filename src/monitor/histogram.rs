@@ -23,11 +23,17 @@ use crate::store::measures::{BOUNDS, BUCKETS};
 /// assert_eq!(remaining.count(), 1);
 /// # Ok::<(), Box<dyn std::error::Error>>(())
 /// ```
-#[derive(Clone, Copy, Default, PartialEq, Eq)]
+#[derive(Clone, Copy, PartialEq, Eq)]
 #[cfg_attr(feature = "serde", derive(serde::Serialize, serde::Deserialize))]
 pub struct Histogram {
     counts: [u64; BUCKETS],
     sum: Duration,
+}
+
+impl Default for Histogram {
+    fn default() -> Self {
+        Self { counts: [0; BUCKETS], sum: Duration::ZERO }
+    }
 }
 
 impl Histogram {

@@ -1,6 +1,7 @@
 //! Timers, which wake tasks at a tick of a clock. The sweep does so.
 
 use core::iter;
+use core::mem::{self, ManuallyDrop};
 use core::task::Waker;
 
 use crate::sync::Lock;
@@ -14,7 +15,7 @@ use crate::sync::wake::WakeOnDrop;
 /// The wakers of tasks, by ticks of a clock.
 pub(crate) struct Timers {
     alarm: Arc<Alarm>,
-    wakers: Lock<Deadlines<u64, Waker>>,
+    wakers: Lock<ManuallyDrop<Deadlines<u64, Waker>>>,
     /// The earliest tick, or `u64::MAX` if there is no timer. Read without the lock.
     next: AtomicU64,
     /// One more timer, which is set without the lock: its tick or `u64::MAX`, and its waker.
@@ -26,7 +27,7 @@ pub(crate) type TimerId = DeadlineKey<u64>;
 
 impl Timers {
     pub(crate) fn new(alarm: Arc<Alarm>) -> Self {
-        let wakers = Lock::new(Deadlines::default());
+        let wakers = Lock::new(ManuallyDrop::default());
         Self {
             alarm,
             wakers,
@@ -83,7 +84,7 @@ impl Timers {
     /// Stores the earliest tick. The caller has the lock.
     fn note_next(&self, wakers: &Deadlines<u64, Waker>) {
         let next = wakers.first().unwrap_or(u64::MAX);
-        // SeqCst: pairs with the load in `next`. The caller looks at the alarm after this store, and the sweeper sets
+        // SeqCst: pairs with the load in `next`. The caller checks the alarm after this store, and the sweeper sets
         // the alarm before that load, so one of them finds the other (invariant P13).
         self.next.store(next, Ordering::SeqCst);
     }
@@ -116,5 +117,13 @@ impl Timers {
         self.note_next(&wakers);
         drop(wakers);
         due.into_iter().map(WakeOnDrop::new).for_each(drop);
+    }
+}
+
+impl Drop for Timers {
+    /// Drops the B-tree here, so that programs do not compile its destructor again. An empty one owns no memory.
+    #[inline(never)]
+    fn drop(&mut self) {
+        drop(mem::take(&mut **self.wakers.get_mut()));
     }
 }

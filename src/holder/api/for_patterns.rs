@@ -95,8 +95,12 @@ impl<K: Key> Leases<K> {
 
     /// Returns the [ids](Watch::id) of the requests that wait in a queue.
     pub(crate) fn waiter_ids(&self) -> Vec<HolderId> {
-        let queues = self.state().plain_queues().into_iter().chain(self.state().permit_queues());
-        queues.flat_map(|queue| queue.waiters).collect()
+        let (mut queues, mut ids) = (self.state().plain_queues(), Vec::new());
+        queues.append(&mut self.state().permit_queues());
+        for queue in &mut queues {
+            ids.append(&mut queue.waiters);
+        }
+        ids
     }
 
     /// Returns a listener for [`close`](Self::close), and for [`revoke_all`](Self::revoke_all) after that.

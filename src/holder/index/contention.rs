@@ -13,7 +13,7 @@ use core::time::Duration;
 
 use super::buckets::{Cell, Occupant, ShortIndex, Spot};
 use super::fast_path::Start;
-use super::queue::{Ahead, CellRequest, Line, NEVER, NotCollected, NotJoined, Queues};
+use super::queue::{Ahead, CellQueue, CellRequest, NEVER, NotCollected, NotJoined, Queues};
 use super::short_lease::{Ending, ShortLease};
 use crate::engine::first_try::FirstTry;
 use crate::holder::common::deadline::Epoch;
@@ -77,13 +77,13 @@ impl<K: Key> LeasesState<K> {
 
     /// Returns the queue of a cell. The first call creates the queues.
     #[inline(always)]
-    fn line(self: &Arc<Self>, cell: Cell) -> Line<'_> {
-        self.line_in(self.index(), cell)
+    fn queue_of(self: &Arc<Self>, cell: Cell) -> CellQueue<'_> {
+        self.queue_in(self.index(), cell)
     }
 
     #[inline(always)]
-    fn line_in<'a>(self: &'a Arc<Self>, index: &'a ShortIndex, cell: Cell) -> Line<'a> {
-        self.queues.get().unwrap_or_else(|| self.create_queues()).line(index, cell)
+    fn queue_in<'a>(self: &'a Arc<Self>, index: &'a ShortIndex, cell: Cell) -> CellQueue<'a> {
+        self.queues.get().unwrap_or_else(|| self.create_queues()).of_cell(index, cell)
     }
 
     #[cold]
@@ -139,8 +139,9 @@ impl<K: Key> LeasesState<K> {
                 Some(_) if tenure.holder.keeper().check(tenure.lease(), 0).is_ok() => Some(true),
                 Some(lease) => (!lease.has_left()).then_some(false),
                 None => {
-                    let (now, line) = (self.time.now(), tenure.holder.leases.line(*cell));
-                    line.with_heir(tenure.address(), &mut |_| ())
+                    let (now, queue) = (self.time.now(), tenure.holder.leases.queue_of(*cell));
+                    queue
+                        .with_heir(tenure.address(), &mut |_| ())
                         .map(|until| until.valid_for(now) > 0)
                 }
             };
@@ -191,7 +192,7 @@ impl<K: Key> LeasesState<K> {
             rival.tenure.use_timers_if_watched();
             if rival.reclaim_if_due(rival.ahead(), now) == Standing::Holds {
                 let lease = rival.lease()?;
-                let has_queue = lease.is_waited() && rival.line().keep_or_dissolve(lease);
+                let has_queue = lease.is_waited() && rival.queue().keep_or_dissolve(lease);
                 return (!has_queue).then_some(rival.tenure);
             }
         }
@@ -206,8 +207,8 @@ impl<K: Key> Rival<K> {
     }
 
     #[inline]
-    fn line(&self) -> Line<'_> {
-        self.tenure.holder.leases.line(self.cell)
+    fn queue(&self) -> CellQueue<'_> {
+        self.tenure.holder.leases.queue_of(self.cell)
     }
 
     #[inline]
@@ -230,9 +231,9 @@ impl<K: Key> Rival<K> {
     fn reclaim(&self, now: u64) -> Standing {
         let tenure = &self.tenure;
         let until = match self.lease() {
-            None => match self.line().with_heir(tenure.address(), &mut |_| ()) {
+            None => match self.queue().with_heir(tenure.address(), &mut |_| ()) {
                 Some(until) if now <= until.time() => return Standing::Holds,
-                Some(_) => self.line().skip_heir(tenure.address(), now),
+                Some(_) => self.queue().skip_heir(tenure.address(), now),
                 None => None,
             },
             Some(lease) if lease.peek().is_none() => {
@@ -266,7 +267,7 @@ impl<K: Key> Rival<K> {
         let grace = holder.time().ticks_at_most(grace.saturating_add(holder.terms.margin_time));
         let now = Epoch::CLOCK.time(holder.time().now());
         let mut former = None;
-        self.line().with_heir(self.tenure.address(), &mut |deadline| {
+        self.queue().with_heir(self.tenure.address(), &mut |deadline| {
             deadline.renew(now, holder.terms.margin, grace);
             former = deadline.revoke(now, grace);
         });
@@ -280,7 +281,7 @@ impl<K: Key> Rival<K> {
     /// Returns the time that a revoked heir has left, also after it has collected its lease. `None`: that has ended.
     pub(crate) fn grace_left(&self) -> Option<Duration> {
         let (tenure, time) = (&self.tenure, self.tenure.holder.time());
-        let (ticks, is_revoked) = match self.line().with_heir(tenure.address(), &mut |_| ()) {
+        let (ticks, is_revoked) = match self.queue().with_heir(tenure.address(), &mut |_| ()) {
             Some(until) => (until.valid_for(time.now()), until.is_closing()),
             None => {
                 let valid = tenure.holder.keeper().check(tenure.granted()?, 0).ok()?;
@@ -459,7 +460,7 @@ impl<K: Key> Blocked<K> {
             (CellRequest { address, term, now: self.now, timeout }, Some(waker.clone()));
         // Borrowed from the rival, as publishing moves the holder.
         let (leases, index) = (&rival.tenure.holder.leases, rival.tenure.holder.leases.index());
-        let tenure = match leases.line_in(index, rival.cell).join(
+        let tenure = match leases.queue_in(index, rival.cell).join(
             ahead,
             request,
             options.max_waiters,
@@ -528,7 +529,8 @@ impl<K: Key> Tenure<K> {
                 return Err(AcquireError::Held { by: Some(rival.reject()) });
             }
             let mut waker = Some(waker.clone());
-            let joined = rival.line().join(rival.ahead(), request, options.max_waiters, &mut waker);
+            let joined =
+                rival.queue().join(rival.ahead(), request, options.max_waiters, &mut waker);
             match joined.map(|(ticket, _lock)| Place::behind(leases.index(), rival.cell, ticket)) {
                 Ok(place) => {
                     // As in `Blocked::queue`.
@@ -549,17 +551,17 @@ impl<K: Key> Tenure<K> {
         request: CellRequest,
     ) -> Option<Result<Turn, AcquireError>> {
         let _taking = former.tenure.begin_takeover();
-        let ticket = former.line().take_over(lease, request)?;
+        let ticket = former.queue().take_over(lease, request)?;
         let place = Place::behind(self.holder.leases.index(), former.cell, ticket);
         Some(self.collect_late(place, request.now))
     }
 
     /// Returns the queue and the ticket of a place in the index.
     #[inline(always)]
-    fn line_of(&self, place: Place) -> (Line<'_>, u32) {
+    fn queue_at(&self, place: Place) -> (CellQueue<'_>, u32) {
         let (leases, index) = (&self.holder.leases, self.holder.leases.index());
         (
-            leases.line_in(index, index.cell_at(place.queue as usize)),
+            leases.queue_in(index, index.cell_at(place.queue as usize)),
             (place.ticket & !IN_INDEX) as u32,
         )
     }
@@ -577,22 +579,22 @@ impl<K: Key> Tenure<K> {
         }
         // SAFETY: only the future writes the place.
         let place = Some(unsafe { self.lease.place() }).filter(|place| place.is_in_index())?;
-        let (line, ticket) = self.line_of(place);
-        if !line.is_occupied_by(self.address()) {
+        let (queue, ticket) = self.queue_at(place);
+        if !queue.is_occupied_by(self.address()) {
             return None;
         }
         // First: after a panic, the request still has its place.
         let now = self.holder.time().now();
         // SAFETY: by the contract.
         unsafe { self.take_place() }.ok()??;
-        self.collect((line, ticket), now).ok()
+        self.collect((queue, ticket), now).ok()
     }
 
     /// Polls a request that is queued in the index: updates its waker, or collects its lease. The caller is its future,
     /// and has [taken](Self::take_place) its place.
     pub(crate) fn turn_at(&self, place: Place, waker: &Waker) -> Result<Turn, AcquireError> {
-        let (line, ticket) = self.line_of(place);
-        if line.keep_waiting(ticket, waker) {
+        let (queue, ticket) = self.queue_at(place);
+        if queue.keep_waiting(ticket, waker) {
             return Ok(Turn::Waits(place));
         }
         self.collect_late(place, self.holder.time().now())
@@ -600,7 +602,7 @@ impl<K: Key> Tenure<K> {
 
     #[inline(never)]
     fn collect_late(&self, place: Place, now: u64) -> Result<Turn, AcquireError> {
-        match self.collect(self.line_of(place), now) {
+        match self.collect(self.queue_at(place), now) {
             Ok(is_fresh) => Ok(Turn::Held { is_fresh }),
             Err(NotCollected::Expired | NotCollected::Passed) => Ok(Turn::Again),
             Err(NotCollected::Closed) => Err(AcquireError::Closed),
@@ -610,7 +612,11 @@ impl<K: Key> Tenure<K> {
     /// Gives up the place of a request that has left its queue, for a lease if it is the heir. Returns whether that
     /// needs no renewal.
     #[inline(always)]
-    fn collect(&self, (line, ticket): (Line<'_>, u32), now: u64) -> Result<bool, NotCollected> {
+    fn collect(
+        &self,
+        (queue, ticket): (CellQueue<'_>, u32),
+        now: u64,
+    ) -> Result<bool, NotCollected> {
         let hold = |lease| {
             // SAFETY: the future has taken back its place.
             unsafe { self.store(Grant::Apart(Apart::Short(lease))) };
@@ -625,7 +631,7 @@ impl<K: Key> Tenure<K> {
             is_held
         };
         let terms = &self.holder.terms;
-        let collected = line.collect(ticket, (now, terms.margin), hold);
+        let collected = queue.collect(ticket, (now, terms.margin), hold);
         #[cfg(feature = "tracing")]
         if let Err(NotCollected::Expired) = collected {
             self.trace_expiry();
@@ -640,8 +646,8 @@ impl<K: Key> Tenure<K> {
 
     /// Gives up a place in the index after a timeout. An heir collects its lease, and returns whether that is fresh.
     pub(crate) fn collect_or_leave(&self, place: Place) -> Option<bool> {
-        let (line, ticket) = self.line_of(place);
-        if line.leave_if_queued(ticket) {
+        let (queue, ticket) = self.queue_at(place);
+        if queue.leave_if_queued(ticket) {
             return None;
         }
         let Ok(Turn::Held { is_fresh }) = self.collect_late(place, self.now_or_zero()) else {
@@ -652,8 +658,8 @@ impl<K: Key> Tenure<K> {
 
     /// Takes a request out of its queue in the index, and passes on what it was handed. Returns the queue's waker.
     pub(crate) fn leave_at(&self, place: Place) -> Option<Waker> {
-        let (line, ticket) = self.line_of(place);
-        line.leave(ticket, self.now_or_zero())
+        let (queue, ticket) = self.queue_at(place);
+        queue.leave(ticket, self.now_or_zero())
     }
 
     /// Reads the clock for a step that must not fail. If the clock panics, the next heir has to ask again.
@@ -680,7 +686,7 @@ impl<K: Key> Tenure<K> {
         now: impl FnOnce() -> u64,
     ) -> bool {
         match lease.is_waited() {
-            true => self.holder.leases.line(lease.cell).hand_over(lease, ending, now()),
+            true => self.holder.leases.queue_of(lease.cell).hand_over(lease, ending, now()),
             false => lease.end(ending),
         }
     }

@@ -2,11 +2,11 @@
 //!
 //! A cell with a queue belongs to one key, and changes only under the queue's lock:
 //!
-//! 1. The first waiter [joins](Line::join), and marks the lease as *waited*. From then on the lease cannot end, and
+//! 1. The first waiter [joins](CellQueue::join), and marks the lease as *waited*. From then on the lease cannot end, and
 //!    cannot be promoted, without the lock.
-//! 2. The thread that ends the lease [hands the cell over](Line::hand_over): it points the cell to the first waiter,
+//! 2. The thread that ends the lease [hands the cell over](CellQueue::hand_over): it points the cell to the first waiter,
 //!    which is the *heir* now, and wakes it. The cell is never empty in between, so no request passes the queue.
-//! 3. The heir [collects](Line::collect) its lease, and draws its token. An heir that leaves, or is not polled for a term,
+//! 3. The heir [collects](CellQueue::collect) its lease, and draws its token. An heir that leaves, or is not polled for a term,
 //!    passes the cell on as in step 2.
 //!
 //! Each stripe has one timer for the deadlines of its leases and heirs and for the timeouts of its waiters. It fires
@@ -82,7 +82,15 @@ struct Waiters {
     free: u32,
     used: u32,
     /// The timeouts and tickets of the waiters that the timer has found waiting.
-    timeouts: BTreeSet<(u64, u32)>,
+    timeouts: ManuallyDrop<BTreeSet<(u64, u32)>>,
+}
+
+impl Drop for Waiters {
+    /// Drops the B-tree here, so that programs do not compile its destructor again. An empty one owns no memory.
+    #[inline(never)]
+    fn drop(&mut self) {
+        drop(mem::take(&mut *self.timeouts));
+    }
 }
 
 /// The waiters for one cell, as a doubly linked list.
@@ -121,7 +129,7 @@ pub(crate) struct Queues([CachePadded<Lock<Stripe>>; STRIPES]);
 
 /// The queue of one cell, which may be empty.
 #[derive(Clone, Copy)]
-pub(crate) struct Line<'a> {
+pub(crate) struct CellQueue<'a> {
     index: &'a ShortIndex,
     stripe: &'a Lock<Stripe>,
     cell: Cell,
@@ -287,7 +295,7 @@ impl Queues {
                 entries: Vec::new(),
                 free: NO_WAITER,
                 used: 0,
-                timeouts: BTreeSet::new(),
+                timeouts: ManuallyDrop::default(),
             };
             let alarm = StripeTimer {
                 timer: Timer::default(),
@@ -300,12 +308,12 @@ impl Queues {
 
     #[inline(always)]
     #[allow(clippy::modulo_one, reason = "the models have one stripe")]
-    pub(crate) fn line<'a>(&'a self, index: &'a ShortIndex, cell: Cell) -> Line<'a> {
-        Line { index, stripe: &self.0[cell.cache_line() % STRIPES], cell }
+    pub(crate) fn of_cell<'a>(&'a self, index: &'a ShortIndex, cell: Cell) -> CellQueue<'a> {
+        CellQueue { index, stripe: &self.0[cell.cache_line() % STRIPES], cell }
     }
 
     /// Wakes the waiters of a stripe whose timeouts have passed, and returns the cells whose occupants may have expired.
-    /// Those are returned again at `retry`, unless the caller ends them or calls [`Line::keep_or_dissolve`].
+    /// Those are returned again at `retry`, unless the caller ends them or calls [`CellQueue::keep_or_dissolve`].
     pub(crate) fn fire(&self, stripe: usize, now: u64, retry: u64) -> Vec<Cell> {
         let (mut wakers, mut cells, mut next) = (Vec::new(), Vec::new(), NEVER);
         let mut stripe = self.0[stripe].lock();
@@ -371,7 +379,7 @@ impl Queues {
     }
 }
 
-impl<'a> Line<'a> {
+impl<'a> CellQueue<'a> {
     /// Returns whether the cell points to the slot at an address.
     #[inline(always)]
     pub(crate) fn is_occupied_by(self, address: usize) -> bool {

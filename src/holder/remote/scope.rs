@@ -34,29 +34,31 @@ pub(crate) enum Query {
 }
 
 /// Leases that are known to come from a grantor.
+///
+/// They are behind a trait object, so that non-generic callers do not make the library compile the driver and the
+/// destructor of `Leases<String>` for every program.
 #[derive(Clone)]
-pub(crate) struct Connection {
-    leases: Leases,
-    /// A pointer, so that non-generic callers do not make the library compile the driver for every program.
-    query: fn(&Self, Query, Option<Waker>) -> Reply<Grants>,
+pub(crate) struct Connection(Arc<dyn RemoteLeases>);
+
+trait RemoteLeases: Send + Sync {
+    fn leases(&self) -> &Leases;
+
+    fn query(&self, query: Query, notice: Option<Waker>) -> Reply<Grants>;
 }
 
 impl Connection {
     /// Returns `None` for in-process leases.
     #[cfg_attr(not(debug_assertions), inline)] // As `Leases::new`.
     pub(crate) fn of(leases: &Leases) -> Option<Self> {
-        leases
-            .state()
-            .connection()
-            .map(|_| Self { leases: leases.clone(), query: Self::send_query })
+        leases.state().connection().map(|_| Self(Arc::new(leases.clone())))
     }
 
     fn remote(&self) -> &Arc<Remote<String>> {
-        self.leases.state().connection().expect("`of` has checked it")
+        remote_of(self.leases())
     }
 
     pub(crate) fn leases(&self) -> &Leases {
-        &self.leases
+        self.0.leases()
     }
 
     pub(crate) fn lists(&self) -> bool {
@@ -69,15 +71,25 @@ impl Connection {
 
     /// Asks the grantor for its live grants. It may wake `notice` when those under a prefix change.
     pub(crate) fn query(&self, query: Query, notice: Option<Waker>) -> Reply<Grants> {
-        (self.query)(self, query, notice)
+        self.0.query(query, notice)
+    }
+}
+
+fn remote_of(leases: &Leases) -> &Arc<Remote<String>> {
+    leases.state().connection().expect("`Connection::of` has checked it")
+}
+
+impl RemoteLeases for Leases {
+    fn leases(&self) -> &Leases {
+        self
     }
 
     #[cfg_attr(not(debug_assertions), inline)] // As `Leases::new`.
-    fn send_query(&self, query: Query, notice: Option<Waker>) -> Reply<Grants> {
+    fn query(&self, query: Query, notice: Option<Waker>) -> Reply<Grants> {
         match query {
-            Query::Prefix(prefix) => self.remote().list(prefix, notice),
+            Query::Prefix(prefix) => remote_of(self).list(prefix, notice),
             Query::Key(key) => {
-                let found = self.remote().find(key.clone(), Role::Plain);
+                let found = remote_of(self).find(key.clone(), Role::Plain);
                 Reply::new(async move {
                     let grant =
                         found.await?.map(|(holder, token)| Listed::new(0, key, &holder, token));

@@ -286,7 +286,7 @@ impl<T: Pooled> Roster<T> {
         // Relaxed: any read-modify-write gives each caller its own index.
         let index = self.len.fetch_add(1, Ordering::Relaxed) as usize;
         let number = index.ilog2() as usize;
-        let segments = self.segments.get_or_init(Default::default);
+        let segments = self.segments.get_or_init(|| core::array::from_fn(|_| OnceBox::default()));
         let segment = segments.get(number).expect("a holder has fewer than 2^31 leases");
         let len = 1 << number;
         let segment = segment.get().unwrap_or_else(|| {

@@ -1,25 +1,23 @@
 //! Follows which holder has a key in any process, for redirects.
 
 use crate::grantor::Listed;
-use crate::holder::{Connection, Leases, Query};
+use crate::holder::{Connection, Query};
 use crate::id::Token;
 use crate::patterns::remote::{Listing, Poller, Sink};
 use crate::sync::Lock;
 use crate::sync::std_arc::{Arc, Weak};
 
 pub(super) struct RemoteOwner {
-    leases: Leases,
+    connection: Connection,
     pub(super) poller: Arc<Poller>,
     /// The grant that was last seen, and the tick from which that is too old.
     seen: Lock<Option<(Listed, u64)>>,
 }
 
 impl RemoteOwner {
-    // Inline, as the library would otherwise compile the destructor of `Leases<String>` for all programs.
-    #[inline]
     pub(super) fn new(connection: Connection, key: String) -> Arc<Self> {
         Arc::new_cyclic(|own: &Weak<Self>| Self {
-            leases: connection.leases().clone(),
+            connection: connection.clone(),
             poller: Poller::new(connection, Query::Key(key), own.clone()),
             seen: Lock::new(None),
         })
@@ -27,7 +25,7 @@ impl RemoteOwner {
 
     /// Returns the holder's name, if its grant is later than the local one that has `ended`.
     pub(super) fn later_than(&self, ended: Option<Token>) -> Option<Arc<str>> {
-        let now = self.leases.now();
+        let now = self.connection.leases().now();
         let seen = self.seen.lock();
         let current =
             seen.as_ref().filter(|(grant, until)| now < *until && Some(grant.token) > ended);
