@@ -103,11 +103,7 @@ impl<K: Key, S: BuildHasher, C: Clock> Engine<K, S, C> {
     /// Returns a term in ticks. Fails if it is out of range, or the table is closed.
     #[inline]
     pub(crate) fn term_ticks(&self, term: Duration) -> Result<u64, TryAcquireError> {
-        let ticks = self.rate.ticks_floor(term);
-        if !self.passes_gate(ticks) {
-            self.check_term_and_closed(term)?;
-        }
-        Ok(ticks)
+        self.time.term_ticks_with(term, || self.check_term_and_closed(term))
     }
 
     /// Takes `self`, so that the hot path keeps no pointer to the driver in a register.
@@ -115,11 +111,6 @@ impl<K: Key, S: BuildHasher, C: Clock> Engine<K, S, C> {
     #[inline(never)]
     fn check_term_and_closed(&self, term: Duration) -> Result<(), TryAcquireError> {
         self.time.check_term_and_closed(term)
-    }
-
-    #[inline(always)]
-    pub(crate) fn passes_gate(&self, ticks: u64) -> bool {
-        self.time.passes_gate(ticks)
     }
 
     /// Returns the term of a renewal in ticks, rounded down. Returns an error if the term is not allowed. Unlike a

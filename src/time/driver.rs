@@ -86,9 +86,19 @@ impl TimeDriver {
     /// term is out of range, or the driver is closed.
     #[inline]
     pub(crate) fn term_ticks(&self, term: Duration) -> Result<u64, TryAcquireError> {
+        self.term_ticks_with(term, || self.check_term_and_closed(term))
+    }
+
+    /// Like [`term_ticks`](Self::term_ticks), with the caller's own way to call the slow check.
+    #[inline(always)]
+    pub(crate) fn term_ticks_with(
+        &self,
+        term: Duration,
+        slow_check: impl FnOnce() -> Result<(), TryAcquireError>,
+    ) -> Result<u64, TryAcquireError> {
         let ticks = self.rate.ticks_floor(term);
         if !self.passes_gate(ticks) {
-            self.check_term_and_closed(term)?;
+            slow_check()?;
         }
         Ok(ticks)
     }

@@ -259,7 +259,7 @@ impl<K: Key, S: BuildHasher + Send + Sync + 'static, C: Clock> Backend<K> for En
         waker: &Waker,
     ) -> Result<Turn, AcquireError> {
         let ticks = own.holder.terms.granted_ticks;
-        if !self.passes_gate(ticks) {
+        if !self.time.passes_gate(ticks) {
             self.term_ticks(own.holder.terms.granted).map_err(acquire_error)?;
         }
         if own.holder.leases.short.is_some() {
