@@ -257,7 +257,7 @@ fn mass_expiry(report: &mut Report, pace: Pace) {
         let renew_while = |goes_on: &dyn Fn() -> bool| {
             let (start, mut rounds) = (Instant::now(), 0.0);
             while rounds == 0.0 || goes_on() {
-                // The manual clock stands still, so only another TTL makes each renewal a CAS.
+                // The manual clock does not advance, so only another TTL makes each renewal a CAS.
                 let ttl = TTL + Duration::from_micros(rounds as u64);
                 assert!(others.iter().all(|(key, token)| sessions.renew(key, *token, ttl).is_ok()));
                 rounds += 1.0;

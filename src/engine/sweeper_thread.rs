@@ -26,7 +26,7 @@ impl<K: Key, S: BuildHasher + Send + Sync + 'static, C: Clock> Job for Engine<K,
                     swept.next_tick
                 }
                 // After a busy sweep, the thread sleeps for one interval only. More work is likely, and the threads that
-                // bring it need not wake a thread that wakes by itself. The same if another thread is sweeping by hand.
+                // bring it need not wake a thread that wakes by itself. The same if another thread is sweeping manually.
                 _ => Some(0),
             };
             let has_work = || {
@@ -79,7 +79,7 @@ impl<K: Key, S: BuildHasher + Send + Sync + 'static, C: Clock> Timebase for Engi
 }
 
 impl<K: Key, S: BuildHasher + Send + Sync + 'static, C: Clock> Engine<K, S, C> {
-    /// Starts the sweeper, unless it runs in this process or the table is swept by hand.
+    /// Starts the sweeper, unless it runs in this process or sweeps are manual.
     pub(crate) fn ensure_sweeper(self: &Arc<Self>) -> io::Result<()> {
         self.time.start(Arc::downgrade(self) as _, &|| self.replace_lost_sweep())
     }

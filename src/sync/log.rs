@@ -158,7 +158,7 @@ impl Log {
             queue.dropped += 1;
         }
         if !queue.has_thread {
-            // If the system refuses the thread, the entries wait, and the next one tries again.
+            // If the thread fails to spawn, the entries wait, and the next one tries again.
             queue.has_thread = spawn_os_thread("leasehold-log", Box::new(|| self.run())).is_ok();
         } else if queue.entries.len() == 1 {
             self.changed.notify_all();

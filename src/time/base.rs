@@ -1,4 +1,4 @@
-//! A clock with its timers, whatever the clock's type and whoever sweeps.
+//! A clock with its timers, behind a trait object.
 
 use core::task::Waker;
 use core::time::Duration;

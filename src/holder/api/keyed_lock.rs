@@ -1,4 +1,4 @@
-//! What a keyed lock needs of its private leases. Their clock stands still, and nothing closes them or reads their ends or
+//! What a keyed lock needs of its private leases. Their clock is stopped, and nothing closes them or reads their ends or
 //! metrics, so their fast paths skip all that.
 
 use core::mem::ManuallyDrop;

@@ -25,7 +25,7 @@ use crate::store::stripes::Counter;
 use crate::sync::atomic::{AtomicU64, Ordering};
 use crate::sync::std_arc::Arc;
 
-/// The tick at which the clock of a keyed lock's leases stands still.
+/// The tick at which the clock of a keyed lock's leases is stopped.
 pub(crate) const STOPPED_AT: u64 = 1;
 
 /// A plain request that the fast path has not completed.

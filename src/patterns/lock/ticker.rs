@@ -49,7 +49,7 @@ impl Ticker {
         })
     }
 
-    /// Returns the current tick, less the pauses. It stands still while the timer is overdue.
+    /// Returns the current tick, less the pauses. It does not advance while the timer is overdue.
     pub(super) fn now(&self) -> u64 {
         let state = self.state.lock();
         self.time.now().min(state.timer.tick().saturating_add(self.jitter)) - state.paused
@@ -74,7 +74,7 @@ impl Ticker {
         if core::mem::replace(&mut self.state.lock().is_scanning, true) {
             return;
         }
-        // A test that sweeps by hand expects its reports when the sweep returns.
+        // A test that sweeps manually expects its reports when the sweep returns.
         if self.time.is_swept_by_hand() {
             self.run();
         } else if hand_to_reporter(self.clone()).is_err() {

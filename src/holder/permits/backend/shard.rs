@@ -176,7 +176,7 @@ impl<K: Clone> Shard<K> {
         if self.pools.index[pool].has_waiters() { None } else { self.grant(pool, request, now) }
     }
 
-    /// Grants a request if there is room, whoever waits.
+    /// Grants a request if there is room, even if others are queued.
     #[inline(always)]
     pub(super) fn grant(&mut self, pool: usize, request: PermitRequest, now: u64) -> Option<usize> {
         let (found, PermitRequest { id, role, term, margin }) =
