@@ -25,7 +25,7 @@ mod state;
 mod table;
 
 pub(crate) use api::keyed_lock::LockLease;
-pub(crate) use api::lease::Renewed;
+pub(crate) use api::renewed::Renewed;
 pub(crate) use common::shutdown::{Listener, Phase};
 pub(crate) use index::fast_path::STOPPED_AT;
 pub(crate) use remote::replies::Grants;

@@ -6,6 +6,7 @@
 //! | `holder`, `acquire` | `Holder`, and the future of one request |
 //! | `acquire_all`, `composite`, `kept` | requests for several keys |
 //! | `lease`, `keyed_lock`, `watch` | a held lease: for its worker, as the guard of a lock, and for observers |
+//! | `renewed` | background renewals while a task waits for an event |
 //! | `ended`, `revoked` | futures for the end of a lease |
 
 pub(super) mod acquire;
@@ -19,6 +20,7 @@ mod kept;
 pub(super) mod keyed_lock;
 pub(super) mod lease;
 pub(super) mod leases;
+pub(super) mod renewed;
 pub(super) mod revoked;
 #[cfg(feature = "tokio")]
 mod tokio;

@@ -497,6 +497,7 @@ impl<'a> CellQueue<'a> {
         let Some(queue) = stripe.find(self.cell).filter(|_| lease.is_waited()) else {
             return false;
         };
+        // Dropping this wakes the first waiter: on return, after the unlock.
         let _wake = self.pass(&mut stripe, queue, now);
         // After the cell has changed: a thread that finds the lease ended, and then still in the cell, has missed no heir.
         lease.end_waited(ending);

@@ -12,7 +12,7 @@
 //! | `request` | asking, queueing and the grant |
 //! | `renewal`, `revocation` | while the lease is held |
 //! | `end` | the cause, the release, and settling |
-//! | `watching` | watchers and background renewals |
+//! | `watching` | the timers, for watchers and background renewals |
 //! | `marks`, `lease_cell`, `storage`, `accessors` | the data |
 //! | `record`, `trace` | hooks for recordings and `tracing` |
 //!

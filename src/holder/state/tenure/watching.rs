@@ -1,4 +1,4 @@
-//! Watchers of a lease, and its renewals in the background.
+//! The timers of a lease, which find its expiry for watchers and renew it in the background.
 //!
 //! Nothing watches most leases: the worker's next call finds the end, or the next request for the key does. If a future
 //! waits for the end, or ends are reported, the sweeper checks the lease when its term has passed. While the work makes
