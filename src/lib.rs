@@ -72,8 +72,8 @@
 // `docs/internals/short-leases.md`. The table behind it starts at `engine/grant.rs` and `docs/internals/protocol.md`.
 //
 //  11  testing/    a simulated cluster, fault injection, an in-memory backend, a history checker
-//  10  patterns/   the keyed lock, which is `Leases` on a stopped clock; leased map, single flight, job queue and runner,
-//                  thread pool, election, registry, shards, read leases
+//  10  patterns/   the keyed locks, which are `Leases` on a stopped clock; sessions, which use a table without `Leases`;
+//                  leased map, single flight, job queue and runner, thread pool, election, registry, shards, read leases
 //   9  holder/     Leases, Holder, Lease and permits, in layers of its own; the fast path is in `index`
 //   8  table/      the low-level API: LeaseTable, Builder, LeaseGuard
 //      grantor/    the contract for remote backends

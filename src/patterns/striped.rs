@@ -30,7 +30,7 @@ impl<T> Striped<T> {
 
     #[inline]
     pub(super) fn get(&self, hash: u64) -> &Lock<T> {
-        // The middle bits, because a `HashMap` inside the stripe uses the lowest and the highest.
+        // The middle bits, because the `KeyIndex` inside the stripe uses the lowest.
         &self.stripes[(hash >> 32) as usize % self.stripes.len()]
     }
 
