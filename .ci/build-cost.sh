@@ -41,7 +41,8 @@ RUST
     done
 }
 
-# Fails if a count is more than 2% above its limit. With `LEASEHOLD_WRITE=1`, makes the counts the limits instead.
+# Fails if a count is more than 2% above its limit, or the README's example has over 140,000 lines. With
+# `LEASEHOLD_WRITE=1`, makes the counts the limits instead.
 check_build_cost() {
     count_build_cost >"$scratch/cost.counts"
     if [[ ${LEASEHOLD_WRITE-} == 1 ]]; then
@@ -51,7 +52,7 @@ check_build_cost() {
     fi
     awk 'NR == FNR { line[$1] = $0; limit[$1] = $2; next }
         $1 == "compiler" { if ($0 != line[$1]) { print "The limits are for the " line[$1] ", not the " $0 "."; failed = 1 }; next }
-        { wrong = !($2 > 0 && $2 <= limit[$1] * 1.02); failed += wrong }
+        { wrong = !($2 > 0 && $2 <= limit[$1] * 1.02) || ($1 == "readme" && $2 > 140000); failed += wrong }
         { printf "%-10s%8d   limit %8d%s\n", $1, $2, limit[$1], wrong ? "   ABOVE" : "" }
         END { if (failed) print "To accept these counts: LEASEHOLD_WRITE=1 .ci/run build_cost"; exit failed > 0 }' \
         $build_cost_limits "$scratch/cost.counts"

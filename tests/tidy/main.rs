@@ -64,6 +64,7 @@ const CYCLES: [&[&str]; 2] = [
 #[test]
 fn files_do_not_import_each_other() {
     assert_eq!(Vec::from_iter(imports::cycles(&LIBRARY)), CYCLES);
+    assert!(CYCLES.iter().all(|group| group.len() <= 3));
     // The loop closes through a re-export.
     let wrong = [
         Source::of("src/store/a.rs", "use super::b::B;"),
@@ -79,6 +80,7 @@ fn files_do_not_import_each_other() {
 
 // ---- synchronisation -----------------------------------------------------------------------------
 
+/// Clippy's `disallowed_types` cannot do this: it sees through the re-exports of `sync`, and would reject those too.
 fn other_doors(source: &Source) -> Vec<String> {
     let code = source.code();
     let doors = ["std::sync", "core::sync", "loom::sync", "parking_lot::", "crossbeam_epoch::"];
