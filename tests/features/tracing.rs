@@ -412,6 +412,33 @@ fn a_blocked_subscriber_does_not_delay_an_unlock() {
 }
 
 #[test]
+fn a_blocked_subscriber_delays_neither_a_late_release_nor_the_end_of_a_holder() {
+    let world = World::new();
+    let (ann, bob) = (world.holder("ann"), world.holder("bob"));
+    let frees = |event, end: Box<dyn FnOnce() + Send + '_>, is_free: &dyn Fn() -> bool| {
+        let lines = Lines::default();
+        std::thread::scope(|scope| {
+            let _blocked = lines.0.lock().unwrap();
+            scope.spawn(|| tracing::subscriber::with_default(lines.clone(), end));
+            let give_up = Instant::now() + PATIENCE;
+            while !is_free() {
+                assert!(Instant::now() < give_up, "the key is held until {event:?} is logged");
+                std::thread::yield_now();
+            }
+        });
+        lines.wait_for(event);
+    };
+    let permit = ann.permit(1, 1).wait().unwrap();
+    // It has expired, but nobody may reclaim it yet.
+    world.clock.advance(LIMIT + TICK);
+    let is_free = || bob.permit(1, 1).if_free().wait().is_ok();
+    frees("a lease expired", Box::new(|| assert!(permit.release().is_err())), &is_free);
+
+    let _leases = ann.acquire_array([2, 3]).wait().unwrap();
+    frees("a lease was lost", Box::new(|| ann.end()), &|| world.is_free(2) && world.is_free(3));
+}
+
+#[test]
 fn a_closure_runs_in_the_span_of_its_caller() {
     own_process!();
     tracing::subscriber::set_global_default(tracing_subscriber::registry()).unwrap();

@@ -369,11 +369,15 @@ impl<K: Key> Lease<K> {
             unsafe { ManuallyDrop::new(self).leave_after(|tenure| tenure.release_at(at)) };
             return Ok(());
         }
-        match give_up(&self.tenure) {
+        #[cfg(feature = "tracing")]
+        let _after_release = crate::sync::log::Postpone::new();
+        let result = match give_up(&self.tenure) {
             None | Some(Cause::Released) => Ok(()),
             Some(cause) => Err(self.tenure.lost(cause, Duration::ZERO)),
-        }
-        // The drop passes the release on to the table.
+        };
+        // This passes the release on to the table.
+        drop(self);
+        result
     }
 }
 

@@ -323,6 +323,8 @@ impl<K: Key> HolderState<K> {
 
     /// Refuses all requests from now on, then those that wait, and then ends all leases.
     pub(crate) fn end(&self) {
+        #[cfg(feature = "tracing")]
+        let _after_release = crate::sync::log::Postpone::new();
         let lanes = self.lanes.get_or_init(Vec::new).iter().map(|lane| &**lane);
         for lane in iter::once(self).chain(lanes) {
             // Relaxed: the scan begins with a fence.
