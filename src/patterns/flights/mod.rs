@@ -78,6 +78,7 @@ impl<K: Key, T: Clone + Send + Sync + 'static> Flights<K, T> {
     }
 
     /// Like [`with_term`](Self::with_term), but leaders hold plain leases of `leases`, under the holder name `name`.
+    /// A term that saturates becomes the longest that they allow.
     ///
     /// With [remote](Leases::on) leases, one process at a time fills a key, and shares the result with its own callers.
     ///

@@ -16,7 +16,7 @@ use crate::sync::wake::{wake_all, weak_waker};
 
 /// A grant is reserved for an heir for this long, or for a sixteenth of the term if that is less.
 const RESERVATION_MAX: Duration = Duration::from_millis(100);
-/// The longest term that a holder can have.
+/// No holder can have a longer term, so one that is longer stands for the longest that the leases allow.
 const TERM_MAX: Duration = Duration::from_secs(13 * 24 * 3600 * 4 / 5);
 
 /// What the clones of a `Flights` share.
@@ -143,7 +143,9 @@ impl<K: Key, T> Shared<K, T> {
 
 impl<K: Key, T: Send + Sync + 'static> Shared<K, T> {
     pub(super) fn new(leases: Leases<K>, name: Arc<str>, term: Duration) -> Arc<Self> {
-        let term = term.min(TERM_MAX);
+        let max_term = leases.rate().duration_floor(leases.timebase().ticks_at_most(Duration::MAX));
+        // The holder's margins take the other fifth.
+        let term = if term > TERM_MAX { max_term * 4 / 5 } else { term };
         let (holder, term) = (leases.holder(name, term), leases.rate().ticks_floor(term));
         let (stripes, shutdown) = (Striped::default(), Lock::new(leases.shutdown()));
         let shared = Arc::new(Self { leases, holder, term, stripes, shutdown });

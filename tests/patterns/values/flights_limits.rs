@@ -6,7 +6,8 @@ use std::task::Poll;
 use std::time::Duration;
 
 use leasehold::flights::{Join, Turn};
-use leasehold::{AcquireError, Flights};
+use leasehold::table::LeaseTable;
+use leasehold::{AcquireError, Flights, Leases};
 
 use super::returns;
 use crate::support::{RECLAIMED, TERM, TICK, Task, World};
@@ -188,4 +189,10 @@ fn an_endless_term_saturates() {
     let Ok(Join::Leader(leader)) = flights.join(1) else { panic!("it does not lead") };
     world.jump(DAY * 10);
     assert!(leader.lease().check().is_ok());
+
+    let table = LeaseTable::builder().clock(world.clock).max_term(TERM).sweep_by_hand();
+    let leases = Leases::from(table.build().unwrap());
+    let run = |term| Flights::<u64, u64>::new(&leases, "fetcher", term).run(1, returns(7)).wait();
+    assert_eq!(run(Duration::MAX), Ok(7));
+    assert!(matches!(run(DAY), Err(AcquireError::Failed(_))), "a finite term was shortened");
 }
