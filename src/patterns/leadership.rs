@@ -30,7 +30,7 @@
 use core::fmt;
 use core::future::Future;
 use core::ops::{Deref, DerefMut};
-use core::pin::Pin;
+use core::pin::{Pin, pin};
 use core::task::{Context, Poll};
 use core::time::Duration;
 
@@ -556,7 +556,7 @@ impl<V: Send + Sync + 'static> Leadership<V> {
     /// See [`Candidate::campaign`].
     pub async fn run<T>(&mut self, work: impl AsyncFnOnce(&mut Self) -> T) -> Result<T, Lost> {
         let ended = self.ended();
-        ended.unless_over(work(self)).await
+        ended.unless_over(pin!(work(self))).await
     }
 
     /// Resigns, so that the next candidate takes over immediately. Unlike dropping, this reports whether the leadership

@@ -11,6 +11,7 @@ mod registry;
 mod remote;
 mod sessions;
 mod shards;
+mod sizes;
 mod tiers;
 #[cfg(not(leasehold_tiny))]
 mod values;

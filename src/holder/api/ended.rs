@@ -51,6 +51,8 @@ impl<K: Key> Ended<K> {
     }
 
     /// Runs the work until it is done or the lease ends. The work is dropped when this returns.
+    ///
+    /// This stores the work twice, so pass a pinned reference to the user's.
     pub(crate) async fn unless_over<F: Future>(mut self, work: F) -> Result<F::Output, Lost> {
         let mut work = pin!(work);
         self.tenure.check()?;

@@ -2,6 +2,7 @@
 
 use core::fmt;
 use core::future::Future;
+use core::pin::pin;
 use core::time::Duration;
 
 use super::fenced::SlotToken;
@@ -113,7 +114,7 @@ macro_rules! lease_methods {
                 &mut self,
                 work: impl AsyncFnOnce(&mut Self) -> T,
             ) -> Result<T, Lost> {
-                self.ended().unless_over(work(self)).await
+                self.ended().unless_over(pin!(work(self))).await
             }
 
             /// Returns a future for the end, like [`Lease::ended`].

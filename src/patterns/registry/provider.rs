@@ -3,7 +3,7 @@
 use core::fmt;
 use core::future::{self, Future};
 use core::ops::{Deref, DerefMut};
-use core::pin::Pin;
+use core::pin::{Pin, pin};
 use core::task::{Context, Poll, ready};
 use core::time::Duration;
 
@@ -369,7 +369,7 @@ impl<K: Key, V: Send + Sync + 'static> Registration<K, V> {
     /// See [`Candidate::campaign`](crate::leadership::Candidate::campaign).
     pub async fn run<T>(&mut self, work: impl AsyncFnOnce(&mut Self) -> T) -> Result<T, Lost> {
         let ended = self.lease.ended();
-        ended.unless_over(work(self)).await
+        ended.unless_over(pin!(work(self))).await
     }
 
     /// Removes the entry. Unlike dropping, this reports whether the lease was valid to the end.
