@@ -59,8 +59,8 @@ impl<K: Key> Tenure<K> {
         Self::attempt(unsafe { vacancy.publish(TenureData { holder, key, lease, state }) }, asked)
     }
 
-    /// Returns the occupants of the index that conflict with this counted request. Each is returned once it is certain to
-    /// have its cell, and no other can take one afterwards.
+    /// Returns the locks in the index that conflict with this counted request, and vetoes those that are not published yet.
+    /// The count keeps new ones out, so no conflicting lock is missed.
     pub(crate) fn conflicting(&self, spot: Spot) -> impl Iterator<Item = Self> {
         let (leases, reads) = (&self.holder.leases, self.role() != Role::Exclusive);
         // SAFETY: the cells are of this index.
@@ -70,8 +70,8 @@ impl<K: Key> Tenure<K> {
         occupants.filter(|it| it.key == self.key)
     }
 
-    /// Like [`release_unseen`](Self::release_unseen), for the guard of a keyed lock. Only a thread that has seen it can
-    /// adopt it, promote it or queue behind it.
+    /// Like [`release_unseen`](Self::release_unseen), for the guard of a keyed lock. A thread must look a guard up
+    /// before it can adopt it, promote it or queue behind it, so an unseen guard has only its cell to clear.
     ///
     /// # Safety
     ///
@@ -102,7 +102,8 @@ impl<K: Key> LeasesState<K> {
             }
         }
         let spot = self.index().spot(key);
-        // Without it, overlapping readers could stay ahead of the search by changing cells.
+        // The count keeps new readers out of the index. Otherwise a new reader could take the cell that was checked first
+        // while the old one leaves the other, and a key that was locked all along would look free.
         let _count = Count(self.index(), self.index().count(spot));
         self.rival(key, spot, true).is_some()
             || self.permits.get().is_some_and(|permits| permits.backend.is_held(self, key))

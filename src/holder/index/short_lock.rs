@@ -10,7 +10,7 @@ use crate::sync::atomic::{AtomicU64, Ordering};
 
 const READS: u64 = 1;
 const RELEASED: u64 = 2;
-/// The bits from 16 on locate the grant.
+/// The permit table has a grant for the lock. Bits 16 to 31 are then its shard, and the upper half its index.
 const ADOPTED: u64 = 4;
 
 /// The shard of a grant in the permit table, and its index there.
@@ -28,19 +28,27 @@ impl ShortLock {
         Self { token, cell, state: AtomicU64::new(if reads { READS } else { 0 }) }
     }
 
-    /// Returns whether [`adopt`](Self::adopt) could succeed.
+    /// Returns whether [`adopt`](Self::adopt) could succeed, so that most callers need not look up the pool.
     pub(crate) fn needs_adoption(&self) -> bool {
-        // Acquire: as in `adopt`.
+        // Acquire: pairs with `mark`. After a release, the caller may be granted the key at once.
         self.state.load(Ordering::Acquire) & (RELEASED | ADOPTED) == 0
     }
 
     /// Records the grant that the caller is about to add under the shard's lock, and returns whether it is a reader's.
-    /// Returns `None` if the lock was released or adopted before.
-    pub(crate) fn adopt(&self, (shard, index): Adoption) -> Option<bool> {
+    /// Returns `None` if the lock was released or adopted before, or if the pool does not `admit` such a grant.
+    pub(crate) fn adopt(
+        &self,
+        (shard, index): Adoption,
+        admits: &dyn Fn(bool) -> bool,
+    ) -> Option<bool> {
         let adopted = ADOPTED | u64::from(shard) << 16 | u64::from(index) << 32;
-        let adopt = |state| (state & (RELEASED | ADOPTED) == 0).then_some(state | adopted);
-        // Acquire, both: pairs with `mark`. The caller may be granted the key at once, and must see the work of this lock.
-        let state = self.state.fetch_update(Ordering::Acquire, Ordering::Acquire, adopt).ok()?;
+        let adopt = |state| {
+            (state & (RELEASED | ADOPTED) == 0 && admits(state & READS != 0))
+                .then_some(state | adopted)
+        };
+        // Relaxed: no bit is ever cleared, so the CAS replaces the very store that was loaded. Acquire on failure and for
+        // that load: pairs with `mark`. After a release or a downgrade, the caller may be granted the key at once.
+        let state = self.state.fetch_update(Ordering::Relaxed, Ordering::Acquire, adopt).ok()?;
         Some(state & READS != 0)
     }
 
@@ -55,7 +63,8 @@ impl ShortLock {
     }
 
     fn mark(&self, mark: u64) -> Option<Adoption> {
-        // Release: pairs with `adopt`. The shard's lock orders the caller after an adoption.
+        // Release: pairs with `needs_adoption` and `adopt`. If the lock was adopted, the caller takes the shard's lock
+        // next, which the adopter holds until it has added the grant.
         let state = self.state.fetch_or(mark, Ordering::Release);
         (state & ADOPTED != 0).then_some(((state >> 16) as u16, (state >> 32) as u32))
     }

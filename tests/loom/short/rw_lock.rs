@@ -17,8 +17,13 @@ struct World(Rc<(KeyedRwLock<u64>, UnsafeCell<u64>)>);
 impl World {
     fn new() -> Self {
         let lock = KeyedRwLock::new();
-        // The first use allocates, behind a lock that loom does not see.
-        drop(lock.try_write(1));
+        // The first use allocates, behind a lock that loom does not see. The first grant of the permit table sets a timer,
+        // whose fence would hide a missing ordering.
+        let (first, mut second) = (lock.try_write(1), lock.write(1));
+        assert!(poll(&mut second).is_pending());
+        drop(first);
+        assert!(poll(&mut second).is_ready());
+        drop(second);
         Self(Rc::new((lock, UnsafeCell::new(0))))
     }
 
@@ -118,23 +123,37 @@ fn a_downgrade_against_the_adoption_by_a_reader() {
     });
 }
 
-/// A reader enters the index as soon as the cell allows it, and a writer then has both adopted.
+/// A reader enters the index as soon as the cell allows it, and the next writer must wait for it.
 #[test]
 fn the_downgrade_of_an_adopted_writer_against_a_reader_and_a_writer() {
-    explore(2, &["read", "rejected"], |outcomes| {
+    explore(3, &["read", "rejected"], |outcomes| {
         let world = World::new();
-        let (writer, other) = (world.lock().write(1).wait(), world.clone());
+        let writer = world.lock().write(1).wait();
         assert!(!world.try_read()());
-        let (first, second) = outcomes.race_two(
-            move || writer.downgrade(),
-            move || {
-                let reader = other.lock().try_read(1);
-                assert!(!other.try_write()());
-                reader
-            },
-        );
-        outcomes.reach(if second.is_some() { "read" } else { "rejected" });
-        drop((first, second));
+        let downgrade = loom::thread::spawn(move || writer.downgrade());
+        let (reader, mut next) = (world.lock().try_read(1), world.lock().write(1));
+        assert!(poll(&mut next).is_pending());
+        drop(downgrade.join().unwrap());
+        assert_eq!(poll(&mut next).is_pending(), reader.is_some());
+        outcomes.reach(if reader.is_some() { "read" } else { "rejected" });
+        drop((reader, next));
         world.assert_free();
+    });
+}
+
+/// Each reader takes the other cell before the last one leaves, so the key is locked throughout.
+#[test]
+fn a_query_against_readers_that_change_cells() {
+    explore(2, &["locked"], |outcomes| {
+        let world = World::new();
+        let (mut reader, other) = (world.lock().read(1).wait(), world.clone());
+        let relay = loom::thread::spawn(move || {
+            (0..2).for_each(|_| reader = other.lock().read(1).wait());
+            reader
+        });
+        assert!(world.lock().is_locked(1));
+        drop(relay.join().unwrap());
+        world.assert_free();
+        outcomes.reach("locked");
     });
 }

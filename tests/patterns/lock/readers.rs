@@ -1,7 +1,11 @@
 //! Readers and writers: in the index, adopted by the permit table, and granted there.
 
+use std::cell::Cell;
 use std::collections::HashSet;
+use std::hash::{Hash, Hasher};
+use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering::Relaxed};
+use std::task::{Wake, Waker};
 use std::thread;
 
 use leasehold::lock::WriteGuard;
@@ -9,7 +13,7 @@ use leasehold::{Fenced, KeyedRwLock};
 
 use super::odd;
 use crate::support::Task;
-use crate::support::keys::Odd;
+use crate::support::keys::{Odd, Op, has_acted, meanwhile, planned_panic};
 use crate::support::panics::for_each_panic;
 use crate::support::threads::spawn_in;
 
@@ -102,6 +106,90 @@ fn a_key_that_panics_in_an_adoption_stays_usable() {
         trial.run(|| drop(writer));
         assert!(lock.try_write(key()).is_some() && lock.is_empty());
     });
+}
+
+#[test]
+fn a_key_that_panics_behind_an_adopted_writer_loses_no_wake_up() {
+    for_each_panic(|trial| {
+        let (lock, key) = (KeyedRwLock::<Odd>::new(), || trial.key(1));
+        let first = lock.write(key()).wait();
+        let mut reader = Task::new(async { lock.read(key()).await });
+        let mut writer = Task::new(async { lock.write(key()).await });
+        let reads = trial.run(|| assert!(reader.poll().is_none())).is_some();
+        let writes = trial.run(|| assert!(writer.poll().is_none())).is_some();
+        let first = trial.run(|| first.downgrade());
+        let second = reads.then(|| trial.run(|| reader.run().expect("it was woken")));
+        assert!(writer.run().is_none() && lock.try_write(key()).is_none());
+        trial.run(|| drop(first));
+        trial.run(|| drop(second));
+        if writes {
+            trial.run(|| drop(writer.run().expect("it was woken")));
+        }
+        drop((reader, writer));
+        assert!(lock.try_write(key()).is_some() && lock.is_empty());
+    });
+}
+
+#[test]
+fn a_waker_that_panics_stops_neither_a_downgrade_nor_a_release() {
+    struct Panics;
+    impl Wake for Panics {
+        fn wake(self: Arc<Self>) {
+            planned_panic()
+        }
+    }
+    for downgrades in [false, true] {
+        let lock = KeyedRwLock::<Odd>::new();
+        let (first, mut broken) = (writer(&lock, false), Task::new(lock.read(odd(1))));
+        assert!(broken.poll_with(&Waker::from(Arc::new(Panics))).is_none());
+        let mut behind = Task::waiting(lock.read(odd(1)));
+        let first = downgrades.then(move || first.downgrade());
+        assert!(behind.run().is_some() && broken.poll().is_some());
+        drop(first);
+        assert!(lock.try_write(odd(1)).is_some() && lock.is_empty());
+    }
+}
+
+/// An adoption compares the keys, checks the writer's state, clones the key for a new pool, and only then marks the writer.
+#[test]
+fn a_writer_can_leave_or_downgrade_during_its_adoption() {
+    for (op, downgrades) in [Op::Eq, Op::Clone].into_iter().flat_map(|op| [(op, false), (op, true)])
+    {
+        let (lock, kept) = (KeyedRwLock::<Odd>::new(), std::rc::Rc::new(Cell::new(None)));
+        let (first, keep) = (writer(&lock, false), kept.clone());
+        meanwhile(op, move || keep.set(downgrades.then(move || first.downgrade())));
+        assert!(lock.try_read(odd(1)).is_some() && has_acted());
+        assert_eq!(lock.try_write(odd(1)).is_none(), downgrades);
+        drop(kept);
+        assert!(lock.try_write(odd(1)).is_some() && lock.is_empty());
+    }
+}
+
+/// The second writer misses the first. The third finds both, and the pool has room for only one.
+#[test]
+fn an_inconsistent_key_harms_no_other_request() {
+    thread_local!(static IS_EQUAL: Cell<bool> = const { Cell::new(true) });
+    #[derive(Clone)]
+    struct Fickle;
+    impl Hash for Fickle {
+        fn hash<H: Hasher>(&self, _: &mut H) {}
+    }
+    impl PartialEq for Fickle {
+        fn eq(&self, _: &Self) -> bool {
+            IS_EQUAL.replace(true)
+        }
+    }
+    impl Eq for Fickle {}
+
+    let lock = KeyedRwLock::<Fickle>::new();
+    let first = lock.write(Fickle).wait();
+    IS_EQUAL.set(false);
+    let second = lock.try_write(Fickle).unwrap();
+    let mut third = Task::waiting(lock.write(Fickle));
+    drop(first);
+    assert!(third.poll().is_none());
+    drop(second);
+    assert!(third.run().is_some() && lock.is_empty() && lock.try_write(Fickle).is_some());
 }
 
 #[test]

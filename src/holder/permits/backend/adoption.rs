@@ -20,16 +20,23 @@ impl<K: Key> PermitTable<K> {
                 continue;
             }
             let (mut lookup, mut shard) = self.find(at, &own.key, true);
-            let Some(reads) = lock.adopt((at.shard(), shard.grants.vacant_key() as u32)) else {
+            // Every conflicting request adopts the lock before it is granted, so the pool has room, unless the key's `Hash`
+            // or `Eq` is inconsistent. An adoption without a grant would make the release remove another request's.
+            let pool = lookup.pool.map(|pool| &shard.pools.index[pool]);
+            let admits =
+                |reads| pool.is_none_or(|it| if reads { !it.has_writer } else { !it.is_held() });
+            let Some(reads) = lock.adopt((at.shard(), shard.grants.vacant_key() as u32), &admits)
+            else {
                 continue;
             };
             let pool = lookup.or_insert(&mut shard, at, &own.key);
             let role = if reads { Role::Shared(0) } else { Role::Exclusive };
             let request = PermitRequest { id: rival.id(), role, term: NEVER, margin: 0 };
-            shard.grant(pool, request, 0).expect("each conflicting grant has waited for this one");
+            shard.grant(pool, request, 0).expect("the pool admits it");
         }
     }
 
+    /// Releases a lock that another thread has seen, and serves the requests that have queued behind it.
     pub(super) fn release_lock(&self, lock: &ShortLock) {
         // SAFETY: a lease keeps its index alive, and is released once.
         let clear = || unsafe { lock.cell.clear() };
@@ -37,7 +44,7 @@ impl<K: Key> PermitTable<K> {
         self.update(number, |shard, now, deferred| {
             let pool = shard.remove(index as usize);
             shard.serve(pool, now, deferred);
-            // Before the deferred calls, which may panic or ask for the key.
+            // Before `update` runs wakers and drops keys, which may panic or lock this key again.
             clear();
         });
     }
@@ -53,7 +60,8 @@ impl<K: Key> PermitTable<K> {
         };
         self.update(number, |shard, now, deferred| {
             shard.downgrade(index as usize, now, deferred);
-            // Only now, or a reader could enter the index, and be adopted into a pool that still has a writer.
+            // After the pool's writer has become a reader. Otherwise a new reader could take the other cell, and the
+            // next writer could not have it adopted.
             share();
         });
     }
