@@ -2,6 +2,7 @@
 
 use std::collections::VecDeque;
 use std::thread;
+use std::time::Duration;
 
 use leasehold::Ends;
 
@@ -108,4 +109,33 @@ fn the_stream_closes_with_the_last_holder_of_any_thread() {
     let mut reader = Task::waiting(ends.recv_async());
     drop(last);
     assert_eq!(reader.run(), Some(None));
+}
+
+/// The tokens of a key give the true order. The reader receives one half while the threads send, and then the backlog.
+#[test]
+fn the_ends_of_a_contended_key_arrive_once_each_and_in_order() {
+    let (world, count) = (World::new(), 2_000);
+    let (mut ends, mut last) = (world.leases.ends(), [None; 2]);
+    let mut receive = |count| {
+        for _ in 0..count {
+            let end = ends.recv_timeout(Duration::from_secs(60)).unwrap();
+            assert!(last[end.key as usize].replace(end.token) < Some(end.token));
+        }
+    };
+    thread::scope(|scope| {
+        for _ in 0..THREADS {
+            spawn_in(scope, || {
+                let holder = world.holder("ann");
+                for round in 0..count {
+                    drop(holder.acquire(round % 2).wait().unwrap());
+                    if round % 8 == 0 {
+                        thread::yield_now();
+                    }
+                }
+            });
+        }
+        receive(THREADS as u64 * count / 2);
+    });
+    receive(THREADS as u64 * count / 2);
+    assert_eq!(ends.try_recv(), None);
 }

@@ -50,3 +50,23 @@ fn the_last_holder_against_the_last_handle() {
         outcomes.reach("closed");
     });
 }
+
+/// Another thread creates a roster for permits, and leaves it in this thread's anchor. Loom reports an access to its
+/// atomics that does not come after their creation.
+#[test]
+fn a_new_holder_against_the_return_of_a_spare_roster() {
+    explore(3, &["granted"], |outcomes| {
+        let world = World::new();
+        let ann = world.holder("ann");
+        let dropper = thread::spawn(move || {
+            let request = ann.permit(1, 1);
+            // Each returns a roster, and this thread's next two holders may take them.
+            drop(ann);
+            drop(request);
+        });
+        let holders = ["bob", "cy"].map(|name| world.holder(name));
+        assert!(holders[1].acquire(2).if_free().wait().is_ok());
+        dropper.join().unwrap();
+        outcomes.reach("granted");
+    });
+}

@@ -3,7 +3,8 @@
 //! Each reader has an outbox, and at first all outboxes are behind one *main* lock. Once threads take turns at that lock,
 //! each gets a *lane*: outboxes of its own, in which every end has a timestamp. A reader then locks all lanes at once, and
 //! merges them into its main outbox. If one end happened before another, the reader finds it no later, and its timestamp
-//! is no larger. So the order is the same as with one lock.
+//! is no larger. So the order is the same as with one lock, except for ends of different threads within one tick of the
+//! system clock, which are ordered by token. If that clock is coarse, there are no lanes.
 //!
 //! A reader learns that there are no more ends when the leases were closed and the last end has been sent. So the
 //! [`Readers`] count what is *pending*, and close the outboxes when that count reaches zero:
@@ -29,8 +30,20 @@ use crate::sync::thread_number::{self, LANES};
 use crate::sync::wake::{wake_all, weak_waker};
 use crate::sync::{Lock, time};
 
-/// The main lock passes from one thread to another so often before threads get lanes.
-const SWITCHES_MAX: u32 = if cfg!(any(leasehold_loom, leasehold_shuttle)) { 0 } else { 64 };
+const IS_MODEL: bool = cfg!(any(leasehold_loom, leasehold_shuttle));
+/// Threads get lanes once the main lock has passed from one sender to another more often than this.
+const SWITCHES_MAX: u32 = if IS_MODEL { 0 } else { 64 };
+
+/// Returns whether a clock ticks about as fast as it can be read. Linux on the `jiffies` clocksource ticks every 1 to 10 ms.
+#[cold]
+fn is_fine_grained(now: &dyn Fn() -> Instant) -> bool {
+    let (mut last, mut ticks) = (now(), 0);
+    for _ in 0..64 {
+        ticks += u32::from(mem::replace(&mut last, now()) != last);
+    }
+    // One or two ticks could be due to chance, or to preemption.
+    ticks > 2
+}
 
 /// The ends that one reader has not received yet.
 struct Outbox<K> {
@@ -110,6 +123,9 @@ impl<K> Outboxes<K> {
     fn is_contended(&mut self, lane: usize) -> bool {
         if self.sender.replace(lane).is_some_and(|last| last != lane) {
             self.switches = self.switches.saturating_add(1);
+            if self.switches == SWITCHES_MAX + 1 && !IS_MODEL && !is_fine_grained(&time::now) {
+                self.switches = 0;
+            }
         }
         self.switches > SWITCHES_MAX
     }
@@ -142,7 +158,7 @@ impl<K> Shared<K> {
     fn merge(&self, main: &mut Outbox<K>, reader: usize, waits: bool) -> Vec<(u64, End<K>)> {
         let mut lanes = Vec::from_iter(self.lanes().map(Lock::lock));
         let mut discarded = Vec::new();
-        // The clock may be too coarse for two ends of one key. Their tokens then decide.
+        // Two ends of one key may fall into one tick of the clock. Their tokens then decide.
         let rank = |it: &Outbox<K>| it.ends.front().map(|(stamp, end)| (*stamp, end.token));
         while let Some((_, lane)) = (lanes.iter_mut().map(|lane| &mut lane.list[reader]))
             .filter_map(|lane| Some((rank(lane)?, lane)))
@@ -203,7 +219,7 @@ impl<K> Shared<K> {
 /// The senders' side of the outboxes.
 pub(in crate::holder) struct Readers<K>(Arc<Shared<K>>);
 
-/// One that is counted as pending, until this is dropped. The drop of the last one closes the outboxes.
+/// One unit of the pending count, which is subtracted when this is dropped. The drop of the last one closes the outboxes.
 pub(in crate::holder) struct PendingEnd<'a, K>(&'a Readers<K>);
 
 impl<K> Readers<K> {
@@ -220,7 +236,7 @@ impl<K> Readers<K> {
         PendingEnd(self)
     }
 
-    /// Returns one that was counted before, and [kept](PendingEnd::keep). Its drop subtracts it.
+    /// Takes over a unit of the count that was [kept](PendingEnd::keep) earlier.
     pub(in crate::holder) fn take_pending(&self) -> PendingEnd<'_, K> {
         PendingEnd(self)
     }
@@ -256,7 +272,7 @@ impl<K: Key> Readers<K> {
             *list = mem::take(list).into_iter().chain([(reader, outbox.for_lane())]).collect();
         }
         main.list.insert(outbox);
-        // Last: a sender clears it under the lock of outboxes that have no reader.
+        // After all outboxes have the reader, as a sender that finds no reader clears the flag under their lock.
         flags.set_read(true);
         (self.0.clone(), reader)
     }
@@ -281,6 +297,7 @@ impl<K: Key> Readers<K> {
         drop(outboxes);
     }
 
+    /// Adds an end for any number of readers. Their number may grow while the lock is released to clone the key.
     #[inline(never)]
     fn send_to_all(lock: &Lock<Outboxes<K>>, end: End<K>, flags: &Flags) {
         // Declared before the lock is taken, as keys are cloned and dropped without it.
@@ -321,5 +338,24 @@ impl<K> Drop for PendingEnd<'_, K> {
 impl<K> Drop for Readers<K> {
     fn drop(&mut self) {
         self.close();
+    }
+}
+
+#[cfg(all(test, not(any(leasehold_loom, leasehold_shuttle))))]
+mod tests {
+    use core::cell::Cell;
+    use core::time::Duration;
+
+    use super::*;
+
+    #[test]
+    fn only_a_fine_grained_clock_orders_lanes() {
+        // In nanoseconds. A reading takes 20, and the coarsest clock ticks just after the first.
+        let verdicts = [1, 100, 4_000_000].map(|tick| {
+            let (start, elapsed) = (time::now(), Cell::new(tick - 1));
+            let read = || elapsed.replace(elapsed.get() + 20) / tick * tick;
+            is_fine_grained(&|| start + Duration::from_nanos(read()))
+        });
+        assert_eq!(verdicts, [true, true, false]);
     }
 }

@@ -41,8 +41,9 @@ struct Sent<'a, K: Key>(&'a Tenure<K>);
 impl<K: Key> Drop for Sent<'_, K> {
     #[inline]
     fn drop(&mut self) {
-        // AcqRel: pairs with `close`, which either finds the end sent, or has counted it as pending.
-        if self.0.state.fetch_and(!SENDING, Ordering::AcqRel) & AWAITED_BY_READERS != 0 {
+        // Acquire: pairs with `close`, whose count of this end must precede the subtraction. If `close` finds the end sent
+        // instead, a reader's lock of the outbox cannot precede the sender's, or that load would have read from its future.
+        if self.0.state.fetch_and(!SENDING, Ordering::Acquire) & AWAITED_BY_READERS != 0 {
             drop(self.0.holder.leases.readers.take_pending());
         }
     }
