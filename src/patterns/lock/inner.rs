@@ -17,8 +17,9 @@ use crate::sync::std_once::OnceLock;
 use crate::table::builder::Builder;
 use crate::table::lease_table::LeaseTable;
 
-/// No lease expires, whatever its term. But each life of a table's page uses up the longest term that it has granted, and
-/// a page without time left waits for the clock, which here is forever. So the term is short.
+/// No lease expires, whatever its term. But each reuse of a table's page uses up as much of its time range as the longest
+/// term that it has granted. A page whose range is exhausted rests until the clock catches up, which a stopped clock never
+/// does. So a long term would leak pages.
 const TERM: Duration = Duration::from_millis(1);
 
 type StartMonitor<K> = fn(&Inner<K>, &dyn AnyLive, Duration) -> Arc<dyn Send + Sync>;

@@ -142,6 +142,13 @@ impl<K, V> fmt::Debug for LockedMap<K, V> {
 /// fn share<T: Sync>() {}
 /// share::<leasehold::lock::ValueGuard<u64, std::cell::Cell<u8>>>();
 /// ```
+///
+/// It is invariant in `V`, so it cannot store a value that does not live as long as the map:
+///
+/// ```compile_fail
+/// # use leasehold::lock::ValueGuard;
+/// fn shorten<'a>(guard: ValueGuard<u64, &'static str>) -> ValueGuard<u64, &'a str> { guard }
+/// ```
 #[must_use = "the key is unlocked as soon as the guard is dropped"]
 pub struct ValueGuard<K: Key, V> {
     // Fields drop in order, so the value is returned before the key is unlocked.

@@ -121,6 +121,8 @@ fn report(first: Arc<Ticker>) {
             continue;
         };
         ticker.run();
+        // Before this thread counts as idle: it may be the last reference to the table of `clock_of`, and so drop keys.
+        drop(ticker);
         let Some(mut idle) = IDLE.try_lock().filter(|idle| idle.is_none()) else { return };
         let (process, thread) = (fork::process(), thread::current());
         *idle = Some(Idle { process, thread, inbox: inbox.clone() });

@@ -1,9 +1,9 @@
-//! Random calls on both forms of the lock, compared with a list of requests for each key.
+//! Random calls on all three forms of the lock, compared with a list of requests for each key.
 
 use std::any::Any;
 
 use leasehold::lock::{LockError, Report, WriteGuard};
-use leasehold::{KeyedLock, KeyedRwLock};
+use leasehold::{KeyedLock, KeyedRwLock, LockedMap};
 
 use super::{SECOND, Time, odd};
 use crate::support::Task;
@@ -18,9 +18,9 @@ const LIMIT: u32 = 4;
 /// A guard, and its token unless it is a reader's.
 type Held = (Box<dyn Any>, Option<u64>);
 
-struct Subject(KeyedLock<Odd>, KeyedRwLock<Odd>);
+/// Each has `KEYS` keys of its own, in this order.
+struct Subject(KeyedLock<Odd>, KeyedRwLock<Odd>, LockedMap<Odd, ()>);
 
-/// The keys from `KEYS` on are those of the read-write lock.
 impl Subject {
     fn request(&self, ask: Ask) -> Task<'_, Result<Held, LockError>> {
         macro_rules! task {
@@ -37,17 +37,20 @@ impl Subject {
                 })
             }};
         }
-        match ask {
-            Ask { key: ..KEYS, .. } => {
-                task!(self.0.lock(odd(ask.key)), |it| Some(it.token().get()))
-            }
-            Ask { reads: true, .. } => task!(self.1.read(odd(ask.key)), |_| None),
-            _ => task!(self.1.write(odd(ask.key)), |it| Some(it.token().get())),
+        match ask.key / KEYS {
+            0 => task!(self.0.lock(odd(ask.key)), |it| Some(it.token().get())),
+            1 if ask.reads => task!(self.1.read(odd(ask.key)), |_| None),
+            1 => task!(self.1.write(odd(ask.key)), |it| Some(it.token().get())),
+            _ => task!(self.2.lock(odd(ask.key)), |it| Some(it.token().get())),
         }
     }
 
     fn is_locked(&self, key: u64) -> bool {
-        if key < KEYS { self.0.is_locked(odd(key)) } else { self.1.is_locked(odd(key)) }
+        match key / KEYS {
+            0 => self.0.is_locked(odd(key)),
+            1 => self.1.is_locked(odd(key)),
+            _ => self.2.is_locked(odd(key)),
+        }
     }
 }
 
@@ -73,7 +76,7 @@ struct Entry<'a> {
 struct Model<'a> {
     /// In the order of arrival.
     entries: Vec<Entry<'a>>,
-    tokens: [u64; 2 * KEYS as usize],
+    tokens: [u64; 3 * KEYS as usize],
     now: u32,
     /// The key of each report that is due, and whether it is for a release.
     reports: Vec<(u64, bool)>,
@@ -167,10 +170,10 @@ impl<'a> Model<'a> {
 }
 
 fn random_ask(rng: &mut fastrand::Rng) -> Ask {
-    let key = rng.u64(..2 * KEYS);
+    let key = rng.u64(..3 * KEYS);
     Ask {
         key,
-        reads: key >= KEYS && rng.bool(),
+        reads: key / KEYS == 1 && rng.bool(),
         timeout: rng.bool().then(|| rng.u32(..4)),
         max_waiters: if rng.u8(..4) == 0 { rng.usize(..3) } else { 1_000 },
     }
@@ -185,10 +188,11 @@ fn the_locks_agree_with_the_model() {
         let (limit, leases) = (SECOND * LIMIT, &time.leases);
         let subject = Subject(
             KeyedLock::new().warn_after(limit).on_report_with(send.clone()).clock_of(leases),
-            KeyedRwLock::new().warn_after(limit).on_report_with(send).clock_of(leases),
+            KeyedRwLock::new().warn_after(limit).on_report_with(send.clone()).clock_of(leases),
+            LockedMap::new().warn_after(limit).on_report_with(send).clock_of(leases),
         );
         let mut model = Model::default();
-        for _ in 0..200 {
+        for _ in 0..300 {
             match (rng.u8(..11), rng.choice(0..model.entries.len())) {
                 (0..3, _) | (_, None) => model.ask(&subject, random_ask(&mut rng)),
                 (3..6, Some(at)) => model.run(at),
@@ -200,9 +204,9 @@ fn the_locks_agree_with_the_model() {
                 }
             }
             let is_locked = |key: &u64| model.entries.iter().any(|it| it.ask.key == *key);
-            let locked = Vec::from_iter((0..2 * KEYS).filter(is_locked));
-            assert_eq!(Vec::from_iter((0..2 * KEYS).filter(|key| subject.is_locked(*key))), locked);
-            assert_eq!(subject.0.len() + subject.1.len(), locked.len());
+            let locked = Vec::from_iter((0..3 * KEYS).filter(is_locked));
+            assert_eq!(Vec::from_iter((0..3 * KEYS).filter(|key| subject.is_locked(*key))), locked);
+            assert_eq!(subject.0.len() + subject.1.len(), (0..2 * KEYS).filter(is_locked).count());
             let mut found = Vec::from_iter(reports.try_iter());
             found.sort_unstable();
             model.reports.sort_unstable();
