@@ -6,12 +6,14 @@ extern crate support;
 
 use std::alloc::{GlobalAlloc, Layout, System};
 use std::cell::Cell;
+use std::time::Duration;
 
 use crate::support::table::*;
 use crate::support::{Task, World};
+use leasehold::claims::{Claims, PushOptions};
 use leasehold::table::{Causes, EndCause, Revoke};
 use leasehold::wheel::Wheel;
-use leasehold::{Flights, LeasedMap};
+use leasehold::{Flights, LeasedMap, Pool};
 
 struct Counting;
 
@@ -235,6 +237,52 @@ fn flights_free_the_memory_of_a_burst() {
 }
 
 /// boinkor-net/governor#171: a keyed limiter kept every key that it had seen.
+#[test]
+fn a_job_queue_frees_the_memory_of_a_burst_and_keeps_the_items_that_remain() {
+    for ending in ["finish", "remove", "bury"] {
+        let (world, burst) = (World::new(), 0..5_000);
+        let jobs = Claims::<u64, u64>::from(world.table.clone());
+        let (worker, before) = (jobs.worker("ann", TERM), BYTES.get());
+        let next = || worker.next().timeout(Duration::ZERO).wait();
+        let push = |key, options| jobs.push_with(key, key, options).unwrap();
+        burst.clone().for_each(|key| push(key, PushOptions::new().group(key)));
+        // These come last, so their entries move.
+        let (buried, delayed, blocked) = (10_001, 10_002, 10_003);
+        push(buried, PushOptions::new().priority(1));
+        next().unwrap().bury("poison").unwrap();
+        push(delayed, PushOptions::new().group("ann").delay(TERM));
+        push(blocked, PushOptions::new().group("ann"));
+        for key in burst.clone() {
+            match ending {
+                "remove" => assert!(jobs.remove(key).is_some()),
+                "bury" if key == burst.end - 1 => {
+                    next().unwrap().bury("poison").unwrap();
+                    assert!(next().is_err());
+                }
+                _ => next().unwrap().finish().unwrap(),
+            }
+        }
+        let kept = BYTES.get() - before;
+        assert!(kept < 50_000, "{kept} bytes after the last {ending}");
+        assert_eq!(jobs.buried()[0].key, buried);
+        assert!(jobs.unbury(buried));
+        world.jump(TERM);
+        for key in [buried, delayed, blocked] {
+            let claim = next().unwrap();
+            assert_eq!((*claim.key(), claim.finish()), (key, Ok(())));
+        }
+    }
+}
+
+#[test]
+fn submitting_a_closure_takes_one_allocation() {
+    let (pool, (_open, opened)) = (Pool::new(1, TERM).unwrap(), std::sync::mpsc::channel::<()>());
+    pool.run(move |work| (work.renew_for(Duration::MAX), opened.recv())).detach().unwrap();
+    let captured = [7_u8; 100];
+    assert_eq!(allocations_in(1_000, || drop(pool.run(move |_| captured))), 1_000);
+    assert_eq!(allocations_in(1_000, || drop(pool.run_keyed(1, move |_| captured))), 1_000);
+}
+
 #[test]
 fn governor_171_one_off_tenants_leave_no_memory() {
     let me = World::new().holder("http");

@@ -79,6 +79,13 @@ impl Groups {
         Some(next)
     }
 
+    /// Frees unused memory, after the entries have moved.
+    pub(super) fn shrink(&mut self, moved: impl Fn(usize) -> usize) {
+        self.members.shrink_to_fit();
+        self.members.values_mut().for_each(|members| members.head = moved(members.head));
+        self.blocked.values_mut().for_each(|(id, _)| *id = moved(*id));
+    }
+
     /// Returns the blocked entries in the order of their arrival.
     #[inline]
     pub(super) fn into_blocked(self) -> Vec<usize> {

@@ -12,8 +12,8 @@
 //! An item of a [group](super::groups) is blocked before all this, until the earlier ones are finished or buried.
 //!
 //! If workers wait, no item is ready: [`State::serve`] runs at the end of every change, and reserves each ready item
-//! for the worker that has waited longest, or in a thread pool for the latest one. From then on the item counts as
-//! claimed. A worker that does not come for it within its term loses it, as a worker does that hangs later.
+//! for the worker that has waited longest. From then on the item counts as claimed. A worker that does not come for it
+//! within its term loses it, as a worker does that hangs later.
 //!
 //! No code of the user's runs here. Keys, items, leases and wakers that leave the state are returned, and the caller
 //! drops them when the lock is free.
@@ -383,7 +383,31 @@ impl<K: Key, T> State<K, T> {
             return None;
         }
         self.leave_stage(id);
-        Some(self.remove(id))
+        let entry = self.remove(id);
+        self.shrink_if_idle();
+        Some(entry)
+    }
+
+    /// Frees the memory of a burst, if no item is ready or claimed. That moves entries, which only claims refer to from
+    /// outside. A stale [`ClaimId`] stays harmless, as no claim has its number.
+    #[inline(always)]
+    fn shrink_if_idle(&mut self) {
+        if self.ready.len() == 0 && self.claimed_count == 0 && self.entries.is_sparse() {
+            self.shrink();
+        }
+    }
+
+    #[cold]
+    fn shrink(&mut self) {
+        let old = Vec::from_iter(self.entries.iter().map(|(id, _)| id));
+        let moved = |id: usize| old.partition_point(|other| *other < id);
+        self.entries.compact();
+        (self.ready, self.dues) = Default::default();
+        for (at, place, id) in mem::take(&mut self.delayed) {
+            self.delayed.insert((at, place, moved(id)));
+        }
+        self.buried.values_mut().for_each(|id| *id = moved(*id));
+        self.groups.shrink(moved);
     }
 
     /// Makes a buried item ready again, with no failed attempts. `false`: it is not buried.
@@ -565,6 +589,7 @@ impl<K: Key, T> State<K, T> {
             let number = self.number();
             return Ok((self.reserve_first(number, asker), number));
         }
+        self.shrink_if_idle();
         if until_empty && self.len() == 0 {
             return Err(NoItem::Empty);
         }
@@ -709,6 +734,7 @@ impl<K: Key, T> State<K, T> {
         let Entry { item, lease_key, stage, .. } = self.remove(id.entry);
         self.claimed_count -= 1;
         self.dues.clean(&self.entries, self.claimed_count);
+        self.shrink_if_idle();
         let Stage::Claimed(Claimed { lease, .. }) = stage else { unreachable!("it was claimed") };
         Some((item, lease, lease_key))
     }
