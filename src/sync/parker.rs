@@ -1,15 +1,17 @@
 //! Parks one thread, with a token of its own: user code on that thread may consume the token of `std::thread::park`.
 
+use core::hint::spin_loop;
+use core::time::Duration;
 use std::task::Wake;
 use std::time::Instant;
 
 #[cfg(not(any(leasehold_loom, leasehold_shuttle)))]
 use parking_lot::Condvar;
 
-use crate::sync::Lock;
 #[cfg(any(leasehold_loom, leasehold_shuttle))]
 use crate::sync::model::sync::Condvar;
 use crate::sync::std_arc::Arc;
+use crate::sync::{Lock, time};
 
 pub(crate) struct Parker {
     token: Lock<bool>,
@@ -44,8 +46,16 @@ impl Parker {
         self.changed.notify_one();
     }
 
-    pub(crate) fn has_token(&self) -> bool {
-        *self.token.lock()
+    /// Spins until the token is there, for at most `limit`. Returns whether it came. A model has no time to spin in.
+    pub(crate) fn spin(&self, limit: Duration) -> bool {
+        let end = time::now() + limit;
+        while cfg!(not(any(leasehold_loom, leasehold_shuttle))) && time::now() < end {
+            if *self.token.lock() {
+                return true;
+            }
+            (0..8).for_each(|_| spin_loop());
+        }
+        false
     }
 }
 

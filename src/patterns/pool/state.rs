@@ -3,7 +3,7 @@
 //! One lock covers the queue and a [`Seat`] for each worker. It is taken before a task's lock. No user code runs under
 //! either, and no clock is read.
 //!
-//! **No ready closure is left without a thread.** Whoever makes one ready, or takes a thread away, then calls
+//! **No ready closure is left without a thread.** A thread that makes one ready, or takes a worker away, calls
 //! [`State::dispatch`] under the same lock. That wakes an idle worker, or else the supervisor, unless enough workers are
 //! already on their way to the queue. Each of those calls it again before it starts its closure. A worker becomes idle
 //! only in the critical section in which it finds no closure, and its [`Parker`] keeps a wake-up that comes early.
@@ -51,7 +51,7 @@ pub(super) struct State {
     /// The limit on all workers, hung ones included.
     pub(super) max_threads: usize,
     pub(super) last_token: u64,
-    /// The supervisor's next scan is at most so many ticks after its last one. So it need not be told of a lease that
+    /// The supervisor's next scan is at most so many ticks after its last one. So it need not be woken for a lease that
     /// is valid for at least as long.
     pub(super) scan_interval: u64,
     /// The shortest validity of the leases that have begun since the last scan.
@@ -87,7 +87,7 @@ pub(super) enum Duty {
     /// It has had no closure since this tick.
     Idle(u64),
     Running(TaskRef),
-    /// It tells the caller of its last closure.
+    /// It notifies the caller of its last closure.
     Notifying(Watchdog),
     /// It is to exit, or destroys its thread-locals.
     Exiting(Watchdog),
@@ -141,10 +141,10 @@ impl State {
     }
 
     /// Returns whether too few workers are on their way to the queue. Each ready closure gets one, as waking them in a
-    /// chain leaves cores idle. But two drain a batch of brief closures before further ones could arrive.
+    /// chain leaves cores idle. But one drains a batch of brief closures before further ones could arrive.
     #[inline]
     fn lacks_searcher(&self) -> bool {
-        self.searching < self.queue.ready() && !(self.is_brief && self.searching >= 2)
+        self.searching < self.queue.ready() && !(self.is_brief && self.searching > 0)
     }
 
     /// Returns whether a closure is waiting for a new thread that the limits allow.

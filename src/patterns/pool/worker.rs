@@ -11,13 +11,14 @@ use super::task::{Notice, TaskRef};
 use super::work::Work;
 use crate::id::Token;
 use crate::patterns::threads::{OwnSeat, Watchdog};
-use crate::sync::convoy::Spin;
 use crate::sync::panics;
 use crate::sync::parker::Parker;
 use crate::sync::std_arc::Arc;
 
 /// How long a worker that has run out of closures stays awake, which saves the next one a wake-up.
 const SPIN: Duration = Duration::from_micros(20);
+/// After spins that were in vain, a worker parks at once up to so many times.
+const MAX_SKIPS: u32 = 63;
 /// A closure that takes no longer than this is [brief](State::is_brief).
 const BRIEF: Duration = Duration::from_micros(3);
 
@@ -31,6 +32,29 @@ enum Next {
     Run(TaskRef, Token),
     Park,
     Exit,
+}
+
+/// The spin of an idle worker. It only delays a submitter that waits for the same CPU, so it backs off while it fails.
+///
+/// It must not yield instead. On Linux that forfeits the time slice, and then each caller that the worker wakes preempts
+/// it: a batch costs two context switches for every other closure.
+#[derive(Default)]
+struct AdaptiveSpin {
+    backoff: u32,
+    skips: u32,
+}
+
+impl AdaptiveSpin {
+    #[inline]
+    fn then_park(&mut self, parker: &Parker) {
+        if self.skips > 0 {
+            self.skips -= 1;
+        } else {
+            self.backoff = if parker.spin(SPIN) { 0 } else { MAX_SKIPS.min(2 * self.backoff + 1) };
+            self.skips = self.backoff;
+        }
+        parker.park(None);
+    }
 }
 
 /// Starts the thread of a [new seat](State::add_seat), or removes that seat.
@@ -53,7 +77,7 @@ impl Worker {
         // Each `Work` borrows this reference in turn, so that a closure does not write the pool's reference count.
         let mut pool = self.pool.clone();
         let (mut now, brief) = (pool.clock.now(), pool.clock.rate().ticks_floor(BRIEF));
-        let mut state = self.pool.state.lock();
+        let (mut state, mut spin) = (self.pool.state.lock(), AdaptiveSpin::default());
         loop {
             match self.next(&mut state, now) {
                 Next::Run(task, token) => {
@@ -81,9 +105,7 @@ impl Worker {
                 }
                 Next::Park => {
                     drop(state);
-                    let mut spin = Spin::new(Some(SPIN));
-                    while !self.parker.has_token() && spin.pause() {}
-                    self.parker.park(None);
+                    spin.then_park(&self.parker);
                     state = self.pool.state.lock();
                 }
                 Next::Exit => return,
