@@ -267,7 +267,7 @@ impl<K: Key, T: Send + Sync + 'static> Claims<K, T> {
     /// See [`runner`](crate::runner).
     pub fn runner(&self, name: impl Into<Arc<str>>, term: Duration) -> Runner<T, K> {
         let worker = Worker::new(self.shared().clone(), name.into(), term, true);
-        Runner::new(InProcess(worker), &self.shared().leases, term)
+        Runner::new(InProcess(worker), &self.shared().leases, term).with_instant_claims()
     }
 
     /// Creates a worker whose claims expire one `term` (the TTL) after their last renewal. Before a call that may take

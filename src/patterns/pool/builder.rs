@@ -14,7 +14,7 @@ use crate::clock::StdClock;
 use crate::holder::Leases;
 use crate::patterns::runner::RunError;
 use crate::patterns::stop_signal::StopSignal;
-use crate::patterns::threads::{ThreadSettings, ThreadSupervisor};
+use crate::patterns::threads::{ThreadSettings, ThreadSupervisor, thread_setters};
 use crate::sync::Lock;
 use crate::sync::std_arc::Arc;
 
@@ -93,37 +93,17 @@ impl Builder {
     /// Sets how many threads the closures of one [key](Pool::run_keyed) may leave hung (default: 8). While that many
     /// are, the key's closures fail with [`Exhausted`](super::PoolError::Exhausted), and other keys go on.
     ///
-    /// With 1, closures of one key never overlap. Keep it below [`max_hung_threads`](Self::max_hung_threads).
+    /// With 1, closures of one key never overlap. Keep it below [`max_hung_threads`](Self::max_hung_threads), or one key can
+    /// use up the replacements of all.
     #[inline]
     pub fn max_key_hung_threads(self, threads: usize) -> Self {
         Self { limits: Limits { key_hung_threads: threads, ..self.limits }, ..self }
     }
 
-    /// Sets the name of the threads that run closures (default: `leasehold-job`). Linux shows the first 15 bytes.
-    pub fn thread_name(mut self, name: impl Into<String>) -> Self {
-        self.thread_settings.name = name.into();
-        self
-    }
+    thread_setters!();
 
-    /// Sets the stack size of the pool's threads in bytes (default: that of [`std::thread`]).
-    #[inline]
-    pub fn thread_stack_size(mut self, bytes: usize) -> Self {
-        self.thread_settings.stack_size = Some(bytes);
-        self
-    }
-
-    /// Calls `gate` before each thread starts, and takes its error for the system's. This is for the crate's tests.
-    #[doc(hidden)]
-    pub fn thread_gate(
-        mut self,
-        gate: impl Fn() -> io::Result<()> + Send + Sync + 'static,
-    ) -> Self {
-        self.thread_settings.gate = Some(Arc::new(gate));
-        self
-    }
-
-    /// Makes the pool use the clock and the sweeps of `leases`, for [tests](crate::docs::pool#testing). Their keys and
-    /// reports stay separate from the pool's. Closing them stops the pool.
+    /// Makes the pool use the clock and the sweeps of `leases`, for [tests](crate::docs::pool#testing) or to exclude
+    /// [pauses](crate::docs::pool#hangs). Their keys and reports stay separate from the pool's. Closing them stops the pool.
     ///
     /// # Panics
     ///

@@ -3,17 +3,15 @@
 use core::time::Duration;
 
 use crate::clock::{Clock, StdClock, TickRate};
+use crate::patterns::threads::MAX_TERM;
 use crate::sync::std_arc::Arc;
 use crate::time::Timebase;
-
-/// No less than what a table allows, and few enough ticks that sums cannot overflow.
-const MAX_TERM: Duration = Duration::from_secs(13 * 24 * 3600);
 
 #[derive(Clone)]
 pub(super) enum PoolClock {
     /// The supervisor keeps all deadlines by itself, so the pool needs no other thread.
     System(StdClock),
-    /// The clock of some leases, which may stand still or jump. Their sweeps fire the timers.
+    /// The clock of some leases, which may stop or jump. Their sweeps fire the timers.
     Of(Arc<dyn Timebase>),
 }
 

@@ -17,7 +17,7 @@
 // To follow a closure, read `Pool::submit`, `Worker::run` and `task`. Three rules hold throughout:
 //
 // - User code, which includes wakers and destructors, runs on the caller's thread or on one that is watched.
-// - Whichever thread the system refuses, callers get an error or the pool recovers.
+// - Whichever thread fails to spawn, callers get an error or the pool recovers.
 // - A closure starts at most once, and its error tells whether it has.
 //
 // Functions that are not generic are `#[inline]`, so that only programs which have a pool compile them.

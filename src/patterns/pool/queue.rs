@@ -5,11 +5,11 @@
 
 use std::collections::HashMap;
 
-use foldhash::fast::FixedState;
 use slab::Slab;
 
 use super::error::PoolError;
 use super::task::TaskRef;
+use crate::store::hasher::DefaultHashBuilder;
 use crate::sync::std_arc::Arc;
 
 /// An empty queue keeps room for this many closures.
@@ -18,7 +18,8 @@ const KEPT_CAPACITY: usize = 4_096;
 pub(super) struct Queue {
     nodes: Slab<Node>,
     ready: List,
-    keys: HashMap<u64, Key, FixedState>,
+    /// The hashes of keys are predictable, so the map has a random seed.
+    keys: HashMap<u64, Key, DefaultHashBuilder>,
     /// The closures that were popped and not released.
     running: usize,
     limits: Limits,

@@ -52,7 +52,7 @@ impl Supervision {
         let needs_thread = state.needs_thread();
         drop(state);
 
-        // So that, unless user code blocks, a hang is logged before the next closure runs, and a shutdown replies after
+        // So that, unless user code blocks, a hang is logged before its thread is replaced, and a shutdown replies after
         // the callers were woken and their closures dropped.
         if has_new_hangs || is_done {
             pool.supervisor.flush(Errand::Notify, PATIENCE);
@@ -109,7 +109,7 @@ impl Supervision {
         idle.retain(|&seat| {
             let Duty::Idle(since) = state.seats[seat].duty else { unreachable!("it is listed") };
             let due = since.saturating_add(keep_alive);
-            // An open pool keeps one worker, so that it works even if the system refuses further ones.
+            // An open pool keeps one worker, so that it works even if further ones fail to spawn.
             if state.phase == Phase::Open && (now < due || state.active == 1) {
                 next = next.min(if state.active == 1 { u64::MAX } else { due });
                 return true;

@@ -9,7 +9,7 @@
 //! of a result and an expiry only the first counts. Settling is a step of its own because the pool frees the closure's
 //! key and capacity in between.
 //!
-//! Whoever ends a task clears its [`Payload`], unless that is a result for which the caller waits. Dropping a task
+//! The thread that ends a task clears its [`Payload`], unless that is a result for which the caller waits. Dropping a task
 //! therefore runs no user code.
 
 use core::any::Any;
@@ -61,7 +61,7 @@ pub(super) enum Caller {
     Cancelled,
 }
 
-/// Who is to be told that a task is settled. Telling them runs user code.
+/// The notifications that a task is settled. Delivering them runs user code.
 #[derive(Default)]
 #[must_use]
 pub(super) struct Notice {

@@ -5,7 +5,6 @@ use core::future::ready;
 use core::ops::RangeInclusive;
 use core::pin::Pin;
 use core::time::Duration;
-use std::io;
 
 use super::backend::{Backend, Report};
 use super::backoff::Backoff;
@@ -18,7 +17,7 @@ use super::running::Running;
 use super::supervisor::Supervisor;
 use super::worker::{Handler, Returned, Worker};
 use crate::holder::{AcquireError, Leases};
-use crate::patterns::threads::{ThreadSettings, ThreadSupervisor};
+use crate::patterns::threads::{MAX_TERM, ThreadSettings, ThreadSupervisor, thread_setters};
 use crate::store::key::Key;
 use crate::sync::std_arc::Arc;
 
@@ -51,14 +50,18 @@ pub type Task = Pin<Box<dyn Future<Output = ()> + Send>>;
 pub struct Runner<T, K = String> {
     source: Source<T, K>,
     settings: Settings<K>,
+    thread_settings: ThreadSettings,
     term_check: Result<(), AcquireError>,
     /// Passes the pool's callback to the backend.
     attach: Box<dyn FnOnce(Report<K>) + Send + Sync>,
 }
 
 impl<T: Send + Sync + 'static, K: Key> Runner<T, K> {
-    /// Sets how many jobs run at once (default: 1). Up to 64 workers start immediately, and more as they are needed.
-    /// Surplus threads exit after they have been idle for 10 to 20 seconds.
+    /// Sets how many jobs run at once (default: 1). Workers start as jobs need them, and surplus threads exit after they
+    /// have been idle for 10 to 20 seconds.
+    ///
+    /// On the in-process queue, there is one thread more than jobs. On other backends, the first job starts up to 64
+    /// threads, whose round trips overlap. Up to 64 tasks start immediately.
     pub fn concurrency(mut self, limit: usize) -> Self {
         self.settings.concurrency = limit;
         self
@@ -97,27 +100,7 @@ impl<T: Send + Sync + 'static, K: Key> Runner<T, K> {
         self
     }
 
-    /// Sets the name of the threads that run the handler (default: `leasehold-job`). Linux shows the first 15 bytes.
-    pub fn thread_name(mut self, name: impl Into<String>) -> Self {
-        self.settings.threads.name = name.into();
-        self
-    }
-
-    /// Sets the stack size of the runner's threads in bytes (default: that of [`std::thread`]).
-    pub fn thread_stack_size(mut self, bytes: usize) -> Self {
-        self.settings.threads.stack_size = Some(bytes);
-        self
-    }
-
-    /// Calls `gate` before each thread starts, and takes its error for the system's. This is for the crate's tests.
-    #[doc(hidden)]
-    pub fn thread_gate(
-        mut self,
-        gate: impl Fn() -> io::Result<()> + Send + Sync + 'static,
-    ) -> Self {
-        self.settings.threads.gate = Some(Arc::new(gate));
-        self
-    }
+    thread_setters!();
 
     /// Starts running an async handler on any executor.
     ///
@@ -186,8 +169,8 @@ impl<T: Send + Sync + 'static, K: Key> Runner<T, K> {
             RunError::Failed(format!("cannot start a thread of the job runner: {error}").into())
         };
         self.settings.check_clock()?;
-        self.settings.threads.check().map_err(|reason| RunError::Invalid(reason.into()))?;
-        let threads = ThreadSupervisor::new(self.settings.threads.clone());
+        self.thread_settings.check().map_err(|reason| RunError::Invalid(reason.into()))?;
+        let threads = ThreadSupervisor::new(self.thread_settings.clone());
         let pool = self.into_pool(Some(threads.clone()))?;
         // Before the workers, which could take the last thread that the system allows.
         pool.settings.time.clone().start_sweeper().map_err(refused)?;
@@ -233,9 +216,16 @@ impl<T: Send + Sync + 'static, K: Key> Runner<T, K> {
             error_format,
             on_failure: Box::new(|_| {}),
             time: leases.timebase().clone(),
-            threads: ThreadSettings::new(),
+            has_instant_claims: false,
         };
-        Self { source, settings, term_check: leases.check_term(term), attach }
+        let (thread_settings, term_check) = (ThreadSettings::new(), leases.check_term(term));
+        Self { source, settings, thread_settings, term_check, attach }
+    }
+
+    /// Tells the runner that claiming a ready job takes no round trip.
+    pub(crate) fn with_instant_claims(mut self) -> Self {
+        self.settings.has_instant_claims = true;
+        self
     }
 
     fn into_pool(
@@ -244,6 +234,10 @@ impl<T: Send + Sync + 'static, K: Key> Runner<T, K> {
     ) -> Result<Arc<Pool<T, K>>, RunError> {
         let Backoff { min, max, .. } = self.settings.backoff;
         let invalid = match self.term_check {
+            Err(_) if self.settings.term > MAX_TERM => {
+                let advice = "a handler without a limit calls `renew_for(Duration::MAX)`";
+                format!("the term of a job runner is too long: {advice}")
+            }
             Err(error) => error.to_string(),
             _ if self.settings.concurrency == 0 => "the concurrency must be at least 1".to_owned(),
             _ if min > max => format!("the backoff starts at {min:?}, above its limit of {max:?}"),

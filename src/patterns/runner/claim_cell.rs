@@ -45,7 +45,12 @@ pub(super) trait AnyClaim: Send + Sync {
     fn delay_if_lost(&self, delay: Duration);
     fn confirmation_timeout(&self) -> Option<Duration>;
     /// Polls for the loss of the lease. `overtime` starts the extra term of a handler that finished the job itself.
-    fn poll_lost(&self, cx: &mut Context<'_>, overtime: &dyn Fn() -> Reply<()>) -> Poll<Cause>;
+    /// If that raises the stop signal, it also returns the signal's wakers, which are user code.
+    fn poll_lost(
+        &self,
+        cx: &mut Context<'_>,
+        overtime: &dyn Fn() -> Reply<()>,
+    ) -> (Poll<Cause>, Vec<Waker>);
     fn end(&self, ending: Ending) -> Confirmation;
     /// Drops a claim whose lease is lost.
     fn discard(&self);
@@ -160,13 +165,16 @@ impl<C: BackendClaim> AnyClaim for ClaimCell<C> {
         self.with(|held| held.claim.confirmation_timeout())?
     }
 
-    fn poll_lost(&self, cx: &mut Context<'_>, overtime: &dyn Fn() -> Reply<()>) -> Poll<Cause> {
+    fn poll_lost(
+        &self,
+        cx: &mut Context<'_>,
+        overtime: &dyn Fn() -> Reply<()>,
+    ) -> (Poll<Cause>, Vec<Waker>) {
         let lost = self.with(|held| held.poll_lost(cx, overtime));
         // A revocation wakes `cx` too, although the lease is valid until its grace ends.
-        if self.is_revoked() || self.watch.cause().is_some() {
-            self.stop.raise();
-        }
-        lost.unwrap_or(Poll::Pending)
+        let should_stop = self.is_revoked() || self.watch.cause().is_some();
+        let wakers = if should_stop { self.stop.raise_quietly() } else { Vec::new() };
+        (lost.unwrap_or(Poll::Pending), wakers)
     }
 
     fn end(&self, ending: Ending) -> Confirmation {

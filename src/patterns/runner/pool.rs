@@ -25,15 +25,15 @@ use super::job::Job;
 use super::report::{Failure, RunError, Summary};
 use crate::holder::Reply;
 use crate::patterns::next_error::NextError;
-use crate::patterns::threads::{Errand, ThreadSettings, ThreadSupervisor, Watchdog};
+use crate::patterns::threads::{Errand, ThreadSupervisor, Watchdog};
 use crate::store::key::Key;
 use crate::sync::std_arc::Arc;
 use crate::sync::wake::{wake_all, weak_waker};
 use crate::sync::{Lock, panics};
 use crate::time::{Sleep, Timebase};
 
-/// The most workers that start at once. Beyond that, there are twice as many as are busy.
-const INITIAL_WORKERS: usize = 64;
+/// So many workers keep a distant queue busy. Beyond that, there are twice as many as have a job.
+const PIPELINE_DEPTH: usize = 64;
 
 /// A backend's `next`, with its types erased.
 pub(super) type Source<T, K> = Arc<dyn Fn(bool) -> NextJob<T, K> + Send + Sync>;
@@ -50,7 +50,7 @@ pub(super) struct Settings<K> {
     pub(super) on_failure: OnFailure<K>,
     /// The queue's clock.
     pub(super) time: Arc<dyn Timebase>,
-    pub(super) threads: ThreadSettings,
+    pub(super) has_instant_claims: bool,
 }
 
 impl<K> Settings<K> {
@@ -65,8 +65,14 @@ impl<K> Settings<K> {
     }
 
     /// Returns the number of workers to have while so many are busy.
-    pub(super) fn workers_for(&self, busy: usize) -> usize {
-        self.concurrency.min(INITIAL_WORKERS.max(2 * busy))
+    pub(super) fn workers_for(&self, busy: usize, are_threads: bool) -> usize {
+        // A worker that waits for the reply to a claim looks idle, so only instant claims show the whole demand.
+        let is_one_spare_enough = are_threads && (busy == 0 || self.has_instant_claims);
+        self.concurrency.min(if is_one_spare_enough {
+            busy + 1
+        } else {
+            PIPELINE_DEPTH.max(2 * busy)
+        })
     }
 }
 
@@ -88,6 +94,8 @@ pub(super) struct Pool<T, K> {
 
 pub(super) struct Slot<T, K> {
     pub(super) job: Option<Job<T, K>>,
+    /// The worker has begun a job, and not asked for the next. That includes the callbacks after the handler.
+    pub(super) is_busy: bool,
     pub(super) is_abandoned: bool,
     /// The thread is surplus, and exits instead of claiming a job.
     pub(super) is_retired: bool,
@@ -101,7 +109,7 @@ pub(super) struct State<T, K> {
     /// `None` once the runner has stopped claiming.
     pub(super) source: Option<Source<T, K>>,
     pub(super) slots: Slab<Slot<T, K>>,
-    /// The number of slots with a job.
+    /// The number of workers that are busy and not abandoned.
     pub(super) busy: usize,
     /// The largest `busy` since the supervisor last lowered `target`.
     pub(super) peak: usize,
@@ -112,21 +120,21 @@ pub(super) struct State<T, K> {
     pub(super) alarms: Vec<usize>,
     /// A watchdog was set since the supervisor's last scan.
     pub(super) has_new_watchdog: bool,
-    /// The supervisor scans again within a term, so it need not be told of a new watchdog.
+    /// The supervisor scans again within a term, so it need not be woken for a new watchdog.
     pub(super) will_scan: bool,
     /// Jobs that the supervisor has returned to the queue, until that confirms it.
     pub(super) returns: Vec<(Job<T, K>, Confirmation)>,
     /// Failed attempts that the backend has reported, for the supervisor to pass on.
     pub(super) failures: Vec<(K, u32, String)>,
-    /// Shutdown deadlines, until the supervisor picks them up.
-    pub(super) deadlines: Vec<Reply<()>>,
+    /// The shutdown deadline, until the supervisor picks it up.
+    pub(super) deadline: Option<Reply<()>>,
     pub(super) summary: Summary,
     pub(super) error: Option<RunError>,
     pub(super) is_done: bool,
     pub(super) supervisor: Option<Waker>,
     pub(super) handle: Option<Waker>,
-    /// Replaces `handle` if a handler waits for the shutdown. It waits only for the other workers.
-    pub(super) handle_on_worker: Option<Waker>,
+    /// The slot of the handler that waits for `handle`, if one does. It waits only for the other workers.
+    pub(super) handle_slot: Option<usize>,
     /// Woken after the lock is released.
     pub(super) wakes: Vec<Waker>,
 }
@@ -137,6 +145,18 @@ impl<T, K> State<T, K> {
         self.slots.len() - self.abandoned
     }
 
+    /// Returns whether the runner has stopped, and waits for no worker but the one that awaits its handle.
+    pub(super) fn is_done_but_for_handle(&self) -> bool {
+        let own = self.handle_slot.and_then(|slot| self.slots.get(slot));
+        self.source.is_none()
+            && own.is_some_and(|own| self.active() == usize::from(!own.is_abandoned))
+    }
+
+    pub(super) fn set_busy(&mut self, slot: usize, is_busy: bool) {
+        let was_busy = mem::replace(&mut self.slots[slot].is_busy, is_busy);
+        self.busy = self.busy + usize::from(is_busy) - usize::from(was_busy);
+    }
+
     pub(super) fn wake_supervisor(&mut self) {
         self.wakes.extend(self.supervisor.take());
     }
@@ -145,7 +165,6 @@ impl<T, K> State<T, K> {
     /// [counted](Pool::count).
     pub(super) fn take_job(&mut self, slot: usize) -> Option<Job<T, K>> {
         let job = self.slots[slot].job.take()?;
-        self.busy -= 1;
         self.summary.unconfirmed += 1;
         Some(job)
     }
@@ -154,8 +173,8 @@ impl<T, K> State<T, K> {
     pub(super) fn abandon(&mut self, slot: usize) -> Option<Job<T, K>> {
         self.slots[slot].is_abandoned = true;
         self.abandoned += 1;
+        self.set_busy(slot, false);
         self.wakes.extend(self.slots[slot].waker.take());
-        self.wakes.extend(self.handle_on_worker.take());
         self.take_job(slot)
     }
 
@@ -170,9 +189,9 @@ impl<T, K> State<T, K> {
 
     /// Removes the slot of a worker that has exited.
     pub(super) fn remove(&mut self, slot: usize) -> Slot<T, K> {
+        self.set_busy(slot, false);
         let slot = self.slots.remove(slot);
         self.abandoned -= usize::from(slot.is_abandoned);
-        self.wakes.extend(self.handle_on_worker.take());
         self.wake_supervisor();
         slot
     }
@@ -190,19 +209,19 @@ impl<T: Send + Sync + 'static, K: Key> Pool<T, K> {
             busy: 0,
             abandoned: 0,
             peak: 0,
-            target: settings.workers_for(0),
+            target: settings.workers_for(0, threads.is_some()),
             alarms: Vec::new(),
             has_new_watchdog: false,
             will_scan: false,
             returns: Vec::new(),
             failures: Vec::new(),
-            deadlines: Vec::new(),
+            deadline: None,
             summary: Summary::default(),
             error: None,
             is_done: false,
             supervisor: None,
             handle: None,
-            handle_on_worker: None,
+            handle_slot: None,
             wakes: Vec::new(),
         });
         Arc::new(Self { settings, threads, state })
@@ -233,6 +252,7 @@ impl<T: Send + Sync + 'static, K: Key> Pool<T, K> {
             let is_missing = state.source.is_some() && state.active() < state.target;
             let slot = Slot {
                 job: None,
+                is_busy: false,
                 is_abandoned: false,
                 is_retired: false,
                 watchdog: None,
@@ -249,9 +269,9 @@ impl<T: Send + Sync + 'static, K: Key> Pool<T, K> {
                 return false;
             }
             state.slots[slot].job = Some(job.clone());
-            state.busy += 1;
+            state.set_busy(slot, true);
             state.peak = state.peak.max(state.busy);
-            let wanted = self.settings.workers_for(state.busy);
+            let wanted = self.settings.workers_for(state.busy, self.threads.is_some());
             if state.target < wanted {
                 state.target = wanted;
                 state.wake_supervisor();
@@ -328,6 +348,11 @@ impl<T: Send + Sync + 'static, K: Key> Pool<T, K> {
             Some(threads) => threads.delegate(kind, errand),
             None => _ = panics::catch(errand),
         }
+    }
+
+    /// Runs the user's wakers for the supervisor.
+    pub(super) fn wake_later(&self, wakers: impl IntoIterator<Item = Waker>) {
+        wakers.into_iter().for_each(|waker| self.delegate(Errand::Notify, || waker.wake()));
     }
 
     /// Drops a job for the supervisor.

@@ -99,7 +99,7 @@ impl<T: Send + Sync + 'static, K: Key> Control for Pool<T, K> {
         let deadline = if grace.is_zero() { Reply::new(async {}) } else { self.sleep(grace) };
         // No job begins after `stop`, so these are all.
         let jobs: Vec<_> = self.change(|state| {
-            state.deadlines.push(deadline);
+            state.deadline = Some(deadline);
             state.wake_supervisor();
             state.slots.iter().filter_map(|(_, slot)| slot.job.clone()).collect()
         });
@@ -113,13 +113,11 @@ impl<T: Send + Sync + 'static, K: Key> Control for Pool<T, K> {
         let mut waker = Some(cx.waker().clone());
         let own = self.threads.as_deref().and_then(OwnSeat::under);
         self.change(|state| {
-            let is_last =
-                |own: usize| state.active() == usize::from(!state.slots[own].is_abandoned);
-            if state.is_done || state.source.is_none() && own.is_some_and(is_last) {
+            state.handle_slot = own;
+            if state.is_done || state.is_done_but_for_handle() {
                 return Poll::Ready(state.error.clone().map_or(Ok(state.summary), Err));
             }
-            let kept = if own.is_some() { &mut state.handle_on_worker } else { &mut state.handle };
-            mem::swap(kept, &mut waker);
+            mem::swap(&mut state.handle, &mut waker);
             Poll::Pending
         })
     }

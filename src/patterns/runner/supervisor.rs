@@ -9,6 +9,7 @@ use core::pin::Pin;
 use core::task::{Context, Poll};
 use core::time::Duration;
 use std::io;
+use std::time::Instant;
 
 use super::backend::Outcome;
 use super::claim_cell::{Ending, Requests};
@@ -19,8 +20,8 @@ use super::worker::Worker;
 use crate::holder::{Cause, Reply};
 use crate::patterns::threads::{Errand, KEEP_ALIVE, PATIENCE};
 use crate::store::key::Key;
-use crate::sync::panics;
 use crate::sync::std_arc::Arc;
+use crate::sync::{panics, time};
 use crate::time::Sleep;
 
 /// How long a stopping runner waits for the queue's confirmations and for cancelled tasks to be dropped.
@@ -32,7 +33,7 @@ pub(super) type Spawn<T, K> = Box<dyn Fn(Worker<T, K>) -> io::Result<()> + Send 
 /// Publishes the runner's result when it is dropped.
 pub(super) struct Supervisor<T: Send + Sync + 'static, K: Key> {
     pool: Arc<Pool<T, K>>,
-    deadlines: Vec<Reply<()>>,
+    deadline: Option<Reply<()>>,
     /// Runs until the next [scan](Self::scan).
     next_scan: Option<Sleep>,
     /// Runs until surplus threads are [retired](Self::retire) again.
@@ -43,24 +44,26 @@ pub(super) struct Supervisor<T: Send + Sync + 'static, K: Key> {
 
 impl<T: Send + Sync + 'static, K: Key> Supervisor<T, K> {
     pub(super) fn new(pool: Arc<Pool<T, K>>) -> Self {
-        Self { pool, deadlines: Vec::new(), next_scan: None, keep_alive: None, has_exited: false }
+        Self { pool, deadline: None, next_scan: None, keep_alive: None, has_exited: false }
     }
 
     pub(super) async fn run(mut self, spawn: Spawn<T, K>) {
         poll_fn(|cx| self.poll_stopped(cx, &spawn)).await;
         let is_at_deadline = self.pool.change(|state| state.active() > 0);
-        self.clean_up().await;
+        // All waits for user code share one limit.
+        let end = time::now() + CLEANUP_LIMIT;
+        self.clean_up(end).await;
         // It owns the handler.
         self.pool.delegate(Errand::Dispose, || drop(spawn));
-        self.flush(Errand::Dispose, if is_at_deadline { PATIENCE } else { CLEANUP_LIMIT });
+        self.flush(Errand::Dispose, if is_at_deadline { time::now() } else { end });
         self.has_exited = true;
     }
 
     /// Supervises until the runner has stopped, and either its handlers have returned or the deadline has passed.
     fn poll_stopped(&mut self, cx: &mut Context<'_>, spawn: &Spawn<T, K>) -> Poll<()> {
-        let (alarms, deadlines) = self
-            .listen(cx, |state| (mem::take(&mut state.alarms), mem::take(&mut state.deadlines)));
-        self.deadlines.extend(deadlines);
+        let (alarms, deadline) =
+            self.listen(cx, |state| (mem::take(&mut state.alarms), state.deadline.take()));
+        self.deadline = self.deadline.take().or(deadline);
         for slot in alarms {
             panics::catch(|| self.check_lease(slot));
         }
@@ -76,8 +79,10 @@ impl<T: Send + Sync + 'static, K: Key> Supervisor<T, K> {
                 });
             }
         }
+        let handle = self.pool.change(|it| it.is_done_but_for_handle().then(|| it.handle.take()));
+        self.pool.wake_later(handle.flatten());
         let is_idle = self.pool.change(|state| state.source.is_none() && state.active() == 0);
-        ready_if(is_idle || self.deadlines.iter_mut().any(|deadline| has_passed(deadline, cx)))
+        ready_if(is_idle || self.deadline.as_mut().is_some_and(|deadline| has_passed(deadline, cx)))
     }
 
     /// Abandons the threads whose watchdogs have expired by `now`.
@@ -115,12 +120,12 @@ impl<T: Send + Sync + 'static, K: Key> Supervisor<T, K> {
         if self.keep_alive.take_if(|timer| has_passed(timer, cx)).is_some() {
             pool.change(|state| {
                 let peak = mem::replace(&mut state.peak, state.busy);
-                state.target = if peak == 0 { 1 } else { pool.settings.workers_for(peak) };
+                state.target = pool.settings.workers_for(peak, true);
                 let stays = |slot: &&mut Slot<T, K>| !slot.is_abandoned && !slot.is_retired;
                 let slots =
                     Vec::from_iter(state.slots.iter_mut().map(|(_, slot)| slot).filter(stays));
                 let surplus = slots.len().saturating_sub(state.target);
-                for slot in slots.into_iter().filter(|slot| slot.job.is_none()).take(surplus) {
+                for slot in slots.into_iter().filter(|slot| !slot.is_busy).take(surplus) {
                     slot.is_retired = true;
                     state.wakes.extend(slot.waker.take());
                 }
@@ -141,7 +146,9 @@ impl<T: Send + Sync + 'static, K: Key> Supervisor<T, K> {
         let pool = self.pool.clone();
         let Some(job) = pool.change(|state| state.slots.get(slot)?.job.clone()) else { return };
         let (alarm, overtime) = (pool.alarm(slot), || pool.sleep(pool.settings.term));
-        let lost = job.claim().poll_lost(&mut Context::from_waker(&alarm), &overtime);
+        let (lost, stop_wakers) =
+            job.claim().poll_lost(&mut Context::from_waker(&alarm), &overtime);
+        pool.wake_later(stop_wakers);
         let Poll::Ready(cause) = lost else {
             // A manual clock may have been advanced and swept just before the watcher's timer was set. Then this ends
             // the lease, which raises the alarm.
@@ -201,12 +208,12 @@ impl<T: Send + Sync + 'static, K: Key> Supervisor<T, K> {
     }
 
     /// Returns the running jobs to the queue, and waits a limited time for that to take effect.
-    async fn clean_up(&mut self) {
+    async fn clean_up(&mut self, end: Instant) {
         self.pool.stop(None);
         self.return_jobs();
-        self.flush(Errand::Notify, CLEANUP_LIMIT);
         let (has_threads, mut limit) =
             (self.pool.threads.is_some(), self.pool.sleep(CLEANUP_LIMIT));
+        self.flush(Errand::Notify, end);
         poll_fn(|cx| {
             self.listen(cx, |_| ());
             // The grace has ended, so every watchdog has expired.
@@ -220,10 +227,12 @@ impl<T: Send + Sync + 'static, K: Key> Supervisor<T, K> {
             ready_if(is_clean || has_passed(&mut limit, cx))
         })
         .await;
-        self.flush(Errand::Notify, CLEANUP_LIMIT);
+        self.flush(Errand::Notify, end);
     }
 
-    fn flush(&self, kind: Errand, patience: Duration) {
+    /// Waits for errands until `end`. Those that were queued last still get a moment.
+    fn flush(&self, kind: Errand, end: Instant) {
+        let patience = end.saturating_duration_since(time::now()).max(PATIENCE);
         self.pool.threads.iter().for_each(|threads| threads.flush(kind, patience));
     }
 
@@ -264,6 +273,7 @@ impl<T: Send + Sync + 'static, K: Key> Drop for Supervisor<T, K> {
         }
         self.pool.change(|state| {
             state.is_done = true;
+            // This may run user code, but no deadline is left to keep.
             state.wakes.extend(state.handle.take());
         });
     }

@@ -77,7 +77,10 @@ impl<T: Send + Sync + 'static, K: Key> Worker<T, K> {
     }
 
     fn source(&self) -> Option<Source<T, K>> {
-        self.pool.change(|state| if self.is_dismissed(state) { None } else { state.source.clone() })
+        self.pool.change(|state| {
+            state.set_busy(self.slot, false);
+            if self.is_dismissed(state) { None } else { state.source.clone() }
+        })
     }
 
     fn is_dismissed(&self, state: &State<T, K>) -> bool {
@@ -159,7 +162,9 @@ impl<T: Send + Sync + 'static, K: Key> Worker<T, K> {
         let delay = pool.settings.backoff.delay(job.attempt(), job.key(), job.token());
         claim.delay_if_lost(delay);
         let overtime = || pool.sleep(pool.settings.term);
-        if claim.poll_lost(&mut Context::from_waker(&self.alarm), &overtime).is_ready() {
+        let (lost, stop_wakers) = claim.poll_lost(&mut Context::from_waker(&self.alarm), &overtime);
+        debug_assert!(stop_wakers.is_empty(), "the handler has not started");
+        if lost.is_ready() {
             self.alarm.wake_by_ref();
         }
         delay

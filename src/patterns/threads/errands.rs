@@ -14,7 +14,7 @@ const MAX_THREADS: usize = 64;
 /// The kinds of errand. Each has its own queue, so that no caller waits for another's destructor.
 #[derive(Clone, Copy, PartialEq)]
 pub(crate) enum Errand {
-    /// Wakers and callbacks. If the system refuses their thread, the supervisor runs them, or nobody would be told.
+    /// Wakers and callbacks. If their thread fails to spawn, the supervisor runs them, or no caller would be notified.
     Notify,
     /// Destructors. They wait for a thread.
     Dispose,

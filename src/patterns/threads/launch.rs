@@ -1,4 +1,4 @@
-//! Starts threads, and tells when they have exited.
+//! Starts threads, and reports when they have exited.
 
 use core::cell::Cell;
 use std::io;
@@ -8,7 +8,7 @@ use crate::sync::{panics, thread};
 
 pub(super) const IS_MODEL: bool = cfg!(any(leasehold_loom, leasehold_shuttle));
 
-/// Is asked before each thread starts. Tests refuse threads with it.
+/// Is called before each thread starts, so that tests can make a spawn fail.
 type Gate = Arc<dyn Fn() -> io::Result<()> + Send + Sync>;
 
 #[derive(Clone)]
@@ -37,6 +37,35 @@ impl ThreadSettings {
         std::thread::Builder::new().name(name.into()).stack_size(bytes).spawn(run).map(drop)
     }
 }
+
+/// Adds the public setters to a builder that has the field `thread_settings`.
+macro_rules! thread_setters {
+    () => {
+        /// Sets the name of the worker threads (default: `leasehold-job`). Linux shows the first 15 bytes.
+        pub fn thread_name(mut self, name: impl Into<String>) -> Self {
+            self.thread_settings.name = name.into();
+            self
+        }
+
+        /// Sets the stack size of the threads in bytes (default: that of [`std::thread`]).
+        #[inline]
+        pub fn thread_stack_size(mut self, bytes: usize) -> Self {
+            self.thread_settings.stack_size = Some(bytes);
+            self
+        }
+
+        /// Calls `gate` before each thread starts, and takes its error for the system's. This is for the crate's tests.
+        #[doc(hidden)]
+        pub fn thread_gate(
+            mut self,
+            gate: impl Fn() -> std::io::Result<()> + Send + Sync + 'static,
+        ) -> Self {
+            self.thread_settings.gate = Some(Arc::new(gate));
+            self
+        }
+    };
+}
+pub(crate) use thread_setters;
 
 struct OnExit(Cell<Option<Box<dyn FnOnce()>>>);
 

@@ -2,7 +2,7 @@
 //!
 //! It keeps deadlines, so it must survive whatever user code and the system do:
 //!
-//! - It sleeps on the system clock when it retries, so it needs no other thread to recover from a refused one.
+//! - It sleeps on the system clock when it retries, so it needs no other thread to recover from a failed spawn.
 //! - It passes user code, such as wakers and destructors, to short-lived [errand](Errand) threads.
 //! - It gives workers that run user code outside a lease a [`Watchdog`].
 
@@ -13,5 +13,5 @@ mod launch;
 mod supervisor;
 
 pub(super) use errands::{Errand, PATIENCE};
-pub(super) use launch::ThreadSettings;
-pub(super) use supervisor::{KEEP_ALIVE, OwnSeat, ThreadSupervisor, Watchdog};
+pub(super) use launch::{ThreadSettings, thread_setters};
+pub(super) use supervisor::{KEEP_ALIVE, MAX_TERM, OwnSeat, ThreadSupervisor, Watchdog};

@@ -14,9 +14,11 @@ use crate::sync::parker::Parker;
 use crate::sync::std_arc::Arc;
 use crate::sync::{Mutex, locals, log, panics, time};
 
+/// The longest term: no less than what a table allows, and few enough ticks that sums cannot overflow.
+pub(crate) const MAX_TERM: Duration = Duration::from_secs(13 * 24 * 3600);
 /// How long a surplus worker stays idle before it exits, on its owner's clock.
 pub(crate) const KEEP_ALIVE: Duration = Duration::from_secs(10);
-/// The pause after the system has refused a worker doubles from the first of these to the second.
+/// The backoff after a failed spawn doubles from the first of these to the second.
 const BACKOFF: [Duration; 2] = [Duration::from_millis(10), Duration::from_secs(1)];
 /// How long an overdue [`Watchdog`] waits on the system clock before it reports a hang.
 const CONFIRMATION: Duration = Duration::from_millis(250);
@@ -30,7 +32,7 @@ pub(crate) struct ThreadSupervisor {
 struct State {
     /// When the thread polls again at the latest. Each poll asks anew.
     wake_at: Option<Instant>,
-    /// The end and the length of the pause, if the last worker was refused.
+    /// The end and the length of the backoff, if the last worker failed to spawn.
     backoff: Option<(Instant, Duration)>,
     errands: [Errands; 2],
 }
@@ -87,12 +89,12 @@ impl ThreadSupervisor {
         time::now().checked_add(delay).into_iter().for_each(|at| self.state.lock().wake_by(at));
     }
 
-    /// Returns `false` during the pause after a refused worker, and then polls again at its end.
+    /// Returns `false` during the backoff after a failed spawn, and then polls again at its end.
     #[inline]
     pub(crate) fn may_hire(&self) -> bool {
         let mut state = self.state.lock();
-        let pause = state.backoff.filter(|(until, _)| time::now() < *until);
-        pause.inspect(|(until, _)| state.wake_by(*until)).is_none()
+        let backoff = state.backoff.filter(|(until, _)| time::now() < *until);
+        backoff.inspect(|(until, _)| state.wake_by(*until)).is_none()
     }
 
     /// Starts a worker. What `work` returns is called when the thread exits, after the destructors of its thread-locals.
@@ -103,9 +105,9 @@ impl ThreadSupervisor {
         let started = self.settings.spawn(&self.settings.name, Box::new(|| run_to_exit(work)));
         let previous = self.state.lock().backoff.take();
         if started.is_err() {
-            let pause = previous.map_or(BACKOFF[0], |(_, pause)| BACKOFF[1].min(pause * 2));
-            self.state.lock().backoff = Some((time::now() + pause, pause));
-            self.wake_after(pause);
+            let delay = previous.map_or(BACKOFF[0], |(_, delay)| BACKOFF[1].min(delay * 2));
+            self.state.lock().backoff = Some((time::now() + delay, delay));
+            self.wake_after(delay);
         }
         started
     }
@@ -113,7 +115,7 @@ impl ThreadSupervisor {
     /// Logs the error of [`hire`](Self::hire), if it is the first in a row.
     #[inline]
     pub(crate) fn log_refusal(&self, error: &io::Error) {
-        if self.state.lock().backoff.is_some_and(|(_, pause)| pause == BACKOFF[0]) {
+        if self.state.lock().backoff.is_some_and(|(_, delay)| delay == BACKOFF[0]) {
             let line =
                 format!("cannot start a `{}` thread, and will retry: {error}", self.settings.name);
             if log::has_subscriber() {
@@ -131,7 +133,8 @@ impl ThreadSupervisor {
         self.wake();
     }
 
-    /// Waits until the errands of a kind have run, or have made no progress for `patience`. Only the policy calls this.
+    /// Waits until the errands of a kind have run, for at most `patience` since the call or their last progress.
+    /// Only the policy calls this.
     #[inline]
     pub(crate) fn flush(self: &Arc<Self>, kind: Errand, patience: Duration) {
         let end = time::now() + patience;

@@ -23,7 +23,7 @@ fn invalid_settings_are_rejected_at_the_start() {
     let runner = |term| queue.jobs.runner("ann", term);
     for (runner, named) in [
         (runner(Duration::ZERO), "term"),
-        (runner(Duration::MAX), "term"),
+        (runner(Duration::MAX), "term of a job runner"),
         (runner(TERM).concurrency(0), "concurrency"),
         (runner(TERM).backoff(TERM..=SECOND), "backoff"),
     ] {
@@ -115,7 +115,7 @@ fn a_dropped_task_stops_the_runner_and_costs_no_attempt() {
 
 /// A backend that fails its first request, and never confirms an outcome.
 struct Unreliable(Holder<u64>, AtomicU64);
-struct Unconfirmed(Lease<u64>);
+pub(super) struct Unconfirmed(pub(super) Lease<u64>);
 
 impl Backend for Unreliable {
     type Key = u64;
