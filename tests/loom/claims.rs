@@ -213,10 +213,10 @@ fn a_rerun_against_a_finish() {
 
 /// Replaces parking, because loom forgets an early `unpark` when the thread then blocks on a lock.
 #[derive(Default)]
-struct Signal(Mutex<bool>, Condvar);
+pub(crate) struct Signal(Mutex<bool>, Condvar);
 
 impl Signal {
-    fn wait(&self) {
+    pub(crate) fn wait(&self) {
         let mut is_set = self.0.lock().unwrap();
         while !std::mem::take(&mut *is_set) {
             is_set = self.1.wait(is_set).unwrap();
@@ -231,7 +231,7 @@ impl Wake for Signal {
     }
 }
 
-fn block_on<F: Future>(future: F) -> F::Output {
+pub(crate) fn block_on<F: Future>(future: F) -> F::Output {
     let (mut future, signal) = (pin!(future), Arc::new(Signal::default()));
     let waker = Waker::from(signal.clone());
     loop {

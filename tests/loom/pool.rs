@@ -1,49 +1,17 @@
 //! Loom models of the thread pool, with its real workers and supervisor. A lost wake-up shows as a deadlock.
 
-use std::pin::pin;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering::SeqCst};
-use std::task::{Context, Poll, Wake, Waker};
+use std::task::Wake;
 use std::time::Duration;
 
 use leasehold::Leases;
 use leasehold::clock::ManualClock;
 use leasehold::pool::{Pool, PoolError};
 use leasehold::table::LeaseTable;
-use loom::sync::{Condvar, Mutex};
 
+use crate::claims::{Signal, block_on};
 use crate::support::{Identity, TERM, Table, explore};
-
-/// Stands in for `park`, which loom also interrupts while a thread waits for a mutex.
-#[derive(Default)]
-struct Signal(Mutex<bool>, Condvar);
-
-impl Signal {
-    fn wait(&self) {
-        let mut is_set = self.0.lock().unwrap();
-        while !std::mem::take(&mut *is_set) {
-            is_set = self.1.wait(is_set).unwrap();
-        }
-    }
-}
-
-impl Wake for Signal {
-    fn wake(self: Arc<Self>) {
-        *self.0.lock().unwrap() = true;
-        self.1.notify_one();
-    }
-}
-
-fn block_on<F: Future>(future: F) -> F::Output {
-    let (mut future, signal) = (pin!(future), Arc::new(Signal::default()));
-    let waker = Waker::from(signal.clone());
-    loop {
-        match future.as_mut().poll(&mut Context::from_waker(&waker)) {
-            Poll::Ready(output) => return output,
-            Poll::Pending => signal.wait(),
-        }
-    }
-}
 
 fn pool(threads: usize) -> (Pool, ManualClock, Table) {
     let clock = ManualClock::new();

@@ -7,7 +7,8 @@ use std::time::{Duration, Instant};
 use std::{io, ptr, thread};
 
 use leasehold::clock::{Clock, CoarseClock};
-use leasehold::{AcquireError, Cause, Fenced, KeyedLock, Leases, PauseMonitor, Sessions};
+use leasehold::pool::PoolError;
+use leasehold::{AcquireError, Cause, Fenced, KeyedLock, Leases, PauseMonitor, Pool, Sessions};
 
 use crate::support::channel::channel;
 use crate::support::erased::on_clock;
@@ -143,4 +144,25 @@ fn a_stopped_process_keeps_its_sessions_on_the_coarse_clock() {
     }
     assert!(both[0].renew(&1, tokens[0], TERM).is_err());
     answer(if both[1].renew(&1, tokens[1], TERM).is_ok() { "kept" } else { "lost" });
+}
+
+#[test]
+fn a_pause_fails_the_running_closures_of_a_pool_except_on_the_coarse_clock() {
+    if !is_child() {
+        assert!((0..5).any(|_| answer_after(2 * TERM) == "kept"));
+        return;
+    }
+    let coarse = on_clock(CoarseClock::new().unwrap()).build().unwrap().into();
+    let pools = [Pool::builder(1, TERM), Pool::builder(1, TERM).clock_of(&coarse)];
+    let closures = pools.map(|pool| {
+        let (pool, (start, started), (open, opened)) =
+            (pool.build().unwrap(), channel(), channel::<()>());
+        let running = pool.run(move |_| _ = (start.send(()), opened.recv()));
+        started.recv().unwrap();
+        (open, [running, pool.run(|_| ())])
+    });
+    ready();
+    let outcomes = closures.map(|(open, runs)| (drop(open), runs.map(|run| run.wait())).1);
+    let is_kept = outcomes == [[Err(PoolError::Hung), Ok(())], [Ok(()), Ok(())]];
+    answer(if is_kept { "kept" } else { "lost" });
 }

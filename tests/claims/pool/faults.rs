@@ -220,6 +220,8 @@ fn a_renewal_ends_an_extension() {
     let (other, _) = rig.start(None);
     rig.world.jump(TERM * 9);
     assert_eq!(resolve(other.run), Err(PoolError::Hung));
+    // Meanwhile it falls asleep, so only a timer can show it the renewal.
+    assert_eq!(work.stopping().wait_timeout(Duration::from_millis(100)), None);
     work.renew().unwrap();
     rig.expire();
     assert_eq!(resolve(running.run), Err(PoolError::Hung));

@@ -9,7 +9,7 @@ use leasehold::pool::{Pool, PoolError};
 use leasehold::runner::RunError;
 
 use super::{Gated, Rig};
-use crate::claims::hazards::{Allowance, OnDrop, eventually, resolve};
+use crate::claims::hazards::{Allowance, OnDrop, PATIENCE, Trap, eventually, resolve};
 use crate::support::TERM;
 
 #[test]
@@ -82,12 +82,16 @@ fn callers_are_told_if_a_hung_thread_cannot_be_replaced() {
 
 #[test]
 fn deadlines_on_the_system_clock_need_no_further_thread() {
-    let pool = Pool::builder(1, TERM).thread_gate(Allowance::of(2).gate()).build().unwrap();
-    let (_open, opened) = crate::support::channel::channel::<()>();
-    let hung = pool.run(move |work| (work.renew_for(Duration::MAX), opened.recv()));
-    let impatient = pool.run(|_| ()).timeout(Duration::from_millis(5));
-    assert_eq!(resolve(impatient), Err(PoolError::TimedOut));
-    eventually("it starts", || pool.stats().running == 1);
+    // No scan of the leases wakes the supervisor within the test's patience.
+    let pool = Pool::builder(1, PATIENCE * 10).thread_gate(Allowance::of(2).gate());
+    let (pool, (value, trap)) = (pool.build().unwrap(), Trap::new());
+    let stuck = pool.run(|_| drop(value));
+    trap.entered();
+    // Several, as a supervisor that is still awake needs no wake-up.
+    for _ in 0..5 {
+        let impatient = pool.run(|_| ()).timeout(Duration::from_millis(5));
+        assert_eq!(resolve(impatient), Err(PoolError::TimedOut));
+    }
     resolve(pool.shutdown(Duration::from_millis(100)));
-    assert!(matches!(hung.wait(), Err(PoolError::Interrupted | PoolError::Closed)));
+    assert_eq!(stuck.wait(), Err(PoolError::Interrupted));
 }
