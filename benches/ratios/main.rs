@@ -75,6 +75,7 @@ const LEGEND: &str = "\
 # claim_finish: an item claimed and finished with ten more waiting, against a send and a receive; and with a million
 #   _of_leases: with leases that others see, too
 # pool_N: a trivial closure and its result, N at a time, on eight threads
+# pool_tasksN_Wus: N tasks each await one closure of W microseconds at a time; _cpu: CPU time of the process
 # bytes_per_waiter: on the heap, and the future itself";
 
 fn main() -> Result<(), Box<dyn std::error::Error>> {

@@ -92,7 +92,10 @@ impl Level {
             (name, "lockmap") if name.starts_with("values_") => Self::AtMost(2.5),
             (name, _) if name.starts_with("requests_") => return Self::of_request(name),
             (_, "async_singleflight") => Self::AtMost(1.0),
-            (_, "spawn_blocking") => Self::AtMost(1.25),
+            (name, "spawn_blocking") if name == "pool_1" || name.ends_with("_cpu") => {
+                Self::AtMost(1.25)
+            }
+            (name, "spawn_blocking") => Self::AtMost(if name.contains("_0us") { 0.9 } else { 1.1 }),
             (_, "kameo") => Self::AtMost(0.5),
             ("sessions_100k_renew_t1", "timers") => Self::AtMost(0.25),
             ("sessions_100k_renew_t2", "timers") => Self::AtMost(0.2),
