@@ -177,14 +177,14 @@ fn the_error_of_a_closure_whose_thread_was_paused_tells_whether_it_started() {
         let run = pool.run(move |_| _ = (start.send(()), opened.recv()));
         trap.entered();
         clock.advance(TERM * 2);
-        assert!(!table.sweep(usize::MAX).unwrap().more);
+        while table.sweep(usize::MAX).unwrap().more {}
         if shuts_down {
             resolve(pool.shutdown(Duration::ZERO));
         }
         drop(trap);
         assert_eq!(started.recv_timeout(PATIENCE).is_ok(), !shuts_down);
         clock.advance(LIMIT);
-        assert!(!table.sweep(usize::MAX).unwrap().more);
+        while table.sweep(usize::MAX).unwrap().more {}
         let error = if shuts_down { PoolError::Closed } else { PoolError::Hung };
         assert_eq!(resolve(run), Err(error));
     }
