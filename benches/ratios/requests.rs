@@ -66,7 +66,6 @@ pub(crate) fn requests(report: &mut Report, pace: Pace) {
         let (me, semaphores) = (leases.holder("worker", TERM), Entries::new(|| Semaphore::new(4)));
         let permit = |key| unlock(me.permit(key, 4).wait().expect("a slot is free"));
         let their_permit = |key| semaphores.with(key, |it| unlock(it.try_acquire()));
-        // Far more keys than the permit table keeps idle pools for.
         let spread = |key: u64| key ^ fastrand::u64(..1 << 20);
         run!("permit", permit, "dashmap", their_permit);
         run!("permit_new_keys", |key| permit(spread(key)), "dashmap", |key| their_permit(spread(

@@ -1,8 +1,7 @@
 //! The keys that have permits, readers or a writer, and the rule for admitting one more.
 
-use core::mem;
 use core::ops::Deref;
-use std::collections::{BTreeMap, VecDeque};
+use std::collections::BTreeMap;
 
 use crate::holder::common::role::Role;
 use crate::holder::state::grant::Place;
@@ -12,9 +11,6 @@ use crate::sync::std_arc::Arc;
 
 /// Ends a list of grants.
 pub(super) const NONE: usize = usize::MAX;
-
-/// The most idle pools that a shard keeps.
-const SPARES_MAX: usize = if cfg!(any(test, leasehold_tiny)) { 1 } else { 64 };
 
 /// Where to look for a key's semaphore, or for its read-write lock.
 #[derive(Clone, Copy)]
@@ -61,7 +57,7 @@ impl<K> Deref for PoolKey<K> {
     }
 }
 
-/// One key's semaphore or read-write lock. It exists while it has a holder, or as a [spare](Pools::retire).
+/// One key's semaphore or read-write lock. It exists while it has a holder, or as its shard's [spare](Pools::retire).
 pub(super) struct Pool<K> {
     pub(super) key: PoolKey<K>,
     pub(super) is_permit: bool,
@@ -70,8 +66,6 @@ pub(super) struct Pool<K> {
     /// This slot and all higher ones are free.
     unused: u32,
     pub(super) has_writer: bool,
-    /// It is among [`Pools::spares`].
-    is_spare: bool,
     crowd: Option<Box<Crowd>>,
 }
 
@@ -148,23 +142,23 @@ impl<K> Pool<K> {
 /// The pools of a shard.
 pub(super) struct Pools<K> {
     pub(super) index: KeyIndex<Pool<K>>,
-    /// The positions of the pools that may have no holder without being pinned, oldest first. Some may be stale.
-    spares: VecDeque<usize>,
+    /// The only position whose pool may have no holder, unless it is pinned.
+    spare: usize,
     /// The hashes whose pools stay while they are idle, once for each search that needs that.
     pub(super) pinned: Vec<u64>,
 }
 
 impl<K> Pools<K> {
     pub(super) fn new() -> Self {
-        Self { index: KeyIndex::new(), spares: VecDeque::new(), pinned: Vec::new() }
+        Self { index: KeyIndex::new(), spare: NONE, pinned: Vec::new() }
     }
 
-    /// Frees the memory of a shard that has only spare pools, whose keys run no user code.
+    /// Frees the memory of a shard that has no pool but the spare, whose key runs no user code.
     pub(super) fn shrink(&mut self) {
-        while !self.spares.is_empty() {
-            self.evict_spare();
+        let spare = core::mem::replace(&mut self.spare, NONE);
+        if self.index.get(spare).is_some() {
+            self.remove(spare);
         }
-        self.spares.shrink_to_fit();
         self.index.compact();
     }
 
@@ -172,41 +166,22 @@ impl<K> Pools<K> {
     #[inline(always)]
     pub(super) fn insert(&mut self, at: Address, key: PoolKey<K>) -> usize {
         let is_permit = at.is_permit;
-        let pool = Pool {
-            key,
-            is_permit,
-            newest_grant: NONE,
-            unused: 0,
-            has_writer: false,
-            is_spare: false,
-            crowd: None,
-        };
+        let pool =
+            Pool { key, is_permit, newest_grant: NONE, unused: 0, has_writer: false, crowd: None };
         self.index.insert(at.index_hash(), pool)
     }
 
-    /// Keeps a pool that has lost its last holder as a spare, so that a recurring key is not inserted again. Returns the
-    /// key of the pool that was removed instead: the oldest spare, or this one.
+    /// Keeps a pool that has lost its last holder as the spare, so that a recurring key is not inserted again. Returns
+    /// the key of the pool that was removed instead: the former spare, or this one.
     #[inline(always)]
     pub(super) fn retire(&mut self, index: usize) -> Option<PoolKey<K>> {
         // A user's key may own resources, and a crowd would hand out its slots in another order than a new pool.
-        let Pool { key: PoolKey::Standard(_), crowd: None, is_spare, .. } = &mut self.index[index]
-        else {
+        let Pool { key: PoolKey::Standard(_), crowd: None, .. } = self.index[index] else {
             return self.remove_unless_pinned(index);
         };
-        if mem::replace(is_spare, true) {
-            return None;
-        }
-        self.spares.push_back(index);
-        if self.spares.len() > SPARES_MAX { self.evict_spare() } else { None }
-    }
-
-    /// Removes the oldest spare, unless it has a holder again.
-    #[inline(always)]
-    fn evict_spare(&mut self) -> Option<PoolKey<K>> {
-        let oldest = self.spares.pop_front()?;
-        let pool = self.index.get_mut(oldest)?;
-        pool.is_spare = false;
-        (!pool.is_held()).then(|| self.remove(oldest))
+        let former = core::mem::replace(&mut self.spare, index);
+        let is_idle = former != index && self.index.get(former).is_some_and(|it| !it.is_held());
+        is_idle.then(|| self.remove(former))
     }
 
     /// Removes an idle pool and returns its key, unless its hash is pinned.
@@ -237,7 +212,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn only_the_last_idle_pools_are_kept() {
+    fn only_the_last_idle_pool_is_kept() {
         let at = |key| Address { hash: Hash::from_bits(key), is_permit: true };
         let mut pools = Pools::new();
         let [a, b, c] = [1, 2, 3].map(|key| pools.insert(at(key), PoolKey::Standard(key)));
