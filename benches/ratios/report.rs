@@ -89,6 +89,8 @@ impl Level {
             ("claim_finish_backlog1m", _) => Self::AtMost(6.0),
             (name, "plain") if name.starts_with("permits_") => Self::AtMost(2.0),
             (name, "lockable") if name.starts_with("values_") => Self::AtMost(0.8),
+            ("values_guard_t1", "lockmap") => Self::AtMost(2.0),
+            ("values_guard_t2", "lockmap") => Self::AtMost(1.5),
             (name, "lockmap") if name.starts_with("values_") => Self::AtMost(2.5),
             (name, _) if name.starts_with("requests_") => return Self::of_request(name),
             (_, "async_singleflight") => Self::AtMost(1.0),

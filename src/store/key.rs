@@ -11,6 +11,7 @@ use core::mem::MaybeUninit;
 
 use crate::sync::UnsafeCell;
 use crate::sync::atomic::{AtomicU64, Ordering};
+use crate::sync::std_arc::Arc;
 
 /// The trait bounds of a key. Every type that meets them implements this trait.
 ///
@@ -123,6 +124,16 @@ impl<K> KeyCell<K> {
     fn with_integer<R>(&self, f: impl FnOnce(&AtomicU64) -> R) -> R {
         f(&self.1)
     }
+}
+
+/// Returns whether the key's methods are known to be consistent, and neither to panic nor to call back.
+/// The optimiser folds this.
+#[inline(always)]
+pub(crate) fn is_standard<K: 'static>() -> bool {
+    macro_rules! is_one_of {
+        ($($type:ty),*) => { $(TypeId::of::<K>() == TypeId::of::<$type>())||* };
+    }
+    is_one_of!(String, &'static str, Arc<str>, u32, i32, u64, i64, usize, u128)
 }
 
 /// Returns whether `K` is a 64-bit integer. The optimiser replaces the call by its result.

@@ -3,13 +3,13 @@
 //! Only the owner of a key's lock inserts, borrows or removes its entry. So nobody waits for an entry, and the absence of
 //! one needs no second check. A stripe's mutex only protects its tables: no code of a key or value runs under it.
 
-use core::hash::BuildHasher;
+use core::hash::{BuildHasher, BuildHasherDefault, Hasher};
 use core::marker::PhantomData;
 use core::ops::{Deref, DerefMut};
 use std::collections::hash_map::{Entry as Slot, HashMap};
 
 use crate::store::hasher::DefaultHashBuilder;
-use crate::store::key::Key;
+use crate::store::key::{Key, is_standard};
 use crate::sync::atomic::{AtomicBool, Ordering};
 use crate::sync::key_index::{Indexed, KeyIndex, Scan, Search};
 use crate::sync::prefetch::prefetch_for_write;
@@ -25,9 +25,29 @@ struct Stripe<K, V>(Lock<Entries<K, V>>);
 /// No entry moves between the two tables, so a lookup may unlock in between.
 struct Entries<K, V> {
     /// At most one entry per hash. A lookup here takes two dependent loads fewer than in a `KeyIndex`.
-    first: HashMap<u64, Arc<Entry<K, V>>, DefaultHashBuilder>,
+    first: HashMap<u64, Arc<Entry<K, V>>, BuildHasherDefault<Unchanged>>,
     /// The entries whose hash was taken when they were inserted.
     collided: Box<KeyIndex<Arc<Entry<K, V>>>>,
+}
+
+/// The hasher of a map whose keys are hashes.
+#[derive(Default)]
+struct Unchanged(u64);
+
+impl Hasher for Unchanged {
+    fn write(&mut self, _: &[u8]) {
+        unreachable!("the keys are `u64`s");
+    }
+
+    #[inline]
+    fn write_u64(&mut self, hash: u64) {
+        self.0 = hash;
+    }
+
+    #[inline]
+    fn finish(&self) -> u64 {
+        self.0
+    }
 }
 
 pub(super) struct Values<K, V> {
@@ -40,7 +60,8 @@ struct Entry<K, V> {
     key: K,
     hash: u64,
     stripe: Weak<Stripe<K, V>>,
-    /// Set while a [`Loan`] exists. Soundness cannot rest on the key's lock, which trusts the key's `Hash` and `Eq`.
+    /// Set while a [`Loan`] exists, if the key's `Hash` and `Eq` are the user's. The key's lock trusts those, so soundness
+    /// cannot rest on it.
     is_lent: AtomicBool,
     value: UnsafeCell<Option<V>>,
 }
@@ -95,10 +116,13 @@ impl<K: Key, V> Values<K, V> {
         let first = stripe.0.lock().first.get(&hash).cloned();
         let first = first.filter(|entry| entry.key == *key);
         let entry = first.unwrap_or_else(|| Self::find_or_insert(stripe, key, hash));
-        // Acquire: pairs with the Release in the drop of the previous loan. Relaxed on failure: nothing is read.
-        let lent =
-            entry.is_lent.compare_exchange(false, true, Ordering::Acquire, Ordering::Relaxed);
-        assert!(lent.is_ok(), "a key is locked twice: its `Hash` or `Eq` is inconsistent");
+        // The lock of a standard key already excludes other loans, and orders this one after them.
+        if !is_standard::<K>() {
+            // Acquire: pairs with the Release in the drop of the previous loan. Relaxed on failure: nothing is read.
+            let lent =
+                entry.is_lent.compare_exchange(false, true, Ordering::Acquire, Ordering::Relaxed);
+            assert!(lent.is_ok(), "a key is locked twice: its `Hash` or `Eq` is inconsistent");
+        }
         Loan(entry, PhantomData)
     }
 

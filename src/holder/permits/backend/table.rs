@@ -1,6 +1,5 @@
 //! The shards behind their locks: changing one, and finding a key in it without running user code there.
 
-use core::any::TypeId;
 use core::ops::DerefMut;
 use core::{array, mem};
 
@@ -9,7 +8,7 @@ use crossbeam_utils::CachePadded;
 use super::pools::{Address, PoolKey};
 use super::shard::{Deferred, Shard};
 use crate::engine::permit_host::PermitHost;
-use crate::store::key::Key;
+use crate::store::key::{Key, is_standard};
 use crate::sync::atomic::{AtomicU64, Ordering};
 use crate::sync::key_index::Search;
 use crate::sync::std_arc::{Arc, Weak};
@@ -64,15 +63,6 @@ impl<K: Key> Lookup<'_, K> {
     }
 }
 
-/// Returns whether the key's methods are known neither to panic nor to call back. The optimiser folds this.
-#[inline(always)]
-fn is_standard<K: 'static>() -> bool {
-    macro_rules! is_one_of {
-        ($($type:ty),*) => { $(TypeId::of::<K>() == TypeId::of::<$type>())||* };
-    }
-    is_one_of!(String, &'static str, Arc<str>, u32, i32, u64, i64, usize, u128)
-}
-
 impl<K: Key> PermitTable<K> {
     pub(super) fn new(time: Arc<dyn Timebase>, table: Arc<dyn PermitHost<K>>) -> Arc<Self> {
         let rate = time.rate();
@@ -98,14 +88,14 @@ impl<K: Key> PermitTable<K> {
         key: &K,
         inserts: bool,
     ) -> (Lookup<'_, K>, impl DerefMut<Target = Shard<K>>) {
-        let (hash, mut copy) = (at.index_hash(), None);
+        let hash = at.index_hash();
         if is_standard::<K>() {
             let shard = self.lock(at.shard());
             let index = &shard.pools.index;
             let pool = index.with_hash(hash).find(|pool| *index[*pool].key == *key);
-            return (Lookup { pool, copy, _pin: None }, shard);
+            return (Lookup { pool, copy: None, _pin: None }, shard);
         }
-        let (mut pin, mut had_match) = (None, false);
+        let (mut copy, mut pin, mut had_match) = (None, None, false);
         let lock = |has_match| {
             if has_match {
                 // Dropped now, because a panic after the request was queued would lose its place.
