@@ -133,7 +133,10 @@ fn long_leases_make_room_for_short_ones() {
     };
     let counts = [(); 12].map(|()| in_table());
     // The stress build has two buckets, whose counts these leases fill.
-    assert!(cfg!(leasehold_tiny) || counts[0] > 100 && counts[11] < 100, "{counts:?}");
+    assert!(
+        cfg!(leasehold_tiny) || counts[0] > 100 && counts[1] < 150 && counts[11] < 100,
+        "{counts:?}"
+    );
     assert!(standing.iter().all(|lease| lease.check().is_ok() && !world.is_free(*lease.key())));
 }
 

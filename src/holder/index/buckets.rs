@@ -4,6 +4,7 @@
 //! table [raises a count](ShortIndex::count) and then [reads the cells](ShortIndex::rivals). All four steps are
 //! sequentially consistent, so at least one of two such requests sees the other.
 
+use core::ops::ControlFlow::{self, Break, Continue};
 use core::ptr::NonNull;
 
 use crate::id::Token;
@@ -35,7 +36,8 @@ const READS: u64 = 2;
 /// The largest value of a count in [`Bucket::counts`], which has two bits.
 const COUNT_MAX: u64 = 0b11;
 const ONE_SPILLED: u64 = 1 << 32;
-/// A request that finds both cells taken evicts one lease after so many others have used the table.
+/// A request that finds both cells taken evicts one lease after so many others have used the table, or at once if the bucket
+/// is [crowded](ShortIndex::is_crowded).
 const EVICT_EVERY: u64 = 4;
 
 #[derive(Default)]
@@ -59,7 +61,7 @@ impl Bucket {
     #[inline(always)]
     fn is_counted(&self, spot: Spot) -> bool {
         // SeqCst: pairs with the CAS in `count`, and acquires what a request did before its `uncount`.
-        let counts = self.counts[spot.side()].load(Ordering::SeqCst);
+        let counts = self.counts[spot.word()].load(Ordering::SeqCst);
         // SeqCst: the same.
         let spilled = self.spilled.load(Ordering::SeqCst);
         counts >> spot.count_shift() & COUNT_MAX | spilled != 0 && spot.is_in(counts, spilled)
@@ -114,9 +116,9 @@ impl Spot {
         u64::from(self.0 >> Self::TAG_SHIFT) << TAG_SHIFT
     }
 
-    /// Returns the word of the key's count, and the cell that it tries first.
+    /// Returns the word of the key's counts.
     #[inline(always)]
-    fn side(self) -> usize {
+    fn word(self) -> usize {
         (self.0 >> 5 & 1) as usize
     }
 
@@ -316,29 +318,42 @@ impl ShortIndex {
     /// same key, unless it is a reader and the caller `reads` too, or if both cells are taken.
     #[inline(always)]
     pub(crate) fn enter(&self, spot: Spot, address: usize, reads: bool) -> Option<(Cell, Token)> {
-        let (bucket, address) = (&self.buckets()[spot.bucket()], address as u64);
-        let mode = if reads { READS } else { 0 };
-        let conflicts = |cell: u64| cell & TAG == spot.tag() && cell & mode == 0;
-        // SeqCst: see the head of this file. Relaxed on failure.
-        let take = |side: usize| {
-            bucket.cells[side].compare_exchange(
-                0,
-                address | spot.tag() | mode,
-                Ordering::SeqCst,
-                Ordering::Relaxed,
-            )
-        };
-        let mut side = spot.side();
-        if address & TAG != 0 {
+        if !Self::fits(address) {
             return None;
         }
-        if let Err(found) = take(side) {
-            if conflicts(found) {
-                // Taking the other cell would only make that request back off too.
-                return None;
-            }
-            side ^= 1;
-            take(side).ok()?;
+        // Every key prefers the first cell, and evictions free that one. So this branch is predictable even if long leases
+        // have all second cells.
+        match self.enter_cell(0, spot, address, reads) {
+            Break(entered) => entered,
+            Continue(()) => self.enter_second(spot, address, reads),
+        }
+    }
+
+    #[cold]
+    #[inline(never)]
+    fn enter_second(&self, spot: Spot, address: usize, reads: bool) -> Option<(Cell, Token)> {
+        self.enter_cell(1, spot, address, reads).break_value()?
+    }
+
+    /// Breaks with the result of [`enter`](Self::enter), or continues if the cell has a request that does not conflict.
+    #[inline(always)]
+    fn enter_cell(
+        &self,
+        side: usize,
+        spot: Spot,
+        address: usize,
+        reads: bool,
+    ) -> ControlFlow<Option<(Cell, Token)>> {
+        let bucket = &self.buckets()[spot.bucket()];
+        let mode = if reads { READS } else { 0 };
+        let conflicts = |cell: u64| cell & TAG == spot.tag() && cell & mode == 0;
+        let own = address as u64 | spot.tag() | mode;
+        // SeqCst: see the head of this file. Relaxed on failure.
+        if let Err(found) =
+            bucket.cells[side].compare_exchange(0, own, Ordering::SeqCst, Ordering::Relaxed)
+        {
+            // After a conflict, taking the other cell would only make that request back off too.
+            return if conflicts(found) { Break(None) } else { Continue(()) };
         }
         seq_cst();
         let cell = Cell(NonNull::from(&bucket.cells[side]));
@@ -348,11 +363,11 @@ impl ShortIndex {
         if bucket.is_counted(spot) || other != 0 && conflicts(other) {
             // SAFETY: this thread has just taken the cell.
             unsafe { cell.clear() };
-            return None;
+            return Break(None);
         }
         // The loads above have acquired the draws of all earlier leases on the key. Two readers may draw at once, and
         // without a CAS could get the same token.
-        Some((cell, if reads { self.draw_token(spot) } else { bucket.draw_for(side) }))
+        Break(Some((cell, if reads { self.draw_token(spot) } else { bucket.draw_for(side) })))
     }
 
     /// Returns whether a request that [`enter`](Self::enter) has rejected, and that has no rival, should try again.
@@ -361,6 +376,12 @@ impl ShortIndex {
         // Relaxed: a hint.
         !bucket.is_counted(spot)
             && bucket.cells.iter().any(|cell| cell.load(Ordering::Relaxed) == 0)
+    }
+
+    /// Returns whether any key of the bucket uses the table. Then its cells probably have long leases too.
+    pub(crate) fn is_crowded(&self, spot: Spot) -> bool {
+        // Relaxed: a hint.
+        self.buckets()[spot.bucket()].counts.iter().any(|word| word.load(Ordering::Relaxed) != 0)
     }
 
     /// Returns whether a cell has room for an address beside the tag.
@@ -404,7 +425,7 @@ impl ShortIndex {
         let (bucket, ones) = (&self.buckets()[spot.bucket()], spot.ones());
         let raise = |counts: u64| (counts & counts >> 1 & ones == 0).then(|| counts + ones);
         // SeqCst: see the head of this file. Relaxed on failure.
-        let is_full = bucket.counts[spot.side()]
+        let is_full = bucket.counts[spot.word()]
             .fetch_update(Ordering::SeqCst, Ordering::Relaxed, raise)
             .is_err();
         if is_full {
@@ -422,7 +443,7 @@ impl ShortIndex {
         let bucket = &self.buckets()[spot.bucket()];
         if counted.0 & Counted::SPILLED == 0 {
             // Release: the next short lease sees the work and the draw of this one.
-            bucket.counts[spot.side()].fetch_sub(spot.ones(), Ordering::Release);
+            bucket.counts[spot.word()].fetch_sub(spot.ones(), Ordering::Release);
         } else {
             let leave = |all: u64| Some(if all < 2 * ONE_SPILLED { 0 } else { all - ONE_SPILLED });
             // Release: the same. Relaxed on failure.
@@ -457,11 +478,13 @@ impl ShortIndex {
         let bucket = &self.buckets()[counted.bucket()];
         // Relaxed: a heuristic.
         let read = |word: &AtomicU64| word.load(Ordering::Relaxed);
+        let counts = read(&bucket.counts[counted.word()]);
+        let is_crowded = counts != counted.ones() || read(&bucket.counts[counted.word() ^ 1]) != 0;
         // If the counts would have rejected the request too, a free cell would not help.
         let is_due = bucket.cells.iter().all(|cell| read(cell) != 0)
-            && read(&bucket.table_draws) % EVICT_EVERY == EVICT_EVERY - 1
-            && read(&bucket.counts[counted.side()]) >> 1 & counted.ones() != counted.ones();
-        is_due.then(|| Cell(NonNull::from(&bucket.cells[counted.side()])))
+            && (is_crowded || read(&bucket.table_draws) % EVICT_EVERY == EVICT_EVERY - 1)
+            && counts >> 1 & counted.ones() != counted.ones();
+        is_due.then(|| Cell(NonNull::from(&bucket.cells[0])))
     }
 
     /// Returns the cells that are taken. The caller has made a fence.

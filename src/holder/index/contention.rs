@@ -401,12 +401,16 @@ impl<K: Key> Blocked<K> {
 
     /// Waits outside the queue until the key leaves the index. Returns `false` if that takes too long.
     pub(crate) fn outwait(&self, spin: &mut Spin) -> bool {
-        let mut is_compared = false;
+        // Another key may have the same tag. Finding out slows the rival's release, so it waits for the first yield, unless
+        // the rival is probably a long lease.
+        let mut is_compared = self.leases().index().is_crowded(self.spot);
+        if is_compared && self.has_stranger() {
+            return false;
+        }
         while spin.pause() {
             if !self.has_rival() {
                 return true;
             }
-            // Another key may have the same tag. Finding out slows the rival's release, so it waits for the first yield.
             if spin.yields() && !mem::replace(&mut is_compared, true) && self.has_stranger() {
                 break;
             }
