@@ -192,6 +192,17 @@ fn leases_on_known_integer_keys_need_no_allocation() {
 }
 
 #[test]
+fn a_holder_per_request_needs_no_allocation() {
+    let world = support::World::new();
+    let allocations = allocations_in(1_000, || {
+        // First the holder outlives its lease, and then the lease its holder.
+        drop(world.holder("ann").acquire(1).wait().unwrap());
+        drop(world.acquire("bob", 1));
+    });
+    assert_eq!(allocations, 0);
+}
+
+#[test]
 fn uncontended_permits_and_shared_leases_need_no_allocation() {
     let ann = support::World::new().holder("ann");
     let allocations = allocations_in(1_000, || {

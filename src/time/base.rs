@@ -10,6 +10,9 @@ use crate::clock::TickRate;
 use crate::sync::close_signal::CloseSignal;
 use crate::sync::std_arc::Arc;
 
+/// Stands for `None` in [`Timebase::now_if_granting`]. The fast path rejects late ticks anyway, and so saves a branch.
+pub(crate) const NOT_GRANTING: u64 = u64::MAX;
+
 /// The time by which leases expire: a table's, or a [standalone](super::standalone) one.
 pub(crate) trait Timebase: Send + Sync {
     fn driver(&self) -> &TimeDriver;
@@ -18,11 +21,16 @@ pub(crate) trait Timebase: Send + Sync {
     fn now(&self) -> u64;
 
     /// Returns the current tick if the driver is open and swept, and certainly accepts a term of so many ticks.
+    /// Otherwise returns [`NOT_GRANTING`].
     ///
     /// It is a trait method so that the fast path makes one dynamic call.
-    fn now_if_granting(&self, term: u64) -> Option<u64> {
+    fn now_if_granting(&self, term: u64) -> u64 {
         let driver = self.driver();
-        (driver.passes_gate(term) && driver.sweeper.is_started()).then(|| self.now())
+        if driver.passes_gate(term) && driver.sweeper.is_started() {
+            self.now()
+        } else {
+            NOT_GRANTING
+        }
     }
 
     /// Returns whether the clock is tokio's and is paused, so that it jumps whenever the runtime is idle.

@@ -21,7 +21,7 @@ mod timeout;
 mod timer;
 pub(crate) mod timers;
 
-pub(crate) use base::Timebase;
+pub(crate) use base::{NOT_GRANTING, Timebase};
 pub(crate) use driver::TimeDriver;
 pub(crate) use sleep::Sleep;
 pub(crate) use standalone::standalone;

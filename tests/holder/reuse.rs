@@ -1,7 +1,8 @@
-//! Leases reuse the slots and ids of earlier ones. Nothing of an earlier lease may show in a later one.
+//! Leases and holders reuse the memory and ids of earlier ones. Nothing of an earlier one may show in a later one.
 
 use std::collections::HashMap;
 use std::future::poll_fn;
+use std::sync::Arc;
 use std::task::Poll;
 use std::time::Duration;
 
@@ -38,6 +39,30 @@ fn a_leaked_event_does_not_stop_the_renewals_of_the_next_lease_in_its_slot() {
     event.unwrap().wake();
     world.pass(TERM * 3);
     assert!(second.check().is_ok());
+}
+
+#[test]
+fn a_new_holder_inherits_nothing_from_a_dropped_one() {
+    let world = World::new();
+    let mut ends = world.leases.ends();
+    let name = Arc::<str>::from("ann");
+    let ann = world.leases.holder(name.clone(), TERM * 10);
+    drop(ann.acquire(1).wait().unwrap());
+    let anns_permit = ann.permit(2, 2).wait().unwrap();
+    drop(ann);
+    assert_eq!(ends.try_recv().unwrap().holder, name);
+
+    let bob = world.holder("bob");
+    assert!(bob.acquire(1).wait().unwrap().remaining() < TERM * 2);
+    assert_eq!(&*ends.try_recv().unwrap().holder, "bob");
+    let bobs_permit = bob.permit(2, 2).wait().unwrap();
+    bob.end();
+    assert!(anns_permit.check().is_ok() && bobs_permit.check().is_err());
+    drop((anns_permit, bobs_permit, bob, ends));
+    assert!(world.is_free(1), "the next holder is not ended");
+
+    drop(world.leases.holder(name.clone(), TERM));
+    assert_eq!(Arc::strong_count(&name), 1);
 }
 
 /// Holders come, grow, end and go at random, while watches keep old slots occupied.

@@ -1,6 +1,7 @@
 //! The holder of leases: it makes requests, and can end all that it has.
 
 use core::fmt;
+use core::mem::ManuallyDrop;
 
 use super::acquire::Acquire;
 use super::acquire_all::{AcquireAll, AcquireArray};
@@ -30,7 +31,7 @@ use crate::sync::std_arc::Arc;
 /// # Ok::<(), Box<dyn std::error::Error>>(())
 /// ```
 pub struct Holder<K: Key = String> {
-    state: Arc<HolderState<K>>,
+    state: ManuallyDrop<Arc<HolderState<K>>>,
 }
 
 impl<K: Key> Clone for Holder<K> {
@@ -41,7 +42,7 @@ impl<K: Key> Clone for Holder<K> {
 
 impl<K: Key> Holder<K> {
     pub(in crate::holder) fn new(state: Arc<HolderState<K>>) -> Self {
-        Self { state }
+        Self { state: ManuallyDrop::new(state) }
     }
 
     #[inline(always)]
@@ -233,6 +234,14 @@ impl<K: Key> Holder<K> {
     #[must_use]
     pub fn name(&self) -> &str {
         &self.state.name
+    }
+}
+
+impl<K: Key> Drop for Holder<K> {
+    #[inline]
+    fn drop(&mut self) {
+        // SAFETY: the field is not used again.
+        unsafe { ManuallyDrop::take(&mut self.state) }.release();
     }
 }
 

@@ -62,18 +62,17 @@ impl<K: Key> Tenure<K> {
         // Hash the key. This is the only code of the user's, and nothing has to be undone if it panics.
         let (spot, term) = (index.spot(&key), holder.terms.granted_ticks);
         index.prefetch(spot);
-        let now = match if IS_LOCK { Some(STOPPED_AT) } else { holder.time().now_if_granting(term) }
-        {
-            Some(now) if IS_LOCK || holder.may_grant_at(now) => now,
-            _ => match holder.now_after_start() {
-                Some(now) => now,
-                None => return Self::start_in_table(holder.vacancy(), holder, key, spot),
-            },
-        };
+        let mut now = if IS_LOCK { STOPPED_AT } else { holder.time().now_if_granting(term) };
+        if !IS_LOCK && !holder.may_grant_at(now) {
+            now = holder.now_after_start();
+            if !holder.may_grant_at(now) {
+                return Self::start_in_table(holder.vacancy(), holder, key, spot);
+            }
+        }
         // Steps 1 to 3 of `docs/internals/short-leases.md`: claim a roster slot, and enter its address into the index.
-        let (vacancy, deadline) = (holder.vacancy(), now + term);
+        let (deadline, vacancy) = (now + term, holder.vacancy());
         let Some((cell, token)) = index.enter(spot, vacancy.address(), false) else {
-            return Self::start_blocked(vacancy, holder, key, (spot, now));
+            return Self::start_blocked(vacancy, holder, key, (spot, deadline));
         };
         // Step 4: publish the lease. This CAS is the grant. It fails if a request for the table has found the slot first.
         let lease =
@@ -87,7 +86,7 @@ impl<K: Key> Tenure<K> {
             Err(TenureData { holder, key, .. }) => {
                 // SAFETY: the lease was never published, so no other thread clears its cell.
                 unsafe { cell.clear() };
-                return Self::start_blocked(vacancy, holder, key, (spot, now));
+                return Self::start_blocked(vacancy, holder, key, (spot, deadline));
             }
         };
         if IS_LOCK {
@@ -113,8 +112,10 @@ impl<K: Key> Tenure<K> {
         vacancy: Vacancy<TenureData<K>>,
         holder: Arc<HolderState<K>>,
         key: K,
-        (spot, now): (Spot, u64),
+        (spot, deadline): (Spot, u64),
     ) -> Result<Self, Start<K>> {
+        // Recomputed, so that the fast path keeps one value fewer in its registers.
+        let now = deadline - holder.terms.granted_ticks;
         if !ShortIndex::fits(vacancy.address()) {
             return Self::start_in_table(vacancy, holder, key, spot);
         }

@@ -3,56 +3,54 @@
 //! A holder counts as a reference to its thread's *anchor*, and only the anchor counts as one to the state. The `Leases`
 //! handles own the anchors. The state does not, as that would be a cycle.
 //!
-//! A holder that is dropped leaves its roster in the anchor together with its reference, and the thread's next holder takes
-//! both. That replaces four read-modify-writes by one. It is a cycle too, which the last handle breaks.
+//! The last reference to a holder can stay in its anchor as the *spare*, which the thread's next holder reuses with its
+//! allocation and its roster. An anchor with a spare keeps itself alive, so the last handle removes the spare and closes the
+//! anchor.
 
 use core::mem::ManuallyDrop;
 use core::ops::Deref;
-use core::ptr;
+use core::ptr::{self, NonNull};
 
 use crossbeam_utils::CachePadded;
 
-use super::directory::{CACHED_SLOTS_MAX, Rosters};
-use super::roster::{Pooled, Roster};
 use crate::sync::atomic::{AtomicPtr, Ordering};
 use crate::sync::once_box::OnceBox;
 use crate::sync::std_arc::Arc;
 use crate::sync::thread_number::{self, LANES};
 
 /// The state behind an anchor.
-pub(crate) trait HasRosters {
-    type Entry: Pooled + Send + Sync + 'static;
+pub(crate) trait HasHolders: Sized {
+    type Holder;
 
-    fn rosters(&self) -> &Rosters<Self::Entry>;
+    /// Returns the reference that a holder has to the state.
+    fn reference(holder: &Self::Holder) -> &Anchored<Self>;
 }
-
-pub(super) type SharedRoster<S> = Arc<Roster<<S as HasRosters>::Entry>>;
 
 /// The address in [`Anchor::spare`] once the handles are gone.
 const CLOSED: usize = 1;
 
 #[repr(align(64))]
-pub(crate) struct Anchor<S: HasRosters> {
+pub(crate) struct Anchor<S: HasHolders> {
     _state: Arc<S>,
-    /// Null, [`CLOSED`], or an empty roster from `Arc::into_raw`, which also stands for one reference to this anchor.
-    spare: AtomicPtr<Roster<S::Entry>>,
+    /// Null, [`CLOSED`], or the only reference to a holder, from `Arc::into_raw`.
+    spare: AtomicPtr<S::Holder>,
 }
 
 /// What the clones of a `Leases` handle share. The alignment keeps it off the cache line of its reference count.
 #[repr(align(64))]
-pub(crate) struct Anchors<S: HasRosters> {
+pub(crate) struct Anchors<S: HasHolders> {
     state: Arc<S>,
     by_lane: [OnceBox<CachePadded<Arc<Anchor<S>>>>; LANES],
 }
 
 /// A reference to the state of some leases, which `O` keeps alive. A clone writes only the count of `O`.
-pub(crate) struct Anchored<S: HasRosters, O = Anchor<S>> {
+pub(crate) struct Anchored<S: HasHolders, O = Anchor<S>> {
     /// A bitwise copy of the owner's reference, which saves an indirection.
     state: ManuallyDrop<Arc<S>>,
     owner: Arc<O>,
 }
 
-impl<S: HasRosters> Anchored<S, Anchors<S>> {
+impl<S: HasHolders> Anchored<S, Anchors<S>> {
     pub(crate) fn new(state: Arc<S>) -> Self {
         let by_lane = core::array::from_fn(|_| OnceBox::default());
         let owner = Arc::new(Anchors { state, by_lane });
@@ -60,64 +58,67 @@ impl<S: HasRosters> Anchored<S, Anchors<S>> {
         Self { state: ManuallyDrop::new(unsafe { ptr::read(&owner.state) }), owner }
     }
 
-    /// Returns a reference through the calling thread's anchor, and an empty roster.
-    #[inline(always)]
-    pub(super) fn for_holder(&self) -> (Anchored<S>, SharedRoster<S>) {
-        // Only the thread whose number is the lane's takes the spare, and others only fill a null. So it needs no swap.
-        let own = self.owner.by_lane.get(thread_number::number()).and_then(OnceBox::get);
-        // Acquire: pairs with the CAS in `give_back`.
-        let spare = own.map(|anchor| (&**anchor, anchor.spare.load(Ordering::Acquire)));
-        let Some((anchor, roster)) = spare.filter(|(_, roster)| !roster.is_null()) else {
-            return self.without_spare();
-        };
-        // Relaxed: a null publishes nothing.
-        anchor.spare.store(ptr::null_mut(), Ordering::Relaxed);
-        // SAFETY: `self` keeps the anchor open, so this is a roster with a reference to the anchor, whose state is ours.
-        unsafe { (self.kept_by(ptr::read(anchor)), Arc::from_raw(roster)) }
-    }
-
-    #[inline(never)]
-    fn without_spare(&self) -> (Anchored<S>, SharedRoster<S>) {
+    /// Returns a reference through the calling thread's anchor.
+    pub(super) fn for_holder(&self) -> Anchored<S> {
         let spare = || AtomicPtr::new(ptr::null_mut());
         let create =
             || Arc::new(Anchor { _state: self.owner.state.clone(), spare: spare() }).into();
         let anchor = self.owner.by_lane[thread_number::lane()].get_or_init(create);
         // SAFETY: an anchor has a reference to the same state.
-        (unsafe { self.kept_by(Arc::clone(anchor)) }, self.rosters().take())
+        unsafe { self.kept_by(Arc::clone(anchor)) }
+    }
+
+    /// Takes the spare of the calling thread's anchor. Nothing else refers to it.
+    #[inline(always)]
+    pub(super) fn take_spare(&self) -> Option<Arc<S::Holder>> {
+        // A load and a store suffice: only the one thread with this number takes the spare, and other threads only replace
+        // a null. A thread with a higher number shares an anchor, but never takes its spare.
+        let anchor = self.owner.by_lane.get(thread_number::number())?.get()?;
+        // Acquire: pairs with the CAS in `give_back`.
+        let holder = NonNull::new(anchor.spare.load(Ordering::Acquire))?;
+        // Relaxed: a null publishes nothing.
+        anchor.spare.store(ptr::null_mut(), Ordering::Relaxed);
+        // SAFETY: `self` keeps the anchor open, so this is a holder.
+        Some(unsafe { Arc::from_raw(holder.as_ptr()) })
     }
 }
 
-impl<S: HasRosters> Anchored<S> {
-    /// Drops the reference of a holder, and takes back its empty roster.
+impl<S: HasHolders> Anchored<S> {
+    /// Makes a holder the spare of its anchor, or drops it if that has one or is closed.
+    ///
+    /// # Safety
+    ///
+    /// No other `Arc` or `Weak` refers to the holder.
     #[inline(always)]
-    pub(in crate::holder) fn give_back(self, roster: SharedRoster<S>) {
-        let (this, roster) = (ManuallyDrop::new(self), ManuallyDrop::new(roster));
-        let (null, spare) = (ptr::null_mut(), Arc::as_ptr(&roster).cast_mut());
-        // Release: the next holder finds the roster as this one left it. Relaxed on failure.
-        let keep =
-            || this.owner.spare.compare_exchange(null, spare, Ordering::Release, Ordering::Relaxed);
-        // After a success, the last handle may free the anchor at any moment.
-        if roster.len() > CACHED_SLOTS_MAX || keep().is_err() {
-            ManuallyDrop::into_inner(this).rosters().give_back(ManuallyDrop::into_inner(roster));
+    pub(super) unsafe fn give_back(holder: Arc<S::Holder>) {
+        let (null, holder) = (ptr::null_mut(), Arc::into_raw(holder));
+        // SAFETY: the holder keeps its anchor alive. After a successful CAS, the last handle may free both at any moment.
+        let spare = unsafe { &S::reference(&*holder).owner.spare };
+        // Release: the next user finds the holder as this one left it. Relaxed on failure.
+        if spare
+            .compare_exchange(null, holder.cast_mut(), Ordering::Release, Ordering::Relaxed)
+            .is_err()
+        {
+            // SAFETY: the reference is still this thread's.
+            drop(unsafe { Arc::from_raw(holder) });
         }
     }
 }
 
-impl<S: HasRosters> Drop for Anchors<S> {
+impl<S: HasHolders> Drop for Anchors<S> {
     fn drop(&mut self) {
         for anchor in self.by_lane.iter().filter_map(OnceBox::get) {
-            // Acquire: as in `for_holder`.
-            let roster = anchor.spare.swap(ptr::without_provenance_mut(CLOSED), Ordering::Acquire);
-            if !roster.is_null() {
-                // SAFETY: it is a roster with a reference to the anchor, as only this call closes that.
-                let (roster, _reference) = unsafe { (Arc::from_raw(roster), ptr::read(&**anchor)) };
-                self.state.rosters().give_back(roster);
+            // Acquire: pairs with the CAS in `give_back`, which stands for the drop of a reference.
+            let holder = anchor.spare.swap(ptr::without_provenance_mut(CLOSED), Ordering::Acquire);
+            if !holder.is_null() {
+                // SAFETY: only this call stores `CLOSED`, so it is a holder.
+                drop(unsafe { Arc::from_raw(holder) });
             }
         }
     }
 }
 
-impl<S: HasRosters, O> Anchored<S, O> {
+impl<S: HasHolders, O> Anchored<S, O> {
     /// Returns another such reference. It is not `clone`, which callers use to get a plain `Arc`.
     pub(crate) fn share(&self) -> Self {
         // SAFETY: it is the same owner.
@@ -134,7 +135,7 @@ impl<S: HasRosters, O> Anchored<S, O> {
     }
 }
 
-impl<S: HasRosters, O> Deref for Anchored<S, O> {
+impl<S: HasHolders, O> Deref for Anchored<S, O> {
     type Target = Arc<S>;
 
     #[inline(always)]

@@ -9,10 +9,11 @@ use core::ptr::{self, NonNull};
 use core::time::Duration;
 use std::panic::{AssertUnwindSafe, catch_unwind, resume_unwind};
 
-use super::anchor::{Anchored, Anchors, SharedRoster};
+use super::anchor::{Anchored, Anchors, HasHolders};
+use super::directory::CACHED_SLOTS_MAX;
 use super::grant::Keeper;
 use super::leases::LeasesState;
-use super::roster::{Entry, Vacancy};
+use super::roster::{Entry, Roster, Vacancy};
 use super::seam::{Backend, Source};
 use super::tenure::lease_cell::LeaseCell;
 use crate::holder::common::deadline::Epoch;
@@ -24,13 +25,13 @@ use crate::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use crate::sync::once_box::OnceBox;
 use crate::sync::std_arc::{Arc, Weak};
 use crate::sync::thread_number::{self, LANES};
-use crate::time::Timebase;
+use crate::time::{NOT_GRANTING, Timebase};
 
 /// A lane's further requests use the holder's own roster, so that its memory does not grow with the number of threads.
 const LANE_SLOTS_MAX: usize = 256;
 
 /// The times that follow from a holder's term.
-#[derive(Clone, Copy)]
+#[derive(Clone, Copy, Default)]
 pub(crate) struct Terms {
     /// For how long the table grants and renews: ten eighths of the term.
     pub(crate) granted: Duration,
@@ -60,8 +61,8 @@ pub(crate) struct HolderState<K: Key> {
     time: NonNull<dyn Timebase>,
     /// The source of plain leases in `leases`, or for a permit holder that of permits.
     source: NonNull<Source<K>>,
-    pub(crate) leases: ManuallyDrop<Anchored<LeasesState<K>>>,
-    pub(in crate::holder) roster: ManuallyDrop<SharedRoster<LeasesState<K>>>,
+    pub(crate) leases: Anchored<LeasesState<K>>,
+    pub(in crate::holder) roster: ManuallyDrop<Arc<Roster<TenureData<K>>>>,
     pub(crate) terms: Terms,
     is_ended: AtomicBool,
     /// Set by the first collision, or to none by [`end`](Self::end), so that no lane appears after it.
@@ -81,6 +82,15 @@ pub(crate) struct HolderState<K: Key> {
 unsafe impl<K: Key> Send for HolderState<K> {}
 // SAFETY: as for `Send`.
 unsafe impl<K: Key> Sync for HolderState<K> {}
+
+impl<K: Key> HasHolders for LeasesState<K> {
+    type Holder = HolderState<K>;
+
+    #[inline(always)]
+    fn reference(holder: &HolderState<K>) -> &Anchored<Self> {
+        &holder.leases
+    }
+}
 
 /// One request of a holder, and the lease that it is granted. Each handle of the lease has a clone.
 ///
@@ -122,18 +132,34 @@ impl<K: Key> HolderState<K> {
             enough: ticks.saturating_add(margin),
             third: (ticks / 3).max(1),
         };
-        Self::with(NonNull::from(&leases.plain), leases.for_holder(), name, terms, None)
+        let holder = leases.take_spare().unwrap_or_else(|| Self::allocate(leases));
+        // SAFETY: nothing else refers to it.
+        let state = unsafe { &mut *Arc::as_ptr(&holder).cast_mut() };
+        (state.name, state.terms) = (name, terms);
+        holder
+    }
+
+    /// Returns a holder that has no name and terms yet.
+    #[inline(never)]
+    fn allocate(leases: &Anchored<LeasesState<K>, Anchors<LeasesState<K>>>) -> Arc<Self> {
+        Self::with(
+            NonNull::from(&leases.plain),
+            leases.for_holder(),
+            Name::new(""),
+            Terms::default(),
+            None,
+        )
     }
 
     #[inline(always)]
     fn with(
         source: NonNull<Source<K>>,
-        (leases, roster): (Anchored<LeasesState<K>>, SharedRoster<LeasesState<K>>),
+        leases: Anchored<LeasesState<K>>,
         name: Name,
         terms: Terms,
         root: Option<Weak<Self>>,
     ) -> Arc<Self> {
-        let roster = ManuallyDrop::new(roster);
+        let roster = ManuallyDrop::new(leases.rosters.take());
         // `Arc::new` would build it on the stack, and stall on copying it.
         let new = Arc::<Self>::new_uninit();
         let state = Self {
@@ -145,7 +171,7 @@ impl<K: Key> HolderState<K> {
             #[cfg(feature = "tracing")]
             waits: OnceBox::default(),
             roster,
-            leases: ManuallyDrop::new(leases),
+            leases,
             terms,
             is_ended: AtomicBool::new(false),
             lanes: OnceBox::default(),
@@ -162,10 +188,33 @@ impl<K: Key> HolderState<K> {
         }
     }
 
+    /// Drops a reference. The last one becomes the spare of its anchor, if it can.
+    #[inline(always)]
+    pub(in crate::holder) fn release(self: Arc<Self>) {
+        if Arc::strong_count(&self) == 1 {
+            self.recycle();
+        }
+    }
+
+    #[inline(never)]
+    fn recycle(mut self: Arc<Self>) {
+        // A holder that has lanes has weak references. So `lanes` is set only in one that was ended.
+        let Some(state) = Arc::get_mut(&mut self) else { return };
+        let is_plain = state.root.is_none() && ptr::eq(state.source(), &state.leases.plain);
+        if !is_plain || state.lanes.get().is_some() || state.roster.len() > CACHED_SLOTS_MAX {
+            return;
+        }
+        (state.name, state.shared_name, state.permit_holder) =
+            (Name::new(""), OnceBox::default(), OnceBox::default());
+        #[cfg(feature = "tracing")]
+        drop(core::mem::take(&mut state.waits));
+        // SAFETY: `get_mut` has succeeded.
+        unsafe { Anchored::<LeasesState<K>>::give_back(self) };
+    }
+
     /// Returns a holder with the same name and terms.
     fn copy(&self, source: NonNull<Source<K>>, root: Option<Weak<Self>>) -> Arc<Self> {
-        let parts = (self.leases.share(), self.leases.rosters.take());
-        Self::with(source, parts, self.name.clone(), self.terms, root)
+        Self::with(source, self.leases.share(), self.name.clone(), self.terms, root)
     }
 
     #[inline(always)]
@@ -196,16 +245,17 @@ impl<K: Key> HolderState<K> {
         self.shared_name.get_or_init(|| self.name.to_shared()).clone()
     }
 
-    /// Starts the sweeper for the first request, and returns the current tick if a short lease can be granted then.
+    /// Starts the sweeper for the first request, and repeats [`Timebase::now_if_granting`].
     #[cold]
     #[inline(never)]
-    pub(in crate::holder) fn now_after_start(&self) -> Option<u64> {
-        self.leases.start_sweeper().ok()?;
-        self.time().now_if_granting(self.terms.granted_ticks).filter(|now| self.may_grant_at(*now))
+    pub(in crate::holder) fn now_after_start(&self) -> u64 {
+        let now = |()| self.time().now_if_granting(self.terms.granted_ticks);
+        self.leases.start_sweeper().map_or(NOT_GRANTING, now)
     }
 
     #[inline(always)]
     pub(in crate::holder) fn may_grant_at(&self, now: u64) -> bool {
+        const { assert!(NOT_GRANTING >= Epoch::LAST_GRANT) };
         now < Epoch::LAST_GRANT && !self.is_ended()
     }
 
@@ -364,11 +414,9 @@ fn for_all<T>(items: impl IntoIterator<Item = T>, act: impl Fn(T)) {
 impl<K: Key> Drop for HolderState<K> {
     #[inline]
     fn drop(&mut self) {
-        // SAFETY: the fields are not used again.
-        let (leases, roster) =
-            unsafe { (ManuallyDrop::take(&mut self.leases), ManuallyDrop::take(&mut self.roster)) };
         // The roster is empty, as each tenure keeps its holder alive.
-        leases.give_back(roster);
+        // SAFETY: the field is not used again.
+        self.leases.rosters.give_back(unsafe { ManuallyDrop::take(&mut self.roster) });
     }
 }
 

@@ -1,6 +1,5 @@
 //! The state of a `Leases`: finding requests by id, and closing.
 
-use super::anchor::HasRosters;
 use super::directory::Rosters;
 use super::holder::{Tenure, TenureData};
 use super::seam::{Backend, Control, LocalControl, Locality, Queue, RemoteControl, Source};
@@ -52,15 +51,6 @@ pub(crate) struct LeasesState<K: Key> {
     pub(crate) recordings: Recordings<K>,
     /// The source of permits and shared leases. The first such request creates it, so other programs do not compile it.
     pub(crate) permits: OnceBox<Source<K>>,
-}
-
-impl<K: Key> HasRosters for LeasesState<K> {
-    type Entry = TenureData<K>;
-
-    #[inline(always)]
-    fn rosters(&self) -> &Rosters<TenureData<K>> {
-        &self.rosters
-    }
 }
 
 /// A takeover ends one lease and then is granted another. Closing the table in between would lose both, so that is left

@@ -74,8 +74,8 @@ pub(crate) unsafe trait Pooled: Sized {
     ///
     /// # Safety
     ///
-    /// The value was moved out of slot `index` after its last reference was dropped.
-    unsafe fn discard(self, index: usize, free: impl FnOnce(&Roster<Self>));
+    /// The value is in slot `index`, and its last reference was dropped. `free` invalidates the pointer.
+    unsafe fn discard(value: *const Self, index: usize, free: impl FnOnce(&Roster<Self>));
 }
 
 struct RosterSlot<T> {
@@ -594,9 +594,8 @@ impl<T: Pooled> Entry<T> {
         let index = (header >> HIGH) as usize;
         // SAFETY: the slot is private and has a value, which keeps the roster alive until after `free`.
         unsafe {
-            let value =
-                slot.as_ref().access.with_mut(|_| (*slot.as_ref().value.get()).assume_init_read());
-            value.discard(index, move |roster| roster.free(slot.as_ref(), index));
+            let value = slot.as_ref().access.with_mut(|_| slot.as_ref().value.get().cast());
+            T::discard(value, index, move |roster| roster.free(slot.as_ref(), index));
         }
     }
 }
@@ -646,8 +645,9 @@ mod tests {
             self.0
         }
 
-        unsafe fn discard(self, _: usize, free: impl FnOnce(&Roster<Self>)) {
-            free(self.0);
+        unsafe fn discard(value: *const Self, _: usize, free: impl FnOnce(&Roster<Self>)) {
+            // SAFETY: by the contract.
+            free(unsafe { (*value).0 });
         }
     }
 

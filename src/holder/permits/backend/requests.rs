@@ -24,7 +24,7 @@ use crate::store::key::Key;
 use crate::sync::sort::sort_by_rank;
 use crate::sync::std_arc::Arc;
 use crate::sync::wake::weak_waker;
-use crate::time::Timebase;
+use crate::time::{NOT_GRANTING, Timebase};
 
 /// Returns the table's backend for permits, and creates it if no `Leases` has one.
 pub(crate) fn source<K: Key>(
@@ -44,9 +44,10 @@ impl<K: Key> PermitTable<K> {
     /// Hashes a key. If the leases have an index of short leases, the lower half is the key's spot there.
     #[inline(always)]
     fn hash(&self, leases: &LeasesState<K>, key: &K) -> Hash {
-        let Some(Spot(spot)) = leases.short.as_ref().map(|index| index.spot(key)) else {
-            return self.table.hash(key);
-        };
+        let Some(index) = &leases.short else { return self.table.hash(key) };
+        let Spot(spot) = index.spot(key);
+        // A grant draws its token there.
+        index.prefetch(Spot(spot));
         Hash::from_bits(u64::from(spot.wrapping_mul(0x9E37_79B9)) << 32 | u64::from(spot))
     }
 
@@ -142,9 +143,10 @@ impl<K: Key> Backend<K> for PermitTable<K> {
             self.adopt_rivals(own, at);
         }
         let (mut lookup, mut shard) = self.find(at, &own.key, true);
-        let Some(now) = self.time.now_if_granting(terms.granted_ticks) else {
+        let now = self.time.now_if_granting(terms.granted_ticks);
+        if now == NOT_GRANTING {
             return FirstTry::Skipped;
-        };
+        }
         let pool = lookup.or_insert(&mut shard, at, &own.key);
         let Some(index) = shard.try_grant(pool, request(own), now) else {
             return FirstTry::Skipped;

@@ -1,6 +1,6 @@
 //! The memory of a tenure: its notes, weak references to it, and what dropping it frees.
 
-use core::ptr::NonNull;
+use core::ptr::{self, NonNull};
 
 use super::marks::{COUNTED, GRANTED, HAS_CLEANUP, HAS_NOTES, SHORT, spot_in};
 use crate::holder::common::deadline::Deadline;
@@ -74,9 +74,13 @@ unsafe impl<K: Key> Pooled for TenureData<K> {
     }
 
     #[inline(always)]
-    unsafe fn discard(self, index: usize, free: impl FnOnce(&Roster<Self>)) {
-        let Self { holder, key, state, lease } = self;
-        let state = state.into_inner();
+    unsafe fn discard(value: *const Self, index: usize, free: impl FnOnce(&Roster<Self>)) {
+        // The lease stays in the slot, as the first branch does not need it.
+        // SAFETY: by the contract. Each field is read once, and `lease` is not used after `free`.
+        let (holder, key, state, lease) = unsafe {
+            let Self { holder, key, state, lease } = &*value;
+            (ptr::read(holder), ptr::read(key), ptr::read(state).into_inner(), lease)
+        };
         if state & (HAS_NOTES | HAS_CLEANUP | COUNTED) == 0 {
             free(&holder.roster);
         } else if state & SHORT != 0 {
@@ -90,7 +94,7 @@ unsafe impl<K: Key> Pooled for TenureData<K> {
             // SAFETY: by the contract.
             unsafe { Self::discard_owning(&holder, state, owned.flatten(), index, free) };
         }
-        drop(holder);
+        holder.release();
         drop(key);
     }
 }
