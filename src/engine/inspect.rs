@@ -42,7 +42,8 @@ use crate::sync::pin::{self, Pinned};
 #[non_exhaustive]
 #[cfg_attr(feature = "serde", derive(serde::Serialize, serde::Deserialize))]
 pub struct LeaseInfo {
-    /// The holder, or `None` if a concurrent grant has not stored it yet.
+    /// The holder, or `None` if a concurrent grant has not stored it yet. If its page was being replaced then, this
+    /// can last until the holder next checks or renews. Meanwhile `reacquire` does not recognise that holder.
     pub holder: Option<HolderId>,
     /// The fencing token.
     pub token: Token,
