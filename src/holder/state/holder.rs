@@ -255,7 +255,7 @@ impl<K: Key> HolderState<K> {
 
     #[inline(always)]
     pub(in crate::holder) fn may_grant_at(&self, now: u64) -> bool {
-        const { assert!(NOT_GRANTING >= Epoch::LAST_GRANT) };
+        const { assert!(Epoch::LAST_GRANT < NOT_GRANTING) };
         now < Epoch::LAST_GRANT && !self.is_ended()
     }
 
