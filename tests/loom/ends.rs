@@ -36,14 +36,14 @@ fn an_end_in_a_lane_against_closing() {
     });
 }
 
-/// The holder leaves a reference in its anchor, unless the last handle has closed that. A leak would keep the stream open.
+/// The holder stays in its anchor as the spare, unless the last handle has closed that. A leak would keep the stream open.
 #[test]
 fn the_last_holder_against_the_last_handle() {
     explore(3, &["closed"], |outcomes| {
         let world = World::new();
         let (mut ends, ann) = (world.leases.ends(), world.holder("ann"));
         let dropper = thread::spawn(move || drop(ann.acquire(1).wait()));
-        // It gets the roster of the other holder if that is gone.
+        // It reuses the other holder if that was dropped.
         drop((world.holder("bob").acquire(2).wait(), world));
         dropper.join().unwrap();
         assert_eq!(ends.iter().count(), 2);
@@ -51,21 +51,15 @@ fn the_last_holder_against_the_last_handle() {
     });
 }
 
-/// Another thread creates a roster for permits, and leaves it in this thread's anchor. Loom reports an access to its
-/// atomics that does not come after their creation.
+/// Another thread resets a holder, and leaves it in this thread's anchor. Loom reports an access to the new atomics that does
+/// not come after their creation.
 #[test]
-fn a_new_holder_against_the_return_of_a_spare_roster() {
-    explore(3, &["granted"], |outcomes| {
+fn a_new_holder_against_the_return_of_a_spare() {
+    explore(2, &["granted"], |outcomes| {
         let world = World::new();
         let ann = world.holder("ann");
-        let dropper = thread::spawn(move || {
-            let request = ann.permit(1, 1);
-            // Each returns a roster, and this thread's next two holders may take them.
-            drop(ann);
-            drop(request);
-        });
-        let holders = ["bob", "cy"].map(|name| world.holder(name));
-        assert!(holders[1].acquire(2).if_free().wait().is_ok());
+        let dropper = thread::spawn(move || drop(ann));
+        assert!(world.holder("bob").permit(1, 1).if_free().wait().is_ok());
         dropper.join().unwrap();
         outcomes.reach("granted");
     });
