@@ -18,6 +18,7 @@ use std::io::{self, Write};
 #[cfg(any(leasehold_loom, leasehold_shuttle))]
 use std::sync::OnceLock as OnceBox;
 use std::sync::{Condvar, Mutex, MutexGuard, PoisonError};
+use std::time::Instant;
 
 #[cfg(not(any(leasehold_loom, leasehold_shuttle)))]
 use crate::sync::once_box::OnceBox;
@@ -72,6 +73,15 @@ pub fn never_block() {
     MODE.set(Mode::Queued);
 }
 
+/// Waits until the queued entries are written, for at most `patience`. A batch that has taken longer is not waited for.
+#[cfg(feature = "tracing")]
+pub(crate) fn drain(patience: Duration) {
+    let log = Log::current();
+    let queue = log.lock();
+    let spent = queue.writing_since.map_or(Duration::ZERO, |since| since.elapsed());
+    log.wait_until_idle(queue, patience.saturating_sub(spent));
+}
+
 /// Returns whether `tracing` events have a subscriber. The feature alone does not tell: another crate may enable it.
 pub(crate) fn has_subscriber() -> bool {
     #[cfg(feature = "tracing")]
@@ -113,13 +123,14 @@ struct Queue {
     /// The number of entries that were dropped after those in `entries`.
     dropped: u64,
     has_thread: bool,
-    is_writing: bool,
+    /// When the thread took the batch that it is writing.
+    writing_since: Option<Instant>,
 }
 
 /// The log of one process.
 struct Log {
     queue: Mutex<Queue>,
-    /// Signals the first entry of a batch to the thread, and the end of a batch to an exiting process.
+    /// Signals the first entry of a batch to the thread, and the end of a batch to those that wait for it.
     changed: Condvar,
     process: u64,
     /// A forked child leaves its copy of this log alone: the lock may be held, and the parent writes the entries.
@@ -150,6 +161,14 @@ impl Log {
         self.queue.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
+    #[cfg(any(unix, windows, feature = "tracing"))]
+    fn wait_until_idle(&self, queue: MutexGuard<'_, Queue>, limit: Duration) {
+        let is_busy = |it: &mut Queue| {
+            it.has_thread && (it.writing_since.is_some() || !it.entries.is_empty())
+        };
+        drop(self.changed.wait_timeout_while(queue, limit, is_busy));
+    }
+
     fn push(&'static self, entry: Entry) {
         let mut queue = self.lock();
         if queue.entries.len() < CAPACITY {
@@ -168,7 +187,7 @@ impl Log {
     fn run(&self) {
         loop {
             let mut queue = self.lock();
-            queue.is_writing = false;
+            queue.writing_since = None;
             self.changed.notify_all();
             let woken =
                 self.changed.wait_timeout_while(queue, KEEP_ALIVE, |it| it.entries.is_empty());
@@ -177,7 +196,7 @@ impl Log {
                 queue.has_thread = false;
                 return;
             }
-            queue.is_writing = true;
+            queue.writing_since = Some(Instant::now());
             let (entries, dropped) = (mem::take(&mut queue.entries), mem::take(&mut queue.dropped));
             drop(queue);
             for entry in entries {
@@ -207,9 +226,7 @@ fn flush_at_exit() {
         }
         extern "C" fn flush() {
             let log = Log::current();
-            let is_busy =
-                |it: &mut Queue| it.has_thread && (it.is_writing || !it.entries.is_empty());
-            drop(log.changed.wait_timeout_while(log.lock(), Duration::from_millis(500), is_busy));
+            log.wait_until_idle(log.lock(), Duration::from_millis(500));
         }
         atexit(flush);
     }

@@ -385,6 +385,26 @@ fn a_blocked_subscriber_stops_no_expiry_and_gets_the_events_later() {
     lines.wait_for(r#"a lease expired: holder="ann" key="2""#);
 }
 
+/// Each closure that the shutdown gives up on is a warning, and there are more of them than threads that notify callers.
+#[test]
+fn a_blocked_subscriber_does_not_stop_the_shutdown_of_a_pool() {
+    own_process!();
+    let lines = Lines::default();
+    tracing::subscriber::set_global_default(lines.clone()).unwrap();
+    let (blocked, (send, replies)) = (lines.0.lock().unwrap(), mpsc::channel());
+    std::thread::spawn(move || {
+        let pool = Pool::new(1, TERM).unwrap();
+        for _ in 0..100 {
+            pool.run(|_| std::thread::sleep(Duration::MAX)).detach().unwrap();
+        }
+        _ = pool.shutdown(Duration::from_millis(100)).wait();
+        send.send(())
+    });
+    replies.recv_timeout(PATIENCE).expect("the caller was not woken");
+    drop(blocked);
+    lines.wait_for("given up on a closure");
+}
+
 struct Signal(mpsc::Sender<()>);
 
 impl Wake for Signal {

@@ -134,7 +134,7 @@ impl ThreadSupervisor {
     }
 
     /// Waits until the errands of a kind have run, for at most `patience` since the call or their last progress.
-    /// Only the policy calls this.
+    /// It also gives their log events a moment. Only the policy calls this.
     #[inline]
     pub(crate) fn flush(self: &Arc<Self>, kind: Errand, patience: Duration) {
         let end = time::now() + patience;
@@ -144,6 +144,10 @@ impl ThreadSupervisor {
             let now = time::now();
             let Some(until) = stalls_at.map(|at| at.min(end)).filter(|at| now < *at) else { break };
             self.parker.park(Some(until.min(now + PATIENCE)));
+        }
+        #[cfg(feature = "tracing")]
+        if !IS_MODEL {
+            log::drain(PATIENCE);
         }
         // This may have consumed a wake-up that was meant for the policy.
         self.wake();
@@ -168,7 +172,11 @@ impl ThreadSupervisor {
             state.wake_by(now + PATIENCE);
             drop(state);
             let this = self.clone();
-            let run = Box::new(move || this.run_errands(kind));
+            let run = Box::new(move || {
+                // Otherwise a blocked subscriber would use up the threads that wake callers.
+                log::never_block();
+                this.run_errands(kind);
+            });
             // A model has too few threads.
             if !IS_MODEL && self.settings.spawn("leasehold-errand", run).is_ok() {
                 are_queued = true;
