@@ -1,14 +1,15 @@
 //! The crate's own log, when standard error or the system does not cooperate.
 #![cfg(target_os = "linux")]
 
-use std::io::{self, Read};
+use std::io::{self, BufRead, BufReader, Read};
 use std::process::Stdio;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering::SeqCst};
 use std::time::Duration;
 
 use leasehold::__log::{emit, never_block};
-use leasehold::KeyedLock;
+use leasehold::pool::PoolError;
+use leasehold::{KeyedLock, Pool};
 
 use super::fork::succeeds_in_child;
 use crate::support::channel::channel;
@@ -77,6 +78,31 @@ fn a_closed_standard_error_causes_no_panic() {
     report(1);
     flush();
     assert!(!has_panicked.load(SeqCst));
+}
+
+#[test]
+fn a_pool_logs_the_detached_closures_that_a_hang_discards() {
+    if !process::is_child() {
+        let mut child =
+            process::this_test().stdout(Stdio::null()).stderr(Stdio::piped()).spawn().unwrap();
+        let mut line = String::new();
+        BufReader::new(child.stderr.take().unwrap()).read_line(&mut line).unwrap();
+        _ = (child.kill(), child.wait());
+        return assert!(line.contains("a pool has discarded 3 detached closures"), "{line}");
+    }
+    let (world, (send, started)) = (World::new(), channel());
+    let pool = Pool::builder(1, TERM).max_key_hung_threads(1).clock_of(&world.leases);
+    let pool = pool.build().unwrap();
+    pool.run_keyed(1, move |_| (send.send(()), std::thread::sleep(Duration::MAX)))
+        .detach()
+        .unwrap();
+    started.recv_timeout(LONG).unwrap();
+    (0..3).for_each(|_| pool.run_keyed(1, |_| ()).detach().unwrap());
+    let awaited = pool.run_keyed(1, |_| ());
+    world.pass(TERM * 2);
+    assert_eq!(awaited.wait(), Err(PoolError::Exhausted));
+    // The parent ends this when it has the line.
+    std::thread::sleep(LONG);
 }
 
 #[test]

@@ -139,6 +139,9 @@ impl<R> Run<R> {
 
     /// Lets the closure run without a caller or a timeout. Its result or error is discarded.
     ///
+    /// `Ok` means that it is queued, and it may still never run. A shutdown discards it when the grace ends. Hung threads
+    /// can make it fail with [`Exhausted`](PoolError::Exhausted), which the pool logs.
+    ///
     /// # Errors
     ///
     /// Returns [`PoolError::Full`], [`PoolError::Exhausted`] or [`PoolError::Closed`] if the pool rejected the closure.

@@ -19,11 +19,11 @@ use super::queue::Queue;
 use super::task::{Notice, TaskRef};
 use crate::patterns::stop_signal::StopSignal;
 use crate::patterns::threads::{Errand, ThreadSupervisor, Watchdog};
-use crate::sync::Lock;
 use crate::sync::close_signal::CloseListener;
 use crate::sync::deadlines::Deadlines;
 use crate::sync::parker::Parker;
 use crate::sync::std_arc::Arc;
+use crate::sync::{Lock, log};
 
 pub(super) struct Shared {
     pub(super) state: Lock<State>,
@@ -195,7 +195,7 @@ impl State {
             let blocked = task.key.map(|key| self.queue.add_hung(key)).unwrap_or_default();
             self.queue.release(task.key);
             self.fail(task, error);
-            blocked.into_iter().for_each(|task| self.fail(task, PoolError::Exhausted));
+            self.fail_all(blocked, &PoolError::Exhausted);
         }
         if self.hung == self.max_threads {
             self.fail_queued(&PoolError::Exhausted);
@@ -204,7 +204,23 @@ impl State {
 
     #[inline]
     pub(super) fn fail_queued(&mut self, error: &PoolError) {
-        self.queue.take_all().into_iter().for_each(|task| self.fail(task, error.clone()));
+        let queued = self.queue.take_all();
+        self.fail_all(queued, error);
+    }
+
+    #[inline]
+    fn fail_all(&self, tasks: Vec<TaskRef>, error: &PoolError) {
+        let detached = tasks.iter().filter(|task| task.is_detached()).count();
+        // No caller learns of these, and the program did not ask for it. A subscriber gets a warning for each.
+        if detached > 0 && *error == PoolError::Exhausted {
+            let line = format!("a pool has discarded {detached} detached closures: {error}");
+            self.supervisor.delegate(Errand::Notify, || {
+                if !log::has_subscriber() {
+                    log::print(line);
+                }
+            });
+        }
+        tasks.into_iter().for_each(|task| self.fail(task, error.clone()));
     }
 
     #[inline]

@@ -224,6 +224,11 @@ impl Task<dyn Payload> {
         }
     }
 
+    #[inline]
+    pub(super) fn is_detached(&self) -> bool {
+        self.state.lock().caller == Caller::Detached
+    }
+
     /// Shows the caller the outcome, which is `error` unless the task has ended. Also returns whether this has ended it
     /// before its start, so that its closure remains to be [dropped](Self::clear).
     #[inline]
