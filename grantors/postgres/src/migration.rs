@@ -99,13 +99,18 @@ pub(crate) struct Installed {
 }
 
 impl Installed {
-    pub(crate) async fn read(client: &Client, schema: &Schema) -> Result<Self, Error> {
+    /// Returns the query for [`read`](Self::read). Each of the two is one round trip.
+    pub(crate) async fn query(client: &Client, schema: &Schema) -> Result<String, Error> {
         let query = if client.query_typed(&schema.fill(HAS_REVISION), &[]).await?.is_empty() {
             "SELECT {schema}.version(), NULL::int, true"
         } else {
             "SELECT revision, oldest_client, is_intact FROM {schema}.revision()"
         };
-        let row = client.query_typed_one(&schema.fill(query), &[]).await?;
+        Ok(schema.fill(query))
+    }
+
+    pub(crate) async fn read(client: &Client, query: &str) -> Result<Self, Error> {
+        let row = client.query_typed_one(query, &[]).await?;
         Ok(Self {
             revision: row.try_get(0)?,
             oldest_client: row.try_get(1)?,
@@ -153,7 +158,9 @@ impl Installed {
 
 /// Brings the schema up to date, or repairs a downgrade. A newer schema is left alone.
 pub(crate) async fn run(client: &Client, schema: &Schema) -> Result<(), Error> {
-    let installed = Installed::read(client, schema).await.unwrap_or_default();
+    let installed =
+        async { Installed::read(client, &Installed::query(client, schema).await?).await };
+    let installed = installed.await.unwrap_or_default();
     if installed.has(REVISION) {
         return Ok(());
     }

@@ -112,7 +112,8 @@ impl Address {
         };
         let limit = limit.unwrap_or(self.login.settings.timeout);
         let mut link = Link::new(logged_in, number, listener);
-        link.installed = self.answer(limit, Installed::read(&link.client, &self.schema)).await?;
+        let query = self.answer(limit, Installed::query(&link.client, &self.schema)).await?;
+        link.installed = self.answer(limit, Installed::read(&link.client, &query)).await?;
         link.installed.check(&self.schema)?;
         // Behind a pooler, the session that listens would be another one than that of the next statement.
         let is_direct = "SELECT WHERE current_setting('leasehold.direct', true) = 'on'";
