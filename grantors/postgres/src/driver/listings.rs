@@ -8,7 +8,7 @@ use std::mem::take;
 use std::sync::Arc;
 use std::task::Waker;
 
-use futures_util::future::join_all;
+use futures_util::future::{OptionFuture, join, join_all};
 use leasehold::Token;
 use leasehold::grantor::{List, Listed, Timing};
 use tokio::time::Instant;
@@ -89,8 +89,13 @@ impl<K> Listings<K> {
         let now = Instant::now();
         self.watches.retain(|watch| watch.expires > now);
         let round = self.pending.drain(..self.pending.len().min(ROUND));
-        let mut result = Ok(());
-        for answered in join_all(round.map(|pending| answer(link, setting, pending))).await {
+        let round = join_all(round.map(|pending| answer(link, setting, pending)));
+        let is_due = self.poll_at(link).is_some_and(|at| at <= now);
+        // Pipelined, as the caller's timeout allows for one round trip.
+        let poll = OptionFuture::from(is_due.then(|| self.poll(link, setting)));
+        let (polled, round) = join(poll, round).await;
+        let mut result = polled.unwrap_or(Ok(()));
+        for answered in round {
             match answered {
                 // The driver handles notifications only after this returns, so the watch misses none.
                 Ok(Some(watch)) => {
@@ -103,8 +108,7 @@ impl<K> Listings<K> {
                 Err(error) => result = Err(error),
             }
         }
-        if self.poll_at(link).is_some_and(|at| at <= now) {
-            result = result.and(self.poll(link, setting).await);
+        if is_due {
             self.next_poll = Instant::now() + setting.timing.promise() / POLLS;
         }
         result.map_err(|error| Failure::of(&error))

@@ -3,9 +3,11 @@
 use std::time::Duration;
 
 use leasehold::grantor::Timing;
+use leasehold::registry::Registry;
 use leasehold_postgres::Connect;
 use leasehold_postgres::claims::NextError;
-use tokio::time::timeout;
+use tokio::task::JoinSet;
+use tokio::time::{sleep, timeout};
 
 use crate::logged;
 use crate::pooler::Pooler;
@@ -110,6 +112,36 @@ async fn the_first_request_on_a_link_that_has_become_slow_keeps_the_connection()
     let next = worker.next().timeout(Duration::ZERO).await;
     assert_eq!((next.unwrap_err(), proxy.accepted()), (NextError::TimedOut, connections));
     assert!(proxy.take_round_trips() <= 2);
+}
+
+/// A reconnection makes several round trips, and any two of them take longer than an attempt.
+#[tokio::test]
+async fn a_link_that_has_become_slow_is_opened_again() {
+    let (proxy, attempt) = (Proxy::to(server().port()), Duration::from_secs(1));
+    let timing = Timing::new(LONG).unwrap().with_attempts(3, attempt).unwrap();
+    let leases = to(proxy.port, LONG).timing(timing).schema("reopened").await.unwrap();
+    proxy.set_latency(attempt * 55 / 100);
+    proxy.cut();
+    let lease = timeout(DEADLINE, leases.holder("ann", LONG).acquire("a")).await.unwrap();
+    assert!(lease.unwrap().check().is_ok());
+}
+
+/// Behind a pooler, an observer polls a digest. Both that and a further listing become due during each round trip.
+#[tokio::test]
+async fn a_listing_beside_an_observer_keeps_a_slow_connection() {
+    let pooler = Pooler::start(server());
+    let (proxy, timing) = (Proxy::to(pooler.port), Timing::new(Duration::from_secs(20)).unwrap());
+    let leases = to(proxy.port, timing.promise()).schema("observed").await.unwrap();
+    let _observer = Registry::<String, String>::on(&leases, "services").await.unwrap();
+    let connections = proxy.accepted();
+    proxy.set_latency(timing.attempt() * 55 / 100);
+    let mut listings = JoinSet::new();
+    for _ in 0..6 {
+        listings.spawn(leases.list("").into_future());
+        sleep(timing.promise() / 20).await;
+    }
+    assert!(listings.join_all().await.iter().any(Result::is_ok));
+    assert_eq!(proxy.accepted(), connections);
 }
 
 #[tokio::test]
