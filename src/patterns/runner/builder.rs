@@ -94,7 +94,7 @@ impl<T: Send + Sync + 'static, K: Key> Runner<T, K> {
     /// Sets how many hung threads are replaced at a time (default: 64). It does not apply to tasks.
     ///
     /// Each hung thread beyond the limit lowers the concurrency by one until a hung handler returns. If no thread is
-    /// left, the runner waits for that or for a shutdown.
+    /// left, the runner waits for that or for a shutdown. All groups share this limit.
     pub fn max_hung_threads(mut self, limit: usize) -> Self {
         self.settings.max_hung_threads = limit;
         self
@@ -234,7 +234,8 @@ impl<T: Send + Sync + 'static, K: Key> Runner<T, K> {
     ) -> Result<Arc<Pool<T, K>>, RunError> {
         let Backoff { min, max, .. } = self.settings.backoff;
         let invalid = match self.term_check {
-            Err(_) if self.settings.term > MAX_TERM => {
+            // The holder's margins take the other fifth.
+            Err(_) if self.settings.term > MAX_TERM * 4 / 5 => {
                 let advice = "a handler without a limit calls `renew_for(Duration::MAX)`";
                 format!("the term of a job runner is too long: {advice}")
             }

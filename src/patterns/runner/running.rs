@@ -42,7 +42,7 @@ impl Running {
     /// cancelled. A thread cannot be: its next [`renew`](super::Job::renew) fails, and its result is ignored.
     ///
     /// Until the deadline, the reply also waits for the destructors of the threads' thread-locals. A handler on a thread
-    /// that waits for the reply does not wait for itself.
+    /// that waits for the reply does not wait for itself. A task that does is cancelled at the deadline.
     ///
     /// The shutdown proceeds even if the reply is dropped. If a task or a callback blocks, the reply comes up to two
     /// seconds after the deadline. If the database does not respond, it comes then or when all claims have lapsed,

@@ -24,6 +24,7 @@ fn invalid_settings_are_rejected_at_the_start() {
     for (runner, named) in [
         (runner(Duration::ZERO), "term"),
         (runner(Duration::MAX), "term of a job runner"),
+        (runner(Duration::from_secs(12 * 86_400)), "term of a job runner"),
         (runner(TERM).concurrency(0), "concurrency"),
         (runner(TERM).backoff(TERM..=SECOND), "backoff"),
     ] {
