@@ -38,7 +38,8 @@ fn assert_queues<G: 'static>(take: impl Fn() -> Option<G> + 'static, request: im
     let mut request = Task::waiting(request);
     meanwhile(Op::Eq, || ());
     assert!((1..40).contains(&rival.rounds.get()), "overtaken {} times", rival.rounds.get());
-    assert!(rival.guard.take().is_some());
+    // With `tracing`, the search for a deadlock calls `Eq` after the request has queued. That release hands the key over.
+    assert!(rival.guard.take().is_some() || cfg!(feature = "tracing"));
     assert!(request.run().is_some());
 }
 
