@@ -16,8 +16,8 @@ use crate::holder::state::holder::TenureData;
 use crate::holder::state::roster::Vacancy;
 use crate::holder::state::tenure::lease_cell::LeaseCell;
 use crate::holder::state::tenure::marks::{
-    ASKING, COUNTED, GRANTED, HAS_NOTES, HELD, PROVISIONAL, RENEWED_IN_BACKGROUND, SHORT, cause_in,
-    counted,
+    ASKING, COUNTED, GRANTED, HAS_NOTES, HELD, INHERITED, PROVISIONAL, RENEWED_IN_BACKGROUND,
+    SHORT, cause_in, counted,
 };
 use crate::holder::state::{HolderState, Tenure};
 use crate::store::key::Key;
@@ -204,6 +204,27 @@ impl<K: Key> Tenure<K> {
                 stripe.add(Counter::Release, 1);
             })
         }
+    }
+
+    /// Like [`release_unseen`](Self::release_unseen), for the guard of a keyed lock. A thread must look a guard up
+    /// before it can adopt it, promote it or queue behind it, so an unseen guard has only its cell to clear.
+    ///
+    /// # Safety
+    ///
+    /// The tenure was granted. After `true`, this reference is neither used nor dropped.
+    #[inline(always)]
+    pub(crate) unsafe fn unlock_unseen(&self) -> bool {
+        // SAFETY: by the contract.
+        let cell = |tenure: &TenureData<K>| match unsafe { tenure.lease.get() } {
+            Grant::Apart(Apart::Lock(lock)) => Some(lock.cell),
+            Grant::Apart(Apart::Short(short)) => {
+                // Relaxed: as in `release_unseen`.
+                (tenure.state.load(Ordering::Relaxed) & INHERITED == 0).then_some(short.cell)
+            }
+            _ => None,
+        };
+        // SAFETY: by the contract, and the closures capture nothing.
+        unsafe { self.drop_unseen(cell, |cell| cell.clear()) }
     }
 
     /// Releases a short lease in the index. Returns `false` if it is in the table.

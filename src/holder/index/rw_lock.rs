@@ -9,10 +9,10 @@ use crate::holder::state::grant::{Apart, Grant};
 use crate::holder::state::holder::TenureData;
 use crate::holder::state::roster::Vacancy;
 use crate::holder::state::tenure::lease_cell::LeaseCell;
-use crate::holder::state::tenure::marks::{GRANTED, HELD, INHERITED, PHASE, asking, counted};
+use crate::holder::state::tenure::marks::{GRANTED, HELD, PHASE, asking, counted};
 use crate::holder::state::{HolderState, LeasesState, Tenure};
 use crate::store::key::Key;
-use crate::sync::atomic::{AtomicU64, Ordering};
+use crate::sync::atomic::AtomicU64;
 use crate::sync::std_arc::Arc;
 
 impl<K: Key> Tenure<K> {
@@ -68,27 +68,6 @@ impl<K: Key> Tenure<K> {
             leases.index().rivals(spot).filter(move |it| !reads || unsafe { it.excludes() });
         let occupants = cells.filter_map(|cell| Some(leases.occupant(cell, true)?.tenure));
         occupants.filter(|it| it.key == self.key)
-    }
-
-    /// Like [`release_unseen`](Self::release_unseen), for the guard of a keyed lock. A thread must look a guard up
-    /// before it can adopt it, promote it or queue behind it, so an unseen guard has only its cell to clear.
-    ///
-    /// # Safety
-    ///
-    /// The tenure was granted. After `true`, this reference is neither used nor dropped.
-    #[inline(always)]
-    pub(crate) unsafe fn unlock_unseen(&self) -> bool {
-        // SAFETY: by the contract.
-        let cell = |tenure: &TenureData<K>| match unsafe { tenure.lease.get() } {
-            Grant::Apart(Apart::Lock(lock)) => Some(lock.cell),
-            Grant::Apart(Apart::Short(short)) => {
-                // Relaxed: as in `release_unseen`.
-                (tenure.state.load(Ordering::Relaxed) & INHERITED == 0).then_some(short.cell)
-            }
-            _ => None,
-        };
-        // SAFETY: by the contract, and the closures capture nothing.
-        unsafe { self.drop_unseen(cell, |cell| cell.clear()) }
     }
 }
 
