@@ -123,8 +123,8 @@ impl<K: Key, T: Clone + Send + Sync + 'static> Flights<K, T> {
     /// - [`TimedOut`](AcquireError::TimedOut) if the [timeout](Run::timeout) passes.
     /// - [`QueueFull`](AcquireError::QueueFull) if the flight is [full](Self::max_waiters).
     /// - [`Deadlock`](AcquireError::Deadlock) if it is made inside a fill that its own flight waits for, directly or
-    ///   through other fills, unless a call in that cycle has a [timeout](Run::timeout). A cycle through a spawned task is
-    ///   not detected.
+    ///   through other fills, unless a call inside one of those fills has a [timeout](Run::timeout). A cycle through a
+    ///   spawned task is not detected.
     /// - [`Closed`](AcquireError::Closed) after [`Leases::close`]. A running fill can still finish, and is dropped only
     ///   when the grace of a [revocation](Leases::revoke_all) ends.
     /// - Any other error of [acquiring](crate::Acquire::wait) the lease.

@@ -85,8 +85,8 @@ macro_rules! settings {
         /// when that is dropped (default: no reports). The guard keeps its key.
         ///
         /// A background thread scans the guards four times per `limit`, and at most every millisecond. So a guard is
-        /// reported after 1 to 1.25 times the limit, and locking reads no clock. The first request starts the sweeper
-        /// thread, and panics if the system cannot.
+        /// reported after 1 to 1.25 times the limit, and locking reads no clock. The next request starts the scans and the
+        /// sweeper thread, and panics if the system cannot. Until then, guards that already exist are not reported.
         ///
         /// Reports go to the [callback](Self::on_report), and with the feature `tracing` to a warning. If there is
         /// neither a callback nor a subscriber, they go to standard error, at a bounded rate.
