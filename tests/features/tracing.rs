@@ -397,7 +397,7 @@ fn a_blocked_subscriber_does_not_stop_the_shutdown_of_a_pool() {
         for _ in 0..100 {
             pool.run(|_| std::thread::sleep(Duration::MAX)).detach().unwrap();
         }
-        _ = pool.shutdown(Duration::from_millis(100)).wait();
+        pool.shutdown(Duration::from_millis(100)).wait();
         send.send(())
     });
     replies.recv_timeout(PATIENCE).expect("the caller was not woken");
