@@ -266,13 +266,11 @@ fn a_job_queue_frees_the_memory_of_a_burst_and_keeps_the_items_that_remain() {
         for key in burst.clone() {
             match ending {
                 "remove" => assert!(jobs.remove(key).is_some()),
-                "bury" if key == burst.end - 1 => {
-                    next().unwrap().bury("poison").unwrap();
-                    assert!(next().is_err());
-                }
+                "bury" if key == burst.end - 1 => next().unwrap().bury("poison").unwrap(),
                 _ => next().unwrap().finish().unwrap(),
             }
         }
+        assert!(ending == "remove" || next().is_err());
         let kept = BYTES.get() - before;
         assert!(kept < 50_000, "{kept} bytes after the last {ending}");
         assert_eq!(jobs.buried()[0].key, buried);

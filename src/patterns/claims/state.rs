@@ -390,6 +390,8 @@ impl<K: Key, T> State<K, T> {
 
     /// Frees the memory of a burst, if no item is ready or claimed. That moves entries, which only claims refer to from
     /// outside. A stale [`ClaimId`] stays harmless, as no claim has its number.
+    ///
+    /// This takes time in proportion to the burst, so a worker does it when it finds no item, not when it finishes one.
     #[inline(always)]
     fn shrink_if_idle(&mut self) {
         if self.ready.len() == 0 && self.claimed_count == 0 && self.entries.is_sparse() {
@@ -734,7 +736,6 @@ impl<K: Key, T> State<K, T> {
         let Entry { item, lease_key, stage, .. } = self.remove(id.entry);
         self.claimed_count -= 1;
         self.dues.clean(&self.entries, self.claimed_count);
-        self.shrink_if_idle();
         let Stage::Claimed(Claimed { lease, .. }) = stage else { unreachable!("it was claimed") };
         Some((item, lease, lease_key))
     }
