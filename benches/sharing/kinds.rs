@@ -43,9 +43,20 @@ pub(crate) const KINDS: &[Kind] = &[
     ("session_churn", session_churn),
 ];
 
+/// Gives a request's state cache lines of its own. Every thread reads it, so a busy neighbour on the heap would count.
+fn isolated(request: impl Fn(u64, &dyn Fn()) + Sync + 'static) -> Request {
+    #[repr(align(64))]
+    struct Aligned<T>(T);
+    let request = Aligned(request);
+    Box::new(move |key, during| {
+        let Aligned(request) = black_box(&request);
+        request(key, during);
+    })
+}
+
 /// Returns a request that holds what `acquire` returns.
 fn holding<S: Sync + 'static, G: 'static>(state: S, acquire: fn(&S, u64) -> G) -> Request {
-    Box::new(move |key, during| {
+    isolated(move |key, during| {
         let _held = black_box(acquire(&state, key));
         during();
     })
@@ -105,7 +116,7 @@ fn renew_for() -> Request {
 
 fn run() -> Request {
     let me = holder();
-    Box::new(move |key, during| {
+    isolated(move |key, during| {
         let mut lease = ready(me.acquire(key).timeout(TERM)).unwrap();
         finish(lease.run(async |_| work().await), during);
     })
@@ -127,7 +138,7 @@ fn leased_map() -> Request {
 
 fn flight() -> Request {
     let flights = Flights::<u64, ()>::with_term(TERM);
-    Box::new(move |key, during| {
+    isolated(move |key, during| {
         finish(flights.run(key, async |_| work().await).into_future(), during);
     })
 }
