@@ -3,8 +3,10 @@
 use std::future::Future;
 use std::panic::{AssertUnwindSafe, catch_unwind};
 use std::pin::Pin;
+use std::sync::atomic::{AtomicI64, Ordering::SeqCst};
 use std::sync::{Arc, Mutex, OnceLock, mpsc};
 use std::task::{Context, Wake, Waker};
+use std::time::Duration;
 
 use leasehold::clock::{Clock, ManualClock, TickRate};
 use leasehold::table::LeaseTable;
@@ -12,7 +14,7 @@ use leasehold::{Cause, Lease, Leases};
 
 use crate::support::erased::on_clock;
 use crate::support::keys::{Census, Odd, Op, planned_panic};
-use crate::support::{TERM, Task, World};
+use crate::support::{RECLAIMED, TERM, TICK, TIERS, Task, Tier, World};
 
 struct Hook(Mutex<Option<Box<dyn FnOnce() + Send>>>);
 
@@ -183,4 +185,62 @@ fn a_request_that_is_served_as_its_timeout_passes_returns_the_lease() {
     clock.advance(TERM);
     *hook.lock().unwrap() = Some(Box::new(move || drop(first)));
     assert!(second.poll().unwrap().unwrap().check().is_ok());
+}
+
+/// A clock that steps back delays an expiry by the step, and must not delay the notice of it by as much again.
+#[test]
+fn an_expiry_is_noticed_in_time_at_whichever_reading_the_clock_steps_back() {
+    const STEP: Duration = Duration::from_secs(8);
+    struct Stepping(ManualClock, Arc<AtomicI64>);
+    impl Clock for Stepping {
+        fn now(&self) -> u64 {
+            if self.1.fetch_sub(1, SeqCst) == 0 {
+                self.0.step_back(STEP);
+            }
+            self.0.now()
+        }
+
+        fn rate(&self) -> TickRate {
+            self.0.rate()
+        }
+    }
+    type Wait = fn(Leases<u64>, &Lease<u64>) -> Pin<Box<dyn Future<Output = ()>>>;
+    let waits: [(&str, Wait); 3] = [
+        ("ended", |_, lease| {
+            let ended = lease.ended();
+            Box::pin(async { _ = ended.await })
+        }),
+        ("revoke", |leases, _| {
+            Box::pin(async move { leases.revoke(1, TERM * 2 / 3).await.unwrap() })
+        }),
+        ("acquire", |leases, _| {
+            Box::pin(async move { drop(leases.holder("bob", TERM).acquire(1).await.unwrap()) })
+        }),
+    ];
+    for (tier, (name, wait)) in TIERS.into_iter().flat_map(|tier| waits.map(|it| (tier, it))) {
+        for reading in 0.. {
+            let (clock, countdown) = (ManualClock::new(), Arc::new(AtomicI64::new(-1)));
+            let table = on_clock(Stepping(clock.clone(), countdown.clone()));
+            let table = table.sweep_by_hand().build().unwrap();
+            let leases = match tier {
+                Tier::Fast => Leases::with_private_table(&table),
+                Tier::Shared => table.clone().into(),
+            };
+            let lease = leases.holder("ann", TERM).acquire(1).wait().unwrap();
+            // So that the step leads to no time before the table's creation, where its time stands still.
+            clock.advance(STEP);
+            countdown.store(reading, SeqCst);
+            let mut task = Task::waiting(wait(leases, &lease));
+            // The scan of the index sets the timers of a short lease.
+            clock.advance(TERM / 2);
+            while table.sweep(1_000).unwrap().more {}
+            if countdown.swap(-1, SeqCst) >= 0 {
+                assert!(reading > 0, "{name} has not read the clock");
+                break;
+            }
+            clock.advance(RECLAIMED - TERM / 2 + TICK);
+            while table.sweep(1_000).unwrap().more {}
+            assert!(task.run().is_some(), "{name}, {tier:?}, reading {reading}");
+        }
+    }
 }

@@ -80,10 +80,11 @@ impl<K: Key> Tenure<K> {
 
     #[inline(never)]
     fn time_end_check(&self) {
-        // First, so that a pause between the two reads makes the timer early rather than late.
-        let now = self.holder.time().now();
+        // `left` reads the clock itself. The earlier of the readings around it makes the timer early rather than late,
+        // whether the thread is paused or the clock steps back in between.
+        let before = self.holder.time().now();
         if let Ok(left) = self.left() {
-            self.schedule_check(now.saturating_add(left));
+            self.schedule_check(before.min(self.holder.time().now()).saturating_add(left));
         }
     }
 
