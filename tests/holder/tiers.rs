@@ -1,13 +1,15 @@
 //! The fast path and a shared table agree on random scripts. `support::tiers` lists how they may differ.
 
+use std::time::Duration;
+
 use fastrand::Rng;
-use support::TERM;
 use support::keys::{Census, Odd};
 use support::schedules::{Draw, for_seeds, rounds};
 use support::table::{build, holder};
 use support::tiers::{Subject, assert_agree};
+use support::{TERM, TICK};
 
-use super::script::{self, Action, Driver, KEYS};
+use super::script::{self, Action, Driver, KEYS, Kind, Limit, Request};
 
 /// Calls `test` with a script, and with whether its holders hang at the end.
 fn for_scripts(count: u64, test: impl Fn(&[Action], bool, u64)) {
@@ -27,6 +29,39 @@ fn the_tiers_agree() {
             driver.finish(hang);
         });
     });
+}
+
+#[test]
+fn the_tiers_agree_on_scripts_that_long_runs_have_found() {
+    use script::Action::{Advance, Ask, Pass, Poll, RenewUntil, RevokeOwners, RunWoken};
+    let ask = |holder| Ask(Request(holder, 1, Kind::Plain, Limit::Unlimited));
+    let (secs, revoke) = (Duration::from_secs, |grace| RevokeOwners(1, grace));
+    // A revoked heir loses its lease, and the next lease of the same request is revoked too.
+    let heir = [
+        ask(2),
+        ask(3),
+        Pass(secs(27) + TICK),
+        revoke(secs(0)),
+        RunWoken,
+        revoke(secs(19)),
+        Pass(secs(3)),
+    ];
+    // A wait is polled while its renewal is overdue.
+    let overdue = [
+        ask(2),
+        RenewUntil(0),
+        Advance(secs(3) + TICK),
+        Poll(0),
+        Pass(secs(8) - TICK),
+        revoke(secs(18)),
+    ];
+    for script in [&heir[..], &overdue] {
+        assert_agree(script, |tier, script, log| {
+            let mut driver = Driver::new(Subject::new(tier), &|key| key, log);
+            driver.run(script);
+            driver.finish(false);
+        });
+    }
 }
 
 #[test]

@@ -260,8 +260,8 @@ impl<K: Key> Rival<K> {
         Standing::Left
     }
 
-    /// Revokes the lease of an heir. Returns `false` if the rival has no such lease.
-    pub(crate) fn revoke_heir(&self, grace: Duration) -> bool {
+    /// Revokes the lease of an heir. Returns the latest deadline that it has now, or `None` if the rival has no such lease.
+    pub(crate) fn revoke_heir(&self, grace: Duration) -> Option<u64> {
         let holder = &self.tenure.holder;
         // The deadline is later by the margin, so that the holder has all of the grace.
         let grace = holder.time().ticks_at_most(grace.saturating_add(holder.terms.margin_time));
@@ -271,24 +271,31 @@ impl<K: Key> Rival<K> {
             deadline.renew(now, holder.terms.margin, grace);
             former = deadline.revoke(now, grace);
         });
-        let Some(former) = former else { return false };
+        let former = former?;
         holder.leases.index().stripes().add(Counter::Notice, u64::from(!former.is_closing()));
         // The heir may be collecting its lease right now. The mark makes it check the lease, and so notice the revocation.
         self.tenure.report_end();
-        true
+        Some(former.time().min(now + grace))
     }
 
     /// Returns the time that a revoked heir has left, also after it has collected its lease. `None`: that has ended.
-    pub(crate) fn grace_left(&self) -> Option<Duration> {
+    ///
+    /// The request may have lost that lease and got another, which is not short, is not revoked, or ends after the
+    /// `deadline`.
+    pub(crate) fn grace_left(&self, deadline: u64) -> Option<Duration> {
         let (tenure, time) = (&self.tenure, self.tenure.holder.time());
         let (ticks, is_revoked) = match self.queue().with_heir(tenure.address(), &mut |_| ()) {
-            Some(until) => (until.valid_for(time.now()), until.is_closing()),
+            Some(until) => {
+                (until.valid_for(time.now()), until.is_closing() && until.time() <= deadline)
+            }
             None => {
-                let valid = tenure.holder.keeper().check(tenure.granted()?, 0).ok()?;
-                (valid.remaining, valid.closing)
+                let lease = tenure.granted()?;
+                let short = lease.short()?;
+                let valid = tenure.holder.keeper().check(lease, 0).ok()?;
+                let is_later = short.is_in_index() && short.deadline.load().time() > deadline;
+                (valid.remaining, valid.closing && !is_later)
             }
         };
-        // The request may have lost that lease, and got another.
         (ticks > 0 && is_revoked).then(|| time.rate().duration_floor(ticks))
     }
 

@@ -233,9 +233,13 @@ fn end_in_table<K: Key>(
 }
 
 /// Waits for the end of a lease in the index that was revoked before its request had collected it.
-fn end_of_heir<K: Key>(leases: &LeasesState<K>, heir: Rival<K>) -> Reply<Result<(), RevokeError>> {
+fn end_of_heir<K: Key>(
+    leases: &LeasesState<K>,
+    heir: Rival<K>,
+    deadline: u64,
+) -> Reply<Result<(), RevokeError>> {
     let request = heir.tenure.clone();
-    end_of_unheld(leases.time.clone(), move || heir.grace_left(), Some(request))
+    end_of_unheld(leases.time.clone(), move || heir.grace_left(deadline), Some(request))
 }
 
 impl<K: Key, S: BuildHasher + Send + Sync + 'static, C: Clock> Backend<K> for Engine<K, S, C> {
@@ -333,7 +337,7 @@ impl<K: Key, S: BuildHasher + Send + Sync + 'static, C: Clock> Backend<K> for En
         let revoke = |request: Tenure<K>| {
             let heir = leases.valid_rival(&request.key).filter(|it| it.tenure.id() == request.id());
             if let Some(heir) = heir {
-                return heir.revoke_heir(grace).then(|| end_of_heir(leases, heir));
+                return heir.revoke_heir(grace).map(|deadline| end_of_heir(leases, heir, deadline));
             }
             let found = self.inspect(&request.key).filter(|it| it.holder == Some(request.id()))?;
             self.revoke_unclaimed(&request, &found, grace)
@@ -377,8 +381,8 @@ impl<K: Key, S: BuildHasher + Send + Sync + 'static, C: Clock> Control<K> for En
                 if rival.tenure.revoke(grace) {
                     return end_of(rival.tenure);
                 }
-            } else if rival.revoke_heir(grace) {
-                return end_of_heir(leases, rival);
+            } else if let Some(deadline) = rival.revoke_heir(grace) {
+                return end_of_heir(leases, rival, deadline);
             }
         }
         while let Some(found) = self.inspect(&key) {
