@@ -317,13 +317,15 @@ impl Simulation {
         }
     }
 
-    /// Returns whether another process of the same name may have had the resource since. The former one goes on until
-    /// it learns of that: only the tokens protect the resource then.
+    /// Returns whether a takeover that its process does not know of may have ended a lease: one by another process of the
+    /// same name, or a late message of its own. The lease goes on until it learns of that, and only the tokens protect
+    /// the resource meanwhile.
     fn was_taken_over(&self, former: &Record) -> bool {
         let process = self.members[former.holder].process;
         // The request may have been on its way for long.
         let mut takers = self.resources[former.key].takers.iter();
-        takers.any(|taker| *taker != process && name_in(*taker) == name_in(process))
+        let is_unknown = |taker| taker != process || self.was_in_trouble(former.holder);
+        takers.any(|taker| is_unknown(*taker) && name_in(*taker) == name_in(process))
     }
 
     /// Checks that a lease is over if it must be, and not without a cause.
@@ -387,11 +389,18 @@ impl Simulation {
     }
 }
 
+fn simulate(seed: u64) {
+    let mut simulation = Simulation::new(seed);
+    (0..STEPS).for_each(|_| simulation.step());
+    simulation.finish();
+}
+
 #[test]
 fn random_schedules_with_faults_go_as_a_plain_model_allows() {
-    for_each_seed(|seed| {
-        let mut simulation = Simulation::new(seed);
-        (0..STEPS).for_each(|_| simulation.step());
-        simulation.finish();
-    });
+    for_each_seed(simulate);
+}
+
+#[test]
+fn a_cancelled_takeover_can_arrive_after_a_later_grant_to_its_process() {
+    simulate(84_921);
 }

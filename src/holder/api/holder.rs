@@ -177,7 +177,8 @@ impl<K: Key> Holder<K> {
     /// With [remote leases](crate::Leases::on), this does not wait for the former holder to find out. If that process is
     /// alive but cut off, its checks succeed and its [read leases](crate::reads) keep serving for up to
     /// [`Timing::keeps`](crate::grantor::Timing::keeps). Fencing tokens still protect writes. Use `acquire` if stale
-    /// reads are not acceptable.
+    /// reads are not acceptable. If the network delays or repeats the request, it can also take the key from a later lease
+    /// of the same name, even after it was cancelled.
     ///
     /// # Example
     ///
