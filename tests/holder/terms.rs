@@ -140,3 +140,18 @@ fn the_error_for_an_endless_term_names_a_way_that_works() {
     world.pass(TERM * 10);
     assert!(lease.check().is_ok());
 }
+
+#[test]
+fn renew_until_stores_its_event_once() {
+    let large = || async {
+        let buffer = [0_u8; 4_096];
+        std::future::ready(()).await;
+        std::hint::black_box(&buffer)[0]
+    };
+    let world = World::new();
+    let mut lease = world.acquire("ann", 1);
+    let mut permit = world.holder("ann").permit(1, 1).wait().unwrap();
+    let sizes =
+        [size_of_val(&lease.renew_until(large())), size_of_val(&permit.renew_until(large()))];
+    assert!(sizes.iter().all(|size| *size < size_of_val(&large()) + 256), "{sizes:?}");
+}

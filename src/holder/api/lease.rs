@@ -3,7 +3,7 @@
 use core::fmt;
 use core::future::{Future, poll_fn};
 use core::mem::ManuallyDrop;
-use core::pin::pin;
+use core::pin::{Pin, pin};
 use core::task::{Context, Poll};
 use core::time::Duration;
 use std::thread;
@@ -169,23 +169,31 @@ impl<K: Key> Lease<K> {
     /// # })?;
     /// # Ok::<(), Box<dyn std::error::Error>>(())
     /// ```
-    pub async fn renew_until<F: Future>(&mut self, event: F) -> Result<F::Output, Lost> {
-        let (mut event, tenure) = (pin!(event), self.tenure());
-        tenure.renew()?;
-        let mut renewed = None;
-        poll_fn(|cx| {
-            // An event that is there already takes no timer and no other waker.
-            if renewed.is_none() {
-                if let Poll::Ready(output) = event.as_mut().poll(cx) {
-                    return Poll::Ready(Ok(output));
+    // An `async fn` would store the event twice.
+    pub fn renew_until<F: Future>(
+        &mut self,
+        mut event: F,
+    ) -> impl Future<Output = Result<F::Output, Lost>> {
+        let tenure = self.tenure();
+        async move {
+            // SAFETY: a captured variable that is only borrowed stays in the block's future, which is pinned, until its drop.
+            let mut event = unsafe { Pin::new_unchecked(&mut event) };
+            tenure.renew()?;
+            let mut renewed = None;
+            poll_fn(|cx| {
+                // An event that is there already takes no timer and no other waker.
+                if renewed.is_none() {
+                    if let Poll::Ready(output) = event.as_mut().poll(cx) {
+                        return Poll::Ready(Ok(output));
+                    }
                 }
-            }
-            let renewed = renewed.get_or_insert_with(|| Renewed::new(tenure));
-            // First: if the lease is lost, the event stays where it is.
-            let waker = renewed.renew(cx.waker())?;
-            event.as_mut().poll(&mut Context::from_waker(waker)).map(Ok)
-        })
-        .await
+                let renewed = renewed.get_or_insert_with(|| Renewed::new(tenure));
+                // First: if the lease is lost, the event stays where it is.
+                let waker = renewed.renew(cx.waker())?;
+                event.as_mut().poll(&mut Context::from_waker(waker)).map(Ok)
+            })
+            .await
+        }
     }
 
     /// Returns the token if the lease is valid, without renewing it. A revoked lease is still valid during its grace

@@ -91,8 +91,11 @@ macro_rules! lease_methods {
             /// # Cancel safety
             ///
             /// This is cancel safe if the event is.
-            pub async fn renew_until<F: Future>(&mut self, event: F) -> Result<F::Output, Lost> {
-                self.lease.renew_until(event).await
+            pub fn renew_until<F: Future>(
+                &mut self,
+                event: F,
+            ) -> impl Future<Output = Result<F::Output, Lost>> {
+                self.lease.renew_until(event)
             }
 
             /// Returns the token without renewing, like [`Lease::check`].

@@ -3,7 +3,7 @@
 use core::any::Any;
 use core::fmt;
 use core::future::poll_fn;
-use core::pin::pin;
+use core::pin::Pin;
 use core::task::Context;
 use core::time::Duration;
 
@@ -132,10 +132,21 @@ impl<T, K> Job<T, K> {
     ///     Ok(())
     /// }
     /// ```
-    pub async fn renew_until<F: IntoFuture>(&self, event: F) -> Result<F::Output, Lost> {
-        let (mut event, mut wait) = (pin!(event.into_future()), self.claim().begin_wait());
-        poll_fn(|cx| event.as_mut().poll(&mut Context::from_waker(wait.arm(cx.waker())?)).map(Ok))
+    // An `async fn` would store the event twice.
+    pub fn renew_until<F: IntoFuture>(
+        &self,
+        event: F,
+    ) -> impl Future<Output = Result<F::Output, Lost>> {
+        let mut event = event.into_future();
+        async move {
+            // SAFETY: a captured variable that is only borrowed stays in the block's future, which is pinned, until its drop.
+            let mut event = unsafe { Pin::new_unchecked(&mut event) };
+            let mut wait = self.claim().begin_wait();
+            poll_fn(|cx| {
+                event.as_mut().poll(&mut Context::from_waker(wait.arm(cx.waker())?)).map(Ok)
+            })
             .await
+        }
     }
 
     /// Returns whether the handler should stop: the runner is [shutting down](super::Running::shutdown), or the lease

@@ -49,6 +49,16 @@ fn shut_down(running: Running, executor: &mut Executor) -> (u64, u64, u64) {
 }
 
 #[test]
+fn a_wait_stores_its_event_once() {
+    let (queue, mut executor) = (Queue::with(1), Executor::new(0));
+    let (running, _jobs) = start(&queue, &mut executor, move |job| async move {
+        let size = size_of_val(&job.renew_until(std::future::ready([0_u8; 4_096])));
+        if size < 4_096 + 256 { Ok(()) } else { Err(format!("{size} bytes").into()) }
+    });
+    assert_eq!(shut_down(running, &mut executor), (1, 0, 0));
+}
+
+#[test]
 fn a_handler_that_is_told_to_stop_can_renew_and_give_its_job_back() {
     for result in [|| Ok(()), || Err("interrupted".into())] {
         let (queue, mut executor) = (Queue::with(2), Executor::new(0));
