@@ -22,7 +22,7 @@ impl<K: Key> PermitTable<K> {
             let (mut lookup, mut shard) = self.find(at, &own.key, true);
             // Every conflicting request adopts the lock before it is granted, so the pool has room, unless the key's `Hash`
             // or `Eq` is inconsistent. An adoption without a grant would make the release remove another request's.
-            let pool = lookup.pool.map(|pool| &shard.pools.index[pool]);
+            let pool = lookup.pool.map(|pool| &shard.pools[pool]);
             let admits =
                 |reads| pool.is_none_or(|it| if reads { !it.has_writer } else { !it.is_held() });
             let Some(reads) = lock.adopt((at.shard(), shard.grants.vacant_key() as u32), &admits)

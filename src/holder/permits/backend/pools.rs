@@ -1,6 +1,6 @@
 //! The keys that have permits, readers or a writer, and the rule for admitting one more.
 
-use core::ops::Deref;
+use core::ops::{Deref, Index, IndexMut};
 use std::collections::BTreeMap;
 
 use crate::holder::common::role::Role;
@@ -57,7 +57,7 @@ impl<K> Deref for PoolKey<K> {
     }
 }
 
-/// One key's semaphore or read-write lock. It exists while it has a holder, or as its shard's [spare](Pools::retire).
+/// One key's semaphore or read-write lock. It exists while it has a holder, and [may stay](Pools::retire) after that.
 pub(super) struct Pool<K> {
     pub(super) key: PoolKey<K>,
     pub(super) is_permit: bool,
@@ -139,27 +139,48 @@ impl<K> Pool<K> {
     }
 }
 
-/// The pools of a shard.
+/// The position of [`Pools::inline`].
+const INLINE: usize = usize::MAX;
+
+/// The pools of a shard, by position.
+#[repr(C)]
 pub(super) struct Pools<K> {
+    /// Most shards have one pool at a time. With a standard key it is stored here, so that its requests write no hash chain.
+    inline: Option<Pool<K>>,
+    /// The other pools. Each has a holder, unless it is pinned.
     pub(super) index: KeyIndex<Pool<K>>,
-    /// The only position whose pool may have no holder, unless it is pinned.
-    spare: usize,
     /// The hashes whose pools stay while they are idle, once for each search that needs that.
     pub(super) pinned: Vec<u64>,
 }
 
 impl<K> Pools<K> {
     pub(super) fn new() -> Self {
-        Self { index: KeyIndex::new(), spare: NONE, pinned: Vec::new() }
+        Self { inline: None, index: KeyIndex::new(), pinned: Vec::new() }
     }
 
-    /// Frees the memory of a shard that has no pool but the spare, whose key runs no user code.
+    /// Frees the memory of a shard that has no grants.
     pub(super) fn shrink(&mut self) {
-        let spare = core::mem::replace(&mut self.spare, NONE);
-        if self.index.get(spare).is_some() {
-            self.remove(spare);
-        }
+        self.inline = None;
         self.index.compact();
+    }
+
+    /// Returns all pools and their positions.
+    pub(super) fn iter(&self) -> impl Iterator<Item = (usize, &Pool<K>)> {
+        self.inline.iter().map(|pool| (INLINE, pool)).chain(self.index.iter())
+    }
+
+    /// Returns the position of the pool for a key whose `Eq` may run under the lock.
+    #[inline(always)]
+    pub(super) fn find_standard(&self, at: Address, key: &K) -> Option<usize>
+    where
+        K: Eq,
+    {
+        if self.inline.as_ref().is_some_and(|it| it.is_permit == at.is_permit && *it.key == *key) {
+            return Some(INLINE);
+        }
+        // An empty index is not searched, as that would fetch its buckets.
+        (self.index.len() > 0).then_some(())?;
+        self.index.with_hash(at.index_hash()).find(|pool| *self.index[*pool].key == *key)
     }
 
     /// Adds a pool for a key that has none, and returns its position.
@@ -168,25 +189,30 @@ impl<K> Pools<K> {
         let is_permit = at.is_permit;
         let pool =
             Pool { key, is_permit, newest_grant: NONE, unused: 0, has_writer: false, crowd: None };
-        self.index.insert(at.index_hash(), pool)
+        // A user's key may own resources, so it is neither kept while idle nor dropped here.
+        if matches!(pool.key, PoolKey::Custom(_)) || self.inline.as_ref().is_some_and(Pool::is_held)
+        {
+            return self.index.insert(at.index_hash(), pool);
+        }
+        self.inline = Some(pool);
+        INLINE
     }
 
-    /// Keeps a pool that has lost its last holder as the spare, so that a recurring key is not inserted again. Returns
-    /// the key of the pool that was removed instead: the former spare, or this one.
+    /// Removes a pool that has lost its last holder, and returns its key. The inline pool stays until it is replaced, so
+    /// that a recurring key is not cloned again.
     #[inline(always)]
     pub(super) fn retire(&mut self, index: usize) -> Option<PoolKey<K>> {
-        // A user's key may own resources, and a crowd would hand out its slots in another order than a new pool.
-        let Pool { key: PoolKey::Standard(_), crowd: None, .. } = self.index[index] else {
-            return self.remove_unless_pinned(index);
-        };
-        let former = core::mem::replace(&mut self.spare, index);
-        let is_idle = former != index && self.index.get(former).is_some_and(|it| !it.is_held());
-        is_idle.then(|| self.remove(former))
+        // A crowd would hand out its slots in another order than a new pool.
+        let stays = index == INLINE && self[index].crowd.is_none();
+        if stays { None } else { self.remove_unless_pinned(index) }
     }
 
     /// Removes an idle pool and returns its key, unless its hash is pinned.
     pub(super) fn remove_unless_pinned(&mut self, index: usize) -> Option<PoolKey<K>> {
-        (!self.pinned.contains(&self.index.id(index).hash)).then(|| self.remove(index))
+        if index == INLINE {
+            return self.inline.take().map(|pool| pool.key);
+        }
+        (!self.pinned.contains(&self.index.id(index).hash)).then(|| self.index.remove(index).key)
     }
 
     /// Ends one pin of a hash. Adds the keys of the pools that only this one has kept.
@@ -199,11 +225,27 @@ impl<K> Pools<K> {
             }
         }
     }
+}
 
-    /// Removes a pool, and returns its key.
+impl<K> Index<usize> for Pools<K> {
+    type Output = Pool<K>;
+
     #[inline(always)]
-    fn remove(&mut self, index: usize) -> PoolKey<K> {
-        self.index.remove(index).key
+    fn index(&self, at: usize) -> &Pool<K> {
+        match &self.inline {
+            Some(pool) if at == INLINE => pool,
+            _ => &self.index[at],
+        }
+    }
+}
+
+impl<K> IndexMut<usize> for Pools<K> {
+    #[inline(always)]
+    fn index_mut(&mut self, at: usize) -> &mut Pool<K> {
+        match &mut self.inline {
+            Some(pool) if at == INLINE => pool,
+            _ => &mut self.index[at],
+        }
     }
 }
 
@@ -212,22 +254,29 @@ mod tests {
     use super::*;
 
     #[test]
-    fn only_the_last_idle_pool_is_kept() {
+    fn only_the_inline_pool_is_kept_while_it_is_idle() {
         let at = |key| Address { hash: Hash::from_bits(key), is_permit: true };
+        let hold = |pools: &mut Pools<u64>, key: PoolKey<u64>| {
+            let pool = pools.insert(at(*key), key);
+            pools[pool].newest_grant = 0;
+            pool
+        };
         let mut pools = Pools::new();
-        let [a, b, c] = [1, 2, 3].map(|key| pools.insert(at(key), PoolKey::Standard(key)));
-        let custom = pools.insert(at(4), PoolKey::Custom(Arc::new(4)));
-        let retire = |pools: &mut Pools<u64>, index| pools.retire(index).map(|key| *key);
+        let keys = [PoolKey::Custom(Arc::new(1)), PoolKey::Standard(2), PoolKey::Standard(3)];
+        let held = keys.map(|key| hold(&mut pools, key));
         assert_eq!(
-            [a, a, custom, b].map(|it| retire(&mut pools, it)),
-            [None, None, Some(4), Some(1)]
+            [2, 3].map(|key| pools.find_standard(at(key), &key)),
+            [Some(INLINE), Some(held[2])]
         );
-        // The spare has a holder again.
-        pools.index[b].newest_grant = 0;
-        assert_eq!(retire(&mut pools, c), None);
-        assert_eq!(
-            [1, 2, 3].map(|key| pools.index.with_hash(at(key).index_hash()).next()),
-            [None, Some(b), Some(c)]
-        );
+        assert_eq!(pools.iter().count(), 3);
+        let retire = |pool: usize| {
+            pools[pool].newest_grant = NONE;
+            pools.retire(pool).map(|key| *key)
+        };
+        assert_eq!(held.map(retire), [Some(1), None, Some(3)]);
+        assert_eq!(pools.find_standard(at(2), &2), Some(INLINE));
+        assert_eq!(pools.find_standard(Address { is_permit: false, ..at(2) }, &2), None);
+        assert_eq!(hold(&mut pools, PoolKey::Standard(4)), INLINE);
+        assert_eq!(pools.find_standard(at(2), &2), None);
     }
 }

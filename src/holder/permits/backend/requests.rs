@@ -183,7 +183,7 @@ impl<K: Key> Backend<K> for PermitTable<K> {
         if !options.queues {
             return Err(AcquireError::Held { by: None });
         }
-        if options.max_waiters.is_reached(|| shard.pools.index[pool].waiter_count()) {
+        if options.max_waiters.is_reached(|| shard.pools[pool].waiter_count()) {
             return Err(AcquireError::QueueFull);
         }
         self.time.may_wait()?;
@@ -259,7 +259,7 @@ impl<K: Key> Backend<K> for PermitTable<K> {
     fn is_held(&self, leases: &LeasesState<K>, key: &K) -> bool {
         let at = Address { hash: self.hash(leases, key), is_permit: false };
         let (lookup, shard) = self.find(at, key, false);
-        lookup.pool.is_some_and(|pool| shard.pools.index[pool].is_held())
+        lookup.pool.is_some_and(|pool| shard.pools[pool].is_held())
     }
 
     fn downgrade(&self, lease: &Grant) {

@@ -173,14 +173,13 @@ impl<K: Clone> Shard<K> {
         request: PermitRequest,
         now: u64,
     ) -> Option<usize> {
-        if self.pools.index[pool].has_waiters() { None } else { self.grant(pool, request, now) }
+        if self.pools[pool].has_waiters() { None } else { self.grant(pool, request, now) }
     }
 
     /// Grants a request if there is room, even if others are queued.
     #[inline(always)]
     pub(super) fn grant(&mut self, pool: usize, request: PermitRequest, now: u64) -> Option<usize> {
-        let (found, PermitRequest { id, role, term, margin }) =
-            (&mut self.pools.index[pool], request);
+        let (found, PermitRequest { id, role, term, margin }) = (&mut self.pools[pool], request);
         let (slot, deadline, older) =
             (found.admit(role)?, now.saturating_add(term), found.newest_grant);
         self.granted += 1;
@@ -222,7 +221,7 @@ impl<K: Clone> Shard<K> {
     /// Returns the grants of a pool and their indices, newest first.
     pub(super) fn grants_of(&self, pool: usize) -> impl Iterator<Item = (usize, &PermitEntry)> {
         let entry = |index| Some((index, self.grants.get(index)?));
-        iter::successors(entry(self.pools.index[pool].newest_grant), move |it| entry(it.1.older))
+        iter::successors(entry(self.pools[pool].newest_grant), move |it| entry(it.1.older))
     }
 
     /// Releases a live grant for which nobody waits, and returns a key to drop after the lock, if any. Returns `None`
@@ -230,12 +229,12 @@ impl<K: Clone> Shard<K> {
     #[inline(always)]
     pub(super) fn try_release(&mut self, lease: &PermitGrant) -> Option<Option<PoolKey<K>>> {
         let pool = self.find(lease).filter(|(it, _)| !it.is_expired)?.0.pool;
-        if self.pools.index[pool].has_waiters() {
+        if self.pools[pool].has_waiters() {
             return None;
         }
         self.remove(lease.entry.index as usize);
         self.released += 1;
-        Some(if self.pools.index[pool].is_held() { None } else { self.pools.retire(pool) })
+        Some(if self.pools[pool].is_held() { None } else { self.pools.retire(pool) })
     }
 
     /// Removes a grant. Returns its pool, which the caller [serves](Self::serve) next.
@@ -244,7 +243,7 @@ impl<K: Clone> Shard<K> {
         let PermitEntry { pool, slot, older, newer, .. } = self.grants[index];
         // `Slab::remove` is too large to be inlined, and copies the whole entry out.
         self.grants.try_remove(index);
-        let found = &mut self.pools.index[pool];
+        let found = &mut self.pools[pool];
         found.vacate(slot);
         *self.grants.get_mut(newer).map_or(&mut found.newest_grant, |it| &mut it.older) = older;
         if let Some(older) = self.grants.get_mut(older) {
@@ -257,7 +256,7 @@ impl<K: Clone> Shard<K> {
     pub(super) fn downgrade(&mut self, index: usize, now: u64, deferred: &mut Deferred<K>) {
         let grant = &mut self.grants[index];
         let pool = grant.pool;
-        (grant.role, self.pools.index[pool].has_writer) = (Role::Shared(0), false);
+        (grant.role, self.pools[pool].has_writer) = (Role::Shared(0), false);
         self.serve(pool, now, deferred);
     }
 
@@ -294,7 +293,7 @@ impl<K: Clone> Shard<K> {
         let (arrival, outcome) = (self.stats.waits, Outcome::Waiting);
         let index =
             self.waiters.insert(PermitWaiter { waker, outcome, request, pool, arrival, since });
-        self.pools.index[pool].queue().insert(arrival, index);
+        self.pools[pool].queue().insert(arrival, index);
         index
     }
 
@@ -309,7 +308,7 @@ impl<K: Clone> Shard<K> {
         match outcome {
             Outcome::Waiting => {
                 self.stats.waiting -= 1;
-                self.pools.index[pool].queue().remove(&arrival);
+                self.pools[pool].queue().remove(&arrival);
                 self.serve(pool, now, deferred);
                 (None, waker)
             }
@@ -323,17 +322,17 @@ impl<K: Clone> Shard<K> {
     /// Grants the waiters at the front of a queue while there is room. Removes the pool if it is left empty.
     pub(super) fn serve(&mut self, pool: usize, now: u64, deferred: &mut Deferred<K>) {
         loop {
-            let Some(first) = self.pools.index[pool].waiters().next() else { break };
+            let Some(first) = self.pools[pool].waiters().next() else { break };
             let PermitWaiter { request, since, .. } = self.waiters[first];
             let Some(index) = self.grant(pool, request, now) else { break };
-            self.pools.index[pool].queue().pop_first();
+            self.pools[pool].queue().pop_first();
             self.waiters[first].outcome = Outcome::Granted { index, serial: self.granted };
             deferred.wakers.extend(self.waiters[first].waker.take());
             self.stats.waiting -= 1;
             self.stats.hand_overs += 1;
             self.stats.wait_duration.record(self.rate.duration_floor(now.saturating_sub(since)));
         }
-        if !self.pools.index[pool].is_held() {
+        if !self.pools[pool].is_held() {
             deferred.keys.extend(self.pools.remove_unless_pinned(pool));
         }
     }
@@ -344,7 +343,7 @@ impl<K: Clone> Shard<K> {
             if let Outcome::Waiting = waiter.outcome {
                 waiter.outcome = Outcome::Closed;
                 deferred.wakers.extend(waiter.waker.take());
-                self.pools.index[waiter.pool].queue().remove(&waiter.arrival);
+                self.pools[waiter.pool].queue().remove(&waiter.arrival);
             }
         }
         self.stats.waiting = 0;
@@ -413,8 +412,7 @@ impl<K: Clone> Shard<K> {
     /// Returns the pools that have waiters.
     pub(super) fn queues(&self) -> Vec<Queue<PoolKey<K>>> {
         // Most shards have no waiters, and the index is as long as their largest burst.
-        let pools =
-            self.pools.index.iter().take(if self.stats.waiting == 0 { 0 } else { usize::MAX });
+        let pools = self.pools.iter().take(if self.stats.waiting == 0 { 0 } else { usize::MAX });
         let queue = |(index, pool): (usize, &Pool<K>)| Queue {
             key: pool.key.clone(),
             needs_one: pool.is_permit,

@@ -18,6 +18,8 @@ use crate::time::Timebase;
 
 pub(super) const SHARDS: u16 = if cfg!(any(leasehold_loom, leasehold_shuttle)) { 1 } else { 64 };
 
+/// Every request reads this, so the alignment keeps other allocations off its cache lines.
+#[repr(align(64))]
 pub(super) struct PermitTable<K> {
     pub(super) time: Arc<dyn Timebase>,
     pub(super) table: Arc<dyn PermitHost<K>>,
@@ -88,13 +90,12 @@ impl<K: Key> PermitTable<K> {
         key: &K,
         inserts: bool,
     ) -> (Lookup<'_, K>, impl DerefMut<Target = Shard<K>>) {
-        let hash = at.index_hash();
         if is_standard::<K>() {
             let shard = self.lock(at.shard());
-            let index = &shard.pools.index;
-            let pool = index.with_hash(hash).find(|pool| *index[*pool].key == *key);
+            let pool = shard.pools.find_standard(at, key);
             return (Lookup { pool, copy: None, _pin: None }, shard);
         }
+        let hash = at.index_hash();
         let (mut copy, mut pin, mut had_match) = (None, None, false);
         let lock = |has_match| {
             if has_match {
