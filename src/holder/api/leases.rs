@@ -9,7 +9,6 @@ use super::holder::Holder;
 use crate::clock::Clock;
 use crate::holder::common::ends::Ends;
 use crate::holder::common::error::{RevokeError, Unreachable};
-use crate::holder::common::name::Name;
 use crate::holder::common::reply::Reply;
 use crate::holder::state::{Anchored, Anchors, HolderState, LeasesState};
 use crate::monitor::recording::Recording;
@@ -155,7 +154,7 @@ impl<K: Key> Leases<K> {
     // The name and the term are usually constants, and most of the work on them folds.
     #[cfg_attr(not(debug_assertions), inline(always))]
     pub fn holder(&self, name: impl Into<Arc<str>>, term: Duration) -> Holder<K> {
-        Holder::new(HolderState::new(&self.state, Name::new(name), term))
+        Holder::new(HolderState::new(&self.state, name, term))
     }
 
     /// Returns the name of a key's current holder, without acquiring the key. The result may be stale by the time you

@@ -18,16 +18,24 @@ enum Text {
 }
 
 impl Name {
+    pub(crate) const EMPTY: Self = Self(Text::Inline { len: 0, bytes: [0; INLINE_MAX] });
+
+    /// Replaces the name in place. Moving a name that was just built would stall on the narrow stores that built it.
     #[inline(always)]
-    pub(crate) fn new<N: Into<Arc<str>>>(name: N) -> Self {
-        match as_str(&name).filter(|text| text.len() <= INLINE_MAX) {
-            Some(text) => {
-                let mut bytes = [0; INLINE_MAX];
+    pub(crate) fn set<N: Into<Arc<str>>>(&mut self, name: N) {
+        match (as_str(&name).filter(|text| text.len() <= INLINE_MAX), &mut self.0) {
+            (Some(text), Text::Inline { len, bytes }) => {
                 bytes[..text.len()].copy_from_slice(text.as_bytes());
-                Self(Text::Inline { len: text.len() as u8, bytes })
+                *len = text.len() as u8;
             }
-            None => Self(Text::Shared(name.into())),
+            _ => self.0 = Text::Shared(name.into()),
         }
+    }
+
+    /// Returns whether dropping the name frees nothing.
+    #[inline(always)]
+    pub(crate) fn is_inline(&self) -> bool {
+        matches!(self.0, Text::Inline { .. })
     }
 
     /// Returns the name as reports and errors have it.
@@ -59,7 +67,7 @@ impl Deref for Name {
 
     fn deref(&self) -> &str {
         match &self.0 {
-            // SAFETY: `new` copied these bytes from a whole `str`.
+            // SAFETY: `set` copied these bytes from a whole `str`.
             Text::Inline { len, bytes } => unsafe {
                 core::str::from_utf8_unchecked(&bytes[..usize::from(*len)])
             },
@@ -78,15 +86,22 @@ impl fmt::Debug for Name {
 mod tests {
     use super::*;
 
+    fn named(text: impl Into<Arc<str>>) -> Name {
+        let mut name = Name::EMPTY;
+        name.set("the former holder's");
+        name.set(text);
+        name
+    }
+
     #[test]
     fn a_name_keeps_its_text_at_every_length_and_from_every_type() {
         for len in 0..2 * INLINE_MAX {
             let text = "a".repeat(len) + "é";
-            let short = [Name::new(&*text), Name::new(text.clone())];
+            let short = [named(&*text), named(text.clone())];
             for name in &short {
-                assert_eq!(matches!(name.0, Text::Inline { .. }), text.len() <= INLINE_MAX);
+                assert_eq!(name.is_inline(), text.len() <= INLINE_MAX);
             }
-            for name in short.iter().chain([&Name::new(Box::<str>::from(&*text))]) {
+            for name in short.iter().chain([&named(Box::<str>::from(&*text))]) {
                 assert_eq!((&**name, &*name.to_shared()), (&*text, &*text));
             }
         }
@@ -95,6 +110,6 @@ mod tests {
     #[test]
     fn a_shared_name_is_not_copied() {
         let name = Arc::<str>::from("ann");
-        assert!(Arc::ptr_eq(&Name::new(name.clone()).to_shared(), &name));
+        assert!(Arc::ptr_eq(&named(name.clone()).to_shared(), &name));
     }
 }

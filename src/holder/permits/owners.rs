@@ -11,6 +11,7 @@ use crate::holder::state::LeasesState;
 use crate::holder::state::seam::{Owners, Source};
 use crate::store::into_key::IntoKey;
 use crate::store::key::Key;
+use crate::sync::spaced::Spaced;
 
 /// Returns the source of permits and shared leases, and creates it at its first use.
 pub(super) fn source<K: Key>(leases: &LeasesState<K>) -> Result<&Source<K>, AcquireError> {
@@ -27,7 +28,7 @@ pub(super) fn source<K: Key>(leases: &LeasesState<K>) -> Result<&Source<K>, Acqu
             Source { backend: backend.clone(), keeper: keeper.clone(), compose: Some(compose) }
         }
     };
-    Ok(leases.permits.get_or_init(|| source))
+    Ok(leases.permits.get_or_init(|| Spaced::new(source)))
 }
 
 impl<K: Key> Leases<K> {

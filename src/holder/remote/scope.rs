@@ -14,7 +14,6 @@ use crate::holder::api::lease::Lease;
 use crate::holder::api::leases::Leases;
 use crate::holder::api::watch::Watch;
 use crate::holder::common::error::{Cause, Lost};
-use crate::holder::common::name::Name;
 use crate::holder::common::reply::Reply;
 use crate::holder::common::role::Role;
 use crate::holder::state::unshared::Unshared;
@@ -152,8 +151,7 @@ impl<K: Key> Scope<K> {
     /// Creates a stand-in for another process's grant, valid until a tick.
     pub(crate) fn shadow(&self, key: K, grant: &Listed, until: u64) -> Shadow<K> {
         // A term of zero means no margin: the shadow ends exactly at its deadline.
-        let holder =
-            HolderState::new(&self.shadows, Name::new(grant.holder.clone()), Duration::ZERO);
+        let holder = HolderState::new(&self.shadows, grant.holder.clone(), Duration::ZERO);
         let lease = self.unshared.grant(grant.token, until, 0);
         Shadow(Tenure::unshared(holder, key, lease))
     }

@@ -3,10 +3,10 @@
 //! Every request writes its holder's reference count and roster. When two threads collide there, the holder splits
 //! into *lanes*: copies of itself with their own count and roster, among which threads choose by their number.
 
-use core::iter;
 use core::mem::{ManuallyDrop, MaybeUninit};
 use core::ptr::{self, NonNull};
 use core::time::Duration;
+use core::{array, iter};
 use std::panic::{AssertUnwindSafe, catch_unwind, resume_unwind};
 
 use super::anchor::{Anchored, Anchors, HasHolders};
@@ -23,6 +23,7 @@ use crate::id::HolderId;
 use crate::store::key::Key;
 use crate::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use crate::sync::once_box::OnceBox;
+use crate::sync::spaced::Spaced;
 use crate::sync::std_arc::{Arc, Weak};
 use crate::sync::thread_number::{self, LANES};
 use crate::time::{NOT_GRANTING, Timebase};
@@ -66,10 +67,10 @@ pub(crate) struct HolderState<K: Key> {
     pub(crate) terms: Terms,
     is_ended: AtomicBool,
     /// Set by the first collision, or to none by [`end`](Self::end), so that no lane appears after it.
-    lanes: OnceBox<Vec<Arc<Self>>>,
+    lanes: OnceBox<Spaced<Option<[Arc<Self>; LANES]>>>,
     /// A copy of the holder whose backend grants permits and shared leases. Set by the first such request, or to none by
     /// [`end`](Self::end).
-    permit_holder: OnceBox<Option<Arc<Self>>>,
+    permit_holder: OnceBox<Spaced<Option<Arc<Self>>>>,
     #[cfg(feature = "tracing")]
     pub(super) waits: OnceBox<crate::sync::Lock<Waits>>,
     /// The name as ends have it. Each lane has its own, so that threads share no reference count.
@@ -118,7 +119,7 @@ impl<K: Key> HolderState<K> {
     #[cfg_attr(not(debug_assertions), inline(always))]
     pub(crate) fn new(
         leases: &Anchored<LeasesState<K>, Anchors<LeasesState<K>>>,
-        name: Name,
+        name: impl Into<Arc<str>>,
         term: Duration,
     ) -> Arc<Self> {
         let rate = leases.rate;
@@ -135,7 +136,8 @@ impl<K: Key> HolderState<K> {
         let holder = leases.take_spare().unwrap_or_else(|| Self::allocate(leases));
         // SAFETY: nothing else refers to it.
         let state = unsafe { &mut *Arc::as_ptr(&holder).cast_mut() };
-        (state.name, state.terms) = (name, terms);
+        state.name.set(name);
+        state.terms = terms;
         holder
     }
 
@@ -145,7 +147,7 @@ impl<K: Key> HolderState<K> {
         Self::with(
             NonNull::from(&leases.plain),
             leases.for_holder(),
-            Name::new(""),
+            Name::EMPTY,
             Terms::default(),
             None,
         )
@@ -204,12 +206,22 @@ impl<K: Key> HolderState<K> {
         if !is_plain || state.lanes.get().is_some() || state.roster.len() > CACHED_SLOTS_MAX {
             return;
         }
-        (state.name, state.shared_name, state.permit_holder) =
-            (Name::new(""), OnceBox::default(), OnceBox::default());
+        if !state.name.is_inline()
+            || state.shared_name.get().is_some()
+            || state.permit_holder.get().is_some()
+        {
+            state.clear();
+        }
         #[cfg(feature = "tracing")]
         drop(core::mem::take(&mut state.waits));
         // SAFETY: `get_mut` has succeeded.
         unsafe { Anchored::<LeasesState<K>>::give_back(self) };
+    }
+
+    #[inline(never)]
+    fn clear(&mut self) {
+        (self.name, self.shared_name, self.permit_holder) =
+            (Name::EMPTY, OnceBox::default(), OnceBox::default());
     }
 
     /// Returns a holder with the same name and terms.
@@ -262,8 +274,12 @@ impl<K: Key> HolderState<K> {
     /// Returns the lane for a request of the calling thread: the holder itself, unless it is contended.
     #[inline(always)]
     pub(crate) fn lane(self: &Arc<Self>) -> Arc<Self> {
-        let lane = self.lanes.get().and_then(|lanes| lanes.get(thread_number::lane()));
-        lane.unwrap_or(self).clone()
+        self.lanes().map_or(self, |lanes| &lanes[thread_number::lane()]).clone()
+    }
+
+    #[inline(always)]
+    fn lanes(&self) -> Option<&[Arc<Self>; LANES]> {
+        self.lanes.get()?.as_ref()
     }
 
     #[inline(always)]
@@ -273,13 +289,13 @@ impl<K: Key> HolderState<K> {
 
     /// Returns the permit holder, or `None` if the holder was ended without one. The leases have their source of permits.
     pub(crate) fn create_permit_holder(&self) -> Option<&Arc<Self>> {
-        let source = NonNull::from(self.leases.permits.get()?);
+        let source = NonNull::from(&**self.leases.permits.get()?);
         let permit_holder = || match self.root.as_ref().and_then(Weak::upgrade) {
             // Ending a holder reaches only its own.
             Some(root) => root.create_permit_holder().cloned(),
             None => Some(self.copy(source, None)),
         };
-        self.permit_holder.get_or_init(permit_holder).as_ref()
+        self.permit_holder.get_or_init(|| Spaced::new(permit_holder())).as_ref()
     }
 
     /// Claims a slot for a request. May replace a lane by its holder.
@@ -318,7 +334,7 @@ impl<K: Key> HolderState<K> {
     fn split(self: &Arc<Self>) {
         if self.root.is_none() {
             let lane = |_| self.copy(self.source, Some(Arc::downgrade(self)));
-            self.lanes.get_or_init(|| (0..LANES).map(lane).collect());
+            self.lanes.get_or_init(|| Spaced::new(Some(array::from_fn(lane))));
         }
     }
 
@@ -342,7 +358,7 @@ impl<K: Key> HolderState<K> {
     fn tenures(&self) -> Vec<Tenure<K>> {
         let mut tenures = Vec::new();
         self.roster.add_entries(&mut tenures);
-        for lane in self.lanes.get().map_or(&[][..], Vec::as_slice) {
+        for lane in self.lanes().map_or(&[][..], |lanes| lanes) {
             lane.roster.add_entries(&mut tenures);
         }
         tenures
@@ -375,7 +391,8 @@ impl<K: Key> HolderState<K> {
     pub(crate) fn end(&self) {
         #[cfg(feature = "tracing")]
         let _after_release = crate::sync::log::Postpone::new();
-        let lanes = self.lanes.get_or_init(Vec::new).iter().map(|lane| &**lane);
+        let lanes = self.lanes.get_or_init(|| Spaced::new(None)).as_ref();
+        let lanes = lanes.map_or(&[][..], |lanes| lanes).iter().map(|lane| &**lane);
         for lane in iter::once(self).chain(lanes) {
             // Relaxed: the scan begins with a fence.
             lane.is_ended.store(true, Ordering::Relaxed);
@@ -386,7 +403,7 @@ impl<K: Key> HolderState<K> {
     }
 
     fn end_permit_holder(&self) {
-        if let Some(permit_holder) = self.permit_holder.get_or_init(|| None) {
+        if let Some(permit_holder) = &**self.permit_holder.get_or_init(|| Spaced::new(None)) {
             permit_holder.end();
         }
     }
@@ -431,7 +448,7 @@ mod tests {
 
     fn split_holder() -> Arc<HolderState<String>> {
         let leases = Anchored::new(Leases::new().state().clone());
-        let holder = HolderState::new(&leases, Name::new("ann"), Duration::from_secs(60));
+        let holder = HolderState::new(&leases, "ann", Duration::from_secs(60));
         holder.split();
         holder
     }

@@ -18,6 +18,7 @@ use crate::id::HolderId;
 use crate::store::key::Key;
 use crate::sync::Lock;
 use crate::sync::once_box::OnceBox;
+use crate::sync::spaced::Spaced;
 use crate::sync::std_arc::Arc;
 use crate::sync::std_atomic::AtomicU64 as Count;
 use crate::time::{StandingRenewal, Timebase};
@@ -50,7 +51,7 @@ pub(crate) struct LeasesState<K: Key> {
     /// The recordings that [`Leases::record`](crate::Leases::record) has begun.
     pub(crate) recordings: Recordings<K>,
     /// The source of permits and shared leases. The first such request creates it, so other programs do not compile it.
-    pub(crate) permits: OnceBox<Source<K>>,
+    pub(crate) permits: OnceBox<Spaced<Source<K>>>,
 }
 
 /// A takeover ends one lease and then is granted another. Closing the table in between would lose both, so that is left
@@ -110,7 +111,10 @@ impl<K: Key> LeasesState<K> {
 
     /// Returns the backends that are in use.
     pub(crate) fn backends(&self) -> impl Iterator<Item = &dyn Backend<K>> {
-        [&self.plain].into_iter().chain(self.permits.get()).map(|source| &*source.backend)
+        [&self.plain]
+            .into_iter()
+            .chain(self.permits.get().map(|it| &**it))
+            .map(|source| &*source.backend)
     }
 
     /// Returns the keys that have waiters for a permit, or for a shared or exclusive lease.
