@@ -128,10 +128,11 @@ fn main() -> io::Result<ExitCode> {
     let mut status = ExitCode::SUCCESS;
     for &(kind, _) in kinds {
         let model = measure(kind)?;
-        let (busiest, writer) = model.busiest();
+        let (busiest, instructions) = model.busiest();
         print!("{kind:20} {:5.2} {busiest:6.3}", model.moves_per_request());
         if if kind == CONTROL { busiest < 1.0 } else { busiest > LIMIT } {
-            print!("   FAILED, written by {}", function_at(writer).unwrap_or_default());
+            let [writer, fetcher] = instructions.map(|it| function_at(it).unwrap_or_default());
+            print!("   FAILED, written by {writer}, fetched by {fetcher}");
             status = ExitCode::FAILURE;
         }
         println!();

@@ -12,6 +12,8 @@ struct Line {
     holders: u64,
     /// The instruction that wrote it last, if a request did.
     writer: Option<usize>,
+    /// The instruction that had to fetch it last. It tells false sharing from true.
+    fetcher: usize,
     /// The number of counted requests in which it moved.
     moves: usize,
 }
@@ -60,6 +62,9 @@ impl Model {
                 if is_stale || writes && line.holders & !me != 0 {
                     self.moved.insert(at);
                 }
+                if is_stale {
+                    line.fetcher = self.instruction;
+                }
                 line.holders = if writes { me } else { line.holders | me };
                 line.writer = writes.then_some(self.instruction).or(line.writer);
             }
@@ -74,9 +79,9 @@ impl Model {
         self.lines.values().map(|line| line.moves).sum::<usize>() as f64 / self.requests as f64
     }
 
-    /// Returns the share of requests that move the busiest line, and the instruction that wrote it last.
-    pub(crate) fn busiest(&self) -> (f64, usize) {
+    /// Returns the share of requests that move the busiest line, and the instructions that wrote and fetched it last.
+    pub(crate) fn busiest(&self) -> (f64, [usize; 2]) {
         let line = self.lines.values().max_by_key(|line| line.moves).expect("requests use memory");
-        (line.moves as f64 / self.requests as f64, line.writer.unwrap_or(0))
+        (line.moves as f64 / self.requests as f64, [line.writer.unwrap_or(0), line.fetcher])
     }
 }
