@@ -1,7 +1,6 @@
 //! Random schedules of workers that claim, finish, fail, hang, panic and end, of revocations, jumps of the clock,
 //! closing and draining, each compared with a plain model after every step. A failure names its seed.
 
-use std::mem;
 use std::panic::{AssertUnwindSafe, catch_unwind, resume_unwind};
 use std::time::Duration;
 
@@ -12,7 +11,7 @@ use leasehold::claims::{Claim, NextError, PushOptions, Unfinished, Worker};
 use crate::claims::model::{Answer, MAX_ATTEMPTS, Model, Stage, TERM};
 use crate::claims::{Jobs, Queue};
 use crate::support::Task;
-use crate::support::schedules::for_each_seed;
+use crate::support::schedules::{for_each_seed, forget};
 
 const STEPS: usize = 60;
 const KEYS: usize = 6;
@@ -177,7 +176,7 @@ impl Simulation {
                 self.model.drop_claim(number);
             }
             10 => {
-                mem::forget(claim);
+                forget(claim);
                 self.model.claims[number].is_forgotten = true;
             }
             _ => {

@@ -1,7 +1,10 @@
 //! Seeds and random choices for simulations.
 
+use std::any::Any;
+use std::cell::RefCell;
 use std::env;
 use std::fmt::Debug;
+use std::mem::ManuallyDrop;
 use std::panic::{AssertUnwindSafe, catch_unwind};
 use std::str::FromStr;
 use std::time::Duration;
@@ -47,7 +50,17 @@ fn run_seeds(count: u64, schedule: &dyn Fn(u64)) {
     for seed in number::<u64>("LEASEHOLD_SEED").map_or(0..count, |seed| seed..seed + 1) {
         let run = catch_unwind(AssertUnwindSafe(|| schedule(seed)));
         assert!(run.is_ok(), "run it again with LEASEHOLD_SEED={seed}");
+        drop(FORGOTTEN.with(|all| all.take()));
     }
+}
+
+thread_local! {
+    static FORGOTTEN: ManuallyDrop<RefCell<Vec<Box<dyn Any>>>> = const { ManuallyDrop::new(RefCell::new(Vec::new())) };
+}
+
+/// Like `mem::forget`, until the current seed has run. A lease keeps its table alive, so long runs cannot leak them.
+pub fn forget(value: impl Any) {
+    FORGOTTEN.with(|all| all.borrow_mut().push(Box::new(value)));
 }
 
 /// Returns the time of so many ticks of the manual clock.

@@ -13,7 +13,7 @@ use leasehold::{AcquireError, Cause, Fenced, Token};
 use super::Vote;
 use crate::support::Task;
 use crate::support::model::{Answer, Model, TERM};
-use crate::support::schedules::{for_each_seed, ticks};
+use crate::support::schedules::{for_each_seed, forget, ticks};
 
 const STEPS: usize = 50;
 const NAMES: [&str; 3] = ["ann", "bob", "carl"];
@@ -130,7 +130,7 @@ impl Simulation {
                     self.expected.push(Seen::Leader(name, lead.token(), self.values));
                 }
             }
-            7 => std::mem::forget(self.leads[lease].take()),
+            7 => forget(self.leads[lease].take()),
             8 => {
                 let resigned = self.leads[lease].take().unwrap().resign();
                 assert_eq!(resigned.is_err(), is_over);

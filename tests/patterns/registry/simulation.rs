@@ -13,7 +13,7 @@ use leasehold::{AcquireError, Cause};
 
 use super::watchers::{Known, Watcher};
 use crate::support::model::{Answer, KEYS, Model, TERM};
-use crate::support::schedules::{for_each_seed, ticks};
+use crate::support::schedules::{for_each_seed, forget, ticks};
 use crate::support::vec_map::VecMap;
 use crate::support::{Task, World};
 
@@ -163,7 +163,7 @@ impl Simulation {
             7 => {
                 self.model.renew(lease);
                 let _ = owned.renew();
-                std::mem::forget(self.owned[lease].take());
+                forget(self.owned[lease].take());
             }
             8 => {
                 drop(self.owned[lease].take());

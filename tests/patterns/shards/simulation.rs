@@ -14,7 +14,7 @@ use leasehold::Lease;
 use leasehold::shards::{Member, Shards};
 
 use super::model::{DRAIN, MEMBERS, Model, Presence, SHARDS, STEP, TERM};
-use crate::support::schedules::for_each_seed;
+use crate::support::schedules::{for_each_seed, forget};
 use crate::support::{Task, World};
 
 const STEPS: usize = 20;
@@ -169,7 +169,7 @@ impl Simulation {
             0..5 => {
                 assert_eq!(self.work[at].lease.renew().is_ok(), self.model.renew(shard, number));
             }
-            5 => std::mem::forget(self.work.swap_remove(at).lease),
+            5 => forget(self.work.swap_remove(at).lease),
             6 => {
                 let lease = self.work.swap_remove(at).lease;
                 let panics = move || {

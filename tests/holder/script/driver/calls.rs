@@ -8,6 +8,7 @@ use std::time::Duration;
 
 use crate::support::TICK;
 use crate::support::keys::planned_panic;
+use crate::support::schedules::forget;
 use leasehold::permits::Mode;
 use leasehold::{Cause, Leases};
 
@@ -113,7 +114,7 @@ impl<K: Numbered> Driver<'_, K> {
         match action {
             Action::Leak(_) => {
                 self.has_leaked |= self.guarantees.is_kept(lease);
-                return mem::forget(held);
+                return forget(held);
             }
             Action::Release(_) => {
                 let released = self.call(|| with_lease!(held, it => it.release()));
