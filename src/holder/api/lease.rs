@@ -147,7 +147,8 @@ impl<K: Key> Lease<K> {
     ///
     /// # Cancel safety
     ///
-    /// This is cancel safe if `event` is. After cancellation, the lease stays valid for one term.
+    /// This is cancel safe if `event` is. If the future was polled, the lease stays valid for one term after cancellation.
+    /// `select!` may never poll it, so call [`renew`](Self::renew) in the other branches.
     ///
     /// # Example
     ///
