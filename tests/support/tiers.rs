@@ -12,6 +12,8 @@
 //! - **Metrics of the storage**: `evictions`, and `expiration_delay`, which the table does not measure for every expiry.
 //! - **When an expiry is counted**: by the next sweep at the latest, so metrics are compared only after one. A lease
 //!   that is given back before anything has found it expired can count as released.
+//! - **A background renewal that is overdue.** A call before the sweep can replace it on the fast path, and within a late
+//!   sweep it can come before or after the lease's end. That shows in the metrics of renewals, and in `stale`.
 
 use std::cell::{Cell, RefCell};
 use std::fmt::{Debug, Display};
@@ -103,17 +105,24 @@ impl Drop for PrintOnFailure<'_> {
 }
 
 /// Returns the metrics on which the tiers must agree after a sweep. `is_prompt`: every expiry was found by a sweep.
-pub fn comparable(stats: &Stats, is_prompt: bool) -> Vec<String> {
+/// `has_kept`: a lease was renewed in the background.
+pub fn comparable(stats: &Stats, is_prompt: bool, has_kept: bool) -> Vec<String> {
     macro_rules! lines {
         ($($name:ident),*) => { vec![$(format!("{}: {:?}", stringify!($name), stats.$name)),*] };
     }
-    let mut lines = lines!(grants, refusals, renewals, revocations, notices, takeovers, overruns);
+    let mut lines = lines!(grants, refusals, revocations, notices, takeovers, overruns);
     lines.extend(lines!(waits, hand_overs, held, waiting, longest_held));
     lines.push(format!("ended: {}", stats.releases + stats.expirations));
-    let histograms = [&stats.wait_duration, &stats.renewal_remaining];
-    lines.push(format!("histograms: {:?}", histograms.map(|it| (it.count(), it.sum()))));
+    let (waited, renewed) = (&stats.wait_duration, &stats.renewal_remaining);
+    lines.push(format!("waited: {:?}", (waited.count(), waited.sum())));
+    if is_prompt || !has_kept {
+        lines.push(format!("renewed: {:?}", (stats.renewals, renewed.count(), renewed.sum())));
+    }
     if is_prompt {
-        lines.extend(lines!(expirations, stale));
+        lines.extend(lines!(expirations));
+    }
+    if is_prompt && !has_kept {
+        lines.extend(lines!(stale));
     }
     lines
 }

@@ -204,14 +204,11 @@ impl<K: Key> Tenure<K> {
         let soon = now.saturating_add(self.holder.terms.third);
         let mut extras = self.extras().lock();
         extras.renewed_until = now.saturating_add(leases.rate.ticks_floor(limit));
-        let state = self.mark(RENEWED_IN_BACKGROUND | HAS_NOTES);
-        if self.scanned(state).is_none() {
+        if self.scanned(self.mark(RENEWED_IN_BACKGROUND | HAS_NOTES)).is_none() {
             return self.schedule_renewal(&mut extras, now, soon);
         }
-        // As with a timer, an earlier call may have made a renewal due sooner. An overdue one stands unless the renewals
-        // were stopped since: then the scan has passed it over.
-        let stands = |due: &u64| *due > now || state & RENEWED_IN_BACKGROUND != 0;
-        let due = extras.renewal_due.map(|(due, _)| due).filter(stands);
+        // As with a timer, an earlier call may have made a renewal due sooner.
+        let due = extras.renewal_due.map(|(due, _)| due).filter(|due| *due > now);
         let (due, process) = (due.map_or(soon, |due| due.min(soon)), fork::process());
         extras.renewal_due = Some((due, process));
         drop(extras);

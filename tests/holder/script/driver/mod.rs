@@ -115,6 +115,8 @@ pub(crate) struct Driver<'a, K: Key> {
     is_swept: bool,
     /// So far, only sweeps have run while that was not so.
     is_prompt: bool,
+    /// A call has asked for renewals in the background.
+    has_kept: bool,
     is_closed: bool,
     /// A lease was leaked while it was renewed in the background.
     has_leaked: bool,
@@ -142,6 +144,7 @@ impl<'a, K: Numbered> Driver<'a, K> {
             serial: 0,
             is_swept: true,
             is_prompt: true,
+            has_kept: false,
             is_closed: false,
             has_leaked: false,
             revoked: 0,
@@ -229,6 +232,7 @@ impl<'a, K: Numbered> Driver<'a, K> {
 
     fn act(&mut self, action: Action) {
         self.is_shaken |= self.trial.is_some();
+        self.has_kept |= matches!(action, Action::RenewFor(..) | Action::RenewUntil(_));
         self.is_prompt &=
             self.is_swept || matches!(action, Action::Advance(_) | Action::Sweep | Action::Pass(_));
         match action {

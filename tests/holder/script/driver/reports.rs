@@ -20,7 +20,7 @@ impl<K: Numbered> Driver<'_, K> {
                 vec![format!("{:?}", cycles.map(|cycles| holders(&cycles)))]
             }
             Action::Stats => {
-                let lines = comparable(&leases.stats(), self.is_prompt);
+                let lines = comparable(&leases.stats(), self.is_prompt, self.has_kept);
                 if self.is_swept { lines } else { Vec::new() }
             }
             Action::Ends => {
