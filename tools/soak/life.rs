@@ -172,7 +172,8 @@ fn move_time(
                 clock.advance(plan.jump);
             }
         } else if random.u32(..300) == 0 {
-            if plan.steps_back {
+            // A step back can extend a lease by a whole jump, which only a jump forward ends in time.
+            if plan.steps_back && random.bool() {
                 clock.step_back(plan.jump);
                 behind = 1 + random.u64(..50);
             } else {
