@@ -57,7 +57,8 @@ fn the_last_holder_against_the_last_handle() {
 fn a_new_holder_against_the_return_of_a_spare() {
     explore(2, &["granted"], |outcomes| {
         let world = World::new();
-        let ann = world.holder("ann");
+        // Only a holder that owns an allocation gets new atomics.
+        let ann = world.holder("a name that is too long to be inline");
         let dropper = thread::spawn(move || drop(ann));
         assert!(world.holder("bob").permit(1, 1).if_free().wait().is_ok());
         dropper.join().unwrap();
