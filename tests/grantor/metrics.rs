@@ -43,6 +43,10 @@ fn on_both(scenario: fn(&Leases<u64>, &dyn Fn(u32))) -> Stats {
     let remote = process.leases().stats();
     let mut expected = local.stats();
     expected.refusals -= expected.takeovers;
+    if cfg!(leasehold_tiny) {
+        // A slot's stamps run out after a few grants, which evicts its key.
+        expected.evictions = 0;
+    }
     assert_eq!(remote, expected);
     local.stats()
 }
