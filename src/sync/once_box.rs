@@ -39,6 +39,15 @@ impl<T> OnceBox<T> {
         unsafe { value.cast::<T>().as_ref() }
     }
 
+    /// Returns whether the box has a value. Unlike [`get`](Self::get), it is never stale in a model.
+    #[inline]
+    pub(crate) fn is_set(&mut self) -> bool {
+        #[cfg(leasehold_loom)]
+        return !self.0.latest().is_null();
+        #[cfg(not(leasehold_loom))]
+        self.get().is_some()
+    }
+
     #[inline]
     pub(crate) fn get_or_init(&self, make: impl FnOnce() -> T) -> &T {
         self.get().unwrap_or_else(|| self.init(make))

@@ -274,3 +274,12 @@ impl AtomicU64 {
         self.0.fetch_add(0, Ordering::Relaxed)
     }
 }
+
+impl<T> AtomicPtr<T> {
+    /// Returns the latest value. The caller's exclusive access may come from an `Arc` that loom does not see, and then loom
+    /// would let a load return an older one.
+    pub(crate) fn latest(&mut self) -> *mut T {
+        // Acquire: stands in for that `Arc`.
+        self.0.fetch_update(Ordering::Acquire, Ordering::Acquire, Some).expect("it never declines")
+    }
+}

@@ -51,6 +51,19 @@ fn the_last_holder_against_the_last_handle() {
     });
 }
 
+/// The thread that drops the last clone finds that another has ended the holder, and does not keep it as the spare.
+#[test]
+fn the_end_of_a_holder_against_the_drop_of_its_clone() {
+    explore(2, &["granted"], |outcomes| {
+        let world = World::new();
+        let ann = world.holder("ann");
+        let clone = ann.clone();
+        outcomes.race_two(move || drop(clone), move || ann.end());
+        assert_eq!(world.holder("bob").acquire(1).if_free().wait().err(), None);
+        outcomes.reach("granted");
+    });
+}
+
 /// Another thread resets a holder, and leaves it in this thread's anchor. Loom reports an access to the new atomics that does
 /// not come after their creation.
 #[test]

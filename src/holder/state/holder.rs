@@ -203,13 +203,10 @@ impl<K: Key> HolderState<K> {
         // A holder that has lanes has weak references. So `lanes` is set only in one that was ended.
         let Some(state) = Arc::get_mut(&mut self) else { return };
         let is_plain = state.root.is_none() && ptr::eq(state.source(), &state.leases.plain);
-        if !is_plain || state.lanes.get().is_some() || state.roster.len() > CACHED_SLOTS_MAX {
+        if !is_plain || state.lanes.is_set() || state.roster.len() > CACHED_SLOTS_MAX {
             return;
         }
-        if !state.name.is_inline()
-            || state.shared_name.get().is_some()
-            || state.permit_holder.get().is_some()
-        {
+        if !state.name.is_inline() || state.shared_name.is_set() || state.permit_holder.is_set() {
             state.clear();
         }
         #[cfg(feature = "tracing")]
