@@ -1,7 +1,7 @@
 //! The cost of the public operations at sizes n and 10 n: `cargo bench --bench patterns --all-features -- [SUBSTRING]`.
 //!
-//! Fails if ten times the size makes an operation four times as slow. That passes n log n in total, with room for
-//! cache misses, and catches n².
+//! Fails if ten times the size makes an operation four times as slow, and a hundred times the size does so again. That
+//! catches n². It passes n log n in total, and a single step where the load outgrows a cache or the index of short leases.
 
 mod leases;
 mod patterns;
@@ -74,24 +74,30 @@ struct Run {
 }
 
 impl Run {
-    /// Takes the best of several runs at each size. Noise only adds time, so a result that fails gets more runs.
     fn measure(&mut self, name: &str, time: impl Fn(u32) -> Duration) {
-        if !name.contains(&self.only) {
+        if !name.contains(&self.only) || self.compare(name, self.sizes, &time) || self.is_smoke_test
+        {
             return;
         }
-        let (start, mut best) = (Instant::now(), self.sizes.map(&time));
+        if !self.compare("  at ten times these sizes", self.sizes.map(|size| 10 * size), &time) {
+            self.too_slow.push(name.to_owned());
+        }
+    }
+
+    /// Prints the best of several runs at each size, and returns whether the operation scales. Noise only adds time, so
+    /// a result that fails gets more runs.
+    fn compare(&self, name: &str, sizes: [u32; 2], time: &dyn Fn(u32) -> Duration) -> bool {
+        let (start, mut best) = (Instant::now(), sizes.map(time));
         let scales = |[small, large]: [Duration; 2]| large <= small * GROWTH_MAX;
         for run in 1..if self.is_smoke_test { 1 } else { 10 } {
             let secs = start.elapsed().as_secs();
             if scales(best) && (run >= 3 || secs >= 1) || secs >= 30 {
                 break;
             }
-            best = [0, 1].map(|size| best[size].min(time(self.sizes[size])));
+            best = [0, 1].map(|size| best[size].min(time(sizes[size])));
         }
         println!("{name:64} {:>10.1?} {:>10.1?}", best[0], best[1]);
-        if !scales(best) && !self.is_smoke_test {
-            self.too_slow.push(name.to_owned());
-        }
+        scales(best)
     }
 }
 
