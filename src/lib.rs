@@ -146,6 +146,9 @@ pub use store::key::Key;
 pub use store::page::modelled::{Look, PageModel, Part};
 #[cfg(leasehold_loom)]
 #[doc(hidden)]
+pub use sync::number_set::NumberSet;
+#[cfg(leasehold_loom)]
+#[doc(hidden)]
 pub use sync::shared_thread::modelled::ModelJob;
 #[doc(hidden)]
 pub use sync::thread_number::EAGER_LANES as __EAGER_LANES;

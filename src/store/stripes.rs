@@ -114,7 +114,7 @@ pub(crate) struct Stripes {
 impl Stripes {
     /// Makes stripes for about four times as many threads as there are processors.
     pub(crate) fn new(processors: usize) -> Self {
-        let own = (processors * 4).next_power_of_two().clamp(16, thread_number::NUMBERS);
+        let own = (processors * 4).next_power_of_two().clamp(16, 256);
         Self::with(own, SHARED)
     }
 

@@ -18,6 +18,8 @@ pub(crate) mod deadlines;
 pub(crate) mod fork;
 pub(crate) mod key_index;
 pub(crate) mod log;
+#[cfg(not(leasehold_shuttle))]
+pub(crate) mod number_set;
 pub(crate) mod once_box;
 pub(crate) mod ordered_map;
 pub(crate) mod panics;

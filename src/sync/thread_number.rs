@@ -1,7 +1,11 @@
-//! Small numbers for threads. No two living threads have the same, and the number of a thread that has ended is used
-//! again.
+//! Small numbers for threads. No two living threads have the same one.
+//!
+//! A thread takes the lowest free number when it first needs one, and gives it back when it ends. So memory that is
+//! indexed by number grows with the threads that live at one time, however many come and go.
+//!
+//! In a forked child, the parent's other threads never end, so their numbers stay taken. No new thread inherits what one
+//! of them has left half written.
 
-use crate::sync::std_atomic::{AtomicU64, Ordering};
 use crate::sync::std_once::OnceLock;
 
 #[cfg(not(any(leasehold_loom, leasehold_shuttle)))]
@@ -18,28 +22,28 @@ pub static EAGER_LANES: OnceLock<()> = OnceLock::new();
 /// Returns the calling thread's choice among [`LANES`] copies. Takes a number first if the thread has none.
 #[inline(always)]
 pub(crate) fn lane() -> usize {
-    Some(number()).filter(|number| *number < NUMBERS).unwrap_or_else(get_or_assign) % LANES
+    Some(number()).filter(|number| is_assigned(*number)).unwrap_or_else(get_or_assign) % LANES
 }
 
-/// The number of numbers. Further threads have none, nor do threads that are ending.
-pub(crate) const NUMBERS: usize = 64 * WORDS;
-/// Stands for the number of a thread that can have none.
-#[cfg(not(any(leasehold_loom, leasehold_shuttle)))]
-const NONE: usize = usize::MAX;
-/// Stands for the number of a thread that has not needed one yet.
-#[cfg(not(any(leasehold_loom, leasehold_shuttle)))]
-const UNASSIGNED: usize = usize::MAX - 1;
-const WORDS: usize = 4;
-
-/// A bit for each number, which is set while the number is in use.
-#[cfg(not(any(leasehold_loom, leasehold_shuttle)))]
-static TAKEN: [AtomicU64; WORDS] = [const { AtomicU64::new(0) }; WORDS];
+/// Returns whether a result of [`number`] or [`get_or_assign`] is a number, and not the lack of one.
+#[inline(always)]
+pub(crate) fn is_assigned(number: usize) -> bool {
+    number <= usize::MAX / 2
+}
 
 #[cfg(not(any(leasehold_loom, leasehold_shuttle)))]
 mod local {
     use core::cell::Cell;
 
-    use super::{NONE, NUMBERS, Ordering, TAKEN, UNASSIGNED, take};
+    use super::is_assigned;
+    use crate::sync::number_set::NumberSet;
+
+    /// Stands for the number of a thread that is ending.
+    const NONE: usize = usize::MAX;
+    /// Stands for the number of a thread that has not needed one yet.
+    const UNASSIGNED: usize = usize::MAX - 1;
+
+    static TAKEN: NumberSet = NumberSet::new();
 
     thread_local! {
         /// It has no destructor, so that it can be read as long as the thread runs.
@@ -53,28 +57,27 @@ mod local {
     impl Drop for Owned {
         fn drop(&mut self) {
             let number = NUMBER.replace(NONE);
-            if number < NUMBERS {
-                // Release: pairs with the Acquire of the number's next owner, which then sees all that this thread
-                // wrote to its counters.
-                TAKEN[number / 64].fetch_and(!(1 << (number % 64)), Ordering::Release);
+            if is_assigned(number) {
+                TAKEN.give_back(number);
             }
         }
     }
 
-    /// Returns the calling thread's number. If the thread has none, the result is far above [`NUMBERS`].
+    /// Returns the calling thread's number, or a value near `usize::MAX` if it has none yet or is ending.
     #[inline(always)]
     pub(crate) fn number() -> usize {
         NUMBER.get()
     }
 
-    /// Returns the calling thread's number. Takes one first if the thread has not needed one yet.
+    /// Like [`number`], but takes a number first if the thread has not needed one yet.
     #[cold]
     pub(crate) fn get_or_assign() -> usize {
         if NUMBER.get() == UNASSIGNED {
+            // The next step may allocate. An allocator that calls this crate must not take a second number.
+            NUMBER.set(NONE);
             // The access registers the destructor, which gives the number back. It fails after the destructor has run,
             // and then the thread takes no number.
-            let number = OWNED.try_with(|_| take()).ok().flatten().unwrap_or(NONE);
-            NUMBER.set(number);
+            NUMBER.set(OWNED.try_with(|_| TAKEN.take()).unwrap_or(NONE));
         }
         NUMBER.get()
     }
@@ -83,12 +86,14 @@ mod local {
 /// Numbers for the threads of a model, which all run on one thread of the system.
 #[cfg(any(leasehold_loom, leasehold_shuttle))]
 mod modelled {
+    use crate::sync::std_atomic::{AtomicU64, Ordering};
+
     crate::sync::model::lazy_static! {
-        static ref NEXT: super::AtomicU64 = super::AtomicU64::new(0);
+        static ref NEXT: AtomicU64 = AtomicU64::new(0);
     }
     crate::sync::model::thread_local! {
         // Relaxed: no two threads may get the same number, and any read-modify-write ensures that.
-        static NUMBER: usize = NEXT.fetch_add(1, super::Ordering::Relaxed) as usize;
+        static NUMBER: usize = NEXT.fetch_add(1, Ordering::Relaxed) as usize;
     }
 
     pub(crate) fn number() -> usize {
@@ -98,29 +103,6 @@ mod modelled {
     pub(crate) fn get_or_assign() -> usize {
         number()
     }
-}
-
-/// Takes a free number. Returns `None` if all are in use.
-#[cfg(not(any(leasehold_loom, leasehold_shuttle)))]
-fn take() -> Option<usize> {
-    TAKEN.iter().enumerate().find_map(|(index, word)| {
-        // Relaxed: the exchange fails if the word has changed.
-        let mut seen = word.load(Ordering::Relaxed);
-        while seen != u64::MAX {
-            let bit = seen.trailing_ones();
-            // Acquire: pairs with the Release of the number's last owner. Relaxed on failure: as for the load.
-            match word.compare_exchange_weak(
-                seen,
-                seen | 1 << bit,
-                Ordering::Acquire,
-                Ordering::Relaxed,
-            ) {
-                Ok(_) => return Some(index * 64 + bit as usize),
-                Err(found) => seen = found,
-            }
-        }
-        None
-    })
 }
 
 #[cfg(all(test, not(any(leasehold_loom, leasehold_shuttle))))]
@@ -148,13 +130,13 @@ mod tests {
         assert_eq!(together.len(), 8);
     }
 
-    /// More threads than there are numbers, one after another. Each has one number, however often it asks.
+    /// Each thread has one number, however often it asks. The bound leaves room for the threads of other tests.
     #[test]
     fn the_number_of_a_thread_that_has_ended_is_used_again() {
-        for _ in 0..2 * NUMBERS {
+        for _ in 0..2000 {
             let thread = std::thread::spawn(|| [get_or_assign(), get_or_assign()]);
             let [first, second] = thread.join().unwrap();
-            assert!(first < NUMBERS && first == second, "{first}, then {second}");
+            assert!(first < 1000 && first == second, "{first}, then {second}");
         }
     }
 }

@@ -21,4 +21,5 @@ mod shards;
 mod short;
 mod support;
 mod table;
+mod threads;
 mod values;
