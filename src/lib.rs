@@ -72,8 +72,9 @@
 // `docs/internals/short-leases.md`. The table behind it starts at `engine/grant.rs` and `docs/internals/protocol.md`.
 //
 //  11  testing/    a simulated cluster, fault injection, an in-memory backend, a history checker
-//  10  patterns/   the keyed locks, which are `Leases` on a stopped clock; sessions, which use a table without `Leases`;
-//                  leased map, single flight, job queue and runner, thread pool, election, registry, shards, read leases
+//  10  patterns/   sessions, leased map, single flight, job queue and runner, election, registry, shards, read leases
+//      lock/       the keyed locks, which are `Leases` on a stopped clock
+//      pool/       the thread pool, whose closures have a lease of their own and no table
 //   9  holder/     Leases, Holder, Lease and permits, in layers of its own; the fast path is in `index`
 //   8  table/      the low-level API: LeaseTable, Builder, LeaseGuard
 //      grantor/    the contract for remote backends
@@ -89,6 +90,7 @@
 //      fence.rs    rejecting stale tokens
 //      error.rs    the table's errors
 //   2  id.rs       HolderId, Token, TableId
+//      threads/    the supervisor of the pool's and the runner's threads
 //   1  sync/       atomics, locks, grace periods, parking, wakers: real ones or a model's
 pub mod clock;
 mod compat;
@@ -104,13 +106,16 @@ pub mod fuzzing;
 pub mod grantor;
 mod holder;
 mod id;
+pub mod lock;
 pub mod metrics;
 mod monitor;
 mod patterns;
+pub mod pool;
 mod store;
 mod sync;
 pub mod table;
 pub mod testing;
+mod threads;
 mod time;
 mod waiting;
 #[doc(hidden)]
@@ -130,12 +135,12 @@ pub use holder::{
     Leases, LeasesBuilder, Lost, Reply, RevokeError, Unreachable, Watch,
 };
 pub use id::Token;
+pub use lock::{KeyedLock, KeyedRwLock, LockedMap};
 pub use patterns::flights::{self, Flights};
-pub use patterns::lock::{self, KeyedLock, KeyedRwLock, LockedMap};
 pub use patterns::map::{self, LeasedMap};
-pub use patterns::pool::{self, Pool};
 pub use patterns::sessions::{self, Sessions};
 pub use patterns::{Value, claims, leadership, reads, registry, runner, shards};
+pub use pool::Pool;
 #[cfg(leasehold_loom)]
 #[doc(hidden)]
 pub use store::directory::modelled::ShortcutModel;

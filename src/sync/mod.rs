@@ -30,6 +30,7 @@ pub(crate) mod queue;
 pub(crate) mod shared_thread;
 pub(crate) mod sort;
 pub(crate) mod spaced;
+pub(crate) mod stop_signal;
 pub(crate) mod thread_number;
 pub(crate) mod wake;
 pub(crate) mod waker_set;

@@ -9,7 +9,7 @@ use crate::sources::Source;
 /// The layers from the lowest one up. Modules of one layer do not know each other.
 const LAYERS: &[&[&str]] = &[
     &["sync"],
-    &["id"],
+    &["id", "threads"],
     &["clock", "wheel", "fence", "error"],
     &["store", "events", "time"],
     &["waiting", "expiry"],
@@ -25,6 +25,7 @@ const LAYERS: &[&[&str]] = &[
     &["holder/api"],
     &["holder/table", "holder/permits", "holder/remote", "holder/report"],
     &["holder"],
+    &["lock", "pool"],
     &["patterns"],
     &["testing"],
 ];

@@ -12,14 +12,14 @@ use super::claim_cell::{AnyClaim, ClaimCell};
 use super::error_text::ErrorFormat;
 use super::job::Job;
 use super::pool::{Pool, Settings, Source};
-use super::report::{Failure, RunError};
+use super::report::Failure;
 use super::running::Running;
 use super::supervisor::Supervisor;
 use super::worker::{Handler, Returned, Worker};
 use crate::holder::{AcquireError, Leases};
-use crate::patterns::threads::{MAX_TERM, ThreadSettings, ThreadSupervisor, thread_setters};
 use crate::store::key::Key;
 use crate::sync::std_arc::Arc;
+use crate::threads::{MAX_TERM, RunError, ThreadSettings, ThreadSupervisor, thread_setters};
 
 /// A future that [`Runner::spawn_tasks`] passes to the executor.
 pub type Task = Pin<Box<dyn Future<Output = ()> + Send>>;

@@ -8,7 +8,7 @@ use core::time::Duration;
 use super::backend::{BackendClaim, Outcome};
 use crate::holder::{Cause, Ended, Lost, Renewed, Reply, Watch};
 use crate::id::Token;
-use crate::patterns::stop_signal::StopSignal;
+use crate::sync::stop_signal::StopSignal;
 use crate::sync::{Lock, panics};
 
 pub(super) type Confirmation = Reply<Result<(), String>>;

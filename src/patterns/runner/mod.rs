@@ -55,5 +55,7 @@ mod worker;
 pub use builder::{Runner, Task};
 pub use error_text::Permanent;
 pub use job::Job;
-pub use report::{Failure, RunError, Summary};
+pub use report::{Failure, Summary};
 pub use running::Running;
+
+pub use crate::threads::RunError;

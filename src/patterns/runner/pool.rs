@@ -22,14 +22,14 @@ use super::backoff::Backoff;
 use super::claim_cell::Confirmation;
 use super::error_text::ErrorFormat;
 use super::job::Job;
-use super::report::{Failure, RunError, Summary};
+use super::report::{Failure, Summary};
 use crate::holder::Reply;
 use crate::patterns::next_error::NextError;
-use crate::patterns::threads::{Errand, ThreadSupervisor, Watchdog};
 use crate::store::key::Key;
 use crate::sync::std_arc::Arc;
 use crate::sync::wake::{wake_all, weak_waker};
 use crate::sync::{Lock, panics};
+use crate::threads::{Errand, RunError, ThreadSupervisor, Watchdog};
 use crate::time::{Sleep, Timebase};
 
 /// So many workers keep a distant queue busy. Beyond that, there are twice as many as have a job.

@@ -6,13 +6,13 @@ use core::time::Duration;
 use core::{fmt, mem};
 
 use super::pool::Pool;
-use super::report::{RunError, Summary};
+use super::report::Summary;
 use crate::holder::Reply;
-use crate::patterns::threads::OwnSeat;
 use crate::store::key::Key;
 use crate::sync::block_on::block_on;
 use crate::sync::panics;
 use crate::sync::std_arc::Arc;
+use crate::threads::{OwnSeat, RunError};
 
 /// A started [`Runner`](super::Runner). Await it or [wait](Self::wait) for it, or [shut it down](Self::shutdown).
 ///

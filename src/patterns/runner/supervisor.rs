@@ -1,6 +1,6 @@
 //! Keeps the pool at its size, takes jobs from hung workers, and enforces the shutdown deadline.
 //!
-//! It is a task, or the policy of a [`ThreadSupervisor`](crate::patterns::threads::ThreadSupervisor). Then it
+//! It is a task, or the policy of a [`ThreadSupervisor`](crate::threads::ThreadSupervisor). Then it
 //! [delegates](Pool::delegate) whatever may run user code.
 
 use core::future::poll_fn;
@@ -15,13 +15,13 @@ use super::backend::Outcome;
 use super::claim_cell::{Ending, Requests};
 use super::job::Job;
 use super::pool::{Pool, Slot, State, Tally};
-use super::report::{Failure, RunError};
+use super::report::Failure;
 use super::worker::Worker;
 use crate::holder::{Cause, Reply};
-use crate::patterns::threads::{Errand, KEEP_ALIVE, PATIENCE};
 use crate::store::key::Key;
 use crate::sync::std_arc::Arc;
 use crate::sync::{panics, time};
+use crate::threads::{Errand, KEEP_ALIVE, PATIENCE, RunError};
 use crate::time::Sleep;
 
 /// How long a stopping runner waits for the queue's confirmations and for cancelled tasks to be dropped.

@@ -12,13 +12,13 @@ use super::claim_cell::{Ending, Requests};
 use super::error_text::{ErrorFormat, Examined};
 use super::job::Job;
 use super::pool::{Pool, Source, State, Tally};
-use super::report::{Failure, RunError};
+use super::report::Failure;
 use crate::patterns::next_error::NextError;
-use crate::patterns::threads::OwnSeat;
 use crate::store::key::Key;
 use crate::sync::block_on::block_on;
 use crate::sync::panics;
 use crate::sync::std_arc::Arc;
+use crate::threads::{OwnSeat, RunError};
 
 /// The pause after a failure to claim a job.
 const RETRY_PAUSE: Duration = Duration::from_secs(1);

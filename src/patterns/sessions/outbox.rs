@@ -9,7 +9,7 @@ use core::time::Duration;
 use std::collections::VecDeque;
 
 use super::token::SessionToken;
-use crate::patterns::pool::Pool;
+use crate::pool::Pool;
 use crate::sync::Lock;
 use crate::sync::panics::catch;
 use crate::sync::std_arc::{Arc, Weak};

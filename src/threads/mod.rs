@@ -9,9 +9,11 @@
 // Functions that are not generic are `#[inline]`, so that only programs which use them compile them.
 
 mod errands;
+mod error;
 mod launch;
 mod supervisor;
 
-pub(super) use errands::{Errand, PATIENCE};
-pub(super) use launch::{ThreadSettings, thread_setters};
-pub(super) use supervisor::{KEEP_ALIVE, MAX_TERM, OwnSeat, ThreadSupervisor, Watchdog};
+pub(crate) use errands::{Errand, PATIENCE};
+pub use error::RunError;
+pub(crate) use launch::{ThreadSettings, thread_setters};
+pub(crate) use supervisor::{KEEP_ALIVE, MAX_TERM, OwnSeat, ThreadSupervisor, Watchdog};

@@ -18,10 +18,14 @@ use core::task::{Poll, Waker};
 
 use super::error::PoolError;
 use crate::holder::Cause;
-use crate::patterns::stop_signal::StopSignal;
 use crate::sync::std_arc::Arc;
+use crate::sync::stop_signal::StopSignal;
 use crate::sync::wake::wake_all;
 use crate::sync::{Lock, Mutex, panics};
+
+/// The target of the events. Subscribers filter by it, so it does not follow the module's path.
+#[cfg(feature = "tracing")]
+const TARGET: &str = "leasehold::patterns::pool::task";
 
 pub(super) type TaskRef = Arc<Task<dyn Payload>>;
 
@@ -248,7 +252,7 @@ impl Task<dyn Payload> {
             if !matches!(error, PoolError::Panicked(_) | PoolError::TimedOut) {
                 let (site, error) = (self.site, error.clone());
                 state.notice.warning = Some(Box::new(move || {
-                    tracing::warn!(%site, %error, "the pool has given up on a closure");
+                    tracing::warn!(target: TARGET, %site, %error, "the pool has given up on a closure");
                 }));
             }
         }

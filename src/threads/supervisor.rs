@@ -22,6 +22,9 @@ pub(crate) const KEEP_ALIVE: Duration = Duration::from_secs(10);
 const BACKOFF: [Duration; 2] = [Duration::from_millis(10), Duration::from_secs(1)];
 /// How long an overdue [`Watchdog`] waits on the system clock before it reports a hang.
 const CONFIRMATION: Duration = Duration::from_millis(250);
+/// The target of the events. Subscribers filter by it, so it does not follow the module's path.
+#[cfg(feature = "tracing")]
+const TARGET: &str = "leasehold::patterns::threads::supervisor";
 
 pub(crate) struct ThreadSupervisor {
     settings: ThreadSettings,
@@ -120,7 +123,7 @@ impl ThreadSupervisor {
                 format!("cannot start a `{}` thread, and will retry: {error}", self.settings.name);
             if log::has_subscriber() {
                 #[cfg(feature = "tracing")]
-                log::emit(Box::new(move || tracing::warn!("{line}")));
+                log::emit(Box::new(move || tracing::warn!(target: TARGET, "{line}")));
             } else {
                 log::print(line);
             }

@@ -8,29 +8,29 @@ use crate::sync::wake::wake_all;
 use crate::sync::waker_set::Wakers;
 
 /// A flag that is raised once, and the tasks that wait for it.
-pub(super) struct StopSignal(Lock<(bool, Wakers)>);
+pub(crate) struct StopSignal(Lock<(bool, Wakers)>);
 
 impl StopSignal {
-    pub(super) fn new() -> Self {
+    pub(crate) fn new() -> Self {
         Self(Lock::new((false, Wakers::default())))
     }
 
-    pub(super) fn raise(&self) {
+    pub(crate) fn raise(&self) {
         wake_all(self.raise_quietly());
     }
 
     /// Raises the flag, and leaves waking the tasks to the caller.
-    pub(super) fn raise_quietly(&self) -> Vec<Waker> {
+    pub(crate) fn raise_quietly(&self) -> Vec<Waker> {
         let mut state = self.0.lock();
         state.0 = true;
         state.1.take()
     }
 
-    pub(super) fn is_raised(&self) -> bool {
+    pub(crate) fn is_raised(&self) -> bool {
         self.0.lock().0
     }
 
-    pub(super) async fn raised(&self) {
+    pub(crate) async fn raised(&self) {
         let mut waiter = Waiter { signal: self, index: None };
         poll_fn(|cx| {
             let waker = cx.waker().clone();

@@ -17,13 +17,13 @@ use super::clock::PoolClock;
 use super::error::PoolError;
 use super::queue::Queue;
 use super::task::{Notice, TaskRef};
-use crate::patterns::stop_signal::StopSignal;
-use crate::patterns::threads::{Errand, ThreadSupervisor, Watchdog};
 use crate::sync::close_signal::CloseListener;
 use crate::sync::deadlines::Deadlines;
 use crate::sync::parker::Parker;
 use crate::sync::std_arc::Arc;
+use crate::sync::stop_signal::StopSignal;
 use crate::sync::{Lock, log};
+use crate::threads::{Errand, ThreadSupervisor, Watchdog};
 
 pub(super) struct Shared {
     pub(super) state: Lock<State>,

@@ -11,9 +11,8 @@ use super::state::{Duty, Shared};
 use super::task::{Notice, Slot, Task};
 use super::work::Work;
 use crate::holder::Reply;
-use crate::patterns::runner::RunError;
-use crate::patterns::threads::OwnSeat;
 use crate::sync::std_arc::Arc;
+use crate::threads::{OwnSeat, RunError};
 
 /// A thread pool that returns each closure's result, and replaces threads that hang. Clones are the same pool.
 ///

@@ -10,6 +10,10 @@ use crate::store::key_text::text_of;
 use crate::sync::std_arc::Arc;
 use crate::sync::{log, panics};
 
+/// The target of the events. Subscribers filter by it, so it does not follow the module's path.
+#[cfg(feature = "tracing")]
+const TARGET: &str = "leasehold::patterns::lock::report";
+
 /// A guard that has been held for longer than [`warn_after`](super::KeyedLock::warn_after) allows.
 ///
 /// It displays as `key 42 has been locked for 10.0s at pay.rs:17:27, with 3 waiting`.
@@ -92,9 +96,9 @@ fn trace<K>(report: &Report<K>, key: Option<String>) {
     let token = report.token.get();
     log::emit(Box::new(move || {
         if is_released {
-            tracing::warn!(key, token, %site, ?held_for, waiters, is_unpolled, "a key was unlocked after a long time");
+            tracing::warn!(target: TARGET, key, token, %site, ?held_for, waiters, is_unpolled, "a key was unlocked after a long time");
         } else {
-            tracing::warn!(key, token, %site, ?held_for, waiters, is_unpolled, "a key has been locked for too long");
+            tracing::warn!(target: TARGET, key, token, %site, ?held_for, waiters, is_unpolled, "a key has been locked for too long");
         }
     }));
 }

@@ -3,8 +3,8 @@
 use core::time::Duration;
 
 use crate::clock::{Clock, StdClock, TickRate};
-use crate::patterns::threads::MAX_TERM;
 use crate::sync::std_arc::Arc;
+use crate::threads::MAX_TERM;
 use crate::time::Timebase;
 
 #[derive(Clone)]

@@ -9,10 +9,10 @@ use super::clock::PoolClock;
 use super::error::PoolError;
 use super::state::Shared;
 use super::task::{Caller, TaskRef};
-use crate::patterns::threads::OwnSeat;
 use crate::sync::block_on::block_until;
 use crate::sync::deadlines::DeadlineKey;
 use crate::sync::std_arc::Arc;
+use crate::threads::OwnSeat;
 use crate::time::Timeout;
 
 /// The result of a closure that was submitted to a [`Pool`](super::Pool): await it in a task, or [wait](Self::wait) for

@@ -10,10 +10,10 @@ use super::state::{Duty, Phase, Shared, State};
 use super::task::{Notice, TaskRef};
 use super::work::Work;
 use crate::id::Token;
-use crate::patterns::threads::{OwnSeat, Watchdog};
 use crate::sync::panics;
 use crate::sync::parker::Parker;
 use crate::sync::std_arc::Arc;
+use crate::threads::{OwnSeat, Watchdog};
 
 /// How long a worker that has run out of closures stays awake, which saves the next one a wake-up.
 const SPIN: Duration = Duration::from_micros(20);

@@ -12,11 +12,10 @@ use super::supervision::supervise;
 use super::worker::hire;
 use crate::clock::StdClock;
 use crate::holder::Leases;
-use crate::patterns::runner::RunError;
-use crate::patterns::stop_signal::StopSignal;
-use crate::patterns::threads::{ThreadSettings, ThreadSupervisor, thread_setters};
 use crate::sync::Lock;
 use crate::sync::std_arc::Arc;
+use crate::sync::stop_signal::StopSignal;
+use crate::threads::{RunError, ThreadSettings, ThreadSupervisor, thread_setters};
 
 impl Pool {
     /// Starts a pool that runs up to `threads` closures at once. A closure that neither returns nor
