@@ -13,11 +13,12 @@
 
 use core::borrow::Borrow;
 use core::hash::BuildHasher;
+use core::ops::ControlFlow;
 use core::time::Duration;
 
 use crate::clock::Clock;
 use crate::engine::insert::{NewKey, NoSlot};
-use crate::engine::shard::{Ctx, Shard};
+use crate::engine::shard::Ctx;
 use crate::engine::state::Engine;
 use crate::error::{ResourceError, TryAcquireError};
 use crate::id::HolderId;
@@ -32,7 +33,7 @@ use crate::store::slot_ref::{AtomicSlotPtr, CachedSlot, SlotPtr, SlotRef};
 use crate::store::stripes::Counter;
 use crate::store::word::{State, Word};
 use crate::sync::atomic::{AtomicU64, Ordering};
-use crate::sync::pin::{self, Pinned};
+use crate::sync::pin::Pinned;
 use crate::waiting::waiters::Request;
 
 /// While one-off keys are being evicted, a page is replaced after this many insertions. Filling the remaining slots
@@ -58,12 +59,12 @@ impl<K: Key, S: BuildHasher, C: Clock> Engine<K, S, C> {
         for<'k> &'k Q: IntoKey<K>,
     {
         let hash = Hash::of(&self.hasher, key);
-        // If keys can only be compared under a pin, this prefetches the page.
-        let page = self.peek(hash);
-        let ticks = self.term_ticks(term)?;
         if !Slot::<K>::can_peek() {
+            let ticks = self.term_ticks(term)?;
             return self.acquire_pinned(hash, key, holder, ticks, None).map(lease);
         }
+        let page = self.peek(hash);
+        let ticks = self.term_ticks(term)?;
         let request = Request { holder, ticks, now: self.clock.now() };
         if let Some((index, slot, word)) = page.peek(hash, key) {
             let found = SlotRef { page, slot, index, word };
@@ -95,7 +96,7 @@ impl<K: Key, S: BuildHasher, C: Clock> Engine<K, S, C> {
         Q: std::hash::Hash + Eq + ?Sized,
         for<'k> &'k Q: IntoKey<K>,
     {
-        let pinned = pin::pin();
+        let pinned = self.pin();
         let Some((found, now)) = self.find_or_insert_once(hash, key, now, &pinned) else {
             return self.acquire_slow(hash, key, holder, ticks, &pinned);
         };
@@ -125,7 +126,7 @@ impl<K: Key, S: BuildHasher, C: Clock> Engine<K, S, C> {
     {
         let now = || now.unwrap_or_else(|| self.clock.now());
         let shard = self.shard(hash);
-        let page = shard.page(hash, &self.limits, pinned);
+        let page = self.page(hash, pinned);
         let seen = page.insertion();
         let miss = match page.search_to_insert(hash, key, pinned) {
             Ok((index, word)) => return Some((SlotRef::new(page, index, word), now())),
@@ -212,7 +213,7 @@ impl<K: Key, S: BuildHasher, C: Clock> Engine<K, S, C> {
     /// Looks up a resource, and makes a slot for it if it has none.
     pub(crate) fn look_up(&self, key: &K) -> Result<CachedSlot<K>, ResourceError> {
         let hash = Hash::of(&self.hasher, key);
-        let pinned = pin::pin();
+        let pinned = self.pin();
         let ctx = self.ctx(self.clock.now(), &pinned);
         let found = self.find_or_insert(hash, key, &ctx)?;
         let identity = AtomicU64::new(found.slot.identity());
@@ -261,7 +262,7 @@ impl<K: Key, S: BuildHasher, C: Clock> Engine<K, S, C> {
         ticks: u64,
         now: u64,
     ) -> Result<Handle, TryAcquireError> {
-        let pinned = pin::pin();
+        let pinned = self.pin();
         let found = self.find_or_insert(cached.hash, key, &self.ctx(now, &pinned))?;
         cached.move_to(&found);
         // The term counts from the grant, not from before keys were compared or a page was replaced.
@@ -302,7 +303,9 @@ impl<K: Key, S: BuildHasher, C: Clock> Engine<K, S, C> {
     /// Returns whether there may be room now: then the caller tries again.
     #[cold]
     fn evict_idle(&self, hash: Hash, ctx: &Ctx<'_, K, S>) -> bool {
-        let evict_in = |shard: &Shard<K>, page: &Page<K>| {
+        let mut evict_in = |page: &Page<K>, pinned: &Pinned| {
+            let shard = &self.shards[page.hash_range().shard];
+            let ctx = &self.ctx(ctx.now, pinned);
             // An expired lease with waiters goes to the first of them, and so is not idle.
             self.end_waited(shard, page, ctx);
             let is_idle = |word: Word| {
@@ -311,17 +314,13 @@ impl<K: Key, S: BuildHasher, C: Clock> Engine<K, S, C> {
             };
             // The words of a frozen page do not change any more. What is idle there shows in its successor.
             let is_frozen = || page.insertion().is_frozen();
-            let makes_room = page.slots().iter().map(Slot::word).any(is_idle) || is_frozen();
-            if makes_room {
+            if page.slots().iter().map(Slot::word).any(is_idle) || is_frozen() {
                 shard.replace_page(page, ctx, true);
+                return ControlFlow::Break(());
             }
-            makes_room
+            ControlFlow::Continue(())
         };
-        let first = self.shard(hash);
-        evict_in(first, first.page(hash, &self.limits, ctx.pinned))
-            || self.shards.iter().any(|shard| {
-                let mut pages = shard.pages_from(0, ctx.pinned);
-                pages.any(|page| evict_in(shard, page))
-            })
+        let first = self.shard(hash).page(hash, &self.limits, ctx.pinned);
+        evict_in(first, ctx.pinned).is_break() || self.for_each_page(&mut evict_in).is_break()
     }
 }

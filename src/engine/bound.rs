@@ -35,7 +35,7 @@ use crate::store::slot::{self, Slot};
 use crate::store::slot_ref::SlotRef;
 use crate::store::stripes::Counter;
 use crate::store::word::{Cause, DEADLINE_MAX, State};
-use crate::sync::pin::{self, Pinned};
+use crate::sync::pin::Pinned;
 
 /// The holder of a lease that is not bound yet.
 pub(crate) const OPENING: HolderId = HolderId::from_bits(1).unwrap();
@@ -148,7 +148,7 @@ impl<K: Key, S: BuildHasher, C: Clock> Engine<K, S, C> {
     /// Binds a lease of [`OPENING`] to a value for `ticks` from now. Returns `false` if the lease has ended.
     #[inline]
     pub(crate) fn bind(&self, lease: Known, value_id: HolderId, ticks: u64) -> bool {
-        let pinned = pin::pin();
+        let pinned = self.pin();
         // The lease may be past its deadline. As long as no thread has ended it, nobody has acted on that.
         while let Some(found) = self.find_slot(lease, &pinned).filter(|it| it.word.is_leased()) {
             found.slot.replace_holder(found.word.stamp(), OPENING, value_id);
@@ -167,7 +167,7 @@ impl<K: Key, S: BuildHasher, C: Clock> Engine<K, S, C> {
         wanted: Wanted,
         ticks: u64,
     ) -> Result<(), NotBound> {
-        let pinned = pin::pin();
+        let pinned = self.pin();
         loop {
             let live = self.find_bound(at, wanted, &pinned);
             let live = live.inspect_err(|_| self.stripes.add(Counter::Stale, 1))?;
@@ -207,7 +207,7 @@ impl<K: Key, S: BuildHasher, C: Clock> Engine<K, S, C> {
     /// Ends a bound lease that is still valid, and returns whether it did. Calls `ended` right after the CAS, before any
     /// code of a key or a waker runs.
     pub(crate) fn end_bound(&self, lease: Known, cause: Cause, ended: &dyn Fn()) -> bool {
-        let pinned = pin::pin();
+        let pinned = self.pin();
         while let Ok(live) = self.find_bound(lease, Wanted::Any, &pinned) {
             if self.end_found(lease.hash, (live.found, live.now), cause, &pinned, ended) {
                 return true;
@@ -219,7 +219,7 @@ impl<K: Key, S: BuildHasher, C: Clock> Engine<K, S, C> {
     /// Releases a lease that its inserter has not bound.
     #[cold]
     pub(crate) fn end_opening(&self, lease: Known) {
-        let pinned = pin::pin();
+        let pinned = self.pin();
         while let Some(found) = self.find_slot(lease, &pinned).filter(|it| it.word.is_leased()) {
             self.end_found(lease.hash, (found, self.clock.now()), Cause::Released, &pinned, &|| ());
         }

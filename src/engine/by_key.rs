@@ -13,7 +13,7 @@ use crate::store::measures::Measure;
 use crate::store::page::Page;
 use crate::store::slot_ref::SlotRef;
 use crate::store::word::{DEADLINE_MAX, RenewStep, Word, token_parts};
-use crate::sync::pin::{self, Pinned};
+use crate::sync::pin::Pinned;
 
 /// How an operation finds its slot in a page.
 pub(crate) trait Locate<K>: Copy {
@@ -61,15 +61,13 @@ pub(crate) enum LaterDeadline {
 }
 
 impl<K: Key, S: BuildHasher, C: Clock> Engine<K, S, C> {
-    /// Hashes a key, and prefetches its slot while the caller pins itself.
+    /// Hashes a key.
     #[inline(always)]
     pub(crate) fn locate<'k, Q: core::hash::Hash + ?Sized>(&self, key: &'k Q) -> (Hash, &'k Q) {
-        let hash = Hash::of(&self.hasher, key);
-        self.peek(hash);
-        (hash, key)
+        (Hash::of(&self.hasher, key), key)
     }
 
-    /// Like [`locate`](Self::locate), for a key that is probably new. Its search ends only at an unused slot.
+    /// Hashes a key that is probably new, and prefetches the slots up to an unused one, where its search ends.
     #[inline(always)]
     pub(crate) fn locate_new(&self, key: &K) -> Hash {
         let hash = Hash::of(&self.hasher, key);
@@ -85,7 +83,7 @@ impl<K: Key, S: BuildHasher, C: Clock> Engine<K, S, C> {
         pinned: &'g Pinned,
     ) -> Option<SlotRef<'g, K>> {
         loop {
-            let page = self.shard(at.hash()).page(at.hash(), &self.limits, pinned);
+            let page = self.page(at.hash(), pinned);
             match at.search(page, pinned) {
                 Some((index, word)) if !word.is_frozen() => {
                     return Some(SlotRef::new(page, index, word));
@@ -111,7 +109,7 @@ impl<K: Key, S: BuildHasher, C: Clock> Engine<K, S, C> {
         later: LaterDeadline,
     ) -> Result<(), RenewError> {
         let (incarnation, stamp) = token_parts(token.get());
-        let pinned = pin::pin();
+        let pinned = self.pin();
         loop {
             let SlotRef { page, slot, word, .. } = self.find_slot(at, &pinned).ok_or(Lost::Gone)?;
             // The token comes from outside, so this slot may never have issued it. Stamp 1 is the claim's.

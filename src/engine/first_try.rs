@@ -13,7 +13,6 @@ use crate::store::hash::Hash;
 use crate::store::key::Key;
 use crate::store::slot::Slot;
 use crate::store::slot_ref::SlotRef;
-use crate::sync::pin;
 use crate::waiting::waiters::Request;
 
 /// The result of a first attempt.
@@ -70,7 +69,7 @@ impl<K: Key, S: BuildHasher, C: Clock> Engine<K, S, C> {
         now: Option<u64>,
         keep: impl FnOnce(Handle) -> FirstTry,
     ) -> FirstTry {
-        let pinned = pin::pin();
+        let pinned = self.pin();
         let Some((found, now)) = self.find_or_insert_once(hash, key, now, &pinned) else {
             return FirstTry::Skipped;
         };

@@ -29,7 +29,7 @@ use crate::store::slot::{self, Slot};
 use crate::store::slot_ref::{SlotPtr, SlotRef};
 use crate::store::stripes::Counter;
 use crate::store::word::{AcquireStep, Cause, DEADLINE_MAX, Word, past};
-use crate::sync::pin::{self, Pinned};
+use crate::sync::pin::Pinned;
 use crate::waiting::waiters::Request;
 
 /// How an attempt to grant a resource ended.
@@ -55,7 +55,7 @@ pub(crate) struct PendingReport<'a, K: Key> {
     pub(crate) ended: Option<EndEvent<K>>,
     pub(crate) events: &'a Hub<K>,
     pub(crate) now: u64,
-    pub(crate) pinned: &'a Pinned,
+    pub(crate) pinned: &'a Pinned<'a>,
 }
 
 impl<K: Key> Drop for PendingReport<'_, K> {
@@ -178,7 +178,7 @@ impl<K: Key, S: BuildHasher, C: Clock> Engine<K, S, C> {
     #[cold]
     #[inline(never)]
     fn undo_late_grant(&self, hash: Hash, identity: u64, stamp: u64) {
-        let pinned = pin::pin();
+        let pinned = self.pin();
         let ctx = self.ctx(self.clock.now(), &pinned);
         while let Some(found) = self.shard(hash).find_identity(hash, identity, &ctx) {
             let SlotRef { page, slot, word, .. } = found;
@@ -197,7 +197,7 @@ impl<K: Key, S: BuildHasher, C: Clock> Engine<K, S, C> {
     #[cold]
     #[inline(never)]
     fn record_holder_in_copy(&self, id: GrantId, now: u64) {
-        let pinned = pin::pin();
+        let pinned = self.pin();
         self.shard(id.hash).record_holder_in_copy(id, &self.ctx(now, &pinned));
     }
 

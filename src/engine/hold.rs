@@ -27,7 +27,7 @@ use crate::store::slot::{self, Slot};
 use crate::store::slot_ref::{SlotPtr, SlotRef};
 use crate::store::stripes::Counter;
 use crate::store::word::{Cause, DEADLINE_MAX, RenewStep, State, Word};
-use crate::sync::pin::{self, Pinned};
+use crate::sync::pin::Pinned;
 use crate::sync::std_atomic::Ordering;
 
 // ---- the fast paths --------------------------------------------------------------------------------
@@ -166,7 +166,7 @@ impl<K: Key, S: BuildHasher, C: Clock> Engine<K, S, C> {
         ahead: u64,
     ) -> Result<Valid, Lost> {
         let (identity, stamp) = (id.identity(), id.stamp());
-        let pinned = pin::pin();
+        let pinned = self.pin();
         loop {
             let now = self.clock.now();
             let ctx = self.ctx(now, &pinned);
@@ -204,7 +204,7 @@ impl<K: Key, S: BuildHasher, C: Clock> Engine<K, S, C> {
     /// Returns for how many ticks a lease keeps others from its resource, valid or not. 0: another holder can be
     /// granted the resource now, or was.
     pub(crate) fn excludes_for(&self, id: GrantId) -> u64 {
-        let pinned = pin::pin();
+        let pinned = self.pin();
         loop {
             let now = self.clock.now();
             let ctx = self.ctx(now, &pinned);
@@ -286,7 +286,7 @@ impl<K: Key, S: BuildHasher, C: Clock> Engine<K, S, C> {
         ahead: u64,
     ) -> Result<(), RenewError> {
         let (identity, stamp) = (id.identity(), id.stamp());
-        let pinned = pin::pin();
+        let pinned = self.pin();
         let shard = self.shard(id.hash);
         loop {
             let now = self.clock.now();
@@ -358,14 +358,15 @@ impl<K: Key, S: BuildHasher, C: Clock> Engine<K, S, C> {
         &'g self,
         identity: u64,
         (at, word): (SlotPtr<K>, Word),
-        _pinned: &'g Pinned,
+        pinned: &'g Pinned,
     ) -> Option<SlotRef<'g, K>> {
         // SAFETY: handles are used with the table that made them, which `self` keeps.
         let (page, slot) = unsafe { at.get() };
         let word = word.waited();
-        // If the word was the same before and after the page was found open, the page was in use in between. Under this
-        // pin it does not begin another life.
-        let is_here = slot.word() == word
+        // If the word was the same before and after the page was found open, the page was in use in between. It is
+        // retired only after the word is frozen, so the first load confirms the protection.
+        pinned.protect(page);
+        let is_here = slot.word_for_visit() == word
             && slot.identity() == identity
             && page.is_open()
             && slot.is_still(word);
@@ -375,7 +376,7 @@ impl<K: Key, S: BuildHasher, C: Clock> Engine<K, S, C> {
     fn try_release(&self, id: GrantId, last_seen: Option<(SlotPtr<K>, Word)>) -> Result<(), Lost> {
         let (identity, stamp) = (id.identity(), id.stamp());
         let shard = self.shard(id.hash);
-        let pinned = pin::pin();
+        let pinned = self.pin();
         loop {
             let now = self.clock.now();
             let ctx = self.ctx(now, &pinned);
@@ -456,7 +457,7 @@ impl<K: Key, S: BuildHasher, C: Clock> Engine<K, S, C> {
     /// Returns a clone of the key of a lease's resource, if the table still knows the resource.
     pub(crate) fn key_of(&self, handle: &Handle) -> Option<K> {
         let id = handle.id();
-        let pinned = pin::pin();
+        let pinned = self.pin();
         let ctx = self.ctx(self.clock.now(), &pinned);
         let found = self.shard(id.hash).find_identity(id.hash, id.identity(), &ctx)?;
         // SAFETY: the slot was found published, under a pin that still lasts.

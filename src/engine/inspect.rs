@@ -2,6 +2,7 @@
 
 use core::borrow::Borrow;
 use core::hash::BuildHasher;
+use core::ops::ControlFlow;
 use core::time::Duration;
 
 use crate::clock::Clock;
@@ -18,7 +19,7 @@ use crate::store::slot::{self, Slot};
 use crate::store::slot_ref::SlotRef;
 use crate::store::stripes::Counter;
 use crate::store::word::{Cause, State, TICK_MAX, Word};
-use crate::sync::pin::{self, Pinned};
+use crate::sync::pin::Pinned;
 
 /// The lease of a resource. Returned by [`inspect`](crate::table::LeaseTable::inspect),
 /// [`revoke`](crate::table::LeaseTable::revoke) and [`iter`](crate::table::LeaseTable::iter).
@@ -111,7 +112,7 @@ impl<K: Key, S: BuildHasher, C: Clock> Engine<K, S, C> {
         Q: std::hash::Hash + Eq + ?Sized,
     {
         let hash = Hash::of(&self.hasher, key);
-        let pinned = pin::pin();
+        let pinned = self.pin();
         let now = self.clock.now();
         let found = self.shard(hash).find_read_only(hash, key, &self.ctx(now, &pinned))?;
         self.info(&found, now)
@@ -156,7 +157,7 @@ impl<K: Key, S: BuildHasher, C: Clock> Engine<K, S, C> {
         Q: std::hash::Hash + Eq + ?Sized,
     {
         let hash = Hash::of(&self.hasher, key);
-        let pinned = pin::pin();
+        let pinned = self.pin();
         loop {
             let now = self.clock.now();
             let ctx = self.ctx(now, &pinned);
@@ -209,7 +210,7 @@ impl<K: Key, S: BuildHasher, C: Clock> Engine<K, S, C> {
 impl<K: Key, S: BuildHasher, C: Clock> Engine<K, S, C> {
     /// Revokes one grant: its lease ends at a tick of the clock, or before. Returns `false` if it has ended.
     pub(crate) fn revoke_grant(&self, id: GrantId, until: u64) -> bool {
-        let pinned = pin::pin();
+        let pinned = self.pin();
         loop {
             let now = self.clock.now();
             let ctx = self.ctx(now, &pinned);
@@ -246,7 +247,7 @@ impl<K: Key, S: BuildHasher, C: Clock> Engine<K, S, C> {
                 return None;
             }
             if let Some(info) = self.info(&SlotRef::new(page, index, word), now) {
-                // SAFETY: a leased slot is published, and the caller is pinned since before it found the page.
+                // SAFETY: a leased slot is published, and the caller's pin protects its page.
                 let key = unsafe { slot.clone_key() };
                 leases.push((key, info));
             }
@@ -256,12 +257,13 @@ impl<K: Key, S: BuildHasher, C: Clock> Engine<K, S, C> {
 
     /// Counts the slots whose word, at its page's time, satisfies a condition.
     pub(crate) fn count(&self, which: impl Fn(Word, u64) -> bool) -> usize {
-        let pinned = pin::pin();
         let now = self.clock.now();
-        let of_page = |page: &Page<K>| {
+        let mut count = 0;
+        let _ = self.for_each_page(&mut |page, _| {
             let time = page.time(now);
-            page.slots().iter().map(Slot::word).filter(|word| which(*word, time)).count()
-        };
-        self.shards.iter().flat_map(|shard| shard.pages_from(0, &pinned)).map(of_page).sum()
+            count += page.slots().iter().map(Slot::word).filter(|word| which(*word, time)).count();
+            ControlFlow::Continue(())
+        });
+        count
     }
 }

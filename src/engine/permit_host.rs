@@ -14,7 +14,6 @@ use crate::store::hash::Hash;
 use crate::store::key::Key;
 use crate::store::slot;
 use crate::store::word::{STAMP_MAX, token_bits, token_parts};
-use crate::sync::pin;
 use crate::sync::std_arc::Arc;
 
 /// A table without its hasher and clock in the type.
@@ -63,7 +62,7 @@ impl<K: Key, S: BuildHasher + Send + Sync, C: Clock> PermitHost<K> for Engine<K,
     }
 
     fn raise_tokens(&self, hash: Hash, key: &K, token: Token) {
-        let pinned = pin::pin();
+        let pinned = self.pin();
         let ctx = self.ctx(self.clock.now(), &pinned);
         while let Some(found) = self.shard(hash).find(hash, key, &ctx) {
             let (slot, word) = (found.slot, found.word);

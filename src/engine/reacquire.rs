@@ -21,7 +21,7 @@ use crate::store::into_key::IntoKey;
 use crate::store::key::Key;
 use crate::store::slot_ref::SlotRef;
 use crate::store::word::STAMP_MAX;
-use crate::sync::pin::{self, Pinned};
+use crate::sync::pin::Pinned;
 use crate::waiting::waiters::Request;
 
 impl<K: Key, S: BuildHasher, C: Clock> Engine<K, S, C> {
@@ -40,7 +40,7 @@ impl<K: Key, S: BuildHasher, C: Clock> Engine<K, S, C> {
         for<'k> &'k Q: IntoKey<K>,
     {
         let ticks = self.term_ticks(term)?;
-        let pinned = pin::pin();
+        let pinned = self.pin();
         loop {
             let found = self.find_or_insert(hash, key, &self.ctx(self.clock.now(), &pinned))?;
             let request = Request { holder, ticks, now: self.clock.now() };

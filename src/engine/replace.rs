@@ -137,13 +137,13 @@ fn may_have_waiters(word: Word) -> bool {
 }
 
 /// The successors before they are published. Dropped, it gives the pages back.
-struct Draft<K> {
-    low: Blank<K>,
+struct Draft<'a, K> {
+    low: Blank<'a, K>,
     /// The page of the upper half of the hashes, if the old page is split.
-    high: Option<Blank<K>>,
+    high: Option<Blank<'a, K>>,
 }
 
-impl<K> Draft<K> {
+impl<K> Draft<'_, K> {
     fn successors(&self) -> Successors<K> {
         let low = core::ptr::from_ref(self.low.page());
         let high = self.high.as_ref().map_or(low, |high| core::ptr::from_ref(high.page()));
@@ -195,7 +195,7 @@ where
         self.directory.advance(page.hash_range(), &self.due_pages, ctx.pinned);
         if won {
             // No entry leads to the page any more, and none will again (invariant P11).
-            self.arena.retire_replaced(NonNull::from(page), ctx.pinned);
+            self.arena.retire(NonNull::from(page));
         }
     }
 
@@ -234,7 +234,7 @@ where
         old: &Page<K>,
         plan: &ReplacementPlan<K>,
         ctx: &Ctx<'_, K, S>,
-    ) -> Draft<K> {
+    ) -> Draft<'_, K> {
         let range = old.hash_range();
         let mut window = ctx.window();
         if let Some((earliest, latest)) = plan.deadlines {
@@ -246,7 +246,7 @@ where
         // One guard for all keys, not `Slot::clone_key` for each.
         cloning(|| {
             for index in kept {
-                // SAFETY: the slot was found published, and `ctx` is pinned since before that.
+                // SAFETY: the slot was found published, in a page that the pin of `ctx` protects.
                 let key = unsafe { old.slot(index).with_key(K::clone) };
                 let hash = Hash::of(ctx.hasher, &key);
                 let upper = hash.below_shard(ctx.limits.shard_bits) & range.half_bit() != 0;
@@ -263,7 +263,7 @@ where
         split: bool,
         window: TickWindow,
         ctx: &Ctx<'_, K, S>,
-    ) -> Draft<K> {
+    ) -> Draft<'_, K> {
         if !split {
             let low = self.arena.take(window, range, ctx.stripes, ctx.pinned);
             return Draft { low, high: None };

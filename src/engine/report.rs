@@ -10,8 +10,8 @@ use crate::store::page::Page;
 use crate::store::slot;
 use crate::store::slot_ref::SlotRef;
 use crate::store::word::{self, Word};
-use crate::sync::epoch::Guard;
 use crate::sync::panics::catch;
+use crate::sync::pin::Pinned;
 
 impl<K> Hub<K> {
     /// Makes the report of the end of the lease in a word, at the tick `now` of the clock. Returns `None` if the table
@@ -27,7 +27,7 @@ impl<K> Hub<K> {
         word: Word,
         cause: EndCause,
         now: u64,
-        pinned: &Guard,
+        pinned: &Pinned,
     ) -> Option<EndEvent<K>>
     where
         K: Clone,
@@ -47,7 +47,7 @@ impl<K> Hub<K> {
         report: &mut Option<EndEvent<K>>,
         (found, cause, holder): (&SlotRef<'_, K>, Option<EndCause>, Option<HolderId>),
         now: u64,
-        pinned: &Guard,
+        pinned: &Pinned,
     ) where
         K: Clone,
     {
@@ -64,7 +64,7 @@ impl<K> Hub<K> {
         report: &mut Option<EndEvent<K>>,
         (found, cause, holder): (&SlotRef<'_, K>, EndCause, Option<HolderId>),
         now: u64,
-        pinned: &Guard,
+        pinned: &Pinned,
     ) where
         K: Clone,
     {
@@ -81,13 +81,13 @@ impl<K> Hub<K> {
         word: Word,
         cause: EndCause,
         now: u64,
-        _pinned: &Guard,
+        _pinned: &Pinned,
     ) -> EndEvent<K>
     where
         K: Clone,
     {
         let slot = page.slot(index);
-        // SAFETY: a leased slot is published, and the caller is pinned since before it found the lease.
+        // SAFETY: a leased slot is published, and the caller's pin protects its page.
         let key = unsafe { slot.clone_key() };
         let deadline = page.clock_tick(word.tick());
         let expired = cause == EndCause::Expired;

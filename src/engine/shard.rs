@@ -20,7 +20,6 @@ use crate::store::stripes::Stripes;
 use crate::store::word::{INCARNATION_MAX, Word};
 use crate::sync::Lock;
 use crate::sync::atomic::{AtomicU64, Ordering};
-use crate::sync::epoch::Guard;
 use crate::sync::pin::Pinned;
 use crate::sync::std_arc::Arc;
 use crate::waiting::locked::LockedQueues;
@@ -58,7 +57,7 @@ pub(crate) struct Ctx<'a, K, S> {
     pub(crate) admission: &'a Admission,
     pub(crate) stripes: &'a Stripes,
     pub(crate) events: &'a Hub<K>,
-    pub(crate) pinned: &'a Pinned,
+    pub(crate) pinned: &'a Pinned<'a>,
     pub(crate) clock: &'a dyn Clock,
     /// The reading of the clock that this operation goes by.
     pub(crate) now: u64,
@@ -131,11 +130,11 @@ impl<K> Shard<K> {
         arena: &Arc<Arena<K>>,
         due_pages: &Arc<DuePages<K>>,
         stripes: &Stripes,
-        pinned: &Guard,
     ) -> (Box<[CachePadded<Self>]>, Shortcut<K>)
     where
         K: 'static,
     {
+        let pinned = &stripes.pin_once();
         let mut pages = Vec::with_capacity(shards << depth);
         for shard in 0..shards {
             for range in HashRange::all(shard, depth) {
@@ -226,22 +225,7 @@ impl<K> Shard<K> {
 
     /// Returns the page of a hash. It may have been replaced: then what is found in it is frozen.
     #[inline]
-    pub(crate) fn page<'g>(&self, hash: Hash, limits: &Limits, pinned: &'g Guard) -> &'g Page<K> {
+    pub(crate) fn page<'g>(&self, hash: Hash, limits: &Limits, pinned: &'g Pinned) -> &'g Page<K> {
         self.directory.page(hash.below_shard(limits.shard_bits), pinned)
-    }
-
-    /// Iterates over the pages from a left-aligned prefix on, each once. A page that is replaced meanwhile may come in
-    /// its old or in its new form.
-    pub(crate) fn pages_from<'g>(
-        &'g self,
-        prefix: u64,
-        pinned: &'g Pinned,
-    ) -> impl Iterator<Item = &'g Page<K>> {
-        let mut next = Some(prefix);
-        core::iter::from_fn(move || {
-            let page = self.directory.page(next?, pinned);
-            next = page.hash_range().after();
-            Some(page)
-        })
     }
 }

@@ -2,6 +2,7 @@
 
 use core::any::Any;
 use core::hash::BuildHasher;
+use core::ops::ControlFlow;
 use core::task::Waker;
 use core::time::Duration;
 
@@ -52,11 +53,15 @@ pub(crate) struct Engine<K, S, C> {
     /// much time is left at each renewal.
     pub(crate) renewal_gate: u64,
     pub(crate) max_capacity: usize,
+    /// Set by [`Builder::small`](crate::table::Builder::small).
+    pub(crate) is_small: bool,
     /// The [permit table](super::permit_host), and the waker that tells it that the table is closed.
     pub(crate) permit_table: Lock<Option<(Weak<dyn Any + Send + Sync>, Waker)>>,
     /// Closes the queues of the index of short leases, if there is one in front of the table.
     pub(crate) on_close: OnceLock<Waker>,
 }
+
+type VisitPage<'a, K> = dyn FnMut(&Page<K>, &Pinned) -> ControlFlow<()> + 'a;
 
 impl<K, S, C> Engine<K, S, C> {
     /// Returns the shard of a hash.
@@ -87,6 +92,37 @@ impl<K, S, C> Engine<K, S, C> {
                 self.shard_of(below_shard).directory.peek(below_shard, hash)
             }
         }
+    }
+
+    /// Begins an operation. Every page that it finds under the pin stays in its life until the pin ends.
+    #[inline(always)]
+    pub(crate) fn pin(&self) -> Pinned<'_> {
+        self.stripes.pin()
+    }
+
+    /// Returns the page of a hash under a pin, like [`Shard::page`] but faster: the processor can start to search the
+    /// page to which the shortcut leads while the directory confirms it.
+    #[inline(always)]
+    pub(crate) fn page<'g>(&self, hash: Hash, pinned: &'g Pinned) -> &'g Page<K> {
+        let below_shard = hash.below_shard(self.limits.shard_bits);
+        let directory = &self.shard_of(below_shard).directory;
+        let confirmed = directory.confirm(self.peek(hash), below_shard, pinned);
+        confirmed.unwrap_or_else(|| directory.page(below_shard, pinned))
+    }
+
+    /// Visits every page under a pin of its own, until `visit` breaks. A page that is replaced meanwhile may come in
+    /// its old or in its new form.
+    pub(crate) fn for_each_page(&self, visit: &mut VisitPage<'_, K>) -> ControlFlow<()> {
+        for shard in &self.shards {
+            let mut next = Some(0);
+            while let Some(prefix) = next {
+                let pinned = self.pin();
+                let page = shard.directory.page(prefix, &pinned);
+                next = page.hash_range().after();
+                visit(page, &pinned)?;
+            }
+        }
+        ControlFlow::Continue(())
     }
 
     /// Makes the context of an operation that has read the clock and is pinned.

@@ -7,7 +7,6 @@ use crate::engine::state::Engine;
 use crate::events::subscription::{SubscribeError, Subscription};
 use crate::store::key::Key;
 use crate::store::page::Page;
-use crate::sync::pin;
 use crate::sync::std_arc::Arc;
 
 impl<K: Key, S: BuildHasher + Send + Sync + 'static, C: Clock> Engine<K, S, C> {
@@ -17,7 +16,7 @@ impl<K: Key, S: BuildHasher + Send + Sync + 'static, C: Clock> Engine<K, S, C> {
         self: &Arc<Self>,
         capacity: usize,
     ) -> Result<Subscription<K>, SubscribeError> {
-        let (subscription, is_complete) = self.events.subscribe(capacity)?;
+        let (subscription, is_complete) = self.events.subscribe(capacity, &self.stripes)?;
         if !is_complete {
             self.slow_down_releases();
             self.events.set_complete();
@@ -34,7 +33,7 @@ impl<K: Key, S: BuildHasher, C: Clock> Engine<K, S, C> {
         for shard in &self.shards {
             let mut next = Some(0);
             while let Some(prefix) = next {
-                let pinned = pin::pin();
+                let pinned = self.pin();
                 let page = shard.directory.page(prefix, &pinned);
                 if set_waited(page) {
                     next = page.hash_range().after();

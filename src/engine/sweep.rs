@@ -28,11 +28,8 @@ use crate::store::due::NEVER;
 use crate::store::hash_range::HashRange;
 use crate::store::key::Key;
 use crate::store::page::Page;
-use crate::sync::atomic::{AtomicBool, Ordering};
 use crate::sync::panics::catch;
 use crate::sync::prefetch::prefetch;
-use crate::sync::std_arc::Arc;
-use crate::sync::{epoch, pin};
 use crate::time::driver::RETRY;
 
 /// The number of queued reports that a sweep passes to the listener, for each page of its budget.
@@ -97,12 +94,6 @@ impl<K: Key, S: BuildHasher, C: Clock> Engine<K, S, C> {
         // 4. The visits may have replaced pages, and listeners may have acquired leases: these pages count for the next
         //    tick.
         self.take_due_pages(state, now, &mut swept);
-        if swept.replaced > 0 {
-            // So that the next replacement finds the memory of this one. Otherwise pages would come back several at a
-            // time, and a small table would have memory for many more than it uses. Calls that other code has deferred
-            // may panic.
-            catch(epoch::collect);
-        }
         let timer = Some(self.time.timers.next()).filter(|tick| *tick < u64::MAX);
         let next = state.schedules(now).next_due().into_iter().chain(timer).min();
         swept.more = next.is_some_and(|next| next <= now) || self.events.queued() > 0;
@@ -125,9 +116,9 @@ impl<K: Key, S: BuildHasher, C: Clock> Engine<K, S, C> {
     ///
     /// As nothing is granted any more, each look goes on where the last one has found a lease.
     fn try_end_subscriptions(&self, state: &mut SweepState<K>) -> bool {
-        let SweepState { over_before: (number, prefix), all_reported, .. } = state;
+        let SweepState { over_before: (number, prefix), reporting, .. } = state;
         while let Some(shard) = self.shards.get(*number) {
-            let pinned = pin::pin();
+            let pinned = self.pin();
             let page = shard.directory.page(*prefix, &pinned);
             if page.slots().iter().any(|slot| slot.word_for_visit().is_leased()) {
                 return false;
@@ -137,23 +128,20 @@ impl<K: Key, S: BuildHasher, C: Clock> Engine<K, S, C> {
                 None => (*number, *prefix) = (*number + 1, 0),
             }
         }
-        // Other threads may have yet to report what they have ended. They are pinned until then.
-        let pinned = pin::pin();
-        let reported = all_reported.get_or_insert_with(|| {
-            let reported = Arc::new(AtomicBool::new(false));
-            let set = reported.clone();
-            // SAFETY: the call owns what it uses, and may run on any thread. Release: pairs with the load below.
-            unsafe { epoch::defer(&pinned, move || set.store(true, Ordering::Release)) };
-            reported
-        });
-        // Acquire: the reports are in the mailboxes.
-        let is_over = reported.load(Ordering::Acquire);
-        if is_over {
-            self.events.end_subscriptions();
-        } else {
-            pinned.flush();
+        // Other threads may have yet to report what they have ended. Each protects the lease's page until then, so
+        // wait for the protections that the first scan finds.
+        let protected = self.stripes.scan_hazards();
+        let reporting = match reporting {
+            Some(earlier) => {
+                earlier.retain_lasting(&protected);
+                earlier
+            }
+            None => reporting.insert(protected),
+        };
+        if reporting.is_empty() {
+            self.events.end_subscriptions(&self.pin());
         }
-        is_over
+        reporting.is_empty()
     }
 
     /// Schedules the pages on the stack of due pages. This takes all of them, whatever the budget is: the page that has
@@ -186,10 +174,9 @@ impl<K: Key, S: BuildHasher, C: Clock> Engine<K, S, C> {
         if state.schedules(now).next_due().is_none_or(|due| due > now) {
             return false;
         }
-        // The clock may panic, and so may deferred calls of other threads, which pinning runs. Both come before
-        // anything is taken out of the wheel, so that no schedule is lost.
-        let pinned = pin::pin();
-        let ctx = self.ctx(self.clock.now(), &pinned);
+        // The clock may panic. It is read before anything is taken out of the wheel, so that no schedule is lost.
+        let visited_at = self.clock.now();
+        let mut pinned = self.pin();
         let mut batch = [0; BATCH];
         let mut len = 0;
         let schedules = state.schedules(now);
@@ -205,10 +192,11 @@ impl<K: Key, S: BuildHasher, C: Clock> Engine<K, S, C> {
         }
         self.prefetch(schedules, batch);
         for &index in batch {
-            self.visit_scheduled(state, index, &ctx, swept);
+            self.visit_scheduled(state, index, &self.ctx(visited_at, &pinned), swept);
+            pinned.unprotect_all();
         }
         drop(pinned);
-        swept.panics += self.events.deliver_swept(&mut state.ended);
+        swept.panics += self.events.deliver_swept(&mut state.ended, &self.stripes);
         len > 0
     }
 

@@ -5,6 +5,7 @@
 //! oversleep. The [`TimeDriver`] starts the thread and plans its sleep.
 
 use core::hash::BuildHasher;
+use core::ops::ControlFlow;
 use core::time::Duration;
 use std::io;
 
@@ -12,7 +13,6 @@ use crate::clock::Clock;
 use crate::engine::state::Engine;
 use crate::expiry::sweep_state::SweepState;
 use crate::store::key::Key;
-use crate::sync::pin;
 use crate::sync::shared_thread::Job;
 use crate::sync::std_arc::Arc;
 use crate::time::{TimeDriver, Timebase};
@@ -94,14 +94,12 @@ impl<K: Key, S: BuildHasher + Send + Sync + 'static, C: Clock> Engine<K, S, C> {
         }
         *state = Some(Box::new(SweepState::new()));
         drop(state);
-        let pinned = pin::pin();
         let now = self.clock.now();
-        for shard in &self.shards {
-            for page in shard.pages_from(0, &pinned) {
-                // Raised first: a page whose due tick is early enough already would not be put on the stack.
-                page.due.visit();
-                self.due_pages.add(page, page.time(now));
-            }
-        }
+        let _ = self.for_each_page(&mut |page, _| {
+            // Raised first: a page whose due tick is early enough already would not be put on the stack.
+            page.due.visit();
+            self.due_pages.add(page, page.time(now));
+            ControlFlow::Continue(())
+        });
     }
 }

@@ -25,7 +25,7 @@ use crate::store::slot::Slot;
 use crate::store::slot_ref::SlotRef;
 use crate::store::stripes::Counter;
 use crate::store::word::Word;
-use crate::sync::{panics, pin};
+use crate::sync::panics;
 use crate::waiting::queues::{MaxWaiters, Ticket};
 use crate::waiting::waiters::{NotGranted, Request, WaitOutcome};
 
@@ -76,7 +76,7 @@ impl<K: Key, S: BuildHasher, C: Clock> Engine<K, S, C> {
         for<'k> &'k Q: IntoKey<K>,
     {
         let shard = self.shard(hash);
-        let pinned = pin::pin();
+        let pinned = self.pin();
         loop {
             // 1. Find the slot, or make one.
             let page = shard.page(hash, &self.limits, &pinned);

@@ -4,17 +4,17 @@
 //! take any time, so it is called by sweeps only. Reports of other threads wait for it in a queue.
 
 use core::cmp::Reverse;
-use core::ptr;
+use core::ptr::{self, NonNull};
 
 use crate::clock::TickRate;
 use crate::events::calling::{self, Calling};
 use crate::events::ended::{Causes, EndCause, EndEvent};
 use crate::events::subscription::{Closed, Mailbox, SubscribeError, Subscription};
+use crate::store::stripes::Stripes;
 use crate::sync::alarm::Alarm;
 use crate::sync::atomic::{AtomicPtr, AtomicU64, Ordering, fence};
-use crate::sync::epoch::{self, Guard};
 use crate::sync::panics::catch;
-use crate::sync::pin::{self, Pinned};
+use crate::sync::pin::Pinned;
 use crate::sync::queue::SegQueue;
 use crate::sync::std_arc::{Arc, Weak};
 use crate::sync::std_once::OnceLock;
@@ -46,7 +46,7 @@ impl<K> Clone for Listener<K> {
 /// not compile them.
 struct Delivery<K> {
     emit: fn(&Hub<K>, EndEvent<K>, u64, &Pinned),
-    swept: fn(&Hub<K>, &mut Vec<EndEvent<K>>) -> u64,
+    swept: fn(&Hub<K>, &mut Vec<EndEvent<K>>, &Stripes) -> u64,
     queued: fn(&Hub<K>) -> Option<bool>,
 }
 
@@ -65,6 +65,20 @@ impl<K: Clone> Delivery<K> {
 type Mailboxes<K> = Vec<Weak<Mailbox<K>>>;
 /// A cell, so that models find a thread that reads a list before it was written.
 type MailboxesCell<K> = UnsafeCell<Mailboxes<K>>;
+
+/// A list that was replaced, and that other threads may still read. Dropping it frees it, which runs no code of the
+/// user's, as the list does not own the mailboxes.
+struct ReplacedList<K>(NonNull<MailboxesCell<K>>);
+
+// SAFETY: it owns a list of `Weak<Mailbox<K>>`, which any thread may drop if it may have the keys.
+unsafe impl<K: Send + Sync> Send for ReplacedList<K> {}
+
+impl<K> Drop for ReplacedList<K> {
+    fn drop(&mut self) {
+        // SAFETY: it is a box of `Hub::boxed`, and is dropped only when no thread protects it, or with the hub.
+        drop(unsafe { Box::from_raw(self.0.as_ptr()) });
+    }
+}
 
 /// The bit of [`Hub::reported`] that is set if the table stores when leases are granted.
 const TIMED: u64 = 1 << 8;
@@ -116,10 +130,11 @@ pub(crate) struct Hub<K> {
     delivery: OnceLock<Delivery<K>>,
     /// Reports for the listener, which the next sweep delivers.
     queue: SegQueue<EndEvent<K>>,
-    /// The mailboxes of the subscriptions. The list is replaced as a whole, and the old one freed a grace period later.
+    /// The mailboxes of the subscriptions. The list is replaced as a whole. Readers protect it with a hazard pointer.
     mailboxes: AtomicPtr<MailboxesCell<K>>,
-    /// Locked while the list is replaced, and while reports are switched on or off.
-    switching: Lock<()>,
+    /// Locked while the list is replaced, and while reports are switched on or off. It has the old lists that were
+    /// still protected at the last replacement.
+    switching: Lock<Vec<ReplacedList<K>>>,
     /// Shared with the subscriptions, so that they learn that the table was dropped.
     closed: Arc<Closed>,
     pub(crate) rate: TickRate,
@@ -139,7 +154,7 @@ impl<K> Hub<K> {
         Self {
             selected,
             reported: AtomicU64::new(reported | timed),
-            switching: Lock::new(()),
+            switching: Lock::new(Vec::new()),
             delivery: listener.as_ref().map_or_else(OnceLock::new, |it| (it.delivery)().into()),
             listener: listener.map(|it| it.callback),
             sink: None,
@@ -156,9 +171,9 @@ impl<K> Hub<K> {
         fn emit<K>(hub: &Hub<K>, ended: EndEvent<K>, _: u64, pinned: &Pinned) {
             hub.sink.as_ref().expect("it is set with this function")(ended, pinned);
         }
-        let swept = |hub: &Self, ended: &mut Vec<EndEvent<K>>| {
+        let swept = |hub: &Self, ended: &mut Vec<EndEvent<K>>, stripes: &Stripes| {
             Self::sort_by_deadline(ended);
-            let pinned = pin::pin();
+            let pinned = stripes.pin();
             ended.drain(..).for_each(|ended| emit(hub, ended, 0, &pinned));
             0
         };
@@ -209,10 +224,9 @@ impl<K> Hub<K> {
     }
 
     /// Ends all subscriptions, also those to come: their readers receive what is left, and then `None`.
-    pub(crate) fn end_subscriptions(&self) {
+    pub(crate) fn end_subscriptions(&self, pinned: &Pinned) {
         self.closed.close();
-        let pinned = pin::pin();
-        for mailbox in self.mailboxes(&pinned) {
+        for mailbox in self.mailboxes(pinned) {
             if let Some(wake) = mailbox.upgrade().and_then(|mailbox| mailbox.take_reader()) {
                 pinned.wake_later(wake);
             }
@@ -283,16 +297,24 @@ impl<K> Hub<K> {
     }
 
     /// Returns the mailboxes of all subscriptions, also of those that were dropped since the last one was added.
-    fn mailboxes<'g>(&'g self, _pinned: &'g Guard) -> &'g Mailboxes<K> {
-        // Acquire: pairs with the exchange in `add`. SAFETY: a list is freed a grace period after it was replaced, and
-        // the caller is pinned.
-        unsafe { (*self.mailboxes.load(Ordering::Acquire)).with(|mailboxes| &*mailboxes) }
+    fn mailboxes<'g>(&'g self, pinned: &'g Pinned) -> &'g Mailboxes<K> {
+        loop {
+            // Relaxed: the load below confirms it.
+            let guess = self.mailboxes.load(Ordering::Relaxed);
+            pinned.protect(guess);
+            // SeqCst: confirms the protection, and acquires the list from the swap in `add`.
+            let list = self.mailboxes.load(Ordering::SeqCst);
+            if list == guess {
+                // SAFETY: the list was not replaced when the protection began, so it is not freed under this pin.
+                return unsafe { (*list).with(|mailboxes| &*mailboxes) };
+            }
+        }
     }
 
     /// Limits the reports to the causes that the remaining subscriptions select. If none of them selects releases,
     /// releases take the fast path again.
     #[cold]
-    fn narrow_reports(&self, pinned: &Guard) {
+    fn narrow_reports(&self, pinned: &Pinned) {
         // Declared first, as it may be the last to have a mailbox: then the code of keys runs when the lock is free.
         let living: Vec<_>;
         let _switching = self.switching.lock();
@@ -307,16 +329,16 @@ impl<K> Hub<K> {
     /// Drains the reports of a sweep to the subscriptions and the listener. Returns how many of them panicked.
     ///
     /// The caller holds no lock and no pin, as the listener is the user's code.
-    pub(crate) fn deliver_swept(&self, ended: &mut Vec<EndEvent<K>>) -> u64 {
-        if ended.is_empty() { 0 } else { (self.delivery().swept)(self, ended) }
+    pub(crate) fn deliver_swept(&self, ended: &mut Vec<EndEvent<K>>, stripes: &Stripes) -> u64 {
+        if ended.is_empty() { 0 } else { (self.delivery().swept)(self, ended, stripes) }
     }
 
-    fn post_and_call(&self, ended: &mut Vec<EndEvent<K>>) -> u64
+    fn post_and_call(&self, ended: &mut Vec<EndEvent<K>>, stripes: &Stripes) -> u64
     where
         K: Clone,
     {
         Self::sort_by_deadline(ended);
-        let pinned = pin::pin();
+        let pinned = stripes.pin();
         ended.iter().for_each(|ended| self.post(ended, &pinned));
         drop(pinned);
         ended.drain(..).map(|ended| u64::from(!self.call(ended))).sum()
@@ -371,6 +393,7 @@ impl<K> Hub<K> {
     pub(crate) fn subscribe(
         &self,
         capacity: usize,
+        stripes: &Stripes,
     ) -> Result<(Subscription<K>, bool), SubscribeError>
     where
         K: Clone + Send + Sync + 'static,
@@ -378,20 +401,26 @@ impl<K> Hub<K> {
         if capacity == 0 {
             return Err(SubscribeError::CapacityZero);
         }
-        let (subscription, before) = self.subscribe_to(self.selected, capacity);
+        let (subscription, before) = self.subscribe_to(self.selected, capacity, stripes);
         Ok((subscription, before & COMPLETE != 0))
     }
 
     /// Makes a subscription to ends of some causes. Returns also what was reported before.
-    pub(crate) fn subscribe_to(&self, causes: Causes, capacity: usize) -> (Subscription<K>, u64)
+    pub(crate) fn subscribe_to(
+        &self,
+        causes: Causes,
+        capacity: usize,
+        stripes: &Stripes,
+    ) -> (Subscription<K>, u64)
     where
         K: Clone + Send + Sync + 'static,
     {
         self.delivery.get_or_init(Delivery::new);
         let mailbox = Arc::new(Mailbox::new(causes, capacity));
-        let pinned = epoch::pin();
-        let switching = self.switching.lock();
-        self.add(&mailbox, &pinned);
+        let mut switching = self.switching.lock();
+        switching.push(self.add(&mailbox, &stripes.pin()));
+        let protected = stripes.scan_hazards();
+        switching.retain(|list| protected.contains(list.0.cast()));
         // SeqCst: before the looks at the words; see `reports`.
         let before = self.reported.fetch_or(causes.bits(), Ordering::SeqCst);
         seq_cst();
@@ -405,18 +434,14 @@ impl<K> Hub<K> {
         self.reported.fetch_or(COMPLETE, Ordering::Relaxed);
     }
 
-    /// Adds a mailbox to the list, and removes those of subscriptions that were dropped. The caller has the lock.
-    fn add(&self, mailbox: &Arc<Mailbox<K>>, pinned: &Guard)
-    where
-        K: Send + Sync + 'static,
-    {
+    /// Adds a mailbox to the list, and removes those of subscriptions that were dropped. Returns the old list. The
+    /// caller has the lock.
+    fn add(&self, mailbox: &Arc<Mailbox<K>>, pinned: &Pinned) -> ReplacedList<K> {
         let living = self.mailboxes(pinned).iter().filter(|mailbox| mailbox.strong_count() > 0);
         let list: Mailboxes<K> = living.cloned().chain([Arc::downgrade(mailbox)]).collect();
         // Release: pairs with the loads of the list. The lock orders this after the exchange that stored the old list.
         let old = self.mailboxes.swap(Self::boxed(list), Ordering::Release);
-        // SAFETY: after a grace period no other thread has a reference to the list. Dropping it runs no code of the
-        // user's, as the list does not own the mailboxes.
-        unsafe { epoch::defer(pinned, move || drop(Box::from_raw(old))) };
+        ReplacedList(NonNull::new(old).expect("a hub always has a list"))
     }
 }
 

@@ -2,8 +2,7 @@
 
 use crate::events::ended::EndEvent;
 use crate::expiry::schedule::Schedule;
-use crate::sync::atomic::AtomicBool;
-use crate::sync::std_arc::Arc;
+use crate::sync::hazard::Protected;
 
 /// The state of the sweeper. The thread that sweeps has it alone.
 pub(crate) struct SweepState<K> {
@@ -13,13 +12,13 @@ pub(crate) struct SweepState<K> {
     pub(crate) ended: Vec<EndEvent<K>>,
     /// When the table is closed: the shard and the prefix of the first hash that may still have a lease.
     pub(crate) over_before: (usize, u64),
-    /// Set when every thread has reported the ends that it brought about; `None` until the last lease is over.
-    pub(crate) all_reported: Option<Arc<AtomicBool>>,
+    /// The pins that may still report an end; `None` until the last lease has ended.
+    pub(crate) reporting: Option<Protected>,
 }
 
 impl<K> SweepState<K> {
     pub(crate) fn new() -> Self {
-        Self { schedules: None, ended: Vec::new(), over_before: (0, 0), all_reported: None }
+        Self { schedules: None, ended: Vec::new(), over_before: (0, 0), reporting: None }
     }
 
     pub(crate) fn schedules(&mut self, now: u64) -> &mut Schedule {

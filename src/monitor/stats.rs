@@ -1,6 +1,7 @@
 //! The figures of a table, or of all leases that it grants.
 
 use core::hash::BuildHasher;
+use core::ops::ControlFlow;
 use core::time::Duration;
 
 use crate::clock::{Clock, TickRate};
@@ -8,10 +9,8 @@ use crate::engine::state::Engine;
 use crate::monitor::histogram::Histogram;
 use crate::store::key::Key;
 use crate::store::measures::Measure;
-use crate::store::page::Page;
 use crate::store::slot::Slot;
 use crate::store::stripes::{Counter, Stripes};
-use crate::sync::pin;
 
 /// The metrics of a set of leases: counters, gauges and latency histograms. Returned by
 /// [`Leases::stats`](crate::Leases::stats) and [`LeaseTable::stats`](crate::table::LeaseTable::stats).
@@ -166,13 +165,16 @@ impl<K: Key, S: BuildHasher, C: Clock> Engine<K, S, C> {
         if !self.events.is_timed() {
             return None;
         }
-        let pinned = pin::pin();
         let now = self.clock.now();
-        let of_page = |page: &Page<K>| {
+        let mut longest = None;
+        let _ = self.for_each_page(&mut |page, _| {
             let words = page.slots().iter().map(Slot::word).enumerate();
             let held = words.filter(|(_, word)| word.is_valid(page.time(now)));
-            held.filter_map(|(index, word)| self.events.held_for(page, index, word, now)).max()
-        };
-        self.shards.iter().flat_map(|shard| shard.pages_from(0, &pinned)).filter_map(of_page).max()
+            let ages =
+                held.filter_map(|(index, word)| self.events.held_for(page, index, word, now));
+            longest = longest.max(ages.max());
+            ControlFlow::Continue(())
+        });
+        longest
     }
 }

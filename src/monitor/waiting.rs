@@ -13,7 +13,6 @@ use crate::monitor::cycles::cycles;
 use crate::store::hash::Hash;
 use crate::store::key::Key;
 use crate::store::slot;
-use crate::sync::pin::{self, Pinned};
 use crate::waiting::queues::Ticket;
 use crate::waiting::waiters::Request;
 
@@ -103,7 +102,7 @@ impl<K: Key, S: BuildHasher, C: Clock> Engine<K, S, C> {
         Q: std::hash::Hash + Eq + ?Sized,
     {
         let hash = Hash::of(&self.hasher, key);
-        let pinned = pin::pin();
+        let pinned = self.pin();
         let now = self.clock.now();
         let shard = self.shard(hash);
         let Some(found) = shard.find_read_only(hash, key, &self.ctx(now, &pinned)) else {
@@ -125,9 +124,8 @@ impl<K: Key, S: BuildHasher, C: Clock> Engine<K, S, C> {
     fn snapshots(&self, visit: &mut dyn FnMut(QueueSnapshot<K>)) {
         for shard in &self.shards {
             let queues = shard.queues.lock().queued_slots();
-            let pinned = pin::pin();
             for (hash, identity) in queues {
-                if let Some(snapshot) = self.snapshot_of(shard, hash, identity, &pinned) {
+                if let Some(snapshot) = self.snapshot_of(shard, hash, identity) {
                     visit(snapshot);
                 }
             }
@@ -136,13 +134,8 @@ impl<K: Key, S: BuildHasher, C: Clock> Engine<K, S, C> {
 
     /// Returns the waiters for the resource in a slot and its holder, both as of the same moment. Returns `None` if
     /// there are no waiters any more.
-    fn snapshot_of(
-        &self,
-        shard: &Shard<K>,
-        hash: Hash,
-        identity: u64,
-        pinned: &Pinned,
-    ) -> Option<QueueSnapshot<K>> {
+    fn snapshot_of(&self, shard: &Shard<K>, hash: Hash, identity: u64) -> Option<QueueSnapshot<K>> {
+        let pinned = &self.pin();
         loop {
             let now = self.clock.now();
             let found = shard.find_identity(hash, identity, &self.ctx(now, pinned))?;

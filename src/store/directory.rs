@@ -28,7 +28,7 @@ use crate::store::hash_range::HashRange;
 use crate::store::memory::grant_times;
 use crate::store::page::{Page, prefetch_home};
 use crate::sync::atomic::{AtomicPtr, Ordering};
-use crate::sync::epoch::Guard;
+use crate::sync::pin::Pinned;
 use crate::sync::prefetch::prefetch;
 
 /// From this depth on, a shard has so many pages that a look-up by its directory prefetches the page.
@@ -122,14 +122,37 @@ impl<K> Directory<K> {
         }
     }
 
-    /// Returns the page of a hash. It may have been replaced: then it has successors.
-    #[inline]
-    pub(crate) fn page<'g>(&self, below_shard: u64, _pinned: &'g Guard) -> &'g Page<K> {
-        // Acquire: pairs with the Release that moved the entry, so that this thread sees the page's contents.
-        let entry = self.find(below_shard).load(Ordering::Acquire);
-        // SAFETY: entries are never null. The caller was pinned before it loaded the newest array. A page is retired
-        // only when no entry of the newest array leads to it, and its life ends a grace period after that.
-        unsafe { &*unmarked(entry) }
+    /// Returns the page of a hash, which the pin protects from now on. It may have been replaced: then it has
+    /// successors.
+    #[inline(never)]
+    pub(crate) fn page<'g>(&self, below_shard: u64, pinned: &'g Pinned) -> &'g Page<K> {
+        loop {
+            // Relaxed: only a guess, which `confirm` checks.
+            let guess = unmarked(self.find(below_shard).load(Ordering::Relaxed));
+            if let Some(page) = self.confirm(guess, below_shard, pinned) {
+                return page;
+            }
+        }
+    }
+
+    /// Protects a page, and returns it if the entry of a hash leads to it.
+    #[inline(always)]
+    pub(crate) fn confirm<'g>(
+        &self,
+        guess: *const Page<K>,
+        below_shard: u64,
+        pinned: &'g Pinned,
+    ) -> Option<&'g Page<K>> {
+        pinned.protect(guess);
+        // SeqCst: confirms the protection, and acquires as in `array`. A replaced array may lead to retired pages.
+        let newest = self.newest.load(Ordering::SeqCst);
+        // SAFETY: arrays are freed when the directory is dropped.
+        let entry = unsafe { Array::from_raw(newest).entry(below_shard) };
+        // SeqCst: confirms the protection. It also acquires the page's contents from the CAS that moved the entry.
+        let is_linked = ptr::eq(unmarked(entry.load(Ordering::SeqCst)), guess);
+        // SAFETY: entries are never null. A page is retired only when no entry of the newest array leads to it. So this
+        // one was not retired when the protection began, and every scan that could end its life finds that.
+        is_linked.then(|| unsafe { &*guess })
     }
 
     pub(crate) fn bytes(&self) -> usize {
@@ -139,7 +162,7 @@ impl<K> Directory<K> {
 
     /// Moves every entry of a hash range to a page that has no successors. When this returns, no entry leads to a page
     /// of the range that had successors before, and none will again (invariant P11).
-    pub(crate) fn advance(&self, range: HashRange, due_pages: &DuePages<K>, pinned: &Guard) {
+    pub(crate) fn advance(&self, range: HashRange, due_pages: &DuePages<K>, pinned: &Pinned) {
         // 1. Suspend the shortcut, so that it does not lead to the old page.
         self.shortcut.suspend(range);
         // 2. Move the entries. If the array is too small or has moved, double it, and begin again with the newest one.
@@ -155,7 +178,8 @@ impl<K> Directory<K> {
         }
         // 3. Let the shortcut lead to the new page.
         self.shortcut.resume(range, |prefix| {
-            let page = self.page(prefix, pinned);
+            let pinned = pinned.nested();
+            let page = self.page(prefix, &pinned);
             (NonNull::from(page), page.hash_range().depth)
         });
     }
@@ -167,19 +191,28 @@ impl<K> Directory<K> {
         array: Array<K>,
         index: usize,
         due_pages: &DuePages<K>,
-        pinned: &Guard,
+        pinned: &Pinned,
     ) -> bool {
         // SAFETY: arrays are freed when the directory is dropped.
         let entry = unsafe { &array.entries()[index] };
-        // Acquire: as in `page`, as the page's successors are looked at.
-        let mut found = entry.load(Ordering::Acquire);
         loop {
+            // Acquire: if the entry is marked, the caller helps to double the array, and hands on what came before.
+            let found = entry.load(Ordering::Acquire);
             // Another thread is doubling the array, or has done so.
             if is_moved(found) {
                 return false;
             }
-            // SAFETY: entries are never null. The caller is pinned, and the entry is not marked: as in `page`.
-            let page = unsafe { &*found };
+            // An array with an unmarked entry is the newest. So while the entry is unchanged, neither its page nor the
+            // successor for that entry has been retired (invariant P11).
+            let pinned = &pinned.nested();
+            let protect = |page: *const Page<K>| {
+                pinned.protect(page);
+                // SeqCst: confirms the protection, and acquires the page as in `confirm`.
+                let is_unchanged = entry.load(Ordering::SeqCst) == found;
+                // SAFETY: the page is not null, and was not retired when its protection began.
+                is_unchanged.then(|| unsafe { &*page })
+            };
+            let Some(page) = protect(found) else { continue };
             let Some(successors) = page.successors(pinned) else { return true };
             let next = if ptr::eq(successors.low, successors.high) {
                 successors.low
@@ -192,20 +225,16 @@ impl<K> Directory<K> {
                 let high = prefix & page.hash_range().half_bit() != 0;
                 if high { successors.high } else { successors.low }
             };
-            // SAFETY: it is a successor of a page whose life cannot end under the caller's pin, so its own cannot
-            // either.
-            unsafe { &*next }.open(due_pages);
-            // AcqRel: Release hands over the successor's contents, which this thread acquired in `successors`. Acquire
-            // on failure: the loop follows the entry that it found like a loaded one.
-            match entry.compare_exchange(
+            let Some(successor) = protect(next) else { continue };
+            successor.open(due_pages);
+            // Release: hands over the successor's contents, which this thread acquired in `successors`. Relaxed on
+            // failure: the loop loads the entry again either way.
+            let _ = entry.compare_exchange(
                 found,
                 next.cast_mut(),
-                Ordering::AcqRel,
-                Ordering::Acquire,
-            ) {
-                Ok(_) => found = next.cast_mut(),
-                Err(other) => found = other,
-            }
+                Ordering::Release,
+                Ordering::Relaxed,
+            );
         }
     }
 
@@ -235,7 +264,7 @@ impl<K> Directory<K> {
 
     /// Marks an entry as moved, and returns it. It does not change any more.
     fn mark_moved(entry: &AtomicPtr<Page<K>>) -> *mut Page<K> {
-        // Acquire: as in `page`. If the entry is marked already, the new array hands on the page that this load found.
+        // Acquire: as in `confirm`. If the entry is marked already, the new array hands on the page that this load found.
         let mut found = entry.load(Ordering::Acquire);
         while !is_moved(found) {
             let marked = found.map_addr(|addr| addr | MOVED);

@@ -126,8 +126,8 @@ impl<K> TakenDuePages<K> {
 }
 
 impl<K> Page<K> {
-    /// Opens a published draft. Every thread calls this before it makes the page reachable, under the pin by which it
-    /// found the page: so the page cannot have become the draft of another life.
+    /// Opens a published draft. Every thread calls this before it makes the page reachable, under a pin that
+    /// protects the page: so the page cannot have become the draft of another life.
     ///
     /// The page is listed before it is opened. So a page that is in use has been listed, even if the thread that
     /// published it is suspended.

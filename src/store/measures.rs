@@ -8,8 +8,8 @@ use core::time::Duration;
 use crossbeam_utils::CachePadded;
 
 use crate::clock::TickRate;
+use crate::sync::per_thread::PerThread;
 use crate::sync::std_atomic::{AtomicU64, Ordering};
-use crate::sync::thread_number;
 
 /// What a table measures.
 #[derive(Clone, Copy, Debug)]
@@ -41,7 +41,7 @@ pub(crate) const BOUNDS: [Duration; 21] = {
 /// The number of buckets of a histogram.
 pub(crate) const BUCKETS: usize = BOUNDS.len() + 1;
 
-/// One histogram, to which a few threads write.
+/// One thread's part of a histogram.
 #[derive(Default)]
 struct Part {
     counts: [AtomicU64; BUCKETS],
@@ -53,22 +53,24 @@ struct Part {
 pub(crate) struct Measures {
     /// [`BOUNDS`] in ticks.
     bounds: [u64; BOUNDS.len()],
-    /// Threads with different numbers write to different parts, if there are enough. Their number is a power of two.
-    parts: Box<[CachePadded<[Part; MEASURES]>]>,
+    own: PerThread<CachePadded<[Part; MEASURES]>>,
+    /// The parts of threads that are ending.
+    shared: [Part; MEASURES],
 }
 
 impl Measures {
-    pub(crate) fn new(rate: TickRate, parts: usize) -> Self {
+    pub(crate) fn new(rate: TickRate) -> Self {
         Self {
             bounds: BOUNDS.map(|bound| rate.ticks_floor(bound)),
-            parts: (0..parts).map(|_| CachePadded::default()).collect(),
+            own: PerThread::new(),
+            shared: Default::default(),
         }
     }
 
     #[inline(never)]
     pub(crate) fn add(&self, what: Measure, ticks: u64) {
-        // A thread that has no number yet shares a part.
-        let part = &self.parts[thread_number::number() & (self.parts.len() - 1)][what as usize];
+        let own = self.own.get().or_else(|| self.own.get_or_create());
+        let part = &own.map_or(&self.shared, |own| own)[what as usize];
         // A linear search: only short times can be frequent.
         let bucket = self.bounds.iter().take_while(|bound| **bound < ticks).count();
         // Relaxed, both: no decision depends on these figures.
@@ -79,19 +81,21 @@ impl Measures {
     /// Returns the number of values in each bucket, and the sum of all values in ticks.
     pub(crate) fn read(&self, what: Measure) -> ([u64; BUCKETS], u64) {
         let (mut counts, mut ticks) = ([0; BUCKETS], 0u64);
-        for part in self.parts.iter().map(|parts| &parts[what as usize]) {
+        let mut add_up = |part: &Part| {
             for (sum, count) in counts.iter_mut().zip(&part.counts) {
                 // Relaxed: as in `add`.
                 *sum += count.load(Ordering::Relaxed);
             }
             // Relaxed: as in `add`.
             ticks = ticks.wrapping_add(part.ticks.load(Ordering::Relaxed));
-        }
+        };
+        add_up(&self.shared[what as usize]);
+        self.own.for_each(|parts| add_up(&parts[what as usize]));
         (counts, ticks)
     }
 
     /// Returns the memory that the histograms take, in bytes.
     pub(crate) fn bytes(&self) -> usize {
-        size_of::<Self>() + size_of_val(&*self.parts)
+        size_of::<Self>() + self.own.bytes()
     }
 }

@@ -11,7 +11,7 @@
 //! - [`memory`]: the memory of pages, and their next lives
 //! - [`directory`]: from a hash to its page
 //! - [`slot_ref`], [`handle`]: pointers to a slot, and what a holder keeps of its lease
-//! - [`stripes`]: what each thread counts, and the page that it protects while it grants without a pin
+//! - [`stripes`]: what each thread counts, and the pages that it protects
 //! - [`measures`]: how long things took, for tables that measure it
 
 pub(crate) mod admission;

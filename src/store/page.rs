@@ -27,7 +27,7 @@ use crate::store::insertion::InsertionWord;
 use crate::store::slot::Slot;
 use crate::store::word::{DEADLINE_MAX, TICK_SLACK, Word, identity_incarnation};
 use crate::sync::atomic::{AtomicPtr, AtomicU64, Ordering};
-use crate::sync::epoch::Guard;
+use crate::sync::pin::Pinned;
 use crate::sync::prefetch::prefetch;
 
 /// The number of slots in a page. With `u64` keys, a page takes 25 cache lines. That is an odd number, so that the
@@ -345,7 +345,7 @@ impl<K> Page<K> {
     ///
     /// `None` means that at some time during the search the key was not in the page.
     #[inline(always)]
-    pub(crate) fn search<Q>(&self, hash: Hash, key: &Q, _pinned: &Guard) -> Option<(usize, Word)>
+    pub(crate) fn search<Q>(&self, hash: Hash, key: &Q, _pinned: &Pinned) -> Option<(usize, Word)>
     where
         K: Borrow<Q>,
         Q: Eq + ?Sized,
@@ -361,7 +361,7 @@ impl<K> Page<K> {
         &self,
         hash: Hash,
         key: &Q,
-        _pinned: &Guard,
+        _pinned: &Pinned,
     ) -> Result<(usize, Word), Miss>
     where
         K: Borrow<Q>,
@@ -559,10 +559,10 @@ impl<K> Page<K> {
     }
 
     /// Returns the pages that replaced this one, if there are any yet.
-    pub(crate) fn successors(&self, _pinned: &Guard) -> Option<&Successors<K>> {
+    pub(crate) fn successors(&self, _pinned: &Pinned) -> Option<&Successors<K>> {
         // Acquire: pairs with the Release in `publish_successors`, so that this thread sees the successors' contents.
         let successors = self.successor.load(Ordering::Acquire);
-        // SAFETY: the list is freed a grace period after the page was last reachable, so not under the caller's pin.
+        // SAFETY: the list is freed only when the page is retired and unprotected, so not under the caller's pin.
         unsafe { successors.as_ref() }
     }
 
@@ -586,7 +586,7 @@ impl<K> Page<K> {
     ///
     /// # Safety
     ///
-    /// No thread is still pinned since the page was reachable, and the page is not in the stack.
+    /// No thread has protected the page since it was reachable, and it is not in the stack.
     pub(crate) unsafe fn drop_successors(&self) {
         // Acquire: pairs with the Release in `publish_successors`, whose caller is done with the list.
         let raw = self.successor.swap(ptr::null_mut(), Ordering::Acquire);
@@ -612,7 +612,7 @@ impl<K> Page<K> {
     ///
     /// # Safety
     ///
-    /// The page is private, and no thread is still pinned since it was reachable.
+    /// The page is private, and no thread has protected it since it was reachable.
     pub(crate) unsafe fn drop_keys(&self) {
         if !core::mem::needs_drop::<K>() {
             return;

@@ -47,7 +47,7 @@ impl<K> Slot<K> {
         Word::from_bits(self.word.load(Ordering::Acquire))
     }
 
-    /// Returns the word, for the sweeper, which has raised the page's due tick before.
+    /// Returns the word, for the sweeper, which has raised the page's due tick before, or to confirm a hazard pointer.
     #[inline]
     pub(crate) fn word_for_visit(&self) -> Word {
         // SeqCst: either this load finds the word that a grant stored, or that grant finds the raised due tick

@@ -1,19 +1,20 @@
-//! Memory that each thread has for itself: its counters, and the page on which it is granting without a pin.
+//! Memory that each thread has for itself in a table: its counters and its hazard pointers.
 //!
-//! Every thread has its own stripe and writes to it by plain stores. So neither costs a fast path a contended cache
-//! line or a locked instruction.
+//! A thread gets its stripe when it first uses the table, whatever its number, and only that thread writes to it. So
+//! neither costs a fast path a contended cache line.
 
-use core::ptr::{self, NonNull};
+use core::ptr;
 
 use crossbeam_utils::CachePadded;
 
 use crate::clock::TickRate;
 use crate::store::measures::{Measure, Measures};
 use crate::store::page::Page;
-use crate::sync::atomic::{AtomicPtr, Ordering as AtomicOrdering};
+use crate::sync::hazard::{Hazard, Protected, SpareHazards};
+use crate::sync::per_thread::PerThread;
+use crate::sync::pin::{OwnHazards, Pinned};
 use crate::sync::std_atomic::{AtomicU64, Ordering};
 use crate::sync::std_once::OnceLock;
-use crate::sync::thread_number;
 
 /// The events that a table counts.
 #[derive(Clone, Copy, Debug)]
@@ -35,18 +36,15 @@ pub(crate) enum Counter {
 }
 
 const COUNTERS: usize = Counter::HandOver as usize + 1;
-/// The number of stripes that are shared by threads without their own: there are too many threads, or the thread is
-/// ending.
-const SHARED: usize = 8;
-/// The number of threads that have their own stripe in a small table.
-const SMALL: usize = 2;
 
-/// The memory to which one thread writes.
+/// The memory to which one thread writes. The hazard pointers share a cache line with the most frequent counters.
 #[derive(Default)]
+#[repr(C)]
 pub(crate) struct Stripe {
+    /// The page on which this thread is granting without a pin.
+    granting: Hazard,
+    pinned: OwnHazards,
     counters: [AtomicU64; COUNTERS],
-    /// A hazard pointer: the page on which this thread is granting without a pin; null if there is none.
-    protected: AtomicPtr<()>,
 }
 
 impl Stripe {
@@ -62,26 +60,24 @@ impl Stripe {
     /// without a pin, and until it has stored its holder id.
     ///
     /// This needs no fence. If the grant's exchange succeeds, it releases this store, which comes before it. The thread
-    /// that freezes the page acquires the exchanged word or a later one. So the thread that begins the page's next life
+    /// that freezes the page acquires the exchanged word or a later one. So the scan that precedes the page's next life
     /// finds this store, or a later one by which the protection ended (invariant P3). If the exchange fails, nothing
     /// needs protection.
     #[inline(always)]
     #[must_use]
     pub(crate) fn protect<K>(&self, page: &Page<K>) -> HazardGuard<'_> {
-        // Release: what this thread did on the page that it protected before comes before this store.
-        self.protected.store(ptr::from_ref(page).cast_mut().cast(), AtomicOrdering::Release);
-        HazardGuard(self)
+        self.granting.protect_before_cas(ptr::from_ref(page).cast());
+        HazardGuard(&self.granting)
     }
 }
 
 /// Protects a page until it is dropped.
-pub(crate) struct HazardGuard<'a>(&'a Stripe);
+pub(crate) struct HazardGuard<'a>(&'a Hazard);
 
 impl Drop for HazardGuard<'_> {
     #[inline(always)]
     fn drop(&mut self) {
-        // Release: what this thread did on the page comes before this store. Pairs with the Acquire in `is_protected`.
-        self.0.protected.store(ptr::null_mut(), AtomicOrdering::Release);
+        self.0.clear();
     }
 }
 
@@ -104,44 +100,50 @@ impl Tally<'_> {
 
 /// The stripes of a table.
 pub(crate) struct Stripes {
-    /// Indexed by the number of the thread, which is the only one that writes to the stripe.
-    own: Box<[CachePadded<Stripe>]>,
-    shared: Box<[CachePadded<[AtomicU64; COUNTERS]>]>,
+    own: PerThread<CachePadded<Stripe>>,
+    /// The counters of threads that are ending, and so have no stripe.
+    shared: Box<CachePadded<[AtomicU64; COUNTERS]>>,
+    spares: SpareHazards,
     /// Made when the table begins to measure.
     measures: OnceLock<Box<Measures>>,
 }
 
 impl Stripes {
-    /// Makes stripes for about four times as many threads as there are processors.
-    pub(crate) fn new(processors: usize) -> Self {
-        let own = (processors * 4).next_power_of_two().clamp(16, 256);
-        Self::with(own, SHARED)
-    }
-
-    /// Makes the stripes of a small table.
-    pub(crate) fn small() -> Self {
-        Self::with(SMALL, 1)
-    }
-
-    pub(crate) fn is_small(&self) -> bool {
-        self.shared.len() < SHARED
-    }
-
-    fn with(own: usize, shared: usize) -> Self {
-        // A model has few threads, and each stripe that `is_protected` loads is a step of the model.
-        let own = if cfg!(leasehold_loom) { 4 } else { own };
+    pub(crate) fn new() -> Self {
+        let own = PerThread::new();
+        // Otherwise every model would also explore in which order its threads get their stripes.
+        #[cfg(leasehold_loom)]
+        (0..4).rev().for_each(|number| own.create(number));
         Self {
-            own: (0..own).map(|_| CachePadded::default()).collect(),
-            shared: (0..shared).map(|_| CachePadded::default()).collect(),
+            own,
+            shared: Box::default(),
+            spares: SpareHazards::default(),
             measures: OnceLock::new(),
         }
     }
 
-    /// Returns the calling thread's stripe. Returns `None` if the thread has no number yet, or too high a one, or is
-    /// ending.
+    /// Returns the calling thread's stripe. Returns `None` if the thread has not needed one yet, or is ending.
     #[inline(always)]
     pub(crate) fn mine(&self) -> Option<&Stripe> {
-        self.own.get(thread_number::number()).map(|stripe| &**stripe)
+        self.own.get().map(|stripe| &**stripe)
+    }
+
+    #[cold]
+    #[inline(never)]
+    fn create_mine(&self) -> Option<&Stripe> {
+        self.own.get_or_create().map(|stripe| &**stripe)
+    }
+
+    /// Begins an operation that finds pages, and keeps them from another life until it ends.
+    #[inline(always)]
+    pub(crate) fn pin(&self) -> Pinned<'_> {
+        let stripe = self.mine().or_else(|| self.create_mine());
+        Pinned::new(stripe.map(|stripe| &stripe.pinned), &self.spares)
+    }
+
+    /// Pins without allocating a stripe, for a thread that may not use the table again.
+    pub(crate) fn pin_once(&self) -> Pinned<'_> {
+        Pinned::new(None, &self.spares)
     }
 
     /// Looks up where the calling thread counts, ahead of an event.
@@ -157,29 +159,32 @@ impl Stripes {
 
     #[cold]
     fn add_slow(&self, event: Counter, n: u64) {
-        // The thread may have no number only because it did not need one yet.
-        let number = thread_number::get_or_assign();
-        match self.own.get(number) {
+        match self.create_mine() {
             Some(stripe) => stripe.add(event, n),
-            None => {
-                // Relaxed: no decision depends on this figure.
-                self.shared[number % self.shared.len()][event as usize]
-                    .fetch_add(n, Ordering::Relaxed);
-            }
+            // Relaxed: no decision depends on this counter.
+            None => _ = self.shared[event as usize].fetch_add(n, Ordering::Relaxed),
         }
     }
 
-    /// Returns whether any thread is granting on a page without a pin. The page is frozen, or its last life is over.
-    pub(crate) fn is_protected<K>(&self, page: NonNull<Page<K>>) -> bool {
-        let page = page.as_ptr().cast();
-        // Acquire: pairs with the Release by which a protection ends.
-        self.own.iter().any(|stripe| stripe.protected.load(AtomicOrdering::Acquire) == page)
+    /// Reads the hazard pointers of all threads.
+    pub(crate) fn scan_hazards(&self) -> Protected {
+        Protected::scan(|protected| {
+            self.own.for_each(|stripe| {
+                protected.add(&stripe.granting);
+                stripe.pinned.iter().for_each(|hazard| protected.add(hazard));
+            });
+            self.spares.iter().for_each(|hazard| protected.add(hazard));
+        })
+    }
+
+    /// Returns about how many cache lines [`scan_hazards`](Self::scan_hazards) reads.
+    pub(crate) fn scan_lines(&self) -> usize {
+        self.own.lines()
     }
 
     /// Begins to measure how long things take.
     pub(crate) fn start_measuring(&self, rate: TickRate) {
-        // As many parts as there are stripes for threads without their own.
-        self.measures.get_or_init(|| Box::new(Measures::new(rate, self.shared.len())));
+        self.measures.get_or_init(|| Box::new(Measures::new(rate)));
     }
 
     /// Adds a duration to a histogram, if the table measures. Otherwise `ticks` is not called.
@@ -198,14 +203,16 @@ impl Stripes {
     /// Returns the memory that the stripes and the histograms take, in bytes.
     pub(crate) fn bytes(&self) -> usize {
         let measures = self.measures().map_or(0, Measures::bytes);
-        size_of_val(&*self.own) + size_of_val(&*self.shared) + measures
+        self.own.bytes() + size_of_val(&*self.shared) + self.spares.bytes() + measures
     }
 
     /// Returns how often an event has happened, by all threads.
     pub(crate) fn sum(&self, event: Counter) -> u64 {
-        let own = self.own.iter().map(|stripe| &stripe.counters);
-        let all = own.chain(self.shared.iter().map(|shared| &**shared));
-        // Relaxed: no decision depends on this figure. The counters go on while they are added up.
-        all.map(|counters| counters[event as usize].load(Ordering::Relaxed)).sum()
+        // Relaxed: no decision depends on this counter. Threads keep counting during the sum.
+        let read =
+            |counters: &[AtomicU64; COUNTERS]| counters[event as usize].load(Ordering::Relaxed);
+        let mut sum = read(&self.shared);
+        self.own.for_each(|stripe| sum += read(&stripe.counters));
+        sum
     }
 }

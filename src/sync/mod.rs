@@ -16,6 +16,7 @@ pub(crate) mod close_signal;
 pub(crate) mod convoy;
 pub(crate) mod deadlines;
 pub(crate) mod fork;
+pub(crate) mod hazard;
 pub(crate) mod key_index;
 pub(crate) mod log;
 #[cfg(not(leasehold_shuttle))]
@@ -24,6 +25,7 @@ pub(crate) mod once_box;
 pub(crate) mod ordered_map;
 pub(crate) mod panics;
 pub(crate) mod parker;
+pub(crate) mod per_thread;
 pub(crate) mod pin;
 pub(crate) mod prefetch;
 pub(crate) mod queue;

@@ -1,31 +1,128 @@
-//! A pin, with the wakers that run when it ends.
+//! A pin: the [hazard pointers](crate::sync::hazard) of one operation, and the wakers that run when it ends.
 
 use core::cell::Cell;
-use core::ops::Deref;
+use core::ptr::NonNull;
 
-use crate::sync::epoch::{self, Guard};
+use crate::sync::hazard::{Hazard, SpareHazards};
 use crate::sync::wake::WakeOnDrop;
 
-/// Keeps the memory of pages from being used for other keys while an operation looks at them.
+/// The hazard pointers that a thread has for its pins in one table. Three suffice for a page replacement.
+pub(crate) type OwnHazards = [Hazard; 3];
+
+/// The bit of [`Pinned::held`] for the thread's first hazard pointer. Most operations need no other.
+const FIRST: u8 = 1;
+/// The bit of [`Pinned::held`] that is set if the pin has borrowed spare hazard pointers.
+const SPARES: u8 = 1 << 7;
+
+/// Protects every page that one operation finds, until the operation ends.
+///
+/// Each page takes a hazard pointer. So a loop over many pages takes a [nested](Self::nested) pin for each. Pins may
+/// nest in any order, also through a key's code that calls the table: each takes only hazard pointers that are free.
 ///
 /// The operation may grant a lease to a waiter, or post an end to a reader. These are woken only when the pin ends: a
 /// waker is the user's code, and may be slow.
-pub(crate) struct Pinned {
-    /// The first field, so that the thread is unpinned before the wakers run.
-    guard: Guard,
-    /// The last one that was added. There is rarely more than one.
+pub(crate) struct Pinned<'t> {
+    /// `None` on a thread that is ending.
+    own: Option<&'t OwnHazards>,
+    spares: &'t SpareHazards,
+    /// A bit for each of `own` that this pin uses, and [`SPARES`].
+    held: Cell<u8>,
+    /// The last waker that was added. There is rarely more than one.
     wake: Cell<Option<WakeOnDrop>>,
-    /// Those that were added before it. `None` is cheaper to drop than an empty list.
-    wakes: Cell<Option<Vec<WakeOnDrop>>>,
+    overflow: Cell<Option<Box<Overflow>>>,
 }
 
-/// Pins the calling thread.
-#[inline]
-pub(crate) fn pin() -> Pinned {
-    Pinned { guard: epoch::pin(), wake: Cell::new(None), wakes: Cell::new(None) }
+/// What few pins need.
+#[derive(Default)]
+struct Overflow {
+    /// Hazard pointers of [`Pinned::spares`]. References would make the pin invariant in its lifetime.
+    spares: Vec<NonNull<Hazard>>,
+    /// The wakers that were added before [`Pinned::wake`].
+    wakes: Vec<WakeOnDrop>,
 }
 
-impl Pinned {
+impl<'t> Pinned<'t> {
+    /// Creates a pin that protects nothing yet. `own` belongs to the calling thread.
+    #[inline(always)]
+    pub(crate) fn new(own: Option<&'t OwnHazards>, spares: &'t SpareHazards) -> Self {
+        Self { own, spares, held: Cell::new(0), wake: Cell::new(None), overflow: Cell::new(None) }
+    }
+
+    /// Creates another pin, for memory that the operation needs only briefly.
+    #[inline]
+    pub(crate) fn nested(&self) -> Self {
+        Self::new(self.own, self.spares)
+    }
+
+    /// Announces an address until the pin ends. The caller then checks, with a sequentially consistent load, that the
+    /// memory is still linked. Only then is it protected.
+    #[inline(always)]
+    pub(crate) fn protect<T>(&self, address: *const T) {
+        match self.own {
+            Some([first, ..]) if first.own_address().is_null() => {
+                first.protect(address.cast());
+                self.held.set(self.held.get() | FIRST);
+            }
+            _ => self.protect_further(address.cast()),
+        }
+    }
+
+    /// Protects an address while the thread's first hazard pointer is in use.
+    #[inline(never)]
+    fn protect_further(&self, address: *const ()) {
+        let held = self.held.get();
+        let mut free = None;
+        for (index, hazard) in self.own.into_iter().flatten().enumerate() {
+            let bit = 1 << index;
+            match hazard.own_address() {
+                // A retry on the same page needs no second hazard pointer.
+                found if found == address && held & bit != 0 => return,
+                found if found.is_null() => free = free.or(Some((hazard, bit))),
+                _ => {}
+            }
+        }
+        let Some((hazard, bit)) = free else { return self.protect_in_spare(address) };
+        hazard.protect(address);
+        self.held.set(held | bit);
+    }
+
+    #[cold]
+    fn protect_in_spare(&self, address: *const ()) {
+        let mut overflow = self.overflow.take().unwrap_or_default();
+        // SAFETY: the hazard pointers are in `self.spares`, which outlives the pin.
+        let has_address =
+            |spare: &NonNull<Hazard>| unsafe { spare.as_ref() }.own_address() == address;
+        if !overflow.spares.iter().any(has_address) {
+            overflow.spares.push(self.spares.protect(address).into());
+            self.held.set(self.held.get() | SPARES);
+        }
+        self.overflow.set(Some(overflow));
+    }
+
+    /// Ends all protections. The wakers still wait for the end of the pin.
+    #[inline(always)]
+    pub(crate) fn unprotect_all(&mut self) {
+        match (self.held.replace(0), self.own) {
+            (FIRST, Some([first, ..])) => first.clear(),
+            (held, _) => self.clear_each(held),
+        }
+    }
+
+    #[inline(never)]
+    fn clear_each(&mut self, held: u8) {
+        for (index, hazard) in self.own.into_iter().flatten().enumerate() {
+            if held & 1 << index != 0 {
+                hazard.clear();
+            }
+        }
+        if let Some(overflow) = self.overflow.get_mut() {
+            while let Some(spare) = overflow.spares.pop() {
+                // SAFETY: as in `protect_in_spare`.
+                unsafe { spare.as_ref() }.clear();
+            }
+        }
+    }
+
     /// Wakes a waiter or a reader when the pin ends.
     #[inline]
     pub(crate) fn wake_later(&self, wake: WakeOnDrop) {
@@ -36,16 +133,16 @@ impl Pinned {
 
     #[cold]
     fn push_wake(&self, wake: WakeOnDrop) {
-        let mut wakes = self.wakes.take().unwrap_or_default();
-        wakes.push(wake);
-        self.wakes.set(Some(wakes));
+        let mut overflow = self.overflow.take().unwrap_or_default();
+        overflow.wakes.push(wake);
+        self.overflow.set(Some(overflow));
     }
 }
 
-impl Deref for Pinned {
-    type Target = Guard;
-
-    fn deref(&self) -> &Guard {
-        &self.guard
+impl Drop for Pinned<'_> {
+    /// The wakers run after this, when the fields are dropped.
+    #[inline(always)]
+    fn drop(&mut self) {
+        self.unprotect_all();
     }
 }

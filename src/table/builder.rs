@@ -29,8 +29,8 @@ use crate::store::page::SLOTS;
 use crate::store::stripes::Stripes;
 use crate::store::word::TICK_BITS;
 use crate::sync::Lock;
+use crate::sync::Mutex;
 use crate::sync::std_arc::Arc;
-use crate::sync::{Mutex, epoch};
 use crate::table::builder::error::{BuildError, SHARDS_MAX};
 use crate::table::builder::expiry_settings::{Expiry, ExpiryParts};
 use crate::table::lease_table::LeaseTable;
@@ -126,8 +126,8 @@ impl Settings {
         }
     }
 
-    fn stripes(&self, processors: usize, rate: TickRate) -> Stripes {
-        let stripes = if self.small { Stripes::small() } else { Stripes::new(processors) };
+    fn stripes(&self, rate: TickRate) -> Stripes {
+        let stripes = Stripes::new();
         if self.measured {
             stripes.start_measuring(rate);
         }
@@ -478,15 +478,14 @@ impl<K: Key, S: BuildHasher, C: Clock> Builder<K, S, C> {
         let window = limits.window(clock.now());
         let depth = initial_depth(self.settings.capacity, shards);
         let admission = self.settings.admission(shards, depth, retention);
-        let stripes = self.settings.stripes(processors, rate);
+        let stripes = self.settings.stripes(rate);
         let Expiry { causes, listener, sweeper, by_hand } = self.expiry;
         let expiry = ExpiryParts::new(causes, listener.is_some(), sweeper, by_hand)?;
         let policy = self.settings.policy(expiry.layout(), shards << depth);
         let time = TimeDriver::new(rate, max_term, expiry.sweeper);
         let due_pages = Arc::new(DuePages::new(time.alarm.clone()));
         let arena = Arc::new(Arena::new(policy));
-        let (shards, shortcut) =
-            Shard::all((shards, depth), window, &arena, &due_pages, &stripes, &epoch::pin());
+        let (shards, shortcut) = Shard::all((shards, depth), window, &arena, &due_pages, &stripes);
         let engine = Arc::new(Engine {
             rate,
             limits,
@@ -499,6 +498,7 @@ impl<K: Key, S: BuildHasher, C: Clock> Builder<K, S, C> {
             id: TableId::mint(),
             renewal_gate: if self.settings.measured { 0 } else { term_ticks - 1 },
             max_capacity: self.settings.max_capacity.unwrap_or(usize::MAX),
+            is_small: self.settings.small,
             permit_table: Lock::new(None),
             on_close: Default::default(),
             hasher: self.hasher,

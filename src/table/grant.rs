@@ -12,7 +12,6 @@ use crate::store::hash::Hash;
 use crate::store::key::Key;
 use crate::store::slot_ref::{SlotPtr, SlotRef};
 use crate::store::word::State;
-use crate::sync::pin;
 
 /// A lease as a plain value. It is `Copy` and borrows nothing, so it can be sent through a queue or stored in a struct.
 ///
@@ -136,7 +135,7 @@ impl<K: Key, S: BuildHasher, C: Clock> Engine<K, S, C> {
             return Err(Lost::Gone);
         }
         let id = grant.id();
-        let pinned = pin::pin();
+        let pinned = self.pin();
         loop {
             let now = self.clock.now();
             let ctx = self.ctx(now, &pinned);

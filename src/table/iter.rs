@@ -6,7 +6,6 @@ use crate::clock::Clock;
 use crate::engine::inspect::LeaseInfo;
 use crate::engine::state::Engine;
 use crate::store::key::Key;
-use crate::sync::pin;
 use crate::sync::std_arc::Arc;
 
 /// An iterator over the valid leases of a table. Returned by [`LeaseTable::iter`](super::LeaseTable::iter).
@@ -51,7 +50,7 @@ impl<K: Key, S: BuildHasher, C: Clock> Iter<K, S, C> {
             self.prefix = Some(0);
             return Some(());
         };
-        let pinned = pin::pin();
+        let pinned = self.engine.pin();
         let page = shard.directory.page(prefix, &pinned);
         match self.engine.page_leases(page, &pinned) {
             Some(found) => {

@@ -8,7 +8,6 @@ use crate::expiry::schedule::Schedule;
 use crate::store::hash::Hash;
 use crate::store::key::Key;
 use crate::store::word::TAG_MASK;
-use crate::sync::pin;
 use crate::table::lease_table::LeaseTable;
 
 /// The parts of a key's hash.
@@ -47,7 +46,8 @@ impl<K: Key, S: BuildHasher, C> LeaseTable<K, S, C> {
     where
         C: crate::clock::Clock,
     {
-        let (engine, pinned) = (&self.engine, pin::pin());
+        let engine = &self.engine;
+        let pinned = engine.pin();
         let hash = Hash::of(&engine.hasher, key);
         let page = engine.shard(hash).page(hash, &engine.limits, &pinned);
         engine.shard(hash).replace_page(page, &engine.ctx(engine.clock.now(), &pinned), true);
@@ -57,7 +57,8 @@ impl<K: Key, S: BuildHasher, C> LeaseTable<K, S, C> {
     #[doc(hidden)]
     #[must_use]
     pub fn place_of(&self, key: &K) -> Place {
-        let (hash, pinned) = (Hash::of(&self.engine.hasher, key), pin::pin());
+        let hash = Hash::of(&self.engine.hasher, key);
+        let pinned = self.engine.pin();
         let page = self.engine.shard(hash).page(hash, &self.engine.limits, &pinned);
         let slot = page.search(hash, key, &pinned).map(|(index, _)| index);
         Place { page: ptr::from_ref(page).addr(), slot }
@@ -68,7 +69,8 @@ impl<K: Key, S: BuildHasher, C> LeaseTable<K, S, C> {
     #[doc(hidden)]
     #[must_use]
     pub fn shortcut_leads(&self, key: &K) -> Option<bool> {
-        let (hash, pinned) = (Hash::of(&self.engine.hasher, key), pin::pin());
+        let hash = Hash::of(&self.engine.hasher, key);
+        let pinned = self.engine.pin();
         let page = self.engine.shard(hash).page(hash, &self.engine.limits, &pinned);
         let found = self.engine.shortcut.page(hash)?;
         Some(ptr::eq(page, found.as_ptr()))

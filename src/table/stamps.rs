@@ -6,7 +6,6 @@ use crate::clock::Clock;
 use crate::store::hash::Hash;
 use crate::store::key::Key;
 use crate::store::word::{STAMP_MAX, State, Word};
-use crate::sync::pin;
 use crate::table::lease_table::LeaseTable;
 
 impl<K: Key, S: BuildHasher, C: Clock> LeaseTable<K, S, C> {
@@ -16,7 +15,8 @@ impl<K: Key, S: BuildHasher, C: Clock> LeaseTable<K, S, C> {
     #[doc(hidden)]
     #[must_use]
     pub fn skip_stamps(&self, key: &K, left: u64) -> bool {
-        let (hash, pinned) = (Hash::of(&self.engine.hasher, key), pin::pin());
+        let hash = Hash::of(&self.engine.hasher, key);
+        let pinned = self.engine.pin();
         let ctx = self.engine.ctx(self.engine.clock.now(), &pinned);
         let Some(found) = self.engine.shard(hash).find_read_only(hash, key, &ctx) else {
             return false;

@@ -1,4 +1,4 @@
-//! The memory of a table stays flat. Each test has its own process, because other threads delay the reuse of pages.
+//! The memory of a table stays flat. Each test has its own process, because a thread's number affects that memory.
 //!
 //! - 42: with new keys all the time, memory reaches a plateau.
 //! - 43: hour-long leases on one resource are granted and released.
@@ -77,8 +77,7 @@ fn inv_42_a_bounded_table_needs_no_passing_of_time() {
 /// Checks the memory of a table with one page or a few, which `are_replaced` or not.
 #[track_caller]
 fn assert_flat(early: usize, late: usize, are_replaced: bool) {
-    // A page is replaced when some of its slots are used up, after half a million grants. Pages come back eight at a
-    // time, after two more turns of the collector. Tiny pages are used up after 36 grants, by an hour of their range,
+    // A page is replaced when some of its slots are used up, after half a million grants. Tiny pages are used up after 36 grants, by an hour of their range,
     // and rest until the clock has gone on.
     let most = if cfg!(leasehold_tiny) {
         4_000 * PAGE

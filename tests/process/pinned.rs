@@ -1,84 +1,286 @@
-//! A thread that never leaves its epoch pin. It has its own process, because the pin affects all threads.
+//! Threads that stop inside an operation, while another one churns through new keys.
 //!
-//! - 41: everything stays correct, and only the replacement of pages holds back memory: one page for each, and two for
-//!   a split. With new `u64` keys, 1600 bytes are held back for about 32 keys, the part of a page that is not kept: 50
-//!   bytes for each new key. Grants of known resources hold back nothing. All of it is freed when the pin ends.
+//! - 41: everything stays correct, and such a thread holds back only the pages of its operation.
 
-use crate::support::channel::channel;
+use std::cell::RefCell;
+use std::panic::{AssertUnwindSafe, catch_unwind};
+use std::sync::atomic::{AtomicU64, Ordering::SeqCst};
+use std::sync::{Arc, Mutex};
+use std::task::{Context, Wake, Waker};
+use std::thread::JoinHandle;
+
+use crate::support::channel::{Sender, channel};
+use crate::support::keys::{Census, Odd, Op, meanwhile, planned_panic};
 use crate::support::own_process;
 use crate::support::table::*;
 use crate::support::threads::spawn;
 use leasehold::clock::ManualClock;
+use leasehold::table::Causes;
 
-/// The size of a page with `u64` keys, in bytes.
-const PAGE: u64 = 64 + 32 * SLOTS;
-/// How many pages the new keys of each phase fill.
-const PAGES: u64 = if cfg!(leasehold_tiny) { 1000 } else { 250 };
+/// The size of a page with `Odd` keys, in bytes.
+const PAGE: usize = 64 + (24 + size_of::<Odd>()) * SLOTS as usize;
+/// The first key of the churn. The tests watch smaller ones.
+const CHURNED: u64 = 1000;
 
-fn memory_after(table: &AnyTable, clock: &ManualClock, first: u64, keys: u64) -> u64 {
-    for key in first..first + keys {
-        table.try_acquire(&key, holder(1), TERM).unwrap().release().unwrap();
-        if key % 100 == 0 {
-            clock.advance(SEC);
+/// A table whose one page is replaced again and again.
+struct Scene {
+    table: Table<Odd>,
+    clock: ManualClock,
+    census: Arc<Census>,
+    next_key: AtomicU64,
+    /// The watched keys of which an instance was dropped.
+    dropped: Arc<Mutex<Vec<u64>>>,
+}
+
+impl Scene {
+    fn new() -> Arc<Self> {
+        let clock = ManualClock::new();
+        let census = Census::new();
+        let dropped = Arc::new(Mutex::new(Vec::new()));
+        let record = dropped.clone();
+        census.plan(move |op, id| {
+            if op == Op::Drop && id < CHURNED {
+                record.lock().unwrap().push(id);
+            }
+        });
+        let table = build(&clock, |setup| {
+            setup.shards(1).retention(TICK).sweep_by_hand().events(Causes::ALL)
+        });
+        Arc::new(Self { table, clock, census, next_key: CHURNED.into(), dropped })
+    }
+
+    /// Acquires and releases enough new keys to replace the page `times` times. Every idle key is evicted.
+    fn churn(&self, times: u64) {
+        for _ in 0..times * SLOTS {
+            self.clock.advance(8 * TICK);
+            let key = Odd::new(self.next_key.fetch_add(1, SeqCst), &self.census);
+            self.table.try_acquire(&key, holder(1), 4 * TICK).unwrap().release().unwrap();
         }
     }
-    table.memory_bytes() as u64
+
+    /// Puts an idle key into the table, and returns an instance that is never dropped.
+    fn insert(&self, id: u64) -> &'static Odd {
+        let key = Box::leak(Box::new(Odd::new(id, &self.census)));
+        self.table.try_acquire(&*key, holder(1), TICK).unwrap().release().unwrap();
+        key
+    }
+
+    /// Returns whether the table has dropped its instance of a key, which it does when it reuses the key's page.
+    fn has_dropped(&self, id: u64) -> bool {
+        self.dropped.lock().unwrap().contains(&id)
+    }
+}
+
+/// A thread that is blocked in the code of a key.
+struct Stopped {
+    resume: Sender<()>,
+    thread: JoinHandle<()>,
+}
+
+/// When a thread makes its call.
+#[derive(Clone, Copy)]
+enum When {
+    Running,
+    /// In the destructor of a thread-local, after the thread has given up its number.
+    Ending,
+}
+
+impl Stopped {
+    /// Runs `call` on a new thread, and returns when that has stopped in its first `op` on a key.
+    fn at(op: Op, when: When, call: impl FnOnce() + Send + 'static) -> Self {
+        let (entered, has_entered) = channel();
+        let (resume, resumed) = channel::<()>();
+        let thread = spawn(move || {
+            let stop = move || {
+                entered.send(()).unwrap();
+                let _ = resumed.recv();
+            };
+            meanwhile(op, stop);
+            match when {
+                When::Running => call(),
+                When::Ending => call_when_ending(call),
+            }
+        });
+        has_entered.recv().unwrap();
+        Self { resume, thread }
+    }
+
+    fn resume(self) {
+        drop(self.resume);
+        self.thread.join().unwrap();
+    }
+}
+
+/// Runs `call` in the destructor of a thread-local. Where destructors run in reverse order, as on Linux, the thread has
+/// no number by then.
+fn call_when_ending(call: impl FnOnce() + 'static) {
+    struct Last(Option<Box<dyn FnOnce()>>);
+    impl Drop for Last {
+        fn drop(&mut self) {
+            self.0.take().unwrap()();
+        }
+    }
+    thread_local!(static LAST: RefCell<Last> = const { RefCell::new(Last(None)) });
+    LAST.with_borrow_mut(|last| last.0 = Some(Box::new(call)));
+    churn(&table::<u64>().0, 0, 1);
+}
+
+/// Stops a thread while it compares a key with the one in the table.
+fn stop_in_a_lookup(scene: &Arc<Scene>, id: u64, when: When) -> Stopped {
+    let key = scene.insert(id);
+    let table = scene.table.clone();
+    Stopped::at(Op::Eq, when, move || assert!(table.inspect(key).is_none()))
+}
+
+/// Asserts that a long churn takes at most this many pages more.
+#[track_caller]
+fn assert_churn_is_flat(scene: &Scene, pages: usize) {
+    let before = scene.table.memory_bytes();
+    scene.churn(200);
+    let after = scene.table.memory_bytes();
+    assert!(after <= before + pages * PAGE, "{before} bytes, then {after}");
 }
 
 #[test]
-fn inv_41_a_pin_for_ever_costs_a_page_for_each_replacement() {
+fn inv_41_a_stopped_lookup_holds_back_its_page_and_no_other() {
     own_process!();
-    let keys = PAGES * SLOTS;
-    let clock = ManualClock::new();
-    let table = build_fixed(&clock, |setup| setup.shards(1));
-    let lasting = table.try_acquire(&u64::MAX, holder(1), TERM_MAX).unwrap();
-    let flat = memory_after(&table, &clock, 0, keys);
-    assert!(memory_after(&table, &clock, keys, keys) <= flat + flat / 4 + PAGES / 10 * PAGE);
-
-    let (entered, pinned) = channel();
-    let (release, released) = channel::<()>();
-    let other = table.clone();
-    let thread = spawn(move || {
-        // For the table, this thread is in the middle of an operation.
-        let guard = crossbeam_epoch::pin();
-        let lease = other.try_acquire_owned(&(u64::MAX - 1), holder(2), TERM_MAX).unwrap();
-        entered.send(()).unwrap();
-        let _ = released.recv();
-        assert_eq!(lease.check(), Ok(lease.token()));
-        drop(guard);
-    });
-    pinned.recv().unwrap();
-    let before = table.memory_bytes() as u64;
-    let after = memory_after(&table, &clock, 10 * keys, keys);
-    let held_back = after - before;
-    println!("held back: {held_back} bytes, {} for each new key", held_back / keys);
-    assert!(held_back > PAGES / 2 * PAGE, "the pin held back nothing: {held_back}");
-    // One page for each replacement. There is at most one replacement for a quarter of a page of new keys.
-    assert!(held_back < 4 * PAGES * PAGE + PAGES / 10 * PAGE, "{held_back} bytes");
-
-    known_resources_hold_back_nothing(&table);
-    assert_eq!(lasting.check(), Ok(lasting.token()));
-    assert_eq!(refusal(table.try_acquire(&u64::MAX, holder(3), TERM)).token, lasting.token());
-    drop(release);
-    thread.join().unwrap();
-    // The table uses the freed pages before it allocates new ones. Some are still in the threads' bags of garbage.
-    let after = table.memory_bytes() as u64;
-    memory_after(&table, &clock, 20 * keys, SLOTS);
-    let late = memory_after(&table, &clock, 30 * keys, keys / 2);
-    // Tiny pages split unevenly, so the directory goes on growing for long.
-    let slack = if cfg!(leasehold_tiny) { after } else { PAGES / 10 * PAGE };
-    assert!(late <= after + slack, "{after} bytes, then {late}");
+    // The order of destructors is known only for Linux.
+    let ending = cfg!(target_os = "linux").then_some(When::Ending);
+    for when in [When::Running].into_iter().chain(ending) {
+        let scene = Scene::new();
+        scene.churn(4);
+        let stopped = stop_in_a_lookup(&scene, 1, when);
+        assert_churn_is_flat(&scene, 4);
+        assert!(!scene.has_dropped(1), "the stopped thread is comparing that key");
+        stopped.resume();
+        scene.churn(8);
+        assert!(scene.has_dropped(1), "the page is in use again");
+    }
 }
 
-fn known_resources_hold_back_nothing(table: &AnyTable) {
-    let n = if cfg!(leasehold_tiny) { 1 } else { 5_000 };
-    churn(table, 7, 1);
-    let before = table.memory_bytes();
-    for _ in 0..n {
-        let lease = table.try_acquire(&7, holder(1), TERM).unwrap();
-        lease.renew(2 * TERM).unwrap();
-        assert!(table.try_acquire(&7, holder(2), TERM).is_err());
-        lease.release().unwrap();
+/// The first `Clone` is of the inserted key. The first `Drop` is inside a page replacement, which the other thread
+/// finishes.
+#[test]
+fn inv_41_a_stopped_insertion_or_replacement_holds_back_a_few_pages() {
+    own_process!();
+    for op in [Op::Clone, Op::Drop] {
+        let scene = Scene::new();
+        scene.churn(4);
+        let other = scene.clone();
+        let stopped = Stopped::at(op, When::Running, move || {
+            for id in 0..2 * SLOTS {
+                other.clock.advance(8 * TICK);
+                other.insert(id);
+            }
+        });
+        assert_churn_is_flat(&scene, 4);
+        stopped.resume();
+        scene.census.assert_none_dropped_twice();
     }
-    assert_eq!(table.memory_bytes(), before);
+}
+
+#[test]
+fn inv_41_many_stopped_threads_hold_back_a_page_each() {
+    own_process!();
+    const THREADS: u64 = 100;
+    let scene = Scene::new();
+    let stop = |id| {
+        scene.churn(2);
+        stop_in_a_lookup(&scene, id, When::Running)
+    };
+    let stopped = Vec::from_iter((0..THREADS).map(stop));
+    // The batch of retired pages grows with the threads, and a chunk adds up to a quarter.
+    assert_churn_is_flat(&scene, THREADS as usize * 2 / 3);
+    assert!((0..THREADS).all(|id| !scene.has_dropped(id)));
+    stopped.into_iter().for_each(Stopped::resume);
+    scene.churn(3 * THREADS);
+    assert!((0..THREADS).all(|id| scene.has_dropped(id)));
+}
+
+/// Each level takes a hazard pointer, so the inner ones borrow spares.
+#[test]
+fn a_key_whose_eq_calls_the_table_keeps_every_outer_page() {
+    const DEPTH: u64 = 10;
+    fn descend(scene: Arc<Scene>, level: u64) {
+        scene.churn(4);
+        assert!((0..level).all(|outer| !scene.has_dropped(outer)));
+        if level < DEPTH {
+            let key = scene.insert(level);
+            let inner = scene.clone();
+            meanwhile(Op::Eq, move || descend(inner, level + 1));
+            assert!(scene.table.inspect(key).is_none());
+            // The inner calls have ended their own protections, and no other.
+            scene.churn(4);
+            assert!((0..level).all(|outer| !scene.has_dropped(outer)));
+        }
+    }
+    own_process!();
+    let scene = Scene::new();
+    descend(scene.clone(), 0);
+    scene.churn(4 * DEPTH);
+    assert!((0..DEPTH).all(|id| scene.has_dropped(id)));
+}
+
+#[test]
+fn a_key_whose_eq_panics_leaves_no_page_protected() {
+    own_process!();
+    let scene = Scene::new();
+    let key = scene.insert(1);
+    meanwhile(Op::Eq, || planned_panic());
+    assert!(catch_unwind(AssertUnwindSafe(|| scene.table.inspect(key))).is_err());
+    scene.churn(4);
+    assert!(scene.has_dropped(1));
+}
+
+/// The child has the hazard pointer, but not the thread that would clear it.
+#[test]
+#[cfg(target_os = "linux")]
+fn a_fork_during_a_lookup_costs_the_child_one_page() {
+    own_process!();
+    let scene = Scene::new();
+    scene.churn(4);
+    let stopped = stop_in_a_lookup(&scene, 1, When::Running);
+    assert!(super::fork::succeeds_in_child(|| {
+        assert_churn_is_flat(&scene, 4);
+        let other = scene.clone();
+        spawn(move || assert_churn_is_flat(&other, 4)).join().unwrap();
+    }));
+    stopped.resume();
+}
+
+#[test]
+fn an_epoch_guard_of_other_code_holds_back_nothing() {
+    own_process!();
+    let scene = Scene::new();
+    scene.churn(4);
+    let _guard = crossbeam_epoch::pin();
+    assert_churn_is_flat(&scene, 2);
+}
+
+/// A waker may block, so it runs when the operation has ended its protections.
+#[test]
+fn readers_are_woken_under_no_pin() {
+    /// Notes whether the page of the released key can be reused during the call.
+    struct Reader(Arc<Scene>, Mutex<Vec<bool>>);
+    impl Wake for Reader {
+        fn wake(self: Arc<Self>) {
+            self.0.churn(4);
+            self.1.lock().unwrap().push(self.0.has_dropped(CHURNED - 1));
+        }
+    }
+    own_process!();
+    let scene = Scene::new();
+    let reader = Arc::new(Reader(scene.clone(), Mutex::default()));
+    let waker = Waker::from(reader.clone());
+    // It shares the page with the released key, and has no other instance that is dropped.
+    scene.insert(CHURNED - 1);
+    let key = Odd::new(CHURNED - 2, &scene.census);
+    let lease = scene.table.try_acquire(&key, holder(1), TERM).unwrap();
+    let mut subscriptions = [(); 3].map(|()| scene.table.subscribe(1).unwrap());
+    let mut receiving = subscriptions.each_mut().map(|ends| Box::pin(ends.recv_async()));
+    for receive in &mut receiving {
+        assert!(receive.as_mut().poll(&mut Context::from_waker(&waker)).is_pending());
+    }
+    lease.release().unwrap();
+    assert_eq!(*reader.1.lock().unwrap(), [true; 3]);
 }

@@ -8,8 +8,8 @@ const CHILD: &str = "LEASEHOLD_TEST_CHILD";
 
 /// Runs the rest of the calling test in a process of its own.
 ///
-/// Use it in tests that count threads or expect pages to be reused: all tables share one epoch, so a concurrent test
-/// can delay reclamation for any length of time.
+/// Use it in tests that count threads or measure memory. Both depend on what concurrent tests do, if only through the
+/// numbers of their threads.
 #[macro_export]
 macro_rules! own_process {
     () => {

@@ -29,7 +29,7 @@ use crate::store::key::Key;
 use crate::store::stripes::Counter;
 use crate::store::word::State;
 use crate::sync::atomic::{AtomicPtr, Ordering, fence};
-use crate::sync::{epoch, pin, seq_cst};
+use crate::sync::{epoch, seq_cst};
 
 const IN_INDEX: *mut Handle = ptr::null_mut();
 /// Set in the pointer to a handle until the table has the lease.
@@ -188,7 +188,7 @@ impl ShortLease {
         holder: HolderId,
     ) -> Result<(), TryAcquireError> {
         while matches!(self.find(table), Whereabouts::Index) && !self.is_waited() {
-            let reserved = table.reserve(key, holder, || self.place().is_null(), &pin::pin())?;
+            let reserved = table.reserve(key, holder, || self.place().is_null(), &table.pin())?;
             let Some(handle) = reserved.map(Box::new).map(Box::into_raw) else { continue };
             if !self.move_from(IN_INDEX, handle.map_addr(|at| at | MOVING)) {
                 // SAFETY: it was never shared.
@@ -200,7 +200,7 @@ impl ShortLease {
 
     #[cold]
     fn finish_move<K: Key, S: BuildHasher, C: Clock>(&self, table: &Engine<K, S, C>) {
-        let pinned = pin::pin();
+        let epoch = epoch::pin();
         let moving = self.place();
         if moving.addr() & MOVING == 0 {
             return;
@@ -214,8 +214,8 @@ impl ShortLease {
             (false, true) => State::Closing,
             (false, false) => State::Held,
         };
-        // SAFETY: the pin keeps the handle allocated, even if the move is given up.
-        let adoption = table.adopt(unsafe { &*handle }, (until.time(), state), &pinned);
+        // SAFETY: the epoch guard keeps the handle allocated, even if the move is given up.
+        let adoption = table.adopt(unsafe { &*handle }, (until.time(), state), &table.pin());
         if adoption != Adoption::Gone {
             if self.move_from(moving, handle) {
                 // SAFETY: as in `end_from`.
@@ -226,8 +226,8 @@ impl ShortLease {
                 table.stripes.add(Counter::Grant, 1);
             }
         } else if self.move_from(moving, IN_INDEX) {
-            // SAFETY: only threads that are pinned now can have the pointer.
-            unsafe { epoch::defer(&pinned, move || drop(Box::from_raw(handle))) };
+            // SAFETY: only threads that have an epoch guard now can have the pointer.
+            unsafe { epoch::defer(&epoch, move || drop(Box::from_raw(handle))) };
         }
     }
 

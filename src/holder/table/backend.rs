@@ -46,7 +46,7 @@ impl<K: Key, S: BuildHasher + Send + Sync + 'static, C: Clock> Engine<K, S, C> {
             && !self.events.reports().is_on()
             && self.max_capacity == usize::MAX
             // The index is larger than such a table.
-            && !self.stripes.is_small()
+            && !self.is_small
     }
 
     /// Returns the state of `Leases` that this table grants. If it `is_private`, they have an index of short leases.
@@ -72,7 +72,7 @@ impl<K: Key, S: BuildHasher + Send + Sync + 'static, C: Clock> Engine<K, S, C> {
             }));
         }
         #[cfg(feature = "tracing")]
-        leases.trace_expirations(&self.events);
+        leases.trace_expirations(&self.events, &self.stripes);
         leases
     }
 

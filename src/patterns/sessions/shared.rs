@@ -17,7 +17,7 @@ use crate::store::capacity::Capacity;
 use crate::store::hasher::DefaultHashBuilder;
 use crate::store::key::Key;
 use crate::sync::std_arc::Arc;
-use crate::sync::{panics, pin, thread, time};
+use crate::sync::{panics, thread, time};
 use crate::time::Timebase;
 
 pub(super) type Table<K> = Engine<K, DefaultHashBuilder, SessionClock>;
@@ -103,7 +103,7 @@ impl<K: Key, V: Send + 'static> Shared<K, V> {
 
     /// Returns the ticks until a session expires.
     pub(super) fn ticks_left(&self, at: impl Locate<K>, wanted: Wanted) -> Result<u64, NotBound> {
-        self.table.find_bound(at, wanted, &pin::pin()).map(|live| live.left)
+        self.table.find_bound(at, wanted, &self.table.pin()).map(|live| live.left)
     }
 
     /// Returns the term of the lease that precedes a session of `ticks`. It bounds how long an inserter that hangs before
@@ -155,7 +155,7 @@ impl<K: Key, V: Send + 'static> Shared<K, V> {
         let backoff = Backoff::new();
         loop {
             let will_park = IS_MODEL || backoff.is_completed();
-            let pinned = pin::pin();
+            let pinned = self.table.pin();
             let live = self.table.find_bound(at, wanted, &pinned)?;
             let lease = Known { hash: at.hash(), token: live.token() };
             let Some(id) = live.value_id() else { continue };

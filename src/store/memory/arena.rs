@@ -2,8 +2,9 @@
 //!
 //! 1. [`take`](Arena::take) hands out a private page. It comes from the stack of ready pages if there is one, else from
 //!    a chunk.
-//! 2. When the page was replaced and no entry leads to it any more, [`retire`](Arena::retire) takes it back. After a
-//!    grace period, when no thread can read its keys any more, the page is put on the stack.
+//! 2. When the page was replaced and no entry leads to it any more, [`retire`](Arena::retire) takes it back.
+//! 3. A thread that finds the stack empty scans the hazard pointers, and puts the [retired](super::retired) pages that
+//!    none protects on the stack.
 //!
 //! Handles may still point to the page, and do not hold it up: they find in the words of the next life that their lease
 //! is over. For that, no word's value may ever come back (invariant P2). So a page's next life begins above every tick
@@ -15,20 +16,17 @@ use std::collections::VecDeque;
 
 use crate::store::hash_range::HashRange;
 use crate::store::memory::chunk::{Chunk, ChunkPolicy};
+use crate::store::memory::retired::RetiredPages;
 use crate::store::page::Page;
 use crate::store::stripes::Stripes;
 use crate::store::word::{TICK_BITS, TICK_MAX, TICK_SLACK};
 use crate::sync::Mutex;
 use crate::sync::atomic::{AtomicPtr, AtomicU64, Ordering};
-use crate::sync::epoch::{self, Guard};
+use crate::sync::pin::Pinned;
 use crate::sync::std_arc::Arc;
 
 /// The ticks at the end of a page's range that a life does not count on: twice the step in which `top` is raised.
 const MARGIN: u64 = 1 << 21;
-
-/// After so many retired pages, the collector is asked to run what was deferred. By itself it would do so for 64 pages
-/// at once, which one operation would have to wait for.
-const RETIRED_MAX: u64 = 8;
 
 /// The largest distance by which a page's time can begin earlier, for deadlines that are long past.
 const REACH_MAX: u64 = 1 << (TICK_BITS - 3);
@@ -70,16 +68,13 @@ impl TickWindow {
     }
 }
 
-/// The pages of a table.
-///
-/// They are freed with the table. If another thread is putting a retired page on the stack at that moment, it frees
-/// them when it is done. No keys are left by then, so that thread runs no code of the user's.
+/// The pages of a table. They are freed with it.
 pub(crate) struct Arena<K> {
     policy: ChunkPolicy,
     /// The stack of pages that can begin another life.
     ///
-    /// It has no ABA problem: a thread takes a page off under a pin, and a page is pushed only after a grace period. So
-    /// a page that the thread has seen at the top cannot be taken off and pushed again before the thread's exchange.
+    /// It has no ABA problem: a thread protects the page at the top before it takes it off, and only pages that no
+    /// thread protects are pushed. So that page cannot leave the stack and return before the thread's CAS.
     ready: AtomicPtr<Page<K>>,
     /// The newest chunk, which leads to all others.
     chunks: AtomicPtr<Chunk<K>>,
@@ -88,8 +83,7 @@ pub(crate) struct Arena<K> {
     resting: Mutex<VecDeque<(u64, NonNull<Page<K>>)>>,
     /// The memory of all chunks.
     bytes: AtomicU64,
-    /// The number of replaced pages that were retired.
-    retired: AtomicU64,
+    retired: RetiredPages,
 }
 
 // SAFETY: the stack and the chunks are atomics, and only one thread has a page that was taken. Keys are dropped only by
@@ -106,7 +100,7 @@ impl<K> Arena<K> {
             chunks: AtomicPtr::new(ptr::null_mut()),
             resting: Mutex::new(VecDeque::new()),
             bytes: AtomicU64::new(0),
-            retired: AtomicU64::new(0),
+            retired: RetiredPages::default(),
         }
     }
 
@@ -122,26 +116,27 @@ impl<K> Arena<K> {
     ///
     /// If a key of the last life panics when it is dropped. The page goes back to the arena.
     pub(crate) fn take(
-        self: &Arc<Self>,
+        &self,
         window: TickWindow,
         hash_range: HashRange,
         stripes: &Stripes,
-        pinned: &Guard,
-    ) -> Blank<K>
+        pinned: &Pinned,
+    ) -> Blank<'_, K>
     where
         K: 'static,
     {
         loop {
-            // 1. Take a page from the stack, a page that has rested, or a new one.
+            // 1. Take a page from the stack, a retired one, a page that has rested, or a new one.
             let page = self
-                .pop_unprotected(stripes, pinned)
+                .pop(pinned)
+                .or_else(|| self.reclaim(stripes, pinned))
                 .or_else(|| self.rested(window.now))
                 .unwrap_or_else(|| self.allocate());
-            let blank = Blank { arena: self.clone(), page };
+            let blank = Blank { arena: self, page };
             // 2. Drop the keys of its last life.
             //
             // SAFETY: the page has had no life yet; or it was on the stack, and perhaps has rested since. So it is
-            // private, a grace period has passed since it was reachable, and no thread is granting on it without a pin.
+            // private, and a scan has found it unprotected since it was last reachable.
             let page = unsafe {
                 let page = blank.page.as_ref();
                 page.drop_keys();
@@ -163,38 +158,20 @@ impl<K> Arena<K> {
         }
     }
 
-    /// Takes back a page that was replaced. It is put on the stack after a grace period. Every [`RETIRED_MAX`] pages
-    /// this also asks the collector to run what was deferred.
-    ///
-    /// # Panics
-    ///
-    /// If a call panics that other code in this process has deferred.
-    pub(crate) fn retire_replaced(self: &Arc<Self>, page: NonNull<Page<K>>, pinned: &Guard) {
-        self.retire(page, pinned);
-        // Relaxed: a rough count is enough.
-        if self.retired.fetch_add(1, Ordering::Relaxed) % RETIRED_MAX == RETIRED_MAX - 1 {
-            pinned.flush();
-        }
+    /// Takes back a page that is not reachable any more. It is reused when no hazard pointer protects it.
+    pub(crate) fn retire(&self, page: NonNull<Page<K>>) {
+        self.retired.retire(page.cast());
     }
 
-    /// Takes back a page that is not reachable any more. It is put on the stack after a grace period.
-    pub(crate) fn retire(self: &Arc<Self>, page: NonNull<Page<K>>, pinned: &Guard) {
-        // A weak pointer: the collector may keep the call long after the table was dropped, and must not keep the
-        // memory of all pages with it.
-        let arena = Arc::downgrade(self);
-        let push = move || {
-            if let Some(arena) = arena.upgrade() {
-                arena.push(page);
-            }
-        };
-        // SAFETY: the call uses the page only while it has the arena, which keeps the page's memory. It touches no key.
-        // If it never runs, the page is not used again, and is freed with the arena.
-        unsafe { epoch::defer(pinned, push) }
+    /// Moves unprotected retired pages to the stack, if enough have gathered, and takes one.
+    fn reclaim(&self, stripes: &Stripes, pinned: &Pinned) -> Option<NonNull<Page<K>>> {
+        self.retired.reclaim(stripes, &mut |page| self.push(page.cast()));
+        self.pop(pinned)
     }
 
-    /// Puts a page on the stack. A grace period has passed since it was reachable.
+    /// Puts a retired page on the stack. A scan has found it unprotected.
     fn push(&self, page: NonNull<Page<K>>) {
-        // SAFETY: pages live as long as the arena. Only `retire` calls this, so the grace period has passed.
+        // SAFETY: pages live as long as the arena. No thread protects this one, and it is not on the stack.
         unsafe { page.as_ref().drop_successors() };
         // Relaxed: the exchange fails if the top has changed.
         let mut top = self.ready.load(Ordering::Relaxed);
@@ -215,41 +192,27 @@ impl<K> Arena<K> {
         }
     }
 
-    /// Takes a page off the stack on which no thread is granting without a pin. A page on which one still is, is
-    /// retired once more.
-    fn pop_unprotected(
-        self: &Arc<Self>,
-        stripes: &Stripes,
-        pinned: &Guard,
-    ) -> Option<NonNull<Page<K>>> {
-        loop {
-            let page = self.pop(pinned)?;
-            if !stripes.is_protected(page) {
-                return Some(page);
-            }
-            self.retire(page, pinned);
-        }
-    }
-
     /// Takes a page off the stack.
-    fn pop(&self, _pinned: &Guard) -> Option<NonNull<Page<K>>> {
-        // Acquire: pairs with the Release of the push.
-        let mut top = self.ready.load(Ordering::Acquire);
+    fn pop(&self, pinned: &Pinned) -> Option<NonNull<Page<K>>> {
         loop {
+            // Relaxed: the load below confirms it.
+            let top = self.ready.load(Ordering::Relaxed);
             let page = NonNull::new(top)?;
+            let pinned = pinned.nested();
+            pinned.protect(top);
+            // SeqCst: confirms the protection. It also acquires the push, as all changes of the top are CASes.
+            if self.ready.load(Ordering::SeqCst) != top {
+                continue;
+            }
             // SAFETY: pages live as long as the arena.
             let page_ref = unsafe { page.as_ref() };
-            // If another thread has taken the page meanwhile, this is no link, and the exchange fails.
+            // If another thread has taken the page meanwhile, this is no link, and the CAS fails.
             let next = page_ref.next_ready();
-            // Acquire, both: as for the load. All changes of the top are exchanges, so a thread that takes the next
-            // page still acquires that page's push.
-            match self.ready.compare_exchange_weak(top, next, Ordering::Acquire, Ordering::Acquire)
+            // Relaxed, both: the load above has acquired the page, which cannot have been pushed again since.
+            if self.ready.compare_exchange(top, next, Ordering::Relaxed, Ordering::Relaxed).is_ok()
             {
-                Ok(_) => {
-                    page_ref.set_next_ready(ptr::null_mut());
-                    return Some(page);
-                }
-                Err(found) => top = found,
+                page_ref.set_next_ready(ptr::null_mut());
+                return Some(page);
             }
         }
     }
@@ -273,12 +236,12 @@ impl<K> Arena<K> {
     }
 
     /// Lets a page rest until the clock has gone through a whole range of ticks.
-    fn rest(self: &Arc<Self>, blank: Blank<K>, now: u64) {
+    fn rest(&self, blank: Blank<'_, K>, now: u64) {
         match self.resting.try_lock() {
             Some(mut resting) => {
                 resting.push_back((now.saturating_add(TICK_MAX), blank.into_page()));
             }
-            // Another thread has the lock. The page goes back to the stack, and rests when it is taken the next time.
+            // Another thread has the lock. The page is retired again, and rests when it is taken the next time.
             None => drop(blank),
         }
     }
@@ -390,12 +353,12 @@ impl<K> Drop for TableArena<K> {
 }
 
 /// A private page. If it is dropped, the page goes back to the arena, with the keys that are in it.
-pub(crate) struct Blank<K> {
-    arena: Arc<Arena<K>>,
+pub(crate) struct Blank<'a, K> {
+    arena: &'a Arena<K>,
     page: NonNull<Page<K>>,
 }
 
-impl<K> Blank<K> {
+impl<K> Blank<'_, K> {
     pub(crate) fn page(&self) -> &Page<K> {
         // SAFETY: pages live as long as the arena.
         unsafe { self.page.as_ref() }
@@ -403,18 +366,14 @@ impl<K> Blank<K> {
 
     /// Keeps the page from going back to the arena.
     pub(crate) fn into_page(self) -> NonNull<Page<K>> {
-        let page = self.page;
-        let this = core::mem::ManuallyDrop::new(self);
-        // SAFETY: the arena is moved out once, as `this` is neither used again nor dropped.
-        drop(unsafe { ptr::read(&raw const this.arena) });
-        page
+        core::mem::ManuallyDrop::new(self).page
     }
 }
 
-impl<K> Drop for Blank<K> {
+impl<K> Drop for Blank<'_, K> {
     fn drop(&mut self) {
-        // The page was not reachable, but the stack relies on a grace period before every push.
-        self.arena.retire(self.page, &epoch::pin());
+        // The page was not reachable, but a thread in `pop` may still protect it.
+        self.arena.retire(self.page);
     }
 }
 

@@ -3,3 +3,4 @@
 pub(crate) mod arena;
 pub(crate) mod chunk;
 pub(crate) mod grant_times;
+mod retired;

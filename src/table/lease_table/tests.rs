@@ -3,15 +3,16 @@
 use std::time::{Duration, Instant};
 
 use crate::clock::{Clock, ManualClock};
+use crate::engine::shard::Shard;
 use crate::error::{Lost, ResourceError, TryAcquireError};
 use crate::events::ended::Causes;
 use crate::id::HolderId;
 use crate::store::hash::Hash;
 use crate::store::hasher::DefaultHashBuilder;
-use crate::store::page::SLOTS;
+use crate::store::page::{Page, SLOTS};
 use crate::store::word::{DEADLINE_MAX, INCARNATION_MAX, STAMP_MAX};
 use crate::sync::alarm::Sleeper;
-use crate::sync::{pin, thread};
+use crate::sync::thread;
 use crate::table::builder::Builder;
 use crate::table::lease_table::LeaseTable;
 use crate::waiting::waiters::Request;
@@ -20,6 +21,16 @@ const TERM: Duration = Duration::from_secs(60);
 
 fn builder() -> Builder<u64, DefaultHashBuilder, ManualClock> {
     LeaseTable::builder().clock(ManualClock::new())
+}
+
+/// Iterates over the pages of a shard. No other thread uses the table.
+fn pages(shard: &Shard<u64>) -> impl Iterator<Item = &Page<u64>> {
+    let mut next = Some(0);
+    core::iter::from_fn(move || {
+        let page = shard.directory.peek(next?, Hash::from_bits(0));
+        next = page.hash_range().after();
+        Some(page)
+    })
 }
 
 /// Releases are slower only as long as there is a subscription.
@@ -96,7 +107,7 @@ fn inv_12_the_last_token_of_all_is_a_token() {
 fn a_page_with_many_dead_slots_is_replaced() {
     let table = builder().shards(1).build().unwrap();
     let me = HolderId::new(1).unwrap();
-    let (engine, pinned) = (table.engine(), pin::pin());
+    let (engine, pinned) = (table.engine(), table.engine().pin());
     let hash = Hash::of(&engine.hasher, &1_u64);
     let page = || engine.shards[0].page(hash, &engine.limits, &pinned);
     let first = core::ptr::from_ref(page());
@@ -117,7 +128,7 @@ fn a_claim_raises_top_to_its_tick() {
     for time in (1 << 30) - 8..(1 << 30) + 8 {
         let clock = ManualClock::new();
         let table = LeaseTable::<u64>::builder().small().clock(clock.clone()).build().unwrap();
-        let (engine, pinned) = (table.engine(), pin::pin());
+        let (engine, pinned) = (table.engine(), table.engine().pin());
         let hash = Hash::of(&engine.hasher, &1_u64);
         let page = engine.shards[0].page(hash, &engine.limits, &pinned);
         clock.advance_ticks(time - page.time(clock.now()));
@@ -131,7 +142,7 @@ fn a_claim_raises_top_to_its_tick() {
 fn assert_look_ups_go_to_the_pages_in_use(capacity: usize, keys: u64) {
     let table = builder().shards(2).capacity(capacity).build().unwrap();
     let me = HolderId::new(1).unwrap();
-    let (engine, pinned) = (table.engine(), pin::pin());
+    let (engine, pinned) = (table.engine(), table.engine().pin());
     let pages = |key: u64| {
         let hash = Hash::of(&engine.hasher, &key);
         let in_use = engine.shard(hash).page(hash, &engine.limits, &pinned);
@@ -165,9 +176,8 @@ fn look_ups_in_large_tables_go_to_the_pages_in_use() {
 #[test]
 fn a_table_with_a_capacity_begins_with_a_run_of_pages() {
     let table = builder().shards(2).capacity(200_000).build().unwrap();
-    let (engine, pinned) = (table.engine(), pin::pin());
-    let pages: Vec<_> =
-        engine.shards.iter().flat_map(|shard| shard.pages_from(0, &pinned)).collect();
+    let engine = table.engine();
+    let pages: Vec<_> = engine.shards.iter().flat_map(|shard| pages(shard)).collect();
     assert!(pages.len() * crate::store::page::SLOTS >= 200_000);
     let size = size_of_val(pages[0]);
     assert!(pages.windows(2).all(|two| {
@@ -194,12 +204,12 @@ fn a_refusal_stores_nothing_to_the_slot() {
     const UNIT: usize = 1 << 16;
     let table = builder().shards(1).capacity(20_000).build().unwrap();
     let (holds, asks) = (HolderId::new(1).unwrap(), HolderId::new(2).unwrap());
-    let (engine, pinned) = (table.engine(), pin::pin());
+    let (engine, pinned) = (table.engine(), table.engine().pin());
     let bounds = |page: &crate::store::page::Page<u64>| {
         let start = core::ptr::from_ref(page).addr();
         (start, start + size_of_val(page))
     };
-    let run: Vec<_> = engine.shards[0].pages_from(0, &pinned).map(bounds).collect();
+    let run: Vec<_> = pages(&engine.shards[0]).map(bounds).collect();
     let (first, last) = (run[0].0, run[run.len() - 1].1);
     // Of a key whose page is well within the run, so that nothing else is in what is protected.
     let protected = |key: &u64| {
@@ -251,8 +261,8 @@ fn a_page_that_is_opened_wakes_the_sweeper() {
     let alarm = &engine.time.alarm;
     alarm.register(Sleeper::Thread(thread::current()));
     alarm.sleep_until(u64::MAX);
-    let pinned = pin::pin();
-    let page = engine.shards[0].pages_from(0, &pinned).next().unwrap();
+    let pinned = table.engine().pin();
+    let page = pages(&engine.shards[0]).next().unwrap();
     engine.shards[0].replace_page(page, &engine.ctx(engine.clock.now(), &pinned), false);
     drop(pinned);
     thread::park_timeout(LONG);
@@ -278,7 +288,7 @@ fn a_late_revocation_of_a_grant_changes_nothing() {
 #[test]
 fn a_claimed_slot_without_a_key_ends_no_search() {
     let table = builder().shards(1).build().unwrap();
-    let (engine, pinned) = (table.engine(), pin::pin());
+    let (engine, pinned) = (table.engine(), table.engine().pin());
     let hash = Hash::of(&engine.hasher, &1_u64);
     let page = engine.shards[0].page(hash, &engine.limits, &pinned);
     assert_eq!(page.claim(hash, hash.home(), page.time(0), false), Some(hash.home()));
@@ -294,7 +304,7 @@ fn a_copy_does_not_have_the_age_of_an_earlier_lease() {
     let clock = ManualClock::new();
     let builder = LeaseTable::<u64>::builder().shards(1).sweep_by_hand().events(Causes::ALL);
     let table = builder.clock(clock.clone()).build().unwrap();
-    let (me, engine, pinned) = (HolderId::new(1).unwrap(), table.engine(), pin::pin());
+    let (me, engine, pinned) = (HolderId::new(1).unwrap(), table.engine(), table.engine().pin());
     drop(table.try_acquire(&1, me, TERM).unwrap());
     clock.advance(Duration::from_secs(5));
     let (hash, shard) = (Hash::of(&engine.hasher, &1_u64), &engine.shards[0]);
@@ -316,8 +326,7 @@ fn no_word_is_later_than_the_top_of_its_page() {
     let table = builder.clock(clock.clone()).build().unwrap();
     let me = HolderId::new(1).unwrap();
     let assert_below_top = |after: &str| {
-        let pinned = pin::pin();
-        for page in table.engine().shards[0].pages_from(0, &pinned) {
+        for page in pages(&table.engine().shards[0]) {
             // The two lowest bits of a vacant word say how its lease ended.
             let latest = page.slots().iter().map(|slot| slot.word().tick() & !3).max();
             assert!(latest <= Some(page.top()), "after {after}");
@@ -351,8 +360,8 @@ fn a_directory_knows_what_all_of_its_arrays_take() {
     for key in 0..100 * SLOTS as u64 {
         std::mem::forget(table.try_acquire(&key, me, TERM).unwrap());
     }
-    let (shard, pinned) = (&table.engine().shards[0], pin::pin());
-    let depth = shard.pages_from(0, &pinned).map(|page| page.hash_range().depth).max().unwrap();
+    let shard = &table.engine().shards[0];
+    let depth = pages(shard).map(|page| page.hash_range().depth).max().unwrap();
     let all: usize = (0..=depth).map(|depth| 64 + (size_of::<usize>() << depth)).sum();
     let said = shard.directory.bytes();
     assert!(said.abs_diff(all) <= all / 3, "{said} of {all} bytes, at depth {depth}");
@@ -366,8 +375,7 @@ fn a_renewal_up_to_the_last_tick_of_a_page_does_not_replace_it() {
     let builder = LeaseTable::<u64>::builder().shards(1).sweep_by_hand();
     let table = builder.clock(clock.clone()).build().unwrap();
     let page = || {
-        let pinned = pin::pin();
-        let page = table.engine().shards[0].pages_from(0, &pinned).next().unwrap();
+        let page = pages(&table.engine().shards[0]).next().unwrap();
         let left = clock.rate().duration_floor(DEADLINE_MAX - page.time(clock.now()));
         (core::ptr::from_ref(page).addr(), left)
     };

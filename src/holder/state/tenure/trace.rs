@@ -34,6 +34,7 @@ use crate::holder::state::leases::LeasesState;
 use crate::id::{HolderId, Token};
 use crate::store::key::Key;
 use crate::store::key_text::text_of;
+use crate::store::stripes::Stripes;
 use crate::sync::std_arc::{Arc, Weak};
 use crate::sync::{Lock, log};
 
@@ -95,9 +96,9 @@ impl<K: Key> Wake for Expirations<K> {
 
 impl<K: Key> LeasesState<K> {
     /// Subscribes to the leases that expire, to emit an event for each.
-    pub(crate) fn trace_expirations(self: &Arc<Self>, events: &Hub<K>) {
+    pub(crate) fn trace_expirations(self: &Arc<Self>, events: &Hub<K>, stripes: &Stripes) {
         // Each report is received at once, by the thread that makes it.
-        let reports = events.subscribe_to(Causes::of(EndCause::Expired), 1_000).0;
+        let reports = events.subscribe_to(Causes::of(EndCause::Expired), 1_000, stripes).0;
         let (leases, reports) = (Arc::downgrade(self), Lock::new(reports));
         Arc::new(Expirations { leases, reports }).receive();
     }

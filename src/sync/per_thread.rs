@@ -1,0 +1,208 @@
+//! A value for each thread that uses a structure, found by the thread's [number](thread_number).
+//!
+//! An *index* has a pointer for each number. A thread allocates its value on first use and installs it with a CAS. Values
+//! never move, and pass to the next owner of the number. So memory follows the number of threads that are alive at once.
+//!
+//! If the index is too short for a number, the thread replaces it:
+//!
+//! 1. Seal every empty entry. No entry of that index changes afterwards, so all threads that replace it copy the same.
+//! 2. Copy the values' pointers into a longer index, and publish that with a CAS.
+//!
+//! A thread that finds its entry sealed takes both steps itself, so none waits for another. Old indexes are freed with
+//! the structure; together they are smaller than the newest.
+
+use core::marker::PhantomData;
+use core::ptr::{self, NonNull};
+
+use crate::sync::atomic::{AtomicPtr, Ordering};
+use crate::sync::std_atomic::AtomicU64;
+use crate::sync::thread_number;
+
+/// An entry that was empty when its index was replaced. Values have higher addresses.
+const SEALED: *mut () = ptr::without_provenance_mut(1);
+
+/// Returns the value of an entry, unless that is empty or sealed.
+#[inline(always)]
+fn value_of(entry: *mut ()) -> Option<NonNull<()>> {
+    // SAFETY: an address above 1 is not null.
+    (entry.addr() > SEALED.addr()).then(|| unsafe { NonNull::new_unchecked(entry) })
+}
+
+struct Index {
+    entries: Box<[AtomicPtr<()>]>,
+    /// The index that this one replaced, or null.
+    previous: *mut Index,
+}
+
+/// A lazily created `T` for each thread. Every thread may read all values.
+///
+/// The pointers are untyped, so that the code that grows the index is compiled once.
+pub(crate) struct PerThread<T> {
+    values: Untyped,
+    owns: PhantomData<(Box<T>, fn(T))>,
+}
+
+// SAFETY: one thread creates a value, any thread may read it, and another one may drop it.
+unsafe impl<T: Send + Sync> Sync for PerThread<T> {}
+
+impl<T: Default> PerThread<T> {
+    pub(crate) fn new() -> Self {
+        const { assert!(align_of::<T>() > 1, "the address of a value differs from `SEALED`") };
+        Self { values: Untyped::new(), owns: PhantomData }
+    }
+
+    /// Returns the calling thread's value, if it has one.
+    #[inline(always)]
+    pub(crate) fn get(&self) -> Option<&T> {
+        // SAFETY: entries point to boxes of `T`, which are freed with `self`.
+        self.values.get(thread_number::number()).map(|value| unsafe { value.cast().as_ref() })
+    }
+
+    /// Returns the calling thread's value, which this creates if necessary. Returns `None` if the thread is ending.
+    #[cold]
+    pub(crate) fn get_or_create(&self) -> Option<&T> {
+        let number = thread_number::get_or_assign();
+        if !thread_number::is_assigned(number) {
+            return None;
+        }
+        if self.get().is_none() {
+            self.create(number);
+        }
+        self.get()
+    }
+
+    /// Creates the value of a thread number that has none. No other thread does so for this number meanwhile.
+    pub(crate) fn create(&self, number: usize) {
+        self.values.install(number, Box::into_raw(Box::<T>::default()).cast());
+    }
+
+    /// Calls `visit` with every value, also those of threads that have ended.
+    pub(crate) fn for_each<'a>(&'a self, mut visit: impl FnMut(&'a T)) {
+        for entry in &self.values.index().entries {
+            // Acquire: pairs with the CAS in `install`, so that the value is initialised.
+            if let Some(value) = value_of(entry.load(Ordering::Acquire)) {
+                // SAFETY: as in `get`.
+                visit(unsafe { value.cast().as_ref() });
+            }
+        }
+    }
+
+    /// Returns about how many cache lines [`for_each`](Self::for_each) reads, if it reads one of each value.
+    pub(crate) fn lines(&self) -> usize {
+        self.values.count() + size_of_val(&*self.values.index().entries) / 64
+    }
+
+    /// Returns the heap memory in use, in bytes.
+    pub(crate) fn bytes(&self) -> usize {
+        // The old indexes together take at most as much as the newest.
+        self.values.count() * size_of::<T>() + 2 * size_of_val(&*self.values.index().entries)
+    }
+}
+
+impl<T> Drop for PerThread<T> {
+    fn drop(&mut self) {
+        for entry in &self.values.index().entries {
+            // Relaxed: dropping comes after all that other threads did.
+            if let Some(value) = value_of(entry.load(Ordering::Relaxed)) {
+                // SAFETY: it is a box of `create`, which the newest index has once.
+                drop(unsafe { Box::<T>::from_raw(value.cast().as_ptr()) });
+            }
+        }
+    }
+}
+
+/// The pointers of a [`PerThread`]. It owns the indexes, but not the values.
+struct Untyped {
+    newest: AtomicPtr<Index>,
+    /// The number of values.
+    count: AtomicU64,
+}
+
+impl Untyped {
+    fn new() -> Self {
+        let empty = Index { entries: Box::default(), previous: ptr::null_mut() };
+        Self { newest: AtomicPtr::new(Box::into_raw(Box::new(empty))), count: AtomicU64::new(0) }
+    }
+
+    #[inline(always)]
+    fn index(&self) -> &Index {
+        // Acquire: pairs with the CAS in `grow`, so that the index is filled.
+        // SAFETY: indexes are freed with `self`.
+        unsafe { &*self.newest.load(Ordering::Acquire) }
+    }
+
+    #[inline(always)]
+    fn get(&self, number: usize) -> Option<NonNull<()>> {
+        // Relaxed: this thread or an earlier owner of its number created the value.
+        value_of(self.index().entries.get(number)?.load(Ordering::Relaxed))
+    }
+
+    fn count(&self) -> usize {
+        // Relaxed: only sizes and estimates use it.
+        self.count.load(Ordering::Relaxed) as usize
+    }
+
+    /// Stores the value of a number that has none.
+    fn install(&self, number: usize, value: *mut ()) {
+        loop {
+            // Acquire: as in `index`.
+            let newest = self.newest.load(Ordering::Acquire);
+            // SAFETY: indexes are freed with `self`.
+            let index = unsafe { &*newest };
+            let is_installed = index.entries.get(number).is_some_and(|entry| {
+                // SeqCst: a thread that scans after a fence finds the value if it can find a later sequentially
+                // consistent store to it. Relaxed on failure: the entry is sealed, which hands nothing over.
+                entry
+                    .compare_exchange(ptr::null_mut(), value, Ordering::SeqCst, Ordering::Relaxed)
+                    .is_ok()
+            });
+            if is_installed {
+                // Relaxed: only sizes and estimates use it.
+                self.count.fetch_add(1, Ordering::Relaxed);
+                return;
+            }
+            self.grow(newest, number);
+        }
+    }
+
+    /// Replaces an index by a longer one that has an entry for `number`, unless another thread replaces it first.
+    fn grow(&self, previous: *mut Index, number: usize) {
+        // SAFETY: it was the newest index, and indexes are freed with `self`.
+        let old = unsafe { &*previous };
+        let len = (number + 1).next_power_of_two().max(2 * old.entries.len());
+        let mut entries = Vec::with_capacity(len);
+        // 1. Seal the empty entries, and copy the others.
+        for entry in &old.entries {
+            // Acquire, both: the new index hands on the value that this finds.
+            let sealed = entry.compare_exchange(
+                ptr::null_mut(),
+                SEALED,
+                Ordering::Acquire,
+                Ordering::Acquire,
+            );
+            let value = sealed.err().and_then(value_of);
+            entries.push(AtomicPtr::new(value.map_or(ptr::null_mut(), NonNull::as_ptr)));
+        }
+        entries.resize_with(len, || AtomicPtr::new(ptr::null_mut()));
+        // 2. Publish the copy.
+        let new = Box::into_raw(Box::new(Index { entries: entries.into(), previous }));
+        // SeqCst: as in `install`; it also releases the copy. Relaxed on failure: the caller loads the newest index.
+        let published =
+            self.newest.compare_exchange(previous, new, Ordering::SeqCst, Ordering::Relaxed);
+        if published.is_err() {
+            // SAFETY: no other thread has seen it.
+            drop(unsafe { Box::from_raw(new) });
+        }
+    }
+}
+
+impl Drop for Untyped {
+    fn drop(&mut self) {
+        // Relaxed: dropping comes after all that other threads did.
+        let mut next = self.newest.swap(ptr::null_mut(), Ordering::Relaxed);
+        while !next.is_null() {
+            // SAFETY: every index is a box, and is in this chain once.
+            next = unsafe { Box::from_raw(next) }.previous;
+        }
+    }
+}
