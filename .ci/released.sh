@@ -5,6 +5,7 @@ release=184b6f9
 
 # Released files that cannot compile, as they use hidden items. Today's versions run instead.
 replaced_files=(
+    tests/waiting/{keys,reports}.rs tests/waiting/simulation/{model,driver/compare}.rs # `LeaseTable::circles`
 )
 
 # Released tests that check internals, or a result that was wrong.

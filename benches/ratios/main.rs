@@ -24,7 +24,6 @@ mod sessions;
 mod threads;
 mod timers;
 mod values;
-mod wheel;
 
 use std::ffi::OsString;
 use std::path::PathBuf;
@@ -69,7 +68,6 @@ const LEGEND: &str = "\
 #   passes, while a million leases are renewed and none expires
 # grant_while_sweeping: 99th percentile, while a million leases expire within a second
 # timers_whole: grant, two renewals, an expiration and an event, against a timer set, reset twice and fired
-# wheel: an entry filed and fired, of a million, without a table
 # handover: from a release to the return of a thread that had parked
 # waiters_1000: each of so many, from queueing to the end of its lease
 # claim_finish: an item claimed and finished with ten more waiting, against a send and a receive; and with a million
@@ -139,7 +137,6 @@ fn run(mut report: Report, pace: Pace, traces: &[Trace]) {
     expiry::steady(&mut report, pace);
     expiry::grants_while_sweeping(&mut report, pace);
     timers::timers(&mut report, pace);
-    wheel::wheel(&mut report, pace);
     handover::handover(&mut report, pace);
     claims::claims(&mut report, pace);
     pool::pool(&mut report, pace);

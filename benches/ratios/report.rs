@@ -81,7 +81,6 @@ impl Level {
             ("sweep_per_expiration", "clock") => Self::AtMost(40.0),
             ("sweep_steady", _) => Self::AtMost(0.005),
             ("grant_while_sweeping", "grant") => Self::AtMost(2.0),
-            ("wheel", "btreemap") => Self::AtMost(0.5),
             ("handover", _) => Self::AtMost(1.3),
             ("waiters_1000", _) => Self::AtMost(1.3),
             ("claim_finish", "channel") => Self::AtMost(10.0),

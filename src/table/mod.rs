@@ -54,7 +54,7 @@ pub use crate::events::subscription::{SubscribeError, Subscription};
 pub use crate::expiry::swept::{Sweeping, Swept};
 pub use crate::id::{HolderId, InvalidHolder, TableId};
 #[doc(hidden)]
-pub use crate::monitor::waiting::{Circle, Link};
+pub use crate::monitor::waiting::Link;
 pub use crate::monitor::waiting::{Waiter, Waiting};
 pub use crate::store::hasher::{DefaultHashBuilder, DefaultHasher};
 pub use crate::time::sweeper::Sweeper;

@@ -1,4 +1,4 @@
-//! A future that waits in the queue of a resource, and the circles of those that wait, for tests of the queue protocol.
+//! A future that waits in the queue of a resource, for tests of the queue protocol.
 //! Users wait by a [`Holder`](crate::Holder), which adds renewals, ends and time limits to the same protocol.
 
 use core::borrow::Borrow;
@@ -13,7 +13,6 @@ use crate::clock::{Clock, QuantaClock};
 use crate::engine::wait::{GrantedOrQueued, NotQueued};
 use crate::error::TryAcquireError;
 use crate::id::HolderId;
-use crate::monitor::waiting::Circle;
 use crate::store::hash::Hash;
 use crate::store::hasher::DefaultHashBuilder;
 use crate::store::into_key::IntoKey;
@@ -64,16 +63,6 @@ impl<K: Key, S: BuildHasher, C: Clock> LeaseTable<K, S, C> {
             stage: Stage::Asks,
             asked: 0,
         }
-    }
-}
-
-impl<K: Key, S: BuildHasher, C: Clock> LeaseTable<K, S, C> {
-    /// Returns holders that wait for each other, by their ids. Users have
-    /// [`Leases::deadlocks`](crate::Leases::deadlocks).
-    #[doc(hidden)]
-    #[must_use]
-    pub fn circles(&self) -> Vec<Circle<K>> {
-        self.engine.circles()
     }
 }
 

@@ -53,7 +53,7 @@ fn exercise<'t>(
     std::mem::forget(granted(&mut waits.remove(0).1));
     clock.advance(TERM + TICK);
     sweep_all(table, 10);
-    let _ = (table.waiters(&key).len(), table.waiting().len(), table.circles().len());
+    let _ = (table.waiters(&key).len(), table.waiting().len());
     let mut last = table.queued(&Odd::new(1, census), holder(8), TERM);
     assert!(poll(&mut last).is_pending());
     waits.clear();

@@ -1,4 +1,4 @@
-//! Requests that wait for leases. `pages`, `keys`, `reports` and `simulation` test the table's own queue through
+//! Requests that wait for leases. `pages`, `keys`, `simulation` and part of `reports` test the table's own queue through
 //! `LeaseTable::queued`. The others wait as users do, through a `Holder`.
 //!
 //! Tests move the clock and poll the futures themselves where that is possible. A test that waits for a thread allows a

@@ -3,7 +3,7 @@
 use std::sync::Mutex;
 
 use leasehold::clock::{Clock, TickRate};
-use leasehold::table::{Circle, LeaseTable, Revoke};
+use leasehold::{Deadlock, Holder, Lease};
 
 use super::*;
 
@@ -25,20 +25,26 @@ fn hold(table: &Table, who: &[(u64, u64)]) {
     }
 }
 
-/// Checks that the links are a cycle, and returns its holders and keys, beginning with the smallest holder.
-fn cycle_of(circle: &Circle<u64>) -> Vec<(u64, u64)> {
-    let links = &circle.links;
-    for (n, link) in links.iter().enumerate() {
-        assert_eq!(link.holder, links[(n + 1) % links.len()].waiter, "{circle:?}");
-    }
-    let mut cycle: Vec<_> = links.iter().map(|link| (link.waiter.get(), link.key)).collect();
-    let first = (0..cycle.len()).min_by_key(|n| cycle[*n]).unwrap();
-    cycle.rotate_left(first);
-    cycle
+/// Makes each holder take the key with its own number. Returns the holders and their leases.
+fn each_holds_its_key(leases: &Leases<u64>, count: u64) -> (Vec<Holder<u64>>, Vec<Lease<u64>>) {
+    let holders = Vec::from_iter((0..count).map(|id| leases.holder(id.to_string(), HOUR)));
+    let held = holders.iter().zip(0..).map(|(me, key)| me.acquire(key).wait().unwrap()).collect();
+    (holders, held)
 }
 
-fn cycles(table: &Table) -> Vec<Vec<(u64, u64)>> {
-    let mut cycles: Vec<_> = table.circles().iter().map(cycle_of).collect();
+/// Queues a request of a holder for a key.
+fn queue_for(holders: &[Holder<u64>], (id, key): (u64, u64)) -> Acquire<u64> {
+    let mut request = holders[id as usize].acquire(key);
+    assert!(poll(&mut request).is_pending());
+    request
+}
+
+/// Returns the deadlocks, sorted: each holder's number, and the key that it waits for.
+fn cycles(leases: &Leases<u64>) -> Vec<Vec<(u64, u64)>> {
+    let numbered = |deadlock: &Deadlock<u64>| {
+        Vec::from_iter(deadlock.waits.iter().map(|(name, key)| (name.parse().unwrap(), *key)))
+    };
+    let mut cycles = Vec::from_iter(leases.deadlocks().iter().map(numbered));
     cycles.sort_unstable();
     cycles
 }
@@ -86,93 +92,110 @@ fn waiters_are_reported_in_their_order() {
 
 #[test]
 fn cycles_of_any_length_are_found() {
-    for length in 1..=5 {
-        let (table, _clock) = by_hand();
-        let members: Vec<u64> = (1..=length).collect();
-        // Another holder waits first. Otherwise the last link, of a holder to itself, would just be granted again.
-        hold(&table, &members.iter().map(|id| (*id, *id)).collect::<Vec<_>>());
-        let _before = wait_for_keys(&table, &[(99, 1)]);
-        let edges: Vec<_> = members.iter().map(|id| (*id, id % length + 1)).collect();
-        let mut waits = Vec::new();
-        for n in 0..edges.len() {
-            assert!(table.circles().is_empty(), "{length}: before its last link");
-            waits.append(&mut wait_for_keys(&table, &edges[n..=n]));
-        }
-        assert_eq!(cycles(&table), std::slice::from_ref(&edges));
-        for link in &table.circles()[0].links {
-            assert_eq!(table.inspect(&link.key).unwrap().token, link.token);
-        }
-        // When any of its leases is revoked, it is no cycle any more.
-        table.revoke(&edges[0].1, Revoke::Now).unwrap();
-        assert!(table.circles().is_empty());
+    for length in 2..=5 {
+        on_both_tiers(|world| {
+            let leases = world.leases.clone();
+            let (holders, _held) = each_holds_its_key(&leases, length);
+            let edges = Vec::from_iter((0..length).map(|id| (id, (id + 1) % length)));
+            let mut requests = Vec::new();
+            for edge in &edges {
+                assert!(cycles(&leases).is_empty(), "{length}: before its last edge");
+                requests.push(queue_for(&holders, *edge));
+            }
+            assert_eq!(cycles(&leases), [edges]);
+            // Revoking any of its leases breaks it, when the margin of an eighth of the term has passed.
+            drop(leases.revoke(1, Duration::ZERO));
+            world.jump(HOUR / 4);
+            assert!(cycles(&leases).is_empty(), "{length}: after a revocation");
+        });
     }
 }
 
 #[test]
 fn cycles_are_distinguished_from_chains_that_lead_to_them() {
-    let (table, clock) = by_hand();
-    hold(&table, &[(1, 1), (2, 2), (3, 3), (4, 4), (5, 5), (6, 6), (7, 7), (9, 100)]);
-    // Two cycles, a chain into the first one, and a chain that ends.
-    let waits = wait_for_keys(
-        &table,
-        &[(1, 2), (2, 1), (3, 4), (4, 3), (5, 1), (6, 5), (7, 100), (8, 7), (2, 7)],
-    );
-    let expected = [vec![(1, 2), (2, 1)], vec![(3, 4), (4, 3)]];
-    assert_eq!(cycles(&table), expected);
-    assert_eq!(cycles(&table), expected, "in the same order again");
-    // One holder stops waiting, and its cycle is gone.
-    let mut waits: Vec<_> = waits.into_iter().map(Some).collect();
-    waits[2] = None;
-    assert_eq!(cycles(&table), expected[..1]);
-    // A revocation breaks the other cycle, and an expiration does not bring one back.
-    table.revoke(&1, Revoke::Now).unwrap();
-    assert!(table.circles().is_empty());
-    clock.advance(TERM + TICK);
-    assert!(table.circles().is_empty());
-    waits.clear();
-    assert!(table.circles().is_empty() && table.waiting().is_empty());
+    on_both_tiers(|World { leases, .. }| {
+        let (holders, mut held) = each_holds_its_key(&leases, 9);
+        // Two cycles, a chain into the first one, and a chain that ends.
+        let edges = [(1, 2), (2, 1), (3, 4), (4, 3), (5, 1), (6, 5), (7, 0), (8, 7), (2, 7)];
+        let mut requests = Vec::from(edges.map(|edge| queue_for(&holders, edge)));
+        let expected = [vec![(1, 2), (2, 1)], vec![(3, 4), (4, 3)]];
+        assert_eq!(cycles(&leases), expected);
+        // One holder stops waiting, and its cycle is gone.
+        drop(requests.remove(2));
+        assert_eq!(cycles(&leases), expected[..1]);
+        // A release breaks the other cycle.
+        drop(held.remove(1));
+        assert!(cycles(&leases).is_empty());
+    });
 }
 
-/// Each holder that is in a cycle is in one of the reported cycles.
 #[test]
 fn each_holder_in_a_cycle_is_in_a_reported_one() {
-    let (table, _clock) = by_hand();
-    // Two cycles that share holder 1.
-    hold(&table, &[(1, 1), (2, 2), (3, 3)]);
-    let _waits = wait_for_keys(&table, &[(1, 2), (2, 1), (1, 3), (3, 1)]);
-    let found: Vec<_> = cycles(&table).concat();
-    for id in 1..=3 {
-        assert!(found.iter().any(|(member, _)| *member == id), "{id} of {found:?}");
-    }
+    on_both_tiers(|World { leases, .. }| {
+        let (holders, _held) = each_holds_its_key(&leases, 3);
+        // Two cycles that share holder 0.
+        let _requests = [(0, 1), (1, 0), (0, 2), (2, 0)].map(|edge| queue_for(&holders, edge));
+        let found = cycles(&leases).concat();
+        for id in 0..3 {
+            assert!(found.iter().any(|(member, _)| *member == id), "{id} of {found:?}");
+        }
+    });
 }
 
-/// Hand-overs all the time, but no thread waits while it holds a lease, so there is never a cycle.
+/// Keys change hands all the time, but no thread waits while it holds a lease, so there is never a cycle.
 #[test]
 fn no_cycle_is_reported_that_did_not_exist() {
-    watched(|| {
-        let table: LeaseTable<u64> = LeaseTable::new();
+    in_real_time(|leases| {
         let done = AtomicU64::new(0);
         std::thread::scope(|scope| {
             for thread in 0..3_u64 {
-                let (table, done) = (&table, &done);
+                let me = leases.holder(thread.to_string(), HOUR);
+                let done = &done;
                 spawn_in(scope, move || {
-                    // It never waits while it holds anything.
                     for n in 0..1500 {
-                        let key = (n + thread) % 3;
-                        let lease =
-                            pollster::block_on(table.queued(&key, holder(1 + thread), HOUR))
-                                .unwrap();
-                        lease.release().unwrap();
+                        let lease = pollster::block_on(me.acquire((n + thread) % 3)).unwrap();
+                        drop(lease);
                     }
                     done.fetch_add(1, SeqCst);
                 });
             }
             while done.load(SeqCst) < 3 {
-                let found = table.circles();
-                assert!(found.is_empty(), "{found:?}");
+                assert_eq!(leases.deadlocks(), []);
             }
         });
     });
+}
+
+/// One holder stops waiting for the other, which then waits for the first, while the search is between their queues.
+/// The search sees both waits, but they never existed together.
+#[test]
+fn waits_that_never_overlapped_are_no_cycle() {
+    // Both directions, as the order in which the search reads the queues is not known.
+    for (first, second) in [(0, 1), (1, 0)] {
+        for reads in 0.. {
+            let clock = Hooked(Arc::default());
+            let table = on_clock(clock.clone()).shards(1).sweep_by_hand().build().unwrap();
+            // A shared table, so that the search reads the clock before each queue.
+            let leases = Leases::from(table.clone());
+            let (holders, _held) = each_holds_its_key(&leases, 3);
+            // A bystander keeps both queues in existence.
+            let _bystander = [(2, 0), (2, 1)].map(|edge| queue_for(&holders, edge));
+            let request = Arc::new(Mutex::new(Some(queue_for(&holders, (first, second)))));
+            let swapped = request.clone();
+            let swap = move || {
+                let mut request = swapped.lock().unwrap();
+                *request = None;
+                *request = Some(queue_for(&holders, (second, first)));
+            };
+            *clock.0.lock().unwrap() = Some((reads, Box::new(swap)));
+            assert_eq!(leases.deadlocks(), [], "swapped at reading {reads}");
+            let left = clock.0.lock().unwrap().take();
+            if left.is_some() {
+                assert!(reads >= 2, "the search reads the clock before each queue");
+                break;
+            }
+        }
+    }
 }
 
 /// A clock that runs a closure at one of its readings.

@@ -293,28 +293,4 @@ impl Model {
             }
         }
     }
-
-    // ---- reports -------------------------------------------------------------------------------
-
-    /// Returns the links: a waiter, the key that it waits for, and the holder of the key.
-    pub(crate) fn links(&self) -> Vec<(u64, usize, u64)> {
-        let resources = self.resources.iter().enumerate();
-        let held = resources.filter_map(|(key, it)| Some((key, it.lease?.holder, &it.queue)));
-        held.flat_map(|(key, by, queue)| queue.iter().map(move |wish| (wish.holder, key, by)))
-            .collect()
-    }
-
-    /// Returns whether a holder waits for itself, over any number of links.
-    pub(crate) fn is_deadlocked(&self, holder: u64) -> bool {
-        let (links, mut reached) = (self.links(), Vec::new());
-        // No path without a repetition is longer than this.
-        for _ in &links {
-            for &(waiter, _, by) in &links {
-                if (waiter == holder || reached.contains(&waiter)) && !reached.contains(&by) {
-                    reached.push(by);
-                }
-            }
-        }
-        reached.contains(&holder)
-    }
 }

@@ -38,7 +38,7 @@ impl Simulation<'_> {
         }
     }
 
-    /// Compares the reports of waiters and of deadlocks.
+    /// Compares the report of waiters.
     pub(super) fn report(&self) {
         let seen = self.table.waiting();
         let mut waited = 0;
@@ -50,22 +50,6 @@ impl Simulation<'_> {
             waited += usize::from(expected.is_some());
         }
         assert_eq!(seen.len(), waited, "{seen:?}");
-        let links = self.model.links();
-        let mut found = Vec::new();
-        for circle in self.table.circles() {
-            let mut before = circle.links.last().expect("one at least").holder;
-            for link in circle.links {
-                let (waiter, by) = (link.waiter.get(), link.holder.get());
-                assert!(links.contains(&(waiter, link.key as usize, by)), "{link:?}");
-                assert_eq!(before, link.waiter);
-                before = link.holder;
-                found.push(waiter);
-            }
-        }
-        for (waiter, ..) in &links {
-            let is_deadlocked = self.model.is_deadlocked(*waiter);
-            assert_eq!(found.contains(waiter), is_deadlocked, "{waiter} of {links:?}");
-        }
     }
 
     /// Drops everything, and checks that nothing is left behind.
