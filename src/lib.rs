@@ -149,14 +149,14 @@ pub use store::key::Key;
 #[cfg(leasehold_loom)]
 #[doc(hidden)]
 pub use store::page::modelled::{Look, PageModel, Part};
+#[doc(hidden)]
+pub use sync::lanes::EAGER_LANES as __EAGER_LANES;
 #[cfg(leasehold_loom)]
 #[doc(hidden)]
 pub use sync::number_set::NumberSet;
 #[cfg(leasehold_loom)]
 #[doc(hidden)]
 pub use sync::shared_thread::modelled::ModelJob;
-#[doc(hidden)]
-pub use sync::thread_number::EAGER_LANES as __EAGER_LANES;
 
 /// The non-blocking log, for `leasehold-postgres`. Not part of the API.
 #[doc(hidden)]

@@ -18,6 +18,7 @@ pub(crate) mod deadlines;
 pub(crate) mod fork;
 pub(crate) mod hazard;
 pub(crate) mod key_index;
+pub(crate) mod lanes;
 pub(crate) mod log;
 #[cfg(not(leasehold_shuttle))]
 pub(crate) mod number_set;

@@ -45,7 +45,7 @@ pub(crate) struct PerThread<T> {
 // SAFETY: one thread creates a value, any thread may read it, and another one may drop it.
 unsafe impl<T: Send + Sync> Sync for PerThread<T> {}
 
-impl<T: Default> PerThread<T> {
+impl<T> PerThread<T> {
     pub(crate) fn new() -> Self {
         const { assert!(align_of::<T>() > 1, "the address of a value differs from `SEALED`") };
         Self { values: Untyped::new(), owns: PhantomData }
@@ -60,19 +60,31 @@ impl<T: Default> PerThread<T> {
 
     /// Returns the calling thread's value, which this creates if necessary. Returns `None` if the thread is ending.
     #[cold]
-    pub(crate) fn get_or_create(&self) -> Option<&T> {
+    pub(crate) fn get_or_create(&self) -> Option<&T>
+    where
+        T: Default,
+    {
+        self.get_or_create_with(T::default)
+    }
+
+    /// Like [`get_or_create`](Self::get_or_create), with the value that `make` returns. That does not use `self`.
+    pub(crate) fn get_or_create_with(&self, make: impl FnOnce() -> T) -> Option<&T> {
         let number = thread_number::get_or_assign();
         if !thread_number::is_assigned(number) {
             return None;
         }
         if self.get().is_none() {
-            self.create(number);
+            self.values.install(number, Box::into_raw(Box::new(make())).cast());
         }
         self.get()
     }
 
     /// Creates the value of a thread number that has none. No other thread does so for this number meanwhile.
-    pub(crate) fn create(&self, number: usize) {
+    #[cfg(leasehold_loom)]
+    pub(crate) fn create(&self, number: usize)
+    where
+        T: Default,
+    {
         self.values.install(number, Box::into_raw(Box::<T>::default()).cast());
     }
 

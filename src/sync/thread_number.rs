@@ -6,24 +6,10 @@
 //! In a forked child, the parent's other threads never end, so their numbers stay taken. No new thread inherits what one
 //! of them has left half written.
 
-use crate::sync::std_once::OnceLock;
-
 #[cfg(not(any(leasehold_loom, leasehold_shuttle)))]
 pub(crate) use local::{get_or_assign, number};
 #[cfg(any(leasehold_loom, leasehold_shuttle))]
 pub(crate) use modelled::{get_or_assign, number};
-
-/// The number of copies among which threads choose, so that they write different cache lines.
-pub(crate) const LANES: usize = if cfg!(any(leasehold_loom, leasehold_shuttle)) { 2 } else { 32 };
-
-/// Once set, a holder splits into lanes when its roster grows. For `benches/sharing`, whose threads never collide.
-pub static EAGER_LANES: OnceLock<()> = OnceLock::new();
-
-/// Returns the calling thread's choice among [`LANES`] copies. Takes a number first if the thread has none.
-#[inline(always)]
-pub(crate) fn lane() -> usize {
-    Some(number()).filter(|number| is_assigned(*number)).unwrap_or_else(get_or_assign) % LANES
-}
 
 /// Returns whether a result of [`number`] or [`get_or_assign`] is a number, and not the lack of one.
 #[inline(always)]

@@ -13,3 +13,4 @@ mod pool;
 mod rosters;
 mod sessions;
 mod shared_sweeper;
+mod threads;

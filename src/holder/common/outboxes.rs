@@ -4,7 +4,8 @@
 //! each gets a *lane*: outboxes of its own, in which every end has a timestamp. A reader then locks all lanes at once, and
 //! merges them into its main outbox. If one end happened before another, the reader finds it no later, and its timestamp
 //! is no larger. So the order is the same as with one lock, except for ends of different threads within one tick of the
-//! system clock, which are ordered by token. If that clock is coarse, there are no lanes.
+//! system clock, which are ordered by token. If that clock is coarse, there are no lanes. Threads that take turns in
+//! one lane move to others.
 //!
 //! A reader learns that there are no more ends when the leases were closed and the last end has been sent. So the
 //! [`Readers`] count what is *pending*, and close the outboxes when that count reaches zero:
@@ -24,14 +25,15 @@ use super::end_event::End;
 use super::flags::Flags;
 use crate::store::key::Key;
 use crate::sync::atomic::{AtomicU64, Ordering};
+use crate::sync::lanes::{LANES, Lanes};
 use crate::sync::once_box::OnceBox;
 use crate::sync::std_arc::Arc;
-use crate::sync::thread_number::{self, LANES};
 use crate::sync::wake::{wake_all, weak_waker};
-use crate::sync::{Lock, time};
+use crate::sync::{Lock, thread_number, time};
 
 const IS_MODEL: bool = cfg!(any(leasehold_loom, leasehold_shuttle));
-/// Threads get lanes once the main lock has passed from one sender to another more often than this.
+/// Threads get lanes once the main lock has passed from one sender to another more often than this. After as many
+/// changes in a lane, the sender leaves it.
 const SWITCHES_MAX: u32 = if IS_MODEL { 0 } else { 64 };
 
 /// Returns whether a clock ticks about as fast as it can be read. Linux on the `jiffies` clocksource ticks every 1 to 10 ms.
@@ -43,6 +45,17 @@ fn is_fine_grained(now: &dyn Fn() -> Instant) -> bool {
     }
     // One or two ticks could be due to chance, or to preemption.
     ticks > 2
+}
+
+/// Moves the calling thread to another lane. It has just sent an end in a lane, so the clock is fine-grained.
+#[cold]
+fn leave_lane() {
+    Lanes::Outboxes.leave(LANES);
+    // Only timestamps order the thread's next end after its last one, now that they are in different lanes.
+    let left = time::now();
+    while time::now() == left {
+        core::hint::spin_loop();
+    }
 }
 
 /// The ends that one reader has not received yet.
@@ -101,10 +114,10 @@ struct Outboxes<K> {
     list: Slab<Outbox<K>>,
     /// The origin of timestamps. Set once there are lanes.
     epoch: Option<Instant>,
-    /// The lane number of the last sender, and how often that has changed. These and `is_over` are unused in a lane.
+    /// The thread number of the last sender, and how often that has changed.
     sender: Option<usize>,
     switches: u32,
-    /// There are no more ends, for later readers either.
+    /// There are no more ends, for later readers either. Unused in a lane.
     is_over: bool,
 }
 
@@ -120,14 +133,32 @@ impl<K> Outboxes<K> {
 
     /// Records a sender at the main outboxes. Returns whether it must use a lane instead.
     #[inline]
-    fn is_contended(&mut self, lane: usize) -> bool {
-        if self.sender.replace(lane).is_some_and(|last| last != lane) {
+    fn is_contended(&mut self) -> bool {
+        if self.is_new_sender() {
             self.switches = self.switches.saturating_add(1);
             if self.switches == SWITCHES_MAX + 1 && !IS_MODEL && !is_fine_grained(&time::now) {
                 self.switches = 0;
             }
         }
         self.switches > SWITCHES_MAX
+    }
+
+    /// Records a sender in a lane. Returns whether it should leave the lane to the others that use it.
+    #[inline]
+    fn is_crowded(&mut self) -> bool {
+        // The time of a model stands still, so its threads cannot wait for a tick.
+        if IS_MODEL || !self.is_new_sender() {
+            return false;
+        }
+        self.switches = (self.switches + 1) % (SWITCHES_MAX + 1);
+        self.switches == 0
+    }
+
+    /// Records the calling thread as the last sender. Returns whether it follows another one.
+    #[inline]
+    fn is_new_sender(&mut self) -> bool {
+        let sender = thread_number::number();
+        self.sender.replace(sender).is_some_and(|last| last != sender)
     }
 }
 
@@ -280,17 +311,22 @@ impl<K: Key> Readers<K> {
     /// Adds an end to the outbox of each reader. If there is none, clears their flag.
     #[inline]
     pub(in crate::holder) fn send(&self, end: End<K>, flags: &Flags) {
-        let number = thread_number::lane();
+        let number = Lanes::Outboxes.current(LANES);
         let lane = self.0.lanes[number].get();
         let mut outboxes = lane.unwrap_or(&self.0.main).lock();
-        let is_moved = lane.is_none() && outboxes.is_contended(number);
-        if is_moved || outboxes.list.len() != 1 {
+        let is_moved = lane.is_none() && outboxes.is_contended();
+        let is_crowded = lane.is_some() && outboxes.is_crowded();
+        if is_moved || is_crowded || outboxes.list.len() != 1 {
             let lock = match is_moved {
                 true => self.0.create_lane(&mut outboxes, number),
                 false => &**lane.unwrap_or(&self.0.main),
             };
             drop(outboxes);
-            return Self::send_to_all(lock, end, flags);
+            Self::send_to_all(lock, end, flags);
+            if is_crowded {
+                leave_lane();
+            }
+            return;
         }
         let stamp = outboxes.stamp();
         let _later = outboxes.list.iter_mut().next().map(|(_, outbox)| outbox.deliver(stamp, end));
@@ -357,5 +393,18 @@ mod tests {
             is_fine_grained(&|| start + Duration::from_nanos(read()))
         });
         assert_eq!(verdicts, [true, true, false]);
+    }
+
+    #[test]
+    fn a_sender_leaves_a_lane_only_if_others_keep_using_it() {
+        let lane = Outboxes::<u64>::new(Slab::new(), None);
+        let mut lane = lane.lock();
+        assert!((0..1000).all(|_| !lane.is_crowded()));
+        let other = thread_number::get_or_assign() + 1;
+        let turns = (1..1000).find(|_| {
+            lane.sender = Some(other);
+            lane.is_crowded()
+        });
+        assert_eq!(turns, Some(SWITCHES_MAX + 1));
     }
 }

@@ -14,9 +14,8 @@ use core::ptr::{self, NonNull};
 use crossbeam_utils::CachePadded;
 
 use crate::sync::atomic::{AtomicPtr, Ordering};
-use crate::sync::once_box::OnceBox;
+use crate::sync::per_thread::PerThread;
 use crate::sync::std_arc::Arc;
-use crate::sync::thread_number::{self, LANES};
 
 /// The state behind an anchor.
 pub(crate) trait HasHolders: Sized {
@@ -40,7 +39,7 @@ pub(crate) struct Anchor<S: HasHolders> {
 #[repr(align(64))]
 pub(crate) struct Anchors<S: HasHolders> {
     state: Arc<S>,
-    by_lane: [OnceBox<CachePadded<Arc<Anchor<S>>>>; LANES],
+    by_thread: PerThread<CachePadded<Arc<Anchor<S>>>>,
 }
 
 /// A reference to the state of some leases, which `O` keeps alive. A clone writes only the count of `O`.
@@ -52,28 +51,31 @@ pub(crate) struct Anchored<S: HasHolders, O = Anchor<S>> {
 
 impl<S: HasHolders> Anchored<S, Anchors<S>> {
     pub(crate) fn new(state: Arc<S>) -> Self {
-        let by_lane = core::array::from_fn(|_| OnceBox::default());
-        let owner = Arc::new(Anchors { state, by_lane });
+        let owner = Arc::new(Anchors { state, by_thread: PerThread::new() });
         // SAFETY: the original lives as long as `owner`, and the copy is never dropped.
         Self { state: ManuallyDrop::new(unsafe { ptr::read(&owner.state) }), owner }
     }
 
     /// Returns a reference through the calling thread's anchor.
     pub(super) fn for_holder(&self) -> Anchored<S> {
-        let spare = || AtomicPtr::new(ptr::null_mut());
-        let create =
-            || Arc::new(Anchor { _state: self.owner.state.clone(), spare: spare() }).into();
-        let anchor = self.owner.by_lane[thread_number::lane()].get_or_init(create);
+        let create = |spare| {
+            let spare = AtomicPtr::new(ptr::without_provenance_mut(spare));
+            Arc::new(Anchor { _state: self.owner.state.clone(), spare })
+        };
+        let anchor = match self.owner.by_thread.get_or_create_with(|| create(0).into()) {
+            Some(anchor) => Arc::clone(anchor),
+            // The thread is ending. No handle knows this anchor, so it must never keep a spare.
+            None => create(CLOSED),
+        };
         // SAFETY: an anchor has a reference to the same state.
-        unsafe { self.kept_by(Arc::clone(anchor)) }
+        unsafe { self.kept_by(anchor) }
     }
 
     /// Takes the spare of the calling thread's anchor. Nothing else refers to it.
     #[inline(always)]
     pub(super) fn take_spare(&self) -> Option<Arc<S::Holder>> {
-        // A load and a store suffice: only the one thread with this number takes the spare, and other threads only replace
-        // a null. A thread with a higher number shares an anchor, but never takes its spare.
-        let anchor = self.owner.by_lane.get(thread_number::number())?.get()?;
+        // A load and a store suffice: only the anchor's thread takes the spare, and other threads only replace a null.
+        let anchor = self.owner.by_thread.get()?;
         // Acquire: pairs with the CAS in `give_back`.
         let holder = NonNull::new(anchor.spare.load(Ordering::Acquire))?;
         // Relaxed: a null publishes nothing.
@@ -107,14 +109,14 @@ impl<S: HasHolders> Anchored<S> {
 
 impl<S: HasHolders> Drop for Anchors<S> {
     fn drop(&mut self) {
-        for anchor in self.by_lane.iter().filter_map(OnceBox::get) {
+        self.by_thread.for_each(|anchor| {
             // Acquire: pairs with the CAS in `give_back`, which stands for the drop of a reference.
             let holder = anchor.spare.swap(ptr::without_provenance_mut(CLOSED), Ordering::Acquire);
             if !holder.is_null() {
                 // SAFETY: only this call stores `CLOSED`, so it is a holder.
                 drop(unsafe { Arc::from_raw(holder) });
             }
-        }
+        });
     }
 }
 

@@ -4,19 +4,21 @@
 //! holder per request needs neither an insertion nor new ids.
 
 use core::any::Any;
+use core::ops::DerefMut;
 
 use crossbeam_utils::CachePadded;
 
 use super::roster::{Entry, Pooled, Roster, Vacancy};
 use crate::id::HolderId;
 use crate::sync::atomic::{Ordering, fence};
+use crate::sync::lanes::{LANES, Lanes};
 use crate::sync::once_box::OnceBox;
 use crate::sync::ordered_map::OrderedMap;
 use crate::sync::std_arc::Arc;
-use crate::sync::{AtomicCell, Lock, epoch, panics, thread_number};
+use crate::sync::{AtomicCell, Lock, epoch, panics};
 
-/// The number of caches. A thread starts at the one that its number selects.
-const CACHES: usize = if cfg!(leasehold_loom) { 1 } else { thread_number::LANES };
+/// The number of caches. A thread starts at the one of its lane.
+const CACHES: usize = if cfg!(leasehold_loom) { 1 } else { LANES };
 /// The capacity of each cache.
 const CACHED_MAX: usize = 32;
 /// Larger rosters are freed with their holder.
@@ -29,6 +31,17 @@ struct Cache<T: Pooled> {
     last: AtomicCell<Option<Arc<Roster<T>>>>,
     /// No thread ever waits for this lock: it moves on to the next cache.
     rest: Lock<Vec<Arc<Roster<T>>>>,
+}
+
+impl<T: Pooled> Cache<T> {
+    /// Locks the rest. If another thread has the lock, the caller moves to another lane for its later holders.
+    fn try_lock(&self) -> Option<impl DerefMut<Target = Vec<Arc<Roster<T>>>>> {
+        let rest = self.rest.try_lock();
+        if rest.is_none() {
+            Lanes::RosterCaches.leave(CACHES);
+        }
+        rest
+    }
 }
 
 /// A roster whose type is erased, so that the directory is compiled once and not for each key type.
@@ -87,7 +100,7 @@ impl<T: Pooled + Send + Sync + 'static> Rosters<T> {
     #[inline(never)]
     fn take_other(&self) -> Arc<Roster<T>> {
         let cached =
-            self.caches.get().and_then(|all| in_turn(all).find_map(|it| it.rest.try_lock()?.pop()));
+            self.caches.get().and_then(|all| in_turn(all).find_map(|it| it.try_lock()?.pop()));
         cached.unwrap_or_else(|| self.create())
     }
 
@@ -114,7 +127,7 @@ impl<T: Pooled + Send + Sync + 'static> Rosters<T> {
 
     #[inline(never)]
     fn give_back_other(&self, caches: &[CachePadded<Cache<T>>; CACHES], roster: Arc<Roster<T>>) {
-        let mut unlocked = in_turn(caches).filter_map(|cache| cache.rest.try_lock());
+        let mut unlocked = in_turn(caches).filter_map(|cache| cache.try_lock());
         match unlocked.find(|rest| rest.len() < CACHED_MAX) {
             Some(mut rest) => rest.push(roster),
             None => self.unregister(roster),
@@ -167,12 +180,12 @@ fn typed<T: Pooled + 'static>(roster: &dyn Any) -> &Roster<T> {
 
 #[inline(always)]
 fn own<C>(caches: &[C; CACHES]) -> &C {
-    &caches[thread_number::number() % caches.len()]
+    &caches[Lanes::RosterCaches.current(CACHES)]
 }
 
 /// Returns all caches, beginning with the calling thread's.
 #[inline(always)]
 fn in_turn<C>(caches: &[C; CACHES]) -> impl Iterator<Item = &C> {
-    let own = thread_number::number();
-    (0..CACHES).map(move |step| &caches[own.wrapping_add(step) % caches.len()])
+    let own = Lanes::RosterCaches.current(CACHES);
+    (0..CACHES).map(move |step| &caches[(own + step) % caches.len()])
 }

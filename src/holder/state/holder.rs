@@ -1,7 +1,7 @@
 //! The state of a `Holder`: its terms, its roster of tenures, and ending all its leases.
 //!
 //! Every request writes its holder's reference count and roster. When two threads collide there, the holder splits
-//! into *lanes*: copies of itself with their own count and roster, among which threads choose by their number.
+//! into *lanes*: copies of itself with their own count and roster, among which [threads choose](crate::sync::lanes).
 
 use core::mem::{ManuallyDrop, MaybeUninit};
 use core::ptr::{self, NonNull};
@@ -22,10 +22,10 @@ use crate::holder::common::name::Name;
 use crate::id::HolderId;
 use crate::store::key::Key;
 use crate::sync::atomic::{AtomicBool, AtomicU64, Ordering};
+use crate::sync::lanes::{EAGER_LANES, LANES, Lanes};
 use crate::sync::once_box::OnceBox;
 use crate::sync::spaced::Spaced;
 use crate::sync::std_arc::{Arc, Weak};
-use crate::sync::thread_number::{self, LANES};
 use crate::time::{NOT_GRANTING, Timebase};
 
 /// A lane's further requests use the holder's own roster, so that its memory does not grow with the number of threads.
@@ -271,7 +271,7 @@ impl<K: Key> HolderState<K> {
     /// Returns the lane for a request of the calling thread: the holder itself, unless it is contended.
     #[inline(always)]
     pub(crate) fn lane(self: &Arc<Self>) -> Arc<Self> {
-        self.lanes().map_or(self, |lanes| &lanes[thread_number::lane()]).clone()
+        self.lanes().map_or(self, |lanes| &lanes[Lanes::Holders.current(LANES)]).clone()
     }
 
     #[inline(always)]
@@ -298,12 +298,12 @@ impl<K: Key> HolderState<K> {
     /// Claims a slot for a request. May replace a lane by its holder.
     #[inline(always)]
     pub(in crate::holder) fn vacancy(self: &mut Arc<Self>) -> Vacancy<TenureData<K>> {
-        self.roster.claim_first(|| self.split()).unwrap_or_else(|| self.further_vacancy())
+        self.roster.claim_first(|| self.collided()).unwrap_or_else(|| self.further_vacancy())
     }
 
     #[inline(never)]
     fn further_vacancy(self: &mut Arc<Self>) -> Vacancy<TenureData<K>> {
-        if let Some(vacancy) = self.roster.pop(|| self.split()) {
+        if let Some(vacancy) = self.roster.pop(|| self.collided()) {
             return vacancy;
         }
         match self
@@ -318,11 +318,21 @@ impl<K: Key> HolderState<K> {
             }
             None if self.roster.reclaim() => self.further_vacancy(),
             None => {
-                if thread_number::EAGER_LANES.get().is_some() {
+                if EAGER_LANES.get().is_some() {
                     self.split();
                 }
                 self.leases.rosters.grow(&self.roster)
             }
+        }
+    }
+
+    /// Separates the calling thread's later requests from those of the thread that has just beaten it to a slot.
+    #[cold]
+    #[inline(never)]
+    fn collided(self: &Arc<Self>) {
+        match self.root {
+            None => self.split(),
+            Some(_) => Lanes::Holders.leave(LANES),
         }
     }
 
@@ -460,6 +470,31 @@ mod tests {
         });
         // Other tests have numbers too, so some threads may share a lane.
         assert!(lanes.len() > 1);
+    }
+
+    #[test]
+    fn a_thread_that_collides_in_a_lane_moves_to_another() {
+        let holder = split_holder();
+        let first = holder.lane();
+        first.collided();
+        assert!(!Arc::ptr_eq(&holder.lane(), &first));
+    }
+
+    #[test]
+    fn every_thread_of_a_large_pool_reuses_its_holder() {
+        const THREADS: usize = 3 * LANES;
+        let leases = Anchored::new(Leases::<String>::new().state().clone());
+        let all_alive = Barrier::new(THREADS);
+        let has_spare = || {
+            HolderState::new(&leases, "ann", Duration::from_secs(60)).release();
+            all_alive.wait();
+            leases.take_spare().is_some()
+        };
+        thread::scope(|scope| {
+            for thread in [(); THREADS].map(|()| scope.spawn(has_spare)) {
+                assert!(thread.join().unwrap());
+            }
+        });
     }
 
     #[test]

@@ -43,9 +43,9 @@ use crate::holder::{Connection, Lease, Leases, Lost, Reply, Unreachable, Watch};
 use crate::id::Token;
 use crate::store::key::Key;
 use crate::sync::Lock;
+use crate::sync::lanes::Lanes;
 use crate::sync::std_arc::Arc;
 use crate::sync::std_atomic::{AtomicU16, Ordering};
-use crate::sync::thread_number;
 
 /// A value that any thread can read while the lease of its holder is valid. Clones share the value.
 ///
@@ -438,11 +438,14 @@ impl<T, K: Key> Shared<T, K> {
     /// Returns what is served, for a reader that is inside as long as it keeps the result.
     #[inline]
     fn enter(&self) -> Option<Inside<T, K>> {
-        let stripe = match self.stripes.get(thread_number::number()) {
-            Some(stripe) => stripe,
-            None => &self.stripes[thread_number::get_or_assign() % self.stripes.len()],
-        };
-        let inside = stripe.lock().clone();
+        let stripe = &self.stripes[Lanes::ReadLeases.current(self.stripes.len())];
+        let locked = stripe.try_lock().unwrap_or_else(|| {
+            // Another thread uses this stripe, so later reads go to another one.
+            Lanes::ReadLeases.leave(self.stripes.len());
+            stripe.lock()
+        });
+        let inside = locked.clone();
+        drop(locked);
         inside.or_else(|| self.enter_first(stripe))
     }
 
