@@ -68,7 +68,7 @@
 
 // The layers, top first. A file imports only from its own folder or a lower layer, which `tests/tidy` checks.
 //
-// Start with the path that users run: `Tenure::start_plain` in `holder/index/fast_path.rs`, explained in
+// Start with the path that users run: `start` in `holder/fast_path/acquire.rs`, explained in
 // `docs/internals/short-leases.md`. The table behind it starts at `engine/grant.rs` and `docs/internals/protocol.md`.
 //
 //  11  testing/    a simulated cluster, fault injection, an in-memory backend, a history checker

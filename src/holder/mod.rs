@@ -1,22 +1,21 @@
 //! What most users see: `Leases` grant, a `Holder` requests, and its work keeps a `Lease`.
 //!
-//! The folders are layers, top first. `tests/tidy` checks that imports run downwards.
+//! The folders are layers, top first. `tests/tidy` checks that imports and method calls run downwards. The terms are
+//! defined in `docs/internals/short-leases.md`.
 //!
 //! | folder | contents |
 //! |---|---|
 //! | `table`, `permits`, `remote` | three ways to grant, each behind the traits of `state/seam.rs` |
 //! | `report` | holdings and deadlocks, across all of them |
 //! | `api` | the public handles and futures |
-//! | `index` | the fourth way to grant: the fast path in front of the table, which `api` calls without a trait |
+//! | `fast_path` | the fourth way to grant: in the index in front of the table, which `api` calls without a trait |
 //! | `state` | the data behind the handles, the life of a request, and the seam |
+//! | `index` | the cells and queues of short leases, which know no keys |
 //! | `common` | errors, and small parts that know no request |
-//!
-//! The state embeds some plain data of the layers above it, so those files rank below it: `buckets`, `queue`,
-//! `short_lease` and `short_lock` in `index`, and `grant` in `remote`. It also calls the methods that `index` adds to its
-//! types, to find or end a lease that is in the index.
 
 mod api;
 mod common;
+mod fast_path;
 mod index;
 pub mod permits;
 mod remote;
@@ -27,7 +26,7 @@ mod table;
 pub(crate) use api::keyed_lock::LockLease;
 pub(crate) use api::renewed::Renewed;
 pub(crate) use common::shutdown::{Listener, Phase};
-pub(crate) use index::fast_path::STOPPED_AT;
+pub(crate) use fast_path::acquire::STOPPED_AT;
 pub(crate) use remote::replies::Grants;
 pub(crate) use remote::scope::{Connection, Query, Scope, Shadow};
 

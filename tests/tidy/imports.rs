@@ -17,11 +17,9 @@ const LAYERS: &[&[&str]] = &[
     &["monitor"],
     &["table", "grantor"],
     &["holder/common"],
-    &["holder/index/buckets", "holder/remote/grant"],
-    &["holder/index/short_lease", "holder/index/short_lock"],
-    &["holder/index/queue"],
-    &["holder/state"],
     &["holder/index"],
+    &["holder/state"],
+    &["holder/fast_path"],
     &["holder/api"],
     &["holder/table", "holder/permits", "holder/remote", "holder/report"],
     &["holder"],
@@ -186,6 +184,76 @@ pub(crate) fn wrong_imports(sources: &[Source]) -> Vec<String> {
         for other in imported {
             if !layer_of(&module_of(other)).is_some_and(|(at, it)| at < layer || it == own) {
                 problems.push(format!("{file} imports from {other}, which is no layer below it"));
+            }
+        }
+    }
+    problems
+}
+
+/// Returns the tokens of a file, without its unit tests.
+fn code_tokens(source: &Source) -> Vec<&str> {
+    source.code().iter().take(source.tests_from()).flat_map(|line| tokens_of(line)).collect()
+}
+
+/// Returns the names that follow one of some keywords.
+fn declared<'a>(tokens: &[&'a str], keywords: &[&str]) -> Vec<&'a str> {
+    tokens.windows(2).filter(|pair| keywords.contains(&pair[0])).map(|pair| pair[1]).collect()
+}
+
+/// Returns the type and the name of each method in the inherent `impl` blocks of a file.
+pub(crate) fn inherent_methods(source: &Source) -> Vec<(&str, &str)> {
+    let mut methods = Vec::new();
+    let mut owner = None;
+    for line in source.code().iter().take(source.tests_from()) {
+        let tokens = tokens_of(line);
+        if line.starts_with("impl") && !tokens.contains(&"for") {
+            // The type is the first name outside the generics.
+            let mut depth = 0;
+            owner = tokens[1..].iter().copied().find(|token| {
+                depth += i32::from(*token == "<") - i32::from(*token == ">");
+                depth == 0 && *token != ">"
+            });
+        } else if line.starts_with('}') {
+            owner = None;
+        }
+        methods.extend(declared(&tokens, &["fn"]).into_iter().filter_map(|it| Some((owner?, it))));
+    }
+    methods
+}
+
+/// Returns calls of a method that a higher layer has added to a type. Such a call needs no import.
+///
+/// This goes by names, so it misses a method if the caller's layer or a lower one has a function of the same name.
+pub(crate) fn upward_calls(sources: &[&Source]) -> Vec<String> {
+    let files = sources.iter().filter_map(|source| {
+        let (layer, _) = layer_of(&module_of(&source.path))?;
+        Some((layer, *source, code_tokens(source)))
+    });
+    let files = Vec::from_iter(files);
+    // The lowest layer that declares each name.
+    let mut lowest = BTreeMap::new();
+    for (layer, _, tokens) in &files {
+        for name in declared(tokens, &["fn", "struct", "enum", "type"]) {
+            let known = lowest.entry(name).or_insert(*layer);
+            *known = *layer.min(known);
+        }
+    }
+    // The methods that a layer adds to a type of a lower one, each with that type's layer.
+    let mut added = BTreeMap::new();
+    for (layer, source, _) in &files {
+        for (owner, method) in inherent_methods(source) {
+            if let Some(home) = lowest.get(owner).filter(|home| *home < layer) {
+                added.insert(method, (*home, &source.path));
+            }
+        }
+    }
+    let mut problems = Vec::new();
+    for (layer, source, tokens) in &files {
+        for name in declared(tokens, &[".", "::"]) {
+            let Some((home, path)) = added.get(name) else { continue };
+            if home <= layer && *layer < lowest[name] {
+                problems
+                    .push(format!("{} calls `{name}`, which {path} adds from above", source.path));
             }
         }
     }

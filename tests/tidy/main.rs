@@ -1,6 +1,7 @@
 //! Style rules that can be checked by reading the files.
 //!
 //! - Imports run down the layers, also through `pub use`, and only the files in `CYCLES` import each other.
+//! - In `src/holder`, method calls run down the layers too, and the methods of `Tenure` are in one folder.
 //! - In `src`, synchronisation comes through `sync`, so that loom sees it.
 //! - In `src`, each atomic operation has a comment with its orderings and the reason, and is in `docs/internals/orderings.md`.
 //! - No note says that something is still to be done.
@@ -53,10 +54,30 @@ fn imports_run_down_the_layers() {
     assert_eq!(imports::wrong_imports(&wrong).len(), 4);
 }
 
+#[test]
+fn method_calls_run_down_the_layers_of_holder() {
+    let holder = LIBRARY.iter().filter(|source| source.path.starts_with("src/holder/"));
+    assert_none(imports::upward_calls(&Vec::from_iter(holder)));
+    let state = Source::of("src/holder/state/a.rs", "struct A;\nfn f(a: A) { a.g() }");
+    let above = Source::of("src/holder/fast_path/b.rs", "impl<K: B<K>> A<K> {\n    fn g() {}\n}");
+    let beside = Source::of("src/holder/state/b.rs", &above.text);
+    assert_eq!(imports::upward_calls(&[&state, &above]).len(), 1);
+    assert_eq!(imports::upward_calls(&[&state, &beside]).len(), 0);
+}
+
+#[test]
+fn the_methods_of_a_tenure_are_in_one_folder() {
+    let extends = |source: &&Source| {
+        imports::inherent_methods(source).iter().any(|(owner, _)| *owner == "Tenure")
+    };
+    let folders = LIBRARY.iter().filter(extends).filter_map(|source| source.path.rsplit_once('/'));
+    let mut folders = Vec::from_iter(folders.map(|(folder, _)| folder));
+    folders.dedup();
+    assert_eq!(folders, ["src/holder/state/tenure"]);
+}
+
 /// The only files that import each other. No group may have more than three.
-const CYCLES: [&[&str]; 2] = [
-    // A request that gets no cell leaves the fast path, and returns to it if its rival leaves.
-    &["src/holder/index/contention.rs", "src/holder/index/fast_path.rs"],
+const CYCLES: [&[&str]; 1] = [
     // Leases list their holders' requests, and pass them to the backend that they own.
     &["src/holder/state/holder.rs", "src/holder/state/leases.rs", "src/holder/state/seam.rs"],
 ];

@@ -22,10 +22,11 @@ use crate::sites::{self, Change, Drawn, Mutant};
 pub(crate) const VARIABLE: &str = "LEASEHOLD_MUTANT";
 
 /// The folders in which mutants are made.
-const CORE: [&str; 9] = [
+const CORE: [&str; 10] = [
     "engine",
     "events",
     "expiry",
+    "holder/fast_path",
     "holder/index",
     "holder/state",
     "store",

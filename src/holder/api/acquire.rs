@@ -1,6 +1,6 @@
 //! A request for a lease, from its first poll to the grant:
 //!
-//! 1. [`Tenure::start_plain`] grants a free key. Most requests end here.
+//! 1. [`acquire::start`] grants a free key. Most requests end here.
 //! 2. A thread that finds its key held [waits outside the queue](Acquire::wait_for) for a moment.
 //! 3. [`resume`](Acquire::resume) queues the request behind a short lease. Otherwise it leaves it to the backend.
 //! 4. [`poll_turn`](Acquire::poll_turn) asks the backend, which grants, queues or rejects the request. Later polls check
@@ -21,11 +21,15 @@ use super::lease::Lease;
 use crate::engine::first_try::FirstTry;
 use crate::grantor::Payload;
 use crate::holder::common::error::{AcquireError, Cause};
-use crate::holder::index::contention::{Blocked, NotQueued};
-use crate::holder::index::fast_path::Start;
+use crate::holder::fast_path::acquire::{self, Blocked, Start};
+use crate::holder::fast_path::contention::{self, NotQueued};
+use crate::holder::fast_path::waiter;
 use crate::holder::index::queue::NEVER;
 use crate::holder::state::grant::{Grant, Place};
 use crate::holder::state::seam::{Options, Turn};
+use crate::holder::state::tenure::record;
+#[cfg(feature = "tracing")]
+use crate::holder::state::tenure::trace;
 use crate::holder::state::{HolderState, Tenure};
 use crate::store::key::Key;
 use crate::sync::convoy::{Spin, block_for_lease, relax};
@@ -278,7 +282,7 @@ impl<K: Key> Acquire<K> {
     #[inline(always)]
     fn poll_as<const IS_LOCK: bool>(&mut self, cx: &mut Context<'_>) -> Poll<Granted<K>> {
         if let Some((holder, key)) = self.unsent.take() {
-            let poll = match Tenure::start_plain::<IS_LOCK>(holder, key) {
+            let poll = match acquire::start::<K, IS_LOCK>(holder, key) {
                 Ok(held) => return Poll::Ready(Ok(Lease::new(held))),
                 Err(Start::Blocked(blocked)) => self.queue(blocked, cx.waker(), 0),
                 Err(start) => self.resume(start, cx.waker()),
@@ -296,7 +300,7 @@ impl<K: Key> Acquire<K> {
         // polled owns only its holder and key.
         let mut this = ManuallyDrop::new(self);
         let Some((holder, key)) = this.unsent.take() else { return this.take_rest().park() };
-        match Tenure::start_plain::<IS_LOCK>(holder, key) {
+        match acquire::start::<K, IS_LOCK>(holder, key) {
             Ok(held) => Ok(Lease::new(held)),
             Err(Start::Unadmitted(tenure)) => admit(tenure),
             Err(start) => this.take_rest().wait_for(start),
@@ -311,13 +315,17 @@ impl<K: Key> Acquire<K> {
         let done = loop {
             let again = match start {
                 Start::Blocked(blocked) if blocked.needs_table() => blocked.send(),
-                Start::Blocked(blocked) if spins && blocked.outwait(&mut spin) => {
-                    start_again(blocked)
+                Start::Blocked(blocked)
+                    if spins && contention::spin_until_free(&blocked, &mut spin) =>
+                {
+                    blocked.retry()
                 }
-                Start::Tried(tenure, FirstTry::Busy) if spins && spin.pause() => tenure.try_again(),
+                Start::Tried(tenure, FirstTry::Busy) if spins && spin.pause() => {
+                    acquire::retry_in_table(tenure)
+                }
                 // Queueing needs the waker of `park`.
                 Start::Blocked(blocked) if self.may_queue() => {
-                    self.unsent = Some(blocked.unsend());
+                    self.unsent = Some(blocked.into_parts());
                     break None;
                 }
                 start => break self.resume(start, Waker::noop()),
@@ -380,7 +388,7 @@ impl<K: Key> Acquire<K> {
         if self.takes_over {
             return self.start_over(blocked, NotQueued::NoRoom, waker, tries);
         }
-        match blocked.queue(self.options(), timeout, waker) {
+        match contention::queue(blocked, self.options(), timeout, waker) {
             Ok(tenure) => Some(self.admit_queued(tenure)),
             Err((blocked, why)) => self.start_over(blocked, why, waker, tries),
         }
@@ -400,11 +408,11 @@ impl<K: Key> Acquire<K> {
                 return Some(Poll::Ready(self.reject(AcquireError::Held { by: Some(by) })));
             }
             NotQueued::Full => return Some(Poll::Ready(Err(AcquireError::QueueFull))),
-            NotQueued::NoRival if tries < RETRIES => {
+            NotQueued::NoOccupant if tries < RETRIES => {
                 relax(tries);
-                start_again(blocked)
+                blocked.retry()
             }
-            NotQueued::NoRival | NotQueued::NoRoom => blocked.send(),
+            NotQueued::NoOccupant | NotQueued::NoRoom => blocked.send(),
         };
         match again {
             Ok(held) => Some(Poll::Ready(Ok(Lease::new(held)))),
@@ -421,10 +429,10 @@ impl<K: Key> Acquire<K> {
             return Poll::Ready(self.fail(error));
         }
         if tenure.holder.leases.flags.is_recorded() {
-            tenure.record_wait();
+            record::wait(tenure);
         }
         #[cfg(feature = "tracing")]
-        tenure.trace_deadlock();
+        trace::deadlock(tenure);
         Poll::Pending
     }
 
@@ -547,8 +555,8 @@ impl<K: Key> Acquire<K> {
         let tenure = self.sent();
         // SAFETY: this is the request's future.
         let place = unsafe { tenure.take_place() }.ok().flatten();
-        if let Some(place) = place.filter(|place| tenure.waits_in_index(*place)) {
-            return match tenure.collect_or_leave(place) {
+        if let Some(place) = place.filter(|place| waiter::is_in_index(tenure, *place)) {
+            return match waiter::collect_or_leave(tenure, place) {
                 Some(is_fresh) => Ok(self.take_held(is_fresh)),
                 None => self.fail(AcquireError::TimedOut),
             };
@@ -572,7 +580,7 @@ impl<K: Key> Acquire<K> {
     #[inline(never)]
     fn poll_sent(&mut self, cx: &mut Context<'_>) -> Poll<Granted<K>> {
         // SAFETY: this is the request's future.
-        if let Some(is_fresh) = unsafe { self.sent().collect_if_heir() } {
+        if let Some(is_fresh) = unsafe { waiter::collect_if_heir(self.sent()) } {
             return Poll::Ready(Ok(self.take_held(is_fresh)));
         }
         if let Poll::Ready(done) = self.poll_turn(cx) {
@@ -616,7 +624,7 @@ impl<K: Key> Acquire<K> {
                     if unsafe { tenure.queue(place) } {
                         #[cfg(feature = "tracing")]
                         if is_new {
-                            tenure.trace_deadlock();
+                            trace::deadlock(tenure);
                         }
                         return Poll::Pending;
                     }
@@ -642,13 +650,6 @@ fn admit<K: Key>(tenure: Tenure<K>) -> Granted<K> {
     // First, so that a rejection or a panic releases it.
     let lease = Lease::new(tenure);
     lease.tenure().admit_short().map(|()| lease)
-}
-
-/// Takes a request back to the fast path.
-#[inline(never)]
-fn start_again<K: Key>(blocked: Blocked<K>) -> Result<Tenure<K>, Start<K>> {
-    let (holder, key) = blocked.unsend();
-    Tenure::start_plain::<false>(holder, key)
 }
 
 /// A place in a queue, which is left when this is dropped.

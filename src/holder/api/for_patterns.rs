@@ -10,6 +10,7 @@ use crate::clock::TickRate;
 use crate::holder::common::error::AcquireError;
 use crate::holder::common::role::Role;
 use crate::holder::common::shutdown::Listener;
+use crate::holder::fast_path::rw_lock;
 use crate::id::HolderId;
 use crate::store::key::Key;
 use crate::sync::std_arc::Arc;
@@ -68,7 +69,7 @@ impl<K: Key> Holder<K> {
 
     /// Returns whether a key has a reader or a writer.
     pub(crate) fn is_rw_locked(&self, key: &K) -> bool {
-        self.state().leases.is_rw_locked(key)
+        rw_lock::is_locked(&self.state().leases, key)
     }
 }
 

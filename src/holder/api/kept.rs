@@ -102,7 +102,9 @@ impl<'a, K: Key> Kept<'a, K> {
         let replaced = state.task.replace(task);
         state.watchdog.clear();
         let from = if mem::take(&mut state.is_stale) { 0 } else { known };
-        state.tenures.extend(self.leases[known..].iter().map(|lease| lease.tenure().downgrade()));
+        state
+            .tenures
+            .extend(self.leases[known..].iter().map(|lease| WeakTenure::new(lease.tenure())));
         drop(state);
         drop(replaced);
         self.enrolled.resize(self.leases.len(), None);

@@ -4,6 +4,7 @@
 use core::mem::ManuallyDrop;
 
 use super::lease::Lease;
+use crate::holder::fast_path::release;
 use crate::id::Token;
 use crate::store::key::Key;
 
@@ -37,8 +38,8 @@ impl<K: Key> Drop for LockLease<K> {
     fn drop(&mut self) {
         // SAFETY: a lease was granted, and the field is not used again.
         unsafe {
-            if !self.0.tenure().unlock_unseen() {
-                self.0.release_seen(false);
+            if !release::try_unlock(self.0.tenure()) {
+                self.0.drop_slow(false);
             }
         }
     }

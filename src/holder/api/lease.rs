@@ -12,7 +12,10 @@ use super::ended::Ended;
 use super::renewed::Renewed;
 use super::watch::Watch;
 use crate::holder::common::error::{Cause, Lost};
+use crate::holder::fast_path::release;
 use crate::holder::state::Tenure;
+#[cfg(feature = "tracing")]
+use crate::holder::state::tenure::trace;
 use crate::id::Token;
 use crate::store::key::Key;
 use crate::sync::panics;
@@ -366,14 +369,14 @@ impl<K: Key> Lease<K> {
         // Not dropped while the key is, which may panic.
         let this = ManuallyDrop::new(self);
         // SAFETY: `this` is not used again after `true`.
-        if unsafe { this.tenure.release_unseen() } {
+        if unsafe { release::try_release(&this.tenure) } {
             return Ok(());
         }
-        ManuallyDrop::into_inner(this).end_seen()
+        ManuallyDrop::into_inner(this).release_checked()
     }
 
-    fn end_seen(self) -> Result<(), Lost> {
-        if let Some(at) = self.tenure.end_plainly() {
+    fn release_checked(self) -> Result<(), Lost> {
+        if let Some(at) = self.tenure.try_end_unwatched() {
             // SAFETY: the lease is neither used nor dropped after this.
             unsafe { ManuallyDrop::new(self).leave_after(|tenure| tenure.release_at(at)) };
             return Ok(());
@@ -401,10 +404,10 @@ fn give_up<K: Key>(tenure: &Tenure<K>) -> Option<Cause> {
 impl<K: Key> Drop for Lease<K> {
     #[inline]
     fn drop(&mut self) {
-        // SAFETY: the field is not used again after `true` or `release_seen`, and is never dropped.
+        // SAFETY: the field is not used again after `true` or `drop_slow`, and is never dropped.
         unsafe {
-            if !self.tenure.release_unseen() {
-                self.release_seen(false);
+            if !release::try_release(&self.tenure) {
+                self.drop_slow(false);
             }
         }
     }
@@ -417,12 +420,12 @@ impl<K: Key> Lease<K> {
     ///
     /// As for [`leave_after`](Self::leave_after).
     #[inline(never)]
-    pub(in crate::holder) unsafe fn release_seen(&mut self, is_caught: bool) {
+    pub(in crate::holder) unsafe fn drop_slow(&mut self, is_caught: bool) {
         if !is_caught && thread::panicking() {
             // SAFETY: by the contract.
             return unsafe { self.release_in_unwind() };
         }
-        let release = |tenure: &Tenure<K>| match tenure.end_plainly() {
+        let release = |tenure: &Tenure<K>| match tenure.try_end_unwatched() {
             Some(at) => tenure.release_at(at),
             None => release_slow(tenure),
         };
@@ -430,7 +433,7 @@ impl<K: Key> Lease<K> {
         unsafe { self.leave_after(release) };
     }
 
-    /// Like [`release_seen`](Self::release_seen), but discards the panic of a key, which would abort the process.
+    /// Like [`drop_slow`](Self::drop_slow), but discards the panic of a key, which would abort the process.
     ///
     /// # Safety
     ///
@@ -439,7 +442,7 @@ impl<K: Key> Lease<K> {
     #[inline(never)]
     unsafe fn release_in_unwind(&mut self) {
         // SAFETY: by the contract.
-        panics::catch(|| unsafe { self.release_seen(true) });
+        panics::catch(|| unsafe { self.drop_slow(true) });
     }
 
     /// Calls `release`, and then drops the reference to the tenure, also if that call panics.
@@ -468,11 +471,11 @@ fn release_slow<K: Key>(tenure: &Tenure<K>) {
         // Relaxed: a metric, on which nothing rests.
         tenure.holder.leases.overruns.fetch_add(1, Ordering::Relaxed);
         #[cfg(feature = "tracing")]
-        tenure.trace_overrun();
+        trace::overrun(tenure);
     }
     drop(release);
     #[cfg(feature = "tracing")]
-    tenure.trace_short_expiry();
+    trace::short_expiry(tenure);
 }
 
 /// Releases a lease in the table when it is dropped.

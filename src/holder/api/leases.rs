@@ -10,6 +10,7 @@ use crate::clock::Clock;
 use crate::holder::common::ends::Ends;
 use crate::holder::common::error::{RevokeError, Unreachable};
 use crate::holder::common::reply::Reply;
+use crate::holder::state::tenure::record;
 use crate::holder::state::{Anchored, Anchors, HolderState, LeasesState};
 use crate::monitor::recording::Recording;
 use crate::monitor::recording::log::Log;
@@ -330,9 +331,9 @@ impl<K: Key> Leases<K> {
         for tenure in leases.tenures() {
             tenure.report_end();
             if tenure.granted().is_none() {
-                tenure.record_wait();
+                record::wait(&tenure);
             }
-            tenure.record_grant();
+            record::grant(&tenure);
         }
         Recording::new(log)
     }

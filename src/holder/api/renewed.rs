@@ -40,7 +40,8 @@ impl<'a, K: Key> Renewed<'a, K> {
     pub(crate) fn renew(&mut self, waker: &Waker) -> Result<&Waker, Lost> {
         if !self.event.as_ref().is_some_and(|(event, _)| event.waker.will_wake(waker)) {
             self.end_event();
-            let (tenure, is_over) = (self.tenure.downgrade(), AtomicBool::new(false));
+            let tenure = WeakTenure::new(self.tenure);
+            let is_over = AtomicBool::new(false);
             let event = Arc::new(EventWaker { tenure, waker: waker.clone(), is_over });
             self.event = Some((event.clone(), event.into()));
         }

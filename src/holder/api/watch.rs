@@ -8,7 +8,6 @@ use super::ended::{Ended, Over};
 use crate::holder::common::error::{Cause, Lost};
 use crate::holder::common::reply::Reply;
 use crate::holder::state::Tenure;
-use crate::holder::state::tenure::marks::cause_in;
 use crate::id::{HolderId, Token};
 use crate::store::key::Key;
 use crate::sync::std_arc::Arc;
@@ -130,7 +129,7 @@ impl<K: Key> Watch<K> {
     /// request is granted after the waker has returned.
     pub(crate) fn wake_when_over(&self, waker: &Waker) -> Option<Cause> {
         let cause = self.tenure.cause();
-        cause.or_else(|| cause_in(self.tenure.watch(&mut None, waker)))
+        cause.or_else(|| self.tenure.watch(&mut None, waker).cause())
     }
 
     /// Revokes this lease, and no later one on the resource. The reply is ready when it is over.

@@ -1,7 +1,7 @@
 //! The index of short leases: a fixed array of buckets, each one cache line. It knows hashes and addresses, and no keys.
 //!
 //! A request for a short lease [takes a cell](ShortIndex::enter) and then reads the bucket's counts. A request that uses the
-//! table [raises a count](ShortIndex::count) and then [reads the cells](ShortIndex::rivals). All four steps are
+//! table [raises a count](ShortIndex::count) and then [reads the cells](ShortIndex::matching_cells). All four steps are
 //! sequentially consistent, so at least one of two such requests sees the other.
 
 use core::ops::ControlFlow::{self, Break, Continue};
@@ -59,12 +59,12 @@ struct Bucket {
 impl Bucket {
     /// Returns whether a request or lease on a key may be using the table.
     #[inline(always)]
-    fn is_counted(&self, spot: Spot) -> bool {
+    fn is_counted(&self, hash: KeyHash) -> bool {
         // SeqCst: pairs with the CAS in `count`, and acquires what a request did before its `uncount`.
-        let counts = self.counts[spot.word()].load(Ordering::SeqCst);
+        let counts = self.counts[hash.word()].load(Ordering::SeqCst);
         // SeqCst: the same.
         let spilled = self.spilled.load(Ordering::SeqCst);
-        counts >> spot.count_shift() & COUNT_MAX | spilled != 0 && spot.is_in(counts, spilled)
+        counts >> hash.count_shift() & COUNT_MAX | spilled != 0 && hash.is_in(counts, spilled)
     }
 
     /// Draws a token for the occupant of a cell, which has acquired the draws of all earlier leases on its key.
@@ -83,25 +83,25 @@ const _: () = assert!(IS_MODEL || size_of::<Bucket>() == 64);
 
 /// The bits of a key's hash that the index uses: `[tag 8 | bucket 11 | count 6]`.
 #[derive(Clone, Copy)]
-pub(crate) struct Spot(pub(crate) u32);
+pub(crate) struct KeyHash(pub(crate) u32);
 
 /// The counts that a request has raised: `[spilled 1 | part of the tag 5 | bucket 11 | count 6]`.
 #[derive(Clone, Copy)]
 pub(crate) struct Counted(pub(crate) u32);
 
 impl Counted {
-    pub(crate) const BITS: u32 = Spot::TAG_SHIFT + 6;
+    pub(crate) const BITS: u32 = KeyHash::TAG_SHIFT + 6;
     /// The request was counted in [`Bucket::spilled`].
     const SPILLED: u32 = 1 << (Self::BITS - 1);
 
-    /// Returns a spot with the same bucket and counts, but perhaps another tag.
+    /// Returns a hash with the same bucket and counts, but perhaps another tag.
     #[inline(always)]
-    pub(crate) fn untagged(self) -> Spot {
-        Spot(self.0)
+    pub(crate) fn untagged(self) -> KeyHash {
+        KeyHash(self.0)
     }
 }
 
-impl Spot {
+impl KeyHash {
     const TAG_SHIFT: u32 = 17;
     const BITS: u32 = Self::TAG_SHIFT + 8;
 
@@ -192,7 +192,7 @@ impl Cell {
     #[inline]
     pub(crate) unsafe fn excludes(self) -> bool {
         // SAFETY: by the contract.
-        unsafe { self.occupant() }.is_some_and(|it| it.0 & READS == 0)
+        unsafe { self.load() }.is_some_and(|it| it.0 & READS == 0)
     }
 
     /// Returns a number that is the same for both cells of a bucket, and rises by one from bucket to bucket.
@@ -222,18 +222,18 @@ impl Cell {
     ///
     /// The index is alive.
     #[inline]
-    pub(crate) unsafe fn occupant(self) -> Option<Occupant> {
+    pub(crate) unsafe fn load(self) -> Option<CellValue> {
         // SAFETY: by the contract.
         // Acquire: pairs with the CAS in `enter`, and with `pass` and `clear`.
-        Some(Occupant(unsafe { self.0.as_ref() }.load(Ordering::Acquire))).filter(|it| it.0 != 0)
+        Some(CellValue(unsafe { self.0.as_ref() }.load(Ordering::Acquire))).filter(|it| it.0 != 0)
     }
 }
 
 /// The content of a cell at one moment.
 #[derive(Clone, Copy, PartialEq)]
-pub(crate) struct Occupant(u64);
+pub(crate) struct CellValue(u64);
 
-impl Occupant {
+impl CellValue {
     /// Returns the address of the roster slot.
     #[inline]
     pub(crate) fn address(self) -> usize {
@@ -304,35 +304,40 @@ impl ShortIndex {
     }
 
     #[inline(always)]
-    pub(crate) fn spot<K: core::hash::Hash>(&self, key: &K) -> Spot {
-        Spot((Hash::of(&self.hasher, key).bits() >> (u64::BITS - Spot::BITS)) as u32)
+    pub(crate) fn hash<K: core::hash::Hash>(&self, key: &K) -> KeyHash {
+        KeyHash((Hash::of(&self.hasher, key).bits() >> (u64::BITS - KeyHash::BITS)) as u32)
     }
 
     /// Starts to fetch a key's bucket, which then overlaps with reading the clock.
     #[inline(always)]
-    pub(crate) fn prefetch(&self, spot: Spot) {
-        prefetch_for_write(&self.buckets()[spot.bucket()]);
+    pub(crate) fn prefetch(&self, hash: KeyHash) {
+        prefetch_for_write(&self.buckets()[hash.bucket()]);
     }
 
     /// Takes a cell for the roster slot at an address, and draws a token. Returns `None` if another request may want the
     /// same key, unless it is a reader and the caller `reads` too, or if both cells are taken.
     #[inline(always)]
-    pub(crate) fn enter(&self, spot: Spot, address: usize, reads: bool) -> Option<(Cell, Token)> {
+    pub(crate) fn enter(
+        &self,
+        hash: KeyHash,
+        address: usize,
+        reads: bool,
+    ) -> Option<(Cell, Token)> {
         if !Self::fits(address) {
             return None;
         }
         // Every key prefers the first cell, and evictions free that one. So this branch is predictable even if long leases
         // have all second cells.
-        match self.enter_cell(0, spot, address, reads) {
+        match self.enter_cell(0, hash, address, reads) {
             Break(entered) => entered,
-            Continue(()) => self.enter_second(spot, address, reads),
+            Continue(()) => self.enter_second(hash, address, reads),
         }
     }
 
     #[cold]
     #[inline(never)]
-    fn enter_second(&self, spot: Spot, address: usize, reads: bool) -> Option<(Cell, Token)> {
-        self.enter_cell(1, spot, address, reads).break_value()?
+    fn enter_second(&self, hash: KeyHash, address: usize, reads: bool) -> Option<(Cell, Token)> {
+        self.enter_cell(1, hash, address, reads).break_value()?
     }
 
     /// Breaks with the result of [`enter`](Self::enter), or continues if the cell has a request that does not conflict.
@@ -340,14 +345,15 @@ impl ShortIndex {
     fn enter_cell(
         &self,
         side: usize,
-        spot: Spot,
+        hash: KeyHash,
         address: usize,
         reads: bool,
     ) -> ControlFlow<Option<(Cell, Token)>> {
-        let bucket = &self.buckets()[spot.bucket()];
+        let bucket = &self.buckets()[hash.bucket()];
         let mode = if reads { READS } else { 0 };
-        let conflicts = |cell: u64| cell & TAG == spot.tag() && cell & mode == 0;
-        let own = address as u64 | spot.tag() | mode;
+        let conflicts = |cell: u64| cell & TAG == hash.tag() && cell & mode == 0;
+        let own = address as u64 | hash.tag() | mode;
+        // Take the cell if it is empty.
         // SeqCst: see the head of this file. Relaxed on failure.
         if let Err(found) =
             bucket.cells[side].compare_exchange(0, own, Ordering::SeqCst, Ordering::Relaxed)
@@ -357,31 +363,32 @@ impl ShortIndex {
         }
         seq_cst();
         let cell = Cell(NonNull::from(&bucket.cells[side]));
-        // First: a promotion raises the count before it clears the cell.
+        // Back off if the key may be in the other cell or in the table. Read that cell before the count, as a promotion
+        // raises the count before it clears the cell.
         // SeqCst: of two requests that take one cell each, at least one sees the other.
         let other = bucket.cells[side ^ 1].load(Ordering::SeqCst);
-        if bucket.is_counted(spot) || other != 0 && conflicts(other) {
+        if bucket.is_counted(hash) || other != 0 && conflicts(other) {
             // SAFETY: this thread has just taken the cell.
             unsafe { cell.clear() };
             return Break(None);
         }
         // The loads above have acquired the draws of all earlier leases on the key. Two readers may draw at once, and
         // without a CAS could get the same token.
-        Break(Some((cell, if reads { self.draw_token(spot) } else { bucket.draw_for(side) })))
+        Break(Some((cell, if reads { self.draw_token(hash) } else { bucket.draw_for(side) })))
     }
 
-    /// Returns whether a request that [`enter`](Self::enter) has rejected, and that has no rival, should try again.
-    pub(crate) fn has_room(&self, spot: Spot) -> bool {
-        let bucket = &self.buckets()[spot.bucket()];
+    /// Returns whether a request that [`enter`](Self::enter) has rejected, and whose tag is in no cell, should try again.
+    pub(crate) fn has_room(&self, hash: KeyHash) -> bool {
+        let bucket = &self.buckets()[hash.bucket()];
         // Relaxed: a hint.
-        !bucket.is_counted(spot)
+        !bucket.is_counted(hash)
             && bucket.cells.iter().any(|cell| cell.load(Ordering::Relaxed) == 0)
     }
 
     /// Returns whether any key of the bucket uses the table. Then its cells probably have long leases too.
-    pub(crate) fn is_crowded(&self, spot: Spot) -> bool {
+    pub(crate) fn is_crowded(&self, hash: KeyHash) -> bool {
         // Relaxed: a hint.
-        self.buckets()[spot.bucket()].counts.iter().any(|word| word.load(Ordering::Relaxed) != 0)
+        self.buckets()[hash.bucket()].counts.iter().any(|word| word.load(Ordering::Relaxed) != 0)
     }
 
     /// Returns whether a cell has room for an address beside the tag.
@@ -421,29 +428,30 @@ impl ShortIndex {
     /// Counts a request that is going to use the table. No short lease on its key is granted until [`uncount`](Self::uncount)
     /// is called with the result.
     #[inline]
-    pub(crate) fn count(&self, spot: Spot) -> Counted {
-        let (bucket, ones) = (&self.buckets()[spot.bucket()], spot.ones());
+    pub(crate) fn count(&self, hash: KeyHash) -> Counted {
+        let bucket = &self.buckets()[hash.bucket()];
+        let ones = hash.ones();
         let raise = |counts: u64| (counts & counts >> 1 & ones == 0).then(|| counts + ones);
         // SeqCst: see the head of this file. Relaxed on failure.
-        let is_full = bucket.counts[spot.word()]
+        let is_full = bucket.counts[hash.word()]
             .fetch_update(Ordering::SeqCst, Ordering::Relaxed, raise)
             .is_err();
         if is_full {
-            let spill = |spilled: u64| Some((spilled + ONE_SPILLED) | spot.spill_mark());
+            let spill = |spilled: u64| Some((spilled + ONE_SPILLED) | hash.spill_mark());
             // SeqCst, Relaxed: the same.
             let _ = bucket.spilled.fetch_update(Ordering::SeqCst, Ordering::Relaxed, spill);
         }
         seq_cst();
-        Counted(spot.0 % Counted::SPILLED + if is_full { Counted::SPILLED } else { 0 })
+        Counted(hash.0 % Counted::SPILLED + if is_full { Counted::SPILLED } else { 0 })
     }
 
     #[inline]
     pub(crate) fn uncount(&self, counted: Counted) {
-        let spot = counted.untagged();
-        let bucket = &self.buckets()[spot.bucket()];
+        let hash = counted.untagged();
+        let bucket = &self.buckets()[hash.bucket()];
         if counted.0 & Counted::SPILLED == 0 {
             // Release: the next short lease sees the work and the draw of this one.
-            bucket.counts[spot.word()].fetch_sub(spot.ones(), Ordering::Release);
+            bucket.counts[hash.word()].fetch_sub(hash.ones(), Ordering::Release);
         } else {
             let leave = |all: u64| Some(if all < 2 * ONE_SPILLED { 0 } else { all - ONE_SPILLED });
             // Release: the same. Relaxed on failure.
@@ -453,21 +461,21 @@ impl ShortIndex {
 
     /// Returns the cells that may have a lease on a key.
     #[inline]
-    pub(crate) fn rivals(&self, spot: Spot) -> impl Iterator<Item = Cell> {
-        let is_rival = move |cell: &&AtomicU64| {
+    pub(crate) fn matching_cells(&self, hash: KeyHash) -> impl Iterator<Item = Cell> {
+        let is_match = move |cell: &&AtomicU64| {
             // SeqCst: see the head of this file.
-            has_tag(cell.load(Ordering::SeqCst), spot)
+            has_tag(cell.load(Ordering::SeqCst), hash)
         };
-        self.buckets()[spot.bucket()].cells.iter().filter(is_rival).map(|cell| Cell(cell.into()))
+        self.buckets()[hash.bucket()].cells.iter().filter(is_match).map(|cell| Cell(cell.into()))
     }
 
-    /// Returns a cell that may have a lease on a key. Unlike [`rivals`](Self::rivals), this is only a hint.
+    /// Returns a cell that may have a lease on a key. Unlike [`matching_cells`](Self::matching_cells), this is only a hint.
     #[inline(always)]
-    pub(crate) fn first_rival(&self, spot: Spot) -> Option<Cell> {
-        let [first, second] = &self.buckets()[spot.bucket()].cells;
+    pub(crate) fn first_match(&self, hash: KeyHash) -> Option<Cell> {
+        let [first, second] = &self.buckets()[hash.bucket()].cells;
         // Relaxed: a hint.
-        let is_rival = |cell: &AtomicU64| has_tag(cell.load(Ordering::Relaxed), spot);
-        let cell = if is_rival(first) { first } else { Some(second).filter(|it| is_rival(it))? };
+        let is_match = |cell: &AtomicU64| has_tag(cell.load(Ordering::Relaxed), hash);
+        let cell = if is_match(first) { first } else { Some(second).filter(|it| is_match(it))? };
         Some(Cell(cell.into()))
     }
 
@@ -490,7 +498,8 @@ impl ShortIndex {
     /// Returns the cells that are taken. The caller has made a fence.
     pub(crate) fn occupied(&self) -> impl Iterator<Item = Cell> {
         // A plain loop, because iterator adapters slow this scan down in an unoptimised build.
-        let (buckets, mut next) = (self.buckets(), 0);
+        let buckets = self.buckets();
+        let mut next = 0;
         core::iter::from_fn(move || {
             while next < 2 * BUCKETS {
                 let cell = &buckets[next / 2].cells[next % 2];
@@ -506,8 +515,8 @@ impl ShortIndex {
 
     /// Draws a token for a lease that is not short. It is larger than all that were drawn for the key before.
     #[inline]
-    pub(crate) fn draw_token(&self, spot: Spot) -> Token {
-        let bucket = &self.buckets()[spot.bucket()];
+    pub(crate) fn draw_token(&self, hash: KeyHash) -> Token {
+        let bucket = &self.buckets()[hash.bucket()];
         let mut short = 0;
         // The other counters are read between the load and the CAS. So the next draw reads them or later values.
         let draw = |drawn| {
@@ -523,8 +532,8 @@ impl ShortIndex {
 }
 
 #[inline(always)]
-fn has_tag(cell: u64, spot: Spot) -> bool {
-    cell != 0 && cell & TAG == spot.tag()
+fn has_tag(cell: u64, hash: KeyHash) -> bool {
+    cell != 0 && cell & TAG == hash.tag()
 }
 
 #[inline(always)]

@@ -182,12 +182,11 @@ impl Waiters {
 
     #[cold]
     fn grow(&mut self, request: CellRequest) -> u32 {
-        let (previous, next) = (NO_WAITER, NO_WAITER);
         self.entries.push(CellWaiter {
             request,
             waker: None,
-            previous,
-            next,
+            previous: NO_WAITER,
+            next: NO_WAITER,
             stage: Stage::Closed,
         });
         to_u32(self.entries.len() - 1)
@@ -205,14 +204,17 @@ impl Waiters {
 
     #[cold]
     fn shrink(&mut self) {
-        (self.entries, self.free) = (Vec::new(), NO_WAITER);
+        self.entries = Vec::new();
+        self.free = NO_WAITER;
     }
 
     /// Takes a waiter out of its queue, and returns its waker.
     #[inline(always)]
     fn unlink(&mut self, queue: &mut Queue, ticket: u32, stage: Stage) -> Option<Waker> {
         let waiter = self.at(ticket);
-        let (previous, next, waker) = (waiter.previous, waiter.next, waiter.waker.take());
+        let previous = waiter.previous;
+        let next = waiter.next;
+        let waker = waiter.waker.take();
         if mem::replace(&mut waiter.stage, stage) == Stage::Filed {
             self.unfile(ticket);
         }
@@ -234,7 +236,8 @@ impl Waiters {
         let mut ticket = queue.last;
         for _ in 0..queue.len {
             let waiter = self.at(ticket);
-            let (timeout, previous) = (waiter.request.timeout, waiter.previous);
+            let timeout = waiter.request.timeout;
+            let previous = waiter.previous;
             if mem::replace(&mut waiter.stage, Stage::Filed) == Stage::Filed {
                 break;
             }
@@ -315,7 +318,10 @@ impl Queues {
     /// Wakes the waiters of a stripe whose timeouts have passed, and returns the cells whose occupants may have expired.
     /// Those are returned again at `retry`, unless the caller ends them or calls [`CellQueue::keep_or_dissolve`].
     pub(crate) fn fire(&self, stripe: usize, now: u64, retry: u64) -> Vec<Cell> {
-        let (mut wakers, mut cells, mut next) = (Vec::new(), Vec::new(), NEVER);
+        // Declared before the guard, so that the waiters are woken after the unlock.
+        let mut wakers = Vec::new();
+        let mut cells = Vec::new();
+        let mut next = NEVER;
         let mut stripe = self.0[stripe].lock();
         let Stripe { queues, waiters, alarm } = &mut *stripe;
         for queue in queues {
@@ -366,8 +372,9 @@ impl Queues {
             let stripe = stripe.lock();
             for queue in stripe.queues.iter().filter(|queue| queue.len > 0) {
                 // SAFETY: the queues and their index have one owner.
-                let occupant = unsafe { queue.cell.occupant() }.expect("a queue has its cell");
-                let (mut addresses, mut ticket) = (vec![occupant.address()], queue.first);
+                let occupant = unsafe { queue.cell.load() }.expect("a queue has its cell");
+                let mut addresses = vec![occupant.address()];
+                let mut ticket = queue.first;
                 for _ in 0..queue.len {
                     let waiter = &stripe.waiters.entries[ticket as usize];
                     addresses.push(waiter.request.address);
@@ -384,7 +391,7 @@ impl<'a> CellQueue<'a> {
     #[inline(always)]
     pub(crate) fn is_occupied_by(self, address: usize) -> bool {
         // SAFETY: the cell is of `index`.
-        unsafe { self.cell.occupant() }.is_some_and(|it| it.address() == address)
+        unsafe { self.cell.load() }.is_some_and(|it| it.address() == address)
     }
 
     /// Returns the queue for the key of an occupant. Begins one if the occupant is a lease without waiters.
@@ -395,9 +402,10 @@ impl<'a> CellQueue<'a> {
             Ahead::Lease(lease) => lease,
         };
         if let Some(queue) = stripe.find(self.cell) {
-            // The lease may have been handed over since, even many times.
+            // The lease may have been handed over since, even many times. The queue is for its key unless it began later.
             return (stripe.queues[queue].since <= lease.token).then_some(queue);
         }
+        // The first waiter. This CAS races with the release in `ShortLease::end`, and fails if the lease has left.
         if !lease.mark_waited() {
             return None;
         }
@@ -429,6 +437,7 @@ impl<'a> CellQueue<'a> {
     ) -> Result<(u32, impl Sized + use<'a>), NotJoined> {
         let counters = self.index.stripes().tally();
         let mut stripe = self.stripe.lock();
+        // Confirm that the key still has the cell.
         let queue = self.queue_behind(&mut stripe, ahead).ok_or(NotJoined::Moved)?;
         let Stripe { queues, waiters, alarm } = &mut *stripe;
         let queue = &mut queues[queue];
@@ -437,12 +446,14 @@ impl<'a> CellQueue<'a> {
             return Err(NotJoined::Full);
         }
         counters.add(Counter::Wait, 1);
+        // Append the waiter to the list.
         let ticket = waiters.insert(request, waker.take(), queue.last, Stage::New);
         match queue.len {
             0 => queue.first = ticket,
             _ => waiters.at(queue.last).next = ticket,
         }
-        (queue.last, queue.len) = (ticket, queue.len + 1);
+        queue.last = ticket;
+        queue.len += 1;
         alarm.ring_by(request.timeout);
         Ok((ticket, stripe))
     }
@@ -458,7 +469,9 @@ impl<'a> CellQueue<'a> {
         now: u64,
     ) {
         let until = Until::at(Epoch::CLOCK.time(now) + request.term);
-        (queue.heir, queue.until, queue.hand_overs) = (ticket, until, queue.hand_overs + 1);
+        queue.heir = ticket;
+        queue.until = until;
+        queue.hand_overs += 1;
         // SAFETY: the cell is of this index, and changes only under this lock while it has a queue.
         unsafe { self.cell.pass(request.address) };
         alarm.check_after(queue, until);
@@ -470,12 +483,15 @@ impl<'a> CellQueue<'a> {
         let Stripe { queues, waiters, alarm } = stripe;
         let queue = &mut queues[at];
         if queue.len == 0 {
+            // All waiters have left, so the key becomes free.
             queues.swap_remove(at);
             // SAFETY: as in `appoint`.
             unsafe { self.cell.clear() };
             return None;
         }
-        let (first, counters) = (queue.first, self.index.stripes().tally());
+        // The first waiter becomes the heir. Its term starts now, so that it cannot block the key by never being polled.
+        let first = queue.first;
+        let counters = self.index.stripes().tally();
         let request = waiters.at(first).request;
         let waker = waiters.unlink(queue, first, Stage::Heir);
         self.appoint(queue, alarm, first, request, now);
@@ -554,7 +570,8 @@ impl<'a> CellQueue<'a> {
         let mut stripe = self.stripe.lock();
         if let Some(at) = stripe.find(self.cell) {
             let queue = &mut stripe.queues[at];
-            let (until, is_waited) = (queue.until, queue.len > 0);
+            let until = queue.until;
+            let is_waited = queue.len > 0;
             let lease = || {
                 ShortLease::inherited(
                     self.index.draw_for_occupant(self.cell),
@@ -563,6 +580,7 @@ impl<'a> CellQueue<'a> {
                     is_waited,
                 )
             };
+            // Only an heir with time left draws a token and publishes its lease.
             if queue.heir == ticket && until.valid_for(now) > margin && hold(lease()) {
                 queue.heir = NO_WAITER;
                 if !is_waited {
@@ -574,6 +592,7 @@ impl<'a> CellQueue<'a> {
                 return Ok(until);
             }
         }
+        // It has lost its turn, is too late, or was ended.
         let (error, _wake) = self.forfeit(&mut stripe, ticket, (now, margin));
         drop(stripe);
         Err(error)
@@ -587,7 +606,8 @@ impl<'a> CellQueue<'a> {
         ticket: u32,
         (now, margin): (u64, u64),
     ) -> (NotCollected, Option<WakeOnDrop>) {
-        let (stage, counters) = (stripe.waiters.at(ticket).stage, self.index.stripes());
+        let stage = stripe.waiters.at(ticket).stage;
+        let counters = self.index.stripes();
         stripe.waiters.remove(ticket);
         let Some(queue) = stripe.find(self.cell).filter(|_| stage == Stage::Heir) else {
             counters.add(Counter::Stale, u64::from(stage == Stage::Passed));
@@ -679,7 +699,8 @@ impl<'a> CellQueue<'a> {
             return false;
         };
         let Stripe { queues, alarm, .. } = &mut *stripe;
-        let (until, has_waiters) = (lease.deadline.load(), queues[queue].len > 0);
+        let until = lease.deadline.load();
+        let has_waiters = queues[queue].len > 0;
         if has_waiters {
             alarm.check_after(&mut queues[queue], until);
         } else {

@@ -19,6 +19,7 @@ use crate::holder::api::keyed_lock::LockLease;
 use crate::holder::api::lease::Lease;
 use crate::holder::common::error::AcquireError;
 use crate::holder::common::role::Role;
+use crate::holder::fast_path::rw_lock;
 use crate::holder::state::seam::Options;
 use crate::holder::state::{HolderState, Tenure};
 use crate::id::Token;
@@ -212,7 +213,7 @@ impl<K: Key, const IS_LOCK: bool> PendingPermit<K, IS_LOCK> {
     fn begin(&mut self) -> Option<Lease<K>> {
         let (holder, key, role) = self.unsent.take()?;
         let started = match IS_LOCK {
-            true => Tenure::start_lock(holder, key, role),
+            true => rw_lock::start(holder, key, role),
             false => Tenure::start(holder, key, role),
         };
         match started {

@@ -4,10 +4,10 @@ use core::time::Duration;
 
 use super::call::RemoteCall;
 use super::driver::Remote;
-use super::grant::RemoteGrant;
 use super::state::{Effects, RemoteState, Topic};
 use crate::holder::common::error::Cause;
 use crate::holder::state::grant::{Grant, Keeper, NotRenewed};
+use crate::holder::state::remote_grant::RemoteGrant;
 use crate::store::handle::Valid;
 use crate::store::key::Key;
 

@@ -34,7 +34,7 @@
 //! | the methods of a connection | `requests` to acquire; `keeper` to hold; `replies`; `connection` |
 //! | the lock, the timer and the effects | `driver` |
 //! | plain data under that lock | `state`, with a `tenure` per request; `call`, `due_queue`, `publication`, `metrics` |
-//! | shared with the holder | `grant` |
+//! | shared with the holder | `RemoteGrant`, in `state/remote_grant.rs` |
 
 mod backend;
 mod call;
@@ -43,7 +43,6 @@ mod connection;
 mod driver;
 mod due_queue;
 mod gate;
-pub(super) mod grant;
 mod keeper;
 mod listing;
 mod metrics;

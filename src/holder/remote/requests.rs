@@ -5,7 +5,6 @@ use core::task::Waker;
 
 use super::connection::ScopeLink;
 use super::driver::Remote;
-use super::grant::RemoteGrant;
 use super::publication::Publication;
 use super::state::Effects;
 use super::tenure::{Limits, RemoteTenure, Stage};
@@ -14,6 +13,7 @@ use crate::grantor::Pool;
 use crate::holder::common::error::{AcquireError, Cause, acquire_error};
 use crate::holder::common::role::{READER_MARK, Role};
 use crate::holder::state::grant::{Apart, Grant, Place};
+use crate::holder::state::remote_grant::RemoteGrant;
 use crate::holder::state::seam::{Options, Turn};
 use crate::holder::state::{LeasesState, Tenure};
 use crate::id::{HolderId, Token};

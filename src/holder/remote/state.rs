@@ -19,13 +19,13 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use super::call::{RemoteCall, SendContext};
 use super::due_queue::DueQueue;
-use super::grant::RemoteGrant;
 use super::metrics::Metrics;
 use super::tenure::{RemoteTenure, Stage};
 use crate::clock::TickRate;
 use crate::grantor::message::{Answer, Message, ScopeId};
 use crate::grantor::{Find, List, Listed, Payload, Release, Request, RequestId, Revoke};
 use crate::holder::common::error::{AcquireError, Cause};
+use crate::holder::state::remote_grant::RemoteGrant;
 use crate::id::{HolderId, Token};
 use crate::monitor::stats::Stats;
 use crate::sync::std_arc::Arc;

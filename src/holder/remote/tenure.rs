@@ -3,12 +3,12 @@
 use core::task::Waker;
 
 use super::call::{RemoteCall, SendContext};
-use super::grant::RemoteGrant;
 use super::publication::Publication;
 use crate::grantor::message::Message;
 use crate::grantor::{Ask, Pool, Renew, Request};
 use crate::holder::common::error::{AcquireError, Cause};
 use crate::holder::common::role::Role;
+use crate::holder::state::remote_grant::RemoteGrant;
 use crate::id::{HolderId, Token};
 use crate::sync::std_arc::Arc;
 

@@ -8,7 +8,7 @@ use core::ops::DerefMut;
 
 use crossbeam_utils::CachePadded;
 
-use super::roster::{Entry, Pooled, Roster, Vacancy};
+use super::roster::{Entry, Pooled, Roster, VacantSlot};
 use crate::id::HolderId;
 use crate::sync::atomic::{Ordering, fence};
 use crate::sync::lanes::{LANES, Lanes};
@@ -149,7 +149,7 @@ impl<T: Pooled + Send + Sync + 'static> Rosters<T> {
 
     /// Adds a slot to a roster that has no free one.
     #[cold]
-    pub(super) fn grow(&self, roster: &Arc<Roster<T>>) -> Vacancy<T> {
+    pub(super) fn grow(&self, roster: &Arc<Roster<T>>) -> VacantSlot<T> {
         let register = |index| {
             let id = HolderId::mint_many(index);
             self.directory.insert(id, roster.clone(), index);

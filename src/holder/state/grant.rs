@@ -5,12 +5,13 @@
 
 use core::time::Duration;
 
+use super::remote_grant::RemoteGrant;
 use crate::error::{Lost as TableLost, RenewError};
 use crate::holder::common::deadline::Deadline;
 use crate::holder::common::error::Cause;
+use crate::holder::index::buckets::{Cell, ShortIndex};
 use crate::holder::index::short_lease::{ShortLease, Whereabouts};
 use crate::holder::index::short_lock::ShortLock;
-use crate::holder::remote::grant::RemoteGrant;
 use crate::id::{HolderId, Token};
 use crate::store::handle::{Handle, Valid};
 use crate::sync::atomic::AtomicU64;
@@ -20,6 +21,32 @@ use crate::sync::atomic::AtomicU64;
 pub(crate) struct Place {
     pub(crate) queue: u64,
     pub(crate) ticket: usize,
+}
+
+impl Place {
+    /// Set in the ticket of a plain request that waits in the index. Its queue is the offset of the cell.
+    const IN_INDEX: usize = 1 << (usize::BITS - 1);
+
+    pub(crate) fn in_index(index: &ShortIndex, cell: Cell, ticket: u32) -> Self {
+        Self { queue: index.offset_of(cell) as u64, ticket: ticket as usize | Self::IN_INDEX }
+    }
+
+    /// Returns whether a plain request waits in the index, and not in the table.
+    #[inline]
+    pub(crate) fn is_in_index(self) -> bool {
+        self.ticket & Self::IN_INDEX != 0
+    }
+
+    /// Returns the cell of a place in the index.
+    #[inline(always)]
+    pub(crate) fn cell(self, index: &ShortIndex) -> Cell {
+        index.cell_at(self.queue as usize)
+    }
+
+    #[inline(always)]
+    pub(crate) fn ticket_in_index(self) -> u32 {
+        (self.ticket & !Self::IN_INDEX) as u32
+    }
 }
 
 /// What a backend returns for a request, and its [`Keeper`] gets back.

@@ -13,15 +13,16 @@ use super::anchor::{Anchored, Anchors, HasHolders};
 use super::directory::CACHED_SLOTS_MAX;
 use super::grant::Keeper;
 use super::leases::LeasesState;
-use super::roster::{Entry, Roster, Vacancy};
+use super::roster::{Entry, Roster, VacantSlot};
 use super::seam::{Backend, Source};
 use super::tenure::lease_cell::LeaseCell;
+use super::tenure::word::Word;
 use crate::holder::common::deadline::Epoch;
 use crate::holder::common::error::Cause;
 use crate::holder::common::name::Name;
 use crate::id::HolderId;
 use crate::store::key::Key;
-use crate::sync::atomic::{AtomicBool, AtomicU64, Ordering};
+use crate::sync::atomic::{AtomicBool, Ordering};
 use crate::sync::lanes::{EAGER_LANES, LANES, Lanes};
 use crate::sync::once_box::OnceBox;
 use crate::sync::spaced::Spaced;
@@ -102,8 +103,7 @@ pub(crate) struct TenureData<K: Key> {
     pub(crate) holder: Arc<HolderState<K>>,
     pub(crate) key: K,
     pub(in crate::holder) lease: LeaseCell,
-    /// The phase and the marks: see [`marks`](super::tenure::marks).
-    pub(in crate::holder) state: AtomicU64,
+    pub(in crate::holder) state: Word,
 }
 
 /// The ids of a holder's requests that have begun to wait. Those that wait no more are removed in batches.
@@ -297,14 +297,14 @@ impl<K: Key> HolderState<K> {
 
     /// Claims a slot for a request. May replace a lane by its holder.
     #[inline(always)]
-    pub(in crate::holder) fn vacancy(self: &mut Arc<Self>) -> Vacancy<TenureData<K>> {
-        self.roster.claim_first(|| self.collided()).unwrap_or_else(|| self.further_vacancy())
+    pub(in crate::holder) fn claim_slot(self: &mut Arc<Self>) -> VacantSlot<TenureData<K>> {
+        self.roster.claim_first(|| self.collided()).unwrap_or_else(|| self.claim_further_slot())
     }
 
     #[inline(never)]
-    fn further_vacancy(self: &mut Arc<Self>) -> Vacancy<TenureData<K>> {
-        if let Some(vacancy) = self.roster.pop(|| self.collided()) {
-            return vacancy;
+    fn claim_further_slot(self: &mut Arc<Self>) -> VacantSlot<TenureData<K>> {
+        if let Some(slot) = self.roster.pop(|| self.collided()) {
+            return slot;
         }
         match self
             .root
@@ -314,9 +314,9 @@ impl<K: Key> HolderState<K> {
         {
             Some(root) => {
                 *self = root;
-                self.vacancy()
+                self.claim_slot()
             }
-            None if self.roster.reclaim() => self.further_vacancy(),
+            None if self.roster.reclaim() => self.claim_further_slot(),
             None => {
                 if EAGER_LANES.get().is_some() {
                     self.split();

@@ -3,7 +3,6 @@
 use super::directory::Rosters;
 use super::holder::{Tenure, TenureData};
 use super::seam::{Backend, Control, LocalControl, Locality, Queue, RemoteControl, Source};
-use super::tenure::marks::SENDING;
 use super::unshared::Unshared;
 use crate::clock::TickRate;
 use crate::holder::common::error::AcquireError;
@@ -147,8 +146,8 @@ impl<K: Key> LeasesState<K> {
     /// Returns the name of the holder that has a resource.
     pub(crate) fn owner(&self, key: &K) -> Option<Arc<str>> {
         // In this order, as leases move from the index to the table.
-        if let Some(rival) = self.valid_rival(key) {
-            return Some(rival.tenure.holder.name.to_shared());
+        if let Some(occupant) = self.valid_occupant(key) {
+            return Some(occupant.tenure.holder.name.to_shared());
         }
         let mut found = self.control.holder(key);
         loop {
@@ -205,7 +204,7 @@ impl<K: Key> LeasesState<K> {
         // A lease may be settled while another thread is still sending its end.
         tenures
             .iter()
-            .filter(|it| it.is_listed() || it.state() & SENDING != 0)
+            .filter(|it| it.is_listed() || it.state().is_sending())
             .for_each(Tenure::close);
         tenures.retain(Tenure::is_listed);
         // Only the first call subtracts what stands for leases that are not closed.

@@ -10,7 +10,7 @@
 //! free --claim (CAS)--> claimed --publish--> shared by n --last reference--> private --> free
 //! ```
 //!
-//! A thread that finds a claimed slot in the index of short leases [vetoes](Entry::at_or_veto) it, which makes it private.
+//! A thread that finds a claimed slot in the index of short leases [vetoes](Entry::look_up) it, which makes it private.
 //!
 //! Slot 0 is inline and is tried first, so a holder with one lease at a time needs nothing else. Further slots are in
 //! segments that double in size, and the free ones form a Treiber stack. The stack only suggests a slot; the CAS on the
@@ -43,9 +43,9 @@ const FREE: u64 = 1 << 31;
 /// In a free slot and in the top of the stack, the next free index, with 0 for none.
 const LOW: u64 = FREE - 1;
 /// Another thread has taken a reference without being given one, and may have changed the value.
-const SEEN: u64 = 1 << 30;
+const LOOKED_UP: u64 = 1 << 30;
 /// The reference count of a shared slot.
-const COUNT: u64 = SEEN - 1;
+const COUNT: u64 = LOOKED_UP - 1;
 const CLAIMED: u64 = 1 << 63;
 /// Larger segments count the slots in use for each run of so many, so that a scan skips what a burst has left behind.
 const RUN: usize = if cfg!(any(leasehold_loom, leasehold_tiny)) { 2 } else { 256 };
@@ -122,9 +122,9 @@ impl<T> RosterSlot<T> {
         T: Pooled,
     {
         let share = |header| {
-            (header & FREE == 0 && header & COUNT != 0).then(|| (counted(header) + 1) | SEEN)
+            (header & FREE == 0 && header & COUNT != 0).then(|| (counted(header) + 1) | LOOKED_UP)
         };
-        // Acquire: pairs with `Vacancy::publish`. Acquire on failure: the release of a lease that is gone is visible.
+        // Acquire: pairs with `VacantSlot::publish`. Acquire on failure: the release of a lease that is gone is visible.
         self.header.fetch_update(Ordering::Acquire, Ordering::Acquire, share)?;
         self.access.with(|_| ());
         Ok(Entry(NonNull::from(self), PhantomData))
@@ -147,12 +147,12 @@ fn run_counts(slots: usize) -> Box<[AtomicU64]> {
 impl<T: Pooled> Segment<T> {
     /// Counts a slot that the caller has claimed, and returns it.
     #[inline(always)]
-    fn vacancy(&self, offset: usize) -> Vacancy<T> {
+    fn count_claim(&self, offset: usize) -> VacantSlot<T> {
         if let Some(used) = self.used.get(offset / RUN) {
             // SeqCst: a scan that skips the run has set its flag before the caller reads it.
             used.fetch_add(1, Ordering::SeqCst);
         }
-        Vacancy { slot: NonNull::from(&self.slots[offset]), index: self.slots.len() + offset }
+        VacantSlot { slot: NonNull::from(&self.slots[offset]), index: self.slots.len() + offset }
     }
 
     fn add_entries(&self, entries: &mut Vec<Entry<T>>) {
@@ -207,7 +207,7 @@ impl<T: Pooled> Roster<T> {
 
     /// Claims slot 0 or the loose slot, if one is free. Calls `collided` if another thread wins a race for it.
     #[inline(always)]
-    pub(super) fn claim_first(&self, collided: impl Fn()) -> Option<Vacancy<T>> {
+    pub(super) fn claim_first(&self, collided: impl Fn()) -> Option<VacantSlot<T>> {
         let (slot, header, index) = match self.first.header() {
             FREE => (&self.first, FREE, 0),
             _ => {
@@ -217,7 +217,7 @@ impl<T: Pooled> Roster<T> {
             }
         };
         if slot.claim(header) {
-            return Some(Vacancy { slot: NonNull::from(slot), index });
+            return Some(VacantSlot { slot: NonNull::from(slot), index });
         }
         collided();
         None
@@ -254,7 +254,7 @@ impl<T: Pooled> Roster<T> {
 
     /// Claims a slot from the stack, if it has one. Calls `collided` whenever another thread wins a race.
     #[inline(always)]
-    pub(super) fn pop(&self, collided: impl Fn()) -> Option<Vacancy<T>> {
+    pub(super) fn pop(&self, collided: impl Fn()) -> Option<VacantSlot<T>> {
         loop {
             // Acquire: pairs with `push`, so the slot's segment and link are visible.
             let top = self.top.load(Ordering::Acquire);
@@ -269,7 +269,7 @@ impl<T: Pooled> Roster<T> {
             // Relaxed, both: a CAS continues the release sequences of earlier pushes.
             let popped = self.top.compare_exchange(top, next, Ordering::Relaxed, Ordering::Relaxed);
             if popped.is_ok() && is_free && slot.claim(header) {
-                return Some(segment.vacancy(offset));
+                return Some(segment.count_claim(offset));
             }
             collided();
         }
@@ -282,7 +282,7 @@ impl<T: Pooled> Roster<T> {
         &self,
         register: impl FnOnce(usize) -> HolderId,
         unregister: impl FnOnce(HolderId),
-    ) -> Vacancy<T> {
+    ) -> VacantSlot<T> {
         // Relaxed: any read-modify-write gives each caller its own index.
         let index = self.len.fetch_add(1, Ordering::Relaxed) as usize;
         let number = index.ilog2() as usize;
@@ -305,7 +305,7 @@ impl<T: Pooled> Roster<T> {
         fence(Ordering::SeqCst);
         // Relaxed: the index of short leases releases it to the threads that veto.
         segment.slots[index - len].header.store(CLAIMED, Ordering::Relaxed);
-        segment.vacancy(index - len)
+        segment.count_claim(index - len)
     }
 
     /// Frees a slot that was claimed and never published.
@@ -313,9 +313,9 @@ impl<T: Pooled> Roster<T> {
     /// # Safety
     ///
     /// The slot is of this roster, and the caller does not use it again.
-    pub(in crate::holder) unsafe fn give_back(&self, vacancy: &Vacancy<T>) {
+    pub(in crate::holder) unsafe fn give_back(&self, vacant: &VacantSlot<T>) {
         // SAFETY: by the contract.
-        self.free(unsafe { vacancy.slot.as_ref() }, vacancy.index);
+        self.free(unsafe { vacant.slot.as_ref() }, vacant.index);
     }
 
     /// Frees a private slot.
@@ -403,7 +403,7 @@ impl<T: Pooled> Roster<T> {
 
     /// Appends all values. One that is missed sees every flag that the caller has set before.
     pub(super) fn add_entries(&self, entries: &mut Vec<Entry<T>>) {
-        // SeqCst: orders the caller's flag before the scan; pairs with `Vacancy::publish`.
+        // SeqCst: orders the caller's flag before the scan; pairs with `VacantSlot::publish`.
         fence(Ordering::SeqCst);
         if let Some(first) = self.get(0) {
             entries.push(first);
@@ -421,14 +421,22 @@ fn counted(header: u64) -> u64 {
     header
 }
 
+/// What [`Entry::look_up`] does to a slot that is claimed, but not published yet.
+#[derive(Clone, Copy, PartialEq)]
+pub(crate) enum IfClaimed {
+    Ignore,
+    /// Makes [`VacantSlot::publish_unless_vetoed`] fail.
+    Veto,
+}
+
 /// A claimed slot without a value.
-pub(in crate::holder) struct Vacancy<T> {
+pub(in crate::holder) struct VacantSlot<T> {
     slot: NonNull<RosterSlot<T>>,
     index: usize,
 }
 
-impl<T: Pooled> Vacancy<T> {
-    /// Returns the slot's address, for [`Entry::at_or_veto`].
+impl<T: Pooled> VacantSlot<T> {
+    /// Returns the slot's address, for [`Entry::look_up`].
     #[inline(always)]
     pub(in crate::holder) fn address(&self) -> usize {
         self.slot.as_ptr().expose_provenance()
@@ -501,7 +509,7 @@ impl<T: Pooled> Entry<T> {
         unsafe { self.0.as_ref() }
     }
 
-    /// Returns the slot's address, for [`at_or_veto`](Self::at_or_veto).
+    /// Returns the slot's address, for [`look_up`](Self::look_up).
     #[inline(always)]
     pub(in crate::holder) fn address(&self) -> usize {
         self.0.as_ptr().expose_provenance()
@@ -518,21 +526,21 @@ impl<T: Pooled> Entry<T> {
         (self.slot().header() >> HIGH) as usize
     }
 
-    /// Returns a reference to the value in the slot at an address. If the slot is claimed and `veto` is set, makes sure that
-    /// [`Vacancy::publish_unless_vetoed`] fails.
+    /// Returns a reference to the value in the slot at an address, if it has one.
     ///
     /// # Safety
     ///
-    /// The address is that of a [`Vacancy<T>`] whose roster is still allocated.
-    pub(in crate::holder) unsafe fn at_or_veto(address: usize, veto: bool) -> Option<Self> {
+    /// The address is that of a [`VacantSlot<T>`] whose roster is still allocated.
+    pub(in crate::holder) unsafe fn look_up(address: usize, if_claimed: IfClaimed) -> Option<Self> {
         // SAFETY: by the contract.
         let slot = unsafe { &*ptr::with_exposed_provenance::<RosterSlot<T>>(address) };
         loop {
             // Relaxed, both: the claimant only learns that it has lost. After a failure, `share` reads the header again.
-            let forbid =
+            let veto =
                 || slot.header.compare_exchange(CLAIMED, 0, Ordering::Relaxed, Ordering::Relaxed);
             match slot.share() {
-                Err(CLAIMED) if veto && forbid().is_err() => {}
+                // If the veto fails, the slot was published or freed just now.
+                Err(CLAIMED) if if_claimed == IfClaimed::Veto && veto().is_err() => {}
                 shared => return shared.ok(),
             }
         }
@@ -546,7 +554,7 @@ impl<T: Pooled> Entry<T> {
     /// After `true`, the reference is neither used nor dropped. The closures capture no reference to the value or to what
     /// it keeps alive: an argument must stay valid for the whole call, and this one may free both.
     #[inline(always)]
-    pub(in crate::holder) unsafe fn drop_unseen<R>(
+    pub(in crate::holder) unsafe fn drop_if_never_looked_up<R>(
         &self,
         prepare: impl FnOnce(&T) -> Option<R>,
         finish: impl FnOnce(R),
@@ -554,7 +562,7 @@ impl<T: Pooled> Entry<T> {
         let slot = self.slot();
         // Acquire: `prepare` sees what other references did before they were dropped.
         let header = slot.header.load(Ordering::Acquire);
-        if header & (SEEN | COUNT) != 1 {
+        if header & (LOOKED_UP | COUNT) != 1 {
             return false;
         }
         // SAFETY: as in `deref`.

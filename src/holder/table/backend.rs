@@ -16,9 +16,11 @@ use crate::holder::api::revoked::{end_of, end_of_unheld};
 use crate::holder::common::error::{AcquireError, Cause, RevokeError, Unreachable, acquire_error};
 use crate::holder::common::reply::Reply;
 use crate::holder::common::role::Role;
+use crate::holder::fast_path::{contention, waiter};
 use crate::holder::index::buckets::{Cell, ShortIndex};
-use crate::holder::index::contention::Rival;
 use crate::holder::state::grant::{Grant, Place};
+use crate::holder::state::occupant::Occupant;
+use crate::holder::state::roster::IfClaimed;
 use crate::holder::state::seam::{
     Backend, Control, LocalControl, Locality, Options, Queue, Source, Turn,
 };
@@ -86,12 +88,15 @@ impl<K: Key, S: BuildHasher + Send + Sync + 'static, C: Clock> Engine<K, S, C> {
     /// Promotes the lease in a cell to make room, unless it is waited for or watched: that would take a lock.
     #[cold]
     fn evict(&self, leases: &LeasesState<K>, cell: Cell) {
-        let is_idle = |it: &Rival<K>| {
+        let is_idle = |it: &Occupant<K>| {
             it.lease().is_some_and(|lease| !lease.is_waited())
                 && it.tenure.use_timers_if_unwatched()
         };
         // A failure only leaves the bucket full.
-        let _ = leases.occupant(cell, false).filter(is_idle).map(|it| self.promote(&it.tenure));
+        let _ = leases
+            .occupant(cell, IfClaimed::Ignore)
+            .filter(is_idle)
+            .map(|it| self.promote(&it.tenure));
     }
 
     /// Scans the index on the sweeper's thread. Reclaims expired leases, gives watchers their timers, and promotes the
@@ -235,7 +240,7 @@ fn end_in_table<K: Key>(
 /// Waits for the end of a lease in the index that was revoked before its request had collected it.
 fn end_of_heir<K: Key>(
     leases: &LeasesState<K>,
-    heir: Rival<K>,
+    heir: Occupant<K>,
     deadline: u64,
 ) -> Reply<Result<(), RevokeError>> {
     let request = heir.tenure.clone();
@@ -267,7 +272,7 @@ impl<K: Key, S: BuildHasher + Send + Sync + 'static, C: Clock> Backend<K> for En
             self.term_ticks(own.holder.terms.granted).map_err(acquire_error)?;
         }
         if own.holder.leases.short.is_some() {
-            if let Some(turn) = own.contend(options, waker)? {
+            if let Some(turn) = contention::contend(own, options, waker)? {
                 return Ok(turn);
             }
         }
@@ -300,7 +305,7 @@ impl<K: Key, S: BuildHasher + Send + Sync + 'static, C: Clock> Backend<K> for En
 
     fn turn(&self, own: &Tenure<K>, place: Place, waker: &Waker) -> Result<Turn, AcquireError> {
         if place.is_in_index() {
-            return own.turn_at(place, waker);
+            return waiter::poll(own, place, waker);
         }
         match self.poll_outcome(Hash::from_bits(place.queue), Ticket::of(place.ticket), waker) {
             Ok(handle) => Ok(self.grant_for(own, handle).map_or(Turn::Again, Turn::Served)),
@@ -312,7 +317,7 @@ impl<K: Key, S: BuildHasher + Send + Sync + 'static, C: Clock> Backend<K> for En
 
     fn leave(&self, own: &Tenure<K>, place: Place) -> (Option<Grant>, Option<Waker>) {
         if place.is_in_index() {
-            return (None, own.leave_at(place));
+            return (None, waiter::leave(own, place));
         }
         let queues = &self.shard(Hash::from_bits(place.queue)).queues;
         let (outcome, waker) = queues.lock().remove(Ticket::of(place.ticket));
@@ -335,7 +340,8 @@ impl<K: Key, S: BuildHasher + Send + Sync + 'static, C: Clock> Backend<K> for En
         grace: Duration,
     ) -> Vec<Reply<Result<(), RevokeError>>> {
         let revoke = |request: Tenure<K>| {
-            let heir = leases.valid_rival(&request.key).filter(|it| it.tenure.id() == request.id());
+            let heir =
+                leases.valid_occupant(&request.key).filter(|it| it.tenure.id() == request.id());
             if let Some(heir) = heir {
                 return heir.revoke_heir(grace).map(|deadline| end_of_heir(leases, heir, deadline));
             }
@@ -376,13 +382,13 @@ impl<K: Key, S: BuildHasher + Send + Sync + 'static, C: Clock> Control<K> for En
         grace: Duration,
     ) -> Reply<Result<(), RevokeError>> {
         // Whenever a revocation fails, the lease has ended meanwhile, and another holder may have the key.
-        while let Some(rival) = leases.valid_rival(&key) {
-            if rival.lease().is_some() {
-                if rival.tenure.revoke(grace) {
-                    return end_of(rival.tenure);
+        while let Some(occupant) = leases.valid_occupant(&key) {
+            if occupant.lease().is_some() {
+                if occupant.tenure.revoke(grace) {
+                    return end_of(occupant.tenure);
                 }
-            } else if let Some(deadline) = rival.revoke_heir(grace) {
-                return end_of_heir(leases, rival, deadline);
+            } else if let Some(deadline) = occupant.revoke_heir(grace) {
+                return end_of_heir(leases, occupant, deadline);
             }
         }
         while let Some(found) = self.inspect(&key) {

@@ -1,4 +1,4 @@
-//! The keeper of in-process plain leases, whether they are in the table or [short](crate::holder::index).
+//! The keeper of in-process plain leases, whether they are in the table or [short](crate::holder::fast_path).
 
 use core::hash::BuildHasher;
 use core::time::Duration;

@@ -4,7 +4,8 @@ use super::pools::Address;
 use super::shard::{NEVER, PermitRequest};
 use super::table::PermitTable;
 use crate::holder::common::role::Role;
-use crate::holder::index::buckets::Spot;
+use crate::holder::fast_path::rw_lock;
+use crate::holder::index::buckets::KeyHash;
 use crate::holder::index::short_lock::ShortLock;
 use crate::holder::state::Tenure;
 use crate::holder::state::grant::Grant;
@@ -13,9 +14,9 @@ use crate::store::key::Key;
 impl<K: Key> PermitTable<K> {
     /// Adds a grant to the key's pool for each lock in the index that conflicts with a counted request.
     #[inline(never)]
-    pub(super) fn adopt_rivals(&self, own: &Tenure<K>, at: Address) {
-        for rival in own.conflicting(Spot(at.hash.bits() as u32)) {
-            let lock = rival.lease().lock().expect("a lock's index has no plain leases");
+    pub(super) fn adopt_conflicting(&self, own: &Tenure<K>, at: Address) {
+        for occupant in rw_lock::conflicting(own, KeyHash(at.hash.bits() as u32)) {
+            let lock = occupant.lease().lock().expect("a lock's index has no plain leases");
             if !lock.needs_adoption() {
                 continue;
             }
@@ -31,7 +32,7 @@ impl<K: Key> PermitTable<K> {
             };
             let pool = lookup.or_insert(&mut shard, at, &own.key);
             let role = if reads { Role::Shared(0) } else { Role::Exclusive };
-            let request = PermitRequest { id: rival.id(), role, term: NEVER, margin: 0 };
+            let request = PermitRequest { id: occupant.id(), role, term: NEVER, margin: 0 };
             shard.grant(pool, request, 0).expect("the pool admits it");
         }
     }

@@ -14,7 +14,7 @@ use crate::holder::api::revoked::{end_of, end_of_unheld};
 use crate::holder::common::error::{AcquireError, RevokeError, Unreachable};
 use crate::holder::common::reply::Reply;
 use crate::holder::common::role::Role;
-use crate::holder::index::buckets::Spot;
+use crate::holder::index::buckets::KeyHash;
 use crate::holder::state::grant::{Grant, PermitRef, Place};
 use crate::holder::state::seam::{Backend, Options, Owners, Queue, Source, Turn};
 use crate::holder::state::{LeasesState, Tenure};
@@ -41,14 +41,14 @@ pub(crate) fn source<K: Key>(
 }
 
 impl<K: Key> PermitTable<K> {
-    /// Hashes a key. If the leases have an index of short leases, the lower half is the key's spot there.
+    /// Hashes a key. If the leases have an index of short leases, the lower half is the key's `KeyHash`.
     #[inline(always)]
     fn hash(&self, leases: &LeasesState<K>, key: &K) -> Hash {
         let Some(index) = &leases.short else { return self.table.hash(key) };
-        let Spot(spot) = index.spot(key);
+        let KeyHash(hash) = index.hash(key);
         // A grant draws its token there.
-        index.prefetch(Spot(spot));
-        Hash::from_bits(u64::from(spot.wrapping_mul(0x9E37_79B9)) << 32 | u64::from(spot))
+        index.prefetch(KeyHash(hash));
+        Hash::from_bits(u64::from(hash.wrapping_mul(0x9E37_79B9)) << 32 | u64::from(hash))
     }
 
     #[inline(always)]
@@ -62,7 +62,7 @@ impl<K: Key> PermitTable<K> {
     fn collect(&self, own: &Tenure<K>, shard: &mut Shard<K>, at: Address, index: usize) -> Grant {
         // From the same source as the tokens of plain leases.
         let token = match &own.holder.leases.short {
-            Some(short) => short.draw_token(Spot(at.hash.bits() as u32)),
+            Some(short) => short.draw_token(KeyHash(at.hash.bits() as u32)),
             None => self.table.draw_token(at.hash),
         };
         let grant = &mut shard.grants[index];
@@ -140,7 +140,7 @@ impl<K: Key> Backend<K> for PermitTable<K> {
     fn first_try(&self, own: &Tenure<K>, cell: &mut MaybeUninit<Grant>) -> FirstTry {
         let (at, terms) = (self.address(own), &own.holder.terms);
         if own.counted().is_some() {
-            self.adopt_rivals(own, at);
+            self.adopt_conflicting(own, at);
         }
         let (mut lookup, mut shard) = self.find(at, &own.key, true);
         let now = self.time.now_if_granting(terms.granted_ticks);

@@ -1,11 +1,9 @@
-//! What the state word of a tenure says about it.
+//! Reads a tenure: its state, its lease, and the notes of its slot.
 
 use core::fmt;
 
-use super::marks::{
-    ASKING, GRANTED, HAS_CLEANUP, HELD, PHASE, PROVISIONAL, RENEWED_IN_BACKGROUND, REPORTS_END,
-    REVOKED, ROLE_SHIFT, SETTLED, SHORT, UNLISTED, cause_in, spot_in,
-};
+use super::storage::{Extras, Notes};
+use super::word::State;
 use crate::holder::common::error::Cause;
 use crate::holder::common::role::{Mode, Role};
 use crate::holder::index::buckets::Counted;
@@ -14,14 +12,12 @@ use crate::holder::state::holder::Tenure;
 use crate::holder::state::roster::Pooled;
 use crate::id::HolderId;
 use crate::store::key::Key;
-use crate::sync::atomic::Ordering;
+use crate::sync::Lock;
 
 impl<K: Key> Tenure<K> {
-    /// Returns the phase and the marks.
     #[inline]
-    pub(crate) fn state(&self) -> u64 {
-        // Acquire: pairs with `end`. A thread that finds the cause finds what was done before the end.
-        self.state.load(Ordering::Acquire)
+    pub(crate) fn state(&self) -> State {
+        self.state.load()
     }
 
     /// Returns the lease. `None`: it was not granted yet.
@@ -32,9 +28,9 @@ impl<K: Key> Tenure<K> {
 
     /// Returns the lease, if it was granted by a state that this tenure has had.
     #[inline]
-    pub(super) fn granted_in(&self, state: u64) -> Option<&Grant> {
+    pub(super) fn granted_in(&self, state: State) -> Option<&Grant> {
         // SAFETY: it was written before the state that says so.
-        (state & GRANTED != 0).then(|| unsafe { self.lease.get() })
+        state.is_granted().then(|| unsafe { self.lease.get() })
     }
 
     /// Returns the lease. The caller knows that it was granted.
@@ -47,59 +43,59 @@ impl<K: Key> Tenure<K> {
     #[inline]
     pub(crate) fn held(&self) -> Option<&Grant> {
         let state = self.state();
-        self.granted_in(state).filter(|_| state & PHASE == HELD)
+        self.granted_in(state).filter(|_| state.is_held())
     }
 
     /// Returns the lease, if it is held, is not being revoked, and only its work renews it.
     #[inline]
-    pub(crate) fn plainly_held(&self) -> Option<&Grant> {
+    pub(crate) fn renewed_by_worker(&self) -> Option<&Grant> {
         let state = self.state();
-        self.granted_in(state).filter(|_| state & (PHASE | RENEWED_IN_BACKGROUND | REVOKED) == HELD)
+        self.granted_in(state).filter(|_| state.is_renewed_by_worker())
     }
 
-    /// Returns why the request or its lease is over, if it is known to be.
+    /// Returns why the request or its lease has ended, if that is known.
     pub(crate) fn cause(&self) -> Option<Cause> {
-        cause_in(self.state())
+        self.state().cause()
     }
 
     /// Returns whether the lease was granted in the index of short leases.
     pub(crate) fn is_short(&self) -> bool {
-        self.state() & SHORT != 0
+        self.state().is_short()
     }
 
     /// Returns where the index has counted the tenure, if it has.
     #[inline]
     pub(crate) fn counted(&self) -> Option<Counted> {
-        spot_in(self.state())
+        self.state().counted()
     }
 
     /// Returns whether the request was neither granted nor ended.
     pub(crate) fn is_asking(&self) -> bool {
-        self.state() & PHASE == ASKING
+        self.state().is_asking()
     }
 
     /// Returns whether the tenure counts among the requests and leases of its holder.
     pub(in crate::holder) fn is_listed(&self) -> bool {
-        self.state() & (UNLISTED | SETTLED) == 0
+        self.state().is_listed()
     }
 
     /// Returns whether the lease is being revoked, or was.
     pub(crate) fn is_revoked(&self) -> bool {
-        self.state() & REVOKED != 0
+        self.state().is_revoked()
     }
 
     /// Returns whether something waits for the end of the lease, or is sent it.
     #[inline]
     pub(crate) fn is_reported(&self) -> bool {
-        self.state() & (HAS_CLEANUP | REPORTS_END) != 0
+        self.state().is_reported()
     }
 
     pub(crate) fn is_provisional(&self) -> bool {
-        self.state() & PROVISIONAL != 0
+        self.state().is_provisional()
     }
 
     pub(crate) fn role(&self) -> Role {
-        Role::from_bits((self.state() >> ROLE_SHIFT) as u32)
+        self.state().role()
     }
 
     /// Returns the kind of a granted lease.
@@ -116,6 +112,30 @@ impl<K: Key> Tenure<K> {
     #[inline]
     pub(crate) fn id(&self) -> HolderId {
         self.roster().id(self.index())
+    }
+
+    /// Returns the generation of the slot, and makes sure that its next tenure has another one.
+    pub(crate) fn serial(&self) -> u64 {
+        self.use_notes().generation()
+    }
+
+    pub(super) fn notes(&self) -> &Notes {
+        self.roster().notes(self.index())
+    }
+
+    /// Returns the notes for writing, so they are reset with the slot.
+    pub(super) fn use_notes(&self) -> &Notes {
+        self.state.set_has_notes();
+        self.notes()
+    }
+
+    /// Returns the extras, and creates them if there are none.
+    #[inline]
+    pub(super) fn extras(&self) -> &Lock<Extras> {
+        self.notes().extras.get_or_init(|| {
+            self.state.set_has_notes();
+            Lock::new(Extras::default())
+        })
     }
 
     /// Writes a handle of the lease, with the name of its type.

@@ -1,25 +1,29 @@
 //! The end of a request or a lease, in five steps:
 //!
-//! 1. The state gets the cause.
+//! 1. The state gets the cause. Only one thread succeeds in that, and it takes steps 2 and 3.
 //! 2. The futures that wait for the end are woken.
 //! 3. The end is sent to the readers of ends.
-//! 4. The keeper gets the release, and the next request is granted.
-//! 5. The tenure is settled: its backend has nothing of it any more.
+//! 4. The key is released, and its first waiter is woken. The index does that for a short lease, and the keeper for others.
+//! 5. The tenure is settled: its backend has nothing left of it.
+//!
+//! | the lease | steps 1 to 3 | step 4 |
+//! |---|---|---|
+//! | was never looked up by another thread | none: `fast_path/release.rs` frees its slot instead | clears the cell |
+//! | is valid, and nothing watches it | [`try_end_unwatched`](Tenure::try_end_unwatched), one CAS | [`release_at`](Tenure::release_at) |
+//! | any other | [`end`](Tenure::end) | [`release`](Tenure::release) |
 
 use core::mem;
 
-use super::marks::{
-    ASKING, AWAITED_BY_READERS, DISMISSED, GRANTED, HAS_CLEANUP, HAS_NOTES, HELD, PHASE,
-    PROVISIONAL, QUEUED, RENEWED_IN_BACKGROUND, REPORTS_END, SENDING, SETTLED, SHORT, UNLISTED,
-    cause_in, dismissed, ended,
-};
+use super::record;
+#[cfg(feature = "tracing")]
+use super::trace;
+use super::word::EndIf;
 use crate::holder::common::end_event::End;
 use crate::holder::common::error::Cause;
-use crate::holder::index::short_lease::Ending;
+use crate::holder::index::short_lease::{Ending, ShortLease, Whereabouts};
 use crate::holder::state::holder::Tenure;
 use crate::store::key::Key;
 use crate::store::stripes::Counter;
-use crate::sync::atomic::Ordering;
 use crate::sync::panics;
 use crate::sync::wake::wake_all;
 
@@ -41,9 +45,7 @@ struct Sent<'a, K: Key>(&'a Tenure<K>);
 impl<K: Key> Drop for Sent<'_, K> {
     #[inline]
     fn drop(&mut self) {
-        // Acquire: pairs with `close`, whose count of this end must precede the subtraction. If `close` finds the end sent
-        // instead, a reader's lock of the outbox cannot precede the sender's, or that load would have read from its future.
-        if self.0.state.fetch_and(!SENDING, Ordering::Acquire) & AWAITED_BY_READERS != 0 {
+        if self.0.state.finish_sending().is_awaited_by_readers() {
             drop(self.0.holder.leases.readers.take_pending());
         }
     }
@@ -53,35 +55,34 @@ impl<K: Key> Tenure<K> {
     /// Ends a valid lease as released with one CAS, if nothing watches it. The caller then calls
     /// [`release_at`](Self::release_at) with the result. `None`: nothing has changed, and it uses [`end`](Self::end).
     #[inline(always)]
-    pub(crate) fn end_plainly(&self) -> Option<EndedAt> {
+    pub(crate) fn try_end_unwatched(&self) -> Option<EndedAt> {
         let state = self.state();
-        // The marks from `SHORT` on do not concern the end.
-        if state & (SHORT - 1) & !(HAS_NOTES | UNLISTED | RENEWED_IN_BACKGROUND) != HELD | GRANTED {
+        if !state.ends_with_one_cas() {
             return None;
         }
-        let (lease, released) = (self.granted_in(state)?, ended(state, Cause::Released).0);
+        // A lease that has expired must end with that cause instead.
+        let lease = self.granted_in(state)?;
         let (left, at) = match lease.short().filter(|it| it.is_in_index()) {
             Some(short) => {
+                // A hand-over needs the time too, so pass it on.
                 let now = self.holder.time().now();
                 (short.deadline.load().valid_for(now), Some(now))
             }
             None => (self.holder.keeper().valid_for(lease), None),
         };
-        // Release: as in `state`. Relaxed on failure: the caller starts again.
-        let end =
-            || self.state.compare_exchange(state, released, Ordering::Release, Ordering::Relaxed);
-        (left > self.holder.terms.margin && end().is_ok()).then_some(EndedAt(at))
+        let is_valid = left > self.holder.terms.margin;
+        (is_valid && self.state.try_release(state)).then_some(EndedAt(at))
     }
 
-    /// Ends the request or the lease for its holder. The caller releases it. `Err`: it was over before,
+    /// Ends the request or the lease for its holder. The caller releases it. `Err`: it had ended before,
     /// and that cause stays.
     pub(crate) fn end(&self, cause: Cause) -> Result<(), Cause> {
-        self.end_from(cause, |_| true)
+        self.end_if(cause, EndIf::AskingOrHeld)
     }
 
     /// Ends the request, unless it was granted.
     pub(crate) fn end_if_asking(&self, cause: Cause) -> Result<(), Cause> {
-        self.end_from(cause, |state| state & PHASE == ASKING)
+        self.end_if(cause, EndIf::Asking)
     }
 
     /// Ends the request or the lease because its holder is ended, and releases it.
@@ -98,7 +99,7 @@ impl<K: Key> Tenure<K> {
         }
         let release = Release(self);
         if self.end(Cause::HolderEnded).is_err() {
-            // It was over before, and is released by the thread that ended it.
+            // It had ended before, and is released by the thread that ended it.
             mem::forget(release);
         }
     }
@@ -113,58 +114,56 @@ impl<K: Key> Tenure<K> {
     pub(crate) fn release_at(&self, EndedAt(now): EndedAt) {
         let lease = self.lease();
         match (lease.short(), now) {
-            // An expiry that a concurrent check finds after the end would only change a metric.
+            // The common case. An expiry that a concurrent check finds after the end would only change a metric.
             (Some(short), Some(now)) if self.try_end_in_index(short, Ending::Released, || now) => {
                 self.holder.leases.index().stripes().add(Counter::Release, 1);
             }
+            // The lease may have expired, be moving, or have just got its first waiter.
             (Some(short), _) if self.release_short(short) => {}
             _ => self.holder.keeper().release(lease),
         }
     }
 
-    /// Ends the request or the lease if `may` allows that for its state: steps 1 to 3.
-    fn end_from(&self, cause: Cause, may: impl Fn(u64) -> bool) -> Result<(), Cause> {
-        let (readers, flags) = (&self.holder.leases.readers, &self.holder.leases.flags);
-        let mut sending = 0;
+    /// Takes steps 1 to 3.
+    fn end_if(&self, cause: Cause, when: EndIf) -> Result<(), Cause> {
+        let leases = &self.holder.leases;
         // 1. Store the cause, unless there is one.
-        let end = |state| {
-            // A short lease is published before its request marks it.
-            let is_reported = state & REPORTS_END != 0 || state & SHORT != 0 && flags.is_watched();
-            sending = if is_reported { SENDING } else { 0 };
-            (cause_in(state).is_none() && may(state))
-                .then(|| dismissed(ended(state, cause).0) | sending)
+        let (former, must_send) = match self.state.end(cause, when, &leases.flags) {
+            Ok(ended) => ended,
+            Err(state) => return Err(state.cause().unwrap_or(cause)),
         };
-        // AcqRel, Acquire: as in `state`.
-        let done = self.state.fetch_update(Ordering::AcqRel, Ordering::Acquire, end);
-        if let Ok(state) = done {
-            let _sent = (sending | state & AWAITED_BY_READERS != 0).then(|| Sent(self));
-            // 2. Wake the futures that wait for the end.
-            if state & HAS_CLEANUP != 0 {
-                self.clean_up();
-            }
-            if state & QUEUED != 0 {
-                // SAFETY: this thread dismissed it.
-                let waker = unsafe { self.leave_queue() };
-                // A future that gives up needs no wake-up.
-                wake_all(waker.filter(|_| cause != Cause::Released));
-            }
-            #[cfg(feature = "tracing")]
-            if state & (PHASE | PROVISIONAL) == HELD {
-                self.trace_loss(ended(state, cause).1);
-            }
-            // 3. Report the end.
-            if sending != 0 {
-                if flags.is_recorded() {
-                    self.record_end();
-                }
-                if state & (PHASE | PROVISIONAL) == HELD {
-                    let (key, holder) = (self.key.clone(), self.holder.shared_name());
-                    let (token, cause) = (self.lease().token(), ended(state, cause).1);
-                    readers.send(End { key, holder, token, cause, mode: self.mode() }, flags);
-                }
-            }
+        let _sent = (must_send || former.is_awaited_by_readers()).then(|| Sent(self));
+
+        // 2. Wake the futures that wait for the end.
+        if former.has_cleanup() {
+            self.clean_up();
         }
-        done.map(drop).map_err(|state| cause_in(state).unwrap_or(cause))
+        if former.is_queued() {
+            // SAFETY: this thread has dismissed it.
+            let waker = unsafe { self.leave_queue() };
+            // A future that gives up needs no wake-up.
+            wake_all(waker.filter(|_| cause != Cause::Released));
+        }
+        #[cfg(feature = "tracing")]
+        if former.is_held_and_confirmed() {
+            trace::loss(self, former.refine(cause));
+        }
+
+        // 3. Report the end. Recordings show requests too, but readers get only leases.
+        if must_send && leases.flags.is_recorded() {
+            record::end(self);
+        }
+        if must_send && former.is_held_and_confirmed() {
+            let end = End {
+                key: self.key.clone(),
+                holder: self.holder.shared_name(),
+                token: self.lease().token(),
+                cause: former.refine(cause),
+                mode: self.mode(),
+            };
+            leases.readers.send(end, &leases.flags);
+        }
+        Ok(())
     }
 
     /// Drops the reference of the request's future or of the lease, which has left nothing in the table.
@@ -178,16 +177,97 @@ impl<K: Key> Tenure<K> {
     #[inline(never)]
     fn leave_shared(self) {
         // The thread that dismissed a request may still be releasing its grant, and settles it then.
-        if self.state() & DISMISSED == 0 {
+        if !self.state().is_dismissed() {
             self.settle();
         }
     }
 
     /// Records that nothing is left of the tenure in the table, and wakes the futures that wait for that.
     fn settle(&self) {
-        // Release: a thread that finds the mark finds the resource released.
-        if self.state.fetch_or(SETTLED, Ordering::Release) & HAS_CLEANUP != 0 {
+        if self.state.settle().has_cleanup() {
             self.wake_watchers();
         }
+    }
+}
+
+// ---- step 4 for a short lease -----------------------------------------------------------------------
+
+impl<K: Key> Tenure<K> {
+    /// Ends a short lease in the index, and hands its cell to the first waiter. Returns `false` if it is not in the index,
+    /// or gets or loses its queue meanwhile.
+    #[inline(always)]
+    fn try_end_in_index(
+        &self,
+        lease: &ShortLease,
+        ending: Ending,
+        now: impl FnOnce() -> u64,
+    ) -> bool {
+        if lease.is_waited() {
+            self.holder.leases.queue_of(lease.cell).hand_over(lease, ending, now())
+        } else {
+            // This CAS races with that of a first waiter, in `ShortLease::mark_waited`. If it wins, the waiter does not
+            // queue, and finds the key free. If it loses, the next attempt takes the branch above.
+            lease.end(ending)
+        }
+    }
+
+    /// Repeats [`try_end_in_index`](Self::try_end_in_index) for as long as the lease is in the index.
+    pub(in crate::holder) fn end_in_index(&self, lease: &ShortLease, ending: Ending) -> bool {
+        while lease.is_in_index() {
+            if self.try_end_in_index(lease, ending, || self.now_or_zero()) {
+                return true;
+            }
+        }
+        false
+    }
+
+    /// Releases a short lease. Returns `false` if it was promoted, so that the keeper must release it.
+    #[inline(never)]
+    fn release_short(&self, short: &ShortLease) -> bool {
+        let counter = loop {
+            if self.end_in_index(short, Ending::Released) {
+                if !short.deadline.load().is_expired() {
+                    break Counter::Release;
+                }
+                // It had expired, and no other thread has counted that.
+                self.holder.leases.index().stripes().add(Counter::Expiration, 1);
+                break Counter::Stale;
+            }
+            match short.peek() {
+                Some(Whereabouts::Table(_)) => return false,
+                // Another thread has reclaimed it. The table counts such a release in the same way.
+                Some(Whereabouts::Ended(_)) => break Counter::Stale,
+                // A promotion was given up.
+                Some(Whereabouts::Index) => {}
+                // A promotion is in progress. Help it, as the promoter may be paused.
+                None => self.finish_move(),
+            }
+        };
+        self.holder.leases.index().stripes().add(counter, 1);
+        true
+    }
+
+    /// Takes a short lease out of the index after its release has panicked. Runs no code of a key.
+    ///
+    /// Without this, the cell would outlive the roster slot that it points to.
+    #[cold]
+    pub(crate) fn abandon(&self) {
+        let Some(short) = self.lease().short() else { return };
+        while !short.has_left() {
+            if short.abandon_move() || self.end_in_index(short, Ending::Released) {
+                self.holder.leases.index().stripes().add(Counter::Release, 1);
+            }
+        }
+    }
+
+    /// Finishes the promotion of a short lease. Any call of the keeper does that first.
+    #[cold]
+    pub(in crate::holder) fn finish_move(&self) {
+        self.holder.keeper().excludes_for(self.lease());
+    }
+
+    /// Reads the clock for a hand-over, which must not fail. If the clock panics, the next heir has to ask again.
+    pub(in crate::holder) fn now_or_zero(&self) -> u64 {
+        panics::catch(|| self.holder.time().now()).unwrap_or(0)
     }
 }

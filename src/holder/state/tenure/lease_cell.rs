@@ -8,7 +8,7 @@ use crate::holder::state::grant::{Grant, Place};
 use crate::sync::UnsafeCell;
 use crate::sync::std_arc::Arc;
 
-/// Only the request's future writes it. The tenure's [state](super::marks) says what it has, and who may read
+/// Only the request's future writes it. The tenure's [state](super::word) says what it has, and who may read
 /// that.
 pub(crate) struct LeaseCell(UnsafeCell<MaybeUninit<Content>>);
 

@@ -1,32 +1,28 @@
 //! The life of a lease, from its request to its release.
 //!
-//! A *tenure* is one request and the lease that it is granted. Its [state](marks) is one word:
+//! A *tenure* is one request and the lease that it is granted. Start with [`word`], which has its states and transitions.
+//! The methods of [`Tenure`](super::Tenure) are all in this folder, with one file for each part of its life:
 //!
-//! ```text
-//! asking (queued or not) --> held --> ended, with a cause --> settled
-//!    `------------------------------------^
-//! ```
-//!
-//! | files | step |
+//! | file | methods |
 //! |---|---|
-//! | `request` | asking, queueing and the grant |
-//! | `renewal`, `revocation` | while the lease is held |
-//! | `end` | the cause, the release, and settling |
-//! | `watching` | the timers, for watchers and background renewals |
-//! | `marks`, `lease_cell`, `storage`, `accessors` | the data |
-//! | `record`, `trace` | hooks for recordings and `tracing` |
+//! | `request` | admission, the place in a queue, and the grant |
+//! | `renewal` | checks, renewals and revocation |
+//! | `watching` | wakers and timers, for watchers and background renewals |
+//! | `end` | the cause, the release and the hand-over |
+//! | `accessors` | the state, the lease and the notes |
+//!
+//! `lease_cell` and `storage` have its memory. `record` and `trace` report what happens to it.
 //!
 //! No lock is held while a backend is called or the user's code runs: wakers, and the methods of keys.
 
 mod accessors;
 mod end;
 pub(in crate::holder) mod lease_cell;
-pub(in crate::holder) mod marks;
-mod record;
+pub(in crate::holder) mod record;
 mod renewal;
 mod request;
-mod revocation;
 pub(super) mod storage;
 #[cfg(feature = "tracing")]
-mod trace;
+pub(in crate::holder) mod trace;
 mod watching;
+pub(in crate::holder) mod word;

@@ -11,78 +11,76 @@ use crate::holder::state::holder::Tenure;
 use crate::monitor::recording::log::{EXPIRED, RELEASED, Record, Seat, What};
 use crate::store::key::Key;
 
-impl<K: Key> Tenure<K> {
-    /// Reports something to each recording, with a number that no other request has at the same time.
-    fn record(&self, report: impl Fn(&dyn Record<K>, usize)) {
-        let leases = &self.holder.leases;
-        if !leases.flags.is_recorded() || self.is_provisional() {
-            return;
-        }
-        let number = core::ptr::from_ref(&**self).addr();
-        let logs = leases.recordings.logs(&leases.flags);
-        logs.iter().for_each(|log| report(&**log, number));
+/// Reports something to each recording, with a number that no other request has at the same time.
+fn emit<K: Key>(tenure: &Tenure<K>, report: impl Fn(&dyn Record<K>, usize)) {
+    let leases = &tenure.holder.leases;
+    if !leases.flags.is_recorded() || tenure.is_provisional() {
+        return;
     }
+    let number = core::ptr::from_ref(&**tenure).addr();
+    let logs = leases.recordings.logs(&leases.flags);
+    logs.iter().for_each(|log| report(&**log, number));
+}
 
-    /// Records that the request waits, or has its lease since the time that `from` returns. Default: now.
-    fn record_begin(&self, what: What, from: impl Fn() -> Option<Duration>) {
-        self.record(|log, number| {
-            log.begin(number, what, (self.key.clone(), self.holder.name.to_shared()), from());
-        });
-        // It may have ended before this was recorded.
-        if self.cause().is_some() {
-            self.record_end();
-        }
+/// Records that the request waits, or has its lease since the time that `from` returns. Default: now.
+fn begin<K: Key>(tenure: &Tenure<K>, what: What, from: impl Fn() -> Option<Duration>) {
+    emit(tenure, |log, number| {
+        log.begin(number, what, (tenure.key.clone(), tenure.holder.name.to_shared()), from());
+    });
+    // It may have ended before this was recorded.
+    if tenure.cause().is_some() {
+        end(tenure);
     }
+}
 
-    /// Records that the request waits.
-    #[cold]
-    pub(crate) fn record_wait(&self) {
-        self.record_begin(What::Wait, || None);
+/// Records that the request waits.
+#[cold]
+pub(crate) fn wait<K: Key>(tenure: &Tenure<K>) {
+    begin(tenure, What::Wait, || None);
+}
+
+/// Records the lease, if it is held.
+#[cold]
+pub(crate) fn grant<K: Key>(tenure: &Tenure<K>) {
+    if tenure.held().is_some() && tenure.holder.leases.flags.is_recorded() {
+        lease(tenure);
     }
+}
 
-    /// Records the lease, if it is held.
-    #[cold]
-    pub(crate) fn record_grant(&self) {
-        if self.held().is_some() && self.holder.leases.flags.is_recorded() {
-            self.record_lease();
-        }
-    }
-
-    /// Records the lease, also if it has ended.
-    pub(crate) fn record_lease(&self) {
-        if let Some(lease) = self.granted() {
-            let rate = self.holder.leases.rate;
-            let began = || self.began().map(|tick| rate.duration_floor(tick));
-            let seat = match self.mode() {
-                Mode::Plain => Seat::Plain,
-                Mode::Permit { slot } => Seat::Permit(slot),
-                Mode::Shared => Seat::Reader,
-                Mode::Exclusive => Seat::Writer,
-            };
-            self.record_begin(What::Lease(lease.token(), seat), began);
-        }
-    }
-
-    /// Records that the lease was renewed.
-    #[cold]
-    pub(crate) fn record_renewal(&self) {
-        self.record(|log, number| log.renew(number));
-    }
-
-    /// Records how the request or its lease ended, if it has.
-    #[cold]
-    pub(crate) fn record_end(&self) {
-        let Some(cause) = self.cause() else { return };
-        let how = match cause {
-            Cause::Released if self.granted().is_none() => "gave up",
-            Cause::Released => RELEASED,
-            Cause::Expired => EXPIRED,
-            Cause::Revoked => "revoked",
-            Cause::Taken => "taken over",
-            Cause::Unreachable => "unreachable",
-            Cause::HolderEnded => "holder ended",
-            Cause::Gone => "gone",
+/// Records the lease, also if it has ended.
+pub(crate) fn lease<K: Key>(tenure: &Tenure<K>) {
+    if let Some(lease) = tenure.granted() {
+        let rate = tenure.holder.leases.rate;
+        let began = || tenure.began().map(|tick| rate.duration_floor(tick));
+        let seat = match tenure.mode() {
+            Mode::Plain => Seat::Plain,
+            Mode::Permit { slot } => Seat::Permit(slot),
+            Mode::Shared => Seat::Reader,
+            Mode::Exclusive => Seat::Writer,
         };
-        self.record(|log, number| log.end(number, how));
+        begin(tenure, What::Lease(lease.token(), seat), began);
     }
+}
+
+/// Records that the lease was renewed.
+#[cold]
+pub(crate) fn renewal<K: Key>(tenure: &Tenure<K>) {
+    emit(tenure, |log, number| log.renew(number));
+}
+
+/// Records how the request or its lease ended, if it has.
+#[cold]
+pub(crate) fn end<K: Key>(tenure: &Tenure<K>) {
+    let Some(cause) = tenure.cause() else { return };
+    let how = match cause {
+        Cause::Released if tenure.granted().is_none() => "gave up",
+        Cause::Released => RELEASED,
+        Cause::Expired => EXPIRED,
+        Cause::Revoked => "revoked",
+        Cause::Taken => "taken over",
+        Cause::Unreachable => "unreachable",
+        Cause::HolderEnded => "holder ended",
+        Cause::Gone => "gone",
+    };
+    emit(tenure, |log, number| log.end(number, how));
 }

@@ -1,17 +1,20 @@
-//! Checks and renewals of a held lease.
+//! Checks, renewals and revocation of a held lease.
 //!
 //! Before each step, the work renews its lease: it reads the deadline, and writes a new one only if less than a term is
 //! left. A check that finds the lease expired ends it.
 
 use core::time::Duration;
 
-use super::marks::{HAS_NOTES, REPORTS_END, cause_in};
+use super::record;
+#[cfg(feature = "tracing")]
+use super::trace;
 use crate::holder::common::error::{Cause, Lost};
 use crate::holder::state::grant::NotRenewed;
 use crate::holder::state::holder::Tenure;
 use crate::id::Token;
 use crate::store::key::Key;
 use crate::sync::atomic::Ordering;
+use crate::sync::panics;
 
 impl<K: Key> Tenure<K> {
     /// Returns the token if the lease is valid.
@@ -25,9 +28,9 @@ impl<K: Key> Tenure<K> {
         self.left().map(|_| self.lease().token())
     }
 
-    /// Returns for how many ticks the lease is valid for its holder. If it is over, this records the end.
+    /// Returns for how many ticks the lease is valid for its holder. If it has ended, this records the end.
     pub(crate) fn left(&self) -> Result<u64, Lost> {
-        if let Some(cause) = cause_in(self.state()) {
+        if let Some(cause) = self.cause() {
             return Err(self.lost(cause, Duration::ZERO));
         }
         let checked = self.holder.keeper().check(self.lease(), self.holder.terms.margin);
@@ -38,7 +41,7 @@ impl<K: Key> Tenure<K> {
         Ok(valid.remaining)
     }
 
-    /// Returns how long the lease is valid for its holder; zero if it is over.
+    /// Returns how long the lease is valid for its holder; zero if it has ended.
     pub(crate) fn remaining(&self) -> Duration {
         self.left().map_or(Duration::ZERO, |ticks| self.holder.time().rate().duration_floor(ticks))
     }
@@ -46,7 +49,7 @@ impl<K: Key> Tenure<K> {
     /// Renews the lease for the next step of the work, and ends the renewals in the background.
     #[inline]
     pub(crate) fn renew(&self) -> Result<Token, Lost> {
-        if let Some(lease) = self.plainly_held() {
+        if let Some(lease) = self.renewed_by_worker() {
             if self.holder.keeper().renewable_for(lease) >= self.holder.terms.enough {
                 return Ok(lease.token());
             }
@@ -64,7 +67,7 @@ impl<K: Key> Tenure<K> {
 
     /// Moves the deadline, if needed, so that the lease is valid for a term at least.
     pub(crate) fn extend(&self) -> Result<Token, Lost> {
-        if let Some(cause) = cause_in(self.state()) {
+        if let Some(cause) = self.cause() {
             return Err(self.lost(cause, Duration::ZERO));
         }
         let lease = self.lease();
@@ -83,7 +86,8 @@ impl<K: Key> Tenure<K> {
 
     /// Returns whether the lease needs no renewal.
     pub(super) fn has_whole_term(&self) -> bool {
-        let (lease, keeper) = (self.lease(), self.holder.keeper());
+        let lease = self.lease();
+        let keeper = self.holder.keeper();
         let left = match keeper.renewable_for(lease) {
             // The lease may have moved to or within the table, which must not decide whether it is renewed.
             0 if lease.token_in_table().is_some() => {
@@ -99,8 +103,8 @@ impl<K: Key> Tenure<K> {
         self.keep_began();
         let terms = &self.holder.terms;
         self.holder.keeper().renew(self.lease(), terms.granted_ticks, terms.margin)?;
-        if self.state() & REPORTS_END != 0 {
-            self.record_renewal();
+        if self.state().reports_end() {
+            record::renewal(self);
         }
         Ok(())
     }
@@ -116,24 +120,25 @@ impl<K: Key> Tenure<K> {
 
     /// Records the end of a lease that its keeper reports as lost, and returns the error for it.
     fn end_as(&self, cause: Cause) -> Lost {
-        // If it was over before, the first cause stays.
+        // If it had ended before, the first cause stays.
         let _ = self.end(cause);
-        self.lost(cause_in(self.state()).unwrap_or(cause), Duration::ZERO)
+        self.lost(self.cause().unwrap_or(cause), Duration::ZERO)
     }
 
-    /// Returns the error for a lease that is over, or ends after `left`.
+    /// Returns the error for a lease that has ended, or ends after `left`.
     #[cold]
     pub(crate) fn lost(&self, cause: Cause, left: Duration) -> Lost {
         Lost::new(cause, left, self.holder.name.to_shared(), self.lease().token())
     }
 
-    /// Returns the tick at which the lease was granted. `None`: it was not granted, or is over.
+    /// Returns the tick at which the lease was granted. `None`: it was not granted, or has ended.
     pub(crate) fn began(&self) -> Option<u64> {
-        // Relaxed: a figure, on which nothing rests.
+        // Relaxed: a metric, on which nothing rests.
         if let Some(began) = self.notes().began.load(Ordering::Relaxed).checked_sub(1) {
             return Some(began);
         }
-        let (lease, keeper) = (self.granted()?, self.holder.keeper());
+        let lease = self.granted()?;
+        let keeper = self.holder.keeper();
         lease.as_remote().map(|remote| remote.began).or_else(|| {
             let remaining = match keeper.valid_for(lease) {
                 0 => keeper.check(lease, 0).ok()?.remaining,
@@ -149,6 +154,69 @@ impl<K: Key> Tenure<K> {
     /// Returns whether the deadline was moved, or was about to be.
     pub(super) fn was_renewed(&self) -> bool {
         // Relaxed: as in `began`.
-        self.state() & HAS_NOTES != 0 && self.notes().began.load(Ordering::Relaxed) != 0
+        self.state().has_notes() && self.notes().began.load(Ordering::Relaxed) != 0
+    }
+}
+
+// ---- revocation and takeover ------------------------------------------------------------------------
+
+impl<K: Key> Tenure<K> {
+    /// Revokes this lease, and no later one on the resource. `false`: it has ended.
+    pub(crate) fn revoke(&self, grace: Duration) -> bool {
+        let terms = &self.holder.terms;
+        self.keep_began();
+        // The deadline is later by the margin, so that the holder has all of the grace.
+        let granted = grace.saturating_add(terms.margin_time);
+        // Mark the cause first, or a concurrent check could report `Expired`. A remote lease
+        // is marked only when the grantor has confirmed the revocation.
+        let marks_first = self.lease().as_remote().is_none() && self.left().is_ok();
+        let is_first = marks_first && !self.state.set_revoked().is_revoked();
+        let is_revoked = self.holder.keeper().revoke(self.lease(), granted, terms.margin);
+        if is_first {
+            if !is_revoked {
+                self.state.clear_revoked();
+            } else if self.state().has_cleanup() {
+                self.wake_watchers();
+            }
+        }
+        if is_revoked {
+            // No timer ends a short lease, so ask for a scan at its new deadline.
+            if let (true, Some(index)) = (self.is_short(), &self.holder.leases.short) {
+                let time = self.holder.time();
+                index.scan_at(time.now().saturating_add(time.ticks_at_most(granted) + 1));
+            }
+            #[cfg(feature = "tracing")]
+            let _after_waking = crate::sync::log::Postpone::new();
+            #[cfg(feature = "tracing")]
+            trace::revocation(self, grace);
+            self.note_revocation();
+            self.report_end();
+        }
+        is_revoked
+    }
+
+    /// Records that the lease is being revoked, and wakes the futures that wait for its end or for an event.
+    pub(crate) fn note_revocation(&self) {
+        let former = self.state.set_revoked();
+        if !former.is_revoked() && former.has_cleanup() {
+            self.wake_watchers();
+        }
+    }
+
+    /// Marks a lease that is about to be taken over, so that a check which finds it replaced reports [`Cause::Taken`].
+    /// Dropping the result ends the lease if it was replaced, and otherwise removes the mark.
+    pub(crate) fn begin_takeover(&self) -> impl Sized {
+        struct Taking<'a, K: Key>(&'a Tenure<K>);
+        impl<K: Key> Drop for Taking<'_, K> {
+            fn drop(&mut self) {
+                panics::in_drop(|| {
+                    if self.0.left().is_ok() {
+                        self.0.state.clear_taken();
+                    }
+                });
+            }
+        }
+        self.state.set_taken();
+        Taking(self)
     }
 }

@@ -5,17 +5,14 @@ use core::task::Waker;
 
 use super::end::Settle;
 use super::lease_cell::LeaseCell;
-use super::marks::{
-    ASKING, AWAITED_BY_READERS, DISMISSED, GRANTED, HAS_CLEANUP, HELD, PHASE, PROVISIONAL, QUEUED,
-    REPORTS_END, SENDING, UNLISTED, asking, cause_in, dismissed,
-};
+use super::record;
+use super::word::{Closed, State, Word};
 use crate::engine::first_try::FirstTry;
 use crate::holder::common::error::{AcquireError, Cause};
 use crate::holder::common::role::Role;
 use crate::holder::state::grant::{Grant, Place};
 use crate::holder::state::holder::{HolderState, Tenure, TenureData};
 use crate::store::key::Key;
-use crate::sync::atomic::{AtomicU64, Ordering};
 use crate::sync::std_arc::Arc;
 use crate::sync::wake::wake_all;
 
@@ -44,12 +41,16 @@ impl<K: Key> Tenure<K> {
         key: K,
         role: Role,
     ) -> Result<Self, (Self, FirstTry)> {
-        Self::attempt(Self::insert(holder, key, LeaseCell::new, asking(role)), asking(role))
+        let asked = State::request(role);
+        let tenure = Self::insert(holder, key, LeaseCell::new, asked);
+        Self::attempt(tenure, asked)
     }
 
+    /// Tries the backend once for a published request whose state was `asked`. Returns as [`start`](Self::start) does.
     #[inline(always)]
-    pub(in crate::holder) fn attempt(tenure: Self, asked: u64) -> Result<Self, (Self, FirstTry)> {
+    pub(in crate::holder) fn attempt(tenure: Self, asked: State) -> Result<Self, (Self, FirstTry)> {
         let holder = &*tenure.holder;
+        // Such a request needs `admit`, which is left to the slow path.
         if holder.is_ended() || holder.leases.flags.is_watched_or_closed() {
             return Err((tenure, FirstTry::Skipped));
         }
@@ -58,11 +59,8 @@ impl<K: Key> Tenure<K> {
         // SAFETY: the state lets no other thread read the cell yet.
         let first = unsafe { tenure.lease.write(|cell| holder.backend().first_try(&tenure, cell)) };
         mem::forget(on_panic);
-        let state = &tenure.state;
-        let held = asked & !PHASE | HELD | GRANTED;
-        // Release: a thread that finds it held finds the lease. Relaxed on failure: the caller uses `hold`.
-        let hold = || state.compare_exchange(asked, held, Ordering::Release, Ordering::Relaxed);
-        if matches!(first, FirstTry::Granted) && hold().is_ok() {
+        // Publish the lease. If another thread has changed the state meanwhile, the caller does that with `hold`.
+        if matches!(first, FirstTry::Granted) && tenure.state.try_hold(asked) {
             return Ok(tenure);
         }
         Err((tenure, first))
@@ -73,24 +71,24 @@ impl<K: Key> Tenure<K> {
         mut holder: Arc<HolderState<K>>,
         key: K,
         lease: impl FnOnce() -> LeaseCell,
-        state: u64,
+        state: State,
     ) -> Self {
-        let vacancy = holder.vacancy();
-        let data = TenureData { holder, key, lease: lease(), state: AtomicU64::new(state) };
+        let slot = holder.claim_slot();
+        let data = TenureData { holder, key, lease: lease(), state: Word::new(state) };
         // SAFETY: the slot is of this holder's roster.
-        unsafe { vacancy.publish(data) }
+        unsafe { slot.publish(data) }
     }
 
     /// Returns the tenure of a lease that [nothing else can want](crate::holder::state::unshared), and so needed no
     /// request. Its holder does not list it: the caller [ends](Self::end_for_holder) it with the holder.
     #[inline]
     pub(crate) fn unshared(holder: Arc<HolderState<K>>, key: K, lease: Grant) -> Self {
-        Self::insert(holder, key, || LeaseCell::with(lease), HELD | GRANTED | UNLISTED)
+        Self::insert(holder, key, || LeaseCell::with(lease), State::UNSHARED_LEASE)
     }
 
     /// Begins a request whose lease is not reported until it is [confirmed](Self::confirm).
     pub(crate) fn provisional(permit_holder: Arc<HolderState<K>>, key: K, role: Role) -> Self {
-        Self::insert(permit_holder, key, LeaseCell::new, asking(role) | PROVISIONAL)
+        Self::insert(permit_holder, key, LeaseCell::new, State::request(role).provisional())
     }
 
     /// Checks a new request against what its holder and its leases were told before they could find it.
@@ -107,6 +105,33 @@ impl<K: Key> Tenure<K> {
             self.report_end();
         }
         Ok(())
+    }
+
+    /// Like [`admit`](Self::admit), for a short lease that is published already. After an error the caller releases it.
+    pub(crate) fn admit_short(&self) -> Result<(), AcquireError> {
+        if let Err(error) = self.admit() {
+            // If this fails, another thread has ended the lease and reported that. So the request counts as granted.
+            if self.state.withdraw() {
+                return Err(error);
+            }
+        }
+        if self.holder.leases.flags.is_recorded() {
+            record::lease(self);
+        }
+        Ok(())
+    }
+
+    /// Has the index count the tenure as a user of the table, unless it does already.
+    ///
+    /// A request is counted before it uses the table, and a short lease before it is promoted. Both stay counted until they
+    /// are dropped.
+    pub(crate) fn count_in_index(&self) {
+        if let (None, Some(index)) = (self.counted(), &self.holder.leases.short) {
+            let counted = index.count(index.hash(&self.key));
+            if !self.state.set_counted(counted) {
+                index.uncount(counted);
+            }
+        }
     }
 }
 
@@ -126,14 +151,11 @@ impl<K: Key> Tenure<K> {
     pub(crate) unsafe fn queue(&self, place: Place) -> bool {
         // SAFETY: by the contract, the state lets no other thread read the cell.
         unsafe { self.lease.set_place(place) };
-        let queued =
-            |state| (state & (PHASE | AWAITED_BY_READERS) == ASKING).then_some(state | QUEUED);
-        // Release: publishes the place. Relaxed on failure: the caller reads the state again.
-        let queued = self.state.fetch_update(Ordering::Release, Ordering::Relaxed, queued);
-        if queued.is_ok_and(|state| state & REPORTS_END != 0) {
-            self.record_wait();
+        let Some(former) = self.state.enqueue() else { return false };
+        if former.reports_end() {
+            record::wait(self);
         }
-        queued.is_ok()
+        true
     }
 
     /// Takes back the request's place in a queue, if it has one. Fails if the request was ended or closed.
@@ -142,15 +164,11 @@ impl<K: Key> Tenure<K> {
     ///
     /// The caller is the request's future.
     pub(crate) unsafe fn take_place(&self) -> Result<Option<Place>, AcquireError> {
-        let take = |state| (state & QUEUED != 0).then_some(state & !QUEUED);
-        // Relaxed: the future wrote the place itself. Acquire on failure: as in `state`.
-        match self.state.fetch_update(Ordering::Relaxed, Ordering::Acquire, take) {
-            // SAFETY: this thread cleared the mark.
-            Ok(_) => Ok(Some(unsafe { self.lease.place() })),
-            Err(state) if cause_in(state).is_some() => Err(AcquireError::HolderEnded),
-            Err(state) if state & (DISMISSED | AWAITED_BY_READERS) != 0 => {
-                Err(AcquireError::Closed)
-            }
+        match self.state.dequeue() {
+            // SAFETY: this thread has cleared `QUEUED`.
+            Ok(()) => Ok(Some(unsafe { self.lease.place() })),
+            Err(state) if state.cause().is_some() => Err(AcquireError::HolderEnded),
+            Err(state) if state.is_closed() => Err(AcquireError::Closed),
             Err(_) => Ok(None),
         }
     }
@@ -158,21 +176,13 @@ impl<K: Key> Tenure<K> {
     /// Dismisses a waiting request because the leases are closed. For any other tenure, makes the readers of ends wait
     /// for its end.
     pub(in crate::holder) fn close(&self) {
+        // Count the end first, as another thread may send it as soon as the state has changed.
         let pending = self.holder.leases.readers.add_pending();
-        let close = |state| match state & (QUEUED | DISMISSED | AWAITED_BY_READERS) {
-            QUEUED => Some(dismissed(state)),
-            0 if cause_in(state).is_none() || state & SENDING != 0 => {
-                Some(state | AWAITED_BY_READERS)
-            }
-            // Another call has closed it, or it has no end left to send.
-            _ => None,
-        };
-        // AcqRel, Acquire: pairs with `queue`; and as in `state`.
-        match self.state.fetch_update(Ordering::AcqRel, Ordering::Acquire, close) {
-            // SAFETY: this thread dismissed it.
-            Ok(state) if state & QUEUED != 0 => wake_all(unsafe { self.leave_queue() }),
-            Ok(_) => pending.keep(),
-            Err(_) => {}
+        match self.state.close() {
+            // SAFETY: this thread has dismissed it.
+            Closed::Dismissed => wake_all(unsafe { self.leave_queue() }),
+            Closed::Awaited => pending.keep(),
+            Closed::Already => {}
         }
     }
 
@@ -180,7 +190,7 @@ impl<K: Key> Tenure<K> {
     ///
     /// # Safety
     ///
-    /// The caller has replaced [`QUEUED`] by [`DISMISSED`].
+    /// The caller has dismissed the request.
     #[cold]
     pub(super) unsafe fn leave_queue(&self) -> Option<Waker> {
         let _settle = Settle(self);
@@ -220,11 +230,9 @@ impl<K: Key> Tenure<K> {
     /// The caller is the request's future, and has just stored a lease.
     #[inline(always)]
     pub(crate) unsafe fn hold(&self) -> Option<bool> {
-        let held = |state| (state & PHASE == ASKING).then_some(state & !PHASE | HELD | GRANTED);
-        // AcqRel, Acquire: a thread that finds it held finds the lease; and as in `state`.
-        match self.state.fetch_update(Ordering::AcqRel, Ordering::Acquire, held) {
-            Ok(state) => Some(state & (HAS_CLEANUP | REPORTS_END) != 0),
-            Err(_) => {
+        match self.state.hold() {
+            Some(former) => Some(former.is_reported()),
+            None => {
                 // SAFETY: by the contract.
                 unsafe { self.release_stored() };
                 None
@@ -244,7 +252,7 @@ impl<K: Key> Tenure<K> {
         self.holder.keeper().release(lease);
     }
 
-    /// Keeps the tenure off the fast path of [`discard`](Pooled::discard), which would leak a remote grant.
+    /// Keeps the tenure off the fast path of [`discard`](crate::holder::state::roster::Pooled::discard), which would leak a remote grant.
     pub(crate) fn expect_remote_grant(&self) {
         self.use_notes();
     }
@@ -252,13 +260,13 @@ impl<K: Key> Tenure<K> {
     /// Reports a lease that was just granted, for whose end something waits already.
     #[cold]
     pub(crate) fn report_grant(&self) {
-        self.record_grant();
+        record::grant(self);
         self.report_end();
     }
 
+    /// Makes reports include a [provisional](Self::provisional) lease.
     pub(crate) fn confirm(&self) {
-        // Relaxed: the mark only filters reports.
-        self.state.fetch_and(!PROVISIONAL, Ordering::Relaxed);
-        self.record_grant();
+        self.state.confirm();
+        record::grant(self);
     }
 }

@@ -2,7 +2,7 @@
 
 use core::ptr::{self, NonNull};
 
-use super::marks::{COUNTED, GRANTED, HAS_CLEANUP, HAS_NOTES, SHORT, spot_in};
+use super::word::State;
 use crate::holder::common::deadline::Deadline;
 use crate::holder::index::short_lease::ShortLease;
 use crate::holder::state::holder::{HolderState, Tenure, TenureData};
@@ -24,10 +24,16 @@ pub(crate) struct Notes {
     pub(super) began: Count,
     /// Tells a [`WeakTenure`] whether the slot has been reused.
     generation: Count,
-    extras: OnceBox<Lock<Extras>>,
+    pub(super) extras: OnceBox<Lock<Extras>>,
 }
 
 impl Notes {
+    #[inline]
+    pub(super) fn generation(&self) -> u64 {
+        // Relaxed: it changes only while the slot is private.
+        self.generation.load(Ordering::Relaxed)
+    }
+
     /// Prepares the notes for the slot's next tenure. Returns the extras to drop, unless that tenure may `reuse` them.
     ///
     /// # Safety
@@ -49,12 +55,12 @@ impl Notes {
 /// The slots of a roster up to this index keep their extras, so that watching a lease allocates nothing.
 const REUSED_EXTRAS: usize = 1024;
 
-/// What watchers and background renewals need. Without the mark [`HAS_CLEANUP`], it has no waker and no timer.
+/// What watchers and background renewals need. It has a waker or a timer only if the state [has cleanup](State::has_cleanup).
 #[derive(Default)]
 pub(crate) struct Extras {
     /// Of futures that wait for the end of the lease, or for its revocation.
     pub(super) wakers: Wakers,
-    /// With the mark [`RENEWED_IN_BACKGROUND`], the lease is renewed until this tick.
+    /// The tick at which renewals in the background stop.
     pub(super) renewed_until: u64,
     /// The next renewal in the background, while it has no timer: its tick, and the process that asked for it.
     pub(super) renewal_due: Option<(u64, u64)>,
@@ -79,18 +85,18 @@ unsafe impl<K: Key> Pooled for TenureData<K> {
         // SAFETY: by the contract. Each field is read once, and `lease` is not used after `free`.
         let (holder, key, state, lease) = unsafe {
             let Self { holder, key, state, lease } = &*value;
-            (ptr::read(holder), ptr::read(key), ptr::read(state).into_inner(), lease)
+            (ptr::read(holder), ptr::read(key), ptr::read(state).into_state(), lease)
         };
-        if state & (HAS_NOTES | HAS_CLEANUP | COUNTED) == 0 {
+        if !state.has_slow_drop() {
             free(&holder.roster);
-        } else if state & SHORT != 0 {
+        } else if state.is_short() {
             // SAFETY: a short lease is written before its tenure is published.
             let promoted = unsafe { lease.get() }.short().and_then(ShortLease::handle_to_free);
             // SAFETY: by the contract.
             unsafe { Self::discard_marked(&holder, state, promoted, index, free) };
         } else {
             // SAFETY: the mark says that there is a lease, and no reference to it is left.
-            let owned = (state & GRANTED != 0).then(|| unsafe { lease.take_owned() });
+            let owned = state.is_granted().then(|| unsafe { lease.take_owned() });
             // SAFETY: by the contract.
             unsafe { Self::discard_owning(&holder, state, owned.flatten(), index, free) };
         }
@@ -109,7 +115,7 @@ impl<K: Key> TenureData<K> {
     #[inline(never)]
     unsafe fn discard_owning(
         holder: &HolderState<K>,
-        state: u64,
+        state: State,
         _remote: Option<Arc<Deadline>>,
         index: usize,
         free: impl FnOnce(&Roster<Self>),
@@ -126,21 +132,21 @@ impl<K: Key> TenureData<K> {
     #[inline(never)]
     unsafe fn discard_marked(
         holder: &HolderState<K>,
-        state: u64,
+        state: State,
         promoted: Option<NonNull<Handle>>,
         index: usize,
         free: impl FnOnce(&Roster<Self>),
     ) {
         // SAFETY: by the contract, nothing refers to the box any more.
         drop(promoted.map(|handle| unsafe { Box::from_raw(handle.as_ptr()) }));
-        if let (Some(spot), Some(index)) = (spot_in(state), &holder.leases.short) {
+        if let (Some(counted), Some(index)) = (state.counted(), &holder.leases.short) {
             // Nothing is left in the table: whoever releases a tenure's lease has a reference to the tenure.
-            index.uncount(spot);
+            index.uncount(counted);
         }
-        if state & (HAS_NOTES | HAS_CLEANUP) == 0 {
+        if !state.has_used_notes() {
             return free(&holder.roster);
         }
-        let reuse = state & HAS_CLEANUP == 0 && index < REUSED_EXTRAS;
+        let reuse = !state.has_cleanup() && index < REUSED_EXTRAS;
         // SAFETY: only references to the tenure use its notes.
         let extras = unsafe { holder.roster.notes(index).reset(reuse) };
         free(&holder.roster);
@@ -156,46 +162,13 @@ pub(crate) struct WeakTenure<K: Key> {
 }
 
 impl<K: Key> WeakTenure<K> {
+    pub(crate) fn new(tenure: &Tenure<K>) -> Self {
+        let holder = Arc::downgrade(&tenure.holder);
+        Self { holder, index: tenure.index(), generation: tenure.serial() }
+    }
+
     pub(crate) fn upgrade(&self) -> Option<Tenure<K>> {
         let tenure = self.holder.upgrade()?.roster.get(self.index)?;
-        (tenure.generation() == self.generation).then_some(tenure)
-    }
-}
-
-impl<K: Key> Tenure<K> {
-    pub(crate) fn downgrade(&self) -> WeakTenure<K> {
-        let holder = Arc::downgrade(&self.holder);
-        WeakTenure { holder, index: self.index(), generation: self.serial() }
-    }
-
-    /// Returns the generation of the slot, and makes sure that its next tenure has another one.
-    pub(crate) fn serial(&self) -> u64 {
-        self.use_notes();
-        self.generation()
-    }
-
-    fn generation(&self) -> u64 {
-        // Relaxed: it changes only while the slot is private.
-        self.notes().generation.load(Ordering::Relaxed)
-    }
-
-    pub(super) fn notes(&self) -> &Notes {
-        self.roster().notes(self.index())
-    }
-
-    /// Returns the notes for writing, so they are reset with the slot.
-    pub(super) fn use_notes(&self) -> &Notes {
-        // Relaxed: only the thread that drops the last reference reads the mark.
-        self.state.fetch_or(HAS_NOTES, Ordering::Relaxed);
-        self.notes()
-    }
-
-    /// Returns the extras, and makes them if there are none.
-    #[inline]
-    pub(super) fn extras(&self) -> &Lock<Extras> {
-        self.notes().extras.get_or_init(|| {
-            self.use_notes();
-            Lock::new(Extras::default())
-        })
+        (tenure.notes().generation() == self.generation).then_some(tenure)
     }
 }

@@ -31,6 +31,7 @@ use crate::holder::index::short_lease::{Ending, Whereabouts};
 use crate::holder::state::grant::{Apart, Grant};
 use crate::holder::state::holder::{HolderState, Tenure, Waits};
 use crate::holder::state::leases::LeasesState;
+use crate::holder::state::roster::IfClaimed;
 use crate::id::{HolderId, Token};
 use crate::store::key::Key;
 use crate::store::key_text::text_of;
@@ -120,56 +121,54 @@ impl<K: Key> LeasesState<K> {
     }
 }
 
-impl<K: Key> Tenure<K> {
-    /// Emits an event for the end of a lease that was neither released nor expired. The table reports those that
-    /// expire, if it has them.
-    pub(crate) fn trace_loss(&self, cause: Cause) {
-        // The process that holds a lease reports its loss, not those that observe it.
-        let is_unshared = matches!(self.lease(), Grant::Apart(Apart::Unshared { .. }));
-        let is_shadow = || matches!(cause, Cause::Gone | Cause::Unreachable) && is_unshared;
-        let has_expired = match cause {
-            Cause::Expired => !matches!(self.lease(), Grant::Table(_)) && !self.is_short(),
-            // The grantor's promise has expired.
-            Cause::Unreachable => self.lease().as_remote().is_some(),
-            _ => false,
-        };
-        if has_expired {
-            self.trace_expiry();
-        }
-        if !matches!(cause, Cause::Released | Cause::Expired) && !is_shadow() {
-            self.trace(Event::Lost(cause));
-        }
+/// Emits an event for the end of a lease that was neither released nor expired. The table reports those that
+/// expire, if it has them.
+pub(crate) fn loss<K: Key>(tenure: &Tenure<K>, cause: Cause) {
+    // The process that holds a lease reports its loss, not those that observe it.
+    let is_unshared = matches!(tenure.lease(), Grant::Apart(Apart::Unshared { .. }));
+    let is_shadow = || matches!(cause, Cause::Gone | Cause::Unreachable) && is_unshared;
+    let has_expired = match cause {
+        Cause::Expired => !matches!(tenure.lease(), Grant::Table(_)) && !tenure.is_short(),
+        // The grantor's promise has expired.
+        Cause::Unreachable => tenure.lease().as_remote().is_some(),
+        _ => false,
+    };
+    if has_expired {
+        expiry(tenure);
     }
+    if !matches!(cause, Cause::Released | Cause::Expired) && !is_shadow() {
+        emit(tenure, Event::Lost(cause));
+    }
+}
 
-    /// Emits an event for a short lease that expired and was released before it reached the table, which would have.
-    pub(crate) fn trace_short_expiry(&self) {
-        let place = self.lease().short().and_then(|short| short.peek());
-        if matches!(place, Some(Whereabouts::Ended(Ending::Released)))
-            && self.cause() == Some(Cause::Expired)
-        {
-            self.trace_expiry();
-        }
+/// Emits an event for a short lease that expired and was released before it reached the table, which would have.
+pub(crate) fn short_expiry<K: Key>(tenure: &Tenure<K>) {
+    let place = tenure.lease().short().and_then(|short| short.peek());
+    if matches!(place, Some(Whereabouts::Ended(Ending::Released)))
+        && tenure.cause() == Some(Cause::Expired)
+    {
+        expiry(tenure);
     }
+}
 
-    /// Emits an event for a lease that expired outside the table. It has no token unless its request has collected it.
-    pub(in crate::holder) fn trace_expiry(&self) {
-        self.trace(Event::Expired);
-    }
+/// Emits an event for a lease that expired outside the table. It has no token unless its request has collected it.
+pub(in crate::holder) fn expiry<K: Key>(tenure: &Tenure<K>) {
+    emit(tenure, Event::Expired);
+}
 
-    /// Emits an event for a lease that expired during the work.
-    pub(crate) fn trace_overrun(&self) {
-        self.trace(Event::Overrun);
-    }
+/// Emits an event for a lease that expired during the work.
+pub(crate) fn overrun<K: Key>(tenure: &Tenure<K>) {
+    emit(tenure, Event::Overrun);
+}
 
-    /// Emits an event for the beginning of a revocation.
-    pub(crate) fn trace_revocation(&self, grace: Duration) {
-        self.trace(Event::Revoked { grace });
-    }
+/// Emits an event for the beginning of a revocation.
+pub(crate) fn revocation<K: Key>(tenure: &Tenure<K>, grace: Duration) {
+    emit(tenure, Event::Revoked { grace });
+}
 
-    fn trace(&self, event: Event) {
-        let token = self.granted().map(|lease| lease.token());
-        event.emit(Some(self.holder.name.to_shared()), text_of(&self.key), token);
-    }
+fn emit<K: Key>(tenure: &Tenure<K>, event: Event) {
+    let token = tenure.granted().map(|lease| lease.token());
+    event.emit(Some(tenure.holder.name.to_shared()), text_of(&tenure.key), token);
 }
 
 /// A search for a deadlock follows at most so many requests, so that queueing takes constant time.
@@ -207,65 +206,68 @@ impl<K: Key> HolderState<K> {
     }
 }
 
-impl<K: Key> Tenure<K> {
-    /// Emits an event if this request, which begins to wait, closes a circle of holders that wait for each other.
-    pub(crate) fn trace_deadlock(&self) {
-        // Do not ask `tracing::enabled!` first. It is false if only a `log` logger listens, and a per-layer filter
-        // applies its verdict to the thread's next event, which would be the application's.
-        if self.role() != Role::Plain {
-            return;
-        }
-        // First, so that of two requests that close a circle at once, at least one finds the other.
-        self.holder.root().add_wait(self.id());
-        let Some(cycle) = self.find_cycle() else { return };
-        let steps = cycle.iter().zip(cycle.iter().cycle().skip(1));
-        let texts = steps.map(|(waiter, next)| {
-            let key = text_of(&waiter.key).unwrap_or_else(|| "a resource".to_owned());
-            format!("{} waits for {key}, which {} has", &*waiter.holder.name, &*next.holder.name)
-        });
-        let circle = texts.collect::<Vec<_>>().join("; ");
-        let holder = self.holder.name.to_shared();
-        log::emit(Box::new(move || {
-            warn!(holder = &*holder, circle, "holders wait for each other");
-        }));
+/// Emits an event if this request, which begins to wait, closes a circle of holders that wait for each other.
+pub(crate) fn deadlock<K: Key>(tenure: &Tenure<K>) {
+    // Do not ask `tracing::enabled!` first. It is false if only a `log` logger listens, and a per-layer filter
+    // applies its verdict to the thread's next event, which would be the application's.
+    if tenure.role() != Role::Plain {
+        return;
     }
+    // First, so that of two requests that close a circle at once, at least one finds the other.
+    tenure.holder.root().add_wait(tenure.id());
+    let Some(cycle) = find_cycle(tenure) else { return };
+    let steps = cycle.iter().zip(cycle.iter().cycle().skip(1));
+    let texts = steps.map(|(waiter, next)| {
+        let key = text_of(&waiter.key).unwrap_or_else(|| "a resource".to_owned());
+        format!("{} waits for {key}, which {} has", &*waiter.holder.name, &*next.holder.name)
+    });
+    let circle = texts.collect::<Vec<_>>().join("; ");
+    let holder = tenure.holder.name.to_shared();
+    log::emit(Box::new(move || {
+        warn!(holder = &*holder, circle, "holders wait for each other");
+    }));
+}
 
-    /// Searches breadth first for a chain of requests from this one back to its holder.
-    fn find_cycle(&self) -> Option<Vec<Self>> {
-        let leases = &self.holder.leases;
-        // Each request, with the index of the one that waits for its holder.
-        let (mut requests, mut visited) = (vec![(self.clone(), None)], HashSet::new());
-        let mut budget = SEARCH_MAX;
-        for at in 0.. {
-            let request = &requests.get(at)?.0;
-            let id = leases
-                .rival_id(&request.key)
-                .or_else(|| leases.local()?.inspect(&request.key)?.holder);
-            // A request that was handed the key waits for nobody.
-            let Some(owner) = id
-                .filter(|id| *id != request.id())
-                .and_then(|id| leases.plain_by_id(id, &request.key))
-            else {
-                continue;
-            };
-            if owner.holder.identity() == self.holder.identity() {
-                // Tasks that share a holder often wait for each other.
-                if at == 0 {
-                    return None;
-                }
-                let chain = iter::successors(Some(at), |at| requests[*at].1);
-                let mut cycle: Vec<_> = chain.map(|at| requests[at].0.clone()).collect();
-                cycle.reverse();
-                return Some(cycle);
+/// Returns the id of the request that has a key in the index.
+fn holder_in_index<K: Key>(leases: &LeasesState<K>, key: &K) -> Option<HolderId> {
+    let hash = leases.short.as_ref()?.hash(key);
+    Some(leases.occupant_of(key, hash, IfClaimed::Ignore)?.tenure.id())
+}
+
+/// Searches breadth first for a chain of requests from this one back to its holder.
+fn find_cycle<K: Key>(tenure: &Tenure<K>) -> Option<Vec<Tenure<K>>> {
+    let leases = &tenure.holder.leases;
+    // Each request, with the index of the one that waits for its holder.
+    let mut requests = vec![(tenure.clone(), None)];
+    let mut visited = HashSet::new();
+    let mut budget = SEARCH_MAX;
+    for at in 0.. {
+        let request = &requests.get(at)?.0;
+        let id = holder_in_index(leases, &request.key)
+            .or_else(|| leases.local()?.inspect(&request.key)?.holder);
+        // A request that was handed the key waits for nobody.
+        let Some(owner) =
+            id.filter(|id| *id != request.id()).and_then(|id| leases.plain_by_id(id, &request.key))
+        else {
+            continue;
+        };
+        if owner.holder.identity() == tenure.holder.identity() {
+            // Tasks that share a holder often wait for each other.
+            if at == 0 {
+                return None;
             }
-            if visited.insert(owner.holder.identity()) {
-                let ids = owner.holder.root().newest_waits(budget);
-                budget -= ids.len();
-                requests.extend(
-                    ids.into_iter().filter_map(|id| Some((owner.holder.waiter(id)?, Some(at)))),
-                );
-            }
+            let chain = iter::successors(Some(at), |at| requests[*at].1);
+            let mut cycle: Vec<_> = chain.map(|at| requests[at].0.clone()).collect();
+            cycle.reverse();
+            return Some(cycle);
         }
-        None
+        if visited.insert(owner.holder.identity()) {
+            let ids = owner.holder.root().newest_waits(budget);
+            budget -= ids.len();
+            requests.extend(
+                ids.into_iter().filter_map(|id| Some((owner.holder.waiter(id)?, Some(at)))),
+            );
+        }
     }
+    None
 }

@@ -13,62 +13,49 @@
 //! | race | decided by |
 //! |---|---|
 //! | a mark against a scan | The lease is marked and then reads when the next scan is due. A scan resets that tick and then reads the marks. All four steps are sequentially consistent |
-//! | a mark against leaving the index | A thread that promotes or reclaims a lease first sets [`TIMED`] in the same word. It finds the mark, or the marker finds the bit |
+//! | a mark against leaving the index | A thread that promotes or reclaims a lease first sets [`Interest::Timers`] in the same word. It finds the mark, or the marker finds the bit |
 
 use core::task::{Poll, Waker};
 use core::time::Duration;
 
-use super::marks::{
-    HAS_CLEANUP, HAS_NOTES, HELD, PHASE, RENEWED_IN_BACKGROUND, REPORTS_END, SETTLED, SHORT, TIMED,
-    UNLISTED, cause_in,
-};
-use super::storage::Extras;
+use super::storage::{Extras, WeakTenure};
+use super::word::{Interest, State};
 use crate::holder::common::error::Cause;
 use crate::holder::index::buckets::ShortIndex;
 use crate::holder::index::short_lease::ShortLease;
+use crate::holder::state::grant::Grant;
 use crate::holder::state::holder::Tenure;
 use crate::holder::state::leases::LeasesState;
+use crate::holder::state::roster::IfClaimed;
 use crate::store::key::Key;
 use crate::sync::atomic::Ordering;
 use crate::sync::std_arc::Arc;
 use crate::sync::std_atomic::AtomicBool;
 use crate::sync::wake::{wake_all, waker_fn, weak_waker};
-use crate::sync::{fork, panics, seq_cst};
-
-/// The marks of a lease that something must happen to at some tick.
-const WATCHED: u64 = HAS_CLEANUP | REPORTS_END | RENEWED_IN_BACKGROUND;
+use crate::sync::{fork, panics};
 
 // ---- watchers ---------------------------------------------------------------------------------------
 
 impl<K: Key> Tenure<K> {
-    /// Sets marks, and returns the state before.
-    #[inline]
-    fn mark(&self, marks: u64) -> u64 {
-        // SeqCst: see the head of this file. Also, a thread that ends the lease finds the reader for which it is marked.
-        let state = self.state.fetch_or(marks, Ordering::SeqCst);
-        seq_cst();
-        state
-    }
-
     /// Returns the lease and its index, if in this state the scans stand in for its timers.
     #[inline]
-    fn scanned(&self, state: u64) -> Option<(&ShortLease, &ShortIndex)> {
-        let lease =
-            self.granted_in(state).filter(|_| state & (PHASE | SHORT | TIMED) == HELD | SHORT);
+    fn scanned(&self, state: State) -> Option<(&ShortLease, &ShortIndex)> {
+        let lease = self.granted_in(state).filter(|_| state.relies_on_scans());
         lease?.short().zip(self.holder.leases.short.as_ref())
     }
 
     /// Marks the lease, so that its end is found in time and sent to the readers of ends, also if the worker hangs. If
     /// it is granted only later, `hold` finds the mark.
     pub(crate) fn report_end(&self) {
-        self.schedule_end_check(self.mark(REPORTS_END));
+        self.schedule_end_check(self.state.add_interest(Interest::Report));
     }
 
     /// Makes the sweeper check the lease when its term has passed, or before. Ends it if it has expired already.
     #[inline]
-    fn schedule_end_check(&self, state: u64) {
+    fn schedule_end_check(&self, state: State) {
         if let Some((short, index)) = self.scanned(state) {
-            let (until, margin) = (short.deadline.load(), self.holder.terms.margin);
+            let until = short.deadline.load();
+            let margin = self.holder.terms.margin;
             if until.renewable_for(self.holder.time().now()) > margin {
                 return index.scan_at(until.time() - margin);
             }
@@ -91,7 +78,7 @@ impl<K: Key> Tenure<K> {
     /// Sets a timer by which the sweeper checks the lease at a tick, or before.
     fn schedule_check(&self, tick: u64) {
         let mut extras = self.extras().lock();
-        if cause_in(self.mark(HAS_CLEANUP)).is_none() {
+        if self.state.add_interest(Interest::Cleanup).cause().is_none() {
             extras.check.set(&self.holder.leases.time, tick, || waker(self, Self::run_check));
         }
     }
@@ -105,22 +92,21 @@ impl<K: Key> Tenure<K> {
         self.unmark_if_clean(&extras);
         drop(extras);
         let state = self.state();
-        if is_watched || state & (RENEWED_IN_BACKGROUND | REPORTS_END) != 0 {
+        if is_watched || state.is_renewed_in_background() || state.reports_end() {
             self.schedule_end_check(state);
         }
     }
 
-    /// Removes [`HAS_CLEANUP`] if there is nothing to clean up. That mark changes only under the lock of the extras.
+    /// Undoes [`Interest::Cleanup`] if the extras, which the caller has locked, have nothing to clean up.
     #[inline]
     fn unmark_if_clean(&self, extras: &Extras) {
         if extras.wakers.is_empty() && !extras.check.is_set() && !extras.renewal.is_set() {
-            // Relaxed: the lock has what the mark stands for.
-            self.state.fetch_and(!HAS_CLEANUP, Ordering::Relaxed);
+            self.state.clear_cleanup();
         }
     }
 
     /// Registers a future, which is woken when the lease is revoked and when it ends. Returns the state after that.
-    pub(crate) fn watch(&self, waker_index: &mut Option<usize>, waker: &Waker) -> u64 {
+    pub(crate) fn watch(&self, waker_index: &mut Option<usize>, waker: &Waker) -> State {
         let extras = self.extras();
         if waker_index.is_some() && extras.lock().wakers.has(*waker_index, waker) {
             return self.state();
@@ -128,10 +114,11 @@ impl<K: Key> Tenure<K> {
         let waker = waker.clone();
         let mut extras = extras.lock();
         let replaced = extras.wakers.keep(waker_index, waker);
-        let (state, has_timer) = (self.mark(HAS_CLEANUP), extras.check.is_set());
+        let state = self.state.add_interest(Interest::Cleanup);
+        let has_timer = extras.check.is_set();
         drop(extras);
         drop(replaced);
-        if cause_in(state).is_none() && !has_timer {
+        if state.cause().is_none() && !has_timer {
             self.schedule_end_check(state);
         } else if self.granted_in(state).is_some() {
             // The timer may be due already.
@@ -154,7 +141,7 @@ impl<K: Key> Tenure<K> {
 
     /// Returns the cause of the end, or registers a future for it.
     pub(crate) fn poll_end(&self, waker_index: &mut Option<usize>, waker: &Waker) -> Poll<Cause> {
-        let cause = cause_in(self.state()).or_else(|| cause_in(self.watch(waker_index, waker)));
+        let cause = self.cause().or_else(|| self.watch(waker_index, waker).cause());
         if cause.is_some() {
             self.unwatch(waker_index);
         }
@@ -165,10 +152,10 @@ impl<K: Key> Tenure<K> {
     /// the holder, this waits until the table has the release.
     pub(crate) fn poll_over(&self, waker_index: &mut Option<usize>, waker: &Waker) -> Poll<()> {
         let state = self.watch(waker_index, waker);
-        match cause_in(state) {
-            _ if state & SETTLED != 0 => {}
+        match state.cause() {
+            _ if state.is_settled() => {}
             None => return Poll::Pending,
-            Some(Cause::Released | Cause::HolderEnded) if state & UNLISTED == 0 => {
+            Some(Cause::Released | Cause::HolderEnded) if !state.is_unlisted() => {
                 return Poll::Pending;
             }
             Some(_) => {}
@@ -200,16 +187,18 @@ impl<K: Key> Tenure<K> {
 impl<K: Key> Tenure<K> {
     /// Renews the lease in the background until `limit` has passed.
     pub(crate) fn renew_in_background(&self, limit: Duration) {
-        let (leases, now) = (&self.holder.leases, self.holder.time().now());
+        let leases = &self.holder.leases;
+        let now = self.holder.time().now();
         let soon = now.saturating_add(self.holder.terms.third);
         let mut extras = self.extras().lock();
         extras.renewed_until = now.saturating_add(leases.rate.ticks_floor(limit));
-        if self.scanned(self.mark(RENEWED_IN_BACKGROUND | HAS_NOTES)).is_none() {
+        if self.scanned(self.state.add_interest(Interest::Renewal)).is_none() {
             return self.schedule_renewal(&mut extras, now, soon);
         }
         // As with a timer, an earlier call may have made a renewal due sooner.
         let due = extras.renewal_due.map(|(due, _)| due).filter(|due| *due > now);
-        let (due, process) = (due.map_or(soon, |due| due.min(soon)), fork::process());
+        let due = due.map_or(soon, |due| due.min(soon));
+        let process = fork::process();
         extras.renewal_due = Some((due, process));
         drop(extras);
         let scan = || weak_waker(Arc::downgrade(leases), |leases| leases.scan_for_renewals());
@@ -229,15 +218,14 @@ impl<K: Key> Tenure<K> {
 
     /// Ends the renewals in the background, if there are any.
     pub(super) fn stop_renewing(&self) {
-        if self.state() & RENEWED_IN_BACKGROUND != 0 {
-            // Relaxed: a renewal that misses this was under way already.
-            self.state.fetch_and(!RENEWED_IN_BACKGROUND, Ordering::Relaxed);
+        if self.state().is_renewed_in_background() {
+            self.state.clear_renewal();
         }
     }
 
     /// Sets the timer for the next renewal in the background, unless it fires by that tick anyway.
     fn schedule_renewal(&self, extras: &mut Extras, now: u64, tick: u64) {
-        if cause_in(self.mark(HAS_CLEANUP)).is_none() {
+        if self.state.add_interest(Interest::Cleanup).cause().is_none() {
             let time = &self.holder.leases.time;
             extras.renewal.set_renewal(time, now, tick, &|| waker(self, Self::run_renewal));
         }
@@ -250,8 +238,8 @@ impl<K: Key> Tenure<K> {
         let now = self.holder.time().now();
         let mut extras = self.extras().lock();
         extras.renewal.clear();
-        let is_renewed =
-            self.state() & (PHASE | RENEWED_IN_BACKGROUND) == HELD | RENEWED_IN_BACKGROUND;
+        let state = self.state();
+        let is_renewed = state.is_held() && state.is_renewed_in_background();
         let is_wanted = is_renewed && extras.renewed_until > now;
         self.unmark_if_clean(&extras);
         drop(extras);
@@ -272,15 +260,17 @@ impl<K: Key> Tenure<K> {
     /// Sets the timers that a short lease has left to the scans, and makes it set its own from now on.
     #[cold]
     pub(crate) fn use_timers(&self) {
-        let state = self.mark(TIMED);
-        let Some((short, _)) = self.scanned(state & !TIMED) else { return };
-        let has_wakers = || state & HAS_CLEANUP != 0 && !self.extras().lock().wakers.is_empty();
-        if state & REPORTS_END != 0 || has_wakers() {
+        let state = self.state.add_interest(Interest::Timers);
+        // Only a held short lease has left anything to the scans.
+        let lease = self.granted_in(state).filter(|_| state.is_held() && state.is_short());
+        let Some(short) = lease.and_then(Grant::short) else { return };
+        let has_wakers = || state.has_cleanup() && !self.extras().lock().wakers.is_empty();
+        if state.reports_end() || has_wakers() {
             self.schedule_check(
                 short.deadline.load().time().saturating_sub(self.holder.terms.margin),
             );
         }
-        if state & RENEWED_IN_BACKGROUND != 0 {
+        if state.is_renewed_in_background() {
             let now = self.holder.time().now();
             let mut extras = self.extras().lock();
             // After a fork, only leases whose work asks again are renewed.
@@ -297,16 +287,14 @@ impl<K: Key> Tenure<K> {
 
     /// Calls [`use_timers`](Self::use_timers) if there are timers to set.
     pub(crate) fn use_timers_if_watched(&self) {
-        if self.state() & WATCHED != 0 {
+        if self.state().is_watched() {
             self.use_timers();
         }
     }
 
     /// Like [`use_timers`](Self::use_timers), but lock-free. Returns `false`, and does nothing, if there are timers to set.
     pub(crate) fn use_timers_if_unwatched(&self) -> bool {
-        let mark = |state| (state & TIMED != 0 || state & WATCHED == 0).then_some(state | TIMED);
-        // Relaxed, both: all changes of the state have one order.
-        self.state.fetch_update(Ordering::Relaxed, Ordering::Relaxed, mark).is_ok()
+        self.state.use_timers_if_unwatched()
     }
 
     /// Returns whether a short lease is in the first half of its first term, and is not being revoked.
@@ -322,9 +310,9 @@ impl<K: Key> LeasesState<K> {
         self.renewal_scan.reset();
         for cell in self.short.iter().flat_map(ShortIndex::occupied) {
             panics::catch(|| {
-                let tenure = self.occupant(cell, false).map(|it| it.tenure);
+                let tenure = self.occupant(cell, IfClaimed::Ignore).map(|it| it.tenure);
                 tenure
-                    .filter(|it| it.state() & RENEWED_IN_BACKGROUND != 0)
+                    .filter(|it| it.state().is_renewed_in_background())
                     .inspect(Tenure::use_timers);
             });
         }
@@ -333,6 +321,6 @@ impl<K: Key> LeasesState<K> {
 
 /// Returns a waker that calls a method of a tenure, unless the tenure was dropped.
 fn waker<K: Key>(tenure: &Tenure<K>, act: fn(&Tenure<K>)) -> Waker {
-    let tenure = tenure.downgrade();
+    let tenure = WeakTenure::new(tenure);
     waker_fn(move || tenure.upgrade().iter().for_each(act))
 }

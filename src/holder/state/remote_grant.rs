@@ -5,13 +5,13 @@ use crate::id::{HolderId, Token};
 use crate::store::handle::Valid;
 use crate::sync::std_arc::Arc;
 
-/// A lease that a grantor has granted. The holder's tenure and the [`RemoteTenure`](super::tenure::RemoteTenure) have
+/// A lease that a grantor has granted. The holder's tenure and the `RemoteTenure` have
 /// a clone each. The methods take ticks of the clock, and no lock.
 #[derive(Clone)]
 pub(crate) struct RemoteGrant {
     pub(crate) token: Token,
     /// The request that it was granted to.
-    pub(super) id: HolderId,
+    pub(crate) id: HolderId,
     /// The slot of a permit or a shared lease.
     pub(crate) slot: u16,
     /// When this process learned of the grant. The deadline counts from this tick.
@@ -22,25 +22,25 @@ pub(crate) struct RemoteGrant {
 }
 
 impl RemoteGrant {
-    pub(super) fn new(token: Token, id: HolderId, slot: u16, now: u64, deadline: u64) -> Self {
+    pub(crate) fn new(token: Token, id: HolderId, slot: u16, now: u64, deadline: u64) -> Self {
         let deadline = Arc::new(Deadline::new(Epoch(now).time(deadline)));
         Self { token, id, slot, began: now, deadline }
     }
 
     /// Converts a tick of the clock to the time of the deadline.
-    pub(super) fn time(&self, tick: u64) -> u64 {
+    pub(crate) fn time(&self, tick: u64) -> u64 {
         Epoch(self.began).time(tick)
     }
 
     /// Checks the lease as of `ahead` ticks after `now`. If it has expired by then, it stays expired.
-    pub(super) fn check(&self, now: u64, ahead: u64) -> Option<Valid> {
+    pub(crate) fn check(&self, now: u64, ahead: u64) -> Option<Valid> {
         let now = self.time(now);
         let until = self.deadline.check(now, ahead)?;
         Some(Valid { remaining: until.time() - now - ahead, closing: until.is_closing() })
     }
 
     /// Moves the deadline of a lease that passes the [check](Self::check). Returns whether it did.
-    pub(super) fn move_to(&self, now: u64, ahead: u64, deadline: u64, is_revoked: bool) -> bool {
+    pub(crate) fn move_to(&self, now: u64, ahead: u64, deadline: u64, is_revoked: bool) -> bool {
         let until = Until::at(self.time(deadline));
         self.deadline.replace(
             self.time(now),

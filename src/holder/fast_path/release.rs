@@ -1,0 +1,70 @@
+//! The uncontended release: one CAS that makes the roster slot private, and a store that clears the cell.
+//!
+//! A thread must look a lease up before it can queue behind it, promote it or end it, and each lookup sets a flag in the
+//! header of the slot. The release is a CAS on that header, so a release and a second request are ordered by one word:
+//!
+//! | first | then |
+//! |---|---|
+//! | the release | The lookup fails, and the request starts again. It takes the cell once that is cleared |
+//! | the lookup | The CAS fails. The lease ends in `state/tenure/end.rs`, which serves its queue if it has one by then |
+
+use core::ptr;
+
+use crate::holder::state::Tenure;
+use crate::holder::state::grant::{Apart, Grant};
+use crate::holder::state::holder::TenureData;
+use crate::store::key::Key;
+use crate::store::stripes::Counter;
+
+/// Releases a valid short lease that no other thread has looked up, and drops the tenure. Returns `false` if nothing has
+/// changed.
+///
+/// # Safety
+///
+/// After `true`, this reference is neither used nor dropped.
+#[inline(always)]
+pub(crate) unsafe fn try_release<K: Key>(tenure: &Tenure<K>) -> bool {
+    let before_cas = |tenure: &TenureData<K>| {
+        // An end that wakes or notifies anyone takes the slow path.
+        if !tenure.state.load_unique().is_unwatched_short_lease() {
+            return None;
+        }
+        let holder = &*tenure.holder;
+        // SAFETY: a tenure in that state was published with a short lease, by leases that have an index.
+        let (short, index) = unsafe {
+            tenure.lease.get().short().zip(holder.leases.short.as_ref()).unwrap_unchecked()
+        };
+        // So does a lease that has expired, which counts as an overrun.
+        let is_valid = short.deadline.load().valid_for(holder.time().now()) > holder.terms.margin;
+        // SAFETY: the holder keeps the counters alive until after their only use, below.
+        is_valid.then(|| (short.cell, unsafe { &*ptr::from_ref(index.stripes()) }.tally()))
+    };
+    // SAFETY: by the contract, and the closures capture nothing. Only a thread that has looked a lease up promotes it, so
+    // the cell is still its own.
+    unsafe {
+        tenure.drop_if_never_looked_up(before_cas, |(cell, counters)| {
+            cell.clear();
+            counters.add(Counter::Release, 1);
+        })
+    }
+}
+
+/// Like [`try_release`], for the guard of a keyed lock, which has no deadline, watchers or metrics.
+///
+/// # Safety
+///
+/// The tenure was granted. After `true`, this reference is neither used nor dropped.
+#[inline(always)]
+pub(crate) unsafe fn try_unlock<K: Key>(tenure: &Tenure<K>) -> bool {
+    // SAFETY: by the contract.
+    let own_cell = |tenure: &TenureData<K>| match unsafe { tenure.lease.get() } {
+        Grant::Apart(Apart::Lock(lock)) => Some(lock.cell),
+        // An heir may have waiters, although none of them has looked it up.
+        Grant::Apart(Apart::Short(short)) => {
+            (!tenure.state.load_unique().is_inherited()).then_some(short.cell)
+        }
+        _ => None,
+    };
+    // SAFETY: by the contract, and the closures capture nothing.
+    unsafe { tenure.drop_if_never_looked_up(own_cell, |cell| cell.clear()) }
+}
