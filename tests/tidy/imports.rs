@@ -233,7 +233,7 @@ pub(crate) fn upward_calls(sources: &[&Source]) -> Vec<String> {
     // The lowest layer that declares each name.
     let mut lowest = BTreeMap::new();
     for (layer, _, tokens) in &files {
-        for name in declared(tokens, &["fn", "struct", "enum", "type"]) {
+        for name in declared(tokens, &["fn", "struct", "enum", "type", "mod"]) {
             let known = lowest.entry(name).or_insert(*layer);
             *known = *layer.min(known);
         }
@@ -249,7 +249,9 @@ pub(crate) fn upward_calls(sources: &[&Source]) -> Vec<String> {
     }
     let mut problems = Vec::new();
     for (layer, source, tokens) in &files {
-        for name in declared(tokens, &[".", "::"]) {
+        // A name after a dot is a field, unless it is called.
+        let is_call = |it: &&[&str]| it[0] == "::" || it[0] == "." && matches!(it[2], "(" | "::");
+        for name in tokens.windows(3).filter(is_call).map(|it| it[1]) {
             let Some((home, path)) = added.get(name) else { continue };
             if home <= layer && *layer < lowest[name] {
                 problems

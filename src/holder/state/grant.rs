@@ -27,6 +27,7 @@ impl Place {
     /// Set in the ticket of a plain request that waits in the index. Its queue is the offset of the cell.
     const IN_INDEX: usize = 1 << (usize::BITS - 1);
 
+    #[inline]
     pub(crate) fn in_index(index: &ShortIndex, cell: Cell, ticket: u32) -> Self {
         Self { queue: index.offset_of(cell) as u64, ticket: ticket as usize | Self::IN_INDEX }
     }
