@@ -572,24 +572,19 @@ impl<'a> CellQueue<'a> {
             let queue = &mut stripe.queues[at];
             let until = queue.until;
             let is_waited = queue.len > 0;
-            let lease = || {
-                ShortLease::inherited(
-                    self.index.draw_for_occupant(self.cell),
-                    self.cell,
-                    until,
-                    is_waited,
-                )
-            };
             // Only an heir with time left draws a token and publishes its lease.
-            if queue.heir == ticket && until.valid_for(now) > margin && hold(lease()) {
-                queue.heir = NO_WAITER;
-                if !is_waited {
-                    // From now on the scan finds the lease if it expires.
-                    stripe.queues.swap_remove(at);
-                    self.index.scan_at(until.time() + 1);
+            if queue.heir == ticket && until.valid_for(now) > margin {
+                let token = self.index.draw_for_occupant(self.cell);
+                if hold(ShortLease::inherited(token, self.cell, until, is_waited)) {
+                    queue.heir = NO_WAITER;
+                    if !is_waited {
+                        // The queue is empty. From now on the scan finds the lease if it expires.
+                        stripe.queues.swap_remove(at);
+                        self.index.scan_at(until.time() + 1);
+                    }
+                    stripe.waiters.remove(ticket);
+                    return Ok(until);
                 }
-                stripe.waiters.remove(ticket);
-                return Ok(until);
             }
         }
         // It has lost its turn, is too late, or was ended.
