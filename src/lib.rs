@@ -148,9 +148,15 @@ pub use store::into_key::IntoKey;
 pub use store::key::Key;
 #[cfg(leasehold_loom)]
 #[doc(hidden)]
+pub use store::memory::modelled::{ArenaModel, PerThreadModel, Taken};
+#[cfg(leasehold_loom)]
+#[doc(hidden)]
 pub use store::page::modelled::{Look, PageModel, Part};
 #[doc(hidden)]
 pub use sync::lanes::EAGER_LANES as __EAGER_LANES;
+#[cfg(leasehold_loom)]
+#[doc(hidden)]
+pub use sync::hazard::modelled::fence_hazard_pointers;
 #[cfg(leasehold_loom)]
 #[doc(hidden)]
 pub use sync::number_set::NumberSet;

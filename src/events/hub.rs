@@ -76,7 +76,9 @@ unsafe impl<K: Send + Sync> Send for ReplacedList<K> {}
 impl<K> Drop for ReplacedList<K> {
     fn drop(&mut self) {
         // SAFETY: it is a box of `Hub::boxed`, and is dropped only when no thread protects it, or with the hub.
-        drop(unsafe { Box::from_raw(self.0.as_ptr()) });
+        let list = unsafe { Box::from_raw(self.0.as_ptr()) };
+        // A write, so that models find a thread that still reads the list.
+        list.with_mut(|_| ());
     }
 }
 

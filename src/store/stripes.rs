@@ -114,12 +114,7 @@ impl Stripes {
         // Otherwise every model would also explore in which order its threads get their stripes.
         #[cfg(leasehold_loom)]
         (0..4).rev().for_each(|number| own.create(number));
-        Self {
-            own,
-            shared: Box::default(),
-            spares: SpareHazards::default(),
-            measures: OnceLock::new(),
-        }
+        Self { own, shared: Box::default(), spares: SpareHazards::new(), measures: OnceLock::new() }
     }
 
     /// Returns the calling thread's stripe. Returns `None` if the thread has not needed one yet, or is ending.

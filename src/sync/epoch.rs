@@ -72,12 +72,6 @@ pub(crate) fn pin() -> Guard {
     Guard(ticket)
 }
 
-impl Guard {
-    /// Does nothing: every unpin runs all calls that can run.
-    #[allow(clippy::unused_self, reason = "same signature as the real one")]
-    pub(crate) fn flush(&self) {}
-}
-
 impl Drop for Guard {
     fn drop(&mut self) {
         // Release: pairs with the Acquire below, by the thread that runs the deferred calls.

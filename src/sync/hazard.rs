@@ -14,10 +14,12 @@
 //! A reader writes only to its own cache line, and one that stops for good holds back only what it has announced. With
 //! epochs, it would hold back all memory. Readers use hazard pointers through a [pin](crate::sync::pin).
 
+#[cfg(leasehold_loom)]
+pub(crate) mod modelled;
+
 use core::ptr::{self, NonNull};
 
 use crate::sync::atomic::{AtomicPtr, Ordering, fence};
-use crate::sync::seq_cst;
 
 /// An address that one thread protects. Null means that the hazard pointer is free.
 #[derive(Default)]
@@ -36,7 +38,8 @@ impl Hazard {
     pub(crate) fn protect(&self, address: *const ()) {
         // SeqCst: step 2 of the reader.
         self.0.store(address.cast_mut(), Ordering::SeqCst);
-        seq_cst();
+        #[cfg(leasehold_loom)]
+        modelled::after_protect();
     }
 
     /// Announces an address without a fence. That protects the memory once the caller has made a CAS with release
@@ -71,7 +74,6 @@ impl Hazard {
 /// Hazard pointers that any thread may borrow: one that is ending, or has used up its own.
 ///
 /// The list only grows, to the largest number that were in use at once.
-#[derive(Default)]
 pub(crate) struct SpareHazards {
     head: AtomicPtr<Spare>,
 }
@@ -82,11 +84,16 @@ struct Spare {
 }
 
 impl SpareHazards {
+    pub(crate) fn new() -> Self {
+        Self { head: AtomicPtr::new(ptr::null_mut()) }
+    }
+
     /// Announces an address in a free hazard pointer, as [`Hazard::protect`] does. The caller clears the result.
     pub(crate) fn protect(&self, address: *const ()) -> &Hazard {
         let free = self.iter().find(|hazard| hazard.try_protect(address));
         let hazard = free.unwrap_or_else(|| self.push(address));
-        seq_cst();
+        #[cfg(leasehold_loom)]
+        modelled::after_protect();
         hazard
     }
 
@@ -143,6 +150,8 @@ impl Protected {
     pub(crate) fn scan(add_all: impl FnOnce(&mut Self)) -> Self {
         // SeqCst: step 2 of the reclaimer.
         fence(Ordering::SeqCst);
+        #[cfg(leasehold_loom)]
+        modelled::before_scan();
         let mut protected = Self(Vec::new());
         add_all(&mut protected);
         protected.0.sort_unstable();

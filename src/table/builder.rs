@@ -274,9 +274,8 @@ impl<K: Key, S: BuildHasher, C: Clock> Builder<K, S, C> {
     /// for each processor).
     ///
     /// Use this for many tables of a few dozen resources each, such as one per tenant or connection. A small table
-    /// grows and behaves like any other. It has one shard, unless you set [`shards`](Self::shards). Only the first 2
-    /// threads of the process to use any table run at full speed in it. Further threads share their counters, and take
-    /// about 10 ns longer per lease.
+    /// grows and behaves like any other. It has one shard, unless you set [`shards`](Self::shards). As in every
+    /// table, each thread that uses it adds 128 bytes, and up to 32 bytes for each thread of the process.
     ///
     /// # Example
     ///

@@ -64,6 +64,15 @@ impl<K: Key, S: BuildHasher, C> LeaseTable<K, S, C> {
         Place { page: ptr::from_ref(page).addr(), slot }
     }
 
+    /// Returns whether a key has a slot, as a thread finds out that is ending and so has no stripe.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn has_slot_when_ending(&self, key: &K) -> bool {
+        let hash = Hash::of(&self.engine.hasher, key);
+        let pinned = self.engine.stripes.pin_once();
+        self.engine.page(hash, &pinned).search(hash, key, &pinned).is_some()
+    }
+
     /// Returns whether the shortcut leads a key to the page to which the directory leads it. Returns `None` if the
     /// shortcut leads nowhere. No other thread replaces pages meanwhile.
     #[doc(hidden)]

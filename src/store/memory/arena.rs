@@ -100,7 +100,7 @@ impl<K> Arena<K> {
             chunks: AtomicPtr::new(ptr::null_mut()),
             resting: Mutex::new(VecDeque::new()),
             bytes: AtomicU64::new(0),
-            retired: RetiredPages::default(),
+            retired: RetiredPages::new(),
         }
     }
 

@@ -3,4 +3,6 @@
 pub(crate) mod arena;
 pub(crate) mod chunk;
 pub(crate) mod grant_times;
+#[cfg(leasehold_loom)]
+pub(crate) mod modelled;
 mod retired;

@@ -17,7 +17,6 @@ use crate::sync::std_atomic;
 const LINES_PER_PAGE: usize = 4;
 
 /// A lock-free list of retired pages. It is untyped, so that it is compiled once.
-#[derive(Default)]
 pub(crate) struct RetiredPages {
     /// Threads push onto the list, or take it as a whole, so it has no ABA problem.
     head: AtomicPtr<Node>,
@@ -35,6 +34,10 @@ struct Node {
 }
 
 impl RetiredPages {
+    pub(crate) fn new() -> Self {
+        Self { head: AtomicPtr::new(ptr::null_mut()), count: AtomicU64::new(0), scanned: 0.into() }
+    }
+
     /// Adds a page that the caller has unlinked, or has seen unlinked.
     pub(crate) fn retire(&self, page: NonNull<()>) {
         // Release: a scan that counts this page comes after the page was unlinked.

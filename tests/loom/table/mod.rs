@@ -5,6 +5,7 @@
 //! outcomes were reached. Run with `RUSTFLAGS="--cfg leasehold_loom"`, in release.
 
 mod hand_overs;
+mod hazards;
 mod leases;
 mod orphans;
 mod page_lives;

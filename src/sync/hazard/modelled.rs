@@ -1,0 +1,48 @@
+//! The order between a hazard pointer and a scan, for loom.
+//!
+//! Loom needs a fence to order a sequentially consistent store before a load, and its fence also orders the thread with
+//! every other that has made one. A fence in each lookup would hide the faults of all other orderings. So only the
+//! models of the hazard pointers themselves have it. The others get the guarantee that those check, and no more:
+//! either a reader sees what was unlinked before a scan, or that scan sees the reader's hazard pointer.
+
+use core::cell::Cell;
+
+use loom::sync::atomic::{AtomicU64, Ordering};
+
+use crate::sync::seq_cst;
+
+struct Order {
+    protections: AtomicU64,
+    scans: AtomicU64,
+}
+
+loom::lazy_static! {
+    static ref ORDER: Order = Order { protections: AtomicU64::new(0), scans: AtomicU64::new(0) };
+}
+
+std::thread_local! {
+    /// Not loom's thread-local: all threads of a model share this one.
+    static IS_FENCED: Cell<bool> = const { Cell::new(false) };
+}
+
+/// Makes the models of the calling test rely on the real orderings of hazard pointers.
+pub fn fence_hazard_pointers() {
+    IS_FENCED.set(true);
+}
+
+pub(super) fn after_protect() {
+    if IS_FENCED.get() {
+        return seq_cst();
+    }
+    // Release, Acquire: each pairs with `before_scan`. Read-modify-writes read the latest value.
+    ORDER.protections.fetch_add(1, Ordering::Release);
+    ORDER.scans.fetch_add(0, Ordering::Acquire);
+}
+
+pub(super) fn before_scan() {
+    if !IS_FENCED.get() {
+        // Release, Acquire: each pairs with `after_protect`.
+        ORDER.scans.fetch_add(1, Ordering::Release);
+        ORDER.protections.fetch_add(0, Ordering::Acquire);
+    }
+}
