@@ -177,15 +177,17 @@ fn waits_that_never_overlapped_are_no_cycle() {
             let table = on_clock(clock.clone()).shards(1).sweep_by_hand().build().unwrap();
             // A shared table, so that the search reads the clock before each queue.
             let leases = Leases::from(table.clone());
-            let (holders, _held) = each_holds_its_key(&leases, 3);
+            let (holders, _held) = each_holds_its_key(&leases, 4);
             // A bystander keeps both queues in existence.
             let _bystander = [(2, 0), (2, 1)].map(|edge| queue_for(&holders, edge));
-            let request = Arc::new(Mutex::new(Some(queue_for(&holders, (first, second)))));
-            let swapped = request.clone();
+            let requests = Arc::new(Mutex::new(vec![queue_for(&holders, (first, second))]));
+            let swapped = requests.clone();
             let swap = move || {
-                let mut request = swapped.lock().unwrap();
-                *request = None;
-                *request = Some(queue_for(&holders, (second, first)));
+                let mut requests = swapped.lock().unwrap();
+                requests.clear();
+                // This request reuses the id of the dropped one, so the stale wait still has a holder.
+                requests.push(queue_for(&holders, (first, 3)));
+                requests.push(queue_for(&holders, (second, first)));
             };
             *clock.0.lock().unwrap() = Some((reads, Box::new(swap)));
             assert_eq!(leases.deadlocks(), [], "swapped at reading {reads}");
