@@ -10,6 +10,7 @@ use std::task::{Context, Poll, Waker};
 use std::time::Duration;
 
 use leasehold::sessions::SessionToken;
+use leasehold::table::{HolderId, LeaseTable};
 use leasehold::{Flights, Holder, KeyedLock, KeyedRwLock, LeasedMap, Leases, LockedMap, Sessions};
 
 /// Acquires a key, calls the closure, and releases the key.
@@ -22,6 +23,9 @@ const TERM: Duration = Duration::from_secs(3600);
 
 pub(crate) const KINDS: &[Kind] = &[
     (CONTROL, || holding(AtomicU64::new(0), |count, _| count.fetch_add(1, Relaxed))),
+    ("table", || table(|key| key)),
+    ("table_uuid", || table(u128::from)),
+    ("table_string", || table(|key| format!("{key:036x}"))),
     ("lock", || holding(lock(), |lock, key| lock.lock(key).wait())),
     ("lock_reported", || holding(lock().warn_after(TERM), |lock, key| lock.try_lock(key))),
     ("lock_async", || holding(lock(), |lock, key| ready(lock.lock(key).timeout(TERM)).unwrap())),
@@ -90,6 +94,17 @@ fn finish<T, E>(future: impl Future<Output = Result<T, E>>, during: &dyn Fn()) {
     assert!(poll(future.as_mut()).is_pending());
     during();
     assert!(ready(future).is_ok());
+}
+
+/// The raw table. The keys are built beforehand, so that the allocator does not count.
+fn table<K: leasehold::Key>(to_key: fn(u64) -> K) -> Request {
+    let table = LeaseTable::<K>::new();
+    let me = HolderId::mint();
+    let keys = Vec::from_iter((0..1024).map(to_key));
+    isolated(move |key, during| {
+        let _held = black_box(table.try_acquire(&keys[key as usize % 1024], me, TERM).unwrap());
+        during();
+    })
 }
 
 fn value(update: fn(Option<u64>) -> Option<u64>) -> Request {

@@ -2,8 +2,7 @@
 //!
 //! Threads take turns on keys of their own, while valgrind's `lackey` records every memory access. The model gives each
 //! thread an unbounded cache, and counts the lines that must come from another one. It fails if one line moves in more
-//! than [`LIMIT`] of the requests. With `LEASEHOLD_STAGGER=1`, each thread has another head start, so that their periodic
-//! work does not coincide.
+//! than [`LIMIT`] of the requests. Each thread has a different head start, so that their periodic work does not coincide.
 
 mod kinds;
 mod model;
@@ -23,7 +22,7 @@ const THREADS: usize = 32;
 /// Per thread.
 const KEYS: usize = 16;
 const WARM_ROUNDS: usize = 2 * KEYS;
-/// Enough for periodic work, such as that of epoch reclamation after every 128 pins.
+/// Enough for periodic work, such as a step that follows every 128th operation.
 const ROUNDS: usize = 64;
 
 /// Stores to these bytes show in the trace. Byte `t` begins a request of thread `t`, and the last two end one.
@@ -43,7 +42,7 @@ extern "C" fn sched_getaffinity(_pid: i32, _size: usize, set: &mut [u8; 128]) ->
 /// The program that valgrind runs.
 fn take_turns(make: fn() -> Request) {
     let key = |thread: usize, round: usize| (thread * KEYS + round % KEYS) as u64;
-    let (request, is_staggered) = (make(), env::var_os("LEASEHOLD_STAGGER").is_some());
+    let request = make();
     // Threads that take turns never collide, which is what splits a shared holder into lanes. So nested requests do.
     leasehold::__EAGER_LANES.set(()).unwrap();
     request(10_000, &|| request(10_001, &|| request(10_002, &|| request(10_003, &|| ()))));
@@ -62,7 +61,7 @@ fn take_turns(make: fn() -> Request) {
                 thread::park();
             }
             MARKS[me].store(1, SeqCst);
-            if round == 0 && is_staggered {
+            if round == 0 {
                 (0..2 * me).for_each(|extra| request(key(me, extra), &|| ()));
             }
             request(key(me, round), &|| ());
