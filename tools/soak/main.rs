@@ -3,6 +3,7 @@
 //! ```sh
 //! cargo run --release -p tools --bin soak                                   # a minute
 //! cargo run --release -p tools --bin soak -- --minutes 600
+//! cargo run --release -p tools --bin soak -- --threads 64                   # a large pool
 //! RUSTFLAGS="--cfg leasehold_tiny" cargo run --release --target-dir target/tiny -p tools --bin soak
 //! ```
 //!
@@ -23,6 +24,7 @@ mod holders;
 mod life;
 mod plan;
 
+use std::num::NonZeroU64;
 use std::process::exit;
 use std::sync::atomic::{AtomicU64, Ordering::Relaxed};
 use std::time::{Duration, Instant};
@@ -42,13 +44,15 @@ struct Options {
     seed: u64,
     time: Duration,
     tables: u64,
+    /// Replaces the number of threads that the seed chooses, which is at most four.
+    threads: Option<u64>,
     verbose: bool,
 }
 
 fn options() -> Result<Options, lexopt::Error> {
     let now = std::time::UNIX_EPOCH.elapsed().map_or(0, |time| time.as_nanos() as u64);
     let (seed, time) = (now % 1_000_000_000, Duration::from_secs(60));
-    let mut options = Options { seed, time, tables: u64::MAX, verbose: false };
+    let mut options = Options { seed, time, tables: u64::MAX, threads: None, verbose: false };
     let mut args = lexopt::Parser::from_env();
     while let Some(arg) = args.next()? {
         match arg {
@@ -57,6 +61,7 @@ fn options() -> Result<Options, lexopt::Error> {
                 options.time = Duration::from_secs(60 * args.value()?.parse::<u64>()?);
             }
             Long("tables") => options.tables = args.value()?.parse()?,
+            Long("threads") => options.threads = Some(args.value()?.parse::<NonZeroU64>()?.get()),
             Long("verbose") => options.verbose = true,
             other => return Err(other.unexpected()),
         }
@@ -69,20 +74,24 @@ struct Watch {
     start: Instant,
     seed: AtomicU64,
     begun: AtomicU64,
+    threads: Option<u64>,
 }
 
 impl Watch {
+    /// Returns the options that make the present table again, and its plan.
+    fn replay(&self) -> String {
+        let seed = self.seed.load(Relaxed);
+        let threads = self.threads.map_or(String::new(), |threads| format!(" --threads {threads}"));
+        format!("--tables 1 --seed {seed}{threads}\n{:?}", Plan::of(seed, self.threads))
+    }
+
     /// Ends the program if a table takes too long.
     fn look(&self) {
         loop {
             std::thread::sleep(Duration::from_secs(1));
             let begun = self.begun.load(Relaxed);
             if self.start.elapsed().as_secs() > begun + SECS_MAX {
-                let seed = self.seed.load(Relaxed);
-                eprintln!(
-                    "not done after {SECS_MAX} s: --tables 1 --seed {seed}\n{:?}",
-                    Plan::of(seed)
-                );
+                eprintln!("not done after {SECS_MAX} s: {}", self.replay());
                 exit(1);
             }
         }
@@ -91,19 +100,25 @@ impl Watch {
 
 fn main() {
     let options = options().unwrap_or_else(|error| {
-        eprintln!("{error}\nusage: soak [--seed N] [--minutes N] [--tables N] [--verbose]");
+        eprintln!(
+            "{error}\nusage: soak [--seed N] [--minutes N] [--tables N] [--threads N] [--verbose]"
+        );
         exit(2);
     });
     println!("--seed {}", options.seed);
     let start = Instant::now();
-    let watch = Watch { start, seed: AtomicU64::new(options.seed), begun: AtomicU64::new(0) };
+    let watch = Watch {
+        start,
+        seed: AtomicU64::new(options.seed),
+        begun: AtomicU64::new(0),
+        threads: options.threads,
+    };
     let watch: &'static Watch = Box::leak(Box::new(watch));
     std::thread::spawn(|| watch.look());
     let report = std::panic::take_hook();
     std::panic::set_hook(Box::new(move |panic| {
         report(panic);
-        let seed = watch.seed.load(Relaxed);
-        eprintln!("--tables 1 --seed {seed}\n{:?}", Plan::of(seed));
+        eprintln!("{}", watch.replay());
         exit(1);
     }));
     let (mut total, mut printed) = (life::Totals::default(), start);
@@ -111,7 +126,7 @@ fn main() {
         let seed = options.seed.wrapping_add(number);
         watch.seed.store(seed, Relaxed);
         watch.begun.store(start.elapsed().as_secs(), Relaxed);
-        let plan = Plan::of(seed);
+        let plan = Plan::of(seed, options.threads);
         if options.verbose {
             println!("{seed}: {plan:?}");
         }

@@ -59,7 +59,7 @@ pub(crate) struct Plan {
 }
 
 impl Plan {
-    pub(crate) fn of(seed: u64) -> Self {
+    pub(crate) fn of(seed: u64, threads: Option<u64>) -> Self {
         let mut random = Rng::with_seed(seed);
         let (millis, secs) = (Duration::from_millis, Duration::from_secs);
         let intervals = [0, 0, 1, 20].map(millis);
@@ -73,7 +73,7 @@ impl Plan {
         let max_capacity = random.choice([None, None, Some(2), Some(6), Some(40)]).unwrap();
         Self {
             seed,
-            threads: 1 + random.u64(..4),
+            threads: threads.unwrap_or(1 + random.u64(..4)),
             tasks: random.u64(..5),
             keys,
             steps: random.choice([100, 500, 2000]).unwrap(),
