@@ -12,6 +12,7 @@ mod floor;
 mod growth;
 mod handover;
 mod keyed;
+mod large;
 mod leases;
 mod measure;
 mod memory;
@@ -39,9 +40,10 @@ Measures the table against the clock and other maps, and prints one line a cell.
 
 Usage: ratios [--quick] [--only SUBSTRING | --headline [--chart FILE]] [--trace FILE]... [--key-bytes N]
 
-  --quick           fewer and shorter rounds: under a minute, and less steady
+  --quick           fewer and shorter rounds: about two minutes, and less steady
   --only SUBSTRING  only the cells with this in their names, say `key1m` or `/dashmap`;
-                    `keyed`, `guarded` and `contended` compare `Leases` with other keyed locks
+                    `keyed`, `guarded` and `contended` compare `Leases` with other keyed locks;
+                    `large` measures pools of up to 512 threads
   --headline        only a free key, a guarded request and contended keys, with tables: under two minutes
   --chart FILE      also draws those as SVG
   --trace FILE      replays an access trace instead of a synthetic one: big-endian keys, decompressed with `xz`
@@ -63,6 +65,9 @@ const LEGEND: &str = "\
 # sessions_SIZE_*: with so many live sessions; timers: the better of `DelayQueue` and moka; scan: a `DashMap`
 # values_*: an update of one of 1,024 values, in a `LeasedMap` or through a guard (churn: an insertion or a removal);
 #   a flight with 1 or 100 callers; a call to one of 10,000 actors
+# large_busy_KIND_N: N threads all take one-off keys; peak: of the process; time: wall time / requests
+# large_pool_KIND_N: two of N threads work at a time, over a pool of two
+# large_idleN_*: 1,024 keys, on threads that start after N others; maps: 128 `HashMap`s behind mutexes
 # grow_*: single grants, medians over repetitions
 # sweep_per_expiration: of a million leases that expire, each reported; sweep_steady: share of the time that
 #   passes, while a million leases are renewed and none expires
@@ -77,6 +82,7 @@ const LEGEND: &str = "\
 # bytes_per_waiter: on the heap, and the future itself";
 
 fn main() -> Result<(), Box<dyn std::error::Error>> {
+    large::run_if_child();
     let (mut pace, mut only, mut chart, mut is_headline) = (None, None, None, false);
     let (mut traces, mut key_bytes) = (Vec::new(), 4);
     let mut arguments = lexopt::Parser::from_env();
@@ -144,6 +150,7 @@ fn run(mut report: Report, pace: Pace, traces: &[Trace]) {
     requests::requests(&mut report, pace);
     sessions::sessions(&mut report, pace);
     values::values(&mut report, pace);
+    large::large_pools(&mut report, pace);
     keyed::keyed(&mut report, pace, traces);
     report.finish();
 }

@@ -70,6 +70,7 @@ impl Level {
     /// Returns the level of the cell, if it has one.
     fn of(name: &str) -> Option<Self> {
         Some(match name.split_once('/').unwrap_or((name, "")) {
+            (name, what) if name.starts_with("large_") => return Self::of_large_pool(name, what),
             ("check", "clock") => Self::AtMost(1.15),
             ("renew", "clock") => Self::AtMost(1.35),
             ("grant_release_resource", "floor") => Self::AtMost(1.35),
@@ -124,6 +125,17 @@ impl Level {
             }
             (cell, _) => return Self::of_waiting(cell),
         })
+    }
+
+    fn of_large_pool(cell: &str, what: &str) -> Option<Self> {
+        Some(Self::AtMost(match what {
+            "peak" => 64.0,
+            "two" if cell.contains("_table_") || cell.contains("_session_") => 1.2,
+            "two" => 1.3,
+            "lockmap" if cell.ends_with("_t2") => 0.6,
+            "maps" => 0.95,
+            _ => return None,
+        }))
     }
 
     fn of_request(cell: &str) -> Option<Self> {

@@ -1,0 +1,70 @@
+//! Peak memory while all threads of a pool acquire and release one-off keys. Each cell runs in a process of its own.
+
+use std::process::Command;
+use std::sync::Barrier;
+use std::time::Instant;
+use std::{env, fs, thread};
+
+use super::kinds::{Kind, SESSION_NEW_KEYS, TABLE_NEW_KEYS, key};
+use crate::measure::Pace;
+use crate::report::Report;
+
+const KINDS: [Kind; 2] = [TABLE_NEW_KEYS, SESSION_NEW_KEYS];
+const SIZES: [usize; 4] = [16, 64, 128, 512];
+/// Tells a child process what to measure: the kind, the number of threads, and the number of requests.
+const CHILD: &str = "LEASEHOLD_BUSY_POOL";
+
+pub(super) fn peak_memory(report: &mut Report, pace: Pace) {
+    if !cfg!(target_os = "linux") {
+        return println!("# large_busy_*: skipped, because the peak is read from /proc");
+    }
+    for (kind, _) in KINDS {
+        for threads in SIZES {
+            let cell = |what| format!("large_busy_{kind}_{threads}/{what}");
+            if !report.wants(&cell("peak")) && !report.wants(&cell("time")) {
+                continue;
+            }
+            let mut child = Command::new(env::current_exe().unwrap());
+            child.env(CHILD, format!("{kind} {threads} {}", pace.one_off_keys));
+            let output = child.output().unwrap();
+            assert!(output.status.success(), "{}", String::from_utf8_lossy(&output.stderr));
+            let results = String::from_utf8(output.stdout).unwrap();
+            let (mib, nanos) = results.trim().split_once(' ').unwrap();
+            report.amount(&cell("peak"), "mib", mib.parse().unwrap());
+            report.amount(&cell("time"), "ns", nanos.parse().unwrap());
+        }
+    }
+}
+
+/// In a child process of [`peak_memory`], prints the peak in MiB and the wall time per request, and exits.
+pub(crate) fn run_if_child() {
+    let Ok(order) = env::var(CHILD) else { return };
+    let [kind, threads, requests] = order.split(' ').collect::<Vec<_>>()[..] else {
+        panic!("{CHILD} is not `KIND THREADS REQUESTS`: {order}");
+    };
+    let threads: usize = threads.parse().unwrap();
+    let requests: u64 = requests.parse().unwrap();
+    let (_, create) = KINDS.into_iter().find(|(name, _)| *name == kind).unwrap();
+    let request = &create();
+    let start = &Barrier::new(threads);
+    let began = Instant::now();
+    thread::scope(|scope| {
+        for thread in 0..threads {
+            scope.spawn(move || {
+                start.wait();
+                for index in 0..requests / threads as u64 {
+                    request(key(thread, index));
+                }
+            });
+        }
+    });
+    let nanos = began.elapsed().as_nanos() / u128::from(requests);
+    println!("{} {nanos}", peak_kib() >> 10);
+    std::process::exit(0);
+}
+
+fn peak_kib() -> u64 {
+    let status = fs::read_to_string("/proc/self/status").unwrap();
+    let line = status.lines().find(|line| line.starts_with("VmHWM:")).unwrap();
+    line.split_whitespace().nth(1).unwrap().parse().unwrap()
+}

@@ -1,0 +1,96 @@
+//! The time of a request in a large pool, over that in a pool of two.
+//!
+//! Every thread of the pool has used the instance. Scattered pairs of them then work in turn, so that the result does
+//! not depend on the number of CPUs.
+
+use std::sync::atomic::{AtomicUsize, Ordering};
+use std::sync::mpsc::{self, Receiver, Sender};
+use std::time::{Duration, Instant};
+use std::{hint, thread};
+
+use super::kinds::{KINDS, Request, key};
+use crate::measure::{Figure, Pace};
+use crate::report::Report;
+
+const SIZES: [usize; 3] = [64, 200, 512];
+/// The number of pairs that are timed, and the number of requests by each of their threads.
+const PAIRS: usize = 24;
+const TIMED: u64 = 30_000;
+/// The number of requests that each thread has made before.
+const WARM_UP: u64 = 64;
+
+pub(super) fn time_in_pools(report: &mut Report, pace: Pace) {
+    for (kind, create) in KINDS {
+        for size in SIZES {
+            let cell = format!("large_pool_{kind}_{size}/two");
+            if !report.wants(&cell) {
+                continue;
+            }
+            let mut large = Vec::new();
+            let mut small = Vec::new();
+            for _ in 0..pace.repetitions.min(5) {
+                small.push(mean_nanos(&create(), 2));
+                large.push(mean_nanos(&create(), size));
+            }
+            report.times(&cell, Figure::of(&large, &small));
+        }
+    }
+}
+
+/// One thread's part of a pair's work.
+struct Order {
+    /// 0 or 1. It selects the keys, so that all pools use the same ones.
+    seat: usize,
+    requests: u64,
+}
+
+/// Returns the mean time of a request in a pool with an even number of threads.
+fn mean_nanos(request: &Request, size: usize) -> f64 {
+    let arrived = &AtomicUsize::new(0);
+    let (done, times) = mpsc::channel();
+    thread::scope(|scope| {
+        let pool = Vec::from_iter((0..size).map(|_| {
+            let (sender, orders) = mpsc::channel();
+            let done = done.clone();
+            scope.spawn(move || work(request, &orders, arrived, &done));
+            sender
+        }));
+        let run = |pair: [usize; 2], requests| {
+            for (seat, thread) in pair.into_iter().enumerate() {
+                pool[thread].send(Order { seat, requests }).unwrap();
+            }
+            times.recv().unwrap().max(times.recv().unwrap())
+        };
+        run([0, 1], TIMED);
+        for first in (0..size).step_by(2) {
+            run([first, first + 1], WARM_UP);
+        }
+        let mut random = fastrand::Rng::with_seed(1);
+        let timed = (0..PAIRS).map(|pair| {
+            let first = pair * size / PAIRS;
+            run([first, (first + random.usize(1..size)) % size], TIMED)
+        });
+        timed.sum::<Duration>().as_nanos() as f64 / (PAIRS as f64 * TIMED as f64)
+    })
+}
+
+fn work(
+    request: &Request,
+    orders: &Receiver<Order>,
+    arrived: &AtomicUsize,
+    done: &Sender<Duration>,
+) {
+    for Order { seat, requests } in orders {
+        // Relaxed, both: the count only makes the two threads start together.
+        let both = (arrived.fetch_add(1, Ordering::Relaxed) | 1) + 1;
+        while arrived.load(Ordering::Relaxed) < both {
+            // A timed pair spins, so that the scheduler puts it on two CPUs.
+            if requests == TIMED { hint::spin_loop() } else { thread::yield_now() }
+        }
+        let began = Instant::now();
+        for index in 0..requests {
+            request(key(seat, index));
+        }
+        done.send(began.elapsed()).unwrap();
+    }
+}
