@@ -1,7 +1,7 @@
 # The step `released`: runs the latest release's doc examples, examples and integration tests against today's source.
 # `semver` compares only signatures. `RELEASED_PARTS` selects some of: tests examples docs postgres.
 # shellcheck shell=bash disable=SC2154
-release=184b6f9
+release=fad34c7e
 
 # Released files that cannot compile, as they use hidden items. Today's versions run instead.
 replaced_files=(
@@ -10,8 +10,6 @@ replaced_files=(
 
 # Released tests that check internals, or a result that was wrong.
 skipped_tests=(
-    only_reports_and_timeouts_of_waiting_tasks_start_a_thread # counts threads, and reports have one of their own
-    inv_41_a_pin_for_ever_costs_a_page_for_each_replacement # expects that an epoch guard holds back pages
     rolling:: # builds other releases from the Git history
 )
 
