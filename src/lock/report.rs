@@ -84,6 +84,11 @@ impl<K: Key> Callbacks<K> {
             let key = key.map_or("a key".to_owned(), |key| format!("key {key}"));
             log::print(format!("{key} {}", report.predicate()));
         }
+        // A callback may abort the process, and a background thread has only queued the event.
+        #[cfg(feature = "tracing")]
+        if log::is_background_thread() && (self.function.is_some() || self.closure.is_some()) {
+            log::drain(Duration::from_millis(500));
+        }
         panics::catch(|| self.function.map(|function| function(report)));
         panics::catch(|| self.closure.as_ref().map(|closure| closure(report)));
     }

@@ -8,15 +8,18 @@ use core::time::Duration;
 use std::io;
 
 use super::time::Time;
+use crate::sync::parker::Parker;
 use crate::sync::std_arc::Arc;
 use crate::sync::thread::{self, Thread};
 use crate::sync::wake::{wake_all, weak_waker};
-use crate::sync::{Lock, Mutex, fork, log, spawn_os_thread};
+use crate::sync::{Lock, Mutex, fork, log, spawn_os_thread, time};
 use crate::time::{Timebase, Timer};
 
 const PERIOD_MIN: Duration = Duration::from_millis(1);
 /// How late a tick may be without counting as a pause.
 const JITTER: Duration = Duration::from_millis(10);
+/// How long a caller's sweep waits for the scan that it has started.
+const PATIENCE: Duration = Duration::from_secs(1);
 
 pub(super) struct Ticker {
     time: Arc<dyn Timebase>,
@@ -33,6 +36,8 @@ struct State {
     /// The total length of the pauses before the timer was set.
     paused: u64,
     is_scanning: bool,
+    /// The caller whose sweep has started the scan.
+    caller: Option<Arc<Parker>>,
 }
 
 impl Ticker {
@@ -74,19 +79,33 @@ impl Ticker {
         if core::mem::replace(&mut self.state.lock().is_scanning, true) {
             return;
         }
+        // The system may have refused the thread that logs an earlier report.
+        if log::is_background_thread() {
+            log::retry();
+        }
         // A test that sweeps manually expects its reports when the sweep returns.
         if self.time.is_swept_by_hand() {
-            self.run();
-        } else if hand_to_reporter(self.clone()).is_err() {
+            return self.run();
+        }
+        // So does one that sweeps beside a sweeper. It holds up that sweeper, so it runs no callback itself.
+        let caller = (!log::is_background_thread()).then(Parker::new);
+        self.state.lock().caller.clone_from(&caller);
+        if hand_to_reporter(self.clone()).is_err() {
             // The next tick tries again.
             self.state.lock().is_scanning = false;
+        } else if let Some(caller) = caller {
+            caller.park(Some(time::now() + PATIENCE));
         }
     }
 
     fn run(self: &Arc<Self>) {
         wake_all([self.scan.clone()]);
         self.schedule();
-        self.state.lock().is_scanning = false;
+        let mut state = self.state.lock();
+        state.is_scanning = false;
+        if let Some(caller) = state.caller.take() {
+            caller.unpark();
+        }
     }
 }
 

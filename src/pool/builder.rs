@@ -12,9 +12,9 @@ use super::supervision::supervise;
 use super::worker::hire;
 use crate::clock::StdClock;
 use crate::holder::Leases;
-use crate::sync::Lock;
 use crate::sync::std_arc::Arc;
 use crate::sync::stop_signal::StopSignal;
+use crate::sync::{Lock, fork};
 use crate::threads::{RunError, ThreadSettings, ThreadSupervisor, thread_setters};
 
 impl Pool {
@@ -128,8 +128,15 @@ impl Builder {
         let supervisor = ThreadSupervisor::new(thread_settings);
         let thread_limits = [threads, threads.saturating_add(max_hung_threads)];
         let state = Lock::new(State::new(Queue::new(limits), thread_limits, supervisor.clone()));
-        let (done, others_done) = (StopSignal::new(), StopSignal::new());
-        let shared = Arc::new(Shared { state, clock, supervisor, done, others_done });
+        fork::watch();
+        let shared = Arc::new(Shared {
+            state,
+            clock,
+            supervisor,
+            done: StopSignal::new(),
+            others_done: StopSignal::new(),
+            generation: fork::generation(),
+        });
         start(&shared, validity).map_err(|error| {
             RunError::Failed(format!("cannot start a thread of the pool: {error}").into())
         })?;

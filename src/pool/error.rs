@@ -22,7 +22,8 @@ pub enum PoolError {
     /// are hung, or [too many with its key](super::Builder::max_key_hung_threads), or all are and the system cannot
     /// start a replacement. The pool recovers when that changes.
     Exhausted,
-    /// The pool was [shut down](super::Pool::shutdown). The closure was not started.
+    /// The pool was [shut down](super::Pool::shutdown), or was created before this process was
+    /// [forked](crate::docs::limits#forks). The closure was not started.
     Closed,
     /// The closure was still running when the grace of a [shutdown](super::Pool::shutdown) ended.
     Interrupted,

@@ -107,10 +107,10 @@ impl Pool {
         closure: impl FnOnce(&Work) -> R + Send + 'static,
     ) -> Run<R> {
         #[cfg(feature = "tracing")]
-        let span = tracing::Span::current();
+        let span = super::span::CallerSpan::current();
         let slot = Slot::new(move |work: &dyn Any| {
             #[cfg(feature = "tracing")]
-            let _entered = span.entered();
+            let _entered = span.enter();
             closure(work.downcast_ref().expect("a worker passes its lease"))
         });
         let task = Arc::new(Task::new(key, self.validity, self.notice(), slot));
@@ -186,19 +186,29 @@ impl Pool {
         let ticks = pool.clock.rate().ticks_floor(grace).saturating_add(1);
         // Without a grace it must not wait for the next tick, which a manual clock may never reach.
         let deadline = if grace.is_zero() { 0 } else { pool.clock.now().saturating_add(ticks) };
+        // Reject new closures. From here on the supervisor retires idle workers, and keeps the deadline.
         let mut state = pool.state.lock();
         state.close(Some(deadline));
+        // Ask the running closures to stop. That runs their wakers, so release the lock first.
         let signals = Vec::from_iter(state.seats.iter().filter_map(|(_, seat)| match &seat.duty {
             Duty::Running(task) => Some(task.stop_signal()),
             _ => None,
         }));
         drop(state);
         signals.iter().for_each(|signal| signal.raise());
+        #[cfg(feature = "tokio")]
+        let handle = self.clone();
         Reply::new(async move {
+            if pool.is_inherited() {
+                return;
+            }
+            // A paused clock would jump to the deadline while the threads exit.
+            #[cfg(feature = "tokio")]
+            let _hold = handle.notice();
             let Some(seat) = OwnSeat::under(&pool.supervisor) else {
                 return pool.done.raised().await;
             };
-            // Another thread takes this one's place, to finish the queued closures.
+            // A closure cannot wait for itself. Another thread takes this one's place, to finish the queued closures.
             pool.state.lock().set_active(seat, false);
             pool.supervisor.wake();
             pool.others_done.raised().await;

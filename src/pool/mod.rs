@@ -30,6 +30,8 @@ mod handle;
 mod paused;
 mod queue;
 mod run;
+#[cfg(feature = "tracing")]
+mod span;
 mod state;
 mod supervision;
 mod task;

@@ -22,7 +22,7 @@ use crate::sync::deadlines::Deadlines;
 use crate::sync::parker::Parker;
 use crate::sync::std_arc::Arc;
 use crate::sync::stop_signal::StopSignal;
-use crate::sync::{Lock, log};
+use crate::sync::{Lock, fork, log};
 use crate::threads::{Errand, ThreadSupervisor, Watchdog};
 
 pub(super) struct Shared {
@@ -33,6 +33,8 @@ pub(super) struct Shared {
     pub(super) done: StopSignal,
     /// Is raised when only closures are left that wait for the shutdown themselves.
     pub(super) others_done: StopSignal,
+    /// The [generation](fork::generation) of the process that has the threads.
+    pub(super) generation: u64,
 }
 
 pub(super) struct State {
@@ -212,13 +214,9 @@ impl State {
     fn fail_all(&self, tasks: Vec<TaskRef>, error: &PoolError) {
         let detached = tasks.iter().filter(|task| task.is_detached()).count();
         // No caller learns of these, and the program did not ask for it. A subscriber gets a warning for each.
-        if detached > 0 && *error == PoolError::Exhausted {
-            let line = format!("a pool has discarded {detached} detached closures: {error}");
-            self.supervisor.delegate(Errand::Notify, || {
-                if !log::has_subscriber() {
-                    log::print(line);
-                }
-            });
+        // The line comes first, as a caller that sees its error may exit the process.
+        if detached > 0 && *error == PoolError::Exhausted && !log::has_subscriber() {
+            log::print(format!("a pool has discarded {detached} detached closures: {error}"));
         }
         tasks.into_iter().for_each(|task| self.fail(task, error.clone()));
     }
@@ -255,18 +253,26 @@ impl State {
 }
 
 impl Shared {
+    /// Returns whether this is the copy in a forked child, which has none of the pool's threads.
+    #[inline]
+    pub(super) fn is_inherited(&self) -> bool {
+        self.generation != fork::generation()
+    }
+
     /// Queues a task, and returns its index in the queue. A rejected task's closure is dropped here.
     #[inline]
     pub(super) fn submit(&self, task: &TaskRef) -> Result<usize, PoolError> {
         let mut state = self.state.lock();
         let is_exhausted = state.hung == state.max_threads;
         let pushed = match state.phase {
-            Phase::Open => state.queue.push(task, is_exhausted),
+            Phase::Open if !self.is_inherited() => state.queue.push(task, is_exhausted),
             _ => Err(PoolError::Closed),
         };
         let worker = state.dispatch();
         drop(state);
-        worker.iter().for_each(|worker| worker.unpark());
+        if let Some(worker) = worker {
+            worker.unpark();
+        }
         pushed.inspect_err(|_| task.clear())
     }
 

@@ -2,10 +2,17 @@
 //!
 //! It does not follow each closure. While closures run, it scans the seats once per term, and when a lease that it has
 //! seen is due. A lease that begins after a scan is valid until the next one. An idle pool is not scanned.
+//!
+//! A shutdown has four steps:
+//!
+//! 1. `Pool::shutdown` closes the queue, and asks the running closures to stop.
+//! 2. The workers finish the queue. The supervisor retires each one that becomes idle.
+//! 3. The pool stops when only hung workers are left. At the deadline it stops anyway, and fails the remaining closures.
+//! 4. The supervisor lets the errands wake the callers and drop their closures, replies, and exits.
 
 use core::future::poll_fn;
+use core::mem;
 use core::task::{Context, Poll};
-use core::{iter, mem};
 use std::io;
 
 use super::clock::PoolClock;
@@ -32,14 +39,21 @@ pub(super) fn supervise(pool: &Arc<Shared>, validity: u64) -> io::Result<()> {
 impl Supervision {
     #[inline]
     fn poll(&mut self, cx: &Context<'_>) -> Poll<()> {
-        let (pool, now) = (&self.pool, self.pool.clock.now());
+        let pool = &self.pool;
+        let now = pool.clock.now();
         let mut state = pool.state.lock();
+        // Give up on the workers whose leases have expired.
         let hung = state.hung;
         let mut next = self.scan(&mut state, now);
         let has_new_hangs = state.hung > hung;
-        // The successors of hung closures.
-        iter::from_fn(|| state.dispatch()).for_each(|worker| worker.unpark());
+        // Wake idle workers for the successors of hung closures. Without one, `dispatch` would wake this thread, which
+        // would then spin for as long as the system refuses a worker.
+        while !state.idle.is_empty() {
+            let Some(worker) = state.dispatch() else { break };
+            worker.unpark();
+        }
         next = next.min(self.retire(&mut state, now));
+        // Wake the tasks whose timeouts have passed. Each cancels its own closure.
         while let Some(task) = state.timeouts.pop_due(now) {
             pool.wake_later(Vec::from_iter(task.waker()));
         }
@@ -136,9 +150,11 @@ impl Supervision {
         let running = state.seats.iter().filter(|(_, seat)| matches!(seat.duty, Duty::Running(_)));
         let running = Vec::from_iter(running.map(|(index, _)| index));
         if is_overdue {
+            // The grace has ended. The threads of running closures exit when those return.
             state.fail_queued(&PoolError::Closed);
             running.into_iter().for_each(|seat| state.abandon(seat, PoolError::Interrupted));
         } else if state.seats.len() > state.hung || state.queue.len() > 0 {
+            // Work is left. Closures that wait for the shutdown get their reply once nothing else is.
             let waiting = running.iter().filter(|&&seat| !state.seats[seat].is_active).count();
             return (state.seats.len() == state.hung + waiting && !state.needs_thread(), false);
         }
@@ -150,7 +166,8 @@ impl Supervision {
     /// Starts one worker. The next poll starts another, so that deadlines are kept in between.
     #[inline]
     fn add_worker(&self) {
-        let (pool, mut state) = (&self.pool, self.pool.state.lock());
+        let pool = &self.pool;
+        let mut state = pool.state.lock();
         // Without a worker, each submission deserves an attempt, as the alternative is an error.
         if !state.needs_thread() || state.active > 0 && !pool.supervisor.may_hire() {
             return;

@@ -73,8 +73,6 @@ pub(super) struct Notice {
     stop: Option<Arc<StopSignal>>,
     #[cfg(feature = "tokio")]
     hold: Option<super::paused::ClockHold>,
-    #[cfg(feature = "tracing")]
-    warning: Option<Box<dyn FnOnce() + Send>>,
 }
 
 impl Notice {
@@ -87,10 +85,6 @@ impl Notice {
     /// Returns whether delivering it runs user code.
     #[inline]
     pub(super) fn has_recipient(&self) -> bool {
-        #[cfg(feature = "tracing")]
-        if self.warning.is_some() {
-            return true;
-        }
         self.waker.is_some() || self.stop.is_some()
     }
 
@@ -99,8 +93,6 @@ impl Notice {
     pub(super) fn deliver(self) {
         wake_all(self.waker);
         self.stop.iter().for_each(|stop| stop.raise());
-        #[cfg(feature = "tracing")]
-        self.warning.into_iter().for_each(crate::sync::log::emit);
     }
 }
 
@@ -247,11 +239,13 @@ impl Task<dyn Payload> {
             (_, error) => state.stage = Stage::Ended(Err(error)),
         }
         state.is_settled = true;
+        // Queue the warning under the lock: a caller that sees the error may exit the process at once.
         #[cfg(feature = "tracing")]
         if let Stage::Ended(Err(error)) = &state.stage {
             if !matches!(error, PoolError::Panicked(_) | PoolError::TimedOut) {
-                let (site, error) = (self.site, error.clone());
-                state.notice.warning = Some(Box::new(move || {
+                let site = self.site;
+                let error = error.clone();
+                crate::sync::log::enqueue(Box::new(move || {
                     tracing::warn!(target: TARGET, %site, %error, "the pool has given up on a closure");
                 }));
             }

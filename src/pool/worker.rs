@@ -1,4 +1,8 @@
 //! The loop of a pool's thread.
+//!
+//! A worker holds the pool's lock except while it runs user code or sleeps. Each round takes a closure, runs it under
+//! its lease, frees its key, and notifies its caller. Meanwhile the supervisor may give up on the worker or retire it.
+//! The worker learns of either from its seat's [`Duty`] when it has the lock again, and exits.
 
 use core::mem;
 use core::time::Duration;
@@ -76,34 +80,46 @@ impl Worker {
     fn run(&self) {
         // Each `Work` borrows this reference in turn, so that a closure does not write the pool's reference count.
         let mut pool = self.pool.clone();
-        let (mut now, brief) = (pool.clock.now(), pool.clock.rate().ticks_floor(BRIEF));
-        let (mut state, mut spin) = (self.pool.state.lock(), AdaptiveSpin::default());
+        let mut now = pool.clock.now();
+        let brief = pool.clock.rate().ticks_floor(BRIEF);
+        let mut spin = AdaptiveSpin::default();
+        let mut state = self.pool.state.lock();
         loop {
             match self.next(&mut state, now) {
                 Next::Run(task, token) => {
+                    // Find a thread for the next closure, as this one may take long.
                     let peer = state.dispatch();
                     drop(state);
-                    peer.iter().for_each(|peer| peer.unpark());
+                    if let Some(peer) = peer {
+                        peer.unpark();
+                    }
+
+                    // Run the closure. Read the clock only now, or its lease could begin before its submission.
                     let work = Work { task, pool, token };
-                    // Read after the closure has left the queue, or its lease could begin before its submission.
                     let start = work.pool.clock.now();
                     now = self.execute(&work, start);
                     Work { pool, .. } = work;
                     drop(work.task);
+
+                    // Free its key and publish its outcome, unless the supervisor has given up on this worker.
                     state = self.pool.state.lock();
                     state.is_brief = now.saturating_sub(start) <= brief;
                     let Some(notice) = self.release(&mut state, now) else { return };
-                    // Otherwise one critical section ends this closure and takes the next.
+
+                    // Wake the caller. If none waits, one critical section ends this closure and takes the next.
                     if notice.has_recipient() {
                         // The waker may block, so the key's next closure does not wait for this thread.
                         let peer = state.dispatch();
                         drop(state);
-                        peer.iter().for_each(|peer| peer.unpark());
+                        if let Some(peer) = peer {
+                            peer.unpark();
+                        }
                         notice.deliver();
                         state = self.pool.state.lock();
                     }
                 }
                 Next::Park => {
+                    // The parker keeps a wake-up that comes between these two steps.
                     drop(state);
                     spin.then_park(&self.parker);
                     state = self.pool.state.lock();
@@ -119,6 +135,11 @@ impl Worker {
         match state.seats[self.seat].duty {
             Duty::Exiting(_) | Duty::Hung(_) => return Next::Exit,
             _ if state.phase == Phase::Stopped => return Next::Exit,
+            // It was replaced while its closure waited for the shutdown. The supervisor dispatches what is ready.
+            _ if !state.seats[self.seat].is_active => {
+                self.pool.supervisor.wake();
+                return Next::Exit;
+            }
             Duty::Searching => state.searching -= 1,
             _ => {}
         }
@@ -126,11 +147,13 @@ impl Worker {
             state.queue.shrink();
             state.seats[self.seat].duty = Duty::Idle(now);
             state.idle.push(self.seat);
+            // A closed pool retires idle workers at once, and may now be empty.
             if state.phase != Phase::Open {
                 self.pool.supervisor.wake();
             }
             return Next::Park;
         };
+        // Wake the supervisor only if this lease could expire before its next scan.
         state.shortest_validity = state.shortest_validity.min(task.validity);
         if task.validity < state.scan_interval {
             state.scan_interval = task.validity;
@@ -166,7 +189,10 @@ impl Worker {
         let Duty::Running(task) = mem::replace(duty, Duty::Notifying(watchdog)) else {
             return None;
         };
-        state.set_active(self.seat, true);
+        // A closure that waited for the shutdown gave up its place. Take it back, unless another worker has it.
+        if state.active < state.threads {
+            state.set_active(self.seat, true);
+        }
         state.queue.release(task.key);
         // A task that has not ended was not started, because its caller's timeout had passed.
         Some(state.settle(task, PoolError::TimedOut))

@@ -68,6 +68,26 @@ pub fn emit(event: Box<dyn FnOnce() + Send>) {
     }
 }
 
+/// Queues an event on any thread. It runs no user code, so a caller can log under a lock, before it publishes an outcome
+/// on which the process may exit.
+#[cfg(feature = "tracing")]
+pub(crate) fn enqueue(event: Entry) {
+    Log::current().push(event);
+}
+
+/// Starts the log's thread if the system has refused it before. Returns whether entries are still without one.
+pub(crate) fn retry() -> bool {
+    let log = Log::current();
+    let mut queue = log.lock();
+    log.start_thread(&mut queue);
+    queue.needs_thread()
+}
+
+/// Returns whether the calling thread has called [`never_block`].
+pub(crate) fn is_background_thread() -> bool {
+    MODE.get() == Mode::Queued
+}
+
 /// Makes [`emit`] queue the events of the calling thread. Every thread that keeps deadlines calls this first.
 pub fn never_block() {
     MODE.set(Mode::Queued);
@@ -88,6 +108,31 @@ pub(crate) fn has_subscriber() -> bool {
     return !tracing::dispatcher::get_default(|it| it.is::<tracing::subscriber::NoSubscriber>());
     #[cfg(not(feature = "tracing"))]
     false
+}
+
+/// Makes an exiting process wait for a round of a sweeper, until it is dropped. A sweep wakes a waiter before it logs
+/// the expiry, and that waiter may exit at once.
+#[cfg(feature = "tracing")]
+pub(crate) struct Round(&'static Log);
+
+#[cfg(feature = "tracing")]
+impl Round {
+    pub(crate) fn begin() -> Self {
+        let log = Log::current();
+        log.lock().rounds += 1;
+        Self(log)
+    }
+}
+
+#[cfg(feature = "tracing")]
+impl Drop for Round {
+    fn drop(&mut self) {
+        let mut queue = self.0.lock();
+        queue.rounds -= 1;
+        if queue.is_exiting {
+            self.0.changed.notify_all();
+        }
+    }
 }
 
 /// Holds back the calling thread's inline events until it is dropped, so that a key is handed over first.
@@ -125,6 +170,17 @@ struct Queue {
     has_thread: bool,
     /// When the thread took the batch that it is writing.
     writing_since: Option<Instant>,
+    /// The number of [`Round`]s under way.
+    #[cfg(feature = "tracing")]
+    rounds: usize,
+    #[cfg(feature = "tracing")]
+    is_exiting: bool,
+}
+
+impl Queue {
+    fn needs_thread(&self) -> bool {
+        !self.has_thread && !self.entries.is_empty()
+    }
 }
 
 /// The log of one process.
@@ -169,6 +225,15 @@ impl Log {
         drop(self.changed.wait_timeout_while(queue, limit, is_busy));
     }
 
+    /// Waits briefly for the [`Round`]s, one of which may be blocked in user code.
+    #[cfg(all(any(unix, windows), feature = "tracing"))]
+    fn wait_for_rounds(&self) {
+        let mut queue = self.lock();
+        queue.is_exiting = true;
+        let limit = Duration::from_millis(250);
+        drop(self.changed.wait_timeout_while(queue, limit, |it| it.rounds > 0));
+    }
+
     fn push(&'static self, entry: Entry) {
         let mut queue = self.lock();
         if queue.entries.len() < CAPACITY {
@@ -177,10 +242,16 @@ impl Log {
             queue.dropped += 1;
         }
         if !queue.has_thread {
-            // If the thread fails to spawn, the entries wait, and the next one tries again.
-            queue.has_thread = spawn_os_thread("leasehold-log", Box::new(|| self.run())).is_ok();
+            self.start_thread(&mut queue);
         } else if queue.entries.len() == 1 {
             self.changed.notify_all();
+        }
+    }
+
+    /// If the thread fails to spawn, the entries wait for the next entry, a [`retry`] or the exit.
+    fn start_thread(&'static self, queue: &mut Queue) {
+        if queue.needs_thread() {
+            queue.has_thread = spawn_os_thread("leasehold-log", Box::new(|| self.run())).is_ok();
         }
     }
 
@@ -226,6 +297,10 @@ fn flush_at_exit() {
         }
         extern "C" fn flush() {
             let log = Log::current();
+            #[cfg(feature = "tracing")]
+            log.wait_for_rounds();
+            // Spawning may use thread-locals that are already destroyed.
+            panics::catch(retry);
             log.wait_until_idle(log.lock(), Duration::from_millis(500));
         }
         atexit(flush);

@@ -1,56 +1,75 @@
 //! Parks one thread, with a token of its own: user code on that thread may consume the token of `std::thread::park`.
+//!
+//! It uses the primitives of `std`. Those of `parking_lot` list sleeping threads in a process-wide table, and a forked
+//! child would follow that list into the stacks of threads that it does not have.
 
 use core::hint::spin_loop;
+use core::mem;
 use core::time::Duration;
+use std::sync::PoisonError;
+#[cfg(not(any(leasehold_loom, leasehold_shuttle)))]
+use std::sync::{Condvar, Mutex, MutexGuard};
 use std::task::Wake;
 use std::time::Instant;
 
-#[cfg(not(any(leasehold_loom, leasehold_shuttle)))]
-use parking_lot::Condvar;
-
 #[cfg(any(leasehold_loom, leasehold_shuttle))]
-use crate::sync::model::sync::Condvar;
+use crate::sync::model::sync::{Condvar, Mutex, MutexGuard};
 use crate::sync::std_arc::Arc;
-use crate::sync::{Lock, time};
+use crate::sync::time;
+
+const IS_MODEL: bool = cfg!(any(leasehold_loom, leasehold_shuttle));
 
 pub(crate) struct Parker {
-    token: Lock<bool>,
+    state: Mutex<State>,
     changed: Condvar,
+}
+
+#[derive(Clone, Copy, PartialEq)]
+enum State {
+    Empty,
+    /// The thread sleeps. Only then does a wake-up need a system call.
+    Parked,
+    /// The token is there.
+    Notified,
 }
 
 impl Parker {
     pub(crate) fn new() -> Arc<Self> {
-        Arc::new(Self { token: Lock::new(false), changed: Condvar::new() })
+        Arc::new(Self { state: Mutex::new(State::Empty), changed: Condvar::new() })
+    }
+
+    fn lock(&self) -> MutexGuard<'_, State> {
+        self.state.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
     /// Blocks until the token is there, and consumes it, or until the deadline. A model has no time, and ignores that.
     pub(crate) fn park(&self, until: Option<Instant>) {
-        let mut token = self.token.lock();
-        while !*token {
-            #[cfg(any(leasehold_loom, leasehold_shuttle))]
-            {
-                (token, _) = (self.changed.wait(token).expect("a panic ends a model"), until);
-            }
-            #[cfg(not(any(leasehold_loom, leasehold_shuttle)))]
-            match until {
-                Some(until) if self.changed.wait_until(&mut token, until).timed_out() => break,
-                Some(_) => {}
-                None => self.changed.wait(&mut token),
-            }
+        let mut state = self.lock();
+        while *state != State::Notified {
+            *state = State::Parked;
+            state = match until {
+                Some(until) if !IS_MODEL => {
+                    let Some(left) = until.checked_duration_since(time::now()) else { break };
+                    self.changed.wait_timeout(state, left).unwrap_or_else(PoisonError::into_inner).0
+                }
+                _ => self.changed.wait(state).unwrap_or_else(PoisonError::into_inner),
+            };
         }
-        *token = false;
+        *state = State::Empty;
     }
 
     pub(crate) fn unpark(&self) {
-        *self.token.lock() = true;
-        self.changed.notify_one();
+        let previous = mem::replace(&mut *self.lock(), State::Notified);
+        if previous == State::Parked {
+            self.changed.notify_one();
+        }
     }
 
     /// Spins until the token is there, for at most `limit`. Returns whether it came. A model has no time to spin in.
     pub(crate) fn spin(&self, limit: Duration) -> bool {
         let end = time::now() + limit;
-        while cfg!(not(any(leasehold_loom, leasehold_shuttle))) && time::now() < end {
-            if *self.token.lock() {
+        while !IS_MODEL && time::now() < end {
+            if *self.lock() == State::Notified {
                 return true;
             }
             (0..8).for_each(|_| spin_loop());

@@ -85,7 +85,8 @@ pub(super) fn run_to_exit(body: impl FnOnce() -> Box<dyn FnOnce()>) {
     if IS_MODEL {
         return body()();
     }
-    // Thread-locals are destroyed in reverse order of their first use, so this one goes last. A join would tell the
-    // same, but needs a thread that may block.
+    // Where thread-locals are destroyed in reverse order of their first use, this one goes last. `std` does that on
+    // Linux, without promising it. In another order, a shutdown can reply before the other destructors have finished,
+    // and nothing else changes. A join would be exact, but needs a thread that may block.
     ON_EXIT.with(|on_exit| on_exit.0.set(Some(body())));
 }

@@ -70,6 +70,10 @@ impl ThreadSupervisor {
             let waker = Waker::from(this.parker.clone());
             loop {
                 policy.take_if(|it| it.as_mut().poll(&mut Context::from_waker(&waker)).is_ready());
+                // When the system refuses a worker, it usually refuses the thread that would log that, too.
+                if !IS_MODEL && log::retry() {
+                    this.wake_after(PATIENCE);
+                }
                 if !this.staff_errands() && policy.is_none() {
                     return;
                 }

@@ -146,6 +146,8 @@ impl TimeDriver {
 
     /// Runs one round of the sweeper, as [`Job::run`]. The round ends with [`plan_sleep`](Self::plan_sleep).
     pub(crate) fn run(&self, round: &dyn Fn() -> Option<Duration>) -> Option<Duration> {
+        #[cfg(feature = "tracing")]
+        let _round = crate::sync::log::Round::begin();
         self.alarm.awake();
         // The clock may panic, and so may deferred calls of other threads. The thread must survive, as waiters depend
         // on it.
