@@ -3,6 +3,7 @@
 
 extern crate support;
 
+mod host;
 mod paused;
 mod recorder;
 mod serialising;

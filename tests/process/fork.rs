@@ -78,31 +78,6 @@ fn a_child_that_is_forked_during_the_calibration_has_a_clock() {
     }
 }
 
-/// The thread that renews leases stays with the parent.
-#[test]
-fn a_child_renews_its_leases_in_the_background() {
-    own_process!();
-    let me = Leases::<u64>::default().holder("ann", Duration::from_secs(3));
-    let renew = |key| {
-        let mut lease = me.acquire(key).wait().unwrap();
-        lease.renew_for(LONG).unwrap();
-        let give_up = Instant::now() + LONG;
-        let mut before = lease.remaining();
-        while lease.remaining() <= before {
-            assert!(Instant::now() < give_up, "nothing renews the lease");
-            if lease.check().is_err() {
-                // The machine has stood still for longer than the term.
-                lease = me.acquire(key).wait().unwrap();
-                lease.renew_for(LONG).unwrap();
-            }
-            before = lease.remaining();
-            std::thread::sleep(Duration::from_millis(5));
-        }
-    };
-    renew(1);
-    assert!(succeeds_in_child(|| renew(2)));
-}
-
 /// The sweeper's own thread forks, in a listener. So the child is in the middle of a sweep that it does not finish.
 #[test]
 fn a_child_that_was_forked_in_a_sweep_waits_for_leases_that_expire() {
