@@ -72,9 +72,10 @@
 // `docs/internals/short-leases.md`. The table behind it starts at `engine/grant.rs` and `docs/internals/protocol.md`.
 //
 //  11  testing/    a simulated cluster, fault injection, an in-memory backend, a history checker
-//  10  patterns/   sessions, leased map, single flight, job queue and runner, election, registry, shards, read leases
+//  10  patterns/   leased map, single flight, job queue and runner, election, registry, shards, read leases
 //      lock/       the keyed locks, which are `Leases` on a stopped clock
 //      pool/       the thread pool, whose closures have a lease of their own and no table
+//      sessions/   leases by key and token, each with a value; they use a table directly, and nothing of `holder`
 //   9  holder/     Leases, Holder, Lease and permits, in layers of its own; the fast path is in `index`
 //   8  table/      the low-level API: LeaseTable, Builder, LeaseGuard
 //      grantor/    the contract for remote backends
@@ -111,6 +112,7 @@ pub mod metrics;
 mod monitor;
 mod patterns;
 pub mod pool;
+pub mod sessions;
 mod store;
 mod sync;
 pub mod table;
@@ -138,9 +140,9 @@ pub use id::Token;
 pub use lock::{KeyedLock, KeyedRwLock, LockedMap};
 pub use patterns::flights::{self, Flights};
 pub use patterns::map::{self, LeasedMap};
-pub use patterns::sessions::{self, Sessions};
 pub use patterns::{Value, claims, leadership, reads, registry, runner, shards};
 pub use pool::Pool;
+pub use sessions::Sessions;
 #[cfg(leasehold_loom)]
 #[doc(hidden)]
 pub use store::directory::modelled::ShortcutModel;

@@ -1,271 +1,498 @@
 //! Leases that are bound to a value: the table's side of [`Sessions`](crate::Sessions).
 //!
-//! A session starts in two steps. Its inserter first gets an ordinary lease for the holder [`OPENING`], by a grant or a
-//! hand-over. It then stores the value, puts the value's id into the slot's holder field, and [binds](Engine::bind) the
-//! lease with one CAS. That CAS is the moment at which the session exists:
-//!
 //! ```text
-//!           grant                bind                 remove, revoke, expire
-//!  Vacant ────────▶ Held ─────────────────▶ Bound ⇄ Far ─────────────────────▶ Vacant, or the next waiter's Held
-//!                    │                        renew
-//!                    └──▶ ends unbound: the inserter still owns the value
+//!          claim, hand over          bind            remove, revoke, expire
+//!  Vacant ─────────────────▶ Held ─────────▶ Bound ⇄ Far ─────────────────▶ Vacant, or the next waiter's Held
+//!                             │                ▲
+//!                             └──▶ Creating ───┘
 //! ```
 //!
-//! So the word says who owns the value. Exactly one CAS ends a bound lease, and the thread that wins it takes the value.
-//! An expiry reaches the table's [sink](crate::events::hub::Hub::set_sink), whichever thread finds it.
+//! | state | the key | the slot's holder field |
+//! |---|---|---|
+//! | `Held` | is reserved for an inserter, which still owns its value | is ignored |
+//! | creating | is reserved for an `upsert`, whose closure is filling a cell | has a [`ValueId`] |
+//! | `Bound`, `Far` | has a session | has a [`ValueId`] |
 //!
-//! An operation that finds a lease past its deadline ends it before it says so. Otherwise a renewal that read the clock
-//! earlier could revive a session that a caller has seen expired.
+//! So the word says who owns the value. Exactly one CAS ends a lease, and the thread that wins it disposes of the value.
+//! An expiry reaches the table's [sink](crate::events::hub::Sink), whichever thread finds it.
+//!
+//! A thread can be preempted for longer than a TTL right after it has read the clock. Three rules make that harmless:
+//!
+//! 1. Load the word, then read the clock, then CAS or reload that word. So a reading is never combined with a newer word.
+//! 2. End an overdue lease before reporting that it is gone. A renewal with an older reading then loses its CAS.
+//! 3. After starting or shortening a lease, [read the clock again](BoundTable::recount). A renewal that extends a lease
+//!    skips this: an old reading cannot take time away there.
 //!
 //! Every operation here is pinned, and such a table has no other callers. It therefore does not need invariant P2 across
 //! the lives of a page, and its pages never wear out.
 
+pub(crate) mod claim;
+pub(crate) mod room;
+pub(crate) mod scan;
+
 use core::hash::BuildHasher;
 
+use self::room::Room;
 use crate::clock::Clock;
 use crate::engine::by_key::{Known, Locate};
 use crate::engine::hand_over::HandOverFrom;
+use crate::engine::shard::Shard;
 use crate::engine::state::Engine;
-use crate::events::ended::EndCause;
+use crate::events::ended::{EndCause, EndEvent};
 use crate::id::{HolderId, Token};
 use crate::store::hash::Hash;
 use crate::store::key::Key;
 use crate::store::measures::Measure;
-use crate::store::slot::{self, Slot};
-use crate::store::slot_ref::SlotRef;
+use crate::store::slot;
+use crate::store::slot_ref::{SlotPtr, SlotRef};
 use crate::store::stripes::Counter;
-use crate::store::word::{Cause, DEADLINE_MAX, State};
+use crate::store::word::{Cause, DEADLINE_MAX, State, Word};
 use crate::sync::pin::Pinned;
+use crate::sync::std_arc::Arc;
 
-/// The holder of a lease that is not bound yet.
-pub(crate) const OPENING: HolderId = HolderId::from_bits(1).unwrap();
+/// The holder of a lease that was handed over to a waiting insert.
+const WAITER: HolderId = HolderId::from_bits(1).unwrap();
+
+/// Names the cell of a session's value. Only this module knows that a slot stores it in place of a holder.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(crate) struct ValueId(pub(crate) u32);
+
+impl ValueId {
+    const FIRST_HOLDER: u64 = WAITER.get() + 1;
+
+    /// Returns the value of a lease that has ended, or `None` if that only reserved its key.
+    pub(crate) fn of<K>(ended: &EndEvent<K>) -> Option<Self> {
+        Self::decode(ended.holder?)
+    }
+
+    #[inline(always)]
+    fn decode(holder: HolderId) -> Option<Self> {
+        holder.get().checked_sub(Self::FIRST_HOLDER).map(|id| Self(id as u32))
+    }
+
+    #[inline(always)]
+    fn encode(self) -> HolderId {
+        HolderId::from_bits(u64::from(self.0) + Self::FIRST_HOLDER).expect("a holder has 46 bits")
+    }
+}
 
 /// Which lease of a key an operation is for.
 #[derive(Clone, Copy)]
 pub(crate) enum Wanted {
-    Any,
-    /// The one with this token. No lease has the token 0.
+    /// Its session.
+    Session,
+    /// The session with this token. No lease has the token 0.
     Token(u64),
+    /// Its session, or one that an `upsert` is creating.
+    Value,
 }
 
 /// Why an operation found no lease to act on. Times are ticks until the key is free, or `u64::MAX` for never.
 #[derive(Clone, Copy)]
 pub(crate) enum NotBound {
     Absent,
-    /// The wanted lease was the key's last one, and expired within the retention.
+    /// The wanted session was the key's last lease, and expired within the retention.
     Expired,
-    /// The key has a bound lease with another token.
+    /// The key has a session with another token.
     Other(u64),
-    /// The key has a lease that is not bound yet.
-    Opening(u64),
+    /// The key has a lease that is no session yet.
+    Reserved(u64),
 }
 
-/// A bound lease that was valid at `now`.
-pub(crate) struct Live<'g, K> {
+/// A slot as one lookup saw it. [`BoundTable::find`] returns it only with a lease that was valid at `now`.
+pub(crate) struct Seen<'g, K> {
+    hash: Hash,
     found: SlotRef<'g, K>,
+    /// A reading of the clock from after the word was loaded.
     now: u64,
-    /// The ticks until it expires, or `u64::MAX` for never.
-    pub(crate) left: u64,
+    /// The page's time at `now`.
+    time: u64,
 }
 
-impl<K> Live<'_, K> {
+/// Where a lease was seen. It stays valid without a pin, but the lease may have moved.
+pub(crate) struct Place<K> {
+    pub(crate) lease: Known,
+    slot: SlotPtr<K>,
+}
+
+impl<K> Clone for Place<K> {
+    fn clone(&self) -> Self {
+        *self
+    }
+}
+
+impl<K> Copy for Place<K> {}
+
+impl<'g, K> Seen<'g, K> {
+    #[inline(always)]
+    fn new(hash: Hash, found: SlotRef<'g, K>, now: u64) -> Self {
+        Self { hash, found, now, time: found.page.time(now) }
+    }
+
+    #[inline(always)]
     pub(crate) fn token(&self) -> Token {
         slot::token(self.found.slot.identity(), self.found.word.stamp())
     }
 
-    /// Returns the id of the value. `None` means that the lease has ended since.
-    pub(crate) fn value_id(&self) -> Option<HolderId> {
-        self.found.slot.holder_of(self.found.word.stamp())
+    #[inline(always)]
+    pub(crate) fn place(&self) -> Place<K> {
+        let lease = Known { hash: self.hash, token: self.token() };
+        Place { lease, slot: SlotPtr::new(self.found.page, self.found.index) }
     }
 
-    /// Returns `false` if the lease may have ended since it was found.
+    /// Returns the id of the value. `None` means that the lease has ended since.
+    #[inline(always)]
+    pub(crate) fn value_id(&self) -> Option<ValueId> {
+        ValueId::decode(self.found.slot.holder_of(self.found.word.stamp())?)
+    }
+
+    #[inline(always)]
+    pub(crate) fn is_session(&self) -> bool {
+        self.found.word.is_bound()
+    }
+
+    /// Returns the ticks until the lease expires, or `u64::MAX` for never.
+    #[inline(always)]
+    fn left(&self) -> u64 {
+        self.found.word.ticks_left(self.time, self.now)
+    }
+
+    /// Returns whether the slot has the wanted lease, and that has not expired.
+    #[inline(always)]
+    fn is_valid(&self, wanted: Wanted) -> bool {
+        let is_wanted = match wanted {
+            Wanted::Session => self.is_session(),
+            Wanted::Token(token) => self.is_session() && token == self.token().get(),
+            Wanted::Value => self.found.word.has_value(),
+        };
+        is_wanted && self.left() > 0
+    }
+
+    /// Returns whether the slot had the word also when the clock was read.
+    #[inline(always)]
     pub(crate) fn is_current(&self) -> bool {
-        let word = self.found.slot.word();
-        word.is_bound() && !word.is_frozen() && word.stamp() == self.found.word.stamp()
+        self.found.slot.is_still(self.found.word)
     }
 }
 
-impl<K: Key, S: BuildHasher, C: Clock> Engine<K, S, C> {
-    /// Finds a valid bound lease. Ends the key's lease if that has expired.
+/// A table that has only bound leases, and their limit.
+pub(crate) struct BoundTable<K, S, C> {
+    pub(crate) engine: Arc<Engine<K, S, C>>,
+    /// The sink has it too.
+    pub(crate) room: Arc<Room>,
+}
+
+// ---- finding ---------------------------------------------------------------------------------------
+
+impl<K: Key, S: BuildHasher, C: Clock> BoundTable<K, S, C> {
+    /// Finds a valid lease. Ends the key's lease if that has expired.
     #[inline(always)]
-    pub(crate) fn find_bound<'g>(
+    pub(crate) fn find<'g>(
         &'g self,
         at: impl Locate<K>,
         wanted: Wanted,
         pinned: &'g Pinned,
-    ) -> Result<Live<'g, K>, NotBound> {
-        // A caller that has the token runs after the binding, so it may read the clock during the slot's cache miss.
-        // Other keys than integers may take long to compare.
-        let is_early = matches!(wanted, Wanted::Token(_)) && Slot::<K>::can_peek();
+    ) -> Result<Seen<'g, K>, NotBound> {
         loop {
-            let early = is_early.then(|| self.clock.now());
-            let found = self.find_slot(at, pinned).ok_or(NotBound::Absent)?;
-            let now = early.unwrap_or_else(|| self.clock.now());
-            let live = Live { found, now, left: found.word.ticks_left(found.page.time(now), now) };
-            let is_wanted = match wanted {
-                Wanted::Any => true,
-                Wanted::Token(token) => token == live.token().get(),
-            };
-            if live.left > 0 && is_wanted && found.word.is_bound() {
-                return Ok(live);
+            let found = self.engine.find_slot(at, pinned).ok_or(NotBound::Absent)?;
+            let seen = Seen::new(at.hash(), found, self.engine.clock.now());
+            if seen.is_valid(wanted) {
+                return Ok(seen);
             }
-            self.explain_or_expire(at.hash(), &live, is_wanted, pinned)?;
+            self.explain_or_expire(seen, wanted, pinned)?;
         }
     }
 
-    /// Returns why a slot does not have the wanted lease. If its lease has expired, takes a step to end that instead,
-    /// and the caller searches again.
+    /// Makes the first attempt of [`find`](Self::find), which keeps the hot paths free of loops. Returns `None` if the
+    /// caller must use that instead. It calls `prefetch` with the value's id before it reads the clock.
+    #[inline(always)]
+    pub(crate) fn find_once<'g>(
+        &'g self,
+        at: impl Locate<K>,
+        wanted: Wanted,
+        pinned: &'g Pinned,
+        prefetch: impl FnOnce(ValueId),
+    ) -> Option<Seen<'g, K>> {
+        let page = self.engine.page(at.hash(), pinned);
+        let (index, word) = at.search(page, pinned)?;
+        if !word.is_bound() || word.is_frozen() {
+            return None;
+        }
+        let found = SlotRef::new(page, index, word);
+        if let Some(id) = found.slot.holder_of(word.stamp()).and_then(ValueId::decode) {
+            prefetch(id);
+        }
+        let seen = Seen::new(at.hash(), found, self.engine.clock.now());
+        seen.is_valid(wanted).then_some(seen)
+    }
+
+    /// Returns why a slot does not have the wanted lease. Returns `Ok` if the caller must search again.
     #[cold]
+    #[inline(never)]
     fn explain_or_expire(
         &self,
-        hash: Hash,
-        &Live { found, now, left }: &Live<'_, K>,
-        is_wanted: bool,
+        seen: Seen<'_, K>,
+        wanted: Wanted,
         pinned: &Pinned,
     ) -> Result<(), NotBound> {
-        let SlotRef { page, slot, word, .. } = found;
-        let time = page.time(now);
-        match word.state() {
-            State::Vacant => {
-                // Older ones count as absent whether or not a sweep has evicted them yet.
-                let is_recent = time.saturating_sub(word.tick()) <= self.limits.retention;
-                let has_expired = is_wanted && is_recent && word.cause() == Cause::Expired;
-                return Err(if has_expired { NotBound::Expired } else { NotBound::Absent });
-            }
-            State::Bound | State::Far if left > 0 => return Err(NotBound::Other(left)),
-            _ if left > 0 => return Err(NotBound::Opening(left)),
-            State::Far if time > DEADLINE_MAX => self.replace(hash, page, pinned),
-            State::Far => _ = slot.transition(word, word.lapsed(time, now)),
-            _ => {
-                let measure =
-                    || self.stripes.measure(Measure::ExpirationDelay, || time - word.tick());
-                self.end_found(hash, (found, now), Cause::Expired, pinned, &measure);
-            }
+        let word = seen.found.word;
+        if word.state() == State::Vacant {
+            let is_wanted = match wanted {
+                Wanted::Token(token) => token == seen.token().get(),
+                // A reservation that has lapsed was never a session.
+                Wanted::Session | Wanted::Value => seen.value_id().is_some(),
+            };
+            // Older ones count as absent whether or not a sweep has evicted them yet.
+            let is_recent = seen.time.saturating_sub(word.tick()) <= self.engine.limits.retention;
+            let has_expired = is_wanted && is_recent && word.cause() == Cause::Expired;
+            return Err(if has_expired { NotBound::Expired } else { NotBound::Absent });
+        }
+        match seen.left() {
+            0 => self.expire(self.engine.shard(seen.hash), seen.found, seen.now, pinned),
+            _ if !seen.is_current() => {}
+            left if seen.is_session() => return Err(NotBound::Other(left)),
+            left => return Err(NotBound::Reserved(left)),
         }
         Ok(())
     }
 
-    /// Binds a lease of [`OPENING`] to a value for `ticks` from now. Returns `false` if the lease has ended.
-    #[inline]
-    pub(crate) fn bind(&self, lease: Known, value_id: HolderId, ticks: u64) -> bool {
-        let pinned = self.pin();
-        // The lease may be past its deadline. As long as no thread has ended it, nobody has acted on that.
-        while let Some(found) = self.find_slot(lease, &pinned).filter(|it| it.word.is_leased()) {
-            found.slot.replace_holder(found.word.stamp(), OPENING, value_id);
-            if self.set_deadline(lease.hash, (found, self.clock.now()), ticks, &pinned) {
-                return true;
+    /// Returns the ticks until a lease expires, or `u64::MAX` for never.
+    pub(crate) fn ticks_left(&self, at: impl Locate<K>, wanted: Wanted) -> Result<u64, NotBound> {
+        let pinned = self.engine.pin();
+        loop {
+            let seen = self.find(at, wanted, &pinned)?;
+            if seen.is_current() {
+                return Ok(seen.left());
             }
         }
-        false
     }
 
-    /// Sets the deadline of a bound lease to `ticks` from now.
+    /// Returns a valid session if it is still in its place. This saves a lookup.
     #[inline(always)]
-    pub(crate) fn renew_bound(
+    fn find_in_place<'g>(&'g self, place: Place<K>, pinned: &'g Pinned) -> Option<Seen<'g, K>> {
+        // SAFETY: places are used with the table that made them, which `self` keeps.
+        let (page, slot) = unsafe { place.slot.get() };
+        pinned.protect(page);
+        // A page is retired only after its words are frozen. So if a word is not, and the page is no draft after that,
+        // the protection holds. The page may be in another life, which the token shows.
+        let first = slot.word_for_visit();
+        if !first.is_bound() || first.is_frozen() || !page.is_open() {
+            return None;
+        }
+        let word = slot.word();
+        if !word.is_bound() || word.is_frozen() {
+            return None;
+        }
+        let found = SlotRef { page, slot, index: place.slot.index(), word };
+        let seen = Seen::new(place.lease.hash, found, self.engine.clock.now());
+        (seen.token() == place.lease.token && seen.left() > 0).then_some(seen)
+    }
+}
+
+// ---- renewing --------------------------------------------------------------------------------------
+
+impl<K: Key, S: BuildHasher, C: Clock> BoundTable<K, S, C> {
+    /// Sets the deadline of a session to `ticks` from now.
+    #[inline(always)]
+    pub(crate) fn renew(
         &self,
         at: impl Locate<K>,
         wanted: Wanted,
         ticks: u64,
     ) -> Result<(), NotBound> {
-        let pinned = self.pin();
+        let pinned = self.engine.pin();
+        let seen = self.find_once(at, wanted, &pinned, |_| ());
+        let is_renewed = seen.is_some_and(|seen| self.try_renew(&seen, ticks, &pinned));
+        pinned.end();
+        if is_renewed { Ok(()) } else { self.renew_slow(at, wanted, ticks) }
+    }
+
+    #[cold]
+    #[inline(never)]
+    fn renew_slow(&self, at: impl Locate<K>, wanted: Wanted, ticks: u64) -> Result<(), NotBound> {
+        let pinned = self.engine.pin();
         loop {
-            let live = self.find_bound(at, wanted, &pinned);
-            let live = live.inspect_err(|_| self.stripes.add(Counter::Stale, 1))?;
-            if self.set_deadline(at.hash(), (live.found, live.now), ticks, &pinned) {
-                self.stripes.add(Counter::Renewal, 1);
+            let seen = self.find(at, wanted, &pinned);
+            let seen = seen.inspect_err(|_| self.engine.stripes.add(Counter::Stale, 1))?;
+            if self.try_renew(&seen, ticks, &pinned) {
                 return Ok(());
             }
         }
     }
 
-    /// Makes a lease a bound one that expires `ticks` after `now`. Returns `false` if the caller must search again.
+    /// Like [`renew`](Self::renew), for a session that was found before.
+    #[inline(always)]
+    pub(crate) fn renew_in_place(&self, place: Place<K>, ticks: u64) -> Result<(), NotBound> {
+        let pinned = self.engine.pin();
+        let seen = self.find_in_place(place, &pinned);
+        let is_renewed = seen.is_some_and(|seen| self.try_renew(&seen, ticks, &pinned));
+        pinned.end();
+        if is_renewed { Ok(()) } else { self.renew_slow(place.lease, Wanted::Session, ticks) }
+    }
+
+    /// Renews a session that was just found. Returns `false` if the caller must search again.
+    #[inline(always)]
+    pub(crate) fn try_renew(&self, seen: &Seen<'_, K>, ticks: u64, pinned: &Pinned) -> bool {
+        let Some(word) = self.set_deadline(seen, ticks, Phase::Session, pinned) else {
+            return false;
+        };
+        let left = seen.left();
+        let stripes = &self.engine.stripes;
+        stripes.add(Counter::Renewal, 1);
+        stripes.measure(Measure::RenewalRemaining, || left.min(self.engine.limits.max_term));
+        if ticks < left {
+            slot::cold_path();
+            let renewed = Seen { found: SlotRef { word, ..seen.found }, ..*seen };
+            self.recount(renewed, ticks, left, pinned);
+        }
+        true
+    }
+
+    /// Puts a lease into a phase that lasts for `ticks`, and returns its word. Returns `None` if the caller must search
+    /// again.
     #[inline(always)]
     fn set_deadline(
         &self,
-        hash: Hash,
-        (SlotRef { page, slot, word, .. }, now): (SlotRef<'_, K>, u64),
+        seen: &Seen<'_, K>,
         ticks: u64,
+        phase: Phase,
         pinned: &Pinned,
-    ) -> bool {
+    ) -> Option<Word> {
+        let SlotRef { page, slot, word, .. } = seen.found;
+        let max_term = self.engine.limits.max_term;
         // The last valid tick. For a far deadline, that on which the sweeper next checks it. A page's time is never 0.
-        let last = page.time(now) + ticks.min(self.limits.max_term) - 1;
+        let last = seen.time + ticks.min(max_term) - 1;
         if last > DEADLINE_MAX {
             // The page's base is too old for this deadline.
-            self.replace(hash, page, pinned);
-            return false;
+            self.engine.replace(seen.hash, page, pinned);
+            return None;
         }
-        let is_near = ticks <= self.limits.max_term;
-        let next = if is_near { word.bound(last) } else { word.far(now.saturating_add(ticks)) };
-        let is_set = next == word || slot.transition(word, next).is_ok();
-        if is_set {
-            // The deadline may be earlier than the one that the sweeper knows.
-            self.schedule_expiration(page, last);
+        let next = match phase {
+            Phase::Session if ticks <= max_term => word.bound(last),
+            Phase::Session => word.far(seen.now.saturating_add(ticks)),
+            Phase::Creating => word.creating(last),
+        };
+        let is_set =
+            if next == word { seen.is_current() } else { slot.transition(word, next).is_ok() };
+        if !is_set {
+            return None;
         }
-        is_set
+        // The deadline may be earlier than the one that the sweeper knows.
+        self.engine.schedule_expiration(page, last);
+        Some(next)
     }
 
-    /// Ends a bound lease that is still valid, and returns whether it did. Calls `ended` right after the CAS, before any
-    /// code of a key or a waker runs.
-    pub(crate) fn end_bound(&self, lease: Known, cause: Cause, ended: &dyn Fn()) -> bool {
-        let pinned = self.pin();
-        while let Ok(live) = self.find_bound(lease, Wanted::Any, &pinned) {
-            if self.end_found(lease.hash, (live.found, live.now), cause, &pinned, ended) {
+    /// Counts a deadline that was just set from now instead, if the thread was preempted since it read the clock.
+    ///
+    /// `patience` is for how many ticks after that reading the lease would have lasted without the new deadline.
+    #[inline(never)]
+    fn recount(&self, set: Seen<'_, K>, ticks: u64, patience: u64, pinned: &Pinned) {
+        let now = self.engine.clock.now();
+        let elapsed = now.saturating_sub(set.now);
+        if elapsed > self.engine.time.interval_ticks && elapsed < patience {
+            let phase = if set.is_session() { Phase::Session } else { Phase::Creating };
+            // If this fails, another call has acted on the deadline, which then stands.
+            self.set_deadline(&Seen::new(set.hash, set.found, now), ticks, phase, pinned);
+        }
+    }
+}
+
+/// What a lease with a value is.
+#[derive(Clone, Copy, PartialEq)]
+pub(crate) enum Phase {
+    /// An `upsert` is creating the value.
+    Creating,
+    Session,
+}
+
+// ---- ending ----------------------------------------------------------------------------------------
+
+impl<K: Key, S: BuildHasher, C: Clock> BoundTable<K, S, C> {
+    /// Ends a lease that has a value and is still valid, as [`try_end`](Self::try_end) does. Returns whether it did.
+    pub(crate) fn end(&self, lease: Known, cause: Cause, ended: &dyn Fn()) -> bool {
+        let pinned = self.engine.pin();
+        while let Ok(seen) = self.find(lease, Wanted::Value, &pinned) {
+            if self.try_end(&seen, cause, &pinned, ended) {
                 return true;
             }
         }
         false
     }
 
-    /// Releases a lease that its inserter has not bound.
-    #[cold]
-    pub(crate) fn end_opening(&self, lease: Known) {
-        let pinned = self.pin();
-        while let Some(found) = self.find_slot(lease, &pinned).filter(|it| it.word.is_leased()) {
-            self.end_found(lease.hash, (found, self.clock.now()), Cause::Released, &pinned, &|| ());
-        }
-    }
-
-    /// Ends a lease, and hands its key to the first waiter. Returns `false` if the word has changed.
+    /// Ends a lease that was just found, and frees its room. Returns `false` if the caller must search again.
+    ///
+    /// It calls `ended` right after the CAS, before any code of a key or a waker runs.
     #[inline]
-    fn end_found(
+    pub(crate) fn try_end(
         &self,
-        hash: Hash,
-        (found, now): (SlotRef<'_, K>, u64),
+        seen: &Seen<'_, K>,
         cause: Cause,
         pinned: &Pinned,
         ended: &dyn Fn(),
     ) -> bool {
-        let SlotRef { page, slot, index, word } = found;
-        let ctx = self.ctx(now, pinned);
-        let counter = match cause {
-            Cause::Released => Counter::Release,
-            Cause::Expired => Counter::Expiration,
-            Cause::Revoked | Cause::Taken => Counter::Revocation,
+        let ended = || {
+            self.room.release();
+            ended();
+            if seen.is_session() {
+                let counter =
+                    if cause == Cause::Released { Counter::Release } else { Counter::Revocation };
+                self.engine.stripes.add(counter, 1);
+            }
         };
+        self.vacate(self.engine.shard(seen.hash), seen.found, seen.now, cause, pinned, ended)
+    }
+
+    /// Takes a step to end a lease that is overdue at `now`. The caller searches again.
+    fn expire(&self, shard: &Shard<K>, found: SlotRef<'_, K>, now: u64, pinned: &Pinned) {
+        let SlotRef { page, slot, word, .. } = found;
+        let time = page.time(now);
+        if !word.is_far() {
+            let count = || {
+                if word.has_value() {
+                    self.engine.stripes.add(Counter::Expiration, 1);
+                    self.engine.stripes.measure(Measure::ExpirationDelay, || time - word.tick());
+                }
+            };
+            // The sink frees the room.
+            self.vacate(shard, found, now, Cause::Expired, pinned, count);
+        } else if time > DEADLINE_MAX {
+            shard.replace_page(page, &self.engine.ctx(now, pinned), false);
+        } else {
+            _ = slot.transition(word, word.lapsed(time, now));
+        }
+    }
+
+    /// Ends a lease, and hands its key to the first waiter. Returns `false` if the word has changed.
+    #[inline(always)]
+    fn vacate(
+        &self,
+        shard: &Shard<K>,
+        found: SlotRef<'_, K>,
+        now: u64,
+        cause: Cause,
+        pinned: &Pinned,
+        ended: impl FnOnce(),
+    ) -> bool {
+        let SlotRef { page, slot, index, word } = found;
+        let ctx = self.engine.ctx(now, pinned);
         if word.is_waited() {
-            let handed_over = self.shard(hash).hand_over(&found, HandOverFrom::Lease(cause), &ctx);
+            let _change = self.room.change();
+            let handed_over = shard.hand_over(&found, HandOverFrom::Lease(cause), &ctx);
             let Ok(mut handed_over) = handed_over else { return false };
-            self.stripes.add(counter, 1);
             ended();
             handed_over.emit(&ctx);
             return true;
         }
         // Before the CAS, as cloning the key may panic.
         let report = ctx.report(page, index, word, EndCause::of(cause));
+        let _change = self.room.change();
         if slot.transition(word, word.vacated(page.time(now).min(word.tick()), cause)).is_err() {
             return false;
         }
-        self.stripes.add(counter, 1);
         ended();
         if let Some(report) = report {
-            self.events.emit(report, now, pinned);
+            self.engine.events.emit(report, now, pinned);
         }
         true
-    }
-
-    /// Counts the valid bound leases.
-    pub(crate) fn count_bound(&self) -> usize {
-        let now = self.clock.now();
-        self.count(|word, time| word.is_bound() && word.ticks_left(time, now) > 0)
     }
 }

@@ -200,7 +200,8 @@ impl<K: Key> Shard<K> {
         if found.page.due.is_after(past(deadline)) {
             self.due_pages.add(found.page, past(deadline));
         }
-        ctx.stripes.add(Counter::Grant, 1);
+        // A session counts as granted only when it is bound.
+        ctx.stripes.add(Counter::Grant, u64::from(!ctx.limits.binds));
         ctx.stripes.add(Counter::HandOver, 1);
         if recorded { Then::Nothing } else { Then::RecordInCopy(id) }
     }

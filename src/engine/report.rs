@@ -95,8 +95,8 @@ impl<K> Hub<K> {
         let late = if expired { now.saturating_sub(deadline) } else { 0 };
         EndEvent {
             key,
-            // A sink takes the holder for the id of a value, which only a bound lease owns.
-            holder: slot.holder_of(word.stamp()).filter(|_| word.is_bound() || !self.has_sink()),
+            // A sink takes the holder for the id of a value, which a mere reservation does not own.
+            holder: slot.holder_of(word.stamp()).filter(|_| word.has_value() || !self.has_sink()),
             token: slot::token(slot.identity(), word.stamp()),
             cause,
             held_for: self.held_for(page, index, word, end),

@@ -195,6 +195,7 @@ impl<K: Key, S: BuildHasher, C: Clock> Engine<K, S, C> {
             self.visit_scheduled(state, index, &self.ctx(visited_at, &pinned), swept);
             pinned.unprotect_all();
         }
+        self.events.publish_staged(&pinned);
         drop(pinned);
         swept.panics += self.events.deliver_swept(&mut state.ended, &self.stripes);
         len > 0

@@ -210,8 +210,14 @@ impl<K: Key, S: BuildHasher> Visit<'_, '_, K, S> {
     #[inline]
     fn count(&mut self, ended: Option<EndEvent<K>>) {
         self.swept.expired += 1;
-        self.ctx.stripes.add(Counter::Expiration, 1);
-        self.ended.extend(ended);
+        let Some(sink) = self.ctx.events.sink() else {
+            self.ctx.stripes.add(Counter::Expiration, 1);
+            return self.ended.extend(ended);
+        };
+        // At once, as the next slot may run a key's code. A reservation without a value is no session, and not counted.
+        let Some(ended) = ended else { return };
+        self.ctx.stripes.add(Counter::Expiration, u64::from(ended.holder.is_some()));
+        sink.stage(ended);
     }
 
     /// Measures how late a lease was ended: its word, or the vacant one after it, whose tick differs by 3 at most.

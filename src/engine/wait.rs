@@ -110,7 +110,7 @@ impl<K: Key, S: BuildHasher, C: Clock> Engine<K, S, C> {
 
     /// Joins the queue of a lease, and returns the lease's word as it was then. Returns `None` if `is_held` rejects the
     /// word, or the word has changed: the caller looks again.
-    fn join_queue(
+    pub(super) fn join_queue(
         &self,
         hash: Hash,
         slot: &Slot<K>,

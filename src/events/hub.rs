@@ -5,6 +5,7 @@
 
 use core::cmp::Reverse;
 use core::ptr::{self, NonNull};
+use core::task::Waker;
 
 use crate::clock::TickRate;
 use crate::events::calling::{self, Calling};
@@ -18,11 +19,19 @@ use crate::sync::pin::Pinned;
 use crate::sync::queue::SegQueue;
 use crate::sync::std_arc::{Arc, Weak};
 use crate::sync::std_once::OnceLock;
+use crate::sync::wake::WakeOnDrop;
 use crate::sync::{Lock, UnsafeCell, seq_cst};
 
 type Callback<K> = dyn Fn(&EndEvent<K>) + Send + Sync;
-/// Takes the report of an expiry on the thread that found it. It must not block.
-pub(crate) type Sink<K> = Box<dyn Fn(EndEvent<K>, &Pinned) + Send + Sync>;
+
+/// Takes every expiry of a table, on the thread that found it. It must not block.
+pub(crate) trait Sink<K>: Send + Sync {
+    /// Takes a report right after the CAS that ended its lease.
+    fn stage(&self, ended: EndEvent<K>);
+
+    /// Passes on the staged reports, and returns their readers for the caller to wake.
+    fn publish(&self) -> Vec<Waker>;
+}
 
 /// The callback of [`Builder::listener`](crate::table::Builder::listener).
 pub(crate) struct Listener<K> {
@@ -127,7 +136,7 @@ pub(crate) struct Hub<K> {
     /// [`COMPLETE`] and [`TABLE_CLOSED`]. A table without a listener reports ends only while it has subscriptions.
     reported: AtomicU64,
     listener: Option<Arc<Callback<K>>>,
-    sink: Option<Sink<K>>,
+    sink: Option<Box<dyn Sink<K>>>,
     /// Set before any cause is reported.
     delivery: OnceLock<Delivery<K>>,
     /// Reports for the listener, which the next sweep delivers.
@@ -169,19 +178,28 @@ impl<K> Hub<K> {
     }
 
     /// Passes every expiry to `sink`, without a queue that could lose it. The table is new, and gets no subscription.
-    pub(crate) fn set_sink(&mut self, sink: Sink<K>) {
+    pub(crate) fn set_sink(&mut self, sink: Box<dyn Sink<K>>) {
         fn emit<K>(hub: &Hub<K>, ended: EndEvent<K>, _: u64, pinned: &Pinned) {
-            hub.sink.as_ref().expect("it is set with this function")(ended, pinned);
+            hub.sink().expect("it is set with this function").stage(ended);
+            hub.publish_staged(pinned);
         }
-        let swept = |hub: &Self, ended: &mut Vec<EndEvent<K>>, stripes: &Stripes| {
-            Self::sort_by_deadline(ended);
-            let pinned = stripes.pin();
-            ended.drain(..).for_each(|ended| emit(hub, ended, 0, &pinned));
-            0
-        };
-        self.delivery = Delivery { emit, swept, queued: |_| None }.into();
+        // The sweeper stages its reports itself, and collects none.
+        self.delivery = Delivery { emit, swept: |_, _, _| 0, queued: |_| None }.into();
         self.reported = AtomicU64::new(Causes::of(EndCause::Expired).bits());
         self.sink = Some(sink);
+    }
+
+    pub(crate) fn sink(&self) -> Option<&dyn Sink<K>> {
+        self.sink.as_deref()
+    }
+
+    /// Publishes what the sink has staged. Its readers are woken when the pin ends.
+    pub(crate) fn publish_staged(&self, pinned: &Pinned) {
+        if let Some(sink) = self.sink() {
+            for reader in sink.publish() {
+                pinned.wake_later(WakeOnDrop::new(reader));
+            }
+        }
     }
 
     pub(crate) fn has_sink(&self) -> bool {

@@ -11,7 +11,6 @@ pub mod reads;
 pub mod registry;
 mod remote;
 pub mod runner;
-pub mod sessions;
 pub mod shards;
 mod striped;
 

@@ -37,6 +37,8 @@ pub(crate) struct Admission {
     free_pages: u64,
     /// The retention, in ticks. Growing would not help a key that returns later than that.
     period: u64,
+    /// Whether keys that return suspend probation.
+    admits_repeats: bool,
     /// Allocated by the first eviction, so that most tables never pay for it.
     history: OnceLock<Box<History>>,
     /// Elects the thread that fills `history`, so that no other thread blocks on it.
@@ -62,9 +64,20 @@ impl Admission {
         Self::new((FREE_PAGES / shards as u64).max(for_capacity), retention.max(1))
     }
 
+    /// Creates the policy of a table whose retention is too long to grow for keys that return.
+    pub(crate) fn only_in_use(shards: usize, depth: u32) -> Self {
+        Self { admits_repeats: false, ..Self::by_reuse(shards, depth, 1) }
+    }
+
     fn new(free_pages: u64, period: u64) -> Self {
         let is_history_claimed = AtomicBool::new(false);
-        Self { free_pages, period, history: OnceLock::new(), is_history_claimed }
+        Self {
+            free_pages,
+            period,
+            admits_repeats: true,
+            history: OnceLock::new(),
+            is_history_claimed,
+        }
     }
 
     /// Returns whether a shard with this many pages may split one to retain keys that are on probation. If not, the
@@ -78,7 +91,8 @@ impl Admission {
         }
         // Relaxed: this only elects a thread; the `OnceLock` publishes the history.
         if !self.is_history_claimed.swap(true, Ordering::Relaxed) {
-            let fingerprints = (0..FINGERPRINTS).map(|_| AtomicU16::new(0)).collect();
+            let count = if self.admits_repeats { FINGERPRINTS } else { 0 };
+            let fingerprints = (0..count).map(|_| AtomicU16::new(0)).collect();
             self.history.get_or_init(|| Box::new(History { fingerprints, score: 0.into() }));
         }
         false
@@ -103,7 +117,7 @@ impl Admission {
 
     #[cold]
     fn sample(&self, hash: Hash, now: u64) {
-        let Some(history) = self.history.get() else { return };
+        let Some(history) = self.history.get().filter(|_| self.admits_repeats) else { return };
         let index = ((hash.bits() >> STAMP_BITS) / SAMPLE) as usize % FINGERPRINTS;
         let fingerprint = hash.bits().wrapping_add(now / self.period) as u16;
         // Relaxed, both: a lost update only skews the sample.

@@ -30,12 +30,6 @@ impl Capacity {
         Some(Reservation { capacity: self, slots: 1 })
     }
 
-    /// Returns whether a reservation would succeed now.
-    pub(crate) fn has_room(&self) -> bool {
-        // Relaxed: a hint, which `reserve` checks.
-        self.known.load(Ordering::Relaxed) < self.max
-    }
-
     /// Gives back the room of `slots` resources.
     #[inline]
     pub(crate) fn release(&self, slots: u64) {

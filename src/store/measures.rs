@@ -1,7 +1,7 @@
 //! How long things took, in histograms.
 //!
-//! Only slow paths add to them: hand-overs, the ends of expired leases, and renewals under a pin. A table that measures
-//! nothing has no histograms, and these paths find that by one load.
+//! Hand-overs, the ends of expired leases, and renewals under a pin add to them. Each thread writes its own part. A table
+//! that measures nothing has no histograms, and these paths find that by one load.
 
 use core::time::Duration;
 
@@ -53,6 +53,8 @@ struct Part {
 pub(crate) struct Measures {
     /// [`BOUNDS`] in ticks.
     bounds: [u64; BOUNDS.len()],
+    /// For each number of leading zeros, the bucket of the shortest time that has so many.
+    first_buckets: [u8; 65],
     own: PerThread<CachePadded<[Part; MEASURES]>>,
     /// The parts of threads that are ending.
     shared: [Part; MEASURES],
@@ -60,8 +62,14 @@ pub(crate) struct Measures {
 
 impl Measures {
     pub(crate) fn new(rate: TickRate) -> Self {
+        let bounds = BOUNDS.map(|bound| rate.ticks_floor(bound));
+        let first_bucket = |zeros: usize| {
+            let shortest = (1_u64 << 63).checked_shr(zeros as u32).unwrap_or(0);
+            bounds.partition_point(|bound| *bound < shortest) as u8
+        };
         Self {
-            bounds: BOUNDS.map(|bound| rate.ticks_floor(bound)),
+            bounds,
+            first_buckets: core::array::from_fn(first_bucket),
             own: PerThread::new(),
             shared: Default::default(),
         }
@@ -70,12 +78,30 @@ impl Measures {
     #[inline(never)]
     pub(crate) fn add(&self, what: Measure, ticks: u64) {
         let own = self.own.get().or_else(|| self.own.get_or_create());
-        let part = &own.map_or(&self.shared, |own| own)[what as usize];
-        // A linear search: only short times can be frequent.
-        let bucket = self.bounds.iter().take_while(|bound| **bound < ticks).count();
-        // Relaxed, both: no decision depends on these figures.
-        part.counts[bucket].fetch_add(1, Ordering::Relaxed);
+        let Some(own) = own else { return self.add_shared(what, ticks) };
+        let part = &own[what as usize];
+        let count = &part.counts[self.bucket(ticks)];
+        // Relaxed, all: no decision depends on these counts, and no other thread writes them.
+        count.store(count.load(Ordering::Relaxed) + 1, Ordering::Relaxed);
+        part.ticks.store(part.ticks.load(Ordering::Relaxed).wrapping_add(ticks), Ordering::Relaxed);
+    }
+
+    #[cold]
+    fn add_shared(&self, what: Measure, ticks: u64) {
+        let part = &self.shared[what as usize];
+        // Relaxed, both: no decision depends on these counts.
+        part.counts[self.bucket(ticks)].fetch_add(1, Ordering::Relaxed);
         part.ticks.fetch_add(ticks, Ordering::Relaxed);
+    }
+
+    #[inline(always)]
+    fn bucket(&self, ticks: u64) -> usize {
+        let mut bucket = usize::from(self.first_buckets[ticks.leading_zeros() as usize]);
+        // Each bound is about twice the previous one or more, so this rarely takes a second step.
+        while self.bounds.get(bucket).is_some_and(|bound| *bound < ticks) {
+            bucket += 1;
+        }
+        bucket
     }
 
     /// Returns the number of values in each bucket, and the sum of all values in ticks.

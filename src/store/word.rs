@@ -95,6 +95,11 @@ pub(crate) enum State {
     Far,
 }
 
+impl State {
+    /// A lease whose value is being created. A table of bound leases revokes none with a grace, so the code is free there.
+    pub(crate) const CREATING: Self = Self::Closing;
+}
+
 /// Returns the first tick that is past a deadline, at which another holder can be granted the resource. At the deadline
 /// itself a lease is neither valid nor reclaimable: its holder may have read the clock just before another thread did.
 #[inline(always)]
@@ -275,6 +280,12 @@ impl Word {
         self.0 & STATE_MASK >= State::Bound as u64
     }
 
+    /// Returns whether a word of a table of bound leases has a lease that owns a value: it is bound, or being created.
+    #[inline(always)]
+    pub(crate) fn has_value(self) -> bool {
+        self.0 & STATE_MASK >= State::CREATING as u64
+    }
+
     #[inline(always)]
     pub(crate) fn is_far(self) -> bool {
         self.0 & STATE_MASK == State::Far as u64
@@ -411,6 +422,11 @@ impl Word {
     #[inline(always)]
     pub(crate) fn bound(self, last: u64) -> Self {
         self.renewed(last).with_state(State::Bound)
+    }
+
+    /// Like [`bound`](Self::bound), for a value that is yet to be created (`Held →` [creating](State::CREATING)).
+    pub(crate) fn creating(self, last: u64) -> Self {
+        self.renewed(last).with_state(State::CREATING)
     }
 
     /// Like [`bound`](Self::bound), for a deadline by the clock, which is rounded up (any leased state `→ Far`).

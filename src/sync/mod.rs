@@ -15,6 +15,7 @@ pub(crate) mod block_on;
 pub(crate) mod close_signal;
 pub(crate) mod convoy;
 pub(crate) mod deadlines;
+pub(crate) mod destructors;
 pub(crate) mod fork;
 pub(crate) mod hazard;
 pub(crate) mod key_index;
@@ -138,7 +139,7 @@ pub(crate) fn spawn_os_thread(
 
 #[cfg(not(any(leasehold_loom, leasehold_shuttle)))]
 pub(crate) mod thread {
-    pub(crate) use std::thread::{Thread, current, park, park_timeout};
+    pub(crate) use std::thread::{Thread, current, park, park_timeout, yield_now};
 
     /// Starts a thread that is not joined.
     pub(crate) fn spawn(name: &str, run: impl FnOnce() + Send + 'static) -> std::io::Result<()> {
@@ -147,7 +148,7 @@ pub(crate) mod thread {
 }
 #[cfg(any(leasehold_loom, leasehold_shuttle))]
 pub(crate) mod thread {
-    pub(crate) use crate::sync::model::thread::{Thread, current, park};
+    pub(crate) use crate::sync::model::thread::{Thread, current, park, yield_now};
 
     /// Parks the thread without a time-out, as a model has no time.
     pub(crate) fn park_timeout(_: core::time::Duration) {

@@ -123,6 +123,15 @@ impl<'t> Pinned<'t> {
         }
     }
 
+    /// Drops the pin. Unlike the drop glue, this is inlined if there is nothing to wake.
+    #[inline(always)]
+    pub(crate) fn end(mut self) {
+        if self.wake.get_mut().is_none() && self.overflow.get_mut().is_none() {
+            self.unprotect_all();
+            core::mem::forget(self);
+        }
+    }
+
     /// Wakes a waiter or a reader when the pin ends.
     #[inline]
     pub(crate) fn wake_later(&self, wake: WakeOnDrop) {

@@ -73,6 +73,11 @@ locals! {
     static NEXT: Cell<Vec<Waker>> = Cell::new(Vec::new());
 }
 
+/// Returns whether the calling thread is inside a waker that a [`WakeOnDrop`] runs.
+pub(crate) fn is_waking() -> bool {
+    WAKING.with(Cell::get) != Waking::Nothing
+}
+
 /// Wakes a task. If the thread is in a waker already, the task is woken when that one has returned.
 ///
 /// A waker may drop its future. That hands the lease over to the next waiter, whose task must be woken, too. If each

@@ -99,8 +99,9 @@ impl Settings {
 
     fn admission(&self, shards: usize, depth: u32, retention_ticks: u64) -> Admission {
         match self.retention {
-            Some(_) if !self.binds => Admission::unconditional(),
-            _ => Admission::by_reuse(shards, depth, retention_ticks),
+            _ if self.binds => Admission::only_in_use(shards, depth),
+            Some(_) => Admission::unconditional(),
+            None => Admission::by_reuse(shards, depth, retention_ticks),
         }
     }
 

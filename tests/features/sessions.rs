@@ -64,3 +64,16 @@ fn a_session_token_is_serialised_as_its_text() {
     assert_eq!(serde_json::from_str::<SessionToken>(&json).unwrap(), token);
     assert!(serde_json::from_str::<SessionToken>("\"7\"").is_err());
 }
+
+#[test]
+fn sessions_that_are_swept_by_hand_follow_a_paused_clock() {
+    let build = || Sessions::<u64, u64>::builder().tokio_clock().sweep_by_hand().build();
+    let outside = build();
+    paused().block_on(async {
+        for sessions in [outside, build()] {
+            let token = sessions.try_insert(1, 7, TTL).unwrap();
+            advance(TTL).await;
+            assert_eq!(sessions.check(&1, token), Err(leasehold::sessions::SessionError::Expired));
+        }
+    });
+}

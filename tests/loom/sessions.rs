@@ -6,7 +6,7 @@ use std::time::Duration;
 
 use leasehold::Sessions;
 use leasehold::clock::ManualClock;
-use leasehold::sessions::{Expiries, SessionError};
+use leasehold::sessions::{Expiries, SessionError, TryInsertError};
 
 use crate::support::{TERM, explore};
 
@@ -170,5 +170,119 @@ fn a_receiver_and_a_cancelled_insert_against_an_expiry() {
         let (received, _) = outcomes.race_two(receive, move || later(TERM, || other.get(&1)));
         assert_eq!((received, sessions.try_insert(1, 9, TERM).is_ok()), (7, true));
         outcomes.reach("done");
+    });
+}
+
+/// The closures take turns, so only one creates the value, and the other sees it.
+#[test]
+fn two_upserts_of_a_new_session() {
+    explore(2, &["first", "second"], |outcomes| {
+        let (sessions, _expired, _) = sessions();
+        let count = || {
+            let sessions = sessions.clone();
+            move || sessions.upsert(&1, TERM, |it| it.replace(it.unwrap_or(0) + 1)).unwrap()
+        };
+        let seen = outcomes.race_two(count(), count());
+        assert!(matches!(seen, (None, Some(1)) | (Some(1), None)), "{seen:?}");
+        assert_eq!(sessions.revoke(&1), Some(2));
+        outcomes.reach(if seen.0.is_none() { "first" } else { "second" });
+    });
+}
+
+/// The lease may end before, under or after the closure that creates its value.
+#[test]
+fn a_session_upsert_against_the_sweeper() {
+    explore(2, &["expired", "alive"], |outcomes| {
+        let (sessions, mut expired) = skewed();
+        let one = sessions.clone();
+        let other = sessions.clone();
+        outcomes.race_two(
+            move || one.upsert(&1, TERM, |it| *it = Some(7)).unwrap(),
+            move || later(2 * TERM, || other.len()),
+        );
+        let removed = sessions.revoke(&1);
+        let delivered = values(&mut expired);
+        assert_eq!(Vec::from_iter(removed.into_iter().chain(delivered)), [7]);
+        outcomes.reach(if removed.is_some() { "alive" } else { "expired" });
+    });
+}
+
+/// With room for one session and only one key, an insert finds either the key held or room.
+#[test]
+fn a_session_insert_against_a_removal_at_the_limit() {
+    explore(3, &["held", "inserted"], |outcomes| {
+        let builder = Sessions::<u64, u64>::builder().clock(ManualClock::new());
+        let sessions = builder.max_capacity(1).sweep_by_hand().build();
+        let token = sessions.try_insert(1, 7, TERM).unwrap();
+        let one = sessions.clone();
+        let other = sessions.clone();
+        let (removed, inserted) =
+            outcomes.race_two(move || one.remove(&1, token), move || other.try_insert(1, 8, TERM));
+        assert_eq!(removed, Ok(7));
+        assert!(!matches!(inserted, Err(TryInsertError::Full { .. })));
+        outcomes.reach(if inserted.is_ok() { "inserted" } else { "held" });
+    });
+}
+
+/// The same holds for two inserts, of which one takes the room just before the key.
+#[test]
+fn two_session_inserts_at_the_limit() {
+    explore(2, &["done"], |outcomes| {
+        let builder = Sessions::<u64, u64>::builder().clock(ManualClock::new());
+        let sessions = builder.max_capacity(1).sweep_by_hand().build();
+        sessions.remove(&1, sessions.try_insert(1, 0, TERM).unwrap()).unwrap();
+        let insert = || {
+            let sessions = sessions.clone();
+            move || sessions.try_insert(1, 7, TERM)
+        };
+        let results = outcomes.race_two(insert(), insert());
+        let is_held = |it| matches!(it, &Err(TryInsertError::Held { .. }));
+        assert!(is_held(&results.0) != is_held(&results.1));
+        assert!(results.0.is_ok() || results.1.is_ok());
+        outcomes.reach("done");
+    });
+}
+
+/// Both threads race to allocate the first chunk of cells, and one may take the cell that the other has freed.
+#[test]
+fn session_cells_pass_between_threads() {
+    explore(2, &["done"], |outcomes| {
+        let (sessions, _expired, _) = sessions();
+        let cycle = |key: u64| {
+            let sessions = sessions.clone();
+            move || sessions.remove(&key, sessions.try_insert(key, key, TERM).unwrap())
+        };
+        assert_eq!(outcomes.race_two(cycle(1), cycle(2)), (Ok(1), Ok(2)));
+        outcomes.reach("done");
+    });
+}
+
+/// Whichever thread ends the expired session, the receiver gets it before the stream ends.
+#[test]
+fn the_last_sessions_against_a_receivers_sweep() {
+    explore(2, &["done"], |outcomes| {
+        let (sessions, mut expired, clock) = sessions();
+        sessions.try_insert(1, 7, TERM).unwrap();
+        clock.advance(TERM);
+        let receive = move || Vec::from_iter(expired.iter().map(|it| it.value));
+        let (received, ()) = outcomes.race_two(receive, move || drop(sessions));
+        assert_eq!(received, [7]);
+        outcomes.reach("done");
+    });
+}
+
+/// A receiver that ends the session itself sees what the closure has written.
+#[test]
+fn a_session_update_against_a_receiver() {
+    explore(2, &["updated", "too late"], |outcomes| {
+        let (sessions, mut expired) = skewed();
+        let token = sessions.try_insert(1, 7, TERM).unwrap();
+        let one = sessions.clone();
+        let (is_updated, received) = outcomes.race_two(
+            move || one.update(&1, token, |value| *value += 1).is_ok(),
+            move || later(TERM, || expired.recv().unwrap().value),
+        );
+        assert_eq!(received, 7 + u64::from(is_updated));
+        outcomes.reach(if is_updated { "updated" } else { "too late" });
     });
 }

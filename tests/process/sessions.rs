@@ -8,6 +8,7 @@ use leasehold::Sessions;
 use leasehold::clock::ManualClock;
 use leasehold::sessions::{SessionError, SessionToken};
 
+use super::fork::succeeds_in_child;
 use super::rosters::resident_kib;
 use crate::support::own_process;
 use crate::support::process::this_test;
@@ -59,4 +60,81 @@ fn a_token_of_an_earlier_run_is_rejected_and_smaller() {
     let same_number = format!("{}{}", &earlier.to_string()[..16], &token.to_string()[16..]);
     let not_owner = SessionError::NotOwner { remaining: Duration::MAX };
     assert_eq!(sessions.remove(&1, same_number.parse().unwrap()), Err(not_owner));
+}
+
+fn by_hand<V: Send + 'static>(max_capacity: usize) -> (Sessions<u64, V>, ManualClock) {
+    // SAFETY: it only sets a flag of this process. One huge page would exceed the slack.
+    unsafe { libc::prctl(libc::PR_SET_THP_DISABLE, 1_usize, 0_usize, 0_usize, 0_usize) };
+    let clock = ManualClock::new();
+    let builder = Sessions::builder().clock(clock.clone()).max_capacity(max_capacity);
+    (builder.sweep_by_hand().build(), clock)
+}
+
+const TTL: Duration = Duration::from_secs(10);
+
+#[test]
+fn clients_that_come_back_without_keeping_a_session_use_no_memory() {
+    own_process!();
+    for max_capacity in [0, 1] {
+        let (sessions, _) = by_hand::<u64>(max_capacity);
+        let before = resident_kib();
+        for key in (0..4).flat_map(|batch| [batch; 3]).flat_map(|it| it * 20_000..(it + 1) * 20_000)
+        {
+            let removed = sessions.try_insert(key, 0, TTL).map(|it| sessions.remove(&key, it));
+            assert_eq!(removed.is_ok(), max_capacity == 1);
+        }
+        assert!(resident_kib() < before + 1_500, "{before} KiB, then {}", resident_kib());
+    }
+}
+
+#[test]
+fn the_memory_of_large_values_is_reused_by_the_program_after_they_expire() {
+    own_process!();
+    let (sessions, clock) = by_hand::<[u8; 4096]>(usize::MAX);
+    (0..5_000).for_each(|key| _ = sessions.try_insert(key, [1; 4096], TTL).unwrap());
+    let peak = resident_kib();
+    clock.advance(TTL);
+    sessions.sweep();
+    let others = Vec::from_iter((0..4_000).map(|_| Box::new([1_u8; 4096])));
+    assert!(resident_kib() < peak + 4_000, "{peak} KiB, then {}", resident_kib());
+    drop(std::hint::black_box(others));
+}
+
+#[test]
+fn many_sessions_share_a_few_destructor_threads_that_end() {
+    own_process!();
+    let threads = || std::fs::read_dir("/proc/self/task").unwrap().count();
+    let before = threads();
+    let value = std::sync::Arc::new(());
+    let all = Vec::from_iter((0..200).map(|_| by_hand(1).0));
+    for sessions in &all {
+        sessions.try_insert(1, value.clone(), Duration::ZERO).unwrap();
+        sessions.sweep();
+        assert!(threads() < before + 20);
+    }
+    let start = std::time::Instant::now();
+    while threads() > before {
+        assert!(start.elapsed() < 6 * TTL, "the threads stay");
+        std::thread::sleep(Duration::from_millis(10));
+    }
+    assert_eq!(std::sync::Arc::strong_count(&value), 1);
+}
+
+#[test]
+fn forked_workers_have_distinct_tokens() {
+    use std::io::{Read, Write};
+    own_process!();
+    let token = || by_hand(1).0.try_insert(1, (), TTL).unwrap();
+    let (mut reader, mut writer) = std::os::unix::net::UnixStream::pair().unwrap();
+    // Each child inherits the state of `RandomState`, and the last id.
+    token();
+    let mut random_digits = std::collections::HashSet::new();
+    for _ in 0..8 {
+        assert!(succeeds_in_child(|| write!(writer, "{}", token()).unwrap()));
+        let mut text = [0; 32];
+        reader.read_exact(&mut text).unwrap();
+        // Only these digits tell apart workers that start in the same millisecond.
+        random_digits.insert(text[11..16].to_vec());
+    }
+    assert!(random_digits.len() >= 7, "{random_digits:?}");
 }

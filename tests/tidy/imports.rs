@@ -16,7 +16,7 @@ const LAYERS: &[&[&str]] = &[
     &["engine"],
     &["monitor"],
     &["table", "grantor"],
-    &["holder/common"],
+    &["sessions", "holder/common"],
     &["holder/index"],
     &["holder/state"],
     &["holder/fast_path"],

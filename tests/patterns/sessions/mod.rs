@@ -2,7 +2,12 @@
 
 mod guarantees;
 mod model;
+mod preempted;
+mod renewals;
+mod search;
+mod stall;
 mod threads;
+mod upsert;
 mod waiting;
 
 use std::time::Duration;

@@ -82,6 +82,7 @@ impl Run<'_> {
             4 => _ = self.waiters.get_mut(&key).and_then(VecDeque::pop_back),
             5 => _ = self.waiters.get_mut(&key).and_then(VecDeque::pop_front),
             6..9 => self.insert(key),
+            9..13 => self.upsert(key),
             other => match other % 8 {
                 0..3 => self.try_insert(key),
                 3 | 4 => self.renew(key),
@@ -151,7 +152,50 @@ impl Run<'_> {
 
     fn assert_full(&mut self, key: u64) {
         assert!(self.live.len() == self.capacity && !self.live.contains_key(&key));
+    }
+
+    fn upsert(&mut self, key: u64) {
+        let ttl = self.ttl();
+        let left = ((self.draw)(4) > 0).then(|| self.new_value());
+        let live = self.live.get(&key).copied();
+        let found = match self.sessions.upsert(&key, ttl, |value| std::mem::replace(value, left)) {
+            Ok(found) => found,
+            Err(error) => {
+                assert_eq!(error, TryInsertError::Full { value: () });
+                return self.assert_full(key);
+            }
+        };
+        assert_eq!(found, live.map(|live| live.value));
+        self.live.remove(&key);
         self.expired.remove(&key);
+        let deadline = self.deadline(ttl);
+        match (live, left) {
+            (Some(live), Some(value)) => {
+                _ = self.live.insert(key, Live { value, deadline, ..live })
+            }
+            (None, Some(value)) => self.start_upserted(key, value, ttl),
+            // With a TTL of zero the lease has expired under the closure, without a value.
+            (_, None) if deadline == Some(self.clock.now()) => {
+                let token = live.map_or(SessionToken::INVALID, |live| live.token);
+                self.expired.insert(key, Live { token, value: (0, 0), deadline });
+            }
+            (_, None) => {}
+        }
+    }
+
+    /// Learns the token of a session that `upsert` has started: from the session, or from its expiry.
+    fn start_upserted(&mut self, key: u64, value: Value, ttl: Duration) {
+        if let Ok(token) = self.sessions.with(&key, |session| session.token()) {
+            return self.start(key, token, value, ttl);
+        }
+        let mut earlier = self.expiries.try_iter();
+        let own = earlier.find(|it| !self.due.remove(&(it.key, it.token, it.value))).unwrap();
+        drop(earlier);
+        assert_eq!((own.key, own.value), (key, value));
+        self.start(key, own.token, value, ttl);
+        let live = self.live.remove(&key).unwrap();
+        assert_eq!(live.deadline, Some(self.clock.now()));
+        self.expired.insert(key, live);
     }
 
     fn try_insert(&mut self, key: u64) {

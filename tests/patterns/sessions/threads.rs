@@ -97,7 +97,7 @@ fn a_closure_that_blocks_delays_only_other_users_of_its_value() {
         has_entered.recv_timeout(LONG).unwrap();
         let reader = spawn_in(scope, move || sessions.update(&0, token, |_| ()));
         sessions.renew(&0, token, TTL).unwrap();
-        // So many keys that some share the blocked key's stripe.
+        // So many keys that some share the blocked key's page.
         for key in 1..=500 {
             sessions.try_insert(key, key, TTL).unwrap();
             assert_eq!(sessions.get(&key), Some(key));
@@ -149,4 +149,25 @@ fn without_a_receiver_values_are_dropped_whatever_other_destructors_do() {
     clock.advance(TTL);
     assert_dropped(1);
     resume.send(()).unwrap();
+}
+
+#[test]
+fn values_that_wait_behind_the_most_blocked_destructors_are_dropped_when_one_returns() {
+    let (sessions, clock) = super::by_hand::<OnDrop>();
+    let (entered, has_entered) = channel();
+    let mut resumes = Vec::from_iter((0..70).map(|key| {
+        let (resume, may_resume) = channel::<()>();
+        let entered = entered.clone();
+        let block = move || _ = (entered.send(key), may_resume.recv_timeout(LONG));
+        sessions.try_insert(key, OnDrop(Some(Box::new(block))), TTL).unwrap();
+        Some(resume)
+    }));
+    clock.advance(TTL);
+    sessions.sweep();
+    let mut blocked = Vec::from_iter((0..65).map(|_| has_entered.recv_timeout(LONG / 2).unwrap()));
+    assert!(has_entered.recv_timeout(Duration::from_millis(100)).is_err());
+    for _ in 0..5 {
+        resumes[blocked.pop().unwrap() as usize] = None;
+        blocked.push(has_entered.recv_timeout(LONG / 2).unwrap());
+    }
 }

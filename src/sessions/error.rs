@@ -10,7 +10,7 @@ use core::time::Duration;
 pub enum SessionError {
     /// The key has no session.
     NotFound,
-    /// The session has expired, and the key has had no other since.
+    /// The session has expired, and no other has started or been reserved for the key since.
     ///
     /// This becomes `NotFound` after a day. With more than about 2,000 keys it can do so at any time, because new keys
     /// take the room of expired ones.
@@ -22,7 +22,8 @@ pub enum SessionError {
     },
 }
 
-/// The error of [`Sessions::try_insert`](super::Sessions::try_insert). It gives the value back.
+/// The error of [`Sessions::try_insert`](super::Sessions::try_insert), which gives the value back, and of
+/// [`upsert`](super::Sessions::upsert).
 #[derive(Clone, PartialEq, Eq)]
 #[non_exhaustive]
 pub enum TryInsertError<V> {

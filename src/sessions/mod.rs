@@ -4,17 +4,22 @@
 //! in time, the server receives the session's value from [`Expiries`] and cleans up. Start at [`Sessions`], or read the
 //! [manual](crate::docs::sessions).
 
-// The table decides everything about a session: `src/engine/bound.rs` has the protocol. This folder adds the values.
+// The table decides everything about a session: `src/engine/bound.rs` has the protocol. This folder adds the values:
+// `state.rs` says who may use one, `shared.rs` how a call borrows it, and `outbox.rs` how it reaches a receiver.
 
 mod builder;
+mod cells;
 mod clock;
 mod error;
 mod expiries;
 mod handle;
 mod insert;
+mod loan;
 mod outbox;
 mod session;
 mod shared;
+mod start;
+mod state;
 mod token;
 #[cfg(feature = "tokio")]
 mod tokio;

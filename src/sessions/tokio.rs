@@ -17,11 +17,15 @@ use crate::sync::std_once::OnceLock;
 use crate::sync::{Mutex, log};
 use crate::table::builder::tokio::sweep;
 
+/// A table, and the alarm of its sweeper.
+type Swept = (Weak<dyn Job>, Arc<Alarm>);
+
 pub(super) struct RuntimeClock {
     origin: Instant,
     /// The runtime's clock, and the time that had passed when it took over.
     runtime: OnceLock<(TokioClock, Duration)>,
-    table: OnceLock<(Weak<dyn Job>, Arc<Alarm>)>,
+    /// Set once the table is built: to what this clock sweeps, or to `None` if sweeps are manual.
+    table: OnceLock<Option<Swept>>,
     has_task: Mutex<bool>,
 }
 
@@ -33,16 +37,22 @@ impl RuntimeClock {
 
     /// Starts sweeping the table that runs on this clock.
     pub(super) fn attach(self: &Arc<Self>, table: Weak<dyn Job>, alarm: Arc<Alarm>) {
-        self.table.get_or_init(|| (table, alarm));
+        self.table.get_or_init(|| Some((table, alarm)));
         self.now();
         if self.runtime.get().is_none() {
             self.sweep_on_thread();
         }
     }
 
+    /// Lets the clock follow a runtime, for a table that is swept by hand.
+    pub(super) fn start_without_sweeps(self: &Arc<Self>) {
+        self.table.get_or_init(|| None);
+        self.now();
+    }
+
     pub(super) fn now(self: &Arc<Self>) -> Duration {
         if self.runtime.get().is_none() && Handle::try_current().is_ok() {
-            self.sweep_in_task();
+            self.follow_runtime();
         }
         match self.runtime.get() {
             Some((clock, before)) => *before + Duration::from_micros(clock.now()),
@@ -50,7 +60,7 @@ impl RuntimeClock {
         }
     }
 
-    fn sweep_in_task(self: &Arc<Self>) {
+    fn follow_runtime(self: &Arc<Self>) {
         /// Hands the sweeps back when the task ends.
         struct Task(Weak<RuntimeClock>);
         impl Drop for Task {
@@ -58,9 +68,10 @@ impl RuntimeClock {
                 self.0.upgrade().iter().for_each(RuntimeClock::sweep_on_thread);
             }
         }
-        let Some((table, alarm)) = self.table.get().cloned() else { return };
+        let Some(swept) = self.table.get().cloned() else { return };
         let before = Duration::from_millis(self.origin.elapsed().as_millis() as u64 + 1);
-        if self.runtime.set((TokioClock::current(), before)).is_ok() {
+        let is_first = self.runtime.set((TokioClock::current(), before)).is_ok();
+        if let Some((table, alarm)) = swept.filter(|_| is_first) {
             *self.has_task.lock() = true;
             alarm.stop();
             let task = Task(Arc::downgrade(self));
@@ -72,7 +83,7 @@ impl RuntimeClock {
     }
 
     fn sweep_on_thread(self: &Arc<Self>) {
-        let Some((table, alarm)) = self.table.get() else { return };
+        let Some(Some((table, alarm))) = self.table.get() else { return };
         // Keeps the table, whose drop removes the job, until the job is registered.
         let Some(_table) = table.upgrade() else { return };
         *self.has_task.lock() = false;
@@ -88,7 +99,7 @@ impl RuntimeClock {
 
 impl Job for RuntimeClock {
     fn run(&self) -> Option<Duration> {
-        let Some((table, alarm)) = self.table.get() else { return Some(Duration::MAX) };
+        let Some(Some((table, alarm))) = self.table.get() else { return Some(Duration::MAX) };
         let pause = table.upgrade().map_or(Some(Duration::MAX), |table| table.run());
         if *self.has_task.lock() {
             // The task took over during this run, which may have overwritten its alarm.

@@ -64,10 +64,23 @@ impl Issuer {
     pub(super) fn mint() -> Self {
         const RANDOM_BITS: u32 = 20;
         static LAST: AtomicU64 = AtomicU64::new(0);
-        let millis = SystemTime::now().duration_since(UNIX_EPOCH).unwrap_or_default().as_millis();
-        let random = RandomState::new().hash_one(()) >> (u64::BITS - RANDOM_BITS);
-        // Relaxed, both: only the values matter. Each `fetch_add` returns another one, at or above the maximum.
-        LAST.fetch_max((millis as u64) << RANDOM_BITS | random, Ordering::Relaxed);
+        static LAST_PROCESS: AtomicU64 = AtomicU64::new(0);
+        let now = SystemTime::now().duration_since(UNIX_EPOCH).unwrap_or_default();
+        let mut millis = now.as_millis() as u64;
+        // Forked siblings inherit the keys of `RandomState`, so these bits also depend on what differs between them.
+        let process = if cfg!(unix) { u64::from(std::process::id()) } else { 0 };
+        let random = RandomState::new().hash_one((process, now)) >> (u64::BITS - RANDOM_BITS);
+        // They inherit `LAST` too, and would all count on from it. So a process's first id is in a later millisecond.
+        // Acquire: pairs with the store below, so that this thread counts on from that first id.
+        if LAST_PROCESS.load(Ordering::Acquire) != process {
+            // Relaxed: only the value matters.
+            millis = millis.max((LAST.load(Ordering::Relaxed) >> RANDOM_BITS) + 1);
+        }
+        // Relaxed: only the value matters.
+        LAST.fetch_max(millis << RANDOM_BITS | random, Ordering::Relaxed);
+        // Release: publishes the maximum.
+        LAST_PROCESS.store(process, Ordering::Release);
+        // Relaxed: each call returns another value, at or above the maximum.
         Self(LAST.fetch_add(1, Ordering::Relaxed))
     }
 }

@@ -6,15 +6,13 @@ use core::time::Duration;
 
 use super::clock::{IntoClock, ReadTime, SessionClock};
 use super::handle::Sessions;
-use super::outbox::discard;
-use super::shared::Shared;
-use super::token::{Issuer, SessionToken};
+use super::outbox::{Outbox, TableSink};
+use super::shared::{Shared, Table};
+use super::token::Issuer;
 use super::values::Values;
 use crate::clock::QuantaClock;
-use crate::events::ended::EndEvent;
-use crate::store::capacity::Capacity;
+use crate::engine::bound::room::Room;
 use crate::store::key::Key;
-use crate::sync::pin::Pinned;
 use crate::sync::std_arc::Arc;
 use crate::table::LeaseTable;
 
@@ -24,6 +22,9 @@ const RETENTION: Duration = Duration::from_secs(24 * 3600);
 const NEAR_MAX: Duration = Duration::from_secs(13 * 24 * 3600);
 /// How often the sweeper reads a clock of the user's, which may jump at any time.
 const POLL: Duration = Duration::from_millis(20);
+
+/// An insert may check every free list, so a large machine gets no more than this.
+const FREE_LISTS_MAX: usize = 32;
 
 /// The settings of a [`Sessions`]. Created by [`Sessions::builder`].
 ///
@@ -170,28 +171,21 @@ impl<K: Key, V: Send + 'static> SessionsBuilder<K, V> {
         let mut table =
             table.for_bound_leases(RETENTION).build().expect("the settings are valid").engine;
 
-        let (values, issuer) = (Arc::new(Values::new()), Issuer::mint());
-        let capacity = Arc::new(Capacity::new(self.max_capacity));
-        let (sink_values, sink_capacity) = (values.clone(), capacity.clone());
-        let sink = move |ended: EndEvent<K>, pinned: &Pinned| match ended.holder {
-            Some(id) => {
-                sink_capacity.release(1);
-                let token = SessionToken { issuer, fence: ended.token };
-                sink_values.expire(id, ended.key, token, pinned);
-            }
-            // The lease was never bound, so its inserter still has the value.
-            None => discard([ended]),
-        };
+        let issuer = Issuer::mint();
+        let outbox = Outbox::new(Values::new(table.shards.len().min(FREE_LISTS_MAX)), issuer);
+        let room = Arc::new(Room::new(self.max_capacity));
         let new = Arc::get_mut(&mut table).expect("the table is new");
-        new.events.set_sink(Box::new(sink));
+        new.events.set_sink(Box::new(TableSink { outbox: outbox.clone(), room: room.clone() }));
         if let Some(nap) = nap {
             new.time.nap_ticks = new.rate.ticks_floor(nap);
         }
         #[cfg(feature = "tokio")]
-        if let Some(clock) = runtime.filter(|_| !self.is_swept_by_hand) {
-            clock.attach(Arc::downgrade(&table) as _, table.time.alarm.clone());
+        match runtime {
+            Some(clock) if self.is_swept_by_hand => clock.start_without_sweeps(),
+            Some(clock) => clock.attach(Arc::downgrade(&table) as _, table.time.alarm.clone()),
+            None => {}
         }
-        Sessions(Arc::new(Shared { time: table.clone(), table, values, capacity, issuer }))
+        Sessions(Arc::new(Shared::new(Table { engine: table, room }, outbox, issuer)))
     }
 }
 

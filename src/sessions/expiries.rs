@@ -8,9 +8,13 @@ use core::time::Duration;
 
 use futures_core::Stream;
 
-use super::outbox::{Expired, Outbox, discard};
-use super::shared::{SWEEP_BUDGET, Table, catch_up};
+use super::clock::SessionClock;
+use super::outbox::{Expired, Outbox};
+use super::shared::Table;
+use crate::engine::bound::room::Room;
+use crate::engine::state::Engine;
 use crate::events::receive::{self, RecvTimeoutError};
+use crate::store::hasher::DefaultHashBuilder;
 use crate::store::key::Key;
 use crate::sync::std_arc::{Arc, Weak};
 
@@ -23,18 +27,31 @@ use crate::sync::std_arc::{Arc, Weak};
 #[must_use = "without a receiver, expired values are dropped"]
 pub struct Expiries<K, V> {
     outbox: Arc<Outbox<K, V>>,
-    table: Weak<Table<K>>,
+    /// The parts of the table, which a receiver does not keep alive.
+    engine: Weak<Engine<K, DefaultHashBuilder, SessionClock>>,
+    room: Arc<Room>,
     /// The place of this receiver's waker in the outbox.
     waker: Option<usize>,
 }
 
 impl<K: Key, V> Expiries<K, V> {
-    pub(super) fn new(outbox: Arc<Outbox<K, V>>, table: Weak<Table<K>>) -> Self {
+    pub(super) fn new(outbox: Arc<Outbox<K, V>>, table: &Table<K>) -> Self {
         outbox.mail.lock().readers += 1;
-        Self { outbox, table, waker: None }
+        Self {
+            outbox,
+            engine: Arc::downgrade(&table.engine),
+            room: table.room.clone(),
+            waker: None,
+        }
+    }
+
+    fn table(&self) -> Option<Table<K>> {
+        Some(Table { engine: self.engine.upgrade()?, room: self.room.clone() })
     }
 
     /// Waits for the next expiry, on any executor. Returns `None` at the end of the stream.
+    ///
+    /// It does not yield while expiries are queued: see the [manual](crate::docs::sessions#receiving-in-a-task).
     ///
     /// # Cancel safety
     ///
@@ -62,11 +79,19 @@ impl<K: Key, V> Expiries<K, V> {
     /// It sweeps if nothing is queued, or waits briefly for a sweep that is under way. So a test can advance its clock and
     /// call this straight away.
     pub fn try_recv(&self) -> Option<Expired<K, V>> {
-        let pop = || self.outbox.mail.lock().pop();
-        pop().or_else(|| {
-            catch_up(&*self.table.upgrade()?, &|| self.outbox.mail.lock().has_next());
-            pop()
-        })
+        loop {
+            if let next @ Some(_) = self.outbox.receive() {
+                return next;
+            }
+            let has_next = || self.outbox.mail.lock().has_next();
+            if let Some(table) = self.table() {
+                table.catch_up(&has_next);
+            }
+            // If another receiver takes what is queued now, the sweep may have stopped too early.
+            if !has_next() {
+                return None;
+            }
+        }
     }
 
     /// Returns an iterator that calls [`try_recv`](Self::try_recv) until that returns `None`.
@@ -80,25 +105,28 @@ impl<K: Key, V> Expiries<K, V> {
     }
 
     fn poll_recv(&mut self, cx: &Context<'_>) -> Poll<Option<Expired<K, V>>> {
-        if let next @ Some(_) = self.outbox.mail.lock().pop() {
-            return Poll::Ready(next);
-        }
-        // The sweeper cannot tell when a simulated clock jumps.
-        if let Some(table) = self.table.upgrade() {
-            if table.sweep(SWEEP_BUDGET).is_ok_and(|swept| swept.more) {
+        loop {
+            if let next @ Some(_) = self.outbox.receive() {
+                return Poll::Ready(next);
+            }
+            // The sweeper cannot tell when a simulated clock jumps.
+            if self.table().is_some_and(|table| table.sweep_some().is_ok_and(|swept| swept.more)) {
                 cx.waker().wake_by_ref();
             }
+            // A waker is user code, so it is cloned before the lock is taken, and the old one is dropped after.
+            let waker = cx.waker().clone();
+            let mut mail = self.outbox.mail.lock();
+            if mail.has_next() {
+                continue;
+            }
+            if mail.is_closed {
+                return Poll::Ready(None);
+            }
+            let replaced = mail.wakers.keep(&mut self.waker, waker);
+            drop(mail);
+            drop(replaced);
+            return Poll::Pending;
         }
-        // A waker is user code, so it is cloned before the lock is taken, and the old one is dropped after.
-        let mut waker = Some(cx.waker().clone());
-        let mut mail = self.outbox.mail.lock();
-        if mail.has_next() || mail.is_closed {
-            return Poll::Ready(mail.pop());
-        }
-        waker = waker.take().and_then(|waker| mail.wakers.keep(&mut self.waker, waker));
-        drop(mail);
-        drop(waker);
-        Poll::Pending
     }
 }
 
@@ -114,9 +142,10 @@ impl<K, V> Drop for Expiries<K, V> {
     fn drop(&mut self) {
         let mut mail = self.outbox.mail.lock();
         mail.readers -= 1;
-        let (_waker, unread) = (mail.wakers.leave(&mut self.waker), mail.take_unread());
+        let _waker = mail.wakers.leave(&mut self.waker);
+        let unread = mail.take_unread();
         drop(mail);
-        discard(unread);
+        self.outbox.discard(unread);
     }
 }
 

@@ -1,16 +1,14 @@
 //! One session, as a closure sees it.
 
-use core::cell::Cell;
 use core::fmt;
 use core::ops::{Deref, DerefMut};
 use core::time::Duration;
 
 use super::error::SessionError;
+use super::loan::{Loan, Terms};
 use super::shared::Shared;
 use super::token::SessionToken;
-use super::values::Loan;
 use crate::engine::bound::Wanted;
-use crate::engine::by_key::Known;
 use crate::store::key::Key;
 use crate::store::word::Cause;
 
@@ -21,32 +19,29 @@ use crate::store::word::Cause;
 /// value is then delivered when the closure has returned.
 pub struct Session<'a, K: Key, V: Send + 'static> {
     shared: &'a Shared<K, V>,
-    lease: Known,
     /// The parts of a loan. The caller of the closure owns that, so leaking a `Session` leaks nothing.
     value: &'a mut Option<V>,
-    is_removed: &'a Cell<bool>,
+    terms: &'a Terms<'a, K, V>,
 }
 
 impl<'a, K: Key, V: Send + 'static> Session<'a, K, V> {
     #[inline]
-    pub(super) fn new(
-        shared: &'a Shared<K, V>,
-        lease: Known,
-        loan: &'a mut Loan<'_, K, V>,
-    ) -> Self {
-        Self { shared, lease, value: &mut loan.value, is_removed: &loan.is_removed }
+    pub(super) fn new(shared: &'a Shared<K, V>, loan: &'a mut Loan<'_, K, V>) -> Self {
+        let (value, terms) = loan.split();
+        Self { shared, value, terms }
     }
 
     /// Returns the session's token.
     #[must_use]
     pub fn token(&self) -> SessionToken {
-        self.shared.token(self.lease)
+        self.shared.token(self.terms.place.lease.token)
     }
 
     /// Returns the time until the session expires: zero if it has, and [`Duration::MAX`] if it never will.
     #[must_use]
     pub fn remaining(&self) -> Duration {
-        self.shared.duration(self.shared.ticks_left(self.lease, Wanted::Any).unwrap_or(0))
+        let left = self.shared.table.ticks_left(self.terms.place.lease, Wanted::Session);
+        self.shared.duration(left.unwrap_or(0))
     }
 
     /// Sets the deadline to `ttl` from now, as [`Sessions::renew`](super::Sessions::renew) does.
@@ -54,9 +49,9 @@ impl<'a, K: Key, V: Send + 'static> Session<'a, K, V> {
     /// # Errors
     ///
     /// [`SessionError::Expired`] if the session expired while the closure ran.
+    #[inline]
     pub fn renew(&self, ttl: Duration) -> Result<(), SessionError> {
-        let renewed =
-            self.shared.table.renew_bound(self.lease, Wanted::Any, self.shared.ticks(ttl));
+        let renewed = self.shared.table.renew_in_place(self.terms.place, self.shared.ticks(ttl));
         renewed.map_err(|_| SessionError::Expired)
     }
 
@@ -66,17 +61,9 @@ impl<'a, K: Key, V: Send + 'static> Session<'a, K, V> {
     ///
     /// [`SessionError::Expired`] if the session expired while the closure ran. The value is delivered as an expiry.
     pub fn remove(self) -> Result<V, SessionError> {
-        self.end(Cause::Released)
-    }
-
-    #[inline]
-    pub(super) fn end(self, cause: Cause) -> Result<V, SessionError> {
-        let ended = || {
-            self.is_removed.set(true);
-            // Before the next waiter is woken, which needs the room.
-            self.shared.capacity.release(1);
-        };
-        let is_ended = self.shared.table.end_bound(self.lease, cause, &ended);
+        let Self { shared, terms, .. } = self;
+        let is_ended =
+            shared.table.end(terms.place.lease, Cause::Released, &|| terms.set_removed());
         self.value.take_if(|_| is_ended).ok_or(SessionError::Expired)
     }
 }
@@ -85,13 +72,13 @@ impl<K: Key, V: Send + 'static> Deref for Session<'_, K, V> {
     type Target = V;
 
     fn deref(&self) -> &V {
-        self.value.as_ref().expect("only `end` takes the value")
+        self.value.as_ref().expect("only `remove` takes the value")
     }
 }
 
 impl<K: Key, V: Send + 'static> DerefMut for Session<'_, K, V> {
     fn deref_mut(&mut self) -> &mut V {
-        self.value.as_mut().expect("only `end` takes the value")
+        self.value.as_mut().expect("only `remove` takes the value")
     }
 }
 

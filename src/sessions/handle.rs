@@ -7,18 +7,18 @@ use core::time::Duration;
 
 use super::error::{SessionError, TryInsertError};
 use super::expiries::Expiries;
-use super::insert::{self, Insert};
+use super::insert::Insert;
 use super::session::Session;
-use super::shared::{Shared, catch_up};
+use super::shared::Shared;
+use super::start::{self, Upsert};
 use super::token::SessionToken;
-use crate::engine::bound::{OPENING, Wanted};
+use crate::engine::bound::Wanted;
 use crate::monitor::stats::Stats;
 use crate::store::into_key::IntoKey;
 use crate::store::key::Key;
 use crate::store::stripes::Counter;
 use crate::store::word::Cause;
 use crate::sync::std_arc::Arc;
-use crate::table::iter::Iter;
 
 /// A concurrent map of leases for clients that come back with a key and a token. Each has a value, and expires exactly
 /// one TTL after its insert or its last renewal. Clones are the same map.
@@ -82,13 +82,84 @@ impl<K: Key, V: Send + 'static> Sessions<K, V> {
     /// assert_eq!((held.into_value(), locks.get("report.pdf")), ("bob", Some("ann")));
     /// # Ok::<(), Box<dyn std::error::Error>>(())
     /// ```
+    #[allow(clippy::missing_panics_doc, reason = "only a session that starts takes the value")]
     pub fn try_insert(
         &self,
         key: impl IntoKey<K>,
         value: V,
         ttl: Duration,
     ) -> Result<SessionToken, TryInsertError<V>> {
-        insert::try_insert(&self.0, &key.into_key(), value, ttl)
+        let shared = &*self.0;
+        let key = key.into_key();
+        let hash = shared.table.engine.locate_new(&key);
+        // Without a sweeper, calls still find expired sessions. The next insert tries to start it again.
+        shared.ensure_sweeper();
+        let mut value = Some(value);
+        match start::try_start(shared, hash, &key, &mut value, shared.ticks(ttl)) {
+            Ok(token) => Ok(shared.token(token)),
+            Err(why) => {
+                Err(start::reject(shared, why, value.expect("a failed insert has its value")))
+            }
+        }
+    }
+
+    /// Renews a key's session or starts one, and passes its value to a [closure](Self#closures). It needs no token.
+    ///
+    /// This sets the deadline to `ttl` from now, and then runs `act` exactly once, even if `ttl` is zero. `act` gets `None`
+    /// if the key has no session. Only then is the key cloned. What `act` leaves decides the rest, also if it panics:
+    ///
+    /// | `act` leaves | The key had a session | It had none |
+    /// |---|---|---|
+    /// | `Some` | the session continues, with its token | a session starts |
+    /// | `None` | the session is removed, without an expiry | nothing starts |
+    ///
+    /// Calls for one key take turns, so only one creates the value. Meanwhile the key is reserved and counts towards the
+    /// capacity: calls that need the value wait, `contains_key` returns `false`, and `try_insert` fails.
+    ///
+    /// If `act` outlasts the TTL, it loses the key, and the value that it leaves arrives as an [expiry](Self::expired).
+    ///
+    /// # Errors
+    ///
+    /// [`TryInsertError`], only if the key has no session: there is no room, or a waiting [`insert`](Self::insert) has
+    /// reserved the key. The closure has not run.
+    ///
+    /// # Example
+    ///
+    /// ```
+    /// # use std::time::Duration;
+    /// let visits = leasehold::Sessions::<String, u32>::new();
+    /// let idle = Duration::from_secs(30);
+    /// for _ in 0..3 {
+    ///     visits.upsert("ann", idle, |count| *count.get_or_insert(0) += 1)?;
+    /// }
+    /// assert_eq!(visits.upsert("ann", idle, Option::take)?, Some(3));
+    /// assert!(visits.is_empty());
+    /// # Ok::<(), Box<dyn std::error::Error>>(())
+    /// ```
+    #[doc(alias("entry", "get_or_insert", "compute", "touch"))]
+    pub fn upsert<Q, R>(
+        &self,
+        key: &Q,
+        ttl: Duration,
+        act: impl FnOnce(&mut Option<V>) -> R,
+    ) -> Result<R, TryInsertError<()>>
+    where
+        K: Borrow<Q>,
+        Q: Hash + Eq + ?Sized,
+        for<'k> &'k Q: IntoKey<K>,
+    {
+        let shared = &*self.0;
+        let at = shared.table.engine.locate(key);
+        let ticks = shared.ticks(ttl);
+        if let Some(mut upsert) = Upsert::begin_once(shared, at, ticks) {
+            let result = act(upsert.loan.value());
+            upsert.end();
+            return Ok(result);
+        }
+        match Upsert::begin(shared, at, ticks) {
+            Ok(mut upsert) => Ok(act(upsert.loan.value())),
+            Err(why) => Err(start::reject(shared, why, ())),
+        }
     }
 
     /// Starts a session once its key is free. Await the result, or call [`wait`](Insert::wait).
@@ -111,7 +182,8 @@ impl<K: Key, V: Send + 'static> Sessions<K, V> {
         Insert::new(&self.0, key.into_key(), value, ttl)
     }
 
-    /// Sets a session's deadline to `ttl` from now, which may be earlier than before. This is one CAS, and takes no lock.
+    /// Sets a session's deadline to `ttl` from now, which may be earlier than before. On a live session this is one CAS,
+    /// and takes no lock unless it must wake the sweeper.
     ///
     /// # Errors
     ///
@@ -123,12 +195,12 @@ impl<K: Key, V: Send + 'static> Sessions<K, V> {
         Q: Hash + Eq + ?Sized,
     {
         let shared = &*self.0;
-        let at = shared.table.locate(key);
-        let renewed = shared.table.renew_bound(at, shared.wanted(token), shared.ticks(ttl));
+        let at = shared.table.engine.locate(key);
+        let renewed = shared.table.renew(at, shared.wanted(token), shared.ticks(ttl));
         renewed.map_err(|why| shared.error(why))
     }
 
-    /// Checks a token, and returns the time until its session expires. It takes no lock.
+    /// Checks a token, and returns the time until its session expires. On a live session this takes no lock.
     ///
     /// # Errors
     ///
@@ -138,7 +210,7 @@ impl<K: Key, V: Send + 'static> Sessions<K, V> {
         K: Borrow<Q>,
         Q: Hash + Eq + ?Sized,
     {
-        let left = self.0.ticks_left(self.0.table.locate(key), self.0.wanted(token));
+        let left = self.0.table.ticks_left(self.0.table.engine.locate(key), self.0.wanted(token));
         left.map(|left| self.0.duration(left)).map_err(|why| self.0.error(why))
     }
 
@@ -170,10 +242,12 @@ impl<K: Key, V: Send + 'static> Sessions<K, V> {
         K: Borrow<Q>,
         Q: Hash + Eq + ?Sized,
     {
-        let removed = self.visit(key, self.0.wanted(token), |session| session.remove());
-        removed
-            .and_then(|removed| removed)
-            .inspect_err(|_| self.0.table.stripes.add(Counter::Stale, 1))
+        let shared = &*self.0;
+        let at = shared.table.engine.locate(key);
+        shared.remove(at, shared.wanted(token), Cause::Released).map_err(|why| {
+            shared.table.engine.stripes.add(Counter::Stale, 1);
+            shared.error(why)
+        })
     }
 
     /// Ends a key's session without its token, and returns its value. Returns `None` if the key has no session.
@@ -182,7 +256,7 @@ impl<K: Key, V: Send + 'static> Sessions<K, V> {
         K: Borrow<Q>,
         Q: Hash + Eq + ?Sized,
     {
-        self.with(key, |session| session.end(Cause::Revoked)).ok()?.ok()
+        self.0.remove(self.0.table.engine.locate(key), Wanted::Value, Cause::Revoked).ok()
     }
 
     /// Passes a key's session to a [closure](Self#closures), which can check the value and then change, renew or remove
@@ -211,7 +285,7 @@ impl<K: Key, V: Send + 'static> Sessions<K, V> {
         K: Borrow<Q>,
         Q: Hash + Eq + ?Sized,
     {
-        self.visit(key, Wanted::Any, act)
+        self.visit(key, Wanted::Value, act)
     }
 
     /// Passes a session's value to a [closure](Self#closures). Returns `None` if the key has no session.
@@ -242,10 +316,8 @@ impl<K: Key, V: Send + 'static> Sessions<K, V> {
         K: Borrow<Q>,
         Q: Hash + Eq + ?Sized,
     {
-        self.0
-            .ticks_left(self.0.table.locate(key), Wanted::Any)
-            .ok()
-            .map(|left| self.0.duration(left))
+        let left = self.0.table.ticks_left(self.0.table.engine.locate(key), Wanted::Session);
+        left.ok().map(|left| self.0.duration(left))
     }
 
     /// Returns whether a key has a session.
@@ -261,7 +333,7 @@ impl<K: Key, V: Send + 'static> Sessions<K, V> {
     /// Returns a receiver of expired sessions. Create it before the first insert: while there is no
     /// receiver, expired values are dropped, on a background thread.
     pub fn expired(&self) -> Expiries<K, V> {
-        Expiries::new(self.0.values.outbox.clone(), Arc::downgrade(&self.0.table))
+        Expiries::new(self.0.outbox.clone(), &self.0.table)
     }
 
     /// Passes each session to a [closure](Self#closures), in no particular order, and collects the results.
@@ -286,15 +358,18 @@ impl<K: Key, V: Send + 'static> Sessions<K, V> {
     /// Returns the keys that have a session, as [`list`](Self::list) does, but without waiting for any closure.
     #[must_use]
     pub fn keys(&self) -> Vec<K> {
-        let leases = Iter::new(self.0.table.clone());
-        let bound = leases.filter(|(_, lease)| lease.holder.is_some_and(|id| id != OPENING));
-        bound.map(|(key, _)| key).collect()
+        let mut keys = Vec::new();
+        self.0.table.scan(&mut |session| keys.push(session.key()));
+        keys
     }
 
-    /// Returns the number of sessions. This scans the table; `stats().held` is a cheap estimate.
+    /// Returns the number of sessions. This scans the table, and is not an atomic snapshot. `stats().held` is a cheap
+    /// estimate.
     #[must_use]
     pub fn len(&self) -> usize {
-        self.0.table.count_bound()
+        let mut count = 0;
+        self.0.table.scan(&mut |_| count += 1);
+        count
     }
 
     /// Returns whether there are no sessions. This scans the table.
@@ -303,16 +378,17 @@ impl<K: Key, V: Send + 'static> Sessions<K, V> {
         self.len() == 0
     }
 
-    /// Returns the [metrics](crate::docs::metrics). Inserts count as `grants`, and removals as `releases`.
+    /// Returns the [metrics](crate::docs::metrics). Sessions that start count as `grants`, removals as `releases`, and
+    /// rejected inserts as `refusals`.
     #[must_use]
     pub fn stats(&self) -> Stats {
-        self.0.table.read_stats()
+        self.0.table.engine.read_stats()
     }
 
     /// Ends the sessions that have expired by now: queues their values, and wakes the inserts that wait for their keys.
     /// A background sweeper does this already, unless you [turn it off](super::SessionsBuilder::sweep_by_hand).
     pub fn sweep(&self) {
-        catch_up(&self.0.table, &|| false);
+        self.0.table.catch_up(&|| false);
     }
 
     #[inline]
@@ -326,9 +402,17 @@ impl<K: Key, V: Send + 'static> Sessions<K, V> {
         K: Borrow<Q>,
         Q: Hash + Eq + ?Sized,
     {
-        match &mut self.0.borrow_value(self.0.table.locate(key), wanted) {
-            Ok((lease, loan)) => Ok(act(Session::new(&self.0, *lease, loan))),
-            Err(why) => Err(self.0.error(*why)),
+        let shared = &*self.0;
+        let at = shared.table.engine.locate(key);
+        // Since the lookup, another closure may have had the value and brought the deadline forward.
+        if let Some(mut loan) = shared.borrow_once(at, wanted, |seen, _, _| seen.is_current()) {
+            let result = act(Session::new(shared, &mut loan));
+            loan.end();
+            return Ok(result);
+        }
+        match shared.borrow(at, wanted, |seen, _, _| seen.is_current()) {
+            Ok(mut loan) => Ok(act(Session::new(shared, &mut loan))),
+            Err(why) => Err(shared.error(why)),
         }
     }
 }
@@ -341,7 +425,7 @@ impl<K, V> Clone for Sessions<K, V> {
 
 impl<K, V> fmt::Debug for Sessions<K, V> {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let held = Stats::read(&self.0.table.stripes, self.0.table.rate).held;
+        let held = Stats::read(&self.0.table.engine.stripes, self.0.table.engine.rate).held;
         f.debug_struct("Sessions").field("held", &held).finish_non_exhaustive()
     }
 }

@@ -1,0 +1,269 @@
+//! The way of an expired session from the table to a receiver.
+//!
+//! 1. The thread that ends the lease *stages* the expiry right after its CAS. That frees the session's room and wakes the
+//!    threads that wait for its value. If a closure has the value, the expiry is *held back* until that returns.
+//! 2. It then *publishes* what is staged, in the order of the deadlines. The sweeper does so after a batch of pages.
+//! 3. A receiver takes the value out of its cell. Without a receiver, a [background thread](destructors) drops it: the
+//!    thread that found the expiry is often the shared sweeper, and must not run a destructor that may block.
+
+use core::mem;
+use core::task::Waker;
+use std::collections::VecDeque;
+
+use super::token::{Issuer, SessionToken};
+use super::values::Values;
+use crate::engine::bound::ValueId;
+use crate::engine::bound::room::Room;
+use crate::events::ended::EndEvent;
+use crate::events::hub::Sink;
+use crate::id::Token;
+use crate::sync::Lock;
+use crate::sync::destructors::{self, Backlog, Turn};
+use crate::sync::panics::catch;
+use crate::sync::sort::{rank_of, sort_by_rank};
+use crate::sync::std_arc::Arc;
+use crate::sync::wake::wake_all;
+use crate::sync::waker_set::Wakers;
+
+/// An empty queue keeps room for this many sessions.
+const KEPT_CAPACITY: usize = 1024;
+/// The number of destructors of one `Sessions` that may run at once. Each that blocks takes a thread.
+const DESTRUCTORS_MAX: usize = 65;
+
+/// A session that has expired, with its value. Received from [`Expiries`](super::Expiries).
+#[derive(Clone, Debug, PartialEq, Eq)]
+#[non_exhaustive]
+pub struct Expired<K, V> {
+    /// The key. It may have a new session already.
+    pub key: K,
+    /// The token of the session that expired.
+    pub token: SessionToken,
+    /// The value, with every update.
+    pub value: V,
+}
+
+/// An expiry whose value is still in its cell. Unless it is held back, it owns that cell.
+pub(super) struct Letter<K> {
+    key: K,
+    token: Token,
+    value: ValueId,
+}
+
+pub(super) struct Outbox<K, V> {
+    pub(super) values: Values<V>,
+    pub(super) mail: Lock<Mail<K>>,
+    issuer: Issuer,
+}
+
+pub(super) struct Mail<K> {
+    held_back: Vec<Letter<K>>,
+    /// Each with a rank that sorts the earliest deadline first.
+    staged: Vec<(u64, Letter<K>)>,
+    queue: VecDeque<Letter<K>>,
+    pub(super) wakers: Wakers,
+    pub(super) readers: usize,
+    /// Whether the stream has ended. Nothing is published after that.
+    pub(super) is_closed: bool,
+    /// The number of destructors that are running in the background.
+    destructors: usize,
+}
+
+impl<K> Mail<K> {
+    pub(super) fn has_next(&self) -> bool {
+        !self.queue.is_empty()
+    }
+
+    fn pop(&mut self) -> Option<Letter<K>> {
+        let next = self.queue.pop_front();
+        if self.queue.is_empty() {
+            self.queue.shrink_to(KEPT_CAPACITY);
+        }
+        next
+    }
+
+    fn queue_staged(&mut self) {
+        if !self.staged.is_sorted_by_key(|(rank, _)| *rank) {
+            sort_by_rank(&mut self.staged, |(rank, _)| *rank);
+        }
+        self.queue.extend(self.staged.drain(..).map(|(_, letter)| letter));
+    }
+
+    /// Takes what nobody will read, for the caller to [discard](Outbox::discard) when the lock is free.
+    pub(super) fn take_unread(&mut self) -> VecDeque<Letter<K>> {
+        if self.readers == 0 { mem::take(&mut self.queue) } else { VecDeque::new() }
+    }
+
+    fn needs_destructor(&self) -> bool {
+        self.readers == 0 && self.has_next() && self.destructors < DESTRUCTORS_MAX
+    }
+}
+
+impl<K, V> Outbox<K, V> {
+    pub(super) fn new(values: Values<V>, issuer: Issuer) -> Arc<Self> {
+        let mail = Mail {
+            held_back: Vec::new(),
+            staged: Vec::new(),
+            queue: VecDeque::new(),
+            wakers: Wakers::default(),
+            readers: 0,
+            is_closed: false,
+            destructors: 0,
+        };
+        Arc::new(Self { values, mail: Lock::new(mail), issuer })
+    }
+
+    /// Returns the next expiry that is published.
+    pub(super) fn receive(&self) -> Option<Expired<K, V>> {
+        loop {
+            let Letter { key, token, value } = self.mail.lock().pop()?;
+            // SAFETY: a published letter owns its cell. That is empty if an `upsert` left nothing.
+            if let Some(value) = unsafe { self.values.free(value) } {
+                let token = SessionToken { issuer: self.issuer, fence: token };
+                return Some(Expired { key, token, value });
+            }
+        }
+    }
+
+    /// Drops published expiries, even if a destructor panics.
+    pub(super) fn discard(&self, letters: impl IntoIterator<Item = Letter<K>>) {
+        for Letter { key, value, .. } in letters {
+            // SAFETY: a published letter owns its cell.
+            let value = unsafe { self.values.free(value) };
+            catch(|| drop(value));
+            catch(|| drop(key));
+        }
+    }
+
+    /// Takes the value of a live session, for the last `Sessions` to drop. Returns `None` if it has just expired.
+    ///
+    /// # Safety
+    ///
+    /// The table had `id` for a session, and no call of a `Sessions` is running or will run.
+    pub(super) unsafe fn seize(&self, id: ValueId) -> Option<V> {
+        // SAFETY: the table has only ids of these values. A cell that was idle belongs to the thread that ends it.
+        unsafe { self.values.cell(id).state().end().is_idle().then(|| self.values.free(id))? }
+    }
+
+    /// Ends the stream, and drops on the calling thread what nobody will read.
+    pub(super) fn close(&self) {
+        let mut mail = self.mail.lock();
+        mail.queue_staged();
+        mail.is_closed = true;
+        let readers = mail.wakers.take();
+        let unread = mail.take_unread();
+        drop(mail);
+        wake_all(readers);
+        self.discard(unread);
+    }
+}
+
+impl<K: Send + 'static, V: Send + 'static> Outbox<K, V> {
+    /// Publishes the staged expiries, and returns the receivers to wake.
+    fn publish(self: &Arc<Self>) -> Vec<Waker> {
+        let mut mail = self.mail.lock();
+        mail.queue_staged();
+        if !mail.has_next() {
+            return Vec::new();
+        }
+        if mail.readers > 0 {
+            return mail.wakers.take();
+        }
+        if mem::needs_drop::<V>() {
+            drop(mail);
+            destructors::schedule(self.clone());
+        } else {
+            let unread = mail.take_unread();
+            drop(mail);
+            self.discard(unread);
+        }
+        Vec::new()
+    }
+
+    /// Publishes the expiry that was held back for a closure. The borrower gives up the cell.
+    #[cold]
+    pub(super) fn publish_held_back(self: &Arc<Self>, id: ValueId) {
+        let mut mail = self.mail.lock();
+        let at = mail.held_back.iter().position(|letter| letter.value == id);
+        let letter = mail.held_back.swap_remove(at.expect("the cell was ended under this lock"));
+        mail.staged.push((0, letter));
+        drop(mail);
+        wake_all(self.publish());
+    }
+}
+
+impl<K: Send + 'static, V: Send + 'static> Backlog for Outbox<K, V> {
+    fn drop_some(self: Arc<Self>, turn: Turn) {
+        let mut is_scheduled = false;
+        let mut mail = self.mail.lock();
+        while mail.needs_destructor() && !turn.is_over() {
+            let letter = mail.pop();
+            mail.destructors += 1;
+            let has_more = mail.needs_destructor();
+            drop(mail);
+            // If this destructor blocks, another thread continues with the rest.
+            if has_more && !mem::replace(&mut is_scheduled, true) {
+                destructors::schedule(self.clone());
+            }
+            self.discard(letter);
+            mail = self.mail.lock();
+            mail.destructors -= 1;
+        }
+        // Other turns may have ended because too many destructors were running.
+        let has_more = mail.needs_destructor();
+        drop(mail);
+        if has_more {
+            destructors::schedule(self);
+        }
+    }
+}
+
+/// The outbox as the table sees it.
+pub(super) struct TableSink<K: Send + 'static, V: Send + 'static> {
+    pub(super) outbox: Arc<Outbox<K, V>>,
+    pub(super) room: Arc<Room>,
+}
+
+impl<K: Send + 'static, V: Send + 'static> Sink<K> for TableSink<K, V> {
+    fn stage(&self, ended: EndEvent<K>) {
+        let Some(id) = ValueId::of(&ended) else {
+            // The lease only reserved its key, and its inserter still has the value.
+            catch(|| drop(ended));
+            return;
+        };
+        self.room.release();
+        let letter = Letter { key: ended.key, token: ended.token, value: id };
+        let values = &self.outbox.values;
+        // Under the lock, so that a borrower that finds the cell ended finds the letter.
+        let mut mail = self.outbox.mail.lock();
+        // SAFETY: the table has only ids of these values.
+        let before = unsafe { values.cell(id) }.state().end();
+        if before.is_idle() {
+            mail.staged.push((u64::MAX - rank_of(ended.late), letter));
+        } else if before.is_borrowed() {
+            mail.held_back.push(letter);
+        } else {
+            // The last `Sessions` has seized the value.
+            drop(mail);
+            catch(|| drop(letter));
+            return;
+        }
+        drop(mail);
+        values.waiters().wake(id, before);
+    }
+
+    fn publish(&self) -> Vec<Waker> {
+        self.outbox.publish()
+    }
+}
+
+impl<K: Send + 'static, V: Send + 'static> Drop for TableSink<K, V> {
+    /// Ends the stream, if the last `Sessions` could not because another thread was still ending a lease.
+    fn drop(&mut self) {
+        let mut readers = self.outbox.publish();
+        let mut mail = self.outbox.mail.lock();
+        mail.is_closed = true;
+        readers.extend(mail.wakers.take());
+        drop(mail);
+        wake_all(readers);
+    }
+}

@@ -1,0 +1,217 @@
+//! What all clones of a `Sessions` share, and how their calls get at a value.
+
+use core::time::Duration;
+
+use crossbeam_utils::Backoff;
+
+use super::clock::SessionClock;
+use super::error::SessionError;
+use super::loan::Loan;
+use super::outbox::Outbox;
+use super::token::{Issuer, SessionToken};
+use super::values::Cell;
+use crate::clock::Clock;
+use crate::engine::bound::{BoundTable, NotBound, Seen, Wanted};
+use crate::engine::by_key::{Known, Locate};
+use crate::id::Token;
+use crate::store::hasher::DefaultHashBuilder;
+use crate::store::key::Key;
+use crate::store::word::Cause;
+use crate::sync::panics::catch;
+use crate::sync::pin::Pinned;
+use crate::sync::prefetch::prefetch;
+use crate::sync::std_arc::Arc;
+use crate::sync::thread;
+use crate::time::Timebase;
+
+pub(super) type Table<K> = BoundTable<K, DefaultHashBuilder, SessionClock>;
+
+/// A model has no time to spin in.
+const IS_MODEL: bool = cfg!(any(leasehold_loom, leasehold_shuttle));
+
+pub(super) struct Shared<K, V> {
+    pub(super) table: Table<K>,
+    /// The table's engine again, for timeouts.
+    pub(super) time: Arc<dyn Timebase>,
+    /// The table's sink and the receivers have it too.
+    pub(super) outbox: Arc<Outbox<K, V>>,
+    pub(super) issuer: Issuer,
+    /// [`Self::close`], whose bounds `Drop` cannot have.
+    close: fn(&Self),
+}
+
+impl<K, V> Drop for Shared<K, V> {
+    fn drop(&mut self) {
+        (self.close)(self);
+    }
+}
+
+impl<K: Key, V: Send + 'static> Shared<K, V> {
+    pub(super) fn new(table: Table<K>, outbox: Arc<Outbox<K, V>>, issuer: Issuer) -> Self {
+        Self { time: table.engine.clone(), table, outbox, issuer, close: Self::close }
+    }
+
+    /// Publishes the sessions that have expired, and drops the values of the others. The sweeper may be the last to let
+    /// go of the table, so neither waits for that.
+    fn close(&self) {
+        // 1. A sweep publishes in the order of the deadlines.
+        catch(|| self.table.catch_up(&|| false));
+        // 2. Find the live sessions. If the clock panics, all count as live.
+        let now = catch(|| self.table.engine.clock.now()).unwrap_or(0);
+        let mut live = Vec::new();
+        catch(|| self.table.scan_by(&|| now, &mut |session| live.extend(session.value_id())));
+        // 3. Take their values before any destructor runs, as the sweeper would let the others expire meanwhile.
+        // SAFETY: the ids are from the table, and this is the drop of the last `Sessions`.
+        let live = Vec::from_iter(live.into_iter().map(|id| unsafe { self.outbox.seize(id) }));
+        // 4. A cell that is still idle has a lease that another thread has just ended. Then the stream ends with the table.
+        if !self.outbox.values.has_idle() {
+            self.outbox.close();
+        }
+        for value in live {
+            catch(|| drop(value));
+        }
+    }
+
+    #[inline(always)]
+    pub(super) fn wanted(&self, token: SessionToken) -> Wanted {
+        Wanted::Token(if token.issuer == self.issuer { token.fence.get() } else { 0 })
+    }
+
+    #[inline(always)]
+    pub(super) fn token(&self, fence: Token) -> SessionToken {
+        SessionToken { issuer: self.issuer, fence }
+    }
+
+    #[inline(always)]
+    pub(super) fn ticks(&self, ttl: Duration) -> u64 {
+        self.table.engine.rate.ticks_floor(ttl)
+    }
+
+    pub(super) fn duration(&self, ticks: u64) -> Duration {
+        if ticks == u64::MAX { Duration::MAX } else { self.table.engine.rate.duration_floor(ticks) }
+    }
+
+    #[cold]
+    pub(super) fn error(&self, why: NotBound) -> SessionError {
+        match why {
+            NotBound::Absent | NotBound::Reserved(_) => SessionError::NotFound,
+            NotBound::Expired => SessionError::Expired,
+            NotBound::Other(left) => SessionError::NotOwner { remaining: self.duration(left) },
+        }
+    }
+
+    /// Starts the sweeper unless it runs. Returns `false` if the system has no thread for it.
+    #[inline]
+    pub(super) fn ensure_sweeper(&self) -> bool {
+        let engine = &self.table.engine;
+        engine.time.sweeper.is_started() || engine.ensure_sweeper().is_ok()
+    }
+
+    /// Borrows the value of a session, and waits if a closure has it. The loan's value is `Some`.
+    ///
+    /// `step` then acts on the slot that was found. If it returns `false`, the value is given back and the lookup repeated.
+    #[inline(never)]
+    pub(super) fn borrow(
+        &self,
+        at: impl Locate<K>,
+        wanted: Wanted,
+        step: impl Fn(&Seen<'_, K>, &Loan<'_, K, V>, &Pinned) -> bool,
+    ) -> Result<Loan<'_, K, V>, NotBound> {
+        let backoff = Backoff::new();
+        loop {
+            let pinned = self.table.engine.pin();
+            let seen = self.table.find(at, wanted, &pinned)?;
+            let Some(id) = seen.value_id() else { continue };
+            let place = seen.place();
+            // SAFETY: the table has only ids of these values.
+            let cell = unsafe { self.outbox.values.cell(id) };
+            if !cell.state().try_borrow(place.lease.token) {
+                drop(pinned);
+                self.wait_for(cell, place.lease, &backoff);
+                continue;
+            }
+            // SAFETY: this thread has just borrowed the cell for that lease.
+            let mut loan = unsafe { Loan::new(&self.outbox, cell, place) };
+            if !seen.is_session() || loan.value().is_none() {
+                // An `upsert` is done with the cell. It has settled the lease since the lookup, unless that panicked.
+                self.settle(loan, None);
+            } else if step(&seen, &loan, &pinned) {
+                return Ok(loan);
+            }
+        }
+    }
+
+    /// Makes the first attempt of [`borrow`](Self::borrow), and does not wait. Returns `None` if the caller must use that.
+    #[inline(always)]
+    pub(super) fn borrow_once(
+        &self,
+        at: impl Locate<K>,
+        wanted: Wanted,
+        step: impl FnOnce(&Seen<'_, K>, &Loan<'_, K, V>, &Pinned) -> bool,
+    ) -> Option<Loan<'_, K, V>> {
+        let pinned = self.table.engine.pin();
+        let mut cell = None;
+        let seen = self.table.find_once(at, wanted, &pinned, |id| {
+            // SAFETY: the table has only ids of these values.
+            prefetch(cell.insert(unsafe { self.outbox.values.cell(id) }).state());
+        })?;
+        let cell = cell.filter(|cell| cell.state().try_borrow(seen.token()))?;
+        // SAFETY: this thread has just borrowed the cell for that lease.
+        let mut loan = unsafe { Loan::new(&self.outbox, cell, seen.place()) };
+        let is_done = loan.value().is_some() && step(&seen, &loan, &pinned);
+        let loan = is_done.then_some(loan);
+        pinned.end();
+        loan
+    }
+
+    /// Waits until it is worth trying again to borrow a cell.
+    #[cold]
+    #[inline(never)]
+    fn wait_for(&self, cell: Cell<'_, V>, lease: Known, backoff: &Backoff) {
+        if !IS_MODEL && !backoff.is_completed() {
+            return backoff.snooze();
+        }
+        let is_current = || self.table.ticks_left(lease, Wanted::Value).is_ok();
+        if cell.state().load().is_borrowed() {
+            self.outbox.values.waiters().wait(cell.id, cell.state(), &is_current);
+        } else {
+            thread::yield_now();
+        }
+    }
+
+    /// Like [`settle_loan`](Self::settle_loan), and gives the cell back.
+    #[cold]
+    #[inline(never)]
+    fn settle(&self, mut loan: Loan<'_, K, V>, far: Option<u64>) {
+        self.settle_loan(&mut loan, far);
+    }
+
+    /// Makes a lease agree with what an `upsert` has left in its cell: a value is a session, and nothing is none. Returns
+    /// whether this ended the lease.
+    pub(super) fn settle_loan(&self, loan: &mut Loan<'_, K, V>, far: Option<u64>) -> bool {
+        let (value, terms) = loan.split();
+        if value.is_some() {
+            self.table.complete(terms.place.lease, far);
+            return false;
+        }
+        self.table.end(terms.place.lease, Cause::Released, &|| terms.set_removed())
+    }
+
+    /// Ends a session, and returns its value.
+    #[inline(always)]
+    pub(super) fn remove(
+        &self,
+        at: impl Locate<K>,
+        wanted: Wanted,
+        cause: Cause,
+    ) -> Result<V, NotBound> {
+        let end = |seen: &Seen<'_, K>, loan: &Loan<'_, K, V>, pinned: &Pinned| {
+            self.table.try_end(seen, cause, pinned, &|| loan.terms().set_removed())
+        };
+        let mut loan = match self.borrow_once(at, wanted, end) {
+            Some(loan) => loan,
+            None => self.borrow(at, wanted, end)?,
+        };
+        Ok(loan.value().take().expect("a session has a value"))
+    }
+}

@@ -1,0 +1,288 @@
+//! Starting a session without waiting: `try_insert`, `upsert`, and the last step of a waiting insert.
+
+use core::borrow::Borrow;
+use core::mem;
+
+use super::clock::SessionClock;
+use super::error::TryInsertError;
+use super::loan::Loan;
+use super::shared::Shared;
+use super::values::{Cell, Values};
+use crate::engine::bound::claim::{self, NotClaimed};
+use crate::engine::bound::scan::Patience;
+use crate::engine::bound::{NotBound, Phase, Wanted};
+use crate::engine::by_key::{Known, Locate};
+use crate::id::Token;
+use crate::store::hash::Hash;
+use crate::store::hasher::DefaultHashBuilder;
+use crate::store::into_key::IntoKey;
+use crate::store::key::Key;
+use crate::store::stripes::Counter;
+use crate::sync::{panics, thread};
+
+type Claim<'g, K> = claim::Claim<'g, K, DefaultHashBuilder, SessionClock>;
+
+/// Why a session was not started. The caller still has its value.
+#[derive(Clone, Copy)]
+pub(super) enum Rejected {
+    /// The key has a lease for so many ticks.
+    Held(u64),
+    Full,
+    Crowded,
+}
+
+/// A cell that no lease owns yet. Dropping it frees the cell, and returns its value to the inserter.
+struct Unbound<'a, V> {
+    values: &'a Values<V>,
+    cell: Cell<'a, V>,
+    origin: &'a mut Option<V>,
+}
+
+impl<'a, V> Unbound<'a, V> {
+    #[inline(always)]
+    fn new(values: &'a Values<V>, origin: &'a mut Option<V>) -> Self {
+        let cell = values.allocate();
+        // SAFETY: this thread owns the new cell. It is empty, so nothing is leaked.
+        mem::forget(mem::replace(unsafe { cell.value() }, origin.take()));
+        Self { values, cell, origin }
+    }
+}
+
+impl<V> Drop for Unbound<'_, V> {
+    #[cold]
+    fn drop(&mut self) {
+        // SAFETY: other threads borrow a cell only through a bound lease, so this thread still owns it.
+        *self.origin = unsafe { self.values.free(self.cell.id) };
+    }
+}
+
+/// Starts a session if its key is free, and takes the value for it.
+#[inline(always)]
+pub(super) fn try_start<K: Key, V: Send + 'static>(
+    shared: &Shared<K, V>,
+    hash: Hash,
+    key: &K,
+    value: &mut Option<V>,
+    ticks: u64,
+) -> Result<Token, Rejected> {
+    let mut patience = Patience::default();
+    loop {
+        let pinned = shared.table.engine.pin();
+        match shared.table.claim(hash, key, ticks, &pinned) {
+            Ok(claim) => {
+                if let Some(token) = bind(shared, claim, value, ticks) {
+                    return Ok(token);
+                }
+                continue;
+            }
+            Err(NotClaimed::Crowded) => return Err(Rejected::Crowded),
+            Err(NotClaimed::Busy) => {}
+        }
+        drop(pinned);
+        explain(shared, hash, key, &mut patience)?;
+    }
+}
+
+/// Starts the session of a waiting insert whose turn has come. Returns `None` if it has lost its reservation.
+pub(super) fn start_reserved<K: Key, V: Send + 'static>(
+    shared: &Shared<K, V>,
+    lease: Known,
+    value: &mut Option<V>,
+    ticks: u64,
+) -> Option<Result<Token, Rejected>> {
+    let table = &shared.table;
+    let pinned = table.engine.pin();
+    let mut claim = table.resume(lease, &pinned)?;
+    let mut patience = Patience::default();
+    while !claim.reserve_room() {
+        if table.room.full().is_some_and(|before| table.is_full_since(before, &mut patience)) {
+            return Some(Err(Rejected::Full));
+        }
+    }
+    bind(shared, claim, value, ticks).map(Ok)
+}
+
+/// Moves the value into a cell, and starts the session. Returns `None`, and keeps the value, if the claim has ended.
+#[inline(always)]
+fn bind<K: Key, V: Send + 'static>(
+    shared: &Shared<K, V>,
+    claim: Claim<'_, K>,
+    value: &mut Option<V>,
+    ticks: u64,
+) -> Option<Token> {
+    let token = claim.token();
+    let unbound = Unbound::new(&shared.outbox.values, value);
+    unbound.cell.state().offer(token);
+    let started = claim.bind(unbound.cell.id, ticks, Phase::Session)?;
+    mem::forget(unbound);
+    started.finish();
+    Some(token)
+}
+
+/// Returns why a key could not be claimed. Returns `Ok` if the reason has gone, and the caller tries again.
+#[inline(never)]
+fn explain<K, V, Q>(
+    shared: &Shared<K, V>,
+    hash: Hash,
+    key: &Q,
+    patience: &mut Patience,
+) -> Result<(), Rejected>
+where
+    K: Key + Borrow<Q>,
+    V: Send + 'static,
+    Q: Eq + ?Sized,
+{
+    let table = &shared.table;
+    let before = table.room.full();
+    // This also ends the key's lease if that has expired.
+    match table.ticks_left((hash, key), Wanted::Session) {
+        Ok(left) | Err(NotBound::Reserved(left)) => Err(Rejected::Held(left)),
+        Err(_) if before.is_some_and(|it| table.is_full_since(it, patience)) => Err(Rejected::Full),
+        Err(_) => Ok(()),
+    }
+}
+
+/// Counts a rejection, and makes its error.
+#[cold]
+pub(super) fn reject<K: Key, V: Send + 'static, T>(
+    shared: &Shared<K, V>,
+    why: Rejected,
+    value: T,
+) -> TryInsertError<T> {
+    shared.table.engine.stripes.add(Counter::Refusal, 1);
+    match why {
+        Rejected::Held(left) => TryInsertError::Held { value, remaining: shared.duration(left) },
+        Rejected::Full => TryInsertError::Full { value },
+        Rejected::Crowded => TryInsertError::Crowded { value },
+    }
+}
+
+/// The turn of an `upsert`. Dropping it acts on what the closure has left, also if that panics.
+pub(super) struct Upsert<'a, K: Key, V: Send + 'static> {
+    shared: &'a Shared<K, V>,
+    pub(super) loan: Loan<'a, K, V>,
+    phase: Phase,
+    /// The deadline of a new session, if its lease cannot have it yet.
+    far: Option<u64>,
+}
+
+impl<'a, K: Key, V: Send + 'static> Upsert<'a, K, V> {
+    /// Makes the first attempt of [`begin`](Self::begin), for a key that has a session with a free value.
+    #[inline(always)]
+    pub(super) fn begin_once(
+        shared: &'a Shared<K, V>,
+        at: impl Locate<K>,
+        ticks: u64,
+    ) -> Option<Self> {
+        let loan = shared.borrow_once(at, Wanted::Session, |seen, _, pinned| {
+            shared.table.try_renew(seen, ticks, pinned)
+        })?;
+        Some(Self { shared, loan, phase: Phase::Session, far: None })
+    }
+
+    /// Drops a turn that began with a session. Unlike the drop glue, this is inlined if the session continues.
+    #[inline(always)]
+    pub(super) fn end(mut self) {
+        if self.loan.value().is_some() {
+            let this = mem::ManuallyDrop::new(self);
+            // SAFETY: `this` is never dropped or used again, and its other fields own nothing.
+            unsafe { core::ptr::read(&raw const this.loan) }.end();
+        }
+    }
+
+    /// Renews a key's session and borrows its value, or reserves the key with an empty cell.
+    #[inline(never)]
+    pub(super) fn begin<Q>(
+        shared: &'a Shared<K, V>,
+        at: (Hash, &Q),
+        ticks: u64,
+    ) -> Result<Self, Rejected>
+    where
+        K: Borrow<Q>,
+        Q: core::hash::Hash + Eq + ?Sized,
+        for<'k> &'k Q: IntoKey<K>,
+    {
+        let table = &shared.table;
+        let mut patience = Patience::default();
+        loop {
+            let renewed = shared
+                .borrow(at, Wanted::Value, |seen, _, pinned| table.try_renew(seen, ticks, pinned));
+            let why = match renewed {
+                Ok(loan) => return Ok(Self { shared, loan, phase: Phase::Session, far: None }),
+                Err(why) => why,
+            };
+            if let Some(created) = Self::create(shared, at, ticks, why, &mut patience)? {
+                return Ok(created);
+            }
+        }
+    }
+
+    /// Handles a miss. Returns `None` if the caller must look for a session again.
+    #[inline(never)]
+    fn create<Q>(
+        shared: &'a Shared<K, V>,
+        (hash, key): (Hash, &Q),
+        ticks: u64,
+        why: NotBound,
+        patience: &mut Patience,
+    ) -> Result<Option<Self>, Rejected>
+    where
+        K: Borrow<Q>,
+        Q: core::hash::Hash + Eq + ?Sized,
+        for<'k> &'k Q: IntoKey<K>,
+    {
+        let table = &shared.table;
+        if let NotBound::Reserved(left) = why {
+            // Any other inserter is a few instructions from its binding, and then there is a turn to wait for.
+            if table.is_reserved_for_waiter((hash, key)) {
+                return Err(Rejected::Held(left));
+            }
+            thread::yield_now();
+            return Ok(None);
+        }
+        shared.ensure_sweeper();
+        let pinned = table.engine.pin();
+        let claim = match table.claim(hash, key, ticks, &pinned) {
+            Ok(claim) => claim,
+            Err(NotClaimed::Crowded) => return Err(Rejected::Crowded),
+            Err(NotClaimed::Busy) => {
+                return match explain(shared, hash, key, patience) {
+                    Ok(()) | Err(Rejected::Held(_)) => Ok(None),
+                    Err(why) => Err(why),
+                };
+            }
+        };
+        let mut nothing = None;
+        let unbound = Unbound::new(&shared.outbox.values, &mut nothing);
+        let id = unbound.cell.id;
+        unbound.cell.state().offer_borrowed();
+        let Some(started) = claim.bind(id, ticks, Phase::Creating) else { return Ok(None) };
+        mem::forget(unbound);
+        let outbox = &shared.outbox;
+        // SAFETY: the cell is this function's, and was offered as borrowed by this thread.
+        let loan = unsafe { Loan::new(outbox, outbox.values.cell(id), started.place()) };
+        let upsert = Self { shared, loan, phase: Phase::Creating, far: started.far_deadline() };
+        started.finish();
+        Ok(Some(upsert))
+    }
+
+    #[inline(never)]
+    fn settle(&mut self) {
+        panics::in_drop(|| {
+            let has_left_nothing = self.shared.settle_loan(&mut self.loan, self.far);
+            // A lease that has expired under the closure counts as an expiration, and so as a grant too.
+            if self.phase == Phase::Creating && !has_left_nothing {
+                self.shared.table.engine.stripes.add(Counter::Grant, 1);
+            }
+        });
+    }
+}
+
+impl<K: Key, V: Send + 'static> Drop for Upsert<'_, K, V> {
+    #[inline(always)]
+    fn drop(&mut self) {
+        if self.phase == Phase::Creating || self.loan.value().is_none() {
+            self.settle();
+        }
+    }
+}

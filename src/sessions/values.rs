@@ -1,0 +1,243 @@
+//! The values of the sessions, each in a cell of its own, and the threads that wait for one.
+//!
+//! A value stays in its cell from its insert until it is removed or received. [`CellState`] says who may use it.
+
+use core::alloc::Layout;
+use core::marker::PhantomData;
+use core::ptr::NonNull;
+
+use super::cells::Cells;
+use super::state::{CellState, Snapshot};
+use crate::engine::bound::ValueId;
+use crate::sync::panics::catch;
+use crate::sync::thread::{self, Thread};
+use crate::sync::{Lock, UnsafeCell};
+
+/// Larger values are boxed. Cells are reused but never freed, so this bounds what stays after a peak.
+const INLINE_MAX: usize = 72;
+
+#[repr(C)]
+struct Layered<T> {
+    state: CellState,
+    content: UnsafeCell<T>,
+}
+
+type Inline<V> = Layered<Option<V>>;
+type Boxed<V> = Layered<Option<Box<Option<V>>>>;
+
+pub(super) struct Values<V> {
+    cells: Cells,
+    waiters: Waiters,
+    /// Threads take turns with a value, as with a mutex.
+    owns: PhantomData<Lock<V>>,
+}
+
+/// A reference to a cell. It gives no right to the value.
+pub(super) struct Cell<'a, V> {
+    pub(super) id: ValueId,
+    start: NonNull<CellState>,
+    values: PhantomData<&'a Values<V>>,
+}
+
+impl<V> Clone for Cell<'_, V> {
+    fn clone(&self) -> Self {
+        *self
+    }
+}
+
+impl<V> Copy for Cell<'_, V> {}
+
+impl<'a, V> Cell<'a, V> {
+    #[inline(always)]
+    pub(super) fn state(self) -> &'a CellState {
+        // SAFETY: the cell is initialised, and lives as long as its `Values`.
+        unsafe { self.start.as_ref() }
+    }
+
+    /// Returns the value.
+    ///
+    /// # Safety
+    ///
+    /// The caller owns or has borrowed the cell for as long as it uses the result, and has no other reference to the value.
+    #[inline(always)]
+    pub(super) unsafe fn value(self) -> &'a mut Option<V> {
+        // SAFETY: the cell has the layout that `IS_BOXED` selects, and the access is exclusive by the contract.
+        unsafe {
+            if Values::<V>::IS_BOXED {
+                let content = &self.start.cast::<Boxed<V>>().as_ref().content;
+                content.with_mut(|boxed| &mut **(*boxed).get_or_insert_default())
+            } else {
+                self.start.cast::<Inline<V>>().as_ref().content.with_mut(|value| &mut *value)
+            }
+        }
+    }
+
+    /// Empties the cell.
+    ///
+    /// # Safety
+    ///
+    /// As for [`value`](Self::value).
+    #[inline(always)]
+    unsafe fn take(self) -> Option<V> {
+        // SAFETY: as in `value`.
+        unsafe {
+            if Values::<V>::IS_BOXED {
+                *self.start.cast::<Boxed<V>>().as_ref().content.with_mut(|boxed| (*boxed).take())?
+            } else {
+                self.value().take()
+            }
+        }
+    }
+}
+
+impl<V> Values<V> {
+    const IS_BOXED: bool = size_of::<Option<V>>() > INLINE_MAX;
+
+    /// `lists` is the number of free lists, and a power of two.
+    pub(super) fn new(lists: usize) -> Self {
+        let layout =
+            if Self::IS_BOXED { Layout::new::<Boxed<V>>() } else { Layout::new::<Inline<V>>() };
+        let waiters = Waiters(Lock::new(Vec::new()));
+        Self { cells: Cells::new(layout, lists), waiters, owns: PhantomData }
+    }
+
+    /// Returns a cell.
+    ///
+    /// # Safety
+    ///
+    /// `id` is from [`allocate`](Self::allocate) of these values, which happened before this call.
+    #[inline(always)]
+    pub(super) unsafe fn cell(&self, id: ValueId) -> Cell<'_, V> {
+        // SAFETY: the contract is the same.
+        Cell { id, start: unsafe { self.cells.get(id) }, values: PhantomData }
+    }
+
+    /// Returns an empty cell, which the caller owns.
+    #[inline]
+    pub(super) fn allocate(&self) -> Cell<'_, V> {
+        match self.cells.reuse() {
+            // SAFETY: a free list has only ids of this function.
+            Some(id) => unsafe { self.cell(id) },
+            None => self.allocate_new(),
+        }
+    }
+
+    fn allocate_new(&self) -> Cell<'_, V> {
+        let id = self.cells.grow();
+        let state = CellState::owned();
+        // SAFETY: no other thread has the id, and the memory has the layout that `IS_BOXED` selects.
+        unsafe {
+            let start = self.cells.get(id);
+            if Self::IS_BOXED {
+                start.cast().write(Boxed::<V> { state, content: UnsafeCell::new(None) });
+            } else {
+                start.cast().write(Inline::<V> { state, content: UnsafeCell::new(None) });
+            }
+            self.cell(id)
+        }
+    }
+
+    /// Frees a cell, and returns its value.
+    ///
+    /// # Safety
+    ///
+    /// The caller owns the cell, and gives it up.
+    #[inline]
+    pub(super) unsafe fn free(&self, id: ValueId) -> Option<V> {
+        // SAFETY: an owner has exclusive access until it recycles the cell.
+        unsafe {
+            let value = self.cell(id).take();
+            self.cells.recycle(id);
+            value
+        }
+    }
+
+    /// Returns whether a cell still belongs to a session. No insert is running.
+    pub(super) fn has_idle(&self) -> bool {
+        // SAFETY: every cell that was used is initialised.
+        self.cells.all().any(|id| unsafe { self.cell(id) }.state().load().is_idle())
+    }
+
+    #[inline(always)]
+    pub(super) fn waiters(&self) -> &Waiters {
+        &self.waiters
+    }
+}
+
+impl<V> Drop for Values<V> {
+    /// Values are left only if a key or the clock panicked while the last `Sessions` was dropped.
+    fn drop(&mut self) {
+        if cfg!(leasehold_loom) {
+            // A model does not see that the `Arc` orders this after all other accesses.
+            return;
+        }
+        for id in self.cells.all() {
+            // SAFETY: every cell that was used is initialised, and `self` is borrowed mutably.
+            let value = unsafe { self.cell(id).take() };
+            if value.is_some() {
+                catch(|| drop(value));
+            }
+        }
+    }
+}
+
+/// The threads that are parked until a closure is done with a value. Calls on a free value never take this lock.
+pub(super) struct Waiters(Lock<Vec<(ValueId, Thread)>>);
+
+impl Waiters {
+    /// Parks the calling thread until a borrowed cell is given back or its session ends. It may return earlier.
+    ///
+    /// The cell may belong to a later session by now. So `is_current` checks, once this thread is registered, that the
+    /// wanted one still has it.
+    ///
+    /// # Panics
+    ///
+    /// If the calling thread is the borrower.
+    #[cold]
+    pub(super) fn wait(&self, id: ValueId, state: &CellState, is_current: &dyn Fn() -> bool) {
+        struct Registered<'a>(&'a Waiters);
+        impl Drop for Registered<'_> {
+            fn drop(&mut self) {
+                let this = thread::current().id();
+                self.0.0.lock().retain(|(_, waiter)| waiter.id() != this);
+            }
+        }
+        // The mark is set under the lock. So a thread that sees it finds this waiter.
+        let mut waiters = self.0.lock();
+        let Some(before) = state.mark_waited() else { return };
+        waiters.push((id, thread::current()));
+        drop(waiters);
+        let _registered = Registered(self);
+        if !is_current() {
+            return;
+        }
+        assert!(
+            !before.is_borrowed_here(),
+            "a closure used the value of its own session through `Sessions`: use its argument"
+        );
+        // `is_current` ran the user's clock, which may have parked and so consumed the wake-up.
+        let this = thread::current().id();
+        let is_listed = self.0.lock().iter().any(|(_, waiter)| waiter.id() == this);
+        if is_listed {
+            thread::park();
+        }
+    }
+
+    /// Wakes the waiters of a cell, if the state that the caller has replaced had any.
+    #[inline(always)]
+    pub(super) fn wake(&self, id: ValueId, replaced: Snapshot) {
+        if replaced.is_waited() {
+            self.wake_all(id);
+        }
+    }
+
+    #[cold]
+    fn wake_all(&self, id: ValueId) {
+        self.0.lock().retain(|(awaited, waiter)| {
+            if *awaited == id {
+                waiter.unpark();
+            }
+            *awaited != id
+        });
+    }
+}
