@@ -24,8 +24,9 @@ use std::{env, fs, io};
 use foldhash::fast::FixedState;
 use leasehold::claims::Claims;
 use leasehold::clock::ManualClock;
+use leasehold::sessions::SessionToken;
 use leasehold::table::{HolderId, LeaseTable};
-use leasehold::{Acquire, Holder, Key, Lease, LeasedMap, Leases};
+use leasehold::{Acquire, Holder, Key, Lease, LeasedMap, Leases, Sessions};
 
 const LIMITS: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/../instructions.limits");
 
@@ -68,6 +69,11 @@ const OPERATIONS: &[(&str, Run)] = &[
     ("map_update", map_update),
     ("permit_acquire_drop", permit_acquire_drop),
     ("claim_finish", claim_finish),
+    ("session_renew", session_renew),
+    ("session_with_renew", session_with_renew),
+    ("session_upsert", session_upsert),
+    ("session_read", session_read),
+    ("session_remove_insert", session_remove_insert),
 ];
 
 /// What valgrind counts.
@@ -107,6 +113,49 @@ fn refusal(times: u64) {
     counted(times, || {
         let refused = table.try_acquire(&1, holder(2), TERM);
         assert!(black_box(refused).is_err());
+    });
+}
+
+/// Counts a call on live sessions. Their hasher is seeded at random, so there are enough keys to even the layout out.
+fn on_sessions(times: u64, call: impl Fn(&Sessions<u64, u64>, u64, &mut SessionToken)) {
+    let sessions = Sessions::builder().sweep_by_hand().build();
+    let insert = |key| sessions.try_insert(key, 0, TERM).expect("the key is new");
+    let mut tokens = Vec::from_iter((0..times).map(insert));
+    let mut key = 0;
+    counted(times, || {
+        call(&sessions, key, &mut tokens[key as usize]);
+        key += 1;
+    });
+}
+
+fn session_renew(times: u64) {
+    on_sessions(times, |sessions, key, token| sessions.renew(&key, *token, TERM).expect("live"));
+}
+
+fn session_with_renew(times: u64) {
+    on_sessions(times, |sessions, key, _| {
+        let renewed = sessions.with(&key, |mut session| {
+            *session += 1;
+            session.renew(TERM)
+        });
+        assert_eq!(renewed, Ok(Ok(())));
+    });
+}
+
+fn session_upsert(times: u64) {
+    on_sessions(times, |sessions, key, _| {
+        sessions.upsert(&key, TERM, |value| *value.get_or_insert(0) += 1).expect("live");
+    });
+}
+
+fn session_read(times: u64) {
+    on_sessions(times, |sessions, key, _| _ = black_box(sessions.get(&key)));
+}
+
+fn session_remove_insert(times: u64) {
+    on_sessions(times, |sessions, key, token| {
+        let value = sessions.remove(&key, *token).expect("live");
+        *token = sessions.try_insert(key, value, TERM).expect("the key is free");
     });
 }
 

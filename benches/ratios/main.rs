@@ -21,6 +21,7 @@ mod permits;
 mod pool;
 mod report;
 mod requests;
+mod session_values;
 mod sessions;
 mod threads;
 mod timers;
@@ -62,6 +63,7 @@ const LEGEND: &str = "\
 # guarded_*, contended_*: wall time / requests of all workers; p999: 99.9th percentile of the waits for a key
 # permits_K_of_N: an uncontended permit while K of N are held; plain: a plain lease
 # requests_*: one of 1,024 keys per request; _4_keys: the threads share four; _new_keys: no key recurs
+# sessions_KEY_SIZE_*/heaps: against 128 locked maps, each with a heap of deadlines
 # sessions_SIZE_*: with so many live sessions; timers: the better of `DelayQueue` and moka; scan: a `DashMap`
 # values_*: an update of one of 1,024 values, in a `LeasedMap` or through a guard (churn: an insertion or a removal);
 #   a flight with 1 or 100 callers; a call to one of 10,000 actors
@@ -149,6 +151,7 @@ fn run(mut report: Report, pace: Pace, traces: &[Trace]) {
     permits::permits(&mut report, pace);
     requests::requests(&mut report, pace);
     sessions::sessions(&mut report, pace);
+    session_values::session_values(&mut report, pace);
     values::values(&mut report, pace);
     large::large_pools(&mut report, pace);
     keyed::keyed(&mut report, pace, traces);
