@@ -147,7 +147,7 @@ impl<K: Key> Heaps<K> {
                         heap.push(Due { deadline: Reverse(entry.deadline), ..due });
                     }
                     Some(_) => {
-                        expired += usize::from(black_box(entries.remove(&due.key)).is_some())
+                        expired += usize::from(black_box(entries.remove(&due.key)).is_some());
                     }
                     None => {}
                 }

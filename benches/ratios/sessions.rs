@@ -252,7 +252,7 @@ fn mass_expiry(report: &mut Report, pace: Pace) {
         let mut expired = sessions.expired();
         let others = Vec::from_iter((0..1_000).map(|key| (key, sessions.open(&key))));
         let start_all = || {
-            (1_000..1_000 + COUNT).for_each(|key| _ = sessions.try_insert(key, [key; 4], TTL / 4))
+            (1_000..1_000 + COUNT).for_each(|key| _ = sessions.try_insert(key, [key; 4], TTL / 4));
         };
         let renew_while = |goes_on: &dyn Fn() -> bool| {
             let (start, mut rounds) = (Instant::now(), 0.0);

@@ -278,9 +278,14 @@ fn a_session_update_against_a_receiver() {
         let (sessions, mut expired) = skewed();
         let token = sessions.try_insert(1, 7, TERM).unwrap();
         let one = sessions.clone();
+        // A lookup ends it, as the fences of a sweep would hide a missing acquire.
+        let receive = move || {
+            assert!(!sessions.contains_key(&1));
+            expired.recv().unwrap().value
+        };
         let (is_updated, received) = outcomes.race_two(
             move || one.update(&1, token, |value| *value += 1).is_ok(),
-            move || later(TERM, || expired.recv().unwrap().value),
+            move || later(TERM, receive),
         );
         assert_eq!(received, 7 + u64::from(is_updated));
         outcomes.reach(if is_updated { "updated" } else { "too late" });

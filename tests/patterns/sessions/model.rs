@@ -171,7 +171,7 @@ impl Run<'_> {
         let deadline = self.deadline(ttl);
         match (live, left) {
             (Some(live), Some(value)) => {
-                _ = self.live.insert(key, Live { value, deadline, ..live })
+                _ = self.live.insert(key, Live { value, deadline, ..live });
             }
             (None, Some(value)) => self.start_upserted(key, value, ttl),
             // With a TTL of zero the lease has expired under the closure, without a value.

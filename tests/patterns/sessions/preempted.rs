@@ -59,8 +59,8 @@ fn a_stalled_check_reports_at_most_the_ttl() {
 
 #[test]
 fn a_stalled_renewal_does_not_revive_a_session_that_a_scan_has_missed() {
-    let scans: [fn(&Sessions<u64, u64>) -> usize; 3] =
-        [Sessions::len, |it| it.keys().len(), |it| it.list(|_, _| ()).len()];
+    type Scan = fn(&Sessions<u64, u64>) -> usize;
+    let scans: [Scan; 3] = [Sessions::len, |it| it.keys().len(), |it| it.list(|_, _| ()).len()];
     for scan in scans {
         let (sessions, clock, token) = stalling();
         clock.advance(9 * SECOND);

@@ -105,9 +105,12 @@ type Record = (Call, Outcome);
 
 // ---- the real sessions -----------------------------------------------------------------------------
 
+/// A value, with a reference by which a leak shows.
+type Counted = (Value, Arc<()>);
+
 struct Subject {
-    sessions: RefCell<Option<Sessions<Odd, (Value, Arc<()>)>>>,
-    expired: Expiries<Odd, (Value, Arc<()>)>,
+    sessions: RefCell<Option<Sessions<Odd, Counted>>>,
+    expired: Expiries<Odd, Counted>,
     clock: ManualClock,
     census: Arc<Census>,
     /// Every value has a clone of it.
@@ -163,7 +166,7 @@ impl Subject {
         Outcome::Done
     }
 
-    fn call(&self, sessions: &Sessions<Odd, (Value, Arc<()>)>, call: Call) -> Outcome {
+    fn call(&self, sessions: &Sessions<Odd, Counted>, call: Call) -> Outcome {
         let key = &Odd::new(call.key as u64, &self.census);
         let ttl = Duration::from_secs(call.ttl);
         let token = call.owner.map_or(SessionToken::INVALID, |owner| self.tokens.borrow()[&owner]);
@@ -173,7 +176,7 @@ impl Subject {
             self.owners.borrow_mut()[call.key] = Some(call.new);
             Outcome::Done
         };
-        let change = |value: &mut (Value, Arc<()>)| {
+        let change = |value: &mut Counted| {
             place();
             value.0.1 += 1;
             Outcome::Value(value.0)
