@@ -61,7 +61,7 @@ impl<K: Key, S: BuildHasher, C: Clock> Engine<K, S, C> {
         let hash = Hash::of(&self.hasher, key);
         if !Slot::<K>::can_peek() {
             let ticks = self.term_ticks(term)?;
-            return self.acquire_pinned(hash, key, holder, ticks, None).map(lease);
+            return self.acquire_under_pin(hash, key, holder, ticks, None, lease);
         }
         let page = self.peek(hash);
         let ticks = self.term_ticks(term)?;
@@ -80,8 +80,8 @@ impl<K: Key, S: BuildHasher, C: Clock> Engine<K, S, C> {
         self.acquire_pinned(hash, key, holder, ticks, Some(request.now)).map(lease)
     }
 
-    /// Grants a resource by key, under a pin. The parameters are not a [`Request`], so that they stay in registers on
-    /// the fast path, which does not call this.
+    /// Calls [`acquire_under_pin`](Self::acquire_under_pin) out of line. The parameters are not a [`Request`], so that
+    /// they stay in registers on the fast path, which does not call this.
     #[inline(never)]
     pub(crate) fn acquire_pinned<Q>(
         &self,
@@ -96,14 +96,33 @@ impl<K: Key, S: BuildHasher, C: Clock> Engine<K, S, C> {
         Q: std::hash::Hash + Eq + ?Sized,
         for<'k> &'k Q: IntoKey<K>,
     {
+        self.acquire_under_pin(hash, key, holder, ticks, now, core::convert::identity)
+    }
+
+    /// Grants a resource by key, under a pin. This is the fast path of all keys but 64-bit integers.
+    #[inline]
+    fn acquire_under_pin<Q, L>(
+        &self,
+        hash: Hash,
+        key: &Q,
+        holder: HolderId,
+        ticks: u64,
+        now: Option<u64>,
+        lease: impl FnOnce(Handle) -> L,
+    ) -> Result<L, TryAcquireError>
+    where
+        K: Borrow<Q>,
+        Q: std::hash::Hash + Eq + ?Sized,
+        for<'k> &'k Q: IntoKey<K>,
+    {
         let pinned = self.pin();
         let Some((found, now)) = self.find_or_insert_once(hash, key, now, &pinned) else {
-            return self.acquire_slow(hash, key, holder, ticks, &pinned);
+            return self.acquire_slow(hash, key, holder, ticks, &pinned).map(lease);
         };
         let request = Request { holder, ticks, now };
         match self.grant_pinned(found, hash, request) {
-            Some(handle) => Ok(handle),
-            None => self.acquire_found(&{ found }, hash, key, request, &pinned),
+            Some(handle) => Ok(lease(handle)),
+            None => self.acquire_found(&{ found }, hash, key, request, &pinned).map(lease),
         }
     }
 
