@@ -39,8 +39,11 @@ struct Index {
 /// The pointers are untyped, so that the code that grows the index is compiled once.
 pub(crate) struct PerThread<T> {
     values: Untyped,
-    owns: PhantomData<(Box<T>, fn(T))>,
+    owns: Owns<T>,
 }
+
+/// Owns the values, and keeps `T` invariant.
+type Owns<T> = PhantomData<(Box<T>, fn(T))>;
 
 // SAFETY: one thread creates a value, any thread may read it, and another one may drop it.
 unsafe impl<T: Send + Sync> Sync for PerThread<T> {}
