@@ -1,9 +1,9 @@
 //! Leases for threads and async tasks: keyed locks with a TTL and fencing tokens. An uncontended lease is lock-free.
 //!
-//! A worker that hangs while holding a mutex blocks the others forever. A lease expires one *term* (its TTL) after the
-//! last renewal (its heartbeat), and passes to the next waiter. Each lease carries a *fencing token* larger than all
-//! earlier ones for its resource, so the resource can reject a slow worker's late write once a successor has presented
-//! its token.
+//! A worker that hangs while holding a mutex blocks the others forever. A lease stays valid for at least one *term* (its
+//! TTL) after the last renewal (its heartbeat). Within 1.25 terms it passes to the next waiter. Each lease carries a
+//! *fencing token* larger than all earlier ones for its resource, so the resource can reject a slow worker's late write
+//! once a successor has presented its token.
 //!
 //! ```
 //! use leasehold::{LeasedMap, Leases};
@@ -76,15 +76,15 @@
 //      lock/       the keyed locks, which are `Leases` on a stopped clock
 //      pool/       the thread pool, whose closures have a lease of their own and no table
 //      sessions/   leases by key and token, each with a value; they use a table directly, and nothing of `holder`
-//   9  holder/     Leases, Holder, Lease and permits, in layers of its own; the fast path is in `index`
+//   9  holder/     Leases, Holder, Lease and permits, in layers of its own; the fast path is in `fast_path`
 //   8  table/      the low-level API: LeaseTable, Builder, LeaseGuard
 //      grantor/    the contract for remote backends
 //   7  monitor/    metrics, recordings, deadlock and pause detection
 //   6  engine/     the operations on leases, one file each: grant, hold, hand over, replace, sweep ...
 //   5  waiting/    the table's wait queues
 //      expiry/     sweep scheduling
+//      events/     end events, which those two use
 //   4  store/      the lock-free store: word, slot, page, directory
-//      events/     end events
 //      time/       timers, timeouts and the sweeper's schedule, with or without a table
 //   3  clock/      time sources
 //      wheel/      a timer wheel
@@ -154,11 +154,11 @@ pub use store::memory::modelled::{ArenaModel, PerThreadModel, Taken};
 #[cfg(leasehold_loom)]
 #[doc(hidden)]
 pub use store::page::modelled::{Look, PageModel, Part};
-#[doc(hidden)]
-pub use sync::lanes::EAGER_LANES as __EAGER_LANES;
 #[cfg(leasehold_loom)]
 #[doc(hidden)]
 pub use sync::hazard::modelled::fence_hazard_pointers;
+#[doc(hidden)]
+pub use sync::lanes::EAGER_LANES as __EAGER_LANES;
 #[cfg(leasehold_loom)]
 #[doc(hidden)]
 pub use sync::number_set::NumberSet;
