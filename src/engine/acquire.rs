@@ -120,10 +120,11 @@ impl<K: Key, S: BuildHasher, C: Clock> Engine<K, S, C> {
             return self.acquire_slow(hash, key, holder, ticks, &pinned).map(lease);
         };
         let request = Request { holder, ticks, now };
-        match self.grant_pinned(found, hash, request) {
-            Some(handle) => Ok(lease(handle)),
-            None => self.acquire_found(&{ found }, hash, key, request, &pinned).map(lease),
-        }
+        let Some(handle) = self.grant_pinned(found, hash, request) else {
+            return self.acquire_found(&{ found }, hash, key, request, &pinned).map(lease);
+        };
+        pinned.end();
+        Ok(lease(handle))
     }
 
     /// Finds a key, or inserts it where the search ended. Returns `None` if anything interferes.

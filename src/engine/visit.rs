@@ -207,15 +207,21 @@ impl<K: Key, S: BuildHasher> Visit<'_, '_, K, S> {
         self.page.slot(index).word_for_visit()
     }
 
-    #[inline]
+    #[inline(always)]
     fn count(&mut self, ended: Option<EndEvent<K>>) {
         self.swept.expired += 1;
-        let Some(sink) = self.ctx.events.sink() else {
-            self.ctx.stripes.add(Counter::Expiration, 1);
-            return self.ended.extend(ended);
-        };
-        // At once, as the next slot may run a key's code. A reservation without a value is no session, and not counted.
-        let Some(ended) = ended else { return };
+        if self.ctx.events.sink().is_some() {
+            return self.pass_to_sink(ended);
+        }
+        self.ctx.stripes.add(Counter::Expiration, 1);
+        self.ended.extend(ended);
+    }
+
+    /// Passes an expiry to the sink at once, as the next slot may run a key's code.
+    #[inline(never)]
+    fn pass_to_sink(&self, ended: Option<EndEvent<K>>) {
+        let Some((sink, ended)) = self.ctx.events.sink().zip(ended) else { return };
+        // A reservation without a value is no session, and is not counted.
         self.ctx.stripes.add(Counter::Expiration, u64::from(ended.holder.is_some()));
         sink.stage(ended);
     }
