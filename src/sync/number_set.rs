@@ -42,6 +42,9 @@ impl NumberSet {
     }
 
     /// Frees a number that the calling thread has taken.
+    ///
+    /// # Panics
+    /// If the number is beyond all that were taken.
     pub fn give_back(&self, number: usize) {
         let mut block = self;
         for _ in 0..number / BLOCK {

@@ -150,8 +150,12 @@ impl<K> Outboxes<K> {
         if IS_MODEL || !self.is_new_sender() {
             return false;
         }
-        self.switches = (self.switches + 1) % (SWITCHES_MAX + 1);
-        self.switches == 0
+        self.switches += 1;
+        let is_crowded = self.switches > SWITCHES_MAX;
+        if is_crowded {
+            self.switches = 0;
+        }
+        is_crowded
     }
 
     /// Records the calling thread as the last sender. Returns whether it follows another one.
