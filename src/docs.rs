@@ -2,7 +2,7 @@
 //!
 //! | Page | Contents |
 //! |---|---|
-//! | [`guide`] | glossary, fencing, testing, guarantees |
+//! | [`guide`] | choosing a type, glossary, fencing, testing, guarantees |
 //! | [`lock`] | keyed locks that never expire, and their reports |
 //! | [`sessions`] | lease servers: leases by key and token, with a value |
 //! | [`values`] | leased maps, single flight and actors |
@@ -21,7 +21,7 @@
 //! | [`grantors`] | implementing a backend |
 //! | [`limits`] | bounds, clocks, memory, forks |
 //! | [`performance`] | benchmarks and results |
-//! | [`upgrading`] | moved, renamed and removed items |
+//! | [`upgrading`] | what users of earlier commits must change |
 //!
 //! For contributors, [`protocol`] explains and proves the table's algorithm, [`short_leases`] the fast path in front
 //! of it, and [`permit_internals`] the backend of permits. [`orderings`] justifies each atomic operation.

@@ -23,29 +23,19 @@
 //! # Ok::<(), Box<dyn std::error::Error>>(())
 //! ```
 //!
-//! | For | See |
-//! |---|---|
-//! | Keyed locks that never expire, and report hangs | [`KeyedLock`], [`KeyedRwLock`], [`LockedMap`] |
-//! | Acquiring and renewing leases | [`Leases`], [`Holder`], [`Lease`] |
-//! | Leases for clients that come back with a key and a token | [`Sessions`] |
-//! | Values that only a key's lease can change | [`LeasedMap`] |
-//! | Single flight | [`Flights`] |
-//! | Observing a lease from another thread or task | [`Watch`], [`Ended`], [`Ends`] |
-//! | Rejecting late writes | [`Fenced`], [`Fence`] |
-//! | Semaphores and read-write locks | [`permits`] |
-//! | A thread pool that survives hung work | [`Pool`] |
-//! | Job queues | [`claims`], [`runner`] |
-//! | Leader election | [`leadership`] |
-//! | Service discovery | [`registry`] |
-//! | Shard assignment | [`shards`] |
-//! | Read leases | [`reads`] |
-//! | Distributed locks | [`Leases::on`], [`grantor`] |
-//! | Choosing a term | [`PauseMonitor`] |
-//! | Metrics and diagnostics | [`Leases::stats`], [`Leases::holdings`], [`Recording`] |
-//! | Hot paths, custom clocks and hashers | [`table`] |
-//! | Testing without sleeping | [`clock::ManualClock`] |
+//! # Choosing a type
 //!
-//! Start with the [guide](docs::guide), the first page of the [manual](docs).
+//! | You need | Use | If the holder hangs |
+//! |---|---|---|
+//! | a mutex per key, for work that must not be taken over | [`KeyedLock`], [`KeyedRwLock`], [`LockedMap`] | it keeps the key, and can be reported |
+//! | a lock per key that passes to the next waiter after a TTL | [`Leases`], with a [`LeasedMap`] or [`Fenced`] for the data | the waiter takes over |
+//! | the fastest lock with a TTL, and no waiting | [`LeaseTable`](table::LeaseTable) | the next request gets the key |
+//! | entries that expire unless a client comes back | [`Sessions`] | you receive the expired value |
+//! | the result of a blocking call | [`Pool`] | you get an error, and a new thread |
+//!
+//! The [guide](docs::guide), the first page of the [manual](docs), continues this table with the patterns: [`permits`],
+//! [job queues](claims), [single flight](Flights), [leader election](leadership), [service discovery](registry),
+//! [`shards`] and [read leases](reads).
 //!
 //! # Feature flags
 //!
@@ -71,19 +61,19 @@
 // Start with the path that users run: `start` in `holder/fast_path/acquire.rs`, explained in
 // `docs/internals/short-leases.md`. The table behind it starts at `engine/grant.rs` and `docs/internals/protocol.md`.
 //
-//  11  testing/    a simulated cluster, fault injection, an in-memory backend, a history checker
-//  10  patterns/   leased map, single flight, job queue and runner, election, registry, shards, read leases
-//      lock/       the keyed locks, which are `Leases` on a stopped clock
+//  13  testing/    a simulated cluster, fault injection, an in-memory backend, a history checker
+//  12  patterns/   leased map, single flight, job queue and runner, election, registry, shards, read leases
+//  11  lock/       the keyed locks, which are `Leases` on a stopped clock
 //      pool/       the thread pool, whose closures have a lease of their own and no table
+//  10  holder/     Leases, Holder, Lease and permits, in layers of its own; the fast path is in `fast_path`
 //      sessions/   leases by key and token, each with a value; they use a table directly, and nothing of `holder`
-//   9  holder/     Leases, Holder, Lease and permits, in layers of its own; the fast path is in `fast_path`
-//   8  table/      the low-level API: LeaseTable, Builder, LeaseGuard
+//   9  table/      the low-level API: LeaseTable, Builder, LeaseGuard
 //      grantor/    the contract for remote backends
-//   7  monitor/    metrics, recordings, deadlock and pause detection
-//   6  engine/     the operations on leases, one file each: grant, hold, hand over, replace, sweep ...
-//   5  waiting/    the table's wait queues
+//   8  monitor/    metrics, recordings, deadlock and pause detection
+//   7  engine/     the operations on leases, one file each: grant, hold, hand over, replace, sweep ...
+//   6  waiting/    the table's wait queues
 //      expiry/     sweep scheduling
-//      events/     end events, which those two use
+//   5  events/     end events
 //   4  store/      the lock-free store: word, slot, page, directory
 //      time/       timers, timeouts and the sweeper's schedule, with or without a table
 //   3  clock/      time sources
@@ -92,7 +82,7 @@
 //      error.rs    the table's errors
 //   2  id.rs       HolderId, Token, TableId
 //      threads/    the supervisor of the pool's and the runner's threads
-//   1  sync/       atomics, locks, grace periods, parking, wakers: real ones or a model's
+//   1  sync/       atomics, locks, hazard pointers, epochs, parking, wakers: real ones or a model's
 pub mod clock;
 mod compat;
 pub mod docs;
