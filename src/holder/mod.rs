@@ -6,7 +6,7 @@
 //! | folder | contents |
 //! |---|---|
 //! | `table`, `permits`, `remote` | three ways to grant, each behind the traits of `state/seam.rs` |
-//! | `report` | holdings and deadlocks, across all of them |
+//! | `report` | holdings and deadlocks. It is beside those three, and reaches them only through the same traits |
 //! | `api` | the public handles and futures |
 //! | `fast_path` | the fourth way to grant: in the index in front of the table, which `api` calls without a trait |
 //! | `state` | the data behind the handles, the life of a request, and the seam |

@@ -287,8 +287,8 @@ impl<K: Key> Leases<K> {
     }
 
     /// Subscribes like [`ends`](Self::ends), but buffers only the newest `capacity` unread events. [`Ends::missed`]
-    /// counts the discarded ones. With a capacity of 0, the receiver only counts. Between two calls on the receiver, each
-    /// of up to 32 threads may keep that many in memory.
+    /// counts the discarded ones. With a capacity of 0, the receiver only counts. If many threads end leases, they spread
+    /// over 32 further buffers, each of which may keep that many in memory between two calls on the receiver.
     ///
     /// # Example
     ///
