@@ -348,7 +348,8 @@ impl<K: Key> Acquire<K> {
     /// Moves everything except `unsent` into a new request.
     #[inline(always)]
     fn take_rest(&mut self) -> Self {
-        let (timeout, value) = (mem::take(&mut self.timeout), self.value.take());
+        let timeout = mem::take(&mut self.timeout);
+        let value = self.value.take();
         Self { unsent: None, sent: self.sent.take(), timeout, value, ..*self }
     }
 

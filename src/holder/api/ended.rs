@@ -114,7 +114,7 @@ impl<K: Key> Future for Over<K> {
 
     fn poll(self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<()> {
         let this = self.get_mut();
-        this.tenure.poll_over(&mut this.waker_index, cx.waker())
+        this.tenure.poll_key_free(&mut this.waker_index, cx.waker())
     }
 }
 

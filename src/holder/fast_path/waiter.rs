@@ -99,7 +99,7 @@ pub(super) fn collect_turn<K: Key>(
 ) -> Result<Turn, AcquireError> {
     match collect(tenure, queue_at(tenure, place), place.ticket_in_index(), now) {
         Ok(is_fresh) => Ok(Turn::Held { is_fresh }),
-        Err(NotCollected::Expired | NotCollected::Passed) => Ok(Turn::Again),
+        Err(NotCollected::Expired | NotCollected::Skipped) => Ok(Turn::Again),
         Err(NotCollected::Closed) => Err(AcquireError::Closed),
     }
 }

@@ -3,6 +3,12 @@
 //! A request for a short lease [takes a cell](ShortIndex::enter) and then reads the bucket's counts. A request that uses the
 //! table [raises a count](ShortIndex::count) and then [reads the cells](ShortIndex::matching_cells). All four steps are
 //! sequentially consistent, so at least one of two such requests sees the other.
+//!
+//! A cell is 0 if it is empty. Otherwise it has the address of a roster slot, with these in its unused bits:
+//!
+//! ```text
+//! | address | tag: 48..56 | address | READS: 1 | INHERITED: 0 |
+//! ```
 
 use core::ops::ControlFlow::{self, Break, Continue};
 use core::ptr::NonNull;
@@ -35,6 +41,7 @@ const INHERITED: u64 = 1;
 const READS: u64 = 2;
 /// The largest value of a count in [`Bucket::counts`], which has two bits.
 const COUNT_MAX: u64 = 0b11;
+/// One request in [`Bucket::spilled`].
 const ONE_SPILLED: u64 = 1 << 32;
 /// A request that finds both cells taken evicts one lease after so many others have used the table, or at once if the bucket
 /// is [crowded](ShortIndex::is_crowded).
@@ -64,7 +71,9 @@ impl Bucket {
         let counts = self.counts[hash.word()].load(Ordering::SeqCst);
         // SeqCst: the same.
         let spilled = self.spilled.load(Ordering::SeqCst);
-        counts >> hash.count_shift() & COUNT_MAX | spilled != 0 && hash.is_in(counts, spilled)
+        // Nearly always the key's first count is 0 and nothing has spilled, which one branch decides.
+        let first_count = counts >> hash.count_shift() & COUNT_MAX;
+        first_count | spilled != 0 && hash.is_in(counts, spilled)
     }
 
     /// Draws a token for the occupant of a cell, which has acquired the draws of all earlier leases on its key.
@@ -216,7 +225,7 @@ impl Cell {
         cell.store(address as u64 | tag | INHERITED, Ordering::SeqCst);
     }
 
-    /// Returns what the cell has. A pin keeps that slot allocated.
+    /// Returns the content of the cell, unless it is empty. The caller needs an epoch pin to follow the address.
     ///
     /// # Safety
     ///
@@ -225,7 +234,8 @@ impl Cell {
     pub(crate) unsafe fn load(self) -> Option<CellValue> {
         // SAFETY: by the contract.
         // Acquire: pairs with the CAS in `enter`, and with `pass` and `clear`.
-        Some(CellValue(unsafe { self.0.as_ref() }.load(Ordering::Acquire))).filter(|it| it.0 != 0)
+        let bits = unsafe { self.0.as_ref() }.load(Ordering::Acquire);
+        Some(CellValue(bits)).filter(|value| value.0 != 0)
     }
 }
 
@@ -314,8 +324,10 @@ impl ShortIndex {
         prefetch_for_write(&self.buckets()[hash.bucket()]);
     }
 
-    /// Takes a cell for the roster slot at an address, and draws a token. Returns `None` if another request may want the
-    /// same key, unless it is a reader and the caller `reads` too, or if both cells are taken.
+    /// Takes a cell for the roster slot at an address, and draws a token.
+    ///
+    /// Returns `None` if both cells are taken, or if another request may have the same key. A reader in a cell does not
+    /// stop a caller that `reads` too.
     #[inline(always)]
     pub(crate) fn enter(
         &self,
@@ -351,9 +363,11 @@ impl ShortIndex {
     ) -> ControlFlow<Option<(Cell, Token)>> {
         let bucket = &self.buckets()[hash.bucket()];
         let mode = if reads { READS } else { 0 };
+        // An occupant with the same tag may have the same key. It conflicts unless both requests are readers.
         let conflicts = |cell: u64| cell & TAG == hash.tag() && cell & mode == 0;
         let own = address as u64 | hash.tag() | mode;
-        // Take the cell if it is empty.
+
+        // 1. Take the cell if it is empty.
         // SeqCst: see the head of this file. Relaxed on failure.
         if let Err(found) =
             bucket.cells[side].compare_exchange(0, own, Ordering::SeqCst, Ordering::Relaxed)
@@ -363,8 +377,9 @@ impl ShortIndex {
         }
         seq_cst();
         let cell = Cell(NonNull::from(&bucket.cells[side]));
-        // Back off if the key may be in the other cell or in the table. Read that cell before the count, as a promotion
-        // raises the count before it clears the cell.
+
+        // 2. Back off if the key may be in the other cell or in the table. Read that cell before the count, as a promotion
+        //    raises the count before it clears the cell.
         // SeqCst: of two requests that take one cell each, at least one sees the other.
         let other = bucket.cells[side ^ 1].load(Ordering::SeqCst);
         if bucket.is_counted(hash) || other != 0 && conflicts(other) {
@@ -372,9 +387,11 @@ impl ShortIndex {
             unsafe { cell.clear() };
             return Break(None);
         }
-        // The loads above have acquired the draws of all earlier leases on the key. Two readers may draw at once, and
-        // without a CAS could get the same token.
-        Break(Some((cell, if reads { self.draw_token(hash) } else { bucket.draw_for(side) })))
+
+        // 3. Draw a token. The loads above have acquired the draws of all earlier leases on the key. Two readers may draw
+        //    at once, and without a CAS could get the same token.
+        let token = if reads { self.draw_token(hash) } else { bucket.draw_for(side) };
+        Break(Some((cell, token)))
     }
 
     /// Returns whether a request that [`enter`](Self::enter) has rejected, and whose tag is in no cell, should try again.
@@ -431,20 +448,28 @@ impl ShortIndex {
     pub(crate) fn count(&self, hash: KeyHash) -> Counted {
         let bucket = &self.buckets()[hash.bucket()];
         let ones = hash.ones();
-        let raise = |counts: u64| (counts & counts >> 1 & ones == 0).then(|| counts + ones);
+        // Raise both of the key's counts, unless one is saturated.
+        let raise = |counts: u64| {
+            let saturated = counts & counts >> 1;
+            (saturated & ones == 0).then(|| counts + ones)
+        };
         // SeqCst: see the head of this file. Relaxed on failure.
         let is_full = bucket.counts[hash.word()]
             .fetch_update(Ordering::SeqCst, Ordering::Relaxed, raise)
             .is_err();
         if is_full {
+            // Count the request in the overflow word instead.
             let spill = |spilled: u64| Some((spilled + ONE_SPILLED) | hash.spill_mark());
             // SeqCst, Relaxed: the same.
             let _ = bucket.spilled.fetch_update(Ordering::SeqCst, Ordering::Relaxed, spill);
         }
         seq_cst();
-        Counted(hash.0 % Counted::SPILLED + if is_full { Counted::SPILLED } else { 0 })
+        // Record which of the two `uncount` must undo.
+        let spilled = if is_full { Counted::SPILLED } else { 0 };
+        Counted(hash.0 % Counted::SPILLED + spilled)
     }
 
+    /// Undoes [`count`](Self::count).
     #[inline]
     pub(crate) fn uncount(&self, counted: Counted) {
         let hash = counted.untagged();
@@ -453,6 +478,7 @@ impl ShortIndex {
             // Release: the next short lease sees the work and the draw of this one.
             bucket.counts[hash.word()].fetch_sub(hash.ones(), Ordering::Release);
         } else {
+            // The last request to leave also clears the marks.
             let leave = |all: u64| Some(if all < 2 * ONE_SPILLED { 0 } else { all - ONE_SPILLED });
             // Release: the same. Relaxed on failure.
             let _ = bucket.spilled.fetch_update(Ordering::Release, Ordering::Relaxed, leave);

@@ -44,7 +44,7 @@ pub(crate) const NEVER: u64 = u64::MAX;
 /// A request that is about to queue. Times are in ticks.
 #[derive(Clone, Copy)]
 pub(crate) struct CellRequest {
-    /// Of its roster slot.
+    /// The address of its roster slot.
     pub(crate) address: usize,
     pub(crate) term: u64,
     pub(crate) now: u64,
@@ -64,22 +64,27 @@ struct CellWaiter {
     stage: Stage,
 }
 
+/// How far a waiter has got.
 #[derive(Clone, Copy, PartialEq)]
 enum Stage {
     /// In its queue. The stripe's timer fires by its timeout, and has not fired since it joined.
     New,
     /// In its queue, and in [`Waiters::timeouts`] if it has a timeout that is still to come.
-    Filed,
+    Scheduled,
+    /// It has left its queue and has the cell, but has not collected its lease.
     Heir,
-    /// It was the heir for longer than its term.
-    Passed,
+    /// It was the heir for longer than its term, and the cell was passed on.
+    Skipped,
+    /// It was removed from its queue without getting the cell.
     Closed,
 }
 
 /// The waiters of a stripe. A waiter's index is its *ticket*.
 struct Waiters {
     entries: Vec<CellWaiter>,
+    /// The head of the list of free entries, or [`NO_WAITER`].
     free: u32,
+    /// The number of entries that are not free.
     used: u32,
     /// The timeouts and tickets of the waiters that the timer has found waiting.
     timeouts: ManuallyDrop<BTreeSet<(u64, u32)>>,
@@ -102,9 +107,10 @@ struct Queue {
     /// The waiter that has the cell and has not collected its lease, or [`NO_WAITER`].
     heir: u32,
     /// The deadline of the heir's lease.
-    until: Until,
+    heir_deadline: Until,
     /// The token of the lease that the queue began with. All later leases in the cell have the same key.
-    since: Token,
+    first_token: Token,
+    /// Lets reports tell one occupant from the next.
     hand_overs: u64,
     /// When the occupant may have expired.
     check_at: u64,
@@ -143,7 +149,9 @@ pub(crate) enum Ahead<'a> {
     Heir(usize),
 }
 
+/// Why a request has not joined a queue.
 pub(crate) enum NotJoined {
+    /// The queue has as many waiters as the request allows.
     Full,
     /// The key has left the cell, or the caller cannot tell. It inspects the cell again.
     Moved,
@@ -153,8 +161,9 @@ pub(crate) enum NotJoined {
 pub(crate) enum NotCollected {
     /// It was not polled in time, and this call has passed the cell on.
     Expired,
-    /// It has to ask again.
-    Passed,
+    /// It was skipped earlier, or could not publish its lease. It has to ask again.
+    Skipped,
+    /// The leases were closed.
     Closed,
 }
 
@@ -164,6 +173,7 @@ impl Waiters {
         &mut self.entries[ticket as usize]
     }
 
+    /// Stores a waiter, and returns its ticket. The caller links it into a queue.
     #[inline(always)]
     fn insert(
         &mut self,
@@ -175,11 +185,13 @@ impl Waiters {
         let ticket = if self.free == NO_WAITER { self.grow(request) } else { self.free };
         let waiter = CellWaiter { request, waker, previous, next: NO_WAITER, stage };
         // A free entry has no waker to drop.
-        self.free = ManuallyDrop::new(mem::replace(self.at(ticket), waiter)).next;
+        let free_entry = ManuallyDrop::new(mem::replace(self.at(ticket), waiter));
+        self.free = free_entry.next;
         self.used += 1;
         ticket
     }
 
+    /// Appends a free entry, and returns its ticket.
     #[cold]
     fn grow(&mut self, request: CellRequest) -> u32 {
         self.entries.push(CellWaiter {
@@ -215,13 +227,16 @@ impl Waiters {
         let previous = waiter.previous;
         let next = waiter.next;
         let waker = waiter.waker.take();
-        if mem::replace(&mut waiter.stage, stage) == Stage::Filed {
-            self.unfile(ticket);
+        let former = mem::replace(&mut waiter.stage, stage);
+        if former == Stage::Scheduled {
+            self.cancel_timeout(ticket);
         }
         queue.len -= 1;
         if queue.first == ticket {
+            // A hand-over. It leaves the next waiter's `previous` stale, and so does not write that cache line.
             queue.first = next;
         } else {
+            // A waiter further back has given up.
             self.at(previous).next = next;
             match next {
                 NO_WAITER => queue.last = previous,
@@ -231,14 +246,14 @@ impl Waiters {
         waker
     }
 
-    /// Files the timeouts of the waiters that have joined a queue since the timer fired last. They are at its end.
-    fn file(&mut self, queue: &Queue) {
+    /// Adds the timeouts of the waiters that have joined a queue since the timer fired last. They are at its end.
+    fn schedule_timeouts(&mut self, queue: &Queue) {
         let mut ticket = queue.last;
         for _ in 0..queue.len {
             let waiter = self.at(ticket);
             let timeout = waiter.request.timeout;
             let previous = waiter.previous;
-            if mem::replace(&mut waiter.stage, Stage::Filed) == Stage::Filed {
+            if mem::replace(&mut waiter.stage, Stage::Scheduled) == Stage::Scheduled {
                 break;
             }
             if timeout != NEVER {
@@ -249,22 +264,23 @@ impl Waiters {
     }
 
     #[cold]
-    fn unfile(&mut self, ticket: u32) {
+    fn cancel_timeout(&mut self, ticket: u32) {
         let timeout = self.at(ticket).request.timeout;
         self.timeouts.remove(&(timeout, ticket));
     }
 }
 
 impl StripeTimer {
+    /// Makes the timer fire at a tick, unless it fires earlier anyway.
     #[inline(always)]
-    fn ring_by(&mut self, tick: u64) {
+    fn fire_by(&mut self, tick: u64) {
         if tick < self.timer.tick() {
-            self.advance(tick);
+            self.reschedule(tick);
         }
     }
 
     #[cold]
-    fn advance(&mut self, tick: u64) {
+    fn reschedule(&mut self, tick: u64) {
         self.timer.set(&self.time, tick, || self.on_timer.clone());
     }
 
@@ -272,11 +288,12 @@ impl StripeTimer {
     #[inline(always)]
     fn check_after(&mut self, queue: &mut Queue, until: Until) {
         queue.check_at = until.time() + 1;
-        self.ring_by(queue.check_at);
+        self.fire_by(queue.check_at);
     }
 }
 
 impl Stripe {
+    /// Returns the position of a cell's queue, if it has one.
     #[inline(always)]
     fn find(&self, cell: Cell) -> Option<usize> {
         self.queues.iter().position(|queue| queue.cell == cell)
@@ -324,25 +341,31 @@ impl Queues {
         let mut next = NEVER;
         let mut stripe = self.0[stripe].lock();
         let Stripe { queues, waiters, alarm } = &mut *stripe;
+
+        // Schedule the timeouts of new waiters, and find the occupants that are due.
         for queue in queues {
-            waiters.file(queue);
+            waiters.schedule_timeouts(queue);
             if queue.check_at <= now {
                 queue.check_at = retry;
                 cells.push(queue.cell);
             }
             next = next.min(queue.check_at);
         }
+
+        // Take the wakers of the waiters that have timed out. Each leaves its queue when it is polled.
         while let Some(&(_, ticket)) = waiters.timeouts.first().filter(|(tick, _)| *tick <= now) {
             waiters.timeouts.pop_first();
             wakers.extend(waiters.at(ticket).waker.take().map(WakeOnDrop::new));
         }
+
+        // Set the timer for the earliest check or timeout that is left.
         alarm.timer.clear();
-        alarm.ring_by(waiters.timeouts.first().map_or(next, |(tick, _)| next.min(*tick)));
+        alarm.fire_by(waiters.timeouts.first().map_or(next, |(tick, _)| next.min(*tick)));
         drop(stripe);
         cells
     }
 
-    /// Sends all waiters away, except the heirs.
+    /// Removes all waiters from their queues, and wakes them. Heirs can still collect their leases.
     pub(crate) fn close(&self) {
         for stripe in &self.0 {
             let mut wakers = Vec::new();
@@ -380,7 +403,7 @@ impl Queues {
                     addresses.push(waiter.request.address);
                     ticket = waiter.next;
                 }
-                visit(queue.since.get().rotate_left(32) ^ queue.hand_overs, &addresses);
+                visit(queue.first_token.get().rotate_left(32) ^ queue.hand_overs, &addresses);
             }
         }
     }
@@ -394,21 +417,28 @@ impl<'a> CellQueue<'a> {
         unsafe { self.cell.load() }.is_some_and(|it| it.address() == address)
     }
 
-    /// Returns the queue for the key of an occupant. Begins one if the occupant is a lease without waiters.
+    /// Returns the position of the queue for an occupant's key, and creates it if the occupant is a lease without one.
+    ///
+    /// Returns `None` if the key may have left the cell since the caller compared it.
     #[inline(always)]
     fn queue_behind(self, stripe: &mut Stripe, ahead: Ahead<'_>) -> Option<usize> {
         let lease = match ahead {
+            // An heir always has a queue, unless it has collected its lease or lost its turn meanwhile.
             Ahead::Heir(address) => return stripe.of_heir(self.cell, address),
             Ahead::Lease(lease) => lease,
         };
         if let Some(queue) = stripe.find(self.cell) {
             // The lease may have been handed over since, even many times. The queue is for its key unless it began later.
-            return (stripe.queues[queue].since <= lease.token).then_some(queue);
+            let is_same_key = stripe.queues[queue].first_token <= lease.token;
+            return is_same_key.then_some(queue);
         }
+
         // The first waiter. This CAS races with the release in `ShortLease::end`, and fails if the lease has left.
         if !lease.mark_waited() {
             return None;
         }
+
+        // The lease's release now waits for this lock. Create its queue, whose timer hands it over if it expires instead.
         let until = lease.deadline.load();
         let mut queue = Queue {
             cell: self.cell,
@@ -416,8 +446,8 @@ impl<'a> CellQueue<'a> {
             last: NO_WAITER,
             len: 0,
             heir: NO_WAITER,
-            until,
-            since: lease.token,
+            heir_deadline: until,
+            first_token: lease.token,
             hand_overs: 0,
             check_at: NEVER,
         };
@@ -437,16 +467,20 @@ impl<'a> CellQueue<'a> {
     ) -> Result<(u32, impl Sized + use<'a>), NotJoined> {
         let counters = self.index.stripes().tally();
         let mut stripe = self.stripe.lock();
-        // Confirm that the key still has the cell.
+
+        // 1. Confirm that the key still has the cell.
         let queue = self.queue_behind(&mut stripe, ahead).ok_or(NotJoined::Moved)?;
         let Stripe { queues, waiters, alarm } = &mut *stripe;
         let queue = &mut queues[queue];
+
+        // 2. Enforce the request's bound on the queue. It has found the key held either way.
         counters.add(Counter::Refusal, 1);
         if max_waiters.is_reached(|| queue.len as usize) {
             return Err(NotJoined::Full);
         }
         counters.add(Counter::Wait, 1);
-        // Append the waiter to the list.
+
+        // 3. Append the waiter to the list.
         let ticket = waiters.insert(request, waker.take(), queue.last, Stage::New);
         match queue.len {
             0 => queue.first = ticket,
@@ -454,13 +488,15 @@ impl<'a> CellQueue<'a> {
         }
         queue.last = ticket;
         queue.len += 1;
-        alarm.ring_by(request.timeout);
+
+        // 4. Make the stripe's timer wake it by its timeout.
+        alarm.fire_by(request.timeout);
         Ok((ticket, stripe))
     }
 
     /// Points the cell to a request, which is the heir from now on.
     #[inline(always)]
-    fn appoint(
+    fn make_heir(
         self,
         queue: &mut Queue,
         alarm: &mut StripeTimer,
@@ -470,14 +506,16 @@ impl<'a> CellQueue<'a> {
     ) {
         let until = Until::at(Epoch::CLOCK.time(now) + request.term);
         queue.heir = ticket;
-        queue.until = until;
+        queue.heir_deadline = until;
         queue.hand_overs += 1;
         // SAFETY: the cell is of this index, and changes only under this lock while it has a queue.
         unsafe { self.cell.pass(request.address) };
         alarm.check_after(queue, until);
     }
 
-    /// Passes the cell to the first waiter, or frees it. The caller drops the result when the lock is free.
+    /// Passes the cell to the first waiter of the queue at a position, or frees it if there is none.
+    ///
+    /// Dropping the result wakes that waiter. The caller does so after the unlock, as a waker is the user's code.
     #[inline(always)]
     fn pass(self, stripe: &mut Stripe, at: usize, now: u64) -> Option<WakeOnDrop> {
         let Stripe { queues, waiters, alarm } = stripe;
@@ -485,16 +523,19 @@ impl<'a> CellQueue<'a> {
         if queue.len == 0 {
             // All waiters have left, so the key becomes free.
             queues.swap_remove(at);
-            // SAFETY: as in `appoint`.
+            // SAFETY: as in `make_heir`.
             unsafe { self.cell.clear() };
             return None;
         }
+
         // The first waiter becomes the heir. Its term starts now, so that it cannot block the key by never being polled.
         let first = queue.first;
         let counters = self.index.stripes().tally();
         let request = waiters.at(first).request;
         let waker = waiters.unlink(queue, first, Stage::Heir);
-        self.appoint(queue, alarm, first, request, now);
+        self.make_heir(queue, alarm, first, request, now);
+
+        // The metrics count the grant now, even if the heir never collects it.
         counters.add(Counter::Grant, 1);
         counters.add(Counter::HandOver, 1);
         self.index.stripes().measure(Measure::WaitDuration, || now.saturating_sub(request.now));
@@ -507,16 +548,22 @@ impl<'a> CellQueue<'a> {
         self.pass(stripe, at, now)
     }
 
-    /// Ends a lease that is marked as waited. Returns `false` if it no longer is.
+    /// Ends a lease that is marked as waited, and wakes its first waiter. Returns `false` if it is no longer marked.
     pub(crate) fn hand_over(self, lease: &ShortLease, ending: Ending, now: u64) -> bool {
+        // 1. Lock the stripe. A request that has marked the lease holds this lock until it is queued and published.
         let mut stripe = self.stripe.lock();
         let Some(queue) = stripe.find(self.cell).filter(|_| lease.is_waited()) else {
+            // Another thread has ended the lease, or the timer has removed its empty queue.
             return false;
         };
-        // Dropping this wakes the first waiter: on return, after the unlock.
+
+        // 2. Point the cell to the first waiter.
         let _wake = self.pass(&mut stripe, queue, now);
-        // After the cell has changed: a thread that finds the lease ended, and then still in the cell, has missed no heir.
+
+        // 3. Only now end the lease. So a thread that finds it ended, and then still in the cell, has missed no heir.
         lease.end_waited(ending);
+
+        // 4. Unlock. Returning then drops `_wake`, which wakes the heir.
         drop(stripe);
         true
     }
@@ -524,12 +571,21 @@ impl<'a> CellQueue<'a> {
     /// Ends a lease unless it is being revoked, and makes a request the heir, ahead of all waiters. Returns its ticket.
     pub(crate) fn take_over(self, lease: &ShortLease, request: CellRequest) -> Option<u32> {
         let mut stripe = self.stripe.lock();
-        let queue =
-            self.queue_behind(&mut stripe, Ahead::Lease(lease)).filter(|_| lease.is_waited())?;
-        let was_valid = lease.deadline.cut_short(request.now)?.valid_for(request.now) > 0;
+
+        // Confirm that this very lease has the cell, and make its release take the lock.
+        let queue = self.queue_behind(&mut stripe, Ahead::Lease(lease))?;
+        if !lease.is_waited() {
+            return None;
+        }
+
+        // Expire the lease, so that no renewal succeeds.
+        let former = lease.deadline.cut_short(request.now)?;
+        let was_valid = former.valid_for(request.now) > 0;
+
+        // As in a hand-over, the cell changes before the lease ends.
         let Stripe { queues, waiters, alarm } = &mut *stripe;
         let ticket = waiters.insert(request, None, NO_WAITER, Stage::Heir);
-        self.appoint(&mut queues[queue], alarm, ticket, request, request.now);
+        self.make_heir(&mut queues[queue], alarm, ticket, request, request.now);
         lease.end_waited(Ending::Reclaimed);
         // As in the table, where a takeover follows a rejection.
         self.index.stripes().add(Counter::Refusal, 1);
@@ -545,7 +601,8 @@ impl<'a> CellQueue<'a> {
         loop {
             let mut stripe = self.stripe.lock();
             let waiter = stripe.waiters.at(ticket);
-            let waits = matches!(waiter.stage, Stage::New | Stage::Filed);
+            let waits = matches!(waiter.stage, Stage::New | Stage::Scheduled);
+            // The request has left its queue, or has the same waker as before.
             if !waits || waiter.waker.as_ref().is_some_and(|it| it.will_wake(waker)) {
                 return waits;
             }
@@ -553,13 +610,16 @@ impl<'a> CellQueue<'a> {
                 mem::swap(&mut waiter.waker, &mut spare);
                 return true;
             }
+            // Clone the new waker without the lock, and check again.
             drop(stripe);
             spare = Some(waker.clone());
         }
     }
 
-    /// Removes a waiter that has left its queue. An heir collects its lease, if that is valid for more than `margin`:
-    /// `hold` stores and publishes it, and returns `false` if the request was ended meanwhile. Returns the deadline.
+    /// Removes a waiter that has left its queue. If it is the heir, gives it its lease, and returns the deadline.
+    ///
+    /// The lease must be valid for more than `margin`. `hold` stores and publishes it, and returns `false` if the request
+    /// was ended meanwhile.
     #[inline(always)]
     pub(crate) fn collect(
         self,
@@ -570,12 +630,14 @@ impl<'a> CellQueue<'a> {
         let mut stripe = self.stripe.lock();
         if let Some(at) = stripe.find(self.cell) {
             let queue = &mut stripe.queues[at];
-            let until = queue.until;
+            let until = queue.heir_deadline;
             let is_waited = queue.len > 0;
             // Only an heir with time left draws a token and publishes its lease.
             if queue.heir == ticket && until.valid_for(now) > margin {
                 let token = self.index.draw_for_occupant(self.cell);
-                if hold(ShortLease::inherited(token, self.cell, until, is_waited)) {
+                // If others wait behind it, the lease begins as waited, so that its release serves them.
+                let lease = ShortLease::inherited(token, self.cell, until, is_waited);
+                if hold(lease) {
                     queue.heir = NO_WAITER;
                     if !is_waited {
                         // The queue is empty. From now on the scan finds the lease if it expires.
@@ -605,23 +667,27 @@ impl<'a> CellQueue<'a> {
         let counters = self.index.stripes();
         stripe.waiters.remove(ticket);
         let Some(queue) = stripe.find(self.cell).filter(|_| stage == Stage::Heir) else {
-            counters.add(Counter::Stale, u64::from(stage == Stage::Passed));
-            return (
-                if stage == Stage::Closed { NotCollected::Closed } else { NotCollected::Passed },
-                None,
-            );
+            // It does not have the cell, so there is nothing to pass on.
+            counters.add(Counter::Stale, u64::from(stage == Stage::Skipped));
+            let error = match stage {
+                Stage::Closed => NotCollected::Closed,
+                _ => NotCollected::Skipped,
+            };
+            return (error, None);
         };
-        let has_expired = stripe.queues[queue].until.valid_for(now) <= margin;
+
+        // It is the heir. The hand-over has counted a grant, so count its end, and serve the next waiter.
+        let has_expired = stripe.queues[queue].heir_deadline.valid_for(now) <= margin;
         counters.add(if has_expired { Counter::Expiration } else { Counter::Release }, 1);
         counters.add(Counter::Stale, u64::from(has_expired));
-        let error = if has_expired { NotCollected::Expired } else { NotCollected::Passed };
+        let error = if has_expired { NotCollected::Expired } else { NotCollected::Skipped };
         (error, self.pass_again(stripe, queue, now))
     }
 
     /// Removes a waiter that is still in its queue. Otherwise returns `false`, and the caller [collects](Self::collect).
     pub(crate) fn leave_if_queued(self, ticket: u32) -> bool {
         let mut stripe = self.stripe.lock();
-        let (Stage::New | Stage::Filed, Some(queue)) =
+        let (Stage::New | Stage::Scheduled, Some(queue)) =
             (stripe.waiters.at(ticket).stage, stripe.find(self.cell))
         else {
             return false;
@@ -637,19 +703,22 @@ impl<'a> CellQueue<'a> {
     pub(crate) fn leave(self, ticket: u32, now: u64) -> Option<Waker> {
         let mut stripe = self.stripe.lock();
         let (waker, _wake) = match (stripe.waiters.at(ticket).stage, stripe.find(self.cell)) {
-            (Stage::New | Stage::Filed, Some(queue)) => {
+            // It still waits.
+            (Stage::New | Stage::Scheduled, Some(queue)) => {
                 let Stripe { queues, waiters, .. } = &mut *stripe;
                 (waiters.unlink(&mut queues[queue], ticket, Stage::Closed), None)
             }
+            // It has the cell. As in `forfeit`, count the end of its grant, and serve the next waiter.
             (Stage::Heir, Some(queue)) => {
-                let has_expired = stripe.queues[queue].until.is_expired();
+                let has_expired = stripe.queues[queue].heir_deadline.is_expired();
                 self.index
                     .stripes()
                     .add(if has_expired { Counter::Expiration } else { Counter::Release }, 1);
                 self.index.stripes().add(Counter::Stale, u64::from(has_expired));
                 (None, self.pass_again(&mut stripe, queue, now))
             }
-            (Stage::Passed, _) => {
+            // Another thread has passed its cell on.
+            (Stage::Skipped, _) => {
                 self.index.stripes().add(Counter::Stale, 1);
                 (None, None)
             }
@@ -665,10 +734,10 @@ impl<'a> CellQueue<'a> {
         let mut stripe = self.stripe.lock();
         let queue = stripe.of_heir(self.cell, address)?;
         let Stripe { queues, alarm, .. } = &mut *stripe;
-        let deadline = Deadline::from(queues[queue].until);
+        let deadline = Deadline::from(queues[queue].heir_deadline);
         act(&deadline);
         let until = deadline.load();
-        queues[queue].until = until;
+        queues[queue].heir_deadline = until;
         alarm.check_after(&mut queues[queue], until);
         Some(until)
     }
@@ -678,9 +747,9 @@ impl<'a> CellQueue<'a> {
         let mut stripe = self.stripe.lock();
         let queue = stripe
             .of_heir(self.cell, address)
-            .filter(|it| stripe.queues[*it].until.time() < now)?;
-        let Queue { heir, until, .. } = stripe.queues[queue];
-        stripe.waiters.at(heir).stage = Stage::Passed;
+            .filter(|it| stripe.queues[*it].heir_deadline.time() < now)?;
+        let Queue { heir, heir_deadline: until, .. } = stripe.queues[queue];
+        stripe.waiters.at(heir).stage = Stage::Skipped;
         let _wake = self.pass_again(&mut stripe, queue, now);
         drop(stripe);
         Some(until)

@@ -4,7 +4,7 @@
 //! A key has one lease per *slot*, and a *gate*, whose queue puts the requests in FIFO order.
 //!
 //! - A permit or reader takes the gate, then any slot, and releases the gate.
-//! - A writer takes the gate, then acquires and releases every slot to outwait the readers. The gate is its lease.
+//! - A writer takes the gate, then acquires and releases every slot to wait for the readers. The gate is its lease.
 //!
 //! A reader checks that it still has the gate after it got its slot, so every later writer finds that slot held. Readers
 //! and writers both use the gate's token, which makes their tokens comparable.

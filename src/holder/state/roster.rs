@@ -10,7 +10,15 @@
 //! free --claim (CAS)--> claimed --publish--> shared by n --last reference--> private --> free
 //! ```
 //!
+//! | the slot is | its header has | who may use the value |
+//! |---|---|---|
+//! | free | `FREE`, and the next free index if it is on the stack | nobody |
+//! | claimed | `CLAIMED` | the thread that claimed it |
+//! | shared | its index, a reference count, and `LOOKED_UP` after the first lookup | each [`Entry`], for reading |
+//! | private | neither `FREE` nor `CLAIMED`, and a count of 0 | the thread that claimed it, or dropped its last reference |
+//!
 //! A thread that finds a claimed slot in the index of short leases [vetoes](Entry::look_up) it, which makes it private.
+//! The claimant's CAS to publish it then fails.
 //!
 //! Slot 0 is inline and is tried first, so a holder with one lease at a time needs nothing else. Further slots are in
 //! segments that double in size, and the free ones form a Treiber stack. The stack only suggests a slot; the CAS on the
@@ -39,6 +47,7 @@ use crate::sync::{UnsafeCell, seq_cst};
 
 /// A header has the slot's index from this bit on, and the top of the stack has its tag there.
 const HIGH: u32 = 32;
+/// The slot can be claimed.
 const FREE: u64 = 1 << 31;
 /// In a free slot and in the top of the stack, the next free index, with 0 for none.
 const LOW: u64 = FREE - 1;
@@ -46,6 +55,7 @@ const LOW: u64 = FREE - 1;
 const LOOKED_UP: u64 = 1 << 30;
 /// The reference count of a shared slot.
 const COUNT: u64 = LOOKED_UP - 1;
+/// The whole header of a slot that is claimed, and neither published nor vetoed.
 const CLAIMED: u64 = 1 << 63;
 /// Larger segments count the slots in use for each run of so many, so that a scan skips what a burst has left behind.
 const RUN: usize = if cfg!(any(leasehold_loom, leasehold_tiny)) { 2 } else { 256 };
@@ -109,20 +119,22 @@ impl<T> RosterSlot<T> {
         self.header.load(Ordering::Relaxed)
     }
 
-    /// Claims a free slot.
+    /// Claims a free slot. Fails if its header is no longer `header`.
     #[inline(always)]
     fn claim(&self, header: u64) -> bool {
         // Acquire: pairs with `Roster::free`, which follows the last use of the value. Relaxed on failure.
         self.header.compare_exchange(header, CLAIMED, Ordering::Acquire, Ordering::Relaxed).is_ok()
     }
 
-    /// Takes a reference to the value. Otherwise returns the header.
+    /// Takes a reference to the value, and marks the slot as looked up. If the slot is not shared, returns its header.
     fn share(&self) -> Result<Entry<T>, u64>
     where
         T: Pooled,
     {
         let share = |header| {
-            (header & FREE == 0 && header & COUNT != 0).then(|| (counted(header) + 1) | LOOKED_UP)
+            let is_shared = header & FREE == 0 && header & COUNT != 0;
+            // The mark makes the CAS in `drop_if_never_looked_up` fail, even after this reference was dropped.
+            is_shared.then(|| (abort_on_overflow(header) + 1) | LOOKED_UP)
         };
         // Acquire: pairs with `VacantSlot::publish`. Acquire on failure: the release of a lease that is gone is visible.
         self.header.fetch_update(Ordering::Acquire, Ordering::Acquire, share)?;
@@ -210,6 +222,7 @@ impl<T: Pooled> Roster<T> {
     pub(super) fn claim_first(&self, collided: impl Fn()) -> Option<VacantSlot<T>> {
         let (slot, header, index) = match self.first.header() {
             FREE => (&self.first, FREE, 0),
+            // Slot 0 is in use. The hint may be stale, so the header must confirm that its slot is loose.
             _ => {
                 let slot = self.hinted()?;
                 let header = slot.header();
@@ -262,12 +275,16 @@ impl<T: Pooled> Roster<T> {
             let (segment, offset) = self.segment(index)?;
             let slot = &segment.slots[offset];
             let header = slot.header();
-            // If the slot is in use, `top` is stale and the CAS fails.
+
+            // Unlink the top slot. If it is in use, `top` is stale and the CAS fails.
             let is_free = header & FREE != 0;
-            let next =
-                (top & !LOW).wrapping_add(1 << HIGH) | if is_free { header & LOW } else { 0 };
+            let next_tag = (top & !LOW).wrapping_add(1 << HIGH);
+            let next_index = if is_free { header & LOW } else { 0 };
+            let next = next_tag | next_index;
             // Relaxed, both: a CAS continues the release sequences of earlier pushes.
             let popped = self.top.compare_exchange(top, next, Ordering::Relaxed, Ordering::Relaxed);
+
+            // Claim it. Only this CAS decides who gets the slot.
             if popped.is_ok() && is_free && slot.claim(header) {
                 return Some(segment.count_claim(offset));
             }
@@ -285,14 +302,16 @@ impl<T: Pooled> Roster<T> {
     ) -> VacantSlot<T> {
         // Relaxed: any read-modify-write gives each caller its own index.
         let index = self.len.fetch_add(1, Ordering::Relaxed) as usize;
+
+        // Find the segment of the index, or allocate it. Several threads may race to do that.
         let number = index.ilog2() as usize;
         let segments = self.segments.get_or_init(|| core::array::from_fn(|_| OnceBox::default()));
         let segment = segments.get(number).expect("a holder has fewer than 2^31 leases");
         let len = 1 << number;
         let segment = segment.get().unwrap_or_else(|| {
             // SAFETY: a zeroed slot is private and has no value.
-            let (slots, notes) =
-                (unsafe { zeroed(len, || RosterSlot::new(0)) }, OnceBox::default());
+            let slots = unsafe { zeroed(len, || RosterSlot::new(0)) };
+            let notes = OnceBox::default();
             let used = run_counts(len);
             let first_id = register(len);
             let segment = segment.get_or_init(|| Segment { first_id, slots, used, notes });
@@ -321,7 +340,9 @@ impl<T: Pooled> Roster<T> {
     /// Frees a private slot.
     #[inline(always)]
     fn free(&self, slot: &RosterSlot<T>, index: usize) {
+        // Slot 0 needs no hint, as every claim tries it first.
         if index != 0 {
+            // Only one slot is loose at a time. Further ones go on the stack.
             if self.hinted().is_some_and(|hinted| loose_index(hinted.header()).is_some()) {
                 return self.push(slot, index);
             }
@@ -332,23 +353,31 @@ impl<T: Pooled> Roster<T> {
         slot.header.store((index as u64) << HIGH | FREE, Ordering::Release);
     }
 
+    /// Frees a private slot, and puts it on the stack.
     #[inline(never)]
     fn push(&self, slot: &RosterSlot<T>, index: usize) {
+        // A large segment counts its slots in use.
         if index >= 4 * RUN {
             let (segment, offset) = self.segment(index).expect("the slot is in a segment");
             // Release: pairs with `Segment::add_entries`.
             segment.used[offset / RUN].fetch_sub(1, Ordering::Release);
         }
+
+        // Link the slot to the top of the stack.
         // Relaxed: the CAS confirms it.
         let mut top = self.top.load(Ordering::Relaxed);
         // Release: as in `free`.
         slot.header.store(FREE | top & LOW, Ordering::Release);
         loop {
+            // Make it the top.
             let new = top & !LOW | index as u64;
             // Release: pairs with the load in `pop`. Relaxed on failure.
             let pushed = self.top.compare_exchange(top, new, Ordering::Release, Ordering::Relaxed);
             let Err(found) = pushed else { return };
-            let (old, new) = (FREE | top & LOW, FREE | found & LOW);
+
+            // Another thread has changed the top, so link the slot again.
+            let old = FREE | top & LOW;
+            let new = FREE | found & LOW;
             // Relaxed, both: the next push releases the link. It fails only after a wrap-around of the tag.
             if slot.header.compare_exchange(old, new, Ordering::Relaxed, Ordering::Relaxed).is_err()
             {
@@ -412,9 +441,9 @@ impl<T: Pooled> Roster<T> {
     }
 }
 
-/// Aborts, as `Arc` does, before leaked references can overflow the count.
+/// Returns the header. Aborts, as `Arc` does, before leaked references can overflow its count.
 #[inline(always)]
-fn counted(header: u64) -> u64 {
+fn abort_on_overflow(header: u64) -> u64 {
     if header & COUNT > COUNT / 2 {
         std::process::abort();
     }
@@ -455,7 +484,8 @@ impl<T: Pooled> VacantSlot<T> {
         slot.access.with_mut(|_| unsafe { slot.value.get().cast::<T>().write(value) });
         #[cfg(leasehold_loom)]
         slot.index.set(self.index);
-        (slot, (self.index as u64) << HIGH | 1)
+        let one_reference = 1;
+        (slot, (self.index as u64) << HIGH | one_reference)
     }
 
     /// Stores a value, and lets other threads find it.
@@ -482,6 +512,7 @@ impl<T: Pooled> VacantSlot<T> {
     pub(in crate::holder) unsafe fn publish_unless_vetoed(&self, value: T) -> Result<Entry<T>, T> {
         // SAFETY: by the contract.
         let (slot, shared) = unsafe { self.write(value) };
+        // This CAS races with the veto in `Entry::look_up`. Both expect `CLAIMED`, so only one succeeds.
         // SeqCst: as in `publish`. Relaxed on failure: the caller starts again.
         let published =
             slot.header.compare_exchange(CLAIMED, shared, Ordering::SeqCst, Ordering::Relaxed);
@@ -526,7 +557,8 @@ impl<T: Pooled> Entry<T> {
         (self.slot().header() >> HIGH) as usize
     }
 
-    /// Returns a reference to the value in the slot at an address, if it has one.
+    /// Returns a reference to the value in the slot at an address, if it has one. From then on,
+    /// [`drop_if_never_looked_up`](Self::drop_if_never_looked_up) fails for that value.
     ///
     /// # Safety
     ///
@@ -539,8 +571,9 @@ impl<T: Pooled> Entry<T> {
             let veto =
                 || slot.header.compare_exchange(CLAIMED, 0, Ordering::Relaxed, Ordering::Relaxed);
             match slot.share() {
-                // If the veto fails, the slot was published or freed just now.
+                // The slot is about to be published. If the veto fails, it was published or freed just now, so try again.
                 Err(CLAIMED) if if_claimed == IfClaimed::Veto && veto().is_err() => {}
+                // The slot is shared, or it has no value: it is free, private, vetoed, or claimed and ignored.
                 shared => return shared.ok(),
             }
         }
@@ -560,18 +593,27 @@ impl<T: Pooled> Entry<T> {
         finish: impl FnOnce(R),
     ) -> bool {
         let slot = self.slot();
+
+        // 1. Check that no other thread has a reference, or has ever looked the value up.
         // Acquire: `prepare` sees what other references did before they were dropped.
         let header = slot.header.load(Ordering::Acquire);
-        if header & (LOOKED_UP | COUNT) != 1 {
+        let is_exclusive = header & (LOOKED_UP | COUNT) == 1;
+        if !is_exclusive {
             return false;
         }
+
+        // 2. Let the caller inspect the value, and decline.
         // SAFETY: as in `deref`.
         let value = unsafe { (*slot.value.get()).assume_init_ref() };
         let Some(prepared) = prepare(value) else { return false };
+
+        // 3. Make the slot private. This CAS races with a lookup, in `RosterSlot::share`, and fails if that comes first.
         // Release: a thread that finds the slot private takes that for the release of the lease. Relaxed on failure.
         if slot.header.compare_exchange(header, 0, Ordering::Release, Ordering::Relaxed).is_err() {
             return false;
         }
+
+        // 4. Every lookup fails from now on. Let the caller clear its cell before the slot can be reused.
         finish(prepared);
         // SAFETY: the CAS made the slot private.
         unsafe { Self::discard(self.0, header) };
@@ -582,6 +624,7 @@ impl<T: Pooled> Entry<T> {
     #[inline(always)]
     pub(super) fn drop_if_unique(self) -> Option<Self> {
         let slot = self.slot();
+        // Expect a count of one, whether or not the slot was looked up.
         let unique = slot.header() & !COUNT | 1;
         // AcqRel: as in `drop`. Relaxed on failure.
         if slot.header.compare_exchange(unique, 0, Ordering::AcqRel, Ordering::Relaxed).is_err() {
@@ -622,7 +665,7 @@ impl<T: Pooled> Clone for Entry<T> {
     #[inline]
     fn clone(&self) -> Self {
         // Relaxed: the existing reference keeps the value alive.
-        counted(self.slot().header.fetch_add(1, Ordering::Relaxed));
+        abort_on_overflow(self.slot().header.fetch_add(1, Ordering::Relaxed));
         Self(self.0, PhantomData)
     }
 }

@@ -106,7 +106,7 @@ impl<K: Key> PermitTable<K> {
             }
             let mut shard = self.lock(at.shard());
             if mem::replace(&mut had_match, has_match) && pin.is_none() {
-                // The pool was removed while `Eq` ran. A rival that unlocks and locks again could do that every time.
+                // The pool was removed while `Eq` ran. A thread that unlocks and locks again could do that every time.
                 shard.pools.pinned.push(hash);
                 pin = Some(Pin(self, at));
             }

@@ -1,10 +1,14 @@
 //! The timers of a lease, which find its expiry for watchers and renew it in the background.
 //!
-//! Nothing watches most leases: the worker's next call finds the end, or the next request for the key does. If a future
-//! waits for the end, or ends are reported, the sweeper checks the lease when its term has passed. While the work makes
-//! a long call or waits for an event, the renewal thread renews the lease three times in a term. That thread runs no
-//! waker of the user's, which might delay it. It drops a key only if the lease is dropped while the thread inspects it.
-//! If the table is swept by hand, the sweeps do its work.
+//! Most leases need no timer: the worker's next call finds the end, or the next request for the key does. Two cases do:
+//!
+//! | if | then | on |
+//! |---|---|---|
+//! | a future waits for the end, or ends are reported | the lease is checked when its term has passed | the sweeper |
+//! | the work makes a long call, or waits for an event | the lease is renewed three times per term | the renewal thread |
+//!
+//! The renewal thread runs no waker of the user's, which might delay it. It drops a key only if the lease is dropped while
+//! the thread inspects it. If the table is swept by hand, the sweeps do its work.
 //!
 //! Nearly all of these timers would be cancelled within microseconds, so a short lease sets none. It only marks its state,
 //! and asks for a scan of the index by the tick at which the timer would fire. That is one load, because an earlier scan
@@ -37,60 +41,71 @@ use crate::sync::{fork, panics};
 // ---- watchers ---------------------------------------------------------------------------------------
 
 impl<K: Key> Tenure<K> {
-    /// Returns the lease and its index, if in this state the scans stand in for its timers.
+    /// Returns the lease and its index, if this is a held short lease that uses the scans instead of timers.
     #[inline]
-    fn scanned(&self, state: State) -> Option<(&ShortLease, &ShortIndex)> {
-        let lease = self.granted_in(state).filter(|_| state.relies_on_scans());
-        lease?.short().zip(self.holder.leases.short.as_ref())
+    fn if_left_to_scans(&self, state: State) -> Option<(&ShortLease, &ShortIndex)> {
+        let lease = self.granted_in(state).filter(|_| state.relies_on_scans())?;
+        lease.short().zip(self.holder.leases.short.as_ref())
     }
 
     /// Marks the lease, so that its end is found in time and sent to the readers of ends, also if the worker hangs. If
     /// it is granted only later, `hold` finds the mark.
     pub(crate) fn report_end(&self) {
-        self.schedule_end_check(self.state.add_interest(Interest::Report));
+        let state = self.state.add_interest(Interest::Report);
+        self.schedule_end_check(state);
     }
 
     /// Makes the sweeper check the lease when its term has passed, or before. Ends it if it has expired already.
     #[inline]
     fn schedule_end_check(&self, state: State) {
-        if let Some((short, index)) = self.scanned(state) {
+        // A valid short lease only asks for a scan by the end of its term, which is a margin before its deadline.
+        if let Some((short, index)) = self.if_left_to_scans(state) {
             let until = short.deadline.load();
             let margin = self.holder.terms.margin;
             if until.renewable_for(self.holder.time().now()) > margin {
                 return index.scan_at(until.time() - margin);
             }
         }
+        // Any other lease needs a timer. A request gets one when it is granted.
         if self.granted_in(state).is_some() {
-            self.time_end_check();
+            self.set_end_timer();
         }
     }
 
+    /// Sets a timer for the end of the term, or ends the lease if that has passed.
     #[inline(never)]
-    fn time_end_check(&self) {
+    fn set_end_timer(&self) {
         // `left` reads the clock itself. The earlier of the readings around it makes the timer early rather than late,
         // whether the thread is paused or the clock steps back in between.
         let before = self.holder.time().now();
         if let Ok(left) = self.left() {
-            self.schedule_check(before.min(self.holder.time().now()).saturating_add(left));
+            let after = self.holder.time().now();
+            self.schedule_check(before.min(after).saturating_add(left));
         }
     }
 
     /// Sets a timer by which the sweeper checks the lease at a tick, or before.
     fn schedule_check(&self, tick: u64) {
         let mut extras = self.extras().lock();
-        if self.state.add_interest(Interest::Cleanup).cause().is_none() {
-            extras.check.set(&self.holder.leases.time, tick, || waker(self, Self::run_check));
+        // The mark makes the end of the lease cancel the timer. If the lease has ended already, nothing would.
+        let state = self.state.add_interest(Interest::Cleanup);
+        if state.cause().is_none() {
+            let time = &self.holder.leases.time;
+            extras.check.set(time, tick, || weak_callback(self, Self::run_check));
         }
     }
 
     /// Checks the lease when the timer fires, on the sweeper's thread. If it has expired, this ends it and wakes the
     /// futures.
     fn run_check(&self) {
+        // Clear the timer that has fired.
         let mut extras = self.extras().lock();
         extras.check.clear();
         let is_watched = !extras.wakers.is_empty();
         self.unmark_if_clean(&extras);
         drop(extras);
+
+        // If the end still matters, end the lease or schedule the next check.
         let state = self.state();
         if is_watched || state.is_renewed_in_background() || state.reports_end() {
             self.schedule_end_check(state);
@@ -108,9 +123,12 @@ impl<K: Key> Tenure<K> {
     /// Registers a future, which is woken when the lease is revoked and when it ends. Returns the state after that.
     pub(crate) fn watch(&self, waker_index: &mut Option<usize>, waker: &Waker) -> State {
         let extras = self.extras();
+        // The future is polled again with the same waker.
         if waker_index.is_some() && extras.lock().wakers.has(*waker_index, waker) {
             return self.state();
         }
+
+        // Store the waker, and mark the lease so that its end wakes it. Wakers are cloned and dropped without the lock.
         let waker = waker.clone();
         let mut extras = extras.lock();
         let replaced = extras.wakers.keep(waker_index, waker);
@@ -118,6 +136,8 @@ impl<K: Key> Tenure<K> {
         let has_timer = extras.check.is_set();
         drop(extras);
         drop(replaced);
+
+        // Make sure that an expiry is noticed, even if the worker hangs.
         if state.cause().is_none() && !has_timer {
             self.schedule_end_check(state);
         } else if self.granted_in(state).is_some() {
@@ -150,14 +170,18 @@ impl<K: Key> Tenure<K> {
 
     /// Returns whether the next request can be granted, or registers a future for that. After a release or the end of
     /// the holder, this waits until the table has the release.
-    pub(crate) fn poll_over(&self, waker_index: &mut Option<usize>, waker: &Waker) -> Poll<()> {
+    pub(crate) fn poll_key_free(&self, waker_index: &mut Option<usize>, waker: &Waker) -> Poll<()> {
         let state = self.watch(waker_index, waker);
         match state.cause() {
+            // The backend has nothing left of the lease.
             _ if state.is_settled() => {}
+            // It has not ended.
             None => return Poll::Pending,
+            // The thread that has ended it is still releasing the key, and settles it then.
             Some(Cause::Released | Cause::HolderEnded) if !state.is_unlisted() => {
                 return Poll::Pending;
             }
+            // It was lost, or is in no table. No release is to be waited for.
             Some(_) => {}
         }
         self.unwatch(waker_index);
@@ -192,15 +216,21 @@ impl<K: Key> Tenure<K> {
         let soon = now.saturating_add(self.holder.terms.third);
         let mut extras = self.extras().lock();
         extras.renewed_until = now.saturating_add(leases.rate.ticks_floor(limit));
-        if self.scanned(self.state.add_interest(Interest::Renewal)).is_none() {
+
+        // Mark the lease. Unless it uses the scans, a timer does the rest.
+        let state = self.state.add_interest(Interest::Renewal);
+        if self.if_left_to_scans(state).is_none() {
             return self.schedule_renewal(&mut extras, now, soon);
         }
-        // As with a timer, an earlier call may have made a renewal due sooner.
+
+        // Record when the next renewal is due. As with a timer, an earlier call may have made one due sooner.
         let due = extras.renewal_due.map(|(due, _)| due).filter(|due| *due > now);
         let due = due.map_or(soon, |due| due.min(soon));
         let process = fork::process();
         extras.renewal_due = Some((due, process));
         drop(extras);
+
+        // Ask for a scan by then, which finds the mark if the lease is still held.
         let scan = || weak_waker(Arc::downgrade(leases), |leases| leases.scan_for_renewals());
         leases.renewal_scan.set(&leases.time, (now, due), process, scan);
     }
@@ -225,9 +255,11 @@ impl<K: Key> Tenure<K> {
 
     /// Sets the timer for the next renewal in the background, unless it fires by that tick anyway.
     fn schedule_renewal(&self, extras: &mut Extras, now: u64, tick: u64) {
-        if self.state.add_interest(Interest::Cleanup).cause().is_none() {
+        // As in `schedule_check`.
+        let state = self.state.add_interest(Interest::Cleanup);
+        if state.cause().is_none() {
             let time = &self.holder.leases.time;
-            extras.renewal.set_renewal(time, now, tick, &|| waker(self, Self::run_renewal));
+            extras.renewal.set_renewal(time, now, tick, &|| weak_callback(self, Self::run_renewal));
         }
     }
 
@@ -249,6 +281,7 @@ impl<K: Key> Tenure<K> {
         if self.has_whole_term() || self.move_deadline().is_ok() {
             self.schedule_renewal(&mut self.extras().lock(), now, now.saturating_add(terms.third));
         } else {
+            // The lease is lost or revoked. Leave it to the sweeper to tell the watchers.
             self.schedule_check(now);
         }
     }
@@ -264,18 +297,22 @@ impl<K: Key> Tenure<K> {
         // Only a held short lease has left anything to the scans.
         let lease = self.granted_in(state).filter(|_| state.is_held() && state.is_short());
         let Some(short) = lease.and_then(Grant::short) else { return };
+
+        // Set the timer for the end of the term, if anything waits for that.
         let has_wakers = || state.has_cleanup() && !self.extras().lock().wakers.is_empty();
         if state.reports_end() || has_wakers() {
-            self.schedule_check(
-                short.deadline.load().time().saturating_sub(self.holder.terms.margin),
-            );
+            let deadline = short.deadline.load().time();
+            self.schedule_check(deadline.saturating_sub(self.holder.terms.margin));
         }
+
+        // Set the timer for the next renewal in the background.
         if state.is_renewed_in_background() {
             let now = self.holder.time().now();
             let mut extras = self.extras().lock();
             // After a fork, only leases whose work asks again are renewed.
             match extras.renewal_due.take().filter(|(_, process)| *process == fork::process()) {
                 Some((due, _)) if due > now => self.schedule_renewal(&mut extras, now, due),
+                // It is due already.
                 Some(_) => {
                     drop(extras);
                     self.run_renewal();
@@ -310,17 +347,21 @@ impl<K: Key> LeasesState<K> {
         self.renewal_scan.reset();
         for cell in self.short.iter().flat_map(ShortIndex::occupied) {
             panics::catch(|| {
-                let tenure = self.occupant(cell, IfClaimed::Ignore).map(|it| it.tenure);
-                tenure
-                    .filter(|it| it.state().is_renewed_in_background())
-                    .inspect(Tenure::use_timers);
+                let Some(occupant) = self.occupant(cell, IfClaimed::Ignore) else { return };
+                if occupant.tenure.state().is_renewed_in_background() {
+                    occupant.tenure.use_timers();
+                }
             });
         }
     }
 }
 
 /// Returns a waker that calls a method of a tenure, unless the tenure was dropped.
-fn waker<K: Key>(tenure: &Tenure<K>, act: fn(&Tenure<K>)) -> Waker {
+fn weak_callback<K: Key>(tenure: &Tenure<K>, act: fn(&Tenure<K>)) -> Waker {
     let tenure = WeakTenure::new(tenure);
-    waker_fn(move || tenure.upgrade().iter().for_each(act))
+    waker_fn(move || {
+        if let Some(tenure) = tenure.upgrade() {
+            act(&tenure);
+        }
+    })
 }

@@ -53,13 +53,13 @@ const HAS_CLEANUP: u64 = 1 << 4;
 const REVOKED: u64 = 1 << 5;
 /// The end must be detected on time, even if the worker hangs, and sent to the readers of ends and to recordings.
 const REPORTS_END: u64 = 1 << 6;
-/// The cell has a lease, which is held or has ended.
+/// The lease cell has a lease, which is held or has ended.
 const GRANTED: u64 = 1 << 7;
 /// The leases were closed, and the readers of ends wait for the end of this one.
 const AWAITED_BY_READERS: u64 = 1 << 8;
 /// The lease is renewed in the background.
 const RENEWED_IN_BACKGROUND: u64 = 1 << 9;
-/// The request waits in a queue, and the cell has its place.
+/// The request waits in a queue, and the lease cell has its place.
 const QUEUED: u64 = 1 << 10;
 /// The request was removed from its queue for good. Its future can only fail.
 const DISMISSED: u64 = 1 << 11;
@@ -268,7 +268,7 @@ impl State {
             == ASKING
     }
 
-    /// Returns whether the request has joined a queue of the index from the fast path, and the cell has a place.
+    /// Returns whether the request has joined a queue of the index from the fast path, and the lease cell has a place.
     #[inline(always)]
     pub(crate) fn is_queued_in_index(self) -> bool {
         self.0 & (QUEUED | INHERITED) == QUEUED | INHERITED
@@ -377,7 +377,7 @@ impl Word {
 
     // ---- waiting ----
 
-    /// Publishes the place in the cell. Fails if the request was ended or the leases were closed.
+    /// Publishes the place in the lease cell. Fails if the request was ended or the leases were closed.
     #[inline]
     pub(super) fn enqueue(&self) -> Option<State> {
         let enqueue =
@@ -386,7 +386,7 @@ impl Word {
         self.0.fetch_update(Ordering::Release, Ordering::Relaxed, enqueue).ok().map(State)
     }
 
-    /// Gives the place back to the request's future. Fails if the cell has none.
+    /// Gives the place back to the request's future. Fails if the lease cell has none.
     #[inline]
     pub(super) fn dequeue(&self) -> Result<(), State> {
         let dequeue = |bits| (bits & QUEUED != 0).then_some(bits & !QUEUED);
@@ -424,7 +424,7 @@ impl Word {
 
     // ---- the grant ----
 
-    /// Publishes the lease in the cell, if the state is still `asked`.
+    /// Publishes the lease in the lease cell, if the state is still `asked`.
     #[inline(always)]
     pub(super) fn try_hold(&self, asked: State) -> bool {
         let held = asked.granted();
@@ -432,7 +432,7 @@ impl Word {
         self.0.compare_exchange(asked.0, held.0, Ordering::Release, Ordering::Relaxed).is_ok()
     }
 
-    /// Publishes the lease in the cell. Fails if the request was ended: then the caller releases the lease.
+    /// Publishes the lease in the lease cell. Fails if the request was ended: then the caller releases the lease.
     #[inline(always)]
     pub(super) fn hold(&self) -> Option<State> {
         let hold = |bits| State(bits).is_asking().then_some(State(bits).granted().0);
