@@ -29,7 +29,7 @@
 //! |---|---|---|
 //! | a mutex per key, for work that must not be taken over | [`KeyedLock`], [`KeyedRwLock`], [`LockedMap`] | it keeps the key, and can be reported |
 //! | a lock per key that passes to the next waiter after a TTL | [`Leases`], with a [`LeasedMap`] or [`Fenced`] for the data | the waiter takes over |
-//! | the fastest lock with a TTL, and no waiting | [`LeaseTable`](table::LeaseTable) | the next request gets the key |
+//! | the fastest lock with a TTL, and no waiting | [`table::LeaseTable`] | the next request gets the key |
 //! | entries that expire unless a client comes back | [`Sessions`] | you receive the expired value |
 //! | the result of a blocking call | [`Pool`] | you get an error, and a new thread |
 //!
