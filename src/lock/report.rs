@@ -71,41 +71,51 @@ pub(super) struct Callbacks<K> {
 impl<K: Key> Callbacks<K> {
     /// Returns whether there is neither a callback nor a subscriber.
     pub(super) fn has_no_recipient(&self) -> bool {
-        self.function.is_none() && self.closure.is_none() && !log::has_subscriber()
+        !self.has_callback() && !log::has_subscriber()
+    }
+
+    fn has_callback(&self) -> bool {
+        self.function.is_some() || self.closure.is_some()
     }
 
     /// Delivers a report to each recipient, even if another one panics, and to standard error if it `prints`.
     pub(super) fn send(&self, report: &Report<K>, prints: bool) {
         let key = || self.key_text.map_or_else(|| text_of(&report.key), |it| Some(it(&report.key)));
         #[cfg(feature = "tracing")]
-        panics::catch(|| trace(report, key()));
+        panics::catch(|| {
+            let warning = warning(report, key());
+            if self.has_callback() {
+                // It may abort the process.
+                log::emit_and_wait(warning);
+            } else if log::is_background_thread() {
+                // The scan may have the subscriber of a caller's sweep.
+                log::emit(log::in_current_context(warning));
+            } else {
+                log::emit(warning);
+            }
+        });
         if prints {
             let key = panics::catch(key).flatten();
             let key = key.map_or("a key".to_owned(), |key| format!("key {key}"));
             log::print(format!("{key} {}", report.predicate()));
-        }
-        // A callback may abort the process, and a background thread has only queued the event.
-        #[cfg(feature = "tracing")]
-        if log::is_background_thread() && (self.function.is_some() || self.closure.is_some()) {
-            log::drain(Duration::from_millis(500));
         }
         panics::catch(|| self.function.map(|function| function(report)));
         panics::catch(|| self.closure.as_ref().map(|closure| closure(report)));
     }
 }
 
-/// Emits a warning.
+/// Returns a closure that emits the report as a warning.
 #[cfg(feature = "tracing")]
-fn trace<K>(report: &Report<K>, key: Option<String>) {
+fn warning<K>(report: &Report<K>, key: Option<String>) -> Box<dyn FnOnce() + Send> {
     let Report { site, held_for, waiters, is_unpolled, is_released, .. } = *report;
     let token = report.token.get();
-    log::emit(Box::new(move || {
+    Box::new(move || {
         if is_released {
             tracing::warn!(target: TARGET, key, token, %site, ?held_for, waiters, is_unpolled, "a key was unlocked after a long time");
         } else {
             tracing::warn!(target: TARGET, key, token, %site, ?held_for, waiters, is_unpolled, "a key has been locked for too long");
         }
-    }));
+    })
 }
 
 /// Bounds the guards that one lock prints to standard error per [`WINDOW`], and counts the others.

@@ -8,18 +8,15 @@ use core::time::Duration;
 use std::io;
 
 use super::time::Time;
-use crate::sync::parker::Parker;
 use crate::sync::std_arc::Arc;
 use crate::sync::thread::{self, Thread};
 use crate::sync::wake::{wake_all, weak_waker};
-use crate::sync::{Lock, Mutex, fork, log, spawn_os_thread, time};
+use crate::sync::{Lock, Mutex, fork, log, spawn_os_thread};
 use crate::time::{Timebase, Timer};
 
 const PERIOD_MIN: Duration = Duration::from_millis(1);
 /// How late a tick may be without counting as a pause.
 const JITTER: Duration = Duration::from_millis(10);
-/// How long a caller's sweep waits for the scan that it has started.
-const PATIENCE: Duration = Duration::from_secs(1);
 
 pub(super) struct Ticker {
     time: Arc<dyn Timebase>,
@@ -36,14 +33,15 @@ struct State {
     /// The total length of the pauses before the timer was set.
     paused: u64,
     is_scanning: bool,
-    /// The caller whose sweep has started the scan.
-    caller: Option<Arc<Parker>>,
 }
 
 impl Ticker {
     /// Returns a ticker that wakes `scan` `period` ticks after the previous scan, once it is [scheduled](Self::schedule).
     pub(super) fn new(time: &Time, period: u64, scan: Waker) -> Arc<Self> {
         let ticks = |it| time.get().rate().ticks_floor(it);
+        if !time.get().is_swept_by_hand() {
+            time.get().driver().offloaded.expect_work();
+        }
         Arc::new(Self {
             time: time.get().clone(),
             period: period.max(ticks(PERIOD_MIN)).max(1),
@@ -79,69 +77,69 @@ impl Ticker {
         if core::mem::replace(&mut self.state.lock().is_scanning, true) {
             return;
         }
-        // The system may have refused the thread that logs an earlier report.
-        if log::is_background_thread() {
-            log::retry();
-        }
         // A test that sweeps manually expects its reports when the sweep returns.
         if self.time.is_swept_by_hand() {
             return self.run();
         }
-        // So does one that sweeps beside a sweeper. It holds up that sweeper, so it runs no callback itself.
-        let caller = (!log::is_background_thread()).then(Parker::new);
-        self.state.lock().caller.clone_from(&caller);
-        if hand_to_reporter(self.clone()).is_err() {
+        // So does one that sweeps beside a sweeper. That call holds up the sweeper, so it only waits for the scan afterwards.
+        let offloaded = &self.time.driver().offloaded;
+        let start = offloaded.begin();
+        let this = self.clone();
+        let mut scan: Scan = Box::new(move || {
+            this.run();
+            this.time.driver().offloaded.end(start);
+        });
+        if !log::is_background_thread() {
+            scan = log::in_current_context(scan);
+        }
+        if hand_to_reporter(scan).is_err() {
             // The next tick tries again.
             self.state.lock().is_scanning = false;
-        } else if let Some(caller) = caller {
-            caller.park(Some(time::now() + PATIENCE));
+            offloaded.end(start);
         }
     }
 
     fn run(self: &Arc<Self>) {
         wake_all([self.scan.clone()]);
         self.schedule();
-        let mut state = self.state.lock();
-        state.is_scanning = false;
-        if let Some(caller) = state.caller.take() {
-            caller.unpark();
-        }
+        self.state.lock().is_scanning = false;
     }
 }
+
+type Scan = Box<dyn FnOnce() + Send>;
 
 /// A reporter thread that waits for a scan.
 struct Idle {
     process: u64,
     thread: Thread,
-    inbox: Arc<Mutex<Option<Arc<Ticker>>>>,
+    inbox: Arc<Mutex<Option<Scan>>>,
 }
 
 /// Nobody waits for this mutex, as a fork may copy it locked.
 static IDLE: Mutex<Option<Idle>> = Mutex::new(None);
 
 /// Runs a scan on the idle reporter thread, or on a new one. So a callback that blocks delays only its own lock's reports.
-fn hand_to_reporter(ticker: Arc<Ticker>) -> io::Result<()> {
+fn hand_to_reporter(scan: Scan) -> io::Result<()> {
     let idle = IDLE.try_lock().and_then(|mut idle| idle.take());
     let Some(idle) = idle.filter(|idle| idle.process == fork::process()) else {
-        return spawn_os_thread("leasehold-reports", Box::new(|| report(ticker))).map(drop);
+        return spawn_os_thread("leasehold-reports", Box::new(|| report(scan))).map(drop);
     };
-    *idle.inbox.lock() = Some(ticker);
+    *idle.inbox.lock() = Some(scan);
     idle.thread.unpark();
     Ok(())
 }
 
 /// Runs scans, until it finishes one while another reporter is idle.
-fn report(first: Arc<Ticker>) {
+fn report(first: Scan) {
     log::never_block();
     let inbox = Arc::new(Mutex::new(Some(first)));
     loop {
-        let Some(ticker) = inbox.lock().take() else {
+        let Some(scan) = inbox.lock().take() else {
             thread::park();
             continue;
         };
-        ticker.run();
-        // Before this thread counts as idle: it may be the last reference to the table of `clock_of`, and so drop keys.
-        drop(ticker);
+        // This also drops the ticker before the thread counts as idle. That may drop the table of `clock_of`, and its keys.
+        scan();
         let Some(mut idle) = IDLE.try_lock().filter(|idle| idle.is_none()) else { return };
         let (process, thread) = (fork::process(), thread::current());
         *idle = Some(Idle { process, thread, inbox: inbox.clone() });

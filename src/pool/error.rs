@@ -25,7 +25,8 @@ pub enum PoolError {
     /// The pool was [shut down](super::Pool::shutdown), or was created before this process was
     /// [forked](crate::docs::limits#forks). The closure was not started.
     Closed,
-    /// The closure was still running when the grace of a [shutdown](super::Pool::shutdown) ended.
+    /// The closure was still running when the grace of a [shutdown](super::Pool::shutdown) ended. In a forked child:
+    /// it was unfinished at the fork, and belongs to the parent.
     Interrupted,
     /// A thread of the pool waited for the result, which could deadlock. The closure may be running, but will not be
     /// started.

@@ -14,6 +14,11 @@ use crate::holder::Reply;
 use crate::sync::std_arc::Arc;
 use crate::threads::{OwnSeat, RunError};
 
+/// How long a shutdown holds a paused clock for threads that exit, in real time. It is not a term, because a cancelled
+/// closure may be stuck, and then the clock must reach the deadline.
+#[cfg(feature = "tokio")]
+const EXIT_HOLD: Duration = Duration::from_secs(1);
+
 /// A thread pool that returns each closure's result, and replaces threads that hang. Clones are the same pool.
 ///
 /// When the last clone is dropped, the threads finish the queued closures and exit. Nothing waits for that, so call
@@ -50,7 +55,9 @@ pub(super) struct Owner {
 impl Drop for Owner {
     #[inline]
     fn drop(&mut self) {
-        self.shared.state.lock().close(None);
+        if !self.shared.is_inherited() {
+            self.shared.state.lock().close(None);
+        }
     }
 }
 
@@ -107,7 +114,7 @@ impl Pool {
         closure: impl FnOnce(&Work) -> R + Send + 'static,
     ) -> Run<R> {
         #[cfg(feature = "tracing")]
-        let span = super::span::CallerSpan::current();
+        let span = crate::sync::span::CallerSpan::current();
         let slot = Slot::new(move |work: &dyn Any| {
             #[cfg(feature = "tracing")]
             let _entered = span.enter();
@@ -155,6 +162,9 @@ impl Pool {
     #[must_use]
     #[inline]
     pub fn stats(&self) -> Stats {
+        if self.owner.shared.is_inherited() {
+            return Stats::default();
+        }
         let state = self.owner.shared.state.lock();
         Stats { queued: state.queue.len(), running: state.queue.running(), hung: state.hung }
     }
@@ -183,6 +193,9 @@ impl Pool {
     #[inline]
     pub fn shutdown(&self, grace: Duration) -> Reply<()> {
         let pool = self.owner.shared.clone();
+        if pool.is_inherited() {
+            return Reply::new(async {});
+        }
         let ticks = pool.clock.rate().ticks_floor(grace).saturating_add(1);
         // Without a grace it must not wait for the next tick, which a manual clock may never reach.
         let deadline = if grace.is_zero() { 0 } else { pool.clock.now().saturating_add(ticks) };
@@ -197,14 +210,15 @@ impl Pool {
         drop(state);
         signals.iter().for_each(|signal| signal.raise());
         #[cfg(feature = "tokio")]
-        let handle = self.clone();
+        let owner = self.owner.clone();
         Reply::new(async move {
             if pool.is_inherited() {
                 return;
             }
-            // A paused clock would jump to the deadline while the threads exit.
+            // A paused clock would jump to the deadline while the threads exit. This also keeps the closures' hold.
             #[cfg(feature = "tokio")]
-            let _hold = handle.notice();
+            let _hold = owner.paused.as_ref().and_then(|paused| paused.hold(EXIT_HOLD));
+            // Wait until the supervisor has stopped the pool.
             let Some(seat) = OwnSeat::under(&pool.supervisor) else {
                 return pool.done.raised().await;
             };

@@ -30,8 +30,6 @@ mod handle;
 mod paused;
 mod queue;
 mod run;
-#[cfg(feature = "tracing")]
-mod span;
 mod state;
 mod supervision;
 mod task;

@@ -65,6 +65,10 @@ impl Submitted {
             if let Poll::Ready(outcome) = self.task.poll(cx.waker(), tick.unwrap_or(u64::MAX)) {
                 return Poll::Ready(outcome);
             }
+            if self.pool.is_inherited() {
+                self.leave(Caller::Cancelled);
+                return Poll::Ready(Err(PoolError::Interrupted));
+            }
             let Some(tick) = tick else { return Poll::Pending };
             match clock {
                 PoolClock::Of(time) => ready!(timeout.poll(time, cx)),
@@ -94,14 +98,18 @@ impl Submitted {
 
     #[inline]
     fn leave(&self, caller: Caller) {
-        self.task.leave(caller, || self.pool.state.lock().queue.cancel(self.index, &self.task));
+        self.task.leave(caller, || {
+            if !self.pool.is_inherited() {
+                self.pool.state.lock().queue.cancel(self.index, &self.task);
+            }
+        });
     }
 }
 
 impl Drop for Submitted {
     #[inline]
     fn drop(&mut self) {
-        if let Some(timer) = self.timer {
+        if let Some(timer) = self.timer.filter(|_| !self.pool.is_inherited()) {
             self.pool.state.lock().timeouts.remove(timer);
         }
     }

@@ -190,6 +190,8 @@ impl State {
     /// Gives up on a worker. If it has a closure, that loses its lease and its key, and fails with `error`.
     #[inline]
     pub(super) fn abandon(&mut self, seat: usize, error: PoolError) {
+        // The first caller that sees its error may exit the process, before the other closures are logged.
+        let _until_logged = log::ExitDelay::begin();
         self.set_active(seat, false);
         self.hung += 1;
         if let Duty::Running(task) = mem::replace(&mut self.seats[seat].duty, Duty::Hung(None)) {
@@ -212,9 +214,9 @@ impl State {
 
     #[inline]
     fn fail_all(&self, tasks: Vec<TaskRef>, error: &PoolError) {
+        let _until_logged = log::ExitDelay::begin();
         let detached = tasks.iter().filter(|task| task.is_detached()).count();
         // No caller learns of these, and the program did not ask for it. A subscriber gets a warning for each.
-        // The line comes first, as a caller that sees its error may exit the process.
         if detached > 0 && *error == PoolError::Exhausted && !log::has_subscriber() {
             log::print(format!("a pool has discarded {detached} detached closures: {error}"));
         }
@@ -253,7 +255,8 @@ impl State {
 }
 
 impl Shared {
-    /// Returns whether this is the copy in a forked child, which has none of the pool's threads.
+    /// Returns whether this is the copy in a forked child, which has none of the pool's threads. One of them may
+    /// have held the lock, so the child must not wait for it.
     #[inline]
     pub(super) fn is_inherited(&self) -> bool {
         self.generation != fork::generation()
@@ -262,10 +265,14 @@ impl Shared {
     /// Queues a task, and returns its index in the queue. A rejected task's closure is dropped here.
     #[inline]
     pub(super) fn submit(&self, task: &TaskRef) -> Result<usize, PoolError> {
+        if self.is_inherited() {
+            task.clear();
+            return Err(PoolError::Closed);
+        }
         let mut state = self.state.lock();
         let is_exhausted = state.hung == state.max_threads;
         let pushed = match state.phase {
-            Phase::Open if !self.is_inherited() => state.queue.push(task, is_exhausted),
+            Phase::Open => state.queue.push(task, is_exhausted),
             _ => Err(PoolError::Closed),
         };
         let worker = state.dispatch();
@@ -289,6 +296,9 @@ impl Shared {
 impl CloseListener for Shared {
     #[inline]
     fn on_close(&self) {
+        if self.is_inherited() {
+            return;
+        }
         let mut state = self.state.lock();
         state.close(None);
         state.fail_queued(&PoolError::Closed);

@@ -19,6 +19,7 @@ use super::clock::PoolClock;
 use super::error::PoolError;
 use super::state::{Duty, Phase, Shared, State};
 use super::worker::hire;
+use crate::sync::log;
 use crate::sync::std_arc::Arc;
 use crate::threads::{Errand, KEEP_ALIVE, PATIENCE, Watchdog};
 use crate::time::Timer;
@@ -52,12 +53,14 @@ impl Supervision {
             let Some(worker) = state.dispatch() else { break };
             worker.unpark();
         }
+        // Retire the workers that have been idle for long, or all idle ones of a closed pool.
         next = next.min(self.retire(&mut state, now));
         // Wake the tasks whose timeouts have passed. Each cancels its own closure.
         while let Some(task) = state.timeouts.pop_due(now) {
             pool.wake_later(Vec::from_iter(task.waker()));
         }
         next = next.min(state.timeouts.first().unwrap_or(u64::MAX));
+        // Keep the deadline of a shutdown, and stop the pool if it has come or no work is left.
         if let Phase::ShuttingDown(deadline) = state.phase {
             next = next.min(deadline);
         }
@@ -66,19 +69,25 @@ impl Supervision {
         let needs_thread = state.needs_thread();
         drop(state);
 
-        // So that, unless user code blocks, a hang is logged before its thread is replaced, and a shutdown replies after
-        // the callers were woken and their closures dropped.
+        // Give the log a moment before the callers learn of a hang, on which they may abort the process.
+        if has_new_hangs {
+            log::drain(PATIENCE);
+        }
+        // Wake the callers. Unless a waker blocks, that comes before a thread is replaced and before a shutdown replies.
         if has_new_hangs || is_done {
             pool.supervisor.flush(Errand::Notify, PATIENCE);
         }
+        // Reply to the closures that wait for their own pool's shutdown.
         if are_others_done {
             pool.wake_later(pool.others_done.raise_quietly());
         }
+        // Let the errands drop the closures that never started, and then reply to everyone else.
         if is_done {
             pool.supervisor.flush(Errand::Dispose, PATIENCE);
             pool.wake_later(pool.done.raise_quietly());
             return Poll::Ready(());
         }
+        // Start a missing worker, and sleep until the next deadline.
         if needs_thread {
             self.add_worker();
         }

@@ -85,6 +85,7 @@ impl Worker {
         let mut spin = AdaptiveSpin::default();
         let mut state = self.pool.state.lock();
         loop {
+            // Take a closure, or list this worker as idle.
             match self.next(&mut state, now) {
                 Next::Run(task, token) => {
                     // Find a thread for the next closure, as this one may take long.
@@ -124,6 +125,7 @@ impl Worker {
                     spin.then_park(&self.parker);
                     state = self.pool.state.lock();
                 }
+                // The seat stays until the thread-locals are destroyed, so that a shutdown waits for those.
                 Next::Exit => return,
             }
         }
@@ -133,6 +135,7 @@ impl Worker {
     #[inline]
     fn next(&self, state: &mut State, now: u64) -> Next {
         match state.seats[self.seat].duty {
+            // The supervisor has retired this worker, or given up on it.
             Duty::Exiting(_) | Duty::Hung(_) => return Next::Exit,
             _ if state.phase == Phase::Stopped => return Next::Exit,
             // It was replaced while its closure waited for the shutdown. The supervisor dispatches what is ready.

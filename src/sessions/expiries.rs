@@ -109,9 +109,15 @@ impl<K: Key, V> Expiries<K, V> {
             if let next @ Some(_) = self.outbox.receive() {
                 return Poll::Ready(next);
             }
-            // The sweeper cannot tell when a simulated clock jumps.
-            if self.table().is_some_and(|table| table.sweep_some().is_ok_and(|swept| swept.more)) {
-                cx.waker().wake_by_ref();
+            if let Some(table) = self.table() {
+                // The system may have refused the sweeper to the last insert, or it stayed behind in a fork.
+                if !table.engine.time.sweeper.is_started() {
+                    let _ = table.engine.ensure_sweeper();
+                }
+                // The sweeper cannot tell when a simulated clock jumps.
+                if table.sweep_some().is_ok_and(|swept| swept.more) {
+                    cx.waker().wake_by_ref();
+                }
             }
             // A waker is user code, so it is cloned before the lock is taken, and the old one is dropped after.
             let waker = cx.waker().clone();

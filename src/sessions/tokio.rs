@@ -4,6 +4,7 @@
 //! paused runtime jumps to its next timer, so it must know the next expiry: a task of the runtime sweeps. The shared
 //! sweeper thread stands in before that task exists, and after the runtime has dropped it.
 
+use core::mem;
 use core::time::Duration;
 use std::time::Instant;
 
@@ -27,12 +28,20 @@ pub(super) struct RuntimeClock {
     /// Set once the table is built: to what this clock sweeps, or to `None` if sweeps are manual.
     table: OnceLock<Option<Swept>>,
     has_task: Mutex<bool>,
+    /// Whether nothing sweeps because the system has refused the thread. Set by the first refusal, so that other readings
+    /// of the clock take no lock.
+    needs_thread: OnceLock<Mutex<bool>>,
 }
 
 impl RuntimeClock {
     pub(super) fn new() -> Arc<Self> {
-        let (runtime, table) = Default::default();
-        Arc::new(Self { origin: Instant::now(), runtime, table, has_task: Mutex::new(false) })
+        Arc::new(Self {
+            origin: Instant::now(),
+            runtime: OnceLock::new(),
+            table: OnceLock::new(),
+            has_task: Mutex::new(false),
+            needs_thread: OnceLock::new(),
+        })
     }
 
     /// Starts sweeping the table that runs on this clock.
@@ -53,6 +62,10 @@ impl RuntimeClock {
     pub(super) fn now(self: &Arc<Self>) -> Duration {
         if self.runtime.get().is_none() && Handle::try_current().is_ok() {
             self.follow_runtime();
+        }
+        let was_refused = self.needs_thread.get().is_some_and(|it| mem::take(&mut *it.lock()));
+        if was_refused && !*self.has_task.lock() {
+            self.sweep_on_thread();
         }
         match self.runtime.get() {
             Some((clock, before)) => *before + Duration::from_micros(clock.now()),
@@ -92,7 +105,14 @@ impl RuntimeClock {
                 alarm.register(Sleeper::Job(job));
                 alarm.wake();
             }
-            Err(error) => log::print(format!("sessions have no sweeper thread: {error}")),
+            // The next reading of the clock tries again.
+            Err(error) => {
+                let needs_thread = self.needs_thread.get_or_init(|| {
+                    log::print(format!("sessions have no sweeper thread: {error}"));
+                    Mutex::new(true)
+                });
+                *needs_thread.lock() = true;
+            }
         }
     }
 }

@@ -48,7 +48,8 @@ impl Turn {
     }
 }
 
-/// Queues a turn for a backlog, unless one is queued. If the system refuses a thread, the next call tries again.
+/// Queues a turn for a backlog, unless one is queued. If the system refuses a thread, the next call or a [`retry`] tries
+/// again.
 pub(crate) fn schedule(backlog: Arc<dyn Backlog>) {
     let crew = Crew::current();
     let mut state = crew.lock();
@@ -59,6 +60,17 @@ pub(crate) fn schedule(backlog: Arc<dyn Backlog>) {
         }
     }
     crew.ensure_standby(&mut state);
+}
+
+/// Starts a thread if the system has refused it before. Returns whether a turn is still without one.
+pub(crate) fn retry() -> bool {
+    if FIRST.get().is_none() {
+        return false;
+    }
+    let crew = Crew::current();
+    let mut state = crew.lock();
+    crew.ensure_standby(&mut state);
+    state.needs_thread()
 }
 
 fn address(backlog: &Arc<dyn Backlog>) -> usize {
@@ -76,6 +88,12 @@ struct State {
     idle: usize,
 }
 
+impl State {
+    fn needs_thread(&self) -> bool {
+        self.idle == 0 && !self.queue.is_empty()
+    }
+}
+
 /// The threads of one process.
 struct Crew {
     state: Mutex<State>,
@@ -86,9 +104,10 @@ struct Crew {
     of_child: OnceBox<Box<Crew>>,
 }
 
+static FIRST: OnceBox<Box<Crew>> = OnceBox::new();
+
 impl Crew {
     fn current() -> &'static Self {
-        static FIRST: OnceBox<Box<Crew>> = OnceBox::new();
         fork::watch();
         // Only Unix forks, and WebAssembly has no process id.
         let process = if cfg!(unix) { fork::process() } else { 0 };
@@ -109,7 +128,7 @@ impl Crew {
 
     /// Starts a thread if a turn is queued and all threads are in one.
     fn ensure_standby(&'static self, state: &mut State) {
-        if state.idle == 0 && !state.queue.is_empty() {
+        if state.needs_thread() {
             let started = spawn_os_thread("leasehold-drop", Box::new(|| self.run()));
             state.idle += usize::from(started.is_ok());
         }

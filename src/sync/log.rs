@@ -9,6 +9,9 @@
 //! | a thread that has called [`never_block`] | queued | queued |
 //! | any other thread | queued | inline, so that it has the caller's span and scoped subscriber |
 //!
+//! A program may end as soon as it learns of an outcome, and its last lines often explain why. So the exit waits for the
+//! queue and for each [`ExitDelay`]. An abort waits for nothing, so a caller [drains](drain) the queue before a callback.
+//!
 //! The queue uses the primitives of `std`, which models do not see, and which share no state with a forked parent.
 
 use core::cell::{Cell, RefCell};
@@ -28,6 +31,8 @@ use crate::sync::{fork, panics, spawn_os_thread};
 const CAPACITY: usize = 16_384;
 /// How long the thread waits for another entry before it exits.
 const KEEP_ALIVE: Duration = Duration::from_secs(1);
+/// How long the queue may delay an exit, or a callback that could abort the process.
+pub(crate) const GRACE: Duration = Duration::from_millis(500);
 
 type Entry = Box<dyn FnOnce() + Send>;
 
@@ -62,10 +67,42 @@ pub fn emit(event: Box<dyn FnOnce() + Send>) {
         Mode::Queued => Log::current().push(event),
         // The list is gone while the thread exits.
         Mode::Postponed if POSTPONED.try_with(|_| ()).is_ok() => {
+            // The thread that gets the key meanwhile may exit the process.
+            let delay = ExitDelay::begin();
+            let event = Box::new(move || {
+                event();
+                drop(delay);
+            });
             POSTPONED.with_borrow_mut(|events| events.push(event));
         }
         Mode::Postponed | Mode::Inline => _ = panics::catch(event),
     }
+}
+
+/// Like [`emit`], but returns only when the event is logged, or after [`GRACE`] if the caller must not block.
+#[cfg(feature = "tracing")]
+pub(crate) fn emit_and_wait(event: Entry) {
+    if MODE.get() == Mode::Inline {
+        return emit(event);
+    }
+    enqueue(in_current_context(event));
+    drain(GRACE);
+}
+
+/// Makes a closure run in the calling thread's span and with its subscriber, on whichever thread.
+pub(crate) fn in_current_context(run: Entry) -> Entry {
+    // Setting a default, even an empty one, would stop `tracing` from forwarding events to the crate `log`.
+    #[cfg(feature = "tracing")]
+    if has_subscriber() {
+        let subscriber = tracing::dispatcher::get_default(tracing::Dispatch::clone);
+        let span = crate::sync::span::CallerSpan::current();
+        return Box::new(move || {
+            let _default = tracing::dispatcher::set_default(&subscriber);
+            let _entered = span.enter();
+            run();
+        });
+    }
+    run
 }
 
 /// Queues an event on any thread. It runs no user code, so a caller can log under a lock, before it publishes an outcome
@@ -77,10 +114,21 @@ pub(crate) fn enqueue(event: Entry) {
 
 /// Starts the log's thread if the system has refused it before. Returns whether entries are still without one.
 pub(crate) fn retry() -> bool {
-    let log = Log::current();
+    let Some(log) = Log::if_used() else { return false };
     let mut queue = log.lock();
     log.start_thread(&mut queue);
     queue.needs_thread()
+}
+
+/// Makes a thread that is about to exit stand in for the log's, if the system has refused that one.
+pub(crate) fn stand_in() {
+    let Some(log) = Log::if_used() else { return };
+    let mut queue = log.lock();
+    if queue.needs_thread() {
+        queue.has_thread = true;
+        drop(queue);
+        log.run();
+    }
 }
 
 /// Returns whether the calling thread has called [`never_block`].
@@ -93,13 +141,13 @@ pub fn never_block() {
     MODE.set(Mode::Queued);
 }
 
-/// Waits until the queued entries are written, for at most `patience`. A batch that has taken longer is not waited for.
-#[cfg(feature = "tracing")]
+/// Waits until the entries that are queued now are written, for at most `patience`. A batch that has taken longer is not
+/// waited for.
 pub(crate) fn drain(patience: Duration) {
-    let log = Log::current();
+    let Some(log) = Log::if_used() else { return };
     let queue = log.lock();
     let spent = queue.writing_since.map_or(Duration::ZERO, |since| since.elapsed());
-    log.wait_until_idle(queue, patience.saturating_sub(spent));
+    log.wait_until_written(queue, patience.saturating_sub(spent));
 }
 
 /// Returns whether `tracing` events have a subscriber. The feature alone does not tell: another crate may enable it.
@@ -110,25 +158,23 @@ pub(crate) fn has_subscriber() -> bool {
     false
 }
 
-/// Makes an exiting process wait for a round of a sweeper, until it is dropped. A sweep wakes a waiter before it logs
-/// the expiry, and that waiter may exit at once.
-#[cfg(feature = "tracing")]
-pub(crate) struct Round(&'static Log);
+/// Makes an exiting process wait briefly, until it is dropped. A thread holds one if it logs an outcome only after it has
+/// woken those who wait for it.
+#[must_use]
+pub(crate) struct ExitDelay(&'static Log);
 
-#[cfg(feature = "tracing")]
-impl Round {
+impl ExitDelay {
     pub(crate) fn begin() -> Self {
         let log = Log::current();
-        log.lock().rounds += 1;
+        log.lock().exit_delays += 1;
         Self(log)
     }
 }
 
-#[cfg(feature = "tracing")]
-impl Drop for Round {
+impl Drop for ExitDelay {
     fn drop(&mut self) {
         let mut queue = self.0.lock();
-        queue.rounds -= 1;
+        queue.exit_delays -= 1;
         if queue.is_exiting {
             self.0.changed.notify_all();
         }
@@ -170,10 +216,9 @@ struct Queue {
     has_thread: bool,
     /// When the thread took the batch that it is writing.
     writing_since: Option<Instant>,
-    /// The number of [`Round`]s under way.
-    #[cfg(feature = "tracing")]
-    rounds: usize,
-    #[cfg(feature = "tracing")]
+    batches_written: u64,
+    /// The number of [`ExitDelay`]s.
+    exit_delays: usize,
     is_exiting: bool,
 }
 
@@ -193,9 +238,15 @@ struct Log {
     of_child: OnceBox<Box<Log>>,
 }
 
+static FIRST: OnceBox<Box<Log>> = OnceBox::new();
+
 impl Log {
+    /// Returns the log, unless neither this process nor a parent has needed one.
+    fn if_used() -> Option<&'static Self> {
+        FIRST.get().map(|_| Self::current())
+    }
+
     fn current() -> &'static Self {
-        static FIRST: OnceBox<Box<Log>> = OnceBox::new();
         fork::watch();
         // Only Unix forks, and WebAssembly has no process id.
         let process = if cfg!(unix) { fork::process() } else { 0 };
@@ -217,21 +268,21 @@ impl Log {
         self.queue.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    #[cfg(any(unix, windows, feature = "tracing"))]
-    fn wait_until_idle(&self, queue: MutexGuard<'_, Queue>, limit: Duration) {
-        let is_busy = |it: &mut Queue| {
-            it.has_thread && (it.writing_since.is_some() || !it.entries.is_empty())
-        };
-        drop(self.changed.wait_timeout_while(queue, limit, is_busy));
+    /// Waits for the entries that are queued now. Later ones do not count, as other threads may never stop logging.
+    fn wait_until_written(&self, queue: MutexGuard<'_, Queue>, limit: Duration) {
+        let batches =
+            u64::from(queue.writing_since.is_some()) + u64::from(!queue.entries.is_empty());
+        let target = queue.batches_written + batches;
+        let is_behind = |it: &mut Queue| it.has_thread && it.batches_written < target;
+        drop(self.changed.wait_timeout_while(queue, limit, is_behind));
     }
 
-    /// Waits briefly for the [`Round`]s, one of which may be blocked in user code.
-    #[cfg(all(any(unix, windows), feature = "tracing"))]
-    fn wait_for_rounds(&self) {
+    /// Waits briefly for the [`ExitDelay`]s, one of which may be blocked in user code.
+    #[cfg(any(unix, windows))]
+    fn wait_for_exit_delays(&self) {
         let mut queue = self.lock();
         queue.is_exiting = true;
-        let limit = Duration::from_millis(250);
-        drop(self.changed.wait_timeout_while(queue, limit, |it| it.rounds > 0));
+        drop(self.changed.wait_timeout_while(queue, GRACE / 2, |it| it.exit_delays > 0));
     }
 
     fn push(&'static self, entry: Entry) {
@@ -248,7 +299,7 @@ impl Log {
         }
     }
 
-    /// If the thread fails to spawn, the entries wait for the next entry, a [`retry`] or the exit.
+    /// If the thread fails to spawn, the entries wait for the next entry, a [`retry`], a [`stand_in`] or the exit.
     fn start_thread(&'static self, queue: &mut Queue) {
         if queue.needs_thread() {
             queue.has_thread = spawn_os_thread("leasehold-log", Box::new(|| self.run())).is_ok();
@@ -258,7 +309,7 @@ impl Log {
     fn run(&self) {
         loop {
             let mut queue = self.lock();
-            queue.writing_since = None;
+            queue.batches_written += u64::from(queue.writing_since.take().is_some());
             self.changed.notify_all();
             let woken =
                 self.changed.wait_timeout_while(queue, KEEP_ALIVE, |it| it.entries.is_empty());
@@ -288,7 +339,7 @@ fn report_dropped(dropped: u64) {
     }
 }
 
-/// Makes the process wait up to half a second for the queue when it exits. Its last lines often explain the exit.
+/// Makes the process wait for the log when it exits.
 fn flush_at_exit() {
     #[cfg(any(unix, windows))]
     {
@@ -297,11 +348,10 @@ fn flush_at_exit() {
         }
         extern "C" fn flush() {
             let log = Log::current();
-            #[cfg(feature = "tracing")]
-            log.wait_for_rounds();
+            log.wait_for_exit_delays();
             // Spawning may use thread-locals that are already destroyed.
             panics::catch(retry);
-            log.wait_until_idle(log.lock(), Duration::from_millis(500));
+            log.wait_until_written(log.lock(), GRACE);
         }
         atexit(flush);
     }

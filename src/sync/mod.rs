@@ -31,9 +31,12 @@ pub(crate) mod per_thread;
 pub(crate) mod pin;
 pub(crate) mod prefetch;
 pub(crate) mod queue;
+pub(crate) mod refused;
 pub(crate) mod shared_thread;
 pub(crate) mod sort;
 pub(crate) mod spaced;
+#[cfg(feature = "tracing")]
+pub(crate) mod span;
 pub(crate) mod stop_signal;
 pub(crate) mod thread_number;
 pub(crate) mod wake;

@@ -42,7 +42,7 @@ use crate::sync::std_arc::{Arc, Weak};
 use crate::sync::std_once::OnceLock;
 use crate::sync::thread::{self, Thread};
 use crate::sync::wake::wake_all;
-use crate::sync::{Lock, fork, log, time};
+use crate::sync::{Lock, fork, log, refused, time};
 
 /// Work that the shared thread does again and again for an owner, such as the sweeps of a table.
 pub(crate) trait Job: Send + Sync {
@@ -255,8 +255,8 @@ impl SharedThread {
                 }
                 // This catches the panic of a clock, so that other leases are still renewed.
                 Next::Wake(waker) => wake_all([waker]),
-                Next::Sleep(at_most) => thread::park_timeout(at_most),
-                Next::End => return,
+                Next::Sleep(at_most) => thread::park_timeout(at_most.min(refused::retry())),
+                Next::End => return log::stand_in(),
             }
         }
     }

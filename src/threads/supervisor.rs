@@ -12,7 +12,7 @@ use super::errands::{Errand, Errands, PATIENCE};
 use super::launch::{IS_MODEL, ThreadSettings, run_to_exit};
 use crate::sync::parker::Parker;
 use crate::sync::std_arc::Arc;
-use crate::sync::{Mutex, locals, log, panics, time};
+use crate::sync::{Mutex, locals, log, panics, refused, time};
 
 /// The longest term: no less than what a table allows, and few enough ticks that sums cannot overflow.
 pub(crate) const MAX_TERM: Duration = Duration::from_secs(13 * 24 * 3600);
@@ -71,11 +71,9 @@ impl ThreadSupervisor {
             loop {
                 policy.take_if(|it| it.as_mut().poll(&mut Context::from_waker(&waker)).is_ready());
                 // When the system refuses a worker, it usually refuses the thread that would log that, too.
-                if !IS_MODEL && log::retry() {
-                    this.wake_after(PATIENCE);
-                }
+                this.wake_after(refused::retry());
                 if !this.staff_errands() && policy.is_none() {
-                    return;
+                    return log::stand_in();
                 }
                 let until = this.state.lock().wake_at.take();
                 this.parker.park(until);
@@ -152,10 +150,7 @@ impl ThreadSupervisor {
             let Some(until) = stalls_at.map(|at| at.min(end)).filter(|at| now < *at) else { break };
             self.parker.park(Some(until.min(now + PATIENCE)));
         }
-        #[cfg(feature = "tracing")]
-        if !IS_MODEL {
-            log::drain(PATIENCE);
-        }
+        log::drain(PATIENCE);
         // This may have consumed a wake-up that was meant for the policy.
         self.wake();
     }

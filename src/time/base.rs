@@ -75,6 +75,11 @@ impl dyn Timebase + '_ {
         self.driver().sweeper.is_by_hand()
     }
 
+    /// Sweeps for a caller, and waits for the work that the timers have [offloaded](super::offloaded).
+    pub(crate) fn sweep_and_wait(&self) -> Option<Duration> {
+        self.driver().offloaded.sweep_and_wait(&|| self.sweep_due())
+    }
+
     pub(crate) fn is_closed(&self) -> bool {
         self.driver().is_closed()
     }

@@ -5,6 +5,7 @@
 use core::time::Duration;
 use std::io;
 
+use super::offloaded::Offloaded;
 use super::sweeper::SweeperThread;
 use super::timers::Timers;
 use crate::clock::TickRate;
@@ -48,6 +49,7 @@ pub(crate) struct TimeDriver {
     closed: AtomicBool,
     pub(crate) close_signal: CloseSignal,
     pub(crate) timers: Timers,
+    pub(crate) offloaded: Offloaded,
 }
 
 impl TimeDriver {
@@ -69,6 +71,7 @@ impl TimeDriver {
             closed: AtomicBool::new(false),
             close_signal: CloseSignal::new(),
             timers: Timers::new(alarm.clone()),
+            offloaded: Offloaded::default(),
             alarm,
         }
     }
@@ -146,8 +149,9 @@ impl TimeDriver {
 
     /// Runs one round of the sweeper, as [`Job::run`]. The round ends with [`plan_sleep`](Self::plan_sleep).
     pub(crate) fn run(&self, round: &dyn Fn() -> Option<Duration>) -> Option<Duration> {
+        // A sweep wakes a waiter before it logs the expiry.
         #[cfg(feature = "tracing")]
-        let _round = crate::sync::log::Round::begin();
+        let _until_logged = crate::sync::log::ExitDelay::begin();
         self.alarm.awake();
         // The clock may panic, and so may deferred calls of other threads. The thread must survive, as waiters depend
         // on it.

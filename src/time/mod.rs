@@ -13,6 +13,7 @@
 
 mod base;
 pub(crate) mod driver;
+mod offloaded;
 mod sleep;
 mod standalone;
 mod standing;

@@ -11,7 +11,7 @@ use crate::sync::alarm::{Alarm, Sleeper};
 use crate::sync::shared_thread::{Job, SharedThread};
 use crate::sync::std_arc::{Arc, Weak};
 use crate::sync::std_atomic::{AtomicU64, Ordering};
-use crate::sync::{Lock, fork, log, thread};
+use crate::sync::{Lock, fork, log, refused, thread};
 
 /// Settings of the background thread that ends expired leases, reports them, and evicts idle resources. Passed to
 /// [`Builder::sweeper`](crate::table::Builder::sweeper).
@@ -210,7 +210,8 @@ fn run(job: &Weak<dyn Job>, alarm: &Alarm) {
         // Before sleeping, so that this thread does not keep the table. If all other handles are gone, this drops it.
         drop(job);
         if let Some(time) = nap {
-            thread::park_timeout(time);
+            thread::park_timeout(time.min(refused::retry()));
         }
     }
+    log::stand_in();
 }

@@ -381,11 +381,13 @@ impl<K: Key> Leases<K> {
     /// Returns the time until the next sweep is due, or `None` if nothing is scheduled. A later request can make one due
     /// sooner. If another call is sweeping, this does nothing and returns zero.
     ///
+    /// Beside a sweeper, it waits briefly for the reports of the [locks](crate::KeyedLock::clock_of) that use this clock.
+    ///
     /// # Example
     ///
     /// See [`builder`](Self::builder).
     pub fn sweep(&self) -> Option<Duration> {
-        self.state.time.sweep_due()
+        self.state.time.sweep_and_wait()
     }
 
     /// Returns the number of requests to a [remote backend](Self::on) that failed or timed out. Alert on this counter:

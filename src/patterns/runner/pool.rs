@@ -28,8 +28,8 @@ use crate::patterns::next_error::NextError;
 use crate::store::key::Key;
 use crate::sync::std_arc::Arc;
 use crate::sync::wake::{wake_all, weak_waker};
-use crate::sync::{Lock, panics};
-use crate::threads::{Errand, RunError, ThreadSupervisor, Watchdog};
+use crate::sync::{Lock, log, panics};
+use crate::threads::{Errand, PATIENCE, RunError, ThreadSupervisor, Watchdog};
 use crate::time::{Sleep, Timebase};
 
 /// So many workers keep a distant queue busy. Beyond that, there are twice as many as have a job.
@@ -325,6 +325,10 @@ impl<T: Send + Sync + 'static, K: Key> Pool<T, K> {
     }
 
     pub(super) fn report(&self, failure: Failure<'_, K>) {
+        // The callback may abort the process, and a background thread has only queued its events.
+        if log::is_background_thread() && self.threads.is_some() {
+            log::drain(PATIENCE);
+        }
         panics::catch(|| (self.settings.on_failure)(failure));
     }
 

@@ -124,6 +124,9 @@ impl Identity {
     fn reject(&self, error: MemberError) {
         #[cfg(feature = "tracing")]
         let (holder, text) = (self.holder.name().to_owned(), error.to_string());
+        // This wakes the member, which may exit the process.
+        #[cfg(feature = "tracing")]
+        let _until_logged = crate::sync::log::ExitDelay::begin();
         self.inbox.reject(error);
         #[cfg(feature = "tracing")]
         crate::sync::log::emit(Box::new(move || {

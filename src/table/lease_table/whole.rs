@@ -195,7 +195,9 @@ impl<K: Key, S: BuildHasher, C: Clock> LeaseTable<K, S, C> {
     ///
     /// See [`Swept`].
     pub fn sweep(&self, budget: usize) -> Result<Swept, Sweeping> {
-        self.engine.sweep(budget)
+        let swept = self.engine.sweep(budget);
+        self.engine.time.offloaded.wait();
+        swept
     }
 
     /// Subscribes to an event for each lease that ends from now on, buffering up to `capacity` of them.

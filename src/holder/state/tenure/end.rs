@@ -127,6 +127,9 @@ impl<K: Key> Tenure<K> {
     /// Takes steps 1 to 3.
     fn end_if(&self, cause: Cause, when: EndIf) -> Result<(), Cause> {
         let leases = &self.holder.leases;
+        // A loss is logged after step 2, and whoever that wakes may exit the process.
+        #[cfg(feature = "tracing")]
+        let _until_logged = (cause != Cause::Released).then(crate::sync::log::ExitDelay::begin);
         // 1. Store the cause, unless there is one.
         let (former, must_send) = match self.state.end(cause, when, &leases.flags) {
             Ok(ended) => ended,

@@ -165,6 +165,9 @@ impl<K: Key> Tenure<K> {
     pub(crate) fn revoke(&self, grace: Duration) -> bool {
         let terms = &self.holder.terms;
         self.keep_began();
+        // The holder learns of the revocation before it is logged, and may exit the process.
+        #[cfg(feature = "tracing")]
+        let _until_logged = crate::sync::log::ExitDelay::begin();
         // The deadline is later by the margin, so that the holder has all of the grace.
         let granted = grace.saturating_add(terms.margin_time);
         // Mark the cause first, or a concurrent check could report `Expired`. A remote lease

@@ -1,4 +1,4 @@
-//! Carries the caller's span to the thread that runs or drops a closure.
+//! Carries the caller's span to the thread that runs or drops a closure, or logs an event.
 //!
 //! The registry of `tracing-subscriber` releases a span's references through the thread's default subscriber. If that is
 //! another one, it panics or closes the wrong span. So the span's own is the default whenever the span is left or dropped.
@@ -9,22 +9,22 @@ use tracing::Span;
 use tracing::dispatcher::{self, DefaultGuard};
 use tracing::span::EnteredSpan;
 
-pub(super) struct CallerSpan(Span);
+pub(crate) struct CallerSpan(Span);
 
 /// The span is left and dropped before the default is restored.
-pub(super) struct Entered {
+pub(crate) struct Entered {
     _span: EnteredSpan,
     _default: Option<DefaultGuard>,
 }
 
 impl CallerSpan {
     #[inline]
-    pub(super) fn current() -> Self {
+    pub(crate) fn current() -> Self {
         Self(Span::current())
     }
 
     #[inline]
-    pub(super) fn enter(mut self) -> Entered {
+    pub(crate) fn enter(mut self) -> Entered {
         let default = self.set_default();
         Entered { _span: self.take().entered(), _default: default }
     }
