@@ -44,22 +44,6 @@ fn wait_for_expiration(table: &LeaseTable<u64>, key: u64) {
     drop(Leases::from(table.clone()).holder("child", SHORT).acquire(key).wait().unwrap());
 }
 
-#[test]
-fn a_child_waits_for_leases_that_expire() {
-    own_process!();
-    let table = LeaseTable::new();
-    // The parent's sweeper has not started yet.
-    assert!(succeeds_in_child(|| wait_for_expiration(&table, 1)));
-    wait_for_expiration(&table, 1);
-    // Until the parent's sweeper sleeps: it would leave its locks to the child.
-    std::thread::sleep(SHORT);
-    assert!(succeeds_in_child(|| {
-        wait_for_expiration(&table, 2);
-        assert!(succeeds_in_child(|| wait_for_expiration(&table, 3)), "in the child's child");
-    }));
-    wait_for_expiration(&table, 4);
-}
-
 /// The calibration spins for at least half a millisecond, and its check then sleeps. The first child that is forked
 /// meanwhile finds it unfinished.
 #[test]

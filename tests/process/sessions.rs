@@ -101,26 +101,6 @@ fn the_memory_of_large_values_is_reused_by_the_program_after_they_expire() {
 }
 
 #[test]
-fn many_sessions_share_a_few_destructor_threads_that_end() {
-    own_process!();
-    let threads = || std::fs::read_dir("/proc/self/task").unwrap().count();
-    let before = threads();
-    let value = std::sync::Arc::new(());
-    let all = Vec::from_iter((0..200).map(|_| by_hand(1).0));
-    for sessions in &all {
-        sessions.try_insert(1, value.clone(), Duration::ZERO).unwrap();
-        sessions.sweep();
-        assert!(threads() < before + 20);
-    }
-    let start = std::time::Instant::now();
-    while threads() > before {
-        assert!(start.elapsed() < 6 * TTL, "the threads stay");
-        std::thread::sleep(Duration::from_millis(10));
-    }
-    assert_eq!(std::sync::Arc::strong_count(&value), 1);
-}
-
-#[test]
 fn forked_workers_have_distinct_tokens() {
     use std::io::{Read, Write};
     own_process!();

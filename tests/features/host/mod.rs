@@ -3,13 +3,15 @@
 #![cfg(all(target_os = "linux", target_pointer_width = "64"))]
 
 mod cases;
+mod last_lines;
 mod rows;
 mod system;
 
 use std::fmt::Debug;
 use std::panic::catch_unwind;
-use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering::SeqCst};
+use std::sync::{Arc, Mutex};
+use std::time::Duration;
 
 use tracing::field::Field;
 use tracing::span::Id;
@@ -18,12 +20,10 @@ use tracing_subscriber::layer::{Context, Layer, SubscriberExt};
 use tracing_subscriber::registry;
 
 use crate::support::process;
-use rows::{Inherited, Instance, Outcome, ROWS, Row};
-use system::{HUGE_STACK, PATIENCE, status, until};
+use rows::{Inherited, Instance, Outcome, ROWS, Refusal, Row};
+use system::{HUGE_STACK, PATIENCE, threads_named, until};
 
 const ROW: &str = "LEASEHOLD_TEST_ROW";
-/// The sweeper, the renewal thread, a reporter and the log.
-const SHARED_THREADS: u64 = 4;
 
 /// Runs `cell` for each row in a child process with these variables. `accepts` checks its standard error.
 fn column(variables: &[(&str, String)], cell: fn(&Row), accepts: fn(&Row, &str) -> bool) {
@@ -43,6 +43,12 @@ fn column(variables: &[(&str, String)], cell: fn(&Row), accepts: fn(&Row, &str) 
     assert!(failures.is_empty(), "{}", failures.join("\n"));
 }
 
+/// Asserts that a section of `docs/limits.md` states a limit.
+fn assert_limit(heading: &str, text: &str) {
+    let (_, rest) = include_str!("../../../docs/limits.md").split_once(heading).unwrap();
+    assert!(rest.split("\n## ").next().unwrap().contains(text), "{heading} lacks {text:?}");
+}
+
 fn work(instance: &Instance) -> Outcome {
     instance()?()
 }
@@ -51,17 +57,27 @@ fn work_on_a_new_instance(row: &Row) -> Outcome {
     work(&(row.create)()?)
 }
 
-/// Prints events, and counts the spans that close.
+/// Prints and keeps events, and counts the spans that close.
 #[derive(Clone, Default)]
-struct Observer(Arc<AtomicUsize>);
+struct Observer {
+    closed_spans: Arc<AtomicUsize>,
+    lines: Arc<Mutex<String>>,
+    /// How long it takes for an event.
+    delay: Duration,
+}
 
 impl Observer {
     fn subscriber(&self) -> impl Subscriber + Send + Sync + use<> {
         registry().with(self.clone())
     }
 
-    fn install() {
-        tracing::subscriber::set_global_default(Self::default().subscriber()).unwrap();
+    fn install(self) -> Self {
+        tracing::subscriber::set_global_default(self.subscriber()).unwrap();
+        self
+    }
+
+    fn has(&self, text: &str) -> bool {
+        self.lines.lock().unwrap().contains(text)
     }
 
     /// Runs `call` in two nested spans, with this as the scoped subscriber.
@@ -72,7 +88,7 @@ impl Observer {
     }
 
     fn until_both_spans_close(&self) {
-        until("both spans to close", || self.0.load(SeqCst) == 2);
+        until("both spans to close", || self.closed_spans.load(SeqCst) == 2);
     }
 }
 
@@ -80,13 +96,16 @@ impl<S: Subscriber> Layer<S> for Observer {
     fn on_event(&self, event: &Event<'_>, _: Context<'_, S>) {
         event.record(&mut |field: &Field, value: &dyn Debug| {
             if field.name() == "message" {
-                eprintln!("{}: {value:?}", event.metadata().target());
+                std::thread::sleep(self.delay);
+                let line = format!("{}: {value:?}\n", event.metadata().target());
+                eprint!("{line}");
+                self.lines.lock().unwrap().push_str(&line);
             }
         });
     }
 
     fn on_close(&self, _: Id, _: Context<'_, S>) {
-        self.0.fetch_add(1, SeqCst);
+        self.closed_spans.fetch_add(1, SeqCst);
     }
 }
 
@@ -98,25 +117,29 @@ fn a_fork_beside_an_idle_instance() {
             instances.iter().for_each(|instance| work(instance).unwrap());
             instances
         };
+        let use_old = |old: &Instance| match row.inherited {
+            Inherited::Works => work(old).unwrap(),
+            Inherited::Fails(text) => assert!(work(old).unwrap_err().to_string().contains(text)),
+            Inherited::Limit(text) => assert_limit("## Forks", text),
+        };
+        let in_child = |test: &dyn Fn()| {
+            system::until_idle();
+            assert_eq!(system::fork(test), 0);
+        };
+        // An instance whose on-demand threads have not started yet.
+        let unused = (row.create)().unwrap();
+        in_child(&|| use_old(&unused));
+
         let inherited = crowd();
         let old = &inherited[0];
-        for _ in 0..2 {
-            system::until_idle();
-            let status = system::fork(|| {
-                drop(crowd());
-                match row.inherited {
-                    Inherited::Works => work(old).unwrap(),
-                    Inherited::Fails(text) => {
-                        assert!(work(old).unwrap_err().to_string().contains(text));
-                    }
-                    Inherited::Limit(text) => {
-                        let limits = include_str!("../../../docs/limits.md");
-                        assert!(limits.split_once("## Forks").unwrap().1.contains(text));
-                    }
-                }
+        in_child(&|| {
+            let _new = crowd();
+            use_old(old);
+            in_child(&|| {
+                work_on_a_new_instance(row).unwrap();
+                use_old(old);
             });
-            assert_eq!(status, 0);
-        }
+        });
         work(old).unwrap();
     };
     column(&[], cell, |_, _| true);
@@ -125,7 +148,7 @@ fn a_fork_beside_an_idle_instance() {
 #[test]
 fn an_exit_right_after_an_event() {
     let cell = |row: &Row| {
-        Observer::install();
+        Observer::default().install();
         system::use_one_cpu();
         match &row.event {
             Some(event) => (event.cause)(),
@@ -139,7 +162,7 @@ fn an_exit_right_after_an_event() {
 #[test]
 fn a_scoped_subscriber_beside_a_global_one() {
     let cell = |row: &Row| {
-        Observer::install();
+        Observer::default().install();
         let scoped = Observer::default();
         let (_instance, finish) = scoped.in_spans(|| {
             let instance = (row.create)().unwrap();
@@ -156,15 +179,29 @@ fn a_scoped_subscriber_beside_a_global_one() {
 fn a_thread_that_the_system_refuses() {
     let cell = |row: &Row| {
         let attempt = || work_on_a_new_instance(row).map_err(|error| error.to_string());
-        let message = match system::without_threads(|| catch_unwind(attempt)) {
-            Ok(outcome) => outcome.unwrap_err(),
-            Err(panic) => {
-                assert!(row.name.starts_with("lock"), "only a lock has no error to return");
-                *panic.downcast::<String>().unwrap()
-            }
-        };
         // Errors of the system are passed on as they are.
-        assert!(message.contains("thread") || message.contains("os error"), "{message}");
+        let assert_clear = |message: String| {
+            assert!(message.contains("thread") || message.contains("os error"), "{message}");
+        };
+        let resume = |instance: &Instance| {
+            let finish = system::without_threads(|| instance().unwrap());
+            finish().unwrap();
+        };
+        match row.refusal {
+            Refusal::Fails => assert_clear(system::without_threads(attempt).unwrap_err()),
+            Refusal::Panics => {
+                let panic = system::without_threads(|| catch_unwind(attempt)).unwrap_err();
+                assert_clear(*panic.downcast().unwrap());
+                assert_limit("## Background threads", "it panics");
+            }
+            Refusal::Resumes => resume(&system::without_threads(row.create).unwrap()),
+            Refusal::ResumesBesideTheSweeper => {
+                let sweeping = leasehold::Leases::<u64>::default();
+                drop(sweeping.holder("ann", PATIENCE).acquire(1).wait().unwrap());
+                system::until_idle();
+                resume(&(row.create)().unwrap());
+            }
+        }
         attempt().unwrap();
     };
     let variables = [("RUST_MIN_STACK", HUGE_STACK.to_string()), ("RUST_BACKTRACE", "0".into())];
@@ -174,14 +211,19 @@ fn a_thread_that_the_system_refuses() {
 #[test]
 fn two_hundred_instances_that_are_idle_and_then_dropped() {
     let cell = |row: &Row| {
-        let shared = status("Threads") + SHARED_THREADS;
         let instances = Vec::from_iter((0..200).map(|_| (row.create)().unwrap()));
         let finishes = Vec::from_iter(instances.iter().map(|begin| begin().unwrap()));
         finishes.into_iter().for_each(|finish| finish().unwrap());
-        let own = 200 * row.own_threads as u64;
-        until("surplus threads to end", || status("Threads") <= shared + own);
+        // One renewal thread and one reporter never end.
+        let surplus = || {
+            let lasting =
+                threads_named("leasehold-renew").min(1) + threads_named("leasehold-repor").min(1);
+            threads_named("leasehold-").saturating_sub(lasting)
+        };
+        let with_sweeper = 200 * row.own_threads + 1;
+        until("surplus threads to end", || surplus() <= with_sweeper);
         drop(instances);
-        until("the instances' threads to end", || status("Threads") <= shared);
+        until("the instances' threads to end", || surplus() == 0);
     };
     column(&[], cell, |_, _| true);
 }

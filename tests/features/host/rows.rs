@@ -1,4 +1,6 @@
 //! The types that own or use a background thread, and what is expected of each.
+//!
+//! The patterns, such as `Flights` and `Claims`, have no thread but those of their `Leases`.
 
 use std::error::Error;
 use std::pin::pin;
@@ -6,15 +8,15 @@ use std::sync::mpsc::{Sender, channel};
 use std::sync::{Arc, Barrier, Mutex};
 use std::task::{Context, Wake, Waker};
 use std::thread;
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
 use leasehold::claims::Claims;
 use leasehold::clock::{Clock, CoarseClock};
 use leasehold::pool::PoolError;
-use leasehold::table::{LeaseTable, Sweeper};
-use leasehold::{KeyedLock, Leases, PauseMonitor, Pool};
+use leasehold::table::{HolderId, LeaseTable, Sweeper};
+use leasehold::{KeyedLock, Leases, PauseMonitor, Pool, Sessions};
 
-use super::system::{PATIENCE, until};
+use super::system::{PATIENCE, threads_named, until};
 
 pub(super) type Outcome<T = ()> = Result<T, Box<dyn Error>>;
 /// Begins some work that needs the type's threads.
@@ -30,6 +32,7 @@ pub(super) struct Row {
     pub(super) crowd: usize,
     /// `None` if its threads log nothing that a caller could wait for.
     pub(super) event: Option<Event>,
+    pub(super) refusal: Refusal,
     /// The most threads that an idle instance keeps for itself.
     pub(super) own_threads: usize,
 }
@@ -42,6 +45,17 @@ pub(super) enum Inherited {
     Limit(&'static str),
 }
 
+/// What work does that is begun while the system refuses threads.
+pub(super) enum Refusal {
+    Fails,
+    /// The call has no error to return.
+    Panics,
+    /// It finishes once the system allows threads again.
+    Resumes,
+    /// The same, for a thread that the sweeper starts.
+    ResumesBesideTheSweeper,
+}
+
 pub(super) struct Event {
     /// Returns or exits as soon as the program can know of the event.
     pub(super) cause: fn(),
@@ -49,11 +63,19 @@ pub(super) struct Event {
     pub(super) line: &'static str,
 }
 
-const SHORT: Duration = Duration::from_millis(20);
-const EXPIRED: &str = "a lease expired";
+pub(super) const SHORT: Duration = Duration::from_millis(20);
+pub(super) const EXPIRED: &str = "leasehold::holder::state::tenure::trace: a lease expired";
 
 const fn row(name: &'static str, create: fn() -> Outcome<Instance>) -> Row {
-    Row { name, create, inherited: Inherited::Works, crowd: 1, event: None, own_threads: 0 }
+    Row {
+        name,
+        create,
+        inherited: Inherited::Works,
+        crowd: 1,
+        event: None,
+        refusal: Refusal::Fails,
+        own_threads: 0,
+    }
 }
 
 pub(super) const ROWS: &[Row] = &[
@@ -67,8 +89,17 @@ pub(super) const ROWS: &[Row] = &[
         ..row("own sweeper", || with_own_sweeper().map(expiry))
     },
     row("background renewal", background_renewal),
-    row("lock timeout", lock_timeout),
+    Row { inherited: Inherited::Limit("A subscription"), ..row("subscription", subscription) },
+    Row { refusal: Refusal::Resumes, ..row("sessions", || Ok(received(Sessions::new()))) },
     Row {
+        inherited: Inherited::Limit("`Sessions` on tokio's clock"),
+        refusal: Refusal::Resumes,
+        ..row("sessions on tokio's clock", || Ok(received(Sessions::on_tokio())))
+    },
+    Row { refusal: Refusal::ResumesBesideTheSweeper, ..row("destructors", destructors) },
+    Row { refusal: Refusal::Panics, ..row("lock timeout", lock_timeout) },
+    Row {
+        refusal: Refusal::Panics,
         inherited: Inherited::Limit("A lock with `warn_after`"),
         event: Some(Event {
             cause: abort_in_a_report,
@@ -87,7 +118,12 @@ pub(super) const ROWS: &[Row] = &[
         own_threads: 1 + WORKERS,
         ..row("pool", pool)
     },
-    Row { inherited: Inherited::Limit("A runner"), own_threads: 2, ..row("runner", runner) },
+    Row {
+        inherited: Inherited::Limit("A runner"),
+        event: Some(Event { cause: || hang_a_job(|| std::process::exit(0)), line: EXPIRED }),
+        own_threads: 2,
+        ..row("runner", runner)
+    },
     Row { inherited: Inherited::Limit("`CoarseClock`"), own_threads: 1, ..row("clock", clock) },
     Row { inherited: Inherited::Limit("`PauseMonitor`"), own_threads: 1, ..row("pauses", pauses) },
 ];
@@ -113,7 +149,7 @@ fn expiry(leases: Leases<u64>) -> Instance {
     })
 }
 
-fn with_own_sweeper() -> Outcome<Leases<u64>> {
+pub(super) fn with_own_sweeper() -> Outcome<Leases<u64>> {
     Ok(Leases::from(LeaseTable::builder().sweeper(Sweeper::new()).build()?))
 }
 
@@ -145,21 +181,61 @@ fn background_renewal() -> Outcome<Instance> {
         // If the machine stalls for a term, this fails, and the wait below starts anew.
         let _ = lease.renew_for(PATIENCE);
         let remaining = lease.remaining();
-        Ok((lease, remaining))
+        Ok((lease, Instant::now() + remaining))
     };
     let start = Arc::new(start);
     Ok(instance(move || {
-        let (mut lease, mut least) = start()?;
+        let (mut lease, mut deadline) = start()?;
         let start = start.clone();
         Ok(move || {
             until("a renewal", || {
                 if lease.check().is_err() {
-                    (lease, least) = start().unwrap();
+                    (lease, deadline) = start().unwrap();
                 }
-                let remaining = lease.remaining();
-                least = least.min(remaining);
-                remaining > least
+                Instant::now() + lease.remaining() > deadline + SHORT && lease.check().is_ok()
             });
+            Ok(())
+        })
+    }))
+}
+
+fn subscription() -> Outcome<Instance> {
+    let table = LeaseTable::<u64>::new();
+    let ends = Arc::new(Mutex::new(table.subscribe(1)?));
+    Ok(instance(move || {
+        std::mem::forget(table.try_acquire(&1, HolderId::mint(), SHORT)?);
+        let ends = ends.clone();
+        Ok(move || Ok(ends.lock().unwrap().recv_timeout(PATIENCE).map(drop)?))
+    }))
+}
+
+/// Waits for the expiry of a session.
+fn received(sessions: Sessions<u64, u64>) -> Instance {
+    instance(move || {
+        let mut expired = sessions.expired();
+        sessions.try_insert(1, 7, 5 * SHORT).unwrap();
+        Ok(move || {
+            let start = Instant::now();
+            assert_eq!(expired.recv_timeout(PATIENCE)?.value, 7);
+            // The receiver itself sweeps when its timeout wakes it.
+            assert!(start.elapsed() < PATIENCE, "nothing swept");
+            Ok(())
+        })
+    })
+}
+
+/// Waits for the drop of a value that has expired without a receiver.
+fn destructors() -> Outcome<Instance> {
+    let sessions = Sessions::<u64, Arc<()>>::new();
+    Ok(instance(move || {
+        let value = Arc::new(());
+        let expirations = sessions.stats().expirations;
+        sessions.try_insert(1, value.clone(), Duration::from_millis(1)).unwrap();
+        until("the sweep", || sessions.stats().expirations > expirations);
+        super::system::until_idle();
+        assert!(threads_named("leasehold-drop") < 20);
+        Ok(move || {
+            until("the destructor", || Arc::strong_count(&value) == 1);
             Ok(())
         })
     }))
@@ -217,7 +293,7 @@ fn pool() -> Outcome<Instance> {
     }))
 }
 
-fn hang_a_closure() {
+pub(super) fn hang_a_closure() {
     let pool = Pool::new(1, SHORT).unwrap();
     assert_eq!(pool.run(|_| thread::sleep(Duration::MAX)).wait(), Err(PoolError::Hung));
 }
@@ -235,6 +311,18 @@ fn runner() -> Outcome<Instance> {
         jobs.push("job", done).map_err(|error| error.to_string())?;
         Ok(move || Ok(finished.recv_timeout(PATIENCE)?))
     }))
+}
+
+/// Ends the process when the runner reports a job that hangs.
+pub(super) fn hang_a_job(exit: fn()) {
+    let jobs = Claims::<String, ()>::new();
+    let runner = jobs.runner("ann", 5 * SHORT).on_failure(move |_| exit());
+    let _running = runner.spawn_threads(|_| {
+        thread::sleep(Duration::MAX);
+        Ok::<(), String>(())
+    });
+    jobs.push("job", ()).unwrap();
+    thread::sleep(PATIENCE);
 }
 
 struct StopOnDrop<F: FnOnce()>(Option<F>);

@@ -16,10 +16,17 @@ pub(super) fn until(what: &str, mut is_true: impl FnMut() -> bool) {
     }
 }
 
-pub(super) fn status(field: &str) -> u64 {
+fn status(field: &str) -> u64 {
     let status = fs::read_to_string("/proc/self/status").unwrap();
     let line = status.lines().find(|line| line.starts_with(field)).unwrap();
     line.split_whitespace().nth(1).unwrap().parse().unwrap()
+}
+
+/// Counts the threads by the start of their names, of which Linux keeps 15 bytes.
+pub(super) fn threads_named(prefix: &str) -> usize {
+    let threads = fs::read_dir("/proc/self/task").unwrap().flatten();
+    let names = threads.filter_map(|it| fs::read_to_string(it.path().join("comm")).ok());
+    names.filter(|name| name.starts_with(prefix)).count()
 }
 
 /// Waits until all other threads sleep.
@@ -39,7 +46,7 @@ pub(super) fn exit_now(code: i32) {
 
 /// Runs `test` in a forked child, and returns its wait status: 0 unless it panicked, crashed or hung.
 pub(super) fn fork(test: impl FnOnce()) -> i32 {
-    // SAFETY: the other threads are idle, and the child does not return.
+    // SAFETY: the child uses only what the test is about, and does not return.
     let child = unsafe { libc::fork() };
     assert!(child >= 0, "no child process");
     if child == 0 {
