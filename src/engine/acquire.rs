@@ -123,7 +123,6 @@ impl<K: Key, S: BuildHasher, C: Clock> Engine<K, S, C> {
         let Some(handle) = self.grant_pinned(found, hash, request) else {
             return self.acquire_found(&{ found }, hash, key, request, &pinned).map(lease);
         };
-        pinned.end();
         Ok(lease(handle))
     }
 

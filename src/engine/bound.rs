@@ -23,10 +23,11 @@
 //! 3. After starting or shortening a lease, [read the clock again](BoundTable::recount). A renewal that extends a lease
 //!    skips this: an old reading cannot take time away there.
 //!
-//! Every operation here is pinned, and such a table has no other callers. It therefore does not need invariant P2 across
+//! Every operation here protects its page, and such a table has no other callers. It therefore does not need invariant P2 across
 //! the lives of a page, and its pages never wear out.
 
 pub(crate) mod claim;
+pub(crate) mod fast_path;
 pub(crate) mod room;
 pub(crate) mod scan;
 
@@ -44,7 +45,7 @@ use crate::store::hash::Hash;
 use crate::store::key::Key;
 use crate::store::measures::Measure;
 use crate::store::slot;
-use crate::store::slot_ref::{SlotPtr, SlotRef};
+use crate::store::slot_ref::SlotRef;
 use crate::store::stripes::Counter;
 use crate::store::word::{Cause, DEADLINE_MAX, State, Word};
 use crate::sync::pin::Pinned;
@@ -63,6 +64,12 @@ impl ValueId {
     /// Returns the value of a lease that has ended, or `None` if that only reserved its key.
     pub(crate) fn of<K>(ended: &EndEvent<K>) -> Option<Self> {
         Self::decode(ended.holder?)
+    }
+
+    /// Returns the value of the lease in a slot. `None` means that the lease has ended since its word was loaded.
+    #[inline(always)]
+    fn in_slot<K>(found: &SlotRef<'_, K>) -> Option<Self> {
+        Self::decode(found.slot.holder_of(found.word.stamp())?)
     }
 
     #[inline(always)]
@@ -109,20 +116,6 @@ pub(crate) struct Seen<'g, K> {
     time: u64,
 }
 
-/// Where a lease was seen. It stays valid without a pin, but the lease may have moved.
-pub(crate) struct Place<K> {
-    pub(crate) lease: Known,
-    slot: SlotPtr<K>,
-}
-
-impl<K> Clone for Place<K> {
-    fn clone(&self) -> Self {
-        *self
-    }
-}
-
-impl<K> Copy for Place<K> {}
-
 impl<'g, K> Seen<'g, K> {
     #[inline(always)]
     fn new(hash: Hash, found: SlotRef<'g, K>, now: u64) -> Self {
@@ -135,15 +128,14 @@ impl<'g, K> Seen<'g, K> {
     }
 
     #[inline(always)]
-    pub(crate) fn place(&self) -> Place<K> {
-        let lease = Known { hash: self.hash, token: self.token() };
-        Place { lease, slot: SlotPtr::new(self.found.page, self.found.index) }
+    pub(crate) fn lease(&self) -> Known {
+        Known { hash: self.hash, token: self.token() }
     }
 
     /// Returns the id of the value. `None` means that the lease has ended since.
     #[inline(always)]
     pub(crate) fn value_id(&self) -> Option<ValueId> {
-        ValueId::decode(self.found.slot.holder_of(self.found.word.stamp())?)
+        ValueId::in_slot(&self.found)
     }
 
     #[inline(always)]
@@ -203,29 +195,6 @@ impl<K: Key, S: BuildHasher, C: Clock> BoundTable<K, S, C> {
         }
     }
 
-    /// Makes the first attempt of [`find`](Self::find), which keeps the hot paths free of loops. Returns `None` if the
-    /// caller must use that instead. It calls `prefetch` with the value's id before it reads the clock.
-    #[inline(always)]
-    pub(crate) fn find_once<'g>(
-        &'g self,
-        at: impl Locate<K>,
-        wanted: Wanted,
-        pinned: &'g Pinned,
-        prefetch: impl FnOnce(ValueId),
-    ) -> Option<Seen<'g, K>> {
-        let page = self.engine.page(at.hash(), pinned);
-        let (index, word) = at.search(page, pinned)?;
-        if !word.is_bound() || word.is_frozen() {
-            return None;
-        }
-        let found = SlotRef::new(page, index, word);
-        if let Some(id) = found.slot.holder_of(word.stamp()).and_then(ValueId::decode) {
-            prefetch(id);
-        }
-        let seen = Seen::new(at.hash(), found, self.engine.clock.now());
-        seen.is_valid(wanted).then_some(seen)
-    }
-
     /// Returns why a slot does not have the wanted lease. Returns `Ok` if the caller must search again.
     #[cold]
     #[inline(never)]
@@ -266,50 +235,19 @@ impl<K: Key, S: BuildHasher, C: Clock> BoundTable<K, S, C> {
             }
         }
     }
-
-    /// Returns a valid session if it is still in its place. This saves a lookup.
-    #[inline(always)]
-    fn find_in_place<'g>(&'g self, place: Place<K>, pinned: &'g Pinned) -> Option<Seen<'g, K>> {
-        // SAFETY: places are used with the table that made them, which `self` keeps.
-        let (page, slot) = unsafe { place.slot.get() };
-        pinned.protect(page);
-        // A page is retired only after its words are frozen. So if a word is not, and the page is no draft after that,
-        // the protection holds. The page may be in another life, which the token shows.
-        let first = slot.word_for_visit();
-        if !first.is_bound() || first.is_frozen() || !page.is_open() {
-            return None;
-        }
-        let word = slot.word();
-        if !word.is_bound() || word.is_frozen() {
-            return None;
-        }
-        let found = SlotRef { page, slot, index: place.slot.index(), word };
-        let seen = Seen::new(place.lease.hash, found, self.engine.clock.now());
-        (seen.token() == place.lease.token && seen.left() > 0).then_some(seen)
-    }
 }
 
 // ---- renewing --------------------------------------------------------------------------------------
 
 impl<K: Key, S: BuildHasher, C: Clock> BoundTable<K, S, C> {
     /// Sets the deadline of a session to `ticks` from now.
-    #[inline(always)]
+    #[inline(never)]
     pub(crate) fn renew(
         &self,
         at: impl Locate<K>,
         wanted: Wanted,
         ticks: u64,
     ) -> Result<(), NotBound> {
-        let pinned = self.engine.pin();
-        let seen = self.find_once(at, wanted, &pinned, |_| ());
-        let is_renewed = seen.is_some_and(|seen| self.try_renew(&seen, ticks, &pinned));
-        pinned.end();
-        if is_renewed { Ok(()) } else { self.renew_slow(at, wanted, ticks) }
-    }
-
-    #[cold]
-    #[inline(never)]
-    fn renew_slow(&self, at: impl Locate<K>, wanted: Wanted, ticks: u64) -> Result<(), NotBound> {
         let pinned = self.engine.pin();
         loop {
             let seen = self.find(at, wanted, &pinned);
@@ -320,18 +258,7 @@ impl<K: Key, S: BuildHasher, C: Clock> BoundTable<K, S, C> {
         }
     }
 
-    /// Like [`renew`](Self::renew), for a session that was found before.
-    #[inline(always)]
-    pub(crate) fn renew_in_place(&self, place: Place<K>, ticks: u64) -> Result<(), NotBound> {
-        let pinned = self.engine.pin();
-        let seen = self.find_in_place(place, &pinned);
-        let is_renewed = seen.is_some_and(|seen| self.try_renew(&seen, ticks, &pinned));
-        pinned.end();
-        if is_renewed { Ok(()) } else { self.renew_slow(place.lease, Wanted::Session, ticks) }
-    }
-
     /// Renews a session that was just found. Returns `false` if the caller must search again.
-    #[inline(always)]
     pub(crate) fn try_renew(&self, seen: &Seen<'_, K>, ticks: u64, pinned: &Pinned) -> bool {
         let Some(word) = self.set_deadline(seen, ticks, Phase::Session, pinned) else {
             return false;
@@ -341,7 +268,6 @@ impl<K: Key, S: BuildHasher, C: Clock> BoundTable<K, S, C> {
         stripes.add(Counter::Renewal, 1);
         stripes.measure(Measure::RenewalRemaining, || left.min(self.engine.limits.max_term));
         if ticks < left {
-            slot::cold_path();
             let renewed = Seen { found: SlotRef { word, ..seen.found }, ..*seen };
             self.recount(renewed, ticks, left, pinned);
         }
@@ -385,15 +311,21 @@ impl<K: Key, S: BuildHasher, C: Clock> BoundTable<K, S, C> {
     /// Counts a deadline that was just set from now instead, if the thread was preempted since it read the clock.
     ///
     /// `patience` is for how many ticks after that reading the lease would have lasted without the new deadline.
-    #[inline(never)]
+    #[inline(always)]
     fn recount(&self, set: Seen<'_, K>, ticks: u64, patience: u64, pinned: &Pinned) {
         let now = self.engine.clock.now();
         let elapsed = now.saturating_sub(set.now);
         if elapsed > self.engine.time.interval_ticks && elapsed < patience {
-            let phase = if set.is_session() { Phase::Session } else { Phase::Creating };
-            // If this fails, another call has acted on the deadline, which then stands.
-            self.set_deadline(&Seen::new(set.hash, set.found, now), ticks, phase, pinned);
+            self.set_deadline_again(&Seen::new(set.hash, set.found, now), ticks, pinned);
         }
+    }
+
+    #[cold]
+    #[inline(never)]
+    fn set_deadline_again(&self, seen: &Seen<'_, K>, ticks: u64, pinned: &Pinned) {
+        let phase = if seen.is_session() { Phase::Session } else { Phase::Creating };
+        // If this fails, another call has acted on the deadline, which then stands.
+        self.set_deadline(seen, ticks, phase, pinned);
     }
 }
 
@@ -406,6 +338,12 @@ pub(crate) enum Phase {
 }
 
 // ---- ending ----------------------------------------------------------------------------------------
+
+/// Returns the counter of the sessions that a caller has ended.
+#[inline(always)]
+fn counter_of(cause: Cause) -> Counter {
+    if cause == Cause::Released { Counter::Release } else { Counter::Revocation }
+}
 
 impl<K: Key, S: BuildHasher, C: Clock> BoundTable<K, S, C> {
     /// Ends a lease that has a value and is still valid, as [`try_end`](Self::try_end) does. Returns whether it did.
@@ -422,7 +360,6 @@ impl<K: Key, S: BuildHasher, C: Clock> BoundTable<K, S, C> {
     /// Ends a lease that was just found, and frees its room. Returns `false` if the caller must search again.
     ///
     /// It calls `ended` right after the CAS, before any code of a key or a waker runs.
-    #[inline]
     pub(crate) fn try_end(
         &self,
         seen: &Seen<'_, K>,
@@ -434,9 +371,7 @@ impl<K: Key, S: BuildHasher, C: Clock> BoundTable<K, S, C> {
             self.room.release();
             ended();
             if seen.is_session() {
-                let counter =
-                    if cause == Cause::Released { Counter::Release } else { Counter::Revocation };
-                self.engine.stripes.add(counter, 1);
+                self.engine.stripes.add(counter_of(cause), 1);
             }
         };
         self.vacate(self.engine.shard(seen.hash), seen.found, seen.now, cause, pinned, ended)
@@ -463,7 +398,6 @@ impl<K: Key, S: BuildHasher, C: Clock> BoundTable<K, S, C> {
     }
 
     /// Ends a lease, and hands its key to the first waiter. Returns `false` if the word has changed.
-    #[inline(always)]
     fn vacate(
         &self,
         shard: &Shard<K>,

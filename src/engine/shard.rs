@@ -224,7 +224,7 @@ impl<K> Shard<K> {
     }
 
     /// Returns the page of a hash. It may have been replaced: then what is found in it is frozen.
-    #[inline]
+    #[inline(never)]
     pub(crate) fn page<'g>(&self, hash: Hash, limits: &Limits, pinned: &'g Pinned) -> &'g Page<K> {
         self.directory.page(hash.below_shard(limits.shard_bits), pinned)
     }

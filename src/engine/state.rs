@@ -3,6 +3,7 @@
 use core::any::Any;
 use core::hash::BuildHasher;
 use core::ops::ControlFlow;
+use core::ptr::NonNull;
 use core::task::Waker;
 use core::time::Duration;
 
@@ -21,7 +22,7 @@ use crate::store::due_pages::DuePages;
 use crate::store::hash::Hash;
 use crate::store::key::Key;
 use crate::store::memory::arena::TableArena;
-use crate::store::page::Page;
+use crate::store::page::{Page, prefetch_home};
 use crate::store::stripes::Stripes;
 use crate::sync::pin::Pinned;
 use crate::sync::std_arc::{Arc, Weak};
@@ -100,14 +101,30 @@ impl<K, S, C> Engine<K, S, C> {
         self.stripes.pin()
     }
 
-    /// Returns the page of a hash under a pin, like [`Shard::page`] but faster: the processor can start to search the
-    /// page to which the shortcut leads while the directory confirms it.
+    /// Returns the page of a hash under a pin, like [`Shard::page`], for a caller that searches it next.
     #[inline(always)]
     pub(crate) fn page<'g>(&self, hash: Hash, pinned: &'g Pinned) -> &'g Page<K> {
+        self.shortcut.prefetch(hash);
+        match self.try_page(hash, |page| pinned.protect(page)) {
+            // SAFETY: the pin protects the page.
+            Some(page) => unsafe { page.as_ref() },
+            None => self.shard(hash).page(hash, &self.limits, pinned),
+        }
+    }
+
+    /// Like [`Directory::try_page`](crate::store::directory::Directory::try_page), and prefetches the hash's first slots.
+    #[inline(always)]
+    pub(crate) fn try_page(
+        &self,
+        hash: Hash,
+        protect: impl FnOnce(*const Page<K>),
+    ) -> Option<NonNull<Page<K>>> {
         let below_shard = hash.below_shard(self.limits.shard_bits);
-        let directory = &self.shard_of(below_shard).directory;
-        let confirmed = directory.confirm(self.peek(hash), below_shard, pinned);
-        confirmed.unwrap_or_else(|| directory.page(below_shard, pinned))
+        self.shard_of(below_shard).directory.try_page(below_shard, |page| {
+            // First, as no load starts before the fence of the protection has ended.
+            prefetch_home(page, hash);
+            protect(page);
+        })
     }
 
     /// Visits every page under a pin of its own, until `visit` breaks. A page that is replaced meanwhile may come in

@@ -8,11 +8,13 @@ use core::time::Duration;
 use super::error::{SessionError, TryInsertError};
 use super::expiries::Expiries;
 use super::insert::Insert;
+use super::loan::Loan;
 use super::session::Session;
 use super::shared::Shared;
 use super::start::{self, Upsert};
 use super::token::SessionToken;
 use crate::engine::bound::Wanted;
+use crate::engine::bound::fast_path::Found;
 use crate::monitor::stats::Stats;
 use crate::store::into_key::IntoKey;
 use crate::store::key::Key;
@@ -151,15 +153,17 @@ impl<K: Key, V: Send + 'static> Sessions<K, V> {
         let shared = &*self.0;
         let at = shared.table.engine.locate(key);
         let ticks = shared.ticks(ttl);
-        if let Some(mut upsert) = Upsert::begin_once(shared, at, ticks) {
-            let result = act(upsert.loan.value());
-            upsert.end();
-            return Ok(result);
-        }
-        match Upsert::begin(shared, at, ticks) {
-            Ok(mut upsert) => Ok(act(upsert.loan.value())),
-            Err(why) => Err(start::reject(shared, why, ())),
-        }
+        let extend = |found: &Found<'_, K>| shared.table.extend_fast(found, ticks);
+        // The page is not protected while the closure runs.
+        let borrowed =
+            shared.borrow_fast(at, Wanted::Session, extend).map(|(borrowed, _)| borrowed);
+        let mut upsert = match borrowed {
+            Some(borrowed) => Upsert::of_session(shared, borrowed),
+            None => {
+                Upsert::begin(shared, at, ticks).map_err(|why| start::reject(shared, why, ()))?
+            }
+        };
+        Ok(act(upsert.loan.value()))
     }
 
     /// Starts a session once its key is free. Await the result, or call [`wait`](Insert::wait).
@@ -196,8 +200,13 @@ impl<K: Key, V: Send + 'static> Sessions<K, V> {
     {
         let shared = &*self.0;
         let at = shared.table.engine.locate(key);
-        let renewed = shared.table.renew(at, shared.wanted(token), shared.ticks(ttl));
-        renewed.map_err(|why| shared.error(why))
+        let wanted = shared.wanted(token);
+        let ticks = shared.ticks(ttl);
+        let found = shared.table.find_fast(at, wanted, |_| ());
+        if found.is_some_and(|found| shared.table.extend_fast(&found, ticks)) {
+            return Ok(());
+        }
+        shared.table.renew(at, wanted, ticks).map_err(|why| shared.error(why))
     }
 
     /// Checks a token, and returns the time until its session expires. On a live session this takes no lock.
@@ -406,15 +415,17 @@ impl<K: Key, V: Send + 'static> Sessions<K, V> {
         let shared = &*self.0;
         let at = shared.table.engine.locate(key);
         // Since the lookup, another closure may have had the value and brought the deadline forward.
-        if let Some(mut loan) = shared.borrow_once(at, wanted, |seen, _, _| seen.is_current()) {
-            let result = act(Session::new(shared, &mut loan));
-            loan.end();
-            return Ok(result);
-        }
-        match shared.borrow(at, wanted, |seen, _, _| seen.is_current()) {
-            Ok(mut loan) => Ok(act(Session::new(shared, &mut loan))),
-            Err(why) => Err(shared.error(why)),
-        }
+        let fast = shared.borrow_fast(at, wanted, |found| found.seen().is_current());
+        // The page stays protected while the closure runs, so that a renewal needs no second lookup.
+        let (borrowed, found) = fast.unzip();
+        let mut loan = match borrowed {
+            Some(borrowed) => Loan::new(&shared.outbox, borrowed),
+            None => {
+                let loan = shared.borrow(at, wanted, |seen, _, _| seen.is_current());
+                loan.map_err(|why| shared.error(why))?
+            }
+        };
+        Ok(act(Session::new(shared, &mut loan, found.as_ref().map(Found::place))))
     }
 }
 

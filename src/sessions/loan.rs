@@ -3,20 +3,51 @@
 use core::cell::Cell as Flag;
 
 use super::outbox::Outbox;
-use super::values::{Cell, Values};
-use crate::engine::bound::Place;
+use super::values::Cell;
+use crate::engine::by_key::Known;
 use crate::sync::std_arc::Arc;
+
+/// A cell that the calling thread has borrowed. It must become a [`Loan`] before any code that can panic runs.
+///
+/// It has no destructor, so that the fast paths can keep it in registers.
+#[must_use]
+pub(super) struct Borrowed<'a, V> {
+    cell: Cell<'a, V>,
+    lease: Known,
+}
+
+impl<'a, V> Borrowed<'a, V> {
+    /// Borrows the cell of a lease, if it is idle and still belongs to that lease.
+    #[inline(always)]
+    pub(super) fn try_new(cell: Cell<'a, V>, lease: Known) -> Option<Self> {
+        cell.state().try_borrow(lease.token).then_some(Self { cell, lease })
+    }
+
+    /// Wraps a cell that was offered as borrowed.
+    ///
+    /// # Safety
+    ///
+    /// The calling thread has offered the cell, has bound it to the lease, and has no loan of it.
+    pub(super) unsafe fn offered(cell: Cell<'a, V>, lease: Known) -> Self {
+        Self { cell, lease }
+    }
+
+    #[inline(always)]
+    pub(super) fn has_value(&self) -> bool {
+        // SAFETY: the cell is borrowed, and there is no loan that could have a reference to the value.
+        unsafe { self.cell.value() }.is_some()
+    }
+}
 
 /// Exclusive access to a borrowed cell. Dropping the loan gives the cell back, also if a closure panics.
 pub(super) struct Loan<'a, K: Send + 'static, V: Send + 'static> {
-    outbox: &'a Arc<Outbox<K, V>>,
     terms: Terms<'a, K, V>,
 }
 
 /// All of a loan but the access to its value.
 pub(super) struct Terms<'a, K, V> {
-    pub(super) place: Place<K>,
-    values: &'a Values<V>,
+    pub(super) lease: Known,
+    outbox: &'a Arc<Outbox<K, V>>,
     cell: Cell<'a, V>,
     is_removed: Flag<bool>,
 }
@@ -26,33 +57,24 @@ impl<K, V> Terms<'_, K, V> {
     #[inline]
     pub(super) fn set_removed(&self) {
         self.is_removed.set(true);
-        self.values.waiters().wake(self.cell.id, self.cell.state().end());
+        self.outbox.values.end(self.cell);
     }
 }
 
 impl<'a, K: Send + 'static, V: Send + 'static> Loan<'a, K, V> {
-    /// Wraps a cell of the outbox's values.
-    ///
-    /// # Safety
-    ///
-    /// The calling thread has borrowed the cell for the lease in `place`, and has no other loan of it.
+    /// Begins a turn with a cell of the outbox's values.
     #[inline(always)]
-    pub(super) unsafe fn new(
-        outbox: &'a Arc<Outbox<K, V>>,
-        cell: Cell<'a, V>,
-        place: Place<K>,
-    ) -> Self {
-        let terms = Terms { place, values: &outbox.values, cell, is_removed: Flag::new(false) };
-        Self { outbox, terms }
+    pub(super) fn new(outbox: &'a Arc<Outbox<K, V>>, borrowed: Borrowed<'a, V>) -> Self {
+        let Borrowed { cell, lease } = borrowed;
+        Self { terms: Terms { lease, outbox, cell, is_removed: Flag::new(false) } }
     }
 
-    /// Drops the loan. Unlike the drop glue, this is inlined if the session lives and nobody waits.
+    /// Like [`new`](Self::new), for a borrower that has just ended the lease.
     #[inline(always)]
-    pub(super) fn end(self) {
-        let Terms { place, cell, .. } = self.terms;
-        if !self.terms.is_removed.get() && cell.state().try_give_back(place.lease.token) {
-            core::mem::forget(self);
-        }
+    pub(super) fn of_removed(outbox: &'a Arc<Outbox<K, V>>, borrowed: Borrowed<'a, V>) -> Self {
+        let Borrowed { cell, lease } = borrowed;
+        outbox.values.end(cell);
+        Self { terms: Terms { lease, outbox, cell, is_removed: Flag::new(true) } }
     }
 
     #[inline(always)]
@@ -70,23 +92,32 @@ impl<'a, K: Send + 'static, V: Send + 'static> Loan<'a, K, V> {
         // SAFETY: the cell is borrowed until the loan is dropped, and the result borrows the loan mutably.
         (unsafe { self.terms.cell.value() }, &self.terms)
     }
+
+    /// Ends a loan whose session has ended, or whose value another thread waits for.
+    #[inline(never)]
+    fn end_slow(&mut self) {
+        let Terms { lease, outbox, cell, .. } = self.terms;
+        if self.terms.is_removed.get() {
+            // SAFETY: the borrower has ended the lease, so no other thread does anything with the cell.
+            drop(unsafe { outbox.values.free(cell.id) });
+            return;
+        }
+        let before = cell.state().give_back(lease.token);
+        if before.has_ended() {
+            // The session expired under the closure.
+            outbox.publish_held_back(cell.id);
+        } else {
+            outbox.values.waiters().wake(cell.id, before);
+        }
+    }
 }
 
 impl<K: Send + 'static, V: Send + 'static> Drop for Loan<'_, K, V> {
     #[inline(always)]
     fn drop(&mut self) {
-        let Terms { place, values, cell, .. } = self.terms;
-        if self.terms.is_removed.get() {
-            // SAFETY: the borrower has ended the lease, so no other thread does anything with the cell.
-            drop(unsafe { values.free(cell.id) });
-            return;
-        }
-        let before = cell.state().give_back(place.lease.token);
-        if before.has_ended() {
-            // The session expired under the closure.
-            self.outbox.publish_held_back(cell.id);
-        } else {
-            values.waiters().wake(cell.id, before);
+        let Terms { lease, cell, .. } = self.terms;
+        if self.terms.is_removed.get() || !cell.state().try_give_back(lease.token) {
+            self.end_slow();
         }
     }
 }

@@ -9,6 +9,7 @@ use super::loan::{Loan, Terms};
 use super::shared::Shared;
 use super::token::SessionToken;
 use crate::engine::bound::Wanted;
+use crate::engine::bound::fast_path::Place;
 use crate::store::key::Key;
 use crate::store::word::Cause;
 
@@ -22,25 +23,31 @@ pub struct Session<'a, K: Key, V: Send + 'static> {
     /// The parts of a loan. The caller of the closure owns that, so leaking a `Session` leaks nothing.
     value: &'a mut Option<V>,
     terms: &'a Terms<'a, K, V>,
+    /// The slot, if the fast path found it.
+    place: Option<Place<'a, K>>,
 }
 
 impl<'a, K: Key, V: Send + 'static> Session<'a, K, V> {
     #[inline]
-    pub(super) fn new(shared: &'a Shared<K, V>, loan: &'a mut Loan<'_, K, V>) -> Self {
+    pub(super) fn new(
+        shared: &'a Shared<K, V>,
+        loan: &'a mut Loan<'_, K, V>,
+        place: Option<Place<'a, K>>,
+    ) -> Self {
         let (value, terms) = loan.split();
-        Self { shared, value, terms }
+        Self { shared, value, terms, place }
     }
 
     /// Returns the session's token.
     #[must_use]
     pub fn token(&self) -> SessionToken {
-        self.shared.token(self.terms.place.lease.token)
+        self.shared.token(self.terms.lease.token)
     }
 
     /// Returns the time until the session expires: zero if it has, and [`Duration::MAX`] if it never will.
     #[must_use]
     pub fn remaining(&self) -> Duration {
-        let left = self.shared.table.ticks_left(self.terms.place.lease, Wanted::Session);
+        let left = self.shared.table.ticks_left(self.terms.lease, Wanted::Session);
         self.shared.duration(left.unwrap_or(0))
     }
 
@@ -51,8 +58,13 @@ impl<'a, K: Key, V: Send + 'static> Session<'a, K, V> {
     /// [`SessionError::Expired`] if the session expired while the closure ran.
     #[inline]
     pub fn renew(&self, ttl: Duration) -> Result<(), SessionError> {
-        let renewed = self.shared.table.renew_in_place(self.terms.place, self.shared.ticks(ttl));
-        renewed.map_err(|_| SessionError::Expired)
+        let table = &self.shared.table;
+        let ticks = self.shared.ticks(ttl);
+        let lease = self.terms.lease;
+        if self.place.as_ref().is_some_and(|it| table.extend_in_place(it, lease.token, ticks)) {
+            return Ok(());
+        }
+        table.renew(lease, Wanted::Session, ticks).map_err(|_| SessionError::Expired)
     }
 
     /// Ends the session, and returns its value.
@@ -62,8 +74,7 @@ impl<'a, K: Key, V: Send + 'static> Session<'a, K, V> {
     /// [`SessionError::Expired`] if the session expired while the closure ran. The value is delivered as an expiry.
     pub fn remove(self) -> Result<V, SessionError> {
         let Self { shared, terms, .. } = self;
-        let is_ended =
-            shared.table.end(terms.place.lease, Cause::Released, &|| terms.set_removed());
+        let is_ended = shared.table.end(terms.lease, Cause::Released, &|| terms.set_removed());
         self.value.take_if(|_| is_ended).ok_or(SessionError::Expired)
     }
 }

@@ -1,21 +1,25 @@
 //! What all clones of a `Sessions` share, and how their calls get at a value.
 
+use core::borrow::Borrow;
 use core::time::Duration;
 
 use crossbeam_utils::Backoff;
 
 use super::clock::SessionClock;
 use super::error::SessionError;
-use super::loan::Loan;
+use super::loan::{Borrowed, Loan};
 use super::outbox::Outbox;
 use super::token::{Issuer, SessionToken};
 use super::values::Cell;
 use crate::clock::Clock;
+use crate::engine::bound::fast_path::Found;
 use crate::engine::bound::{BoundTable, NotBound, Seen, Wanted};
 use crate::engine::by_key::{Known, Locate};
 use crate::id::Token;
+use crate::store::hash::Hash;
 use crate::store::hasher::DefaultHashBuilder;
 use crate::store::key::Key;
+use crate::store::slot;
 use crate::store::word::Cause;
 use crate::sync::panics::catch;
 use crate::sync::pin::Pinned;
@@ -122,16 +126,15 @@ impl<K: Key, V: Send + 'static> Shared<K, V> {
             let pinned = self.table.engine.pin();
             let seen = self.table.find(at, wanted, &pinned)?;
             let Some(id) = seen.value_id() else { continue };
-            let place = seen.place();
+            let lease = seen.lease();
             // SAFETY: the table has only ids of these values.
             let cell = unsafe { self.outbox.values.cell(id) };
-            if !cell.state().try_borrow(place.lease.token) {
+            let Some(borrowed) = Borrowed::try_new(cell, lease) else {
                 drop(pinned);
-                self.wait_for(cell, place.lease, &backoff);
+                self.wait_for(cell, lease, &backoff);
                 continue;
-            }
-            // SAFETY: this thread has just borrowed the cell for that lease.
-            let mut loan = unsafe { Loan::new(&self.outbox, cell, place) };
+            };
+            let mut loan = Loan::new(&self.outbox, borrowed);
             if !seen.is_session() || loan.value().is_none() {
                 // An `upsert` is done with the cell. It has settled the lease since the lookup, unless that panicked.
                 self.settle(loan, None);
@@ -142,26 +145,32 @@ impl<K: Key, V: Send + 'static> Shared<K, V> {
     }
 
     /// Makes the first attempt of [`borrow`](Self::borrow), and does not wait. Returns `None` if the caller must use that.
+    ///
+    /// `step` acts on the slot that was found, and runs no code of the user's.
     #[inline(always)]
-    pub(super) fn borrow_once(
+    pub(super) fn borrow_fast<Q>(
         &self,
-        at: impl Locate<K>,
+        at: (Hash, &Q),
         wanted: Wanted,
-        step: impl FnOnce(&Seen<'_, K>, &Loan<'_, K, V>, &Pinned) -> bool,
-    ) -> Option<Loan<'_, K, V>> {
-        let pinned = self.table.engine.pin();
+        step: impl FnOnce(&Found<'_, K>) -> bool,
+    ) -> Option<(Borrowed<'_, V>, Found<'_, K>)>
+    where
+        K: Borrow<Q>,
+        Q: Eq + ?Sized,
+    {
         let mut cell = None;
-        let seen = self.table.find_once(at, wanted, &pinned, |id| {
+        let found = self.table.find_fast(at, wanted, |id| {
             // SAFETY: the table has only ids of these values.
-            prefetch(cell.insert(unsafe { self.outbox.values.cell(id) }).state());
+            cell = id.map(|id| unsafe { self.outbox.values.cell(id) });
+            cell.inspect(|cell| prefetch(cell.state()));
         })?;
-        let cell = cell.filter(|cell| cell.state().try_borrow(seen.token()))?;
-        // SAFETY: this thread has just borrowed the cell for that lease.
-        let mut loan = unsafe { Loan::new(&self.outbox, cell, seen.place()) };
-        let is_done = loan.value().is_some() && step(&seen, &loan, &pinned);
-        let loan = is_done.then_some(loan);
-        pinned.end();
-        loan
+        let borrowed = Borrowed::try_new(cell?, found.seen().lease())?;
+        if borrowed.has_value() && step(&found) {
+            return Some((borrowed, found));
+        }
+        slot::cold_path();
+        drop(Loan::new(&self.outbox, borrowed));
+        None
     }
 
     /// Waits until it is worth trying again to borrow a cell.
@@ -191,26 +200,30 @@ impl<K: Key, V: Send + 'static> Shared<K, V> {
     pub(super) fn settle_loan(&self, loan: &mut Loan<'_, K, V>, far: Option<u64>) -> bool {
         let (value, terms) = loan.split();
         if value.is_some() {
-            self.table.complete(terms.place.lease, far);
+            self.table.complete(terms.lease, far);
             return false;
         }
-        self.table.end(terms.place.lease, Cause::Released, &|| terms.set_removed())
+        self.table.end(terms.lease, Cause::Released, &|| terms.set_removed())
     }
 
     /// Ends a session, and returns its value.
     #[inline(always)]
-    pub(super) fn remove(
+    pub(super) fn remove<Q>(
         &self,
-        at: impl Locate<K>,
+        at: (Hash, &Q),
         wanted: Wanted,
         cause: Cause,
-    ) -> Result<V, NotBound> {
-        let end = |seen: &Seen<'_, K>, loan: &Loan<'_, K, V>, pinned: &Pinned| {
-            self.table.try_end(seen, cause, pinned, &|| loan.terms().set_removed())
-        };
-        let mut loan = match self.borrow_once(at, wanted, end) {
-            Some(loan) => loan,
-            None => self.borrow(at, wanted, end)?,
+    ) -> Result<V, NotBound>
+    where
+        K: Borrow<Q>,
+        Q: Eq + ?Sized,
+    {
+        let mut loan = match self.borrow_fast(at, wanted, |found| self.table.end_fast(found, cause))
+        {
+            Some((borrowed, _)) => Loan::of_removed(&self.outbox, borrowed),
+            None => self.borrow(at, wanted, |seen, loan, pinned| {
+                self.table.try_end(seen, cause, pinned, &|| loan.terms().set_removed())
+            })?,
         };
         Ok(loan.value().take().expect("a session has a value"))
     }

@@ -5,13 +5,13 @@ use core::mem;
 
 use super::clock::SessionClock;
 use super::error::TryInsertError;
-use super::loan::Loan;
+use super::loan::{Borrowed, Loan};
 use super::shared::Shared;
 use super::values::{Cell, Values};
 use crate::engine::bound::claim::{self, NotClaimed};
 use crate::engine::bound::scan::Patience;
 use crate::engine::bound::{NotBound, Phase, Wanted};
-use crate::engine::by_key::{Known, Locate};
+use crate::engine::by_key::Known;
 use crate::id::Token;
 use crate::store::hash::Hash;
 use crate::store::hasher::DefaultHashBuilder;
@@ -167,27 +167,10 @@ pub(super) struct Upsert<'a, K: Key, V: Send + 'static> {
 }
 
 impl<'a, K: Key, V: Send + 'static> Upsert<'a, K, V> {
-    /// Makes the first attempt of [`begin`](Self::begin), for a key that has a session with a free value.
+    /// Makes the turn of a session that was just renewed.
     #[inline(always)]
-    pub(super) fn begin_once(
-        shared: &'a Shared<K, V>,
-        at: impl Locate<K>,
-        ticks: u64,
-    ) -> Option<Self> {
-        let loan = shared.borrow_once(at, Wanted::Session, |seen, _, pinned| {
-            shared.table.try_renew(seen, ticks, pinned)
-        })?;
-        Some(Self { shared, loan, phase: Phase::Session, far: None })
-    }
-
-    /// Drops a turn that began with a session. Unlike the drop glue, this is inlined if the session continues.
-    #[inline(always)]
-    pub(super) fn end(mut self) {
-        if self.loan.value().is_some() {
-            let this = mem::ManuallyDrop::new(self);
-            // SAFETY: `this` is never dropped or used again, and its other fields own nothing.
-            unsafe { core::ptr::read(&raw const this.loan) }.end();
-        }
+    pub(super) fn of_session(shared: &'a Shared<K, V>, borrowed: Borrowed<'a, V>) -> Self {
+        Self { shared, loan: Loan::new(&shared.outbox, borrowed), phase: Phase::Session, far: None }
     }
 
     /// Renews a key's session and borrows its value, or reserves the key with an empty cell.
@@ -260,7 +243,8 @@ impl<'a, K: Key, V: Send + 'static> Upsert<'a, K, V> {
         mem::forget(unbound);
         let outbox = &shared.outbox;
         // SAFETY: the cell is this function's, and was offered as borrowed by this thread.
-        let loan = unsafe { Loan::new(outbox, outbox.values.cell(id), started.place()) };
+        let borrowed = unsafe { Borrowed::offered(outbox.values.cell(id), started.lease()) };
+        let loan = Loan::new(outbox, borrowed);
         let upsert = Self { shared, loan, phase: Phase::Creating, far: started.far_deadline() };
         started.finish();
         Ok(Some(upsert))

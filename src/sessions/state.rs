@@ -86,6 +86,7 @@ impl CellState {
         Self(AtomicU64::new(BUSY | ENDED))
     }
 
+    #[inline]
     pub(super) fn load(&self) -> Snapshot {
         // Relaxed: no access to the value depends on it.
         Snapshot(self.0.load(Ordering::Relaxed))

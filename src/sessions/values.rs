@@ -152,6 +152,12 @@ impl<V> Values<V> {
         }
     }
 
+    /// Ends the session of a cell that the caller has borrowed, and wakes the threads that wait for its value.
+    #[inline(always)]
+    pub(super) fn end(&self, cell: Cell<'_, V>) {
+        self.waiters.wake(cell.id, cell.state().end());
+    }
+
     /// Returns whether a cell still belongs to a session. No insert is running.
     pub(super) fn has_idle(&self) -> bool {
         // SAFETY: every cell that was used is initialised.

@@ -124,8 +124,40 @@ impl<K> Directory<K> {
 
     /// Returns the page of a hash, which the pin protects from now on. It may have been replaced: then it has
     /// successors.
-    #[inline(never)]
+    #[inline(always)]
     pub(crate) fn page<'g>(&self, below_shard: u64, pinned: &'g Pinned) -> &'g Page<K> {
+        match self.try_page(below_shard, |page| pinned.protect(page)) {
+            // SAFETY: the pin protects the page.
+            Some(page) => unsafe { page.as_ref() },
+            None => self.page_during_change(below_shard, pinned),
+        }
+    }
+
+    /// Passes the page of a hash to `protect`, which announces it in a hazard pointer. Returns the page if it is
+    /// protected now, and `None` if its entry has changed or moved.
+    #[inline(always)]
+    pub(crate) fn try_page(
+        &self,
+        below_shard: u64,
+        protect: impl FnOnce(*const Page<K>),
+    ) -> Option<NonNull<Page<K>>> {
+        let entry = self.find(below_shard);
+        // Relaxed: only a guess, which the next load checks.
+        let guess = unmarked(entry.load(Ordering::Relaxed));
+        protect(guess);
+        // An array with an unmarked entry is the newest, and a page is retired only when no entry of that leads to it.
+        // So every scan that could end this page's life finds the protection.
+        //
+        // SeqCst: confirms the protection. It also acquires the page's contents from the CAS that moved the entry.
+        let is_linked = entry.load(Ordering::SeqCst) == guess;
+        // SAFETY: entries are never null.
+        is_linked.then(|| unsafe { NonNull::new_unchecked(guess) })
+    }
+
+    /// Finds a page while entries change or the array doubles, without waiting for the thread that does so.
+    #[cold]
+    #[inline(never)]
+    fn page_during_change<'g>(&self, below_shard: u64, pinned: &'g Pinned) -> &'g Page<K> {
         loop {
             // Relaxed: only a guess, which `confirm` checks.
             let guess = unmarked(self.find(below_shard).load(Ordering::Relaxed));
@@ -135,9 +167,8 @@ impl<K> Directory<K> {
         }
     }
 
-    /// Protects a page, and returns it if the entry of a hash leads to it.
-    #[inline(always)]
-    pub(crate) fn confirm<'g>(
+    /// Protects a page, and returns it if the entry of a hash leads to it, marked or not.
+    fn confirm<'g>(
         &self,
         guess: *const Page<K>,
         below_shard: u64,

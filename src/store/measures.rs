@@ -77,6 +77,12 @@ impl Measures {
 
     #[inline(never)]
     pub(crate) fn add(&self, what: Measure, ticks: u64) {
+        self.add_inline(what, ticks);
+    }
+
+    /// Like [`add`](Self::add), for a hot path of a table that always measures.
+    #[inline(always)]
+    pub(crate) fn add_inline(&self, what: Measure, ticks: u64) {
         let own = self.own.get().or_else(|| self.own.get_or_create());
         let Some(own) = own else { return self.add_shared(what, ticks) };
         let part = &own[what as usize];

@@ -443,6 +443,21 @@ impl<K> Page<K> {
         None
     }
 
+    /// Returns the index of the first slot that has the tag of a hash. Nearly always, that is the slot of its key.
+    ///
+    /// The result is only a hint: another key may have the tag, and the key may be in the page although this misses it.
+    #[inline(always)]
+    pub(crate) fn first_with_tag(&self, hash: Hash) -> Option<usize> {
+        for (index, slot) in self.probe(hash) {
+            match slot.identity() {
+                identity if hash.is_tag_of(identity) => return Some(index),
+                0 => break,
+                _ => {}
+            }
+        }
+        None
+    }
+
     /// Returns the index of the slot with an identity, and its word. The slot may be dead.
     pub(crate) fn search_identity(&self, hash: Hash, identity: u64) -> Option<(usize, Word)> {
         for (index, slot) in self.probe(hash) {

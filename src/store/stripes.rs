@@ -69,10 +69,26 @@ impl Stripe {
         self.granting.protect_before_cas(ptr::from_ref(page).cast());
         HazardGuard(&self.granting)
     }
+
+    /// Takes the first hazard pointer of the thread's pins, for an operation on one page that wakes nobody. Returns
+    /// `None` if it is in use. The caller [protects](HazardGuard::protect) its page before it pins.
+    #[inline(always)]
+    pub(crate) fn try_take_hazard(&self) -> Option<HazardGuard<'_>> {
+        let [first, ..] = &self.pinned;
+        first.own_address().is_null().then(|| HazardGuard(first))
+    }
 }
 
 /// Protects a page until it is dropped.
 pub(crate) struct HazardGuard<'a>(&'a Hazard);
+
+impl HazardGuard<'_> {
+    /// Announces a page, as [`Pinned::protect`] does.
+    #[inline(always)]
+    pub(crate) fn protect<K>(&self, page: *const Page<K>) {
+        self.0.protect(page.cast());
+    }
+}
 
 impl Drop for HazardGuard<'_> {
     #[inline(always)]

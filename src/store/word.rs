@@ -280,6 +280,13 @@ impl Word {
         self.0 & STATE_MASK >= State::Bound as u64
     }
 
+    /// Returns whether the lease is [bound](Self::is_bound), and the word is not frozen.
+    #[inline(always)]
+    pub(crate) fn is_bound_in_place(self) -> bool {
+        // The two bound states differ only in the lowest bit.
+        self.0 & (STATE_MASK | FROZEN) & !1 == State::Bound as u64
+    }
+
     /// Returns whether a word of a table of bound leases has a lease that owns a value: it is bound, or being created.
     #[inline(always)]
     pub(crate) fn has_value(self) -> bool {

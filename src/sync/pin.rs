@@ -1,6 +1,7 @@
 //! A pin: the [hazard pointers](crate::sync::hazard) of one operation, and the wakers that run when it ends.
 
 use core::cell::Cell;
+use core::mem::ManuallyDrop;
 use core::ptr::NonNull;
 
 use crate::sync::hazard::{Hazard, SpareHazards};
@@ -11,8 +12,8 @@ pub(crate) type OwnHazards = [Hazard; 3];
 
 /// The bit of [`Pinned::held`] for the thread's first hazard pointer. Most operations need no other.
 const FIRST: u8 = 1;
-/// The bit of [`Pinned::held`] that is set if the pin has borrowed spare hazard pointers.
-const SPARES: u8 = 1 << 7;
+/// The bit of [`Pinned::held`] that is set once the pin has a waker or an [`Overflow`].
+const EXTRAS: u8 = 1 << 7;
 
 /// Protects every page that one operation finds, until the operation ends.
 ///
@@ -25,12 +26,15 @@ pub(crate) struct Pinned<'t> {
     /// `None` on a thread that is ending.
     own: Option<&'t OwnHazards>,
     spares: &'t SpareHazards,
-    /// A bit for each of `own` that this pin uses, and [`SPARES`].
+    /// A bit for each of `own` that this pin uses, and [`EXTRAS`].
     held: Cell<u8>,
     /// The last waker that was added. There is rarely more than one.
-    wake: Cell<Option<WakeOnDrop>>,
-    overflow: Cell<Option<Box<Overflow>>>,
+    wake: Extra<WakeOnDrop>,
+    overflow: Extra<Box<Overflow>>,
 }
+
+/// A part that most pins lack. It has no drop glue, so that the end of such a pin is a few inline instructions.
+type Extra<T> = ManuallyDrop<Cell<Option<T>>>;
 
 /// What few pins need.
 #[derive(Default)]
@@ -45,7 +49,7 @@ impl<'t> Pinned<'t> {
     /// Creates a pin that protects nothing yet. `own` belongs to the calling thread.
     #[inline(always)]
     pub(crate) fn new(own: Option<&'t OwnHazards>, spares: &'t SpareHazards) -> Self {
-        Self { own, spares, held: Cell::new(0), wake: Cell::new(None), overflow: Cell::new(None) }
+        Self { own, spares, held: Cell::new(0), wake: Extra::default(), overflow: Extra::default() }
     }
 
     /// Creates another pin, for memory that the operation needs only briefly.
@@ -94,22 +98,27 @@ impl<'t> Pinned<'t> {
             |spare: &NonNull<Hazard>| unsafe { spare.as_ref() }.own_address() == address;
         if !overflow.spares.iter().any(has_address) {
             overflow.spares.push(self.spares.protect(address).into());
-            self.held.set(self.held.get() | SPARES);
         }
         self.overflow.set(Some(overflow));
+        self.held.set(self.held.get() | EXTRAS);
     }
 
     /// Ends all protections. The wakers still wait for the end of the pin.
     #[inline(always)]
     pub(crate) fn unprotect_all(&mut self) {
-        match (self.held.replace(0), self.own) {
-            (FIRST, Some([first, ..])) => first.clear(),
-            (held, _) => self.clear_each(held),
+        match (self.held.get(), self.own) {
+            (FIRST, Some([first, ..])) => {
+                first.clear();
+                self.held.set(0);
+            }
+            _ => self.clear_each(),
         }
     }
 
     #[inline(never)]
-    fn clear_each(&mut self, held: u8) {
+    fn clear_each(&mut self) {
+        let held = self.held.get();
+        self.held.set(held & EXTRAS);
         for (index, hazard) in self.own.into_iter().flatten().enumerate() {
             if held & 1 << index != 0 {
                 hazard.clear();
@@ -123,18 +132,18 @@ impl<'t> Pinned<'t> {
         }
     }
 
-    /// Drops the pin. Unlike the drop glue, this is inlined if there is nothing to wake.
-    #[inline(always)]
-    pub(crate) fn end(mut self) {
-        if self.wake.get_mut().is_none() && self.overflow.get_mut().is_none() {
-            self.unprotect_all();
-            core::mem::forget(self);
-        }
+    /// Ends a pin that has more than its thread's first hazard pointer.
+    #[inline(never)]
+    fn end_slow(&mut self) {
+        self.clear_each();
+        // The wakers run last. If one panics, the others still run.
+        drop((self.wake.take(), self.overflow.take()));
     }
 
     /// Wakes a waiter or a reader when the pin ends.
     #[inline]
     pub(crate) fn wake_later(&self, wake: WakeOnDrop) {
+        self.held.set(self.held.get() | EXTRAS);
         if let Some(before) = self.wake.replace(Some(wake)) {
             self.push_wake(before);
         }
@@ -149,9 +158,11 @@ impl<'t> Pinned<'t> {
 }
 
 impl Drop for Pinned<'_> {
-    /// The wakers run after this, when the fields are dropped.
     #[inline(always)]
     fn drop(&mut self) {
-        self.unprotect_all();
+        match (self.held.get(), self.own) {
+            (FIRST, Some([first, ..])) => first.clear(),
+            _ => self.end_slow(),
+        }
     }
 }

@@ -9,7 +9,7 @@ use core::mem::{self, ManuallyDrop};
 use core::task::Waker;
 
 use super::room::Change;
-use super::{BoundTable, Phase, Place, Seen, ValueId, WAITER};
+use super::{BoundTable, Phase, Seen, ValueId, WAITER};
 use crate::clock::Clock;
 use crate::engine::by_key::{Known, Locate};
 use crate::id::Token;
@@ -218,7 +218,7 @@ impl<'g, K: Key, S: BuildHasher, C: Clock> Claim<'g, K, S, C> {
             // 2. With this CAS the lease owns the cell and the room.
             match table.set_deadline(&self.seen, ticks, phase, pinned) {
                 Some(word) => break word,
-                None => self.seen = table.find_leased(self.seen.place().lease, pinned)?,
+                None => self.seen = table.find_leased(self.seen.lease(), pinned)?,
             }
         };
         let mut this = ManuallyDrop::new(self);
@@ -236,14 +236,14 @@ impl<K: Key, S: BuildHasher, C: Clock> Drop for Claim<'_, K, S, C> {
     fn drop(&mut self) {
         // First, as the next waiter needs the room.
         self.room = None;
-        panics::in_drop(|| self.table.abandon(self.seen.place().lease));
+        panics::in_drop(|| self.table.abandon(self.seen.lease()));
     }
 }
 
 impl<K: Key, S: BuildHasher, C: Clock> Started<'_, K, S, C> {
     #[inline(always)]
-    pub(crate) fn place(&self) -> Place<K> {
-        self.seen.place()
+    pub(crate) fn lease(&self) -> Known {
+        self.seen.lease()
     }
 
     /// Returns the deadline by the clock, if it is too far for a lease whose value is being created.

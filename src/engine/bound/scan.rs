@@ -53,7 +53,7 @@ impl<K: Clone> Listed<'_, K> {
 
     /// Returns the session's cell, or `None` if it has ended since.
     pub(crate) fn value_id(&self) -> Option<ValueId> {
-        ValueId::decode(self.0.slot.holder_of(self.0.word.stamp())?)
+        ValueId::in_slot(&self.0)
     }
 }
 

@@ -102,6 +102,15 @@ impl<K> Shortcut<K> {
         Some(page)
     }
 
+    /// Prefetches what a search for the hash looks at, if there are so many pages that the directory is not in the cache
+    /// either. The two cache misses then overlap.
+    #[inline(always)]
+    pub(crate) fn prefetch(&self, hash: Hash) {
+        if self.depth >= DEPTH_MANY {
+            self.page(hash);
+        }
+    }
+
     #[inline(always)]
     fn entry(&self, index: usize) -> Option<NonNull<Page<K>>> {
         // SAFETY: if there are few pages, they have `1 << depth` entries, and the index has `depth` bits.

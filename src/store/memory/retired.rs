@@ -13,7 +13,10 @@ use crate::store::stripes::Stripes;
 use crate::sync::atomic::{AtomicPtr, AtomicU64, Ordering};
 use crate::sync::std_atomic;
 
-/// A batch has one page, and one more for this many cache lines that a scan reads.
+/// The pages of the smallest batch. Models and the stress build reuse each page as early as they can.
+const BATCH_MIN: usize =
+    if cfg!(any(leasehold_loom, leasehold_shuttle, leasehold_tiny)) { 1 } else { 4 };
+/// A batch has one more page for this many cache lines that a scan reads.
 const LINES_PER_PAGE: usize = 4;
 
 /// A lock-free list of retired pages. It is untyped, so that it is compiled once.
@@ -51,8 +54,11 @@ impl RetiredPages {
     pub(crate) fn reclaim(&self, stripes: &Stripes, reuse: &mut dyn FnMut(NonNull<()>)) {
         // 1. Decide whether to scan. Acquire: pairs with `retire`, for all pages below this number.
         let count = self.count.load(Ordering::Acquire);
-        let batch =
-            if cfg!(leasehold_loom) { 1 } else { 1 + stripes.scan_lines() / LINES_PER_PAGE };
+        let batch = if cfg!(leasehold_loom) {
+            1
+        } else {
+            BATCH_MIN + stripes.scan_lines() / LINES_PER_PAGE
+        };
         let claim = |scanned: u64| (count >= scanned + batch as u64).then_some(count);
         // Relaxed, both: this only keeps threads from scanning for the same batch.
         if self.scanned.fetch_update(Ordering::Relaxed, Ordering::Relaxed, claim).is_err() {

@@ -142,8 +142,9 @@ fn a_claim_raises_top_to_its_tick() {
 fn assert_look_ups_go_to_the_pages_in_use(capacity: usize, keys: u64) {
     let table = builder().shards(2).capacity(capacity).build().unwrap();
     let me = HolderId::new(1).unwrap();
-    let (engine, pinned) = (table.engine(), table.engine().pin());
+    let engine = table.engine();
     let pages = |key: u64| {
+        let pinned = engine.pin();
         let hash = Hash::of(&engine.hasher, &key);
         let in_use = engine.shard(hash).page(hash, &engine.limits, &pinned);
         (core::ptr::from_ref(engine.peek(hash)), core::ptr::from_ref(in_use))
