@@ -12,7 +12,7 @@ use crossbeam_utils::CachePadded;
 use super::state::CellState;
 use crate::engine::bound::ValueId;
 use crate::sync::atomic::{AtomicPtr, AtomicU64, Ordering};
-use crate::sync::thread_number;
+use crate::sync::lanes::Lanes;
 
 /// The number of cells in the first chunk. Each further chunk is as large as all before it, plus this.
 const FIRST_CHUNK: u64 = 16;
@@ -28,7 +28,7 @@ const _: () = assert!(CELLS_MAX <= NONE as u64);
 pub(super) struct Cells {
     layout: Layout,
     chunks: [AtomicPtr<u8>; CHUNKS],
-    /// Treiber stacks, among which threads choose by their number. A head is `[pops 32 | id 32]`, against ABA.
+    /// Treiber stacks, one for each lane. A head is `[pops 32 | id 32]`, against ABA.
     free: Box<[CachePadded<AtomicU64>]>,
     /// The number of cells that were ever used.
     used: CachePadded<AtomicU64>,
@@ -72,9 +72,9 @@ impl Cells {
     /// Takes a free cell: from the calling thread's list, or else from another one.
     #[inline]
     pub(super) fn reuse(&self) -> Option<ValueId> {
-        let own = thread_number::number();
+        let own = Lanes::SessionCells.current(self.free.len());
         let mask = self.free.len() - 1;
-        (0..=mask).find_map(|step| self.pop(&self.free[own.wrapping_add(step) & mask]))
+        (0..=mask).find_map(|step| self.pop(&self.free[(own + step) & mask]))
     }
 
     #[inline]
@@ -93,6 +93,7 @@ impl Cells {
             if list.compare_exchange(head, next, Ordering::Relaxed, Ordering::Relaxed).is_ok() {
                 return Some(id);
             }
+            Lanes::SessionCells.leave(self.free.len());
         }
     }
 
@@ -105,7 +106,7 @@ impl Cells {
     pub(super) unsafe fn recycle(&self, id: ValueId) {
         // SAFETY: an owner has its id from this arena.
         let state = unsafe { self.get(id).as_ref() };
-        let list = &self.free[thread_number::number() & (self.free.len() - 1)];
+        let list = &self.free[Lanes::SessionCells.current(self.free.len())];
         let push = |head: u64| {
             state.set_link(head as u32);
             Some(head >> 32 << 32 | u64::from(id.0))

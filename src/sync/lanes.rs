@@ -21,6 +21,7 @@ pub(crate) enum Lanes {
     Holders,
     RosterCaches,
     Outboxes,
+    SessionCells,
     /// The last one: `KINDS` counts up to it.
     ReadLeases,
 }
