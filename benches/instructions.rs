@@ -457,6 +457,15 @@ fn compare(compiler: &str, counts: &[(&str, u64)]) -> io::Result<bool> {
     Ok(within)
 }
 
+/// Counts an operation, five times if it uses a hash table whose random seed moves the count.
+fn median_count(name: &str) -> io::Result<u64> {
+    let is_seeded = name == "map_update" || name.starts_with("session_");
+    let runs = if is_seeded { 5 } else { 1 };
+    let mut counts = (0..runs).map(|_| count(name)).collect::<io::Result<Vec<_>>>()?;
+    counts.sort_unstable();
+    Ok(counts[runs / 2])
+}
+
 fn main() -> io::Result<ExitCode> {
     let arguments: Vec<String> = env::args().skip(1).filter(|it| it != "--bench").collect();
     let arguments: Vec<&str> = arguments.iter().map(String::as_str).collect();
@@ -470,7 +479,7 @@ fn main() -> io::Result<ExitCode> {
             println!("Nothing is counted without valgrind.");
         }
         [] | ["--check" | "--write"] => {
-            let counts = OPERATIONS.iter().map(|&(name, _)| Ok((name, count(name)?)));
+            let counts = OPERATIONS.iter().map(|&(name, _)| Ok((name, median_count(name)?)));
             let counts: Vec<_> = counts.collect::<io::Result<_>>()?;
             if arguments == ["--write"] {
                 write(&compiler()?, &counts)?;
