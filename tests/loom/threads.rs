@@ -23,6 +23,7 @@ fn threads_that_race_get_different_numbers() {
 }
 
 #[test]
+#[allow(clippy::arc_with_non_send_sync, reason = "loom checks the accesses to the cells")]
 fn the_next_owner_of_a_number_sees_the_last_ones_writes() {
     explore(3, &["reused", "not reused"], |outcomes| {
         let shared = Arc::new((NumberSet::default(), [(); 2].map(|()| UnsafeCell::new(()))));

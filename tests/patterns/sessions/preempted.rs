@@ -187,3 +187,31 @@ fn renewals_record_the_time_that_was_left() {
     let samples = sessions.stats().renewal_remaining;
     assert_eq!((samples.count(), samples.sum()), (3, 26 * SECOND));
 }
+
+/// The closure's own inserts replace the page in which its session was found.
+#[test]
+fn a_closure_renews_a_session_that_has_moved() {
+    let (sessions, clock, _) = stalling();
+    let renewed = sessions.with(&1, |session| {
+        for key in 2..5_000 {
+            sessions.try_insert(key, key, TTL).unwrap();
+        }
+        clock.advance(SECOND);
+        session.renew(TTL)
+    });
+    assert_eq!(renewed, Ok(Ok(())));
+    assert_eq!(sessions.remaining(&1), Some(TTL));
+}
+
+/// The key's next session has the slot of the closure's.
+#[test]
+fn a_closure_does_not_renew_its_successor() {
+    let (sessions, clock, _) = stalling();
+    let renewed = sessions.with(&1, |session| {
+        clock.advance(TTL);
+        sessions.try_insert(1, 8, SECOND).unwrap();
+        session.renew(TTL)
+    });
+    assert_eq!(renewed, Ok(Err(SessionError::Expired)));
+    assert_eq!(sessions.remaining(&1), Some(SECOND));
+}
