@@ -239,6 +239,7 @@ impl<K: Key> Blocked<K> {
     #[inline(never)]
     pub(crate) fn retry(self) -> Started<K> {
         let (holder, key) = self.into_parts();
+        // Also for a lock: `IS_LOCK` only skips steps that a lock does not need.
         start::<K, false>(holder, key)
     }
 

@@ -61,7 +61,7 @@ pub(crate) fn queue<K: Key>(
         return Err((blocked, why));
     };
 
-    // 2. End the occupant if it has expired, instead of waiting for the sweeper.
+    // 2. End the occupant if it has expired, instead of waiting for the sweeper. This also finds one that has just left.
     let ahead = occupant.ahead();
     if occupant.reclaim_if_due(ahead, blocked.now) == Standing::Left {
         return Err((blocked, NotQueued::NoOccupant));

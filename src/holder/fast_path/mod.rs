@@ -7,7 +7,7 @@
 //! | file | serves |
 //! |---|---|
 //! | `acquire` | a request for a free key |
-//! | `release` | a lease that no other thread has looked up. Any other ends in `state/tenure/end.rs` |
+//! | `release` | a valid, unwatched lease that was granted without waiting, and never looked up. Any other ends in `state/tenure/end.rs` |
 //! | `contention` | a request for a held key, until it has joined the queue |
 //! | `waiter` | that request from then on: it collects its lease, or leaves |
 //! | `rw_lock` | the readers and writers of a lock |

@@ -2,8 +2,8 @@
 //!
 //! A cell with a queue belongs to one key, and changes only under the queue's lock:
 //!
-//! 1. The first waiter [joins](CellQueue::join), and marks the lease as *waited*. From then on the lease cannot end, and
-//!    cannot be promoted, without the lock.
+//! 1. The first waiter [joins](CellQueue::join), and marks the lease as *waited*. From then on the lease cannot leave
+//!    the index, or be promoted, without the lock.
 //! 2. The thread that ends the lease [hands the cell over](CellQueue::hand_over): it points the cell to the first waiter,
 //!    which is the *heir* now, and wakes it. The cell is never empty in between, so no request passes the queue.
 //! 3. The heir [collects](CellQueue::collect) its lease, and draws its token. An heir that leaves, or is not polled for a term,

@@ -349,7 +349,7 @@ impl<T: Pooled> Roster<T> {
             // Release: pairs with `hinted`.
             self.hint.store(ptr::from_ref(slot).cast_mut(), Ordering::Release);
         }
-        // Release: pairs with `Slot::claim`.
+        // Release: pairs with `RosterSlot::claim`.
         slot.header.store((index as u64) << HIGH | FREE, Ordering::Release);
     }
 

@@ -8,8 +8,8 @@
 //!
 //! | the lease | steps 1 to 3 | step 4 |
 //! |---|---|---|
-//! | was never looked up by another thread | none: `fast_path/release.rs` frees its slot instead | clears the cell |
-//! | is valid, and nothing watches it | [`try_end_unwatched`](Tenure::try_end_unwatched), one CAS | [`release_at`](Tenure::release_at) |
+//! | is valid and unwatched, was not handed over, and was never looked up | none: `fast_path/release.rs` frees its slot instead | clears the cell |
+//! | is any other valid one that nothing watches | [`try_end_unwatched`](Tenure::try_end_unwatched), one CAS | [`release_at`](Tenure::release_at) |
 //! | any other | [`end`](Tenure::end) | [`release`](Tenure::release) |
 
 use core::mem;
@@ -209,7 +209,7 @@ impl<K: Key> Tenure<K> {
             self.holder.leases.queue_of(lease.cell).hand_over(lease, ending, now())
         } else {
             // This CAS races with that of a first waiter, in `ShortLease::mark_waited`. If it wins, the waiter does not
-            // queue, and finds the key free. If it loses, the next attempt takes the branch above.
+            // queue, and finds the key free. If it loses, `end_in_index` tries again, and takes the branch above.
             lease.end(ending)
         }
     }
