@@ -21,6 +21,8 @@ use leasehold::table::Causes;
 const PAGE: usize = 64 + (24 + size_of::<Odd>()) * SLOTS as usize;
 /// The first key of the churn. The tests watch smaller ones.
 const CHURNED: u64 = 1000;
+/// After so many replacements, a page that no thread protects has been reused. Pages are reclaimed in batches.
+const UNTIL_REUSE: u64 = 16;
 
 /// A table whose one page is replaced again and again.
 struct Scene {
@@ -148,7 +150,7 @@ fn inv_41_a_stopped_lookup_holds_back_its_page_and_no_other() {
     let ending = cfg!(target_os = "linux").then_some(When::Ending);
     for when in [When::Running].into_iter().chain(ending) {
         let scene = Scene::new();
-        scene.churn(4);
+        scene.churn(UNTIL_REUSE);
         let stopped = stop_in_a_lookup(&scene, 1, when);
         assert_churn_is_flat(&scene, 4);
         assert!(!scene.has_dropped(1), "the stopped thread is comparing that key");
@@ -165,7 +167,7 @@ fn inv_41_a_stopped_insertion_or_replacement_holds_back_a_few_pages() {
     own_process!();
     for op in [Op::Clone, Op::Drop] {
         let scene = Scene::new();
-        scene.churn(4);
+        scene.churn(UNTIL_REUSE);
         let other = scene.clone();
         let stopped = Stopped::at(op, When::Running, move || {
             for id in 0..2 * SLOTS {
@@ -202,7 +204,7 @@ fn inv_41_many_stopped_threads_hold_back_a_page_each() {
 fn a_key_whose_eq_calls_the_table_keeps_every_outer_page() {
     const DEPTH: u64 = 10;
     fn descend(scene: Arc<Scene>, level: u64) {
-        scene.churn(4);
+        scene.churn(UNTIL_REUSE);
         assert!((0..level).all(|outer| !scene.has_dropped(outer)));
         if level < DEPTH {
             let key = scene.insert(level);
@@ -210,7 +212,7 @@ fn a_key_whose_eq_calls_the_table_keeps_every_outer_page() {
             meanwhile(Op::Eq, move || descend(inner, level + 1));
             assert!(scene.table.inspect(key).is_none());
             // The inner calls have ended their own protections, and no other.
-            scene.churn(4);
+            scene.churn(UNTIL_REUSE);
             assert!((0..level).all(|outer| !scene.has_dropped(outer)));
         }
     }
@@ -228,7 +230,7 @@ fn a_key_whose_eq_panics_leaves_no_page_protected() {
     let key = scene.insert(1);
     meanwhile(Op::Eq, || planned_panic());
     assert!(catch_unwind(AssertUnwindSafe(|| scene.table.inspect(key))).is_err());
-    scene.churn(4);
+    scene.churn(UNTIL_REUSE);
     assert!(scene.has_dropped(1));
 }
 
@@ -238,7 +240,7 @@ fn a_key_whose_eq_panics_leaves_no_page_protected() {
 fn a_fork_during_a_lookup_costs_the_child_one_page() {
     own_process!();
     let scene = Scene::new();
-    scene.churn(4);
+    scene.churn(UNTIL_REUSE);
     let stopped = stop_in_a_lookup(&scene, 1, When::Running);
     assert!(super::fork::succeeds_in_child(|| {
         assert_churn_is_flat(&scene, 4);
@@ -252,7 +254,7 @@ fn a_fork_during_a_lookup_costs_the_child_one_page() {
 fn an_epoch_guard_of_other_code_holds_back_nothing() {
     own_process!();
     let scene = Scene::new();
-    scene.churn(4);
+    scene.churn(UNTIL_REUSE);
     let _guard = crossbeam_epoch::pin();
     assert_churn_is_flat(&scene, 2);
 }
@@ -264,7 +266,7 @@ fn readers_are_woken_under_no_pin() {
     struct Reader(Arc<Scene>, Mutex<Vec<bool>>);
     impl Wake for Reader {
         fn wake(self: Arc<Self>) {
-            self.0.churn(4);
+            self.0.churn(UNTIL_REUSE);
             self.1.lock().unwrap().push(self.0.has_dropped(CHURNED - 1));
         }
     }

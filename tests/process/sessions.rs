@@ -78,8 +78,8 @@ fn clients_that_come_back_without_keeping_a_session_use_no_memory() {
     for max_capacity in [0, 1] {
         let (sessions, _) = by_hand::<u64>(max_capacity);
         let before = resident_kib();
-        for key in (0..4).flat_map(|batch| [batch; 3]).flat_map(|it| it * 20_000..(it + 1) * 20_000)
-        {
+        // Each client comes three times, so returning keys never stop arriving.
+        for key in (0..80_000).flat_map(|it| [it, it + 5_000, it + 10_000]) {
             let removed = sessions.try_insert(key, 0, TTL).map(|it| sessions.remove(&key, it));
             assert_eq!(removed.is_ok(), max_capacity == 1);
         }
