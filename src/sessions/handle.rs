@@ -97,7 +97,10 @@ impl<K: Key, V: Send + 'static> Sessions<K, V> {
         // Without a sweeper, calls still find expired sessions. The next insert tries to start it again.
         shared.ensure_sweeper();
         let mut value = Some(value);
-        match start::try_start(shared, hash, &key, &mut value, shared.ticks(ttl)) {
+        let started = start::try_start(shared, hash, &key, &mut value, shared.ticks(ttl));
+        // Before the error has the value: a return value leaks if a local's destructor panics.
+        drop(key);
+        match started {
             Ok(token) => Ok(shared.token(token)),
             Err(why) => {
                 Err(start::reject(shared, why, value.expect("a failed insert has its value")))
@@ -119,6 +122,7 @@ impl<K: Key, V: Send + 'static> Sessions<K, V> {
     /// capacity: calls that need the value wait, `contains_key` returns `false`, and `try_insert` fails.
     ///
     /// If `act` outlasts the TTL, it loses the key, and the value that it leaves arrives as an [expiry](Self::expired).
+    /// So it does if it takes more than 13 days to create a value.
     ///
     /// # Errors
     ///

@@ -72,7 +72,10 @@ impl<'a, K: Key, V: Send + 'static> Insert<'a, K, V> {
     /// [`InsertError`], with the value: the timeout has passed, or there is no room.
     pub fn wait(mut self) -> Result<SessionToken, InsertError<V>> {
         let deadline = self.timeout.take_deadline();
-        block_until(Pin::new(&mut self), deadline).unwrap_or_else(|| self.give_up())
+        let inserted = block_until(Pin::new(&mut self), deadline).unwrap_or_else(|| self.give_up());
+        // An error has the value, and a return value leaks if the key's destructor panics.
+        drop(self);
+        inserted
     }
 
     fn take_value(&mut self) -> V {

@@ -5,6 +5,7 @@
 use core::alloc::Layout;
 use core::marker::PhantomData;
 use core::ptr::NonNull;
+use core::time::Duration;
 
 use super::cells::Cells;
 use super::state::{CellState, Snapshot};
@@ -15,6 +16,9 @@ use crate::sync::{Lock, UnsafeCell};
 
 /// Larger values are boxed. Cells are reused but never freed, so this bounds what stays after a peak.
 const INLINE_MAX: usize = 72;
+/// How often a thread that waits for a closure checks the deadline itself. There may be no sweeper, or the thread may be
+/// blocking the runtime that sweeps.
+const RECHECK: Duration = Duration::from_millis(100);
 
 #[repr(C)]
 struct Layered<T> {
@@ -225,7 +229,7 @@ impl Waiters {
         let this = thread::current().id();
         let is_listed = self.0.lock().iter().any(|(_, waiter)| waiter.id() == this);
         if is_listed {
-            thread::park();
+            thread::park_timeout(RECHECK);
         }
     }
 

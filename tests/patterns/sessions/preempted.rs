@@ -1,5 +1,6 @@
 //! Calls that are preempted or overtaken at the worst moment, and inserts that are rejected.
 
+use std::panic::{AssertUnwindSafe, catch_unwind};
 use std::sync::{Arc, Mutex};
 use std::task::{Context, Poll, Wake, Waker};
 use std::thread;
@@ -7,12 +8,13 @@ use std::time::Duration;
 
 use leasehold::Sessions;
 use leasehold::clock::ManualClock;
-use leasehold::sessions::{InsertError, SessionError, SessionToken, TryInsertError};
+use leasehold::sessions::{InsertError, Session, SessionError, SessionToken, TryInsertError};
 
 use super::stall::{Stalling, stall};
 use super::{LONG, by_hand};
 use crate::support::Task;
 use crate::support::channel::channel;
+use crate::support::keys::{Census, Odd, Op, meanwhile, planned_panic};
 use crate::support::schedules::repeats;
 use crate::support::threads::spawn_in;
 
@@ -214,4 +216,37 @@ fn a_closure_does_not_renew_its_successor() {
     });
     assert_eq!(renewed, Ok(Err(SessionError::Expired)));
     assert_eq!(sessions.remaining(&1), Some(SECOND));
+}
+
+#[test]
+fn a_call_that_waits_for_a_closure_notices_the_deadline_without_a_sweeper() {
+    let (sessions, clock) = by_hand::<u64>();
+    sessions.try_insert(1, 7, TTL).unwrap();
+    let (done, has_returned) = channel();
+    thread::scope(|scope| {
+        let hang = |_: Session<'_, _, _>| {
+            spawn_in(scope, || done.send(sessions.get(&1)));
+            // The test passes however long this takes. It only lets the other thread park first.
+            thread::sleep(Duration::from_millis(50));
+            clock.advance(TTL);
+            has_returned.recv_timeout(LONG).ok()
+        };
+        assert_eq!(sessions.with(&1, hang), Ok(Some(None)));
+    });
+}
+
+#[test]
+fn a_rejected_value_is_dropped_if_its_key_panics_in_drop() {
+    let census = Census::new();
+    let sessions = Sessions::<Odd, Arc<()>>::builder().max_capacity(0).sweep_by_hand().build();
+    let value = Arc::new(());
+    let inserts: [&dyn Fn(Odd); 2] =
+        [&|key| drop(sessions.try_insert(key, value.clone(), TTL)), &|key| {
+            drop(sessions.insert(key, value.clone(), TTL).wait())
+        }];
+    for insert in inserts {
+        meanwhile(Op::Drop, || planned_panic());
+        assert!(catch_unwind(AssertUnwindSafe(|| insert(Odd::new(1, &census)))).is_err());
+        assert_eq!(Arc::strong_count(&value), 1);
+    }
 }
