@@ -28,10 +28,40 @@ fn value_of(entry: *mut ()) -> Option<NonNull<()>> {
     (entry.addr() > SEALED.addr()).then(|| unsafe { NonNull::new_unchecked(entry) })
 }
 
+/// The entries of one cache line. A model has few threads, and must still replace an index.
+const PER_LINE: usize =
+    if cfg!(any(leasehold_loom, leasehold_shuttle)) { 1 } else { 64 / size_of::<usize>() };
+
+#[cfg_attr(not(any(leasehold_loom, leasehold_shuttle)), repr(align(64)))]
+#[repr(C)]
+struct Line([AtomicPtr<()>; PER_LINE]);
+
+const _: () = assert!(size_of::<Line>() == PER_LINE * size_of::<AtomicPtr<()>>());
+
+/// Every request reads an index, so it shares no cache line with other allocations, which threads may write.
+#[repr(align(64))]
 struct Index {
-    entries: Box<[AtomicPtr<()>]>,
+    lines: Box<[Line]>,
+    /// The number of entries in `lines`.
+    len: usize,
     /// The index that this one replaced, or null.
     previous: *mut Index,
+}
+
+impl Index {
+    /// Makes an index of `lines` cache lines, whose first entries are `values`.
+    fn new(lines: usize, values: &[*mut ()], previous: *mut Self) -> *mut Self {
+        let entry = |number: usize| AtomicPtr::new(*values.get(number).unwrap_or(&ptr::null_mut()));
+        let line = |line| Line(core::array::from_fn(|at| entry(line * PER_LINE + at)));
+        let index = Self { lines: (0..lines).map(line).collect(), len: lines * PER_LINE, previous };
+        Box::into_raw(Box::new(index))
+    }
+
+    #[inline(always)]
+    fn entries(&self) -> &[AtomicPtr<()>] {
+        // SAFETY: a line is an array of entries without padding, and the lines have `len` in all.
+        unsafe { core::slice::from_raw_parts(self.lines.as_ptr().cast(), self.len) }
+    }
 }
 
 /// A lazily created `T` for each thread. Every thread may read all values.
@@ -93,7 +123,7 @@ impl<T> PerThread<T> {
 
     /// Calls `visit` with every value, also those of threads that have ended.
     pub(crate) fn for_each<'a>(&'a self, mut visit: impl FnMut(&'a T)) {
-        for entry in &self.values.index().entries {
+        for entry in self.values.index().entries() {
             // Acquire: pairs with the CAS in `install`, so that the value is initialised.
             if let Some(value) = value_of(entry.load(Ordering::Acquire)) {
                 // SAFETY: as in `get`.
@@ -104,19 +134,19 @@ impl<T> PerThread<T> {
 
     /// Returns about how many cache lines [`for_each`](Self::for_each) reads, if it reads one of each value.
     pub(crate) fn lines(&self) -> usize {
-        self.values.count() + size_of_val(&*self.values.index().entries) / 64
+        self.values.count() + size_of_val(self.values.index().entries()) / 64
     }
 
     /// Returns the heap memory in use, in bytes.
     pub(crate) fn bytes(&self) -> usize {
         // The old indexes together take at most as much as the newest.
-        self.values.count() * size_of::<T>() + 2 * size_of_val(&*self.values.index().entries)
+        self.values.count() * size_of::<T>() + 2 * size_of_val(self.values.index().entries())
     }
 }
 
 impl<T> Drop for PerThread<T> {
     fn drop(&mut self) {
-        for entry in &self.values.index().entries {
+        for entry in self.values.index().entries() {
             // Relaxed: dropping comes after all that other threads did.
             if let Some(value) = value_of(entry.load(Ordering::Relaxed)) {
                 // SAFETY: it is a box of `create`, which the newest index has once.
@@ -135,8 +165,8 @@ struct Untyped {
 
 impl Untyped {
     fn new() -> Self {
-        let empty = Index { entries: Box::default(), previous: ptr::null_mut() };
-        Self { newest: AtomicPtr::new(Box::into_raw(Box::new(empty))), count: AtomicU64::new(0) }
+        let empty = Index::new(0, &[], ptr::null_mut());
+        Self { newest: AtomicPtr::new(empty), count: AtomicU64::new(0) }
     }
 
     #[inline(always)]
@@ -149,7 +179,7 @@ impl Untyped {
     #[inline(always)]
     fn get(&self, number: usize) -> Option<NonNull<()>> {
         // Relaxed: this thread or an earlier owner of its number created the value.
-        value_of(self.index().entries.get(number)?.load(Ordering::Relaxed))
+        value_of(self.index().entries().get(number)?.load(Ordering::Relaxed))
     }
 
     fn count(&self) -> usize {
@@ -164,7 +194,7 @@ impl Untyped {
             let newest = self.newest.load(Ordering::Acquire);
             // SAFETY: indexes are freed with `self`.
             let index = unsafe { &*newest };
-            let is_installed = index.entries.get(number).is_some_and(|entry| {
+            let is_installed = index.entries().get(number).is_some_and(|entry| {
                 // SeqCst: a thread that scans after a fence finds the value if it can find a later sequentially
                 // consistent store to it. Relaxed on failure: the entry is sealed, which hands nothing over.
                 entry
@@ -184,10 +214,10 @@ impl Untyped {
     fn grow(&self, previous: *mut Index, number: usize) {
         // SAFETY: it was the newest index, and indexes are freed with `self`.
         let old = unsafe { &*previous };
-        let len = (number + 1).next_power_of_two().max(2 * old.entries.len());
-        let mut entries = Vec::with_capacity(len);
+        let lines = (number / PER_LINE + 1).next_power_of_two().max(2 * old.lines.len());
+        let mut values = Vec::with_capacity(old.len);
         // 1. Seal the empty entries, and copy the others.
-        for entry in &old.entries {
+        for entry in old.entries() {
             // Acquire, both: the new index hands on the value that this finds.
             let sealed = entry.compare_exchange(
                 ptr::null_mut(),
@@ -196,11 +226,10 @@ impl Untyped {
                 Ordering::Acquire,
             );
             let value = sealed.err().and_then(value_of);
-            entries.push(AtomicPtr::new(value.map_or(ptr::null_mut(), NonNull::as_ptr)));
+            values.push(value.map_or(ptr::null_mut(), NonNull::as_ptr));
         }
-        entries.resize_with(len, || AtomicPtr::new(ptr::null_mut()));
         // 2. Publish the copy.
-        let new = Box::into_raw(Box::new(Index { entries: entries.into(), previous }));
+        let new = Index::new(lines, &values, previous);
         // SeqCst: as in `install`; it also releases the copy. Relaxed on failure: the caller loads the newest index.
         let published =
             self.newest.compare_exchange(previous, new, Ordering::SeqCst, Ordering::Relaxed);
