@@ -19,16 +19,55 @@ const FIRST_CHUNK: u64 = 16;
 const CHUNKS: usize = if cfg!(any(leasehold_loom, leasehold_shuttle)) { 1 } else { 28 };
 /// The number of cells in all chunks. The ids above it are unused.
 const CELLS_MAX: u64 = (FIRST_CHUNK << CHUNKS) - FIRST_CHUNK;
-/// Ends a free list.
-const NONE: u32 = u32::MAX;
+/// New cells come in runs of this many, which fill whole cache lines. So each thread starts with lines of its own.
+const RUN: u32 = if cfg!(any(leasehold_loom, leasehold_shuttle)) { 1 } else { 8 };
+const LINE: usize = 64;
 
-const _: () = assert!(CELLS_MAX <= NONE as u64);
+const _: () = assert!(CELLS_MAX <= u32::MAX as u64 && FIRST_CHUNK % RUN as u64 == 0);
+
+/// The head of a free list: `[pops 28 | length 4 | id 32]`. The count of pops prevents ABA, and the length saturates.
+///
+/// A free cell's *link* is the length and the id that the head had before that cell was pushed.
+#[derive(Clone, Copy)]
+struct Head(u64);
+
+impl Head {
+    const LENGTH_SHIFT: u32 = 32;
+    const LENGTH_MAX: u64 = 15;
+    const POP: u64 = (Self::LENGTH_MAX + 1) << Self::LENGTH_SHIFT;
+
+    #[inline]
+    fn top(self) -> ValueId {
+        ValueId(self.0 as u32)
+    }
+
+    #[inline]
+    fn link(self) -> u64 {
+        self.0 % Self::POP
+    }
+
+    #[inline]
+    fn length(self) -> u64 {
+        self.link() >> Self::LENGTH_SHIFT
+    }
+
+    #[inline]
+    fn pushed(self, id: ValueId) -> Self {
+        let length = (self.length() + 1).min(Self::LENGTH_MAX);
+        Self((self.0 - self.link()) | length << Self::LENGTH_SHIFT | u64::from(id.0))
+    }
+
+    #[inline]
+    fn popped(self, link: u64) -> Self {
+        Self((self.0 - self.link()).wrapping_add(Self::POP) | (link % Self::POP))
+    }
+}
 
 /// An arena of cells with one layout. Each begins with a [`CellState`].
 pub(super) struct Cells {
     layout: Layout,
     chunks: [AtomicPtr<u8>; CHUNKS],
-    /// Treiber stacks, one for each lane. A head is `[pops 32 | id 32]`, against ABA.
+    /// Treiber stacks, one for each lane. Each word is a [`Head`].
     free: Box<[CachePadded<AtomicU64>]>,
     /// The number of cells that were ever used.
     used: CachePadded<AtomicU64>,
@@ -48,7 +87,7 @@ impl Cells {
         Self {
             layout,
             chunks: core::array::from_fn(|_| AtomicPtr::new(ptr::null_mut())),
-            free: (0..lists).map(|_| AtomicU64::new(NONE.into()).into()).collect(),
+            free: (0..lists).map(|_| AtomicU64::new(0).into()).collect(),
             used: AtomicU64::new(0).into(),
         }
     }
@@ -70,27 +109,33 @@ impl Cells {
     }
 
     /// Takes a free cell: from the calling thread's list, or else from another one.
+    ///
+    /// Other lists keep one run of cells. Otherwise threads that open and close sessions in turn would pass a few cells
+    /// around, and all write their cache lines.
     #[inline]
     pub(super) fn reuse(&self) -> Option<ValueId> {
         let own = Lanes::SessionCells.current(self.free.len());
         let mask = self.free.len() - 1;
-        (0..=mask).find_map(|step| self.pop(&self.free[(own + step) & mask]))
+        (0..=mask).find_map(|step| {
+            let kept = if step == 0 { 0 } else { RUN };
+            self.pop(&self.free[(own + step) & mask], kept)
+        })
     }
 
+    /// Takes a cell off a list that has more than `kept`.
     #[inline]
-    fn pop(&self, list: &AtomicU64) -> Option<ValueId> {
+    fn pop(&self, list: &AtomicU64, kept: u32) -> Option<ValueId> {
         loop {
             // Acquire: pairs with `recycle`, and hands over the cell with its link.
-            let head = list.load(Ordering::Acquire);
-            let id = ValueId(head as u32);
-            if id.0 == NONE {
+            let head = Head(list.load(Ordering::Acquire));
+            if head.length() <= u64::from(kept) {
                 return None;
             }
+            let id = head.top();
             // SAFETY: only ids of this arena are recycled. If another thread has taken the cell, the CAS fails.
-            let link = unsafe { self.get(id).as_ref() }.link();
-            let next = (head >> 32).wrapping_add(1) << 32 | u64::from(link);
+            let next = head.popped(unsafe { self.get(id).as_ref() }.link());
             // Relaxed, both: the load has acquired the cell, and a CAS continues the releases of the cells below.
-            if list.compare_exchange(head, next, Ordering::Relaxed, Ordering::Relaxed).is_ok() {
+            if list.compare_exchange(head.0, next.0, Ordering::Relaxed, Ordering::Relaxed).is_ok() {
                 return Some(id);
             }
             Lanes::SessionCells.leave(self.free.len());
@@ -108,18 +153,18 @@ impl Cells {
         let state = unsafe { self.get(id).as_ref() };
         let list = &self.free[Lanes::SessionCells.current(self.free.len())];
         let push = |head: u64| {
-            state.set_link(head as u32);
-            Some(head >> 32 << 32 | u64::from(id.0))
+            state.set_link(Head(head).link());
+            Some(Head(head).pushed(id).0)
         };
         // Release: hands the cell to `pop`. Relaxed on failure: the head is only linked.
         _ = list.fetch_update(Ordering::Release, Ordering::Relaxed, push);
     }
 
-    /// Returns a cell that was never used. The caller initialises it.
+    /// Returns a run of cells that were never used. The caller initialises them.
     #[cold]
-    pub(super) fn grow(&self) -> ValueId {
+    pub(super) fn grow(&self) -> impl DoubleEndedIterator<Item = ValueId> + use<> {
         // Relaxed: each call gets another number.
-        let number = self.used.fetch_add(1, Ordering::Relaxed);
+        let number = self.used.fetch_add(RUN.into(), Ordering::Relaxed);
         if number >= CELLS_MAX {
             // A panic would leave a cell counted that has no memory.
             handle_alloc_error(self.layout);
@@ -146,13 +191,13 @@ impl Cells {
                 unsafe { dealloc(new, layout) };
             }
         }
-        id
+        (id.0..id.0 + RUN).map(ValueId)
     }
 
     fn chunk_layout(&self, chunk: usize) -> Layout {
         let bytes = usize::try_from((FIRST_CHUNK << chunk) * self.layout.size() as u64).ok();
-        let layout =
-            bytes.and_then(|bytes| Layout::from_size_align(bytes, self.layout.align()).ok());
+        let layout = bytes
+            .and_then(|bytes| Layout::from_size_align(bytes, self.layout.align().max(LINE)).ok());
         layout.unwrap_or_else(|| handle_alloc_error(self.layout))
     }
 
@@ -173,5 +218,28 @@ impl Drop for Cells {
                 unsafe { dealloc(start, self.chunk_layout(chunk)) };
             }
         }
+    }
+}
+
+#[cfg(all(test, not(any(leasehold_loom, leasehold_shuttle))))]
+mod tests {
+    use super::*;
+
+    /// The list is longer than its head can count.
+    #[test]
+    fn another_lane_takes_all_of_a_list_but_one_run() {
+        let cells = Cells::new(Layout::new::<CellState>(), 2);
+        for id in (0..5).flat_map(|_| cells.grow()) {
+            // SAFETY: the cell is new, and has that layout.
+            unsafe {
+                cells.get(id).write(CellState::owned());
+                cells.recycle(id);
+            }
+        }
+        let take_all = || Vec::from_iter(core::iter::from_fn(|| cells.reuse()).map(|id| id.0));
+        Lanes::SessionCells.leave(2);
+        assert_eq!(take_all(), Vec::from_iter((RUN..5 * RUN).rev()));
+        Lanes::SessionCells.leave(2);
+        assert_eq!(take_all(), Vec::from_iter((0..RUN).rev()));
     }
 }

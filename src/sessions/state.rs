@@ -155,16 +155,16 @@ impl CellState {
         self.0.fetch_update(Ordering::Relaxed, Ordering::Relaxed, mark).ok().map(Snapshot)
     }
 
-    /// Stores the next cell of a free list.
+    /// Stores the link to the next cell of a free list.
     #[inline(always)]
-    pub(super) fn set_link(&self, next: u32) {
+    pub(super) fn set_link(&self, link: u64) {
         // Relaxed: the CAS of the list's head releases it.
-        self.0.store(u64::from(next) << LINK_SHIFT | BUSY | ENDED, Ordering::Relaxed);
+        self.0.store(link << LINK_SHIFT | BUSY | ENDED, Ordering::Relaxed);
     }
 
-    /// Returns the next cell of a free list. The result is arbitrary if the cell is not free.
+    /// Returns the link to the next cell of a free list. The result is arbitrary if the cell is not free.
     #[inline(always)]
-    pub(super) fn link(&self) -> u32 {
-        (self.load().0 >> LINK_SHIFT) as u32
+    pub(super) fn link(&self) -> u64 {
+        self.load().0 >> LINK_SHIFT
     }
 }

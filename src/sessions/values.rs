@@ -127,9 +127,27 @@ impl<V> Values<V> {
     }
 
     fn allocate_new(&self) -> Cell<'_, V> {
-        let id = self.cells.grow();
+        let mut run = self.cells.grow();
+        let first = run.next().expect("a run has a cell");
+        // SAFETY: the cells are new, and this thread owns them.
+        unsafe {
+            // In reverse, so that they are taken in the order of their addresses.
+            for id in run.rev() {
+                self.initialise(id);
+                self.cells.recycle(id);
+            }
+            self.initialise(first)
+        }
+    }
+
+    /// Makes a cell empty and owned.
+    ///
+    /// # Safety
+    ///
+    /// The cell was never used, and no other thread has its id.
+    unsafe fn initialise(&self, id: ValueId) -> Cell<'_, V> {
         let state = CellState::owned();
-        // SAFETY: no other thread has the id, and the memory has the layout that `IS_BOXED` selects.
+        // SAFETY: the access is exclusive by the contract, and the memory has the layout that `IS_BOXED` selects.
         unsafe {
             let start = self.cells.get(id);
             if Self::IS_BOXED {
