@@ -106,7 +106,7 @@ impl<K> Arena<K> {
 
     /// Returns the memory that is allocated for pages, in bytes.
     pub(crate) fn bytes(&self) -> u64 {
-        // Relaxed: no decision depends on this figure.
+        // Relaxed: only metrics and the size of a batch depend on it.
         self.bytes.load(Ordering::Relaxed)
     }
 
@@ -165,7 +165,10 @@ impl<K> Arena<K> {
 
     /// Moves unprotected retired pages to the stack, if enough have gathered, and takes one.
     fn reclaim(&self, stripes: &Stripes, pinned: &Pinned) -> Option<NonNull<Page<K>>> {
-        self.retired.reclaim(stripes, &mut |page| self.push(page.cast()));
+        // A model's batch is always one page.
+        let bytes = if cfg!(leasehold_loom) { 0 } else { self.bytes() };
+        let pages = (bytes / size_of::<Page<K>>() as u64) as usize;
+        self.retired.reclaim(stripes, pages, &mut |page| self.push(page.cast()));
         self.pop(pinned)
     }
 
@@ -275,7 +278,7 @@ impl<K> Arena<K> {
             Ordering::Relaxed,
         );
         if linked.is_ok() {
-            // Relaxed: no decision depends on this figure.
+            // Relaxed: as in `bytes`.
             self.bytes.fetch_add(bytes, Ordering::Relaxed);
         } else {
             // SAFETY: the chunk was not linked, so no other thread has it.

@@ -13,11 +13,11 @@ use crate::store::stripes::Stripes;
 use crate::sync::atomic::{AtomicPtr, AtomicU64, Ordering};
 use crate::sync::std_atomic;
 
-/// The pages of the smallest batch. Models and the stress build reuse each page as early as they can.
-const BATCH_MIN: usize =
-    if cfg!(any(leasehold_loom, leasehold_shuttle, leasehold_tiny)) { 1 } else { 4 };
-/// A batch has one more page for this many cache lines that a scan reads.
+/// A batch has one page, and one more for this many cache lines that a scan reads.
 const LINES_PER_PAGE: usize = 4;
+/// It also has a quarter of the arena's pages, up to this many, to spread the fixed cost of a scan. Models and the stress
+/// build reuse each page as early as they can.
+const EXTRA_MAX: usize = if cfg!(any(leasehold_shuttle, leasehold_tiny)) { 0 } else { 3 };
 
 /// A lock-free list of retired pages. It is untyped, so that it is compiled once.
 pub(crate) struct RetiredPages {
@@ -50,14 +50,20 @@ impl RetiredPages {
         unsafe { self.push(node, node) };
     }
 
-    /// Passes the pages that no thread protects to `reuse`, if a batch has been retired since the last scan.
-    pub(crate) fn reclaim(&self, stripes: &Stripes, reuse: &mut dyn FnMut(NonNull<()>)) {
+    /// Passes the pages that no thread protects to `reuse`, if a batch has been retired since the last scan. The
+    /// arena has `pages` in all.
+    pub(crate) fn reclaim(
+        &self,
+        stripes: &Stripes,
+        pages: usize,
+        reuse: &mut dyn FnMut(NonNull<()>),
+    ) {
         // 1. Decide whether to scan. Acquire: pairs with `retire`, for all pages below this number.
         let count = self.count.load(Ordering::Acquire);
         let batch = if cfg!(leasehold_loom) {
             1
         } else {
-            BATCH_MIN + stripes.scan_lines() / LINES_PER_PAGE
+            1 + stripes.scan_lines() / LINES_PER_PAGE + (pages / 4).min(EXTRA_MAX)
         };
         let claim = |scanned: u64| (count >= scanned + batch as u64).then_some(count);
         // Relaxed, both: this only keeps threads from scanning for the same batch.
