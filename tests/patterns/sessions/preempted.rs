@@ -240,11 +240,9 @@ fn a_rejected_value_is_dropped_if_its_key_panics_in_drop() {
     let census = Census::new();
     let sessions = Sessions::<Odd, Arc<()>>::builder().max_capacity(0).sweep_by_hand().build();
     let value = Arc::new(());
-    let inserts: [&dyn Fn(Odd); 2] =
-        [&|key| drop(sessions.try_insert(key, value.clone(), TTL)), &|key| {
-            drop(sessions.insert(key, value.clone(), TTL).wait())
-        }];
-    for insert in inserts {
+    let try_insert = |key| drop(sessions.try_insert(key, value.clone(), TTL));
+    let wait = |key| drop(sessions.insert(key, value.clone(), TTL).wait());
+    for insert in [&try_insert as &dyn Fn(Odd), &wait] {
         meanwhile(Op::Drop, || planned_panic());
         assert!(catch_unwind(AssertUnwindSafe(|| insert(Odd::new(1, &census)))).is_err());
         assert_eq!(Arc::strong_count(&value), 1);
