@@ -60,6 +60,7 @@ impl RetiredPages {
     ) {
         // 1. Decide whether to scan. Acquire: pairs with `retire`, for all pages below this number.
         let count = self.count.load(Ordering::Acquire);
+        #[allow(clippy::unnecessary_min_or_max, reason = "the limit is zero only in some builds")]
         let batch = if cfg!(leasehold_loom) {
             1
         } else {
