@@ -18,9 +18,12 @@ const DAY: Duration = Duration::from_secs(86_400);
 fn scan<K: Key, S: BuildHasher + Send + Sync + 'static>(
     leases: &Leases<K>,
     (table, clock): (&LeaseTable<K, S, ManualClock>, &ManualClock),
-    unused: K,
+    unused: [K; 2],
 ) {
-    drop(leases.holder("brief", 8 * TICK).acquire(unused).wait().unwrap());
+    // Two keys, as one that has the bucket and the tag of a held key uses the table, and asks for no scan.
+    for key in unused {
+        drop(leases.holder("brief", 8 * TICK).acquire(key).wait().unwrap());
+    }
     clock.advance(SCAN);
     while table.sweep(100).unwrap().more {}
 }
@@ -45,11 +48,11 @@ fn a_promoted_lease_keeps_its_token_and_deadline() {
     let world = World::new();
     let lease = world.acquire("ann", 1);
     let token = lease.token();
-    scan(&world.leases, (&world.table, &world.clock), 9);
+    scan(&world.leases, (&world.table, &world.clock), [9, 8]);
     assert!(world.table.is_empty(), "it is young");
     let age = 3 * TERM / 4;
     world.clock.advance(age - 2 * SCAN);
-    scan(&world.leases, (&world.table, &world.clock), 9);
+    scan(&world.leases, (&world.table, &world.clock), [9, 8]);
     let mut next = Task::waiting(world.holder("bob").acquire(1));
     assert_eq!(world.table.inspect(&1).unwrap().remaining, RECLAIMED - age);
     assert_eq!((lease.check(), lease.remaining()), (Ok(token), LIMIT - age));
@@ -68,7 +71,7 @@ fn tokens_rise_and_the_fast_path_returns_after_contention() {
         let first = world.acquire("ann", 1);
         assert!(world.table.is_empty(), "after {waiters} waiters");
         world.clock.advance(3 * TERM / 4);
-        scan(&world.leases, (&world.table, &world.clock), 9);
+        scan(&world.leases, (&world.table, &world.clock), [9, 8]);
         assert!(!world.table.is_empty());
         let queue: Vec<_> =
             (0..waiters).map(|_| Task::waiting(world.holder("bob").acquire(1))).collect();
@@ -114,7 +117,7 @@ fn a_promotion_keeps_an_expiry_and_a_revocation() {
     drop(world.leases.revoke(2, 2 * TERM));
     world.clock.advance(LIMIT);
     assert!(expired.check().is_err());
-    scan(&world.leases, (&world.table, &world.clock), 9);
+    scan(&world.leases, (&world.table, &world.clock), [9, 8]);
     assert!(!world.is_free(1) && !world.is_free(2));
     assert!(world.table.inspect(&1).is_none() && world.table.inspect(&2).unwrap().closing);
     assert_eq!(revoked.renew().unwrap_err().cause, Cause::Revoked);
@@ -179,7 +182,7 @@ fn a_promotion_that_panics_leaves_the_lease_valid() {
     let mut lease = take().unwrap();
     clock.advance(3 * TERM / 4);
     census.plan(|op, id| assert_ne!((op, id), (Op::Clone, 1), "on purpose"));
-    scan(&leases, (&table, &clock), Odd::new(0, &census));
+    scan(&leases, (&table, &clock), [0, 99].map(|id| Odd::new(id, &census)));
     census.unplan();
     assert!(table.is_empty() && lease.renew().is_ok() && take().is_err());
     drop(lease);
@@ -208,7 +211,7 @@ fn a_lease_whose_move_panics_to_the_end_leaves_the_index() {
         }
     });
     clock.advance(DAY + DAY / 2);
-    scan(&leases, (&table, &clock), key(99));
+    scan(&leases, (&table, &clock), [key(99), key(88)]);
     assert!(catch_unwind(AssertUnwindSafe(|| ann.end())).is_err());
     assert!(catch_unwind(AssertUnwindSafe(|| drop(lease))).is_err());
     census.unplan();
@@ -255,7 +258,7 @@ fn a_promotion_keeps_the_time_that_is_left_after_the_clock_has_stepped_back() {
             clock.step_back(back);
             let lease = first.unwrap_or_else(take);
             let before = lease.remaining();
-            scan(&leases, (&table, &clock), 9);
+            scan(&leases, (&table, &clock), [9, 8]);
             assert!(table.inspect(&1).is_some());
             assert!(leases.holder("bob", TERM).acquire(1).if_free().wait().is_err());
             assert!(lease.remaining().abs_diff(before) <= SCAN, "{back:?}");
