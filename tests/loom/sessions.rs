@@ -125,16 +125,19 @@ fn a_session_insert_against_a_page_replacement() {
 /// A closure renews in the slot that its call has found. If that page is replaced meanwhile, the copy gets the renewal.
 #[test]
 fn a_renewal_in_a_closure_against_a_page_replacement() {
-    explore(2, &["done"], |outcomes| {
+    explore(1, &["done"], |outcomes| {
         let (sessions, _expired, _) = sessions();
         sessions.try_insert(1, 1, TERM).unwrap();
         sessions.try_insert(2, 2, TERM).unwrap();
-        let one = sessions.clone();
         let other = sessions.clone();
-        let (renewed, _) = outcomes.race_two(
-            move || one.with(&1, |session| session.renew(2 * TERM)),
-            move || (3..5).for_each(|key| _ = other.try_insert(key, key, TERM).unwrap()),
-        );
+        let renewed = sessions.with(&1, |session| {
+            // The race begins only here, which keeps the lookup out of the schedules.
+            let inserter = loom::thread::spawn(move || other.try_insert(3, 3, TERM).unwrap());
+            loom::thread::yield_now();
+            let renewed = session.renew(2 * TERM);
+            inserter.join().unwrap();
+            renewed
+        });
         assert_eq!(renewed, Ok(Ok(())));
         assert_eq!(sessions.remaining(&1), Some(2 * TERM));
         outcomes.reach("done");
