@@ -5,10 +5,13 @@
 
 extern crate support;
 
-mod claims;
 mod grantor;
 mod holder;
+#[cfg(not(leasehold_tiny))]
+mod lock;
+mod monitor;
 mod patterns;
+mod pool;
 mod process;
+mod sessions;
 mod waiting;
-mod watching;

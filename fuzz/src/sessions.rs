@@ -2,7 +2,7 @@
 
 use arbitrary::Unstructured;
 
-#[path = "../../tests/patterns/sessions/model.rs"]
+#[path = "../../tests/sessions/model.rs"]
 mod model;
 
 pub fn run(input: &[u8]) {

@@ -1,15 +1,14 @@
-//! Keyed locks, leader election, read leases, the registry, shards, leased maps and single flight.
+//! The job queue and its runner, leader election, read leases, the registry, shards, leased maps and single flight.
 
+mod claims;
 mod closing;
 mod guarantees;
 mod leadership;
-#[cfg(not(leasehold_tiny))]
-mod lock;
 mod permits;
 mod reads;
 mod registry;
 mod remote;
-mod sessions;
+mod runner;
 mod shards;
 mod sizes;
 mod tiers;

@@ -1,16 +1,13 @@
 //! Work claims: each rule of `docs/claims.md`, with a clock that the tests move.
 
 mod groups;
-mod hazards;
 mod hostile;
 mod invariants;
 mod isolation;
 mod model;
-mod pool;
 mod producers;
 mod queue;
 mod reports;
-mod runner;
 // That build has no other crates.
 #[cfg(not(leasehold_tiny))]
 mod runtimes;
@@ -27,41 +24,41 @@ use support::{TERM, World};
 type Jobs = Claims<u64, u64>;
 
 /// A queue whose time moves when a test says so.
-struct Queue {
-    world: World,
-    jobs: Jobs,
+pub(super) struct Queue {
+    pub(super) world: World,
+    pub(super) jobs: Jobs,
 }
 
 impl Queue {
     /// A queue with leases of its own, as `Claims::new()` makes it.
-    fn new() -> Self {
+    pub(super) fn new() -> Self {
         let world = World::new();
         Self { jobs: world.table.clone().into(), world }
     }
 
     /// A queue whose leases others see, too.
-    fn of_leases() -> Self {
+    pub(super) fn of_leases() -> Self {
         let world = World::new();
         Self { jobs: world.leases.clone().into(), world }
     }
 
-    fn worker(&self, name: &str) -> Worker<u64, u64> {
+    pub(super) fn worker(&self, name: &str) -> Worker<u64, u64> {
         self.jobs.worker(name, TERM)
     }
 
     /// A queue with the items 1, 2 … that are worth their keys.
-    fn with(items: u64) -> Self {
+    pub(super) fn with(items: u64) -> Self {
         Self::new().filled(items)
     }
 
-    fn filled(self, items: u64) -> Self {
+    pub(super) fn filled(self, items: u64) -> Self {
         (1..=items).for_each(|key| self.jobs.push(key, key).unwrap());
         self
     }
 }
 
 /// Claims an item that is ready.
-fn claim(worker: &Worker<u64, u64>) -> Claim<u64, u64> {
+pub(super) fn claim(worker: &Worker<u64, u64>) -> Claim<u64, u64> {
     try_claim(worker).unwrap()
 }
 
@@ -70,7 +67,7 @@ fn try_claim(worker: &Worker<u64, u64>) -> Result<Claim<u64, u64>, NextError> {
 }
 
 /// The keys of the items that are ready, in their order. They are given back.
-fn ready(worker: &Worker<u64, u64>) -> Vec<u64> {
+pub(super) fn ready(worker: &Worker<u64, u64>) -> Vec<u64> {
     let all: Vec<_> = std::iter::from_fn(|| try_claim(worker).ok()).collect();
     all.iter().map(|claim| *claim.key()).collect()
 }

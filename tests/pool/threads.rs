@@ -9,8 +9,8 @@ use leasehold::pool::{Pool, PoolError};
 use leasehold::runner::RunError;
 
 use super::{Gated, Rig};
-use crate::claims::hazards::{Allowance, OnDrop, PATIENCE, Trap, eventually, resolve};
 use crate::support::TERM;
+use crate::support::hazards::{Allowance, OnDrop, PATIENCE, Trap, eventually, resolve};
 
 #[test]
 fn threads_have_the_name_and_the_stack_that_were_set() {

@@ -8,7 +8,7 @@ use leasehold::Cause;
 use leasehold::claims::{NextError, PushOptions};
 use leasehold::reads::ReadLease;
 
-use crate::claims::{Queue, claim, ready, try_claim};
+use crate::patterns::claims::{Queue, claim, ready, try_claim};
 use crate::support::{LIMIT, RECLAIMED, TERM, TICK, Task};
 
 #[test]

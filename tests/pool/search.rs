@@ -12,7 +12,7 @@ use fastrand::Rng;
 use leasehold::pool::{PoolError, Work};
 
 use super::{PATIENCE, Rig};
-use crate::claims::hazards::{OnDrop, eventually};
+use crate::support::hazards::{OnDrop, eventually};
 use crate::support::keys::planned_panic;
 use crate::support::schedules::{Draw, for_seeds, full};
 use crate::support::{Flag, LIMIT, TERM};

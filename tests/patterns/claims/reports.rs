@@ -5,7 +5,7 @@ use std::time::Duration;
 use leasehold::claims::PushOptions;
 use leasehold::metrics::{Format, to_text_with_queues};
 
-use crate::claims::{Queue, claim, try_claim};
+use crate::patterns::claims::{Queue, claim, try_claim};
 use crate::support::{RECLAIMED, TERM, TICK};
 
 const MINUTE: Duration = Duration::from_secs(60);

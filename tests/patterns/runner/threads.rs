@@ -8,7 +8,7 @@ use leasehold::claims::Claims;
 use leasehold::runner::{Runner, Running};
 
 use super::Job;
-use crate::claims::{Queue, claim};
+use crate::patterns::claims::{Queue, claim};
 use crate::support::channel::{Receiver, Sender, channel};
 use crate::support::keys::{Census, Odd, Op};
 use crate::support::{RECLAIMED, TERM, TICK, Tier, World};

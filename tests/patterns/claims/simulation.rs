@@ -8,8 +8,8 @@ use fastrand::Rng;
 use leasehold::Reply;
 use leasehold::claims::{Claim, NextError, PushOptions, Unfinished, Worker};
 
-use crate::claims::model::{Answer, MAX_ATTEMPTS, Model, Stage, TERM};
-use crate::claims::{Jobs, Queue};
+use crate::patterns::claims::model::{Answer, MAX_ATTEMPTS, Model, Stage, TERM};
+use crate::patterns::claims::{Jobs, Queue};
 use crate::support::Task;
 use crate::support::schedules::{for_each_seed, forget};
 
@@ -209,7 +209,8 @@ impl Simulation {
                 self.workers[number] = self.new_worker();
             }
             10..12 => {
-                let is_buried = |item: &crate::claims::model::Item| item.stage == Stage::Buried;
+                let is_buried =
+                    |item: &crate::patterns::claims::model::Item| item.stage == Stage::Buried;
                 let buried = self.model.items.get(&key).is_some_and(is_buried);
                 assert_eq!(self.jobs.unbury(key), buried);
                 if buried {
@@ -218,8 +219,9 @@ impl Simulation {
                 }
             }
             12..14 => {
-                let is_claimed =
-                    |item: &crate::claims::model::Item| matches!(item.stage, Stage::Claimed(_));
+                let is_claimed = |item: &crate::patterns::claims::model::Item| {
+                    matches!(item.stage, Stage::Claimed(_))
+                };
                 let free = self.model.items.get(&key).is_some_and(|item| !is_claimed(item));
                 assert_eq!(self.jobs.remove(key).is_some(), free);
                 if free {

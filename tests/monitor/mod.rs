@@ -1,6 +1,6 @@
 //! Figures, their text for monitoring systems, and recordings. The tests move the clock.
 
-mod elsewhere;
 mod figures;
 mod recording;
+mod remote;
 mod text;

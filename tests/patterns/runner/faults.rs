@@ -14,9 +14,9 @@ use leasehold::runner::{Failure, RunError, Runner, Running};
 use leasehold::{Holder, Reply};
 
 use super::tasks::Unconfirmed;
-use crate::claims::Queue;
-use crate::claims::hazards::{Allowance, OnDrop, PATIENCE, Trap, eventually};
+use crate::patterns::claims::Queue;
 use crate::support::channel::channel;
+use crate::support::hazards::{Allowance, OnDrop, PATIENCE, Trap, eventually};
 use crate::support::{LIMIT, RECLAIMED, TERM, TICK, World};
 
 const DONE: Result<(), &str> = Ok(());

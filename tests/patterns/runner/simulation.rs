@@ -9,7 +9,7 @@ use fastrand::Rng;
 use leasehold::runner::Summary;
 
 use super::{Boxed, Executor, Job, Work};
-use crate::claims::Queue;
+use crate::patterns::claims::Queue;
 use crate::support::keys::planned_panic;
 use crate::support::schedules::{Draw, for_seeds, full};
 use crate::support::{TERM, Task};

@@ -11,7 +11,7 @@ use leasehold::runner::{RunError, Runner};
 use leasehold::{Holder, Lease, Reply};
 
 use super::{Executor, fail, hang};
-use crate::claims::Queue;
+use crate::patterns::claims::Queue;
 use crate::support::channel::channel;
 use crate::support::{LIMIT, TERM, TICK, Task, World};
 
@@ -96,7 +96,7 @@ fn the_pool_grows_on_demand_and_a_shutdown_returns_its_jobs() {
         }
         assert_eq!(done.run().unwrap().unwrap().returned, running_jobs);
         assert_eq!(queue.jobs.metrics().retries, 0);
-        assert!(crate::claims::ready(&queue.worker("bob")).into_iter().eq(1..=300));
+        assert!(crate::patterns::claims::ready(&queue.worker("bob")).into_iter().eq(1..=300));
     }
 }
 

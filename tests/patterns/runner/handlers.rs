@@ -11,7 +11,7 @@ use leasehold::Cause;
 use leasehold::runner::{Permanent, Running, Summary};
 
 use super::{Boxed, Executor, Job, Work, fail};
-use crate::claims::{Queue, claim};
+use crate::patterns::claims::{Queue, claim};
 use crate::support::channel::{Receiver, channel};
 use crate::support::keys::planned_panic;
 use crate::support::{RECLAIMED, TERM, TICK, Task};

@@ -6,7 +6,7 @@ use std::time::Duration;
 
 use leasehold::claims::{Claims, NextError, PushError, PushOptions};
 
-use crate::claims::{Queue, claim, ready, try_claim};
+use crate::patterns::claims::{Queue, claim, ready, try_claim};
 use crate::support::keys::{Census, Odd};
 use crate::support::threads::spawn;
 use crate::support::{TERM, TICK, Task, Tier, World};

@@ -8,7 +8,7 @@ use leasehold::claims::{Claim, PushError, PushOptions};
 use support::schedules::{Draw, for_seeds, full};
 use support::{RECLAIMED, TERM, TICK, Task};
 
-use crate::claims::{Queue, claim, ready, try_claim};
+use crate::patterns::claims::{Queue, claim, ready, try_claim};
 
 fn push(queue: &Queue, key: u64, group: u64, options: PushOptions) {
     queue.jobs.push_with(key, group, options.group(group)).unwrap();

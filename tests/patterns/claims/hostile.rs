@@ -10,7 +10,7 @@ use leasehold::claims::{Claim, Claims, PushOptions};
 use leasehold::clock::ManualClock;
 use leasehold::table::{DefaultHashBuilder, LeaseTable};
 
-use crate::claims::{Queue, claim};
+use crate::patterns::claims::{Queue, claim};
 use crate::support::keys::{Census, OPS, Odd, Op, planned_panic};
 use crate::support::{TERM, Task};
 

@@ -12,9 +12,9 @@ use leasehold::clock::{Clock, ManualClock, TickRate};
 use leasehold::pool::{Pool, PoolError, Run};
 
 use super::{Gated, PATIENCE, Rig};
-use crate::claims::hazards::{OnDrop, Trap, eventually, resolve};
 use crate::support::channel::channel;
 use crate::support::erased::on_clock;
+use crate::support::hazards::{OnDrop, Trap, eventually, resolve};
 use crate::support::keys::planned_panic;
 use crate::support::schedules::repeats;
 use crate::support::{Flag, LIMIT, TERM, TICK, Task};

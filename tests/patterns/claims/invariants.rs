@@ -8,7 +8,7 @@ use std::time::Duration;
 use leasehold::claims::{Claim, PushOptions};
 use leasehold::{Fenced, Lost};
 
-use crate::claims::{Queue, claim, try_claim};
+use crate::patterns::claims::{Queue, claim, try_claim};
 use crate::support::{LIMIT, RECLAIMED, TERM, TICK, Task};
 
 type Act = fn(Claim<u64, u64>) -> Result<(), Lost>;

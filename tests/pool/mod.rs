@@ -12,8 +12,8 @@ use std::time::{Duration, Instant};
 
 use leasehold::pool::{Builder, Pool, Run, Work};
 
-use super::hazards::PATIENCE;
 use crate::support::channel::{Receiver, Sender, channel};
+use crate::support::hazards::PATIENCE;
 use crate::support::{LIMIT, TERM, World};
 
 struct Rig {

@@ -1,4 +1,4 @@
-//! User code that blocks, and a system that refuses threads, for the tests of the pool and the runner.
+//! User code that blocks, and a system that refuses threads.
 
 use std::cell::RefCell;
 use std::io;
@@ -7,15 +7,15 @@ use std::sync::atomic::{AtomicUsize, Ordering::SeqCst};
 use std::task::{Wake, Waker};
 use std::time::{Duration, Instant};
 
-use crate::support::Task;
-use crate::support::channel::{Receiver, Sender, channel};
+use super::Task;
+use super::channel::{Receiver, Sender, channel};
 
 /// How long a test waits for another thread.
-pub(super) const PATIENCE: Duration = Duration::from_secs(60);
+pub const PATIENCE: Duration = Duration::from_secs(60);
 
 /// Waits for another thread to make a condition true.
 #[track_caller]
-pub(super) fn eventually(what: &str, mut holds: impl FnMut() -> bool) {
+pub fn eventually(what: &str, mut holds: impl FnMut() -> bool) {
     let give_up = Instant::now() + PATIENCE;
     while !holds() {
         assert!(Instant::now() < give_up, "it never happened: {what}");
@@ -25,7 +25,7 @@ pub(super) fn eventually(what: &str, mut holds: impl FnMut() -> bool) {
 
 /// Waits for a future, and polls it again only if it is woken. A `wait_timeout` would hide a lost wake-up.
 #[track_caller]
-pub(super) fn resolve<F: Future>(future: F) -> F::Output {
+pub fn resolve<F: Future>(future: F) -> F::Output {
     let mut task = Task::new(future);
     let mut output = task.poll();
     eventually("the future is woken", || {
@@ -35,25 +35,25 @@ pub(super) fn resolve<F: Future>(future: F) -> F::Output {
     output.unwrap()
 }
 
-pub(super) struct OnDrop(Option<Box<dyn FnOnce() + Send + Sync>>);
+pub struct OnDrop(Option<Box<dyn FnOnce() + Send + Sync>>);
 
 thread_local! {
     static LOCALS: RefCell<Vec<OnDrop>> = const { RefCell::new(Vec::new()) };
 }
 
 impl OnDrop {
-    pub(super) fn new(act: impl FnOnce() + Send + 'static) -> Self {
+    pub fn new(act: impl FnOnce() + Send + 'static) -> Self {
         let act = std::sync::Mutex::new(act);
         Self(Some(Box::new(move || act.into_inner().unwrap()())))
     }
 
     /// Moves it into a thread-local of the calling thread.
-    pub(super) fn keep_until_exit(self) {
+    pub fn keep_until_exit(self) {
         LOCALS.with_borrow_mut(|locals| locals.push(self));
     }
 
     /// Returns a waker that drops it when it is woken.
-    pub(super) fn into_waker(self) -> Waker {
+    pub fn into_waker(self) -> Waker {
         struct Once(std::sync::Mutex<Option<OnDrop>>);
         impl Wake for Once {
             fn wake(self: Arc<Self>) {
@@ -72,39 +72,39 @@ impl Drop for OnDrop {
 }
 
 /// Keeps a destructor blocked until it is dropped.
-pub(super) struct Trap {
+pub struct Trap {
     entered: Receiver<()>,
     _open_on_drop: Sender<()>,
 }
 
 impl Trap {
     /// Returns a value whose destructor blocks, and the trap that it blocks in.
-    pub(super) fn new() -> (OnDrop, Self) {
+    pub fn new() -> (OnDrop, Self) {
         let ((enter, entered), (open, opened)) = (channel(), channel());
         let value = OnDrop::new(move || _ = (enter.send(()), opened.recv()));
         (value, Self { entered, _open_on_drop: open })
     }
 
     #[track_caller]
-    pub(super) fn entered(&self) {
+    pub fn entered(&self) {
         self.entered.recv_timeout(PATIENCE).expect("the destructor runs");
     }
 }
 
 /// The number of threads that the system will still start.
 #[derive(Clone)]
-pub(super) struct Allowance(Arc<AtomicUsize>);
+pub struct Allowance(Arc<AtomicUsize>);
 
 impl Allowance {
-    pub(super) fn of(threads: usize) -> Self {
+    pub fn of(threads: usize) -> Self {
         Self(Arc::new(threads.into()))
     }
 
-    pub(super) fn lift(&self) {
+    pub fn lift(&self) {
         self.0.store(usize::MAX, SeqCst);
     }
 
-    pub(super) fn gate(&self) -> impl Fn() -> io::Result<()> + use<> {
+    pub fn gate(&self) -> impl Fn() -> io::Result<()> + use<> {
         let left = self.0.clone();
         move || match left.fetch_update(SeqCst, SeqCst, |left| left.checked_sub(1)) {
             Ok(_) => Ok(()),

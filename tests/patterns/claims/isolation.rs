@@ -6,7 +6,7 @@ use std::time::Duration;
 
 use leasehold::claims::{PushError, PushOptions};
 
-use crate::claims::{Jobs, Queue, claim, ready, try_claim};
+use crate::patterns::claims::{Jobs, Queue, claim, ready, try_claim};
 use crate::support::keys::planned_panic;
 use crate::support::{RECLAIMED, TERM, TICK, Task};
 

@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use leasehold::claims::{NextError, PushError, PushOptions};
 
-use crate::claims::{Jobs, Queue, claim, ready};
+use crate::patterns::claims::{Jobs, Queue, claim, ready};
 use crate::support::{RECLAIMED, TERM, TICK, Task, World};
 
 fn full_queue() -> Queue {
