@@ -61,29 +61,32 @@
 // Start with the path that users run: `start` in `holder/fast_path/acquire.rs`, explained in
 // `docs/internals/short-leases.md`. The table behind it starts at `engine/grant.rs` and `docs/internals/protocol.md`.
 //
-//  13  testing/    a simulated cluster, fault injection, an in-memory backend, a history checker
-//  12  patterns/   leased map, single flight, job queue and runner, election, registry, shards, read leases
-//  11  lock/       the keyed locks, which are `Leases` on a stopped clock
-//      pool/       the thread pool, whose closures have a lease of their own and no table
-//  10  holder/     Leases, Holder, Lease and permits, in layers of its own; the fast path is in `fast_path`
-//      sessions/   leases by key and token, each with a value; they use a table directly, and nothing of `holder`
-//   9  table/      the low-level API: LeaseTable, Builder, LeaseGuard
-//      grantor/    the contract for remote backends
-//   8  monitor/    metrics, recordings, deadlock and pause detection
-//   7  engine/     the operations on leases, one file each: grant, hold, hand over, replace, sweep ...
-//   6  waiting/    the table's wait queues
-//      expiry/     sweep scheduling
-//   5  events/     end events
-//   4  store/      the lock-free store: word, slot, page, directory
-//      time/       timers, timeouts and the sweeper's schedule, with or without a table
-//   3  clock/      time sources
-//      wheel/      a timer wheel
-//      fence.rs    rejecting stale tokens
-//      error.rs    the table's errors
-//   2  id.rs       HolderId, Token, TableId
-//      threads/    the supervisor of the pool's and the runner's threads
-//   1  sync/       atomics, locks, hazard pointers, epochs, parking, wakers: real ones or a model's
+//  14  testing/      a simulated cluster, fault injection, an in-memory backend, a history checker
+//  13  patterns/     leased map, single flight, job queue and runner, election, registry, shards, read leases
+//  12  lock/         the keyed locks, which are `Leases` on a stopped clock
+//      pool/         the thread pool, whose closures have a lease of their own and no table
+//  11  holder/       Leases, Holder, Lease and permits, in layers of its own; the fast path is in `fast_path`
+//      sessions/     leases by key and token, each with a value; they use a table directly, and nothing of `holder`
+//  10  table/        the low-level API: LeaseTable, Builder, LeaseGuard
+//      grantor/      the contract for remote backends
+//   9  monitor/      metrics, recordings, deadlock and pause detection
+//   8  engine/       the operations on leases, one file each: grant, hold, hand over, replace, sweep ...
+//   7  waiting/      the table's wait queues
+//      expiry/       sweep scheduling
+//   6  events/       end events
+//   5  store/        the lock-free store: word, slot, page, directory
+//      time/         timers, timeouts and the sweeper's schedule, with or without a table
+//   4  clock/        time sources
+//      wheel/        a timer wheel
+//      fence.rs      rejecting stale tokens
+//      error.rs      the table's errors
+//   3  id.rs         HolderId, Token, TableId
+//      threads/      background threads: the shared scheduler, on-demand threads, the log, the supervisor of workers
+//   2  collections/  a hash table for use under a lock, an ordered map, a deadline queue, a sort
+//   1  sync/         atomics, locks, hazard pointers, epochs, parking, wakers: real ones or a model's
+//      mem/          prefetching, padding, zeroed memory
 pub mod clock;
+mod collections;
 mod compat;
 pub mod docs;
 mod engine;
@@ -98,6 +101,7 @@ pub mod grantor;
 mod holder;
 mod id;
 pub mod lock;
+mod mem;
 pub mod metrics;
 mod monitor;
 mod patterns;
@@ -154,12 +158,12 @@ pub use sync::lanes::EAGER_LANES as __EAGER_LANES;
 pub use sync::number_set::NumberSet;
 #[cfg(leasehold_loom)]
 #[doc(hidden)]
-pub use sync::shared_thread::modelled::ModelJob;
+pub use threads::shared_thread::modelled::ModelJob;
 
 /// The non-blocking log, for `leasehold-postgres`. Not part of the API.
 #[doc(hidden)]
 pub mod __log {
-    pub use crate::sync::log::{emit, never_block};
+    pub use crate::threads::log::{emit, never_block};
 }
 
 /// Its examples are tests.

@@ -7,8 +7,8 @@ use std::time::Instant;
 
 use super::calibration::{Clocks, SPAN, verify};
 use super::{BootClock, Clock, TickRate};
-use crate::sync::fork::SetUp;
 use crate::sync::std_once::OnceLock;
+use crate::threads::fork::SetUp;
 
 /// The default clock: the CPU's cycle counter, in ticks of 0.55 to 1.1 µs.
 ///

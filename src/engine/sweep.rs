@@ -24,12 +24,12 @@ use crate::events::ended::EndEvent;
 use crate::expiry::schedule::{PageSchedule, Schedule};
 use crate::expiry::sweep_state::SweepState;
 use crate::expiry::swept::{Sweeping, Swept};
+use crate::mem::prefetch::prefetch;
 use crate::store::due::NEVER;
 use crate::store::hash_range::HashRange;
 use crate::store::key::Key;
 use crate::store::page::Page;
 use crate::sync::panics::catch;
-use crate::sync::prefetch::prefetch;
 use crate::time::driver::RETRY;
 
 /// The number of queued reports that a sweep passes to the listener, for each page of its budget.

@@ -13,8 +13,8 @@ use crate::clock::Clock;
 use crate::engine::state::Engine;
 use crate::expiry::sweep_state::SweepState;
 use crate::store::key::Key;
-use crate::sync::shared_thread::Job;
 use crate::sync::std_arc::Arc;
+use crate::threads::shared_thread::Job;
 use crate::time::{TimeDriver, Timebase};
 
 impl<K: Key, S: BuildHasher + Send + Sync + 'static, C: Clock> Job for Engine<K, S, C> {

@@ -5,7 +5,8 @@
 
 use core::cell::Cell;
 
-use crate::sync::{fork, locals};
+use crate::sync::locals;
+use crate::threads::fork;
 
 /// The number of a table's hub, and the [generation](fork::generation) of the process. If a listener forks, the child
 /// has another thread that sweeps, and the listener can wait there.

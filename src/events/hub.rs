@@ -12,7 +12,6 @@ use crate::events::calling::{self, Calling};
 use crate::events::ended::{Causes, EndCause, EndEvent};
 use crate::events::subscription::{Closed, Mailbox, SubscribeError, Subscription};
 use crate::store::stripes::Stripes;
-use crate::sync::alarm::Alarm;
 use crate::sync::atomic::{AtomicPtr, AtomicU64, Ordering, fence};
 use crate::sync::panics::catch;
 use crate::sync::pin::Pinned;
@@ -21,6 +20,7 @@ use crate::sync::std_arc::{Arc, Weak};
 use crate::sync::std_once::OnceLock;
 use crate::sync::wake::WakeOnDrop;
 use crate::sync::{Lock, UnsafeCell, seq_cst};
+use crate::threads::alarm::Alarm;
 
 type Callback<K> = dyn Fn(&EndEvent<K>) + Send + Sync;
 

@@ -13,10 +13,10 @@ use std::collections::hash_map::Entry;
 
 use foldhash::fast::FixedState;
 
+use crate::collections::sort::sort_by_rank;
+use crate::mem::prefetch::prefetch;
 use crate::store::due::NEVER;
 use crate::store::hash_range::HashRange;
-use crate::sync::prefetch::prefetch;
-use crate::sync::sort::sort_by_rank;
 use crate::wheel::{self, Wheel};
 
 /// The number of slots that a scan returns at most: about half of those in use.

@@ -7,8 +7,9 @@ use core::time::Duration;
 use crate::id::Token;
 use crate::store::key::Key;
 use crate::store::key_text::text_of;
+use crate::sync::panics;
 use crate::sync::std_arc::Arc;
-use crate::sync::{log, panics};
+use crate::threads::log;
 
 /// The target of the events. Subscribers filter by it, so it does not follow the module's path.
 #[cfg(feature = "tracing")]

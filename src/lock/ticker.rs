@@ -11,7 +11,8 @@ use super::time::Time;
 use crate::sync::std_arc::Arc;
 use crate::sync::thread::{self, Thread};
 use crate::sync::wake::{wake_all, weak_waker};
-use crate::sync::{Lock, Mutex, fork, log, spawn_os_thread};
+use crate::sync::{Lock, Mutex, spawn_os_thread};
+use crate::threads::{fork, log};
 use crate::time::{Timebase, Timer};
 
 const PERIOD_MIN: Duration = Duration::from_millis(1);

@@ -8,11 +8,11 @@ use core::marker::PhantomData;
 use core::ops::{Deref, DerefMut};
 use std::collections::hash_map::{Entry as Slot, HashMap};
 
+use crate::collections::key_index::{Indexed, KeyIndex, Scan, Search};
+use crate::mem::prefetch::prefetch_for_write;
 use crate::store::hasher::DefaultHashBuilder;
 use crate::store::key::{Key, is_standard};
 use crate::sync::atomic::{AtomicBool, Ordering};
-use crate::sync::key_index::{Indexed, KeyIndex, Scan, Search};
-use crate::sync::prefetch::prefetch_for_write;
 use crate::sync::std_arc::{Arc, Weak};
 use crate::sync::{Lock, UnsafeCell};
 

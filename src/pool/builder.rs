@@ -12,9 +12,10 @@ use super::supervision::supervise;
 use super::worker::hire;
 use crate::clock::StdClock;
 use crate::holder::Leases;
+use crate::sync::Lock;
 use crate::sync::std_arc::Arc;
 use crate::sync::stop_signal::StopSignal;
-use crate::sync::{Lock, fork};
+use crate::threads::fork;
 use crate::threads::{RunError, ThreadSettings, ThreadSupervisor, thread_setters};
 
 impl Pool {

@@ -114,7 +114,7 @@ impl Pool {
         closure: impl FnOnce(&Work) -> R + Send + 'static,
     ) -> Run<R> {
         #[cfg(feature = "tracing")]
-        let span = crate::sync::span::CallerSpan::current();
+        let span = crate::threads::span::CallerSpan::current();
         let slot = Slot::new(move |work: &dyn Any| {
             #[cfg(feature = "tracing")]
             let _entered = span.enter();

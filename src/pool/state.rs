@@ -17,13 +17,14 @@ use super::clock::PoolClock;
 use super::error::PoolError;
 use super::queue::Queue;
 use super::task::{Notice, TaskRef};
+use crate::collections::deadlines::Deadlines;
+use crate::sync::Lock;
 use crate::sync::close_signal::CloseListener;
-use crate::sync::deadlines::Deadlines;
 use crate::sync::parker::Parker;
 use crate::sync::std_arc::Arc;
 use crate::sync::stop_signal::StopSignal;
-use crate::sync::{Lock, fork, log};
 use crate::threads::{Errand, ThreadSupervisor, Watchdog};
+use crate::threads::{fork, log};
 
 pub(super) struct Shared {
     pub(super) state: Lock<State>,

@@ -19,8 +19,8 @@ use super::clock::PoolClock;
 use super::error::PoolError;
 use super::state::{Duty, Phase, Shared, State};
 use super::worker::hire;
-use crate::sync::log;
 use crate::sync::std_arc::Arc;
+use crate::threads::log;
 use crate::threads::{Errand, KEEP_ALIVE, PATIENCE, Watchdog};
 use crate::time::Timer;
 

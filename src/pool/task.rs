@@ -245,7 +245,7 @@ impl Task<dyn Payload> {
             if !matches!(error, PoolError::Panicked(_) | PoolError::TimedOut) {
                 let site = self.site;
                 let error = error.clone();
-                crate::sync::log::enqueue(Box::new(move || {
+                crate::threads::log::enqueue(Box::new(move || {
                     tracing::warn!(target: TARGET, %site, %error, "the pool has given up on a closure");
                 }));
             }

@@ -12,18 +12,18 @@ use std::collections::VecDeque;
 
 use super::token::{Issuer, SessionToken};
 use super::values::Values;
+use crate::collections::sort::{rank_of, sort_by_rank};
 use crate::engine::bound::ValueId;
 use crate::engine::bound::room::Room;
 use crate::events::ended::EndEvent;
 use crate::events::hub::Sink;
 use crate::id::Token;
 use crate::sync::Lock;
-use crate::sync::destructors::{self, Backlog, Turn};
 use crate::sync::panics::catch;
-use crate::sync::sort::{rank_of, sort_by_rank};
 use crate::sync::std_arc::Arc;
 use crate::sync::wake::wake_all;
 use crate::sync::waker_set::Wakers;
+use crate::threads::destructors::{self, Backlog, Turn};
 
 /// An empty queue keeps room for this many sessions.
 const KEPT_CAPACITY: usize = 1024;

@@ -11,12 +11,13 @@ use std::time::Instant;
 use ::tokio::runtime::Handle;
 
 use crate::clock::{Clock, TokioClock};
-use crate::sync::alarm::{Alarm, Sleeper};
-use crate::sync::shared_thread::{Job, SharedThread};
+use crate::sync::Mutex;
 use crate::sync::std_arc::{Arc, Weak};
 use crate::sync::std_once::OnceLock;
-use crate::sync::{Mutex, log};
 use crate::table::builder::tokio::sweep;
+use crate::threads::alarm::{Alarm, Sleeper};
+use crate::threads::log;
+use crate::threads::shared_thread::{Job, SharedThread};
 
 /// A table, and the alarm of its sweeper.
 type Swept = (Weak<dyn Job>, Arc<Alarm>);

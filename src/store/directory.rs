@@ -20,6 +20,7 @@ pub(crate) mod shortcut;
 
 use core::ptr::{self, NonNull};
 
+use crate::mem::prefetch::prefetch;
 use crate::store::directory::array::Array;
 use crate::store::directory::shortcut::Shortcut;
 use crate::store::due_pages::DuePages;
@@ -29,7 +30,6 @@ use crate::store::memory::grant_times;
 use crate::store::page::{Page, prefetch_home};
 use crate::sync::atomic::{AtomicPtr, Ordering};
 use crate::sync::pin::Pinned;
-use crate::sync::prefetch::prefetch;
 
 /// From this depth on, a shard has so many pages that a look-up by its directory prefetches the page.
 const SHARD_DEPTH_COLD: u32 = 3;

@@ -9,9 +9,9 @@ use core::ptr::{self, NonNull};
 
 use crate::store::due::{Lowered, NEVER, clock_tick_from};
 use crate::store::page::Page;
-use crate::sync::alarm::Alarm;
 use crate::sync::atomic::{AtomicPtr, Ordering};
 use crate::sync::std_arc::Arc;
+use crate::threads::alarm::Alarm;
 
 /// The stack of listed pages, and the alarm that wakes the sweeper.
 pub(crate) struct DuePages<K> {

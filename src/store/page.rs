@@ -20,6 +20,7 @@ pub(crate) mod modelled;
 use core::borrow::Borrow;
 use core::ptr;
 
+use crate::mem::prefetch::prefetch;
 use crate::store::due::{DueTick, clock_tick_from};
 use crate::store::hash::Hash;
 use crate::store::hash_range::HashRange;
@@ -28,7 +29,6 @@ use crate::store::slot::Slot;
 use crate::store::word::{DEADLINE_MAX, TICK_SLACK, Word, identity_incarnation};
 use crate::sync::atomic::{AtomicPtr, AtomicU64, Ordering};
 use crate::sync::pin::Pinned;
-use crate::sync::prefetch::prefetch;
 
 /// The number of slots in a page. With `u64` keys, a page takes 25 cache lines. That is an odd number, so that the
 /// headers of many pages spread over all sets of the processor's caches. Tiny in models and in the stress build, so

@@ -10,40 +10,25 @@ compile_error!(
      emulated it with locks could not keep its promises. This target has no 64-bit atomics."
 );
 
-pub(crate) mod alarm;
 pub(crate) mod block_on;
 pub(crate) mod close_signal;
 pub(crate) mod convoy;
-pub(crate) mod deadlines;
-pub(crate) mod destructors;
-pub(crate) mod fork;
 pub(crate) mod hazard;
-pub(crate) mod key_index;
 pub(crate) mod lanes;
-pub(crate) mod log;
 #[cfg(not(leasehold_shuttle))]
 pub(crate) mod number_set;
 pub(crate) mod once_box;
-pub(crate) mod ordered_map;
 pub(crate) mod panics;
 pub(crate) mod parker;
 pub(crate) mod per_thread;
 pub(crate) mod pin;
-pub(crate) mod prefetch;
 pub(crate) mod queue;
-pub(crate) mod refused;
-pub(crate) mod shared_thread;
-pub(crate) mod sort;
-pub(crate) mod spaced;
-#[cfg(feature = "tracing")]
-pub(crate) mod span;
 pub(crate) mod stop_signal;
 pub(crate) mod thread_number;
 pub(crate) mod wake;
 pub(crate) mod waker_set;
 #[cfg(leasehold_loom)]
 pub(crate) mod weakened;
-pub(crate) mod zeroed;
 
 /// The crate that runs the threads of a model.
 #[cfg(leasehold_loom)]

@@ -8,9 +8,17 @@
 
 // Functions that are not generic are `#[inline]`, so that only programs which use them compile them.
 
+pub(crate) mod alarm;
+pub(crate) mod destructors;
 mod errands;
 mod error;
+pub(crate) mod fork;
 mod launch;
+pub(crate) mod log;
+pub(crate) mod refused;
+pub(crate) mod shared_thread;
+#[cfg(feature = "tracing")]
+pub(crate) mod span;
 mod supervisor;
 
 pub(crate) use errands::{Errand, PATIENCE};

@@ -12,7 +12,8 @@ use super::errands::{Errand, Errands, PATIENCE};
 use super::launch::{IS_MODEL, ThreadSettings, run_to_exit};
 use crate::sync::parker::Parker;
 use crate::sync::std_arc::Arc;
-use crate::sync::{Mutex, locals, log, panics, refused, time};
+use crate::sync::{Mutex, locals, panics, time};
+use crate::threads::{log, refused};
 
 /// The longest term: no less than what a table allows, and few enough ticks that sums cannot overflow.
 pub(crate) const MAX_TERM: Duration = Duration::from_secs(13 * 24 * 3600);

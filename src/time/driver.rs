@@ -10,12 +10,12 @@ use super::sweeper::SweeperThread;
 use super::timers::Timers;
 use crate::clock::TickRate;
 use crate::error::TryAcquireError;
-use crate::sync::alarm::Alarm;
 use crate::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use crate::sync::close_signal::CloseSignal;
 use crate::sync::panics::catch;
-use crate::sync::shared_thread::Job;
 use crate::sync::std_arc::{Arc, Weak};
+use crate::threads::alarm::Alarm;
+use crate::threads::shared_thread::Job;
 
 /// The longest term, in ticks: half the range of a lease word's tick.
 pub(crate) const TERM_TICKS_MAX: u64 = 1 << 41;
@@ -151,7 +151,7 @@ impl TimeDriver {
     pub(crate) fn run(&self, round: &dyn Fn() -> Option<Duration>) -> Option<Duration> {
         // A sweep wakes a waiter before it logs the expiry.
         #[cfg(feature = "tracing")]
-        let _until_logged = crate::sync::log::ExitDelay::begin();
+        let _until_logged = crate::threads::log::ExitDelay::begin();
         self.alarm.awake();
         // The clock may panic, and so may deferred calls of other threads. The thread must survive, as waiters depend
         // on it.

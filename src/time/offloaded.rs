@@ -7,7 +7,8 @@
 use core::time::Duration;
 use std::time::Instant;
 
-use crate::sync::{Mutex, log};
+use crate::sync::Mutex;
+use crate::threads::log;
 
 /// How long a caller waits for a sweep that is under way.
 const SWEEP_PATIENCE: Duration = Duration::from_millis(250);

@@ -7,8 +7,8 @@ use super::base::Timebase;
 use super::driver::{TimeDriver, longest_term};
 use super::sweeper::{Sweeper, SweeperThread};
 use crate::clock::Clock;
-use crate::sync::shared_thread::Job;
 use crate::sync::std_arc::Arc;
+use crate::threads::shared_thread::Job;
 
 /// Returns a timebase on `clock`. It joins the shared sweeper thread with its first timer, and leaves it when dropped.
 pub(crate) fn standalone(clock: impl Clock) -> Arc<dyn Timebase> {

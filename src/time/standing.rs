@@ -13,7 +13,7 @@ use crate::sync::std_atomic::AtomicU64 as Hint;
 pub(crate) struct StandingRenewal {
     /// The tick of `timer`.
     tick: AtomicU64,
-    /// The [process](crate::sync::fork::process) that set `timer` last. In any other it never fires.
+    /// The [process](crate::threads::fork::process) that set `timer` last. In any other it never fires.
     process: Hint,
     timer: Lock<Timer>,
 }

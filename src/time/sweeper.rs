@@ -1,17 +1,18 @@
 //! The sweeper's thread: its settings, and its start.
 //!
-//! Most sweepers are jobs of one [shared thread](crate::sync::shared_thread). A table has a thread of its own if it was
+//! Most sweepers are jobs of one [shared thread](crate::threads::shared_thread). A table has a thread of its own if it was
 //! built with a [`Sweeper`], or with a listener, which may block.
 
 use core::time::Duration;
 use std::borrow::Cow;
 use std::io;
 
-use crate::sync::alarm::{Alarm, Sleeper};
-use crate::sync::shared_thread::{Job, SharedThread};
 use crate::sync::std_arc::{Arc, Weak};
 use crate::sync::std_atomic::{AtomicU64, Ordering};
-use crate::sync::{Lock, fork, log, refused, thread};
+use crate::sync::{Lock, thread};
+use crate::threads::alarm::{Alarm, Sleeper};
+use crate::threads::shared_thread::{Job, SharedThread};
+use crate::threads::{fork, log, refused};
 
 /// Settings of the background thread that ends expired leases, reports them, and evicts idle resources. Passed to
 /// [`Builder::sweeper`](crate::table::Builder::sweeper).

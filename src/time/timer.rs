@@ -4,8 +4,8 @@ use core::task::Waker;
 
 use super::base::Timebase;
 use super::timers::TimerId;
-use crate::sync::shared_thread::{RenewalId, SharedThread};
 use crate::sync::std_arc::Arc;
+use crate::threads::shared_thread::{RenewalId, SharedThread};
 
 /// Wakes a waker at the earliest tick that it was set for. Dropping the timer cancels it.
 ///

@@ -4,13 +4,13 @@ use core::iter;
 use core::mem::{self, ManuallyDrop};
 use core::task::Waker;
 
+use crate::collections::deadlines::{DeadlineKey, Deadlines};
 use crate::sync::Lock;
-use crate::sync::alarm::Alarm;
 use crate::sync::atomic::{AtomicU64, Ordering, fence};
-use crate::sync::deadlines::{DeadlineKey, Deadlines};
 use crate::sync::std_arc::Arc;
 use crate::sync::std_once::OnceLock;
 use crate::sync::wake::WakeOnDrop;
+use crate::threads::alarm::Alarm;
 
 /// The wakers of tasks, by ticks of a clock.
 pub(crate) struct Timers {

@@ -4,7 +4,7 @@
 //! address of the next item only when it has loaded this one. A chunk has seven items in two cache lines.
 
 use super::buckets::{Bucket, NONE};
-use crate::sync::prefetch::prefetch;
+use crate::mem::prefetch::prefetch;
 
 /// The number of items in a chunk. A position has `PLACE_BITS` bits for the place of an item in its chunk.
 const ROOM: usize = 7;

@@ -3,7 +3,7 @@
 //! ```sh
 //! cargo run --release -p tools --bin mutants                          # a hundred, by seed 1
 //! cargo run --release -p tools --bin mutants -- --seed 7 --count 20
-//! cargo run --release -p tools --bin mutants -- --at src/sync/alarm.rs:72
+//! cargo run --release -p tools --bin mutants -- --at src/threads/alarm.rs:72
 //! cargo run --release -p tools --bin mutants -- --in src/holder --suites tests
 //! ```
 //!

@@ -12,10 +12,10 @@ use super::acquire::Acquire;
 use super::composite::Composite;
 use super::kept::Kept;
 use super::lease::Lease;
+use crate::collections::sort::sort_by_rank;
 use crate::holder::common::error::{AcquireError, Lost};
 use crate::holder::state::HolderState;
 use crate::store::key::Key;
-use crate::sync::sort::sort_by_rank;
 use crate::sync::std_arc::Arc;
 use crate::waiting::queues::MaxWaiters;
 

@@ -382,7 +382,7 @@ impl<K: Key> Lease<K> {
             return Ok(());
         }
         #[cfg(feature = "tracing")]
-        let _after_release = crate::sync::log::Postpone::new();
+        let _after_release = crate::threads::log::Postpone::new();
         let result = match give_up(&self.tenure) {
             None | Some(Cause::Released) => Ok(()),
             Some(cause) => Err(self.tenure.lost(cause, Duration::ZERO)),
@@ -464,7 +464,7 @@ impl<K: Key> Lease<K> {
 #[inline(never)]
 fn release_slow<K: Key>(tenure: &Tenure<K>) {
     #[cfg(feature = "tracing")]
-    let _after_release = crate::sync::log::Postpone::new();
+    let _after_release = crate::threads::log::Postpone::new();
     // Also if the code of a key panics, which a reader of ends is sent.
     let release = Release(tenure);
     if give_up(tenure) == Some(Cause::Expired) && !tenure.is_provisional() {

@@ -14,13 +14,13 @@ use core::ops::ControlFlow::{self, Break, Continue};
 use core::ptr::NonNull;
 
 use crate::id::Token;
+use crate::mem::prefetch::prefetch_for_write;
+use crate::mem::zeroed::zeroed;
 use crate::store::hash::Hash;
 use crate::store::hasher::DefaultHashBuilder;
 use crate::store::stripes::Stripes;
 use crate::sync::atomic::{AtomicU64, Ordering};
-use crate::sync::prefetch::prefetch_for_write;
 use crate::sync::seq_cst;
-use crate::sync::zeroed::zeroed;
 use crate::time::timers::Timers;
 
 const IS_MODEL: bool = cfg!(any(leasehold_loom, leasehold_shuttle));

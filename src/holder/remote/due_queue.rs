@@ -3,7 +3,7 @@
 use core::hash::Hash;
 use std::collections::HashMap;
 
-use crate::sync::deadlines::{DeadlineKey, Deadlines};
+use crate::collections::deadlines::{DeadlineKey, Deadlines};
 
 /// Items in the order of the ticks at which they are due. Of two with one tick, that which was set first comes first.
 pub(super) struct DueQueue<T> {

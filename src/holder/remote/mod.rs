@@ -22,7 +22,7 @@
 //!
 //! # Threads
 //!
-//! Responses arrive on the grantor's threads, and timers fire on the [renewal thread](crate::sync::shared_thread).
+//! Responses arrive on the grantor's threads, and timers fire on the [renewal thread](crate::threads::shared_thread).
 //! Neither runs user code: wakers and reports of ends run on the sweeper, so one that blocks costs no other holder its
 //! lease. The grantor is called with no lock held, as it may respond at once.
 //!

@@ -3,13 +3,13 @@
 use core::time::Duration;
 use std::collections::HashMap;
 
+use crate::collections::sort::{rank_of, sort_by_rank};
 use crate::holder::api::leases::Leases;
 use crate::holder::common::role::{Mode, Role};
 use crate::holder::state::{LeasesState, Tenure};
 use crate::id::Token;
 use crate::monitor::stats::Stats;
 use crate::store::key::Key;
-use crate::sync::sort::{rank_of, sort_by_rank};
 use crate::sync::std_arc::Arc;
 use crate::sync::std_atomic::Ordering;
 

@@ -9,11 +9,11 @@ use core::ops::DerefMut;
 use crossbeam_utils::CachePadded;
 
 use super::roster::{Entry, Pooled, Roster, VacantSlot};
+use crate::collections::ordered_map::OrderedMap;
 use crate::id::HolderId;
 use crate::sync::atomic::{Ordering, fence};
 use crate::sync::lanes::{LANES, Lanes};
 use crate::sync::once_box::OnceBox;
-use crate::sync::ordered_map::OrderedMap;
 use crate::sync::std_arc::Arc;
 use crate::sync::{AtomicCell, Lock, epoch, panics};
 

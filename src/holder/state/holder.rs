@@ -21,11 +21,11 @@ use crate::holder::common::deadline::Epoch;
 use crate::holder::common::error::Cause;
 use crate::holder::common::name::Name;
 use crate::id::HolderId;
+use crate::mem::spaced::Spaced;
 use crate::store::key::Key;
 use crate::sync::atomic::{AtomicBool, Ordering};
 use crate::sync::lanes::{EAGER_LANES, LANES, Lanes};
 use crate::sync::once_box::OnceBox;
-use crate::sync::spaced::Spaced;
 use crate::sync::std_arc::{Arc, Weak};
 use crate::time::{NOT_GRANTING, Timebase};
 
@@ -397,7 +397,7 @@ impl<K: Key> HolderState<K> {
     /// Refuses all requests from now on, then those that wait, and then ends all leases.
     pub(crate) fn end(&self) {
         #[cfg(feature = "tracing")]
-        let _after_release = crate::sync::log::Postpone::new();
+        let _after_release = crate::threads::log::Postpone::new();
         let lanes = self.lanes.get_or_init(|| Spaced::new(None)).as_ref();
         let lanes = lanes.map_or(&[][..], |lanes| lanes).iter().map(|lane| &**lane);
         for lane in iter::once(self).chain(lanes) {

@@ -40,9 +40,9 @@ use core::ops::Deref;
 use core::ptr::{self, NonNull};
 
 use crate::id::HolderId;
+use crate::mem::zeroed::zeroed;
 use crate::sync::atomic::{AtomicPtr, AtomicU64, Ordering, fence};
 use crate::sync::once_box::OnceBox;
-use crate::sync::zeroed::zeroed;
 use crate::sync::{UnsafeCell, seq_cst};
 
 /// A header has the slot's index from this bit on, and the top of the stack has its tag there.

@@ -5,9 +5,9 @@ use core::time::Duration;
 use std::collections::{HashMap, VecDeque};
 use std::time::SystemTime;
 
+use crate::collections::sort::{rank_of, sort_by_rank};
 use crate::id::Token;
 use crate::sync::Mutex;
-use crate::sync::sort::{rank_of, sort_by_rank};
 use crate::sync::std_arc::Arc;
 
 /// How a lease ended, for those ends of which a picture says more.

@@ -6,8 +6,8 @@ use core::cmp::Reverse;
 use std::collections::{BTreeSet, BinaryHeap};
 
 use super::entry::{ClaimId, Claimed, Entry, Stage};
+use crate::collections::key_index::KeyIndex;
 use crate::store::key::Key;
-use crate::sync::key_index::KeyIndex;
 
 /// Stale elements that are always tolerated, so that a small heap is not rebuilt all the time.
 const STALE_MIN: usize = 64;

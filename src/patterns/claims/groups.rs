@@ -3,8 +3,8 @@
 use core::num::NonZeroU64;
 use std::collections::{BTreeMap, BTreeSet, HashMap};
 
+use crate::collections::sort::sort_by_rank;
 use crate::store::hasher::DefaultHashBuilder;
-use crate::sync::sort::sort_by_rank;
 
 /// The hash of a group's name.
 pub(super) type Group = NonZeroU64;

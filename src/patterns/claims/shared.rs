@@ -11,11 +11,11 @@ use std::hash::{BuildHasher, Hash};
 
 use super::entry::{Entry, Item};
 use super::state::State;
+use crate::collections::key_index::Search;
 use crate::holder::{Cause, Holder, Leases};
 use crate::store::hasher::DefaultHashBuilder;
 use crate::store::key::Key;
 use crate::sync::close_signal::CloseListener;
-use crate::sync::key_index::Search;
 use crate::sync::std_arc::{Arc, Weak};
 use crate::sync::std_atomic::AtomicBool;
 use crate::sync::wake::{wake_all, weak_waker};

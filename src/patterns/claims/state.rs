@@ -32,11 +32,11 @@ use super::item::Stats;
 use super::line::{GroupLines, ProducerLine, Tickets, WorkerLine};
 use super::ready::Ready;
 use crate::clock::TickRate;
+use crate::collections::key_index::{Indexed, KeyIndex};
 use crate::holder::{Cause, Holder, Watch};
 use crate::id::Token;
 use crate::monitor::queue::QueueMetrics;
 use crate::store::key::Key;
-use crate::sync::key_index::{Indexed, KeyIndex};
 use crate::sync::std_arc::Arc;
 use crate::time::Timer;
 

@@ -6,11 +6,11 @@ use core::task::Waker;
 use core::time::Duration;
 
 use super::flight::{Deferred, Flight, KEPT_CAPACITY};
+use crate::collections::key_index::KeyIndex;
 use crate::holder::{Holder, Leases, Listener, Phase};
 use crate::patterns::striped::Striped;
 use crate::store::key::Key;
 use crate::sync::Lock;
-use crate::sync::key_index::KeyIndex;
 use crate::sync::std_arc::Arc;
 use crate::sync::wake::{wake_all, weak_waker};
 

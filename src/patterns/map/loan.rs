@@ -15,7 +15,7 @@ use core::borrow::Borrow;
 use core::num::NonZeroU64;
 use core::time::Duration;
 
-use crate::sync::key_index::KeyIndex;
+use crate::collections::key_index::KeyIndex;
 use crate::sync::{Lock, thread, time};
 
 /// Models have no time to spin in.

@@ -13,13 +13,13 @@ use std::collections::{BTreeMap, HashMap};
 
 use super::entry::Entry;
 use super::error::SetError;
+use crate::collections::key_index::EntryId;
 use crate::grantor::{Listed, Payload};
 use crate::holder::{AcquireError, Connection, Query, Scope, Shadow, Watch};
 use crate::id::Token;
 use crate::patterns::remote::{Listing, Poller, Sink, Value};
 use crate::store::key::Key;
 use crate::sync::Lock;
-use crate::sync::key_index::EntryId;
 use crate::sync::panics::catch;
 use crate::sync::std_arc::{Arc, Weak};
 

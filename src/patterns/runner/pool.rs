@@ -28,7 +28,8 @@ use crate::patterns::next_error::NextError;
 use crate::store::key::Key;
 use crate::sync::std_arc::Arc;
 use crate::sync::wake::{wake_all, weak_waker};
-use crate::sync::{Lock, log, panics};
+use crate::sync::{Lock, panics};
+use crate::threads::log;
 use crate::threads::{Errand, PATIENCE, RunError, ThreadSupervisor, Watchdog};
 use crate::time::{Sleep, Timebase};
 

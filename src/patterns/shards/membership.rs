@@ -126,10 +126,10 @@ impl Identity {
         let (holder, text) = (self.holder.name().to_owned(), error.to_string());
         // This wakes the member, which may exit the process.
         #[cfg(feature = "tracing")]
-        let _until_logged = crate::sync::log::ExitDelay::begin();
+        let _until_logged = crate::threads::log::ExitDelay::begin();
         self.inbox.reject(error);
         #[cfg(feature = "tracing")]
-        crate::sync::log::emit(Box::new(move || {
+        crate::threads::log::emit(Box::new(move || {
             tracing::error!(target: "leasehold", holder, error = %text, "a member was rejected");
         }));
     }

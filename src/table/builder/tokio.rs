@@ -10,12 +10,12 @@ use ::tokio::time::{Sleep, sleep};
 
 use crate::clock::TokioClock;
 use crate::store::key::Key;
-use crate::sync::alarm::{Alarm, Sleeper};
-use crate::sync::shared_thread::Job;
 use crate::sync::std_arc::{Arc, Weak};
 use crate::table::builder::Builder;
 use crate::table::builder::error::BuildError;
 use crate::table::lease_table::LeaseTable;
+use crate::threads::alarm::{Alarm, Sleeper};
+use crate::threads::shared_thread::Job;
 
 /// A longer sleep means that nothing is scheduled. It gets no timer, which a paused runtime would jump to.
 const FOREVER: Duration = Duration::from_secs(1_000 * 365 * 24 * 3600);

@@ -11,10 +11,10 @@ use crate::store::hash::Hash;
 use crate::store::hasher::DefaultHashBuilder;
 use crate::store::page::{Page, SLOTS};
 use crate::store::word::{DEADLINE_MAX, INCARNATION_MAX, STAMP_MAX};
-use crate::sync::alarm::Sleeper;
 use crate::sync::thread;
 use crate::table::builder::Builder;
 use crate::table::lease_table::LeaseTable;
+use crate::threads::alarm::Sleeper;
 use crate::waiting::waiters::Request;
 
 const TERM: Duration = Duration::from_secs(60);

@@ -22,8 +22,8 @@ use crate::grantor::{
 use crate::id::Token;
 use crate::store::key::Key;
 use crate::sync::Mutex;
-use crate::sync::shared_thread::{Job, JobId, SharedThread};
 use crate::sync::std_arc::{Arc, Weak};
+use crate::threads::shared_thread::{Job, JobId, SharedThread};
 
 /// An in-memory lease store that simulated processes share. Clones share the store.
 ///

@@ -3,10 +3,10 @@
 use core::ops::{Deref, Index, IndexMut};
 use std::collections::BTreeMap;
 
+use crate::collections::key_index::KeyIndex;
 use crate::holder::common::role::Role;
 use crate::holder::state::grant::Place;
 use crate::store::hash::Hash;
-use crate::sync::key_index::KeyIndex;
 use crate::sync::std_arc::Arc;
 
 /// Ends a list of grants.

@@ -9,12 +9,12 @@ use slab::Slab;
 
 use super::pools::{NONE, Pool, PoolKey, Pools};
 use crate::clock::TickRate;
+use crate::collections::key_index::{Indexed, KeyIndex};
 use crate::holder::common::role::{Mode, Role};
 use crate::holder::state::grant::PermitGrant;
 use crate::holder::state::seam::Queue;
 use crate::id::{HolderId, Token};
 use crate::monitor::stats::Stats;
-use crate::sync::key_index::{Indexed, KeyIndex};
 use crate::sync::wake::WakeOnDrop;
 use crate::time::Timer;
 

@@ -129,7 +129,7 @@ impl<K: Key> Tenure<K> {
         let leases = &self.holder.leases;
         // A loss is logged after step 2, and whoever that wakes may exit the process.
         #[cfg(feature = "tracing")]
-        let _until_logged = (cause != Cause::Released).then(crate::sync::log::ExitDelay::begin);
+        let _until_logged = (cause != Cause::Released).then(crate::threads::log::ExitDelay::begin);
         // 1. Store the cause, unless there is one.
         let (former, must_send) = match self.state.end(cause, when, &leases.flags) {
             Ok(ended) => ended,

@@ -167,7 +167,7 @@ impl<K: Key> Tenure<K> {
         self.keep_began();
         // The holder learns of the revocation before it is logged, and may exit the process.
         #[cfg(feature = "tracing")]
-        let _until_logged = crate::sync::log::ExitDelay::begin();
+        let _until_logged = crate::threads::log::ExitDelay::begin();
         // The deadline is later by the margin, so that the holder has all of the grace.
         let granted = grace.saturating_add(terms.margin_time);
         // Mark the cause first, or a concurrent check could report `Expired`. A remote lease
@@ -189,7 +189,7 @@ impl<K: Key> Tenure<K> {
                 index.scan_at(time.now().saturating_add(time.ticks_at_most(granted) + 1));
             }
             #[cfg(feature = "tracing")]
-            let _after_waking = crate::sync::log::Postpone::new();
+            let _after_waking = crate::threads::log::Postpone::new();
             #[cfg(feature = "tracing")]
             trace::revocation(self, grace);
             self.note_revocation();

@@ -36,8 +36,9 @@ use crate::id::{HolderId, Token};
 use crate::store::key::Key;
 use crate::store::key_text::text_of;
 use crate::store::stripes::Stripes;
+use crate::sync::Lock;
 use crate::sync::std_arc::{Arc, Weak};
-use crate::sync::{Lock, log};
+use crate::threads::log;
 
 enum Event {
     Expired,

@@ -33,10 +33,11 @@ use crate::holder::state::leases::LeasesState;
 use crate::holder::state::roster::IfClaimed;
 use crate::store::key::Key;
 use crate::sync::atomic::Ordering;
+use crate::sync::panics;
 use crate::sync::std_arc::Arc;
 use crate::sync::std_atomic::AtomicBool;
 use crate::sync::wake::{wake_all, waker_fn, weak_waker};
-use crate::sync::{fork, panics};
+use crate::threads::fork;
 
 // ---- watchers ---------------------------------------------------------------------------------------
 

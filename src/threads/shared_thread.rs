@@ -34,7 +34,7 @@ use std::time::Instant;
 
 use foldhash::fast::FixedState;
 
-use crate::sync::deadlines::{DeadlineKey, Deadlines};
+use crate::collections::deadlines::{DeadlineKey, Deadlines};
 #[cfg(not(any(leasehold_loom, leasehold_shuttle)))]
 use crate::sync::once_box::OnceBox;
 use crate::sync::panics::catch;
@@ -42,7 +42,8 @@ use crate::sync::std_arc::{Arc, Weak};
 use crate::sync::std_once::OnceLock;
 use crate::sync::thread::{self, Thread};
 use crate::sync::wake::wake_all;
-use crate::sync::{Lock, fork, log, refused, time};
+use crate::sync::{Lock, time};
+use crate::threads::{fork, log, refused};
 
 /// Work that the shared thread does again and again for an owner, such as the sweeps of a table.
 pub(crate) trait Job: Send + Sync {

@@ -10,9 +10,9 @@
 //! sweeper sleeps, and wakes it (invariant P13).
 
 use crate::sync::atomic::{AtomicU64, Ordering};
-use crate::sync::shared_thread::JobId;
 use crate::sync::thread::Thread;
 use crate::sync::{Mutex, seq_cst};
+use crate::threads::shared_thread::JobId;
 
 /// Stands for the tick if the sweeper is awake, or if there is none.
 const AWAKE: u64 = 0;

@@ -17,7 +17,8 @@ use foldhash::fast::FixedState;
 
 #[cfg(not(any(leasehold_loom, leasehold_shuttle)))]
 use crate::sync::once_box::OnceBox;
-use crate::sync::{fork, panics, spawn_os_thread};
+use crate::sync::{panics, spawn_os_thread};
+use crate::threads::fork;
 
 /// How long a turn starts new destructors.
 const TURN: Duration = Duration::from_millis(5);

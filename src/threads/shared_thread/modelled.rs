@@ -2,8 +2,8 @@
 
 use core::time::Duration;
 
-use crate::sync::shared_thread::{Job, JobId, SharedThread};
 use crate::sync::std_arc::{Arc, Weak};
+use crate::threads::shared_thread::{Job, JobId, SharedThread};
 
 struct Owner<F>(F);
 

@@ -5,7 +5,7 @@
 
 use core::time::Duration;
 
-use crate::sync::{destructors, log};
+use crate::threads::{destructors, log};
 
 /// The time between two attempts.
 const BACKOFF: Duration = Duration::from_millis(50);

@@ -25,7 +25,8 @@ use std::time::Instant;
 
 #[cfg(not(any(leasehold_loom, leasehold_shuttle)))]
 use crate::sync::once_box::OnceBox;
-use crate::sync::{fork, panics, spawn_os_thread};
+use crate::sync::{panics, spawn_os_thread};
+use crate::threads::fork;
 
 /// The number of entries that may wait, beside the batch that is being written.
 const CAPACITY: usize = 16_384;
@@ -95,7 +96,7 @@ pub(crate) fn in_current_context(run: Entry) -> Entry {
     #[cfg(feature = "tracing")]
     if has_subscriber() {
         let subscriber = tracing::dispatcher::get_default(tracing::Dispatch::clone);
-        let span = crate::sync::span::CallerSpan::current();
+        let span = crate::threads::span::CallerSpan::current();
         return Box::new(move || {
             let _default = tracing::dispatcher::set_default(&subscriber);
             let _entered = span.enter();
@@ -333,7 +334,7 @@ impl Log {
 
 fn report_dropped(dropped: u64) {
     #[cfg(feature = "tracing")]
-    tracing::warn!(dropped, "the log was too slow, so events were dropped");
+    tracing::warn!(target: "leasehold::sync::log", dropped, "the log was too slow, so events were dropped");
     if !has_subscriber() {
         write(&format!("the log was too slow, so {dropped} lines were dropped"));
     }

@@ -1,0 +1,6 @@
+//! Containers and a sort, for the cases that those of `std` do not fit. They know nothing of leases.
+
+pub(crate) mod deadlines;
+pub(crate) mod key_index;
+pub(crate) mod ordered_map;
+pub(crate) mod sort;
