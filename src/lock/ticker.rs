@@ -5,14 +5,13 @@
 
 use core::task::Waker;
 use core::time::Duration;
-use std::io;
 
 use super::time::Time;
+use crate::sync::Lock;
 use crate::sync::std_arc::Arc;
-use crate::sync::thread::{self, Thread};
 use crate::sync::wake::{wake_all, weak_waker};
-use crate::sync::{Lock, Mutex, spawn_os_thread};
-use crate::threads::{fork, log};
+use crate::threads::crew::Watcher;
+use crate::threads::{log, shared_crews};
 use crate::time::{Timebase, Timer};
 
 const PERIOD_MIN: Duration = Duration::from_millis(1);
@@ -76,6 +75,8 @@ impl Ticker {
     fn tick(self: &Arc<Self>) {
         self.schedule();
         if core::mem::replace(&mut self.state.lock().is_scanning, true) {
+            // The previous scan may still be waiting for a thread.
+            shared_crews::staff();
             return;
         }
         // A test that sweeps manually expects its reports when the sweep returns.
@@ -83,66 +84,26 @@ impl Ticker {
             return self.run();
         }
         // So does one that sweeps beside a sweeper. That call holds up the sweeper, so it only waits for the scan afterwards.
-        let offloaded = &self.time.driver().offloaded;
-        let start = offloaded.begin();
+        let start = self.time.driver().offloaded.begin();
         let this = self.clone();
-        let mut scan: Scan = Box::new(move || {
+        let scan = Box::new(move || {
+            log::never_block();
             this.run();
             this.time.driver().offloaded.end(start);
         });
-        if !log::is_background_thread() {
-            scan = log::in_current_context(scan);
+        let reporters = &shared_crews::get().reports;
+        if log::is_background_thread() {
+            // The sweeper adds a reporter if another lock's callback blocks.
+            reporters.push(scan, Watcher::External);
+        } else {
+            reporters.push(log::in_current_context(scan), Watcher::Standby);
         }
-        if hand_to_reporter(scan).is_err() {
-            // The next tick tries again.
-            self.state.lock().is_scanning = false;
-            offloaded.end(start);
-        }
+        reporters.staff();
     }
 
     fn run(self: &Arc<Self>) {
         wake_all([self.scan.clone()]);
         self.schedule();
         self.state.lock().is_scanning = false;
-    }
-}
-
-type Scan = Box<dyn FnOnce() + Send>;
-
-/// A reporter thread that waits for a scan.
-struct Idle {
-    process: u64,
-    thread: Thread,
-    inbox: Arc<Mutex<Option<Scan>>>,
-}
-
-/// Nobody waits for this mutex, as a fork may copy it locked.
-static IDLE: Mutex<Option<Idle>> = Mutex::new(None);
-
-/// Runs a scan on the idle reporter thread, or on a new one. So a callback that blocks delays only its own lock's reports.
-fn hand_to_reporter(scan: Scan) -> io::Result<()> {
-    let idle = IDLE.try_lock().and_then(|mut idle| idle.take());
-    let Some(idle) = idle.filter(|idle| idle.process == fork::process()) else {
-        return spawn_os_thread("leasehold-reports", Box::new(|| report(scan))).map(drop);
-    };
-    *idle.inbox.lock() = Some(scan);
-    idle.thread.unpark();
-    Ok(())
-}
-
-/// Runs scans, until it finishes one while another reporter is idle.
-fn report(first: Scan) {
-    log::never_block();
-    let inbox = Arc::new(Mutex::new(Some(first)));
-    loop {
-        let Some(scan) = inbox.lock().take() else {
-            thread::park();
-            continue;
-        };
-        // This also drops the ticker before the thread counts as idle. That may drop the table of `clock_of`, and its keys.
-        scan();
-        let Some(mut idle) = IDLE.try_lock().filter(|idle| idle.is_none()) else { return };
-        let (process, thread) = (fork::process(), thread::current());
-        *idle = Some(Idle { process, thread, inbox: inbox.clone() });
     }
 }

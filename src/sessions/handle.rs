@@ -402,7 +402,7 @@ impl<K: Key, V: Send + 'static> Sessions<K, V> {
     /// A background sweeper does this already, unless you [turn it off](super::SessionsBuilder::sweep_by_hand).
     pub fn sweep(&self) {
         self.0.table.catch_up(&|| false);
-        crate::threads::destructors::retry();
+        crate::threads::shared_crews::staff();
     }
 
     #[inline]

@@ -1,7 +1,11 @@
 //! Detects that the process was made by `fork`. A child process has a copy of all memory, but only the thread that
 //! forked.
 
+#[cfg(not(any(leasehold_loom, leasehold_shuttle)))]
+use crate::sync::once_box::OnceBox;
 use crate::sync::std_atomic::{AtomicU64, Ordering};
+#[cfg(any(leasehold_loom, leasehold_shuttle))]
+use crate::sync::std_once::OnceLock as OnceBox;
 
 /// Counts the forks between the process that first called [`watch`] and this one.
 static FORKS: AtomicU64 = AtomicU64::new(0);
@@ -18,8 +22,11 @@ pub(crate) fn generation() -> u64 {
 pub(crate) fn process() -> u64 {
     if cfg!(any(target_os = "linux", target_os = "android")) {
         generation()
-    } else {
+    } else if cfg!(unix) {
         std::process::id().into()
+    } else {
+        // Only Unix forks, and WebAssembly has no process id.
+        0
     }
 }
 
@@ -59,11 +66,40 @@ impl SetUp {
     /// Returns whether the caller may run the unfinished initialisation or wait for it: no parent process has begun it.
     pub(crate) fn begin(&self) -> bool {
         watch();
-        // Only Unix forks, and WebAssembly has no process id.
-        let own = if cfg!(unix) { process() } else { 0 };
+        let own = process();
         // Relaxed, both: only the value matters. The initialisation has its own synchronisation.
         let first =
             self.0.compare_exchange(Self::NOT_BEGUN, own, Ordering::Relaxed, Ordering::Relaxed);
         first.err().is_none_or(|first| first == own)
+    }
+}
+
+/// A lazy static of which a forked child gets a new one. The child leaves its copy of the parent's value alone, as locks
+/// in it may be held by threads that are gone.
+pub(super) struct PerProcess<T>(OnceBox<Box<OfProcess<T>>>);
+
+struct OfProcess<T> {
+    process: u64,
+    value: T,
+    child: PerProcess<T>,
+}
+
+impl<T> PerProcess<T> {
+    pub(super) const fn new() -> Self {
+        Self(OnceBox::new())
+    }
+
+    pub(super) fn get(&self) -> Option<&T> {
+        let first = self.0.get()?;
+        if first.process == process() { Some(&first.value) } else { first.child.get() }
+    }
+
+    /// Takes no lock: threads that race each call `init`, and one value is kept.
+    pub(super) fn get_or_init(&self, init: impl Fn() -> T) -> &T {
+        let first = self.0.get_or_init(|| {
+            watch();
+            Box::new(OfProcess { process: process(), value: init(), child: Self::new() })
+        });
+        if first.process == process() { &first.value } else { first.child.get_or_init(init) }
     }
 }

@@ -11,29 +11,26 @@
 //!
 //! A program may end as soon as it learns of an outcome, and its last lines often explain why. So the exit waits for the
 //! queue and for each [`ExitDelay`]. An abort waits for nothing, so a caller [drains](drain) the queue before a callback.
-//!
-//! The queue uses the primitives of `std`, which models do not see, and which share no state with a forked parent.
 
 use core::cell::{Cell, RefCell};
 use core::mem;
 use core::time::Duration;
 use std::io::{self, Write};
-#[cfg(any(leasehold_loom, leasehold_shuttle))]
-use std::sync::OnceLock as OnceBox;
-use std::sync::{Condvar, Mutex, MutexGuard, PoisonError};
-use std::time::Instant;
 
-#[cfg(not(any(leasehold_loom, leasehold_shuttle)))]
-use crate::sync::once_box::OnceBox;
-use crate::sync::{panics, spawn_os_thread};
-use crate::threads::fork;
+use super::crew::{Staffing, Watcher};
+use super::fork::PerProcess;
+use super::shared_crews;
+use crate::sync::panics;
+use crate::sync::std_atomic::{AtomicU64, Ordering};
+use crate::sync::std_lock::StdMutex;
 
 /// The number of entries that may wait, beside the batch that is being written.
 const CAPACITY: usize = 16_384;
-/// How long the thread waits for another entry before it exits.
-const KEEP_ALIVE: Duration = Duration::from_secs(1);
 /// How long the queue may delay an exit, or a callback that could abort the process.
 pub(crate) const GRACE: Duration = Duration::from_millis(500);
+/// The target of the log's own event. Subscribers filter by it, so it does not follow the module's path.
+#[cfg(feature = "tracing")]
+const TARGET: &str = "leasehold::sync::log";
 
 type Entry = Box<dyn FnOnce() + Send>;
 
@@ -113,22 +110,11 @@ pub(crate) fn enqueue(event: Entry) {
     Log::current().push(event);
 }
 
-/// Starts the log's thread if the system has refused it before. Returns whether entries are still without one.
-pub(crate) fn retry() -> bool {
-    let Some(log) = Log::if_used() else { return false };
-    let mut queue = log.lock();
-    log.start_thread(&mut queue);
-    queue.needs_thread()
-}
-
 /// Makes a thread that is about to exit stand in for the log's, if the system has refused that one.
 pub(crate) fn stand_in() {
-    let Some(log) = Log::if_used() else { return };
-    let mut queue = log.lock();
-    if queue.needs_thread() {
-        queue.has_thread = true;
-        drop(queue);
-        log.run();
+    let Some(crews) = shared_crews::if_used() else { return };
+    if crews.log.staff() == Staffing::Refused {
+        crews.log.stand_in();
     }
 }
 
@@ -145,10 +131,9 @@ pub fn never_block() {
 /// Waits until the entries that are queued now are written, for at most `patience`. A batch that has taken longer is not
 /// waited for.
 pub(crate) fn drain(patience: Duration) {
-    let Some(log) = Log::if_used() else { return };
-    let queue = log.lock();
-    let spent = queue.writing_since.map_or(Duration::ZERO, |since| since.elapsed());
-    log.wait_until_written(queue, patience.saturating_sub(spent));
+    let Some(crews) = shared_crews::if_used() else { return };
+    let spent = crews.log.stalled_for().unwrap_or_default();
+    crews.log.flush(patience.saturating_sub(spent));
 }
 
 /// Returns whether `tracing` events have a subscriber. The feature alone does not tell: another crate may enable it.
@@ -160,25 +145,23 @@ pub(crate) fn has_subscriber() -> bool {
 }
 
 /// Makes an exiting process wait briefly, until it is dropped. A thread holds one if it logs an outcome only after it has
-/// woken those who wait for it.
+/// woken those who wait for it. It takes no lock, as renewals and releases use it.
 #[must_use]
 pub(crate) struct ExitDelay(&'static Log);
 
 impl ExitDelay {
     pub(crate) fn begin() -> Self {
         let log = Log::current();
-        log.lock().exit_delays += 1;
+        // Relaxed: whatever tells the exiting thread of the outcome orders this before its load.
+        log.exit_delays.fetch_add(1, Ordering::Relaxed);
         Self(log)
     }
 }
 
 impl Drop for ExitDelay {
     fn drop(&mut self) {
-        let mut queue = self.0.lock();
-        queue.exit_delays -= 1;
-        if queue.is_exiting {
-            self.0.changed.notify_all();
-        }
+        // Relaxed: the entry is written, or was queued under a lock that the exiting thread takes after its load.
+        self.0.exit_delays.fetch_sub(1, Ordering::Relaxed);
     }
 }
 
@@ -209,151 +192,91 @@ impl Drop for Postpone {
     }
 }
 
+/// The entries that the crew's next task writes.
 #[derive(Default)]
-struct Queue {
+struct Batch {
     entries: Vec<Entry>,
     /// The number of entries that were dropped after those in `entries`.
     dropped: u64,
-    has_thread: bool,
-    /// When the thread took the batch that it is writing.
-    writing_since: Option<Instant>,
-    batches_written: u64,
-    /// The number of [`ExitDelay`]s.
-    exit_delays: usize,
-    is_exiting: bool,
 }
 
-impl Queue {
-    fn needs_thread(&self) -> bool {
-        !self.has_thread && !self.entries.is_empty()
-    }
-}
-
-/// The log of one process.
+#[derive(Default)]
 struct Log {
-    queue: Mutex<Queue>,
-    /// Signals the first entry of a batch to the thread, and the end of a batch to those that wait for it.
-    changed: Condvar,
-    process: u64,
-    /// A forked child leaves its copy of this log alone: the lock may be held, and the parent writes the entries.
-    of_child: OnceBox<Box<Log>>,
+    batch: StdMutex<Batch>,
+    /// The number of [`ExitDelay`]s.
+    exit_delays: AtomicU64,
 }
-
-static FIRST: OnceBox<Box<Log>> = OnceBox::new();
 
 impl Log {
-    /// Returns the log, unless neither this process nor a parent has needed one.
-    fn if_used() -> Option<&'static Self> {
-        FIRST.get().map(|_| Self::current())
-    }
-
     fn current() -> &'static Self {
-        fork::watch();
-        // Only Unix forks, and WebAssembly has no process id.
-        let process = if cfg!(unix) { fork::process() } else { 0 };
-        let new = || {
-            let (queue, changed) = Default::default();
-            Box::new(Self { queue, changed, process, of_child: OnceBox::new() })
-        };
-        let mut log = FIRST.get_or_init(|| {
+        static LOG: PerProcess<Log> = PerProcess::new();
+        LOG.get_or_init(|| {
+            #[cfg(any(unix, windows))]
             flush_at_exit();
-            new()
-        });
-        while log.process != process {
-            log = log.of_child.get_or_init(new);
-        }
-        log
-    }
-
-    fn lock(&self) -> MutexGuard<'_, Queue> {
-        self.queue.lock().unwrap_or_else(PoisonError::into_inner)
-    }
-
-    /// Waits for the entries that are queued now. Later ones do not count, as other threads may never stop logging.
-    fn wait_until_written(&self, queue: MutexGuard<'_, Queue>, limit: Duration) {
-        let batches =
-            u64::from(queue.writing_since.is_some()) + u64::from(!queue.entries.is_empty());
-        let target = queue.batches_written + batches;
-        let is_behind = |it: &mut Queue| it.has_thread && it.batches_written < target;
-        drop(self.changed.wait_timeout_while(queue, limit, is_behind));
-    }
-
-    /// Waits briefly for the [`ExitDelay`]s, one of which may be blocked in user code.
-    #[cfg(any(unix, windows))]
-    fn wait_for_exit_delays(&self) {
-        let mut queue = self.lock();
-        queue.is_exiting = true;
-        drop(self.changed.wait_timeout_while(queue, GRACE / 2, |it| it.exit_delays > 0));
+            Self::default()
+        })
     }
 
     fn push(&'static self, entry: Entry) {
-        let mut queue = self.lock();
-        if queue.entries.len() < CAPACITY {
-            queue.entries.push(entry);
+        let crew = &shared_crews::get().log;
+        let mut batch = self.batch.lock();
+        if batch.entries.is_empty() {
+            // Under the lock, so that a thread that adds to this batch and then drains the log finds the task.
+            crew.push(Box::new(|| self.write_batch()), Watcher::External);
+        }
+        if batch.entries.len() < CAPACITY {
+            batch.entries.push(entry);
         } else {
-            queue.dropped += 1;
+            batch.dropped += 1;
         }
-        if !queue.has_thread {
-            self.start_thread(&mut queue);
-        } else if queue.entries.len() == 1 {
-            self.changed.notify_all();
-        }
+        drop(batch);
+        crew.staff();
     }
 
-    /// If the thread fails to spawn, the entries wait for the next entry, a [`retry`], a [`stand_in`] or the exit.
-    fn start_thread(&'static self, queue: &mut Queue) {
-        if queue.needs_thread() {
-            queue.has_thread = spawn_os_thread("leasehold-log", Box::new(|| self.run())).is_ok();
+    fn write_batch(&self) {
+        let Batch { entries, dropped } = mem::take(&mut *self.batch.lock());
+        for entry in entries {
+            panics::catch(entry);
         }
-    }
-
-    fn run(&self) {
-        loop {
-            let mut queue = self.lock();
-            queue.batches_written += u64::from(queue.writing_since.take().is_some());
-            self.changed.notify_all();
-            let woken =
-                self.changed.wait_timeout_while(queue, KEEP_ALIVE, |it| it.entries.is_empty());
-            let mut queue = woken.unwrap_or_else(PoisonError::into_inner).0;
-            if queue.entries.is_empty() {
-                queue.has_thread = false;
-                return;
-            }
-            queue.writing_since = Some(Instant::now());
-            let (entries, dropped) = (mem::take(&mut queue.entries), mem::take(&mut queue.dropped));
-            drop(queue);
-            for entry in entries {
-                panics::catch(entry);
-            }
-            if dropped > 0 {
-                panics::catch(|| report_dropped(dropped));
-            }
+        if dropped > 0 {
+            report_dropped(dropped);
         }
     }
 }
 
 fn report_dropped(dropped: u64) {
     #[cfg(feature = "tracing")]
-    tracing::warn!(target: "leasehold::sync::log", dropped, "the log was too slow, so events were dropped");
+    tracing::warn!(target: TARGET, dropped, "the log was too slow, so events were dropped");
     if !has_subscriber() {
         write(&format!("the log was too slow, so {dropped} lines were dropped"));
     }
 }
 
 /// Makes the process wait for the log when it exits.
+#[cfg(any(unix, windows))]
 fn flush_at_exit() {
-    #[cfg(any(unix, windows))]
-    {
-        unsafe extern "C" {
-            safe fn atexit(callback: extern "C" fn()) -> core::ffi::c_int;
+    use std::time::Instant;
+
+    use crate::sync::std_atomic::AtomicBool;
+
+    unsafe extern "C" {
+        safe fn atexit(callback: extern "C" fn()) -> core::ffi::c_int;
+    }
+    extern "C" fn flush() {
+        // The owner of an `ExitDelay` may be blocked in user code.
+        let give_up = Instant::now() + GRACE / 2;
+        // Relaxed: the crew's lock orders the entries, as `ExitDelay` explains.
+        while Log::current().exit_delays.load(Ordering::Relaxed) > 0 && Instant::now() < give_up {
+            std::thread::sleep(Duration::from_micros(100));
         }
-        extern "C" fn flush() {
-            let log = Log::current();
-            log.wait_for_exit_delays();
-            // Spawning may use thread-locals that are already destroyed.
-            panics::catch(retry);
-            log.wait_until_written(log.lock(), GRACE);
-        }
+        let Some(crews) = shared_crews::if_used() else { return };
+        crews.log.staff();
+        crews.log.flush(GRACE);
+    }
+    // A forked child inherits the handler.
+    static IS_REGISTERED: AtomicBool = AtomicBool::new(false);
+    // Relaxed: the flag publishes nothing.
+    if !IS_REGISTERED.swap(true, Ordering::Relaxed) {
         atexit(flush);
     }
 }

@@ -1,27 +1,28 @@
-//! The supervisor of threads, which the thread pool and the runner's `spawn_threads` share.
+//! The crate's background threads. There are two kinds, and the first passes to the second whatever may block.
 //!
-//! It keeps deadlines, so it must survive whatever user code and the system do:
+//! | kind | mechanism | used for |
+//! |---|---|---|
+//! | keeps deadlines | [`shared_thread`], woken through an [`alarm`] | sweeps and background renewals |
+//! | | [`supervisor`], which starts workers with [`launch`] | a pool, or a runner on threads |
+//! | starts on demand | [`crew`] | a supervisor's errands; as [`shared_crews`], the [`log`], [`destructors`] and lock reports |
 //!
-//! - It sleeps on the system clock when it retries, so it needs no other thread to recover from a failed spawn.
-//! - It passes user code, such as wakers and destructors, to short-lived [errand](Errand) threads.
-//! - It gives workers that run user code outside a lease a [`Watchdog`].
-
-// Functions that are not generic are `#[inline]`, so that only programs which use them compile them.
+//! [`fork`] gives a child process its own threads, and `span` carries a caller's `tracing` context to another thread.
 
 pub(crate) mod alarm;
+pub(crate) mod crew;
 pub(crate) mod destructors;
-mod errands;
 mod error;
 pub(crate) mod fork;
 mod launch;
 pub(crate) mod log;
-pub(crate) mod refused;
+pub(crate) mod shared_crews;
 pub(crate) mod shared_thread;
 #[cfg(feature = "tracing")]
 pub(crate) mod span;
 mod supervisor;
 
-pub(crate) use errands::{Errand, PATIENCE};
 pub use error::RunError;
 pub(crate) use launch::{ThreadSettings, thread_setters};
-pub(crate) use supervisor::{KEEP_ALIVE, MAX_TERM, OwnSeat, ThreadSupervisor, Watchdog};
+pub(crate) use supervisor::{
+    Errand, KEEP_ALIVE, MAX_TERM, OwnSeat, PATIENCE, ThreadSupervisor, Watchdog,
+};

@@ -43,7 +43,7 @@ use crate::sync::std_once::OnceLock;
 use crate::sync::thread::{self, Thread};
 use crate::sync::wake::wake_all;
 use crate::sync::{Lock, time};
-use crate::threads::{fork, log, refused};
+use crate::threads::{fork, log, shared_crews};
 
 /// Work that the shared thread does again and again for an owner, such as the sweeps of a table.
 pub(crate) trait Job: Send + Sync {
@@ -256,7 +256,7 @@ impl SharedThread {
                 }
                 // This catches the panic of a clock, so that other leases are still renewed.
                 Next::Wake(waker) => wake_all([waker]),
-                Next::Sleep(at_most) => thread::park_timeout(at_most.min(refused::retry())),
+                Next::Sleep(at_most) => thread::park_timeout(at_most.min(shared_crews::staff())),
                 Next::End => return log::stand_in(),
             }
         }

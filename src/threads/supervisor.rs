@@ -1,4 +1,12 @@
-//! The supervisor's thread: it polls its owner's policy, and starts workers and errand threads.
+//! The supervisor of a pool's or a runner's threads: it polls its owner's policy, and starts workers and errand threads.
+//!
+//! It keeps deadlines, so it must survive whatever user code and the system do:
+//!
+//! - It sleeps on the system clock when it retries, so it needs no other thread to recover from a failed spawn.
+//! - It passes user code, such as wakers and destructors, to short-lived [errand](Errand) threads.
+//! - It gives workers that run user code outside a lease a [`Watchdog`].
+
+// Functions that are not generic are `#[inline]`, so that only programs which use them compile them.
 
 use core::cell::Cell;
 use core::pin::Pin;
@@ -8,12 +16,12 @@ use core::time::Duration;
 use std::io;
 use std::time::Instant;
 
-use super::errands::{Errand, Errands, PATIENCE};
+use super::crew::{Crew, Policy, Staffing, Task, Watcher};
 use super::launch::{IS_MODEL, ThreadSettings, run_to_exit};
 use crate::sync::parker::Parker;
 use crate::sync::std_arc::Arc;
-use crate::sync::{Mutex, locals, panics, time};
-use crate::threads::{log, refused};
+use crate::sync::{Mutex, locals, time};
+use crate::threads::{log, shared_crews};
 
 /// The longest term: no less than what a table allows, and few enough ticks that sums cannot overflow.
 pub(crate) const MAX_TERM: Duration = Duration::from_secs(13 * 24 * 3600);
@@ -27,9 +35,31 @@ const CONFIRMATION: Duration = Duration::from_millis(250);
 #[cfg(feature = "tracing")]
 const TARGET: &str = "leasehold::patterns::threads::supervisor";
 
+/// How long an errand may hold up those behind it, before another thread takes them over.
+pub(crate) const PATIENCE: Duration = Duration::from_millis(50);
+
+const ERRANDS: Policy = Policy {
+    name: "leasehold-errand",
+    patience: PATIENCE,
+    backlog_threads: 1,
+    max_threads: 64,
+    min_threads: 0,
+    keep_alive: Duration::ZERO,
+};
+
+/// User code that a supervisor must not run itself. Each kind has a crew, so that no caller waits for another's destructor.
+#[derive(Clone, Copy, PartialEq)]
+pub(crate) enum Errand {
+    /// Wakers and callbacks. If their thread fails to spawn, the supervisor runs them, or no caller would be notified.
+    Notify,
+    /// Destructors. They wait for a thread.
+    Dispose,
+}
+
 pub(crate) struct ThreadSupervisor {
     settings: ThreadSettings,
     parker: Arc<Parker>,
+    errands: [Arc<Crew>; 2],
     state: Mutex<State>,
 }
 
@@ -38,7 +68,6 @@ struct State {
     wake_at: Option<Instant>,
     /// The end and the length of the backoff, if the last worker failed to spawn.
     backoff: Option<(Instant, Duration)>,
-    errands: [Errands; 2],
 }
 
 impl State {
@@ -51,9 +80,11 @@ impl State {
 impl ThreadSupervisor {
     #[inline]
     pub(crate) fn new(settings: ThreadSettings) -> Arc<Self> {
-        let state =
-            State { wake_at: None, backoff: None, errands: [(); 2].map(|()| Errands::new()) };
-        Arc::new(Self { settings, parker: Parker::new(), state: Mutex::new(state) })
+        let parker = Parker::new();
+        let crew = || errand_crew(settings.clone(), parker.clone());
+        let errands = [crew(), crew()];
+        let state = Mutex::new(State { wake_at: None, backoff: None });
+        Arc::new(Self { settings, parker, errands, state })
     }
 
     /// Starts the thread. It exits when `policy` has completed and each errand has found a thread.
@@ -72,7 +103,7 @@ impl ThreadSupervisor {
             loop {
                 policy.take_if(|it| it.as_mut().poll(&mut Context::from_waker(&waker)).is_ready());
                 // When the system refuses a worker, it usually refuses the thread that would log that, too.
-                this.wake_after(refused::retry());
+                this.wake_after(shared_crews::staff());
                 if !this.staff_errands() && policy.is_none() {
                     return log::stand_in();
                 }
@@ -135,20 +166,23 @@ impl ThreadSupervisor {
 
     /// Has another thread run user code, and catch its panic. Errands of one kind start in order.
     pub(crate) fn delegate(&self, kind: Errand, errand: impl FnOnce() + Send + 'static) {
-        self.state.lock().errands[kind as usize].push(Box::new(errand));
+        self.errands[kind as usize].push(Box::new(errand), Watcher::External);
         self.wake();
     }
 
     /// Waits until the errands of a kind have run, for at most `patience` since the call or their last progress.
     /// It also gives their log events a moment. Only the policy calls this.
     #[inline]
-    pub(crate) fn flush(self: &Arc<Self>, kind: Errand, patience: Duration) {
+    pub(crate) fn flush(&self, kind: Errand, patience: Duration) {
         let end = time::now() + patience;
         loop {
             self.staff_errands();
-            let stalls_at = self.state.lock().errands[kind as usize].stalls_at(patience);
+            let Some(stalled_for) = self.errands[kind as usize].stalled_for() else { break };
             let now = time::now();
-            let Some(until) = stalls_at.map(|at| at.min(end)).filter(|at| now < *at) else { break };
+            let until = end.min(now + patience.saturating_sub(stalled_for));
+            if until <= now {
+                break;
+            }
             self.parker.park(Some(until.min(now + PATIENCE)));
         }
         log::drain(PATIENCE);
@@ -158,49 +192,44 @@ impl ThreadSupervisor {
 
     /// Starts a thread for errands that have none, or only blocked ones. Returns whether errands are still queued.
     #[inline]
-    fn staff_errands(self: &Arc<Self>) -> bool {
+    fn staff_errands(&self) -> bool {
         let mut are_queued = false;
         for kind in [Errand::Notify, Errand::Dispose] {
-            let (mut state, now) = (self.state.lock(), time::now());
-            let errands = &mut state.errands[kind as usize];
-            if !errands.may_need_thread() {
-                continue;
-            }
-            if let Some(at) = errands.stalls_at(PATIENCE).filter(|at| now < *at) {
-                are_queued = true;
-                state.wake_by(at);
-                continue;
-            }
-            errands.add_thread();
-            state.wake_by(now + PATIENCE);
-            drop(state);
-            let this = self.clone();
-            let run = Box::new(move || {
-                // Otherwise a blocked subscriber would use up the threads that wake callers.
-                log::never_block();
-                this.run_errands(kind);
-            });
-            // A model has too few threads.
-            if !IS_MODEL && self.settings.spawn("leasehold-errand", run).is_ok() {
-                are_queued = true;
-            } else if IS_MODEL || kind == Errand::Notify {
-                self.run_errands(kind);
-            } else {
-                are_queued = true;
-                self.state.lock().errands[kind as usize].threads -= 1;
+            let crew = &self.errands[kind as usize];
+            match crew.staff() {
+                Staffing::Settled => {}
+                Staffing::Refused if IS_MODEL || kind == Errand::Notify => {
+                    crew.stand_in();
+                    self.wake();
+                }
+                staffing => {
+                    are_queued = true;
+                    self.wake_after(staffing.recheck_after());
+                }
             }
         }
         are_queued
     }
+}
 
-    #[inline]
-    fn run_errands(&self, kind: Errand) {
-        let next = || self.state.lock().errands[kind as usize].pop();
-        while let Some(errand) = next() {
-            panics::catch(errand);
+/// Returns a crew whose threads wake the supervisor when they exit.
+#[inline]
+fn errand_crew(settings: ThreadSettings, supervisor: Arc<Parker>) -> Arc<Crew> {
+    let spawn = move |name: &str, work: Task| {
+        // A model has too few threads.
+        if IS_MODEL {
+            return Err(io::ErrorKind::Unsupported.into());
         }
-        self.wake();
-    }
+        let supervisor = supervisor.clone();
+        let run = move || {
+            // Otherwise a blocked subscriber would use up the threads that wake callers.
+            log::never_block();
+            work();
+            supervisor.unpark();
+        };
+        settings.spawn(name, Box::new(run))
+    };
+    Crew::new(&ERRANDS, Box::new(spawn))
 }
 
 /// The deadline of user code that a worker runs outside a lease, such as a waker or the destructor of a thread-local.

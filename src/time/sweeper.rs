@@ -12,7 +12,7 @@ use crate::sync::std_atomic::{AtomicU64, Ordering};
 use crate::sync::{Lock, thread};
 use crate::threads::alarm::{Alarm, Sleeper};
 use crate::threads::shared_thread::{Job, SharedThread};
-use crate::threads::{fork, log, refused};
+use crate::threads::{fork, log, shared_crews};
 
 /// Settings of the background thread that ends expired leases, reports them, and evicts idle resources. Passed to
 /// [`Builder::sweeper`](crate::table::Builder::sweeper).
@@ -211,7 +211,7 @@ fn run(job: &Weak<dyn Job>, alarm: &Alarm) {
         // Before sleeping, so that this thread does not keep the table. If all other handles are gone, this drops it.
         drop(job);
         if let Some(time) = nap {
-            thread::park_timeout(time.min(refused::retry()));
+            thread::park_timeout(time.min(shared_crews::staff()));
         }
     }
     log::stand_in();

@@ -22,15 +22,18 @@ use crate::sites::{self, Change, Drawn, Mutant};
 pub(crate) const VARIABLE: &str = "LEASEHOLD_MUTANT";
 
 /// The folders in which mutants are made.
-const CORE: [&str; 10] = [
+const CORE: [&str; 13] = [
+    "collections",
     "engine",
     "events",
     "expiry",
     "holder/fast_path",
     "holder/index",
     "holder/state",
+    "mem",
     "store",
     "sync",
+    "threads",
     "time",
     "waiting",
 ];
