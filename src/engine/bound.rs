@@ -1,19 +1,7 @@
 //! Leases that are bound to a value: the table's side of [`Sessions`](crate::Sessions).
 //!
-//! ```text
-//!          claim, hand over          bind            remove, revoke, expire
-//!  Vacant ─────────────────▶ Held ─────────▶ Bound ⇄ Far ─────────────────▶ Vacant, or the next waiter's Held
-//!                             │                ▲
-//!                             └──▶ Creating ───┘
-//! ```
-//!
-//! | state | the key | the slot's holder field |
-//! |---|---|---|
-//! | `Held` | is reserved for an inserter, which still owns its value | is ignored |
-//! | creating | is reserved for an `upsert`, whose closure is filling a cell | has a [`ValueId`] |
-//! | `Bound`, `Far` | has a session | has a [`ValueId`] |
-//!
-//! So the word says who owns the value. Exactly one CAS ends a lease, and the thread that wins it disposes of the value.
+//! The [state](SessionState) of a slot's word says who owns the value, and the slot's holder field has its [`ValueId`].
+//! Exactly one CAS ends a lease, and the thread that wins it disposes of the value.
 //! An expiry reaches the table's [sink](crate::events::hub::Sink), whichever thread finds it.
 //!
 //! A thread can be preempted for longer than a TTL right after it has read the clock. Three rules make that harmless:
@@ -47,7 +35,8 @@ use crate::store::measures::Measure;
 use crate::store::slot;
 use crate::store::slot_ref::SlotRef;
 use crate::store::stripes::Counter;
-use crate::store::word::{Cause, DEADLINE_MAX, State, Word};
+use crate::store::word::session::SessionState;
+use crate::store::word::{Cause, DEADLINE_MAX, Word};
 use crate::sync::pin::Pinned;
 use crate::sync::std_arc::Arc;
 
@@ -205,7 +194,7 @@ impl<K: Key, S: BuildHasher, C: Clock> BoundTable<K, S, C> {
         pinned: &Pinned,
     ) -> Result<(), NotBound> {
         let word = seen.found.word;
-        if word.state() == State::Vacant {
+        if word.session().state() == SessionState::Vacant {
             let is_wanted = match wanted {
                 Wanted::Token(token) => token == seen.token().get(),
                 // A reservation that has lapsed was never a session.
@@ -217,7 +206,9 @@ impl<K: Key, S: BuildHasher, C: Clock> BoundTable<K, S, C> {
             return Err(if has_expired { NotBound::Expired } else { NotBound::Absent });
         }
         match seen.left() {
+            // End it before reporting that it is gone (rule 2).
             0 => self.expire(self.engine.shard(seen.hash), seen.found, seen.now, pinned),
+            // The word has changed, so the reading of the clock says nothing about it (rule 1).
             _ if !seen.is_current() => {}
             left if seen.is_session() => return Err(NotBound::Other(left)),
             left => return Err(NotBound::Reserved(left)),
@@ -294,9 +285,9 @@ impl<K: Key, S: BuildHasher, C: Clock> BoundTable<K, S, C> {
             return None;
         }
         let next = match phase {
-            Phase::Session if ticks <= max_term => word.bound(last),
-            Phase::Session => word.far(seen.now.saturating_add(ticks)),
-            Phase::Creating => word.creating(last),
+            Phase::Session if ticks <= max_term => word.session().bound(last),
+            Phase::Session => word.session().far(seen.now.saturating_add(ticks)),
+            Phase::Creating => word.session().creating(last),
         };
         let is_set =
             if next == word { seen.is_current() } else { slot.transition(word, next).is_ok() };
@@ -391,9 +382,11 @@ impl<K: Key, S: BuildHasher, C: Clock> BoundTable<K, S, C> {
             // The sink frees the room.
             self.vacate(shard, found, now, Cause::Expired, pinned, count);
         } else if time > DEADLINE_MAX {
+            // The deadline is out of the page's range.
             shard.replace_page(page, &self.engine.ctx(now, pinned), false);
         } else {
-            _ = slot.transition(word, word.lapsed(time, now));
+            // The next step finds an ordinary overdue session.
+            _ = slot.transition(word, word.session().lapsed(time, now));
         }
     }
 
@@ -420,7 +413,7 @@ impl<K: Key, S: BuildHasher, C: Clock> BoundTable<K, S, C> {
         // Before the CAS, as cloning the key may panic.
         let report = ctx.report(page, index, word, EndCause::of(cause));
         let _change = self.room.change();
-        if slot.transition(word, word.vacated(page.time(now).min(word.tick()), cause)).is_err() {
+        if slot.transition(word, word.session().ended(page.time(now), cause)).is_err() {
             return false;
         }
         ended();

@@ -163,7 +163,7 @@ impl<K: Key, S: BuildHasher> Visit<'_, '_, K, S> {
             // The deadline is out of the page's range. The caller replaces the page, as it does a frozen one.
             0 if time > DEADLINE_MAX => SlotFindings::Frozen,
             0 => {
-                _ = self.page.slot(index).transition(word, word.lapsed(time, now));
+                _ = self.page.slot(index).transition(word, word.session().lapsed(time, now));
                 self.visit_slot(index)
             }
             left => SlotFindings::DueAfter(time + left.min(self.ctx.limits.max_term) - 1),

@@ -20,6 +20,8 @@
 //! [`renew`](Word::renew) choose the transition: their result says what the caller must do next. The caller exchanges
 //! the word by `Slot::transition`; if another thread was first, it decides again by the word that it found.
 
+pub(crate) mod session;
+
 use core::fmt;
 
 /// The number of bits of a tick within a word.
@@ -51,12 +53,6 @@ pub(crate) const TICK_SLACK: u64 = 4;
 /// The latest deadline of a lease.
 pub(crate) const DEADLINE_MAX: u64 = TICK_MAX - TICK_SLACK;
 
-/// The units in which a [far](State::Far) word counts its deadline, in ticks of the clock: the fine one as long as the
-/// count stays below [`FAR_COARSE_BIT`], and the coarse one after that. With ticks of 1 µs that is after 69 years.
-const FAR_FINE: u64 = 1_000;
-const FAR_COARSE: u64 = 1_000_000;
-const FAR_COARSE_BIT: u64 = 1 << (TICK_BITS - 1);
-
 const STATE_MASK: u64 = 0b0111;
 const FROZEN: u64 = 0b1000;
 const WAITED: u64 = 0b1_0000;
@@ -87,17 +83,10 @@ pub(crate) enum State {
     /// A lease that a check or a renewal found to be over. That is stored, so that the lease is not valid again if the
     /// clock steps back. Other holders can take the resource over by the same rule as from `Held`.
     Expired,
-    /// A lease that is [bound to a value](crate::engine::bound). The tick is the last one on which it is valid, and a
-    /// renewal may move it either way.
+    /// A [session](session::SessionState::Bound).
     Bound,
-    /// A bound lease whose deadline is beyond the longest term. The tick is a coarse deadline by the clock itself. It
-    /// must [lapse](Word::lapsed) before it is reclaimable.
+    /// A [session with a far deadline](session::SessionState::Far).
     Far,
-}
-
-impl State {
-    /// A lease whose value is being created. A table of bound leases revokes none with a grace, so the code is free there.
-    pub(crate) const CREATING: Self = Self::Closing;
 }
 
 /// Returns the first tick that is past a deadline, at which another holder can be granted the resource. At the deadline
@@ -274,49 +263,6 @@ impl Word {
             && (State::Held as u64..State::Far as u64).contains(&(self.0 & STATE_MASK))
     }
 
-    /// Returns whether the lease is bound to a value, with a near or a far deadline.
-    #[inline(always)]
-    pub(crate) fn is_bound(self) -> bool {
-        self.0 & STATE_MASK >= State::Bound as u64
-    }
-
-    /// Returns whether the lease is [bound](Self::is_bound), and the word is not frozen.
-    #[inline(always)]
-    pub(crate) fn is_bound_in_place(self) -> bool {
-        // The two bound states differ only in the lowest bit.
-        self.0 & (STATE_MASK | FROZEN) & !1 == State::Bound as u64
-    }
-
-    /// Returns whether a word of a table of bound leases has a lease that owns a value: it is bound, or being created.
-    #[inline(always)]
-    pub(crate) fn has_value(self) -> bool {
-        self.0 & STATE_MASK >= State::CREATING as u64
-    }
-
-    #[inline(always)]
-    pub(crate) fn is_far(self) -> bool {
-        self.0 & STATE_MASK == State::Far as u64
-    }
-
-    /// Returns the ticks until a lease stops excluding others, or `u64::MAX` for never. `time` is the page's time at the
-    /// clock's tick `now`.
-    #[inline(always)]
-    pub(crate) fn ticks_left(self, time: u64, now: u64) -> u64 {
-        if !self.is_far() {
-            return past(self.tick()).saturating_sub(time);
-        }
-        self.far_deadline().map_or(u64::MAX, |deadline| deadline.saturating_sub(now))
-    }
-
-    /// Returns the clock's tick at which a far lease expires, if it ever does.
-    fn far_deadline(self) -> Option<u64> {
-        match self.tick() {
-            TICK_MAX => None,
-            count @ ..FAR_COARSE_BIT => Some(count * FAR_FINE),
-            count => Some((count - FAR_COARSE_BIT) * FAR_COARSE),
-        }
-    }
-
     /// Returns whether the word is vacant, and neither frozen nor waited.
     #[inline(always)]
     pub(crate) fn is_plainly_vacant(self) -> bool {
@@ -423,33 +369,6 @@ impl Word {
     pub(crate) fn renewed(self, deadline: u64) -> Self {
         debug_assert!(deadline <= TICK_MAX);
         Self(self.0 & ((1 << TICK_SHIFT) - 1) | deadline << TICK_SHIFT)
-    }
-
-    /// Binds a lease, or renews a bound one, so that `last` is its last valid tick (any leased state `→ Bound`).
-    #[inline(always)]
-    pub(crate) fn bound(self, last: u64) -> Self {
-        self.renewed(last).with_state(State::Bound)
-    }
-
-    /// Like [`bound`](Self::bound), for a value that is yet to be created (`Held →` [creating](State::CREATING)).
-    pub(crate) fn creating(self, last: u64) -> Self {
-        self.renewed(last).with_state(State::CREATING)
-    }
-
-    /// Like [`bound`](Self::bound), for a deadline by the clock, which is rounded up (any leased state `→ Far`).
-    #[cold]
-    pub(crate) fn far(self, deadline: u64) -> Self {
-        let count = match deadline.div_ceil(FAR_FINE) {
-            count @ ..FAR_COARSE_BIT => count,
-            _ => (FAR_COARSE_BIT + deadline.div_ceil(FAR_COARSE)).min(TICK_MAX),
-        };
-        self.renewed(count).with_state(State::Far)
-    }
-
-    /// Gives a far lease that has expired its deadline in ticks of the page, which makes it reclaimable (`Far → Bound`).
-    pub(crate) fn lapsed(self, time: u64, now: u64) -> Self {
-        let overdue = self.far_deadline().map_or(0, |deadline| now - deadline);
-        self.bound(time.saturating_sub(past(overdue)))
     }
 
     /// Revokes a lease with a grace that ends at `until` (`Held → Closing`, or `Closing` with less time). The deadline

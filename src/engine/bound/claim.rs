@@ -18,7 +18,8 @@ use crate::store::into_key::IntoKey;
 use crate::store::key::Key;
 use crate::store::slot_ref::SlotRef;
 use crate::store::stripes::Counter;
-use crate::store::word::{AcquireStep, Cause, State, Word};
+use crate::store::word::session::SessionState;
+use crate::store::word::{AcquireStep, Cause, Word};
 use crate::sync::panics;
 use crate::sync::pin::Pinned;
 use crate::waiting::queues::{MaxWaiters, Ticket};
@@ -137,7 +138,8 @@ impl<K: Key, S: BuildHasher, C: Clock> BoundTable<K, S, C> {
     pub(crate) fn is_reserved_for_waiter(&self, at: impl Locate<K>) -> bool {
         let pinned = self.engine.pin();
         self.engine.find_slot(at, &pinned).is_some_and(|SlotRef { slot, word, .. }| {
-            word.state() == State::Held && slot.holder_of(word.stamp()) == Some(WAITER)
+            word.session().state() == SessionState::Reserved
+                && slot.holder_of(word.stamp()) == Some(WAITER)
         })
     }
 
@@ -175,10 +177,7 @@ impl<K: Key, S: BuildHasher, C: Clock> BoundTable<K, S, C> {
     pub(crate) fn complete(&self, lease: Known, far: Option<u64>) {
         let pinned = self.engine.pin();
         while let Some(SlotRef { slot, word, .. }) = self.engine.find_slot(lease, &pinned) {
-            if word.state() != State::CREATING {
-                return;
-            }
-            let next = far.map_or(word.bound(word.tick()), |deadline| word.far(deadline));
+            let Some(next) = word.session().created(far) else { return };
             if slot.transition(word, next).is_ok() {
                 return;
             }

@@ -114,7 +114,7 @@ impl<K: Key, S: BuildHasher, C: Clock> BoundTable<K, S, C> {
         if last > DEADLINE_MAX {
             return false;
         }
-        let next = word.bound(last);
+        let next = word.session().bound(last);
         let is_set =
             if next == word { slot.is_still(word) } else { slot.transition(word, next).is_ok() };
         if !is_set {
@@ -139,7 +139,7 @@ impl<K: Key, S: BuildHasher, C: Clock> BoundTable<K, S, C> {
             return false;
         }
         let _change = self.room.change();
-        let vacant = word.vacated(found.seen.time.min(word.tick()), cause);
+        let vacant = word.session().ended(found.seen.time, cause);
         if slot.transition(word, vacant).is_err() {
             return false;
         }
