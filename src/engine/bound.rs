@@ -201,7 +201,8 @@ impl<K: Key, S: BuildHasher, C: Clock> BoundTable<K, S, C> {
                 Wanted::Session | Wanted::Value => seen.value_id().is_some(),
             };
             // Older ones count as absent whether or not a sweep has evicted them yet.
-            let is_recent = seen.time.saturating_sub(word.tick()) <= self.engine.limits.retention;
+            let is_recent =
+                seen.time.saturating_sub(word.tick()) <= self.engine.limits.shallow_retention;
             let has_expired = is_wanted && is_recent && word.cause() == Cause::Expired;
             return Err(if has_expired { NotBound::Expired } else { NotBound::Absent });
         }
@@ -364,8 +365,16 @@ impl<K: Key, S: BuildHasher, C: Clock> BoundTable<K, S, C> {
             if seen.is_session() {
                 self.engine.stripes.add(counter_of(cause), 1);
             }
+            self.schedule_eviction(seen);
         };
         self.vacate(self.engine.shard(seen.hash), seen.found, seen.now, cause, pinned, ended)
+    }
+
+    /// Has the sweeper evict the key of a session that was just removed. Its deadline may be days away, or never come.
+    #[inline(always)]
+    fn schedule_eviction(&self, removed: &Seen<'_, K>) {
+        let retained_until = removed.time + 2 * self.engine.limits.retention;
+        self.engine.schedule_expiration(removed.found.page, retained_until);
     }
 
     /// Takes a step to end a lease that is overdue at `now`. The caller searches again.

@@ -61,15 +61,16 @@ impl<K: Clone> ReplacementPlan<K> {
             ended: Vec::new(),
             deadlines: None,
         };
-        let (time, retention) = (page.time(ctx.now), ctx.limits.retention);
+        let time = page.time(ctx.now);
+        let retention = ctx.limits.retention_in(page);
         for (index, slot) in page.slots().iter().enumerate() {
             let word = slot.word();
             if !word.is_published() {
                 // The slot has no key, or one that was not announced.
             } else if is_kept(word, time, retention, force) || may_have_waiters(word) {
                 plan.keep |= 1 << index;
-                // The retention of bound leases is long, so all their idle keys make room for others.
-                if word.is_on_probation() || ctx.limits.binds && word.is_idle() {
+                // The retention of bound leases is long, so all their vacant keys make room, even if never granted.
+                if word.is_on_probation() || ctx.limits.binds && !word.is_leased() {
                     plan.on_probation |= 1 << index;
                 } else if word.is_leased() && !word.is_far() {
                     let deadline = page.clock_tick_from(word.tick(), ctx.now);

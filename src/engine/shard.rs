@@ -28,12 +28,17 @@ use crate::waiting::locked::LockedQueues;
 /// distributed, and bounds the memory that keys with equal hashes can take.
 const DEPTH_SLACK: u32 = 8;
 
+/// A page is *shallow* if at most this many bits of the hash select it, or if it is the only one of its shard.
+const SHALLOW_BITS: u32 = 6;
+
 /// The settings of the builder that operations need. Times are in ticks.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct Limits {
     pub(crate) shard_bits: u32,
     pub(crate) max_term: u64,
     pub(crate) retention: u64,
+    /// Replaces `retention` in the [shallow](Self::is_shallow) pages of a `Sessions`.
+    pub(crate) shallow_retention: u64,
     /// Whether a page replacement keeps only held keys, whatever the retention.
     pub(crate) evicts_idle: bool,
     /// Whether the table is used only for [bound leases](super::bound).
@@ -43,6 +48,19 @@ pub(crate) struct Limits {
 }
 
 impl Limits {
+    /// Returns whether a page is one of a small `Sessions`. All such pages together have a few thousand slots, so they can
+    /// retain their keys for long.
+    #[inline]
+    pub(crate) fn is_shallow<K>(&self, page: &Page<K>) -> bool {
+        self.binds && page.hash_range().depth <= SHALLOW_BITS.saturating_sub(self.shard_bits)
+    }
+
+    /// Returns for how long a page retains an idle key.
+    #[inline]
+    pub(crate) fn retention_in<K>(&self, page: &Page<K>) -> u64 {
+        if self.is_shallow(page) { self.shallow_retention } else { self.retention }
+    }
+
     /// Returns the ticks that a page must have room for if its life begins at `now`.
     pub(crate) fn window(&self, now: u64) -> TickWindow {
         TickWindow { now, reach: self.reach, max_term: self.max_term, restarts: self.binds }

@@ -76,8 +76,8 @@ impl<K: Key, S: BuildHasher> Visit<'_, '_, K, S> {
                 SlotFindings::Frozen => return PageFindings::Frozen,
             }
         }
-        let (evict, time) = (self.evict_at(idle), self.page.time(self.ctx.now));
-        if evict <= time {
+        let time = self.page.time(self.ctx.now);
+        if Self::evict_at(idle, self.ctx.limits.retention_in(self.page)) <= time {
             return PageFindings::Replace;
         }
         // From here on deadlines count from now.
@@ -91,7 +91,7 @@ impl<K: Key, S: BuildHasher> Visit<'_, '_, K, S> {
         } else {
             NextExpirations::none_of(deadlines)
         };
-        let due = scan.saturating_add(time).min(evict).min(NEVER);
+        let due = scan.saturating_add(time).min(self.eviction_due(idle));
         self.page.due.lower_quietly(due);
         PageFindings::Due(due, next_expirations)
     }
@@ -100,7 +100,7 @@ impl<K: Key, S: BuildHasher> Visit<'_, '_, K, S> {
     /// if it stays vacant, or `None` if the slot has a lease that has not expired, or the page is being replaced.
     pub(crate) fn check_slot(&mut self, index: usize) -> Option<u64> {
         match self.visit_slot(index) {
-            SlotFindings::Idle(since) => Some(self.evict_at(since)),
+            SlotFindings::Idle(since) => Some(self.eviction_due(since)),
             SlotFindings::Nothing => Some(NEVER),
             SlotFindings::DueAfter(_) | SlotFindings::Frozen => None,
         }
@@ -110,8 +110,15 @@ impl<K: Key, S: BuildHasher> Visit<'_, '_, K, S> {
     ///
     /// The replacement of its page evicts every resource that was idle for more than one retention. So a page is
     /// replaced for this at most once in a retention.
-    fn evict_at(&self, idle: u64) -> u64 {
-        idle.saturating_add(self.ctx.limits.retention * 2 + 1).min(NEVER)
+    fn evict_at(idle: u64, retention: u64) -> u64 {
+        idle.saturating_add(retention * 2 + 1).min(NEVER)
+    }
+
+    /// Returns when the page must be visited for such a resource. The few keys of a shallow page wait for a visit that has
+    /// another reason, so that the sweeper of an empty `Sessions` has nothing scheduled, and stops polling its clock.
+    fn eviction_due(&self, idle: u64) -> u64 {
+        let limits = self.ctx.limits;
+        if limits.is_shallow(self.page) { NEVER } else { Self::evict_at(idle, limits.retention) }
     }
 
     /// Ends the lease in a slot if it has expired, and returns what is there now.

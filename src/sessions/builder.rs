@@ -16,8 +16,10 @@ use crate::store::key::Key;
 use crate::sync::std_arc::Arc;
 use crate::table::LeaseTable;
 
-/// How long the table remembers that a key's session has expired, unless it needs the room.
+/// How long a small table remembers that a key's session has expired, unless it needs the room.
 const RETENTION: Duration = Duration::from_secs(24 * 3600);
+/// The same for a table that has grown beyond a few thousand keys. The sweeper drops them after twice this time.
+const LARGE_RETENTION: Duration = Duration::from_secs(3 * 60);
 /// Longer TTLs get a far deadline. Every clock of a `Sessions` allows this term.
 const NEAR_MAX: Duration = Duration::from_secs(13 * 24 * 3600);
 /// How often the sweeper reads a clock of the user's, which may jump at any time.
@@ -51,6 +53,8 @@ pub struct SessionsBuilder<K, V> {
 
 enum Time {
     Default,
+    /// A clock that keeps pace with the one on which the sweeper sleeps.
+    Steady(ReadTime),
     Custom(ReadTime),
     #[cfg(feature = "tokio")]
     Tokio(Arc<super::tokio::RuntimeClock>),
@@ -107,7 +111,7 @@ impl<K: Key, V: Send + 'static> SessionsBuilder<K, V> {
     /// Sets the maximum number of sessions (default: no limit). Further inserts fail with `Full`.
     ///
     /// Expired sessions do not count, even if nobody has received them yet. With a limit, all inserts and removals write
-    /// one shared counter.
+    /// one shared counter. A session whose key panics in `Clone` keeps its room until a later call can expire it.
     pub fn max_capacity(self, sessions: usize) -> Self {
         Self { max_capacity: Some(sessions), ..self }
     }
@@ -122,10 +126,16 @@ impl<K: Key, V: Send + 'static> SessionsBuilder<K, V> {
     /// | test without sleeping | a [`ManualClock`](crate::clock::ManualClock) |
     /// | keep sessions alive while the process is stopped | a [`CoarseClock`](crate::clock::CoarseClock) |
     ///
-    /// Every call sees a jump of the clock at once. Receivers and inserts that are already waiting see it within 20 ms.
+    /// Every call sees a jump of the clock at once. Receivers and inserts that are already waiting see it within 20 ms:
+    /// the sweeper polls the clock while there are sessions, and for up to six minutes longer. It does not poll a
+    /// `StdClock`, a `QuantaClock` or a `CoarseClock`.
+    ///
+    /// A TTL is only as exact as its clock. The default one is calibrated, and was off by up to 61 ppm, or 5 s a day. A
+    /// [`StdClock`](crate::clock::StdClock) follows `Instant` instead.
     #[doc(alias("pause", "time source"))]
     pub fn clock<Kind>(self, clock: impl IntoClock<Kind>) -> Self {
-        Self { time: Time::Custom(clock.into_read_time()), ..self }
+        let kind = if clock.__is_steady() { Time::Steady } else { Time::Custom };
+        Self { time: kind(clock.into_read_time()), ..self }
     }
 
     /// Uses tokio's clock, which tests can pause and advance. This works outside a runtime too.
@@ -157,6 +167,7 @@ impl<K: Key, V: Send + 'static> SessionsBuilder<K, V> {
             Time::Default => {
                 (SessionClock::Quanta(QuantaClock::new()), None, self.is_swept_by_hand)
             }
+            Time::Steady(read) => (SessionClock::custom(read), None, self.is_swept_by_hand),
             Time::Custom(read) => (SessionClock::custom(read), Some(POLL), self.is_swept_by_hand),
             #[cfg(feature = "tokio")]
             Time::Tokio(clock) => {
@@ -176,6 +187,7 @@ impl<K: Key, V: Send + 'static> SessionsBuilder<K, V> {
         let room = Arc::new(Room::new(self.max_capacity));
         let new = Arc::get_mut(&mut table).expect("the table is new");
         new.events.set_sink(Box::new(TableSink { outbox: outbox.clone(), room: room.clone() }));
+        new.limits.retention = new.rate.ticks_floor(LARGE_RETENTION);
         if let Some(nap) = nap {
             new.time.nap_ticks = new.rate.ticks_floor(nap);
         }

@@ -1,8 +1,9 @@
 //! The clock of a `Sessions`: the default one, or the user's, without a type parameter.
 
+use core::any::TypeId;
 use core::time::Duration;
 
-use crate::clock::{Clock, QuantaClock, TickRate};
+use crate::clock::{Clock, CoarseClock, QuantaClock, StdClock, TickRate};
 
 /// The current time, since any fixed origin.
 pub(super) type ReadTime = Box<dyn Fn() -> Duration + Send + Sync>;
@@ -14,6 +15,12 @@ pub(super) type ReadTime = Box<dyn Fn() -> Duration + Send + Sync>;
 pub trait IntoClock<Kind> {
     #[doc(hidden)]
     fn into_read_time(self) -> ReadTime;
+
+    /// Returns whether the clock is known not to jump ahead.
+    #[doc(hidden)]
+    fn __is_steady(&self) -> bool {
+        false
+    }
 }
 
 impl<F: Fn() -> Duration + Send + Sync + 'static> IntoClock<Duration> for F {
@@ -26,6 +33,12 @@ impl<C: Clock> IntoClock<TickRate> for C {
     fn into_read_time(self) -> ReadTime {
         let rate = self.rate();
         Box::new(move || rate.duration_floor(self.now()))
+    }
+
+    fn __is_steady(&self) -> bool {
+        let steady =
+            [TypeId::of::<StdClock>(), TypeId::of::<QuantaClock>(), TypeId::of::<CoarseClock>()];
+        steady.contains(&TypeId::of::<C>())
     }
 }
 

@@ -12,8 +12,8 @@ pub enum SessionError {
     NotFound,
     /// The session has expired, and no other has started or been reserved for the key since.
     ///
-    /// This becomes `NotFound` after a day. With more than about 2,000 keys it can do so at any time, because new keys
-    /// take the room of expired ones.
+    /// This becomes `NotFound` after a day. Once the table has held more than about 2,000 keys, it does so after three
+    /// to six minutes, or as soon as new keys need the room.
     Expired,
     /// The key has a session with another token.
     NotOwner {

@@ -289,12 +289,6 @@ impl Word {
         self.is_released() && self.stamp() == 2
     }
 
-    /// Returns whether the key was granted at least once, and is free.
-    #[inline]
-    pub(crate) fn is_idle(self) -> bool {
-        self.state() == State::Vacant && self.stamp() >= 2
-    }
-
     /// Returns whether there is a lease in the word, and the word is neither frozen nor waited.
     #[inline(always)]
     pub(crate) fn is_plainly_leased(self) -> bool {

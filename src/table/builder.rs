@@ -143,9 +143,16 @@ impl Settings {
     ) -> Result<(Duration, Limits), BuildError> {
         let (longest, max_term) = self.checked_max_term(rate)?;
         let retention = self.checked_retention(rate)?;
-        let reach = retention.next_multiple_of(4);
-        let (shard_bits, evicts_idle, binds) = (shards.ilog2(), self.evicts_idle, self.binds);
-        Ok((longest, Limits { shard_bits, max_term, retention, evicts_idle, binds, reach }))
+        let limits = Limits {
+            shard_bits: shards.ilog2(),
+            max_term,
+            retention,
+            shallow_retention: retention,
+            evicts_idle: self.evicts_idle,
+            binds: self.binds,
+            reach: retention.next_multiple_of(4),
+        };
+        Ok((longest, limits))
     }
 
     fn checked_max_term(&self, rate: TickRate) -> Result<(Duration, u64), BuildError> {

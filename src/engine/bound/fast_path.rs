@@ -145,6 +145,7 @@ impl<K: Key, S: BuildHasher, C: Clock> BoundTable<K, S, C> {
         }
         self.room.release();
         found.stripe.add(super::counter_of(cause), 1);
+        self.schedule_eviction(&found.seen);
         true
     }
 }
