@@ -16,6 +16,7 @@
 
 pub(crate) mod claim;
 pub(crate) mod fast_path;
+pub(crate) mod patience;
 pub(crate) mod room;
 pub(crate) mod scan;
 

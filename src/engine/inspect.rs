@@ -266,4 +266,15 @@ impl<K: Key, S: BuildHasher, C: Clock> Engine<K, S, C> {
         });
         count
     }
+
+    /// Returns whether any lease is valid. It stops at the first.
+    pub(crate) fn has_valid_lease(&self) -> bool {
+        let now = self.clock.now();
+        let scan = self.for_each_page(&mut |page, _| {
+            let time = page.time(now);
+            let has_one = page.slots().iter().any(|slot| slot.word().is_valid(time));
+            if has_one { ControlFlow::Break(()) } else { ControlFlow::Continue(()) }
+        });
+        scan.is_break()
+    }
 }

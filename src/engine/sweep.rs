@@ -98,6 +98,9 @@ impl<K: Key, S: BuildHasher, C: Clock> Engine<K, S, C> {
         let next = state.schedules(now).next_due().into_iter().chain(timer).min();
         swept.more = next.is_some_and(|next| next <= now) || self.events.queued() > 0;
         swept.next_tick = next;
+        if let Some(horizon) = &self.due_pages.horizon {
+            horizon.set_scheduled(next.unwrap_or(u64::MAX));
+        }
         // 5. Releases do not wake the sweeper, so it looks again soon.
         if self.events.reports().is_table_closed()
             && !self.events.is_over()

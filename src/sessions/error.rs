@@ -27,11 +27,12 @@ pub enum SessionError {
 #[derive(Clone, PartialEq, Eq)]
 #[non_exhaustive]
 pub enum TryInsertError<V> {
-    /// The key has a session, or another insert is about to start one.
+    /// The key has a session, or is reserved for another insert. Do not retry without yielding: that insert may be a
+    /// task that needs your thread.
     Held {
         /// The value that was not inserted.
         value: V,
-        /// The time until the current session expires.
+        /// The time until the current session or reservation expires.
         remaining: Duration,
     },
     /// There are [`max_capacity`](super::SessionsBuilder::max_capacity) sessions.
@@ -116,7 +117,11 @@ impl<V> fmt::Display for TryInsertError<V> {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
             Self::Held { remaining, .. } => {
-                write!(f, "the key already has a session, which {}", Expires(*remaining))
+                write!(
+                    f,
+                    "the key has a session or is reserved for another insert, and that {}",
+                    Expires(*remaining)
+                )
             }
             Self::Full { .. } => f.write_str(FULL),
             Self::Crowded { .. } => f.write_str(CROWDED),

@@ -385,10 +385,10 @@ impl<K: Key, V: Send + 'static> Sessions<K, V> {
         count
     }
 
-    /// Returns whether there are no sessions. This scans the table.
+    /// Returns whether there are no sessions. This scans the table up to the first one.
     #[must_use]
     pub fn is_empty(&self) -> bool {
-        self.len() == 0
+        self.0.table.is_empty()
     }
 
     /// Returns the [metrics](crate::docs::metrics). Sessions that start count as `grants`, removals as `releases`, and

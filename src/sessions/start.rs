@@ -9,7 +9,7 @@ use super::loan::{Borrowed, Loan};
 use super::shared::Shared;
 use super::values::{Cell, Values};
 use crate::engine::bound::claim::{self, NotClaimed};
-use crate::engine::bound::scan::Patience;
+use crate::engine::bound::patience::Patience;
 use crate::engine::bound::{NotBound, Phase, Wanted};
 use crate::engine::by_key::Known;
 use crate::id::Token;
@@ -18,7 +18,7 @@ use crate::store::hasher::DefaultHashBuilder;
 use crate::store::into_key::IntoKey;
 use crate::store::key::Key;
 use crate::store::stripes::Counter;
-use crate::sync::{panics, thread};
+use crate::sync::panics;
 
 type Claim<'g, K> = claim::Claim<'g, K, DefaultHashBuilder, SessionClock>;
 
@@ -186,16 +186,24 @@ impl<'a, K: Key, V: Send + 'static> Upsert<'a, K, V> {
         for<'k> &'k Q: IntoKey<K>,
     {
         let table = &shared.table;
-        let mut patience = Patience::default();
+        let mut for_binding = Patience::default();
+        let mut for_room = Patience::default();
         loop {
             let renewed = shared
                 .borrow(at, Wanted::Value, |seen, _, pinned| table.try_renew(seen, ticks, pinned));
-            let why = match renewed {
+            match renewed {
                 Ok(loan) => return Ok(Self { shared, loan, phase: Phase::Session, far: None }),
-                Err(why) => why,
-            };
-            if let Some(created) = Self::create(shared, at, ticks, why, &mut patience)? {
-                return Ok(created);
+                // A waiting insert has its turn, and may need this very thread to be polled.
+                Err(NotBound::Reserved(left)) if table.is_reserved_for_waiter(at) => {
+                    return Err(Rejected::Held(left));
+                }
+                // Any other inserter is a few instructions from its binding, and then there is a turn to wait for.
+                Err(NotBound::Reserved(_)) => for_binding.pause(),
+                Err(_) => {
+                    if let Some(created) = Self::create(shared, at, ticks, &mut for_room)? {
+                        return Ok(created);
+                    }
+                }
             }
         }
     }
@@ -206,7 +214,6 @@ impl<'a, K: Key, V: Send + 'static> Upsert<'a, K, V> {
         shared: &'a Shared<K, V>,
         (hash, key): (Hash, &Q),
         ticks: u64,
-        why: NotBound,
         patience: &mut Patience,
     ) -> Result<Option<Self>, Rejected>
     where
@@ -215,15 +222,8 @@ impl<'a, K: Key, V: Send + 'static> Upsert<'a, K, V> {
         for<'k> &'k Q: IntoKey<K>,
     {
         let table = &shared.table;
-        if let NotBound::Reserved(left) = why {
-            // Any other inserter is a few instructions from its binding, and then there is a turn to wait for.
-            if table.is_reserved_for_waiter((hash, key)) {
-                return Err(Rejected::Held(left));
-            }
-            thread::yield_now();
-            return Ok(None);
-        }
         shared.ensure_sweeper();
+        // 1. Reserve the key, with room for its session.
         let pinned = table.engine.pin();
         let claim = match table.claim(hash, key, ticks, &pinned) {
             Ok(claim) => claim,
@@ -235,12 +235,14 @@ impl<'a, K: Key, V: Send + 'static> Upsert<'a, K, V> {
                 };
             }
         };
+        // 2. Bind an empty cell that this thread has borrowed. From here on, other calls wait for the value.
         let mut nothing = None;
         let unbound = Unbound::new(&shared.outbox.values, &mut nothing);
         let id = unbound.cell.id;
         unbound.cell.state().offer_borrowed();
         let Some(started) = claim.bind(id, ticks, Phase::Creating) else { return Ok(None) };
         mem::forget(unbound);
+        // 3. Make the turn before the clock is read again, so that a panic ends the lease.
         let outbox = &shared.outbox;
         // SAFETY: the cell is this function's, and was offered as borrowed by this thread.
         let borrowed = unsafe { Borrowed::offered(outbox.values.cell(id), started.lease()) };

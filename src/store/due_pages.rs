@@ -8,6 +8,7 @@
 use core::ptr::{self, NonNull};
 
 use crate::store::due::{Lowered, NEVER, clock_tick_from};
+use crate::store::horizon::Horizon;
 use crate::store::page::Page;
 use crate::sync::atomic::{AtomicPtr, Ordering};
 use crate::sync::std_arc::Arc;
@@ -17,11 +18,17 @@ use crate::threads::alarm::Alarm;
 pub(crate) struct DuePages<K> {
     top: AtomicPtr<Page<K>>,
     alarm: Arc<Alarm>,
+    /// Only the table of a `Sessions` has one.
+    pub(crate) horizon: Option<Horizon>,
 }
 
 impl<K> DuePages<K> {
-    pub(crate) fn new(alarm: Arc<Alarm>) -> Self {
-        Self { top: AtomicPtr::new(ptr::null_mut()), alarm }
+    pub(crate) fn new(alarm: Arc<Alarm>, has_horizon: bool) -> Self {
+        Self {
+            top: AtomicPtr::new(ptr::null_mut()),
+            alarm,
+            horizon: has_horizon.then(Horizon::new),
+        }
     }
 
     /// Makes sure that the sweeper looks at a page at `tick`, a tick of the page, or earlier. The page cannot begin
@@ -35,9 +42,9 @@ impl<K> DuePages<K> {
                 self.push(page);
                 // Another thread may have lowered the due tick before the push, and looked at the alarm before the page
                 // was on the stack. So this thread looks at the alarm for the earliest of these ticks.
-                self.alarm.ring_before(page.clock_tick(page.due.tick()));
+                self.announce(page.clock_tick(page.due.tick()));
             }
-            Lowered::WasListed => self.alarm.ring_before(page.clock_tick(tick)),
+            Lowered::WasListed => self.announce(page.clock_tick(tick)),
         }
     }
 
@@ -46,8 +53,19 @@ impl<K> DuePages<K> {
         let tick = page.due.tick();
         if tick != NEVER && page.due.set_listed() {
             self.push(page);
-            self.alarm.ring_before(page.clock_tick(page.due.tick()));
+            self.announce(page.clock_tick(page.due.tick()));
+        } else if let Some(horizon) = self.horizon.as_ref().filter(|_| tick != NEVER) {
+            // The page may be listed since its last life, with a later tick.
+            horizon.lower(page.clock_tick(tick));
         }
+    }
+
+    /// Makes known that a listed page is due at a tick of the clock.
+    fn announce(&self, tick: u64) {
+        if let Some(horizon) = &self.horizon {
+            horizon.lower(tick);
+        }
+        self.alarm.ring_before(tick);
     }
 
     fn push(&self, page: &Page<K>) {
@@ -88,6 +106,9 @@ impl<K> DuePages<K> {
 
     /// Takes all pages off the stack.
     pub(crate) fn take(&self) -> TakenDuePages<K> {
+        if let Some(horizon) = &self.horizon {
+            horizon.take_listed();
+        }
         // Acquire: pairs with `push`. There is no ABA problem, as the stack is only ever taken as a whole.
         TakenDuePages(self.top.swap(ptr::null_mut(), Ordering::Acquire))
     }

@@ -8,6 +8,7 @@
 //! - [`slot`]: a word with its key and its holder. Every compare-exchange of a word is here
 //! - [`page`]: an array of slots. Keys are inserted, and the table grows, by pages
 //! - [`due`], [`due_pages`]: when the sweeper must look at a page, and the stack by which it gets the page
+//! - [`horizon`]: a tick before which no page is due
 //! - [`memory`]: the memory of pages, and their next lives
 //! - [`directory`]: from a hash to its page
 //! - [`slot_ref`], [`handle`]: pointers to a slot, and what a holder keeps of its lease
@@ -24,6 +25,7 @@ pub(crate) mod handle;
 pub(crate) mod hash;
 pub(crate) mod hash_range;
 pub(crate) mod hasher;
+pub(crate) mod horizon;
 pub(crate) mod insertion;
 pub(crate) mod into_key;
 pub(crate) mod key;

@@ -490,7 +490,7 @@ impl<K: Key, S: BuildHasher, C: Clock> Builder<K, S, C> {
         let expiry = ExpiryParts::new(causes, listener.is_some(), sweeper, by_hand)?;
         let policy = self.settings.policy(expiry.layout(), shards << depth);
         let time = TimeDriver::new(rate, max_term, expiry.sweeper);
-        let due_pages = Arc::new(DuePages::new(time.alarm.clone()));
+        let due_pages = Arc::new(DuePages::new(time.alarm.clone(), limits.binds));
         let arena = Arc::new(Arena::new(policy));
         let (shards, shortcut) = Shard::all((shards, depth), window, &arena, &due_pages, &stripes);
         let engine = Arc::new(Engine {

@@ -58,7 +58,7 @@ impl<K: Key, S: BuildHasher, C: Clock> LeaseTable<K, S, C> {
         self.engine.count(Word::is_valid)
     }
 
-    /// Returns whether no lease is valid. This scans every slot of the table.
+    /// Returns whether no lease is valid. This scans the table up to the first one that is.
     ///
     /// # Example
     ///
@@ -75,7 +75,7 @@ impl<K: Key, S: BuildHasher, C: Clock> LeaseTable<K, S, C> {
     /// ```
     #[must_use]
     pub fn is_empty(&self) -> bool {
-        self.len() == 0
+        !self.engine.has_valid_lease()
     }
 
     /// Returns the number of resources in the table, held or not. This scans every slot of the table.
