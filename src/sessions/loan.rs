@@ -23,12 +23,12 @@ impl<'a, V> Borrowed<'a, V> {
         cell.state().try_borrow(lease.token).then_some(Self { cell, lease })
     }
 
-    /// Wraps a cell that was offered as borrowed.
+    /// Wraps a cell that was offered as borrowed, or handed over.
     ///
     /// # Safety
     ///
-    /// The calling thread has offered the cell, has bound it to the lease, and has no loan of it.
-    pub(super) unsafe fn offered(cell: Cell<'a, V>, lease: Known) -> Self {
+    /// The cell is the lease's. The calling thread is its borrower, and has no loan of it.
+    pub(super) unsafe fn new_unchecked(cell: Cell<'a, V>, lease: Known) -> Self {
         Self { cell, lease }
     }
 
@@ -102,12 +102,9 @@ impl<'a, K: Send + 'static, V: Send + 'static> Loan<'a, K, V> {
             drop(unsafe { outbox.values.free(cell.id) });
             return;
         }
-        let before = cell.state().give_back(lease.token);
-        if before.has_ended() {
-            // The session expired under the closure.
+        if !outbox.values.waiters().pass_on(cell.id, cell.state(), lease.token) {
+            // The session expired under the closure, and its expiry has waited for the value.
             outbox.publish_held_back(cell.id);
-        } else {
-            outbox.values.waiters().wake(cell.id, before);
         }
     }
 }

@@ -4,8 +4,7 @@
 //! in time, the server receives the session's value from [`Expiries`] and cleans up. Start at [`Sessions`], or read the
 //! [manual](crate::docs::sessions).
 
-// The table decides everything about a session: `src/engine/bound.rs` has the protocol. This folder adds the values:
-// `state.rs` says who may use one, `shared.rs` how a call borrows it, and `outbox.rs` how it reaches a receiver.
+// `docs/internals/sessions.md` has the states, the argument for the `unsafe` code, and a reading order.
 
 mod builder;
 mod cells;
@@ -24,6 +23,7 @@ mod token;
 #[cfg(feature = "tokio")]
 mod tokio;
 mod values;
+mod waiters;
 
 pub use builder::SessionsBuilder;
 pub use clock::IntoClock;

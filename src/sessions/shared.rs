@@ -11,6 +11,7 @@ use super::loan::{Borrowed, Loan};
 use super::outbox::Outbox;
 use super::token::{Issuer, SessionToken};
 use super::values::Cell;
+use super::waiters::{Queued, Waited};
 use crate::clock::Clock;
 use crate::engine::bound::fast_path::Found;
 use crate::engine::bound::{BoundTable, NotBound, Seen, Wanted};
@@ -113,7 +114,7 @@ impl<K: Key, V: Send + 'static> Shared<K, V> {
 
     /// Borrows the value of a session, and waits if a closure has it. The loan's value is `Some`.
     ///
-    /// `step` then acts on the slot that was found. If it returns `false`, the value is given back and the lookup repeated.
+    /// `step` then acts on the slot that was found. If it returns `false`, the lookup is repeated.
     #[inline(never)]
     pub(super) fn borrow(
         &self,
@@ -122,24 +123,39 @@ impl<K: Key, V: Send + 'static> Shared<K, V> {
         step: impl Fn(&Seen<'_, K>, &Loan<'_, K, V>, &Pinned) -> bool,
     ) -> Result<Loan<'_, K, V>, NotBound> {
         let backoff = Backoff::new();
+        let mut queued = None;
+        // A turn that outlasts a lookup, so that neither other closures nor renewals can starve this call.
+        let mut kept: Option<Loan<'_, K, V>> = None;
         loop {
+            // 1. Find the lease.
             let pinned = self.table.engine.pin();
             let seen = self.table.find(at, wanted, &pinned)?;
-            let Some(id) = seen.value_id() else { continue };
             let lease = seen.lease();
-            // SAFETY: the table has only ids of these values.
-            let cell = unsafe { self.outbox.values.cell(id) };
-            let Some(borrowed) = Borrowed::try_new(cell, lease) else {
-                drop(pinned);
-                self.wait_for(cell, lease, &backoff);
-                continue;
+            // 2. Borrow its cell, or wait for that without a pin.
+            let mut loan = match kept.take() {
+                Some(loan) if loan.terms().lease.token == lease.token => loan,
+                // That session has expired, and dropping its loan publishes it.
+                Some(_) => continue,
+                None => {
+                    let Some(id) = seen.value_id() else { continue };
+                    // SAFETY: the table has only ids of these values.
+                    let cell = unsafe { self.outbox.values.cell(id) };
+                    let Some(borrowed) = Borrowed::try_new(cell, lease) else {
+                        drop(pinned);
+                        kept = self.wait_for(cell, lease, &backoff, &mut queued);
+                        continue;
+                    };
+                    Loan::new(&self.outbox, borrowed)
+                }
             };
-            let mut loan = Loan::new(&self.outbox, borrowed);
+            // 3. Act on the slot.
             if !seen.is_session() || loan.value().is_none() {
                 // An `upsert` is done with the cell. It has settled the lease since the lookup, unless that panicked.
                 self.settle(loan, None);
             } else if step(&seen, &loan, &pinned) {
                 return Ok(loan);
+            } else {
+                kept = Some(loan);
             }
         }
     }
@@ -173,18 +189,35 @@ impl<K: Key, V: Send + 'static> Shared<K, V> {
         None
     }
 
-    /// Waits until it is worth trying again to borrow a cell.
+    /// Waits until it is worth trying again to borrow a cell, or returns its loan if it is handed over.
     #[cold]
     #[inline(never)]
-    fn wait_for(&self, cell: Cell<'_, V>, lease: Known, backoff: &Backoff) {
+    fn wait_for<'a>(
+        &'a self,
+        cell: Cell<'a, V>,
+        lease: Known,
+        backoff: &Backoff,
+        queued: &mut Option<Queued<'a>>,
+    ) -> Option<Loan<'a, K, V>> {
         if !IS_MODEL && !backoff.is_completed() {
-            return backoff.snooze();
+            backoff.snooze();
+            return None;
         }
-        let is_current = || self.table.ticks_left(lease, Wanted::Value).is_ok();
-        if cell.state().load().is_borrowed() {
-            self.outbox.values.waiters().wait(cell.id, cell.state(), &is_current);
-        } else {
+        if !cell.state().load().is_borrowed() {
             thread::yield_now();
+            return None;
+        }
+        // A place in the queue lasts as long as its session.
+        queued.take_if(|it| it.token != lease.token);
+        let queued =
+            queued.get_or_insert_with(|| self.outbox.values.waiters().join(cell.id, lease.token));
+        let is_current = || self.table.ticks_left(lease, Wanted::Value).is_ok();
+        match queued.wait(cell.state(), &is_current) {
+            Waited::Retry => None,
+            Waited::HandedOver => {
+                // SAFETY: the last borrower of this lease's cell has made this thread the next.
+                Some(Loan::new(&self.outbox, unsafe { Borrowed::new_unchecked(cell, lease) }))
+            }
         }
     }
 

@@ -245,7 +245,7 @@ impl<'a, K: Key, V: Send + 'static> Upsert<'a, K, V> {
         // 3. Make the turn before the clock is read again, so that a panic ends the lease.
         let outbox = &shared.outbox;
         // SAFETY: the cell is this function's, and was offered as borrowed by this thread.
-        let borrowed = unsafe { Borrowed::offered(outbox.values.cell(id), started.lease()) };
+        let borrowed = unsafe { Borrowed::new_unchecked(outbox.values.cell(id), started.lease()) };
         let loan = Loan::new(outbox, borrowed);
         let upsert = Self { shared, loan, phase: Phase::Creating, far: started.far_deadline() };
         started.finish();

@@ -2,7 +2,7 @@
 //!
 //! ```text
 //!            offer              borrow
-//!  Owned ──────────▶ Idle(token) ⇄ Borrowed(thread)
+//!  Owned ──────────▶ Idle(token) ⇄ Borrowed(thread) ⟲ hand over
 //!    ▲                  │    give back   │
 //!    └──────────────────┴────────────────┘
 //!                      end
@@ -47,7 +47,7 @@ impl Snapshot {
 
     /// The mark is the address of a thread-local, which no other living thread has.
     #[inline(always)]
-    fn borrowed_here() -> Self {
+    pub(super) fn borrowed_here() -> Self {
         #[repr(align(8))]
         struct Mark(#[allow(dead_code, reason = "it gives the mark an address")] u8);
         locals! {
@@ -131,6 +131,13 @@ impl CellState {
             }
         }
         seen
+    }
+
+    /// Passes a borrowed value to the waiter with the mark `heir`. Returns `false` if the session has ended.
+    pub(super) fn hand_over(&self, heir: Snapshot) -> bool {
+        let pass = |word| Snapshot(word).is_borrowed().then_some(heir.0 | WAITED);
+        // Relaxed, both: the lock of the waiters passes the value to the heir.
+        self.0.fetch_update(Ordering::Relaxed, Ordering::Relaxed, pass).is_ok()
     }
 
     #[inline(always)]

@@ -1,24 +1,20 @@
-//! The values of the sessions, each in a cell of its own, and the threads that wait for one.
+//! The values of the sessions, each in a cell of its own.
 //!
 //! A value stays in its cell from its insert until it is removed or received. [`CellState`] says who may use it.
 
 use core::alloc::Layout;
 use core::marker::PhantomData;
 use core::ptr::NonNull;
-use core::time::Duration;
 
 use super::cells::Cells;
-use super::state::{CellState, Snapshot};
+use super::state::CellState;
+use super::waiters::Waiters;
 use crate::engine::bound::ValueId;
 use crate::sync::panics::catch;
-use crate::sync::thread::{self, Thread};
 use crate::sync::{Lock, UnsafeCell};
 
 /// Larger values are boxed. Cells are reused but never freed, so this bounds what stays after a peak.
 const INLINE_MAX: usize = 72;
-/// How often a thread that waits for a closure checks the deadline itself. There may be no sweeper, or the thread may be
-/// blocking the runtime that sweeps.
-const RECHECK: Duration = Duration::from_millis(100);
 
 #[repr(C)]
 struct Layered<T> {
@@ -101,7 +97,7 @@ impl<V> Values<V> {
     pub(super) fn new(lists: usize) -> Self {
         let layout =
             if Self::IS_BOXED { Layout::new::<Boxed<V>>() } else { Layout::new::<Inline<V>>() };
-        let waiters = Waiters(Lock::new(Vec::new()));
+        let waiters = Waiters::new();
         Self { cells: Cells::new(layout, lists), waiters, owns: PhantomData }
     }
 
@@ -206,66 +202,5 @@ impl<V> Drop for Values<V> {
                 catch(|| drop(value));
             }
         }
-    }
-}
-
-/// The threads that are parked until a closure is done with a value. Calls on a free value never take this lock.
-pub(super) struct Waiters(Lock<Vec<(ValueId, Thread)>>);
-
-impl Waiters {
-    /// Parks the calling thread until a borrowed cell is given back or its session ends. It may return earlier.
-    ///
-    /// The cell may belong to a later session by now. So `is_current` checks, once this thread is registered, that the
-    /// wanted one still has it.
-    ///
-    /// # Panics
-    ///
-    /// If the calling thread is the borrower.
-    #[cold]
-    pub(super) fn wait(&self, id: ValueId, state: &CellState, is_current: &dyn Fn() -> bool) {
-        struct Registered<'a>(&'a Waiters);
-        impl Drop for Registered<'_> {
-            fn drop(&mut self) {
-                let this = thread::current().id();
-                self.0.0.lock().retain(|(_, waiter)| waiter.id() != this);
-            }
-        }
-        // The mark is set under the lock. So a thread that sees it finds this waiter.
-        let mut waiters = self.0.lock();
-        let Some(before) = state.mark_waited() else { return };
-        waiters.push((id, thread::current()));
-        drop(waiters);
-        let _registered = Registered(self);
-        if !is_current() {
-            return;
-        }
-        assert!(
-            !before.is_borrowed_here(),
-            "a closure used the value of its own session through `Sessions`: use its argument"
-        );
-        // `is_current` ran the user's clock, which may have parked and so consumed the wake-up.
-        let this = thread::current().id();
-        let is_listed = self.0.lock().iter().any(|(_, waiter)| waiter.id() == this);
-        if is_listed {
-            thread::park_timeout(RECHECK);
-        }
-    }
-
-    /// Wakes the waiters of a cell, if the state that the caller has replaced had any.
-    #[inline(always)]
-    pub(super) fn wake(&self, id: ValueId, replaced: Snapshot) {
-        if replaced.is_waited() {
-            self.wake_all(id);
-        }
-    }
-
-    #[cold]
-    fn wake_all(&self, id: ValueId) {
-        self.0.lock().retain(|(awaited, waiter)| {
-            if *awaited == id {
-                waiter.unpark();
-            }
-            *awaited != id
-        });
     }
 }
