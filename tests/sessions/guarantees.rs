@@ -218,3 +218,26 @@ fn every_value_comes_out_once_whichever_call_of_a_key_panics() {
         assert!((1..=3).all(|id| sessions.try_insert(trial.key(id), value.clone(), TTL).is_ok()));
     });
 }
+
+#[test]
+fn a_scan_leaves_the_expiries_in_the_order_of_their_deadlines() {
+    let scans: [fn(&Sessions<u64, u64>); 4] = [
+        |it| _ = it.is_empty(),
+        |it| _ = it.len(),
+        |it| _ = it.keys(),
+        |it| _ = it.list(|_, _| ()),
+    ];
+    for scan in scans {
+        // Some of the deadlines are far. With 21 sessions, one stays.
+        for count in [20, 21] {
+            let (sessions, clock) = by_hand();
+            let expired = sessions.expired();
+            for key in 1..=count {
+                sessions.try_insert(key, key, key as u32 * DAY).unwrap();
+            }
+            clock.advance(20 * DAY);
+            scan(&sessions);
+            assert_eq!(Vec::from_iter(expired.try_iter().map(|it| it.key)), Vec::from_iter(1..=20));
+        }
+    }
+}

@@ -1,5 +1,6 @@
 //! `Sessions`: leases by key and token.
 
+mod costs;
 mod guarantees;
 mod model;
 mod preempted;

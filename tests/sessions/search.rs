@@ -29,6 +29,7 @@ enum Kind {
     Remaining,
     Listed,
     Len,
+    IsEmpty,
     Update,
     Touch,
     Remove,
@@ -45,7 +46,7 @@ enum Kind {
 use Kind::*;
 
 /// The calls that can run while another is stalled.
-const CALLS: [Kind; 16] = [
+const CALLS: [Kind; 17] = [
     TryInsert,
     Insert,
     Renew,
@@ -53,6 +54,7 @@ const CALLS: [Kind; 16] = [
     Remaining,
     Listed,
     Len,
+    IsEmpty,
     Update,
     Touch,
     Remove,
@@ -192,6 +194,7 @@ impl Subject {
             Remaining => Ok(Outcome::Number(sessions.remaining(key).map_or(0, |it| it.as_secs()))),
             Listed => Ok(Outcome::Number(sessions.keys().contains(key).into())),
             Len => Ok(Outcome::Number(sessions.len() as u64)),
+            IsEmpty => Ok(Outcome::Number(sessions.is_empty().into())),
             Update => sessions.update(key, token, change),
             Touch => sessions.with(key, |mut session| {
                 let changed = change(&mut session);
@@ -278,6 +281,7 @@ impl Map {
             }
             (Sweep | Receive, _) => Outcome::Done,
             (Len, _) => Outcome::Number(sessions as u64),
+            (IsEmpty, _) => Outcome::Number((sessions == 0).into()),
             (TryInsert, Some(_)) => Outcome::Taken(Some(left)),
             (Insert, Some(_)) => Outcome::Taken(None),
             (TryInsert | Insert | Upsert | UpsertNone, None) if is_full => Outcome::Full,
@@ -438,13 +442,13 @@ fn stall_once(kind: Kind, seed: u64, nth: usize) -> bool {
         values: Arc::default(),
         tokens: RefCell::default(),
         // A count of several keys is not a snapshot.
-        keys: if kind == Len { 1 } else { rng.usize(1..=2) },
+        keys: if matches!(kind, Len | IsEmpty) { 1 } else { rng.usize(1..=2) },
         rng: rng.into(),
         owners: RefCell::default(),
     });
     let mut before = vec![subject.run(Call { ttl: 4, ..subject.draw(TryInsert) })];
     if seed % 2 == 0 {
-        before.extend(subject.run_some(&[TryInsert, Renew, Remove]));
+        before.extend(subject.run_some(&[TryInsert, Renew, Remove, Sweep]));
     }
     let meanwhile = Rc::new(RefCell::new(Vec::new()));
     let run_others = {
@@ -455,7 +459,7 @@ fn stall_once(kind: Kind, seed: u64, nth: usize) -> bool {
                 Close => &[Receive],
                 Receive if seed % 3 == 0 => &[Receive, Close],
                 // The calls that set or reveal a deadline.
-                _ if seed % 3 == 0 => &[Renew, Renew, Len, Listed, Remaining],
+                _ if seed % 3 == 0 => &[Renew, Renew, Len, IsEmpty, Listed, Remaining],
                 _ => &CALLS,
             };
             *meanwhile.borrow_mut() = subject.run_some(others);
@@ -493,7 +497,7 @@ fn stalled_renewals() {
 
 #[test]
 fn stalled_queries() {
-    search(&[Check, Remaining, Listed, Len]);
+    search(&[Check, Remaining, Listed, Len, IsEmpty]);
 }
 
 #[test]

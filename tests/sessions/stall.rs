@@ -34,6 +34,13 @@ pub(super) fn stall<T>(
     (result, MEANWHILE.take().is_none())
 }
 
+/// Returns how many places a call has.
+pub(super) fn count_places(call: impl FnOnce()) -> usize {
+    PLACES_LEFT.set(usize::MAX);
+    call();
+    usize::MAX - PLACES_LEFT.replace(0)
+}
+
 /// A clock with a place after each reading.
 pub(super) struct Stalling(pub(super) ManualClock);
 

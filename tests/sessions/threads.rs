@@ -171,3 +171,24 @@ fn values_that_wait_behind_the_most_blocked_destructors_are_dropped_when_one_ret
         blocked.push(has_entered.recv_timeout(LONG / 2).unwrap());
     }
 }
+
+#[test]
+fn closures_that_run_back_to_back_starve_no_waiter() {
+    let (sessions, _) = super::by_hand::<u64>();
+    let token = sessions.try_insert(1, 0, TTL).unwrap();
+    // Returns whether a call that waits during one closure comes before the next closure of that thread.
+    let is_served_next = |pause| {
+        thread::scope(|scope| {
+            let hold = |value: &mut u64| {
+                *value = 0;
+                spawn_in(scope, || sessions.update(&1, token, |value| *value = 1).unwrap());
+                thread::sleep(pause);
+            };
+            sessions.update(&1, token, hold).unwrap();
+            sessions.get(&1) == Some(1)
+        })
+    };
+    // On a busy machine, the other thread needs longer to park.
+    let mut pauses = [3, 10, 30, 90, 270, 850].map(Duration::from_millis).into_iter();
+    assert!(pauses.any(|pause| (0..20).all(|_| is_served_next(pause))));
+}

@@ -78,3 +78,13 @@ fn the_sweeper_notices_a_jump_of_the_users_clock() {
         assert!(inserter.join().unwrap().is_ok());
     });
 }
+
+#[test]
+fn the_error_for_a_reserved_key_names_the_reservation() {
+    let (sessions, _) = by_hand::<u64>();
+    sessions.try_insert(1, 0, TTL).unwrap();
+    let _waiter = Task::waiting(sessions.insert(1, 1, TTL));
+    sessions.revoke(&1);
+    let message = sessions.try_insert(1, 2, TTL).unwrap_err().to_string();
+    assert!(message.contains("reserved"), "{message}");
+}
