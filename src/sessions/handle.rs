@@ -29,7 +29,7 @@ use crate::sync::std_arc::Arc;
 /// [`remove`](Self::remove), from [`revoke`](Self::revoke), or as an [expiry](Self::expired).
 /// Dropping the last clone drops the values of the live sessions. Any TTL is valid:
 /// [`Duration::ZERO`] expires at once, and [`Duration::MAX`] never. The [manual](crate::docs::sessions) has the other
-/// guarantees, and the limits.
+/// guarantees, and the pitfalls.
 ///
 /// # Closures
 ///
@@ -37,8 +37,23 @@ use crate::sync::std_arc::Arc;
 /// running closure, until it returns or its session expires. Renewals and other keys do not. After a panic the session goes
 /// on, with the value as the closure left it.
 ///
+/// A call that has waited for about half a millisecond is handed the value, in FIFO order, so a busy thread cannot starve it.
+///
 /// A closure may use other keys. If it uses its own value through the `Sessions`, that call panics instead of
-/// deadlocking.
+/// deadlocking. Two closures that use each other's keys deadlock until one of the sessions expires.
+///
+/// # Limits
+///
+/// - A TTL counts from a moment during the call, so a client should count from when it sent its request. If the thread is
+///   preempted, that moment may be before the pause. It is not before another call that has moved the deadline, unless
+///   further calls have put that back to the same microsecond.
+/// - TTLs are rounded down to about a microsecond. Above 13 days the deadline is rounded up to about a millisecond, and
+///   beyond 38 years it may be rounded up to about a second.
+/// - A call that finds a session expired ends it, under the lock of the expiries.
+/// - The hasher is fast and randomly seeded, but not cryptographic. Keys are cloned when the table grows, so prefer
+///   `Arc<str>` to long `String`s.
+/// - A few thousand keys of ended sessions can stay until others need their room. The rest are dropped within six minutes.
+/// - Forked children that inherit a `Sessions` issue equal tokens from it. Create it after the fork.
 ///
 /// # Example
 ///
@@ -110,7 +125,8 @@ impl<K: Key, V: Send + 'static> Sessions<K, V> {
 
     /// Renews a key's session or starts one, and passes its value to a [closure](Self#closures). It needs no token.
     ///
-    /// This sets the deadline to `ttl` from now, and then runs `act` exactly once, even if `ttl` is zero. `act` gets `None`
+    /// This waits for its turn with the value, and the session can expire meanwhile. Only then does it set the deadline to
+    /// `ttl` from now, and run `act`: exactly once, even if `ttl` is zero. `act` gets `None`
     /// if the key has no session. Only then is the key cloned. What `act` leaves decides the rest, also if it panics:
     ///
     /// | `act` leaves | The key had a session | It had none |
@@ -122,7 +138,7 @@ impl<K: Key, V: Send + 'static> Sessions<K, V> {
     /// capacity: calls that need the value wait, `contains_key` returns `false`, and `try_insert` fails.
     ///
     /// If `act` outlasts the TTL, it loses the key, and the value that it leaves arrives as an [expiry](Self::expired).
-    /// So it does if it takes more than 13 days to create a value.
+    /// So it does if it takes more than 13 days to create a value, or the clock jumps that far meanwhile.
     ///
     /// # Errors
     ///
@@ -174,7 +190,8 @@ impl<K: Key, V: Send + 'static> Sessions<K, V> {
     ///
     /// Inserts of one key are served in FIFO order, from their first poll. The TTL counts from when the token is
     /// returned. Until then the key is reserved: it has no session, but `try_insert` fails. An insert that is not polled
-    /// within its TTL or 10 s after its turn has come goes to the back of the queue.
+    /// within its TTL or 10 s after its turn has come goes to the back of the queue. A waiting insert reserves no room, so
+    /// it can fail with `Full` when its turn comes.
     ///
     /// # Example
     ///
@@ -344,7 +361,8 @@ impl<K: Key, V: Send + 'static> Sessions<K, V> {
     }
 
     /// Returns a receiver of expired sessions. Create it before the first insert: while there is no
-    /// receiver, expired values are dropped, on a background thread.
+    /// receiver, expired values are dropped, on a background thread. The [limits](crate::docs::limits) say what a
+    /// destructor that blocks delays.
     pub fn expired(&self) -> Expiries<K, V> {
         Expiries::new(self.0.outbox.clone(), &self.0.table)
     }

@@ -28,7 +28,7 @@ fn retained_max() -> u64 {
 }
 
 #[test]
-fn inserts_that_lose_the_last_room_leave_few_keys_behind() {
+fn inv_72_inserts_that_lose_the_last_room_leave_few_keys_behind() {
     let (sessions, _) = limited::<Odd>(1);
     let census = Census::new();
     for id in 1..2 * retained_max() {

@@ -16,7 +16,7 @@ use crate::support::panics::for_each_panic;
 use crate::support::{TICK, Task};
 
 #[test]
-fn at_its_deadline_a_session_is_gone_for_every_call_without_a_sweep() {
+fn inv_67_at_its_deadline_a_session_is_gone_for_every_call_without_a_sweep() {
     type IsGone = fn(&Sessions<u64, u64>, SessionToken) -> bool;
     let calls: [IsGone; 12] = [
         |it, token| it.check(&1, token) == Err(SessionError::Expired),
@@ -48,7 +48,7 @@ fn at_its_deadline_a_session_is_gone_for_every_call_without_a_sweep() {
 }
 
 #[test]
-fn the_last_renewal_decides_the_deadline() {
+fn inv_68_the_last_renewal_decides_the_deadline() {
     for [first, last] in [[DAY, TTL], [TTL, DAY], [Duration::MAX, TTL], [TTL, 20 * DAY]] {
         let (sessions, clock) = by_hand();
         let expired = sessions.expired();
@@ -123,7 +123,7 @@ fn a_session_that_was_seen_expired_stays_so_if_the_clock_steps_back() {
 }
 
 #[test]
-fn expired_sessions_leave_their_room_to_others() {
+fn inv_72_expired_sessions_leave_their_room_to_others() {
     let millis = Arc::new(AtomicU64::new(1_700_000_000_123));
     let time = millis.clone();
     let builder = Sessions::builder().clock(move || Duration::from_millis(time.load(Relaxed)));
@@ -137,7 +137,7 @@ fn expired_sessions_leave_their_room_to_others() {
 }
 
 #[test]
-fn a_session_that_expires_under_a_closure_is_delivered_with_its_changes() {
+fn inv_70_a_session_that_expires_under_a_closure_is_delivered_with_its_changes() {
     let (sessions, clock) = by_hand();
     let expired = sessions.expired();
     sessions.try_insert(1, 7, TTL).unwrap();
@@ -189,7 +189,7 @@ fn receivers_share_the_expiries_and_outlive_the_sessions() {
 }
 
 #[test]
-fn every_value_comes_out_once_whichever_call_of_a_key_panics() {
+fn inv_69_every_value_comes_out_once_whichever_call_of_a_key_panics() {
     for_each_panic(|trial| {
         let clock = ManualClock::new();
         let builder = Sessions::<Odd, Arc<()>>::builder().clock(clock.clone());

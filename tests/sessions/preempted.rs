@@ -60,7 +60,7 @@ fn a_stalled_check_reports_at_most_the_ttl() {
 }
 
 #[test]
-fn a_stalled_renewal_does_not_revive_a_session_that_a_scan_has_missed() {
+fn inv_67_a_stalled_renewal_does_not_revive_a_session_that_a_scan_has_missed() {
     type Scan = fn(&Sessions<u64, u64>) -> usize;
     let scans: [Scan; 3] = [Sessions::len, |it| it.keys().len(), |it| it.list(|_, _| ()).len()];
     for scan in scans {

@@ -15,7 +15,7 @@ use crate::support::schedules::repeats;
 use crate::support::threads::spawn_in;
 
 #[test]
-fn each_value_comes_out_once_with_all_its_updates() {
+fn inv_69_each_value_comes_out_once_with_all_its_updates() {
     let (sessions, updates) = (Sessions::<u64, (u64, u64)>::new(), AtomicU64::new(0));
     let (mut expired, rounds) = (sessions.expired(), repeats(10_000));
     let work = |thread: u64| {
@@ -84,7 +84,7 @@ fn a_slow_receiver_loses_none_of_a_mass_expiry_and_delays_nothing() {
 }
 
 #[test]
-fn a_closure_that_blocks_delays_only_other_users_of_its_value() {
+fn inv_71_a_closure_that_blocks_delays_only_other_users_of_its_value() {
     let clock = ManualClock::new();
     let sessions = &Sessions::<u64, u64>::with_clock(clock.clone());
     let mut expired = sessions.expired();
@@ -173,7 +173,7 @@ fn values_that_wait_behind_the_most_blocked_destructors_are_dropped_when_one_ret
 }
 
 #[test]
-fn closures_that_run_back_to_back_starve_no_waiter() {
+fn inv_71_closures_that_run_back_to_back_starve_no_waiter() {
     let (sessions, _) = super::by_hand::<u64>();
     let token = sessions.try_insert(1, 0, TTL).unwrap();
     // Returns whether a call that waits during one closure comes before the next closure of that thread.
@@ -191,4 +191,19 @@ fn closures_that_run_back_to_back_starve_no_waiter() {
     // On a busy machine, the other thread needs longer to park.
     let mut pauses = [3, 10, 30, 90, 270, 850].map(Duration::from_millis).into_iter();
     assert!(pauses.any(|pause| (0..20).all(|_| is_served_next(pause))));
+}
+
+#[test]
+fn inv_70_without_a_receiver_a_value_that_expires_under_a_closure_is_dropped_in_the_background() {
+    let (sessions, clock) = super::by_hand();
+    let (dropped, has_dropped) = channel();
+    let report = move || _ = dropped.send(thread::current().name().map(str::to_owned));
+    let token = sessions.try_insert(1, OnDrop(Some(Box::new(|| ()))), TTL).unwrap();
+    let outlast = |value: &mut OnDrop| {
+        clock.advance(TTL);
+        sessions.sweep();
+        value.0 = Some(Box::new(report));
+    };
+    sessions.update(&1, token, outlast).unwrap();
+    assert_eq!(has_dropped.recv_timeout(LONG).unwrap().as_deref(), Some("leasehold-drop"));
 }
