@@ -251,7 +251,7 @@ impl<K: Key, T> Hold<K, T> {
     /// Keeps the item from other workers until the claim is ended, also if the lease is over before. `false`: the queue
     /// has ended it.
     fn keep(&self) -> bool {
-        self.worker.shared.change(|state| state.look_at(self.id, u64::MAX))
+        self.worker.shared.change(|state| state.start_publishing(self.id)).is_some()
     }
 
     /// Finishes the item, after the lease with this token was released.
@@ -310,7 +310,7 @@ impl<K: Key, T> Drop for Hold<K, T> {
                 Some((Cause::Released, _)) => Outcome::Dropped,
                 // The worker lost its lease before. It may still keep others out for a moment.
                 Some(_) => {
-                    state.look_at_now(id);
+                    state.check_now(id);
                     return None;
                 }
             };

@@ -5,7 +5,8 @@
 use core::cmp::Reverse;
 use std::collections::{BTreeSet, BinaryHeap};
 
-use super::entry::{ClaimId, Claimed, Entry, Stage};
+use super::claimed::Claimed;
+use super::entry::{ClaimId, Entry, Stage};
 use crate::collections::key_index::KeyIndex;
 use crate::store::key::Key;
 
@@ -26,7 +27,7 @@ fn current<K: Key, T>(
     (due, id): (u64, ClaimId),
 ) -> Option<&Claimed<K>> {
     match &entries.get(id.entry)?.stage {
-        Stage::Claimed(claimed) if claimed.number == id.number && claimed.due == due => {
+        Stage::Claimed(claimed) if claimed.number == id.number && claimed.due() == Some(due) => {
             Some(claimed)
         }
         _ => None,

@@ -2,8 +2,9 @@
 
 use core::time::Duration;
 
+use super::claimed::Claimed;
 use super::item::PushOptions;
-use crate::holder::{Lease, Watch};
+use crate::holder::Lease;
 use crate::id::Token;
 use crate::store::key::Key;
 use crate::sync::std_arc::Arc;
@@ -46,6 +47,10 @@ impl<K: Key, T> Entry<K, T> {
         Self { item, failures: None, drops: 0, lease_key, stage: Stage::Ready, place: 0, since: 0 }
     }
 
+    pub(super) fn has_claim(&self, id: ClaimId) -> bool {
+        matches!(&self.stage, Stage::Claimed(claimed) if claimed.number == id.number)
+    }
+
     /// Returns the number of failed attempts.
     pub(super) fn attempts(&self) -> u32 {
         self.failures.as_ref().map_or(0, |failures| failures.count)
@@ -74,27 +79,6 @@ pub(super) enum Stage<K: Key> {
     Buried,
 }
 
-/// A claim, or a reservation for a worker that was not given its lease yet.
-pub(super) struct Claimed<K: Key> {
-    /// No other claim of this queue has this number.
-    pub(super) number: u64,
-    pub(super) worker: u64,
-    /// When to look whether the lease is over. [`u64::MAX`]: never, as the result is being handed on.
-    pub(super) due: u64,
-    pub(super) term: u64,
-    /// The thread was panicking when it claimed the item, so a panic says nothing about the work.
-    pub(super) was_panicking: bool,
-    /// The lease was found released, and so the worker is about to end the claim.
-    pub(super) is_ending: bool,
-    /// It belongs to a runner, so a revocation does not count as a failed attempt.
-    pub(super) is_of_runner: bool,
-    /// It was delivered with other items.
-    pub(super) is_in_batch: bool,
-    /// The retry delay if the lease is lost.
-    pub(super) delay_if_lost: u64,
-    pub(super) lease: Option<Watch<K>>,
-}
-
 /// Names a claim. It is valid as long as the item has the claim with this number.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub(super) struct ClaimId {
@@ -120,16 +104,6 @@ pub(super) struct Reserved<K: Key, T> {
     pub(super) token: Token,
     /// The lease, if it was granted already.
     pub(super) lease: Option<Lease<K>>,
-}
-
-/// A worker that asks for an item.
-#[derive(Clone, Copy)]
-pub(super) struct Asker {
-    pub(super) worker: u64,
-    pub(super) term: u64,
-    pub(super) is_ended: bool,
-    pub(super) is_panicking: bool,
-    pub(super) is_runner: bool,
 }
 
 /// What becomes of an item whose claim ends.

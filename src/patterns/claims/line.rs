@@ -6,7 +6,7 @@ use core::mem;
 use core::task::Waker;
 use std::collections::{BTreeMap, BTreeSet};
 
-use super::entry::Asker;
+use super::claimed::Asker;
 use super::groups::Group;
 
 #[derive(Default)]

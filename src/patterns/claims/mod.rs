@@ -34,6 +34,7 @@
 // Functions that are not generic but change a B-tree are `#[inline]`, so that only programs with a queue compile them.
 mod backend;
 mod claim;
+mod claimed;
 mod dues;
 mod entry;
 mod error;

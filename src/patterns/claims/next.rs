@@ -13,7 +13,8 @@ use core::time::Duration;
 use std::thread;
 
 use super::claim::{Claim, Hold};
-use super::entry::{Asker, Outcome, Reserved};
+use super::claimed::Asker;
+use super::entry::{Outcome, Reserved};
 use super::shared::WorkerState;
 use super::state::{NoItem, State};
 use crate::holder::{AcquireError, Lease};
@@ -290,7 +291,7 @@ impl<K: Key, T> Future for Next<K, T> {
         let this = self.get_mut();
         let (may_yield, mut yields) = (!this.has_yielded && !this.timeout.is_zero(), false);
         let begun = this.begin(|state| {
-            yields = may_yield && state.should_yield();
+            yields = may_yield && state.consume_budget().is_pending();
             !yields
         });
         if let Some(done) = begun {

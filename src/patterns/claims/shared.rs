@@ -146,7 +146,7 @@ impl<K: Key, T> Shared<K, T> {
     /// Begins a change at the present time, after ending the claims that have expired.
     fn lock_current(&self) -> impl DerefMut<Target = State<K, T>> {
         let mut state = self.lock_now();
-        if !state.is_claim_due() {
+        if state.find_due().is_none() {
             return state;
         }
         self.unlock(state);
@@ -185,18 +185,17 @@ impl<K: Key, T> Shared<K, T> {
     pub(super) fn end_lost_claims(&self) {
         while let Some((id, watch, due)) = self.change_now(State::next_due_claim) {
             let left = watch.excludes_for();
-            let ended = if left == 0 {
-                // The worker may not have noticed yet that its lease is over. This records it.
-                let cause = watch.check().err().map(|lost| lost.cause);
-                if cause == Some(Cause::Released) && self.change(|state| state.is_ending(id, due)) {
-                    // Its worker is about to end the claim.
-                    continue;
-                }
-                self.change_now(|state| state.end_lost(id, cause, due))
-            } else {
-                self.change(|state| state.look_at_after(id, left));
-                None
-            };
+            if left > 0 {
+                // The lease was renewed, or still excludes other workers.
+                self.change(|state| state.check_after(id, left));
+                continue;
+            }
+            // The worker may not have noticed yet that its lease has ended. This records it.
+            let cause = watch.check().err().map(|lost| lost.cause);
+            let ended = self.change_now(|state| match cause {
+                Some(Cause::Released) => state.note_release(id, due),
+                _ => state.end_lost(id, cause, due),
+            });
             drop(ended);
         }
     }

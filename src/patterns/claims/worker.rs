@@ -153,7 +153,7 @@ impl<K: Key, T> Worker<K, T> {
         holder.end();
         // Also those for which the holder is not asked: that of an item with a term of its own is another one.
         own.iter().for_each(Watch::end_for_holder);
-        shared.change_now(|state| state.look_at_worker(*number));
+        shared.change_now(|state| state.check_worker(*number));
         shared.end_lost_claims();
     }
 

@@ -1,0 +1,172 @@
+//! How a worker gets an item: the queue reserves it, hands it out, and learns of its lease.
+
+use core::mem;
+use core::task::{Poll, Waker};
+use core::time::Duration;
+
+use super::{NoItem, State};
+use crate::holder::{Holder, Watch};
+use crate::id::Token;
+use crate::patterns::claims::claimed::{Asker, Claimed};
+use crate::patterns::claims::entry::{ClaimId, Reserved, Stage};
+use crate::store::key::Key;
+
+/// At least one in this many async requests yields although an item is ready.
+const YIELD_INTERVAL: u8 = 128;
+/// The time between two yields during a backlog. It is short because tokio checks its timers only every 61 polls.
+const YIELD_SLICE: Duration = Duration::from_micros(20);
+
+impl<K: Key, T> State<K, T> {
+    /// Reserves the next item for a worker, for [`reserved`](Self::reserved) to hand it out. If there is none and the
+    /// worker has given a waker, the worker draws a ticket and waits in line; `waker` is then the one that it waited
+    /// with before.
+    pub(crate) fn ask(
+        &mut self,
+        asker: Asker,
+        until_empty: bool,
+        ticket: &mut Option<u64>,
+        waker: &mut Option<Waker>,
+    ) -> Result<(usize, u64), NoItem> {
+        // An item whose claim has expired may be the next one.
+        if self.find_due().is_some() {
+            return Err(NoItem::ClaimDue);
+        }
+        if asker.is_ended {
+            return Err(NoItem::WorkerEnded);
+        }
+        if let Some(number) = *ticket {
+            // The worker has waited, and collects the item that was reserved for it.
+            if let Some(id) = self.offers.remove(&number) {
+                *ticket = None;
+                if let Some(claimed) = self.claimed(ClaimId { entry: id, number }) {
+                    claimed.was_panicking = asker.is_panicking;
+                }
+                return Ok((id, number));
+            }
+            // It is still queued, and keeps its place with the new waker.
+            if let Some(former) = self.waiting.leave(number) {
+                let waker = waker.replace(former).expect("a request with a ticket is being polled");
+                self.waiting.join(number, asker, until_empty, waker);
+                return Err(NoItem::NotReady);
+            }
+            // The worker did not come for its item in time, or there is nothing to wait for.
+            *ticket = None;
+        }
+        if self.is_over() {
+            return Err(NoItem::Closed);
+        }
+        // Nobody waits while an item is ready, so this overtakes no worker.
+        if self.ready.len() > 0 {
+            let number = self.number();
+            return Ok((self.reserve_first(number, asker), number));
+        }
+        self.shrink_if_idle();
+        if until_empty && self.len() == 0 {
+            return Err(NoItem::Empty);
+        }
+        // Queue the worker. `serve` reserves an item for it, and wakes it.
+        if let Some(waker) = waker.take() {
+            let number = self.number();
+            self.waiting.join(number, asker, until_empty, waker);
+            self.is_quiet = false;
+            *ticket = Some(number);
+        }
+        Err(NoItem::NotReady)
+    }
+
+    /// Reserves the first ready item.
+    pub(super) fn reserve_first(&mut self, number: u64, asker: Asker) -> usize {
+        let id = self.ready.pop().expect("the caller found a ready item");
+        let own_term = self.entries[id].item.options.term;
+        let term = own_term.map_or(asker.term, |term| self.ticks(term));
+        // When a lease expires that is granted now and not renewed. If it is granted later, the check comes too early,
+        // and there is another one.
+        let due = self.now.saturating_add(term).saturating_add(term / 4);
+        let claimed = Claimed::new(number, asker, term, due);
+        // A ready stage has nothing to drop. If it were dropped, the new one would be made elsewhere and moved.
+        mem::forget(mem::replace(&mut self.entries[id].stage, Stage::Claimed(claimed)));
+        self.claimed_count += 1;
+        self.dues.push(due, ClaimId { number, entry: id }, asker.worker);
+        self.is_quiet &= due >= self.timer.tick();
+        id
+    }
+
+    /// Hands a reserved item out. If `holder` can be granted the lease now, that saves the worker a
+    /// [confirmation](Self::confirm).
+    #[inline(always)]
+    pub(crate) fn reserved(
+        &mut self,
+        id: usize,
+        number: u64,
+        holder: Option<&Holder<K>>,
+    ) -> Reserved<K, T> {
+        let token = Token::new(self.number()).expect("not 0");
+        let entry = &mut self.entries[id];
+        let holder = holder.filter(|_| entry.item.options.term.is_none());
+        let lease = holder.and_then(|it| it.claim_now(&mut entry.lease_key, token, self.read));
+        if let (Stage::Claimed(claimed), Some(lease)) = (&mut entry.stage, &lease) {
+            claimed.lease = Some(lease.watch());
+        }
+        Reserved {
+            id: ClaimId { entry: id, number },
+            item: entry.item.clone(),
+            failures: entry.failures.clone(),
+            token,
+            lease,
+        }
+    }
+
+    /// Notes the lease of a worker that has come for its item. `false`: it came too late.
+    pub(crate) fn confirm(&mut self, id: ClaimId, lease: &mut Option<Watch<K>>) -> bool {
+        let claimed = self.claimed(id);
+        claimed.map(|claimed| mem::swap(&mut claimed.lease, lease)).is_some()
+    }
+
+    /// Takes a worker out of the line. Returns the item that was reserved for it meanwhile, or its waker.
+    pub(crate) fn leave(&mut self, ticket: u64) -> Result<Reserved<K, T>, Option<Waker>> {
+        match self.offers.remove(&ticket) {
+            Some(id) => Ok(self.reserved(id, ticket, None)),
+            None => Err(self.waiting.leave(ticket)),
+        }
+    }
+
+    /// Counts an async request. `Pending`: it yields first, so that a backlog does not starve the thread's other tasks.
+    pub(crate) fn consume_budget(&mut self) -> Poll<()> {
+        if self.ready.len() == 0 {
+            self.yield_at = u64::MAX;
+            return Poll::Ready(());
+        }
+        self.requests_since_yield += 1;
+        // Never twice in a row: a caller that polls each request only once must make progress.
+        let interval = if self.now >= self.yield_at { 2 } else { YIELD_INTERVAL };
+        if self.requests_since_yield < interval {
+            return Poll::Ready(());
+        }
+        self.requests_since_yield = 0;
+        self.yield_at = self.after(YIELD_SLICE);
+        Poll::Pending
+    }
+
+    /// Returns whether the next ready item may join the batch that starts with the claim `first`.
+    pub(crate) fn may_join_batch(&self, first: ClaimId) -> bool {
+        let Some(next) = self.ready.firsts().next() else { return false };
+        self.entries.get(first.entry).is_some_and(|entry| entry.has_claim(first))
+            && !self.entries[first.entry].is_suspect()
+            && !self.entries[next].is_suspect()
+    }
+
+    pub(crate) fn mark_batch(&mut self, claims: impl Iterator<Item = ClaimId>) {
+        for id in claims {
+            if let Some(claimed) = self.claimed(id) {
+                claimed.is_in_batch = true;
+            }
+        }
+    }
+
+    pub(crate) fn delay_if_lost(&mut self, id: ClaimId, delay: Duration) {
+        let delay = self.ticks(delay);
+        if let Some(claimed) = self.claimed(id) {
+            claimed.delay_if_lost = delay;
+        }
+    }
+}

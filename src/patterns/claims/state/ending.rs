@@ -1,0 +1,94 @@
+//! How a claim ends, and what becomes of its item.
+
+use super::State;
+use crate::holder::{Cause, Watch};
+use crate::patterns::claims::claimed::Claimed;
+use crate::patterns::claims::entry::{ClaimId, Entry, Failures, Item, Outcome, Stage};
+use crate::store::key::Key;
+use crate::sync::std_arc::Arc;
+
+/// What is left of an item that was finished, for the caller to drop.
+type Finished<K, T> = (Arc<Item<K, T>>, Option<Watch<K>>, Option<K>);
+
+impl<K: Key, T> State<K, T> {
+    /// Keeps a claim until its worker ends it, whatever becomes of its lease. `None`: it is not the current one.
+    pub(crate) fn start_publishing(&mut self, id: ClaimId) -> Option<()> {
+        self.claimed(id).map(Claimed::transition_to_publishing)
+    }
+
+    /// Finishes an item that has no rerun. `None`: the claim is not the current one.
+    #[inline(always)]
+    pub(crate) fn finish(&mut self, id: ClaimId) -> Option<Finished<K, T>> {
+        self.claimed(id)?;
+        self.totals.finished += 1;
+        let Entry { item, lease_key, stage, .. } = self.remove(id.entry);
+        self.claimed_count -= 1;
+        self.dues.clean(&self.entries, self.claimed_count);
+        let Stage::Claimed(Claimed { lease, .. }) = stage else { unreachable!("it was claimed") };
+        Some((item, lease, lease_key))
+    }
+
+    #[inline(always)]
+    pub(crate) fn has_rerun(&self, id: ClaimId) -> bool {
+        !self.reruns.is_empty() && self.reruns.contains_key(&id.entry)
+    }
+
+    /// Ends a claim and keeps its entry. `None`: it is not the current one, and nothing changes.
+    pub(crate) fn end(&mut self, id: ClaimId, outcome: Outcome) -> Option<Stage<K>> {
+        self.end_at(id, outcome, self.now)
+    }
+
+    /// Ends a claim as of the tick `at`, which is in the past if its lease expired unnoticed.
+    pub(super) fn end_at(&mut self, id: ClaimId, outcome: Outcome, at: u64) -> Option<Stage<K>> {
+        let Claimed { is_in_batch, delay_if_lost, .. } = *self.claimed(id)?;
+        let id = id.entry;
+        let stage = self.leave_stage(id);
+        if let Some((item, ready_at)) = self.reruns.remove(&id) {
+            self.totals.finished += u64::from(matches!(outcome, Outcome::Finished));
+            // The newer item supersedes this one, whatever the outcome.
+            self.replace(id, item);
+            self.schedule(id, ready_at.max(at));
+            return Some(stage);
+        }
+        let entry = &mut self.entries[id];
+        let has_attempts = entry.attempts().saturating_add(1) < self.max_attempts;
+        match outcome {
+            Outcome::Finished => unreachable!("a rerun stays until its claim ends"),
+            Outcome::NotClaimed => self.ready.restore(entry.item.options.priority, entry.place, id),
+            Outcome::KeyHeld(delay) => self.schedule(id, self.after(delay)),
+            Outcome::Dropped => {
+                let backoff = entry.count_drop();
+                self.schedule(id, self.after(backoff));
+            }
+            Outcome::Failed(error, delay) => {
+                self.fail(id, error, has_attempts.then_some(self.after(delay)));
+            }
+            Outcome::Crashed(error) => {
+                let retry_at =
+                    if delay_if_lost == 0 { at } else { self.now.saturating_add(delay_if_lost) };
+                // Any item of a batch may have caused the crash, so each one is tried alone before it is buried.
+                self.fail(id, error, (has_attempts || is_in_batch).then_some(retry_at));
+            }
+            Outcome::Buried(error) => self.fail(id, error, None),
+        }
+        Some(stage)
+    }
+
+    /// Counts a failed attempt. Buries the item unless there is a tick for its retry.
+    fn fail(&mut self, id: usize, last_error: Arc<str>, retry_at: Option<u64>) {
+        let entry = &mut self.entries[id];
+        let count = entry.attempts().saturating_add(1);
+        entry.failures = Some(Arc::new(Failures { count, last_error }));
+        entry.drops = 0;
+        let Some(retry_at) = retry_at else { return self.bury(id) };
+        self.totals.retries += 1;
+        self.schedule(id, retry_at);
+    }
+
+    /// Returns how the lease of a claim ended, which its worker has dropped, and whether the worker was panicking when
+    /// it claimed the item. `None`: there was no lease yet.
+    pub(crate) fn cause(&mut self, id: ClaimId) -> Option<(Cause, bool)> {
+        let claimed = self.claimed(id)?;
+        Some((claimed.lease.as_ref()?.cause()?, claimed.was_panicking))
+    }
+}

@@ -1,0 +1,119 @@
+//! How the queue finds the claims whose leases have ended.
+//!
+//! A check has three steps, as a lease cannot be read under the lock: take the [next claim](State::next_due_claim) that
+//! is due, read its lease, and report the result. The claim may have ended or changed its phase in between.
+
+use core::iter;
+
+use super::State;
+use crate::holder::{Cause, Watch};
+use crate::patterns::claims::claimed::TransitionToReleased;
+use crate::patterns::claims::entry::{ClaimId, Outcome, Stage};
+use crate::store::key::Key;
+
+impl<K: Key, T> State<K, T> {
+    /// Returns the first claim whose lease may have ended by now, and since when. Discards stale checks on the way.
+    pub(crate) fn find_due(&mut self) -> Option<(u64, ClaimId)> {
+        self.dues.first(&self.entries, self.now)
+    }
+
+    /// Returns the next claim whose lease may be over, and since when. The caller checks the lease when the lock is
+    /// free, and then ends or reschedules the claim. Until then it stays due, so that no other thread mistakes it for
+    /// valid.
+    pub(crate) fn next_due_claim(&mut self) -> Option<(ClaimId, Watch<K>, u64)> {
+        loop {
+            let (due, id) = self.find_due()?;
+            if let Some(watch) = self.claimed(id)?.lease.clone() {
+                return Some((id, watch, due));
+            }
+            // The worker did not come for the item.
+            self.offers.remove(&id.number);
+            self.end(id, Outcome::NotClaimed);
+            self.end_delays();
+        }
+    }
+
+    /// Schedules the next check of a claim, unless it has ended or is publishing.
+    pub(crate) fn check_after(&mut self, id: ClaimId, time: u64) {
+        let Some(claimed) = self.claimed(id).filter(|it| !it.is_publishing()) else { return };
+        // The queue is not told when a revocation shortens a long grace, so it checks at least every 1.25 terms.
+        let time = time.min(claimed.term.saturating_add(claimed.term.div_ceil(4)));
+        // By the time of the queue, which never goes back: a clock may.
+        self.check_at(id, self.now.saturating_add(time));
+    }
+
+    /// Acts on a check, due at `checked`, that has found the lease released. Ends the claim if it is the second one.
+    pub(crate) fn note_release(&mut self, id: ClaimId, checked: u64) -> Option<Stage<K>> {
+        let claimed = self.claimed(id)?;
+        let term = claimed.term;
+        match claimed.transition_to_released(checked) {
+            TransitionToReleased::StartGrace => self.check_after(id, term),
+            TransitionToReleased::DoNothing => {}
+            TransitionToReleased::End => return self.end_lost(id, Some(Cause::Released), checked),
+        }
+        None
+    }
+
+    /// Ends a claim whose lease has ended, unless the worker has begun to publish since the caller checked.
+    pub(crate) fn end_lost(
+        &mut self,
+        id: ClaimId,
+        cause: Option<Cause>,
+        at: u64,
+    ) -> Option<Stage<K>> {
+        let claimed = self.claimed(id).filter(|claimed| !claimed.is_publishing())?;
+        let outcome = match cause {
+            // A runner is revoked to shut it down, which says nothing about the item.
+            Some(Cause::Revoked) if claimed.is_of_runner => Outcome::NotClaimed,
+            Some(cause) => Outcome::Crashed(format!("the worker lost its lease: {cause}").into()),
+            None => Outcome::Crashed("the worker lost its lease".into()),
+        };
+        self.end_at(id, outcome, at)
+    }
+
+    /// Makes a claim due, because its lease was lost. The caller checks it when the lock is free.
+    pub(crate) fn check_now(&mut self, id: ClaimId) {
+        let now = self.now;
+        let Some(claimed) = self.claimed(id) else { return };
+        match claimed.due() {
+            // It keeps its turn among the claims that are due.
+            Some(due) if due <= now => return,
+            Some(_) => {}
+            // The worker has panicked while publishing.
+            None => claimed.transition_to_working(),
+        }
+        self.check_at(id, now);
+    }
+
+    /// Moves the next check of a claim.
+    fn check_at(&mut self, id: ClaimId, due: u64) {
+        let Some(claimed) = self.claimed(id) else { return };
+        claimed.set_due(due);
+        let worker = claimed.worker;
+        self.dues.push(due, id, worker);
+        self.dues.clean(&self.entries, self.claimed_count);
+        // If the timer would fire too late, the end of this change sets it again.
+        self.is_quiet &= due >= self.timer.tick();
+    }
+
+    /// Ends the waits of a worker. Returns its leases.
+    pub(crate) fn end_worker(&mut self, worker: u64) -> Vec<Watch<K>> {
+        self.wakes.extend(iter::from_fn(|| self.waiting.pop_of_worker(worker)));
+        let own = self.claims_of(worker).into_iter();
+        own.filter_map(|id| self.claimed(id)?.lease.clone()).collect()
+    }
+
+    /// Makes the claims of a worker due.
+    pub(crate) fn check_worker(&mut self, worker: u64) {
+        for id in self.claims_of(worker) {
+            self.check_now(id);
+        }
+    }
+
+    /// Returns the claims of a worker, except those that are publishing.
+    fn claims_of(&mut self, worker: u64) -> Vec<ClaimId> {
+        let mut own = self.dues.of_worker(&self.entries, worker);
+        own.retain(|id| self.claimed(*id).is_some_and(|claimed| !claimed.is_publishing()));
+        own
+    }
+}

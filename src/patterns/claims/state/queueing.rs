@@ -1,0 +1,154 @@
+//! How items that no worker has move between their stages, and leave the queue.
+
+use core::mem;
+
+use super::State;
+use crate::patterns::claims::entry::{Entry, Failures, Item, Stage};
+use crate::patterns::claims::groups::Group;
+use crate::store::key::Key;
+use crate::sync::std_arc::Arc;
+
+impl<K: Key, T> State<K, T> {
+    /// Makes an item ready from a past or future tick on, behind the ready items of its priority.
+    pub(super) fn schedule(&mut self, id: usize, at: u64) {
+        let place = self.number();
+        let entry = &mut self.entries[id];
+        entry.place = place;
+        entry.since = at;
+        if entry.item.options.group.is_some_and(|group| !self.groups.admit(group, place, id, at)) {
+            entry.stage = Stage::Blocked;
+        } else if at <= self.now {
+            entry.stage = Stage::Ready;
+            self.ready.push(entry.item.options.priority, place, id);
+        } else {
+            entry.stage = Stage::Delayed;
+            self.delayed.insert((at, place, id));
+        }
+    }
+
+    pub(super) fn end_delays(&mut self) {
+        // A claim that expired earlier goes first. The caller of `next_due_claim` advances again after each one.
+        let limit = self.dues.first(&self.entries, self.now).map_or(self.now, |(due, _)| due);
+        while let Some(&(until, _, id)) = self.delayed.first().filter(|first| first.0 <= limit) {
+            self.delayed.pop_first();
+            self.schedule(id, until);
+        }
+    }
+
+    /// Buries an item: it is not tried again.
+    pub(super) fn bury(&mut self, id: usize) {
+        let place = self.number();
+        let entry = &mut self.entries[id];
+        entry.stage = Stage::Buried;
+        entry.place = place;
+        self.buried.insert(place, id);
+        self.totals.dead_letters += 1;
+        if let Some(group) = entry.item.options.group {
+            self.leave_group(group, id);
+        }
+    }
+
+    /// Makes a buried item ready again, with no failed attempts. `false`: it is not buried.
+    pub(crate) fn unbury(&mut self, id: usize) -> bool {
+        let is_buried = matches!(self.entries[id].stage, Stage::Buried);
+        if is_buried {
+            self.leave_stage(id);
+            let failures = &mut self.entries[id].failures;
+            *failures = failures.take().map(|failures| {
+                Arc::new(Failures { count: 0, last_error: failures.last_error.clone() })
+            });
+            self.schedule(id, self.now);
+        }
+        is_buried
+    }
+
+    pub(super) fn replace(&mut self, id: usize, item: Arc<Item<K, T>>) {
+        let entry = &mut self.entries[id];
+        entry.failures = None;
+        entry.drops = 0;
+        let left = entry.item.options.group.filter(|old| Some(*old) != item.options.group);
+        self.replaced.push(mem::replace(&mut entry.item, item));
+        left.into_iter().for_each(|group| self.leave_group(group, id));
+        self.is_quiet = false;
+    }
+
+    /// Takes an item out of the set of its stage.
+    pub(super) fn leave_stage(&mut self, id: usize) -> Stage<K> {
+        let entry = &mut self.entries[id];
+        let stage = mem::replace(&mut entry.stage, Stage::Ready);
+        match &stage {
+            Stage::Ready => self.ready.remove(entry.item.options.priority, entry.place),
+            Stage::Delayed => _ = self.delayed.remove(&(entry.since, entry.place, id)),
+            Stage::Blocked => {
+                let group = entry.item.options.group.expect("only a group blocks");
+                self.groups.remove_blocked(group, entry.place);
+            }
+            Stage::Claimed(_) => {
+                self.claimed_count -= 1;
+                self.dues.clean(&self.entries, self.claimed_count);
+            }
+            Stage::Buried => _ = self.buried.remove(&entry.place),
+        }
+        stage
+    }
+
+    /// Unblocks the next item of a group, if the entry was its head.
+    #[inline(never)]
+    fn leave_group(&mut self, group: Group, id: usize) {
+        if let Some(next) = self.groups.advance(group, id) {
+            self.schedule(next, self.entries[next].since.max(self.now));
+        }
+        self.admit_to_group(group);
+    }
+
+    /// Reserves the free capacity of a group for the producers that wait for it.
+    pub(super) fn admit_to_group(&mut self, group: Group) {
+        self.group_producers.admit(group, self.groups.len(group), &mut self.wakes);
+        self.is_quiet &= self.wakes.is_empty();
+    }
+
+    /// Removes an item that is in no stage any more.
+    #[inline(always)]
+    pub(super) fn remove(&mut self, id: usize) -> Entry<K, T> {
+        let entry = self.entries.remove(id);
+        if let Some(group) = entry.item.options.group {
+            self.leave_group(group, id);
+        }
+        entry
+    }
+
+    /// Removes an item that no worker has.
+    pub(crate) fn remove_unclaimed(&mut self, id: usize) -> Option<Entry<K, T>> {
+        if let Stage::Claimed(_) = self.entries[id].stage {
+            return None;
+        }
+        self.leave_stage(id);
+        let entry = self.remove(id);
+        self.shrink_if_idle();
+        Some(entry)
+    }
+
+    /// Frees the memory of a burst, if no item is ready or claimed. That moves entries, which only claims refer to from
+    /// outside. A stale [`ClaimId`] stays harmless, as no claim has its number.
+    ///
+    /// This takes time in proportion to the burst, so a worker does it when it finds no item, not when it finishes one.
+    #[inline(always)]
+    pub(super) fn shrink_if_idle(&mut self) {
+        if self.ready.len() == 0 && self.claimed_count == 0 && self.entries.is_sparse() {
+            self.shrink();
+        }
+    }
+
+    #[cold]
+    fn shrink(&mut self) {
+        let old = Vec::from_iter(self.entries.iter().map(|(id, _)| id));
+        let moved = |id: usize| old.partition_point(|other| *other < id);
+        self.entries.compact();
+        (self.ready, self.dues) = Default::default();
+        for (at, place, id) in mem::take(&mut self.delayed) {
+            self.delayed.insert((at, place, moved(id)));
+        }
+        self.buried.values_mut().for_each(|id| *id = moved(*id));
+        self.groups.shrink(moved);
+    }
+}
