@@ -140,10 +140,7 @@ impl Scene {
     }
 
     fn after(load: Load, size: u32) -> Self {
-        let scene = Self { load: Vec::new(), ..Self::new(load, size) };
-        // The memory of holders is freed after a grace period, a batch at a time, by later calls that pin the epoch.
-        (0..size / 500).for_each(|_| drop(scene.leases.holdings()));
-        scene
+        Self { load: Vec::new(), ..Self::new(load, size) }
     }
 
     fn other(&self) -> Holder<u64> {

@@ -16,10 +16,3 @@ mod support;
 pub mod table;
 pub mod waiting;
 pub mod wheel;
-
-/// Runs everything that waits for a grace period. No thread is pinned here.
-fn collect() {
-    for _ in 0..4 {
-        crossbeam_epoch::pin().flush();
-    }
-}

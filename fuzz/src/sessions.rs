@@ -9,5 +9,4 @@ pub fn run(input: &[u8]) {
     let mut bytes = Unstructured::new(input);
     // A step takes about five bytes.
     model::run(input.len() / 5, &mut |below| bytes.int_in_range(0..=below - 1).unwrap_or(0));
-    crate::collect();
 }

@@ -2,5 +2,4 @@
 
 pub(crate) mod deadlines;
 pub(crate) mod key_index;
-pub(crate) mod ordered_map;
 pub(crate) mod sort;

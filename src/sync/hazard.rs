@@ -12,10 +12,12 @@
 //! was unlinked, or the reclaimer sees the hazard pointer.
 //!
 //! A reader writes only to its own cache line, and one that stops for good holds back only what it has announced. With
-//! epochs, it would hold back all memory. Readers use hazard pointers through a [pin](crate::sync::pin).
+//! epochs, it would hold back all memory. Readers use hazard pointers through a [pin](crate::sync::pin) or a [`domain`].
 
+pub(crate) mod domain;
 #[cfg(leasehold_loom)]
 pub(crate) mod modelled;
+pub(crate) mod retired;
 
 use core::ptr::{self, NonNull};
 

@@ -1,4 +1,4 @@
-//! Atomics, locks, threads and grace periods. The whole crate uses them through this module.
+//! Atomics, locks, threads and hazard pointers. The whole crate uses them through this module.
 //!
 //! With `--cfg leasehold_loom`, they are those of [loom](https://docs.rs/loom), which runs the same code under its own
 //! scheduler and memory model. With `--cfg leasehold_shuttle`, they are those of [shuttle](https://docs.rs/shuttle),
@@ -213,36 +213,6 @@ pub(crate) mod time {
 pub(crate) use cell::UnsafeCell;
 #[cfg(leasehold_loom)]
 pub(crate) use loom::cell::UnsafeCell;
-
-#[cfg(not(any(leasehold_loom, leasehold_shuttle)))]
-pub(crate) mod epoch {
-    //! Grace periods, from `crossbeam-epoch`'s default collector.
-    pub(crate) use crossbeam_epoch::{Guard, pin};
-
-    /// Runs `f` once every thread that is pinned now has unpinned.
-    ///
-    /// # Safety
-    ///
-    /// `f` may run on any thread, at any later time, or never: what it captures must allow that.
-    pub(crate) unsafe fn defer<F: FnOnce()>(guard: &Guard, f: F) {
-        // SAFETY: the contract is that of `defer_unchecked`.
-        unsafe { guard.defer_unchecked(f) }
-    }
-
-    /// Runs what the calling thread has deferred, unless another thread is pinned. The calling thread is not pinned.
-    ///
-    /// # Panics
-    ///
-    /// If a call panics that other code in this process has deferred.
-    pub(crate) fn collect() {
-        // What was deferred runs two epochs later. Each call advances by one, and the first one only begins to count.
-        for _ in 0..3 {
-            pin().flush();
-        }
-    }
-}
-#[cfg(any(leasehold_loom, leasehold_shuttle))]
-pub(crate) mod epoch;
 
 #[cfg(not(leasehold_loom))]
 mod cell {

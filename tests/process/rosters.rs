@@ -3,6 +3,7 @@
 
 use std::sync::{Barrier, Mutex};
 use std::thread;
+use std::time::Duration;
 
 use crate::support::schedules::repeats;
 use crate::support::threads::spawn_in;
@@ -43,4 +44,35 @@ fn threads_that_take_turns_share_the_slots_of_a_contended_holder() {
     });
     // A roster of that size for each thread would take 16 MiB.
     assert!(resident_mib() < before + 9, "{before} MiB, then {}", resident_mib());
+}
+
+/// Each holder has more leases than a cached roster. The guard stands for a thread that is preempted in other code.
+#[test]
+fn the_rosters_of_dropped_holders_are_freed_beside_reports_and_epoch_guards() {
+    own_process!();
+    let leases = leasehold::Leases::<u64>::default();
+    let _guard = crossbeam_epoch::pin();
+    let run = |keys_per_thread: u64| {
+        thread::scope(|scope| {
+            for batch in [9, 9, 17, 300] {
+                let leases = &leases;
+                spawn_in(scope, move || {
+                    for round in 0..keys_per_thread / batch {
+                        let holder = leases.holder("batch", Duration::from_secs(3600));
+                        // Equal batches have equal keys, so their threads look each other's leases up.
+                        let keys = 1000 * batch..1001 * batch;
+                        let take = |key| holder.acquire(key).if_free().wait().ok();
+                        let held = Vec::from_iter(keys.filter_map(take));
+                        if round % 256 == 0 {
+                            assert!(leases.holdings().len() >= held.len());
+                        }
+                    }
+                });
+            }
+        });
+    };
+    run(1_000);
+    let before = resident_mib();
+    run(15_000);
+    assert!(resident_mib() < before + 5, "{before} MiB, then {}", resident_mib());
 }

@@ -104,7 +104,7 @@ fn files_do_not_import_each_other() {
 /// Clippy's `disallowed_types` cannot do this: it sees through the re-exports of `sync`, and would reject those too.
 fn other_doors(source: &Source) -> Vec<String> {
     let code = source.code();
-    let doors = ["std::sync", "core::sync", "loom::sync", "parking_lot::", "crossbeam_epoch::"];
+    let doors = ["std::sync", "core::sync", "loom::sync", "parking_lot::"];
     let is_door = |line: &str| doors.iter().any(|door| line.contains(door));
     let lines = code.iter().take(source.tests_from()).enumerate();
     lines

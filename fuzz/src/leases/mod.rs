@@ -36,7 +36,6 @@ pub fn run(input: &Input) {
         }
         Input::Scripted(script) => scripted::run(script),
     }
-    super::collect();
 }
 
 /// Spreads a byte over times from 0 ticks to a minute.

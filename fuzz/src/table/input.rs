@@ -161,8 +161,6 @@ choice! {
         Unsubscribe {
             which: u8,
         },
-        /// Brings replaced pages back, so that the next page is one that was used before.
-        Collect,
     }
 
     /// How a lease is acquired.

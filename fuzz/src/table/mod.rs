@@ -23,7 +23,6 @@ use self::model::look::Walk;
 use self::model::{Id, Model};
 use self::subject::{Paced, Subject};
 use crate::clock::Rate;
-use crate::collect;
 
 type Table<K> = LeaseTable<K, Spread, Paced>;
 
@@ -69,7 +68,6 @@ fn play<K: Subject>(input: &Input) {
     let ends = play.finish();
     drop(table);
     ends.outlive();
-    collect();
 }
 
 struct Play<'t, K: Subject> {
@@ -85,7 +83,7 @@ struct Play<'t, K: Subject> {
 
 impl<'t, K: Subject> Play<'t, K> {
     fn step(&mut self, op: Op) {
-        if !matches!(op, Op::Time(_) | Op::Collect | Op::Fill { .. }) {
+        if !matches!(op, Op::Time(_) | Op::Fill { .. }) {
             self.model.begin();
         }
         match op {
@@ -107,7 +105,6 @@ impl<'t, K: Subject> Play<'t, K> {
             Op::Subscribe { which, capacity } => self.ends.subscribe(self.table, which, capacity),
             Op::Receive { which, at_most } => self.ends.receive(which, at_most),
             Op::Unsubscribe { which } => self.ends.unsubscribe(which),
-            Op::Collect => collect(),
         }
         self.settle();
     }

@@ -43,5 +43,4 @@ pub fn run(input: &Input) {
     }
     simulation.finish();
     drop(table);
-    super::collect();
 }

@@ -11,7 +11,7 @@
 //! ```
 
 use core::ops::ControlFlow::{self, Break, Continue};
-use core::ptr::NonNull;
+use core::ptr::{self, NonNull};
 
 use crate::id::Token;
 use crate::mem::prefetch::prefetch_for_write;
@@ -20,6 +20,7 @@ use crate::store::hash::Hash;
 use crate::store::hasher::DefaultHashBuilder;
 use crate::store::stripes::Stripes;
 use crate::sync::atomic::{AtomicU64, Ordering};
+use crate::sync::hazard::domain::{Domain, Protection};
 use crate::sync::seq_cst;
 use crate::time::timers::Timers;
 
@@ -225,7 +226,7 @@ impl Cell {
         cell.store(address as u64 | tag | INHERITED, Ordering::SeqCst);
     }
 
-    /// Returns the content of the cell, unless it is empty. The caller needs an epoch pin to follow the address.
+    /// Returns the content of the cell, unless it is empty. To follow the address, use [`protect`](Self::protect).
     ///
     /// # Safety
     ///
@@ -236,6 +237,25 @@ impl Cell {
         // Acquire: pairs with the CAS in `enter`, and with `pass` and `clear`.
         let bits = unsafe { self.0.as_ref() }.load(Ordering::Acquire);
         Some(CellValue(bits)).filter(|value| value.0 != 0)
+    }
+
+    /// Like [`load`](Self::load), and protects the slot with a hazard pointer of the rosters.
+    ///
+    /// # Safety
+    ///
+    /// The index is alive.
+    #[inline]
+    pub(crate) unsafe fn protect(self, hazards: &Domain) -> Option<(CellValue, Protection<'_>)> {
+        loop {
+            // SAFETY: by the contract.
+            let value = unsafe { self.load() }?;
+            let protection = hazards.protect(ptr::without_provenance(value.address()));
+            // SAFETY: by the contract.
+            // SeqCst: step 3 of a hazard pointer's reader. A slot leaves its cell before its roster is retired.
+            if unsafe { self.0.as_ref() }.load(Ordering::SeqCst) == value.0 {
+                return Some((value, protection));
+            }
+        }
     }
 }
 

@@ -29,7 +29,8 @@ use crate::store::key::Key;
 use crate::store::stripes::Counter;
 use crate::store::word::State;
 use crate::sync::atomic::{AtomicPtr, Ordering, fence};
-use crate::sync::{epoch, seq_cst};
+use crate::sync::hazard::retired::Retired;
+use crate::sync::seq_cst;
 
 const IN_INDEX: *mut Handle = ptr::null_mut();
 /// Set in the pointer to a handle until the table has the lease.
@@ -200,12 +201,21 @@ impl ShortLease {
 
     #[cold]
     fn finish_move<K: Key, S: BuildHasher, C: Clock>(&self, table: &Engine<K, S, C>) {
-        let epoch = epoch::pin();
-        let moving = self.place();
-        if moving.addr() & MOVING == 0 {
+        // 1. Protect the handle, which another thread frees if it gives the move up.
+        let announced = self.place();
+        if announced.addr() & MOVING == 0 {
+            return;
+        }
+        let pinned = table.pin();
+        pinned.protect(announced.map_addr(|at| at & !MOVING));
+        // SeqCst: step 3 of a hazard pointer's reader.
+        let moving = self.place.load(Ordering::SeqCst);
+        if moving != announced {
             return;
         }
         let handle = moving.map_addr(|at| at & !MOVING);
+
+        // 2. Grant the lease in the table, with its latest deadline.
         // SeqCst: pairs with the fence in `is_still_in_index`.
         fence(Ordering::SeqCst);
         let until = self.deadline.load();
@@ -214,8 +224,10 @@ impl ShortLease {
             (false, true) => State::Closing,
             (false, false) => State::Held,
         };
-        // SAFETY: the epoch guard keeps the handle allocated, even if the move is given up.
+        // SAFETY: the pin keeps the handle allocated, even if the move is given up.
         let adoption = table.adopt(unsafe { &*handle }, (until.time(), state), &table.pin());
+
+        // 3. Complete the move, or give it up if the reserved slot was evicted.
         if adoption != Adoption::Gone {
             if self.move_from(moving, handle) {
                 // SAFETY: as in `end_from`.
@@ -226,8 +238,9 @@ impl ShortLease {
                 table.stripes.add(Counter::Grant, 1);
             }
         } else if self.move_from(moving, IN_INDEX) {
-            // SAFETY: only threads that have an epoch guard now can have the pointer.
-            unsafe { epoch::defer(&epoch, move || drop(Box::from_raw(handle))) };
+            table.retired_handles.push(Box::new(RetiredHandle(handle)));
+            drop(pinned);
+            table.retired_handles.reclaim(&|| table.stripes.scan_hazards());
         }
     }
 
@@ -235,5 +248,24 @@ impl ShortLease {
     #[inline(always)]
     pub(crate) fn handle_to_free(&self) -> Option<NonNull<Handle>> {
         NonNull::new(self.place().map_addr(|at| at & !(MOVING | RECLAIMED)))
+    }
+}
+
+/// The boxed handle of a move that was given up. It is no `Box`, as other threads may still read it.
+struct RetiredHandle(*mut Handle);
+
+// SAFETY: it stands for a `Box<Handle>`.
+unsafe impl Send for RetiredHandle {}
+
+impl Retired for RetiredHandle {
+    fn contains(&self, address: usize) -> bool {
+        self.0.addr() == address
+    }
+}
+
+impl Drop for RetiredHandle {
+    fn drop(&mut self) {
+        // SAFETY: only the thread that unlinked the box has retired it, and no hazard pointer protects it any more.
+        drop(unsafe { Box::from_raw(self.0) });
     }
 }

@@ -1,191 +1,231 @@
-//! The rosters of all holders: a directory by id, and a cache of unused ones.
+//! A lock-free map from a [`HolderId`] to the roster that uses it.
 //!
-//! The directory is lock-free, so a report never blocks a request. A roster stays registered while it is cached, so a
-//! holder per request needs neither an insertion nor new ids.
+//! A roster takes its ids in *runs*: one id for slot 0, and then consecutive ids for each segment. The directory mints the
+//! ids of many equally long runs at once, as a *block*, and lends the runs out. So an id's block has its entry at a fixed
+//! offset, and a returned run serves the next roster. Blocks grow geometrically and stay until the directory is dropped:
+//! their memory and their ids follow the peak number of rosters.
+//!
+//! The pointers are untyped, so that this is compiled once and not for each key type. The directory owns no roster. Its
+//! readers protect them with [hazard pointers](crate::sync::hazard).
 
-use core::any::Any;
-use core::ops::DerefMut;
+use core::iter;
+use core::ptr::{self, NonNull};
 
-use crossbeam_utils::CachePadded;
-
-use super::roster::{Entry, Pooled, Roster, VacantSlot};
-use crate::collections::ordered_map::OrderedMap;
 use crate::id::HolderId;
-use crate::sync::atomic::{Ordering, fence};
-use crate::sync::lanes::{LANES, Lanes};
+use crate::sync::atomic::{AtomicPtr, AtomicU64, Ordering};
+use crate::sync::hazard::domain::{Domain, Protection};
 use crate::sync::once_box::OnceBox;
-use crate::sync::std_arc::Arc;
-use crate::sync::{AtomicCell, Lock, epoch, panics};
+use crate::sync::std_atomic::AtomicU64 as Hint;
 
-/// The number of caches. A thread starts at the one of its lane.
-const CACHES: usize = if cfg!(leasehold_loom) { 1 } else { LANES };
-/// The capacity of each cache.
-const CACHED_MAX: usize = 32;
-/// Larger rosters are freed with their holder.
-pub(super) const CACHED_SLOTS_MAX: usize = 8;
-/// The memory of a larger roster is returned at once, if no thread is pinned.
-const COLLECTED_SLOTS_MIN: usize = 256;
+const RUNS_PER_WORD: usize = u64::BITS as usize;
 
-struct Cache<T: Pooled> {
-    /// The roster that was given back last. A holder per request needs no other, and gets it with one swap.
-    last: AtomicCell<Option<Arc<Roster<T>>>>,
-    /// No thread ever waits for this lock: it moves on to the next cache.
-    rest: Lock<Vec<Arc<Roster<T>>>>,
+/// A roster, and what keeps it allocated.
+type Found<'a> = (NonNull<()>, Protection<'a>);
+
+#[derive(Default)]
+pub(super) struct Directory {
+    first: OnceBox<Block>,
 }
 
-impl<T: Pooled> Cache<T> {
-    /// Locks the rest. If another thread has the lock, the caller moves to another lane for its later holders.
-    fn try_lock(&self) -> Option<impl DerefMut<Target = Vec<Arc<Roster<T>>>>> {
-        let rest = self.rest.try_lock();
-        if rest.is_none() {
-            Lanes::RosterCaches.leave(CACHES);
-        }
-        rest
+struct Block {
+    first_id: HolderId,
+    /// The index in its roster of each run's first slot.
+    first_slot: usize,
+    /// The roster of each run, or null.
+    rosters: Box<[AtomicPtr<()>]>,
+    /// A bit for each run that is lent. Only the thread that has set it writes the run's entry.
+    lent: Box<[AtomicU64]>,
+    /// About how many runs are lent.
+    load: Hint,
+    /// The word of `lent` that had a free run last.
+    cursor: Hint,
+    next: OnceBox<Block>,
+}
+
+/// A run that is lent, and has no roster yet.
+pub(super) struct VacantRun<'a> {
+    pub(super) first_id: HolderId,
+    entry: &'a AtomicPtr<()>,
+}
+
+impl VacantRun<'_> {
+    /// Lets readers find a roster by the run's ids, and returns the first.
+    pub(super) fn publish(self, roster: NonNull<()>) -> HolderId {
+        // Release: pairs with the second load in `Block::protect`, so that the roster is initialised.
+        self.entry.store(roster.as_ptr(), Ordering::Release);
+        self.first_id
     }
 }
-
-/// A roster whose type is erased, so that the directory is compiled once and not for each key type.
-type AnyRoster = Arc<dyn Any + Send + Sync>;
-
-/// Maps the first id of each run of slots to its roster and its first index.
-struct Directory(OrderedMap<HolderId, (AnyRoster, usize)>);
 
 impl Directory {
-    fn new() -> Self {
-        Self(OrderedMap::new())
+    /// Lends the ids for slot 0, or for the segment that begins at a slot.
+    pub(super) fn claim(&self, first_slot: usize) -> VacantRun<'_> {
+        let mut link = &self.first;
+        let mut full_runs = 0;
+        loop {
+            // If another thread appends a block first, this one tries that, and appends behind it.
+            let block = link.get_or_init(|| Block::new(first_slot, full_runs));
+            if block.first_slot == first_slot {
+                if let Some(run) = block.claim() {
+                    let first_id = block.first_id.plus(run * run_len(first_slot));
+                    return VacantRun { first_id, entry: &block.rosters[run] };
+                }
+                full_runs += block.rosters.len();
+            }
+            link = &block.next;
+        }
     }
 
-    fn insert(&self, first: HolderId, roster: AnyRoster, index: usize) {
-        self.0.insert(first, (roster, index));
+    /// Takes back a run of ids. Readers may use its roster until a scan finds that unprotected.
+    pub(super) fn remove(&self, first: HolderId) {
+        let (block, offset) = self.locate(first).expect("the id is of this directory");
+        let run = offset / run_len(block.first_slot);
+        // Relaxed: the scan begins with a fence.
+        block.rosters[run].store(ptr::null_mut(), Ordering::Relaxed);
+        // Release: pairs with `Block::claim`, so that the null cannot overwrite the run's next roster.
+        block.lent[run / RUNS_PER_WORD].fetch_and(!(1 << (run % RUNS_PER_WORD)), Ordering::Release);
+        // Relaxed: a hint.
+        block.load.fetch_sub(1, Ordering::Relaxed);
     }
 
-    fn remove(&self, first: HolderId) {
-        self.0.remove(first);
+    /// Returns the roster that has an id, and the index of the id's slot there.
+    pub(super) fn find<'a>(&self, id: HolderId, hazards: &'a Domain) -> Option<(Found<'a>, usize)> {
+        let (block, offset) = self.locate(id)?;
+        let len = run_len(block.first_slot);
+        let roster = block.protect(offset / len, hazards)?;
+        Some((roster, block.first_slot + offset % len))
     }
 
-    /// Returns the roster that has an id, and the index of its slot there.
-    fn find(&self, id: HolderId) -> Option<(AnyRoster, usize)> {
-        let (first, (roster, index)) = self.0.floor(id)?;
-        let offset = usize::try_from(id.get() - first.get()).ok();
-        Some((roster, index + offset.filter(|offset| *offset < index.max(1))?))
-    }
-
-    /// Visits each roster once.
-    fn for_each(&self, visit: &mut dyn FnMut(&dyn Any)) {
-        for (roster, index) in self.0.values() {
-            if index == 0 {
-                visit(&*roster);
+    /// Visits each roster once, and protects it meanwhile. The caller has made a fence.
+    pub(super) fn for_each(&self, hazards: &Domain, visit: &mut dyn FnMut(NonNull<()>)) {
+        for block in self.blocks().filter(|block| block.first_slot == 0) {
+            for word in 0..block.lent.len() {
+                // Relaxed: the caller's fence orders it.
+                let mut lent = block.lent[word].load(Ordering::Relaxed);
+                while lent != 0 {
+                    let run = word * RUNS_PER_WORD + lent.trailing_zeros() as usize;
+                    if let Some((roster, _protection)) = block.protect(run, hazards) {
+                        visit(roster);
+                    }
+                    lent &= lent - 1;
+                }
             }
         }
     }
+
+    fn blocks(&self) -> impl Iterator<Item = &Block> {
+        iter::successors(self.first.get(), |block| block.next.get())
+    }
+
+    /// Returns the block that has an id, and the id's distance from the block's first.
+    fn locate(&self, id: HolderId) -> Option<(&Block, usize)> {
+        self.blocks().find_map(|block| {
+            let offset = id.get().wrapping_sub(block.first_id.get());
+            let ids = block.rosters.len() * run_len(block.first_slot);
+            (offset < ids as u64).then_some((block, offset as usize))
+        })
+    }
 }
 
-pub(crate) struct Rosters<T: Pooled> {
-    directory: Directory,
-    caches: OnceBox<[CachePadded<Cache<T>>; CACHES]>,
+/// Returns the number of ids in a run. A segment is as long as all slots before it.
+fn run_len(first_slot: usize) -> usize {
+    first_slot.max(1)
 }
 
-impl<T: Pooled + Send + Sync + 'static> Rosters<T> {
-    pub(in crate::holder) fn new() -> Self {
-        Self { directory: Directory::new(), caches: OnceBox::default() }
-    }
-
-    /// Returns an empty roster for a new holder.
-    #[inline]
-    pub(super) fn take(&self) -> Arc<Roster<T>> {
-        let last = self.caches.get().and_then(|all| own(all).last.swap(None));
-        last.unwrap_or_else(|| self.take_other())
-    }
-
-    #[inline(never)]
-    fn take_other(&self) -> Arc<Roster<T>> {
-        let cached =
-            self.caches.get().and_then(|all| in_turn(all).find_map(|it| it.try_lock()?.pop()));
-        cached.unwrap_or_else(|| self.create())
-    }
-
+impl Block {
+    /// Returns the block that follows those with `earlier` runs of the same kind.
     #[cold]
-    fn create(&self) -> Arc<Roster<T>> {
-        let id = HolderId::mint();
-        let roster = Arc::new(Roster::new(id));
-        self.directory.insert(id, roster.clone(), 0);
-        roster
-    }
-
-    /// Takes back the empty roster of a holder that was dropped.
-    #[inline]
-    pub(in crate::holder) fn give_back(&self, roster: Arc<Roster<T>>) {
-        if roster.len() > CACHED_SLOTS_MAX {
-            return self.unregister(roster);
-        }
-        let empty = |_| Cache { last: AtomicCell::new(None), rest: Lock::new(Vec::new()) }.into();
-        let caches = self.caches.get_or_init(|| core::array::from_fn(empty));
-        if let Some(older) = own(caches).last.swap(Some(roster)) {
-            self.give_back_other(caches, older);
+    fn new(first_slot: usize, earlier: usize) -> Self {
+        // The total quadruples up to one word of runs, and doubles from there.
+        let runs = if earlier < RUNS_PER_WORD { (3 * earlier).max(1) } else { earlier };
+        Self {
+            first_id: HolderId::mint_many(runs * run_len(first_slot)),
+            first_slot,
+            rosters: (0..runs).map(|_| AtomicPtr::new(ptr::null_mut())).collect(),
+            lent: (0..runs.div_ceil(RUNS_PER_WORD)).map(|_| AtomicU64::new(0)).collect(),
+            load: Hint::new(0),
+            cursor: Hint::new(0),
+            next: OnceBox::default(),
         }
     }
 
-    #[inline(never)]
-    fn give_back_other(&self, caches: &[CachePadded<Cache<T>>; CACHES], roster: Arc<Roster<T>>) {
-        let mut unlocked = in_turn(caches).filter_map(|cache| cache.try_lock());
-        match unlocked.find(|rest| rest.len() < CACHED_MAX) {
-            Some(mut rest) => rest.push(roster),
-            None => self.unregister(roster),
+    /// Claims a free run, unless the block is full.
+    fn claim(&self) -> Option<usize> {
+        let runs = self.rosters.len();
+        // A large block keeps one run per word free, so that a search takes constant time on average.
+        // Relaxed: a hint.
+        if self.load.load(Ordering::Relaxed) as usize >= runs - runs / RUNS_PER_WORD {
+            return None;
         }
-    }
-
-    #[cold]
-    fn unregister(&self, roster: Arc<Roster<T>>) {
-        roster.for_each_first_id(|id| self.directory.remove(id));
-        let is_large = roster.len() > COLLECTED_SLOTS_MIN;
-        // A thread that has read the address of a slot from the index of short leases may still be about to use it.
-        // SAFETY: the roster is empty, so any thread may drop it at any time.
-        unsafe { epoch::defer(&epoch::pin(), move || drop(roster)) };
-        if is_large {
-            // Calls that other code has deferred may panic.
-            panics::catch(epoch::collect);
-        }
-    }
-
-    /// Adds a slot to a roster that has no free one.
-    #[cold]
-    pub(super) fn grow(&self, roster: &Arc<Roster<T>>) -> VacantSlot<T> {
-        let register = |index| {
-            let id = HolderId::mint_many(index);
-            self.directory.insert(id, roster.clone(), index);
-            id
+        let set_lowest_free = |lent: u64| {
+            let bit = lent.trailing_ones() as usize;
+            (bit < runs.min(RUNS_PER_WORD)).then(|| lent | 1 << bit)
         };
-        roster.grow(register, |id| self.directory.remove(id))
+        // Relaxed: a hint.
+        let cursor = self.cursor.load(Ordering::Relaxed) as usize;
+        for step in 0..self.lent.len() {
+            let word = (cursor + step) % self.lent.len();
+            // Acquire: pairs with `Directory::remove`. Relaxed on failure: the search goes on.
+            let claimed =
+                self.lent[word].fetch_update(Ordering::Acquire, Ordering::Relaxed, set_lowest_free);
+            if let Ok(former) = claimed {
+                // Relaxed, both: hints.
+                self.load.fetch_add(1, Ordering::Relaxed);
+                self.cursor.store(word as u64, Ordering::Relaxed);
+                return Some(word * RUNS_PER_WORD + former.trailing_ones() as usize);
+            }
+        }
+        None
     }
 
-    /// Returns the value that uses an id now. Ids are reused, also by other holders.
-    pub(in crate::holder) fn get(&self, id: HolderId) -> Option<Entry<T>> {
-        let (roster, index) = self.directory.find(id)?;
-        typed::<T>(&*roster).get(index)
-    }
-
-    /// Returns the values of all rosters, with the guarantee of [`Roster::add_entries`].
-    pub(super) fn entries(&self) -> Vec<Entry<T>> {
-        // SeqCst: as in `Roster::add_entries`, for a roster that is registered meanwhile.
-        fence(Ordering::SeqCst);
-        let mut entries = Vec::new();
-        self.directory.for_each(&mut |roster| typed::<T>(roster).add_entries(&mut entries));
-        entries
+    /// Returns the roster of a run. Returns `None` if the run was free at some point of the call.
+    fn protect<'a>(&self, run: usize, hazards: &'a Domain) -> Option<Found<'a>> {
+        // Relaxed: the second load confirms it.
+        let announced = NonNull::new(self.rosters[run].load(Ordering::Relaxed))?;
+        let protection = hazards.protect(announced.as_ptr());
+        // SeqCst: step 3 of a hazard pointer's reader. It also acquires the roster from `VacantRun::publish`.
+        let roster = NonNull::new(self.rosters[run].load(Ordering::SeqCst))?;
+        (roster == announced).then_some((roster, protection))
     }
 }
 
-fn typed<T: Pooled + 'static>(roster: &dyn Any) -> &Roster<T> {
-    roster.downcast_ref().expect("all rosters of a directory have one type")
-}
+#[cfg(all(test, not(any(leasehold_loom, leasehold_shuttle))))]
+mod tests {
+    use std::collections::HashSet;
 
-#[inline(always)]
-fn own<C>(caches: &[C; CACHES]) -> &C {
-    &caches[Lanes::RosterCaches.current(CACHES)]
-}
+    use super::*;
 
-/// Returns all caches, beginning with the calling thread's.
-#[inline(always)]
-fn in_turn<C>(caches: &[C; CACHES]) -> impl Iterator<Item = &C> {
-    let own = Lanes::RosterCaches.current(CACHES);
-    (0..CACHES).map(move |step| &caches[(own + step) % caches.len()])
+    #[test]
+    fn random_calls_agree_with_a_list_and_reuse_ids() {
+        const PEAK: usize = 1_500;
+        let mut random = fastrand::Rng::with_seed(1);
+        let domain = Domain::new();
+        let directory = Directory::default();
+        let mut runs = Vec::new();
+        let mut first_ids = HashSet::new();
+        for address in 1..20 * PEAK {
+            let roster = NonNull::new(ptr::without_provenance_mut(address)).unwrap();
+            let first_slot = [0, 1, 8][random.usize(..3)];
+            runs.push((directory.claim(first_slot).publish(roster), roster, first_slot));
+            if runs.len() == PEAK {
+                let (first, roster, first_slot) = runs.swap_remove(random.usize(..PEAK));
+                let offset = random.usize(..run_len(first_slot));
+                let find = || {
+                    directory
+                        .find(first.plus(offset), &domain)
+                        .map(|((roster, _), slot)| (roster, slot))
+                };
+                assert_eq!(find(), Some((roster, first_slot + offset)));
+                directory.remove(first);
+                assert_eq!(find(), None);
+                first_ids.insert(first);
+            }
+        }
+        assert!(first_ids.len() < 3 * PEAK, "{} runs were minted", first_ids.len());
+
+        runs.retain(|(_, _, first_slot)| *first_slot == 0);
+        let mut unvisited: HashSet<_> = runs.iter().map(|(_, roster, _)| *roster).collect();
+        directory.for_each(&domain, &mut |roster| assert!(unvisited.remove(&roster)));
+        assert!(unvisited.is_empty());
+    }
 }

@@ -10,10 +10,10 @@ use core::{array, iter};
 use std::panic::{AssertUnwindSafe, catch_unwind, resume_unwind};
 
 use super::anchor::{Anchored, Anchors, HasHolders};
-use super::directory::CACHED_SLOTS_MAX;
 use super::grant::Keeper;
 use super::leases::LeasesState;
 use super::roster::{Entry, Roster, VacantSlot};
+use super::rosters::CACHED_SLOTS_MAX;
 use super::seam::{Backend, Source};
 use super::tenure::lease_cell::LeaseCell;
 use super::tenure::word::Word;

@@ -1,7 +1,7 @@
 //! The state of a `Leases`: finding requests by id, and closing.
 
-use super::directory::Rosters;
 use super::holder::{Tenure, TenureData};
+use super::rosters::Rosters;
 use super::seam::{Backend, Control, LocalControl, Locality, Queue, RemoteControl, Source};
 use super::unshared::Unshared;
 use crate::clock::TickRate;

@@ -2,7 +2,7 @@
 //!
 //! | data | one for each | files |
 //! |---|---|---|
-//! | [`LeasesState`] | `Leases` and its clones | `leases`, `anchor`, `directory` |
+//! | [`LeasesState`] | `Leases` and its clones | `leases`, `anchor`, `rosters`, `directory` |
 //! | [`HolderState`] | `Holder` and its clones, or lane of a contended one | `holder`, `roster` |
 //! | [`Tenure`] | request, and the lease that it is granted | declared in `holder`; its methods are in `tenure/` |
 //! | [`Grant`](grant::Grant) | granted lease, as its backend keeps it | `grant`, `remote_grant`, `unshared` |
@@ -18,6 +18,7 @@ mod leases;
 pub(super) mod occupant;
 pub(super) mod remote_grant;
 pub(super) mod roster;
+mod rosters;
 pub(super) mod seam;
 pub(super) mod tenure;
 pub(super) mod unshared;

@@ -3,7 +3,7 @@
 //! A cell has only the address of a roster slot. Its lease may end at any moment, and the slot be reused for another
 //! request. So a lookup takes three steps:
 //!
-//! 1. Read the cell under an epoch pin, which keeps the slot's roster allocated.
+//! 1. Read the cell under a hazard pointer, which keeps the slot's roster allocated.
 //! 2. Take a reference to whatever the slot has now. That keeps the slot from being reused, and forces its release off the
 //!    fast path.
 //! 3. Read the cell again, and start over if it has changed. A request that joins the queue leaves this step to the queue.
@@ -23,9 +23,9 @@ use crate::holder::index::short_lease::{Ending, ShortLease};
 use crate::store::key::Key;
 use crate::store::measures::Measure;
 use crate::store::stripes::Counter;
+use crate::sync::panics;
 use crate::sync::std_arc::Arc;
 use crate::sync::wake::weak_waker;
-use crate::sync::{epoch, panics};
 
 /// The time after which the check of a queue is repeated if it has panicked.
 const RETRY: Duration = Duration::from_secs(1);
@@ -99,10 +99,9 @@ impl<K: Key> LeasesState<K> {
         cell: Cell,
         if_claimed: IfClaimed,
     ) -> Option<(CellValue, Option<Occupant<K>>)> {
-        let _pinned = epoch::pin();
         // SAFETY: the cell is of this index.
-        let value = unsafe { cell.load() }?;
-        // SAFETY: a cell has the address of a slot with this key type. Its roster is freed only after the pin has ended.
+        let (value, _protection) = unsafe { cell.protect(&self.rosters.hazards) }?;
+        // SAFETY: a cell has the address of a slot with this key type. The protection keeps its roster allocated.
         let tenure = unsafe { Tenure::<K>::look_up(value.address(), if_claimed) };
         Some((value, tenure.map(|tenure| Occupant { tenure, cell })))
     }

@@ -97,6 +97,9 @@ struct RosterSlot<T> {
     /// A copy of the index. Loom would explore every stale header at each read of it, though all have the same index.
     #[cfg(leasehold_loom)]
     index: core::cell::Cell<usize>,
+    /// Stands for the allocation in models, which leak a roster instead of freeing it.
+    #[cfg(leasehold_loom)]
+    is_freed: loom::cell::Cell<bool>,
 }
 
 // SAFETY: the header admits either one writer or any number of readers to the value.
@@ -110,6 +113,8 @@ impl<T> RosterSlot<T> {
             access: UnsafeCell::new(()),
             #[cfg(leasehold_loom)]
             index: 0.into(),
+            #[cfg(leasehold_loom)]
+            is_freed: loom::cell::Cell::new(false),
         }
     }
 
@@ -137,7 +142,10 @@ impl<T> RosterSlot<T> {
             is_shared.then(|| (abort_on_overflow(header) + 1) | LOOKED_UP)
         };
         // Acquire: pairs with `VacantSlot::publish`. Acquire on failure: the release of a lease that is gone is visible.
-        self.header.fetch_update(Ordering::Acquire, Ordering::Acquire, share)?;
+        let shared = self.header.fetch_update(Ordering::Acquire, Ordering::Acquire, share);
+        #[cfg(leasehold_loom)]
+        assert!(!self.is_freed.get(), "a slot was used after its roster was freed");
+        shared?;
         self.access.with(|_| ());
         Ok(Entry(NonNull::from(self), PhantomData))
     }
@@ -412,6 +420,22 @@ impl<T: Pooled> Roster<T> {
     pub(super) fn for_each_first_id(&self, visit: impl Fn(HolderId)) {
         self.for_each_segment(|segment| visit(segment.first_id));
         visit(self.first_id);
+    }
+
+    /// Returns whether an address is that of the roster, or of one of its slots.
+    pub(super) fn contains(&self, address: usize) -> bool {
+        let mut contains = address.wrapping_sub(ptr::from_ref(self).addr()) < size_of::<Self>();
+        self.for_each_segment(|segment| {
+            contains |= segment.slots.as_ptr_range().contains(&ptr::without_provenance(address));
+        });
+        contains
+    }
+
+    /// Makes a model fail if a thread uses a slot from now on.
+    #[cfg(leasehold_loom)]
+    pub(super) fn poison(&self) {
+        self.first.is_freed.set(true);
+        self.for_each_segment(|it| it.slots.iter().for_each(|slot| slot.is_freed.set(true)));
     }
 
     /// Returns the number of slots, free or not.

@@ -1,6 +1,7 @@
 //! Models of short leases: the index, promotion, and tokens across both tiers. A model's index has one bucket of two cells.
 
 mod queues;
+mod rosters;
 mod rw_lock;
 mod watchers;
 
