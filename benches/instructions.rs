@@ -26,7 +26,9 @@ use leasehold::claims::Claims;
 use leasehold::clock::ManualClock;
 use leasehold::sessions::SessionToken;
 use leasehold::table::{HolderId, LeaseTable};
-use leasehold::{Acquire, Holder, Key, Lease, LeasedMap, Leases, Sessions};
+use leasehold::{
+    Acquire, Holder, Key, KeyedLock, KeyedRwLock, Lease, LeasedMap, Leases, LockedMap, Sessions,
+};
 
 const LIMITS: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/../instructions.limits");
 
@@ -66,6 +68,51 @@ const OPERATIONS: &[(&str, Run)] = &[
     ("free_run", free_run),
     ("free_renew_for", free_renew_for),
     ("free_ends", free_ends),
+    ("lock_wait", |n| on_lock(n, |it, key| it.lock(key).wait())),
+    ("lock_try", |n| on_lock(n, |it, key| it.try_lock(key))),
+    ("lock_timeout", |n| on_lock(n, |it, key| it.lock(key).timeout(TERM).wait())),
+    ("lock_bounded", |n| on_lock(n, |it, key| it.lock(key).max_waiters(9).timeout(TERM).wait())),
+    ("lock_async", |n| on_lock(n, |it, key| poll(pin!(it.lock(key))))),
+    ("lock_async_timeout", |n| on_lock(n, |it, key| poll(pin!(it.lock(key).timeout(TERM))))),
+    ("lock_async_bounded", |n| {
+        on_lock(n, |it, key| poll(pin!(it.lock(key).timeout(TERM).max_waiters(9))))
+    }),
+    ("read_wait", |n| on_rw_lock(n, |it, key| it.read(key).wait())),
+    ("read_try", |n| on_rw_lock(n, |it, key| it.try_read(key))),
+    ("read_timeout", |n| on_rw_lock(n, |it, key| it.read(key).timeout(TERM).wait())),
+    ("read_bounded", |n| on_rw_lock(n, |it, key| it.read(key).max_waiters(9).timeout(TERM).wait())),
+    ("read_async", |n| on_rw_lock(n, |it, key| poll(pin!(it.read(key))))),
+    ("read_async_timeout", |n| on_rw_lock(n, |it, key| poll(pin!(it.read(key).timeout(TERM))))),
+    ("read_async_bounded", |n| {
+        on_rw_lock(n, |it, key| poll(pin!(it.read(key).timeout(TERM).max_waiters(9))))
+    }),
+    ("write_wait", |n| on_rw_lock(n, |it, key| it.write(key).wait())),
+    ("write_try", |n| on_rw_lock(n, |it, key| it.try_write(key))),
+    ("write_timeout", |n| on_rw_lock(n, |it, key| it.write(key).timeout(TERM).wait())),
+    ("write_bounded", |n| {
+        on_rw_lock(n, |it, key| it.write(key).max_waiters(9).timeout(TERM).wait())
+    }),
+    ("write_async", |n| on_rw_lock(n, |it, key| poll(pin!(it.write(key))))),
+    ("write_async_timeout", |n| on_rw_lock(n, |it, key| poll(pin!(it.write(key).timeout(TERM))))),
+    ("write_async_bounded", |n| {
+        on_rw_lock(n, |it, key| poll(pin!(it.write(key).timeout(TERM).max_waiters(9))))
+    }),
+    ("locked_map_wait", |n| on_map(n, |it, key| it.lock(key).wait())),
+    ("locked_map_try", |n| on_map(n, |it, key| it.try_lock(key))),
+    ("locked_map_timeout", |n| on_map(n, |it, key| it.lock(key).timeout(TERM).wait())),
+    ("locked_map_bounded", |n| {
+        on_map(n, |it, key| it.lock(key).max_waiters(9).timeout(TERM).wait())
+    }),
+    ("locked_map_async", |n| on_map(n, |it, key| poll(pin!(it.lock(key))))),
+    ("locked_map_async_timeout", |n| on_map(n, |it, key| poll(pin!(it.lock(key).timeout(TERM))))),
+    ("locked_map_async_bounded", |n| {
+        on_map(n, |it, key| poll(pin!(it.lock(key).timeout(TERM).max_waiters(9))))
+    }),
+    ("lock_all_wait", |n| on_lock(n, |it, key| it.lock_all([key, !key]).wait())),
+    ("lock_all_timeout", |n| on_lock(n, |it, key| it.lock_all([key, !key]).timeout(TERM).wait())),
+    ("lease_if_free", |n| on_holder(n, |it, key| it.acquire(key).if_free().wait())),
+    ("lease_timeout", |n| on_holder(n, |it, key| it.acquire(key).timeout(TERM).wait())),
+    ("lease_async_timeout", |n| on_holder(n, |it, key| poll(pin!(it.acquire(key).timeout(TERM))))),
     ("map_update", map_update),
     ("permit_acquire_drop", permit_acquire_drop),
     ("claim_finish", claim_finish),
@@ -375,6 +422,33 @@ fn free_ends(times: u64) {
     count_warm(times, &leases, |ann, key| {
         drop(black_box(ann.acquire(key).wait().expect("it is free")));
     });
+}
+
+/// Counts one spelling of a request for a free key, and the drop of its result.
+fn on_free_keys<L, T>(times: u64, lock: &L, request: impl Fn(&L, u64) -> T) {
+    let mut key = 0;
+    let mut step = || {
+        key = (key + 1) % 1024;
+        drop(black_box(request(lock, key)));
+    };
+    (0..times).for_each(|_| step());
+    counted(times, step);
+}
+
+fn on_lock<T>(times: u64, request: impl Fn(&KeyedLock<u64>, u64) -> T) {
+    on_free_keys(times, &KeyedLock::new(), request);
+}
+
+fn on_rw_lock<T>(times: u64, request: impl Fn(&KeyedRwLock<u64>, u64) -> T) {
+    on_free_keys(times, &KeyedRwLock::new(), request);
+}
+
+fn on_map<T>(times: u64, request: impl Fn(&LockedMap<u64, u64>, u64) -> T) {
+    on_free_keys(times, &LockedMap::new(), request);
+}
+
+fn on_holder<T>(times: u64, request: impl Fn(&Holder<u64>, u64) -> T) {
+    on_free_keys(times, &Leases::default().holder("ann", TERM), request);
 }
 
 /// A free key, and an update of its value.

@@ -2,9 +2,8 @@
 
 use core::convert::identity;
 use core::fmt;
-use core::future::Future;
-use core::pin::Pin;
 use core::task::{Context, Poll};
+use core::time::Duration;
 
 use super::inner::Inner;
 use super::request::{Limits, Locked};
@@ -22,11 +21,16 @@ pub trait Single: Locked<Lock = Inner<<Self as Single>::Key>> {
 
     /// Returns the request for its lease.
     fn request(holder: &Holder<Sited<Self::Key>>, key: Sited<Self::Key>) -> Self::Pending;
+
+    /// Like [`Locked::wait`]. If the fast path fails, `remaining` returns what is left of the timeout.
+    fn wait_within(
+        pending: Self::Pending,
+        remaining: impl FnOnce(Duration) -> Duration,
+    ) -> Result<Self, AcquireError>;
 }
 
 macro_rules! guard {
-    ($(#[$doc:meta])* $name:ident, $token:ident = $wrap:expr,
-     $method:ident -> $pending:ident::{$wait:ident, $poll:ident}) => {
+    ($(#[$doc:meta])* $name:ident, $token:ident = $wrap:expr, $method:ident -> $pending:ident) => {
         $(#[$doc])*
         ///
         /// Dropping it unlocks the key, also during a panic: there is no poisoning. It does not borrow the lock, and can
@@ -63,6 +67,14 @@ macro_rules! guard {
             fn request(holder: &Holder<Sited<K>>, key: Sited<K>) -> Self::Pending {
                 holder.$method(key)
             }
+
+            #[inline(always)]
+            fn wait_within(
+                pending: Self::Pending,
+                remaining: impl FnOnce(Duration) -> Duration,
+            ) -> Result<Self, AcquireError> {
+                pending.wait_for_lock(remaining).map(Self)
+            }
         }
 
         impl<K: Key> Locked for $name<K> {
@@ -74,14 +86,13 @@ macro_rules! guard {
             }
 
             #[inline(always)]
-            fn limit(pending: Self::Pending, limits: Limits) -> Self::Pending {
-                let pending = limits.timeout.into_iter().fold(pending, $pending::timeout);
-                limits.max_waiters.into_iter().fold(pending, $pending::max_waiters)
+            fn limit(pending: &mut Self::Pending, limits: Limits) {
+                pending.set_limits(limits.timeout, limits.max_waiters);
             }
 
             #[inline(always)]
             fn wait(_: &Inner<K>, pending: Self::Pending) -> Result<Self, AcquireError> {
-                pending.$wait().map(Self)
+                Self::wait_within(pending, identity)
             }
 
             #[inline(always)]
@@ -90,7 +101,7 @@ macro_rules! guard {
                 pending: &mut Self::Pending,
                 cx: &mut Context<'_>,
             ) -> Poll<Result<Self, AcquireError>> {
-                Pin::new(pending).$poll(cx).map_ok(Self)
+                pending.poll_for_lock(cx).map_ok(Self)
             }
         }
     };
@@ -98,17 +109,17 @@ macro_rules! guard {
 
 guard! {
     /// Exclusive access to a key of a [`KeyedLock`](super::KeyedLock).
-    Guard, Token = identity, acquire -> Acquire::{wait_for_lock, poll_for_lock}
+    Guard, Token = identity, acquire -> Acquire
 }
 
 guard! {
     /// Shared access to a key of a [`KeyedRwLock`](super::KeyedRwLock).
-    ReadGuard, SharedToken = SharedToken, read_lock -> AcquireLock::{wait, poll}
+    ReadGuard, SharedToken = SharedToken, read_lock -> AcquireLock
 }
 
 guard! {
     /// Exclusive access to a key of a [`KeyedRwLock`](super::KeyedRwLock).
-    WriteGuard, Token = identity, write_lock -> AcquireLock::{wait, poll}
+    WriteGuard, Token = identity, write_lock -> AcquireLock
 }
 
 impl<K: Key> WriteGuard<K> {

@@ -177,7 +177,7 @@ impl<K: Key> KeyedLock<K> {
     }
 
     /// Locks a key if it is free. This never waits, so a task may call it.
-    #[inline]
+    #[cfg_attr(not(debug_assertions), inline(always))]
     #[must_use]
     #[track_caller]
     pub fn try_lock(&self, key: impl IntoKey<K>) -> Option<Guard<K>> {
@@ -220,20 +220,21 @@ impl<K: Key> KeyedRwLock<K> {
     settings!();
 
     /// Returns a request for shared access to a key. It waits while a writer has the key or is queued for it.
-    #[inline]
+    #[cfg_attr(not(debug_assertions), inline(always))]
     #[track_caller]
     pub fn read(&self, key: impl IntoKey<K>) -> Request<'_, ReadGuard<K>> {
         one(&self.0, key)
     }
 
     /// Returns a request for exclusive access to a key. It waits for all earlier readers and writers.
-    #[inline]
+    #[cfg_attr(not(debug_assertions), inline(always))]
     #[track_caller]
     pub fn write(&self, key: impl IntoKey<K>) -> Request<'_, WriteGuard<K>> {
         one(&self.0, key)
     }
 
     /// Locks a key for reading if no writer has it or is queued for it. This never waits.
+    #[cfg_attr(not(debug_assertions), inline(always))]
     #[must_use]
     #[track_caller]
     pub fn try_read(&self, key: impl IntoKey<K>) -> Option<ReadGuard<K>> {
@@ -241,6 +242,7 @@ impl<K: Key> KeyedRwLock<K> {
     }
 
     /// Locks a key for writing if it is free. This never waits.
+    #[cfg_attr(not(debug_assertions), inline(always))]
     #[must_use]
     #[track_caller]
     pub fn try_write(&self, key: impl IntoKey<K>) -> Option<WriteGuard<K>> {

@@ -54,7 +54,7 @@ impl<K: Key, V: 'static> LockedMap<K, V> {
     }
 
     /// Locks a key if it is free. This never waits, so a task may call it.
-    #[inline]
+    #[cfg_attr(not(debug_assertions), inline(always))]
     #[must_use]
     #[track_caller]
     pub fn try_lock(&self, key: impl IntoKey<K>) -> Option<ValueGuard<K, V>> {
@@ -204,8 +204,8 @@ macro_rules! locked {
             }
 
             #[inline(always)]
-            fn limit((pending, hash): Self::Pending, limits: Limits) -> Self::Pending {
-                (<$keys>::limit(pending, limits), hash)
+            fn limit((pending, _): &mut Self::Pending, limits: Limits) {
+                <$keys>::limit(pending, limits);
             }
 
             #[inline(always)]

@@ -1,23 +1,37 @@
 //! Requests for a lock, with and without limits.
+//!
+//! Copying a request costs as much as locking a free key. So all that takes one by value is inlined, and a poll changes it
+//! in place.
 
-use core::fmt;
 use core::future::{Future, poll_fn};
 use core::pin::{Pin, pin};
 use core::task::{Context, Poll};
 use core::time::Duration;
+use core::{fmt, mem};
 
 use super::error::{LockError, cannot_lock};
 use super::time::Time;
 use crate::holder::AcquireError;
 use crate::sync::block_on::block_until;
 use crate::time::Timeout;
+use crate::waiting::queues::MaxWaiters;
 
 /// The limits of a request.
-#[derive(Clone, Copy, Debug, Default)]
+#[derive(Clone, Copy)]
+#[allow(missing_debug_implementations, reason = "only a sealed trait names it")]
 pub struct Limits {
     /// Only a thread can measure one that is not zero: the clock of the leases is frozen.
     pub(super) timeout: Option<Duration>,
-    pub(super) max_waiters: Option<usize>,
+    pub(super) max_waiters: MaxWaiters,
+}
+
+impl Limits {
+    pub(super) const NONE: Self = Self { timeout: None, max_waiters: MaxWaiters::UNBOUNDED };
+
+    #[inline(always)]
+    fn new(timeout: Option<Duration>, max_waiters: Option<usize>) -> Self {
+        Self { timeout, max_waiters: max_waiters.map_or(MaxWaiters::UNBOUNDED, MaxWaiters::new) }
+    }
 }
 
 /// What a request yields: a guard, or a `Vec` of guards. Other crates can neither name nor implement this.
@@ -31,7 +45,7 @@ pub trait Locked: Sized {
     fn time(lock: &Self::Lock) -> &Time;
 
     /// Sets the limits, before the first poll.
-    fn limit(pending: Self::Pending, limits: Limits) -> Self::Pending;
+    fn limit(pending: &mut Self::Pending, limits: Limits);
 
     /// Blocks the thread until the request is ready.
     fn wait(lock: &Self::Lock, pending: Self::Pending) -> Result<Self, AcquireError>;
@@ -89,26 +103,31 @@ impl<'a, G: Locked> Request<'a, G> {
     /// let second = files.lock("a.txt").timeout(Duration::from_millis(5)).max_waiters(100);
     /// assert_eq!(second.wait().unwrap_err(), LockError::TimedOut);
     /// ```
+    #[cfg_attr(not(debug_assertions), inline(always))]
     pub fn timeout(self, limit: Duration) -> LimitedRequest<'a, G> {
-        self.limited().timeout(limit)
+        self.limited(Some(limit), None)
     }
 
     /// Makes the request fail at once with [`LockError::QueueFull`] if it would queue behind `limit` or more waiters.
     /// Guards do not count. Call it before the first poll.
+    #[cfg_attr(not(debug_assertions), inline(always))]
     pub fn max_waiters(self, limit: usize) -> LimitedRequest<'a, G> {
-        self.limited().max_waiters(limit)
+        self.limited(None, Some(limit))
     }
 
-    fn limited(self) -> LimitedRequest<'a, G> {
+    #[cfg_attr(not(debug_assertions), inline(always))]
+    fn limited(self, limit: Option<Duration>, max_waiters: Option<usize>) -> LimitedRequest<'a, G> {
         let Self { pending, lock, is_polled } = self;
-        let timeout = Timeout::default();
-        LimitedRequest { pending: Some(pending), lock, is_polled, timeout, max_waiters: None }
+        let mut timeout = Timeout::default();
+        timeout.limit = limit;
+        LimitedRequest { pending: Some(pending), lock, is_polled, timeout, max_waiters }
     }
 
     /// Returns the guard if that takes no waiting.
-    #[inline]
-    pub(super) fn now_or_never(self) -> Option<G> {
-        self.timeout(Duration::ZERO).wait().ok()
+    #[cfg_attr(not(debug_assertions), inline(always))]
+    pub(super) fn now_or_never(mut self) -> Option<G> {
+        G::limit(&mut self.pending, Limits::new(Some(Duration::ZERO), None));
+        G::wait(self.lock, self.pending).map_err(LockError::of).ok()
     }
 }
 
@@ -118,7 +137,7 @@ impl<G: Locked> Unpin for Request<'_, G> {}
 impl<G: Locked> Future for Request<'_, G> {
     type Output = G;
 
-    #[inline]
+    #[cfg_attr(not(debug_assertions), inline(always))]
     fn poll(self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<G> {
         let this = self.get_mut();
         this.is_polled = true;
@@ -140,7 +159,7 @@ impl<G: Locked> fmt::Debug for Request<'_, G> {
 /// Panics as a `Request` does, and if a task needs the sweeper thread and the system cannot start it.
 #[must_use = "a request locks nothing until it is awaited or waited for"]
 pub struct LimitedRequest<'a, G: Locked> {
-    /// `None` once it is ready.
+    /// `None` once it is ready, unless its first poll was granted. It then owns nothing, and panics if it is polled.
     pending: Option<G::Pending>,
     lock: &'a G::Lock,
     is_polled: bool,
@@ -152,6 +171,7 @@ const POLLED_AGAIN: &str = "a request was polled after it was ready";
 
 impl<G: Locked> LimitedRequest<'_, G> {
     /// Sets the longest time to wait, like [`Request::timeout`].
+    #[cfg_attr(not(debug_assertions), inline(always))]
     pub fn timeout(mut self, limit: Duration) -> Self {
         self.timeout = Timeout::default();
         self.timeout.limit = Some(limit);
@@ -159,6 +179,7 @@ impl<G: Locked> LimitedRequest<'_, G> {
     }
 
     /// Sets the bound on waiters, like [`Request::max_waiters`].
+    #[cfg_attr(not(debug_assertions), inline(always))]
     pub fn max_waiters(mut self, limit: usize) -> Self {
         self.max_waiters = Some(limit);
         self
@@ -174,18 +195,45 @@ impl<G: Locked> LimitedRequest<'_, G> {
     /// # Panics
     ///
     /// Panics if the request was already polled to completion.
-    #[inline]
-    pub fn wait(mut self) -> Result<G, LockError> {
-        let mut pending = self.pending.take().expect(POLLED_AGAIN);
-        let result = if self.is_polled {
-            let request = pin!(poll_fn(|cx| G::poll(self.lock, &mut pending, cx)));
-            block_until(request, self.timeout.take_deadline())
-                .unwrap_or(Err(AcquireError::TimedOut))
-        } else {
-            let limits = Limits { timeout: self.timeout.limit, max_waiters: self.max_waiters };
-            G::wait(self.lock, G::limit(pending, limits))
-        };
-        result.map_err(LockError::of)
+    #[cfg_attr(not(debug_assertions), inline(always))]
+    pub fn wait(self) -> Result<G, LockError> {
+        let Self { pending, lock, is_polled, timeout, max_waiters } = self;
+        let mut pending = pending.expect(POLLED_AGAIN);
+        if is_polled {
+            return Self::wait_polled(lock, pending, timeout);
+        }
+        G::limit(&mut pending, Limits::new(timeout.limit, max_waiters));
+        // It has no timer before the first poll. Its destructor would keep the whole request out of registers.
+        mem::forget(timeout);
+        G::wait(lock, pending).map_err(LockError::of)
+    }
+
+    /// Blocks the thread for a request that a task has begun.
+    #[cold]
+    fn wait_polled(
+        lock: &G::Lock,
+        mut pending: G::Pending,
+        mut timeout: Timeout,
+    ) -> Result<G, LockError> {
+        let request = pin!(poll_fn(|cx| G::poll(lock, &mut pending, cx)));
+        let result = block_until(request, timeout.take_deadline());
+        result.ok_or(LockError::TimedOut)?.map_err(LockError::of)
+    }
+
+    /// Returns `Ready` once a task has waited for its timeout. Only a request that has one needs the running clock.
+    #[inline(never)]
+    fn poll_timeout(&mut self, cx: &mut Context<'_>) -> Poll<()> {
+        match self.timeout.limit {
+            Some(_) => self.timeout.poll(G::time(self.lock).get(), cx),
+            None => Poll::Pending,
+        }
+    }
+
+    /// Leaves the queue and cancels the timer, even if the caller keeps the future.
+    #[inline(never)]
+    fn finish(&mut self) {
+        self.pending = None;
+        self.timeout = Timeout::default();
     }
 }
 
@@ -195,24 +243,25 @@ impl<G: Locked> Unpin for LimitedRequest<'_, G> {}
 impl<G: Locked> Future for LimitedRequest<'_, G> {
     type Output = Result<G, LockError>;
 
+    #[cfg_attr(not(debug_assertions), inline(always))]
     fn poll(self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<Self::Output> {
         let this = self.get_mut();
-        if !this.is_polled {
-            this.is_polled = true;
+        let pending = this.pending.as_mut().expect(POLLED_AGAIN);
+        let is_first = !mem::replace(&mut this.is_polled, true);
+        if is_first {
             let timeout = this.timeout.limit.filter(Duration::is_zero);
-            let limits = Limits { timeout, max_waiters: this.max_waiters };
-            this.pending = this.pending.take().map(|pending| G::limit(pending, limits));
+            G::limit(pending, Limits::new(timeout, this.max_waiters));
         }
-        let result = match G::poll(this.lock, this.pending.as_mut().expect(POLLED_AGAIN), cx) {
+        let result = match G::poll(this.lock, pending, cx) {
+            // A free key leaves nothing to clean up.
+            Poll::Ready(Ok(guard)) if is_first => return Poll::Ready(Ok(guard)),
             Poll::Ready(result) => result.map_err(LockError::of),
-            Poll::Pending if this.timeout.limit.is_none() => return Poll::Pending,
             Poll::Pending => {
-                core::task::ready!(this.timeout.poll(G::time(this.lock).get(), cx));
+                core::task::ready!(this.poll_timeout(cx));
                 Err(LockError::TimedOut)
             }
         };
-        // Leaves the queue and cancels the timer, even if the caller keeps the future.
-        (this.pending, this.timeout) = (None, Timeout::default());
+        this.finish();
         Poll::Ready(result)
     }
 }

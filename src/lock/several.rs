@@ -2,6 +2,7 @@
 
 use core::panic::Location;
 use core::task::{Context, Poll, ready};
+use core::time::Duration;
 use core::{fmt, mem};
 
 use super::guard::Single;
@@ -54,8 +55,8 @@ impl<G: Single<Key: Ord>> Several<G> {
     pub(super) fn new(keys: impl Iterator<Item = G::Key>) -> Self {
         let rest = Keys::new(keys);
         let guards = Vec::with_capacity(if let Keys::Many(keys) = &rest { keys.len() } else { 2 });
-        let (site, limits) = (Location::caller(), Limits::default());
-        Self { rest, site, limits, current: None, guards, is_done: false }
+        let site = Location::caller();
+        Self { rest, site, limits: Limits::NONE, current: None, guards, is_done: false }
     }
 }
 
@@ -69,7 +70,9 @@ impl<G: Single> Several<G> {
             Keys::Many(keys) => keys.pop(),
         };
         let key = Sited { key: key?, site: self.site };
-        Some(G::limit(G::request(lock.holder(), key), self.limits))
+        let mut request = G::request(lock.holder(), key);
+        G::limit(&mut request, self.limits);
+        Some(request)
     }
 }
 
@@ -81,20 +84,23 @@ impl<G: Single> Locked for Vec<G> {
         &lock.time
     }
 
-    fn limit(pending: Several<G>, limits: Limits) -> Several<G> {
-        Several { limits, ..pending }
+    fn limit(pending: &mut Several<G>, limits: Limits) {
+        pending.limits = limits;
     }
 
     #[inline]
     fn wait(lock: &Self::Lock, mut pending: Several<G>) -> Result<Self, AcquireError> {
-        // One timeout covers all keys.
-        let deadline = pending.limits.timeout.and_then(|limit| time::now().checked_add(limit));
+        // One timeout covers all keys. It starts at the first that is held, so free keys read no clock.
+        let mut began = None;
+        let mut remaining = |limit: Duration| {
+            let now = time::now();
+            limit.saturating_sub(now.saturating_duration_since(*began.get_or_insert(now)))
+        };
         if let Some(request) = pending.current.take() {
             pending.guards.push(G::wait(lock, request)?);
         }
         while let Some(request) = pending.next(lock) {
-            pending.guards.push(G::wait(lock, request)?);
-            pending.limits.timeout = deadline.map(|it| it.saturating_duration_since(time::now()));
+            pending.guards.push(G::wait_within(request, &mut remaining)?);
         }
         Ok(pending.guards)
     }

@@ -35,6 +35,13 @@ const YIELDS: u32 = 25;
 /// A thread begins no further round after this time. `Acquire::wait` documents it.
 const OUTSIDE_MAX: Duration = Duration::from_micros(200);
 
+/// Whether a thread that finds its key held waits outside the queue first.
+#[derive(Clone, Copy)]
+pub(crate) enum Backoff {
+    Always,
+    Never,
+}
+
 /// The wait of a thread before it queues.
 pub(crate) struct Spin {
     rounds: u32,
@@ -45,9 +52,13 @@ pub(crate) struct Spin {
 
 impl Spin {
     /// Returns a wait that also ends with the request's timeout.
-    pub(crate) fn new(timeout: Option<Duration>) -> Self {
+    pub(crate) fn new(backoff: Backoff, timeout: Option<Duration>) -> Self {
+        let waits = match backoff {
+            Backoff::Always => true,
+            Backoff::Never => false,
+        };
         // Models have no time to spin in.
-        let rounds = if SPIN.is_zero() { SPINS + YIELDS } else { 0 };
+        let rounds = if waits && !SPIN.is_zero() { 0 } else { SPINS + YIELDS };
         Self { rounds, limit: timeout.map_or(OUTSIDE_MAX, |it| it.min(OUTSIDE_MAX)), began: None }
     }
 
@@ -65,6 +76,11 @@ impl Spin {
         }
         self.rounds += 1;
         true
+    }
+
+    /// Returns whether no round is left.
+    pub(crate) fn has_ended(&self) -> bool {
+        self.rounds == SPINS + YIELDS
     }
 
     /// Returns whether the next round gives up the CPU.

@@ -37,6 +37,12 @@ impl Timeout {
         self.tick.is_some()
     }
 
+    /// Returns whether dropping the timeout has anything to do.
+    #[inline]
+    pub(crate) fn has_timer(&self) -> bool {
+        self.sleep.is_some()
+    }
+
     /// Returns the deadline for a thread that blocks now. [`poll`](Self::poll) stays pending from here on.
     pub(crate) fn take_deadline(&mut self) -> Option<Instant> {
         self.limit.take().and_then(|limit| time::now().checked_add(limit))

@@ -45,6 +45,7 @@ impl MaxWaiters {
     /// No queue gets this long.
     pub(crate) const UNBOUNDED: Self = Self(u32::MAX);
 
+    #[inline]
     pub(crate) fn new(limit: usize) -> Self {
         u32::try_from(limit).map_or(Self::UNBOUNDED, Self)
     }

@@ -1,13 +1,20 @@
-//! A request for a lease, from its first poll to the grant:
+//! A request for a lease, from its first poll to the grant. Between polls it is in a [`Stage`]:
 //!
-//! 1. [`acquire::start`] grants a free key. Most requests end here.
-//! 2. A thread that finds its key held [waits outside the queue](Acquire::wait_for) for a moment.
-//! 3. [`resume`](Acquire::resume) queues the request behind a short lease. Otherwise it leaves it to the backend.
-//! 4. [`poll_turn`](Acquire::poll_turn) asks the backend, which grants, queues or rejects the request. Later polls check
+//! ```text
+//! Unsent --start--> (Start) --dispatch--> Sent --poll_sent--> Done
+//!             |                   |                            ^
+//!             '-------------------'---- granted or rejected ---'
+//! ```
+//!
+//! 1. [`acquire::start`] grants a free key. Most requests end here. For the others, a [`Start`] says how far they have got.
+//! 2. [`dispatch`](Acquire::dispatch) queues the request behind a short lease, starts it again, or leaves it to the
+//!    backend. A thread waits outside the queue there for a moment, and then [parks](Acquire::park) and polls like a task.
+//! 3. [`poll_sent`](Acquire::poll_sent) asks the backend, which grants, queues or rejects the request. Later polls check
 //!    whether it is the request's turn, and make a [`Lease`] of the grant.
 //!
 //! If the future is dropped on the way, it leaves the queue, and what it was granted goes to the next request.
 
+use core::convert::identity;
 use core::fmt;
 use core::future::Future;
 use core::mem::{self, ManuallyDrop};
@@ -32,7 +39,7 @@ use crate::holder::state::tenure::record;
 use crate::holder::state::tenure::trace;
 use crate::holder::state::{HolderState, Tenure};
 use crate::store::key::Key;
-use crate::sync::convoy::{Spin, block_for_lease, relax};
+use crate::sync::convoy::{Backoff, Spin, block_for_lease, relax};
 use crate::sync::panics;
 use crate::sync::std_arc::Arc;
 use crate::time::Timeout;
@@ -71,16 +78,88 @@ use crate::waiting::queues::MaxWaiters;
 /// ```
 #[must_use = "a request is sent when it is awaited or waited for"]
 pub struct Acquire<K: Key = String> {
-    /// The holder and the key, until the first poll.
-    unsent: Option<(Arc<HolderState<K>>, K)>,
-    /// The request from then on, until it is ready.
-    sent: Option<Tenure<K>>,
+    stage: Stage<K>,
     timeout: Timeout,
     value: Option<Payload>,
     max_waiters: MaxWaiters,
     queues: bool,
     takes_over: bool,
-    spins: bool,
+    backoff: Backoff,
+}
+
+/// What a request owns between polls.
+enum Stage<K: Key> {
+    /// No other thread knows the request.
+    Unsent(Arc<HolderState<K>>, K),
+    /// It is published, and may have a place in a queue. Dropping it must give that up.
+    Sent(Tenure<K>),
+    /// It owns nothing: it has completed, or a step that is in progress has its parts.
+    Done,
+}
+
+const POLLED_AGAIN: &str = "a request was polled after it was ready";
+
+impl<K: Key> Stage<K> {
+    /// Leaves `Unsent`, for an attempt. Any other stage stays.
+    #[inline(always)]
+    fn take_unsent(&mut self) -> Option<(Arc<HolderState<K>>, K)> {
+        let Self::Unsent(..) = self else { return None };
+        let Self::Unsent(holder, key) = mem::replace(self, Self::Done) else { unreachable!() };
+        Some((holder, key))
+    }
+
+    /// Enters `Sent`, after an attempt.
+    #[inline(always)]
+    fn set_sent(&mut self, tenure: Tenure<K>) -> &Tenure<K> {
+        debug_assert!(matches!(self, Self::Done));
+        mem::forget(mem::replace(self, Self::Sent(tenure)));
+        self.sent()
+    }
+
+    /// Leaves `Sent`, to complete the request. Any other stage stays.
+    #[inline(always)]
+    fn take_sent(&mut self) -> Option<Tenure<K>> {
+        let Self::Sent(_) = self else { return None };
+        let Self::Sent(tenure) = mem::replace(self, Self::Done) else { unreachable!() };
+        Some(tenure)
+    }
+
+    /// Returns the request. Panics if it was polled after it was ready.
+    #[inline(always)]
+    fn sent(&self) -> &Tenure<K> {
+        let Self::Sent(tenure) = self else { panic!("{POLLED_AGAIN}") };
+        tenure
+    }
+}
+
+/// Who [dispatches](Acquire::dispatch) a request.
+enum Caller<'a> {
+    /// A poll, by a task or by a thread that is about to park.
+    Poll(&'a Waker),
+    /// A thread that has no waker yet, with its wait outside the queue.
+    Thread(&'a mut Spin),
+}
+
+/// Where a [`Blocked`] request goes next.
+enum Route<'a> {
+    /// To the lease on its key, to queue with this waker or to be rejected.
+    Queue(&'a Waker),
+    /// Back to the fast path, as its key has left the index.
+    Retry,
+    /// To its backend.
+    Backend,
+    /// Back to `Unsent`, until its thread polls it with a waker.
+    Park,
+}
+
+/// What the caller of [`Acquire::dispatch`] does next.
+enum Dispatched<K: Key> {
+    /// It returns this result.
+    Ready(Granted<K>),
+    /// It waits. The request is queued behind a short lease, with the caller's waker.
+    Queued,
+    /// It polls the request, which nothing would wake yet.
+    MustPoll,
 }
 
 /// How often a request that finds its key held, and then finds no lease on it, starts again before it uses the table.
@@ -91,16 +170,20 @@ type Granted<K> = Result<Lease<K>, AcquireError>;
 impl<K: Key> Acquire<K> {
     #[inline]
     pub(in crate::holder) fn new(holder: Arc<HolderState<K>>, key: K, takes_over: bool) -> Self {
-        let unsent = Some((holder, key));
+        let backoff = if takes_over { Backoff::Never } else { Backoff::Always };
+        Self::at(Stage::Unsent(holder, key), backoff, takes_over)
+    }
+
+    #[inline(always)]
+    fn at(stage: Stage<K>, backoff: Backoff, takes_over: bool) -> Self {
         Self {
-            unsent,
-            sent: None,
+            stage,
             timeout: Timeout::default(),
             value: None,
             max_waiters: MaxWaiters::UNBOUNDED,
             queues: true,
             takes_over,
-            spins: !takes_over,
+            backoff,
         }
     }
 
@@ -109,19 +192,11 @@ impl<K: Key> Acquire<K> {
         tenure: Tenure<K>,
         tried: FirstTry,
     ) -> ControlFlow<Granted<K>, Self> {
-        let mut request = Self {
-            unsent: None,
-            sent: None,
-            timeout: Timeout::default(),
-            value: None,
-            max_waiters: MaxWaiters::UNBOUNDED,
-            queues: true,
-            takes_over: false,
-            spins: false,
-        };
-        request
-            .resume_tried(tenure, tried)
-            .map_or(ControlFlow::Continue(request), ControlFlow::Break)
+        let mut request = Self::at(Stage::Done, Backoff::Never, false);
+        match request.sent_to_backend(tenure, tried) {
+            Dispatched::Ready(done) => ControlFlow::Break(done),
+            Dispatched::Queued | Dispatched::MustPoll => ControlFlow::Continue(request),
+        }
     }
 
     /// Sets the timeout, counted from the first poll. Default: no limit.
@@ -143,6 +218,9 @@ impl<K: Key> Acquire<K> {
     /// On in-process leases, `.if_free().wait()` never parks the thread, so async code may call it too. On a [remote
     /// backend](crate::Leases::on) it waits for the response, so await the request instead.
     ///
+    /// A key stays held for an eighth of a term after its holder's lease has expired, even if [`ends`](crate::Leases::ends) has
+    /// reported that.
+    ///
     /// # Example
     ///
     /// A node either becomes the leader for a key, or redirects to the node that is:
@@ -161,6 +239,7 @@ impl<K: Key> Acquire<K> {
     /// # drop(lead);
     /// # Ok::<(), AcquireError>(())
     /// ```
+    #[doc(alias("try_acquire", "try_lock"))]
     pub fn if_free(mut self) -> Self {
         self.queues = false;
         self
@@ -220,7 +299,7 @@ impl<K: Key> Acquire<K> {
     /// ```
     #[doc(alias = "fair")]
     pub fn strict_fifo(mut self) -> Self {
-        self.spins = false;
+        self.backoff = Backoff::Never;
         self
     }
 
@@ -261,98 +340,236 @@ impl<K: Key> Acquire<K> {
     /// ```
     #[cfg_attr(not(debug_assertions), inline(always))]
     pub fn wait(self) -> Granted<K> {
-        self.wait_as::<false>()
+        self.wait_as::<false>(identity)
+    }
+}
+
+// For the private holder of a keyed lock.
+impl<K: Key> Acquire<K> {
+    /// Sets both limits in place, as moving a request costs as much as granting it.
+    #[inline(always)]
+    pub(crate) fn set_limits(&mut self, timeout: Option<Duration>, max_waiters: MaxWaiters) {
+        self.timeout.limit = timeout;
+        self.max_waiters = max_waiters;
     }
 
-    /// Like [`wait`](Self::wait), for the private holder of a keyed lock.
+    /// Like [`wait`](Self::wait). If the fast path fails, `remaining` returns what is left of the timeout.
     #[cfg_attr(not(debug_assertions), inline(always))]
-    pub(crate) fn wait_for_lock(self) -> Result<LockLease<K>, AcquireError> {
-        self.wait_as::<true>().map(LockLease::new)
+    pub(crate) fn wait_for_lock(
+        self,
+        remaining: impl FnOnce(Duration) -> Duration,
+    ) -> Result<LockLease<K>, AcquireError> {
+        self.wait_as::<true>(remaining).map(LockLease::new)
     }
 
-    /// Like [`poll`](Self::poll), for the same.
-    #[inline]
+    /// Like [`poll`](Self::poll).
+    #[cfg_attr(not(debug_assertions), inline(always))]
     pub(crate) fn poll_for_lock(
-        self: Pin<&mut Self>,
+        &mut self,
         cx: &mut Context<'_>,
     ) -> Poll<Result<LockLease<K>, AcquireError>> {
-        self.get_mut().poll_as::<true>(cx).map_ok(LockLease::new)
+        self.poll_as::<true>(cx).map_ok(LockLease::new)
     }
+}
 
+// ---- 1. the fast path -------------------------------------------------------------------------------
+
+impl<K: Key> Acquire<K> {
     #[inline(always)]
     fn poll_as<const IS_LOCK: bool>(&mut self, cx: &mut Context<'_>) -> Poll<Granted<K>> {
-        if let Some((holder, key)) = self.unsent.take() {
-            let poll = match acquire::start::<K, IS_LOCK>(holder, key) {
+        if let Some((holder, key)) = self.stage.take_unsent() {
+            let start = match acquire::start::<K, IS_LOCK>(holder, key) {
                 Ok(held) => return Poll::Ready(Ok(Lease::new(held))),
-                Err(Start::Blocked(blocked)) => self.queue(blocked, cx.waker(), 0),
-                Err(start) => self.resume(start, cx.waker()),
+                Err(start) => start,
             };
-            if let Some(poll) = poll {
-                return poll;
+            match self.dispatch(start, Caller::Poll(cx.waker())) {
+                Dispatched::Ready(done) => return Poll::Ready(done),
+                Dispatched::Queued => return Poll::Pending,
+                Dispatched::MustPoll => {}
             }
         }
         self.poll_sent(cx)
     }
 
     #[cfg_attr(not(debug_assertions), inline(always))]
-    fn wait_as<const IS_LOCK: bool>(self) -> Granted<K> {
+    fn wait_as<const IS_LOCK: bool>(
+        self,
+        remaining: impl FnOnce(Duration) -> Duration,
+    ) -> Granted<K> {
         // Neither a destructor nor a slow path gets its address, so the request stays in registers. One that was never
         // polled owns only its holder and key.
         let mut this = ManuallyDrop::new(self);
-        let Some((holder, key)) = this.unsent.take() else { return this.take_rest().park() };
+        let Some((holder, key)) = this.stage.take_unsent() else { return this.take().park() };
         match acquire::start::<K, IS_LOCK>(holder, key) {
             Ok(held) => Ok(Lease::new(held)),
+            // While the ends have a reader, every free key comes this way.
             Err(Start::Unadmitted(tenure)) => admit(tenure),
-            Err(start) => this.take_rest().wait_for(start),
+            Err(start) => {
+                this.timeout.limit = this.timeout.limit.map(remaining);
+                this.take().wait_from(start)
+            }
         }
     }
 
-    /// Continues a thread's request. Waits outside the queue first, so that the queue can drain: see [`Spin`].
+    /// Moves all that the request owns into a new one.
+    #[inline(always)]
+    fn take(&mut self) -> Self {
+        let stage = mem::replace(&mut self.stage, Stage::Done);
+        let timeout = mem::take(&mut self.timeout);
+        let value = self.value.take();
+        Self { stage, timeout, value, ..*self }
+    }
+}
+
+// ---- 2. from the fast path to a queue or the backend ------------------------------------------------
+
+impl<K: Key> Acquire<K> {
+    /// Continues a request that the fast path has not completed. Each round of the loop ends with another attempt.
     #[inline(never)]
-    fn wait_for(&mut self, mut start: Start<K>) -> Granted<K> {
-        let spins = self.spins && self.may_queue() && self.max_waiters == MaxWaiters::UNBOUNDED;
-        let mut spin = Spin::new(self.timeout.limit);
-        let done = loop {
-            let again = match start {
-                Start::Blocked(blocked) if blocked.needs_table() => blocked.send(),
-                Start::Blocked(blocked)
-                    if spins && contention::spin_until_free(&blocked, &mut spin) =>
-                {
-                    blocked.retry()
-                }
-                Start::Tried(tenure, FirstTry::Busy) if spins && spin.pause() => {
+    fn dispatch(&mut self, mut start: Start<K>, mut caller: Caller<'_>) -> Dispatched<K> {
+        let mut retries = 0;
+        loop {
+            let attempt = match start {
+                // It has got no cell, usually because its key is held in the index.
+                Start::Blocked(blocked) => match self.route(&blocked, &mut caller) {
+                    Route::Queue(waker) => match self.try_queue(blocked, waker) {
+                        Ok(tenure) => return self.sent_to_queue(tenure),
+                        // The lease has just left, or is about to be published.
+                        Err((blocked, NotQueued::NoOccupant)) if retries < RETRIES => {
+                            relax(retries);
+                            retries += 1;
+                            blocked.retry()
+                        }
+                        // The backend can keep other requests out of the index, so it needs no luck.
+                        Err((blocked, NotQueued::NoOccupant | NotQueued::NoRoom)) => blocked.send(),
+                        // Its own limits forbid it to queue.
+                        Err((_, NotQueued::Held(by))) => {
+                            let held = AcquireError::Held { by: Some(by) };
+                            return Dispatched::Ready(self.reject(held));
+                        }
+                        Err((_, NotQueued::Full)) => {
+                            return Dispatched::Ready(Err(AcquireError::QueueFull));
+                        }
+                    },
+                    Route::Retry => blocked.retry(),
+                    Route::Backend => blocked.send(),
+                    Route::Park => return self.unsent(blocked),
+                },
+                // Its backend was tried. A thread that has found the key held waits outside the queue here too.
+                Start::Tried(tenure, tried) => {
+                    let has_paused = match (&tried, &mut caller) {
+                        (FirstTry::Busy, Caller::Thread(spin)) => spin.pause(),
+                        _ => false,
+                    };
+                    if !has_paused {
+                        return self.sent_to_backend(tenure, tried);
+                    }
                     acquire::retry_in_table(tenure)
                 }
-                // Queueing needs the waker of `park`.
-                Start::Blocked(blocked) if self.may_queue() => {
-                    self.unsent = Some(blocked.into_parts());
-                    break None;
-                }
-                start => break self.resume(start, Waker::noop()),
+                // It has its lease, unless its holder was ended or the leases were closed.
+                Start::Unadmitted(tenure) => return Dispatched::Ready(admit(tenure)),
             };
-            match again {
-                Ok(held) => return Ok(Lease::new(held)),
-                Err(again) => start = again,
+            match attempt {
+                Ok(held) => return Dispatched::Ready(Ok(Lease::new(held))),
+                Err(next) => start = next,
             }
-        };
-        if let Some(Poll::Ready(done)) = done {
+        }
+    }
+
+    /// Decides where a request goes that has got no cell. A thread waits outside the queue in this call.
+    #[inline(always)]
+    fn route<'a>(&self, blocked: &Blocked<K>, caller: &mut Caller<'a>) -> Route<'a> {
+        match caller {
+            // Only the backend replaces a lease.
+            _ if self.takes_over => Route::Backend,
+            Caller::Poll(waker) => Route::Queue(waker),
+            // The key is not in the index, so there is nothing to wait for there.
+            Caller::Thread(_) if blocked.needs_table() => Route::Backend,
+            // It is going to be rejected, which needs no waker.
+            Caller::Thread(_) if !self.may_queue() => Route::Queue(Waker::noop()),
+            Caller::Thread(spin) => {
+                if contention::spin_until_free(blocked, spin) {
+                    Route::Retry
+                } else {
+                    Route::Park
+                }
+            }
+        }
+    }
+
+    /// Starts the timeout, and queues the request behind the short lease on its key.
+    #[inline(always)]
+    fn try_queue(
+        &mut self,
+        blocked: Blocked<K>,
+        waker: &Waker,
+    ) -> Result<Tenure<K>, (Blocked<K>, NotQueued)> {
+        // The queue's timer wakes the task, so a wait that is not polled in between needs no timer of its own.
+        let timeout = self.timeout.start(blocked.leases().rate, || blocked.now).unwrap_or(NEVER);
+        contention::queue(blocked, self.options(), timeout, waker)
+    }
+
+    /// Enters `Sent` with a request that has just queued behind a short lease.
+    #[inline(always)]
+    fn sent_to_queue(&mut self, tenure: Tenure<K>) -> Dispatched<K> {
+        let tenure = self.stage.set_sent(tenure);
+        // A thread that ended the holder or closed the leases until now could not find the request.
+        if let Err(error) = tenure.admit() {
+            return Dispatched::Ready(self.fail(error));
+        }
+        if tenure.holder.leases.flags.is_recorded() {
+            record::wait(tenure);
+        }
+        #[cfg(feature = "tracing")]
+        trace::deadlock(tenure);
+        Dispatched::Queued
+    }
+
+    /// Enters `Sent` with a request that its backend serves from now on.
+    #[inline(never)]
+    fn sent_to_backend(&mut self, tenure: Tenure<K>, tried: FirstTry) -> Dispatched<K> {
+        let tenure = self.stage.set_sent(tenure);
+        match tried {
+            // SAFETY: the attempt has stored the lease.
+            FirstTry::Granted => Dispatched::Ready(unsafe { self.hold_stored() }),
+            // The attempt has admitted the request.
+            FirstTry::Busy => Dispatched::MustPoll,
+            FirstTry::Skipped => {
+                match tenure.holder.leases.start_sweeper().and_then(|()| tenure.admit()) {
+                    Ok(()) => Dispatched::MustPoll,
+                    Err(error) => Dispatched::Ready(self.fail(error)),
+                }
+            }
+        }
+    }
+
+    /// Returns to `Unsent`, so that the next poll starts again.
+    #[cold]
+    fn unsent(&mut self, blocked: Blocked<K>) -> Dispatched<K> {
+        let (holder, key) = blocked.into_parts();
+        self.stage = Stage::Unsent(holder, key);
+        Dispatched::MustPoll
+    }
+
+    /// Blocks a thread whose request the fast path has not completed.
+    #[inline(never)]
+    fn wait_from(&mut self, start: Start<K>) -> Granted<K> {
+        // Wait outside the queue, so that the queue can drain. A request that may be rejected must learn that at once.
+        let may_spin = self.may_queue() && self.max_waiters == MaxWaiters::UNBOUNDED;
+        let backoff = if may_spin { self.backoff } else { Backoff::Never };
+        let mut spin = Spin::new(backoff, self.timeout.limit);
+        if let Dispatched::Ready(done) = self.dispatch(start, Caller::Thread(&mut spin)) {
             return done;
         }
-        // Never zero: such a request would not queue.
-        let rest =
-            |limit: Duration| limit.saturating_sub(spin.elapsed()).max(Duration::from_nanos(1));
-        self.timeout.limit = self.timeout.limit.map(|it| if it.is_zero() { it } else { rest(it) });
+
+        // Queue for the rest of the timeout. That is never zero, as such a request would not queue.
+        if let Some(limit) = self.timeout.limit.as_mut().filter(|limit| !limit.is_zero()) {
+            *limit = limit.saturating_sub(spin.elapsed()).max(Duration::from_nanos(1));
+        }
         self.park()
     }
 
-    /// Moves everything except `unsent` into a new request.
-    #[inline(always)]
-    fn take_rest(&mut self) -> Self {
-        let timeout = mem::take(&mut self.timeout);
-        let value = self.value.take();
-        Self { unsent: None, sent: self.sent.take(), timeout, value, ..*self }
-    }
-
+    /// Polls the request with a waker that unparks the thread, until it is ready or times out.
     #[cold]
     fn park(&mut self) -> Granted<K> {
         if !self.may_queue() {
@@ -366,104 +583,105 @@ impl<K: Key> Acquire<K> {
         block_for_lease(Pin::new(&mut *self), until).unwrap_or_else(|| self.give_up())
     }
 
-    /// Continues a request that the fast path has not completed. `None`: it is sent, and the backend must be asked.
-    #[inline(never)]
-    fn resume(&mut self, start: Start<K>, waker: &Waker) -> Option<Poll<Granted<K>>> {
-        match start {
-            Start::Blocked(blocked) => self.queue(blocked, waker, 0),
-            Start::Tried(tenure, tried) => self.resume_tried(tenure, tried).map(Poll::Ready),
-            Start::Unadmitted(tenure) => Some(Poll::Ready(admit(tenure))),
-        }
+    fn may_queue(&self) -> bool {
+        self.queues && !self.timeout.is_zero()
     }
 
-    /// Queues a request behind a short lease. Returns as [`resume`](Self::resume) does.
-    #[inline(never)]
-    fn queue(
-        &mut self,
-        blocked: Blocked<K>,
-        waker: &Waker,
-        tries: u32,
-    ) -> Option<Poll<Granted<K>>> {
-        // The queue's timer wakes the task, so a wait that is not polled in between needs no timer of its own.
-        let timeout = self.timeout.start(blocked.leases().rate, || blocked.now).unwrap_or(NEVER);
-        if self.takes_over {
-            return self.start_over(blocked, NotQueued::NoRoom, waker, tries);
-        }
-        match contention::queue(blocked, self.options(), timeout, waker) {
-            Ok(tenure) => Some(self.admit_queued(tenure)),
-            Err((blocked, why)) => self.start_over(blocked, why, waker, tries),
-        }
-    }
-
-    /// Continues a request that has not queued behind a short lease.
-    #[inline(never)]
-    fn start_over(
-        &mut self,
-        blocked: Blocked<K>,
-        why: NotQueued,
-        waker: &Waker,
-        tries: u32,
-    ) -> Option<Poll<Granted<K>>> {
-        let again = match why {
-            NotQueued::Held(by) => {
-                return Some(Poll::Ready(self.reject(AcquireError::Held { by: Some(by) })));
-            }
-            NotQueued::Full => return Some(Poll::Ready(Err(AcquireError::QueueFull))),
-            NotQueued::NoOccupant if tries < RETRIES => {
-                relax(tries);
-                blocked.retry()
-            }
-            NotQueued::NoOccupant | NotQueued::NoRoom => blocked.send(),
-        };
-        match again {
-            Ok(held) => Some(Poll::Ready(Ok(Lease::new(held)))),
-            Err(Start::Blocked(blocked)) => self.queue(blocked, waker, tries + 1),
-            Err(start) => self.resume(start, waker),
-        }
-    }
-
-    /// Continues a request that has just queued behind a short lease.
     #[inline(always)]
-    fn admit_queued(&mut self, tenure: Tenure<K>) -> Poll<Granted<K>> {
-        let tenure = &*self.sent.insert(tenure);
-        if let Err(error) = tenure.admit() {
-            return Poll::Ready(self.fail(error));
+    fn options(&self) -> Options<'_> {
+        let Self { max_waiters, takes_over, .. } = *self;
+        Options { queues: self.may_queue(), max_waiters, takes_over, value: self.value.as_ref() }
+    }
+}
+
+// ---- 3. waiting for its turn ------------------------------------------------------------------------
+
+impl<K: Key> Acquire<K> {
+    /// Polls a request that was sent.
+    #[inline(never)]
+    fn poll_sent(&mut self, cx: &mut Context<'_>) -> Poll<Granted<K>> {
+        // Most polls follow a hand-over in the index, and need no backend.
+        // SAFETY: this is the request's future.
+        if let Some(is_fresh) = unsafe { waiter::collect_if_heir(self.stage.sent()) } {
+            return Poll::Ready(Ok(self.take_held(is_fresh)));
         }
-        if tenure.holder.leases.flags.is_recorded() {
-            record::wait(tenure);
+        if let Poll::Ready(done) = self.poll_turn(cx) {
+            return Poll::Ready(done);
         }
-        #[cfg(feature = "tracing")]
-        trace::deadlock(tenure);
-        Poll::Pending
+        // It still waits. A single attempt ends with the backend's response, and any other wait with its timeout.
+        if self.timeout.is_zero() {
+            return Poll::Pending;
+        }
+        self.timeout.poll(&self.stage.sent().holder.leases.time, cx).map(|()| self.give_up())
     }
 
-    /// Continues a request after the first attempt of its backend. `None`: the backend must be asked.
+    /// Asks for the resource, or finds out whether it is this request's turn.
     #[inline(never)]
-    fn resume_tried(&mut self, tenure: Tenure<K>, tried: FirstTry) -> Option<Granted<K>> {
-        let tenure = &*self.sent.insert(tenure);
-        match tried {
-            // SAFETY: the attempt has stored the lease.
-            FirstTry::Granted => Some(unsafe { self.hold_stored() }),
-            FirstTry::Busy => None,
-            FirstTry::Skipped => {
-                let admitted = tenure.holder.leases.start_sweeper().and_then(|()| tenure.admit());
-                admitted.err().map(|error| self.fail(error))
+    fn poll_turn(&mut self, cx: &mut Context<'_>) -> Poll<Granted<K>> {
+        loop {
+            let tenure = self.stage.sent();
+            if tenure.is_short() {
+                // The last poll has panicked after a takeover. Other threads read the lease by now.
+                return Poll::Ready(Ok(self.take_held(false)));
+            }
+            let backend = tenure.holder.backend();
+
+            // 1. Take back its place in a queue, if it has one. Until step 3, only this request may leave the queue.
+            // SAFETY: this is the request's future.
+            let place = match unsafe { tenure.take_place() } {
+                Ok(place) => place,
+                Err(error) => return Poll::Ready(self.fail(error)),
+            };
+            #[cfg(feature = "tracing")]
+            let is_new = place.is_none();
+
+            // 2. Call the backend. If that panics, the guard leaves the queue.
+            let queued = place.map(|place| Queued { tenure, place });
+            let turn = match &queued {
+                Some(queued) => backend.turn(tenure, queued.place, cx.waker()),
+                None => backend.ask(tenure, self.options(), cx.waker()),
+            };
+            // Whatever became of the request, its place in the queue is over, or is in `turn`.
+            mem::forget(queued);
+
+            // 3. Store its place again, or complete it.
+            match turn {
+                Ok(Turn::Waits(place)) => {
+                    // SAFETY: `take_place` found the request neither queued nor dismissed.
+                    if unsafe { tenure.queue(place) } {
+                        #[cfg(feature = "tracing")]
+                        if is_new {
+                            trace::deadlock(tenure);
+                        }
+                        return Poll::Pending;
+                    }
+                    // It was ended or closed since step 1, which the next round reports.
+                    drop(Queued { tenure, place });
+                }
+                // Its turn has passed before this poll.
+                Ok(Turn::Again) => {}
+                Ok(Turn::Granted(lease)) => return Poll::Ready(self.hold(lease)),
+                Ok(Turn::Served(lease)) => {
+                    if let Some(done) = self.hold_late(lease) {
+                        return Poll::Ready(done);
+                    }
+                }
+                Ok(Turn::Held { is_fresh }) => return Poll::Ready(Ok(self.take_held(is_fresh))),
+                Err(error) => return Poll::Ready(self.reject(error)),
             }
         }
     }
+}
 
-    /// Returns the request. Panics if it was polled after it was ready.
-    #[inline(always)]
-    fn sent(&self) -> &Tenure<K> {
-        self.sent.as_ref().expect("a request was polled after it was ready")
-    }
+// ---- 4. from `Sent` to `Done` -----------------------------------------------------------------------
 
+impl<K: Key> Acquire<K> {
     /// Makes a lease of a grant.
     #[inline(always)]
     fn hold(&mut self, lease: Grant) -> Granted<K> {
         // SAFETY: a request gets a grant only before it queues, or after it has taken back its place.
         unsafe {
-            self.sent().store(lease);
+            self.stage.sent().store(lease);
             self.hold_stored()
         }
     }
@@ -474,10 +692,10 @@ impl<K: Key> Acquire<K> {
     #[inline(always)]
     unsafe fn hold_stored(&mut self) -> Granted<K> {
         // SAFETY: by the contract.
-        let Some(is_reported) = (unsafe { self.sent().hold() }) else {
+        let Some(is_reported) = (unsafe { self.stage.sent().hold() }) else {
             return self.fail(AcquireError::HolderEnded);
         };
-        let tenure = self.sent.take().expect("it was granted to this request");
+        let tenure = self.stage.take_sent().expect("it was granted to this request");
         // First: the report clones the key, and if that panics, the lease is released.
         let lease = Lease::new(tenure);
         if is_reported {
@@ -490,7 +708,7 @@ impl<K: Key> Acquire<K> {
     /// was granted too long ago, and the request must ask again.
     #[inline(always)]
     fn hold_late(&mut self, lease: Grant) -> Option<Granted<K>> {
-        let holder = &self.sent().holder;
+        let holder = &self.stage.sent().holder;
         if holder.keeper().renewable_for(&lease) >= holder.terms.enough {
             return Some(self.hold(lease));
         }
@@ -509,7 +727,7 @@ impl<K: Key> Acquire<K> {
     /// Makes a lease of a grant that the backend has published.
     #[inline(always)]
     fn take_held(&mut self, is_fresh: bool) -> Lease<K> {
-        let mut lease = Lease::new(self.sent.take().expect("it was granted to this request"));
+        let mut lease = Lease::new(self.stage.take_sent().expect("it was granted to this request"));
         if lease.tenure().is_reported() {
             lease.tenure().report_grant();
         }
@@ -533,10 +751,11 @@ impl<K: Key> Acquire<K> {
     /// Ends the request, whose caller gets no lease.
     #[cold]
     fn fail(&mut self, error: AcquireError) -> Granted<K> {
-        if let Some(held) = self.sent.take_if(|tenure| tenure.is_short()) {
+        let Some(tenure) = self.stage.take_sent() else { return Err(error) };
+        if tenure.is_short() {
             // A panic has come between a takeover and `take_held`.
-            drop(Lease::new(held));
-        } else if let Some(tenure) = self.sent.take() {
+            drop(Lease::new(tenure));
+        } else {
             // If its holder was ended, that cause stays.
             let _ = tenure.end(Cause::Released);
             tenure.leave();
@@ -553,7 +772,7 @@ impl<K: Key> Acquire<K> {
 
     /// Ends the request because its timeout has passed, unless it was granted just now.
     fn give_up(&mut self) -> Granted<K> {
-        let tenure = self.sent();
+        let tenure = self.stage.sent();
         // SAFETY: this is the request's future.
         let place = unsafe { tenure.take_place() }.ok().flatten();
         if let Some(place) = place.filter(|place| waiter::is_in_index(tenure, *place)) {
@@ -565,83 +784,6 @@ impl<K: Key> Acquire<K> {
         let lease = place.and_then(|place| tenure.holder.backend().leave(tenure, place).0);
         let done = lease.and_then(|lease| self.hold_late(lease));
         done.unwrap_or_else(|| self.fail(AcquireError::TimedOut))
-    }
-
-    fn may_queue(&self) -> bool {
-        self.queues && !self.timeout.is_zero()
-    }
-
-    #[inline(always)]
-    fn options(&self) -> Options<'_> {
-        let Self { max_waiters, takes_over, .. } = *self;
-        Options { queues: self.may_queue(), max_waiters, takes_over, value: self.value.as_ref() }
-    }
-
-    /// Polls a request that was sent.
-    #[inline(never)]
-    fn poll_sent(&mut self, cx: &mut Context<'_>) -> Poll<Granted<K>> {
-        // SAFETY: this is the request's future.
-        if let Some(is_fresh) = unsafe { waiter::collect_if_heir(self.sent()) } {
-            return Poll::Ready(Ok(self.take_held(is_fresh)));
-        }
-        if let Poll::Ready(done) = self.poll_turn(cx) {
-            return Poll::Ready(done);
-        }
-        // A single attempt ends with the backend's response.
-        let (false, Some(tenure)) = (self.timeout.is_zero(), &self.sent) else {
-            return Poll::Pending;
-        };
-        self.timeout.poll(&tenure.holder.leases.time, cx).map(|()| self.give_up())
-    }
-
-    /// Asks for the resource, or finds out whether it is this request's turn.
-    #[inline(never)]
-    fn poll_turn(&mut self, cx: &mut Context<'_>) -> Poll<Granted<K>> {
-        loop {
-            let tenure = self.sent.as_ref().expect("a request was polled after it was ready");
-            if tenure.is_short() {
-                // The last poll has panicked after a takeover. Other threads read the lease by now.
-                return Poll::Ready(Ok(self.take_held(false)));
-            }
-            let backend = tenure.holder.backend();
-            // While the place is taken out, only this request may leave the queue.
-            // SAFETY: this is the request's future.
-            let place = match unsafe { tenure.take_place() } {
-                Ok(place) => place,
-                Err(error) => return Poll::Ready(self.fail(error)),
-            };
-            #[cfg(feature = "tracing")]
-            let is_new = place.is_none();
-            let queued = place.map(|place| Queued { tenure, place });
-            let turn = match &queued {
-                Some(queued) => backend.turn(tenure, queued.place, cx.waker()),
-                None => backend.ask(tenure, self.options(), cx.waker()),
-            };
-            // Whatever became of the request, its place in the queue is over, or is in `turn`.
-            mem::forget(queued);
-            match turn {
-                Ok(Turn::Waits(place)) => {
-                    // SAFETY: `take_place` found the request neither queued nor dismissed.
-                    if unsafe { tenure.queue(place) } {
-                        #[cfg(feature = "tracing")]
-                        if is_new {
-                            trace::deadlock(tenure);
-                        }
-                        return Poll::Pending;
-                    }
-                    drop(Queued { tenure, place });
-                }
-                Ok(Turn::Again) => {}
-                Ok(Turn::Granted(lease)) => return Poll::Ready(self.hold(lease)),
-                Ok(Turn::Served(lease)) => {
-                    if let Some(done) = self.hold_late(lease) {
-                        return Poll::Ready(done);
-                    }
-                }
-                Ok(Turn::Held { is_fresh }) => return Poll::Ready(Ok(self.take_held(is_fresh))),
-                Err(error) => return Poll::Ready(self.reject(error)),
-            }
-        }
     }
 }
 
@@ -682,7 +824,7 @@ impl<K: Key> Future for Acquire<K> {
 impl<K: Key> Drop for Acquire<K> {
     #[inline]
     fn drop(&mut self) {
-        if self.sent.is_some() {
+        if let Stage::Sent(_) = self.stage {
             self.cancel();
         }
     }
@@ -690,8 +832,11 @@ impl<K: Key> Drop for Acquire<K> {
 
 impl<K: Key> fmt::Debug for Acquire<K> {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let unsent = self.unsent.as_ref().map(|(holder, _)| holder);
-        let holder = unsent.or(self.sent.as_ref().map(|it| &it.holder)).map(|it| &it.name);
+        let holder = match &self.stage {
+            Stage::Unsent(holder, _) => Some(&holder.name),
+            Stage::Sent(tenure) => Some(&tenure.holder.name),
+            Stage::Done => None,
+        };
         f.debug_struct("Acquire").field("holder", &holder).finish_non_exhaustive()
     }
 }

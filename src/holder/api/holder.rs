@@ -52,8 +52,8 @@ impl<K: Key> Holder<K> {
 
     /// Returns a request for the lease on a key. Await it in a task, or call [`wait`](Acquire::wait) in a thread.
     ///
-    /// The request waits until the key is free. To bound the wait, use [`timeout`](Acquire::timeout) or
-    /// [`if_free`](Acquire::if_free).
+    /// The request waits until the key is free. To bound the wait, use [`timeout`](Acquire::timeout). A holder has no
+    /// `try_acquire`: add [`if_free`](Acquire::if_free), as in `acquire(key).if_free().wait()`, which fails if the key is held.
     ///
     /// This is a plain lease. It does not conflict with [permits, shared or exclusive leases](crate::permits) on the key.
     ///

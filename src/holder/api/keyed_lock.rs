@@ -9,8 +9,7 @@ use crate::id::Token;
 use crate::store::key::Key;
 
 /// The guard of a keyed lock: a plain lease, a reader or a writer.
-#[allow(missing_debug_implementations, reason = "only a sealed trait names it")]
-pub struct LockLease<K: Key>(ManuallyDrop<Lease<K>>);
+pub(crate) struct LockLease<K: Key>(ManuallyDrop<Lease<K>>);
 
 impl<K: Key> LockLease<K> {
     #[inline(always)]

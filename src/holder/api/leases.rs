@@ -56,8 +56,8 @@ impl<K: Key> Clone for Leases<K> {
 }
 
 impl Leases {
-    /// Creates in-process leases with string keys. For other key types, use [`default`](Self::default) or
-    /// [`builder`](Self::builder).
+    /// Creates in-process leases with `String` keys. For other key types, use [`default`](Self::default), as in
+    /// `Leases::<u64>::default()`, or [`builder`](Self::builder).
     ///
     /// The first call in a process calibrates the clock, which takes up to 200 ms.
     ///
@@ -259,7 +259,8 @@ impl<K: Key> Leases<K> {
     }
 
     /// Subscribes to an event for each lease that ends from now on, with its key, holder and cause. An expiry is
-    /// reported even if the worker hangs.
+    /// reported even if the worker hangs. Its key stays held for another eighth of a term, so wait for it instead of using
+    /// [`if_free`](crate::Acquire::if_free).
     ///
     /// While a receiver exists, every release also clones its key and takes a lock. The channel is
     /// unbounded: use [`ends_bounded`](Self::ends_bounded) if the receiver may stall.

@@ -119,7 +119,11 @@ fn has_tag_collision<K: Key>(blocked: &Blocked<K>) -> bool {
 }
 
 /// Spins outside the queue until the key leaves the index. Returns `false` if that takes too long, or is pointless.
+#[inline(never)]
 pub(crate) fn spin_until_free<K: Key>(blocked: &Blocked<K>, spin: &mut Spin) -> bool {
+    if spin.has_ended() {
+        return false;
+    }
     // The cell may have another key with the same tag. Comparing the keys takes a lookup, which slows that lease's release.
     // So do it at once only if the lease is probably a long one, and otherwise at the first yield.
     let mut is_compared = blocked.leases().index().is_crowded(blocked.hash);

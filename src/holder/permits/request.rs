@@ -1,5 +1,6 @@
 //! Requests for permits and for shared and exclusive leases.
 
+use core::convert::identity;
 use core::fmt;
 use core::future::Future;
 use core::mem;
@@ -210,7 +211,7 @@ impl<K: Key, const IS_LOCK: bool> PendingPermit<K, IS_LOCK> {
 
     /// Makes the first attempt, unless it was made. Returns the lease if that is all it took.
     #[inline(always)]
-    fn begin(&mut self) -> Option<Lease<K>> {
+    fn begin(&mut self, remaining: impl FnOnce(Duration) -> Duration) -> Option<Lease<K>> {
         let (holder, key, role) = self.unsent.take()?;
         let started = match IS_LOCK {
             true => rw_lock::start(holder, key, role),
@@ -219,6 +220,7 @@ impl<K: Key, const IS_LOCK: bool> PendingPermit<K, IS_LOCK> {
         match started {
             Ok(held) => Some(Lease::new(held)),
             Err((tenure, tried)) => {
+                self.limit = self.limit.map(remaining);
                 Self::send(tenure, tried, self.limit, self.max_waiters, self.queues)
                     .map_continue(|sent| self.sent = Some(sent))
                     .break_value()
@@ -262,8 +264,10 @@ impl<K: Key, const IS_LOCK: bool> PendingPermit<K, IS_LOCK> {
     }
 
     #[inline(always)]
-    fn wait(mut self) -> Granted<K> {
-        let Some(lease) = self.begin() else { return Self::park(self.sent.take(), self.limit) };
+    fn wait(mut self, remaining: impl FnOnce(Duration) -> Duration) -> Granted<K> {
+        let Some(lease) = self.begin(remaining) else {
+            return Self::park(self.sent.take(), self.limit);
+        };
         // It owns nothing now, which the compiler does not see.
         mem::forget(self);
         Ok(lease.with_token())
@@ -278,10 +282,16 @@ impl<K: Key, const IS_LOCK: bool> PendingPermit<K, IS_LOCK> {
         }
     }
 
+    #[inline(always)]
     fn poll(&mut self, cx: &mut Context<'_>) -> Poll<Granted<K>> {
-        if let Some(lease) = self.begin() {
+        if let Some(lease) = self.begin(identity) {
             return Poll::Ready(Ok(lease.with_token()));
         }
+        self.poll_sent(cx)
+    }
+
+    #[inline(never)]
+    fn poll_sent(&mut self, cx: &mut Context<'_>) -> Poll<Granted<K>> {
         match self.sent.as_deref_mut().expect("a request was polled after it was ready") {
             Sent::Single(request) => Pin::new(request).poll(cx).map_ok(Lease::with_token),
             Sent::Composed(time, request) => request.poll(self.limit, time, cx),
@@ -291,7 +301,7 @@ impl<K: Key, const IS_LOCK: bool> PendingPermit<K, IS_LOCK> {
 }
 
 macro_rules! request {
-    ($(#[$doc:meta])* $name:ident -> $output:ident, $make:expr $(, $is_lock:literal)?) => {
+    ($(#[$doc:meta])* $name:ident -> $output:ident, $make:expr) => {
         $(#[$doc])*
         ///
         /// Await it in a task, or [wait](Self::wait) for it in a thread.
@@ -304,7 +314,7 @@ macro_rules! request {
         ///
         /// May panic if it is polled after it was ready.
         #[must_use = "a request is sent when it is awaited or waited for"]
-        pub struct $name<K: Key = String>(PendingPermit<K $(, $is_lock)?>);
+        pub struct $name<K: Key = String>(PendingPermit<K>);
 
         impl<K: Key> $name<K> {
             /// Sets the longest time to wait, like [`Acquire::timeout`]. Default: no limit. Call it before the first poll.
@@ -334,7 +344,7 @@ macro_rules! request {
             /// As for [`Acquire::wait`].
             #[cfg_attr(not(debug_assertions), inline(always))]
             pub fn wait(self) -> Result<$output<K>, AcquireError> {
-                self.0.wait().map($make)
+                self.0.wait(identity).map($make)
             }
         }
 
@@ -372,7 +382,30 @@ request! {
     AcquireExclusive -> Lease, |(lease, _)| lease
 }
 
-request! {
-    /// A request of a `KeyedRwLock`.
-    AcquireLock -> LockLease, |(lease, _)| LockLease::new(lease), true
+/// A request of a `KeyedRwLock`. Its methods are those that [`Acquire`] has for a `KeyedLock`.
+#[allow(missing_debug_implementations, reason = "only a sealed trait names it")]
+pub struct AcquireLock<K: Key>(PendingPermit<K, true>);
+
+impl<K: Key> AcquireLock<K> {
+    #[inline(always)]
+    pub(crate) fn set_limits(&mut self, timeout: Option<Duration>, max_waiters: MaxWaiters) {
+        self.0.limit = timeout;
+        self.0.max_waiters = max_waiters;
+    }
+
+    #[inline(always)]
+    pub(crate) fn wait_for_lock(
+        self,
+        remaining: impl FnOnce(Duration) -> Duration,
+    ) -> Result<LockLease<K>, AcquireError> {
+        self.0.wait(remaining).map(|(lease, _)| LockLease::new(lease))
+    }
+
+    #[inline(always)]
+    pub(crate) fn poll_for_lock(
+        &mut self,
+        cx: &mut Context<'_>,
+    ) -> Poll<Result<LockLease<K>, AcquireError>> {
+        self.0.poll(cx).map_ok(|(lease, _)| LockLease::new(lease))
+    }
 }
