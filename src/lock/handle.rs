@@ -300,3 +300,40 @@ macro_rules! traits {
 }
 
 traits!(KeyedLock, KeyedRwLock);
+
+#[cfg(all(test, not(any(leasehold_loom, leasehold_shuttle))))]
+mod tests {
+    use core::cell::Cell;
+    use core::hash::{Hash, Hasher};
+
+    use super::*;
+
+    std::thread_local!(static HASHES: Cell<u32> = const { Cell::new(0) });
+
+    /// Each attempt hashes its key, so the count shows whether a thread has waited outside the queue.
+    #[derive(Clone, PartialEq, Eq)]
+    struct Counting;
+
+    impl Hash for Counting {
+        fn hash<H: Hasher>(&self, _: &mut H) {
+            HASHES.set(HASHES.get() + 1);
+        }
+    }
+
+    #[test]
+    fn only_a_thread_in_a_convoy_waits_outside_the_queue_and_never_behind_readers() {
+        let lock = KeyedRwLock::<Counting>::new();
+        let hashes_of_a_write = || {
+            HASHES.set(0);
+            assert!(lock.write(Counting).timeout(Duration::from_micros(1)).wait().is_err());
+            HASHES.get()
+        };
+        let writer = lock.write(Counting).wait();
+        let queued_at_once = hashes_of_a_write();
+        assert_eq!(hashes_of_a_write(), queued_at_once);
+        assert!(hashes_of_a_write() > queued_at_once, "the third turn in a row backs off");
+
+        let _reader = writer.downgrade();
+        assert_eq!(hashes_of_a_write(), queued_at_once);
+    }
+}

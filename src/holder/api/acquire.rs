@@ -20,6 +20,7 @@ use core::future::Future;
 use core::mem::{self, ManuallyDrop};
 use core::ops::ControlFlow;
 use core::pin::Pin;
+use core::ptr;
 use core::task::{Context, Poll, Waker};
 use core::time::Duration;
 
@@ -78,9 +79,10 @@ use crate::waiting::queues::MaxWaiters;
 /// ```
 #[must_use = "a request is sent when it is awaited or waited for"]
 pub struct Acquire<K: Key = String> {
-    stage: Stage<K>,
-    timeout: Timeout,
-    value: Option<Payload>,
+    // Without drop glue, so that dropping a completed request takes a few inline instructions.
+    stage: ManuallyDrop<Stage<K>>,
+    timeout: ManuallyDrop<Timeout>,
+    value: ManuallyDrop<Option<Payload>>,
     max_waiters: MaxWaiters,
     queues: bool,
     takes_over: bool,
@@ -103,9 +105,12 @@ impl<K: Key> Stage<K> {
     /// Leaves `Unsent`, for an attempt. Any other stage stays.
     #[inline(always)]
     fn take_unsent(&mut self) -> Option<(Arc<HolderState<K>>, K)> {
-        let Self::Unsent(..) = self else { return None };
-        let Self::Unsent(holder, key) = mem::replace(self, Self::Done) else { unreachable!() };
-        Some((holder, key))
+        let Self::Unsent(holder, key) = self else { return None };
+        // Field by field: `mem::replace` loads several at once, which stalls on the stores that have just written them.
+        // SAFETY: the originals are forgotten next.
+        let parts = unsafe { (ptr::read(holder), ptr::read(key)) };
+        mem::forget(mem::replace(self, Self::Done));
+        Some(parts)
     }
 
     /// Enters `Sent`, after an attempt.
@@ -119,8 +124,10 @@ impl<K: Key> Stage<K> {
     /// Leaves `Sent`, to complete the request. Any other stage stays.
     #[inline(always)]
     fn take_sent(&mut self) -> Option<Tenure<K>> {
-        let Self::Sent(_) = self else { return None };
-        let Self::Sent(tenure) = mem::replace(self, Self::Done) else { unreachable!() };
+        let Self::Sent(tenure) = self else { return None };
+        // SAFETY: as in `take_unsent`.
+        let tenure = unsafe { ptr::read(tenure) };
+        mem::forget(mem::replace(self, Self::Done));
         Some(tenure)
     }
 
@@ -177,9 +184,9 @@ impl<K: Key> Acquire<K> {
     #[inline(always)]
     fn at(stage: Stage<K>, backoff: Backoff, takes_over: bool) -> Self {
         Self {
-            stage,
-            timeout: Timeout::default(),
-            value: None,
+            stage: ManuallyDrop::new(stage),
+            timeout: ManuallyDrop::default(),
+            value: ManuallyDrop::new(None),
             max_waiters: MaxWaiters::UNBOUNDED,
             queues: true,
             takes_over,
@@ -197,6 +204,18 @@ impl<K: Key> Acquire<K> {
             Dispatched::Ready(done) => ControlFlow::Break(done),
             Dispatched::Queued | Dispatched::MustPoll => ControlFlow::Continue(request),
         }
+    }
+
+    /// Like [`after`](Self::after) and [`wait`](Self::wait), for an attempt that has found its key held.
+    #[inline(never)]
+    pub(in crate::holder) fn wait_after_busy(
+        tenure: Tenure<K>,
+        timeout: Option<Duration>,
+        max_waiters: MaxWaiters,
+    ) -> Granted<K> {
+        let mut request = Self::at(Stage::Done, Backoff::InConvoy, false);
+        request.set_limits(timeout, max_waiters);
+        request.wait_from(Start::Tried(tenure, FirstTry::Busy))
     }
 
     /// Sets the timeout, counted from the first poll. Default: no limit.
@@ -306,7 +325,7 @@ impl<K: Key> Acquire<K> {
     /// Sets the value that a remote grantor stores with the grant. Only for remote leases: the in-process fast path of
     /// `wait` would leak it.
     pub(crate) fn with_value(mut self, value: Payload) -> Self {
-        self.value = Some(value);
+        *self.value = Some(value);
         self
     }
 
@@ -414,9 +433,9 @@ impl<K: Key> Acquire<K> {
     /// Moves all that the request owns into a new one.
     #[inline(always)]
     fn take(&mut self) -> Self {
-        let stage = mem::replace(&mut self.stage, Stage::Done);
+        let stage = mem::replace(&mut self.stage, ManuallyDrop::new(Stage::Done));
         let timeout = mem::take(&mut self.timeout);
-        let value = self.value.take();
+        let value = mem::take(&mut self.value);
         Self { stage, timeout, value, ..*self }
     }
 }
@@ -432,25 +451,30 @@ impl<K: Key> Acquire<K> {
             let attempt = match start {
                 // It has got no cell, usually because its key is held in the index.
                 Start::Blocked(blocked) => match self.route(&blocked, &mut caller) {
-                    Route::Queue(waker) => match self.try_queue(blocked, waker) {
-                        Ok(tenure) => return self.sent_to_queue(tenure),
-                        // The lease has just left, or is about to be published.
-                        Err((blocked, NotQueued::NoOccupant)) if retries < RETRIES => {
-                            relax(retries);
-                            retries += 1;
-                            blocked.retry()
+                    Route::Queue(waker) => {
+                        let timeout = self.start_timeout(&blocked);
+                        match contention::queue(blocked, self.options(), timeout, waker) {
+                            Ok(tenure) => return self.sent_to_queue(tenure),
+                            // The lease has just left, or is about to be published.
+                            Err((blocked, NotQueued::NoOccupant)) if retries < RETRIES => {
+                                relax(retries);
+                                retries += 1;
+                                blocked.retry()
+                            }
+                            // The backend can keep other requests out of the index, so it needs no luck.
+                            Err((blocked, NotQueued::NoOccupant | NotQueued::NoRoom)) => {
+                                blocked.send()
+                            }
+                            // Its own limits forbid it to queue.
+                            Err((_, NotQueued::Held(by))) => {
+                                let held = AcquireError::Held { by: Some(by) };
+                                return Dispatched::Ready(self.reject(held));
+                            }
+                            Err((_, NotQueued::Full)) => {
+                                return Dispatched::Ready(Err(AcquireError::QueueFull));
+                            }
                         }
-                        // The backend can keep other requests out of the index, so it needs no luck.
-                        Err((blocked, NotQueued::NoOccupant | NotQueued::NoRoom)) => blocked.send(),
-                        // Its own limits forbid it to queue.
-                        Err((_, NotQueued::Held(by))) => {
-                            let held = AcquireError::Held { by: Some(by) };
-                            return Dispatched::Ready(self.reject(held));
-                        }
-                        Err((_, NotQueued::Full)) => {
-                            return Dispatched::Ready(Err(AcquireError::QueueFull));
-                        }
-                    },
+                    }
                     Route::Retry => blocked.retry(),
                     Route::Backend => blocked.send(),
                     Route::Park => return self.unsent(blocked),
@@ -497,16 +521,11 @@ impl<K: Key> Acquire<K> {
         }
     }
 
-    /// Starts the timeout, and queues the request behind the short lease on its key.
+    /// Starts the timeout, and returns its tick. The queue's timer wakes the task then, so a wait that is not polled in
+    /// between needs no timer of its own.
     #[inline(always)]
-    fn try_queue(
-        &mut self,
-        blocked: Blocked<K>,
-        waker: &Waker,
-    ) -> Result<Tenure<K>, (Blocked<K>, NotQueued)> {
-        // The queue's timer wakes the task, so a wait that is not polled in between needs no timer of its own.
-        let timeout = self.timeout.start(blocked.leases().rate, || blocked.now).unwrap_or(NEVER);
-        contention::queue(blocked, self.options(), timeout, waker)
+    fn start_timeout(&mut self, blocked: &Blocked<K>) -> u64 {
+        self.timeout.start(blocked.leases().rate, || blocked.now).unwrap_or(NEVER)
     }
 
     /// Enters `Sent` with a request that has just queued behind a short lease.
@@ -547,7 +566,7 @@ impl<K: Key> Acquire<K> {
     #[cold]
     fn unsent(&mut self, blocked: Blocked<K>) -> Dispatched<K> {
         let (holder, key) = blocked.into_parts();
-        self.stage = Stage::Unsent(holder, key);
+        *self.stage = Stage::Unsent(holder, key);
         Dispatched::MustPoll
     }
 
@@ -763,11 +782,17 @@ impl<K: Key> Acquire<K> {
         Err(error)
     }
 
-    /// Leaves the queue, and passes on what the request was granted.
+    /// Drops what the request still owns.
     #[cold]
     #[inline(never)]
-    fn cancel(&mut self) {
-        panics::in_drop(|| drop(self.fail(AcquireError::TimedOut)));
+    fn drop_slow(&mut self) {
+        let _timeout = mem::take(&mut *self.timeout);
+        let _value = self.value.take();
+        if let Stage::Sent(_) = *self.stage {
+            // Leave the queue, and pass on what the request was granted.
+            panics::in_drop(|| drop(self.fail(AcquireError::TimedOut)));
+        }
+        drop(self.stage.take_unsent());
     }
 
     /// Ends the request because its timeout has passed, unless it was granted just now.
@@ -824,15 +849,15 @@ impl<K: Key> Future for Acquire<K> {
 impl<K: Key> Drop for Acquire<K> {
     #[inline]
     fn drop(&mut self) {
-        if let Stage::Sent(_) = self.stage {
-            self.cancel();
+        if !matches!(*self.stage, Stage::Done) || self.timeout.has_timer() || self.value.is_some() {
+            self.drop_slow();
         }
     }
 }
 
 impl<K: Key> fmt::Debug for Acquire<K> {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let holder = match &self.stage {
+        let holder = match &*self.stage {
             Stage::Unsent(holder, _) => Some(&holder.name),
             Stage::Sent(tenure) => Some(&tenure.holder.name),
             Stage::Done => None,

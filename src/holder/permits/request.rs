@@ -209,23 +209,12 @@ impl<K: Key, const IS_LOCK: bool> PendingPermit<K, IS_LOCK> {
         }
     }
 
-    /// Makes the first attempt, unless it was made. Returns the lease if that is all it took.
+    /// Makes the first attempt.
     #[inline(always)]
-    fn begin(&mut self, remaining: impl FnOnce(Duration) -> Duration) -> Option<Lease<K>> {
-        let (holder, key, role) = self.unsent.take()?;
-        let started = match IS_LOCK {
-            true => rw_lock::start(holder, key, role),
-            false => Tenure::start(holder, key, role),
-        };
-        match started {
-            Ok(held) => Some(Lease::new(held)),
-            Err((tenure, tried)) => {
-                self.limit = self.limit.map(remaining);
-                Self::send(tenure, tried, self.limit, self.max_waiters, self.queues)
-                    .map_continue(|sent| self.sent = Some(sent))
-                    .break_value()
-            }
-        }
+    fn start(
+        (holder, key, role): (Arc<HolderState<K>>, K, Role),
+    ) -> Result<Tenure<K>, (Tenure<K>, FirstTry)> {
+        if IS_LOCK { rw_lock::start(holder, key, role) } else { Tenure::start(holder, key, role) }
     }
 
     #[inline(never)]
@@ -264,13 +253,36 @@ impl<K: Key, const IS_LOCK: bool> PendingPermit<K, IS_LOCK> {
     }
 
     #[inline(always)]
-    fn wait(mut self, remaining: impl FnOnce(Duration) -> Duration) -> Granted<K> {
-        let Some(lease) = self.begin(remaining) else {
-            return Self::park(self.sent.take(), self.limit);
-        };
-        // It owns nothing now, which the compiler does not see.
-        mem::forget(self);
-        Ok(lease.with_token())
+    fn wait(self, remaining: impl FnOnce(Duration) -> Duration) -> Granted<K> {
+        let Self { unsent, sent, limit, max_waiters, queues } = self;
+        let Some(unsent) = unsent else { return Self::park(sent, limit) };
+        // It is `None`, which the compiler does not see.
+        mem::forget(sent);
+        match Self::start(unsent) {
+            Ok(held) => Ok(Lease::new(held).with_token()),
+            Err((tenure, tried)) => {
+                Self::wait_after(tenure, tried, limit.map(remaining), max_waiters, queues)
+            }
+        }
+    }
+
+    /// Blocks a thread whose first attempt has not completed its request.
+    #[inline(never)]
+    fn wait_after(
+        tenure: Tenure<K>,
+        tried: FirstTry,
+        limit: Option<Duration>,
+        max_waiters: MaxWaiters,
+        queues: bool,
+    ) -> Granted<K> {
+        // Only the in-process backend finds a key busy, and it composes no request.
+        if queues && matches!(tried, FirstTry::Busy) {
+            return Acquire::wait_after_busy(tenure, limit, max_waiters).map(Lease::with_token);
+        }
+        match Self::send(tenure, tried, limit, max_waiters, queues) {
+            ControlFlow::Break(lease) => Ok(lease.with_token()),
+            ControlFlow::Continue(sent) => Self::park(Some(sent), limit),
+        }
     }
 
     #[cold]
@@ -284,8 +296,15 @@ impl<K: Key, const IS_LOCK: bool> PendingPermit<K, IS_LOCK> {
 
     #[inline(always)]
     fn poll(&mut self, cx: &mut Context<'_>) -> Poll<Granted<K>> {
-        if let Some(lease) = self.begin(identity) {
-            return Poll::Ready(Ok(lease.with_token()));
+        if let Some(unsent) = self.unsent.take() {
+            let (tenure, tried) = match Self::start(unsent) {
+                Ok(held) => return Poll::Ready(Ok(Lease::new(held).with_token())),
+                Err(attempt) => attempt,
+            };
+            match Self::send(tenure, tried, self.limit, self.max_waiters, self.queues) {
+                ControlFlow::Break(lease) => return Poll::Ready(Ok(lease.with_token())),
+                ControlFlow::Continue(sent) => self.sent = Some(sent),
+            }
         }
         self.poll_sent(cx)
     }
