@@ -169,7 +169,7 @@ impl Block {
             let claimed =
                 self.lent[word].fetch_update(Ordering::Acquire, Ordering::Relaxed, set_lowest_free);
             if let Ok(former) = claimed {
-                // Relaxed, both: hints.
+                // Relaxed, both: they only guide later searches.
                 self.load.fetch_add(1, Ordering::Relaxed);
                 self.cursor.store(word as u64, Ordering::Relaxed);
                 return Some(word * RUNS_PER_WORD + former.trailing_ones() as usize);

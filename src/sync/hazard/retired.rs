@@ -15,7 +15,6 @@ pub(crate) trait Retired: Send {
 }
 
 /// A lock-free stack of retired memory. A reclaimer takes the whole stack, so there is no ABA.
-#[derive(Default)]
 pub(crate) struct RetiredList {
     head: AtomicPtr<Node>,
 }
@@ -23,6 +22,12 @@ pub(crate) struct RetiredList {
 struct Node {
     memory: Box<dyn Retired>,
     next: *mut Node,
+}
+
+impl Default for RetiredList {
+    fn default() -> Self {
+        Self { head: AtomicPtr::new(ptr::null_mut()) }
+    }
 }
 
 impl RetiredList {

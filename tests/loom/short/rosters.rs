@@ -69,3 +69,15 @@ fn a_new_roster_against_the_return_of_its_id() {
         outcomes.reach("listed");
     });
 }
+
+/// Either thread may take the other's roster from the retired list.
+#[test]
+fn two_rosters_are_retired_at_once() {
+    fence_hazard_pointers();
+    explore(2, &["freed"], |outcomes| {
+        let world = World::new();
+        let retire = |holder: Holder<u64>| move || holder.end();
+        outcomes.race_two(retire(large_holder(&world)), retire(large_holder(&world)));
+        outcomes.reach("freed");
+    });
+}
