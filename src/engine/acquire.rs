@@ -152,7 +152,7 @@ impl<K: Key, S: BuildHasher, C: Clock> Engine<K, S, C> {
             Err(miss) => miss,
         };
         if seen.count() >= CHURN_INSERTIONS_MAX && self.admission.is_evicting() {
-            shard.replace_page(page, &self.ctx(self.clock.now(), pinned), false);
+            shard.make_room(page, &self.ctx(self.clock.now(), pinned));
             return None;
         }
         let free = miss.free.filter(|_| !seen.is_frozen() && !miss.is_worn)?;

@@ -63,7 +63,7 @@ impl ValueId {
     }
 
     #[inline(always)]
-    fn decode(holder: HolderId) -> Option<Self> {
+    pub(crate) fn decode(holder: HolderId) -> Option<Self> {
         holder.get().checked_sub(Self::FIRST_HOLDER).map(|id| Self(id as u32))
     }
 

@@ -156,12 +156,9 @@ where
             match self.insert_into(page, hash, key, None, ctx) {
                 Insertion::Found(found) => return Ok(found),
                 Insertion::No(why) => return Err(why),
-                Insertion::Frozen | Insertion::OutOfRange | Insertion::Worn => {
-                    self.replace_page(page, ctx, false);
-                }
-                Insertion::PageFull if self.can_replace(page, ctx) => {
-                    self.replace_page(page, ctx, false);
-                }
+                Insertion::OutOfRange | Insertion::Worn => self.replace_page(page, ctx, false),
+                Insertion::Frozen => self.make_room(page, ctx),
+                Insertion::PageFull if self.can_replace(page, ctx) => self.make_room(page, ctx),
                 Insertion::PageFull => return Err(NoSlot::Crowded),
             }
         }

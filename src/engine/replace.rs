@@ -18,6 +18,7 @@ use crate::events::ended::{EndCause, EndEvent};
 use crate::store::cloning::cloning;
 use crate::store::hash::Hash;
 use crate::store::hash_range::HashRange;
+use crate::store::measures::Measure;
 use crate::store::memory::arena::{Blank, TickWindow};
 use crate::store::memory::grant_times;
 use crate::store::page::{Page, SLOTS, Successors};
@@ -31,12 +32,25 @@ const KEEP_MAX: usize = SLOTS * 3 / 4;
 /// at least one insertion per copied key.
 const KEEP_MAX_UNDER_CHURN: usize = SLOTS / 2;
 
+/// Which keys a replacement leaves behind.
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum Evict {
+    /// Those that the retention and the admission policy give up.
+    Stale,
+    /// Also overdue sessions, rather than split the page for them. That takes the sink's lock, so only inserters do it.
+    Overdue,
+    /// All that are not held.
+    Idle,
+}
+
 /// The decision which slots of a page are copied to its successors.
 struct ReplacementPlan<K> {
     /// One bit for each slot that is copied.
     keep: u64,
     /// The bits of `keep` whose keys are on probation.
     on_probation: u64,
+    /// The number of overdue sessions among them.
+    overdue: u64,
     /// The page is split if more slots than this are copied.
     keep_max: usize,
     /// The number of slots with a key that are left behind, dead ones included: their resources are evicted.
@@ -50,11 +64,13 @@ struct ReplacementPlan<K> {
 }
 
 impl<K: Clone> ReplacementPlan<K> {
-    /// Decides for each slot whether it is copied. With `force`, only resources that are in use are.
-    fn of<S>(page: &Page<K>, ctx: &Ctx<'_, K, S>, force: bool) -> Self {
+    /// Decides for each slot whether it is copied.
+    fn of<S>(page: &Page<K>, ctx: &Ctx<'_, K, S>, evict: Evict) -> Self {
+        let force = evict == Evict::Idle || ctx.limits.evicts_idle;
         let mut plan = Self {
             keep: 0,
             on_probation: 0,
+            overdue: 0,
             keep_max: KEEP_MAX,
             evicted: 0,
             expired: 0,
@@ -73,6 +89,10 @@ impl<K: Clone> ReplacementPlan<K> {
                 if word.is_on_probation() || ctx.limits.binds && !word.is_leased() {
                     plan.on_probation |= 1 << index;
                 } else if word.is_leased() && !word.is_far() {
+                    if evict == Evict::Overdue && is_overdue_session(word, time) {
+                        plan.on_probation |= 1 << index;
+                        plan.overdue += 1;
+                    }
                     let deadline = page.clock_tick_from(word.tick(), ctx.now);
                     let (first, last) = plan.deadlines.unwrap_or((deadline, deadline));
                     plan.deadlines = Some((first.min(deadline), last.max(deadline)));
@@ -100,21 +120,37 @@ impl<K: Clone> ReplacementPlan<K> {
     fn evict_on_probation(&mut self) {
         self.keep &= !self.on_probation;
         self.evicted += u64::from(self.on_probation.count_ones());
+        self.expired += self.overdue;
         self.keep_max = KEEP_MAX_UNDER_CHURN;
     }
 
     /// Adds the reports of the expired leases that are left behind. The page must be frozen, so that they are final.
     fn with_ends<S>(mut self, page: &Page<K>, ctx: &Ctx<'_, K, S>) -> Self {
         if self.expired > 0 && ctx.events.emits(EndCause::Expired) {
+            self.ended.reserve_exact(self.expired as usize);
             for (index, word) in page.slots().iter().map(Slot::word).enumerate() {
                 if word.is_leased() && !self.keeps(index) {
                     if let Some(ended) = ctx.report(page, index, word, EndCause::Expired) {
+                        if let (Some(sink), Some(holder)) = (ctx.events.sink(), ended.holder) {
+                            sink.prefetch(holder);
+                        }
                         self.ended.push(ended);
                     }
                 }
             }
         }
         self
+    }
+
+    /// Records how late each session that is left behind was ended.
+    fn measure_delays<S>(&self, page: &Page<K>, ctx: &Ctx<'_, K, S>) {
+        let time = page.time(ctx.now);
+        for index in 0..SLOTS {
+            let word = page.slot(index).word();
+            if word.has_value() && !self.keeps(index) {
+                ctx.stripes.measure(Measure::ExpirationDelay, || time - word.tick());
+            }
+        }
     }
 }
 
@@ -135,6 +171,25 @@ fn is_kept(word: Word, time: u64, retention: u64, force: bool) -> bool {
 /// first waiter and not by being left behind. A vacant resource has no waiters (invariant P14).
 fn may_have_waiters(word: Word) -> bool {
     word.is_waited() && word.is_leased()
+}
+
+/// Returns whether a session has expired, and ending it takes no hand-over.
+#[inline]
+fn is_overdue_session(word: Word, time: u64) -> bool {
+    word.is_bound() && word.is_reclaimable(time) && !word.is_waited()
+}
+
+/// Returns for how many ticks the most overdue lease of a page has been waiting for the sweeper.
+fn sweeper_lag<K>(page: &Page<K>, now: u64) -> u64 {
+    let time = page.time(now);
+    let mut earliest = time;
+    for slot in page.slots() {
+        let word = slot.word();
+        if word.is_reclaimable(earliest) {
+            earliest = word.tick();
+        }
+    }
+    time - earliest
 }
 
 /// The successors before they are published. Dropped, it gives the pages back.
@@ -164,12 +219,13 @@ where
 {
     /// Returns whether the replacement of a full page makes room: a slot is left behind, or the page can be split.
     pub(crate) fn can_replace<S>(&self, page: &Page<K>, ctx: &Ctx<'_, K, S>) -> bool {
-        page.hash_range().depth < self.depth_limit() || self.plan(page, ctx, false).kept() < SLOTS
+        page.hash_range().depth < self.depth_limit()
+            || self.plan(page, ctx, Evict::Stale).kept() < SLOTS
     }
 
     /// Decides which slots are copied, by the retention and then by the admission policy.
-    fn plan<S>(&self, page: &Page<K>, ctx: &Ctx<'_, K, S>, force: bool) -> ReplacementPlan<K> {
-        let mut plan = ReplacementPlan::of(page, ctx, force || ctx.limits.evicts_idle);
+    fn plan<S>(&self, page: &Page<K>, ctx: &Ctx<'_, K, S>, evict: Evict) -> ReplacementPlan<K> {
+        let mut plan = ReplacementPlan::of(page, ctx, evict);
         if plan.needs_split() && plan.on_probation != 0 && !ctx.admission.admits(self.page_count())
         {
             plan.evict_on_probation();
@@ -187,11 +243,28 @@ where
         ctx: &Ctx<'_, K, S>,
         force: bool,
     ) {
-        // 1. Freeze the page.
+        self.replace(page, ctx, if force { Evict::Idle } else { Evict::Stale });
+    }
+
+    /// Replaces a page for a thread that inserts a key. Any number of threads insert, and only one sweeps. So the
+    /// inserter ends the page's overdue sessions itself, or yields to a sweeper that is behind with its reports.
+    #[cold]
+    #[inline(never)]
+    pub(crate) fn make_room<S: BuildHasher>(&self, page: &Page<K>, ctx: &Ctx<'_, K, S>) {
+        self.replace(page, ctx, Evict::Overdue);
+        if ctx.events.has_backpressure() {
+            ctx.events.yield_to_sweeper(sweeper_lag(page, ctx.now));
+        }
+    }
+
+    #[inline(never)]
+    fn replace<S: BuildHasher>(&self, page: &Page<K>, ctx: &Ctx<'_, K, S>, evict: Evict) {
+        // 1. Freeze the page. A CAS waits for its cache line, so all of them are requested first.
+        page.prefetch();
         page.freeze();
         // 2. and 3., unless another thread has published successors already.
         let won =
-            page.successors(ctx.pinned).is_none() && self.publish_replacement(page, ctx, force);
+            page.successors(ctx.pinned).is_none() && self.publish_replacement(page, ctx, evict);
         // 4. Every replacer moves the entries, as the winner may be suspended.
         self.directory.advance(page.hash_range(), &self.due_pages, ctx.pinned);
         if won {
@@ -206,14 +279,24 @@ where
         &self,
         page: &Page<K>,
         ctx: &Ctx<'_, K, S>,
-        force: bool,
+        evict: Evict,
     ) -> bool {
         // 2. Build the successors privately.
-        let plan = self.plan(page, ctx, force).with_ends(page, ctx);
+        let mut plan = self.plan(page, ctx, evict).with_ends(page, ctx);
         let draft = self.build_draft(page, &plan, ctx);
         // 3. Publish them. This exchange chooses which resources are left behind, so only its winner counts and
         //    reports.
-        if page.publish_successors(Box::new(draft.successors())).is_err() {
+        let mut has_won = false;
+        let mut publish = || {
+            has_won = page.publish_successors(Box::new(draft.successors())).is_ok();
+            has_won
+        };
+        let mut must_wake = false;
+        match ctx.events.sink().filter(|_| plan.expired > 0) {
+            Some(sink) => must_wake = sink.stage_all_if(&mut plan.ended, &mut publish),
+            None => _ = publish(),
+        }
+        if !has_won {
             return false;
         }
         if draft.high.is_some() {
@@ -223,8 +306,14 @@ where
         ctx.capacity.release(plan.evicted);
         ctx.stripes.add(Counter::Eviction, plan.evicted);
         ctx.stripes.add(Counter::Expiration, plan.expired);
+        if plan.expired > 0 && ctx.limits.binds {
+            plan.measure_delays(page, ctx);
+        }
+        if must_wake {
+            ctx.events.publish_staged(ctx.pinned);
+        }
         for ended in plan.ended {
-            ctx.events.emit(ended, ctx.now, ctx.pinned);
+            ctx.events.emit_without_yield(ended, ctx.now, ctx.pinned);
         }
         true
     }

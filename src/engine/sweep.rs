@@ -86,7 +86,7 @@ impl<K: Key, S: BuildHasher, C: Clock> Engine<K, S, C> {
         }
         self.time.timers.fire(now);
         let mut swept = Swept::default();
-        self.deliver_queued(budget.saturating_mul(REPORTS_PER_PAGE), &mut swept);
+        self.deliver_queued(state, budget.saturating_mul(REPORTS_PER_PAGE), &mut swept);
         // 2. Schedule the due pages.
         self.take_due_pages(state, now, &mut swept);
         // 3. Visit them.
@@ -94,6 +94,10 @@ impl<K: Key, S: BuildHasher, C: Clock> Engine<K, S, C> {
         // 4. The visits may have replaced pages, and listeners may have acquired leases: these pages count for the next
         //    tick.
         self.take_due_pages(state, now, &mut swept);
+        //    Readers are woken once per sweep, also for the sessions that inserters have ended ahead of these visits.
+        if self.events.has_sink() {
+            self.events.publish_staged(&self.pin());
+        }
         let timer = Some(self.time.timers.next()).filter(|tick| *tick < u64::MAX);
         let next = state.schedules(now).next_due().into_iter().chain(timer).min();
         swept.more = next.is_some_and(|next| next <= now) || self.events.queued() > 0;
@@ -198,13 +202,17 @@ impl<K: Key, S: BuildHasher, C: Clock> Engine<K, S, C> {
             self.visit_scheduled(state, index, &self.ctx(visited_at, &pinned), swept);
             pinned.unprotect_all();
         }
-        self.events.publish_staged(&pinned);
+        if let Some(sink) = self.events.sink() {
+            sink.enqueue();
+        }
         drop(pinned);
+        let reports = state.ended.len();
         swept.panics += self.events.deliver_swept(&mut state.ended, &self.stripes);
+        self.events.record_progress(&mut state.progress, reports);
         len > 0
     }
 
-    /// Prefetches what the visits read first: the entries of the directory, then the slots that they lead to.
+    /// Prefetches what the visits read first: the entries of the directory, the slots that they lead to, and their values.
     fn prefetch(&self, schedules: &mut Schedule, batch: &[u32]) {
         let entry = |range: HashRange| self.shards[range.shard].directory.entry_ptr(range.prefix);
         for &index in batch {
@@ -219,6 +227,16 @@ impl<K: Key, S: BuildHasher, C: Clock> Engine<K, S, C> {
                 schedule.next_expirations.first(),
                 self.events.is_timed(),
             );
+        }
+        let Some(sink) = self.events.sink().filter(|_| batch.len() > 1) else { return };
+        for &index in batch {
+            let schedule = schedules.get(index);
+            let HashRange { shard, prefix, .. } = schedule.range;
+            let Some(slot) = schedule.next_expirations.first() else { continue };
+            let slot = self.shards[shard].directory.peek_page(prefix).slot(slot);
+            if let Some(holder) = slot.holder_of(slot.word().stamp()) {
+                sink.prefetch(holder);
+            }
         }
     }
 
@@ -347,9 +365,10 @@ impl<K: Key, S: BuildHasher, C: Clock> Engine<K, S, C> {
     }
 
     /// Passes reports of ends that other threads brought about to the listener.
-    fn deliver_queued(&self, at_most: usize, swept: &mut Swept) {
+    fn deliver_queued(&self, state: &mut SweepState<K>, at_most: usize, swept: &mut Swept) {
         for _ in 0..at_most {
             let Some(delivered) = self.events.deliver_queued() else { break };
+            self.events.record_progress(&mut state.progress, 1);
             swept.delivered += 1;
             swept.panics += u64::from(!delivered);
         }

@@ -6,11 +6,14 @@
 use core::cmp::Reverse;
 use core::ptr::{self, NonNull};
 use core::task::Waker;
+use core::time::Duration;
 
 use crate::clock::TickRate;
+use crate::events::backpressure::{self, Backpressure, Pressure, Progress};
 use crate::events::calling::{self, Calling};
 use crate::events::ended::{Causes, EndCause, EndEvent};
 use crate::events::subscription::{Closed, Mailbox, SubscribeError, Subscription};
+use crate::id::HolderId;
 use crate::store::stripes::Stripes;
 use crate::sync::atomic::{AtomicPtr, AtomicU64, Ordering, fence};
 use crate::sync::panics::catch;
@@ -28,6 +31,16 @@ type Callback<K> = dyn Fn(&EndEvent<K>) + Send + Sync;
 pub(crate) trait Sink<K>: Send + Sync {
     /// Takes a report right after the CAS that ended its lease.
     fn stage(&self, ended: EndEvent<K>);
+
+    /// Runs `end`, the CAS that ends several leases. If that succeeds, it takes the reports that have a value, and no
+    /// [`publish`](Self::publish) comes in between. Returns whether so many reports wait that the caller must publish.
+    fn stage_all_if(&self, ended: &mut Vec<EndEvent<K>>, end: &mut dyn FnMut() -> bool) -> bool;
+
+    /// Prefetches what staging the lease of this holder will touch. Any holder is allowed.
+    fn prefetch(&self, holder: HolderId);
+
+    /// Puts the staged reports in order, ahead of all later ones. It wakes nobody.
+    fn enqueue(&self);
 
     /// Passes on the staged reports, and returns their readers for the caller to wake.
     fn publish(&self) -> Vec<Waker>;
@@ -141,6 +154,8 @@ pub(crate) struct Hub<K> {
     delivery: OnceLock<Delivery<K>>,
     /// Reports for the listener, which the next sweep delivers.
     queue: SegQueue<EndEvent<K>>,
+    /// Slows the threads that outrun the sweeper. `None` if the program has chosen manual or infrequent sweeps.
+    backpressure: Option<Backpressure>,
     /// The mailboxes of the subscriptions. The list is replaced as a whole. Readers protect it with a hazard pointer.
     mailboxes: AtomicPtr<MailboxesCell<K>>,
     /// Locked while the list is replaced, and while reports are switched on or off. It has the old lists that were
@@ -159,11 +174,14 @@ impl<K> Hub<K> {
         listener: Option<Listener<K>>,
         rate: TickRate,
         alarm: Arc<Alarm>,
+        sweep_interval: Option<Duration>,
     ) -> Self {
         let timed = if is_timed { TIMED } else { 0 };
         let reported = if listener.is_some() { selected.bits() | COMPLETE } else { 0 };
+        let is_prompt = sweep_interval.is_some_and(|interval| interval <= backpressure::LAG_STEP);
         Self {
             selected,
+            backpressure: is_prompt.then(Backpressure::new),
             reported: AtomicU64::new(reported | timed),
             switching: Lock::new(Vec::new()),
             delivery: listener.as_ref().map_or_else(OnceLock::new, |it| (it.delivery)().into()),
@@ -187,6 +205,8 @@ impl<K> Hub<K> {
         self.delivery = Delivery { emit, swept: |_, _, _| 0, queued: |_| None }.into();
         self.reported = AtomicU64::new(Causes::of(EndCause::Expired).bits());
         self.sink = Some(sink);
+        // Inserters end the overdue leases of such a table themselves.
+        self.backpressure = None;
     }
 
     pub(crate) fn sink(&self) -> Option<&dyn Sink<K>> {
@@ -262,10 +282,38 @@ impl<K> Hub<K> {
     }
 
     /// Reports the end of a lease: to the subscriptions now, and to the listener at the next sweep. Readers that wait
-    /// are woken when the pin is over.
+    /// are woken when the pin is over. The caller may yield if the listener is behind.
     #[cold]
     pub(crate) fn emit(&self, ended: EndEvent<K>, now: u64, pinned: &Pinned) {
+        self.emit_without_yield(ended, now, pinned);
+        if self.listener.is_some() && backpressure::completes_batch() {
+            self.yield_to_sweeper(0);
+        }
+    }
+
+    pub(crate) fn emit_without_yield(&self, ended: EndEvent<K>, now: u64, pinned: &Pinned) {
         (self.delivery().emit)(self, ended, now, pinned);
+    }
+
+    /// Returns whether threads yield to a sweeper that is late with its expiries.
+    pub(crate) fn has_backpressure(&self) -> bool {
+        self.backpressure.is_some() && self.emits(EndCause::Expired)
+    }
+
+    /// Yields if the listener's queue is long, or the caller has found the sweeper far behind, by `lag` ticks.
+    #[inline(never)]
+    pub(crate) fn yield_to_sweeper(&self, lag: u64) {
+        if let Some(backpressure) = &self.backpressure {
+            let lag = Pressure::of_lag(self.rate.duration_floor(lag));
+            backpressure.pause(lag.max(Pressure::of_backlog(self.queue.len())));
+        }
+    }
+
+    /// Counts events that a sweep has delivered, which shows that it is not stuck.
+    pub(crate) fn record_progress(&self, progress: &mut Progress, events: usize) {
+        if let Some(backpressure) = &self.backpressure {
+            progress.record(events as u32, backpressure);
+        }
     }
 
     fn delivery(&self) -> &Delivery<K> {

@@ -4,6 +4,7 @@
 //! the thread that ended the lease: the sweeper's, that of its holder, that of the next one, or one that revoked the
 //! lease.
 
+pub(crate) mod backpressure;
 pub(crate) mod calling;
 pub(crate) mod ended;
 pub(crate) mod hub;

@@ -1,5 +1,6 @@
 //! What the sweeper keeps from one sweep to the next.
 
+use crate::events::backpressure::Progress;
 use crate::events::ended::EndEvent;
 use crate::expiry::schedule::Schedule;
 use crate::sync::hazard::Protected;
@@ -10,6 +11,7 @@ pub(crate) struct SweepState<K> {
     pub(crate) schedules: Option<Schedule>,
     /// The leases that this sweep has ended and not yet reported.
     pub(crate) ended: Vec<EndEvent<K>>,
+    pub(crate) progress: Progress,
     /// When the table is closed: the shard and the prefix of the first hash that may still have a lease.
     pub(crate) over_before: (usize, u64),
     /// The pins that may still report an end; `None` until the last lease has ended.
@@ -18,7 +20,13 @@ pub(crate) struct SweepState<K> {
 
 impl<K> SweepState<K> {
     pub(crate) fn new() -> Self {
-        Self { schedules: None, ended: Vec::new(), over_before: (0, 0), reporting: None }
+        Self {
+            schedules: None,
+            ended: Vec::new(),
+            progress: Progress::default(),
+            over_before: (0, 0),
+            reporting: None,
+        }
     }
 
     pub(crate) fn schedules(&mut self, now: u64) -> &mut Schedule {

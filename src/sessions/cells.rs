@@ -11,6 +11,7 @@ use crossbeam_utils::CachePadded;
 
 use super::state::CellState;
 use crate::engine::bound::ValueId;
+use crate::mem::prefetch::prefetch_for_write;
 use crate::sync::atomic::{AtomicPtr, AtomicU64, Ordering};
 use crate::sync::lanes::Lanes;
 
@@ -108,6 +109,18 @@ impl Cells {
         }
     }
 
+    /// Prefetches a cell for a write. Any id is allowed.
+    #[inline]
+    pub(super) fn prefetch(&self, id: ValueId) {
+        let (chunk, index) = locate(id);
+        let Some(start) = self.chunks.get(chunk).filter(|_| !cfg!(leasehold_loom)) else { return };
+        // Relaxed: the cell is not accessed.
+        let cell =
+            start.load(Ordering::Relaxed).wrapping_add(index.wrapping_mul(self.layout.size()));
+        prefetch_for_write(cell);
+        prefetch_for_write(cell.wrapping_add(self.layout.size() - 1));
+    }
+
     /// Takes a free cell: from the calling thread's list, or else from another one.
     ///
     /// Other lists keep one run of cells. Otherwise threads that open and close sessions in turn would pass a few cells
@@ -136,6 +149,10 @@ impl Cells {
             let next = head.popped(unsafe { self.get(id).as_ref() }.link());
             // Relaxed, both: the load has acquired the cell, and a CAS continues the releases of the cells below.
             if list.compare_exchange(head.0, next.0, Ordering::Relaxed, Ordering::Relaxed).is_ok() {
+                // A long list has the cells of expired sessions, which another core has freed.
+                if next.length() == Head::LENGTH_MAX {
+                    self.prefetch(next.top());
+                }
                 return Some(id);
             }
             Lanes::SessionCells.leave(self.free.len());

@@ -150,6 +150,7 @@ impl<K, V> Drop for Expiries<K, V> {
         mail.readers -= 1;
         let _waker = mail.wakers.leave(&mut self.waker);
         let unread = mail.take_unread();
+        self.outbox.update_pressure(&mail);
         drop(mail);
         self.outbox.discard(unread);
     }

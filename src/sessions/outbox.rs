@@ -2,31 +2,42 @@
 //!
 //! 1. The thread that ends the lease *stages* the expiry right after its CAS. That frees the session's room and wakes the
 //!    threads that wait for its value. If a closure has the value, the expiry is *held back* until that returns.
-//! 2. It then *publishes* what is staged, in the order of the deadlines. The sweeper does so after a batch of pages.
+//! 2. It then *publishes* what is staged, in the order of the deadlines. The sweeper does so once per sweep. An inserter
+//!    that has ended a page's overdue sessions leaves it to the sweep that is due for them, unless many are waiting.
 //! 3. A receiver takes the value out of its cell. Without a receiver, a [background thread](destructors) drops it: the
 //!    thread that found the expiry is often the shared sweeper, and must not run a destructor that may block.
+//!
+//! While the queue is long, inserters [yield](backpressure) to the threads of step 3.
 
 use core::mem;
 use core::task::Waker;
 use std::collections::VecDeque;
+
+use crossbeam_utils::CachePadded;
 
 use super::token::{Issuer, SessionToken};
 use super::values::Values;
 use crate::collections::sort::{rank_of, sort_by_rank};
 use crate::engine::bound::ValueId;
 use crate::engine::bound::room::Room;
+use crate::events::backpressure::{self, Backpressure, Pressure, Progress};
 use crate::events::ended::EndEvent;
 use crate::events::hub::Sink;
-use crate::id::Token;
+use crate::id::{HolderId, Token};
 use crate::sync::Lock;
 use crate::sync::panics::catch;
 use crate::sync::std_arc::Arc;
+use crate::sync::std_atomic::{AtomicU8, Ordering};
 use crate::sync::wake::wake_all;
 use crate::sync::waker_set::Wakers;
 use crate::threads::destructors::{self, Backlog, Turn};
 
 /// An empty queue keeps room for this many sessions.
 const KEPT_CAPACITY: usize = 1024;
+/// Inserters publish once per this many expiries. A wake-up costs as much as dozens of them.
+const UNPUBLISHED_MAX: usize = 1024;
+/// How far ahead in the queue a value is prefetched.
+const PREFETCH_DISTANCE: usize = 8;
 /// The number of destructors of one `Sessions` that may run at once. Each that blocks takes a thread.
 const DESTRUCTORS_MAX: usize = 65;
 
@@ -51,7 +62,11 @@ pub(super) struct Letter<K> {
 
 pub(super) struct Outbox<K, V> {
     pub(super) values: Values<V>,
-    pub(super) mail: Lock<Mail<K>>,
+    /// Padded, as every expiry writes it, and every call reads `values`.
+    pub(super) mail: CachePadded<Lock<Mail<K>>>,
+    /// The [`Pressure`] of the queue. It is stored under the lock.
+    pressure: AtomicU8,
+    backpressure: CachePadded<Backpressure>,
     issuer: Issuer,
 }
 
@@ -60,6 +75,9 @@ pub(super) struct Mail<K> {
     /// Each with a rank that sorts the earliest deadline first.
     staged: Vec<(u64, Letter<K>)>,
     queue: VecDeque<Letter<K>>,
+    /// The number of letters that were queued since the last wake-up.
+    unpublished: usize,
+    progress: Progress,
     pub(super) wakers: Wakers,
     pub(super) readers: usize,
     /// Whether the stream has ended. Nothing is published after that.
@@ -73,18 +91,11 @@ impl<K> Mail<K> {
         !self.queue.is_empty()
     }
 
-    fn pop(&mut self) -> Option<Letter<K>> {
-        let next = self.queue.pop_front();
-        if self.queue.is_empty() {
-            self.queue.shrink_to(KEPT_CAPACITY);
-        }
-        next
-    }
-
     fn queue_staged(&mut self) {
         if !self.staged.is_sorted_by_key(|(rank, _)| *rank) {
             sort_by_rank(&mut self.staged, |(rank, _)| *rank);
         }
+        self.unpublished += self.staged.len();
         self.queue.extend(self.staged.drain(..).map(|(_, letter)| letter));
     }
 
@@ -104,18 +115,59 @@ impl<K, V> Outbox<K, V> {
             held_back: Vec::new(),
             staged: Vec::new(),
             queue: VecDeque::new(),
+            unpublished: 0,
+            progress: Progress::default(),
             wakers: Wakers::default(),
             readers: 0,
             is_closed: false,
             destructors: 0,
         };
-        Arc::new(Self { values, mail: Lock::new(mail), issuer })
+        Arc::new(Self {
+            values,
+            mail: Lock::new(mail).into(),
+            pressure: AtomicU8::new(Pressure::NONE.0),
+            backpressure: Backpressure::new().into(),
+            issuer,
+        })
+    }
+
+    /// Lets an inserter yield if the receivers or the destructors are behind.
+    #[inline(always)]
+    pub(super) fn yield_if_behind(&self) {
+        // Relaxed: a hint.
+        let pressure = Pressure(self.pressure.load(Ordering::Relaxed));
+        if pressure > Pressure::NONE && backpressure::completes_batch() {
+            self.backpressure.pause(pressure);
+        }
+    }
+
+    pub(super) fn update_pressure(&self, mail: &Mail<K>) {
+        let Pressure(pressure) = Pressure::of_backlog(mail.queue.len());
+        // Relaxed: the lock orders the stores.
+        if self.pressure.load(Ordering::Relaxed) != pressure {
+            // Relaxed: a hint.
+            self.pressure.store(pressure, Ordering::Relaxed);
+        }
+    }
+
+    fn pop(&self, mail: &mut Mail<K>) -> Option<Letter<K>> {
+        let next = mail.queue.pop_front();
+        if let Some(ahead) = mail.queue.get(PREFETCH_DISTANCE) {
+            self.values.prefetch(ahead.value);
+        } else if mail.queue.is_empty() {
+            mail.queue.shrink_to(KEPT_CAPACITY);
+        }
+        self.update_pressure(mail);
+        next
     }
 
     /// Returns the next expiry that is published.
     pub(super) fn receive(&self) -> Option<Expired<K, V>> {
         loop {
-            let Letter { key, token, value } = self.mail.lock().pop()?;
+            let mut mail = self.mail.lock();
+            let Letter { key, token, value } = self.pop(&mut mail)?;
+            mail.progress.record(1, &self.backpressure);
+            drop(mail);
             // SAFETY: a published letter owns its cell. That is empty if an `upsert` left nothing.
             if let Some(value) = unsafe { self.values.free(value) } {
                 let token = SessionToken { issuer: self.issuer, fence: token };
@@ -162,6 +214,8 @@ impl<K: Send + 'static, V: Send + 'static> Outbox<K, V> {
     fn publish(self: &Arc<Self>) -> Vec<Waker> {
         let mut mail = self.mail.lock();
         mail.queue_staged();
+        mail.unpublished = 0;
+        self.update_pressure(&mail);
         if !mail.has_next() {
             return Vec::new();
         }
@@ -173,6 +227,7 @@ impl<K: Send + 'static, V: Send + 'static> Outbox<K, V> {
             destructors::schedule(self.clone());
         } else {
             let unread = mail.take_unread();
+            self.update_pressure(&mail);
             drop(mail);
             self.discard(unread);
         }
@@ -196,7 +251,7 @@ impl<K: Send + 'static, V: Send + 'static> Backlog for Outbox<K, V> {
         let mut is_scheduled = false;
         let mut mail = self.mail.lock();
         while mail.needs_destructor() && !turn.is_over() {
-            let letter = mail.pop();
+            let letter = self.pop(&mut mail);
             mail.destructors += 1;
             let has_more = mail.needs_destructor();
             drop(mail);
@@ -207,6 +262,7 @@ impl<K: Send + 'static, V: Send + 'static> Backlog for Outbox<K, V> {
             self.discard(letter);
             mail = self.mail.lock();
             mail.destructors -= 1;
+            mail.progress.record_destructor(&self.backpressure);
         }
         // Other turns may have ended because too many destructors were running.
         let has_more = mail.needs_destructor();
@@ -223,32 +279,63 @@ pub(super) struct TableSink<K: Send + 'static, V: Send + 'static> {
     pub(super) room: Arc<Room>,
 }
 
-impl<K: Send + 'static, V: Send + 'static> Sink<K> for TableSink<K, V> {
-    fn stage(&self, ended: EndEvent<K>) {
-        let Some(id) = ValueId::of(&ended) else {
-            // The lease only reserved its key, and its inserter still has the value.
-            catch(|| drop(ended));
-            return;
-        };
+impl<K: Send + 'static, V: Send + 'static> TableSink<K, V> {
+    /// Frees a session's room, ends its cell, and files its letter. Returns the report if it has no value to pass on: the
+    /// caller drops it when the lock is free.
+    #[inline]
+    fn file(&self, mail: &mut Mail<K>, ended: EndEvent<K>) -> Option<EndEvent<K>> {
+        // Without an id, the lease only reserved its key, and its inserter still has the value.
+        let Some(id) = ValueId::of(&ended) else { return Some(ended) };
         self.room.release();
-        let letter = Letter { key: ended.key, token: ended.token, value: id };
         let values = &self.outbox.values;
         // Under the lock, so that a borrower that finds the cell ended finds the letter.
-        let mut mail = self.outbox.mail.lock();
         // SAFETY: the table has only ids of these values.
         let before = unsafe { values.cell(id) }.state().end();
+        if !before.is_idle() && !before.is_borrowed() {
+            // The last `Sessions` has seized the value.
+            return Some(EndEvent { holder: None, ..ended });
+        }
+        let letter = Letter { key: ended.key, token: ended.token, value: id };
         if before.is_idle() {
             mail.staged.push((u64::MAX - rank_of(ended.late), letter));
-        } else if before.is_borrowed() {
-            mail.held_back.push(letter);
         } else {
-            // The last `Sessions` has seized the value.
-            drop(mail);
-            catch(|| drop(letter));
-            return;
+            mail.held_back.push(letter);
         }
-        drop(mail);
         values.waiters().wake(id, before);
+        None
+    }
+}
+
+impl<K: Send + 'static, V: Send + 'static> Sink<K> for TableSink<K, V> {
+    fn stage(&self, ended: EndEvent<K>) {
+        let unfiled = self.file(&mut self.outbox.mail.lock(), ended);
+        catch(|| drop(unfiled));
+    }
+
+    fn stage_all_if(&self, ended: &mut Vec<EndEvent<K>>, end: &mut dyn FnMut() -> bool) -> bool {
+        // The count is too high from the CAS until the last letter is filed. No insert may report `Full` by it.
+        let _change = self.room.change();
+        let mut mail = self.outbox.mail.lock();
+        if !end() {
+            return false;
+        }
+        for report in mem::take(ended) {
+            if let Some(unfiled) = self.file(&mut mail, report) {
+                ended.push(unfiled);
+            }
+        }
+        mail.queue_staged();
+        mail.unpublished >= UNPUBLISHED_MAX
+    }
+
+    fn prefetch(&self, holder: HolderId) {
+        if let Some(id) = ValueId::decode(holder) {
+            self.outbox.values.prefetch(id);
+        }
+    }
+
+    fn enqueue(&self) {
+        self.outbox.mail.lock().queue_staged();
     }
 
     fn publish(&self) -> Vec<Waker> {

@@ -112,6 +112,12 @@ impl<V> Values<V> {
         Cell { id, start: unsafe { self.cells.get(id) }, values: PhantomData }
     }
 
+    /// Prefetches a cell for a write. Any id is allowed.
+    #[inline]
+    pub(super) fn prefetch(&self, id: ValueId) {
+        self.cells.prefetch(id);
+    }
+
     /// Returns an empty cell, which the caller owns.
     #[inline]
     pub(super) fn allocate(&self) -> Cell<'_, V> {

@@ -104,6 +104,14 @@ impl<K> Directory<K> {
         unsafe { &*page }
     }
 
+    /// Like [`peek`](Self::peek), without a prefetch.
+    pub(crate) fn peek_page(&self, below_shard: u64) -> &Page<K> {
+        // Acquire: as in `peek`.
+        let page = unmarked(self.find(below_shard).load(Ordering::Acquire));
+        // SAFETY: entries are never null, and pages live as long as the table.
+        unsafe { &*page }
+    }
+
     /// Returns the address of a hash's entry, for a prefetch.
     pub(crate) fn entry_ptr(&self, below_shard: u64) -> *const AtomicPtr<Page<K>> {
         self.find(below_shard)

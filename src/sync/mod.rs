@@ -53,7 +53,9 @@ pub(crate) mod atomic {
 
 /// Atomics that models do not see: counters on which no decision depends, and clocks.
 pub(crate) mod std_atomic {
-    pub(crate) use core::sync::atomic::{AtomicBool, AtomicU16, AtomicU64, Ordering};
+    pub(crate) use core::sync::atomic::{
+        AtomicBool, AtomicU8, AtomicU16, AtomicU32, AtomicU64, AtomicUsize, Ordering,
+    };
 }
 pub(crate) mod std_arc {
     pub(crate) use std::sync::{Arc, Weak};

@@ -152,6 +152,11 @@ impl SweeperThread {
         self.sweeper.as_ref().unwrap_or(&Sweeper::new()).interval
     }
 
+    /// Returns the minimum time between two sweeps, or `None` if the table is swept by hand.
+    pub(crate) fn background_interval(&self) -> Option<Duration> {
+        self.sweeper.as_ref().map(|sweeper| sweeper.interval)
+    }
+
     /// Returns how many pages one sweep visits at most.
     pub(crate) fn budget(&self) -> usize {
         self.sweeper.as_ref().map_or(1, |sweeper| sweeper.budget)

@@ -1,0 +1,197 @@
+//! Backpressure without blocking: threads that cause events faster than one consumer takes them yield their CPU.
+//!
+//! Any number of threads can end leases, but a listener or a receiver is one thread. With a fair share of the CPUs it
+//! falls behind, and its queue grows without a bound. Blocking the producers would let a stuck consumer stop them. So:
+//!
+//! - The [`Pressure`] rises with the backlog. Under pressure a producer yields once per [`BATCH`] events, which lets a
+//!   preempted consumer run.
+//! - With idle cores a yield returns at once. So the producer repeats it until its batch has taken a minimum time, which
+//!   doubles with each step of pressure. The backlog settles where the two rates meet.
+//! - Each yield spends a *credit*, and only the consumer's [`Progress`] restores them. So a stuck or slow consumer costs
+//!   all producers together [`CREDITS`] yields, once.
+//!
+//! All state here is a hint: a lost update changes only how often a thread yields. Models do not see it.
+
+use core::cell::Cell;
+use core::time::Duration;
+use std::time::Instant;
+
+use crate::sync::std_atomic::{AtomicU32, AtomicUsize, Ordering};
+use crate::sync::thread;
+
+/// Models have no time, and WebAssembly may have no clock.
+const IS_ENABLED: bool = !cfg!(any(leasehold_loom, leasehold_shuttle, target_family = "wasm"));
+
+/// The queued events that make one step of pressure.
+const BACKLOG_STEP: usize = 8192;
+/// The lag of the sweeper that makes one step of pressure.
+pub(crate) const LAG_STEP: Duration = Duration::from_millis(10);
+/// The number of events between two pauses of a producer.
+const BATCH: u32 = 16;
+/// The minimum time of a batch at the highest pressure. A producer that takes longer anyway never yields.
+const BATCH_TIME_MAX: Duration = Duration::from_micros(1 << Pressure::MAX.0);
+/// The yields that producers make without seeing progress. They take a millisecond or two on an idle core.
+const CREDITS: u32 = 4096;
+/// For how long a producer yields without seeing progress. On a busy core each yield can take a time slice.
+const PATIENCE: Duration = Duration::from_millis(100);
+
+/// How far a consumer is behind.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub(crate) struct Pressure(pub(crate) u8);
+
+impl Pressure {
+    pub(crate) const NONE: Self = Self(0);
+    const MAX: Self = Self(11);
+
+    #[inline]
+    pub(crate) fn of_backlog(events: usize) -> Self {
+        Self((events / BACKLOG_STEP).min(Self::MAX.0.into()) as u8)
+    }
+
+    pub(crate) fn of_lag(lag: Duration) -> Self {
+        Self((lag.as_millis() / LAG_STEP.as_millis()).min(Self::MAX.0.into()) as u8)
+    }
+
+    fn batch_time(self) -> Duration {
+        Duration::from_micros(1 << self.0)
+    }
+}
+
+/// What a producer remembers of its last pause.
+#[derive(Clone, Copy)]
+struct Producer {
+    resumed_at: Instant,
+    /// The consumer's [`Backpressure::refills`] at that time.
+    refills: u32,
+    /// For how long it has yielded since that number changed.
+    yielded: Duration,
+}
+
+std::thread_local! {
+    static EVENTS: Cell<u32> = const { Cell::new(0) };
+    static PRODUCER: Cell<Option<Producer>> = const { Cell::new(None) };
+}
+
+/// Counts an event of the calling thread, and returns whether it completes a batch.
+#[inline]
+pub(crate) fn completes_batch() -> bool {
+    EVENTS.try_with(|events| events.replace((events.get() + 1) % BATCH) == 0).unwrap_or(false)
+}
+
+/// Returns a number that no other living thread has.
+fn this_thread() -> usize {
+    EVENTS.try_with(|events| events.as_ptr().addr()).unwrap_or(0)
+}
+
+/// What one consumer shares with its producers.
+pub(crate) struct Backpressure {
+    credits: AtomicU32,
+    /// How often the credits were restored.
+    refills: AtomicU32,
+    /// The thread that consumed last. It may be a producer too, and gains nothing by yielding to itself.
+    consumer: AtomicUsize,
+}
+
+impl Backpressure {
+    pub(crate) fn new() -> Self {
+        Self { credits: CREDITS.into(), refills: 0.into(), consumer: usize::MAX.into() }
+    }
+
+    /// Yields as the pressure demands, after a batch of events.
+    pub(crate) fn pause(&self, pressure: Pressure) {
+        if IS_ENABLED && pressure > Pressure::NONE {
+            self.pause_with(pressure, &Instant::now, &thread::yield_now);
+        }
+    }
+
+    #[cold]
+    fn pause_with(&self, pressure: Pressure, now: &dyn Fn() -> Instant, yield_now: &dyn Fn()) {
+        // Relaxed, all: hints.
+        let credits = self.credits.load(Ordering::Relaxed);
+        let consumer = self.consumer.load(Ordering::Relaxed);
+        let refills = self.refills.load(Ordering::Relaxed);
+        if credits == 0 || consumer == this_thread() {
+            return;
+        }
+        let Ok(last) = PRODUCER.try_with(Cell::get) else { return };
+        let began = now();
+        let mut next = Producer { resumed_at: began, refills, yielded: Duration::ZERO };
+        // A thread with few events has not caused the backlog.
+        if let Some(last) = last.filter(|last| began < last.resumed_at + BATCH_TIME_MAX) {
+            if last.refills == refills {
+                next.yielded = last.yielded;
+            }
+            if next.yielded >= PATIENCE {
+                // Relaxed: a hint. The consumer is stuck, so the other producers stop yielding too.
+                self.credits.store(0, Ordering::Relaxed);
+            }
+            while self.spend_credit() {
+                yield_now();
+                next.resumed_at = now();
+                if next.resumed_at >= last.resumed_at + pressure.batch_time() {
+                    break;
+                }
+            }
+            next.yielded += next.resumed_at - began;
+        }
+        PRODUCER.set(Some(next));
+    }
+
+    fn spend_credit(&self) -> bool {
+        let spend = |credits: u32| credits.checked_sub(1);
+        // Relaxed, both: a hint.
+        self.credits.fetch_update(Ordering::Relaxed, Ordering::Relaxed, spend).is_ok()
+    }
+
+    /// Restores the credits. Without pressure this writes nothing.
+    fn refill(&self) {
+        // Relaxed: a hint.
+        if self.credits.load(Ordering::Relaxed) < CREDITS {
+            // Relaxed, all: hints.
+            self.refills.fetch_add(1, Ordering::Relaxed);
+            self.consumer.store(this_thread(), Ordering::Relaxed);
+            self.credits.store(CREDITS, Ordering::Relaxed);
+        }
+    }
+}
+
+/// Counts the events that a consumer has taken, and restores the credits for them.
+#[derive(Default)]
+pub(crate) struct Progress {
+    events: u32,
+    since: Option<Instant>,
+}
+
+impl Progress {
+    /// The number of events between two readings of the clock.
+    const WINDOW: u32 = 64;
+    /// A listener or receiver that takes longer per event is slow, and producers do not adapt to it.
+    const EVENT_TIME_MAX: Duration = Duration::from_micros(10);
+
+    /// Counts events of a sweeper, a listener or a receiver.
+    #[inline]
+    pub(crate) fn record(&mut self, events: u32, backpressure: &Backpressure) {
+        self.events = self.events.saturating_add(events);
+        if IS_ENABLED && self.events >= Self::WINDOW {
+            self.end_window(Instant::now(), backpressure);
+        }
+    }
+
+    /// Counts a destructor that has returned, however long it took. Producers adapt to slow destructors too, as a program
+    /// cannot see their backlog.
+    #[inline]
+    pub(crate) fn record_destructor(&mut self, backpressure: &Backpressure) {
+        self.events += 1;
+        if self.events >= BATCH {
+            self.events = 0;
+            backpressure.refill();
+        }
+    }
+
+    fn end_window(&mut self, now: Instant, backpressure: &Backpressure) {
+        let allowed = Self::EVENT_TIME_MAX * core::mem::take(&mut self.events);
+        if self.since.replace(now).is_some_and(|since| now <= since + allowed) {
+            backpressure.refill();
+        }
+    }
+}
