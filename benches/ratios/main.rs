@@ -11,11 +11,14 @@ mod expiry;
 mod floor;
 mod growth;
 mod handover;
+mod heaps;
 mod keyed;
+mod lapse;
 mod large;
 mod leases;
 mod measure;
 mod memory;
+mod one_off;
 mod peers;
 mod permits;
 mod pool;
@@ -65,6 +68,10 @@ const LEGEND: &str = "\
 # requests_*: one of 1,024 keys per request; _4_keys: the threads share four; _new_keys: no key recurs
 # sessions_KEY_SIZE_*/heaps: against 128 locked maps, each with a heap of deadlines
 # sessions_SIZE_*: with so many live sessions; timers: the better of `DelayQueue` and moka; scan: a `DashMap`
+# lapse_LOAD_STORE: one-off keys all expire, against those maps with a sweeper thread. steady: 400,000 a second for a
+#   TTL of 1 s; flood: as fast as the threads can, for 100 ms. dropped, received: `Sessions` without and with a
+#   receiver; listener: a table. cpu: of the process, per key; peak: its memory; late: the last expiry
+# one_off_*: a grant and a release of a new key, against 128 locked maps that remove it
 # values_*: an update of one of 1,024 values, in a `LeasedMap` or through a guard (churn: an insertion or a removal);
 #   a flight with 1 or 100 callers; a call to one of 10,000 actors
 # large_busy_KIND_N: N threads all take one-off keys; peak: of the process; time: wall time / requests
@@ -85,6 +92,7 @@ const LEGEND: &str = "\
 
 fn main() -> Result<(), Box<dyn std::error::Error>> {
     large::run_if_child();
+    lapse::run_if_child();
     let (mut pace, mut only, mut chart, mut is_headline) = (None, None, None, false);
     let (mut traces, mut key_bytes) = (Vec::new(), 4);
     let mut arguments = lexopt::Parser::from_env();
@@ -152,6 +160,8 @@ fn run(mut report: Report, pace: Pace, traces: &[Trace]) {
     requests::requests(&mut report, pace);
     sessions::sessions(&mut report, pace);
     session_values::session_values(&mut report, pace);
+    lapse::lapses(&mut report, pace);
+    one_off::one_off_keys(&mut report, pace);
     values::values(&mut report, pace);
     large::large_pools(&mut report, pace);
     keyed::keyed(&mut report, pace, traces);

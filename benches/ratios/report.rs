@@ -35,6 +35,14 @@ impl Report {
         self.cell(name, &text, ratio, &format!("{ratio:.3}"));
     }
 
+    /// Prints a cell that compares two amounts. The level of a lateness applies to ours, and any other to the ratio.
+    pub(crate) fn amounts(&mut self, name: &str, unit: &str, figure: Figure) {
+        let Figure { ours, reference, ratio } = figure;
+        let text = format!("ours_{unit} {ours:.0} ref_{unit} {reference:.0} ratio {ratio:.3}");
+        let judged = if name.ends_with("/late") { ours } else { ratio };
+        self.cell(name, &text, judged, &format!("{judged:.3}"));
+    }
+
     /// Prints a cell that is an amount.
     pub(crate) fn amount(&mut self, name: &str, unit: &str, amount: f64) {
         // With all digits, so that a single allocation in a million operations shows.
@@ -71,6 +79,7 @@ impl Level {
     fn of(name: &str) -> Option<Self> {
         Some(match name.split_once('/').unwrap_or((name, "")) {
             (name, what) if name.starts_with("large_") => return Self::of_large_pool(name, what),
+            (name, what) if name.starts_with("lapse_") => return Self::of_lapse(name, what),
             ("check", "clock") => Self::AtMost(1.15),
             ("renew", "clock") => Self::AtMost(1.35),
             ("grant_release_resource", "floor") => Self::AtMost(1.35),
@@ -134,6 +143,19 @@ impl Level {
             "two" => 1.3,
             "lockmap" if cell.ends_with("_t2") => 0.6,
             "maps" => 0.95,
+            _ => return None,
+        }))
+    }
+
+    fn of_lapse(cell: &str, what: &str) -> Option<Self> {
+        let is_flood = cell.contains("_flood_");
+        let is_table = cell.ends_with("_listener");
+        Some(Self::AtMost(match what {
+            "late" => 100.0,
+            "peak" if is_flood && is_table => 2.0,
+            "peak" if is_flood => 1.5,
+            "cpu" if is_flood && !is_table => 1.8,
+            "cpu" if !is_table => 1.25,
             _ => return None,
         }))
     }

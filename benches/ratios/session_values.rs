@@ -1,26 +1,21 @@
-//! `Sessions`, against the strongest peer that expires promptly: 128 locked maps, each with a heap of deadlines.
-//!
-//! The peer's renewal only stores a deadline. Its sweep pops what is due, and queues an entry again if it was renewed.
+//! Calls on `Sessions`, against [`Heaps`].
 
-use std::cmp::{Ordering, Reverse};
-use std::collections::{BinaryHeap, HashMap};
 use std::hash::BuildHasher;
 use std::hint::black_box;
 use std::time::{Duration, Instant};
 
 use foldhash::fast::RandomState;
-use leasehold::clock::{Clock, QuantaClock};
 use leasehold::sessions::SessionToken;
 use leasehold::{Key, Sessions};
 use parking_lot::Mutex;
 
+use crate::heaps::{Entry, Heaps};
 use crate::measure::{Figure, Pace, Side, compare};
 use crate::report::Report;
 use crate::threads::together;
 
 type Value = [u64; 4];
 const TTL: Duration = Duration::from_secs(3600);
-const SHARDS: usize = 128;
 
 trait Store<K>: Sync {
     type Token: Copy + Send;
@@ -66,120 +61,21 @@ impl<K: Key> Store<K> for Sessions<K, Value> {
     }
 }
 
-struct Entry {
-    token: u64,
-    deadline: u64,
-    value: Value,
-}
-
-/// An item of a heap, ordered by its deadline alone.
-struct Due<K> {
-    deadline: Reverse<u64>,
-    key: K,
-    token: u64,
-}
-
-impl<K> Ord for Due<K> {
-    fn cmp(&self, other: &Self) -> Ordering {
-        self.deadline.cmp(&other.deadline)
-    }
-}
-
-impl<K> PartialOrd for Due<K> {
-    fn partial_cmp(&self, other: &Self) -> Option<Ordering> {
-        Some(self.cmp(other))
-    }
-}
-
-impl<K> PartialEq for Due<K> {
-    fn eq(&self, other: &Self) -> bool {
-        self.deadline == other.deadline
-    }
-}
-
-impl<K> Eq for Due<K> {}
-
-#[repr(align(64))]
-struct Shard<K> {
-    entries: HashMap<K, Entry, RandomState>,
-    heap: BinaryHeap<Due<K>>,
-    tokens: u64,
-}
-
-struct Heaps<K> {
-    shards: Vec<Mutex<Shard<K>>>,
-    hasher: RandomState,
-    clock: QuantaClock,
-    ttl_ticks: u64,
-}
-
-impl<K: Key> Heaps<K> {
-    fn new() -> Self {
-        let shard = |_| Shard { entries: HashMap::default(), heap: BinaryHeap::new(), tokens: 0 };
-        let shards = (0..SHARDS).map(shard).map(Mutex::new).collect();
-        let clock = QuantaClock::new();
-        let ttl_ticks = clock.rate().ticks_floor(TTL);
-        Self { shards, hasher: RandomState::default(), clock, ttl_ticks }
-    }
-
-    fn shard(&self, key: &K) -> &Mutex<Shard<K>> {
-        &self.shards[(self.hasher.hash_one(key) >> 32) as usize % SHARDS]
-    }
-
-    /// Passes a live entry to `act`, with the deadline that a renewal would give it.
-    fn with<R>(&self, key: &K, act: impl FnOnce(&mut Entry, u64) -> R) -> Option<R> {
-        let now = self.clock.now();
-        let mut shard = self.shard(key).lock();
-        let entry = shard.entries.get_mut(key).filter(|entry| now < entry.deadline)?;
-        Some(act(entry, now + self.ttl_ticks))
-    }
-
-    /// Removes the expired entries, and returns their number.
-    fn sweep(&self) -> usize {
-        let now = self.clock.now();
-        let mut expired = 0;
-        for shard in &self.shards {
-            let Shard { entries, heap, .. } = &mut *shard.lock();
-            while heap.peek().is_some_and(|due| due.deadline.0 <= now) {
-                let due = heap.pop().expect("it was peeked at");
-                match entries.get(&due.key).filter(|entry| entry.token == due.token) {
-                    Some(entry) if now < entry.deadline => {
-                        heap.push(Due { deadline: Reverse(entry.deadline), ..due });
-                    }
-                    Some(_) => {
-                        expired += usize::from(black_box(entries.remove(&due.key)).is_some());
-                    }
-                    None => {}
-                }
-            }
-        }
-        expired
-    }
-}
-
-impl<K: Key> Store<K> for Heaps<K> {
+impl<K: Key> Store<K> for Heaps<K, Value> {
     type Token = u64;
 
     fn open(&self, key: K, ttl: Duration) -> u64 {
-        let deadline = self.clock.now() + self.clock.rate().ticks_floor(ttl);
-        let Shard { entries, heap, tokens } = &mut *self.shard(&key).lock();
-        // Closed sessions leave the heap in batches.
-        if heap.len() > 2 * entries.len() + 16 {
-            heap.retain(|due| entries.get(&due.key).is_some_and(|entry| entry.token == due.token));
-        }
-        *tokens += 1;
-        heap.push(Due { deadline: Reverse(deadline), key: key.clone(), token: *tokens });
-        entries.insert(key, Entry { token: *tokens, deadline, value: Value::default() });
-        *tokens
+        self.insert(key, Value::default(), ttl)
     }
 
     fn renew(&self, key: &K, token: u64) -> bool {
-        let renew = |it: &mut Entry, deadline| (it.token == token).then(|| it.deadline = deadline);
+        let renew =
+            |it: &mut Entry<Value>, deadline| (it.token == token).then(|| it.deadline = deadline);
         self.with(key, renew).flatten().is_some()
     }
 
     fn touch(&self, key: &K, token: u64) -> bool {
-        let touch = |entry: &mut Entry, deadline| {
+        let touch = |entry: &mut Entry<Value>, deadline| {
             entry.value[0] += 1;
             (entry.token == token).then(|| entry.deadline = deadline)
         };
@@ -187,7 +83,7 @@ impl<K: Key> Store<K> for Heaps<K> {
     }
 
     fn upsert(&self, key: &K) -> bool {
-        let touch = |entry: &mut Entry, deadline| {
+        let touch = |entry: &mut Entry<Value>, deadline| {
             entry.value[0] += 1;
             entry.deadline = deadline;
         };
@@ -199,10 +95,7 @@ impl<K: Key> Store<K> for Heaps<K> {
     }
 
     fn close(&self, key: &K, token: u64) -> Option<Value> {
-        let now = self.clock.now();
-        let entries = &mut self.shard(key).lock().entries;
-        entries.get(key).filter(|entry| entry.token == token && now < entry.deadline)?;
-        entries.remove(key).map(|entry| entry.value)
+        self.remove(key, token)
     }
 }
 
@@ -274,7 +167,7 @@ fn calls<K: Key>(report: &mut Report, pace: Pace, label: &str, live: u64, key: f
         return;
     }
     let ours = &filled(Sessions::new(), live, key);
-    let heaps = &filled(Heaps::new(), live, key);
+    let heaps = &filled(Heaps::new(TTL), live, key);
     for (name, call, threads) in cells {
         let sides = vec![
             Side::new("ours", move |round| ours(call, threads, round.operations)),
@@ -287,6 +180,8 @@ fn calls<K: Key>(report: &mut Report, pace: Pace, label: &str, live: u64, key: f
 /// Times the sweep and the delivery of sessions that have all expired.
 fn sweep(report: &mut Report, pace: Pace) {
     const NAME: &str = "sessions_int_100k_sweep/heaps";
+    /// Longer than the inserts take, which would otherwise do the work of the sweep.
+    const BRIEF: Duration = Duration::from_millis(500);
     const COUNT: usize = 100_000;
     if !report.wants(NAME) {
         return;
@@ -301,11 +196,12 @@ fn sweep(report: &mut Report, pace: Pace) {
     for _ in 0..pace.repetitions.min(3) {
         let sessions = Sessions::<u64, Value>::builder().sweep_by_hand().build();
         let expired = sessions.expired();
-        let heaps = Heaps::new();
+        let heaps = Heaps::new(TTL);
         for key in 0..COUNT as u64 {
-            sessions.open(key, Duration::ZERO);
-            heaps.open(key, Duration::ZERO);
+            sessions.open(key, BRIEF);
+            heaps.open(key, BRIEF);
         }
+        std::thread::sleep(BRIEF + BRIEF / 10);
         ours.push(time(&|| expired.try_iter().map(black_box).count()));
         theirs.push(time(&|| heaps.sweep()));
     }

@@ -5,7 +5,7 @@ mod idle;
 mod kinds;
 mod pairs;
 
-pub(crate) use busy::run_if_child;
+pub(crate) use busy::{peak_kib, run_if_child};
 
 use crate::measure::Pace;
 use crate::report::Report;

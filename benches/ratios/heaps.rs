@@ -1,0 +1,137 @@
+//! The strongest peer that expires promptly: 128 locked maps, each with a heap of deadlines.
+//!
+//! A renewal only stores a deadline. A sweep pops what is due, and queues an entry again if it was renewed.
+
+use std::cmp::{Ordering, Reverse};
+use std::collections::hash_map::Entry::Occupied;
+use std::collections::{BinaryHeap, HashMap};
+use std::hash::BuildHasher;
+use std::hint::black_box;
+use std::time::Duration;
+
+use foldhash::fast::RandomState;
+use leasehold::Key;
+use leasehold::clock::{Clock, QuantaClock};
+use parking_lot::Mutex;
+
+pub(crate) const SHARDS: usize = 128;
+
+pub(crate) struct Entry<V> {
+    pub(crate) token: u64,
+    pub(crate) deadline: u64,
+    pub(crate) value: V,
+}
+
+/// An item of a heap, ordered by its deadline alone.
+struct Due<K> {
+    deadline: Reverse<u64>,
+    key: K,
+    token: u64,
+}
+
+impl<K> Ord for Due<K> {
+    fn cmp(&self, other: &Self) -> Ordering {
+        self.deadline.cmp(&other.deadline)
+    }
+}
+
+impl<K> PartialOrd for Due<K> {
+    fn partial_cmp(&self, other: &Self) -> Option<Ordering> {
+        Some(self.cmp(other))
+    }
+}
+
+impl<K> PartialEq for Due<K> {
+    fn eq(&self, other: &Self) -> bool {
+        self.deadline == other.deadline
+    }
+}
+
+impl<K> Eq for Due<K> {}
+
+#[repr(align(64))]
+struct Shard<K, V> {
+    entries: HashMap<K, Entry<V>, RandomState>,
+    heap: BinaryHeap<Due<K>>,
+    tokens: u64,
+}
+
+pub(crate) struct Heaps<K, V> {
+    shards: Vec<Mutex<Shard<K, V>>>,
+    hasher: RandomState,
+    clock: QuantaClock,
+    ttl_ticks: u64,
+}
+
+impl<K: Key, V> Heaps<K, V> {
+    /// `ttl` is that of a renewal.
+    pub(crate) fn new(ttl: Duration) -> Self {
+        let shard = |_| Shard { entries: HashMap::default(), heap: BinaryHeap::new(), tokens: 0 };
+        let shards = (0..SHARDS).map(shard).map(Mutex::new).collect();
+        let clock = QuantaClock::new();
+        let ttl_ticks = clock.rate().ticks_floor(ttl);
+        Self { shards, hasher: RandomState::default(), clock, ttl_ticks }
+    }
+
+    fn shard(&self, key: &K) -> &Mutex<Shard<K, V>> {
+        &self.shards[(self.hasher.hash_one(key) >> 32) as usize % SHARDS]
+    }
+
+    /// Inserts a new key, and returns its token.
+    pub(crate) fn insert(&self, key: K, value: V, ttl: Duration) -> u64 {
+        let deadline = self.clock.now() + self.clock.rate().ticks_floor(ttl);
+        let Shard { entries, heap, tokens } = &mut *self.shard(&key).lock();
+        // Closed sessions leave the heap in batches.
+        if heap.len() > 2 * entries.len() + 16 {
+            heap.retain(|due| entries.get(&due.key).is_some_and(|entry| entry.token == due.token));
+        }
+        *tokens += 1;
+        heap.push(Due { deadline: Reverse(deadline), key: key.clone(), token: *tokens });
+        entries.insert(key, Entry { token: *tokens, deadline, value });
+        *tokens
+    }
+
+    pub(crate) fn remove(&self, key: &K, token: u64) -> Option<V> {
+        let now = self.clock.now();
+        let entries = &mut self.shard(key).lock().entries;
+        entries.get(key).filter(|entry| entry.token == token && now < entry.deadline)?;
+        entries.remove(key).map(|entry| entry.value)
+    }
+
+    /// Passes a live entry to `act`, with the deadline that a renewal would give it.
+    pub(crate) fn with<R>(&self, key: &K, act: impl FnOnce(&mut Entry<V>, u64) -> R) -> Option<R> {
+        let now = self.clock.now();
+        let mut shard = self.shard(key).lock();
+        let entry = shard.entries.get_mut(key).filter(|entry| now < entry.deadline)?;
+        Some(act(entry, now + self.ttl_ticks))
+    }
+
+    /// Removes the expired entries, and returns their number.
+    pub(crate) fn sweep(&self) -> usize {
+        let now = self.clock.now();
+        let mut expired = 0;
+        let mut values = Vec::new();
+        for shard in &self.shards {
+            let mut locked = shard.lock();
+            let Shard { entries, heap, .. } = &mut *locked;
+            while heap.peek().is_some_and(|due| due.deadline.0 <= now) {
+                let due = heap.pop().expect("it was peeked at");
+                let Occupied(entry) = entries.entry(due.key) else { continue };
+                let Entry { token, deadline, .. } = *entry.get();
+                if token != due.token {
+                    continue;
+                }
+                if now < deadline {
+                    heap.push(Due { deadline: Reverse(deadline), key: entry.key().clone(), token });
+                } else {
+                    values.push(entry.remove().value);
+                }
+            }
+            // Destructors run outside the lock.
+            drop(locked);
+            expired += values.len();
+            black_box(&mut values).clear();
+        }
+        expired
+    }
+}
