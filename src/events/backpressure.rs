@@ -195,3 +195,6 @@ impl Progress {
         }
     }
 }
+
+#[cfg(all(test, not(any(leasehold_loom, leasehold_shuttle))))]
+mod tests;

@@ -6,7 +6,7 @@ use std::time::Duration;
 
 use leasehold::Sessions;
 use leasehold::clock::ManualClock;
-use leasehold::sessions::{Expiries, SessionError, TryInsertError};
+use leasehold::sessions::{Expiries, SessionError, SessionToken, TryInsertError};
 
 use crate::support::{TERM, explore};
 
@@ -311,5 +311,49 @@ fn a_session_update_against_a_receiver() {
         );
         assert_eq!(received, 7 + u64::from(is_updated));
         outcomes.reach(if is_updated { "updated" } else { "too late" });
+    });
+}
+
+/// Returns sessions whose only page is full, so that an insert after one term ends the keys 1 and 2.
+fn with_a_full_page() -> (Sessions<u64, u64>, Expiries<u64, u64>, SessionToken) {
+    let (sessions, expired) = skewed();
+    let token = sessions.try_insert(1, 1, TERM).unwrap();
+    sessions.try_insert(2, 2, TERM).unwrap();
+    (sessions, expired, token)
+}
+
+/// The renewal has read the clock in time. It wins by its CAS, or by publishing a copy that has the session.
+#[test]
+fn an_insert_that_ends_overdue_sessions_against_a_renewal() {
+    explore(1, &["renewed", "expired"], |outcomes| {
+        let (sessions, mut expired, token) = with_a_full_page();
+        let inserter = sessions.clone();
+        let owner = sessions.clone();
+        let (_, is_renewed) = outcomes.race_two(
+            move || later(TERM, || inserter.try_insert(3, 3, TERM).unwrap()),
+            move || owner.renew(&1, token, 2 * TERM).is_ok(),
+        );
+        let mut delivered = later(TERM, || values(&mut expired));
+        delivered.sort_unstable();
+        assert_eq!(delivered, if is_renewed { vec![2] } else { vec![1, 2] });
+        outcomes.reach(if is_renewed { "renewed" } else { "expired" });
+    });
+}
+
+/// A sweep that finds the sessions gone finds their expiries. So the inserter can leave the wake-up to it.
+#[test]
+fn an_insert_that_ends_overdue_sessions_against_the_sweeper() {
+    explore(1, &["done"], |outcomes| {
+        let (sessions, mut expired, _) = with_a_full_page();
+        let mut afterwards = sessions.expired();
+        let inserter = sessions.clone();
+        let (_, mut delivered) = outcomes.race_two(
+            move || later(TERM, || inserter.try_insert(3, 3, TERM).unwrap()),
+            move || later(TERM, || values(&mut expired)),
+        );
+        delivered.sort_unstable();
+        assert_eq!(delivered, [1, 2]);
+        assert!(later(TERM, || values(&mut afterwards)).is_empty());
+        outcomes.reach("done");
     });
 }

@@ -1,6 +1,7 @@
 //! `Sessions`: leases by key and token.
 
 mod costs;
+mod flood;
 mod guarantees;
 mod model;
 mod preempted;

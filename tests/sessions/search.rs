@@ -3,6 +3,8 @@
 //! The results must be those of a map with deadlines, with the stalled call at some point among the others. The one
 //! liberty is the manual's: a renewal may count its TTL from an earlier moment of its call.
 
+mod replacement;
+
 use std::cell::RefCell;
 use std::collections::HashMap;
 use std::panic::{AssertUnwindSafe, catch_unwind};

@@ -1,0 +1,99 @@
+//! Producers and consumers in simulated time.
+
+use super::*;
+
+const MICROSECOND: Duration = Duration::from_micros(1);
+
+struct Machine {
+    backpressure: Backpressure,
+    now: Cell<Instant>,
+    yield_time: Duration,
+}
+
+impl Machine {
+    fn new(yield_time: Duration) -> Self {
+        PRODUCER.set(None);
+        Self { backpressure: Backpressure::new(), now: Cell::new(Instant::now()), yield_time }
+    }
+
+    fn pass(&self, time: Duration) {
+        self.now.set(self.now.get() + time);
+    }
+
+    /// Produces a batch that takes `work`, and returns the time spent yielding.
+    fn produce(&self, work: Duration, pressure: Pressure) -> Duration {
+        self.pass(work);
+        let before = self.now.get();
+        self.backpressure.pause_with(pressure, &|| self.now.get(), &|| self.pass(self.yield_time));
+        self.now.get() - before
+    }
+
+    fn flood(&self) -> Duration {
+        (0..1000).map(|_| self.produce(MICROSECOND, Pressure::MAX)).sum()
+    }
+
+    /// Consumes two windows of events on the producer's thread.
+    fn consume_here(&self, event_time: Duration) {
+        let mut progress = Progress::default();
+        for window in 0..2 {
+            progress.events = Progress::WINDOW;
+            progress.end_window(
+                self.now.get() + event_time * Progress::WINDOW * window,
+                &self.backpressure,
+            );
+        }
+    }
+
+    fn consume(&self, event_time: Duration) {
+        self.consume_here(event_time);
+        // Relaxed: there is one thread.
+        self.backpressure.consumer.store(usize::MAX, Ordering::Relaxed);
+    }
+}
+
+#[test]
+fn a_stuck_consumer_costs_a_bounded_time_once() {
+    for (yield_time, cost) in [(MICROSECOND, MICROSECOND * CREDITS), (PATIENCE / 10, PATIENCE)] {
+        let machine = Machine::new(yield_time);
+        assert_eq!(machine.flood(), cost);
+        assert_eq!(machine.flood(), Duration::ZERO);
+    }
+}
+
+#[test]
+fn producers_yield_again_only_to_a_fast_consumer_on_another_thread() {
+    let machine = Machine::new(MICROSECOND);
+    let cost = machine.flood();
+    machine.consume(2 * Progress::EVENT_TIME_MAX);
+    assert_eq!(machine.flood(), Duration::ZERO);
+    machine.consume(MICROSECOND);
+    assert_eq!(machine.flood(), cost);
+    machine.consume_here(MICROSECOND);
+    assert_eq!(machine.flood(), Duration::ZERO);
+}
+
+#[test]
+fn a_thread_with_few_events_never_yields() {
+    let machine = Machine::new(MICROSECOND);
+    for _ in 0..10 {
+        assert_eq!(machine.produce(BATCH_TIME_MAX, Pressure::MAX), Duration::ZERO);
+    }
+}
+
+/// Every producer has a core, so a yield gives the consumer nothing. They run in lockstep, and one stands for all.
+#[test]
+fn the_backlog_settles_on_any_number_of_cores() {
+    let mut rng = fastrand::Rng::with_seed(1);
+    for cores in [2, 16, 64, 256] {
+        let machine = Machine::new(MICROSECOND);
+        let mut backlog = 0;
+        for _ in 0..3000 {
+            let work = MICROSECOND * rng.u32(1..5);
+            let time = work + machine.produce(work, Pressure::of_backlog(backlog));
+            backlog += cores * BATCH as usize;
+            backlog = backlog.saturating_sub(4 * time.as_micros() as usize);
+            machine.consume(MICROSECOND / 4);
+            assert!(backlog < 12 * BACKLOG_STEP, "{backlog} events on {cores} cores");
+        }
+    }
+}
