@@ -14,12 +14,13 @@
 //! successors puts them on the stack. See "Expiry" in `docs/internals/protocol.md`.
 
 use core::hash::BuildHasher;
+use core::ptr;
 use core::time::Duration;
 
 use crate::clock::Clock;
 use crate::engine::shard::Ctx;
 use crate::engine::state::Engine;
-use crate::engine::visit::{PageFindings, Visit};
+use crate::engine::visit::{PageFindings, Visit, prefetch_value};
 use crate::events::ended::EndEvent;
 use crate::expiry::schedule::{PageSchedule, Schedule};
 use crate::expiry::sweep_state::SweepState;
@@ -28,6 +29,7 @@ use crate::mem::prefetch::prefetch;
 use crate::store::due::NEVER;
 use crate::store::hash_range::HashRange;
 use crate::store::key::Key;
+use crate::store::memory::grant_times;
 use crate::store::page::Page;
 use crate::sync::panics::catch;
 use crate::time::driver::RETRY;
@@ -197,7 +199,7 @@ impl<K: Key, S: BuildHasher, C: Clock> Engine<K, S, C> {
         for &index in batch {
             schedules.unfile(index);
         }
-        self.prefetch(schedules, batch);
+        self.prefetch(schedules, batch, visited_at);
         for &index in batch {
             self.visit_scheduled(state, index, &self.ctx(visited_at, &pinned), swept);
             pinned.unprotect_all();
@@ -213,29 +215,36 @@ impl<K: Key, S: BuildHasher, C: Clock> Engine<K, S, C> {
     }
 
     /// Prefetches what the visits read first: the entries of the directory, the slots that they lead to, and their values.
-    fn prefetch(&self, schedules: &mut Schedule, batch: &[u32]) {
+    fn prefetch(&self, schedules: &mut Schedule, batch: &[u32], now: u64) {
+        if cfg!(leasehold_loom) {
+            // These loads would order a model's threads, and hide a missing Acquire in the visits.
+            return;
+        }
         let entry = |range: HashRange| self.shards[range.shard].directory.entry_ptr(range.prefix);
         for &index in batch {
             prefetch(entry(schedules.get(index).range));
         }
+        let page = |range: HashRange| self.shards[range.shard].directory.peek_page(range.prefix);
+        let is_timed = self.events.is_timed();
         for &index in batch {
             let schedule = schedules.get(index);
-            let HashRange { shard, prefix, .. } = schedule.range;
-            let directory = &self.shards[shard].directory;
-            directory.prefetch_slot(
-                prefix,
-                schedule.next_expirations.first(),
-                self.events.is_timed(),
-            );
+            let page = ptr::from_ref(page(schedule.range));
+            prefetch(page);
+            for slot in schedule.next_expirations.due(now) {
+                // A slot may straddle two cache lines.
+                prefetch(page.wrapping_byte_add(Page::<K>::offset_of(slot)));
+                prefetch(page.wrapping_byte_add(Page::<K>::offset_of(slot + 1) - 1));
+                if is_timed {
+                    prefetch(page.wrapping_byte_add(grant_times::offset_of::<K>(slot)));
+                }
+            }
         }
-        let Some(sink) = self.events.sink().filter(|_| batch.len() > 1) else { return };
+        let Some(sink) = self.events.sink() else { return };
         for &index in batch {
             let schedule = schedules.get(index);
-            let HashRange { shard, prefix, .. } = schedule.range;
-            let Some(slot) = schedule.next_expirations.first() else { continue };
-            let slot = self.shards[shard].directory.peek_page(prefix).slot(slot);
-            if let Some(holder) = slot.holder_of(slot.word().stamp()) {
-                sink.prefetch(holder);
+            let page = page(schedule.range);
+            for slot in schedule.next_expirations.due(now) {
+                prefetch_value(sink, page.slot(slot), page.time(now));
             }
         }
     }

@@ -5,6 +5,7 @@ use core::hash::BuildHasher;
 use crate::engine::hand_over::HandOverFrom;
 use crate::engine::shard::{Ctx, Shard};
 use crate::events::ended::{EndCause, EndEvent};
+use crate::events::hub::Sink;
 use crate::expiry::schedule::NextExpirations;
 use crate::expiry::swept::Swept;
 use crate::store::due::NEVER;
@@ -52,6 +53,21 @@ enum SlotFindings {
     Frozen,
 }
 
+/// Prefetches the value of the session in a slot, if that is overdue at the page's `time`.
+#[inline]
+pub(super) fn prefetch_value<K>(sink: &dyn Sink<K>, slot: &Slot<K>, time: u64) {
+    if cfg!(leasehold_loom) {
+        // These loads decide nothing, and would only multiply the schedules.
+        return;
+    }
+    let word = slot.word();
+    if word.is_reclaimable(time) {
+        if let Some(holder) = slot.holder_of(word.stamp()) {
+            sink.prefetch(holder);
+        }
+    }
+}
+
 impl<K: Key, S: BuildHasher> Visit<'_, '_, K, S> {
     /// Visits all slots: ends the leases that have expired, and returns when the next scan is due.
     ///
@@ -62,6 +78,7 @@ impl<K: Key, S: BuildHasher> Visit<'_, '_, K, S> {
         // The due tick is raised before the words are read. So a grant that this scan misses finds the raised tick, and
         // puts the page on the stack of due pages (invariant P12).
         self.page.due.visit();
+        self.prefetch_values();
         let expired_before = self.swept.expired;
         let mut deadlines = [(0, 0); SLOTS];
         let (mut leases, mut idle) = (0, NEVER);
@@ -94,6 +111,15 @@ impl<K: Key, S: BuildHasher> Visit<'_, '_, K, S> {
         let due = scan.saturating_add(time).min(self.eviction_due(idle));
         self.page.due.lower_quietly(due);
         PageFindings::Due(due, next_expirations)
+    }
+
+    /// Prefetches the values of the overdue sessions, so that their cache misses overlap.
+    fn prefetch_values(&self) {
+        let Some(sink) = self.ctx.events.sink() else { return };
+        let time = self.page.time(self.ctx.now);
+        for slot in self.page.slots() {
+            prefetch_value(sink, slot, time);
+        }
     }
 
     /// Ends the lease in a slot, which was due to expire by now. Returns the tick at which the resource must be evicted

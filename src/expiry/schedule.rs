@@ -83,9 +83,19 @@ impl NextExpirations {
     }
 
     /// Returns the slot that must be visited next.
-    pub(crate) fn first(&self) -> Option<usize> {
+    fn first(&self) -> Option<usize> {
         let last = self.len.checked_sub(1)?;
         Some((self.slots[last] & ((1 << INDEX_BITS) - 1)) as usize)
+    }
+
+    /// Returns the slots whose leases were due to expire by now.
+    #[inline]
+    pub(crate) fn due(&self, now: u64) -> impl Iterator<Item = usize> {
+        let elapsed = now.saturating_sub(self.base);
+        let slots = self.slots[..self.len].iter().rev();
+        slots.map_while(move |slot| {
+            (slot >> INDEX_BITS < elapsed).then_some((slot % (1 << INDEX_BITS)) as usize)
+        })
     }
 
     /// Removes the next slot and returns it, if its lease was due to expire by now.

@@ -177,6 +177,12 @@ impl Cells {
         _ = list.fetch_update(Ordering::Release, Ordering::Relaxed, push);
     }
 
+    /// Makes the calling thread recycle to another list. A thread that only frees cells does so now and then, or all
+    /// inserters would contend for its list.
+    pub(super) fn switch_list(&self) {
+        Lanes::SessionCells.leave(self.free.len());
+    }
+
     /// Returns a run of cells that were never used. The caller initialises them.
     #[cold]
     pub(super) fn grow(&self) -> impl DoubleEndedIterator<Item = ValueId> + use<> {

@@ -36,6 +36,8 @@ use crate::threads::destructors::{self, Backlog, Turn};
 const KEPT_CAPACITY: usize = 1024;
 /// Inserters publish once per this many expiries. A wake-up costs as much as dozens of them.
 const UNPUBLISHED_MAX: usize = 1024;
+/// While the queue is long, about this many cells in a row go to one free list.
+const FREED_PER_LIST: usize = 256;
 /// How far ahead in the queue a value is prefetched.
 const PREFETCH_DISTANCE: usize = 8;
 /// The number of destructors of one `Sessions` that may run at once. Each that blocks takes a thread.
@@ -156,6 +158,9 @@ impl<K, V> Outbox<K, V> {
             self.values.prefetch(ahead.value);
         } else if mail.queue.is_empty() {
             mail.queue.shrink_to(KEPT_CAPACITY);
+        }
+        if mail.queue.len() % FREED_PER_LIST == FREED_PER_LIST - 1 {
+            self.values.switch_free_list();
         }
         self.update_pressure(mail);
         next

@@ -118,6 +118,11 @@ impl<V> Values<V> {
         self.cells.prefetch(id);
     }
 
+    /// See [`Cells::switch_list`].
+    pub(super) fn switch_free_list(&self) {
+        self.cells.switch_list();
+    }
+
     /// Returns an empty cell, which the caller owns.
     #[inline]
     pub(super) fn allocate(&self) -> Cell<'_, V> {

@@ -20,13 +20,11 @@ pub(crate) mod shortcut;
 
 use core::ptr::{self, NonNull};
 
-use crate::mem::prefetch::prefetch;
 use crate::store::directory::array::Array;
 use crate::store::directory::shortcut::Shortcut;
 use crate::store::due_pages::DuePages;
 use crate::store::hash::Hash;
 use crate::store::hash_range::HashRange;
-use crate::store::memory::grant_times;
 use crate::store::page::{Page, prefetch_home};
 use crate::sync::atomic::{AtomicPtr, Ordering};
 use crate::sync::pin::Pinned;
@@ -115,19 +113,6 @@ impl<K> Directory<K> {
     /// Returns the address of a hash's entry, for a prefetch.
     pub(crate) fn entry_ptr(&self, below_shard: u64) -> *const AtomicPtr<Page<K>> {
         self.find(below_shard)
-    }
-
-    /// Prefetches the header of a hash's page, and the cache line of a slot. If the page is `timed`, also prefetches
-    /// the time at which the slot's lease was granted.
-    pub(crate) fn prefetch_slot(&self, below_shard: u64, index: Option<usize>, timed: bool) {
-        // Relaxed: the page is not read here.
-        let page = unmarked(self.find(below_shard).load(Ordering::Relaxed));
-        prefetch(page);
-        let Some(index) = index else { return };
-        prefetch(page.wrapping_byte_add(Page::<K>::offset_of(index)));
-        if timed {
-            prefetch(page.wrapping_byte_add(grant_times::offset_of::<K>(index)));
-        }
     }
 
     /// Returns the page of a hash, which the pin protects from now on. It may have been replaced: then it has

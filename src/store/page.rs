@@ -170,7 +170,8 @@ impl<K> Page<K> {
     /// Prefetches the slots that a search for an absent key typically passes in a well-filled page.
     #[inline(always)]
     pub(crate) fn prefetch_probe(&self, hash: Hash) {
-        for step in (0..SLOTS / 4).step_by(2) {
+        let slots_per_line = (64 / size_of::<Slot<K>>()).max(1);
+        for step in (0..SLOTS / 4).step_by(slots_per_line) {
             prefetch(&raw const self.slots[(hash.home() + step) % SLOTS]);
         }
     }
