@@ -24,20 +24,23 @@ use crate::store::memory::grant_times;
 use crate::store::page::{Page, SLOTS, Successors};
 use crate::store::slot::Slot;
 use crate::store::stripes::Counter;
-use crate::store::word::{DEADLINE_MAX, Word, past};
+use crate::store::word::{Cause, DEADLINE_MAX, Word, past};
 
 /// A page that would keep more than this many slots is split.
 const KEEP_MAX: usize = SLOTS * 3 / 4;
 /// The same limit for a page that evicts keys on probation. One-off keys will fill it again, and this leaves room for
 /// at least one insertion per copied key.
 const KEEP_MAX_UNDER_CHURN: usize = SLOTS / 2;
+/// The limit for a page that evicts expired sessions. Its number of live ones fluctuates, and pages never merge. With the
+/// lower limit, every page would split sooner or later until it is a quarter full.
+const KEEP_MAX_UNDER_EXPIRY: usize = SLOTS * 2 / 3;
 
 /// Which keys a replacement leaves behind.
 #[derive(Clone, Copy, PartialEq, Eq)]
-enum Evict {
+pub(super) enum Evict {
     /// Those that the retention and the admission policy give up.
     Stale,
-    /// Also overdue sessions, rather than split the page for them. That takes the sink's lock, so only inserters do it.
+    /// Also overdue sessions, rather than split the page for them. That takes the sink's lock, which a renewal must not.
     Overdue,
     /// All that are not held.
     Idle,
@@ -51,6 +54,8 @@ struct ReplacementPlan<K> {
     on_probation: u64,
     /// The number of overdue sessions among them.
     overdue: u64,
+    /// Whether sessions among them have expired.
+    has_expiries: bool,
     /// The page is split if more slots than this are copied.
     keep_max: usize,
     /// The number of slots with a key that are left behind, dead ones included: their resources are evicted.
@@ -71,6 +76,7 @@ impl<K: Clone> ReplacementPlan<K> {
             keep: 0,
             on_probation: 0,
             overdue: 0,
+            has_expiries: false,
             keep_max: KEEP_MAX,
             evicted: 0,
             expired: 0,
@@ -88,10 +94,12 @@ impl<K: Clone> ReplacementPlan<K> {
                 // The retention of bound leases is long, so all their vacant keys make room, even if never granted.
                 if word.is_on_probation() || ctx.limits.binds && !word.is_leased() {
                     plan.on_probation |= 1 << index;
+                    plan.has_expiries |= word.cause() == Cause::Expired;
                 } else if word.is_leased() && !word.is_far() {
                     if evict == Evict::Overdue && is_overdue_session(word, time) {
                         plan.on_probation |= 1 << index;
                         plan.overdue += 1;
+                        plan.has_expiries = true;
                     }
                     let deadline = page.clock_tick_from(word.tick(), ctx.now);
                     let (first, last) = plan.deadlines.unwrap_or((deadline, deadline));
@@ -121,7 +129,8 @@ impl<K: Clone> ReplacementPlan<K> {
         self.keep &= !self.on_probation;
         self.evicted += u64::from(self.on_probation.count_ones());
         self.expired += self.overdue;
-        self.keep_max = KEEP_MAX_UNDER_CHURN;
+        self.keep_max =
+            if self.has_expiries { KEEP_MAX_UNDER_EXPIRY } else { KEEP_MAX_UNDER_CHURN };
     }
 
     /// Adds the reports of the expired leases that are left behind. The page must be frozen, so that they are final.
@@ -258,7 +267,12 @@ where
     }
 
     #[inline(never)]
-    fn replace<S: BuildHasher>(&self, page: &Page<K>, ctx: &Ctx<'_, K, S>, evict: Evict) {
+    pub(super) fn replace<S: BuildHasher>(
+        &self,
+        page: &Page<K>,
+        ctx: &Ctx<'_, K, S>,
+        evict: Evict,
+    ) {
         // 1. Freeze the page. A CAS waits for its cache line, so all of them are requested first.
         page.prefetch();
         page.freeze();

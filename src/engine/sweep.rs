@@ -18,6 +18,7 @@ use core::ptr;
 use core::time::Duration;
 
 use crate::clock::Clock;
+use crate::engine::replace::Evict;
 use crate::engine::shard::Ctx;
 use crate::engine::state::Engine;
 use crate::engine::visit::{PageFindings, Visit, prefetch_value};
@@ -368,7 +369,7 @@ impl<K: Key, S: BuildHasher, C: Clock> Engine<K, S, C> {
                     return shard.replace_page(page, ctx, false);
                 }
                 // Another thread began to replace the page: finish that, and visit the successor.
-                PageFindings::Frozen => shard.replace_page(page, ctx, false),
+                PageFindings::Frozen => shard.replace(page, ctx, Evict::Overdue),
             }
         }
     }

@@ -62,7 +62,8 @@ impl<K: Key, V> Expiries<K, V> {
 
     /// Blocks the thread until the next expiry. Returns `None` at the end of the stream.
     pub fn recv(&mut self) -> Option<Expired<K, V>> {
-        receive::recv(self.recv_async())
+        // Only a call that has to wait allocates a waker.
+        self.outbox.receive().or_else(|| receive::recv(self.recv_async()))
     }
 
     /// Blocks the thread until the next expiry, for at most `timeout` on the system's clock.
@@ -71,7 +72,10 @@ impl<K: Key, V> Expiries<K, V> {
     ///
     /// [`RecvTimeoutError`]: nothing expired in time, or the stream has ended.
     pub fn recv_timeout(&mut self, timeout: Duration) -> Result<Expired<K, V>, RecvTimeoutError> {
-        receive::recv_timeout(self.recv_async(), timeout)
+        match self.outbox.receive() {
+            Some(next) => Ok(next),
+            None => receive::recv_timeout(self.recv_async(), timeout),
+        }
     }
 
     /// Returns the next session that has expired by now, or `None` if there is none.
