@@ -106,7 +106,7 @@ impl Backpressure {
 
     #[cold]
     fn pause_with(&self, pressure: Pressure, now: &dyn Fn() -> Instant, yield_now: &dyn Fn()) {
-        // Relaxed, all: hints.
+        // Relaxed, all: a stale value changes only how often a thread yields.
         let credits = self.credits.load(Ordering::Relaxed);
         let consumer = self.consumer.load(Ordering::Relaxed);
         let refills = self.refills.load(Ordering::Relaxed);
@@ -147,7 +147,7 @@ impl Backpressure {
     fn refill(&self) {
         // Relaxed: a hint.
         if self.credits.load(Ordering::Relaxed) < CREDITS {
-            // Relaxed, all: hints.
+            // Relaxed, all: a stale value changes only how often a thread yields.
             self.refills.fetch_add(1, Ordering::Relaxed);
             self.consumer.store(this_thread(), Ordering::Relaxed);
             self.credits.store(CREDITS, Ordering::Relaxed);
@@ -197,4 +197,4 @@ impl Progress {
 }
 
 #[cfg(all(test, not(any(leasehold_loom, leasehold_shuttle))))]
-mod tests;
+pub(crate) mod tests;

@@ -149,7 +149,8 @@ impl<K: Key, V: Send + 'static> SessionsBuilder<K, V> {
     }
 
     /// Turns the background sweeps off, for deterministic simulations. Sessions still expire on time for every call, but
-    /// a waiting receiver or insert is woken only by a call for that key, or by [`Sessions::sweep`].
+    /// a waiting receiver or insert is woken only by a call for that key, or by [`Sessions::sweep`]. Inserts into a large
+    /// table also deliver expired sessions whose room they need.
     pub fn sweep_by_hand(self) -> Self {
         Self { is_swept_by_hand: true, ..self }
     }

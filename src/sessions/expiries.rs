@@ -23,6 +23,8 @@ use crate::sync::std_arc::{Arc, Weak};
 /// The queue is unbounded, so a slow receiver loses nothing and delays nothing. Several receivers share it, and each
 /// session goes to one of them. Dropping the last receiver drops what is queued.
 ///
+/// While thousands of expiries are queued, busy inserters yield their CPU to a fast receiver, but not to a slow or stuck one.
+///
 /// It is also a [`Stream`]. The stream ends once the last clone of the `Sessions` is dropped and the queue is empty.
 #[must_use = "without a receiver, expired values are dropped"]
 pub struct Expiries<K, V> {

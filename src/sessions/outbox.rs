@@ -359,3 +359,25 @@ impl<K: Send + 'static, V: Send + 'static> Drop for TableSink<K, V> {
         wake_all(readers);
     }
 }
+
+#[cfg(all(test, not(any(leasehold_loom, leasehold_shuttle))))]
+mod tests {
+    use core::time::Duration;
+
+    use crate::events::backpressure::tests::meets_pressure;
+    use crate::sessions::Sessions;
+
+    #[test]
+    fn inserts_meet_pressure_while_a_receiver_is_behind() {
+        let sessions =
+            Sessions::<u64, ()>::builder().clock(|| Duration::ZERO).sweep_by_hand().build();
+        let expired = sessions.expired();
+        let insert = |_| _ = sessions.try_insert(1, (), Duration::ZERO).unwrap();
+        let upsert = |_| sessions.upsert(&1, Duration::ZERO, |it| *it = Some(())).unwrap();
+        assert!(!meets_pressure(0..8000, &insert));
+        assert!(meets_pressure(0..300, &insert));
+        assert!(meets_pressure(0..20, &upsert));
+        expired.try_iter().take(1000).for_each(drop);
+        assert!(!meets_pressure(0..20, &insert));
+    }
+}

@@ -4,6 +4,13 @@ use super::*;
 
 const MICROSECOND: Duration = Duration::from_micros(1);
 
+/// Makes a call for each key, and returns whether one has found a consumer behind.
+pub(crate) fn meets_pressure(keys: core::ops::Range<u64>, call: &dyn Fn(u64)) -> bool {
+    PRODUCER.set(None);
+    keys.for_each(call);
+    PRODUCER.get().is_some()
+}
+
 struct Machine {
     backpressure: Backpressure,
     now: Cell<Instant>,

@@ -41,6 +41,8 @@ impl<K: Key, S: BuildHasher, C: Clock> Builder<K, S, C> {
     /// are buffered until the next sweep, and are lost if the table is dropped first. A listener that panics is still
     /// called for later events.
     ///
+    /// While thousands of events are buffered, the busiest callers yield their CPU, unless the listener is slow or stuck.
+    ///
     /// The listener may use the table, but cannot wait for a lease, because its thread is the one that hands expired
     /// leases over. Give it a [weak handle](crate::table::LeaseTable::downgrade), or the table is never dropped.
     ///

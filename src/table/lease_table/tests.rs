@@ -5,6 +5,7 @@ use std::time::{Duration, Instant};
 use crate::clock::{Clock, ManualClock};
 use crate::engine::shard::Shard;
 use crate::error::{Lost, ResourceError, TryAcquireError};
+use crate::events::backpressure::tests::meets_pressure;
 use crate::events::ended::Causes;
 use crate::id::HolderId;
 use crate::store::hash::Hash;
@@ -389,4 +390,32 @@ fn a_renewal_up_to_the_last_tick_of_a_page_does_not_replace_it() {
     clock.advance(6 * DAY);
     table.renew(lease.into_grant(), page().1).unwrap();
     assert_eq!(page().0, first);
+}
+
+#[test]
+fn callers_meet_pressure_while_the_sweeper_is_late_or_the_listener_is_behind() {
+    let clock = ManualClock::new();
+    let table = LeaseTable::<u64>::builder()
+        .clock(clock.clone())
+        .shards(1)
+        .listener(|_| ())
+        .build()
+        .unwrap();
+    // Without its state, the sweeper does nothing.
+    while table.engine.sweep_state.lock().take().is_none() {
+        std::thread::yield_now();
+    }
+    let term = Duration::from_secs(1);
+    let holder = HolderId::mint();
+    let insert = |key| _ = table.try_acquire(&key, holder, term).unwrap().into_grant();
+    assert!(!meets_pressure(1..200, &insert));
+    clock.advance(2 * term);
+    assert!(meets_pressure(200..800, &insert));
+
+    // Long enough for the replacements of a tiny build to leave the overdue leases behind.
+    clock.advance(100 * term);
+    let release = |_| drop(table.try_acquire(&0, holder, term).unwrap());
+    (0..100).for_each(release);
+    assert!(!meets_pressure(0..7000, &release));
+    assert!(meets_pressure(0..1300, &release));
 }
