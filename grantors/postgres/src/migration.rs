@@ -5,7 +5,7 @@
 //! rather than a column. A change that cannot keep old clients working also raises `oldest_client` in `version.sql`.
 //!
 //! A client that connected before a migration may go on using `claim_one.sql` and `finish_one.sql`, which change `item`
-//! directly.
+//! directly, and the sweep of `driver::sweep`, which repeats the rules of `maintenance.sql`.
 
 use std::time::Duration;
 

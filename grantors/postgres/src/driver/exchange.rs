@@ -6,10 +6,9 @@ use std::time::Duration;
 use futures_util::future::join4;
 use leasehold::Token;
 use leasehold::grantor::Timing;
-use tokio::time::{Instant, timeout};
 use tokio_postgres::error::SqlState;
 use tokio_postgres::types::{FromSql, ToSql, Type};
-use tokio_postgres::{Client, Error, Row, SimpleQueryMessage};
+use tokio_postgres::{Client, Error, Row};
 
 use crate::error::reason;
 use crate::schema::Schema;
@@ -170,38 +169,6 @@ pub(crate) async fn transact(
 /// Returns how long a statement may take. The server gives up before the client does, which would close the connection.
 pub(crate) fn patience(timing: Timing) -> Duration {
     timing.attempt() * 3 / 4
-}
-
-/// Deletes rows that have not been used for an hour. Returns whether there are more.
-pub(crate) async fn sweep(
-    client: &Client,
-    schema: &Schema,
-    limit: Duration,
-) -> Result<bool, Error> {
-    // One message, and so one transaction. It waits for neither the disk nor a standby, as it can be repeated.
-    // It scans whole tables, which the fast path of a queue may have disabled in this session.
-    let statements = "SET LOCAL statement_timeout = {limit}; SET LOCAL synchronous_commit = off; \
-        SET LOCAL enable_seqscan TO DEFAULT; SET LOCAL enable_bitmapscan TO DEFAULT; SELECT {schema}.sweep()";
-    let statements = statements.replace("{limit}", &limit.as_millis().max(1).to_string());
-    let messages = client.simple_query(&schema.fill(&statements)).await?;
-    let rows = messages.iter().filter_map(|message| match message {
-        SimpleQueryMessage::Row(row) => row.get(0),
-        _ => None,
-    });
-    Ok(rows.last() == Some("t"))
-}
-
-/// Sweeps for a moment when a client starts, since a short-lived program never reaches its periodic sweep. Returns
-/// whether rows are left.
-pub(crate) async fn sweep_at_start(client: &Client, schema: &Schema, timing: Timing) -> bool {
-    let limit = (timing.attempt() / 8).min(Duration::from_millis(250));
-    let began = Instant::now();
-    loop {
-        match timeout(timing.attempt(), sweep(client, schema, limit)).await {
-            Ok(Ok(true)) if began.elapsed() < limit => {}
-            swept => return matches!(swept, Ok(Ok(true))),
-        }
-    }
 }
 
 /// Runs code that may drop a key or call a waker, which are the user's and may panic.

@@ -1,6 +1,6 @@
 //! The background thread that owns a connection: it batches requests, retries them and reconnects.
 //!
-//! It serves leases. Job queues have a driver of their own, which shares [`session`], [`exchange`] and [`exit`].
+//! It serves leases. Job queues have a driver of their own, which shares [`session`], [`exchange`], [`sweep`] and [`exit`].
 
 pub(crate) mod event;
 pub(crate) mod exchange;
@@ -9,4 +9,5 @@ mod leases;
 mod listings;
 pub(crate) mod queue;
 pub(crate) mod session;
+pub(crate) mod sweep;
 pub(crate) mod worker;

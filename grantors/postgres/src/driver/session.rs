@@ -5,11 +5,10 @@ use std::time::Duration;
 
 use leasehold::grantor::Timing;
 use log::Level;
-use tokio::time::{Instant, sleep_until, timeout};
+use tokio::time::{Instant, sleep_until};
 
-use super::exchange::sweep;
 use crate::clock::now;
-use crate::error::{ConnectError, reason};
+use crate::error::ConnectError;
 use crate::link::{Address, Link, Listener, News};
 use crate::logging::log_at;
 use crate::schema::Schema;
@@ -127,20 +126,5 @@ impl Session {
     /// Closes the connection, and abandons a login that continues in the background.
     pub(crate) fn close(&mut self) {
         (self.link, self.address) = (None, self.address.fork());
-    }
-
-    /// Deletes unused rows, if there is a connection. Returns whether some are left.
-    pub(crate) async fn sweep(&mut self) -> bool {
-        let Some(link) = &self.link else { return false };
-        // Renewals wait meanwhile, so the server gets only a part of the attempt.
-        let attempt = self.timing.attempt();
-        match timeout(attempt, sweep(&link.client, self.schema(), attempt / 8)).await {
-            Ok(Ok(has_more)) => return has_more,
-            Ok(Err(error)) => {
-                log_at!(Level::Debug, "unused rows were not deleted: {}", reason(&error));
-            }
-            Err(_) => self.lose("a statement timed out"),
-        }
-        false
     }
 }

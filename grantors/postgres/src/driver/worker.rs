@@ -16,11 +16,12 @@ use tokio::sync::mpsc::{UnboundedReceiver, UnboundedSender};
 use tokio::time::{Instant, timeout, timeout_at};
 
 use super::event::Event;
-use super::exchange::{Answer, Failure, Setting, Verdict, shielded, sweep_at_start};
+use super::exchange::{Answer, Failure, Setting, Verdict, shielded};
 use super::leases::exchange;
 use super::listings::Listings;
 use super::queue::{Entry, Queue};
 use super::session::Session;
+use super::sweep::Sweeper;
 use crate::error::ConnectError;
 use crate::link::{Address, News};
 use crate::logging::log_at;
@@ -34,10 +35,6 @@ const BUSY: Duration = Duration::from_millis(3);
 const LONG_BUSY: Duration = Duration::from_millis(50);
 /// The time until a request that waits is sent again for the first time.
 const FIRST_LOOK: Duration = Duration::from_millis(20);
-/// The time between two looks for rows that are not used any more.
-const SWEEP: Duration = Duration::from_secs(600);
-/// The same, if the last sweep has left rows.
-const SWEEP_AGAIN: Duration = Duration::from_secs(1);
 
 pub(crate) struct Worker<K> {
     session: Session,
@@ -53,7 +50,7 @@ pub(crate) struct Worker<K> {
     listings: Listings<K>,
     /// How many requests the next statement has at most.
     batch: usize,
-    sweep: Instant,
+    sweeper: Sweeper,
     /// A statement has succeeded, so the role had the privileges that it needs.
     has_succeeded: bool,
     /// The leases are gone, and their releases have until then to leave.
@@ -71,13 +68,7 @@ impl<K: Key> Worker<K> {
         let listener = move |news| drop(sender.send(Event::News(news)));
         let mut session = Session::new("a lease client", address, timing, listener);
         let link = session.start().await?;
-        let sweep = Instant::now()
-            + if sweep_at_start(&link.client, &schema, timing).await {
-                SWEEP_AGAIN
-            } else {
-                // Programs that start together do not sweep together again.
-                SWEEP.mul_f64(0.5 + f64::from(std::process::id() % 100) / 100.0)
-            };
+        let sweeper = Sweeper::start(link, &schema, timing).await;
         Ok(Self {
             session,
             space,
@@ -88,7 +79,7 @@ impl<K: Key> Worker<K> {
             notices: HashMap::new(),
             listings: Listings::new(),
             batch: BATCH,
-            sweep,
+            sweeper,
             has_succeeded: false,
             closing: None,
         })
@@ -117,7 +108,7 @@ impl<K: Key> Worker<K> {
         let next = match self.session.current() {
             Some(link) => {
                 let next = self.queue.next().into_iter();
-                next.chain(self.listings.next(link)).fold(self.sweep, Instant::min)
+                next.chain(self.listings.next(link)).fold(self.sweeper.due(), Instant::min)
             }
             None => self.session.retry_at(),
         };
@@ -176,9 +167,8 @@ impl<K: Key> Worker<K> {
 
     /// Deletes unused rows, if that is due.
     async fn sweep(&mut self) {
-        if self.session.current().is_some() && Instant::now() >= self.sweep {
-            let pause = if self.session.sweep().await { SWEEP_AGAIN } else { SWEEP };
-            self.sweep = Instant::now() + pause;
+        if self.session.current().is_some() && Instant::now() >= self.sweeper.due() {
+            self.sweeper.step(&mut self.session).await;
         }
     }
 

@@ -32,6 +32,7 @@ mod rolling;
 mod sharing;
 mod slow;
 mod support;
+mod sweeps;
 #[cfg(feature = "rustls")]
 mod tls;
 mod upgrade;

@@ -21,11 +21,11 @@ const REVISION_5: &str = "dae512f";
 /// The last commit with revision 6.
 const REVISION_6: &str = "86be84c";
 /// The latest release, which has revision 7.
-const LATEST: &str = "fad34c7e";
+const LATEST: &str = "c1c79db7";
 const OK: &str = "Ok(())";
 
 /// The privileges that the README lists, in a database that grants nothing to PUBLIC.
-const GRANTS: &str = "GRANT USAGE ON SCHEMA leasehold TO app;
+pub(crate) const GRANTS: &str = "GRANT USAGE ON SCHEMA leasehold TO app;
 GRANT SELECT, INSERT, UPDATE, DELETE ON ALL TABLES IN SCHEMA leasehold TO app;
 GRANT USAGE ON ALL SEQUENCES IN SCHEMA leasehold TO app;
 GRANT EXECUTE ON ALL FUNCTIONS IN SCHEMA leasehold TO app;";

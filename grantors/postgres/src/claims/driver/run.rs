@@ -24,8 +24,9 @@ use super::updates::Update;
 use crate::claims::error::EndError;
 use crate::claims::item::Outcome;
 use crate::claims::options::MAX_BATCH;
-use crate::driver::exchange::{Failure, shielded, sweep_at_start};
+use crate::driver::exchange::{Failure, shielded};
 use crate::driver::session::Session;
+use crate::driver::sweep::Sweeper;
 use crate::error::ConnectError;
 use crate::link::{Address, News};
 use crate::logging::log_at;
@@ -34,8 +35,6 @@ use crate::logging::log_at;
 const USER: &str = "a job queue";
 /// The first polling interval. It is short because a push that crosses a request finds nobody to notify.
 const FIRST_POLL: Duration = Duration::from_millis(20);
-/// The time between two sweeps for rows that crashed clients have left behind.
-const SWEEP: Duration = Duration::from_secs(600);
 /// The least to which the number of items per statement shrinks on a slow server.
 const MIN_BATCH: usize = 50;
 /// How long an idle call connection stays open if it has only claimed. It may hold the server's last free slot.
@@ -56,7 +55,7 @@ pub(crate) struct Driver {
     limit: usize,
     poll_interval: Duration,
     poll_at: Instant,
-    sweep_at: Instant,
+    sweeper: Sweeper,
     /// Since when no statement has succeeded.
     failing_since: Option<Instant>,
     /// The position up to which ends of claims have been sent.
@@ -75,7 +74,7 @@ impl Driver {
         let schema = address.schema.clone();
         let mut session = Session::new(USER, address, timing, move |news| drop(sender.send(news)));
         let link = session.start().await?;
-        sweep_at_start(&link.client, &schema, timing).await;
+        let sweeper = Sweeper::start(link, &schema, timing).await;
         let ((calls, incoming), (flushed, barrier)) = (unbounded_channel(), watch::channel(0));
         let handle = Arc::new(Handle {
             schema,
@@ -106,7 +105,7 @@ impl Driver {
             limit: MAX_BATCH,
             poll_interval: FIRST_POLL,
             poll_at: Instant::now(),
-            sweep_at: Instant::now() + SWEEP,
+            sweeper,
             failing_since: None,
             flushed,
         };
@@ -129,14 +128,15 @@ impl Driver {
             if send_at.is_none() {
                 self.failing_since = None;
             }
-            if now >= self.sweep_at {
+            let sweep_at = self.sweeper.due().into_std();
+            if now >= sweep_at {
                 self.sweep().await;
             } else if send_at.is_some_and(|at| at <= now) {
                 self.restore_overflow().await;
                 self.exchange().await;
             } else {
                 let times = [send_at, expiry, is_dropped.then(|| now + FIRST_POLL)];
-                let until = times.into_iter().flatten().fold(self.sweep_at, Instant::min);
+                let until = times.into_iter().flatten().fold(sweep_at, Instant::min);
                 let _ = timeout_at(until.into(), handle.changed.notified()).await;
             }
         }
@@ -393,10 +393,9 @@ impl Driver {
     }
 
     async fn sweep(&mut self) {
-        self.sweep_at = Instant::now() + SWEEP;
-        if self.session.link().await.is_ok() {
-            self.session.sweep().await;
-        }
+        // An idle queue has no other reason to reconnect. The session logs a failure.
+        let _ = self.session.link().await;
+        self.sweeper.step(&mut self.session).await;
     }
 }
 

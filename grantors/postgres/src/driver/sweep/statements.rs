@@ -1,0 +1,189 @@
+//! The SQL of a sweep. Each step is one transaction, and takes one round trip.
+
+use std::ops::Range;
+use std::str::FromStr;
+use std::time::Duration;
+
+use tokio_postgres::{Error, SimpleQueryMessage, SimpleQueryRow};
+
+use crate::link::Link;
+use crate::schema::Schema;
+
+/// A table with rows to delete.
+pub(super) struct Table {
+    name: &'static str,
+    /// The condition under which its row `r` is deleted.
+    is_unused: &'static str,
+    /// The tables whose row `d` is deleted with `r`, each with its join condition.
+    dependents: &'static [(&'static str, &'static str)],
+}
+
+const HAS_EXPIRED: &str = "r.expires < (SELECT now() - interval '1 hour')";
+/// `OFFSET 0` keeps the planner from hashing all of `waiter`.
+const HAS_NO_WAITER: &str = "NOT EXISTS (SELECT FROM {schema}.waiter w WHERE w.id = r.id OFFSET 0)";
+
+/// The rules of `sweep()` in `maintenance.sql`.
+pub(super) static TABLES: [Table; 6] = [
+    Table {
+        name: "lease",
+        is_unused: HAS_EXPIRED,
+        dependents: &[("lease_value", "d.key = r.key AND d.space = r.space")],
+    },
+    Table {
+        name: "waiter",
+        is_unused: HAS_EXPIRED,
+        dependents: &[("lease_request", "d.id = r.id"), ("lease_slot_request", "d.id = r.id")],
+    },
+    Table { name: "lease_request", is_unused: HAS_NO_WAITER, dependents: &[] },
+    Table { name: "lease_slot_request", is_unused: HAS_NO_WAITER, dependents: &[] },
+    Table { name: "idle", is_unused: HAS_EXPIRED, dependents: &[] },
+    Table {
+        name: "lapsed_claim",
+        is_unused: "r.noticed < (SELECT now() - interval '1 hour') AND NOT EXISTS (SELECT FROM {schema}.item i
+            WHERE i.claim BETWEEN {schema}.process_bound(r.claim, '0') AND {schema}.process_bound(r.claim, 'f'))",
+        dependents: &[],
+    },
+];
+
+/// A table of this size has fewer than the 1,000 rows that `sweep()` deletes from it.
+const SMALL_BYTES: u32 = 32 * 1_024;
+/// `sweep()` scans whole tables, which the fast path of a queue may have disabled in this session.
+const ALLOW_SCANS: &str =
+    "SET LOCAL enable_seqscan TO DEFAULT; SET LOCAL enable_bitmapscan TO DEFAULT";
+
+/// How the server finds the rows in a range of pages.
+#[derive(Clone, Copy)]
+pub(super) enum Scan {
+    /// By a TID range scan, from PostgreSQL 14 on.
+    TidRange,
+    /// By trying every TID that the pages can have.
+    TidList,
+}
+
+/// The deletion of unused rows from a range of pages.
+pub(super) struct Step {
+    pub(super) table: &'static Table,
+    pub(super) scan: Scan,
+    pub(super) pages: Range<u32>,
+    pub(super) max_rows: u32,
+}
+
+pub(super) enum Outcome {
+    /// `sweep()` has run.
+    SweptTables { has_more: bool },
+    /// The tables are too large for `sweep()`. These are their sizes, in the order of [`TABLES`].
+    Measured { pages: Vec<u32>, scan: Scan },
+    /// The step has swept its pages before `next_page`.
+    SweptPages { next_page: u32, server_time: Duration },
+    /// Nothing was done, as another client is running a step.
+    Contended,
+}
+
+/// Runs a step, or begins a pass if there is none. The server gives up after `limit`.
+pub(super) async fn run(
+    link: &Link,
+    schema: &Schema,
+    step: Option<Step>,
+    limit: Duration,
+) -> Result<Outcome, Error> {
+    let query = async |sql: String| query(link, &schema.fill(&sql), limit).await;
+    if !link.installed.is_current() {
+        // Another revision has other tables and rules, which only its function knows.
+        let row = query(format!("{ALLOW_SCANS}; SELECT {{schema}}.sweep() AS has_more")).await?;
+        return Ok(Outcome::SweptTables { has_more: row.get("has_more") == Some('t') });
+    }
+    Ok(match step {
+        None => opening_outcome(&query(opening_sql()).await?),
+        Some(step) => step.outcome(&query(step.sql()).await?),
+    })
+}
+
+/// Returns the statement that measures the tables, and sweeps them at once if all are small.
+fn opening_sql() -> String {
+    let sizes =
+        TABLES.each_ref().map(|table| format!("pg_relation_size('{{schema}}.{}')", table.name));
+    let mut sql = format!(
+        "{ALLOW_SCANS}; SELECT CASE WHEN greatest({}) <= {SMALL_BYTES} THEN {{schema}}.sweep() END AS has_more,
+            current_setting('server_version_num') AS version",
+        sizes.join(", ")
+    );
+    for (table, bytes) in TABLES.iter().zip(sizes) {
+        sql += &format!(", {bytes} / current_setting('block_size')::int AS {}", table.name);
+    }
+    sql
+}
+
+fn opening_outcome(row: &Row) -> Outcome {
+    if let Some(has_more) = row.get::<char>("has_more") {
+        return Outcome::SweptTables { has_more: has_more == 't' };
+    }
+    let pages = TABLES.iter().map(|table| row.get(table.name).unwrap_or(0)).collect();
+    let scan = if row.get("version") >= Some(140_000) { Scan::TidRange } else { Scan::TidList };
+    Outcome::Measured { pages, scan }
+}
+
+impl Step {
+    fn sql(&self) -> String {
+        let Range { start, end } = self.pages;
+        let is_in_pages = match self.scan {
+            Scan::TidRange => format!("r.ctid >= '({start},0)' AND r.ctid < '({end},0)'"),
+            // A row takes at least 28 bytes, with its line pointer.
+            Scan::TidList => format!(
+                "r.ctid = ANY (ARRAY (SELECT (page || line)::tid
+                    FROM unnest(ARRAY (SELECT '(' || generate_series({start}, {end} - 1) || ',')) page,
+                    unnest(ARRAY (SELECT generate_series(1, current_setting('block_size')::int / 28) || ')')) line))"
+            ),
+        };
+        let mut dependents = String::new();
+        for (name, joins) in self.table.dependents {
+            // One index lookup per row. A join could read the whole table.
+            dependents += &format!(
+                ", swept_{name} AS (DELETE FROM {{schema}}.{name} WHERE ctid = ANY (ARRAY (
+                    SELECT (SELECT d.ctid FROM {{schema}}.{name} d WHERE {joins}) FROM swept r)))"
+            );
+        }
+        include_str!("step.sql")
+            .replace("{table}", self.table.name)
+            .replace("{is_in_pages}", &is_in_pages)
+            .replace("{is_unused}", self.table.is_unused)
+            .replace("{max_rows}", &self.max_rows.to_string())
+            .replace("{dependents}", &dependents)
+    }
+
+    fn outcome(&self, row: &Row) -> Outcome {
+        if row.get("has_turn") != Some('t') {
+            return Outcome::Contended;
+        }
+        // A step that has reached its limit may have left rows on its last page.
+        let stopped_at = row.get("last_page").filter(|_| row.get("deleted") == Some(self.max_rows));
+        Outcome::SweptPages {
+            next_page: stopped_at.unwrap_or(self.pages.end),
+            server_time: Duration::from_micros(row.get("micros").unwrap_or(0)),
+        }
+    }
+}
+
+/// The results of a message, whose statements each return at most one row.
+struct Row(Vec<SimpleQueryRow>);
+
+impl Row {
+    /// Returns the value of a column, unless it is NULL.
+    fn get<T: FromStr>(&self, column: &str) -> Option<T> {
+        self.0.iter().find_map(|row| row.try_get(column).ok()?)?.parse().ok()
+    }
+}
+
+async fn query(link: &Link, sql: &str, limit: Duration) -> Result<Row, Error> {
+    // One message, and so one transaction. It waits for neither the disk nor a standby, as it can be repeated.
+    let begin = format!(
+        "SET TRANSACTION ISOLATION LEVEL READ COMMITTED; SET LOCAL synchronous_commit = off; \
+         SET LOCAL statement_timeout = {}",
+        limit.as_millis().clamp(1, i32::MAX as u128)
+    );
+    let messages = link.client.simple_query(&format!("{begin}; {sql}")).await?;
+    let rows = messages.into_iter().filter_map(|message| match message {
+        SimpleQueryMessage::Row(row) => Some(row),
+        _ => None,
+    });
+    Ok(Row(rows.collect()))
+}
