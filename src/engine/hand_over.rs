@@ -312,11 +312,11 @@ impl<K: Key> Shard<K> {
                 // Another thread did it, or all waiters have left.
                 return;
             }
+            // If this thread has stalled, the slot may be for a later orphan of the key, and must not be freed.
+            let from = HandOverFrom::Vacancy(self.orphan_for(&found, hash));
             // The term counts from the grant, not from before a page was replaced.
             let ctx = ctx.refreshed();
-            if let Ok(handed_over) =
-                self.hand_over(&found, HandOverFrom::Vacancy(Some(orphan.serial)), &ctx)
-            {
+            if let Ok(handed_over) = self.hand_over(&found, from, &ctx) {
                 return handed_over.finish(&ctx);
             }
         }

@@ -56,7 +56,8 @@ impl MaxWaiters {
     }
 }
 
-/// The number of a queue. No other queue of the shard ever has the same. Its niche keeps a slab entry to one cache line.
+/// The number of a queue, which is never used again in its shard. A queue gets a new one whenever it is orphaned.
+/// The niche keeps a slab entry to one cache line.
 #[derive(Clone, Copy, PartialEq, Eq, Debug)]
 pub(crate) struct Serial(NonZeroU64);
 
@@ -160,11 +161,16 @@ impl Queues {
         if self.queues.len() >= self.purge_at {
             self.purge();
         }
-        let serial = Serial(NonZeroU64::MIN.saturating_add(self.serials));
-        self.serials += 1;
+        let serial = self.next_serial();
         let queue = self.queues.insert(Queue { serial, hash, identity, first: 0, last: 0, len: 0 });
         self.by_identity.insert(identity, queue);
         queue
+    }
+
+    fn next_serial(&mut self) -> Serial {
+        let serial = Serial(NonZeroU64::MIN.saturating_add(self.serials));
+        self.serials += 1;
+        serial
     }
 
     /// Returns the queue of a slot. It may be empty.
@@ -268,10 +274,12 @@ impl Queues {
 
     /// Makes the queue of a slot that cannot be granted again an orphan.
     pub(crate) fn orphan(&mut self, first: FirstWaiter, key: AnyKey) -> Serial {
+        // A stalled thread that orphaned this queue earlier must not dissolve it now.
+        let serial = self.next_serial();
         let queue = &mut self.queues[first.queue];
         self.by_identity.remove(&queue.identity);
         queue.identity = 0;
-        let serial = queue.serial;
+        queue.serial = serial;
         self.orphans.push(Orphan { queue: first.queue, key });
         serial
     }

@@ -7,7 +7,7 @@ use leasehold::table::Revoke;
 
 use super::*;
 use crate::support::ends::sweep_all;
-use crate::support::keys::{Census, OPS, Odd, Op, planned_panic};
+use crate::support::keys::{Census, OPS, Odd, Op, has_acted, meanwhile, planned_panic};
 
 type Waits<'t> = Vec<(
     u64,
@@ -249,4 +249,60 @@ fn inv_38_a_key_that_ends_a_lease_during_a_report() {
     census.unplan();
     let by: Vec<_> = waiting[0].waiters.iter().map(|waiter| waiter.holder).collect();
     assert_eq!((waiting[0].holder, by), (Some(holder(2)), vec![holder(3)]));
+}
+
+/// A release stalls after it has orphaned the queue. It goes on, or panics, when the queue has used up another slot and
+/// is an orphan again. It must neither dissolve that orphan nor free the key.
+#[test]
+fn inv_35_a_stalled_release_keeps_the_order_of_a_queue_that_is_orphaned_again() {
+    /// Runs `act` in a release's second clone of the key, which is for the orphan's new slot.
+    fn when_orphaned(act: impl FnOnce() + 'static) {
+        meanwhile(Op::Clone, || meanwhile(Op::Clone, act));
+    }
+
+    for panics in [false, true] {
+        let table: Table<Odd> = build(&ManualClock::new(), |setup| setup.shards(1).sweep_by_hand());
+        let key = Odd::new(1, &Census::new());
+        let enqueue = |id| {
+            let mut wait = table.queued_owned(&key, holder(id), TERM);
+            is_pending(&mut wait);
+            wait
+        };
+        let lease = last_of_its_slot(&table, &key);
+        let mut first = enqueue(2);
+        let (stall, stalled) = channel();
+        let (resume, resumed) = channel::<()>();
+        let release = spawn(move || {
+            when_orphaned(move || {
+                stall.send(()).unwrap();
+                let _ = resumed.recv();
+                if panics {
+                    planned_panic();
+                }
+            });
+            drop(lease);
+        });
+        stalled.recv_timeout(LONG).expect("the slot is buried");
+
+        // Another request gives the queue its new slot, and hand-overs use that up.
+        refusal(table.try_acquire(&key, holder(9), TERM).map(drop));
+        let mut lease = granted(&mut first);
+        while lease.token().get() & STAMP_MAX < STAMP_MAX {
+            let mut next = enqueue(2);
+            drop(lease);
+            lease = granted(&mut next);
+        }
+
+        let waits = [3, 4, 5].map(enqueue);
+        when_orphaned(move || {
+            drop(resume);
+            let _ = release.join();
+        });
+        drop(lease);
+        assert!(has_acted());
+        assert!(table.try_acquire(&key, holder(9), TERM).is_err(), "overtaken; panics: {panics}");
+        for mut wait in waits {
+            drop(granted(&mut wait));
+        }
+    }
 }
