@@ -15,8 +15,10 @@ use crate::store::measures::{BOUNDS, BUCKETS};
 /// An exporter for the [`metrics`](https://docs.rs/metrics) crate. It does nothing in the background, so call
 /// [`report`](Self::report) on each scrape or every few seconds.
 ///
-/// It uses the metric names of [`Stats::iter`], with the reporter's name as the label `leases`. To get histogram
-/// buckets in Prometheus, configure your exporter with [`Reporter::buckets`].
+/// It uses the metric names of [`Stats::iter`], with the reporter's name as the label `leases`. The manual has
+/// the [exporter settings](crate::docs::metrics#tracing-and-other-exporters) that its Prometheus alerts need.
+///
+/// Keep one reporter for each name: a new one records all histogram samples again.
 ///
 /// # Example
 ///

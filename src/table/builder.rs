@@ -35,6 +35,7 @@ use crate::sync::std_arc::Arc;
 use crate::table::builder::error::{BuildError, SHARDS_MAX};
 use crate::table::builder::expiry_settings::{Expiry, ExpiryParts};
 use crate::table::lease_table::LeaseTable;
+use crate::threads::processors::processors;
 use crate::time::driver::{TERM_TICKS_MAX, TimeDriver, longest_term};
 
 const _: () = assert!(TERM_TICKS_MAX == 1 << (TICK_BITS - 1));
@@ -461,12 +462,8 @@ impl<K: Key, S: BuildHasher, C: Clock> Builder<K, S, C> {
     where
         S: Send + Sync + 'static,
     {
-        // A small table does not depend on the number, and asking the system takes longer than making the table.
-        let processors = if self.settings.small {
-            1
-        } else {
-            std::thread::available_parallelism().map_or(1, usize::from)
-        };
+        // A small table does not depend on the number.
+        let processors = if self.settings.small { 1 } else { processors() };
         self.build_for(processors)
     }
 

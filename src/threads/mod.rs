@@ -15,6 +15,7 @@ mod error;
 pub(crate) mod fork;
 mod launch;
 pub(crate) mod log;
+pub(crate) mod processors;
 pub(crate) mod shared_crews;
 pub(crate) mod shared_thread;
 #[cfg(feature = "tracing")]

@@ -10,6 +10,7 @@ mod page_lives;
 mod pauses;
 mod pinned;
 mod pool;
+mod processors;
 mod rosters;
 mod sessions;
 mod shared_sweeper;

@@ -32,7 +32,6 @@ use core::error::Error;
 use core::fmt;
 use core::ops::Deref;
 use core::time::Duration;
-use std::thread;
 
 use crossbeam_utils::CachePadded;
 
@@ -46,6 +45,7 @@ use crate::sync::Lock;
 use crate::sync::lanes::Lanes;
 use crate::sync::std_arc::Arc;
 use crate::sync::std_atomic::{AtomicU16, Ordering};
+use crate::threads::processors::processors;
 
 /// A value that any thread can read while the lease of its holder is valid. Clones share the value.
 ///
@@ -105,7 +105,7 @@ fn stripes() -> usize {
     // Relaxed, both: any thread's result will do.
     let mut stripes = STRIPES.load(Ordering::Relaxed);
     if stripes == 0 {
-        stripes = (4 * thread::available_parallelism().map_or(1, usize::from)).min(64) as u16;
+        stripes = (4 * processors()).min(64) as u16;
         STRIPES.store(stripes, Ordering::Relaxed);
     }
     stripes.into()
