@@ -5,6 +5,7 @@ extern crate support;
 
 mod host;
 mod paused;
+mod prometheus;
 mod recorder;
 mod serialising;
 mod sessions;
