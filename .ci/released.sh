@@ -1,17 +1,13 @@
 # The step `released`: runs the latest release's doc examples, examples and integration tests against today's source.
 # `semver` compares only signatures. `RELEASED_PARTS` selects some of: tests examples docs postgres.
 # shellcheck shell=bash disable=SC2154
-release=fad34c7e
+release=c1c79db7
 
 # Released files that cannot compile, as they use hidden items. Today's versions run instead.
-replaced_files=(
-    tests/waiting/{keys,reports}.rs tests/waiting/simulation/{model,driver/compare}.rs # `LeaseTable::circles`
-)
+replaced_files=()
 
 # Released tests that check internals, or a result that was wrong.
 skipped_tests=(
-    inv_41_a_pin_for_ever_costs_a_page_for_each_replacement # expects that an epoch guard holds back pages
-    random_calls_agree_with_a_map_of_deadlines # expects that an insert that gets `Full` erases a key's `Expired`
     rolling:: # builds other releases from the Git history
 )
 
@@ -31,7 +27,8 @@ mix_release() {
     rm -rf "$1"
     mkdir -p "$1"
     git ls-files -z | xargs -0 tar -c | tar -x -C "$1"
-    # Today's manifests stay, as they must match the lockfile.
+    # Today's tests go, as they may have moved. Today's manifests stay, as they must match the lockfile.
+    find "$1"/{,grantors/postgres/}tests -type f ! -name Cargo.toml -delete
     git archive "$release" .ci {,grantors/postgres/}{tests,examples} demos | tar -xm -C "$1" --exclude=Cargo.toml
     ((${#replaced_files[@]} == 0)) || tar -c "${replaced_files[@]}" | tar -x -C "$1"
     for crate in "" grantors/postgres/; do
@@ -41,11 +38,21 @@ mix_release() {
     done
 }
 
+# Fails if the release has no test or module that an entry of `skipped_tests` names.
+check_skipped_tests() {
+    local filter pattern
+    for filter in "${skipped_tests[@]}"; do
+        if [[ $filter == *:: ]]; then pattern="mod ${filter%::};"; else pattern="fn ${filter##*::}("; fi
+        git grep -qF "$pattern" "$release" -- {,grantors/postgres/}tests || { echo "$release has no $filter" >&2; return 1; }
+    done
+}
+
 step_released() {
     local part failed=0 skip=("${skipped_tests[@]/#/--skip=}")
     local test=(cargo test --locked --no-fail-fast) published=(-p leasehold -p leasehold-postgres)
     # Not `target` itself: Cargo would mistake the two trees for each other.
     export CARGO_TARGET_DIR=$PWD/target/released/build
+    check_skipped_tests
     need_postgres
     mix_release target/released/tree
     cd target/released/tree || return

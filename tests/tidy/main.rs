@@ -8,10 +8,12 @@
 //! - Public docs use standard terms, not paraphrases.
 //! - No new public name clashes with one of another module.
 //! - Each line of `tests/INVARIANTS.md` has a test.
+//! - Each test filter in `.ci` and `tools` matches the tests that it names, and no other module.
 //! - Files, invariants and models that documents and comments name exist. Links of pages work everywhere.
 //!
 //! Each check is also given a text that it must refuse.
 
+mod filters;
 mod imports;
 mod lexer;
 mod names;
