@@ -88,6 +88,39 @@ need_target() {
     PATH=$root/bin:$PATH
 }
 
+# need_windows_std TARGET: like `need_target` for a GNU target, whose standard library conda-forge lacks. There, Cargo
+# builds it from source.
+need_windows_std() {
+    local rustlib name
+    command -v micromamba || { rustup target add "$1"; return; }
+    need_rust_src
+    export RUSTC_BOOTSTRAP=1 CARGO_UNSTABLE_BUILD_STD=std
+    # Cargo does not build the two startup objects.
+    rustlib=$(rustc --print sysroot)/lib/rustlib
+    mkdir -p "$rustlib/$1/lib"
+    for name in rsbegin rsend; do
+        [[ -e $rustlib/$1/lib/$name.o ]] ||
+            rustc --target "$1" --emit=obj -o "$rustlib/$1/lib/$name.o" "$rustlib/src/rust/library/rtstartup/$name.rs"
+    done
+}
+
+# Sets up the MinGW linker, and Wine with a prefix of its own.
+need_wine() {
+    if ! command -v wine || ! command -v x86_64-w64-mingw32-gcc; then
+        apt_install wine wine64 gcc-mingw-w64-x86-64-win32
+    fi
+    # The overrides keep a new prefix from downloading Mono and Gecko.
+    export WINEPREFIX=$cache/wine WINEDEBUG=-all WINEDLLOVERRIDES=mscoree,mshtml=
+    local dll=$WINEPREFIX/drive_c/windows/system32/bcryptprimitives.dll
+    mkdir -p "$WINEPREFIX"
+    [[ -e $dll ]] || wineboot --init
+    # Wine 8.0 lacks `ProcessPrng`, which the standard library imports.
+    [[ -e $dll ]] || x86_64-w64-mingw32-gcc -shared -o "$dll" -xc - -ladvapi32 <<'C'
+unsigned char SystemFunction036(void *, unsigned long);
+__declspec(dllexport) int ProcessPrng(void *to, unsigned long long bytes) { return SystemFunction036(to, bytes); }
+C
+}
+
 # readme_program README DIR: makes the README's first example the program of a package that lacks only its manifest.
 readme_program() {
     mkdir -p "$2/src"

@@ -23,7 +23,7 @@ fn busy() -> World {
     world
 }
 
-/// Runs a checker, if it is there, and returns what it printed.
+/// Runs a checker, if it is there, and returns what it printed. Panics if it rejects the text.
 fn checked_by(command: &mut Command, text: &str) -> Option<String> {
     let child = command.stdin(Stdio::piped()).stdout(Stdio::piped()).stderr(Stdio::piped()).spawn();
     let mut child = child.ok()?;
@@ -31,7 +31,9 @@ fn checked_by(command: &mut Command, text: &str) -> Option<String> {
     let _ = child.stdin.take().unwrap().write_all(text.as_bytes());
     let output = child.wait_with_output().unwrap();
     let printed = [output.stdout, output.stderr].concat();
-    Some(format!("{}{}", output.status, String::from_utf8_lossy(&printed)))
+    let printed = String::from_utf8_lossy(&printed);
+    assert!(output.status.success(), "{}: {printed}\n{text}", output.status);
+    Some(printed.trim().to_owned())
 }
 
 #[test]
@@ -43,7 +45,7 @@ fn promtool_accepts_the_text() {
     ] {
         if let Some(answer) = checked_by(Command::new("promtool").args(["check", "metrics"]), &text)
         {
-            assert_eq!(answer, "exit status: 0", "{text}");
+            assert_eq!(answer, "", "{text}");
         }
     }
 }
@@ -58,10 +60,7 @@ fn the_parser_of_openmetrics_accepts_the_text() {
         to_text(Format::OpenMetrics, [("a", stats), ("b", stats)]),
     ] {
         if let Some(answer) = checked_by(Command::new("python3").args(["-c", program]), &text) {
-            assert!(
-                ["exit status: 0", "exit status: 0True\n"].contains(&&*answer),
-                "{answer}\n{text}"
-            );
+            assert!(["", "True"].contains(&&*answer), "{answer}\n{text}");
         }
     }
 }
