@@ -4,6 +4,7 @@ mod claims;
 mod closing;
 mod guarantees;
 mod leadership;
+mod messages;
 mod permits;
 mod reads;
 mod registry;

@@ -84,6 +84,8 @@ impl<K> Ends<K> {
 
     /// Waits for the next event, on any executor. Returns `None` once the stream is closed and empty.
     ///
+    /// It never yields while events are buffered, so a loop over a long backlog should yield to the executor itself.
+    ///
     /// # Cancel safety
     ///
     /// This is cancel safe: dropping the future loses no event.

@@ -36,7 +36,8 @@ pub enum AcquireError {
         /// The name of the holder; `None` if it is not known.
         by: Option<Arc<str>>,
     },
-    /// The [timeout](crate::Acquire::timeout) elapsed before the lease was granted.
+    /// The [timeout](crate::Acquire::timeout) elapsed before the lease was granted, or before a
+    /// [flight](crate::flights::Run::timeout) had its result.
     TimedOut,
     /// The holder was [ended](crate::Holder::end).
     HolderEnded,
@@ -77,9 +78,15 @@ impl fmt::Display for AcquireError {
         match self {
             Self::Held { by: Some(name) } => write!(f, "the lease is held by {name}"),
             Self::Held { by: None } => f.write_str("the lease is held by another holder"),
-            Self::TimedOut => f.write_str("timed out waiting for the lease"),
-            Self::HolderEnded => f.write_str("the holder was ended: create a new one"),
-            Self::Closed => f.write_str("the lease table is closed and no longer grants leases"),
+            Self::TimedOut => {
+                f.write_str("timed out waiting for a grant, or for a flight's fill to return")
+            }
+            Self::HolderEnded => {
+                f.write_str("the provider, candidate or holder was ended: create a new one")
+            }
+            Self::Closed => f.write_str(
+                "the registry, election or lease table is closed and no longer grants leases",
+            ),
             Self::Unreachable => Unreachable.fmt(f),
             Self::Failed(reason) => f.write_str(reason),
             Self::Deadlock => f.write_str("a fill waits for its own key: break the cycle of calls"),
@@ -299,7 +306,7 @@ pub(crate) fn acquire_error(refusal: TryAcquireError) -> AcquireError {
         TryAcquireError::Closed => AcquireError::Closed,
         TryAcquireError::TermTooLong { max, requested } => {
             // The table's term includes the margins, a quarter.
-            let mut reason = format!("the holder's term is longer than {:?}", max - max / 5);
+            let mut reason = format!("the term is longer than {:?}", max - max / 5);
             // No table grants so much, so it probably stands for "forever".
             if requested > Duration::from_secs(13 * 24 * 3600) {
                 reason += ": use a `KeyedLock`, or an ordinary term and `renew_for(Duration::MAX)` for a lease that must not expire";
@@ -307,7 +314,7 @@ pub(crate) fn acquire_error(refusal: TryAcquireError) -> AcquireError {
             AcquireError::Failed(reason.into())
         }
         TryAcquireError::TermZero => AcquireError::Failed(
-            "the holder's term is zero or shorter than one clock tick: create the holder with a longer term".into(),
+            "the term is zero or shorter than one clock tick: use a longer term".into(),
         ),
         other => AcquireError::Failed(other.to_string().into()),
     }
