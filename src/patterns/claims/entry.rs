@@ -83,6 +83,7 @@ pub(super) enum Stage<K: Key> {
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub(super) struct ClaimId {
     pub(super) number: u64,
+    /// Where the item was when the id was made. A compaction may have moved it since.
     pub(super) entry: usize,
 }
 

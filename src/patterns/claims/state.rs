@@ -24,6 +24,7 @@
 //! the claim. This file has what concerns the whole queue.
 
 mod admission;
+mod compaction;
 mod delivery;
 mod ending;
 mod expiry;
@@ -75,6 +76,8 @@ pub(super) struct State<K: Key, T> {
     groups: Groups,
     claimed_count: usize,
     dues: Dues,
+    /// The claims that the last [compaction] has moved, sorted by number.
+    moved_claims: Vec<ClaimId>,
     buried: BTreeMap<u64, usize>,
     /// By entry: the item that replaces a claimed one when the claim ends, and when it is ready.
     reruns: BTreeMap<usize, (Arc<Item<K, T>>, u64)>,
@@ -132,6 +135,7 @@ impl<K: Key, T> State<K, T> {
             groups: Groups::default(),
             claimed_count: 0,
             dues: Dues::default(),
+            moved_claims: Vec::new(),
             buried: BTreeMap::new(),
             reruns: BTreeMap::new(),
             waiting: WorkerLine::default(),
@@ -246,8 +250,9 @@ impl<K: Key, T> State<K, T> {
 
     /// Returns a claim, if it is the current one of its item.
     fn claimed(&mut self, id: ClaimId) -> Option<&mut Claimed<K>> {
-        match &mut self.entries.get_mut(id.entry)?.stage {
-            Stage::Claimed(claimed) if claimed.number == id.number => Some(claimed),
+        let id = self.locate(id)?;
+        match &mut self.entries[id.entry].stage {
+            Stage::Claimed(claimed) => Some(claimed),
             _ => None,
         }
     }

@@ -150,8 +150,7 @@ impl<K: Key, T> State<K, T> {
     /// Returns whether the next ready item may join the batch that starts with the claim `first`.
     pub(crate) fn may_join_batch(&self, first: ClaimId) -> bool {
         let Some(next) = self.ready.firsts().next() else { return false };
-        self.entries.get(first.entry).is_some_and(|entry| entry.has_claim(first))
-            && !self.entries[first.entry].is_suspect()
+        self.locate(first).is_some_and(|first| !self.entries[first.entry].is_suspect())
             && !self.entries[next].is_suspect()
     }
 

@@ -19,7 +19,7 @@ impl<K: Key, T> State<K, T> {
     /// Finishes an item that has no rerun. `None`: the claim is not the current one.
     #[inline(always)]
     pub(crate) fn finish(&mut self, id: ClaimId) -> Option<Finished<K, T>> {
-        self.claimed(id)?;
+        let id = self.locate(id)?;
         self.totals.finished += 1;
         let Entry { item, lease_key, stage, .. } = self.remove(id.entry);
         self.claimed_count -= 1;
@@ -30,7 +30,8 @@ impl<K: Key, T> State<K, T> {
 
     #[inline(always)]
     pub(crate) fn has_rerun(&self, id: ClaimId) -> bool {
-        !self.reruns.is_empty() && self.reruns.contains_key(&id.entry)
+        !self.reruns.is_empty()
+            && self.locate(id).is_some_and(|id| self.reruns.contains_key(&id.entry))
     }
 
     /// Ends a claim and keeps its entry. `None`: it is not the current one, and nothing changes.
@@ -41,7 +42,7 @@ impl<K: Key, T> State<K, T> {
     /// Ends a claim as of the tick `at`, which is in the past if its lease expired unnoticed.
     pub(super) fn end_at(&mut self, id: ClaimId, outcome: Outcome, at: u64) -> Option<Stage<K>> {
         let Claimed { is_in_batch, delay_if_lost, .. } = *self.claimed(id)?;
-        let id = id.entry;
+        let id = self.locate(id)?.entry;
         let stage = self.leave_stage(id);
         if let Some((item, ready_at)) = self.reruns.remove(&id) {
             self.totals.finished += u64::from(matches!(outcome, Outcome::Finished));

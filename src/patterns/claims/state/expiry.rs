@@ -87,6 +87,7 @@ impl<K: Key, T> State<K, T> {
 
     /// Moves the next check of a claim.
     fn check_at(&mut self, id: ClaimId, due: u64) {
+        let Some(id) = self.locate(id) else { return };
         let Some(claimed) = self.claimed(id) else { return };
         claimed.set_due(due);
         let worker = claimed.worker;

@@ -127,28 +127,4 @@ impl<K: Key, T> State<K, T> {
         self.shrink_if_idle();
         Some(entry)
     }
-
-    /// Frees the memory of a burst, if no item is ready or claimed. That moves entries, which only claims refer to from
-    /// outside. A stale [`ClaimId`] stays harmless, as no claim has its number.
-    ///
-    /// This takes time in proportion to the burst, so a worker does it when it finds no item, not when it finishes one.
-    #[inline(always)]
-    pub(super) fn shrink_if_idle(&mut self) {
-        if self.ready.len() == 0 && self.claimed_count == 0 && self.entries.is_sparse() {
-            self.shrink();
-        }
-    }
-
-    #[cold]
-    fn shrink(&mut self) {
-        let old = Vec::from_iter(self.entries.iter().map(|(id, _)| id));
-        let moved = |id: usize| old.partition_point(|other| *other < id);
-        self.entries.compact();
-        (self.ready, self.dues) = Default::default();
-        for (at, place, id) in mem::take(&mut self.delayed) {
-            self.delayed.insert((at, place, moved(id)));
-        }
-        self.buried.values_mut().for_each(|id| *id = moved(*id));
-        self.groups.shrink(moved);
-    }
 }
