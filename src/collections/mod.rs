@@ -2,4 +2,5 @@
 
 pub(crate) mod deadlines;
 pub(crate) mod key_index;
+pub(crate) mod shrink;
 pub(crate) mod sort;

@@ -9,6 +9,7 @@ use core::ops::{Deref, DerefMut};
 use std::collections::hash_map::{Entry as Slot, HashMap};
 
 use crate::collections::key_index::{Indexed, KeyIndex, Scan, Search};
+use crate::collections::shrink::Shrink;
 use crate::mem::prefetch::prefetch_for_write;
 use crate::store::hasher::DefaultHashBuilder;
 use crate::store::key::{Key, is_standard};
@@ -170,9 +171,8 @@ impl<K, V> Loan<K, V> {
         let (hash, is_this) = (self.0.hash, |entry: &Arc<_>| Arc::ptr_eq(entry, &self.0));
         if first.get(&hash).is_some_and(is_this) {
             first.remove(&hash);
-            if first.capacity() > 8 * first.len().max(8) {
-                first.shrink_to(2 * first.len());
-            }
+            // Each stripe has a map, so it keeps little.
+            first.shrink_beyond(64);
         } else {
             let at = collided.with_hash(hash).find(|at| is_this(&collided[*at]));
             drop(at.map(|at| collided.remove(at)));

@@ -18,6 +18,7 @@ use std::collections::{BTreeMap, VecDeque};
 
 use futures_core::Stream;
 
+use crate::collections::shrink::Shrink;
 use crate::events::receive::{self, RecvTimeoutError};
 use crate::sync::wake::wake_all;
 
@@ -93,6 +94,7 @@ impl<T: Clone> Feed<T> {
             if reader.unread.len() >= reader.max_unread {
                 reader.is_behind = true;
                 later.dropped.extend(reader.unread.drain(..).map(|(_, change)| change));
+                reader.unread.shrink_if_sparse();
             }
             if !reader.is_behind {
                 reader.unread.push_back((self.number, change.clone()));
@@ -136,6 +138,7 @@ impl<T: Clone> Feed<T> {
         let reader = self.reader(reader);
         if let Some((number, change)) = reader.unread.pop_front() {
             reader.seen = number;
+            reader.unread.shrink_if_sparse();
             return Next::Change(change);
         }
         if reader.is_behind {

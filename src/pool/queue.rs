@@ -9,6 +9,7 @@ use slab::Slab;
 
 use super::error::PoolError;
 use super::task::TaskRef;
+use crate::collections::shrink::Shrink;
 use crate::store::hasher::DefaultHashBuilder;
 use crate::sync::std_arc::Arc;
 
@@ -201,12 +202,12 @@ impl Queue {
         }
     }
 
-    /// Frees the memory of a burst, once the queue is empty.
+    /// Frees the memory of a burst. Callers know the indices of their nodes, so these go only once the queue is empty.
     #[inline]
     pub(super) fn shrink(&mut self) {
         if self.nodes.is_empty() && self.nodes.capacity() > KEPT_CAPACITY {
             self.nodes = Slab::new();
-            self.keys.shrink_to_fit();
         }
+        self.keys.shrink_if_sparse();
     }
 }

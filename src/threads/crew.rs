@@ -18,6 +18,7 @@ use std::io;
 use std::thread::{self, Thread};
 use std::time::Instant;
 
+use crate::collections::shrink::Shrink;
 use crate::sync::panics;
 use crate::sync::std_arc::Arc;
 use crate::sync::std_lock::{Condvar, MutexGuard, StdMutex};
@@ -235,6 +236,7 @@ impl Crew {
         state.next_join = Some(Instant::now() + state.patience);
 
         while let Some(task) = state.queue.pop_front() {
+            state.queue.shrink_if_sparse();
             let now = Instant::now();
             state.progress = Some(now);
             if state.running >= self.policy.backlog_threads {

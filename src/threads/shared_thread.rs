@@ -35,6 +35,7 @@ use std::time::Instant;
 use foldhash::fast::FixedState;
 
 use crate::collections::deadlines::{DeadlineKey, Deadlines};
+use crate::collections::shrink::Shrink;
 #[cfg(not(any(leasehold_loom, leasehold_shuttle)))]
 use crate::sync::once_box::OnceBox;
 use crate::sync::panics::catch;
@@ -303,6 +304,7 @@ impl JobId {
         }
         let mut schedule = self.thread.schedule.lock();
         let entry = schedule.jobs.remove(&self.number);
+        schedule.jobs.shrink_if_sparse();
         if let Some(due) = entry.as_ref().and_then(|entry| entry.due) {
             schedule.due.remove(due);
         }

@@ -23,6 +23,7 @@ use slab::Slab;
 
 use super::end_event::End;
 use super::flags::Flags;
+use crate::collections::shrink::Shrink;
 use crate::store::key::Key;
 use crate::sync::atomic::{AtomicU64, Ordering};
 use crate::sync::lanes::{LANES, Lanes};
@@ -203,6 +204,7 @@ impl<K> Shared<K> {
         }
         for lane in lanes.iter_mut().map(|lane| &mut lane.list[reader]) {
             main.missed += mem::take(&mut lane.missed);
+            lane.ends.shrink_if_sparse();
             if waits && main.ends.is_empty() {
                 lane.waker.get_or_insert_with(|| main.relay.clone());
             }
@@ -223,6 +225,7 @@ impl<K> Shared<K> {
             _discarded = self.merge(outbox, reader, waker.is_some());
         }
         let end = outbox.ends.pop_front();
+        outbox.ends.shrink_if_sparse();
         if end.is_some() || is_over {
             return Poll::Ready(end.map(|(_, end)| end));
         }

@@ -18,6 +18,8 @@ impl<K> Recordings<K> {
     /// Adds the log of a new recording. From now on new leases are marked, so that they report to it.
     pub(in crate::holder) fn add(&self, log: Arc<dyn Record<K>>, flags: &Flags) {
         let mut logs = self.0.lock();
+        // A weak reference keeps the allocation of its log, and idle leases never call `logs`.
+        logs.retain(|log| log.strong_count() > 0);
         logs.push(Arc::downgrade(&log));
         // Under the lock, as in `logs`: so the last one to change the list decides.
         flags.set_recorded(true);

@@ -4,6 +4,7 @@ use core::hash::Hash;
 use std::collections::HashMap;
 
 use crate::collections::deadlines::{DeadlineKey, Deadlines};
+use crate::collections::shrink::Shrink;
 
 /// Items in the order of the ticks at which they are due. Of two with one tick, that which was set first comes first.
 pub(super) struct DueQueue<T> {
@@ -26,6 +27,7 @@ impl<T: Copy + Eq + Hash> DueQueue<T> {
     pub(super) fn remove(&mut self, item: T) {
         if let Some(position) = self.positions.remove(&item) {
             self.due.remove(position);
+            self.positions.shrink_if_sparse();
         }
     }
 
@@ -36,6 +38,7 @@ impl<T: Copy + Eq + Hash> DueQueue<T> {
             self.positions.remove(&item);
             taken.push(item);
         }
+        self.positions.shrink_if_sparse();
         taken
     }
 

@@ -5,6 +5,7 @@ use core::time::Duration;
 use std::collections::{HashMap, VecDeque};
 use std::time::SystemTime;
 
+use crate::collections::shrink::Shrink;
 use crate::collections::sort::{rank_of, sort_by_rank};
 use crate::id::Token;
 use crate::sync::Mutex;
@@ -146,6 +147,7 @@ impl<K: Send + Sync> Record<K> for Log<K> {
         let now = (self.time)();
         let mut entries = self.entries.lock();
         let ended = entries.open.remove(&request);
+        entries.open.shrink_if_sparse();
         let gone = ended.and_then(|entry| entries.add(entry.ended(now, how), self.capacity));
         drop(entries);
         // As in `begin`.

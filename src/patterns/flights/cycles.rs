@@ -16,6 +16,7 @@ use foldhash::fast::FixedState;
 use slab::Slab;
 
 use super::shared::FlightId;
+use crate::collections::shrink::Shrink;
 use crate::sync::std_arc::Arc;
 use crate::sync::{Mutex, locals};
 
@@ -72,6 +73,7 @@ impl Graph {
         targets.remove(edge);
         if targets.is_empty() {
             self.sources.remove(&node);
+            self.sources.shrink_if_sparse();
         }
         if self.sources.is_empty() {
             self.sources = HashMap::default();

@@ -5,6 +5,8 @@ use core::mem;
 use core::time::Duration;
 use std::collections::{BTreeMap, BTreeSet, BinaryHeap};
 
+use crate::collections::shrink::Shrink;
+
 /// Fewer leases than this are never many.
 const FEWEST: usize = 3;
 
@@ -88,10 +90,12 @@ impl<Id: Ord + Copy> Overdue<Id> {
         let (new, decided) = mem::take(&mut self.new).into_iter().partition(|(_, at)| *at >= now);
         let decided: BTreeMap<Id, Duration> = decided;
         self.new = new;
-        let Some(latest) = decided.values().max() else { return due };
+        // Also if there is nothing to decide, as in an outage. No later decision is about an earlier time.
+        let latest = decided.values().max().unwrap_or(&now);
         while self.recent.peek().is_some_and(|Reverse(until)| until <= latest) {
             self.recent.pop();
         }
+        self.recent.shrink_if_sparse();
         if self.recent.len() >= FEWEST.max(valid) {
             decided.into_iter().for_each(|(id, at)| self.keep(id, at));
         } else {
@@ -107,5 +111,22 @@ impl<Id: Ord + Copy> Overdue<Id> {
         } else {
             Some(now)
         }
+    }
+}
+
+#[cfg(all(test, not(any(leasehold_loom, leasehold_shuttle))))]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn entries_that_an_outage_has_ended_are_forgotten() {
+        let term = Duration::from_secs(1);
+        let mut overdue = Overdue::new(term);
+        for id in 0..5_000 {
+            assert!(overdue.add(id, Duration::ZERO, term));
+            overdue.keep(id, Duration::ZERO);
+        }
+        assert_eq!(overdue.due(2 * term, 5_000).len(), 5_000);
+        assert!(overdue.recent.capacity() < 2_500);
     }
 }

@@ -2,9 +2,11 @@
 
 use core::mem;
 use core::task::Waker;
-use std::collections::VecDeque;
+use std::collections::{HashSet, VecDeque};
 
 use super::error::MemberError;
+use crate::collections::shrink::Shrink;
+use crate::store::hasher::DefaultHashBuilder;
 use crate::sync::Lock;
 use crate::sync::std_arc::Arc;
 use crate::sync::wake::wake_all;
@@ -14,6 +16,8 @@ pub(super) struct Inbox(Lock<Contents>);
 
 struct Contents {
     shards: VecDeque<u64>,
+    /// The same shards. Each is queued once, however often the plan changes while the member does not receive.
+    queued: HashSet<u64, DefaultHashBuilder>,
     /// Of the member, while it waits.
     waker: Option<Waker>,
     /// The member gets no more shards.
@@ -32,15 +36,24 @@ pub(super) enum Next {
 
 impl Inbox {
     pub(super) fn new() -> Arc<Self> {
-        let contents =
-            Contents { shards: VecDeque::new(), waker: None, is_closed: false, error: None };
+        let contents = Contents {
+            shards: VecDeque::new(),
+            queued: HashSet::default(),
+            waker: None,
+            is_closed: false,
+            error: None,
+        };
         Arc::new(Self(Lock::new(contents)))
     }
 
     /// Adds shards, and wakes the member.
     pub(super) fn add(&self, shards: impl IntoIterator<Item = u64>) {
         let mut contents = self.0.lock();
-        contents.shards.extend(shards);
+        for shard in shards {
+            if contents.queued.insert(shard) {
+                contents.shards.push_back(shard);
+            }
+        }
         let waker = contents.waker.take();
         drop(contents);
         wake_all(waker);
@@ -70,6 +83,7 @@ impl Inbox {
     }
 
     /// Returns the next shard, or stores the waker of the member if there is none.
+    #[inline]
     pub(super) fn next(&self, waker: &Waker) -> Next {
         // The user's code: cloned and dropped while the lock is free.
         let mut waker = Some(waker.clone());
@@ -78,6 +92,9 @@ impl Inbox {
             return Next::Closed;
         }
         if let Some(shard) = contents.shards.pop_front() {
+            contents.queued.remove(&shard);
+            contents.queued.shrink_if_sparse();
+            contents.shards.shrink_if_sparse();
             return Next::Shard(shard);
         }
         mem::swap(&mut contents.waker, &mut waker);
