@@ -52,6 +52,9 @@ const OPERATIONS: &[(&str, Run)] = &[
     ("grant_release_resource", grant_release_resource),
     ("grant_release_key", grant_release_key),
     ("grant_release_one_off", grant_release_one_off),
+    ("check_by_grant", check_by_grant),
+    ("renew_by_grant", renew_by_grant),
+    ("grant_release_by_grant", grant_release_by_grant),
     ("sweep_per_expiration", sweep_per_expiration),
     ("lease_check", lease_check),
     ("lease_renew", lease_renew),
@@ -152,6 +155,32 @@ fn renew(times: u64) {
         term += Duration::from_micros(2);
         lease.renew(term).expect("it is held");
     });
+}
+
+fn check_by_grant(times: u64) {
+    let table = LeaseTable::<u64>::new();
+    let grant = table.try_acquire(&1, holder(1), TERM).expect("a new table").into_grant();
+    counted(times, || {
+        black_box(table.check(black_box(grant)).expect("it is held"));
+    });
+}
+
+/// Moves the deadline each time, as [`renew`] does.
+fn renew_by_grant(times: u64) {
+    let table = LeaseTable::<u64>::new();
+    let grant = table.try_acquire(&1, holder(1), TERM).expect("a new table").into_grant();
+    let mut term = TERM;
+    counted(times, || {
+        term += Duration::from_micros(2);
+        table.renew(black_box(grant), term).expect("it is held");
+    });
+}
+
+fn grant_release_by_grant(times: u64) {
+    let table = LeaseTable::<u64>::new();
+    let acquire = || table.try_acquire(&1, holder(1), TERM).expect("it is free");
+    drop(acquire());
+    counted(times, || table.release(black_box(acquire().into_grant())).expect("it is held"));
 }
 
 fn refusal(times: u64) {

@@ -150,12 +150,15 @@ pub use store::memory::modelled::{ArenaModel, PerThreadModel, Taken};
 pub use store::page::modelled::{Look, PageModel, Part};
 #[cfg(leasehold_loom)]
 #[doc(hidden)]
-pub use sync::hazard::modelled::fence_hazard_pointers;
+pub use sync::hazard::modelled::{drain_store_buffers, fence_hazard_pointers};
 #[doc(hidden)]
 pub use sync::lanes::EAGER_LANES as __EAGER_LANES;
 #[cfg(leasehold_loom)]
 #[doc(hidden)]
 pub use sync::number_set::NumberSet;
+#[cfg(leasehold_loom)]
+#[doc(hidden)]
+pub use sync::stall::stall_after_loads;
 #[cfg(leasehold_loom)]
 #[doc(hidden)]
 pub use threads::shared_thread::modelled::ModelJob;

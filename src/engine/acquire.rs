@@ -66,14 +66,16 @@ impl<K: Key, S: BuildHasher, C: Clock> Engine<K, S, C> {
         let page = self.peek(hash);
         let ticks = self.term_ticks(term)?;
         let request = Request { holder, ticks, now: self.clock.now() };
-        if let Some((index, slot, word)) = page.peek(hash, key) {
+        'peek: {
+            let Some(peek) = self.stripes.begin_peek(page) else { break 'peek };
+            let Some((index, slot, word)) = page.peek(hash, key) else { break 'peek };
             let found = SlotRef { page, slot, index, word };
             if slot.is_grantable(word) {
-                if let Some(handle) = self.grant_peeked(found, hash, request) {
+                if let Some(handle) = self.grant_peeked(found, hash, request, &peek) {
                     return Ok(lease(handle));
                 }
             } else if let Some(refusal) = self.refuse_peeked(found, request) {
-                return Err(self.refused(refusal));
+                return Err(self.refused(refusal, &peek));
             }
         }
         cold_path();
@@ -253,6 +255,10 @@ impl<K: Key, S: BuildHasher, C: Clock> Engine<K, S, C> {
         let at = cached.at.load();
         // SAFETY: a resource holds a share of the table that made it.
         let (page, slot) = unsafe { at.get() };
+        let Some(peek) = self.stripes.begin_peek(page) else {
+            cold_path();
+            return self.acquire_at_pinned(key, cached, holder, ticks, self.clock.now());
+        };
         let word = slot.word();
         let found = SlotRef { page, slot, index: at.index(), word };
         let identity = slot.identity();
@@ -260,13 +266,14 @@ impl<K: Key, S: BuildHasher, C: Clock> Engine<K, S, C> {
         // Relaxed: only compared; see `CachedSlot`.
         if identity == cached.identity.load(Ordering::Relaxed) {
             if slot.is_grantable(word) {
-                if let Some(handle) = self.grant_peeked(found, cached.hash, request) {
+                if let Some(handle) = self.grant_peeked(found, cached.hash, request, &peek) {
                     return Ok(handle);
                 }
             } else if let Some(refusal) = self.refuse_peeked(found, request) {
-                return Err(self.refused(refusal));
+                return Err(self.refused(refusal, &peek));
             }
         }
+        drop(peek);
         self.acquire_at_pinned(key, cached, holder, request.ticks, request.now)
     }
 

@@ -44,11 +44,14 @@ impl<K: Key, S: BuildHasher, C: Clock> Engine<K, S, C> {
             let page = self.peek(hash);
             // Read here, the clock overlaps with the cache miss on the page.
             let now = *read_at.insert(self.clock.now());
-            if let Some((index, slot, word)) = page.peek(hash, key) {
+            'peek: {
+                let Some(peek) = self.stripes.begin_peek(page) else { break 'peek };
+                let Some((index, slot, word)) = page.peek(hash, key) else { break 'peek };
                 let found = SlotRef { page, slot, index, word };
                 if slot.is_grantable(word) {
                     let request = Request { holder, ticks, now };
-                    if let Some(lease) = self.grant_peeked(found, hash, request) {
+                    if let Some(lease) = self.grant_peeked(found, hash, request, &peek) {
+                        drop(peek);
                         return keep(lease);
                     }
                 } else if is_busy(found, now) {

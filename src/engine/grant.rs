@@ -27,7 +27,7 @@ use crate::store::memory::grant_times;
 use crate::store::page::Page;
 use crate::store::slot::{self, Slot};
 use crate::store::slot_ref::{SlotPtr, SlotRef};
-use crate::store::stripes::Counter;
+use crate::store::stripes::{Counter, Peek};
 use crate::store::word::{AcquireStep, Cause, DEADLINE_MAX, Word, past};
 use crate::sync::pin::Pinned;
 use crate::waiting::waiters::Request;
@@ -73,7 +73,7 @@ impl<K: Key, S: BuildHasher, C: Clock> Engine<K, S, C> {
     /// Grants a [grantable](Slot::is_grantable) slot that was found without a pin. Returns `None` if the slot has
     /// changed.
     ///
-    /// 1. Protect the page with the thread's hazard pointer.
+    /// 1. The caller has begun `peek`, and then loaded the word.
     /// 2. Exchange the word. If that succeeds, the page was in use, and what was read of it belongs to the word: no
     ///    word's value comes back, and the time of a draft is beyond every tick.
     /// 3. Store the holder. The hazard pointer keeps the page from another life until this is done.
@@ -83,11 +83,10 @@ impl<K: Key, S: BuildHasher, C: Clock> Engine<K, S, C> {
         found: SlotRef<'_, K>,
         hash: Hash,
         request: Request,
+        peek: &Peek<'_>,
     ) -> Option<Handle> {
-        let stripe = self.stripes.mine()?;
-        let _protected = stripe.protect(found.page);
         let won = self.grant_vacant(found, request)?;
-        stripe.add(Counter::Grant, 1);
+        peek.count(Counter::Grant);
         Some(self.finish_grant(found, hash, won, request))
     }
 
@@ -109,8 +108,12 @@ impl<K: Key, S: BuildHasher, C: Clock> Engine<K, S, C> {
 
     /// Counts a refusal and makes the error. Inlined, so that the error is made where it is returned.
     #[inline(always)]
-    pub(crate) fn refused(&self, Refusal { holder, token, ticks }: Refusal) -> TryAcquireError {
-        self.stripes.add(Counter::Refusal, 1);
+    pub(crate) fn refused(
+        &self,
+        Refusal { holder, token, ticks }: Refusal,
+        peek: &Peek<'_>,
+    ) -> TryAcquireError {
+        peek.count(Counter::Refusal);
         let retry_after = self.rate.duration_ceil(ticks);
         TryAcquireError::Held(Held { holder, token, retry_after, waiters: 0 })
     }

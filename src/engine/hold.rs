@@ -2,7 +2,7 @@
 //!
 //! A [`Handle`] knows the slot of its lease, and the word that it last saw there. Each operation has two paths:
 //!
-//! - *Fast, without a pin*: if the slot still has that word, under the identity of the grant, the lease is unchanged.
+//! - *Fast, as a peek*: if the slot still has that word, under the identity of the grant, the lease is unchanged.
 //!   The operation works on the slot directly. Page memory stays mapped as long as the table, so a stale handle finds
 //!   another word or another identity, and never freed memory.
 //! - *Slow, under a pin*: otherwise the operation searches for the identity of the grant, decides by the word that it
@@ -51,6 +51,7 @@ impl<K: Key, S: BuildHasher, C: Clock> Engine<K, S, C> {
     #[inline(always)]
     pub(crate) fn check_fast(&self, handle: &Handle) -> Option<Valid> {
         let (page, slot) = self.deref(handle);
+        let _peek = self.stripes.begin_peek(page)?;
         let word = slot.word();
         // A check does not depend on whether others wait for the resource.
         if word.unwaited() == handle.word() && handle.is_in(slot) {
@@ -70,9 +71,12 @@ impl<K: Key, S: BuildHasher, C: Clock> Engine<K, S, C> {
     pub(crate) fn renew(&self, handle: &Handle, term: Duration) -> Result<(), RenewError> {
         let ticks = self.rate.ticks_floor(term);
         if ticks.wrapping_sub(1) >= self.renewal_gate {
-            return self.renew_checked(handle, term);
+            return self.renew_checked(handle.id, term, Some(handle));
         }
         let (page, slot) = self.deref(handle);
+        let Some(peek) = self.stripes.begin_peek(page) else {
+            return self.renew_slow(handle.id, ticks, Some(handle));
+        };
         let word = slot.word();
         if word == handle.word() && handle.is_in(slot) {
             let time = page.time(self.clock.now());
@@ -89,11 +93,12 @@ impl<K: Key, S: BuildHasher, C: Clock> Engine<K, S, C> {
                     }
                 };
                 if done {
-                    self.stripes.add(Counter::Renewal, 1);
+                    peek.count(Counter::Renewal);
                     return Ok(());
                 }
             }
         }
+        drop(peek);
         self.renew_slow(handle.id, ticks, Some(handle))
     }
 
@@ -113,7 +118,17 @@ impl<K: Key, S: BuildHasher, C: Clock> Engine<K, S, C> {
         handle: &Handle,
         id: impl FnOnce(&Handle) -> GrantId,
     ) -> Result<(), Lost> {
+        if self.release_fast(handle) {
+            return Ok(());
+        }
+        self.release_slow(id(handle), Some((handle.at(), handle.word())))
+    }
+
+    /// Releases a lease in the slot in which its handle last saw it. Returns `false` if the slow path must decide.
+    #[inline(always)]
+    fn release_fast(&self, handle: &Handle) -> bool {
         let (page, slot) = self.deref(handle);
+        let Some(peek) = self.stripes.begin_peek(page) else { return false };
         let word = handle.word();
         // Relaxed: it only says how recently the resource was used; `Handle::word` has acquired it.
         let since = handle.since.load(Ordering::Relaxed);
@@ -121,19 +136,18 @@ impl<K: Key, S: BuildHasher, C: Clock> Engine<K, S, C> {
         // If another thread updates the handle meanwhile, the slot and the word may be of two pages. A copy of the
         // lease in a draft could then have this very word, and must not be changed: `is_of_life` rejects drafts
         // (invariants P4 and P7).
-        if slot.word() == word
+        let is_released = slot.word() == word
             && handle.is_in(slot)
             && page.is_of_life(since)
             // The time of the last use is not after the deadline (invariant P10). One comparison of the words shows it,
             // as the tick has their highest bits, and `Vacant` is below `Held`. A lease whose end is reported has a
             // time after every deadline here, and so takes the slow path.
             && released.bits() < word.bits()
-            && slot.transition(word, released).is_ok()
-        {
-            self.stripes.add(Counter::Release, 1);
-            return Ok(());
+            && slot.transition(word, released).is_ok();
+        if is_released {
+            peek.count(Counter::Release);
         }
-        self.release_slow(id(handle), Some((handle.at(), word)))
+        is_released
     }
 
     /// Returns the time until the deadline, or zero if the lease is over.
@@ -221,12 +235,17 @@ impl<K: Key, S: BuildHasher, C: Clock> Engine<K, S, C> {
         }
     }
 
-    /// Renews a lease for a term that the gate did not let through: it is very short or very long, or the table
-    /// measures how much time is left at renewals, which the slow path does.
+    /// Checks a term, and renews under a pin. The gate rejects very short and very long terms, and all terms if the
+    /// table measures how much time is left at renewals, which the slow path does.
     #[cold]
     #[inline(never)]
-    fn renew_checked(&self, handle: &Handle, term: Duration) -> Result<(), RenewError> {
-        self.renew_slow(handle.id, self.renewal_ticks(term)?, Some(handle))
+    pub(super) fn renew_checked(
+        &self,
+        id: GrantId,
+        term: Duration,
+        handle: Option<&Handle>,
+    ) -> Result<(), RenewError> {
+        self.renew_slow(id, self.renewal_ticks(term)?, handle)
     }
 
     /// Renews a lease that is not as its handle last saw it, or a grant that has no handle.

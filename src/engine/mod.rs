@@ -12,7 +12,7 @@
 //! 7. [`grant`]: granting one slot, or refusing it
 //! 8. [`acquire`]: acquiring by key, and by a resource that was looked up
 //! 9. [`reacquire`]: granting a resource to the holder that has it already
-//! 10. [`hold`]: what a holder does with its lease: check, renew, release
+//! 10. [`hold`], [`by_grant`]: what a holder does with its lease: check, renew, release
 //! 11. [`inspect`]: what other holders can do with a lease: inspect it, and revoke it
 //! 12. [`visit`], [`sweep`], [`sweeper_thread`]: ending expired leases, and evicting idle resources
 //! 13. [`subscribe`]: subscribing to the ends of leases
@@ -23,6 +23,7 @@
 pub(crate) mod acquire;
 pub(crate) mod adopt;
 pub(crate) mod bound;
+pub(crate) mod by_grant;
 pub(crate) mod by_key;
 pub(crate) mod first_try;
 pub(crate) mod grant;

@@ -30,8 +30,7 @@ pub(crate) struct Handle {
     /// The word of the lease when it was granted, renewed or found last, without the waited bit. So if others wait, the
     /// word differs from that of the slot, and a renewal or a release takes the slow path.
     ///
-    /// The word alone does not identify the lease. A handle may be kept for longer than a page rests, and after that
-    /// the page's ticks begin again.
+    /// The word alone does not identify the lease. A handle may be kept while its page restarts, and then words repeat.
     word: AtomicU64,
     /// The page's time when the lease was granted, renewed or found in another page last. A release stores it in the
     /// vacant word. [`REPORTED`] takes the place of the time if the release must be reported.

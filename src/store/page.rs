@@ -5,8 +5,8 @@
 //! are no longer in use are left behind when the page is replaced.
 //!
 //! A page has its own time. It counts from the page's `base`, and begins at its `floor`, which is above every tick of
-//! the page's earlier lives. So no word's value ever comes back (invariant P2), and a thread that still has a pointer
-//! to an earlier life finds that its lease is over.
+//! the page's earlier lives. So no word's value comes back (invariant P2), and a thread that still has a pointer to an
+//! earlier life finds that its lease is over. The ticks [restart](Page::restart) only when no operation can notice.
 //!
 //! 1. *Insertion*: [`insertion`](Page::insertion), [`search`](Page::search), [`claim`](Page::claim),
 //!    [`announce`](Page::announce).
@@ -86,8 +86,8 @@ pub(crate) struct Page<K> {
     base: AtomicU64,
     /// The first tick of this life, and the [`DRAFT`] bit.
     floor: AtomicU64,
-    /// No word of any life has a later tick than this, except by the bits that say how a lease ended. It is raised
-    /// before a word gets such a tick (invariant P10).
+    /// No word since the restart has a later tick than this, except by the bits that say how a lease ended. It is
+    /// raised before a word gets such a tick (invariant P10).
     top: AtomicU64,
     /// The pages that replaced this one; null until then. While this page is in the arena's stack of pages that can
     /// begin another life, the next page in that stack.
@@ -300,8 +300,14 @@ impl<K> Page<K> {
         }
     }
 
-    /// Lets the next life begin at tick 0. The page has rested while the clock went through a whole range of ticks, or
-    /// its table has no unpinned operations.
+    /// Makes every word free and frozen, so that no peek acts on it. The page is private, and its keys were dropped.
+    pub(crate) fn wipe(&self) {
+        for slot in &self.slots {
+            slot.forget_key(slot.word());
+        }
+    }
+
+    /// Lets the next life begin at tick 0. The page has rested and was then found unprotected, or its table has no peeks.
     pub(crate) fn restart(&self) {
         // Relaxed: the page is private.
         self.top.store(0, Ordering::Relaxed);
@@ -414,19 +420,9 @@ impl<K> Page<K> {
                 return Some((home, slot, word));
             }
         }
-        let (index, word) = self.peek_further(hash, key)?;
+        // Inlined: a call would make the caller spill its registers, also for a key at its home.
+        let (index, word) = self.search_by(hash, has_key)?;
         Some((index, &self.slots[index], word))
-    }
-
-    /// Searches the whole page. It is not inlined, so that a search that ends at the home does not set up the loop.
-    #[inline(never)]
-    fn peek_further<Q>(&self, hash: Hash, key: &Q) -> Option<(usize, Word)>
-    where
-        K: Borrow<Q> + 'static,
-        Q: Eq + ?Sized,
-    {
-        // SAFETY: as in `peek`.
-        self.search_by(hash, |slot| unsafe { slot.peek_key() }.borrow() == key)
     }
 
     /// Returns the first published slot with this hash that `matches`, and is not dead.
@@ -471,6 +467,23 @@ impl<K> Page<K> {
             }
             if found == 0 && slot.word().is_never_used() {
                 return None;
+            }
+        }
+        None
+    }
+
+    /// Searches for an identity without a pin, and returns its slot and word. It may miss one that is in the page.
+    ///
+    /// The result counts only if the caller then exchanges the word, or finds it unchanged.
+    #[inline(always)]
+    pub(crate) fn peek_identity(&self, hash: Hash, identity: u64) -> Option<(&Slot<K>, Word)> {
+        for (_, slot) in self.probe(hash) {
+            // The word first, so that the identity belongs to it (invariant P4).
+            let word = slot.word();
+            match slot.identity() {
+                found if found == identity => return Some((slot, word)),
+                0 => break,
+                _ => {}
             }
         }
         None

@@ -41,8 +41,8 @@ const COUNTERS: usize = Counter::HandOver as usize + 1;
 #[derive(Default)]
 #[repr(C)]
 pub(crate) struct Stripe {
-    /// The page on which this thread is granting without a pin.
-    granting: Hazard,
+    /// The page of this thread's [`Peek`].
+    peeking: Hazard,
     pinned: OwnHazards,
     counters: [AtomicU64; COUNTERS],
 }
@@ -56,26 +56,34 @@ impl Stripe {
         counter.store(counter.load(Ordering::Relaxed).wrapping_add(n), Ordering::Relaxed);
     }
 
-    /// Protects a page from another life until the result is dropped. A thread calls this before it grants a slot
-    /// without a pin, and until it has stored its holder id.
-    ///
-    /// This needs no fence. If the grant's exchange succeeds, it releases this store, which comes before it. The thread
-    /// that freezes the page acquires the exchanged word or a later one. So the scan that precedes the page's next life
-    /// finds this store, or a later one by which the protection ended (invariant P3). If the exchange fails, nothing
-    /// needs protection.
-    #[inline(always)]
-    #[must_use]
-    pub(crate) fn protect<K>(&self, page: &Page<K>) -> HazardGuard<'_> {
-        self.granting.protect_before_cas(ptr::from_ref(page).cast());
-        HazardGuard(&self.granting)
-    }
-
     /// Takes the first hazard pointer of the thread's pins, for an operation on one page that wakes nobody. Returns
     /// `None` if it is in use. The caller [protects](HazardGuard::protect) its page before it pins.
     #[inline(always)]
     pub(crate) fn try_take_hazard(&self) -> Option<HazardGuard<'_>> {
         let [first, ..] = &self.pinned;
         first.own_address().is_null().then(|| HazardGuard(first))
+    }
+}
+
+/// An operation on one page without a pin. Its hazard pointer is set without a fence, and gives two guarantees:
+///
+/// - The page does not restart, so a word that the operation has loaded does not come back (invariant P2). A worn page
+///   rests until the hazard pointer is visible.
+/// - Once a CAS of a word has succeeded, the page begins no other life (invariant P3). That CAS releases the hazard
+///   pointer, and the thread that freezes the page acquires it.
+pub(crate) struct Peek<'a>(&'a Stripe);
+
+impl Peek<'_> {
+    #[inline(always)]
+    pub(crate) fn count(&self, event: Counter) {
+        self.0.add(event, 1);
+    }
+}
+
+impl Drop for Peek<'_> {
+    #[inline(always)]
+    fn drop(&mut self) {
+        self.0.peeking.clear();
     }
 }
 
@@ -145,6 +153,20 @@ impl Stripes {
         self.own.get_or_create().map(|stripe| &**stripe)
     }
 
+    /// Begins a peek. The caller loads the page's words only after this.
+    ///
+    /// Returns `None` if the caller must pin instead: the thread has no stripe, or the user's code has called the table
+    /// from within a peek.
+    #[inline(always)]
+    pub(crate) fn begin_peek<K>(&self, page: &Page<K>) -> Option<Peek<'_>> {
+        let stripe = self.mine()?;
+        if !stripe.peeking.own_address().is_null() {
+            return None;
+        }
+        stripe.peeking.protect_unfenced(ptr::from_ref(page).cast());
+        Some(Peek(stripe))
+    }
+
     /// Begins an operation that finds pages, and keeps them from another life until it ends.
     #[inline(always)]
     pub(crate) fn pin(&self) -> Pinned<'_> {
@@ -181,7 +203,7 @@ impl Stripes {
     pub(crate) fn scan_hazards(&self) -> Protected {
         Protected::scan(|protected| {
             self.own.for_each(|stripe| {
-                protected.add(&stripe.granting);
+                protected.add(&stripe.peeking);
                 stripe.pinned.iter().for_each(|hazard| protected.add(hazard));
             });
             self.spares.iter().for_each(|hazard| protected.add(hazard));

@@ -45,11 +45,16 @@ impl Hazard {
     }
 
     /// Announces an address without a fence. That protects the memory once the caller has made a CAS with release
-    /// which every thread that unlinks the memory acquires.
+    /// which every thread that unlinks the memory acquires, or once the store has left the store buffer.
     #[inline(always)]
-    pub(crate) fn protect_before_cas(&self, address: *const ()) {
+    pub(crate) fn protect_unfenced(&self, address: *const ()) {
         // Release: a reclaimer that finds this address sees that the thread is done with the previous one.
         self.0.store(address.cast_mut(), Ordering::Release);
+        // SeqCst: the compiler must not move the caller's loads before the store, or the thread could be preempted with
+        // a loaded value and no store on its way. This emits no instruction.
+        core::sync::atomic::compiler_fence(Ordering::SeqCst);
+        #[cfg(leasehold_loom)]
+        modelled::order_peek_and_rest();
     }
 
     /// Ends the protection.

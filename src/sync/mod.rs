@@ -23,6 +23,8 @@ pub(crate) mod parker;
 pub(crate) mod per_thread;
 pub(crate) mod pin;
 pub(crate) mod queue;
+#[cfg(leasehold_loom)]
+pub(crate) mod stall;
 pub(crate) mod std_lock;
 pub(crate) mod stop_signal;
 pub(crate) mod thread_number;

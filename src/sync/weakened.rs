@@ -214,7 +214,9 @@ macro_rules! atomics {
 
             #[track_caller]
             pub(crate) fn load(&self, order: Ordering) -> $value {
-                self.0.load(for_load(order))
+                let value = self.0.load(for_load(order));
+                crate::sync::stall::after_load();
+                value
             }
 
             #[track_caller]

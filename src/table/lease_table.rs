@@ -281,10 +281,10 @@ impl<K: Key, S: BuildHasher, C: Clock> LeaseTable<K, S, C> {
     /// assert!(table.inspect(&1).unwrap().remaining > Duration::from_secs(6));
     /// # Ok::<(), Box<dyn std::error::Error>>(())
     /// ```
+    #[inline]
     pub fn renew(&self, grant: Grant, term: Duration) -> Result<(), RenewError> {
         self.expect_own(grant)?;
-        let ticks = self.engine.renewal_ticks(term)?;
-        self.engine.renew_slow(grant.id(), ticks, None)
+        self.engine.renew_by_grant(grant.id(), term)
     }
 
     /// Renews a lease as [`renew`](Self::renew) does, for a holder that has kept only its key and token.
@@ -357,9 +357,10 @@ impl<K: Key, S: BuildHasher, C: Clock> LeaseTable<K, S, C> {
     /// assert_eq!(table.release(grant), Err(Lost::Released));
     /// # Ok::<(), Box<dyn std::error::Error>>(())
     /// ```
+    #[inline]
     pub fn release(&self, grant: Grant) -> Result<(), Lost> {
         self.expect_own(grant)?;
-        self.engine.release_slow(grant.id(), None)
+        self.engine.release_by_grant(grant.id())
     }
 
     /// Checks whether the lease of a grant is valid, and returns its token.
@@ -381,9 +382,10 @@ impl<K: Key, S: BuildHasher, C: Clock> LeaseTable<K, S, C> {
     /// assert_eq!(other.check(grant), Err(Lost::Gone));
     /// # Ok::<(), Box<dyn std::error::Error>>(())
     /// ```
+    #[inline]
     pub fn check(&self, grant: Grant) -> Result<Token, Lost> {
         self.expect_own(grant)?;
-        self.engine.check_slow(grant.id(), None).map(|_| grant.token())
+        self.engine.check_by_grant(grant.id()).map(|()| grant.token())
     }
 
     fn expect_own(&self, grant: Grant) -> Result<(), Lost> {

@@ -7,7 +7,7 @@ use core::ptr;
 use crate::expiry::schedule::Schedule;
 use crate::store::hash::Hash;
 use crate::store::key::Key;
-use crate::store::word::TAG_MASK;
+use crate::store::word::{DEADLINE_MAX, TAG_MASK};
 use crate::table::lease_table::LeaseTable;
 
 /// The parts of a key's hash.
@@ -51,6 +51,13 @@ impl<K: Key, S: BuildHasher, C> LeaseTable<K, S, C> {
         let hash = Hash::of(&engine.hasher, key);
         let page = engine.shard(hash).page(hash, &engine.limits, &pinned);
         engine.shard(hash).replace_page(page, &engine.ctx(engine.clock.now(), &pinned), true);
+    }
+
+    /// Uses up the ticks of a key's page, so that the page must restart before its next life.
+    #[doc(hidden)]
+    pub fn wear_out_beside(&self, key: &K) {
+        let hash = Hash::of(&self.engine.hasher, key);
+        self.engine.page(hash, &self.engine.pin()).raise_top(DEADLINE_MAX);
     }
 
     /// Returns the place of a key. No other thread replaces pages meanwhile.

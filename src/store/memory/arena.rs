@@ -7,26 +7,27 @@
 //!    none protects on the stack.
 //!
 //! Handles may still point to the page, and do not hold it up: they find in the words of the next life that their lease
-//! is over. For that, no word's value may ever come back (invariant P2). So a page's next life begins above every tick
-//! that the page ever had. When a page has used up its range of ticks, it *rests* until the clock has gone through a
-//! whole range.
+//! is over. For that, no word's value may come back (invariant P2). So a page's next life begins above every tick of its
+//! earlier ones. A page that has used up its range of ticks is [worn](super::worn), and restarts after a short rest.
 
 use core::ptr::{self, NonNull};
-use std::collections::VecDeque;
 
 use crate::store::hash_range::HashRange;
 use crate::store::memory::chunk::{Chunk, ChunkPolicy};
 use crate::store::memory::retired::RetiredPages;
+use crate::store::memory::worn::WornPages;
 use crate::store::page::Page;
 use crate::store::stripes::Stripes;
 use crate::store::word::{TICK_BITS, TICK_MAX, TICK_SLACK};
-use crate::sync::Mutex;
 use crate::sync::atomic::{AtomicPtr, AtomicU64, Ordering};
 use crate::sync::pin::Pinned;
 use crate::sync::std_arc::Arc;
 
 /// The ticks at the end of a page's range that a life does not count on: twice the step in which `top` is raised.
 const MARGIN: u64 = 1 << 21;
+
+/// In the stress build, a page is also worn above this floor, which it reaches within a few lives.
+const TINY_FLOOR_MAX: u64 = 1 << 25;
 
 /// The largest distance by which a page's time can begin earlier, for deadlines that are long past.
 const REACH_MAX: u64 = 1 << (TICK_BITS - 3);
@@ -40,7 +41,7 @@ pub(crate) struct TickWindow {
     pub(crate) reach: u64,
     /// The longest term, in ticks.
     pub(crate) max_term: u64,
-    /// Whether the life begins at tick 0. That is safe only if no operation on the table is unpinned.
+    /// Whether every life begins at tick 0, without a rest. That is safe only if no operation on the table is unpinned.
     pub(crate) restarts: bool,
 }
 
@@ -64,7 +65,8 @@ impl TickWindow {
 
     /// Returns the highest floor at which a life can begin.
     fn floor_max(self) -> u64 {
-        TICK_MAX - self.max_term - self.reach - MARGIN
+        let floor = TICK_MAX - self.max_term - self.reach - MARGIN;
+        if cfg!(leasehold_tiny) { floor.min(TINY_FLOOR_MAX) } else { floor }
     }
 }
 
@@ -78,12 +80,10 @@ pub(crate) struct Arena<K> {
     ready: AtomicPtr<Page<K>>,
     /// The newest chunk, which leads to all others.
     chunks: AtomicPtr<Chunk<K>>,
-    /// Pages that have used up their range of ticks, each with the tick of the clock at which it can begin again,
-    /// oldest first. No thread waits for this lock.
-    resting: Mutex<VecDeque<(u64, NonNull<Page<K>>)>>,
     /// The memory of all chunks.
     bytes: AtomicU64,
     retired: RetiredPages,
+    worn: WornPages,
 }
 
 // SAFETY: the stack and the chunks are atomics, and only one thread has a page that was taken. Keys are dropped only by
@@ -98,9 +98,9 @@ impl<K> Arena<K> {
             policy,
             ready: AtomicPtr::new(ptr::null_mut()),
             chunks: AtomicPtr::new(ptr::null_mut()),
-            resting: Mutex::new(VecDeque::new()),
             bytes: AtomicU64::new(0),
             retired: RetiredPages::new(),
+            worn: WornPages::new(),
         }
     }
 
@@ -130,19 +130,19 @@ impl<K> Arena<K> {
             let page = self
                 .pop(pinned)
                 .or_else(|| self.reclaim(stripes, pinned))
-                .or_else(|| self.rested(window.now))
+                .or_else(|| self.restart_rested(stripes, pinned))
                 .unwrap_or_else(|| self.allocate());
             let blank = Blank { arena: self, page };
             // 2. Drop the keys of its last life.
             //
-            // SAFETY: the page has had no life yet; or it was on the stack, and perhaps has rested since. So it is
-            // private, and a scan has found it unprotected since it was last reachable.
+            // SAFETY: the page has had no life yet, or it was on the stack. So it is private, and a scan has
+            // found it unprotected since it was last reachable.
             let page = unsafe {
                 let page = blank.page.as_ref();
                 page.drop_keys();
                 page
             };
-            // 3. Begin its next life above all ticks that it ever had. A vacant word stores its cause in the two lowest
+            // 3. Begin its next life above all ticks since its restart. A vacant word stores its cause in the two lowest
             //    bits of the tick: with a floor that is a multiple of 4, that does not lead below the floor.
             if window.restarts {
                 page.restart();
@@ -154,7 +154,8 @@ impl<K> Arena<K> {
                 return blank;
             }
             // 4. If too few ticks are left, let the page rest, and try the next one.
-            self.rest(blank, window.now);
+            page.wipe();
+            self.worn.rest(blank.into_page().cast());
         }
     }
 
@@ -172,7 +173,20 @@ impl<K> Arena<K> {
         self.pop(pinned)
     }
 
-    /// Puts a retired page on the stack. A scan has found it unprotected.
+    /// Restarts the worn pages that have rested, moves them to the stack, and takes one.
+    fn restart_rested(&self, stripes: &Stripes, pinned: &Pinned) -> Option<NonNull<Page<K>>> {
+        let mut has_restarted = false;
+        self.worn.reclaim(stripes, &mut |page| {
+            let page = page.cast::<Page<K>>();
+            // SAFETY: pages live as long as the arena.
+            unsafe { page.as_ref() }.restart();
+            self.push(page);
+            has_restarted = true;
+        });
+        if has_restarted { self.pop(pinned) } else { None }
+    }
+
+    /// Puts a page on the stack. A scan has found it unprotected.
     fn push(&self, page: NonNull<Page<K>>) {
         // SAFETY: pages live as long as the arena. No thread protects this one, and it is not on the stack.
         unsafe { page.as_ref().drop_successors() };
@@ -217,35 +231,6 @@ impl<K> Arena<K> {
                 page_ref.set_next_ready(ptr::null_mut());
                 return Some(page);
             }
-        }
-    }
-
-    #[cfg(all(test, not(any(leasehold_loom, leasehold_shuttle, leasehold_tiny))))]
-    pub(crate) fn resting(&self) -> usize {
-        self.resting.lock().len()
-    }
-
-    /// Returns a page that has rested for long enough. It begins at tick 0 again.
-    ///
-    /// Only here does the proof depend on a bound: no thread stays within a single operation while the clock goes
-    /// through a whole range of ticks.
-    fn rested(&self, now: u64) -> Option<NonNull<Page<K>>> {
-        let mut resting = self.resting.try_lock()?;
-        resting.front().filter(|(until, _)| *until <= now)?;
-        let (_, page) = resting.pop_front()?;
-        // SAFETY: pages live as long as the arena.
-        unsafe { page.as_ref() }.restart();
-        Some(page)
-    }
-
-    /// Lets a page rest until the clock has gone through a whole range of ticks.
-    fn rest(&self, blank: Blank<'_, K>, now: u64) {
-        match self.resting.try_lock() {
-            Some(mut resting) => {
-                resting.push_back((now.saturating_add(TICK_MAX), blank.into_page()));
-            }
-            // Another thread has the lock. The page is retired again, and rests when it is taken the next time.
-            None => drop(blank),
         }
     }
 
@@ -383,6 +368,24 @@ impl<K> Drop for Blank<'_, K> {
 #[cfg(all(test, not(any(leasehold_loom, leasehold_shuttle))))]
 mod tests {
     use super::*;
+    use crate::store::memory::grant_times::PageLayout;
+
+    /// A draft that lost was never frozen. A peek that loaded one of its words during the rest could escape the scan.
+    #[test]
+    fn a_resting_page_has_only_frozen_words() {
+        let policy = ChunkPolicy { layout: PageLayout::Plain, pages: 1, huge: false };
+        let arena = Arena::<u64>::new(policy);
+        let stripes = Stripes::new();
+        let window = TickWindow { now: 0, reach: 0, max_term: 1, restarts: false };
+        let take = || arena.take(window, HashRange::new(0, 0, 0), &stripes, &stripes.pin_once());
+        let draft = take().into_page();
+        // SAFETY: pages live as long as the arena.
+        let page = unsafe { draft.as_ref() };
+        page.raise_top(TICK_MAX - TICK_SLACK);
+        arena.push(draft);
+        assert_ne!(take().into_page(), draft, "it is worn");
+        assert!(page.slots().iter().all(|slot| slot.word().is_frozen()));
+    }
 
     /// Otherwise no floor would be high enough for the page, and low enough for its leases.
     #[test]

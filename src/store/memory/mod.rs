@@ -5,4 +5,6 @@ pub(crate) mod chunk;
 pub(crate) mod grant_times;
 #[cfg(leasehold_loom)]
 pub(crate) mod modelled;
+mod page_list;
 mod retired;
+mod worn;

@@ -10,6 +10,7 @@ mod leases;
 mod orphans;
 mod page_lives;
 mod pages;
+mod restarts;
 mod reuse;
 mod shared_thread;
 mod sweeper;

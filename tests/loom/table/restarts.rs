@@ -1,0 +1,248 @@
+//! A thread stalls in a peek, while its page wears out, restarts, and has the same word again for another key.
+
+use std::cell::Cell;
+use std::rc::Rc;
+use std::sync::atomic::{AtomicBool, Ordering::Relaxed};
+use std::sync::{Arc, Mutex};
+
+use leasehold::Leases;
+use leasehold::clock::{Clock, ManualClock, TickRate};
+use leasehold::table::{LeaseGuard, LeaseTable, Revoke, TryAcquireError};
+use loom::thread;
+
+use crate::support::{Identity, TERM, Table, explore, holder, keys_at, table};
+
+/// Every peek has reached its CAS or its second load within this many loads.
+const LOADS_MAX: usize = 32;
+
+/// The word that the stalled thread loads, and that the new key gets after the restart.
+#[derive(Clone, Copy, PartialEq)]
+enum Word {
+    Released,
+    Held,
+    /// Held, but past its deadline. After the restart, the same word is a valid lease.
+    Overdue,
+}
+
+/// A table whose first page has the key `old`.
+struct Scene<'a> {
+    table: &'a Table,
+    old: u64,
+    /// The lease of `old`, unless it was released.
+    lease: Option<LeaseGuard<'a, u64, Identity, ManualClock>>,
+    /// Called right before the operation that stalls.
+    start: &'a mut dyn FnMut(),
+}
+
+/// Replaces the only page until the first one is in use again, unless a thread protects it. Returns whether it is.
+fn restart<C: Clock>(table: &LeaseTable<u64, Identity, C>, key: u64) -> bool {
+    let first = table.place_of(&key).page;
+    for _ in 0..3 {
+        table.wear_out_beside(&key);
+        table.evict_beside(&key);
+    }
+    table.place_of(&key).page == first
+}
+
+/// Stalls `peek` after each of its loads in turn, and checks that it leaves the new key alone.
+fn against_restart(word: Word, peek: fn(Scene<'_>)) {
+    leasehold::drain_store_buffers();
+    let has_restarted = Arc::new(AtomicBool::new(false));
+    for loads in 0..LOADS_MAX {
+        let has_restarted = has_restarted.clone();
+        explore(0, &["unharmed"], move |outcomes| {
+            has_restarted.fetch_or(stall_once(word, peek, loads), Relaxed);
+            outcomes.reach("unharmed");
+        });
+    }
+    assert!(has_restarted.load(Relaxed), "an unprotected page restarts");
+}
+
+/// Runs one execution. Returns whether the page restarted.
+fn stall_once(word: Word, peek: fn(Scene<'_>), loads: usize) -> bool {
+    let [old, new] = keys_at("", 0);
+    let clock = ManualClock::new();
+    let table = table(&clock);
+    let lease = table.try_acquire(&old, holder(1), TERM).unwrap();
+    let lease = (word != Word::Released).then_some(lease);
+    if word == Word::Overdue {
+        clock.advance(2 * TERM);
+    }
+    let is_restarted = Rc::new(Cell::new(None));
+    let mut start = || {
+        // Spawned before the peek, so that its scans may miss the hazard pointer. It runs only when it is joined.
+        let table = table.clone();
+        let restarter = thread::spawn(move || {
+            if word == Word::Held {
+                _ = table.revoke(&old, Revoke::Now);
+            }
+            let is_restarted = restart(&table, new);
+            let lease = table.try_acquire(&new, holder(2), TERM).unwrap();
+            if word != Word::Released {
+                lease.into_grant();
+            }
+            is_restarted
+        });
+        let is_restarted = is_restarted.clone();
+        let wait = move || is_restarted.set(Some(restarter.join().unwrap()));
+        leasehold::stall_after_loads(loads, Box::new(wait));
+    };
+    peek(Scene { table: &table, old, lease, start: &mut start });
+    // The operation may have had fewer loads.
+    while is_restarted.get().is_none() {
+        _ = table.filed_pages();
+    }
+    let remaining = table.inspect(&new).map(|lease| lease.remaining);
+    assert_eq!(remaining, (word != Word::Released).then_some(TERM), "the new key's lease");
+    is_restarted.get() == Some(true)
+}
+
+#[test]
+fn grant_by_key_against_restart() {
+    against_restart(Word::Released, |Scene { table, old, start, .. }| {
+        start();
+        table.try_acquire(&old, holder(3), TERM).unwrap().into_grant();
+    });
+}
+
+#[test]
+fn grant_by_resource_against_restart() {
+    against_restart(Word::Released, |Scene { table, old, start, .. }| {
+        let resource = table.resource(&old).unwrap();
+        start();
+        resource.try_acquire(holder(3), TERM).unwrap().into_grant();
+    });
+}
+
+#[test]
+fn grant_to_a_holder_against_restart() {
+    against_restart(Word::Released, |Scene { table, old, start, .. }| {
+        let ann = Leases::from(table.clone()).holder("ann", TERM);
+        start();
+        let _lease = ann.acquire(old).if_free().wait().unwrap();
+        assert!(table.inspect(&old).is_some(), "the lease is on the requested key");
+    });
+}
+
+#[test]
+fn rejection_by_key_against_restart() {
+    against_restart(Word::Held, |Scene { table, old, lease, start }| {
+        let token = lease.unwrap().into_grant().token();
+        start();
+        if let Err(TryAcquireError::Held(held)) = table.try_acquire(&old, holder(3), TERM) {
+            assert_eq!((held.token, held.holder), (token, Some(holder(1))));
+        }
+    });
+}
+
+#[test]
+fn rejection_by_resource_against_restart() {
+    against_restart(Word::Held, |Scene { table, old, lease, start }| {
+        let token = lease.unwrap().into_grant().token();
+        let resource = table.resource(&old).unwrap();
+        start();
+        if let Err(TryAcquireError::Held(held)) = resource.try_acquire(holder(3), TERM) {
+            assert_eq!((held.token, held.holder), (token, Some(holder(1))));
+        }
+    });
+}
+
+#[test]
+fn check_against_restart() {
+    against_restart(Word::Overdue, |Scene { lease, start, .. }| {
+        let lease = lease.unwrap();
+        start();
+        assert!(lease.check().is_err(), "it had expired before the check");
+        lease.into_grant();
+    });
+}
+
+#[test]
+fn renewal_against_restart() {
+    against_restart(Word::Held, |Scene { lease, start, .. }| {
+        let lease = lease.unwrap();
+        start();
+        _ = lease.renew(2 * TERM);
+        lease.into_grant();
+    });
+}
+
+#[test]
+fn release_against_restart() {
+    against_restart(Word::Held, |Scene { lease, start, .. }| {
+        start();
+        drop(lease);
+    });
+}
+
+#[test]
+fn check_by_grant_against_restart() {
+    against_restart(Word::Overdue, |Scene { table, lease, start, .. }| {
+        let grant = lease.unwrap().into_grant();
+        start();
+        assert!(table.check(grant).is_err(), "it had expired before the check");
+    });
+}
+
+#[test]
+fn renewal_by_grant_against_restart() {
+    against_restart(Word::Held, |Scene { table, lease, start, .. }| {
+        let grant = lease.unwrap().into_grant();
+        start();
+        _ = table.renew(grant, 2 * TERM);
+    });
+}
+
+#[test]
+fn release_by_grant_against_restart() {
+    against_restart(Word::Held, |Scene { table, lease, start, .. }| {
+        let grant = lease.unwrap().into_grant();
+        start();
+        _ = table.release(grant);
+    });
+}
+
+type Hook = Box<dyn FnOnce() + Send>;
+
+/// A clock that runs a hook at its next reading.
+#[derive(Clone, Default)]
+struct HookedClock {
+    time: ManualClock,
+    hook: Arc<Mutex<Option<Hook>>>,
+}
+
+impl Clock for HookedClock {
+    fn now(&self) -> u64 {
+        let hook = self.hook.lock().unwrap().take();
+        if let Some(hook) = hook {
+            hook();
+        }
+        self.time.now()
+    }
+
+    fn rate(&self) -> TickRate {
+        self.time.rate()
+    }
+}
+
+/// A renewal reads the clock after the word. A nested peek must not end the renewal's protection.
+#[test]
+fn a_clock_that_calls_the_table_against_restart() {
+    let [old, new] = keys_at("", 0);
+    explore(0, &["lost"], move |outcomes| {
+        let clock = HookedClock::default();
+        let builder = LeaseTable::builder().shards(1).hasher(Identity).sweep_by_hand();
+        let table = builder.clock(clock.clone()).build().unwrap();
+        let lease = table.try_acquire(&old, holder(1), TERM).unwrap();
+        let nested = table.clone();
+        *clock.hook.lock().unwrap() = Some(Box::new(move || {
+            assert!(nested.try_acquire(&old, holder(2), TERM).is_err());
+            _ = nested.revoke(&old, Revoke::Now);
+            restart(&nested, new);
+            nested.try_acquire(&new, holder(2), TERM).unwrap().into_grant();
+        }));
+        assert!(lease.renew(2 * TERM).is_err());
+        assert_eq!(table.inspect(&new).unwrap().remaining, TERM);
+        outcomes.reach("lost");
+    });
+}
