@@ -20,6 +20,7 @@ const OPERATIONS: [&str; 12] = [
     "fetch_max",
     "fetch_update",
     "fence",
+    "compiler_fence",
 ];
 
 /// An atomic operation.
@@ -41,6 +42,8 @@ impl Site {
         let is_exchange = !matches!(self.operation.as_str(), "load" | "store");
         let mut parts = match (self.operation.as_str(), self.orderings[0]) {
             ("fence", _) => vec!["fence"],
+            // Models do not reorder the code of a thread.
+            ("compiler_fence", _) => vec![],
             ("load", "SeqCst") => vec!["seqcst", "acquire"],
             ("store", "SeqCst") => vec!["seqcst", "release"],
             (_, "SeqCst") => vec!["seqcst", "release", "acquire"],
