@@ -7,7 +7,7 @@ use crate::sources::Source;
 
 const ORDERINGS: [&str; 5] = ["Relaxed", "Acquire", "Release", "AcqRel", "SeqCst"];
 /// The calls that have an ordering among their arguments.
-const OPERATIONS: [&str; 12] = [
+const OPERATIONS: [&str; 13] = [
     "load",
     "store",
     "swap",
