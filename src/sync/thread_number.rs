@@ -27,13 +27,13 @@ mod local {
     /// Stands for the number of a thread that is ending.
     const NONE: usize = usize::MAX;
     /// Stands for the number of a thread that has not needed one yet.
-    const UNASSIGNED: usize = usize::MAX - 1;
+    pub(super) const UNASSIGNED: usize = usize::MAX - 1;
 
     static TAKEN: NumberSet = NumberSet::new();
 
     thread_local! {
         /// It has no destructor, so that it can be read as long as the thread runs.
-        static NUMBER: Cell<usize> = const { Cell::new(UNASSIGNED) };
+        pub(super) static NUMBER: Cell<usize> = const { Cell::new(UNASSIGNED) };
         static OWNED: Owned = const { Owned };
     }
 
@@ -114,6 +114,21 @@ mod tests {
             threads.into_iter().map(|t| t.join().unwrap()).collect()
         });
         assert_eq!(together.len(), 8);
+    }
+
+    /// Without native thread-locals, an exiting thread may destroy the cache first. The next access initialises it anew.
+    #[test]
+    fn a_number_outlives_its_cache() {
+        let assign_and_destroy = || {
+            let number = get_or_assign();
+            local::NUMBER.set(local::UNASSIGNED);
+            number
+        };
+        for _ in 0..1100 {
+            let thread = std::thread::spawn(move || [assign_and_destroy(), assign_and_destroy()]);
+            let [first, second] = thread.join().unwrap();
+            assert!(first < 1000 && first == second, "{first}, then {second}");
+        }
     }
 
     /// Each thread has one number, however often it asks. The bound leaves room for the threads of other tests.

@@ -269,3 +269,6 @@ impl Crew {
         self.state.lock()
     }
 }
+
+#[cfg(all(test, not(any(leasehold_loom, leasehold_shuttle))))]
+mod tests;

@@ -280,3 +280,27 @@ fn flush_at_exit() {
         atexit(flush);
     }
 }
+
+#[cfg(all(test, feature = "tracing", not(any(leasehold_loom, leasehold_shuttle))))]
+mod tests {
+    use super::*;
+    use crate::Leases;
+    use crate::clock::ManualClock;
+    use crate::table::LeaseTable;
+
+    #[test]
+    fn a_late_renewal_and_release_do_not_lock_the_log() {
+        const TERM: Duration = Duration::from_secs(60);
+        let (send, outcomes) = std::sync::mpsc::channel();
+        let _locked = Log::current().batch.lock();
+        std::thread::spawn(move || {
+            let clock = ManualClock::new();
+            let table = LeaseTable::<u64>::builder().clock(clock.clone()).sweep_by_hand();
+            let holder = Leases::from(table.build().unwrap()).holder("ann", TERM);
+            let [mut renewed, released] = [1, 2].map(|key| holder.acquire(key).wait().unwrap());
+            clock.advance(TERM * 2);
+            send.send([renewed.renew().is_err(), released.release().is_err()])
+        });
+        assert_eq!(outcomes.recv_timeout(TERM), Ok([true; 2]));
+    }
+}

@@ -96,6 +96,16 @@ fn events(run: impl FnOnce(&World)) -> Vec<String> {
 }
 
 #[test]
+fn each_expiry_of_a_large_sweep_is_emitted() {
+    let events = events(|world| {
+        let holder = world.holder("ann");
+        (0..5000).for_each(|key| std::mem::forget(holder.acquire(key).wait().unwrap()));
+        world.jump(TERM * 2);
+    });
+    assert_eq!(events.len(), 5000);
+}
+
+#[test]
 fn work_that_is_in_time_emits_nothing() {
     let events = events(|world| {
         let mut lease = world.acquire("ann", 1);

@@ -1,7 +1,7 @@
 //! Cases that only one type has.
 
 use std::sync::Arc;
-use std::sync::mpsc::channel;
+use std::sync::mpsc::{Sender, channel};
 use std::thread;
 use std::time::{Duration, Instant};
 
@@ -9,6 +9,8 @@ use leasehold::clock::ManualClock;
 use leasehold::pool::PoolError;
 use leasehold::table::LeaseTable;
 use leasehold::{KeyedLock, Leases, Pool, Sessions};
+use tracing::{Event, Span, Subscriber, info, info_span};
+use tracing_subscriber::layer::{Context, Layer, SubscriberExt};
 
 use super::Observer;
 use super::rows::{EXPIRED, SHORT, with_own_sweeper};
@@ -29,6 +31,46 @@ fn a_closure_that_never_starts_closes_the_spans_of_a_scoped_subscriber() {
     discarded.in_spans(|| pool.run(|_| ())).detach().unwrap();
     pool.shutdown(Duration::ZERO).wait();
     discarded.until_both_spans_close();
+}
+
+/// While any thread has a scoped subscriber, `tracing` hides the global one from its own layers.
+#[test]
+fn a_global_layer_finds_the_current_span_during_closures_and_reports() {
+    struct CurrentSpan(Sender<Option<&'static str>>);
+    impl<S: Subscriber> Layer<S> for CurrentSpan {
+        fn on_event(&self, _: &Event<'_>, _: Context<'_, S>) {
+            let _ = self.0.send(Span::current().metadata().map(|span| span.name()));
+        }
+    }
+    own_process!();
+    let (send, spans) = channel();
+    let subscriber = tracing_subscriber::registry().with(CurrentSpan(send));
+    tracing::subscriber::set_global_default(subscriber).unwrap();
+    let _request = info_span!("request").entered();
+
+    let pool = Pool::new(1, PATIENCE).unwrap();
+    pool.run(|_| info!("in a closure")).wait().unwrap();
+
+    let clock = ManualClock::new();
+    let leases = beside_the_sweeper(&clock);
+    let lock = KeyedLock::<u64>::new().warn_after(PATIENCE).clock_of(&leases);
+    let _guard = lock.lock(7).wait();
+    for _ in 0..2 {
+        system::until_idle();
+        clock.advance(PATIENCE);
+        leases.sweep();
+    }
+    assert_eq!([(); 2].map(|()| spans.recv_timeout(PATIENCE).unwrap()), [Some("request"); 2]);
+}
+
+#[test]
+fn tracing_adds_no_buffer_to_a_lock() {
+    own_process!();
+    let before = system::status("RssAnon");
+    let locks = Vec::from_iter((0..500).map(|_| KeyedLock::<u64>::new()));
+    locks.iter().for_each(|lock| drop(lock.lock(1).wait()));
+    let kib_each = (system::status("RssAnon") - before) / 500;
+    assert!(kib_each < 64, "{kib_each} KiB");
 }
 
 #[test]
@@ -132,7 +174,7 @@ fn a_manual_sweep_retries_the_thread_for_destructors() {
     });
 }
 
-fn beside_the_sweeper(clock: &ManualClock) -> Leases<u64> {
+pub(super) fn beside_the_sweeper(clock: &ManualClock) -> Leases<u64> {
     Leases::from(LeaseTable::builder().clock(clock.clone()).build().unwrap())
 }
 

@@ -2,6 +2,7 @@
 //! process of its own.
 #![cfg(all(target_os = "linux", target_pointer_width = "64"))]
 
+mod backlogs;
 mod cases;
 mod last_lines;
 mod rows;
@@ -11,7 +12,7 @@ use std::fmt::Debug;
 use std::panic::catch_unwind;
 use std::sync::atomic::{AtomicUsize, Ordering::SeqCst};
 use std::sync::{Arc, Mutex};
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
 use tracing::field::Field;
 use tracing::span::Id;
@@ -208,12 +209,36 @@ fn a_thread_that_the_system_refuses() {
     column(&variables, cell, |_, _| true);
 }
 
+fn two_hundred_used_instances(row: &Row) -> Vec<Instance> {
+    let instances = Vec::from_iter((0..200).map(|_| (row.create)().unwrap()));
+    let finishes = Vec::from_iter(instances.iter().map(|begin| begin().unwrap()));
+    finishes.into_iter().for_each(|finish| finish().unwrap());
+    instances
+}
+
+#[test]
+fn two_hundred_idle_instances_start_no_thread_and_wake_few() {
+    let cell = |row: &Row| {
+        let _instances = two_hundred_used_instances(row);
+        // Threads wind down after the work, and a preempted reporter gets help. So any quiet second counts.
+        until("a quiet second", || {
+            let start = Instant::now();
+            let before = system::sleeps_of_other_threads();
+            let started =
+                system::threads_started_during(|| std::thread::sleep(Duration::from_secs(1)));
+            let wakeups = system::sleeps_of_other_threads() - before;
+            let required = f64::from(200 * row.idle_wakeups) * start.elapsed().as_secs_f64();
+            eprintln!("{started} threads started, and {wakeups} wake-ups for {required:.0}");
+            started == 0 && wakeups as f64 <= 1.05 * required + 10.0
+        });
+    };
+    column(&[], cell, |_, _| true);
+}
+
 #[test]
 fn two_hundred_instances_that_are_idle_and_then_dropped() {
     let cell = |row: &Row| {
-        let instances = Vec::from_iter((0..200).map(|_| (row.create)().unwrap()));
-        let finishes = Vec::from_iter(instances.iter().map(|begin| begin().unwrap()));
-        finishes.into_iter().for_each(|finish| finish().unwrap());
+        let instances = two_hundred_used_instances(row);
         // One renewal thread and one reporter never end.
         let surplus = || {
             let lasting =

@@ -11,7 +11,7 @@ use std::thread;
 use std::time::{Duration, Instant};
 
 use leasehold::claims::Claims;
-use leasehold::clock::{Clock, CoarseClock};
+use leasehold::clock::{Clock, CoarseClock, StdClock};
 use leasehold::pool::PoolError;
 use leasehold::table::{HolderId, LeaseTable, Sweeper};
 use leasehold::{KeyedLock, Leases, PauseMonitor, Pool, Sessions};
@@ -35,6 +35,8 @@ pub(super) struct Row {
     pub(super) refusal: Refusal,
     /// The most threads that an idle instance keeps for itself.
     pub(super) own_threads: usize,
+    /// How many wake-ups a second the settings of an idle instance require.
+    pub(super) idle_wakeups: u32,
 }
 
 /// What an instance does in a child that is forked after its creation.
@@ -75,6 +77,7 @@ const fn row(name: &'static str, create: fn() -> Outcome<Instance>) -> Row {
         event: None,
         refusal: Refusal::Fails,
         own_threads: 0,
+        idle_wakeups: 0,
     }
 }
 
@@ -92,6 +95,10 @@ pub(super) const ROWS: &[Row] = &[
     Row { inherited: Inherited::Limit("A subscription"), ..row("subscription", subscription) },
     Row { refusal: Refusal::Resumes, ..row("sessions", || Ok(received(Sessions::new()))) },
     Row {
+        refusal: Refusal::Resumes,
+        ..row("sessions on a given clock", || Ok(received(Sessions::with_clock(StdClock::new()))))
+    },
+    Row {
         inherited: Inherited::Limit("`Sessions` on tokio's clock"),
         refusal: Refusal::Resumes,
         ..row("sessions on tokio's clock", || Ok(received(Sessions::on_tokio())))
@@ -105,6 +112,8 @@ pub(super) const ROWS: &[Row] = &[
             cause: abort_in_a_report,
             line: "leasehold::patterns::lock::report: a key has been locked for too long",
         }),
+        // Ten scans, each of which wakes the sweeper and a reporter.
+        idle_wakeups: 20,
         ..row("lock reports", lock_reports)
     },
     Row {
@@ -124,8 +133,18 @@ pub(super) const ROWS: &[Row] = &[
         own_threads: 2,
         ..row("runner", runner)
     },
-    Row { inherited: Inherited::Limit("`CoarseClock`"), own_threads: 1, ..row("clock", clock) },
-    Row { inherited: Inherited::Limit("`PauseMonitor`"), own_threads: 1, ..row("pauses", pauses) },
+    Row {
+        inherited: Inherited::Limit("`CoarseClock`"),
+        own_threads: 1,
+        idle_wakeups: 50,
+        ..row("clock", clock)
+    },
+    Row {
+        inherited: Inherited::Limit("`PauseMonitor`"),
+        own_threads: 1,
+        idle_wakeups: 100,
+        ..row("pauses", pauses)
+    },
 ];
 
 fn instance<F>(begin: impl Fn() -> Outcome<F> + 'static) -> Instance

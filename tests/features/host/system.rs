@@ -16,7 +16,7 @@ pub(super) fn until(what: &str, mut is_true: impl FnMut() -> bool) {
     }
 }
 
-fn status(field: &str) -> u64 {
+pub(super) fn status(field: &str) -> u64 {
     let status = fs::read_to_string("/proc/self/status").unwrap();
     let line = status.lines().find(|line| line.starts_with(field)).unwrap();
     line.split_whitespace().nth(1).unwrap().parse().unwrap()
@@ -27,6 +27,28 @@ pub(super) fn threads_named(prefix: &str) -> usize {
     let threads = fs::read_dir("/proc/self/task").unwrap().flatten();
     let names = threads.filter_map(|it| fs::read_to_string(it.path().join("comm")).ok());
     names.filter(|name| name.starts_with(prefix)).count()
+}
+
+/// Returns how many threads the process starts during `run`. It relies on `std` numbering them consecutively.
+pub(super) fn threads_started_during(run: impl FnOnce()) -> u64 {
+    let next_id = || -> u64 {
+        let id = std::thread::spawn(|| format!("{:?}", std::thread::current().id()));
+        id.join().unwrap().trim_matches(|c: char| !c.is_ascii_digit()).parse().unwrap()
+    };
+    let before = next_id();
+    run();
+    next_id() - before - 1
+}
+
+/// Returns how often the other threads have gone to sleep, including those that have exited.
+pub(super) fn sleeps_of_other_threads() -> i64 {
+    // SAFETY: all zeros are a valid `rusage`, and the call only writes it.
+    let sleeps = |who| unsafe {
+        let mut usage: libc::rusage = std::mem::zeroed();
+        assert_eq!(libc::getrusage(who, &raw mut usage), 0);
+        usage.ru_nvcsw
+    };
+    sleeps(libc::RUSAGE_SELF) - sleeps(libc::RUSAGE_THREAD)
 }
 
 /// Waits until all other threads sleep.
