@@ -93,9 +93,9 @@ pub(crate) fn in_current_context(run: Entry) -> Entry {
     #[cfg(feature = "tracing")]
     if has_subscriber() {
         let subscriber = tracing::dispatcher::get_default(tracing::Dispatch::clone);
-        let span = crate::threads::span::CallerSpan::current();
+        let span = super::span::CallerSpan::current();
         return Box::new(move || {
-            let _default = tracing::dispatcher::set_default(&subscriber);
+            let _default = super::span::ensure_default(&subscriber);
             let _entered = span.enter();
             run();
         });
