@@ -20,6 +20,7 @@ use crate::store::key::Key;
 use crate::sync::std_arc::Arc;
 use crate::sync::wake::{waker_fn, weak_waker};
 use crate::sync::{Lock, panics};
+use crate::threads::log::Waited;
 
 /// The number of scans in the time for which a guard may be held.
 const SCANS: u64 = 4;
@@ -85,9 +86,13 @@ impl<K: Key> Monitor<K> {
     /// Reports the guards that have reached the limit. Only one scan runs at a time, and it holds no lock meanwhile.
     fn scan(self: &Arc<Self>) {
         // An age starts after one listing and ends before another, so it is never too large.
-        let (before, (owners, waiters), after) =
-            (self.ticker.now(), self.list(), self.ticker.now());
-        let (mut known, mut guards) = (mem::take(&mut *self.guards.lock()), HashMap::new());
+        let before = self.ticker.now();
+        let (owners, waiters) = self.list();
+        let after = self.ticker.now();
+        let mut known = mem::take(&mut *self.guards.lock());
+        let mut guards = HashMap::new();
+        // A slow subscriber delays the callbacks once per scan, not once per report.
+        let waited = &mut Waited::default();
         for (id @ (hash, _), guard) in owners {
             let waiters = waiters.get(&hash).copied().unwrap_or(0);
             let mut seen = known.remove(&id).unwrap_or(Seen { since: after, pending: None });
@@ -100,8 +105,9 @@ impl<K: Key> Monitor<K> {
                     .for_each(|(it, _)| (it.waiters, it.held_for) = (waiters, held_for));
             } else if let Some(held_for) = held_for {
                 // If the key's `Clone` panics, the next scan tries again.
-                seen.pending =
-                    panics::catch(|| self.report(&guard, id, seen.since, held_for, waiters));
+                seen.pending = panics::catch(|| {
+                    self.report(&guard, id, seen.since, held_for, waiters, waited)
+                });
             }
             guards.insert(id, seen);
             // It may be the last reference to its key.
@@ -111,8 +117,11 @@ impl<K: Key> Monitor<K> {
         for ((_, owner), seen) in known {
             let pending = seen.pending.filter(|_| matches!(owner, Owner::Unpolled(..)));
             if let Some((report, prints)) = pending.and_then(|it| it.lock().take()) {
-                let report = Report { is_released: true, ..report };
-                panics::catch(move || self.callbacks.send(&report, prints));
+                panics::catch(|| {
+                    // Moved here, as the key's destructor may panic too.
+                    let report = Report { is_released: true, ..report };
+                    self.callbacks.send(&report, prints, waited);
+                });
             }
         }
         self.budget.lock().end_scan(self.ticker.duration(after));
@@ -150,6 +159,7 @@ impl<K: Key> Monitor<K> {
         since: u64,
         held_for: Duration,
         waiters: usize,
+        waited: &mut Waited,
     ) -> Pending<K> {
         let Sited { key, site } = guard.key().clone();
         let (token, is_unpolled) = match owner {
@@ -160,7 +170,7 @@ impl<K: Key> Monitor<K> {
             Report { key, site, token, held_for, waiters, is_unpolled, is_released: false };
         let prints = self.callbacks.has_no_recipient()
             && self.budget.lock().admit(hash, self.ticker.duration(self.ticker.now()));
-        self.callbacks.send(&report, prints);
+        self.callbacks.send(&report, prints, waited);
 
         let pending = Arc::new(Lock::new(Some((report, prints))));
         if is_unpolled {
@@ -171,7 +181,8 @@ impl<K: Key> Monitor<K> {
         let on_release = waker_fn(move || {
             let Some((report, prints)) = second.lock().take() else { return };
             let held_for = ticker.duration(ticker.now().saturating_sub(since));
-            callbacks.send(&Report { held_for, is_released: true, ..report }, prints);
+            let report = Report { held_for, is_released: true, ..report };
+            callbacks.send(&report, prints, &mut Waited::default());
         });
         if guard.wake_when_over(&on_release).is_some() {
             // It was released meanwhile. If that has woken the waker too, only one call finds the report.

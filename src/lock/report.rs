@@ -80,14 +80,15 @@ impl<K: Key> Callbacks<K> {
     }
 
     /// Delivers a report to each recipient, even if another one panics, and to standard error if it `prints`.
-    pub(super) fn send(&self, report: &Report<K>, prints: bool) {
+    #[cfg_attr(not(feature = "tracing"), allow(unused_variables))]
+    pub(super) fn send(&self, report: &Report<K>, prints: bool, waited: &mut log::Waited) {
         let key = || self.key_text.map_or_else(|| text_of(&report.key), |it| Some(it(&report.key)));
         #[cfg(feature = "tracing")]
         panics::catch(|| {
             let warning = warning(report, key());
             if self.has_callback() {
                 // It may abort the process.
-                log::emit_and_wait(warning);
+                log::emit_and_wait(warning, waited);
             } else if log::is_background_thread() {
                 // The scan may have the subscriber of a caller's sweep.
                 log::emit(log::in_current_context(warning));

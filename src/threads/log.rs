@@ -77,14 +77,20 @@ pub fn emit(event: Box<dyn FnOnce() + Send>) {
     }
 }
 
-/// Like [`emit`], but returns only when the event is logged, or after [`GRACE`] if the caller must not block.
+/// The time that a series of events has spent waiting for the log. Together they wait for at most [`GRACE`].
+#[derive(Default)]
+pub(crate) struct Waited(#[cfg(feature = "tracing")] Duration);
+
+/// Like [`emit`], but returns only when the event is logged, or after a bounded wait if the caller must not block.
 #[cfg(feature = "tracing")]
-pub(crate) fn emit_and_wait(event: Entry) {
+pub(crate) fn emit_and_wait(event: Entry, waited: &mut Waited) {
     if MODE.get() == Mode::Inline {
         return emit(event);
     }
     enqueue(in_current_context(event));
-    drain(GRACE);
+    let start = std::time::Instant::now();
+    drain(GRACE.saturating_sub(waited.0));
+    waited.0 += start.elapsed();
 }
 
 /// Makes a closure run in the calling thread's span and with its subscriber, on whichever thread.
