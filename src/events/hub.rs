@@ -12,6 +12,7 @@ use crate::clock::TickRate;
 use crate::events::backpressure::{self, Backpressure, Pressure, Progress};
 use crate::events::calling::{self, Calling};
 use crate::events::ended::{Causes, EndCause, EndEvent};
+use crate::events::recipient::Recipient;
 use crate::events::subscription::{Closed, Mailbox, SubscribeError, Subscription};
 use crate::id::HolderId;
 use crate::store::stripes::Stripes;
@@ -19,7 +20,7 @@ use crate::sync::atomic::{AtomicPtr, AtomicU64, Ordering, fence};
 use crate::sync::panics::catch;
 use crate::sync::pin::Pinned;
 use crate::sync::queue::SegQueue;
-use crate::sync::std_arc::{Arc, Weak};
+use crate::sync::std_arc::Arc;
 use crate::sync::std_once::OnceLock;
 use crate::sync::wake::WakeOnDrop;
 use crate::sync::{Lock, UnsafeCell, seq_cst};
@@ -82,17 +83,15 @@ impl<K: Clone> Delivery<K> {
     }
 }
 
-/// The readers own their mailboxes. So if a subscription is dropped, its buffer is freed, even while it is in this
-/// list.
-type Mailboxes<K> = Vec<Weak<Mailbox<K>>>;
+type Recipients<K> = Vec<Recipient<K>>;
 /// A cell, so that models find a thread that reads a list before it was written.
-type MailboxesCell<K> = UnsafeCell<Mailboxes<K>>;
+type RecipientsCell<K> = UnsafeCell<Recipients<K>>;
 
 /// A list that was replaced, and that other threads may still read. Dropping it frees it, which runs no code of the
-/// user's, as the list does not own the mailboxes.
-struct ReplacedList<K>(NonNull<MailboxesCell<K>>);
+/// user's, as the list does not own the recipients.
+struct ReplacedList<K>(NonNull<RecipientsCell<K>>);
 
-// SAFETY: it owns a list of `Weak<Mailbox<K>>`, which any thread may drop if it may have the keys.
+// SAFETY: it owns a list of weak references, which any thread may drop if it may have the keys.
 unsafe impl<K: Send + Sync> Send for ReplacedList<K> {}
 
 impl<K> Drop for ReplacedList<K> {
@@ -156,8 +155,8 @@ pub(crate) struct Hub<K> {
     queue: SegQueue<EndEvent<K>>,
     /// Slows the threads that outrun the sweeper. `None` if the program has chosen manual or infrequent sweeps.
     backpressure: Option<Backpressure>,
-    /// The mailboxes of the subscriptions. The list is replaced as a whole. Readers protect it with a hazard pointer.
-    mailboxes: AtomicPtr<MailboxesCell<K>>,
+    /// Who gets the reports at once. The list is replaced as a whole. Readers protect it with a hazard pointer.
+    recipients: AtomicPtr<RecipientsCell<K>>,
     /// Locked while the list is replaced, and while reports are switched on or off. It has the old lists that were
     /// still protected at the last replacement.
     switching: Lock<Vec<ReplacedList<K>>>,
@@ -190,7 +189,7 @@ impl<K> Hub<K> {
             rate,
             alarm,
             queue: SegQueue::new(),
-            mailboxes: AtomicPtr::new(Self::boxed(Vec::new())),
+            recipients: AtomicPtr::new(Self::boxed(Vec::new())),
             closed: Arc::new(Closed::new()),
         }
     }
@@ -226,8 +225,8 @@ impl<K> Hub<K> {
         self.sink.is_some()
     }
 
-    fn boxed(mailboxes: Mailboxes<K>) -> *mut MailboxesCell<K> {
-        Box::into_raw(Box::new(MailboxesCell::new(mailboxes)))
+    fn boxed(recipients: Recipients<K>) -> *mut RecipientsCell<K> {
+        Box::into_raw(Box::new(RecipientsCell::new(recipients)))
     }
 
     /// Returns what a grant must do for reports now.
@@ -266,8 +265,8 @@ impl<K> Hub<K> {
     /// Ends all subscriptions, also those to come: their readers receive what is left, and then `None`.
     pub(crate) fn end_subscriptions(&self, pinned: &Pinned) {
         self.closed.close();
-        for mailbox in self.mailboxes(pinned) {
-            if let Some(wake) = mailbox.upgrade().and_then(|mailbox| mailbox.take_reader()) {
+        for recipient in self.recipients(pinned) {
+            if let Some(wake) = recipient.take_reader() {
                 pinned.wake_later(wake);
             }
         }
@@ -338,43 +337,31 @@ impl<K> Hub<K> {
         }
     }
 
-    /// Puts a report into the mailbox of each subscription.
+    /// Passes a report to each recipient that selects its cause.
     fn post(&self, ended: &EndEvent<K>, pinned: &Pinned)
     where
         K: Clone,
     {
         let mut is_read = self.listener.is_some();
-        for mailbox in self.mailboxes(pinned) {
-            // `None` means that the subscription was dropped. If it is dropped from here on, this thread frees the
-            // mailbox.
-            let Some(mailbox) = mailbox.upgrade() else { continue };
-            if !mailbox.causes.contains(ended.cause) {
-                continue;
-            }
-            is_read = true;
-            // The key may panic when it is cloned, or when it is dropped because the mailbox is full. Then only this
-            // subscription loses the report.
-            match catch(|| mailbox.post(ended.clone())) {
-                Some(wake) => wake.into_iter().for_each(|wake| pinned.wake_later(wake)),
-                None => mailbox.count_lost(),
-            }
+        for recipient in self.recipients(pinned) {
+            is_read |= recipient.post(ended, pinned);
         }
         if !is_read {
             self.narrow_reports(pinned);
         }
     }
 
-    /// Returns the mailboxes of all subscriptions, also of those that were dropped since the last one was added.
-    fn mailboxes<'g>(&'g self, pinned: &'g Pinned) -> &'g Mailboxes<K> {
+    /// Returns all recipients, also those that were dropped since the last one was added.
+    fn recipients<'g>(&'g self, pinned: &'g Pinned) -> &'g Recipients<K> {
         loop {
             // Relaxed: the load below confirms it.
-            let guess = self.mailboxes.load(Ordering::Relaxed);
+            let guess = self.recipients.load(Ordering::Relaxed);
             pinned.protect(guess);
             // SeqCst: confirms the protection, and acquires the list from the swap in `add`.
-            let list = self.mailboxes.load(Ordering::SeqCst);
+            let list = self.recipients.load(Ordering::SeqCst);
             if list == guess {
                 // SAFETY: the list was not replaced when the protection began, so it is not freed under this pin.
-                return unsafe { (*list).with(|mailboxes| &*mailboxes) };
+                return unsafe { (*list).with(|recipients| &*recipients) };
             }
         }
     }
@@ -383,11 +370,9 @@ impl<K> Hub<K> {
     /// releases take the fast path again.
     #[cold]
     fn narrow_reports(&self, pinned: &Pinned) {
-        // Declared first, as it may be the last to have a mailbox: then the code of keys runs when the lock is free.
-        let living: Vec<_>;
         let _switching = self.switching.lock();
-        living = self.mailboxes(pinned).iter().filter_map(Weak::upgrade).collect();
-        let causes = living.iter().fold(0, |causes, mailbox| causes | mailbox.causes.bits());
+        let living = self.recipients(pinned).iter().filter(|recipient| recipient.is_alive());
+        let causes = living.fold(0, |causes, recipient| causes | recipient.causes().bits());
         let is_complete = causes & Causes::of(EndCause::Released).bits() != 0;
         let complete = if is_complete { COMPLETE } else { 0 };
         // SeqCst: as in `reports`.
@@ -469,31 +454,28 @@ impl<K> Hub<K> {
         if capacity == 0 {
             return Err(SubscribeError::CapacityZero);
         }
-        let (subscription, before) = self.subscribe_to(self.selected, capacity, stripes);
-        Ok((subscription, before & COMPLETE != 0))
+        let mailbox = Arc::new(Mailbox::new(capacity));
+        let before =
+            self.register(Recipient::Mailbox(Arc::downgrade(&mailbox), self.selected), stripes);
+        Ok((Subscription::new(mailbox, self.closed.clone()), before & COMPLETE != 0))
     }
 
-    /// Makes a subscription to ends of some causes. Returns also what was reported before.
-    pub(crate) fn subscribe_to(
-        &self,
-        causes: Causes,
-        capacity: usize,
-        stripes: &Stripes,
-    ) -> (Subscription<K>, u64)
+    /// Adds a recipient, and switches its causes on. Returns what was reported before.
+    pub(crate) fn register(&self, recipient: Recipient<K>, stripes: &Stripes) -> u64
     where
         K: Clone + Send + Sync + 'static,
     {
         self.delivery.get_or_init(Delivery::new);
-        let mailbox = Arc::new(Mailbox::new(causes, capacity));
+        let causes = recipient.causes();
         let mut switching = self.switching.lock();
-        switching.push(self.add(&mailbox, &stripes.pin()));
+        switching.push(self.add(recipient, &stripes.pin()));
         let protected = stripes.scan_hazards();
         switching.retain(|list| protected.contains(list.0.cast()));
         // SeqCst: before the looks at the words; see `reports`.
         let before = self.reported.fetch_or(causes.bits(), Ordering::SeqCst);
         seq_cst();
         drop(switching);
-        (Subscription::new(mailbox, self.closed.clone()), before)
+        before
     }
 
     /// Notes that the release of every lease is reported, as long as there is a subscription. The caller has one.
@@ -502,13 +484,15 @@ impl<K> Hub<K> {
         self.reported.fetch_or(COMPLETE, Ordering::Relaxed);
     }
 
-    /// Adds a mailbox to the list, and removes those of subscriptions that were dropped. Returns the old list. The
-    /// caller has the lock.
-    fn add(&self, mailbox: &Arc<Mailbox<K>>, pinned: &Pinned) -> ReplacedList<K> {
-        let living = self.mailboxes(pinned).iter().filter(|mailbox| mailbox.strong_count() > 0);
-        let list: Mailboxes<K> = living.cloned().chain([Arc::downgrade(mailbox)]).collect();
+    /// Adds a recipient to the list, and removes those that were dropped. Returns the old list. The caller has the lock.
+    fn add(&self, recipient: Recipient<K>, pinned: &Pinned) -> ReplacedList<K>
+    where
+        K: Clone,
+    {
+        let living = self.recipients(pinned).iter().filter(|recipient| recipient.is_alive());
+        let list: Recipients<K> = living.cloned().chain([recipient]).collect();
         // Release: pairs with the loads of the list. The lock orders this after the exchange that stored the old list.
-        let old = self.mailboxes.swap(Self::boxed(list), Ordering::Release);
+        let old = self.recipients.swap(Self::boxed(list), Ordering::Release);
         ReplacedList(NonNull::new(old).expect("a hub always has a list"))
     }
 }
@@ -517,13 +501,13 @@ impl<K> Drop for Hub<K> {
     fn drop(&mut self) {
         self.closed.close();
         // Relaxed: the hub is dropped, so everything that other threads did with it comes before.
-        let mailboxes = self.mailboxes.swap(ptr::null_mut(), Ordering::Relaxed);
+        let recipients = self.recipients.swap(ptr::null_mut(), Ordering::Relaxed);
         // Readers that wait are woken, and find that the table is gone.
         // SAFETY: the pointer came from `Box::into_raw`, and no other thread has the hub.
-        let mailboxes = unsafe { Box::from_raw(mailboxes) };
+        let recipients = unsafe { Box::from_raw(recipients) };
         // SAFETY: as above.
-        for mailbox in mailboxes.with_mut(|mailboxes| unsafe { core::mem::take(&mut *mailboxes) }) {
-            drop(mailbox.upgrade().and_then(|mailbox| mailbox.take_reader()));
+        for recipient in recipients.with_mut(|list| unsafe { core::mem::take(&mut *list) }) {
+            drop(recipient.take_reader());
         }
     }
 }

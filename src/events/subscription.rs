@@ -13,7 +13,7 @@ use core::{fmt, ptr};
 
 use futures_core::Stream;
 
-use crate::events::ended::{Causes, EndEvent};
+use crate::events::ended::EndEvent;
 use crate::events::receive::{self, RecvTimeoutError};
 use crate::sync::UnsafeCell;
 use crate::sync::atomic::{AtomicBool, AtomicPtr, Ordering, fence};
@@ -230,8 +230,6 @@ type WakerCell = UnsafeCell<Option<Waker>>;
 
 /// The reports that a reader has yet to receive. The reader owns it, and other threads have a share while they post.
 pub(crate) struct Mailbox<K> {
-    /// Only ends of these causes are put into it.
-    pub(crate) causes: Causes,
     queue: ArrayQueue<EndEvent<K>>,
     /// The number of reports that were lost.
     lost: Count,
@@ -240,9 +238,8 @@ pub(crate) struct Mailbox<K> {
 }
 
 impl<K> Mailbox<K> {
-    pub(crate) fn new(causes: Causes, capacity: usize) -> Self {
+    pub(crate) fn new(capacity: usize) -> Self {
         Self {
-            causes,
             queue: ArrayQueue::new(capacity),
             lost: Count::new(0),
             waiting: AtomicPtr::new(ptr::null_mut()),

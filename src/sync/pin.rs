@@ -149,6 +149,13 @@ impl<'t> Pinned<'t> {
         }
     }
 
+    /// Like [`wake_later`](Self::wake_later), but these wakers run in the order of the calls.
+    #[cfg(feature = "tracing")]
+    pub(crate) fn wake_in_order(&self, wake: WakeOnDrop) {
+        self.held.set(self.held.get() | EXTRAS);
+        self.push_wake(wake);
+    }
+
     #[cold]
     fn push_wake(&self, wake: WakeOnDrop) {
         let mut overflow = self.overflow.take().unwrap_or_default();

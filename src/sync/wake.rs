@@ -26,7 +26,7 @@ pub(crate) fn waker_fn(act: impl Fn() + Send + Sync + 'static) -> Waker {
 }
 
 /// Returns a waker that calls `act` on `target`, unless that was dropped.
-pub(crate) fn weak_waker<T: Send + Sync + 'static>(
+pub(crate) fn weak_waker<T: ?Sized + Send + Sync + 'static>(
     target: Weak<T>,
     act: impl Fn(&Arc<T>) + Send + Sync + 'static,
 ) -> Waker {

@@ -13,18 +13,14 @@
 //! grant, a renewal or a release in time.
 
 use core::iter;
-use core::pin::Pin;
-use core::task::{Context, Poll, Waker};
 use core::time::Duration;
 use std::collections::HashSet;
-use std::task::Wake;
 
-use futures_core::Stream;
 use tracing::{info, warn};
 
 use crate::events::ended::{Causes, EndCause, EndEvent};
 use crate::events::hub::Hub;
-use crate::events::subscription::Subscription;
+use crate::events::recipient::{Observer, Recipient};
 use crate::holder::common::error::Cause;
 use crate::holder::common::role::Role;
 use crate::holder::index::short_lease::{Ending, Whereabouts};
@@ -37,7 +33,7 @@ use crate::store::key::Key;
 use crate::store::key_text::text_of;
 use crate::store::stripes::Stripes;
 use crate::sync::Lock;
-use crate::sync::std_arc::{Arc, Weak};
+use crate::sync::std_arc::Arc;
 use crate::threads::log;
 
 enum Event {
@@ -65,48 +61,17 @@ impl Event {
     }
 }
 
-/// Receives the expirations of a table, on the threads that find them. It lives as long as it waits for another one.
-struct Expirations<K: Key> {
-    leases: Weak<LeasesState<K>>,
-    reports: Lock<Subscription<K>>,
-}
-
-impl<K: Key> Expirations<K> {
-    /// Emits events for the reports that there are, and waits for the next one.
-    fn receive(self: &Arc<Self>) {
-        let waker = Waker::from(self.clone());
-        loop {
-            let mut reports = self.reports.lock();
-            let next = Pin::new(&mut *reports).poll_next(&mut Context::from_waker(&waker));
-            drop(reports);
-            // If the leases are gone, nothing waits for the next one any more.
-            let (Poll::Ready(Some(ended)), Some(leases)) = (next, self.leases.upgrade()) else {
-                return;
-            };
-            if ended.cause == EndCause::Expired {
-                leases.trace_expiration(&ended);
-            }
-        }
-    }
-}
-
-impl<K: Key> Wake for Expirations<K> {
-    fn wake(self: Arc<Self>) {
-        self.receive();
-    }
-}
-
 impl<K: Key> LeasesState<K> {
     /// Subscribes to the leases that expire, to emit an event for each.
     pub(crate) fn trace_expirations(self: &Arc<Self>, events: &Hub<K>, stripes: &Stripes) {
-        // Each report is received at once, by the thread that makes it.
-        let reports = events.subscribe_to(Causes::of(EndCause::Expired), 1_000, stripes).0;
-        let (leases, reports) = (Arc::downgrade(self), Lock::new(reports));
-        Arc::new(Expirations { leases, reports }).receive();
+        let causes = Causes::of(EndCause::Expired);
+        events.register(Recipient::observer(Arc::<Self>::downgrade(self), causes), stripes);
     }
+}
 
+impl<K: Key> Observer<K> for LeasesState<K> {
     /// Emits an event for a lease that expired, unless it was revoked before.
-    fn trace_expiration(&self, ended: &EndEvent<K>) {
+    fn observe(&self, ended: &EndEvent<K>) {
         let tenure = ended.holder.and_then(|id| self.plain_by_id(id, &ended.key));
         let holder = tenure.as_ref().map(|it| it.holder.name.to_shared());
         let tenure = tenure
