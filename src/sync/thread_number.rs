@@ -19,9 +19,8 @@ pub(crate) fn is_assigned(number: usize) -> bool {
 
 #[cfg(not(any(leasehold_loom, leasehold_shuttle)))]
 mod local {
-    use core::cell::Cell;
+    use core::cell::{Cell, OnceCell};
 
-    use super::is_assigned;
     use crate::sync::number_set::NumberSet;
 
     /// Stands for the number of a thread that is ending.
@@ -32,18 +31,19 @@ mod local {
     static TAKEN: NumberSet = NumberSet::new();
 
     thread_local! {
-        /// It has no destructor, so that it can be read as long as the thread runs.
+        /// Caches the number in [`OWNED`]. It has no destructor, so that it can be read as long as the thread runs.
+        /// Without native thread-locals, as on Android, an exiting thread still destroys it, and then reads a new one.
         pub(super) static NUMBER: Cell<usize> = const { Cell::new(UNASSIGNED) };
-        static OWNED: Owned = const { Owned };
+        static OWNED: Owned = const { Owned(OnceCell::new()) };
     }
 
     /// Gives the number back when the thread ends.
-    struct Owned;
+    struct Owned(OnceCell<usize>);
 
     impl Drop for Owned {
         fn drop(&mut self) {
-            let number = NUMBER.replace(NONE);
-            if is_assigned(number) {
+            NUMBER.set(NONE);
+            if let Some(number) = self.0.take() {
                 TAKEN.give_back(number);
             }
         }
@@ -63,7 +63,8 @@ mod local {
             NUMBER.set(NONE);
             // The access registers the destructor, which gives the number back. It fails after the destructor has run,
             // and then the thread takes no number.
-            NUMBER.set(OWNED.try_with(|_| TAKEN.take()).unwrap_or(NONE));
+            let number = OWNED.try_with(|owned| *owned.0.get_or_init(|| TAKEN.take()));
+            NUMBER.set(number.unwrap_or(NONE));
         }
         NUMBER.get()
     }
