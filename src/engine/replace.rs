@@ -262,7 +262,7 @@ where
     pub(crate) fn make_room<S: BuildHasher>(&self, page: &Page<K>, ctx: &Ctx<'_, K, S>) {
         self.replace(page, ctx, Evict::Overdue);
         if ctx.events.has_backpressure() {
-            ctx.events.yield_to_sweeper(sweeper_lag(page, ctx.now));
+            ctx.events.yield_to_sweeper(sweeper_lag(page, ctx.now), SLOTS as u32);
         }
     }
 

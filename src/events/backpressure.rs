@@ -7,6 +7,8 @@
 //!   preempted consumer run.
 //! - With idle cores a yield returns at once. So the producer repeats it until its batch has taken a minimum time, which
 //!   doubles with each step of pressure. The backlog settles where the two rates meet.
+//! - Half of what the consumer takes becomes an *allowance*, which producers use without yielding. So a backlog that is
+//!   draining, as after a mass expiry, slows nobody.
 //! - Each yield spends a *credit*, and only the consumer's [`Progress`] restores them. So a stuck or slow consumer costs
 //!   all producers together [`CREDITS`] yields, once.
 //!
@@ -27,11 +29,13 @@ const BACKLOG_STEP: usize = 8192;
 /// The lag of the sweeper that makes one step of pressure.
 pub(crate) const LAG_STEP: Duration = Duration::from_millis(10);
 /// The number of events between two pauses of a producer.
-const BATCH: u32 = 16;
+pub(crate) const BATCH: u32 = 16;
 /// The minimum time of a batch at the highest pressure. A producer that takes longer anyway never yields.
 const BATCH_TIME_MAX: Duration = Duration::from_micros(1 << Pressure::MAX.0);
 /// The yields that producers make without seeing progress. They take a millisecond or two on an idle core.
 const CREDITS: u32 = 4096;
+/// The events that producers can save up.
+const ALLOWANCE_MAX: u32 = 4096;
 /// For how long a producer yields without seeing progress. On a busy core each yield can take a time slice.
 const PATIENCE: Duration = Duration::from_millis(100);
 
@@ -85,6 +89,7 @@ fn this_thread() -> usize {
 
 /// What one consumer shares with its producers.
 pub(crate) struct Backpressure {
+    allowance: AtomicU32,
     credits: AtomicU32,
     /// How often the credits were restored.
     refills: AtomicU32,
@@ -94,18 +99,29 @@ pub(crate) struct Backpressure {
 
 impl Backpressure {
     pub(crate) fn new() -> Self {
-        Self { credits: CREDITS.into(), refills: 0.into(), consumer: usize::MAX.into() }
+        Self {
+            allowance: 0.into(),
+            credits: CREDITS.into(),
+            refills: 0.into(),
+            consumer: usize::MAX.into(),
+        }
     }
 
-    /// Yields as the pressure demands, after a batch of events.
-    pub(crate) fn pause(&self, pressure: Pressure) {
+    /// Yields as the pressure demands, after a batch of `events`.
+    pub(crate) fn pause(&self, pressure: Pressure, events: u32) {
         if IS_ENABLED && pressure > Pressure::NONE {
-            self.pause_with(pressure, &Instant::now, &thread::yield_now);
+            self.pause_with(pressure, events, &Instant::now, &thread::yield_now);
         }
     }
 
     #[cold]
-    fn pause_with(&self, pressure: Pressure, now: &dyn Fn() -> Instant, yield_now: &dyn Fn()) {
+    fn pause_with(
+        &self,
+        pressure: Pressure,
+        events: u32,
+        now: &dyn Fn() -> Instant,
+        yield_now: &dyn Fn(),
+    ) {
         // Relaxed, all: a stale value changes only how often a thread yields.
         let credits = self.credits.load(Ordering::Relaxed);
         let consumer = self.consumer.load(Ordering::Relaxed);
@@ -125,7 +141,7 @@ impl Backpressure {
                 // Relaxed: a hint. The consumer is stuck, so the other producers stop yielding too.
                 self.credits.store(0, Ordering::Relaxed);
             }
-            while self.spend_credit() {
+            while !try_spend(&self.allowance, events) && try_spend(&self.credits, 1) {
                 yield_now();
                 next.resumed_at = now();
                 if next.resumed_at >= last.resumed_at + pressure.batch_time() {
@@ -137,14 +153,11 @@ impl Backpressure {
         PRODUCER.set(Some(next));
     }
 
-    fn spend_credit(&self) -> bool {
-        let spend = |credits: u32| credits.checked_sub(1);
+    /// Restores the credits, and adds the allowance for so many consumed events. Without pressure both stay full.
+    fn refill(&self, events: u32) {
+        let add = |left: u32| (left < ALLOWANCE_MAX).then(|| ALLOWANCE_MAX.min(left + events / 2));
         // Relaxed, both: a hint.
-        self.credits.fetch_update(Ordering::Relaxed, Ordering::Relaxed, spend).is_ok()
-    }
-
-    /// Restores the credits. Without pressure this writes nothing.
-    fn refill(&self) {
+        _ = self.allowance.fetch_update(Ordering::Relaxed, Ordering::Relaxed, add);
         // Relaxed: a hint.
         if self.credits.load(Ordering::Relaxed) < CREDITS {
             // Relaxed, all: a stale value changes only how often a thread yields.
@@ -153,6 +166,12 @@ impl Backpressure {
             self.credits.store(CREDITS, Ordering::Relaxed);
         }
     }
+}
+
+fn try_spend(budget: &AtomicU32, amount: u32) -> bool {
+    let spend = |left: u32| left.checked_sub(amount);
+    // Relaxed, both: a hint.
+    budget.fetch_update(Ordering::Relaxed, Ordering::Relaxed, spend).is_ok()
 }
 
 /// Counts the events that a consumer has taken, and restores the credits for them.
@@ -184,14 +203,15 @@ impl Progress {
         self.events += 1;
         if self.events >= BATCH {
             self.events = 0;
-            backpressure.refill();
+            backpressure.refill(BATCH);
         }
     }
 
     fn end_window(&mut self, now: Instant, backpressure: &Backpressure) {
-        let allowed = Self::EVENT_TIME_MAX * core::mem::take(&mut self.events);
+        let events = core::mem::take(&mut self.events);
+        let allowed = Self::EVENT_TIME_MAX * events;
         if self.since.replace(now).is_some_and(|since| now <= since + allowed) {
-            backpressure.refill();
+            backpressure.refill(events);
         }
     }
 }

@@ -286,7 +286,7 @@ impl<K> Hub<K> {
     pub(crate) fn emit(&self, ended: EndEvent<K>, now: u64, pinned: &Pinned) {
         self.emit_without_yield(ended, now, pinned);
         if self.listener.is_some() && backpressure::completes_batch() {
-            self.yield_to_sweeper(0);
+            self.yield_to_sweeper(0, backpressure::BATCH);
         }
     }
 
@@ -299,12 +299,13 @@ impl<K> Hub<K> {
         self.backpressure.is_some() && self.emits(EndCause::Expired)
     }
 
-    /// Yields if the listener's queue is long, or the caller has found the sweeper far behind, by `lag` ticks.
+    /// Yields if the listener's queue is long, or the caller has found the sweeper far behind, by `lag` ticks. The call
+    /// stands for at most so many `events`.
     #[inline(never)]
-    pub(crate) fn yield_to_sweeper(&self, lag: u64) {
+    pub(crate) fn yield_to_sweeper(&self, lag: u64, events: u32) {
         if let Some(backpressure) = &self.backpressure {
             let lag = Pressure::of_lag(self.rate.duration_floor(lag));
-            backpressure.pause(lag.max(Pressure::of_backlog(self.queue.len())));
+            backpressure.pause(lag.max(Pressure::of_backlog(self.queue.len())), events);
         }
     }
 

@@ -139,7 +139,7 @@ impl<K, V> Outbox<K, V> {
         // Relaxed: a hint.
         let pressure = Pressure(self.pressure.load(Ordering::Relaxed));
         if pressure > Pressure::NONE && backpressure::completes_batch() {
-            self.backpressure.pause(pressure);
+            self.backpressure.pause(pressure, backpressure::BATCH);
         }
     }
 

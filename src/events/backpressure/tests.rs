@@ -31,7 +31,8 @@ impl Machine {
     fn produce(&self, work: Duration, pressure: Pressure) -> Duration {
         self.pass(work);
         let before = self.now.get();
-        self.backpressure.pause_with(pressure, &|| self.now.get(), &|| self.pass(self.yield_time));
+        self.backpressure
+            .pause_with(pressure, BATCH, &|| self.now.get(), &|| self.pass(self.yield_time));
         self.now.get() - before
     }
 
@@ -53,6 +54,11 @@ impl Machine {
 
     fn consume(&self, event_time: Duration) {
         self.consume_here(event_time);
+        self.forget_consumer();
+    }
+
+    /// Pretends that another thread has consumed.
+    fn forget_consumer(&self) {
         // Relaxed: there is one thread.
         self.backpressure.consumer.store(usize::MAX, Ordering::Relaxed);
     }
@@ -87,6 +93,15 @@ fn a_thread_with_few_events_never_yields() {
     }
 }
 
+#[test]
+fn a_backlog_that_is_draining_slows_nobody() {
+    let machine = Machine::new(MICROSECOND);
+    for _ in 0..10 {
+        machine.consume(MICROSECOND);
+        assert_eq!(machine.produce(MICROSECOND, Pressure::MAX), Duration::ZERO);
+    }
+}
+
 /// Every producer has a core, so a yield gives the consumer nothing. They run in lockstep, and one stands for all.
 #[test]
 fn the_backlog_settles_on_any_number_of_cores() {
@@ -98,8 +113,10 @@ fn the_backlog_settles_on_any_number_of_cores() {
             let work = MICROSECOND * rng.u32(1..5);
             let time = work + machine.produce(work, Pressure::of_backlog(backlog));
             backlog += cores * BATCH as usize;
-            backlog = backlog.saturating_sub(4 * time.as_micros() as usize);
-            machine.consume(MICROSECOND / 4);
+            let consumed = backlog.min(8 * time.as_micros() as usize);
+            backlog -= consumed;
+            machine.backpressure.refill((consumed / cores) as u32);
+            machine.forget_consumer();
             assert!(backlog < 12 * BACKLOG_STEP, "{backlog} events on {cores} cores");
         }
     }
