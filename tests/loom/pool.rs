@@ -10,7 +10,7 @@ use leasehold::clock::ManualClock;
 use leasehold::pool::{Pool, PoolError};
 use leasehold::table::LeaseTable;
 
-use crate::patterns::claims::{Signal, block_on};
+use crate::claims::{Signal, block_on};
 use crate::support::{Identity, TERM, Table, explore};
 
 fn pool(threads: usize) -> (Pool, ManualClock, Table) {
