@@ -17,6 +17,7 @@ use crossbeam_utils::CachePadded;
 
 use super::token::{Issuer, SessionToken};
 use super::values::Values;
+use crate::collections::shrink::Shrink;
 use crate::collections::sort::{rank_of, sort_by_rank};
 use crate::engine::bound::ValueId;
 use crate::engine::bound::room::Room;
@@ -32,8 +33,6 @@ use crate::sync::wake::wake_all;
 use crate::sync::waker_set::Wakers;
 use crate::threads::destructors::{self, Backlog, Turn};
 
-/// An empty queue keeps room for this many sessions.
-const KEPT_CAPACITY: usize = 1024;
 /// Inserters publish once per this many expiries. A wake-up costs as much as dozens of them.
 const UNPUBLISHED_MAX: usize = 1024;
 /// While the queue is long, about this many cells in a row go to one free list.
@@ -99,6 +98,7 @@ impl<K> Mail<K> {
         }
         self.unpublished += self.staged.len();
         self.queue.extend(self.staged.drain(..).map(|(_, letter)| letter));
+        self.staged.shrink_if_sparse();
     }
 
     /// Takes what nobody will read, for the caller to [discard](Outbox::discard) when the lock is free.
@@ -156,9 +156,8 @@ impl<K, V> Outbox<K, V> {
         let next = mail.queue.pop_front();
         if let Some(ahead) = mail.queue.get(PREFETCH_DISTANCE) {
             self.values.prefetch(ahead.value);
-        } else if mail.queue.is_empty() {
-            mail.queue.shrink_to(KEPT_CAPACITY);
         }
+        mail.queue.shrink_if_sparse();
         if mail.queue.len() % FREED_PER_LIST == FREED_PER_LIST - 1 {
             self.values.switch_free_list();
         }
