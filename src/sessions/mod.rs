@@ -19,6 +19,8 @@ mod session;
 mod shared;
 mod start;
 mod state;
+#[cfg(all(test, not(any(leasehold_loom, leasehold_shuttle))))]
+mod tests;
 mod token;
 #[cfg(feature = "tokio")]
 mod tokio;

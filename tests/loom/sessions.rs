@@ -357,3 +357,88 @@ fn an_insert_that_ends_overdue_sessions_against_the_sweeper() {
         outcomes.reach("done");
     });
 }
+
+/// Adds 1 to the value of key 1, while another thread adds 10. The closure lasts so long that a parked waiter is handed the value.
+fn update_with_waiter(
+    sessions: &Sessions<u64, u64>,
+    last_step: impl FnOnce(),
+) -> loom::thread::JoinHandle<bool> {
+    let other = sessions.clone();
+    let (_unused, mut silent) = skewed();
+    // Only a timeout advances the time of a model's thread.
+    _ = silent.recv_timeout(TERM);
+    let waiter = sessions.with(&1, |mut value| {
+        let waiter = loom::thread::spawn(move || other.with(&1, |mut it| *it += 10).is_ok());
+        loom::thread::yield_now();
+        *value += 1;
+        last_step();
+        waiter
+    });
+    waiter.unwrap()
+}
+
+/// The first thread asks again at once, and so waits for its heir.
+#[test]
+fn a_session_value_is_handed_to_a_waiter() {
+    explore(3, &["handed over", "overtaken"], |outcomes| {
+        let (sessions, _expired) = skewed();
+        sessions.try_insert(1, 0, TERM).unwrap();
+        let waiter = update_with_waiter(&sessions, || ());
+        let next = sessions.get(&1);
+        assert!(waiter.join().unwrap());
+        assert_eq!(sessions.revoke(&1), Some(11));
+        outcomes.reach(if next == Some(11) { "handed over" } else { "overtaken" });
+    });
+}
+
+/// An heir that wakes after the end of its session publishes the expiry.
+#[test]
+fn a_hand_over_of_a_session_value_against_its_expiry() {
+    explore(2, &["updated", "too late"], |outcomes| {
+        let (sessions, mut expired) = skewed();
+        sessions.try_insert(1, 0, TERM).unwrap();
+        let other = sessions.clone();
+        let expire = move || later(TERM, || other.contains_key(&1));
+        let mut expirer = None;
+        let waiter = update_with_waiter(&sessions, || expirer = Some(loom::thread::spawn(expire)));
+        assert!(!expirer.unwrap().join().unwrap());
+        let is_updated = waiter.join().unwrap();
+        assert_eq!(values(&mut expired), [if is_updated { 11 } else { 1 }]);
+        outcomes.reach(if is_updated { "updated" } else { "too late" });
+    });
+}
+
+/// While a sweep moves a due page to its schedule and visits it, an insert never concludes that nothing is due.
+#[test]
+fn a_session_insert_at_the_limit_against_a_sweep() {
+    for sweeper_ahead in [Duration::ZERO, TERM] {
+        explore(2, &["done"], move |outcomes| {
+            let builder = Sessions::<u64, u64>::builder().clock(|| AHEAD.with(|it| it.get()));
+            let sessions = builder.max_capacity(1).sweep_by_hand().build();
+            sessions.try_insert(1, 7, TERM).unwrap();
+            let one = sessions.clone();
+            let other = sessions.clone();
+            outcomes.race_two(
+                move || later(TERM, || one.try_insert(2, 8, TERM).unwrap()),
+                move || later(sweeper_ahead, || other.sweep()),
+            );
+            outcomes.reach("done");
+        });
+    }
+}
+
+/// A sweep that clears the due tick of a page that is just being listed has taken that page.
+#[test]
+fn a_shortened_session_at_the_limit_against_a_sweep() {
+    explore(2, &["done"], |outcomes| {
+        let builder = Sessions::<u64, u64>::builder().clock(|| AHEAD.with(|it| it.get()));
+        let sessions = builder.max_capacity(1).sweep_by_hand().build();
+        let token = sessions.try_insert(1, 7, 9 * TERM).unwrap();
+        sessions.sweep();
+        let one = sessions.clone();
+        let other = sessions.clone();
+        outcomes.race_two(move || one.renew(&1, token, TERM).unwrap(), move || other.sweep());
+        later(TERM, || sessions.try_insert(2, 8, TERM).unwrap());
+        outcomes.reach("done");
+    });
+}
