@@ -156,10 +156,10 @@ macro_rules! size {
             self.0.len()
         }
 
-        /// Returns whether [`len`](Self::len) is zero.
+        /// Returns whether [`len`](Self::len) is zero, without visiting every guard.
         #[must_use]
         pub fn is_empty(&self) -> bool {
-            self.len() == 0
+            self.0.is_empty()
         }
     };
 }

@@ -46,12 +46,18 @@ struct Live<K: Key> {
 trait AnyLive: Send + Sync {
     /// Counts the keys that have a guard or a request. One with only a request has been handed to that.
     fn len(&self) -> usize;
+
+    fn is_empty(&self) -> bool;
 }
 
 impl<K: Key> AnyLive for Live<K> {
     fn len(&self) -> usize {
         let requests = self.holder.leases().requests();
         requests.iter().map(|(request, _)| request.key()).collect::<HashSet<_>>().len()
+    }
+
+    fn is_empty(&self) -> bool {
+        !self.holder.leases().has_request()
     }
 }
 
@@ -76,6 +82,10 @@ impl<K> Inner<K> {
 
     pub(super) fn len(&self) -> usize {
         self.live.get().map_or(0, |live| live.len())
+    }
+
+    pub(super) fn is_empty(&self) -> bool {
+        self.live.get().is_none_or(|live| live.is_empty())
     }
 }
 

@@ -6,7 +6,7 @@ use leasehold::{KeyedLock, KeyedRwLock};
 use super::{SECOND, Time, odd};
 use crate::support::Task;
 use crate::support::channel::channel;
-use crate::support::keys::Odd;
+use crate::support::keys::{Census, Odd, Op};
 
 /// A chat server serialises the events of each room, skips a busy room in maintenance, and shows how many are busy.
 #[test]
@@ -51,4 +51,20 @@ fn a_slow_operation_is_named_through_a_wrapper() {
     let (_split, line) = (pollster::block_on(exclusive(&tenants, 7)), line!());
     time.pass(5);
     assert_eq!(lines.try_recv(), Ok(line));
+}
+
+/// A server that is draining polls `is_empty`, which must not count the keys.
+#[test]
+fn is_empty_touches_no_key() {
+    let lock = KeyedLock::<Odd>::new();
+    let census = Census::new();
+    let mut guards = Vec::from_iter((0..200).map(|id| lock.try_lock(Odd::new(id, &census))));
+    census.plan(|op, _| assert_eq!(op, Op::Drop));
+    assert!(!lock.is_empty());
+    census.unplan();
+    while !guards.is_empty() {
+        assert!(!lock.is_empty());
+        guards.remove(0);
+    }
+    assert!(lock.is_empty());
 }

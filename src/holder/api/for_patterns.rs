@@ -94,6 +94,11 @@ impl<K: Key> Leases<K> {
         live.map(|it| (it.granted().is_some(), it)).map(|(is, it)| (Watch::new(it), is)).collect()
     }
 
+    /// Returns whether there are any [`requests`](Self::requests), without listing them all.
+    pub(crate) fn has_request(&self) -> bool {
+        self.state().has_request()
+    }
+
     /// Returns the [ids](Watch::id) of the requests that wait in a queue.
     pub(crate) fn waiter_ids(&self) -> Vec<HolderId> {
         let (mut queues, mut ids) = (self.state().plain_queues(), Vec::new());

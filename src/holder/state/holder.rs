@@ -364,9 +364,9 @@ impl<K: Key> HolderState<K> {
     /// Returns the holder's requests and leases, in all its lanes, listed or not.
     fn tenures(&self) -> Vec<Tenure<K>> {
         let mut tenures = Vec::new();
-        self.roster.add_entries(&mut tenures);
+        self.roster.add_entries(&mut tenures, usize::MAX);
         for lane in self.lanes().map_or(&[][..], |lanes| lanes) {
-            lane.roster.add_entries(&mut tenures);
+            lane.roster.add_entries(&mut tenures, usize::MAX);
         }
         tenures
     }

@@ -133,9 +133,18 @@ impl<K: Key> LeasesState<K> {
 
     /// Returns the requests and leases of all holders.
     pub(crate) fn tenures(&self) -> Vec<Tenure<K>> {
-        let mut tenures = self.rosters.entries();
+        let mut tenures = self.rosters.entries(usize::MAX);
         tenures.retain(Tenure::is_listed);
         tenures
+    }
+
+    /// Returns whether any request waits or holds its lease.
+    pub(crate) fn has_request(&self) -> bool {
+        // In this order, so that a request which is granted in between is not missed.
+        let is_live = |it: &Tenure<K>| it.is_listed() && (it.is_asking() || it.held().is_some());
+        // Few tenures outlive their requests, so the first ones nearly always decide.
+        let first = self.rosters.entries(1);
+        !first.is_empty() && (first.iter().any(is_live) || self.tenures().iter().any(is_live))
     }
 
     /// Returns the name of the holder that uses an id for this key.
@@ -200,7 +209,7 @@ impl<K: Key> LeasesState<K> {
         self.close_table_after(|takeovers| takeovers.is_closing = true);
         let is_first = self.flags.close();
         // What is granted from now on was asked for before, and is among them.
-        let mut tenures = self.rosters.entries();
+        let mut tenures = self.rosters.entries(usize::MAX);
         // A lease may be settled while another thread is still sending its end.
         tenures
             .iter()

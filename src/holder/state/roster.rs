@@ -175,8 +175,11 @@ impl<T: Pooled> Segment<T> {
         VacantSlot { slot: NonNull::from(&self.slots[offset]), index: self.slots.len() + offset }
     }
 
-    fn add_entries(&self, entries: &mut Vec<Entry<T>>) {
+    fn add_entries(&self, entries: &mut Vec<Entry<T>>, enough: usize) {
         for run in 0..self.slots.len().div_ceil(RUN) {
+            if entries.len() >= enough {
+                return;
+            }
             // Acquire: pairs with `Roster::push`, so the release of a lease that is gone is visible.
             if self.used.get(run).is_some_and(|used| used.load(Ordering::Acquire) == 0) {
                 continue;
@@ -455,13 +458,15 @@ impl<T: Pooled> Roster<T> {
     }
 
     /// Appends all values. One that is missed sees every flag that the caller has set before.
-    pub(super) fn add_entries(&self, entries: &mut Vec<Entry<T>>) {
+    ///
+    /// It may stop once there are `enough` entries.
+    pub(super) fn add_entries(&self, entries: &mut Vec<Entry<T>>, enough: usize) {
         // SeqCst: orders the caller's flag before the scan; pairs with `VacantSlot::publish`.
         fence(Ordering::SeqCst);
         if let Some(first) = self.get(0) {
             entries.push(first);
         }
-        self.for_each_segment(|segment| segment.add_entries(entries));
+        self.for_each_segment(|segment| segment.add_entries(entries, enough));
     }
 }
 

@@ -129,13 +129,13 @@ impl<T: Pooled + Send + Sync + 'static> Rosters<T> {
     }
 
     /// Returns the values of all rosters, with the guarantee of [`Roster::add_entries`].
-    pub(super) fn entries(&self) -> Vec<Entry<T>> {
+    pub(super) fn entries(&self, enough: usize) -> Vec<Entry<T>> {
         // SeqCst: as in `Roster::add_entries`, for a roster that is registered meanwhile.
         fence(Ordering::SeqCst);
         let mut entries = Vec::new();
         self.directory.for_each(&self.hazards, &mut |roster| {
             // SAFETY: as in `get`.
-            unsafe { roster.cast::<Roster<T>>().as_ref() }.add_entries(&mut entries);
+            unsafe { roster.cast::<Roster<T>>().as_ref() }.add_entries(&mut entries, enough);
         });
         entries
     }
