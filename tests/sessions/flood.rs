@@ -6,8 +6,11 @@ use std::time::{Duration, Instant};
 use leasehold::Sessions;
 use leasehold::clock::ManualClock;
 
-use super::{LONG, TTL, by_hand};
+use super::{LONG, by_hand};
 use crate::support::Task;
+
+/// A whole flood ends within the retention, after which any replacement would evict its sessions.
+const TTL: Duration = Duration::from_millis(10);
 
 /// Returns more sessions than the pages of a small table hold: it has 64, or up to eight per processor.
 fn backlog_max() -> u64 {

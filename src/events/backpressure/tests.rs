@@ -4,11 +4,13 @@ use super::*;
 
 const MICROSECOND: Duration = Duration::from_micros(1);
 
-/// Makes a call for each key, and returns whether one has found a consumer behind.
-pub(crate) fn meets_pressure(keys: core::ops::Range<u64>, call: &dyn Fn(u64)) -> bool {
+/// Makes a call for each key, until one finds a consumer behind. That first pause spends no credit.
+pub(crate) fn meets_pressure(mut keys: core::ops::Range<u64>, call: &dyn Fn(u64)) -> bool {
     PRODUCER.set(None);
-    keys.for_each(call);
-    PRODUCER.get().is_some()
+    keys.any(|key| {
+        call(key);
+        PRODUCER.get().is_some()
+    })
 }
 
 struct Machine {

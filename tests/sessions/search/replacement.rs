@@ -90,13 +90,18 @@ fn stalled_inserts_that_end_overdue_sessions() {
         for nth in FIRST_PLACE..=LAST_PLACE {
             (0..300).for_each(|_| flood.insert());
             flood.tick();
-            let action = rng.u8(..4);
+            let action = rng.u8(..5);
             let stall_an_insert = |_| {
                 let other = flood.clone();
                 let meanwhile = move || match action {
                     0 => other.receive(),
                     1 => other.renew(),
                     2 => _ = other.sessions.len(),
+                    // New sessions reuse the cells that the stalled insert has noted.
+                    3 => {
+                        other.receive();
+                        (0..400).for_each(|_| other.insert());
+                    }
                     _ => (0..200).for_each(|_| other.insert()),
                 };
                 stall(nth, meanwhile, || flood.insert()).1
