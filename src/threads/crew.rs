@@ -88,6 +88,9 @@ struct State {
     watcher: Watcher,
     standby: Option<Standby>,
     running: usize,
+    /// The most threads that have run at once since the crew was last idle. So many rejoin without delay, as a queue can be
+    /// empty for a moment in the midst of a backlog.
+    peak: usize,
     /// A stack, so that surplus threads stay at the bottom and time out.
     idle: Vec<Thread>,
     /// The earliest time at which another thread joins. `None` once a thread has caught up: its place is free.
@@ -103,7 +106,8 @@ struct State {
 impl State {
     /// Returns how long another thread has to wait before it joins, if at all.
     fn join_delay(&self) -> Option<Duration> {
-        self.next_join?.checked_duration_since(Instant::now())
+        let next_join = self.next_join.filter(|_| self.running >= self.peak)?;
+        next_join.checked_duration_since(Instant::now())
     }
 
     fn threads(&self) -> usize {
@@ -216,6 +220,7 @@ impl Crew {
                 let left = exit_at.saturating_duration_since(Instant::now());
                 if !stays && left.is_zero() {
                     state.idle.remove(index);
+                    state.peak = state.peak.min(state.threads());
                     return;
                 }
                 state = self.park(state, if stays { Duration::MAX } else { left });
@@ -229,6 +234,7 @@ impl Crew {
             return state;
         }
         state.running += 1;
+        state.peak = if state.running == 1 { 1 } else { state.peak.max(state.running) };
         state.patience = match state.next_join {
             Some(_) => MIN_PATIENCE.max(state.patience / 2),
             None => self.policy.patience,

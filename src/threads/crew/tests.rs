@@ -69,6 +69,23 @@ fn an_external_watcher_saves_the_standby() {
 }
 
 #[test]
+fn threads_rejoin_at_once_after_a_gap_in_a_backlog() {
+    const HOUR: Duration = Duration::from_secs(3600);
+    let (crew, _) = crew(&Policy { patience: HOUR, keep_alive: HOUR, ..EAGER });
+    let mut blocked = Vec::new();
+    for running in 1..=4 {
+        // Skip the patience.
+        crew.state.lock().next_join = None;
+        blocked.push(block(&crew, Watcher::Standby));
+        until(&crew, |state| state.running == running);
+    }
+    blocked.truncate(1);
+    until(&crew, |state| state.running == 1);
+    let _more = [(); 3].map(|()| block(&crew, Watcher::Standby));
+    until(&crew, |state| state.running == 4);
+}
+
+#[test]
 fn surplus_threads_exit_during_a_trickle_of_tasks() {
     const LINGERING: Policy =
         Policy { min_threads: 1, keep_alive: Duration::from_millis(200), ..EAGER };
