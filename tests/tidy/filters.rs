@@ -32,7 +32,7 @@ fn filters_after(option: &str, line: &str) -> Vec<String> {
     for word in line.split(option).skip(1).filter_map(|rest| rest.split([' ', ')']).next()) {
         match word.split(['{', '}']).collect::<Vec<_>>()[..] {
             [head, list, tail] => {
-                filters.extend(list.split(',').map(|it| [head, it, tail].concat()))
+                filters.extend(list.split(',').map(|it| [head, it, tail].concat()));
             }
             _ => filters.push(word.into()),
         }
