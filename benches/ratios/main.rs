@@ -26,6 +26,7 @@ mod report;
 mod requests;
 mod session_values;
 mod sessions;
+mod spellings;
 mod threads;
 mod timers;
 mod values;
@@ -71,7 +72,9 @@ const LEGEND: &str = "\
 # lapse_LOAD_STORE: one-off keys all expire, against those maps with a sweeper thread. steady: 400,000 a second for a
 #   TTL of 1 s; flood: as fast as the threads can, for 100 ms. dropped, received: `Sessions` without and with a
 #   receiver; listener: a table. cpu: of the process, per key; peak: its memory; late: the last expiry
-# one_off_*: a grant and a release of a new key, against 128 locked maps that remove it
+# one_off_*: a grant and a release of a new key, against 128 locked maps that remove it; worn: with a term of a
+#   week, which makes pages restart constantly, against a short one
+# spelling_*: another form of a call on a free key, against the plain one
 # values_*: an update of one of 1,024 values, in a `LeasedMap` or through a guard (churn: an insertion or a removal);
 #   a flight with 1 or 100 callers; a call to one of 10,000 actors
 # large_busy_KIND_N: N threads all take one-off keys; peak: of the process; time: wall time / requests
@@ -162,6 +165,7 @@ fn run(mut report: Report, pace: Pace, traces: &[Trace]) {
     session_values::session_values(&mut report, pace);
     lapse::lapses(&mut report, pace);
     one_off::one_off_keys(&mut report, pace);
+    spellings::spellings(&mut report, pace);
     values::values(&mut report, pace);
     large::large_pools(&mut report, pace);
     keyed::keyed(&mut report, pace, traces);

@@ -3,6 +3,7 @@
 use std::collections::HashMap;
 use std::hash::BuildHasher;
 use std::hint::black_box;
+use std::time::Duration;
 
 use crossbeam_utils::CachePadded;
 use foldhash::fast::RandomState;
@@ -26,6 +27,21 @@ struct Shard<K> {
 pub(crate) fn one_off_keys(report: &mut Report, pace: Pace) {
     cells(report, pace, "u64", |rng| rng.u64(..));
     cells(report, pace, "uuid", |rng| rng.u128(..));
+    worn_pages(report, pace);
+}
+
+/// With a term of a week, a page wears out in about six lives.
+fn worn_pages(report: &mut Report, pace: Pace) {
+    let name = "one_off_worn/fresh";
+    let with_term = |term| {
+        let table = LeaseTable::<u64>::new();
+        let request = move |key| drop(black_box(table.try_acquire(&key, holder(0), term).unwrap()));
+        side("table", 1, |rng| rng.u64(..), request)
+    };
+    if report.wants(name) {
+        let sides = [7 * 24 * 3600, 1].map(Duration::from_secs).map(with_term);
+        report.times(name, compare(sides.into(), pace)[0].1);
+    }
 }
 
 fn cells<K: Key + Copy>(
