@@ -1,5 +1,6 @@
 //! Calls that are preempted or overtaken at the worst moment, and inserts that are rejected.
 
+use std::cell::Cell;
 use std::panic::{AssertUnwindSafe, catch_unwind};
 use std::sync::{Arc, Mutex};
 use std::task::{Context, Poll, Wake, Waker};
@@ -10,7 +11,7 @@ use leasehold::Sessions;
 use leasehold::clock::ManualClock;
 use leasehold::sessions::{InsertError, Session, SessionError, SessionToken, TryInsertError};
 
-use super::stall::{Stalling, stall};
+use super::stall::{Stalling, place, stall};
 use super::{LONG, by_hand};
 use crate::support::Task;
 use crate::support::channel::channel;
@@ -247,4 +248,31 @@ fn a_rejected_value_is_dropped_if_its_key_panics_in_drop() {
         assert!(catch_unwind(AssertUnwindSafe(|| insert(Odd::new(1, &census)))).is_err());
         assert_eq!(Arc::strong_count(&value), 1);
     }
+}
+
+/// The renewal has read the clock in time, and makes its CAS after the scan has found the session overdue.
+#[test]
+fn a_scan_counts_a_session_whose_renewal_comes_before_its_end() {
+    thread_local!(static NOW: Cell<Duration> = const { Cell::new(Duration::ZERO) });
+    let clock = || {
+        let now = NOW.get();
+        place();
+        now
+    };
+    let stall_at = |&nth: &usize| {
+        NOW.set(Duration::ZERO);
+        let sessions = Sessions::<u64, u64>::builder().clock(clock).sweep_by_hand().build();
+        let token = sessions.try_insert(1, 7, TTL).unwrap();
+        let other = sessions.clone();
+        let renew = move || {
+            NOW.set(SECOND);
+            _ = other.renew(&1, token, TTL);
+            NOW.set(TTL);
+        };
+        NOW.set(TTL);
+        let (count, has_stalled) = stall(nth, renew, || sessions.len());
+        assert_eq!(count, usize::from(sessions.contains_key(&1)));
+        has_stalled
+    };
+    assert!((1..).take_while(stall_at).count() > 0);
 }
