@@ -2,7 +2,7 @@
 //!
 //! | Page | Contents |
 //! |---|---|
-//! | [`guide`] | choosing a type, glossary, fencing, testing, guarantees |
+//! | [`guide`] | glossary, fencing, testing, guarantees |
 //! | [`lock`] | keyed locks that never expire, and their reports |
 //! | [`sessions`] | lease servers: leases by key and token, with a value |
 //! | [`values`] | leased maps, single flight and actors |
@@ -19,7 +19,8 @@
 //! | [`reads`] | read leases |
 //! | [`distributed`] | distributed leases |
 //! | [`grantors`] | implementing a backend |
-//! | [`limits`] | bounds, clocks, memory, forks |
+//! | [`operations`] | memory, threads, overload, settings |
+//! | [`limits`] | bounds, blocking code, clocks, forks |
 //! | [`performance`] | benchmarks and results |
 //! | [`upgrading`] | what users of earlier commits must change |
 //!
@@ -56,6 +57,9 @@ page!(shards, "../docs/shards.md");
 page!(reads, "../docs/reads.md");
 page!(distributed, "../docs/distributed.md");
 page!(grantors, "../docs/grantors.md");
+// Only for rustdoc, so that a glob import of this module gains no name.
+#[cfg(any(doc, doctest))]
+page!(operations, "../docs/operations.md");
 page!(limits, "../docs/limits.md");
 page!(performance, "../docs/performance.md");
 page!(upgrading, "../docs/upgrading.md");

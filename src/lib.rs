@@ -25,15 +25,10 @@
 //!
 //! # Choosing a type
 //!
-//! | You need | Use | If the holder hangs |
-//! |---|---|---|
-//! | a mutex per key, for work that must not be taken over | [`KeyedLock`], [`KeyedRwLock`], [`LockedMap`] | it keeps the key, and can be reported |
-//! | a lock per key that passes to the next waiter after a TTL | [`Leases`], with a [`LeasedMap`] or [`Fenced`] for the data | the waiter takes over |
-//! | the fastest lock with a TTL, and no waiting | [`table::LeaseTable`] | the next request gets the key |
-//! | entries that expire unless a client comes back | [`Sessions`] | you receive the expired value |
-//! | the result of a blocking call | [`Pool`] | you get an error, and a new thread |
+//! [`Leases`] lock keys with a TTL and a queue, [`table::LeaseTable`] without the queue, and [`KeyedLock`] without the TTL.
+//! [`Sessions`] expire unless their client comes back, and a [`Pool`] gives up on blocking calls that hang.
 //!
-//! The [guide](docs::guide), the first page of the [manual](docs), continues this table with the patterns: [`permits`],
+//! Start with the [guide](docs::guide). The [manual](docs) also covers the patterns: [`permits`],
 //! [job queues](claims), [single flight](Flights), [leader election](leadership), [service discovery](registry),
 //! [`shards`] and [read leases](reads).
 //!
