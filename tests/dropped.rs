@@ -4,15 +4,15 @@
 
 extern crate support;
 
+mod heap;
+
 use std::alloc::{GlobalAlloc, Layout, System};
 use std::sync::atomic::{AtomicUsize, Ordering::SeqCst};
 use std::sync::{Mutex, MutexGuard, PoisonError};
 
 use crate::support::table::*;
 use leasehold::clock::ManualClock;
-use leasehold::grantor::{Grantor, Request, Timing};
 use leasehold::table::Causes;
-use leasehold::{Leases, Token};
 
 const MIB: usize = 1 << 20;
 
@@ -130,35 +130,4 @@ fn what_comes_and_goes_leaves_nothing_in_its_table() {
         let left = ALLOCATED.load(SeqCst).saturating_sub(before);
         assert!(left < MIB / 4, "{what}: {left} bytes are left");
     }
-}
-
-/// Grants every request, and remembers nothing.
-struct Generous;
-
-impl Grantor<u64> for Generous {
-    fn submit(&self, request: Request<u64>) {
-        match request {
-            Request::Ask(ask) => ask.granted(Token::new(1).unwrap(), self.timing().keeps()),
-            Request::Release(release) => release.released(),
-            _ => {}
-        }
-    }
-
-    fn timing(&self) -> Timing {
-        Timing::new(10 * SEC).unwrap()
-    }
-}
-
-#[test]
-fn remote_leases_leave_nothing_in_their_connection() {
-    let _alone = alone();
-    let table: Table = build(&ManualClock::new(), |setup| setup.sweep_by_hand());
-    // The promise covers this term, so the lease needs no renewal and has nothing else to clean up.
-    let holder = Leases::with_table(Generous, table).holder("ann", SEC);
-    let round = |key| drop(holder.acquire(key).wait().unwrap());
-    (0..100).for_each(round);
-    let before = ALLOCATED.load(SeqCst);
-    (100..5100).for_each(round);
-    let left = ALLOCATED.load(SeqCst).saturating_sub(before);
-    assert!(left < 20_000, "{left} bytes of 5,000 leases are left");
 }

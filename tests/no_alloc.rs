@@ -247,7 +247,6 @@ fn flights_free_the_memory_of_a_burst() {
     assert!(left < 10_000 * 16, "{left} bytes");
 }
 
-/// boinkor-net/governor#171: a keyed limiter kept every key that it had seen.
 #[test]
 fn a_job_queue_frees_the_memory_of_a_burst_and_keeps_the_items_that_remain() {
     for ending in ["finish", "remove", "bury"] {
@@ -290,15 +289,4 @@ fn submitting_a_closure_takes_one_allocation() {
     let captured = [7_u8; 100];
     assert_eq!(allocations_in(1_000, || drop(pool.run(move |_| captured))), 1_000);
     assert_eq!(allocations_in(1_000, || drop(pool.run_keyed(1, move |_| captured))), 1_000);
-}
-
-#[test]
-fn governor_171_one_off_tenants_leave_no_memory() {
-    let me = World::new().holder("http");
-    let serve = |tenants: std::ops::Range<u64>| {
-        tenants.for_each(|tenant| drop(me.permit(tenant, 4).max_waiters(16).wait().unwrap()));
-        BYTES.get()
-    };
-    let (early, late) = (serve(0..10_000), serve(10_000..if full() { 1_000_000 } else { 30_000 }));
-    assert!(late - early < 14 << 10, "{early} bytes, then {late}");
 }

@@ -209,20 +209,3 @@ fn replacements_that_panic_give_their_pages_back() {
     let late = table.memory_bytes();
     assert!(late < 2 * early, "{early} bytes, then {late}");
 }
-
-/// Long terms wear out pages. `docs/limits.md` states how fast.
-#[test]
-fn one_off_keys_with_day_long_terms_stay_within_the_stated_bound() {
-    own_process!();
-    let table = build_fixed(&ManualClock::new(), |setup| setup.shards(1));
-    let pages = if cfg!(leasehold_tiny) { 5_000 } else { 2_000 };
-    let [early, late] = [0, 1].map(|half| {
-        for key in half * pages * SLOTS..(half + 1) * pages * SLOTS {
-            drop(table.try_acquire(&key, holder(1), DAY).unwrap());
-        }
-        table.memory_bytes()
-    });
-    println!("{early} bytes, then {late}");
-    // Two bytes per key, in pages of 48 keys.
-    assert!(late - early < pages as usize * PAGE / 17, "{early} bytes, then {late}");
-}

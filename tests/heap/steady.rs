@@ -1,0 +1,107 @@
+//! Memory depends on the peak of leases, and never on uptime or the TTL.
+//!
+//! The [rows](super::rows) of the table are the public types, and its columns are how a request ends. Every request has
+//! a new key, if the type has keys, and the longest TTL. `LEASEHOLD_FULL=1` makes twenty times as many.
+
+use leasehold::clock::ManualClock;
+
+use super::heap;
+use super::rows::{ROWS, Row, Subject};
+use crate::support::own_process;
+use crate::support::table::{DAY, SEC, TERM_MAX, full};
+
+#[derive(Clone, Copy, Debug, PartialEq)]
+enum Ending {
+    Released,
+    Expired,
+    Rejected,
+    Cancelled,
+}
+
+#[derive(Clone, Copy, Debug, PartialEq)]
+enum Time {
+    Running,
+    Stopped,
+}
+
+const COLUMNS: [(Ending, Time); 7] = [
+    (Ending::Released, Time::Running),
+    (Ending::Released, Time::Stopped),
+    (Ending::Expired, Time::Running),
+    (Ending::Rejected, Time::Running),
+    (Ending::Rejected, Time::Stopped),
+    (Ending::Cancelled, Time::Running),
+    (Ending::Cancelled, Time::Stopped),
+];
+
+/// Takes the keys from `first` on, and ends one request for each. Returns `None` if the type has no such ending.
+fn round(subject: &Subject, clock: &ManualClock, first: u64, ending: Ending) -> Option<()> {
+    let mut keys = first..first + subject.keys_at_once;
+    let releases = Vec::from_iter(keys.clone().map(&subject.take));
+    match ending {
+        Ending::Released => {}
+        Ending::Expired => {
+            clock.advance(TERM_MAX + DAY);
+            subject.sweep.as_ref()?();
+        }
+        Ending::Rejected => assert!(keys.all(subject.is_rejected.as_ref()?)),
+        Ending::Cancelled => keys.for_each(subject.cancel.as_ref()?),
+    }
+    for release in releases {
+        assert_eq!(release(), ending != Ending::Expired, "whether the lease was valid");
+    }
+    Some(())
+}
+
+/// Returns by how many bytes the heap is larger after ten times the requests.
+fn growth(row: &Row, requests: u64, ending: Ending, time: Time) -> Option<isize> {
+    if row.needs_time && time == Time::Stopped {
+        return None;
+    }
+    let clock = ManualClock::new();
+    let subject = (row.build)(&clock);
+    // One lease stays, so that memory cannot return merely because the instance is empty.
+    let _standing = (subject.keys_at_once > 1).then(|| (subject.take)(0));
+    let rounds = requests / subject.keys_at_once;
+    let mut early = 0;
+    for number in 1..=10 * rounds {
+        round(&subject, &clock, number * subject.keys_at_once, ending)?;
+        if time == Time::Running {
+            clock.advance(SEC);
+        }
+        if let Some(sweep) = &subject.sweep {
+            sweep();
+        }
+        if number == rounds {
+            early = heap();
+        }
+    }
+    Some(heap() - early)
+}
+
+#[test]
+fn inv_42_the_heap_is_no_larger_after_ten_times_the_requests() {
+    let _alone = crate::alone();
+    own_process!();
+    let mut leaks = Vec::new();
+    for row in ROWS {
+        print!("{:26}", row.name);
+        let requests = row.requests * if full() { 20 } else { 1 };
+        for (ending, time) in COLUMNS {
+            let mut bytes = None;
+            // A rare collision, or the shards of a large machine, can delay the plateau. A leak only grows in a longer run.
+            for scale in [1, 2, 8] {
+                bytes = growth(row, scale * requests, ending, time);
+                if bytes <= Some(row.slack) {
+                    break;
+                }
+            }
+            print!("{:>9}", bytes.map_or("-".to_owned(), |bytes| bytes.to_string()));
+            if bytes > Some(row.slack) {
+                leaks.push((row.name, ending, time));
+            }
+        }
+        println!();
+    }
+    assert!(leaks.is_empty(), "{leaks:?}");
+}
