@@ -4,8 +4,7 @@
 //! key queue behind it and fall asleep too, so from then on every grant costs a context switch. Unfair locks escape
 //! by barging. Here no request passes one that is queued, and three things drain the queue instead:
 //!
-//! - A thread that finds a plain lease held [waits outside the queue](Spin) first. Permits, readers and writers keep
-//!   their order of arrival, so their threads do that only after a [streak](Streak) of turns in a convoy.
+//! - A thread that finds a plain lease held [waits outside the queue](Spin) first.
 //! - A waiter spins for less than a wake-up would take, and only then parks.
 //! - A thread that has just woken up, and already hands over to another sleeper, is part of a convoy. It yields its CPU
 //!   once, so that the new holder runs before this thread can queue again.
@@ -35,28 +34,16 @@ const SPINS: u32 = 5;
 const YIELDS: u32 = 25;
 /// A thread begins no further round after this time. `Acquire::wait` documents it.
 const OUTSIDE_MAX: Duration = Duration::from_micros(200);
-/// The same after a [`Streak`]. The queue must drain meanwhile, at one wake-up for each thread. `docs/lock.md` documents it.
-const DRAIN_MAX: Duration = Duration::from_millis(2);
-
-/// The requests of a [`Streak`] that queue at once.
-const STRICT_TURNS: u32 = 2;
-/// A thread that has slept continues its streak if it finds a key held within this time. Unit tests may be paused.
-const AFTER_SLEEP: Duration = if cfg!(test) { Duration::from_secs(3600) } else { SHORT_HOLD };
-/// The same for a thread that has made way for a convoy, and may find its key free for a while.
-const AFTER_BACKOFF: Duration = Duration::from_millis(1);
 
 /// Whether a thread that finds its key held waits outside the queue first.
 #[derive(Clone, Copy)]
 pub(crate) enum Backoff {
     Always,
-    /// Only after a [`Streak`].
-    InConvoy,
     Never,
 }
 
 /// The wait of a thread before it queues.
 pub(crate) struct Spin {
-    backoff: Backoff,
     rounds: u32,
     limit: Duration,
     /// The time of the first yield. The spins before take about a microsecond.
@@ -66,16 +53,13 @@ pub(crate) struct Spin {
 impl Spin {
     /// Returns a wait that also ends with the request's timeout.
     pub(crate) fn new(backoff: Backoff, timeout: Option<Duration>) -> Self {
-        let longest = match backoff {
-            // Models have no time to spin in.
-            _ if SPIN.is_zero() => Duration::ZERO,
-            Backoff::Always => OUTSIDE_MAX,
-            Backoff::InConvoy if Streak::add_turn(time::now()) => DRAIN_MAX,
-            Backoff::InConvoy | Backoff::Never => Duration::ZERO,
+        let waits = match backoff {
+            Backoff::Always => true,
+            Backoff::Never => false,
         };
-        let rounds = if longest.is_zero() { SPINS + YIELDS } else { 0 };
-        let limit = timeout.map_or(longest, |timeout| timeout.min(longest));
-        Self { backoff, rounds, limit, began: None }
+        // Models have no time to spin in.
+        let rounds = if waits && !SPIN.is_zero() { 0 } else { SPINS + YIELDS };
+        Self { rounds, limit: timeout.map_or(OUTSIDE_MAX, |it| it.min(OUTSIDE_MAX)), began: None }
     }
 
     /// Waits for one round. Returns `false` at once if it is time to queue.
@@ -87,9 +71,6 @@ impl Spin {
         {
             self.began.get_or_insert_with(time::now);
             std::thread::yield_now();
-            if let Backoff::InConvoy = self.backoff {
-                Streak::keep_until(time::now() + AFTER_BACKOFF);
-            }
         } else {
             return false;
         }
@@ -120,34 +101,6 @@ pub(crate) fn relax(round: u32) {
 locals! {
     /// When this thread last woke up from waiting for a lease.
     static WOKE_AT: Cell<Option<Instant>> = Cell::new(None);
-    static STREAK: Streak = Streak { turns: Cell::new(0), ends_at: Cell::new(None) };
-}
-
-/// The requests of one thread that have each found their key held right after the one before. That is how a convoy lasts.
-struct Streak {
-    turns: Cell<u32>,
-    /// A later request begins a new streak.
-    ends_at: Cell<Option<Instant>>,
-}
-
-impl Streak {
-    fn keep_until(end: Instant) {
-        STREAK.with(|streak| streak.ends_at.set(Some(end)));
-    }
-
-    /// Counts a request that has found its key held. Returns whether it should wait outside the queue.
-    fn add_turn(now: Instant) -> bool {
-        STREAK.with(|streak| {
-            let continues = streak.ends_at.get().is_some_and(|end| now < end);
-            let earlier = if continues { streak.turns.get() } else { 0 };
-            streak.turns.set(earlier.saturating_add(1));
-            let is_convoy = earlier >= STRICT_TURNS;
-            if is_convoy {
-                streak.ends_at.set(Some(now + AFTER_BACKOFF));
-            }
-            is_convoy
-        })
-    }
 }
 
 struct Waiter {
@@ -175,15 +128,11 @@ impl Waiter {
 
 impl Wake for Waiter {
     fn wake(self: Arc<Self>) {
-        // Before the wake-up, which is a system call and may preempt this thread.
-        let is_short_hold = WOKE_AT.with(Cell::get).is_some_and(|at| time::now() < at + SHORT_HOLD);
-        // Before the spin ends, so that `park` returns at once.
+        // First, so that `park` returns at once after the spin.
         self.thread.unpark();
         let was_parked = !self.stop_spinning();
-        if was_parked && is_short_hold {
-            WOKE_AT.with(|at| at.set(None));
+        if was_parked && WOKE_AT.with(Cell::take).is_some_and(|at| time::now() < at + SHORT_HOLD) {
             std::thread::yield_now();
-            Streak::keep_until(time::now() + AFTER_BACKOFF);
         }
     }
 }
@@ -197,24 +146,6 @@ pub(crate) fn block_for_lease<F: Future + ?Sized>(
     let has_parked = Cell::new(false);
     let spin = || has_parked.set(has_parked.get() || waiter.spin());
     let output = poll_and_park(request, (&waiter.clone().into(), &waiter.thread), until, spin);
-    let woke_at = has_parked.get().then(time::now);
-    WOKE_AT.with(|at| at.set(woke_at));
-    if let Some(now) = woke_at {
-        Streak::keep_until(now + AFTER_SLEEP);
-    }
+    WOKE_AT.with(|at| at.set(has_parked.get().then(time::now)));
     output
-}
-
-#[cfg(all(test, not(any(leasehold_loom, leasehold_shuttle))))]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn a_pause_ends_a_streak() {
-        let now = time::now();
-        Streak::keep_until(now + SHORT_HOLD);
-        assert_eq!([now; 3].map(Streak::add_turn), [false, false, true]);
-        assert!(Streak::add_turn(now + AFTER_BACKOFF / 2));
-        assert!(!Streak::add_turn(now + 2 * AFTER_BACKOFF));
-    }
 }

@@ -206,18 +206,6 @@ impl<K: Key> Acquire<K> {
         }
     }
 
-    /// Like [`after`](Self::after) and [`wait`](Self::wait), for an attempt that has found its key held.
-    #[inline(never)]
-    pub(in crate::holder) fn wait_after_busy(
-        tenure: Tenure<K>,
-        timeout: Option<Duration>,
-        max_waiters: MaxWaiters,
-    ) -> Granted<K> {
-        let mut request = Self::at(Stage::Done, Backoff::InConvoy, false);
-        request.set_limits(timeout, max_waiters);
-        request.wait_from(Start::Tried(tenure, FirstTry::Busy))
-    }
-
     /// Sets the timeout, counted from the first poll. Default: no limit.
     ///
     /// With zero, the request never queues. If the grant races with the timeout, the lease is returned. No runtime

@@ -275,10 +275,6 @@ impl<K: Key, const IS_LOCK: bool> PendingPermit<K, IS_LOCK> {
         max_waiters: MaxWaiters,
         queues: bool,
     ) -> Granted<K> {
-        // Only the in-process backend finds a key busy, and it composes no request.
-        if queues && matches!(tried, FirstTry::Busy) {
-            return Acquire::wait_after_busy(tenure, limit, max_waiters).map(Lease::with_token);
-        }
         match Self::send(tenure, tried, limit, max_waiters, queues) {
             ControlFlow::Break(lease) => Ok(lease.with_token()),
             ControlFlow::Continue(sent) => Self::park(Some(sent), limit),

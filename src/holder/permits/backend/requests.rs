@@ -149,11 +149,7 @@ impl<K: Key> Backend<K> for PermitTable<K> {
         }
         let pool = lookup.or_insert(&mut shard, at, &own.key);
         let Some(index) = shard.try_grant(pool, request(own), now) else {
-            // A thread may wait outside the queue of a busy key. A writer behind only readers must not: later readers
-            // would pass it.
-            let pool = &shard.pools[pool];
-            let admits_readers = !at.is_permit && !pool.has_writer && !pool.has_waiters();
-            return if admits_readers { FirstTry::Skipped } else { FirstTry::Busy };
+            return FirstTry::Skipped;
         };
         self.arm(at.shard(), &mut shard);
         let lease = cell.write(self.collect(own, &mut shard, at, index));
