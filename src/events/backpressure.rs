@@ -79,7 +79,10 @@ std::thread_local! {
 /// Counts an event of the calling thread, and returns whether it completes a batch.
 #[inline]
 pub(crate) fn completes_batch() -> bool {
-    EVENTS.try_with(|events| events.replace((events.get() + 1) % BATCH) == 0).unwrap_or(false)
+    IS_ENABLED
+        && EVENTS
+            .try_with(|events| events.replace((events.get() + 1) % BATCH) == 0)
+            .unwrap_or(false)
 }
 
 /// Returns a number that no other living thread has.
