@@ -100,10 +100,9 @@ impl Waiters {
     /// Gives up a cell that the calling thread has borrowed. Returns `false` if its session has ended: the caller keeps it.
     #[cold]
     pub(super) fn pass_on(&self, cell: ValueId, state: &CellState, token: Token) -> bool {
-        let now = time::now();
         let mut queue = self.0.lock();
         let first = queue.of(cell).find(|it| it.token == token && it.status == Status::Parked);
-        if let Some(heir) = first.filter(|it| it.due <= now) {
+        if let Some(heir) = first.filter(|it| it.due <= time::now()) {
             // The other waiters stay parked, until the heir passes the cell on.
             if !state.hand_over(heir.mark) {
                 return false;

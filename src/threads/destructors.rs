@@ -38,11 +38,11 @@ pub(crate) struct Turn {
 }
 
 impl Turn {
-    /// Returns whether to stop. Only checks 1, 2, 4, 8 and so on read the clock, so a turn can take twice its time.
+    /// Returns whether to stop. Only checks 1, 2, 4, 8 and so on read the clock, and every 64th.
     #[inline]
     pub(crate) fn is_over(&self) -> bool {
         let check = self.checks.get() + 1;
-        if check.is_power_of_two() {
+        if check.is_power_of_two() || check % 64 == 0 {
             let now = Instant::now();
             if now >= *self.end.get_or_init(|| now + TURN) {
                 return true;
