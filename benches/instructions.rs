@@ -78,7 +78,7 @@ const OPERATIONS: &[(&str, Run)] = &[
     ("lock_async", |n| on_lock(n, |it, key| poll(pin!(it.lock(key))))),
     ("lock_async_timeout", |n| on_lock(n, |it, key| poll(pin!(it.lock(key).timeout(TERM))))),
     ("lock_async_bounded", |n| {
-        on_lock(n, |it, key| poll(pin!(it.lock(key).timeout(TERM).max_waiters(9))))
+        on_lock(n, |it, key| poll(pin!(it.lock(key).timeout(TERM).max_waiters(9))));
     }),
     ("read_wait", |n| on_rw_lock(n, |it, key| it.read(key).wait())),
     ("read_try", |n| on_rw_lock(n, |it, key| it.try_read(key))),
@@ -87,29 +87,29 @@ const OPERATIONS: &[(&str, Run)] = &[
     ("read_async", |n| on_rw_lock(n, |it, key| poll(pin!(it.read(key))))),
     ("read_async_timeout", |n| on_rw_lock(n, |it, key| poll(pin!(it.read(key).timeout(TERM))))),
     ("read_async_bounded", |n| {
-        on_rw_lock(n, |it, key| poll(pin!(it.read(key).timeout(TERM).max_waiters(9))))
+        on_rw_lock(n, |it, key| poll(pin!(it.read(key).timeout(TERM).max_waiters(9))));
     }),
     ("write_wait", |n| on_rw_lock(n, |it, key| it.write(key).wait())),
     ("write_try", |n| on_rw_lock(n, |it, key| it.try_write(key))),
     ("write_timeout", |n| on_rw_lock(n, |it, key| it.write(key).timeout(TERM).wait())),
     ("write_bounded", |n| {
-        on_rw_lock(n, |it, key| it.write(key).max_waiters(9).timeout(TERM).wait())
+        on_rw_lock(n, |it, key| it.write(key).max_waiters(9).timeout(TERM).wait());
     }),
     ("write_async", |n| on_rw_lock(n, |it, key| poll(pin!(it.write(key))))),
     ("write_async_timeout", |n| on_rw_lock(n, |it, key| poll(pin!(it.write(key).timeout(TERM))))),
     ("write_async_bounded", |n| {
-        on_rw_lock(n, |it, key| poll(pin!(it.write(key).timeout(TERM).max_waiters(9))))
+        on_rw_lock(n, |it, key| poll(pin!(it.write(key).timeout(TERM).max_waiters(9))));
     }),
     ("locked_map_wait", |n| on_map(n, |it, key| it.lock(key).wait())),
     ("locked_map_try", |n| on_map(n, |it, key| it.try_lock(key))),
     ("locked_map_timeout", |n| on_map(n, |it, key| it.lock(key).timeout(TERM).wait())),
     ("locked_map_bounded", |n| {
-        on_map(n, |it, key| it.lock(key).max_waiters(9).timeout(TERM).wait())
+        on_map(n, |it, key| it.lock(key).max_waiters(9).timeout(TERM).wait());
     }),
     ("locked_map_async", |n| on_map(n, |it, key| poll(pin!(it.lock(key))))),
     ("locked_map_async_timeout", |n| on_map(n, |it, key| poll(pin!(it.lock(key).timeout(TERM))))),
     ("locked_map_async_bounded", |n| {
-        on_map(n, |it, key| poll(pin!(it.lock(key).timeout(TERM).max_waiters(9))))
+        on_map(n, |it, key| poll(pin!(it.lock(key).timeout(TERM).max_waiters(9))));
     }),
     ("lock_all_wait", |n| on_lock(n, |it, key| it.lock_all([key, !key]).wait())),
     ("lock_all_timeout", |n| on_lock(n, |it, key| it.lock_all([key, !key]).timeout(TERM).wait())),
