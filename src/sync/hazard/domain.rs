@@ -61,6 +61,7 @@ impl Domain {
         // Relaxed: it only decides when to scan.
         let waiting = self.batch.bytes.fetch_add(bytes as u64, Ordering::Relaxed) as usize + bytes;
         // Scan once that frees as much as it reads, so that its share of each call does not grow with the threads.
+        #[allow(clippy::unnecessary_min_or_max, reason = "the limit is zero only in some builds")]
         if waiting >= self.own.bytes().min(BATCH_MAX) {
             // Relaxed: the same.
             self.batch.bytes.store(0, Ordering::Relaxed);
