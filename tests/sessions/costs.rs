@@ -7,7 +7,9 @@ use std::time::{Duration, Instant};
 
 use leasehold::Sessions;
 use leasehold::clock::{Clock, ManualClock};
-use leasehold::sessions::{SessionError, TryInsertError};
+#[cfg(not(leasehold_tiny))]
+use leasehold::sessions::SessionError;
+use leasehold::sessions::TryInsertError;
 
 use super::stall::{Stalling, count_places, stall};
 use super::{DAY, LONG, TTL};

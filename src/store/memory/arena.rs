@@ -26,7 +26,7 @@ use crate::sync::std_arc::Arc;
 /// The ticks at the end of a page's range that a life does not count on: twice the step in which `top` is raised.
 const MARGIN: u64 = 1 << 21;
 
-/// In the stress build, a page is also worn above this floor, which it reaches within a few lives.
+/// In the tiny fuzz targets, a page is also worn above this floor, which it reaches within a few lives.
 const TINY_FLOOR_MAX: u64 = 1 << 25;
 
 /// The largest distance by which a page's time can begin earlier, for deadlines that are long past.
@@ -66,7 +66,7 @@ impl TickWindow {
     /// Returns the highest floor at which a life can begin.
     fn floor_max(self) -> u64 {
         let floor = TICK_MAX - self.max_term - self.reach - MARGIN;
-        if cfg!(leasehold_tiny) { floor.min(TINY_FLOOR_MAX) } else { floor }
+        if cfg!(all(fuzzing, leasehold_tiny)) { floor.min(TINY_FLOOR_MAX) } else { floor }
     }
 }
 

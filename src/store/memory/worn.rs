@@ -13,7 +13,7 @@ use crate::store::memory::page_list::PageList;
 use crate::store::stripes::Stripes;
 use crate::sync::atomic::{AtomicU64, Ordering, fence};
 
-/// The shortest rest, and the shortest time between two scans. The stress build restarts pages constantly.
+/// The shortest rest, and the shortest time between two scans. The stress build restarts pages sooner.
 const REST_MICROS: u64 = if cfg!(leasehold_tiny) { 20 } else { 2_000 };
 
 /// Whether no hazard pointer can be late, so that a rest needs no real time. All atomics of WebAssembly are sequentially
