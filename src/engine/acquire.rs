@@ -255,14 +255,14 @@ impl<K: Key, S: BuildHasher, C: Clock> Engine<K, S, C> {
         let at = cached.at.load();
         // SAFETY: a resource holds a share of the table that made it.
         let (page, slot) = unsafe { at.get() };
+        let request = Request { holder, ticks, now: self.clock.now() };
         let Some(peek) = self.stripes.begin_peek(page) else {
             cold_path();
-            return self.acquire_at_pinned(key, cached, holder, ticks, self.clock.now());
+            return self.acquire_at_pinned(key, cached, holder, ticks, request.now);
         };
         let word = slot.word();
         let found = SlotRef { page, slot, index: at.index(), word };
         let identity = slot.identity();
-        let request = Request { holder, ticks, now: self.clock.now() };
         // Relaxed: only compared; see `CachedSlot`.
         if identity == cached.identity.load(Ordering::Relaxed) {
             if slot.is_grantable(word) {

@@ -54,9 +54,9 @@ impl<K: Key, S: BuildHasher, C: Clock> Engine<K, S, C> {
     #[inline(always)]
     fn peek_lease(&self, id: GrantId) -> Option<PeekedLease<'_, K>> {
         let page = self.peek(id.hash);
-        let peek = self.stripes.begin_peek(page)?;
         // Read here, the clock overlaps with the cache miss on the page.
         let now = self.clock.now();
+        let peek = self.stripes.begin_peek(page)?;
         let (slot, word) = page.peek_identity(id.hash, id.identity())?;
         // The time of a draft is after every deadline (invariant P7).
         let time = page.time(now);

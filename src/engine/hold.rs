@@ -51,11 +51,12 @@ impl<K: Key, S: BuildHasher, C: Clock> Engine<K, S, C> {
     #[inline(always)]
     pub(crate) fn check_fast(&self, handle: &Handle) -> Option<Valid> {
         let (page, slot) = self.deref(handle);
+        let now = self.clock.now();
         let _peek = self.stripes.begin_peek(page)?;
         let word = slot.word();
         // A check does not depend on whether others wait for the resource.
         if word.unwaited() == handle.word() && handle.is_in(slot) {
-            let time = page.time(self.clock.now());
+            let time = page.time(now);
             // The handle's word is `Held` or `Closing`, so the deadline decides. The second look at the word shows that
             // the time belongs to this life of the page (invariant P4).
             if time < word.tick() && slot.is_still(word) {
@@ -74,12 +75,13 @@ impl<K: Key, S: BuildHasher, C: Clock> Engine<K, S, C> {
             return self.renew_checked(handle.id, term, Some(handle));
         }
         let (page, slot) = self.deref(handle);
+        let now = self.clock.now();
         let Some(peek) = self.stripes.begin_peek(page) else {
             return self.renew_slow(handle.id, ticks, Some(handle));
         };
         let word = slot.word();
         if word == handle.word() && handle.is_in(slot) {
-            let time = page.time(self.clock.now());
+            let time = page.time(now);
             if word.is_held_at(time) {
                 // Both are below 2^63.
                 let deadline = time + ticks;

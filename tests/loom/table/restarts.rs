@@ -1,13 +1,16 @@
 //! A thread stalls in a peek, while its page wears out, restarts, and has the same word again for another key.
 
+use std::borrow::Borrow;
 use std::cell::Cell;
+use std::hash::{Hash, Hasher};
+use std::ptr;
 use std::rc::Rc;
+use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering::Relaxed};
-use std::sync::{Arc, Mutex};
 
 use leasehold::Leases;
-use leasehold::clock::{Clock, ManualClock, TickRate};
-use leasehold::table::{LeaseGuard, LeaseTable, Revoke, TryAcquireError};
+use leasehold::clock::ManualClock;
+use leasehold::table::{LeaseGuard, Revoke, TryAcquireError};
 use loom::thread;
 
 use crate::support::{Identity, TERM, Table, explore, holder, keys_at, table};
@@ -35,7 +38,7 @@ struct Scene<'a> {
 }
 
 /// Replaces the only page until the first one is in use again, unless a thread protects it. Returns whether it is.
-fn restart<C: Clock>(table: &LeaseTable<u64, Identity, C>, key: u64) -> bool {
+fn restart(table: &Table, key: u64) -> bool {
     let first = table.place_of(&key).page;
     for _ in 0..3 {
         table.wear_out_beside(&key);
@@ -202,47 +205,65 @@ fn release_by_grant_against_restart() {
     });
 }
 
-type Hook = Box<dyn FnOnce() + Send>;
-
-/// A clock that runs a hook at its next reading.
-#[derive(Clone, Default)]
-struct HookedClock {
-    time: ManualClock,
-    hook: Arc<Mutex<Option<Hook>>>,
+thread_local! {
+    /// Runs when a [`Hooked`] key is next compared.
+    static HOOK: Cell<Option<Box<dyn FnOnce()>>> = const { Cell::new(None) };
 }
 
-impl Clock for HookedClock {
-    fn now(&self) -> u64 {
-        let hook = self.hook.lock().unwrap().take();
-        if let Some(hook) = hook {
+/// A borrowed form of `u64`, whose comparison is the only user code that a peek runs.
+#[repr(transparent)]
+struct Hooked(u64);
+
+impl Borrow<Hooked> for u64 {
+    fn borrow(&self) -> &Hooked {
+        // SAFETY: the type is transparent.
+        unsafe { &*ptr::from_ref(self).cast() }
+    }
+}
+
+impl ToOwned for Hooked {
+    type Owned = u64;
+
+    fn to_owned(&self) -> u64 {
+        self.0
+    }
+}
+
+impl Hash for Hooked {
+    fn hash<H: Hasher>(&self, state: &mut H) {
+        self.0.hash(state);
+    }
+}
+
+impl PartialEq for Hooked {
+    fn eq(&self, other: &Self) -> bool {
+        if let Some(hook) = HOOK.take() {
             hook();
         }
-        self.time.now()
-    }
-
-    fn rate(&self) -> TickRate {
-        self.time.rate()
+        self.0 == other.0
     }
 }
 
-/// A renewal reads the clock after the word. A nested peek must not end the renewal's protection.
+impl Eq for Hooked {}
+
+/// A grant compares the key after it has loaded the word. A nested peek must not end the grant's protection.
 #[test]
-fn a_clock_that_calls_the_table_against_restart() {
+fn a_key_that_calls_the_table_against_restart() {
     let [old, new] = keys_at("", 0);
-    explore(0, &["lost"], move |outcomes| {
-        let clock = HookedClock::default();
-        let builder = LeaseTable::builder().shards(1).hasher(Identity).sweep_by_hand();
-        let table = builder.clock(clock.clone()).build().unwrap();
-        let lease = table.try_acquire(&old, holder(1), TERM).unwrap();
+    explore(0, &["unharmed"], move |outcomes| {
+        let table = table(&ManualClock::new());
+        let ended = table.try_acquire(&old, holder(1), TERM).unwrap().into_grant();
+        table.release(ended).unwrap();
         let nested = table.clone();
-        *clock.hook.lock().unwrap() = Some(Box::new(move || {
-            assert!(nested.try_acquire(&old, holder(2), TERM).is_err());
-            _ = nested.revoke(&old, Revoke::Now);
+        HOOK.set(Some(Box::new(move || {
+            assert!(nested.check(ended).is_err());
             restart(&nested, new);
-            nested.try_acquire(&new, holder(2), TERM).unwrap().into_grant();
-        }));
-        assert!(lease.renew(2 * TERM).is_err());
-        assert_eq!(table.inspect(&new).unwrap().remaining, TERM);
-        outcomes.reach("lost");
+            drop(nested.try_acquire(&new, holder(2), TERM).unwrap());
+        })));
+        let grant = table.try_acquire(&Hooked(old), holder(3), TERM).unwrap().into_grant();
+        assert!(HOOK.take().is_none(), "the key was compared");
+        assert!(table.inspect(&new).is_none(), "the new key is free");
+        assert!(table.check(grant).is_ok());
+        outcomes.reach("unharmed");
     });
 }
