@@ -7,6 +7,7 @@
 
 mod cells;
 mod claims;
+mod convoy;
 mod expiry;
 mod floor;
 mod growth;
@@ -86,6 +87,7 @@ const LEGEND: &str = "\
 # grant_while_sweeping: 99th percentile, while a million leases expire within a second
 # timers_whole: grant, two renewals, an expiration and an event, against a timer set, reset twice and fired
 # handover: from a release to the return of a thread that had parked
+# convoy_KIND_tN: CPU time per request of N threads that loop on one key, against a `KeyedLock`
 # waiters_1000: each of so many, from queueing to the end of its lease
 # claim_finish: an item claimed and finished with ten more waiting, against a send and a receive; and with a million
 #   _of_leases: with leases that others see, too
@@ -157,6 +159,7 @@ fn run(mut report: Report, pace: Pace, traces: &[Trace]) {
     expiry::grants_while_sweeping(&mut report, pace);
     timers::timers(&mut report, pace);
     handover::handover(&mut report, pace);
+    convoy::convoys(&mut report, pace);
     claims::claims(&mut report, pace);
     pool::pool(&mut report, pace);
     permits::permits(&mut report, pace);

@@ -2,12 +2,14 @@
 //!
 //! FIFO hand-over grants a lease to a thread that may be asleep. While that thread wakes up, all others that want the
 //! key queue behind it and fall asleep too, so from then on every grant costs a context switch. Unfair locks escape
-//! by barging. Here no request passes one that is queued, and three things drain the queue instead:
+//! by barging. Here no request passes one that is queued, and four things drain the queue instead:
 //!
 //! - A thread that finds a plain lease held [waits outside the queue](Spin) first.
 //! - A waiter spins for less than a wake-up would take, and only then parks.
-//! - A thread that has just woken up, and already hands over to another sleeper, is part of a convoy. It yields its CPU
+//! - A thread that has just woken up, and already hands over to another sleeper, may be part of a convoy. It yields its CPU
 //!   once, so that the new holder runs before this thread can queue again.
+//! - With several CPUs, that yield can return at once. So a thread that is [surely](Turn::absence) part of a convoy
+//!   [sleeps](stay_away) at the end of its release. It has no request then, so none is overtaken.
 //!
 //! These only affect scheduling. Wake-ups rely on `park` and `unpark` alone.
 
@@ -21,6 +23,7 @@ use std::time::Instant;
 use crate::sync::block_on::{Unpark, poll_and_park};
 use crate::sync::std_arc::Arc;
 use crate::sync::std_atomic::{AtomicBool, Ordering};
+use crate::sync::std_once::OnceLock;
 use crate::sync::{locals, time};
 
 /// Models have no time to spin in.
@@ -34,6 +37,10 @@ const SPINS: u32 = 5;
 const YIELDS: u32 = 25;
 /// A thread begins no further round after this time. `Acquire::wait` documents it.
 const OUTSIDE_MAX: Duration = Duration::from_micros(200);
+/// The longest [absence](Turn::absence). `docs/lock.md` documents it.
+const ABSENCE_MAX: Duration = Duration::from_millis(10);
+/// The rounds of the queue that an absence lasts. One would do if all threads noticed the convoy in the same round.
+const ABSENCE_ROUNDS: u32 = 4;
 
 /// Whether a thread that finds its key held waits outside the queue first.
 #[derive(Clone, Copy)]
@@ -70,7 +77,7 @@ impl Spin {
             && self.began.is_none_or(|_| self.elapsed() < self.limit)
         {
             self.began.get_or_insert_with(time::now);
-            std::thread::yield_now();
+            yield_outside();
         } else {
             return false;
         }
@@ -99,20 +106,88 @@ pub(crate) fn relax(round: u32) {
 }
 
 locals! {
-    /// When this thread last woke up from waiting for a lease.
-    static WOKE_AT: Cell<Option<Instant>> = Cell::new(None);
+    static LATEST: Cell<Latest> = Cell::new(Latest::Nothing);
+}
+
+/// A thread's latest step in what may be a convoy.
+#[derive(Clone, Copy, Debug, PartialEq)]
+enum Latest {
+    Nothing,
+    /// It has slept until it got a lease.
+    Woke(Turn),
+    /// It has handed over in a convoy, and its release lasts until this time.
+    StaysAway(Instant),
+    /// It has handed over to a sleeper right after it woke up, and has made way for others until this time.
+    MadeWay(Instant),
+}
+
+impl Latest {
+    fn get() -> Self {
+        LATEST.with(Cell::get)
+    }
+
+    fn set(self) {
+        LATEST.with(|latest| latest.set(self));
+    }
+
+    /// Returns whether the thread has done next to nothing since it made way.
+    fn has_just_made_way(self, now: impl FnOnce() -> Instant) -> bool {
+        matches!(self, Self::MadeWay(at) if now() < at + SHORT_HOLD)
+    }
+}
+
+/// Yields before the thread queues. That is no work, so a thread that came straight back still counts as one.
+fn yield_outside() {
+    let came_straight_back = Latest::get().has_just_made_way(time::now);
+    std::thread::yield_now();
+    if came_straight_back {
+        Latest::MadeWay(time::now()).set();
+    }
+}
+
+/// One wait in which a thread has slept.
+#[derive(Clone, Copy, Debug, PartialEq)]
+struct Turn {
+    queued_at: Instant,
+    woke_at: Instant,
+    /// Since this time, each holder has handed over right after it woke up.
+    chain_since: Instant,
+    /// Whether the thread queued right after its own hand-over.
+    came_straight_back: bool,
+}
+
+impl Turn {
+    /// Returns for how long the thread stays away after its release, if it is part of a convoy.
+    ///
+    /// It is if it came straight back, and then waited for nothing but wake-ups. That wait was one round of the queue. If
+    /// each thread stays away for longer, the queue is empty when the first one returns.
+    fn absence(self) -> Option<Duration> {
+        let is_convoy = self.came_straight_back && self.chain_since <= self.queued_at;
+        let round = self.woke_at - self.queued_at;
+        is_convoy.then(|| ABSENCE_MAX.min(round * ABSENCE_ROUNDS))
+    }
 }
 
 struct Waiter {
     thread: Unpark,
     /// Cleared by the first of the two: the waker, or the thread when it is about to park.
     may_spin: AtomicBool,
+    /// The [`Turn::chain_since`] of the thread that woke this one, if that had only just woken up.
+    chain_since: OnceLock<Instant>,
 }
 
 impl Waiter {
+    fn new() -> Self {
+        Self {
+            thread: Unpark::new(),
+            may_spin: AtomicBool::new(true),
+            chain_since: OnceLock::new(),
+        }
+    }
+
     /// Spins until the first wake-up, or for [`SPIN`]. Returns whether the time ran out.
-    fn spin(&self) -> bool {
-        let end = time::now() + SPIN;
+    fn spin(&self, now: Instant) -> bool {
+        let end = now + SPIN;
         // Relaxed: a hint.
         while self.may_spin.load(Ordering::Relaxed) && time::now() < end {
             spin_loop();
@@ -128,12 +203,42 @@ impl Waiter {
 
 impl Wake for Waiter {
     fn wake(self: Arc<Self>) {
-        // First, so that `park` returns at once after the spin.
+        // 1. Continue the chain if this thread has only just woken up. The wake-up may preempt it, so read the time first.
+        let turn = match Latest::get() {
+            Latest::Woke(turn) if time::now() < turn.woke_at + SHORT_HOLD => Some(turn),
+            _ => None,
+        };
+        if let Some(turn) = turn {
+            _ = self.chain_since.set(turn.chain_since);
+        }
+
+        // 2. Unpark before the spin ends, so that `park` returns at once.
         self.thread.unpark();
         let was_parked = !self.stop_spinning();
-        if was_parked && WOKE_AT.with(Cell::take).is_some_and(|at| time::now() < at + SHORT_HOLD) {
+
+        // 3. Make way for the new holder, if it must wake up first.
+        let Some(turn) = turn.filter(|_| was_parked) else { return };
+        if let Some(absence) = turn.absence() {
+            // The release may have more threads to wake, so it sleeps only at its end.
+            Latest::StaysAway(time::now() + absence).set();
+        } else {
             std::thread::yield_now();
+            Latest::MadeWay(time::now()).set();
         }
+    }
+}
+
+/// Sleeps if the calling thread has just handed over in a convoy. A release calls this when it has woken all new holders.
+#[inline]
+pub(crate) fn stay_away() {
+    #[cold]
+    fn sleep_until(end: Instant) {
+        // Not `park`, which would consume an `unpark` that is meant for the caller.
+        std::thread::sleep(end.saturating_duration_since(time::now()));
+        Latest::MadeWay(time::now()).set();
+    }
+    if let Latest::StaysAway(end) = Latest::get() {
+        sleep_until(end);
     }
 }
 
@@ -142,10 +247,27 @@ pub(crate) fn block_for_lease<F: Future + ?Sized>(
     request: Pin<&mut F>,
     until: Option<Instant>,
 ) -> Option<F::Output> {
-    let waiter = Arc::new(Waiter { thread: Unpark::new(), may_spin: AtomicBool::new(true) });
+    let waiter = Arc::new(Waiter::new());
+    let queued_at = Cell::new(None);
     let has_parked = Cell::new(false);
-    let spin = || has_parked.set(has_parked.get() || waiter.spin());
-    let output = poll_and_park(request, (&waiter.clone().into(), &waiter.thread), until, spin);
-    WOKE_AT.with(|at| at.set(has_parked.get().then(time::now)));
+    let before_park = || {
+        let now = time::now();
+        queued_at.set(queued_at.get().or(Some(now)));
+        has_parked.set(has_parked.get() || waiter.spin(now));
+    };
+    let output =
+        poll_and_park(request, (&waiter.clone().into(), &waiter.thread), until, before_park);
+
+    // Record the turn, for the hand-over that ends it.
+    let next = queued_at.get().filter(|_| has_parked.get()).map(|queued_at| {
+        let woke_at = time::now();
+        let chain_since = waiter.chain_since.get().copied().unwrap_or(woke_at);
+        let came_straight_back = Latest::get().has_just_made_way(|| queued_at);
+        Turn { queued_at, woke_at, chain_since, came_straight_back }
+    });
+    next.map_or(Latest::Nothing, Latest::Woke).set();
     output
 }
+
+#[cfg(all(test, not(any(leasehold_loom, leasehold_shuttle))))]
+mod tests;
