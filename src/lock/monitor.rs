@@ -21,6 +21,7 @@ use crate::sync::std_arc::Arc;
 use crate::sync::wake::{waker_fn, weak_waker};
 use crate::sync::{Lock, panics};
 use crate::threads::log::Waited;
+use crate::threads::shared_crews;
 
 /// The number of scans in the time for which a guard may be held.
 const SCANS: u64 = 4;
@@ -104,6 +105,7 @@ impl<K: Key> Monitor<K> {
                     .iter_mut()
                     .for_each(|(it, _)| (it.waiters, it.held_for) = (waiters, held_for));
             } else if let Some(held_for) = held_for {
+                expect_blocking();
                 // If the key's `Clone` panics, the next scan tries again.
                 seen.pending = panics::catch(|| {
                     self.report(&guard, id, seen.since, held_for, waiters, waited)
@@ -117,6 +119,7 @@ impl<K: Key> Monitor<K> {
         for ((_, owner), seen) in known {
             let pending = seen.pending.filter(|_| matches!(owner, Owner::Unpolled(..)));
             if let Some((report, prints)) = pending.and_then(|it| it.lock().take()) {
+                expect_blocking();
                 panics::catch(|| {
                     // Moved here, as the key's destructor may panic too.
                     let report = Report { is_released: true, ..report };
@@ -190,4 +193,9 @@ impl<K: Key> Monitor<K> {
         }
         pending
     }
+}
+
+/// Lets another thread take the other locks' scans at once, as this one is about to run a callback.
+fn expect_blocking() {
+    shared_crews::get().reports.join_after(Duration::ZERO);
 }

@@ -10,7 +10,6 @@ use super::time::Time;
 use crate::sync::Lock;
 use crate::sync::std_arc::Arc;
 use crate::sync::wake::{wake_all, weak_waker};
-use crate::threads::crew::Watcher;
 use crate::threads::{log, shared_crews};
 use crate::time::{Timebase, Timer};
 
@@ -92,12 +91,11 @@ impl Ticker {
             this.time.driver().offloaded.end(start);
         });
         let reporters = &shared_crews::get().reports;
-        if log::is_background_thread() {
-            // The sweeper adds a reporter if another lock's callback blocks.
-            reporters.push(scan, Watcher::External);
+        reporters.push(if log::is_background_thread() {
+            scan
         } else {
-            reporters.push(log::in_current_context(scan), Watcher::Standby);
-        }
+            log::in_current_context(scan)
+        });
         reporters.staff();
     }
 

@@ -2,8 +2,8 @@
 //!
 //! Unlike that of `parking_lot`, it has no process-wide table of sleeping threads, which a forked child would inherit.
 
-pub(crate) use std::sync::{Condvar, MutexGuard};
-use std::sync::{Mutex, PoisonError};
+use std::sync::Mutex;
+pub(crate) use std::sync::{Condvar, MutexGuard, PoisonError};
 
 #[derive(Default)]
 pub(crate) struct StdMutex<T>(Mutex<T>);

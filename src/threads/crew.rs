@@ -1,32 +1,33 @@
 //! A FIFO queue of tasks that may block, and the on-demand threads that run them.
 //!
 //! One thread runs the tasks in order. If it blocks or falls behind, a second one joins it after the crew's
-//! [patience](Policy::patience), then a third, and so on. Each thread cycles through three states:
+//! [patience](Policy::patience), then a third, and so on. A thread is in one of three states:
 //!
 //! | state | it waits for | then |
 //! |---|---|---|
-//! | standby (at most one) | the running threads to exhaust the patience | running, or idle if they have caught up |
-//! | running | an empty queue | idle |
-//! | idle | [`Crew::staff`], for the keep-alive time | standby, or it exits |
+//! | running | an empty queue | idle, or it exits if enough threads are spare |
+//! | idle | [`Crew::staff`], for the keep-alive time | running or on standby, or it exits |
+//! | on standby | the running threads to exhaust the patience | running, or idle if they have caught up |
 //!
-//! A blocked thread cannot call for help, so a [`Watcher`] does. If the system refuses a thread, the tasks stay queued.
+//! A blocked thread cannot call for help. So either the crew [keeps a standby](Policy::keeps_standby), or a sweeper or
+//! supervisor calls `staff` as often as that asks. If the system refuses a thread, the tasks stay queued.
+//!
 //! All state is under one lock, which is held neither during a task nor during a spawn.
 
 use core::time::Duration;
-use std::collections::VecDeque;
+use std::collections::{HashSet, VecDeque};
 use std::io;
-use std::thread::{self, Thread};
 use std::time::Instant;
+
+use foldhash::fast::FixedState;
 
 use crate::collections::shrink::Shrink;
 use crate::sync::panics;
 use crate::sync::std_arc::Arc;
-use crate::sync::std_lock::{Condvar, MutexGuard, StdMutex};
+use crate::sync::std_lock::{Condvar, MutexGuard, PoisonError, StdMutex};
 
 /// The time between two attempts to start a thread.
 const BACKOFF: Duration = Duration::from_millis(50);
-/// While a backlog lasts, the patience halves with each thread that joins, down to this.
-const MIN_PATIENCE: Duration = Duration::from_millis(5);
 
 pub(crate) type Task = Box<dyn FnOnce() + Send>;
 /// Starts a thread with a name.
@@ -39,20 +40,10 @@ pub(super) struct Policy {
     /// A backlog gets up to this many threads. Further ones join only if no task has started within the patience.
     pub(super) backlog_threads: usize,
     pub(super) max_threads: usize,
-    /// The number of threads that stay once they have started.
-    pub(super) min_threads: usize,
-    /// How long any other thread is idle before it exits.
+    /// Whether a thread stands by while tasks are queued, so that nobody else has to watch the running ones.
+    pub(super) keeps_standby: bool,
+    /// How long a thread is idle before it exits.
     pub(super) keep_alive: Duration,
-}
-
-/// Who notices that a queued task has waited too long.
-#[derive(Clone, Copy, Default, PartialEq, Eq, PartialOrd, Ord)]
-pub(crate) enum Watcher {
-    /// A thread that calls [`Crew::staff`] whenever that asks for it, such as a sweeper. This saves a thread.
-    #[default]
-    External,
-    /// A thread of the crew, which stands by until the queue is empty.
-    Standby,
 }
 
 /// The result of [`Crew::staff`].
@@ -77,41 +68,34 @@ impl Staffing {
     }
 }
 
-enum Standby {
-    Starting,
-    Ready(Thread),
-}
-
 #[derive(Default)]
 struct State {
-    queue: VecDeque<Task>,
-    watcher: Watcher,
-    standby: Option<Standby>,
+    /// The tasks, each with its owner if it was [pushed once](Crew::push_once).
+    queue: VecDeque<(Task, Option<usize>)>,
+    /// The owners in `queue`.
+    owners: HashSet<usize, FixedState>,
+    /// Whether a spawn is under way. It may still fail.
+    is_starting: bool,
     running: usize,
-    /// The most threads that have run at once since the crew was last idle. So many rejoin without delay, as a queue can be
-    /// empty for a moment in the midst of a backlog.
-    peak: usize,
-    /// A stack, so that surplus threads stay at the bottom and time out.
-    idle: Vec<Thread>,
-    /// The earliest time at which another thread joins. `None` once a thread has caught up: its place is free.
+    idle: usize,
+    on_standby: usize,
+    /// The earliest time at which another thread joins the running ones. With `None`, it joins at once.
     next_join: Option<Instant>,
-    /// How long the latest thread that joined has put off the next one.
-    patience: Duration,
     /// When the latest task started.
     progress: Option<Instant>,
-    pushed: u64,
+    started: u64,
     finished: u64,
 }
 
 impl State {
     /// Returns how long another thread has to wait before it joins, if at all.
     fn join_delay(&self) -> Option<Duration> {
-        let next_join = self.next_join.filter(|_| self.running >= self.peak)?;
-        next_join.checked_duration_since(Instant::now())
+        self.next_join?.checked_duration_since(Instant::now())
     }
 
-    fn threads(&self) -> usize {
-        usize::from(self.standby.is_some()) + self.running + self.idle.len()
+    /// Returns the number of threads that are not running.
+    fn spare(&self) -> usize {
+        usize::from(self.is_starting) + self.idle + self.on_standby
     }
 }
 
@@ -121,21 +105,30 @@ pub(crate) struct Crew {
     policy: &'static Policy,
     spawn: Spawn,
     state: StdMutex<State>,
+    /// Wakes a spare thread.
+    task_queued: Condvar,
     /// Signals the end of a task to [`flush`](Self::flush).
     task_finished: Condvar,
 }
 
 impl Crew {
     pub(super) fn new(policy: &'static Policy, spawn: Spawn) -> Arc<Self> {
-        Arc::new(Self { policy, spawn, state: StdMutex::default(), task_finished: Condvar::new() })
+        let task_queued = Condvar::new();
+        let task_finished = Condvar::new();
+        Arc::new(Self { policy, spawn, state: StdMutex::default(), task_queued, task_finished })
     }
 
     /// Queues a task, whose panic will be caught. The caller bounds the queue, and has [`staff`](Self::staff) called.
-    pub(crate) fn push(&self, task: Task, watcher: Watcher) {
+    pub(crate) fn push(&self, task: Task) {
+        self.state.lock().queue.push_back((task, None));
+    }
+
+    /// Like [`push`](Self::push), but drops the task if the queue has one of the same owner.
+    pub(super) fn push_once(&self, owner: usize, task: Task) {
         let mut state = self.state.lock();
-        state.queue.push_back(task);
-        state.pushed += 1;
-        state.watcher = state.watcher.max(watcher);
+        if state.owners.insert(owner) {
+            state.queue.push_back((task, Some(owner)));
+        }
     }
 
     /// Wakes or starts a thread, if the queued tasks need one.
@@ -145,34 +138,43 @@ impl Crew {
             return Staffing::Settled;
         }
         let delay = state.join_delay();
-        let patience = state.next_join.map_or(self.policy.patience, |_| state.patience);
-        let pending = Staffing::Pending(delay.unwrap_or(patience));
-        // A standby takes the first task. If that blocks, the others need another thread.
-        let with_standby = if state.queue.len() == 1 { Staffing::Settled } else { pending };
-        let thread = match &state.standby {
-            // The spawn may still fail.
-            Some(Standby::Starting) => return pending,
-            // It wakes by itself after the delay.
-            Some(Standby::Ready(_)) if delay.is_some() => return with_standby,
-            Some(Standby::Ready(thread)) => Some(thread.clone()),
-            None if delay.is_some() && state.watcher == Watcher::External => return pending,
-            None => state.idle.pop(),
-        };
-        state.standby = Some(thread.clone().map_or(Standby::Starting, Standby::Ready));
-        drop(state);
+        let pending = Staffing::Pending(delay.unwrap_or(self.policy.patience));
 
-        if let Some(thread) = thread {
-            thread.unpark();
-            return with_standby;
+        // 1. Prefer a spare thread. One that is on standby wakes by itself after the delay.
+        if state.spare() > 0 {
+            if delay.is_none() || state.on_standby == 0 {
+                self.task_queued.notify_one();
+            }
+            // It takes the first task. If that blocks, the others need another thread.
+            let is_enough = state.queue.len() == 1 && !state.is_starting;
+            return if is_enough { Staffing::Settled } else { pending };
         }
+
+        // 2. Start none that would only stand by, if the caller can watch instead.
+        if delay.is_some() && !self.policy.keeps_standby {
+            return pending;
+        }
+
+        // 3. Start one. A spawn panics if the caller's thread-locals are already destroyed.
+        state.is_starting = true;
+        drop(state);
         let crew = self.clone();
-        // A spawn panics if the caller's thread-locals are already destroyed.
         let spawn = || (self.spawn)(self.policy.name, Box::new(move || crew.work()));
         if let Some(Ok(())) = panics::catch(spawn) {
             return pending;
         }
-        self.state.lock().standby = None;
+        self.state.lock().is_starting = false;
         Staffing::Refused
+    }
+
+    /// Overrides the patience once, for a running task that knows better whether another thread would help.
+    pub(crate) fn join_after(self: &Arc<Self>, delay: Duration) {
+        self.state.lock().next_join = Some(Instant::now() + delay).filter(|_| !delay.is_zero());
+        self.staff();
+    }
+
+    pub(super) fn running(&self) -> usize {
+        self.state.lock().running
     }
 
     /// Runs the queued tasks on the calling thread, in place of one that the system has refused.
@@ -183,7 +185,7 @@ impl Crew {
     /// Returns the time since a task last started, or `None` if none is running or about to.
     pub(super) fn stalled_for(&self) -> Option<Duration> {
         let state = self.state.lock();
-        if state.standby.is_some() && !state.queue.is_empty() {
+        if state.spare() > 0 && !state.queue.is_empty() {
             return Some(Duration::ZERO);
         }
         state.progress.filter(|_| state.running > 0).map(|at| at.elapsed())
@@ -192,67 +194,58 @@ impl Crew {
     /// Waits until as many tasks have finished as are pushed by now, for at most `limit`.
     pub(super) fn flush(&self, limit: Duration) {
         let state = self.state.lock();
-        let target = state.pushed;
-        let is_behind = |state: &mut State| state.threads() > 0 && state.finished < target;
+        let pushed = state.started + state.queue.len() as u64;
+        let is_behind = |it: &mut State| it.running + it.spare() > 0 && it.finished < pushed;
         drop(self.task_finished.wait_timeout_while(state, limit, is_behind));
     }
 
     /// The body of a thread.
     fn work(self: &Arc<Self>) {
-        let this = thread::current();
         let mut state = self.state.lock();
-        state.standby = Some(Standby::Ready(this.clone()));
+        state.is_starting = false;
+        let mut last_needed = Instant::now();
         loop {
-            // 1. Stand by while the running threads may still catch up.
-            while let Some(delay) = state.join_delay().filter(|_| !state.queue.is_empty()) {
-                state = self.park(state, delay);
-            }
-            state.standby = None;
-
-            // 2. Run tasks until none is left.
-            state = self.run_tasks(state);
-
-            // 3. Idle until `staff` pops this thread, which makes it the standby.
-            state.idle.push(this.clone());
-            let exit_at = Instant::now() + self.policy.keep_alive;
-            while let Some(index) = state.idle.iter().rposition(|it| it.id() == this.id()) {
-                let stays = state.threads() <= self.policy.min_threads;
-                let left = exit_at.saturating_duration_since(Instant::now());
-                if !stays && left.is_zero() {
-                    state.idle.remove(index);
-                    state.peak = state.peak.min(state.threads());
+            if state.queue.is_empty() || state.running >= self.policy.max_threads {
+                // Idle. The next task needs one thread, and perhaps a standby.
+                let is_surplus = state.spare() > usize::from(self.policy.keeps_standby);
+                let left = self.policy.keep_alive.saturating_sub(last_needed.elapsed());
+                if is_surplus || left.is_zero() {
                     return;
                 }
-                state = self.park(state, if stays { Duration::MAX } else { left });
+                state = self.wait(state, left, |state| &mut state.idle);
+                continue;
             }
+            state = match state.join_delay() {
+                // The running threads may still catch up.
+                Some(delay) => self.wait(state, delay, |state| &mut state.on_standby),
+                None => self.run_tasks(state),
+            };
+            last_needed = Instant::now();
         }
     }
 
     /// Joins the running threads until the queue is empty.
     fn run_tasks<'a>(self: &'a Arc<Self>, mut state: Locked<'a>) -> Locked<'a> {
-        if state.queue.is_empty() || state.running >= self.policy.max_threads {
+        if state.running >= self.policy.max_threads {
             return state;
         }
         state.running += 1;
-        state.peak = if state.running == 1 { 1 } else { state.peak.max(state.running) };
-        state.patience = match state.next_join {
-            Some(_) => MIN_PATIENCE.max(state.patience / 2),
-            None => self.policy.patience,
-        };
-        state.next_join = Some(Instant::now() + state.patience);
+        state.next_join = Some(Instant::now() + self.policy.patience);
 
-        while let Some(task) = state.queue.pop_front() {
+        while let Some((task, owner)) = state.queue.pop_front() {
+            if let Some(owner) = owner {
+                state.owners.remove(&owner);
+            }
             state.queue.shrink_if_sparse();
+            state.started += 1;
             let now = Instant::now();
             state.progress = Some(now);
             if state.running >= self.policy.backlog_threads {
                 // Only a stall adds a thread now, so each task restarts the wait.
-                state.patience = self.policy.patience;
-                state.next_join = Some(now + state.patience);
+                state.next_join = state.next_join.max(Some(now + self.policy.patience));
             }
-            let needs_standby = state.watcher == Watcher::Standby && state.standby.is_none();
             drop(state);
-            if needs_standby {
+            if self.policy.keeps_standby {
                 self.staff();
             }
             panics::catch(task);
@@ -264,15 +257,22 @@ impl Crew {
         // Caught up. The next task gets this thread's place at once, even if the other threads are blocked.
         state.running -= 1;
         state.next_join = None;
-        state.watcher = Watcher::External;
         state.queue.shrink_to_fit();
         state
     }
 
-    fn park<'a>(&'a self, state: Locked<'a>, limit: Duration) -> Locked<'a> {
-        drop(state);
-        thread::park_timeout(limit);
-        self.state.lock()
+    /// Waits for [`staff`](Self::staff), as one of the threads that `count` counts.
+    fn wait<'a>(
+        &self,
+        mut state: Locked<'a>,
+        limit: Duration,
+        count: fn(&mut State) -> &mut usize,
+    ) -> Locked<'a> {
+        *count(&mut state) += 1;
+        let woken = self.task_queued.wait_timeout(state, limit);
+        state = woken.unwrap_or_else(PoisonError::into_inner).0;
+        *count(&mut state) -= 1;
+        state
     }
 }
 

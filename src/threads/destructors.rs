@@ -2,25 +2,23 @@
 //!
 //! The owners of such values are served round-robin, in short turns. An owner queues its next turn before it runs a
 //! destructor. So if its destructors block or fall behind, the crew finds a waiting task and adds a thread.
+//!
+//! More threads than CPUs help only if the destructors sleep. Otherwise they would take the CPUs from the program.
 
 use core::cell::{Cell, OnceCell};
 use core::time::Duration;
-use std::collections::HashSet;
 use std::time::Instant;
 
-use foldhash::fast::FixedState;
-
-use super::crew::Watcher;
-use super::fork::PerProcess;
+use super::processors::processors;
 use super::shared_crews;
 use crate::sync::std_arc::Arc;
-use crate::sync::std_lock::StdMutex;
 
 /// How long a turn starts new destructors.
 const TURN: Duration = Duration::from_millis(5);
-
-/// The addresses of the backlogs that have a turn queued.
-static QUEUED: PerProcess<StdMutex<HashSet<usize, FixedState>>> = PerProcess::new();
+/// If a turn runs out after this many destructors, they are taken to compute rather than sleep. Each has taken at most 0.6 ms.
+const CPU_BOUND: u64 = 15;
+/// For how long such a turn keeps further threads from joining. The next turn of its kind ends before that.
+const CPU_BOUND_DELAY: Duration = Duration::from_millis(25);
 
 /// An owner of values that are to be dropped.
 pub(crate) trait Backlog: Send + Sync {
@@ -45,26 +43,26 @@ impl Turn {
         if check.is_power_of_two() || check % 64 == 0 {
             let now = Instant::now();
             if now >= *self.end.get_or_init(|| now + TURN) {
+                self.run_out();
                 return true;
             }
         }
         self.checks.set(check);
         false
     }
+
+    fn run_out(&self) {
+        let crew = &shared_crews::get().destructors;
+        if self.checks.get() >= CPU_BOUND && crew.running() >= processors() {
+            crew.join_after(CPU_BOUND_DELAY);
+        }
+    }
 }
 
 /// Queues a turn for a backlog, unless one is queued.
 pub(crate) fn schedule(backlog: Arc<dyn Backlog>) {
     let crew = &shared_crews::get().destructors;
-    let queued = QUEUED.get_or_init(StdMutex::default);
-    let address = Arc::as_ptr(&backlog).addr();
-    if queued.lock().insert(address) {
-        let turn = move || {
-            queued.lock().remove(&address);
-            backlog.drop_some(Turn::default());
-        };
-        // Sessions that are swept manually have no thread that could watch.
-        crew.push(Box::new(turn), Watcher::Standby);
-    }
+    let owner = Arc::as_ptr(&backlog).addr();
+    crew.push_once(owner, Box::new(move || backlog.drop_some(Turn::default())));
     crew.staff();
 }

@@ -17,7 +17,7 @@ use core::mem;
 use core::time::Duration;
 use std::io::{self, Write};
 
-use super::crew::{Staffing, Watcher};
+use super::crew::Staffing;
 use super::fork::PerProcess;
 use super::shared_crews;
 use crate::sync::panics;
@@ -228,7 +228,7 @@ impl Log {
         let mut batch = self.batch.lock();
         if batch.entries.is_empty() {
             // Under the lock, so that a thread that adds to this batch and then drains the log finds the task.
-            crew.push(Box::new(|| self.write_batch()), Watcher::External);
+            crew.push(Box::new(|| self.write_batch()));
         }
         if batch.entries.len() < CAPACITY {
             batch.entries.push(entry);

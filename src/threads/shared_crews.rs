@@ -13,28 +13,30 @@ const LOG: Policy = Policy {
     patience: Duration::from_millis(50),
     backlog_threads: 1,
     max_threads: 1,
-    min_threads: 0,
+    keeps_standby: false,
     keep_alive: Duration::from_secs(1),
 };
 
-/// A task is a turn of one `Sessions`, which limits the threads that its destructors can block.
+/// A task is a turn of one `Sessions`, which limits the threads that its destructors can block. Sessions that are swept
+/// manually have no thread that could watch.
 const DESTRUCTORS: Policy = Policy {
     name: "leasehold-drop",
-    patience: Duration::from_millis(25),
+    patience: Duration::from_millis(10),
     backlog_threads: 128,
     max_threads: usize::MAX,
-    min_threads: 0,
+    keeps_standby: true,
     keep_alive: Duration::from_millis(500),
 };
 
-/// A task is a scan, of which a lock has one at a time. A thread stays, as scans recur at any period.
+/// A task is a scan, of which a lock has one at a time. One that runs a callback lets another thread join at once. An idle
+/// thread stays, as scans recur at any period.
 const REPORTS: Policy = Policy {
     name: "leasehold-reports",
     patience: Duration::from_millis(50),
     backlog_threads: usize::MAX,
     max_threads: usize::MAX,
-    min_threads: 1,
-    keep_alive: Duration::from_millis(500),
+    keeps_standby: false,
+    keep_alive: Duration::MAX,
 };
 
 pub(crate) struct SharedCrews {

@@ -16,7 +16,7 @@ use core::time::Duration;
 use std::io;
 use std::time::Instant;
 
-use super::crew::{Crew, Policy, Staffing, Task, Watcher};
+use super::crew::{Crew, Policy, Staffing, Task};
 use super::launch::{IS_MODEL, ThreadSettings, run_to_exit};
 use crate::sync::parker::Parker;
 use crate::sync::std_arc::Arc;
@@ -43,7 +43,7 @@ const ERRANDS: Policy = Policy {
     patience: PATIENCE,
     backlog_threads: 1,
     max_threads: 64,
-    min_threads: 0,
+    keeps_standby: false,
     keep_alive: Duration::ZERO,
 };
 
@@ -166,7 +166,7 @@ impl ThreadSupervisor {
 
     /// Has another thread run user code, and catch its panic. Errands of one kind start in order.
     pub(crate) fn delegate(&self, kind: Errand, errand: impl FnOnce() + Send + 'static) {
-        self.errands[kind as usize].push(Box::new(errand), Watcher::External);
+        self.errands[kind as usize].push(Box::new(errand));
         self.wake();
     }
 

@@ -1,15 +1,17 @@
 use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering::SeqCst};
 use std::sync::mpsc::{Sender, channel};
+use std::thread;
 
 use super::*;
 
 const LONG: Duration = Duration::from_secs(60);
+const HOUR: Duration = Duration::from_secs(3600);
 const EAGER: Policy = Policy {
     name: "crew",
     patience: Duration::from_micros(100),
     backlog_threads: 4,
     max_threads: 4,
-    min_threads: 0,
+    keeps_standby: true,
     keep_alive: Duration::from_micros(100),
 };
 
@@ -42,9 +44,9 @@ fn until(crew: &Crew, is_reached: impl Fn(&State) -> bool) {
 }
 
 /// Queues a task that blocks until the result is dropped.
-fn block(crew: &Arc<Crew>, watcher: Watcher) -> Sender<()> {
+fn block(crew: &Arc<Crew>) -> Sender<()> {
     let (resume, resumed) = channel();
-    crew.push(Box::new(move || _ = resumed.recv()), watcher);
+    crew.push(Box::new(move || _ = resumed.recv()));
     crew.staff();
     resume
 }
@@ -52,7 +54,7 @@ fn block(crew: &Arc<Crew>, watcher: Watcher) -> Sender<()> {
 #[test]
 fn blocked_tasks_get_threads_up_to_the_limit() {
     let (crew, system) = crew(&EAGER);
-    let _blocked = [(); 6].map(|()| block(&crew, Watcher::Standby));
+    let _blocked = [(); 6].map(|()| block(&crew));
     until(&crew, |state| state.running >= 4);
     assert_eq!(crew.staff(), Staffing::Settled);
     assert_eq!(system.started.load(SeqCst), 4);
@@ -60,67 +62,69 @@ fn blocked_tasks_get_threads_up_to_the_limit() {
 
 #[test]
 fn an_external_watcher_saves_the_standby() {
-    let (crew, system) = crew(&Policy { patience: LONG, ..EAGER });
-    let _first = block(&crew, Watcher::External);
+    let (crew, system) = crew(&Policy { patience: LONG, keeps_standby: false, ..EAGER });
+    let _first = block(&crew);
     until(&crew, |state| state.running == 1);
-    let _second = block(&crew, Watcher::External);
+    let _second = block(&crew);
     assert!(matches!(crew.staff(), Staffing::Pending(_)));
     assert_eq!(system.started.load(SeqCst), 1);
 }
 
 #[test]
-fn threads_rejoin_at_once_after_a_gap_in_a_backlog() {
-    const HOUR: Duration = Duration::from_secs(3600);
-    let (crew, _) = crew(&Policy { patience: HOUR, keep_alive: HOUR, ..EAGER });
-    let mut blocked = Vec::new();
-    for running in 1..=4 {
-        // Skip the patience.
-        crew.state.lock().next_join = None;
-        blocked.push(block(&crew, Watcher::Standby));
-        until(&crew, |state| state.running == running);
-    }
-    blocked.truncate(1);
-    until(&crew, |state| state.running == 1);
-    let _more = [(); 3].map(|()| block(&crew, Watcher::Standby));
+fn a_task_that_expects_to_block_lets_another_thread_join_at_once() {
+    let (crew, _) = crew(&Policy { patience: HOUR, keeps_standby: false, ..EAGER });
+    let _blocked = [(); 4].map(|()| {
+        let (resume, resumed) = channel::<()>();
+        let own = crew.clone();
+        crew.push(Box::new(move || {
+            own.join_after(Duration::ZERO);
+            _ = resumed.recv();
+        }));
+        resume
+    });
+    crew.staff();
     until(&crew, |state| state.running == 4);
 }
 
 #[test]
-fn surplus_threads_exit_during_a_trickle_of_tasks() {
-    const LINGERING: Policy =
-        Policy { min_threads: 1, keep_alive: Duration::from_millis(200), ..EAGER };
-    let (crew, _) = crew(&LINGERING);
-    let blocked = [(); 4].map(|()| block(&crew, Watcher::Standby));
+fn an_owner_has_one_task_queued_and_may_queue_the_next_once_it_has_started() {
+    let (crew, _) = crew(&EAGER);
+    for owner in [1, 2, 1] {
+        crew.push_once(owner, Box::new(|| ()));
+    }
+    crew.stand_in();
+    until(&crew, |state| state.running == 0);
+    crew.push_once(1, Box::new(|| ()));
+    let state = crew.state.lock();
+    assert_eq!(state.started + state.queue.len() as u64, 3);
+}
+
+#[test]
+fn only_a_worker_and_a_standby_outlive_a_backlog() {
+    let (crew, _) = crew(&Policy { keep_alive: HOUR, ..EAGER });
+    let blocked = [(); 4].map(|()| block(&crew));
     until(&crew, |state| state.running == 4);
     drop(blocked);
-    for _ in 0..1000 {
-        until(&crew, |state| state.idle.len() == state.threads());
-        drop(block(&crew, Watcher::External));
-        if crew.state.lock().threads() == 1 {
-            return;
-        }
-        thread::sleep(Duration::from_millis(1));
-    }
-    panic!("the tasks keep all threads alive");
+    until(&crew, |state| state.running == 0 && state.spare() == 2);
 }
 
 /// Tasks that return, block or panic race with threads that exit or are refused.
 #[test]
 fn no_task_is_stranded() {
     for seed in 1..=20_u64 {
-        let (crew, system) = crew(&EAGER);
+        const WATCHED: Policy = Policy { keeps_standby: false, ..EAGER };
+        let (crew, system) = crew(if seed % 2 == 0 { &EAGER } else { &WATCHED });
         let mut blocked = VecDeque::new();
         let mut random = seed;
         for _ in 0..10 {
             for _ in 0..5 {
                 random = random.wrapping_mul(6_364_136_223_846_793_005).wrapping_add(1);
-                let watcher = [Watcher::External, Watcher::Standby][(random >> 63) as usize];
                 match (random >> 33) % 5 {
                     0 => system.refuses.store(true, SeqCst),
-                    1 => crew.push(Box::new(|| std::panic::resume_unwind(Box::new(()))), watcher),
-                    2 if blocked.len() < 3 => blocked.push_back(block(&crew, watcher)),
+                    1 => crew.push(Box::new(|| std::panic::resume_unwind(Box::new(())))),
+                    2 if blocked.len() < 3 => blocked.push_back(block(&crew)),
                     3 => drop(blocked.pop_front()),
-                    _ => drop(block(&crew, watcher)),
+                    _ => drop(block(&crew)),
                 }
             }
             system.refuses.store(false, SeqCst);
@@ -128,10 +132,9 @@ fn no_task_is_stranded() {
                 thread::sleep(EAGER.patience);
             }
             // A settled crew needs no further call.
-            until(&crew, |state| state.finished + blocked.len() as u64 == state.pushed);
-            assert!(crew.state.lock().threads() <= EAGER.max_threads, "seed {seed}");
+            until(&crew, |state| state.queue.is_empty() && state.running == blocked.len());
         }
         drop(blocked);
-        until(&crew, |state| state.threads() == 0 && state.finished == state.pushed);
+        until(&crew, |state| state.running + state.spare() == 0 && state.finished == state.started);
     }
 }
