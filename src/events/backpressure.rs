@@ -182,6 +182,8 @@ fn try_spend(budget: &AtomicU32, amount: u32) -> bool {
 pub(crate) struct Progress {
     events: u32,
     since: Option<Instant>,
+    /// The time that the consumer has taken beyond [`EVENT_TIME_MAX`](Self::EVENT_TIME_MAX) per event, and not made up.
+    overdraft_nanos: u32,
 }
 
 impl Progress {
@@ -189,6 +191,8 @@ impl Progress {
     const WINDOW: u32 = 64;
     /// A listener or receiver that takes longer per event is slow, and producers do not adapt to it.
     const EVENT_TIME_MAX: Duration = Duration::from_micros(10);
+    /// A longer gap counts as this, as the consumer may have been idle or preempted. About 2,000 quick events make it up.
+    const OVERDRAFT_MAX: Duration = Duration::from_millis(20);
 
     /// Counts events of a sweeper, a listener or a receiver.
     #[inline]
@@ -212,8 +216,12 @@ impl Progress {
 
     fn end_window(&mut self, now: Instant, backpressure: &Backpressure) {
         let events = core::mem::take(&mut self.events);
-        let allowed = Self::EVENT_TIME_MAX * events;
-        if self.since.replace(now).is_some_and(|since| now <= since + allowed) {
+        let Some(since) = self.since.replace(now) else { return };
+        // The excess carries over, so that a slow consumer does not look fast within each of its batches.
+        let taken = Duration::from_nanos(self.overdraft_nanos.into()) + (now - since);
+        let overdraft = taken.saturating_sub(Self::EVENT_TIME_MAX * events);
+        self.overdraft_nanos = overdraft.min(Self::OVERDRAFT_MAX).subsec_nanos();
+        if overdraft.is_zero() {
             backpressure.refill(events);
         }
     }

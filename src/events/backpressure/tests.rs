@@ -88,6 +88,26 @@ fn producers_yield_again_only_to_a_fast_consumer_on_another_thread() {
 }
 
 #[test]
+fn a_consumer_that_pauses_between_batches_is_fast_only_if_they_are_large() {
+    for (windows, is_fast) in [(8, false), (80, true)] {
+        let machine = Machine::new(MICROSECOND);
+        let cost = machine.flood();
+        let mut progress = Progress::default();
+        for _ in 0..3 {
+            progress.end_window(machine.now.get(), &machine.backpressure);
+            machine.pass(PATIENCE / 2);
+            for _ in 0..windows {
+                machine.pass(MICROSECOND * Progress::WINDOW);
+                progress.events = Progress::WINDOW;
+                progress.end_window(machine.now.get(), &machine.backpressure);
+            }
+            machine.forget_consumer();
+            assert_eq!(machine.flood() >= cost / 2, is_fast, "batches of {windows} windows");
+        }
+    }
+}
+
+#[test]
 fn a_thread_with_few_events_never_yields() {
     let machine = Machine::new(MICROSECOND);
     for _ in 0..10 {
