@@ -4,7 +4,7 @@ use core::fmt;
 use core::marker::PhantomData;
 use core::time::Duration;
 
-use super::clock::{IntoClock, ReadTime, SessionClock};
+use super::clock::{IntoClock, POLL, ReadTime, SessionClock};
 use super::handle::Sessions;
 use super::outbox::{Outbox, TableSink};
 use super::shared::{Shared, Table};
@@ -22,8 +22,6 @@ const RETENTION: Duration = Duration::from_secs(24 * 3600);
 const LARGE_RETENTION: Duration = Duration::from_secs(3 * 60);
 /// Longer TTLs get a far deadline. Every clock of a `Sessions` allows this term.
 const NEAR_MAX: Duration = Duration::from_secs(13 * 24 * 3600);
-/// How often the sweeper reads a clock of the user's, which may jump at any time.
-const POLL: Duration = Duration::from_millis(20);
 
 /// An insert may check every free list, so a large machine gets no more than this.
 const FREE_LISTS_MAX: usize = 32;
@@ -128,7 +126,7 @@ impl<K: Key, V: Send + 'static> SessionsBuilder<K, V> {
     ///
     /// Every call sees a jump of the clock at once. Receivers and inserts that are already waiting see it within 20 ms:
     /// the sweeper polls the clock while there are sessions, and for up to six minutes longer. It does not poll a
-    /// `StdClock`, a `QuantaClock` or a `CoarseClock`.
+    /// `StdClock`, a `QuantaClock`, or a `CoarseClock` whose period is at most that.
     ///
     /// A TTL is only as exact as its clock. The default one is calibrated, and was off by up to 61 ppm, or 5 s a day. A
     /// [`StdClock`](crate::clock::StdClock) follows `Instant` instead.

@@ -5,6 +5,9 @@ use core::time::Duration;
 
 use crate::clock::{Clock, CoarseClock, QuantaClock, StdClock, TickRate};
 
+/// How often the sweeper reads a clock of the user's, which may jump at any time.
+pub(super) const POLL: Duration = Duration::from_millis(20);
+
 /// The current time, since any fixed origin.
 pub(super) type ReadTime = Box<dyn Fn() -> Duration + Send + Sync>;
 
@@ -38,7 +41,8 @@ impl<C: Clock> IntoClock<TickRate> for C {
     fn __is_steady(&self) -> bool {
         let steady =
             [TypeId::of::<StdClock>(), TypeId::of::<QuantaClock>(), TypeId::of::<CoarseClock>()];
-        steady.contains(&TypeId::of::<C>())
+        // A step of a very coarse clock is a jump.
+        steady.contains(&TypeId::of::<C>()) && self.rate().duration_floor(1) <= POLL
     }
 }
 

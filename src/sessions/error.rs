@@ -12,7 +12,7 @@ pub enum SessionError {
     NotFound,
     /// The session has expired, and no other has started or been reserved for the key since.
     ///
-    /// This becomes `NotFound` after a day. Once the table has held more than about 2,000 keys, it does so after three
+    /// This becomes `NotFound` after a day. Once the table has held more than about 1,500 keys, it does so after three
     /// to six minutes, or as soon as new keys need the room.
     Expired,
     /// The key has a session with another token.

@@ -4,7 +4,7 @@ use core::time::Duration;
 use std::time::Instant;
 
 use super::Sessions;
-use crate::clock::StdClock;
+use crate::clock::{CoarseClock, StdClock};
 use crate::sync::std_arc::Arc;
 use crate::sync::std_atomic::{AtomicU64, Ordering};
 
@@ -45,4 +45,14 @@ fn an_upsert_sleeps_while_an_inserter_stalls_before_its_binding() {
 fn the_systems_clock_is_polled_no_more_than_the_default_one() {
     let sessions = Sessions::<u64, u64>::with_clock(StdClock::new());
     assert!(sessions.0.duration(sessions.0.table.engine.time.nap_ticks) > Duration::from_secs(1));
+}
+
+#[test]
+fn a_coarse_clock_is_polled_only_if_its_steps_are_long() {
+    for (period, is_polled) in [(1, false), (500, true)] {
+        let clock = CoarseClock::with_period(Duration::from_millis(period)).unwrap();
+        let sessions = Sessions::<u64, u64>::with_clock(clock);
+        let nap = sessions.0.duration(sessions.0.table.engine.time.nap_ticks);
+        assert_eq!(nap <= Duration::from_millis(20), is_polled, "a period of {period} ms");
+    }
 }
