@@ -52,7 +52,7 @@ use crate::sync::std_arc::Arc;
 /// # Implementing a clock
 ///
 /// The table calls [`now`](Self::now) in every operation, so it should be fast. It must neither block nor panic nor use
-/// the table.
+/// the table, even while its thread exits: a guard in a thread-local reads the clock when it is dropped.
 ///
 /// Readings may start at any tick below 2^63, and should be monotonic. If the clock does step back, on one thread or on
 /// all, nothing panics and a lease that was reported lost stays lost. Other leases last correspondingly longer. Cores
