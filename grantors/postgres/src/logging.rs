@@ -2,12 +2,15 @@
 
 /// Logs a message at a [`log::Level`]. On a connection's thread, it goes through the queue of `leasehold`.
 macro_rules! log_at {
-    ($level:expr, $($format:tt)+) => {{
+    (target: $target:expr, $level:expr, $($format:tt)+) => {{
         let level = $level;
         if level <= log::max_level() {
             let message = format!($($format)+);
-            leasehold::__log::emit(Box::new(move || log::log!(level, "{message}")));
+            leasehold::__log::emit(Box::new(move || log::log!(target: $target, level, "{message}")));
         }
     }};
+    ($level:expr, $($format:tt)+) => {
+        log_at!(target: module_path!(), $level, $($format)+)
+    };
 }
 pub(crate) use log_at;

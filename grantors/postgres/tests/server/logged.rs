@@ -26,7 +26,7 @@ impl Log for Logger {
         if record.level() <= LevelFilter::Info {
             eprintln!("{}: {}", record.level(), record.args());
         }
-        LINES.lock().unwrap().push(record.args().to_string());
+        LINES.lock().unwrap().push(format!("{}: {}", record.target(), record.args()));
     }
 
     fn flush(&self) {}

@@ -133,6 +133,8 @@ async fn a_sweep_that_keeps_timing_out_warns_and_recovers() {
         line.contains("schema stuck_sweep cannot keep up") && line.contains("statement timeout")
     };
     eventually("the warning", async || logged::lines().iter().any(is_warning)).await;
+    let failure = "leasehold_postgres::driver::session: unused rows were not deleted";
+    assert!(logged::lines().iter().any(|line| line.starts_with(failure)));
     assert_eq!(leases.owner("a").await.unwrap(), None);
     swept.execute("COMMIT").await;
     eventually("a pass", async || swept.has_only(10).await).await;

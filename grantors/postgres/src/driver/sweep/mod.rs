@@ -25,6 +25,8 @@ use crate::schema::Schema;
 
 /// For how long a client sweeps before its connection is ready.
 const AT_START: Duration = Duration::from_millis(250);
+/// The target of a failed step's record. Loggers filter by it, so it does not follow the module's path.
+const TARGET: &str = "leasehold_postgres::driver::session";
 const TIMED_OUT: &str = "a statement timed out";
 
 pub(crate) struct Sweeper {
@@ -74,7 +76,7 @@ impl Sweeper {
         let pause = match &response {
             Ok(Ok(outcome)) => self.schedule.advance(outcome, began.elapsed()),
             Ok(Err(error)) => {
-                log_at!(Level::Debug, "unused rows were not deleted: {}", reason(error));
+                log_at!(target: TARGET, Level::Debug, "unused rows were not deleted: {}", reason(error));
                 self.schedule.fail(reason(error))
             }
             Err(_) => self.schedule.fail(TIMED_OUT.into()),
