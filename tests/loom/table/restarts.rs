@@ -8,9 +8,9 @@ use std::rc::Rc;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering::Relaxed};
 
-use leasehold::Leases;
 use leasehold::clock::ManualClock;
 use leasehold::table::{LeaseGuard, Revoke, TryAcquireError};
+use leasehold::{IntoKey, Leases};
 use loom::thread;
 
 use crate::support::{Identity, TERM, Table, explore, holder, keys_at, table};
@@ -221,10 +221,8 @@ impl Borrow<Hooked> for u64 {
     }
 }
 
-impl ToOwned for Hooked {
-    type Owned = u64;
-
-    fn to_owned(&self) -> u64 {
+impl IntoKey<u64> for &Hooked {
+    fn into_key(self) -> u64 {
         self.0
     }
 }
