@@ -51,11 +51,13 @@ impl<K: Key, S: BuildHasher, C: Clock> Engine<K, S, C> {
     #[inline(always)]
     pub(crate) fn check_fast(&self, handle: &Handle) -> Option<Valid> {
         let (page, slot) = self.deref(handle);
+        // In this order, as a renewal after the reading of the clock would leave more than a term.
+        let expected = handle.word();
         let now = self.clock.now();
         let _peek = self.stripes.begin_peek(page)?;
         let word = slot.word();
         // A check does not depend on whether others wait for the resource.
-        if word.unwaited() == handle.word() && handle.is_in(slot) {
+        if word.unwaited() == expected && handle.is_in(slot) {
             let time = page.time(now);
             // The handle's word is `Held` or `Closing`, so the deadline decides. The second look at the word shows that
             // the time belongs to this life of the page (invariant P4).

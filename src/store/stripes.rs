@@ -155,8 +155,8 @@ impl Stripes {
 
     /// Begins a peek. The caller loads the page's words only after this.
     ///
-    /// It reads the clock before. Finding the stripe takes three dependent loads, and on some processors all loads after the
-    /// store wait for them. The clock's latency then hides them, and does not add to them.
+    /// A caller that needs the time reads the clock first. Finding the stripe takes three dependent loads, and on some processors
+    /// all loads after the store wait for them. The clock's latency then hides them, and does not add to them.
     ///
     /// Returns `None` if the caller must pin instead: the thread has no stripe, or the user's code has called the table
     /// from within a peek.

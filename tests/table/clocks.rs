@@ -7,9 +7,10 @@
 //! - 24: a table behaves in the same way for every start of the clock, and every age of a page; see also
 //!   `page_lives.rs`.
 
+use std::cell::Cell;
 use std::future::Future;
-use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering::Relaxed};
+use std::sync::{Arc, Barrier};
 use std::task::{Context, Waker};
 use std::time::Duration;
 
@@ -213,6 +214,49 @@ impl Clock for Counting {
     fn rate(&self) -> TickRate {
         self.0.rate()
     }
+}
+
+/// A manual clock that can stall a thread after its reading, between two waits at a barrier.
+#[derive(Clone)]
+struct Stalling(ManualClock, Arc<Barrier>);
+
+thread_local! {
+    static STALLS_ONCE: Cell<bool> = const { Cell::new(false) };
+}
+
+impl Clock for Stalling {
+    fn now(&self) -> u64 {
+        let now = self.0.now();
+        if STALLS_ONCE.take() {
+            self.1.wait();
+            self.1.wait();
+        }
+        now
+    }
+
+    fn rate(&self) -> TickRate {
+        self.0.rate()
+    }
+}
+
+#[test]
+fn a_renewal_during_a_check_leaves_no_more_than_a_term() {
+    let clock = Stalling(ManualClock::new(), Arc::new(Barrier::new(2)));
+    let table = on_clock(clock.clone()).build().unwrap();
+    let lease = table.try_acquire(&1, holder(1), TERM).unwrap();
+    std::thread::scope(|scope| {
+        let remaining = spawn_in(scope, || {
+            // A thread's first call takes the slow path.
+            drop(table.try_acquire(&2, holder(2), TERM));
+            STALLS_ONCE.set(true);
+            lease.remaining()
+        });
+        clock.1.wait();
+        clock.0.advance(TERM / 2);
+        let renewed = lease.renew(TERM);
+        clock.1.wait();
+        assert_eq!((renewed, remaining.join().unwrap()), (Ok(()), TERM));
+    });
 }
 
 /// Takes over `n` expired leases after a pause, and returns how often the clock was read for it.
