@@ -9,7 +9,7 @@
 //! - A thread that has just woken up, and already hands over to another sleeper, may be part of a convoy. It yields its CPU
 //!   once, so that the new holder runs before this thread can queue again.
 //! - With several CPUs, that yield can return at once. So a thread that is [surely](Turn::absence) part of a convoy
-//!   [sleeps](stay_away) at the end of its release. It has no request then, so none is overtaken.
+//!   [sleeps](stay_away) at the end of its release. It has no request for that lease then, so none is overtaken.
 //!
 //! These only affect scheduling. Wake-ups rely on `park` and `unpark` alone.
 
@@ -24,7 +24,7 @@ use crate::sync::block_on::{Unpark, poll_and_park};
 use crate::sync::std_arc::Arc;
 use crate::sync::std_atomic::{AtomicBool, Ordering};
 use crate::sync::std_once::OnceLock;
-use crate::sync::{locals, time};
+use crate::sync::{locals, time, wake};
 
 /// Models have no time to spin in.
 const SPIN: Duration =
@@ -107,6 +107,8 @@ pub(crate) fn relax(round: u32) {
 
 locals! {
     static LATEST: Cell<Latest> = Cell::new(Latest::Nothing);
+    /// The time until which the thread's release lasts, if it has handed over in a convoy. Each slow release reads it.
+    static AWAY_UNTIL: Cell<Option<Instant>> = Cell::new(None);
 }
 
 /// A thread's latest step in what may be a convoy.
@@ -115,8 +117,6 @@ enum Latest {
     Nothing,
     /// It has slept until it got a lease.
     Woke(Turn),
-    /// It has handed over in a convoy, and its release lasts until this time.
-    StaysAway(Instant),
     /// It has handed over to a sleeper right after it woke up, and has made way for others until this time.
     MadeWay(Instant),
 }
@@ -220,7 +220,8 @@ impl Wake for Waiter {
         let Some(turn) = turn.filter(|_| was_parked) else { return };
         if let Some(absence) = turn.absence() {
             // The release may have more threads to wake, so it sleeps only at its end.
-            Latest::StaysAway(time::now() + absence).set();
+            AWAY_UNTIL.with(|until| until.set(Some(time::now() + absence)));
+            Latest::Nothing.set();
         } else {
             std::thread::yield_now();
             Latest::MadeWay(time::now()).set();
@@ -229,17 +230,35 @@ impl Wake for Waiter {
 }
 
 /// Sleeps if the calling thread has just handed over in a convoy. A release calls this when it has woken all new holders.
-#[inline]
+#[inline(always)]
 pub(crate) fn stay_away() {
-    #[cold]
-    fn sleep_until(end: Instant) {
+    if AWAY_UNTIL.with(Cell::get).is_some() {
+        sleep_until_due();
+    }
+}
+
+#[cold]
+#[inline(never)]
+fn sleep_until_due() {
+    // A release within a waker is part of another one, which has more threads to wake.
+    if wake::is_waking() {
+        return;
+    }
+    if let Some(end) = AWAY_UNTIL.with(Cell::take) {
         // Not `park`, which would consume an `unpark` that is meant for the caller.
         std::thread::sleep(end.saturating_duration_since(time::now()));
         Latest::MadeWay(time::now()).set();
     }
-    if let Latest::StaysAway(end) = Latest::get() {
-        sleep_until(end);
-    }
+}
+
+/// Keeps the thread from sleeping when it releases what it has just waited for. With several leases, it would still hold some.
+#[inline(always)]
+pub(crate) fn waive_absence() {
+    LATEST.with(|latest| {
+        if let Latest::Woke(turn) = latest.get() {
+            latest.set(Latest::Woke(Turn { came_straight_back: false, ..turn }));
+        }
+    });
 }
 
 /// Blocks until a request for a lease is ready. Returns `None` at the deadline.

@@ -290,7 +290,7 @@ impl<K: Key> Acquire<K> {
     /// By default, a thread that finds its key held spins and yields before it queues. That takes at most 200 µs,
     /// or longer if the thread is descheduled, and later requests can overtake it meanwhile. The spinning prevents a lock
     /// convoy, in which each lease costs a context switch. If one forms anyway among threads that loop on a key, each of them
-    /// sleeps for up to 10 ms after a release, so that the queue drains.
+    /// sleeps for up to 10 ms after a release, so that the queue drains. It keeps its other leases meanwhile.
     ///
     /// Tasks, and requests with [`max_waiters`](Self::max_waiters), always queue at once.
     ///

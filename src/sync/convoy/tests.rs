@@ -3,6 +3,7 @@ use std::thread;
 
 use super::*;
 use crate::KeyedRwLock;
+use crate::sync::wake::{WakeOnDrop, waker_fn};
 
 const HOUR: Duration = Duration::from_secs(3600);
 
@@ -48,4 +49,35 @@ fn a_writer_in_a_convoy_passes_its_chain_on_and_sleeps_in_its_release() {
         })
     });
     assert!(has_slept);
+}
+
+#[test]
+fn a_release_within_a_waker_leaves_the_sleep_to_the_outer_one() {
+    let is_due = || AWAY_UNTIL.with(Cell::get).is_some();
+    AWAY_UNTIL.with(|until| until.set(Some(time::now())));
+    drop(WakeOnDrop::new(waker_fn(stay_away)));
+    assert!(is_due());
+    stay_away();
+    assert!(!is_due());
+}
+
+#[test]
+fn a_thread_that_has_waited_for_several_keys_does_not_stay_away() {
+    let lock = KeyedRwLock::<u64>::new();
+    // The waiter may be preempted before it parks.
+    let turn = (0..1000).find_map(|_| {
+        let writer = lock.write(1).wait();
+        thread::scope(|scope| {
+            let waiter = scope.spawn(|| {
+                Latest::MadeWay(time::now() + HOUR).set();
+                let _guards = lock.write_all([1, 2]).wait();
+                Latest::get()
+            });
+            thread::sleep(Duration::from_millis(1));
+            drop(writer);
+            let Latest::Woke(turn) = waiter.join().unwrap() else { return None };
+            Some(turn)
+        })
+    });
+    assert!(!turn.expect("the waiter never parked").came_straight_back);
 }
