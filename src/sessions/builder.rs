@@ -126,7 +126,7 @@ impl<K: Key, V: Send + 'static> SessionsBuilder<K, V> {
     ///
     /// Every call sees a jump of the clock at once. Receivers and inserts that are already waiting see it within 20 ms:
     /// the sweeper polls the clock while there are sessions, and for up to six minutes longer. It does not poll a
-    /// `StdClock`, a `QuantaClock`, or a `CoarseClock` whose period is at most that.
+    /// `StdClock`, a `QuantaClock`, or a `CoarseClock` whose period is at most 20 ms.
     ///
     /// A TTL is only as exact as its clock. The default one is calibrated, and was off by up to 61 ppm, or 5 s a day. A
     /// [`StdClock`](crate::clock::StdClock) follows `Instant` instead.

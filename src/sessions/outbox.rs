@@ -251,7 +251,7 @@ impl<K: Send + 'static, V: Send + 'static> Outbox<K, V> {
 }
 
 impl<K: Send + 'static, V: Send + 'static> Backlog for Outbox<K, V> {
-    fn drop_some(self: Arc<Self>, turn: Turn) {
+    fn drop_some(self: Arc<Self>, turn: &Turn) {
         let mut is_scheduled = false;
         let mut mail = self.mail.lock();
         while mail.needs_destructor() && !turn.is_over() {

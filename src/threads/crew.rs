@@ -10,7 +10,7 @@
 //! | on standby | the running threads to exhaust the patience | running, or idle if they have caught up |
 //!
 //! A blocked thread cannot call for help. So either the crew [keeps a standby](Policy::keeps_standby), or a sweeper or
-//! supervisor calls `staff` as often as that asks. If the system refuses a thread, the tasks stay queued.
+//! supervisor calls `staff` again after each delay that it returns. If the system refuses a thread, the tasks stay queued.
 //!
 //! All state is under one lock, which is held neither during a task nor during a spawn.
 

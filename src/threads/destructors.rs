@@ -15,16 +15,16 @@ use crate::sync::std_arc::Arc;
 
 /// How long a turn starts new destructors.
 const TURN: Duration = Duration::from_millis(5);
-/// If a turn runs out after this many destructors, they are taken to compute rather than sleep. Each has taken at most 0.6 ms.
+/// If a turn runs out after this many destructors, they are taken to compute rather than sleep. They have taken at most 0.7 ms on average.
 const CPU_BOUND: u64 = 15;
-/// For how long such a turn keeps further threads from joining. The next turn of its kind ends before that.
+/// For how long such a turn keeps further threads from joining. It exceeds a turn, so that a computing backlog keeps renewing it.
 const CPU_BOUND_DELAY: Duration = Duration::from_millis(25);
 
 /// An owner of values that are to be dropped.
 pub(crate) trait Backlog: Send + Sync {
     /// Drops values until the turn is over. If more are waiting, it [schedules](schedule) itself before it runs a
     /// destructor. Several turns may run at once.
-    fn drop_some(self: Arc<Self>, turn: Turn);
+    fn drop_some(self: Arc<Self>, turn: &Turn);
 }
 
 /// The time that a [`Backlog`] has.
@@ -33,6 +33,7 @@ pub(crate) struct Turn {
     checks: Cell<u64>,
     /// Set by the first check, so that a thread that was preempted still drops a value.
     end: OnceCell<Instant>,
+    has_run_out: Cell<bool>,
 }
 
 impl Turn {
@@ -43,7 +44,7 @@ impl Turn {
         if check.is_power_of_two() || check % 64 == 0 {
             let now = Instant::now();
             if now >= *self.end.get_or_init(|| now + TURN) {
-                self.run_out();
+                self.has_run_out.set(true);
                 return true;
             }
         }
@@ -51,11 +52,9 @@ impl Turn {
         false
     }
 
-    fn run_out(&self) {
-        let crew = &shared_crews::get().destructors;
-        if self.checks.get() >= CPU_BOUND && crew.running() >= processors() {
-            crew.join_after(CPU_BOUND_DELAY);
-        }
+    /// Returns whether another thread would only compete for the CPUs, if each has one already.
+    fn was_cpu_bound(&self) -> bool {
+        self.has_run_out.get() && self.checks.get() >= CPU_BOUND
     }
 }
 
@@ -63,6 +62,15 @@ impl Turn {
 pub(crate) fn schedule(backlog: Arc<dyn Backlog>) {
     let crew = &shared_crews::get().destructors;
     let owner = Arc::as_ptr(&backlog).addr();
-    crew.push_once(owner, Box::new(move || backlog.drop_some(Turn::default())));
+    crew.push_once(owner, Box::new(move || run_turn(backlog)));
     crew.staff();
+}
+
+fn run_turn(backlog: Arc<dyn Backlog>) {
+    let turn = Turn::default();
+    backlog.drop_some(&turn);
+    let crew = &shared_crews::get().destructors;
+    if turn.was_cpu_bound() && crew.running() >= processors() {
+        crew.join_after(CPU_BOUND_DELAY);
+    }
 }
