@@ -32,7 +32,8 @@ mix_release() {
     git archive "$release" .ci {,grantors/postgres/}{tests,examples} demos | tar -xm -C "$1" --exclude=Cargo.toml
     ((${#replaced_files[@]} == 0)) || tar -c "${replaced_files[@]}" | tar -x -C "$1"
     for crate in "" grantors/postgres/; do
-        find "$1/$crate"{src,docs,README.md} -name '*.md' -exec truncate -s 0 {} +
+        # Pages without examples stay, as tests check that they state a limit.
+        grep -rlZ --include='*.md' '```' "$1/$crate"{src,docs,README.md} | xargs -0 truncate -s 0
         find "$1/${crate}src" -name '*.rs' -exec sed -Ei 's|^( *//[/!]).*|\1|' {} +
         released_docs "$crate" >>"$1/${crate}src/lib.rs"
     done
