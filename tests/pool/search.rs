@@ -66,7 +66,9 @@ impl Saboteur {
         if is_supervisor && !(place == Place::Waker && state.has_refused) {
             state.on_supervisor.push(place);
         }
-        if !is_supervisor && thread.id() != self.test && state.draws(0) {
+        // On Windows this destructor holds the loader lock, so no thread of any test could start while it blocks.
+        let may_block = !(cfg!(windows) && place == Place::ThreadLocal);
+        if may_block && !is_supervisor && thread.id() != self.test && state.draws(0) {
             let is_worker = usize::from(thread.name() == Some("leasehold-job"));
             state.blocked_workers += is_worker;
             state = self.relented.wait_while(state, |state| state.odds[0] > 0).unwrap();
