@@ -240,7 +240,7 @@ impl Clock for Stalling {
 }
 
 #[test]
-fn a_renewal_during_a_check_leaves_no_more_than_a_term() {
+fn a_renewal_during_a_fast_check_leaves_no_more_than_a_term() {
     let clock = Stalling(ManualClock::new(), Arc::new(Barrier::new(2)));
     let table = on_clock(clock.clone()).build().unwrap();
     let lease = table.try_acquire(&1, holder(1), TERM).unwrap();

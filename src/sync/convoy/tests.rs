@@ -2,8 +2,8 @@ use std::sync::mpsc::channel;
 use std::thread;
 
 use super::*;
-use crate::KeyedRwLock;
 use crate::sync::wake::{WakeOnDrop, waker_fn};
+use crate::{KeyedRwLock, Leases};
 
 const HOUR: Duration = Duration::from_secs(3600);
 
@@ -61,23 +61,35 @@ fn a_release_within_a_waker_leaves_the_sleep_to_the_outer_one() {
     assert!(!is_due());
 }
 
-#[test]
-fn a_thread_that_has_waited_for_several_keys_does_not_stay_away() {
-    let lock = KeyedRwLock::<u64>::new();
+/// Returns the turn of a thread that comes straight back, and then sleeps in `wait` until what `hold` returns is dropped.
+fn turn_behind<H, W>(hold: impl Fn() -> H, wait: impl Fn() -> W + Sync) -> Turn {
     // The waiter may be preempted before it parks.
     let turn = (0..1000).find_map(|_| {
-        let writer = lock.write(1).wait();
+        let held = hold();
         thread::scope(|scope| {
             let waiter = scope.spawn(|| {
                 Latest::MadeWay(time::now() + HOUR).set();
-                let _guards = lock.write_all([1, 2]).wait();
+                let _granted = wait();
                 Latest::get()
             });
             thread::sleep(Duration::from_millis(1));
-            drop(writer);
+            drop(held);
             let Latest::Woke(turn) = waiter.join().unwrap() else { return None };
             Some(turn)
         })
     });
-    assert!(!turn.expect("the waiter never parked").came_straight_back);
+    turn.expect("the waiter never parked")
+}
+
+#[test]
+fn a_thread_that_has_waited_for_several_keys_does_not_stay_away() {
+    let lock = KeyedRwLock::<u64>::new();
+    let write = || lock.write(1).wait();
+    assert!(turn_behind(write, write).came_straight_back);
+    assert!(!turn_behind(write, || lock.write_all([1, 2]).wait()).came_straight_back);
+
+    let leases = Leases::<u64>::default();
+    let [ann, bob] = ["ann", "bob"].map(|name| leases.holder(name, HOUR));
+    let one = || ann.acquire(1).wait().unwrap();
+    assert!(!turn_behind(one, || bob.acquire_all([1, 2]).wait().unwrap()).came_straight_back);
 }
