@@ -25,7 +25,7 @@
 //! | [`upgrading`] | what users of earlier commits must change |
 //!
 //! For contributors, [`protocol`] explains and proves the table's algorithm, [`short_leases`] the fast path in front
-//! of it, and [`permit_internals`] the backend of permits. [`orderings`] justifies each atomic operation.
+//! of it, and [`permit_internals`] the backend of permits. [`orderings`] has the rules for atomic operations.
 
 /// Makes a module of a page.
 ///

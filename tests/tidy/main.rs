@@ -3,7 +3,8 @@
 //! - Imports run down the layers, also through `pub use`, and only the files in `CYCLES` import each other.
 //! - In `src/holder`, method calls run down the layers too, and the methods of `Tenure` are in one folder.
 //! - In `src`, synchronisation comes through `sync`, so that loom sees it.
-//! - In `src`, each atomic operation has a comment with its orderings and the reason, and is in `docs/internals/orderings.md`.
+//! - In `src`, each atomic operation has a comment with its orderings and the reason.
+//! - Each ordering has a loom model that fails without it, or a reason, in `tools/orderings/results.txt`.
 //! - No note says that something is still to be done.
 //! - Public docs use standard terms, not paraphrases.
 //! - No new public name clashes with one of another module.
@@ -24,8 +25,7 @@ mod wording;
 use std::path::Path;
 use std::sync::LazyLock;
 
-use orderings::page;
-use orderings::results::{self, Results};
+use orderings::results::{self, Results, Verdict};
 use orderings::sites;
 use sources::{Source, all, documents, pages, root};
 use wording::PublicDocs;
@@ -155,14 +155,14 @@ fn every_ordering_has_its_reason() {
     );
 }
 
-/// Returns what is missing or wrong in the table of all atomic operations.
-fn gaps_in_table(found: &sites::Found, results: &str, page: &str) -> Vec<String> {
+/// Returns the orderings that have neither a model nor a reason, and whether the results are out of date.
+fn gaps_in_results(found: &sites::Found, results: &str) -> Vec<String> {
     let mut known = Results::parse(results);
     known.update(&found.sites);
     let mut problems = found.problems.clone();
-    if known.to_text() != results || page::with_tables(page, &found.sites, &known) != page {
+    if known.to_text() != results {
         problems.push(
-            "the tables are not those of the source: `cargo run -p tools --bin orderings -- --page`".into(),
+            "the results are not those of the source: `cargo run -p tools --bin orderings -- --sync`".into(),
         );
     }
     let reason = "no model is known to fail without it: run `orderings`, write a model, or put the reason into";
@@ -171,15 +171,16 @@ fn gaps_in_table(found: &sites::Found, results: &str, page: &str) -> Vec<String>
 }
 
 #[test]
-fn every_atomic_operation_is_in_the_table() {
-    let [results, page] = [results::PATH, page::PATH].map(|path| Source::read(path).text);
+fn every_ordering_has_a_model_or_a_reason() {
+    let results = Source::read(results::PATH).text;
     let mut found = sites::find(&LIBRARY);
-    assert_none(gaps_in_table(&found, &results, &page));
+    assert_none(gaps_in_results(&found, &results));
     let unknown = format!("{results}src/z.rs\n  f a.load, acquire: no model fails in 5 s\n");
-    assert_eq!(gaps_in_table(&found, &unknown, &page).len(), 1);
-    let new = Source::of("src/z.rs", "fn f() {\n    a.load(Ordering::Relaxed);\n}\n");
+    assert_eq!(gaps_in_results(&found, &unknown).len(), 1);
+    // A new operation is both missing from the results and unexplained.
+    let new = Source::of("src/z.rs", "fn f() {\n    a.load(Ordering::Acquire);\n}\n");
     found.sites.extend(sites::find(&[new]).sites);
-    assert_eq!(gaps_in_table(&found, &results, &page).len(), 1);
+    assert_eq!(gaps_in_results(&found, &results).len(), 2);
     for verdict in ["no model makes it", "not tried"] {
         let results = Results::parse(&format!("src/a.rs\n  f a.load, acquire: {verdict}\n"));
         assert_eq!(results.unexplained().count(), 1);
@@ -432,8 +433,14 @@ fn models_that_the_orderings_name_exist() {
         let function = format!("fn {model}(");
         tests.iter().any(|test| test.path.contains("loom") && test.text.contains(&function))
     };
-    let models = models_in(&orderings);
+    let mut models = models_in(&orderings);
     assert!(models.len() > 3, "the table is not found");
+    let results = Results::parse(&Source::read(results::PATH).text);
+    for outcome in results.0.values() {
+        if let Verdict::Fails(model) = &outcome.verdict {
+            models.push(model);
+        }
+    }
     let missing = models.into_iter().filter(|model| !is_there(model));
     assert_none(missing.map(|model| format!("there is no model {model}")).collect());
     assert_eq!(models_in("| `a` | b | `nothing_like_it` |"), ["nothing_like_it"]);

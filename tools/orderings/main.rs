@@ -1,5 +1,4 @@
-//! Finds out which loom model fails without which ordering, and writes that into `tools/orderings/results.txt` and the tables of
-//! `docs/internals/orderings.md`.
+//! Finds out which loom model fails without which ordering, and writes that into `tools/orderings/results.txt`.
 //!
 //! Each ordering of `src` is weakened alone, and the models that make the operation run until one fails: the fastest
 //! first, on two threads. Every result is written at once. So the program can be stopped, and goes on the next time.
@@ -20,7 +19,6 @@ use std::time::Instant;
 use std::{fs, io, thread};
 
 use models::Model;
-use orderings::page;
 use orderings::results::{self, Outcome, Results, Verdict, Weakening};
 use orderings::sites::{self, Site};
 use sources::{all, root};
@@ -37,7 +35,7 @@ cargo run -p tools --bin orderings -- [OPTIONS]
   --again        try again what is known already
   --sample       only verify the first recorded failure of each source file
   --verify       only verify every recorded failure
-  --page         only write the tables of docs/internals/orderings.md
+  --sync         only add new operations to the results as untried, and remove those that are gone
 ";
 /// How many models run at a time.
 const THREADS: usize = 2;
@@ -54,7 +52,7 @@ struct Args {
     again: bool,
     sample: bool,
     verify: bool,
-    page: bool,
+    sync: bool,
 }
 
 impl Args {
@@ -72,7 +70,7 @@ impl Args {
                 Long("again") => args.again = true,
                 Long("sample") => args.sample = true,
                 Long("verify") => args.verify = true,
-                Long("page") => args.page = true,
+                Long("sync") => args.sync = true,
                 Long("help") | Short('h') => {
                     print!("{HELP}");
                     std::process::exit(0);
@@ -107,8 +105,8 @@ fn run(args: &Args) -> io::Result<bool> {
     let text = fs::read_to_string(root().join(results::PATH))?;
     let mut results = Results::parse(&text);
     results.update(&sites);
-    if args.page {
-        write(&sites, &results)?;
+    if args.sync {
+        write(&results)?;
         return Ok(true);
     }
     let (programs, number) = models::build(args.secs)?;
@@ -133,12 +131,8 @@ fn run(args: &Args) -> io::Result<bool> {
     Ok(true)
 }
 
-/// Writes the results, and the tables that follow from them.
-fn write(sites: &[Site], results: &Results) -> io::Result<()> {
-    fs::write(root().join(results::PATH), results.to_text())?;
-    let path = root().join(page::PATH);
-    let page = fs::read_to_string(&path)?;
-    fs::write(path, page::with_tables(&page, sites, results))
+fn write(results: &Results) -> io::Result<()> {
+    fs::write(root().join(results::PATH), results.to_text())
 }
 
 /// Calls a function for each item, on several threads. Ends early if one call fails.
@@ -245,7 +239,7 @@ impl<'a> Plan<'a> {
                 }
                 outcome.verdict = verdict;
                 results.update(sites);
-                write(sites, &results)?;
+                write(&results)?;
             }
             Ok(())
         })

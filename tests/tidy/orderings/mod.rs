@@ -1,5 +1,4 @@
-//! The table of all atomic operations, made from the source and from the results of `tools/orderings`.
+//! The atomic operations of the source, and the results of `tools/orderings` for them.
 
-pub(crate) mod page;
 pub(crate) mod results;
 pub(crate) mod sites;

@@ -100,7 +100,7 @@ impl Results {
     }
 
     /// Returns whether a part needs no reason: it is a half of a SeqCst ordering that is needed as a whole.
-    pub(crate) fn is_settled(&self, (file, name, part): &Weakening) -> bool {
+    fn is_settled(&self, (file, name, part): &Weakening) -> bool {
         let whole = self.0.get(&(file.clone(), name.clone(), "seqcst".into()));
         part != "seqcst" && whole.is_some_and(|whole| matches!(whole.verdict, Verdict::Fails(_)))
     }
