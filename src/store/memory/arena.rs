@@ -3,8 +3,11 @@
 //! 1. [`take`](Arena::take) hands out a private page. It comes from the stack of ready pages if there is one, else from
 //!    a chunk.
 //! 2. When the page was replaced and no entry leads to it any more, [`retire`](Arena::retire) takes it back.
-//! 3. A thread that finds the stack empty scans the hazard pointers, and puts the [retired](super::retired) pages that
-//!    none protects on the stack.
+//! 3. Once a batch has been retired, the next thread that takes a page scans the hazard pointers. It puts the
+//!    [retired](super::retired) pages that none protects on the stack.
+//!
+//! Step 3 does not wait for the stack to run empty. All spare pages would then pass through the hands of one thread, and
+//! whenever that was preempted, the others would allocate more.
 //!
 //! Handles may still point to the page, and do not hold it up: they find in the words of the next life that their lease
 //! is over. For that, no word's value may come back (invariant P2). So a page's next life begins above every tick of its
@@ -126,12 +129,10 @@ impl<K> Arena<K> {
         K: 'static,
     {
         loop {
-            // 1. Take a page from the stack, a retired one, a page that has rested, or a new one.
-            let page = self
-                .pop(pinned)
-                .or_else(|| self.reclaim(stripes, pinned))
-                .or_else(|| self.restart_rested(stripes, pinned))
-                .unwrap_or_else(|| self.allocate());
+            // 1. Refill the stack if a scan is due, and take a page from it, or else a new one.
+            self.reclaim(stripes);
+            self.restart_rested(stripes);
+            let page = self.pop(pinned).unwrap_or_else(|| self.allocate());
             let blank = Blank { arena: self, page };
             // 2. Drop the keys of its last life.
             //
@@ -164,26 +165,22 @@ impl<K> Arena<K> {
         self.retired.retire(page.cast());
     }
 
-    /// Moves unprotected retired pages to the stack, if enough have gathered, and takes one.
-    fn reclaim(&self, stripes: &Stripes, pinned: &Pinned) -> Option<NonNull<Page<K>>> {
+    /// Moves unprotected retired pages to the stack, if enough have gathered.
+    fn reclaim(&self, stripes: &Stripes) {
         // A model's batch is always one page.
         let bytes = if cfg!(leasehold_loom) { 0 } else { self.bytes() };
         let pages = (bytes / size_of::<Page<K>>() as u64) as usize;
         self.retired.reclaim(stripes, pages, &mut |page| self.push(page.cast()));
-        self.pop(pinned)
     }
 
-    /// Restarts the worn pages that have rested, moves them to the stack, and takes one.
-    fn restart_rested(&self, stripes: &Stripes, pinned: &Pinned) -> Option<NonNull<Page<K>>> {
-        let mut has_restarted = false;
+    /// Restarts the worn pages that have rested, and moves them to the stack.
+    fn restart_rested(&self, stripes: &Stripes) {
         self.worn.reclaim(stripes, &mut |page| {
             let page = page.cast::<Page<K>>();
             // SAFETY: pages live as long as the arena.
             unsafe { page.as_ref() }.restart();
             self.push(page);
-            has_restarted = true;
         });
-        if has_restarted { self.pop(pinned) } else { None }
     }
 
     /// Puts a page on the stack. A scan has found it unprotected.
@@ -370,20 +367,64 @@ mod tests {
     use super::*;
     use crate::store::memory::grant_times::PageLayout;
 
+    const WINDOW: TickWindow = TickWindow { now: 0, reach: 0, max_term: 1, restarts: false };
+
+    fn arena() -> Arena<u64> {
+        Arena::new(ChunkPolicy { layout: PageLayout::Plain, pages: 1, huge: false })
+    }
+
+    fn take<'a>(arena: &'a Arena<u64>, stripes: &Stripes) -> Blank<'a, u64> {
+        arena.take(WINDOW, HashRange::new(0, 0, 0), stripes, &stripes.pin_once())
+    }
+
+    fn ready_pages(arena: &Arena<u64>) -> usize {
+        // Relaxed: the test has only one thread.
+        let top = NonNull::new(arena.ready.load(Ordering::Relaxed));
+        // SAFETY: pages live as long as the arena.
+        let next = |page: &NonNull<Page<u64>>| NonNull::new(unsafe { page.as_ref() }.next_ready());
+        core::iter::successors(top, next).count()
+    }
+
+    /// A thread that is preempted in a scan withholds the pages that it scans for. If those were all spare pages, each
+    /// such preemption would make the arena grow.
+    #[test]
+    fn spare_pages_stay_ready_while_others_are_retired() {
+        const SPARE: usize = 200;
+        let arena = arena();
+        let stripes = Stripes::new();
+        drop(Vec::from_iter((0..SPARE).map(|_| take(&arena, &stripes))));
+        for _ in 0..2 * SPARE {
+            drop(take(&arena, &stripes));
+            let ready = ready_pages(&arena);
+            assert!(ready >= SPARE - 8, "{ready} of {SPARE} pages are ready");
+        }
+    }
+
+    #[test]
+    fn pages_that_wear_out_in_each_life_take_constant_memory() {
+        let mut arena = arena();
+        arena.worn = WornPages::in_simulated_time();
+        let stripes = Stripes::new();
+        let bytes_after = |lives: usize| {
+            for _ in 0..lives {
+                take(&arena, &stripes).page().raise_top(TICK_MAX - TICK_SLACK);
+            }
+            arena.bytes()
+        };
+        assert_eq!(bytes_after(100), bytes_after(10_000));
+    }
+
     /// A draft that lost was never frozen. A peek that loaded one of its words during the rest could escape the scan.
     #[test]
     fn a_resting_page_has_only_frozen_words() {
-        let policy = ChunkPolicy { layout: PageLayout::Plain, pages: 1, huge: false };
-        let arena = Arena::<u64>::new(policy);
+        let arena = arena();
         let stripes = Stripes::new();
-        let window = TickWindow { now: 0, reach: 0, max_term: 1, restarts: false };
-        let take = || arena.take(window, HashRange::new(0, 0, 0), &stripes, &stripes.pin_once());
-        let draft = take().into_page();
+        let draft = take(&arena, &stripes).into_page();
         // SAFETY: pages live as long as the arena.
         let page = unsafe { draft.as_ref() };
         page.raise_top(TICK_MAX - TICK_SLACK);
         arena.push(draft);
-        assert_ne!(take().into_page(), draft, "it is worn");
+        assert_ne!(take(&arena, &stripes).into_page(), draft, "it is worn");
         assert!(page.slots().iter().all(|slot| slot.word().is_frozen()));
     }
 

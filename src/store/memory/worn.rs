@@ -68,6 +68,11 @@ impl WornPages {
         Self { list: PageList::new(), clock: RestClock::new(), scanned_at: AtomicU64::new(0) }
     }
 
+    #[cfg(all(test, not(any(leasehold_loom, leasehold_shuttle))))]
+    pub(crate) fn in_simulated_time() -> Self {
+        Self { clock: RestClock::Simulated { micros: AtomicU64::new(0) }, ..Self::new() }
+    }
+
     /// Begins the rest of a private page, which the caller has wiped.
     pub(crate) fn rest(&self, page: NonNull<()>) {
         // SeqCst: the rest begins only when no thread can load a word from before the wipe.
