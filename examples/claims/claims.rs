@@ -8,7 +8,10 @@
 //! cargo run --release --example claims -- --crash 5 --hang 5 --forget 5 DIR
 //! ```
 //!
-//! `DIR` defaults to the crate sources that cargo has downloaded; `--help` lists the options. In the report:
+//! The workers claim files with plain `Leases`. For the job queue `Claims`, see `examples/runner.rs`.
+//!
+//! `DIR` defaults to the crate sources that cargo has downloaded; `--help` lists the options. The program
+//! prints the outcome in words, and then its counters as `name: value` lines:
 //!
 //! | Field | Meaning |
 //! |---|---|
@@ -53,13 +56,25 @@ fn main() -> ExitCode {
         Ok(Command::Help) => return print(HELP, ExitCode::SUCCESS),
         Err(sentence) => return complain(&sentence, 2),
     };
+    if print(&introduction(&args), ExitCode::SUCCESS) != ExitCode::SUCCESS {
+        return ExitCode::FAILURE;
+    }
     match claims(&args) {
         Ok(summary) => match summary.complaint() {
-            None => print(&format!("{summary}{}\n", summary.story()), ExitCode::SUCCESS),
+            None => print(&format!("{}\n{summary}", summary.story()), ExitCode::SUCCESS),
             Some(complaint) => print(&summary.to_string(), complain(&complaint, 1)),
         },
         Err(failure) => complain(&failure.to_string(), 1),
     }
+}
+
+/// Says what the run is about to do.
+fn introduction(args: &Args) -> String {
+    let (workers, term) = (args.workers, args.term);
+    format!(
+        "Hashing every file in the directory on {workers} threads, some of which crash or hang on purpose.\n\
+         A worker holds a lease on its file. If it sends no heartbeat for {term:?}, another takes over.\n\n"
+    )
 }
 
 /// Does the job twice, with leases and then without, and compares.

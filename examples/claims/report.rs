@@ -74,16 +74,15 @@ impl Summary {
         }
     }
 
-    /// Returns a sentence about a run that had no [complaint](Self::complaint).
+    /// Returns the outcome in plain words, for a run that had no [complaint](Self::complaint).
     pub(crate) fn story(&self) -> String {
         let Tally { crashes, hangs, forgets, .. } = self.tally;
+        let (files, expired, rejected) = (self.files, self.late.len(), self.stale_rejected);
         format!(
-            "Each of {} files was hashed and committed exactly once, although workers crashed, hung or leaked their lease \
-             {} times; {} leases expired and were taken over, and fencing rejected {} late writes.",
-            self.files,
-            crashes + hangs + forgets,
-            self.late.len(),
-            self.stale_rejected,
+            "Workers crashed {crashes} times, hung {hangs} times, and forgot to release a lease {forgets} times.\n\
+             {expired} leases expired, so no file stayed locked by a worker that was gone.\n\
+             Fencing tokens rejected {rejected} late writes by workers that had already been replaced.\n\
+             All {files} files were committed exactly once, with the same hashes as in a plain loop.\n"
         )
     }
 
