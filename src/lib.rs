@@ -25,12 +25,70 @@
 //!
 //! # Choosing a type
 //!
-//! [`Leases`] lock keys with a TTL and a queue, [`table::LeaseTable`] without the queue, and [`KeyedLock`] without the TTL.
-//! [`Sessions`] expire unless their client comes back, and a [`Pool`] gives up on blocking calls that hang.
+//! | You need | Use |
+//! |---|---|
+//! | a lock per key with a TTL and a FIFO queue | [`Leases`] |
+//! | a mutex per key that never expires | [`KeyedLock`], [`KeyedRwLock`], [`LockedMap`] |
+//! | entries that expire unless a client comes back | [`Sessions`] |
+//! | background jobs with retries | [`claims::Claims`] |
+//! | blocking calls that may hang | [`Pool`] |
+//! | a lock with a TTL for keys that recur, without waiting | [`table::LeaseTable`] |
 //!
-//! Start with the [guide](docs::guide). The [manual](docs) also covers the patterns: [`permits`],
-//! [job queues](claims), [single flight](Flights), [leader election](leadership), [service discovery](registry),
-//! [`shards`] and [read leases](reads).
+//! Start with the [guide](docs::guide). The [manual](docs) also covers [`permits`], [single flight](Flights),
+//! [leader election](leadership), [service discovery](registry), [`shards`] and [read leases](reads).
+//!
+//! # Design
+//!
+//! The obvious lease table is a map of deadlines behind a lock. But leases exist to bound the delay that a stalled thread
+//! can cause, and a thread that is preempted under that lock stalls every key until it runs again. Sharding the lock
+//! only makes this rarer. So here a CAS decides who holds a key, in one of two tiers:
+//!
+//! ```text
+//!   Leases, keyed locks                LeaseTable, Sessions
+//!            │                                  │
+//!            ▼                                  ▼
+//!   ┌─────────────────┐   long-lived   ┌─────────────────┐  deadlines  ┌─────────────┐
+//!   │ index           │ ─────────────▶ │ sharded table   │ ──────────▶ │ timer wheel │
+//!   │ keys held now   │  or colliding  │ recent keys     │  by page    │             │
+//!   └─────────────────┘                └─────────────────┘             └─────────────┘
+//!            ▲                                                                ▲
+//!            └────────────── scans ─────── sweeper thread ─────── advances ───┘
+//! ```
+//!
+//! - **The index** has one word for each key that is held right now. A release clears it, so a key that never returns
+//!   leaves nothing behind, and the index stays in the CPU's cache. It grows by itself when many keys are held.
+//! - **The table** keeps a lease's deadline and state in one 64-bit word, so one CAS grants or renews a known key. It
+//!   grows one small page at a time, and reclaims memory with hazard pointers.
+//! - **The timer wheel** schedules the table's pages rather than single leases, so a renewal moves no timer. One
+//!   sweeper thread per process wakes waiters and reports expiries. Exclusion does not depend on it: each call compares the
+//!   deadline with the clock.
+//! - **The clock** is the CPU's cycle counter, read through `quanta`, in ticks of about a microsecond. You can
+//!   [replace it](clock).
+//!
+//! # What is lock-free
+//!
+//! | Operation | Synchronisation |
+//! |---|---|
+//! | granting, renewing, checking and releasing a lease that has had no waiters | lock-free, unless it must start or wake the sweeper |
+//! | locking and unlocking a key without waiters; renewing a live session | the same |
+//! | waiting, hand-overs, revocations, watchers and background renewals | short locks |
+//! | maps of values, permits, the pool and the job queue | locks |
+//!
+//! The [guarantees](docs::guide#guarantees) have the details, and the [protocol](docs::protocol) the proofs.
+//!
+//! # Performance
+//!
+//! An uncontended grant and release take well under a microsecond, and a check is little more than a clock read. Which
+//! type is fastest depends on the keys:
+//!
+//! | Keys | Fastest | Why |
+//! |---|---|---|
+//! | come and go, such as request or job ids, even with 100,000 held | [`Leases`] | the index neither inserts nor evicts keys |
+//! | the same, without a TTL | [`KeyedLock`] | it also reads no clock |
+//! | recur, such as a fixed set of accounts or partitions | [`table::LeaseTable`] | a known key takes one CAS, but a new one an insertion |
+//!
+//! If you only store values with deadlines, a sharded map with locks is usually faster on average. It has no fencing
+//! tokens or queues, and its tail latency suffers on busy CPUs. See the [measurements](docs::performance).
 //!
 //! # Feature flags
 //!

@@ -1,10 +1,10 @@
-//! The low-level lease table, for hot paths and custom clocks or hashers.
+//! The low-level lease table, for recurring keys and custom clocks or hashers.
 //!
 //! Most programs use [`Leases`](crate::Leases), which waits, renews in the background, and reports how a lease ended.
 //! Use the table to:
 //!
-//! - acquire with the least overhead, through [`try_acquire`](LeaseTable::try_acquire) or a cached [`Resource`] (see
-//!   [performance](crate::docs::performance));
+//! - acquire keys that recur with the least overhead, through [`try_acquire`](LeaseTable::try_acquire) or a cached
+//!   [`Resource`]. For keys that come and go, `Leases` is [faster](crate::docs::performance);
 //! - [inspect](LeaseTable::inspect), [iterate over](LeaseTable::iter) or [revoke](LeaseTable::revoke) leases;
 //! - configure the capacity, clock, hasher, sweeper or listener with a [`Builder`], and then call
 //!   `Leases::from(table)`;

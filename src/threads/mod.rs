@@ -7,6 +7,9 @@
 //! | starts on demand | [`crew`] | a supervisor's errands; as [`shared_crews`], the [`log`], [`destructors`] and lock reports |
 //!
 //! [`fork`] gives a child process its own threads, and `span` carries a caller's `tracing` context to another thread.
+//!
+//! Three threads start outside this module, and belong to one value each: that of a `CoarseClock`, that of a
+//! `PauseMonitor`, and the sweeper of a table with its own `Sweeper` or a listener.
 
 pub(crate) mod alarm;
 pub(crate) mod crew;
