@@ -2,7 +2,7 @@
 //!
 //! | Page | Contents |
 //! |---|---|
-//! | [`guide`] | glossary, fencing, testing, guarantees |
+//! | [`guide`] | choosing a type, glossary, fencing, testing, guarantees |
 //! | [`lock`] | keyed locks that never expire, and their reports |
 //! | [`sessions`] | lease servers: leases by key and token, with a value |
 //! | [`values`] | leased maps, single flight and actors |
@@ -19,7 +19,7 @@
 //! | [`reads`] | read leases |
 //! | [`distributed`] | distributed leases |
 //! | [`grantors`] | implementing a backend |
-//! | [`operations`] | memory, threads, overload, settings |
+//! | [`operations`] | memory, threads, overload, tuning |
 //! | [`limits`] | bounds, blocking code, clocks, forks |
 //! | [`performance`] | benchmarks and results |
 //! | [`upgrading`] | what users of earlier commits must change |
