@@ -23,7 +23,7 @@ use locks::Lock;
 use workload::{BenchKey, Mix};
 
 fn blocking(criterion: &mut Criterion) {
-    for mix in Mix::ALL {
+    for mix in [Mix::Hot, Mix::Once, Mix::Zipf] {
         for threads in [1, 2] {
             compare::<u64>(criterion, mix, threads);
             compare::<String>(criterion, mix, threads);

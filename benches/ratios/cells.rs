@@ -2,7 +2,6 @@
 
 use std::hint::black_box;
 use std::thread;
-use std::time::Duration;
 
 use leasehold::clock::{Clock, QuantaClock};
 use leasehold::table::LeaseTable;
@@ -29,14 +28,6 @@ pub(crate) fn handles(report: &mut Report, pace: Pace) {
         lease.renew(TERM).expect("it is held");
     };
     pair(report, pace, "renew/clock", renew, read_clock());
-
-    // The term changes each time by more than a tick. So each renewal stores a new deadline.
-    let mut term = TERM;
-    let renew_moving = || {
-        term += Duration::from_micros(2);
-        lease.renew(term).expect("it is held");
-    };
-    pair(report, pace, "renew_moving/clock", renew_moving, read_clock());
 
     let resource = table.resource(&1).expect("a new table");
     let cycle = || {

@@ -3,7 +3,6 @@
 use std::hint::black_box;
 use std::time::{Duration, Instant};
 
-use leasehold::Leases;
 use leasehold::claims::{Claims, Worker};
 
 use crate::leases::TERM;
@@ -25,10 +24,7 @@ struct Queue {
 
 impl Queue {
     fn with(backlog: u64, keys: u64) -> Self {
-        Self::of(Claims::default(), backlog, keys)
-    }
-
-    fn of(jobs: Claims<u64, u64>, backlog: u64, keys: u64) -> Self {
+        let jobs = Claims::default();
         let mut queue = Self { worker: jobs.worker("worker", TERM), jobs, pushed: 0, keys };
         queue.refill(backlog);
         queue
@@ -63,18 +59,9 @@ impl Queue {
 }
 
 pub(crate) fn claims(report: &mut Report, pace: Pace) {
-    // Keys that come again, and keys that never do.
-    for (name, keys) in
-        [("claim_finish/channel", 1_000), ("claim_finish_new_keys/channel", u64::MAX)]
-    {
-        if report.wants(name) {
-            against_channel(report, pace, name, Queue::with(BATCH, keys));
-        }
-    }
-    let name = "claim_finish_of_leases/channel";
+    let name = "claim_finish/channel";
     if report.wants(name) {
-        let jobs = Claims::from(Leases::default());
-        against_channel(report, pace, name, Queue::of(jobs, BATCH, 1_000));
+        against_channel(report, pace, name, Queue::with(BATCH, 1_000));
     }
     let name = "claim_finish_backlog1m/backlog10";
     if report.wants(name) {

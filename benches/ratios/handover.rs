@@ -13,7 +13,6 @@ use parking_lot::MutexGuard;
 
 use crate::leases::TERM;
 use crate::measure::{Figure, Pace, quantile};
-use crate::memory::HEAP;
 use crate::report::Report;
 
 /// How long a thread holds the resource: long enough that the other thread has parked.
@@ -121,27 +120,7 @@ fn crowds(report: &mut Report, pace: Pace) {
     report.times(name, Figure::of(&many, &few));
 }
 
-fn memory(report: &mut Report) {
-    let name = "bytes_per_waiter";
-    if !report.wants(name) {
-        return;
-    }
-    let [ann, bob] = holders();
-    let mut cx = Context::from_waker(Waker::noop());
-    let _first = ann.acquire(1).wait().expect("it is free");
-    let (futures, taken) = HEAP.taken_by(|| {
-        // As many as the lists have room for after they have grown.
-        let mut futures: Vec<_> = (0..1 << 16).map(|_| bob.acquire(1).into_future()).collect();
-        for future in &mut futures {
-            assert!(Pin::new(future).poll(&mut cx).is_pending());
-        }
-        futures
-    });
-    report.amount(name, "bytes", taken.bytes as f64 / futures.len() as f64);
-}
-
 pub(crate) fn handover(report: &mut Report, pace: Pace) {
     threads(report, pace);
     crowds(report, pace);
-    memory(report);
 }

@@ -23,6 +23,8 @@ pub(crate) struct Pace {
     /// The number of requests in one run of a guarded workload, and of a contended one.
     pub(crate) guarded: usize,
     pub(crate) contended: usize,
+    /// The number of requests by each thread in one round with many held keys.
+    pub(crate) held: u64,
 }
 
 impl Pace {
@@ -34,9 +36,20 @@ impl Pace {
         replayed: 600_000,
         guarded: 200_000,
         contended: 60_000,
+        held: 60_000,
     };
     /// Fits the headline cases into two minutes.
     pub(crate) const HEADLINE: Self = Self { replayed: 150_000, contended: 40_000, ..Self::FULL };
+    /// Fits the README's tables into two minutes.
+    pub(crate) const README: Self = Self {
+        side: Duration::from_millis(300),
+        repetitions: 15,
+        one_off_keys: 10_000_000,
+        replayed: 150_000,
+        contended: 20_000,
+        held: 30_000,
+        ..Self::FULL
+    };
     pub(crate) const QUICK: Self = Self {
         side: Duration::from_millis(110),
         part: Duration::from_millis(2),
@@ -45,6 +58,7 @@ impl Pace {
         replayed: 60_000,
         guarded: 20_000,
         contended: 6_000,
+        held: 15_000,
     };
 
     /// With fewer rounds a median would say little.
@@ -118,6 +132,11 @@ pub(crate) fn compare(mut sides: Vec<Side<'_>>, pace: Pace) -> Vec<(&'static str
 /// Returns the nanoseconds per operation of each side in each round.
 pub(crate) fn rounds(sides: &mut [Side<'_>], pace: Pace) -> Vec<Vec<f64>> {
     let operations = calibrate(&mut sides[0], pace.part);
+    rounds_of(sides, operations, pace)
+}
+
+/// Does the same as [`rounds`], with a given number of operations in a round.
+pub(crate) fn rounds_of(sides: &mut [Side<'_>], operations: u64, pace: Pace) -> Vec<Vec<f64>> {
     let mut nanos = vec![Vec::new(); sides.len()];
     let (start, budget) = (Instant::now(), pace.side * sides.len() as u32);
     let mut number = 0;

@@ -3,11 +3,9 @@
 use std::collections::HashMap;
 use std::hash::BuildHasher;
 use std::hint::black_box;
-use std::time::Duration;
 
 use crossbeam_utils::CachePadded;
 use foldhash::fast::RandomState;
-use leasehold::Key;
 use leasehold::clock::{Clock, QuantaClock};
 use leasehold::table::{HolderId, LeaseTable};
 use parking_lot::Mutex;
@@ -18,53 +16,28 @@ use crate::measure::{Pace, Side, compare};
 use crate::report::Report;
 use crate::threads::together;
 
-struct Shard<K> {
+struct Shard {
     /// The holder, the token and the deadline of each lease.
-    leases: HashMap<K, (HolderId, u64, u64), RandomState>,
+    leases: HashMap<u64, (HolderId, u64, u64), RandomState>,
     tokens: u64,
 }
 
 pub(crate) fn one_off_keys(report: &mut Report, pace: Pace) {
-    cells(report, pace, "u64", |rng| rng.u64(..));
-    cells(report, pace, "uuid", |rng| rng.u128(..));
-    worn_pages(report, pace);
-}
-
-/// With a term of a week, a page wears out in about six lives.
-fn worn_pages(report: &mut Report, pace: Pace) {
-    let name = "one_off_worn/fresh";
-    let with_term = |term| {
-        let table = LeaseTable::<u64>::new();
-        let request = move |key| drop(black_box(table.try_acquire(&key, holder(0), term).unwrap()));
-        side("table", 1, |rng| rng.u64(..), request)
-    };
-    if report.wants(name) {
-        let sides = [7 * 24 * 3600, 1].map(Duration::from_secs).map(with_term);
-        report.times(name, compare(sides.into(), pace)[0].1);
-    }
-}
-
-fn cells<K: Key + Copy>(
-    report: &mut Report,
-    pace: Pace,
-    label: &str,
-    key: fn(&mut fastrand::Rng) -> K,
-) {
     for threads in [1, 2] {
-        let name = format!("one_off_{label}_t{threads}/maps");
+        let name = format!("one_off_u64_t{threads}/maps");
         if !report.wants(&name) {
             continue;
         }
-        let table = LeaseTable::<K>::new();
+        let table = LeaseTable::<u64>::new();
         let me = holder(0);
         let ours = |key| drop(black_box(table.try_acquire(&key, me, TERM).unwrap()));
-        let sides = vec![side("ours", threads, key, ours), side("maps", threads, key, maps(me))];
+        let sides = vec![side("ours", threads, ours), side("maps", threads, maps(me))];
         report.times(&name, compare(sides, pace)[0].1);
     }
 }
 
 /// Returns the peer's request.
-fn maps<K: Key + Copy>(holder: HolderId) -> impl Fn(K) + Sync {
+fn maps(holder: HolderId) -> impl Fn(u64) + Sync {
     let shard = |_| CachePadded::new(Mutex::new(Shard { leases: HashMap::default(), tokens: 0 }));
     let shards = Vec::from_iter((0..SHARDS).map(shard));
     let hasher = RandomState::default();
@@ -82,17 +55,12 @@ fn maps<K: Key + Copy>(holder: HolderId) -> impl Fn(K) + Sync {
     }
 }
 
-fn side<'a, K: 'a>(
-    name: &'static str,
-    threads: usize,
-    key: fn(&mut fastrand::Rng) -> K,
-    request: impl Fn(K) + Sync + 'a,
-) -> Side<'a> {
+fn side<'a>(name: &'static str, threads: usize, request: impl Fn(u64) + Sync + 'a) -> Side<'a> {
     Side::new(name, move |round| {
         let request = &request;
         together(threads, round.operations, |_| {
             let mut rng = fastrand::Rng::new();
-            move || request(key(&mut rng))
+            move || request(rng.u64(..))
         })
     })
 }

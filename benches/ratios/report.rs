@@ -1,23 +1,47 @@
 //! The output: a line for each cell, and at the end one for each level.
 
+use std::collections::HashMap;
+
 use crate::measure::Figure;
 
 /// Prints the selected cells, and remembers whether they reach their levels.
-#[derive(Default)]
 pub(crate) struct Report {
-    only: Option<String>,
+    selection: Selection,
+    figures: HashMap<String, Figure>,
     verdicts: Vec<String>,
+}
+
+enum Selection {
+    Containing(String),
+    Named(Vec<String>),
 }
 
 impl Report {
     /// Selects all cells, or only those with `only` in their names.
     pub(crate) fn new(only: Option<String>) -> Self {
-        Self { only, verdicts: Vec::new() }
+        Self::of(Selection::Containing(only.unwrap_or_default()))
+    }
+
+    /// Selects exactly these cells.
+    pub(crate) fn of_cells(names: Vec<String>) -> Self {
+        Self::of(Selection::Named(names))
+    }
+
+    fn of(selection: Selection) -> Self {
+        Self { selection, figures: HashMap::new(), verdicts: Vec::new() }
     }
 
     /// Returns whether the cell was selected.
     pub(crate) fn wants(&self, name: &str) -> bool {
-        self.only.as_ref().is_none_or(|only| name.contains(only))
+        match &self.selection {
+            Selection::Containing(part) => name.contains(part),
+            Selection::Named(names) => names.iter().any(|it| it == name),
+        }
+    }
+
+    /// Returns the result of a cell that has compared two times.
+    pub(crate) fn figure(&self, name: &str) -> Figure {
+        *self.figures.get(name).unwrap_or_else(|| panic!("no benchmark has the cell {name}"))
     }
 
     /// Prints a cell that compares two times.
@@ -28,6 +52,7 @@ impl Report {
     /// Prints a cell that compares two times, with the 99.9th percentiles of the waits in nanoseconds.
     pub(crate) fn times_and_waits(&mut self, name: &str, figure: Figure, waits: Option<[f64; 2]>) {
         let Figure { ours, reference, ratio } = figure;
+        self.figures.insert(name.into(), figure);
         let mut text = format!("ours_ns {ours:.2} ref_ns {reference:.2} ratio {ratio:.3}");
         if let Some([ours, reference]) = waits {
             text += &format!(" ours_p999_ns {ours:.0} ref_p999_ns {reference:.0}");
@@ -60,8 +85,8 @@ impl Report {
     }
 
     /// Prints whether the cells reached their levels.
-    pub(crate) fn finish(self) {
-        for verdict in self.verdicts {
+    pub(crate) fn finish(&self) {
+        for verdict in &self.verdicts {
             println!("{verdict}");
         }
     }
@@ -80,6 +105,8 @@ impl Level {
         Some(match name.split_once('/').unwrap_or((name, "")) {
             (name, what) if name.starts_with("large_") => return Self::of_large_pool(name, what),
             (name, what) if name.starts_with("lapse_") => return Self::of_lapse(name, what),
+            (name, _) if name.starts_with("held_") => return Self::of_held(name),
+            (name, _) if name.starts_with("inflight_") => return Self::of_inflight(name),
             ("check", "clock") => Self::AtMost(1.15),
             ("renew", "clock") => Self::AtMost(1.35),
             ("grant_release_resource", "floor") => Self::AtMost(1.35),
@@ -109,12 +136,6 @@ impl Level {
             }
             (name, "spawn_blocking") => Self::AtMost(if name.contains("_0us") { 0.9 } else { 1.1 }),
             (_, "kameo") => Self::AtMost(0.5),
-            ("sessions_100k_renew_t1", "timers") => Self::AtMost(0.25),
-            ("sessions_100k_renew_t2", "timers") => Self::AtMost(0.2),
-            ("sessions_100k_renew_t1" | "sessions_100k_renew_t2", "scan") => Self::AtMost(1.25),
-            ("sessions_100k_open_close_t1", "timers") => Self::AtMost(1.25),
-            ("sessions_100k_open_close_t2", "timers") => Self::AtMost(0.6),
-            ("sessions_100k_bytes", _) => Self::AtMost(1.3),
             ("allocs_per_op", _) => Self::AtMost(0.0),
             ("grant_release_key64k" | "grant_release_key64k_t2", _) => Self::AtMost(1.05),
             (keys, "best") if keys.starts_with("grant_release_key") => Self::AtMost(0.8),
@@ -158,6 +179,22 @@ impl Level {
             "cpu" if is_flood && !is_table => 1.8,
             "cpu" if !is_table => 1.25,
             _ => return None,
+        }))
+    }
+
+    fn of_held(cell: &str) -> Option<Self> {
+        Some(Self::AtMost(match cell.split('_').collect::<Vec<_>>()[..] {
+            [_, "u64", "3000" | "10000" | "30000" | "100000", _] => 1.6,
+            [_, "string", ..] => 1.1,
+            _ => return None,
+        }))
+    }
+
+    fn of_inflight(cell: &str) -> Option<Self> {
+        Some(Self::AtMost(match cell.split('_').collect::<Vec<_>>()[..] {
+            [_, _, "256"] => return None,
+            [_, "run", _] => 1.1,
+            _ => 0.9,
         }))
     }
 

@@ -3,15 +3,11 @@
 
 use std::future::poll_fn;
 use std::hint::black_box;
-use std::rc::Rc;
 use std::sync::Mutex;
 use std::sync::atomic::Ordering;
 use std::task::Poll;
 use std::time::{Duration, Instant};
 
-use hierarchical_hash_wheel_timer::wheels::cancellable::{
-    CancellableTimerEntry, QuadWheelWithOverflow,
-};
 use tokio_util::time::DelayQueue;
 
 use crate::expiry::{SPAN, STEP, sweep, table_with_listener, term};
@@ -22,22 +18,15 @@ use crate::report::Report;
 /// The time between a grant and a renewal, and between two renewals.
 const PAUSE: Duration = Duration::from_secs(1);
 
-const DELAY_QUEUE: &str = "timers_whole/delayqueue";
-const HASH_WHEEL: &str = "timers_whole/hhwt";
-
 pub(crate) fn timers(report: &mut Report, pace: Pace) {
-    if !report.wants(DELAY_QUEUE) && !report.wants(HASH_WHEEL) {
+    let name = "timers_whole/delayqueue";
+    if !report.wants(name) {
         return;
     }
     let leases = if pace.repetitions < 7 { 200_000 } else { 1_000_000 };
-    let (mut ours, mut queue, mut wheel) = (vec![], vec![], vec![]);
-    for _ in 0..pace.repetitions.clamp(2, 5) {
-        ours.push(table(leases));
-        queue.push(delay_queue(leases));
-        wheel.push(hash_wheel(leases));
-    }
-    report.times(DELAY_QUEUE, Figure::of(&ours, &queue));
-    report.times(HASH_WHEEL, Figure::of(&ours, &wheel));
+    let round = |_| (table(leases), delay_queue(leases));
+    let (ours, queue): (Vec<_>, Vec<_>) = (0..pace.repetitions.clamp(2, 5)).map(round).unzip();
+    report.times(name, Figure::of(&ours, &queue));
 }
 
 /// Adds up the time that operations take.
@@ -136,48 +125,4 @@ fn delay_queue(timers: usize) -> f64 {
         assert_eq!(fired, timers, "each fired");
         watch.nanos_each()
     })
-}
-
-#[derive(Debug)]
-struct Timer(u64);
-
-impl CancellableTimerEntry for Timer {
-    type Id = u64;
-
-    fn id(&self) -> &u64 {
-        &self.0
-    }
-}
-
-/// Without a mutex, because it is not made to be shared. A reset is a cancellation and an insertion.
-fn hash_wheel(timers: usize) -> f64 {
-    let mut watch = Watch::new(timers);
-    let mut wheel = QuadWheelWithOverflow::new();
-    let set = |wheel: &mut QuadWheelWithOverflow<Timer>, index| {
-        let timer = Rc::new(Timer(key(index)));
-        wheel.insert_ref_with_delay(timer, delay(index)).expect("a new timer");
-    };
-    watch.time(|| (0..timers).for_each(|index| set(&mut wheel, index)));
-    for _ in 0..2 {
-        for _ in 0..PAUSE.as_millis() {
-            wheel.tick();
-        }
-        watch.time(|| {
-            for index in 0..timers {
-                wheel.cancel(&key(index)).expect("it is set");
-                set(&mut wheel, index);
-            }
-        });
-    }
-    let mut fired = 0;
-    for _ in 0..steps() {
-        watch.time(|| {
-            for timer in wheel.tick() {
-                black_box(timer.0);
-                fired += 1;
-            }
-        });
-    }
-    assert_eq!(fired, timers, "each fired");
-    watch.nanos_each()
 }

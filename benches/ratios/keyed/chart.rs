@@ -4,17 +4,19 @@ use std::fmt::{self, Display, Formatter};
 
 use crate::measure::Figure;
 use crate::report::Report;
+use crate::svg::{BLUE, FAINT, INK, ORANGE, Stroke, Svg, Text};
 
 const TITLE: &str = "Time per request, relative to the fastest other keyed lock";
 const LEGEND: &str = "Shorter is better. The line marks equal speed. A pointed bar is cut off.";
 const HEADINGS: [&str; 4] = ["Ratio", "leasehold", "Fastest peer", "p99.9 wait: ours, peer's"];
 
-const MARGIN: usize = 16;
-const TOP: usize = 62;
-const ROW: usize = 22;
+const MARGIN: f64 = 16.0;
+/// The baseline of the headings.
+const TOP: f64 = 74.0;
+const ROW: f64 = 22.0;
 /// The left edges of the columns.
-const COLUMNS: [usize; 4] = [290, 545, 630, 790];
-const WIDTH: usize = 980;
+const COLUMNS: [f64; 4] = [290.0, 545.0, 630.0, 790.0];
+const WIDTH: f64 = 980.0;
 /// The length of a bar with ratio 1, in pixels.
 const UNIT: f64 = 75.0;
 const RATIO_MAX: f64 = 2.5;
@@ -84,61 +86,50 @@ impl Display for Table<'_> {
     }
 }
 
-pub(crate) struct Chart<'a>(pub(crate) &'a [Case]);
-
-impl Display for Chart<'_> {
-    fn fmt(&self, f: &mut Formatter<'_>) -> fmt::Result {
-        let rows: usize = self.0.iter().map(|case| case.bars.len() + 1).sum();
-        let height = TOP + (rows + 1) * ROW + self.0.len() * MARGIN / 2 + MARGIN / 2;
-        write!(f, r#"<svg xmlns="http://www.w3.org/2000/svg" viewBox="0 0 {WIDTH} {height}" "#)?;
-        writeln!(f, r##"font-family="sans-serif" font-size="12" fill="#222" role="img">"##)?;
-        writeln!(f, r#"<title>{TITLE}</title><rect width="100%" height="100%" fill="white"/>"#)?;
-        writeln!(
-            f,
-            r#"<text x="{MARGIN}" y="26" font-size="15" font-weight="bold">{TITLE}</text>"#
-        )?;
-        text(f, MARGIN, 34, LEGEND)?;
-        for (x, heading) in COLUMNS.into_iter().zip(HEADINGS) {
-            text(f, x, TOP, &format!(r#"<tspan font-weight="bold">{heading}</tspan>"#))?;
-        }
-        let mut y = TOP;
-        for Case { title, peers, bars } in self.0 {
-            y += ROW + MARGIN / 2;
-            let (top, width) = (y - 3, WIDTH - MARGIN);
-            writeln!(
-                f,
-                r##"<path d="M{} {top}H{}v20H{0}z" fill="#eee"/>"##,
-                MARGIN / 2,
-                width + MARGIN / 2
-            )?;
-            text(
-                f,
-                MARGIN,
-                y,
-                &format!(r#"<tspan font-weight="bold">{title}</tspan>, against {peers}"#),
-            )?;
-            for bar in bars {
-                y += ROW;
-                row(f, y, bar)?;
-            }
-        }
-        writeln!(f, "</svg>")
+pub(crate) fn draw(cases: &[Case]) -> Svg {
+    let rows: usize = cases.iter().map(|case| case.bars.len() + 1).sum();
+    let height = TOP + rows as f64 * ROW + cases.len() as f64 * MARGIN / 2.0 + MARGIN;
+    let mut svg = Svg::new(TITLE, (WIDTH, height));
+    svg.text((MARGIN, 26.0), Text::Title, TITLE);
+    svg.text((MARGIN, 46.0), Text::Note, LEGEND);
+    for (x, heading) in COLUMNS.into_iter().zip(HEADINGS) {
+        svg.text((x, TOP), Text::Bold, heading);
     }
+    let mut y = TOP;
+    for Case { title, peers, bars } in cases {
+        y += ROW + MARGIN / 2.0;
+        band(&mut svg, y, [MARGIN / 2.0, WIDTH - MARGIN / 2.0], 0.0, FAINT);
+        svg.text((MARGIN, y), Text::Bold, title);
+        svg.text((COLUMNS[0], y), Text::Plain, &format!("against {peers}"));
+        for bar in bars {
+            y += ROW;
+            row(&mut svg, y, bar);
+        }
+    }
+    svg
 }
 
-fn text(f: &mut Formatter<'_>, x: usize, top: usize, markup: &str) -> fmt::Result {
-    writeln!(f, r#"<text x="{x}" y="{}">{markup}</text>"#, top + 12)
+/// Fills a part of the row whose baseline is `y`. Its right end has a point that is `tip` pixels long.
+fn band(svg: &mut Svg, y: f64, [left, right]: [f64; 2], tip: f64, colour: &str) {
+    let top = y - 13.0;
+    let bottom = y + 5.0;
+    let point = (right + tip, (top + bottom) / 2.0);
+    svg.polygon(&[(left, top), (right, top), point, (right, bottom), (left, bottom)], colour);
 }
 
-fn row(f: &mut Formatter<'_>, y: usize, bar: &Bar) -> fmt::Result {
-    let (ratio, left) = (bar.figure.ratio, COLUMNS[0]);
+fn row(svg: &mut Svg, y: f64, bar: &Bar) {
+    let ratio = bar.figure.ratio;
+    let left = COLUMNS[0];
     let length = ratio.min(RATIO_MAX) * UNIT;
-    let color = if ratio <= 1.0 { "#2b7bba" } else { "#e08a2e" };
-    let end = if ratio > RATIO_MAX { "l5 8l-5 8" } else { "v16" };
-    text(f, MARGIN, y, &bar.label)?;
-    writeln!(f, r#"<path d="M{left} {y}h{length:.1}{end}H{left}z" fill="{color}"/>"#)?;
-    writeln!(f, r##"<path d="M{} {}v{ROW}" stroke="#222"/>"##, left + UNIT as usize, y - 3)?;
+    let colour = if ratio <= 1.0 { BLUE } else { ORANGE };
+    let tip = if ratio > RATIO_MAX { 5.0 } else { 0.0 };
+    svg.text((MARGIN, y), Text::Plain, &bar.label);
+    band(svg, y, [left, left + length], tip, colour);
+    svg.line(&[(left + UNIT, y - 15.0), (left + UNIT, y - 15.0 + ROW)], INK, Stroke::Thin);
+
     let mut columns = COLUMNS;
-    columns[0] += length.max(UNIT) as usize + 9;
-    columns.into_iter().zip(bar.cells()).try_for_each(|(x, cell)| text(f, x, y, &cell))
+    columns[0] += length.max(UNIT) + 9.0;
+    for (x, cell) in columns.into_iter().zip(bar.cells()) {
+        svg.text((x, y), Text::Plain, &cell);
+    }
 }

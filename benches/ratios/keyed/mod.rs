@@ -5,11 +5,12 @@ mod cold;
 mod contended;
 mod footprint;
 mod guarded;
+mod inflight;
 mod locks;
 pub(crate) mod replay;
 mod tasks;
 mod waits;
-mod workload;
+pub(crate) mod workload;
 
 use leasehold::table::LeaseTable;
 
@@ -32,7 +33,7 @@ pub(crate) fn keyed(report: &mut Report, pace: Pace, traces: &[Trace]) {
         replay::traces(report, pace, traces, scenario);
     }
     cold::cold(report, pace);
-    for mix in Mix::ALL {
+    for mix in [Mix::Hot, Mix::Once] {
         for threads in [1, 2] {
             throughput::<u64>(report, pace, mix, threads);
             throughput::<String>(report, pace, mix, threads);
@@ -40,6 +41,7 @@ pub(crate) fn keyed(report: &mut Report, pace: Pace, traces: &[Trace]) {
     }
     guarded::guarded(report, pace, traces);
     contended::contended(report, pace, traces);
+    inflight::inflight(report, pace);
     million(report, pace);
     footprint::footprint(report, pace);
 }

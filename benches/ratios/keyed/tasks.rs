@@ -125,14 +125,21 @@ impl Mutexes {
     pub(super) fn new(removes_idle: bool) -> Self {
         Self { map: DashMap::default(), removes_idle }
     }
+
+    pub(super) fn of(&self, key: u64) -> Arc<tokio::sync::Mutex<()>> {
+        self.map.entry(key).or_default().clone()
+    }
+
+    pub(super) fn remove_if_idle(&self, key: u64) {
+        self.map.remove_if(&key, |_, mutex| Arc::strong_count(mutex) == 1);
+    }
 }
 
 impl AsyncLock for Mutexes {
     async fn request(&self, key: u64, guard: Guard, work: Work) -> u64 {
-        let mutex = self.map.entry(key).or_default().clone();
-        let granted = with_timeouts(mutex.lock_owned(), guard, work).await;
+        let granted = with_timeouts(self.of(key).lock_owned(), guard, work).await;
         if self.removes_idle {
-            self.map.remove_if(&key, |_, mutex| Arc::strong_count(mutex) == 1);
+            self.remove_if_idle(key);
         }
         granted
     }

@@ -50,8 +50,6 @@ pub(crate) enum Mix {
 }
 
 impl Mix {
-    pub(crate) const ALL: [Self; 3] = [Self::Hot, Self::Once, Self::Zipf];
-
     pub(crate) fn name<K: BenchKey>(self, threads: usize) -> String {
         let mix = match self {
             Self::Hot => "hot",

@@ -1,0 +1,196 @@
+//! Stores of leases on keys that come and go: ours, and the fastest maps that remove a released key.
+//!
+//! The maps have our hasher and clock. They check tokens and deadlines, but have no queues and never expire an entry.
+
+use std::collections::HashMap;
+use std::hash::BuildHasher;
+
+use crossbeam_utils::CachePadded;
+use dashmap::DashMap;
+use foldhash::fast::RandomState;
+use leasehold::clock::{Clock, QuantaClock};
+use leasehold::table::{HolderId, LeaseGuard, LeaseTable};
+use leasehold::{Holder, Key, Lease, Leases};
+use parking_lot::Mutex;
+
+use crate::heaps::SHARDS;
+use crate::leases::{TERM, holder};
+
+/// Each method panics if it is rejected, as no benchmark asks for a held key or outlasts [`TERM`].
+pub(crate) trait Store<K>: Sync {
+    type Held<'a>: Send
+    where
+        Self: 'a;
+
+    fn open() -> Self;
+    fn grant(&self, key: K) -> Self::Held<'_>;
+    fn renew(&self, held: &mut Self::Held<'_>);
+
+    #[inline]
+    fn release(&self, held: Self::Held<'_>) {
+        drop(held);
+    }
+}
+
+impl<K: Key> Store<K> for Holder<K> {
+    type Held<'a> = Lease<K>;
+
+    fn open() -> Self {
+        Leases::default().holder("worker", TERM)
+    }
+
+    #[inline]
+    fn grant(&self, key: K) -> Lease<K> {
+        self.acquire(key).wait().unwrap_or_else(|_| panic!("the key is free"))
+    }
+
+    #[inline]
+    fn renew(&self, held: &mut Lease<K>) {
+        held.renew().expect("it is held");
+    }
+}
+
+impl<K: Key> Store<K> for LeaseTable<K> {
+    type Held<'a> = LeaseGuard<'a, K>;
+
+    fn open() -> Self {
+        Self::new()
+    }
+
+    #[inline]
+    fn grant(&self, key: K) -> LeaseGuard<'_, K> {
+        self.try_acquire(&key, holder(0), TERM).expect("the key is free")
+    }
+
+    #[inline]
+    fn renew(&self, held: &mut LeaseGuard<'_, K>) {
+        held.renew(TERM).expect("it is held");
+    }
+}
+
+/// A lease in a map.
+struct Entry {
+    _holder: HolderId,
+    token: u64,
+    deadline: u64,
+}
+
+impl Entry {
+    #[inline]
+    fn new(token: u64, deadline: u64) -> Self {
+        Self { _holder: holder(0), token, deadline }
+    }
+
+    #[inline]
+    fn renew(&mut self, token: u64, now: u64, term: u64) {
+        assert!(self.token == token && now <= self.deadline);
+        self.deadline = now + term;
+    }
+}
+
+/// The clock of a map.
+struct Time {
+    clock: QuantaClock,
+    /// [`TERM`] in ticks.
+    term: u64,
+}
+
+impl Time {
+    fn new() -> Self {
+        let clock = QuantaClock::new();
+        Self { term: clock.rate().ticks_floor(TERM), clock }
+    }
+}
+
+struct Shard<K> {
+    leases: HashMap<K, Entry, RandomState>,
+    tokens: u64,
+}
+
+/// 128 maps of the standard library, each with its own mutex.
+pub(crate) struct Maps<K> {
+    shards: Box<[CachePadded<Mutex<Shard<K>>>; SHARDS]>,
+    hasher: RandomState,
+    time: Time,
+}
+
+impl<K: Key> Maps<K> {
+    #[inline]
+    fn shard(&self, key: &K) -> &Mutex<Shard<K>> {
+        &self.shards[(self.hasher.hash_one(key) >> 32) as usize % SHARDS]
+    }
+}
+
+impl<K: Key> Store<K> for Maps<K> {
+    /// The key and the token.
+    type Held<'a> = (K, u64);
+
+    fn open() -> Self {
+        let shard = |_| Mutex::new(Shard { leases: HashMap::default(), tokens: 0 }).into();
+        let shards = Box::new(std::array::from_fn(shard));
+        Self { shards, hasher: RandomState::default(), time: Time::new() }
+    }
+
+    #[inline]
+    fn grant(&self, key: K) -> (K, u64) {
+        let deadline = self.time.clock.now() + self.time.term;
+        let copy = key.clone();
+        let Shard { leases, tokens } = &mut *self.shard(&key).lock();
+        *tokens += 1;
+        assert!(leases.insert(copy, Entry::new(*tokens, deadline)).is_none());
+        (key, *tokens)
+    }
+
+    #[inline]
+    fn renew(&self, (key, token): &mut (K, u64)) {
+        let now = self.time.clock.now();
+        let mut shard = self.shard(key).lock();
+        shard.leases.get_mut(key).expect("it is held").renew(*token, now, self.time.term);
+    }
+
+    #[inline]
+    fn release(&self, (key, token): (K, u64)) {
+        let entry = self.shard(&key).lock().leases.remove(&key);
+        assert!(entry.is_some_and(|entry| entry.token == token));
+    }
+}
+
+/// `dashmap`, by default with 128 shards. A token is the time of its grant, so that threads share no counter.
+pub(crate) struct Dashmap<K> {
+    leases: DashMap<K, Entry, RandomState>,
+    time: Time,
+}
+
+impl<K: Key> Dashmap<K> {
+    pub(crate) fn with_shards(shards: usize) -> Self {
+        let leases = DashMap::with_hasher_and_shard_amount(RandomState::default(), shards);
+        Self { leases, time: Time::new() }
+    }
+}
+
+impl<K: Key> Store<K> for Dashmap<K> {
+    /// The key and the token.
+    type Held<'a> = (K, u64);
+
+    fn open() -> Self {
+        Self::with_shards(SHARDS)
+    }
+
+    #[inline]
+    fn grant(&self, key: K) -> (K, u64) {
+        let now = self.time.clock.now();
+        assert!(self.leases.insert(key.clone(), Entry::new(now, now + self.time.term)).is_none());
+        (key, now)
+    }
+
+    #[inline]
+    fn renew(&self, (key, token): &mut (K, u64)) {
+        let now = self.time.clock.now();
+        self.leases.get_mut(key).expect("it is held").renew(*token, now, self.time.term);
+    }
+
+    #[inline]
+    fn release(&self, (key, token): (K, u64)) {
+        assert!(self.leases.remove_if(&key, |_, entry| entry.token == token).is_some());
+    }
+}
