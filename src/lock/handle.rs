@@ -169,7 +169,8 @@ impl<K: Key> KeyedLock<K> {
 
     /// Returns a request for a key. Await it or [wait](Request::wait) for it to get the guard.
     ///
-    /// Waiters are served in FIFO order. A thread spins for up to 200 µs before it queues, and can be overtaken meanwhile.
+    /// Waiters are served in FIFO order. A thread that finds the key locked spins and sleeps briefly before it queues, and
+    /// can be overtaken meanwhile. See [`strict_fifo`](crate::Acquire::strict_fifo) for the reason.
     #[cfg_attr(not(debug_assertions), inline(always))]
     #[track_caller]
     pub fn lock(&self, key: impl IntoKey<K>) -> Request<'_, Guard<K>> {

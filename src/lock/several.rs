@@ -11,7 +11,7 @@ use super::request::{Limits, Locked};
 use super::sited::{Site, Sited};
 use super::time::Time;
 use crate::holder::AcquireError;
-use crate::sync::{convoy, time};
+use crate::sync::time;
 
 /// The state of a request for several keys.
 pub struct Several<G: Single> {
@@ -102,7 +102,6 @@ impl<G: Single> Locked for Vec<G> {
         while let Some(request) = pending.next(lock) {
             pending.guards.push(G::wait_within(request, &mut remaining)?);
         }
-        convoy::waive_absence();
         Ok(pending.guards)
     }
 

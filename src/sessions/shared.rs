@@ -3,8 +3,6 @@
 use core::borrow::Borrow;
 use core::time::Duration;
 
-use crossbeam_utils::Backoff;
-
 use super::clock::SessionClock;
 use super::error::SessionError;
 use super::loan::{Borrowed, Loan};
@@ -23,6 +21,7 @@ use crate::store::hasher::DefaultHashBuilder;
 use crate::store::key::Key;
 use crate::store::slot;
 use crate::store::word::Cause;
+use crate::sync::convoy::{Backoff, Spin};
 use crate::sync::panics::catch;
 use crate::sync::pin::Pinned;
 use crate::sync::std_arc::Arc;
@@ -30,9 +29,6 @@ use crate::sync::thread;
 use crate::time::Timebase;
 
 pub(super) type Table<K> = BoundTable<K, DefaultHashBuilder, SessionClock>;
-
-/// A model has no time to spin in.
-const IS_MODEL: bool = cfg!(any(leasehold_loom, leasehold_shuttle));
 
 pub(super) struct Shared<K, V> {
     pub(super) table: Table<K>,
@@ -122,7 +118,7 @@ impl<K: Key, V: Send + 'static> Shared<K, V> {
         wanted: Wanted,
         step: impl Fn(&Seen<'_, K>, &Loan<'_, K, V>, &Pinned) -> bool,
     ) -> Result<Loan<'_, K, V>, NotBound> {
-        let backoff = Backoff::new();
+        let mut spin = None;
         let mut queued = None;
         // A turn that outlasts a lookup, so that neither other closures nor renewals can starve this call.
         let mut kept: Option<Loan<'_, K, V>> = None;
@@ -142,7 +138,7 @@ impl<K: Key, V: Send + 'static> Shared<K, V> {
                     let cell = unsafe { self.outbox.values.cell(id) };
                     let Some(borrowed) = Borrowed::try_new(cell, lease) else {
                         drop(pinned);
-                        kept = self.wait_for(cell, lease, &backoff, &mut queued);
+                        kept = self.wait_for(cell, lease, &mut spin, &mut queued);
                         continue;
                     };
                     Loan::new(&self.outbox, borrowed)
@@ -196,11 +192,10 @@ impl<K: Key, V: Send + 'static> Shared<K, V> {
         &'a self,
         cell: Cell<'a, V>,
         lease: Known,
-        backoff: &Backoff,
+        spin: &mut Option<Spin>,
         queued: &mut Option<Queued<'a>>,
     ) -> Option<Loan<'a, K, V>> {
-        if !IS_MODEL && !backoff.is_completed() {
-            backoff.snooze();
+        if spin.get_or_insert_with(|| Spin::new(Backoff::Always, None)).pause(None) {
             return None;
         }
         if !cell.state().load().is_borrowed() {

@@ -2,16 +2,16 @@
 //!
 //! FIFO hand-over grants a lease to a thread that may be asleep. While that thread wakes up, all others that want the
 //! key queue behind it and fall asleep too, so from then on every grant costs a context switch. Unfair locks escape
-//! by barging. Here no request passes one that is queued, and four things drain the queue instead:
+//! by barging. Here no request passes one that is queued, and requests let the queue drain before they join it:
 //!
-//! - A thread that finds a plain lease held [waits outside the queue](Spin) first.
-//! - A waiter spins for less than a wake-up would take, and only then parks.
-//! - A thread that has just woken up, and already hands over to another sleeper, may be part of a convoy. It yields its CPU
-//!   once, so that the new holder runs before this thread can queue again.
-//! - With several CPUs, that yield can return at once. So a thread that is [surely](Turn::absence) part of a convoy
-//!   [sleeps](stay_away) at the end of its release. It has no request for that lease then, so none is overtaken.
+//! - A thread that finds a plain lease held [waits outside the queue](Spin). It spins, and then takes short naps.
+//! - A long queue takes longer than that to drain. So a thread that returns to the [convoy](Turn) which it has just left
+//!   naps for a whole round of that queue at a time.
 //!
-//! These only affect scheduling. Wake-ups rely on `park` and `unpark` alone.
+//! A release only unparks the next thread. Nothing here yields: on a busy CPU a yield forfeits a time slice of several
+//! milliseconds, which neither a release nor a timeout can cut short. A thread that has slept usually runs again at once.
+//!
+//! All this only affects scheduling. Wake-ups rely on `park` and `unpark` alone.
 
 use core::cell::Cell;
 use core::hint::spin_loop;
@@ -22,25 +22,34 @@ use std::time::Instant;
 
 use crate::sync::block_on::{Unpark, poll_and_park};
 use crate::sync::std_arc::Arc;
-use crate::sync::std_atomic::{AtomicBool, Ordering};
-use crate::sync::std_once::OnceLock;
-use crate::sync::{locals, time, wake};
+use crate::sync::std_atomic::{AtomicBool, AtomicU32, Ordering};
+use crate::sync::{locals, time};
 
 /// Models have no time to spin in.
-const SPIN: Duration =
-    Duration::from_micros(if cfg!(any(leasehold_loom, leasehold_shuttle)) { 0 } else { 2 });
-/// A lease that is held for longer than this costs more than its hand-over, and gains little from a yield.
-const SHORT_HOLD: Duration = SPIN.saturating_mul(10);
+const IS_MODEL: bool = cfg!(any(leasehold_loom, leasehold_shuttle));
 
-/// The rounds in which a thread spins, each twice as long as the one before, and then those in which it yields.
+/// The spins at first and after each nap. Each is twice as long as the last, and together they take about a microsecond.
 const SPINS: u32 = 5;
-const YIELDS: u32 = 25;
-/// A thread begins no further round after this time. `Acquire::wait` documents it.
+/// How long a thread keeps spinning before its first nap, and before it parks. Both are less than a wake-up takes.
+const SPIN_OUTSIDE: Duration = Duration::from_micros(4);
+const SPIN_QUEUED: Duration = Duration::from_micros(if IS_MODEL { 0 } else { 2 });
+
+const NAP: Duration = Duration::from_micros(20);
+/// How late a nap may end. Linux has 50 µs of timer slack, and macOS adds an eighth of the nap. The high-resolution timers
+/// of Windows take 0.5 to 1 ms, so only a thread in a convoy naps there.
+const NAP_SLACK: Duration = Duration::from_micros(if cfg!(windows) { 1000 } else { 50 });
+/// The longest wait outside the queue, normally and in a convoy.
 const OUTSIDE_MAX: Duration = Duration::from_micros(200);
-/// The longest [absence](Turn::absence). `docs/lock.md` documents it.
-const ABSENCE_MAX: Duration = Duration::from_millis(10);
-/// The rounds of the queue that an absence lasts. One would do if all threads noticed the convoy in the same round.
-const ABSENCE_ROUNDS: u32 = 4;
+const CONVOY_OUTSIDE_MAX: Duration = Duration::from_millis(10);
+
+/// A lease that is held for longer than this costs more than its hand-over, so it is not part of a convoy.
+const SHORT_HOLD: Duration = Duration::from_micros(20);
+/// The most time that a short hold and its hand-over count for. Any more is due to other work on the CPU.
+const HAND_OVER_MAX: Duration = Duration::from_micros(50);
+/// The rounds for which a thread stays out of a convoy. One would do if all threads noticed it in the same round.
+const CONVOY_NAPS: u32 = 5;
+/// The rounds for which it remembers that convoy, which would otherwise form again whenever a holder is preempted.
+const CONVOY_MEMORY: u32 = 16;
 
 /// Whether a thread that finds its key held waits outside the queue first.
 #[derive(Clone, Copy)]
@@ -51,52 +60,83 @@ pub(crate) enum Backoff {
 
 /// The wait of a thread before it queues.
 pub(crate) struct Spin {
-    rounds: u32,
+    spins: u32,
+    /// The most time that it may take. Zero once it has ended.
     limit: Duration,
-    /// The time of the first yield. The spins before take about a microsecond.
+    /// The time at which the first [`SPINS`] ended.
     began: Option<Instant>,
+    nap: Duration,
+    key: Option<u32>,
 }
 
 impl Spin {
-    /// Returns a wait that also ends with the request's timeout.
+    /// Returns a wait that leaves at least half of the request's timeout for the queue, where nobody overtakes it.
     pub(crate) fn new(backoff: Backoff, timeout: Option<Duration>) -> Self {
-        let waits = match backoff {
-            Backoff::Always => true,
-            Backoff::Never => false,
+        let limit = match backoff {
+            Backoff::Always if !IS_MODEL => timeout.map_or(Duration::MAX, |it| it / 2),
+            Backoff::Always | Backoff::Never => Duration::ZERO,
         };
-        // Models have no time to spin in.
-        let rounds = if waits && !SPIN.is_zero() { 0 } else { SPINS + YIELDS };
-        Self { rounds, limit: timeout.map_or(OUTSIDE_MAX, |it| it.min(OUTSIDE_MAX)), began: None }
+        Self { spins: 0, limit, began: None, nap: NAP, key: None }
     }
 
-    /// Waits for one round. Returns `false` at once if it is time to queue.
-    pub(crate) fn pause(&mut self) -> bool {
-        if self.rounds < SPINS {
-            relax(self.rounds + 1);
-        } else if self.rounds < SPINS + YIELDS
-            && self.began.is_none_or(|_| self.elapsed() < self.limit)
-        {
-            self.began.get_or_insert_with(time::now);
-            yield_outside();
-        } else {
+    /// Spins or naps once. Returns `false` at once if it is time to queue. `key` is a hash by which to recognise a convoy.
+    pub(crate) fn pause(&mut self, key: Option<u32>) -> bool {
+        if self.has_ended() {
             return false;
         }
-        self.rounds += 1;
-        true
+        if self.spins < SPINS {
+            self.spins += 1;
+            relax(self.spins);
+            return true;
+        }
+        let now = time::now();
+        let elapsed = now - self.began.unwrap_or_else(|| self.begin(key, now));
+        if elapsed < SPIN_OUTSIDE.min(self.limit) {
+            relax(SPINS - 1);
+        } else if let Some(nap) = self.nap_after(elapsed) {
+            // Not `park`, which would consume an `unpark` that is meant for the caller.
+            std::thread::sleep(nap);
+            self.spins = 0;
+        } else {
+            self.limit = Duration::ZERO;
+        }
+        !self.has_ended()
     }
 
-    /// Returns whether no round is left.
+    /// Sets the length of the naps and of the whole wait, and returns `now`.
+    fn begin(&mut self, key: Option<u32>, now: Instant) -> Instant {
+        let mut limit = OUTSIDE_MAX;
+        if let Some(round) = key.and_then(|key| Turn::return_to(key, now)) {
+            self.nap = round.clamp(NAP, CONVOY_OUTSIDE_MAX / CONVOY_NAPS - NAP_SLACK);
+            limit = (self.nap + NAP_SLACK) * CONVOY_NAPS;
+        }
+        self.limit = self.limit.min(limit);
+        self.key = key;
+        *self.began.insert(now)
+    }
+
+    /// Returns the length of the next nap, or `None` if even the shortest could end after the limit.
+    fn nap_after(&self, elapsed: Duration) -> Option<Duration> {
+        let left = self.limit.saturating_sub(elapsed + NAP_SLACK);
+        (left >= NAP).then(|| self.nap.min(left))
+    }
+
     pub(crate) fn has_ended(&self) -> bool {
-        self.rounds == SPINS + YIELDS
+        self.limit.is_zero()
     }
 
-    /// Returns whether the next round gives up the CPU.
-    pub(crate) fn yields(&self) -> bool {
-        self.rounds >= SPINS
+    /// Returns whether the wait has outlasted its first spins, so that a nap is coming.
+    pub(crate) fn is_prolonged(&self) -> bool {
+        self.began.is_some()
     }
 
     pub(crate) fn elapsed(&self) -> Duration {
-        self.began.map_or(Duration::ZERO, |began| time::now().saturating_duration_since(began))
+        self.began.map_or(Duration::ZERO, |began| time::now() - began)
+    }
+
+    /// Returns the key for [`block_for_lease`] or [`record_turn`].
+    pub(crate) fn key(&self) -> Option<u32> {
+        self.key
     }
 }
 
@@ -106,65 +146,37 @@ pub(crate) fn relax(round: u32) {
 }
 
 locals! {
-    static LATEST: Cell<Latest> = Cell::new(Latest::Nothing);
-    /// The time until which the thread's release lasts, if it has handed over in a convoy. Each slow release reads it.
-    static AWAY_UNTIL: Cell<Option<Instant>> = Cell::new(None);
+    static LAST_TURN: Cell<Option<Turn>> = Cell::new(None);
 }
 
-/// A thread's latest step in what may be a convoy.
-#[derive(Clone, Copy, Debug, PartialEq)]
-enum Latest {
-    Nothing,
-    /// It has slept until it got a lease.
-    Woke(Turn),
-    /// It has handed over to a sleeper right after it woke up, and has made way for others until this time.
-    MadeWay(Instant),
-}
-
-impl Latest {
-    fn get() -> Self {
-        LATEST.with(Cell::get)
-    }
-
-    fn set(self) {
-        LATEST.with(|latest| latest.set(self));
-    }
-
-    /// Returns whether the thread has done next to nothing since it made way.
-    fn has_just_made_way(self, now: impl FnOnce() -> Instant) -> bool {
-        matches!(self, Self::MadeWay(at) if now() < at + SHORT_HOLD)
-    }
-}
-
-/// Yields before the thread queues. That is no work, so a thread that came straight back still counts as one.
-fn yield_outside() {
-    let came_straight_back = Latest::get().has_just_made_way(time::now);
-    std::thread::yield_now();
-    if came_straight_back {
-        Latest::MadeWay(time::now()).set();
-    }
-}
-
-/// One wait in which a thread has slept.
-#[derive(Clone, Copy, Debug, PartialEq)]
+/// A wait in a queue for which a thread has parked.
+#[derive(Clone, Copy)]
 struct Turn {
-    queued_at: Instant,
+    /// `None` if the request could not have waited outside the queue.
+    key: Option<u32>,
     woke_at: Instant,
-    /// Since this time, each holder has handed over right after it woke up.
-    chain_since: Instant,
-    /// Whether the thread queued right after its own hand-over.
-    came_straight_back: bool,
+    /// How many holders in a row, up to this thread, have handed over right after they woke up.
+    chain: u32,
+    /// The part of the wait that went to those hand-overs. In a convoy, that is one round of the queue.
+    round: Duration,
+    /// Whether the thread has found the key held again within a round. Threads that do so keep the queue from draining.
+    is_convoy: bool,
 }
 
 impl Turn {
-    /// Returns for how long the thread stays away after its release, if it is part of a convoy.
-    ///
-    /// It is if it came straight back, and then waited for nothing but wake-ups. That wait was one round of the queue. If
-    /// each thread stays away for longer, the queue is empty when the first one returns.
-    fn absence(self) -> Option<Duration> {
-        let is_convoy = self.came_straight_back && self.chain_since <= self.queued_at;
-        let round = self.woke_at - self.queued_at;
-        is_convoy.then(|| ABSENCE_MAX.min(round * ABSENCE_ROUNDS))
+    fn new(key: Option<u32>, queued_at: Instant, woke_at: Instant, chain: u32) -> Self {
+        let round = (woke_at - queued_at).min(HAND_OVER_MAX * chain);
+        Self { key, woke_at, chain, round, is_convoy: false }
+    }
+
+    /// Records that the calling thread has found a key held. Returns the round of the convoy there, if it is part of one.
+    fn return_to(key: u32, now: Instant) -> Option<Duration> {
+        let turn = LAST_TURN.with(Cell::get).filter(|turn| turn.key == Some(key))?;
+        let rounds = if turn.is_convoy { CONVOY_MEMORY } else { 1 };
+        (now < turn.woke_at + turn.round * rounds).then(|| {
+            LAST_TURN.with(|last| last.set(Some(Self { is_convoy: true, ..turn })));
+            turn.round
+        })
     }
 }
 
@@ -172,30 +184,18 @@ struct Waiter {
     thread: Unpark,
     /// Cleared by the first of the two: the waker, or the thread when it is about to park.
     may_spin: AtomicBool,
-    /// The [`Turn::chain_since`] of the thread that woke this one, if that had only just woken up.
-    chain_since: OnceLock<Instant>,
+    /// The [`Turn::chain`] of this wait.
+    chain: AtomicU32,
 }
 
 impl Waiter {
-    fn new() -> Self {
-        Self {
-            thread: Unpark::new(),
-            may_spin: AtomicBool::new(true),
-            chain_since: OnceLock::new(),
-        }
-    }
-
-    /// Spins until the first wake-up, or for [`SPIN`]. Returns whether the time ran out.
+    /// Spins until the first wake-up, or for [`SPIN_QUEUED`]. Returns whether the time ran out.
     fn spin(&self, now: Instant) -> bool {
-        let end = now + SPIN;
+        let end = now + SPIN_QUEUED;
         // Relaxed: a hint.
         while self.may_spin.load(Ordering::Relaxed) && time::now() < end {
             spin_loop();
         }
-        self.stop_spinning()
-    }
-
-    fn stop_spinning(&self) -> bool {
         // Relaxed: a hint.
         self.may_spin.swap(false, Ordering::Relaxed)
     }
@@ -203,89 +203,44 @@ impl Waiter {
 
 impl Wake for Waiter {
     fn wake(self: Arc<Self>) {
-        // 1. Continue the chain if this thread has only just woken up. The wake-up may preempt it, so read the time first.
-        let turn = match Latest::get() {
-            Latest::Woke(turn) if time::now() < turn.woke_at + SHORT_HOLD => Some(turn),
-            _ => None,
-        };
-        if let Some(turn) = turn {
-            _ = self.chain_since.set(turn.chain_since);
+        let turn = LAST_TURN.with(Cell::get);
+        if let Some(turn) = turn.filter(|turn| time::now() < turn.woke_at + SHORT_HOLD) {
+            // Relaxed: a hint. The calling thread has only just woken up, so it continues the chain.
+            self.chain.store(turn.chain.saturating_add(1), Ordering::Relaxed);
         }
-
-        // 2. Unpark before the spin ends, so that `park` returns at once.
         self.thread.unpark();
-        let was_parked = !self.stop_spinning();
-
-        // 3. Make way for the new holder, if it must wake up first.
-        let Some(turn) = turn.filter(|_| was_parked) else { return };
-        if let Some(absence) = turn.absence() {
-            // The release may have more threads to wake, so it sleeps only at its end.
-            AWAY_UNTIL.with(|until| until.set(Some(time::now() + absence)));
-            Latest::Nothing.set();
-        } else {
-            std::thread::yield_now();
-            Latest::MadeWay(time::now()).set();
-        }
+        // Relaxed: a hint. The spin ends after the `unpark`, so that `park` returns at once.
+        self.may_spin.store(false, Ordering::Relaxed);
     }
 }
 
-/// Sleeps if the calling thread has just handed over in a convoy. A release calls this when it has woken all new holders.
-#[inline(always)]
-pub(crate) fn stay_away() {
-    if AWAY_UNTIL.with(Cell::get).is_some() {
-        sleep_until_due();
-    }
-}
-
-#[cold]
-#[inline(never)]
-fn sleep_until_due() {
-    // A release within a waker is part of another one, which has more threads to wake.
-    if wake::is_waking() {
-        return;
-    }
-    if let Some(end) = AWAY_UNTIL.with(Cell::take) {
-        // Not `park`, which would consume an `unpark` that is meant for the caller.
-        std::thread::sleep(end.saturating_duration_since(time::now()));
-        Latest::MadeWay(time::now()).set();
-    }
-}
-
-/// Keeps the thread from sleeping when it releases what it has just waited for. With several leases, it would still hold some.
-#[inline(always)]
-pub(crate) fn waive_absence() {
-    LATEST.with(|latest| {
-        if let Latest::Woke(turn) = latest.get() {
-            latest.set(Latest::Woke(Turn { came_straight_back: false, ..turn }));
-        }
-    });
-}
-
-/// Blocks until a request for a lease is ready. Returns `None` at the deadline.
+/// Blocks until a request for a lease is ready. Returns `None` at the deadline. `key` is that of its [`Spin`], if any.
 pub(crate) fn block_for_lease<F: Future + ?Sized>(
     request: Pin<&mut F>,
     until: Option<Instant>,
+    key: Option<u32>,
 ) -> Option<F::Output> {
-    let waiter = Arc::new(Waiter::new());
-    let queued_at = Cell::new(None);
-    let has_parked = Cell::new(false);
+    let waiter = Arc::new(Waiter { thread: Unpark::new(), may_spin: true.into(), chain: 0.into() });
+    let parked_at = Cell::new(None);
     let before_park = || {
-        let now = time::now();
-        queued_at.set(queued_at.get().or(Some(now)));
-        has_parked.set(has_parked.get() || waiter.spin(now));
+        if parked_at.get().is_none() {
+            let now = time::now();
+            parked_at.set(waiter.spin(now).then_some(now));
+        }
     };
     let output =
         poll_and_park(request, (&waiter.clone().into(), &waiter.thread), until, before_park);
 
-    // Record the turn, for the hand-over that ends it.
-    let next = queued_at.get().filter(|_| has_parked.get()).map(|queued_at| {
-        let woke_at = time::now();
-        let chain_since = waiter.chain_since.get().copied().unwrap_or(woke_at);
-        let came_straight_back = Latest::get().has_just_made_way(|| queued_at);
-        Turn { queued_at, woke_at, chain_since, came_straight_back }
-    });
-    next.map_or(Latest::Nothing, Latest::Woke).set();
+    if let Some(parked_at) = parked_at.get() {
+        // Relaxed: a hint.
+        record_turn(key, parked_at, waiter.chain.load(Ordering::Relaxed));
+    }
     output
+}
+
+/// Records that the calling thread has just woken up, after a `chain` of hand-overs, for its next [`Spin`] on that key.
+pub(crate) fn record_turn(key: Option<u32>, queued_at: Instant, chain: u32) {
+    LAST_TURN.with(|last| last.set(Some(Turn::new(key, queued_at, time::now(), chain))));
 }
 
 #[cfg(all(test, not(any(leasehold_loom, leasehold_shuttle))))]

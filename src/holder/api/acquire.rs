@@ -50,7 +50,8 @@ use crate::waiting::queues::MaxWaiters;
 /// [`Holder::acquire`](crate::Holder::acquire).
 ///
 /// Requests for one resource wait in one FIFO queue, from threads and tasks alike, and no request passes a queued one. A
-/// task queues when it is first polled. A thread spins briefly first, unless it asks for [`strict_fifo`](Self::strict_fifo).
+/// task queues when it is first polled. A thread waits briefly outside the queue first, unless it asks for
+/// [`strict_fifo`](Self::strict_fifo). A release never sleeps or yields to let a waiter run.
 ///
 /// Leases are not reentrant: a holder that requests a key which it already holds waits until its own lease ends.
 ///
@@ -287,11 +288,12 @@ impl<K: Key> Acquire<K> {
 
     /// Makes [`wait`](Self::wait) queue at once, so that threads are served in the exact order of their calls.
     ///
-    /// By default, a thread that finds its key held spins and yields before it queues. That takes at most 200 µs,
-    /// or longer if the thread is descheduled, and later requests can overtake it meanwhile. The spinning prevents a lock
-    /// convoy, in which each lease costs a context switch. If one forms anyway among threads that loop on a key, each of them
-    /// sleeps for up to 10 ms after a release, so that the queue drains. It keeps its other leases meanwhile.
+    /// By default, a thread that finds its key held spins and sleeps briefly before it queues, and later requests can
+    /// overtake it meanwhile. This prevents a lock convoy, in which each lease costs a context switch. It normally takes a
+    /// fraction of a millisecond. If many threads loop on the key, it can take several milliseconds, so that their queue
+    /// drains. At least half of a [`timeout`](Self::timeout) is left for the queue, unless the thread is descheduled.
     ///
+    /// With `strict_fifo` the request does none of this, and so threads that loop on one key can form a convoy.
     /// Tasks, and requests with [`max_waiters`](Self::max_waiters), always queue at once.
     ///
     /// # Example
@@ -320,7 +322,7 @@ impl<K: Key> Acquire<K> {
 
     /// Blocks the thread until the lease is granted.
     ///
-    /// If the key is held, the thread spins and yields for at most 200 µs before it queues and parks. See
+    /// If the key is held, the thread spins and sleeps briefly before it queues and parks. See
     /// [`strict_fifo`](Self::strict_fifo).
     ///
     /// Do not call this in an async task: it blocks the runtime's thread, and the task that would release the lease may
@@ -407,7 +409,7 @@ impl<K: Key> Acquire<K> {
         // Neither a destructor nor a slow path gets its address, so the request stays in registers. One that was never
         // polled owns only its holder and key.
         let mut this = ManuallyDrop::new(self);
-        let Some((holder, key)) = this.stage.take_unsent() else { return this.take().park() };
+        let Some((holder, key)) = this.stage.take_unsent() else { return this.take().park(None) };
         match acquire::start::<K, IS_LOCK>(holder, key) {
             Ok(held) => Ok(Lease::new(held)),
             // While the ends have a reader, every free key comes this way.
@@ -471,7 +473,9 @@ impl<K: Key> Acquire<K> {
                 // Its backend was tried. A thread that has found the key held waits outside the queue here too.
                 Start::Tried(tenure, tried) => {
                     let has_paused = match (&tried, &mut caller) {
-                        (FirstTry::Busy, Caller::Thread(spin)) => spin.pause(),
+                        (FirstTry::Busy, Caller::Thread(spin)) => {
+                            spin.pause(Some(convoy_key(&tenure)))
+                        }
                         _ => false,
                     };
                     if !has_paused {
@@ -574,12 +578,12 @@ impl<K: Key> Acquire<K> {
         if let Some(limit) = self.timeout.limit.as_mut().filter(|limit| !limit.is_zero()) {
             *limit = limit.saturating_sub(spin.elapsed()).max(Duration::from_nanos(1));
         }
-        self.park()
+        self.park(spin.key())
     }
 
-    /// Polls the request with a waker that unparks the thread, until it is ready or times out.
+    /// Polls the request with a waker that unparks the thread, until it is ready or times out. `key` is that of its [`Spin`].
     #[cold]
-    fn park(&mut self) -> Granted<K> {
+    fn park(&mut self, key: Option<u32>) -> Granted<K> {
         if !self.may_queue() {
             // An in-process backend responds at once, so the thread needs no waker.
             if let Poll::Ready(done) = self.poll_turn(&mut Context::from_waker(Waker::noop())) {
@@ -588,7 +592,7 @@ impl<K: Key> Acquire<K> {
         }
         // A single attempt ends with the backend's response.
         let until = if self.timeout.is_zero() { None } else { self.timeout.take_deadline() };
-        block_for_lease(Pin::new(&mut *self), until).unwrap_or_else(|| self.give_up())
+        block_for_lease(Pin::new(&mut *self), until, key).unwrap_or_else(|| self.give_up())
     }
 
     fn may_queue(&self) -> bool {
@@ -799,6 +803,13 @@ impl<K: Key> Acquire<K> {
         let done = lease.and_then(|lease| self.hold_late(lease));
         done.unwrap_or_else(|| self.fail(AcquireError::TimedOut))
     }
+}
+
+/// Returns a hash of the key of a request for the table, without running the user's code. Leases without an index have
+/// stored none, so all their keys count as one.
+fn convoy_key<K: Key>(tenure: &Tenure<K>) -> u32 {
+    let of_leases = || Arc::as_ptr(&tenure.holder.leases).addr() as u32;
+    tenure.counted().map_or_else(of_leases, |counted| counted.0)
 }
 
 /// Makes a lease of a short one that readers of ends must know of, or that must not be granted after all.

@@ -6,7 +6,7 @@ use core::task::{Context, Poll};
 use core::time::Duration;
 
 use crate::holder::common::error::AcquireError;
-use crate::sync::convoy::{block_for_lease, waive_absence};
+use crate::sync::convoy::block_for_lease;
 use crate::sync::std_arc::Arc;
 use crate::time::{Timebase, Timeout};
 
@@ -31,9 +31,7 @@ impl<T> Composite<T> {
         let mut request = self.request.take().expect("a request was polled after it was ready");
         self.timeout.limit = limit.filter(|limit| !limit.is_zero());
         let until = self.timeout.take_deadline();
-        let result = block_for_lease(request.as_mut(), until);
-        waive_absence();
-        result.unwrap_or(Err(AcquireError::TimedOut))
+        block_for_lease(request.as_mut(), until, None).unwrap_or(Err(AcquireError::TimedOut))
     }
 
     /// Polls the request.

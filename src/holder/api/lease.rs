@@ -18,8 +18,8 @@ use crate::holder::state::Tenure;
 use crate::holder::state::tenure::trace;
 use crate::id::Token;
 use crate::store::key::Key;
+use crate::sync::panics;
 use crate::sync::std_atomic::Ordering;
-use crate::sync::{convoy, panics};
 
 /// A held lock on a key. It is released on drop, and expires 1 to 9/8 terms (TTLs) after its last renewal.
 ///
@@ -457,7 +457,6 @@ impl<K: Key> Lease<K> {
         // By hand, as the compiler does not inline a destructor that unwinding needs too.
         // SAFETY: as in `Leave`, which is disarmed.
         unsafe { ManuallyDrop::take(ManuallyDrop::new(leave).0) }.leave();
-        convoy::stay_away();
     }
 }
 

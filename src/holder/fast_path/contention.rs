@@ -125,16 +125,19 @@ pub(crate) fn spin_until_free<K: Key>(blocked: &Blocked<K>, spin: &mut Spin) -> 
         return false;
     }
     // The cell may have another key with the same tag. Comparing the keys takes a lookup, which slows that lease's release.
-    // So do it at once only if the lease is probably a long one, and otherwise at the first yield.
+    // So do it at once only if the lease is probably a long one, and otherwise before the first nap.
     let mut is_compared = blocked.leases().index().is_crowded(blocked.hash);
     if is_compared && has_tag_collision(blocked) {
         return false;
     }
-    while spin.pause() {
+    while spin.pause(Some(blocked.hash.0)) {
         if !blocked.has_match() {
             return true;
         }
-        if spin.yields() && !mem::replace(&mut is_compared, true) && has_tag_collision(blocked) {
+        if spin.is_prolonged()
+            && !mem::replace(&mut is_compared, true)
+            && has_tag_collision(blocked)
+        {
             break;
         }
     }

@@ -5,8 +5,8 @@
 //! cancelled: [`Place::evict`] removes the slot, and the borrower finds out when it returns.
 //!
 //! A lease already excludes other writers, so loans collide only with readers and with late writers. A caller that finds
-//! a value lent retries for [`SPIN`], and then queues. A returned value goes straight to the first queued thread, so
-//! nobody starves. The spin outlasts a wake-up, so these hand-overs do not form a convoy.
+//! a value lent retries during a [`Spin`], and then queues. A returned value goes straight to the first queued thread, so
+//! nobody starves. The spin lets the queue drain, so these hand-overs do not form a lasting convoy.
 //!
 //! A caller compares keys only while it neither has a loan nor is queued for one. Otherwise it finds its slot by ticket,
 //! so a key that panics cannot strand a value.
@@ -16,11 +16,8 @@ use core::num::NonZeroU64;
 use core::time::Duration;
 
 use crate::collections::key_index::KeyIndex;
+use crate::sync::convoy::{Backoff, Spin, record_turn, relax};
 use crate::sync::{Lock, thread, time};
-
-/// Models have no time to spin in.
-const SPIN: Duration =
-    Duration::from_micros(if cfg!(any(leasehold_loom, leasehold_shuttle)) { 0 } else { 200 });
 
 /// Identifies a loan within its stripe.
 #[derive(Clone, Copy, PartialEq, Eq)]
@@ -178,12 +175,7 @@ impl<'a, K: Borrow<Q>, V, Q: Eq + ?Sized> Place<'a, K, V, Q> {
         let mut attempt = self.lend(&mut locked, ticket);
         drop(locked);
         if let Attempt::Busy(_) = attempt {
-            attempt = self.spin(ticket).unwrap_or_else(|| {
-                let attempt = self.wait(ticket, patience);
-                // The caller may be a task whose executor parks this thread too, and whose wake-up the wait has consumed.
-                thread::current().unpark();
-                attempt
-            });
+            attempt = self.contend(ticket, patience);
         }
         match attempt {
             Attempt::Lent { value, is_poisoned } => {
@@ -195,18 +187,30 @@ impl<'a, K: Borrow<Q>, V, Q: Eq + ?Sized> Place<'a, K, V, Q> {
         }
     }
 
-    /// Retries without queueing. Returns `None` if the value is still lent.
+    /// Retries without queueing for a moment, and then waits in the queue.
     #[cold]
-    fn spin(&self, ticket: Ticket) -> Option<Attempt<V>> {
-        let end = time::now() + SPIN;
-        while time::now() < end {
-            std::thread::yield_now();
+    fn contend(&self, ticket: Ticket, patience: Patience) -> Attempt<V> {
+        let (Patience::GiveUp(limit) | Patience::DeclareHung(limit)) = patience;
+        let mut spin = Spin::new(Backoff::Always, Some(limit));
+        while spin.pause(Some(self.hash as u32)) {
+            // The borrower needs the stripe's lock to return the value, so leave that free for most of the time.
+            relax(4);
             match self.lend(&mut self.stripe.lock(), ticket) {
                 Attempt::Busy(_) => {}
-                done => return Some(done),
+                done => return done,
             }
         }
-        None
+
+        let queued_at = time::now();
+        let attempt = self.wait(ticket, patience);
+        if let Some(key) = spin.key() {
+            // In a convoy, as many threads have queued behind this one as were served ahead of it.
+            let waiters = self.stripe.lock().waiters.len();
+            record_turn(Some(key), queued_at, waiters as u32);
+        }
+        // The caller may be a task whose executor parks this thread too, and whose wake-up the wait has consumed.
+        thread::current().unpark();
+        attempt
     }
 
     #[cold]

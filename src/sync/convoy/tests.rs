@@ -1,95 +1,105 @@
-use std::sync::mpsc::channel;
 use std::thread;
 
 use super::*;
-use crate::sync::wake::{WakeOnDrop, waker_fn};
-use crate::{KeyedRwLock, Leases};
+use crate::{Holder, LeaseTable, Leases};
 
 const HOUR: Duration = Duration::from_secs(3600);
+const KEY: Option<u32> = Some(7);
+const ROUND: Duration = Duration::from_micros(600);
 
-/// Returns a turn in a convoy whose round takes `round`.
-fn turn(round: Duration) -> Turn {
-    let now = time::now();
-    Turn { queued_at: now, woke_at: now + round, chain_since: now, came_straight_back: true }
+/// Gives the calling thread a turn on [`KEY`] that has taken `round`, and returns the time at which it woke up.
+fn take_turn(round: Duration) -> Instant {
+    let queued_at = time::now();
+    LAST_TURN.set(Some(Turn::new(KEY, queued_at, queued_at + round, u32::MAX)));
+    queued_at + round
+}
+
+/// Returns the naps of a request that finds its key held from `now` on, if each nap ends as late as it may.
+fn naps(key: Option<u32>, timeout: Option<Duration>, now: Instant) -> Vec<Duration> {
+    let mut spin = Spin::new(Backoff::Always, timeout);
+    spin.begin(key, now);
+    let mut naps = Vec::new();
+    while let Some(nap) = spin.nap_after(length_of(&naps)) {
+        naps.push(nap);
+    }
+    naps
+}
+
+fn length_of(naps: &[Duration]) -> Duration {
+    naps.iter().map(|nap| *nap + NAP_SLACK).sum()
 }
 
 #[test]
-fn only_a_thread_that_came_straight_back_and_waited_for_wake_ups_stays_away() {
-    let round = Duration::from_micros(300);
-    let turn = turn(round);
-    assert_eq!(turn.absence(), Some(round * ABSENCE_ROUNDS));
-    assert_eq!(Turn { woke_at: turn.woke_at + HOUR, ..turn }.absence(), Some(ABSENCE_MAX));
-    assert_eq!(Turn { came_straight_back: false, ..turn }.absence(), None);
-    // A holder ahead of it has worked for a while.
-    assert_eq!(Turn { chain_since: turn.queued_at + round / 2, ..turn }.absence(), None);
+fn a_thread_that_returns_to_its_convoy_naps_for_whole_rounds() {
+    let woke_at = take_turn(ROUND);
+    assert_eq!(naps(KEY, None, woke_at), [ROUND; CONVOY_NAPS as usize]);
+
+    // It remembers the convoy for a while.
+    let forgotten_at = woke_at + ROUND * CONVOY_MEMORY;
+    assert_eq!(naps(KEY, None, forgotten_at - ROUND), [ROUND; CONVOY_NAPS as usize]);
+    assert!(length_of(&naps(KEY, None, forgotten_at)) <= OUTSIDE_MAX);
 }
 
-/// The writer's turn ends in an hour, so its hold is short however long it is preempted.
 #[test]
-fn a_writer_in_a_convoy_passes_its_chain_on_and_sleeps_in_its_release() {
-    let lock = KeyedRwLock::<u64>::new();
-    let turn = turn(HOUR);
-    // The reader may be preempted before it parks.
-    let has_slept = (0..1000).any(|_| {
-        let writer = lock.write(1).wait();
-        let (starting, starts) = channel();
-        thread::scope(|scope| {
-            let reader = scope.spawn(|| {
-                starting.send(()).unwrap();
-                let _guard = lock.read(1).wait();
-                Latest::get()
-            });
-            starts.recv().unwrap();
-            thread::sleep(Duration::from_millis(1));
-            Latest::Woke(turn).set();
-            let began = time::now();
-            drop(writer);
-            let has_chain = matches!(reader.join().unwrap(), Latest::Woke(it) if it.chain_since == turn.chain_since);
-            has_chain && matches!(Latest::get(), Latest::MadeWay(at) if at >= began + ABSENCE_MAX)
-        })
+fn a_thread_that_returns_late_or_wants_another_key_is_in_no_convoy() {
+    let woke_at = take_turn(ROUND);
+    assert!(length_of(&naps(KEY, None, woke_at + ROUND)) <= OUTSIDE_MAX);
+    assert!(length_of(&naps(Some(8), None, woke_at)) <= OUTSIDE_MAX);
+    assert!(length_of(&naps(None, None, woke_at)) <= OUTSIDE_MAX);
+}
+
+#[test]
+fn the_wait_behind_a_long_hold_is_no_part_of_a_round() {
+    let queued_at = time::now();
+    let round = |chain| Turn::new(KEY, queued_at, queued_at + HOUR, chain).round;
+    assert_eq!([round(0), round(3)], [Duration::ZERO, 3 * HAND_OVER_MAX]);
+}
+
+#[test]
+fn a_thread_in_a_convoy_leaves_half_of_its_timeout_for_the_queue() {
+    let woke_at = take_turn(HOUR);
+    assert_eq!(length_of(&naps(KEY, None, woke_at)), CONVOY_OUTSIDE_MAX);
+    for timeout in [1, 100, 150, 1000, 3000, 5000, 15_000].map(Duration::from_micros) {
+        assert!(length_of(&naps(KEY, Some(timeout), woke_at)) <= timeout / 2, "{timeout:?}");
+    }
+}
+
+/// Parks until the lease on key 1 is handed over, and returns that turn. `None`: the thread was granted it before it parked.
+fn turn_behind(leases: &Leases<u64>, me: &Holder<u64>, releaser: Turn) -> Option<Turn> {
+    let lease = me.acquire(1).wait().unwrap();
+    LAST_TURN.set(None);
+    thread::scope(|scope| {
+        scope.spawn(|| {
+            while leases.stats().waiting == 0 {
+                thread::sleep(NAP);
+            }
+            thread::sleep(NAP);
+            LAST_TURN.set(Some(releaser));
+            drop(lease);
+        });
+        drop(me.acquire(1).wait().unwrap());
     });
-    assert!(has_slept);
+    LAST_TURN.get()
 }
 
 #[test]
-fn a_release_within_a_waker_leaves_the_sleep_to_the_outer_one() {
-    let is_due = || AWAY_UNTIL.with(Cell::get).is_some();
-    AWAY_UNTIL.with(|until| until.set(Some(time::now())));
-    drop(WakeOnDrop::new(waker_fn(stay_away)));
-    assert!(is_due());
-    stay_away();
-    assert!(!is_due());
-}
+fn a_prompt_hand_over_continues_the_chain_of_its_key() {
+    for leases in [Leases::<u64>::default(), Leases::from(LeaseTable::<u64>::new())] {
+        let me = leases.holder("me", HOUR);
+        let now = time::now();
+        let turn_after = |woke_at| {
+            let releaser = Turn { woke_at, ..Turn::new(None, now, now, 40) };
+            let turn = (0..1000).find_map(|_| turn_behind(&leases, &me, releaser));
+            turn.expect("the thread never parked")
+        };
+        assert_eq!(turn_after(now - SHORT_HOLD).chain, 0);
 
-/// Returns the turn of a thread that comes straight back, and then sleeps in `wait` until what `hold` returns is dropped.
-fn turn_behind<H, W>(hold: impl Fn() -> H, wait: impl Fn() -> W + Sync) -> Turn {
-    // The waiter may be preempted before it parks.
-    let turn = (0..1000).find_map(|_| {
-        let held = hold();
-        thread::scope(|scope| {
-            let waiter = scope.spawn(|| {
-                Latest::MadeWay(time::now() + HOUR).set();
-                let _granted = wait();
-                Latest::get()
-            });
-            thread::sleep(Duration::from_millis(1));
-            drop(held);
-            let Latest::Woke(turn) = waiter.join().unwrap() else { return None };
-            Some(turn)
-        })
-    });
-    turn.expect("the waiter never parked")
-}
+        // A thread that wakes up in an hour is prompt, however long it is preempted.
+        let turn = turn_after(now + HOUR);
+        assert_eq!(turn.chain, 41);
 
-#[test]
-fn a_thread_that_has_waited_for_several_keys_does_not_stay_away() {
-    let lock = KeyedRwLock::<u64>::new();
-    let write = || lock.write(1).wait();
-    assert!(turn_behind(write, write).came_straight_back);
-    assert!(!turn_behind(write, || lock.write_all([1, 2]).wait()).came_straight_back);
-
-    let leases = Leases::<u64>::default();
-    let [ann, bob] = ["ann", "bob"].map(|name| leases.holder(name, HOUR));
-    let one = || ann.acquire(1).wait().unwrap();
-    assert!(!turn_behind(one, || bob.acquire_all([1, 2]).wait().unwrap()).came_straight_back);
+        // Each request for the key recognises it.
+        assert!(turn.key.is_some());
+        assert_eq!(turn_after(now + HOUR).key, turn.key);
+    }
 }

@@ -1,0 +1,253 @@
+//! Counts the yields and sleeps of releases and waits.
+//!
+//! This binary replaces the C library's functions for them, so it sees every call, including those of dependencies.
+#![cfg(all(target_os = "linux", target_env = "gnu", target_pointer_width = "64"))]
+#![cfg(not(any(leasehold_tiny, leasehold_loom, leasehold_shuttle)))]
+
+use std::cell::Cell;
+use std::sync::Barrier;
+use std::sync::atomic::AtomicU64;
+use std::sync::atomic::Ordering::Relaxed;
+use std::thread;
+use std::time::Duration;
+
+use leasehold::{KeyedLock, KeyedRwLock, LeaseTable, LeasedMap, Leases, LockedMap, Sessions};
+use libc::{c_int, clockid_t, timespec};
+
+const HOUR: Duration = Duration::from_secs(3600);
+const MILLISECOND: Duration = Duration::from_millis(1);
+
+/// How a thread has given up its CPU, other than by parking.
+#[derive(Clone, Copy, Debug, PartialEq)]
+struct Pauses {
+    yields: u32,
+    sleeps: u32,
+}
+
+impl Pauses {
+    const NONE: Self = Self { yields: 0, sleeps: 0 };
+
+    /// Returns the pauses of the calling thread during `call`.
+    fn of<T>(call: impl FnOnce() -> T) -> Self {
+        PAUSES.set(Self::NONE);
+        let _result = call();
+        PAUSES.get()
+    }
+}
+
+thread_local! {
+    static PAUSES: Cell<Pauses> = const { Cell::new(Pauses::NONE) };
+}
+
+#[unsafe(no_mangle)]
+extern "C" fn sched_yield() -> c_int {
+    PAUSES.set(Pauses { yields: PAUSES.get().yields + 1, ..PAUSES.get() });
+    // SAFETY: this system call has no arguments.
+    unsafe { libc::syscall(libc::SYS_sched_yield) as c_int }
+}
+
+#[unsafe(no_mangle)]
+unsafe extern "C" fn nanosleep(time: *const timespec, left: *mut timespec) -> c_int {
+    PAUSES.set(Pauses { sleeps: PAUSES.get().sleeps + 1, ..PAUSES.get() });
+    // SAFETY: the caller's arguments are those of the system call.
+    unsafe { libc::syscall(libc::SYS_nanosleep, time, left) as c_int }
+}
+
+/// Newer versions of `std` sleep through this function, which returns its error instead of setting `errno`.
+#[unsafe(no_mangle)]
+unsafe extern "C" fn clock_nanosleep(
+    clock: clockid_t,
+    flags: c_int,
+    time: *const timespec,
+    left: *mut timespec,
+) -> c_int {
+    PAUSES.set(Pauses { sleeps: PAUSES.get().sleeps + 1, ..PAUSES.get() });
+    // SAFETY: the caller's arguments are those of the system call.
+    match unsafe { libc::syscall(libc::SYS_clock_nanosleep, clock, flags, time, left) } {
+        0 => 0,
+        _ => std::io::Error::last_os_error().raw_os_error().unwrap(),
+    }
+}
+
+type Guard = Box<dyn Send>;
+
+/// Requests one fixed key with a timeout. Returns `None` if that passes.
+type Request<'a> = &'a (dyn Fn(Duration) -> Option<Guard> + Sync);
+
+fn boxed<G: Send + 'static, E>(result: Result<G, E>) -> Option<Guard> {
+    Some(Box::new(result.ok()?))
+}
+
+/// Runs a test for each kind of exclusive request that may wait outside the queue.
+fn for_each_that_makes_way(test: &dyn Fn(&str, Request<'_>)) {
+    let me = Leases::<u64>::default().holder("me", HOUR);
+    test("lease", &|limit| boxed(me.acquire(1).timeout(limit).wait()));
+    let me = Leases::from(LeaseTable::<u64>::new()).holder("me", HOUR);
+    test("lease in a table", &|limit| boxed(me.acquire(1).timeout(limit).wait()));
+    let locks = KeyedLock::<u64>::new();
+    test("lock", &|limit| boxed(locks.lock(1).timeout(limit).wait()));
+    test("lock_all", &|limit| boxed(locks.lock_all([1, 2]).timeout(limit).wait()));
+    let map = LockedMap::<u64, u64>::new();
+    test("locked value", &|limit| boxed(map.lock(1).timeout(limit).wait()));
+}
+
+/// Runs a test for each kind of exclusive request that queues at once.
+fn for_each_that_queues(test: &dyn Fn(&str, Request<'_>)) {
+    let me = Leases::<u64>::default().holder("me", HOUR);
+    test("strict_fifo", &|limit| boxed(me.acquire(1).strict_fifo().timeout(limit).wait()));
+    test("max_waiters", &|limit| boxed(me.acquire(2).max_waiters(999).timeout(limit).wait()));
+    test("acquire_all", &|limit| boxed(me.acquire_all([3, 4]).timeout(limit).wait()));
+    test("permit", &|limit| boxed(me.permit(5, 1).timeout(limit).wait()));
+    test("exclusive", &|limit| boxed(me.exclusive(6).timeout(limit).wait()));
+    let locks = KeyedRwLock::<u64>::new();
+    test("writer", &|limit| boxed(locks.write(1).timeout(limit).wait()));
+}
+
+fn for_each_kind(test: &dyn Fn(&str, Request<'_>)) {
+    for_each_that_makes_way(test);
+    for_each_that_queues(test);
+}
+
+/// Starts threads while the key is held, so that they queue, and then releases it. Returns the pauses that they report.
+fn behind_a_hold(
+    request: Request<'_>,
+    threads: usize,
+    run: &(dyn Fn() -> Vec<Pauses> + Sync),
+) -> Vec<Pauses> {
+    let first = request(HOUR).unwrap();
+    let started = Barrier::new(threads + 1);
+    thread::scope(|scope| {
+        let run = || {
+            started.wait();
+            run()
+        };
+        let threads = Vec::from_iter((0..threads).map(|_| scope.spawn(run)));
+        started.wait();
+        thread::sleep(2 * MILLISECOND);
+        drop(first);
+        threads.into_iter().flat_map(|thread| thread.join().unwrap()).collect()
+    })
+}
+
+/// Takes the key, and returns the pauses of its release.
+fn release(request: Request<'_>) -> Pauses {
+    let guard = request(HOUR).unwrap();
+    Pauses::of(|| drop(guard))
+}
+
+/// Asserts that no call has slept, and that hardly any has yielded. The internal mutexes yield if their owner is preempted.
+#[track_caller]
+fn assert_no_pauses(kind: &str, calls: &[Pauses]) {
+    assert_eq!(calls.iter().filter(|it| it.sleeps > 0).count(), 0, "{kind}: calls that slept");
+    assert_no_yields(kind, calls);
+}
+
+#[track_caller]
+fn assert_no_yields(kind: &str, calls: &[Pauses]) {
+    let yielded = calls.iter().filter(|it| it.yields > 0).count();
+    assert!(yielded <= calls.len() / 5, "{kind}: {yielded} of {} calls yielded", calls.len());
+}
+
+#[test]
+fn yields_and_sleeps_are_counted() {
+    assert_eq!(Pauses::of(thread::yield_now), Pauses { yields: 1, sleeps: 0 });
+    assert_eq!(Pauses::of(|| thread::sleep(MILLISECOND)), Pauses { yields: 0, sleeps: 1 });
+}
+
+#[test]
+fn a_release_that_wakes_the_next_thread_does_not_yield() {
+    for_each_kind(&|kind, request| {
+        let burst = |_| behind_a_hold(request, 16, &|| vec![release(request)]);
+        assert_no_pauses(kind, &Vec::from_iter((0..4).flat_map(burst)));
+    });
+}
+
+#[test]
+fn a_release_in_a_convoy_does_not_sleep() {
+    for_each_kind(&|kind, request| {
+        let run = || Vec::from_iter((0..20).map(|_| release(request)));
+        assert_no_pauses(kind, &behind_a_hold(request, 32, &run));
+    });
+}
+
+/// Each thread waits with another lease, and hands that over to a parked thread while it has the contended key.
+#[test]
+fn the_release_of_another_key_in_a_convoy_does_not_sleep() {
+    let me = Leases::<u64>::default().holder("me", HOUR);
+    let turns = AtomicU64::new(0);
+    for_each_kind(&|kind, request| {
+        let release_both = |_| {
+            let other = me.acquire(turns.fetch_add(1, Relaxed) % 8).wait().unwrap();
+            let guard = request(HOUR).unwrap();
+            Pauses::of(|| drop((other, guard)))
+        };
+        let run = || Vec::from_iter((0..20).map(release_both));
+        assert_no_pauses(kind, &behind_a_hold(request, 32, &run));
+    });
+}
+
+/// Returns the pauses of some requests that time out.
+fn timeouts(request: Request<'_>, limit: Duration) -> [Pauses; 10] {
+    let _held = request(HOUR).unwrap();
+    [(); 10].map(|()| Pauses::of(|| assert!(request(limit).is_none())))
+}
+
+#[test]
+fn a_timed_wait_does_not_yield() {
+    for_each_kind(&|kind, request| assert_no_yields(kind, &timeouts(request, MILLISECOND)));
+}
+
+#[test]
+fn a_wait_does_not_sleep_if_that_could_outlast_its_timeout() {
+    let limit = Duration::from_micros(60);
+    for_each_kind(&|kind, request| assert_no_pauses(kind, &timeouts(request, limit)));
+}
+
+#[test]
+fn a_request_that_is_served_in_the_order_of_its_call_does_not_make_way_for_a_convoy() {
+    for_each_that_queues(&|kind, request| {
+        let run = || Vec::from_iter((0..20).map(|_| Pauses::of(|| request(HOUR).unwrap())));
+        let calls = behind_a_hold(request, 32, &run);
+        assert_eq!(calls.iter().filter(|it| it.sleeps > 0).count(), 0, "{kind}");
+    });
+}
+
+#[test]
+fn a_waiter_does_not_yield_before_it_queues() {
+    for_each_kind(&|kind, request| {
+        let wait = |_| behind_a_hold(request, 1, &|| vec![Pauses::of(|| request(HOUR).unwrap())]);
+        assert_no_yields(kind, &Vec::from_iter((0..10).flat_map(wait)));
+    });
+}
+
+/// Returns the pauses of some calls of `read`, each while another thread is in the closure that it has passed to `read`.
+fn behind_a_closure(read: &(dyn Fn(&dyn Fn()) + Sync)) -> [Pauses; 10] {
+    let entered = Barrier::new(2);
+    let stay = || {
+        entered.wait();
+        thread::sleep(2 * MILLISECOND);
+    };
+    [(); 10].map(|()| {
+        thread::scope(|scope| {
+            scope.spawn(|| read(&stay));
+            entered.wait();
+            Pauses::of(|| read(&|| ()))
+        })
+    })
+}
+
+#[test]
+fn a_waiter_for_a_leased_value_does_not_yield_before_it_queues() {
+    let leases = Leases::<u64>::default();
+    let map = LeasedMap::new(&leases);
+    let lease = leases.holder("me", HOUR).acquire(1).wait().unwrap();
+    map.insert(&lease, 0).unwrap();
+    assert_no_yields("map", &behind_a_closure(&|run| map.read(&1, |_| run()).unwrap().unwrap()));
+}
+
+#[test]
+fn a_waiter_for_the_value_of_a_session_does_not_yield_before_it_queues() {
+    let sessions = Sessions::<u64, u64>::new();
+    sessions.try_insert(1, 0, HOUR).unwrap();
+    assert_no_yields("session", &behind_a_closure(&|run| sessions.read(&1, |_| run()).unwrap()));
+}
