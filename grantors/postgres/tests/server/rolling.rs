@@ -21,7 +21,7 @@ const REVISION_5: &str = "dae512f";
 /// The last commit with revision 6.
 const REVISION_6: &str = "86be84c";
 /// The latest release, which has revision 7.
-const LATEST: &str = "c1c79db7";
+const LATEST: &str = "1810e6c9";
 const OK: &str = "Ok(())";
 
 /// The privileges that the README lists, in a database that grants nothing to PUBLIC.
@@ -198,6 +198,11 @@ fn scripts(release: &str, revision: &str) -> String {
         .replace("{revision}", revision)
 }
 
+/// Returns the SQL that creates the schema `leasehold` at revision 6.
+pub(crate) fn revision_6() -> String {
+    format!("CREATE SCHEMA leasehold; DO $$ BEGIN {} END $$", scripts(REVISION_6, "6"))
+}
+
 #[tokio::test]
 async fn a_client_of_revision_5_keeps_its_leases_and_jobs_while_another_migrates() {
     let (owner, app) = database("revised").await;
@@ -277,9 +282,7 @@ async fn start(
     let mut command = old_client(release);
     command.arg(&url).arg(promise.as_secs().to_string());
     if let Schema::Revision6 = schema {
-        let sql =
-            format!("CREATE SCHEMA leasehold; DO $$ BEGIN {} END $$", scripts(REVISION_6, "6"));
-        client(&url).await.batch_execute(&sql).await.unwrap();
+        client(&url).await.batch_execute(&revision_6()).await.unwrap();
         command.arg("--no-migrate");
     }
     let mut old = Process::spawn(&mut command);

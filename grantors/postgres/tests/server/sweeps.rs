@@ -8,8 +8,8 @@ use leasehold_postgres::{Connect, connect};
 
 use crate::logged;
 use crate::pooler::Pooler;
-use crate::rolling::GRANTS;
-use crate::support::{LONG, PASSWORD, eventually, server, until, url};
+use crate::rolling::{GRANTS, revision_6};
+use crate::support::{LONG, PASSWORD, Server, eventually, server, until, url};
 
 const TABLES: [&str; 7] = [
     "lease",
@@ -30,7 +30,11 @@ struct Swept {
 impl Swept {
     /// Fills every table with `recent` rows that must stay, followed by `old` ones.
     async fn new(name: &'static str, recent: u32, old: u32) -> Self {
-        let swept = Self { name, admin: server().client().await };
+        Self::on(server(), name, recent, old).await
+    }
+
+    async fn on(server: &Server, name: &'static str, recent: u32, old: u32) -> Self {
+        let swept = Self { name, admin: server.client().await };
         swept.execute(&leasehold_postgres::sql(name)).await;
         let grants = GRANTS.replace("app", name).replace("leasehold", name);
         let setup = format!(
@@ -78,6 +82,11 @@ impl Swept {
         }
         true
     }
+}
+
+/// Returns how many log records contain a text.
+fn logs(text: &str) -> usize {
+    logged::lines().iter().filter(|line| line.contains(text)).count()
 }
 
 #[tokio::test]
@@ -138,4 +147,94 @@ async fn a_sweep_that_keeps_timing_out_warns_and_recovers() {
     assert_eq!(leases.owner("a").await.unwrap(), None);
     swept.execute("COMMIT").await;
     eventually("a pass", async || swept.has_only(10).await).await;
+}
+
+#[tokio::test]
+async fn a_client_that_may_not_write_does_not_warn_and_sweeps_once_it_may() {
+    let check = async |name, old, forbid: &str, allow: &str| {
+        let swept = Swept::new(name, 10, old).await;
+        swept.execute(&forbid.replace("app", name)).await;
+        let _leases = swept.connect(server().port()).await.unwrap();
+        // A warning would follow the third failure, and so precede the fourth.
+        eventually("four failures", async || logs(&format!(", in schema {name}")) >= 4).await;
+        assert_eq!(logs(&format!("the sweep of schema {name}")), 0);
+        swept.execute(&allow.replace("app", name)).await;
+        eventually("a pass", async || swept.has_only(10).await).await;
+    };
+    let revoke = "REVOKE INSERT, UPDATE, DELETE ON ALL TABLES IN SCHEMA app FROM app";
+    let grant = "GRANT INSERT, UPDATE, DELETE ON ALL TABLES IN SCHEMA app TO app";
+    tokio::join!(
+        check("denied_small", 10, revoke, grant),
+        check("denied_large", 500, revoke, grant)
+    );
+}
+
+#[tokio::test]
+async fn a_client_whose_server_becomes_read_only_does_not_warn() {
+    let server = Server::start();
+    let swept = Swept::on(&server, "read_only_sweep", 10, 500).await;
+    // This keeps the pass from ending first.
+    swept.execute("REVOKE DELETE ON lease FROM read_only_sweep").await;
+    let _leases = swept.connect(server.port()).await.unwrap();
+    swept.execute("ALTER SYSTEM SET default_transaction_read_only = on").await;
+    swept.execute("SELECT pg_reload_conf()").await;
+    eventually("four failures", async || logs("(25006), in schema read_only_sweep") >= 4).await;
+    assert_eq!(logs("the sweep of schema read_only_sweep"), 0);
+}
+
+#[tokio::test]
+async fn a_sweep_that_a_constraint_rejects_warns_of_that() {
+    let swept = Swept::new("rejected_sweep", 10, 500).await;
+    let refer =
+        "CREATE TABLE pinned (id uuid REFERENCES idle); INSERT INTO pinned SELECT id FROM idle";
+    swept.execute(refer).await;
+    let _leases = swept.connect(server().port()).await.unwrap();
+    eventually("the warning", async || logs("schema rejected_sweep is rejected") > 0).await;
+}
+
+/// Checks that the sweep of 5,000 leases that expired `age` ago stops at its first commit until a standby confirms it.
+async fn waits_for_the_standby(schema: &str, age: &str, rows_left: u32) {
+    let server = Server::start();
+    let admin = server.client().await;
+    for setting in
+        ["synchronous_standby_names = 'nobody'", "wal_log_hints = on", "autovacuum = off"]
+    {
+        admin.batch_execute(&format!("ALTER SYSTEM SET {setting}")).await.unwrap();
+    }
+    server.control("restart");
+    // The test's own commits are asynchronous.
+    let admin = server.client().await;
+    let fill = format!(
+        "INSERT INTO leasehold.lease (key, space, token, expires)
+            SELECT n, '', n, now() - interval '{age}' FROM generate_series(1, 5000) n"
+    );
+    for sql in [schema, &fill, "CHECKPOINT"] {
+        admin.batch_execute(sql).await.unwrap();
+    }
+    let timing = Timing::new(LONG).unwrap();
+    let connecting = tokio::spawn(connect(&server.url()).timing(timing).into_future());
+    until(&admin, "SELECT FROM pg_stat_activity WHERE wait_event = 'SyncRep'").await;
+    let rows = admin.query_one("SELECT count(*) FROM leasehold.lease", &[]).await.unwrap();
+    assert_eq!(rows.get::<_, i64>(0), 5_000, "an earlier step did not wait");
+
+    admin.batch_execute("ALTER SYSTEM RESET synchronous_standby_names").await.unwrap();
+    admin.batch_execute("SELECT pg_reload_conf()").await.unwrap();
+    let _leases = connecting.await.unwrap().unwrap();
+    until(&admin, &format!("SELECT FROM leasehold.lease HAVING count(*) = {rows_left}")).await;
+}
+
+#[tokio::test]
+async fn a_step_waits_for_a_synchronous_standby() {
+    waits_for_the_standby(&leasehold_postgres::sql("leasehold"), "2 hours", 0).await;
+}
+
+/// The first read of a page sets its hint bits, which writes the whole page to the WAL.
+#[tokio::test]
+async fn a_step_that_writes_wal_without_deleting_waits_for_a_synchronous_standby() {
+    waits_for_the_standby(&leasehold_postgres::sql("leasehold"), "1 minute", 5_000).await;
+}
+
+#[tokio::test]
+async fn the_sweep_of_an_older_revision_waits_for_a_synchronous_standby() {
+    waits_for_the_standby(&revision_6(), "2 hours", 0).await;
 }

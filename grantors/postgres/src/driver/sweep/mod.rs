@@ -4,6 +4,10 @@
 //! and renewals wait for it, so it only suits small ones. Larger tables get a *pass* of short *steps*, each over a range
 //! of heap pages. Unlike a range of keys, that is read sequentially, and its cost has a bound however many rows are dead.
 //!
+//! Steps commit synchronously, although a lost one could be repeated. WAL is replicated in order, so every renewal waits
+//! for all that the sweep has written before it. A step that waits for its own WAL leaves no backlog, and the time of its
+//! commit sets the size of the next step and the pause before it.
+//!
 //! [`schedule`] decides which step runs when, and [`statements`] has the SQL.
 
 mod schedule;
@@ -16,12 +20,13 @@ use log::Level;
 use tokio::time::error::Elapsed;
 use tokio::time::{Instant, timeout};
 
-use self::schedule::Schedule;
+use self::schedule::{Cause, Schedule, Warning};
 use super::session::Session;
 use crate::error::reason;
 use crate::link::Link;
 use crate::logging::log_at;
 use crate::schema::Schema;
+use crate::sqlstate::Class;
 
 /// For how long a client sweeps before its connection is ready.
 const AT_START: Duration = Duration::from_millis(250);
@@ -76,16 +81,20 @@ impl Sweeper {
         let pause = match &response {
             Ok(Ok(outcome)) => self.schedule.advance(outcome, began.elapsed()),
             Ok(Err(error)) => {
-                log_at!(target: TARGET, Level::Debug, "unused rows were not deleted: {}", reason(error));
-                self.schedule.fail(reason(error))
+                log_at!(target: TARGET, Level::Debug, "unused rows were not deleted: {}, in schema {}", reason(error), schema.name());
+                self.schedule.fail(cause_of(error), reason(error))
             }
-            Err(_) => self.schedule.fail(TIMED_OUT.into()),
+            Err(_) => self.schedule.fail(Cause::Overload, TIMED_OUT.into()),
         };
         self.due = Instant::now() + pause;
-        if let Some(cause) = self.schedule.take_warning() {
+        if let Some(warning) = self.schedule.take_warning() {
+            let (problem, reason) = match warning {
+                Warning::CannotKeepUp(reason) => ("cannot keep up", reason),
+                Warning::Rejected(reason) => ("is rejected", reason),
+            };
             log_at!(
                 Level::Warn,
-                "the sweep of schema {} cannot keep up, so unused rows may accumulate: {cause}",
+                "the sweep of schema {} {problem}, so unused rows may accumulate: {reason}",
                 schema.name()
             );
         }
@@ -93,7 +102,15 @@ impl Sweeper {
     }
 }
 
-/// Returns the timeout of a step. Renewals wait meanwhile, so the server gets only a part of an attempt.
+fn cause_of(error: &tokio_postgres::Error) -> Cause {
+    match Class::of(error) {
+        Class::Transient | Class::Exhausted => Cause::Overload,
+        Class::Denied | Class::Missing | Class::Unusable | Class::Disconnected => Cause::NoAccess,
+        Class::Invalid => Cause::Rejected,
+    }
+}
+
+/// Returns the timeout of a step's statement. Renewals wait meanwhile, so the server gets only a part of an attempt.
 fn statement_limit(timing: Timing) -> Duration {
     timing.attempt() / 8
 }

@@ -4,7 +4,7 @@ use std::hash::{BuildHasher, RandomState};
 use std::ops::Range;
 use std::time::Duration;
 
-use super::statements::{Outcome, Scan, Step, TABLES, Table};
+use super::statements::{Cost, Outcome, Scan, Step, TABLES, Table};
 
 /// The mean time between two passes.
 pub(super) const PERIOD: Duration = Duration::from_secs(600);
@@ -14,18 +14,33 @@ const RETRY: Duration = Duration::from_secs(1);
 const PAUSE_FACTOR: u32 = 3;
 /// The pages of a segment, and so the most that one step reads: 8 MB by default.
 const SEGMENT_PAGES: u32 = 1_024;
-/// The pages of the first step.
-const FIRST_PAGES: u32 = 128;
+/// The most pages of a segment's first step. Their WAL is about 400 kB at most, unless their rows have dependents.
+const FIRST_PAGES: u32 = 32;
+/// By how much a step may be larger than the one before it, and by how much it is smaller after an overload.
+const RESIZE_FACTOR: u32 = 8;
+/// How long a commit may take, as a multiple of a statement's target. A distant standby needs much of that for any size.
+const COMMIT_FACTOR: u32 = 4;
 /// How many rows a step may delete for each page of its size, so that a smaller step also deletes fewer.
 const ROWS_PER_PAGE: u32 = 32;
 const MAX_ROWS: u32 = 4_096;
-/// From this many failures in a row, each is a warning.
+/// From this many failures in a row, each is a warning, unless their cause is [`Cause::NoAccess`].
 const FAILURES_TO_WARN: u32 = 3;
 
 /// Pages that the current pass has yet to read.
 struct Segment {
     table: &'static Table,
     pages: Range<u32>,
+}
+
+/// Why a step has failed.
+#[derive(Clone, Copy, PartialEq)]
+pub(super) enum Cause {
+    /// The server lacked the time or the resources. A smaller step may succeed.
+    Overload,
+    /// This client cannot write at present, which its requests report. Other clients may well be sweeping.
+    NoAccess,
+    /// The server rejects the deletion, for example in a trigger, and does so for every client.
+    Rejected,
 }
 
 /// What the last step has led to.
@@ -35,8 +50,8 @@ enum State {
     Waiting,
     /// The pass has more steps.
     Advancing,
-    /// This many steps in a row have failed.
-    Failing(u32),
+    /// This many steps in a row have failed for the same cause.
+    Failing(Cause, u32),
 }
 
 pub(super) struct Schedule {
@@ -44,12 +59,19 @@ pub(super) struct Schedule {
     /// The rest of the pass. The last segment is next.
     segments: Vec<Segment>,
     scan: Scan,
-    /// The size of a step, which adapts so that the server needs at most `target` for it.
+    /// The size of a step, which adapts to the [`Cost`] of the last one.
     pages: u32,
+    /// How long the statement of a step may take.
     target: Duration,
     /// The time of the steps and their pauses, since the pass began or was last reported as slow.
     spent: Duration,
-    warning: Option<String>,
+    warning: Option<Warning>,
+}
+
+/// A reason why unused rows may accumulate.
+pub(super) enum Warning {
+    CannotKeepUp(String),
+    Rejected(String),
 }
 
 impl Schedule {
@@ -80,8 +102,8 @@ impl Schedule {
         self.state == State::Advancing
     }
 
-    /// Returns why the sweep cannot keep up, if that is to be logged now.
-    pub(super) fn take_warning(&mut self) -> Option<String> {
+    /// Returns what is wrong with the sweep, if that is to be logged now.
+    pub(super) fn take_warning(&mut self) -> Option<Warning> {
         self.warning.take()
     }
 
@@ -99,9 +121,9 @@ impl Schedule {
                 self.scan = scan;
                 !self.segments.is_empty()
             }
-            Outcome::SweptPages { next_page, server_time } => {
+            Outcome::SweptPages { next_page, cost } => {
+                self.resize(cost);
                 self.skip_to(next_page);
-                self.resize(server_time);
                 !self.segments.is_empty()
             }
         };
@@ -115,15 +137,25 @@ impl Schedule {
         pause
     }
 
-    /// Records a failed step, which is retried at a smaller size. Returns the backoff.
-    pub(super) fn fail(&mut self, reason: String) -> Duration {
-        let failures = if let State::Failing(earlier) = self.state { earlier + 1 } else { 1 };
-        self.state = State::Failing(failures);
-        self.pages = self.pages.div_ceil(8);
+    /// Records a failed step, which is retried. Returns the backoff.
+    pub(super) fn fail(&mut self, cause: Cause, reason: String) -> Duration {
+        let failures = match self.state {
+            State::Failing(last, failures) if last == cause => failures + 1,
+            _ => 1,
+        };
+        self.state = State::Failing(cause, failures);
         let backoff = (RETRY * 2_u32.saturating_pow(failures - 1)).min(PERIOD);
-        self.spend(backoff);
+        let warning = match cause {
+            Cause::Overload => {
+                self.pages = self.pages.div_ceil(RESIZE_FACTOR);
+                self.spend(backoff);
+                Warning::CannotKeepUp(reason)
+            }
+            Cause::Rejected => Warning::Rejected(reason),
+            Cause::NoAccess => return backoff,
+        };
         if failures >= FAILURES_TO_WARN {
-            self.warning = Some(reason);
+            self.warning = Some(warning);
         }
         backoff
     }
@@ -131,23 +163,30 @@ impl Schedule {
     fn skip_to(&mut self, page: u32) {
         match self.segments.last_mut() {
             Some(segment) if page < segment.pages.end => segment.pages.start = page,
-            _ => drop(self.segments.pop()),
+            _ => {
+                self.segments.pop();
+                // The next segment lies in another part of a table. Its pages may all need writing, even if these did not.
+                self.pages = self.pages.min(FIRST_PAGES);
+            }
         }
     }
 
-    fn resize(&mut self, server_time: Duration) {
-        if server_time > self.target {
-            self.pages = self.pages.div_ceil(2);
-        } else if server_time < self.target / 2 {
-            self.pages = (self.pages * 2).min(SEGMENT_PAGES);
-        }
+    /// Scales the next step so that neither its statement nor its commit should exceed its target.
+    fn resize(&mut self, cost: Cost) {
+        // The end of its segment may have cut the step short.
+        let Some(Step { pages: read, .. }) = self.next() else { return };
+        let time = cost.statement.max(cost.commit / COMMIT_FACTOR);
+        let pages = (self.target * (read.end - read.start)).as_nanos() / time.as_nanos().max(1);
+        let most = (self.pages * RESIZE_FACTOR).min(SEGMENT_PAGES);
+        self.pages = pages.clamp(1, most.into()) as u32;
     }
 
     fn spend(&mut self, time: Duration) {
         self.spent += time;
         if self.spent > PERIOD {
             self.spent = Duration::ZERO;
-            self.warning = Some(format!("a pass over the tables takes more than {PERIOD:?}"));
+            let reason = format!("a pass over the tables takes more than {PERIOD:?}");
+            self.warning = Some(Warning::CannotKeepUp(reason));
         }
     }
 }
@@ -196,13 +235,14 @@ mod tests {
             let mut read = Vec::new();
             while let Some(Step { pages, .. }) = schedule.next() {
                 match random.u32(..20) {
-                    0 => schedule.fail(String::new()),
+                    0 => schedule.fail(Cause::Overload, String::new()),
                     1 => schedule.advance(&Outcome::Contended, TARGET),
                     _ => {
                         let next_page = random.u32(pages.start..=pages.end);
-                        let server_time = TARGET * random.u32(..10) / 8;
+                        let statement = TARGET * random.u32(..10) / 8;
+                        let cost = Cost { statement, commit: TARGET * random.u32(..6) };
                         read.extend(pages.start..next_page);
-                        schedule.advance(&Outcome::SweptPages { next_page, server_time }, TARGET)
+                        schedule.advance(&Outcome::SweptPages { next_page, cost }, TARGET)
                     }
                 };
             }
@@ -226,13 +266,62 @@ mod tests {
             let mut schedule = measured(100_000);
             let mut warnings = 0;
             while let Some(Step { pages, .. }) = schedule.next() {
-                let server_time = per_page * (pages.end - pages.start);
-                let outcome = Outcome::SweptPages { next_page: pages.end, server_time };
-                schedule.advance(&outcome, server_time);
+                let statement = per_page * (pages.end - pages.start);
+                let cost = Cost { statement, commit: Duration::ZERO };
+                schedule.advance(&Outcome::SweptPages { next_page: pages.end, cost }, statement);
                 warnings += u32::from(schedule.take_warning().is_some());
             }
             assert_eq!(warnings, expected);
             assert!(per_page * schedule.pages <= TARGET);
+        }
+    }
+
+    /// Runs a pass over 100 segments whose statements are fast. Returns the duration of each commit.
+    fn commits_of_a_pass(commit_of: impl Fn(&Range<u32>) -> Duration) -> Vec<Duration> {
+        let mut schedule = measured(100 * SEGMENT_PAGES);
+        let mut commits = Vec::new();
+        while let Some(Step { pages, .. }) = schedule.next() {
+            let commit = commit_of(&pages);
+            let cost = Cost { statement: Duration::from_millis(1), commit };
+            schedule.advance(&Outcome::SweptPages { next_page: pages.end, cost }, commit);
+            commits.push(commit);
+        }
+        commits
+    }
+
+    #[test]
+    fn no_step_writes_more_than_a_slow_standby_takes_in_time() {
+        // A page takes 3.3 ms at 20 Mbit/s. Every other segment needs no writes, which invites large steps.
+        let commits = commits_of_a_pass(|pages| {
+            let written = (pages.end - pages.start) * (pages.start / SEGMENT_PAGES % 2);
+            Duration::from_micros(3_300) * written
+        });
+        let longest = commits.into_iter().max().unwrap();
+        assert!(longest <= TARGET * COMMIT_FACTOR, "{longest:?}");
+    }
+
+    #[test]
+    fn a_distant_standby_does_not_keep_steps_small() {
+        for (latency, steps) in [(1, 300), (100, 500)] {
+            assert_eq!(commits_of_a_pass(|_| Duration::from_millis(latency)).len(), steps);
+        }
+    }
+
+    #[test]
+    fn only_overload_shrinks_steps_and_is_reported_as_such() {
+        for cause in [Cause::Overload, Cause::NoAccess, Cause::Rejected] {
+            let mut schedule = measured(SEGMENT_PAGES);
+            // The backoffs add up to many periods.
+            for failures in 1..100 {
+                assert!(schedule.fail(cause, String::new()) <= PERIOD);
+                let reported = schedule.take_warning().map(|warning| match warning {
+                    Warning::CannotKeepUp(_) => Cause::Overload,
+                    Warning::Rejected(_) => Cause::Rejected,
+                });
+                let is_due = failures >= FAILURES_TO_WARN && cause != Cause::NoAccess;
+                assert!(reported == is_due.then_some(cause), "after {failures} failures");
+            }
+            assert_eq!(schedule.pages < FIRST_PAGES, cause == Cause::Overload);
         }
     }
 }

@@ -4,6 +4,7 @@ use std::ops::Range;
 use std::str::FromStr;
 use std::time::Duration;
 
+use tokio::time::Instant;
 use tokio_postgres::{Error, SimpleQueryMessage, SimpleQueryRow};
 
 use crate::link::Link;
@@ -50,6 +51,11 @@ const SMALL_BYTES: u32 = 32 * 1_024;
 /// `sweep()` scans whole tables, which the fast path of a queue may have disabled in this session.
 const ALLOW_SCANS: &str =
     "SET LOCAL enable_seqscan TO DEFAULT; SET LOCAL enable_bitmapscan TO DEFAULT";
+/// Makes the commit wait for the disk and for synchronous standbys, as `durable()` does for a renewal.
+const COMMIT_DURABLY: &str = "SELECT set_config('synchronous_commit', 'on', true) \
+    WHERE current_setting('synchronous_commit') = 'off'";
+/// For the one step that writes at most a few pages. Most clients run no other, and so connect without a flush.
+const COMMIT_AT_ONCE: &str = "SET LOCAL synchronous_commit = off";
 
 /// How the server finds the rows in a range of pages.
 #[derive(Clone, Copy)]
@@ -68,13 +74,21 @@ pub(super) struct Step {
     pub(super) max_rows: u32,
 }
 
+/// How long the two parts of a step took. Neither includes the client's network latency.
+#[derive(Clone, Copy)]
+pub(super) struct Cost {
+    pub(super) statement: Duration,
+    /// The wait for the disk and for synchronous standbys.
+    pub(super) commit: Duration,
+}
+
 pub(super) enum Outcome {
     /// `sweep()` has run.
     SweptTables { has_more: bool },
     /// The tables are too large for `sweep()`. These are their sizes, in the order of [`TABLES`].
     Measured { pages: Vec<u32>, scan: Scan },
     /// The step has swept its pages before `next_page`.
-    SweptPages { next_page: u32, server_time: Duration },
+    SweptPages { next_page: u32, cost: Cost },
     /// Nothing was done, as another client is running a step.
     Contended,
 }
@@ -89,13 +103,17 @@ pub(super) async fn run(
     let query = async |sql: String| query(link, &schema.fill(&sql), limit).await;
     if !link.installed.is_current() {
         // Another revision has other tables and rules, which only its function knows.
-        let row = query(format!("{ALLOW_SCANS}; SELECT {{schema}}.sweep() AS has_more")).await?;
+        let sql = format!("{COMMIT_DURABLY}; {ALLOW_SCANS}; SELECT {{schema}}.sweep() AS has_more");
+        let row = query(sql).await?;
         return Ok(Outcome::SweptTables { has_more: row.get("has_more") == Some('t') });
     }
-    Ok(match step {
-        None => opening_outcome(&query(opening_sql()).await?),
-        Some(step) => step.outcome(&query(step.sql()).await?),
-    })
+    let Some(step) = step else {
+        let row = query(format!("{COMMIT_AT_ONCE}; {}", opening_sql())).await?;
+        return Ok(opening_outcome(&row));
+    };
+    let began = Instant::now();
+    let row = query(format!("{COMMIT_DURABLY}; {}", step.sql())).await?;
+    Ok(step.outcome(&row, began.elapsed().saturating_sub(link.latency)))
 }
 
 /// Returns the statement that measures the tables, and sweeps them at once if all are small.
@@ -150,15 +168,17 @@ impl Step {
             .replace("{dependents}", &dependents)
     }
 
-    fn outcome(&self, row: &Row) -> Outcome {
+    /// Interprets the response, for which the server needed `server_time`, including the commit.
+    fn outcome(&self, row: &Row, server_time: Duration) -> Outcome {
         if row.get("has_turn") != Some('t') {
             return Outcome::Contended;
         }
         // A step that has reached its limit may have left rows on its last page.
         let stopped_at = row.get("last_page").filter(|_| row.get("deleted") == Some(self.max_rows));
+        let statement = Duration::from_micros(row.get("micros").unwrap_or(0));
         Outcome::SweptPages {
             next_page: stopped_at.unwrap_or(self.pages.end),
-            server_time: Duration::from_micros(row.get("micros").unwrap_or(0)),
+            cost: Cost { statement, commit: server_time.saturating_sub(statement) },
         }
     }
 }
@@ -174,10 +194,9 @@ impl Row {
 }
 
 async fn query(link: &Link, sql: &str, limit: Duration) -> Result<Row, Error> {
-    // One message, and so one transaction. It waits for neither the disk nor a standby, as it can be repeated.
+    // One message, and so one transaction.
     let begin = format!(
-        "SET TRANSACTION ISOLATION LEVEL READ COMMITTED; SET LOCAL synchronous_commit = off; \
-         SET LOCAL statement_timeout = {}",
+        "SET TRANSACTION ISOLATION LEVEL READ COMMITTED; SET LOCAL statement_timeout = {}",
         limit.as_millis().clamp(1, i32::MAX as u128)
     );
     let messages = link.client.simple_query(&format!("{begin}; {sql}")).await?;

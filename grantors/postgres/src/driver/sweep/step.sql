@@ -12,5 +12,8 @@ WITH turn AS (
     )) RETURNING t.ctid AS tid, t.*
 ){dependents}
 SELECT (TABLE turn) AS has_turn, count(*) AS deleted, (max(tid)::text::point)[0]::bigint AS last_page FROM swept;
+-- A commit waits for its WAL only if the transaction has an id. A step that deletes nothing would have none, but it can
+-- still write every page that it prunes or sets hint bits on. A step that has written nothing does not wait.
+SELECT txid_current();
 -- A statement of its own, as the dependent rows are deleted after the query above has produced its row.
 SELECT (date_part('epoch', clock_timestamp() - now()) * 1000000)::bigint AS micros
