@@ -36,11 +36,8 @@ use foldhash::fast::FixedState;
 
 use crate::collections::deadlines::{DeadlineKey, Deadlines};
 use crate::collections::shrink::Shrink;
-#[cfg(not(any(leasehold_loom, leasehold_shuttle)))]
-use crate::sync::once_box::OnceBox;
 use crate::sync::panics::catch;
 use crate::sync::std_arc::{Arc, Weak};
-use crate::sync::std_once::OnceLock;
 use crate::sync::thread::{self, Thread};
 use crate::sync::wake::wake_all;
 use crate::sync::{Lock, time};
@@ -64,8 +61,6 @@ pub(crate) struct JobId {
 pub(crate) struct RenewalId {
     thread: Arc<SharedThread>,
     key: DeadlineKey<Instant>,
-    /// The [process](fork::process) in which it was set.
-    process: u64,
 }
 
 #[derive(Clone, Copy, PartialEq)]
@@ -91,8 +86,8 @@ struct Schedule {
     jobs: HashMap<u64, Entry, FixedState>,
     /// The number of the next job.
     next: u64,
-    /// The [process](fork::process) in which the thread was started, until it ends.
-    runs_in: Option<u64>,
+    /// Whether the thread was started, and has not ended.
+    is_running: bool,
     /// The thread, from when it finds nothing due until another thread wakes it.
     sleeper: Option<Thread>,
 }
@@ -109,32 +104,8 @@ enum Next {
 pub(crate) struct SharedThread {
     role: Role,
     schedule: Lock<Schedule>,
-    /// The [generation](fork::generation) of the process.
-    generation: u64,
-    /// The shared thread of a child process that was forked. The child does not use the copy of this one, as another
-    /// thread may have had the lock.
-    of_child: OnceLock<Arc<SharedThread>>,
-}
-
-/// Returns a shared thread of the process in which it was first used, or of this execution of a model.
-fn first(role: Role) -> Arc<SharedThread> {
-    fn both() -> [Arc<SharedThread>; 2] {
-        fork::watch();
-        [Role::Sweeper, Role::Renewals].map(|role| SharedThread::new(role, 0))
-    }
-    #[cfg(not(any(leasehold_loom, leasehold_shuttle)))]
-    let first = {
-        static FIRST: OnceBox<[Arc<SharedThread>; 2]> = OnceBox::new();
-        FIRST.get_or_init(both)
-    };
-    #[cfg(any(leasehold_loom, leasehold_shuttle))]
-    let first = {
-        crate::sync::model::lazy_static! {
-            static ref FIRST: [Arc<SharedThread>; 2] = both();
-        }
-        &*FIRST
-    };
-    first[role as usize].clone()
+    /// The [process](fork::process) that it belongs to. A forked child gets shared threads of its own.
+    process: u64,
 }
 
 impl Schedule {
@@ -153,7 +124,8 @@ impl Schedule {
     fn next(&mut self, role: Role) -> Next {
         self.sleeper = None;
         if role == Role::Sweeper && self.jobs.is_empty() {
-            (self.runs_in, self.jobs) = (None, HashMap::default());
+            self.is_running = false;
+            self.jobs = HashMap::default();
             return Next::End;
         }
         let now = time::now();
@@ -175,36 +147,47 @@ impl Schedule {
 }
 
 impl SharedThread {
-    fn new(role: Role, generation: u64) -> Arc<Self> {
-        let schedule = Lock::new(Schedule::default());
-        Arc::new(Self { role, schedule, generation, of_child: OnceLock::new() })
+    fn new(role: Role) -> Arc<Self> {
+        Arc::new(Self { role, schedule: Lock::new(Schedule::default()), process: fork::process() })
     }
 
-    /// Returns a shared thread of this process.
+    /// Returns a shared thread of this process, or of this execution of a model.
     fn current(role: Role) -> Arc<Self> {
-        let mut thread = first(role);
-        for generation in 1..=fork::generation() {
-            thread = thread.of_child.get_or_init(|| Self::new(role, generation)).clone();
+        fn both() -> [Arc<SharedThread>; 2] {
+            [Role::Sweeper, Role::Renewals].map(SharedThread::new)
         }
-        thread
+        #[cfg(not(any(leasehold_loom, leasehold_shuttle)))]
+        let threads = {
+            static THREADS: fork::PerProcess<[Arc<SharedThread>; 2]> = fork::PerProcess::new();
+            THREADS.get_or_init(both)
+        };
+        #[cfg(any(leasehold_loom, leasehold_shuttle))]
+        let threads = {
+            crate::sync::model::lazy_static! {
+                static ref THREADS: [Arc<SharedThread>; 2] = both();
+            }
+            &*THREADS
+        };
+        threads[role as usize].clone()
     }
 
-    /// Starts the thread unless it runs, and returns the [process](fork::process). The caller holds the lock.
-    fn start(self: &Arc<Self>, schedule: &mut Schedule) -> io::Result<u64> {
-        let process = fork::process();
-        if schedule.runs_in != Some(process) {
+    /// Returns whether this is a forked child's copy. It has no thread, and its lock may never be released.
+    fn is_stale(&self) -> bool {
+        self.process != fork::process()
+    }
+
+    /// Starts the thread unless it runs. The caller holds the lock.
+    fn start(self: &Arc<Self>, schedule: &mut Schedule) -> io::Result<()> {
+        if !schedule.is_running {
             let name = match self.role {
                 Role::Sweeper => "leasehold-sweeper",
                 Role::Renewals => "leasehold-renewals",
             };
             let shared = self.clone();
             thread::spawn(name, move || shared.run())?;
-            // Where forks are not counted, a child has the tasks of its parent here.
-            schedule.due.clear();
-            schedule.jobs.clear();
-            (schedule.runs_in, schedule.sleeper) = (Some(process), None);
+            schedule.is_running = true;
         }
-        Ok(process)
+        Ok(())
     }
 
     /// Adds a job to the sweeper thread, which runs it when it is woken. The thread does not keep the owner.
@@ -231,13 +214,13 @@ impl SharedThread {
     pub(crate) fn renew_after(after: Duration, waker: Waker) -> io::Result<RenewalId> {
         let (thread, at) = (Self::current(Role::Renewals), time::now() + after);
         let mut schedule = thread.schedule.lock();
-        let process = thread.start(&mut schedule)?;
+        thread.start(&mut schedule)?;
         let is_first = schedule.due.first().is_none_or(|first| at < first);
         let key = schedule.due.insert(at, Task::Wake(waker));
         let sleeper = schedule.sleeper.take_if(|_| is_first);
         drop(schedule);
         sleeper.iter().for_each(Thread::unpark);
-        Ok(RenewalId { thread, key, process })
+        Ok(RenewalId { thread, key })
     }
 
     fn run(&self) {
@@ -267,7 +250,7 @@ impl SharedThread {
 impl RenewalId {
     /// Returns whether it was set before a fork, and so never fires in this process.
     pub(crate) fn is_stale(&self) -> bool {
-        self.process != fork::process()
+        self.thread.is_stale()
     }
 
     /// Removes the waker, unless it was woken.
@@ -280,14 +263,9 @@ impl RenewalId {
 }
 
 impl JobId {
-    /// Returns whether the job is of a process that has forked this one: it does not run here.
-    fn is_stale(&self) -> bool {
-        self.thread.generation != fork::generation()
-    }
-
     /// Makes the job due now, also if it is running.
     pub(crate) fn wake(&self) {
-        if self.is_stale() {
+        if self.thread.is_stale() {
             return;
         }
         let mut schedule = self.thread.schedule.lock();
@@ -299,7 +277,7 @@ impl JobId {
 
     /// Removes the job. If it was the last one, the thread ends.
     pub(crate) fn remove(&self) {
-        if self.is_stale() {
+        if self.thread.is_stale() {
             return;
         }
         let mut schedule = self.thread.schedule.lock();
