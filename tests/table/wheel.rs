@@ -1,122 +1,14 @@
 //! The timer wheel against a sorted map, with seeded random sequences, and at its limits.
 
-use std::collections::BTreeMap;
+mod model;
+
 use std::panic::{AssertUnwindSafe, catch_unwind};
 
+use self::model::Pair;
 use crate::support::keys::planned_panic;
 use crate::support::schedules::repeats;
 use fastrand::Rng;
-use leasehold::wheel::{Due, Key, StaleKey, Wheel};
-
-/// The model of a wheel: entries by their tick, and then in the order in which they were filed.
-#[derive(Default)]
-struct Model {
-    now: u64,
-    entries: BTreeMap<(u64, u64), u32>,
-    filed: u64,
-}
-
-impl Model {
-    fn insert(&mut self, tick: u64, id: u32) -> (u64, u64) {
-        self.filed += 1;
-        let at = (tick.max(self.now), self.filed);
-        self.entries.insert(at, id);
-        at
-    }
-
-    fn is_due(&self, to: u64) -> bool {
-        to >= self.now && self.entries.first_key_value().is_some_and(|(at, _)| at.0 <= to)
-    }
-
-    fn first(&self) -> Option<u64> {
-        self.entries.first_key_value().map(|(at, _)| at.0)
-    }
-}
-
-/// A wheel and its model, with the places of all entries.
-struct Pair {
-    wheel: Wheel<u32>,
-    model: Model,
-    filed: BTreeMap<u32, (Key, (u64, u64))>,
-    /// Keys whose entries are gone.
-    stale: Vec<Key>,
-    next_id: u32,
-}
-
-impl Pair {
-    fn starting_at(tick: u64) -> Self {
-        let (wheel, model) = (Wheel::starting_at(tick), Model { now: tick, ..Default::default() });
-        Self { wheel, model, filed: BTreeMap::new(), stale: Vec::new(), next_id: 0 }
-    }
-
-    fn insert(&mut self, tick: u64) -> u32 {
-        let id = self.next_id;
-        self.next_id += 1;
-        let at = self.model.insert(tick, id);
-        let key = self.wheel.insert(tick, id);
-        self.filed.insert(id, (key, at));
-        self.check();
-        id
-    }
-
-    fn refile(&mut self, id: u32, tick: u64) {
-        let (key, at) = self.filed[&id];
-        self.wheel.refile(key, tick).unwrap();
-        if at.0.max(tick) > self.model.now {
-            assert_eq!(self.model.entries.remove(&at), Some(id));
-            let at = self.model.insert(tick, id);
-            self.filed.insert(id, (key, at));
-        }
-        self.check();
-    }
-
-    fn remove(&mut self, id: u32) {
-        let (key, at) = self.filed.remove(&id).unwrap();
-        assert_eq!(self.wheel.remove(key), Some(id));
-        assert_eq!(self.model.entries.remove(&at), Some(id));
-        self.stale.push(key);
-        self.check();
-    }
-
-    /// Takes out one entry. It must be the first one, or one of the same tick that was refiled.
-    fn pop(&mut self, to: u64) -> Option<Due<u32>> {
-        let next = self.wheel.next_due();
-        let due = self.wheel.pop_due(to);
-        assert_eq!(due.is_some(), self.model.is_due(to), "whether anything is due at {to}");
-        self.model.now = self.model.now.max(to);
-        if let Some(due) = due {
-            let (key, at) = self.filed.remove(&due.id).expect("it was filed, and once");
-            assert_eq!((due.tick, Some(due.tick)), (at.0, self.model.first()), "the oldest");
-            assert_eq!(self.model.entries.remove(&at), Some(due.id));
-            self.stale.push(key);
-        } else if next.is_some_and(|next| next <= to) && to == self.model.now {
-            assert_eq!(self.wheel.next_due(), self.model.first(), "exact after a wrong one");
-        }
-        self.check();
-        due
-    }
-
-    fn pop_all(&mut self, to: u64) -> usize {
-        std::iter::from_fn(|| self.pop(to)).count()
-    }
-
-    fn check(&self) {
-        assert_eq!(self.wheel.now(), self.model.now);
-        assert_eq!(self.wheel.len(), self.model.entries.len());
-        assert_eq!(self.wheel.is_empty(), self.model.entries.is_empty());
-        let (next, first) = (self.wheel.next_due(), self.model.first());
-        assert_eq!(next.is_some(), first.is_some());
-        assert!(next <= first, "next due at {next:?}, and something is due at {first:?}");
-    }
-
-    fn check_stale(&mut self) {
-        for key in self.stale.drain(..) {
-            assert_eq!(self.wheel.refile(key, 0), Err(StaleKey));
-            assert_eq!(self.wheel.remove(key), None);
-        }
-        self.check();
-    }
-}
+use leasehold::wheel::{Due, StaleKey, Wheel};
 
 /// Returns a number of up to `bits` bits. All lengths are equally likely.
 fn term(random: &mut Rng, bits: u64) -> u64 {
@@ -139,31 +31,27 @@ fn run(start: u64, seed: u64, steps: u32, bits: u64) {
     let mut random = Rng::with_seed(seed ^ start);
     let mut pair = Pair::starting_at(start);
     for _ in 0..steps {
-        let now = pair.model.now;
+        let now = pair.wheel().now();
         let tick = match random.u64(..8) {
             0 => now.saturating_sub(term(&mut random, bits)),
             _ => now.saturating_add(term(&mut random, bits)),
         };
-        let some = (!pair.filed.is_empty()).then(|| {
-            let ids: Vec<_> = pair.filed.keys().copied().collect();
-            ids[random.u64(..ids.len() as u64) as usize]
-        });
+        let ids: Vec<_> = (0..pair.inserted()).filter(|&id| pair.contains(id)).collect();
+        let some = (!ids.is_empty()).then(|| ids[random.u64(..ids.len() as u64) as usize]);
         match (random.u64(..16), some) {
             (0..=6, _) | (_, None) => _ = pair.insert(tick),
             (7..=9, Some(id)) => pair.refile(id, tick),
             (10, Some(id)) => pair.remove(id),
-            (11, _) => pair.check_stale(),
+            (11, _) => pair.check_stale(0..pair.inserted()),
             (12, _) => _ = pair.pop_all(tick),
-            (13, _) => _ = pair.wheel.next_due().and_then(|next| pair.pop(next)),
+            (13, _) => _ = pair.wheel().next_due().and_then(|next| pair.pop(next)),
             (_, _) => {
                 let budget = random.u64(..4);
                 (0..budget).for_each(|_| _ = pair.pop(tick));
             }
         }
     }
-    pair.pop_all(u64::MAX);
-    assert!(pair.wheel.is_empty(), "start {start}, seed {seed}: something is left");
-    pair.check_stale();
+    pair.finish();
 }
 
 #[test]
@@ -260,13 +148,13 @@ fn inv_22_nothing_comes_early_or_late_however_time_goes() {
     let mut random = Rng::with_seed(22);
     let mut pair = Pair::starting_at(0);
     for _ in 0..2_000 {
-        let tick = pair.model.now + term(&mut random, 16);
+        let tick = pair.wheel().now() + term(&mut random, 16);
         pair.insert(tick);
         // The pair asserts that something comes out if, and only if, it is due.
-        let to = pair.model.now + random.u64(..40);
+        let to = pair.wheel().now() + random.u64(..40);
         pair.pop_all(to);
     }
-    assert!(pair.next_id > pair.wheel.len() as u32, "some came out");
+    assert!(pair.inserted() > pair.wheel().len() as u32, "some came out");
 }
 
 #[test]
@@ -293,10 +181,10 @@ fn inv_27_odd_intervals_and_huge_jumps_miss_nothing() {
     for seed in 0..20 {
         let mut random = Rng::with_seed(seed);
         let mut pair = Pair::starting_at(random.u64(..) >> 1);
-        (0..300).for_each(|_| _ = pair.insert(pair.model.now + term(&mut random, 50)));
+        (0..300).for_each(|_| _ = pair.insert(pair.wheel().now() + term(&mut random, 50)));
         let mut fired = 0;
         for step in [1, 63, 64, 65, 4_095, 4_097, 262_143, 777_777_777, 1 << 40, 1 << 51] {
-            fired += pair.pop_all(pair.model.now + step);
+            fired += pair.pop_all(pair.wheel().now() + step);
         }
         assert_eq!(fired, 300, "seed {seed}");
     }
@@ -327,8 +215,8 @@ fn inv_11_a_stale_key_changes_no_other_entry() {
         let ids: Vec<_> = (0..10).map(|by| pair.insert(round * 10 + by + 1)).collect();
         ids.iter().step_by(2).for_each(|&id| pair.remove(id));
         pair.pop_all(round * 10 + 5);
-        assert!(!pair.stale.is_empty());
-        pair.check_stale();
+        assert!(!pair.contains(ids[0]));
+        pair.check_stale(0..pair.inserted());
     }
 }
 
