@@ -12,7 +12,7 @@ use crate::store::capacity::Capacity;
 use crate::store::directory::shortcut::Shortcut;
 use crate::store::directory::{DEPTH_MAX, Directory};
 use crate::store::due_pages::DuePages;
-use crate::store::hash::Hash;
+use crate::store::hash::{Hash, Seeded};
 use crate::store::hash_range::HashRange;
 use crate::store::memory::arena::{Arena, TickWindow};
 use crate::store::page::Page;
@@ -69,7 +69,7 @@ impl Limits {
 
 /// The context of one operation: the parts of the table that it uses, its pin, and its reading of the clock.
 pub(crate) struct Ctx<'a, K, S> {
-    pub(crate) hasher: &'a S,
+    pub(crate) hasher: &'a Seeded<S>,
     pub(crate) limits: &'a Limits,
     pub(crate) capacity: &'a Capacity,
     pub(crate) admission: &'a Admission,

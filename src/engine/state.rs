@@ -19,7 +19,7 @@ use crate::store::admission::Admission;
 use crate::store::capacity::Capacity;
 use crate::store::directory::shortcut::Shortcut;
 use crate::store::due_pages::DuePages;
-use crate::store::hash::Hash;
+use crate::store::hash::{Hash, Seeded};
 use crate::store::key::Key;
 use crate::store::memory::arena::TableArena;
 use crate::store::page::{Page, prefetch_home};
@@ -37,7 +37,7 @@ use crate::time::TimeDriver;
 pub(crate) struct Engine<K, S, C> {
     pub(crate) clock: C,
     pub(crate) rate: TickRate,
-    pub(crate) hasher: S,
+    pub(crate) hasher: Seeded<S>,
     pub(crate) limits: Limits,
     pub(crate) capacity: Capacity,
     pub(crate) admission: Admission,

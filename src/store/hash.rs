@@ -12,28 +12,73 @@
 
 use core::hash::{BuildHasher, Hash as StdHash};
 
+use crate::store::hasher::DefaultHashBuilder;
 use crate::store::word::{TAG_MASK, identity_bits};
+
+/// Whether every table has the same layout. Models and fuzz targets must be reproducible.
+const IS_UNSEEDED: bool = cfg!(any(leasehold_loom, leasehold_shuttle, fuzzing));
+
+/// A hasher whose results are independent of those of every other table.
+pub(crate) trait KeyHasher {
+    fn hash_key<Q: StdHash + ?Sized>(&self, key: &Q) -> u64;
+}
+
+/// For a hasher that its owner has created, and so shares with no other.
+impl KeyHasher for DefaultHashBuilder {
+    #[inline]
+    fn hash_key<Q: StdHash + ?Sized>(&self, key: &Q) -> u64 {
+        self.hash_one(key)
+    }
+}
+
+/// The user's hasher, with a random seed of the table.
+///
+/// A table lists its keys in the order of their hashes. If another table had the same hashes, keys in that order would all
+/// reach one page while that table is still small, and it would reject them as if they collided.
+pub(crate) struct Seeded<S> {
+    pub(crate) inner: S,
+    pub(crate) seed: u64,
+}
+
+impl<S> Seeded<S> {
+    pub(crate) fn new(inner: S) -> Self {
+        Self { inner, seed: random_seed() }
+    }
+}
+
+fn random_seed() -> u64 {
+    DefaultHashBuilder::default().hash_one(0_u64)
+}
+
+impl<S: BuildHasher> KeyHasher for Seeded<S> {
+    #[inline]
+    fn hash_key<Q: StdHash + ?Sized>(&self, key: &Q) -> u64 {
+        let hash = self.inner.hash_one(key);
+        // Mix first. If hashes differed only in a few bits, the seed would shift them all by one of a few offsets.
+        if IS_UNSEEDED { hash } else { mix(hash) ^ self.seed }
+    }
+}
+
+/// Mixes the bits of a hash by a folded multiplication.
+#[inline]
+fn mix(hash: u64) -> u64 {
+    const ODD: u64 = 0x9E37_79B9_7F4A_7C15;
+    let product = u128::from(hash) * u128::from(ODD);
+    (product >> 64) as u64 ^ product as u64
+}
 
 /// A 64-bit hash in which every bit depends on every bit of the hasher's result.
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub(crate) struct Hash(u64);
 
 impl Hash {
-    #[inline]
-    pub(crate) fn of<Q: StdHash + ?Sized>(hasher: &impl BuildHasher, key: &Q) -> Self {
-        Self::mix(hasher.hash_one(key))
-    }
-
-    /// Mixes the hasher's result by a folded multiplication.
+    /// Hashes a key, and mixes the result.
     ///
     /// The table uses all bits of a hash, and a hasher may be weak: that of integers is often the identity. The default
     /// hasher is not good enough either: nearly all keys that are multiples of 64 would have one home.
     #[inline]
-    fn mix(hash: u64) -> Self {
-        const ODD: u64 = 0x9E37_79B9_7F4A_7C15;
-        let product = u128::from(hash) * u128::from(ODD);
-        let folded = (product >> 64) as u64 ^ product as u64;
-        Self(folded)
+    pub(crate) fn of<Q: StdHash + ?Sized>(hasher: &impl KeyHasher, key: &Q) -> Self {
+        Self(mix(hasher.hash_key(key)))
     }
 
     pub(crate) const fn from_bits(bits: u64) -> Self {
@@ -69,7 +114,6 @@ mod tests {
     use std::collections::HashSet;
 
     use super::*;
-    use crate::store::hasher::DefaultHashBuilder;
     use crate::store::page::SLOTS;
 
     /// Patterns of real keys: consecutive numbers, multiples, addresses, numbers in the upper bits.
@@ -83,7 +127,7 @@ mod tests {
     ];
 
     /// Asserts that such keys spread over homes, tags and directories like random numbers.
-    fn assert_spread(hasher: &impl BuildHasher) {
+    fn assert_spread(hasher: &impl KeyHasher) {
         for (number, key) in PATTERNS.into_iter().enumerate() {
             let hashes: Vec<_> = (0..4096).map(|i| Hash::of(hasher, &key(i))).collect();
             let distinct = |part: &dyn Fn(Hash) -> u64| {
@@ -107,6 +151,7 @@ mod tests {
     fn keys_spread_whatever_their_pattern() {
         for _ in 0..16 {
             assert_spread(&DefaultHashBuilder::default());
+            assert_spread(&Seeded::new(DefaultHashBuilder::default()));
         }
     }
 

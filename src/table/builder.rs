@@ -20,6 +20,7 @@ use crate::id::TableId;
 use crate::store::admission::Admission;
 use crate::store::capacity::Capacity;
 use crate::store::due_pages::DuePages;
+use crate::store::hash::Seeded;
 use crate::store::hasher::DefaultHashBuilder;
 use crate::store::key::Key;
 use crate::store::memory::arena::{Arena, TableArena};
@@ -409,6 +410,9 @@ impl<K: Key, S: BuildHasher, C: Clock> Builder<K, S, C> {
     /// Sets the hasher (default: [`DefaultHashBuilder`]). It may be weak, as the table mixes the bits of each hash. But
     /// keys with equal hashes share a page, so the table has room for only a few dozen of them.
     ///
+    /// Each table adds a random seed of its own. So even with an unseeded hasher, the order of iteration and the values
+    /// of tokens differ from table to table.
+    ///
     /// # Example
     ///
     /// ```
@@ -507,7 +511,7 @@ impl<K: Key, S: BuildHasher, C: Clock> Builder<K, S, C> {
             is_small: self.settings.small,
             permit_table: Lock::new(None),
             on_close: Default::default(),
-            hasher: self.hasher,
+            hasher: Seeded::new(self.hasher),
             clock,
             events: Hub::new(
                 expiry.causes,

@@ -5,7 +5,7 @@ use core::hash::BuildHasher;
 use core::ptr;
 
 use crate::expiry::schedule::Schedule;
-use crate::store::hash::Hash;
+use crate::store::hash::{Hash, Seeded};
 use crate::store::key::Key;
 use crate::store::word::{DEADLINE_MAX, TAG_MASK};
 use crate::table::lease_table::LeaseTable;
@@ -21,11 +21,21 @@ pub struct HashParts {
     pub tag: u64,
 }
 
+struct ByRef<'a, S>(&'a S);
+
+impl<S: BuildHasher> BuildHasher for ByRef<'_, S> {
+    type Hasher = S::Hasher;
+
+    fn build_hasher(&self) -> S::Hasher {
+        self.0.build_hasher()
+    }
+}
+
 impl HashParts {
     /// Returns the parts of a key's hash in a table with this hasher.
     #[must_use]
     pub fn of<K: core::hash::Hash>(hasher: &impl BuildHasher, key: &K) -> Self {
-        let hash = Hash::of(hasher, key);
+        let hash = Hash::of(&Seeded::new(ByRef(hasher)), key);
         Self { bits: hash.bits(), home: hash.home(), tag: hash.bits() & TAG_MASK }
     }
 }

@@ -8,7 +8,7 @@ use leasehold::table::{Builder, LeaseTable};
 
 pub type AnyTable = LeaseTable<u64, AnyHash, Arc<dyn Clock>>;
 
-/// Returns the builder of a table on that clock. Its hashes are the same in every run, unless `hasher` replaces them.
+/// Returns the builder of a table on that clock. It hashes with [`mix`], unless `hasher` replaces that.
 pub fn on_clock(clock: impl Clock) -> Builder<u64, AnyHash, Arc<dyn Clock>> {
     LeaseTable::builder().hasher(AnyHash::new(mix)).clock(Arc::new(clock) as Arc<dyn Clock>)
 }

@@ -47,7 +47,7 @@ pub fn build<K: Key>(clock: &ManualClock, set: impl FnOnce(Setup<K>) -> Setup<K>
     set(LeaseTable::builder().clock(clock.clone())).build().expect("the settings are valid")
 }
 
-/// Does the same as [`build`], with hashes, and so tokens, that are the same in every run.
+/// Does the same as [`build`], with the type that all tables with a custom hash or clock share.
 pub fn build_fixed(clock: &ManualClock, set: impl FnOnce(AnySetup) -> AnySetup) -> AnyTable {
     set(on_clock(clock.clone())).build().expect("the settings are valid")
 }

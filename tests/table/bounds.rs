@@ -7,6 +7,7 @@
 //! - 17: what is refused left nothing behind.
 //! - 21: settings at and beyond their limits.
 
+use std::hash::BuildHasher;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
@@ -14,7 +15,9 @@ use std::time::Duration;
 use crate::support::table::*;
 use crate::support::threads::spawn_in;
 use leasehold::clock::{Clock, ManualClock, TickRate};
-use leasehold::table::{BuildError, LeaseTable, Lost, ResourceError, Sweeper, TryAcquireError};
+use leasehold::table::{
+    BuildError, Builder, LeaseTable, Lost, ResourceError, Sweeper, TryAcquireError,
+};
 
 type Build = fn(Setup<u64>) -> Setup<u64>;
 
@@ -317,4 +320,25 @@ fn keys_with_one_hash_still_exclude_each_other() {
         assert_eq!(refusal(table.try_acquire(&key, holder(2), TERM)).token, lease.token());
         assert_eq!(lease.key(), Some(key));
     }
+}
+
+/// A table lists its keys by their hashes. In that order they must not pile up in one page of another table.
+#[test]
+fn keys_in_the_order_of_another_table_are_not_crowded() {
+    // The pages are then narrower than a small table can split its own.
+    const KEYS: u64 = SLOTS << 11;
+    fn copy<S: BuildHasher + Clone + Send + Sync + 'static>(
+        builder: Builder<u64, S, impl Clock + Clone>,
+    ) {
+        let [old, new] = [(); 2].map(|()| builder.clone().shards(1).build().unwrap());
+        for key in 0..KEYS {
+            std::mem::forget(old.try_acquire(&key, holder(1), TERM).unwrap());
+        }
+        for (key, _) in old.iter().take(100 * SLOTS as usize) {
+            std::mem::forget(new.try_acquire(&key, holder(1), TERM).unwrap());
+        }
+    }
+    copy(on_clock(ManualClock::new()).hasher(AnyHash::new(|key| key)));
+    // The clones of a builder share the seed of its default hasher.
+    copy(LeaseTable::builder().clock(ManualClock::new()));
 }

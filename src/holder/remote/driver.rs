@@ -59,7 +59,7 @@ impl<K: Key> Remote<K> {
     {
         let (time, max_capacity) = (table.clone(), table.max_capacity);
         let hash_key = Box::new(move |key: &K| match table.inspect(key) {
-            None => Ok(table.hasher.hash_one(key)),
+            None => Ok(table.hasher.inner.hash_one(key)),
             Some(_) => Err(AcquireError::Failed(
                 "the table of this process has leases of its own: give the grantor another one"
                     .into(),
