@@ -62,7 +62,9 @@ struct ReplacementPlan<K> {
     evicted: u64,
     /// The number of expired leases among them. The replacement ends them.
     expired: u64,
-    /// The reports of these leases.
+    /// How many of those only reserved a key for a session. The metrics do not count them.
+    reservations: u64,
+    /// The reports of the expired leases.
     ended: Vec<EndEvent<K>>,
     /// The earliest and the latest deadline that are kept, in ticks of the clock.
     deadlines: Option<(u64, u64)>,
@@ -80,6 +82,7 @@ impl<K: Clone> ReplacementPlan<K> {
             keep_max: KEEP_MAX,
             evicted: 0,
             expired: 0,
+            reservations: 0,
             ended: Vec::new(),
             deadlines: None,
         };
@@ -107,7 +110,10 @@ impl<K: Clone> ReplacementPlan<K> {
                 }
             } else {
                 plan.evicted += 1;
-                plan.expired += u64::from(word.is_leased());
+                if word.is_leased() {
+                    plan.expired += 1;
+                    plan.reservations += u64::from(!ctx.limits.counts(word));
+                }
             }
         }
         plan
@@ -319,7 +325,7 @@ where
         draft.published();
         ctx.capacity.release(plan.evicted);
         ctx.stripes.add(Counter::Eviction, plan.evicted);
-        ctx.stripes.add(Counter::Expiration, plan.expired);
+        ctx.stripes.add(Counter::Expiration, plan.expired - plan.reservations);
         if plan.expired > 0 && ctx.limits.binds {
             plan.measure_delays(page, ctx);
         }

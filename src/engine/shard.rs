@@ -61,6 +61,12 @@ impl Limits {
         if self.is_shallow(page) { self.shallow_retention } else { self.retention }
     }
 
+    /// Returns whether the metrics count the lease in a word. A key that is only reserved for an insert is no session.
+    #[inline]
+    pub(crate) fn counts(&self, lease: Word) -> bool {
+        !self.binds || lease.has_value()
+    }
+
     /// Returns the ticks that a page must have room for if its life begins at `now`.
     pub(crate) fn window(&self, now: u64) -> TickWindow {
         TickWindow { now, reach: self.reach, max_term: self.max_term, restarts: self.binds }

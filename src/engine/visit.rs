@@ -217,7 +217,7 @@ impl<K: Key, S: BuildHasher> Visit<'_, '_, K, S> {
         }
         self.count(report);
         if self.ctx.stripes.measures().is_some() {
-            self.measure_delay(ended);
+            self.measure_delay(word);
         }
         ended
     }
@@ -259,13 +259,15 @@ impl<K: Key, S: BuildHasher> Visit<'_, '_, K, S> {
         sink.stage(ended);
     }
 
-    /// Measures how late a lease was ended: its word, or the vacant one after it, whose tick differs by 3 at most.
+    /// Measures how late the lease in a word was ended.
     ///
     /// Not inlined, so that visits that measure nothing are short.
     #[cold]
     #[inline(never)]
     fn measure_delay(&self, word: Word) {
-        let late = || self.page.time(self.ctx.now).saturating_sub(word.tick());
-        self.ctx.stripes.measure(Measure::ExpirationDelay, late);
+        if self.ctx.limits.counts(word) {
+            let late = || self.page.time(self.ctx.now).saturating_sub(word.tick());
+            self.ctx.stripes.measure(Measure::ExpirationDelay, late);
+        }
     }
 }

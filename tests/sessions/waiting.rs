@@ -44,6 +44,21 @@ fn an_insert_that_is_not_polled_loses_its_turn_but_not_its_value() {
 }
 
 #[test]
+fn a_turn_that_a_page_replacement_ends_is_no_expiration() {
+    let (sessions, clock) = by_hand();
+    sessions.try_insert(0, 0, TTL).unwrap();
+    let _unpolled = Task::waiting(sessions.insert(0, 1, TTL));
+    sessions.revoke(&0);
+    clock.advance(DAY);
+    // Enough to fill the page of the reserved key.
+    for key in 1..=20_000 {
+        sessions.try_insert(key, 0, TTL).unwrap();
+    }
+    let stats = sessions.stats();
+    assert_eq!((stats.evictions, stats.expirations, stats.held), (1, 0, 20_000));
+}
+
+#[test]
 fn a_timeout_gives_the_value_back_and_leaves_the_queue() {
     let (sessions, clock) = by_hand();
     sessions.try_insert(1, 0, DAY).unwrap();
