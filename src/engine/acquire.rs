@@ -13,7 +13,6 @@
 
 use core::borrow::Borrow;
 use core::hash::BuildHasher;
-use core::ops::ControlFlow;
 use core::time::Duration;
 
 use crate::clock::Clock;
@@ -30,6 +29,7 @@ use crate::store::key::Key;
 use crate::store::page::{Page, SLOTS};
 use crate::store::slot::{Slot, cold_path};
 use crate::store::slot_ref::{AtomicSlotPtr, CachedSlot, SlotPtr, SlotRef};
+use crate::store::steps::count_step;
 use crate::store::stripes::Counter;
 use crate::store::word::{State, Word};
 use crate::sync::atomic::{AtomicU64, Ordering};
@@ -329,24 +329,46 @@ impl<K: Key, S: BuildHasher, C: Clock> Engine<K, S, C> {
     /// Returns whether there may be room now: then the caller tries again.
     #[cold]
     fn evict_idle(&self, hash: Hash, ctx: &Ctx<'_, K, S>) -> bool {
-        let mut evict_in = |page: &Page<K>, pinned: &Pinned| {
-            let shard = &self.shards[page.hash_range().shard];
-            let ctx = &self.ctx(ctx.now, pinned);
-            // An expired lease with waiters goes to the first of them, and so is not idle.
-            self.end_waited(shard, page, ctx);
-            let is_idle = |word: Word| {
-                let is_over = word.is_reclaimable(page.time(ctx.now));
-                word.state() == State::Vacant || is_over && !word.is_waited()
-            };
-            // The words of a frozen page do not change any more. What is idle there shows in its successor.
-            let is_frozen = || page.insertion().is_frozen();
-            if page.slots().iter().map(Slot::word).any(is_idle) || is_frozen() {
-                shard.replace_page(page, ctx, true);
-                return ControlFlow::Break(());
+        if self.evict_idle_in(self.shard(hash).page(hash, &self.limits, ctx.pinned), ctx) {
+            return true;
+        }
+        // Go once around the table, from where the last search ended. The pages before that were just emptied of idle
+        // resources, and those after it have had the longest time to gather some.
+        let start = self.capacity.hand();
+        let mut searched = 0;
+        loop {
+            let pinned = self.pin();
+            let at = Hash::from_bits(start.wrapping_add(searched));
+            let page = self.shard(at).page(at, &self.limits, &pinned);
+            let next = page.hash_range().last_hash(self.limits.shard_bits).wrapping_add(1);
+            if self.evict_idle_in(page, &self.ctx(ctx.now, &pinned)) {
+                self.capacity.move_hand(next);
+                return true;
             }
-            ControlFlow::Continue(())
+            // The distance from the start wraps when the circle is complete.
+            match next.wrapping_sub(start) {
+                distance if distance > searched => searched = distance,
+                _ => return false,
+            }
+        }
+    }
+
+    /// Replaces a page if it has idle resources, and leaves them behind. Returns whether it did.
+    fn evict_idle_in(&self, page: &Page<K>, ctx: &Ctx<'_, K, S>) -> bool {
+        count_step();
+        let shard = &self.shards[page.hash_range().shard];
+        // An expired lease with waiters goes to the first of them, and so is not idle.
+        self.end_waited(shard, page, ctx);
+        let time = page.time(ctx.now);
+        let is_idle = |word: Word| {
+            word.state() == State::Vacant || word.is_reclaimable(time) && !word.is_waited()
         };
-        let first = self.shard(hash).page(hash, &self.limits, ctx.pinned);
-        evict_in(first, ctx.pinned).is_break() || self.for_each_page(&mut evict_in).is_break()
+        // The words of a frozen page do not change any more. What is idle there shows in its successor.
+        let has_idle =
+            page.slots().iter().map(Slot::word).any(is_idle) || page.insertion().is_frozen();
+        if has_idle {
+            shard.replace_page(page, ctx, true);
+        }
+        has_idle
     }
 }

@@ -1,17 +1,20 @@
 //! The number of resources that a table knows, and its bound, `max_capacity`. A table without a bound does not count.
 
 use crate::sync::atomic::{AtomicU64, Ordering};
+use crate::sync::std_atomic;
 
 pub(crate) struct Capacity {
     /// `u64::MAX` if there is no bound.
     max: u64,
     known: AtomicU64,
+    /// The hash at which the next search for idle resources begins, like the hand of the CLOCK algorithm.
+    hand: std_atomic::AtomicU64,
 }
 
 impl Capacity {
     pub(crate) fn new(max_capacity: Option<usize>) -> Self {
         let max = max_capacity.map_or(u64::MAX, |max| max as u64);
-        Self { max, known: AtomicU64::new(0) }
+        Self { max, known: AtomicU64::new(0), hand: 0.into() }
     }
 
     fn is_bounded(&self) -> bool {
@@ -28,6 +31,17 @@ impl Capacity {
             self.known.fetch_update(Ordering::Relaxed, Ordering::Relaxed, more).ok()?;
         }
         Some(Reservation { capacity: self, slots: 1 })
+    }
+
+    /// Returns the hash at which the next search for idle resources begins.
+    pub(crate) fn hand(&self) -> u64 {
+        // Relaxed: a search may begin anywhere.
+        self.hand.load(Ordering::Relaxed)
+    }
+
+    pub(crate) fn move_hand(&self, hash: u64) {
+        // Relaxed: as in `hand`.
+        self.hand.store(hash, Ordering::Relaxed);
     }
 
     /// Gives back the room of `slots` resources.

@@ -51,6 +51,12 @@ impl HashRange {
         (Self::new(shard, prefix, depth + 1), Self::new(shard, prefix | self.half_bit(), depth + 1))
     }
 
+    /// Returns the last whole hash of the range, in a table whose shards are chosen by `shard_bits`.
+    pub(crate) fn last_hash(self, shard_bits: u32) -> u64 {
+        let shard = (self.shard as u64).rotate_right(shard_bits);
+        shard | (self.prefix | u64::MAX >> self.depth) >> shard_bits
+    }
+
     /// Returns the prefix at which the next range begins; `None` if this is the last one.
     pub(crate) fn after(self) -> Option<u64> {
         if self.depth == 0 { None } else { self.prefix.checked_add(1 << (64 - self.depth)) }

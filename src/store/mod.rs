@@ -14,6 +14,7 @@
 //! - [`slot_ref`], [`handle`]: pointers to a slot, and what a holder keeps of its lease
 //! - [`stripes`]: what each thread counts, and the pages that it protects
 //! - [`measures`]: how long things took, for tables that measure it
+//! - [`steps`]: how much work a call has done, for tests
 
 pub(crate) mod admission;
 pub(crate) mod capacity;
@@ -35,5 +36,6 @@ pub(crate) mod memory;
 pub(crate) mod page;
 pub(crate) mod slot;
 pub(crate) mod slot_ref;
+pub(crate) mod steps;
 pub(crate) mod stripes;
 pub(crate) mod word;

@@ -440,3 +440,5 @@ impl<'t, K: Key, S: BuildHasher, C: Clock> LeaseGuard<'t, K, S, C> {
 
 #[cfg(all(test, not(any(leasehold_loom, leasehold_shuttle))))]
 mod tests;
+#[cfg(all(test, not(any(leasehold_loom, leasehold_shuttle))))]
+mod work_tests;
