@@ -9,6 +9,9 @@
 //! 4. Report the ends, and compute when the next sweep is due.
 //! 5. If the table is closed and its last lease is over, end the subscriptions.
 //!
+//! The budget bounds every step, as one thread sweeps many tables and fires their timers. What is left over makes the
+//! next sweep due at once.
+//!
 //! The sweeper schedules *ranges of hashes*, not leases, and keeps no pointer to a page. A visit looks up the range in
 //! the directory, and finds the page that has it now. So a page can be replaced at any time: the thread that opens the
 //! successors puts them on the stack. See "Expiry" in `docs/internals/protocol.md`.
@@ -32,11 +35,17 @@ use crate::store::hash_range::HashRange;
 use crate::store::key::Key;
 use crate::store::memory::grant_times;
 use crate::store::page::Page;
+use crate::store::steps::count_step;
 use crate::sync::panics::catch;
 use crate::time::driver::RETRY;
 
 /// The number of queued reports that a sweep passes to the listener, for each page of its budget.
 const REPORTS_PER_PAGE: usize = 64;
+/// The number of *chores* that each step of a sweep may do, for each page of its budget. A chore is far cheaper than a
+/// visit: firing a timer, scheduling a page, or checking a page of a closed table.
+const CHORES_PER_PAGE: usize = 8;
+/// The least number of chores, so that a small budget suffices for a small table.
+const CHORES_MIN: usize = 1_024;
 /// The number of pages whose memory is prefetched together.
 const BATCH: usize = 32;
 /// The time between two looks of the sweeper's thread at whether the last lease of a closed table is over.
@@ -46,6 +55,15 @@ const LAST_LEASE_LOOK: Duration = Duration::from_millis(5);
 struct Findings<'a, K> {
     ended: &'a mut Vec<EndEvent<K>>,
     swept: &'a mut Swept,
+}
+
+/// How far the subscriptions of a closed table are from their end.
+enum Closing {
+    Ended,
+    /// A lease is left, or a report of an end.
+    Pending,
+    /// Some pages have yet to be checked for leases.
+    OutOfBudget,
 }
 
 /// The sweeper's state, taken out of the table. Dropped, it is put back, also after a panic.
@@ -76,7 +94,7 @@ impl<K: Key, S: BuildHasher, C: Clock> Engine<K, S, C> {
         // Without the state, such a sweep is under way.
         let Some(state) = &mut *state else { return true };
         let due = state.schedules.as_mut().and_then(|schedules| schedules.next_due());
-        due.is_some_and(|due| due < next.unwrap_or(u64::MAX))
+        !state.unscheduled.is_empty() || due.is_some_and(|due| due < next.unwrap_or(u64::MAX))
     }
 
     fn sweep_with(&self, state: &mut SweepState<K>, budget: usize) -> Swept {
@@ -87,51 +105,65 @@ impl<K: Key, S: BuildHasher, C: Clock> Engine<K, S, C> {
         if now.saturating_add(self.time.interval_ticks) < schedules.now() {
             schedules.turn_back(now);
         }
-        self.time.timers.fire(now);
+        let chores = budget.saturating_mul(CHORES_PER_PAGE).max(CHORES_MIN);
+        self.time.timers.fire(now, chores);
         let mut swept = Swept::default();
         self.deliver_queued(state, budget.saturating_mul(REPORTS_PER_PAGE), &mut swept);
-        // 2. Schedule the due pages.
-        self.take_due_pages(state, now, &mut swept);
-        // 3. Visit them.
-        while swept.pages < budget && self.sweep_batch(state, now, budget, &mut swept) {}
-        // 4. The visits may have replaced pages, and listeners may have acquired leases: these pages count for the next
-        //    tick.
-        self.take_due_pages(state, now, &mut swept);
-        //    Readers are woken once per sweep, also for the sessions that inserters have ended ahead of these visits.
+        // 2. Schedule the due pages. Visits wait for the last of them, as it may be the one that has been due for longest.
+        self.take_due_pages(state, now, chores, &mut swept);
+        if state.unscheduled.is_empty() {
+            // 3. Visit them.
+            while swept.pages < budget && self.sweep_batch(state, now, budget, &mut swept) {}
+            // 4. The visits may have replaced pages, and listeners may have acquired leases: these pages count for the
+            //    next tick.
+            self.take_due_pages(state, now, chores, &mut swept);
+        }
+        // Readers are woken once per sweep, also for the sessions that inserters have ended ahead of these visits.
         if self.events.has_sink() {
             self.events.publish_staged(&self.pin());
         }
         let timer = Some(self.time.timers.next()).filter(|tick| *tick < u64::MAX);
-        let next = state.schedules(now).next_due().into_iter().chain(timer).min();
+        // A page that is not scheduled yet may be due at any tick.
+        let unscheduled = (!state.unscheduled.is_empty()).then_some(0);
+        let next =
+            state.schedules(now).next_due().into_iter().chain(timer).chain(unscheduled).min();
         swept.more = next.is_some_and(|next| next <= now) || self.events.queued() > 0;
         swept.next_tick = next;
         if let Some(horizon) = &self.due_pages.horizon {
             horizon.set_scheduled(next.unwrap_or(u64::MAX));
         }
-        // 5. Releases do not wake the sweeper, so it looks again soon.
-        if self.events.reports().is_table_closed()
-            && !self.events.is_over()
-            && !self.try_end_subscriptions(state)
-        {
-            let soon = now.saturating_add(self.rate.ticks_floor(LAST_LEASE_LOOK).max(1));
-            swept.next_tick = Some(next.map_or(soon, |next| next.min(soon)));
+        // 5. End the subscriptions of a closed table.
+        if self.events.reports().is_table_closed() && !self.events.is_over() {
+            match self.try_end_subscriptions(state, chores) {
+                Closing::Ended => {}
+                Closing::OutOfBudget => (swept.more, swept.next_tick) = (true, Some(now)),
+                // Releases do not wake the sweeper, so it looks again soon.
+                Closing::Pending => {
+                    let soon = now.saturating_add(self.rate.ticks_floor(LAST_LEASE_LOOK).max(1));
+                    swept.next_tick = Some(next.map_or(soon, |next| next.min(soon)));
+                }
+            }
         }
         let ticks_left = swept.next_tick.map(|next| next.saturating_sub(now));
         swept.next_in = ticks_left.map(|ticks| self.rate.duration_ceil(ticks));
         swept
     }
 
-    /// Ends the subscriptions of a closed table if no lease is left and all ends were reported. Otherwise returns
-    /// `false`.
+    /// Ends the subscriptions of a closed table if no lease is left and all ends were reported. Checks `pages` at most.
     ///
     /// As nothing is granted any more, each look goes on where the last one has found a lease.
-    fn try_end_subscriptions(&self, state: &mut SweepState<K>) -> bool {
+    fn try_end_subscriptions(&self, state: &mut SweepState<K>, mut pages: usize) -> Closing {
         let SweepState { over_before: (number, prefix), reporting, .. } = state;
         while let Some(shard) = self.shards.get(*number) {
+            if pages == 0 {
+                return Closing::OutOfBudget;
+            }
+            pages -= 1;
+            count_step();
             let pinned = self.pin();
             let page = shard.directory.page(*prefix, &pinned);
             if page.slots().iter().any(|slot| slot.word_for_visit().is_leased()) {
-                return false;
+                return Closing::Pending;
             }
             match page.hash_range().after() {
                 Some(next) => *prefix = next,
@@ -148,20 +180,29 @@ impl<K: Key, S: BuildHasher, C: Clock> Engine<K, S, C> {
             }
             None => reporting.insert(protected),
         };
-        if reporting.is_empty() {
-            self.events.end_subscriptions(&self.pin());
+        if !reporting.is_empty() {
+            return Closing::Pending;
         }
-        reporting.is_empty()
+        self.events.end_subscriptions(&self.pin());
+        Closing::Ended
     }
 
-    /// Schedules the pages on the stack of due pages. This takes all of them, whatever the budget is: the page that has
-    /// been due for longest may be anywhere on the stack, and scheduling costs far less than a visit.
-    fn take_due_pages(&self, state: &mut SweepState<K>, now: u64, swept: &mut Swept) {
-        let mut filed = self.due_pages.take();
-        let schedules = state.schedules(now);
+    /// Schedules up to `at_most` pages: those that an earlier sweep has left over, or else those on the stack.
+    fn take_due_pages(
+        &self,
+        state: &mut SweepState<K>,
+        now: u64,
+        at_most: usize,
+        swept: &mut Swept,
+    ) {
+        if state.unscheduled.is_empty() {
+            state.unscheduled = self.due_pages.take();
+        }
+        let SweepState { schedules: Some(schedules), unscheduled, .. } = state else { return };
         let mut due = Vec::new();
-        // SAFETY: the pages belong to this table, which `self` keeps.
-        while let Some((page, tick)) = unsafe { filed.next(now) } {
+        for _ in 0..at_most {
+            // SAFETY: the pages belong to this table, which `self` keeps.
+            let Some((page, tick)) = (unsafe { unscheduled.next(now) }) else { break };
             swept.filed += 1;
             match tick {
                 None => {}
@@ -353,7 +394,7 @@ impl<K: Key, S: BuildHasher, C: Clock> Engine<K, S, C> {
             if found != schedule.range {
                 // The page of this range was split. Opening its parts puts them on the stack of due pages, so each of
                 // them gets a schedule, and this one ends.
-                return shard.directory.advance(schedule.range, &self.due_pages, ctx.pinned);
+                return self.finish_split(schedule.range, ctx);
             }
             match self.visit(page, findings, ctx).scan(&mut schedule.tracks_expirations) {
                 // The page has no resources.
@@ -371,6 +412,15 @@ impl<K: Key, S: BuildHasher, C: Clock> Engine<K, S, C> {
                 // Another thread began to replace the page: finish that, and visit the successor.
                 PageFindings::Frozen => shard.replace(page, ctx, Evict::Overdue),
             }
+        }
+    }
+
+    /// Makes sure that the upper half of a range was opened. The directory leads to a part of its lower half already.
+    fn finish_split(&self, range: HashRange, ctx: &Ctx<'_, K, S>) {
+        let (_, upper) = range.halves();
+        // Only an unfinished split is worth moving entries for: the range may have thousands of pages by now.
+        if self.page_at(upper, ctx).hash_range().depth < upper.depth {
+            self.shards[range.shard].directory.advance(range, &self.due_pages, ctx.pinned);
         }
     }
 

@@ -173,6 +173,8 @@ pub(crate) struct Schedule {
     /// than [`FEW`]: a wheel takes 11 KB, which is more than a small table.
     wheel: Option<Wheel<u32>>,
     few: FewVisits,
+    /// The tick of the first sweep, or of the one that found the clock stepped back.
+    started_at: u64,
     schedules: Vec<PageSchedule>,
     /// The indices that are not in use.
     free: Vec<u32>,
@@ -184,7 +186,9 @@ impl Schedule {
     pub(crate) fn starting_at(now: u64) -> Self {
         Self {
             wheel: None,
-            few: FewVisits { now, visits: Vec::new() },
+            // Not from `now` on: several sweeps may add the pages that are overdue already, in any order.
+            few: FewVisits { now: 0, visits: Vec::new() },
+            started_at: now,
             schedules: Vec::new(),
             free: Vec::new(),
             by_range: HashMap::default(),
@@ -344,7 +348,7 @@ impl Schedule {
 
     /// Returns the latest tick of the clock that a sweep has read.
     pub(crate) fn now(&self) -> u64 {
-        self.wheel.as_ref().map_or(self.few.now, Wheel::now)
+        self.wheel.as_ref().map_or(self.few.now, Wheel::now).max(self.started_at)
     }
 
     /// Starts the wheel again at an earlier tick, because the clock stepped back, and makes a scan of every page due.
@@ -354,6 +358,7 @@ impl Schedule {
     pub(crate) fn turn_back(&mut self, now: u64) {
         self.wheel = self.wheel.is_some().then(|| Wheel::starting_at(now));
         self.few = FewVisits { now, visits: Vec::new() };
+        self.started_at = now;
         for index in 0..self.schedules.len() {
             let schedule = &mut self.schedules[index];
             if schedule.filed.is_some() {

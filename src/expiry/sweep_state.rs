@@ -3,12 +3,15 @@
 use crate::events::backpressure::Progress;
 use crate::events::ended::EndEvent;
 use crate::expiry::schedule::Schedule;
+use crate::store::due_pages::TakenDuePages;
 use crate::sync::hazard::Protected;
 
 /// The state of the sweeper. The thread that sweeps has it alone.
 pub(crate) struct SweepState<K> {
     /// Made at the first sweep.
     pub(crate) schedules: Option<Schedule>,
+    /// The due pages that were beyond the budget of the sweep that took them off the stack.
+    pub(crate) unscheduled: TakenDuePages<K>,
     /// The leases that this sweep has ended and not yet reported.
     pub(crate) ended: Vec<EndEvent<K>>,
     pub(crate) progress: Progress,
@@ -22,6 +25,7 @@ impl<K> SweepState<K> {
     pub(crate) fn new() -> Self {
         Self {
             schedules: None,
+            unscheduled: TakenDuePages::NONE,
             ended: Vec::new(),
             progress: Progress::default(),
             over_before: (0, 0),

@@ -26,6 +26,7 @@ use crate::store::due_pages::DuePages;
 use crate::store::hash::Hash;
 use crate::store::hash_range::HashRange;
 use crate::store::page::{Page, prefetch_home};
+use crate::store::steps::count_step;
 use crate::sync::atomic::{AtomicPtr, Ordering};
 use crate::sync::pin::Pinned;
 
@@ -217,6 +218,7 @@ impl<K> Directory<K> {
         due_pages: &DuePages<K>,
         pinned: &Pinned,
     ) -> bool {
+        count_step();
         // SAFETY: arrays are freed when the directory is dropped.
         let entry = unsafe { &array.entries()[index] };
         loop {

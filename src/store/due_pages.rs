@@ -114,13 +114,19 @@ impl<K> DuePages<K> {
     }
 }
 
-/// Pages that were taken off the stack.
+/// Pages that were taken off the stack. Each stays marked as listed until [`next`](Self::next) returns it.
 pub(crate) struct TakenDuePages<K>(*mut Page<K>);
 
 // SAFETY: it points to pages, whose fields are atomics.
 unsafe impl<K: Send + Sync> Send for TakenDuePages<K> {}
 
 impl<K> TakenDuePages<K> {
+    pub(crate) const NONE: Self = Self(ptr::null_mut());
+
+    pub(crate) fn is_empty(&self) -> bool {
+        self.0.is_null()
+    }
+
     /// Returns the next page, and the tick of the clock at which it is due; `None` as the tick if nothing is due there.
     /// The page may have begun another life since it was listed.
     ///

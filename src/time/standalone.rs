@@ -10,6 +10,9 @@ use crate::clock::Clock;
 use crate::sync::std_arc::Arc;
 use crate::threads::shared_thread::Job;
 
+/// The number of timers that one turn of the shared thread fires, about as many as for a table.
+const TIMERS_PER_TURN: usize = 2_048;
+
 /// Returns a timebase on `clock`. It joins the shared sweeper thread with its first timer, and leaves it when dropped.
 pub(crate) fn standalone(clock: impl Clock) -> Arc<dyn Timebase> {
     let (rate, sweeper) = (clock.rate(), SweeperThread::new(Some(Sweeper::new()), true));
@@ -22,9 +25,9 @@ struct Standalone<C> {
 }
 
 impl<C: Clock> Standalone<C> {
-    /// Fires the timers that are due, and returns the tick of the next one.
-    fn fire(&self) -> Option<u64> {
-        self.driver.timers.fire(self.clock.now());
+    /// Fires up to `at_most` timers that are due, and returns the tick of the next one.
+    fn fire(&self, at_most: usize) -> Option<u64> {
+        self.driver.timers.fire(self.clock.now(), at_most);
         Some(self.driver.timers.next()).filter(|tick| *tick < u64::MAX)
     }
 }
@@ -33,8 +36,8 @@ impl<C: Clock> Job for Standalone<C> {
     fn run(&self) -> Option<Duration> {
         self.driver.run(&|| {
             let now = self.clock.now();
-            match self.fire() {
-                // A waker has set a timer that was due already.
+            match self.fire(TIMERS_PER_TURN) {
+                // Timers are left over, or a waker has set one that was due already.
                 Some(next) if next <= now => None,
                 next => self.driver.plan_sleep(self.clock.now(), next, &|| false),
             }
@@ -56,7 +59,7 @@ impl<C: Clock> Timebase for Standalone<C> {
     }
 
     fn sweep_due(&self) -> Option<Duration> {
-        let next = self.fire()?;
+        let next = self.fire(usize::MAX)?;
         Some(self.driver.rate.duration_ceil(next.saturating_sub(self.clock.now())))
     }
 
@@ -109,6 +112,21 @@ mod tests {
         // The sweeper may have taken the timer first, and not have woken it yet.
         first.recv_timeout(Duration::from_secs(60)).unwrap();
         assert!(second.try_recv().is_err());
+    }
+
+    #[test]
+    fn a_turn_fires_a_bounded_number_of_timers() {
+        let clock = ManualClock::new();
+        let driver = TimeDriver::new(clock.rate(), HOUR, SweeperThread::new(None, true));
+        let time = Standalone { driver, clock };
+        let (fire, fired) = mpsc::channel();
+        let waker = waker_fn(move || fire.send(()).unwrap());
+        for _ in 0..=TIMERS_PER_TURN {
+            time.driver.timers.set(time.now(), waker.clone());
+        }
+        assert_eq!((time.run(), fired.try_iter().count()), (None, TIMERS_PER_TURN));
+        assert!(time.run().is_some());
+        assert_eq!(fired.try_iter().count(), 1);
     }
 
     #[test]

@@ -97,8 +97,8 @@ impl Timers {
         self.standing.1.get().map_or(next, |_| next.min(self.standing.0.load(Ordering::SeqCst)))
     }
 
-    /// Wakes the tasks whose ticks have come.
-    pub(crate) fn fire(&self, now: u64) {
+    /// Wakes the tasks whose ticks have come, the earliest first. Beyond `at_most`, timers stay due.
+    pub(crate) fn fire(&self, now: u64, at_most: usize) {
         if self.next() > now {
             return;
         }
@@ -113,7 +113,7 @@ impl Timers {
             drop(WakeOnDrop::new(waker.clone()));
         }
         let mut wakers = self.wakers.lock();
-        let due: Vec<_> = iter::from_fn(|| wakers.pop_due(now)).collect();
+        let due: Vec<_> = iter::from_fn(|| wakers.pop_due(now)).take(at_most).collect();
         self.note_next(&wakers);
         drop(wakers);
         due.into_iter().map(WakeOnDrop::new).for_each(drop);

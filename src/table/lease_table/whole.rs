@@ -185,7 +185,9 @@ impl<K: Key, S: BuildHasher, C: Clock> LeaseTable<K, S, C> {
     /// background thread does it.
     ///
     /// A call visits at most `budget` pages, but at least 1, most overdue first. A page has up to 48 leases, and a
-    /// visit takes a few microseconds, excluding the listener. The rest waits for the next call.
+    /// visit takes a few microseconds, excluding the listener. The budget also bounds the timers that a call fires and the
+    /// pages that it schedules, to a few thousand with a budget of 256. The rest waits for the next call, and
+    /// [`Swept::more`] says so.
     ///
     /// # Errors
     ///

@@ -1,12 +1,14 @@
 //! The work of one call does not grow with the table.
 
+use std::sync::mpsc;
 use std::time::Duration;
 
-use crate::clock::ManualClock;
+use crate::clock::{Clock, ManualClock};
 use crate::id::HolderId;
 use crate::store::hasher::DefaultHashBuilder;
 use crate::store::page::SLOTS;
 use crate::store::steps::steps_of;
+use crate::sync::wake::waker_fn;
 use crate::table::builder::Builder;
 use crate::table::grant::Grant;
 use crate::table::lease_table::LeaseTable;
@@ -14,6 +16,8 @@ use crate::table::lease_table::LeaseTable;
 type Table = LeaseTable<u64, DefaultHashBuilder, ManualClock>;
 
 const TERM: Duration = Duration::from_secs(60);
+/// The number of chores in each step of a sweep with a small budget.
+const CHORES: usize = 1_024;
 
 fn builder() -> Builder<u64, DefaultHashBuilder, ManualClock> {
     LeaseTable::builder().clock(ManualClock::new()).sweep_by_hand()
@@ -40,4 +44,63 @@ fn a_nearly_full_table_finds_an_idle_resource_within_a_few_pages() {
         }
     });
     assert!(steps as u64 <= 15 * GRANTS, "{steps} steps for {GRANTS} grants");
+}
+
+#[test]
+fn a_sweep_schedules_a_bounded_number_of_pages_and_still_visits_the_oldest_first() {
+    const KEYS: u64 = 10_000;
+    let table = builder().shards(4096).build().unwrap();
+    let mut ends = table.subscribe(KEYS as usize).unwrap();
+    for key in 0..KEYS {
+        hold(&table, key);
+        table.clock().advance_ticks(1);
+    }
+    table.clock().advance(TERM + Duration::from_secs(1));
+    loop {
+        let swept = table.sweep(1).unwrap();
+        assert!(swept.more && swept.filed <= CHORES, "{swept:?}");
+        if swept.pages > 0 {
+            break;
+        }
+        assert!(table.engine().has_schedule_before(Some(0)), "a sweeper would sleep");
+    }
+    assert!(core::iter::from_fn(|| ends.try_recv().ok()).any(|ended| ended.key == 0));
+    while table.sweep(1).unwrap().more {}
+    assert_eq!(table.stats().expirations, KEYS);
+}
+
+#[test]
+fn the_schedule_of_a_page_that_was_split_long_ago_costs_one_visit() {
+    let table = builder().shards(1).build().unwrap();
+    hold(&table, 0);
+    assert_eq!(table.sweep(1).unwrap().filed, 1);
+    for key in 1..200 * SLOTS as u64 {
+        hold(&table, key);
+    }
+    table.clock().advance(TERM + Duration::from_secs(1));
+    assert_eq!(steps_of(|| while table.sweep(1).unwrap().more {}), 0);
+    assert_eq!(table.stats().expirations, 200 * SLOTS as u64);
+}
+
+#[test]
+fn a_sweep_fires_a_bounded_number_of_timers() {
+    let table = builder().build().unwrap();
+    let (fire, fired) = mpsc::channel();
+    let waker = waker_fn(move || fire.send(()).unwrap());
+    for _ in 0..=CHORES {
+        table.engine().time.timers.set(table.clock().now(), waker.clone());
+    }
+    let sweep = || (table.sweep(1).unwrap().more, fired.try_iter().count());
+    assert_eq!([sweep(), sweep()], [(true, CHORES), (false, 1)]);
+}
+
+#[test]
+fn a_sweep_checks_a_bounded_number_of_pages_of_a_closed_table() {
+    let table = builder().shards(4 * CHORES).build().unwrap();
+    let _ends = table.subscribe(1).unwrap();
+    table.close();
+    for is_last in [false, false, false, true] {
+        let steps = steps_of(|| assert_eq!(table.sweep(1).unwrap().more, !is_last));
+        assert_eq!((steps, table.engine().events.is_over()), (CHORES, is_last));
+    }
 }
