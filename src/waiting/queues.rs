@@ -17,6 +17,7 @@ use slab::Slab;
 use crate::id::HolderId;
 use crate::store::handle::Handle;
 use crate::store::hash::Hash;
+use crate::store::steps::count_step;
 use crate::sync::std_arc::Arc;
 use crate::waiting::waiters::{
     NO_WAITER, NotGranted, Request, WaitOutcome, Waiter, WaiterEntry, Waiters, to_u32,
@@ -63,7 +64,7 @@ pub(crate) struct Serial(NonZeroU64);
 
 /// The waiters for one resource, as a doubly linked list.
 ///
-/// An empty queue stays until the next [purge](Queues::purge), so that contention on recurring keys only reads the map.
+/// An empty queue stays until a [purge](Queues::purge) reaches it, so that contention on recurring keys only reads the map.
 #[repr(align(64))]
 struct Queue {
     serial: Serial,
@@ -92,8 +93,8 @@ pub(crate) struct Queues {
     queues: Slab<Queue>,
     orphans: Vec<Orphan>,
     serials: u64,
-    /// The number of queues at which the empty ones are removed.
-    purge_at: usize,
+    /// The index of the queue at which the next purge begins.
+    purge_from: usize,
     by_identity: HashMap<u64, usize, FixedState>,
 }
 
@@ -103,7 +104,7 @@ impl Default for Queues {
             waiters: Waiters::default(),
             queues: Slab::new(),
             by_identity: HashMap::default(),
-            purge_at: KEPT_QUEUES,
+            purge_from: 0,
             orphans: Vec::new(),
             serials: 0,
             closed: false,
@@ -158,7 +159,7 @@ impl Queues {
     /// Adds an empty queue for a slot that has none.
     #[inline(never)]
     fn add(&mut self, identity: u64, hash: Hash) -> usize {
-        if self.queues.len() >= self.purge_at {
+        if self.queues.len() >= KEPT_QUEUES {
             self.purge();
         }
         let serial = self.next_serial();
@@ -179,17 +180,22 @@ impl Queues {
         self.by_identity.get(&identity).copied()
     }
 
-    /// Removes the empty queues, except orphans. The next purge is far enough away to amortise its scan.
-    #[cold]
+    /// Checks the next few queues, and removes those that are empty and no orphans.
     fn purge(&mut self) {
-        self.queues
-            .retain(|_, queue| queue.len > 0 || self.by_identity.remove(&queue.identity).is_none());
-        self.purge_at = KEPT_QUEUES.max(2 * self.queues.len()).max(self.queues.capacity() / 2);
+        for _ in 0..PURGE_STEPS {
+            count_step();
+            let index = self.purge_from % self.queues.capacity();
+            self.purge_from = index + 1;
+            let empty = self.queues.get(index).filter(|queue| queue.len == 0);
+            if empty.is_some_and(|queue| self.by_identity.remove(&queue.identity).is_some()) {
+                self.queues.remove(index);
+            }
+        }
     }
 
     /// Returns the number of all waiters.
     pub(crate) fn len(&self) -> usize {
-        self.queues.iter().map(|(_, queue)| queue.len as usize).sum()
+        self.waiters.waiting()
     }
 
     /// Returns the number of waiters for the resource in a slot.
@@ -264,10 +270,11 @@ impl Queues {
     #[cold]
     fn shrink(&mut self) {
         self.waiters = Waiters::default();
-        self.purge();
-        self.purge_at = KEPT_QUEUES;
-        self.queues.shrink_to_fit();
-        self.by_identity.shrink_to_fit();
+        // All queues are empty. An orphan among them must keep its index until it is dissolved.
+        if self.orphans.is_empty() {
+            self.queues = Slab::new();
+            self.by_identity = HashMap::default();
+        }
     }
 
     // ---- orphans -------------------------------------------------------------------------------
@@ -402,3 +409,33 @@ impl Queues {
 const KEPT_WAITERS: usize = 64;
 /// Up to this many queues, empty ones are kept. Tiny in the stress build, so that it purges all the time.
 const KEPT_QUEUES: usize = if cfg!(leasehold_tiny) { 1 } else { 16 };
+/// The number of places that are checked for each new queue. So at most a quarter of them fill up between two rounds.
+const PURGE_STEPS: usize = 4;
+
+#[cfg(all(test, not(any(leasehold_loom, leasehold_shuttle))))]
+mod tests {
+    use super::*;
+    use crate::store::steps::steps_of;
+
+    fn join(queues: &mut Queues, identity: u64) -> Ticket {
+        let request = Request { holder: HolderId::new(1).unwrap(), ticks: 1, now: 0 };
+        queues.push(identity, Hash::from_bits(0), request, Waker::noop().clone())
+    }
+
+    #[test]
+    fn empty_queues_are_removed_a_few_at_a_time() {
+        const WAITING: u64 = 1_000;
+        let mut queues = Queues::default();
+        for identity in 1..=100 * WAITING {
+            let steps = steps_of(|| {
+                let ticket = join(&mut queues, identity);
+                if identity > WAITING {
+                    drop(queues.remove(ticket));
+                }
+            });
+            assert!(steps <= 4, "{steps} queues were checked for one waiter");
+        }
+        assert_eq!(queues.len() as u64, WAITING);
+        assert!(queues.queues.capacity() as u64 <= 4 * WAITING, "{}", queues.queues.capacity());
+    }
+}

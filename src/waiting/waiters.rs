@@ -74,17 +74,23 @@ pub(crate) struct Waiters {
     free: u32,
     /// The number of entries in use.
     used: usize,
+    /// The number of those that have no outcome yet.
+    waiting: usize,
 }
 
 impl Default for Waiters {
     fn default() -> Self {
-        Self { entries: Vec::new(), free: NO_WAITER, used: 0 }
+        Self { entries: Vec::new(), free: NO_WAITER, used: 0, waiting: 0 }
     }
 }
 
 impl Waiters {
     pub(crate) fn is_empty(&self) -> bool {
         self.used == 0
+    }
+
+    pub(crate) fn waiting(&self) -> usize {
+        self.waiting
     }
 
     pub(crate) fn capacity(&self) -> usize {
@@ -100,6 +106,7 @@ impl Waiters {
         *entry = WaiterEntry::Waiting(waiter);
         self.free = next;
         self.used += 1;
+        self.waiting += 1;
         index
     }
 
@@ -125,6 +132,7 @@ impl Waiters {
     /// Replaces a waiter by its outcome. The caller unlinks it.
     #[inline(always)]
     pub(crate) fn finish(&mut self, index: u32, outcome: WaitOutcome) -> Waiter {
+        self.waiting -= 1;
         match mem::replace(&mut self.entries[index as usize], WaiterEntry::Done(outcome)) {
             WaiterEntry::Waiting(waiter) => waiter,
             _ => unreachable!("a waiter gets one outcome"),
