@@ -7,7 +7,8 @@
 //!    [retired](super::retired) pages that none protects on the stack.
 //!
 //! Step 3 does not wait for the stack to run empty. All spare pages would then pass through the hands of one thread, and
-//! whenever that was preempted, the others would allocate more.
+//! whenever that was preempted, the others would allocate more. A spare page may therefore stay unused for good, so its
+//! keys are dropped ahead of its next life: each `take` does that for one page, and moves it to a second stack.
 //!
 //! Handles may still point to the page, and do not hold it up: they find in the words of the next life that their lease
 //! is over. For that, no word's value may come back (invariant P2). So a page's next life begins above every tick of its
@@ -78,9 +79,11 @@ pub(crate) struct Arena<K> {
     policy: ChunkPolicy,
     /// The stack of pages that can begin another life.
     ///
-    /// It has no ABA problem: a thread protects the page at the top before it takes it off, and only pages that no
-    /// thread protects are pushed. So that page cannot leave the stack and return before the thread's CAS.
+    /// It has no ABA problem: a thread protects the page at the top before it takes it off, and a page returns only
+    /// after a scan has found it unprotected. So that page cannot leave the stack and return before the thread's CAS.
     ready: AtomicPtr<Page<K>>,
+    /// The same kind of stack, for pages of `ready` whose keys were dropped. It stays empty if keys need no drop.
+    emptied: AtomicPtr<Page<K>>,
     /// The newest chunk, which leads to all others.
     chunks: AtomicPtr<Chunk<K>>,
     /// The memory of all chunks.
@@ -100,6 +103,7 @@ impl<K> Arena<K> {
         Self {
             policy,
             ready: AtomicPtr::new(ptr::null_mut()),
+            emptied: AtomicPtr::new(ptr::null_mut()),
             chunks: AtomicPtr::new(ptr::null_mut()),
             bytes: AtomicU64::new(0),
             retired: RetiredPages::new(),
@@ -132,7 +136,7 @@ impl<K> Arena<K> {
             // 1. Refill the stack if a scan is due, and take a page from it, or else a new one.
             self.reclaim(stripes);
             self.restart_rested(stripes);
-            let page = self.pop(pinned).unwrap_or_else(|| self.allocate());
+            let page = self.take_spare(pinned).unwrap_or_else(|| self.allocate());
             let blank = Blank { arena: self, page };
             // 2. Drop the keys of its last life.
             //
@@ -165,12 +169,27 @@ impl<K> Arena<K> {
         self.retired.retire(page.cast());
     }
 
+    /// Takes a page off one of the stacks. Before that, empties one more page, so that no evicted key stays for good.
+    fn take_spare(&self, pinned: &Pinned) -> Option<NonNull<Page<K>>> {
+        if !core::mem::needs_drop::<K>() {
+            return Self::pop(&self.ready, pinned);
+        }
+        if let Some(page) = Self::pop(&self.ready, pinned) {
+            // If a key panics, this retires the page again.
+            let blank = Blank { arena: self, page };
+            // SAFETY: the page was on the stack. So it is private, and a scan has found it unprotected.
+            unsafe { blank.page().drop_keys() };
+            Self::push(&self.emptied, blank.into_page());
+        }
+        Self::pop(&self.ready, pinned).or_else(|| Self::pop(&self.emptied, pinned))
+    }
+
     /// Moves unprotected retired pages to the stack, if enough have gathered.
     fn reclaim(&self, stripes: &Stripes) {
         // A model's batch is always one page.
         let bytes = if cfg!(leasehold_loom) { 0 } else { self.bytes() };
         let pages = (bytes / size_of::<Page<K>>() as u64) as usize;
-        self.retired.reclaim(stripes, pages, &mut |page| self.push(page.cast()));
+        self.retired.reclaim(stripes, pages, &mut |page| Self::push(&self.ready, page.cast()));
     }
 
     /// Restarts the worn pages that have rested, and moves them to the stack.
@@ -179,22 +198,22 @@ impl<K> Arena<K> {
             let page = page.cast::<Page<K>>();
             // SAFETY: pages live as long as the arena.
             unsafe { page.as_ref() }.restart();
-            self.push(page);
+            Self::push(&self.ready, page);
         });
     }
 
-    /// Puts a page on the stack. A scan has found it unprotected.
-    fn push(&self, page: NonNull<Page<K>>) {
-        // SAFETY: pages live as long as the arena. No thread protects this one, and it is not on the stack.
+    /// Puts a page on a stack. A scan has found it unprotected.
+    fn push(stack: &AtomicPtr<Page<K>>, page: NonNull<Page<K>>) {
+        // SAFETY: pages live as long as the arena. No thread reads the successors of this one, and it is on no stack.
         unsafe { page.as_ref().drop_successors() };
         // Relaxed: the exchange fails if the top has changed.
-        let mut top = self.ready.load(Ordering::Relaxed);
+        let mut top = stack.load(Ordering::Relaxed);
         loop {
             // SAFETY: pages live as long as the arena.
             unsafe { page.as_ref() }.set_next_ready(top);
             // Release: the thread that takes the page finds the link, and all that the page's last users did. Relaxed
             // on failure: as for the load.
-            match self.ready.compare_exchange_weak(
+            match stack.compare_exchange_weak(
                 top,
                 page.as_ptr(),
                 Ordering::Release,
@@ -206,16 +225,16 @@ impl<K> Arena<K> {
         }
     }
 
-    /// Takes a page off the stack.
-    fn pop(&self, pinned: &Pinned) -> Option<NonNull<Page<K>>> {
+    /// Takes a page off a stack.
+    fn pop(stack: &AtomicPtr<Page<K>>, pinned: &Pinned) -> Option<NonNull<Page<K>>> {
         loop {
             // Relaxed: the load below confirms it.
-            let top = self.ready.load(Ordering::Relaxed);
+            let top = stack.load(Ordering::Relaxed);
             let page = NonNull::new(top)?;
             let pinned = pinned.nested();
             pinned.protect(top);
             // SeqCst: confirms the protection. It also acquires the push, as all changes of the top are CASes.
-            if self.ready.load(Ordering::SeqCst) != top {
+            if stack.load(Ordering::SeqCst) != top {
                 continue;
             }
             // SAFETY: pages live as long as the arena.
@@ -223,8 +242,7 @@ impl<K> Arena<K> {
             // If another thread has taken the page meanwhile, this is no link, and the CAS fails.
             let next = page_ref.next_ready();
             // Relaxed, both: the load above has acquired the page, which cannot have been pushed again since.
-            if self.ready.compare_exchange(top, next, Ordering::Relaxed, Ordering::Relaxed).is_ok()
-            {
+            if stack.compare_exchange(top, next, Ordering::Relaxed, Ordering::Relaxed).is_ok() {
                 page_ref.set_next_ready(ptr::null_mut());
                 return Some(page);
             }
@@ -306,19 +324,21 @@ impl<K> Arena<K> {
 
 impl<K> Drop for Arena<K> {
     fn drop(&mut self) {
-        // Relaxed: no other thread has the arena any more, and dropping it comes after all that they did.
-        let mut ready = self.ready.load(Ordering::Relaxed);
-        while let Some(page) = NonNull::new(ready) {
-            // SAFETY: pages live as long as the arena.
-            let page = unsafe { page.as_ref() };
-            // The field has a link of the stack, not successors. Null keeps it from being freed below.
-            ready = page.next_ready();
-            page.set_next_ready(ptr::null_mut());
+        for stack in [&self.ready, &self.emptied] {
+            // Relaxed: no other thread has the arena any more, and dropping it comes after all that they did.
+            let mut ready = stack.load(Ordering::Relaxed);
+            while let Some(page) = NonNull::new(ready) {
+                // SAFETY: pages live as long as the arena.
+                let page = unsafe { page.as_ref() };
+                // The field has a link of the stack, not successors. Null keeps it from being freed below.
+                ready = page.next_ready();
+                page.set_next_ready(ptr::null_mut());
+            }
         }
         self.for_each_chunk(|chunk| {
             // SAFETY: chunks live as long as the arena.
             for page in unsafe { chunk.as_ref() }.iter() {
-                // SAFETY: no thread uses any page any more, and the stack was emptied above.
+                // SAFETY: no thread uses any page any more, and the stacks were emptied above.
                 unsafe { page.as_ref().drop_successors() };
             }
             // SAFETY: no thread uses the chunk or its pages any more.
@@ -423,7 +443,7 @@ mod tests {
         // SAFETY: pages live as long as the arena.
         let page = unsafe { draft.as_ref() };
         page.raise_top(TICK_MAX - TICK_SLACK);
-        arena.push(draft);
+        Arena::push(&arena.ready, draft);
         assert_ne!(take(&arena, &stripes).into_page(), draft, "it is worn");
         assert!(page.slots().iter().all(|slot| slot.word().is_frozen()));
     }
