@@ -256,7 +256,7 @@ fn grant_release_key(times: u64) {
     });
 }
 
-/// Returns a table with the default policy whose layout is the same in every run and on every machine.
+/// Returns a table with the default policy whose number of shards is the same on every machine.
 fn repeatable_table<K: Key>() -> LeaseTable<K, FixedState> {
     let builder = LeaseTable::builder().shards(8).hasher(FixedState::default());
     builder.sweep_by_hand().build().expect("settings that agree")

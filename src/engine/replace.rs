@@ -293,6 +293,14 @@ where
         }
     }
 
+    /// Splits a page, as a thread does that is suspended when it has moved the entries of the lower half.
+    #[cfg(all(test, not(any(leasehold_loom, leasehold_shuttle))))]
+    pub(crate) fn split_halfway<S: BuildHasher>(&self, page: &Page<K>, ctx: &Ctx<'_, K, S>) {
+        page.freeze();
+        assert!(self.publish_replacement(page, ctx, Evict::Stale));
+        self.directory.advance(page.hash_range().halves().0, &self.due_pages, ctx.pinned);
+    }
+
     /// Builds the successors of a frozen page and publishes them. Returns whether this thread won: if not, the page has
     /// the successors of another thread.
     fn publish_replacement<S: BuildHasher>(

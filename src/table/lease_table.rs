@@ -439,6 +439,8 @@ impl<'t, K: Key, S: BuildHasher, C: Clock> LeaseGuard<'t, K, S, C> {
 }
 
 #[cfg(all(test, not(any(leasehold_loom, leasehold_shuttle))))]
+mod start_tests;
+#[cfg(all(test, not(any(leasehold_loom, leasehold_shuttle))))]
 mod tests;
 #[cfg(all(test, not(any(leasehold_loom, leasehold_shuttle))))]
 mod work_tests;

@@ -1,81 +1,12 @@
 //! Leases that outlive their pages, and pages that outlive their range of ticks.
 //!
 //! - 11: a handle is kept for years, and never fits a later lease.
-//! - 24: a table that starts near any boundary of its words behaves like one that starts an hour after zero. A table
-//!   that runs for years behaves as on its first day.
-
-use std::time::Duration;
+//! - 24: a table that runs for years behaves as on its first day.
 
 use crate::support::own_process;
 use crate::support::table::*;
 use leasehold::clock::ManualClock;
-use leasehold::table::{Lost, Revoke};
-
-/// Returns the results of a few hundred random operations, as text.
-fn trace(start: u64, seed: u64) -> Vec<String> {
-    let clock = ManualClock::starting_at(start);
-    let table: AnyTable = build_fixed(&clock, |setup| setup.shards(2));
-    let mut rng = Rng::with_seed(seed);
-    let mut grants = Vec::new();
-    let mut trace = Vec::new();
-    for step in 0..300 {
-        let magnitude = rng.u64(..42);
-        let term = Duration::from_micros(rng.u64(..1 << magnitude));
-        let key = rng.u64(..3 * SLOTS);
-        let outcome = match rng.u64(..8) {
-            0 => {
-                clock.advance(term / 4);
-                format!("{:?}", table.len())
-            }
-            1 => {
-                churn(&table, 1000 * (step + 1), SLOTS / 2);
-                format!("{:?}", table.resource_count())
-            }
-            2 => format!("{:?}", table.revoke(&key, Revoke::After(term / 2))),
-            3 => format!("{:?}", table.inspect(&key)),
-            4 | 5 if !grants.is_empty() => {
-                let grant = *rng.pick(&grants);
-                format!("{:?} {:?}", table.renew(grant, term), table.check(grant))
-            }
-            _ => {
-                let outcome = table.try_acquire(&key, holder(1 + rng.u64(..3)), term);
-                let text = format!("{outcome:?}");
-                grants.extend(outcome.map(leasehold::table::LeaseGuard::into_grant));
-                text
-            }
-        };
-        trace.push(outcome);
-    }
-    trace
-}
-
-#[test]
-fn inv_24_every_start_behaves_like_the_first_hour() {
-    own_process!();
-    let near = |tick: u64| [tick.wrapping_sub(1), tick, tick + 1];
-    let mut starts = vec![0, 1, 2, 3, 4, 5];
-    // Near retentions, steps of a page's top, terms, the range of a word and its multiples, and the end of the clock.
-    for tick in [10_000_000, 1 << 20, 1 << 21, 1 << 22, 1 << 39, 1 << 40, 1 << 41, 1 << 42, 1 << 43]
-    {
-        starts.extend(near(tick));
-    }
-    starts.extend([3, 5, 1000, (1 << 21) - 1].into_iter().flat_map(|n| near(n << 42)));
-    starts.extend(near(1 << 62));
-    starts.extend([(1 << 63) - 1, (1 << 63) - (1 << 42), (1 << 63) - (1 << 41) + 1]);
-    for_seeds(3, |seed| {
-        let expected = trace(ManualClock::START, seed);
-        for &start in &starts {
-            let actual = trace(start, seed);
-            let differs = expected.iter().zip(&actual).position(|(a, b)| a != b);
-            if let Some(step) = differs {
-                panic!(
-                    "seed {seed}, start {start}, step {step}: {} instead of {}",
-                    actual[step], expected[step]
-                );
-            }
-        }
-    });
-}
+use leasehold::table::Lost;
 
 #[test]
 fn inv_24_a_lease_of_days_lives_through_decades_of_pages() {

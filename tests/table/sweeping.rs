@@ -354,20 +354,19 @@ fn story(start: u64, shards: usize) -> Vec<(u64, u64, Option<Duration>, Duration
     let mut ended = Vec::new();
     for key in 0..300 {
         hold(&table, key % 200, micros(rng.of_bits(25)));
-        for _ in 0..20 {
+        // Advances until the next key is free. The number of sweeps on the way depends on the table's layout.
+        let next_lease = table.inspect(&((key + 1) % 200));
+        let mut left = next_lease.map_or(Duration::ZERO, |lease| lease.remaining + TICK);
+        loop {
             let swept = sweep_all(&table, 2);
             let now = leasehold::clock::Clock::now(&clock) - start;
             ended.extend(received(&mut ends).into_iter().map(|e| (now, e.key, e.held_for, e.late)));
-            // Advances until this lease is over, unless it is the last one.
-            match swept.next_in {
-                Some(next_in) if table.inspect(&((key + 1) % 200)).is_some() => {
-                    clock.advance(next_in);
-                }
-                _ => break,
+            if left.is_zero() {
+                break;
             }
-        }
-        if table.inspect(&((key + 1) % 200)).is_some() {
-            clock.advance(table.inspect(&((key + 1) % 200)).unwrap().remaining + TICK);
+            let nap = swept.next_in.expect("a lease is held").min(left);
+            clock.advance(nap);
+            left -= nap;
         }
         clock.advance_ticks(u64::from(rng.one_in(2)));
     }
@@ -375,7 +374,8 @@ fn story(start: u64, shards: usize) -> Vec<(u64, u64, Option<Duration>, Duration
     sweep_all(&table, 2);
     ended.extend(received(&mut ends).into_iter().map(|e| (0, e.key, e.held_for, e.late)));
     // Leases with the same deadline are reported in any order.
-    ended.chunk_by_mut(|a, b| (a.0, a.3) == (b.0, b.3)).for_each(<[_]>::sort_unstable);
+    // So are those of the last sweep, which goes page by page.
+    ended.chunk_by_mut(|a, b| a.0 == b.0).for_each(<[_]>::sort_unstable);
     ended
 }
 

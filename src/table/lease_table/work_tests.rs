@@ -5,6 +5,7 @@ use std::time::Duration;
 
 use crate::clock::{Clock, ManualClock};
 use crate::id::HolderId;
+use crate::store::hash::Hash;
 use crate::store::hasher::DefaultHashBuilder;
 use crate::store::page::SLOTS;
 use crate::store::steps::steps_of;
@@ -64,7 +65,7 @@ fn a_sweep_schedules_a_bounded_number_of_pages_and_still_visits_the_oldest_first
         }
         assert!(table.engine().has_schedule_before(Some(0)), "a sweeper would sleep");
     }
-    assert!(core::iter::from_fn(|| ends.try_recv().ok()).any(|ended| ended.key == 0));
+    assert!(core::iter::from_fn(|| ends.try_recv()).any(|ended| ended.key == 0));
     while table.sweep(1).unwrap().more {}
     assert_eq!(table.stats().expirations, KEYS);
 }
@@ -80,6 +81,23 @@ fn the_schedule_of_a_page_that_was_split_long_ago_costs_one_visit() {
     table.clock().advance(TERM + Duration::from_secs(1));
     assert_eq!(steps_of(|| while table.sweep(1).unwrap().more {}), 0);
     assert_eq!(table.stats().expirations, 200 * SLOTS as u64);
+}
+
+#[test]
+fn the_schedule_of_a_page_whose_split_is_unfinished_finishes_it() {
+    let table = builder().shards(1).build().unwrap();
+    let engine = table.engine();
+    let is_upper = |key: &u64| Hash::of(&engine.hasher, key).bits() >> 63 == 1;
+    for key in (0..).filter(is_upper).take(SLOTS) {
+        hold(&table, key);
+    }
+    assert_eq!(table.sweep(1).unwrap().filed, 1);
+    let pinned = engine.pin();
+    let page = engine.page(Hash::from_bits(0), &pinned);
+    engine.shards[0].split_halfway(page, &engine.ctx(engine.clock.now(), &pinned));
+    table.clock().advance(TERM + Duration::from_secs(1));
+    while table.sweep(1).unwrap().more {}
+    assert_eq!(table.stats().expirations, SLOTS as u64);
 }
 
 #[test]

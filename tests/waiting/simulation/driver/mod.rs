@@ -1,6 +1,6 @@
 //! Performs operations on a table and on the model, and panics if the results differ.
 //!
-//! There is one thread, hashes are the same in every run, and the clock and the futures are driven by hand. Some
+//! There is one thread, and the clock and the futures are driven by hand. Some
 //! futures are polled with one waker and then with another. Random numbers choose the operations in this test, and a
 //! fuzzer does in
 //! `fuzz/src/waiting`.
