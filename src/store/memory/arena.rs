@@ -7,8 +7,8 @@
 //!    [retired](super::retired) pages that none protects on the stack.
 //!
 //! Step 3 does not wait for the stack to run empty. All spare pages would then pass through the hands of one thread, and
-//! whenever that was preempted, the others would allocate more. A spare page may therefore stay unused for good, so its
-//! keys are dropped ahead of its next life: each `take` does that for one page, and moves it to a second stack.
+//! whenever that was preempted, the others would allocate more. A spare page may therefore stay on the stack for good.
+//! So a page gets there only when it is fit for use: its keys were dropped, and it is not worn.
 //!
 //! Handles may still point to the page, and do not hold it up: they find in the words of the next life that their lease
 //! is over. For that, no word's value may come back (invariant P2). So a page's next life begins above every tick of its
@@ -74,6 +74,12 @@ impl TickWindow {
     }
 }
 
+/// Returns the first tick of a page's next life. A vacant word stores its cause in the two lowest bits of the tick: with a
+/// floor that is a multiple of 4, that does not lead below the floor.
+fn next_floor<K>(page: &Page<K>) -> u64 {
+    (page.top() + TICK_SLACK).next_multiple_of(4)
+}
+
 /// The pages of a table. They are freed with it.
 pub(crate) struct Arena<K> {
     policy: ChunkPolicy,
@@ -82,8 +88,9 @@ pub(crate) struct Arena<K> {
     /// It has no ABA problem: a thread protects the page at the top before it takes it off, and a page returns only
     /// after a scan has found it unprotected. So that page cannot leave the stack and return before the thread's CAS.
     ready: AtomicPtr<Page<K>>,
-    /// The same kind of stack, for pages of `ready` whose keys were dropped. It stays empty if keys need no drop.
-    emptied: AtomicPtr<Page<K>>,
+    /// The same kind of stack, for pages whose keys must be dropped before they are ready. A scan does not drop them, as
+    /// a key may block or panic.
+    stale: AtomicPtr<Page<K>>,
     /// The newest chunk, which leads to all others.
     chunks: AtomicPtr<Chunk<K>>,
     /// The memory of all chunks.
@@ -103,7 +110,7 @@ impl<K> Arena<K> {
         Self {
             policy,
             ready: AtomicPtr::new(ptr::null_mut()),
-            emptied: AtomicPtr::new(ptr::null_mut()),
+            stale: AtomicPtr::new(ptr::null_mut()),
             chunks: AtomicPtr::new(ptr::null_mut()),
             bytes: AtomicU64::new(0),
             retired: RetiredPages::new(),
@@ -133,34 +140,25 @@ impl<K> Arena<K> {
         K: 'static,
     {
         loop {
-            // 1. Refill the stack if a scan is due, and take a page from it, or else a new one.
-            self.reclaim(stripes);
+            // 1. Refill the stack, and take a page from it, or else a new one.
+            self.reclaim(window, stripes);
+            if core::mem::needs_drop::<K>() {
+                self.empty_stale(window, pinned);
+            }
             self.restart_rested(stripes);
-            let page = self.take_spare(pinned).unwrap_or_else(|| self.allocate());
+            let page = Self::pop(&self.ready, pinned).unwrap_or_else(|| self.allocate());
+            // 2. A page that was ready for an ordinary window may be worn for this one.
+            if self.rest_if_worn(page, window) {
+                continue;
+            }
+            // 3. Begin its next life above all ticks since its restart.
             let blank = Blank { arena: self, page };
-            // 2. Drop the keys of its last life.
-            //
-            // SAFETY: the page has had no life yet, or it was on the stack. So it is private, and a scan has
-            // found it unprotected since it was last reachable.
-            let page = unsafe {
-                let page = blank.page.as_ref();
-                page.drop_keys();
-                page
-            };
-            // 3. Begin its next life above all ticks since its restart. A vacant word stores its cause in the two lowest
-            //    bits of the tick: with a floor that is a multiple of 4, that does not lead below the floor.
             if window.restarts {
-                page.restart();
+                blank.page().restart();
             }
-            let floor = (page.top() + TICK_SLACK).next_multiple_of(4);
-            if floor <= window.floor_max() {
-                let base = window.now.wrapping_sub(floor + window.reach);
-                page.begin(base, floor, hash_range);
-                return blank;
-            }
-            // 4. If too few ticks are left, let the page rest, and try the next one.
-            page.wipe();
-            self.worn.rest(blank.into_page().cast());
+            let floor = next_floor(blank.page());
+            blank.page().begin(window.now.wrapping_sub(floor + window.reach), floor, hash_range);
+            return blank;
         }
     }
 
@@ -169,27 +167,50 @@ impl<K> Arena<K> {
         self.retired.retire(page.cast());
     }
 
-    /// Takes a page off one of the stacks. Before that, empties one more page, so that no evicted key stays for good.
-    fn take_spare(&self, pinned: &Pinned) -> Option<NonNull<Page<K>>> {
-        if !core::mem::needs_drop::<K>() {
-            return Self::pop(&self.ready, pinned);
-        }
-        if let Some(page) = Self::pop(&self.ready, pinned) {
-            // If a key panics, this retires the page again.
-            let blank = Blank { arena: self, page };
-            // SAFETY: the page was on the stack. So it is private, and a scan has found it unprotected.
-            unsafe { blank.page().drop_keys() };
-            Self::push(&self.emptied, blank.into_page());
-        }
-        Self::pop(&self.ready, pinned).or_else(|| Self::pop(&self.emptied, pinned))
-    }
-
-    /// Moves unprotected retired pages to the stack, if enough have gathered.
-    fn reclaim(&self, stripes: &Stripes) {
+    /// Frees the unprotected retired pages, if enough have gathered.
+    fn reclaim(&self, window: TickWindow, stripes: &Stripes) {
         // A model's batch is always one page.
         let bytes = if cfg!(leasehold_loom) { 0 } else { self.bytes() };
         let pages = (bytes / size_of::<Page<K>>() as u64) as usize;
-        self.retired.reclaim(stripes, pages, &mut |page| Self::push(&self.ready, page.cast()));
+        self.retired.reclaim(stripes, pages, &mut |page| {
+            if core::mem::needs_drop::<K>() {
+                Self::push(&self.stale, page.cast());
+            } else {
+                self.make_ready(page.cast(), window);
+            }
+        });
+    }
+
+    /// Drops the keys of up to two stale pages. That is more than the caller takes, so none stays stale for good.
+    fn empty_stale(&self, window: TickWindow, pinned: &Pinned) {
+        for _ in 0..2 {
+            let Some(page) = Self::pop(&self.stale, pinned) else { return };
+            // If a key panics, this retires the page again.
+            let blank = Blank { arena: self, page };
+            // SAFETY: the page was on the stack. So it is private, and a scan has found it unprotected since it was last
+            // reachable.
+            unsafe { blank.page().drop_keys() };
+            self.make_ready(blank.into_page(), window);
+        }
+    }
+
+    /// Puts a private page without keys on the stack, unless it must rest first.
+    fn make_ready(&self, page: NonNull<Page<K>>, window: TickWindow) {
+        if !self.rest_if_worn(page, window) {
+            Self::push(&self.ready, page);
+        }
+    }
+
+    /// Lets a private page without keys rest, if it has too few ticks left for a window. Returns whether it rests.
+    fn rest_if_worn(&self, page: NonNull<Page<K>>, window: TickWindow) -> bool {
+        // SAFETY: pages live as long as the arena.
+        let page_ref = unsafe { page.as_ref() };
+        let is_worn = !window.restarts && next_floor(page_ref) > window.floor_max();
+        if is_worn {
+            page_ref.wipe();
+            self.worn.rest(page.cast());
+        }
+        is_worn
     }
 
     /// Restarts the worn pages that have rested, and moves them to the stack.
@@ -324,7 +345,7 @@ impl<K> Arena<K> {
 
 impl<K> Drop for Arena<K> {
     fn drop(&mut self) {
-        for stack in [&self.ready, &self.emptied] {
+        for stack in [&self.ready, &self.stale] {
             // Relaxed: no other thread has the arena any more, and dropping it comes after all that they did.
             let mut ready = stack.load(Ordering::Relaxed);
             while let Some(page) = NonNull::new(ready) {
@@ -420,18 +441,23 @@ mod tests {
         }
     }
 
+    /// Each life wears its page out, and 64 pages are in use.
     #[test]
-    fn pages_that_wear_out_in_each_life_take_constant_memory() {
+    fn pages_that_wear_out_take_no_more_memory_than_their_rests() {
+        let mut random = fastrand::Rng::with_seed(1);
         let mut arena = arena();
-        arena.worn = WornPages::in_simulated_time();
+        arena.worn = WornPages::in_manual_time();
         let stripes = Stripes::new();
-        let bytes_after = |lives: usize| {
-            for _ in 0..lives {
-                take(&arena, &stripes).page().raise_top(TICK_MAX - TICK_SLACK);
-            }
-            arena.bytes()
-        };
-        assert_eq!(bytes_after(100), bytes_after(10_000));
+        let mut in_use = Vec::from_iter((0..64).map(|_| take(&arena, &stripes)));
+        for life in 0..20_000 {
+            // The rate changes, as in a service.
+            arena.worn.pass_rests(1.0 / f64::from(random.u32(1..=4)));
+            let replaced = &mut in_use[random.usize(..64)];
+            replaced.page().raise_top(TICK_MAX - TICK_SLACK);
+            *replaced = take(&arena, &stripes);
+            let pages = arena.bytes() as usize / size_of::<Page<u64>>();
+            assert!(pages <= 110, "{pages} pages after {life} lives");
+        }
     }
 
     /// A draft that lost was never frozen. A peek that loaded one of its words during the rest could escape the scan.

@@ -34,6 +34,10 @@ enum RestClock {
     Simulated {
         micros: AtomicU64,
     },
+    #[cfg(all(test, not(any(leasehold_loom, leasehold_shuttle))))]
+    Manual {
+        micros: crate::sync::Lock<u64>,
+    },
 }
 
 impl RestClock {
@@ -50,6 +54,8 @@ impl RestClock {
             Self::Real { origin } => origin.elapsed().as_micros() as u64,
             // AcqRel: as in real time, what precedes a reading also precedes all later ones.
             Self::Simulated { micros } => micros.fetch_add(REST_MICROS, Ordering::AcqRel),
+            #[cfg(all(test, not(any(leasehold_loom, leasehold_shuttle))))]
+            Self::Manual { micros } => *micros.lock(),
         }
     }
 }
@@ -66,11 +72,6 @@ pub(crate) struct WornPages {
 impl WornPages {
     pub(crate) fn new() -> Self {
         Self { list: PageList::new(), clock: RestClock::new(), scanned_at: AtomicU64::new(0) }
-    }
-
-    #[cfg(all(test, not(any(leasehold_loom, leasehold_shuttle))))]
-    pub(crate) fn in_simulated_time() -> Self {
-        Self { clock: RestClock::Simulated { micros: AtomicU64::new(0) }, ..Self::new() }
     }
 
     /// Begins the rest of a private page, which the caller has wiped.
@@ -102,6 +103,18 @@ impl WornPages {
 #[cfg(all(test, not(any(leasehold_loom, leasehold_shuttle))))]
 mod tests {
     use super::*;
+
+    impl WornPages {
+        pub(crate) fn in_manual_time() -> Self {
+            Self { clock: RestClock::Manual { micros: crate::sync::Lock::new(0) }, ..Self::new() }
+        }
+
+        /// Advances the manual time by a multiple of the shortest rest.
+        pub(crate) fn pass_rests(&self, rests: f64) {
+            let RestClock::Manual { micros } = &self.clock else { panic!("time is not manual") };
+            *micros.lock() += (rests * REST_MICROS as f64) as u64;
+        }
+    }
 
     /// A busy machine only lengthens the rests that this measures.
     #[test]

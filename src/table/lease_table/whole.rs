@@ -115,6 +115,7 @@ impl<K: Key, S: BuildHasher, C: Clock> LeaseTable<K, S, C> {
         let shards: usize = self.engine.shards.iter().map(|shard| of_shard(shard)).sum();
         let pages = self.engine.arena.0.bytes() as usize;
         let rest = size_of_val(&*self.engine)
+            + size_of_val(&*self.engine.arena.0)
             + self.engine.stripes.bytes()
             + self.engine.admission.bytes();
         pages + self.engine.shortcut.bytes() + shards + rest
