@@ -88,7 +88,7 @@
 //! | recur, such as a fixed set of accounts or partitions | [`table::LeaseTable`] | a known key takes one CAS, but a new one an insertion |
 //!
 //! If you only store values with deadlines, a sharded map with locks is usually faster on average. It has no fencing
-//! tokens or queues, and its tail latency suffers on busy CPUs. See the [measurements](docs::performance).
+//! tokens or queues, and on busy CPUs its slowest calls wait for preempted threads. See the [measurements](docs::performance).
 //!
 //! # Feature flags
 //!
