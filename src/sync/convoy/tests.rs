@@ -1,7 +1,8 @@
+use std::sync::Barrier;
 use std::thread;
 
 use super::*;
-use crate::{Holder, LeaseTable, Leases};
+use crate::{Holder, LeaseTable, LeasedMap, Leases};
 
 const HOUR: Duration = Duration::from_secs(3600);
 const KEY: Option<u32> = Some(7);
@@ -102,4 +103,27 @@ fn a_prompt_hand_over_continues_the_chain_of_its_key() {
         assert!(turn.key.is_some());
         assert_eq!(turn_after(now + HOUR).key, turn.key);
     }
+}
+
+#[test]
+fn a_waiter_for_a_leased_value_records_its_turn() {
+    let leases = Leases::<u64>::default();
+    let map = LeasedMap::new(&leases);
+    let lease = leases.holder("me", HOUR).acquire(1).wait().unwrap();
+    map.insert(&lease, 0).unwrap();
+    let entered = Barrier::new(2);
+    let stay = |_: &u8| {
+        entered.wait();
+        thread::sleep(5 * OUTSIDE_MAX);
+    };
+    // The closure may return before this thread has queued.
+    let turn = (0..1000).find_map(|_| {
+        thread::scope(|scope| {
+            scope.spawn(|| map.read(&1, stay).unwrap());
+            entered.wait();
+            map.get(&1).unwrap();
+        });
+        LAST_TURN.get()
+    });
+    assert!(turn.is_some_and(|turn| turn.key.is_some()));
 }
