@@ -5,6 +5,7 @@
 //! handed the cell instead, in FIFO order, without it becoming idle. This is the eventual fairness of `parking_lot`.
 
 use core::mem;
+use core::ops::DerefMut;
 use core::time::Duration;
 use std::time::Instant;
 
@@ -108,12 +109,15 @@ impl Waiters {
                 return false;
             }
             heir.status = Status::Heir;
-            heir.thread.unpark();
+            let thread = heir.thread.clone();
+            // Unlock first, as in `wake_and_unlock`.
+            drop(queue);
+            thread.unpark();
         } else {
             if state.give_back(token).has_ended() {
                 return false;
             }
-            queue.wake(cell);
+            wake_and_unlock(queue, cell);
         }
         true
     }
@@ -128,7 +132,22 @@ impl Waiters {
 
     #[cold]
     fn wake_all(&self, cell: ValueId) {
-        self.0.lock().wake(cell);
+        wake_and_unlock(self.0.lock(), cell);
+    }
+}
+
+/// Wakes the waiters of a cell. A woken thread may preempt the caller, and needs the lock at once, so this unlocks first.
+fn wake_and_unlock(mut queue: impl DerefMut<Target = Queue>, cell: ValueId) {
+    let mut parked = Vec::new();
+    // An heir must learn that it has the cell, even if the session has ended since.
+    for waiter in queue.of(cell).filter(|it| it.status != Status::Heir) {
+        if mem::replace(&mut waiter.status, Status::Awake) == Status::Parked {
+            parked.push(waiter.thread.clone());
+        }
+    }
+    drop(queue);
+    for thread in parked {
+        thread.unpark();
     }
 }
 
@@ -145,15 +164,6 @@ impl Queue {
     fn replace_status(&mut self, serial: u64, status: Status) -> Status {
         let at = self.position(serial);
         mem::replace(&mut self.waiters[at].status, status)
-    }
-
-    fn wake(&mut self, cell: ValueId) {
-        // An heir must learn that it has the cell, even if the session has ended since.
-        for waiter in self.of(cell).filter(|it| it.status != Status::Heir) {
-            if mem::replace(&mut waiter.status, Status::Awake) == Status::Parked {
-                waiter.thread.unpark();
-            }
-        }
     }
 }
 
