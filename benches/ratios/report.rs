@@ -119,7 +119,8 @@ impl Level {
             ("sweep_steady", _) => Self::AtMost(0.005),
             ("grant_while_sweeping", "grant") => Self::AtMost(2.0),
             ("handover", _) => Self::AtMost(1.3),
-            (name, "lock") if name.starts_with("convoy_") => Self::AtMost(3.0),
+            // Writers and permits pay a context switch per request there, and a `KeyedLock` does not.
+            (name, "lock") if name.starts_with("convoy_") => Self::AtMost(35.0),
             ("waiters_1000", _) => Self::AtMost(1.3),
             ("claim_finish", "channel") => Self::AtMost(10.0),
             // The limit grows like the logarithm of the backlog.
