@@ -27,10 +27,11 @@ use crate::sync::atomic::{AtomicBool, Ordering};
 use crate::sync::lanes::{EAGER_LANES, LANES, Lanes};
 use crate::sync::once_box::OnceBox;
 use crate::sync::std_arc::{Arc, Weak};
+use crate::sync::std_atomic::AtomicU32 as Hint;
 use crate::time::{NOT_GRANTING, Timebase};
 
-/// A lane's further requests use the holder's own roster, so that its memory does not grow with the number of threads.
-const LANE_SLOTS_MAX: usize = 256;
+/// The slots that any lane may have. It gets more only while [the others use theirs](HolderState::may_grow).
+const LANE_SLOTS: usize = 256;
 
 /// The times that follow from a holder's term.
 #[derive(Clone, Copy, Default)]
@@ -67,6 +68,8 @@ pub(crate) struct HolderState<K: Key> {
     pub(in crate::holder) roster: ManuallyDrop<Arc<Roster<TenureData<K>>>>,
     pub(crate) terms: Terms,
     is_ended: AtomicBool,
+    /// How often this lane was full, and has sent a request to its holder's own roster.
+    overflows: Hint,
     /// Set by the first collision, or to none by [`end`](Self::end), so that no lane appears after it.
     lanes: OnceBox<Spaced<Option<[Arc<Self>; LANES]>>>,
     /// A copy of the holder whose backend grants permits and shared leases. Set by the first such request, or to none by
@@ -176,6 +179,7 @@ impl<K: Key> HolderState<K> {
             leases,
             terms,
             is_ended: AtomicBool::new(false),
+            overflows: Hint::new(0),
             lanes: OnceBox::default(),
             name,
             shared_name: OnceBox::default(),
@@ -309,8 +313,9 @@ impl<K: Key> HolderState<K> {
         match self
             .root
             .as_ref()
-            .filter(|_| self.roster.len() >= LANE_SLOTS_MAX)
+            .filter(|_| self.is_full_lane())
             .and_then(Weak::upgrade)
+            .filter(|root| !self.may_grow(root))
         {
             Some(root) => {
                 *self = root;
@@ -324,6 +329,38 @@ impl<K: Key> HolderState<K> {
                 self.leases.rosters.grow(&self.roster)
             }
         }
+    }
+
+    /// Returns whether a lane that has no free slot would have to double beyond [`LANE_SLOTS`].
+    fn is_full_lane(&self) -> bool {
+        let len = self.roster.len();
+        len >= LANE_SLOTS && len.is_power_of_two()
+    }
+
+    /// Returns whether a full lane may double. Otherwise its request uses the holder's own roster, which all threads share.
+    ///
+    /// It may if the holder has requests for half of the lanes' further slots. So threads that hold many leases at once
+    /// share no roster, and the memory of threads that take turns does not grow with their number.
+    #[cold]
+    fn may_grow(&self, root: &Arc<Self>) -> bool {
+        // Relaxed: it only spaces out the census, which reads the cache lines of all lanes.
+        let overflows = self.overflows.load(Ordering::Relaxed);
+        if overflows as usize % LANE_SLOTS == 0 {
+            // Each tenure has a reference to its lane.
+            let requests_of = |lane: &Arc<Self>| Arc::strong_count(lane).min(lane.roster.len());
+            let mut requests = requests_of(root);
+            let mut further_slots = 0;
+            for lane in root.lanes().map_or(&[][..], |lanes| lanes) {
+                requests += requests_of(lane);
+                further_slots += lane.roster.len().saturating_sub(LANE_SLOTS);
+            }
+            if further_slots <= 2 * requests {
+                return true;
+            }
+        }
+        // Relaxed: as above.
+        self.overflows.store(overflows.wrapping_add(1), Ordering::Relaxed);
+        false
     }
 
     /// Separates the calling thread's later requests from those of the thread that has just beaten it to a slot.
@@ -478,6 +515,24 @@ mod tests {
         let first = holder.lane();
         first.collided();
         assert!(!Arc::ptr_eq(&holder.lane(), &first));
+    }
+
+    #[test]
+    fn lanes_grow_with_the_leases_that_are_held_at_once() {
+        const HELD: usize = 16 * LANE_SLOTS;
+        let root = split_holder();
+        let lanes = root.lanes().unwrap();
+        let fill = |lane: &Arc<HolderState<String>>, name: usize| {
+            let holder = crate::holder::Holder::new(lane.clone());
+            Vec::from_iter((0..HELD).map(|key| holder.acquire(format!("{name} {key}")).wait()))
+        };
+        // At once: no request needs the shared roster.
+        drop([fill(&lanes[0], 0), fill(&lanes[1], 1)]);
+        assert_eq!(root.roster.len(), 1);
+        // In turns: the lanes' memory stops growing.
+        lanes.iter().for_each(|lane| drop(fill(lane, 0)));
+        let slots: usize = lanes.iter().map(|lane| lane.roster.len()).sum();
+        assert!(slots <= LANES * LANE_SLOTS + 3 * HELD, "{slots}");
     }
 
     #[test]
