@@ -301,3 +301,12 @@ macro_rules! traits {
 }
 
 traits!(KeyedLock, KeyedRwLock);
+
+#[cfg(leasehold_loom)]
+impl<K: Key> KeyedRwLock<K> {
+    /// Makes the index grow, for models.
+    #[doc(hidden)]
+    pub fn grow_index(&self) {
+        self.0.holder().leases().grow_index();
+    }
+}

@@ -59,14 +59,16 @@ impl StandingRenewal {
         self.process.store(process, Ordering::Relaxed);
     }
 
-    /// Records that the timer has fired. The waker calls this first.
-    pub(crate) fn reset(&self) {
+    /// Records that the timer has fired, and returns the tick for which it was set. The waker calls this first.
+    pub(crate) fn reset(&self) -> Option<u64> {
         let mut timer = self.timer.lock();
+        let tick = timer.is_set().then(|| timer.tick());
         timer.clear();
         // Relaxed: the fence follows.
         self.tick.store(u64::MAX, Ordering::Relaxed);
         drop(timer);
         // SeqCst: pairs with the load in `set`.
         fence(Ordering::SeqCst);
+        tick
     }
 }

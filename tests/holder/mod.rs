@@ -4,6 +4,7 @@ mod attacks;
 mod builder;
 mod ends;
 mod ends_of_threads;
+mod growth;
 mod holders;
 mod interleaved;
 mod invariants;

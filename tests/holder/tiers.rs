@@ -3,11 +3,12 @@
 use std::time::Duration;
 
 use fastrand::Rng;
+use support::growth::grow;
 use support::keys::{Census, Odd};
 use support::schedules::{Draw, for_seeds, rounds};
 use support::table::{build, holder};
 use support::tiers::{Subject, assert_agree};
-use support::{TERM, TICK};
+use support::{TERM, TICK, Tier, World};
 
 use super::script::{self, Action, Driver, KEYS, Kind, Limit, Request};
 
@@ -75,6 +76,31 @@ fn the_tiers_agree_on_keys_with_one_hash() {
             census.collide();
             let key = |key| Odd::new(key, &census);
             let mut driver = Driver::new(Subject::new(tier), &key, log);
+            driver.run(script);
+            driver.finish(hang);
+            census.assert_none_dropped_twice();
+        });
+    });
+}
+
+/// In every other script the keys have one hash, so that all but one of them still use the table.
+#[test]
+fn the_tiers_agree_once_the_index_has_grown() {
+    let ask = |key| Action::Ask(Request(0, key, Kind::Plain, Limit::Unlimited));
+    for_scripts(if cfg!(leasehold_tiny) { 200 } else { 6 }, |script, hang, seed| {
+        assert_agree(script, |tier, script, log| {
+            let census = Census::new();
+            let key = |key| Odd::new(key, &census);
+            let world = World::of(tier);
+            grow(&world.leases, &key);
+            let table = world.table.clone();
+            let mut driver = Driver::new(Subject::of(world), &key, log);
+            if seed % 2 == 0 {
+                census.collide();
+                driver.run(&[ask(0), ask(1)]);
+                let in_table = [0, 1].map(|number| table.inspect(&key(number)).is_some());
+                assert_eq!(in_table, [tier == Tier::Shared, true]);
+            }
             driver.run(script);
             driver.finish(hang);
             census.assert_none_dropped_twice();

@@ -7,6 +7,7 @@ pub mod channel;
 mod encoding;
 pub mod ends;
 pub mod erased;
+pub mod growth;
 pub mod hazards;
 pub mod keys;
 pub mod ledger;

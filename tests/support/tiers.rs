@@ -37,7 +37,10 @@ pub struct Subject<K: Key> {
 
 impl<K: Key> Subject<K> {
     pub fn new(tier: Tier) -> Self {
-        let World { clock, table, leases } = World::of(tier);
+        Self::of(World::of(tier))
+    }
+
+    pub fn of(World { clock, table, leases }: World<K>) -> Self {
         Self { clock, leases, table: Some(table) }
     }
 

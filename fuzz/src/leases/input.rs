@@ -18,6 +18,8 @@ pub struct Script {
     pub(super) mix: u16,
     pub(super) collide: bool,
     pub(super) hang: bool,
+    /// Some values make the index grow first.
+    pub(super) growth: u8,
     pub(super) actions: Vec<u16>,
 }
 

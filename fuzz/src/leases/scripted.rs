@@ -6,9 +6,13 @@ use fastrand::Rng;
 use super::OPS_MAX;
 use super::input::Script;
 use crate::script::{self, Driver};
-use crate::support::Tier;
+use crate::support::growth::grow;
 use crate::support::keys::{Census, Odd};
 use crate::support::tiers::{Log, PrintOnFailure, Subject};
+use crate::support::{Tier, World};
+
+/// One script in so many runs on an index that has grown. That takes 33,000 leases, except in the tiny build.
+const GROWN_ONE_IN: u8 = if cfg!(leasehold_tiny) { 2 } else { u8::MAX };
 
 pub(super) fn run(input: &Script) {
     let seeds = &input.actions[..input.actions.len().min(OPS_MAX)];
@@ -21,7 +25,11 @@ pub(super) fn run(input: &Script) {
         census.collide();
     }
     let key = |number| Odd::new(number, &census);
-    let mut driver = Driver::new(Subject::new(Tier::Fast), &key, &log);
+    let world = World::of(Tier::Fast);
+    if input.growth % GROWN_ONE_IN == 1 {
+        grow(&world.leases, &key);
+    }
+    let mut driver = Driver::new(Subject::of(world), &key, &log);
     driver.run(&actions);
     driver.finish(input.hang);
     census.assert_none_dropped_twice();

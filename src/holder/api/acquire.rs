@@ -32,7 +32,7 @@ use crate::holder::common::error::{AcquireError, Cause};
 use crate::holder::fast_path::acquire::{self, Blocked, Start};
 use crate::holder::fast_path::contention::{self, NotQueued};
 use crate::holder::fast_path::waiter;
-use crate::holder::index::queue::NEVER;
+use crate::holder::index::dues::NEVER;
 use crate::holder::state::grant::{Grant, Place};
 use crate::holder::state::seam::{Options, Turn};
 use crate::holder::state::tenure::record;

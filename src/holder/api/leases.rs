@@ -10,6 +10,7 @@ use crate::clock::Clock;
 use crate::holder::common::ends::Ends;
 use crate::holder::common::error::{RevokeError, Unreachable};
 use crate::holder::common::reply::Reply;
+use crate::holder::index::short_index::ShortIndex;
 use crate::holder::state::tenure::record;
 use crate::holder::state::{Anchored, Anchors, HolderState, LeasesState};
 use crate::monitor::recording::Recording;
@@ -120,6 +121,13 @@ impl<K: Key> Leases<K> {
         table: &LeaseTable<K, S, C>,
     ) -> Self {
         Self::from_state(table.engine().leases(true))
+    }
+
+    /// Makes the index grow, for models.
+    #[cfg(leasehold_loom)]
+    #[doc(hidden)]
+    pub fn grow_index(&self) {
+        self.state.index().grow();
     }
 
     /// Returns the present tick of the clock by which these leases expire, for tests.
@@ -443,14 +451,18 @@ impl<K: Key> fmt::Debug for Leases<K> {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         let requests = self.requests();
         let held = requests.iter().filter(|(_, is_held)| *is_held).count();
-        f.debug_struct("Leases")
+        let mut fields = f.debug_struct("Leases");
+        fields
             .field("held", &held)
             .field("waiting", &(requests.len() - held))
             .field("overruns", &self.overruns())
             .field("closed", &self.state.flags.is_closed())
             .field("remote", &self.is_remote())
-            .field("fast_path", &self.state.short.is_some())
-            .finish_non_exhaustive()
+            .field("fast_path", &self.state.short.is_some());
+        if let Some(growths @ 1..) = self.state.short.as_ref().map(ShortIndex::annexes) {
+            fields.field("index_growths", &growths);
+        }
+        fields.finish_non_exhaustive()
     }
 }
 

@@ -12,7 +12,8 @@ use core::ptr;
 
 use crate::engine::first_try::FirstTry;
 use crate::holder::common::role::Role;
-use crate::holder::index::buckets::{KeyHash, ShortIndex};
+use crate::holder::index::cell;
+use crate::holder::index::key_hash::KeyHash;
 use crate::holder::index::short_lease::ShortLease;
 use crate::holder::state::grant::{Apart, Grant};
 use crate::holder::state::holder::TenureData;
@@ -64,7 +65,7 @@ pub(crate) fn start<K: Key, const IS_LOCK: bool>(
     let term = holder.terms.granted_ticks;
 
     // Read the clock while the bucket is fetched.
-    index.prefetch(hash);
+    index.prefetch(hash, !IS_LOCK);
     let mut now = if IS_LOCK { STOPPED_AT } else { holder.time().now_if_granting(term) };
     if !IS_LOCK && !holder.may_grant_at(now) {
         // The first request starts the sweeper. If that was not the obstacle, the table grants or reports the error.
@@ -107,7 +108,7 @@ pub(crate) fn start<K: Key, const IS_LOCK: bool>(
     counters.add(Counter::Grant, 1);
 
     // The lease has no timer. A scan reclaims it if it expires.
-    index.scan_at(deadline + 1);
+    index.scan_at(cell, deadline + 1);
 
     // A thread that ended the holder or closed the leases before step 4 could not find this lease, so check for that now.
     if owner.is_ended() || leases.flags.is_watched_or_closed() {
@@ -132,7 +133,7 @@ fn start_blocked<K: Key>(
 ) -> Started<K> {
     // Recomputed, so that the fast path keeps one value fewer in its registers.
     let now = deadline - holder.terms.granted_ticks;
-    if !ShortIndex::fits(slot.address()) {
+    if !cell::fits(slot.address()) {
         // No cell can point to this slot, so trying again would not help.
         return start_in_table(slot, holder, key, hash);
     }

@@ -15,8 +15,9 @@ use core::task::Waker;
 use super::acquire::Blocked;
 use super::waiter;
 use crate::holder::common::error::AcquireError;
-use crate::holder::index::buckets::ShortIndex;
-use crate::holder::index::queue::{CellRequest, NEVER, NotJoined};
+use crate::holder::index::cell;
+use crate::holder::index::dues::NEVER;
+use crate::holder::index::queue::{CellRequest, NotJoined};
 use crate::holder::index::short_lease::ShortLease;
 use crate::holder::state::Tenure;
 use crate::holder::state::grant::Place;
@@ -34,7 +35,7 @@ use crate::sync::std_arc::Arc;
 pub(crate) enum NotQueued {
     /// The key may be free now, or a request for it is between its cell and its grant. The caller tries again.
     NoOccupant,
-    /// The bucket is full or has the key's count raised, or another key has the tag. The caller uses the backend.
+    /// The key's newest cells are taken, or it has its count raised, or another key has the tag. The caller uses the backend.
     NoRoom,
     /// The request does not queue, and this holder has the key.
     Held(Arc<str>),
@@ -178,7 +179,7 @@ pub(crate) fn contend<K: Key>(
         }
 
         let address = tenure.address();
-        if !ShortIndex::fits(address) && (options.queues || options.takes_over) {
+        if !cell::fits(address) && (options.queues || options.takes_over) {
             let reason = "the allocator uses address bits 48 to 55 for some blocks only";
             return Err(AcquireError::Failed(reason.into()));
         }

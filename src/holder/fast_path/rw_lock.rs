@@ -3,7 +3,8 @@
 
 use crate::engine::first_try::FirstTry;
 use crate::holder::common::role::Role;
-use crate::holder::index::buckets::{Counted, KeyHash, ShortIndex};
+use crate::holder::index::key_hash::{Counted, KeyHash};
+use crate::holder::index::short_index::ShortIndex;
 use crate::holder::index::short_lock::ShortLock;
 use crate::holder::state::grant::{Apart, Grant};
 use crate::holder::state::holder::TenureData;
@@ -26,7 +27,7 @@ pub(crate) fn start<K: Key>(
     let index = unsafe { &*Arc::as_ptr(&holder.leases) }.index();
     let hash = index.hash(&key);
     let reads = role != Role::Exclusive;
-    index.prefetch(hash);
+    index.prefetch(hash, false);
     let slot = holder.claim_slot();
     let Some((cell, token)) = index.enter(hash, slot.address(), reads) else {
         return start_in_pool(slot, holder, key, hash, role);

@@ -3,12 +3,22 @@
 //!
 //! | file | contents |
 //! |---|---|
-//! | `buckets` | the cells that point to leases, the counts of the table's users, and the tokens |
+//! | `short_index` | taking a cell, raising a count, adding an annex, and scans |
+//! | `key_hash`, `cell` | the parts of a hash; the word that points to a lease |
+//! | `bucket`, `annex` | the first cells, with the tokens; the further ones. Both have counts of the table's users |
+//! | `growth`, `dues` | when an annex is added; which of its lines a scan visits |
 //! | `short_lease` | a lease in a cell, and its promotion to the table |
-//! | `queue` | the waiters behind such a lease, and the hand-over |
+//! | `queue`, `queue_blocks` | the waiters behind such a lease, and the hand-over; the queues of all levels |
 //! | `short_lock` | a reader or writer in a cell |
 
-pub(super) mod buckets;
+mod annex;
+mod bucket;
+pub(super) mod cell;
+pub(super) mod dues;
+mod growth;
+pub(super) mod key_hash;
 pub(super) mod queue;
+pub(super) mod queue_blocks;
+pub(super) mod short_index;
 pub(super) mod short_lease;
 pub(super) mod short_lock;

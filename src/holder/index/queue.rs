@@ -21,7 +21,9 @@ use std::collections::BTreeSet;
 
 use crossbeam_utils::CachePadded;
 
-use super::buckets::{Cell, ShortIndex};
+use super::cell::Cell;
+use super::dues::NEVER;
+use super::short_index::ShortIndex;
 use super::short_lease::{Ending, ShortLease};
 use crate::holder::common::deadline::{Deadline, Epoch, Until};
 use crate::id::Token;
@@ -38,8 +40,6 @@ const STRIPES: usize =
     if cfg!(any(leasehold_loom, leasehold_shuttle, leasehold_tiny)) { 1 } else { 64 };
 /// A stripe without waiters keeps memory for this many.
 const KEPT_WAITERS: usize = 64;
-/// The tick of something that needs no timer.
-pub(crate) const NEVER: u64 = u64::MAX;
 
 /// A request that is about to queue. Times are in ticks.
 #[derive(Clone, Copy)]
@@ -130,7 +130,7 @@ struct Stripe {
     alarm: StripeTimer,
 }
 
-/// The queues of an index.
+/// The queues of one [block](super::queue_blocks) of an index.
 pub(crate) struct Queues([CachePadded<Lock<Stripe>>; STRIPES]);
 
 /// The queue of one cell, which may be empty.
@@ -642,7 +642,7 @@ impl<'a> CellQueue<'a> {
                     if !is_waited {
                         // The queue is empty. From now on the scan finds the lease if it expires.
                         stripe.queues.swap_remove(at);
-                        self.index.scan_at(until.time() + 1);
+                        self.index.scan_at(self.cell, until.time() + 1);
                     }
                     stripe.waiters.remove(ticket);
                     return Ok(until);
@@ -770,7 +770,7 @@ impl<'a> CellQueue<'a> {
         } else {
             queues.swap_remove(queue);
             lease.unmark_waited();
-            self.index.scan_at(until.time() + 1);
+            self.index.scan_at(self.cell, until.time() + 1);
         }
         has_waiters
     }

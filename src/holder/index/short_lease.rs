@@ -17,7 +17,7 @@
 use core::hash::BuildHasher;
 use core::ptr::{self, NonNull};
 
-use super::buckets::Cell;
+use super::cell::Cell;
 use crate::clock::Clock;
 use crate::engine::adopt::Adoption;
 use crate::engine::state::Engine;

@@ -4,7 +4,7 @@
 //! behind which requests queue as usual. The lock keeps its cell until it is released. One word orders the adoption
 //! against the release and the downgrade, so whichever comes second brings the pool up to date.
 
-use super::buckets::Cell;
+use super::cell::Cell;
 use crate::id::Token;
 use crate::sync::atomic::{AtomicU64, Ordering};
 

@@ -11,8 +11,8 @@ use crate::holder::common::outboxes::Readers;
 use crate::holder::common::recordings::Recordings;
 use crate::holder::common::role::Role;
 use crate::holder::common::shutdown::Shutdown;
-use crate::holder::index::buckets::ShortIndex;
-use crate::holder::index::queue::Queues;
+use crate::holder::index::queue_blocks::QueueBlocks;
+use crate::holder::index::short_index::ShortIndex;
 use crate::id::HolderId;
 use crate::mem::spaced::Spaced;
 use crate::store::key::Key;
@@ -33,8 +33,8 @@ pub(crate) struct LeasesState<K: Key> {
     pub(in crate::holder) readers: Readers<K>,
     pub(crate) flags: Flags,
     pub(crate) rate: TickRate,
-    /// The waiters behind the leases in `short`. The first one creates them.
-    pub(crate) queues: OnceBox<Queues>,
+    /// The waiters behind the leases in `short`.
+    pub(crate) queues: QueueBlocks,
     /// Makes the renewal thread scan `short`.
     pub(super) renewal_scan: StandingRenewal,
     pub(crate) control: Arc<dyn Control<K>>,
@@ -85,7 +85,7 @@ impl<K: Key> LeasesState<K> {
             plain,
             unshared: None,
             short: None,
-            queues: OnceBox::default(),
+            queues: QueueBlocks::default(),
             renewal_scan: StandingRenewal::new(),
             rosters: Rosters::new(),
             readers: Readers::new(),

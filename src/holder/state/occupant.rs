@@ -17,8 +17,11 @@ use super::seam::Queue;
 #[cfg(feature = "tracing")]
 use super::tenure::trace;
 use crate::holder::common::deadline::Epoch;
-use crate::holder::index::buckets::{Cell, CellValue, KeyHash, ShortIndex};
+use crate::holder::index::cell::{Cell, CellValue};
+use crate::holder::index::key_hash::KeyHash;
 use crate::holder::index::queue::{Ahead, CellQueue, Queues};
+use crate::holder::index::queue_blocks::Block;
+use crate::holder::index::short_index::ShortIndex;
 use crate::holder::index::short_lease::{Ending, ShortLease};
 use crate::store::key::Key;
 use crate::store::measures::Measure;
@@ -51,7 +54,7 @@ impl<K: Key> LeasesState<K> {
         self.short.as_ref().expect("only leases with an index have cells")
     }
 
-    /// Returns the queue of a cell. The first call creates the queues.
+    /// Returns the queue of a cell. The first call for a block creates that.
     #[inline(always)]
     pub(super) fn queue_of(self: &Arc<Self>, cell: Cell) -> CellQueue<'_> {
         self.queue_in(self.index(), cell)
@@ -63,14 +66,16 @@ impl<K: Key> LeasesState<K> {
         index: &'a ShortIndex,
         cell: Cell,
     ) -> CellQueue<'a> {
-        self.queues.get().unwrap_or_else(|| self.create_queues()).of_cell(index, cell)
+        let block = Block::of(index, cell);
+        self.queues.get(block).unwrap_or_else(|| self.create_queues(block)).of_cell(index, cell)
     }
 
     #[cold]
     #[inline(never)]
-    fn create_queues(self: &Arc<Self>) -> &Queues {
-        let on_timer = |stripe| weak_waker(Arc::downgrade(self), move |it| it.check_queues(stripe));
-        self.queues.get_or_init(|| Queues::new(&self.time, &on_timer))
+    fn create_queues(self: &Arc<Self>, block: Block) -> &Queues {
+        let on_timer =
+            |stripe| weak_waker(Arc::downgrade(self), move |it| it.check_queues(block, stripe));
+        self.queues.create(block, &|| Queues::new(&self.time, &on_timer))
     }
 
     /// Returns the occupant of a cell of the index, unless it has ended there or was promoted.
@@ -152,14 +157,11 @@ impl<K: Key> LeasesState<K> {
     /// Returns the keys that have waiters for a plain lease, in either tier.
     pub(crate) fn plain_queues(&self) -> Vec<Queue<K>> {
         let mut found = Vec::new();
-        if let Some(queues) = self.queues.get() {
-            // SAFETY: under the queue's lock, these are the addresses of published slots with this key type.
-            let share =
-                |address: &usize| unsafe { Tenure::<K>::look_up(*address, IfClaimed::Ignore) };
-            queues.for_each(&mut |turn, all| {
-                found.push((turn, Vec::from_iter(all.iter().filter_map(share))));
-            });
-        }
+        // SAFETY: under the queue's lock, these are the addresses of published slots with this key type.
+        let share = |address: &usize| unsafe { Tenure::<K>::look_up(*address, IfClaimed::Ignore) };
+        self.queues.for_each(&mut |turn, all| {
+            found.push((turn, Vec::from_iter(all.iter().filter_map(share))));
+        });
         let queue = |(turn, tenures): (u64, Vec<Tenure<K>>)| Queue {
             key: tenures[0].key.clone(),
             needs_one: false,
@@ -170,8 +172,8 @@ impl<K: Key> LeasesState<K> {
     }
 
     /// Serves the timer of a stripe of queues, on the sweeper's thread.
-    fn check_queues(&self, stripe: usize) {
-        let Some(queues) = self.queues.get() else { return };
+    fn check_queues(&self, block: Block, stripe: usize) {
+        let Some(queues) = self.queues.get(block) else { return };
         let now = panics::catch(|| self.time.now()).unwrap_or(0);
         for cell in queues.fire(stripe, now, now.saturating_add(self.rate.ticks_floor(RETRY))) {
             panics::catch(|| self.check_cell(cell, now));

@@ -17,7 +17,9 @@ use crate::holder::common::error::{AcquireError, Cause, RevokeError, Unreachable
 use crate::holder::common::reply::Reply;
 use crate::holder::common::role::Role;
 use crate::holder::fast_path::{contention, waiter};
-use crate::holder::index::buckets::{Cell, ShortIndex};
+use crate::holder::index::cell::Cell;
+use crate::holder::index::dues::Scan;
+use crate::holder::index::short_index::ShortIndex;
 use crate::holder::state::grant::{Grant, Place};
 use crate::holder::state::occupant::Occupant;
 use crate::holder::state::roster::IfClaimed;
@@ -69,9 +71,8 @@ impl<K: Key, S: BuildHasher + Send + Sync + 'static, C: Clock> Engine<K, S, C> {
                     table.upgrade().inspect(|table| table.scan(leases));
                 },
             ));
-            let _ = self.on_close.set(weak_waker(Arc::downgrade(&leases), |leases| {
-                leases.queues.get().inspect(|queues| queues.close());
-            }));
+            let close = weak_waker(Arc::downgrade(&leases), |leases| leases.queues.close());
+            let _ = self.on_close.set(close);
         }
         #[cfg(feature = "tracing")]
         leases.trace_expirations(&self.events, &self.stripes);
@@ -100,23 +101,25 @@ impl<K: Key, S: BuildHasher + Send + Sync + 'static, C: Clock> Engine<K, S, C> {
     }
 
     /// Scans the index on the sweeper's thread. Reclaims expired leases, gives watchers their timers, and promotes the
-    /// leases that are no longer young, so that none of them causes scan after scan.
+    /// leases in buckets that are no longer young, so that none of them causes scan after scan of all buckets.
     fn scan(&self, leases: &LeasesState<K>) {
         let Some(index) = &leases.short else { return };
-        for cell in index.occupied() {
+        let started = panics::catch(|| self.clock.now()).unwrap_or(0);
+        let next = index.scan(Scan::Expiries, started, &mut |cell| {
             panics::catch(|| {
                 let now = self.clock.now();
                 let Some(tenure) = leases.check_cell(cell, now) else { return };
                 let Some(lease) = tenure.lease().short() else { return };
-                if !tenure.is_young(lease, now) {
+                if index.is_in_bucket(cell) && !tenure.is_young(lease, now) {
                     tenure.use_timers();
                     panics::catch(|| self.promote(&tenure));
                 }
                 if !lease.has_left() {
-                    index.scan_at(lease.deadline.load().time().max(now) + 1);
+                    index.scan_at(lease.cell, lease.deadline.load().time().max(now) + 1);
                 }
             });
-        }
+        });
+        index.scan_dues_at(next);
     }
 
     /// Gives a lease of the table its token. With an index, all tokens come from there. Returns `None` if the lease was
@@ -126,7 +129,7 @@ impl<K: Key, S: BuildHasher + Send + Sync + 'static, C: Clock> Engine<K, S, C> {
     #[inline(always)]
     fn grant_for(&self, own: &Tenure<K>, handle: Handle) -> Option<Grant> {
         let index = own.holder.leases.short.as_ref().zip(own.counted());
-        let token = index.map(|(index, counted)| index.draw_token(counted.untagged()));
+        let token = index.map(|(index, counted)| index.draw_token(counted.bucket_hash()));
         let is_sure = !self.events.reports().is_table_closed()
             && (token.is_none() || self.is_unchanged(&handle));
         if !is_sure && !self.confirm(&handle) {

@@ -1,5 +1,6 @@
 //! Models of short leases: the index, promotion, and tokens across both tiers. A model's index has one bucket of two cells.
 
+mod growth;
 mod queues;
 mod rosters;
 mod rw_lock;

@@ -27,23 +27,23 @@ impl Wake for Flag {
 }
 
 /// A request for key 1, which is polled again only after it was woken.
-struct Task {
+pub(super) struct Task {
     request: Acquire<u64>,
     woken: Arc<Flag>,
 }
 
 impl Task {
-    fn new(request: Acquire<u64>) -> Self {
+    pub(super) fn new(request: Acquire<u64>) -> Self {
         Self { request, woken: Arc::new(Flag(AtomicBool::new(true))) }
     }
 
-    fn waiting(world: &World, name: &str) -> Self {
+    pub(super) fn waiting(world: &World, name: &str) -> Self {
         let mut task = Self::new(world.holder(name).acquire(1));
         assert!(task.run().is_none());
         task
     }
 
-    fn run(&mut self) -> Option<Result<Lease<u64>, AcquireError>> {
+    pub(super) fn run(&mut self) -> Option<Result<Lease<u64>, AcquireError>> {
         let waker = Waker::from(self.woken.clone());
         let poll = || Pin::new(&mut self.request).poll(&mut Context::from_waker(&waker));
         match self.woken.take().then(poll)? {
@@ -52,7 +52,7 @@ impl Task {
         }
     }
 
-    fn granted(mut self) -> Lease<u64> {
+    pub(super) fn granted(mut self) -> Lease<u64> {
         self.run().expect("it was woken, and is ready").unwrap()
     }
 }

@@ -157,3 +157,28 @@ fn a_query_against_readers_that_change_cells() {
         outcomes.reach("locked");
     });
 }
+
+/// Races a request with a growth and a second request, of which one is a reader.
+fn race_across_levels(first: fn(&World) -> Racer<bool>, second: fn(&World) -> Racer<bool>) {
+    explore(2, &["[true, true]", "[true, false]", "[false, true]"], move |outcomes| {
+        let world = World::new();
+        let grower = world.clone();
+        let second = second(&world);
+        let grow = Box::new(move || {
+            grower.lock().grow_index();
+            second()
+        });
+        outcomes.reach(format!("{:?}", outcomes.race([first(&world), grow])));
+        world.assert_free();
+    });
+}
+
+#[test]
+fn a_reader_against_a_growth_and_a_writer() {
+    race_across_levels(World::try_read, World::try_write);
+}
+
+#[test]
+fn a_writer_against_a_growth_and_a_reader() {
+    race_across_levels(World::try_write, World::try_read);
+}

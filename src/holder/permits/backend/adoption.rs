@@ -5,7 +5,7 @@ use super::shard::{NEVER, PermitRequest};
 use super::table::PermitTable;
 use crate::holder::common::role::Role;
 use crate::holder::fast_path::rw_lock;
-use crate::holder::index::buckets::KeyHash;
+use crate::holder::index::key_hash::KeyHash;
 use crate::holder::index::short_lock::ShortLock;
 use crate::holder::state::Tenure;
 use crate::holder::state::grant::Grant;

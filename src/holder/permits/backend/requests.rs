@@ -15,7 +15,7 @@ use crate::holder::api::revoked::{end_of, end_of_unheld};
 use crate::holder::common::error::{AcquireError, RevokeError, Unreachable};
 use crate::holder::common::reply::Reply;
 use crate::holder::common::role::Role;
-use crate::holder::index::buckets::KeyHash;
+use crate::holder::index::key_hash::KeyHash;
 use crate::holder::state::grant::{Grant, PermitRef, Place};
 use crate::holder::state::seam::{Backend, Options, Owners, Queue, Source, Turn};
 use crate::holder::state::{LeasesState, Tenure};
@@ -47,7 +47,7 @@ impl<K: Key> PermitTable<K> {
         let Some(index) = &leases.short else { return self.table.hash(key) };
         let KeyHash(hash) = index.hash(key);
         // A grant draws its token there.
-        index.prefetch(KeyHash(hash));
+        index.prefetch_bucket(KeyHash(hash));
         Hash::from_bits(u64::from(hash.wrapping_mul(0x9E37_79B9)) << 32 | u64::from(hash))
     }
 

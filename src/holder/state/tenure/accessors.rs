@@ -6,7 +6,7 @@ use super::storage::{Extras, Notes};
 use super::word::State;
 use crate::holder::common::error::Cause;
 use crate::holder::common::role::{Mode, Role};
-use crate::holder::index::buckets::Counted;
+use crate::holder::index::key_hash::Counted;
 use crate::holder::state::grant::Grant;
 use crate::holder::state::holder::Tenure;
 use crate::holder::state::roster::Pooled;

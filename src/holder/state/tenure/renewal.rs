@@ -184,9 +184,10 @@ impl<K: Key> Tenure<K> {
         }
         if is_revoked {
             // No timer ends a short lease, so ask for a scan at its new deadline.
-            if let (true, Some(index)) = (self.is_short(), &self.holder.leases.short) {
+            if let (Some(short), Some(index)) = (self.lease().short(), &self.holder.leases.short) {
                 let time = self.holder.time();
-                index.scan_at(time.now().saturating_add(time.ticks_at_most(granted) + 1));
+                let after_deadline = time.now().saturating_add(time.ticks_at_most(granted) + 1);
+                index.scan_at(short.cell, after_deadline);
             }
             #[cfg(feature = "tracing")]
             let _after_waking = crate::threads::log::Postpone::new();

@@ -25,7 +25,8 @@ use core::time::Duration;
 use super::storage::{Extras, WeakTenure};
 use super::word::{Interest, State};
 use crate::holder::common::error::Cause;
-use crate::holder::index::buckets::ShortIndex;
+use crate::holder::index::dues::{NEVER, Scan};
+use crate::holder::index::short_index::ShortIndex;
 use crate::holder::index::short_lease::ShortLease;
 use crate::holder::state::grant::Grant;
 use crate::holder::state::holder::Tenure;
@@ -64,7 +65,7 @@ impl<K: Key> Tenure<K> {
             let until = short.deadline.load();
             let margin = self.holder.terms.margin;
             if until.renewable_for(self.holder.time().now()) > margin {
-                return index.scan_at(until.time() - margin);
+                return index.scan_at(short.cell, until.time() - margin);
             }
         }
         // Any other lease needs a timer. A request gets one when it is granted.
@@ -220,9 +221,9 @@ impl<K: Key> Tenure<K> {
 
         // Mark the lease. Unless it uses the scans, a timer does the rest.
         let state = self.state.add_interest(Interest::Renewal);
-        if self.if_left_to_scans(state).is_none() {
+        let Some((short, index)) = self.if_left_to_scans(state) else {
             return self.schedule_renewal(&mut extras, now, soon);
-        }
+        };
 
         // Record when the next renewal is due. As with a timer, an earlier call may have made one due sooner.
         let due = extras.renewal_due.map(|(due, _)| due).filter(|due| *due > now);
@@ -232,8 +233,7 @@ impl<K: Key> Tenure<K> {
         drop(extras);
 
         // Ask for a scan by then, which finds the mark if the lease is still held.
-        let scan = || weak_waker(Arc::downgrade(leases), |leases| leases.scan_for_renewals());
-        leases.renewal_scan.set(&leases.time, (now, due), process, scan);
+        leases.scan_for_renewals_by(now, index.mark_renewal(short.cell, now, due), process);
     }
 
     /// Limits the renewals in the background to one more, after which the lease is valid for another term. Does nothing
@@ -343,16 +343,28 @@ impl<K: Key> Tenure<K> {
 }
 
 impl<K: Key> LeasesState<K> {
+    /// Sets the timer of the scan for renewals.
+    #[inline]
+    fn scan_for_renewals_by(self: &Arc<Self>, now: u64, tick: u64, process: u64) {
+        let scan = || weak_waker(Arc::downgrade(self), Self::scan_for_renewals);
+        self.renewal_scan.set(&self.time, (now, tick), process, scan);
+    }
+
     /// Scans the index on the renewal thread, and gives timers to the leases that are renewed in the background.
-    fn scan_for_renewals(&self) {
-        self.renewal_scan.reset();
-        for cell in self.short.iter().flat_map(ShortIndex::occupied) {
+    fn scan_for_renewals(self: &Arc<Self>) {
+        let fired_at = self.renewal_scan.reset().unwrap_or(0);
+        let now = panics::catch(|| self.time.now()).unwrap_or(fired_at);
+        // The thread sleeps by the system's clock, and this one may lag. An early scan does no harm.
+        let next = self.index().scan(Scan::Renewals, now.max(fired_at), &mut |cell| {
             panics::catch(|| {
                 let Some(occupant) = self.occupant(cell, IfClaimed::Ignore) else { return };
                 if occupant.tenure.state().is_renewed_in_background() {
                     occupant.tenure.use_timers();
                 }
             });
+        });
+        if next != NEVER {
+            self.scan_for_renewals_by(now, next, fork::process());
         }
     }
 }

@@ -30,7 +30,7 @@
 //! # Layout
 //!
 //! ```text
-//! | role | unused | Counted: 22..45 | flags: 4..22 | phase: 0..4 |
+//! | role | Counted: 21..45 | flags: 4..21 | phase: 0..4 |
 //! ```
 //!
 //! Most flags give work to the thread that ends the lease. Most leases have none of those, and end with one CAS.
@@ -38,7 +38,7 @@
 use crate::holder::common::error::Cause;
 use crate::holder::common::flags::Flags;
 use crate::holder::common::role::Role;
-use crate::holder::index::buckets::Counted;
+use crate::holder::index::key_hash::Counted;
 use crate::sync::atomic::{AtomicU64, Ordering};
 use crate::sync::seq_cst;
 
@@ -75,17 +75,17 @@ const PROVISIONAL: u64 = 1 << 15;
 const TAKEN: u64 = 1 << 16;
 /// The lease was granted in the index. It may have been promoted since.
 const SHORT: u64 = 1 << 17;
-/// The index counts the tenure as a user of the table until it is dropped. The word then has the [`Counted`].
-const COUNTED: u64 = 1 << 18;
 /// The watchers and renewals of a short lease use timers, and no longer rely on the scans of the index.
-const TIMED: u64 = 1 << 19;
+const TIMED: u64 = 1 << 18;
 /// The request has queued in the index, or its short lease was handed its cell. Such a cell must not point to a private
 /// slot even for a moment.
-const INHERITED: u64 = 1 << 20;
+const INHERITED: u64 = 1 << 19;
 /// The lease has ended, and the thread that ended it has yet to send that to the readers of ends.
-const SENDING: u64 = 1 << 21;
+const SENDING: u64 = 1 << 20;
 
-const COUNTED_SHIFT: u32 = 22;
+const COUNTED_SHIFT: u32 = 21;
+/// The bits of a [`Counted`]. Unless they are 0, the index counts the tenure as a user of the table until it is dropped.
+const COUNTED: u64 = ((1 << Counted::BITS) - 1) << COUNTED_SHIFT;
 /// The role never changes.
 const ROLE_SHIFT: u32 = u64::BITS - Role::BITS;
 const _: () = assert!(COUNTED_SHIFT + Counted::BITS <= ROLE_SHIFT);
@@ -163,7 +163,7 @@ impl State {
     /// Returns this state for a tenure that the index has counted.
     #[inline(always)]
     pub(crate) fn with_count(self, counted: Counted) -> Self {
-        Self(self.0 | COUNTED | u64::from(counted.0) << COUNTED_SHIFT)
+        Self(self.0 | u64::from(counted.0) << COUNTED_SHIFT)
     }
 
     /// Returns the state of this request after its grant.
@@ -251,8 +251,8 @@ impl State {
     /// Returns the counts that the tenure has raised in the index, if it has.
     #[inline(always)]
     pub(super) fn counted(self) -> Option<Counted> {
-        let bits = (self.0 >> COUNTED_SHIFT) as u32 & ((1 << Counted::BITS) - 1);
-        (self.0 & COUNTED != 0).then_some(Counted(bits))
+        let bits = ((self.0 & COUNTED) >> COUNTED_SHIFT) as u32;
+        (bits != 0).then_some(Counted(bits))
     }
 
     /// Returns whether the tenure counts among the requests and leases of its holder.
@@ -470,7 +470,7 @@ impl Word {
     #[inline]
     pub(super) fn set_counted(&self, counted: Counted) -> bool {
         let count = |bits| (bits & COUNTED == 0).then_some(State(bits).with_count(counted).0);
-        // Release, Acquire: a thread that finds the flag clears the cell only after the count was raised.
+        // Release, Acquire: a thread that finds the count clears the cell only after the count was raised.
         self.0.fetch_update(Ordering::Release, Ordering::Acquire, count).is_ok()
     }
 

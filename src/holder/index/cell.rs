@@ -1,0 +1,229 @@
+//! A cell of the index: one word that points to the roster slot of a held key.
+//!
+//! A cell is 0 if it is empty. Otherwise it has the address of the slot, with these in its unused bits:
+//!
+//! ```text
+//! | address | tag: 48..56 | address | READS: 1 | INHERITED: 0 |
+//! ```
+
+use core::ptr::{self, NonNull};
+
+use super::key_hash::KeyHash;
+use crate::sync::atomic::{AtomicU64, Ordering};
+use crate::sync::hazard::domain::{Domain, Protection};
+use crate::sync::seq_cst;
+
+/// A cell has the tag of its key in these bits of an address. No platform uses them unless a program asks for that.
+const TAG_SHIFT: u32 = 48;
+const TAG: u64 = 0xff << TAG_SHIFT;
+/// Set in a cell that was handed to its occupant. The address of a slot is a multiple of 8.
+const INHERITED: u64 = 1;
+/// Set in the cell of a reader. Several readers of one key can have a cell each.
+const READS: u64 = 2;
+
+/// Returns whether a cell has room for an address beside the tag.
+#[inline(always)]
+pub(crate) fn fits(address: usize) -> bool {
+    address as u64 & TAG == 0
+}
+
+#[inline(always)]
+fn tag_bits(hash: KeyHash) -> u64 {
+    u64::from(hash.tag()) << TAG_SHIFT
+}
+
+/// Returns whether the bits of a cell are those of an occupant with a key's tag.
+#[inline(always)]
+pub(super) fn has_tag(bits: u64, hash: KeyHash) -> bool {
+    bits & TAG == tag_bits(hash) && bits != 0
+}
+
+/// Returns whether one of some cells is taken by a key with another tag. This is only a hint.
+#[inline]
+pub(super) fn has_other_key(cells: &[AtomicU64], hash: KeyHash) -> bool {
+    cells.iter().map(peek).any(|bits| bits != 0 && !has_tag(bits, hash))
+}
+
+/// Returns the bits of a cell or a counter, as a hint.
+#[inline(always)]
+pub(super) fn peek(cell: &AtomicU64) -> u64 {
+    // Relaxed: a CAS or another load confirms whatever is decided by it.
+    cell.load(Ordering::Relaxed)
+}
+
+/// Returns the bits of a cell, for a request that has taken another cell or raised a count.
+#[inline(always)]
+pub(super) fn inspect(cell: &AtomicU64) -> u64 {
+    // SeqCst: of two requests for one key, at least one sees the other. It also acquires what a former occupant did.
+    cell.load(Ordering::SeqCst)
+}
+
+/// What a request for a short lease writes into a cell.
+#[derive(Clone, Copy)]
+pub(super) struct Claim {
+    address: u64,
+    tag: u64,
+    /// [`READS`] or 0.
+    mode: u64,
+}
+
+impl Claim {
+    /// Returns the claim of the roster slot at an address that [`fits`].
+    #[inline(always)]
+    pub(super) fn new(hash: KeyHash, address: usize, reads: bool) -> Self {
+        Self { address: address as u64, tag: tag_bits(hash), mode: if reads { READS } else { 0 } }
+    }
+
+    #[inline(always)]
+    pub(super) fn reads(self) -> bool {
+        self.mode != 0
+    }
+
+    /// Returns whether the bits of a cell are those of an occupant that may have the same key. Readers do not conflict.
+    #[inline(always)]
+    pub(super) fn conflicts_with(self, bits: u64) -> bool {
+        bits != 0 && bits & (TAG | self.mode) == self.tag
+    }
+
+    /// Returns how many of some cells have an occupant that [conflicts](Self::conflicts_with). A writer's own cell does.
+    #[inline(always)]
+    pub(super) fn conflicts_in(self, cells: &[AtomicU64]) -> usize {
+        cells.iter().filter(|cell| self.conflicts_with(inspect(cell))).count()
+    }
+
+    /// Takes a cell if it is empty. Otherwise returns its bits.
+    #[inline(always)]
+    pub(super) fn take(self, cell: &AtomicU64) -> Result<Cell, u64> {
+        let own = self.address | self.tag | self.mode;
+        // SeqCst: comes before the request reads the key's other cells, its counts and the newest annex. Relaxed on failure.
+        cell.compare_exchange(0, own, Ordering::SeqCst, Ordering::Relaxed)?;
+        seq_cst();
+        Ok(Cell::of(cell))
+    }
+}
+
+/// A cell of an index.
+#[derive(Clone, Copy, PartialEq)]
+pub(crate) struct Cell(NonNull<AtomicU64>);
+
+// SAFETY: it stands for a reference to an atomic.
+unsafe impl Send for Cell {}
+// SAFETY: as for `Send`.
+unsafe impl Sync for Cell {}
+
+impl Cell {
+    #[inline(always)]
+    pub(super) fn of(word: &AtomicU64) -> Self {
+        Self(NonNull::from(word))
+    }
+
+    #[inline(always)]
+    pub(super) fn address(self) -> usize {
+        self.0.as_ptr().addr()
+    }
+
+    /// Frees the cell.
+    ///
+    /// # Safety
+    ///
+    /// The index is alive, and this is the only call for this occupant.
+    #[inline(always)]
+    pub(crate) unsafe fn clear(self) {
+        // SAFETY: by the contract.
+        // Release: the next grant sees the work of this lease, its draw, and its count if it was promoted.
+        unsafe { self.0.as_ref() }.store(0, Ordering::Release);
+    }
+
+    /// Marks the occupant as a reader.
+    ///
+    /// # Safety
+    ///
+    /// The index is alive, and the caller is the occupant.
+    pub(crate) unsafe fn share(self) {
+        // SAFETY: by the contract.
+        // Release: a reader that finds the mark sees what the occupant has written.
+        unsafe { self.0.as_ref() }.fetch_or(READS, Ordering::Release);
+    }
+
+    /// Returns whether the cell has an occupant that is not a reader.
+    ///
+    /// # Safety
+    ///
+    /// The index is alive.
+    #[inline]
+    pub(crate) unsafe fn excludes(self) -> bool {
+        // SAFETY: by the contract.
+        unsafe { self.load() }.is_some_and(|it| it.0 & READS == 0)
+    }
+
+    /// Returns a number that is the same for all cells of a bucket or line, and rises by one from each to the next.
+    #[inline(always)]
+    pub(crate) fn cache_line(self) -> usize {
+        self.address() / 64
+    }
+
+    /// Hands the cell to the published roster slot at an address, for the same key.
+    ///
+    /// # Safety
+    ///
+    /// The index is alive, and no other thread changes the cell.
+    #[inline]
+    pub(crate) unsafe fn pass(self, address: usize) {
+        // SAFETY: by the contract.
+        let cell = unsafe { self.0.as_ref() };
+        // Relaxed: the tag stays as long as the cell is not empty.
+        let tag = cell.load(Ordering::Relaxed) & TAG;
+        // SeqCst: releases the slot, and comes before the heir's request for a scan.
+        cell.store(address as u64 | tag | INHERITED, Ordering::SeqCst);
+    }
+
+    /// Returns the content of the cell, unless it is empty. To follow the address, use [`protect`](Self::protect).
+    ///
+    /// # Safety
+    ///
+    /// The index is alive.
+    #[inline]
+    pub(crate) unsafe fn load(self) -> Option<CellValue> {
+        // SAFETY: by the contract.
+        // Acquire: pairs with the CAS in `Claim::take`, and with `pass` and `clear`.
+        let bits = unsafe { self.0.as_ref() }.load(Ordering::Acquire);
+        Some(CellValue(bits)).filter(|value| value.0 != 0)
+    }
+
+    /// Like [`load`](Self::load), and protects the slot with a hazard pointer of the rosters.
+    ///
+    /// # Safety
+    ///
+    /// The index is alive.
+    #[inline]
+    pub(crate) unsafe fn protect(self, hazards: &Domain) -> Option<(CellValue, Protection<'_>)> {
+        loop {
+            // SAFETY: by the contract.
+            let value = unsafe { self.load() }?;
+            let protection = hazards.protect(ptr::without_provenance(value.address()));
+            // SAFETY: by the contract.
+            // SeqCst: step 3 of a hazard pointer's reader. A slot leaves its cell before its roster is retired.
+            if unsafe { self.0.as_ref() }.load(Ordering::SeqCst) == value.0 {
+                return Some((value, protection));
+            }
+        }
+    }
+}
+
+/// The content of a cell at one moment.
+#[derive(Clone, Copy, PartialEq)]
+pub(crate) struct CellValue(u64);
+
+impl CellValue {
+    /// Returns the address of the roster slot.
+    #[inline]
+    pub(crate) fn address(self) -> usize {
+        (self.0 & !(TAG | INHERITED | READS)) as usize
+    }
+
+    /// Returns whether the cell was handed to this occupant, which then never [entered](super::short_index::ShortIndex::enter).
+    #[inline]
+    pub(crate) fn is_inherited(self) -> bool {
+        self.0 & INHERITED != 0
+    }
+}

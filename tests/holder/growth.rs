@@ -1,0 +1,269 @@
+//! The index grows with the held keys, and keeps every guarantee while it does.
+
+use std::sync::atomic::{AtomicU64, Ordering::Relaxed};
+use std::thread;
+use std::time::Duration;
+
+use leasehold::clock::{Clock, ManualClock, TickRate};
+use leasehold::{AcquireError, Cause, KeyedLock, KeyedRwLock, Lease, Leases};
+use support::erased::{AnyTable, on_clock};
+use support::growth::{FIRST_FILLER, GROWS_FULLY, GROWS_ONCE, crowd, grow, growths};
+use support::threads::spawn_in;
+use support::{LIMIT, RECLAIMED, TERM, TICK, Task, World};
+
+const MANY: u64 = if cfg!(leasehold_tiny) { 100 } else { 10_000 };
+
+fn grown() -> World {
+    let world = World::new();
+    grow(&world.leases, &|key| key);
+    world
+}
+
+/// Replaces each of some leases so many times by one on a new key.
+fn rotate(world: &World, held: &mut [Lease<u64>], rounds: u64) {
+    let ann = world.holder("ann");
+    let mut keys = 2 * FIRST_FILLER..;
+    for _ in 0..rounds {
+        for lease in &mut *held {
+            *lease = ann.acquire(keys.next().unwrap()).wait().unwrap();
+        }
+    }
+}
+
+#[test]
+#[cfg_attr(leasehold_tiny, ignore = "that index is full with four keys")]
+fn it_grows_only_for_many_keys_that_keep_changing() {
+    for (standing, rotating, rounds, expected) in
+        [(0, 1_000, 150, 0), (10_000, 1, 50_000, 0), (0, 3_000, 20, 1)]
+    {
+        let world = World::new();
+        let mut held = crowd(&world.leases, standing + rotating, &|key| key);
+        rotate(&world, &mut held[standing as usize..], rounds);
+        assert_eq!(growths(&world.leases), expected, "{standing} standing, {rotating} rotating");
+    }
+}
+
+#[test]
+#[cfg_attr(leasehold_tiny, ignore = "that index holds 20 keys at most")]
+fn few_of_many_held_keys_use_the_table_however_long_they_last() {
+    let world = World::new();
+    let mut held = crowd(&world.leases, 40_000, &|key| key);
+    rotate(&world, &mut held, 3);
+    for _ in 0..3 {
+        world.jump(TERM / 2);
+        held.iter_mut().for_each(|lease| _ = lease.renew().unwrap());
+    }
+    let in_table = world.table.len();
+    assert!((1..1_000).contains(&in_table), "{in_table}");
+}
+
+/// Key `n` is granted after `n` growths, and gets a waiter after each further one.
+#[test]
+fn queues_stay_in_order_and_tokens_rise_across_all_growths() {
+    let world = World::new();
+    let filler = world.holder("crowd");
+    let mut fillers = Vec::new();
+    let mut keys = Vec::<(Lease<u64>, Vec<Task<_>>)>::new();
+    let mut passing_token = None;
+    for level in 0..=3 {
+        while growths(&world.leases) < level {
+            assert!((fillers.len() as u64) < 2 * GROWS_FULLY, "it has stopped growing");
+            for _ in 0..GROWS_ONCE / 2 {
+                fillers.push(filler.acquire(FIRST_FILLER + fillers.len() as u64).wait().unwrap());
+            }
+        }
+        keys.push((world.acquire("ann", level as u64), Vec::new()));
+        for (lease, waiters) in &mut keys {
+            assert!(!world.is_free(*lease.key()));
+            waiters.push(Task::waiting(world.holder("bob").acquire(*lease.key())));
+        }
+        let token = Some(world.acquire("cid", 100).token());
+        assert!(token > passing_token);
+        passing_token = token;
+    }
+    assert!(fillers.iter().step_by(97).all(|lease| !world.is_free(*lease.key())));
+    assert_eq!(world.leases.stats().waiting, 4 + 3 + 2 + 1);
+
+    for (mut lease, mut waiters) in keys {
+        let key = *lease.key();
+        while !waiters.is_empty() {
+            let token = lease.token();
+            drop(lease);
+            assert!(waiters[1..].iter_mut().all(|waiter| waiter.poll().is_none()));
+            lease = waiters.remove(0).run().unwrap().unwrap();
+            assert!(lease.token() > token);
+        }
+        let token = lease.token();
+        drop(lease);
+        assert!(world.acquire("dan", key).token() > token);
+    }
+}
+
+#[test]
+fn many_keys_with_a_waiter_each_are_handed_over_or_closed() {
+    let world = grown();
+    let [ann, bob] = ["ann", "bob"].map(|name| world.holder(name));
+    let _hung = Vec::from_iter((0..MANY).map(|key| ann.acquire(key).wait().unwrap()));
+    let queue = || Vec::from_iter((0..MANY).map(|key| Task::waiting(bob.acquire(key))));
+    let [mut first, mut second] = [queue(), queue()];
+    assert_eq!(world.leases.stats().waiting, 2 * MANY);
+
+    world.jump(RECLAIMED + TICK);
+    let _heirs = Vec::from_iter(first.iter_mut().map(|waiter| waiter.run().unwrap().unwrap()));
+    drop(world.leases.close());
+    for waiter in &mut second {
+        assert_eq!(waiter.run().unwrap().unwrap_err(), AcquireError::Closed);
+    }
+}
+
+#[test]
+fn each_lease_is_reclaimed_at_its_own_deadline() {
+    let world = grown();
+    let mut held = Vec::new();
+    for key in 0..MANY {
+        held.push(world.acquire("ann", key));
+        world.clock.advance(TICK);
+    }
+    // The odd ones last for half a term longer.
+    world.clock.advance(TERM / 2);
+    held.iter_mut().skip(1).step_by(2).for_each(|lease| _ = lease.renew().unwrap());
+
+    world.jump(RECLAIMED - TERM / 2 - TICK * MANY as u32);
+    for step in 1..=10 {
+        world.jump(TICK * (MANY / 10) as u32);
+        assert_eq!(world.leases.stats().expirations, step * MANY / 20);
+    }
+    world.jump(TERM / 2 + TICK);
+    assert_eq!(world.leases.stats().expirations, MANY);
+}
+
+/// Counts its readings. A scan for expiries makes one for each occupant that it visits.
+#[derive(Clone, Default)]
+struct Counting(ManualClock, std::sync::Arc<AtomicU64>);
+
+impl Clock for Counting {
+    fn now(&self) -> u64 {
+        self.1.fetch_add(1, Relaxed);
+        self.0.now()
+    }
+
+    fn rate(&self) -> TickRate {
+        self.0.rate()
+    }
+}
+
+/// Returns leases on that clock, whose index has grown and has 20,000 long leases.
+fn crowded(clock: &Counting) -> (AnyTable, Leases<u64>, Vec<Lease<u64>>) {
+    let table = on_clock(clock.clone()).sweep_by_hand().build().unwrap();
+    let leases = Leases::with_private_table(&table);
+    grow(&leases, &|key| key);
+    let held = crowd(&leases, 20_000, &|key| key);
+    (table, leases, held)
+}
+
+#[test]
+#[cfg_attr(leasehold_tiny, ignore = "that index holds 20 keys at most")]
+fn a_scan_visits_only_the_neighbours_of_what_is_due() {
+    let clock = Counting::default();
+    let (table, leases, mut held) = crowded(&clock);
+    let readings_in = |time: Duration| {
+        clock.0.advance(time);
+        let before = clock.1.load(Relaxed);
+        while table.sweep(1_000).unwrap().more {}
+        clock.1.load(Relaxed) - before
+    };
+    let quick = leases.holder("quick", TERM);
+    for key in 0..3 {
+        // A short term, with a watcher.
+        let lease = quick.acquire(key).wait().unwrap();
+        let mut ended = Task::waiting(lease.ended());
+        assert!(readings_in(LIMIT) < 100);
+        assert!(ended.run().is_some());
+
+        // Renewals in the background.
+        let mut lease = quick.acquire(100 + key).wait().unwrap();
+        lease.renew_for(2 * TERM).unwrap();
+        for _ in 0..6 {
+            assert!(readings_in(TERM / 3) < 100);
+        }
+        assert!(lease.release().is_ok());
+
+        // A revocation.
+        let revoked = held.pop().unwrap();
+        drop(leases.revoke(*revoked.key(), TICK));
+        let before = leases.stats().expirations;
+        assert!(readings_in(13 * TERM) < 100);
+        assert!(leases.stats().expirations > before);
+        assert_eq!(revoked.check().unwrap_err().cause, Cause::Revoked);
+    }
+}
+
+#[test]
+#[cfg_attr(leasehold_tiny, ignore = "that index holds 20 keys at most")]
+fn one_sweep_reclaims_a_bounded_number_of_leases() {
+    let clock = Counting::default();
+    let (table, leases, held) = crowded(&clock);
+    clock.0.advance(100 * RECLAIMED + TICK);
+    let mut reclaimed = 0;
+    loop {
+        let more = table.sweep(1).unwrap().more;
+        let before = std::mem::replace(&mut reclaimed, leases.stats().expirations);
+        assert!(reclaimed - before < 1_500, "{before}, then {reclaimed}");
+        if !more {
+            break;
+        }
+    }
+    assert_eq!(reclaimed, held.len() as u64);
+}
+
+#[test]
+fn locks_exclude_with_many_keys_held() {
+    let keys = || 0..2 * GROWS_ONCE;
+    let lock = KeyedLock::<u64>::new();
+    let guards = Vec::from_iter(keys().map(|key| lock.try_lock(key).unwrap()));
+    assert!(keys().step_by(7).all(|key| lock.try_lock(key).is_none()));
+    drop(guards);
+    assert!(keys().step_by(7).all(|key| lock.try_lock(key).is_some()));
+
+    let lock = KeyedRwLock::<u64>::new();
+    let _writers = Vec::from_iter(keys().map(|key| lock.try_write(key).unwrap()));
+    assert!(keys().step_by(7).all(|key| lock.try_read(key).is_none() && lock.is_locked(key)));
+    // More readers than a line has cells.
+    let key = keys().end;
+    let mut readers = Vec::from_iter((0..10).map(|_| lock.try_read(key).unwrap()));
+    let mut writer = Task::waiting(lock.write(key));
+    assert!(lock.try_read(key).is_none());
+    while let Some(reader) = readers.pop() {
+        assert!(writer.run().is_none());
+        drop(reader);
+    }
+    assert!(writer.run().is_some());
+}
+
+/// The last token of each contended key is odd while a thread holds it.
+#[test]
+fn threads_exclude_each_other_while_it_grows() {
+    const THREADS: u64 = 4;
+    let world = World::new();
+    let states = [const { AtomicU64::new(0) }; 3];
+    let work = |thread: u64| {
+        let me = world.holder("worker");
+        let mut kept = Vec::new();
+        for round in 0..3 * GROWS_ONCE / THREADS {
+            kept.push(me.acquire(FIRST_FILLER + round * THREADS + thread).wait().unwrap());
+            let Ok(lease) = me.acquire(round % 3).if_free().wait() else { continue };
+            let state = &states[round as usize % 3];
+            let held = 2 * lease.token().get() + 1;
+            let before = state.swap(held, Relaxed);
+            assert!(before % 2 == 0 && before < held - 1, "{before}, then {held}");
+            assert_eq!(state.swap(held - 1, Relaxed), held);
+        }
+        kept
+    };
+    thread::scope(|scope| {
+        let threads = [0, 1, 2, 3].map(|thread| spawn_in(scope, move || work(thread)));
+        drop(threads.map(|thread| thread.join().unwrap()));
+    });
+    assert!(growths(&world.leases) >= 2);
+    assert!(world.is_empty());
+}

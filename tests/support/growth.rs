@@ -1,0 +1,30 @@
+//! Makes the index of `Leases` grow, through the public API.
+
+use leasehold::{Key, Lease, Leases};
+
+use super::TERM;
+
+/// The keys that [`crowd`] holds begin here.
+pub const FIRST_FILLER: u64 = 1 << 40;
+/// So many held keys make an index grow once, and so many make it grow as far as it can.
+pub const GROWS_ONCE: u64 = if cfg!(leasehold_tiny) { 100 } else { 22_000 };
+pub const GROWS_FULLY: u64 = if cfg!(leasehold_tiny) { 1_000 } else { 220_000 };
+
+/// Returns how often the index has grown.
+pub fn growths<K: Key>(leases: &Leases<K>) -> usize {
+    let text = format!("{leases:?}");
+    text.split_once("index_growths: ").map_or(0, |(_, rest)| rest[..1].parse().unwrap())
+}
+
+/// Acquires so many keys that no test uses otherwise.
+pub fn crowd<K: Key>(leases: &Leases<K>, count: u64, key: &dyn Fn(u64) -> K) -> Vec<Lease<K>> {
+    let holder = leases.holder("crowd", 100 * TERM);
+    let acquire = |number| holder.acquire(key(FIRST_FILLER + number)).if_free().wait().unwrap();
+    (0..count).map(acquire).collect()
+}
+
+/// Makes the index grow if the leases have one, and leaves no key held.
+pub fn grow<K: Key>(leases: &Leases<K>, key: &dyn Fn(u64) -> K) {
+    drop(crowd(leases, GROWS_ONCE + GROWS_ONCE / 2, key));
+    assert!(growths(leases) > 0 || format!("{leases:?}").contains("fast_path: false"));
+}
