@@ -7,77 +7,136 @@
 //! Entries are numbered in order of insertion, and a search visits those of its hash in that order. An entry that is
 //! inserted during a comparison therefore comes later, and is not missed. A search changes nothing, so it can be
 //! abandoned at any point.
+//!
+//! No call pays for all entries: the [buckets] are split and merged one at a time, and the entries never move.
 
-mod chains;
+mod buckets;
 #[cfg(all(test, not(any(leasehold_loom, leasehold_shuttle))))]
 mod tests;
 
-use core::mem;
 use core::ops::{Deref, Index, IndexMut};
+use core::{iter, mem};
 
-use self::chains::Chains;
-pub(crate) use self::chains::EntryId;
+use self::buckets::{BUCKETS_MIN, Buckets, NONE};
+use super::slots::Slots;
 
-/// Values by the hashes of their keys. A value keeps its position until it is removed, or the index is compacted.
+/// The index has at most this many buckets per entry, and so merges as many per removal.
+const BUCKETS_PER_ENTRY_MAX: usize = 4;
+
+/// Identifies an entry. Unlike a position, it is never reused.
+#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+pub(crate) struct EntryId {
+    pub(crate) hash: u64,
+    /// Later entries have larger serials. None has 0.
+    pub(crate) serial: u64,
+}
+
+struct Node<T> {
+    id: EntryId,
+    /// The next newer node of the bucket.
+    next: usize,
+    value: T,
+}
+
+/// Values by the hashes of their keys. A value keeps its position until it is removed.
 pub(crate) struct KeyIndex<T> {
-    chains: Chains,
-    values: Vec<Option<T>>,
+    nodes: Slots<Node<T>>,
+    buckets: Buckets,
+    last_serial: u64,
 }
 
 impl<T> KeyIndex<T> {
     pub(crate) fn new() -> Self {
-        Self { chains: Chains::new(), values: Vec::new() }
+        Self { nodes: Slots::default(), buckets: Buckets::new(), last_serial: 0 }
     }
 
     #[inline(always)]
     pub(crate) fn len(&self) -> usize {
-        self.chains.len()
+        self.nodes.len()
     }
 
     #[inline(always)]
     pub(crate) fn get(&self, at: usize) -> Option<&T> {
-        self.values.get(at)?.as_ref()
+        Some(&self.nodes.get(at)?.value)
     }
 
     #[inline(always)]
     pub(crate) fn get_mut(&mut self, at: usize) -> Option<&mut T> {
-        self.values.get_mut(at)?.as_mut()
+        Some(&mut self.nodes.get_mut(at)?.value)
     }
 
     /// Returns the positions and values of all entries.
     pub(crate) fn iter(&self) -> impl Iterator<Item = (usize, &T)> {
-        self.values.iter().enumerate().filter_map(|(at, value)| Some((at, value.as_ref()?)))
+        self.nodes.iter().map(|(at, node)| (at, &node.value))
+    }
+
+    /// Returns the nodes with a hash, from `first` to the end of its chain.
+    #[inline(always)]
+    fn walk(&self, mut first: usize, hash: u64) -> impl Iterator<Item = (usize, &Node<T>)> {
+        iter::from_fn(move || {
+            loop {
+                let node = self.nodes.get(first)?;
+                let at = mem::replace(&mut first, node.next);
+                if node.id.hash == hash {
+                    return Some((at, node));
+                }
+            }
+        })
     }
 
     /// Returns the positions of the entries with a hash, oldest first.
     #[inline(always)]
     pub(crate) fn with_hash(&self, hash: u64) -> impl Iterator<Item = usize> {
-        self.chains.with_hash(hash)
+        self.walk(self.buckets.head(hash), hash).map(|(at, _)| at)
     }
 
     /// Returns the id of the entry at a position.
     pub(crate) fn id(&self, at: usize) -> EntryId {
-        self.chains.id(at)
+        self.nodes[at].id
     }
 
     /// Returns an id that no entry has or will have.
     pub(crate) fn unused_id(&mut self, hash: u64) -> EntryId {
-        self.chains.next_id(hash)
+        self.last_serial += 1;
+        EntryId { hash, serial: self.last_serial }
     }
 
     /// Returns the position of an entry, unless it was removed.
     pub(crate) fn position(&self, id: EntryId) -> Option<usize> {
-        self.chains.position(id)
+        let mut nodes = self.walk(self.buckets.head(id.hash), id.hash);
+        nodes.find(|(_, node)| node.id == id).map(|(at, _)| at)
+    }
+
+    /// Returns the position of the oldest value with a hash that `is_it` accepts.
+    #[inline(always)]
+    pub(crate) fn position_of(&self, hash: u64, is_it: impl Fn(&T) -> bool) -> Option<usize> {
+        let mut nodes = self.walk(self.buckets.head(hash), hash);
+        nodes.find(|(_, node)| is_it(&node.value)).map(|(at, _)| at)
+    }
+
+    /// Returns the oldest entry that has the hash of `id` and is newer. `at` is where `id` was last seen.
+    fn after(&self, (id, at): (EntryId, usize)) -> Option<(EntryId, usize)> {
+        let first = match self.nodes.get(at) {
+            Some(node) if node.id == id => node.next,
+            // The search has just begun, or its entry was removed.
+            _ => self.buckets.head(id.hash),
+        };
+        self.walk(first, id.hash).map(|(at, node)| (node.id, at)).find(|(other, _)| *other > id)
     }
 
     /// Adds a value without checking for an equal key, and returns its position.
     #[inline]
     pub(crate) fn insert(&mut self, hash: u64, value: T) -> usize {
-        let at = self.chains.insert(hash);
-        match self.values.get_mut(at) {
-            // The position is vacant, so no code for dropping a `T` is needed here.
-            Some(vacant) => mem::forget(vacant.replace(value)),
-            None => self.values.push(Some(value)),
+        if self.len() >= self.buckets.len() {
+            let chain = self.buckets.grow();
+            self.link_all(chain);
+        }
+        let id = self.unused_id(hash);
+        let at = self.nodes.insert_with(|| Node { id, next: NONE, value });
+        // It is the newest entry, so it ends its chain.
+        match self.buckets.head_mut(hash) {
+            head if *head == NONE => *head = at,
+            _ => *self.link_to(id) = at,
         }
         at
     }
@@ -85,40 +144,60 @@ impl<T> KeyIndex<T> {
     /// Removes a value, which the caller drops after it has unlocked.
     #[inline(always)]
     pub(crate) fn remove(&mut self, at: usize) -> T {
-        let value = self.values[at].take().unwrap_or_else(|| vacant());
-        self.chains.remove(at);
-        value
+        let Node { id, next, .. } = self.nodes[at];
+        match self.buckets.head_mut(id.hash) {
+            head if *head == at => *head = next,
+            _ => *self.link_to(id) = next,
+        }
+        if self.buckets.len() > BUCKETS_MIN {
+            self.merge_buckets();
+        }
+        self.nodes.remove_with(at, |node| node.value)
     }
 
     /// Returns the oldest value with a hash that `is_it` accepts. A panic in `is_it` changes nothing.
     #[inline]
     pub(crate) fn find(&mut self, hash: u64, is_it: impl Fn(&T) -> bool) -> Option<&mut T> {
-        let at = self.with_hash(hash).find(|at| self.get(*at).is_some_and(&is_it))?;
-        self.get_mut(at)
+        self.get_mut(self.position_of(hash, is_it)?)
     }
 
-    /// Removes the value that [`find`](Self::find) would return. It may [compact](Self::compact) the index, and does so
-    /// earlier than [`is_sparse`](Self::is_sparse) suggests, because its callers have an index per stripe.
+    /// Removes the value that [`find`](Self::find) would return.
     #[inline]
     pub(crate) fn take(&mut self, hash: u64, is_it: impl Fn(&T) -> bool) -> Option<T> {
-        let at = self.with_hash(hash).find(|at| is_it(&self[*at]))?;
-        let value = self.remove(at);
-        if self.values.len() > 8 * self.len().max(2) {
-            self.compact();
+        Some(self.remove(self.position_of(hash, is_it)?))
+    }
+
+    /// Removes the buckets that the entries no longer need.
+    #[inline]
+    fn merge_buckets(&mut self) {
+        while self.buckets.len() > BUCKETS_MIN.max(BUCKETS_PER_ENTRY_MAX * self.len()) {
+            let chain = self.buckets.shrink();
+            if chain != NONE {
+                self.link_all(chain);
+            }
         }
-        Some(value)
     }
 
-    /// Returns whether most of the memory, and of the time to iterate, is left over from a past peak.
-    pub(crate) fn is_sparse(&self) -> bool {
-        self.values.len() > 8 * self.len().max(64)
+    /// Returns the link that leads to the entry `id`, or would if that were in its chain.
+    #[inline]
+    fn link_to(&mut self, id: EntryId) -> &mut usize {
+        let head = self.buckets.head_mut(id.hash);
+        let mut before = NONE;
+        let mut at = *head;
+        while let Some(older) = self.nodes.get(at).filter(|node| node.id.serial < id.serial) {
+            before = at;
+            at = older.next;
+        }
+        if before == NONE { head } else { &mut self.nodes[before].next }
     }
 
-    /// Frees unused memory. Positions change, but ids and searches stay valid.
-    pub(crate) fn compact(&mut self) {
-        self.values.retain(Option::is_some);
-        self.values.shrink_to_fit();
-        self.chains.compact();
+    /// Puts the entries of a chain that is in no bucket into their buckets.
+    #[inline(never)]
+    fn link_all(&mut self, mut at: usize) {
+        while let Some(&Node { id, next, .. }) = self.nodes.get(at) {
+            self.nodes[at].next = mem::replace(self.link_to(id), at);
+            at = next;
+        }
     }
 }
 
@@ -127,20 +206,15 @@ impl<T> Index<usize> for KeyIndex<T> {
 
     #[inline(always)]
     fn index(&self, at: usize) -> &T {
-        self.get(at).unwrap_or_else(|| vacant())
+        &self.nodes[at].value
     }
 }
 
 impl<T> IndexMut<usize> for KeyIndex<T> {
     #[inline(always)]
     fn index_mut(&mut self, at: usize) -> &mut T {
-        self.get_mut(at).unwrap_or_else(|| vacant())
+        &mut self.nodes[at].value
     }
-}
-
-#[cold]
-fn vacant() -> ! {
-    panic!("the index has no entry at this position")
 }
 
 /// The data under a lock that contains a [`KeyIndex`].
@@ -185,7 +259,7 @@ impl Search {
     ) -> Scan<G, S::Candidate> {
         loop {
             let guard = lock();
-            let Some((id, at)) = guard.index().chains.after(self.last) else {
+            let Some((id, at)) = guard.index().after(self.last) else {
                 return Scan::End(guard);
             };
             self.last = (id, at);

@@ -174,11 +174,7 @@ impl<K, V> Loan<K, V> {
             // Each stripe has a map, so it keeps little.
             first.shrink_beyond(64);
         } else {
-            let at = collided.with_hash(hash).find(|at| is_this(&collided[*at]));
-            drop(at.map(|at| collided.remove(at)));
-            if collided.is_sparse() {
-                collided.compact();
-            }
+            drop(collided.take(hash, is_this));
         }
     }
 }

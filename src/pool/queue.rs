@@ -3,24 +3,17 @@
 //! One FIFO list holds the closures that are ready. Of each key, only the first is there or running; the others are in
 //! a list of that key. The lists are linked through one slab, so cancelling takes constant time and a key allocates nothing.
 
-use std::collections::HashMap;
-
-use slab::Slab;
-
 use super::error::PoolError;
 use super::task::TaskRef;
-use crate::collections::shrink::Shrink;
-use crate::store::hasher::DefaultHashBuilder;
+use crate::collections::id_map::IdMap;
+use crate::collections::slots::Slots;
 use crate::sync::std_arc::Arc;
 
-/// An empty queue keeps room for this many closures.
-const KEPT_CAPACITY: usize = 4_096;
-
 pub(super) struct Queue {
-    nodes: Slab<Node>,
+    nodes: Slots<Node>,
     ready: List,
-    /// The hashes of keys are predictable, so the map has a random seed.
-    keys: HashMap<u64, Key, DefaultHashBuilder>,
+    /// By the hash of the key.
+    keys: IdMap<Key>,
     /// The closures that were popped and not released.
     running: usize,
     limits: Limits,
@@ -57,7 +50,7 @@ struct Key {
 
 impl List {
     #[inline]
-    fn push(&mut self, nodes: &mut Slab<Node>, index: usize) {
+    fn push(&mut self, nodes: &mut Slots<Node>, index: usize) {
         let previous = self.last.replace(index);
         (nodes[index].previous, nodes[index].next) = (previous, None);
         *previous.map_or(&mut self.first, |it| &mut nodes[it].next) = Some(index);
@@ -65,7 +58,7 @@ impl List {
     }
 
     #[inline]
-    fn unlink(&mut self, nodes: &mut Slab<Node>, index: usize) {
+    fn unlink(&mut self, nodes: &mut Slots<Node>, index: usize) {
         let Node { previous, next, .. } = nodes[index];
         *previous.map_or(&mut self.first, |it| &mut nodes[it].next) = next;
         *next.map_or(&mut self.last, |it| &mut nodes[it].previous) = previous;
@@ -98,7 +91,7 @@ impl Queue {
     /// Queues a task, and returns its index for [`cancel`](Self::cancel). `is_exhausted`: the pool has no thread left.
     #[inline]
     pub(super) fn push(&mut self, task: &TaskRef, is_exhausted: bool) -> Result<usize, PoolError> {
-        let key = task.key.and_then(|key| self.keys.get(&key));
+        let key = task.key.and_then(|key| self.keys.get(key));
         let of_key = key.map_or(0, |key| usize::from(key.is_taken) + key.blocked.len);
         if self.len() + self.running >= self.limits.capacity || of_key >= self.limits.key_capacity {
             return Err(PoolError::Full);
@@ -109,7 +102,7 @@ impl Queue {
         let is_ready = of_key == 0;
         let index =
             self.nodes.insert(Node { task: task.clone(), is_ready, previous: None, next: None });
-        let list = match task.key.map(|key| self.keys.entry(key).or_default()) {
+        let list = match task.key.map(|key| self.keys.get_or_insert(key, Key::default())) {
             Some(key) if key.is_taken => &mut key.blocked,
             key => {
                 key.into_iter().for_each(|key| key.is_taken = true);
@@ -138,7 +131,7 @@ impl Queue {
     /// Makes the next closure of a key ready.
     #[inline]
     fn pass_on(&mut self, hash: u64) {
-        let key = self.keys.get_mut(&hash).expect("a key that is taken has an entry");
+        let key = self.keys.get_mut(hash).expect("a key that is taken has an entry");
         if let Some(index) = key.blocked.first {
             key.blocked.unlink(&mut self.nodes, index);
             self.nodes[index].is_ready = true;
@@ -146,7 +139,7 @@ impl Queue {
         } else if key.hung > 0 {
             key.is_taken = false;
         } else {
-            self.keys.remove(&hash);
+            self.keys.remove(hash);
         }
     }
 
@@ -164,7 +157,7 @@ impl Queue {
         if is_ready {
             self.ready.unlink(&mut self.nodes, index);
             key.into_iter().for_each(|key| self.pass_on(key));
-        } else if let Some(key) = key.and_then(|key| self.keys.get_mut(&key)) {
+        } else if let Some(key) = key.and_then(|key| self.keys.get_mut(key)) {
             key.blocked.unlink(&mut self.nodes, index);
         }
         self.nodes.remove(index).task
@@ -173,15 +166,13 @@ impl Queue {
     #[inline]
     pub(super) fn take_all(&mut self) -> Vec<TaskRef> {
         let indices = Vec::from_iter(self.nodes.iter().map(|(index, _)| index));
-        let tasks = indices.into_iter().map(|index| self.remove(index)).collect();
-        self.shrink();
-        tasks
+        indices.into_iter().map(|index| self.remove(index)).collect()
     }
 
     /// Counts a running closure of a key as hung. If that reaches the key's limit, returns its queued closures.
     #[inline]
     pub(super) fn add_hung(&mut self, hash: u64) -> Vec<TaskRef> {
-        let key = self.keys.get_mut(&hash).expect("a key that is taken has an entry");
+        let key = self.keys.get_mut(hash).expect("a key that is taken has an entry");
         key.hung += 1;
         let mut tasks = Vec::new();
         while let Some(index) =
@@ -195,19 +186,10 @@ impl Queue {
 
     #[inline]
     pub(super) fn remove_hung(&mut self, hash: u64) {
-        let key = self.keys.get_mut(&hash).expect("a key with a hung closure has an entry");
+        let key = self.keys.get_mut(hash).expect("a key with a hung closure has an entry");
         key.hung -= 1;
         if key.hung == 0 && !key.is_taken {
-            self.keys.remove(&hash);
+            self.keys.remove(hash);
         }
-    }
-
-    /// Frees the memory of a burst. Callers know the indices of their nodes, so these go only once the queue is empty.
-    #[inline]
-    pub(super) fn shrink(&mut self) {
-        if self.nodes.is_empty() && self.nodes.capacity() > KEPT_CAPACITY {
-            self.nodes = Slab::new();
-        }
-        self.keys.shrink_if_sparse();
     }
 }

@@ -1,15 +1,18 @@
 //! Buffers free the memory of a burst, even if they never become empty.
 
+use std::cell::RefCell;
 use std::thread;
 use std::time::Duration;
 
-use leasehold::Sessions;
 use leasehold::claims::{Claims, PushOptions};
 use leasehold::clock::ManualClock;
+use leasehold::flights::Join;
 use leasehold::registry::Registry;
+use leasehold::{Flights, Pool, Sessions};
 
 use super::heap;
 use crate::alone;
+use crate::support::channel::channel;
 use crate::support::{TERM, World};
 
 const BURST: u64 = 30_000;
@@ -41,7 +44,13 @@ fn a_reader_of_ends_catches_up() {
             end_leases(&world, 1);
             thread::scope(|scope| _ = scope.spawn(|| end_leases(&world, 1)));
         }
-        let read = || (1..BURST).for_each(|_| _ = ends.try_recv().unwrap());
+        let read = || {
+            // The first call does not move all ends out of the lanes.
+            let before = heap();
+            ends.try_recv().unwrap();
+            assert!((heap() - before).abs() < 256 << 10, "{} bytes", heap() - before);
+            (2..BURST).for_each(|_| _ = ends.try_recv().unwrap());
+        };
         assert_returns(|| end_leases(&world, BURST), read);
     }
 }
@@ -78,7 +87,7 @@ fn a_receiver_of_expired_sessions_catches_up() {
     );
 }
 
-/// The queue moves the entries of the claims, which must still find their items.
+/// The claims must still find their items after the memory around them is freed.
 #[test]
 fn a_job_queue_catches_up_while_items_are_claimed() {
     let _alone = alone();
@@ -87,7 +96,7 @@ fn a_job_queue_catches_up_while_items_are_claimed() {
     let worker = jobs.worker("ann", TERM);
     let next = || worker.next().timeout(Duration::ZERO).wait();
     let mut claims = Vec::new();
-    // The claims of the first burst live through two compactions.
+    // The claims of the first burst live through the second.
     for first in [0, 10_000] {
         assert_returns(
             || (first..first + 5_003).for_each(|key| jobs.push(key, ()).unwrap()),
@@ -108,6 +117,121 @@ fn a_job_queue_catches_up_while_items_are_claimed() {
     assert_eq!(jobs.buried()[0].key, 15_000);
     let again = Vec::from_iter(std::iter::from_fn(|| next().ok()));
     assert_eq!(Vec::from_iter(again.iter().map(|it| *it.key())), [5_000, 5_002, 15_002]);
+}
+
+/// Runs a call, and asserts that it allocates or frees little. One that rebuilds a container of a burst does not.
+#[track_caller]
+fn small_step<T>(call: impl FnOnce() -> T) -> T {
+    let before = heap();
+    let result = call();
+    let change = heap() - before;
+    assert!(change.abs() < 256 << 10, "one call changes the heap by {change} bytes");
+    result
+}
+
+#[test]
+fn delays_that_end_together_cost_no_call_more_and_keep_their_order() {
+    let _alone = alone();
+    let world = World::new();
+    let jobs = Claims::<u64, ()>::from(world.table.clone());
+    let worker = jobs.worker("ann", TERM);
+    // The odd keys are due first.
+    for key in 0..BURST {
+        let delay = if key % 2 == 1 { TERM } else { 2 * TERM };
+        small_step(|| jobs.push_with(key, (), PushOptions::new().delay(delay)).unwrap());
+    }
+    world.jump(TERM);
+    small_step(|| jobs.push(BURST, ()).unwrap());
+    let stats = jobs.stats();
+    assert_eq!([stats.ready, stats.delayed], [BURST as usize / 2 + 1, BURST as usize / 2]);
+    world.jump(TERM);
+    small_step(|| jobs.push(BURST + 1, ()).unwrap());
+    let [even, odd] = [0, 1].map(|first| (first..BURST).step_by(2));
+    for key in odd.chain([BURST]).chain(even).chain([BURST + 1]) {
+        let job = small_step(|| worker.next().timeout(Duration::ZERO).wait().unwrap());
+        assert_eq!(*job.key(), key);
+        small_step(|| job.finish().unwrap());
+    }
+}
+
+#[test]
+fn a_job_queue_grows_and_shrinks_in_small_steps_while_retries_wait() {
+    let _alone = alone();
+    let world = World::new();
+    let jobs = Claims::<u64, ()>::from(world.table.clone());
+    let worker = jobs.worker("ann", TERM);
+    let next = || small_step(|| worker.next().timeout(Duration::ZERO).wait());
+    let push = |key| jobs.push_with(key, (), PushOptions::new().group(key)).unwrap();
+    assert_returns(
+        || (0..BURST).for_each(|key| small_step(|| push(key))),
+        || {
+            while let Ok(job) = next() {
+                small_step(|| match job.key() % 100 {
+                    99 => job.retry_in(TERM, "later").unwrap(),
+                    _ => job.finish().unwrap(),
+                });
+            }
+        },
+    );
+    assert_eq!(jobs.stats().delayed as u64, BURST / 100);
+}
+
+#[test]
+fn a_burst_of_permits_is_freed_while_some_stay_in_use() {
+    let _alone = alone();
+    let world = World::new();
+    let me = world.holder("ann");
+    // A holder keeps memory for its peak number of leases, so the burst has its own.
+    let burst = world.holder("bob");
+    let mut kept = Vec::with_capacity(BURST as usize / 200);
+    let permits = RefCell::new(Vec::new());
+    assert_returns(
+        || {
+            let burst = burst;
+            for key in 0..BURST {
+                match key % 200 {
+                    199 => kept.push(me.permit(key, 2).wait().unwrap()),
+                    _ => permits.borrow_mut().push(burst.permit(key, 2).wait().unwrap()),
+                }
+            }
+        },
+        || drop(permits.take()),
+    );
+    assert!(kept.iter().all(|permit| permit.check().is_ok()));
+}
+
+#[test]
+fn a_burst_of_closures_is_freed_while_one_stays_queued() {
+    let _alone = alone();
+    let pool = Pool::new(1, 1_000 * TERM).unwrap();
+    let (open, opened) = channel::<()>();
+    let running = pool.run(move |_| _ = opened.recv());
+    let queued = pool.run(|_| ());
+    let runs = RefCell::new(Vec::new());
+    assert_returns(
+        || runs.borrow_mut().extend((0..BURST).map(|key| pool.run_keyed(key, |_| ()))),
+        || drop(runs.take()),
+    );
+    drop(open);
+    running.wait().unwrap();
+    queued.wait().unwrap();
+}
+
+#[test]
+fn a_burst_of_flights_is_freed_while_some_go_on() {
+    let _alone = alone();
+    let flights = Flights::<u64, ()>::new(&World::new().leases, "ann", TERM);
+    let lead = |key| match flights.join(key).unwrap() {
+        Join::Leader(leader) => leader,
+        Join::Follower(_) => panic!("the key is new"),
+    };
+    // The holder and the table keep memory for their peak number of leases, so only the difference counts.
+    let standing = Vec::from_iter((0..500).map(lead));
+    drop(Vec::from_iter((500..BURST).map(lead)));
+    let while_some_go_on = heap();
+    drop(standing);
+    let freed = while_some_go_on - heap();
+    assert!(freed < 1 << 20, "500 flights kept {freed} bytes");
 }
 
 #[test]

@@ -53,6 +53,13 @@ impl Table {
         drop(removed);
     }
 
+    /// Splits buckets, and merges them again.
+    fn grow_and_shrink(&self) {
+        let mut index = self.0.borrow_mut();
+        let added = Vec::from_iter((2..42).map(|hash| index.insert(hash, Rc::new(Key(99, None)))));
+        added.into_iter().for_each(|at| drop(index.remove(at)));
+    }
+
     fn find(&self, key: u64, in_eq: impl Fn()) -> Option<usize> {
         let has_key = |other: &Rc<Key>| {
             in_eq();
@@ -70,7 +77,7 @@ fn a_search_is_current_although_comparisons_change_the_index() {
         for _ in 0..100 {
             let key = below(40);
             let found = table.find(key, || match below(8) {
-                0 => table.0.borrow_mut().compact(),
+                0 => table.grow_and_shrink(),
                 1 => table.toggle(key),
                 2 => (0..2).for_each(|_| table.toggle(key)),
                 3 | 4 => table.toggle(below(40)),
@@ -115,11 +122,25 @@ fn the_memory_of_a_past_peak_is_given_back() {
     let mut index = KeyIndex::new();
     (0..10_000).for_each(|key| _ = index.insert(key, key));
     let last = index.id(9_999);
-    assert!(!index.is_sparse());
     (0..9_999).for_each(|at| assert_eq!(index.remove(at), at as u64));
-    assert!(index.is_sparse());
-    index.compact();
-    assert_eq!((index.values.capacity(), index.position(last), index[0]), (1, Some(0), 9_999));
+    assert_eq!((index.nodes.capacity(), index.buckets.len()), (16, BUCKETS_MIN));
+    assert_eq!((index.position(last), index[9_999]), (Some(9_999), 9_999));
+}
+
+#[test]
+fn a_call_splits_or_merges_only_a_few_buckets() {
+    let hash = |key: u64| key.wrapping_mul(0x9E37_79B9_7F4A_7C15) >> 20;
+    let mut index = KeyIndex::new();
+    for key in 0..5_000 {
+        let before = index.buckets.len();
+        index.insert(hash(key), key);
+        assert!((index.len()..=before + 1).contains(&index.buckets.len()));
+    }
+    for key in 0..5_000 {
+        let before = index.buckets.len();
+        assert_eq!(index.take(hash(key), |value| *value == key), Some(key));
+        assert!(before - index.buckets.len() <= BUCKETS_PER_ENTRY_MAX);
+    }
 }
 
 #[test]
@@ -132,5 +153,5 @@ fn taking_values_with_one_hash_keeps_the_others_and_frees_the_memory() {
         assert_eq!(index.take(7, |value| *value == gone), Some(gone));
         assert_eq!(index.take(7, |value| *value == gone), None);
     }
-    assert!(index.values.capacity() <= 16);
+    assert!(index.nodes.capacity() <= 16);
 }

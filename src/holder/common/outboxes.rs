@@ -59,6 +59,9 @@ fn leave_lane() {
     }
 }
 
+/// The most ends that one call moves out of the lanes for an unbounded reader, as senders wait meanwhile.
+const MERGED_MAX: usize = 1024;
+
 /// The ends that one reader has not received yet.
 struct Outbox<K> {
     /// In a lane, each with the nanoseconds since [`Outboxes::epoch`].
@@ -196,10 +199,11 @@ impl<K> Shared<K> {
         let mut discarded = Vec::new();
         // Two ends of one key may fall into one tick of the clock. Their tokens then decide.
         let rank = |it: &Outbox<K>| it.ends.front().map(|(stamp, end)| (*stamp, end.token));
-        while let Some((_, lane)) = (lanes.iter_mut().map(|lane| &mut lane.list[reader]))
-            .filter_map(|lane| Some((rank(lane)?, lane)))
-            .min_by_key(|(rank, _)| *rank)
-        {
+        // A bounded reader takes all, to learn which ends are displaced.
+        while main.capacity != usize::MAX || main.ends.len() < MERGED_MAX {
+            let outboxes = lanes.iter_mut().map(|lane| &mut lane.list[reader]);
+            let ranked = outboxes.filter_map(|lane| Some((rank(lane)?, lane)));
+            let Some((_, lane)) = ranked.min_by_key(|(rank, _)| *rank) else { break };
             discarded.extend(lane.ends.pop_front().and_then(|end| main.push(end)));
         }
         for lane in lanes.iter_mut().map(|lane| &mut lane.list[reader]) {
@@ -240,7 +244,12 @@ impl<K> Shared<K> {
         let mut main = self.main.lock();
         let outbox = &mut main.list[reader];
         let _discarded = self.merge(outbox, reader, false);
-        let backlog = (outbox.ends.len(), outbox.missed);
+        let mut backlog = (outbox.ends.len(), outbox.missed);
+        if outbox.capacity == usize::MAX {
+            for lane in self.lanes() {
+                backlog.0 += lane.lock().list[reader].ends.len();
+            }
+        }
         drop(main);
         backlog
     }

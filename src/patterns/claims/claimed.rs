@@ -90,7 +90,7 @@ impl<K: Key> Claimed<K> {
         if self.is_publishing() { None } else { Some(self.due) }
     }
 
-    /// Moves the next check. The caller adds it to the heap.
+    /// Moves the next check. The caller moves it in the [`Dues`](super::dues::Dues) too.
     pub(super) fn set_due(&mut self, due: u64) {
         debug_assert!(!self.is_publishing());
         self.due = due;

@@ -2,6 +2,7 @@
 
 use core::time::Duration;
 
+use super::backlog::Turn;
 use super::claimed::Claimed;
 use super::item::PushOptions;
 use crate::holder::Lease;
@@ -38,17 +39,38 @@ pub(super) struct Entry<K: Key, T> {
     pub(super) stage: Stage<K>,
     /// Orders the items of a stage. A reserved item keeps the place that it had.
     pub(super) place: u64,
+    /// The tick of its [`Turn`] in the backlog, which a reserved item keeps too.
+    pub(super) turn_at: u64,
     /// When the item became ready, or will.
     pub(super) since: u64,
 }
 
 impl<K: Key, T> Entry<K, T> {
     pub(super) fn new(item: Arc<Item<K, T>>, lease_key: Option<K>) -> Self {
-        Self { item, failures: None, drops: 0, lease_key, stage: Stage::Ready, place: 0, since: 0 }
+        Self {
+            item,
+            failures: None,
+            drops: 0,
+            lease_key,
+            stage: Stage::Ready,
+            place: 0,
+            turn_at: 0,
+            since: 0,
+        }
     }
 
-    pub(super) fn has_claim(&self, id: ClaimId) -> bool {
-        matches!(&self.stage, Stage::Claimed(claimed) if claimed.number == id.number)
+    /// Returns the turn of this entry, whose position is `id`.
+    pub(super) fn turn(&self, id: usize) -> Turn {
+        Turn { tick: self.turn_at, place: self.place, entry: id }
+    }
+
+    /// Returns the item's claim, if it has this id.
+    #[inline(always)]
+    pub(super) fn claim(&self, id: ClaimId) -> Option<&Claimed<K>> {
+        match &self.stage {
+            Stage::Claimed(claimed) if claimed.number == id.number => Some(claimed),
+            _ => None,
+        }
     }
 
     /// Returns the number of failed attempts.
@@ -72,6 +94,7 @@ impl<K: Key, T> Entry<K, T> {
 
 pub(super) enum Stage<K: Key> {
     Ready,
+    /// It was scheduled with a delay, and counts as ready once the backlog's horizon has reached its turn.
     Delayed,
     /// Behind an earlier item of its group.
     Blocked,
@@ -83,7 +106,7 @@ pub(super) enum Stage<K: Key> {
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub(super) struct ClaimId {
     pub(super) number: u64,
-    /// Where the item was when the id was made. A compaction may have moved it since.
+    /// The position of the item's entry.
     pub(super) entry: usize,
 }
 

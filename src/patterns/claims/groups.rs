@@ -1,17 +1,17 @@
 //! Ordering groups. Only a group's first item, its *head*, is ready, delayed or claimed. The others are blocked.
 
 use core::num::NonZeroU64;
-use std::collections::{BTreeMap, BTreeSet, HashMap};
+use std::collections::{BTreeMap, BTreeSet};
 
+use crate::collections::id_map::IdMap;
 use crate::collections::sort::sort_by_rank;
-use crate::store::hasher::DefaultHashBuilder;
 
 /// The hash of a group's name.
 pub(super) type Group = NonZeroU64;
 
 #[derive(Default)]
 pub(super) struct Groups {
-    members: HashMap<Group, Members, DefaultHashBuilder>,
+    members: IdMap<Members>,
     /// The blocked entries by group and place, with the tick at which each would have been ready.
     blocked: BTreeMap<(Group, u64), (usize, u64)>,
     /// Those ticks, with the places.
@@ -29,8 +29,9 @@ impl Groups {
     }
 
     /// Returns the number of items in a group.
+    #[inline]
     pub(super) fn len(&self, group: Group) -> usize {
-        self.members.get(&group).map_or(0, |members| 1 + members.blocked)
+        self.members.get(group.get()).map_or(0, |members| 1 + members.blocked)
     }
 
     /// Returns the earliest tick at which a blocked item would have been ready.
@@ -41,7 +42,7 @@ impl Groups {
     /// Returns whether the entry is its group's head, which it becomes if there is none. Otherwise it is now blocked.
     #[inline]
     pub(super) fn admit(&mut self, group: Group, place: u64, id: usize, since: u64) -> bool {
-        let members = self.members.entry(group).or_insert(Members { head: id, blocked: 0 });
+        let members = self.members.get_or_insert(group.get(), Members { head: id, blocked: 0 });
         if members.head != id {
             members.blocked += 1;
             self.blocked.insert((group, place), (id, since));
@@ -55,7 +56,7 @@ impl Groups {
     fn unblock(&mut self, group: Group, place: u64) -> Option<(usize, &mut Members)> {
         let (id, since) = self.blocked.remove(&(group, place))?;
         self.by_age.remove(&(since, place));
-        let members = self.members.get_mut(&group)?;
+        let members = self.members.get_mut(group.get())?;
         members.blocked -= 1;
         Some((id, members))
     }
@@ -68,22 +69,15 @@ impl Groups {
     /// If the entry is its group's head, removes it and returns the new head, which the caller schedules.
     #[inline]
     pub(super) fn advance(&mut self, group: Group, id: usize) -> Option<usize> {
-        self.members.get(&group).filter(|members| members.head == id)?;
+        self.members.get(group.get()).filter(|members| members.head == id)?;
         let Some((&(_, place), _)) = self.blocked.range((group, 0)..=(group, u64::MAX)).next()
         else {
-            self.members.remove(&group);
+            self.members.remove(group.get());
             return None;
         };
         let (next, members) = self.unblock(group, place)?;
         members.head = next;
         Some(next)
-    }
-
-    /// Frees unused memory, after the entries have moved.
-    pub(super) fn shrink(&mut self, moved: impl Fn(usize) -> usize) {
-        self.members.shrink_to_fit();
-        self.members.values_mut().for_each(|members| members.head = moved(members.head));
-        self.blocked.values_mut().for_each(|(id, _)| *id = moved(*id));
     }
 
     /// Returns the blocked entries in the order of their arrival.

@@ -33,6 +33,7 @@
 
 // Functions that are not generic but change a B-tree are `#[inline]`, so that only programs with a queue compile them.
 mod backend;
+mod backlog;
 mod claim;
 mod claimed;
 mod dues;
@@ -44,7 +45,6 @@ mod line;
 mod next;
 mod push;
 mod queue;
-mod ready;
 mod shared;
 mod state;
 mod worker;

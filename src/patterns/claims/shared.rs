@@ -21,6 +21,9 @@ use crate::sync::std_atomic::AtomicBool;
 use crate::sync::wake::{wake_all, weak_waker};
 use crate::sync::{Lock, panics};
 
+/// The most claims that one sweep checks, so that a mass expiry delays no other deadline.
+const CHECKS_PER_SWEEP: usize = 1024;
+
 pub(super) struct Shared<K: Key, T> {
     pub(super) leases: Leases<K>,
     hasher: DefaultHashBuilder,
@@ -65,8 +68,9 @@ impl<K: Key, T> Shared<K, T> {
             hasher: DefaultHashBuilder::default(),
             state: Lock::new(State::new(leases.rate(), max_attempts)),
             on_timer: weak_waker(weak.clone(), |shared| {
-                shared.state.lock().clear_timer();
-                shared.end_lost_claims();
+                // The next change sets the timer again: for the next sweep, if claims are still due.
+                shared.state.lock().timer.clear();
+                shared.check_claims(CHECKS_PER_SWEEP);
             }),
             leases,
         });
@@ -145,7 +149,7 @@ impl<K: Key, T> Shared<K, T> {
 
     /// Begins a change at the present time, after ending the claims that have expired.
     fn lock_current(&self) -> impl DerefMut<Target = State<K, T>> {
-        let mut state = self.lock_now();
+        let state = self.lock_now();
         if state.find_due().is_none() {
             return state;
         }
@@ -183,7 +187,13 @@ impl<K: Key, T> Shared<K, T> {
 
     /// Ends the claims whose leases are over, and offers their items again.
     pub(super) fn end_lost_claims(&self) {
-        while let Some((id, watch, due)) = self.change_now(State::next_due_claim) {
+        self.check_claims(usize::MAX);
+    }
+
+    /// Checks at most `limit` of the claims that are due, and ends those whose leases are over.
+    fn check_claims(&self, limit: usize) {
+        for _ in 0..limit {
+            let Some((id, watch, due)) = self.change_now(State::next_due_claim) else { return };
             let left = watch.excludes_for();
             if left > 0 {
                 // The lease was renewed, or still excludes other workers.

@@ -24,7 +24,6 @@
 //! the claim. This file has what concerns the whole queue.
 
 mod admission;
-mod compaction;
 mod delivery;
 mod ending;
 mod expiry;
@@ -33,15 +32,15 @@ mod queueing;
 use core::task::Waker;
 use core::time::Duration;
 use core::{iter, mem};
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeMap;
 
+use super::backlog::Backlog;
 use super::claimed::Claimed;
 use super::dues::Dues;
 use super::entry::{ClaimId, Entry, Item, Outcome, Stage};
 use super::groups::{Group, Groups};
 use super::item::Stats;
 use super::line::{GroupLines, ProducerLine, WorkerLine};
-use super::ready::Ready;
 use crate::clock::TickRate;
 use crate::collections::key_index::{Indexed, KeyIndex};
 use crate::monitor::queue::QueueMetrics;
@@ -71,13 +70,10 @@ pub(super) enum NoItem {
 
 pub(super) struct State<K: Key, T> {
     entries: KeyIndex<Entry<K, T>>,
-    ready: Ready,
-    delayed: BTreeSet<(u64, u64, usize)>,
+    backlog: Backlog,
     groups: Groups,
     claimed_count: usize,
     dues: Dues,
-    /// The claims that the last [compaction] has moved, sorted by number.
-    moved_claims: Vec<ClaimId>,
     buried: BTreeMap<u64, usize>,
     /// By entry: the item that replaces a claimed one when the claim ends, and when it is ready.
     reruns: BTreeMap<usize, (Arc<Item<K, T>>, u64)>,
@@ -92,8 +88,6 @@ pub(super) struct State<K: Key, T> {
     wakes: Vec<Waker>,
     /// Items that a rerun has replaced, to be dropped when the lock is free.
     replaced: Vec<Arc<Item<K, T>>>,
-    /// Nothing waits, and there is nothing to wake, drop or schedule: a change ends by just releasing the lock.
-    is_quiet: bool,
     pub(super) timer: Timer,
     /// Only the counters are kept up to date.
     totals: QueueMetrics,
@@ -113,6 +107,12 @@ pub(super) struct State<K: Key, T> {
     is_stopped: bool,
 }
 
+/// Returns a time in ticks, rounded up, so that nothing comes early.
+fn ticks_ceil(rate: TickRate, time: Duration) -> u64 {
+    let ticks = rate.ticks_floor(time);
+    ticks.saturating_add(u64::from(rate.duration_floor(ticks) < time))
+}
+
 impl<K: Key, T> Indexed for State<K, T> {
     type Value = Entry<K, T>;
     type Candidate = Arc<Item<K, T>>;
@@ -130,12 +130,10 @@ impl<K: Key, T> State<K, T> {
     pub(super) fn new(rate: TickRate, max_attempts: u32) -> Self {
         Self {
             entries: KeyIndex::new(),
-            ready: Ready::default(),
-            delayed: BTreeSet::new(),
+            backlog: Backlog::default(),
             groups: Groups::default(),
             claimed_count: 0,
             dues: Dues::default(),
-            moved_claims: Vec::new(),
             buried: BTreeMap::new(),
             reruns: BTreeMap::new(),
             waiting: WorkerLine::default(),
@@ -145,7 +143,6 @@ impl<K: Key, T> State<K, T> {
             drains: BTreeMap::new(),
             wakes: Vec::new(),
             replaced: Vec::new(),
-            is_quiet: true,
             timer: Timer::default(),
             totals: QueueMetrics::default(),
             requests_since_yield: 0,
@@ -171,22 +168,30 @@ impl<K: Key, T> State<K, T> {
     pub(super) fn advance(&mut self, now: u64) {
         self.now = self.now.max(now);
         self.read = now;
-        if !self.delayed.is_empty() {
+        if self.backlog.has_delayed() {
             self.end_delays();
-        }
-        if !self.is_quiet {
-            self.serve();
+            if !self.waiting.is_empty() {
+                self.serve();
+            }
         }
     }
 
-    #[inline]
+    /// Returns whether a change can end by just releasing the lock: nothing waits, and there is nothing to wake, drop or
+    /// schedule.
+    #[inline(always)]
     pub(super) fn is_quiet(&self) -> bool {
-        self.is_quiet
+        // All are nearly always empty, so one branch is cheaper than five.
+        let is_idle = self.waiting.is_empty()
+            & self.producers.is_empty()
+            & self.drains.is_empty()
+            & self.wakes.is_empty()
+            & self.replaced.is_empty();
+        is_idle && self.dues.first().is_none_or(|(due, _)| due >= self.timer.tick())
     }
 
     /// Reserves ready items and free capacity for those that wait, and wakes those that have nothing to wait for.
     pub(super) fn serve(&mut self) {
-        while self.ready.len() > 0 && !self.is_stopped {
+        while self.backlog.has_ready() && !self.is_stopped {
             let Some((ticket, asker, waker)) = self.waiting.pop() else { break };
             let id = self.reserve_first(ticket, asker);
             self.offers.insert(ticket, id);
@@ -205,8 +210,6 @@ impl<K: Key, T> State<K, T> {
 
     /// Takes the wakers to wake and the items to drop. The caller also sets the [next timer](Self::next_timer).
     pub(super) fn take_deferred(&mut self) -> (Vec<Waker>, Vec<Arc<Item<K, T>>>) {
-        self.is_quiet =
-            self.waiting.is_empty() && self.producers.is_empty() && self.drains.is_empty();
         (mem::take(&mut self.wakes), mem::take(&mut self.replaced))
     }
 
@@ -224,35 +227,26 @@ impl<K: Key, T> State<K, T> {
     ///
     /// Delays need one only while workers wait. Claims always do: the queue does not see renewals, so it could not tell
     /// afterwards when a lease had expired.
-    pub(super) fn next_timer(&mut self) -> Option<u64> {
-        let claim = self.dues.first(&self.entries, self.timer.tick()).map(|(due, _)| due);
-        let delayed =
-            self.delayed.first().filter(|_| !self.waiting.is_empty()).map(|first| first.0);
+    pub(super) fn next_timer(&self) -> Option<u64> {
+        let claim = self.dues.first().map(|(due, _)| due);
+        let delayed = if self.waiting.is_empty() { None } else { self.backlog.first_delay() };
         claim.into_iter().chain(delayed).min().filter(|at| *at < self.timer.tick())
-    }
-
-    /// Notes that the timer has fired, so that the next change sets another.
-    pub(super) fn clear_timer(&mut self) {
-        self.is_quiet = false;
-        self.timer.clear();
-    }
-
-    /// Returns a time in ticks, rounded up, so that nothing comes early.
-    fn ticks(&self, time: Duration) -> u64 {
-        let ticks = self.rate.ticks_floor(time);
-        ticks.saturating_add(u64::from(self.rate.duration_floor(ticks) < time))
     }
 
     /// Returns the tick at which a delay ends that starts now.
     fn after(&self, delay: Duration) -> u64 {
-        if delay.is_zero() { self.now } else { self.now.saturating_add(self.ticks(delay)) }
+        if delay.is_zero() {
+            self.now
+        } else {
+            self.now.saturating_add(ticks_ceil(self.rate, delay))
+        }
     }
 
     /// Returns a claim, if it is the current one of its item.
+    #[inline(always)]
     fn claimed(&mut self, id: ClaimId) -> Option<&mut Claimed<K>> {
-        let id = self.locate(id)?;
-        match &mut self.entries[id.entry].stage {
-            Stage::Claimed(claimed) => Some(claimed),
+        match &mut self.entries.get_mut(id.entry)?.stage {
+            Stage::Claimed(claimed) if claimed.number == id.number => Some(claimed),
             _ => None,
         }
     }
@@ -265,7 +259,6 @@ impl<K: Key, T> State<K, T> {
     fn dismiss_producers(&mut self) {
         self.producers.admit_all(&mut self.wakes);
         self.group_producers.admit_all(&mut self.wakes);
-        self.is_quiet = false;
     }
 
     pub(super) fn drain(&mut self) {
@@ -291,13 +284,10 @@ impl<K: Key, T> State<K, T> {
     ) -> Option<Vec<Entry<K, T>>> {
         if self.claimed_count > 0 {
             *waker = waker.take().and_then(|waker| self.drains.insert(ticket, waker));
-            self.is_quiet = false;
             return None;
         }
-        let ready = iter::from_fn(|| self.ready.pop());
-        let delayed = mem::take(&mut self.delayed).into_iter().map(|(_, _, id)| id);
-        let blocked = mem::take(&mut self.groups).into_blocked();
-        let rest: Vec<usize> = ready.chain(delayed).chain(blocked).collect();
+        let mut rest = self.backlog.take_all();
+        rest.extend(mem::take(&mut self.groups).into_blocked());
         Some(rest.into_iter().map(|id| self.remove(id)).collect())
     }
 
@@ -312,12 +302,13 @@ impl<K: Key, T> State<K, T> {
     }
 
     pub(super) fn stats(&self) -> Stats {
-        let oldest = self.ready.firsts().map(|id| self.entries[id].since).min();
+        let (ready, delayed) = self.backlog.counts();
+        let oldest = self.backlog.firsts().map(|id| self.entries[id].since).min();
         let blocked_for = self.groups.blocked_since().and_then(|since| self.now.checked_sub(since));
         Stats {
-            ready: self.ready.len(),
+            ready,
             claimed: self.claimed_count,
-            delayed: self.delayed.len() + self.groups.blocked_count(),
+            delayed: delayed + self.groups.blocked_count(),
             buried: self.buried.len(),
             oldest: oldest.map(|since| self.rate.duration_floor(self.now - since)),
             oldest_blocked: blocked_for.map(|ticks| self.rate.duration_floor(ticks)),
@@ -339,7 +330,7 @@ mod tests {
     use crate::patterns::claims::line::Tickets;
 
     #[test]
-    fn finishing_compacts_the_heap_of_claims() {
+    fn finishing_removes_the_check_of_a_claim() {
         let mut state = State::<u64, ()>::new(TickRate::from_nanos(1_000).unwrap(), 5);
         let asker = Asker {
             worker: 1,
@@ -354,6 +345,6 @@ mod tests {
             let (entry, number) = state.ask(asker, false, &mut None, &mut None).ok().unwrap();
             assert!(state.finish(ClaimId { entry, number }).is_some());
         }
-        assert!(state.dues.is_compact());
+        assert!(state.dues.first().is_none());
     }
 }

@@ -7,6 +7,7 @@ use core::time::Duration;
 
 use super::flight::{Deferred, Flight, KEPT_CAPACITY};
 use crate::collections::key_index::KeyIndex;
+use crate::collections::slots::Slots;
 use crate::holder::{Holder, Leases, Listener, Phase};
 use crate::patterns::striped::Striped;
 use crate::store::key::Key;
@@ -39,7 +40,7 @@ pub(super) struct FlightId {
 
 struct Stripe<K: Key, T> {
     by_key: KeyIndex<FlightId>,
-    flights: Vec<Flight<K, T>>,
+    flights: Slots<Flight<K, T>>,
     /// The indices of the flights that have no key. Reusing one costs far less than building and dropping it.
     idle: Vec<usize>,
     /// How many flights are [open](Flight::is_open).
@@ -48,7 +49,7 @@ struct Stripe<K: Key, T> {
 
 impl<K: Key, T> Default for Stripe<K, T> {
     fn default() -> Self {
-        Self { by_key: KeyIndex::new(), flights: Vec::new(), idle: Vec::new(), open: 0 }
+        Self { by_key: KeyIndex::new(), flights: Slots::default(), idle: Vec::new(), open: 0 }
     }
 }
 
@@ -64,10 +65,7 @@ impl<K: Key, T> Stripe<K, T> {
 
     #[inline]
     fn insert(&mut self, hash: u64, key: K) -> FlightId {
-        let index = self.idle.pop().unwrap_or_else(|| {
-            self.flights.push(Flight::new());
-            self.flights.len() - 1
-        });
+        let index = self.idle.pop().unwrap_or_else(|| self.flights.insert(Flight::new()));
         self.flights[index].key = Some(key);
         self.by_key.insert(hash, FlightId { hash, index });
         FlightId { hash, index }
@@ -86,9 +84,11 @@ impl<K: Key, T> Stripe<K, T> {
     fn remove(&mut self, id: FlightId) -> Option<K> {
         self.by_key.take(id.hash, |other| *other == id);
         let key = self.flights[id.index].retire();
-        self.idle.push(id.index);
-        if self.idle.len() == self.flights.len() && self.idle.len() > KEPT_CAPACITY {
-            (self.flights, self.idle) = (Vec::new(), Vec::new());
+        // Only the first few are kept, so that those of a burst keep no memory allocated.
+        if id.index < KEPT_CAPACITY {
+            self.idle.push(id.index);
+        } else {
+            self.flights.remove(id.index);
         }
         key
     }
@@ -162,7 +162,7 @@ impl<K: Key, T: Send + Sync + 'static> Shared<K, T> {
         }
         for stripe in self.stripes.iter() {
             let leaders: Vec<_> =
-                stripe.lock().flights.iter_mut().flat_map(Flight::close).collect();
+                stripe.lock().flights.values_mut().flat_map(Flight::close).collect();
             wake_all(leaders);
         }
     }

@@ -101,9 +101,6 @@ impl<K: Key, V> State<K, V> {
         self.overdue.remove(id);
         if let Some(at) = self.entries.position(id) {
             let entry = self.entries.remove(at);
-            if self.entries.is_sparse() {
-                self.entries.compact();
-            }
             self.removed += 1;
             self.foreign.remove(&id);
             self.send(Event::Removed(entry, cause), later);

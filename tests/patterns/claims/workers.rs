@@ -9,7 +9,7 @@ use leasehold::claims::{NextError, PushOptions};
 use leasehold::reads::ReadLease;
 
 use crate::patterns::claims::{Queue, claim, ready, try_claim};
-use crate::support::{LIMIT, RECLAIMED, TERM, TICK, Task};
+use crate::support::{Flag, LIMIT, RECLAIMED, TERM, TICK, Task};
 
 #[test]
 fn workers_that_wait_are_served_in_their_order() {
@@ -286,4 +286,24 @@ fn leases_that_were_closed_end_the_work() {
     drop(queue.world.leases.close());
     assert_eq!(try_claim(&queue.worker("ann")).unwrap_err(), NextError::Closed);
     assert_eq!(queue.jobs.drain().wait().len(), 1);
+}
+
+#[test]
+fn one_sweep_ends_only_some_claims_of_a_mass_expiry() {
+    const ITEMS: u64 = 3_000;
+    let queue = Queue::with(ITEMS);
+    let (hung, next) = (queue.worker("ann"), queue.worker("bob"));
+    let _claims = Vec::from_iter((0..ITEMS).map(|_| claim(&hung)));
+    let mut waiting = Vec::from_iter((0..ITEMS).map(|_| Task::waiting(next.next())));
+    let flags = Vec::from_iter((0..ITEMS).map(|_| Flag::new(false)));
+    for (task, flag) in waiting.iter_mut().zip(&flags) {
+        assert!(task.poll_with(&flag.waker()).is_none());
+    }
+    queue.world.clock.advance(2 * TERM);
+    assert!(queue.world.table.sweep(1_000).unwrap().more);
+    // A poll would end the other claims itself, so count the wake-ups.
+    let woken = || flags.iter().filter(|flag| flag.is_set()).count() as u64;
+    assert!((1..ITEMS / 2).contains(&woken()), "{} workers are woken", woken());
+    queue.world.sweep();
+    assert_eq!(woken(), ITEMS);
 }

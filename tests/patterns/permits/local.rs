@@ -127,3 +127,24 @@ fn threads_that_share_a_holder_exclude_each_other() {
     thread::scope(|scope| (0..4).for_each(|_| drop(spawn_in(scope, work))));
     assert_eq!((world.leases.stats().releases, world.leases.stats().held), (800, 0));
 }
+
+#[test]
+fn a_mass_expiry_is_reclaimed_in_steps_but_rejects_no_request() {
+    const PERMITS: u64 = 2_000;
+    let world = World::new();
+    let me = world.holder("ann");
+    let expirations = || world.leases.stats().expirations;
+    let permit = || me.permit(1, PERMITS as usize).if_free().wait().unwrap();
+    let _permits = Vec::from_iter((0..PERMITS).map(|_| permit()));
+    world.clock.advance(2 * TERM);
+    assert!(world.table.sweep(1_000).unwrap().more);
+    let _next = permit();
+    assert!((1..PERMITS / 2).contains(&expirations()), "{} are reclaimed", expirations());
+    world.sweep();
+    assert_eq!(expirations(), PERMITS);
+
+    // A writer needs every reader reclaimed.
+    let _readers = Vec::from_iter((0..PERMITS).map(|_| me.shared(2).wait().unwrap()));
+    world.clock.advance(2 * TERM);
+    assert!(me.exclusive(2).if_free().wait().is_ok());
+}

@@ -26,7 +26,8 @@ impl<K: Key> PermitTable<K> {
             let pool = lookup.pool.map(|pool| &shard.pools[pool]);
             let admits =
                 |reads| pool.is_none_or(|it| if reads { !it.has_writer } else { !it.is_held() });
-            let Some(reads) = lock.adopt((at.shard(), shard.grants.vacant_key() as u32), &admits)
+            let Some(reads) =
+                lock.adopt((at.shard(), shard.grants.next_position() as u32), &admits)
             else {
                 continue;
             };

@@ -158,10 +158,9 @@ impl<K> Pools<K> {
         Self { inline: None, index: KeyIndex::new(), pinned: Vec::new() }
     }
 
-    /// Frees the memory of a shard that has no grants.
-    pub(super) fn shrink(&mut self) {
+    /// Drops the idle pool of a shard that has no grants.
+    pub(super) fn clear_inline(&mut self) {
         self.inline = None;
-        self.index.compact();
     }
 
     /// Returns all pools and their positions.
@@ -180,7 +179,7 @@ impl<K> Pools<K> {
         }
         // An empty index is not searched, as that would fetch its buckets.
         (self.index.len() > 0).then_some(())?;
-        self.index.with_hash(at.index_hash()).find(|pool| *self.index[*pool].key == *key)
+        self.index.position_of(at.index_hash(), |pool| *pool.key == *key)
     }
 
     /// Adds a pool for a key that has none, and returns its position.

@@ -165,30 +165,36 @@ impl<K: Key> Backend<K> for PermitTable<K> {
         waker: &Waker,
     ) -> Result<Turn, AcquireError> {
         let (at, terms) = (self.address(own), &own.holder.terms);
-        self.update(at.shard(), |shard, now, deferred| shard.expire(now, deferred));
         let mut waker = options.queues.then(|| waker.clone());
-        let (mut lookup, mut shard) = self.find(at, &own.key, true);
-        // Under the lock, so that closing the table either finds this request queued or is found here.
-        self.time.term_ticks(terms.granted)?;
-        let (pool, now) = (lookup.or_insert(&mut shard, at, &own.key), self.time.now());
-        let request = request(own);
-        if let Some(index) = shard.try_grant(pool, request, now) {
-            self.arm(at.shard(), &mut shard);
-            let lease = self.collect(own, &mut shard, at, index);
-            drop(shard);
-            self.announce(own, at, &lease);
-            return Ok(Turn::Granted(lease));
+        loop {
+            let may_have_expired = self.update(at.shard(), Shard::expire_some);
+            let (mut lookup, mut shard) = self.find(at, &own.key, true);
+            // Under the lock, so that closing the table either finds this request queued or is found here.
+            self.time.term_ticks(terms.granted)?;
+            let (pool, now) = (lookup.or_insert(&mut shard, at, &own.key), self.time.now());
+            let request = request(own);
+            if let Some(index) = shard.try_grant(pool, request, now) {
+                self.arm(at.shard(), &mut shard);
+                let lease = self.collect(own, &mut shard, at, index);
+                drop(shard);
+                self.announce(own, at, &lease);
+                return Ok(Turn::Granted(lease));
+            }
+            // An expired grant is no reason to reject or queue the request.
+            if may_have_expired {
+                continue;
+            }
+            shard.stats.refusals += 1;
+            if !options.queues {
+                return Err(AcquireError::Held { by: None });
+            }
+            if options.max_waiters.is_reached(|| shard.pools[pool].waiter_count()) {
+                return Err(AcquireError::QueueFull);
+            }
+            self.time.may_wait()?;
+            let ticket = shard.enqueue(pool, request, waker.take(), now);
+            return Ok(Turn::Waits(Place { queue: at.hash.bits(), ticket }));
         }
-        shard.stats.refusals += 1;
-        if !options.queues {
-            return Err(AcquireError::Held { by: None });
-        }
-        if options.max_waiters.is_reached(|| shard.pools[pool].waiter_count()) {
-            return Err(AcquireError::QueueFull);
-        }
-        self.time.may_wait()?;
-        let ticket = shard.enqueue(pool, request, waker.take(), now);
-        Ok(Turn::Waits(Place { queue: at.hash.bits(), ticket }))
     }
 
     fn turn(&self, own: &Tenure<K>, place: Place, waker: &Waker) -> Result<Turn, AcquireError> {

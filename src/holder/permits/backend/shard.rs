@@ -5,11 +5,11 @@ use core::iter;
 use core::task::Waker;
 use std::collections::BinaryHeap;
 
-use slab::Slab;
-
 use super::pools::{NONE, Pool, PoolKey, Pools};
 use crate::clock::TickRate;
 use crate::collections::key_index::{Indexed, KeyIndex};
+use crate::collections::shrink::Shrink;
+use crate::collections::slots::{CHUNK, Slots};
 use crate::holder::common::role::{Mode, Role};
 use crate::holder::state::grant::PermitGrant;
 use crate::holder::state::seam::Queue;
@@ -19,6 +19,10 @@ use crate::sync::wake::WakeOnDrop;
 use crate::time::Timer;
 
 pub(super) const NEVER: u64 = u64::MAX;
+/// The most checks under one hold of the lock. A sweep makes as many in each shard.
+const CHECKS_PER_STEP: usize = 64;
+/// The checks keep room for this many chunks of grants.
+const KEPT_CHECKS: usize = 16;
 
 /// The shard's side of a permit, or of a shared or exclusive lease.
 #[derive(Clone, Copy)]
@@ -118,13 +122,13 @@ impl<K> Drop for Deferred<K> {
 /// What every grant and release writes comes first, so that it shares a cache line with the lock.
 #[repr(C)]
 pub(super) struct Shard<K> {
-    pub(super) grants: Slab<PermitEntry>,
     /// The number of grants so far, and of releases that nobody waited for. `stats` lacks both.
     granted: u64,
     released: u64,
+    pub(super) grants: Slots<PermitEntry>,
     pub(super) pools: Pools<K>,
-    pub(super) waiters: Slab<PermitWaiter>,
-    /// When to check each index of `grants` for expiry. A check outlives its grant and serves the next ones at that index,
+    pub(super) waiters: Slots<PermitWaiter>,
+    /// When to check each chunk of `grants` for expiry. A check outlives its grant and serves the next ones in that chunk,
     /// so that granting, renewing and releasing rarely touch the heap.
     check_at: Vec<u64>,
     /// The same by time, plus superseded entries.
@@ -153,10 +157,10 @@ impl<K: Clone> Shard<K> {
     pub(super) fn new(rate: TickRate) -> Self {
         Self {
             pools: Pools::new(),
-            grants: Slab::new(),
+            grants: Slots::default(),
             granted: 0,
             released: 0,
-            waiters: Slab::new(),
+            waiters: Slots::default(),
             check_at: Vec::new(),
             checks: BinaryHeap::new(),
             timer: Timer::default(),
@@ -240,9 +244,7 @@ impl<K: Clone> Shard<K> {
     /// Removes a grant. Returns its pool, which the caller [serves](Self::serve) next.
     #[inline(always)]
     pub(super) fn remove(&mut self, index: usize) -> usize {
-        let PermitEntry { pool, slot, older, newer, .. } = self.grants[index];
-        // `Slab::remove` is too large to be inlined, and copies the whole entry out.
-        self.grants.try_remove(index);
+        let PermitEntry { pool, slot, older, newer, .. } = self.grants.remove(index);
         let found = &mut self.pools[pool];
         found.vacate(slot);
         *self.grants.get_mut(newer).map_or(&mut found.newest_grant, |it| &mut it.older) = older;
@@ -339,7 +341,7 @@ impl<K: Clone> Shard<K> {
 
     /// Fails all waiters.
     pub(super) fn close(&mut self, deferred: &mut Deferred<K>) {
-        for (_, waiter) in &mut self.waiters {
+        for waiter in self.waiters.values_mut() {
             if let Outcome::Waiting = waiter.outcome {
                 waiter.outcome = Outcome::Closed;
                 deferred.wakers.extend(waiter.waker.take());
@@ -352,17 +354,18 @@ impl<K: Clone> Shard<K> {
     /// Makes sure that a grant is checked no later than just after `deadline`.
     #[inline(always)]
     pub(super) fn check_by(&mut self, index: usize, deadline: u64) {
-        if self.check_at.get(index).is_none_or(|at| deadline < *at) {
-            self.add_check(index, deadline);
+        let chunk = index / CHUNK;
+        if self.check_at.get(chunk).is_none_or(|at| deadline < *at) {
+            self.add_check(chunk, deadline);
         }
     }
 
     #[cold]
-    fn add_check(&mut self, index: usize, deadline: u64) {
-        self.check_at.resize(self.check_at.len().max(index + 1), NEVER);
-        self.check_at[index] = deadline;
-        self.checks.push(Reverse((deadline, index)));
-        // Short and long terms that alternate at one index leave superseded entries behind.
+    fn add_check(&mut self, chunk: usize, deadline: u64) {
+        self.check_at.resize(self.check_at.len().max(chunk + 1), NEVER);
+        self.check_at[chunk] = deadline;
+        self.checks.push(Reverse((deadline, chunk)));
+        // Short and long terms that alternate in one chunk leave superseded entries behind.
         if self.checks.len() > 2 * self.check_at.len() {
             let current = self.check_at.iter().copied().zip(0..).filter(|(at, _)| *at != NEVER);
             self.checks = current.map(Reverse).collect();
@@ -374,34 +377,49 @@ impl<K: Clone> Shard<K> {
         self.checks.peek().map_or(NEVER, |Reverse((at, _))| *at)
     }
 
-    /// Reclaims the grants whose deadlines have passed, and hands their slots on.
-    pub(super) fn expire(&mut self, now: u64, deferred: &mut Deferred<K>) {
-        while self.first_check() < now {
-            let Some(Reverse((at, index))) = self.checks.pop() else { break };
-            if self.check_at[index] != at {
+    /// Reclaims some of the grants whose deadlines have passed, earliest first, and hands their slots on. Returns whether
+    /// further checks are due.
+    pub(super) fn expire_some(&mut self, now: u64, deferred: &mut Deferred<K>) -> bool {
+        for _ in 0..CHECKS_PER_STEP {
+            if self.first_check() >= now {
+                return false;
+            }
+            let Some(Reverse((at, chunk))) = self.checks.pop() else { break };
+            if self.check_at.get(chunk) != Some(&at) {
                 continue;
             }
-            self.check_at[index] = NEVER;
-            let Some(&PermitEntry { deadline, .. }) = self.grants.get(index) else { continue };
-            if now <= deadline {
-                self.add_check(index, deadline);
-            } else {
+            self.check_at[chunk] = NEVER;
+            // A later deadline waits for its own check, even if it has passed, as other chunks may come first.
+            if let Some((deadline, index)) = self.earliest_in(chunk).filter(|it| it.0 <= at) {
                 deferred.distrusted_until = deferred.distrusted_until.max(deadline);
                 self.stats.expirations += 1;
                 self.stats.expiration_delay.record(self.rate.duration_floor(now - deadline - 1));
                 let pool = self.remove(index);
                 self.serve(pool, now, deferred);
             }
+            if let Some((deadline, index)) = self.earliest_in(chunk) {
+                self.check_by(index, deadline);
+            }
         }
+        self.first_check() < now
     }
 
-    /// Clears the timer, which has fired, and frees the memory of an idle shard.
+    /// Returns the earliest deadline in a chunk of `grants`, and the index of its grant.
+    fn earliest_in(&self, chunk: usize) -> Option<(u64, usize)> {
+        let indices = chunk * CHUNK..(chunk + 1) * CHUNK;
+        indices.filter_map(|index| Some((self.grants.get(index)?.deadline, index))).min()
+    }
+
+    /// Clears the timer, which has fired, and frees the memory that the checks and an idle shard no longer need.
     pub(super) fn reset(&mut self) {
         self.timer.clear();
         if self.grants.is_empty() && self.waiters.is_empty() {
             (self.grants, self.waiters, self.check_at, self.checks) = Default::default();
-            self.pools.shrink();
+            self.pools.clear_inline();
         }
+        self.check_at.truncate(self.grants.chunk_count());
+        self.check_at.shrink_beyond(KEPT_CHECKS);
+        self.checks.shrink_beyond(KEPT_CHECKS);
     }
 
     pub(super) fn stats(&self) -> Stats {
@@ -411,7 +429,7 @@ impl<K: Clone> Shard<K> {
 
     /// Returns the pools that have waiters.
     pub(super) fn queues(&self) -> Vec<Queue<PoolKey<K>>> {
-        // Most shards have no waiters, and the index is as long as their largest burst.
+        // Most shards have no waiters, so their pools need no scan.
         let pools = self.pools.iter().take(if self.stats.waiting == 0 { 0 } else { usize::MAX });
         let queue = |(index, pool): (usize, &Pool<K>)| Queue {
             key: pool.key.clone(),

@@ -156,10 +156,10 @@ impl<K: Key> PermitTable<K> {
         shard.timer.set(&self.time, shard.first_check() + 1, sweep);
     }
 
-    /// Reclaims the expired grants of a shard when its timer fires.
+    /// Reclaims expired grants of a shard when its timer fires. If some are left, `update` sets it for the next sweep.
     fn sweep(&self, number: u16) {
         self.update(number, |shard, now, deferred| {
-            shard.expire(now, deferred);
+            shard.expire_some(now, deferred);
             shard.reset();
         });
     }

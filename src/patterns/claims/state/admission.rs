@@ -56,13 +56,13 @@ impl<K: Key, T> State<K, T> {
         let entry = &self.entries[id];
         let has_same_priority = entry.item.options.priority == item.options.priority;
         let has_same_group = entry.item.options.group == item.options.group;
+        let stays_ready = entry.turn_at <= self.backlog.horizon() && ready_at <= self.now;
         match entry.stage {
             Stage::Claimed(_) => {
                 self.replaced.extend(self.reruns.insert(id, (item, ready_at)).map(|(old, _)| old));
-                self.is_quiet = false;
             }
             // It keeps its place. Otherwise a key that is updated often would never reach the front.
-            Stage::Ready if has_same_priority && has_same_group && ready_at <= self.now => {
+            Stage::Ready | Stage::Delayed if stays_ready && has_same_priority && has_same_group => {
                 self.replace(id, item);
             }
             Stage::Blocked if has_same_group => {
@@ -90,7 +90,6 @@ impl<K: Key, T> State<K, T> {
         tickets: &mut Tickets,
         waker: Waker,
     ) -> Option<Waker> {
-        self.is_quiet = false;
         let Some(group) = group else {
             let ticket = *tickets.queue.get_or_insert_with(|| self.number());
             return self.producers.join(ticket, waker);

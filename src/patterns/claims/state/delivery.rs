@@ -4,7 +4,7 @@ use core::mem;
 use core::task::{Poll, Waker};
 use core::time::Duration;
 
-use super::{NoItem, State};
+use super::{NoItem, State, ticks_ceil};
 use crate::holder::{Holder, Watch};
 use crate::id::Token;
 use crate::patterns::claims::claimed::{Asker, Claimed};
@@ -56,11 +56,10 @@ impl<K: Key, T> State<K, T> {
             return Err(NoItem::Closed);
         }
         // Nobody waits while an item is ready, so this overtakes no worker.
-        if self.ready.len() > 0 {
+        if self.backlog.has_ready() {
             let number = self.number();
             return Ok((self.reserve_first(number, asker), number));
         }
-        self.shrink_if_idle();
         if until_empty && self.len() == 0 {
             return Err(NoItem::Empty);
         }
@@ -68,7 +67,6 @@ impl<K: Key, T> State<K, T> {
         if let Some(waker) = waker.take() {
             let number = self.number();
             self.waiting.join(number, asker, until_empty, waker);
-            self.is_quiet = false;
             *ticket = Some(number);
         }
         Err(NoItem::NotReady)
@@ -76,18 +74,17 @@ impl<K: Key, T> State<K, T> {
 
     /// Reserves the first ready item.
     pub(super) fn reserve_first(&mut self, number: u64, asker: Asker) -> usize {
-        let id = self.ready.pop().expect("the caller found a ready item");
-        let own_term = self.entries[id].item.options.term;
-        let term = own_term.map_or(asker.term, |term| self.ticks(term));
+        let id = self.backlog.pop().expect("the caller found a ready item");
+        let entry = &mut self.entries[id];
+        let term = entry.item.options.term.map_or(asker.term, |term| ticks_ceil(self.rate, term));
         // When a lease expires that is granted now and not renewed. If it is granted later, the check comes too early,
         // and there is another one.
         let due = self.now.saturating_add(term).saturating_add(term / 4);
         let claimed = Claimed::new(number, asker, term, due);
         // A ready stage has nothing to drop. If it were dropped, the new one would be made elsewhere and moved.
-        mem::forget(mem::replace(&mut self.entries[id].stage, Stage::Claimed(claimed)));
+        mem::forget(mem::replace(&mut entry.stage, Stage::Claimed(claimed)));
         self.claimed_count += 1;
-        self.dues.push(due, ClaimId { number, entry: id }, asker.worker);
-        self.is_quiet &= due >= self.timer.tick();
+        self.dues.insert(due, ClaimId { number, entry: id }, asker.worker);
         id
     }
 
@@ -132,7 +129,7 @@ impl<K: Key, T> State<K, T> {
 
     /// Counts an async request. `Pending`: it yields first, so that a backlog does not starve the thread's other tasks.
     pub(crate) fn consume_budget(&mut self) -> Poll<()> {
-        if self.ready.len() == 0 {
+        if !self.backlog.has_ready() {
             self.yield_at = u64::MAX;
             return Poll::Ready(());
         }
@@ -149,8 +146,10 @@ impl<K: Key, T> State<K, T> {
 
     /// Returns whether the next ready item may join the batch that starts with the claim `first`.
     pub(crate) fn may_join_batch(&self, first: ClaimId) -> bool {
-        let Some(next) = self.ready.firsts().next() else { return false };
-        self.locate(first).is_some_and(|first| !self.entries[first.entry].is_suspect())
+        let Some(next) = self.backlog.firsts().next() else { return false };
+        self.entries
+            .get(first.entry)
+            .is_some_and(|it| it.claim(first).is_some() && !it.is_suspect())
             && !self.entries[next].is_suspect()
     }
 
@@ -163,7 +162,7 @@ impl<K: Key, T> State<K, T> {
     }
 
     pub(crate) fn delay_if_lost(&mut self, id: ClaimId, delay: Duration) {
-        let delay = self.ticks(delay);
+        let delay = ticks_ceil(self.rate, delay);
         if let Some(claimed) = self.claimed(id) {
             claimed.delay_if_lost = delay;
         }

@@ -13,17 +13,21 @@ type Finished<K, T> = (Arc<Item<K, T>>, Option<Watch<K>>, Option<K>);
 impl<K: Key, T> State<K, T> {
     /// Keeps a claim until its worker ends it, whatever becomes of its lease. `None`: it is not the current one.
     pub(crate) fn start_publishing(&mut self, id: ClaimId) -> Option<()> {
-        self.claimed(id).map(Claimed::transition_to_publishing)
+        let claimed = self.claimed(id)?;
+        let due = claimed.due();
+        claimed.transition_to_publishing();
+        self.dues.remove(due, id);
+        Some(())
     }
 
     /// Finishes an item that has no rerun. `None`: the claim is not the current one.
     #[inline(always)]
     pub(crate) fn finish(&mut self, id: ClaimId) -> Option<Finished<K, T>> {
-        let id = self.locate(id)?;
+        let due = self.claimed(id)?.due();
+        self.dues.remove(due, id);
         self.totals.finished += 1;
         let Entry { item, lease_key, stage, .. } = self.remove(id.entry);
         self.claimed_count -= 1;
-        self.dues.clean(&self.entries, self.claimed_count);
         let Stage::Claimed(Claimed { lease, .. }) = stage else { unreachable!("it was claimed") };
         Some((item, lease, lease_key))
     }
@@ -31,7 +35,8 @@ impl<K: Key, T> State<K, T> {
     #[inline(always)]
     pub(crate) fn has_rerun(&self, id: ClaimId) -> bool {
         !self.reruns.is_empty()
-            && self.locate(id).is_some_and(|id| self.reruns.contains_key(&id.entry))
+            && self.reruns.contains_key(&id.entry)
+            && self.entries[id.entry].claim(id).is_some()
     }
 
     /// Ends a claim and keeps its entry. `None`: it is not the current one, and nothing changes.
@@ -42,7 +47,7 @@ impl<K: Key, T> State<K, T> {
     /// Ends a claim as of the tick `at`, which is in the past if its lease expired unnoticed.
     pub(super) fn end_at(&mut self, id: ClaimId, outcome: Outcome, at: u64) -> Option<Stage<K>> {
         let Claimed { is_in_batch, delay_if_lost, .. } = *self.claimed(id)?;
-        let id = self.locate(id)?.entry;
+        let id = id.entry;
         let stage = self.leave_stage(id);
         if let Some((item, ready_at)) = self.reruns.remove(&id) {
             self.totals.finished += u64::from(matches!(outcome, Outcome::Finished));
@@ -55,7 +60,9 @@ impl<K: Key, T> State<K, T> {
         let has_attempts = entry.attempts().saturating_add(1) < self.max_attempts;
         match outcome {
             Outcome::Finished => unreachable!("a rerun stays until its claim ends"),
-            Outcome::NotClaimed => self.ready.restore(entry.item.options.priority, entry.place, id),
+            Outcome::NotClaimed => {
+                self.backlog.add_ready(entry.item.options.priority, entry.turn(id))
+            }
             Outcome::KeyHeld(delay) => self.schedule(id, self.after(delay)),
             Outcome::Dropped => {
                 let backoff = entry.count_drop();

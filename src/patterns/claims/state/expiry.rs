@@ -12,9 +12,10 @@ use crate::patterns::claims::entry::{ClaimId, Outcome, Stage};
 use crate::store::key::Key;
 
 impl<K: Key, T> State<K, T> {
-    /// Returns the first claim whose lease may have ended by now, and since when. Discards stale checks on the way.
-    pub(crate) fn find_due(&mut self) -> Option<(u64, ClaimId)> {
-        self.dues.first(&self.entries, self.now)
+    /// Returns the first claim whose lease may have ended by now, and since when.
+    #[inline(always)]
+    pub(crate) fn find_due(&self) -> Option<(u64, ClaimId)> {
+        self.dues.first().filter(|(due, _)| *due <= self.now)
     }
 
     /// Returns the next claim whose lease may be over, and since when. The caller checks the lease when the lock is
@@ -77,24 +78,26 @@ impl<K: Key, T> State<K, T> {
         let Some(claimed) = self.claimed(id) else { return };
         match claimed.due() {
             // It keeps its turn among the claims that are due.
-            Some(due) if due <= now => return,
-            Some(_) => {}
+            Some(due) if due <= now => {}
+            Some(_) => self.check_at(id, now),
             // The worker has panicked while publishing.
-            None => claimed.transition_to_working(),
+            None => {
+                claimed.transition_to_working();
+                claimed.set_due(now);
+                let worker = claimed.worker;
+                self.dues.insert(now, id, worker);
+            }
         }
-        self.check_at(id, now);
     }
 
     /// Moves the next check of a claim.
     fn check_at(&mut self, id: ClaimId, due: u64) {
-        let Some(id) = self.locate(id) else { return };
         let Some(claimed) = self.claimed(id) else { return };
-        claimed.set_due(due);
+        let former = claimed.due();
         let worker = claimed.worker;
-        self.dues.push(due, id, worker);
-        self.dues.clean(&self.entries, self.claimed_count);
-        // If the timer would fire too late, the end of this change sets it again.
-        self.is_quiet &= due >= self.timer.tick();
+        claimed.set_due(due);
+        self.dues.remove(former, id);
+        self.dues.insert(due, id, worker);
     }
 
     /// Ends the waits of a worker. Returns its leases.
@@ -113,7 +116,8 @@ impl<K: Key, T> State<K, T> {
 
     /// Returns the claims of a worker, except those that are publishing.
     fn claims_of(&mut self, worker: u64) -> Vec<ClaimId> {
-        let mut own = self.dues.of_worker(&self.entries, worker);
+        let worker_of = |id: ClaimId| Some(self.entries[id.entry].claim(id)?.worker);
+        let mut own = self.dues.of_worker(worker, worker_of);
         own.retain(|id| self.claimed(*id).is_some_and(|claimed| !claimed.is_publishing()));
         own
     }

@@ -3,7 +3,7 @@
 use core::mem;
 
 use super::State;
-use crate::patterns::claims::entry::{Entry, Failures, Item, Stage};
+use crate::patterns::claims::entry::{ClaimId, Entry, Failures, Item, Stage};
 use crate::patterns::claims::groups::Group;
 use crate::store::key::Key;
 use crate::sync::std_arc::Arc;
@@ -19,20 +19,20 @@ impl<K: Key, T> State<K, T> {
             entry.stage = Stage::Blocked;
         } else if at <= self.now {
             entry.stage = Stage::Ready;
-            self.ready.push(entry.item.options.priority, place, id);
+            entry.turn_at = self.backlog.horizon();
+            self.backlog.add_ready(entry.item.options.priority, entry.turn(id));
         } else {
             entry.stage = Stage::Delayed;
-            self.delayed.insert((at, place, id));
+            entry.turn_at = at;
+            self.backlog.add_delayed(entry.item.options.priority, entry.turn(id));
         }
     }
 
+    /// Makes the items ready whose delays have ended.
     pub(super) fn end_delays(&mut self) {
         // A claim that expired earlier goes first. The caller of `next_due_claim` advances again after each one.
-        let limit = self.dues.first(&self.entries, self.now).map_or(self.now, |(due, _)| due);
-        while let Some(&(until, _, id)) = self.delayed.first().filter(|first| first.0 <= limit) {
-            self.delayed.pop_first();
-            self.schedule(id, until);
-        }
+        let limit = self.find_due().map_or(self.now, |(due, _)| due);
+        self.backlog.advance(limit);
     }
 
     /// Buries an item: it is not tried again.
@@ -69,7 +69,6 @@ impl<K: Key, T> State<K, T> {
         let left = entry.item.options.group.filter(|old| Some(*old) != item.options.group);
         self.replaced.push(mem::replace(&mut entry.item, item));
         left.into_iter().for_each(|group| self.leave_group(group, id));
-        self.is_quiet = false;
     }
 
     /// Takes an item out of the set of its stage.
@@ -77,15 +76,17 @@ impl<K: Key, T> State<K, T> {
         let entry = &mut self.entries[id];
         let stage = mem::replace(&mut entry.stage, Stage::Ready);
         match &stage {
-            Stage::Ready => self.ready.remove(entry.item.options.priority, entry.place),
-            Stage::Delayed => _ = self.delayed.remove(&(entry.since, entry.place, id)),
+            Stage::Ready => self.backlog.remove_ready(entry.item.options.priority, entry.turn(id)),
+            Stage::Delayed => {
+                self.backlog.remove_delayed(entry.item.options.priority, entry.turn(id))
+            }
             Stage::Blocked => {
                 let group = entry.item.options.group.expect("only a group blocks");
                 self.groups.remove_blocked(group, entry.place);
             }
-            Stage::Claimed(_) => {
+            Stage::Claimed(claimed) => {
                 self.claimed_count -= 1;
-                self.dues.clean(&self.entries, self.claimed_count);
+                self.dues.remove(claimed.due(), ClaimId { number: claimed.number, entry: id });
             }
             Stage::Buried => _ = self.buried.remove(&entry.place),
         }
@@ -104,7 +105,6 @@ impl<K: Key, T> State<K, T> {
     /// Reserves the free capacity of a group for the producers that wait for it.
     pub(super) fn admit_to_group(&mut self, group: Group) {
         self.group_producers.admit(group, self.groups.len(group), &mut self.wakes);
-        self.is_quiet &= self.wakes.is_empty();
     }
 
     /// Removes an item that is in no stage any more.
@@ -123,8 +123,6 @@ impl<K: Key, T> State<K, T> {
             return None;
         }
         self.leave_stage(id);
-        let entry = self.remove(id);
-        self.shrink_if_idle();
-        Some(entry)
+        Some(self.remove(id))
     }
 }

@@ -1,0 +1,297 @@
+//! A slab that frees the memory of a burst without moving a value.
+//!
+//! The values are stored in small chunks, and a chunk is freed with its last value. So growing and shrinking copy only the
+//! directory, which has one pointer per chunk. A new value takes the lowest vacant position, so the chunks of a burst
+//! drain even if the slab never becomes empty.
+
+use core::cmp::Reverse;
+use core::convert::identity;
+use core::mem;
+use core::ops::{Index, IndexMut};
+use std::collections::BinaryHeap;
+
+use super::shrink::Shrink;
+
+/// The number of positions in a chunk, which is the most that one value keeps allocated.
+pub(crate) const CHUNK: usize = u8::BITS as usize;
+/// The directory keeps room for this many chunks.
+const KEPT_CHUNKS: usize = 64;
+/// The mask of a full chunk.
+const FULL: u8 = u8::MAX;
+
+struct Chunk<T> {
+    /// One bit for each position that has a value.
+    occupied: u8,
+    values: [Option<T>; CHUNK],
+}
+
+/// Values by position. A value keeps its position until it is removed.
+pub(crate) struct Slots<T> {
+    len: usize,
+    /// The first chunk, which is all that most slabs need. It is never freed. Until it is allocated, it counts as full.
+    first: Box<[Option<T>]>,
+    first_occupied: u8,
+    /// The directory of the other chunks. The last one is allocated, and none that is allocated is empty.
+    chunks: Vec<Option<Box<Chunk<T>>>>,
+    /// The indices in the directory of the chunks that are not full, each once. It may also have indices beyond the end.
+    open: BinaryHeap<Reverse<usize>>,
+    /// The chunk that was freed last, so that a length that crosses a boundary back and forth allocates nothing.
+    spare: Option<Box<Chunk<T>>>,
+}
+
+impl<T> Default for Slots<T> {
+    fn default() -> Self {
+        Self {
+            len: 0,
+            first: Box::default(),
+            first_occupied: FULL,
+            chunks: Vec::new(),
+            open: BinaryHeap::new(),
+            spare: None,
+        }
+    }
+}
+
+/// Returns the index in the directory of a position's chunk. That of the first chunk is out of bounds.
+#[inline(always)]
+fn chunk_of(at: usize) -> usize {
+    (at / CHUNK).wrapping_sub(1)
+}
+
+/// Marks the lowest vacant position of a chunk as occupied, and returns it.
+#[inline(always)]
+fn occupy(occupied: &mut u8) -> usize {
+    let offset = occupied.trailing_ones() as usize;
+    *occupied |= *occupied + 1;
+    offset
+}
+
+impl<T> Slots<T> {
+    #[inline(always)]
+    pub(crate) fn len(&self) -> usize {
+        self.len
+    }
+
+    #[inline(always)]
+    pub(crate) fn is_empty(&self) -> bool {
+        self.len == 0
+    }
+
+    /// Returns the number of chunks up to the last that is in use.
+    pub(crate) fn chunk_count(&self) -> usize {
+        1 + self.chunks.len()
+    }
+
+    #[inline(always)]
+    pub(crate) fn get(&self, at: usize) -> Option<&T> {
+        match self.first.get(at) {
+            Some(slot) => slot.as_ref(),
+            None => self.chunks.get(chunk_of(at))?.as_ref()?.values[at % CHUNK].as_ref(),
+        }
+    }
+
+    #[inline(always)]
+    pub(crate) fn get_mut(&mut self, at: usize) -> Option<&mut T> {
+        match self.first.get_mut(at) {
+            Some(slot) => slot.as_mut(),
+            None => self.chunks.get_mut(chunk_of(at))?.as_mut()?.values[at % CHUNK].as_mut(),
+        }
+    }
+
+    /// Returns the positions and values, lowest first.
+    pub(crate) fn iter(&self) -> impl Iterator<Item = (usize, &T)> {
+        (0..self.chunk_count() * CHUNK).filter_map(|at| Some((at, self.get(at)?)))
+    }
+
+    /// Returns the values, lowest position first.
+    pub(crate) fn values_mut(&mut self) -> impl Iterator<Item = &mut T> {
+        let others = self.chunks.iter_mut().flatten().flat_map(|chunk| &mut chunk.values);
+        self.first.iter_mut().chain(others).flatten()
+    }
+
+    /// Returns the position that the next value gets.
+    pub(crate) fn next_position(&self) -> usize {
+        if self.first_occupied != FULL || self.first.is_empty() {
+            return self.first_occupied.trailing_ones() as usize % CHUNK;
+        }
+        let number = self.first_open().min(self.chunks.len());
+        let chunk = self.chunks.get(number).and_then(Option::as_ref);
+        (1 + number) * CHUNK + chunk.map_or(0, |chunk| chunk.occupied.trailing_ones() as usize)
+    }
+
+    fn first_open(&self) -> usize {
+        self.open.peek().map_or(usize::MAX, |Reverse(number)| *number)
+    }
+
+    /// Adds a value at the lowest vacant position, and returns that.
+    #[inline(always)]
+    pub(crate) fn insert(&mut self, value: T) -> usize {
+        self.insert_with(|| value)
+    }
+
+    /// Like [`insert`](Self::insert), but builds a large value in place. `value` must not panic.
+    #[inline(always)]
+    pub(crate) fn insert_with(&mut self, value: impl FnOnce() -> T) -> usize {
+        self.len += 1;
+        let (at, slot) = if self.first_occupied == FULL {
+            self.occupy_slow()
+        } else {
+            let at = occupy(&mut self.first_occupied);
+            (at, &mut self.first[at])
+        };
+        // The position is vacant, so no code for dropping a `T` is needed here.
+        mem::forget(slot.replace(value()));
+        at
+    }
+
+    /// Occupies the lowest vacant position, if the first chunk counts as full. Allocates the chunk if necessary.
+    #[inline(never)]
+    fn occupy_slow(&mut self) -> (usize, &mut Option<T>) {
+        if self.first.is_empty() {
+            self.first = Box::new([const { None }; CHUNK]);
+            self.first_occupied = 1;
+            return (0, &mut self.first[0]);
+        }
+        if self.first_open() >= self.chunks.len() {
+            // All chunks are full, and the indices beyond the directory are stale.
+            self.open.clear();
+            reopen(&mut self.open, self.chunks.len());
+            self.chunks.push(None);
+        }
+        let number = self.first_open();
+        let chunk = self.chunks[number].get_or_insert_with(|| match self.spare.take() {
+            Some(spare) => spare,
+            None => Box::new(Chunk { occupied: 0, values: [const { None }; CHUNK] }),
+        });
+        let offset = occupy(&mut chunk.occupied);
+        if chunk.occupied == FULL {
+            close_first(&mut self.open);
+        }
+        ((1 + number) * CHUNK + offset, &mut chunk.values[offset])
+    }
+
+    /// Removes a value. Panics if the position is vacant.
+    #[inline(always)]
+    pub(crate) fn remove(&mut self, at: usize) -> T {
+        self.remove_with(at, identity)
+    }
+
+    /// Like [`remove`](Self::remove), but moves out only a part of a large value. `part` must not panic.
+    #[inline(always)]
+    pub(crate) fn remove_with<R>(&mut self, at: usize, part: impl FnOnce(T) -> R) -> R {
+        let (slot, occupied) = match self.first.get_mut(at) {
+            Some(slot) => (slot, &mut self.first_occupied),
+            None => match self.chunks.get_mut(chunk_of(at)) {
+                Some(Some(chunk)) => (&mut chunk.values[at % CHUNK], &mut chunk.occupied),
+                _ => vacant(),
+            },
+        };
+        let Some(value) = slot.take() else { vacant() };
+        let part = part(value);
+        let was_full = *occupied == FULL;
+        *occupied ^= 1 << (at % CHUNK);
+        self.len -= 1;
+        if at >= CHUNK {
+            if was_full {
+                reopen(&mut self.open, chunk_of(at));
+            } else if *occupied == 0 {
+                self.free(chunk_of(at));
+            }
+        }
+        part
+    }
+
+    /// Frees an empty chunk, and the end of the directory if that is unused.
+    #[cold]
+    fn free(&mut self, number: usize) {
+        self.spare = self.chunks[number].take();
+        while let Some(None) = self.chunks.last() {
+            self.chunks.pop();
+        }
+        let capacity = self.chunks.capacity();
+        self.chunks.shrink_beyond(KEPT_CHUNKS);
+        if self.chunks.capacity() < capacity {
+            truncate(&mut self.open, self.chunks.len());
+        }
+    }
+}
+
+// These are not generic, so that the heap's code is compiled once.
+
+#[inline(never)]
+fn close_first(open: &mut BinaryHeap<Reverse<usize>>) {
+    open.pop();
+}
+
+#[inline(never)]
+fn reopen(open: &mut BinaryHeap<Reverse<usize>>, number: usize) {
+    open.push(Reverse(number));
+}
+
+/// Keeps only the indices below `end`.
+fn truncate(open: &mut BinaryHeap<Reverse<usize>>, end: usize) {
+    for Reverse(number) in mem::take(open).into_vec() {
+        if number < end {
+            reopen(open, number);
+        }
+    }
+}
+
+impl<T> Index<usize> for Slots<T> {
+    type Output = T;
+
+    #[inline(always)]
+    fn index(&self, at: usize) -> &T {
+        self.get(at).unwrap_or_else(|| vacant())
+    }
+}
+
+impl<T> IndexMut<usize> for Slots<T> {
+    #[inline(always)]
+    fn index_mut(&mut self, at: usize) -> &mut T {
+        self.get_mut(at).unwrap_or_else(|| vacant())
+    }
+}
+
+#[cold]
+fn vacant() -> ! {
+    panic!("no value is at this position")
+}
+
+#[cfg(all(test, not(any(leasehold_loom, leasehold_shuttle))))]
+mod tests {
+    use super::*;
+
+    impl<T> Slots<T> {
+        /// Returns the number of positions that are allocated, apart from the spare chunk.
+        pub(crate) fn capacity(&self) -> usize {
+            self.first.len() + self.chunks.iter().flatten().count() * CHUNK
+        }
+    }
+
+    #[test]
+    fn a_value_gets_the_lowest_vacant_position_and_keeps_one_chunk_at_most() {
+        let mut random = fastrand::Rng::with_seed(1);
+        let mut slots = Slots::default();
+        let mut used = Vec::new();
+        for target in [2_000, 3, 700, 0, 9, 7, 1_500, 40, 0] {
+            while used.len() != target {
+                // Three steps in four lead towards the target.
+                if used.is_empty() || (used.len() < target) == (random.u8(..4) > 0) {
+                    let lowest = (0..).find(|at| slots.get(*at).is_none()).unwrap();
+                    assert_eq!(slots.next_position(), lowest);
+                    assert_eq!(slots.insert(lowest), lowest);
+                    used.push(lowest);
+                } else {
+                    let at = used.swap_remove(random.usize(..used.len()));
+                    assert_eq!(slots.remove(at), at);
+                }
+            }
+            used.sort_unstable();
+            assert!(slots.iter().map(|(at, _)| at).eq(used.iter().copied()));
+            assert_eq!(slots.len(), target);
+            assert!(slots.capacity() <= CHUNK * (target + 1));
+        }
+        assert!(slots.chunks.capacity() <= KEPT_CHUNKS && slots.open.capacity() <= KEPT_CHUNKS);
+    }
+}
