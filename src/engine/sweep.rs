@@ -84,7 +84,11 @@ impl<K: Key, S: BuildHasher, C: Clock> Engine<K, S, C> {
         let state = self.sweep_state.lock().take().ok_or(Sweeping)?;
         let mut borrowed = BorrowedState { engine: self, state: Some(state) };
         let state = borrowed.state.as_mut().expect("just put there");
-        Ok(self.sweep_with(state, budget.max(1)))
+        let swept = self.sweep_with(state, budget.max(1));
+        if !swept.more {
+            state.progress.set_busy_since(None);
+        }
+        Ok(swept)
     }
 
     /// Returns whether a manual sweep may have scheduled a page before `next` since the sweeper's last sweep. It takes
@@ -99,6 +103,8 @@ impl<K: Key, S: BuildHasher, C: Clock> Engine<K, S, C> {
 
     fn sweep_with(&self, state: &mut SweepState<K>, budget: usize) -> Swept {
         let now = self.clock.now();
+        let lag = state.schedules(now).next_due().map_or(0, |due| now.saturating_sub(due));
+        self.events.begin_sweep(&mut state.progress, lag);
         // 1. If the clock has stepped back, schedule all pages again. That takes time for every page, so it is not done
         //    for the small differences between the clock readings of two threads.
         let schedules = state.schedules(now);

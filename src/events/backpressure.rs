@@ -85,6 +85,12 @@ pub(crate) fn completes_batch() -> bool {
             .unwrap_or(false)
 }
 
+/// Returns the time, for [`Progress::set_busy_since`], unless backpressure is disabled.
+#[inline]
+pub(crate) fn now() -> Option<Instant> {
+    IS_ENABLED.then(Instant::now)
+}
+
 /// Returns a number that no other living thread has.
 fn this_thread() -> usize {
     EVENTS.try_with(|events| events.as_ptr().addr()).unwrap_or(0)
@@ -183,7 +189,9 @@ pub(crate) struct Progress {
     events: u32,
     since: Option<Instant>,
     /// The time that the consumer has taken beyond [`EVENT_TIME_MAX`](Self::EVENT_TIME_MAX) per event, and not made up.
-    overdraft_nanos: u32,
+    overdraft: Duration,
+    /// Since when the consumer is known to have had events to take.
+    busy_since: Option<Instant>,
 }
 
 impl Progress {
@@ -191,8 +199,19 @@ impl Progress {
     const WINDOW: u32 = 64;
     /// A listener or receiver that takes longer per event is slow, and producers do not adapt to it.
     const EVENT_TIME_MAX: Duration = Duration::from_micros(10);
-    /// A longer gap counts as this, as the consumer may have been idle or preempted. About 2,000 quick events make it up.
+    /// The most that counts of a gap in which the consumer may have been idle. About 2,000 quick events make it up.
     const OVERDRAFT_MAX: Duration = Duration::from_millis(20);
+
+    /// Notes since when the events that the consumer takes next have been waiting.
+    #[inline]
+    pub(crate) fn set_busy_since(&mut self, since: Option<Instant>) {
+        self.busy_since = since;
+    }
+
+    /// Notes that a sweep begins, whose work has been due for `lag`, unless an earlier sweep has left older work.
+    pub(crate) fn begin_sweep(&mut self, lag: Duration) {
+        self.busy_since = self.busy_since.or_else(|| now()?.checked_sub(lag));
+    }
 
     /// Counts events of a sweeper, a listener or a receiver.
     #[inline]
@@ -218,9 +237,11 @@ impl Progress {
         let events = core::mem::take(&mut self.events);
         let Some(since) = self.since.replace(now) else { return };
         // The excess carries over, so that a slow consumer does not look fast within each of its batches.
-        let taken = Duration::from_nanos(self.overdraft_nanos.into()) + (now - since);
+        let taken = self.overdraft + (now - since);
         let overdraft = taken.saturating_sub(Self::EVENT_TIME_MAX * events);
-        self.overdraft_nanos = overdraft.min(Self::OVERDRAFT_MAX).subsec_nanos();
+        // The consumer was not idle while events waited, so that time counts in full.
+        let busy = self.busy_since.map_or(Duration::ZERO, |since| now - since);
+        self.overdraft = overdraft.min(busy.max(Self::OVERDRAFT_MAX));
         if overdraft.is_zero() {
             backpressure.refill(events);
         }

@@ -309,6 +309,13 @@ impl<K> Hub<K> {
         }
     }
 
+    /// Notes that a sweep begins, `lag` ticks after its work became due. A listener that blocks in it is slow, not idle.
+    pub(crate) fn begin_sweep(&self, progress: &mut Progress, lag: u64) {
+        if self.backpressure.is_some() && self.listener.is_some() {
+            progress.begin_sweep(self.rate.duration_floor(lag));
+        }
+    }
+
     /// Counts events that a sweep has delivered, which shows that it is not stuck.
     pub(crate) fn record_progress(&self, progress: &mut Progress, events: usize) {
         if let Some(backpressure) = &self.backpressure {

@@ -185,7 +185,9 @@ impl<K: Key, V: Send + 'static> SessionsBuilder<K, V> {
         let outbox = Outbox::new(Values::new(table.shards.len().min(FREE_LISTS_MAX)), issuer);
         let room = Arc::new(Room::new(self.max_capacity));
         let new = Arc::get_mut(&mut table).expect("the table is new");
-        new.events.set_sink(Box::new(TableSink { outbox: outbox.clone(), room: room.clone() }));
+        let is_swept = !self.is_swept_by_hand;
+        let sink = TableSink { outbox: outbox.clone(), room: room.clone(), is_swept };
+        new.events.set_sink(Box::new(sink));
         new.limits.retention = new.rate.ticks_floor(LARGE_RETENTION);
         if let Some(nap) = nap {
             new.time.nap_ticks = new.rate.ticks_floor(nap);

@@ -38,7 +38,7 @@ pub struct Expiries<K, V> {
 
 impl<K: Key, V> Expiries<K, V> {
     pub(super) fn new(outbox: Arc<Outbox<K, V>>, table: &Table<K>) -> Self {
-        outbox.mail.lock().readers += 1;
+        outbox.add_receiver();
         Self {
             outbox,
             engine: Arc::downgrade(&table.engine),
@@ -89,7 +89,11 @@ impl<K: Key, V> Expiries<K, V> {
             if let next @ Some(_) = self.outbox.receive() {
                 return next;
             }
-            let has_next = || self.outbox.mail.lock().has_next();
+            let has_next = || {
+                // The lock waits for an insert that has ended sessions, and is about to queue them.
+                let _mail = self.outbox.mail.lock();
+                self.outbox.has_next()
+            };
             if let Some(table) = self.table() {
                 table.catch_up(&has_next);
             }
@@ -128,7 +132,7 @@ impl<K: Key, V> Expiries<K, V> {
             // A waker is user code, so it is cloned before the lock is taken, and the old one is dropped after.
             let waker = cx.waker().clone();
             let mut mail = self.outbox.mail.lock();
-            if mail.has_next() {
+            if self.outbox.has_next() {
                 continue;
             }
             if mail.is_closed {
@@ -152,13 +156,7 @@ impl<K: Key, V> Stream for Expiries<K, V> {
 
 impl<K, V> Drop for Expiries<K, V> {
     fn drop(&mut self) {
-        let mut mail = self.outbox.mail.lock();
-        mail.readers -= 1;
-        let _waker = mail.wakers.leave(&mut self.waker);
-        let unread = mail.take_unread();
-        self.outbox.update_pressure(&mail);
-        drop(mail);
-        self.outbox.discard(unread);
+        self.outbox.remove_receiver(&mut self.waker);
     }
 }
 

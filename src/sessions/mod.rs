@@ -15,6 +15,7 @@ mod handle;
 mod insert;
 mod loan;
 mod outbox;
+mod published;
 mod session;
 mod shared;
 mod start;

@@ -3,42 +3,38 @@
 //! 1. The thread that ends the lease *stages* the expiry right after its CAS. That frees the session's room and wakes the
 //!    threads that wait for its value. If a closure has the value, the expiry is *held back* until that returns.
 //! 2. It then *publishes* what is staged, in the order of the deadlines. The sweeper does so once per sweep. An inserter
-//!    that has ended a page's overdue sessions leaves it to the sweep that is due for them, unless many are waiting.
+//!    that has ended a page's overdue sessions leaves it to the sweep that is due for them, unless many are waiting,
+//!    or sweeps are manual.
 //! 3. A receiver takes the value out of its cell. Without a receiver, a [background thread](destructors) drops it: the
 //!    thread that found the expiry is often the shared sweeper, and must not run a destructor that may block.
 //!
-//! While the queue is long, inserters [yield](backpressure) to the threads of step 3.
+//! While the queue is long, inserters [yield](crate::events::backpressure) to the threads of step 3. But they never wait for
+//! them: those threads take the letters from [`Published`], without the outbox's lock.
 
 use core::mem;
 use core::task::Waker;
-use std::collections::VecDeque;
 
 use crossbeam_utils::CachePadded;
 
+use super::published::{Consumers, Letter, Published};
 use super::token::{Issuer, SessionToken};
 use super::values::Values;
 use crate::collections::shrink::Shrink;
 use crate::collections::sort::{rank_of, sort_by_rank};
 use crate::engine::bound::ValueId;
 use crate::engine::bound::room::Room;
-use crate::events::backpressure::{self, Backpressure, Pressure, Progress};
 use crate::events::ended::EndEvent;
 use crate::events::hub::Sink;
-use crate::id::{HolderId, Token};
+use crate::id::HolderId;
 use crate::sync::Lock;
 use crate::sync::panics::catch;
 use crate::sync::std_arc::Arc;
-use crate::sync::std_atomic::{AtomicU8, Ordering};
 use crate::sync::wake::wake_all;
 use crate::sync::waker_set::Wakers;
 use crate::threads::destructors::{self, Backlog, Turn};
 
 /// Inserters publish once per this many expiries. A wake-up costs as much as dozens of them.
 const UNPUBLISHED_MAX: usize = 1024;
-/// While the queue is long, about this many cells in a row go to one free list.
-const FREED_PER_LIST: usize = 256;
-/// How far ahead in the queue a value is prefetched.
-const PREFETCH_DISTANCE: usize = 8;
 /// The number of destructors of one `Sessions` that may run at once. Each that blocks takes a thread.
 const DESTRUCTORS_MAX: usize = 65;
 
@@ -54,61 +50,27 @@ pub struct Expired<K, V> {
     pub value: V,
 }
 
-/// An expiry whose value is still in its cell. Unless it is held back, it owns that cell.
-pub(super) struct Letter<K> {
-    key: K,
-    token: Token,
-    value: ValueId,
-}
-
 pub(super) struct Outbox<K, V> {
     pub(super) values: Values<V>,
     /// Padded, as every expiry writes it, and every call reads `values`.
     pub(super) mail: CachePadded<Lock<Mail<K>>>,
-    /// The [`Pressure`] of the queue. It is stored under the lock.
-    pressure: AtomicU8,
-    backpressure: CachePadded<Backpressure>,
+    pub(super) published: Published<K>,
     issuer: Issuer,
 }
 
+/// What the threads that end sessions share, and the receivers that wait for them.
 pub(super) struct Mail<K> {
     held_back: Vec<Letter<K>>,
     /// Each with a rank that sorts the earliest deadline first.
     staged: Vec<(u64, Letter<K>)>,
-    queue: VecDeque<Letter<K>>,
     /// The number of letters that were queued since the last wake-up.
     unpublished: usize,
-    progress: Progress,
     pub(super) wakers: Wakers,
-    pub(super) readers: usize,
+    /// The number of receivers, so that publishers need not ask the [`Consumers`]. Those count each receiver earlier, and
+    /// for longer.
+    readers: usize,
     /// Whether the stream has ended. Nothing is published after that.
     pub(super) is_closed: bool,
-    /// The number of destructors that are running in the background.
-    destructors: usize,
-}
-
-impl<K> Mail<K> {
-    pub(super) fn has_next(&self) -> bool {
-        !self.queue.is_empty()
-    }
-
-    fn queue_staged(&mut self) {
-        if !self.staged.is_sorted_by_key(|(rank, _)| *rank) {
-            sort_by_rank(&mut self.staged, |(rank, _)| *rank);
-        }
-        self.unpublished += self.staged.len();
-        self.queue.extend(self.staged.drain(..).map(|(_, letter)| letter));
-        self.staged.shrink_if_sparse();
-    }
-
-    /// Takes what nobody will read, for the caller to [discard](Outbox::discard) when the lock is free.
-    pub(super) fn take_unread(&mut self) -> VecDeque<Letter<K>> {
-        if self.readers == 0 { mem::take(&mut self.queue) } else { VecDeque::new() }
-    }
-
-    fn needs_destructor(&self) -> bool {
-        self.readers == 0 && self.has_next() && self.destructors < DESTRUCTORS_MAX
-    }
 }
 
 impl<K, V> Outbox<K, V> {
@@ -116,62 +78,54 @@ impl<K, V> Outbox<K, V> {
         let mail = Mail {
             held_back: Vec::new(),
             staged: Vec::new(),
-            queue: VecDeque::new(),
             unpublished: 0,
-            progress: Progress::default(),
             wakers: Wakers::default(),
             readers: 0,
             is_closed: false,
-            destructors: 0,
         };
-        Arc::new(Self {
-            values,
-            mail: Lock::new(mail).into(),
-            pressure: AtomicU8::new(Pressure::NONE.0),
-            backpressure: Backpressure::new().into(),
-            issuer,
-        })
+        Arc::new(Self { values, mail: Lock::new(mail).into(), published: Published::new(), issuer })
     }
 
-    /// Lets an inserter yield if the receivers or the destructors are behind.
-    #[inline(always)]
-    pub(super) fn yield_if_behind(&self) {
-        // Relaxed: a hint.
-        let pressure = Pressure(self.pressure.load(Ordering::Relaxed));
-        if pressure > Pressure::NONE && backpressure::completes_batch() {
-            self.backpressure.pause(pressure, backpressure::BATCH);
-        }
+    /// Returns whether a letter is queued. That includes all that were published before the caller last locked the mail.
+    pub(super) fn has_next(&self) -> bool {
+        self.published.backlog() > 0
     }
 
-    pub(super) fn update_pressure(&self, mail: &Mail<K>) {
-        let Pressure(pressure) = Pressure::of_backlog(mail.queue.len());
-        // Relaxed: the lock orders the stores.
-        if self.pressure.load(Ordering::Relaxed) != pressure {
-            // Relaxed: a hint.
-            self.pressure.store(pressure, Ordering::Relaxed);
+    fn queue_staged(&self, mail: &mut Mail<K>) {
+        if mail.staged.is_empty() {
+            return;
         }
+        if !mail.staged.is_sorted_by_key(|(rank, _)| *rank) {
+            sort_by_rank(&mut mail.staged, |(rank, _)| *rank);
+        }
+        mail.unpublished += mail.staged.len();
+        self.published.push(mail.staged.drain(..).map(|(_, letter)| letter).collect());
+        mail.staged.shrink_if_sparse();
     }
 
-    fn pop(&self, mail: &mut Mail<K>) -> Option<Letter<K>> {
-        let next = mail.queue.pop_front();
-        if let Some(ahead) = mail.queue.get(PREFETCH_DISTANCE) {
-            self.values.prefetch(ahead.value);
-        }
-        mail.queue.shrink_if_sparse();
-        if mail.queue.len() % FREED_PER_LIST == FREED_PER_LIST - 1 {
-            self.values.switch_free_list();
-        }
-        self.update_pressure(mail);
-        next
+    pub(super) fn add_receiver(&self) {
+        self.published.consumers.lock().receivers += 1;
+        self.mail.lock().readers += 1;
+    }
+
+    /// Removes a receiver and its waker. If it was the last, drops what is queued.
+    pub(super) fn remove_receiver(&self, waker: &mut Option<usize>) {
+        let mut mail = self.mail.lock();
+        mail.readers -= 1;
+        let _waker = mail.wakers.leave(waker);
+        drop(mail);
+        // Later letters go to a destructor's thread. One that still finds this receiver counted leaves them to this thread.
+        self.published.consumers.lock().receivers -= 1;
+        self.discard_unread();
     }
 
     /// Returns the next expiry that is published.
     pub(super) fn receive(&self) -> Option<Expired<K, V>> {
         loop {
-            let mut mail = self.mail.lock();
-            let Letter { key, token, value } = self.pop(&mut mail)?;
-            mail.progress.record(1, &self.backpressure);
-            drop(mail);
+            let mut consumers = self.published.consumers.lock();
+            let Letter { key, token, value } = self.published.take(&mut consumers, &self.values)?;
+            consumers.progress.record(1, &self.published.backpressure);
+            drop(consumers);
             // SAFETY: a published letter owns its cell. That is empty if an `upsert` left nothing.
             if let Some(value) = unsafe { self.values.free(value) } {
                 let token = SessionToken { issuer: self.issuer, fence: token };
@@ -180,14 +134,39 @@ impl<K, V> Outbox<K, V> {
         }
     }
 
-    /// Drops published expiries, even if a destructor panics.
-    pub(super) fn discard(&self, letters: impl IntoIterator<Item = Letter<K>>) {
-        for Letter { key, value, .. } in letters {
-            // SAFETY: a published letter owns its cell.
-            let value = unsafe { self.values.free(value) };
-            catch(|| drop(value));
-            catch(|| drop(key));
+    /// Drops on the calling thread the expiries that are queued now, unless there is a receiver.
+    fn discard_unread(&self) {
+        let mut left = self.published.backlog();
+        while left > 0 {
+            let mut consumers = self.published.consumers.lock();
+            if consumers.receivers > 0 {
+                return;
+            }
+            let Some(letters) = self.published.take_batch(&mut consumers, &self.values) else {
+                return;
+            };
+            drop(consumers);
+            left = left.saturating_sub(letters.len());
+            for letter in letters {
+                self.discard(letter);
+            }
         }
+    }
+
+    fn may_start_destructor(consumers: &Consumers<K>) -> bool {
+        consumers.receivers == 0 && consumers.destructors < DESTRUCTORS_MAX
+    }
+
+    fn needs_destructor(&self, consumers: &Consumers<K>) -> bool {
+        Self::may_start_destructor(consumers) && self.has_next()
+    }
+
+    /// Drops a published expiry, even if a destructor panics.
+    fn discard(&self, Letter { key, value, .. }: Letter<K>) {
+        // SAFETY: a published letter owns its cell.
+        let value = unsafe { self.values.free(value) };
+        catch(|| drop(value));
+        catch(|| drop(key));
     }
 
     /// Takes the value of a live session, for the last `Sessions` to drop. Returns `None` if it has just expired.
@@ -203,13 +182,12 @@ impl<K, V> Outbox<K, V> {
     /// Ends the stream, and drops on the calling thread what nobody will read.
     pub(super) fn close(&self) {
         let mut mail = self.mail.lock();
-        mail.queue_staged();
+        self.queue_staged(&mut mail);
         mail.is_closed = true;
         let readers = mail.wakers.take();
-        let unread = mail.take_unread();
         drop(mail);
         wake_all(readers);
-        self.discard(unread);
+        self.discard_unread();
     }
 }
 
@@ -217,23 +195,19 @@ impl<K: Send + 'static, V: Send + 'static> Outbox<K, V> {
     /// Publishes the staged expiries, and returns the receivers to wake.
     fn publish(self: &Arc<Self>) -> Vec<Waker> {
         let mut mail = self.mail.lock();
-        mail.queue_staged();
+        self.queue_staged(&mut mail);
         mail.unpublished = 0;
-        self.update_pressure(&mail);
-        if !mail.has_next() {
+        if !self.has_next() {
             return Vec::new();
         }
         if mail.readers > 0 {
             return mail.wakers.take();
         }
+        drop(mail);
         if mem::needs_drop::<V>() {
-            drop(mail);
             destructors::schedule(self.clone());
         } else {
-            let unread = mail.take_unread();
-            self.update_pressure(&mail);
-            drop(mail);
-            self.discard(unread);
+            self.discard_unread();
         }
         Vec::new()
     }
@@ -253,24 +227,25 @@ impl<K: Send + 'static, V: Send + 'static> Outbox<K, V> {
 impl<K: Send + 'static, V: Send + 'static> Backlog for Outbox<K, V> {
     fn drop_some(self: Arc<Self>, turn: &Turn) {
         let mut is_scheduled = false;
-        let mut mail = self.mail.lock();
-        while mail.needs_destructor() && !turn.is_over() {
-            let letter = self.pop(&mut mail);
-            mail.destructors += 1;
-            let has_more = mail.needs_destructor();
-            drop(mail);
+        let mut consumers = self.published.consumers.lock();
+        while Self::may_start_destructor(&consumers) && !turn.is_over() {
+            let Some(letter) = self.published.take(&mut consumers, &self.values) else { break };
+            consumers.destructors += 1;
+            let must_schedule = !is_scheduled && self.needs_destructor(&consumers);
+            drop(consumers);
             // If this destructor blocks, another thread continues with the rest.
-            if has_more && !mem::replace(&mut is_scheduled, true) {
+            if must_schedule {
+                is_scheduled = true;
                 destructors::schedule(self.clone());
             }
             self.discard(letter);
-            mail = self.mail.lock();
-            mail.destructors -= 1;
-            mail.progress.record_destructor(&self.backpressure);
+            consumers = self.published.consumers.lock();
+            consumers.destructors -= 1;
+            consumers.progress.record_destructor(&self.published.backpressure);
         }
         // Other turns may have ended because too many destructors were running.
-        let has_more = mail.needs_destructor();
-        drop(mail);
+        let has_more = self.needs_destructor(&consumers);
+        drop(consumers);
         if has_more {
             destructors::schedule(self);
         }
@@ -281,6 +256,8 @@ impl<K: Send + 'static, V: Send + 'static> Backlog for Outbox<K, V> {
 pub(super) struct TableSink<K: Send + 'static, V: Send + 'static> {
     pub(super) outbox: Arc<Outbox<K, V>>,
     pub(super) room: Arc<Room>,
+    /// Whether a background sweep follows each expiry, and publishes what an inserter has left.
+    pub(super) is_swept: bool,
 }
 
 impl<K: Send + 'static, V: Send + 'static> TableSink<K, V> {
@@ -328,8 +305,8 @@ impl<K: Send + 'static, V: Send + 'static> Sink<K> for TableSink<K, V> {
                 ended.push(unfiled);
             }
         }
-        mail.queue_staged();
-        mail.unpublished >= UNPUBLISHED_MAX
+        self.outbox.queue_staged(&mut mail);
+        !self.is_swept || mail.unpublished >= UNPUBLISHED_MAX
     }
 
     fn prefetch(&self, holder: HolderId) {
@@ -339,7 +316,7 @@ impl<K: Send + 'static, V: Send + 'static> Sink<K> for TableSink<K, V> {
     }
 
     fn enqueue(&self) {
-        self.outbox.mail.lock().queue_staged();
+        self.outbox.queue_staged(&mut self.outbox.mail.lock());
     }
 
     fn publish(&self) -> Vec<Waker> {
@@ -362,9 +339,58 @@ impl<K: Send + 'static, V: Send + 'static> Drop for TableSink<K, V> {
 #[cfg(all(test, not(any(leasehold_loom, leasehold_shuttle))))]
 mod tests {
     use core::time::Duration;
+    use std::sync::mpsc::{Receiver, Sender, channel};
 
-    use crate::events::backpressure::tests::meets_pressure;
+    use crate::clock::ManualClock;
+    use crate::events::backpressure::tests::{LONG_PAUSE, has_counted_long_pause, meets_pressure};
     use crate::sessions::Sessions;
+
+    /// Reports that its destructor has begun, and blocks there until it is resumed.
+    struct Gated(Sender<()>, Receiver<()>);
+
+    impl Drop for Gated {
+        fn drop(&mut self) {
+            _ = self.0.send(());
+            _ = self.1.recv();
+        }
+    }
+
+    #[test]
+    fn destructors_run_without_the_lock_that_inserters_take() {
+        const VALUES: u64 = 70;
+        let clock = ManualClock::new();
+        let sessions =
+            Sessions::<u64, Gated>::builder().clock(clock.clone()).sweep_by_hand().build();
+        let (began, has_begun) = channel();
+        let mut resumes = Vec::new();
+        for key in 0..VALUES {
+            let (resume, may_resume) = channel();
+            resumes.push(resume);
+            let value = Gated(began.clone(), may_resume);
+            assert!(sessions.try_insert(key, value, Duration::from_secs(1)).is_ok());
+        }
+        clock.advance(Duration::from_secs(2));
+        sessions.sweep();
+        // There are more values than threads, so some are taken only after this.
+        let mail = sessions.0.outbox.mail.lock();
+        drop(resumes);
+        let dropped =
+            (0..VALUES).take_while(|_| has_begun.recv_timeout(Duration::from_secs(20)).is_ok());
+        assert_eq!(dropped.count() as u64, VALUES);
+        drop(mail);
+    }
+
+    #[test]
+    fn the_pause_of_a_receiver_with_a_backlog_counts_in_full() {
+        let sessions =
+            Sessions::<u64, ()>::builder().clock(|| Duration::ZERO).sweep_by_hand().build();
+        let expired = sessions.expired();
+        (0..200).for_each(|_| _ = sessions.try_insert(1, (), Duration::ZERO).unwrap());
+        assert_eq!(expired.try_iter().take(100).count(), 100);
+        std::thread::sleep(LONG_PAUSE);
+        assert_eq!(expired.try_iter().take(64).count(), 64);
+        assert!(has_counted_long_pause(&sessions.0.outbox.published.consumers.lock().progress));
+    }
 
     #[test]
     fn inserts_meet_pressure_while_a_receiver_is_behind() {

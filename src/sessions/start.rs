@@ -65,7 +65,7 @@ pub(super) fn try_start<K: Key, V: Send + 'static>(
     value: &mut Option<V>,
     ticks: u64,
 ) -> Result<Token, Rejected> {
-    shared.outbox.yield_if_behind();
+    shared.outbox.published.yield_if_behind();
     let mut patience = Patience::default();
     loop {
         let pinned = shared.table.engine.pin();
@@ -224,7 +224,7 @@ impl<'a, K: Key, V: Send + 'static> Upsert<'a, K, V> {
     {
         let table = &shared.table;
         shared.ensure_sweeper();
-        shared.outbox.yield_if_behind();
+        shared.outbox.published.yield_if_behind();
         // 1. Reserve the key, with room for its session.
         let pinned = table.engine.pin();
         let claim = match table.claim(hash, key, ticks, &pinned) {

@@ -50,6 +50,21 @@ fn inserts_deliver_and_count_each_overdue_session_once() {
     assert_eq!(stats.expiration_delay.count(), count);
 }
 
+/// No background sweep follows the insert, so that must publish even a single expiry.
+#[test]
+fn an_insert_that_ends_one_session_wakes_the_receiver() {
+    let (sessions, clock) = by_hand();
+    let mut expired = sessions.expired();
+    let mut receiver = Task::waiting(expired.recv_async());
+    sessions.try_insert(0, 0, TTL).unwrap();
+    let insert = |key| _ = sessions.try_insert(key, key, super::DAY).unwrap();
+    (1..backlog_max()).for_each(insert);
+    clock.advance(2 * TTL);
+    (backlog_max()..4 * backlog_max()).for_each(insert);
+    assert!(!sessions.contains_key(&0));
+    assert_eq!(receiver.run().flatten().map(|it| it.key), Some(0));
+}
+
 #[test]
 fn unread_values_do_not_pile_up() {
     let (sessions, clock) = by_hand();

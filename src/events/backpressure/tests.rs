@@ -13,6 +13,13 @@ pub(crate) fn meets_pressure(mut keys: core::ops::Range<u64>, call: &dyn Fn(u64)
     })
 }
 
+/// A pause that is longer than any that counts for an idle consumer.
+pub(crate) const LONG_PAUSE: Duration = Progress::OVERDRAFT_MAX.saturating_mul(2);
+
+pub(crate) fn has_counted_long_pause(progress: &Progress) -> bool {
+    progress.overdraft > Progress::OVERDRAFT_MAX
+}
+
 struct Machine {
     backpressure: Backpressure,
     now: Cell<Instant>,
@@ -104,6 +111,35 @@ fn a_consumer_that_pauses_between_batches_is_fast_only_if_they_are_large() {
             machine.forget_consumer();
             assert_eq!(machine.flood() >= cost / 2, is_fast, "batches of {windows} windows");
         }
+    }
+}
+
+/// Returns whether producers yield to a consumer that pauses, and then takes a batch of quick events. Those have waited
+/// during the pause, or arrive only after it.
+fn is_fast_after(pause: Duration, batch: u32, has_backlog: bool) -> bool {
+    let machine = Machine::new(MICROSECOND);
+    machine.flood();
+    let mut progress = Progress::default();
+    let began = machine.now.get();
+    progress.end_window(began, &machine.backpressure);
+    machine.pass(pause);
+    progress.set_busy_since(Some(if has_backlog { began } else { machine.now.get() }));
+    for _ in 0..batch / Progress::WINDOW {
+        machine.pass(MICROSECOND * Progress::WINDOW);
+        progress.events = Progress::WINDOW;
+        progress.end_window(machine.now.get(), &machine.backpressure);
+    }
+    machine.forget_consumer();
+    machine.flood() > Duration::ZERO
+}
+
+#[test]
+fn a_pause_counts_in_full_if_events_were_waiting() {
+    for batch in [4_000, 40_000, 400_000] {
+        let slow = 25 * MICROSECOND * batch;
+        assert!(!is_fast_after(slow, batch, true), "{batch} events");
+        assert!(is_fast_after(slow, batch, false), "{batch} events after idle time");
+        assert!(is_fast_after(slow / 5, batch, true), "{batch} events after a short pause");
     }
 }
 
