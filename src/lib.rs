@@ -56,7 +56,7 @@
 //! ```
 //!
 //! - **The index** has one word for each key that is held right now. A release clears it, so a key that never returns
-//!   leaves nothing behind, and the index stays in the CPU's cache. It grows by itself when many keys are held.
+//!   leaves nothing behind. The index starts small enough for the CPU's cache, and grows by itself when many keys are held.
 //! - **The table** keeps a lease's deadline and state in one 64-bit word, so one CAS grants or renews a known key. It
 //!   grows one small page at a time, and reclaims memory with hazard pointers.
 //! - **The timer wheel** schedules the table's pages rather than single leases, so a renewal moves no timer. One

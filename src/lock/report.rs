@@ -30,7 +30,7 @@ pub struct Report<K = String> {
     /// [unpolled](Self::is_unpolled) request, which has none yet.
     pub token: Token,
     /// The time since a scan first saw the guard. It was locked up to a quarter of `warn_after` earlier. Of a pause of
-    /// the whole process, such as by `SIGSTOP`, at most such a quarter and 10 ms count.
+    /// the whole process, such as by `SIGSTOP`, little more than such a quarter counts.
     pub held_for: Duration,
     /// The number of requests that waited for the key at the latest scan.
     pub waiters: usize,

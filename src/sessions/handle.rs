@@ -37,7 +37,7 @@ use crate::sync::std_arc::Arc;
 /// running closure, until it returns or its session expires. Renewals and other keys do not. After a panic the session goes
 /// on, with the value as the closure left it.
 ///
-/// A call that has waited for about half a millisecond is handed the value, in FIFO order, so a busy thread cannot starve it.
+/// A call that has waited briefly is handed the value, in FIFO order, so a busy thread cannot starve it.
 ///
 /// A closure may use other keys. If it uses its own value through the `Sessions`, that call panics instead of
 /// deadlocking. Two closures that use each other's keys deadlock until one of the sessions expires.
@@ -52,7 +52,8 @@ use crate::sync::std_arc::Arc;
 /// - A call that finds a session expired ends it, under the lock of the expiries.
 /// - The hasher is fast and randomly seeded, but not cryptographic. Keys are cloned when the table grows, so prefer
 ///   `Arc<str>` to long `String`s.
-/// - A few thousand keys of ended sessions can stay until others need their room. The rest are dropped within six minutes.
+/// - A few thousand keys of ended sessions can stay until others need their room. The rest are dropped
+///   [within minutes](crate::docs::operations#tuning).
 /// - Forked children that inherit a `Sessions` issue equal tokens from it. Create it after the fork.
 ///
 /// # Example

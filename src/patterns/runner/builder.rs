@@ -58,10 +58,10 @@ pub struct Runner<T, K = String> {
 
 impl<T: Send + Sync + 'static, K: Key> Runner<T, K> {
     /// Sets how many jobs run at once (default: 1). Workers start as jobs need them, and surplus threads exit after they
-    /// have been idle for 10 to 20 seconds.
+    /// have been idle [for a while](crate::docs::operations#tuning).
     ///
-    /// On the in-process queue, there is one thread more than jobs. On other backends, the first job starts up to 64
-    /// threads, whose round trips overlap. Up to 64 tasks start immediately.
+    /// On the in-process queue, there is one thread more than jobs. On other backends, the first job starts a batch of
+    /// threads, whose round trips overlap. A batch of tasks starts immediately.
     pub fn concurrency(mut self, limit: usize) -> Self {
         self.settings.concurrency = limit;
         self
