@@ -487,9 +487,14 @@ impl ShortIndex {
     }
 
     /// Makes a cell due for the renewal thread by a tick. Returns the tick for which the caller sets that thread's timer.
-    #[inline]
+    #[inline(always)]
     pub(crate) fn mark_renewal(&self, cell: Cell, now: u64, tick: u64) -> u64 {
-        let Some(newest) = self.newest() else { return tick };
+        self.newest().map_or(tick, |newest| self.lower_renewal_due(newest, cell, now, tick))
+    }
+
+    #[cold]
+    #[inline(never)]
+    fn lower_renewal_due(&self, newest: &Annex, cell: Cell, now: u64, tick: u64) -> u64 {
         // Up to an eighth of the wait earlier, so that the thread does not wake up for each line.
         let step = 1 << (tick.saturating_sub(now) / 8).max(1).ilog2();
         let tick = tick & !(step - 1);

@@ -58,7 +58,7 @@ impl<K: Key> Tenure<K> {
     }
 
     /// Makes the sweeper check the lease when its term has passed, or before. Ends it if it has expired already.
-    #[inline]
+    #[cfg_attr(not(debug_assertions), inline(always))]
     fn schedule_end_check(&self, state: State) {
         // A valid short lease only asks for a scan by the end of its term, which is a margin before its deadline.
         if let Some((short, index)) = self.if_left_to_scans(state) {
@@ -344,7 +344,7 @@ impl<K: Key> Tenure<K> {
 
 impl<K: Key> LeasesState<K> {
     /// Sets the timer of the scan for renewals.
-    #[inline]
+    #[inline(always)]
     fn scan_for_renewals_by(self: &Arc<Self>, now: u64, tick: u64, process: u64) {
         let scan = || weak_waker(Arc::downgrade(self), Self::scan_for_renewals);
         self.renewal_scan.set(&self.time, (now, tick), process, scan);
