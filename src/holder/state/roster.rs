@@ -228,6 +228,12 @@ impl<T: Pooled> Roster<T> {
         unsafe { self.hint.load(Ordering::Acquire).as_ref() }
     }
 
+    /// Returns whether a slot is loose. If not, the slot that is freed next is the first to be reused.
+    #[inline(always)]
+    pub(super) fn has_loose_slot(&self) -> bool {
+        self.hinted().is_some_and(|hinted| loose_index(hinted.header()).is_some())
+    }
+
     /// Claims slot 0 or the loose slot, if one is free. Calls `collided` if another thread wins a race for it.
     #[inline(always)]
     pub(super) fn claim_first(&self, collided: impl Fn()) -> Option<VacantSlot<T>> {
@@ -354,7 +360,7 @@ impl<T: Pooled> Roster<T> {
         // Slot 0 needs no hint, as every claim tries it first.
         if index != 0 {
             // Only one slot is loose at a time. Further ones go on the stack.
-            if self.hinted().is_some_and(|hinted| loose_index(hinted.header()).is_some()) {
+            if self.has_loose_slot() {
                 return self.push(slot, index);
             }
             // Release: pairs with `hinted`.

@@ -52,7 +52,8 @@ impl Notes {
     }
 }
 
-/// The slots of a roster up to this index keep their extras, so that watching a lease allocates nothing.
+/// The slots of a roster up to this index keep their extras, so that watching a lease allocates nothing. So does a
+/// later slot that is the first to be reused. The others free theirs, which returns the memory of a burst.
 const REUSED_EXTRAS: usize = 1024;
 
 /// What watchers and background renewals need. It has a waker or a timer only if the state [has cleanup](State::has_cleanup).
@@ -146,7 +147,8 @@ impl<K: Key> TenureData<K> {
         if !state.has_used_notes() {
             return free(&holder.roster);
         }
-        let reuse = !state.has_cleanup() && index < REUSED_EXTRAS;
+        let is_kept = index < REUSED_EXTRAS || !holder.roster.has_loose_slot();
+        let reuse = is_kept && !state.has_cleanup();
         // SAFETY: only references to the tenure use its notes.
         let extras = unsafe { holder.roster.notes(index).reset(reuse) };
         free(&holder.roster);
