@@ -450,8 +450,7 @@ mod tests {
         let stripes = Stripes::new();
         let mut in_use = Vec::from_iter((0..64).map(|_| take(&arena, &stripes)));
         for life in 0..20_000 {
-            // The rate changes, as in a service.
-            arena.worn.pass_rests(1.0 / f64::from(random.u32(1..=4)));
+            arena.worn.pass_a_rest();
             let replaced = &mut in_use[random.usize(..64)];
             replaced.page().raise_top(TICK_MAX - TICK_SLACK);
             *replaced = take(&arena, &stripes);

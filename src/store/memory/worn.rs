@@ -109,10 +109,9 @@ mod tests {
             Self { clock: RestClock::Manual { micros: crate::sync::Lock::new(0) }, ..Self::new() }
         }
 
-        /// Advances the manual time by a multiple of the shortest rest.
-        pub(crate) fn pass_rests(&self, rests: f64) {
+        pub(crate) fn pass_a_rest(&self) {
             let RestClock::Manual { micros } = &self.clock else { panic!("time is not manual") };
-            *micros.lock() += (rests * REST_MICROS as f64) as u64;
+            *micros.lock() += REST_MICROS;
         }
     }
 
