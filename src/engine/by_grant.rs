@@ -92,7 +92,7 @@ impl<K: Key, S: BuildHasher, C: Clock> Engine<K, S, C> {
 
     /// Releases a lease without a pin. Returns `None` if the slow path must decide.
     #[inline(always)]
-    fn release_peeked(&self, id: GrantId) -> Option<()> {
+    pub(super) fn release_peeked(&self, id: GrantId) -> Option<()> {
         // A report clones the key, which needs a pin. A subscription that begins after this sets the waited bit.
         if self.events.emits(EndCause::Released) {
             return None;

@@ -125,7 +125,21 @@ impl<K: Key, S: BuildHasher, C: Clock> Engine<K, S, C> {
         if self.release_fast(handle) {
             return Ok(());
         }
-        self.release_slow(id(handle), Some((handle.at(), handle.word())))
+        self.release_changed(id(handle), (handle.at(), handle.word()))
+    }
+
+    /// Releases a lease that is not as its handle last saw it. If only its page was replaced, that needs no pin.
+    #[cold]
+    #[inline(never)]
+    fn release_changed(&self, id: GrantId, (at, word): (SlotPtr<K>, Word)) -> Result<(), Lost> {
+        // SAFETY: handles are used with the table that made them, which `self` keeps.
+        let (_, slot) = unsafe { at.get() };
+        // Only a hint. A lease that is still in its slot has waiters or is reported, and the search would be in vain.
+        let has_moved = slot.word().unwaited() != word;
+        if has_moved && self.release_peeked(id).is_some() {
+            return Ok(());
+        }
+        self.release_slow(id, Some((at, word)))
     }
 
     /// Releases a lease in the slot in which its handle last saw it. Returns `false` if the slow path must decide.
