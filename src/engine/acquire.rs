@@ -3,7 +3,8 @@
 //! A call goes down the list until one way has an answer:
 //!
 //! 1. [`acquire`](Engine::acquire), [`acquire_at`](Engine::acquire_at): look at the slot without a pin. If it is
-//!    vacant, or has a valid lease of any holder, that is the answer.
+//!    vacant, or has a valid lease of any holder, that is the answer. A new key is [inserted](Engine::grant_new) with its
+//!    lease.
 //! 2. [`acquire_pinned`](Engine::acquire_pinned): pin the page, search it, and grant a vacant slot. A new key is
 //!    inserted where that search ended ([`find_or_insert_once`](Engine::find_or_insert_once)).
 //! 3. [`acquire_found`](Engine::acquire_found): the slot is there, but not simply vacant: [`grant`](Engine::grant)
@@ -26,19 +27,15 @@ use crate::store::handle::Handle;
 use crate::store::hash::Hash;
 use crate::store::into_key::IntoKey;
 use crate::store::key::Key;
-use crate::store::page::{Page, SLOTS};
+use crate::store::page::Page;
 use crate::store::slot::{Slot, cold_path};
 use crate::store::slot_ref::{AtomicSlotPtr, CachedSlot, SlotPtr, SlotRef};
 use crate::store::steps::count_step;
-use crate::store::stripes::Counter;
+use crate::store::stripes::{Counter, Peek};
 use crate::store::word::{State, Word};
 use crate::sync::atomic::{AtomicU64, Ordering};
 use crate::sync::pin::Pinned;
 use crate::waiting::waiters::Request;
-
-/// While one-off keys are being evicted, a page is replaced after this many insertions. Filling the remaining slots
-/// would double the average probe length.
-const CHURN_INSERTIONS_MAX: usize = SLOTS - SLOTS / 6;
 
 impl<K: Key, S: BuildHasher, C: Clock> Engine<K, S, C> {
     /// Grants a resource by key.
@@ -68,7 +65,12 @@ impl<K: Key, S: BuildHasher, C: Clock> Engine<K, S, C> {
         let request = Request { holder, ticks, now: self.clock.now() };
         'peek: {
             let Some(peek) = self.stripes.begin_peek(page) else { break 'peek };
-            let Some((index, slot, word)) = page.peek(hash, key) else { break 'peek };
+            let Some((index, slot, word)) = page.peek(hash, key) else {
+                cold_path();
+                return self
+                    .acquire_new(page, hash, key, (holder, ticks), request.now, peek)
+                    .map(lease);
+            };
             let found = SlotRef { page, slot, index, word };
             if slot.is_grantable(word) {
                 if let Some(handle) = self.grant_peeked(found, hash, request, &peek) {
@@ -80,6 +82,31 @@ impl<K: Key, S: BuildHasher, C: Clock> Engine<K, S, C> {
         }
         cold_path();
         self.acquire_pinned(hash, key, holder, ticks, Some(request.now)).map(lease)
+    }
+
+    /// Goes on from a peek that has missed the key. The parameters are not a [`Request`], as for
+    /// [`acquire_pinned`](Self::acquire_pinned).
+    #[inline(never)]
+    fn acquire_new<Q>(
+        &self,
+        page: &Page<K>,
+        hash: Hash,
+        key: &Q,
+        (holder, ticks): (HolderId, u64),
+        now: u64,
+        peek: Peek<'_>,
+    ) -> Result<Handle, TryAcquireError>
+    where
+        K: Borrow<Q>,
+        Q: std::hash::Hash + Eq + ?Sized,
+        for<'k> &'k Q: IntoKey<K>,
+    {
+        if let Some(handle) = self.grant_new(page, hash, key, Request { holder, ticks, now }, &peek)
+        {
+            return Ok(handle);
+        }
+        drop(peek);
+        self.acquire_pinned(hash, key, holder, ticks, Some(now))
     }
 
     /// Calls [`acquire_under_pin`](Self::acquire_under_pin) out of line. The parameters are not a [`Request`], so that
@@ -153,7 +180,7 @@ impl<K: Key, S: BuildHasher, C: Clock> Engine<K, S, C> {
             Ok((index, word)) => return Some((SlotRef::new(page, index, word), now())),
             Err(miss) => miss,
         };
-        if seen.count() >= CHURN_INSERTIONS_MAX && self.admission.is_evicting() {
+        if self.has_churned(seen) {
             shard.make_room(page, &self.ctx(self.clock.now(), pinned));
             return None;
         }

@@ -11,8 +11,10 @@ use crate::id::HolderId;
 use crate::store::handle::Handle;
 use crate::store::hash::Hash;
 use crate::store::key::Key;
+use crate::store::page::Page;
 use crate::store::slot::Slot;
 use crate::store::slot_ref::SlotRef;
+use crate::store::stripes::Peek;
 use crate::waiting::waiters::Request;
 
 /// The result of a first attempt.
@@ -46,7 +48,16 @@ impl<K: Key, S: BuildHasher, C: Clock> Engine<K, S, C> {
             let now = *read_at.insert(self.clock.now());
             'peek: {
                 let Some(peek) = self.stripes.begin_peek(page) else { break 'peek };
-                let Some((index, slot, word)) = page.peek(hash, key) else { break 'peek };
+                let Some((index, slot, word)) = page.peek(hash, key) else {
+                    return self.first_try_new(
+                        page,
+                        hash,
+                        key,
+                        Request { holder, ticks, now },
+                        peek,
+                        keep,
+                    );
+                };
                 let found = SlotRef { page, slot, index, word };
                 if slot.is_grantable(word) {
                     let request = Request { holder, ticks, now };
@@ -62,7 +73,27 @@ impl<K: Key, S: BuildHasher, C: Clock> Engine<K, S, C> {
         self.first_try_pinned(hash, key, (holder, ticks), read_at, keep)
     }
 
-    /// Continues under a pin, for new keys and for keys that cannot be peeked at.
+    /// Goes on from a peek that has missed the key.
+    #[inline(never)]
+    fn first_try_new(
+        &self,
+        page: &Page<K>,
+        hash: Hash,
+        key: &K,
+        request: Request,
+        peek: Peek<'_>,
+        keep: impl FnOnce(Handle) -> FirstTry,
+    ) -> FirstTry {
+        let granted = self.grant_new::<K>(page, hash, key, request, &peek);
+        drop(peek);
+        let Request { holder, ticks, now } = request;
+        match granted {
+            Some(lease) => keep(lease),
+            None => self.first_try_pinned(hash, key, (holder, ticks), Some(now), keep),
+        }
+    }
+
+    /// Continues under a pin, if a peek has not decided, or the key cannot be peeked at.
     #[inline(never)]
     fn first_try_pinned(
         &self,

@@ -126,12 +126,8 @@ impl<K: Key, S: BuildHasher, C: Clock> Engine<K, S, C> {
         let since = page.time_ahead(request.now)?;
         // Both are below 2^63.
         let deadline = since + request.ticks;
-        // `top` never exceeds `DEADLINE_MAX`, so for most deadlines this is the only comparison.
-        if deadline > page.top() {
-            if deadline > DEADLINE_MAX {
-                return None;
-            }
-            page.raise_top(deadline);
+        if !page.try_raise_top(deadline) {
+            return None;
         }
         let granted = word.granted_unless_dead(deadline)?;
         slot.transition(word, granted).ok()?;

@@ -187,9 +187,26 @@ where
         if page.announce(seen, claimed.index) {
             return Some(self.finish_insertion(claimed, hash, time, ctx));
         }
-        // Retry with the same slot. Giving it back would use up a stamp, and its next key would skip probation.
-        self.insert_into(page, hash, key, Some(claimed), &{ *ctx });
+        self.retry_claim(claimed, hash, key, &{ *ctx });
         None
+    }
+
+    /// Repeats an insertion whose announcement has failed, with the same slot. Giving that back would use up a stamp,
+    /// and its next key would skip probation.
+    #[inline(always)]
+    pub(super) fn retry_claim<'g, Q, S>(
+        &self,
+        claimed: ClaimedSlot<'g, K>,
+        hash: Hash,
+        key: &Q,
+        ctx: &Ctx<'g, K, S>,
+    ) where
+        K: Borrow<Q>,
+        Q: Eq + ?Sized,
+        for<'k> &'k Q: IntoKey<K>,
+        S: BuildHasher,
+    {
+        self.insert_into(claimed.page, hash, key, Some(claimed), ctx);
     }
 
     /// Hands an announced slot to the table, and schedules a sweep that evicts the key if it is idle after two
@@ -307,10 +324,10 @@ impl<'g, K: 'static> NewKey<'g, K> {
 }
 
 /// A claimed slot with a key that is not announced yet. Dropped, it takes the key out and gives the slot back.
-struct ClaimedSlot<'g, K> {
-    page: &'g Page<K>,
-    index: usize,
-    reserved: Reservation<'g>,
+pub(super) struct ClaimedSlot<'g, K> {
+    pub(super) page: &'g Page<K>,
+    pub(super) index: usize,
+    pub(super) reserved: Reservation<'g>,
 }
 
 impl<K> ClaimedSlot<'_, K> {
@@ -325,7 +342,7 @@ impl<K> ClaimedSlot<'_, K> {
     }
 
     /// Gives up the claim without giving back the slot, which belongs to the table now. Returns the index of the slot.
-    fn announced(self) -> usize {
+    pub(super) fn announced(self) -> usize {
         let this = core::mem::ManuallyDrop::new(self);
         // SAFETY: `this` is never dropped, and its reservation is not used again.
         unsafe { core::ptr::read(&raw const this.reserved) }.keep();

@@ -9,7 +9,7 @@
 //! 4. [`insert`]: finding the slot of a key, and making one
 //! 5. [`state`]: the parts of a table, which all its handles share
 //! 6. [`hand_over`]: ending a lease in favour of the next waiter
-//! 7. [`grant`]: granting one slot, or refusing it
+//! 7. [`grant`], [`new_key`]: granting one slot, or refusing it; inserting a key with its first lease
 //! 8. [`acquire`]: acquiring by key, and by a resource that was looked up
 //! 9. [`reacquire`]: granting a resource to the holder that has it already
 //! 10. [`hold`], [`by_grant`]: what a holder does with its lease: check, renew, release
@@ -31,6 +31,7 @@ pub(crate) mod hand_over;
 pub(crate) mod hold;
 pub(crate) mod insert;
 pub(crate) mod inspect;
+pub(crate) mod new_key;
 pub(crate) mod permit_host;
 pub(crate) mod reacquire;
 pub(crate) mod replace;

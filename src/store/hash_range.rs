@@ -34,6 +34,15 @@ impl HashRange {
         self.prefix | (self.shard as u64) << DEPTH_BITS | u64::from(self.depth)
     }
 
+    /// Returns whether the range that is packed in `bits` has a hash, which is given as `Hash::below_shard`.
+    #[inline(always)]
+    pub(crate) fn packed_contains(bits: u64, below_shard: u64, shard_bits: u32) -> bool {
+        let depth = bits & ((1 << DEPTH_BITS) - 1);
+        let prefix = below_shard & !(u64::MAX >> depth);
+        let shard = below_shard & ((1 << shard_bits) - 1);
+        prefix | shard << DEPTH_BITS | depth == bits
+    }
+
     pub(crate) fn from_bits(bits: u64) -> Self {
         let depth = (bits & ((1 << DEPTH_BITS) - 1)) as u32;
         let shard = (bits >> DEPTH_BITS) as usize & (RANGE_SHARDS_MAX - 1);
@@ -75,6 +84,28 @@ mod tests {
                     let range = HashRange::new(shard, prefix, depth);
                     assert_eq!(HashRange::from_bits(range.bits()), range);
                 }
+            }
+        }
+    }
+
+    #[test]
+    fn a_range_contains_its_hashes_and_no_others() {
+        for (shard, shard_bits) in [(0, 0), (0, 3), (5, 3), (RANGE_SHARDS_MAX - 1, SHARD_BITS)] {
+            for depth in [0, 1, 32] {
+                let range = HashRange::new(shard, 0x1234_5678_9abc_def0, depth);
+                let last = range.last_hash(shard_bits);
+                let first = last - (u64::MAX >> depth >> shard_bits);
+                let contains = |hash: u64| {
+                    HashRange::packed_contains(
+                        range.bits(),
+                        hash.rotate_left(shard_bits),
+                        shard_bits,
+                    )
+                };
+                assert!(contains(first) && contains(last), "{range:?}");
+                let is_all = depth + shard_bits == 0;
+                assert_eq!(contains(first.wrapping_sub(1)), is_all, "{range:?}");
+                assert_eq!(contains(last.wrapping_add(1)), is_all, "{range:?}");
             }
         }
     }

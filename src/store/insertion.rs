@@ -17,6 +17,12 @@ impl InsertionWord {
         self.0 & Self::FROZEN != 0
     }
 
+    /// Returns whether a slot can be announced: none is, and the page is not frozen.
+    #[inline]
+    pub(crate) fn is_ready(self) -> bool {
+        self.0 & (Self::ANNOUNCED | Self::FROZEN) == 0
+    }
+
     /// Returns the number of keys inserted in this life of the page. Copies do not count.
     pub(crate) fn count(self) -> usize {
         (self.0 / Self::VERSION) as usize

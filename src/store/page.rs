@@ -278,6 +278,19 @@ impl<K> Page<K> {
         }
     }
 
+    /// Raises `top` for a deadline. Returns `false` if the page is too old for it.
+    #[inline(always)]
+    pub(crate) fn try_raise_top(&self, deadline: u64) -> bool {
+        // `top` never exceeds `DEADLINE_MAX`, so for most deadlines this is the only comparison.
+        if deadline > self.top() {
+            if deadline > DEADLINE_MAX {
+                return false;
+            }
+            self.raise_top(deadline);
+        }
+        true
+    }
+
     pub(crate) fn top(&self) -> u64 {
         // Relaxed: the caller has seen the words that were stored after `top` was raised; see `raise_top`.
         self.top.load(Ordering::Relaxed)
@@ -300,8 +313,11 @@ impl<K> Page<K> {
         }
     }
 
-    /// Makes every word free and frozen, so that no peek acts on it. The page is private, and its keys were dropped.
+    /// Makes every word free and frozen, and marks the page as a draft, so that no peek acts on it. The page is private,
+    /// and its keys were dropped.
     pub(crate) fn wipe(&self) {
+        // Relaxed: the fence that begins the rest follows.
+        self.floor.store(DRAFT, Ordering::Relaxed);
         for slot in &self.slots {
             slot.forget_key(slot.word());
         }
@@ -402,7 +418,7 @@ impl<K> Page<K> {
     /// checked that such keys can be peeked at.
     ///
     /// The result counts only if the caller then exchanges the word, or finds it unchanged. At the home, the word may
-    /// be unpublished or dead.
+    /// be unpublished or dead. A key behind a slot that is just being claimed may be missed.
     #[inline(always)]
     pub(crate) fn peek<Q>(&self, hash: Hash, key: &Q) -> Option<(usize, &Slot<K>, Word)>
     where
@@ -421,8 +437,19 @@ impl<K> Page<K> {
             }
         }
         // Inlined: a call would make the caller spill its registers, also for a key at its home.
-        let (index, word) = self.search_by(hash, has_key)?;
-        Some((index, &self.slots[index], word))
+        for (index, slot) in self.probe(hash) {
+            match slot.identity() {
+                0 => break,
+                identity if hash.is_tag_of(identity) => {
+                    let word = slot.word();
+                    if word.is_published() && !word.is_dead() && has_key(slot) {
+                        return Some((index, slot, word));
+                    }
+                }
+                _ => {}
+            }
+        }
+        None
     }
 
     /// Returns the first published slot with this hash that `matches`, and is not dead.
@@ -513,6 +540,38 @@ impl<K> Page<K> {
         }
     }
 
+    /// Takes steps 1 and 2 of an insertion without a pin. Returns the insertion word, and the index of the slot to claim
+    /// with the word that it must have. Returns `None` if the key may be in the page, or cannot go there now.
+    ///
+    /// The result counts only if the caller then claims the slot from that very word. As the word has the floor in it,
+    /// all that was read after the floor is then of one life (invariant P4).
+    #[inline(always)]
+    pub(crate) fn peek_unused(
+        &self,
+        hash: Hash,
+        shard_bits: u32,
+    ) -> Option<(InsertionWord, (usize, Word))> {
+        // Acquire: pairs with `clear_draft`, so that the loads below find nothing of an earlier life.
+        let floor = self.floor.load(Ordering::Acquire);
+        // Acquire: as in `insertion`.
+        let seen = InsertionWord(self.insert.load(Ordering::Acquire));
+        // Relaxed: ordered by the load of the floor before it, and by the caller's CAS after it.
+        let range = self.hash_range.load(Ordering::Relaxed);
+        let has_hash = HashRange::packed_contains(range, hash.below_shard(shard_bits), shard_bits);
+        if floor & DRAFT != 0 || !seen.is_ready() || !has_hash {
+            return None;
+        }
+        for (index, slot) in self.probe(hash) {
+            match slot.identity() {
+                0 => return Some((seen, (index, Word::never_used(floor)))),
+                // Keys cannot be compared yet.
+                identity if hash.is_tag_of(identity) => break,
+                _ => {}
+            }
+        }
+        None
+    }
+
     /// Claims the first free slot in search order, starting at the [`Miss::free`] of step 2. Returns `None` if the page
     /// is full. This is step 3 of an insertion.
     #[inline]
@@ -530,17 +589,21 @@ impl<K> Page<K> {
     /// The insertion takes effect with the announcement (invariant P5).
     #[inline]
     pub(crate) fn announce(&self, seen: InsertionWord, slot: usize) -> bool {
-        let announced = seen.announce(slot);
-        // Release: hands over the key and the identity. What was announced before was acquired with `seen`. Relaxed on
-        // failure: the caller loads the word again.
-        let done = self
-            .insert
-            .compare_exchange(seen.0, announced.0, Ordering::Release, Ordering::Relaxed)
-            .is_ok();
+        let done = self.try_announce(seen, slot);
         if done {
-            self.publish(announced, slot);
+            self.publish(seen.announce(slot), slot);
         }
         done
+    }
+
+    /// Takes only step 4. If that succeeds, the caller publishes the slot and clears the announcement.
+    #[inline]
+    pub(crate) fn try_announce(&self, seen: InsertionWord, slot: usize) -> bool {
+        // Release: hands over the key and the identity. What was announced before was acquired with `seen`. Relaxed on
+        // failure: the caller loads the word again.
+        self.insert
+            .compare_exchange(seen.0, seen.announce(slot).0, Ordering::Release, Ordering::Relaxed)
+            .is_ok()
     }
 
     /// Publishes the announced slot, and clears the announcement. Any thread may do this, which is step 5 of an
@@ -548,6 +611,12 @@ impl<K> Page<K> {
     #[inline]
     fn publish(&self, announced: InsertionWord, slot: usize) {
         self.slots[slot].publish();
+        self.clear_announcement(announced);
+    }
+
+    /// Clears an announcement whose slot is published.
+    #[inline]
+    pub(crate) fn clear_announcement(&self, announced: InsertionWord) {
         // Release: a thread that finds the announcement cleared finds the slot published. Relaxed on failure: another
         // thread has cleared it.
         let cleared = announced.clear();

@@ -92,17 +92,22 @@ impl<K> Slot<K> {
         let mut seen = self.word();
         while let Some(claimed) = seen.claimed(now) {
             let claimed = if waited { claimed.waited() } else { claimed };
-            match self.transition(seen, claimed) {
-                Ok(()) => {
-                    // The claim's stamp has no holder. This is stored before the key is announced, so the winner of the
-                    // first grant is the only writer again (invariant P8). Release: as the identity in `reset`.
-                    self.holder.store(word::holder_bits(claimed.stamp(), 0), Ordering::Release);
-                    return true;
-                }
+            match self.try_claim(seen, claimed) {
+                Ok(()) => return true,
                 Err(found) => seen = found,
             }
         }
         false
+    }
+
+    /// Makes one attempt to claim the slot. If its word is not `free`, returns the one that is there.
+    #[inline]
+    pub(crate) fn try_claim(&self, free: Word, claimed: Word) -> Result<(), Word> {
+        self.transition(free, claimed)?;
+        // The claim's stamp has no holder. This is stored before the key is announced, so the winner of the first grant
+        // is the only writer again (invariant P8). Release: as the identity in `reset`.
+        self.holder.store(word::holder_bits(claimed.stamp(), 0), Ordering::Release);
+        Ok(())
     }
 
     /// Gives back a slot that the caller has claimed and not announced.

@@ -336,7 +336,8 @@ impl Word {
         (self.stamp() != STAMP_MAX).then(|| self.granted(deadline))
     }
 
-    /// Grants the slot until `deadline`, with the next stamp (any published state `→ Held`). The caller has checked
+    /// Grants the slot until `deadline`, with the next stamp (any published state, or an announced
+    /// claim, `→ Held`). The caller has checked
     /// that there is a next stamp.
     #[inline(always)]
     pub(crate) fn granted(self, deadline: u64) -> Self {

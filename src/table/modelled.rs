@@ -3,12 +3,16 @@
 
 use core::hash::BuildHasher;
 use core::ptr;
+use core::time::Duration;
 
 use crate::expiry::schedule::Schedule;
+use crate::id::HolderId;
 use crate::store::hash::{Hash, Seeded};
 use crate::store::key::Key;
 use crate::store::word::{DEADLINE_MAX, TAG_MASK};
+use crate::table::grant::Grant;
 use crate::table::lease_table::LeaseTable;
+use crate::waiting::waiters::Request;
 
 /// The parts of a key's hash.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -68,6 +72,39 @@ impl<K: Key, S: BuildHasher, C> LeaseTable<K, S, C> {
     pub fn wear_out_beside(&self, key: &K) {
         let hash = Hash::of(&self.engine.hasher, key);
         self.engine.page(hash, &self.engine.pin()).raise_top(DEADLINE_MAX);
+    }
+
+    /// Scans for worn pages that have rested, and leaves them ready.
+    #[doc(hidden)]
+    pub fn restart_rested_pages(&self) {
+        self.engine.arena.0.restart_rested(&self.engine.stripes);
+    }
+
+    /// Inserts and grants a key without a pin, as a thread does that has found this page long ago.
+    ///
+    /// # Safety
+    ///
+    /// `page` is the [address](Place::page) of a page of this table.
+    #[doc(hidden)]
+    pub unsafe fn grant_new_in(
+        &self,
+        page: usize,
+        key: &K,
+        holder: HolderId,
+        term: Duration,
+    ) -> Option<Grant>
+    where
+        C: crate::clock::Clock,
+    {
+        let engine = &self.engine;
+        // SAFETY: pages live as long as their table, and the provenance of all chunks was exposed.
+        let page = unsafe { &*ptr::with_exposed_provenance(page) };
+        let request =
+            Request { holder, ticks: engine.rate.ticks_floor(term), now: engine.clock.now() };
+        let peek = engine.stripes.begin_peek(page)?;
+        let handle =
+            engine.grant_new::<K>(page, Hash::of(&engine.hasher, key), key, request, &peek)?;
+        Some(Grant::new(engine.id, handle.id()))
     }
 
     /// Returns the place of a key. No other thread replaces pages meanwhile.

@@ -214,7 +214,7 @@ impl<K> Arena<K> {
     }
 
     /// Restarts the worn pages that have rested, and moves them to the stack.
-    fn restart_rested(&self, stripes: &Stripes) {
+    pub(crate) fn restart_rested(&self, stripes: &Stripes) {
         self.worn.reclaim(stripes, &mut |page| {
             let page = page.cast::<Page<K>>();
             // SAFETY: pages live as long as the arena.

@@ -7,6 +7,7 @@
 mod hand_overs;
 mod hazards;
 mod leases;
+mod new_keys;
 mod orphans;
 mod page_lives;
 mod pages;
