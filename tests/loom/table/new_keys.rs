@@ -24,7 +24,7 @@ fn assert_one_lease(table: &Table, key: u64, grants: [Option<Grant>; 2]) {
 
 /// Stalls an insertion of `key` after each of its loads in turn. Meanwhile another thread runs `change`, and then
 /// requests the key too. `prepare` returns the page in which the insertion begins.
-fn stall_insertion(key: u64, prepare: fn(&Table) -> usize, change: fn(&Table, usize)) {
+fn stall_insertion(key: u64, prepare: fn(&Table) -> usize, change: fn(&Table)) {
     leasehold::drain_store_buffers();
     for loads in 0..LOADS_MAX {
         explore(0, &["one lease"], move |outcomes| {
@@ -33,7 +33,7 @@ fn stall_insertion(key: u64, prepare: fn(&Table) -> usize, change: fn(&Table, us
             let other = table.clone();
             // It runs only when it is joined.
             let rival = thread::spawn(move || {
-                change(&other, page);
+                change(&other);
                 take(&other, key, 2)
             });
             let theirs = Rc::new(Cell::new(None));
@@ -66,33 +66,15 @@ fn with_a_neighbour(table: &Table) -> usize {
 
 #[test]
 fn new_key_against_its_insertion() {
-    stall_insertion(neighbours()[0], |table| table.place_of(&0).page, |_, _| ());
+    stall_insertion(neighbours()[0], |table| table.place_of(&0).page, |_| ());
 }
 
 /// In the page's next life the key gets the home slot, and the insertion word is the same again.
 #[test]
 fn new_key_against_another_life() {
-    stall_insertion(neighbours()[0], with_a_neighbour, |table, _| {
+    stall_insertion(neighbours()[0], with_a_neighbour, |table| {
         table.evict_beside(&0);
         table.evict_beside(&0);
-    });
-}
-
-/// The insertion begins after the scan that has ended the page's rest. The next life has the same floor as the first.
-#[test]
-fn new_key_against_restart() {
-    let restarted = |table: &Table| {
-        let page = with_a_neighbour(table);
-        for _ in 0..2 {
-            table.wear_out_beside(&0);
-            table.evict_beside(&0);
-        }
-        table.restart_rested_pages();
-        page
-    };
-    stall_insertion(neighbours()[0], restarted, |table, page| {
-        table.evict_beside(&0);
-        assert_eq!(table.place_of(&0).page, page, "it is in use again");
     });
 }
 
@@ -105,17 +87,17 @@ fn new_key_in_the_page_of_other_hashes() {
         table.release(grants[1]).unwrap();
         table.place_of(&lower).page
     };
-    stall_insertion(neighbours()[0], lower_half, |_, _| ());
+    stall_insertion(neighbours()[0], lower_half, |_| ());
 }
 
-/// The page is filled for its next life, with a copy of the key's lease, and opened.
-#[test]
-fn new_key_against_a_draft() {
+/// Races an insertion into a replaced page with the thread that copies the key's lease there, and opens it. `retire`
+/// replaces the first page.
+fn against_next_life(retire: fn(&Table)) {
     let [key, _] = neighbours();
-    explore(1, &["rejected"], move |outcomes| {
+    explore(1, &["used again"], move |outcomes| {
         let table = table(&ManualClock::new());
-        let page = table.place_of(&key).page;
-        table.evict_beside(&key);
+        let page = with_a_neighbour(&table);
+        retire(&table);
         let theirs = take(&table, key, 2);
         let (inserter, replacer) = (table.clone(), table.clone());
         let (mine, ()) = outcomes.race_two(
@@ -124,7 +106,27 @@ fn new_key_against_a_draft() {
             move || replacer.evict_beside(&key),
         );
         assert_one_lease(&table, key, [mine, theirs]);
-        outcomes.reach("rejected");
+        // Otherwise the insertion's hazard pointer has kept the page retired.
+        if table.place_of(&key).page == page {
+            outcomes.reach("used again");
+        }
+    });
+}
+
+#[test]
+fn new_key_against_a_draft() {
+    against_next_life(|table| table.evict_beside(&0));
+}
+
+/// The insertion begins after the scan that has ended the page's rest. The next life has the floor of the first.
+#[test]
+fn new_key_against_restart() {
+    against_next_life(|table| {
+        for _ in 0..2 {
+            table.wear_out_beside(&0);
+            table.evict_beside(&0);
+        }
+        table.restart_rested_pages();
     });
 }
 

@@ -33,6 +33,25 @@ fn third_against_an_orphan() {
     });
 }
 
+/// The same, but the buried slot is left behind, so that the third holder's key looks new.
+#[test]
+fn new_key_against_an_orphan() {
+    explore(1, &["before", "after"], |outcomes| {
+        let table = patient(&ManualClock::new());
+        let lease = held_last(&table);
+        let old = lease.token();
+        let mut waiter = Waiter::queued(&table, 2);
+        let other = table.clone();
+        let ask = move || {
+            other.evict_beside(&1);
+            try_acquire(&other, 3).map(drop).expect_err("it does not come first")
+        };
+        let ((), third) = outcomes.race_two(move || lease.release().unwrap(), ask);
+        outcomes.reach(if third.token == old { "before" } else { "after" });
+        waiter.granted().release().unwrap();
+    });
+}
+
 /// A second request joins the queue meanwhile, behind the first one.
 #[test]
 fn waiter_against_an_orphan() {
