@@ -34,7 +34,7 @@ fn rotate(world: &World, held: &mut [Lease<u64>], rounds: u64) {
 #[cfg_attr(leasehold_tiny, ignore = "that index is full with four keys")]
 fn it_grows_only_for_many_keys_that_keep_changing() {
     for (standing, rotating, rounds, expected) in
-        [(0, 1_000, 150, 0), (10_000, 1, 50_000, 0), (0, 3_000, 20, 1)]
+        [(0, 1_000, 300, 0), (10_000, 16, 25_000, 0), (0, 3_000, 20, 1)]
     {
         let world = World::new();
         let mut held = crowd(&world.leases, standing + rotating, &|key| key);
