@@ -144,9 +144,9 @@ impl<'a, K: Eq + Clone, V> Place<'a, K, V> {
                 let (borrower, value) = (Some(locked.ticket()), None);
                 let (is_listed, is_poisoned, is_hung) = (false, false, false);
                 let slot = Slot { key, value, borrower, is_listed, is_poisoned, is_hung };
-                locked.slots.insert(self.hash, slot);
+                let at = Some(locked.slots.insert(self.hash, slot));
                 let (stripe, hash) = (self.stripe, self.hash);
-                return Ok(Loan { value: None, is_poisoned, stripe, hash, ticket: borrower });
+                return Ok(Loan { value: None, is_poisoned, stripe, hash, at, ticket: borrower });
             }
         }
     }
@@ -172,7 +172,8 @@ impl<'a, K: Borrow<Q>, V, Q: Eq + ?Sized> Place<'a, K, V, Q> {
     pub(super) fn take(&self, patience: Patience) -> Result<Option<Loan<'a, K, V>>, Busy> {
         let mut locked = self.stripe.lock();
         let ticket = locked.ticket();
-        let mut attempt = self.lend(&mut locked, ticket);
+        let at = locked.slots.position_of(self.hash, |slot| slot.key.borrow() == self.key);
+        let mut attempt = at.map_or(Attempt::Absent, |at| locked.slots[at].lend(ticket));
         drop(locked);
         if let Attempt::Busy(_) = attempt {
             attempt = self.contend(ticket, patience);
@@ -180,7 +181,7 @@ impl<'a, K: Borrow<Q>, V, Q: Eq + ?Sized> Place<'a, K, V, Q> {
         match attempt {
             Attempt::Lent { value, is_poisoned } => {
                 let (stripe, hash) = (self.stripe, self.hash);
-                Ok(Some(Loan { value, is_poisoned, stripe, hash, ticket: Some(ticket) }))
+                Ok(Some(Loan { value, is_poisoned, stripe, hash, at, ticket: Some(ticket) }))
             }
             Attempt::Absent => Ok(None),
             Attempt::Busy(other) | Attempt::Hung(other) => Err(Busy(other)),
@@ -268,6 +269,8 @@ pub(super) struct Loan<'a, K, V> {
     pub(super) is_poisoned: bool,
     stripe: &'a Lock<Stripe<K, V>>,
     hash: u64,
+    /// Where the slot was first seen. It may have been replaced while the borrower waited.
+    at: Option<usize>,
     /// `None` once the value was returned.
     ticket: Option<Ticket>,
 }
@@ -284,7 +287,14 @@ impl<K, V> Loan<'_, K, V> {
         let Some(ticket) = self.ticket.take() else { return false };
         let mut locked = self.stripe.lock();
         let Stripe { slots, waiters, listed, .. } = &mut *locked;
-        let Some(slot) = slots.find(self.hash, lent_to(ticket)) else { return false };
+        let is_lent = lent_to(ticket);
+        let slot = match self.at.and_then(|at| slots.get_mut(at)) {
+            Some(slot) if is_lent(slot) => slot,
+            _ => match slots.find(self.hash, is_lent) {
+                Some(slot) => slot,
+                None => return false,
+            },
+        };
         let is_listed = self.value.is_some() || self.is_poisoned;
         *listed = *listed + usize::from(is_listed) - usize::from(slot.is_listed);
         slot.value = self.value.take();
