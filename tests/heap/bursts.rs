@@ -44,13 +44,7 @@ fn a_reader_of_ends_catches_up() {
             end_leases(&world, 1);
             thread::scope(|scope| _ = scope.spawn(|| end_leases(&world, 1)));
         }
-        let read = || {
-            // The first call does not move all ends out of the lanes.
-            let before = heap();
-            ends.try_recv().unwrap();
-            assert!((heap() - before).abs() < 256 << 10, "{} bytes", heap() - before);
-            (2..BURST).for_each(|_| _ = ends.try_recv().unwrap());
-        };
+        let read = || (1..BURST).for_each(|_| _ = ends.try_recv().unwrap());
         assert_returns(|| end_leases(&world, BURST), read);
     }
 }

@@ -399,6 +399,9 @@ mod tests {
     use core::time::Duration;
 
     use super::*;
+    use crate::holder::common::error::Cause;
+    use crate::holder::common::role::Mode;
+    use crate::id::Token;
 
     #[test]
     fn only_a_fine_grained_clock_orders_lanes() {
@@ -409,6 +412,31 @@ mod tests {
             is_fine_grained(&|| start + Duration::from_nanos(read()))
         });
         assert_eq!(verdicts, [true, true, false]);
+    }
+
+    #[test]
+    fn a_reader_merges_a_long_backlog_in_steps_and_in_order() {
+        let count = 3 * MERGED_MAX as u64;
+        let (shared, reader) = Readers::<u64>::new().add(usize::MAX, &Flags::new());
+        let token = Token::new(1).unwrap();
+        for key in 0..count {
+            let lane = shared.create_lane(&mut shared.main.lock(), key as usize % 2);
+            let end = End {
+                key,
+                holder: "ann".into(),
+                token,
+                cause: Cause::Released,
+                mode: Mode::Shared,
+            };
+            lane.lock().list[reader].push((key, end));
+        }
+        for key in 0..count {
+            assert_eq!(shared.backlog(reader), ((count - key) as usize, 0));
+            assert!(
+                matches!(shared.receive(reader, None), Poll::Ready(Some(end)) if end.key == key)
+            );
+            assert!(shared.main.lock().list[reader].ends.len() < MERGED_MAX);
+        }
     }
 
     #[test]

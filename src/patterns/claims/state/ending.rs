@@ -61,7 +61,7 @@ impl<K: Key, T> State<K, T> {
         match outcome {
             Outcome::Finished => unreachable!("a rerun stays until its claim ends"),
             Outcome::NotClaimed => {
-                self.backlog.add_ready(entry.item.options.priority, entry.turn(id))
+                self.backlog.add_ready(entry.item.options.priority, entry.turn(id));
             }
             Outcome::KeyHeld(delay) => self.schedule(id, self.after(delay)),
             Outcome::Dropped => {

@@ -78,7 +78,7 @@ impl<K: Key, T> State<K, T> {
         match &stage {
             Stage::Ready => self.backlog.remove_ready(entry.item.options.priority, entry.turn(id)),
             Stage::Delayed => {
-                self.backlog.remove_delayed(entry.item.options.priority, entry.turn(id))
+                self.backlog.remove_delayed(entry.item.options.priority, entry.turn(id));
             }
             Stage::Blocked => {
                 let group = entry.item.options.group.expect("only a group blocks");
