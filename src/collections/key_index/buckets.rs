@@ -16,6 +16,7 @@ const SEGMENT: usize = if cfg!(any(test, leasehold_tiny)) { 16 } else { 4096 };
 pub(super) struct Buckets {
     /// The first segment, which is all that a small index has.
     low: Vec<usize>,
+    #[allow(clippy::vec_box, reason = "growing must not copy the segments")]
     high: Vec<Box<[usize; SEGMENT]>>,
     len: usize,
     /// `len` rounded up to a power of two, less one.
