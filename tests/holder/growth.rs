@@ -1,5 +1,6 @@
 //! The index grows with the held keys, and keeps every guarantee while it does.
 
+use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering::Relaxed};
 use std::thread;
 use std::time::Duration;
@@ -8,6 +9,7 @@ use leasehold::clock::{Clock, ManualClock, TickRate};
 use leasehold::{AcquireError, Cause, KeyedLock, KeyedRwLock, Lease, Leases};
 use support::erased::{AnyTable, on_clock};
 use support::growth::{FIRST_FILLER, GROWS_FULLY, GROWS_ONCE, crowd, grow, growths};
+use support::keys::planned_panic;
 use support::threads::spawn_in;
 use support::{LIMIT, RECLAIMED, TERM, TICK, Task, World};
 
@@ -139,16 +141,23 @@ fn each_lease_is_reclaimed_at_its_own_deadline() {
 
 /// Counts its readings. A scan for expiries makes one for each occupant that it visits.
 #[derive(Clone, Default)]
-struct Counting(ManualClock, std::sync::Arc<AtomicU64>);
+struct Counting {
+    manual: ManualClock,
+    readings: Arc<AtomicU64>,
+    /// The number of the reading that panics, or 0.
+    panics_at: Arc<AtomicU64>,
+}
 
 impl Clock for Counting {
     fn now(&self) -> u64 {
-        self.1.fetch_add(1, Relaxed);
-        self.0.now()
+        if self.readings.fetch_add(1, Relaxed) + 1 == self.panics_at.load(Relaxed) {
+            planned_panic();
+        }
+        self.manual.now()
     }
 
     fn rate(&self) -> TickRate {
-        self.0.rate()
+        self.manual.rate()
     }
 }
 
@@ -167,10 +176,10 @@ fn a_scan_visits_only_the_neighbours_of_what_is_due() {
     let clock = Counting::default();
     let (table, leases, mut held) = crowded(&clock);
     let readings_in = |time: Duration| {
-        clock.0.advance(time);
-        let before = clock.1.load(Relaxed);
+        clock.manual.advance(time);
+        let before = clock.readings.load(Relaxed);
         while table.sweep(1_000).unwrap().more {}
-        clock.1.load(Relaxed) - before
+        clock.readings.load(Relaxed) - before
     };
     let quick = leases.holder("quick", TERM);
     for key in 0..3 {
@@ -203,7 +212,7 @@ fn a_scan_visits_only_the_neighbours_of_what_is_due() {
 fn one_sweep_reclaims_a_bounded_number_of_leases() {
     let clock = Counting::default();
     let (table, leases, held) = crowded(&clock);
-    clock.0.advance(100 * RECLAIMED + TICK);
+    clock.manual.advance(100 * RECLAIMED + TICK);
     let mut reclaimed = 0;
     loop {
         let more = table.sweep(1).unwrap().more;
@@ -214,6 +223,34 @@ fn one_sweep_reclaims_a_bounded_number_of_leases() {
         }
     }
     assert_eq!(reclaimed, held.len() as u64);
+}
+
+#[test]
+fn a_lease_is_scanned_again_after_the_clock_has_panicked_for_it() {
+    let clock = Counting::default();
+    let table = on_clock(clock.clone()).sweep_by_hand().build().unwrap();
+    let leases = Leases::with_private_table(&table);
+    grow(&leases, &|key| key);
+    let holder = leases.holder("hung", TERM);
+    let _hung = Vec::from_iter((0..2).map(|key| holder.acquire(key).wait().unwrap()));
+    // After the sweep's reading and the scan's, that for the first lease.
+    clock.panics_at.store(clock.readings.load(Relaxed) + 3, Relaxed);
+    for (time, expirations) in [(RECLAIMED + TICK, 1), (Duration::from_secs(1), 2)] {
+        clock.manual.advance(time);
+        while table.sweep(1_000).unwrap().more {}
+        assert!(cfg!(leasehold_tiny) || leases.stats().expirations == expirations);
+    }
+    assert_eq!(leases.stats().expirations, 2);
+}
+
+/// A short term must not wait behind a batch of renewals that are not due for seconds.
+#[test]
+fn renewals_are_not_scanned_long_before_they_are_due() {
+    let world = grown();
+    let mut lease = world.acquire("ann", 1);
+    lease.renew_for(TERM).unwrap();
+    let next = world.table.sweep(1_000).unwrap().next_in.unwrap();
+    assert!(TERM / 3 - next < Duration::from_millis(2), "{next:?}");
 }
 
 #[test]

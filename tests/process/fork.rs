@@ -2,14 +2,18 @@
 #![cfg(target_os = "linux")]
 
 use std::panic::{AssertUnwindSafe, catch_unwind};
-use std::sync::OnceLock;
+use std::sync::atomic::{AtomicI64, Ordering::Relaxed};
+use std::sync::{Arc, OnceLock};
+use std::thread::ThreadId;
 use std::time::{Duration, Instant};
 
 use crate::support::channel::channel;
+use crate::support::erased::on_clock;
+use crate::support::growth::grow;
 use crate::support::own_process;
 use crate::support::threads::spawn;
 use leasehold::Leases;
-use leasehold::clock::QuantaClock;
+use leasehold::clock::{Clock, ManualClock, QuantaClock, TickRate};
 use leasehold::table::{Causes, EndCause, HolderId, LeaseTable, Sweeper};
 
 const LONG: Duration = Duration::from_secs(30);
@@ -93,4 +97,57 @@ fn a_child_that_was_forked_in_a_sweep_waits_for_leases_that_expire() {
     std::mem::forget(table.try_acquire(&2, HolderId::mint(), 10 * SHORT).unwrap());
     std::mem::forget(table.try_acquire(&1, HolderId::mint(), SHORT).unwrap());
     assert!(receive.recv_timeout(2 * LONG).unwrap());
+}
+
+/// Never returns from one reading on another thread than its creator's, once it is armed.
+#[derive(Clone)]
+struct Stalling {
+    clock: ManualClock,
+    creator: ThreadId,
+    readings_left: Arc<AtomicI64>,
+}
+
+impl Clock for Stalling {
+    fn now(&self) -> u64 {
+        if std::thread::current().id() != self.creator
+            && self.readings_left.fetch_sub(1, Relaxed) == 1
+        {
+            std::thread::sleep(Duration::MAX);
+        }
+        self.clock.now()
+    }
+
+    fn rate(&self) -> TickRate {
+        self.clock.rate()
+    }
+}
+
+/// The scan has reset what was due, and reads the clock once for each lease.
+#[test]
+#[cfg_attr(leasehold_tiny, ignore = "that index holds 20 keys at most")]
+fn a_child_that_was_forked_in_a_scan_of_a_grown_index_reclaims_every_lease() {
+    const LEASES: u64 = 500;
+    own_process!();
+    let stalling = Stalling {
+        clock: ManualClock::new(),
+        creator: std::thread::current().id(),
+        readings_left: Arc::default(),
+    };
+    let leases = Leases::from(on_clock(stalling.clone()).build().unwrap());
+    grow(&leases, &|key| key);
+    let holder = leases.holder("hung", SHORT);
+    let _hung = Vec::from_iter((0..LEASES).map(|key| holder.acquire(key).wait().unwrap()));
+    let wait_until = |is_done: &dyn Fn() -> bool| {
+        while !is_done() {
+            std::thread::sleep(Duration::from_millis(1));
+        }
+    };
+    stalling.readings_left.store(LEASES as i64 / 5, Relaxed);
+    stalling.clock.advance(2 * SHORT);
+    wait_until(&|| stalling.readings_left.load(Relaxed) <= 0);
+    assert!(succeeds_in_child(|| {
+        // The first request starts the child's sweeper.
+        drop(holder.acquire(LEASES).wait());
+        wait_until(&|| leases.stats().expirations == LEASES);
+    }));
 }

@@ -102,6 +102,11 @@ impl Dues {
         self.groups[line / GROUP].lower(tick);
     }
 
+    #[cold]
+    pub(super) fn make_all_due(&self) {
+        (0..self.lines.len()).for_each(|line| self.lower(line, 0));
+    }
+
     /// Calls `visit` for lines that are due, which returns the number of their occupants. Returns when the next of the
     /// other lines is due, which may be `now` or earlier.
     pub(super) fn scan(&self, now: u64, visit: &mut dyn FnMut(usize) -> usize) -> u64 {

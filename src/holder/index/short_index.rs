@@ -29,10 +29,14 @@ use crate::store::stripes::Stripes;
 use crate::sync::atomic::{AtomicPtr, AtomicU64, Ordering};
 use crate::sync::once_box::OnceBox;
 use crate::sync::seq_cst;
+use crate::sync::std_atomic::AtomicBool as Hint;
 use crate::time::timers::Timers;
 
 /// The size of all buckets. Cells of annexes have larger [offsets](ShortIndex::offset_of).
 pub(super) const BUCKET_BYTES: usize = BUCKETS * LINE_BYTES;
+
+/// The renewals of so many ticks may share a scan. Short terms would wait behind a larger batch.
+const RENEWAL_BATCH_TICKS: u64 = 1 << 10;
 
 #[repr(C)]
 pub(crate) struct ShortIndex {
@@ -45,6 +49,8 @@ pub(crate) struct ShortIndex {
     buckets: AlignedZeroed<Bucket>,
     /// When the buckets need each [`Scan`], once there is an annex. They begin as due, for the leases from before that.
     bucket_dues: [Due; 2],
+    /// Whether each [`Scan`] of the annexes has begun and not ended.
+    is_scanning: [Hint; 2],
     overflows: OnceBox<Spaced<Overflows>>,
 }
 
@@ -68,6 +74,7 @@ impl ShortIndex {
             // SAFETY: a bucket consists of atomics, which are valid if zeroed.
             buckets: unsafe { AlignedZeroed::new(BUCKETS, Bucket::default) },
             bucket_dues: [Due::at_once(), Due::at_once()],
+            is_scanning: Default::default(),
             overflows: OnceBox::default(),
         }
     }
@@ -496,7 +503,7 @@ impl ShortIndex {
     #[inline(never)]
     fn lower_renewal_due(&self, newest: &Annex, cell: Cell, now: u64, tick: u64) -> u64 {
         // Up to an eighth of the wait earlier, so that the thread does not wake up for each line.
-        let step = 1 << (tick.saturating_sub(now) / 8).max(1).ilog2();
+        let step = 1 << (tick.saturating_sub(now) / 8).clamp(1, RENEWAL_BATCH_TICKS).ilog2();
         let tick = tick & !(step - 1);
         self.lower_due(newest, Scan::Renewals, cell, tick);
         tick
@@ -521,6 +528,12 @@ impl ShortIndex {
             self.visit_buckets(visit);
             return NEVER;
         };
+        // Relaxed: one thread scans at a time.
+        if self.is_scanning[scan as usize].swap(true, Ordering::Relaxed) {
+            // The process was forked during the last scan, which has reset dues and not visited their cells.
+            self.bucket_dues[scan as usize].lower(0);
+            newest.and_older().for_each(|annex| annex.dues(scan).make_all_due());
+        }
         let mut next = NEVER;
         match self.bucket_dues[scan as usize].reset_if_due(now) {
             Ok(()) => self.visit_buckets(visit),
@@ -530,6 +543,8 @@ impl ShortIndex {
             let mut visit_line = |line: usize| visit_taken(annex.lines()[line].cells(), visit);
             next = next.min(annex.dues(scan).scan(now, &mut visit_line));
         }
+        // Relaxed: as above.
+        self.is_scanning[scan as usize].store(false, Ordering::Relaxed);
         next
     }
 

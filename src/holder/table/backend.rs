@@ -38,6 +38,7 @@ use crate::sync::panics;
 use crate::sync::std_arc::Arc;
 use crate::sync::wake::weak_waker;
 use crate::time::Timebase;
+use crate::time::driver::RETRY;
 use crate::waiting::queues::Ticket;
 use crate::waiting::waiters::NotGranted;
 
@@ -105,8 +106,9 @@ impl<K: Key, S: BuildHasher + Send + Sync + 'static, C: Clock> Engine<K, S, C> {
     fn scan(&self, leases: &LeasesState<K>) {
         let Some(index) = &leases.short else { return };
         let started = panics::catch(|| self.clock.now()).unwrap_or(0);
+        let retry = started.saturating_add(self.rate.ticks_floor(RETRY));
         let next = index.scan(Scan::Expiries, started, &mut |cell| {
-            panics::catch(|| {
+            let visited = panics::catch(|| {
                 let now = self.clock.now();
                 let Some(tenure) = leases.check_cell(cell, now) else { return };
                 let Some(lease) = tenure.lease().short() else { return };
@@ -118,6 +120,9 @@ impl<K: Key, S: BuildHasher + Send + Sync + 'static, C: Clock> Engine<K, S, C> {
                     index.scan_at(lease.cell, lease.deadline.load().time().max(now) + 1);
                 }
             });
+            if visited.is_none() {
+                index.scan_at(cell, retry);
+            }
         });
         index.scan_dues_at(next);
     }
