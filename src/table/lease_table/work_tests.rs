@@ -60,7 +60,7 @@ fn a_sweep_schedules_a_bounded_number_of_pages_and_still_visits_the_oldest_first
     loop {
         let swept = table.sweep(1).unwrap();
         assert!(swept.more && swept.filed <= CHORES, "{swept:?}");
-        if swept.pages > 0 {
+        if swept.expired > 0 {
             break;
         }
         assert!(table.engine().has_schedule_before(Some(0)), "a sweeper would sleep");
