@@ -71,7 +71,9 @@ fn inv_42_a_bounded_table_needs_no_passing_of_time() {
     let late = table.memory_bytes();
     println!("{n} keys: {early} bytes, then {late}");
     let slack = if cfg!(leasehold_tiny) { 2 * early + 300 * PAGE } else { early / 4 + 40 * PAGE };
-    assert!(late <= early + slack, "{early} bytes, then {late}");
+    // The admission policy allocates its history once, at a time that depends on the table's layout.
+    let history = 128 << 10;
+    assert!(late <= early + slack + history, "{early} bytes, then {late}");
 }
 
 /// Checks the memory of a table with one page or a few, which `are_replaced` or not.

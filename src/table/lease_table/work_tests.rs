@@ -50,7 +50,7 @@ fn a_nearly_full_table_finds_an_idle_resource_within_a_few_pages() {
 #[test]
 fn a_sweep_schedules_a_bounded_number_of_pages_and_still_visits_the_oldest_first() {
     const KEYS: u64 = 10_000;
-    let table = builder().shards(4096).build().unwrap();
+    let table = builder().shards(4096).retention(TERM).build().unwrap();
     let mut ends = table.subscribe(KEYS as usize).unwrap();
     for key in 0..KEYS {
         hold(&table, key);
