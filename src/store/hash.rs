@@ -54,8 +54,15 @@ impl<S: BuildHasher> KeyHasher for Seeded<S> {
     #[inline]
     fn hash_key<Q: StdHash + ?Sized>(&self, key: &Q) -> u64 {
         let hash = self.inner.hash_one(key);
-        // Mix first. If hashes differed only in a few bits, the seed would shift them all by one of a few offsets.
-        if IS_UNSEEDED { hash } else { mix(hash) ^ self.seed }
+        if IS_UNSEEDED {
+            hash
+        } else if typeid::of::<S>() == typeid::of::<DefaultHashBuilder>() {
+            // Its hashes differ in many bits. It needs the seed too, as the clones of a builder share its own.
+            hash ^ self.seed
+        } else {
+            // Mix first. If hashes differed only in a few bits, the seed would shift them all by one of a few offsets.
+            mix(hash) ^ self.seed
+        }
     }
 }
 
