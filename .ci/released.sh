@@ -9,6 +9,9 @@ replaced_files=()
 # Released tests that check internals, or a result that was wrong.
 skipped_tests=(
     rolling:: # builds other releases from the Git history
+    # These two expect tables with one hasher to have one layout, for which they rejected keys in each other's order.
+    inv_24_every_start_behaves_like_the_first_hour
+    inv_24_where_the_clock_starts_makes_no_difference
 )
 
 # Prints the doc comments and the pages of the release's crate in a folder, as one module per file.
