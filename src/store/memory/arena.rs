@@ -147,16 +147,18 @@ impl<K> Arena<K> {
             }
             self.restart_rested(stripes);
             let page = Self::pop(&self.ready, pinned).unwrap_or_else(|| self.allocate());
-            // 2. A page that was ready for an ordinary window may be worn for this one.
-            if self.rest_if_worn(page, window) {
-                continue;
-            }
-            // 3. Begin its next life above all ticks since its restart.
             let blank = Blank { arena: self, page };
             if window.restarts {
                 blank.page().restart();
             }
+            // 2. A page that was ready for an ordinary window may be worn for this one. Read its floor only once, as a
+            //    stale peek can still raise it.
             let floor = next_floor(blank.page());
+            if floor > window.floor_max() {
+                self.rest(blank.into_page());
+                continue;
+            }
+            // 3. Begin its next life above all ticks since its restart.
             blank.page().begin(window.now.wrapping_sub(floor + window.reach), floor, hash_range);
             return blank;
         }
@@ -196,21 +198,19 @@ impl<K> Arena<K> {
 
     /// Puts a private page without keys on the stack, unless it must rest first.
     fn make_ready(&self, page: NonNull<Page<K>>, window: TickWindow) {
-        if !self.rest_if_worn(page, window) {
+        // SAFETY: pages live as long as the arena.
+        if !window.restarts && next_floor(unsafe { page.as_ref() }) > window.floor_max() {
+            self.rest(page);
+        } else {
             Self::push(&self.ready, page);
         }
     }
 
-    /// Lets a private page without keys rest, if it has too few ticks left for a window. Returns whether it rests.
-    fn rest_if_worn(&self, page: NonNull<Page<K>>, window: TickWindow) -> bool {
+    /// Lets a private page without keys rest, as it has too few ticks left.
+    fn rest(&self, page: NonNull<Page<K>>) {
         // SAFETY: pages live as long as the arena.
-        let page_ref = unsafe { page.as_ref() };
-        let is_worn = !window.restarts && next_floor(page_ref) > window.floor_max();
-        if is_worn {
-            page_ref.wipe();
-            self.worn.rest(page.cast());
-        }
-        is_worn
+        unsafe { page.as_ref() }.wipe();
+        self.worn.rest(page.cast());
     }
 
     /// Restarts the worn pages that have rested, and moves them to the stack.
