@@ -57,6 +57,15 @@ struct Findings<'a, K> {
     swept: &'a mut Swept,
 }
 
+/// Who has asked for a sweep.
+#[derive(Clone, Copy)]
+enum Caller {
+    /// The sweeper, or a loop that continues while there is more. Each turn does a bounded number of chores.
+    Loop,
+    /// A user, who may call only once per period. Left-over chores would then keep its visits from ever happening.
+    User,
+}
+
 /// How far the subscriptions of a closed table are from their end.
 enum Closing {
     Ended,
@@ -79,12 +88,21 @@ impl<K: Key, S: BuildHasher, C: Clock> Drop for BorrowedState<'_, K, S, C> {
 }
 
 impl<K: Key, S: BuildHasher, C: Clock> Engine<K, S, C> {
-    /// Sweeps the table, and visits `budget` pages at most. Returns an error if another thread is sweeping.
+    /// Takes one turn of a sweep, and visits `budget` pages at most. Returns an error if another thread is sweeping.
     pub(crate) fn sweep(&self, budget: usize) -> Result<Swept, Sweeping> {
+        self.sweep_for(Caller::Loop, budget)
+    }
+
+    /// Like [`sweep`](Self::sweep), but first schedules all pages and fires all timers that are due.
+    pub(crate) fn sweep_for_user(&self, budget: usize) -> Result<Swept, Sweeping> {
+        self.sweep_for(Caller::User, budget)
+    }
+
+    fn sweep_for(&self, caller: Caller, budget: usize) -> Result<Swept, Sweeping> {
         let state = self.sweep_state.lock().take().ok_or(Sweeping)?;
         let mut borrowed = BorrowedState { engine: self, state: Some(state) };
         let state = borrowed.state.as_mut().expect("just put there");
-        let swept = self.sweep_with(state, budget.max(1));
+        let swept = self.sweep_with(state, caller, budget.max(1));
         if !swept.more {
             state.progress.set_busy_since(None);
         }
@@ -101,7 +119,7 @@ impl<K: Key, S: BuildHasher, C: Clock> Engine<K, S, C> {
         !state.unscheduled.is_empty() || due.is_some_and(|due| due < next.unwrap_or(u64::MAX))
     }
 
-    fn sweep_with(&self, state: &mut SweepState<K>, budget: usize) -> Swept {
+    fn sweep_with(&self, state: &mut SweepState<K>, caller: Caller, budget: usize) -> Swept {
         let now = self.clock.now();
         let lag = state.schedules(now).next_due().map_or(0, |due| now.saturating_sub(due));
         self.events.begin_sweep(&mut state.progress, lag);
@@ -111,8 +129,14 @@ impl<K: Key, S: BuildHasher, C: Clock> Engine<K, S, C> {
         if now.saturating_add(self.time.interval_ticks) < schedules.now() {
             schedules.turn_back(now);
         }
-        let chores = budget.saturating_mul(CHORES_PER_PAGE).max(CHORES_MIN);
-        self.time.timers.fire(now, chores);
+        let (chores, mut rounds) = match caller {
+            Caller::Loop => (budget.saturating_mul(CHORES_PER_PAGE).max(CHORES_MIN), 1),
+            Caller::User => (usize::MAX, budget),
+        };
+        // The timer of an index, of permits or of claims ends some leases, and is due again at once if others are left.
+        while rounds > 0 && self.time.timers.fire(now, chores) {
+            rounds -= 1;
+        }
         let mut swept = Swept::default();
         self.deliver_queued(state, budget.saturating_mul(REPORTS_PER_PAGE), &mut swept);
         // 2. Schedule the due pages. Visits wait for the last of them, as it may be the one that has been due for longest.

@@ -14,6 +14,7 @@ use core::hash::{BuildHasher, Hash as StdHash};
 
 use crate::store::hasher::DefaultHashBuilder;
 use crate::store::word::{TAG_MASK, identity_bits};
+use crate::sync::std_atomic::{AtomicU64, Ordering};
 
 /// Whether every table has the same layout. Models and fuzz targets must be reproducible.
 const IS_UNSEEDED: bool = cfg!(any(leasehold_loom, leasehold_shuttle, fuzzing));
@@ -47,7 +48,10 @@ impl<S> Seeded<S> {
 }
 
 fn random_seed() -> u64 {
-    DefaultHashBuilder::default().hash_one(0_u64)
+    // That hasher's own seed can repeat, in threads that start one after another.
+    static TABLES: AtomicU64 = AtomicU64::new(0);
+    // Relaxed: any read-modify-write gives each caller its own number.
+    DefaultHashBuilder::default().hash_one(TABLES.fetch_add(1, Ordering::Relaxed))
 }
 
 impl<S: BuildHasher> KeyHasher for Seeded<S> {

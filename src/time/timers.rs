@@ -98,9 +98,11 @@ impl Timers {
     }
 
     /// Wakes the tasks whose ticks have come, the earliest first. Beyond `at_most`, timers stay due.
-    pub(crate) fn fire(&self, now: u64, at_most: usize) {
+    ///
+    /// Returns whether any was due.
+    pub(crate) fn fire(&self, now: u64, at_most: usize) -> bool {
         if self.next() > now {
-            return;
+            return false;
         }
         // Relaxed: only the sweeper raises it, and `next` has read it.
         if let Some(waker) =
@@ -117,6 +119,8 @@ impl Timers {
         self.note_next(&wakers);
         drop(wakers);
         due.into_iter().map(WakeOnDrop::new).for_each(drop);
+        // At the end of the clock, a missing timer looks due.
+        now < u64::MAX
     }
 }
 

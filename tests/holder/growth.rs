@@ -226,6 +226,15 @@ fn one_sweep_reclaims_a_bounded_number_of_leases() {
 }
 
 #[test]
+fn one_sweep_without_a_limit_reclaims_all_leases() {
+    let world = grown();
+    let held = crowd(&world.leases, MANY, &|key| key);
+    world.clock.advance(100 * RECLAIMED + TICK);
+    assert!(!world.table.sweep(usize::MAX).unwrap().more);
+    assert_eq!(world.leases.stats().expirations, held.len() as u64);
+}
+
+#[test]
 fn a_lease_is_scanned_again_after_the_clock_has_panicked_for_it() {
     let clock = Counting::default();
     let table = on_clock(clock.clone()).sweep_by_hand().build().unwrap();

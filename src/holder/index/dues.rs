@@ -119,7 +119,8 @@ impl Dues {
                 // The remaining groups keep their dues, and the next scan reads them.
                 // Relaxed: as above.
                 self.resume_at.store(group, Ordering::Relaxed);
-                return now;
+                // Not `now`, which may be later than the tick by which the sweep decides whether there is more.
+                return 0;
             }
             let due = match self.groups[group].reset_if_due(now) {
                 Ok(()) => self.scan_group(group, now, &mut |line| visits += 1 + visit(line)),

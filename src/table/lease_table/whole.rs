@@ -186,9 +186,9 @@ impl<K: Key, S: BuildHasher, C: Clock> LeaseTable<K, S, C> {
     /// background thread does it.
     ///
     /// A call visits at most `budget` pages, but at least 1, most overdue first. A page has up to 48 leases, and a
-    /// visit takes a few microseconds, excluding the listener. The budget also bounds the timers that a call fires and the
-    /// pages that it schedules, to a few thousand with a budget of 256. The rest waits for the next call, and
-    /// [`Swept::more`] says so.
+    /// visit takes a few microseconds, excluding the listener. Every call fires all timers that are due. If many
+    /// permits, claims or leases of a `Leases` expire together, it ends one batch of each per page of the budget. The rest waits
+    /// for the next call, and [`Swept::more`] says so.
     ///
     /// # Errors
     ///
@@ -198,7 +198,7 @@ impl<K: Key, S: BuildHasher, C: Clock> LeaseTable<K, S, C> {
     ///
     /// See [`Swept`].
     pub fn sweep(&self, budget: usize) -> Result<Swept, Sweeping> {
-        let swept = self.engine.sweep(budget);
+        let swept = self.engine.sweep_for_user(budget);
         self.engine.time.offloaded.wait();
         swept
     }

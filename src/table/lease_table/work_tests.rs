@@ -58,7 +58,7 @@ fn a_sweep_schedules_a_bounded_number_of_pages_and_still_visits_the_oldest_first
     }
     table.clock().advance(TERM + Duration::from_secs(1));
     loop {
-        let swept = table.sweep(1).unwrap();
+        let swept = table.engine().sweep(1).unwrap();
         assert!(swept.more && swept.filed <= CHORES, "{swept:?}");
         if swept.expired > 0 {
             break;
@@ -68,6 +68,25 @@ fn a_sweep_schedules_a_bounded_number_of_pages_and_still_visits_the_oldest_first
     assert!(core::iter::from_fn(|| ends.try_recv()).any(|ended| ended.key == 0));
     while table.sweep(1).unwrap().more {}
     assert_eq!(table.stats().expirations, KEYS);
+}
+
+/// A user may sweep only once per period.
+#[test]
+fn a_manual_sweep_finds_an_overdue_lease_behind_any_number_of_new_pages() {
+    let table = builder().shards(4096).retention(TERM).build().unwrap();
+    hold(&table, 0);
+    table.clock().advance(TERM + Duration::from_secs(1));
+    for key in 1..10_000 {
+        hold(&table, key);
+    }
+    assert_eq!(table.sweep(1).unwrap().expired, 1);
+}
+
+#[test]
+fn tables_of_threads_that_run_one_after_another_have_different_seeds() {
+    let seed = || std::thread::spawn(|| builder().build().unwrap().engine().hasher.seed).join();
+    let seeds = std::collections::HashSet::<u64>::from_iter((0..8).map(|_| seed().unwrap()));
+    assert_eq!(seeds.len(), 8);
 }
 
 #[test]
@@ -108,7 +127,7 @@ fn a_sweep_fires_a_bounded_number_of_timers() {
     for _ in 0..=CHORES {
         table.engine().time.timers.set(table.clock().now(), waker.clone());
     }
-    let sweep = || (table.sweep(1).unwrap().more, fired.try_iter().count());
+    let sweep = || (table.engine().sweep(1).unwrap().more, fired.try_iter().count());
     assert_eq!([sweep(), sweep()], [(true, CHORES), (false, 1)]);
 }
 
@@ -118,7 +137,7 @@ fn a_sweep_checks_a_bounded_number_of_pages_of_a_closed_table() {
     let _ends = table.subscribe(1).unwrap();
     table.close();
     for is_last in [false, false, false, true] {
-        let steps = steps_of(|| assert_eq!(table.sweep(1).unwrap().more, !is_last));
+        let steps = steps_of(|| assert_eq!(table.engine().sweep(1).unwrap().more, !is_last));
         assert_eq!((steps, table.engine().events.is_over()), (CHORES, is_last));
     }
 }

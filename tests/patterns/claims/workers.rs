@@ -300,7 +300,7 @@ fn one_sweep_ends_only_some_claims_of_a_mass_expiry() {
         assert!(task.poll_with(&flag.waker()).is_none());
     }
     queue.world.clock.advance(2 * TERM);
-    assert!(queue.world.table.sweep(1_000).unwrap().more);
+    assert!(queue.world.table.sweep(1).unwrap().more);
     // A poll would end the other claims itself, so count the wake-ups.
     let woken = || flags.iter().filter(|flag| flag.is_set()).count() as u64;
     assert!((1..ITEMS / 2).contains(&woken()), "{} workers are woken", woken());

@@ -137,7 +137,7 @@ fn a_mass_expiry_is_reclaimed_in_steps_but_rejects_no_request() {
     let permit = || me.permit(1, PERMITS as usize).if_free().wait().unwrap();
     let _permits = Vec::from_iter((0..PERMITS).map(|_| permit()));
     world.clock.advance(2 * TERM);
-    assert!(world.table.sweep(1_000).unwrap().more);
+    assert!(world.table.sweep(1).unwrap().more);
     let _next = permit();
     assert!((1..PERMITS / 2).contains(&expirations()), "{} are reclaimed", expirations());
     world.sweep();
