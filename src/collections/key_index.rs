@@ -10,18 +10,17 @@
 //!
 //! No call pays for all entries: the [buckets] are split and merged one at a time, and the entries never move.
 
+mod bucket;
 mod buckets;
 #[cfg(all(test, not(any(leasehold_loom, leasehold_shuttle))))]
 mod tests;
 
+use core::convert::identity;
 use core::ops::{Deref, Index, IndexMut};
-use core::{iter, mem};
 
-use self::buckets::{BUCKETS_MIN, Buckets, NONE};
+use self::bucket::Link;
+use self::buckets::Buckets;
 use super::slots::Slots;
-
-/// The index has at most this many buckets per entry, and so merges as many per removal.
-const BUCKETS_PER_ENTRY_MAX: usize = 4;
 
 /// Identifies an entry. Unlike a position, it is never reused.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
@@ -33,8 +32,6 @@ pub(crate) struct EntryId {
 
 struct Node<T> {
     id: EntryId,
-    /// The next newer node of the bucket.
-    next: usize,
     value: T,
 }
 
@@ -70,24 +67,33 @@ impl<T> KeyIndex<T> {
         self.nodes.iter().map(|(at, node)| (at, &node.value))
     }
 
-    /// Returns the nodes with a hash, from `first` to the end of its chain.
+    /// Returns the offset in its bucket, the position and the node of the oldest entry with a hash that `is_it` accepts.
+    /// Skips the offsets below `first`.
     #[inline(always)]
-    fn walk(&self, mut first: usize, hash: u64) -> impl Iterator<Item = (usize, &Node<T>)> {
-        iter::from_fn(move || {
-            loop {
-                let node = self.nodes.get(first)?;
-                let at = mem::replace(&mut first, node.next);
-                if node.id.hash == hash {
-                    return Some((at, node));
+    fn find_node(
+        &self,
+        hash: u64,
+        first: usize,
+        is_it: impl Fn(&Node<T>) -> bool,
+    ) -> Option<(usize, usize, &Node<T>)> {
+        let links = self.buckets.links(hash as u32);
+        let mut offset = first;
+        loop {
+            let link = links.get(offset)?;
+            if link.hash == hash as u32 {
+                let node = &self.nodes[link.at as usize];
+                if node.id.hash == hash && is_it(node) {
+                    return Some((offset, link.at as usize, node));
                 }
             }
-        })
+            offset += 1;
+        }
     }
 
     /// Returns the positions of the entries with a hash, oldest first.
-    #[inline(always)]
     pub(crate) fn with_hash(&self, hash: u64) -> impl Iterator<Item = usize> {
-        self.walk(self.buckets.head(hash), hash).map(|(at, _)| at)
+        let positions = self.buckets.links(hash as u32).iter().map(|link| link.at as usize);
+        positions.filter(move |at| self.id(*at).hash == hash)
     }
 
     /// Returns the id of the entry at a position.
@@ -103,56 +109,58 @@ impl<T> KeyIndex<T> {
 
     /// Returns the position of an entry, unless it was removed.
     pub(crate) fn position(&self, id: EntryId) -> Option<usize> {
-        let mut nodes = self.walk(self.buckets.head(id.hash), id.hash);
-        nodes.find(|(_, node)| node.id == id).map(|(at, _)| at)
+        Some(self.find_node(id.hash, 0, |node| node.id == id)?.1)
     }
 
     /// Returns the position of the oldest value with a hash that `is_it` accepts.
     #[inline(always)]
     pub(crate) fn position_of(&self, hash: u64, is_it: impl Fn(&T) -> bool) -> Option<usize> {
-        let mut nodes = self.walk(self.buckets.head(hash), hash);
-        nodes.find(|(_, node)| is_it(&node.value)).map(|(at, _)| at)
+        Some(self.find_node(hash, 0, |node| is_it(&node.value))?.1)
     }
 
-    /// Returns the oldest entry that has the hash of `id` and is newer. `at` is where `id` was last seen.
-    fn after(&self, (id, at): (EntryId, usize)) -> Option<(EntryId, usize)> {
-        let first = match self.nodes.get(at) {
-            Some(node) if node.id == id => node.next,
-            // The search has just begun, or its entry was removed.
-            _ => self.buckets.head(id.hash),
-        };
-        self.walk(first, id.hash).map(|(at, node)| (node.id, at)).find(|(other, _)| *other > id)
+    /// Returns what [`find_node`](Self::find_node) does for the oldest entry that has the hash of `id` and is newer.
+    /// `offset` is where `id` was last seen in its bucket, if it was.
+    #[inline]
+    fn after(&self, id: EntryId, offset: Option<usize>) -> Option<(usize, usize, &Node<T>)> {
+        // Start again if the entry was removed or its link has moved.
+        let first = offset.filter(|offset| {
+            let link = self.buckets.links(id.hash as u32).get(*offset);
+            link.is_some_and(|link| self.id(link.at as usize) == id)
+        });
+        self.find_node(id.hash, first.unwrap_or(0), |node| node.id.serial > id.serial)
     }
 
     /// Adds a value without checking for an equal key, and returns its position.
     #[inline]
     pub(crate) fn insert(&mut self, hash: u64, value: T) -> usize {
-        if self.len() >= self.buckets.len() {
-            let chain = self.buckets.grow();
-            self.link_all(chain);
-        }
+        // The value gets the lowest vacant position, so that fits into a link.
+        assert!(self.len() < u32::MAX as usize, "capacity overflow");
         let id = self.unused_id(hash);
-        let at = self.nodes.insert_with(|| Node { id, next: NONE, value });
-        // It is the newest entry, so it ends its chain.
-        match self.buckets.head_mut(hash) {
-            head if *head == NONE => *head = at,
-            _ => *self.link_to(id) = at,
-        }
+        let at = self.nodes.insert_with(|| Node { id, value });
+        self.buckets.insert(Link { hash: hash as u32, at: at as u32 }, self.nodes.len());
         at
+    }
+
+    /// Prefetches the bucket that the removal of a value changes, if the index is too large for the cache.
+    #[inline(always)]
+    pub(crate) fn prefetch_removal(&self, at: usize) {
+        if self.buckets.is_large() {
+            self.buckets.prefetch(self.id(at).hash as u32);
+        }
     }
 
     /// Removes a value, which the caller drops after it has unlocked.
     #[inline(always)]
     pub(crate) fn remove(&mut self, at: usize) -> T {
-        let Node { id, next, .. } = self.nodes[at];
-        match self.buckets.head_mut(id.hash) {
-            head if *head == at => *head = next,
-            _ => *self.link_to(id) = next,
-        }
-        if self.buckets.len() > BUCKETS_MIN {
-            self.merge_buckets();
-        }
-        self.nodes.remove_with(at, |node| node.value)
+        self.remove_with(at, identity)
+    }
+
+    /// Like [`remove`](Self::remove), but moves out only a part of a large value. `part` must not panic.
+    #[inline(always)]
+    pub(crate) fn remove_with<R>(&mut self, at: usize, part: impl FnOnce(T) -> R) -> R {
+        let (id, part) = self.nodes.remove_with(at, |node| (node.id, part(node.value)));
+        self.buckets.remove(Link { hash: id.hash as u32, at: at as u32 }, self.nodes.len());
+        part
     }
 
     /// Returns the oldest value with a hash that `is_it` accepts. A panic in `is_it` changes nothing.
@@ -161,43 +169,30 @@ impl<T> KeyIndex<T> {
         self.get_mut(self.position_of(hash, is_it)?)
     }
 
+    /// Passes the position and the value that [`find`](Self::find) would return to `change`. It is faster than
+    /// [`position_of`](Self::position_of) and a second access.
+    #[inline(always)]
+    pub(crate) fn find_with<R>(
+        &mut self,
+        hash: u64,
+        is_it: impl Fn(&T) -> bool,
+        change: impl FnOnce(usize, &mut T) -> R,
+    ) -> Option<R> {
+        for link in self.buckets.links(hash as u32) {
+            if link.hash == hash as u32 {
+                let node = &mut self.nodes[link.at as usize];
+                if node.id.hash == hash && is_it(&node.value) {
+                    return Some(change(link.at as usize, &mut node.value));
+                }
+            }
+        }
+        None
+    }
+
     /// Removes the value that [`find`](Self::find) would return.
     #[inline]
     pub(crate) fn take(&mut self, hash: u64, is_it: impl Fn(&T) -> bool) -> Option<T> {
         Some(self.remove(self.position_of(hash, is_it)?))
-    }
-
-    /// Removes the buckets that the entries no longer need.
-    #[inline]
-    fn merge_buckets(&mut self) {
-        while self.buckets.len() > BUCKETS_MIN.max(BUCKETS_PER_ENTRY_MAX * self.len()) {
-            let chain = self.buckets.shrink();
-            if chain != NONE {
-                self.link_all(chain);
-            }
-        }
-    }
-
-    /// Returns the link that leads to the entry `id`, or would if that were in its chain.
-    #[inline]
-    fn link_to(&mut self, id: EntryId) -> &mut usize {
-        let head = self.buckets.head_mut(id.hash);
-        let mut before = NONE;
-        let mut at = *head;
-        while let Some(older) = self.nodes.get(at).filter(|node| node.id.serial < id.serial) {
-            before = at;
-            at = older.next;
-        }
-        if before == NONE { head } else { &mut self.nodes[before].next }
-    }
-
-    /// Puts the entries of a chain that is in no bucket into their buckets.
-    #[inline(never)]
-    fn link_all(&mut self, mut at: usize) {
-        while let Some(&Node { id, next, .. }) = self.nodes.get(at) {
-            self.nodes[at].next = mem::replace(self.link_to(id), at);
-            at = next;
-        }
     }
 }
 
@@ -239,14 +234,15 @@ pub(crate) enum Scan<G, C> {
 
 /// A lookup of one key, which releases the lock for each comparison.
 pub(crate) struct Search {
-    /// The entry that was compared last, and its position at that time.
-    last: (EntryId, usize),
+    /// The entry that was compared last, and the offset in its bucket at that time.
+    last: EntryId,
+    offset: Option<usize>,
 }
 
 impl Search {
     #[inline]
     pub(crate) fn new(hash: u64) -> Self {
-        Self { last: (EntryId { hash, serial: 0 }, usize::MAX) }
+        Self { last: EntryId { hash, serial: 0 }, offset: None }
     }
 
     /// Compares the entries that this search has not seen, until one has the key or none is left.
@@ -259,14 +255,15 @@ impl Search {
     ) -> Scan<G, S::Candidate> {
         loop {
             let guard = lock();
-            let Some((id, at)) = guard.index().after(self.last) else {
+            let Some((offset, _, node)) = guard.index().after(self.last, self.offset) else {
                 return Scan::End(guard);
             };
-            self.last = (id, at);
-            let candidate = S::candidate(&guard.index()[at]);
+            self.last = node.id;
+            self.offset = Some(offset);
+            let candidate = S::candidate(&node.value);
             unlock(guard);
             if has_key(&candidate) {
-                return Scan::Match(id, candidate);
+                return Scan::Match(self.last, candidate);
             }
         }
     }
@@ -289,7 +286,7 @@ impl Search {
                 Scan::Match(_, candidate) => drop(candidate),
             }
             let guard = lock(true);
-            match guard.index().position(self.last.0) {
+            match guard.index().position(self.last) {
                 None => unlock(guard),
                 found => return (guard, found),
             }

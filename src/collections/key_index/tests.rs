@@ -2,6 +2,7 @@ use core::cell::{Cell, RefCell};
 use std::panic::{AssertUnwindSafe, catch_unwind};
 use std::rc::Rc;
 
+use super::buckets::{BUCKETS_PER_LINK_MAX, KEPT, LOAD_MAX};
 use super::*;
 
 /// A key that runs a closure when it is dropped.
@@ -123,7 +124,7 @@ fn the_memory_of_a_past_peak_is_given_back() {
     (0..10_000).for_each(|key| _ = index.insert(key, key));
     let last = index.id(9_999);
     (0..9_999).for_each(|at| assert_eq!(index.remove(at), at as u64));
-    assert_eq!((index.nodes.capacity(), index.buckets.len()), (16, BUCKETS_MIN));
+    assert_eq!((index.nodes.capacity(), index.buckets.len()), (16, KEPT));
     assert_eq!((index.position(last), index[9_999]), (Some(9_999), 9_999));
 }
 
@@ -134,12 +135,13 @@ fn a_call_splits_or_merges_only_a_few_buckets() {
     for key in 0..5_000 {
         let before = index.buckets.len();
         index.insert(hash(key), key);
-        assert!((index.len()..=before + 1).contains(&index.buckets.len()));
+        assert!((index.len() / LOAD_MAX..=before + 1).contains(&index.buckets.len()));
     }
     for key in 0..5_000 {
         let before = index.buckets.len();
         assert_eq!(index.take(hash(key), |value| *value == key), Some(key));
-        assert!(before - index.buckets.len() <= BUCKETS_PER_ENTRY_MAX);
+        assert!(before - index.buckets.len() <= BUCKETS_PER_LINK_MAX);
+        assert!(index.buckets.len() <= KEPT.max(BUCKETS_PER_LINK_MAX * index.len()));
     }
 }
 

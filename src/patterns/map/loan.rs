@@ -172,8 +172,13 @@ impl<'a, K: Borrow<Q>, V, Q: Eq + ?Sized> Place<'a, K, V, Q> {
     pub(super) fn take(&self, patience: Patience) -> Result<Option<Loan<'a, K, V>>, Busy> {
         let mut locked = self.stripe.lock();
         let ticket = locked.ticket();
-        let at = locked.slots.position_of(self.hash, |slot| slot.key.borrow() == self.key);
-        let mut attempt = at.map_or(Attempt::Absent, |at| locked.slots[at].lend(ticket));
+        let mut at = None;
+        let has_key = |slot: &Slot<K, V>| slot.key.borrow() == self.key;
+        let found = locked.slots.find_with(self.hash, has_key, |position, slot| {
+            at = Some(position);
+            slot.lend(ticket)
+        });
+        let mut attempt = found.unwrap_or(Attempt::Absent);
         drop(locked);
         if let Attempt::Busy(_) = attempt {
             attempt = self.contend(ticket, patience);
