@@ -13,7 +13,8 @@ const IS_TINY: bool = cfg!(any(test, leasehold_tiny));
 /// A full run takes over 64 KiB. Freeing such a block makes glibc merge the small blocks that were freed before it. If a
 /// draining queue freed none, one late call would merge those of all its items, which takes 40 ms for a million.
 const RUN_MAX: usize = if IS_TINY { 32 } else { 4096 };
-/// An insertion elsewhere halves a run of this length or more, so that the next ones move fewer elements.
+/// An insertion elsewhere halves a run of this length or more, so that the next ones move fewer elements. So does a removal
+/// that moves this many.
 const SPLIT_MIN: usize = if IS_TINY { 8 } else { 256 };
 /// A run, and the list of runs, keep room for this many elements.
 const KEPT: usize = 16;
@@ -77,14 +78,20 @@ impl<T: Copy + Ord> SortedList<T> {
         }
         // Split the run. Elements that arrive in order leave it full.
         let kept = if is_last && at == run.len() { at } else { run.len() / 2 };
+        self.split(number, kept);
+        match at.checked_sub(kept) {
+            Some(at) => self.tail[number].insert(at, element),
+            None => self.run_mut(number).insert(at, element),
+        }
+    }
+
+    /// Moves all but the first `kept` elements of a run to a new one. If there are none, the caller adds one.
+    fn split(&mut self, number: usize, kept: usize) {
+        let run = self.run_mut(number);
         let mut next = VecDeque::with_capacity(SPLIT_MIN);
         next.extend(run.drain(kept..));
         if kept < RUN_MAX {
             run.shrink_to(SPLIT_MIN.max(kept + 1));
-        }
-        match at.checked_sub(kept) {
-            Some(at) => next.insert(at, element),
-            None => run.insert(at, element),
         }
         self.tail.insert(number, next);
     }
@@ -93,8 +100,13 @@ impl<T: Copy + Ord> SortedList<T> {
     pub(crate) fn pop_first(&mut self) -> Option<T> {
         let first = self.head.pop_front()?;
         self.len -= 1;
-        if self.head.is_empty() && !self.tail.is_empty() {
-            self.remove_run(0);
+        if self.head.is_empty() {
+            if !self.tail.is_empty() {
+                self.remove_run(0);
+            } else if self.head.capacity() > SPLIT_MIN {
+                // An empty list keeps room for a batch, but not for a burst.
+                self.head = VecDeque::new();
+            }
         }
         Some(first)
     }
@@ -114,10 +126,14 @@ impl<T: Copy + Ord> SortedList<T> {
         self.len -= 1;
         let number = self.run_of(element);
         let run = self.run_mut(number);
-        let removed = run.remove(run.partition_point(|other| *other < element));
+        let at = run.partition_point(|other| *other < element);
+        let removed = run.remove(at);
         assert!(removed == Some(element), "the element is not in the list");
         if run.is_empty() {
             self.remove_run(number);
+        } else if at.min(run.len() - at) >= SPLIT_MIN {
+            let kept = run.len() / 2;
+            self.split(number, kept);
         } else if number > 0 {
             run.shrink_beyond(KEPT);
         }
@@ -152,6 +168,17 @@ mod tests {
     use std::collections::BTreeSet;
 
     use super::*;
+
+    #[test]
+    fn a_removal_from_the_middle_halves_a_long_run() {
+        let mut list = SortedList::default();
+        (0..RUN_MAX).for_each(|element| list.insert(element));
+        list.remove(1);
+        assert!(list.tail.is_empty(), "a removal near an end moves little");
+        list.remove(RUN_MAX / 2);
+        assert_eq!(list.head.len(), RUN_MAX / 2 - 1);
+        assert!(list.iter().eq((0..RUN_MAX).filter(|it| ![1, RUN_MAX / 2].contains(it))));
+    }
 
     #[test]
     fn it_agrees_with_a_b_tree_and_keeps_its_runs_short() {
