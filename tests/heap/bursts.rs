@@ -225,7 +225,8 @@ fn a_burst_of_flights_is_freed_while_some_go_on() {
     let while_some_go_on = heap();
     drop(standing);
     let freed = while_some_go_on - heap();
-    assert!(freed < 1 << 20, "500 flights kept {freed} bytes");
+    // This includes the idle flights that each stripe keeps for reuse, which take about 1 MB.
+    assert!(freed < 2 << 20, "500 flights kept {freed} bytes");
 }
 
 #[test]

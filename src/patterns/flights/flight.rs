@@ -24,7 +24,7 @@ use crate::sync::std_arc::Arc;
 use crate::sync::wake::wake_all;
 use crate::time::Timer;
 
-/// An idle stripe keeps this many flights, and an idle flight this many seats.
+/// An idle stripe keeps fewer flights than this, and an idle flight at most this many seats.
 pub(super) const KEPT_CAPACITY: usize = 16;
 
 pub(super) struct Flight<K: Key, T> {

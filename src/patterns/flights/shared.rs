@@ -90,6 +90,11 @@ impl<K: Key, T> Stripe<K, T> {
         } else {
             self.flights.remove(id.index);
         }
+        // A burst has used all of those few, and has ended.
+        if self.idle.len() == KEPT_CAPACITY && self.flights.len() == KEPT_CAPACITY {
+            self.flights = Slots::default();
+            self.idle = Vec::new();
+        }
         key
     }
 }
