@@ -91,6 +91,15 @@ impl Backlog {
 
     #[inline]
     fn level(&mut self, priority: u8) -> &mut Level {
+        // Most queues have one priority.
+        if self.levels.first().is_some_and(|it| it.priority == priority) {
+            return &mut self.levels[0];
+        }
+        self.find_level(priority)
+    }
+
+    /// Returns the level of a priority, and adds it if there is none.
+    fn find_level(&mut self, priority: u8) -> &mut Level {
         let found = self.levels.binary_search_by_key(&Reverse(priority), |it| Reverse(it.priority));
         let at = found.unwrap_or_else(|at| {
             self.levels.insert(at, Level { priority, ..Level::default() });

@@ -290,13 +290,10 @@ impl<K: Key, T> Hold<K, T> {
     fn lost(&self, token: Token) -> Lost {
         Lost::new(Cause::Expired, Duration::ZERO, self.worker.name.clone(), token)
     }
-}
 
-impl<K: Key, T> Drop for Hold<K, T> {
-    fn drop(&mut self) {
-        if self.id.is_none() {
-            return;
-        }
+    /// Ends a claim that its worker has not ended.
+    #[cold]
+    fn abandon(&self) {
         let is_panicking = thread::panicking();
         let id = self.id;
         let ended = self.worker.shared.change_now(|state| {
@@ -318,6 +315,15 @@ impl<K: Key, T> Drop for Hold<K, T> {
         });
         if ended.is_none() {
             self.worker.shared.end_lost_claims();
+        }
+    }
+}
+
+impl<K: Key, T> Drop for Hold<K, T> {
+    #[inline]
+    fn drop(&mut self) {
+        if !self.id.is_none() {
+            self.abandon();
         }
     }
 }

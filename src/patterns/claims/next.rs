@@ -279,6 +279,15 @@ impl<K: Key, T> Next<K, T> {
         let ticket = self.ticket.take()?;
         self.worker().shared.change(|state| state.leave(ticket)).ok()
     }
+
+    /// Stops waiting, and gives back the item that was reserved meanwhile.
+    #[cold]
+    fn cancel(&mut self) {
+        if let Some(Reserved { id, .. }) = self.leave() {
+            let given_back = |state: &mut State<K, T>| state.end(id, Outcome::NotClaimed);
+            drop(self.worker().shared.change_now(given_back));
+        }
+    }
 }
 
 // Nothing in it is pinned.
@@ -315,10 +324,10 @@ impl<K: Key, T> Future for Next<K, T> {
 }
 
 impl<K: Key, T> Drop for Next<K, T> {
+    #[inline]
     fn drop(&mut self) {
-        if let Some(Reserved { id, .. }) = self.leave() {
-            let given_back = |state: &mut State<K, T>| state.end(id, Outcome::NotClaimed);
-            drop(self.worker().shared.change_now(given_back));
+        if self.ticket.is_some() {
+            self.cancel();
         }
     }
 }

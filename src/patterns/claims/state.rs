@@ -234,6 +234,7 @@ impl<K: Key, T> State<K, T> {
     }
 
     /// Returns the tick at which a delay ends that starts now.
+    #[inline]
     fn after(&self, delay: Duration) -> u64 {
         if delay.is_zero() {
             self.now

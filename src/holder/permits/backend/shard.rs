@@ -202,8 +202,8 @@ impl<K: Clone> Shard<K> {
             is_expired: false,
         });
         found.newest_grant = index;
-        if let Some(older) = self.grants.get_mut(older) {
-            older.newer = index;
+        if older != NONE {
+            self.grants[older].newer = index;
         }
         self.check_by(index, deadline);
         Some(index)
@@ -247,9 +247,12 @@ impl<K: Clone> Shard<K> {
         let PermitEntry { pool, slot, older, newer, .. } = self.grants.remove(index);
         let found = &mut self.pools[pool];
         found.vacate(slot);
-        *self.grants.get_mut(newer).map_or(&mut found.newest_grant, |it| &mut it.older) = older;
-        if let Some(older) = self.grants.get_mut(older) {
-            older.newer = newer;
+        match newer {
+            NONE => found.newest_grant = older,
+            _ => self.grants[newer].older = older,
+        }
+        if older != NONE {
+            self.grants[older].newer = newer;
         }
         pool
     }

@@ -20,6 +20,7 @@ impl<K: Key, T> State<K, T> {
     /// Reserves the next item for a worker, for [`reserved`](Self::reserved) to hand it out. If there is none and the
     /// worker has given a waker, the worker draws a ticket and waits in line; `waker` is then the one that it waited
     /// with before.
+    #[inline]
     pub(crate) fn ask(
         &mut self,
         asker: Asker,
@@ -73,8 +74,10 @@ impl<K: Key, T> State<K, T> {
     }
 
     /// Reserves the first ready item.
+    #[inline(always)]
     pub(super) fn reserve_first(&mut self, number: u64, asker: Asker) -> usize {
         let id = self.backlog.pop().expect("the caller found a ready item");
+        self.entries.prefetch_removal(id);
         let entry = &mut self.entries[id];
         let term = entry.item.options.term.map_or(asker.term, |term| ticks_ceil(self.rate, term));
         // When a lease expires that is granted now and not renewed. If it is granted later, the check comes too early,

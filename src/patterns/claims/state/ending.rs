@@ -8,7 +8,7 @@ use crate::store::key::Key;
 use crate::sync::std_arc::Arc;
 
 /// What is left of an item that was finished, for the caller to drop.
-type Finished<K, T> = (Arc<Item<K, T>>, Option<Watch<K>>, Option<K>);
+type Finished<K, T> = (Arc<Item<K, T>>, Option<Watch<K>>, Option<K>, Option<Arc<Failures>>);
 
 impl<K: Key, T> State<K, T> {
     /// Keeps a claim until its worker ends it, whatever becomes of its lease. `None`: it is not the current one.
@@ -26,10 +26,18 @@ impl<K: Key, T> State<K, T> {
         let due = self.claimed(id)?.due();
         self.dues.remove(due, id);
         self.totals.finished += 1;
-        let Entry { item, lease_key, stage, .. } = self.remove(id.entry);
         self.claimed_count -= 1;
-        let Stage::Claimed(Claimed { lease, .. }) = stage else { unreachable!("it was claimed") };
-        Some((item, lease, lease_key))
+        // The closure drops no field, as the whole entry would be copied for that.
+        let finished = self.entries.remove_with(id.entry, |entry| {
+            let Entry { item, failures, lease_key, stage, .. } = entry;
+            let lease = if let Stage::Claimed(claimed) = stage { claimed.lease } else { None };
+            (item, lease, lease_key, failures)
+        });
+        let (item, ..) = &finished;
+        if let Some(group) = item.options.group {
+            self.leave_group(group, id.entry);
+        }
+        Some(finished)
     }
 
     #[inline(always)]

@@ -95,7 +95,7 @@ impl<K: Key, T> State<K, T> {
 
     /// Unblocks the next item of a group, if the entry was its head.
     #[inline(never)]
-    fn leave_group(&mut self, group: Group, id: usize) {
+    pub(super) fn leave_group(&mut self, group: Group, id: usize) {
         if let Some(next) = self.groups.advance(group, id) {
             self.schedule(next, self.entries[next].since.max(self.now));
         }
@@ -108,7 +108,6 @@ impl<K: Key, T> State<K, T> {
     }
 
     /// Removes an item that is in no stage any more.
-    #[inline(always)]
     pub(super) fn remove(&mut self, id: usize) -> Entry<K, T> {
         let entry = self.entries.remove(id);
         if let Some(group) = entry.item.options.group {
