@@ -137,11 +137,11 @@ mod tests {
     #[test]
     fn links_with_one_hash_keep_their_order_through_splits_and_merges() {
         let mut random = fastrand::Rng::with_seed(1);
-        let hashes = [(); 100].map(|()| random.u32(..));
+        let hashes = [(); 20].map(|()| random.u32(..));
         let mut buckets = Buckets::new();
         let mut expected = Vec::new();
         let mut at = 0;
-        for target in [1_000, 30, 400, 0, 20] {
+        for target in [1_000, 60, 30, 400, 40, 15, 0, 20] {
             while expected.len() < target {
                 at += 1;
                 let link = Link { hash: hashes[random.usize(..hashes.len())], at };
