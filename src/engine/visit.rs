@@ -216,8 +216,8 @@ impl<K: Key, S: BuildHasher> Visit<'_, '_, K, S> {
             return found;
         }
         self.count(report);
-        if self.ctx.stripes.measures().is_some() {
-            self.measure_delay(word);
+        if self.ctx.stripes.measures().is_some() && self.ctx.limits.counts(word) {
+            self.measure_delay(ended);
         }
         ended
     }
@@ -234,7 +234,9 @@ impl<K: Key, S: BuildHasher> Visit<'_, '_, K, S> {
             self.shard.hand_over(&found, HandOverFrom::Lease(Cause::Expired), &ctx)
         {
             self.count(handed_over.ended.take());
-            self.measure_delay(word);
+            if self.ctx.limits.counts(word) {
+                self.measure_delay(word);
+            }
             handed_over.finish(&ctx);
         }
         self.page.slot(index).word_for_visit()
@@ -259,15 +261,13 @@ impl<K: Key, S: BuildHasher> Visit<'_, '_, K, S> {
         sink.stage(ended);
     }
 
-    /// Measures how late the lease in a word was ended.
+    /// Measures how late a lease was ended: its word, or the vacant one after it, whose tick differs by 3 at most.
     ///
     /// Not inlined, so that visits that measure nothing are short.
     #[cold]
     #[inline(never)]
     fn measure_delay(&self, word: Word) {
-        if self.ctx.limits.counts(word) {
-            let late = || self.page.time(self.ctx.now).saturating_sub(word.tick());
-            self.ctx.stripes.measure(Measure::ExpirationDelay, late);
-        }
+        let late = || self.page.time(self.ctx.now).saturating_sub(word.tick());
+        self.ctx.stripes.measure(Measure::ExpirationDelay, late);
     }
 }
