@@ -3,14 +3,19 @@
 //! One FIFO list holds the closures that are ready. Of each key, only the first is there or running; the others are in
 //! a list of that key. The lists are linked through one slab, so cancelling takes constant time and a key allocates nothing.
 
+use slab::Slab;
+
 use super::error::PoolError;
 use super::task::TaskRef;
 use crate::collections::id_map::IdMap;
-use crate::collections::slots::Slots;
 use crate::sync::std_arc::Arc;
 
+/// An empty queue keeps room for this many closures.
+const KEPT_CAPACITY: usize = 4_096;
+
 pub(super) struct Queue {
-    nodes: Slots<Node>,
+    /// One block, unlike the chunks of the job queue, so that the allocator returns a burst's memory to the system.
+    nodes: Slab<Node>,
     ready: List,
     /// By the hash of the key.
     keys: IdMap<Key>,
@@ -50,7 +55,7 @@ struct Key {
 
 impl List {
     #[inline]
-    fn push(&mut self, nodes: &mut Slots<Node>, index: usize) {
+    fn push(&mut self, nodes: &mut Slab<Node>, index: usize) {
         let previous = self.last.replace(index);
         (nodes[index].previous, nodes[index].next) = (previous, None);
         *previous.map_or(&mut self.first, |it| &mut nodes[it].next) = Some(index);
@@ -58,7 +63,7 @@ impl List {
     }
 
     #[inline]
-    fn unlink(&mut self, nodes: &mut Slots<Node>, index: usize) {
+    fn unlink(&mut self, nodes: &mut Slab<Node>, index: usize) {
         let Node { previous, next, .. } = nodes[index];
         *previous.map_or(&mut self.first, |it| &mut nodes[it].next) = next;
         *next.map_or(&mut self.last, |it| &mut nodes[it].previous) = previous;
@@ -166,7 +171,9 @@ impl Queue {
     #[inline]
     pub(super) fn take_all(&mut self) -> Vec<TaskRef> {
         let indices = Vec::from_iter(self.nodes.iter().map(|(index, _)| index));
-        indices.into_iter().map(|index| self.remove(index)).collect()
+        let tasks = indices.into_iter().map(|index| self.remove(index)).collect();
+        self.shrink();
+        tasks
     }
 
     /// Counts a running closure of a key as hung. If that reaches the key's limit, returns its queued closures.
@@ -190,6 +197,14 @@ impl Queue {
         key.hung -= 1;
         if key.hung == 0 && !key.is_taken {
             self.keys.remove(hash);
+        }
+    }
+
+    /// Frees the memory of a burst. Callers know the indices of their nodes, so these go only once the queue is empty.
+    #[inline]
+    pub(super) fn shrink(&mut self) {
+        if self.nodes.is_empty() && self.nodes.capacity() > KEPT_CAPACITY {
+            self.nodes = Slab::new();
         }
     }
 }

@@ -147,6 +147,7 @@ impl Worker {
             _ => {}
         }
         let Some(task) = state.queue.pop() else {
+            state.queue.shrink();
             state.seats[self.seat].duty = Duty::Idle(now);
             state.idle.push(self.seat);
             // A closed pool retires idle workers at once, and may now be empty.
