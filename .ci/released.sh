@@ -12,6 +12,9 @@ skipped_tests=(
     # These two expect tables with one hasher to have one layout, for which they rejected keys in each other's order.
     inv_24_every_start_behaves_like_the_first_hour
     inv_24_where_the_clock_starts_makes_no_difference
+    # These two end their warm-up with 6,000 keys locked, just before the index grows for them by 512 KiB.
+    the_memory_of_a_lock_follows_its_locked_keys
+    the_memory_of_a_read_write_lock_follows_its_locked_keys
 )
 
 # Prints the doc comments and the pages of the release's crate in a folder, as one module per file.

@@ -80,7 +80,7 @@ fn standard_error_gets_a_few_guards_of_each_key_and_a_count() {
     }
 }
 
-/// Passes distinct keys through a window of locked ones, which is much larger than the index.
+/// Passes distinct keys through a window of locked ones, for which the index grows during the warm-up.
 fn assert_plateau<G>(lock: impl Fn(u64) -> G) {
     const WINDOW: u64 = 6_000;
     // The number of shards follows that of the processors, and many shards take longer to reach their size.
@@ -88,7 +88,7 @@ fn assert_plateau<G>(lock: impl Fn(u64) -> G) {
     let (warm, end, slack_kib) = match (full(), is_large) {
         (true, _) => (100_000, 5_000_000, 3_072),
         (false, true) => (100_000, 300_000, 3_072),
-        (false, false) => (15_000, 45_000, 450),
+        (false, false) => (40_000, 80_000, 450),
     };
     // SAFETY: it only sets a flag of this process. One huge page would exceed the slack.
     unsafe { libc::prctl(libc::PR_SET_THP_DISABLE, 1_usize, 0_usize, 0_usize, 0_usize) };
