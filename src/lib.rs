@@ -59,8 +59,8 @@
 //!   leaves nothing behind. The index starts small enough for the CPU's cache, and grows by itself when many keys are held.
 //! - **The table** keeps a lease's deadline and state in one 64-bit word, so one CAS grants or renews a known key. It
 //!   grows one small page at a time, and reclaims memory with hazard pointers.
-//! - **The timer wheel** schedules the table's pages rather than single leases, so a renewal moves no timer. One
-//!   sweeper thread per process wakes waiters and reports expiries. Exclusion does not depend on it: each call compares the
+//! - **The timer wheel** schedules the table's pages rather than single leases, so a renewal moves no timer. By
+//!   default one sweeper thread per process wakes waiters and reports expiries. Exclusion does not depend on it: each call compares the
 //!   deadline with the clock.
 //! - **The clock** is the CPU's cycle counter, read through `quanta`, in ticks of about a microsecond. You can
 //!   [replace it](clock).
@@ -69,7 +69,7 @@
 //!
 //! | Operation | Synchronisation |
 //! |---|---|
-//! | granting, renewing, checking and releasing a lease that has had no waiters | lock-free, unless it must start or wake the sweeper |
+//! | granting, renewing, checking and releasing a lease that has had no waiters | lock-free, unless it wakes the sweeper, is recorded, or has a reader of `ends` |
 //! | locking and unlocking a key without waiters; renewing a live session | the same |
 //! | waiting, hand-overs, revocations, watchers and background renewals | short locks |
 //! | maps of values, permits, the pool and the job queue | locks |
@@ -101,7 +101,7 @@
 //!
 //! # Limits
 //!
-//! No lease can stop a paused worker from resuming after it expires, so data outside a [`LeasedMap`] must
+//! No lease can stop a paused worker from resuming after it expires, so data outside a [`LeasedMap`] or a session must
 //! [check tokens](docs::guide#fencing). Leases are local to one process unless you use a [backend](docs::distributed).
 #![cfg_attr(docsrs, feature(doc_cfg))]
 #![cfg_attr(
