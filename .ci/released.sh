@@ -38,8 +38,9 @@ mix_release() {
     git archive "$release" .ci {,grantors/postgres/}{tests,examples} demos | tar -xm -C "$1" --exclude=Cargo.toml
     ((${#replaced_files[@]} == 0)) || tar -c "${replaced_files[@]}" | tar -x -C "$1"
     for crate in "" grantors/postgres/; do
-        # Pages without examples stay, as tests check that they state a limit.
-        grep -rlZ --include='*.md' '```' "$1/$crate"{src,docs,README.md} | xargs -0 truncate -s 0
+        # Today's pages stay, as tests check that they state a limit or a metric. Their examples become plain text.
+        find "$1/$crate"{src,docs,README.md} -name '*.md' \
+            -exec sed -Ei '/^ *```/ { s/```(rust.*|no_run|should_panic|compile_fail)?$/```text/; :block; n; /^ *```/! b block; }' {} +
         find "$1/${crate}src" -name '*.rs' -exec sed -Ei 's|^( *//[/!]).*|\1|' {} +
         released_docs "$crate" >>"$1/${crate}src/lib.rs"
     done
