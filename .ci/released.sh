@@ -40,7 +40,7 @@ mix_release() {
     for crate in "" grantors/postgres/; do
         # Today's pages stay, as tests check that they state a limit or a metric. Their examples become plain text.
         find "$1/$crate"{src,docs,README.md} -name '*.md' \
-            -exec sed -Ei '/^ *```/ { s/```(rust.*|no_run|should_panic|compile_fail)?$/```text/; :block; n; /^ *```/! b block; }' {} +
+            -exec sed -Ei '/^ *```/ { /ignore/! s/```(rust.*|no_run|should_panic|compile_fail)?$/```text/; :block; n; /^ *```/! b block; }' {} +
         find "$1/${crate}src" -name '*.rs' -exec sed -Ei 's|^( *//[/!]).*|\1|' {} +
         released_docs "$crate" >>"$1/${crate}src/lib.rs"
     done
