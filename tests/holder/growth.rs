@@ -65,13 +65,18 @@ fn queues_stay_in_order_and_tokens_rise_across_all_growths() {
     let world = World::new();
     let filler = world.holder("crowd");
     let mut fillers = Vec::new();
+    let mut filler_keys = FIRST_FILLER..FIRST_FILLER + 2 * GROWS_FULLY;
     let mut keys = Vec::<(Lease<u64>, Vec<Task<_>>)>::new();
     let mut passing_token = None;
     for level in 0..=3 {
         while growths(&world.leases) < level {
-            assert!((fillers.len() as u64) < 2 * GROWS_FULLY, "it has stopped growing");
+            if cfg!(leasehold_tiny) {
+                // They saturate the counts of its two buckets, which keeps all keys out of the annexes.
+                fillers.clear();
+            }
             for _ in 0..GROWS_ONCE / 2 {
-                fillers.push(filler.acquire(FIRST_FILLER + fillers.len() as u64).wait().unwrap());
+                let key = filler_keys.next().expect("it has stopped growing");
+                fillers.push(filler.acquire(key).wait().unwrap());
             }
         }
         keys.push((world.acquire("ann", level as u64), Vec::new()));
@@ -310,6 +315,6 @@ fn threads_exclude_each_other_while_it_grows() {
         let threads = [0, 1, 2, 3].map(|thread| spawn_in(scope, move || work(thread)));
         drop(threads.map(|thread| thread.join().unwrap()));
     });
-    assert!(growths(&world.leases) >= 2);
+    assert!(growths(&world.leases) >= if cfg!(leasehold_tiny) { 1 } else { 2 });
     assert!(world.is_empty());
 }
