@@ -64,7 +64,7 @@ page!(limits, "../docs/limits.md");
 page!(performance, "../docs/performance.md");
 page!(upgrading, "../docs/upgrading.md");
 page!(protocol, "../docs/internals/protocol.md");
-page!(short_leases, "../docs/internals/short-leases.md");
+page!(short_leases, "../docs/internals/index.md");
 page!(permit_internals, "../docs/internals/permits.md");
 page!(orderings, "../docs/internals/orderings.md");
 

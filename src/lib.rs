@@ -112,7 +112,7 @@
 // The layers, top first. A file imports only from its own folder or a lower layer, which `tests/tidy` checks.
 //
 // Start with the path that users run: `start` in `holder/fast_path/acquire.rs`, explained in
-// `docs/internals/short-leases.md`. The table behind it starts at `engine/grant.rs` and `docs/internals/protocol.md`.
+// `docs/internals/index.md`. The table behind it starts at `engine/grant.rs` and `docs/internals/protocol.md`.
 //
 //  14  testing/      a simulated cluster, fault injection, an in-memory backend, a history checker
 //  13  patterns/     leased map, single flight, job queue and runner, election, registry, shards, read leases

@@ -2,7 +2,7 @@
 //!
 //! [`reserve`](Engine::reserve) names the grant that the lease will be: a slot and its next stamp. Any number of threads may
 //! then call [`adopt`](Engine::adopt) for it. A stamp is granted once, so a thread that resumes late changes nothing. The
-//! caller keeps all other requests for the key out of the table meanwhile. See `docs/internals/short-leases.md`.
+//! caller keeps all other requests for the key out of the table meanwhile. See `docs/internals/index.md`.
 
 use core::hash::BuildHasher;
 

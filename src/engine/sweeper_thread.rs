@@ -86,7 +86,7 @@ impl<K: Key, S: BuildHasher + Send + Sync + 'static, C: Clock> Engine<K, S, C> {
 
     /// Restores the sweeper's state in a child process that was forked in the middle of a sweep: the thread that had
     /// the state does not exist there. Starts with an empty schedule, and puts every page on the stack of due pages.
-    /// The scan of the index of short leases runs again too.
+    /// The scan of the index runs again too.
     #[cold]
     fn replace_lost_sweep(&self) {
         let mut state = self.sweep_state.lock();

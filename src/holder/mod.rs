@@ -1,7 +1,7 @@
 //! What most users see: `Leases` grant, a `Holder` requests, and its work keeps a `Lease`.
 //!
 //! The folders are layers, top first. `tests/tidy` checks that imports and method calls run downwards. The terms are
-//! defined in `docs/internals/short-leases.md`.
+//! defined in `docs/internals/index.md`.
 //!
 //! | folder | contents |
 //! |---|---|
@@ -10,7 +10,7 @@
 //! | `api` | the public handles and futures |
 //! | `fast_path` | the fourth way to grant: in the index in front of the table, which `api` calls without a trait |
 //! | `state` | the data behind the handles, the life of a request, and the seam |
-//! | `index` | the cells and queues of short leases, which know no keys |
+//! | `index` | the cells and queues of indexed leases, which know no keys |
 //! | `common` | errors, and small parts that know no request |
 
 mod api;

@@ -16,11 +16,11 @@ mod requests;
 mod reuse;
 mod revoking;
 // That build has no other crates.
+mod index;
 #[cfg(not(leasehold_tiny))]
 mod runtimes;
 mod script;
 mod several;
-mod short;
 mod shutdown;
 mod simulation;
 mod terms;

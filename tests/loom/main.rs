@@ -7,6 +7,7 @@ mod events;
 mod fence;
 mod grantor;
 mod holder;
+mod index;
 mod leadership;
 mod mirror;
 #[path = "../support/owned.rs"]
@@ -18,7 +19,6 @@ mod reads;
 mod registry;
 mod sessions;
 mod shards;
-mod short;
 mod support;
 mod table;
 mod threads;

@@ -7,7 +7,7 @@
 //! ```
 //!
 //! 1. [`acquire::start`] grants a free key. Most requests end here. For the others, a [`Start`] says how far they have got.
-//! 2. [`dispatch`](Acquire::dispatch) queues the request behind a short lease, starts it again, or leaves it to the
+//! 2. [`dispatch`](Acquire::dispatch) queues the request behind an indexed lease, starts it again, or leaves it to the
 //!    backend. A thread waits outside the queue there for a moment, and then [parks](Acquire::park) and polls like a task.
 //! 3. [`poll_sent`](Acquire::poll_sent) asks the backend, which grants, queues or rejects the request. Later polls check
 //!    whether it is the request's turn, and make a [`Lease`] of the grant.
@@ -164,7 +164,7 @@ enum Route<'a> {
 enum Dispatched<K: Key> {
     /// It returns this result.
     Ready(Granted<K>),
-    /// It waits. The request is queued behind a short lease, with the caller's waker.
+    /// It waits. The request is queued behind an indexed lease, with the caller's waker.
     Queued,
     /// It polls the request, which nothing would wake yet.
     MustPoll,
@@ -521,7 +521,7 @@ impl<K: Key> Acquire<K> {
         self.timeout.start(blocked.leases().rate, || blocked.now).unwrap_or(NEVER)
     }
 
-    /// Enters `Sent` with a request that has just queued behind a short lease.
+    /// Enters `Sent` with a request that has just queued behind an indexed lease.
     #[inline(always)]
     fn sent_to_queue(&mut self, tenure: Tenure<K>) -> Dispatched<K> {
         let tenure = self.stage.set_sent(tenure);
@@ -632,7 +632,7 @@ impl<K: Key> Acquire<K> {
     fn poll_turn(&mut self, cx: &mut Context<'_>) -> Poll<Granted<K>> {
         loop {
             let tenure = self.stage.sent();
-            if tenure.is_short() {
+            if tenure.is_indexed() {
                 // The last poll has panicked after a takeover. Other threads read the lease by now.
                 return Poll::Ready(Ok(self.take_held(false)));
             }
@@ -764,7 +764,7 @@ impl<K: Key> Acquire<K> {
     #[cold]
     fn fail(&mut self, error: AcquireError) -> Granted<K> {
         let Some(tenure) = self.stage.take_sent() else { return Err(error) };
-        if tenure.is_short() {
+        if tenure.is_indexed() {
             // A panic has come between a takeover and `take_held`.
             drop(Lease::new(tenure));
         } else {
@@ -812,12 +812,12 @@ fn convoy_key<K: Key>(tenure: &Tenure<K>) -> u32 {
     tenure.counted().map_or_else(of_leases, |counted| counted.0)
 }
 
-/// Makes a lease of a short one that readers of ends must know of, or that must not be granted after all.
+/// Makes a lease of an indexed one that readers of ends must know of, or that must not be granted after all.
 #[inline(never)]
 fn admit<K: Key>(tenure: Tenure<K>) -> Granted<K> {
     // First, so that a rejection or a panic releases it.
     let lease = Lease::new(tenure);
-    lease.tenure().admit_short().map(|()| lease)
+    lease.tenure().admit_indexed().map(|()| lease)
 }
 
 /// A place in a queue, which is left when this is dropped.

@@ -10,7 +10,7 @@ use crate::clock::Clock;
 use crate::holder::common::ends::Ends;
 use crate::holder::common::error::{RevokeError, Unreachable};
 use crate::holder::common::reply::Reply;
-use crate::holder::index::short_index::ShortIndex;
+use crate::holder::index::levels::Index;
 use crate::holder::state::tenure::record;
 use crate::holder::state::{Anchored, Anchors, HolderState, LeasesState};
 use crate::monitor::recording::Recording;
@@ -423,7 +423,7 @@ impl<K: Key> Leases<K> {
 
     /// Returns the number of leases that expired before their holders released or dropped them.
     ///
-    /// Alert on this counter: each overrun is work that may have run twice. Either the term is too short, or a long
+    /// Alert on this counter: each overrun is work that may have run twice. Either the term is too indexed, or a long
     /// call lacks a [`renew_for`](crate::Lease::renew_for). A worker that hangs forever is not counted, but
     /// [`ends`](Self::ends) reports it.
     ///
@@ -458,8 +458,8 @@ impl<K: Key> fmt::Debug for Leases<K> {
             .field("overruns", &self.overruns())
             .field("closed", &self.state.flags.is_closed())
             .field("remote", &self.is_remote())
-            .field("fast_path", &self.state.short.is_some());
-        if let Some(growths @ 1..) = self.state.short.as_ref().map(ShortIndex::annexes) {
+            .field("fast_path", &self.state.index.is_some());
+        if let Some(growths @ 1..) = self.state.index.as_ref().map(Index::annexes) {
             fields.field("index_growths", &growths);
         }
         fields.finish_non_exhaustive()

@@ -17,8 +17,8 @@ use super::waiter;
 use crate::holder::common::error::AcquireError;
 use crate::holder::index::cell;
 use crate::holder::index::dues::NEVER;
+use crate::holder::index::lease::IndexedLease;
 use crate::holder::index::queue::{CellRequest, NotJoined};
-use crate::holder::index::short_lease::ShortLease;
 use crate::holder::state::Tenure;
 use crate::holder::state::grant::Place;
 use crate::holder::state::occupant::{Occupant, Standing};
@@ -187,7 +187,7 @@ pub(crate) fn contend<K: Key>(
         let request = CellRequest { address, term, now, timeout: NEVER };
 
         // 3. `reacquire` replaces the lease of a holder with the same name, unless that lease is being revoked.
-        let may_replace = |lease: &&ShortLease| {
+        let may_replace = |lease: &&IndexedLease| {
             options.takes_over
                 && *occupant.tenure.holder.name == *tenure.holder.name
                 && !occupant.tenure.is_revoked()
@@ -223,7 +223,7 @@ pub(crate) fn contend<K: Key>(
 fn take_over<K: Key>(
     tenure: &Tenure<K>,
     former: &Occupant<K>,
-    lease: &ShortLease,
+    lease: &IndexedLease,
     request: CellRequest,
 ) -> Option<Result<Turn, AcquireError>> {
     // Dropping this tells the former holder.

@@ -12,7 +12,7 @@
 //! | `waiter` | that request from then on: it collects its lease, or leaves |
 //! | `rw_lock` | the readers and writers of a lock |
 //!
-//! `docs/internals/short-leases.md` defines the terms, and explains why the protocol is correct.
+//! `docs/internals/index.md` defines the terms, and explains why the protocol is correct.
 
 pub(super) mod acquire;
 pub(super) mod contention;

@@ -16,7 +16,7 @@ use crate::holder::state::holder::TenureData;
 use crate::store::key::Key;
 use crate::store::stripes::Counter;
 
-/// Releases a valid short lease that no other thread has looked up, and drops the tenure. Returns `false` if nothing has
+/// Releases a valid indexed lease that no other thread has looked up, and drops the tenure. Returns `false` if nothing has
 /// changed.
 ///
 /// # Safety
@@ -26,18 +26,18 @@ use crate::store::stripes::Counter;
 pub(crate) unsafe fn try_release<K: Key>(tenure: &Tenure<K>) -> bool {
     let before_cas = |tenure: &TenureData<K>| {
         // An end that wakes or notifies anyone takes the slow path.
-        if !tenure.state.load_unique().is_unwatched_short_lease() {
+        if !tenure.state.load_unique().is_unwatched_indexed_lease() {
             return None;
         }
         let holder = &*tenure.holder;
-        // SAFETY: a tenure in that state was published with a short lease, by leases that have an index.
-        let (short, index) = unsafe {
-            tenure.lease.get().short().zip(holder.leases.short.as_ref()).unwrap_unchecked()
+        // SAFETY: a tenure in that state was published with an indexed lease, by leases that have an index.
+        let (indexed, index) = unsafe {
+            tenure.lease.get().indexed().zip(holder.leases.index.as_ref()).unwrap_unchecked()
         };
         // So does a lease that has expired, which counts as an overrun.
-        let is_valid = short.deadline.load().valid_for(holder.time().now()) > holder.terms.margin;
+        let is_valid = indexed.deadline.load().valid_for(holder.time().now()) > holder.terms.margin;
         // SAFETY: the holder keeps the counters alive until after their only use, below.
-        is_valid.then(|| (short.cell, unsafe { &*ptr::from_ref(index.stripes()) }.tally()))
+        is_valid.then(|| (indexed.cell, unsafe { &*ptr::from_ref(index.stripes()) }.tally()))
     };
     // SAFETY: by the contract, and the closures capture nothing. Only a thread that has looked a lease up promotes it, so
     // the cell is still its own.
@@ -60,8 +60,8 @@ pub(crate) unsafe fn try_unlock<K: Key>(tenure: &Tenure<K>) -> bool {
     let own_cell = |tenure: &TenureData<K>| match unsafe { tenure.lease.get() } {
         Grant::Apart(Apart::Lock(lock)) => Some(lock.cell),
         // An heir may have waiters, although none of them has looked it up.
-        Grant::Apart(Apart::Short(short)) => {
-            (!tenure.state.load_unique().is_inherited()).then_some(short.cell)
+        Grant::Apart(Apart::Indexed(indexed)) => {
+            (!tenure.state.load_unique().is_inherited()).then_some(indexed.cell)
         }
         _ => None,
     };

@@ -4,8 +4,8 @@
 use crate::engine::first_try::FirstTry;
 use crate::holder::common::role::Role;
 use crate::holder::index::key_hash::{Counted, KeyHash};
-use crate::holder::index::short_index::ShortIndex;
-use crate::holder::index::short_lock::ShortLock;
+use crate::holder::index::levels::Index;
+use crate::holder::index::lock::IndexedLock;
 use crate::holder::state::grant::{Apart, Grant};
 use crate::holder::state::holder::TenureData;
 use crate::holder::state::roster::{IfClaimed, VacantSlot};
@@ -32,7 +32,7 @@ pub(crate) fn start<K: Key>(
     let Some((cell, token)) = index.enter(hash, slot.address(), reads) else {
         return start_in_pool(slot, holder, key, hash, role);
     };
-    let lease = LeaseCell::with(Grant::Apart(Apart::Lock(ShortLock::new(token, cell, reads))));
+    let lease = LeaseCell::with(Grant::Apart(Apart::Lock(IndexedLock::new(token, cell, reads))));
     let state = Word::new(State::request(role).granted());
     // SAFETY: the slot is of this holder's roster.
     match unsafe { slot.publish_unless_vetoed(TenureData { holder, key, lease, state }) } {
@@ -77,7 +77,7 @@ pub(crate) fn conflicting<K: Key>(
 
 /// Returns whether a key has a reader or a writer.
 pub(crate) fn is_locked<K: Key>(leases: &LeasesState<K>, key: &K) -> bool {
-    struct Count<'a>(&'a ShortIndex, Counted);
+    struct Count<'a>(&'a Index, Counted);
     impl Drop for Count<'_> {
         fn drop(&mut self) {
             self.0.uncount(self.1);

@@ -19,7 +19,7 @@ use crate::store::key::Key;
 
 /// Returns whether a place of a request, which may have any backend, is in the index.
 pub(crate) fn is_in_index<K: Key>(tenure: &Tenure<K>, place: Place) -> bool {
-    tenure.holder.leases.short.is_some() && tenure.role() == Role::Plain && place.is_in_index()
+    tenure.holder.leases.index.is_some() && tenure.role() == Role::Plain && place.is_in_index()
 }
 
 /// Returns the queue of a place in the index.
@@ -115,7 +115,7 @@ fn collect<K: Key>(
     // This runs under the queue's lock. It fails if the request was ended meanwhile, and the queue then passes the cell on.
     let publish = |lease| {
         // SAFETY: the future has taken back its place.
-        unsafe { tenure.store(Grant::Apart(Apart::Short(lease))) };
+        unsafe { tenure.store(Grant::Apart(Apart::Indexed(lease))) };
         tenure.state.inherit()
     };
     let terms = &tenure.holder.terms;

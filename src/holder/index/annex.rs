@@ -88,7 +88,7 @@ impl Line {
 
     /// Undoes [`count`](Self::count).
     pub(super) fn uncount(&self, counter: u32) {
-        // Release: the next short lease sees the work and the draw of this one.
+        // Release: the next indexed lease sees the work and the draw of this one.
         self.counts.fetch_sub(1 << (counter * COUNT_BITS), Ordering::Release);
     }
 }

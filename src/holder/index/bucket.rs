@@ -120,7 +120,7 @@ impl Bucket {
     /// Undoes a [`Count::Bucket`].
     #[inline]
     pub(super) fn uncount(&self, hash: KeyHash) {
-        // Release: the next short lease sees the work and the draw of this one.
+        // Release: the next indexed lease sees the work and the draw of this one.
         self.counts[word(hash)].fetch_sub(ones(hash), Ordering::Release);
     }
 
@@ -149,17 +149,17 @@ impl Bucket {
     /// Draws a token by CAS, for any lease on a key of the bucket.
     #[inline(always)]
     pub(super) fn draw(&self) -> Token {
-        let mut short = 0;
+        let mut indexed = 0;
         // The other counters are read between the load and the CAS. So the next draw reads them or later values.
         let draw = |drawn| {
             // Relaxed: the CAS releases these reads, and the next draw's load acquires them.
-            short = self.short_draws.iter().map(|draws| draws.load(Ordering::Relaxed)).sum();
+            indexed = self.short_draws.iter().map(|draws| draws.load(Ordering::Relaxed)).sum();
             Some(drawn + 1)
         };
         // AcqRel, Acquire: also, if a successor has drawn first, the caller then finds that its own lease was replaced.
         let (Ok(drawn) | Err(drawn)) =
             self.shared_draws.fetch_update(Ordering::AcqRel, Ordering::Acquire, draw);
-        token(short + drawn + 1)
+        token(indexed + drawn + 1)
     }
 
     // ---- hints ----

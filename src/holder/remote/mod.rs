@@ -3,7 +3,7 @@
 //! # One deadline
 //!
 //! The work checks its lease before each write and renews it at each step, so neither may take a round trip. Each grant
-//! has a [`Deadline`](crate::holder::common::deadline::Deadline) word, as a short lease does, and a check only reads that word and the
+//! has a [`Deadline`](crate::holder::common::deadline::Deadline) word, as an indexed lease does, and a check only reads that word and the
 //! clock. The deadline is the earlier of two times:
 //!
 //! - the end of the term, which the work's renewals move;

@@ -17,7 +17,7 @@
 //! | shared | its index, a reference count, and `LOOKED_UP` after the first lookup | each [`Entry`], for reading |
 //! | private | neither `FREE` nor `CLAIMED`, and a count of 0 | the thread that claimed it, or dropped its last reference |
 //!
-//! A thread that finds a claimed slot in the index of short leases [vetoes](Entry::look_up) it, which makes it private.
+//! A thread that finds a claimed slot in the index [vetoes](Entry::look_up) it, which makes it private.
 //! The claimant's CAS to publish it then fails.
 //!
 //! Slot 0 is inline and is tried first, so a holder with one lease at a time needs nothing else. Further slots are in
@@ -339,7 +339,7 @@ impl<T: Pooled> Roster<T> {
         });
         // SeqCst: a scan that misses the new segment has set its flag before the caller reads it.
         fence(Ordering::SeqCst);
-        // Relaxed: the index of short leases releases it to the threads that veto.
+        // Relaxed: the index releases it to the threads that veto.
         segment.slots[index - len].header.store(CLAIMED, Ordering::Relaxed);
         segment.count_claim(index - len)
     }

@@ -113,7 +113,7 @@ pub(crate) trait Backend<K: Key>: Send + Sync {
         1
     }
 
-    /// Returns the resources that have waiters, if this process knows them. Those in the index of short leases are missing.
+    /// Returns the resources that have waiters, if this process knows them. Those in the index are missing.
     fn queues(&self) -> Vec<Queue<K>> {
         Vec::new()
     }

@@ -1,4 +1,4 @@
-//! Grants for the [readers and writers in the index](crate::holder::index::short_lock), and downgrades.
+//! Grants for the [readers and writers in the index](crate::holder::index::lock), and downgrades.
 
 use super::pools::Address;
 use super::shard::{NEVER, PermitRequest};
@@ -6,7 +6,7 @@ use super::table::PermitTable;
 use crate::holder::common::role::Role;
 use crate::holder::fast_path::rw_lock;
 use crate::holder::index::key_hash::KeyHash;
-use crate::holder::index::short_lock::ShortLock;
+use crate::holder::index::lock::IndexedLock;
 use crate::holder::state::Tenure;
 use crate::holder::state::grant::Grant;
 use crate::store::key::Key;
@@ -39,7 +39,7 @@ impl<K: Key> PermitTable<K> {
     }
 
     /// Releases a lock that another thread has seen, and serves the requests that have queued behind it.
-    pub(super) fn release_lock(&self, lock: &ShortLock) {
+    pub(super) fn release_lock(&self, lock: &IndexedLock) {
         // SAFETY: a lease keeps its index alive, and is released once.
         let clear = || unsafe { lock.cell.clear() };
         let Some((number, index)) = lock.release() else { return clear() };
@@ -56,7 +56,7 @@ impl<K: Key> PermitTable<K> {
         // SAFETY: the caller has the cell, and a lease keeps its index alive.
         let share = || lease.lock().inspect(|lock| unsafe { lock.cell.share() });
         let entry = || Some(lease.permit().entry).map(|it| (it.shard, it.index));
-        let Some((number, index)) = lease.lock().map_or_else(entry, ShortLock::downgrade) else {
+        let Some((number, index)) = lease.lock().map_or_else(entry, IndexedLock::downgrade) else {
             share();
             return;
         };

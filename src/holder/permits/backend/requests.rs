@@ -41,10 +41,10 @@ pub(crate) fn source<K: Key>(
 }
 
 impl<K: Key> PermitTable<K> {
-    /// Hashes a key. If the leases have an index of short leases, the lower half is the key's `KeyHash`.
+    /// Hashes a key. If the leases have an index, the lower half is the key's `KeyHash`.
     #[inline(always)]
     fn hash(&self, leases: &LeasesState<K>, key: &K) -> Hash {
-        let Some(index) = &leases.short else { return self.table.hash(key) };
+        let Some(index) = &leases.index else { return self.table.hash(key) };
         let KeyHash(hash) = index.hash(key);
         // A grant draws its token there.
         index.prefetch_bucket(KeyHash(hash));
@@ -61,8 +61,8 @@ impl<K: Key> PermitTable<K> {
     #[inline(always)]
     fn collect(&self, own: &Tenure<K>, shard: &mut Shard<K>, at: Address, index: usize) -> Grant {
         // From the same source as the tokens of plain leases.
-        let token = match &own.holder.leases.short {
-            Some(short) => short.draw_token(KeyHash(at.hash.bits() as u32)),
+        let token = match &own.holder.leases.index {
+            Some(index) => index.draw_token(KeyHash(at.hash.bits() as u32)),
             None => self.table.draw_token(at.hash),
         };
         let grant = &mut shard.grants[index];
@@ -74,7 +74,7 @@ impl<K: Key> PermitTable<K> {
     /// Orders the key's later plain leases after a grant. Call it without the lock, as it compares keys.
     #[inline(always)]
     fn announce(&self, own: &Tenure<K>, at: Address, lease: &Grant) {
-        if own.holder.leases.short.is_none() {
+        if own.holder.leases.index.is_none() {
             self.table.raise_tokens(at.hash, &own.key, lease.token());
         }
     }

@@ -107,8 +107,8 @@ impl<K: Key> Tenure<K> {
         Ok(())
     }
 
-    /// Like [`admit`](Self::admit), for a short lease that is published already. After an error the caller releases it.
-    pub(crate) fn admit_short(&self) -> Result<(), AcquireError> {
+    /// Like [`admit`](Self::admit), for an indexed lease that is published already. After an error the caller releases it.
+    pub(crate) fn admit_indexed(&self) -> Result<(), AcquireError> {
         if let Err(error) = self.admit() {
             // If this fails, another thread has ended the lease and reported that. So the request counts as granted.
             if self.state.withdraw() {
@@ -123,10 +123,10 @@ impl<K: Key> Tenure<K> {
 
     /// Has the index count the tenure as a user of the table, unless it does already.
     ///
-    /// A request is counted before it uses the table, and a short lease before it is promoted. Both stay counted until they
+    /// A request is counted before it uses the table, and an indexed lease before it is promoted. Both stay counted until they
     /// are dropped.
     pub(crate) fn count_in_index(&self) {
-        if let (None, Some(index)) = (self.counted(), &self.holder.leases.short) {
+        if let (None, Some(index)) = (self.counted(), &self.holder.leases.index) {
             let counted = index.count(index.hash(&self.key));
             if !self.state.set_counted(counted) {
                 index.uncount(counted);

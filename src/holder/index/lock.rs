@@ -16,13 +16,13 @@ const ADOPTED: u64 = 4;
 /// The shard of a grant in the permit table, and its index there.
 pub(crate) type Adoption = (u16, u32);
 
-pub(crate) struct ShortLock {
+pub(crate) struct IndexedLock {
     pub(crate) token: Token,
     pub(crate) cell: Cell,
     state: AtomicU64,
 }
 
-impl ShortLock {
+impl IndexedLock {
     #[inline(always)]
     pub(crate) fn new(token: Token, cell: Cell, reads: bool) -> Self {
         Self { token, cell, state: AtomicU64::new(if reads { READS } else { 0 }) }

@@ -1,4 +1,4 @@
-//! A short lease, and its promotion to the table.
+//! An indexed lease, and its promotion to the table.
 //!
 //! One pointer says where the lease is:
 //!
@@ -41,7 +41,7 @@ const WAITED: usize = 4;
 const RECLAIMED: usize = RELEASED | WAITED;
 const _: () = assert!(align_of::<Handle>() > MOVING | RECLAIMED);
 
-pub(crate) struct ShortLease {
+pub(crate) struct IndexedLease {
     pub(crate) token: Token,
     /// It decides only while the lease is in the index.
     pub(crate) deadline: Deadline,
@@ -49,7 +49,7 @@ pub(crate) struct ShortLease {
     place: AtomicPtr<Handle>,
 }
 
-/// Where a short lease is.
+/// Where an indexed lease is.
 pub(crate) enum Whereabouts<'a> {
     Index,
     Table(&'a Handle),
@@ -64,7 +64,7 @@ pub(crate) enum Ending {
     Reclaimed = RECLAIMED as isize,
 }
 
-impl ShortLease {
+impl IndexedLease {
     #[inline(always)]
     pub(crate) fn new(token: Token, cell: Cell, deadline: u64) -> Self {
         Self { token, deadline: Deadline::new(deadline), cell, place: AtomicPtr::new(IN_INDEX) }
