@@ -33,6 +33,9 @@ pub(crate) mod waker_set;
 #[cfg(leasehold_loom)]
 pub(crate) mod weakened;
 
+/// Whether this is a build for loom or shuttle. A model has few threads, and its time stands still.
+pub(crate) const IS_MODEL: bool = cfg!(any(leasehold_loom, leasehold_shuttle));
+
 /// The crate that runs the threads of a model.
 #[cfg(leasehold_loom)]
 pub(crate) use loom as model;
