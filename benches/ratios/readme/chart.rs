@@ -99,7 +99,7 @@ pub(super) fn draw(points: &[held::Point], scenarios: &[Scenario], machine: &str
 fn held_keys(svg: &mut Svg, points: &[held::Point]) {
     let series = [LEASES, TABLE, DASHMAP, MAPS];
     let nanos = |point: &held::Point| [point.leases, point.table, point.dashmap, point.maps];
-    HELD.title(svg, "Time per request", "Grant a new key, renew a lease, release one. One thread.");
+    HELD.title(svg, "Time per request", "Grant, renew (Leases only checks), release. One thread.");
     HELD.legend(svg, &series);
 
     let slowest = points.iter().flat_map(nanos).fold(0.0, f64::max);

@@ -9,7 +9,7 @@ use crate::tail::{Priority, Scenario, Subject};
 const CALLS: [(&str, &str); 4] = [
     ("Grant and release a recurring key", "recurring"),
     ("Grant and release a new key", "new"),
-    ("Renew", "renew"),
+    ("`renew` with time left: `Leases` only checks, and the table moves its deadline", "renew"),
     ("Check", "check"),
 ];
 
