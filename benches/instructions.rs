@@ -10,6 +10,7 @@
 //! | `--write` | makes the counts the limits |
 //! | `--test` | runs each operation once, without valgrind |
 
+use std::cell::Cell;
 use std::collections::BTreeMap;
 use std::fmt::Write as _;
 use std::future::poll_fn;
@@ -58,6 +59,8 @@ const OPERATIONS: &[(&str, Run)] = &[
     ("sweep_per_expiration", sweep_per_expiration),
     ("lease_check", lease_check),
     ("lease_renew", lease_renew),
+    ("lease_heartbeat", lease_heartbeat),
+    ("lease_message", lease_message),
     ("lease_acquire_drop", lease_acquire_drop),
     ("lease_acquire_drop_str", lease_acquire_drop_str),
     ("lease_in_shared_table", lease_in_shared_table),
@@ -315,6 +318,55 @@ fn lease_renew(times: u64) {
     counted(times, || {
         black_box(lease.renew().expect("it is held"));
     });
+}
+
+/// A renewal that moves its deadline. The clock is a manual one, and advances outside of the count.
+fn lease_heartbeat(times: u64) {
+    const TTL: Duration = Duration::from_secs(3);
+    let clock = ManualClock::new();
+    let leases = Leases::<u64>::builder().clock(clock.clone()).sweep_by_hand().build();
+    let ann = leases.holder("ann", TTL);
+    let count = times.min(100);
+    let acquire = |key| ann.acquire(key).wait().expect("it is free");
+    let mut held = Vec::from_iter((0..count).map(acquire));
+    let mut renew_all = || {
+        for lease in &mut held {
+            black_box(lease.renew().expect("it is held"));
+        }
+    };
+    // A lease's first renewal may allocate.
+    clock.advance(TTL / 3);
+    renew_all();
+    for _ in 0..times / count {
+        clock.advance(TTL / 3);
+        counted(1, &mut renew_all);
+    }
+    assert_eq!(leases.stats().renewals, count + times, "each renewal moves a deadline");
+}
+
+/// One message through `renew_until`: the task finds its inbox empty, is woken, and receives the message.
+fn lease_message(times: u64) {
+    let ann = Leases::<u64>::default().holder("ann", TERM);
+    let mut lease = ann.acquire(1).wait().expect("it is free");
+    let has_message = Cell::new(false);
+    let receiver = Cell::new(None::<Waker>);
+    let receive = |cx: &mut Context<'_>| {
+        if has_message.take() {
+            return Poll::Ready(());
+        }
+        receiver.set(Some(cx.waker().clone()));
+        Poll::Pending
+    };
+    let mut step = || {
+        let mut waiting = pin!(lease.renew_until(poll_fn(receive)));
+        assert!(poll(waiting.as_mut()).is_pending());
+        has_message.set(true);
+        receiver.take().expect("the task is waiting").wake();
+        assert!(matches!(poll(waiting), Poll::Ready(Ok(()))));
+    };
+    // A lease's first wait may allocate.
+    step();
+    counted(times, step);
 }
 
 fn lease_acquire_drop(times: u64) {
