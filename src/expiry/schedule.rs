@@ -12,6 +12,7 @@ use std::collections::HashMap;
 use std::collections::hash_map::Entry;
 
 use foldhash::fast::FixedState;
+use slab::Slab;
 
 use crate::collections::sort::sort_by_rank;
 use crate::mem::prefetch::prefetch;
@@ -175,9 +176,7 @@ pub(crate) struct Schedule {
     few: FewVisits,
     /// The tick of the first sweep, or of the one that found the clock stepped back.
     started_at: u64,
-    schedules: Vec<PageSchedule>,
-    /// The indices that are not in use.
-    free: Vec<u32>,
+    schedules: Slab<PageSchedule>,
     /// The indices by [`HashRange::bits`].
     by_range: HashMap<u64, u32, FixedState>,
 }
@@ -189,8 +188,7 @@ impl Schedule {
             // Not from `now` on: several sweeps may add the pages that are overdue already, in any order.
             few: FewVisits { now: 0, visits: Vec::new() },
             started_at: now,
-            schedules: Vec::new(),
-            free: Vec::new(),
+            schedules: Slab::new(),
             by_range: HashMap::default(),
         }
     }
@@ -223,20 +221,12 @@ impl Schedule {
             tracks_expirations: true,
             filed: None,
         };
-        let index = self.free.pop().unwrap_or_else(|| {
-            // There are no more than pages, whose number the shards and their depth bound.
-            u32::try_from(self.schedules.len()).expect("fewer pages than 2^32")
-        });
-        match self.schedules.get_mut(index as usize) {
-            Some(old) => *old = schedule,
-            None => {
-                if index == 0 {
-                    // Many tables have only one page.
-                    self.schedules.reserve_exact(1);
-                }
-                self.schedules.push(schedule);
-            }
+        if self.schedules.is_empty() {
+            // Many tables have only one page.
+            self.schedules.reserve_exact(1);
         }
+        // There are no more than pages, whose number the shards and their depth bound.
+        let index = u32::try_from(self.schedules.insert(schedule)).expect("fewer pages than 2^32");
         *entry.insert(index)
     }
 
@@ -262,7 +252,7 @@ impl Schedule {
             None if next == u64::MAX => {
                 let range = schedule.range.bits();
                 self.by_range.remove(&range);
-                self.free.push(index);
+                self.schedules.remove(index as usize);
             }
             None => match &mut self.wheel {
                 Some(wheel) => schedule.filed = Some((Some(wheel.insert(next, index)), next)),
@@ -337,9 +327,9 @@ impl Schedule {
     /// Returns the number of slots that will be visited before their page is next scanned.
     #[cfg(any(leasehold_loom, leasehold_shuttle))]
     pub(crate) fn lone_visits(&self) -> usize {
-        let filed = self.schedules.iter().filter(|schedule| schedule.filed.is_some());
+        let filed = self.schedules.iter().filter(|(_, schedule)| schedule.filed.is_some());
         filed
-            .map(|PageSchedule { scan_at, next_expirations, .. }| {
+            .map(|(_, PageSchedule { scan_at, next_expirations, .. })| {
                 let mut left = *next_expirations;
                 core::iter::from_fn(|| left.pop(scan_at.saturating_sub(1))).count()
             })
@@ -359,8 +349,8 @@ impl Schedule {
         self.wheel = self.wheel.is_some().then(|| Wheel::starting_at(now));
         self.few = FewVisits { now, visits: Vec::new() };
         self.started_at = now;
-        for index in 0..self.schedules.len() {
-            let schedule = &mut self.schedules[index];
+        for index in 0..self.schedules.capacity() {
+            let Some(schedule) = self.schedules.get_mut(index) else { continue };
             if schedule.filed.is_some() {
                 (schedule.scan_at, schedule.next_expirations) = (now, NextExpirations::NONE);
                 self.file(index as u32, now);
