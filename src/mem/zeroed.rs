@@ -5,6 +5,8 @@ use core::ops::Deref;
 use core::ptr::{self, NonNull};
 use std::alloc::{alloc_zeroed, handle_alloc_error};
 
+use crate::sync::IS_MODEL;
+
 /// Returns `len` values without touching their memory. Models call `zero` for each.
 ///
 /// # Safety
@@ -41,7 +43,6 @@ impl<T> AlignedZeroed<T> {
     ///
     /// Outside of models, `T` is a row of words of one type, which are valid if zeroed and need no drop.
     pub(crate) unsafe fn new(len: usize, zero: fn() -> T) -> Self {
-        const IS_MODEL: bool = cfg!(any(leasehold_loom, leasehold_shuttle));
         const { assert!(IS_MODEL || size_of::<T>() == 64) };
         // SAFETY: by the contract.
         let memory = unsafe { zeroed(len + usize::from(!IS_MODEL), zero) };

@@ -15,9 +15,7 @@ use std::time::Instant;
 #[cfg(any(leasehold_loom, leasehold_shuttle))]
 use crate::sync::model::sync::{Condvar, Mutex, MutexGuard};
 use crate::sync::std_arc::Arc;
-use crate::sync::time;
-
-const IS_MODEL: bool = cfg!(any(leasehold_loom, leasehold_shuttle));
+use crate::sync::{IS_MODEL, time};
 
 pub(crate) struct Parker {
     state: Mutex<State>,

@@ -4,9 +4,7 @@ use core::cell::Cell;
 use std::io;
 
 use crate::sync::std_arc::Arc;
-use crate::sync::{panics, thread};
-
-pub(super) const IS_MODEL: bool = cfg!(any(leasehold_loom, leasehold_shuttle));
+use crate::sync::{IS_MODEL, panics, thread};
 
 /// Is called before each thread starts, so that tests can make a spawn fail.
 type Gate = Arc<dyn Fn() -> io::Result<()> + Send + Sync>;

@@ -17,10 +17,10 @@ use std::io;
 use std::time::Instant;
 
 use super::crew::{Crew, Policy, Staffing, Task};
-use super::launch::{IS_MODEL, ThreadSettings, run_to_exit};
+use super::launch::{ThreadSettings, run_to_exit};
 use crate::sync::parker::Parker;
 use crate::sync::std_arc::Arc;
-use crate::sync::{Mutex, locals, time};
+use crate::sync::{IS_MODEL, Mutex, locals, time};
 use crate::threads::{log, shared_crews};
 
 /// The longest term: no less than what a table allows, and few enough ticks that sums cannot overflow.

@@ -8,7 +8,8 @@ use crate::sources::Source;
 
 /// The layers from the lowest one up. Modules of one layer do not know each other.
 const LAYERS: &[&[&str]] = &[
-    &["sync", "mem"],
+    &["sync"],
+    &["mem"],
     &["collections"],
     &["id", "threads"],
     &["clock", "wheel", "fence", "error"],
