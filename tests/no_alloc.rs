@@ -290,3 +290,17 @@ fn submitting_a_closure_takes_one_allocation() {
     assert_eq!(allocations_in(1_000, || drop(pool.run(move |_| captured))), 1_000);
     assert_eq!(allocations_in(1_000, || drop(pool.run_keyed(1, move |_| captured))), 1_000);
 }
+
+#[test]
+fn the_queues_of_a_grown_index_keep_memory_only_for_the_peak_of_waiters() {
+    let world = World::new();
+    drop(support::growth::crowd(&world.leases, 100_000, &|key| key));
+    let ann = world.holder("ann");
+    let before = BYTES.get();
+    for key in 0..2_000 {
+        let _held = ann.acquire(key).wait().unwrap();
+        drop([(); 40].map(|()| Task::waiting(ann.acquire(key))));
+    }
+    let kept = BYTES.get() - before;
+    assert!(kept < 512 << 10, "{kept} bytes");
+}

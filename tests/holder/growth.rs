@@ -1,15 +1,16 @@
 //! The index grows with the held keys, and keeps every guarantee while it does.
 
 use std::sync::Arc;
-use std::sync::atomic::{AtomicU64, Ordering::Relaxed};
+use std::sync::atomic::{AtomicBool, AtomicU64, Ordering::Relaxed};
 use std::thread;
 use std::time::Duration;
 
 use leasehold::clock::{Clock, ManualClock, TickRate};
 use leasehold::{AcquireError, Cause, KeyedLock, KeyedRwLock, Lease, Leases};
 use support::erased::{AnyTable, on_clock};
-use support::growth::{FIRST_FILLER, GROWS_FULLY, GROWS_ONCE, crowd, grow, growths};
+use support::growth::{FIRST_FILLER, GROWS_FULLY, GROWS_ONCE, crowd, divert, grow, growths};
 use support::keys::planned_panic;
+use support::schedules::repeats;
 use support::threads::spawn_in;
 use support::{LIMIT, RECLAIMED, TERM, TICK, Task, World};
 
@@ -34,9 +35,9 @@ fn rotate(world: &World, held: &mut [Lease<u64>], rounds: u64) {
 
 #[test]
 #[cfg_attr(leasehold_tiny, ignore = "that index is full with four keys")]
-fn it_grows_only_for_many_keys_that_keep_changing() {
+fn it_grows_with_the_held_keys_and_not_with_the_requests() {
     for (standing, rotating, rounds, expected) in
-        [(0, 1_000, 300, 0), (10_000, 16, 25_000, 0), (0, 3_000, 20, 1)]
+        [(0, 3_000, 50, 0), (10_000, 16, 5_000, 1), (0, 30_000, 2, 2)]
     {
         let world = World::new();
         let mut held = crowd(&world.leases, standing + rotating, &|key| key);
@@ -46,7 +47,7 @@ fn it_grows_only_for_many_keys_that_keep_changing() {
 }
 
 #[test]
-#[cfg_attr(leasehold_tiny, ignore = "that index holds 20 keys at most")]
+#[cfg_attr(leasehold_tiny, ignore = "that index holds 28 keys at most")]
 fn few_of_many_held_keys_use_the_table_however_long_they_last() {
     let world = World::new();
     let mut held = crowd(&world.leases, 40_000, &|key| key);
@@ -68,10 +69,10 @@ fn queues_stay_in_order_and_tokens_rise_across_all_growths() {
     let mut filler_keys = FIRST_FILLER..FIRST_FILLER + 2 * GROWS_FULLY;
     let mut keys = Vec::<(Lease<u64>, Vec<Task<_>>)>::new();
     let mut passing_token = None;
-    for level in 0..=3 {
+    for level in 0..=4 {
         while growths(&world.leases) < level {
             if cfg!(leasehold_tiny) {
-                // They saturate the counts of its two buckets, which keeps all keys out of the annexes.
+                // Their counts would keep all keys out of its few lines.
                 fillers.clear();
             }
             for _ in 0..GROWS_ONCE / 2 {
@@ -89,7 +90,7 @@ fn queues_stay_in_order_and_tokens_rise_across_all_growths() {
         passing_token = token;
     }
     assert!(fillers.iter().step_by(97).all(|lease| !world.is_free(*lease.key())));
-    assert_eq!(world.leases.stats().waiting, 4 + 3 + 2 + 1);
+    assert_eq!(world.leases.stats().waiting, 5 + 4 + 3 + 2 + 1);
 
     for (mut lease, mut waiters) in keys {
         let key = *lease.key();
@@ -97,8 +98,9 @@ fn queues_stay_in_order_and_tokens_rise_across_all_growths() {
             let token = lease.token();
             drop(lease);
             assert!(waiters[1..].iter_mut().all(|waiter| waiter.poll().is_none()));
+            let permit = world.holder("eve").permit(key, 2).wait().unwrap().as_lease().token();
             lease = waiters.remove(0).run().unwrap().unwrap();
-            assert!(lease.token() > token);
+            assert!(token < permit && permit < lease.token());
         }
         let token = lease.token();
         drop(lease);
@@ -120,6 +122,31 @@ fn many_keys_with_a_waiter_each_are_handed_over_or_closed() {
     drop(world.leases.close());
     for waiter in &mut second {
         assert_eq!(waiter.run().unwrap().unwrap_err(), AcquireError::Closed);
+    }
+}
+
+#[test]
+fn each_of_many_queues_has_its_own_timeout_and_deadline() {
+    let world = grown();
+    let bob = world.holder("bob");
+    let mut queues = Vec::new();
+    for key in 0..MANY {
+        let hung = world.acquire("ann", key);
+        let waiters = [TERM, 2 * TERM].map(|limit| Task::waiting(bob.acquire(key).timeout(limit)));
+        queues.push((hung, waiters));
+        world.clock.advance(2 * TICK);
+    }
+    let all_keys = 2 * TICK * MANY as u32;
+    for (waiter, after) in [(0, TERM), (1, RECLAIMED - TERM)] {
+        world.jump(after - all_keys - TICK);
+        for tenth in queues.chunks_mut(MANY as usize / 10) {
+            assert!(tenth[0].1[waiter].run().is_none());
+            world.jump(all_keys / 10);
+            for (_, waiters) in tenth {
+                assert_eq!(waiters[waiter].run().unwrap().is_ok(), waiter == 1);
+            }
+        }
+        world.clock.advance(TICK);
     }
 }
 
@@ -176,7 +203,7 @@ fn crowded(clock: &Counting) -> (AnyTable, Leases<u64>, Vec<Lease<u64>>) {
 }
 
 #[test]
-#[cfg_attr(leasehold_tiny, ignore = "that index holds 20 keys at most")]
+#[cfg_attr(leasehold_tiny, ignore = "that index holds 28 keys at most")]
 fn a_scan_visits_only_the_neighbours_of_what_is_due() {
     let clock = Counting::default();
     let (table, leases, mut held) = crowded(&clock);
@@ -213,7 +240,7 @@ fn a_scan_visits_only_the_neighbours_of_what_is_due() {
 }
 
 #[test]
-#[cfg_attr(leasehold_tiny, ignore = "that index holds 20 keys at most")]
+#[cfg_attr(leasehold_tiny, ignore = "that index holds 28 keys at most")]
 fn one_sweep_reclaims_a_bounded_number_of_leases() {
     let clock = Counting::default();
     let (table, leases, held) = crowded(&clock);
@@ -300,7 +327,7 @@ fn threads_exclude_each_other_while_it_grows() {
     let work = |thread: u64| {
         let me = world.holder("worker");
         let mut kept = Vec::new();
-        for round in 0..3 * GROWS_ONCE / THREADS {
+        for round in 0..5 * GROWS_ONCE / THREADS {
             kept.push(me.acquire(FIRST_FILLER + round * THREADS + thread).wait().unwrap());
             let Ok(lease) = me.acquire(round % 3).if_free().wait() else { continue };
             let state = &states[round as usize % 3];
@@ -317,4 +344,34 @@ fn threads_exclude_each_other_while_it_grows() {
     });
     assert!(growths(&world.leases) >= if cfg!(leasehold_tiny) { 1 } else { 2 });
     assert!(world.is_empty());
+}
+
+/// The keys move between cells, queues and the table, while another thread makes each new instance grow.
+#[test]
+fn tokens_of_contended_keys_rise_while_new_instances_grow() {
+    for _ in 0..repeats(10) {
+        let world = World::new();
+        let last_tokens = [const { AtomicU64::new(0) }; 2];
+        let has_grown = AtomicBool::new(false);
+        let contend = || {
+            let me = world.holder("worker");
+            for round in (0..).take_while(|round| *round < 20 || !has_grown.load(Relaxed)) {
+                let key = round % 2;
+                let _diverted = (round % 7 == 0).then(|| divert(&world.leases, key));
+                let lease = me.acquire(key).wait().unwrap();
+                let token = lease.token().get();
+                let last = &last_tokens[key as usize];
+                assert!(last.swap(u64::MAX, Relaxed) < token);
+                assert_eq!(last.swap(token, Relaxed), u64::MAX);
+            }
+        };
+        thread::scope(|scope| {
+            for _ in 0..3 {
+                spawn_in(scope, contend);
+            }
+            let _held = crowd(&world.leases, 2 * GROWS_ONCE, &|key| key);
+            has_grown.store(true, Relaxed);
+        });
+        assert!(growths(&world.leases) > 0);
+    }
 }

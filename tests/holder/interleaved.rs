@@ -231,7 +231,7 @@ fn an_expiry_is_noticed_in_time_at_whichever_reading_the_clock_steps_back() {
             clock.advance(STEP);
             countdown.store(reading, SeqCst);
             let mut task = Task::waiting(wait(leases, &lease));
-            // The scan of the index sets the timers of a short lease.
+            // The scan of the index sets the timers of an indexed lease.
             clock.advance(TERM / 2);
             while table.sweep(1_000).unwrap().more {}
             if countdown.swap(-1, SeqCst) >= 0 {

@@ -2,10 +2,12 @@
 
 mod attacks;
 mod builder;
+mod bursts;
 mod ends;
 mod ends_of_threads;
 mod growth;
 mod holders;
+mod index;
 mod interleaved;
 mod invariants;
 mod keys;
@@ -16,7 +18,6 @@ mod requests;
 mod reuse;
 mod revoking;
 // That build has no other crates.
-mod index;
 #[cfg(not(leasehold_tiny))]
 mod runtimes;
 mod script;

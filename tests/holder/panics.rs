@@ -14,7 +14,7 @@ use super::script::Limit::{IfFree, MaxWaiters, Timeout, Unlimited};
 use super::script::{self, AGE, Driver, Kind, Request};
 
 const GRACE: Duration = Duration::from_secs(3);
-/// Lets a lease with a short term expire. The sweeper then scans the index, and promotes the leases that are old.
+/// Lets a lease with a short term expire. The sweeper then scans the index.
 const SCAN: [Action; 3] = [Hoard(2, 1), Advance(Duration::from_secs(16)), Sweep];
 
 #[derive(Clone, Copy, Debug)]
@@ -100,7 +100,7 @@ fn operations(kind: Kind) -> Vec<Vec<Action>> {
         vec![Run(0), Advance(RECLAIMED + TICK), Sweep, RunWoken],
         vec![Watch(0), AwaitWatch(0), CheckWatch(0), Drop(0), DropWatch(0), RunWoken],
         [&SCAN[..], &[Renew(0), Drop(0), RunWoken]].concat(),
-        // With one hash, these fill the bucket.
+        // With one hash, these use the table.
         [1, 2, 2, 2, 2, 2].map(|key| Block(Request(1, key, kind, IfFree))).into(),
         vec![EndHolder(1), EndHolder(0), RunWoken],
         vec![
@@ -146,6 +146,15 @@ fn in_each_operation_on_a_plain_lease() {
     search_operations(Kind::Plain, 64);
 }
 
+/// Another key with its hash has the cell.
+#[test]
+fn in_each_operation_on_a_lease_that_has_no_cell() {
+    let setting = Setting { tier: Tier::Fast, collide: true, hang: false };
+    for operation in operations(Kind::Plain) {
+        search(setting, &[Hoard(0, 1), Ask(Request(0, 0, Kind::Plain, Unlimited))], &operation);
+    }
+}
+
 #[test]
 fn in_each_operation_on_a_permit() {
     search_operations(Kind::Permit, 320);
@@ -157,18 +166,18 @@ fn in_each_operation_on_a_shared_or_exclusive_lease() {
     search_operations(Kind::Exclusive, 640);
 }
 
-/// A promotion that has to replace a page is left half done by a rival, by the holder's end and by the lease's drop.
+/// The keys have one hash, so the lease is in the table, whose page must be replaced.
 #[test]
-fn in_a_promotion_for_a_holder_with_many_leases() {
+fn in_the_table_for_a_holder_with_many_leases() {
     let request = |holder, limit| Request(holder, 0, Kind::Plain, limit);
     for tier in TIERS {
         search(
-            Setting { tier, collide: false, hang: false },
+            Setting { tier, collide: true, hang: false },
             &[Advance(AGE), Hoard(0, 20), Ask(request(0, Unlimited))],
             &[Block(request(1, IfFree)), EndHolder(0), Drop(0), DropHoard, Restart(0)],
         );
         search(
-            Setting { tier, collide: false, hang: false },
+            Setting { tier, collide: true, hang: false },
             &[Advance(AGE), Hoard(0, 20), Ask(request(0, Unlimited)), Ask(request(1, Unlimited))],
             &[&SCAN[..], &[EndHolder(0), Drop(0), DropHoard, Restart(0)]].concat(),
         );

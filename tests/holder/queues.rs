@@ -84,7 +84,7 @@ fn a_lease_whose_waiters_have_left_still_expires() {
             world.pass(TERM / 2);
             lease.renew().unwrap();
         }
-        assert_eq!(world.table.is_empty(), !is_renewed, "without a queue it can be promoted");
+        assert!(world.table.is_empty());
         world.jump(RECLAIMED + TICK);
         assert_eq!(world.leases.stats().expirations, 1);
     }

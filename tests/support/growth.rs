@@ -1,14 +1,16 @@
 //! Makes the index of `Leases` grow, through the public API.
 
-use leasehold::{Key, Lease, Leases};
+use std::time::Duration;
+
+use leasehold::{Key, Lease, Leases, Watch};
 
 use super::TERM;
 
 /// The keys that [`crowd`] holds begin here.
 pub const FIRST_FILLER: u64 = 1 << 40;
-/// So many held keys make an index grow once, and so many make it grow as far as it can.
-pub const GROWS_ONCE: u64 = if cfg!(leasehold_tiny) { 100 } else { 22_000 };
-pub const GROWS_FULLY: u64 = if cfg!(leasehold_tiny) { 1_000 } else { 220_000 };
+/// So many held keys make an index grow, and so many make it grow as far as it can.
+pub const GROWS_ONCE: u64 = if cfg!(leasehold_tiny) { 100 } else { 6_000 };
+pub const GROWS_FULLY: u64 = if cfg!(leasehold_tiny) { 1_000 } else { 350_000 };
 
 /// Returns how often the index has grown.
 pub fn growths<K: Key>(leases: &Leases<K>) -> usize {
@@ -27,4 +29,10 @@ pub fn crowd<K: Key>(leases: &Leases<K>, count: u64, key: &dyn Fn(u64) -> K) -> 
 pub fn grow<K: Key>(leases: &Leases<K>, key: &dyn Fn(u64) -> K) {
     drop(crowd(leases, GROWS_ONCE + GROWS_ONCE / 2, key));
     assert!(growths(leases) > 0 || format!("{leases:?}").contains("fast_path: false"));
+}
+
+/// Makes the requests for a free key use the table, until the result is dropped.
+pub fn divert<K: Key>(leases: &Leases<K>, key: K) -> Watch<K> {
+    // The longest term misses the fast path, and a watch keeps the count of its lease.
+    leases.holder("diverter", Duration::from_secs(898_560)).acquire(key).wait().unwrap().watch()
 }

@@ -127,7 +127,8 @@ impl<K: Key> Leases<K> {
     #[cfg(leasehold_loom)]
     #[doc(hidden)]
     pub fn grow_index(&self) {
-        self.state.index().grow();
+        let index = self.state.index();
+        index.grow_after(index.newest());
     }
 
     /// Returns the present tick of the clock by which these leases expire, for tests.
@@ -459,7 +460,7 @@ impl<K: Key> fmt::Debug for Leases<K> {
             .field("closed", &self.state.flags.is_closed())
             .field("remote", &self.is_remote())
             .field("fast_path", &self.state.index.is_some());
-        if let Some(growths @ 1..) = self.state.index.as_ref().map(Index::annexes) {
+        if let Some(growths @ 1..) = self.state.index.as_ref().map(Index::newest) {
             fields.field("index_growths", &growths);
         }
         fields.finish_non_exhaustive()

@@ -81,15 +81,14 @@ pub(crate) fn queue<K: Key>(
     let mut waker = Some(waker.clone());
     // Borrowed from the occupant, as publishing moves the request's holder.
     let leases = &occupant.tenure.holder.leases;
-    let index = leases.index();
-    let queue = leases.queue_in(index, occupant.cell);
+    let queue = leases.queue_of(occupant.cell);
     let tenure = match queue.join(ahead, request, options.max_waiters, &mut waker) {
         // 4. Publish the request before the lock is released. A hand-over may point the cell to it right after that.
         Ok((ticket, _lock)) => {
-            let place = LeaseCell::waiting_at(Place::in_index(index, occupant.cell, ticket));
+            let place = LeaseCell::waiting_at(Place::in_index(occupant.cell, ticket));
             blocked.claim.publish(blocked.key, place, State::QUEUED_IN_INDEX)
         }
-        // The lease was released or promoted after step 1.
+        // The lease was released after step 1.
         Err(NotJoined::Moved) => return Err((blocked, NotQueued::NoOccupant)),
         Err(NotJoined::Full) => return Err((blocked, NotQueued::Full)),
     };
@@ -207,7 +206,7 @@ pub(crate) fn contend<K: Key>(
         let mut waker = Some(waker.clone());
         let joined =
             occupant.queue().join(occupant.ahead(), request, options.max_waiters, &mut waker);
-        match joined.map(|(ticket, _lock)| Place::in_index(leases.index(), occupant.cell, ticket)) {
+        match joined.map(|(ticket, _lock)| Place::in_index(occupant.cell, ticket)) {
             Ok(place) => {
                 // As in `queue`.
                 panics::catch(|| drop(occupant));
@@ -229,6 +228,6 @@ fn take_over<K: Key>(
     // Dropping this tells the former holder.
     let _taking = former.tenure.begin_takeover();
     let ticket = former.queue().take_over(lease, request)?;
-    let place = Place::in_index(tenure.holder.leases.index(), former.cell, ticket);
+    let place = Place::in_index(former.cell, ticket);
     Some(waiter::collect_turn(tenure, place, request.now))
 }

@@ -1,8 +1,8 @@
 //! The fast path of `Leases` and of the keyed locks: requests that the [index](super::index) serves without the table.
 //!
-//! The table indexes every key that was used lately, so most requests pay for a cache miss or an insertion there. But most
-//! leases end within microseconds. Such a lease stays in its holder's roster, a cell of the index points to it, and its
-//! waiters queue behind it. It is *promoted* to the table only if it is in the way of other keys, or lasts for long.
+//! The table indexes every key that was used lately, so most requests pay for a cache miss or an insertion there. The index
+//! has only the keys that are held. An *indexed* lease stays in its holder's roster, a cell of the index points to it, and
+//! its waiters queue behind it.
 //!
 //! | file | serves |
 //! |---|---|

@@ -1,6 +1,6 @@
 //! The uncontended release: one CAS that makes the roster slot private, and a store that clears the cell.
 //!
-//! A thread must look a lease up before it can queue behind it, promote it or end it, and each lookup sets a flag in the
+//! A thread must look a lease up before it can queue behind it or end it, and each lookup sets a flag in the
 //! header of the slot. The release is a CAS on that header, so a release and a second request are ordered by one word:
 //!
 //! | first | then |
@@ -39,7 +39,7 @@ pub(crate) unsafe fn try_release<K: Key>(tenure: &Tenure<K>) -> bool {
         // SAFETY: the holder keeps the counters alive until after their only use, below.
         is_valid.then(|| (indexed.cell, unsafe { &*ptr::from_ref(index.stripes()) }.tally()))
     };
-    // SAFETY: by the contract, and the closures capture nothing. Only a thread that has looked a lease up promotes it, so
+    // SAFETY: by the contract, and the closures capture nothing. Only a thread that has looked a lease up reclaims it, so
     // the cell is still its own.
     unsafe {
         tenure.drop_if_never_looked_up(before_cas, |(cell, counters)| {

@@ -25,9 +25,7 @@ pub(crate) fn is_in_index<K: Key>(tenure: &Tenure<K>, place: Place) -> bool {
 /// Returns the queue of a place in the index.
 #[inline(always)]
 fn queue_at<K: Key>(tenure: &Tenure<K>, place: Place) -> CellQueue<'_> {
-    let leases = &tenure.holder.leases;
-    let index = leases.index();
-    leases.queue_in(index, place.cell(index))
+    tenure.holder.leases.queue_of(place.cell())
 }
 
 /// Collects the lease of a request that has [queued from the fast path](super::contention::queue), if it is the heir. This

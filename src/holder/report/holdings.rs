@@ -96,7 +96,7 @@ impl<K: Key> Leases<K> {
         let ages = leases.tenures().into_iter().filter_map(|tenure| held_for(&tenure));
         let stats = leases.backends().fold(leases.control.stats(), |sum, it| sum.plus(&it.stats()));
         Stats {
-            waiting: stats.waiting + leases.queues.len(),
+            waiting: stats.waiting + leases.queues.get().map_or(0, |queues| queues.len()),
             longest_held: ages.max(),
             // Relaxed: a figure, on which nothing rests.
             overruns: leases.overruns.load(Ordering::Relaxed),

@@ -1,15 +1,8 @@
-//! Models of an index that grows. A model's annex has one line of two cells, whose counters are full at 1.
-
-use std::time::Duration;
-
-use leasehold::AcquireError;
+//! Models of an index that grows. The steps are those of `src/holder/index/levels.rs`.
 
 use super::queues::Task;
-use super::{LIMIT, OLD, RECLAIMED, TERM, TICK, World};
+use super::{LONGEST, RECLAIMED, TERM, TICK, World};
 use crate::support::{Racer, explore};
-
-/// The longest term misses the fast path, so a request with it raises a count and uses the table.
-const LONGEST: Duration = Duration::from_secs(898_560);
 
 impl World {
     fn grown(growths: usize) -> Self {
@@ -47,12 +40,12 @@ fn take_turns(growths: usize, racers: fn(&World) -> [Racer<bool>; 2]) {
 }
 
 #[test]
-fn a_grant_in_a_bucket_against_a_growth() {
+fn a_grant_on_the_first_level_against_a_growth() {
     take_turns(0, |world| [world.attempt(), world.after_growth(world.attempt())]);
 }
 
 #[test]
-fn a_grant_in_an_annex_against_a_growth() {
+fn a_grant_on_a_later_level_against_a_growth() {
     take_turns(1, |world| [world.attempt(), world.after_growth(world.attempt())]);
 }
 
@@ -61,26 +54,26 @@ fn two_grants_in_one_line() {
     take_turns(1, |world| [world.attempt(), world.attempt()]);
 }
 
-/// One of the two annexes may be dropped, and no request is left in it.
+/// Both threads may create the same level.
 #[test]
 fn two_growths_with_a_grant_each() {
     take_turns(0, |world| [(); 2].map(|()| world.after_growth(world.attempt())));
 }
 
-/// The count may be raised in the bucket after the other request has come and gone in the annex.
+/// The count may be raised on the old level after the other request has marked its class as drained.
 #[test]
 fn a_request_for_the_table_against_a_growth_and_a_grant() {
     take_turns(0, |world| [world.attempt_in_table(), world.after_growth(world.attempt())]);
 }
 
-/// The count is on a level that the short request does not know when it starts.
+/// The count is on a level that the other request does not know when it starts.
 #[test]
 fn a_grant_against_a_growth_and_a_request_for_the_table() {
     take_turns(0, |world| [world.attempt(), world.after_growth(world.attempt_in_table())]);
 }
 
 #[test]
-fn a_grant_in_an_annex_against_a_request_for_the_table() {
+fn a_grant_on_a_later_level_against_a_request_for_the_table() {
     take_turns(1, |world| [world.attempt(), world.attempt_in_table()]);
 }
 
@@ -104,43 +97,88 @@ fn hand_over_during_growth(growths: usize) {
 }
 
 #[test]
-fn a_hand_over_in_a_bucket_against_a_growth() {
+fn a_hand_over_on_the_first_level_against_a_growth() {
     hand_over_during_growth(0);
 }
 
 #[test]
-fn a_hand_over_in_an_annex_against_a_growth() {
+fn a_hand_over_on_a_later_level_against_a_growth() {
     hand_over_during_growth(1);
 }
 
-/// The lease leaves its cell for a count in the new annex, where a request in the bucket does not look.
-#[test]
-fn a_request_against_a_growth_and_a_promotion() {
-    explore(2, &["rejected"], |outcomes| {
+/// Step 2: races a request with a growth, after which another key marks what has drained. The request's lease must
+/// still be found.
+fn request_against_a_mark(term: std::time::Duration) {
+    explore(2, &["found"], move |outcomes| {
         let world = World::new();
-        // In the second cell, so that the request gets the first.
-        let first = world.take(2);
-        let lease = world.take(1);
-        drop(first);
-        world.make_scan_due(OLD);
-        let bob = world.holder("bob");
-        let request = move || bob.acquire(1).if_free().wait().map(drop);
-        let (result, ()) = outcomes.race_two(request, world.after_growth(world.sweeper()));
-        assert!(matches!(result, Err(AcquireError::Held { .. })), "{result:?}");
-        assert_eq!((lease.remaining(), world.table.len()), (LIMIT - OLD, 1));
-        outcomes.reach("rejected");
+        let bob = world.leases.holder("bob", term);
+        let other = world.clone();
+        let mark = world.after_growth(move || drop(other.take(2)));
+        let (_lease, ()) = outcomes.race_two(move || bob.acquire(1).wait().unwrap(), mark);
+        assert!(!world.attempt()() && !world.attempt_in_table()());
+        outcomes.reach("found");
     });
 }
 
-/// A request in the annex finds the lease in the bucket, or its count.
 #[test]
-fn a_request_in_an_annex_against_a_promotion() {
-    explore(2, &["rejected"], |outcomes| {
+fn a_cell_against_a_growth_and_a_mark() {
+    request_against_a_mark(TERM);
+}
+
+#[test]
+fn a_count_against_a_growth_and_a_mark() {
+    request_against_a_mark(LONGEST);
+}
+
+/// Step 5: a request that trusts a mark never reads the old cell, and must still see the work of its lease.
+#[test]
+fn a_request_against_a_release_and_a_mark() {
+    explore(2, &["granted", "rejected"], |outcomes| {
         let world = World::new();
-        let _lease = world.old_lease();
+        let lease = world.take(1);
         world.leases.grow_index();
-        assert!(outcomes.race_two(world.grab(), world.sweeper()).0.is_none());
-        outcomes.reach("rejected");
+        let other = world.clone();
+        let release = move || {
+            other.work(lease);
+            other.take(2)
+        };
+        let (_marker, is_granted) = outcomes.race_two(release, world.attempt());
+        outcomes.reach(if is_granted { "granted" } else { "rejected" });
+    });
+}
+
+/// Step 5: the cell of an heir is never empty, so its class does not drain, even two levels later.
+#[test]
+fn a_hand_over_against_a_mark() {
+    explore(2, &["found"], |outcomes| {
+        let world = World::new();
+        let lease = world.take(1);
+        let bob = Task::waiting(&world, "bob");
+        world.leases.grow_index();
+        let other = world.clone();
+        outcomes.race_two(move || drop(lease), world.after_growth(move || drop(other.take(2))));
+        assert!(!world.attempt()() && !world.attempt_in_table()());
+        world.work(bob.granted());
+        outcomes.reach("found");
+    });
+}
+
+/// An heir on an outgrown level draws from the same counter as the permits on its key.
+#[test]
+fn an_heir_against_a_growth_and_a_permit() {
+    explore(2, &["heir first", "permit first"], |outcomes| {
+        let world = World::grown(1);
+        let cid = world.holder("cid");
+        let permit = move || cid.permit(1, 2).wait().unwrap().as_lease().token();
+        let lease = world.take(1);
+        let bob = Task::waiting(&world, "bob");
+        let earlier = permit();
+        drop(lease);
+        let (heir, permit) =
+            outcomes.race_two(move || bob.granted().token(), world.after_growth(permit));
+        assert!(earlier < heir.min(permit) && heir != permit);
+        assert!(world.take(1).token() > heir.max(permit));
+        outcomes.reach(if heir < permit { "heir first" } else { "permit first" });
     });
 }
 
@@ -172,7 +210,7 @@ fn grant_during_scan(growths: usize, scan: fn(&World) -> Racer<()>) {
 }
 
 #[test]
-fn a_grant_in_an_annex_against_the_scan() {
+fn a_grant_on_a_later_level_against_the_scan() {
     grant_during_scan(1, |world| Box::new(world.sweeper()));
 }
 

@@ -1,4 +1,4 @@
-//! Models of short leases: the index, promotion, and tokens across both tiers. A model's index has one bucket of two cells.
+//! Models of the index, and of tokens across both tiers. A model's level has one line of two cells.
 
 mod growth;
 mod queues;
@@ -7,7 +7,6 @@ mod rw_lock;
 mod watchers;
 
 use std::rc::Rc;
-use std::task::{Context, Poll, Waker};
 use std::time::Duration;
 
 use leasehold::clock::ManualClock;
@@ -19,8 +18,10 @@ use crate::holder::{LIMIT, TERM};
 use crate::support::{Identity, Racer, explore};
 
 const RECLAIMED: Duration = Duration::from_micros(10_001);
-/// The age at which a scan promotes a lease.
+/// An age at which a renewal moves the deadline.
 const OLD: Duration = Duration::from_millis(6);
+/// The longest term misses the fast path, so a request with it raises a count and uses the table.
+const LONGEST: Duration = Duration::from_secs(898_560);
 const TICK: Duration = Duration::from_micros(1);
 
 #[derive(Clone)]
@@ -79,7 +80,7 @@ impl World {
         self.clock.advance(time);
     }
 
-    /// Returns a lease on key 1 that the next sweep promotes.
+    /// Returns a lease on key 1 that the next sweep visits.
     fn old_lease(&self) -> Lease<u64> {
         let lease = self.take(1);
         self.make_scan_due(OLD);
@@ -92,9 +93,9 @@ impl World {
     }
 }
 
-/// Two requests for a free key take a cell each, see each other or not, veto and promote. Exactly one is granted.
+/// Two requests for a free key take a cell each, see each other or not, and veto. Exactly one is granted.
 #[test]
-fn two_short_requests_for_one_key() {
+fn two_requests_for_a_cell() {
     explore(3, &["first", "second"], |outcomes| {
         let world = World::new();
         let [first, second] = outcomes.race([world.grab(), world.grab()]);
@@ -105,7 +106,7 @@ fn two_short_requests_for_one_key() {
 }
 
 #[test]
-fn short_leases_in_turn_see_each_others_work() {
+fn indexed_leases_in_turn_see_each_others_work() {
     explore(2, &["one", "both"], |outcomes| {
         let world = World::new();
         let granted = outcomes.race([world.attempt(), world.attempt()]);
@@ -117,7 +118,7 @@ fn short_leases_in_turn_see_each_others_work() {
 
 /// One request finds both cells taken and goes to the table, while the other frees a cell and takes it.
 #[test]
-fn a_short_request_against_one_for_the_table() {
+fn a_request_for_a_cell_against_one_for_the_table() {
     explore(2, &["one", "both"], |outcomes| {
         let world = World::new();
         let (_kept, freed) = (world.take(2), world.take(3));
@@ -133,32 +134,18 @@ fn a_short_request_against_one_for_the_table() {
     });
 }
 
-/// The same with the key's count full, so that the request for the table is counted as spilled.
+/// The count stays until the last of several requests has left the table.
 #[test]
-fn a_short_request_against_a_spilled_one() {
+fn a_request_against_the_last_user_of_the_table() {
     explore(2, &["one", "both"], |outcomes| {
         let world = World::new();
-        let first = world.old_lease();
-        world.sweeper()();
-        let mut waiters = [(); 2].map(|()| Box::pin(world.holder("idle").acquire(1)));
-        for waiter in &mut waiters {
-            assert!(waiter.as_mut().poll(&mut Context::from_waker(Waker::noop())).is_pending());
-        }
-        // The watch keeps the third count.
-        let watch = first.watch();
-        let mut spilled = Box::pin(world.holder("bob").acquire(1));
-        assert!(spilled.as_mut().poll(&mut Context::from_waker(Waker::noop())).is_pending());
-        drop((waiters, first, watch));
+        let first = world.leases.holder("ann", LONGEST).acquire(1).wait().unwrap();
+        let last = queues::Task::waiting(&world, "bob");
+        drop(first);
+        assert_eq!(world.table.len(), 1);
         let worker = world.clone();
         let finish = Box::new(move || {
-            worker.work({
-                let Poll::Ready(lease) =
-                    { spilled }.as_mut().poll(&mut Context::from_waker(Waker::noop()))
-                else {
-                    panic!("it was served")
-                };
-                lease.unwrap()
-            });
+            worker.work(last.granted());
             true
         });
         let granted = outcomes.race([finish, world.attempt()]);
@@ -166,9 +153,9 @@ fn a_short_request_against_a_spilled_one() {
     });
 }
 
-/// However late a promoter resumes, a key that was released is free.
+/// However late a scan resumes, a key that was released is free.
 #[test]
-fn a_release_against_a_promotion_by_the_sweeper() {
+fn a_release_against_the_scan() {
     explore(3, &["free"], |outcomes| {
         let world = World::new();
         let lease = world.old_lease();
@@ -183,69 +170,41 @@ fn a_release_against_a_promotion_by_the_sweeper() {
     });
 }
 
-/// A request that finds the lease moving finishes the move.
+/// Either the heartbeat succeeds and the key stays held, or it fails and the key is granted again.
 #[test]
-fn two_promoters_of_one_lease() {
-    explore(2, &["promoted"], |outcomes| {
+fn a_heartbeat_against_a_successor() {
+    explore(3, &["renewed", "reclaimed"], |outcomes| {
         let world = World::new();
-        let (lease, bob) = (world.old_lease(), world.holder("bob"));
-        let reject = move || bob.acquire(1).if_free().wait().unwrap_err();
-        let (rejected, ()) = outcomes.race_two(reject, world.sweeper());
-        assert_eq!(rejected, AcquireError::Held { by: Some("ann".into()) });
-        assert_eq!((lease.remaining(), world.table.len()), (LIMIT - OLD, 1));
-        world.work(lease);
-        world.work(world.take(1));
-        outcomes.reach("promoted");
-    });
-}
-
-/// A renewal that has succeeded reaches the table.
-#[test]
-fn a_renewal_against_a_promotion() {
-    explore(3, &["renewed"], |outcomes| {
-        let world = World::new();
-        let mut lease = world.old_lease();
-        let (lease, ()) = outcomes.race_two(move || lease.renew().map(|_| lease), world.sweeper());
-        assert_eq!(lease.unwrap().remaining(), LIMIT);
-        outcomes.reach("renewed");
-    });
-}
-
-/// The table evicts the reserved slot: the promotion starts again.
-#[test]
-fn a_promotion_against_the_eviction_of_its_slot() {
-    explore(1, &["promoted"], |outcomes| {
-        let world = World::new();
-        let lease = world.old_lease();
-        let table = world.table.clone();
-        outcomes.race_two(world.sweeper(), move || table.evict_beside(&1));
-        assert!(world.grab()().is_none());
-        assert_eq!((lease.remaining(), world.table.len()), (LIMIT - OLD, 1));
-        outcomes.reach("promoted");
-    });
-}
-
-/// The table expires and evicts a lease whose promoter is paused before it marks the lease as moved.
-#[test]
-fn a_paused_promotion_of_an_expired_lease_keeps_the_metrics_balanced() {
-    explore(1, &["moved once", "moved twice"], |outcomes| {
-        let world = World::new();
-        let lease = world.old_lease();
-        let (table, clock) = (world.table.clone(), world.clock.clone());
-        let evict = move || {
-            // A step that loom sees, so that the promoter can be paused before the clock moves.
-            table.evict_beside(&1);
-            clock.advance(RECLAIMED);
-            table.evict_beside(&1);
-            table.evict_beside(&1);
-            assert!(lease.release().is_err());
+        let mut lease = world.take(1);
+        world.clock.advance(LIMIT - TICK);
+        let other = world.clone();
+        let grab = world.grab();
+        let successor = move || {
+            // A step that loom sees, so that the heartbeat can be paused after it has read the clock.
+            drop(other.leases.owner(1).wait());
+            other.clock.advance(TERM / 4);
+            grab()
         };
-        outcomes.race_two(world.sweeper(), evict);
-        world.work(world.take(1));
+        let ((is_renewed, _lease), next) =
+            outcomes.race_two(move || (lease.renew().is_ok(), lease), successor);
+        assert_eq!(is_renewed, next.is_none());
+        outcomes.reach(if is_renewed { "renewed" } else { "reclaimed" });
+    });
+}
+
+/// A scan that reads the old deadline leaves the next one due at the new deadline.
+#[test]
+fn a_revocation_against_the_scan() {
+    explore(2, &["reclaimed"], |outcomes| {
+        let world = World::new();
+        let _hung = world.take(1);
+        world.make_scan_due(11 * TICK);
+        let leases = world.leases.clone();
+        outcomes.race_two(move || drop(leases.revoke(1, TICK)), world.sweeper());
+        world.clock.advance(TERM / 4);
         world.sweeper()();
-        let stats = world.leases.stats();
-        assert_eq!(stats.grants, stats.releases + stats.expirations);
-        outcomes.reach(if stats.grants == 3 { "moved once" } else { "moved twice" });
+        assert_eq!(world.leases.stats().expirations, 1);
+        outcomes.reach("reclaimed");
     });
 }
 
@@ -272,7 +231,7 @@ fn a_late_token_against_the_successor() {
     });
 }
 
-/// The same while another key raises the bucket's other counters, which each draw reads.
+/// The same while another key draws from the same counter.
 #[test]
 fn a_late_token_against_the_successor_and_another_key() {
     explore(1, &["before", "not before"], |outcomes| {
@@ -298,7 +257,7 @@ fn a_late_token_against_the_successor_and_another_key() {
 
 /// A scan that misses a new lease leaves the timer for the next one set.
 #[test]
-fn a_short_grant_against_the_scan() {
+fn an_indexed_grant_against_the_scan() {
     explore(3, &["reported"], |outcomes| {
         let world = World::new();
         world.make_scan_due(11 * TICK);
@@ -311,7 +270,7 @@ fn a_short_grant_against_the_scan() {
 }
 
 #[test]
-fn the_end_of_a_holder_against_a_short_grant() {
+fn the_end_of_a_holder_against_an_indexed_grant() {
     explore(3, &["rejected", "ended"], |outcomes| {
         let world = World::new();
         let ann = world.holder("ann");
@@ -332,7 +291,7 @@ fn the_end_of_a_holder_against_a_short_grant() {
 
 /// A reader that has marked a lease gets its end, even if the release had already read the state.
 #[test]
-fn the_first_reader_against_a_short_release() {
+fn the_first_reader_against_an_indexed_release() {
     explore(3, &["received", "missed"], |outcomes| {
         let world = World::new();
         let (lease, leases) = (world.take(1), world.leases.clone());
@@ -346,7 +305,7 @@ fn the_first_reader_against_a_short_release() {
 
 /// The release sees what a watch did before it was dropped.
 #[test]
-fn a_short_release_against_a_watch_that_is_dropped() {
+fn an_indexed_release_against_a_watch_that_is_dropped() {
     explore(3, &["released"], |outcomes| {
         let world = World::new();
         let lease = world.take(1);
@@ -359,7 +318,7 @@ fn a_short_release_against_a_watch_that_is_dropped() {
 
 /// Another thread ends a lease after it was published, and before its request has marked it for the readers.
 #[test]
-fn a_takeover_against_a_short_grant_with_a_reader() {
+fn a_takeover_against_an_indexed_grant_with_a_reader() {
     explore(2, &["one", "two"], |outcomes| {
         let world = World::new();
         let mut ends = world.leases.ends();
@@ -376,7 +335,7 @@ fn a_takeover_against_a_short_grant_with_a_reader() {
 
 /// A request that fails has no end, and a lease has one.
 #[test]
-fn the_end_of_a_holder_against_a_short_grant_with_a_reader() {
+fn the_end_of_a_holder_against_an_indexed_grant_with_a_reader() {
     explore(3, &["rejected", "ended"], |outcomes| {
         let world = World::new();
         let (mut ends, ann) = (world.leases.ends(), world.holder("ann"));

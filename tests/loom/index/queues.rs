@@ -1,4 +1,4 @@
-//! Models of the queues behind short leases.
+//! Models of the queues behind indexed leases.
 
 use std::pin::Pin;
 use std::sync::Arc;
@@ -8,7 +8,7 @@ use std::time::Duration;
 
 use leasehold::{Acquire, AcquireError, Cause, Lease};
 
-use super::{LIMIT, OLD, RECLAIMED, TERM, TICK, World};
+use super::{LIMIT, LONGEST, OLD, RECLAIMED, TERM, TICK, World};
 use crate::support::explore;
 
 #[derive(Default)]
@@ -144,7 +144,7 @@ fn a_request_for_the_table_against_a_hand_over() {
             (ann.acquire(2).wait().unwrap(), bob.granted())
         };
         // The longest term misses the fast path, so the request is counted before it first reads the cell.
-        let cid = world.leases.holder("cid", Duration::from_secs(898_560));
+        let cid = world.leases.holder("cid", LONGEST);
         let (_leases, result) =
             outcomes.race_two(hand_over, move || cid.acquire(1).if_free().wait());
         assert!(matches!(result, Err(AcquireError::Held { .. })), "{result:?}");
@@ -152,15 +152,15 @@ fn a_request_for_the_table_against_a_hand_over() {
     });
 }
 
-/// A lease is either promoted or gets a queue in the index. Its waiter is served in both cases.
+/// The lease gets its queue while a scan visits it.
 #[test]
-fn a_promotion_against_the_first_waiter() {
-    explore(2, &["in the index", "in the table"], |outcomes| {
+fn the_scan_against_the_first_waiter() {
+    explore(2, &["queued"], |outcomes| {
         let world = World::new();
         let (lease, requester) = (world.old_lease(), world.clone());
         let (bob, ()) =
             outcomes.race_two(move || Task::waiting(&requester, "bob"), world.sweeper());
-        outcomes.reach(if world.table.is_empty() { "in the index" } else { "in the table" });
+        outcomes.reach("queued");
         let cid = Task::waiting(&world, "cid");
         assert_eq!(lease.remaining(), LIMIT - OLD);
         world.work(lease);

@@ -182,3 +182,23 @@ fn a_reader_against_a_growth_and_a_writer() {
 fn a_writer_against_a_growth_and_a_reader() {
     race_across_levels(World::try_write, World::try_read);
 }
+
+/// A reader ignores the reader on the older level, and must not mark its class as drained.
+#[test]
+fn two_readers_on_different_levels() {
+    explore(2, &["both"], |outcomes| {
+        let world = World::new();
+        let reader = world.clone();
+        let grower = world.clone();
+        let grow = move || {
+            grower.lock().grow_index();
+            grower.lock().try_read(1).unwrap().token()
+        };
+        let (first, second) = outcomes.race_two(move || reader.lock().try_read(1).unwrap(), grow);
+        assert_ne!(first.token(), second);
+        assert!(!world.try_write()());
+        drop(first);
+        world.assert_free();
+        outcomes.reach("both");
+    });
+}

@@ -8,7 +8,7 @@ use std::time::Duration;
 use leasehold::{Ended, Lease};
 
 use super::queues::Flag;
-use super::{LIMIT, OLD, TERM, TICK, World};
+use super::{LIMIT, RECLAIMED, TERM, TICK, World};
 use crate::support::explore;
 
 /// Returns a racer that registers a watcher.
@@ -43,16 +43,25 @@ fn a_watcher_against_the_scan() {
     });
 }
 
-/// No scan finds a promoted lease, so either the promoter or the watcher sets a timer.
+/// No scan finds a reclaimed lease, so either the watcher finds it expired, or it gets a timer.
 #[test]
-fn a_watcher_against_a_promotion() {
-    explore(2, &["woken"], |outcomes| {
+fn a_watcher_against_a_successor() {
+    explore(2, &["at once", "woken"], |outcomes| {
         let world = World::new();
-        let lease = world.old_lease();
-        let ((_ended, woken), ()) = outcomes.race_two(watch(&lease), world.sweeper());
-        assert_eq!(world.table.len(), 1);
-        assert_woken_after(&world, LIMIT - OLD, &woken);
-        outcomes.reach("woken");
+        let lease = world.take(1);
+        let mut ended = lease.ended();
+        let woken = Arc::<Flag>::default();
+        let waker = Waker::from(woken.clone());
+        let watch = move || (Pin::new(&mut ended).poll(&mut Context::from_waker(&waker)), ended);
+        let other = world.clone();
+        let successor = move || {
+            other.clock.advance(RECLAIMED);
+            other.take(1)
+        };
+        let ((poll, _ended), _next) = outcomes.race_two(watch, successor);
+        world.sweeper()();
+        assert!(poll.is_ready() || woken.take());
+        outcomes.reach(if poll.is_ready() { "at once" } else { "woken" });
     });
 }
 

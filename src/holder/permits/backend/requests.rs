@@ -47,7 +47,7 @@ impl<K: Key> PermitTable<K> {
         let Some(index) = &leases.index else { return self.table.hash(key) };
         let KeyHash(hash) = index.hash(key);
         // A grant draws its token there.
-        index.prefetch_bucket(KeyHash(hash));
+        index.prefetch_token(KeyHash(hash));
         Hash::from_bits(u64::from(hash.wrapping_mul(0x9E37_79B9)) << 32 | u64::from(hash))
     }
 

@@ -123,14 +123,10 @@ impl<K: Key> Tenure<K> {
 
     /// Has the index count the tenure as a user of the table, unless it does already.
     ///
-    /// A request is counted before it uses the table, and an indexed lease before it is promoted. Both stay counted until they
-    /// are dropped.
+    /// Only its own future calls this, before it uses the table. It stays counted until it is dropped.
     pub(crate) fn count_in_index(&self) {
         if let (None, Some(index)) = (self.counted(), &self.holder.leases.index) {
-            let counted = index.count(index.hash(&self.key));
-            if !self.state.set_counted(counted) {
-                index.uncount(counted);
-            }
+            self.state.set_counted(index.count(index.hash(&self.key)));
         }
     }
 }

@@ -1,0 +1,153 @@
+//! A line of the index: the cells of one cache line, and what a request must know beside them.
+
+use super::cell::{Cell, Claim, inspect, peek, tag_of};
+use super::key_hash::KeyHash;
+use crate::id::Token;
+use crate::sync::atomic::{AtomicU64, Ordering};
+use crate::sync::{IS_MODEL, seq_cst};
+
+/// The cells of a line. Tests fill a line with two.
+pub(super) const CELLS: usize = if IS_MODEL || cfg!(leasehold_tiny) { 2 } else { 6 };
+
+/// A set of *classes* of keys. A key's class is its tag, modulo 16.
+#[derive(Clone, Copy, PartialEq)]
+pub(super) struct Classes(pub(super) u16);
+
+impl Classes {
+    #[inline(always)]
+    fn of_tag(tag: u8) -> Self {
+        Self(1 << (tag % 16))
+    }
+
+    #[inline(always)]
+    pub(super) fn contains(self, hash: KeyHash) -> bool {
+        self.0 & Self::of_tag(hash.tag()).0 != 0
+    }
+}
+
+/// A snapshot of what a line knows of keys outside its cells: `[count 32 | counted 16 | drained 16]`.
+#[derive(Clone, Copy)]
+pub(super) struct Summary(u64);
+
+impl Summary {
+    const COUNTED_SHIFT: u32 = 16;
+    /// One in the count of the requests and leases that use the table.
+    const ONE: u64 = 1 << 32;
+
+    /// Returns the classes of the table's users. A class stays until the count is 0.
+    #[inline(always)]
+    pub(super) fn counted(self) -> Classes {
+        Classes((self.0 >> Self::COUNTED_SHIFT) as u16)
+    }
+
+    /// Returns the classes that have left all older levels for good.
+    #[inline(always)]
+    pub(super) fn drained(self) -> Classes {
+        Classes(self.0 as u16)
+    }
+}
+
+#[derive(Default)]
+#[repr(C)]
+pub(super) struct Line {
+    words: [AtomicU64; 6],
+    summary: AtomicU64,
+    /// The last token. A key draws from its line of the first level, wherever it is held.
+    token: AtomicU64,
+}
+
+impl Line {
+    #[inline(always)]
+    pub(super) fn cells(&self) -> &[AtomicU64] {
+        &self.words[..CELLS]
+    }
+
+    /// Takes a free cell. Returns `None` if there is none, or if another request for the key has just taken it.
+    #[inline(always)]
+    pub(super) fn take(&self, claim: Claim) -> Option<Cell> {
+        loop {
+            // Without branches, which would be unpredictable.
+            let mut free = CELLS;
+            for (position, cell) in self.cells().iter().enumerate().rev() {
+                free = if peek(cell) == 0 { position } else { free };
+            }
+            match claim.take(self.cells().get(free)?) {
+                Ok(cell) => return Some(cell),
+                // Taking another cell would only make that request back off too.
+                Err(found) if claim.conflicts_with(found) => return None,
+                Err(_) => {}
+            }
+        }
+    }
+
+    #[inline(always)]
+    pub(super) fn summary(&self) -> Summary {
+        // SeqCst: pairs with the CAS in `count`, and acquires what came before `uncount` and `mark_drained`.
+        Summary(self.summary.load(Ordering::SeqCst))
+    }
+
+    /// Returns whether a line of the first level has nothing beside its first cell.
+    #[inline(always)]
+    pub(super) fn has_only_first(&self) -> bool {
+        let mut others = self.summary().0;
+        for cell in &self.cells()[1..] {
+            others |= inspect(cell);
+        }
+        others == 0
+    }
+
+    /// Returns the classes that have a cell or a count here.
+    #[inline(always)]
+    pub(super) fn classes(&self) -> Classes {
+        let mut classes = self.summary().counted();
+        for cell in self.cells() {
+            classes.0 |= tag_of(inspect(cell)).map_or(0, |tag| Classes::of_tag(tag).0);
+        }
+        classes
+    }
+
+    /// Records that no older level has keys of some classes.
+    pub(super) fn mark_drained(&self, classes: Classes) {
+        // Release: a request that skips the older levels sees the work of the leases that were there.
+        self.summary.fetch_or(classes.0.into(), Ordering::Release);
+    }
+
+    /// Counts a user of the table, which keeps its class out of the cells.
+    pub(super) fn count(&self, hash: KeyHash) {
+        let class = u64::from(Classes::of_tag(hash.tag()).0) << Summary::COUNTED_SHIFT;
+        let raise = |summary: u64| (summary | class).checked_add(Summary::ONE);
+        // SeqCst: comes before the request reads the newest level and the cells. Relaxed on failure.
+        let raised = self.summary.fetch_update(Ordering::SeqCst, Ordering::Relaxed, raise);
+        assert!(raised.is_ok(), "a line has fewer than 2^32 requests");
+        seq_cst();
+    }
+
+    /// Undoes [`count`](Self::count).
+    pub(super) fn uncount(&self) {
+        let lower = |summary: u64| {
+            let is_last = summary < 2 * Summary::ONE;
+            Some(if is_last { Summary(summary).drained().0.into() } else { summary - Summary::ONE })
+        };
+        // Release: the next lease in a cell sees the work and the token of this one. Relaxed on failure.
+        let _ = self.summary.fetch_update(Ordering::Release, Ordering::Relaxed, lower);
+    }
+
+    /// Draws a token that is larger than all earlier ones of this line.
+    #[inline(always)]
+    pub(super) fn draw(&self) -> Token {
+        // AcqRel: if a successor in the table has drawn first, the caller then finds that its own lease was replaced.
+        let last = self.token.fetch_add(1, Ordering::AcqRel);
+        Token::new(last.wrapping_add(1)).expect("a line draws fewer than 2^64 tokens")
+    }
+
+    /// Returns the last token, as a hint.
+    pub(super) fn draws(&self) -> u64 {
+        peek(&self.token)
+    }
+
+    /// Returns about how many keys have a cell or a count here.
+    pub(super) fn keys(&self) -> usize {
+        let counted = Summary(peek(&self.summary)).counted().0.count_ones();
+        self.cells().iter().filter(|cell| peek(cell) != 0).count() + counted as usize
+    }
+}
