@@ -1,12 +1,9 @@
-//! `Leases` and other keyed locks under criterion: `cargo bench --bench keyed`. The workloads are those of `ratios`.
+//! `Leases` and other keyed locks under criterion: `cargo bench --bench keyed`. The locks are those of `ratios`.
 
 #[expect(dead_code, reason = "the other benches and `ratios` need the rest")]
 #[path = "ratios/leases.rs"]
 mod leases;
-#[expect(
-    dead_code,
-    reason = "`ratios` also replays traces, and reports two locks that are not peers"
-)]
+#[expect(dead_code, reason = "`ratios` also replays traces, and contends for keys")]
 #[path = "ratios/keyed/locks.rs"]
 mod locks;
 #[expect(dead_code, reason = "the other benches and `ratios` need the rest")]

@@ -3,13 +3,15 @@
 //! `clock` and `floor` are the least that the operations can cost. The other maps of `ratios` are measured beside the
 //! operations that they have, too.
 
-#[path = "ratios/floor.rs"]
 mod floor;
 #[expect(dead_code, reason = "the other benches and `ratios` need the rest")]
 #[path = "ratios/leases.rs"]
 mod leases;
 #[path = "ratios/peers.rs"]
 mod peers;
+#[expect(dead_code, reason = "`ratios` needs the rest")]
+#[path = "ratios/shards.rs"]
+mod shards;
 
 use std::time::Duration;
 

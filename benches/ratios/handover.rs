@@ -1,10 +1,7 @@
-//! Hand-over: the time from a release until the next waiter resumes, for a parked thread and for a thousand waiters.
+//! Hand-over: the time from a release until the next thread in the queue resumes.
 
-use std::future::Future;
-use std::hint::{black_box, spin_loop};
-use std::pin::Pin;
+use std::hint::spin_loop;
 use std::sync::atomic::{AtomicU64, Ordering};
-use std::task::{Context, Waker};
 use std::thread;
 use std::time::{Duration, Instant};
 
@@ -17,6 +14,8 @@ use crate::report::Report;
 
 /// How long a thread holds the resource: long enough that the other thread has parked.
 const HOLD: Duration = Duration::from_micros(30);
+/// The acquisitions of each thread in a round.
+const TURNS: usize = 250;
 
 /// Returns two holders that compete for the same keys.
 fn holders() -> [Holder<u64>; 2] {
@@ -31,18 +30,14 @@ fn spin(time: Duration) {
     }
 }
 
-/// Returns the median time from just before a release to the return of the other thread's acquisition. Two threads pass
+/// Returns each time from just before a release to the return of the other thread's acquisition. Two threads pass
 /// one resource to and fro.
-fn to_and_fro<G>(
-    times: usize,
-    acquire: impl Fn(usize) -> G + Sync,
-    release: impl Fn(G) + Sync,
-) -> f64 {
+fn to_and_fro<G>(acquire: impl Fn(usize) -> G + Sync, release: impl Fn(G) + Sync) -> Vec<f64> {
     let (start, released) = (Instant::now(), AtomicU64::new(0));
     let now = || start.elapsed().as_nanos() as u64;
     let run = |me: usize| {
-        let mut took = Vec::with_capacity(times);
-        for _ in 0..times {
+        let mut took = Vec::with_capacity(TURNS);
+        for _ in 0..TURNS {
             let held = acquire(me);
             let back = now();
             // Relaxed: the resource itself orders it. If the other thread was not the last holder, the time is not
@@ -50,6 +45,9 @@ fn to_and_fro<G>(
             let by = released.load(Ordering::Relaxed);
             if by % 2 != me as u64 {
                 took.push(back - by / 2);
+            } else {
+                // The other thread had not queued. It may need this CPU to do so.
+                thread::sleep(Duration::from_millis(2));
             }
             spin(HOLD);
             released.store(now() * 2 + me as u64, Ordering::Relaxed);
@@ -62,65 +60,32 @@ fn to_and_fro<G>(
         let own = run(0);
         [own, other.join().expect("a measured thread")].concat()
     });
-    // The median leaves out the first acquisitions, which found the resource free.
-    quantile(&mut took.into_iter().map(|nanos| nanos as f64).collect::<Vec<_>>(), 0.5)
+    took.into_iter().map(|nanos| nanos as f64).collect()
 }
 
-fn threads(report: &mut Report, pace: Pace) {
+/// Returns the median of each round, which leaves out the first acquisitions: they found the resource free.
+fn medians(mut rounds: Vec<Vec<f64>>) -> Vec<f64> {
+    let releases = 2 * TURNS * rounds.len();
+    let hand_overs: usize = rounds.iter().map(Vec::len).sum();
+    // Only hand-overs are timed. On busy CPUs, many releases find that the other thread has yet to queue.
+    assert!(hand_overs > releases / 10, "only {hand_overs} of {releases} releases handed over");
+    rounds.iter_mut().map(|nanos| quantile(nanos, 0.5)).collect()
+}
+
+pub(crate) fn handover(report: &Report, pace: Pace) {
     let name = "handover/parking_lot_fair";
     if !report.wants(name) {
         return;
     }
-    let (rounds, times) = (pace.repetitions.max(7), 500);
     let holders = holders();
+    // By default, a blocking request waits outside the queue at first, and the releasing thread could overtake it.
+    let acquire = |me: usize| holders[me].acquire(1).strict_fifo().wait().expect("it is passed on");
     let mutex = parking_lot::Mutex::new(());
-    let (mut ours, mut theirs) = (vec![], vec![]);
-    for round in 0..2 * rounds {
-        if round % 2 == 0 {
-            let acquire = |me: usize| holders[me].acquire(1).wait().expect("it is passed on");
-            ours.push(to_and_fro(times, acquire, drop));
-        } else {
-            theirs.push(to_and_fro(times, |_| mutex.lock(), MutexGuard::unlock_fair));
-        }
+    let mut ours = Vec::new();
+    let mut theirs = Vec::new();
+    for _ in 0..pace.repetitions.max(7) {
+        ours.push(to_and_fro(acquire, drop));
+        theirs.push(to_and_fro(|_| mutex.lock(), MutexGuard::unlock_fair));
     }
-    report.times(name, Figure::of(&ours, &theirs));
-}
-
-/// Returns the nanoseconds for each of `waiters` tasks that queue for one resource, get it, and release it.
-fn crowd(waiters: usize) -> f64 {
-    let [ann, bob] = holders();
-    let mut cx = Context::from_waker(Waker::noop());
-    let first = ann.acquire(1).wait().expect("it is free");
-    let start = Instant::now();
-    let mut futures: Vec<_> = (0..waiters).map(|_| bob.acquire(1).into_future()).collect();
-    for future in &mut futures {
-        assert!(Pin::new(future).poll(&mut cx).is_pending());
-    }
-    drop(first);
-    for future in &mut futures {
-        let done = Pin::new(future).poll(&mut cx);
-        let core::task::Poll::Ready(Ok(lease)) = done else { panic!("it was its turn") };
-        black_box(lease.token());
-    }
-    start.elapsed().as_nanos() as f64 / waiters as f64
-}
-
-/// Compares a thousand waiters with a hundred. The time for each is the same if the total is linear.
-fn crowds(report: &mut Report, pace: Pace) {
-    let name = "waiters_1000/waiters_100";
-    if !report.wants(name) {
-        return;
-    }
-    let rounds = pace.repetitions.max(11);
-    let (mut many, mut few) = (vec![], vec![]);
-    for _ in 0..rounds {
-        many.push(crowd(1000));
-        few.push(crowd(100));
-    }
-    report.times(name, Figure::of(&many, &few));
-}
-
-pub(crate) fn handover(report: &mut Report, pace: Pace) {
-    threads(report, pace);
-    crowds(report, pace);
+    report.times(name, Figure::of(&medians(ours), &medians(theirs)));
 }

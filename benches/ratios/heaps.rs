@@ -3,18 +3,17 @@
 //! A renewal only stores a deadline. A sweep pops what is due, and queues an entry again if it was renewed.
 
 use std::cmp::{Ordering, Reverse};
+use std::collections::binary_heap::PeekMut;
 use std::collections::hash_map::Entry::Occupied;
 use std::collections::{BinaryHeap, HashMap};
-use std::hash::BuildHasher;
 use std::hint::black_box;
 use std::time::Duration;
 
 use foldhash::fast::RandomState;
 use leasehold::Key;
 use leasehold::clock::{Clock, QuantaClock};
-use parking_lot::Mutex;
 
-pub(crate) const SHARDS: usize = 128;
+use crate::shards::Shards;
 
 pub(crate) struct Entry<V> {
     pub(crate) token: u64,
@@ -49,7 +48,6 @@ impl<K> PartialEq for Due<K> {
 
 impl<K> Eq for Due<K> {}
 
-#[repr(align(64))]
 struct Shard<K, V> {
     entries: HashMap<K, Entry<V>, RandomState>,
     heap: BinaryHeap<Due<K>>,
@@ -57,8 +55,7 @@ struct Shard<K, V> {
 }
 
 pub(crate) struct Heaps<K, V> {
-    shards: Vec<Mutex<Shard<K, V>>>,
-    hasher: RandomState,
+    shards: Shards<Shard<K, V>>,
     clock: QuantaClock,
     ttl_ticks: u64,
 }
@@ -66,21 +63,16 @@ pub(crate) struct Heaps<K, V> {
 impl<K: Key, V> Heaps<K, V> {
     /// `ttl` is that of a renewal.
     pub(crate) fn new(ttl: Duration) -> Self {
-        let shard = |_| Shard { entries: HashMap::default(), heap: BinaryHeap::new(), tokens: 0 };
-        let shards = (0..SHARDS).map(shard).map(Mutex::new).collect();
+        let shard = || Shard { entries: HashMap::default(), heap: BinaryHeap::new(), tokens: 0 };
         let clock = QuantaClock::new();
         let ttl_ticks = clock.rate().ticks_floor(ttl);
-        Self { shards, hasher: RandomState::default(), clock, ttl_ticks }
-    }
-
-    fn shard(&self, key: &K) -> &Mutex<Shard<K, V>> {
-        &self.shards[(self.hasher.hash_one(key) >> 32) as usize % SHARDS]
+        Self { shards: Shards::new(shard), clock, ttl_ticks }
     }
 
     /// Inserts a new key, and returns its token.
     pub(crate) fn insert(&self, key: K, value: V, ttl: Duration) -> u64 {
         let deadline = self.clock.now() + self.clock.rate().ticks_floor(ttl);
-        let Shard { entries, heap, tokens } = &mut *self.shard(&key).lock();
+        let Shard { entries, heap, tokens } = &mut *self.shards.lock(&key);
         // Closed sessions leave the heap in batches.
         if heap.len() > 2 * entries.len() + 16 {
             heap.retain(|due| entries.get(&due.key).is_some_and(|entry| entry.token == due.token));
@@ -93,7 +85,7 @@ impl<K: Key, V> Heaps<K, V> {
 
     pub(crate) fn remove(&self, key: &K, token: u64) -> Option<V> {
         let now = self.clock.now();
-        let entries = &mut self.shard(key).lock().entries;
+        let entries = &mut self.shards.lock(key).entries;
         entries.get(key).filter(|entry| entry.token == token && now < entry.deadline)?;
         entries.remove(key).map(|entry| entry.value)
     }
@@ -101,7 +93,7 @@ impl<K: Key, V> Heaps<K, V> {
     /// Passes a live entry to `act`, with the deadline that a renewal would give it.
     pub(crate) fn with<R>(&self, key: &K, act: impl FnOnce(&mut Entry<V>, u64) -> R) -> Option<R> {
         let now = self.clock.now();
-        let mut shard = self.shard(key).lock();
+        let mut shard = self.shards.lock(key);
         let entry = shard.entries.get_mut(key).filter(|entry| now < entry.deadline)?;
         Some(act(entry, now + self.ttl_ticks))
     }
@@ -111,21 +103,23 @@ impl<K: Key, V> Heaps<K, V> {
         let now = self.clock.now();
         let mut expired = 0;
         let mut values = Vec::new();
-        for shard in &self.shards {
-            let mut locked = shard.lock();
+        for mut locked in self.shards.lock_each() {
             let Shard { entries, heap, .. } = &mut *locked;
-            while heap.peek().is_some_and(|due| due.deadline.0 <= now) {
-                let due = heap.pop().expect("it was peeked at");
-                let Occupied(entry) = entries.entry(due.key) else { continue };
-                let Entry { token, deadline, .. } = *entry.get();
-                if token != due.token {
-                    continue;
+            while let Some(mut due) = heap.peek_mut().filter(|due| due.deadline.0 <= now) {
+                match entries.entry(due.key.clone()) {
+                    Occupied(entry) if entry.get().token == due.token => {
+                        let deadline = entry.get().deadline;
+                        if now < deadline {
+                            // It was renewed. Sifting it down is cheaper than a pop and a push.
+                            due.deadline = Reverse(deadline);
+                            continue;
+                        }
+                        values.push(entry.remove().value);
+                    }
+                    // It was closed.
+                    _ => {}
                 }
-                if now < deadline {
-                    heap.push(Due { deadline: Reverse(deadline), key: entry.key().clone(), token });
-                } else {
-                    values.push(entry.remove().value);
-                }
+                PeekMut::pop(due);
             }
             // Destructors run outside the lock.
             drop(locked);

@@ -1,13 +1,12 @@
 //! Leases on job ids: every key is new, and many are held at a time.
 //!
-//! A request grants a new key, renews one lease and releases another. Both are chosen at random among those that its
-//! thread holds. Making the key is part of the request.
+//! A request grants a new key, checks one lease and releases another. Both are chosen at random among those that its
+//! thread holds.
 
 use leasehold::Holder;
 use leasehold::table::LeaseTable;
 use parking_lot::Mutex;
 
-use crate::keyed::workload::BenchKey;
 use crate::measure::{Figure, Pace, Side, quantile, rounds_of};
 use crate::report::Report;
 use crate::stores::{Dashmap, Maps, Store};
@@ -15,68 +14,40 @@ use crate::threads::together;
 
 /// The numbers of held keys, over all threads.
 pub(crate) const COUNTS: [usize; 8] = [10, 100, 1_000, 3_000, 10_000, 30_000, 100_000, 1_000_000];
-const STRING_COUNTS: [usize; 4] = [3_000, 10_000, 30_000, 100_000];
 /// How often each lease is replaced before the timing starts, as far as the pace allows. A store that was only just
 /// filled is faster than one in its steady state.
 const REPLACEMENTS: usize = 32;
 
-/// The nanoseconds per request of each store, with one number of held keys.
-pub(crate) struct Point {
-    pub(crate) count: usize,
-    pub(crate) leases: f64,
-    pub(crate) table: f64,
-    pub(crate) dashmap: f64,
-    pub(crate) maps: f64,
-    /// `Leases` over the faster peer.
-    pub(crate) ratio: f64,
-}
-
-pub(crate) fn held(report: &mut Report, pace: Pace) {
+pub(crate) fn held(report: &Report, pace: Pace) {
     for threads in [1, 2] {
-        curve::<u64>(report, pace, &COUNTS, threads);
-        curve::<String>(report, pace, &STRING_COUNTS, threads);
+        for count in COUNTS {
+            point(report, pace, count, threads);
+        }
     }
 }
 
-/// Measures those of the `counts` whose cells are selected.
-pub(crate) fn curve<K: BenchKey>(
-    report: &mut Report,
-    pace: Pace,
-    counts: &[usize],
-    threads: usize,
-) -> Vec<Point> {
-    counts.iter().filter_map(|&count| point::<K>(report, pace, count, threads)).collect()
-}
-
-fn point<K: BenchKey>(
-    report: &mut Report,
-    pace: Pace,
-    count: usize,
-    threads: usize,
-) -> Option<Point> {
-    let workload = format!("{}_{count}_t{threads}/best", K::NAME.to_lowercase());
+fn point(report: &Report, pace: Pace, count: usize, threads: usize) {
+    let workload = format!("u64_{count}_t{threads}/best");
     let cells = [format!("held_{workload}"), format!("held_table_{workload}")];
     if !cells.iter().any(|cell| report.wants(cell)) {
-        return None;
+        return;
     }
-    let leases = Holder::<K>::open();
-    let table = LeaseTable::<K>::open();
-    let dashmap = Dashmap::<K>::open();
-    let maps = Maps::<K>::open();
+    let leases = Holder::open();
+    let table = LeaseTable::open();
+    let dashmap = Dashmap::open();
+    let maps = Maps::open();
     let warm_up = (REPLACEMENTS * count.max(1_000)).min(pace.one_off_keys as usize / 10);
     let load = Load { count, threads, warm_up };
     let mut sides = [load.side(&leases), load.side(&table), load.side(&dashmap), load.side(&maps)];
 
     // Rounds are long, as a side first has to bring its leases back into the caches.
     let nanos = rounds_of(&mut sides, pace.held, Pace { side: pace.side / 10, ..pace });
-    let [leases, table, dashmap, maps] =
-        std::array::from_fn(|side| quantile(&mut nanos[side].clone(), 0.5));
+    let [dashmap, maps] = [2, 3].map(|side| quantile(&mut nanos[side].clone(), 0.5));
     let best = if dashmap < maps { &nanos[2] } else { &nanos[3] };
     let figures = [0, 1].map(|side| Figure::of(&nanos[side], best));
     for (cell, figure) in cells.iter().zip(figures) {
         report.times(cell, figure);
     }
-    Some(Point { count, leases, table, dashmap, maps, ratio: figures[0].ratio })
 }
 
 #[derive(Clone, Copy)]
@@ -89,7 +60,7 @@ struct Load {
 
 impl Load {
     /// Fills a store and warms it up.
-    fn side<K: BenchKey, S: Store<K>>(self, store: &S) -> Side<'_> {
+    fn side<S: Store<u64>>(self, store: &S) -> Side<'_> {
         let Self { count, threads, warm_up } = self;
         let worker = |thread| Mutex::new(Worker::new(store, count / threads, thread));
         let workers = Vec::from_iter((0..threads).map(worker));
@@ -106,25 +77,25 @@ impl Load {
 
 /// The leases of one thread. Aligned, so that two threads write to no common cache line.
 #[repr(align(128))]
-struct Worker<'a, K, S: Store<K>> {
+struct Worker<'a, S: Store<u64>> {
     store: &'a S,
     held: Vec<S::Held<'a>>,
     random: fastrand::Rng,
 }
 
-impl<'a, K: BenchKey, S: Store<K>> Worker<'a, K, S> {
+impl<'a, S: Store<u64>> Worker<'a, S> {
     fn new(store: &'a S, count: usize, thread: usize) -> Self {
         let mut random = fastrand::Rng::with_seed(thread as u64);
-        let held = (0..count).map(|_| store.grant(K::from_number(random.u64(..)))).collect();
+        let held = (0..count).map(|_| store.grant(random.u64(..))).collect();
         Self { store, held, random }
     }
 
     #[inline]
     fn request(&mut self) {
-        let renewed = self.random.usize(..self.held.len());
-        self.store.renew(&mut self.held[renewed]);
+        let checked = self.random.usize(..self.held.len());
+        self.store.check(&self.held[checked]);
 
-        let granted = self.store.grant(K::from_number(self.random.u64(..)));
+        let granted = self.store.grant(self.random.u64(..));
         let released = self.random.usize(..self.held.len());
         self.store.release(std::mem::replace(&mut self.held[released], granted));
     }

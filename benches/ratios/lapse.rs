@@ -13,13 +13,13 @@ use leasehold::Sessions;
 use leasehold::table::{HolderId, LeaseTable};
 
 use crate::heaps::Heaps;
-use crate::large::peak_kib;
+use crate::large::busy::peak_kib;
 use crate::measure::{Figure, Pace};
 use crate::report::Report;
 
 /// Tells a child process what to measure: the indices of the load and the store, and the number of keys.
 const CHILD: &str = "LEASEHOLD_LAPSE";
-const LOADS: [Load; 4] = [Load::Steady, Load::Flood(2), Load::Flood(16), Load::Flood(64)];
+const LOADS: [Load; 2] = [Load::Steady, Load::Flood(64)];
 /// The inserts per second of [`Load::Steady`].
 const RATE: f64 = 400_000.0;
 const INTERVAL: Duration = Duration::from_millis(1);
@@ -67,7 +67,15 @@ impl Load {
     fn keys(self, pace: Pace) -> u64 {
         match self {
             Self::Steady => (pace.one_off_keys / 10).max(2 * RATE as u64),
-            Self::Flood(_) => pace.one_off_keys / 3,
+            Self::Flood(_) => (pace.one_off_keys / 10).max(1_000_000),
+        }
+    }
+
+    fn rounds(self, pace: Pace) -> usize {
+        match self {
+            // It takes several seconds.
+            Self::Steady => 1,
+            Self::Flood(_) => pace.long_rounds(),
         }
     }
 
@@ -146,7 +154,7 @@ fn start_heaps<const WORDS: usize>(ttl: Duration) -> Insert {
 /// What a child prints: its CPU time per key, its peak memory, and how late its last expiry was.
 const METRICS: [(&str, &str); 3] = [("cpu", "ns"), ("peak", "mib"), ("late", "ms")];
 
-pub(crate) fn lapses(report: &mut Report, pace: Pace) {
+pub(crate) fn lapses(report: &Report, pace: Pace) {
     if !cfg!(target_os = "linux") {
         return println!("# lapse_*: skipped, because the peak is read from /proc");
     }
@@ -161,7 +169,7 @@ pub(crate) fn lapses(report: &mut Report, pace: Pace) {
                 continue;
             }
             let round = |_| [ours, peer].map(|store| run_child(index, store, load.keys(pace)));
-            let rounds = Vec::from_iter((0..pace.repetitions.div_ceil(7)).map(round));
+            let rounds = Vec::from_iter((0..load.rounds(pace)).map(round));
             for (at, (metric, unit)) in METRICS.iter().enumerate() {
                 let side = |side: usize| Vec::from_iter(rounds.iter().map(|round| round[side][at]));
                 report.amounts(&cell(metric), unit, Figure::of(&side(0), &side(1)));

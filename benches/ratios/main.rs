@@ -1,16 +1,15 @@
-//! Compares the table with the least that its operations can cost, and with leases in other concurrent maps:
-//! `cargo bench --bench ratios -- [OPTIONS]`.
+//! Compares leasehold with what users would write or install instead: `cargo bench --bench ratios -- [OPTIONS]`.
 //!
-//! All sides are measured in one run, in turn. Each cell of the performance page is one line:
-//! `cell <name> ours_ns <x> ref_ns <y> ratio <x/y>`. At the end there is a line for each level, with whether it was
-//! reached. The exit status does not depend on the levels, because a busy machine is no error.
+//! A *cell* is one comparison, and one line of output. [`groups`] lists the files that measure cells, and [`publish`]
+//! turns the lines into the manual's tables. A run fails if a side does not do the work that its cell names, but never
+//! because of a ratio.
 
+mod actors;
 mod calls;
 mod cells;
 mod claims;
 mod convoy;
-mod expiry;
-mod floor;
+mod groups;
 mod growth;
 mod handover;
 mod heaps;
@@ -18,18 +17,20 @@ mod held;
 mod keyed;
 mod lapse;
 mod large;
+mod lasting;
 mod leases;
 mod measure;
 mod memory;
+mod million;
 mod one_off;
 mod peers;
 mod permits;
 mod pool;
-mod readme;
-mod renewed;
+mod publish;
 mod report;
 mod requests;
 mod session_values;
+mod shards;
 mod stores;
 mod svg;
 mod tail;
@@ -37,31 +38,32 @@ mod threads;
 mod timers;
 mod values;
 
-use std::ffi::OsString;
-use std::mem::discriminant;
+use std::error::Error;
 use std::path::{Path, PathBuf};
 
+use groups::{GROUPS, Group};
 use keyed::chart::Table;
 use keyed::replay::Trace;
 use lexopt::Arg::{Long, Short};
 use lexopt::ValueExt;
 use measure::Pace;
+use publish::results::Results;
+use publish::{MANUAL, README};
 use report::Report;
-use svg::Svg;
 
 const HELP: &str = "\
-Measures the table against the clock and other maps, and prints one line a cell.
+Compares leasehold with other maps, locks and pools, and prints one line per cell.
 
-Usage: ratios [--quick] [--only SUBSTRING | --readme | --headline] [--chart FILE] [--trace FILE]... [--key-bytes N]
+Usage: ratios [--quick] [--only SUBSTRING] [--publish | --readme | --headline] [--chart FILE] [--trace FILE]...
+              [--key-bytes N]
 
   --quick           fewer and shorter rounds: a few minutes, and less steady
-  --only SUBSTRING  only the cells with this in their names, say `key1m` or `/dashmap`;
-                    `keyed`, `guarded` and `contended` compare `Leases` with other keyed locks;
-                    `large` measures pools of up to 512 threads, `held_` and `inflight_` many held keys,
-                    and `tail_` the latency on busy CPUs
-  --readme          only the README's tables, and its chart as docs/load.svg: under two minutes
+  --only SUBSTRING  only the cells with this in their names, say `key1m` or `/dashmap`
+  --publish         measures the cells that the manual quotes, and rewrites its tables, docs/load.svg and
+                    benches/ratios/results.txt; with `--only`, the other cells keep their saved results
+  --readme          only the README's cells: prints its tables, and draws its chart as docs/load.svg
   --headline        only a free key, a guarded request and contended keys, with tables: under two minutes
-  --chart FILE      draws the chart of `--readme` or of `--headline` into this SVG file
+  --chart FILE      draws the chart of `--publish`, `--readme` or `--headline` into this SVG file
   --trace FILE      replays an access trace instead of a synthetic one: big-endian keys, decompressed with `xz`
                     if FILE ends in .xz
   --key-bytes N     the size of a key in the traces, from 1 to 8; 4 by default
@@ -71,50 +73,21 @@ Paths are relative to the repository.";
 /// How to read the lines.
 const LEGEND: &str = "\
 # ours_ns, ref_ns: medians over rounds of nanoseconds an operation; ratio: median of their ratios
-# _t2: two threads on the same keys; an operation is wall time x 2 / operations of both
-# floor: one clock read and two 64-bit compare-exchanges on one word
-# best: the peer that is strongest against leasehold there
-# calls_*: one call on 256 keys in turn; recurring, new: a grant and a release
-# held_KEY_N_*: `Leases` grants a new key, renews a lease and releases one, while N are held; held_table_*: the table
-# renewed_N: CPU time of the process per renewal, while N leases are renewed for four terms
-# inflight_KIND_N: N tasks each lock a new key, and then queue for a connection
-# tail_PRIORITY_LOCK: latency of a request for a free key on busy CPUs, beside a user of other keys; none: no lock
-# keyed_*: `Leases` with a holder per thread (own), for all threads (shared) or per request (each)
-# guarded_*, contended_*: wall time / requests of all workers; p999: 99.9th percentile of the waits for a key
-# permits_K_of_N: an uncontended permit while K of N are held; plain: a plain lease
-# requests_*: one of 1,024 keys per request; _4_keys: the threads share four; _new_keys: no key recurs
-# sessions_KEY_SIZE_*/heaps: against 128 locked maps, each with a heap of deadlines
-# lapse_LOAD_STORE: one-off keys all expire, against those maps with a sweeper thread. steady: 400,000 a second for a
-#   TTL of 1 s; flood: as fast as the threads can, for 100 ms. dropped, received: `Sessions` without and with a
-#   receiver; listener: a table. cpu: of the process, per key; peak: its memory; late: the last expiry
-# one_off_*: a grant and a release of a new key, against 128 locked maps that remove it
-# values_*: an update of one of 1,024 values, in a `LeasedMap` or through a guard (churn: an insertion or a removal);
-#   a flight with 1 or 100 callers; a call to one of 10,000 actors
-# large_busy_KIND_N: N threads all take one-off keys; peak: of the process; time: wall time / requests
-# large_pool_KIND_N: two of N threads work at a time, over a pool of two
-# large_idleN_*: 1,024 keys, on threads that start after N others; maps: 128 `HashMap`s behind mutexes
-# grow_*: single grants, medians over repetitions
-# sweep_per_expiration: of a million leases that expire, each reported; sweep_steady: share of the time that
-#   passes, while a million leases are renewed and none expires
-# grant_while_sweeping: 99th percentile, while a million leases expire within a second
-# timers_whole: grant, two renewals, an expiration and an event, against a timer set, reset twice and fired
-# handover: from a release to the return of a thread that had parked
-# convoy_KIND_tN: CPU time per request of N threads that loop on one key, against a `KeyedLock`
-# waiters_1000: each of so many, from queueing to the end of its lease
-# claim_finish: an item claimed and finished with ten more waiting, against a send and a receive; and with a million
-# pool_N: a trivial closure and its result, N at a time, on eight threads
-# pool_tasksN_Wus: N tasks each await one closure of W microseconds at a time; _cpu: CPU time of the process";
+# _t2: two threads; an operation is wall time x 2 / operations of both
+# NAME/BASELINE: what `ref_ns` measures; best: the fastest peer in that workload
+# The file above a group of cells describes and measures them.";
 
-/// Which cells to measure.
+#[derive(Clone, Copy, PartialEq, Eq)]
 enum Mode {
-    /// All, or those with a substring in their names.
-    Cells(Option<String>),
+    Cells,
+    Publish,
     Readme,
     Headline,
 }
 
 struct Options {
     mode: Mode,
+    only: Option<String>,
     is_quick: bool,
     chart: Option<PathBuf>,
     traces: Vec<PathBuf>,
@@ -124,7 +97,8 @@ struct Options {
 impl Options {
     fn from_arguments() -> Result<Self, lexopt::Error> {
         let mut options = Self {
-            mode: Mode::Cells(None),
+            mode: Mode::Cells,
+            only: None,
             is_quick: false,
             chart: None,
             traces: Vec::new(),
@@ -136,7 +110,8 @@ impl Options {
                 Long("quick") => options.is_quick = true,
                 Long("readme") => options.select(Mode::Readme)?,
                 Long("headline") => options.select(Mode::Headline)?,
-                Long("only") => options.select(Mode::Cells(Some(arguments.value()?.string()?)))?,
+                Long("only") => options.only = Some(arguments.value()?.string()?),
+                Long("publish") => options.select(Mode::Publish)?,
                 Long("chart") => options.chart = Some(path(arguments.value()?)),
                 Long("trace") => options.traces.push(path(arguments.value()?)),
                 Long("key-bytes") => options.key_bytes = arguments.value()?.parse()?,
@@ -149,16 +124,18 @@ impl Options {
                 other => return Err(other.unexpected()),
             }
         }
-        if matches!(options.mode, Mode::Cells(_)) && options.chart.is_some() {
-            return Err("`--chart` needs `--readme` or `--headline`".into());
+        if options.mode == Mode::Cells && options.chart.is_some() {
+            return Err("`--chart` needs `--publish`, `--readme` or `--headline`".into());
+        }
+        if matches!(options.mode, Mode::Readme | Mode::Headline) && options.only.is_some() {
+            return Err("`--only` excludes `--readme` and `--headline`".into());
         }
         Ok(options)
     }
 
     fn select(&mut self, mode: Mode) -> Result<(), lexopt::Error> {
-        let is_first = matches!(self.mode, Mode::Cells(None));
-        if !is_first && discriminant(&self.mode) != discriminant(&mode) {
-            return Err("`--only`, `--readme` and `--headline` exclude each other".into());
+        if self.mode != Mode::Cells && self.mode != mode {
+            return Err("`--publish`, `--readme` and `--headline` exclude each other".into());
         }
         self.mode = mode;
         Ok(())
@@ -167,82 +144,128 @@ impl Options {
     fn pace(&self) -> Pace {
         match self.mode {
             _ if self.is_quick => Pace::QUICK,
-            Mode::Cells(_) => Pace::FULL,
-            Mode::Readme => Pace::README,
+            Mode::Cells => Pace::FULL,
+            Mode::Publish | Mode::Readme => Pace::PUBLISHED,
             Mode::Headline => Pace::HEADLINE,
+        }
+    }
+
+    fn report(&self) -> Report {
+        let among = match self.mode {
+            Mode::Cells | Mode::Headline => None,
+            Mode::Publish => Some(publish::cells(MANUAL)),
+            Mode::Readme => Some(publish::cells(&[README])),
+        };
+        Report { substring: self.only.clone().unwrap_or_default(), among }
+    }
+
+    fn read_traces(&self) -> Result<Vec<Trace>, String> {
+        let length = self.pace().replayed;
+        if self.traces.is_empty() {
+            return Ok(vec![Trace::zipf(length)]);
+        }
+        self.traces.iter().map(|file| Trace::read(file, self.key_bytes, length)).collect()
+    }
+
+    /// Returns the options that shape a published run, without the folders of its traces.
+    fn published_arguments(&self) -> String {
+        let mut text =
+            String::from(if self.mode == Mode::Readme { "--readme" } else { "--publish" });
+        if self.is_quick {
+            text += " --quick";
+        }
+        if let Some(substring) = &self.only {
+            text += &format!(" --only {substring}");
+        }
+        for file in self.traces.iter().filter_map(|file| file.file_name()) {
+            text += &format!(" --trace {}", file.to_string_lossy());
+        }
+        text
+    }
+}
+
+fn main() -> Result<(), Box<dyn Error>> {
+    large::busy::run_if_child();
+    lapse::run_if_child();
+    let options = Options::from_arguments()?;
+    let traces = options.read_traces()?;
+    if let Some(group) = Group::of_this_process() {
+        group.measure(&options.report(), options.pace(), &traces);
+        return Ok(());
+    }
+    println!("{LEGEND}");
+    match options.mode {
+        Mode::Cells => run_groups(|_| Ok(())),
+        Mode::Publish | Mode::Readme => run_for_pages(&options),
+        Mode::Headline => {
+            let cases = keyed::headline(&options.report(), options.pace(), &traces);
+            print!("{}", Table(&cases));
+            if let Some(file) = options.chart {
+                save(&file, &keyed::chart::draw(&cases).to_string())?;
+            }
+            Ok(())
         }
     }
 }
 
-fn main() -> Result<(), Box<dyn std::error::Error>> {
-    large::run_if_child();
-    lapse::run_if_child();
-    let options = Options::from_arguments()?;
-    let pace = options.pace();
-    let read = |file: &PathBuf| Trace::read(file, options.key_bytes, pace.replayed);
-    let mut traces = options.traces.iter().map(read).collect::<Result<Vec<_>, _>>()?;
-    if traces.is_empty() {
-        traces.push(Trace::zipf(pace.replayed));
+/// Runs every group, also after one has failed, and passes on the output of those with selected cells.
+fn run_groups(mut keep: impl FnMut(&str) -> Result<(), String>) -> Result<(), Box<dyn Error>> {
+    let mut failures = 0;
+    for group in GROUPS {
+        let output = group.run_in_child()?;
+        failures += usize::from(output.has_failed);
+        if !output.text.is_empty() {
+            keep(&output.text)?;
+        }
     }
-    println!("{LEGEND}");
-    match options.mode {
-        Mode::Cells(only) => {
-            let mut report = Report::new(only);
-            run(&mut report, pace, &traces);
-            report.finish();
-        }
-        Mode::Readme => {
-            let chart = readme::readme(pace, &traces, run);
-            save(&chart, &options.chart.unwrap_or_else(|| path("docs/load.svg".into())))?;
-        }
-        Mode::Headline => {
-            let mut report = Report::new(None);
-            let cases = keyed::headline(&mut report, pace, &traces);
-            report.finish();
-            print!("{}", Table(&cases));
-            if let Some(file) = options.chart {
-                save(&keyed::chart::draw(&cases), &file)?;
-            }
-        }
+    if failures > 0 {
+        return Err(format!("{failures} of the groups failed: see the lines with FAILED").into());
     }
     Ok(())
 }
 
-fn save(chart: &Svg, file: &Path) -> Result<(), String> {
-    std::fs::write(file, chart.to_string())
-        .map_err(|error| format!("cannot write {}: {error}", file.display()))
+fn run_for_pages(options: &Options) -> Result<(), Box<dyn Error>> {
+    let rewrites = options.mode == Mode::Publish;
+    let chart = options.chart.clone().unwrap_or_else(|| path("docs/load.svg"));
+    let mut results = if options.only.is_some() { Results::load()? } else { Results::default() };
+    let mut heading = Some(Results::heading(&options.published_arguments()));
+    // Saves after each group, so that an interrupted run keeps what it has measured.
+    let outcome = run_groups(|text| {
+        results.append(&heading.take().unwrap_or_default());
+        results.append(text);
+        if rewrites {
+            results.save()?;
+        }
+        Ok(())
+    });
+    let pages = if rewrites { MANUAL } else { &[README] };
+    for page in pages {
+        page.print(&results);
+        if rewrites {
+            page.rewrite(&results)?;
+        }
+    }
+    if let Some(svg) = publish::chart::draw(&results) {
+        save(&chart, &svg.to_string())?;
+    }
+    let mut missing = publish::cells(pages);
+    missing.retain(|cell| !results.has(cell));
+    if !missing.is_empty() {
+        println!("\n# not measured: {}", missing.join(" "));
+    }
+    outcome
+}
+
+fn load(file: &Path) -> Result<String, String> {
+    std::fs::read_to_string(file)
+        .map_err(|error| format!("cannot read {}: {error}", file.display()))
+}
+
+fn save(file: &Path, text: &str) -> Result<(), String> {
+    std::fs::write(file, text).map_err(|error| format!("cannot write {}: {error}", file.display()))
 }
 
 /// Resolves a path against the repository, because Cargo runs benches in `benches/`.
-fn path(argument: OsString) -> PathBuf {
+fn path(argument: impl AsRef<Path>) -> PathBuf {
     PathBuf::from(env!("CARGO_MANIFEST_DIR")).join("..").join(argument)
-}
-
-/// Measures the cells that the report selects.
-fn run(report: &mut Report, pace: Pace, traces: &[Trace]) {
-    cells::handles(report, pace);
-    calls::calls(report, pace);
-    cells::refusal(report, pace);
-    cells::sizes(report, pace);
-    growth::growth(report, pace);
-    memory::memory(report);
-    expiry::expirations(report, pace);
-    expiry::steady(report, pace);
-    expiry::grants_while_sweeping(report, pace);
-    timers::timers(report, pace);
-    handover::handover(report, pace);
-    convoy::convoys(report, pace);
-    claims::claims(report, pace);
-    pool::pool(report, pace);
-    permits::permits(report, pace);
-    requests::requests(report, pace);
-    session_values::session_values(report, pace);
-    lapse::lapses(report, pace);
-    one_off::one_off_keys(report, pace);
-    values::values(report, pace);
-    held::held(report, pace);
-    renewed::renewed(report, pace);
-    tail::tail(report, pace);
-    large::large_pools(report, pace);
-    keyed::keyed(report, pace, traces);
 }

@@ -3,6 +3,7 @@
 //! So a disturbance, such as a changed clock rate or another process, affects all sides alike. The ratio is taken
 //! within a round, where the disturbance matters least.
 
+use std::panic::Location;
 use std::time::{Duration, Instant};
 
 use crate::threads::alone;
@@ -25,6 +26,10 @@ pub(crate) struct Pace {
     pub(crate) contended: usize,
     /// The number of requests by each thread in one round with many held keys.
     pub(crate) held: u64,
+    /// How long a million actors keep their leases.
+    pub(crate) endurance: Duration,
+    /// The time after which a group of cells counts as hung.
+    pub(crate) timeout: Duration,
 }
 
 impl Pace {
@@ -37,17 +42,20 @@ impl Pace {
         guarded: 200_000,
         contended: 60_000,
         held: 60_000,
+        endurance: Duration::from_secs(60),
+        timeout: Duration::from_secs(1200),
     };
     /// Fits the headline cases into two minutes.
     pub(crate) const HEADLINE: Self = Self { replayed: 150_000, contended: 40_000, ..Self::FULL };
-    /// Fits the README's tables into two minutes.
-    pub(crate) const README: Self = Self {
+    /// Fits all published cells into one run of several minutes.
+    pub(crate) const PUBLISHED: Self = Self {
         side: Duration::from_millis(300),
         repetitions: 15,
         one_off_keys: 10_000_000,
         replayed: 150_000,
         contended: 20_000,
         held: 30_000,
+        timeout: Duration::from_secs(120),
         ..Self::FULL
     };
     pub(crate) const QUICK: Self = Self {
@@ -59,10 +67,43 @@ impl Pace {
         guarded: 20_000,
         contended: 6_000,
         held: 15_000,
+        endurance: Duration::from_secs(15),
+        ..Self::FULL
     };
 
     /// With fewer rounds a median would say little.
     const ROUNDS_MIN: u64 = 10;
+
+    /// Returns the number of rounds for a cell with many sides, each of which runs a fixed workload.
+    pub(crate) fn medium_rounds(self) -> usize {
+        (self.repetitions / 3).min(5)
+    }
+
+    /// Returns the number of rounds for a cell whose rounds take a second or more.
+    pub(crate) fn long_rounds(self) -> usize {
+        self.repetitions.div_ceil(7)
+    }
+}
+
+/// A round on the real clock has fallen behind its schedule, so that a lease expired or messages piled up.
+pub(crate) struct Late;
+
+impl Late {
+    pub(crate) fn unless(is_on_time: bool) -> Result<(), Self> {
+        if is_on_time { Ok(()) } else { Err(Self) }
+    }
+}
+
+/// Repeats a round that was late, as the machine may have stalled, and says so. Panics after three in a row.
+#[track_caller]
+pub(crate) fn on_time<T>(round: impl Fn() -> Result<T, Late>) -> T {
+    for _ in 0..3 {
+        match round() {
+            Ok(result) => return result,
+            Err(Late) => println!("# discarded a late round at {}", Location::caller()),
+        }
+    }
+    panic!("three rounds in a row were late");
 }
 
 /// One side's part of one round. The number seeds the keys, so that all sides draw the same ones.

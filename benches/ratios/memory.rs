@@ -82,7 +82,7 @@ unsafe impl GlobalAlloc for CountingHeap {
 }
 
 /// Measures both cells.
-pub(crate) fn memory(report: &mut Report) {
+pub(crate) fn memory(report: &Report) {
     let name = "bytes_per_resource";
     if report.wants(name) {
         let grown = bytes_per_resource(LeaseTable::empty);

@@ -6,17 +6,15 @@
 //! so that one comparison decides about a grant.
 
 use std::collections::HashMap;
-use std::hash::BuildHasher;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
 
-use crossbeam_utils::CachePadded;
 use dashmap::DashMap;
 use leasehold::clock::{Clock, QuantaClock, TickRate};
 use leasehold::table::{DefaultHashBuilder, HolderId};
-use parking_lot::Mutex;
 
 use crate::leases::{Leases, TERM};
+use crate::shards::Shards;
 
 /// The result of a grant: the key and its token.
 type Ticket = (u64, u64);
@@ -170,29 +168,20 @@ impl LockedMap for scc::HashMap<u64, Entry, DefaultHashBuilder> {
 }
 
 /// 64 maps of the standard library, each with its own mutex.
-pub(crate) type Mutex64 = Locked<Shards>;
+pub(crate) type Mutex64 = Locked<Maps64>;
 
-type Shard = Mutex<HashMap<u64, Entry, DefaultHashBuilder>>;
+type Maps64 = Shards<HashMap<u64, Entry, DefaultHashBuilder>, 64>;
 
-pub(crate) struct Shards {
-    shards: [CachePadded<Shard>; 64],
-    hasher: DefaultHashBuilder,
-}
-
-impl LockedMap for Shards {
+impl LockedMap for Maps64 {
     const NAME: &'static str = "mutex64";
 
     fn with_room(keys: usize) -> Self {
-        let hasher = DefaultHashBuilder::default();
-        let map = || HashMap::with_capacity_and_hasher(keys / 64, hasher.clone());
-        Self { shards: std::array::from_fn(|_| CachePadded::new(Mutex::new(map()))), hasher }
+        Self::new(|| HashMap::with_capacity_and_hasher(keys / 64, DefaultHashBuilder::default()))
     }
 
     #[inline]
     fn visit<R>(&self, key: u64, act: impl Fn(&mut Entry) -> R) -> R {
-        // Bits from the middle of the hash, because the map uses those at both ends.
-        let shard = (self.hasher.hash_one(key) >> 40) as usize % self.shards.len();
-        let mut map = self.shards[shard].lock();
+        let mut map = self.lock(&key);
         match map.get_mut(&key) {
             Some(entry) => act(entry),
             None => act(map.entry(key).or_default()),

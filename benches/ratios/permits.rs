@@ -1,66 +1,50 @@
-//! Uncontended permits and shared leases, against a plain lease and against keyed primitives without a TTL.
+//! Uncontended permits and shared leases, against keyed primitives without a TTL.
 
 use std::hint::black_box;
 use std::pin::pin;
 use std::sync::Arc;
-use std::task::{Context, Waker};
+use std::task::{Context, Poll, Waker};
 
 use dashmap::DashMap;
+use foldhash::fast::RandomState;
 use key_mutex::tokio::KeyRwLock;
 use leasehold::Leases;
 use tokio::sync::Semaphore;
 
+use crate::cells::pair;
 use crate::leases::{Keys, TERM, key};
-use crate::measure::{Pace, Side, compare};
+use crate::measure::Pace;
 use crate::report::Report;
 
 const KEYS: usize = 16;
 
-/// Returns a side that acquires a random free key in one poll, and releases it.
-fn side<'a, F: Future>(name: &'static str, acquire: impl Fn(u64) -> F + 'a) -> Side<'a> {
+/// Returns an operation that acquires a random free key in one poll, and releases it.
+fn request<F: Future>(
+    acquire: impl Fn(u64) -> F,
+    is_granted: impl Fn(&F::Output) -> bool,
+) -> impl FnMut() {
     let mut keys = Keys::new(0..KEYS, 0, 0);
-    Side::repeat(name, move || {
+    move || {
         let polled = pin!(acquire(keys.draw())).poll(&mut Context::from_waker(Waker::noop()));
-        assert!(black_box(&polled).is_ready(), "{name} had to wait");
-    })
+        assert!(matches!(black_box(&polled), Poll::Ready(result) if is_granted(result)));
+    }
 }
 
-pub(crate) fn permits(report: &mut Report, pace: Pace) {
+pub(crate) fn permits(report: &Report, pace: Pace) {
     let me = Leases::<u64>::default().holder("worker", TERM);
-    let mut run = |name: &str, ours: Side<'_>, (peer_name, peer): (&str, Side<'_>)| {
-        if ["plain", peer_name].iter().any(|other| report.wants(&format!("permits_{name}/{other}")))
-        {
-            for (other, figure) in
-                compare(vec![ours, side("plain", |key| me.acquire(key)), peer], pace)
-            {
-                report.times(&format!("permits_{name}/{other}"), figure);
-            }
-        }
-    };
-    for (limit, taken) in [(4, 0), (1_000, 0), (1_000, 999)] {
+    for (limit, taken) in [(4, 0), (1_000, 999)] {
         let hold = |index| me.permit(key(index % KEYS), limit).wait().expect("a slot is free");
         let _held: Vec<_> = (0..KEYS * taken).map(hold).collect();
         // The fastest form: the keys exist already, and are never removed.
-        let map: DashMap<_, _> =
+        let map: DashMap<_, _, RandomState> =
             (0..KEYS).map(|index| (key(index), Arc::new(Semaphore::new(limit - taken)))).collect();
-        let peer = side("semaphore", |key| {
-            map.get(&key).expect("it was inserted").clone().acquire_owned()
-        });
-        run(
-            &format!("{taken}_of_{limit}"),
-            side("ours", |key| me.permit(key, limit)),
-            ("semaphore", peer),
-        );
+        let semaphore = |key| map.get(&key).expect("it was inserted").clone();
+        let ours = request(|key| me.permit(key, limit), Result::is_ok);
+        let peer = request(|key| semaphore(key).acquire_owned(), Result::is_ok);
+        pair(report, pace, &format!("permits_{taken}_of_{limit}/semaphore"), ours, peer);
     }
     let locks = KeyRwLock::<u64, ()>::new();
-    run(
-        "shared",
-        side("ours", |key| me.shared(key)),
-        ("key_mutex", side("key_mutex", |key| locks.read(key))),
-    );
-    run(
-        "exclusive",
-        side("ours", |key| me.exclusive(key)),
-        ("key_mutex", side("key_mutex", |key| locks.write(key))),
-    );
+    let ours = request(|key| me.shared(key), Result::is_ok);
+    let peer = request(|key| locks.read(key), |_guard| true);
+    pair(report, pace, "permits_shared/key_mutex", ours, peer);
 }

@@ -1,7 +1,7 @@
 //! The thread pool: a closure and its result, against tokio's `spawn_blocking`, rayon and `blocking` on as many threads.
 
 use std::cell::RefCell;
-use std::hint::black_box;
+use std::convert::Infallible;
 use std::num::NonZeroUsize;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
@@ -14,58 +14,18 @@ use tokio::sync::oneshot;
 use tokio::task::spawn_blocking;
 
 use crate::leases::TERM;
-use crate::measure::{Figure, Pace, Side, compare, rounds};
+use crate::measure::{Figure, Pace, Side, rounds};
 use crate::report::Report;
 
 const THREADS: NonZeroUsize = NonZeroUsize::new(8).expect("not 0");
 const KEYS: u64 = 1_000;
 
-pub(crate) fn pool(report: &mut Report, pace: Pace) {
+pub(crate) fn pool(report: &Report, pace: Pace) {
     // A round must be long enough for the scheduler to settle, and for 1,024 tasks to take several turns.
     let pace = Pace { side: pace.side / 4, part: pace.part * 5, ..pace };
-    for batch in [1, 64] {
-        in_batches(report, pace, batch);
-    }
     for (tasks, micros) in [(1, 0), (64, 0), (1_024, 0), (64, 10)] {
         from_tasks(report, pace, tasks, Duration::from_micros(micros));
     }
-}
-
-/// Returns a side in which a task submits `batch` closures, and then awaits them all.
-fn batches<'a, F: Future>(
-    name: &'static str,
-    runtime: &'a Runtime,
-    batch: u64,
-    submit: impl Fn(u64) -> F + 'a,
-) -> Side<'a> {
-    Side::new(name, move |round| {
-        let batches = round.operations.div_ceil(batch);
-        let (mut pending, start) = (Vec::new(), Instant::now());
-        runtime.block_on(async {
-            for _ in 0..batches {
-                pending.extend((0..batch).map(&submit));
-                for result in pending.drain(..) {
-                    black_box(result.await);
-                }
-            }
-        });
-        start.elapsed().mul_f64(round.operations as f64 / (batches * batch) as f64)
-    })
-}
-
-fn in_batches(report: &mut Report, pace: Pace, batch: u64) {
-    let name = format!("pool_{batch}/spawn_blocking");
-    if !report.wants(&name) {
-        return;
-    }
-    let runtime = Builder::new_current_thread().max_blocking_threads(THREADS.get()).build();
-    let runtime = runtime.expect("a runtime without drivers needs no resources");
-    let pool = Pool::new(THREADS.get(), TERM).expect("the settings are valid");
-    let sides = vec![
-        batches("ours", &runtime, batch, |number| pool.run(move |_| number + 1)),
-        batches("tokio", &runtime, batch, |number| runtime.spawn_blocking(move || number + 1)),
-    ];
-    report.times(&name, compare(sides, pace)[0].1);
 }
 
 /// Tasks on two tokio workers, each of which awaits one closure at a time.
@@ -78,7 +38,7 @@ struct Callers {
 
 impl Callers {
     /// Returns the next side. Each task has a clone of `pool`, and calls `submit` with it and a key.
-    fn side<P: Clone + Send + 'static, F: Future<Output: Send> + Send + 'static>(
+    fn side<P: Clone + Send + 'static, E, F: Future<Output = Result<(), E>> + Send + 'static>(
         &self,
         pool: P,
         submit: impl Fn(&P, u64) -> F + Copy + Send + 'static,
@@ -92,7 +52,8 @@ impl Callers {
                 let (pool, mut keys) = (pool.clone(), fastrand::Rng::with_seed(task));
                 self.runtime.spawn(async move {
                     for _ in 0..each {
-                        black_box(submit(&pool, keys.u64(..KEYS)).await);
+                        let has_run = submit(&pool, keys.u64(..KEYS)).await.is_ok();
+                        assert!(has_run, "a closure was rejected");
                     }
                 })
             }));
@@ -115,7 +76,7 @@ fn spin(work: Duration) {
     }
 }
 
-fn from_tasks(report: &mut Report, pace: Pace, tasks: u64, work: Duration) {
+fn from_tasks(report: &Report, pace: Pace, tasks: u64, work: Duration) {
     let cells =
         ["/spawn_blocking", "/rayon", "/blocking", "_keyed/spawn_blocking", "_cpu/spawn_blocking"];
     let cells = cells.map(|cell| format!("pool_tasks{tasks}_{}us{cell}", work.as_micros()));
@@ -137,7 +98,12 @@ fn from_tasks(report: &mut Report, pace: Pace, tasks: u64, work: Duration) {
             rayon.spawn(move || _ = (spin(work), reply.send(())));
             replied
         }),
-        callers.side((), move |(), _| blocking::unblock(move || spin(work))),
+        callers.side((), move |(), _| {
+            blocking::unblock(move || {
+                spin(work);
+                Ok::<(), Infallible>(())
+            })
+        }),
         callers.side(pool, move |pool, key| pool.run_keyed(key, move |_| spin(work))),
         callers.side(Arc::new(LockPool::new()), move |locks, key| {
             let locks = locks.clone();

@@ -1,4 +1,4 @@
-//! Readers, writers, permits, pairs of keys and a holder per request, against the fastest map of locks that removes idle
+//! Readers, writers, permits and pairs of keys, against the fastest map of locks that removes idle
 //! entries. The peers have our hasher, and the 128 shards that they would choose on 32 CPUs.
 
 use std::hint::black_box;
@@ -14,9 +14,8 @@ use tokio::sync::Semaphore;
 use crate::leases::TERM;
 use crate::measure::{Pace, Side, compare};
 use crate::report::Report;
+use crate::shards::SHARDS;
 use crate::values::side;
-
-const SHARDS: usize = 128;
 
 struct Entries<V>(DashMap<u64, Arc<V>, RandomState>, fn() -> V);
 
@@ -38,9 +37,9 @@ fn unlock<G>(guard: G) {
     drop(black_box(guard));
 }
 
-pub(crate) fn requests(report: &mut Report, pace: Pace) {
+pub(crate) fn requests(report: &Report, pace: Pace) {
     for threads in [1, 2] {
-        let mut run = |cell: &str, peer: &str, sides: [Side<'_>; 2]| {
+        let run = |cell: &str, peer: &str, sides: [Side<'_>; 2]| {
             let name = format!("requests_{cell}_t{threads}/{peer}");
             if report.wants(&name) {
                 report.times(&name, compare(sides.into(), pace)[0].1);
@@ -65,12 +64,9 @@ pub(crate) fn requests(report: &mut Report, pace: Pace) {
         let leases = Leases::<u64>::default();
         let (me, semaphores) = (leases.holder("worker", TERM), Entries::new(|| Semaphore::new(4)));
         let permit = |key| unlock(me.permit(key, 4).wait().expect("a slot is free"));
-        let their_permit = |key| semaphores.with(key, |it| unlock(it.try_acquire()));
-        let spread = |key: u64| key ^ fastrand::u64(..1 << 20);
+        let their_permit =
+            |key| semaphores.with(key, |it| unlock(it.try_acquire().expect("a slot is free")));
         run!("permit", permit, "dashmap", their_permit);
-        run!("permit_new_keys", |key| permit(spread(key)), "dashmap", |key| their_permit(spread(
-            key
-        )));
 
         let lock = KeyedLock::<u64>::new();
         let map = LockMap::<u64, (), _>::with_capacity_and_shard_amount_and_hasher(
@@ -80,8 +76,5 @@ pub(crate) fn requests(report: &mut Report, pace: Pace) {
         );
         let their_pair = |key: u64| unlock((map.entry(key.min(!key)), map.entry(key.max(!key))));
         run!("pair", |key| unlock(lock.lock_all([key, !key]).wait()), "lockmap", their_pair);
-        let lease =
-            |key| unlock(leases.holder("request", TERM).acquire(key).wait().expect("it is free"));
-        run!("new_holder", lease, "lockmap", |key| unlock(map.entry(key)));
     }
 }

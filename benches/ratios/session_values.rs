@@ -1,8 +1,10 @@
-//! Calls on `Sessions`, against [`Heaps`].
+//! Calls on `Sessions`, against [`Heaps`] and against `moka`.
 
 use std::hash::BuildHasher;
 use std::hint::black_box;
-use std::time::{Duration, Instant};
+use std::sync::{Arc, Once};
+use std::thread;
+use std::time::Duration;
 
 use foldhash::fast::RandomState;
 use leasehold::sessions::SessionToken;
@@ -10,7 +12,7 @@ use leasehold::{Key, Sessions};
 use parking_lot::Mutex;
 
 use crate::heaps::{Entry, Heaps};
-use crate::measure::{Figure, Pace, Side, compare};
+use crate::measure::{Pace, Side, compare};
 use crate::report::Report;
 use crate::threads::together;
 
@@ -19,7 +21,7 @@ const TTL: Duration = Duration::from_secs(3600);
 
 trait Store<K>: Sync {
     type Token: Copy + Send;
-    fn open(&self, key: K, ttl: Duration) -> Self::Token;
+    fn open(&self, key: K) -> Self::Token;
     fn renew(&self, key: &K, token: Self::Token) -> bool;
     /// Checks the token, renews, and changes the value.
     fn touch(&self, key: &K, token: Self::Token) -> bool;
@@ -32,8 +34,8 @@ trait Store<K>: Sync {
 impl<K: Key> Store<K> for Sessions<K, Value> {
     type Token = SessionToken;
 
-    fn open(&self, key: K, ttl: Duration) -> SessionToken {
-        self.try_insert(key, Value::default(), ttl).expect("the key is new")
+    fn open(&self, key: K) -> SessionToken {
+        self.try_insert(key, Value::default(), TTL).expect("the key is new")
     }
 
     fn renew(&self, key: &K, token: SessionToken) -> bool {
@@ -64,8 +66,8 @@ impl<K: Key> Store<K> for Sessions<K, Value> {
 impl<K: Key> Store<K> for Heaps<K, Value> {
     type Token = u64;
 
-    fn open(&self, key: K, ttl: Duration) -> u64 {
-        self.insert(key, Value::default(), ttl)
+    fn open(&self, key: K) -> u64 {
+        self.insert(key, Value::default(), TTL)
     }
 
     fn renew(&self, key: &K, token: u64) -> bool {
@@ -99,6 +101,76 @@ impl<K: Key> Store<K> for Heaps<K, Value> {
     }
 }
 
+/// A cache with a time to idle and no size limit, in which every `get` renews. It has no tokens to check.
+///
+/// A value is behind its own mutex, so that a change needs no new entry.
+type Moka<K> = moka::sync::Cache<K, Arc<Mutex<Value>>, RandomState>;
+
+fn moka<K: Key>(ttl: Duration) -> Moka<K> {
+    moka::sync::Cache::builder().time_to_idle(ttl).build_with_hasher(RandomState::default())
+}
+
+impl<K: Key> Store<K> for Moka<K> {
+    type Token = ();
+
+    fn open(&self, key: K) {
+        self.insert(key, Arc::default());
+    }
+
+    fn renew(&self, key: &K, (): ()) -> bool {
+        self.get(key).is_some()
+    }
+
+    fn touch(&self, key: &K, (): ()) -> bool {
+        self.upsert(key)
+    }
+
+    fn upsert(&self, key: &K) -> bool {
+        self.get(key).map(|value| value.lock()[0] += 1).is_some()
+    }
+
+    fn read(&self, key: &K) -> Option<u64> {
+        self.get(key).map(|value| value.lock()[0])
+    }
+
+    fn close(&self, key: &K, (): ()) -> Option<Value> {
+        self.remove(key).map(|value| *value.lock())
+    }
+}
+
+/// Asserts that each renewing call, made after `pause`, lets its session outlast a younger one.
+fn assert_renews(store: &impl Store<u64>, pause: Duration, outlasts: impl Fn(u64, u64) -> bool) {
+    let [first, second, ..] = [0, 1, 2, 3].map(|key| store.open(key));
+    thread::sleep(pause);
+    assert!(store.renew(&0, first));
+    assert!(store.touch(&1, second));
+    assert!(store.upsert(&2));
+    assert!((0..3).all(|key| outlasts(key, 3)), "each call moves a deadline");
+    assert_eq!([0, 1, 2].map(|key| store.read(&key)), [Some(0), Some(1), Some(1)]);
+}
+
+fn assert_all_sides_renew() {
+    const PAUSE: Duration = Duration::from_millis(100);
+    let sessions = Sessions::<u64, Value>::new();
+    assert_renews(&sessions, PAUSE, |key, other| {
+        sessions.remaining(&other) < sessions.remaining(&key)
+    });
+
+    let heaps = Heaps::<u64, Value>::new(TTL);
+    let deadline = |key| heaps.with(&key, |entry, _| entry.deadline);
+    assert_renews(&heaps, PAUSE, |key, other| deadline(other) < deadline(key));
+
+    // `moka` shows no deadline, so the other entry has to expire. `contains_key` does not renew.
+    let ttl = Duration::from_secs(2);
+    let cache = moka(ttl);
+    assert_renews(&cache, ttl / 2, |key, other| {
+        while cache.contains_key(&other) {
+            thread::sleep(PAUSE);
+        }
+        cache.contains_key(&key)
+    });
+}
+
 #[derive(Clone, Copy, Debug)]
 enum Call {
     Renew,
@@ -123,7 +195,7 @@ fn filled<K: Key, S: Store<K>>(
     key: fn(u64) -> K,
 ) -> impl Fn(Call, usize, u64) -> Duration {
     let clients = [0, 1 << 40].map(|first| {
-        let open = |number| (key(number), store.open(key(number), TTL));
+        let open = |number| (key(number), store.open(key(number)));
         let mut sessions = Vec::from_iter((first..first + live / 2).map(open));
         // Otherwise values would be used in the order in which they were allocated.
         let order = RandomState::default();
@@ -147,7 +219,7 @@ fn filled<K: Key, S: Store<K>>(
                         assert!(store.close(own, *token).is_some());
                         *next_key += 1;
                         *own = key(*next_key);
-                        *token = store.open(own.clone(), TTL);
+                        *token = store.open(own.clone());
                     }
                 }
             }
@@ -155,65 +227,44 @@ fn filled<K: Key, S: Store<K>>(
     }
 }
 
-fn calls<K: Key>(report: &mut Report, pace: Pace, label: &str, live: u64, key: fn(u64) -> K) {
-    let mut cells = Vec::new();
+fn calls<K: Key>(report: &Report, pace: Pace, label: &str, live: u64, key: fn(u64) -> K) {
+    static PROBE: Once = Once::new();
+    let cell = |call: Call, threads: usize, peer: &str| {
+        format!("sessions_{label}_{call:?}_t{threads}/{peer}").to_lowercase()
+    };
+    let mut selected = Vec::new();
     for call in [Call::Renew, Call::Touch, Call::Upsert, Call::Read, Call::Replace] {
         for threads in [1, 2] {
-            let name = format!("sessions_{label}_{call:?}_t{threads}/heaps").to_lowercase();
-            cells.extend(report.wants(&name).then_some((name, call, threads)));
+            if ["heaps", "moka"].iter().any(|peer| report.wants(&cell(call, threads, peer))) {
+                selected.push((call, threads));
+            }
         }
     }
-    if cells.is_empty() {
+    if selected.is_empty() {
         return;
     }
+    PROBE.call_once(assert_all_sides_renew);
     let ours = &filled(Sessions::new(), live, key);
     let heaps = &filled(Heaps::new(TTL), live, key);
-    for (name, call, threads) in cells {
-        let sides = vec![
-            Side::new("ours", move |round| ours(call, threads, round.operations)),
+    let moka = &filled(moka(TTL), live, key);
+    let pace = Pace { side: pace.side / 3, ..pace };
+    for (call, threads) in selected {
+        // One peer at a time, so that the long rounds of the slower do not evict the other sides from the caches.
+        for peer in [
             Side::new("heaps", move |round| heaps(call, threads, round.operations)),
-        ];
-        report.times(&name, compare(sides, Pace { side: pace.side / 4, ..pace })[0].1);
-    }
-}
-
-/// Times the sweep and the delivery of sessions that have all expired.
-fn sweep(report: &mut Report, pace: Pace) {
-    const NAME: &str = "sessions_int_100k_sweep/heaps";
-    /// Longer than the inserts take, which would otherwise do the work of the sweep.
-    const BRIEF: Duration = Duration::from_millis(500);
-    const COUNT: usize = 100_000;
-    if !report.wants(NAME) {
-        return;
-    }
-    let time = |drain: &dyn Fn() -> usize| {
-        let start = Instant::now();
-        assert_eq!(drain(), COUNT);
-        start.elapsed().as_nanos() as f64 / COUNT as f64
-    };
-    let mut ours = Vec::new();
-    let mut theirs = Vec::new();
-    for _ in 0..pace.repetitions.min(3) {
-        let sessions = Sessions::<u64, Value>::builder().sweep_by_hand().build();
-        let expired = sessions.expired();
-        let heaps = Heaps::new(TTL);
-        for key in 0..COUNT as u64 {
-            sessions.open(key, BRIEF);
-            heaps.open(key, BRIEF);
+            Side::new("moka", move |round| moka(call, threads, round.operations)),
+        ] {
+            let ours = Side::new("ours", move |round| ours(call, threads, round.operations));
+            let (peer, figure) = compare(vec![ours, peer], pace)[0];
+            report.times(&cell(call, threads, peer), figure);
         }
-        std::thread::sleep(BRIEF + BRIEF / 10);
-        ours.push(time(&|| expired.try_iter().map(black_box).count()));
-        theirs.push(time(&|| heaps.sweep()));
     }
-    report.times(NAME, Figure::of(&ours, &theirs));
 }
 
-pub(crate) fn session_values(report: &mut Report, pace: Pace) {
+pub(crate) fn session_values(report: &Report, pace: Pace) {
     let number = |number: u64| number.wrapping_mul(0x9e37_79b9_7f4a_7c15);
     let text = |number| format!("session-{number:016x}");
     calls(report, pace, "int_1k", 1_000, number);
     calls(report, pace, "int_100k", 100_000, number);
-    calls(report, pace, "str_1k", 1_000, text);
     calls(report, pace, "str_100k", 100_000, text);
-    sweep(report, pace);
 }

@@ -3,18 +3,15 @@
 //! The maps have our hasher and clock. They check tokens and deadlines, but have no queues and never expire an entry.
 
 use std::collections::HashMap;
-use std::hash::BuildHasher;
 
-use crossbeam_utils::CachePadded;
 use dashmap::DashMap;
 use foldhash::fast::RandomState;
 use leasehold::clock::{Clock, QuantaClock};
 use leasehold::table::{HolderId, LeaseGuard, LeaseTable};
 use leasehold::{Holder, Key, Lease, Leases};
-use parking_lot::Mutex;
 
-use crate::heaps::SHARDS;
 use crate::leases::{TERM, holder};
+use crate::shards::{SHARDS, Shards};
 
 /// Each method panics if it is rejected, as no benchmark asks for a held key or outlasts [`TERM`].
 pub(crate) trait Store<K>: Sync {
@@ -24,7 +21,7 @@ pub(crate) trait Store<K>: Sync {
 
     fn open() -> Self;
     fn grant(&self, key: K) -> Self::Held<'_>;
-    fn renew(&self, held: &mut Self::Held<'_>);
+    fn check(&self, held: &Self::Held<'_>);
 
     #[inline]
     fn release(&self, held: Self::Held<'_>) {
@@ -45,8 +42,8 @@ impl<K: Key> Store<K> for Holder<K> {
     }
 
     #[inline]
-    fn renew(&self, held: &mut Lease<K>) {
-        held.renew().expect("it is held");
+    fn check(&self, held: &Lease<K>) {
+        held.check().expect("it is held");
     }
 }
 
@@ -63,8 +60,8 @@ impl<K: Key> Store<K> for LeaseTable<K> {
     }
 
     #[inline]
-    fn renew(&self, held: &mut LeaseGuard<'_, K>) {
-        held.renew(TERM).expect("it is held");
+    fn check(&self, held: &LeaseGuard<'_, K>) {
+        held.check().expect("it is held");
     }
 }
 
@@ -82,9 +79,8 @@ impl Entry {
     }
 
     #[inline]
-    fn renew(&mut self, token: u64, now: u64, term: u64) {
+    fn check(&self, token: u64, now: u64) {
         assert!(self.token == token && now <= self.deadline);
-        self.deadline = now + term;
     }
 }
 
@@ -109,16 +105,8 @@ struct Shard<K> {
 
 /// 128 maps of the standard library, each with its own mutex.
 pub(crate) struct Maps<K> {
-    shards: Box<[CachePadded<Mutex<Shard<K>>>; SHARDS]>,
-    hasher: RandomState,
+    shards: Shards<Shard<K>>,
     time: Time,
-}
-
-impl<K: Key> Maps<K> {
-    #[inline]
-    fn shard(&self, key: &K) -> &Mutex<Shard<K>> {
-        &self.shards[(self.hasher.hash_one(key) >> 32) as usize % SHARDS]
-    }
 }
 
 impl<K: Key> Store<K> for Maps<K> {
@@ -126,31 +114,30 @@ impl<K: Key> Store<K> for Maps<K> {
     type Held<'a> = (K, u64);
 
     fn open() -> Self {
-        let shard = |_| Mutex::new(Shard { leases: HashMap::default(), tokens: 0 }).into();
-        let shards = Box::new(std::array::from_fn(shard));
-        Self { shards, hasher: RandomState::default(), time: Time::new() }
+        let shards = Shards::new(|| Shard { leases: HashMap::default(), tokens: 0 });
+        Self { shards, time: Time::new() }
     }
 
     #[inline]
     fn grant(&self, key: K) -> (K, u64) {
         let deadline = self.time.clock.now() + self.time.term;
         let copy = key.clone();
-        let Shard { leases, tokens } = &mut *self.shard(&key).lock();
+        let Shard { leases, tokens } = &mut *self.shards.lock(&key);
         *tokens += 1;
         assert!(leases.insert(copy, Entry::new(*tokens, deadline)).is_none());
         (key, *tokens)
     }
 
     #[inline]
-    fn renew(&self, (key, token): &mut (K, u64)) {
+    fn check(&self, (key, token): &(K, u64)) {
         let now = self.time.clock.now();
-        let mut shard = self.shard(key).lock();
-        shard.leases.get_mut(key).expect("it is held").renew(*token, now, self.time.term);
+        let shard = self.shards.lock(key);
+        shard.leases.get(key).expect("it is held").check(*token, now);
     }
 
     #[inline]
     fn release(&self, (key, token): (K, u64)) {
-        let entry = self.shard(&key).lock().leases.remove(&key);
+        let entry = self.shards.lock(&key).leases.remove(&key);
         assert!(entry.is_some_and(|entry| entry.token == token));
     }
 }
@@ -184,9 +171,9 @@ impl<K: Key> Store<K> for Dashmap<K> {
     }
 
     #[inline]
-    fn renew(&self, (key, token): &mut (K, u64)) {
+    fn check(&self, (key, token): &(K, u64)) {
         let now = self.time.clock.now();
-        self.leases.get_mut(key).expect("it is held").renew(*token, now, self.time.term);
+        self.leases.get(key).expect("it is held").check(*token, now);
     }
 
     #[inline]

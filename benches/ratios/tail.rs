@@ -40,7 +40,7 @@ pub(crate) enum Priority {
 
 impl Priority {
     /// Only Linux has a nice value for each thread.
-    const ALL: &[Self] =
+    pub(crate) const ALL: &[Self] =
         if cfg!(target_os = "linux") { &[Self::Equal, Self::Nice19] } else { &[Self::Equal] };
 
     fn name(self) -> &'static str {
@@ -80,7 +80,7 @@ pub(crate) enum Subject {
 type Request = Box<dyn Fn(u64) + Sync>;
 
 impl Subject {
-    pub(crate) const ALL: [Self; 6] =
+    const ALL: [Self; 6] =
         [Self::Leases, Self::Lock, Self::Table, Self::Dashmap, Self::Lockmap, Self::NoLock];
 
     fn name(self) -> &'static str {
@@ -117,28 +117,20 @@ impl Subject {
     }
 }
 
-/// The results with one priority.
-pub(crate) struct Scenario {
-    pub(crate) priority: Priority,
-    /// The p50, p99.9 and maximum of each of [`Subject::ALL`] over all its rounds, in nanoseconds.
-    latencies: [[f64; 3]; Subject::ALL.len()],
-}
-
-impl Scenario {
-    pub(crate) fn latencies(&self, subject: Subject) -> [f64; 3] {
-        self.latencies[subject as usize]
+pub(crate) fn tail(report: &Report, pace: Pace) {
+    for &priority in Priority::ALL {
+        scenario(report, pace, priority);
     }
 }
 
-/// Measures the scenarios that have a selected cell.
-pub(crate) fn tail(report: &mut Report, pace: Pace) -> Vec<Scenario> {
-    Priority::ALL.iter().filter_map(|&priority| scenario(report, pace, priority)).collect()
+pub(crate) fn cell(priority: Priority, subject: Subject) -> String {
+    format!("tail_{}_{}", priority.name(), subject.name())
 }
 
-fn scenario(report: &mut Report, pace: Pace, priority: Priority) -> Option<Scenario> {
-    let cells = Subject::ALL.map(|subject| format!("tail_{}_{}", priority.name(), subject.name()));
+fn scenario(report: &Report, pace: Pace, priority: Priority) {
+    let cells = Subject::ALL.map(|subject| cell(priority, subject));
     if !cells.iter().any(|cell| report.wants(cell)) {
-        return None;
+        return;
     }
     let requests = Subject::ALL.map(Subject::build);
     // The warm-up also starts the sweeper, which would inherit the priority of the neighbour if that started it.
@@ -151,15 +143,12 @@ fn scenario(report: &mut Report, pace: Pace, priority: Priority) -> Option<Scena
             round(&requests[side], priority, &mut samples[side]);
         }
     }
-    let latencies = std::array::from_fn(|side| {
-        let nanos = &mut samples[side];
+    for (cell, nanos) in cells.iter().zip(&mut samples) {
         let [p50, p999, max] = [0.5, 0.999, 1.0].map(|share| quantile(nanos, share));
         let stalls = nanos.iter().filter(|&&nanos| nanos > 1e6).count();
-        let text = format!("p50_ns {p50} p999_ns {p999} max_ns {max} over_1ms {stalls} requests");
-        report.amount(&cells[side], &text, nanos.len() as f64);
-        [p50, p999, max]
-    });
-    Some(Scenario { priority, latencies })
+        let latencies = format!("p50_ns {p50} p999_ns {p999} max_ns {max}");
+        report.cell(cell, &format!("{latencies} over_1ms {stalls} requests {}", nanos.len()));
+    }
 }
 
 /// Adds the nanoseconds of each request of the measured thread, which is the calling one, to `samples`.

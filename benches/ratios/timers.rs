@@ -3,29 +3,37 @@
 
 use std::future::poll_fn;
 use std::hint::black_box;
-use std::sync::Mutex;
-use std::sync::atomic::Ordering;
+use std::sync::atomic::{AtomicU64, Ordering};
+use std::sync::{Arc, Mutex};
 use std::task::Poll;
 use std::time::{Duration, Instant};
 
+use leasehold::clock::ManualClock;
+use leasehold::table::{DefaultHashBuilder, LeaseTable};
 use tokio_util::time::DelayQueue;
 
-use crate::expiry::{SPAN, STEP, sweep, table_with_listener, term};
 use crate::leases::{holder, key};
 use crate::measure::{Figure, Pace};
 use crate::report::Report;
 
 /// The time between a grant and a renewal, and between two renewals.
 const PAUSE: Duration = Duration::from_secs(1);
+/// The terms are scattered between zero and this.
+const SPAN: Duration = Duration::from_secs(10);
+/// The step of the clock between two sweeps.
+const STEP: Duration = Duration::from_millis(1);
+const BUDGET: usize = 256;
 
-pub(crate) fn timers(report: &mut Report, pace: Pace) {
+type Table = LeaseTable<u64, DefaultHashBuilder, ManualClock>;
+
+pub(crate) fn timers(report: &Report, pace: Pace) {
     let name = "timers_whole/delayqueue";
     if !report.wants(name) {
         return;
     }
     let leases = if pace.repetitions < 7 { 200_000 } else { 1_000_000 };
     let round = |_| (table(leases), delay_queue(leases));
-    let (ours, queue): (Vec<_>, Vec<_>) = (0..pace.repetitions.clamp(2, 5)).map(round).unzip();
+    let (ours, queue): (Vec<_>, Vec<_>) = (0..pace.long_rounds()).map(round).unzip();
     report.times(name, Figure::of(&ours, &queue));
 }
 
@@ -50,6 +58,36 @@ impl Watch {
     fn nanos_each(&self) -> f64 {
         self.spent.as_nanos() as f64 / self.each
     }
+}
+
+/// Sweeps until nothing is due, and returns how long that took.
+fn sweep(table: &Table) -> Duration {
+    let start = Instant::now();
+    while table.sweep(BUDGET).expect("no other thread sweeps").more {}
+    start.elapsed()
+}
+
+/// Returns a term between zero and the span, the same in every run.
+fn term(index: usize) -> Duration {
+    let micros = SPAN.as_micros() as u64;
+    Duration::from_micros(1 + key(index).rotate_left(17) % micros)
+}
+
+/// Returns a table and the number of ends that its listener has received.
+fn table_with_listener() -> (Table, ManualClock, Arc<AtomicU64>) {
+    let (clock, received) = (ManualClock::new(), Arc::new(AtomicU64::new(0)));
+    let counter = received.clone();
+    let table = LeaseTable::builder()
+        .clock(clock.clone())
+        .sweep_by_hand()
+        .listener(move |ended| {
+            black_box(ended);
+            // Relaxed: it only counts.
+            counter.fetch_add(1, Ordering::Relaxed);
+        })
+        .build()
+        .expect("the default settings");
+    (table, clock, received)
 }
 
 /// Returns a delay that is longer than two pauses, so that no timer fires before it was reset twice.
@@ -81,6 +119,7 @@ fn table(leases: usize) -> f64 {
         clock.advance(STEP);
         watch.spent += sweep(&table);
     }
+    assert_eq!(table.stats().renewals, 2 * leases as u64);
     assert_eq!(received.load(Ordering::Relaxed), leases as u64, "an event for each");
     watch.nanos_each()
 }

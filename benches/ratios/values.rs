@@ -1,9 +1,7 @@
 //! `LockedMap`, `LeasedMap`, `Flights` and actors, against libraries without a TTL. Every peer that takes a hasher gets
 //! ours.
 
-use std::future::poll_fn;
-use std::hint::black_box;
-use std::pin::{Pin, pin};
+use std::pin::pin;
 use std::sync::Arc;
 use std::task::{Context, Poll, Waker};
 use std::time::Instant;
@@ -20,22 +18,19 @@ use tokio::runtime::{Builder, Runtime};
 
 use crate::leases::{Keys, TERM, key};
 use crate::measure::{Figure, Pace, Side, compare};
-use crate::memory::HEAP;
 use crate::report::Report;
 use crate::threads::together;
 
 const RESIDENT: usize = 1024;
-const CALLERS: usize = 100;
 const ACTORS: usize = 10_000;
 
-pub(crate) fn values(report: &mut Report, pace: Pace) {
+pub(crate) fn values(report: &Report, pace: Pace) {
     type Measure = fn(usize, Pace) -> Vec<(&'static str, Figure)>;
-    let cells: [(&str, &[&str], Measure); 6] = [
+    let cells: [(&str, &[&str], Measure); 5] = [
         ("update", &["lockable", "lockmap"], updates),
         ("guard", &["lockable", "lockmap"], guards),
         ("guard_churn", &["lockable", "lockmap"], churn),
-        ("flight", &["async_singleflight"], |threads, pace| flights(1, threads, pace)),
-        ("flight100", &["async_singleflight"], |threads, pace| flights(CALLERS, threads, pace)),
+        ("flight", &["async_singleflight"], flights),
         ("actor_call", &["kameo"], actor_calls),
     ];
     for (cell, peers, measure) in cells {
@@ -48,7 +43,6 @@ pub(crate) fn values(report: &mut Report, pace: Pace) {
             }
         }
     }
-    actor_memory(report);
 }
 
 /// Returns a side whose threads each call `operation` with random keys of their own.
@@ -117,40 +111,26 @@ fn against_increments(
     compare(sides, pace)
 }
 
-/// Runs a flight from start to end, without an executor. With several callers, the fill is pending until all have joined.
-fn flights(callers: usize, threads: usize, pace: Pace) -> Vec<(&'static str, Figure)> {
+/// Runs a flight with one caller from start to end, without an executor.
+fn flights(threads: usize, pace: Pace) -> Vec<(&'static str, Figure)> {
     let ours = Flights::new(&Leases::default(), "fetcher", TERM);
     let peer = Group::<u64, u64, (), RandomState>::new();
-    let fill = |key| {
-        let mut is_ready = callers == 1;
-        poll_fn(move |_| {
-            if std::mem::replace(&mut is_ready, true) { Poll::Ready(key) } else { Poll::Pending }
-        })
-    };
     let sides = vec![
-        side("ours", threads, |key| fly(callers, || ours.run(key, async move |_| fill(key).await))),
+        side("ours", threads, |key| fly(key, ours.run(key, async move |_| key))),
         side("async_singleflight", threads, |key| {
-            fly(callers, || peer.work(&key, async move { Ok(fill(key).await) }));
+            fly(key, peer.work(&key, async move { Ok(key) }));
         }),
     ];
     compare(sides, pace)
 }
 
-fn fly<E, F: Future<Output = Result<u64, E>>>(callers: usize, call: impl Fn() -> F) {
-    // Returns whether the call is still pending.
-    let poll = |call: Pin<&mut F>| {
-        let polled = black_box(call.poll(&mut Context::from_waker(Waker::noop())));
-        polled.map(|result| assert!(result.is_ok())).is_pending()
-    };
+fn fly<E>(expected: u64, call: impl Future<Output = Result<u64, E>>) {
+    let mut call = pin!(call);
     // The peer's map is behind an async mutex, so with two threads it may need further polls.
-    if callers == 1 {
-        let mut call = pin!(call());
-        while poll(call.as_mut()) {}
-        return;
-    }
-    let mut calls: Vec<_> = (0..callers).map(|_| Box::pin(call())).collect();
-    while !calls.is_empty() {
-        calls.retain_mut(|call| poll(call.as_mut()));
+    loop {
+        if let Poll::Ready(result) = call.as_mut().poll(&mut Context::from_waker(Waker::noop())) {
+            return assert_eq!(result.ok(), Some(expected));
+        }
     }
 }
 
@@ -193,7 +173,7 @@ trait Actors: Default + Send + Sync + 'static {
                 let (actors, mut ids) = (actors.clone(), Keys::new(0..ACTORS, round.number, task));
                 runtime.spawn(async move {
                     for _ in 0..round.operations {
-                        black_box(actors.call(ids.draw()).await);
+                        assert!(actors.call(ids.draw()).await > 1, "an actor keeps its state");
                     }
                 })
             };
@@ -240,18 +220,4 @@ fn runtime(threads: usize) -> Runtime {
 fn actor_calls(threads: usize, pace: Pace) -> Vec<(&'static str, Figure)> {
     let runtime = runtime(threads);
     compare(vec![Leased::side("ours", &runtime), Kameo::side("kameo", &runtime)], pace)
-}
-
-fn actor_memory(report: &mut Report) {
-    fn bytes_each<A: Actors>() -> f64 {
-        let runtime = runtime(1);
-        HEAP.taken_by(|| A::activated(&runtime)).1.bytes as f64 / ACTORS as f64
-    }
-    let names = ["values_actor_heap", "values_actor_heap_of_kameo", "values_actor_heap/kameo"];
-    if names.iter().any(|name| report.wants(name)) {
-        let (ours, peer) = (bytes_each::<Leased>(), bytes_each::<Kameo>());
-        report.amount(names[0], "bytes", ours);
-        report.amount(names[1], "bytes", peer);
-        report.amount(names[2], "ratio", ours / peer);
-    }
 }

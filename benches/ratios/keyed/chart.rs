@@ -48,7 +48,7 @@ impl Bar {
         Self { label, figure, peer, waits: parts[0].waits.map(|_| [0, 1].map(wait)) }
     }
 
-    pub(super) fn report(&self, report: &mut Report, cell: &str) {
+    pub(super) fn report(&self, report: &Report, cell: &str) {
         report.times_and_waits(cell, self.figure, self.waits);
     }
 

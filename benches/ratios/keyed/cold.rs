@@ -14,7 +14,7 @@ const OTHER_WORK: usize = 4 << 20;
 const CACHE_LINE: usize = 64;
 const REQUESTS_PER_ROUND: usize = 500;
 
-pub(super) fn cold(report: &mut Report, pace: Pace) {
+pub(crate) fn cold(report: &Report, pace: Pace) {
     let workload = "keyed_cold";
     if !is_selected(report, workload) {
         return;
@@ -23,7 +23,7 @@ pub(super) fn cold(report: &mut Report, pace: Pace) {
     let subjects: Vec<_> = locks.iter().map(|lock| lock.build::<String>(1)).collect();
     let mut memory = vec![0; OTHER_WORK];
     let mut nanos = vec![Vec::new(); locks.len()];
-    for round in 0..pace.repetitions {
+    for round in 0..pace.medium_rounds() {
         // The last side has no lock, and measures the timer and the copy of the key that every lock is given.
         let mut samples = vec![Vec::new(); locks.len() + 1];
         for request in round * REQUESTS_PER_ROUND..(round + 1) * REQUESTS_PER_ROUND {

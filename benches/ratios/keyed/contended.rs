@@ -46,7 +46,7 @@ impl Workers {
         }
     }
 
-    /// Returns the results of `Leases`, and of `KeyedLock` without and with reports.
+    /// Returns the results of `Leases` and of `KeyedLock`.
     fn measure(self, name: &str, keys: &Arc<[u64]>, runtime: &Runtime, pace: Pace) -> Vec<Bar> {
         let backlog = || Backlog::new(keys, BATCH);
         match self {
@@ -54,29 +54,25 @@ impl Workers {
                 let locks = [
                     Lock::SharedHolder,
                     Lock::Plain,
-                    Lock::Reporting,
                     Lock::Lockmap,
                     Lock::Lockable,
                     Lock::LeakyDashmap,
                 ];
                 let runs = locks.map(|lock| move || threads(lock, count, nanos, &backlog()));
-                let names = ["leases", "lock", "lock_reports", "lockmap", "lockable", "dashmap"];
+                let names = ["leases", "lock", "lockmap", "lockable", "dashmap"];
                 let sides: Vec<Runner<'_>> =
                     names.into_iter().zip(&runs).map(|(name, run)| (name, run as _)).collect();
-                compare(name, &sides[..3], &sides[3..], pace)
+                compare(name, &sides[..2], &sides[2..], pace)
             }
             Self::Tasks(_, guard, work) => {
                 let ours = || tasks::run(runtime, backlog(), Ours::new(false), (guard, work));
-                let [plain, reporting] = [false, true].map(|reports| {
-                    move || {
-                        tasks::run(runtime, backlog(), keyed_lock::<u64>(reports), (guard, work))
-                    }
-                });
+                let plain =
+                    || tasks::run(runtime, backlog(), keyed_lock::<u64>(false), (guard, work));
                 let dashmap = || tasks::run(runtime, backlog(), Mutexes::new(false), (guard, work));
                 let lockable = || tasks::run(runtime, backlog(), LockPool::new(), (guard, work));
                 compare(
                     name,
-                    &[("leases", &ours), ("lock", &plain), ("lock_reports", &reporting)],
+                    &[("leases", &ours), ("lock", &plain)],
                     &[("dashmap", &dashmap), ("lockable", &lockable)],
                     pace,
                 )
@@ -111,7 +107,7 @@ fn threads(lock: Lock, count: usize, nanos: u32, backlog: &Backlog) -> Sample {
 }
 
 /// Returns the geometric mean and the worst case, for tasks and for threads.
-pub(crate) fn contended(report: &mut Report, pace: Pace, traces: &[Trace]) -> Vec<Bar> {
+pub(crate) fn contended(report: &Report, pace: Pace, traces: &[Trace]) -> Vec<Bar> {
     let among = |count| (0..pace.contended).map(|index| (key(index) >> 33) % count).collect();
     let key_sets: [(_, Arc<[u64]>); 4] = [
         ("trace", Trace::sample(traces, pace.contended)),
@@ -119,34 +115,42 @@ pub(crate) fn contended(report: &mut Report, pace: Pace, traces: &[Trace]) -> Ve
         ("keys4", among(4)),
         ("key1", among(1)),
     ];
-    let (runtime, mut bars) = (tasks::runtime(2), Vec::new());
+    let runtime = tasks::runtime(2);
+    let mut bars = Vec::new();
     for (kind, title, all) in [("tasks", "Tasks", ASYNC), ("threads", "Threads", THREADS)] {
-        let [mean, worst] = ["mean", "worst"].map(|it| format!("contended_{kind}_{it}/best"));
-        let mut parts = Vec::new();
-        for ((set, keys), workers) in
-            key_sets.iter().flat_map(|set| all.iter().map(move |it| (set, it)))
-        {
-            let label = format!("{set}_{kind}{}", workers.name());
-            let cell = format!("contended_{label}/best");
-            if [&cell, &mean, &worst].iter().any(|cell| report.wants(cell)) {
-                let mut ours = workers.measure(&format!("contended_{label}"), keys, &runtime, pace);
-                let bar = ours.remove(0);
-                for lock in ours {
-                    lock.report(report, &format!("contended_{label}_{}/best", lock.label));
+        let summaries = ["mean", "worst", "mean_lock", "worst_lock"]
+            .map(|it| format!("contended_{kind}_{it}/best"));
+        let mut leases = Vec::new();
+        let mut locks = Vec::new();
+        for (set, keys) in &key_sets {
+            for workers in all {
+                let name = format!("contended_{set}_{kind}{}", workers.name());
+                let cells = [format!("{name}/best"), format!("{name}_lock/best")];
+                if cells.iter().chain(&summaries).any(|cell| report.wants(cell)) {
+                    let mut ours = workers.measure(&name, keys, &runtime, pace);
+                    for (bar, cell) in ours.iter().zip(&cells) {
+                        bar.report(report, cell);
+                    }
+                    locks.extend(ours.pop());
+                    leases.extend(ours.pop());
                 }
-                bar.report(report, &cell);
-                parts.push(bar);
             }
         }
-        let count = key_sets.len() * all.len();
-        if parts.len() == count {
-            let bar = Bar::mean(format!("{title}, mean of {count} workloads"), &parts);
-            bar.report(report, &mean);
-            bars.push(bar);
-            parts.sort_by(|a, b| b.figure.ratio.total_cmp(&a.figure.ratio));
-            parts[0].report(report, &worst);
-            bars.push(Bar { label: format!("{title}, the worst of them"), ..parts.remove(0) });
+        if summaries.iter().any(|cell| report.wants(cell)) {
+            let leases = mean_and_worst(title, leases);
+            let locks = mean_and_worst(title, locks);
+            for (bar, cell) in leases.iter().chain(&locks).zip(&summaries) {
+                bar.report(report, cell);
+            }
+            bars.extend(leases);
         }
     }
     bars
+}
+
+fn mean_and_worst(title: &str, parts: Vec<Bar>) -> [Bar; 2] {
+    let mean = Bar::mean(format!("{title}, mean of {} workloads", parts.len()), &parts);
+    let worst = parts.into_iter().max_by(|a, b| a.figure.ratio.total_cmp(&b.figure.ratio));
+    let label = format!("{title}, the worst of them");
+    [mean, Bar { label, ..worst.expect("there are workloads") }]
 }

@@ -1,63 +1,66 @@
-//! The heap memory and allocations of `Leases`.
+//! The heap memory of `Leases` and of a `LeasedMap`.
 
-use std::time::Duration;
-
-use leasehold::Leases;
-use leasehold::table::LeaseTable;
+use leasehold::{LeasedMap, Leases};
 
 use super::locks::TERM;
 use crate::measure::Pace;
 use crate::memory::HEAP;
 use crate::report::Report;
 
-const DAY: Duration = Duration::from_secs(86_400);
+const REPLACEMENTS: u64 = 1_000_000;
 
-pub(super) fn footprint(report: &mut Report, pace: Pace) {
-    let mut cell = |name, unit, measure: &dyn Fn() -> f64| {
+pub(crate) fn footprint(report: &Report, pace: Pace) {
+    let cell = |name: &str, unit, measure: &dyn Fn() -> f64| {
         if report.wants(name) {
             report.amount(name, unit, measure());
         }
     };
-    let keys = pace.one_off_keys;
-    cell("keyed_heap_after_one_offs", "MiB", &|| bytes_after(keys, TERM) / f64::from(1 << 20));
-    cell("keyed_heap_per_one_off_day", "bytes", &|| bytes_after(keys / 3, DAY) / (keys / 3) as f64);
-    cell("keyed_heap_per_held_lease", "bytes", &bytes_per_held_lease);
-    cell("keyed_allocs_u64", "allocs", &|| {
-        let holder = Leases::<u64>::default().holder("ann", TERM);
-        allocations(|| drop(holder.acquire(1).wait().expect("it is free")))
-    });
-    cell("keyed_allocs_str", "allocs", &|| {
-        let holder = Leases::new().holder("ann", TERM);
-        allocations(|| drop(holder.acquire("report").wait().expect("it is free")))
-    });
+    cell("keyed_heap_after_one_offs", "kib", &|| bytes_after(pace.one_off_keys) / 1024.0);
+    for (suffix, count) in
+        [("_3000", 3_000), ("_30000", 30_000), ("_200000", 200_000), ("", 1_000_000)]
+    {
+        let name = |state| format!("keyed_heap_per_{state}_lease{suffix}");
+        cell(&name("held"), "bytes", &|| bytes_per_lease(count, 0));
+        cell(&name("replaced"), "bytes", &|| bytes_per_lease(count, REPLACEMENTS));
+    }
+    cell("map_heap_new", "kib", &|| bytes_of_emptied_map(0) / 1024.0);
+    cell("map_heap_emptied", "kib", &|| bytes_of_emptied_map(10_000) / 1024.0);
 }
 
 /// Returns the growth of the heap over `keys` one-off keys, held one at a time.
-fn bytes_after(keys: u64, term: Duration) -> f64 {
-    let holder = Leases::<u64>::default().holder("ann", term);
+fn bytes_after(keys: u64) -> f64 {
+    let holder = Leases::<u64>::default().holder("ann", TERM);
     let run = || (0..keys).for_each(|key| drop(holder.acquire(key).wait().expect("it is free")));
     HEAP.taken_by(run).1.bytes as f64
 }
 
-/// Includes the table's slot, the sweeper's schedule and the `Lease` value itself.
-fn bytes_per_held_lease() -> f64 {
-    let table = LeaseTable::<u64>::new();
-    let holder = Leases::with_private_table(&table).holder("ann", TERM);
-    let acquire = |key: u64| holder.acquire(key).wait().expect("it is free");
-    let (held, taken) = HEAP.taken_by(|| {
-        let held: Vec<_> = (0..1_000_000).map(acquire).collect();
-        // The sweeper thread may be asleep, or in the middle of a sweep.
-        while table.sweep(1).is_err() {
-            std::thread::yield_now();
+/// Includes the whole instance and the `Lease` values. A replacement releases a random lease for one on a new key.
+fn bytes_per_lease(count: u64, replacements: u64) -> f64 {
+    let (_held, taken) = HEAP.taken_by(|| {
+        let holder = Leases::<u64>::default().holder("ann", TERM);
+        let acquire = |key: u64| holder.acquire(key).wait().expect("it is free");
+        let mut held = Vec::from_iter((0..count).map(acquire));
+        let mut random = fastrand::Rng::with_seed(0);
+        for key in count..count + replacements {
+            held[random.usize(..count as usize)] = acquire(key);
         }
-        held
+        // A sweep allocates the schedule, and the sweeper may be asleep.
+        holder.leases().sweep();
+        (holder, held)
     });
-    taken.bytes as f64 / held.len() as f64
+    taken.bytes as f64 / count as f64
 }
 
-/// Returns the allocations per operation. The best of several batches leaves out the first use and the sweeper thread.
-fn allocations(operation: impl Fn()) -> f64 {
-    const BATCH: u32 = 1000;
-    let batch = |_| HEAP.taken_by(|| (0..BATCH).for_each(|_| operation())).1.allocations;
-    (0..10).map(batch).min().expect("there are batches") as f64 / f64::from(BATCH)
+/// Returns the memory of an empty map that once had so many entries, without that of its `Leases`.
+fn bytes_of_emptied_map(entries: u64) -> f64 {
+    let leases = Leases::<u64>::default();
+    let holder = leases.holder("ann", TERM);
+    let map = LeasedMap::<u64, u64>::new(&leases);
+    for value in [Some(1), None] {
+        for key in 0..entries {
+            let lease = holder.acquire(key).wait().expect("it is free");
+            map.update(&lease, |entry| *entry = value).expect("it is held");
+        }
+    }
+    -HEAP.taken_by(|| drop(map)).1.bytes as f64
 }

@@ -11,15 +11,14 @@ use crate::measure::Pace;
 use crate::report::Report;
 
 /// The name in the cell, the label, the guard, and whether the ends of leases have a reader.
-const FORMS: [(&str, &str, Guard, bool); 5] = [
+const FORMS: [(&str, &str, Guard, bool); 4] = [
     ("run", "Timeout and run", Guard::Run, false),
     ("renew_for", "Timeout and renew_for", Guard::RenewFor, false),
-    ("renew_until", "Timeout and renew_until", Guard::RenewUntil, false),
-    ("ends", "Timeout and a reader of ends", Guard::Timeout, true),
+    ("ends", "Timeout and an unread Ends", Guard::Timeout, true),
     ("plain", "Timeout and the term alone", Guard::Timeout, false),
 ];
 
-pub(crate) fn guarded(report: &mut Report, pace: Pace, traces: &[Trace]) -> Vec<Bar> {
+pub(crate) fn guarded(report: &Report, pace: Pace, traces: &[Trace]) -> Vec<Bar> {
     let mut bars = Vec::new();
     for threads in [1, 2] {
         let cells = FORMS.map(|(form, ..)| format!("guarded_{form}_t{threads}/best"));

@@ -20,39 +20,36 @@ use super::tasks::{Mutexes, TERM};
 use crate::measure::{Figure, Pace, Round, Side, order, quantile};
 use crate::report::Report;
 
+const TASKS: u64 = 30_000;
 const CONNECTIONS: usize = 64;
 /// With fewer requests per task, starting and ending the tasks would dominate.
 const REQUESTS_MIN: u64 = 10;
 
-pub(super) fn inflight(report: &mut Report, pace: Pace) {
-    for tasks in [256, 10_000, 30_000] {
-        let cells =
-            ["lock", "write", "lease", "run"].map(|it| format!("inflight_{it}_{tasks}/best"));
-        if !cells.iter().any(|cell| report.wants(cell)) {
-            continue;
-        }
-        let service = Service::new(tasks);
-        let operations = (pace.guarded as u64 / tasks).max(REQUESTS_MIN) * tasks;
-        let first = Round { number: 0, operations };
-        service.assert_in_flight(first);
+pub(crate) fn inflight(report: &Report, pace: Pace) {
+    let cells = ["lock", "write", "lease", "run"].map(|it| format!("inflight_{it}_{TASKS}/best"));
+    if !cells.iter().any(|cell| report.wants(cell)) {
+        return;
+    }
+    let service = Service::new(TASKS);
+    let operations = (pace.guarded as u64 / TASKS).max(REQUESTS_MIN) * TASKS;
+    let first = Round { number: 0, operations };
+    service.assert_in_flight(first);
 
-        let mut sides = Vec::from_iter(service.ours().into_iter().chain(service.peers()));
-        for side in &mut sides {
-            side.nanos_each(first);
+    let mut sides = Vec::from_iter(service.ours().into_iter().chain(service.peers()));
+    for side in &mut sides {
+        side.nanos_each(first);
+    }
+    let mut nanos = vec![Vec::new(); sides.len()];
+    for number in 0..pace.medium_rounds() as u64 {
+        for side in order(sides.len(), number) {
+            nanos[side].push(sides[side].nanos_each(Round { number, operations }));
         }
-        let mut nanos = vec![Vec::new(); sides.len()];
-        for number in 0..pace.repetitions.min(5) as u64 {
-            for side in order(sides.len(), number) {
-                nanos[side].push(sides[side].nanos_each(Round { number, operations }));
-            }
-        }
+    }
 
-        let (ours, peers) = nanos.split_at(cells.len());
-        let (plain, with_timeout) = peers.split_at(2);
-        for ((cell, ours), peers) in cells.iter().zip(ours).zip([plain, plain, plain, with_timeout])
-        {
-            report.times(cell, Figure::of(ours, fastest(peers)));
-        }
+    let (ours, peers) = nanos.split_at(cells.len());
+    let (plain, with_timeout) = peers.split_at(2);
+    for ((cell, ours), peers) in cells.iter().zip(ours).zip([plain, plain, plain, with_timeout]) {
+        report.times(cell, Figure::of(ours, fastest(peers)));
     }
 }
 

@@ -10,7 +10,6 @@ use std::time::{Duration, Instant};
 
 use dashmap::DashMap;
 use foldhash::fast::RandomState;
-use leasehold::table::{HolderId, LeaseTable};
 use leasehold::{Holder, Key, Leases};
 
 use crate::threads::Gate;
@@ -31,10 +30,8 @@ pub(crate) enum Lock {
     Keyed,
     /// A `DashMap` of mutexes that removes idle entries.
     Dashmap,
-    /// The same without removal. Its memory is unbounded, so it is reported but is not a peer.
+    /// The same without removal. Its memory is unbounded, so it is a peer only on contended keys.
     LeakyDashmap,
-    /// The table below `Leases`. It rejects a held key instead of waiting.
-    Table,
 }
 
 impl Lock {
@@ -56,7 +53,6 @@ impl Lock {
             Self::Keyed => "keyed-lock",
             Self::Dashmap => "dashmap",
             Self::LeakyDashmap => "dashmap_leaky",
-            Self::Table => "table",
         }
     }
 
@@ -76,7 +72,6 @@ impl Lock {
             Self::Keyed => Box::new(keyed_lock::sync::KeyedLock::new()),
             Self::Dashmap => Box::new(MutexMap::default()),
             Self::LeakyDashmap => Box::new(Leaky(MutexMap::default())),
-            Self::Table => Box::new((LeaseTable::new(), HolderId::mint())),
         }
     }
 }
@@ -159,12 +154,6 @@ impl<K: Key + Debug> KeyedLock<K> for Leases<K> {
 impl<K: Key> KeyedLock<K> for leasehold::KeyedLock<K> {
     fn guard<'a>(&'a self, _: usize, key: &'a K) -> impl Sized + 'a {
         self.lock(key).wait()
-    }
-}
-
-impl<K: Key> KeyedLock<K> for (LeaseTable<K>, HolderId) {
-    fn guard<'a>(&'a self, _: usize, key: &'a K) -> impl Sized + 'a {
-        self.0.try_acquire(key, self.1, TERM)
     }
 }
 

@@ -104,9 +104,15 @@ pub(super) const SCENARIOS: [Scenario; 3] = [
     ("long_held", &[Shape { long_held: 10_000, ..on(1, 1) }]),
 ];
 
+pub(crate) fn scenarios(report: &Report, pace: Pace, all: &[Trace]) {
+    for scenario in SCENARIOS {
+        traces(report, pace, all, scenario);
+    }
+}
+
 /// Returns the geometric mean over the traces, key types and shapes, if the scenario is selected.
 pub(super) fn traces(
-    report: &mut Report,
+    report: &Report,
     pace: Pace,
     traces: &[Trace],
     (scenario, shapes): Scenario,
@@ -133,7 +139,7 @@ pub(super) fn traces(
 }
 
 fn compare<K: BenchKey>(
-    report: &mut Report,
+    report: &Report,
     pace: Pace,
     name: &str,
     trace: &Trace,
@@ -142,7 +148,7 @@ fn compare<K: BenchKey>(
     let scripts = trace.scripts::<K>(shape);
     let locks = [&Lock::OURS[..], &Lock::PEERS].concat();
     let mut nanos = vec![Vec::new(); locks.len()];
-    for round in 0..pace.repetitions.min(5) {
+    for round in 0..pace.medium_rounds() {
         for side in order(locks.len(), round as u64) {
             nanos[side].push(nanos_per_request(locks[side], &scripts));
         }

@@ -22,10 +22,9 @@ pub(super) const TERM: Duration = Duration::from_secs(30);
 pub(super) enum Guard {
     None,
     Timeout,
-    /// A peer has a second timeout for this and the next two, around the work.
+    /// A peer has a second timeout for this and the next, around the work.
     Run,
     RenewFor,
-    RenewUntil,
 }
 
 /// What a task does while it holds its key.
@@ -76,7 +75,6 @@ impl AsyncLock for Ours {
                 lease.renew_for(10 * TERM).expect("it is held");
                 work.run().await;
             }
-            Guard::RenewUntil => lease.renew_until(work.run()).await.expect("it is held"),
         }
         granted
     }

@@ -75,7 +75,7 @@ pub(super) fn compare(
 ) -> Vec<Bar> {
     let sides = [ours, peers].concat();
     let (mut each, mut waits) = (vec![Vec::new(); sides.len()], vec![Vec::new(); sides.len()]);
-    for round in 0..pace.repetitions.min(5) {
+    for round in 0..pace.medium_rounds() {
         for side in order(sides.len(), round as u64) {
             let sample = sides[side].1();
             each[side].push(sample.each);

@@ -2,7 +2,6 @@
 
 use std::process::Command;
 use std::sync::Barrier;
-use std::time::Instant;
 use std::{env, fs, thread};
 
 use super::kinds::{Kind, SESSION_NEW_KEYS, TABLE_NEW_KEYS, key};
@@ -10,33 +9,29 @@ use crate::measure::Pace;
 use crate::report::Report;
 
 const KINDS: [Kind; 2] = [TABLE_NEW_KEYS, SESSION_NEW_KEYS];
-const SIZES: [usize; 4] = [16, 64, 128, 512];
+const THREADS: usize = 512;
 /// Tells a child process what to measure: the kind, the number of threads, and the number of requests.
 const CHILD: &str = "LEASEHOLD_BUSY_POOL";
 
-pub(super) fn peak_memory(report: &mut Report, pace: Pace) {
+pub(crate) fn peak_memory(report: &Report, pace: Pace) {
     if !cfg!(target_os = "linux") {
         return println!("# large_busy_*: skipped, because the peak is read from /proc");
     }
     for (kind, _) in KINDS {
-        for threads in SIZES {
-            let cell = |what| format!("large_busy_{kind}_{threads}/{what}");
-            if !report.wants(&cell("peak")) && !report.wants(&cell("time")) {
-                continue;
-            }
-            let mut child = Command::new(env::current_exe().unwrap());
-            child.env(CHILD, format!("{kind} {threads} {}", pace.one_off_keys));
-            let output = child.output().unwrap();
-            assert!(output.status.success(), "{}", String::from_utf8_lossy(&output.stderr));
-            let results = String::from_utf8(output.stdout).unwrap();
-            let (mib, nanos) = results.trim().split_once(' ').unwrap();
-            report.amount(&cell("peak"), "mib", mib.parse().unwrap());
-            report.amount(&cell("time"), "ns", nanos.parse().unwrap());
+        let cell = format!("large_busy_{kind}_{THREADS}/peak");
+        if !report.wants(&cell) {
+            continue;
         }
+        let mut child = Command::new(env::current_exe().unwrap());
+        child.env(CHILD, format!("{kind} {THREADS} {}", pace.one_off_keys));
+        let output = child.output().unwrap();
+        assert!(output.status.success(), "{}", String::from_utf8_lossy(&output.stderr));
+        let mib = String::from_utf8(output.stdout).unwrap();
+        report.amount(&cell, "mib", mib.trim().parse().unwrap());
     }
 }
 
-/// In a child process of [`peak_memory`], prints the peak in MiB and the wall time per request, and exits.
+/// In a child process of [`peak_memory`], prints the peak in MiB, and exits.
 pub(crate) fn run_if_child() {
     let Ok(order) = env::var(CHILD) else { return };
     let [kind, threads, requests] = order.split(' ').collect::<Vec<_>>()[..] else {
@@ -47,7 +42,6 @@ pub(crate) fn run_if_child() {
     let (_, create) = KINDS.into_iter().find(|(name, _)| *name == kind).unwrap();
     let request = &create();
     let start = &Barrier::new(threads);
-    let began = Instant::now();
     thread::scope(|scope| {
         for thread in 0..threads {
             scope.spawn(move || {
@@ -58,8 +52,7 @@ pub(crate) fn run_if_child() {
             });
         }
     });
-    let nanos = began.elapsed().as_nanos() / u128::from(requests);
-    println!("{} {nanos}", peak_kib() >> 10);
+    println!("{}", peak_kib() >> 10);
     std::process::exit(0);
 }
 

@@ -11,7 +11,7 @@ use leasehold::reads::ReadLease;
 use leasehold::table::{HolderId, LeaseTable};
 use leasehold::{Flights, Holder, Key, KeyedLock, KeyedRwLock, Leases, LockedMap, Sessions};
 
-pub(super) const TERM: Duration = Duration::from_secs(600);
+const TERM: Duration = Duration::from_secs(600);
 
 /// Acquires and releases a key.
 pub(super) type Request = Box<dyn Fn(u64) + Sync>;
@@ -88,7 +88,7 @@ fn session_new_keys() -> Request {
     })
 }
 
-pub(super) fn lock() -> Request {
+fn lock() -> Request {
     holding(KeyedLock::<u64>::new(), |lock, key| lock.lock(key).wait())
 }
 

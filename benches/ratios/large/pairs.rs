@@ -12,28 +12,28 @@ use super::kinds::{KINDS, Request, key};
 use crate::measure::{Figure, Pace};
 use crate::report::Report;
 
-const SIZES: [usize; 3] = [64, 200, 512];
+const THREADS: usize = 512;
 /// The number of pairs that are timed, and the number of requests by each of their threads.
 const PAIRS: usize = 24;
 const TIMED: u64 = 30_000;
 /// The number of requests that each thread has made before.
 const WARM_UP: u64 = 64;
 
-pub(super) fn time_in_pools(report: &mut Report, pace: Pace) {
+pub(crate) fn time_in_pools(report: &Report, pace: Pace) {
+    let cell = |kind: &str| format!("large_pool_{kind}_{THREADS}/two");
+    let mut figures = Vec::new();
     for (kind, create) in KINDS {
-        for size in SIZES {
-            let cell = format!("large_pool_{kind}_{size}/two");
-            if !report.wants(&cell) {
-                continue;
-            }
-            let mut large = Vec::new();
-            let mut small = Vec::new();
-            for _ in 0..pace.repetitions.min(5) {
-                small.push(mean_nanos(&create(), 2));
-                large.push(mean_nanos(&create(), size));
-            }
-            report.times(&cell, Figure::of(&large, &small));
+        if !report.wants(&cell(kind)) && !report.wants(&cell("worst")) {
+            continue;
         }
+        let round = |_| (mean_nanos(&create(), THREADS), mean_nanos(&create(), 2));
+        let (large, small): (Vec<_>, Vec<_>) = (0..pace.long_rounds()).map(round).unzip();
+        let figure = Figure::of(&large, &small);
+        report.times(&cell(kind), figure);
+        figures.push(figure);
+    }
+    if let Some(worst) = figures.into_iter().max_by(|a, b| a.ratio.total_cmp(&b.ratio)) {
+        report.times(&cell("worst"), worst);
     }
 }
 

@@ -1,9 +1,9 @@
 //! Draws the README's chart: the time per request against the number of held keys, and the tail latency.
 
-use super::{duration, grouped};
-use crate::held;
+use super::results::{Field, Results, duration, grouped};
+use crate::held::COUNTS;
 use crate::svg::{BLUE, FAINT, INK, ORANGE, Point, Stroke, Svg, Text};
-use crate::tail::{Priority, Scenario, Subject};
+use crate::tail::{self, Priority, Subject};
 
 const TITLE: &str =
     "Time per request against the number of held keys, and tail latency on busy CPUs";
@@ -27,9 +27,18 @@ struct Series {
 const LEASES: Series = Series { label: "Leases", colour: BLUE, stroke: Stroke::Thick };
 const TABLE: Series = Series { label: "LeaseTable", colour: "#7dbde8", stroke: Stroke::Thick };
 const DASHMAP: Series = Series { label: "dashmap", colour: ORANGE, stroke: Stroke::Dashed };
-const MAPS: Series = Series { label: "128 locked maps", colour: "#1b8a62", stroke: Stroke::Dashed };
+const MAPS: Series =
+    Series { label: "the faster of two maps", colour: "#1b8a62", stroke: Stroke::Dashed };
 const LOCKMAP: Series = Series { label: "lockmap", colour: "#b8478f", stroke: Stroke::Dashed };
 const NO_LOCK: Series = Series { label: "no lock", colour: "#8c8c8c", stroke: Stroke::Dashed };
+
+const TAIL_LINES: [(Subject, Series); 5] = [
+    (Subject::Leases, LEASES),
+    (Subject::Table, TABLE),
+    (Subject::Dashmap, DASHMAP),
+    (Subject::Lockmap, LOCKMAP),
+    (Subject::NoLock, NO_LOCK),
+];
 
 impl Series {
     fn draw(self, svg: &mut Svg, points: &[Point]) {
@@ -86,41 +95,63 @@ impl Panel {
     }
 }
 
-pub(super) fn draw(points: &[held::Point], scenarios: &[Scenario], machine: &str) -> Svg {
+/// Returns the names of the cells that the chart shows.
+pub(super) fn cells() -> Vec<String> {
+    let held = COUNTS.into_iter().flat_map(held_cells);
+    let of_priority = |&priority| TAIL_LINES.map(|(subject, _)| tail::cell(priority, subject));
+    held.chain(Priority::ALL.iter().flat_map(of_priority)).collect()
+}
+
+fn held_cells(count: usize) -> [String; 2] {
+    [format!("held_u64_{count}_t1/best"), format!("held_table_u64_{count}_t1/best")]
+}
+
+/// Returns the chart, if all of its cells were measured.
+pub(crate) fn draw(results: &Results) -> Option<Svg> {
+    if !cells().iter().all(|cell| results.has(cell)) {
+        return None;
+    }
     let mut svg = Svg::new(TITLE, SIZE);
-    held_keys(&mut svg, points);
-    tail_latency(&mut svg, scenarios);
-    let note = format!("Lower is better. Measured on {machine}.");
-    svg.text((HELD.left - GUTTER, SIZE.1 - 12.0), Text::Note, &note);
-    svg
+    held_keys(&mut svg, results);
+    tail_latency(&mut svg, results);
+    let note = "Lower is better. The cells are held_* and tail_*.";
+    svg.text((HELD.left - GUTTER, SIZE.1 - 12.0), Text::Note, note);
+    Some(svg)
+}
+
+fn value(results: &Results, cell: &str, field: Field) -> f64 {
+    results.get(cell, field).expect("all cells of the chart were measured")
 }
 
 /// The horizontal axis is logarithmic, and the vertical one starts at zero.
-fn held_keys(svg: &mut Svg, points: &[held::Point]) {
-    let series = [LEASES, TABLE, DASHMAP, MAPS];
-    let nanos = |point: &held::Point| [point.leases, point.table, point.dashmap, point.maps];
-    HELD.title(svg, "Time per request", "Grant, renew (Leases only checks), release. One thread.");
+fn held_keys(svg: &mut Svg, results: &Results) {
+    let series = [LEASES, TABLE, MAPS];
+    let nanos = |count| {
+        let [leases, table] = &held_cells(count);
+        [(leases, Field::Ours), (table, Field::Ours), (leases, Field::Baseline)]
+            .map(|(cell, field)| value(results, cell, field))
+    };
+    HELD.title(svg, "Time per request", "Grant a new key, check a lease, release one. One thread.");
     HELD.legend(svg, &series);
 
-    let slowest = points.iter().flat_map(nanos).fold(0.0, f64::max);
+    let slowest = COUNTS.into_iter().flat_map(nanos).fold(0.0, f64::max);
     let step = round_step(slowest / 6.0);
     let steps = (slowest / step as f64).ceil() as usize;
     let label = |index| format!("{} ns", grouped(index * step));
     HELD.grid(svg, &Vec::from_iter((0..=steps).map(label)));
 
-    let decade = |point: &held::Point| (point.count as f64).log10();
-    let first = decade(&points[0]);
-    let last = decade(&points[points.len() - 1]);
-    let across = |point| 0.04 + 0.9 * (decade(point) - first) / (last - first);
-    for point in points.iter().filter(|point| 10_usize.pow(point.count.ilog10()) == point.count) {
-        HELD.label(svg, across(point), 1, &grouped(point.count));
+    let decade = |count: usize| (count as f64).log10();
+    let [first, .., last] = COUNTS.map(decade);
+    let across = |count| 0.04 + 0.9 * (decade(count) - first) / (last - first);
+    for count in COUNTS.into_iter().filter(|&count| 10_usize.pow(count.ilog10()) == count) {
+        HELD.label(svg, across(count), 1, &grouped(count));
     }
     HELD.label(svg, 0.5, 2, "keys held");
 
     // In reverse, so that the first series is on top.
     for (index, series) in series.into_iter().enumerate().rev() {
-        let at = |point| HELD.at(across(point), nanos(point)[index] / (steps * step) as f64);
-        series.draw(svg, &Vec::from_iter(points.iter().map(at)));
+        let at = |count| HELD.at(across(count), nanos(count)[index] / (steps * step) as f64);
+        series.draw(svg, &COUNTS.map(at));
     }
 }
 
@@ -131,35 +162,34 @@ fn round_step(least: f64) -> usize {
 }
 
 /// The scenarios stand side by side. The vertical axis is logarithmic, from 10 ns.
-fn tail_latency(svg: &mut Svg, scenarios: &[Scenario]) {
-    let lines = [
-        (Subject::Leases, LEASES),
-        (Subject::Table, TABLE),
-        (Subject::Dashmap, DASHMAP),
-        (Subject::Lockmap, LOCKMAP),
-        (Subject::NoLock, NO_LOCK),
-    ];
+fn tail_latency(svg: &mut Svg, results: &Results) {
+    let latencies = |priority, subject| {
+        let cell = tail::cell(priority, subject);
+        [Field::P50, Field::P999, Field::Max].map(|field| value(results, &cell, field))
+    };
     let note = "Acquire and release a free key, while a neighbour uses other keys.";
     TAIL.title(svg, "Tail latency on busy CPUs", note);
-    TAIL.legend(svg, &lines.map(|(_, series)| series));
+    TAIL.legend(svg, &TAIL_LINES.map(|(_, series)| series));
 
-    let maxima = scenarios.iter().flat_map(|it| lines.map(|(subject, _)| it.latencies(subject)[2]));
+    let maxima = Priority::ALL
+        .iter()
+        .flat_map(|&it| TAIL_LINES.map(|(subject, _)| latencies(it, subject)[2]));
     let top = maxima.fold(100.0, f64::max).log10().ceil();
     TAIL.grid(svg, &Vec::from_iter((1..=top as i32).map(|power| duration(10_f64.powi(power)))));
     let up = |nanos: f64| (nanos.max(10.0).log10() - 1.0) / (top - 1.0);
 
-    for (index, scenario) in scenarios.iter().enumerate() {
-        let across = [0.15, 0.5, 0.85].map(|it| (index as f64 + it) / scenarios.len() as f64);
+    for (index, &priority) in Priority::ALL.iter().enumerate() {
+        let across = [0.15, 0.5, 0.85].map(|it| (index as f64 + it) / Priority::ALL.len() as f64);
         for (across, label) in across.into_iter().zip(["p50", "p99.9", "max"]) {
             TAIL.label(svg, across, 1, label);
         }
-        let label = match scenario.priority {
+        let label = match priority {
             Priority::Equal => "equal priorities",
             Priority::Nice19 => "neighbour at nice 19",
         };
         TAIL.label(svg, across[1], 2, label);
-        for (subject, series) in lines.into_iter().rev() {
-            let nanos = scenario.latencies(subject);
+        for (subject, series) in TAIL_LINES.into_iter().rev() {
+            let nanos = latencies(priority, subject);
             series.draw(svg, &[0, 1, 2].map(|at| TAIL.at(across[at], up(nanos[at]))));
         }
     }

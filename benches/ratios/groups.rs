@@ -1,0 +1,142 @@
+//! Runs each group of cells in a process of its own.
+//!
+//! So no group inherits the threads or the heap of another, and one that fails or hangs loses only its own cells.
+
+use std::io::{self, BufRead, BufReader};
+use std::process::{Command, Stdio};
+use std::time::{Duration, Instant};
+use std::{env, process, thread};
+
+use crate::keyed::replay::{self, Trace};
+use crate::keyed::{cold, contended, footprint, guarded, inflight};
+use crate::large::{busy, pairs};
+use crate::measure::Pace;
+use crate::report::Report;
+use crate::{
+    actors, calls, cells, claims, convoy, growth, handover, held, lapse, lasting, memory, million,
+    one_off, permits, pool, requests, session_values, tail, timers, values,
+};
+
+/// Tells a child process the file of its group. It has the arguments of its parent.
+const CHILD: &str = "LEASEHOLD_GROUP";
+
+/// The cells of one source file.
+#[derive(Clone, Copy)]
+pub(crate) struct Group {
+    file: &'static str,
+    measure: Measure,
+}
+
+#[derive(Clone, Copy)]
+enum Measure {
+    Plain(fn(&Report, Pace)),
+    OnTraces(fn(&Report, Pace, &[Trace])),
+}
+
+/// Those that the README quotes come first.
+pub(crate) const GROUPS: &[Group] = &[
+    Group::plain("calls.rs", calls::calls),
+    Group::plain("lasting.rs", lasting::lasting),
+    Group::plain("actors.rs", actors::actors),
+    Group::plain("held.rs", held::held),
+    Group::plain("tail.rs", tail::tail),
+    Group::on_traces("keyed/replay.rs", replay::scenarios),
+    Group::on_traces("keyed/contended.rs", |report, pace, traces| {
+        contended::contended(report, pace, traces);
+    }),
+    Group::plain("cells.rs", cells::sizes),
+    Group::plain("one_off.rs", one_off::one_off_keys),
+    Group::plain("values.rs", values::values),
+    Group::plain("session_values.rs", session_values::session_values),
+    Group::plain("pool.rs", pool::pool),
+    Group::plain("million.rs", million::million_actors),
+    Group::on_traces("keyed/guarded.rs", |report, pace, traces| {
+        guarded::guarded(report, pace, traces);
+    }),
+    Group::plain("keyed/cold.rs", cold::cold),
+    Group::plain("keyed/inflight.rs", inflight::inflight),
+    Group::plain("requests.rs", requests::requests),
+    Group::plain("permits.rs", permits::permits),
+    Group::plain("claims.rs", claims::claims),
+    Group::plain("handover.rs", handover::handover),
+    Group::plain("convoy.rs", convoy::convoys),
+    Group::plain("timers.rs", timers::timers),
+    Group::plain("growth.rs", growth::growth),
+    Group::plain("lapse.rs", lapse::lapses),
+    Group::plain("large/pairs.rs", pairs::time_in_pools),
+    Group::plain("large/busy.rs", busy::peak_memory),
+    Group::plain("keyed/footprint.rs", footprint::footprint),
+    Group::plain("memory.rs", |report, _| memory::memory(report)),
+];
+
+/// What the process of a group has printed.
+pub(crate) struct Output {
+    pub(crate) text: String,
+    pub(crate) has_failed: bool,
+}
+
+impl Output {
+    fn print(&mut self, line: &str) {
+        println!("{line}");
+        self.text.extend([line, "\n"]);
+    }
+}
+
+impl Group {
+    const fn plain(file: &'static str, measure: fn(&Report, Pace)) -> Self {
+        Self { file, measure: Measure::Plain(measure) }
+    }
+
+    const fn on_traces(file: &'static str, measure: fn(&Report, Pace, &[Trace])) -> Self {
+        Self { file, measure: Measure::OnTraces(measure) }
+    }
+
+    /// Returns the group that this process was started for.
+    pub(crate) fn of_this_process() -> Option<Self> {
+        let file = env::var(CHILD).ok()?;
+        GROUPS.iter().copied().find(|group| group.file == file)
+    }
+
+    /// Measures the selected cells in this process, and ends it if they exceed the pace's timeout.
+    pub(crate) fn measure(self, report: &Report, pace: Pace, traces: &[Trace]) {
+        exit_after(pace.timeout);
+        match self.measure {
+            Measure::Plain(measure) => measure(report, pace),
+            Measure::OnTraces(measure) => measure(report, pace, traces),
+        }
+    }
+
+    /// Measures the selected cells in a child process, and prints them under the name of their file.
+    pub(crate) fn run_in_child(self) -> io::Result<Output> {
+        let start = Instant::now();
+        let mut child = Command::new(env::current_exe()?)
+            .args(env::args_os().skip(1))
+            .env(CHILD, self.file)
+            .stdout(Stdio::piped())
+            .spawn()?;
+        let mut output = Output { text: String::new(), has_failed: false };
+        for line in BufReader::new(child.stdout.take().expect("it is piped")).lines() {
+            if output.text.is_empty() {
+                output.print(&format!("\n# benches/ratios/{}", self.file));
+            }
+            output.print(&line?);
+        }
+        let status = child.wait()?;
+        output.has_failed = !status.success();
+        if output.has_failed {
+            output.print(&format!("# FAILED: benches/ratios/{} ({status})", self.file));
+        }
+        if !output.text.is_empty() {
+            output.print(&format!("# took {:.0} s", start.elapsed().as_secs_f64()));
+        }
+        Ok(output)
+    }
+}
+
+fn exit_after(timeout: Duration) {
+    thread::spawn(move || {
+        thread::sleep(timeout);
+        println!("# timed out after {timeout:?}");
+        process::exit(1);
+    });
+}

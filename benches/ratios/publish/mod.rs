@@ -1,0 +1,110 @@
+//! Writes results into the README and the manual.
+//!
+//! A page marks the place of each table with `<!-- ratios: NAME -->` and `<!-- end -->`. What is between them is
+//! replaced, so change a label in [`tables`]. `--publish --only no_cell` then rewrites the pages without measuring.
+
+pub(crate) mod chart;
+pub(crate) mod results;
+mod tables;
+
+use self::results::{Field, Results};
+use crate::{load, path, save};
+
+pub(crate) const README: Page = Page { file: "README.md", tables: tables::README };
+const PERFORMANCE: Page = Page { file: "docs/performance.md", tables: tables::PERFORMANCE };
+pub(crate) const MANUAL: &[Page] = &[README, PERFORMANCE];
+
+/// Returns the names of the cells that these pages and the chart show.
+pub(crate) fn cells(pages: &[Page]) -> Vec<String> {
+    let mut cells = chart::cells();
+    for table in pages.iter().flat_map(|page| page.tables) {
+        for (_, pattern) in table.rows {
+            cells.extend(table.columns.iter().filter_map(|column| table.cell(pattern, column)));
+        }
+    }
+    cells.sort();
+    cells.dedup();
+    cells
+}
+
+pub(crate) struct Page {
+    file: &'static str,
+    tables: &'static [Table],
+}
+
+impl Page {
+    /// Returns the name and the text of each generated part.
+    fn blocks(&self, results: &Results) -> Vec<(&'static str, String)> {
+        let mut blocks = vec![("run", results.provenance())];
+        blocks.extend(self.tables.iter().map(|table| (table.name, table.to_markdown(results))));
+        blocks
+    }
+
+    pub(crate) fn print(&self, results: &Results) {
+        println!("\n# {}", self.file);
+        for (_, block) in self.blocks(results) {
+            print!("\n{block}");
+        }
+    }
+
+    pub(crate) fn rewrite(&self, results: &Results) -> Result<(), String> {
+        let mut text = load(&path(self.file))?;
+        for (name, block) in self.blocks(results) {
+            let marker = format!("<!-- ratios: {name} -->");
+            let unmarked = || format!("{} lacks `{marker}` or its `<!-- end -->`", self.file);
+            let (before, rest) = text.split_once(&marker).ok_or_else(unmarked)?;
+            // The next comment must be the end, or the prose up to a later one would be lost.
+            let after = rest.split_once("<!--").and_then(|(_, rest)| rest.strip_prefix(" end -->"));
+            let after = after.ok_or_else(unmarked)?;
+            text = format!("{before}{marker}\n{block}\n<!-- end -->{after}");
+        }
+        save(&path(self.file), &text)
+    }
+}
+
+struct Table {
+    /// The name in the page's marker.
+    name: &'static str,
+    /// The headings of the labels, separated by `|`.
+    heading: &'static str,
+    columns: &'static [Column],
+    /// The labels of each row, and the name of its cells, in which each column fills in `*`.
+    rows: &'static [(&'static str, &'static str)],
+}
+
+struct Column {
+    heading: &'static str,
+    /// What replaces each `*` in a row's pattern.
+    fills: &'static [&'static str],
+    field: Field,
+}
+
+impl Table {
+    /// Returns the name of a row's cell in a column. A row without `*` has only the cell of the last column.
+    fn cell(&self, pattern: &str, column: &Column) -> Option<String> {
+        if !pattern.contains('*') && column.fills != self.columns.last()?.fills {
+            return None;
+        }
+        let fill_in = |name: String, fill: &&str| name.replacen('*', fill, 1);
+        let name = column.fills.iter().fold(pattern.into(), fill_in);
+        // These cells have no suffix for one thread.
+        Some(if name.starts_with("grant_release_") { name.replace("_t1", "") } else { name })
+    }
+
+    fn to_markdown(&self, results: &Results) -> String {
+        let headings = Vec::from_iter(self.columns.iter().map(|column| column.heading));
+        let headings = format!("{} | {} | Cell", self.heading, headings.join(" | "));
+        let rule = "---|".repeat(headings.split('|').count());
+        let mut text = format!("| {headings} |\n|{rule}\n");
+        for (labels, pattern) in self.rows {
+            let entry = |column: &Column| {
+                let Some(cell) = self.cell(pattern, column) else { return String::new() };
+                let value = results.get(&cell, column.field);
+                value.map_or("unmeasured".into(), |value| column.field.format(value))
+            };
+            let entries = Vec::from_iter(self.columns.iter().map(entry));
+            text += &format!("| {labels} | {} | `{pattern}` |\n", entries.join(" | "));
+        }
+        text
+    }
+}

@@ -1,0 +1,142 @@
+//! The output of a run, which is the only source of the published results.
+
+use std::env::consts::{ARCH, OS};
+use std::{fs, thread};
+
+use crate::{load, path, save};
+
+const FILE: &str = "benches/ratios/results.txt";
+/// Starts a line with the command and the machine of a run.
+const RUN: &str = "run ";
+
+#[derive(Default)]
+pub(crate) struct Results {
+    text: String,
+}
+
+impl Results {
+    pub(crate) fn load() -> Result<Self, String> {
+        Ok(Self { text: load(&path(FILE))? })
+    }
+
+    pub(crate) fn save(&self) -> Result<(), String> {
+        save(&path(FILE), &self.text)
+    }
+
+    /// Returns the line that starts the output of a run on this machine.
+    pub(crate) fn heading(arguments: &str) -> String {
+        format!("{RUN}`cargo bench --bench ratios -- {arguments}` on {}\n", machine())
+    }
+
+    pub(crate) fn append(&mut self, lines: &str) {
+        self.text += lines;
+    }
+
+    /// Returns a sentence that names every run with results here.
+    pub(super) fn provenance(&self) -> String {
+        let runs = Vec::from_iter(self.text.lines().filter_map(|line| line.strip_prefix(RUN)));
+        if runs.is_empty() {
+            return "`cargo bench --bench ratios -- --publish` fills these tables.\n".into();
+        }
+        format!("Measured by {}.\n", runs.join(",\nand then "))
+    }
+
+    /// Returns the fields in the latest line of a cell.
+    fn fields(&self, cell: &str) -> Option<&str> {
+        let start = format!("cell {cell} ");
+        self.text.lines().rev().find_map(|line| line.strip_prefix(&start))
+    }
+
+    pub(crate) fn has(&self, cell: &str) -> bool {
+        self.fields(cell).is_some()
+    }
+
+    pub(super) fn get(&self, cell: &str, field: Field) -> Option<f64> {
+        let mut words = self.fields(cell)?.split(' ');
+        if let Some(name) = field.name() {
+            words.find(|word| *word == name)?;
+        }
+        words.find_map(|word| word.parse().ok())
+    }
+}
+
+/// A value in the line of a cell.
+#[derive(Clone, Copy)]
+pub(super) enum Field {
+    Ours,
+    Baseline,
+    Ratio,
+    P50,
+    P999,
+    Max,
+    OurMillis,
+    BaselineMillis,
+    Seconds,
+    CpuPercent,
+    Mebibytes,
+    /// The value of a cell that has only one, whatever its unit.
+    Amount,
+}
+
+impl Field {
+    fn name(self) -> Option<&'static str> {
+        Some(match self {
+            Self::Ours => "ours_ns",
+            Self::Baseline => "ref_ns",
+            Self::Ratio => "ratio",
+            Self::P50 => "p50_ns",
+            Self::P999 => "p999_ns",
+            Self::Max => "max_ns",
+            Self::OurMillis => "ours_ms",
+            Self::BaselineMillis => "ref_ms",
+            Self::Seconds => "seconds",
+            Self::CpuPercent => "cpu_percent",
+            Self::Mebibytes => "mib",
+            Self::Amount => return None,
+        })
+    }
+
+    pub(super) fn format(self, value: f64) -> String {
+        match self {
+            Self::Ours | Self::Baseline | Self::P50 | Self::P999 | Self::Max => duration(value),
+            // A loss is bold.
+            Self::Ratio if value > 1.005 => format!("**{value:.2}**"),
+            Self::Ratio => format!("{value:.2}"),
+            Self::OurMillis | Self::BaselineMillis => format!("{value:.0} ms"),
+            Self::Seconds => format!("{value:.0} s"),
+            Self::CpuPercent => format!("{value:.1}% of a core"),
+            Self::Mebibytes => format!("{value:.0} MiB"),
+            Self::Amount if 0.0 < value && value < 1.0 => format!("{value:.3}"),
+            Self::Amount => format!("{value:.0}"),
+        }
+    }
+}
+
+/// Returns the number of CPUs, their model if Linux names it, and the operating system.
+fn machine() -> String {
+    let cpus = thread::available_parallelism().map_or(1, usize::from);
+    let info = fs::read_to_string("/proc/cpuinfo").unwrap_or_default();
+    let line = info.lines().find(|line| line.starts_with("model name"));
+    let model = line.and_then(|line| line.split_once(':')).map(|(_, model)| model.trim());
+    format!("{cpus} CPUs ({}, {OS})", model.unwrap_or(ARCH))
+}
+
+/// Formats nanoseconds with a unit that leaves two or three digits.
+pub(super) fn duration(nanos: f64) -> String {
+    let (amount, unit) = match nanos {
+        ..999.5 => (nanos, "ns"),
+        ..999_500.0 => (nanos / 1e3, "µs"),
+        ..999_500_000.0 => (nanos / 1e6, "ms"),
+        _ => (nanos / 1e9, "s"),
+    };
+    let decimals = usize::from(amount < 9.95 && amount.fract() != 0.0);
+    format!("{amount:.decimals$} {unit}")
+}
+
+/// Formats a number with a comma before each group of three digits.
+pub(super) fn grouped(number: usize) -> String {
+    match number / 1_000 {
+        0 => number.to_string(),
+        thousands => format!("{},{:03}", grouped(thousands), number % 1_000),
+    }
+}
