@@ -33,7 +33,7 @@ TOML
 }
 
 measure leasehold "leasehold.path = '$repository'" \
-    'leasehold::Leases::<Id>::default().holder("me", std::time::Duration::from_secs(5)).acquire(Id(1)).wait().unwrap();'
+    'let _lease = leasehold::Leases::<Id>::default().holder("me", std::time::Duration::from_secs(5)).acquire(Id(1)).wait().unwrap();'
 measure moka 'moka = { version = "0.12", features = ["sync"] }' 'moka::sync::Cache::new(9).get_with(Id(1), || 7);'
 
 echo '| Build | leasehold | `moka` | Ratio |'
