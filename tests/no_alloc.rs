@@ -304,3 +304,21 @@ fn the_queues_of_a_grown_index_keep_memory_only_for_the_peak_of_waiters() {
     let kept = BYTES.get() - before;
     assert!(kept < 512 << 10, "{kept} bytes");
 }
+
+#[test]
+fn healthy_leases_in_the_index_allocate_nothing_per_term() {
+    let term = support::TERM;
+    let world = World::new();
+    let _ends = world.leases.ends();
+    let [mut beating, mut calling, mut waiting] = [1, 2, 3].map(|key| world.acquire("ann", key));
+    let _watcher = Task::waiting(beating.ended());
+    calling.renew_for(Duration::MAX).unwrap();
+    let mut actor = Task::waiting(waiting.renew_until(std::future::pending::<()>()));
+    let allocations = allocations_in(100, || {
+        world.clock.advance(term / 3);
+        world.leases.sweep();
+        beating.renew().unwrap();
+    });
+    assert_eq!(allocations, 0);
+    assert!(calling.check().is_ok() && actor.run().is_none());
+}

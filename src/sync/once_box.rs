@@ -73,19 +73,6 @@ impl<T> OnceBox<T> {
         }
     }
 
-    /// Returns the value for writing.
-    ///
-    /// # Safety
-    ///
-    /// As for [`take`](Self::take), until the result is dropped.
-    #[inline]
-    #[allow(clippy::mut_from_ref, reason = "the caller has exclusive access")]
-    pub(crate) unsafe fn get_mut(&self) -> Option<&mut T> {
-        // Relaxed: the caller has exclusive access.
-        // SAFETY: it is null, or the box of `init`, to which nothing else refers.
-        unsafe { self.0.load(Ordering::Relaxed).cast::<T>().as_mut() }
-    }
-
     /// Empties the box.
     ///
     /// # Safety

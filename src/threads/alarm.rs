@@ -97,7 +97,7 @@ impl Alarm {
     }
 
     /// Returns whether the sweeper has stored until when it sleeps.
-    #[cfg(any(leasehold_loom, leasehold_shuttle))]
+    #[cfg(any(test, leasehold_loom, leasehold_shuttle))]
     pub(crate) fn is_set(&self) -> bool {
         // Relaxed: a model only records whether it reached this state.
         self.until.load(Ordering::Relaxed) != AWAKE

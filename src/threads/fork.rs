@@ -19,6 +19,7 @@ pub(crate) fn generation() -> u64 {
 
 /// Returns a number that differs between a process and its children, once [`watch`] was called. It takes a system call only
 /// where forks are not counted.
+#[inline]
 pub(crate) fn process() -> u64 {
     if cfg!(any(target_os = "linux", target_os = "android")) {
         generation()

@@ -206,13 +206,13 @@ impl SharedThread {
         Ok(JobId { thread, number })
     }
 
-    /// Makes the renewal thread wake a waker after some time. The waker must run no user code.
+    /// Makes the renewal thread wake a waker at some time. The waker must run no user code.
     ///
     /// # Errors
     ///
     /// The error of the system if the thread cannot be started.
-    pub(crate) fn renew_after(after: Duration, waker: Waker) -> io::Result<RenewalId> {
-        let (thread, at) = (Self::current(Role::Renewals), time::now() + after);
+    pub(crate) fn renew_at(at: Instant, waker: Waker) -> io::Result<RenewalId> {
+        let thread = Self::current(Role::Renewals);
         let mut schedule = thread.schedule.lock();
         thread.start(&mut schedule)?;
         let is_first = schedule.due.first().is_none_or(|first| at < first);

@@ -3,11 +3,11 @@
 use core::task::Waker;
 
 use super::base::Timebase;
-use super::timer::Timer;
-use crate::sync::Lock;
+use super::timer::{Reading, Timer};
 use crate::sync::atomic::{AtomicU64, Ordering, fence};
 use crate::sync::std_arc::Arc;
 use crate::sync::std_atomic::AtomicU64 as Hint;
+use crate::sync::{Lock, panics};
 
 /// A [`Timer`] that takes no lock and writes nothing if it fires early enough already.
 pub(crate) struct StandingRenewal {
@@ -15,7 +15,8 @@ pub(crate) struct StandingRenewal {
     tick: AtomicU64,
     /// The [process](crate::threads::fork::process) that set `timer` last. In any other it never fires.
     process: Hint,
-    timer: Lock<Timer>,
+    /// With its waker, which is made once.
+    timer: Lock<(Timer, Option<Waker>)>,
 }
 
 impl StandingRenewal {
@@ -23,7 +24,7 @@ impl StandingRenewal {
         Self {
             tick: AtomicU64::new(u64::MAX),
             process: Hint::new(0),
-            timer: Lock::new(Timer::default()),
+            timer: Lock::new((Timer::default(), None)),
         }
     }
 
@@ -52,8 +53,12 @@ impl StandingRenewal {
         process: u64,
         waker: &dyn Fn() -> Waker,
     ) {
-        let mut timer = self.timer.lock();
-        timer.set_renewal(time, now, tick, waker);
+        // Other threads rely on this timer, and the caller may have been paused since it read `now`.
+        let fresh =
+            if time.is_swept_by_hand() { None } else { panics::catch(|| Reading::new(&**time)) };
+        let (timer, kept) = &mut *self.timer.lock();
+        let waker = kept.get_or_insert_with(waker);
+        timer.set_renewal(time, fresh.unwrap_or(Reading::late(now)), tick, &|| waker.clone());
         // Relaxed, both: the lock orders them against `reset`.
         self.tick.store(timer.tick(), Ordering::Relaxed);
         self.process.store(process, Ordering::Relaxed);
@@ -61,12 +66,13 @@ impl StandingRenewal {
 
     /// Records that the timer has fired, and returns the tick for which it was set. The waker calls this first.
     pub(crate) fn reset(&self) -> Option<u64> {
-        let mut timer = self.timer.lock();
+        let mut locked = self.timer.lock();
+        let (timer, _) = &mut *locked;
         let tick = timer.is_set().then(|| timer.tick());
         timer.clear();
         // Relaxed: the fence follows.
         self.tick.store(u64::MAX, Ordering::Relaxed);
-        drop(timer);
+        drop(locked);
         // SeqCst: pairs with the load in `set`.
         fence(Ordering::SeqCst);
         tick

@@ -1,11 +1,35 @@
 //! A re-armable timer on the clock of the leases.
 
 use core::task::Waker;
+use std::time::Instant;
 
 use super::base::Timebase;
 use super::timers::TimerId;
 use crate::sync::std_arc::Arc;
+use crate::sync::time as system;
 use crate::threads::shared_thread::{RenewalId, SharedThread};
+
+/// A reading of the leases' clock, by which a tick is converted to the system's time.
+#[derive(Clone, Copy)]
+pub(crate) struct Reading {
+    pub(crate) tick: u64,
+    /// The system's time just before.
+    before: Option<Instant>,
+}
+
+impl Reading {
+    /// Reads both clocks. However long the thread is paused from here on, a timer set with this is not late.
+    pub(crate) fn new(time: &dyn Timebase) -> Self {
+        let before = Some(system::now());
+        Self { tick: time.now(), before }
+    }
+
+    /// Uses an earlier reading. A timer is then late by its age, so it must serve only the caller's own lease.
+    #[inline]
+    pub(crate) fn late(tick: u64) -> Self {
+        Self { tick, before: None }
+    }
+}
 
 /// Wakes a waker at the earliest tick that it was set for. Dropping the timer cancels it.
 ///
@@ -71,7 +95,7 @@ impl Timer {
     pub(crate) fn set_renewal(
         &mut self,
         time: &Arc<dyn Timebase>,
-        now: u64,
+        now: Reading,
         tick: u64,
         waker: &dyn Fn() -> Waker,
     ) {
@@ -80,8 +104,9 @@ impl Timer {
             self.clear();
         }
         if !self.fires_by(tick) && !time.is_swept_by_hand() {
-            let after = time.rate().duration_floor(tick.saturating_sub(now));
-            if let Ok(timer) = SharedThread::renew_after(after, waker()) {
+            let after = time.rate().duration_floor(tick.saturating_sub(now.tick));
+            let at = now.before.unwrap_or_else(system::now) + after;
+            if let Ok(timer) = SharedThread::renew_at(at, waker()) {
                 *self = Self { tick, armed: Some(Armed::Renewals(timer)) };
             }
         }
@@ -126,7 +151,7 @@ mod tests {
         }
         timer.clear();
         assert_eq!(scheduled(), u64::MAX);
-        timer.set_renewal(&time, 0, 20, &waker);
+        timer.set_renewal(&time, Reading::late(0), 20, &waker);
         assert_eq!(scheduled(), 20, "a table that is swept by hand has no renewal thread");
         drop(timer);
         assert_eq!(scheduled(), u64::MAX);

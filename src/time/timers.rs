@@ -12,6 +12,15 @@ use crate::sync::std_once::OnceLock;
 use crate::sync::wake::WakeOnDrop;
 use crate::threads::alarm::Alarm;
 
+/// Set in the tick of the standing timer until the alarm was checked for it. Such a tick looks late, so no thread relies
+/// on one that is paused in between.
+const UNANNOUNCED: u64 = 1 << 63;
+
+/// Returns the tick in the word of the standing timer.
+fn standing_tick(word: u64) -> u64 {
+    if word == u64::MAX { word } else { word & !UNANNOUNCED }
+}
+
 /// The wakers of tasks, by ticks of a clock.
 pub(crate) struct Timers {
     alarm: Arc<Alarm>,
@@ -63,12 +72,25 @@ impl Timers {
 
     #[cold]
     fn advance_standing(&self, tick: u64) {
-        // SeqCst: as the store in `note_next`. Relaxed on failure: another thread has set it, and rings the alarm.
-        let _ = self
-            .standing
-            .0
-            .fetch_update(Ordering::SeqCst, Ordering::Relaxed, |at| (tick < at).then_some(tick));
+        // Only leases in an index use this timer, and all their deadlines are far earlier.
+        let tick = self.lower_standing(tick.min(UNANNOUNCED - 2));
         self.alarm.ring_before(tick);
+        // Relaxed, both: after a failure, the timer has fired, or another thread has taken over.
+        let _ = self.standing.0.compare_exchange(
+            tick | UNANNOUNCED,
+            tick,
+            Ordering::Relaxed,
+            Ordering::Relaxed,
+        );
+    }
+
+    /// Makes the standing timer due by a tick, and returns its tick.
+    fn lower_standing(&self, tick: u64) -> u64 {
+        let lower = |word| Some(standing_tick(word).min(tick) | UNANNOUNCED);
+        // SeqCst: as the store in `note_next`. Relaxed on failure.
+        let (Ok(former) | Err(former)) =
+            self.standing.0.fetch_update(Ordering::SeqCst, Ordering::Relaxed, lower);
+        standing_tick(former).min(tick)
     }
 
     /// Removes a timer, if it has not fired yet.
@@ -93,8 +115,9 @@ impl Timers {
     pub(crate) fn next(&self) -> u64 {
         // SeqCst: pairs with the store in `note_next`. The sweeper has set its alarm before this load.
         let next = self.next.load(Ordering::SeqCst);
-        // SeqCst: the same, for `advance_standing`.
-        self.standing.1.get().map_or(next, |_| next.min(self.standing.0.load(Ordering::SeqCst)))
+        // SeqCst: the same, for `lower_standing`.
+        let standing = || standing_tick(self.standing.0.load(Ordering::SeqCst));
+        self.standing.1.get().map_or(next, |_| next.min(standing()))
     }
 
     /// Wakes the tasks whose ticks have come, the earliest first. Beyond `at_most`, timers stay due.
@@ -105,9 +128,8 @@ impl Timers {
             return false;
         }
         // Relaxed: only the sweeper raises it, and `next` has read it.
-        if let Some(waker) =
-            self.standing.1.get().filter(|_| self.standing.0.load(Ordering::Relaxed) <= now)
-        {
+        let is_due = || standing_tick(self.standing.0.load(Ordering::Relaxed)) <= now;
+        if let Some(waker) = self.standing.1.get().filter(|_| is_due()) {
             // Relaxed: the fence follows.
             self.standing.0.store(u64::MAX, Ordering::Relaxed);
             // SeqCst: pairs with the load in `standing_by`.
@@ -115,10 +137,14 @@ impl Timers {
             drop(WakeOnDrop::new(waker.clone()));
         }
         let mut wakers = self.wakers.lock();
-        let due: Vec<_> = iter::from_fn(|| wakers.pop_due(now)).take(at_most).collect();
+        let mut due = iter::from_fn(|| wakers.pop_due(now)).take(at_most);
+        // A single timer, such as that of the renewals, needs no allocation.
+        let first = due.next();
+        let others: Vec<_> = due.collect();
         self.note_next(&wakers);
         drop(wakers);
-        due.into_iter().map(WakeOnDrop::new).for_each(drop);
+        drop(first.map(WakeOnDrop::new));
+        others.into_iter().map(WakeOnDrop::new).for_each(drop);
         // At the end of the clock, a missing timer looks due.
         now < u64::MAX
     }
@@ -129,5 +155,23 @@ impl Drop for Timers {
     #[inline(never)]
     fn drop(&mut self) {
         drop(mem::take(&mut **self.wakers.get_mut()));
+    }
+}
+
+#[cfg(all(test, not(any(leasehold_loom, leasehold_shuttle))))]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_thread_that_is_paused_before_it_rings_the_alarm_delays_no_other() {
+        let alarm = Arc::new(Alarm::new(0));
+        let timers = Timers::new(alarm.clone());
+        timers.set_standing_waker(Waker::noop().clone());
+        alarm.sleep_until(u64::MAX);
+        timers.lower_standing(10);
+        assert!(alarm.is_set());
+        timers.standing_by(20);
+        assert!(!alarm.is_set());
+        assert_eq!(timers.next(), 10);
     }
 }

@@ -11,6 +11,7 @@ mod index;
 mod interleaved;
 mod invariants;
 mod keys;
+mod lasting;
 mod overtaking;
 mod panics;
 mod queues;

@@ -8,6 +8,7 @@ pub(super) mod flags;
 pub(super) mod name;
 pub(super) mod outboxes;
 pub(super) mod recordings;
+pub(super) mod renewal_plan;
 pub(super) mod reply;
 pub(super) mod role;
 pub(super) mod shutdown;

@@ -30,9 +30,8 @@ use crate::sync::lanes::{LANES, Lanes};
 use crate::sync::once_box::OnceBox;
 use crate::sync::std_arc::Arc;
 use crate::sync::wake::{wake_all, weak_waker};
-use crate::sync::{Lock, thread_number, time};
+use crate::sync::{IS_MODEL, Lock, thread_number, time};
 
-const IS_MODEL: bool = cfg!(any(leasehold_loom, leasehold_shuttle));
 /// Threads get lanes once the main lock has passed from one sender to another more often than this. After as many
 /// changes in a lane, the sender leaves it.
 const SWITCHES_MAX: u32 = if IS_MODEL { 0 } else { 64 };

@@ -35,7 +35,10 @@ pub(crate) unsafe fn try_release<K: Key>(tenure: &Tenure<K>) -> bool {
             tenure.lease.get().indexed().zip(holder.leases.index.as_ref()).unwrap_unchecked()
         };
         // So does a lease that has expired, which counts as an overrun.
-        let is_valid = indexed.deadline.load().valid_for(holder.time().now()) > holder.terms.margin;
+        // Its deadline has only risen since its grant, so it is later than the margin.
+        let until = indexed.deadline.load();
+        let is_valid =
+            !until.is_expired() && until.time() - holder.terms.margin > holder.time().now();
         // SAFETY: the holder keeps the counters alive until after their only use, below.
         is_valid.then(|| (indexed.cell, unsafe { &*ptr::from_ref(index.stripes()) }.tally()))
     };

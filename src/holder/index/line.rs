@@ -86,14 +86,14 @@ impl Line {
         Summary(self.summary.load(Ordering::SeqCst))
     }
 
-    /// Returns whether a line of the first level has nothing beside its first cell.
+    /// Returns 0 if a line of the first level has nothing beside its first cell.
     #[inline(always)]
-    pub(super) fn has_only_first(&self) -> bool {
+    pub(super) fn beside_first(&self) -> u64 {
         let mut others = self.summary().0;
         for cell in &self.cells()[1..] {
             others |= inspect(cell);
         }
-        others == 0
+        others
     }
 
     /// Returns the classes that have a cell or a count here.

@@ -19,6 +19,7 @@ use crate::store::key::Key;
 use crate::sync::Lock;
 use crate::sync::std_arc::{Arc, Weak};
 use crate::sync::wake::{wake_all, weak_waker};
+use crate::time::Reading;
 use crate::time::{Timebase, Timer};
 
 /// A connection to a grantor.
@@ -157,7 +158,7 @@ impl<K: Key> Remote<K> {
 
     /// Sets a timer that calls [`run`](Self::run) at a tick, or before.
     fn run_at(&self, tick: u64) {
-        let now = self.time.now();
+        let now = Reading::new(&*self.time);
         let waker = || weak_waker(self.own.clone(), |remote| remote.run());
         self.next_run.lock().set_renewal(&self.time, now, tick, &waker);
     }

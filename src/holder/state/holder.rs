@@ -102,11 +102,13 @@ impl<K: Key> HasHolders for LeasesState<K> {
 /// It is an entry of the holder's roster, and keeps the holder alive. Its methods are in [`tenure`](super::tenure).
 pub(crate) type Tenure<K> = Entry<TenureData<K>>;
 
+/// The field order keeps what a heartbeat, a scan and a release read beside the header of the slot.
+#[repr(C)]
 pub(crate) struct TenureData<K: Key> {
-    pub(crate) holder: Arc<HolderState<K>>,
-    pub(crate) key: K,
-    pub(in crate::holder) lease: LeaseCell,
     pub(in crate::holder) state: Word,
+    pub(crate) holder: Arc<HolderState<K>>,
+    pub(in crate::holder) lease: LeaseCell,
+    pub(crate) key: K,
 }
 
 /// The ids of a holder's requests that have begun to wait. Those that wait no more are removed in batches.

@@ -73,10 +73,12 @@ fn loose_index(header: u64) -> Option<usize> {
 /// # Safety
 ///
 /// [`roster`](Self::roster) returns the roster that the value was inserted into, and the value keeps it alive. Outside
-/// of models, zeroed memory is a valid `Notes`.
+/// of models, zeroed memory is a valid `Notes` and `Plan`.
 pub(crate) unsafe trait Pooled: Sized {
     /// Data that few values use. It is stored apart, and allocated per segment on first use.
     type Notes: Default + Send + Sync;
+    /// Further such data, which other values use, and which is never reset.
+    type Plan: Default + Send + Sync;
 
     fn roster(&self) -> &Roster<Self>;
 
@@ -88,6 +90,7 @@ pub(crate) unsafe trait Pooled: Sized {
     unsafe fn discard(value: *const Self, index: usize, free: impl FnOnce(&Roster<Self>));
 }
 
+#[repr(C)]
 struct RosterSlot<T> {
     header: AtomicU64,
     value: core::cell::UnsafeCell<MaybeUninit<T>>,
@@ -157,6 +160,7 @@ struct Segment<T: Pooled> {
     /// The slots in use, for each [`RUN`]. Empty in a small segment.
     used: Box<[AtomicU64]>,
     notes: OnceBox<Box<[T::Notes]>>,
+    plans: OnceBox<Box<[T::Plan]>>,
 }
 
 /// Returns [`Segment::used`] for a new segment.
@@ -206,6 +210,7 @@ pub(crate) struct Roster<T: Pooled> {
     len: AtomicU64,
     segments: OnceBox<[OnceBox<Segment<T>>; SEGMENTS]>,
     first_notes: T::Notes,
+    first_plan: T::Plan,
 }
 
 impl<T: Pooled> Roster<T> {
@@ -218,6 +223,7 @@ impl<T: Pooled> Roster<T> {
             len: AtomicU64::new(1),
             segments: OnceBox::default(),
             first_notes: T::Notes::default(),
+            first_plan: T::Plan::default(),
         }
     }
 
@@ -329,9 +335,10 @@ impl<T: Pooled> Roster<T> {
             // SAFETY: a zeroed slot is private and has no value.
             let slots = unsafe { zeroed(len, || RosterSlot::new(0)) };
             let notes = OnceBox::default();
+            let plans = OnceBox::default();
             let used = run_counts(len);
             let first_id = register(len);
-            let segment = segment.get_or_init(|| Segment { first_id, slots, used, notes });
+            let segment = segment.get_or_init(|| Segment { first_id, slots, used, notes, plans });
             if segment.first_id != first_id {
                 unregister(first_id);
             }
@@ -423,6 +430,15 @@ impl<T: Pooled> Roster<T> {
         // SAFETY: by the contract of `Pooled`.
         &segment.notes.get_or_init(|| unsafe { zeroed(segment.slots.len(), T::Notes::default) })
             [offset]
+    }
+
+    /// Returns the plan of a slot that was ever claimed.
+    #[inline]
+    pub(super) fn plan(&self, index: usize) -> &T::Plan {
+        let Some((segment, offset)) = self.segment(index) else { return &self.first_plan };
+        // SAFETY: by the contract of `Pooled`.
+        let create = || unsafe { zeroed(segment.slots.len(), T::Plan::default) };
+        &segment.plans.get_or_init(create)[offset]
     }
 
     /// Visits the first id of each segment, and that of slot 0.
@@ -726,6 +742,7 @@ mod tests {
     // SAFETY: the roster is leaked, and there are no notes.
     unsafe impl Pooled for Value {
         type Notes = ();
+        type Plan = ();
 
         fn roster(&self) -> &Roster<Self> {
             self.0

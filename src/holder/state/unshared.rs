@@ -10,7 +10,7 @@
 
 use core::time::Duration;
 
-use super::grant::{Apart, Grant, Keeper, NotRenewed};
+use super::grant::{Apart, Grant, Keeper, NotRenewed, UnsharedGrant};
 use crate::holder::common::deadline::{Deadline, Epoch};
 use crate::holder::common::error::Cause;
 use crate::id::Token;
@@ -35,7 +35,7 @@ impl Unshared {
     #[inline]
     pub(crate) fn grant(&self, token: Token, from: u64, term: u64) -> Grant {
         let deadline = Deadline::new(self.epoch.time(from) + term);
-        Grant::Apart(Apart::Unshared { token, deadline })
+        Grant::Apart(Apart::Unshared(UnsharedGrant { token, deadline }))
     }
 
     #[inline]

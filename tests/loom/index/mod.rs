@@ -2,6 +2,7 @@
 
 mod growth;
 mod queues;
+mod renewals;
 mod rosters;
 mod rw_lock;
 mod watchers;

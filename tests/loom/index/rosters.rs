@@ -1,6 +1,7 @@
 //! A roster is freed while another thread finds it. In a model, each use of a slot checks that its roster is allocated.
 
 use std::pin::Pin;
+use std::task::{Context, Waker};
 
 use leasehold::fence_hazard_pointers;
 

@@ -1,0 +1,177 @@
+//! Leases that last: heartbeats and background renewals, also beside threads that are paused.
+
+use std::cell::{Cell, RefCell};
+use std::future::{pending, poll_fn};
+use std::rc::Rc;
+use std::task::{Poll, Waker};
+use std::thread;
+use std::time::{Duration, Instant};
+
+use leasehold::clock::{Clock, ManualClock, TickRate};
+use leasehold::{Lease, Leases};
+use support::erased::on_clock;
+use support::threads::spawn_in;
+use support::{LIMIT, TERM, TICK, TIERS, Task, World};
+
+type Pause = (u32, Box<dyn FnOnce()>);
+
+thread_local! {
+    static READINGS: Cell<u32> = const { Cell::new(0) };
+    /// What happens after this thread's reading with that number, before the reading is returned.
+    static PAUSE: RefCell<Option<Pause>> = const { RefCell::new(None) };
+}
+
+struct Pausing(ManualClock);
+
+impl Clock for Pausing {
+    fn now(&self) -> u64 {
+        let now = self.0.now();
+        let number = READINGS.replace(READINGS.get() + 1);
+        if let Some((_, pause)) = PAUSE.with_borrow_mut(|it| it.take_if(|it| it.0 == number)) {
+            pause();
+        }
+        now
+    }
+
+    fn rate(&self) -> TickRate {
+        self.0.rate()
+    }
+}
+
+fn pause_at(reading: u32, pause: impl FnOnce() + 'static) {
+    PAUSE.set(Some((READINGS.get() + reading, Box::new(pause))));
+}
+
+fn swept_by_hand(clock: &ManualClock) -> Leases<u64> {
+    on_clock(Pausing(clock.clone())).sweep_by_hand().build().unwrap().into()
+}
+
+fn with_threads(clock: &ManualClock) -> Leases<u64> {
+    on_clock(Pausing(clock.clone())).build().unwrap().into()
+}
+
+#[test]
+fn a_heartbeat_reads_the_clock_once() {
+    let clock = ManualClock::new();
+    let leases = swept_by_hand(&clock);
+    let _ends = leases.ends();
+    let mut lease = leases.holder("ann", TERM).acquire(1).wait().unwrap();
+    for _ in 0..3 {
+        clock.advance(TERM / 2);
+        let before = READINGS.get();
+        lease.renew().unwrap();
+        assert_eq!(READINGS.get() - before, 1);
+        assert_eq!(lease.remaining(), LIMIT);
+    }
+}
+
+#[test]
+fn each_of_many_leases_is_renewed_at_its_own_tick() {
+    for world in TIERS.map(World::<u64>::of) {
+        let mut held = Vec::new();
+        for key in 0..1_000 {
+            held.push(world.acquire("ann", key));
+            held[key as usize].renew_for(Duration::MAX).unwrap();
+            world.jump(TERM / 3_000);
+        }
+        for lease in held.iter().cycle().skip(1).take(4_000) {
+            world.jump(TERM / 3_000 - TICK);
+            assert_eq!(lease.remaining(), LIMIT - TERM / 3 + TICK);
+            world.jump(TICK);
+            assert_eq!(lease.remaining(), LIMIT);
+        }
+    }
+}
+
+/// Returns once the renewal thread has run all timers that are due within 200 ms.
+fn wait_for_the_renewal_thread() {
+    let clock = ManualClock::new();
+    let leases = with_threads(&clock);
+    let term = Duration::from_millis(600);
+    let mut lease = leases.holder("pace", term).acquire(1).wait().unwrap();
+    lease.renew_for(Duration::MAX).unwrap();
+    clock.advance(term / 2);
+    let began = Instant::now();
+    while lease.remaining() < term {
+        assert!(began.elapsed() < Duration::from_secs(60));
+        thread::sleep(Duration::from_millis(5));
+    }
+}
+
+/// Pauses a call for a third of its term, and checks that a short lease is then renewed on time. Returns whether the call
+/// has made so many readings.
+fn renew_after_a_pause(reading: u32, call: fn(&mut Lease<u64>)) -> bool {
+    const PAUSED: Duration = Duration::from_secs(1);
+    const SHORT: Duration = Duration::from_millis(24);
+    let clock = ManualClock::new();
+    let leases = with_threads(&clock);
+    let mut slow = leases.holder("slow", 3 * PAUSED).acquire(1).wait().unwrap();
+    let paused = clock.clone();
+    pause_at(reading, move || {
+        thread::sleep(PAUSED);
+        paused.advance(PAUSED);
+    });
+    call(&mut slow);
+    let was_paused = PAUSE.take().is_none();
+
+    let mut quick = leases.holder("quick", SHORT).acquire(2).wait().unwrap();
+    quick.renew_for(Duration::MAX).unwrap();
+    clock.advance(SHORT / 2);
+    // Twice, as a scan that is under way has read the clock before.
+    wait_for_the_renewal_thread();
+    wait_for_the_renewal_thread();
+    assert!(quick.remaining() > SHORT, "paused at reading {reading}");
+    was_paused
+}
+
+#[test]
+fn a_pause_at_any_reading_of_the_clock_delays_no_other_renewal() {
+    let calls: [fn(&mut Lease<u64>); 2] = [
+        |lease| drop(lease.renew_for(Duration::MAX)),
+        |lease| drop(Task::waiting(lease.renew_until(pending::<()>()))),
+    ];
+    for call in calls {
+        let were_paused = thread::scope(|scope| {
+            let start = |reading| spawn_in(scope, move || renew_after_a_pause(reading, call));
+            [0, 1, 2, 3, 4, 5, 6].map(start).map(|trial| trial.join().unwrap())
+        });
+        assert!(were_paused[0] && !were_paused[6], "these are all its readings");
+    }
+}
+
+#[test]
+fn a_sender_that_is_paused_in_the_wake_up_costs_the_task_no_lease() {
+    let clock = ManualClock::new();
+    let leases = swept_by_hand(&clock);
+    let mut lease = leases.holder("ann", TERM).acquire(1).wait().unwrap();
+    let watch = lease.watch();
+    let sender = Rc::new(Cell::new(None::<Waker>));
+    let inbox = sender.clone();
+    let event = poll_fn(move |cx| {
+        inbox.set(Some(cx.waker().clone()));
+        Poll::<()>::Pending
+    });
+    let task = Rc::new(RefCell::new(Task::waiting(async move { lease.renew_until(event).await })));
+    let pass_terms = move || {
+        for _ in 0..9 {
+            clock.advance(TERM / 3);
+            leases.sweep();
+        }
+    };
+
+    let running = task.clone();
+    let meanwhile = pass_terms.clone();
+    pause_at(0, move || {
+        assert!(running.borrow_mut().run().is_none());
+        meanwhile();
+    });
+    sender.take().unwrap().wake();
+    assert!(PAUSE.take().is_none());
+    pass_terms();
+    assert!(watch.check().is_ok());
+
+    // This time the task hangs.
+    sender.take().unwrap().wake();
+    pass_terms();
+    assert!(watch.check().is_err());
+}
