@@ -1,7 +1,7 @@
 # The step `released`: runs the latest release's doc examples, examples and integration tests against today's source.
 # `semver` compares only signatures. `RELEASED_PARTS` selects some of: tests examples docs postgres.
 # shellcheck shell=bash disable=SC2154
-release=1810e6c9
+release=a18c1a64
 
 # Released files that cannot compile, as they use hidden items. Today's versions run instead.
 replaced_files=()
@@ -9,12 +9,6 @@ replaced_files=()
 # Released tests that check internals, or a result that was wrong.
 skipped_tests=(
     rolling:: # builds other releases from the Git history
-    # These two expect tables with one hasher to have one layout, for which they rejected keys in each other's order.
-    inv_24_every_start_behaves_like_the_first_hour
-    inv_24_where_the_clock_starts_makes_no_difference
-    # These two end their warm-up with 6,000 keys locked, just before the index grows for them by 512 KiB.
-    the_memory_of_a_lock_follows_its_locked_keys
-    the_memory_of_a_read_write_lock_follows_its_locked_keys
 )
 
 # Prints the doc comments and the pages of the release's crate in a folder, as one module per file.
