@@ -120,6 +120,25 @@ async fn old_rows_are_found_in_a_table_that_no_statement_can_scan_in_time() {
     until(&swept.admin, "SELECT FROM lease HAVING count(*) = 5000").await;
 }
 
+/// Each page with a deleted row may go to the standbys whole.
+#[tokio::test]
+async fn clean_pages_do_not_let_a_step_delete_from_more_pages() {
+    let swept = Swept::new("sparse_rows", 0, 0).await;
+    let one_row_per_page = "ALTER TABLE lease SET (fillfactor = 10);
+        INSERT INTO lease (key, space, token, holder, expires)
+            SELECT n, '', n, repeat('a', 500), now() - (n > 288)::int * interval '2 hours' FROM generate_series(1, 1024) n;
+        CREATE TABLE deletion (step bigint);
+        CREATE FUNCTION note_deletion() RETURNS trigger LANGUAGE plpgsql SECURITY DEFINER
+            AS 'BEGIN INSERT INTO sparse_rows.deletion VALUES (txid_current()); RETURN NULL; END';
+        CREATE TRIGGER noted AFTER DELETE ON lease FOR EACH ROW EXECUTE FUNCTION note_deletion()";
+    swept.execute(one_row_per_page).await;
+    let _leases = swept.connect(server().port()).await.unwrap();
+    until(&swept.admin, "SELECT FROM lease HAVING count(*) = 288").await;
+    let first_step = "SELECT count(*) FROM deletion GROUP BY step ORDER BY step LIMIT 1";
+    let pages: i64 = swept.admin.query_one(first_step, &[]).await.unwrap().get(0);
+    assert!(pages <= 32, "{pages}");
+}
+
 #[tokio::test]
 async fn short_lived_clients_sweep_small_and_large_tables() {
     for (name, old) in [("few_rows", 50), ("many_rows", 2_000)] {

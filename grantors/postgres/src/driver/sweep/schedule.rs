@@ -1,10 +1,17 @@
 //! The order, size and pace of a sweep's steps.
+//!
+//! A step has two limits, as reading a page is cheap and writing one can send all of it to the standbys. One rule adapts them:
+//! a slow step lowers both, and a fast step raises only a limit that it has reached. So clean pages do not raise the limit
+//! on writes, and a fast step that the end of a table cuts short changes neither.
+
+#[cfg(test)]
+mod simulation;
 
 use std::hash::{BuildHasher, RandomState};
 use std::ops::Range;
 use std::time::Duration;
 
-use super::statements::{Cost, Outcome, Scan, Step, TABLES, Table};
+use super::statements::{Cost, Deleted, Outcome, Scan, Step, TABLES, Table};
 
 /// The mean time between two passes.
 pub(super) const PERIOD: Duration = Duration::from_secs(600);
@@ -12,17 +19,21 @@ pub(super) const PERIOD: Duration = Duration::from_secs(600);
 const RETRY: Duration = Duration::from_secs(1);
 /// The pause after a step, as a multiple of its duration. Requests keep three quarters of the connection's time.
 const PAUSE_FACTOR: u32 = 3;
-/// The pages of a segment, and so the most that one step reads: 8 MB by default.
+/// The pages of a segment: 8 MB by default.
 const SEGMENT_PAGES: u32 = 1_024;
 /// The most pages of a segment's first step. Their WAL is about 400 kB at most, unless their rows have dependents.
 const FIRST_PAGES: u32 = 32;
+/// The most pages that a step reads. It bounds the WAL of hint bits and pruning, which the limit on writes does not count.
+const MAX_READ: u32 = 256;
+/// The most pages from which a step deletes.
+const MAX_WRITTEN: u32 = 128;
 /// By how much a step may be larger than the one before it, and by how much it is smaller after an overload.
 const RESIZE_FACTOR: u32 = 8;
-/// How long a commit may take, as a multiple of a statement's target. A distant standby needs much of that for any size.
-const COMMIT_FACTOR: u32 = 4;
-/// How many rows a step may delete for each page of its size, so that a smaller step also deletes fewer.
+/// How long a commit may take, as a multiple of a statement's target: with a near standby, and with the most distant.
+const MIN_COMMIT_FACTOR: u32 = 4;
+const MAX_COMMIT_FACTOR: u32 = 8;
+/// How many rows a step may delete for each page that it may write. Their WAL is about as large as a page.
 const ROWS_PER_PAGE: u32 = 32;
-const MAX_ROWS: u32 = 4_096;
 /// From this many failures in a row, each is a warning, unless their cause is [`Cause::NoAccess`].
 const FAILURES_TO_WARN: u32 = 3;
 
@@ -59,8 +70,12 @@ pub(super) struct Schedule {
     /// The rest of the pass. The last segment is next.
     segments: Vec<Segment>,
     scan: Scan,
-    /// The size of a step, which adapts to the [`Cost`] of the last one.
-    pages: u32,
+    /// How many pages a step may read.
+    max_read: u32,
+    /// From how many pages a step may delete.
+    max_written: u32,
+    /// The commit time of the last step of at most [`FIRST_PAGES`], as an estimate of the standby's latency.
+    latency: Duration,
     /// How long the statement of a step may take.
     target: Duration,
     /// The time of the steps and their pauses, since the pass began or was last reported as slow.
@@ -80,7 +95,9 @@ impl Schedule {
             state: State::Waiting,
             segments: Vec::new(),
             scan: Scan::TidList,
-            pages: FIRST_PAGES,
+            max_read: FIRST_PAGES,
+            max_written: FIRST_PAGES,
+            latency: Duration::ZERO,
             target,
             spent: Duration::ZERO,
             warning: None,
@@ -93,8 +110,9 @@ impl Schedule {
         Some(Step {
             table,
             scan: self.scan,
-            pages: pages.start..pages.end.min(pages.start.saturating_add(self.pages)),
-            max_rows: (self.pages * ROWS_PER_PAGE).min(MAX_ROWS),
+            pages: pages.start..pages.end.min(pages.start.saturating_add(self.max_read)),
+            max_written: self.max_written,
+            max_rows: self.max_written * ROWS_PER_PAGE,
         })
     }
 
@@ -121,8 +139,8 @@ impl Schedule {
                 self.scan = scan;
                 !self.segments.is_empty()
             }
-            Outcome::SweptPages { next_page, cost } => {
-                self.resize(cost);
+            Outcome::SweptPages { next_page, deleted, cost } => {
+                self.resize(next_page, deleted, cost);
                 self.skip_to(next_page);
                 !self.segments.is_empty()
             }
@@ -147,7 +165,8 @@ impl Schedule {
         let backoff = (RETRY * 2_u32.saturating_pow(failures - 1)).min(PERIOD);
         let warning = match cause {
             Cause::Overload => {
-                self.pages = self.pages.div_ceil(RESIZE_FACTOR);
+                self.max_read = self.max_read.div_ceil(RESIZE_FACTOR);
+                self.max_written = self.max_written.div_ceil(RESIZE_FACTOR);
                 self.spend(backoff);
                 Warning::CannotKeepUp(reason)
             }
@@ -166,19 +185,36 @@ impl Schedule {
             _ => {
                 self.segments.pop();
                 // The next segment lies in another part of a table. Its pages may all need writing, even if these did not.
-                self.pages = self.pages.min(FIRST_PAGES);
+                self.max_read = self.max_read.min(FIRST_PAGES);
+                self.max_written = self.max_written.min(FIRST_PAGES);
             }
         }
     }
 
     /// Scales the next step so that neither its statement nor its commit should exceed its target.
-    fn resize(&mut self, cost: Cost) {
-        // The end of its segment may have cut the step short.
-        let Some(Step { pages: read, .. }) = self.next() else { return };
-        let time = cost.statement.max(cost.commit / COMMIT_FACTOR);
-        let pages = (self.target * (read.end - read.start)).as_nanos() / time.as_nanos().max(1);
-        let most = (self.pages * RESIZE_FACTOR).min(SEGMENT_PAGES);
-        self.pages = pages.clamp(1, most.into()) as u32;
+    fn resize(&mut self, next_page: u32, deleted: Deleted, cost: Cost) {
+        let Some(step) = self.next() else { return };
+        // A step that deletes nothing may still set hint bits on every page that it reads.
+        let size = if deleted == Deleted::Nothing { self.max_read } else { self.max_written };
+        if size <= FIRST_PAGES {
+            self.latency = cost.commit;
+        }
+        let statement_load = cost.statement.div_duration_f64(self.target);
+        let commit_load = cost.commit.div_duration_f64(self.commit_target());
+        let load = statement_load.max(commit_load);
+        let is_slow = load > 1.0;
+        if is_slow || next_page - step.pages.start == self.max_read {
+            self.max_read = scaled(self.max_read, load).min(MAX_READ);
+        }
+        if is_slow || deleted == Deleted::UpToLimit {
+            self.max_written = scaled(self.max_written, load).min(MAX_WRITTEN);
+        }
+    }
+
+    /// Returns how long a commit may take. No step is faster than the latency, so a target below that would stall the sweep.
+    fn commit_target(&self) -> Duration {
+        let wanted = self.latency * 3 / 2;
+        wanted.clamp(self.target * MIN_COMMIT_FACTOR, self.target * MAX_COMMIT_FACTOR)
     }
 
     fn spend(&mut self, time: Duration) {
@@ -189,6 +225,14 @@ impl Schedule {
             self.warning = Some(Warning::CannotKeepUp(reason));
         }
     }
+}
+
+/// Returns the limit that follows a step which took `load` times its target.
+fn scaled(limit: u32, load: f64) -> u32 {
+    let exact = f64::from(limit) / load;
+    // Round away from the old limit, so that a small one changes too.
+    let rounded = if load > 1.0 { exact.floor() } else { exact.ceil() };
+    (rounded as u32).clamp(1, limit * RESIZE_FACTOR)
 }
 
 /// Divides tables with these numbers of pages into segments. The order is random, so that clients which never finish a
@@ -242,7 +286,9 @@ mod tests {
                         let statement = TARGET * random.u32(..10) / 8;
                         let cost = Cost { statement, commit: TARGET * random.u32(..6) };
                         read.extend(pages.start..next_page);
-                        schedule.advance(&Outcome::SweptPages { next_page, cost }, TARGET)
+                        let deleted =
+                            if next_page < pages.end { Deleted::UpToLimit } else { Deleted::All };
+                        schedule.advance(&Outcome::SweptPages { next_page, deleted, cost }, TARGET)
                     }
                 };
             }
@@ -268,42 +314,13 @@ mod tests {
             while let Some(Step { pages, .. }) = schedule.next() {
                 let statement = per_page * (pages.end - pages.start);
                 let cost = Cost { statement, commit: Duration::ZERO };
-                schedule.advance(&Outcome::SweptPages { next_page: pages.end, cost }, statement);
+                let outcome =
+                    Outcome::SweptPages { next_page: pages.end, deleted: Deleted::Nothing, cost };
+                schedule.advance(&outcome, statement);
                 warnings += u32::from(schedule.take_warning().is_some());
             }
             assert_eq!(warnings, expected);
-            assert!(per_page * schedule.pages <= TARGET);
-        }
-    }
-
-    /// Runs a pass over 100 segments whose statements are fast. Returns the duration of each commit.
-    fn commits_of_a_pass(commit_of: impl Fn(&Range<u32>) -> Duration) -> Vec<Duration> {
-        let mut schedule = measured(100 * SEGMENT_PAGES);
-        let mut commits = Vec::new();
-        while let Some(Step { pages, .. }) = schedule.next() {
-            let commit = commit_of(&pages);
-            let cost = Cost { statement: Duration::from_millis(1), commit };
-            schedule.advance(&Outcome::SweptPages { next_page: pages.end, cost }, commit);
-            commits.push(commit);
-        }
-        commits
-    }
-
-    #[test]
-    fn no_step_writes_more_than_a_slow_standby_takes_in_time() {
-        // A page takes 3.3 ms at 20 Mbit/s. Every other segment needs no writes, which invites large steps.
-        let commits = commits_of_a_pass(|pages| {
-            let written = (pages.end - pages.start) * (pages.start / SEGMENT_PAGES % 2);
-            Duration::from_micros(3_300) * written
-        });
-        let longest = commits.into_iter().max().unwrap();
-        assert!(longest <= TARGET * COMMIT_FACTOR, "{longest:?}");
-    }
-
-    #[test]
-    fn a_distant_standby_does_not_keep_steps_small() {
-        for (latency, steps) in [(1, 300), (100, 500)] {
-            assert_eq!(commits_of_a_pass(|_| Duration::from_millis(latency)).len(), steps);
+            assert!(per_page * (schedule.max_read - 1) <= TARGET);
         }
     }
 
@@ -321,7 +338,8 @@ mod tests {
                 let is_due = failures >= FAILURES_TO_WARN && cause != Cause::NoAccess;
                 assert!(reported == is_due.then_some(cause), "after {failures} failures");
             }
-            assert_eq!(schedule.pages < FIRST_PAGES, cause == Cause::Overload);
+            assert_eq!(schedule.max_read < FIRST_PAGES, cause == Cause::Overload);
+            assert_eq!(schedule.max_written < FIRST_PAGES, cause == Cause::Overload);
         }
     }
 }

@@ -57,12 +57,12 @@ const COMMIT_DURABLY: &str = "SELECT set_config('synchronous_commit', 'on', true
 /// For the one step that writes at most a few pages. Most clients run no other, and so connect without a flush.
 const COMMIT_AT_ONCE: &str = "SET LOCAL synchronous_commit = off";
 
-/// How the server finds the rows in a range of pages.
+/// How the server finds the rows of a page.
 #[derive(Clone, Copy)]
 pub(super) enum Scan {
     /// By a TID range scan, from PostgreSQL 14 on.
     TidRange,
-    /// By trying every TID that the pages can have.
+    /// By trying every TID that the page can have.
     TidList,
 }
 
@@ -71,6 +71,8 @@ pub(super) struct Step {
     pub(super) table: &'static Table,
     pub(super) scan: Scan,
     pub(super) pages: Range<u32>,
+    /// The most pages from which rows are deleted.
+    pub(super) max_written: u32,
     pub(super) max_rows: u32,
 }
 
@@ -82,13 +84,23 @@ pub(super) struct Cost {
     pub(super) commit: Duration,
 }
 
+/// How much a step has deleted.
+#[derive(Clone, Copy, PartialEq)]
+pub(super) enum Deleted {
+    Nothing,
+    /// All unused rows of its pages.
+    All,
+    /// As much as `max_written` or `max_rows` allows.
+    UpToLimit,
+}
+
 pub(super) enum Outcome {
     /// `sweep()` has run.
     SweptTables { has_more: bool },
     /// The tables are too large for `sweep()`. These are their sizes, in the order of [`TABLES`].
     Measured { pages: Vec<u32>, scan: Scan },
     /// The step has swept its pages before `next_page`.
-    SweptPages { next_page: u32, cost: Cost },
+    SweptPages { next_page: u32, deleted: Deleted, cost: Cost },
     /// Nothing was done, as another client is running a step.
     Contended,
 }
@@ -142,15 +154,15 @@ fn opening_outcome(row: &Row) -> Outcome {
 
 impl Step {
     fn sql(&self) -> String {
-        let Range { start, end } = self.pages;
-        let is_in_pages = match self.scan {
-            Scan::TidRange => format!("r.ctid >= '({start},0)' AND r.ctid < '({end},0)'"),
+        let is_in_page = match self.scan {
+            Scan::TidRange => {
+                "r.ctid >= ('(' || page || ',0)')::tid AND r.ctid <= ('(' || page || ',65535)')::tid"
+            }
             // A row takes at least 28 bytes, with its line pointer.
-            Scan::TidList => format!(
-                "r.ctid = ANY (ARRAY (SELECT (page || line)::tid
-                    FROM unnest(ARRAY (SELECT '(' || generate_series({start}, {end} - 1) || ',')) page,
-                    unnest(ARRAY (SELECT generate_series(1, current_setting('block_size')::int / 28) || ')')) line))"
-            ),
+            Scan::TidList => {
+                "r.ctid = ANY (ARRAY (SELECT ((SELECT '(' || page || ',') || line)::tid
+                    FROM unnest(ARRAY (SELECT generate_series(1, current_setting('block_size')::int / 28) || ')')) line))"
+            }
         };
         let mut dependents = String::new();
         for (name, joins) in self.table.dependents {
@@ -162,7 +174,10 @@ impl Step {
         }
         include_str!("step.sql")
             .replace("{table}", self.table.name)
-            .replace("{is_in_pages}", &is_in_pages)
+            .replace("{start}", &self.pages.start.to_string())
+            .replace("{end}", &self.pages.end.to_string())
+            .replace("{is_in_page}", is_in_page)
+            .replace("{max_written}", &self.max_written.to_string())
             .replace("{is_unused}", self.table.is_unused)
             .replace("{max_rows}", &self.max_rows.to_string())
             .replace("{dependents}", &dependents)
@@ -173,11 +188,16 @@ impl Step {
         if row.get("has_turn") != Some('t') {
             return Outcome::Contended;
         }
-        // A step that has reached its limit may have left rows on its last page.
-        let stopped_at = row.get("last_page").filter(|_| row.get("deleted") == Some(self.max_rows));
+        let stopped_at = row.get("stopped_at");
+        let deleted = match stopped_at {
+            Some(_) => Deleted::UpToLimit,
+            None if row.get("deleted") == Some(0) => Deleted::Nothing,
+            None => Deleted::All,
+        };
         let statement = Duration::from_micros(row.get("micros").unwrap_or(0));
         Outcome::SweptPages {
             next_page: stopped_at.unwrap_or(self.pages.end),
+            deleted,
             cost: Cost { statement, commit: server_time.saturating_sub(statement) },
         }
     }

@@ -4,14 +4,21 @@ SET LOCAL jit = off;
 -- One step at a time in a schema, so that any number of clients keep at most one backend busy.
 WITH turn AS (
     SELECT pg_try_advisory_xact_lock(hashtext('leasehold.sweep'), hashtext('{channel}')) AS has_turn
+), found AS (
+    -- Page by page, and lazily: locking a row writes its page, so nothing beyond the limits may be locked.
+    SELECT page, tids FROM generate_series({start}, {end} - 1) page, LATERAL (SELECT ARRAY (
+        -- IS TRUE rules out indexes and joins. OFFSET 0 keeps the planner from running this once per use of `tids`.
+        SELECT r.ctid FROM {schema}.{table} r WHERE {is_in_page} AND ({is_unused}) IS TRUE FOR UPDATE SKIP LOCKED
+    ) AS tids OFFSET 0) unused WHERE (TABLE turn) AND cardinality(tids) > 0 LIMIT {max_written}
 ), swept AS (
-    DELETE FROM {schema}.{table} t WHERE (TABLE turn) AND t.ctid = ANY (ARRAY (
-        -- IS TRUE rules out indexes and joins, so the rows come in the order of their pages.
-        SELECT r.ctid FROM {schema}.{table} r WHERE {is_in_pages} AND ({is_unused}) IS TRUE
-            LIMIT {max_rows} FOR UPDATE SKIP LOCKED
-    )) RETURNING t.ctid AS tid, t.*
+    DELETE FROM {schema}.{table} t WHERE t.ctid = ANY (ARRAY (SELECT unnest(tids) FROM found LIMIT {max_rows}))
+        RETURNING t.ctid AS tid, t.*
 ){dependents}
-SELECT (TABLE turn) AS has_turn, count(*) AS deleted, (max(tid)::text::point)[0]::bigint AS last_page FROM swept;
+SELECT (TABLE turn) AS has_turn, count(*) AS deleted, CASE
+    -- The last page may have more rows.
+    WHEN count(*) = {max_rows} THEN (max(tid)::text::point)[0]::bigint
+    ELSE (SELECT max(page) + 1 FROM found HAVING count(*) = {max_written})
+END AS stopped_at FROM swept;
 -- A commit waits for its WAL only if the transaction has an id. A step that deletes nothing would have none, but it can
 -- still write every page that it prunes or sets hint bits on. A step that has written nothing does not wait.
 SELECT txid_current();
