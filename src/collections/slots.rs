@@ -8,6 +8,7 @@ use core::cmp::Reverse;
 use core::convert::identity;
 use core::mem;
 use core::ops::{Index, IndexMut};
+use std::alloc::{Layout, alloc, handle_alloc_error};
 use std::collections::BinaryHeap;
 
 use super::shrink::Shrink;
@@ -23,6 +24,50 @@ struct Chunk<T> {
     /// One bit for each position that has a value.
     occupied: u8,
     values: [Option<T>; CHUNK],
+}
+
+// Chunks are initialised in place. `Box::new` would build them on the stack, which large values overflow.
+
+fn new_chunk<T>() -> Box<Chunk<T>> {
+    let chunk = allocate(const { Layout::new::<Chunk<T>>() }) as *mut Chunk<T>;
+    // SAFETY: the memory is from the global allocator and has the box's layout. Both fields are initialised.
+    unsafe {
+        (*chunk).occupied = 0;
+        write_vacant(&raw mut (*chunk).values);
+        Box::from_raw(chunk)
+    }
+}
+
+fn new_first_chunk<T>() -> Box<[Option<T>; CHUNK]> {
+    let values = allocate(const { Layout::new::<[Option<T>; CHUNK]>() }) as *mut [Option<T>; CHUNK];
+    // SAFETY: the memory is from the global allocator and has the box's layout. All values are initialised.
+    unsafe {
+        write_vacant(values);
+        Box::from_raw(values)
+    }
+}
+
+/// Returns uninitialised memory. Unlike `Box::new_uninit`, it is compiled once.
+fn allocate(layout: Layout) -> *mut u8 {
+    assert!(layout.size() > 0, "the type has no values to insert");
+    // SAFETY: the size is not zero.
+    let memory = unsafe { alloc(layout) };
+    if memory.is_null() {
+        handle_alloc_error(layout);
+    }
+    memory
+}
+
+/// Initialises the values with `None`.
+///
+/// # Safety
+///
+/// `values` is aligned and valid for writes.
+unsafe fn write_vacant<T>(values: *mut [Option<T>; CHUNK]) {
+    for offset in 0..CHUNK {
+        // SAFETY: the offset is within the array, which the caller lets this function write.
+        unsafe { (&raw mut (*values)[offset]).write(None) };
+    }
 }
 
 /// Values by position. A value keeps its position until it is removed.
@@ -148,7 +193,7 @@ impl<T> Slots<T> {
     #[inline(never)]
     fn occupy_slow(&mut self) -> (usize, &mut Option<T>) {
         if self.first.is_empty() {
-            self.first = Box::new([const { None }; CHUNK]);
+            self.first = new_first_chunk();
             self.first_occupied = 1;
             return (0, &mut self.first[0]);
         }
@@ -161,7 +206,7 @@ impl<T> Slots<T> {
         let number = self.first_open();
         let chunk = self.chunks[number].get_or_insert_with(|| match self.spare.take() {
             Some(spare) => spare,
-            None => Box::new(Chunk { occupied: 0, values: [const { None }; CHUNK] }),
+            None => new_chunk(),
         });
         let offset = occupy(&mut chunk.occupied);
         if chunk.occupied == FULL {
@@ -267,6 +312,18 @@ mod tests {
         pub(crate) fn capacity(&self) -> usize {
             self.first.len() + self.chunks.iter().flatten().count() * CHUNK
         }
+    }
+
+    #[test]
+    fn no_chunk_is_built_on_the_stack() {
+        const BYTES: usize = 1 << 17;
+        let fill = || {
+            let mut slots = Slots::default();
+            for at in 0..2 * CHUNK {
+                assert_eq!(slots.insert_with(|| [7_u8; BYTES]), at);
+            }
+        };
+        std::thread::Builder::new().stack_size(CHUNK * BYTES).spawn(fill).unwrap().join().unwrap();
     }
 
     #[test]

@@ -3,6 +3,8 @@
 mod claims;
 mod closing;
 mod guarantees;
+#[cfg(not(leasehold_tiny))]
+mod large_values;
 mod leadership;
 mod messages;
 mod permits;

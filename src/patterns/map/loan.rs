@@ -134,21 +134,44 @@ impl<'a, K: Eq + Clone, V> Place<'a, K, V> {
     /// Borrows the key's value. If there is none, an unlisted slot reserves the key.
     #[inline]
     pub(super) fn take_or_reserve(&self, patience: Patience) -> Result<Loan<'a, K, V>, Busy> {
+        // In an unoptimised build, each `?` and each temporary is another copy of the value on the stack. So the work is
+        // split into functions whose frames are not live at the same time.
         loop {
-            if let Some(loan) = self.take(patience)? {
-                return Ok(loan);
+            match self.take(patience) {
+                Ok(Some(loan)) => return Ok(loan),
+                Ok(None) => {}
+                Err(busy) => return Err(busy),
             }
-            let key = self.key.clone();
-            let mut locked = self.stripe.lock();
-            if self.slot(&mut locked).is_none() {
-                let (borrower, value) = (Some(locked.ticket()), None);
-                let (is_listed, is_poisoned, is_hung) = (false, false, false);
-                let slot = Slot { key, value, borrower, is_listed, is_poisoned, is_hung };
-                let at = Some(locked.slots.insert(self.hash, slot));
-                let (stripe, hash) = (self.stripe, self.hash);
-                return Ok(Loan { value: None, is_poisoned, stripe, hash, at, ticket: borrower });
+            if let Some((at, ticket)) = self.reserve() {
+                return Ok(self.empty_loan(at, ticket));
             }
         }
+    }
+
+    /// Adds a lent slot without a value, unless the key has a slot by now. Returns its position and its borrower.
+    #[inline]
+    fn reserve(&self) -> Option<(usize, Ticket)> {
+        let key = self.key.clone();
+        let mut locked = self.stripe.lock();
+        if self.slot(&mut locked).is_some() {
+            return None;
+        }
+        let ticket = locked.ticket();
+        let slot = Slot {
+            key,
+            value: None,
+            borrower: Some(ticket),
+            is_listed: false,
+            is_poisoned: false,
+            is_hung: false,
+        };
+        Some((locked.slots.insert(self.hash, slot), ticket))
+    }
+
+    #[inline]
+    fn empty_loan(&self, at: usize, ticket: Ticket) -> Loan<'a, K, V> {
+        let Self { stripe, hash, .. } = *self;
+        Loan { value: None, is_poisoned: false, stripe, hash, at: Some(at), ticket: Some(ticket) }
     }
 }
 
@@ -183,6 +206,17 @@ impl<'a, K: Borrow<Q>, V, Q: Eq + ?Sized> Place<'a, K, V, Q> {
         if let Attempt::Busy(_) = attempt {
             attempt = self.contend(ticket, patience);
         }
+        self.conclude(attempt, at, ticket)
+    }
+
+    /// Turns the last attempt into the result of [`take`](Self::take).
+    #[inline]
+    fn conclude(
+        &self,
+        attempt: Attempt<V>,
+        at: Option<usize>,
+        ticket: Ticket,
+    ) -> Result<Option<Loan<'a, K, V>>, Busy> {
         match attempt {
             Attempt::Lent { value, is_poisoned } => {
                 let (stripe, hash) = (self.stripe, self.hash);

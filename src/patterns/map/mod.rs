@@ -113,13 +113,14 @@ impl<K: Key, V> LeasedMap<K, V> {
         lease: &Lease<K>,
         change: impl FnOnce(&mut Option<V>) -> R,
     ) -> Result<R, UpdateError> {
-        let mut loan = self.borrow(lease)?;
+        let place = self.place_of(lease)?;
+        let mut loan = match place.take_or_reserve(Patience::GiveUp(Duration::ZERO)) {
+            Ok(loan) => loan,
+            Err(Busy(_)) => self.wait_for(&place, lease)?,
+        };
+        check_poison(&loan, lease)?;
         lease.check()?;
-        // Stays set if `change` panics.
-        loan.is_poisoned = true;
-        let result = change(&mut loan.value);
-        loan.is_poisoned = false;
-        if loan.give_back() { Ok(result) } else { Err(lost_or(lease, UpdateError::Reset)) }
+        apply(&mut loan, lease, change)
     }
 
     /// Sets the value of the lease's key, and returns the previous one.
@@ -414,17 +415,6 @@ impl<K: Key, V> LeasedMap<K, V> {
         }
     }
 
-    /// Borrows the value of the lease's key. The caller checks the lease afterwards.
-    #[inline]
-    fn borrow<'a>(&'a self, lease: &'a Lease<K>) -> Result<Loan<'a, K, V>, UpdateError> {
-        let place = self.place_of(lease)?;
-        let loan = match place.take_or_reserve(Patience::GiveUp(Duration::ZERO)) {
-            Ok(loan) => loan,
-            Err(Busy(_)) => self.wait_for(&place, lease)?,
-        };
-        unless_poisoned(loan, lease)
-    }
-
     /// Waits for a value that is lent, unless the lease has ended.
     #[cold]
     fn wait_for<'a>(
@@ -448,15 +438,19 @@ impl<K: Key, V> LeasedMap<K, V> {
     ) -> Result<Vec<Loan<'a, K, V>>, UpdateError> {
         let places = leases.iter().map(|lease| self.place_of(lease));
         let places = places.collect::<Result<Vec<_>, _>>()?;
-        let (mut awaited, mut limit) = (None, Duration::ZERO);
+        // Boxed, to keep copies of a large value off the stack.
+        let mut awaited: Option<(usize, Box<Loan<'a, K, V>>)> = None;
+        let mut limit = Duration::ZERO;
         loop {
             let mut loans = Vec::with_capacity(leases.len());
             for (at, (place, lease)) in places.iter().zip(leases).enumerate() {
-                let kept = awaited.take_if(|(position, _)| *position == at).map(|(_, loan)| loan);
-                match kept.map_or_else(|| place.take_or_reserve(Patience::GiveUp(limit)), Ok) {
-                    Ok(loan) => loans.push(unless_poisoned(loan, lease)?),
-                    Err(Busy(_)) => break,
-                }
+                let taken = match awaited.take_if(|(position, _)| *position == at) {
+                    Some((_, loan)) => Ok(*loan),
+                    None => place.take_or_reserve(Patience::GiveUp(limit)),
+                };
+                let Ok(loan) = taken else { break };
+                check_poison(&loan, lease)?;
+                loans.push(loan);
             }
             let busy = loans.len();
             if busy == leases.len() {
@@ -464,7 +458,7 @@ impl<K: Key, V> LeasedMap<K, V> {
             }
             drop((loans, awaited));
             leases.iter().try_for_each(|lease| lease.check().map(drop))?;
-            awaited = Some((busy, self.wait_for(&places[busy], leases[busy])?));
+            awaited = Some((busy, self.wait_for(&places[busy], leases[busy]).map(Box::new)?));
             limit = limit.saturating_mul(2).max(Duration::from_millis(1));
         }
     }
@@ -484,12 +478,23 @@ impl<K: Key, V> LeasedMap<K, V> {
     }
 }
 
+/// Changes a borrowed value, and returns it to its slot.
 #[inline]
-fn unless_poisoned<'a, K: Key, V>(
-    loan: Loan<'a, K, V>,
+fn apply<K: Key, V, R>(
+    loan: &mut Loan<'_, K, V>,
     lease: &Lease<K>,
-) -> Result<Loan<'a, K, V>, UpdateError> {
-    if loan.is_poisoned { Err(lost_or(lease, UpdateError::Poisoned)) } else { Ok(loan) }
+    change: impl FnOnce(&mut Option<V>) -> R,
+) -> Result<R, UpdateError> {
+    // Stays set if `change` panics.
+    loan.is_poisoned = true;
+    let result = change(&mut loan.value);
+    loan.is_poisoned = false;
+    if loan.give_back() { Ok(result) } else { Err(lost_or(lease, UpdateError::Reset)) }
+}
+
+#[inline]
+fn check_poison<K: Key, V>(loan: &Loan<'_, K, V>, lease: &Lease<K>) -> Result<(), UpdateError> {
+    if loan.is_poisoned { Err(lost_or(lease, UpdateError::Poisoned)) } else { Ok(()) }
 }
 
 /// Prefers `Lost` to another error, because a holder without a lease must stop rather than repair the key.
