@@ -51,7 +51,10 @@ fn random_seed() -> u64 {
     // That hasher's own seed can repeat, in threads that start one after another.
     static TABLES: AtomicU64 = AtomicU64::new(0);
     // Relaxed: any read-modify-write gives each caller its own number.
-    DefaultHashBuilder::default().hash_one(TABLES.fetch_add(1, Ordering::Relaxed))
+    let table = TABLES.fetch_add(1, Ordering::Relaxed);
+    // A forked child inherits both that seed and the count. Only Unix forks, and WebAssembly has no process id.
+    let process = if cfg!(unix) { std::process::id() } else { 0 };
+    DefaultHashBuilder::default().hash_one(table ^ (u64::from(process) << 32))
 }
 
 impl<S: BuildHasher> KeyHasher for Seeded<S> {

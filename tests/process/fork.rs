@@ -1,6 +1,8 @@
 //! A process that forks. The child has a copy of the table, and only the thread that forked.
 #![cfg(target_os = "linux")]
 
+use std::io::{Read, Write};
+use std::os::unix::net::UnixStream;
 use std::panic::{AssertUnwindSafe, catch_unwind};
 use std::sync::atomic::{AtomicI64, Ordering::Relaxed};
 use std::sync::{Arc, OnceLock};
@@ -8,7 +10,7 @@ use std::thread::ThreadId;
 use std::time::{Duration, Instant};
 
 use crate::support::channel::channel;
-use crate::support::erased::on_clock;
+use crate::support::erased::{AnyHash, on_clock};
 use crate::support::growth::grow;
 use crate::support::own_process;
 use crate::support::threads::spawn;
@@ -150,4 +152,29 @@ fn a_child_that_was_forked_in_a_scan_of_a_grown_index_reclaims_every_lease() {
         drop(holder.acquire(LEASES).wait());
         wait_until(&|| leases.stats().expirations == LEASES);
     }));
+}
+
+/// If two tables had one order, the keys that one lists would crowd a page of the other.
+#[test]
+fn new_tables_of_a_parent_and_its_children_list_their_keys_in_different_orders() {
+    own_process!();
+    let (mut reader, writer) = UnixStream::pair().unwrap();
+    let send_order = || {
+        let table = on_clock(ManualClock::new()).hasher(AnyHash::new(|key| key)).build().unwrap();
+        for key in 0..64_u64 {
+            std::mem::forget(table.try_acquire(&key, HolderId::mint(), LONG).unwrap());
+        }
+        let order = Vec::from_iter(table.iter().map(|(key, _)| key as u8));
+        (&writer).write_all(&order).unwrap();
+    };
+    // The parent goes first, so that the children inherit the state from which seeds are drawn.
+    send_order();
+    for _ in 0..2 {
+        assert!(succeeds_in_child(send_order));
+    }
+    let mut orders = [[0; 64]; 3];
+    reader.read_exact(orders.as_flattened_mut()).unwrap();
+    let [parent, first, second] = orders;
+    assert_ne!(first, second);
+    assert!(parent != first && parent != second);
 }
