@@ -118,8 +118,14 @@ fn hash_sequentially(corpus: &Corpus) -> Result<Vec<Hashed>, Failure> {
 
 /// Writes `text` to stdout. `status` is the exit status, unless the text cannot be written.
 fn print(text: &str, status: ExitCode) -> ExitCode {
-    match io::stdout().lock().write_all(text.as_bytes()) {
+    status_after(io::stdout().lock().write_all(text.as_bytes()), status)
+}
+
+fn status_after(written: io::Result<()>, status: ExitCode) -> ExitCode {
+    match written {
         Ok(()) => status,
+        // A reader such as `head` has all that it wants.
+        Err(error) if error.kind() == io::ErrorKind::BrokenPipe => status,
         Err(error) => complain(&format!("the result could not be written: {error}"), 1),
     }
 }
@@ -127,4 +133,12 @@ fn print(text: &str, status: ExitCode) -> ExitCode {
 fn complain(sentence: &str, status: u8) -> ExitCode {
     eprintln!("claims: {sentence}");
     ExitCode::from(status)
+}
+
+#[test]
+fn a_closed_pipe_does_not_change_the_exit_status() {
+    for status in [ExitCode::SUCCESS, ExitCode::FAILURE] {
+        assert_eq!(status_after(Err(io::ErrorKind::BrokenPipe.into()), status), status);
+        assert_eq!(status_after(Err(io::ErrorKind::StorageFull.into()), status), ExitCode::FAILURE);
+    }
 }
