@@ -37,7 +37,7 @@ fn rotate(world: &World, held: &mut [Lease<u64>], rounds: u64) {
 #[cfg_attr(leasehold_tiny, ignore = "that index is full with four keys")]
 fn it_grows_with_the_held_keys_and_not_with_the_requests() {
     for (standing, rotating, rounds, expected) in
-        [(0, 3_000, 50, 0), (10_000, 16, 5_000, 1), (0, 30_000, 2, 2)]
+        [(0, 3_000, 50, 0), (10_000, 16, 5_000, 1), (0, 45_000, 1, 2)]
     {
         let world = World::new();
         let mut held = crowd(&world.leases, standing + rotating, &|key| key);
@@ -327,7 +327,7 @@ fn threads_exclude_each_other_while_it_grows() {
     let work = |thread: u64| {
         let me = world.holder("worker");
         let mut kept = Vec::new();
-        for round in 0..5 * GROWS_ONCE / THREADS {
+        for round in 0..6 * GROWS_ONCE / THREADS {
             kept.push(me.acquire(FIRST_FILLER + round * THREADS + thread).wait().unwrap());
             let Ok(lease) = me.acquire(round % 3).if_free().wait() else { continue };
             let state = &states[round as usize % 3];

@@ -9,8 +9,8 @@ use super::TERM;
 /// The keys that [`crowd`] holds begin here.
 pub const FIRST_FILLER: u64 = 1 << 40;
 /// So many held keys make an index grow, and so many make it grow as far as it can.
-pub const GROWS_ONCE: u64 = if cfg!(leasehold_tiny) { 100 } else { 6_000 };
-pub const GROWS_FULLY: u64 = if cfg!(leasehold_tiny) { 1_000 } else { 350_000 };
+pub const GROWS_ONCE: u64 = if cfg!(leasehold_tiny) { 100 } else { 8_000 };
+pub const GROWS_FULLY: u64 = if cfg!(leasehold_tiny) { 1_000 } else { 500_000 };
 
 /// Returns how often the index has grown.
 pub fn growths<K: Key>(leases: &Leases<K>) -> usize {

@@ -11,7 +11,7 @@ use crate::support::keys::{Census, Odd};
 use crate::support::tiers::{Log, PrintOnFailure, Subject};
 use crate::support::{Tier, World};
 
-/// One script in so many runs on an index that has grown. That takes 9,000 leases, except in the tiny build.
+/// One script in so many runs on an index that has grown. That takes 12,000 leases, except in the tiny build.
 const GROWN_ONE_IN: u8 = if cfg!(leasehold_tiny) { 2 } else { u8::MAX };
 
 pub(super) fn run(input: &Script) {

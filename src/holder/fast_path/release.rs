@@ -30,11 +30,13 @@ pub(crate) unsafe fn try_release<K: Key>(tenure: &Tenure<K>) -> bool {
             return None;
         }
         let holder = &*tenure.holder;
-        // SAFETY: a tenure in that state was published with an indexed lease, by leases that have an index.
-        let (indexed, index) = unsafe {
-            tenure.lease.get().indexed().zip(holder.leases.index.as_ref()).unwrap_unchecked()
-        };
-        // So does a lease that has expired, which counts as an overrun.
+        // SAFETY: a tenure in that state was published with an indexed lease.
+        let indexed = unsafe { tenure.lease.indexed() };
+        // SAFETY: so its leases have an index.
+        let index = unsafe { holder.leases.index.as_ref().unwrap_unchecked() };
+        // With many keys held, the cell has left the cache. Fetch it while the clock is read.
+        indexed.cell.prefetch();
+        // A lease that has expired takes the slow path too, and counts as an overrun.
         // Its deadline has only risen since its grant, so it is later than the margin.
         let until = indexed.deadline.load();
         let is_valid =

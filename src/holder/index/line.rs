@@ -1,13 +1,23 @@
 //! A line of the index: the cells of one cache line, and what a request must know beside them.
 
-use super::cell::{Cell, Claim, inspect, peek, tag_of};
+use super::cell::{Cell, Claim, TAKEN, inspect, is_taken, peek, tag_of};
 use super::key_hash::KeyHash;
 use crate::id::Token;
 use crate::sync::atomic::{AtomicU64, Ordering};
 use crate::sync::{IS_MODEL, seq_cst};
 
-/// The cells of a line. Tests fill a line with two.
-pub(super) const CELLS: usize = if IS_MODEL || cfg!(leasehold_tiny) { 2 } else { 6 };
+/// The words of a line beside its summary. Tests fill a line with two keys.
+pub(super) const WORDS: usize = if IS_MODEL || cfg!(leasehold_tiny) { 2 } else { 7 };
+/// The word with the token counter, on the first level. A key draws from there, wherever it is held.
+const TOKEN: usize = 6;
+/// The counter rises by this, so that it never has [`TAKEN`].
+const TOKEN_STEP: u64 = 2 * TAKEN;
+
+/// Returns how many cells a line of a level has.
+#[inline(always)]
+pub(super) fn capacity(level: usize) -> usize {
+    if level == 0 { WORDS.min(TOKEN) } else { WORDS }
+}
 
 /// A set of *classes* of keys. A key's class is its tag, modulo 16.
 #[derive(Clone, Copy, PartialEq)]
@@ -50,28 +60,33 @@ impl Summary {
 #[derive(Default)]
 #[repr(C)]
 pub(super) struct Line {
-    words: [AtomicU64; 6],
+    words: [AtomicU64; 7],
     summary: AtomicU64,
-    /// The last token. A key draws from its line of the first level, wherever it is held.
-    token: AtomicU64,
 }
 
 impl Line {
+    /// Returns the cells. A token counter among them never looks taken.
     #[inline(always)]
     pub(super) fn cells(&self) -> &[AtomicU64] {
-        &self.words[..CELLS]
+        &self.words[..WORDS]
+    }
+
+    /// Returns a free cell of a line on a level, as a hint.
+    #[inline(always)]
+    pub(super) fn free_cell(&self, level: usize) -> Option<&AtomicU64> {
+        // Without branches, which would be unpredictable.
+        let mut free = WORDS;
+        for (position, cell) in self.cells().iter().enumerate().rev() {
+            free = if peek(cell) == 0 { position } else { free };
+        }
+        self.words[..capacity(level)].get(free)
     }
 
     /// Takes a free cell. Returns `None` if there is none, or if another request for the key has just taken it.
     #[inline(always)]
-    pub(super) fn take(&self, claim: Claim) -> Option<Cell> {
+    pub(super) fn take(&self, level: usize, claim: Claim) -> Option<Cell> {
         loop {
-            // Without branches, which would be unpredictable.
-            let mut free = CELLS;
-            for (position, cell) in self.cells().iter().enumerate().rev() {
-                free = if peek(cell) == 0 { position } else { free };
-            }
-            match claim.take(self.cells().get(free)?) {
+            match claim.take(self.free_cell(level)?) {
                 Ok(cell) => return Some(cell),
                 // Taking another cell would only make that request back off too.
                 Err(found) if claim.conflicts_with(found) => return None,
@@ -90,7 +105,7 @@ impl Line {
     #[inline(always)]
     pub(super) fn beside_first(&self) -> u64 {
         let mut others = self.summary().0;
-        for cell in &self.cells()[1..] {
+        for cell in &self.words[1..capacity(0)] {
             others |= inspect(cell);
         }
         others
@@ -101,7 +116,8 @@ impl Line {
     pub(super) fn classes(&self) -> Classes {
         let mut classes = self.summary().counted();
         for cell in self.cells() {
-            classes.0 |= tag_of(inspect(cell)).map_or(0, |tag| Classes::of_tag(tag).0);
+            let bits = inspect(cell);
+            classes.0 |= u16::from(is_taken(bits)) << (tag_of(bits) % 16);
         }
         classes
     }
@@ -136,18 +152,19 @@ impl Line {
     #[inline(always)]
     pub(super) fn draw(&self) -> Token {
         // AcqRel: if a successor in the table has drawn first, the caller then finds that its own lease was replaced.
-        let last = self.token.fetch_add(1, Ordering::AcqRel);
-        Token::new(last.wrapping_add(1)).expect("a line draws fewer than 2^64 tokens")
+        let last = self.words[TOKEN].fetch_add(TOKEN_STEP, Ordering::AcqRel);
+        Token::new(last.wrapping_add(TOKEN_STEP) / TOKEN_STEP)
+            .expect("a line draws fewer than 2^63 tokens")
     }
 
     /// Returns the last token, as a hint.
     pub(super) fn draws(&self) -> u64 {
-        peek(&self.token)
+        peek(&self.words[TOKEN]) / TOKEN_STEP
     }
 
     /// Returns about how many keys have a cell or a count here.
     pub(super) fn keys(&self) -> usize {
         let counted = Summary(peek(&self.summary)).counted().0.count_ones();
-        self.cells().iter().filter(|cell| peek(cell) != 0).count() + counted as usize
+        self.cells().iter().filter(|cell| is_taken(peek(cell))).count() + counted as usize
     }
 }

@@ -1,10 +1,12 @@
 //! The cell in which a tenure stores its place in a queue, and later its lease.
 
+use core::hint::unreachable_unchecked;
 use core::mem::{ManuallyDrop, MaybeUninit};
 use core::ptr;
 
 use crate::holder::common::deadline::Deadline;
-use crate::holder::state::grant::{Grant, Place};
+use crate::holder::index::lease::IndexedLease;
+use crate::holder::state::grant::{Apart, Grant, Place};
 use crate::sync::UnsafeCell;
 use crate::sync::std_arc::Arc;
 
@@ -58,6 +60,20 @@ impl LeaseCell {
     pub(in crate::holder) unsafe fn get(&self) -> &Grant {
         // SAFETY: by the contract.
         self.0.with(|cell| unsafe { &*(*cell).assume_init_ref().lease })
+    }
+
+    /// Like [`get`](Self::get), but does not read the kind of the lease, which may be on another cache line.
+    ///
+    /// # Safety
+    ///
+    /// An indexed lease was written before, and nothing is written after it.
+    #[inline(always)]
+    pub(in crate::holder) unsafe fn indexed(&self) -> &IndexedLease {
+        // SAFETY: by the contract.
+        unsafe {
+            let Grant::Apart(Apart::Indexed(lease)) = self.get() else { unreachable_unchecked() };
+            lease
+        }
     }
 
     /// Takes what the lease owns: the deadline of a remote grant. Nothing else drops it.
