@@ -421,6 +421,8 @@ fn lease_one_off_str(times: u64) {
     });
 }
 
+/// Inlined, so that no count depends on how this program is split into codegen units.
+#[inline(always)]
 fn poll<F: Future>(future: Pin<&mut F>) -> Poll<F::Output> {
     future.poll(&mut Context::from_waker(Waker::noop()))
 }

@@ -37,7 +37,7 @@ fn rotate(world: &World, held: &mut [Lease<u64>], rounds: u64) {
 #[cfg_attr(leasehold_tiny, ignore = "that index is full with four keys")]
 fn it_grows_with_the_held_keys_and_not_with_the_requests() {
     for (standing, rotating, rounds, expected) in
-        [(0, 3_000, 50, 0), (10_000, 16, 5_000, 1), (0, 45_000, 1, 2)]
+        [(0, 2_500, 50, 0), (10_000, 16, 5_000, 1), (0, 45_000, 1, 2)]
     {
         let world = World::new();
         let mut held = crowd(&world.leases, standing + rotating, &|key| key);

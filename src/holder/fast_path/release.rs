@@ -13,6 +13,7 @@ use core::ptr;
 use crate::holder::state::Tenure;
 use crate::holder::state::grant::{Apart, Grant};
 use crate::holder::state::holder::TenureData;
+use crate::mem::prefetch::prefetch;
 use crate::store::key::Key;
 use crate::store::stripes::Counter;
 
@@ -24,6 +25,8 @@ use crate::store::stripes::Counter;
 /// After `true`, this reference is neither used nor dropped.
 #[inline(always)]
 pub(crate) unsafe fn try_release<K: Key>(tenure: &Tenure<K>) -> bool {
+    // The next request writes all of this slot, of which a release reads only the start.
+    prefetch(ptr::from_ref(&tenure.key));
     let before_cas = |tenure: &TenureData<K>| {
         // An end that wakes or notifies anyone takes the slow path.
         if !tenure.state.load_unique().is_unwatched_indexed_lease() {

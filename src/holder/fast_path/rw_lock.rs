@@ -27,9 +27,9 @@ pub(crate) fn start<K: Key>(
     let index = unsafe { &*Arc::as_ptr(&holder.leases) }.index();
     let hash = index.hash(&key);
     let reads = role != Role::Exclusive;
-    let line = index.prefetch(hash, false);
+    index.prefetch_token(hash);
     let slot = holder.claim_slot();
-    let Some((cell, token)) = index.enter(line, hash, slot.address(), reads) else {
+    let Some((cell, token)) = index.enter_newest(hash, slot.address(), reads) else {
         return start_in_pool(slot, holder, key, hash, role);
     };
     let lease = LeaseCell::with(Grant::Apart(Apart::Lock(IndexedLock::new(token, cell, reads))));

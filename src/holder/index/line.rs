@@ -75,11 +75,11 @@ impl Line {
     #[inline(always)]
     pub(super) fn free_cell(&self, level: usize) -> Option<&AtomicU64> {
         // Without branches, which would be unpredictable.
-        let mut free = WORDS;
-        for (position, cell) in self.cells().iter().enumerate().rev() {
-            free = if peek(cell) == 0 { position } else { free };
+        let mut taken = 0_u32;
+        for cell in self.cells().iter().rev() {
+            taken = 2 * taken + u32::from(is_taken(peek(cell)));
         }
-        self.words[..capacity(level)].get(free)
+        self.words[..capacity(level)].get(taken.trailing_ones() as usize)
     }
 
     /// Takes a free cell. Returns `None` if there is none, or if another request for the key has just taken it.
