@@ -83,6 +83,27 @@ fn each_of_many_leases_is_renewed_at_its_own_tick() {
     }
 }
 
+#[test]
+#[cfg_attr(leasehold_tiny, ignore = "that index holds 28 keys at most")]
+fn short_terms_are_not_renewed_behind_a_backlog_of_long_ones() {
+    const SHORT: Duration = Duration::from_millis(48);
+    let world = World::new();
+    let hold = |term, keys: std::ops::Range<u64>| {
+        let holder = world.leases.holder("ann", term);
+        let mut held = Vec::from_iter(keys.map(|key| holder.acquire(key).wait().unwrap()));
+        held.iter_mut().for_each(|lease| _ = lease.renew_for(Duration::MAX).unwrap());
+        held
+    };
+    let long = hold(TERM, 100..20_000);
+    world.clock.advance(TERM / 3);
+    let short = hold(SHORT, 0..100);
+    world.clock.advance(SHORT / 3);
+    // One turn of each scan.
+    assert!(world.table.sweep(1).unwrap().more);
+    assert!(short.iter().all(|lease| lease.remaining() > SHORT));
+    assert!(long.iter().filter(|lease| lease.remaining() > TERM).count() < long.len() / 4);
+}
+
 /// Returns once the renewal thread has run all timers that are due within 200 ms.
 fn wait_for_the_renewal_thread() {
     let clock = ManualClock::new();
@@ -102,7 +123,8 @@ fn wait_for_the_renewal_thread() {
 /// has made so many readings.
 fn renew_after_a_pause(reading: u32, call: fn(&mut Lease<u64>)) -> bool {
     const PAUSED: Duration = Duration::from_secs(1);
-    const SHORT: Duration = Duration::from_millis(24);
+    // Long enough to share the timer of the other term.
+    const SHORT: Duration = Duration::from_millis(240);
     let clock = ManualClock::new();
     let leases = with_threads(&clock);
     let mut slow = leases.holder("slow", 3 * PAUSED).acquire(1).wait().unwrap();
