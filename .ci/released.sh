@@ -9,6 +9,17 @@ replaced_files=()
 # Released tests that check internals, or a result that was wrong.
 skipped_tests=(
     rolling:: # builds other releases from the Git history
+    # These expect a promotion, which moved a lease from the index to the table.
+    a_promoted_lease_keeps_its_token_and_deadline
+    a_promotion_keeps_an_expiry_and_a_revocation
+    a_promotion_keeps_the_time_that_is_left_after_the_clock_has_stepped_back
+    a_lease_whose_move_panics_to_the_end_leaves_the_index
+    a_lease_whose_waiters_have_left_still_expires
+    tokens_rise_and_the_fast_path_returns_after_contention
+    # These pin when the index grows, or how many keys overflow it before.
+    it_grows_only_for_many_keys_that_keep_changing
+    long_leases_make_room_for_short_ones
+    keys_that_overflow_the_index_use_the_given_hasher
 )
 
 # Prints the doc comments and the pages of the release's crate in a folder, as one module per file.

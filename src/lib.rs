@@ -47,9 +47,9 @@
 //!   Leases, keyed locks                LeaseTable, Sessions
 //!            │                                  │
 //!            ▼                                  ▼
-//!   ┌─────────────────┐   long-lived   ┌─────────────────┐  deadlines  ┌─────────────┐
+//!   ┌─────────────────┐   colliding    ┌─────────────────┐  deadlines  ┌─────────────┐
 //!   │ index           │ ─────────────▶ │ sharded table   │ ──────────▶ │ timer wheel │
-//!   │ keys held now   │  or colliding  │ recent keys     │  by page    │             │
+//!   │ keys held now   │      keys      │ recent keys     │  by page    │             │
 //!   └─────────────────┘                └─────────────────┘             └─────────────┘
 //!            ▲                                                                ▲
 //!            └────────────── scans ─────── sweeper thread ─────── advances ───┘

@@ -1,7 +1,7 @@
 //! The cost of the public operations at sizes n and 10 n: `cargo bench --bench patterns --all-features -- [SUBSTRING]`.
 //!
 //! Fails if ten times the size makes an operation four times as slow, and a hundred times the size does so again. That
-//! catches n². It passes n log n in total, and a single step where the load outgrows a cache or the index of short leases.
+//! catches n². It passes n log n in total, and a single step where the load outgrows a cache or the index.
 
 mod leases;
 mod patterns;

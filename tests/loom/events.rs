@@ -262,3 +262,17 @@ fn timer_against_falling_asleep() {
         assert_eq!(lease.ended().wait(), Cause::Expired);
     });
 }
+
+/// The same for the standing timer, with which a lease in the index asks for a scan.
+#[test]
+fn standing_timer_against_falling_asleep() {
+    explore(2, &["awake", "asleep"], |outcomes| {
+        let clock = Ahead { behind: thread::current().id(), by: TERM + TERM / 5 };
+        let table = LeaseTable::<u64>::builder().shards(1).hasher(Identity).clock(clock);
+        let table = table.build().unwrap();
+        let ann = Leases::with_private_table(&table).holder("ann", TERM);
+        let lease = ann.acquire(1).wait().unwrap();
+        outcomes.reach(if table.sweeper_sleeps() { "asleep" } else { "awake" });
+        assert_eq!(lease.ended().wait(), Cause::Expired);
+    });
+}

@@ -110,7 +110,7 @@ fn wait_for_threads() {
 fn use_table(table: &Table, clock: &ManualClock, plan: &Plan, random: &mut Rng) -> Totals {
     let ticks = clock.clone();
     let recorder = Recorder::new(move || ticks.now());
-    // Holders have keys of their own, so their short leases need not exclude the table's. Its reports would miss them.
+    // Holders have keys of their own, so their indexed leases need not exclude the table's. Its reports would miss them.
     let is_fast = !plan.has_listener && !plan.reads_ends && random.u32(..8) > 0;
     let queue = Leases::from(table.clone());
     let leases = if is_fast { Leases::with_private_table(table) } else { queue.clone() };
