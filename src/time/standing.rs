@@ -13,6 +13,8 @@ use crate::sync::{Lock, panics};
 pub(crate) struct StandingRenewal {
     /// The tick of `timer`.
     tick: AtomicU64,
+    /// For how many ticks the thread was to sleep when `timer` was set. A jump of the clock does not shorten that.
+    sleep: Hint,
     /// The [process](crate::threads::fork::process) that set `timer` last. In any other it never fires.
     process: Hint,
     /// With its waker, which is made once.
@@ -23,6 +25,7 @@ impl StandingRenewal {
     pub(crate) fn new() -> Self {
         Self {
             tick: AtomicU64::new(u64::MAX),
+            sleep: Hint::new(0),
             process: Hint::new(0),
             timer: Lock::new((Timer::default(), None)),
         }
@@ -39,8 +42,10 @@ impl StandingRenewal {
     ) {
         // SeqCst: if this misses the store in `reset`, the fence there comes after the caller's write.
         let fires_in_time = self.tick.load(Ordering::SeqCst) <= tick;
+        // Relaxed: it matters only after a jump, which is far older than any stale value.
+        let may_oversleep = self.sleep.load(Ordering::Relaxed) > tick.saturating_sub(now);
         // Relaxed: a stale value only leads to the lock.
-        if !fires_in_time || self.process.load(Ordering::Relaxed) != process {
+        if !fires_in_time || may_oversleep || self.process.load(Ordering::Relaxed) != process {
             self.advance(time, (now, tick), process, &waker);
         }
     }
@@ -58,8 +63,12 @@ impl StandingRenewal {
             if time.is_swept_by_hand() { None } else { panics::catch(|| Reading::new(&**time)) };
         let (timer, kept) = &mut *self.timer.lock();
         let waker = kept.get_or_insert_with(waker);
+        // Set it again even if its tick stays, as the clock may have jumped.
+        let tick = tick.min(timer.tick());
+        timer.clear();
         timer.set_renewal(time, fresh.unwrap_or(Reading::late(now)), tick, &|| waker.clone());
-        // Relaxed, both: the lock orders them against `reset`.
+        // Relaxed, all: the lock orders them against `reset`.
+        self.sleep.store(fresh.map_or(0, |now| tick.saturating_sub(now.tick)), Ordering::Relaxed);
         self.tick.store(timer.tick(), Ordering::Relaxed);
         self.process.store(process, Ordering::Relaxed);
     }

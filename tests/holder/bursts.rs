@@ -27,7 +27,7 @@ fn wake_ups(burst: u64, hold: fn(&World, Lease<u64>)) -> u32 {
         wake_ups += u32::from(next.is_some_and(|next| next <= step));
         world.jump(step);
     }
-    wake_ups / TERMS
+    wake_ups.div_ceil(TERMS)
 }
 
 #[test]

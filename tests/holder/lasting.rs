@@ -3,7 +3,8 @@
 use std::cell::{Cell, RefCell};
 use std::future::{pending, poll_fn};
 use std::rc::Rc;
-use std::task::{Poll, Waker};
+use std::sync::{Arc, Mutex};
+use std::task::{Poll, Wake, Waker};
 use std::thread;
 use std::time::{Duration, Instant};
 
@@ -119,12 +120,24 @@ fn wait_for_the_renewal_thread() {
     }
 }
 
+const PAUSED: Duration = Duration::from_secs(1);
+/// Long enough to share its timer with a term of three times [`PAUSED`].
+const SHORT: Duration = Duration::from_millis(240);
+
+/// Returns whether a new lease is renewed well within [`PAUSED`].
+fn renews_on_time(leases: &Leases<u64>, clock: &ManualClock) -> bool {
+    let mut quick = leases.holder("quick", SHORT).acquire(2).wait().unwrap();
+    quick.renew_for(Duration::MAX).unwrap();
+    clock.advance(SHORT / 2);
+    // Twice, as a scan that is under way has read the clock before.
+    wait_for_the_renewal_thread();
+    wait_for_the_renewal_thread();
+    quick.remaining() > SHORT
+}
+
 /// Pauses a call for a third of its term, and checks that a short lease is then renewed on time. Returns whether the call
 /// has made so many readings.
 fn renew_after_a_pause(reading: u32, call: fn(&mut Lease<u64>)) -> bool {
-    const PAUSED: Duration = Duration::from_secs(1);
-    // Long enough to share the timer of the other term.
-    const SHORT: Duration = Duration::from_millis(240);
     let clock = ManualClock::new();
     let leases = with_threads(&clock);
     let mut slow = leases.holder("slow", 3 * PAUSED).acquire(1).wait().unwrap();
@@ -136,13 +149,7 @@ fn renew_after_a_pause(reading: u32, call: fn(&mut Lease<u64>)) -> bool {
     call(&mut slow);
     let was_paused = PAUSE.take().is_none();
 
-    let mut quick = leases.holder("quick", SHORT).acquire(2).wait().unwrap();
-    quick.renew_for(Duration::MAX).unwrap();
-    clock.advance(SHORT / 2);
-    // Twice, as a scan that is under way has read the clock before.
-    wait_for_the_renewal_thread();
-    wait_for_the_renewal_thread();
-    assert!(quick.remaining() > SHORT, "paused at reading {reading}");
+    assert!(renews_on_time(&leases, &clock), "paused at reading {reading}");
     was_paused
 }
 
@@ -162,7 +169,7 @@ fn a_pause_at_any_reading_of_the_clock_delays_no_other_renewal() {
 }
 
 #[test]
-fn a_sender_that_is_paused_in_the_wake_up_costs_the_task_no_lease() {
+fn a_paused_sender_costs_no_lease_but_a_blocked_executor_does() {
     let clock = ManualClock::new();
     let leases = swept_by_hand(&clock);
     let mut lease = leases.holder("ann", TERM).acquire(1).wait().unwrap();
@@ -173,7 +180,7 @@ fn a_sender_that_is_paused_in_the_wake_up_costs_the_task_no_lease() {
         inbox.set(Some(cx.waker().clone()));
         Poll::<()>::Pending
     });
-    let task = Rc::new(RefCell::new(Task::waiting(async move { lease.renew_until(event).await })));
+    let mut task = Task::waiting(lease.renew_until(event));
     let pass_terms = move || {
         for _ in 0..9 {
             clock.advance(TERM / 3);
@@ -181,19 +188,36 @@ fn a_sender_that_is_paused_in_the_wake_up_costs_the_task_no_lease() {
         }
     };
 
-    let running = task.clone();
-    let meanwhile = pass_terms.clone();
-    pause_at(0, move || {
-        assert!(running.borrow_mut().run().is_none());
-        meanwhile();
-    });
+    pause_at(0, pass_terms.clone());
     sender.take().unwrap().wake();
-    assert!(PAUSE.take().is_none());
+    assert!(PAUSE.take().is_none() && task.run().is_none());
     pass_terms();
     assert!(watch.check().is_ok());
 
-    // This time the task hangs.
+    // This time the executor hangs, and blocks the sender.
+    assert!(task.poll_with(&Arc::new(Blocking(Mutex::new(Some(pass_terms)))).into()).is_none());
     sender.take().unwrap().wake();
-    pass_terms();
     assert!(watch.check().is_err());
+}
+
+/// A waker during whose first call something else happens.
+struct Blocking<F>(Mutex<Option<F>>);
+
+impl<F: FnOnce()> Wake for Blocking<F> {
+    fn wake(self: Arc<Self>) {
+        let meanwhile = self.0.lock().unwrap().take();
+        if let Some(meanwhile) = meanwhile {
+            meanwhile();
+        }
+    }
+}
+
+#[test]
+fn a_lease_that_is_granted_after_a_jump_of_the_clock_is_renewed_on_time() {
+    let clock = ManualClock::new();
+    let leases = with_threads(&clock);
+    let mut slow = leases.holder("slow", 3 * PAUSED).acquire(1).wait().unwrap();
+    slow.renew_for(Duration::MAX).unwrap();
+    clock.advance(PAUSED);
+    assert!(renews_on_time(&leases, &clock));
 }

@@ -97,7 +97,7 @@ fn a_release_against_a_renewal_in_place() {
     });
 }
 
-/// The task may be polled before the sender limits the renewals, and is not woken again.
+/// If the sender limits the renewals after the poll, the task is woken again.
 #[test]
 fn an_event_against_the_poll_that_it_causes() {
     explore(3, &["polled at once", "polled later"], |outcomes| {
