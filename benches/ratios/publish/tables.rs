@@ -68,7 +68,7 @@ const HEADLINES: Table = Table {
             "contended_tasks_worst/best",
         ),
         (
-            "`LeaseTable`: a million recurring keys | the fastest of four concurrent maps",
+            "`LeaseTable`: a million recurring keys, preallocated | the fastest of four concurrent maps",
             "grant_release_key1m*/best",
         ),
         ("`LeaseTable`: one-off keys | 128 locked maps", "one_off_u64*/maps"),
@@ -79,7 +79,7 @@ const HEADLINES: Table = Table {
         ),
         ("The same | `moka`", "sessions_int_100k_renew*/moka"),
         (
-            "`Sessions`: renew one and change its value | locked maps with heaps of deadlines",
+            "`Sessions::upsert`: renew and change, without a token | locked maps with heaps of deadlines",
             "sessions_int_100k_upsert*/heaps",
         ),
         ("The same | `moka`", "sessions_int_100k_upsert*/moka"),
