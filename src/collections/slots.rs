@@ -8,7 +8,7 @@ use core::cmp::Reverse;
 use core::convert::identity;
 use core::mem;
 use core::ops::{Index, IndexMut};
-use std::alloc::{Layout, alloc, handle_alloc_error};
+use std::alloc::{Layout, alloc, dealloc, handle_alloc_error};
 use std::collections::BinaryHeap;
 
 use super::shrink::Shrink;
@@ -249,7 +249,11 @@ impl<T> Slots<T> {
     /// Frees an empty chunk, and the end of the directory if that is unused.
     #[cold]
     fn free(&mut self, number: usize) {
-        self.spare = self.chunks[number].take();
+        if let Some(empty) = mem::replace(&mut self.spare, self.chunks[number].take()) {
+            // Dropping the box would check each position for a value.
+            // SAFETY: this is the box's own memory and layout, and it is not used again.
+            unsafe { dealloc(Box::into_raw(empty).cast(), const { Layout::new::<Chunk<T>>() }) };
+        }
         while let Some(None) = self.chunks.last() {
             self.chunks.pop();
         }
