@@ -225,7 +225,12 @@ fn inv_15_idle_resources_go_after_one_to_two_retentions_and_held_ones_stay() {
         sweep_all(&table, 3);
         assert_eq!(table.resource_count(), 20);
         let bytes = table.memory_bytes();
-        churn(&table, 5000, 100);
+        // Each of these keys has fitted beside the held ones, so it fills no page alone, whatever the table's seed.
+        for key in 1000..1300 {
+            churn(&table, key, 1);
+            clock.advance(30 * SEC);
+            assert_eq!(sweep_all(&table, 3).replaced, 1);
+        }
         assert_eq!(table.memory_bytes(), bytes, "freed pages are used again");
     }
 }
