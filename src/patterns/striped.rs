@@ -30,8 +30,9 @@ impl<T> Striped<T> {
 
     #[inline]
     pub(super) fn get(&self, hash: u64) -> &Lock<T> {
-        // The middle bits, because the `KeyIndex` inside the stripe uses the lowest.
-        &self.stripes[(hash >> 32) as usize % self.stripes.len()]
+        // Mixed again: under some seeds, any few bits of the hash change only slowly from one integer to the next.
+        let mixed = (hash ^ hash >> 32).wrapping_mul(0x9e37_79b9_7f4a_7c15);
+        &self.stripes[(mixed >> 58) as usize % self.stripes.len()]
     }
 
     pub(super) fn iter(&self) -> impl Iterator<Item = &Lock<T>> {
