@@ -71,7 +71,7 @@
 //! |---|---|
 //! | granting, renewing, checking and releasing a lease that has had no waiters | lock-free, unless it wakes the sweeper, is recorded, or has a reader of `ends` |
 //! | locking and unlocking a key without waiters; renewing a live session | the same |
-//! | waiting, hand-overs, revocations, watchers and background renewals | short locks |
+//! | waiting, hand-overs, revocations, and watchers outside the index | short locks |
 //! | maps of values, permits, the pool and the job queue | locks |
 //!
 //! The [guarantees](docs::guide#guarantees) have the details, and the [protocol](docs::protocol) the proofs.

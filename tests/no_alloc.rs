@@ -6,6 +6,7 @@ extern crate support;
 
 use std::alloc::{GlobalAlloc, Layout, System};
 use std::cell::Cell;
+use std::task::{Context, Poll, Waker};
 use std::time::Duration;
 
 use crate::support::table::*;
@@ -308,7 +309,7 @@ fn the_queues_of_a_grown_index_keep_memory_only_for_the_peak_of_waiters() {
 #[test]
 fn healthy_leases_in_the_index_allocate_nothing_per_term() {
     let term = support::TERM;
-    let world = World::new();
+    let world = World::<u64>::of(support::Tier::Distant);
     let _ends = world.leases.ends();
     let [mut beating, mut calling, mut waiting] = [1, 2, 3].map(|key| world.acquire("ann", key));
     let _watcher = Task::waiting(beating.ended());
@@ -321,4 +322,29 @@ fn healthy_leases_in_the_index_allocate_nothing_per_term() {
     });
     assert_eq!(allocations, 0);
     assert!(calling.check().is_ok() && actor.run().is_none());
+}
+
+#[test]
+fn a_message_allocates_nothing() {
+    for world in support::DISTANT_TIERS.map(World::<u64>::of) {
+        let mut lease = world.acquire("ann", 1);
+        let sender = Cell::new(None::<Waker>);
+        let mut cx = Context::from_waker(Waker::noop());
+        let allocations = allocations_in(100, || {
+            let mut has_waited = false;
+            let message = std::future::poll_fn(|cx| {
+                sender.set(Some(cx.waker().clone()));
+                if std::mem::replace(&mut has_waited, true) {
+                    Poll::Ready(())
+                } else {
+                    Poll::Pending
+                }
+            });
+            let mut wait = std::pin::pin!(lease.renew_until(message));
+            assert!(wait.as_mut().poll(&mut cx).is_pending());
+            sender.take().unwrap().wake();
+            assert_eq!(wait.poll(&mut cx), Poll::Ready(Ok(())));
+        });
+        assert_eq!(allocations, 0);
+    }
 }

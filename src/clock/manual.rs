@@ -201,6 +201,10 @@ impl Default for ManualClock {
 }
 
 impl Clock for ManualClock {
+    fn __leasehold_is_simulated(&self) -> bool {
+        true
+    }
+
     #[inline]
     fn now(&self) -> u64 {
         // Relaxed: real clocks order no memory, and one that did would hide from a test that the

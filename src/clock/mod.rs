@@ -88,6 +88,12 @@ pub trait Clock: Send + Sync + 'static {
 
     /// Returns how long a tick lasts. A table calls this once, when it is built, so the rate must not change.
     fn rate(&self) -> TickRate;
+
+    /// Returns whether a test moves this clock. Not part of the API.
+    #[doc(hidden)]
+    fn __leasehold_is_simulated(&self) -> bool {
+        false
+    }
 }
 
 /// A clock that several tables share.
@@ -100,6 +106,10 @@ impl<C: Clock + ?Sized> Clock for Arc<C> {
     #[inline]
     fn rate(&self) -> TickRate {
         C::rate(self)
+    }
+
+    fn __leasehold_is_simulated(&self) -> bool {
+        C::__leasehold_is_simulated(self)
     }
 }
 

@@ -33,6 +33,10 @@ impl TokioClock {
 }
 
 impl Clock for TokioClock {
+    fn __leasehold_is_simulated(&self) -> bool {
+        true
+    }
+
     fn now(&self) -> u64 {
         let now = match Handle::try_current() {
             Ok(current) if current.id() == self.runtime.id() => Instant::now(),

@@ -24,7 +24,6 @@ mod state;
 mod table;
 
 pub(crate) use api::keyed_lock::LockLease;
-pub(crate) use api::renewed::Renewed;
 pub(crate) use common::shutdown::{Listener, Phase};
 pub(crate) use fast_path::acquire::STOPPED_AT;
 pub(crate) use remote::replies::Grants;

@@ -10,6 +10,7 @@ compile_error!(
      emulated it with locks could not keep its promises. This target has no 64-bit atomics."
 );
 
+pub(crate) mod arc_links;
 pub(crate) mod block_on;
 pub(crate) mod close_signal;
 pub(crate) mod convoy;
@@ -29,6 +30,7 @@ pub(crate) mod std_lock;
 pub(crate) mod stop_signal;
 pub(crate) mod thread_number;
 pub(crate) mod wake;
+pub(crate) mod waker_cell;
 pub(crate) mod waker_set;
 #[cfg(leasehold_loom)]
 pub(crate) mod weakened;
@@ -59,7 +61,7 @@ pub(crate) mod atomic {
 /// Atomics that models do not see: counters on which no decision depends, and clocks.
 pub(crate) mod std_atomic {
     pub(crate) use core::sync::atomic::{
-        AtomicBool, AtomicU8, AtomicU16, AtomicU32, AtomicU64, AtomicUsize, Ordering,
+        AtomicBool, AtomicPtr, AtomicU8, AtomicU16, AtomicU32, AtomicU64, AtomicUsize, Ordering,
     };
 }
 pub(crate) mod std_arc {

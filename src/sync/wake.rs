@@ -33,6 +33,24 @@ pub(crate) fn weak_waker<T: ?Sized + Send + Sync + 'static>(
     waker_fn(move || target.upgrade().iter().for_each(&act))
 }
 
+/// Returns a waker that calls `act` once: when it is woken by value, or else when it is dropped. It must not be cloned.
+pub(crate) fn waker_on_drop(act: impl FnOnce() + Send + Sync + 'static) -> Waker {
+    struct Call<F: FnOnce()>(Option<F>);
+    impl<F: FnOnce()> Wake for Call<F> {
+        fn wake(self: Arc<Self>) {
+            drop(self);
+        }
+    }
+    impl<F: FnOnce()> Drop for Call<F> {
+        fn drop(&mut self) {
+            if let Some(act) = self.0.take() {
+                act();
+            }
+        }
+    }
+    Arc::new(Call(Some(act))).into()
+}
+
 /// Runs wakers, and returns when all of them have run.
 pub(crate) fn wake_all(wakers: impl IntoIterator<Item = Waker>) {
     wakers.into_iter().for_each(run);

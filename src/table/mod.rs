@@ -1,6 +1,6 @@
 //! The low-level lease table, for recurring keys and custom clocks or hashers.
 //!
-//! Most programs use [`Leases`](crate::Leases), which waits, renews in the background, and reports how a lease ended.
+//! Most programs use [`Leases`](crate::Leases), which waits, keeps idle leases, and reports how a lease ended.
 //! Use the table to:
 //!
 //! - acquire keys that recur with the least overhead, through [`try_acquire`](LeaseTable::try_acquire) or a cached

@@ -1,6 +1,8 @@
 //! Detects that the process was made by `fork`. A child process has a copy of all memory, but only the thread that
 //! forked.
 
+use core::time::Duration;
+
 #[cfg(not(any(leasehold_loom, leasehold_shuttle)))]
 use crate::sync::once_box::OnceBox;
 use crate::sync::std_atomic::{AtomicU64, Ordering};
@@ -9,6 +11,8 @@ use crate::sync::std_once::OnceLock as OnceBox;
 
 /// Counts the forks between the process that first called [`watch`] and this one.
 static FORKS: AtomicU64 = AtomicU64::new(0);
+/// When the last of them happened, in [`system_millis`].
+static FORKED_AT: AtomicU64 = AtomicU64::new(0);
 
 /// Returns a number that is larger in a child process than in its parent. It does not change within a process.
 #[inline]
@@ -31,6 +35,28 @@ pub(crate) fn process() -> u64 {
     }
 }
 
+/// Returns the time since the fork that made this process, once [`watch`] was called. It is zero where forks are not counted.
+pub(crate) fn elapsed() -> Duration {
+    // Relaxed: as in `generation`.
+    Duration::from_millis(system_millis().saturating_sub(FORKED_AT.load(Ordering::Relaxed)))
+}
+
+/// Reads the monotonic clock in a way that is allowed in a fork handler.
+fn system_millis() -> u64 {
+    #[cfg(any(target_os = "linux", target_os = "android"))]
+    {
+        // SAFETY: zeroed memory is a valid `timespec`, which the call then fills. It is async-signal-safe.
+        let now = unsafe {
+            let mut now: libc::timespec = core::mem::zeroed();
+            libc::clock_gettime(libc::CLOCK_MONOTONIC, &raw mut now);
+            now
+        };
+        now.tv_sec as u64 * 1_000 + now.tv_nsec as u64 / 1_000_000
+    }
+    #[cfg(not(any(target_os = "linux", target_os = "android")))]
+    0
+}
+
 /// Begins to count forks, on Linux and Android. Elsewhere forks are not detected.
 pub(crate) fn watch() {
     #[cfg(any(target_os = "linux", target_os = "android"))]
@@ -38,8 +64,9 @@ pub(crate) fn watch() {
         use crate::sync::std_atomic::AtomicBool;
 
         extern "C" fn in_child() {
-            // Relaxed: the child process has only this thread yet.
+            // Relaxed, both: the child process has only this thread yet.
             FORKS.fetch_add(1, Ordering::Relaxed);
+            FORKED_AT.store(system_millis(), Ordering::Relaxed);
         }
         // Not a `OnceLock`, on which a child would wait forever if it is forked now. Threads that race register the
         // handler twice, and then each fork counts twice.

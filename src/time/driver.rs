@@ -2,6 +2,7 @@
 //!
 //! Nothing here is generic, so it is compiled once. The driver does not own the clock: callers pass the current tick.
 
+use core::task::Waker;
 use core::time::Duration;
 use std::io;
 
@@ -14,6 +15,7 @@ use crate::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use crate::sync::close_signal::CloseSignal;
 use crate::sync::panics::catch;
 use crate::sync::std_arc::{Arc, Weak};
+use crate::sync::std_once::OnceLock;
 use crate::threads::alarm::Alarm;
 use crate::threads::shared_thread::Job;
 
@@ -50,6 +52,10 @@ pub(crate) struct TimeDriver {
     pub(crate) close_signal: CloseSignal,
     pub(crate) timers: Timers,
     pub(crate) offloaded: Offloaded,
+    /// Whether a test moves the clock, or does the sweeps.
+    pub(crate) is_simulated: bool,
+    /// The sweeper of a forked child wakes this first.
+    pub(crate) after_fork: OnceLock<Waker>,
 }
 
 impl TimeDriver {
@@ -63,6 +69,8 @@ impl TimeDriver {
         let alarm = Arc::new(Alarm::new(interval_ticks));
         Self {
             gate: AtomicU64::new(rate.ticks_floor(max_term) - 1),
+            is_simulated: sweeper.is_by_hand(),
+            after_fork: OnceLock::new(),
             sweeper,
             rate,
             max_term,
@@ -144,7 +152,12 @@ impl TimeDriver {
     /// Starts to run `job` as the sweeper, unless that runs in this process or sweeps are manual. In a forked child whose
     /// parent had a sweeper, calls `after_fork` first.
     pub(crate) fn start(&self, job: Weak<dyn Job>, after_fork: &dyn Fn()) -> io::Result<()> {
-        self.sweeper.start(job, &self.alarm, after_fork)
+        self.sweeper.start(job, &self.alarm, &|| {
+            after_fork();
+            if let Some(waker) = self.after_fork.get() {
+                self.timers.set(0, waker.clone());
+            }
+        })
     }
 
     /// Runs one round of the sweeper, as [`Job::run`]. The round ends with [`plan_sleep`](Self::plan_sleep).

@@ -224,7 +224,7 @@ fn an_expiry_is_noticed_in_time_at_whichever_reading_the_clock_steps_back() {
             let table = table.sweep_by_hand().build().unwrap();
             let leases = match tier {
                 Tier::Fast => Leases::with_private_table(&table),
-                Tier::Shared => table.clone().into(),
+                _ => table.clone().into(),
             };
             let lease = leases.holder("ann", TERM).acquire(1).wait().unwrap();
             // So that the step leads to no time before the table's creation, where its time stands still.

@@ -22,7 +22,7 @@ thread_local! {
     static PAUSE: RefCell<Option<Pause>> = const { RefCell::new(None) };
 }
 
-struct Pausing(ManualClock);
+pub(super) struct Pausing(pub(super) ManualClock);
 
 impl Clock for Pausing {
     fn now(&self) -> u64 {
@@ -39,7 +39,12 @@ impl Clock for Pausing {
     }
 }
 
-fn pause_at(reading: u32, pause: impl FnOnce() + 'static) {
+/// Cancels the pause, and returns whether it has happened.
+pub(super) fn has_paused() -> bool {
+    PAUSE.take().is_none()
+}
+
+pub(super) fn pause_at(reading: u32, pause: impl FnOnce() + 'static) {
     PAUSE.set(Some((READINGS.get() + reading, Box::new(pause))));
 }
 
@@ -47,8 +52,9 @@ fn swept_by_hand(clock: &ManualClock) -> Leases<u64> {
     on_clock(Pausing(clock.clone())).sweep_by_hand().build().unwrap().into()
 }
 
+/// Returns leases that the renewal thread renews, as their table has a second handle.
 fn with_threads(clock: &ManualClock) -> Leases<u64> {
-    on_clock(Pausing(clock.clone())).build().unwrap().into()
+    on_clock(Pausing(clock.clone())).build().unwrap().clone().into()
 }
 
 #[test]
@@ -84,27 +90,6 @@ fn each_of_many_leases_is_renewed_at_its_own_tick() {
     }
 }
 
-#[test]
-#[cfg_attr(leasehold_tiny, ignore = "that index holds 28 keys at most")]
-fn short_terms_are_not_renewed_behind_a_backlog_of_long_ones() {
-    const SHORT: Duration = Duration::from_millis(48);
-    let world = World::new();
-    let hold = |term, keys: std::ops::Range<u64>| {
-        let holder = world.leases.holder("ann", term);
-        let mut held = Vec::from_iter(keys.map(|key| holder.acquire(key).wait().unwrap()));
-        held.iter_mut().for_each(|lease| _ = lease.renew_for(Duration::MAX).unwrap());
-        held
-    };
-    let long = hold(TERM, 100..20_000);
-    world.clock.advance(TERM / 3);
-    let short = hold(SHORT, 0..100);
-    world.clock.advance(SHORT / 3);
-    // One turn of each scan.
-    assert!(world.table.sweep(1).unwrap().more);
-    assert!(short.iter().all(|lease| lease.remaining() > SHORT));
-    assert!(long.iter().filter(|lease| lease.remaining() > TERM).count() < long.len() / 4);
-}
-
 /// Returns once the renewal thread has run all timers that are due within 200 ms.
 fn wait_for_the_renewal_thread() {
     let clock = ManualClock::new();
@@ -121,7 +106,6 @@ fn wait_for_the_renewal_thread() {
 }
 
 const PAUSED: Duration = Duration::from_secs(1);
-/// Long enough to share its timer with a term of three times [`PAUSED`].
 const SHORT: Duration = Duration::from_millis(240);
 
 /// Returns whether a new lease is renewed well within [`PAUSED`].
@@ -129,8 +113,6 @@ fn renews_on_time(leases: &Leases<u64>, clock: &ManualClock) -> bool {
     let mut quick = leases.holder("quick", SHORT).acquire(2).wait().unwrap();
     quick.renew_for(Duration::MAX).unwrap();
     clock.advance(SHORT / 2);
-    // Twice, as a scan that is under way has read the clock before.
-    wait_for_the_renewal_thread();
     wait_for_the_renewal_thread();
     quick.remaining() > SHORT
 }
@@ -147,7 +129,7 @@ fn renew_after_a_pause(reading: u32, call: fn(&mut Lease<u64>)) -> bool {
         paused.advance(PAUSED);
     });
     call(&mut slow);
-    let was_paused = PAUSE.take().is_none();
+    let was_paused = has_paused();
 
     assert!(renews_on_time(&leases, &clock), "paused at reading {reading}");
     was_paused
@@ -162,9 +144,9 @@ fn a_pause_at_any_reading_of_the_clock_delays_no_other_renewal() {
     for call in calls {
         let were_paused = thread::scope(|scope| {
             let start = |reading| spawn_in(scope, move || renew_after_a_pause(reading, call));
-            [0, 1, 2, 3, 4, 5, 6].map(start).map(|trial| trial.join().unwrap())
+            [0, 1, 2, 3, 4, 5, 6, 7, 8, 9, 10, 11].map(start).map(|trial| trial.join().unwrap())
         });
-        assert!(were_paused[0] && !were_paused[6], "these are all its readings");
+        assert!(were_paused[0] && !were_paused[11], "these are all its readings");
     }
 }
 
@@ -190,7 +172,7 @@ fn a_paused_sender_costs_no_lease_but_a_blocked_executor_does() {
 
     pause_at(0, pass_terms.clone());
     sender.take().unwrap().wake();
-    assert!(PAUSE.take().is_none() && task.run().is_none());
+    assert!(has_paused() && task.run().is_none());
     pass_terms();
     assert!(watch.check().is_ok());
 

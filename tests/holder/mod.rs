@@ -3,6 +3,7 @@
 mod attacks;
 mod builder;
 mod bursts;
+mod distant;
 mod ends;
 mod ends_of_threads;
 mod growth;

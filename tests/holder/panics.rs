@@ -7,7 +7,7 @@ use fastrand::Rng;
 use support::panics::for_each_panic;
 use support::schedules::{Draw, for_seeds, rounds};
 use support::tiers::{Log, PrintOnFailure, Subject};
-use support::{RECLAIMED, TERM, TICK, TIERS, Tier};
+use support::{DISTANT_TIERS, RECLAIMED, TERM, TICK, TIERS, Tier};
 
 use super::script::Action::{self, *};
 use super::script::Limit::{IfFree, MaxWaiters, Timeout, Unlimited};
@@ -129,11 +129,13 @@ fn search_operations(kind: Kind, one_in: u64) {
     let random = &mut Rng::with_seed(kind as u64);
     for state in states(kind) {
         for operation in operations(kind) {
-            for (tier, (first, last)) in
-                TIERS.into_iter().flat_map(|tier| surroundings.map(|it| (tier, it)))
+            for (tier, (first, last)) in [TIERS, DISTANT_TIERS]
+                .concat()
+                .into_iter()
+                .flat_map(|tier| surroundings.map(|it| (tier, it)))
             {
                 let setting = Setting { tier, collide: random.one_in(4), hang: random.one_in(4) };
-                if random.one_in(one_in.div_ceil(rounds(1, one_in))) {
+                if random.one_in((2 * one_in).div_ceil(rounds(1, 2 * one_in))) {
                     search(setting, &[first, &state, last].concat(), &operation);
                 }
             }
@@ -189,7 +191,7 @@ fn in_random_scripts() {
     for_seeds(rounds(12, 4_000), |seed| {
         let random = &mut Rng::with_seed(seed);
         let setting = Setting {
-            tier: *random.pick(&[Tier::Fast, Tier::Fast, Tier::Shared]),
+            tier: *random.pick(&[Tier::Fast, Tier::Shared, Tier::Distant, Tier::DistantInTable]),
             collide: random.one_in(4),
             hang: random.bool(),
         };

@@ -8,7 +8,7 @@ use leasehold::{AcquireError, Holder, Lease, Reply, Unreachable};
 
 use crate::support::model::{Answer, KEYS, Model, TERM};
 use crate::support::schedules::{for_each_seed, ticks};
-use crate::support::{Task, World};
+use crate::support::{Task, Tier, World};
 
 const STEPS: usize = 60;
 const NAMES: [&str; 3] = ["ann", "bob", "carl"];
@@ -32,9 +32,11 @@ struct Simulation {
 
 impl Simulation {
     fn new(seed: u64) -> Self {
+        let tiers = [Tier::Shared, Tier::Fast, Tier::Distant, Tier::DistantInTable];
+        let world = World::of(tiers[seed as usize % tiers.len()]);
         let mut simulation = Self {
-            world: if seed % 4 == 0 { World::shared() } else { World::new() },
-            model: Model::default(),
+            model: Model::of(&world),
+            world,
             random: Rng::with_seed(seed),
             holders: Vec::new(),
             names: Vec::new(),
@@ -119,7 +121,7 @@ impl Simulation {
                 let limit = self.random.usize(..5 * TERM as usize) as u64;
                 self.model.renew(number);
                 if lease.renew_for(ticks(limit)).is_ok() {
-                    self.model.leases[number].keep_until = self.model.now + limit;
+                    self.model.keep(number, limit);
                 }
             }
             5 | 6 => {

@@ -7,8 +7,8 @@ use support::growth::grow;
 use support::keys::{Census, Odd};
 use support::schedules::{Draw, for_seeds, rounds};
 use support::table::{build, holder};
-use support::tiers::{Subject, assert_agree};
-use support::{TERM, TICK, Tier, World};
+use support::tiers::{Log, PrintOnFailure, Subject, assert_agree};
+use support::{DISTANT_TIERS, TERM, TICK, Tier, World};
 
 use super::script::{self, Action, Driver, KEYS, Kind, Limit, Request};
 
@@ -44,6 +44,26 @@ fn the_tiers_agree() {
             driver.run(script);
             driver.finish(hang);
         });
+    });
+}
+
+/// In every third script the keys have one hash, so that leases of one `Leases` are in both tiers.
+#[test]
+fn distant_deadlines_keep_the_guarantees() {
+    for_scripts(400, |script, hang, seed| {
+        for tier in DISTANT_TIERS {
+            let census = Census::new();
+            if seed % 3 == 0 {
+                census.collide();
+            }
+            let log = Log::default();
+            let _print = PrintOnFailure(&log);
+            let key = |key| Odd::new(key, &census);
+            let mut driver = Driver::new(Subject::new(tier), &key, &log);
+            driver.run(script);
+            driver.finish(hang);
+            census.assert_none_dropped_twice();
+        }
     });
 }
 

@@ -45,6 +45,24 @@ fn an_event_that_is_there_already_is_taken_at_once() {
 }
 
 #[test]
+fn an_event_that_yields_makes_its_task_yield() {
+    let world = World::new();
+    let mut lease = world.acquire("ann", 1);
+    let watch = lease.watch();
+    let mut polls = 0;
+    let yields_once = poll_fn(|cx| {
+        polls += 1;
+        cx.waker().wake_by_ref();
+        if polls == 1 { Poll::Pending } else { Poll::Ready(()) }
+    });
+    let task = Task::waiting(lease.renew_until(yields_once));
+    assert!(task.is_woken());
+    // It was woken, so it has a term to run.
+    world.pass(TERM * 2);
+    assert!(watch.check().is_err());
+}
+
+#[test]
 fn a_wait_that_is_cancelled_leaves_one_term_and_no_waker() {
     let world = World::new();
     let mut lease = world.acquire("ann", 1);

@@ -2,6 +2,8 @@
 
 mod fork;
 mod huge_pages;
+#[cfg(not(leasehold_tiny))]
+mod idle;
 mod lock;
 mod lock_free;
 mod log;
@@ -14,4 +16,5 @@ mod processors;
 mod rosters;
 mod sessions;
 mod shared_sweeper;
+mod stopped_tasks;
 mod threads;

@@ -16,7 +16,7 @@ use crate::support::process::{is_child, this_test};
 
 /// Runs the calling test in a process of its own, and stops that process when it is [`ready`]. Returns what the
 /// process [answers](answer) after the pause.
-fn answer_after(pause: Duration) -> String {
+pub(super) fn answer_after(pause: Duration) -> String {
     let mut child = this_test().stdin(Stdio::piped()).stdout(Stdio::piped()).spawn().unwrap();
     let mut lines = BufReader::new(child.stdout.take().unwrap()).lines().map(Result::unwrap);
     assert!(lines.any(|line| line == "ready"));
@@ -37,13 +37,13 @@ fn answer_after(pause: Duration) -> String {
 }
 
 /// In the child: lets the parent stop this process. Returns after the pause.
-fn ready() {
+pub(super) fn ready() {
     println!("\nready");
     io::stdin().lock().read_line(&mut String::new()).unwrap();
 }
 
 /// In the child: returns an answer to the parent.
-fn answer(answer: &str) {
+pub(super) fn answer(answer: &str) {
     println!("\nanswer {answer}");
 }
 

@@ -18,6 +18,7 @@ pub struct Held {
     pub revoked: bool,
     /// The time until which it is renewed in the background.
     pub keep_until: u64,
+    is_distant: bool,
     pub ended: Option<Cause>,
 }
 
@@ -45,6 +46,8 @@ pub struct Model {
     pub leases: Vec<Held>,
     resources: [Resource; KEYS],
     pub closed: bool,
+    /// A long call moves the deadline once, and the next renewal moves it back.
+    has_distant_deadlines: bool,
     /// By the holder's number.
     ended: Vec<bool>,
     /// The requests that were answered since this was last taken, with their results.
@@ -52,6 +55,13 @@ pub struct Model {
 }
 
 impl Model {
+    pub fn of(world: &super::World) -> Self {
+        Self {
+            has_distant_deadlines: super::DISTANT_TIERS.contains(&world.tier),
+            ..Self::default()
+        }
+    }
+
     pub fn add_holder(&mut self) -> usize {
         self.ended.push(false);
         self.ended.len() - 1
@@ -59,7 +69,15 @@ impl Model {
 
     fn grant(&mut self, key: usize, holder: usize) -> usize {
         let limit = self.now + TERM + MARGIN;
-        let held = Held { key, holder, limit, revoked: false, keep_until: 0, ended: None };
+        let held = Held {
+            key,
+            holder,
+            limit,
+            revoked: false,
+            keep_until: 0,
+            is_distant: false,
+            ended: None,
+        };
         self.leases.push(held);
         let lease = self.leases.len() - 1;
         self.resources[key].lease = Some(lease);
@@ -119,8 +137,21 @@ impl Model {
     pub fn renew(&mut self, lease: usize) {
         let (now, held) = (self.now, &mut self.leases[lease]);
         held.keep_until = 0;
-        if held.ended.is_none() && !held.revoked && held.limit < now + TERM {
+        let is_distant = std::mem::take(&mut held.is_distant);
+        if held.ended.is_none() && !held.revoked && (held.limit < now + TERM || is_distant) {
             held.limit = now + TERM + MARGIN;
+        }
+    }
+
+    /// Begins a long call on a lease that was just renewed.
+    pub fn keep(&mut self, lease: usize, limit: u64) {
+        let held = &mut self.leases[lease];
+        let last_renewal = limit.saturating_sub(1) / (TERM / 3) * (TERM / 3);
+        if !self.has_distant_deadlines {
+            held.keep_until = self.now + limit;
+        } else if last_renewal > 0 {
+            held.limit = self.now + last_renewal + TERM + MARGIN;
+            held.is_distant = true;
         }
     }
 

@@ -40,7 +40,7 @@ impl<K: Key> Subject<K> {
         Self::of(World::of(tier))
     }
 
-    pub fn of(World { clock, table, leases }: World<K>) -> Self {
+    pub fn of(World { clock, table, leases, .. }: World<K>) -> Self {
         Self { clock, leases, table: Some(table) }
     }
 

@@ -25,15 +25,22 @@ pub enum Tier {
     Fast,
     /// In a table that has other callers.
     Shared,
+    /// Like `Fast`, but long calls and waits have distant deadlines and probes, as on a real clock.
+    Distant,
+    /// The same in the table.
+    DistantInTable,
 }
 
+/// The tiers in which timers renew leases. Both give the same results.
 pub const TIERS: [Tier; 2] = [Tier::Fast, Tier::Shared];
+pub const DISTANT_TIERS: [Tier; 2] = [Tier::Distant, Tier::DistantInTable];
 
 #[derive(Clone)]
 pub struct World<K: Key = u64> {
     pub clock: ManualClock,
     pub table: LeaseTable<K, DefaultHashBuilder, ManualClock>,
     pub leases: Leases<K>,
+    pub tier: Tier,
 }
 
 impl World {
@@ -45,6 +52,11 @@ impl World {
     /// Returns leases that share the table with its own callers.
     pub fn shared() -> Self {
         Self::of(Tier::Shared)
+    }
+
+    /// Returns leases with the fast path for a simulation. Every other seed has distant deadlines.
+    pub fn for_seed(seed: u64) -> Self {
+        Self::of(if seed % 2 == 0 { Tier::Fast } else { Tier::Distant })
     }
 
     pub fn acquire(&self, name: &str, key: u64) -> Lease<u64> {
@@ -64,8 +76,10 @@ impl<K: Key> World<K> {
         let leases = match tier {
             Tier::Fast => Leases::with_private_table(&table),
             Tier::Shared => table.clone().into(),
+            Tier::Distant => Leases::with_distant_deadlines(&table, true),
+            Tier::DistantInTable => Leases::with_distant_deadlines(&table, false),
         };
-        Self { clock, table, leases }
+        Self { clock, table, leases, tier }
     }
 
     /// Returns whether nothing is held.
@@ -162,6 +176,10 @@ impl<'a, T> Task<'a, T> {
             }
             Poll::Pending => None,
         }
+    }
+
+    pub fn is_woken(&self) -> bool {
+        self.wakes.0.load(Ordering::SeqCst) > 0
     }
 
     /// Polls the task if it was woken since the last time.

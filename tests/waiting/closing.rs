@@ -131,7 +131,7 @@ fn inv_40_a_waker_may_drop_the_table() {
             let weak = table.downgrade();
             let leases = match tier {
                 Tier::Fast => Leases::with_private_table(&table),
-                Tier::Shared => table.clone().into(),
+                _ => table.clone().into(),
             };
             let lease = leases.holder("ann", HOUR).acquire(1).wait().unwrap();
             let mut waits = [(); 2].map(|()| leases.holder("bob", HOUR).acquire(1));

@@ -83,7 +83,7 @@ fn in_real_time(test: impl Fn(Leases<u64>) + Send + 'static) {
             let table = LeaseTable::builder().shards(1).build().unwrap();
             test(match tier {
                 Tier::Fast => Leases::with_private_table(&table),
-                Tier::Shared => table.clone().into(),
+                _ => table.clone().into(),
             });
         }
     });

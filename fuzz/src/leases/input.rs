@@ -18,6 +18,7 @@ pub struct Script {
     pub(super) mix: u16,
     pub(super) collide: bool,
     pub(super) hang: bool,
+    pub(super) tier: u8,
     /// Some values make the index grow first.
     pub(super) growth: u8,
     pub(super) actions: Vec<u16>,

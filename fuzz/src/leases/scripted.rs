@@ -1,5 +1,5 @@
-//! Runs the scripts of `tests/holder` on the fast path. They have what the model lacks: timeouts, bounded queues,
-//! watchers, background renewals, recordings and a clock that steps back.
+//! Runs the scripts of `tests/holder` with timers and with distant deadlines. They have what the model lacks: timeouts,
+//! bounded queues, watchers, long calls and waits, recordings and a clock that steps back.
 
 use fastrand::Rng;
 
@@ -25,7 +25,10 @@ pub(super) fn run(input: &Script) {
         census.collide();
     }
     let key = |number| Odd::new(number, &census);
-    let world = World::of(Tier::Fast);
+    let world = World::of(
+        [Tier::Fast, Tier::Distant, Tier::Distant, Tier::DistantInTable]
+            [usize::from(input.tier % 4)],
+    );
     if input.growth % GROWN_ONE_IN == 1 {
         grow(&world.leases, &key);
     }

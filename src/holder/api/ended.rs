@@ -3,7 +3,7 @@
 use core::fmt;
 use core::future::{Future, poll_fn};
 use core::pin::{Pin, pin};
-use core::task::{Context, Poll};
+use core::task::{Context, Poll, Waker};
 use core::time::Duration;
 
 use crate::holder::common::error::{Cause, Lost};
@@ -43,6 +43,11 @@ pub struct Ended<K: Key = String> {
 impl<K: Key> Ended<K> {
     pub(in crate::holder) fn new(tenure: Tenure<K>) -> Self {
         Self { tenure, waker_index: None }
+    }
+
+    /// Registers a task that is also woken when the lease is revoked.
+    pub(crate) fn register(&mut self, task: &Waker) {
+        self.tenure.watch(&mut self.waker_index, task);
     }
 
     /// Blocks the thread until the lease has ended, and returns the cause.

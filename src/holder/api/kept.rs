@@ -1,18 +1,17 @@
-//! Keeps a growing set of leases alive across many waits, at a constant cost for each wait.
+//! Keeps the leases that `acquire_all` has so far, while it waits for the next, at a constant cost for each wait.
 //!
-//! [`Lease::renew_until`] starts and stops the background renewal for every wait, which would be quadratic here. Instead
-//! each lease is *enrolled* once. A task that hangs must still lose its leases, so each wake-up arms one watchdog timer,
-//! which stops all renewals unless the task is polled within a third of the term.
+//! [`Lease::renew_until`] prolongs its lease for every wait, which would be quadratic here. Instead each lease is *enrolled*
+//! once. A task that hangs must still lose its leases, so each wake-up arms one watchdog timer, which lets go of them all
+//! unless the task is polled within a third of the term. In case its executor is blocked, it is also woken once per term.
 
 use core::future::{Future, poll_fn};
 use core::mem;
 use core::pin::pin;
 use core::task::{Context, Poll, Waker};
-use core::time::Duration;
 
 use super::lease::Lease;
 use crate::holder::common::error::Lost;
-use crate::holder::state::{HolderState, WeakTenure};
+use crate::holder::state::{HolderState, Keeping, WeakTenure};
 use crate::store::key::Key;
 use crate::sync::Lock;
 use crate::sync::std_arc::Arc;
@@ -46,6 +45,7 @@ struct Relay<K: Key> {
 struct RelayState<K: Key> {
     task: Option<Waker>,
     watchdog: Timer,
+    probe: Timer,
     tenures: Vec<WeakTenure<K>>,
     /// A lease may be lost or no longer renewed, so the task must enrol all of them again.
     is_stale: bool,
@@ -98,9 +98,16 @@ impl<'a, K: Key> Kept<'a, K> {
     fn enrol(&mut self, task: &Waker) -> Result<&Waker, Lost> {
         let relay = self.relay.get_or_insert_with(|| Relay::new(self.holder));
         let (task, known) = (task.clone(), self.enrolled.len());
+        let has_probes = self.holder.leases.keeping != Keeping::Timers && !self.leases.is_empty();
+        let probe_at =
+            has_probes.then(|| relay.time.now().saturating_add(3 * self.holder.terms.third));
         let mut state = relay.state.lock();
         let replaced = state.task.replace(task);
         state.watchdog.clear();
+        state.probe.clear();
+        if let Some(tick) = probe_at {
+            state.probe.set(&relay.time, tick, || relay.on_event.clone());
+        }
         let from = if mem::take(&mut state.is_stale) { 0 } else { known };
         state
             .tenures
@@ -110,13 +117,12 @@ impl<'a, K: Key> Kept<'a, K> {
         self.enrolled.resize(self.leases.len(), None);
         for (lease, waker_index) in self.leases[from..].iter().zip(&mut self.enrolled[from..]) {
             lease.tenure().watch(waker_index, &relay.on_loss);
-            lease.tenure().extend()?;
-            lease.tenure().renew_in_background(Duration::MAX);
+            lease.tenure().keep()?;
         }
         Ok(&relay.on_event)
     }
 
-    /// Returns the leases. The caller renews each of them, which ends its background renewal.
+    /// Returns the leases. The caller renews each of them, which ends its prolongation.
     pub(in crate::holder) fn take(&mut self) -> Vec<Lease<K>> {
         if let Some(relay) = &self.relay {
             // A late watchdog must not cancel a `renew_for` of the work.
@@ -144,6 +150,7 @@ impl<K: Key> Relay<K> {
         let state = RelayState {
             task: None,
             watchdog: Timer::default(),
+            probe: Timer::default(),
             tenures: Vec::new(),
             is_stale: false,
         };
@@ -155,7 +162,7 @@ impl<K: Key> Relay<K> {
                 patience: holder.terms.third.saturating_add(1),
                 on_event: waker(Self::wake_task),
                 on_loss: waker(Self::report_loss),
-                on_hang: waker(Self::stop_renewing),
+                on_hang: waker(Self::let_go),
                 state: Lock::new(state),
             }
         })
@@ -175,13 +182,13 @@ impl<K: Key> Relay<K> {
         self.wake_task();
     }
 
-    fn stop_renewing(&self) {
+    fn let_go(&self) {
         // Holds the lock throughout, so that a task that resumes now enrols its leases afterwards.
         let mut state = self.state.lock();
         if state.watchdog.is_set() {
             state.is_stale = true;
             for tenure in state.tenures.iter().filter_map(WeakTenure::upgrade) {
-                tenure.renew_in_background(Duration::ZERO);
+                tenure.let_go();
             }
         }
     }

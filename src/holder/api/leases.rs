@@ -12,7 +12,7 @@ use crate::holder::common::error::{RevokeError, Unreachable};
 use crate::holder::common::reply::Reply;
 use crate::holder::index::levels::Index;
 use crate::holder::state::tenure::record;
-use crate::holder::state::{Anchored, Anchors, HolderState, LeasesState};
+use crate::holder::state::{Anchored, Anchors, HolderState, Keeping, LeasesState};
 use crate::monitor::recording::Recording;
 use crate::monitor::recording::log::Log;
 use crate::store::into_key::IntoKey;
@@ -87,7 +87,8 @@ impl<K: Key> Default for Leases<K> {
 ///
 /// Pass the only handle to an unused table if you can. The fast path is disabled if another handle exists, or if the
 /// table has granted leases before, has events or a maximum capacity, or is `small`. Every lease then goes through the
-/// table, which is slower.
+/// table, which is slower. If another handle exists, or the table has its own thread, a timer also renews
+/// [idle leases](crate::docs::holding#idle-leases).
 ///
 /// # Example
 ///
@@ -109,7 +110,10 @@ where
     C: Clock,
 {
     fn from(table: LeaseTable<K, S, C>) -> Self {
-        Self::from_state(table.engine().leases(table.engine().is_private()))
+        let engine = table.engine();
+        // Callers of the raw table would see a distant deadline, and could not have its task probed.
+        let keeping = if engine.is_sole() { Keeping::Deadlines } else { Keeping::ProbedTimers };
+        Self::from_state(engine.leases(engine.is_private(), Keeping::on(&**engine, keeping)))
     }
 }
 
@@ -120,7 +124,17 @@ impl<K: Key> Leases<K> {
     pub fn with_private_table<S: BuildHasher + Send + Sync + 'static, C: Clock>(
         table: &LeaseTable<K, S, C>,
     ) -> Self {
-        Self::from_state(table.engine().leases(true))
+        let engine = table.engine();
+        Self::from_state(engine.leases(true, Keeping::on(&**engine, Keeping::Deadlines)))
+    }
+
+    /// Like [`with_private_table`](Self::with_private_table), but long calls and waits work as on a real clock.
+    #[doc(hidden)]
+    pub fn with_distant_deadlines<S: BuildHasher + Send + Sync + 'static, C: Clock>(
+        table: &LeaseTable<K, S, C>,
+        has_fast_path: bool,
+    ) -> Self {
+        Self::from_state(table.engine().leases(has_fast_path, Keeping::Deadlines))
     }
 
     /// Makes the index grow, for models.
@@ -164,7 +178,12 @@ impl<K: Key> Leases<K> {
     // The name and the term are usually constants, and most of the work on them folds.
     #[cfg_attr(not(debug_assertions), inline(always))]
     pub fn holder(&self, name: impl Into<Arc<str>>, term: Duration) -> Holder<K> {
-        Holder::new(HolderState::new(&self.state, name, term))
+        Holder::new(HolderState::new(&self.state, name, term, false))
+    }
+
+    /// Returns a holder whose leases are claims on jobs.
+    pub(crate) fn job_holder(&self, name: Arc<str>, term: Duration) -> Holder<K> {
+        Holder::new(HolderState::new(&self.state, name, term, true))
     }
 
     /// Returns the name of a key's current holder, without acquiring the key. The result may be stale by the time you

@@ -4,9 +4,9 @@
 //! |---|---|
 //! | `leases`, `builder`, `tokio`, `unshared`, `for_patterns` | `Leases`, and their in-process constructors |
 //! | `holder`, `acquire` | `Holder`, and the future of one request |
-//! | `acquire_all`, `composite`, `kept` | requests for several keys |
+//! | `acquire_all`, `composite`, `kept` | requests for several keys; `kept` keeps the first ones while the request waits for the next |
 //! | `lease`, `keyed_lock`, `watch` | a held lease: for its worker, as the guard of a lock, and for observers |
-//! | `renewed` | background renewals while a task waits for an event |
+//! | `wait` | one call of `renew_until` |
 //! | `ended`, `revoked` | futures for the end of a lease |
 
 pub(super) mod acquire;
@@ -20,9 +20,9 @@ mod kept;
 pub(super) mod keyed_lock;
 pub(super) mod lease;
 pub(super) mod leases;
-pub(super) mod renewed;
 pub(super) mod revoked;
 #[cfg(feature = "tokio")]
 mod tokio;
 mod unshared;
+mod wait;
 pub(super) mod watch;

@@ -16,8 +16,8 @@ impl<K: Key> Leases<K> {
     /// simulates a pause of the process. Timeouts of blocking calls such as `wait()` still use the system clock. A job
     /// runner cannot use threads while the clock is paused.
     ///
-    /// In production, use [`Leases::new`], which works with tokio too. Here, background renewal and handover of expired
-    /// leases stop while the runtime is blocked, and when it shuts down.
+    /// In production, use [`Leases::new`], which works with tokio too. Here, timers renew idle leases. They and the handover
+    /// of expired leases stop while the runtime is blocked, and when it shuts down.
     ///
     /// # Panics
     ///

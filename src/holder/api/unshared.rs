@@ -9,7 +9,7 @@ use crate::holder::common::reply::Reply;
 use crate::holder::state::grant::{Grant, Place};
 use crate::holder::state::seam::{Backend, Control, Locality, Options, Source, Turn};
 use crate::holder::state::unshared::Unshared;
-use crate::holder::state::{LeasesState, Tenure};
+use crate::holder::state::{Keeping, LeasesState, Tenure};
 use crate::id::{HolderId, Token};
 use crate::monitor::stats::Stats;
 use crate::store::key::Key;
@@ -24,7 +24,8 @@ impl<K: Key> Leases<K> {
         let plain = Source::new(none.clone(), unshared.clone());
         let mut state = LeasesState::new(time, none, Locality::Unshared, plain);
         state.unshared = Some(unshared);
-        Self::from_state(Arc::new(state))
+        let keeping = Keeping::on(&*state.time, Keeping::Deadlines);
+        Self::from_state(state.share(keeping))
     }
 
     /// Returns whether these leases are [unshared](Self::unshared).

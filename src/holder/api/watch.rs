@@ -7,10 +7,12 @@ use core::time::Duration;
 use super::ended::{Ended, Over};
 use crate::holder::common::error::{Cause, Lost};
 use crate::holder::common::reply::Reply;
-use crate::holder::state::Tenure;
+use crate::holder::state::{Keeping, Tenure};
 use crate::id::{HolderId, Token};
 use crate::store::key::Key;
-use crate::sync::std_arc::Arc;
+use crate::sync::std_arc::{Arc, Weak};
+use crate::time::Timebase;
+use crate::time::watchdog::{Relay, Subject};
 
 /// A read-only handle to a lease, for other threads and tasks. Created by [`Lease::watch`](crate::Lease::watch).
 ///
@@ -73,7 +75,7 @@ impl<K: Key> Watch<K> {
         self.tenure.check()
     }
 
-    /// Keeps the lease valid for another term, unless it is lost. The work's own background renewals continue.
+    /// Keeps the lease valid for another term, unless it is lost. A long call or a wait of the work continues.
     pub(crate) fn extend(&self) {
         _ = self.tenure.extend();
     }
@@ -143,6 +145,43 @@ impl<K: Key> Watch<K> {
     /// Returns the name of the holder that has the resource at present, by this lease or by a later one.
     pub(crate) fn present_owner(&self) -> Option<Arc<str>> {
         self.tenure.holder.leases.owner(&self.tenure.key)
+    }
+}
+
+/// For the waits of a job, which keep its lease together.
+impl<K: Key> Watch<K> {
+    pub(crate) fn timebase(&self) -> &Arc<dyn Timebase> {
+        &self.tenure.holder.leases.time
+    }
+
+    /// Returns for how many ticks a renewal makes the lease valid.
+    pub(crate) fn validity(&self) -> u64 {
+        self.tenure.holder.terms.enough
+    }
+
+    pub(crate) fn has_distant_deadlines(&self) -> bool {
+        self.tenure.has_distant_deadlines()
+    }
+
+    pub(crate) fn has_probes(&self) -> bool {
+        self.tenure.holder.leases.keeping != Keeping::Timers
+    }
+
+    /// Returns whether the lease may end before its deadline, by the lapse of a wait.
+    pub(crate) fn may_lapse(&self) -> bool {
+        self.has_distant_deadlines() && self.tenure.state().is_prolonged()
+    }
+
+    pub(crate) fn new_relay(&self, subject: Weak<dyn Subject>) -> Arc<Relay> {
+        self.tenure.new_relay(subject)
+    }
+
+    pub(crate) fn expire(&self) {
+        self.tenure.expire();
+    }
+
+    pub(crate) fn renew_once_more(&self, relay: &Relay, until: &dyn Fn() -> Option<u64>) {
+        self.tenure.holder.renew_once_more(relay, until);
     }
 }
 

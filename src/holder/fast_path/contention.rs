@@ -93,6 +93,7 @@ pub(crate) fn queue<K: Key>(
         Err(NotJoined::Full) => return Err((blocked, NotQueued::Full)),
     };
 
+    occupant.tenure.note_waiter();
     // This may drop the occupant's key. After a panic, nothing would take the request out of the queue.
     panics::catch(|| drop(occupant));
     Ok(tenure)
@@ -208,6 +209,7 @@ pub(crate) fn contend<K: Key>(
             occupant.queue().join(occupant.ahead(), request, options.max_waiters, &mut waker);
         match joined.map(|(ticket, _lock)| Place::in_index(occupant.cell, ticket)) {
             Ok(place) => {
+                occupant.tenure.note_waiter();
                 // As in `queue`.
                 panics::catch(|| drop(occupant));
                 return Ok(Some(Turn::Waits(place)));

@@ -54,7 +54,7 @@ impl IndexedLease {
 
     #[inline(always)]
     fn status(&self) -> u64 {
-        // Acquire: pairs with `leave_held` and `end_waited`, which publish the release.
+        // Acquire: pairs with `end` and `end_waited`, which publish the release.
         self.status.load(Ordering::Acquire) & STATUS
     }
 
@@ -69,16 +69,6 @@ impl IndexedLease {
     #[inline(always)]
     fn word(&self, status: u64) -> u64 {
         self.first_deadline() << STATUS_BITS | status
-    }
-
-    /// Changes the status if it is [`HELD`]. This CAS decides between the end of the lease and its first waiter.
-    #[inline(always)]
-    fn leave_held(&self, status: u64) -> bool {
-        let held = self.word(HELD);
-        // Release: see `status`. Relaxed on failure: callers read the status again.
-        self.status
-            .compare_exchange(held, held | status, Ordering::Release, Ordering::Relaxed)
-            .is_ok()
     }
 
     /// Returns how the lease has left the index, if it has.
@@ -103,13 +93,19 @@ impl IndexedLease {
 
     #[inline(always)]
     pub(crate) fn is_waited(&self) -> bool {
-        self.status() == WAITED
+        // SeqCst: a task that begins to wait finds the mark, or the request that sets it finds the wait.
+        self.status.load(Ordering::SeqCst) & STATUS == WAITED
     }
 
     /// Makes the lease end under the lock of its queue, which the caller holds. Returns `false` if it has left.
     #[inline]
     pub(super) fn mark_waited(&self) -> bool {
-        self.leave_held(WAITED)
+        let held = self.word(HELD);
+        // SeqCst: comes before the caller checks whether the holder waits for an event. Relaxed on failure.
+        let marked =
+            self.status.compare_exchange(held, held | WAITED, Ordering::SeqCst, Ordering::Relaxed);
+        seq_cst();
+        marked.is_ok()
     }
 
     /// Undoes [`mark_waited`](Self::mark_waited), under the same lock.
@@ -129,7 +125,16 @@ impl IndexedLease {
     /// Ends the lease and frees its cell, unless it is waited for or has left.
     #[inline]
     pub(crate) fn end(&self, ending: Ending) -> bool {
-        let is_ended = self.leave_held(ending as u64);
+        let held = self.word(HELD);
+        // This CAS and that of `mark_waited` decide between the end of the lease and its first waiter.
+        // Release: see `status`. Relaxed on failure: callers read the status again.
+        let ended = self.status.compare_exchange(
+            held,
+            held | ending as u64,
+            Ordering::Release,
+            Ordering::Relaxed,
+        );
+        let is_ended = ended.is_ok();
         if is_ended {
             // SAFETY: a lease keeps its index alive, and leaves it only once.
             unsafe { self.cell.clear() };

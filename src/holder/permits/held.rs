@@ -73,7 +73,7 @@ macro_rules! lease_methods {
                 self.lease.renew().map(|_| self.token())
             }
 
-            /// Renews in the background during one long call, like [`Lease::renew_for`].
+            /// Keeps the lease during one long call, like [`Lease::renew_for`].
             ///
             /// # Errors
             ///
@@ -82,7 +82,7 @@ macro_rules! lease_methods {
                 self.lease.renew_for(limit).map(|_| self.token())
             }
 
-            /// Renews in the background while waiting for an event, like [`Lease::renew_until`].
+            /// Keeps the lease while waiting for an event, like [`Lease::renew_until`].
             ///
             /// # Errors
             ///

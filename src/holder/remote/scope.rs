@@ -151,7 +151,7 @@ impl<K: Key> Scope<K> {
     /// Creates a stand-in for another process's grant, valid until a tick.
     pub(crate) fn shadow(&self, key: K, grant: &Listed, until: u64) -> Shadow<K> {
         // A term of zero means no margin: the shadow ends exactly at its deadline.
-        let holder = HolderState::new(&self.shadows, grant.holder.clone(), Duration::ZERO);
+        let holder = HolderState::new(&self.shadows, grant.holder.clone(), Duration::ZERO, false);
         let lease = self.unshared.grant(grant.token, until, 0);
         Shadow(Tenure::unshared(holder, key, lease))
     }

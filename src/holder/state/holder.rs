@@ -46,8 +46,10 @@ pub(crate) struct Terms {
     pub(crate) margin_time: Duration,
     /// A renewal moves the deadline if fewer ticks than this are left until it: the term and the margin.
     pub(crate) enough: u64,
-    /// The time between two renewals in the background: a third of the term.
+    /// The time between two renewals by a timer: a third of the term.
     pub(crate) third: u64,
+    /// Whether the leases are claims on jobs. Those are always wanted, though no request queues for them.
+    pub(crate) is_of_jobs: bool,
 }
 
 /// What the clones of a `Holder` and its requests and leases share.
@@ -126,6 +128,7 @@ impl<K: Key> HolderState<K> {
         leases: &Anchored<LeasesState<K>, Anchors<LeasesState<K>>>,
         name: impl Into<Arc<str>>,
         term: Duration,
+        is_of_jobs: bool,
     ) -> Arc<Self> {
         let rate = leases.rate;
         let (granted, ticks) = (term.saturating_add(term / 4), rate.ticks_floor(term));
@@ -137,6 +140,7 @@ impl<K: Key> HolderState<K> {
             margin_time: term / 8,
             enough: ticks.saturating_add(margin),
             third: (ticks / 3).max(1),
+            is_of_jobs,
         };
         let holder = leases.take_spare().unwrap_or_else(|| Self::allocate(leases));
         // SAFETY: nothing else refers to it.
@@ -494,7 +498,7 @@ mod tests {
 
     fn split_holder() -> Arc<HolderState<String>> {
         let leases = Anchored::new(Leases::new().state().clone());
-        let holder = HolderState::new(&leases, "ann", Duration::from_secs(60));
+        let holder = HolderState::new(&leases, "ann", Duration::from_secs(60), false);
         holder.split();
         holder
     }
@@ -543,7 +547,7 @@ mod tests {
         let leases = Anchored::new(Leases::<String>::new().state().clone());
         let all_alive = Barrier::new(THREADS);
         let has_spare = || {
-            HolderState::new(&leases, "ann", Duration::from_secs(60)).release();
+            HolderState::new(&leases, "ann", Duration::from_secs(60), false).release();
             all_alive.wait();
             leases.take_spare().is_some()
         };

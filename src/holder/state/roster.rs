@@ -686,6 +686,17 @@ impl<T: Pooled> Entry<T> {
         None
     }
 
+    /// Drops a reference unless it is the last one, which it returns.
+    pub(super) fn drop_unless_last(self) -> Option<Self> {
+        self.slot().access.with(|_| ());
+        let drop_one = |header| (header & COUNT > 1).then(|| header - 1);
+        // Release: as in `drop`. Relaxed on failure.
+        let dropped =
+            self.slot().header.fetch_update(Ordering::Release, Ordering::Relaxed, drop_one);
+        let this = ManuallyDrop::new(self);
+        dropped.is_err().then(|| ManuallyDrop::into_inner(this))
+    }
+
     /// Frees a slot and drops its value. It takes a pointer, as dropping the value may deallocate the slot.
     ///
     /// # Safety

@@ -78,6 +78,10 @@ impl Keeper for Unshared {
         }
     }
 
+    fn set_term(&self, lease: &Grant, term: u64, ahead: u64) -> bool {
+        lease.unshared().set(self.now(), ahead, term).is_some()
+    }
+
     fn revoke(&self, lease: &Grant, grace: Duration, ahead: u64) -> bool {
         let (now, grace) = (self.now(), self.time.ticks_at_most(grace));
         lease.unshared().renew(now, ahead, grace);

@@ -58,6 +58,8 @@ pub(super) struct Claimed<K: Key> {
     pub(super) is_of_runner: bool,
     /// It was delivered with other items.
     pub(super) is_in_batch: bool,
+    /// The end of its lease makes it due.
+    pub(super) is_watched: bool,
     /// The retry delay if the lease is lost.
     pub(super) delay_if_lost: u64,
     /// `None` until the worker has collected the item.
@@ -76,6 +78,7 @@ impl<K: Key> Claimed<K> {
             was_panicking: asker.is_panicking,
             is_of_runner: asker.is_runner,
             is_in_batch: false,
+            is_watched: false,
             delay_if_lost: 0,
             lease: None,
         }

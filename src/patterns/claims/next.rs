@@ -54,7 +54,7 @@ impl<K: Key, T> Hold<K, T> {
     /// Acquires the lease of the item.
     fn lease(&self, token: Token) -> Result<Lease<K>, NotLeased> {
         let (worker, term) = (&*self.worker, self.item.options.term);
-        let own = term.map(|term| worker.shared.leases.holder(worker.name.clone(), term));
+        let own = term.map(|term| worker.shared.leases.job_holder(worker.name.clone(), term));
         let lease = own.as_ref().unwrap_or(&worker.holder).claim(&self.item.key, token);
         let lease = lease.map_err(|error| match error {
             // Another user of these leases has it.

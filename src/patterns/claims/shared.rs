@@ -9,7 +9,7 @@ use core::task::{Context, Poll, Waker};
 use core::time::Duration;
 use std::hash::{BuildHasher, Hash};
 
-use super::entry::{Entry, Item};
+use super::entry::{ClaimId, Entry, Item};
 use super::state::State;
 use crate::collections::key_index::Search;
 use crate::holder::{Cause, Holder, Leases};
@@ -30,6 +30,9 @@ pub(super) struct Shared<K: Key, T> {
     state: Lock<State<K, T>>,
     /// Is woken by the timer.
     on_timer: Waker,
+    /// Returns a waker that makes a claim due.
+    on_end: fn(Weak<Self>, ClaimId) -> Waker,
+    own: Weak<Self>,
 }
 
 /// Closes the queue when no handle is left that could push an item.
@@ -72,6 +75,12 @@ impl<K: Key, T> Shared<K, T> {
                 shared.state.lock().timer.clear();
                 shared.check_claims(CHECKS_PER_SWEEP);
             }),
+            on_end: |shared, id| {
+                weak_waker(shared, move |shared| {
+                    shared.change_now(|state| state.check_after(id, 0))
+                })
+            },
+            own: weak.clone(),
             leases,
         });
         shared.leases.timebase().close_signal().listen(Arc::downgrade(&shared) as _);
@@ -198,6 +207,11 @@ impl<K: Key, T> Shared<K, T> {
             if left > 0 {
                 // The lease was renewed, or still excludes other workers.
                 self.change(|state| state.check_after(id, left));
+                // No deadline tells when a wait lapses.
+                if watch.may_lapse() && self.change(|state| state.begin_watching(id)) {
+                    let on_end = (self.on_end)(self.own.clone(), id);
+                    watch.wake_when_over(&on_end).inspect(|_| on_end.wake_by_ref());
+                }
                 continue;
             }
             // The worker may not have noticed yet that its lease has ended. This records it.

@@ -61,7 +61,7 @@ impl<K: Key, T> Worker<K, T> {
         term: Duration,
         is_runner: bool,
     ) -> Self {
-        let holder = shared.leases.holder(name.clone(), term);
+        let holder = shared.leases.job_holder(name.clone(), term);
         let number = shared.change(State::number);
         let (term_ticks, is_ended) =
             (shared.leases.rate().ticks_floor(term), AtomicBool::new(false));

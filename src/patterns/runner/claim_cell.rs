@@ -1,15 +1,17 @@
 //! A claim that the handler renews and the runner ends. Sharing it lets the runner take it from a blocked thread.
 
-use core::mem;
 use core::pin::Pin;
 use core::task::{Context, Poll, Waker, ready};
 use core::time::Duration;
 
 use super::backend::{BackendClaim, Outcome};
-use crate::holder::{Cause, Ended, Lost, Renewed, Reply, Watch};
+use super::waits::Waits;
+use crate::holder::{Cause, Ended, Lost, Reply, Watch};
 use crate::id::Token;
+use crate::sync::std_arc::Arc;
 use crate::sync::stop_signal::StopSignal;
 use crate::sync::{Lock, panics};
+use crate::time::watchdog::Relay;
 
 pub(super) type Confirmation = Reply<Result<(), String>>;
 pub(super) type Publish = Box<dyn FnOnce() + Send>;
@@ -33,8 +35,8 @@ pub(super) enum Ending {
 pub(super) trait AnyClaim: Send + Sync {
     fn token(&self) -> Token;
     fn check(&self) -> Result<Token, Lost>;
-    /// Renews the lease, and keeps renewing it for `background`.
-    fn renew(&self, background: Option<Duration>) -> Result<Token, Lost>;
+    /// Renews the lease, and replaces the limit for which it is kept.
+    fn renew(&self, limit: Option<Duration>) -> Result<Token, Lost>;
     fn begin_wait(&self) -> Box<dyn Wait + '_>;
     fn is_revoked(&self) -> bool;
     /// Returns whether the lease was lost because the queue was unreachable.
@@ -56,10 +58,14 @@ pub(super) trait AnyClaim: Send + Sync {
     fn discard(&self);
 }
 
-/// Keeps a lease renewed while its handler waits for an event.
+/// Keeps a lease while its handler waits for an event.
 pub(super) trait Wait: Send {
-    /// Renews the lease in the background until the returned waker is woken.
-    fn arm(&mut self, task: &Waker) -> Result<&Waker, Lost>;
+    /// Keeps the lease until the event wakes the task, and calls `poll` with the event's waker unless the lease is lost.
+    fn poll(
+        &mut self,
+        task: &Waker,
+        poll: &mut dyn FnMut(&Waker) -> Poll<()>,
+    ) -> Poll<Result<(), Lost>>;
 }
 
 pub(super) struct ClaimCell<C: BackendClaim> {
@@ -74,8 +80,10 @@ struct Held<C: BackendClaim> {
     ended: Ended<C::LeaseKey>,
     overtime: Option<(Cause, Reply<()>)>,
     requests: Requests,
-    /// The number of [`Wait`]s. Clones of a job can wait and renew concurrently.
-    waits: usize,
+    /// The tick at which the limit of the last `renew_for` ends, unless `renew` was called since.
+    limit: Option<u64>,
+    /// The first [`Wait`] creates this.
+    waits: Option<Arc<Waits<C::LeaseKey>>>,
 }
 
 impl<C: BackendClaim> Held<C> {
@@ -97,7 +105,14 @@ impl<C: BackendClaim> Held<C> {
 impl<C: BackendClaim> ClaimCell<C> {
     pub(super) fn new(mut claim: C) -> Self {
         let (watch, requests) = (claim.lease().watch(), Requests::default());
-        let held = Held { claim, ended: watch.ended(), overtime: None, requests, waits: 0 };
+        let held = Held {
+            claim,
+            ended: watch.ended(),
+            overtime: None,
+            requests,
+            limit: None,
+            waits: None,
+        };
         Self { watch, held: Lock::new(Some(held)), stop: StopSignal::new() }
     }
 
@@ -124,19 +139,25 @@ impl<C: BackendClaim> AnyClaim for ClaimCell<C> {
         self.watch.check()
     }
 
-    fn renew(&self, background: Option<Duration>) -> Result<Token, Lost> {
-        let renewed = self.with(|held| match background {
-            // A plain renewal would end the background renewal that a wait relies on.
-            _ if held.waits > 0 => held.claim.lease().renew_for(Duration::MAX),
-            Some(limit) => held.claim.lease().renew_for(limit),
-            None => held.claim.lease().renew(),
+    fn renew(&self, limit: Option<Duration>) -> Result<Token, Lost> {
+        let time = self.watch.timebase();
+        let end = limit.map(|limit| time.now().saturating_add(time.rate().ticks_floor(limit)));
+        let renewed = self.with(|held| {
+            held.limit = end;
+            match (&held.waits, limit) {
+                (Some(waits), _) => waits.apply(held.claim.lease(), end),
+                (None, Some(limit)) => held.claim.lease().renew_for(limit),
+                (None, None) => held.claim.lease().renew(),
+            }
         });
         renewed.unwrap_or_else(|| self.check())
     }
 
     fn begin_wait(&self) -> Box<dyn Wait + '_> {
-        self.with(|held| held.waits += 1);
-        Box::new(CellWait { renewed: Some(Renewed::of(&self.watch)), cell: self })
+        let new = || Waits::new(self.watch.clone());
+        let waits =
+            self.with(|held| held.waits.get_or_insert_with(new).clone()).unwrap_or_else(new);
+        Box::new(CellWait { relay: waits.relay(), waits, ended: self.watch.ended(), cell: self })
     }
 
     fn is_revoked(&self) -> bool {
@@ -191,22 +212,41 @@ impl<C: BackendClaim> AnyClaim for ClaimCell<C> {
 }
 
 struct CellWait<'a, C: BackendClaim> {
-    /// `None` only during the drop.
-    renewed: Option<Renewed<'a, C::LeaseKey>>,
+    relay: Arc<Relay>,
+    waits: Arc<Waits<C::LeaseKey>>,
+    ended: Ended<C::LeaseKey>,
     cell: &'a ClaimCell<C>,
 }
 
+impl<C: BackendClaim> CellWait<'_, C> {
+    fn apply(&self) -> Result<Token, Lost> {
+        let renewed = self.cell.with(|held| self.waits.apply(held.claim.lease(), held.limit));
+        renewed.unwrap_or_else(|| self.cell.check())
+    }
+}
+
 impl<C: BackendClaim> Wait for CellWait<'_, C> {
-    fn arm(&mut self, task: &Waker) -> Result<&Waker, Lost> {
-        self.renewed.as_mut().expect("it is not dropped").renew(task)
+    fn poll(
+        &mut self,
+        task: &Waker,
+        poll: &mut dyn FnMut(&Waker) -> Poll<()>,
+    ) -> Poll<Result<(), Lost>> {
+        self.ended.register(task);
+        self.waits.resume(&self.relay);
+        self.apply()?;
+        let polled = self.relay.lend(poll);
+        if polled.is_pending() {
+            // SAFETY: the relay is this wait's own.
+            unsafe { self.relay.park(task) };
+        }
+        polled.map(Ok)
     }
 }
 
 impl<C: BackendClaim> Drop for CellWait<'_, C> {
     fn drop(&mut self) {
-        // This ends the background renewal, and the renewal below resumes it if another wait remains.
-        drop(mem::take(&mut self.renewed));
-        self.cell.with(|held| held.waits -= 1);
-        let _ = self.cell.renew(None);
+        self.waits.finish(&self.relay);
+        // One more term for the handler. If the lease is lost, it learns of that with its next renewal.
+        panics::in_drop(|| drop(self.apply()));
     }
 }

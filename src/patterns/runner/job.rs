@@ -4,7 +4,7 @@ use core::any::Any;
 use core::fmt;
 use core::future::poll_fn;
 use core::pin::Pin;
-use core::task::Context;
+use core::task::{Context, Waker};
 use core::time::Duration;
 
 use super::backend::Delivery;
@@ -94,8 +94,8 @@ impl<T, K> Job<T, K> {
         self.claim().renew(None)
     }
 
-    /// Renews the lease, and keeps renewing it in the background for up to `limit` or until the next
-    /// [`renew`](Self::renew). Call this before a single step that may take longer than the term.
+    /// Renews the lease, and keeps it valid for `limit`, or until the next [`renew`](Self::renew) or `renew_for`. A wait
+    /// does not end the limit. Call this before a single step that may take longer than the term.
     ///
     /// # Errors
     ///
@@ -104,7 +104,10 @@ impl<T, K> Job<T, K> {
         self.claim().renew(Some(limit))
     }
 
-    /// Waits for an event, such as a permit or a message, and renews the lease in the background meanwhile.
+    /// Waits for an event, such as a permit or a message, and keeps the lease valid while it is pending.
+    ///
+    /// The task is woken about once per term, and then has a term to poll this future again. So a blocked executor loses
+    /// the job, unless another wait or an unexpired limit keeps it.
     ///
     /// There is no limit, so use [`renew_for`](Self::renew_for) for work that may hang. When this returns, the lease is
     /// valid for another term. A shutdown does not interrupt the wait before its deadline; see
@@ -143,7 +146,11 @@ impl<T, K> Job<T, K> {
             let mut event = unsafe { Pin::new_unchecked(&mut event) };
             let mut wait = self.claim().begin_wait();
             poll_fn(|cx| {
-                event.as_mut().poll(&mut Context::from_waker(wait.arm(cx.waker())?)).map(Ok)
+                let mut output = None;
+                let mut poll = |waker: &Waker| {
+                    event.as_mut().poll(&mut Context::from_waker(waker)).map(|it| output = Some(it))
+                };
+                wait.poll(cx.waker(), &mut poll).map_ok(|()| output.expect("the event was ready"))
             })
             .await
         }

@@ -50,6 +50,7 @@ mod pool;
 mod report;
 mod running;
 mod supervisor;
+mod waits;
 mod worker;
 
 pub use builder::{Runner, Task};

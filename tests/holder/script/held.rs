@@ -24,7 +24,7 @@ macro_rules! with_lease {
         }
     };
 }
-pub(super) use with_lease;
+pub(crate) use with_lease;
 
 /// Evaluates an expression for a request of any kind, and the function that wraps its lease.
 macro_rules! with_request {

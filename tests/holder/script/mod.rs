@@ -4,7 +4,7 @@
 
 mod driver;
 mod guarantees;
-mod held;
+pub(crate) mod held;
 
 use std::time::Duration;
 

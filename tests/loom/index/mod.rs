@@ -5,6 +5,7 @@ mod queues;
 mod renewals;
 mod rosters;
 mod rw_lock;
+mod waits;
 mod watchers;
 
 use std::rc::Rc;
@@ -36,15 +37,14 @@ struct World {
 
 impl World {
     fn new() -> Self {
+        Self::with(Leases::with_private_table)
+    }
+
+    fn with(leases: impl FnOnce(&LeaseTable<u64, Identity, ManualClock>) -> Leases<u64>) -> Self {
         let clock = ManualClock::new();
         let table = LeaseTable::builder().shards(1).hasher(Identity).clock(clock.clone());
         let table = table.sweep_by_hand().build().unwrap();
-        Self {
-            clock,
-            leases: Leases::with_private_table(&table),
-            table,
-            guarded: Rc::new(UnsafeCell::new(0)),
-        }
+        Self { clock, leases: leases(&table), table, guarded: Rc::new(UnsafeCell::new(0)) }
     }
 
     fn holder(&self, name: &str) -> Holder<u64> {

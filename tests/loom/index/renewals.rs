@@ -1,4 +1,4 @@
-//! Models of background renewals in place, and of a task that waits in `renew_until`.
+//! Models of renewals by a timer, for a long call and for a task that waits in `renew_until`.
 
 use std::cell::Cell;
 use std::future::poll_fn;
@@ -57,7 +57,7 @@ impl Actor {
     }
 }
 
-/// The request finds a renewal scheduled, which the scan is about to cancel.
+/// The request finds a renewal scheduled, which the timer is about to cancel.
 #[test]
 fn a_request_against_the_last_renewal() {
     explore(2, &["renewed"], |outcomes| {
@@ -76,7 +76,7 @@ fn a_request_against_the_last_renewal() {
 
 /// The next lease in the slot and the cell is not renewed by its predecessor's plan.
 #[test]
-fn a_release_against_a_renewal_in_place() {
+fn a_release_against_a_renewal_by_the_timer() {
     explore(2, &["not renewed"], |outcomes| {
         let world = World::new();
         let ann = world.holder("ann");

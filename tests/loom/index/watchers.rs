@@ -8,7 +8,7 @@ use std::time::Duration;
 use leasehold::{Ended, Lease};
 
 use super::queues::Flag;
-use super::{LIMIT, RECLAIMED, TERM, TICK, World};
+use super::{LIMIT, RECLAIMED, TICK, World};
 use crate::support::explore;
 
 /// Returns a racer that registers a watcher.
@@ -62,23 +62,5 @@ fn a_watcher_against_a_successor() {
         world.sweeper()();
         assert!(poll.is_ready() || woken.take());
         outcomes.reach(if poll.is_ready() { "at once" } else { "woken" });
-    });
-}
-
-/// A scan for renewals that misses the mark leaves the next one due.
-#[test]
-fn a_background_renewal_against_its_scan() {
-    explore(3, &["renewed"], |outcomes| {
-        let world = World::new();
-        let mut lease = world.take(1);
-        // Its own deadline is later than the end of this model, so that only the scans for renewals run.
-        world.holder("bob").acquire(9).wait().unwrap().renew_for(TERM).unwrap();
-        world.clock.advance(TERM / 3);
-        let renew = move || lease.renew_for(Duration::MAX).map(|_| lease).unwrap();
-        let (lease, ()) = outcomes.race_two(renew, world.sweeper());
-        world.clock.advance(TERM / 3);
-        world.sweeper()();
-        assert_eq!(lease.remaining(), LIMIT);
-        outcomes.reach("renewed");
     });
 }

@@ -19,7 +19,7 @@ use std::time::Duration;
 
 use leasehold::claims::{Claim, Claims, NextError, Worker};
 
-use support::{TERM, World};
+use support::{TERM, Tier, World};
 
 type Jobs = Claims<u64, u64>;
 
@@ -39,6 +39,12 @@ impl Queue {
     /// A queue whose leases others see, too.
     pub(super) fn of_leases() -> Self {
         let world = World::new();
+        Self { jobs: world.leases.clone().into(), world }
+    }
+
+    /// A queue whose leases have distant deadlines and probes, as on a real clock.
+    pub(super) fn distant() -> Self {
+        let world = World::of(Tier::Distant);
         Self { jobs: world.leases.clone().into(), world }
     }
 

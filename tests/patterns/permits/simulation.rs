@@ -138,7 +138,8 @@ impl Model {
 #[test]
 fn in_process_leases_follow_the_model() {
     for_seeds(if full() { 20_000 } else { 200 }, |seed| {
-        let (world, mut rng, mut model) = (World::new(), Rng::with_seed(seed), Model::default());
+        let (world, mut rng, mut model) =
+            (World::for_seed(seed), Rng::with_seed(seed), Model::default());
         let (mut tasks, mut held) = (Vec::new(), Vec::<(usize, Held<u64>)>::new());
         for id in 0..150 {
             let (task, lease) = (rng.usize(..tasks.len().max(1)), rng.usize(..held.len().max(1)));

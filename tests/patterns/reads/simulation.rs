@@ -46,7 +46,7 @@ impl Simulation {
         let mut model = Model::default();
         assert_eq!([model.add_holder(), model.add_holder()], [0, 1]);
         Self {
-            world: World::new(),
+            world: World::for_seed(seed),
             model,
             random: Rng::with_seed(seed),
             cell: ReadLease::new(),

@@ -63,13 +63,13 @@ struct Simulation {
 
 impl Simulation {
     fn new(seed: u64) -> Self {
-        let world = World::new();
+        let world = World::for_seed(seed);
         let registry = Registry::from(world.leases.clone()).keep_overdue(ticks(KEEP));
         let watchers = [usize::MAX, 3, 0].map(|unread| Watcher::new(&registry, unread)).into();
         let mut simulation = Self {
+            model: Model::of(&world),
             world,
             registry,
-            model: Model::default(),
             random: Rng::with_seed(seed),
             providers: Vec::new(),
             requests: Vec::new(),
@@ -157,7 +157,7 @@ impl Simulation {
                 let limit = time_below(&mut self.random, 5 * TERM);
                 self.model.renew(lease);
                 if owned.renew_for(ticks(limit)).is_ok() {
-                    self.model.leases[lease].keep_until = self.model.now + limit;
+                    self.model.keep(lease, limit);
                 }
             }
             7 => {

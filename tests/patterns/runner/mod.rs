@@ -5,6 +5,7 @@ mod handlers;
 mod simulation;
 mod tasks;
 mod threads;
+mod waits;
 
 use std::pin::Pin;
 

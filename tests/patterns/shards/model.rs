@@ -69,6 +69,8 @@ pub(crate) struct Model {
     /// Leases that keep others out, valid or not.
     shards: [Option<Held>; SHARDS],
     closed: bool,
+    /// Timers renew the leases of members, so a jump of the clock ends them.
+    pub(crate) has_timers: bool,
     /// How many lives and leases there have been.
     count: usize,
 }
@@ -82,6 +84,7 @@ impl Model {
             places: [None; MEMBERS],
             shards: [None; SHARDS],
             closed: false,
+            has_timers: true,
             count: 0,
         }
     }
@@ -178,8 +181,7 @@ impl Model {
                 Presence::Hangs(_) => Presence::Out,
                 other => other,
             };
-            // Nothing was renewed in the background either.
-            if *member == Presence::Out || steps * STEP > LIMIT {
+            if *member == Presence::Out || self.has_timers && steps * STEP > LIMIT {
                 *place = None;
             }
         }

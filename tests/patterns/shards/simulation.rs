@@ -69,12 +69,14 @@ struct Simulation {
 
 impl Simulation {
     fn new(seed: u64) -> Self {
-        let world = World::new();
+        let world = World::for_seed(seed);
         let shards = Shards::with_leases(SHARDS as u64, world.leases.clone());
+        let mut model = Model::new();
+        model.has_timers = world.tier == support::Tier::Fast;
         Self {
             world,
             shards,
-            model: Model::new(),
+            model,
             random: Rng::with_seed(seed),
             members: [const { Life::Gone }; MEMBERS],
             work: Vec::new(),

@@ -208,7 +208,7 @@ impl<'a> Simulation<'a> {
 #[test]
 fn flights_agree_with_their_model() {
     for_each_seed(|seed| {
-        let (world, mut random) = (World::new(), Rng::with_seed(seed));
+        let (world, mut random) = (World::for_seed(seed), Rng::with_seed(seed));
         let flights = &Flights::new(&world.leases, "fetcher", TERM);
         let (callers, forgets) = Default::default();
         let mut simulation = Simulation { flights, callers, forgets };

@@ -195,7 +195,7 @@ impl Simulation<'_> {
 #[test]
 fn the_map_agrees_with_its_model() {
     for_seeds(if full() { 20_000 } else { 200 }, |seed| {
-        let world = &World::new();
+        let world = &World::for_seed(seed);
         let map = &LeasedMap::new(&world.leases).max_wait(Duration::ZERO);
         let (random, workers) = (Rng::with_seed(seed), Vec::new());
         let (entries, current) = Default::default();

@@ -41,6 +41,32 @@ async fn observe_an_election(port: u16, promise: Duration) {
 }
 
 #[tokio::test]
+async fn a_standby_leads_when_the_leaders_runtime_is_blocked_but_its_connection_is_healthy() {
+    const TERM: Duration = Duration::from_secs(2);
+    let port = server().port();
+    let (here, there) = (open(port, LONG, "blocked").await, open(port, LONG, "blocked").await);
+    let election = Election::<String>::on(&here, "leader").await.unwrap();
+    let standby = Election::<String>::on(&there, "leader").await.unwrap();
+    let mut lead = election.candidate("ann", TERM).campaign("first".into()).await.unwrap();
+    let mut campaign = Box::pin(standby.candidate("bob", LONG).campaign("second".into()));
+
+    // While its runtime runs, the leader is probed and stays.
+    let mut leading = Box::pin(lead.renew_until(std::future::pending::<()>()));
+    tokio::select! {
+        lost = &mut leading => panic!("{lost:?}"),
+        _ = &mut campaign => panic!("the standby leads too"),
+        () = tokio::time::sleep(TERM * 3) => {}
+    }
+
+    // Nothing polls it any more.
+    let blocked = Instant::now();
+    let _next = timeout(DEADLINE, campaign).await.expect("no failover").unwrap();
+    println!("failover after {:.2} terms", blocked.elapsed().div_duration_f64(TERM));
+    assert!(leading.await.is_err());
+    assert!(here.holder("ann", LONG).acquire("another key").await.is_ok());
+}
+
+#[tokio::test]
 async fn observers_are_notified() {
     observe_an_election(server().port(), LONG).await;
 }

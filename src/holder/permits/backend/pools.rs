@@ -66,6 +66,8 @@ pub(super) struct Pool<K> {
     /// This slot and all higher ones are free.
     unused: u32,
     pub(super) has_writer: bool,
+    /// How many of its grants are to be told of the next request that queues.
+    pub(super) listeners: u32,
     crowd: Option<Box<Crowd>>,
 }
 
@@ -186,8 +188,15 @@ impl<K> Pools<K> {
     #[inline(always)]
     pub(super) fn insert(&mut self, at: Address, key: PoolKey<K>) -> usize {
         let is_permit = at.is_permit;
-        let pool =
-            Pool { key, is_permit, newest_grant: NONE, unused: 0, has_writer: false, crowd: None };
+        let pool = Pool {
+            key,
+            is_permit,
+            newest_grant: NONE,
+            unused: 0,
+            has_writer: false,
+            listeners: 0,
+            crowd: None,
+        };
         // A user's key may own resources, so it is neither kept while idle nor dropped here.
         if matches!(pool.key, PoolKey::Custom(_)) || self.inline.as_ref().is_some_and(Pool::is_held)
         {

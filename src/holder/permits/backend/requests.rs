@@ -22,6 +22,7 @@ use crate::holder::state::{LeasesState, Tenure};
 use crate::monitor::stats::Stats;
 use crate::store::hash::Hash;
 use crate::store::key::Key;
+use crate::sync::panics;
 use crate::sync::std_arc::Arc;
 use crate::sync::wake::weak_waker;
 use crate::time::{NOT_GRANTING, Timebase};
@@ -193,6 +194,13 @@ impl<K: Key> Backend<K> for PermitTable<K> {
             }
             self.time.may_wait()?;
             let ticket = shard.enqueue(pool, request, waker.take(), now);
+            let listeners = shard.take_listeners(pool);
+            drop(shard);
+            for holder in listeners.into_iter().filter_map(|id| own.holder.leases.tenure(id)) {
+                holder.note_waiter();
+                // This may drop its key. After a panic, the request would lose its place.
+                panics::catch(|| drop(holder));
+            }
             return Ok(Turn::Waits(Place { queue: at.hash.bits(), ticket }));
         }
     }

@@ -1,8 +1,8 @@
 //! The grants and waiters of some keys: plain data under one lock. Times are ticks.
 
 use core::cmp::Reverse;
-use core::iter;
 use core::task::Waker;
+use core::{iter, mem};
 use std::collections::BinaryHeap;
 
 use super::pools::{NONE, Pool, PoolKey, Pools};
@@ -45,6 +45,8 @@ pub(super) struct PermitEntry {
     pub(super) is_revoked: bool,
     /// It was found expired, so it can no longer be renewed.
     pub(super) is_expired: bool,
+    /// Its task has begun to wait for an event, and is to be told of the next request that queues.
+    listens: bool,
 }
 
 impl PermitEntry {
@@ -200,6 +202,7 @@ impl<K: Clone> Shard<K> {
             slot,
             is_revoked: false,
             is_expired: false,
+            listens: false,
         });
         found.newest_grant = index;
         if older != NONE {
@@ -244,8 +247,9 @@ impl<K: Clone> Shard<K> {
     /// Removes a grant. Returns its pool, which the caller [serves](Self::serve) next.
     #[inline(always)]
     pub(super) fn remove(&mut self, index: usize) -> usize {
-        let PermitEntry { pool, slot, older, newer, .. } = self.grants.remove(index);
+        let PermitEntry { pool, slot, older, newer, listens, .. } = self.grants.remove(index);
         let found = &mut self.pools[pool];
+        found.listeners -= u32::from(listens);
         found.vacate(slot);
         match newer {
             NONE => found.newest_grant = older,
@@ -283,6 +287,30 @@ impl<K: Clone> Shard<K> {
         let deadline = grant.deadline;
         self.check_by(index, deadline);
         Some(())
+    }
+
+    /// Returns whether requests are queued behind a lease. If not, makes it one of its pool's listeners.
+    pub(super) fn is_wanted(&mut self, lease: &PermitGrant) -> bool {
+        let Some((&mut PermitEntry { pool, .. }, _)) = self.find(lease) else { return false };
+        let pool = &mut self.pools[pool];
+        let grant = &mut self.grants[lease.entry.index as usize];
+        if !pool.has_waiters() && !mem::replace(&mut grant.listens, true) {
+            pool.listeners += 1;
+        }
+        pool.has_waiters()
+    }
+
+    /// Removes the listeners of a pool, and returns their ids.
+    pub(super) fn take_listeners(&mut self, pool: usize) -> Vec<HolderId> {
+        let mut ids = Vec::new();
+        let count = mem::take(&mut self.pools[pool].listeners) as usize;
+        let mut index = self.pools[pool].newest_grant;
+        while ids.len() < count {
+            let grant = &mut self.grants[index];
+            ids.extend(mem::take(&mut grant.listens).then_some(grant.id));
+            index = grant.older;
+        }
+        ids
     }
 
     /// Queues a request, and returns its index in `waiters`.

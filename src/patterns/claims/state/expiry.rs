@@ -3,7 +3,7 @@
 //! A check has three steps, as a lease cannot be read under the lock: take the [next claim](State::next_due_claim) that
 //! is due, read its lease, and report the result. The claim may have ended or changed its phase in between.
 
-use core::iter;
+use core::{iter, mem};
 
 use super::State;
 use crate::holder::{Cause, Watch};
@@ -41,6 +41,11 @@ impl<K: Key, T> State<K, T> {
         let time = time.min(claimed.term.saturating_add(claimed.term.div_ceil(4)));
         // By the time of the queue, which never goes back: a clock may.
         self.check_at(id, self.now.saturating_add(time));
+    }
+
+    /// Returns whether the caller is the first to watch the lease of a claim.
+    pub(crate) fn begin_watching(&mut self, id: ClaimId) -> bool {
+        self.claimed(id).is_some_and(|claimed| !mem::replace(&mut claimed.is_watched, true))
     }
 
     /// Acts on a check, due at `checked`, that has found the lease released. Ends the claim if it is the second one.

@@ -215,6 +215,7 @@ impl<K: Numbered> Driver<'_, K> {
                 self.is_swept =
                     self.call(|| self.subject.sweep()).is_some() && self.subject.can_sweep();
                 if self.is_swept && !self.is_shaken {
+                    self.forget_woken_waits();
                     self.guarantees.swept();
                 }
             }

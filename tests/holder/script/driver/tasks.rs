@@ -77,6 +77,15 @@ impl<K: Numbered> Driver<'_, K> {
         }
     }
 
+    /// Records that a wait no longer keeps its lease once its task was woken, if only by a probe.
+    pub(super) fn forget_woken_waits(&mut self) {
+        for job in self.jobs.iter().filter(|job| job.woken.is_set()) {
+            if let Purpose::RenewUntil(lease) = job.purpose {
+                self.guarantees.renewing(lease, Duration::ZERO);
+            }
+        }
+    }
+
     pub(super) fn run_woken(&mut self) {
         for polls in 0.. {
             let is_due = |job: &Job<K>| !job.is_asleep();

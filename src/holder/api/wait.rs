@@ -1,0 +1,140 @@
+//! One call of [`Lease::renew_until`](super::lease::Lease::renew_until). `state/tenure/waiting.rs` explains the steps.
+
+use core::pin::Pin;
+use core::task::{Context, Poll, Waker};
+
+use crate::holder::common::error::Lost;
+use crate::holder::state::{Keeping, Tenure};
+use crate::store::key::Key;
+use crate::sync::panics;
+use crate::sync::std_arc::Arc;
+use crate::time::watchdog::{Phase, Relay, Subject};
+
+/// Keeps a lease while its task waits for an event. When this is dropped, the work has one more term.
+pub(super) struct Wait<'a, K: Key> {
+    tenure: &'a Tenure<K>,
+    /// Whether the event has been pending.
+    has_begun: bool,
+    timed: Option<Box<Timed>>,
+}
+
+/// What a wait needs if timers renew its lease.
+struct Timed {
+    /// Serves one task only, as its wake-up ends the renewals at once.
+    relay: Arc<Relay>,
+    task: Waker,
+    /// The index of the task's waker among the watchers of the lease.
+    waker_index: Option<usize>,
+}
+
+impl<'a, K: Key> Wait<'a, K> {
+    /// Returns a wait. The caller has borrowed the lease mutably, and has just renewed it.
+    #[inline(always)]
+    pub(super) fn new(tenure: &'a Tenure<K>) -> Self {
+        Self { tenure, has_begun: false, timed: None }
+    }
+
+    /// Polls the event once, unless the lease is lost. So a lost lease consumes no message.
+    #[inline(always)]
+    pub(super) fn poll<F: Future>(
+        &mut self,
+        event: Pin<&mut F>,
+        task: &Waker,
+    ) -> Poll<Result<F::Output, Lost>> {
+        let lent;
+        let own;
+        let relay = if self.tenure.has_distant_deadlines() {
+            lent = self.tenure.relay();
+            &*lent
+        } else {
+            own = self.timed_relay(task);
+            &own
+        };
+
+        if self.has_begun {
+            self.keep(relay)?;
+        } else if relay.phase() == Phase::Early {
+            // That was the event of an earlier wait.
+            relay.finish();
+        }
+        if let Poll::Ready(output) = relay.lend(|waker| event.poll(&mut Context::from_waker(waker)))
+        {
+            return Poll::Ready(Ok(output));
+        }
+        // An event that is there already costs no more than that.
+        if !self.has_begun {
+            self.has_begun = true;
+            self.keep(relay)?;
+        }
+        // SAFETY: the lease is borrowed mutably, so this is its only wait.
+        unsafe { relay.park(task) };
+        Poll::Pending
+    }
+
+    /// Makes the task waiting, and keeps its lease.
+    #[inline]
+    fn keep(&mut self, relay: &Arc<Relay>) -> Result<(), Lost> {
+        let former = relay.wait();
+        match &mut self.timed {
+            None => self.tenure.keep_waiting(relay, former)?,
+            Some(timed) => timed.keep(self.tenure)?,
+        }
+        if former == Phase::Early {
+            // The event came during its first poll.
+            relay.lend(Waker::wake_by_ref);
+        }
+        Ok(())
+    }
+
+    #[inline(never)]
+    fn timed_relay(&mut self, task: &Waker) -> Arc<Relay> {
+        let new_relay = || self.tenure.new_own_relay();
+        let new = || Box::new(Timed { relay: new_relay(), task: task.clone(), waker_index: None });
+        let timed = self.timed.get_or_insert_with(new);
+        if !timed.task.will_wake(task) {
+            timed.relay.finish();
+            timed.relay = new_relay();
+            timed.task = task.clone();
+        }
+        timed.relay.clone()
+    }
+}
+
+impl Timed {
+    #[inline(never)]
+    fn keep<K: Key>(&mut self, tenure: &Tenure<K>) -> Result<(), Lost> {
+        tenure.watch(&mut self.waker_index, &self.task);
+        tenure.keep()?;
+        if tenure.holder.leases.keeping == Keeping::ProbedTimers {
+            self.relay.want();
+        }
+        if self.relay.phase() == Phase::Lapsed {
+            // The new limit may have replaced the one that a sender had lowered.
+            tenure.holder.lapse(&self.relay);
+        }
+        Ok(())
+    }
+}
+
+impl<K: Key> Wait<'_, K> {
+    fn end(&mut self) {
+        if let Some(timed) = &mut self.timed {
+            timed.relay.finish();
+            self.tenure.unwatch(&mut timed.waker_index);
+        }
+        // One more term for the work. If the lease is lost, the work learns of it with its next renewal.
+        drop(self.tenure.renew());
+        if self.timed.is_none() && self.tenure.relay().finish() == Phase::Lapsed {
+            self.tenure.expire();
+        }
+    }
+}
+
+impl<K: Key> Drop for Wait<'_, K> {
+    #[inline]
+    fn drop(&mut self) {
+        if self.has_begun {
+            panics::in_drop(|| self.end());
+        }
+    }
+}

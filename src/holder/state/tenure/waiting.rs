@@ -1,0 +1,339 @@
+//! Keeps a lease beyond its term: during a long call (`renew_for`), and while its task waits for an event (`renew_until`).
+//!
+//! Renewing it meanwhile would prove nothing, as that happens whether or not the work is alive. It would cost CPU time, and
+//! lose a healthy lease whenever it is late. So an in-process lease gets one *distant deadline* instead. Where that will not
+//! do, [timers](super::background) stand in for it: see [`Keeping`].
+//!
+//! | state | deadline | left when |
+//! |---|---|---|
+//! | running | a term after the last renewal | the work makes a long call, or its event is pending |
+//! | calling | a term after its limit, less up to a third | the work renews |
+//! | waiting | none | the event or a probe wakes the task, or the wait ends |
+//! | woken | none, but the [watchdog](crate::time::watchdog) counts strikes | the task polls, and is waiting again; or it lapses |
+//! | lapsed | a margin from now, so it has expired for its holder | never |
+//!
+//! The task's [`Relay`] has the last three. Only the work moves a distant deadline back, except to end the lease for good:
+//! by a lapse, a revocation or a takeover. So no thread that resumes after a pause can shorten a later call or wait.
+//!
+//! A blocked executor fires no timers and polls no sockets, so its tasks wait forever. That harms only those who want their
+//! leases. So the watchdog *probes* a waiting task once per term while its lease is wanted: it wakes it as its event would.
+//!
+//! | race | decided by |
+//! |---|---|
+//! | a poll against the last strike | The relay's word. A task that finds its wait lapsed expires the lease itself |
+//! | a wait against the first request that queues | The task sets its flag, and then asks for waiters. The request queues, and then reads the flag. All four steps are sequentially consistent |
+//! | a wait against a revocation or an end | The tenure's word. The task finds the cause, or the other thread finds the flag and wakes the relay |
+//! | a shorter deadline against a scan | As for any mark, in [`watching`](super::watching) |
+//! | a waker that outlives its wait | It wakes whichever wait the lease has then. A relay is never reused for another lease |
+//!
+//! The relay is active for longer than the deadline is distant. So a task that is paused between two steps can be probed.
+
+use super::record;
+use super::storage::weak_callback;
+use super::word::{Interest, State};
+use crate::holder::common::deadline::Epoch;
+use crate::holder::common::error::Lost;
+use crate::holder::state::holder::{HolderState, Tenure};
+use crate::holder::state::leases::Keeping;
+use crate::id::Token;
+use crate::store::key::Key;
+use crate::store::stripes::Counter;
+use crate::sync::arc_links::Lent;
+use crate::sync::atomic::{Ordering, fence};
+use crate::sync::panics;
+use crate::sync::std_arc::{Arc, Weak};
+use crate::time::driver::RETRY;
+use crate::time::watchdog::{Phase, Relay, Subject};
+
+/// The term of a wait. That of a call is shorter, if only by a tick.
+const NO_DEADLINE: u64 = u64::MAX;
+
+// ---- the work's side --------------------------------------------------------------------------------
+
+impl<K: Key> Tenure<K> {
+    #[inline(always)]
+    pub(crate) fn has_distant_deadlines(&self) -> bool {
+        self.holder.leases.keeping == Keeping::Deadlines
+    }
+
+    /// Renews the lease, and keeps it for `limit` ticks and a term.
+    #[inline]
+    pub(crate) fn renew_for(&self, limit: u64) -> Result<Token, Lost> {
+        if !self.has_distant_deadlines() {
+            return self.renew().inspect(|_| self.renew_in_background(limit));
+        }
+        // The last of three renewals per term would come this long from now.
+        let terms = &self.holder.terms;
+        let last = limit.saturating_sub(1) / terms.third * terms.third;
+        if last == 0 {
+            return self.renew();
+        }
+        self.holder.leases.notice_fork();
+        let state = self.state.add_interest(Interest::Prolongation);
+        self.set_term_or_fail(state, last.saturating_add(terms.granted_ticks).min(NO_DEADLINE - 1))
+    }
+
+    /// Keeps the lease for a task that polls its event. The `relay` is lent by [`relay`](Self::relay).
+    #[inline(always)]
+    pub(crate) fn keep_waiting(&self, relay: &Arc<Relay>, former: Phase) -> Result<(), Lost> {
+        self.holder.leases.notice_fork();
+        // A task that polls again still has its deadline.
+        if matches!(former, Phase::Waiting | Phase::Woken) && self.state().is_kept() {
+            return Ok(());
+        }
+        if former == Phase::Lapsed {
+            self.expire();
+        }
+        let state = self.state.add_interest(Interest::Prolongation);
+        if self.may_be_wanted(state) {
+            relay.want();
+        }
+        self.set_term_or_fail(state, NO_DEADLINE).map(drop)
+    }
+
+    /// Keeps the lease until it is renewed or [let go](Self::let_go). The caller finds a hang by itself.
+    pub(crate) fn keep(&self) -> Result<(), Lost> {
+        if self.has_distant_deadlines() {
+            return self.renew_for(u64::MAX).map(drop);
+        }
+        self.extend().map(|_| self.renew_in_background(u64::MAX))
+    }
+
+    /// Leaves a [kept](Self::keep) lease one more term at most. Wakes nothing.
+    pub(crate) fn let_go(&self) {
+        if self.has_distant_deadlines() {
+            self.set_term(self.state(), self.holder.terms.granted_ticks);
+        } else {
+            self.renew_in_background(0);
+        }
+    }
+
+    /// Does the work of [`renew`](Self::renew) for a lease that is prolonged, revoked or lost.
+    #[inline(never)]
+    pub(super) fn end_prolongation(&self) -> Result<Token, Lost> {
+        let state = self.state();
+        if !state.is_prolonged() {
+            return self.extend();
+        }
+        if !self.has_distant_deadlines() {
+            self.state.end_prolongation();
+            return self.renew();
+        }
+        // The flag goes last, so that the next renewal tries again if this panics.
+        let token = self.set_term_or_fail(state, self.holder.terms.granted_ticks)?;
+        self.state.end_prolongation();
+        self.count_renewal(state);
+        Ok(token)
+    }
+
+    fn count_renewal(&self, state: State) {
+        match self.lease().indexed() {
+            Some(_) => self.holder.leases.index().stripes().add(Counter::Renewal, 1),
+            None => self.holder.keeper().count_renewal(self.lease()),
+        }
+        if state.reports_end() {
+            record::renewal(self);
+        }
+    }
+
+    #[inline(always)]
+    fn set_term_or_fail(&self, state: State, term: u64) -> Result<Token, Lost> {
+        match self.granted_in(state) {
+            Some(lease) if state.is_held() && self.set_term(state, term) => Ok(lease.token()),
+            // The lease is lost or revoked, and this tells how.
+            _ => self.extend(),
+        }
+    }
+
+    /// Moves the deadline to `term` from now, in either direction. Returns `false` if the lease is lost or revoked.
+    #[inline(always)]
+    fn set_term(&self, state: State, term: u64) -> bool {
+        let Some(lease) = self.indexed_in(state) else { return self.set_term_by_keeper(term) };
+        let terms = &self.holder.terms;
+        // A wait has just renewed its lease, so it reads no clock. If any thread has seen it expired since, it stays lost.
+        let now = if term == NO_DEADLINE { 0 } else { Epoch::CLOCK.time(self.holder.time().now()) };
+        let Some(former) = lease.deadline.set(now, terms.margin, term) else { return false };
+        let deadline = now.saturating_add(term);
+        if deadline < former.time() {
+            // The scan also tells the watchers, and sets the timer of the lease's queue.
+            let index = self.holder.leases.index();
+            index.scan_by(lease.cell, deadline - terms.margin, || terms.granted_ticks);
+        }
+        true
+    }
+
+    /// Like [`set_term`](Self::set_term), for a lease outside the index.
+    #[inline(never)]
+    fn set_term_by_keeper(&self, term: u64) -> bool {
+        let margin = self.holder.terms.margin;
+        let now = self.holder.time().now();
+        let deadline = now.saturating_add(term);
+        self.keep_began();
+        if self.lease().token_in_table().is_some() {
+            self.plan().set_limit(deadline);
+            self.refresh_if_beyond_table(now, term);
+        }
+        let is_set = self.holder.keeper().set_term(self.lease(), term, margin);
+        // SeqCst: a new watcher finds the deadline, or this finds the watcher.
+        fence(Ordering::SeqCst);
+        if is_set && term != NO_DEADLINE && self.is_watched(self.state()) {
+            self.schedule_check(deadline - margin);
+        }
+        is_set
+    }
+
+    /// A deadline in the table is at most the longest term away. So a more distant one is set again after half of that.
+    fn refresh_if_beyond_table(&self, now: u64, term: u64) {
+        let time = &self.holder.leases.time;
+        let longest = time.ticks_at_most(core::time::Duration::MAX);
+        if term > longest {
+            let on_timer = || weak_callback(self, Self::refresh);
+            self.set_timer(&mut |locked| locked.renewal.set(time, now + longest / 2, on_timer));
+        }
+    }
+
+    fn refresh(&self) {
+        self.remove_locked(|locked| locked.renewal.clear());
+        let terms = &self.holder.terms;
+        let mut deadline = self.plan().limit();
+        let mut now = self.holder.time().now();
+        let mut is_needed = deadline > now.saturating_add(terms.granted_ticks);
+        while is_needed {
+            let term = deadline.saturating_sub(now).max(terms.granted_ticks);
+            self.refresh_if_beyond_table(now, term);
+            self.holder.keeper().set_term(self.lease(), term, terms.margin);
+            // The work stores its deadline in the plan first. If it has changed, this may have overwritten it.
+            is_needed = core::mem::replace(&mut deadline, self.plan().limit()) != deadline;
+            now = self.holder.time().now();
+        }
+    }
+}
+
+// ---- relays -----------------------------------------------------------------------------------------
+
+impl<K: Key> Tenure<K> {
+    /// Returns a relay for waits under this lease, which reports to `subject`.
+    pub(crate) fn new_relay(&self, subject: Weak<dyn Subject>) -> Arc<Relay> {
+        let terms = &self.holder.terms;
+        let tag = self.serial() << 32 | self.index() as u64;
+        Relay::new(self.holder.leases.watchdog(), terms.enough - terms.margin, subject, tag)
+    }
+
+    /// Like [`new_relay`](Self::new_relay), for a wait that alone keeps the lease.
+    pub(crate) fn new_own_relay(&self) -> Arc<Relay> {
+        self.new_relay(Arc::downgrade(&self.holder) as _)
+    }
+
+    /// Lends the relay that serves all waits under a lease with distant deadlines. Only the work calls this.
+    #[inline(always)]
+    pub(crate) fn relay(&self) -> impl core::ops::Deref<Target = Arc<Relay>> + Send + Sync {
+        self.relay_in(self.state()).unwrap_or_else(|| {
+            self.notes().relay.set(self.new_own_relay());
+            self.relay_in(self.state()).expect("it was just set")
+        })
+    }
+
+    /// Lends that relay, if the lease has had a wait. The result must not outlive this reference to the tenure.
+    #[inline(always)]
+    pub(super) fn relay_in(&self, state: State) -> Option<Lent<Relay>> {
+        // SAFETY: the notes keep it until the last reference to the tenure is dropped.
+        state.has_notes().then(|| unsafe { self.notes().relay.get() })?
+    }
+
+    /// Returns whether the task must be probed. In the index, this also counts waiters that have left.
+    #[inline(always)]
+    fn may_be_wanted(&self, state: State) -> bool {
+        self.holder.terms.is_of_jobs
+            || match self.indexed_in(state) {
+                Some(lease) => lease.is_waited(),
+                None => self.holder.keeper().is_wanted(self.lease()),
+            }
+    }
+
+    /// Has the task probed if it waits, as the caller has queued a request behind this lease.
+    #[inline(always)]
+    pub(crate) fn note_waiter(&self) {
+        let state = self.state.load_after_queueing();
+        if state.is_prolonged() {
+            self.relay_in(state).inspect(|relay| relay.want());
+        }
+    }
+
+    /// Ends the lease of a task that has not run in time. Its key is free a margin later.
+    #[cold]
+    pub(crate) fn expire(&self) {
+        // The task may resume and move the deadline, until the check has marked it.
+        let expire = || {
+            while self.set_term(self.state(), self.holder.terms.margin) && self.left().is_ok() {}
+        };
+        if panics::catch(expire).is_none() {
+            let retry =
+                self.now_or_zero().saturating_add(self.holder.leases.rate.ticks_floor(RETRY));
+            self.holder.time().wake_at(retry, weak_callback(self, Self::expire));
+        }
+    }
+
+    /// In a forked child, makes a prolonged lease expire as if it had been renewed `elapsed` ticks ago, at the fork.
+    pub(in crate::holder) fn leave_to_parent(&self, elapsed: u64) {
+        let state = self.state();
+        let terms = &self.holder.terms;
+        if !state.is_held() || !state.is_prolonged() {
+            return;
+        }
+        let left = terms.granted_ticks.saturating_sub(elapsed);
+        self.set_term(state, left.max(terms.margin));
+        self.state.end_prolongation();
+        if left == 0 && self.left().is_err() {
+            self.release();
+        }
+        // A task that this process runs prolongs the lease again.
+        self.wake_watchers();
+    }
+}
+
+impl<K: Key> HolderState<K> {
+    /// Returns the tenure of a relay, unless it was dropped.
+    fn tenure_of(&self, relay: &Relay) -> Option<Tenure<K>> {
+        let tenure = self.roster.get(relay.tag as u32 as usize)?;
+        (tenure.notes().generation() as u32 == (relay.tag >> 32) as u32).then_some(tenure)
+    }
+
+    /// Lowers the limit of the timer that renews the lease of a relay, to one more renewal or to a later tick. `until`
+    /// returns that tick, or `None` if the work has asked for renewals again.
+    ///
+    /// The event's sender calls this, so it takes no reference to the tenure, whose key it might then have to drop.
+    pub(crate) fn renew_once_more(&self, relay: &Relay, until: &dyn Fn() -> Option<u64>) {
+        let index = relay.tag as u32 as usize;
+        let once_more = self.time().now().saturating_add(self.terms.third + 1);
+        // Read the old limit first. If it is that of a later call or tenure, the checks below notice.
+        let plan = self.roster.plan(index);
+        let seen = plan.limit();
+        let is_same = self.roster.notes(index).generation() as u32 == (relay.tag >> 32) as u32;
+        if let Some(until) = until().filter(|_| is_same) {
+            plan.lower_limit(seen, once_more.max(until));
+        }
+    }
+}
+
+impl<K: Key> Subject for HolderState<K> {
+    fn is_wanted(&self, relay: &Relay) -> bool {
+        let Some(tenure) = self.tenure_of(relay) else { return false };
+        let state = tenure.state();
+        match tenure.indexed_in(state) {
+            _ if !state.is_held() => false,
+            _ if self.terms.is_of_jobs || !tenure.has_distant_deadlines() => true,
+            Some(lease) => {
+                lease.is_waited() && self.leases.queue_of(lease.cell).keep_or_dissolve(lease)
+            }
+            None => self.keeper().is_wanted(tenure.lease()),
+        }
+    }
+
+    fn lapse(&self, relay: &Relay) {
+        if self.leases.keeping != Keeping::Deadlines {
+            self.renew_once_more(relay, &|| (relay.phase() == Phase::Lapsed).then_some(0));
+        } else if let Some(tenure) = self.tenure_of(relay) {
+            tenure.expire();
+        }
+    }
+}

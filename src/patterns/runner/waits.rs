@@ -1,0 +1,162 @@
+//! The waits of one job. Clones of a job can wait and renew at the same time, so one rule decides for all of them:
+//! **a pending wait and an unexpired limit each keep the job, and nothing else does.**
+//!
+//! The handler's calls exclude each other by the lock of the claim. Each applies the rule to the lease. The thread that makes
+//! the last wait lapse takes no lock, and only ever ends the job:
+//!
+//! | the lease has | that thread is | and |
+//! |---|---|---|
+//! | timers | the event's sender | lowers their limit, unless a call has set it since |
+//! | a distant deadline | the sweeper | waits until the calls no longer keep the job, and then sets [`ENDED`] unless one came |
+
+use core::time::Duration;
+
+use crate::holder::{Lease, Lost, Watch};
+use crate::id::Token;
+use crate::store::key::Key;
+use crate::sync::Lock;
+use crate::sync::atomic::{AtomicU64, Ordering};
+use crate::sync::std_arc::{Arc, Weak};
+use crate::sync::wake::weak_waker;
+use crate::time::Timer;
+use crate::time::watchdog::{Phase, Relay, Subject};
+
+/// The bits of [`Waits::word`] that count the waits which have not lapsed.
+const PENDING: u64 = (1 << 31) - 1;
+/// The sweeper is about to expire the lease.
+const ENDED: u64 = 1 << 31;
+/// The bits from here on count the handler's calls.
+const CALL: u64 = 1 << 32;
+
+pub(super) struct Waits<K: Key> {
+    watch: Watch<K>,
+    word: AtomicU64,
+    /// The tick of the handler's last call, or the end of its limit if that is later.
+    kept_until: AtomicU64,
+    /// Only the sweeper locks this.
+    timer: Lock<Timer>,
+    own: Weak<Self>,
+}
+
+/// Returns whether a wait in this phase counts as pending.
+fn is_pending(phase: Phase) -> bool {
+    matches!(phase, Phase::Waiting | Phase::Woken)
+}
+
+impl<K: Key> Waits<K> {
+    pub(super) fn new(watch: Watch<K>) -> Arc<Self> {
+        Arc::new_cyclic(|own| Self {
+            watch,
+            word: AtomicU64::new(0),
+            kept_until: AtomicU64::new(0),
+            timer: Lock::new(Timer::default()),
+            own: own.clone(),
+        })
+    }
+
+    /// Returns the relay of a new wait.
+    pub(super) fn relay(&self) -> Arc<Relay> {
+        self.watch.new_relay(self.own.clone())
+    }
+
+    fn add(&self, change: u64) -> u64 {
+        // AcqRel: a call publishes `kept_until`, and a lapse reads it.
+        self.word.fetch_add(change, Ordering::AcqRel).wrapping_add(change)
+    }
+
+    /// Makes a wait pending. The caller then [applies](Self::apply) the rule.
+    pub(super) fn resume(&self, relay: &Arc<Relay>) {
+        // Counted first, as it may lapse at once.
+        self.add(1);
+        if is_pending(relay.wait()) {
+            self.count_out(relay);
+        }
+        if self.watch.has_probes() {
+            relay.want();
+        }
+    }
+
+    /// Ends a wait. The caller then [applies](Self::apply) the rule.
+    pub(super) fn finish(&self, relay: &Relay) {
+        if is_pending(relay.finish()) {
+            self.add(1_u64.wrapping_neg());
+        }
+    }
+
+    /// Renews the lease, and keeps it for as long as the waits and the limit do. The caller holds the lock of the claim.
+    pub(super) fn apply(&self, lease: &mut Lease<K>, limit: Option<u64>) -> Result<Token, Lost> {
+        let time = self.watch.timebase();
+        let now = time.now();
+        let left = limit.map(|limit| limit.saturating_sub(now)).filter(|left| *left > 0);
+        // Relaxed: `add` publishes it.
+        self.kept_until.store(limit.unwrap_or(0).max(now), Ordering::Relaxed);
+        let mut word = self.add(CALL);
+        loop {
+            if word & ENDED != 0 {
+                self.watch.expire();
+            }
+            let renewed = match left {
+                _ if word & PENDING > 0 => lease.renew_for(Duration::MAX),
+                Some(left) => lease.renew_for(time.rate().duration_ceil(left)),
+                None => lease.renew(),
+            };
+            // If a wait has lapsed meanwhile, this may have undone what that did.
+            let latest = self.add(0);
+            if latest == word {
+                return renewed;
+            }
+            word = latest;
+        }
+    }
+
+    /// Subtracts a pending wait, and acts if it was the last.
+    fn count_out(&self, relay: &Relay) {
+        if self.add(1_u64.wrapping_neg()) & PENDING > 0 {
+            return;
+        }
+        if self.watch.has_distant_deadlines() {
+            return self.expire_unless_kept();
+        }
+        // Relaxed: `add` has acquired it.
+        let until =
+            || (self.add(0) & PENDING == 0).then(|| self.kept_until.load(Ordering::Relaxed));
+        self.watch.renew_once_more(relay, &until);
+    }
+
+    /// Expires the lease if nothing keeps it. If a call still does, checks again when that has run out.
+    fn expire_unless_kept(&self) {
+        let time = self.watch.timebase();
+        let mut word = self.add(0);
+        while word & (PENDING | ENDED) == 0 {
+            // Relaxed: `add` has acquired it.
+            let end = self.kept_until.load(Ordering::Relaxed).saturating_add(self.watch.validity());
+            if time.now() < end {
+                let mut timer = self.timer.lock();
+                timer.clear();
+                return timer.set(time, end, || {
+                    weak_waker(self.own.clone(), |own| own.expire_unless_kept())
+                });
+            }
+            // Relaxed: the lease orders its own end. Acquire on failure: as in `add`.
+            match self.word.compare_exchange(
+                word,
+                word | ENDED,
+                Ordering::Relaxed,
+                Ordering::Acquire,
+            ) {
+                Ok(_) => return self.watch.expire(),
+                Err(latest) => word = latest,
+            }
+        }
+    }
+}
+
+impl<K: Key> Subject for Waits<K> {
+    fn is_wanted(&self, _: &Relay) -> bool {
+        self.watch.cause().is_none()
+    }
+
+    fn lapse(&self, relay: &Relay) {
+        self.count_out(relay);
+    }
+}

@@ -1,0 +1,427 @@
+//! Models of distant deadlines, strikes and probes. `src/holder/state/tenure/waiting.rs` lists the races.
+
+use std::cell::RefCell;
+use std::future::{pending, poll_fn};
+use std::pin::Pin;
+use std::rc::Rc;
+use std::sync::{Arc, mpsc};
+use std::task::{Context, Poll, Waker};
+use std::time::Duration;
+
+use leasehold::claims::Claims;
+use leasehold::clock::ManualClock;
+use leasehold::runner::Job;
+use leasehold::table::LeaseTable;
+use leasehold::{Lease, Leases};
+use loom::sync::atomic::{AtomicBool, Ordering::Relaxed};
+
+use super::queues::Flag;
+use super::{LIMIT, RECLAIMED, TERM, TICK, World};
+use crate::support::{Identity, explore};
+
+/// A little more than the time between two strikes.
+const STRIKE: Duration = Duration::from_micros(3_010);
+
+impl World {
+    fn distant(has_fast_path: bool) -> Self {
+        Self::with(|table| Leases::with_distant_deadlines(table, has_fast_path))
+    }
+
+    fn pass(&self, steps: u32, step: Duration) {
+        for _ in 0..steps {
+            self.clock.advance(step);
+            self.sweeper()();
+        }
+    }
+
+    /// Gives a woken task all its strikes, so that the next sweep makes it lapse.
+    fn strike_thrice(&self) {
+        self.pass(3, STRIKE);
+        self.clock.advance(STRIKE);
+    }
+
+    fn is_free(&self, key: u64) -> bool {
+        self.holder("cat").acquire(key).if_free().wait().is_ok()
+    }
+}
+
+/// A future that is polled only when a model says so.
+struct Task<T> {
+    future: Pin<Box<dyn Future<Output = T>>>,
+    woken: Arc<Flag>,
+}
+
+impl<T> Task<T> {
+    fn new(future: impl Future<Output = T> + 'static) -> Self {
+        Self { future: Box::pin(future), woken: Arc::default() }
+    }
+
+    fn waiting(future: impl Future<Output = T> + 'static) -> Self {
+        let mut task = Self::new(future);
+        assert!(task.poll().is_pending());
+        task
+    }
+
+    fn poll(&mut self) -> Poll<T> {
+        self.future.as_mut().poll(&mut Context::from_waker(&self.woken.clone().into()))
+    }
+
+    /// Returns a racer that polls the task, and gives it back.
+    fn polling(mut self) -> impl FnOnce() -> (Poll<T>, Self) {
+        move || (self.poll(), self)
+    }
+}
+
+/// An event that only its wake-up orders before the task's poll.
+#[derive(Clone, Default)]
+struct Event {
+    has_come: Arc<AtomicBool>,
+    waker: Rc<RefCell<Option<Waker>>>,
+}
+
+impl Event {
+    fn wait(&self) -> impl Future<Output = ()> + use<> {
+        let event = self.clone();
+        poll_fn(move |cx| {
+            event.waker.replace(Some(cx.waker().clone()));
+            if event.has_come.load(Relaxed) { Poll::Ready(()) } else { Poll::Pending }
+        })
+    }
+
+    /// Returns a racer that sends the event with the waker that it has now.
+    fn sender(&self) -> impl FnOnce() + use<> {
+        let (has_come, waker) = (self.has_come.clone(), self.waker.take().unwrap());
+        move || {
+            has_come.store(true, Relaxed);
+            waker.wake();
+        }
+    }
+
+    fn wake_spuriously(&self) {
+        self.waker.take().unwrap().wake();
+    }
+
+    /// Returns a task that waits for this under a lease, and returns the lease if that was valid.
+    async fn under(self, mut lease: Lease<u64>) -> Option<Lease<u64>> {
+        lease.renew_until(self.wait()).await.ok().map(|()| lease)
+    }
+
+    /// Waits once and gives up, so that this has the lease's waker.
+    fn register(&self, lease: &mut Lease<u64>) {
+        let wait = std::pin::pin!(lease.renew_until(self.wait()));
+        assert!(wait.poll(&mut Context::from_waker(Waker::noop())).is_pending());
+    }
+}
+
+/// No wake-up is lost, and a task that then does not run loses its lease.
+#[test]
+fn an_event_against_the_first_poll() {
+    explore(3, &["ready", "woken"], |outcomes| {
+        let (world, event) = (World::distant(true), Event::default());
+        let mut lease = world.take(1);
+        event.register(&mut lease);
+        let task = Task::new(event.clone().under(lease));
+        let ((), (polled, task)) = outcomes.race_two(event.sender(), task.polling());
+        assert!(polled.is_ready() || task.woken.take());
+        world.pass(5, STRIKE + STRIKE / 10);
+        assert!(world.is_free(1));
+        outcomes.reach(if polled.is_ready() { "ready" } else { "woken" });
+    });
+}
+
+/// The task replaces its waker while the sender takes it.
+#[test]
+fn an_event_against_a_task_that_has_moved() {
+    explore(3, &["ready", "woken"], |outcomes| {
+        let (world, event) = (World::distant(true), Event::default());
+        let mut task = Task::waiting(event.clone().under(world.take(1)));
+        task.woken = Arc::default();
+        let ((), (polled, task)) = outcomes.race_two(event.sender(), task.polling());
+        assert!(polled.is_ready() || task.woken.take());
+        outcomes.reach(if polled.is_ready() { "ready" } else { "woken" });
+    });
+}
+
+/// The relay of key 2 makes a round due. That of key 1 is in this round or gets another.
+#[test]
+fn an_event_against_a_round_of_the_watchdog() {
+    explore(2, &["lapsed"], |outcomes| {
+        let world = World::distant(true);
+        let [event, earlier] = [Event::default(), Event::default()];
+        let _task = Task::waiting(event.clone().under(world.take(1)));
+        let other = Task::waiting(earlier.clone().under(world.take(2)));
+        earlier.wake_spuriously();
+        drop(other);
+        // This round finds a relay, and so sets the timer for one that finds none.
+        world.pass(1, TERM / 4);
+        world.clock.advance(TERM / 4);
+        outcomes.race_two(event.sender(), world.sweeper());
+        world.pass(5, STRIKE + STRIKE / 10);
+        assert!(world.is_free(1));
+        outcomes.reach("lapsed");
+    });
+}
+
+/// A poll that finds the lease valid keeps it for good. Otherwise the key becomes free.
+#[test]
+fn a_poll_against_the_last_strike() {
+    explore(2, &["kept", "lapsed"], |outcomes| {
+        let (world, event) = (World::distant(true), Event::default());
+        let lease = world.take(1);
+        let watch = lease.watch();
+        let task = Task::waiting(event.clone().under(lease));
+        event.wake_spuriously();
+        world.strike_thrice();
+        let ((polled, _task), ()) = outcomes.race_two(task.polling(), world.sweeper());
+        world.pass(2, TERM);
+        assert_eq!(watch.check().is_ok(), polled.is_pending());
+        assert_eq!(world.is_free(1), polled.is_ready());
+        outcomes.reach(if polled.is_pending() { "kept" } else { "lapsed" });
+    });
+}
+
+/// A call that succeeds after a cancelled wait is not cut short by that wait's lapse.
+#[test]
+fn a_long_call_against_the_last_strike() {
+    explore(2, &["kept", "lapsed"], |outcomes| {
+        let (world, event) = (World::distant(true), Event::default());
+        let lease = Rc::new(RefCell::new(world.take(1)));
+        let (lent, waited) = (lease.clone(), event.wait());
+        #[expect(
+            clippy::await_holding_refcell_ref,
+            reason = "the task is dropped before the next borrow"
+        )]
+        let task = Task::waiting(async move { lent.borrow_mut().renew_until(waited).await });
+        event.wake_spuriously();
+        world.strike_thrice();
+        let own = lease.clone();
+        let call = move || {
+            drop(task);
+            own.borrow_mut().renew_for(Duration::MAX).is_ok()
+        };
+        let (is_kept, ()) = outcomes.race_two(call, world.sweeper());
+        world.pass(1, TERM);
+        assert_eq!(lease.borrow().check().is_ok(), is_kept);
+        assert_eq!(world.is_free(1), !is_kept);
+        outcomes.reach(if is_kept { "kept" } else { "lapsed" });
+    });
+}
+
+/// The task never runs again, so the request gets its key if either side has noticed the other.
+fn wait_against_request(has_fast_path: bool, is_exclusive: bool) {
+    explore(2, &["granted"], move |outcomes| {
+        let world = World::distant(has_fast_path);
+        let ask = |holder: leasehold::Holder<u64>| async move {
+            match is_exclusive {
+                true => holder.exclusive(1).await.unwrap(),
+                false => holder.acquire(1).await.unwrap(),
+            }
+        };
+        let Poll::Ready(lease) = Task::new(ask(world.holder("ann"))).poll() else {
+            panic!("it is free")
+        };
+        let task = Task::new(Event::default().under(lease));
+        let request = Task::new(ask(world.holder("bob")));
+        let (_task, (_, request)) = outcomes.race_two(task.polling(), request.polling());
+        world.pass(2, TERM);
+        world.pass(3, STRIKE);
+        assert!(request.woken.take());
+        outcomes.reach("granted");
+    });
+}
+
+#[test]
+fn a_wait_against_the_first_request_in_the_index() {
+    wait_against_request(true, false);
+}
+
+#[test]
+fn a_wait_against_the_first_request_in_the_table() {
+    wait_against_request(false, false);
+}
+
+#[test]
+fn a_wait_against_the_first_request_for_an_exclusive_lease() {
+    wait_against_request(true, true);
+}
+
+/// The sweeper finds the queue empty, and is about to stop probing.
+#[test]
+fn a_request_against_the_end_of_the_probes() {
+    explore(2, &["granted"], |outcomes| {
+        let world = World::distant(true);
+        let _task = Task::waiting(Event::default().under(world.take(1)));
+        drop(Task::waiting(world.holder("cat").acquire(1)));
+        world.clock.advance(TERM / 4);
+        let request = Task::new(world.holder("bob").acquire(1));
+        let ((_, request), ()) = outcomes.race_two(request.polling(), world.sweeper());
+        world.pass(2, TERM);
+        world.pass(3, STRIKE);
+        assert!(request.woken.take());
+        outcomes.reach("granted");
+    });
+}
+
+fn wait_against(interrupt: fn(&World)) {
+    explore(2, &["at once", "woken"], move |outcomes| {
+        let world = World::distant(true);
+        let task = Task::new(Event::default().under(world.take(1)));
+        let ((first, mut task), ()) = outcomes.race_two(task.polling(), move || interrupt(&world));
+        assert!(first.is_ready() || task.woken.take() && task.poll().is_ready());
+        outcomes.reach(if first.is_ready() { "at once" } else { "woken" });
+    });
+}
+
+#[test]
+fn a_distant_deadline_against_a_revocation() {
+    wait_against(|world| drop(world.leases.revoke(1, TERM + TICK)));
+}
+
+#[test]
+fn a_distant_deadline_against_a_takeover() {
+    wait_against(|world| drop(world.holder("ann").reacquire(1).wait().unwrap()));
+}
+
+/// A scan that finds the distant deadline must not be the last.
+#[test]
+fn a_shorter_deadline_against_a_scan() {
+    explore(3, &["reclaimed"], |outcomes| {
+        let world = World::distant(true);
+        let mut lease = world.take(1);
+        lease.renew_for(Duration::MAX).unwrap();
+        world.clock.advance(RECLAIMED);
+        let renew = move || lease.renew().map(|_| lease).unwrap();
+        let (_lease, ()) = outcomes.race_two(renew, world.sweeper());
+        world.pass(1, RECLAIMED);
+        assert_eq!(world.table.stats().expirations, 1);
+        outcomes.reach("reclaimed");
+    });
+}
+
+/// In the table, a watcher sets its timer by the deadline that it finds.
+#[test]
+fn a_shorter_deadline_against_a_new_watcher() {
+    explore(2, &["woken"], |outcomes| {
+        let world = World::distant(false);
+        let mut lease = world.take(1);
+        lease.renew_for(Duration::MAX).unwrap();
+        let watcher = Task::new(lease.ended());
+        let renew = move || lease.renew().map(|_| lease).unwrap();
+        let (_lease, (_, watcher)) = outcomes.race_two(renew, watcher.polling());
+        world.pass(1, LIMIT);
+        assert!(watcher.woken.take());
+        outcomes.reach("woken");
+    });
+}
+
+/// The timer that keeps a deadline beyond the table's longest term does not undo a renewal.
+#[test]
+fn a_shorter_deadline_against_its_refresh() {
+    explore(2, &["expired"], |outcomes| {
+        let clock = ManualClock::new();
+        let table = LeaseTable::builder().shards(1).hasher(Identity).clock(clock.clone());
+        let table = table.max_term(TERM * 8).sweep_by_hand().build().unwrap();
+        let leases = Leases::<u64>::with_distant_deadlines(&table, false);
+        let mut lease = leases.holder("ann", TERM).acquire(1).wait().unwrap();
+        lease.renew_for(Duration::MAX).unwrap();
+        clock.advance(TERM * 4);
+        let renew = move || lease.renew().map(|_| lease).unwrap();
+        let (lease, _) = outcomes.race_two(renew, move || leases.sweep());
+        clock.advance(LIMIT);
+        assert!(lease.check().is_err());
+        outcomes.reach("expired");
+    });
+}
+
+/// The wait lapses while its slot goes to the next lease.
+#[test]
+fn a_lapse_against_the_next_lease_in_the_slot() {
+    explore(1, &["kept"], |outcomes| {
+        let (world, event) = (World::distant(true), Event::default());
+        let ann = world.holder("ann");
+        let task = Task::waiting(event.clone().under(ann.acquire(1).wait().unwrap()));
+        event.wake_spuriously();
+        world.strike_thrice();
+        let replace = move || {
+            drop(task);
+            ann.acquire(2).wait().unwrap()
+        };
+        let (next, ()) = outcomes.race_two(replace, world.sweeper());
+        assert_eq!(next.remaining(), LIMIT);
+        outcomes.reach("kept");
+    });
+}
+
+/// One future leaves its cell to the next, while the lease ends.
+#[test]
+fn watchers_in_turn_against_the_end() {
+    explore(3, &["at once", "woken"], |outcomes| {
+        let world = World::distant(true);
+        let lease = world.take(1);
+        let first = Task::waiting(lease.ended());
+        let second = Task::new(lease.ended());
+        let replace = move || {
+            drop(first);
+            second.polling()()
+        };
+        let ((polled, second), ()) = outcomes.race_two(replace, move || drop(lease));
+        assert!(polled.is_ready() || second.woken.take());
+        outcomes.reach(if polled.is_ready() { "at once" } else { "woken" });
+    });
+}
+
+/// Returns a job whose handler hangs, and what keeps its runner alive.
+fn lend_job(world: &World) -> (Job<u64, u64>, impl Sized + use<>) {
+    let jobs = Claims::<u64, u64>::from(world.leases.clone());
+    jobs.push(1, 1).unwrap();
+    let ((spawn, spawned), (lend, lent)) = (mpsc::channel(), mpsc::channel());
+    let handler = move |job: Job<u64, u64>| {
+        lend.send(job).unwrap();
+        pending::<Result<(), String>>()
+    };
+    let running = jobs.runner("ann", TERM).spawn_tasks(move |task| _ = spawn.send(task), handler);
+    let mut tasks = Vec::new();
+    loop {
+        tasks.extend(spawned.try_iter().map(Task::new));
+        tasks.iter_mut().for_each(|task| assert!(task.poll().is_pending()));
+        if let Ok(job) = lent.try_recv() {
+            return (job, (tasks, running, jobs));
+        }
+    }
+}
+
+/// A renewal that succeeds gives the job one term, whatever its last wait does meanwhile.
+#[test]
+fn a_jobs_renewal_against_the_lapse_of_its_last_wait() {
+    explore(2, &["kept", "lapsed"], |outcomes| {
+        let (world, event) = (World::distant(true), Event::default());
+        let (job, _runner) = lend_job(&world);
+        let (own, waited) = (job.clone(), event.wait());
+        let _wait = Task::waiting(async move { own.renew_until(waited).await });
+        event.wake_spuriously();
+        world.strike_thrice();
+        let own = job.clone();
+        let (is_kept, ()) = outcomes.race_two(move || own.renew().is_ok(), world.sweeper());
+        world.pass(1, TERM);
+        assert_eq!(job.check().is_ok(), is_kept);
+        world.pass(1, LIMIT - TERM);
+        assert!(job.check().is_err());
+        outcomes.reach(if is_kept { "kept" } else { "lapsed" });
+    });
+}
+
+/// With timers, the sender lowers the limit, which the renewal sets.
+#[test]
+fn a_jobs_renewal_against_the_event_of_its_last_wait() {
+    explore(2, &["expired"], |outcomes| {
+        let (world, event) = (World::new(), Event::default());
+        let (job, _runner) = lend_job(&world);
+        let (own, waited) = (job.clone(), event.wait());
+        let _wait = Task::waiting(async move { own.renew_until(waited).await });
+        let own = job.clone();
+        outcomes.race_two(move || own.renew().unwrap(), event.sender());
+        world.pass(4, TERM / 2);
+        assert!(job.check().is_err());
+        outcomes.reach("expired");
+    });
+}

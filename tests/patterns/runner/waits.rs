@@ -1,0 +1,189 @@
+//! A pending wait and an unexpired limit each keep a job, and nothing else does.
+
+use std::cell::{Cell, RefCell};
+use std::future::{pending, poll_fn};
+use std::rc::Rc;
+use std::task::{Poll, Waker};
+use std::time::Duration;
+
+use fastrand::Rng;
+use leasehold::Lost;
+use leasehold::runner::Running;
+
+use super::{Executor, Job, hang};
+use crate::patterns::claims::{Queue, claim};
+use crate::support::channel::channel;
+use crate::support::schedules::{Draw, for_each_seed};
+use crate::support::{RECLAIMED, TERM, Task};
+
+const QUEUES: [fn() -> Queue; 3] = [Queue::new, Queue::of_leases, Queue::distant];
+
+/// A job whose handler does nothing but lend it to the test.
+struct Lent {
+    queue: Queue,
+    job: Job,
+    _runner: (Executor, Running),
+}
+
+impl Lent {
+    fn new(queue: Queue) -> Self {
+        let queue = queue.filled(1);
+        let mut executor = Executor::new(0);
+        let (sender, jobs) = channel();
+        let lend = move |job: Job| {
+            sender.send(job.clone()).unwrap();
+            hang(job)
+        };
+        let running = queue.jobs.runner("ann", TERM).spawn_tasks(executor.spawner(), lend).unwrap();
+        executor.settle();
+        Self { queue, job: jobs.try_recv().unwrap(), _runner: (executor, running) }
+    }
+
+    fn wait(&self) -> Wait {
+        let event = Rc::new(Event::default());
+        let (job, own) = (self.job.clone(), event.clone());
+        let poll = poll_fn(move |cx| {
+            own.waker.replace(Some(cx.waker().clone()));
+            if own.has_come.get() { Poll::Ready(()) } else { Poll::Pending }
+        });
+        Wait { task: Task::waiting(async move { job.renew_until(poll).await }), event }
+    }
+}
+
+#[derive(Default)]
+struct Event {
+    has_come: Cell<bool>,
+    waker: RefCell<Option<Waker>>,
+}
+
+/// A pinned `renew_until`.
+struct Wait {
+    task: Task<'static, Result<(), Lost>>,
+    event: Rc<Event>,
+}
+
+impl Wait {
+    fn send(&self) {
+        self.event.has_come.set(true);
+        self.event.waker.take().into_iter().for_each(Waker::wake);
+    }
+}
+
+#[test]
+fn a_wait_that_has_had_its_event_does_not_keep_a_job_that_renews_and_hangs() {
+    for lent in QUEUES.map(|queue| Lent::new(queue())) {
+        let wait = lent.wait();
+        wait.send();
+        lent.queue.world.pass(TERM / 2);
+        lent.job.renew().unwrap();
+        lent.queue.world.pass(TERM);
+        assert!(lent.job.check().is_ok());
+        lent.queue.world.pass(RECLAIMED - TERM);
+        assert!(lent.job.check().is_err());
+    }
+}
+
+#[test]
+fn a_limit_outlasts_the_waits_that_begin_and_end_during_it() {
+    for (queue, has_unpolled) in QUEUES.into_iter().flat_map(|it| [(it, false), (it, true)]) {
+        let lent = Lent::new(queue());
+        lent.job.renew_for(TERM * 10).unwrap();
+        let mut wait = lent.wait();
+        wait.send();
+        assert_eq!(wait.task.run(), Some(Ok(())));
+        let _unpolled = has_unpolled.then(|| lent.wait()).inspect(Wait::send);
+        lent.queue.world.pass(TERM * 10);
+        assert!(lent.job.check().is_ok());
+        lent.queue.world.pass(RECLAIMED);
+        assert!(lent.job.check().is_err());
+    }
+}
+
+#[test]
+fn a_job_on_a_blocked_executor_is_delivered_again_within_three_terms() {
+    for healthy in (0..12).map(|halves| TERM / 2 * halves) {
+        let queue = Queue::distant().filled(1);
+        let mut first = claim(&queue.worker("ann"));
+        let mut task = Task::waiting(first.renew_until(pending::<()>()));
+        for _ in 0..healthy.as_secs() {
+            queue.world.jump(Duration::from_secs(1));
+            assert!(task.run().is_none());
+        }
+        let bob = queue.worker("bob");
+        let mut next = Task::waiting(bob.next());
+        queue.world.pass(TERM * 11 / 4);
+        assert_eq!(next.run().unwrap().unwrap().attempt(), 2);
+    }
+    let lent = Lent::new(Queue::distant());
+    let _wait = lent.wait();
+    lent.queue.world.pass(TERM * 11 / 4);
+    assert!(lent.job.check().is_err());
+}
+
+/// What keeps a job, as two bounds of the time at which it expires.
+#[derive(Default)]
+struct Model {
+    now: Duration,
+    limit: Duration,
+    /// The last call, and the last time at which a wait was pending.
+    called: Duration,
+    was_pending: Duration,
+}
+
+impl Model {
+    fn valid_until(&self) -> Duration {
+        (self.called.max(self.was_pending) + TERM).max(self.limit)
+    }
+
+    fn lost_after(&self) -> Duration {
+        (self.called.max(self.limit) + RECLAIMED).max(self.was_pending + TERM * 13 / 8)
+    }
+}
+
+#[test]
+fn random_renewals_limits_and_waits_follow_the_rule() {
+    for_each_seed(|seed| {
+        let random = &mut Rng::with_seed(seed);
+        let lent = Lent::new(random.pick(&QUEUES)());
+        let mut model = Model::default();
+        let mut waits: Vec<Wait> = Vec::new();
+        for _ in 0..200 {
+            let some = random.usize(..waits.len().max(1));
+            let earlier_call = std::mem::replace(&mut model.called, model.now);
+            match random.u8(..40) {
+                0 | 1 => {
+                    model.limit = Duration::ZERO;
+                    lent.job.renew().unwrap();
+                }
+                2 => {
+                    let limit = random.up_to(TERM * 4);
+                    model.limit = model.now + limit;
+                    lent.job.renew_for(limit).unwrap();
+                }
+                3..=5 if waits.len() < 3 => waits.push(lent.wait()),
+                6 if !waits.is_empty() => drop(waits.remove(some)),
+                7..=17 if waits.get(some).is_some_and(|wait| wait.task.is_woken()) => {
+                    if let Some(ended) = waits[some].task.run() {
+                        ended.unwrap();
+                        waits.remove(some);
+                    }
+                }
+                choice => {
+                    model.called = earlier_call;
+                    waits.get(some).filter(|_| choice > 36).inspect(|wait| wait.send());
+                }
+            }
+            // A wait is pending until its event or a probe wakes its task.
+            let step = TERM / 16;
+            if waits.iter().any(|wait| !wait.event.has_come.get() && !wait.task.is_woken()) {
+                model.was_pending = model.now + step;
+            }
+            model.now += step;
+            lent.queue.world.jump(step);
+            if lent.job.check().is_err() {
+                return assert!(model.now + step > model.valid_until(), "lost early");
+            }
+            assert!(model.now <= model.lost_after(), "kept for too long");
+        }
+    });
+}
