@@ -1,7 +1,7 @@
 # The step `released`: runs the latest release's doc examples, examples and integration tests against today's source.
 # `semver` compares only signatures. `RELEASED_PARTS` selects some of: tests examples docs postgres.
 # shellcheck shell=bash disable=SC2154
-release=a18c1a64
+release=46f47f07
 
 # Released files that cannot compile, as they use hidden items. Today's versions run instead.
 replaced_files=()
@@ -9,17 +9,9 @@ replaced_files=()
 # Released tests that check internals, or a result that was wrong.
 skipped_tests=(
     rolling:: # builds other releases from the Git history
-    # These expect a promotion, which moved a lease from the index to the table.
-    a_promoted_lease_keeps_its_token_and_deadline
-    a_promotion_keeps_an_expiry_and_a_revocation
-    a_promotion_keeps_the_time_that_is_left_after_the_clock_has_stepped_back
-    a_lease_whose_move_panics_to_the_end_leaves_the_index
-    a_lease_whose_waiters_have_left_still_expires
-    tokens_rise_and_the_fast_path_returns_after_contention
-    # These pin when the index grows, or how many keys overflow it before.
-    it_grows_only_for_many_keys_that_keep_changing
-    long_leases_make_room_for_short_ones
-    keys_that_overflow_the_index_use_the_given_hasher
+    # These pin the scans for renewals: their turns by range of TTL, and that they need no timers, which allocate.
+    short_terms_are_not_renewed_behind_a_backlog_of_long_ones
+    healthy_leases_in_the_index_allocate_nothing_per_term
 )
 
 # Prints the doc comments and the pages of the release's crate in a folder, as one module per file.
