@@ -1,23 +1,10 @@
 //! `Leases` and other keyed locks under criterion: `cargo bench --bench keyed`. The locks are those of `ratios`.
 
-#[expect(dead_code, reason = "the other benches and `ratios` need the rest")]
-#[path = "ratios/leases.rs"]
-mod leases;
-#[expect(dead_code, reason = "`ratios` also replays traces, and contends for keys")]
-#[path = "ratios/keyed/locks.rs"]
-mod locks;
-#[expect(dead_code, reason = "the other benches and `ratios` need the rest")]
-#[path = "ratios/threads.rs"]
-mod threads;
-#[path = "ratios/keyed/workload.rs"]
-mod workload;
-
 use std::time::Duration;
 
+use bench_support::locks::Lock;
+use bench_support::workload::{BenchKey, Mix};
 use criterion::{Criterion, Throughput, criterion_group, criterion_main};
-
-use locks::Lock;
-use workload::{BenchKey, Mix};
 
 fn blocking(criterion: &mut Criterion) {
     for mix in [Mix::Hot, Mix::Once, Mix::Zipf] {

@@ -4,25 +4,17 @@
 //! operations that they have, too.
 
 mod floor;
-#[expect(dead_code, reason = "the other benches and `ratios` need the rest")]
-#[path = "ratios/leases.rs"]
-mod leases;
-#[path = "ratios/peers.rs"]
-mod peers;
-#[expect(dead_code, reason = "`ratios` needs the rest")]
-#[path = "ratios/shards.rs"]
-mod shards;
 
 use std::time::Duration;
 
+use bench_support::leases::{Keys, Leases, TERM, holder, key};
+use bench_support::peers::{Dashmap, Mutex64, Papaya, Scc};
 use criterion::measurement::WallTime;
 use criterion::{BenchmarkGroup, Criterion, criterion_group, criterion_main};
 use leasehold::clock::{Clock, QuantaClock};
 use leasehold::table::LeaseTable;
 
 use floor::Floor;
-use leases::{Keys, Leases, TERM, holder, key};
-use peers::{Dashmap, Mutex64, Papaya, Scc};
 
 /// Through a lease or a resolved resource, so that no key is looked up.
 fn handles(criterion: &mut Criterion) {

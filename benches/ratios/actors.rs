@@ -6,6 +6,7 @@
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
+use bench_support::leases::key;
 use cpu_time::ProcessTime;
 use dashmap::DashMap;
 use foldhash::fast::RandomState;
@@ -16,7 +17,6 @@ use tokio::sync::mpsc::{self, UnboundedReceiver, UnboundedSender};
 use tokio::task::yield_now;
 use tokio::time::{sleep, timeout};
 
-use crate::leases::key;
 use crate::measure::{Figure, Late, Pace, on_time};
 use crate::report::Report;
 

@@ -2,14 +2,14 @@
 
 use std::hint::black_box;
 
+use bench_support::leases::{TERM, key};
+use bench_support::stores::Store;
 use leasehold::Holder;
 use leasehold::table::LeaseTable;
 
 use crate::cells::{pair, read_clock};
-use crate::leases::{TERM, key};
 use crate::measure::Pace;
 use crate::report::Report;
-use crate::stores::Store;
 
 /// The number of keys that are used in turn. With a single lease, most renewals would fall into the same tick of the
 /// clock as the one before, and store nothing.

@@ -3,14 +3,14 @@
 use std::hint::black_box;
 use std::thread;
 
+use bench_support::leases::{Keys, Leases, holder};
+use bench_support::peers::{Dashmap, Mutex64, Papaya, Scc};
+use bench_support::threads::together;
 use leasehold::clock::{Clock, QuantaClock};
 use leasehold::table::LeaseTable;
 
-use crate::leases::{Keys, Leases, holder};
 use crate::measure::{Figure, Pace, Side, compare};
-use crate::peers::{Dashmap, Mutex64, Papaya, Scc};
 use crate::report::Report;
-use crate::threads::together;
 
 /// Compares one of our operations with a reference, on one thread.
 pub(crate) fn pair(

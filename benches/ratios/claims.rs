@@ -1,9 +1,9 @@
 //! A job that is pushed, claimed and finished, against a send and a receive on a channel.
 
+use bench_support::leases::TERM;
 use leasehold::claims::Claims;
 
 use crate::cells::pair;
-use crate::leases::TERM;
 use crate::measure::Pace;
 use crate::report::Report;
 

@@ -4,10 +4,10 @@ use std::hint::spin_loop;
 use std::thread;
 use std::time::{Duration, Instant};
 
+use bench_support::leases::TERM;
 use cpu_time::ProcessTime;
 use leasehold::{KeyedLock, KeyedRwLock, Leases};
 
-use crate::leases::TERM;
 use crate::measure::{Figure, Pace};
 use crate::report::Report;
 

@@ -3,11 +3,11 @@
 use std::mem;
 use std::time::Instant;
 
+use bench_support::leases::{Leases, holder, key};
+use bench_support::peers::Dashmap;
 use leasehold::table::LeaseTable;
 
-use crate::leases::{Leases, holder, key};
 use crate::measure::{Figure, Pace, order, quantile};
-use crate::peers::Dashmap;
 use crate::report::Report;
 
 /// The number of keys that are granted, beginning with an empty table.

@@ -5,10 +5,10 @@ use std::sync::atomic::{AtomicU64, Ordering};
 use std::thread;
 use std::time::{Duration, Instant};
 
+use bench_support::leases::TERM;
 use leasehold::{Holder, Leases};
 use parking_lot::MutexGuard;
 
-use crate::leases::TERM;
 use crate::measure::{Figure, Pace, quantile};
 use crate::report::Report;
 

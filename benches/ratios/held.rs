@@ -3,14 +3,14 @@
 //! A request grants a new key, checks one lease and releases another. Both are chosen at random among those that its
 //! thread holds.
 
+use bench_support::stores::{Dashmap, Maps, Store};
+use bench_support::threads::together;
 use leasehold::Holder;
 use leasehold::table::LeaseTable;
 use parking_lot::Mutex;
 
 use crate::measure::{Figure, Pace, Side, quantile, rounds_of};
 use crate::report::Report;
-use crate::stores::{Dashmap, Maps, Store};
-use crate::threads::together;
 
 /// The numbers of held keys, over all threads.
 pub(crate) const COUNTS: [usize; 8] = [10, 100, 1_000, 3_000, 10_000, 30_000, 100_000, 1_000_000];

@@ -8,11 +8,11 @@ use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::{Duration, Instant};
 use std::{env, thread};
 
+use bench_support::heaps::Heaps;
 use cpu_time::ProcessTime;
 use leasehold::Sessions;
 use leasehold::table::{HolderId, LeaseTable};
 
-use crate::heaps::Heaps;
 use crate::large::busy::peak_kib;
 use crate::measure::{Figure, Pace};
 use crate::report::Report;

@@ -6,12 +6,12 @@
 use std::time::Duration;
 use std::{fs, process, thread};
 
+use bench_support::heaps::Heaps;
+use bench_support::leases::{TERM, key};
 use cpu_time::ProcessTime;
 use leasehold::{Holder, Lease, Leases};
 
 use crate::cells::pair;
-use crate::heaps::Heaps;
-use crate::leases::{TERM, key};
 use crate::measure::{Figure, Late, Pace, on_time};
 use crate::report::Report;
 

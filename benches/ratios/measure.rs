@@ -6,7 +6,7 @@
 use std::panic::Location;
 use std::time::{Duration, Instant};
 
-use crate::threads::alone;
+use bench_support::threads::alone;
 
 /// How long and how often to measure.
 #[derive(Clone, Copy)]

@@ -4,9 +4,9 @@ use std::alloc::{GlobalAlloc, Layout, System};
 use std::sync::atomic::{AtomicBool, AtomicI64, AtomicU64, Ordering};
 use std::time::Duration;
 
+use bench_support::leases::{Leases, TERM, holder, key};
 use leasehold::table::LeaseTable;
 
-use crate::leases::{Leases, TERM, holder, key};
 use crate::report::Report;
 
 #[global_allocator]

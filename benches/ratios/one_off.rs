@@ -2,12 +2,12 @@
 
 use std::hint::black_box;
 
+use bench_support::stores::{Maps, Store};
+use bench_support::threads::together;
 use leasehold::table::LeaseTable;
 
 use crate::measure::{Pace, Side, compare};
 use crate::report::Report;
-use crate::stores::{Maps, Store};
-use crate::threads::together;
 
 pub(crate) fn one_off_keys(report: &Report, pace: Pace) {
     for threads in [1, 2] {

@@ -5,6 +5,7 @@ use std::pin::pin;
 use std::sync::Arc;
 use std::task::{Context, Poll, Waker};
 
+use bench_support::leases::{Keys, TERM, key};
 use dashmap::DashMap;
 use foldhash::fast::RandomState;
 use key_mutex::tokio::KeyRwLock;
@@ -12,7 +13,6 @@ use leasehold::Leases;
 use tokio::sync::Semaphore;
 
 use crate::cells::pair;
-use crate::leases::{Keys, TERM, key};
 use crate::measure::Pace;
 use crate::report::Report;
 

@@ -6,6 +6,7 @@ use std::num::NonZeroUsize;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
+use bench_support::leases::TERM;
 use cpu_time::ProcessTime;
 use leasehold::Pool;
 use lockable::LockPool;
@@ -13,7 +14,6 @@ use tokio::runtime::{Builder, Runtime};
 use tokio::sync::oneshot;
 use tokio::task::spawn_blocking;
 
-use crate::leases::TERM;
 use crate::measure::{Figure, Pace, Side, rounds};
 use crate::report::Report;
 

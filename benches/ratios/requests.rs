@@ -4,6 +4,8 @@
 use std::hint::black_box;
 use std::sync::Arc;
 
+use bench_support::leases::TERM;
+use bench_support::shards::SHARDS;
 use dashmap::DashMap;
 use foldhash::fast::RandomState;
 use leasehold::{KeyedLock, KeyedRwLock, Leases};
@@ -11,10 +13,8 @@ use lockmap::LockMap;
 use parking_lot::RwLock;
 use tokio::sync::Semaphore;
 
-use crate::leases::TERM;
 use crate::measure::{Pace, Side, compare};
 use crate::report::Report;
-use crate::shards::SHARDS;
 use crate::values::side;
 
 struct Entries<V>(DashMap<u64, Arc<V>, RandomState>, fn() -> V);

@@ -6,15 +6,15 @@ use std::sync::{Arc, Once};
 use std::thread;
 use std::time::Duration;
 
+use bench_support::heaps::{Entry, Heaps};
+use bench_support::threads::together;
 use foldhash::fast::RandomState;
 use leasehold::sessions::SessionToken;
 use leasehold::{Key, Sessions};
 use parking_lot::Mutex;
 
-use crate::heaps::{Entry, Heaps};
 use crate::measure::{Pace, Side, compare};
 use crate::report::Report;
-use crate::threads::together;
 
 type Value = [u64; 4];
 const TTL: Duration = Duration::from_secs(3600);

@@ -12,6 +12,7 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::thread;
 use std::time::{Duration, Instant};
 
+use bench_support::stores::{Dashmap, Store};
 use crossbeam_utils::CachePadded;
 use foldhash::fast::RandomState;
 use leasehold::table::LeaseTable;
@@ -20,7 +21,6 @@ use lockmap::LockMap;
 
 use crate::measure::{Pace, order, quantile};
 use crate::report::Report;
-use crate::stores::{Dashmap, Store};
 
 const BUSY_THREADS_PER_CPU: usize = 2;
 /// The shards of both peers: what `dashmap` would choose on 256 CPUs. More shards make a stall rarer, but not shorter.

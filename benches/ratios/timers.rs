@@ -8,11 +8,11 @@ use std::sync::{Arc, Mutex};
 use std::task::Poll;
 use std::time::{Duration, Instant};
 
+use bench_support::leases::{holder, key};
 use leasehold::clock::ManualClock;
 use leasehold::table::{DefaultHashBuilder, LeaseTable};
 use tokio_util::time::DelayQueue;
 
-use crate::leases::{holder, key};
 use crate::measure::{Figure, Pace};
 use crate::report::Report;
 

@@ -7,6 +7,8 @@ use std::task::{Context, Poll, Waker};
 use std::time::Instant;
 
 use async_singleflight::Group;
+use bench_support::leases::{Keys, TERM, key};
+use bench_support::threads::together;
 use dashmap::DashMap;
 use foldhash::fast::RandomState;
 use kameo::actor::{ActorRef, Spawn};
@@ -16,10 +18,8 @@ use lockable::{LockableHashMap, SyncLimit};
 use lockmap::LockMap;
 use tokio::runtime::{Builder, Runtime};
 
-use crate::leases::{Keys, TERM, key};
 use crate::measure::{Figure, Pace, Side, compare};
 use crate::report::Report;
-use crate::threads::together;
 
 const RESIDENT: usize = 1024;
 const ACTORS: usize = 10_000;

@@ -3,8 +3,9 @@
 use std::hint::black_box;
 use std::time::Instant;
 
-use super::locks::{Lock, Subject};
-use super::workload::BenchKey;
+use bench_support::locks::{Lock, Subject};
+use bench_support::workload::BenchKey;
+
 use super::{against_best, is_selected};
 use crate::measure::{Pace, order, quantile};
 use crate::report::Report;

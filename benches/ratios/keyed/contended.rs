@@ -3,15 +3,15 @@
 use std::sync::Arc;
 use std::thread;
 
+use bench_support::leases::key;
+use bench_support::locks::{Lock, keyed_lock};
 use lockable::LockPool;
 use tokio::runtime::Runtime;
 
 use super::chart::Bar;
-use super::locks::{Lock, keyed_lock};
 use super::replay::Trace;
 use super::tasks::{self, Guard, Mutexes, Ours, TASKS, Work};
 use super::waits::{Backlog, Runner, Sample, compare, now, spin};
-use crate::leases::key;
 use crate::measure::Pace;
 use crate::report::Report;
 

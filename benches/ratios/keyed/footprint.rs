@@ -1,8 +1,8 @@
 //! The heap memory of `Leases` and of a `LeasedMap`.
 
+use bench_support::locks::TERM;
 use leasehold::{LeasedMap, Leases};
 
-use super::locks::TERM;
 use crate::measure::Pace;
 use crate::memory::HEAP;
 use crate::report::Report;

@@ -6,15 +6,13 @@ pub(crate) mod contended;
 pub(crate) mod footprint;
 pub(crate) mod guarded;
 pub(crate) mod inflight;
-mod locks;
 pub(crate) mod replay;
 mod tasks;
 mod waits;
-#[expect(dead_code, reason = "the bench `keyed` needs the rest")]
-mod workload;
+
+use bench_support::locks::Lock;
 
 use self::chart::{Bar, Case};
-use self::locks::Lock;
 use self::replay::Trace;
 use crate::measure::{Figure, Pace, quantile};
 use crate::report::Report;

@@ -9,14 +9,15 @@ use std::sync::Arc;
 use std::time::Duration;
 use std::{fs, io, thread};
 
+use bench_support::leases::key;
+use bench_support::locks::{Lock, Script};
+use bench_support::threads::Gate;
+use bench_support::workload::{BenchKey, Mix};
+
 use super::chart::Bar;
-use super::locks::{Lock, Script};
-use super::workload::{BenchKey, Mix};
 use super::{Row, against_best, cell_name, is_selected};
-use crate::leases::key;
 use crate::measure::{Pace, order};
 use crate::report::Report;
-use crate::threads::Gate;
 
 /// The keys that an application accessed, in order.
 pub(crate) struct Trace {

@@ -7,28 +7,28 @@ use foldhash::fast::RandomState;
 use parking_lot::{Mutex, MutexGuard};
 
 /// What `dashmap` and `lockmap` would choose on 32 CPUs.
-pub(crate) const SHARDS: usize = 128;
+pub const SHARDS: usize = 128;
 
 /// `N` values, each behind its own mutex and on its own cache lines.
-pub(crate) struct Shards<T, const N: usize = SHARDS> {
+pub struct Shards<T, const N: usize = SHARDS> {
     shards: Box<[CachePadded<Mutex<T>>; N]>,
     hasher: RandomState,
 }
 
 impl<T, const N: usize> Shards<T, N> {
-    pub(crate) fn new(shard: impl Fn() -> T) -> Self {
+    pub fn new(shard: impl Fn() -> T) -> Self {
         let shards = std::array::from_fn(|_| CachePadded::new(Mutex::new(shard())));
         Self { shards: Box::new(shards), hasher: RandomState::default() }
     }
 
     /// Locks the shard of a key.
     #[inline]
-    pub(crate) fn lock(&self, key: &impl Hash) -> MutexGuard<'_, T> {
+    pub fn lock(&self, key: &impl Hash) -> MutexGuard<'_, T> {
         self.shards[(self.hasher.hash_one(key) >> 32) as usize % N].lock()
     }
 
     /// Locks one shard after the other.
-    pub(crate) fn lock_each(&self) -> impl Iterator<Item = MutexGuard<'_, T>> {
+    pub fn lock_each(&self) -> impl Iterator<Item = MutexGuard<'_, T>> {
         self.shards.iter().map(|shard| shard.lock())
     }
 }

@@ -5,13 +5,13 @@ use std::thread;
 use std::time::{Duration, Instant};
 
 /// Repeats an operation on this thread, and returns how long that took.
-pub(crate) fn alone(operations: u64, operation: &mut impl FnMut()) -> Duration {
+pub fn alone(operations: u64, operation: &mut impl FnMut()) -> Duration {
     repeat(operations, &Gate::new(1), operation).length()
 }
 
 /// Repeats an operation on each of `threads` threads at once, and returns the wall time from the first start to the
 /// last end.
-pub(crate) fn together<F: FnMut()>(
+pub fn together<F: FnMut()>(
     threads: usize,
     operations: u64,
     operation_of: impl Fn(usize) -> F + Sync,
@@ -66,16 +66,16 @@ impl Span {
 
 /// The start of the threads of one part. They spin until all are there, because waking a sleeping thread takes as long
 /// as much of what is measured.
-pub(crate) struct Gate {
+pub struct Gate {
     missing: AtomicUsize,
 }
 
 impl Gate {
-    pub(crate) fn new(threads: usize) -> Self {
+    pub fn new(threads: usize) -> Self {
         Self { missing: AtomicUsize::new(threads) }
     }
 
-    pub(crate) fn pass(&self) {
+    pub fn pass(&self) {
         // Relaxed, both: the gate aligns the starts, and publishes nothing.
         self.missing.fetch_sub(1, Ordering::Relaxed);
         while self.missing.load(Ordering::Relaxed) > 0 {

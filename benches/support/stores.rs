@@ -14,7 +14,7 @@ use crate::leases::{TERM, holder};
 use crate::shards::{SHARDS, Shards};
 
 /// Each method panics if it is rejected, as no benchmark asks for a held key or outlasts [`TERM`].
-pub(crate) trait Store<K>: Sync {
+pub trait Store<K>: Sync {
     type Held<'a>: Send
     where
         Self: 'a;
@@ -104,7 +104,7 @@ struct Shard<K> {
 }
 
 /// 128 maps of the standard library, each with its own mutex.
-pub(crate) struct Maps<K> {
+pub struct Maps<K> {
     shards: Shards<Shard<K>>,
     time: Time,
 }
@@ -143,13 +143,13 @@ impl<K: Key> Store<K> for Maps<K> {
 }
 
 /// `dashmap`, by default with 128 shards. A token is the time of its grant, so that threads share no counter.
-pub(crate) struct Dashmap<K> {
+pub struct Dashmap<K> {
     leases: DashMap<K, Entry, RandomState>,
     time: Time,
 }
 
 impl<K: Key> Dashmap<K> {
-    pub(crate) fn with_shards(shards: usize) -> Self {
+    pub fn with_shards(shards: usize) -> Self {
         let leases = DashMap::with_hasher_and_shard_amount(RandomState::default(), shards);
         Self { leases, time: Time::new() }
     }

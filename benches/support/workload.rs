@@ -6,14 +6,14 @@ use std::time::Duration;
 
 use leasehold::Key;
 
-use super::locks::Subject;
 use crate::leases::key;
+use crate::locks::Subject;
 use crate::threads::together;
 
 const HOT_KEYS: usize = 1024;
 const ZIPF_KEYS: u64 = 100_000;
 
-pub(crate) trait BenchKey: Key + Debug {
+pub trait BenchKey: Key + Debug {
     const NAME: &str;
 
     fn from_number(number: u64) -> Self;
@@ -40,7 +40,7 @@ impl BenchKey for String {
 }
 
 #[derive(Clone, Copy)]
-pub(crate) enum Mix {
+pub enum Mix {
     /// 1,024 recurring keys, divided among the threads.
     Hot,
     /// Every key is used once.
@@ -50,7 +50,7 @@ pub(crate) enum Mix {
 }
 
 impl Mix {
-    pub(crate) fn name<K: BenchKey>(self, threads: usize) -> String {
+    pub fn name<K: BenchKey>(self, threads: usize) -> String {
         let mix = match self {
             Self::Hot => "hot",
             Self::Once => "once",
@@ -60,12 +60,7 @@ impl Mix {
     }
 
     /// Returns keys through which one thread cycles for `operations` operations.
-    pub(crate) fn keys<K: BenchKey>(
-        self,
-        thread: usize,
-        threads: usize,
-        operations: u64,
-    ) -> Vec<K> {
+    pub fn keys<K: BenchKey>(self, thread: usize, threads: usize, operations: u64) -> Vec<K> {
         static UNUSED: AtomicU64 = AtomicU64::new(ZIPF_KEYS);
         // Relaxed: the ranges only need to be disjoint.
         let first = UNUSED.fetch_add(operations, Ordering::Relaxed);
@@ -85,7 +80,7 @@ impl Mix {
     }
 
     /// Returns the wall time in which each thread locks and unlocks `operations` keys.
-    pub(crate) fn time<K: BenchKey>(
+    pub fn time<K: BenchKey>(
         self,
         lock: &dyn Subject<K>,
         threads: usize,

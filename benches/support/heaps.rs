@@ -15,10 +15,10 @@ use leasehold::clock::{Clock, QuantaClock};
 
 use crate::shards::Shards;
 
-pub(crate) struct Entry<V> {
-    pub(crate) token: u64,
-    pub(crate) deadline: u64,
-    pub(crate) value: V,
+pub struct Entry<V> {
+    pub token: u64,
+    pub deadline: u64,
+    pub value: V,
 }
 
 /// An item of a heap, ordered by its deadline alone.
@@ -54,7 +54,7 @@ struct Shard<K, V> {
     tokens: u64,
 }
 
-pub(crate) struct Heaps<K, V> {
+pub struct Heaps<K, V> {
     shards: Shards<Shard<K, V>>,
     clock: QuantaClock,
     ttl_ticks: u64,
@@ -62,7 +62,7 @@ pub(crate) struct Heaps<K, V> {
 
 impl<K: Key, V> Heaps<K, V> {
     /// `ttl` is that of a renewal.
-    pub(crate) fn new(ttl: Duration) -> Self {
+    pub fn new(ttl: Duration) -> Self {
         let shard = || Shard { entries: HashMap::default(), heap: BinaryHeap::new(), tokens: 0 };
         let clock = QuantaClock::new();
         let ttl_ticks = clock.rate().ticks_floor(ttl);
@@ -70,7 +70,7 @@ impl<K: Key, V> Heaps<K, V> {
     }
 
     /// Inserts a new key, and returns its token.
-    pub(crate) fn insert(&self, key: K, value: V, ttl: Duration) -> u64 {
+    pub fn insert(&self, key: K, value: V, ttl: Duration) -> u64 {
         let deadline = self.clock.now() + self.clock.rate().ticks_floor(ttl);
         let Shard { entries, heap, tokens } = &mut *self.shards.lock(&key);
         // Closed sessions leave the heap in batches.
@@ -83,7 +83,7 @@ impl<K: Key, V> Heaps<K, V> {
         *tokens
     }
 
-    pub(crate) fn remove(&self, key: &K, token: u64) -> Option<V> {
+    pub fn remove(&self, key: &K, token: u64) -> Option<V> {
         let now = self.clock.now();
         let entries = &mut self.shards.lock(key).entries;
         entries.get(key).filter(|entry| entry.token == token && now < entry.deadline)?;
@@ -91,7 +91,7 @@ impl<K: Key, V> Heaps<K, V> {
     }
 
     /// Passes a live entry to `act`, with the deadline that a renewal would give it.
-    pub(crate) fn with<R>(&self, key: &K, act: impl FnOnce(&mut Entry<V>, u64) -> R) -> Option<R> {
+    pub fn with<R>(&self, key: &K, act: impl FnOnce(&mut Entry<V>, u64) -> R) -> Option<R> {
         let now = self.clock.now();
         let mut shard = self.shards.lock(key);
         let entry = shard.entries.get_mut(key).filter(|entry| now < entry.deadline)?;
@@ -99,7 +99,7 @@ impl<K: Key, V> Heaps<K, V> {
     }
 
     /// Removes the expired entries, and returns their number.
-    pub(crate) fn sweep(&self) -> usize {
+    pub fn sweep(&self) -> usize {
         let now = self.clock.now();
         let mut expired = 0;
         let mut values = Vec::new();

@@ -8,10 +8,10 @@ use std::time::Duration;
 use leasehold::table::{HolderId, LeaseGuard, LeaseTable, TryAcquireError};
 
 /// A term that is longer than any run.
-pub(crate) const TERM: Duration = Duration::from_secs(3600);
+pub const TERM: Duration = Duration::from_secs(3600);
 
 /// A map that keeps a lease for each key.
-pub(crate) trait Leases: Sync {
+pub trait Leases: Sync {
     /// Its name in the cells.
     const NAME: &'static str;
     /// The result of a grant, which a release takes back.
@@ -101,18 +101,19 @@ impl Leases for LeaseTable<u64> {
 }
 
 /// Returns the holder id of a thread.
-pub(crate) fn holder(thread: usize) -> HolderId {
+#[inline]
+pub fn holder(thread: usize) -> HolderId {
     HolderId::new(thread as u64 + 1).expect("a small number other than 0")
 }
 
 /// Returns the key with this index. Neighbours are far apart, like keys in real use.
 #[inline]
-pub(crate) fn key(index: usize) -> u64 {
+pub fn key(index: usize) -> u64 {
     (index as u64).wrapping_mul(0x9E37_79B9_7F4A_7C15)
 }
 
 /// Draws pseudo-random keys with Marsaglia's xorshift, which costs next to nothing.
-pub(crate) struct Keys {
+pub struct Keys {
     state: u64,
     first: usize,
     count: u64,
@@ -121,7 +122,7 @@ pub(crate) struct Keys {
 impl Keys {
     /// Draws from the keys with these indices. Each round and each thread has its own sequence, the
     /// same in every run.
-    pub(crate) fn new(among: Range<usize>, round: u64, thread: usize) -> Self {
+    pub fn new(among: Range<usize>, round: u64, thread: usize) -> Self {
         // A product of odd numbers is odd, and so never zero: from zero, xorshift never moves.
         let seed = (round << 8) | ((thread as u64) << 1) | 1;
         let state = seed.wrapping_mul(0xD129_0B26_88B3_46C5);
@@ -129,7 +130,7 @@ impl Keys {
     }
 
     #[inline]
-    pub(crate) fn draw(&mut self) -> u64 {
+    pub fn draw(&mut self) -> u64 {
         self.state ^= self.state << 13;
         self.state ^= self.state >> 7;
         self.state ^= self.state << 17;

@@ -53,7 +53,7 @@ impl Time {
 
 /// A lease that a lock protects.
 #[derive(Clone, Copy, Default)]
-pub(crate) struct Entry {
+pub struct Entry {
     holder: Option<HolderId>,
     token: u64,
     deadline: u64,
@@ -80,7 +80,7 @@ impl Entry {
 }
 
 /// A map that locks one entry or more during a visit.
-pub(crate) trait LockedMap: Sync {
+pub trait LockedMap: Sync {
     const NAME: &'static str;
 
     fn with_room(keys: usize) -> Self;
@@ -90,7 +90,7 @@ pub(crate) trait LockedMap: Sync {
 }
 
 /// Leases in a map with locks.
-pub(crate) struct Locked<M> {
+pub struct Locked<M> {
     map: M,
     time: Time,
 }
@@ -130,7 +130,7 @@ impl<M: LockedMap> Leases for Locked<M> {
 }
 
 /// `dashmap`. If known keys were also visited through `entry`, a million of them would take 1.6 times as long.
-pub(crate) type Dashmap = Locked<DashMap<u64, Entry, DefaultHashBuilder>>;
+pub type Dashmap = Locked<DashMap<u64, Entry, DefaultHashBuilder>>;
 
 impl LockedMap for DashMap<u64, Entry, DefaultHashBuilder> {
     const NAME: &'static str = "dashmap";
@@ -149,7 +149,7 @@ impl LockedMap for DashMap<u64, Entry, DefaultHashBuilder> {
 }
 
 /// `scc`. Its `update_sync` is a little faster than `get_sync` and `entry_sync`.
-pub(crate) type Scc = Locked<scc::HashMap<u64, Entry, DefaultHashBuilder>>;
+pub type Scc = Locked<scc::HashMap<u64, Entry, DefaultHashBuilder>>;
 
 impl LockedMap for scc::HashMap<u64, Entry, DefaultHashBuilder> {
     const NAME: &'static str = "scc";
@@ -168,7 +168,7 @@ impl LockedMap for scc::HashMap<u64, Entry, DefaultHashBuilder> {
 }
 
 /// 64 maps of the standard library, each with its own mutex.
-pub(crate) type Mutex64 = Locked<Maps64>;
+pub type Mutex64 = Locked<Maps64>;
 
 type Maps64 = Shards<HashMap<u64, Entry, DefaultHashBuilder>, 64>;
 
@@ -191,7 +191,7 @@ impl LockedMap for Maps64 {
 
 /// `papaya`, which returns shared references, so the entry consists of atomics. With `compute`, which makes a new entry
 /// for each change, it takes one and a half to four times as long; with a mutex in the entry, up to a tenth longer.
-pub(crate) struct Papaya {
+pub struct Papaya {
     map: papaya::HashMap<u64, AtomicEntry, DefaultHashBuilder>,
     time: Time,
 }

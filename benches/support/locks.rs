@@ -14,10 +14,10 @@ use leasehold::{Holder, Key, Leases};
 
 use crate::threads::Gate;
 
-pub(crate) const TERM: Duration = Duration::from_secs(600);
+pub const TERM: Duration = Duration::from_secs(600);
 
 #[derive(Clone, Copy, PartialEq, Eq)]
-pub(crate) enum Lock {
+pub enum Lock {
     OwnHolder,
     SharedHolder,
     HolderPerRequest,
@@ -35,12 +35,12 @@ pub(crate) enum Lock {
 }
 
 impl Lock {
-    pub(crate) const OURS: [Self; 5] =
+    pub const OURS: [Self; 5] =
         [Self::OwnHolder, Self::SharedHolder, Self::HolderPerRequest, Self::Plain, Self::Reporting];
-    pub(crate) const PEERS: [Self; 5] =
+    pub const PEERS: [Self; 5] =
         [Self::Lockmap, Self::Lockable, Self::KeyMutex, Self::Keyed, Self::Dashmap];
 
-    pub(crate) fn name(self) -> &'static str {
+    pub fn name(self) -> &'static str {
         match self {
             Self::OwnHolder => "own",
             Self::SharedHolder => "shared",
@@ -56,7 +56,7 @@ impl Lock {
         }
     }
 
-    pub(crate) fn build<K: Key + Debug>(self, threads: usize) -> Box<dyn Subject<K>> {
+    pub fn build<K: Key + Debug>(self, threads: usize) -> Box<dyn Subject<K>> {
         match self {
             Self::OwnHolder => {
                 let leases = Leases::default();
@@ -77,22 +77,22 @@ impl Lock {
 }
 
 /// Returns a `KeyedLock`. With reports, it is scanned every 25 ms, so that a measurement includes scans.
-pub(crate) fn keyed_lock<K: Key>(reports: bool) -> leasehold::KeyedLock<K> {
+pub fn keyed_lock<K: Key>(reports: bool) -> leasehold::KeyedLock<K> {
     let lock = leasehold::KeyedLock::new();
     if reports { lock.warn_after(Duration::from_millis(100)).on_report(|_| ()) } else { lock }
 }
 
 /// What one thread does in a replay.
-pub(crate) struct Script<K> {
+pub struct Script<K> {
     /// The keys that stay locked throughout.
-    pub(crate) long_held: Vec<K>,
-    pub(crate) requests: Vec<K>,
+    pub long_held: Vec<K>,
+    pub requests: Vec<K>,
     /// The number of requests in flight: a key stays locked until so many more have been requested.
-    pub(crate) in_flight: usize,
+    pub in_flight: usize,
 }
 
 /// A lock under measurement. Every lock pays for the same indirect call.
-pub(crate) trait Subject<K>: Sync {
+pub trait Subject<K>: Sync {
     /// Locks and unlocks a key, given the number of the calling thread.
     fn cycle(&self, thread: usize, key: &K);
 
@@ -195,6 +195,7 @@ impl<K: Key> KeyedLock<K> for MutexMap<K> {
 struct Locked(Arc<parking_lot::Mutex<()>>);
 
 impl Locked {
+    #[inline]
     fn new(mutex: Arc<parking_lot::Mutex<()>>) -> Self {
         std::mem::forget(mutex.lock());
         Self(mutex)
@@ -202,6 +203,7 @@ impl Locked {
 }
 
 impl Drop for Locked {
+    #[inline]
     fn drop(&mut self) {
         // SAFETY: `new` locked the mutex and forgot the guard. No benchmark moves a guard to another thread.
         unsafe { self.0.force_unlock() }
