@@ -8,11 +8,12 @@ use std::{fs, process, thread};
 
 use bench_support::heaps::Heaps;
 use bench_support::leases::{TERM, key};
+use bench_support::threads::Late;
 use cpu_time::ProcessTime;
 use leasehold::{Holder, Lease, Leases};
 
 use crate::cells::pair;
-use crate::measure::{Figure, Late, Pace, on_time};
+use crate::measure::{Figure, Pace, on_time};
 use crate::report::Report;
 
 /// The number of heartbeats before the timing starts, and during it. A TTL has three.

@@ -6,7 +6,7 @@
 use std::panic::Location;
 use std::time::{Duration, Instant};
 
-use bench_support::threads::alone;
+use bench_support::threads::{Late, alone};
 
 /// How long and how often to measure.
 #[derive(Clone, Copy)]
@@ -26,7 +26,7 @@ pub(crate) struct Pace {
     pub(crate) contended: usize,
     /// The number of requests by each thread in one round with many held keys.
     pub(crate) held: u64,
-    /// How long a million actors keep their leases.
+    /// How long a million idle leases are observed.
     pub(crate) endurance: Duration,
     /// The time after which a group of cells counts as hung.
     pub(crate) timeout: Duration,
@@ -82,15 +82,6 @@ impl Pace {
     /// Returns the number of rounds for a cell whose rounds take a second or more.
     pub(crate) fn long_rounds(self) -> usize {
         self.repetitions.div_ceil(7)
-    }
-}
-
-/// A round on the real clock has fallen behind its schedule, so that a lease expired or messages piled up.
-pub(crate) struct Late;
-
-impl Late {
-    pub(crate) fn unless(is_on_time: bool) -> Result<(), Self> {
-        if is_on_time { Ok(()) } else { Err(Self) }
     }
 }
 

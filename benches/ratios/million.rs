@@ -6,13 +6,13 @@
 use std::future::pending;
 use std::time::{Duration, Instant};
 
+use bench_support::actors::runtime;
 use cpu_time::ProcessTime;
 use leasehold::{Cause, Lease, Leases};
 use tokio::sync::oneshot;
 use tokio::task::yield_now;
 use tokio::time::sleep;
 
-use crate::actors::runtime;
 use crate::large::busy::peak_kib;
 use crate::measure::Pace;
 use crate::report::Report;

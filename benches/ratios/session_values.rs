@@ -1,234 +1,14 @@
 //! Calls on `Sessions`, against [`Heaps`] and against `moka`.
 
-use std::hash::BuildHasher;
-use std::hint::black_box;
-use std::sync::{Arc, Once};
-use std::thread;
-use std::time::Duration;
-
-use bench_support::heaps::{Entry, Heaps};
-use bench_support::threads::together;
-use foldhash::fast::RandomState;
-use leasehold::sessions::SessionToken;
+use bench_support::heaps::Heaps;
+use bench_support::leases::key;
+use bench_support::sessions::{Call, TTL, filled, moka};
 use leasehold::{Key, Sessions};
-use parking_lot::Mutex;
 
 use crate::measure::{Pace, Side, compare};
 use crate::report::Report;
 
-type Value = [u64; 4];
-const TTL: Duration = Duration::from_secs(3600);
-
-trait Store<K>: Sync {
-    type Token: Copy + Send;
-    fn open(&self, key: K) -> Self::Token;
-    fn renew(&self, key: &K, token: Self::Token) -> bool;
-    /// Checks the token, renews, and changes the value.
-    fn touch(&self, key: &K, token: Self::Token) -> bool;
-    /// Does the same without a token.
-    fn upsert(&self, key: &K) -> bool;
-    fn read(&self, key: &K) -> Option<u64>;
-    fn close(&self, key: &K, token: Self::Token) -> Option<Value>;
-}
-
-impl<K: Key> Store<K> for Sessions<K, Value> {
-    type Token = SessionToken;
-
-    fn open(&self, key: K) -> SessionToken {
-        self.try_insert(key, Value::default(), TTL).expect("the key is new")
-    }
-
-    fn renew(&self, key: &K, token: SessionToken) -> bool {
-        self.renew(key, token, TTL).is_ok()
-    }
-
-    fn touch(&self, key: &K, token: SessionToken) -> bool {
-        let touched = self.with(key, |mut session| {
-            session[0] += 1;
-            session.token() == token && session.renew(TTL).is_ok()
-        });
-        touched == Ok(true)
-    }
-
-    fn upsert(&self, key: &K) -> bool {
-        self.upsert(key, TTL, |value| value.get_or_insert_default()[0] += 1).is_ok()
-    }
-
-    fn read(&self, key: &K) -> Option<u64> {
-        self.read(key, |value| value[0])
-    }
-
-    fn close(&self, key: &K, token: SessionToken) -> Option<Value> {
-        self.remove(key, token).ok()
-    }
-}
-
-impl<K: Key> Store<K> for Heaps<K, Value> {
-    type Token = u64;
-
-    fn open(&self, key: K) -> u64 {
-        self.insert(key, Value::default(), TTL)
-    }
-
-    fn renew(&self, key: &K, token: u64) -> bool {
-        let renew =
-            |it: &mut Entry<Value>, deadline| (it.token == token).then(|| it.deadline = deadline);
-        self.with(key, renew).flatten().is_some()
-    }
-
-    fn touch(&self, key: &K, token: u64) -> bool {
-        let touch = |entry: &mut Entry<Value>, deadline| {
-            entry.value[0] += 1;
-            (entry.token == token).then(|| entry.deadline = deadline)
-        };
-        self.with(key, touch).flatten().is_some()
-    }
-
-    fn upsert(&self, key: &K) -> bool {
-        let touch = |entry: &mut Entry<Value>, deadline| {
-            entry.value[0] += 1;
-            entry.deadline = deadline;
-        };
-        self.with(key, touch).is_some()
-    }
-
-    fn read(&self, key: &K) -> Option<u64> {
-        self.with(key, |entry, _| entry.value[0])
-    }
-
-    fn close(&self, key: &K, token: u64) -> Option<Value> {
-        self.remove(key, token)
-    }
-}
-
-/// A cache with a time to idle and no size limit, in which every `get` renews. It has no tokens to check.
-///
-/// A value is behind its own mutex, so that a change needs no new entry.
-type Moka<K> = moka::sync::Cache<K, Arc<Mutex<Value>>, RandomState>;
-
-fn moka<K: Key>(ttl: Duration) -> Moka<K> {
-    moka::sync::Cache::builder().time_to_idle(ttl).build_with_hasher(RandomState::default())
-}
-
-impl<K: Key> Store<K> for Moka<K> {
-    type Token = ();
-
-    fn open(&self, key: K) {
-        self.insert(key, Arc::default());
-    }
-
-    fn renew(&self, key: &K, (): ()) -> bool {
-        self.get(key).is_some()
-    }
-
-    fn touch(&self, key: &K, (): ()) -> bool {
-        self.upsert(key)
-    }
-
-    fn upsert(&self, key: &K) -> bool {
-        self.get(key).map(|value| value.lock()[0] += 1).is_some()
-    }
-
-    fn read(&self, key: &K) -> Option<u64> {
-        self.get(key).map(|value| value.lock()[0])
-    }
-
-    fn close(&self, key: &K, (): ()) -> Option<Value> {
-        self.remove(key).map(|value| *value.lock())
-    }
-}
-
-/// Asserts that each renewing call, made after `pause`, lets its session outlast a younger one.
-fn assert_renews(store: &impl Store<u64>, pause: Duration, outlasts: impl Fn(u64, u64) -> bool) {
-    let [first, second, ..] = [0, 1, 2, 3].map(|key| store.open(key));
-    thread::sleep(pause);
-    assert!(store.renew(&0, first));
-    assert!(store.touch(&1, second));
-    assert!(store.upsert(&2));
-    assert!((0..3).all(|key| outlasts(key, 3)), "each call moves a deadline");
-    assert_eq!([0, 1, 2].map(|key| store.read(&key)), [Some(0), Some(1), Some(1)]);
-}
-
-fn assert_all_sides_renew() {
-    const PAUSE: Duration = Duration::from_millis(100);
-    let sessions = Sessions::<u64, Value>::new();
-    assert_renews(&sessions, PAUSE, |key, other| {
-        sessions.remaining(&other) < sessions.remaining(&key)
-    });
-
-    let heaps = Heaps::<u64, Value>::new(TTL);
-    let deadline = |key| heaps.with(&key, |entry, _| entry.deadline);
-    assert_renews(&heaps, PAUSE, |key, other| deadline(other) < deadline(key));
-
-    // `moka` shows no deadline, so the other entry has to expire. `contains_key` does not renew.
-    let ttl = Duration::from_secs(2);
-    let cache = moka(ttl);
-    assert_renews(&cache, ttl / 2, |key, other| {
-        while cache.contains_key(&other) {
-            thread::sleep(PAUSE);
-        }
-        cache.contains_key(&key)
-    });
-}
-
-#[derive(Clone, Copy, Debug)]
-enum Call {
-    Renew,
-    Touch,
-    Upsert,
-    Read,
-    /// Closes a session, and opens one with a new key.
-    Replace,
-}
-
-/// The sessions that one thread uses in turn.
-struct Client<K, T> {
-    sessions: Vec<(K, T)>,
-    at: usize,
-    next_key: u64,
-}
-
-/// Fills a store, and returns a function that times calls on so many threads.
-fn filled<K: Key, S: Store<K>>(
-    store: S,
-    live: u64,
-    key: fn(u64) -> K,
-) -> impl Fn(Call, usize, u64) -> Duration {
-    let clients = [0, 1 << 40].map(|first| {
-        let open = |number| (key(number), store.open(key(number)));
-        let mut sessions = Vec::from_iter((first..first + live / 2).map(open));
-        // Otherwise values would be used in the order in which they were allocated.
-        let order = RandomState::default();
-        sessions.sort_by_cached_key(|(key, _)| order.hash_one(key));
-        Mutex::new(Client { sessions, at: 0, next_key: first + live })
-    });
-    move |call, threads, operations| {
-        let store = &store;
-        together(threads, operations, |thread| {
-            let mut client = clients[thread].lock();
-            move || {
-                let Client { sessions, at, next_key } = &mut *client;
-                *at = if *at + 1 == sessions.len() { 0 } else { *at + 1 };
-                let (own, token) = &mut sessions[*at];
-                match call {
-                    Call::Renew => assert!(store.renew(own, *token)),
-                    Call::Touch => assert!(store.touch(own, *token)),
-                    Call::Upsert => assert!(store.upsert(own)),
-                    Call::Read => assert!(black_box(store.read(own)).is_some()),
-                    Call::Replace => {
-                        assert!(store.close(own, *token).is_some());
-                        *next_key += 1;
-                        *own = key(*next_key);
-                        *token = store.open(own.clone());
-                    }
-                }
-            }
-        })
-    }
-}
-
 fn calls<K: Key>(report: &Report, pace: Pace, label: &str, live: u64, key: fn(u64) -> K) {
-    static PROBE: Once = Once::new();
     let cell = |call: Call, threads: usize, peer: &str| {
         format!("sessions_{label}_{call:?}_t{threads}/{peer}").to_lowercase()
     };
@@ -243,7 +23,6 @@ fn calls<K: Key>(report: &Report, pace: Pace, label: &str, live: u64, key: fn(u6
     if selected.is_empty() {
         return;
     }
-    PROBE.call_once(assert_all_sides_renew);
     let ours = &filled(Sessions::new(), live, key);
     let heaps = &filled(Heaps::new(TTL), live, key);
     let moka = &filled(moka(TTL), live, key);
@@ -262,7 +41,7 @@ fn calls<K: Key>(report: &Report, pace: Pace, label: &str, live: u64, key: fn(u6
 }
 
 pub(crate) fn session_values(report: &Report, pace: Pace) {
-    let number = |number: u64| number.wrapping_mul(0x9e37_79b9_7f4a_7c15);
+    let number = |number| key(number as usize);
     let text = |number| format!("session-{number:016x}");
     calls(report, pace, "int_1k", 1_000, number);
     calls(report, pace, "int_100k", 100_000, number);

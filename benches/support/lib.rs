@@ -1,9 +1,13 @@
 //! The peers and the workloads that the benches share.
 
+pub mod actors;
+pub mod handover;
 pub mod heaps;
+pub mod held;
 pub mod leases;
 pub mod locks;
 pub mod peers;
+pub mod sessions;
 pub mod shards;
 pub mod stores;
 pub mod threads;

@@ -84,3 +84,13 @@ impl Gate {
         }
     }
 }
+
+/// A round on the real clock has fallen behind its schedule, so that a lease expired or messages piled up.
+#[derive(Debug)]
+pub struct Late;
+
+impl Late {
+    pub fn unless(is_on_time: bool) -> Result<(), Self> {
+        if is_on_time { Ok(()) } else { Err(Self) }
+    }
+}
