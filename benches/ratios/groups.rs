@@ -49,7 +49,7 @@ pub(crate) const GROUPS: &[Group] = &[
     Group::plain("values.rs", values::values),
     Group::plain("session_values.rs", session_values::session_values),
     Group::plain("pool.rs", pool::pool),
-    Group::plain("million.rs", million::million_actors),
+    Group::plain("million.rs", million::idle_leases),
     Group::on_traces("keyed/guarded.rs", |report, pace, traces| {
         guarded::guarded(report, pace, traces);
     }),

@@ -29,20 +29,12 @@ pub(crate) fn lasting(report: &Report, pace: Pace) {
 }
 
 fn renewals(report: &Report, pace: Pace, count: usize) {
-    let cells = [format!("beats_{count}/heaps"), format!("idle_{count}/heaps")];
-    if !cells.iter().any(|cell| report.wants(cell)) {
-        return;
+    let name = format!("beats_{count}/heaps");
+    if report.wants(&name) {
+        let round = |_| (on_time(|| heartbeats(count)), on_time(|| heartbeats_in_heaps(count)));
+        let (ours, peer): (Vec<_>, Vec<_>) = (0..pace.long_rounds()).map(round).unzip();
+        report.times(&name, Figure::of(&ours, &peer));
     }
-    let mut beats = Vec::new();
-    let mut peer = Vec::new();
-    let mut idle = Vec::new();
-    for _ in 0..pace.long_rounds() {
-        beats.push(on_time(|| heartbeats(count)));
-        peer.push(on_time(|| heartbeats_in_heaps(count)));
-        idle.push(on_time(|| background_renewals(count)));
-    }
-    report.times(&cells[0], Figure::of(&beats, &peer));
-    report.times(&cells[1], Figure::of(&idle, &peer));
 }
 
 /// Returns a TTL that leaves time to renew so many leases, which all fall due together.
@@ -67,18 +59,6 @@ fn heartbeats(count: usize) -> Result<f64, Late> {
     let nanos = cpu_nanos_each(count, || held.iter_mut().all(|lease| lease.renew().is_ok()))?;
     let moved = holder.leases().stats().renewals as usize;
     assert_eq!(moved, count * (WARM_UP + TIMED), "each heartbeat moves a deadline");
-    Ok(nanos)
-}
-
-fn background_renewals(count: usize) -> Result<f64, Late> {
-    let holder = Leases::default().holder("worker", ttl(count));
-    let mut held = shuffled(count, |key| acquire(&holder, key));
-    for lease in &mut held {
-        lease.renew_for(TERM).map_err(|_| Late)?;
-    }
-    let nanos = cpu_nanos_each(count, || true)?;
-    // Six TTLs have passed, so only renewals can have kept a lease.
-    Late::unless(held.iter().all(|lease| lease.check().is_ok()))?;
     Ok(nanos)
 }
 

@@ -42,7 +42,7 @@ impl Pace {
         guarded: 200_000,
         contended: 60_000,
         held: 60_000,
-        endurance: Duration::from_secs(60),
+        endurance: Duration::from_secs(10),
         timeout: Duration::from_secs(1200),
     };
     /// Fits the headline cases into two minutes.
@@ -67,7 +67,7 @@ impl Pace {
         guarded: 20_000,
         contended: 6_000,
         held: 15_000,
-        endurance: Duration::from_secs(15),
+        endurance: Duration::from_secs(3),
         ..Self::FULL
     };
 

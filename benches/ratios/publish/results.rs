@@ -73,7 +73,7 @@ pub(super) enum Field {
     BaselineMillis,
     Seconds,
     CpuPercent,
-    Mebibytes,
+    Lost,
     /// The value of a cell that has only one, whatever its unit.
     Amount,
 }
@@ -91,7 +91,7 @@ impl Field {
             Self::BaselineMillis => "ref_ms",
             Self::Seconds => "seconds",
             Self::CpuPercent => "cpu_percent",
-            Self::Mebibytes => "mib",
+            Self::Lost => "lost",
             Self::Amount => return None,
         })
     }
@@ -104,8 +104,8 @@ impl Field {
             Self::Ratio => format!("{value:.2}"),
             Self::OurMillis | Self::BaselineMillis => format!("{value:.0} ms"),
             Self::Seconds => format!("{value:.0} s"),
-            Self::CpuPercent => format!("{value:.1}% of a core"),
-            Self::Mebibytes => format!("{value:.0} MiB"),
+            Self::CpuPercent => format!("{value:.2}% of a core"),
+            Self::Lost => grouped(value as usize),
             Self::Amount if 0.0 < value && value < 1.0 => format!("{value:.3}"),
             Self::Amount => format!("{value:.0}"),
         }

@@ -46,10 +46,9 @@ const HEARTBEATS: Table = Table {
             "beats_100000/heaps",
         ),
         (
-            "One of 30,000 idle actors, per third of a TTL | a tokio timeout and a `DashMap`",
-            "quiet_30000/timeouts",
+            "A message to one of 30,000 actors | a tokio timeout and a `DashMap`",
+            "busy_30000/timeouts",
         ),
-        ("A message to one of these actors | the same", "busy_30000/timeouts"),
     ],
 };
 
@@ -112,24 +111,24 @@ const RENEWALS: Table = Table {
     rows: &[
         ("A heartbeat, 3,000 held", "beats_3000/heaps"),
         ("A heartbeat, 100,000 held", "beats_100000/heaps"),
-        ("In the background, 3,000 held", "idle_3000/heaps"),
-        ("In the background, 100,000 held", "idle_100000/heaps"),
-        ("One of 1,000 idle actors", "quiet_1000/timeouts"),
-        ("One of 30,000 idle actors", "quiet_30000/timeouts"),
-        ("A message to one of 1,000", "busy_1000/timeouts"),
-        ("A message to one of 30,000", "busy_30000/timeouts"),
+        ("A message to one of 1,000 actors", "busy_1000/timeouts"),
+        ("A message to one of 30,000 actors", "busy_30000/timeouts"),
     ],
 };
 
 const MILLION: Table = Table {
     name: "million",
-    heading: "Actors",
+    heading: "A million idle leases, TTL 1 s",
     columns: &[
         column("Wait", &[], Field::Seconds),
         column("CPU time", &[], Field::CpuPercent),
-        column("Peak memory", &[], Field::Mebibytes),
+        column("Healthy leases lost", &[], Field::Lost),
     ],
-    rows: &[("1,000,000", "million_actors")],
+    rows: &[
+        ("Actors in `renew_until`", "million_actors"),
+        ("Leases under `renew_for`", "million_renew_for"),
+        ("Permits under `renew_for`", "million_permits"),
+    ],
 };
 
 const HELD: Table = Table {
@@ -380,6 +379,7 @@ const FOOTPRINT: Table = Table {
             "Background wake-ups per request, in light traffic after a burst",
             "wake_ups_200000/grown",
         ),
+        ("Peak of a process with a million idle actors, MiB", "million_actors/peak"),
         ("A new `LeasedMap`, KiB", "map_heap_new"),
         ("One that is empty again after 10,000 entries, KiB", "map_heap_emptied"),
         ("A table of a million keys, bytes per key", "bytes_per_resource"),
