@@ -644,8 +644,7 @@ fn main() -> io::Result<ExitCode> {
                 return Ok(ExitCode::FAILURE);
             }
         }
-        // For the other benches, which know more arguments.
-        _ => {}
+        _ => return Err(io::Error::other("the options are --check, --write and --test")),
     }
     Ok(ExitCode::SUCCESS)
 }

@@ -3,9 +3,8 @@
 use std::hint::black_box;
 use std::thread;
 
-use bench_support::leases::{Keys, Leases, holder};
+use bench_support::leases::Leases;
 use bench_support::peers::{Dashmap, Mutex64, Papaya, Scc};
-use bench_support::threads::together;
 use leasehold::clock::{Clock, QuantaClock};
 use leasehold::table::LeaseTable;
 
@@ -103,8 +102,8 @@ struct Contest {
 impl Contest {
     /// Fills two maps at a time, each by one thread, because this is the slowest part of the run.
     fn new(keys: usize) -> Self {
-        let own = || (filled(keys), filled(keys));
-        let others = || (filled(keys), filled(keys), filled(keys));
+        let own = || (Leases::filled(keys), Leases::filled(keys));
+        let others = || (Leases::filled(keys), Leases::filled(keys), Leases::filled(keys));
         let (ours, papaya, dashmap, scc, mutex64) = thread::scope(|scope| {
             let others = scope.spawn(others);
             let (ours, papaya) = own();
@@ -125,22 +124,8 @@ impl Contest {
     }
 }
 
-fn filled<L: Leases>(keys: usize) -> L {
-    let leases = L::with_room(keys);
-    leases.fill(keys);
-    leases
-}
-
-/// Grants and releases random keys. Each thread draws its own sequence from the same keys.
 fn cycle<L: Leases>(leases: &L, keys: usize, threads: usize) -> Side<'_> {
     Side::new(L::NAME, move |round| {
-        together(threads, round.operations, |thread| {
-            let (mut keys, holder) = (Keys::new(0..keys, round.number, thread), holder(thread));
-            move || {
-                // If threads draw the same key, one is refused. This counts as an operation on every side.
-                let granted = leases.grant_and_release(keys.draw(), holder);
-                assert!(granted || threads > 1, "{}: refused a free key", L::NAME);
-            }
-        })
+        leases.time_cycles(keys, threads, round.number, round.operations)
     })
 }

@@ -7,10 +7,11 @@ use std::time::Duration;
 use std::{fs, process, thread};
 
 use bench_support::heaps::Heaps;
-use bench_support::leases::{TERM, key};
+use bench_support::leases::{TERM, shuffled};
+use bench_support::stores::Store;
 use bench_support::threads::Late;
 use cpu_time::ProcessTime;
-use leasehold::{Holder, Lease, Leases};
+use leasehold::{Holder, Leases};
 
 use crate::cells::pair;
 use crate::measure::{Figure, Pace, on_time};
@@ -42,20 +43,9 @@ fn ttl(count: usize) -> Duration {
     Duration::from_micros(8 * count as u64).max(Duration::from_millis(300))
 }
 
-/// Grants `count` keys, and returns the grants in random order.
-fn shuffled<T>(count: usize, grant: impl Fn(u64) -> T) -> Vec<T> {
-    let mut held = Vec::from_iter((0..count).map(key).map(grant));
-    fastrand::Rng::with_seed(0).shuffle(&mut held);
-    held
-}
-
-fn acquire(holder: &Holder<u64>, key: u64) -> Lease<u64> {
-    holder.acquire(key).wait().expect("the key is free")
-}
-
 fn heartbeats(count: usize) -> Result<f64, Late> {
     let holder = Leases::default().holder("worker", ttl(count));
-    let mut held = shuffled(count, |key| acquire(&holder, key));
+    let mut held = shuffled(count, |key| holder.grant(key));
     let nanos = cpu_nanos_each(count, || held.iter_mut().all(|lease| lease.renew().is_ok()))?;
     let moved = holder.leases().stats().renewals as usize;
     assert_eq!(moved, count * (WARM_UP + TIMED), "each heartbeat moves a deadline");
@@ -68,13 +58,7 @@ fn heartbeats_in_heaps(count: usize) -> Result<f64, Late> {
     let lifetime = ttl(count) * 5 / 4;
     let heaps = Heaps::new(lifetime);
     let held = shuffled(count, |key| (key, heaps.insert(key, (), lifetime)));
-    let renew = |(key, token): &(u64, u64)| {
-        let renewed = heaps.with(key, |entry, deadline| {
-            assert!(entry.token == *token && entry.deadline < deadline);
-            entry.deadline = deadline;
-        });
-        renewed.is_some()
-    };
+    let renew = |(key, token): &(u64, u64)| heaps.move_deadline(key, *token);
     cpu_nanos_each(count, || held.iter().all(renew) && heaps.sweep() == 0)
 }
 
@@ -101,11 +85,11 @@ fn after_burst(report: &Report, pace: Pace) {
     let fresh = Leases::default().holder("worker", TERM);
     let grown = Leases::default();
     let burst = grown.holder("burst", TERM);
-    drop(shuffled(BURST, |key| acquire(&burst, key)));
+    drop(shuffled(BURST, |key| burst.grant(key)));
 
     let requests = |holder: Holder<u64>| {
         let mut random = fastrand::Rng::with_seed(0);
-        move || drop(acquire(&holder, random.u64(..)))
+        move || drop(holder.grant(random.u64(..)))
     };
     pair(report, pace, &time, requests(grown.holder("worker", TERM)), requests(fresh));
     if cfg!(target_os = "linux") && report.wants(&wake_ups) {

@@ -14,6 +14,7 @@ use crate::leases::TERM;
 const HOLD: Duration = Duration::from_micros(30);
 /// The acquisitions of each thread in a round.
 const TURNS: usize = 250;
+pub const RELEASES: usize = 2 * TURNS;
 
 /// Returns the median hand-over of a lease in one round.
 pub fn of_lease() -> Duration {
@@ -67,8 +68,7 @@ fn to_and_fro<G>(acquire: impl Fn(usize) -> G + Sync, release: impl Fn(G) + Sync
         [own, other.join().expect("a measured thread")].concat()
     });
     // Only hand-overs are timed. On busy CPUs, many releases find that the other thread has yet to queue.
-    let releases = 2 * TURNS;
-    assert!(took.len() > releases / 10, "only {} of {releases} releases handed over", took.len());
+    assert!(took.len() > RELEASES / 10, "only {} of {RELEASES} releases handed over", took.len());
     // The median leaves out the first acquisition, which found the resource free.
     took.sort_unstable();
     Duration::from_nanos(took[took.len() / 2])

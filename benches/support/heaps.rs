@@ -54,17 +54,22 @@ struct Shard<K, V> {
     tokens: u64,
 }
 
-pub struct Heaps<K, V> {
+pub struct Heaps<K, V, C = QuantaClock> {
     shards: Shards<Shard<K, V>>,
-    clock: QuantaClock,
+    clock: C,
     ttl_ticks: u64,
 }
 
 impl<K: Key, V> Heaps<K, V> {
     /// `ttl` is that of a renewal.
     pub fn new(ttl: Duration) -> Self {
+        Self::with_clock(ttl, QuantaClock::new())
+    }
+}
+
+impl<K: Key, V, C: Clock> Heaps<K, V, C> {
+    pub fn with_clock(ttl: Duration, clock: C) -> Self {
         let shard = || Shard { entries: HashMap::default(), heap: BinaryHeap::new(), tokens: 0 };
-        let clock = QuantaClock::new();
         let ttl_ticks = clock.rate().ticks_floor(ttl);
         Self { shards: Shards::new(shard), clock, ttl_ticks }
     }
@@ -96,6 +101,15 @@ impl<K: Key, V> Heaps<K, V> {
         let mut shard = self.shards.lock(key);
         let entry = shard.entries.get_mut(key).filter(|entry| now < entry.deadline)?;
         Some(act(entry, now + self.ttl_ticks))
+    }
+
+    /// Renews an entry, and asserts that its deadline moves. Returns `false` if it has expired.
+    pub fn move_deadline(&self, key: &K, token: u64) -> bool {
+        let renewed = self.with(key, |entry, deadline| {
+            assert!(entry.token == token && entry.deadline < deadline);
+            entry.deadline = deadline;
+        });
+        renewed.is_some()
     }
 
     /// Removes the expired entries, and returns their number.

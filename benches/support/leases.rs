@@ -7,11 +7,13 @@ use std::time::Duration;
 
 use leasehold::table::{HolderId, LeaseGuard, LeaseTable, TryAcquireError};
 
+use crate::threads::together;
+
 /// A term that is longer than any run.
 pub const TERM: Duration = Duration::from_secs(3600);
 
 /// A map that keeps a lease for each key.
-pub trait Leases: Sync {
+pub trait Leases: Sync + Sized {
     /// Its name in the cells.
     const NAME: &'static str;
     /// The result of a grant, which a release takes back.
@@ -62,17 +64,32 @@ pub trait Leases: Sync {
         }
     }
 
-    /// Grants and releases each of the first `keys` keys, so that the map knows them.
-    fn fill(&self, keys: usize) {
+    /// Returns a map that knows the first `keys` keys, as it has granted and released each.
+    fn filled(keys: usize) -> Self {
+        let leases = Self::with_room(keys);
         for index in 0..keys {
-            let granted = self.grant_and_release(key(index), holder(0));
+            let granted = leases.grant_and_release(key(index), holder(0));
             assert!(granted, "{}: refused a free key", Self::NAME);
         }
+        leases
+    }
+
+    /// Times grants and releases of random keys. Each thread draws its own sequence from the first `keys` keys.
+    fn time_cycles(&self, keys: usize, threads: usize, seed: u64, operations: u64) -> Duration {
+        together(threads, operations, |thread| {
+            let mut keys = Keys::new(0..keys, seed, thread);
+            let holder = holder(thread);
+            move || {
+                // If threads draw the same key, one is refused. This counts as an operation on every side.
+                let granted = self.grant_and_release(keys.draw(), holder);
+                assert!(granted || threads > 1, "{}: refused a free key", Self::NAME);
+            }
+        })
     }
 }
 
 impl Leases for LeaseTable<u64> {
-    const NAME: &'static str = "leasehold";
+    const NAME: &'static str = "LeaseTable";
     type Held<'a> = LeaseGuard<'a, u64>;
     type Refusal = TryAcquireError;
 
@@ -110,6 +127,13 @@ pub fn holder(thread: usize) -> HolderId {
 #[inline]
 pub fn key(index: usize) -> u64 {
     (index as u64).wrapping_mul(0x9E37_79B9_7F4A_7C15)
+}
+
+/// Grants `count` keys, and returns the grants in random order.
+pub fn shuffled<T>(count: usize, grant: impl Fn(u64) -> T) -> Vec<T> {
+    let mut held = Vec::from_iter((0..count).map(key).map(grant));
+    fastrand::Rng::with_seed(0).shuffle(&mut held);
+    held
 }
 
 /// Draws pseudo-random keys with Marsaglia's xorshift, which costs next to nothing.

@@ -6,6 +6,7 @@
 use std::fmt::Debug;
 use std::hint::black_box;
 use std::sync::Arc;
+use std::thread;
 use std::time::{Duration, Instant};
 
 use dashmap::DashMap;
@@ -54,6 +55,18 @@ impl Lock {
             Self::Dashmap => "dashmap",
             Self::LeakyDashmap => "dashmap_leaky",
         }
+    }
+
+    /// Asserts that a second thread gets a held key only after its release.
+    pub fn assert_excludes<K: Key + Debug>(self, key: &K) {
+        let lock = self.build(2);
+        thread::scope(|scope| {
+            lock.hold(0, key, &mut || {
+                let waiter = scope.spawn(|| lock.cycle(1, key));
+                thread::sleep(Duration::from_millis(20));
+                assert!(!waiter.is_finished(), "{} granted a held key", self.name());
+            });
+        });
     }
 
     pub fn build<K: Key + Debug>(self, threads: usize) -> Box<dyn Subject<K>> {

@@ -3,6 +3,7 @@
 //! The maps have our hasher and clock. They check tokens and deadlines, but have no queues and never expire an entry.
 
 use std::collections::HashMap;
+use std::thread::available_parallelism;
 
 use dashmap::DashMap;
 use foldhash::fast::RandomState;
@@ -15,6 +16,7 @@ use crate::shards::{SHARDS, Shards};
 
 /// Each method panics if it is rejected, as no benchmark asks for a held key or outlasts [`TERM`].
 pub trait Store<K>: Sync {
+    const NAME: &str;
     type Held<'a>: Send
     where
         Self: 'a;
@@ -30,6 +32,7 @@ pub trait Store<K>: Sync {
 }
 
 impl<K: Key> Store<K> for Holder<K> {
+    const NAME: &str = "Leases";
     type Held<'a> = Lease<K>;
 
     fn open() -> Self {
@@ -48,6 +51,7 @@ impl<K: Key> Store<K> for Holder<K> {
 }
 
 impl<K: Key> Store<K> for LeaseTable<K> {
+    const NAME: &str = "LeaseTable";
     type Held<'a> = LeaseGuard<'a, K>;
 
     fn open() -> Self {
@@ -110,6 +114,7 @@ pub struct Maps<K> {
 }
 
 impl<K: Key> Store<K> for Maps<K> {
+    const NAME: &str = "maps";
     /// The key and the token.
     type Held<'a> = (K, u64);
 
@@ -142,7 +147,8 @@ impl<K: Key> Store<K> for Maps<K> {
     }
 }
 
-/// `dashmap`, by default with 128 shards. A token is the time of its grant, so that threads share no counter.
+/// `dashmap`, with 128 shards or its default, whichever is more. A token is the time of its grant, so that threads
+/// share no counter.
 pub struct Dashmap<K> {
     leases: DashMap<K, Entry, RandomState>,
     time: Time,
@@ -156,11 +162,13 @@ impl<K: Key> Dashmap<K> {
 }
 
 impl<K: Key> Store<K> for Dashmap<K> {
+    const NAME: &str = "dashmap";
     /// The key and the token.
     type Held<'a> = (K, u64);
 
     fn open() -> Self {
-        Self::with_shards(SHARDS)
+        let cores = available_parallelism().map_or(1, usize::from);
+        Self::with_shards(SHARDS.max(4 * cores.next_power_of_two()))
     }
 
     #[inline]

@@ -12,7 +12,7 @@ use std::{fs, io, thread};
 use bench_support::leases::key;
 use bench_support::locks::{Lock, Script};
 use bench_support::threads::Gate;
-use bench_support::workload::{BenchKey, Mix};
+use bench_support::workload::{BenchKey, zipf};
 
 use super::chart::Bar;
 use super::{Row, against_best, cell_name, is_selected};
@@ -46,7 +46,7 @@ impl Trace {
 
     /// Returns a synthetic trace, for runs without files.
     pub(crate) fn zipf(length: usize) -> Self {
-        Self { name: "zipf".into(), keys: Mix::Zipf.keys(0, 1, length as u64) }
+        Self { name: "zipf".into(), keys: zipf(length) }
     }
 
     /// Returns `length` keys: equal parts from the start of each trace, which repeats if it is too short.
