@@ -1,7 +1,6 @@
 //! What a lease costs on this machine, beside the strongest peers: `cargo bench [-- FILTER]`.
 //!
-//! A side that begins with a capital letter is a type of leasehold. The others are crates, except for two baselines in
-//! the module of their name: `heaps`, and `maps` in [`bench_support::stores`].
+//! A side that begins with a capital letter is ours. `CONTRIBUTING.md` lists the groups and the baselines.
 
 mod deadlines;
 
@@ -169,6 +168,7 @@ fn table(mut group: Group<'_>) {
     grants::<peers::Dashmap>(&mut group);
     grants::<peers::Scc>(&mut group);
     grants::<peers::Papaya>(&mut group);
+    grants::<peers::Mutex64>(&mut group);
 }
 
 /// Sweeps the number of held keys, on one thread.

@@ -147,8 +147,7 @@ impl<K: Key> Store<K> for Maps<K> {
     }
 }
 
-/// `dashmap`, with 128 shards or its default, whichever is more. A token is the time of its grant, so that threads
-/// share no counter.
+/// `dashmap`, with at least 128 shards. A token is the time of its grant, so that threads share no counter.
 pub struct Dashmap<K> {
     leases: DashMap<K, Entry, RandomState>,
     time: Time,
