@@ -102,7 +102,7 @@ impl<K: Key, V: Send + 'static> Shared<K, V> {
     }
 
     /// Starts the sweeper unless it runs. Returns `false` if the system has no thread for it.
-    #[inline]
+    #[inline(always)]
     pub(super) fn ensure_sweeper(&self) -> bool {
         let engine = &self.table.engine;
         engine.time.sweeper.is_started() || engine.ensure_sweeper().is_ok()
