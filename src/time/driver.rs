@@ -42,7 +42,7 @@ pub(crate) struct TimeDriver {
     gate: AtomicU64,
     pub(crate) sweeper: SweeperThread,
     pub(super) rate: TickRate,
-    pub(super) max_term: Duration,
+    pub(crate) max_term: Duration,
     /// The sweeper sleeps for at least this long, so a sweep may be this late.
     pub(crate) interval_ticks: u64,
     /// [`NAP`] in ticks, or `u64::MAX` if the sweeper sleeps on this very clock.

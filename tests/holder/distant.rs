@@ -196,7 +196,7 @@ fn a_task_that_does_not_run_after_its_event_loses_its_lease() {
         case.world.pass(TERM * 2);
         actor.inbox.send();
         let time = case.time_until(&mut ended);
-        assert!((LIMIT..=RECLAIMED).contains(&time), "{time:?}");
+        assert!((TERM..=LIMIT).contains(&time), "{time:?}");
         // The holder still stops a margin before the key is free.
         let mut waiter = Task::waiting(case.request());
         assert!(case.time_until(&mut waiter) >= RECLAIMED - LIMIT);
@@ -217,7 +217,7 @@ fn a_pause_between_an_event_or_a_probe_and_its_poll_costs_no_lease() {
             case.world.jump(TERM / 48);
             assert!(actor.task.is_woken());
             case.world.jump(DAY);
-            case.world.pass(TERM / 3);
+            case.world.pass(TERM / 4);
             assert!(actor.task.run().is_none() && actor.watch.check().is_ok());
         });
     }
@@ -242,6 +242,16 @@ fn a_blocked_executor_loses_its_key_to_a_request_within_three_terms() {
             assert!((RECLAIMED..TERM * 3).contains(&time), "{time:?}");
         });
     }
+}
+
+#[test]
+fn a_request_with_a_short_timeout_finds_a_blocked_executor_too() {
+    for_each_case(|case| {
+        let actor = Actor::new(case.hold());
+        drop(Task::waiting(case.request()));
+        case.world.pass(TERM * 2);
+        assert!(actor.watch.check().is_err());
+    });
 }
 
 #[test]
@@ -350,6 +360,46 @@ fn a_wait_in_the_table_outlasts_the_longest_term() {
     assert!(world.is_free(2) && world.is_free(3));
     world.pass(TERM * 4);
     assert!(hung.check().is_err() && actor.watch.check().is_ok());
+}
+
+#[test]
+fn a_wait_in_the_table_fails_after_a_jump_beyond_the_longest_term() {
+    for is_swept in [true, false] {
+        let world = World::of(Tier::DistantInTable);
+        let mut actor = Actor::new(Held::Plain(world.acquire("ann", 1)));
+        world.clock.advance(DAY * 14);
+        if is_swept {
+            world.sweep();
+        } else {
+            actor.inbox.send();
+        }
+        assert_eq!(actor.task.run().unwrap().cause, Cause::Expired);
+        assert_eq!(actor.inbox.messages.get(), u32::from(!is_swept));
+    }
+}
+
+#[test]
+fn a_member_on_a_blocked_executor_loses_its_shards() {
+    let world = World::of(Tier::Distant);
+    let shards = leasehold::shards::Shards::with_leases(1, world.leases.clone());
+    // The shard belongs to the second place.
+    let mut bob = shards.member("bob", TERM);
+    drop(bob.recv_timeout(Duration::ZERO).unwrap());
+    let mut ann = shards.member("ann", TERM);
+    let mut shard = ann.recv_timeout(Duration::ZERO).unwrap();
+    shard.renew_for(Duration::MAX).unwrap();
+    let mut standby = Task::waiting(bob.recv_async());
+    let mut receiving = Task::waiting(ann.recv_async());
+    for _ in 0..12 {
+        world.jump(TERM / 2);
+        assert!(receiving.run().is_none() && standby.run().is_none() && shard.check().is_ok());
+    }
+    let mut moves = || {
+        world.jump(TERM / 16);
+        standby.run().is_some()
+    };
+    // Three terms, and the drain limit of one.
+    assert!((0..64).any(|_| moves()));
 }
 
 #[test]

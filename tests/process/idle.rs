@@ -92,6 +92,19 @@ fn a_blocked_executor_loses_each_kind_of_lease_and_its_job() {
 }
 
 #[test]
+fn a_table_with_a_short_longest_term_has_the_renewal_thread() {
+    own_process!();
+    let leases = Leases::from(LeaseTable::<u64>::builder().max_term(TERM * 2).build().unwrap());
+    let mut lease = leases.holder("ann", TERM).acquire(1).wait().unwrap();
+    lease.renew_for(LONG).unwrap();
+    let began = Instant::now();
+    while !has_renewal_thread() {
+        assert!(began.elapsed() < LONG / 4);
+        thread::yield_now();
+    }
+}
+
+#[test]
 fn a_leader_that_waits_for_a_timer_on_a_blocked_runtime_is_replaced() {
     let leases = Leases::<u64>::default();
     let runtime = tokio::runtime::Builder::new_current_thread().enable_time().build().unwrap();

@@ -87,7 +87,7 @@ impl<K: Key> Default for Leases<K> {
 ///
 /// Pass the only handle to an unused table if you can. The fast path is disabled if another handle exists, or if the
 /// table has granted leases before, has events or a maximum capacity, or is `small`. Every lease then goes through the
-/// table, which is slower. If another handle exists, or the table has its own thread, a timer also renews
+/// table, which is slower. With another handle, a thread of its own or a `max_term` under an hour, a timer also renews
 /// [idle leases](crate::docs::holding#idle-leases).
 ///
 /// # Example
@@ -111,8 +111,14 @@ where
 {
     fn from(table: LeaseTable<K, S, C>) -> Self {
         let engine = table.engine();
+        /// With a lower `max_term`, an ordinary stall of the sweeper would end the idle leases in the table.
+        const LONG_ENOUGH: Duration = Duration::from_secs(3600);
         // Callers of the raw table would see a distant deadline, and could not have its task probed.
-        let keeping = if engine.is_sole() { Keeping::Deadlines } else { Keeping::ProbedTimers };
+        let keeping = if engine.is_sole() && engine.time.max_term >= LONG_ENOUGH {
+            Keeping::Deadlines
+        } else {
+            Keeping::ProbedTimers
+        };
         Self::from_state(engine.leases(engine.is_private(), Keeping::on(&**engine, keeping)))
     }
 }

@@ -77,7 +77,7 @@ impl<K: Key, T> Shared<K, T> {
             }),
             on_end: |shared, id| {
                 weak_waker(shared, move |shared| {
-                    shared.change_now(|state| state.check_after(id, 0))
+                    shared.change_now(|state| state.check_after(id, 0));
                 })
             },
             own: weak.clone(),

@@ -60,12 +60,8 @@ pub(super) trait AnyClaim: Send + Sync {
 
 /// Keeps a lease while its handler waits for an event.
 pub(super) trait Wait: Send {
-    /// Keeps the lease until the event wakes the task, and calls `poll` with the event's waker unless the lease is lost.
-    fn poll(
-        &mut self,
-        task: &Waker,
-        poll: &mut dyn FnMut(&Waker) -> Poll<()>,
-    ) -> Poll<Result<(), Lost>>;
+    /// Keeps the lease until the event wakes the task, and unless the lease is lost, calls `is_ready` with the event's waker.
+    fn poll(&mut self, task: &Waker, is_ready: &mut dyn FnMut(&Waker) -> bool) -> Result<(), Lost>;
 }
 
 pub(super) struct ClaimCell<C: BackendClaim> {
@@ -226,20 +222,15 @@ impl<C: BackendClaim> CellWait<'_, C> {
 }
 
 impl<C: BackendClaim> Wait for CellWait<'_, C> {
-    fn poll(
-        &mut self,
-        task: &Waker,
-        poll: &mut dyn FnMut(&Waker) -> Poll<()>,
-    ) -> Poll<Result<(), Lost>> {
+    fn poll(&mut self, task: &Waker, is_ready: &mut dyn FnMut(&Waker) -> bool) -> Result<(), Lost> {
         self.ended.register(task);
         self.waits.resume(&self.relay);
         self.apply()?;
-        let polled = self.relay.lend(poll);
-        if polled.is_pending() {
+        if !self.relay.lend(is_ready) {
             // SAFETY: the relay is this wait's own.
             unsafe { self.relay.park(task) };
         }
-        polled.map(Ok)
+        Ok(())
     }
 }
 

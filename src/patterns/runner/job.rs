@@ -4,7 +4,7 @@ use core::any::Any;
 use core::fmt;
 use core::future::poll_fn;
 use core::pin::Pin;
-use core::task::{Context, Waker};
+use core::task::{Context, Poll};
 use core::time::Duration;
 
 use super::backend::Delivery;
@@ -146,11 +146,12 @@ impl<T, K> Job<T, K> {
             let mut event = unsafe { Pin::new_unchecked(&mut event) };
             let mut wait = self.claim().begin_wait();
             poll_fn(|cx| {
-                let mut output = None;
-                let mut poll = |waker: &Waker| {
-                    event.as_mut().poll(&mut Context::from_waker(waker)).map(|it| output = Some(it))
-                };
-                wait.poll(cx.waker(), &mut poll).map_ok(|()| output.expect("the event was ready"))
+                let mut polled = Poll::Pending;
+                wait.poll(cx.waker(), &mut |waker| {
+                    polled = event.as_mut().poll(&mut Context::from_waker(waker));
+                    polled.is_ready()
+                })?;
+                polled.map(Ok)
             })
             .await
         }

@@ -54,6 +54,8 @@ impl Identity {
             }
             match request.await {
                 Ok(mut lease) => {
+                    // The other members want the shards of one whose executor is blocked.
+                    lease.probe_always();
                     if let Some(peers) = &self.group.peers {
                         self.group.release_on_close(&lease);
                         let agrees = self.agrees(peers);

@@ -19,7 +19,7 @@ use super::queues::Flag;
 use super::{LIMIT, RECLAIMED, TERM, TICK, World};
 use crate::support::{Identity, explore};
 
-/// A little more than the time between two strikes.
+/// More than the time between two strikes.
 const STRIKE: Duration = Duration::from_micros(3_010);
 
 impl World {
@@ -250,9 +250,11 @@ fn a_wait_against_the_first_request_for_an_exclusive_lease() {
 fn a_request_against_the_end_of_the_probes() {
     explore(2, &["granted"], |outcomes| {
         let world = World::distant(true);
-        let _task = Task::waiting(Event::default().under(world.take(1)));
+        let mut task = Task::waiting(Event::default().under(world.take(1)));
         drop(Task::waiting(world.holder("cat").acquire(1)));
-        world.clock.advance(TERM / 4);
+        world.pass(1, TERM / 4);
+        assert!(task.woken.take() && task.poll().is_pending());
+        world.clock.advance(TERM);
         let request = Task::new(world.holder("bob").acquire(1));
         let ((_, request), ()) = outcomes.race_two(request.polling(), world.sweeper());
         world.pass(2, TERM);

@@ -66,8 +66,8 @@ pub(super) struct Pool<K> {
     /// This slot and all higher ones are free.
     unused: u32,
     pub(super) has_writer: bool,
-    /// How many of its grants are to be told of the next request that queues.
-    pub(super) listeners: u32,
+    /// At most so many of its grants are to be told of the next request that queues. The maximum stands for any number.
+    pub(super) listeners: u16,
     crowd: Option<Box<Crowd>>,
 }
 

@@ -42,14 +42,25 @@ pub(super) struct PermitEntry {
     older: usize,
     newer: usize,
     pub(super) slot: u16,
-    pub(super) is_revoked: bool,
+    stage: Stage,
     /// It was found expired, so it can no longer be renewed.
     pub(super) is_expired: bool,
+}
+
+#[derive(Clone, Copy, PartialEq)]
+enum Stage {
+    Held,
     /// Its task has begun to wait for an event, and is to be told of the next request that queues.
-    listens: bool,
+    Listening,
+    Revoked,
 }
 
 impl PermitEntry {
+    #[inline(always)]
+    pub(super) fn is_revoked(&self) -> bool {
+        self.stage == Stage::Revoked
+    }
+
     /// Returns whether the lease is valid at a tick. If not, it stays expired.
     pub(super) fn check(&mut self, tick: u64) -> bool {
         self.is_expired |= self.deadline <= tick;
@@ -59,14 +70,14 @@ impl PermitEntry {
     /// Returns the deadline, or 0 if the lease cannot be renewed.
     #[inline(always)]
     pub(super) fn renewable_until(&self) -> u64 {
-        if self.is_revoked || self.is_expired { 0 } else { self.deadline }
+        if self.is_revoked() || self.is_expired { 0 } else { self.deadline }
     }
 
     /// Stops renewals and moves the deadline. A second revocation can only shorten the lease.
     pub(super) fn revoke(&mut self, deadline: u64, stats: &mut Stats) {
-        stats.notices += u64::from(!self.is_revoked);
-        self.deadline = if self.is_revoked { self.deadline.min(deadline) } else { deadline };
-        self.is_revoked = true;
+        stats.notices += u64::from(!self.is_revoked());
+        self.deadline = if self.is_revoked() { self.deadline.min(deadline) } else { deadline };
+        self.stage = Stage::Revoked;
     }
 
     pub(super) fn mode(&self) -> Mode {
@@ -200,9 +211,8 @@ impl<K: Clone> Shard<K> {
             older,
             newer: NONE,
             slot,
-            is_revoked: false,
+            stage: Stage::Held,
             is_expired: false,
-            listens: false,
         });
         found.newest_grant = index;
         if older != NONE {
@@ -247,9 +257,11 @@ impl<K: Clone> Shard<K> {
     /// Removes a grant. Returns its pool, which the caller [serves](Self::serve) next.
     #[inline(always)]
     pub(super) fn remove(&mut self, index: usize) -> usize {
-        let PermitEntry { pool, slot, older, newer, listens, .. } = self.grants.remove(index);
+        let PermitEntry { pool, slot, older, newer, stage, .. } = self.grants.remove(index);
         let found = &mut self.pools[pool];
-        found.listeners -= u32::from(listens);
+        if stage == Stage::Listening && found.listeners < u16::MAX {
+            found.listeners -= 1;
+        }
         found.vacate(slot);
         match newer {
             NONE => found.newest_grant = older,
@@ -294,8 +306,9 @@ impl<K: Clone> Shard<K> {
         let Some((&mut PermitEntry { pool, .. }, _)) = self.find(lease) else { return false };
         let pool = &mut self.pools[pool];
         let grant = &mut self.grants[lease.entry.index as usize];
-        if !pool.has_waiters() && !mem::replace(&mut grant.listens, true) {
-            pool.listeners += 1;
+        if !pool.has_waiters() && grant.stage == Stage::Held {
+            grant.stage = Stage::Listening;
+            pool.listeners = pool.listeners.saturating_add(1);
         }
         pool.has_waiters()
     }
@@ -303,11 +316,14 @@ impl<K: Clone> Shard<K> {
     /// Removes the listeners of a pool, and returns their ids.
     pub(super) fn take_listeners(&mut self, pool: usize) -> Vec<HolderId> {
         let mut ids = Vec::new();
-        let count = mem::take(&mut self.pools[pool].listeners) as usize;
+        let count = mem::take(&mut self.pools[pool].listeners);
         let mut index = self.pools[pool].newest_grant;
-        while ids.len() < count {
+        while index != NONE && (ids.len() < count.into() || count == u16::MAX) {
             let grant = &mut self.grants[index];
-            ids.extend(mem::take(&mut grant.listens).then_some(grant.id));
+            if grant.stage == Stage::Listening {
+                grant.stage = Stage::Held;
+                ids.push(grant.id);
+            }
             index = grant.older;
         }
         ids

@@ -77,15 +77,16 @@ impl<K: Key> Tenure<K> {
     #[inline(always)]
     pub(crate) fn keep_waiting(&self, relay: &Arc<Relay>, former: Phase) -> Result<(), Lost> {
         self.holder.leases.notice_fork();
-        // A task that polls again still has its deadline.
-        if matches!(former, Phase::Waiting | Phase::Woken) && self.state().is_kept() {
-            return Ok(());
+        // A task that polls again still has its deadline. Outside the index, a jump of the clock may have passed it.
+        let state = self.state();
+        if matches!(former, Phase::Waiting | Phase::Woken) && state.is_kept() {
+            return if state.is_indexed() { Ok(()) } else { self.check().map(drop) };
         }
         if former == Phase::Lapsed {
             self.expire();
         }
         let state = self.state.add_interest(Interest::Prolongation);
-        if self.may_be_wanted(state) {
+        if relay.is_always_wanted() || self.may_be_wanted(state) {
             relay.want();
         }
         self.set_term_or_fail(state, NO_DEADLINE).map(drop)
@@ -108,13 +109,9 @@ impl<K: Key> Tenure<K> {
         }
     }
 
-    /// Does the work of [`renew`](Self::renew) for a lease that is prolonged, revoked or lost.
-    #[inline(never)]
-    pub(super) fn end_prolongation(&self) -> Result<Token, Lost> {
-        let state = self.state();
-        if !state.is_prolonged() {
-            return self.extend();
-        }
+    /// Does the work of [`renew`](Self::renew) after a long call or a wait.
+    #[inline(always)]
+    pub(super) fn end_prolongation(&self, state: State) -> Result<Token, Lost> {
         if !self.has_distant_deadlines() {
             self.state.end_prolongation();
             return self.renew();
@@ -201,7 +198,10 @@ impl<K: Key> Tenure<K> {
         while is_needed {
             let term = deadline.saturating_sub(now).max(terms.granted_ticks);
             self.refresh_if_beyond_table(now, term);
-            self.holder.keeper().set_term(self.lease(), term, terms.margin);
+            if !self.holder.keeper().set_term(self.lease(), term, terms.margin) {
+                // If the lease has expired, this wakes its task.
+                return drop(self.left());
+            }
             // The work stores its deadline in the plan first. If it has changed, this may have overwritten it.
             is_needed = core::mem::replace(&mut deadline, self.plan().limit()) != deadline;
             now = self.holder.time().now();
