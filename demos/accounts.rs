@@ -1,6 +1,6 @@
-//! A thousand accounts, each owned by one actor. Actors crash, and their supervisor starts them again. A whole node goes down,
-//! and the actors of the other node take its accounts over. Clients find an account's actor through the registry, and no
-//! deposit is lost or made twice.
+//! A thousand accounts, each owned by one actor. Actors crash or hang, and their supervisor starts them again. A whole node
+//! goes down, and the actors of the other node take its accounts over. Clients find an account's actor through the registry,
+//! and no deposit is lost or made twice.
 //!
 //! ```sh
 //! cargo run --release -p demos --bin accounts
@@ -9,16 +9,20 @@
 use kameo::mailbox::{MailboxReceiver, Signal};
 use kameo::prelude::*;
 use kameo::supervision::RestartPolicy;
-use leasehold::map::UpdateError;
 use leasehold::registry::{Provider, Registration, Registry};
-use leasehold::{AcquireError, LeasedMap, Leases};
+use leasehold::{LeasedMap, Leases};
 use std::sync::atomic::{AtomicUsize, Ordering::Relaxed};
 use std::time::Duration;
-use tokio::time::sleep;
+use tokio::time::{sleep, timeout};
 
 const ACCOUNTS: u32 = 1000;
 const CLIENTS: u32 = 20;
 const DEPOSITS: u32 = 500;
+const TERM: Duration = Duration::from_secs(2);
+/// The number of the message whose handler hangs.
+const HANGS_AT: usize = 7_500;
+
+type Error = Box<dyn std::error::Error + Send + Sync>;
 
 /// The actor of an account, with the lease by which it owns the account.
 struct Account {
@@ -35,20 +39,20 @@ struct Open {
 
 impl Actor for Account {
     type Args = Open;
-    type Error = AcquireError;
+    type Error = Error;
 
-    async fn on_start(open: Open, me: ActorRef<Self>) -> Result<Self, AcquireError> {
+    async fn on_start(open: Open, me: ActorRef<Self>) -> Result<Self, Error> {
         let entry = open.node.register(open.number, me).await?; // Waits until no other actor owns the account.
         Ok(Self { entry, balances: open.balances })
     }
 
-    /// Waits for the next message. The lease is renewed meanwhile; if it is lost, the actor stops.
+    /// Waits for the next message. If the lease is lost, the actor fails, and its supervisor starts it again.
     async fn next(
         &mut self,
         _: WeakActorRef<Self>,
         inbox: &mut MailboxReceiver<Self>,
-    ) -> Result<Option<Signal<Self>>, AcquireError> {
-        Ok(self.entry.renew_until(inbox.recv()).await.unwrap_or(Some(Signal::Stop)))
+    ) -> Result<Option<Signal<Self>>, Error> {
+        Ok(self.entry.renew_until(inbox.recv()).await?)
     }
 }
 
@@ -58,22 +62,36 @@ static CRASHES: AtomicUsize = AtomicUsize::new(0);
 static MESSAGES: AtomicUsize = AtomicUsize::new(0);
 
 impl Message<Deposit> for Account {
-    type Reply = Result<u64, UpdateError>;
+    type Reply = Result<u64, Error>;
 
     async fn handle(
         &mut self,
         Deposit(amount): Deposit,
         _: &mut Context<Self, Self::Reply>,
     ) -> Self::Reply {
-        if MESSAGES.fetch_add(1, Relaxed) % 100 == 99 {
-            CRASHES.fetch_add(1, Relaxed);
-            panic!("the actor crashes");
-        }
-        self.balances.update(&self.entry, |balance| {
-            let balance = balance.get_or_insert(0);
-            *balance += amount;
-            *balance
-        })
+        self.entry.renew()?;
+        // Without `run`, a hang would free the account, but leave this actor and its callers stuck.
+        let work = self.entry.run(async |entry| {
+            inject_fault().await;
+            self.balances.update(entry, |balance| {
+                let balance = balance.get_or_insert(0);
+                *balance += amount;
+                *balance
+            })
+        });
+        Ok(work.await??)
+    }
+}
+
+/// Panics in every hundredth message, and hangs in one.
+async fn inject_fault() {
+    let message = MESSAGES.fetch_add(1, Relaxed);
+    if message % 100 == 99 {
+        CRASHES.fetch_add(1, Relaxed);
+        panic!("the actor crashes");
+    }
+    if message == HANGS_AT {
+        std::future::pending::<()>().await;
     }
 }
 
@@ -99,7 +117,7 @@ fn start(
     registry: &Registry<u32, ActorRef<Account>>,
     balances: &LeasedMap<u32, u64>,
 ) -> (Provider<u32, ActorRef<Account>>, ActorRef<Node>) {
-    let node = registry.provider(name, Duration::from_secs(60));
+    let node = registry.provider(name, TERM);
     let accounts =
         (0..ACCOUNTS).map(|number| Open { node: node.clone(), number, balances: balances.clone() });
     let supervisor = Node::spawn(accounts.collect());
@@ -114,13 +132,13 @@ async fn deposit(client: u32, registry: Registry<u32, ActorRef<Account>>) {
             if owner.value().ask(Deposit(1)).await.is_ok() {
                 break;
             }
-            // The actor has crashed or lost its account, and made no deposit: ask the next one.
+            // The actor has crashed, hung or lost its account, and made no deposit: ask the next one.
         }
     }
 }
 
 #[tokio::main]
-async fn main() -> Result<(), Box<dyn std::error::Error>> {
+async fn main() -> Result<(), Error> {
     std::panic::set_hook(Box::new(|_| {})); // The crashes are counted, not printed.
     let leases = Leases::default();
     let (balances, registry) = (LeasedMap::new(&leases), Registry::from(leases));
@@ -135,7 +153,7 @@ async fn main() -> Result<(), Box<dyn std::error::Error>> {
     let _second = start("node 2", &registry, &balances);
 
     for client in clients {
-        client.await?;
+        timeout(Duration::from_secs(60), client).await??;
     }
     let mut total = 0;
     for number in balances.keys() {
@@ -143,7 +161,7 @@ async fn main() -> Result<(), Box<dyn std::error::Error>> {
     }
     let crashes = CRASHES.load(Relaxed);
     println!(
-        "{total} deposits in {ACCOUNTS} accounts, {crashes} crashes, and one node that went down"
+        "{total} deposits in {ACCOUNTS} accounts, {crashes} crashes, one hang, and one node that went down"
     );
     assert_eq!(total, u64::from(CLIENTS * DEPOSITS));
     Ok(())
