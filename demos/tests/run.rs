@@ -38,6 +38,28 @@ fn no_deposit_is_lost_or_made_twice() {
     assert!(printed.starts_with("10000 deposits in 1000 accounts"), "{printed}");
 }
 
+// These four programs check their own results.
+
+#[test]
+fn the_recipe_for_actix_works() {
+    output_of(env!("CARGO_BIN_EXE_actix"), &[]);
+}
+
+#[test]
+fn the_recipe_for_ractor_works() {
+    output_of(env!("CARGO_BIN_EXE_ractor"), &[]);
+}
+
+#[test]
+fn the_recipe_for_kameo_works() {
+    output_of(env!("CARGO_BIN_EXE_kameo"), &[]);
+}
+
+#[test]
+fn the_recipe_for_rayon_works() {
+    output_of(env!("CARGO_BIN_EXE_rayon"), &[]);
+}
+
 /// Sends a request's head, for a body of `length` bytes. HTTP/1.0 keeps the response from being chunked.
 fn open(address: &str, request: &str, tenant: &str, length: usize) -> TcpStream {
     let mut stream = TcpStream::connect(address).unwrap();
