@@ -7,6 +7,7 @@
 //! | [`sessions`] | lease servers: leases by key and token, with a value |
 //! | [`values`] | leased maps, single flight and actors |
 //! | [`holding`] | renewing a lease (heartbeats), waiting, shutdown |
+//! | [`frameworks`] | recipes for actix, ractor, kameo, rayon and threads |
 //! | [`terms`] | choosing a term (TTL) |
 //! | [`mistakes`] | failure modes and pitfalls |
 //! | [`metrics`] | metrics and tracing |
@@ -57,7 +58,9 @@ page!(shards, "../docs/shards.md");
 page!(reads, "../docs/reads.md");
 page!(distributed, "../docs/distributed.md");
 page!(grantors, "../docs/grantors.md");
-// Only for rustdoc, so that a glob import of this module gains no name.
+// These two are only for rustdoc, so that a glob import of this module gains no name.
+#[cfg(any(doc, doctest))]
+page!(frameworks, "../docs/frameworks.md");
 #[cfg(any(doc, doctest))]
 page!(operations, "../docs/operations.md");
 page!(limits, "../docs/limits.md");

@@ -60,6 +60,23 @@ fn the_recipe_for_rayon_works() {
     output_of(env!("CARGO_BIN_EXE_rayon"), &[]);
 }
 
+/// The library does not depend on the frameworks, so its doctests cannot compile these examples.
+#[test]
+fn the_manual_quotes_the_recipes_exactly() {
+    let mut quoted = Vec::new();
+    for section in include_str!("../../docs/frameworks.md").split("\n## ") {
+        let heading = section.lines().next().unwrap();
+        for rest in section.split("```rust,ignore").skip(1) {
+            let (code, _) = rest.split_once("```").unwrap();
+            let path = format!("{}/frameworks/{heading}.rs", env!("CARGO_MANIFEST_DIR"));
+            let demo = std::fs::read_to_string(&path).unwrap();
+            assert!(demo.contains(code), "{path} does not contain:{code}");
+            quoted.push(heading);
+        }
+    }
+    assert_eq!(quoted, ["actix", "ractor", "kameo", "rayon"]);
+}
+
 /// Sends a request's head, for a body of `length` bytes. HTTP/1.0 keeps the response from being chunked.
 fn open(address: &str, request: &str, tenant: &str, length: usize) -> TcpStream {
     let mut stream = TcpStream::connect(address).unwrap();
