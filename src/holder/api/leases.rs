@@ -449,7 +449,7 @@ impl<K: Key> Leases<K> {
 
     /// Returns the number of leases that expired before their holders released or dropped them.
     ///
-    /// Alert on this counter: each overrun is work that may have run twice. Either the term is too indexed, or a long
+    /// Alert on this counter: each overrun is work that may have run twice. Either the term is too short, or a long
     /// call lacks a [`renew_for`](crate::Lease::renew_for). A worker that hangs forever is not counted, but
     /// [`ends`](Self::ends) reports it.
     ///
