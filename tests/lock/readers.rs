@@ -64,13 +64,14 @@ fn a_downgraded_guard_excludes_writers_and_passes_its_own_fence() {
     }
 }
 
-/// Two readers fit into the index, and the others use the permit table.
+/// At most seven readers fit into a line of the index, and the others use the permit table.
 #[test]
 fn a_writer_waits_for_every_reader_wherever_it_is() {
-    for last in 0..4 {
+    const READERS: usize = 10;
+    for last in 0..READERS {
         let lock = KeyedRwLock::<Odd>::new();
-        let mut readers = Vec::from_iter((0..4).map(|_| lock.read(odd(1)).wait()));
-        assert_eq!(readers.iter().map(|it| it.token()).collect::<HashSet<_>>().len(), 4);
+        let mut readers = Vec::from_iter((0..READERS).map(|_| lock.read(odd(1)).wait()));
+        assert_eq!(readers.iter().map(|it| it.token()).collect::<HashSet<_>>().len(), READERS);
         let (mut writer, last) = (Task::waiting(lock.write(odd(1))), readers.remove(last));
         drop(readers);
         assert!(writer.poll().is_none() && lock.is_locked(odd(1)));
