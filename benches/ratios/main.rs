@@ -55,7 +55,7 @@ Usage: ratios [--quick] [--only SUBSTRING] [--publish | --readme | --headline] [
   --only SUBSTRING  only the cells with this in their names, say `key1m` or `/dashmap`
   --publish         measures the cells that the manual quotes, and rewrites its tables, docs/load.svg and
                     benches/ratios/results.txt; with `--only`, the other cells keep their saved results
-  --readme          only the README's cells: prints its tables, and draws its chart as docs/load.svg
+  --readme          only the README's cells: prints its results, and draws its chart as docs/load.svg
   --headline        only a free key, a guarded request and contended keys, with tables: under two minutes
   --chart FILE      draws the chart of `--publish`, `--readme` or `--headline` into this SVG file
   --trace FILE      replays an access trace instead of a synthetic one: big-endian keys, decompressed with `xz`
@@ -66,7 +66,7 @@ Paths are relative to the repository.";
 
 /// How to read the lines.
 const LEGEND: &str = "\
-# ours_ns, ref_ns: medians over rounds of nanoseconds an operation; ratio: median of their ratios
+# ours_ns, ref_ns: nanoseconds per operation, in the round whose ratio is the median
 # _t2: two threads; an operation is wall time x 2 / operations of both
 # NAME/BASELINE: what `ref_ns` measures; best: the fastest peer in that workload
 # The file above a group of cells describes and measures them.";

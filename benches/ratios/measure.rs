@@ -1,4 +1,4 @@
-//! Measures a cell: short rounds of each side in turn, and medians over the rounds.
+//! Measures a cell: short rounds of each side in turn, of which the one with the median ratio counts.
 //!
 //! So a disturbance, such as a changed clock rate or another process, affects all sides alike. The ratio is taken
 //! within a round, where the disturbance matters least.
@@ -130,27 +130,22 @@ impl<'a> Side<'a> {
     }
 }
 
-/// The result of a comparison between the first side and another one.
+/// The result of a comparison between the first side and another one: the round whose ratio is the median.
 #[derive(Clone, Copy)]
 pub(crate) struct Figure {
-    /// Median over the rounds, of the first side.
     pub(crate) ours: f64,
-    /// Median over the rounds, of the side compared with.
     pub(crate) reference: f64,
-    /// Median of the rounds' ratios, which need not be the ratio of the medians.
     pub(crate) ratio: f64,
 }
 
 impl Figure {
-    /// Computes the medians from the values of the two sides, round by round.
+    /// Selects that round from the values of the two sides, and the upper one if two are in the middle.
     pub(crate) fn of(ours: &[f64], reference: &[f64]) -> Self {
-        let mut ratios: Vec<_> =
-            ours.iter().zip(reference).map(|(ours, reference)| ours / reference).collect();
-        Self {
-            ours: quantile(&mut ours.to_vec(), 0.5),
-            reference: quantile(&mut reference.to_vec(), 0.5),
-            ratio: quantile(&mut ratios, 0.5),
-        }
+        let round =
+            |(&ours, &reference): (&f64, &f64)| Self { ours, reference, ratio: ours / reference };
+        let mut rounds = Vec::from_iter(ours.iter().zip(reference).map(round));
+        rounds.sort_by(|a, b| a.ratio.total_cmp(&b.ratio));
+        rounds[rounds.len() / 2]
     }
 }
 
