@@ -1,26 +1,33 @@
 //! Writes results into the README and the manual.
 //!
-//! A page marks the place of each table with `<!-- ratios: NAME -->` and `<!-- end -->`. What is between them is
-//! replaced, so change a label in [`tables`]. `--publish --only no_cell` then rewrites the pages without measuring.
+//! A page marks the place of each table or list with `<!-- ratios: NAME -->` and `<!-- end -->`. What is between them is
+//! replaced, so change its words in [`tables`] or [`lists`]. `--publish --only no_cell` then rewrites the pages without
+//! measuring.
 
 pub(crate) mod chart;
+mod lists;
 pub(crate) mod results;
 mod tables;
 
 use self::results::{Field, Results};
 use crate::{load, path, save};
 
-pub(crate) const README: Page = Page { file: "README.md", tables: tables::README };
-const PERFORMANCE: Page = Page { file: "docs/performance.md", tables: tables::PERFORMANCE };
+pub(crate) const README: Page = Page { file: "README.md", tables: &[], lists: lists::README };
+const PERFORMANCE: Page =
+    Page { file: "docs/performance.md", tables: tables::PERFORMANCE, lists: &[] };
 pub(crate) const MANUAL: &[Page] = &[README, PERFORMANCE];
 
-/// Returns the names of the cells that these pages and the chart show.
+/// Returns the names of the cells that a run measures for these pages and the chart.
 pub(crate) fn cells(pages: &[Page]) -> Vec<String> {
     let mut cells = chart::cells();
     for table in pages.iter().flat_map(|page| page.tables) {
-        for (_, pattern) in table.rows {
+        let shown = table.rows.iter().map(|(_, pattern)| pattern);
+        for pattern in shown.chain(table.saved_only) {
             cells.extend(table.columns.iter().filter_map(|column| table.cell(pattern, column)));
         }
+    }
+    for item in pages.iter().flat_map(|page| page.lists).flat_map(|list| list.items) {
+        cells.extend(item.values.iter().map(|&(cell, _)| cell.to_owned()));
     }
     cells.sort();
     cells.dedup();
@@ -30,6 +37,7 @@ pub(crate) fn cells(pages: &[Page]) -> Vec<String> {
 pub(crate) struct Page {
     file: &'static str,
     tables: &'static [Table],
+    lists: &'static [List],
 }
 
 impl Page {
@@ -37,6 +45,7 @@ impl Page {
     fn blocks(&self, results: &Results) -> Vec<(&'static str, String)> {
         let mut blocks = vec![("run", results.provenance())];
         blocks.extend(self.tables.iter().map(|table| (table.name, table.to_markdown(results))));
+        blocks.extend(self.lists.iter().map(|list| (list.name, list.to_markdown(results))));
         blocks
     }
 
@@ -56,7 +65,7 @@ impl Page {
             // The next comment must be the end, or the prose up to a later one would be lost.
             let after = rest.split_once("<!--").and_then(|(_, rest)| rest.strip_prefix(" end -->"));
             let after = after.ok_or_else(unmarked)?;
-            text = format!("{before}{marker}\n{block}\n<!-- end -->{after}");
+            text = format!("{before}{marker}\n{block}<!-- end -->{after}");
         }
         save(&path(self.file), &text)
     }
@@ -70,6 +79,8 @@ struct Table {
     columns: &'static [Column],
     /// The labels of each row, and the name of its cells, in which each column fills in `*`.
     rows: &'static [(&'static str, &'static str)],
+    /// The cells of further rows, which are measured and saved, but not shown.
+    saved_only: &'static [&'static str],
 }
 
 struct Column {
@@ -99,11 +110,39 @@ impl Table {
         for (labels, pattern) in self.rows {
             let entry = |column: &Column| {
                 let Some(cell) = self.cell(pattern, column) else { return String::new() };
-                let value = results.get(&cell, column.field);
-                value.map_or("unmeasured".into(), |value| column.field.format(value))
+                results.show(&cell, column.field)
             };
             let entries = Vec::from_iter(self.columns.iter().map(entry));
             text += &format!("| {labels} | {} | `{pattern}` |\n", entries.join(" | "));
+        }
+        // A blank line ends the table.
+        text + "\n"
+    }
+}
+
+/// Results in plain words.
+struct List {
+    /// The name in the page's marker.
+    name: &'static str,
+    items: &'static [Item],
+}
+
+struct Item {
+    /// Has a `{}` for each value.
+    text: &'static str,
+    values: &'static [(&'static str, Field)],
+}
+
+impl List {
+    fn to_markdown(&self, results: &Results) -> String {
+        let mut text = String::new();
+        for item in self.items {
+            assert_eq!(item.text.matches("{}").count(), item.values.len(), "{}", item.text);
+            let mut sentence = item.text.to_owned();
+            for &(cell, field) in item.values {
+                sentence = sentence.replacen("{}", &results.show(cell, field), 1);
+            }
+            text += &format!("- {sentence}\n");
         }
         text
     }

@@ -51,6 +51,11 @@ impl Results {
         self.fields(cell).is_some()
     }
 
+    /// Returns a value as the pages show it.
+    pub(super) fn show(&self, cell: &str, field: Field) -> String {
+        self.get(cell, field).map_or("unmeasured".into(), |value| field.format(value))
+    }
+
     pub(super) fn get(&self, cell: &str, field: Field) -> Option<f64> {
         let mut words = self.fields(cell)?.split(' ');
         if let Some(name) = field.name() {
@@ -69,11 +74,11 @@ pub(super) enum Field {
     P50,
     P999,
     Max,
-    OurMillis,
-    BaselineMillis,
-    Seconds,
     CpuPercent,
     Lost,
+    /// The number of requests that took over a millisecond.
+    Stalls,
+    Requests,
     /// The value of a cell that has only one, whatever its unit.
     Amount,
 }
@@ -87,25 +92,22 @@ impl Field {
             Self::P50 => "p50_ns",
             Self::P999 => "p999_ns",
             Self::Max => "max_ns",
-            Self::OurMillis => "ours_ms",
-            Self::BaselineMillis => "ref_ms",
-            Self::Seconds => "seconds",
             Self::CpuPercent => "cpu_percent",
             Self::Lost => "lost",
+            Self::Stalls => "over_1ms",
+            Self::Requests => "requests",
             Self::Amount => return None,
         })
     }
 
-    pub(super) fn format(self, value: f64) -> String {
+    fn format(self, value: f64) -> String {
         match self {
             Self::Ours | Self::Baseline | Self::P50 | Self::P999 | Self::Max => duration(value),
             // A loss is bold.
             Self::Ratio if value > 1.005 => format!("**{value:.2}**"),
             Self::Ratio => format!("{value:.2}"),
-            Self::OurMillis | Self::BaselineMillis => format!("{value:.0} ms"),
-            Self::Seconds => format!("{value:.0} s"),
             Self::CpuPercent => format!("{value:.2}% of a core"),
-            Self::Lost => grouped(value as usize),
+            Self::Lost | Self::Stalls | Self::Requests => grouped(value as usize),
             Self::Amount if 0.0 < value && value < 1.0 => format!("{value:.3}"),
             Self::Amount => format!("{value:.0}"),
         }

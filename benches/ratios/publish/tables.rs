@@ -3,7 +3,6 @@
 use super::results::Field;
 use super::{Column, Table};
 
-pub(super) const README: &[Table] = &[CALLS, HEARTBEATS, HEADLINES];
 pub(super) const PERFORMANCE: &[Table] = &[
     CALLS,
     RENEWALS,
@@ -12,11 +11,9 @@ pub(super) const PERFORMANCE: &[Table] = &[
     TAIL,
     FREE,
     GUARDED,
-    INFLIGHT,
     CONTENDED,
     REQUESTS,
     SESSIONS,
-    EXPIRY,
     TABLE,
     POOL,
     OTHERS,
@@ -36,56 +33,6 @@ const TIMES: &[Column] = &[
 const THREADS: &[Column] =
     &[column("One thread", &["_t1"], Field::Ratio), column("Two threads", &["_t2"], Field::Ratio)];
 
-const HEARTBEATS: Table = Table {
-    name: "heartbeats",
-    heading: "CPU time | Baseline",
-    columns: TIMES,
-    rows: &[
-        (
-            "A heartbeat that moves its deadline, 100,000 held | locked maps with heaps of deadlines",
-            "beats_100000/heaps",
-        ),
-        (
-            "A message to one of 30,000 actors | a tokio timeout and a `DashMap`",
-            "busy_30000/timeouts",
-        ),
-    ],
-};
-
-const HEADLINES: Table = Table {
-    name: "headlines",
-    heading: "Request | Baseline",
-    columns: THREADS,
-    rows: &[
-        (
-            "`Leases`: a free key | the fastest of five keyed locks without a TTL",
-            "keyed_traces*_shared/best",
-        ),
-        ("`KeyedLock`: a free key | the same", "keyed_traces*_lock/best"),
-        (
-            "`Leases`: contended keys, our worst async workload | the fastest keyed lock",
-            "contended_tasks_worst/best",
-        ),
-        (
-            "`LeaseTable`: a million recurring keys, preallocated | the fastest of four concurrent maps",
-            "grant_release_key1m*/best",
-        ),
-        ("`LeaseTable`: one-off keys | 128 locked maps", "one_off_u64*/maps"),
-        ("`LockedMap`: update a value | `lockmap`", "values_guard*/lockmap"),
-        (
-            "`Sessions`: renew one of 100,000 | locked maps with heaps of deadlines",
-            "sessions_int_100k_renew*/heaps",
-        ),
-        ("The same | `moka`", "sessions_int_100k_renew*/moka"),
-        (
-            "`Sessions::upsert`: renew and change, without a token | locked maps with heaps of deadlines",
-            "sessions_int_100k_upsert*/heaps",
-        ),
-        ("The same | `moka`", "sessions_int_100k_upsert*/moka"),
-        ("`Pool`: empty closures from 64 tasks | rayon", "pool_tasks64_0us/rayon"),
-    ],
-};
-
 const CALLS: Table = Table {
     name: "calls",
     heading: "One thread, integer keys",
@@ -102,6 +49,7 @@ const CALLS: Table = Table {
             "calls_*_renew/clock",
         ),
     ],
+    saved_only: &[],
 };
 
 const RENEWALS: Table = Table {
@@ -109,18 +57,17 @@ const RENEWALS: Table = Table {
     heading: "CPU time",
     columns: TIMES,
     rows: &[
-        ("A heartbeat, 3,000 held", "beats_3000/heaps"),
         ("A heartbeat, 100,000 held", "beats_100000/heaps"),
         ("A message to one of 1,000 actors", "busy_1000/timeouts"),
         ("A message to one of 30,000 actors", "busy_30000/timeouts"),
     ],
+    saved_only: &["beats_3000/heaps"],
 };
 
 const MILLION: Table = Table {
     name: "million",
     heading: "A million idle leases, TTL 1 s",
     columns: &[
-        column("Wait", &[], Field::Seconds),
         column("CPU time", &[], Field::CpuPercent),
         column("Healthy leases lost", &[], Field::Lost),
     ],
@@ -129,6 +76,7 @@ const MILLION: Table = Table {
         ("Leases under `renew_for`", "million_renew_for"),
         ("Permits under `renew_for`", "million_permits"),
     ],
+    saved_only: &[],
 };
 
 const HELD: Table = Table {
@@ -142,12 +90,11 @@ const HELD: Table = Table {
         column("On two threads", &["", "2"], Field::Ratio),
     ],
     rows: &[
-        ("10", "held*_u64_10_t*/best"),
         ("1,000", "held*_u64_1000_t*/best"),
-        ("10,000", "held*_u64_10000_t*/best"),
         ("100,000", "held*_u64_100000_t*/best"),
         ("1,000,000", "held*_u64_1000000_t*/best"),
     ],
+    saved_only: &["held*_u64_10000_t*/best", "held*_u64_10_t*/best"],
 };
 
 const TAIL: Table = Table {
@@ -157,16 +104,17 @@ const TAIL: Table = Table {
         column("p50", &["equal"], Field::P50),
         column("p99.9", &["equal"], Field::P999),
         column("Maximum", &["equal"], Field::Max),
+        column("Over 1 ms", &["equal"], Field::Stalls),
+        column("Of", &["equal"], Field::Requests),
         column("Maximum, neighbour at nice 19", &["nice"], Field::Max),
     ],
     rows: &[
         ("`Leases`", "tail_*_leases"),
-        ("`KeyedLock`", "tail_*_lock"),
-        ("`LeaseTable`", "tail_*_table"),
         ("`dashmap`", "tail_*_dashmap"),
         ("`lockmap`", "tail_*_lockmap"),
         ("none", "tail_*_none"),
     ],
+    saved_only: &["tail_*_lock", "tail_*_table"],
 };
 
 const FREE: Table = Table {
@@ -180,11 +128,10 @@ const FREE: Table = Table {
     ],
     rows: &[
         ("`Leases`, one holder", "keyed_*_shared/best"),
-        ("A holder per thread", "keyed_*_own/best"),
         ("A holder per request", "keyed_*_each/best"),
         ("`KeyedLock`", "keyed_*_lock/best"),
-        ("With `warn_after`", "keyed_*_lock_reports/best"),
     ],
+    saved_only: &["keyed_*_own/best", "keyed_*_lock_reports/best"],
 };
 
 const GUARDED: Table = Table {
@@ -195,20 +142,8 @@ const GUARDED: Table = Table {
         ("`Lease::run`", "guarded_run*/best"),
         ("`renew_for`", "guarded_renew_for*/best"),
         ("The TTL alone", "guarded_plain*/best"),
-        ("The TTL, and an unread `Ends`", "guarded_ends*/best"),
     ],
-};
-
-const INFLIGHT: Table = Table {
-    name: "inflight",
-    heading: "Tasks",
-    columns: &[
-        column("`KeyedLock`", &["lock"], Field::Ratio),
-        column("`KeyedRwLock::write`", &["write"], Field::Ratio),
-        column("`Leases`", &["lease"], Field::Ratio),
-        column("`Lease::run`", &["run"], Field::Ratio),
-    ],
-    rows: &[("30,000", "inflight_*_30000/best")],
+    saved_only: &["guarded_ends*/best"],
 };
 
 const CONTENDED: Table = Table {
@@ -224,6 +159,7 @@ const CONTENDED: Table = Table {
         ("Threads, geometric mean", "contended_threads_mean*/best"),
         ("Threads, the worst", "contended_threads_worst*/best"),
     ],
+    saved_only: &[],
 };
 
 const REQUESTS: Table = Table {
@@ -233,25 +169,24 @@ const REQUESTS: Table = Table {
     rows: &[
         ("`KeyedRwLock::read` | a `DashMap` of `RwLock`s", "requests_read*/dashmap"),
         ("`KeyedRwLock::write` | the same", "requests_write*/dashmap"),
-        ("`read`, four shared keys | the same", "requests_read_4_keys*/dashmap"),
         ("`write`, four shared keys | the same", "requests_write_4_keys*/dashmap"),
-        ("`lock_all` of two keys | `lockmap`", "requests_pair*/lockmap"),
-        ("A permit | a `DashMap` of semaphores", "requests_permit*/dashmap"),
         ("`LockedMap`: update | `lockmap`", "values_guard*/lockmap"),
-        ("`LockedMap`: insert or remove | `lockmap`", "values_guard_churn*/lockmap"),
         ("`LeasedMap`: acquire and update | `lockmap`", "values_update*/lockmap"),
-        ("The same | `lockable`", "values_update*/lockable"),
-        ("An uncontended flight | `async_singleflight`", "values_flight*/async_singleflight"),
-        (
-            "A call to one of 10,000 actors, run on the caller's task | a message to a `kameo` actor",
-            "values_actor_call*/kameo",
-        ),
+    ],
+    saved_only: &[
+        "requests_read_4_keys*/dashmap",
+        "values_guard_churn*/lockmap",
+        "values_update*/lockable",
+        "values_actor_call*/kameo",
+        "requests_permit*/dashmap",
+        "values_flight*/async_singleflight",
+        "requests_pair*/lockmap",
     ],
 };
 
 const SESSIONS: Table = Table {
     name: "sessions",
-    heading: "Sessions, threads, baseline",
+    heading: "Sessions, baseline",
     columns: &[
         column("`renew`", &["renew"], Field::Ratio),
         column("`with` and a renewal", &["touch"], Field::Ratio),
@@ -260,33 +195,16 @@ const SESSIONS: Table = Table {
         column("Remove and insert", &["replace"], Field::Ratio),
     ],
     rows: &[
-        ("1,000 integers, 1, heaps", "sessions_int_1k_*_t1/heaps"),
-        ("100,000 integers, 1, heaps", "sessions_int_100k_*_t1/heaps"),
-        ("100,000 integers, 2, heaps", "sessions_int_100k_*_t2/heaps"),
-        ("100,000 strings, 1, heaps", "sessions_str_100k_*_t1/heaps"),
-        ("1,000 integers, 1, `moka`", "sessions_int_1k_*_t1/moka"),
-        ("100,000 integers, 1, `moka`", "sessions_int_100k_*_t1/moka"),
-        ("100,000 integers, 2, `moka`", "sessions_int_100k_*_t2/moka"),
-        ("100,000 strings, 1, `moka`", "sessions_str_100k_*_t1/moka"),
+        ("1,000 integers, heaps", "sessions_int_1k_*_t1/heaps"),
+        ("100,000 integers, heaps", "sessions_int_100k_*_t1/heaps"),
+        ("100,000 integers, `moka`", "sessions_int_100k_*_t1/moka"),
+        ("100,000 strings, `moka`", "sessions_str_100k_*_t1/moka"),
     ],
-};
-
-const EXPIRY: Table = Table {
-    name: "expiry",
-    heading: "Load | Store",
-    columns: &[
-        column("CPU time", &["cpu"], Field::Ratio),
-        column("Peak memory", &["peak"], Field::Ratio),
-        column("Last expiry late by", &["late"], Field::OurMillis),
-        column("The baseline's", &["late"], Field::BaselineMillis),
-    ],
-    rows: &[
-        ("Steady | `Sessions`", "lapse_steady_dropped/*"),
-        ("Steady | with a receiver", "lapse_steady_received/*"),
-        ("Steady | `LeaseTable`", "lapse_steady_listener/*"),
-        ("Flood | `Sessions`", "lapse_flood_t64_dropped/*"),
-        ("Flood | with a receiver", "lapse_flood_t64_received/*"),
-        ("Flood | `LeaseTable`", "lapse_flood_t64_listener/*"),
+    saved_only: &[
+        "sessions_int_100k_*_t2/heaps",
+        "sessions_int_1k_*_t1/moka",
+        "sessions_int_100k_*_t2/moka",
+        "sessions_str_100k_*_t1/heaps",
     ],
 };
 
@@ -294,12 +212,8 @@ const TABLE: Table = Table {
     name: "table",
     heading: "Keys",
     columns: THREADS,
-    rows: &[
-        ("16 recurring", "grant_release_key16*/best"),
-        ("65,536 recurring", "grant_release_key64k*/best"),
-        ("1,000,000 recurring", "grant_release_key1m*/best"),
-        ("One-off", "one_off_u64*/maps"),
-    ],
+    rows: &[("1,000,000 recurring", "grant_release_key1m*/best"), ("One-off", "one_off_u64*/maps")],
+    saved_only: &["grant_release_key16*/best", "grant_release_key64k*/best"],
 };
 
 const POOL: Table = Table {
@@ -314,10 +228,10 @@ const POOL: Table = Table {
     ],
     rows: &[
         ("1, none", "pool_tasks1_0us*"),
-        ("64, none", "pool_tasks64_0us*"),
         ("1,024, none", "pool_tasks1024_0us*"),
         ("64, 10 µs", "pool_tasks64_10us*"),
     ],
+    saved_only: &["pool_tasks64_0us*"],
 };
 
 const OTHERS: Table = Table {
@@ -334,23 +248,38 @@ const OTHERS: Table = Table {
             "permits_0_of_4/semaphore",
         ),
         ("The last of 1,000 permits | the same", "permits_999_of_1000/semaphore"),
-        ("A shared lease | `key-mutex`", "permits_shared/key_mutex"),
-        (
-            "A hand-over to a queued thread | a fair unlock of `parking_lot`",
-            "handover/parking_lot_fair",
-        ),
         ("A writer in a convoy of 128 threads, CPU time | a `KeyedLock`", "convoy_write_t128/lock"),
-        ("A permit in that convoy | the same", "convoy_permit_t128/lock"),
-        (
-            "A table's grant, two renewals and expiry, in simulated time | a locked `DelayQueue`",
-            "timers_whole/delayqueue",
-        ),
         ("The slowest grant while a table grows to a million keys | `dashmap`", "grow_max/dashmap"),
         ("A new key after a burst of 200,000 leases | a fresh `Leases`", "after_200000/fresh"),
-        (
-            "The most affected request after use by 512 threads | after use by two",
-            "large_pool_worst_512/two",
-        ),
+    ],
+    saved_only: &[
+        "permits_shared/key_mutex",
+        "handover/parking_lot_fair",
+        "convoy_permit_t128/lock",
+        "timers_whole/delayqueue",
+        "large_pool_worst_512/two",
+        "inflight_lock_30000/best",
+        "inflight_write_30000/best",
+        "inflight_lease_30000/best",
+        "inflight_run_30000/best",
+        "lapse_steady_dropped/cpu",
+        "lapse_steady_dropped/peak",
+        "lapse_steady_dropped/late",
+        "lapse_steady_received/cpu",
+        "lapse_steady_received/peak",
+        "lapse_steady_received/late",
+        "lapse_steady_listener/cpu",
+        "lapse_steady_listener/peak",
+        "lapse_steady_listener/late",
+        "lapse_flood_t64_dropped/cpu",
+        "lapse_flood_t64_dropped/peak",
+        "lapse_flood_t64_dropped/late",
+        "lapse_flood_t64_received/cpu",
+        "lapse_flood_t64_received/peak",
+        "lapse_flood_t64_received/late",
+        "lapse_flood_t64_listener/cpu",
+        "lapse_flood_t64_listener/peak",
+        "lapse_flood_t64_listener/late",
     ],
 };
 
@@ -361,12 +290,8 @@ const LEASE_MEMORY: Table = Table {
         column("Bytes each", &["held"], Field::Amount),
         column("After a million replacements", &["replaced"], Field::Amount),
     ],
-    rows: &[
-        ("3,000", "keyed_heap_per_*_lease_3000"),
-        ("30,000", "keyed_heap_per_*_lease_30000"),
-        ("200,000", "keyed_heap_per_*_lease_200000"),
-        ("1,000,000", "keyed_heap_per_*_lease"),
-    ],
+    rows: &[("3,000", "keyed_heap_per_*_lease_3000"), ("1,000,000", "keyed_heap_per_*_lease")],
+    saved_only: &["keyed_heap_per_*_lease_30000", "keyed_heap_per_*_lease_200000"],
 };
 
 const FOOTPRINT: Table = Table {
@@ -375,19 +300,15 @@ const FOOTPRINT: Table = Table {
     columns: &[column("Result", &[], Field::Amount)],
     rows: &[
         ("Growth of a `Leases` over millions of one-off keys, KiB", "keyed_heap_after_one_offs"),
-        (
-            "Background wake-ups per request, in light traffic after a burst",
-            "wake_ups_200000/grown",
-        ),
         ("Peak of a process with a million idle actors, MiB", "million_actors/peak"),
         ("A new `LeasedMap`, KiB", "map_heap_new"),
         ("One that is empty again after 10,000 entries, KiB", "map_heap_emptied"),
         ("A table of a million keys, bytes per key", "bytes_per_resource"),
-        ("Allocations per call on a table's known key", "allocs_per_op"),
-        (
-            "Peak of a process with 512 threads on a table's one-off keys, MiB",
-            "large_busy_table_new_keys_512/peak",
-        ),
-        ("The same on `Sessions`, MiB", "large_busy_session_new_keys_512/peak"),
+    ],
+    saved_only: &[
+        "wake_ups_200000/grown",
+        "allocs_per_op",
+        "large_busy_table_new_keys_512/peak",
+        "large_busy_session_new_keys_512/peak",
     ],
 };
