@@ -379,6 +379,19 @@ fn a_wait_in_the_table_fails_after_a_jump_beyond_the_longest_term() {
 }
 
 #[test]
+fn a_long_call_may_ask_for_the_deadline_that_it_has() {
+    for tier in DISTANT_TIERS {
+        let world = World::of(tier);
+        let mut lease = world.acquire("ann", 1);
+        for limit in [TERM * 2, TERM * 2, Duration::MAX, Duration::MAX] {
+            assert_eq!(lease.renew_for(limit), Ok(lease.token()));
+        }
+        world.jump(DAY);
+        assert!(lease.check().is_ok());
+    }
+}
+
+#[test]
 fn a_member_on_a_blocked_executor_loses_its_shards() {
     let world = World::of(Tier::Distant);
     let shards = leasehold::shards::Shards::with_leases(1, world.leases.clone());
