@@ -16,8 +16,8 @@ use crate::sync::std_atomic::{AtomicBool, AtomicU64, Ordering};
 /// A coarse clock that stops while the process is paused.
 ///
 /// No holder can renew while its process is stopped or its container is frozen. On the other clocks, a pause longer
-/// than the term therefore expires every lease, although the workers are healthy. On this clock, leases keep nearly all
-/// the time that they had left.
+/// than the term therefore expires every lease that relies on heartbeats, although the workers are healthy. On this
+/// clock, leases keep nearly all the time that they had left.
 ///
 /// A background thread advances a counter by one tick per period (default: 1 ms). If the thread wakes late, at most 100
 /// ms of the delay counts. Terms are measured in whole ticks, so they must be at least one period long. A reading is

@@ -25,7 +25,7 @@ impl<T> OnceArc<T> {
     ///
     /// # Safety
     ///
-    /// The result is not dropped, and is not used after [`take`](Self::take).
+    /// The result is not unwrapped, and is not used after [`take`](Self::take).
     #[inline]
     pub(crate) unsafe fn get(&self) -> Option<Lent<T>> {
         // Acquire: pairs with the store in `set`.

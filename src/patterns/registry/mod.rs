@@ -204,8 +204,9 @@ impl<K: Key, V: Send + Sync + 'static> Registry<K, V> {
     /// Sets how long entries stay as *overdue* after a mass expiry (default: 30 s). With zero, every entry is removed
     /// as soon as its lease expires.
     ///
-    /// A process-wide pause expires every lease, although the owners are healthy. So when at least half of the entries,
-    /// and at least three, expire within one term, they are kept until `limit` elapses or they get a new owner.
+    /// A process-wide pause expires every lease that relies on heartbeats, although the owners are healthy. So when at
+    /// least half of the entries, and at least three, expire within one term, they are kept until `limit` elapses or
+    /// they get a new owner.
     /// [`get`](Self::get) hides overdue entries, and [`get_or_overdue`](Self::get_or_overdue) returns them.
     ///
     /// # Example
