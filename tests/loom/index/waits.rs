@@ -335,17 +335,22 @@ fn a_shorter_deadline_against_its_refresh() {
     });
 }
 
-/// The wait lapses while its slot goes to the next lease.
+/// The wait lapses while its slot goes to the next lease. It is leaked, so that it lapses in every schedule. Otherwise that
+/// takes a pause of the sweeper just after the last strike, which loom does not reach in time.
 #[test]
 fn a_lapse_against_the_next_lease_in_the_slot() {
-    explore(1, &["kept"], |outcomes| {
+    explore(2, &["kept"], |outcomes| {
         let (world, event) = (World::distant(true), Event::default());
         let ann = world.holder("ann");
-        let task = Task::waiting(event.clone().under(ann.acquire(1).wait().unwrap()));
-        event.wake_spuriously();
+        let mut lease = ann.acquire(1).wait().unwrap();
+        let mut wait = Box::pin(lease.renew_until(event.wait()));
+        assert!(wait.as_mut().poll(&mut Context::from_waker(Waker::noop())).is_pending());
+        std::mem::forget(wait);
+        let relay = event.waker.take().unwrap();
+        relay.wake_by_ref();
         world.strike_thrice();
         let replace = move || {
-            drop(task);
+            drop(lease);
             ann.acquire(2).wait().unwrap()
         };
         let (next, ()) = outcomes.race_two(replace, world.sweeper());
