@@ -5,7 +5,7 @@ mod ledger;
 
 use leasehold::{Holder, Lease, Leases};
 use ledger::Ledger;
-use ractor::{Actor, ActorProcessingErr as Error, ActorRef, RpcReplyPort, SupervisionEvent, call};
+use ractor::{Actor, ActorProcessingErr as Error, ActorRef, RpcReplyPort, call};
 use std::time::Duration;
 
 struct Account {
@@ -51,26 +51,20 @@ impl Actor for Account {
     }
 }
 
-/// Keeps its events, and with them the last state of each child that has stopped.
+/// Never reads its events, so they keep the last state of each child that has stopped.
 struct Supervisor;
 
 impl Actor for Supervisor {
     type Msg = ();
-    type State = Vec<SupervisionEvent>;
+    type State = ();
     type Arguments = ();
 
     async fn pre_start(&self, _: ActorRef<()>, (): ()) -> Result<Self::State, Error> {
-        Ok(Vec::new())
+        Ok(())
     }
 
-    async fn handle_supervisor_evt(
-        &self,
-        _: ActorRef<()>,
-        event: SupervisionEvent,
-        events: &mut Self::State,
-    ) -> Result<(), Error> {
-        events.push(event);
-        Ok(())
+    async fn post_start(&self, _: ActorRef<()>, _: &mut Self::State) -> Result<(), Error> {
+        std::future::pending().await
     }
 }
 
