@@ -69,8 +69,7 @@ pub(super) const ROWS: &[Row] = &[
     Row::new("Sessions", 3_200, sessions),
     Row::new("LeasedMap", 320, |clock| leased_map(on_fast_path(clock))),
     Row::new("LeasedMap, in the table", 320, |clock| leased_map(in_table(clock))).needs_time(),
-    // Each of its 64 stripes grows whenever more keys meet in it than ever before, which adds up to about 24 KiB.
-    Row { slack: 72 << 10, ..Row::new("Flights", 960, flights) },
+    Row::new("Flights", 320, flights),
     Row::new("Claims", 320, claims),
     Row::new("Runner", 320, runner),
     Row::new("Registry", 320, |clock| registry(on_fast_path(clock))),

@@ -116,7 +116,8 @@ impl<K: Key, T> Flight<K, T> {
     pub(super) fn new() -> Self {
         Self {
             key: None,
-            seats: Slab::new(),
+            // Most flights have one or two callers, and a stripe keeps these seats after they have left.
+            seats: Slab::with_capacity(2),
             first: None,
             last: None,
             arrivals: 0,
