@@ -30,6 +30,7 @@ mod session_values;
 mod svg;
 mod tail;
 mod timers;
+mod turnover;
 mod values;
 
 use std::error::Error;

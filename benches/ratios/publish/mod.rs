@@ -15,7 +15,9 @@ use crate::{load, path, save};
 pub(crate) const README: Page = Page { file: "README.md", tables: &[], lists: lists::README };
 const PERFORMANCE: Page =
     Page { file: "docs/performance.md", tables: tables::PERFORMANCE, lists: &[] };
-pub(crate) const MANUAL: &[Page] = &[README, PERFORMANCE];
+const OPERATIONS: Page =
+    Page { file: "docs/operations.md", tables: &[tables::TURNOVER], lists: &[] };
+pub(crate) const MANUAL: &[Page] = &[README, PERFORMANCE, OPERATIONS];
 
 /// Returns the names of the cells that a run measures for these pages and the chart.
 pub(crate) fn cells(pages: &[Page]) -> Vec<String> {

@@ -312,3 +312,19 @@ const FOOTPRINT: Table = Table {
         "large_busy_session_new_keys_512/peak",
     ],
 };
+
+pub(super) const TURNOVER: Table = Table {
+    name: "turnover",
+    heading: "Heap bytes per entry",
+    columns: &[
+        column("Fresh", &["fresh"], Field::Amount),
+        column("Replaced 32 times", &["replaced"], Field::Amount),
+        column("1,024 times", &["settled"], Field::Amount),
+    ],
+    rows: &[
+        ("`LeaseTable`, `u64` key", "turnover_table_*"),
+        ("`Sessions`, `u64` key, 32-byte value", "turnover_small_sessions_*"),
+        ("`Sessions`, 32-character key, 200-byte value", "turnover_large_sessions_*"),
+    ],
+    saved_only: &[],
+};
