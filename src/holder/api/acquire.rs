@@ -41,6 +41,7 @@ use crate::holder::state::tenure::trace;
 use crate::holder::state::{HolderState, Tenure};
 use crate::store::key::Key;
 use crate::sync::convoy::{Backoff, Spin, block_for_lease, relax};
+use crate::sync::on_drop::OnDrop;
 use crate::sync::panics;
 use crate::sync::std_arc::Arc;
 use crate::time::Timeout;
@@ -648,13 +649,13 @@ impl<K: Key> Acquire<K> {
             let is_new = place.is_none();
 
             // 2. Call the backend. If that panics, the guard leaves the queue.
-            let queued = place.map(|place| Queued { tenure, place });
-            let turn = match &queued {
-                Some(queued) => backend.turn(tenure, queued.place, cx.waker()),
+            let on_panic = OnDrop(|| place.into_iter().for_each(|place| leave(tenure, place)));
+            let turn = match place {
+                Some(place) => backend.turn(tenure, place, cx.waker()),
                 None => backend.ask(tenure, self.options(), cx.waker()),
             };
             // Whatever became of the request, its place in the queue is over, or is in `turn`.
-            mem::forget(queued);
+            on_panic.cancel();
 
             // 3. Store its place again, or complete it.
             match turn {
@@ -668,7 +669,7 @@ impl<K: Key> Acquire<K> {
                         return Poll::Pending;
                     }
                     // It was ended or closed since step 1, which the next round reports.
-                    drop(Queued { tenure, place });
+                    leave(tenure, place);
                 }
                 // Its turn has passed before this poll.
                 Ok(Turn::Again) => {}
@@ -820,18 +821,10 @@ fn admit<K: Key>(tenure: Tenure<K>) -> Granted<K> {
     lease.tenure().admit_indexed().map(|()| lease)
 }
 
-/// A place in a queue, which is left when this is dropped.
-struct Queued<'a, K: Key> {
-    tenure: &'a Tenure<K>,
-    place: Place,
-}
-
-impl<K: Key> Drop for Queued<'_, K> {
-    fn drop(&mut self) {
-        let holder = &self.tenure.holder;
-        if let (Some(lease), _) = holder.backend().leave(self.tenure, self.place) {
-            panics::in_drop(|| holder.keeper().release(&lease));
-        }
+/// Gives up a place in a queue, and releases what the request was granted there.
+fn leave<K: Key>(tenure: &Tenure<K>, place: Place) {
+    if let (Some(lease), _) = tenure.holder.backend().leave(tenure, place) {
+        panics::in_drop(|| tenure.holder.keeper().release(&lease));
     }
 }
 

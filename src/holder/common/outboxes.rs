@@ -27,6 +27,7 @@ use crate::collections::shrink::Shrink;
 use crate::store::key::Key;
 use crate::sync::atomic::{AtomicU64, Ordering};
 use crate::sync::lanes::{LANES, Lanes};
+use crate::sync::on_drop::OnDrop;
 use crate::sync::once_box::OnceBox;
 use crate::sync::std_arc::Arc;
 use crate::sync::wake::{wake_all, weak_waker};
@@ -93,22 +94,11 @@ impl<K> Outbox<K> {
         discarded
     }
 
-    /// Like [`push`](Self::push), but dropping the result also wakes the reader.
+    /// Like [`push`](Self::push), but dropping the result first wakes the reader.
     #[inline(always)]
-    fn deliver(&mut self, stamp: u64, end: End<K>) -> (WakeNow, Option<(u64, End<K>)>) {
-        (WakeNow(self.waker.take()), self.push((stamp, end)))
-    }
-}
-
-/// Wakes a reader when it is dropped, also if the drop of a key has panicked before.
-struct WakeNow(Option<Waker>);
-
-impl Drop for WakeNow {
-    #[inline]
-    fn drop(&mut self) {
-        if self.0.is_some() {
-            wake_all(self.0.take());
-        }
+    fn deliver(&mut self, stamp: u64, end: End<K>) -> impl Sized + use<K> {
+        let mut waker = self.waker.take();
+        (OnDrop(move || wake_all(waker.take())), self.push((stamp, end)))
     }
 }
 
@@ -265,9 +255,6 @@ impl<K> Shared<K> {
 /// The senders' side of the outboxes.
 pub(in crate::holder) struct Readers<K>(Arc<Shared<K>>);
 
-/// One unit of the pending count, which is subtracted when this is dropped. The drop of the last one closes the outboxes.
-pub(in crate::holder) struct PendingEnd<'a, K>(&'a Readers<K>);
-
 impl<K> Readers<K> {
     pub(in crate::holder) fn new() -> Self {
         let (main, lanes) =
@@ -276,15 +263,17 @@ impl<K> Readers<K> {
     }
 
     /// Counts one more end as pending.
-    pub(in crate::holder) fn add_pending(&self) -> PendingEnd<'_, K> {
+    pub(in crate::holder) fn add_pending(&self) {
         // Relaxed: the caller marks a lease after this, and only a thread that finds the mark subtracts it.
         self.0.pending.fetch_add(1, Ordering::Relaxed);
-        PendingEnd(self)
     }
 
-    /// Takes over a unit of the count that was [kept](PendingEnd::keep) earlier.
-    pub(in crate::holder) fn take_pending(&self) -> PendingEnd<'_, K> {
-        PendingEnd(self)
+    /// Subtracts one from the pending count, and closes the outboxes if that was the last.
+    pub(in crate::holder) fn remove_pending(&self) {
+        // AcqRel: the thread that subtracts the last one finds all ends in the outboxes.
+        if self.0.pending.fetch_sub(1, Ordering::AcqRel) == 1 {
+            self.close();
+        }
     }
 
     /// Closes the outboxes of all readers after the last end.
@@ -366,22 +355,6 @@ impl<K: Key> Readers<K> {
         let stamp = outboxes.stamp();
         for (_, outbox) in &mut outboxes.list {
             later.push(outbox.deliver(stamp, copies.pop().expect("each reader has a copy")));
-        }
-    }
-}
-
-impl<K> PendingEnd<'_, K> {
-    /// Leaves the end counted as pending.
-    pub(in crate::holder) fn keep(self) {
-        mem::forget(self);
-    }
-}
-
-impl<K> Drop for PendingEnd<'_, K> {
-    fn drop(&mut self) {
-        // AcqRel: the thread that subtracts the last one finds all ends in the outboxes.
-        if self.0.0.pending.fetch_sub(1, Ordering::AcqRel) == 1 {
-            self.0.close();
         }
     }
 }

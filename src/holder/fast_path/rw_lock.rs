@@ -3,8 +3,7 @@
 
 use crate::engine::first_try::FirstTry;
 use crate::holder::common::role::Role;
-use crate::holder::index::key_hash::{Counted, KeyHash};
-use crate::holder::index::levels::Index;
+use crate::holder::index::key_hash::KeyHash;
 use crate::holder::index::lock::IndexedLock;
 use crate::holder::state::grant::{Apart, Grant};
 use crate::holder::state::holder::TenureData;
@@ -13,6 +12,7 @@ use crate::holder::state::tenure::lease_cell::LeaseCell;
 use crate::holder::state::tenure::word::{State, Word};
 use crate::holder::state::{HolderState, LeasesState, Tenure};
 use crate::store::key::Key;
+use crate::sync::on_drop::OnDrop;
 use crate::sync::std_arc::Arc;
 
 /// Like [`Tenure::start`], for a reader or writer of a lock. The steps are those of
@@ -77,16 +77,11 @@ pub(crate) fn conflicting<K: Key>(
 
 /// Returns whether a key has a reader or a writer.
 pub(crate) fn is_locked<K: Key>(leases: &LeasesState<K>, key: &K) -> bool {
-    struct Count<'a>(&'a Index, Counted);
-    impl Drop for Count<'_> {
-        fn drop(&mut self) {
-            self.0.uncount(self.1);
-        }
-    }
     let hash = leases.index().hash(key);
     // The count keeps new readers out of the index. Otherwise a new reader could take the cell that was checked first
     // while the old one leaves the other, and a key that was locked all along would look free.
-    let _count = Count(leases.index(), leases.index().count(hash));
+    let counted = leases.index().count(hash);
+    let _uncount = OnDrop(|| leases.index().uncount(counted));
     leases.occupant_of(key, hash, IfClaimed::Veto).is_some()
         || leases.permits.get().is_some_and(|permits| permits.backend.is_held(leases, key))
 }

@@ -1,6 +1,5 @@
 //! Sends a request for a lease to the grantor, and collects the grant. All of this runs on the requester's thread.
 
-use core::mem;
 use core::task::Waker;
 
 use super::connection::ScopeLink;
@@ -18,6 +17,7 @@ use crate::holder::state::seam::{Options, Turn};
 use crate::holder::state::{LeasesState, Tenure};
 use crate::id::{HolderId, Token};
 use crate::store::key::Key;
+use crate::sync::on_drop::OnDrop;
 use crate::sync::panics;
 use crate::sync::std_arc::{Arc, Weak};
 use crate::sync::wake::{wake_all, weak_waker};
@@ -124,7 +124,7 @@ impl<K: Key> Remote<K> {
     /// Returns the lease of a request. If it has no valid one, withdraws the request.
     fn collect(&self, id: HolderId) -> Result<Option<Grant>, AcquireError> {
         // Also if the code of a key panics.
-        let withdraw = Withdraw(self, id);
+        let withdraw = OnDrop(|| panics::in_drop(|| self.withdraw(id)));
         let now = self.time.now();
         let state = self.state.lock();
         let Some(tenure) = state.tenures.get(&id) else { return Ok(None) };
@@ -143,7 +143,7 @@ impl<K: Key> Remote<K> {
                 return Err(acquire_error(TryAcquireError::Full { max_capacity }));
             }
         }
-        mem::forget(withdraw);
+        withdraw.cancel();
         Ok(Some(Grant::Apart(Apart::Remote(grant))))
     }
 
@@ -192,15 +192,6 @@ impl<K: Key> Remote<K> {
             state.release(id, ctx, &mut effects);
             effects
         });
-    }
-}
-
-/// [Withdraws](Remote::withdraw) a request when it is dropped.
-struct Withdraw<'a, K: Key>(&'a Remote<K>, HolderId);
-
-impl<K: Key> Drop for Withdraw<'_, K> {
-    fn drop(&mut self) {
-        panics::in_drop(|| self.0.withdraw(self.1));
     }
 }
 

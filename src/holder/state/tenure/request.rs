@@ -1,9 +1,8 @@
 //! A request: its admission, its place in a queue, and its grant.
 
-use core::mem::{self, MaybeUninit};
+use core::mem::MaybeUninit;
 use core::task::Waker;
 
-use super::end::Settle;
 use super::lease_cell::LeaseCell;
 use super::record;
 use super::word::{Closed, State, Word};
@@ -13,19 +12,9 @@ use crate::holder::common::role::Role;
 use crate::holder::state::grant::{Grant, Place};
 use crate::holder::state::holder::{HolderState, Tenure, TenureData};
 use crate::store::key::Key;
+use crate::sync::on_drop::OnDrop;
 use crate::sync::std_arc::Arc;
 use crate::sync::wake::wake_all;
-
-/// Ends a request that has nothing in the table when it is dropped.
-struct GiveUp<'a, K: Key>(&'a Tenure<K>);
-
-impl<K: Key> Drop for GiveUp<'_, K> {
-    #[cold]
-    fn drop(&mut self) {
-        let _settle = Settle(self.0);
-        let _ = self.0.end(Cause::Released);
-    }
-}
 
 // ---- 1. the request ---------------------------------------------------------------------------------
 //
@@ -55,15 +44,22 @@ impl<K: Key> Tenure<K> {
             return Err((tenure, FirstTry::Skipped));
         }
         // The code of the key may panic.
-        let on_panic = GiveUp(&tenure);
+        let on_panic = OnDrop(|| tenure.give_up());
         // SAFETY: the state lets no other thread read the cell yet.
         let first = unsafe { tenure.lease.write(|cell| holder.backend().first_try(&tenure, cell)) };
-        mem::forget(on_panic);
+        on_panic.cancel();
         // Publish the lease. If another thread has changed the state meanwhile, the caller does that with `hold`.
         if matches!(first, FirstTry::Granted) && tenure.state.try_hold(asked) {
             return Ok(tenure);
         }
         Err((tenure, first))
+    }
+
+    /// Ends a request that has nothing in the table.
+    #[cold]
+    fn give_up(&self) {
+        let _settle = OnDrop(|| self.settle());
+        let _ = self.end(Cause::Released);
     }
 
     #[inline(always)]
@@ -173,11 +169,13 @@ impl<K: Key> Tenure<K> {
     /// for its end.
     pub(in crate::holder) fn close(&self) {
         // Count the end first, as another thread may send it as soon as the state has changed.
-        let pending = self.holder.leases.readers.add_pending();
+        let readers = &self.holder.leases.readers;
+        readers.add_pending();
+        let pending = OnDrop(|| readers.remove_pending());
         match self.state.close() {
             // SAFETY: this thread has dismissed it.
             Closed::Dismissed => wake_all(unsafe { self.leave_queue() }),
-            Closed::Awaited => pending.keep(),
+            Closed::Awaited => pending.cancel(),
             Closed::Already => {}
         }
     }
@@ -189,7 +187,7 @@ impl<K: Key> Tenure<K> {
     /// The caller has dismissed the request.
     #[cold]
     pub(super) unsafe fn leave_queue(&self) -> Option<Waker> {
-        let _settle = Settle(self);
+        let _settle = OnDrop(|| self.settle());
         // SAFETY: by the contract the place is this thread's, and the future writes the cell no more.
         let (lease, waker) = self.holder.backend().leave(self, unsafe { self.lease.place() });
         if let Some(lease) = lease {
