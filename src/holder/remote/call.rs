@@ -60,16 +60,9 @@ pub(super) struct RemoteCall<K> {
 }
 
 impl<K> RemoteCall<K> {
-    pub(super) fn new(key: Arc<K>, sender: Option<HolderId>) -> Self {
-        Self {
-            id: RequestId::mint(),
-            key,
-            stored_key: None,
-            sender,
-            number: 0,
-            unanswered: 0,
-            next: 0,
-        }
+    pub(super) fn new(key: Arc<K>, stored_key: Option<Arc<str>>, sender: Option<HolderId>) -> Self {
+        let id = RequestId::mint();
+        Self { id, key, stored_key, sender, number: 0, unanswered: 0, next: 0 }
     }
 
     /// Returns a new call with the id of a message, to which no answer was expected any more.

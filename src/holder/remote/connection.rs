@@ -44,7 +44,7 @@ impl<K: Key> Remote<K> {
         if let Some(scope) = scope {
             return self.update(|state, _| {
                 *scope.is_closed.lock() = true;
-                state.close(Some(scope.id))
+                state.close(Some(scope.id));
             });
         }
         // The patterns on the connection listen for this, and close their scopes.

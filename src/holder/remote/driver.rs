@@ -2,6 +2,7 @@
 
 use core::any::Any;
 use core::hash::BuildHasher;
+use core::mem;
 use core::task::Waker;
 use core::time::Duration;
 
@@ -19,8 +20,7 @@ use crate::store::key::Key;
 use crate::sync::Lock;
 use crate::sync::std_arc::{Arc, Weak};
 use crate::sync::wake::{wake_all, weak_waker};
-use crate::time::Reading;
-use crate::time::{Timebase, Timer};
+use crate::time::{Reading, Timebase, Timer};
 
 /// A connection to a grantor.
 pub(crate) struct Remote<K: Key> {
@@ -110,9 +110,7 @@ impl<K: Key> Remote<K> {
         if let Some(text) = (&mut key as &mut dyn Any).downcast_mut::<String>() {
             derived.take().into_iter().for_each(|derived| *text = derived);
         }
-        let mut call = RemoteCall::new(Arc::new(key), sender);
-        call.stored_key = derived.map(Arc::from);
-        call
+        RemoteCall::new(Arc::new(key), derived.map(Arc::from), sender)
     }
 
     /// Returns what messages are made with at present.
@@ -121,13 +119,14 @@ impl<K: Key> Remote<K> {
     }
 
     /// Changes the state under its lock, and then performs the effects.
-    pub(super) fn update(
+    pub(super) fn update<R>(
         &self,
-        change: impl FnOnce(&mut RemoteState<K>, &SendContext<K>) -> Effects<K>,
-    ) {
+        change: impl FnOnce(&mut RemoteState<K>, &SendContext<K>) -> R,
+    ) -> R {
         let ctx = self.ctx();
         let mut state = self.state.lock();
-        let mut effects = change(&mut state, &ctx);
+        let result = change(&mut state, &ctx);
+        let mut effects = mem::replace(&mut state.effects, Effects::new());
         if !state.settling.is_empty() && (state.settling_scopes > 0 || state.is_settled(None)) {
             effects.wakers.extend(state.settling.take());
         }
@@ -137,13 +136,14 @@ impl<K: Key> Remote<K> {
         if let Some(next) = next {
             self.run_at(next);
         }
+        result
     }
 
     /// Wakes tasks, and sends messages.
     fn perform(&self, effects: Effects<K>) {
-        let Effects { requests, wakers, dropped } = effects;
+        let Effects { requests, wakers, tenures, keys } = effects;
         wakers.into_iter().for_each(|waker| self.wake(waker));
-        drop(dropped);
+        drop((tenures, keys));
         requests.into_iter().for_each(|request| self.grantor.submit(request));
     }
 

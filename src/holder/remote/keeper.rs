@@ -4,7 +4,7 @@ use core::time::Duration;
 
 use super::call::RemoteCall;
 use super::driver::Remote;
-use super::state::{Effects, RemoteState, Topic};
+use super::state::{RemoteState, Topic};
 use crate::holder::common::error::Cause;
 use crate::holder::state::grant::{Grant, Keeper, NotRenewed};
 use crate::holder::state::remote_grant::RemoteGrant;
@@ -71,10 +71,8 @@ impl<K: Key> Keeper for Remote<K> {
         let Some(tenure) = state.granted(id, token) else { return false };
         // The term must not end the lease before that notice has arrived.
         tenure.extend_term(now, ticks);
-        let (key, stored_key) = (tenure.call.key.clone(), tenure.call.stored_key.clone());
+        let call = RemoteCall::new(tenure.call.key.clone(), tenure.call.stored_key.clone(), None);
         drop(state);
-        let mut call = RemoteCall::new(key, None);
-        call.stored_key = stored_key;
         drop(self.ask_grantor(call, Topic::Revoke(grace), (Some(token), None)));
         false
     }
@@ -82,14 +80,12 @@ impl<K: Key> Keeper for Remote<K> {
     fn release(&self, lease: &Grant) {
         let &RemoteGrant { id, token, .. } = lease.remote();
         self.update(|state, ctx| {
-            let mut effects = Effects::new();
             // The id may belong to another request by now.
             let is_stale = state.granted(id, token).map(|it| it.is_whole() && it.is_over(ctx.now));
             state.metrics.stats.stale += u64::from(is_stale.unwrap_or(true));
             if is_stale.is_some() {
-                state.release(id, ctx, &mut effects);
+                state.release(id, ctx);
             }
-            effects
         });
     }
 }

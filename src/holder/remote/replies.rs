@@ -126,20 +126,15 @@ impl<K: Key> Future for Answered<K> {
 
     fn poll(self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<Found> {
         let waker = cx.waker().clone();
-        let mut state = self.remote.state.lock();
-        let (found, replaced) = state.poll_answer(self.id, waker);
-        drop(state);
-        drop(replaced);
+        // The waker that this replaces is dropped after the unlock.
+        let (found, _replaced) = self.remote.state.lock().poll_answer(self.id, waker);
         found.map_or(Poll::Pending, Poll::Ready)
     }
 }
 
 impl<K: Key> Drop for Answered<K> {
     fn drop(&mut self) {
-        let mut state = self.remote.state.lock();
-        let dropped = state.abandon(self.id);
-        drop(state);
-        drop(dropped);
+        let _dropped_after_unlock = self.remote.state.lock().abandon(self.id);
     }
 }
 

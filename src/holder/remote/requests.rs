@@ -5,7 +5,6 @@ use core::task::Waker;
 use super::connection::ScopeLink;
 use super::driver::Remote;
 use super::publication::Publication;
-use super::state::Effects;
 use super::tenure::{Limits, RemoteTenure, Stage};
 use crate::error::TryAcquireError;
 use crate::grantor::Pool;
@@ -69,23 +68,14 @@ impl<K: Key> Remote<K> {
             has_queued: false,
             counted_at: None,
         };
-        self.add_unless_closed(id, tenure, scope)
-    }
-
-    fn add_unless_closed(
-        &self,
-        id: HolderId,
-        tenure: RemoteTenure<K>,
-        scope: Option<&ScopeLink>,
-    ) -> Result<(), AcquireError> {
-        let mut rejected = None;
-        self.update(|state, ctx| {
+        // A tenure that is rejected is returned, as its key must be dropped without the lock.
+        let rejected = self.update(|state, ctx| {
             // Under the lock, as `close` rejects only the requests that it finds in the state.
             if self.time.is_closed() || scope.is_some_and(|scope| *scope.is_closed.lock()) {
-                rejected = Some(tenure);
-                return Effects::new();
+                return Some(tenure);
             }
-            state.ask(id, tenure, ctx)
+            state.ask(id, tenure, ctx);
+            None
         });
         if rejected.is_some() { Err(AcquireError::Closed) } else { Ok(()) }
     }
@@ -158,13 +148,9 @@ impl<K: Key> Remote<K> {
                 return Ok(false);
             }
             if id != grant.id {
-                let mut notice = None;
-                self.update(|state, ctx| {
-                    let mut effects = Effects::new();
-                    if state.granted(id, token).is_some() {
-                        notice = state.end(id, Cause::Taken, ctx, &mut effects);
-                    }
-                    effects
+                let notice = self.update(|state, ctx| {
+                    state.granted(id, token)?;
+                    state.end(id, Cause::Taken, ctx)
                 });
                 // On this thread, so that the end is reported before the next grant.
                 wake_all(notice);
@@ -187,11 +173,7 @@ impl<K: Key> Remote<K> {
 
     /// Removes a request, and releases its grant at the grantor.
     fn withdraw(&self, id: HolderId) {
-        self.update(|state, ctx| {
-            let mut effects = Effects::new();
-            state.release(id, ctx, &mut effects);
-            effects
-        });
+        self.update(|state, ctx| state.release(id, ctx));
     }
 }
 

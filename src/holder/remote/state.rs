@@ -9,8 +9,8 @@
 //! Each of them has a [`RemoteCall`], which repeats its message until there is an answer, and is in the [`DueQueue`]
 //! with the tick at which that is due.
 //!
-//! Each change returns its [`Effects`]: messages to send and tasks to wake. The caller performs them
-//! when the lock is free, as they run code of the grantor and of the user.
+//! A change only adds to the state's [`Effects`]: messages to send and tasks to wake. The driver takes them, and performs
+//! them when the lock is free, as they run code of the grantor and of the user.
 
 use core::mem;
 use core::task::Waker;
@@ -43,13 +43,14 @@ enum DueItem {
 pub(super) struct Effects<K> {
     pub(super) requests: Vec<Request<K>>,
     pub(super) wakers: Vec<Waker>,
-    /// Only to be dropped: keys and wakers run the user's code then.
-    pub(super) dropped: (Vec<RemoteTenure<K>>, Vec<Arc<K>>),
+    /// These two are only to be dropped, which runs the code of keys and wakers.
+    pub(super) tenures: Vec<RemoteTenure<K>>,
+    pub(super) keys: Vec<Arc<K>>,
 }
 
 impl<K> Effects<K> {
     pub(super) fn new() -> Self {
-        Self { requests: Vec::new(), wakers: Vec::new(), dropped: (Vec::new(), Vec::new()) }
+        Self { requests: Vec::new(), wakers: Vec::new(), tenures: Vec::new(), keys: Vec::new() }
     }
 }
 
@@ -116,6 +117,7 @@ pub(super) struct RemoteState<K> {
     due_queue: DueQueue<DueItem>,
     rate: TickRate,
     pub(super) metrics: Metrics,
+    pub(super) effects: Effects<K>,
     /// How many releases were not confirmed before the promise was over.
     pub(super) lost_releases: u64,
     /// Of the futures that wait until all releases are confirmed.
@@ -136,6 +138,7 @@ impl<K> RemoteState<K> {
             due_queue: DueQueue::new(),
             rate,
             metrics: Metrics::new(rate),
+            effects: Effects::new(),
             lost_releases: 0,
             settling: Wakers::default(),
             settling_scopes: 0,
@@ -161,28 +164,21 @@ impl<K> RemoteState<K> {
     }
 
     /// Adds a request, and asks the grantor for its resource.
-    pub(super) fn ask(
-        &mut self,
-        id: HolderId,
-        mut tenure: RemoteTenure<K>,
-        ctx: &SendContext<K>,
-    ) -> Effects<K> {
-        let mut effects = Effects::new();
-        self.release(id, ctx, &mut effects);
-        effects.requests.push(tenure.ask(ctx));
+    pub(super) fn ask(&mut self, id: HolderId, mut tenure: RemoteTenure<K>, ctx: &SendContext<K>) {
+        self.release(id, ctx);
+        self.effects.requests.push(tenure.ask(ctx));
         self.due_queue.set(DueItem::Tenure(id), tenure.call.next);
         self.tenures.insert(id, tenure);
-        effects
     }
 
     /// Removes a request, and releases its grant at the grantor.
-    pub(super) fn release(&mut self, id: HolderId, ctx: &SendContext<K>, effects: &mut Effects<K>) {
-        self.end(id, Cause::Released, ctx, effects);
+    pub(super) fn release(&mut self, id: HolderId, ctx: &SendContext<K>) {
+        self.end(id, Cause::Released, ctx);
         let Some(tenure) = self.tenures.remove(&id) else { return };
         if let Some(hash) = tenure.key_hash {
             self.by_key.remove(&(hash, Some(id)));
         }
-        effects.dropped.0.push(tenure);
+        self.effects.tenures.push(tenure);
     }
 
     /// Ends a request or its lease, and sends the release without waiting for the holder, which may hang. Returns the
@@ -192,7 +188,6 @@ impl<K> RemoteState<K> {
         id: HolderId,
         cause: Cause,
         ctx: &SendContext<K>,
-        effects: &mut Effects<K>,
     ) -> Option<Waker> {
         let tenure = self.tenures.get_mut(&id)?;
         tenure.end(cause, ctx.now);
@@ -201,26 +196,20 @@ impl<K> RemoteState<K> {
         let notice = tenure.notice.clone();
         if !mem::replace(&mut tenure.is_released, true) {
             let (call, promised_until) = (tenure.call.with_same_id(), tenure.limits.promised_until);
-            self.send_release(call, promised_until, ctx, effects);
+            self.send_release(call, promised_until, ctx);
         }
         Some(notice)
     }
 
     /// Sends a release for a grant, or for a request that waits. It is repeated until the grantor confirms it.
-    fn send_release(
-        &mut self,
-        call: RemoteCall<K>,
-        promised_until: u64,
-        ctx: &SendContext<K>,
-        effects: &mut Effects<K>,
-    ) {
+    fn send_release(&mut self, call: RemoteCall<K>, promised_until: u64, ctx: &SendContext<K>) {
         let until = promised_until.max(ctx.now).saturating_add(ctx.timing.promise);
         let id = call.id;
         let release =
             self.releases.entry(id).or_insert(PendingRelease { call, until, first_valid: 0 });
         let message = release.call.next_message(ctx, ctx.timing.attempt);
         self.due_queue.set(DueItem::Release(id), release.call.next);
-        effects.requests.push(Release { message }.into());
+        self.effects.requests.push(Release { message }.into());
     }
 
     /// Sends a question to the grantor. For a revocation: if the caller knows the
@@ -231,16 +220,14 @@ impl<K> RemoteState<K> {
         topic: Topic,
         (token, only): (Option<Token>, Option<Token>),
         ctx: &SendContext<K>,
-    ) -> Effects<K> {
+    ) {
         let id = call.id;
         let (found, waker, is_abandoned) = (None, None, false);
         let (until, lost_before) = (self.revoked_by(topic.grace(), ctx), self.lost_releases);
         let question =
             Question { call, topic, token, only, until, lost_before, found, waker, is_abandoned };
         self.questions.insert(id, question);
-        let mut effects = Effects::new();
-        self.look_at_question(id, ctx, &mut effects);
-        effects
+        self.look_at_question(id, ctx);
     }
 
     /// Returns when a lease is over that is revoked now: after the grace, and what was promised before.
@@ -315,27 +302,22 @@ impl<K> RemoteState<K> {
         token: Token,
         value: Payload,
         ctx: &SendContext<K>,
-    ) -> Effects<K> {
-        let mut effects = Effects::new();
-        let Some(tenure) = self.granted(id, token) else { return effects };
+    ) {
+        let Some(tenure) = self.granted(id, token) else { return };
         tenure.value.set(value);
-        effects.requests.extend(tenure.flush(ctx));
-        if let Some(due) = tenure.due(ctx) {
-            self.due_queue.set(DueItem::Tenure(id), due);
-        }
-        effects
+        let request = tenure.flush(ctx);
+        self.effects.requests.extend(request);
+        self.schedule(id, ctx);
     }
 
     /// Refuses the requests that wait: those of one scope, or all.
-    pub(super) fn close(&mut self, scope: Option<ScopeId>) -> Effects<K> {
-        let mut effects = Effects::new();
+    pub(super) fn close(&mut self, scope: Option<ScopeId>) {
         for tenure in self.tenures.values_mut().filter(|it| is_in(it.call.id, scope)) {
             if let Stage::Asked = tenure.stage {
                 tenure.stage = Stage::Refused(AcquireError::Closed);
-                effects.wakers.extend(tenure.waker.take());
+                self.effects.wakers.extend(tenure.waker.take());
             }
         }
-        effects
     }
 }
 
@@ -343,21 +325,27 @@ impl<K> RemoteState<K> {
 
 impl<K> RemoteState<K> {
     /// Sends the messages that are due, and ends what is over.
-    pub(super) fn run(&mut self, ctx: &SendContext<K>) -> Effects<K> {
-        let mut effects = Effects::new();
+    pub(super) fn run(&mut self, ctx: &SendContext<K>) {
         // What is due soon is done now, so that a grantor can renew many grants at once.
         for item in self.due_queue.take(ctx.now.saturating_add(ctx.timing.pause)) {
             match item {
-                DueItem::Tenure(id) => self.look_at_tenure(id, ctx, &mut effects),
-                DueItem::Release(id) => self.look_at_release(id, ctx, &mut effects),
-                DueItem::Question(id) => self.look_at_question(id, ctx, &mut effects),
+                DueItem::Tenure(id) => self.look_at_tenure(id, ctx),
+                DueItem::Release(id) => self.look_at_release(id, ctx),
+                DueItem::Question(id) => self.look_at_question(id, ctx),
             }
         }
-        effects
+    }
+
+    /// Puts a tenure into the due queue for its next message or its end, or takes it out if neither is to come.
+    fn schedule(&mut self, id: HolderId, ctx: &SendContext<K>) {
+        match self.tenures.get(&id).and_then(|tenure| tenure.due(ctx)) {
+            Some(due) => self.due_queue.set(DueItem::Tenure(id), due),
+            None => self.due_queue.remove(DueItem::Tenure(id)),
+        }
     }
 
     /// Sends a request again, renews its grant, or ends the grant if its time is over.
-    fn look_at_tenure(&mut self, id: HolderId, ctx: &SendContext<K>, effects: &mut Effects<K>) {
+    fn look_at_tenure(&mut self, id: HolderId, ctx: &SendContext<K>) {
         let Some(tenure) = self.tenures.get_mut(&id) else { return };
         let is_due = tenure.call.next <= ctx.now.saturating_add(ctx.timing.pause);
         match tenure.stage {
@@ -365,32 +353,30 @@ impl<K> RemoteState<K> {
                 self.metrics.stats.unanswered += u64::from(!tenure.queues);
                 if !tenure.queues && tenure.call.unanswered >= ctx.timing.attempts {
                     tenure.stage = Stage::Refused(AcquireError::Unreachable);
-                    effects.wakers.extend(tenure.waker.take());
+                    self.effects.wakers.extend(tenure.waker.take());
                 } else {
-                    effects.requests.push(tenure.ask(ctx));
+                    self.effects.requests.push(tenure.ask(ctx));
                 }
             }
             // The term or the promise has run out. The holder may not have noticed, as it hangs.
             Stage::Granted(_) if tenure.free_at(ctx) <= ctx.now => {
                 let cause = tenure.cause();
-                let notice = self.end(id, cause, ctx, effects);
-                return effects.wakers.extend(notice);
+                let notice = self.end(id, cause, ctx);
+                return self.effects.wakers.extend(notice);
             }
             Stage::Granted(RemoteGrant { token, .. })
                 if is_due && tenure.needs_renewals(ctx.now) =>
             {
                 self.metrics.stats.unanswered += u64::from(tenure.call.unanswered > 0);
-                effects.requests.push(tenure.renew(token, ctx));
+                self.effects.requests.push(tenure.renew(token, ctx));
             }
             _ => {}
         }
-        if let Some(due) = tenure.due(ctx) {
-            self.due_queue.set(DueItem::Tenure(id), due);
-        }
+        self.schedule(id, ctx);
     }
 
     /// Sends a release again, or gives it up when the grant has expired by itself.
-    fn look_at_release(&mut self, id: RequestId, ctx: &SendContext<K>, effects: &mut Effects<K>) {
+    fn look_at_release(&mut self, id: RequestId, ctx: &SendContext<K>) {
         let Some(release) = self.releases.get_mut(&id) else { return };
         if release.call.next > ctx.now {
             return self.due_queue.set(DueItem::Release(id), release.call.next);
@@ -398,22 +384,22 @@ impl<K> RemoteState<K> {
         self.metrics.stats.unanswered += u64::from(release.call.unanswered > 0);
         if release.until <= ctx.now {
             self.lost_releases += 1;
-            self.forget_release(id, effects);
+            self.forget_release(id);
         } else {
             let message = release.call.next_message(ctx, ctx.timing.attempt);
             self.due_queue.set(DueItem::Release(id), release.call.next);
-            effects.requests.push(Release { message }.into());
+            self.effects.requests.push(Release { message }.into());
         }
     }
 
     /// Removes a release that was confirmed, or is not needed any more.
-    fn forget_release(&mut self, id: RequestId, effects: &mut Effects<K>) {
+    fn forget_release(&mut self, id: RequestId) {
         self.due_queue.remove(DueItem::Release(id));
-        effects.dropped.1.extend(self.releases.remove(&id).map(|release| release.call.key));
+        self.effects.keys.extend(self.releases.remove(&id).map(|release| release.call.key));
     }
 
     /// Sends a question again, or a revocation once the token of the lease is known. Gives up after too many attempts.
-    fn look_at_question(&mut self, id: RequestId, ctx: &SendContext<K>, effects: &mut Effects<K>) {
+    fn look_at_question(&mut self, id: RequestId, ctx: &SendContext<K>) {
         let Some(question) = self.questions.get_mut(&id) else { return };
         if question.call.next > ctx.now {
             return self.due_queue.set(DueItem::Question(id), question.call.next);
@@ -428,9 +414,9 @@ impl<K> RemoteState<K> {
             Some(_) => question.until <= ctx.now,
         };
         if is_given_up {
-            return self.answer(id, Found::Unreachable, effects);
+            return self.answer(id, Found::Unreachable);
         }
-        effects.requests.push(match (question.token, &question.topic) {
+        self.effects.requests.push(match (question.token, &question.topic) {
             // The answer comes when the lease is over. It is repeated all the same, in case that it was lost.
             (Some(token), &Topic::Revoke(grace)) => Revoke {
                 message: question.call.next_message(ctx, ctx.timing.promise),
@@ -449,12 +435,13 @@ impl<K> RemoteState<K> {
     }
 
     /// Stores the answer to a question, and wakes the future that waits for it.
-    fn answer(&mut self, id: RequestId, found: Found, effects: &mut Effects<K>) {
+    fn answer(&mut self, id: RequestId, found: Found) {
         if let Some(question) = self.questions.get_mut(&id) {
             question.found = Some(found);
-            effects.wakers.extend(question.waker.take());
+            self.effects.wakers.extend(question.waker.take());
             self.due_queue.remove(DueItem::Question(id));
-            effects.dropped.1.extend(self.forget_if_done(id));
+            let key = self.forget_if_done(id);
+            self.effects.keys.extend(key);
         }
     }
 }
@@ -464,20 +451,12 @@ impl<K> RemoteState<K> {
 impl<K: 'static> RemoteState<K> {
     /// Handles an answer of the grantor. Late and repeated answers count like others: each is about the grant with its
     /// id.
-    pub(super) fn receive(
-        &mut self,
-        message: &Message<K>,
-        answer: Answer,
-        ctx: &SendContext<K>,
-    ) -> Effects<K> {
-        let mut effects = Effects::new();
+    pub(super) fn receive(&mut self, message: &Message<K>, answer: Answer, ctx: &SendContext<K>) {
         let id = message.id;
-        let tenure =
-            message.sender.and_then(|sender| Some((sender, self.tenures.get_mut(&sender)?)));
         if let Some(release) = self.releases.get_mut(&id) {
             match answer {
                 Answer::Released if message.number >= release.first_valid => {
-                    self.forget_release(id, &mut effects);
+                    self.forget_release(id);
                 }
                 Answer::Unknown => {
                     release.call.retry(message, ctx);
@@ -488,10 +467,8 @@ impl<K: 'static> RemoteState<K> {
                 Answer::Granted { .. } => {
                     (release.first_valid, release.call.next) = (release.call.number + 1, ctx.now);
                     // In a pool, the grant may be on another slot. The gate's key covers all of them.
-                    effects
-                        .dropped
-                        .1
-                        .push(mem::replace(&mut release.call.key, message.key.clone()));
+                    let former = mem::replace(&mut release.call.key, message.key.clone());
+                    self.effects.keys.push(former);
                     release.call.stored_key.clone_from(&message.stored_key);
                     // The previous message has not failed: it is only superseded.
                     release.call.unanswered = 0;
@@ -499,66 +476,108 @@ impl<K: 'static> RemoteState<K> {
                 }
                 _ => {}
             }
-        } else if let Some((sender, tenure)) = tenure.filter(|(_, tenure)| tenure.call.id == id) {
-            let is_accepted =
-                matches!(answer, Answer::Granted { .. } | Answer::Kept(_) | Answer::Revoked { .. });
-            receive_for_tenure(
-                tenure,
-                sender,
-                (message, answer),
-                (ctx, self.rate),
-                &mut self.metrics,
-                &mut effects,
-            );
-            // A grant that was too old to use is asked for again, and that message still needs the value.
-            if is_accepted && tenure.token().is_some() {
-                tenure.value.acknowledge(message.number, &mut effects.wakers);
-                effects.requests.extend(tenure.flush(ctx));
-            }
-            match tenure.due(ctx) {
-                Some(due) => self.due_queue.set(DueItem::Tenure(sender), due),
-                None => self.due_queue.remove(DueItem::Tenure(sender)),
-            }
+        } else if let Some(sender) = self.sender_of(message) {
+            self.receive_for_tenure(sender, message, answer, ctx);
+            self.schedule(sender, ctx);
         } else if self.questions.contains_key(&id) {
-            self.receive_for_question(message, answer, ctx, &mut effects);
+            self.receive_for_question(message, answer, ctx);
         } else if let Answer::Granted { .. } = answer {
             // A message that was late or repeated got a grant after the release.
             let call = RemoteCall::of(message);
-            self.send_release(call, ctx.now, ctx, &mut effects);
+            self.send_release(call, ctx.now, ctx);
         }
-        effects
+    }
+
+    /// Returns the id of the tenure that has sent a message, unless that was removed.
+    fn sender_of(&self, message: &Message<K>) -> Option<HolderId> {
+        message.sender.filter(|id| self.tenures.get(id).is_some_and(|it| it.call.id == message.id))
     }
 
     /// Records that the grantor has queued a request.
     pub(super) fn queued(&mut self, message: &Message<K>) {
-        let tenure = message.sender.and_then(|sender| self.tenures.get_mut(&sender));
-        if let Some(tenure) = tenure.filter(|tenure| tenure.call.id == message.id) {
+        if let Some(tenure) = self.sender_of(message).and_then(|id| self.tenures.get_mut(&id)) {
             self.metrics.queued(tenure);
         }
     }
 
     /// Renews a grant now, as it was revoked or taken over.
-    pub(super) fn renew_now(&mut self, message: &Message<K>, ctx: &SendContext<K>) -> Effects<K> {
-        let mut effects = Effects::new();
-        let tenure = message.sender.and_then(|sender| self.tenures.get_mut(&sender));
-        let tenure =
-            tenure.filter(|tenure| tenure.call.id == message.id && !tenure.is_over(ctx.now));
-        if let Some(tenure) = tenure {
-            if let Some(token) = tenure.token() {
-                effects.requests.push(tenure.renew(token, ctx));
-            }
+    pub(super) fn renew_now(&mut self, message: &Message<K>, ctx: &SendContext<K>) {
+        let Some(tenure) = self.sender_of(message).and_then(|id| self.tenures.get_mut(&id)) else {
+            return;
+        };
+        if let Some(&RemoteGrant { token, .. }) = tenure.valid_grant(ctx.now) {
+            self.effects.requests.push(tenure.renew(token, ctx));
         }
-        effects
     }
 
-    /// Handles the answer to a question or a revocation.
-    fn receive_for_question(
+    /// Handles the answer to a request for a lease, or to a renewal.
+    fn receive_for_tenure(
         &mut self,
+        sender: HolderId,
         message: &Message<K>,
         answer: Answer,
         ctx: &SendContext<K>,
-        effects: &mut Effects<K>,
     ) {
+        let Self { tenures, metrics, effects, rate, .. } = self;
+        let Some(tenure) = tenures.get_mut(&sender) else { return };
+        let now = ctx.now;
+        let is_accepted =
+            matches!(answer, Answer::Granted { .. } | Answer::Kept(_) | Answer::Revoked { .. });
+        match (answer, &tenure.stage) {
+            (Answer::Unknown, _) => tenure.call.retry(message, ctx),
+            (Answer::Granted { token, keeps, slot }, Stage::Asked) => {
+                let is_granted =
+                    tenure.grant((sender, token, slot), message, rate.ticks_floor(keeps), ctx);
+                if is_granted {
+                    if tenure.is_whole() {
+                        metrics.granted(tenure, now);
+                    }
+                    effects.wakers.extend(tenure.waker.take());
+                }
+            }
+            (Answer::Held(by), Stage::Asked) => {
+                metrics.stats.refusals += u64::from(tenure.is_whole());
+                effects.wakers.extend(tenure.reject(AcquireError::Held { by }));
+            }
+            (Answer::Failed(reason), Stage::Asked) => {
+                effects.wakers.extend(tenure.reject(AcquireError::Failed(reason)));
+            }
+            // An earlier message was granted after a later one was refused: the grant is to be ended with the request.
+            (Answer::Granted { .. }, Stage::Refused(_)) => tenure.is_released = false,
+            (Answer::Kept(keeps) | Answer::Granted { keeps, .. }, Stage::Granted(_)) => {
+                tenure.extend_promise(message, rate.ticks_floor(keeps), ctx);
+            }
+            (Answer::Revoked { left, keeps }, Stage::Granted(_)) => {
+                let after = |time| message.sent.saturating_add(rate.ticks_floor(time));
+                if keeps < left {
+                    // Only a part of the grace period is promised, so the renewals go on.
+                    (tenure.call.unanswered, tenure.call.next) = (0, after(keeps / 3).max(now));
+                }
+                let is_first = !tenure.limits.is_revoked;
+                if tenure.revoke(after(left), after(keeps), ctx) {
+                    metrics.stats.notices += u64::from(is_first);
+                    effects.wakers.push(tenure.notice.clone());
+                }
+            }
+            (answer @ (Answer::Taken | Answer::Over), Stage::Granted(_)) => {
+                // If the grantor has ended a grant before its time, that is a revocation without a grace.
+                tenure
+                    .end(if answer == Answer::Taken { Cause::Taken } else { Cause::Revoked }, now);
+                metrics.ended(tenure, now);
+                tenure.is_released = true;
+                effects.wakers.push(tenure.notice.clone());
+            }
+            _ => {}
+        }
+        // A grant that was too old to use is asked for again, and that message still needs the value.
+        if is_accepted && tenure.token().is_some() {
+            tenure.value.acknowledge(message.number, &mut effects.wakers);
+            effects.requests.extend(tenure.flush(ctx));
+        }
+    }
+
+    /// Handles the answer to a question or a revocation.
+    fn receive_for_question(&mut self, message: &Message<K>, answer: Answer, ctx: &SendContext<K>) {
         let until =
             self.revoked_by(self.questions.get(&message.id).and_then(|it| it.topic.grace()), ctx);
         let Some(question) = self.questions.get_mut(&message.id) else { return };
@@ -566,20 +585,20 @@ impl<K: 'static> RemoteState<K> {
             // A repeated answer.
             Answer::HeldBy(..) | Answer::NotHeld if question.token.is_some() => {}
             Answer::HeldBy(_, token) if question.only.is_some_and(|only| only != token) => {
-                self.answer(message.id, Found::Over, effects);
+                self.answer(message.id, Found::Over);
             }
             Answer::HeldBy(_, token) if question.topic.grace().is_some() => {
                 // Only this grant is to end, also if the request is repeated after its end.
                 (question.token, question.until) = (Some(token), until);
                 (question.call.unanswered, question.call.next) = (0, ctx.now);
-                self.look_at_question(message.id, ctx, effects);
+                self.look_at_question(message.id, ctx);
             }
             Answer::HeldBy(holder, token) => {
-                self.answer(message.id, Found::HeldBy(holder, token), effects);
+                self.answer(message.id, Found::HeldBy(holder, token));
             }
-            Answer::Listed(grants) => self.answer(message.id, Found::Listed(grants), effects),
-            Answer::NotHeld => self.answer(message.id, Found::NotHeld, effects),
-            Answer::Over => self.answer(message.id, Found::Over, effects),
+            Answer::Listed(grants) => self.answer(message.id, Found::Listed(grants)),
+            Answer::NotHeld => self.answer(message.id, Found::NotHeld),
+            Answer::Over => self.answer(message.id, Found::Over),
             Answer::Unknown => {
                 question.call.retry(message, ctx);
                 self.due_queue.set(DueItem::Question(message.id), question.call.next);
@@ -592,61 +611,4 @@ impl<K: 'static> RemoteState<K> {
 /// Returns whether a request belongs to a scope. `None` stands for the whole table.
 fn is_in(id: RequestId, scope: Option<ScopeId>) -> bool {
     scope.is_none_or(|scope| scope == ScopeId::of(id.get()))
-}
-
-/// Handles the answer to a request for a lease, or to a renewal.
-fn receive_for_tenure<K: 'static>(
-    tenure: &mut RemoteTenure<K>,
-    sender: HolderId,
-    (message, answer): (&Message<K>, Answer),
-    (ctx, rate): (&SendContext<K>, TickRate),
-    metrics: &mut Metrics,
-    effects: &mut Effects<K>,
-) {
-    let now = ctx.now;
-    match (answer, &tenure.stage) {
-        (Answer::Unknown, _) => tenure.call.retry(message, ctx),
-        (Answer::Granted { token, keeps, slot }, Stage::Asked) => {
-            let is_granted =
-                tenure.grant((sender, token, slot), message, rate.ticks_floor(keeps), ctx);
-            if is_granted {
-                if tenure.is_whole() {
-                    metrics.granted(tenure, now);
-                }
-                effects.wakers.extend(tenure.waker.take());
-            }
-        }
-        (Answer::Held(by), Stage::Asked) => {
-            metrics.stats.refusals += u64::from(tenure.is_whole());
-            effects.wakers.extend(tenure.reject(AcquireError::Held { by }));
-        }
-        (Answer::Failed(reason), Stage::Asked) => {
-            effects.wakers.extend(tenure.reject(AcquireError::Failed(reason)));
-        }
-        // An earlier message was granted after a later one was refused: the grant is to be ended with the request.
-        (Answer::Granted { .. }, Stage::Refused(_)) => tenure.is_released = false,
-        (Answer::Kept(keeps) | Answer::Granted { keeps, .. }, Stage::Granted(_)) => {
-            tenure.extend_promise(message, rate.ticks_floor(keeps), ctx);
-        }
-        (Answer::Revoked { left, keeps }, Stage::Granted(_)) => {
-            let after = |time| message.sent.saturating_add(rate.ticks_floor(time));
-            if keeps < left {
-                // Only a part of the grace period is promised, so the renewals go on.
-                (tenure.call.unanswered, tenure.call.next) = (0, after(keeps / 3).max(now));
-            }
-            let is_first = !tenure.limits.is_revoked;
-            if tenure.revoke(after(left), after(keeps), ctx) {
-                metrics.stats.notices += u64::from(is_first);
-                effects.wakers.push(tenure.notice.clone());
-            }
-        }
-        (answer @ (Answer::Taken | Answer::Over), Stage::Granted(_)) => {
-            // If the grantor has ended a grant before its time, that is a revocation without a grace.
-            tenure.end(if answer == Answer::Taken { Cause::Taken } else { Cause::Revoked }, now);
-            metrics.ended(tenure, now);
-            tenure.is_released = true;
-            effects.wakers.push(tenure.notice.clone());
-        }
-        _ => {}
-    }
 }
