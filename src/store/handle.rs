@@ -164,6 +164,17 @@ pub(crate) struct Valid {
     pub(crate) closing: bool,
 }
 
+impl Valid {
+    /// The result of a quick check that has found the lease ended, or cannot tell.
+    pub(crate) const NOTHING: Self = Self { remaining: 0, closing: false };
+
+    /// Returns whether the lease can be renewed, and has at least so many ticks left without that.
+    #[inline(always)]
+    pub(crate) fn lasts(self, ticks: u64) -> bool {
+        !self.closing && self.remaining >= ticks
+    }
+}
+
 /// A grant whose exchange has succeeded.
 #[derive(Clone, Copy)]
 pub(crate) struct NewGrant {

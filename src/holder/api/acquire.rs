@@ -722,7 +722,7 @@ impl<K: Key> Acquire<K> {
     #[inline(always)]
     fn hold_late(&mut self, lease: Grant) -> Option<Granted<K>> {
         let holder = &self.stage.sent().holder;
-        if holder.keeper().renewable_for(&lease) >= holder.terms.enough {
+        if holder.keeper().peek(&lease).lasts(holder.terms.enough) {
             return Some(self.hold(lease));
         }
         if holder.keeper().check(&lease, holder.terms.margin).is_err() {

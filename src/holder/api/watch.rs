@@ -103,7 +103,7 @@ impl<K: Key> Watch<K> {
     /// Returns for how many ticks the lease keeps others from its resource, if it is not renewed: up to an eighth of
     /// the term longer than it is valid. 0: the next request can be granted.
     pub(crate) fn excludes_for(&self) -> u64 {
-        self.tenure.holder.keeper().excludes_for(self.tenure.lease())
+        self.tenure.excludes_for()
     }
 
     /// Returns the lease's fencing token, whether or not it is valid.

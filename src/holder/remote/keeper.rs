@@ -12,23 +12,10 @@ use crate::store::handle::Valid;
 use crate::store::key::Key;
 
 impl<K: Key> Keeper for Remote<K> {
-    fn valid_for(&self, lease: &Grant) -> u64 {
+    fn peek(&self, lease: &Grant) -> Valid {
         let lease = lease.remote();
         let now = lease.time(self.time.now());
-        lease.deadline.load().valid_for(now)
-    }
-
-    fn renewable_for(&self, lease: &Grant) -> u64 {
-        let lease = lease.remote();
-        let now = lease.time(self.time.now());
-        lease.deadline.load().renewable_for(now)
-    }
-
-    fn excludes_for(&self, lease: &Grant) -> u64 {
-        let (&RemoteGrant { id, token, .. }, ctx) = (lease.remote(), self.ctx());
-        let mut state = self.state.lock();
-        let tenure = state.granted(id, token).filter(|tenure| !tenure.is_released);
-        tenure.map_or(0, |tenure| tenure.free_at(&ctx).saturating_sub(ctx.now))
+        lease.deadline.load().left_at(now)
     }
 
     fn check(&self, lease: &Grant, ahead: u64) -> Result<Valid, Cause> {

@@ -107,12 +107,9 @@ impl<K: Key> Leases<K> {
 
 /// Returns for how long a lease has been held, or `None` if it is not valid.
 fn held_for<K: Key>(tenure: &Tenure<K>) -> Option<Duration> {
-    let (lease, keeper) =
-        (tenure.held().filter(|_| !tenure.is_provisional())?, tenure.holder.keeper());
-    // The keeper decides, as a hung worker never notices that its lease has expired.
-    if keeper.valid_for(lease) == 0 && keeper.check(lease, 0).is_err() {
-        return None;
-    }
+    tenure.held().filter(|_| !tenure.is_provisional())?;
+    // The deadline decides, as a hung worker never notices that its lease has expired.
+    tenure.until_deadline()?;
     let age = tenure.holder.time().now().saturating_sub(tenure.began()?);
     Some(tenure.holder.leases.rate.duration_floor(age))
 }

@@ -35,17 +35,13 @@ impl RemoteGrant {
     /// Checks the lease as of `ahead` ticks after `now`. If it has expired by then, it stays expired.
     pub(crate) fn check(&self, now: u64, ahead: u64) -> Option<Valid> {
         let now = self.time(now);
-        let until = self.deadline.check(now, ahead)?;
-        Some(Valid { remaining: until.time() - now - ahead, closing: until.is_closing() })
+        Some(self.deadline.check(now, ahead)?.left_at(now + ahead))
     }
 
     /// Moves the deadline of a lease that passes the [check](Self::check). Returns whether it did.
     pub(crate) fn move_to(&self, now: u64, ahead: u64, deadline: u64, is_revoked: bool) -> bool {
         let until = Until::at(self.time(deadline));
-        self.deadline.replace(
-            self.time(now),
-            ahead,
-            if is_revoked { until.closing() } else { until },
-        )
+        let until = if is_revoked { until.closing() } else { until };
+        self.deadline.replace(self.time(now), ahead, until)
     }
 }

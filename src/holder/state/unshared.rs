@@ -49,12 +49,8 @@ impl Unshared {
 }
 
 impl Keeper for Unshared {
-    fn valid_for(&self, lease: &Grant) -> u64 {
-        lease.unshared().load().valid_for(self.now())
-    }
-
-    fn renewable_for(&self, lease: &Grant) -> u64 {
-        lease.unshared().load().renewable_for(self.now())
+    fn peek(&self, lease: &Grant) -> Valid {
+        lease.unshared().load().left_at(self.now())
     }
 
     fn excludes_for(&self, lease: &Grant) -> u64 {
@@ -64,7 +60,7 @@ impl Keeper for Unshared {
     fn check(&self, lease: &Grant, ahead: u64) -> Result<Valid, Cause> {
         let now = self.now();
         let until = lease.unshared().check(now, ahead).ok_or_else(|| self.cause(lease))?;
-        Ok(Valid { remaining: until.time() - now - ahead, closing: until.is_closing() })
+        Ok(until.left_at(now + ahead))
     }
 
     fn renew(&self, lease: &Grant, term: u64, ahead: u64) -> Result<(), NotRenewed> {
@@ -83,9 +79,7 @@ impl Keeper for Unshared {
     }
 
     fn revoke(&self, lease: &Grant, grace: Duration, ahead: u64) -> bool {
-        let (now, grace) = (self.now(), self.time.ticks_at_most(grace));
-        lease.unshared().renew(now, ahead, grace);
-        lease.unshared().revoke(now, grace).is_some()
+        lease.unshared().revoke(self.now(), ahead, self.time.ticks_at_most(grace)).is_some()
     }
 
     fn release(&self, lease: &Grant) {

@@ -31,7 +31,6 @@
 use super::record;
 use super::storage::weak_callback;
 use super::word::{Interest, State};
-use crate::holder::common::deadline::Epoch;
 use crate::holder::common::error::Lost;
 use crate::holder::state::holder::{HolderState, Tenure};
 use crate::holder::state::leases::Keeping;
@@ -148,7 +147,7 @@ impl<K: Key> Tenure<K> {
         let Some(lease) = self.indexed_in(state) else { return self.set_term_by_keeper(term) };
         let terms = &self.holder.terms;
         // A wait has just renewed its lease, so it reads no clock. If any thread has seen it expired since, it stays lost.
-        let now = if term == NO_DEADLINE { 0 } else { Epoch::CLOCK.time(self.holder.time().now()) };
+        let now = if term == NO_DEADLINE { 0 } else { self.index_time() };
         let Some(former) = lease.deadline.set(now, terms.margin, term) else { return false };
         let deadline = now.saturating_add(term);
         if deadline < former.time() {
