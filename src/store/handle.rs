@@ -165,9 +165,6 @@ pub(crate) struct Valid {
 }
 
 impl Valid {
-    /// The result of a quick check that has found the lease ended, or cannot tell.
-    pub(crate) const NOTHING: Self = Self { remaining: 0, closing: false };
-
     /// Returns whether the lease can be renewed, and has at least so many ticks left without that.
     #[inline(always)]
     pub(crate) fn lasts(self, ticks: u64) -> bool {
