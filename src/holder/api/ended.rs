@@ -103,28 +103,7 @@ impl<K: Key> fmt::Debug for Ended<K> {
 }
 
 /// Waits until the next request can be granted what a lease held.
-pub(in crate::holder) struct Over<K: Key> {
-    tenure: Tenure<K>,
-    waker_index: Option<usize>,
-}
-
-impl<K: Key> Over<K> {
-    pub(in crate::holder) fn new(tenure: Tenure<K>) -> Self {
-        Self { tenure, waker_index: None }
-    }
-}
-
-impl<K: Key> Future for Over<K> {
-    type Output = ();
-
-    fn poll(self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<()> {
-        let this = self.get_mut();
-        this.tenure.poll_key_free(&mut this.waker_index, cx.waker())
-    }
-}
-
-impl<K: Key> Drop for Over<K> {
-    fn drop(&mut self) {
-        self.tenure.unwatch(&mut self.waker_index);
-    }
+pub(in crate::holder) async fn key_free<K: Key>(tenure: Tenure<K>) {
+    let mut ended = Ended::new(tenure);
+    poll_fn(|cx| ended.tenure.poll_key_free(&mut ended.waker_index, cx.waker())).await;
 }

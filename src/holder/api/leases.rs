@@ -4,7 +4,7 @@ use core::fmt;
 use core::hash::BuildHasher;
 use core::time::Duration;
 
-use super::ended::Over;
+use super::ended::key_free;
 use super::holder::Holder;
 use crate::clock::Clock;
 use crate::holder::common::ends::Ends;
@@ -404,7 +404,7 @@ impl<K: Key> Leases<K> {
         let remote = self.state.remote().cloned();
         Reply::new(async move {
             for tenure in tenures {
-                Over::new(tenure).await;
+                key_free(tenure).await;
             }
             if let Some(remote) = remote { remote.settled().await } else { Ok(()) }
         })

@@ -5,7 +5,7 @@ use core::pin::{Pin, pin};
 use core::task::Poll;
 use core::time::Duration;
 
-use super::ended::Over;
+use super::ended::key_free;
 use crate::holder::common::error::RevokeError;
 use crate::holder::common::reply::Reply;
 use crate::holder::state::Tenure;
@@ -16,7 +16,7 @@ use crate::time::{Sleep, Timebase};
 /// Waits for the end of a lease that a holder has.
 pub(in crate::holder) fn end_of<K: Key>(tenure: Tenure<K>) -> Reply<Result<(), RevokeError>> {
     Reply::new(async {
-        Over::new(tenure).await;
+        key_free(tenure).await;
         Ok(())
     })
 }
@@ -28,7 +28,7 @@ pub(in crate::holder) fn end_of_unheld<K: Key>(
     remaining: impl Fn() -> Option<Duration> + Send + 'static,
     request: Option<Tenure<K>>,
 ) -> Reply<Result<(), RevokeError>> {
-    let request = request.map(|request| Box::pin(Over::new(request)) as _);
+    let request = request.map(|request| Box::pin(key_free(request)) as _);
     poll_remaining(time, Box::new(remaining), request)
 }
 

@@ -4,7 +4,7 @@ use core::fmt;
 use core::task::Waker;
 use core::time::Duration;
 
-use super::ended::{Ended, Over};
+use super::ended::{Ended, key_free};
 use crate::holder::common::error::{Cause, Lost};
 use crate::holder::common::reply::Reply;
 use crate::holder::state::{Keeping, Tenure};
@@ -139,7 +139,7 @@ impl<K: Key> Watch<K> {
         let tenure = self.tenure.clone();
         // If it is over already, the reply is ready at once.
         let _ = tenure.revoke(grace);
-        Reply::new(Over::new(tenure))
+        Reply::new(key_free(tenure))
     }
 
     /// Returns the name of the holder that has the resource at present, by this lease or by a later one.
