@@ -38,7 +38,7 @@ impl<K: Key> Drop for LockLease<K> {
         // SAFETY: a lease was granted, and the field is not used again.
         unsafe {
             if !release::try_unlock(self.0.tenure()) {
-                self.0.drop_slow(false);
+                self.0.drop_slow();
             }
         }
     }
