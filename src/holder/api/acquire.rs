@@ -544,7 +544,7 @@ impl<K: Key> Acquire<K> {
         let tenure = self.stage.set_sent(tenure);
         match tried {
             // SAFETY: the attempt has stored the lease.
-            FirstTry::Granted => Dispatched::Ready(unsafe { self.hold_stored() }),
+            FirstTry::Granted => Dispatched::Ready(unsafe { self.hold_stored(true) }),
             // The attempt has admitted the request.
             FirstTry::Busy => Dispatched::MustPoll,
             FirstTry::Skipped => {
@@ -673,7 +673,7 @@ impl<K: Key> Acquire<K> {
                 }
                 // Its turn has passed before this poll.
                 Ok(Turn::Again) => {}
-                Ok(Turn::Granted(lease)) => return Poll::Ready(self.hold(lease)),
+                Ok(Turn::Granted(lease)) => return Poll::Ready(self.hold(lease, true)),
                 Ok(Turn::Served(lease)) => {
                     if let Some(done) = self.hold_late(lease) {
                         return Poll::Ready(done);
@@ -689,13 +689,13 @@ impl<K: Key> Acquire<K> {
 // ---- 4. from `Sent` to `Done` -----------------------------------------------------------------------
 
 impl<K: Key> Acquire<K> {
-    /// Makes a lease of a grant.
+    /// Makes a lease of a grant. One that `is_fresh` has a whole term left.
     #[inline(always)]
-    fn hold(&mut self, lease: Grant) -> Granted<K> {
+    fn hold(&mut self, lease: Grant, is_fresh: bool) -> Granted<K> {
         // SAFETY: a request gets a grant only before it queues, or after it has taken back its place.
         unsafe {
             self.stage.sent().store(lease);
-            self.hold_stored()
+            self.hold_stored(is_fresh)
         }
     }
 
@@ -703,49 +703,37 @@ impl<K: Key> Acquire<K> {
     ///
     /// The lease was just stored in the tenure.
     #[inline(always)]
-    unsafe fn hold_stored(&mut self) -> Granted<K> {
+    unsafe fn hold_stored(&mut self, is_fresh: bool) -> Granted<K> {
         // SAFETY: by the contract.
-        let Some(is_reported) = (unsafe { self.stage.sent().hold() }) else {
+        if !unsafe { self.stage.sent().hold() } {
             return self.fail(AcquireError::HolderEnded);
-        };
-        let tenure = self.stage.take_sent().expect("it was granted to this request");
-        // First: the report clones the key, and if that panics, the lease is released.
-        let lease = Lease::new(tenure);
-        if is_reported {
-            lease.tenure().report_grant();
         }
-        Ok(lease)
+        Ok(self.take_held(is_fresh))
     }
 
-    /// Makes a lease of a grant for which the request has waited, and renews it for a whole term from now. `None`: it
-    /// was granted too long ago, and the request must ask again.
+    /// Makes a lease of a grant for which the request has waited. `None`: it was granted too long ago, and the request must
+    /// ask again.
     #[inline(always)]
     fn hold_late(&mut self, lease: Grant) -> Option<Granted<K>> {
         let holder = &self.stage.sent().holder;
-        if holder.keeper().peek(&lease).lasts(holder.terms.enough) {
-            return Some(self.hold(lease));
-        }
-        if holder.keeper().check(&lease, holder.terms.margin).is_err() {
+        let is_fresh = holder.keeper().peek(&lease).lasts(holder.terms.enough);
+        if !is_fresh && holder.keeper().check(&lease, holder.terms.margin).is_err() {
             holder.keeper().release(&lease);
             return None;
         }
-        let mut done = self.hold(lease);
-        if let Ok(lease) = &mut done {
-            // A whole term from now. If the lease is over already, the work learns of it with its first renewal.
-            let _ = lease.renew();
-        }
-        Some(done)
+        Some(self.hold(lease, is_fresh))
     }
 
-    /// Makes a lease of a grant that the backend has published.
+    /// Makes a lease of a grant that is published.
     #[inline(always)]
     fn take_held(&mut self, is_fresh: bool) -> Lease<K> {
+        // First: the report clones the key, and if that panics, the lease is released.
         let mut lease = Lease::new(self.stage.take_sent().expect("it was granted to this request"));
         if lease.tenure().is_reported() {
             lease.tenure().report_grant();
         }
         if !is_fresh {
-            // As in `hold_late`.
+            // A whole term from now. If the lease has expired already, the work learns of it with its first renewal.
             let _ = lease.renew();
         }
         lease

@@ -216,34 +216,20 @@ impl<K: Key> Tenure<K> {
         };
     }
 
-    /// Publishes the stored lease, and returns whether the caller must [report](Self::report_grant) it. If the request
-    /// was ended meanwhile, releases the lease and returns `None`.
+    /// Publishes the stored lease. If the request was ended meanwhile, releases and drops the lease, and returns `false`.
     ///
     /// # Safety
     ///
     /// The caller is the request's future, and has just stored a lease.
     #[inline(always)]
-    pub(crate) unsafe fn hold(&self) -> Option<bool> {
-        match self.state.hold() {
-            Some(former) => Some(former.is_reported()),
-            None => {
-                // SAFETY: by the contract.
-                unsafe { self.release_stored() };
-                None
-            }
+    pub(crate) unsafe fn hold(&self) -> bool {
+        let is_held = self.state.hold();
+        if !is_held {
+            // SAFETY: by the contract, no other thread reads the cell, and this one does not after the release.
+            let (lease, _owned) = unsafe { (self.lease.get(), self.lease.take_owned()) };
+            self.holder.keeper().release(lease);
         }
-    }
-
-    /// Releases and drops a lease that was never published.
-    ///
-    /// # Safety
-    ///
-    /// As for [`hold`](Self::hold), which has failed.
-    #[cold]
-    unsafe fn release_stored(&self) {
-        // SAFETY: by the contract, no other thread reads the cell, and this one does not after the release.
-        let (lease, _owned) = unsafe { (self.lease.get(), self.lease.take_owned()) };
-        self.holder.keeper().release(lease);
+        is_held
     }
 
     /// Keeps the tenure off the fast path of [`discard`](crate::holder::state::roster::Pooled::discard), which would leak a remote grant.
