@@ -21,7 +21,7 @@ impl<K: Key> Leases<K> {
     /// [`claim`](crate::Holder::claim).
     pub(crate) fn unshared(time: Arc<dyn Timebase>) -> Self {
         let (unshared, none) = (Unshared::new(time.clone(), Cause::Expired), Arc::new(NoRequests));
-        let plain = Source::new(none.clone(), unshared.clone());
+        let plain = Source { backend: none.clone(), keeper: unshared.clone() };
         let mut state = LeasesState::new(time, none, Locality::Unshared, plain);
         state.unshared = Some(unshared);
         let keeping = Keeping::on(&*state.time, Keeping::Deadlines);

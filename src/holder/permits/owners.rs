@@ -20,12 +20,10 @@ pub(super) fn source<K: Key>(leases: &LeasesState<K>) -> Result<&Source<K>, Acqu
     }
     let source = match leases.local() {
         Some(table) => backend::source(&leases.time, &table.clone().permit_host()),
+        None if leases.remote().is_some_and(|it| it.permits().is_some()) => leases.plain.clone(),
         None => {
             let reason = "permits and shared leases need the connection's own `Leases`";
-            let compose = leases.remote().and_then(|remote| remote.permits());
-            let compose = compose.ok_or_else(|| AcquireError::Failed(reason.into()))?;
-            let Source { backend, keeper, .. } = &leases.plain;
-            Source { backend: backend.clone(), keeper: keeper.clone(), compose: Some(compose) }
+            return Err(AcquireError::Failed(reason.into()));
         }
     };
     Ok(leases.permits.get_or_init(|| Spaced::new(source)))

@@ -151,7 +151,7 @@ fn next_exclusive<K: Key>(
     max_waiters: MaxWaiters,
 ) -> Next<K> {
     let mut request = PendingPermit::new(holder, key, Role::Exclusive);
-    (request.limit, request.max_waiters) = (limit, max_waiters);
+    request.limits = Limits { timeout: limit, max_waiters, queues: true };
     Box::pin(AcquireExclusive(request))
 }
 
@@ -171,10 +171,19 @@ type Granted<K> = Result<(Lease<K>, Token), AcquireError>;
 struct PendingPermit<K: Key, const IS_LOCK: bool = false> {
     unsent: Option<(Arc<HolderState<K>>, K, Role)>,
     sent: Option<Box<Sent<K>>>,
-    limit: Option<Duration>,
+    limits: Limits,
+}
+
+/// What a request does if its key is held.
+#[derive(Clone, Copy)]
+struct Limits {
+    timeout: Option<Duration>,
     max_waiters: MaxWaiters,
     queues: bool,
 }
+
+const UNLIMITED: Limits =
+    Limits { timeout: None, max_waiters: MaxWaiters::UNBOUNDED, queues: true };
 
 /// A request that its first attempt did not complete.
 enum Sent<K: Key> {
@@ -190,9 +199,7 @@ impl<K: Key, const IS_LOCK: bool> PendingPermit<K, IS_LOCK> {
             Ok(permit_holder) => Self {
                 unsent: Some((permit_holder.lane(), key, role)),
                 sent: None,
-                limit: None,
-                max_waiters: MaxWaiters::UNBOUNDED,
-                queues: true,
+                limits: UNLIMITED,
             },
             Err(error) => Self::failed(error),
         }
@@ -200,13 +207,7 @@ impl<K: Key, const IS_LOCK: bool> PendingPermit<K, IS_LOCK> {
 
     #[inline(always)]
     fn failed(error: AcquireError) -> Self {
-        Self {
-            unsent: None,
-            sent: Some(Box::new(Sent::Failed(error))),
-            limit: None,
-            max_waiters: MaxWaiters::UNBOUNDED,
-            queues: true,
-        }
+        Self { unsent: None, sent: Some(Box::new(Sent::Failed(error))), limits: UNLIMITED }
     }
 
     /// Makes the first attempt.
@@ -221,20 +222,20 @@ impl<K: Key, const IS_LOCK: bool> PendingPermit<K, IS_LOCK> {
     fn send(
         tenure: Tenure<K>,
         tried: FirstTry,
-        limit: Option<Duration>,
-        max_waiters: MaxWaiters,
-        queues: bool,
+        limits: Limits,
     ) -> ControlFlow<Lease<K>, Box<Sent<K>>> {
-        let composed = tenure.holder.source().compose.map(|compose| (compose, tenure.clone()));
+        let Limits { timeout, max_waiters, queues } = limits;
+        let compose = tenure.holder.leases.remote().and_then(|remote| remote.permits());
+        let composed = compose.map(|compose| (compose, tenure.clone()));
         ControlFlow::Continue(Box::new(match (Acquire::after(tenure, tried), composed) {
             (ControlFlow::Break(Ok(lease)), _) => return ControlFlow::Break(lease),
             (ControlFlow::Break(Err(error)), _) => Sent::Failed(error),
             (ControlFlow::Continue(request), None) => {
                 let request = if queues { request.bounded(max_waiters) } else { request.if_free() };
-                Sent::Single(limit.into_iter().fold(request, Acquire::timeout))
+                Sent::Single(timeout.into_iter().fold(request, Acquire::timeout))
             }
             (ControlFlow::Continue(_), Some((compose, tenure))) => {
-                let may_queue = queues && limit != Some(Duration::ZERO);
+                let may_queue = queues && timeout != Some(Duration::ZERO);
                 let options =
                     Options { queues: may_queue, max_waiters, takes_over: false, value: None };
                 let request = compose(&tenure, options);
@@ -254,30 +255,26 @@ impl<K: Key, const IS_LOCK: bool> PendingPermit<K, IS_LOCK> {
 
     #[inline(always)]
     fn wait(self, remaining: impl FnOnce(Duration) -> Duration) -> Granted<K> {
-        let Self { unsent, sent, limit, max_waiters, queues } = self;
-        let Some(unsent) = unsent else { return Self::park(sent, limit) };
+        let Self { unsent, sent, limits } = self;
+        let Some(unsent) = unsent else { return Self::park(sent, limits.timeout) };
         // It is `None`, which the compiler does not see.
         mem::forget(sent);
         match Self::start(unsent) {
             Ok(held) => Ok(Lease::new(held).with_token()),
-            Err((tenure, tried)) => {
-                Self::wait_after(tenure, tried, limit.map(remaining), max_waiters, queues)
-            }
+            Err((tenure, tried)) => Self::wait_after(
+                tenure,
+                tried,
+                Limits { timeout: limits.timeout.map(remaining), ..limits },
+            ),
         }
     }
 
     /// Blocks a thread whose first attempt has not completed its request.
     #[inline(never)]
-    fn wait_after(
-        tenure: Tenure<K>,
-        tried: FirstTry,
-        limit: Option<Duration>,
-        max_waiters: MaxWaiters,
-        queues: bool,
-    ) -> Granted<K> {
-        match Self::send(tenure, tried, limit, max_waiters, queues) {
+    fn wait_after(tenure: Tenure<K>, tried: FirstTry, limits: Limits) -> Granted<K> {
+        match Self::send(tenure, tried, limits) {
             ControlFlow::Break(lease) => Ok(lease.with_token()),
-            ControlFlow::Continue(sent) => Self::park(Some(sent), limit),
+            ControlFlow::Continue(sent) => Self::park(Some(sent), limits.timeout),
         }
     }
 
@@ -297,7 +294,7 @@ impl<K: Key, const IS_LOCK: bool> PendingPermit<K, IS_LOCK> {
                 Ok(held) => return Poll::Ready(Ok(Lease::new(held).with_token())),
                 Err(attempt) => attempt,
             };
-            match Self::send(tenure, tried, self.limit, self.max_waiters, self.queues) {
+            match Self::send(tenure, tried, self.limits) {
                 ControlFlow::Break(lease) => return Poll::Ready(Ok(lease.with_token())),
                 ControlFlow::Continue(sent) => self.sent = Some(sent),
             }
@@ -309,7 +306,7 @@ impl<K: Key, const IS_LOCK: bool> PendingPermit<K, IS_LOCK> {
     fn poll_sent(&mut self, cx: &mut Context<'_>) -> Poll<Granted<K>> {
         match self.sent.as_deref_mut().expect("a request was polled after it was ready") {
             Sent::Single(request) => Pin::new(request).poll(cx).map_ok(Lease::with_token),
-            Sent::Composed(time, request) => request.poll(self.limit, time, cx),
+            Sent::Composed(time, request) => request.poll(self.limits.timeout, time, cx),
             Sent::Failed(error) => Poll::Ready(Err(error.clone())),
         }
     }
@@ -334,21 +331,21 @@ macro_rules! request {
         impl<K: Key> $name<K> {
             /// Sets the longest time to wait, like [`Acquire::timeout`]. Default: no limit. Call it before the first poll.
             pub fn timeout(mut self, limit: Duration) -> Self {
-                self.0.limit = Some(limit);
+                self.0.limits.timeout = Some(limit);
                 self
             }
 
             /// Makes the request fail with [`AcquireError::Held`] instead of queueing, like [`Acquire::if_free`]. The error
             /// names no holder, as there may be many.
             pub fn if_free(mut self) -> Self {
-                self.0.queues = false;
+                self.0.limits.queues = false;
                 self
             }
 
             /// Makes the request fail with [`AcquireError::QueueFull`] instead of queueing behind `limit` or more waiters,
             /// like [`Acquire::max_waiters`]. Readers and writers of a key share one queue, and its permits have another.
             pub fn max_waiters(mut self, limit: usize) -> Self {
-                self.0.max_waiters = MaxWaiters::new(limit);
+                self.0.limits.max_waiters = MaxWaiters::new(limit);
                 self
             }
 
@@ -404,8 +401,8 @@ pub struct AcquireLock<K: Key>(PendingPermit<K, true>);
 impl<K: Key> AcquireLock<K> {
     #[inline(always)]
     pub(crate) fn set_limits(&mut self, timeout: Option<Duration>, max_waiters: MaxWaiters) {
-        self.0.limit = timeout;
-        self.0.max_waiters = max_waiters;
+        self.0.limits.timeout = timeout;
+        self.0.limits.max_waiters = max_waiters;
     }
 
     #[inline(always)]

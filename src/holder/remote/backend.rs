@@ -26,7 +26,9 @@ use crate::waiting::queues::MaxWaiters;
 
 /// Returns the state of `Leases` that a connection grants.
 pub(super) fn leases_state<K: Key>(remote: Arc<Remote<K>>) -> Arc<LeasesState<K>> {
-    RemoteBackend::own(&remote).leases(remote)
+    let serves = Serves::Connection(remote.clone(), gate::compose);
+    let backend = RemoteBackend { remote: remote.clone(), remote_key: Box::new(K::clone), serves };
+    Arc::new(backend).leases(remote)
 }
 
 impl<K: Key> LeasesState<K> {
@@ -51,13 +53,6 @@ enum Serves<K: Key> {
     Scope(ScopeLink),
 }
 
-impl<K: Key> RemoteBackend<K, K> {
-    fn own(remote: &Arc<Remote<K>>) -> Arc<Self> {
-        let serves = Serves::Connection(remote.clone(), gate::compose);
-        Arc::new(Self { remote: remote.clone(), remote_key: Box::new(K::clone), serves })
-    }
-}
-
 impl<K: Key, R: Key> RemoteBackend<K, R> {
     /// Creates the backend of a scope. `remote_key` returns the key under which the grantor stores a lease.
     pub(super) fn scoped(
@@ -70,7 +65,8 @@ impl<K: Key, R: Key> RemoteBackend<K, R> {
 
     /// Returns the state of `Leases` that this backend serves.
     pub(super) fn leases(self: &Arc<Self>, keeper: Arc<dyn Keeper>) -> Arc<LeasesState<K>> {
-        let (time, plain) = (self.remote.time.clone(), Source::new(self.clone(), keeper));
+        let time = self.remote.time.clone();
+        let plain = Source { backend: self.clone(), keeper };
         Arc::new(LeasesState::new(time, self.clone(), Locality::Remote(self.clone()), plain))
     }
 

@@ -30,19 +30,13 @@ use crate::sync::std_arc::Arc;
 use crate::waiting::queues::MaxWaiters;
 
 /// Where one kind of lease comes from.
+#[derive(Clone)]
 pub(crate) struct Source<K: Key> {
     pub(crate) backend: Arc<dyn Backend<K>>,
     pub(crate) keeper: Arc<dyn Keeper>,
-    /// Serves a request that takes several requests to the backend. The tenure only describes it, and is never sent.
-    pub(crate) compose: Option<Compose<K>>,
 }
 
-impl<K: Key> Source<K> {
-    pub(crate) fn new(backend: Arc<dyn Backend<K>>, keeper: Arc<dyn Keeper>) -> Self {
-        Self { backend, keeper, compose: None }
-    }
-}
-
+/// Serves a request that takes several requests to the backend. The tenure only describes it, and is never sent.
 pub(crate) type Compose<K> = fn(&Tenure<K>, Options<'_>) -> Composed<K>;
 
 /// Yields a held tenure, and the token with which its holder fences.

@@ -38,7 +38,7 @@ pub(crate) fn source<K: Key>(
         (permits as Arc<dyn Any + Send + Sync>, on_close)
     });
     let permits = shared.downcast::<PermitTable<K>>().expect("a table has one key type");
-    Source::new(permits.clone(), permits)
+    Source { backend: permits.clone(), keeper: permits }
 }
 
 impl<K: Key> PermitTable<K> {
