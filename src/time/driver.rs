@@ -7,7 +7,7 @@ use core::time::Duration;
 use std::io;
 
 use super::offloaded::Offloaded;
-use super::sweeper::SweeperThread;
+use super::sweeper::{Sweeper, SweeperThread};
 use super::timers::Timers;
 use crate::clock::TickRate;
 use crate::error::TryAcquireError;
@@ -61,7 +61,7 @@ pub(crate) struct TimeDriver {
 impl TimeDriver {
     /// `max_term` is at least one tick, and at most the [longest term](longest_term).
     pub(crate) fn new(rate: TickRate, max_term: Duration, sweeper: SweeperThread) -> Self {
-        let interval = sweeper.interval();
+        let interval = sweeper.background_interval().unwrap_or(Sweeper::new().interval);
         // At least one tick, so that the sweeper sleeps, unless the interval is zero.
         let interval_ticks = rate.ticks_floor(interval).max(u64::from(!interval.is_zero()));
         // A model has no time: there the sweeper sleeps until it is woken.

@@ -148,10 +148,6 @@ impl SweeperThread {
         Self { sweeper, is_shared, starting: Lock::new(()), started }
     }
 
-    pub(super) fn interval(&self) -> Duration {
-        self.sweeper.as_ref().unwrap_or(&Sweeper::new()).interval
-    }
-
     /// Returns the minimum time between two sweeps, or `None` if the table is swept by hand.
     pub(crate) fn background_interval(&self) -> Option<Duration> {
         self.sweeper.as_ref().map(|sweeper| sweeper.interval)

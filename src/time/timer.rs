@@ -14,20 +14,14 @@ use crate::threads::shared_thread::{RenewalId, SharedThread};
 pub(crate) struct Reading {
     pub(crate) tick: u64,
     /// The system's time just before.
-    before: Option<Instant>,
+    before: Instant,
 }
 
 impl Reading {
     /// Reads both clocks. However long the thread is paused from here on, a timer set with this is not late.
     pub(crate) fn new(time: &dyn Timebase) -> Self {
-        let before = Some(system::now());
+        let before = system::now();
         Self { tick: time.now(), before }
-    }
-
-    /// Uses an earlier reading. A timer is then late by its age, so it must serve only the caller's own lease.
-    #[inline]
-    pub(crate) fn late(tick: u64) -> Self {
-        Self { tick, before: None }
     }
 }
 
@@ -105,8 +99,7 @@ impl Timer {
         }
         if !self.fires_by(tick) && !time.is_swept_by_hand() {
             let after = time.rate().duration_floor(tick.saturating_sub(now.tick));
-            let at = now.before.unwrap_or_else(system::now) + after;
-            if let Ok(timer) = SharedThread::renew_at(at, waker()) {
+            if let Ok(timer) = SharedThread::renew_at(now.before + after, waker()) {
                 *self = Self { tick, armed: Some(Armed::Renewals(timer)) };
             }
         }
@@ -151,7 +144,7 @@ mod tests {
         }
         timer.clear();
         assert_eq!(scheduled(), u64::MAX);
-        timer.set_renewal(&time, Reading::late(0), 20, &waker);
+        timer.set_renewal(&time, Reading::new(&*time), 20, &waker);
         assert_eq!(scheduled(), 20, "a table that is swept by hand has no renewal thread");
         drop(timer);
         assert_eq!(scheduled(), u64::MAX);

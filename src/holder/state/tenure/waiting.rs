@@ -188,7 +188,7 @@ impl<K: Key> Tenure<K> {
         }
     }
 
-    fn refresh(&self) {
+    fn refresh(self) {
         self.remove_locked(|locked| locked.renewal.clear());
         let terms = &self.holder.terms;
         let mut deadline = self.plan().limit();
@@ -268,7 +268,7 @@ impl<K: Key> Tenure<K> {
         if panics::catch(expire).is_none() {
             let retry =
                 self.now_or_zero().saturating_add(self.holder.leases.rate.ticks_floor(RETRY));
-            self.holder.time().wake_at(retry, weak_callback(self, Self::expire));
+            self.holder.time().wake_at(retry, weak_callback(self, |it| it.expire()));
         }
     }
 
