@@ -120,7 +120,7 @@ fn collect<K: Key>(
     let collected = queue.collect(ticket, (now, terms.margin), publish);
     #[cfg(feature = "tracing")]
     if let Err(NotCollected::Expired) = collected {
-        trace::expiry(tenure);
+        trace::emit(tenure, trace::Event::Expired);
     }
     collected.map(|until| until.renewable_for(now) >= terms.enough)
 }

@@ -72,15 +72,13 @@ fn loose_index(header: u64) -> Option<usize> {
 ///
 /// # Safety
 ///
-/// [`roster`](Self::roster) returns the roster that the value was inserted into, and the value keeps it alive. Outside
-/// of models, zeroed memory is a valid `Notes` and `Plan`.
+/// A value keeps the roster that it was inserted into alive, and passes that one to `free`. Outside of models, zeroed
+/// memory is a valid `Notes` and `Plan`.
 pub(crate) unsafe trait Pooled: Sized {
     /// Data that few values use. It is stored apart, and allocated per segment on first use.
     type Notes: Default + Send + Sync;
     /// Further such data, which other values use, and which is never reset.
     type Plan: Default + Send + Sync;
-
-    fn roster(&self) -> &Roster<Self>;
 
     /// Resets the notes, calls `free`, and only then drops the value, which may run the user's code.
     ///
@@ -754,10 +752,6 @@ mod tests {
     unsafe impl Pooled for Value {
         type Notes = ();
         type Plan = ();
-
-        fn roster(&self) -> &Roster<Self> {
-            self.0
-        }
 
         unsafe fn discard(value: *const Self, _: usize, free: impl FnOnce(&Roster<Self>)) {
             // SAFETY: by the contract.

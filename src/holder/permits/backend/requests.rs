@@ -16,12 +16,13 @@ use crate::holder::common::error::{AcquireError, RevokeError, Unreachable};
 use crate::holder::common::reply::Reply;
 use crate::holder::common::role::Role;
 use crate::holder::index::key_hash::KeyHash;
-use crate::holder::state::grant::{Grant, PermitRef, Place};
+use crate::holder::state::grant::{Apart, Grant, PermitGrant, PermitRef, Place};
 use crate::holder::state::seam::{Backend, Options, Owners, Queue, Source, Turn};
 use crate::holder::state::{LeasesState, Tenure};
 use crate::monitor::stats::Stats;
 use crate::store::hash::Hash;
 use crate::store::key::Key;
+use crate::sync::atomic::AtomicU64;
 use crate::sync::panics;
 use crate::sync::std_arc::Arc;
 use crate::sync::wake::weak_waker;
@@ -69,7 +70,8 @@ impl<K: Key> PermitTable<K> {
         let grant = &mut shard.grants[index];
         grant.token = Some(token);
         let entry = PermitRef { shard: at.shard(), index: index as u32, slot: grant.slot };
-        Grant::new_permit(token, grant.id, entry, grant.renewable_until())
+        let deadline = AtomicU64::new(grant.renewable_until());
+        Grant::Apart(Apart::Permit(PermitGrant { token, id: grant.id, entry, deadline }))
     }
 
     /// Orders the key's later plain leases after a grant. Call it without the lock, as it compares keys.
