@@ -43,9 +43,10 @@ struct Relay<K: Key> {
 }
 
 struct RelayState<K: Key> {
+    /// `None` from a wake-up until the next poll.
     task: Option<Waker>,
-    watchdog: Timer,
-    probe: Timer,
+    /// Probes a task that waits, and lets go of the leases of one that was woken.
+    timer: Timer,
     tenures: Vec<WeakTenure<K>>,
     /// A lease may be lost or no longer renewed, so the task must enrol all of them again.
     is_stale: bool,
@@ -103,15 +104,13 @@ impl<'a, K: Key> Kept<'a, K> {
             has_probes.then(|| relay.time.now().saturating_add(3 * self.holder.terms.third));
         let mut state = relay.state.lock();
         let replaced = state.task.replace(task);
-        state.watchdog.clear();
-        state.probe.clear();
+        state.timer.clear();
         if let Some(tick) = probe_at {
-            state.probe.set(&relay.time, tick, || relay.on_event.clone());
+            state.timer.set(&relay.time, tick, || relay.on_event.clone());
         }
         let from = if mem::take(&mut state.is_stale) { 0 } else { known };
-        state
-            .tenures
-            .extend(self.leases[known..].iter().map(|lease| WeakTenure::new(lease.tenure())));
+        let new_tenures = self.leases[known..].iter().map(Lease::tenure);
+        state.tenures.extend(new_tenures.map(WeakTenure::new));
         drop(state);
         drop(replaced);
         self.enrolled.resize(self.leases.len(), None);
@@ -149,8 +148,7 @@ impl<K: Key> Relay<K> {
     fn new(holder: &HolderState<K>) -> Arc<Self> {
         let state = RelayState {
             task: None,
-            watchdog: Timer::default(),
-            probe: Timer::default(),
+            timer: Timer::default(),
             tenures: Vec::new(),
             is_stale: false,
         };
@@ -172,7 +170,8 @@ impl<K: Key> Relay<K> {
         let due = self.time.now().saturating_add(self.patience);
         let mut state = self.state.lock();
         let Some(task) = state.task.take() else { return };
-        state.watchdog.set(&self.time, due, || self.on_hang.clone());
+        state.timer.clear();
+        state.timer.set(&self.time, due, || self.on_hang.clone());
         drop(state);
         task.wake();
     }
@@ -185,7 +184,7 @@ impl<K: Key> Relay<K> {
     fn let_go(&self) {
         // Holds the lock throughout, so that a task that resumes now enrols its leases afterwards.
         let mut state = self.state.lock();
-        if state.watchdog.is_set() {
+        if state.task.is_none() {
             state.is_stale = true;
             for tenure in state.tenures.iter().filter_map(WeakTenure::upgrade) {
                 tenure.let_go();
