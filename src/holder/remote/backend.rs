@@ -26,8 +26,9 @@ use crate::waiting::queues::MaxWaiters;
 
 /// Returns the state of `Leases` that a connection grants.
 pub(super) fn leases_state<K: Key>(remote: Arc<Remote<K>>) -> Arc<LeasesState<K>> {
-    let serves = Serves::Connection(remote.clone(), gate::compose);
-    let backend = RemoteBackend { remote: remote.clone(), remote_key: Box::new(K::clone), serves };
+    let remote_key = Box::new(K::clone);
+    let permits: Option<Compose<K>> = Some(gate::compose);
+    let backend = RemoteBackend { remote: remote.clone(), remote_key, scope: None, permits };
     Arc::new(backend).leases(remote)
 }
 
@@ -42,15 +43,10 @@ impl<K: Key> LeasesState<K> {
 pub(super) struct RemoteBackend<K: Key, R: Key> {
     remote: Arc<Remote<R>>,
     remote_key: Box<dyn Fn(&K) -> R + Send + Sync>,
-    serves: Serves<K>,
-}
-
-/// Whose leases a backend serves.
-enum Serves<K: Key> {
-    /// Those of the connection itself. This is `remote` again, with the key type of the leases, and what serves
-    /// their permits.
-    Connection(Arc<Remote<K>>, Compose<K>),
-    Scope(ScopeLink),
+    /// `None`: these are the connection's own leases.
+    scope: Option<ScopeLink>,
+    /// What serves their permits. It is stored, so that it is not compiled for the key type of each scope.
+    permits: Option<Compose<K>>,
 }
 
 impl<K: Key, R: Key> RemoteBackend<K, R> {
@@ -60,7 +56,7 @@ impl<K: Key, R: Key> RemoteBackend<K, R> {
         remote_key: Box<dyn Fn(&K) -> R + Send + Sync>,
         scope: ScopeLink,
     ) -> Arc<Self> {
-        Arc::new(Self { remote, remote_key, serves: Serves::Scope(scope) })
+        Arc::new(Self { remote, remote_key, scope: Some(scope), permits: None })
     }
 
     /// Returns the state of `Leases` that this backend serves.
@@ -68,10 +64,6 @@ impl<K: Key, R: Key> RemoteBackend<K, R> {
         let time = self.remote.time.clone();
         let plain = Source { backend: self.clone(), keeper };
         Arc::new(LeasesState::new(time, self.clone(), Locality::Remote(self.clone()), plain))
-    }
-
-    fn scope(&self) -> Option<&ScopeLink> {
-        if let Serves::Scope(scope) = &self.serves { Some(scope) } else { None }
     }
 
     /// Returns every role in which the grantor can store a permit, a reader or a writer of a key.
@@ -97,7 +89,7 @@ impl<K: Key, R: Key> Backend<K> for RemoteBackend<K, R> {
             return Err(AcquireError::remote_max_waiters());
         }
         own.expect_remote_grant();
-        self.remote.send(own, (self.remote_key)(&own.key), options, self.scope())?;
+        self.remote.send(own, (self.remote_key)(&own.key), options, self.scope.as_ref())?;
         self.remote.turn(own.id(), waker)
     }
 
@@ -167,22 +159,18 @@ impl<K: Key, R: Key> Control<K> for RemoteBackend<K, R> {
         let revoke = |tenure: &Tenure<K>| {
             // By its token: another holder may have the key by now.
             let token = tenure.held()?.token();
-            Some(self.remote.revoke_key(
-                (self.remote_key)(&tenure.key),
-                stored_role(tenure),
-                Some(token),
-                grace,
-            ))
+            let key = (self.remote_key)(&tenure.key);
+            Some(self.remote.revoke_key(key, stored_role(tenure), Some(token), grace))
         };
         let mut revoked: Vec<_> = leases.tenures().iter().filter_map(revoke).collect();
-        if self.scope().is_none() {
+        if self.scope.is_none() {
             revoked.extend(self.remote.revoke_scopes(grace));
         }
         revoked
     }
 
     fn close(&self) {
-        self.remote.close(self.scope());
+        self.remote.close(self.scope.as_ref());
     }
 
     fn stats(&self) -> Stats {
@@ -192,15 +180,15 @@ impl<K: Key, R: Key> Control<K> for RemoteBackend<K, R> {
 
 impl<K: Key, R: Key> RemoteControl<K> for RemoteBackend<K, R> {
     fn connection(&self) -> Option<&dyn Any> {
-        if let Serves::Connection(remote, _) = &self.serves { Some(remote) } else { None }
+        self.scope.is_none().then_some(&self.remote)
     }
 
     fn permits(&self) -> Option<Compose<K>> {
-        if let Serves::Connection(_, compose) = self.serves { Some(compose) } else { None }
+        self.permits
     }
 
     fn settled(&self) -> Reply<Result<(), Unreachable>> {
-        self.remote.settled(self.scope().map(|scope| scope.id))
+        self.remote.settled(self.scope.as_ref().map(|scope| scope.id))
     }
 
     fn store_name(&self) -> Option<&str> {
@@ -209,7 +197,7 @@ impl<K: Key, R: Key> RemoteControl<K> for RemoteBackend<K, R> {
 
     fn stored_key(&self, key: &K, role: Role) -> Option<String> {
         let key = (self.remote_key)(key);
-        match self.scope() {
+        match self.scope {
             // The connection of a scope has text keys.
             Some(_) => (&key as &dyn Any).downcast_ref().cloned(),
             None => self.remote.derived_key(&key, role),

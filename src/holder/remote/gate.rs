@@ -77,10 +77,10 @@ impl<K: Key> GatedRequest<K> {
             let role = self.role;
             let lease =
                 if self.queues { self.request(role)?.await } else { self.try_request(role).await };
-            let lease =
-                lease.map_err(
-                    |error| if let AcquireError::Held { .. } = error { HELD } else { error },
-                )?;
+            if let Err(AcquireError::Held { .. }) = lease {
+                return Err(HELD);
+            }
+            let lease = lease?;
             lease.tenure().confirm();
             return Ok(lease.with_token());
         }

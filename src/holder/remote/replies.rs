@@ -155,20 +155,12 @@ impl<K: Key> Future for Settled<K> {
         let this = self.get_mut();
         let waker = cx.waker().clone();
         let mut state = this.remote.state.lock();
-        let is_settled = state.is_settled(this.scope);
-        let unused = if is_settled {
-            state.settling.leave(&mut this.waker_index)
-        } else {
-            state.settling.keep(&mut this.waker_index, waker)
-        };
-        let has_lost_release = state.lost_releases > this.lost_before;
-        drop(state);
-        drop(unused);
-        match (is_settled, has_lost_release) {
-            (false, _) => Poll::Pending,
-            (true, true) => Poll::Ready(Err(Unreachable)),
-            (true, false) => Poll::Ready(Ok(())),
+        if !state.is_settled(this.scope) {
+            let _replaced = state.settling.keep(&mut this.waker_index, waker);
+            drop(state);
+            return Poll::Pending;
         }
+        Poll::Ready(if state.lost_releases > this.lost_before { Err(Unreachable) } else { Ok(()) })
     }
 }
 
