@@ -98,6 +98,24 @@ impl<K: Key> PermitTable<K> {
         found
     }
 
+    /// Maps the valid grants on a key. If that yields nothing, they may have been replaced meanwhile, so it tries the new ones.
+    fn map_grants<R>(
+        &self,
+        leases: &LeasesState<K>,
+        key: &K,
+        map: impl Fn(Address, usize, &PermitEntry) -> Option<R>,
+    ) -> Vec<R> {
+        let mut last = Vec::new();
+        loop {
+            let grants = self.grants(leases, key);
+            let mapped: Vec<_> = grants.iter().filter_map(|it| map(it.0, it.1, &it.2)).collect();
+            let serials: Vec<_> = grants.iter().map(|(_, _, grant)| grant.serial).collect();
+            if !mapped.is_empty() || mem::replace(&mut last, serials.clone()) == serials {
+                return mapped;
+            }
+        }
+    }
+
     /// Revokes a grant that no holder of these leases has: its request was not polled yet, or is of other `Leases`.
     fn revoke_unheld(
         &self,
@@ -257,19 +275,11 @@ impl<K: Key> Backend<K> for PermitTable<K> {
     }
 
     fn owners(&self, leases: &LeasesState<K>, key: &K) -> Reply<Result<Owners, Unreachable>> {
-        let mut last = Vec::new();
-        loop {
-            let grants = self.grants(leases, key);
-            let named = grants.iter().filter_map(|(_, _, grant)| {
-                Some((tenure_of(leases, key, grant)?.holder.name.to_shared(), grant.mode()))
-            });
-            let owners: Owners = named.collect();
-            // Holders that have left since may have been replaced. Those of other `Leases` have no names here.
-            let serials: Vec<_> = grants.iter().map(|(_, _, grant)| grant.serial).collect();
-            if !owners.is_empty() || mem::replace(&mut last, serials.clone()) == serials {
-                return Reply::new(async { Ok(owners) });
-            }
-        }
+        // The holders of other `Leases` have no names here.
+        let owners = self.map_grants(leases, key, |_, _, grant| {
+            Some((tenure_of(leases, key, grant)?.holder.name.to_shared(), grant.mode()))
+        });
+        Reply::new(async { Ok(owners) })
     }
 
     fn is_held(&self, leases: &LeasesState<K>, key: &K) -> bool {
@@ -288,22 +298,10 @@ impl<K: Key> Backend<K> for PermitTable<K> {
         key: &K,
         grace: Duration,
     ) -> Vec<Reply<Result<(), RevokeError>>> {
-        let revoke = |&(at, index, grant): &(Address, usize, PermitEntry)| match tenure_of(
-            leases, key, &grant,
-        ) {
+        self.map_grants(leases, key, |at, index, grant| match tenure_of(leases, key, grant) {
             Some(held) if held.granted().is_some() => held.revoke(grace).then(|| end_of(held)),
             request => self.revoke_unheld((at.shard(), index, grant.serial), request, grace),
-        };
-        let mut last = Vec::new();
-        loop {
-            // As in `owners`.
-            let grants = self.grants(leases, key);
-            let replies: Vec<_> = grants.iter().filter_map(revoke).collect();
-            let serials: Vec<_> = grants.iter().map(|(_, _, grant)| grant.serial).collect();
-            if !replies.is_empty() || mem::replace(&mut last, serials.clone()) == serials {
-                return replies;
-            }
-        }
+        })
     }
 
     fn revoke_uncollected(
