@@ -39,15 +39,9 @@ pub(crate) enum Ending {
 }
 
 impl IndexedLease {
+    /// Returns a lease. That of an heir `is_waited` if others wait behind it: then the caller holds the queue's lock.
     #[inline(always)]
-    pub(crate) fn new(token: Token, cell: Cell, deadline: u64) -> Self {
-        let status = AtomicU64::new(deadline << STATUS_BITS | HELD);
-        Self { token, deadline: Deadline::new(deadline), cell, status }
-    }
-
-    /// Returns the lease of an heir. If others wait behind it, the caller holds the queue's lock.
-    #[inline(always)]
-    pub(super) fn inherited(token: Token, cell: Cell, until: Until, is_waited: bool) -> Self {
+    pub(crate) fn new(token: Token, cell: Cell, until: Until, is_waited: bool) -> Self {
         let status = until.time() << STATUS_BITS | if is_waited { WAITED } else { HELD };
         Self { token, deadline: Deadline::from(until), cell, status: AtomicU64::new(status) }
     }
