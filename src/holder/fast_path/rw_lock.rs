@@ -1,13 +1,14 @@
 //! The fast path of a `KeyedRwLock`: a request takes a cell of the index, and uses the permit table only if it cannot.
 //! It relies on the lock's [private leases](crate::holder::api::keyed_lock), which have an index but no plain leases.
 
+use super::acquire::ClaimedSlot;
 use crate::engine::first_try::FirstTry;
 use crate::holder::common::role::Role;
 use crate::holder::index::key_hash::KeyHash;
 use crate::holder::index::lock::IndexedLock;
 use crate::holder::state::grant::{Apart, Grant};
 use crate::holder::state::holder::TenureData;
-use crate::holder::state::roster::{IfClaimed, VacantSlot};
+use crate::holder::state::roster::IfClaimed;
 use crate::holder::state::tenure::lease_cell::LeaseCell;
 use crate::holder::state::tenure::word::{State, Word};
 use crate::holder::state::{HolderState, LeasesState, Tenure};
@@ -30,7 +31,7 @@ pub(crate) fn start<K: Key>(
     index.prefetch_token(hash);
     let slot = holder.claim_slot();
     let Some((cell, token)) = index.enter_newest(hash, slot.address(), reads) else {
-        return start_in_pool(slot, holder, key, hash, role);
+        return start_in_pool(ClaimedSlot { slot, holder }, key, hash, role);
     };
     let lease = LeaseCell::with(Grant::Apart(Apart::Lock(IndexedLock::new(token, cell, reads))));
     let state = Word::new(State::request(role).granted());
@@ -40,7 +41,7 @@ pub(crate) fn start<K: Key>(
         Err(TenureData { holder, key, .. }) => {
             // SAFETY: the lock was never published, so no other thread clears its cell.
             unsafe { cell.clear() };
-            start_in_pool(slot, holder, key, hash, role)
+            start_in_pool(ClaimedSlot { slot, holder }, key, hash, role)
         }
     }
 }
@@ -48,16 +49,13 @@ pub(crate) fn start<K: Key>(
 /// Continues a request in the permit table. Its count keeps later requests out of the index, so none passes it.
 #[inline(never)]
 fn start_in_pool<K: Key>(
-    slot: VacantSlot<TenureData<K>>,
-    holder: Arc<HolderState<K>>,
+    claim: ClaimedSlot<K>,
     key: K,
     hash: KeyHash,
     role: Role,
 ) -> Result<Tenure<K>, (Tenure<K>, FirstTry)> {
-    let asked = State::request(role).with_count(holder.leases.index().count(hash));
-    let data = TenureData { holder, key, lease: LeaseCell::new(), state: Word::new(asked) };
-    // SAFETY: the slot is of this holder's roster.
-    Tenure::attempt(unsafe { slot.publish(data) }, asked)
+    let asked = State::request(role).with_count(claim.holder.leases.index().count(hash));
+    Tenure::attempt(claim.publish(key, LeaseCell::new(), asked), asked)
 }
 
 /// Returns the locks in the index that conflict with a counted request, and vetoes those that are not published yet.
