@@ -88,11 +88,8 @@ impl<K: Key> Holder<K> {
         holder.leases.start_sweeper()?;
         // The user's code may take long, and the term counts from the grant.
         let key = key.clone();
-        let lease = unshared.grant(
-            token,
-            holder.time().now(),
-            holder.time().term_ticks(holder.terms.granted)?,
-        );
+        let term = holder.time().term_ticks(holder.terms.granted)?;
+        let lease = unshared.grant(token, holder.time().now(), term);
         Ok(Lease::new(Tenure::unshared(holder.lane(), key, lease)))
     }
 

@@ -28,12 +28,7 @@ impl<K> Recordings<K> {
     /// Returns the logs that the program still has. If there are none, leases need not be marked any more.
     pub(in crate::holder) fn logs(&self, flags: &Flags) -> Vec<Arc<dyn Record<K>>> {
         let mut logs = self.0.lock();
-        let mut live = Vec::with_capacity(logs.len());
-        for log in &*logs {
-            if let Some(log) = log.upgrade() {
-                live.push(log);
-            }
-        }
+        let live: Vec<_> = logs.iter().filter_map(Weak::upgrade).collect();
         if live.len() < logs.len() {
             logs.retain(|log| log.strong_count() > 0);
             flags.set_recorded(!logs.is_empty());

@@ -43,7 +43,7 @@ impl IndexedLease {
     #[inline(always)]
     pub(crate) fn new(token: Token, cell: Cell, until: Until, is_waited: bool) -> Self {
         let status = until.time() << STATUS_BITS | if is_waited { WAITED } else { HELD };
-        Self { token, deadline: Deadline::from(until), cell, status: AtomicU64::new(status) }
+        Self { token, deadline: Deadline::new(until), cell, status: AtomicU64::new(status) }
     }
 
     #[inline(always)]
@@ -78,11 +78,6 @@ impl IndexedLease {
     #[inline(always)]
     pub(crate) fn has_left(&self) -> bool {
         self.status() & ENDED != 0
-    }
-
-    #[inline(always)]
-    pub(crate) fn is_in_index(&self) -> bool {
-        !self.has_left()
     }
 
     #[inline(always)]

@@ -416,20 +416,14 @@ impl<K> RemoteState<K> {
         if is_given_up {
             return self.answer(id, Found::Unreachable);
         }
-        self.effects.requests.push(match (question.token, &question.topic) {
-            // The answer comes when the lease is over. It is repeated all the same, in case that it was lost.
-            (Some(token), &Topic::Revoke(grace)) => Revoke {
-                message: question.call.next_message(ctx, ctx.timing.promise),
-                token,
-                grace,
-            }
-            .into(),
-            (_, Topic::List(notice)) => List {
-                message: question.call.next_message(ctx, ctx.timing.attempt),
-                notice: notice.clone(),
-            }
-            .into(),
-            _ => Find { message: question.call.next_message(ctx, ctx.timing.attempt) }.into(),
+        // The answer to a revocation comes when the lease is over. It is repeated all the same, in case that it was lost.
+        let revocation = question.token.zip(question.topic.grace());
+        let ticks = if revocation.is_some() { ctx.timing.promise } else { ctx.timing.attempt };
+        let message = question.call.next_message(ctx, ticks);
+        self.effects.requests.push(match (revocation, &question.topic) {
+            (Some((token, grace)), _) => Revoke { message, token, grace }.into(),
+            (None, Topic::List(notice)) => List { message, notice: notice.clone() }.into(),
+            (None, _) => Find { message }.into(),
         });
         self.due_queue.set(DueItem::Question(id), question.call.next);
     }

@@ -23,7 +23,7 @@ pub(crate) struct RemoteGrant {
 
 impl RemoteGrant {
     pub(crate) fn new(token: Token, id: HolderId, slot: u16, now: u64, deadline: u64) -> Self {
-        let deadline = Arc::new(Deadline::new(Epoch(now).time(deadline)));
+        let deadline = Arc::new(Deadline::new(Until::at(Epoch(now).time(deadline))));
         Self { token, id, slot, began: now, deadline }
     }
 

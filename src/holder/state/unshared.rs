@@ -11,7 +11,7 @@
 use core::time::Duration;
 
 use super::grant::{Apart, Grant, Keeper, NotRenewed, UnsharedGrant};
-use crate::holder::common::deadline::{Deadline, Epoch};
+use crate::holder::common::deadline::{Deadline, Epoch, Until};
 use crate::holder::common::error::Cause;
 use crate::id::Token;
 use crate::store::handle::Valid;
@@ -34,7 +34,7 @@ impl Unshared {
     /// Grants a lease for `term` ticks from the tick `from` on.
     #[inline]
     pub(crate) fn grant(&self, token: Token, from: u64, term: u64) -> Grant {
-        let deadline = Deadline::new(self.epoch.time(from) + term);
+        let deadline = Deadline::new(Until::at(self.epoch.time(from) + term));
         Grant::Apart(Apart::Unshared(UnsharedGrant { token, deadline }))
     }
 
