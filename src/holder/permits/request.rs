@@ -222,9 +222,9 @@ impl<K: Key, const IS_LOCK: bool> PendingPermit<K, IS_LOCK> {
     fn send(
         tenure: Tenure<K>,
         tried: FirstTry,
-        limits: Limits,
+        limits: &Limits,
     ) -> ControlFlow<Lease<K>, Box<Sent<K>>> {
-        let Limits { timeout, max_waiters, queues } = limits;
+        let Limits { timeout, max_waiters, queues } = *limits;
         let compose = tenure.holder.leases.remote().and_then(|remote| remote.permits());
         let composed = compose.map(|compose| (compose, tenure.clone()));
         ControlFlow::Continue(Box::new(match (Acquire::after(tenure, tried), composed) {
@@ -272,7 +272,7 @@ impl<K: Key, const IS_LOCK: bool> PendingPermit<K, IS_LOCK> {
     /// Blocks a thread whose first attempt has not completed its request.
     #[inline(never)]
     fn wait_after(tenure: Tenure<K>, tried: FirstTry, limits: Limits) -> Granted<K> {
-        match Self::send(tenure, tried, limits) {
+        match Self::send(tenure, tried, &limits) {
             ControlFlow::Break(lease) => Ok(lease.with_token()),
             ControlFlow::Continue(sent) => Self::park(Some(sent), limits.timeout),
         }
@@ -294,7 +294,7 @@ impl<K: Key, const IS_LOCK: bool> PendingPermit<K, IS_LOCK> {
                 Ok(held) => return Poll::Ready(Ok(Lease::new(held).with_token())),
                 Err(attempt) => attempt,
             };
-            match Self::send(tenure, tried, self.limits) {
+            match Self::send(tenure, tried, &self.limits) {
                 ControlFlow::Break(lease) => return Poll::Ready(Ok(lease.with_token())),
                 ControlFlow::Continue(sent) => self.sent = Some(sent),
             }
