@@ -140,14 +140,8 @@ impl<K> RemoteTenure<K> {
             Stage::Refused(_) => None,
             Stage::Asked => Some(self.call.next),
             Stage::Granted(_) if self.over.is_some() => None,
-            Stage::Granted(_) => {
-                let free_at = self.free_at(ctx);
-                Some(if self.needs_renewals(ctx.now) {
-                    free_at.min(self.call.next)
-                } else {
-                    free_at
-                })
-            }
+            Stage::Granted(_) if !self.needs_renewals(ctx.now) => Some(self.free_at(ctx)),
+            Stage::Granted(_) => Some(self.free_at(ctx).min(self.call.next)),
         }
     }
 
