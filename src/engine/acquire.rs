@@ -328,6 +328,7 @@ impl<K: Key, S: BuildHasher, C: Clock> Engine<K, S, C> {
 
 impl<K: Key, S: BuildHasher, C: Clock> Engine<K, S, C> {
     /// Returns the slot of a key, and makes one if it has none. If the table is full, evicts idle resources first.
+    #[inline]
     pub(crate) fn find_or_insert<'g, Q>(
         &self,
         hash: Hash,
