@@ -616,8 +616,8 @@ fn compare(compiler: &str, counts: &[(&str, u64)]) -> io::Result<bool> {
 
 /// Counts an operation, five times if it uses a hash table whose random seed moves the count.
 fn median_count(name: &str) -> io::Result<u64> {
-    let is_seeded =
-        matches!(name, "map_update" | "lease_heartbeat") || name.starts_with("session_");
+    let is_seeded = matches!(name, "claim_finish" | "lease_heartbeat" | "map_update")
+        || name.starts_with("session_");
     let runs = if is_seeded { 5 } else { 1 };
     let mut counts = (0..runs).map(|_| count(name)).collect::<io::Result<Vec<_>>>()?;
     counts.sort_unstable();

@@ -173,11 +173,18 @@ fn each_lease_is_reclaimed_at_its_own_deadline() {
 
 /// Counts its readings. A scan for expiries makes one for each occupant that it visits.
 #[derive(Clone, Default)]
-struct Counting {
+pub(super) struct Counting {
     manual: ManualClock,
     readings: Arc<AtomicU64>,
     /// The number of the reading that panics, or 0.
     panics_at: Arc<AtomicU64>,
+}
+
+impl Counting {
+    /// Makes one of the next readings panic. The very next has the number 1.
+    pub(super) fn panic_at_reading(&self, number: u64) {
+        self.panics_at.store(self.readings.load(Relaxed) + number, Relaxed);
+    }
 }
 
 impl Clock for Counting {
@@ -275,7 +282,7 @@ fn a_lease_is_scanned_again_after_the_clock_has_panicked_for_it() {
     let holder = leases.holder("hung", TERM);
     let _hung = Vec::from_iter((0..2).map(|key| holder.acquire(key).wait().unwrap()));
     // After the sweep's reading and the scan's, that for the first lease.
-    clock.panics_at.store(clock.readings.load(Relaxed) + 3, Relaxed);
+    clock.panic_at_reading(3);
     for (time, expirations) in [(RECLAIMED + TICK, 1), (Duration::from_secs(1), 2)] {
         clock.manual.advance(time);
         while table.sweep(1_000).unwrap().more {}

@@ -1,14 +1,18 @@
 //! Any call of a key's `Hash`, `Eq`, `Clone` or `Drop` may panic. No key is then granted twice, no other lease is lost,
 //! every waiter wakes, and every key can be leased again: see [`Driver::finish`].
 
+use std::panic::{AssertUnwindSafe, catch_unwind};
 use std::time::Duration;
 
 use fastrand::Rng;
+use leasehold::{Cause, Lease, Leases};
+use support::erased::on_clock;
 use support::panics::for_each_panic;
 use support::schedules::{Draw, for_seeds, rounds};
 use support::tiers::{Log, PrintOnFailure, Subject};
 use support::{DISTANT_TIERS, RECLAIMED, TERM, TICK, TIERS, Tier};
 
+use super::growth::Counting;
 use super::script::Action::{self, *};
 use super::script::Limit::{IfFree, MaxWaiters, Timeout, Unlimited};
 use super::script::{self, AGE, Driver, Kind, Request};
@@ -204,4 +208,25 @@ fn in_random_scripts() {
         }
         search(setting, &script, &risky);
     });
+}
+
+/// The key passes on although the deadline is still to come, so that alone must not decide a check.
+#[test]
+fn a_lease_is_not_valid_beside_its_successor_after_the_clock_has_panicked_in_its_release() {
+    let releases: [fn(Lease<u64>); 2] = [drop, |lease| drop(lease.release())];
+    for release in releases {
+        let clock = Counting::default();
+        let table = on_clock(clock.clone()).sweep_by_hand().build().unwrap();
+        let leases = Leases::with_private_table(&table);
+        let holder = leases.holder("ann", TERM);
+        let lease = holder.acquire(1).wait().unwrap();
+        let watch = lease.watch();
+
+        clock.panic_at_reading(1);
+        catch_unwind(AssertUnwindSafe(|| release(lease))).unwrap_err();
+
+        let _successor = holder.acquire(1).if_free().wait().unwrap();
+        assert_eq!(watch.check().unwrap_err().cause, Cause::Released);
+        assert_eq!(leases.stats().releases, 1);
+    }
 }

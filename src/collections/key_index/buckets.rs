@@ -63,7 +63,7 @@ impl Buckets {
     }
 
     /// Removes a link. `count` is the number of links without it.
-    #[inline]
+    #[inline(always)]
     pub(super) fn remove(&mut self, link: Link, count: usize) {
         self.bucket_mut(self.number(link.hash)).remove(link);
         if self.len > KEPT && self.len > BUCKETS_PER_LINK_MAX * count {
