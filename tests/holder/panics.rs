@@ -230,3 +230,23 @@ fn a_lease_is_not_valid_beside_its_successor_after_the_clock_has_panicked_in_its
         assert_eq!(leases.stats().releases, 1);
     }
 }
+
+#[test]
+fn a_call_of_release_frees_the_key_and_reports_the_end_although_the_clock_panics() {
+    for has_reader in [false, true] {
+        let clock = Counting::default();
+        let table = on_clock(clock.clone()).sweep_by_hand().build().unwrap();
+        let leases = Leases::from(table.clone());
+        let ends = has_reader.then(|| leases.ends());
+        let holder = leases.holder("ann", TERM);
+        let lease = holder.acquire(1).wait().unwrap();
+
+        clock.panic_at_reading(1);
+        catch_unwind(AssertUnwindSafe(|| lease.release())).unwrap_err();
+
+        let _successor = holder.acquire(1).if_free().wait().unwrap();
+        if let Some(mut ends) = ends {
+            assert_eq!(ends.try_recv().unwrap().cause, Cause::Released);
+        }
+    }
+}

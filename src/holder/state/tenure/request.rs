@@ -211,9 +211,7 @@ impl<K: Key> Tenure<K> {
     #[inline]
     pub(crate) unsafe fn store(&self, lease: Grant) {
         // SAFETY: by the contract, the state lets no other thread read the cell.
-        unsafe {
-            self.lease.write(|cell| *cell = MaybeUninit::new(lease));
-        };
+        unsafe { self.lease.write(|cell| *cell = MaybeUninit::new(lease)) };
     }
 
     /// Publishes the stored lease. If the request was ended meanwhile, releases and drops the lease, and returns `false`.
