@@ -13,14 +13,14 @@ use crate::threads::shared_thread::{RenewalId, SharedThread};
 #[derive(Clone, Copy)]
 pub(crate) struct Reading {
     pub(crate) tick: u64,
-    /// The system's time just before.
-    before: Instant,
+    /// The system's time just before. `None` with manual sweeps, which also work where the system has no clock.
+    before: Option<Instant>,
 }
 
 impl Reading {
     /// Reads both clocks. However long the thread is paused from here on, a timer set with this is not late.
     pub(crate) fn new(time: &dyn Timebase) -> Self {
-        let before = system::now();
+        let before = (!time.is_swept_by_hand()).then(system::now);
         Self { tick: time.now(), before }
     }
 }
@@ -97,9 +97,9 @@ impl Timer {
             // The thread stayed behind in a fork. Only leases whose work asks again are renewed in the child.
             self.clear();
         }
-        if !self.fires_by(tick) && !time.is_swept_by_hand() {
+        if let Some(before) = now.before.filter(|_| !self.fires_by(tick)) {
             let after = time.rate().duration_floor(tick.saturating_sub(now.tick));
-            if let Ok(timer) = SharedThread::renew_at(now.before + after, waker()) {
+            if let Ok(timer) = SharedThread::renew_at(before + after, waker()) {
                 *self = Self { tick, armed: Some(Armed::Renewals(timer)) };
             }
         }
