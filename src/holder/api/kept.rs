@@ -43,7 +43,7 @@ struct Relay<K: Key> {
 }
 
 struct RelayState<K: Key> {
-    /// `None` from a wake-up until the next poll.
+    /// `None` from a wake-up until the next poll, and once `tenures` is cleared for good.
     task: Option<Waker>,
     /// Probes a task that waits, and lets go of the leases of one that was woken.
     timer: Timer,

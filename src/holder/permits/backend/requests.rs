@@ -103,12 +103,12 @@ impl<K: Key> PermitTable<K> {
         &self,
         leases: &LeasesState<K>,
         key: &K,
-        map: impl Fn(Address, usize, &PermitEntry) -> Option<R>,
+        map: impl Fn(&(Address, usize, PermitEntry)) -> Option<R>,
     ) -> Vec<R> {
         let mut last = Vec::new();
         loop {
             let grants = self.grants(leases, key);
-            let mapped: Vec<_> = grants.iter().filter_map(|it| map(it.0, it.1, &it.2)).collect();
+            let mapped: Vec<_> = grants.iter().filter_map(&map).collect();
             let serials: Vec<_> = grants.iter().map(|(_, _, grant)| grant.serial).collect();
             if !mapped.is_empty() || mem::replace(&mut last, serials.clone()) == serials {
                 return mapped;
@@ -276,7 +276,7 @@ impl<K: Key> Backend<K> for PermitTable<K> {
 
     fn owners(&self, leases: &LeasesState<K>, key: &K) -> Reply<Result<Owners, Unreachable>> {
         // The holders of other `Leases` have no names here.
-        let owners = self.map_grants(leases, key, |_, _, grant| {
+        let owners = self.map_grants(leases, key, |(_, _, grant)| {
             Some((tenure_of(leases, key, grant)?.holder.name.to_shared(), grant.mode()))
         });
         Reply::new(async { Ok(owners) })
@@ -298,9 +298,9 @@ impl<K: Key> Backend<K> for PermitTable<K> {
         key: &K,
         grace: Duration,
     ) -> Vec<Reply<Result<(), RevokeError>>> {
-        self.map_grants(leases, key, |at, index, grant| match tenure_of(leases, key, grant) {
+        self.map_grants(leases, key, |(at, index, grant)| match tenure_of(leases, key, grant) {
             Some(held) if held.granted().is_some() => held.revoke(grace).then(|| end_of(held)),
-            request => self.revoke_unheld((at.shard(), index, grant.serial), request, grace),
+            request => self.revoke_unheld((at.shard(), *index, grant.serial), request, grace),
         })
     }
 
