@@ -729,7 +729,7 @@ impl<K: Key> Acquire<K> {
     fn take_held(&mut self, is_fresh: bool) -> Lease<K> {
         // First: the report clones the key, and if that panics, the lease is released.
         let mut lease = Lease::new(self.stage.take_sent().expect("it was granted to this request"));
-        if lease.tenure().is_reported() {
+        if lease.tenure().state().is_reported() {
             lease.tenure().report_grant();
         }
         if !is_fresh {

@@ -174,7 +174,7 @@ impl<K: Key, R: Key> Control<K> for RemoteBackend<K, R> {
     }
 
     fn stats(&self) -> Stats {
-        self.remote.stats()
+        self.remote.state.lock().stats()
     }
 }
 

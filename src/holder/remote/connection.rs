@@ -20,10 +20,6 @@ pub(super) struct ScopeLink {
 }
 
 impl<K: Key> Remote<K> {
-    pub(super) fn stats(&self) -> Stats {
-        self.state.lock().stats()
-    }
-
     /// Changes the metrics for a request that consists of provisional ones.
     pub(super) fn count(&self, change: fn(&mut Stats)) {
         change(&mut self.state.lock().metrics.stats);

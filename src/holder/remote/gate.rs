@@ -117,7 +117,12 @@ impl<K: Key> GatedRequest<K> {
             // Without the gate, so that concurrent attempts do not reject each other while slots are free.
             return Ok(self.try_slot().await.map(Lease::with_token));
         }
-        let mut gate = match self.gate().await {
+        let role = match self.role {
+            Role::Permit(_) => Role::PermitGate,
+            Role::Shared(_) => Role::SharedGate,
+            writer => writer,
+        };
+        let mut gate = match self.try_request(role).await {
             Ok(gate) => gate,
             Err(error) => return Ok(Err(error)),
         };
@@ -129,15 +134,6 @@ impl<K: Key> GatedRequest<K> {
         let slot = gate.renew_until(self.slot()).await?;
         let token = gate.check()?;
         Ok(slot.map(|slot| (slot, token)))
-    }
-
-    async fn gate(&mut self) -> Result<Lease<K>, AcquireError> {
-        let role = match self.role {
-            Role::Permit(_) => Role::PermitGate,
-            Role::Shared(_) => Role::SharedGate,
-            writer => writer,
-        };
-        self.try_request(role).await
     }
 
     /// Asks without queueing, and then queues if this request does. Otherwise it retries while readers pass the gate.
