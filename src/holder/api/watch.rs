@@ -118,7 +118,7 @@ impl<K: Key> Watch<K> {
         &self.tenure.key
     }
 
-    /// Returns how long the lease stays valid without a renewal, or zero if it has ended.
+    /// Returns how long the lease stays valid, as [`Lease::remaining`](crate::Lease::remaining) does.
     #[must_use]
     pub fn remaining(&self) -> Duration {
         self.tenure.remaining()

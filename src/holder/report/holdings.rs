@@ -30,7 +30,7 @@ pub struct Holding<K = String> {
     pub token: Token,
     /// How long the lease has been held.
     pub held_for: Duration,
-    /// How long the lease stays valid without a renewal.
+    /// How long the lease stays valid, as [`Lease::remaining`](crate::Lease::remaining) returns it.
     pub remaining: Duration,
     /// The names of the waiting holders, in queue order. If a key has several permits or readers, only the oldest lists
     /// them.
