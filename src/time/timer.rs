@@ -13,7 +13,7 @@ use crate::threads::shared_thread::{RenewalId, SharedThread};
 #[derive(Clone, Copy)]
 pub(crate) struct Reading {
     pub(crate) tick: u64,
-    /// The system's time just before. `None` with manual sweeps, which also work where the system has no clock.
+    /// The system's time just before. `None` with manual sweeps, as only the renewal thread needs it.
     before: Option<Instant>,
 }
 

@@ -44,7 +44,7 @@ impl<K: Key> Tenure<K> {
             return Err((tenure, FirstTry::Skipped));
         }
         // The code of the key may panic.
-        let on_panic = OnDrop(|| tenure.give_up());
+        let on_panic = OnDrop(|| tenure.end_after_panic());
         // SAFETY: the state lets no other thread read the cell yet.
         let first = unsafe { tenure.lease.write(|cell| holder.backend().first_try(&tenure, cell)) };
         on_panic.cancel();
@@ -57,7 +57,7 @@ impl<K: Key> Tenure<K> {
 
     /// Ends a request that has nothing in the table.
     #[cold]
-    fn give_up(&self) {
+    fn end_after_panic(&self) {
         let _settle = OnDrop(|| self.settle());
         let _ = self.end(Cause::Released);
     }
