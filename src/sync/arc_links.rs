@@ -1,4 +1,4 @@
-//! Atomic pointers that own an `Arc`: one that is set once, and a stack that allocates nothing.
+//! Atomic pointers that own an `Arc`: one that is set once, one that is swapped, and a stack that allocates nothing.
 
 use core::marker::PhantomData;
 use core::mem::ManuallyDrop;
@@ -52,6 +52,35 @@ impl<T> OnceArc<T> {
         // Relaxed: the caller has exclusive access.
         self.0.store(ptr::null_mut(), Ordering::Relaxed);
         Some(ManuallyDrop::into_inner(value))
+    }
+}
+
+/// An optional `Arc` that any thread may swap.
+///
+/// crossbeam's `AtomicCell` would pass the pointer through an integer, which loses its provenance.
+pub(crate) struct SwapArc<T>(AtomicPtr<T>, PhantomData<Arc<T>>);
+
+impl<T> Default for SwapArc<T> {
+    fn default() -> Self {
+        Self(AtomicPtr::new(ptr::null_mut()), PhantomData)
+    }
+}
+
+impl<T> SwapArc<T> {
+    /// Replaces the value, and returns the former one.
+    #[inline]
+    pub(crate) fn swap(&self, value: Option<Arc<T>>) -> Option<Arc<T>> {
+        let new = value.map_or(ptr::null(), Arc::into_raw);
+        // AcqRel: releases the new value to the next swap, and acquires the former one from the last.
+        let former = self.0.swap(new.cast_mut(), Ordering::AcqRel);
+        // SAFETY: it is the reference that an earlier swap stored, and only this one has removed it.
+        (!former.is_null()).then(|| unsafe { Arc::from_raw(former) })
+    }
+}
+
+impl<T> Drop for SwapArc<T> {
+    fn drop(&mut self) {
+        drop(self.swap(None));
     }
 }
 

@@ -104,22 +104,6 @@ impl<T> Lock<T> {
     }
 }
 
-/// A value that threads swap without a lock, if it has the size of a pointer. Models need to see that this orders them.
-#[cfg(not(any(leasehold_loom, leasehold_shuttle)))]
-pub(crate) use crossbeam_utils::atomic::AtomicCell;
-#[cfg(any(leasehold_loom, leasehold_shuttle))]
-pub(crate) struct AtomicCell<T>(Lock<T>);
-#[cfg(any(leasehold_loom, leasehold_shuttle))]
-impl<T> AtomicCell<T> {
-    pub(crate) fn new(value: T) -> Self {
-        Self(Lock::new(value))
-    }
-
-    pub(crate) fn swap(&self, value: T) -> T {
-        core::mem::replace(&mut self.0.lock(), value)
-    }
-}
-
 /// Stands between a sequentially consistent store and the next such load. Loom treats both as AcqRel only, and a fence
 /// restores what is missing. Outside of loom it does nothing.
 #[inline(always)]

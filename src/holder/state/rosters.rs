@@ -14,13 +14,14 @@ use crossbeam_utils::CachePadded;
 use super::directory::Directory;
 use super::roster::{Entry, Pooled, Roster, VacantSlot};
 use crate::id::HolderId;
+use crate::sync::Lock;
+use crate::sync::arc_links::SwapArc;
 use crate::sync::atomic::{Ordering, fence};
 use crate::sync::hazard::domain::Domain;
 use crate::sync::hazard::retired::Retired;
 use crate::sync::lanes::{LANES, Lanes};
 use crate::sync::once_box::OnceBox;
 use crate::sync::std_arc::Arc;
-use crate::sync::{AtomicCell, Lock};
 
 /// The number of caches. A thread starts at the one of its lane.
 const CACHES: usize = if cfg!(leasehold_loom) { 1 } else { LANES };
@@ -31,7 +32,7 @@ pub(super) const CACHED_SLOTS_MAX: usize = 8;
 
 struct Cache<T: Pooled> {
     /// The roster that was given back last. A holder per request needs no other, and gets it with one swap.
-    last: AtomicCell<Option<Arc<Roster<T>>>>,
+    last: SwapArc<Roster<T>>,
     /// No thread ever waits for this lock: it moves on to the next cache.
     rest: Lock<Vec<Arc<Roster<T>>>>,
 }
@@ -88,7 +89,7 @@ impl<T: Pooled + Send + Sync + 'static> Rosters<T> {
         if roster.len() > CACHED_SLOTS_MAX {
             return self.unregister(roster);
         }
-        let empty = |_| Cache { last: AtomicCell::new(None), rest: Lock::new(Vec::new()) }.into();
+        let empty = |_| Cache { last: SwapArc::default(), rest: Lock::new(Vec::new()) }.into();
         let caches = self.caches.get_or_init(|| core::array::from_fn(empty));
         if let Some(older) = own(caches).last.swap(Some(roster)) {
             self.give_back_other(caches, older);
