@@ -29,6 +29,15 @@ pub(crate) struct IndexedLease {
     status: AtomicU64,
 }
 
+/// The status with which a lease is granted.
+#[derive(Clone, Copy)]
+#[repr(u64)]
+pub(crate) enum Beginning {
+    Held = HELD,
+    /// It is granted to an heir, behind which others wait. The granting thread holds the queue's lock.
+    Waited = WAITED,
+}
+
 /// How a lease has left the index.
 #[derive(Clone, Copy, PartialEq)]
 #[repr(u64)]
@@ -39,10 +48,9 @@ pub(crate) enum Ending {
 }
 
 impl IndexedLease {
-    /// Returns a lease. That of an heir `is_waited` if others wait behind it: then the caller holds the queue's lock.
     #[inline(always)]
-    pub(crate) fn new(token: Token, cell: Cell, until: Until, is_waited: bool) -> Self {
-        let status = until.time() << STATUS_BITS | if is_waited { WAITED } else { HELD };
+    pub(crate) fn new(token: Token, cell: Cell, until: Until, beginning: Beginning) -> Self {
+        let status = until.time() << STATUS_BITS | beginning as u64;
         Self { token, deadline: Deadline::new(until), cell, status: AtomicU64::new(status) }
     }
 
