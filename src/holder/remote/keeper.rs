@@ -18,6 +18,10 @@ impl<K: Key> Keeper for Remote<K> {
         lease.deadline.load().left_at(now)
     }
 
+    fn excludes_for(&self, _: &Grant) -> u64 {
+        unreachable!("the lease of a claim is never remote")
+    }
+
     fn check(&self, lease: &Grant, ahead: u64) -> Result<Valid, Cause> {
         let lease = lease.remote();
         lease.check(self.time.now(), ahead).ok_or_else(|| {
