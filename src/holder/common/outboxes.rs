@@ -27,7 +27,6 @@ use crate::collections::shrink::Shrink;
 use crate::store::key::Key;
 use crate::sync::atomic::{AtomicU64, Ordering};
 use crate::sync::lanes::{LANES, Lanes};
-use crate::sync::on_drop::OnDrop;
 use crate::sync::once_box::OnceBox;
 use crate::sync::std_arc::Arc;
 use crate::sync::wake::{wake_all, weak_waker};
@@ -94,11 +93,27 @@ impl<K> Outbox<K> {
         discarded
     }
 
-    /// Like [`push`](Self::push), but dropping the result first wakes the reader.
+    /// Like [`push`](Self::push), but dropping the result also wakes the reader.
     #[inline(always)]
-    fn deliver(&mut self, stamp: u64, end: End<K>) -> impl Sized + use<K> {
-        let mut waker = self.waker.take();
-        (OnDrop(move || wake_all(waker.take())), self.push((stamp, end)))
+    fn deliver(&mut self, stamp: u64, end: End<K>) -> Delivery<K> {
+        Delivery { _wake: WakeReader(self.waker.take()), _discarded: self.push((stamp, end)) }
+    }
+}
+
+/// The user code that a delivery has to run. The sender drops this when the lock is free.
+struct Delivery<K> {
+    /// Dropped first, so that the destructor of the discarded key cannot delay the reader.
+    _wake: WakeReader,
+    _discarded: Option<(u64, End<K>)>,
+}
+
+/// Wakes a waiting reader when it is dropped, also if the destructor of a key has panicked before.
+struct WakeReader(Option<Waker>);
+
+impl Drop for WakeReader {
+    #[inline]
+    fn drop(&mut self) {
+        wake_all(self.0.take());
     }
 }
 
@@ -263,17 +278,15 @@ impl<K> Readers<K> {
     }
 
     /// Counts one more end as pending.
-    pub(in crate::holder) fn add_pending(&self) {
+    pub(in crate::holder) fn add_pending(&self) -> PendingEnd<'_, K> {
         // Relaxed: the caller marks a lease after this, and only a thread that finds the mark subtracts it.
         self.0.pending.fetch_add(1, Ordering::Relaxed);
+        PendingEnd(self)
     }
 
-    /// Subtracts one from the pending count, and closes the outboxes if that was the last.
-    pub(in crate::holder) fn remove_pending(&self) {
-        // AcqRel: the thread that subtracts the last one finds all ends in the outboxes.
-        if self.0.pending.fetch_sub(1, Ordering::AcqRel) == 1 {
-            self.close();
-        }
+    /// Takes over a unit of the count: one that was [kept](PendingEnd::keep), or the one that stands for open leases.
+    pub(in crate::holder) fn take_pending(&self) -> PendingEnd<'_, K> {
+        PendingEnd(self)
     }
 
     /// Closes the outboxes of all readers after the last end.
@@ -362,6 +375,28 @@ impl<K: Key> Readers<K> {
 impl<K> Drop for Readers<K> {
     fn drop(&mut self) {
         self.close();
+    }
+}
+
+/// One unit of the pending count, which is subtracted when this is dropped. The last one closes the outboxes.
+#[must_use = "the end is pending only until this is dropped"]
+pub(in crate::holder) struct PendingEnd<'a, K>(&'a Readers<K>);
+
+impl<K> PendingEnd<'_, K> {
+    /// Leaves the end counted, until the thread that sends it [takes](Readers::take_pending) the unit over.
+    #[inline(always)]
+    pub(in crate::holder) fn keep(self) {
+        mem::forget(self);
+    }
+}
+
+impl<K> Drop for PendingEnd<'_, K> {
+    fn drop(&mut self) {
+        let Self(readers) = self;
+        // AcqRel: the thread that subtracts the last one finds all ends in the outboxes.
+        if readers.0.pending.fetch_sub(1, Ordering::AcqRel) == 1 {
+            readers.close();
+        }
     }
 }
 

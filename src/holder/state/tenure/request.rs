@@ -169,13 +169,11 @@ impl<K: Key> Tenure<K> {
     /// for its end.
     pub(in crate::holder) fn close(&self) {
         // Count the end first, as another thread may send it as soon as the state has changed.
-        let readers = &self.holder.leases.readers;
-        readers.add_pending();
-        let pending = OnDrop(|| readers.remove_pending());
+        let pending = self.holder.leases.readers.add_pending();
         match self.state.close() {
             // SAFETY: this thread has dismissed it.
             Closed::Dismissed => wake_all(unsafe { self.leave_queue() }),
-            Closed::Awaited => pending.cancel(),
+            Closed::Awaited => pending.keep(),
             Closed::Already => {}
         }
     }
