@@ -27,8 +27,8 @@ use crate::waiting::queues::MaxWaiters;
 /// Returns the state of `Leases` that a connection grants.
 pub(super) fn leases_state<K: Key>(remote: Arc<Remote<K>>) -> Arc<LeasesState<K>> {
     let remote_key = Box::new(K::clone);
-    let permits: Option<Compose<K>> = Some(gate::compose);
-    let backend = RemoteBackend { remote: remote.clone(), remote_key, scope: None, permits };
+    let serves = Serves::Connection { permits: gate::compose };
+    let backend = RemoteBackend { remote: remote.clone(), remote_key, serves };
     Arc::new(backend).leases(remote)
 }
 
@@ -43,10 +43,17 @@ impl<K: Key> LeasesState<K> {
 pub(super) struct RemoteBackend<K: Key, R: Key> {
     remote: Arc<Remote<R>>,
     remote_key: Box<dyn Fn(&K) -> R + Send + Sync>,
-    /// `None`: these are the connection's own leases.
-    scope: Option<ScopeLink>,
-    /// What serves their permits. It is stored, so that it is not compiled for the key type of each scope.
-    permits: Option<Compose<K>>,
+    serves: Serves<K>,
+}
+
+/// Whose leases a backend serves.
+enum Serves<K: Key> {
+    /// Those of the connection itself.
+    Connection {
+        /// What serves their permits. It is stored, so that it is not compiled for the key type of each scope.
+        permits: Compose<K>,
+    },
+    Scope(ScopeLink),
 }
 
 impl<K: Key, R: Key> RemoteBackend<K, R> {
@@ -56,7 +63,7 @@ impl<K: Key, R: Key> RemoteBackend<K, R> {
         remote_key: Box<dyn Fn(&K) -> R + Send + Sync>,
         scope: ScopeLink,
     ) -> Arc<Self> {
-        Arc::new(Self { remote, remote_key, scope: Some(scope), permits: None })
+        Arc::new(Self { remote, remote_key, serves: Serves::Scope(scope) })
     }
 
     /// Returns the state of `Leases` that this backend serves.
@@ -64,6 +71,13 @@ impl<K: Key, R: Key> RemoteBackend<K, R> {
         let time = self.remote.time.clone();
         let plain = Source { backend: self.clone(), keeper };
         Arc::new(LeasesState::new(time, self.clone(), Locality::Remote(self.clone()), plain))
+    }
+
+    fn scope(&self) -> Option<&ScopeLink> {
+        match &self.serves {
+            Serves::Connection { .. } => None,
+            Serves::Scope(scope) => Some(scope),
+        }
     }
 
     /// Returns every role in which the grantor can store a permit, a reader or a writer of a key.
@@ -89,7 +103,7 @@ impl<K: Key, R: Key> Backend<K> for RemoteBackend<K, R> {
             return Err(AcquireError::remote_max_waiters());
         }
         own.expect_remote_grant();
-        self.remote.send(own, (self.remote_key)(&own.key), options, self.scope.as_ref())?;
+        self.remote.send(own, (self.remote_key)(&own.key), options, self.scope())?;
         self.remote.turn(own.id(), waker)
     }
 
@@ -163,14 +177,14 @@ impl<K: Key, R: Key> Control<K> for RemoteBackend<K, R> {
             Some(self.remote.revoke_key(key, stored_role(tenure), Some(token), grace))
         };
         let mut revoked: Vec<_> = leases.tenures().iter().filter_map(revoke).collect();
-        if self.scope.is_none() {
+        if self.scope().is_none() {
             revoked.extend(self.remote.revoke_scopes(grace));
         }
         revoked
     }
 
     fn close(&self) {
-        self.remote.close(self.scope.as_ref());
+        self.remote.close(self.scope());
     }
 
     fn stats(&self) -> Stats {
@@ -180,15 +194,18 @@ impl<K: Key, R: Key> Control<K> for RemoteBackend<K, R> {
 
 impl<K: Key, R: Key> RemoteControl<K> for RemoteBackend<K, R> {
     fn connection(&self) -> Option<&dyn Any> {
-        self.scope.is_none().then_some(&self.remote)
+        self.scope().is_none().then_some(&self.remote)
     }
 
     fn permits(&self) -> Option<Compose<K>> {
-        self.permits
+        match self.serves {
+            Serves::Connection { permits } => Some(permits),
+            Serves::Scope(_) => None,
+        }
     }
 
     fn settled(&self) -> Reply<Result<(), Unreachable>> {
-        self.remote.settled(self.scope.as_ref().map(|scope| scope.id))
+        self.remote.settled(self.scope().map(|scope| scope.id))
     }
 
     fn store_name(&self) -> Option<&str> {
@@ -197,10 +214,10 @@ impl<K: Key, R: Key> RemoteControl<K> for RemoteBackend<K, R> {
 
     fn stored_key(&self, key: &K, role: Role) -> Option<String> {
         let key = (self.remote_key)(key);
-        match self.scope {
+        match self.serves {
             // The connection of a scope has text keys.
-            Some(_) => (&key as &dyn Any).downcast_ref().cloned(),
-            None => self.remote.derived_key(&key, role),
+            Serves::Scope(_) => (&key as &dyn Any).downcast_ref().cloned(),
+            Serves::Connection { .. } => self.remote.derived_key(&key, role),
         }
     }
 }
