@@ -649,7 +649,11 @@ impl<K: Key> Acquire<K> {
             let is_new = place.is_none();
 
             // 2. Call the backend. If that panics, the guard leaves the queue.
-            let on_panic = OnDrop(|| place.into_iter().for_each(|place| leave(tenure, place)));
+            let on_panic = OnDrop(|| {
+                if let Some(place) = place {
+                    leave(tenure, place);
+                }
+            });
             let turn = match place {
                 Some(place) => backend.turn(tenure, place, cx.waker()),
                 None => backend.ask(tenure, self.options(), cx.waker()),
