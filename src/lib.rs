@@ -23,6 +23,68 @@
 //! # Ok::<(), Box<dyn std::error::Error>>(())
 //! ```
 //!
+//! # In a thread pool
+//!
+//! Each worker is a *holder*, and leases the key of its job. Jobs for one key take turns, and a worker that hangs blocks
+//! its key only until its lease expires.
+//!
+//! ```
+//! use leasehold::{LeasedMap, Leases};
+//! use std::{error::Error, sync::Mutex, thread, time::Duration};
+//!
+//! let leases = Leases::new();
+//! let balances = LeasedMap::<String, u64>::new(&leases);
+//! let jobs = Mutex::new(vec![("ann", 10), ("bob", 5), ("ann", 20)]);
+//! let next_job = || jobs.lock().unwrap().pop();
+//!
+//! let work = |name: &str| -> Result<(), Box<dyn Error + Send + Sync>> {
+//!     let me = leases.holder(name, Duration::from_secs(30));
+//!     while let Some((account, amount)) = next_job() {
+//!         let mut lease = me.acquire(account).wait()?;
+//!         lease.renew_for(Duration::from_secs(300))?; // Before a call that may outlast the term.
+//!         balances.update(&lease, |balance| *balance.get_or_insert(0) += amount)?;
+//!     }
+//!     Ok(())
+//! };
+//! thread::scope(|pool| {
+//!     pool.spawn(|| work("worker 1").unwrap());
+//!     pool.spawn(|| work("worker 2").unwrap());
+//! });
+//! assert_eq!(balances.get("ann")?, Some(30));
+//! # Ok::<(), Box<dyn Error>>(())
+//! ```
+//!
+//! The crate's own [`Pool`] also replaces the hung thread.
+//!
+//! # In an actor
+//!
+//! An actor leases its key, so that it is the only instance. [`renew_until`](Lease::renew_until) keeps the lease for as
+//! long as the actor is idle, and gives it one term for each message. If a handler hangs, a standby that waits for the
+//! same key takes over.
+//!
+//! ```
+//! use leasehold::{Fenced, Leases};
+//! use std::time::Duration;
+//!
+//! #[tokio::main]
+//! async fn main() -> Result<(), Box<dyn std::error::Error>> {
+//!     let leases = Leases::new();
+//!     let balance = Fenced::new(0); // Rejects the late write of a replaced instance.
+//!     let (sender, mut inbox) = tokio::sync::mpsc::channel(8);
+//!     tokio::spawn(async move { sender.send(100).await });
+//!
+//!     let me = leases.holder("instance 1", Duration::from_secs(30));
+//!     let mut lease = me.acquire("account").await?;
+//!     while let Some(amount) = lease.renew_until(inbox.recv()).await? {
+//!         balance.write(lease.token(), |balance| *balance += amount)?;
+//!     }
+//!     assert_eq!(balance.into_inner(), 100);
+//!     Ok(())
+//! }
+//! ```
+//!
+//! There are [recipes](docs::frameworks) for actix, ractor, kameo and rayon.
+//!
 //! # Choosing a type
 //!
 //! | You need | Use |
