@@ -11,7 +11,10 @@ use crate::table::lease_table::LeaseTable;
 
 impl<K: Key> Leases<K> {
     /// Returns a builder for in-process leases with any key type, clock or hasher. They have the same fast path as those
-    /// of [`new`](Leases::new), so a test on a manual clock runs the code that you ship.
+    /// of [`new`](Leases::new).
+    ///
+    /// A manual clock or manual sweeps change how [idle leases](crate::docs::holding#idle-leases) are kept: by timers, and
+    /// not by a distant deadline. So in a test, one long jump of the clock ends a lease in `renew_for` or `renew_until`.
     ///
     /// # Example
     ///
@@ -57,6 +60,8 @@ impl<K: Key, S: BuildHasher + Send + Sync + 'static, C: Clock> LeasesBuilder<K, 
     }
 
     /// Starts no thread, and leaves its work to [`Leases::sweep`] (default: a thread that all leases share).
+    ///
+    /// Timers then keep [idle leases](crate::docs::holding#idle-leases), so sweep at least three times per term.
     pub fn sweep_by_hand(self) -> Self {
         Self(self.0.sweep_by_hand())
     }

@@ -115,8 +115,8 @@ impl<K: Key> Holder<K> {
     /// repeated key is acquired once. For exactly one lease per key, use [`acquire_array`](Self::acquire_array).
     ///
     /// Such requests cannot deadlock with each other, because each acquires its keys in `Ord` order. While it waits for
-    /// a key, it renews the leases that it already has, and starts again if it loses one. Holders that acquire keys one
-    /// by one in another order can still deadlock with it.
+    /// a key, it keeps those that it already has as [idle leases](crate::docs::holding#idle-leases), and starts again if it
+    /// loses one. Holders that acquire keys one by one in another order can still deadlock with it.
     ///
     /// These are plain leases: they exclude neither readers nor writers. For that, use
     /// [`exclusive_all`](Self::exclusive_all).

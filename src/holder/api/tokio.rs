@@ -12,11 +12,11 @@ impl<K: Key> Leases<K> {
     /// their deadline. So do patterns that are built on these leases, such as the delays of
     /// `Claims::from(Leases::on_tokio())`.
     ///
-    /// Pass time with `tokio::time::sleep`. `tokio::time::advance` jumps without running the renewals in between, which
-    /// simulates a pause of the process. Timeouts of blocking calls such as `wait()` still use the system clock. A job
-    /// runner cannot use threads while the clock is paused.
+    /// Pass time with `tokio::time::sleep`. `tokio::time::advance` jumps without running the renewals in between, so it
+    /// also ends idle leases, which by default survive a real pause of the process. Timeouts of blocking calls such as
+    /// `wait()` still use the system clock. A job runner cannot use threads while the clock is paused.
     ///
-    /// In production, use [`Leases::new`], which works with tokio too. Here, timers renew idle leases. They and the handover
+    /// In production, use [`Leases::new`], which works with tokio too. Here, timers keep idle leases. They and the handover
     /// of expired leases stop while the runtime is blocked, and when it shuts down.
     ///
     /// # Panics
