@@ -125,7 +125,7 @@ impl<K: Key, V: Send + 'static> SessionsBuilder<K, V> {
     /// | keep sessions alive while the process is stopped | a [`CoarseClock`](crate::clock::CoarseClock) |
     ///
     /// Every call sees a jump of the clock at once. Receivers and inserts that are already waiting see it when the
-    /// sweeper [next polls](crate::docs::operations#tuning) the clock, which it does while there are sessions and for some
+    /// sweeper next polls the clock, which it does every 20 ms while there are sessions and for some
     /// minutes longer. It need not poll a `StdClock`, a `QuantaClock`, or a `CoarseClock` with a short period.
     ///
     /// A TTL is only as exact as its clock. The default one is calibrated, and was off by up to 61 ppm, or 5 s a day. A

@@ -12,8 +12,8 @@ pub enum SessionError {
     NotFound,
     /// The session has expired, and no other has started or been reserved for the key since.
     ///
-    /// This becomes `NotFound` after a day. Once the table has held many keys, it does so
-    /// [within minutes](crate::docs::operations#tuning), or as soon as new keys need the room.
+    /// This becomes `NotFound` after a day. Once the table has held about 1,500 keys, it does so
+    /// within six minutes, or as soon as new keys need the room.
     Expired,
     /// The key has a session with another token.
     NotOwner {

@@ -53,7 +53,7 @@ use crate::sync::std_arc::Arc;
 /// - The hasher is fast and randomly seeded, but not cryptographic. Keys are cloned when the table grows, so prefer
 ///   `Arc<str>` to long `String`s.
 /// - A few thousand keys of ended sessions can stay until others need their room. The rest are dropped
-///   [within minutes](crate::docs::operations#tuning).
+///   within six minutes.
 /// - Forked children that inherit a `Sessions` issue equal tokens from it. Create it after the fork.
 ///
 /// # Example

@@ -58,7 +58,7 @@ pub struct Runner<T, K = String> {
 
 impl<T: Send + Sync + 'static, K: Key> Runner<T, K> {
     /// Sets how many jobs run at once (default: 1). Workers start as jobs need them, and surplus threads exit after they
-    /// have been idle [for a while](crate::docs::operations#tuning).
+    /// have been idle for 10 to 20 s.
     ///
     /// On the in-process queue, there is one thread more than jobs. On other backends, the first job starts a batch of
     /// threads, whose round trips overlap. A batch of tasks starts immediately.
