@@ -82,3 +82,21 @@ fn two_rosters_are_retired_at_once() {
         outcomes.reach("freed");
     });
 }
+
+/// A thread takes the roster that another has just created and cached.
+#[test]
+fn a_cached_roster_passes_to_another_thread() {
+    explore(1, &["listed"], |outcomes| {
+        let world = World::new();
+        // Of two holders that are dropped, one becomes the thread's spare, and the other's roster is cached.
+        let two_holders = |world: &World| ["ann", "bob"].map(|name| world.holder(name));
+        // Create the cache beforehand, as that orders threads too, and leave it empty.
+        drop(two_holders(&world));
+        let _in_use = two_holders(&world);
+        let (giver, taker) = (world.clone(), world.clone());
+        let ((), _lease) =
+            outcomes.race_two(move || drop(two_holders(&giver)), move || taker.take(1));
+        assert_eq!(world.leases.holdings().len(), 1);
+        outcomes.reach("listed");
+    });
+}
