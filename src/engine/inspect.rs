@@ -18,7 +18,7 @@ use crate::store::page::Page;
 use crate::store::slot::{self, Slot};
 use crate::store::slot_ref::SlotRef;
 use crate::store::stripes::Counter;
-use crate::store::word::{Cause, State, TICK_MAX, Word};
+use crate::store::word::{Cause, DEADLINE_MAX, RenewStep, State, TICK_MAX, Word};
 use crate::sync::pin::Pinned;
 
 /// The lease of a resource. Returned by [`inspect`](crate::table::LeaseTable::inspect),
@@ -208,25 +208,44 @@ impl<K: Key, S: BuildHasher, C: Clock> Engine<K, S, C> {
 }
 
 impl<K: Key, S: BuildHasher, C: Clock> Engine<K, S, C> {
-    /// Revokes one grant: its lease ends at a tick of the clock, or before. Returns `false` if it has ended.
-    pub(crate) fn revoke_grant(&self, id: GrantId, until: u64) -> bool {
+    /// Revokes one grant, so that its lease ends at a tick of the clock, even a later one than its deadline. A second call
+    /// can only shorten it. Returns `false` unless it is valid `ahead` ticks from now, as in
+    /// [`check_ahead`](Self::check_ahead).
+    ///
+    /// This is one CAS, as the holder may shorten the lease at any time before it.
+    pub(crate) fn revoke_grant(&self, id: GrantId, until: u64, ahead: u64) -> bool {
         let pinned = self.pin();
+        let shard = self.shard(id.hash);
         loop {
             let now = self.clock.now();
             let ctx = self.ctx(now, &pinned);
-            let found = self.shard(id.hash).find_identity(id.hash, id.identity(), &ctx);
-            let Some(SlotRef { page, index, word, .. }) = found else { return false };
+            let found = shard.find_identity(id.hash, id.identity(), &ctx);
+            let Some(SlotRef { page, slot, word, .. }) = found else { return false };
             let time = page.time(now);
-            if word.stamp() != id.stamp() || !word.is_valid(time) {
-                return false;
+            let grace = until.saturating_sub(now).min(self.limits.max_term);
+            let deadline = time.saturating_add(grace);
+            if deadline > DEADLINE_MAX {
+                // The page's base is too old for this deadline: continue in its successor.
+                shard.replace_page(page, &ctx, false);
+                continue;
             }
-            let grace = until.saturating_sub(now);
-            let next = word.closing(time.saturating_add(grace).min(TICK_MAX));
-            if next == word || page.slot(index).transition(word, next).is_ok() {
+            let next = match word.renew(id.stamp(), time.saturating_add(ahead), deadline) {
+                RenewStep::Renew(_) | RenewStep::Unchanged => {
+                    page.raise_top(deadline);
+                    word.renewed(deadline).closing(deadline)
+                }
+                RenewStep::Closing => word.closing(deadline),
+                // The word records the expiry before the caller learns of it.
+                RenewStep::Expire(next) if slot.transition(word, next).is_ok() => return false,
+                RenewStep::Expired | RenewStep::Lost => return false,
+                RenewStep::Expire(_) | RenewStep::Frozen => continue,
+            };
+            if next == word || slot.transition(word, next).is_ok() {
                 if word.state() != State::Closing {
                     self.stripes.add(Counter::Notice, 1);
                 }
-                // The deadline is earlier now, so the sweeper must come earlier, too.
+                Self::record_holder_late(slot, word, id);
+                // The deadline may be earlier now, so the sweeper must come earlier, too.
                 self.schedule_expiration(page, next.tick());
                 return true;
             }

@@ -280,9 +280,9 @@ fn a_late_revocation_of_a_grant_changes_nothing() {
     let me = HolderId::new(1).unwrap();
     let old = table.try_acquire(&1, me, TERM).unwrap().into_grant();
     table.release(old).unwrap();
-    table.engine().revoke_grant(old.id(), 0);
+    table.engine().revoke_grant(old.id(), 0, 0);
     let next = table.try_acquire(&1, me, TERM).unwrap();
-    table.engine().revoke_grant(old.id(), 0);
+    table.engine().revoke_grant(old.id(), 0, 0);
     assert_eq!((next.renew(2 * TERM), table.stats().notices), (Ok(()), 0));
 }
 

@@ -432,3 +432,28 @@ fn a_jobs_renewal_against_the_event_of_its_last_wait() {
         outcomes.reach("expired");
     });
 }
+
+/// The renewal moves the deadline back, and the revocation moves it to the end of the grace.
+fn shorter_deadline_against_revocation(has_fast_path: bool) {
+    explore(2, &["renewed", "revoked"], move |outcomes| {
+        let world = World::distant(has_fast_path);
+        let mut lease = world.take(1);
+        lease.renew_for(TERM * 6).unwrap();
+        let leases = world.leases.clone();
+        let renew = move || (lease.renew().is_ok(), lease);
+        let revoke = move || drop(leases.revoke(1, TERM * 60));
+        let ((is_renewed, lease), ()) = outcomes.race_two(renew, revoke);
+        assert_eq!(lease.remaining(), TERM * 60);
+        outcomes.reach(if is_renewed { "renewed" } else { "revoked" });
+    });
+}
+
+#[test]
+fn a_shorter_deadline_against_a_revocation_in_the_index() {
+    shorter_deadline_against_revocation(true);
+}
+
+#[test]
+fn a_shorter_deadline_against_a_revocation_in_the_table() {
+    shorter_deadline_against_revocation(false);
+}
