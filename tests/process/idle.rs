@@ -225,3 +225,29 @@ fn a_forked_child_gets_the_keys_of_its_parents_calls_and_waits() {
     }));
     assert!(calls.iter().all(|lease| lease.check().is_ok()));
 }
+
+#[test]
+fn a_forked_child_gets_the_jobs_of_its_parents_calls_and_waits() {
+    own_process!();
+    let queues = [Claims::<u64, u64>::default(), Claims::from(Leases::default())];
+    let claim = |jobs: &Claims<u64, u64>, key| {
+        jobs.push(key, key).unwrap();
+        jobs.worker("cat", TERM).next().wait().unwrap()
+    };
+    let mut calls = queues.each_ref().map(|jobs| claim(jobs, 1));
+    let mut idle = queues.each_ref().map(|jobs| claim(jobs, 2));
+    for job in &mut calls {
+        job.renew_for(Duration::MAX).unwrap();
+    }
+    let _waits = idle.each_mut().map(|it| Task::waiting(it.renew_until(pending::<()>())));
+    // The sweeper must not be in the middle of a sweep.
+    thread::sleep(TERM / 8);
+    assert!(succeeds_in_child(|| {
+        for jobs in queues.iter().chain(&queues) {
+            let job = jobs.worker("child", LONG).next().timeout(TERM * 10).wait().unwrap();
+            assert_eq!(job.attempt(), 2);
+            job.finish().unwrap();
+        }
+    }));
+    assert!(calls.iter().all(|job| job.check().is_ok()));
+}
