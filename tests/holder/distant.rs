@@ -188,6 +188,56 @@ fn a_hang_after_a_call_is_found_for_waiters_and_watchers() {
     }
 }
 
+/// A check that was set for a distant deadline is no check for the deadline that follows.
+#[test]
+fn a_watcher_finds_a_hang_after_an_idle_time() {
+    for first_step in [Duration::ZERO, LIMIT - TICK] {
+        for_each_case(|case| {
+            let mut held = case.hold();
+            // A lease that a scan finds nearly expired gets a timer in the index too.
+            let earlier = Task::waiting(held.as_lease().ended());
+            case.world.jump(first_step);
+            with_lease!(&mut held, it => it.renew_for(Duration::MAX).map(drop)).unwrap();
+            case.world.pass(TERM * 2);
+            drop(earlier);
+            with_lease!(&mut held, it => it.renew().map(drop)).unwrap();
+            assert_eq!(case.time_until(&mut Task::waiting(held.as_lease().ended())), LIMIT);
+        });
+    }
+}
+
+#[test]
+fn run_cancels_work_that_hangs_after_an_idle_time() {
+    for_each_case(|case| {
+        let mut held = case.hold();
+        let inbox = Inbox::default();
+        let mut actor = Task::waiting(async {
+            with_lease!(&mut held, it => {
+                it.run(async |_| inbox.recv().await).await.unwrap();
+                it.renew_until(inbox.recv()).await.unwrap();
+                it.run(async |_| pending::<()>().await).await.unwrap_err()
+            })
+        });
+        for idle in [Duration::ZERO, TERM * 2] {
+            case.world.pass(idle);
+            inbox.send();
+            assert!(actor.run().is_none());
+        }
+        assert_eq!(case.time_until(&mut actor), LIMIT);
+    });
+}
+
+#[test]
+fn a_slow_step_before_a_long_call_is_measured() {
+    for_each_case(|case| {
+        let mut held = case.hold();
+        case.world.jump(TERM * 3 / 4);
+        with_lease!(&mut held, it => it.renew_for(TERM * 5).map(drop)).unwrap();
+        let samples = case.world.leases.stats().renewal_remaining;
+        assert_eq!((samples.count(), samples.sum()), (1, LIMIT - TERM * 3 / 4));
+    });
+}
+
 #[test]
 fn a_task_that_does_not_run_after_its_event_loses_its_lease() {
     for_each_case(|case| {
@@ -492,6 +542,25 @@ fn a_sender_or_a_sweeper_that_is_paused_at_any_reading_costs_no_lease() {
         let was_paused = has_paused();
         assert!(actor.task.run().is_none() && waiter.run().is_none());
         pass(leases, clock, 3, || assert!(actor.task.run().is_none()));
+        was_paused
+    });
+}
+
+#[test]
+fn a_renewal_during_a_revocation_does_not_shorten_its_grace() {
+    with_each_pause(|leases, clock, reading| {
+        let mut lease = leases.holder("ann", TERM).acquire(1).wait().unwrap();
+        let watch = lease.watch();
+        lease.renew_for(TERM * 6).unwrap();
+        let lease = Rc::new(RefCell::new(lease));
+        let own = lease.clone();
+        pause_at(reading, move || drop(own.borrow_mut().renew()));
+        let _reply = leases.revoke(1, TERM * 60);
+        let was_paused = has_paused();
+        clock.advance(TERM * 60 - TICK);
+        assert!(watch.check().is_ok());
+        clock.advance(TICK);
+        assert_eq!(watch.check().unwrap_err().cause, Cause::Revoked);
         was_paused
     });
 }

@@ -69,6 +69,10 @@ impl<K: Key> Tenure<K> {
         }
         self.holder.leases.notice_fork();
         let state = self.state.add_interest(Interest::Prolongation);
+        if !state.is_indexed() {
+            // The step before the call may have been slow. A renewal measures that.
+            self.extend()?;
+        }
         self.set_term_or_fail(state, last.saturating_add(terms.granted_ticks).min(NO_DEADLINE - 1))
     }
 
@@ -143,7 +147,7 @@ impl<K: Key> Tenure<K> {
 
     /// Moves the deadline to `term` from now, in either direction. Returns `false` if the lease is lost or revoked.
     #[inline(always)]
-    fn set_term(&self, state: State, term: u64) -> bool {
+    pub(super) fn set_term(&self, state: State, term: u64) -> bool {
         let Some(lease) = self.indexed_in(state) else { return self.set_term_by_keeper(term) };
         let terms = &self.holder.terms;
         // A wait has just renewed its lease, so it reads no clock. If any thread has seen it expired since, it stays lost.
@@ -154,6 +158,8 @@ impl<K: Key> Tenure<K> {
             // The scan also tells the watchers, and sets the timer of the lease's queue.
             let index = self.holder.leases.index();
             index.scan_by(lease.cell, deadline - terms.margin, || terms.granted_ticks);
+        } else if former.time() < now + terms.enough && term > terms.granted_ticks {
+            self.count_heartbeat(former.time() - now - terms.margin);
         }
         true
     }
