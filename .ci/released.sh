@@ -1,7 +1,7 @@
 # The step `released`: runs the latest release's doc examples, examples and integration tests against today's source.
 # `semver` compares only signatures. `RELEASED_PARTS` selects some of: tests examples docs postgres.
 # shellcheck shell=bash disable=SC2154
-release=46f47f07
+release=ea8f18ef
 
 # Released files that cannot compile, as they use hidden items. Today's versions run instead.
 replaced_files=()
@@ -9,9 +9,6 @@ replaced_files=()
 # Released tests that check internals, or a result that was wrong.
 skipped_tests=(
     rolling:: # builds other releases from the Git history
-    # These pin the scans for renewals: their turns by range of TTL, and that they need no timers, which allocate.
-    short_terms_are_not_renewed_behind_a_backlog_of_long_ones
-    healthy_leases_in_the_index_allocate_nothing_per_term
 )
 
 # Prints the doc comments and the pages of the release's crate in a folder, as one module per file.
