@@ -9,6 +9,7 @@ mod rate;
 mod std_clock;
 #[cfg(feature = "tokio")]
 mod tokio;
+pub(crate) mod wall;
 
 pub use self::boot::BootClock;
 pub use self::coarse::{CoarseClock, CoarseClockError};

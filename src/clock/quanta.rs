@@ -30,7 +30,8 @@ use crate::threads::fork::SetUp;
 /// [`StdClock`](super::StdClock) or [`BootClock`](super::BootClock). Reading them takes two to three times as long.
 ///
 /// Without a counter that runs at a constant rate, this clock reads the system's monotonic clock instead, in ticks of
-/// 1.024 µs. In a process that was forked while another thread calibrated the counter, it reads a [`BootClock`].
+/// 1.024 µs. Under Miri, and in a process that was forked while another thread calibrated the counter, it reads a
+/// [`BootClock`].
 ///
 /// # Example
 ///
@@ -70,15 +71,23 @@ impl QuantaClock {
     pub fn new() -> Self {
         static CLOCK: OnceLock<QuantaClock> = OnceLock::new();
         static CALIBRATION: SetUp = SetUp::new();
+        if cfg!(miri) {
+            // `quanta` detects the counter with inline assembly, which Miri cannot run.
+            return Self::without_counter();
+        }
         if CLOCK.get().is_none() && !CALIBRATION.begin() {
             // This `OnceLock` and quanta's own would wait for a thread that stayed in the parent.
-            return Self { counter: None, is_tsc: false, shift: 0, rate: BootClock.rate() };
+            return Self::without_counter();
         }
         let calibrate = || {
             let counter = ::quanta::Clock::new();
             Self::checked(counter.delta_as_nanos(0, 1 << SPAN), counter)
         };
         CLOCK.get_or_init(calibrate).clone()
+    }
+
+    fn without_counter() -> Self {
+        Self { counter: None, is_tsc: false, shift: 0, rate: BootClock.rate() }
     }
 
     /// Returns a clock on a counter of which 2^[`SPAN`] counts are said to last `claimed` nanoseconds.

@@ -5,8 +5,9 @@ use core::fmt;
 use core::hash::BuildHasher;
 use core::str::FromStr;
 use std::hash::RandomState;
-use std::time::{SystemTime, UNIX_EPOCH};
+use std::time::UNIX_EPOCH;
 
+use crate::clock::wall;
 use crate::id::Token;
 use crate::sync::std_atomic::{AtomicU64, Ordering};
 
@@ -65,7 +66,7 @@ impl Issuer {
         const RANDOM_BITS: u32 = 20;
         static LAST: AtomicU64 = AtomicU64::new(0);
         static LAST_PROCESS: AtomicU64 = AtomicU64::new(0);
-        let now = SystemTime::now().duration_since(UNIX_EPOCH).unwrap_or_default();
+        let now = wall::now().duration_since(UNIX_EPOCH).unwrap_or_default();
         let mut millis = now.as_millis() as u64;
         // Forked siblings inherit the keys of `RandomState`, so these bits also depend on what differs between them.
         let process = if cfg!(unix) { u64::from(std::process::id()) } else { 0 };

@@ -10,7 +10,8 @@ use crate::sync::std_once::OnceLock;
 use crate::sync::{locals, thread_number};
 
 /// The number of lanes of holders and outboxes.
-pub(crate) const LANES: usize = if cfg!(any(leasehold_loom, leasehold_shuttle)) { 2 } else { 32 };
+pub(crate) const LANES: usize =
+    if cfg!(any(leasehold_loom, leasehold_shuttle, miri)) { 2 } else { 32 };
 
 /// Once set, a holder splits into lanes when its roster grows. For `benches/sharing`, whose threads never collide.
 pub static EAGER_LANES: OnceLock<()> = OnceLock::new();

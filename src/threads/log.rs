@@ -217,7 +217,7 @@ impl Log {
     fn current() -> &'static Self {
         static LOG: PerProcess<Log> = PerProcess::new();
         LOG.get_or_init(|| {
-            #[cfg(any(unix, windows))]
+            #[cfg(all(any(unix, windows), not(miri)))]
             flush_at_exit();
             Self::default()
         })
@@ -258,8 +258,8 @@ fn report_dropped(dropped: u64) {
     }
 }
 
-/// Makes the process wait for the log when it exits.
-#[cfg(any(unix, windows))]
+/// Makes the process wait for the log when it exits. Miri has no `atexit`.
+#[cfg(all(any(unix, windows), not(miri)))]
 fn flush_at_exit() {
     use std::time::Instant;
 

@@ -515,6 +515,8 @@ pub(in crate::holder) struct VacantSlot<T> {
 
 impl<T: Pooled> VacantSlot<T> {
     /// Returns the slot's address, for [`Entry::look_up`].
+    ///
+    /// It exposes the provenance, as a cell of the index cannot be an `AtomicPtr`: its tag needs 64 bits on every target.
     #[inline(always)]
     pub(in crate::holder) fn address(&self) -> usize {
         self.slot.as_ptr().expose_provenance()

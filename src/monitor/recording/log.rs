@@ -5,6 +5,7 @@ use core::time::Duration;
 use std::collections::{HashMap, VecDeque};
 use std::time::SystemTime;
 
+use crate::clock::wall;
 use crate::collections::shrink::Shrink;
 use crate::collections::sort::{rank_of, sort_by_rank};
 use crate::id::Token;
@@ -100,7 +101,7 @@ pub(crate) struct Snapshot<K> {
 impl<K> Log<K> {
     pub(crate) fn new(capacity: usize, time: Box<dyn Fn() -> Duration + Send + Sync>) -> Self {
         let entries = Entries { open: HashMap::new(), past: VecDeque::new(), dropped: 0, count: 0 };
-        let began = (time(), SystemTime::now());
+        let began = (time(), wall::now());
         Self { time, began, capacity, entries: Mutex::new(entries) }
     }
 }

@@ -128,9 +128,10 @@ impl<K> Shortcut<K> {
         if replaced.load(Ordering::Relaxed) >> (index % 64) & 1 != 0 {
             return None;
         }
-        let address = self.first.addr().get() + index * self.stride as usize;
-        // SAFETY: it is the address of a page with which the table began. The provenance of all chunks was exposed.
-        Some(unsafe { NonNull::new_unchecked(ptr::with_exposed_provenance_mut(address)) })
+        // The pages with which the table began are all in its first chunk, and `first` has that chunk's provenance.
+        let page = self.first.as_ptr().wrapping_byte_add(index * self.stride as usize);
+        // SAFETY: it points to one of these pages.
+        Some(unsafe { NonNull::new_unchecked(page) })
     }
 
     /// Stops leading to the pages of a hash range, which are being replaced. Look-ups ask the directory until

@@ -55,14 +55,14 @@ impl ChunkPolicy {
     }
 }
 
-/// Asks the system for huge pages. Nothing depends on whether it gives them.
-#[cfg(any(target_os = "linux", target_os = "android"))]
+/// Asks the system for huge pages. Nothing depends on whether it gives them. Miri has no `madvise`.
+#[cfg(all(any(target_os = "linux", target_os = "android"), not(miri)))]
 fn ask_for_huge_pages(memory: *mut u8, bytes: usize) {
     // SAFETY: this is advice about memory that was just allocated, and does not change its contents.
     unsafe { libc::madvise(memory.cast(), bytes, libc::MADV_HUGEPAGE) };
 }
 
-#[cfg(not(any(target_os = "linux", target_os = "android")))]
+#[cfg(any(not(any(target_os = "linux", target_os = "android")), miri))]
 fn ask_for_huge_pages(_memory: *mut u8, _bytes: usize) {}
 
 /// Pages that lie one behind the other.
@@ -97,8 +97,7 @@ impl<K> Chunk<K> {
         if policy.asks_for_huge::<K>(pages) {
             ask_for_huge_pages(raw, layout.size());
         }
-        // Two places make pointers of addresses: `grant_times`, to what lies behind a page, and the directory's
-        // shortcut.
+        // For `grant_times`, which reaches behind a page. A reference to the page has no provenance there.
         first.as_ptr().expose_provenance();
         let used = AtomicU64::new(0);
         let chunk = Self { previous, first, pages, total: before + pages, policy, used };

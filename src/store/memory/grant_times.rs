@@ -57,6 +57,7 @@ pub(crate) const fn offset_of<K>(index: usize) -> usize {
 ///
 /// The page is in an arena with [`PageLayout::Timed`], which has not been dropped.
 unsafe fn granted<K>(page: &Page<K>, index: usize) -> &AtomicU64 {
+    // The reference covers only the page, so `map_addr` would not do. A pointer to the chunk would cost each caller a load.
     let at = ptr::from_ref(page).addr() + offset_of::<K>(index);
     // SAFETY: by the contract the time lies behind the page, in a chunk whose provenance was exposed when it was
     // allocated. It was initialised with zeroes.
