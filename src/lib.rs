@@ -189,6 +189,7 @@
 //   7  waiting/      the table's wait queues
 //      expiry/       sweep scheduling
 //   6  events/       end events
+//      idle/         finds the hung tasks behind idle leases: wake-ups, strikes and probes
 //   5  store/        the lock-free store: word, slot, page, directory
 //      time/         timers, timeouts and the sweeper's schedule, with or without a table
 //   4  clock/        time sources
@@ -215,6 +216,7 @@ pub mod fuzzing;
 pub mod grantor;
 mod holder;
 mod id;
+mod idle;
 pub mod lock;
 mod mem;
 pub mod metrics;

@@ -114,6 +114,18 @@ impl<C: Clock + ?Sized> Clock for Arc<C> {
     }
 }
 
+/// Returns whether a clock is known to follow the system's time. A user's own may run at any speed.
+pub(crate) fn is_system_time<C: Clock>() -> bool {
+    use core::any::TypeId;
+    let clocks = [
+        TypeId::of::<QuantaClock>(),
+        TypeId::of::<StdClock>(),
+        TypeId::of::<BootClock>(),
+        TypeId::of::<CoarseClock>(),
+    ];
+    clocks.contains(&TypeId::of::<C>())
+}
+
 #[cfg(all(test, not(any(leasehold_loom, leasehold_shuttle))))]
 mod tests {
     use super::*;

@@ -104,7 +104,7 @@ impl SetUp {
 
 /// A lazy static of which a forked child gets a new one. The child leaves its copy of the parent's value alone, as locks
 /// in it may be held by threads that are gone.
-pub(super) struct PerProcess<T>(OnceBox<Box<OfProcess<T>>>);
+pub(crate) struct PerProcess<T>(OnceBox<Box<OfProcess<T>>>);
 
 struct OfProcess<T> {
     process: u64,
@@ -113,7 +113,7 @@ struct OfProcess<T> {
 }
 
 impl<T> PerProcess<T> {
-    pub(super) const fn new() -> Self {
+    pub(crate) const fn new() -> Self {
         Self(OnceBox::new())
     }
 
@@ -123,7 +123,7 @@ impl<T> PerProcess<T> {
     }
 
     /// Takes no lock: threads that race each call `init`, and one value is kept.
-    pub(super) fn get_or_init(&self, init: impl Fn() -> T) -> &T {
+    pub(crate) fn get_or_init(&self, init: impl Fn() -> T) -> &T {
         let first = self.0.get_or_init(|| {
             watch();
             Box::new(OfProcess { process: process(), value: init(), child: Self::new() })

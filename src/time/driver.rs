@@ -54,6 +54,8 @@ pub(crate) struct TimeDriver {
     pub(crate) offloaded: Offloaded,
     /// Whether a test moves the clock, or does the sweeps.
     pub(crate) is_simulated: bool,
+    /// Whether the clock is one of the crate's own, which all follow the system's time.
+    pub(crate) is_system_time: bool,
     /// The sweeper of a forked child wakes this first.
     pub(crate) after_fork: OnceLock<Waker>,
 }
@@ -70,6 +72,7 @@ impl TimeDriver {
         Self {
             gate: AtomicU64::new(rate.ticks_floor(max_term) - 1),
             is_simulated: sweeper.is_by_hand(),
+            is_system_time: false,
             after_fork: OnceLock::new(),
             sweeper,
             rate,
@@ -148,6 +151,11 @@ impl TimeDriver {
     }
 
     // ---- the sweeper ---------------------------------------------------------------------------------
+
+    /// Returns whether another such driver fires its timers at the same times, and on the same thread.
+    pub(crate) fn is_system_time_on_shared_thread(&self) -> bool {
+        self.is_system_time && self.sweeper.is_shared()
+    }
 
     /// Starts to run `job` as the sweeper, unless that runs in this process or sweeps are manual. In a forked child whose
     /// parent had a sweeper, calls `after_fork` first.

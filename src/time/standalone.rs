@@ -6,7 +6,7 @@ use std::io;
 use super::base::Timebase;
 use super::driver::{TimeDriver, longest_term};
 use super::sweeper::{Sweeper, SweeperThread};
-use crate::clock::Clock;
+use crate::clock::{Clock, is_system_time};
 use crate::sync::std_arc::Arc;
 use crate::threads::shared_thread::Job;
 
@@ -14,9 +14,12 @@ use crate::threads::shared_thread::Job;
 const TIMERS_PER_TURN: usize = 2_048;
 
 /// Returns a timebase on `clock`. It joins the shared sweeper thread with its first timer, and leaves it when dropped.
-pub(crate) fn standalone(clock: impl Clock) -> Arc<dyn Timebase> {
-    let (rate, sweeper) = (clock.rate(), SweeperThread::new(Some(Sweeper::new()), true));
-    Arc::new(Standalone { driver: TimeDriver::new(rate, longest_term(rate), sweeper), clock })
+pub(crate) fn standalone<C: Clock>(clock: C) -> Arc<dyn Timebase> {
+    let rate = clock.rate();
+    let sweeper = SweeperThread::new(Some(Sweeper::new()), true);
+    let mut driver = TimeDriver::new(rate, longest_term(rate), sweeper);
+    driver.is_system_time = is_system_time::<C>();
+    Arc::new(Standalone { driver, clock })
 }
 
 struct Standalone<C> {

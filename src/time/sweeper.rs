@@ -163,6 +163,11 @@ impl SweeperThread {
         self.sweeper.is_none()
     }
 
+    /// Returns whether the thread that tables share does the sweeps.
+    pub(super) fn is_shared(&self) -> bool {
+        self.is_shared && !self.is_by_hand()
+    }
+
     /// Returns whether the sweeper was started in this process. Also returns `true` if the table is swept by hand.
     #[inline]
     pub(crate) fn is_started(&self) -> bool {

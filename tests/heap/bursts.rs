@@ -1,6 +1,8 @@
 //! Buffers free the memory of a burst, even if they never become empty.
 
 use std::cell::RefCell;
+use std::future::{pending, poll_fn};
+use std::task::Poll;
 use std::thread;
 use std::time::Duration;
 
@@ -13,7 +15,7 @@ use leasehold::{Flights, Pool, Sessions};
 use super::heap;
 use crate::alone;
 use crate::support::channel::channel;
-use crate::support::{TERM, World};
+use crate::support::{TERM, Task, Tier, World};
 
 const BURST: u64 = 30_000;
 
@@ -236,4 +238,50 @@ fn recordings_of_idle_leases_leave_nothing_behind() {
     let before = heap();
     (0..5_000).for_each(|_| drop(world.leases.record(1)));
     assert!(heap() - before < 100_000, "{} bytes are left", heap() - before);
+}
+
+#[test]
+fn waits_that_have_ended_do_not_add_up_until_their_next_probe() {
+    let _alone = alone();
+    let world = World::of(Tier::Distant);
+    let ann = world.leases.holder("ann", TERM * 1_000);
+    let burst = || {
+        let wait = |key| {
+            let mut lease = ann.acquire(key).wait().unwrap();
+            let standby = Task::waiting(ann.acquire(key));
+            (Task::waiting(async move { lease.renew_until(pending::<()>()).await }), standby)
+        };
+        let mut waits = Vec::from_iter((0..300).map(wait));
+        for _ in 0..12 {
+            world.jump(TERM);
+            waits.iter_mut().for_each(|(wait, _)| assert!(wait.run().is_none()));
+        }
+    };
+    let before = heap();
+    (0..3).for_each(|_| burst());
+    let after_few = heap() - before;
+    (0..30).for_each(|_| burst());
+    assert!(heap() - before < after_few * 2, "{after_few}, then {}", heap() - before);
+}
+
+#[test]
+fn a_waker_that_outlives_its_leases_keeps_little() {
+    let _alone = alone();
+    let outlive = || {
+        let world = World::of(Tier::Distant);
+        let mut lease = world.acquire("ann", 1);
+        let mut waker = None;
+        drop(Task::waiting(lease.renew_until(poll_fn(|cx| {
+            waker = Some(cx.waker().clone());
+            Poll::<()>::Pending
+        }))));
+        waker
+    };
+    // The first use of the crate allocates for the whole thread.
+    drop(outlive());
+    let waker = outlive();
+    let with = heap();
+    drop(waker);
+    let kept = with - heap();
+    assert!((1..1_024).contains(&kept), "{kept} bytes");
 }

@@ -2,6 +2,7 @@
 
 use std::cell::{Cell, RefCell};
 use std::future::{pending, poll_fn};
+use std::pin::pin;
 use std::rc::Rc;
 use std::task::{Poll, Waker};
 use std::time::Duration;
@@ -305,6 +306,45 @@ fn a_request_with_a_short_timeout_finds_a_blocked_executor_too() {
 }
 
 #[test]
+fn each_request_that_times_out_gets_its_probe() {
+    for_each_case(|case| {
+        let mut actor = Actor::new(case.hold());
+        drop(Task::waiting(case.request()));
+        assert_eq!(actor.run_for(&case.world, TERM / 2), 1);
+        // The executor is blocked from here on.
+        drop(Task::waiting(case.request()));
+        case.world.pass(TERM * 2);
+        assert!(actor.watch.check().is_err());
+    });
+}
+
+#[test]
+fn a_message_wakes_a_task_that_has_polled_its_wait_once_and_dropped_it() {
+    for tier in DISTANT_TIERS.into_iter().chain(support::TIERS) {
+        let world = World::of(tier);
+        let mut lease = world.acquire("ann", 1);
+        let inbox = Inbox::default();
+        let mut task = Task::waiting(poll_fn(|cx| pin!(lease.renew_until(inbox.recv())).poll(cx)));
+        inbox.send();
+        assert_eq!(task.run(), Some(Ok(())));
+    }
+}
+
+#[test]
+fn a_shard_whose_worker_is_on_a_blocked_executor_is_delivered_again() {
+    let world = World::of(Tier::Distant);
+    let shards = leasehold::shards::Shards::with_leases(1, world.leases.clone());
+    let mut ann = shards.member("ann", TERM);
+    let _worker = Actor::new(Held::Plain(ann.recv_timeout(Duration::ZERO).unwrap()));
+    let mut receiving = Task::waiting(ann.recv_async());
+    let mut is_delivered = || {
+        world.jump(TERM / 16);
+        receiving.run().is_some()
+    };
+    assert!((0..48).any(|_| is_delivered()));
+}
+
+#[test]
 fn an_heir_is_probed_for_the_requests_behind_it() {
     for_each_case(|case| {
         let first = block(&case.world.holder("ann"), 1, case.kind, Limit::IfFree);
@@ -365,7 +405,7 @@ fn a_waker_that_outlives_its_wait_lease_or_leases_harms_nothing() {
         let ann = world.holder("ann");
         let inbox = Inbox::default();
         let mut lease = ann.acquire(1).wait().unwrap();
-        assert_eq!(Task::waiting(lease.renew_until(inbox.recv())).cancel(), 0);
+        drop(Task::waiting(lease.renew_until(inbox.recv())));
         let stale = inbox.waker.take().unwrap();
 
         // During a later call, and before a later wait.

@@ -15,6 +15,7 @@ mod keys;
 mod lasting;
 mod overtaking;
 mod panics;
+mod probes;
 mod queues;
 mod requests;
 mod reuse;

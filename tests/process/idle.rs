@@ -7,14 +7,16 @@ use std::time::{Duration, Instant};
 use std::{fs, thread};
 
 use leasehold::claims::Claims;
+use leasehold::grantor::Timing;
 use leasehold::table::LeaseTable;
-use leasehold::{Lease, Leases};
+use leasehold::testing::store::Store;
+use leasehold::{Cause, Lease, Leases};
 
 use super::fork::succeeds_in_child;
 use super::pauses::{answer, answer_after, ready};
 use crate::support::channel::channel;
 use crate::support::process::is_child;
-use crate::support::{Task, own_process};
+use crate::support::{Flag, Task, own_process};
 
 /// Long enough that a step of a test fits into it on an overloaded machine.
 const TERM: Duration = Duration::from_secs(2);
@@ -250,4 +252,60 @@ fn a_forked_child_gets_the_jobs_of_its_parents_calls_and_waits() {
         }
     }));
     assert!(calls.iter().all(|job| job.check().is_ok()));
+}
+
+fn remote() -> (Store<u64>, Leases<u64>, Timing) {
+    let store = Store::new();
+    let timing = Timing::new(LONG).unwrap();
+    let leases = Leases::on(store.connect(timing));
+    (store, leases, timing)
+}
+
+#[test]
+fn a_remote_wait_whose_wakers_all_differ_is_probed_once_per_term() {
+    let (_store, leases, _) = remote();
+    let mut lease = leases.holder("ann", LONG).acquire(1).wait().unwrap();
+    let mut wait = Task::new(lease.renew_until(pending::<()>()));
+    // Each flag is another waker. The first probe comes at once, and the next a term later.
+    let first = Flag::new(false);
+    assert!(wait.poll_with(&first.waker()).is_none());
+    let began = Instant::now();
+    while !first.is_set() {
+        assert!(began.elapsed() < LONG);
+        thread::sleep(Duration::from_millis(1));
+    }
+    let second = Flag::new(false);
+    assert!(wait.poll_with(&second.waker()).is_none());
+    thread::sleep(Duration::from_millis(500));
+    assert!(!second.is_set());
+}
+
+#[test]
+fn a_remote_lease_on_a_blocked_executor_passes_on() {
+    let (store, leases, timing) = remote();
+    let mut lease = leases.holder("ann", TERM).acquire(1).wait().unwrap();
+    let mut never_polled = Task::waiting(lease.renew_until(pending::<()>()));
+    let there = Leases::on(store.connect(timing));
+    let _next = there.holder("bob", LONG).acquire(1).timeout(LONG / 2).wait().unwrap();
+    assert_eq!(never_polled.run().unwrap().unwrap_err().cause, Cause::Expired);
+}
+
+#[test]
+fn many_leases_on_one_thread_share_their_scouts() {
+    let wait = |_| {
+        let ann = Leases::<u64>::default().holder("ann", LONG * 10);
+        let mut lease = ann.acquire(1).wait().unwrap();
+        let standby = Task::waiting(ann.acquire(1));
+        (Task::waiting(async move { lease.renew_until(pending::<()>()).await }), standby)
+    };
+    own_process!();
+    let waits = Vec::from_iter((0..50).map(wait));
+    let woken = || waits.iter().filter(|(wait, _)| wait.is_woken()).count();
+    let began = Instant::now();
+    while woken() == 0 {
+        assert!(began.elapsed() < LONG);
+        thread::sleep(Duration::from_millis(1));
+    }
+    thread::sleep(Duration::from_millis(500));
+    assert_eq!(woken(), 1);
 }

@@ -14,7 +14,7 @@ const LAYERS: &[&[&str]] = &[
     &["id", "threads"],
     &["clock", "wheel", "fence", "error"],
     &["store", "time"],
-    &["events"],
+    &["events", "idle"],
     &["waiting", "expiry"],
     &["engine"],
     &["monitor"],

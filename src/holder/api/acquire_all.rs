@@ -1,5 +1,5 @@
 //! A request for several leases, all or none. It acquires them in an order that is the same for all holders, and
-//! [keeps](Kept) the earlier ones while it waits for the next.
+//! [keeps](Acquired) the earlier ones while it waits for the next.
 
 use core::fmt;
 use core::future::{Future, poll_fn};
@@ -9,8 +9,8 @@ use core::task::{Context, Poll, Waker};
 use core::time::Duration;
 
 use super::acquire::Acquire;
+use super::acquired::Acquired;
 use super::composite::Composite;
-use super::kept::Kept;
 use super::lease::Lease;
 use crate::collections::sort::sort_by_rank;
 use crate::holder::common::error::{AcquireError, Lost};
@@ -195,8 +195,8 @@ async fn acquire_all<K: Key>(
     let queues = limit != Some(Duration::ZERO);
     let mut overruns = 0;
     while limit.is_some() || overruns < OVERRUNS_MAX {
-        let mut kept = Kept::new(&holder);
-        if let Ok(granted) = attempt(&holder, &keys, queues, how, &mut kept).await {
+        let mut acquired = Acquired::new(&holder);
+        if let Ok(granted) = attempt(&holder, &keys, queues, how, &mut acquired).await {
             let mut placed: Vec<_> = keys.iter().map(|key| key.1).zip(granted?).collect();
             sort_by_rank(&mut placed, |(place, _)| *place as u64);
             // Last, so that the terms start now. If even this is slow, the first leases are about to expire.
@@ -211,8 +211,8 @@ async fn acquire_all<K: Key>(
         if !queues {
             return Err(AcquireError::TimedOut);
         }
-        overruns = if kept.has_waited() { 0 } else { overruns + 1 };
-        drop(kept);
+        overruns = if acquired.has_waited() { 0 } else { overruns + 1 };
+        drop(acquired);
         // Lets the timeout and other tasks run.
         yield_once().await;
     }
@@ -229,44 +229,46 @@ async fn attempt<K: Key>(
     keys: &[(K, usize)],
     queues: bool,
     (max_waiters, make): (MaxWaiters, Option<MakeRequest<K>>),
-    kept: &mut Kept<'_, K>,
+    acquired: &mut Acquired<'_, K>,
 ) -> Result<Granted<K>, Lost> {
     let request = |(key, _): &(K, usize)| {
         Acquire::new(holder.clone(), key.clone(), false).bounded(max_waiters)
     };
     let window_max = if make.is_none() { holder.backend().window() } else { 1 };
     let mut streak_start = 0;
-    while kept.len() < keys.len() {
-        let rest = &keys[kept.len()..];
-        let window = (kept.len() - streak_start).min(window_max).min(rest.len());
+    while acquired.len() < keys.len() {
+        let rest = &keys[acquired.len()..];
+        let window = (acquired.len() - streak_start).min(window_max).min(rest.len());
         if window <= 1 {
             let limit = (!queues).then_some(Duration::ZERO);
             let granted = match make {
                 Some(make) => {
-                    kept.during(make(holder, rest[0].0.clone(), limit, max_waiters)).await
+                    acquired.during(make(holder, rest[0].0.clone(), limit, max_waiters)).await
                 }
                 None => {
-                    kept.during(limit.into_iter().fold(request(&rest[0]), Acquire::timeout)).await
+                    acquired
+                        .during(limit.into_iter().fold(request(&rest[0]), Acquire::timeout))
+                        .await
                 }
             };
             match granted? {
-                Ok(lease) => kept.push(lease)?,
+                Ok(lease) => acquired.push(lease)?,
                 Err(error) => return Ok(Err(error)),
             }
             continue;
         }
         let sent: Vec<_> = rest[..window].iter().map(|key| send(request(key).if_free())).collect();
         for response in sent {
-            let Ok(lease) = kept.during(response).await? else {
+            let Ok(lease) = acquired.during(response).await? else {
                 // The key is busy, or the request failed. Reset the window to one, so that the next round asks for this
                 // key alone, and then queues for it or returns the error.
-                streak_start = kept.len();
+                streak_start = acquired.len();
                 break;
             };
-            kept.push(lease)?;
+            acquired.push(lease)?;
         }
     }
-    Ok(Ok(kept.take()))
+    Ok(Ok(acquired.take()))
 }
 
 /// Sends a request now, and returns a future for its result.

@@ -12,7 +12,8 @@ use crate::holder::common::error::{RevokeError, Unreachable};
 use crate::holder::common::reply::Reply;
 use crate::holder::index::levels::Index;
 use crate::holder::state::tenure::record;
-use crate::holder::state::{Anchored, Anchors, HolderState, Keeping, LeasesState};
+use crate::holder::state::{Anchored, Anchors, HolderState, LeasesState};
+use crate::idle::Storage;
 use crate::monitor::recording::Recording;
 use crate::monitor::recording::log::Log;
 use crate::store::into_key::IntoKey;
@@ -111,15 +112,8 @@ where
 {
     fn from(table: LeaseTable<K, S, C>) -> Self {
         let engine = table.engine();
-        /// With a lower `max_term`, an ordinary stall of the sweeper would end the idle leases in the table.
-        const LONG_ENOUGH: Duration = Duration::from_secs(3600);
-        // Callers of the raw table would see a distant deadline, and could not have its task probed.
-        let keeping = if engine.is_sole() && engine.time.max_term >= LONG_ENOUGH {
-            Keeping::Deadlines
-        } else {
-            Keeping::ProbedTimers
-        };
-        Self::from_state(engine.leases(engine.is_private(), Keeping::on(&**engine, keeping)))
+        let storage = if engine.is_sole() { Storage::SoleTable } else { Storage::Shared };
+        Self::from_state(engine.leases(engine.is_private(), storage))
     }
 }
 
@@ -130,8 +124,7 @@ impl<K: Key> Leases<K> {
     pub fn with_private_table<S: BuildHasher + Send + Sync + 'static, C: Clock>(
         table: &LeaseTable<K, S, C>,
     ) -> Self {
-        let engine = table.engine();
-        Self::from_state(engine.leases(true, Keeping::on(&**engine, Keeping::Deadlines)))
+        Self::from_state(table.engine().leases(true, Storage::Private))
     }
 
     /// Like [`with_private_table`](Self::with_private_table), but long calls and waits work as on a real clock.
@@ -140,7 +133,7 @@ impl<K: Key> Leases<K> {
         table: &LeaseTable<K, S, C>,
         has_fast_path: bool,
     ) -> Self {
-        Self::from_state(table.engine().leases(has_fast_path, Keeping::Deadlines))
+        Self::from_state(table.engine().leases(has_fast_path, Storage::PrivateAsInProduction))
     }
 
     /// Makes the index grow, for models.

@@ -9,8 +9,9 @@ use crate::holder::common::reply::Reply;
 use crate::holder::state::grant::{Grant, Place};
 use crate::holder::state::seam::{Backend, Control, Locality, Options, Source, Turn};
 use crate::holder::state::unshared::Unshared;
-use crate::holder::state::{Keeping, LeasesState, Tenure};
+use crate::holder::state::{LeasesState, Tenure};
 use crate::id::{HolderId, Token};
+use crate::idle::Storage;
 use crate::monitor::stats::Stats;
 use crate::store::key::Key;
 use crate::sync::std_arc::Arc;
@@ -24,8 +25,7 @@ impl<K: Key> Leases<K> {
         let plain = Source { backend: none.clone(), keeper: unshared.clone() };
         let mut state = LeasesState::new(time, none, Locality::Unshared, plain);
         state.unshared = Some(unshared);
-        let keeping = Keeping::on(&*state.time, Keeping::Deadlines);
-        Self::from_state(state.share(keeping))
+        Self::from_state(state.share(Storage::Private))
     }
 
     /// Returns whether these leases are [unshared](Self::unshared).

@@ -1,14 +1,14 @@
-//! One call of [`Lease::renew_until`](super::lease::Lease::renew_until). `state/tenure/waiting.rs` explains the steps.
+//! One call of [`Lease::renew_until`](super::lease::Lease::renew_until). `docs/internals/idle.md` explains the steps.
 
 use core::pin::Pin;
 use core::task::{Context, Poll, Waker};
 
 use crate::holder::common::error::Lost;
-use crate::holder::state::{Keeping, Tenure};
+use crate::holder::state::Tenure;
+use crate::idle::{Phase, Relay, Subject};
 use crate::store::key::Key;
 use crate::sync::panics;
 use crate::sync::std_arc::Arc;
-use crate::time::watchdog::{Phase, Relay, Subject};
 
 /// Keeps a lease while its task waits for an event. When this is dropped, the work has one more term.
 pub(super) struct Wait<'a, K: Key> {
@@ -20,7 +20,7 @@ pub(super) struct Wait<'a, K: Key> {
 
 /// What a wait needs if timers renew its lease.
 struct Timed {
-    /// Serves one task only, as its wake-up ends the renewals at once.
+    /// Serves this wait only, as its wake-up ends the renewals at once.
     relay: Arc<Relay>,
     task: Waker,
     /// The index of the task's waker among the watchers of the lease.
@@ -75,6 +75,10 @@ impl<'a, K: Key> Wait<'a, K> {
     #[inline]
     fn keep(&mut self, relay: &Arc<Relay>) -> Result<(), Lost> {
         let former = relay.wait();
+        if former == Phase::Lapsed {
+            // The sweeper may be paused before it expires the lease.
+            self.tenure.expire();
+        }
         match &mut self.timed {
             None => self.tenure.keep_waiting(relay, former)?,
             Some(timed) => timed.keep(self.tenure)?,
@@ -92,8 +96,10 @@ impl<'a, K: Key> Wait<'a, K> {
         let new = || Box::new(Timed { relay: new_relay(), task: task.clone(), waker_index: None });
         let timed = self.timed.get_or_insert_with(new);
         if !timed.task.will_wake(task) {
-            timed.relay.finish();
-            timed.relay = new_relay();
+            if self.tenure.has_relay_per_task() {
+                timed.relay.finish();
+                timed.relay = new_relay();
+            }
             timed.task = task.clone();
         }
         timed.relay.clone()
@@ -105,12 +111,9 @@ impl Timed {
     fn keep<K: Key>(&mut self, tenure: &Tenure<K>) -> Result<(), Lost> {
         tenure.watch(&mut self.waker_index, &self.task);
         tenure.keep()?;
-        if tenure.holder.leases.keeping == Keeping::ProbedTimers {
-            self.relay.want();
-        }
-        if self.relay.phase() == Phase::Lapsed {
+        if self.relay.phase() == Phase::RunningOut {
             // The new limit may have replaced the one that a sender had lowered.
-            tenure.holder.lapse(&self.relay);
+            tenure.holder.stop_renewals(&self.relay);
         }
         Ok(())
     }
@@ -118,13 +121,23 @@ impl Timed {
 
 impl<K: Key> Wait<'_, K> {
     fn end(&mut self) {
-        if let Some(timed) = &mut self.timed {
-            timed.relay.finish();
-            self.tenure.unwatch(&mut timed.waker_index);
-        }
         // One more term for the work. If the lease is lost, the work learns of it with its next renewal.
-        drop(self.tenure.renew());
-        if self.timed.is_none() && self.tenure.relay().finish() == Phase::Lapsed {
+        let renew = || drop(self.tenure.renew());
+        let former = match &mut self.timed {
+            // The relay goes first, so that a late event does not stop the renewals of a later call.
+            Some(timed) => {
+                let former = timed.relay.finish();
+                self.tenure.unwatch(&mut timed.waker_index);
+                renew();
+                former
+            }
+            // The relay goes last, so that the task can be probed for as long as its deadline is distant.
+            None => {
+                renew();
+                self.tenure.relay().finish()
+            }
+        };
+        if former == Phase::Lapsed {
             self.tenure.expire();
         }
     }

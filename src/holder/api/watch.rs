@@ -7,12 +7,12 @@ use core::time::Duration;
 use super::ended::{Ended, key_free};
 use crate::holder::common::error::{Cause, Lost};
 use crate::holder::common::reply::Reply;
-use crate::holder::state::{Keeping, Tenure};
+use crate::holder::state::Tenure;
 use crate::id::{HolderId, Token};
+use crate::idle::{Relay, Subject};
 use crate::store::key::Key;
 use crate::sync::std_arc::{Arc, Weak};
 use crate::time::Timebase;
-use crate::time::watchdog::{Relay, Subject};
 
 /// A read-only handle to a lease, for other threads and tasks. Created by [`Lease::watch`](crate::Lease::watch).
 ///
@@ -159,17 +159,9 @@ impl<K: Key> Watch<K> {
         self.tenure.holder.terms.enough
     }
 
-    pub(crate) fn has_distant_deadlines(&self) -> bool {
-        self.tenure.has_distant_deadlines()
-    }
-
-    pub(crate) fn has_probes(&self) -> bool {
-        self.tenure.holder.leases.keeping != Keeping::Timers
-    }
-
     /// Returns whether the lease may end before its deadline, by the lapse of a wait.
     pub(crate) fn may_lapse(&self) -> bool {
-        self.has_distant_deadlines() && self.tenure.state().is_prolonged()
+        self.tenure.state().is_idle()
     }
 
     pub(crate) fn new_relay(&self, subject: Weak<dyn Subject>) -> Arc<Relay> {

@@ -19,6 +19,7 @@ use crate::holder::state::seam::{
 };
 use crate::holder::state::{LeasesState, Tenure};
 use crate::id::{HolderId, Token};
+use crate::idle::Storage;
 use crate::monitor::stats::Stats;
 use crate::store::key::Key;
 use crate::sync::std_arc::Arc;
@@ -70,7 +71,8 @@ impl<K: Key, R: Key> RemoteBackend<K, R> {
     pub(super) fn leases(self: &Arc<Self>, keeper: Arc<dyn Keeper>) -> Arc<LeasesState<K>> {
         let time = self.remote.time.clone();
         let plain = Source { backend: self.clone(), keeper };
-        Arc::new(LeasesState::new(time, self.clone(), Locality::Remote(self.clone()), plain))
+        let locality = Locality::Remote(self.clone());
+        LeasesState::new(time, self.clone(), locality, plain).share(Storage::Shared)
     }
 
     fn scope(&self) -> Option<&ScopeLink> {

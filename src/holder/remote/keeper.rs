@@ -54,6 +54,12 @@ impl<K: Key> Keeper for Remote<K> {
         Err(NotRenewed::Lost(cause))
     }
 
+    /// Sets the term. The grantor is told only when that has ended.
+    fn set_term(&self, lease: &Grant, term: u64, _: u64) -> bool {
+        let &RemoteGrant { id, token, .. } = lease.remote();
+        self.update(|state, ctx| state.set_term(id, token, term, ctx))
+    }
+
     /// Asks the grantor to revoke the lease. Its holder learns of it by the grantor's notice.
     fn revoke(&self, lease: &Grant, grace: Duration, _: u64) -> bool {
         let &RemoteGrant { id, token, .. } = lease.remote();

@@ -310,6 +310,21 @@ impl<K> RemoteState<K> {
         self.schedule(id, ctx);
     }
 
+    /// Gives the work of a lease `term` ticks from now, even if it had more. Returns whether it did.
+    pub(super) fn set_term(
+        &mut self,
+        id: HolderId,
+        token: Token,
+        term: u64,
+        ctx: &SendContext<K>,
+    ) -> bool {
+        let Some(tenure) = self.granted(id, token) else { return false };
+        let is_set = tenure.work_until(ctx.now, ctx.now.saturating_add(term));
+        // Its end may now come before its next message.
+        self.schedule(id, ctx);
+        is_set
+    }
+
     /// Refuses the requests that wait: those of one scope, or all.
     pub(super) fn close(&mut self, scope: Option<ScopeId>) {
         for tenure in self.tenures.values_mut().filter(|it| is_in(it.call.id, scope)) {

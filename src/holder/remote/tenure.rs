@@ -220,7 +220,11 @@ impl<K> RemoteTenure<K> {
 
     /// Gives the work `term` ticks from now. Returns `false` if the lease is being revoked or has ended.
     pub(super) fn extend_term(&mut self, now: u64, term: u64) -> bool {
-        let work_until = self.limits.work_until.max(now.saturating_add(term));
+        self.work_until(now, self.limits.work_until.max(now.saturating_add(term)))
+    }
+
+    /// Sets the end of the work's term. Returns `false` if the lease is being revoked or has ended.
+    pub(super) fn work_until(&mut self, now: u64, work_until: u64) -> bool {
         !self.limits.is_revoked && self.set_limits(now, Limits { work_until, ..self.limits })
     }
 

@@ -8,10 +8,10 @@ use super::backend::{BackendClaim, Outcome};
 use super::waits::Waits;
 use crate::holder::{Cause, Ended, Lost, Reply, Watch};
 use crate::id::Token;
+use crate::idle::Relay;
 use crate::sync::std_arc::Arc;
 use crate::sync::stop_signal::StopSignal;
 use crate::sync::{Lock, panics};
-use crate::time::watchdog::Relay;
 
 pub(super) type Confirmation = Reply<Result<(), String>>;
 pub(super) type Publish = Box<dyn FnOnce() + Send>;

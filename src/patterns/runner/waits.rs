@@ -1,27 +1,27 @@
 //! The waits of one job. Clones of a job can wait and renew at the same time, so one rule decides for all of them:
 //! **a pending wait and an unexpired limit each keep the job, and nothing else does.**
 //!
-//! The handler's calls exclude each other by the lock of the claim. Each applies the rule to the lease. The thread that makes
-//! the last wait lapse takes no lock, and only ever ends the job:
+//! The handler's calls exclude each other by the lock of the claim. Each applies the rule to the lease. The thread that counts
+//! the last wait out takes no lock, and only ever ends the job:
 //!
-//! | the lease has | that thread is | and |
+//! | that wait | that thread is | and |
 //! |---|---|---|
-//! | timers | the event's sender | lowers their limit, unless a call has set it since |
-//! | a distant deadline | the sweeper | waits until the calls no longer keep the job, and then sets [`ENDED`] unless one came |
+//! | is running out | the event's sender | lowers the limit of the renewals, unless a call has set it since |
+//! | has lapsed | the sweeper | waits until the calls no longer keep the job, and then sets [`ENDED`] unless one came |
 
 use core::time::Duration;
 
 use crate::holder::{Lease, Lost, Watch};
 use crate::id::Token;
+use crate::idle::{Phase, Relay, Subject};
 use crate::store::key::Key;
 use crate::sync::Lock;
 use crate::sync::atomic::{AtomicU64, Ordering};
 use crate::sync::std_arc::{Arc, Weak};
 use crate::sync::wake::weak_waker;
 use crate::time::Timer;
-use crate::time::watchdog::{Phase, Relay, Subject};
 
-/// The bits of [`Waits::word`] that count the waits which have not lapsed.
+/// The bits of [`Waits::word`] that count the pending waits.
 const PENDING: u64 = (1 << 31) - 1;
 /// The sweeper is about to expire the lease.
 const ENDED: u64 = 1 << 31;
@@ -68,18 +68,19 @@ impl<K: Key> Waits<K> {
     pub(super) fn resume(&self, relay: &Arc<Relay>) {
         // Counted first, as it may lapse at once.
         self.add(1);
-        if is_pending(relay.wait()) {
-            self.count_out(relay);
-        }
-        if self.watch.has_probes() {
-            relay.want();
+        if is_pending(relay.wait()) && self.count_out() {
+            // It was counted twice, and another thread has counted it out once since.
+            match relay.phase() {
+                Phase::RunningOut => self.renew_once_more(relay),
+                _ => self.expire_unless_kept(),
+            }
         }
     }
 
     /// Ends a wait. The caller then [applies](Self::apply) the rule.
-    pub(super) fn finish(&self, relay: &Relay) {
+    pub(super) fn finish(&self, relay: &Arc<Relay>) {
         if is_pending(relay.finish()) {
-            self.add(1_u64.wrapping_neg());
+            self.count_out();
         }
     }
 
@@ -109,14 +110,13 @@ impl<K: Key> Waits<K> {
         }
     }
 
-    /// Subtracts a pending wait, and acts if it was the last.
-    fn count_out(&self, relay: &Relay) {
-        if self.add(1_u64.wrapping_neg()) & PENDING > 0 {
-            return;
-        }
-        if self.watch.has_distant_deadlines() {
-            return self.expire_unless_kept();
-        }
+    /// Subtracts a pending wait, and returns whether it was the last.
+    fn count_out(&self) -> bool {
+        self.add(1_u64.wrapping_neg()) & PENDING == 0
+    }
+
+    /// Stops the timer that renews the lease, once the calls no longer keep it.
+    fn renew_once_more(&self, relay: &Relay) {
         // Relaxed: `add` has acquired it.
         let until =
             || (self.add(0) & PENDING == 0).then(|| self.kept_until.load(Ordering::Relaxed));
@@ -152,11 +152,15 @@ impl<K: Key> Waits<K> {
 }
 
 impl<K: Key> Subject for Waits<K> {
-    fn is_wanted(&self, _: &Relay) -> bool {
-        self.watch.cause().is_none()
+    fn stop_renewals(&self, relay: &Relay) {
+        if self.count_out() {
+            self.renew_once_more(relay);
+        }
     }
 
-    fn lapse(&self, relay: &Relay) {
-        self.count_out(relay);
+    fn lapse(&self, _: &Relay) {
+        if self.count_out() {
+            self.expire_unless_kept();
+        }
     }
 }

@@ -357,7 +357,9 @@ impl ShardReceiver {
         };
         self.shards.remove(&shard);
         match answer {
-            Ok(lease) if self.me.group.record(seat, &lease, self.limit) => {
+            Ok(mut lease) if self.me.group.record(seat, &lease, self.limit) => {
+                // No request queues for a shard that stays with its member, which wants it back from a blocked worker.
+                lease.probe_always();
                 let mut ended = lease.ended();
                 if Pin::new(&mut ended).poll(&mut cx).is_ready() {
                     self.me.inbox.add([shard]);

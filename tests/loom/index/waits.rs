@@ -1,4 +1,4 @@
-//! Models of distant deadlines, strikes and probes. `src/holder/state/tenure/waiting.rs` lists the races.
+//! Models of distant deadlines, strikes and probes. `docs/internals/idle.md` lists the races.
 
 use std::cell::RefCell;
 use std::future::{pending, poll_fn};
@@ -12,7 +12,7 @@ use leasehold::claims::Claims;
 use leasehold::clock::ManualClock;
 use leasehold::runner::Job;
 use leasehold::table::LeaseTable;
-use leasehold::{Lease, Leases};
+use leasehold::{Lease, Leases, Watch};
 use loom::sync::atomic::{AtomicBool, Ordering::Relaxed};
 
 use super::queues::Flag;
@@ -261,6 +261,119 @@ fn a_request_against_the_end_of_the_probes() {
         world.pass(3, STRIKE);
         assert!(request.woken.take());
         outcomes.reach("granted");
+    });
+}
+
+/// Returns three waiting tasks with a request behind each. The first is the scout, and the others are in its batch.
+fn line_of_three(
+    world: &World,
+) -> ([Task<Option<Lease<u64>>>; 3], [Watch<u64>; 3], impl Sized + use<>) {
+    let leases = [1, 2, 3].map(|key| world.take(key));
+    let mut watches = leases.each_ref().map(Lease::watch);
+    let mut tasks = leases.map(|lease| Task::waiting(Event::default().under(lease)));
+    let requests = [1, 2, 3].map(|key| Task::waiting(world.holder("bob").acquire(key)));
+    world.pass(1, TERM / 4);
+    let scout = tasks.iter().position(|task| task.woken.take()).unwrap();
+    tasks.swap(0, scout);
+    watches.swap(0, scout);
+    (tasks, watches, requests)
+}
+
+/// Lets time pass, and polls the tasks that are woken.
+fn run_tasks(world: &World, tasks: &mut [Task<Option<Lease<u64>>>], steps: u32) {
+    for _ in 0..steps {
+        world.pass(1, TERM / 4);
+        while let Some(task) = tasks.iter_mut().find(|task| task.woken.take()) {
+            assert!(task.poll().is_pending(), "a healthy task has lost its lease");
+        }
+    }
+}
+
+/// The sweeper gives up on the scout while that takes its turn. No relay of the batch drops out of the line.
+#[test]
+fn a_turn_against_the_closing_of_its_batch() {
+    explore(2, &["closed", "taken"], |outcomes| {
+        let world = World::distant(false);
+        let ([scout, first, second], watches, _requests) = line_of_three(&world);
+        world.clock.advance(TERM / 4);
+        let ((_, scout), ()) = outcomes.race_two(scout.polling(), world.sweeper());
+        let has_yielded = scout.woken.take();
+        // No task runs again.
+        world.pass(11, TERM / 4);
+        assert!(watches.iter().all(|watch| watch.check().is_err()));
+        drop((scout, first, second));
+        outcomes.reach(if has_yielded { "taken" } else { "closed" });
+    });
+}
+
+/// The sweeper marks a probe as overdue while the task answers it. The task keeps its lease, and is probed again.
+#[test]
+fn an_answer_against_the_start_of_its_strikes() {
+    explore(2, &["kept"], |outcomes| {
+        let world = World::distant(true);
+        let task = Task::waiting(Event::default().under(world.take(1)));
+        let request = Task::waiting(world.holder("bob").acquire(1));
+        world.pass(1, TERM / 4);
+        assert!(task.woken.take());
+        world.clock.advance(TERM / 16);
+        let ((_, task), ()) = outcomes.race_two(task.polling(), world.sweeper());
+        let mut tasks = [task];
+        run_tasks(&world, &mut tasks, 6);
+        assert!(!request.woken.take());
+        world.pass(11, TERM / 4);
+        assert!(request.woken.take());
+        outcomes.reach("kept");
+    });
+}
+
+/// The pacer takes a task's waker while the task stores another. The task is woken or has answered.
+#[test]
+fn a_pacer_against_a_task_that_has_moved() {
+    explore(2, &["kept"], |outcomes| {
+        let world = World::distant(false);
+        let ([scout, mut first, mut second], _, _requests) = line_of_three(&world);
+        first.woken = Arc::default();
+        second.woken = Arc::default();
+        let moved = move || [first, second].map(|task| task.polling()().1);
+        let ((_, scout), [first, second]) = outcomes.race_two(scout.polling(), moved);
+        run_tasks(&world, &mut [scout, first, second], 10);
+        outcomes.reach("kept");
+    });
+}
+
+/// An event that keeps its waker wakes the task, whether it comes before or after the wait is dropped.
+#[test]
+fn an_event_against_a_cancelled_wait() {
+    explore(3, &["woken"], |outcomes| {
+        let (world, event) = (World::distant(true), Event::default());
+        let lease = Rc::new(RefCell::new(world.take(1)));
+        let (lent, waited) = (lease.clone(), event.wait());
+        #[expect(clippy::await_holding_refcell_ref, reason = "nothing else borrows the lease")]
+        let task = Task::waiting(async move { lent.borrow_mut().renew_until(waited).await });
+        let woken = task.woken.clone();
+        outcomes.race_two(event.sender(), move || drop(task));
+        assert!(woken.take());
+        outcomes.reach("woken");
+    });
+}
+
+/// The request returns leases that stay valid, or starts again.
+#[test]
+fn a_request_for_several_keys_against_its_last_strike() {
+    explore(2, &["granted", "lapsed"], |outcomes| {
+        let world = World::distant(true);
+        let mut second = world.take(2);
+        second.renew_for(Duration::MAX).unwrap();
+        let task = Task::waiting(world.leases.holder("bob", TERM * 2).acquire_all(vec![1, 2]));
+        world.pass(1, TERM / 2);
+        world.pass(3, STRIKE * 2);
+        drop(second);
+        world.clock.advance(STRIKE * 2);
+        let ((polled, _task), ()) = outcomes.race_two(task.polling(), world.sweeper());
+        if let Poll::Ready(leases) = &polled {
+            assert!(leases.as_ref().unwrap().iter().all(|lease| lease.check().is_ok()));
+        }
+        outcomes.reach(if polled.is_ready() { "granted" } else { "lapsed" });
     });
 }
 

@@ -304,13 +304,21 @@ impl<K: Clone> Shard<K> {
     /// Returns whether requests are queued behind a lease. If not, makes it one of its pool's listeners.
     pub(super) fn is_wanted(&mut self, lease: &PermitGrant) -> bool {
         let Some((&mut PermitEntry { pool, .. }, _)) = self.find(lease) else { return false };
-        let pool = &mut self.pools[pool];
-        let grant = &mut self.grants[lease.entry.index as usize];
-        if !pool.has_waiters() && grant.stage == Stage::Held {
-            grant.stage = Stage::Listening;
-            pool.listeners = pool.listeners.saturating_add(1);
+        let has_waiters = self.pools[pool].has_waiters();
+        if !has_waiters {
+            self.listen(lease);
         }
-        pool.has_waiters()
+        has_waiters
+    }
+
+    /// Makes a lease one of its pool's listeners, which the next request that queues tells.
+    pub(super) fn listen(&mut self, lease: &PermitGrant) {
+        let Some((grant, _)) = self.find(lease).filter(|it| it.0.stage == Stage::Held) else {
+            return;
+        };
+        grant.stage = Stage::Listening;
+        let pool = grant.pool;
+        self.pools[pool].listeners = self.pools[pool].listeners.saturating_add(1);
     }
 
     /// Removes the listeners of a pool, and returns their ids.

@@ -1,40 +1,19 @@
-//! Keeps a lease beyond its term: during a long call (`renew_for`), and while its task waits for an event (`renew_until`).
+//! Keeps a lease *idle*, beyond its term: during a long call (`renew_for`), and while its task waits (`renew_until`).
 //!
-//! Renewing it meanwhile would prove nothing, as that happens whether or not the work is alive. It would cost CPU time, and
-//! lose a healthy lease whenever it is late. So an in-process lease gets one *distant deadline* instead. Where that will not
-//! do, [timers](super::background) stand in for it: see [`Keeping`].
+//! `docs/internals/idle.md` has the states and the races. This file moves the deadline, and is where the [`IdleMode`] makes
+//! a difference. [`crate::idle`] finds a task that hangs meanwhile.
 //!
-//! | state | deadline | left when |
-//! |---|---|---|
-//! | running | a term after the last renewal | the work makes a long call, or its event is pending |
-//! | calling | a term after its limit, less up to a third | the work renews |
-//! | waiting | none | the event or a probe wakes the task, or the wait ends |
-//! | woken | none, but the [watchdog](crate::time::watchdog) counts strikes | the task polls, and is waiting again; or it lapses |
-//! | lapsed | a margin from now, so it has expired for its holder | never |
-//!
-//! The task's [`Relay`] has the last three. Only the work moves a distant deadline back, except to end the lease for good:
-//! by a lapse, a revocation or a takeover. So no thread that resumes after a pause can shorten a later call or wait.
-//!
-//! A blocked executor fires no timers and polls no sockets, so its tasks wait forever. That harms only those who want their
-//! leases. So the watchdog *probes* a waiting task once per term while its lease is wanted: it wakes it as its event would.
-//!
-//! | race | decided by |
-//! |---|---|
-//! | a poll against the last strike | The relay's word. A task that finds its wait lapsed expires the lease itself |
-//! | a wait against the first request that queues | The task sets its flag, and then asks for waiters. The request queues, and then reads the flag. All four steps are sequentially consistent |
-//! | a wait against a revocation or an end | The tenure's word. The task finds the cause, or the other thread finds the flag and wakes the relay |
-//! | a shorter deadline against a scan | As for any mark, in [`watching`](super::watching) |
-//! | a waker that outlives its wait | It wakes whichever wait the lease has then. A relay is never reused for another lease |
-//!
-//! The relay is active for longer than the deadline is distant. So a task that is paused between two steps can be probed.
+//! **Short of a revocation, a deadline moves back only in [`set_term`](Tenure::set_term)**, which then reschedules all that
+//! waits for it. Only the work calls that, except to end the lease for good. So no thread that resumes after a pause can
+//! shorten a later call or wait.
 
 use super::record;
 use super::storage::weak_callback;
 use super::word::{Interest, State};
 use crate::holder::common::error::Lost;
 use crate::holder::state::holder::{HolderState, Tenure};
-use crate::holder::state::leases::Keeping;
 use crate::id::Token;
+use crate::idle::{IdleMode, OnWakeUp, Phase, Probing, Relay, Subject};
 use crate::store::key::Key;
 use crate::store::stripes::Counter;
 use crate::sync::arc_links::Lent;
@@ -42,7 +21,6 @@ use crate::sync::atomic::{Ordering, fence};
 use crate::sync::panics;
 use crate::sync::std_arc::{Arc, Weak};
 use crate::time::driver::RETRY;
-use crate::time::watchdog::{Phase, Relay, Subject};
 
 /// The term of a wait. That of a call is shorter, if only by a tick.
 const NO_DEADLINE: u64 = u64::MAX;
@@ -52,7 +30,13 @@ const NO_DEADLINE: u64 = u64::MAX;
 impl<K: Key> Tenure<K> {
     #[inline(always)]
     pub(crate) fn has_distant_deadlines(&self) -> bool {
-        self.holder.leases.keeping == Keeping::Deadlines
+        self.holder.leases.idle_mode == IdleMode::DistantDeadline
+    }
+
+    /// Returns whether a wait that moves to another task needs a new relay. Without probes, tests need not poll a task that
+    /// a stale waker has woken. With them, every woken task must run anyway.
+    pub(crate) fn has_relay_per_task(&self) -> bool {
+        self.holder.leases.idle_mode == IdleMode::Timers
     }
 
     /// Renews the lease, and keeps it for `limit` ticks and a term.
@@ -68,7 +52,7 @@ impl<K: Key> Tenure<K> {
             return self.renew();
         }
         self.holder.leases.notice_fork();
-        let state = self.state.add_interest(Interest::Prolongation);
+        let state = self.state.add_interest(Interest::Idle);
         if !state.is_indexed() {
             // The step before the call may have been slow. A renewal measures that.
             self.extend()?;
@@ -82,20 +66,17 @@ impl<K: Key> Tenure<K> {
         self.holder.leases.notice_fork();
         // A task that polls again still has its deadline. Outside the index, a jump of the clock may have passed it.
         let state = self.state();
-        if matches!(former, Phase::Waiting | Phase::Woken) && state.is_kept() {
+        if matches!(former, Phase::Waiting | Phase::Woken) && state.is_idle_and_unrevoked() {
             return if state.is_indexed() { Ok(()) } else { self.check().map(drop) };
         }
-        if former == Phase::Lapsed {
-            self.expire();
-        }
-        let state = self.state.add_interest(Interest::Prolongation);
-        if relay.is_always_wanted() || self.may_be_wanted(state) {
+        let state = self.state.add_interest(Interest::Idle);
+        if self.may_be_wanted(state) {
             relay.want();
         }
         self.set_term_or_fail(state, NO_DEADLINE).map(drop)
     }
 
-    /// Keeps the lease until it is renewed or [let go](Self::let_go). The caller finds a hang by itself.
+    /// Keeps the lease until it is renewed or [expired](Self::expire). The caller's relay finds a hang.
     pub(crate) fn keep(&self) -> Result<(), Lost> {
         if self.has_distant_deadlines() {
             return self.renew_for(u64::MAX).map(drop);
@@ -103,25 +84,16 @@ impl<K: Key> Tenure<K> {
         self.extend().map(|_| self.renew_in_background(u64::MAX))
     }
 
-    /// Leaves a [kept](Self::keep) lease one more term at most. Wakes nothing.
-    pub(crate) fn let_go(&self) {
-        if self.has_distant_deadlines() {
-            self.set_term(self.state(), self.holder.terms.granted_ticks);
-        } else {
-            self.renew_in_background(0);
-        }
-    }
-
     /// Does the work of [`renew`](Self::renew) after a long call or a wait.
     #[inline(always)]
-    pub(super) fn end_prolongation(&self, state: State) -> Result<Token, Lost> {
+    pub(super) fn end_idle_time(&self, state: State) -> Result<Token, Lost> {
         if !self.has_distant_deadlines() {
-            self.state.end_prolongation();
+            self.state.end_idle_time();
             return self.renew();
         }
         // The flag goes last, so that the next renewal tries again if this panics.
         let token = self.set_term_or_fail(state, self.holder.terms.granted_ticks)?;
-        self.state.end_prolongation();
+        self.state.end_idle_time();
         self.count_renewal(state);
         Ok(token)
     }
@@ -219,14 +191,24 @@ impl<K: Key> Tenure<K> {
 impl<K: Key> Tenure<K> {
     /// Returns a relay for waits under this lease, which reports to `subject`.
     pub(crate) fn new_relay(&self, subject: Weak<dyn Subject>) -> Arc<Relay> {
-        let terms = &self.holder.terms;
+        let holder = &self.holder;
         let tag = self.serial() << 32 | self.index() as u64;
-        Relay::new(self.holder.leases.watchdog(), terms.enough - terms.margin, subject, tag)
+        // No request queues for a job.
+        let probing = if holder.terms.is_of_jobs { Probing::Always } else { Probing::OnRequest };
+        holder.new_relay((subject, tag), probing, holder.leases.idle_mode.on_wake_up())
     }
 
     /// Like [`new_relay`](Self::new_relay), for a wait that alone keeps the lease.
     pub(crate) fn new_own_relay(&self) -> Arc<Relay> {
         self.new_relay(Arc::downgrade(&self.holder) as _)
+    }
+
+    /// Has the task probed in every later wait, as the lease is wanted without a request. Only the work calls this.
+    pub(crate) fn probe_always(&self) {
+        // With timers, all waits are probed or none.
+        if self.has_distant_deadlines() {
+            self.relay().want_always();
+        }
     }
 
     /// Lends the relay that serves all waits under a lease with distant deadlines. Only the work calls this.
@@ -248,18 +230,17 @@ impl<K: Key> Tenure<K> {
     /// Returns whether the task must be probed. In the index, this also counts waiters that have left.
     #[inline(always)]
     fn may_be_wanted(&self, state: State) -> bool {
-        self.holder.terms.is_of_jobs
-            || match self.indexed_in(state) {
-                Some(lease) => lease.is_waited(),
-                None => self.holder.keeper().is_wanted(self.lease()),
-            }
+        match self.indexed_in(state) {
+            Some(lease) => lease.is_waited(),
+            None => self.holder.keeper().is_wanted(self.lease()),
+        }
     }
 
     /// Has the task probed if it waits, as the caller has queued a request behind this lease.
     #[inline(always)]
     pub(crate) fn note_waiter(&self) {
         let state = self.state.load_after_queueing();
-        if state.is_prolonged() {
+        if state.is_idle() {
             self.relay_in(state).inspect(|relay| relay.want());
         }
     }
@@ -278,25 +259,37 @@ impl<K: Key> Tenure<K> {
         }
     }
 
-    /// In a forked child, makes a prolonged lease expire as if it had been renewed `elapsed` ticks ago, at the fork.
+    /// In a forked child, makes an idle lease expire as if it had been renewed `elapsed` ticks ago, at the fork.
     pub(in crate::holder) fn leave_to_parent(&self, elapsed: u64) {
         let state = self.state();
         let terms = &self.holder.terms;
-        if !state.is_held() || !state.is_prolonged() {
+        if !state.is_held() || !state.is_idle() {
             return;
         }
         let left = terms.granted_ticks.saturating_sub(elapsed);
         self.set_term(state, left.max(terms.margin));
-        self.state.end_prolongation();
+        self.state.end_idle_time();
         if left == 0 && self.left().is_err() {
             self.release();
         }
-        // A task that this process runs prolongs the lease again.
+        // A task that this process runs makes the lease idle again.
         self.wake_watchers();
     }
 }
 
 impl<K: Key> HolderState<K> {
+    /// Returns a relay for a wait under leases of this holder.
+    pub(crate) fn new_relay(
+        &self,
+        subject: (Weak<dyn Subject>, u64),
+        probing: Probing,
+        on_wake_up: OnWakeUp,
+    ) -> Arc<Relay> {
+        let term = self.terms.enough - self.terms.margin;
+        let probing = self.leases.idle_mode.probing(probing);
+        self.leases.watchdog().new_relay(subject, term, probing, on_wake_up)
+    }
+
     /// Returns the tenure of a relay, unless it was dropped.
     fn tenure_of(&self, relay: &Relay) -> Option<Tenure<K>> {
         let tenure = self.roster.get(relay.tag as u32 as usize)?;
@@ -326,18 +319,23 @@ impl<K: Key> Subject for HolderState<K> {
         let state = tenure.state();
         match tenure.indexed_in(state) {
             _ if !state.is_held() => false,
-            _ if self.terms.is_of_jobs || !tenure.has_distant_deadlines() => true,
             Some(lease) => {
                 lease.is_waited() && self.leases.queue_of(lease.cell).keep_or_dissolve(lease)
             }
-            None => self.keeper().is_wanted(tenure.lease()),
+            None => {
+                // A request may come and time out before the next probe.
+                self.keeper().listen(tenure.lease());
+                self.keeper().is_wanted(tenure.lease())
+            }
         }
     }
 
+    fn stop_renewals(&self, relay: &Relay) {
+        self.renew_once_more(relay, &|| (relay.phase() == Phase::RunningOut).then_some(0));
+    }
+
     fn lapse(&self, relay: &Relay) {
-        if self.leases.keeping != Keeping::Deadlines {
-            self.renew_once_more(relay, &|| (relay.phase() == Phase::Lapsed).then_some(0));
-        } else if let Some(tenure) = self.tenure_of(relay) {
+        if let Some(tenure) = self.tenure_of(relay) {
             tenure.expire();
         }
     }

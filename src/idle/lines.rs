@@ -1,0 +1,115 @@
+//! Sorts wanted relays into [lines](super::line), and has the sweeper check each of those when it is due.
+//!
+//! Only sweepers take the lock, and they run no user code under it: a line is taken out of the map for its check.
+
+use core::time::Duration;
+use std::collections::HashMap;
+
+use super::line::Line;
+use super::members::Member;
+use super::relay::Relay;
+use crate::clock::StdClock;
+use crate::collections::shrink::Shrink;
+use crate::sync::std_arc::{Arc, Weak};
+use crate::sync::wake::weak_waker;
+use crate::sync::{Lock, Mutex, panics};
+use crate::threads::fork::PerProcess;
+use crate::time::{Timebase, Timer, standalone};
+
+/// The lines of all leases that follow the system's time. An executor has one pace, however many `Leases` it serves.
+static SHARED: PerProcess<Mutex<Weak<Lines>>> = PerProcess::new();
+
+pub(super) struct Lines {
+    time: Arc<dyn Timebase>,
+    slots: Lock<HashMap<LineId, Slot>>,
+}
+
+#[derive(Clone, Copy, PartialEq, Eq, Hash)]
+struct LineId {
+    thread: u32,
+    /// Terms within a factor of two share a line, so that jittered TTLs do not each get a scout.
+    term_log: u32,
+}
+
+struct Slot {
+    /// `None` during a check.
+    line: Option<Line>,
+    /// The members that the next check admits, each with its term.
+    arrivals: Vec<(Member, u64)>,
+    timer: Timer,
+}
+
+impl Lines {
+    /// Returns the lines for relays whose terms pass on a timebase.
+    pub(super) fn for_clock(time: &Arc<dyn Timebase>) -> Arc<Self> {
+        let new = |time| Arc::new(Self { time, slots: Lock::new(HashMap::new()) });
+        if !time.driver().is_system_time_on_shared_thread() {
+            return new(time.clone());
+        }
+        let mut shared = SHARED.get_or_init(Mutex::default).lock();
+        shared.upgrade().unwrap_or_else(|| {
+            let lines = new(standalone(StdClock::new()));
+            *shared = Arc::downgrade(&lines);
+            lines
+        })
+    }
+
+    /// Adds a relay, whose first probe is due at once.
+    pub(super) fn join(self: &Arc<Self>, relay: &Arc<Relay>, thread: u32, term: Duration) {
+        // A forked child needs a sweeper for the timers that its parent has set. The next request reports a failure.
+        let _ = self.time.is_swept() || self.time.clone().start_sweeper().is_ok();
+        let term = self.time.rate().ticks_floor(term).max(1);
+        self.add(thread, Member::due_now(Arc::downgrade(relay)), term);
+    }
+
+    fn add(self: &Arc<Self>, thread: u32, member: Member, term: u64) {
+        let id = LineId { thread, term_log: term.ilog2() };
+        let mut slots = self.slots.lock();
+        let slot = slots.entry(id).or_insert_with(|| Slot {
+            line: Some(Line::new(thread)),
+            arrivals: Vec::new(),
+            timer: Timer::default(),
+        });
+        slot.arrivals.push((member, term));
+        self.check_at(id, slot, 0);
+    }
+
+    fn check_at(self: &Arc<Self>, id: LineId, slot: &mut Slot, tick: u64) {
+        let on_timer = || weak_waker(Arc::downgrade(self), move |lines| lines.check(id));
+        slot.timer.set(&self.time, tick, on_timer);
+    }
+
+    fn check(self: &Arc<Self>, id: LineId) {
+        // 1. Take the line out. If another sweeper has it, that one sets the timer again.
+        let mut slots = self.slots.lock();
+        let Some(slot) = slots.get_mut(&id) else { return };
+        slot.timer.clear();
+        let Some(mut line) = slot.line.take() else { return };
+        let arrivals = core::mem::take(&mut slot.arrivals);
+        drop(slots);
+
+        // 2. Check it.
+        for (member, term) in arrivals {
+            line.admit(member, term);
+        }
+        let now = panics::catch(|| self.time.now());
+        let next = line.check(now.unwrap_or(line.checked_at()));
+        for (thread, member) in line.take_migrants() {
+            self.add(thread, member, line.term());
+        }
+
+        // 3. Put it back, unless it has nothing left.
+        let mut slots = self.slots.lock();
+        let slot = slots.get_mut(&id).expect("only the sweeper that has the line removes its slot");
+        match if slot.arrivals.is_empty() { next } else { Some(0) } {
+            Some(tick) => {
+                slot.line = Some(line);
+                self.check_at(id, slot, tick);
+            }
+            None => {
+                slots.remove(&id);
+                slots.shrink_if_sparse();
+            }
+        }
+    }
+}

@@ -1,0 +1,32 @@
+//! Finds the hung tasks behind idle leases: those that were woken and do not run, and those whose executor is blocked.
+//!
+//! Start with `docs/internals/idle.md`. This folder knows no lease: `holder/state/tenure/idle.rs` moves the deadlines.
+//!
+//! | file | job | runs on |
+//! |---|---|---|
+//! | [`mode`] | decides how leases are kept idle | |
+//! | [`word`] | the state of a wait, and its transitions | |
+//! | [`relay`] | the waker between an event and its task | the task and the event's sender |
+//! | [`list`] | passes relays to the sweeper without a lock | any thread |
+//! | [`watchdog`] | visits relays, and counts the strikes of woken tasks | the sweeper |
+//! | [`lines`] | sorts wanted relays by their thread and term | the sweeper |
+//! | [`line`](mod@line) | **probes** the relays of one thread, at its executor's pace | the sweeper |
+//! | [`members`] | the order in which a line probes | the sweeper |
+//! | [`batch`] | the probes that one task passes on | that task |
+//! | [`backlog`] | tells a probe that is queued from one that is ignored | the sweeper |
+
+mod backlog;
+mod batch;
+mod line;
+mod lines;
+mod list;
+mod members;
+mod mode;
+mod relay;
+mod watchdog;
+mod word;
+
+pub(crate) use mode::{IdleMode, Storage};
+pub(crate) use relay::{Relay, Subject};
+pub(crate) use watchdog::Watchdog;
+pub(crate) use word::{OnWakeUp, Phase, Probing};

@@ -1,0 +1,269 @@
+//! The waker that stands between an event and its task.
+//!
+//! The event's wake-up marks the relay as woken and lists it, and the task's next poll removes the mark. A probe only sets a
+//! flag, which that poll removes too. The task takes no lock here, so no thread waits for one that is paused.
+
+use core::mem::ManuallyDrop;
+use core::task::Waker;
+use std::task::Wake;
+
+use super::backlog::Ticket;
+use super::batch::Batch;
+use super::list::{List, Listed};
+use super::word::{Phase, Woke, Word};
+use crate::sync::arc_links::{Link, Linked, SwapArc};
+use crate::sync::once_box::OnceBox;
+use crate::sync::std_arc::{Arc, Weak};
+use crate::sync::wake::wake_all;
+use crate::sync::waker_cell::WakerCell;
+use crate::sync::{Lock, panics, thread_number};
+use crate::time::Timer;
+
+/// What a wait keeps alive. No method may wait for the task.
+pub(crate) trait Subject: Send + Sync {
+    /// Returns whether a request is queued for the lease. Either way, the next one that queues must call
+    /// [`Relay::want`]. Only [`Probing::OnRequest`](super::Probing) asks.
+    fn is_wanted(&self, _relay: &Relay) -> bool {
+        true
+    }
+
+    /// Acts on a wait that is [running out](Phase::RunningOut), on the thread of the event's sender.
+    fn stop_renewals(&self, _relay: &Relay) {}
+
+    /// Acts on a wait that has [lapsed](Phase::Lapsed), on the sweeper's thread.
+    fn lapse(&self, relay: &Relay);
+}
+
+/// The probes that a pacer passes on.
+pub(super) type Probes = Batch<Weak<Relay>>;
+
+/// The waker of a task's event. Its *owner* is the one wait that uses it at a time.
+pub(crate) struct Relay {
+    pub(super) word: Word,
+    task: WakerCell,
+    list: Arc<List<Self>>,
+    link: Link<Self>,
+    extras: OnceBox<Extras>,
+    /// In ticks.
+    pub(super) term: u64,
+    subject: Weak<dyn Subject>,
+    /// Tells the subject which of its leases this keeps.
+    pub(crate) tag: u64,
+}
+
+/// What only a late task or a pacer needs.
+pub(super) struct Extras {
+    /// Only the sweeper locks this.
+    pub(super) strikes: Lock<Strikes>,
+    pub(super) batch: SwapArc<Probes>,
+}
+
+#[derive(Default)]
+pub(super) struct Strikes {
+    /// For the next one.
+    pub(super) timer: Timer,
+    /// Set if they are for an overdue probe.
+    pub(super) ticket: Option<Ticket>,
+}
+
+/// Returns the number of the calling thread.
+#[inline(always)]
+fn this_thread() -> u32 {
+    let number = thread_number::number();
+    if thread_number::is_assigned(number) {
+        number as u32
+    } else {
+        thread_number::get_or_assign() as u32
+    }
+}
+
+// ---- the task's side --------------------------------------------------------------------------------
+
+impl Relay {
+    pub(super) fn new(
+        word: Word,
+        list: Arc<List<Self>>,
+        term: u64,
+        subject: Weak<dyn Subject>,
+        tag: u64,
+    ) -> Arc<Self> {
+        let (task, link, extras) = Default::default();
+        Arc::new(Self { word, task, list, link, extras, term, subject, tag })
+    }
+
+    #[inline]
+    pub(crate) fn phase(&self) -> Phase {
+        self.word.load().phase()
+    }
+
+    /// Calls `poll` with the relay as a waker.
+    #[inline(always)]
+    pub(crate) fn lend<R>(self: &Arc<Self>, poll: impl FnOnce(&Waker) -> R) -> R {
+        // SAFETY: the copy is never dropped, and `self` outlives it.
+        poll(&ManuallyDrop::new(Waker::from(unsafe { core::ptr::read(self) })))
+    }
+
+    /// Begins or resumes a wait, and returns the former phase.
+    #[inline]
+    pub(crate) fn wait(self: &Arc<Self>) -> Phase {
+        let former = self.word.wait(this_thread());
+        if former.must_rejoin() {
+            self.want();
+        }
+        former.phase()
+    }
+
+    /// Stores the task's waker after its event was pending. Wakes it if the event has come meanwhile.
+    ///
+    /// # Safety
+    ///
+    /// The caller is the owner.
+    #[inline]
+    pub(crate) unsafe fn park(&self, task: &Waker) {
+        // SAFETY: by the contract.
+        if !unsafe { self.task.has(task) || self.task.put(task) } {
+            // A thread is paused while it takes the former waker. Yield instead of waiting for it.
+            return task.wake_by_ref();
+        }
+        let former = self.word.park();
+        if former.phase() != Phase::Waiting {
+            self.wake_task();
+        }
+        if former.is_pacer() {
+            self.pace(task);
+        }
+    }
+
+    /// Passes on the next probes of the relay's batch, and yields.
+    ///
+    /// A wake-up from the executor's own thread goes into its local queue. One from the sweeper goes into a queue that a busy
+    /// executor rarely polls, and would delay the service's own wake-ups there.
+    #[cold]
+    fn pace(&self, task: &Waker) {
+        let slot = &self.extras().batch;
+        let Some(batch) = slot.swap(None) else { return };
+        while let Some(slice) = batch.take_turn(this_thread()) {
+            // Tasks that have polled since the batch began need no wake-up.
+            let woken = slice.iter().filter(|it| with_relay(it, Self::send_probe) == Some(true));
+            if woken.count() > 0 {
+                // If this replaces a newer batch, the sweeper finds that one standing still, and picks another pacer.
+                drop(slot.swap(Some(batch)));
+                self.word.make_pacer();
+                return task.wake_by_ref();
+            }
+        }
+    }
+
+    /// Ends a wait, and returns the former phase.
+    #[inline]
+    pub(crate) fn finish(self: &Arc<Self>) -> Phase {
+        let former = self.word.finish();
+        // An event may keep its waker, and must then wake the task. A hand-written `poll` relies on that.
+        if Arc::strong_count(self) == 1 {
+            drop(self.task.take());
+        }
+        former.phase()
+    }
+
+    /// Has the task probed once, and then about once per term for as long as the subject says that it is wanted.
+    pub(crate) fn want(self: &Arc<Self>) {
+        if self.word.want() {
+            self.list();
+        }
+    }
+
+    /// Makes every later wait wanted.
+    pub(crate) fn want_always(&self) {
+        self.word.want_always();
+    }
+
+    /// Pushes a relay whose word the caller has marked as listed.
+    #[inline(never)]
+    fn list(self: &Arc<Self>) {
+        // SAFETY: the flag was clear, and only `unlist` clears it.
+        unsafe { self.list.push(self) };
+    }
+}
+
+// ---- the event's side -------------------------------------------------------------------------------
+
+impl Wake for Relay {
+    fn wake(self: Arc<Self>) {
+        self.wake_by_ref();
+    }
+
+    fn wake_by_ref(self: &Arc<Self>) {
+        // 1. Start the time that the task has. Its wake-up may block if its executor hangs.
+        match self.word.wake() {
+            Woke::List => self.list(),
+            Woke::StopRenewals => _ = self.subject().inspect(|it| it.stop_renewals(self)),
+            Woke::Nothing => {}
+        }
+
+        // 2. Wake the task. If this thread is paused before, the sweeper's visit does that.
+        if let Some(task) = self.task.take() {
+            task.wake();
+        }
+    }
+}
+
+// ---- the sweeper's side -----------------------------------------------------------------------------
+
+impl Relay {
+    pub(super) fn subject(&self) -> Option<Arc<dyn Subject>> {
+        self.subject.upgrade()
+    }
+
+    pub(super) fn extras(&self) -> &Extras {
+        let new = || Extras { strikes: Lock::new(Strikes::default()), batch: SwapArc::default() };
+        self.extras.get_or_init(new)
+    }
+
+    /// Returns whether the relay may have strikes.
+    pub(super) fn has_extras(&self) -> bool {
+        self.extras.get().is_some()
+    }
+
+    pub(super) fn wake_task(&self) {
+        wake_all(self.task.take());
+    }
+
+    /// Wakes the task unless it has answered its probe. Returns whether it did.
+    pub(super) fn send_probe(self: &Arc<Self>) -> bool {
+        let is_probed = self.word.load().is_probed();
+        if is_probed {
+            self.wake_task();
+        }
+        is_probed
+    }
+
+    /// Has the watchdog visit the relay now, on this thread.
+    pub(super) fn visit(self: &Arc<Self>) {
+        match self.list.visitor() {
+            Some(watchdog) => watchdog.visit(self),
+            // The leases are gone, and the timer must not keep their clock alive.
+            None => *self.extras().strikes.lock() = Strikes::default(),
+        }
+    }
+}
+
+/// Calls `act` unless the relay was dropped. A panic of the user's code, such as a waker's destructor, goes no further.
+pub(super) fn with_relay<R>(relay: &Weak<Relay>, act: impl FnOnce(&Arc<Relay>) -> R) -> Option<R> {
+    panics::catch(|| relay.upgrade().as_ref().map(act))?
+}
+
+impl Linked for Relay {
+    fn link(&self) -> &Link<Self> {
+        &self.link
+    }
+}
+
+impl Listed for Relay {
+    fn patience(&self) -> u64 {
+        self.term / 8
+    }
+
+    fn unlist(&self) -> bool {
+        self.word.unlist().needs_visit()
+    }
+}
