@@ -1,10 +1,14 @@
 //! An actix actor that owns an account through a lease. `docs/frameworks.md` explains the recipe.
 //! Run it with `cargo run -p demos --bin actix`.
 
+#[path = "checks/actix.rs"]
+mod checks;
+#[path = "checks/harness.rs"]
+mod harness;
 mod ledger;
 
 use actix::prelude::*;
-use leasehold::{Holder, Lease, Leases};
+use leasehold::{Holder, Lease};
 use ledger::Ledger;
 use std::time::Duration;
 
@@ -34,7 +38,18 @@ impl Actor for Account {
             Some(lease)
         };
         // `wait` holds messages back until the actor has its key.
-        context.wait(acquire.into_actor(self).map(|lease, this, _| this.lease = lease));
+        context.wait(acquire.into_actor(self).map(|lease, this, context| {
+            this.lease = lease;
+            if this.lease.is_none() {
+                // Not at once, or a `Supervisor` would restart it without ever yielding.
+                context.run_later(Duration::from_millis(100), |_, context| context.terminate());
+            }
+        }));
+    }
+
+    // Only for the checks.
+    fn stopping(&mut self, _: &mut Context<Self>) -> Running {
+        checks::stopping()
     }
 
     fn stopped(&mut self, _: &mut Context<Self>) {
@@ -46,61 +61,31 @@ impl Handler<Deposit> for Account {
     type Result = AtomicResponse<Self, Result<u64, Error>>;
 
     fn handle(&mut self, Deposit(amount): Deposit, _: &mut Context<Self>) -> Self::Result {
-        let lease = self.lease.take();
-        let ledger = self.ledger.clone();
-        let work = async move {
-            let mut lease = lease.ok_or("the actor has no lease")?;
-            let token = lease.renew()?;
-            let balance = lease.run(async |_| ledger.deposit(token, amount).await).await??;
-            lease.renew_for(Duration::MAX)?;
-            Ok::<_, Error>((lease, balance))
-        };
-        AtomicResponse::new(Box::pin(work.into_actor(self).map(|result, this, context| {
-            let (lease, balance) = result.inspect_err(|_| context.stop())?;
-            this.lease = Some(lease);
-            Ok(balance)
+        // Take the lease only when this response runs. A timer or a stream may come first.
+        let work = fut::ready(()).then(move |(), this: &mut Self, _| {
+            let mut lease = this.lease.take();
+            let ledger = this.ledger.clone();
+            fut::wrap_future(async move {
+                let reply = deposit(lease.as_mut(), &ledger, amount).await;
+                (lease, reply)
+            })
+        });
+        AtomicResponse::new(Box::pin(work.map(|(lease, reply), this, context| {
+            this.lease = lease;
+            if this.lease.as_mut().is_some_and(|lease| lease.renew_for(Duration::MAX).is_err()) {
+                context.terminate(); // Unlike `stop`, this cannot be vetoed.
+            }
+            reply // The deposit counts even if the lease has been revoked since.
         })))
     }
 }
 
-impl Supervised for Account {}
-
-struct Stop;
-
-impl Message for Stop {
-    type Result = ();
-}
-
-impl Handler<Stop> for Account {
-    type Result = ();
-
-    fn handle(&mut self, _: Stop, context: &mut Context<Self>) {
-        context.stop();
-    }
-}
-
-async fn check() -> Result<(), Error> {
-    let holder = Leases::new().holder("node 1", Duration::from_secs(1));
-    let account = |key, ledger| Account { holder: holder.clone(), key, ledger, lease: None };
-    let ledger = Ledger::default();
-    let neighbour = account("savings", Ledger::default()).start();
-    let first = account("cash", ledger.clone()).start();
-    assert_eq!(neighbour.send(Deposit(1)).await??, 1);
-    assert_eq!(first.send(Deposit(1)).await??, 1);
-
-    let standby = account("cash", ledger.clone());
-    let standby = Supervisor::start(|_| standby);
-    ledger.hang_next();
-    assert!(first.send(Deposit(100)).await?.is_err(), "the hung handler is cancelled");
-    assert_eq!(standby.send(Deposit(1)).await??, 2, "the standby takes over");
-    assert!(ledger.deliver_late().await.is_err(), "the late write is rejected");
-    assert_eq!(neighbour.send(Deposit(1)).await??, 2, "the idle neighbour keeps its lease");
-
-    standby.send(Stop).await?;
-    assert_eq!(standby.send(Deposit(1)).await??, 3, "the restarted actor gets its key");
-    Ok(())
+async fn deposit(lease: Option<&mut Lease>, ledger: &Ledger, amount: u64) -> Result<u64, Error> {
+    let lease = lease.ok_or("the actor has no lease")?;
+    let token = lease.renew()?;
+    Ok(lease.run(async |_| ledger.deposit(token, amount).await).await??)
 }
 
 fn main() -> Result<(), Error> {
-    System::new().block_on(async { tokio::time::timeout(Duration::from_secs(30), check()).await? })
+    System::new().block_on(checks::all())
 }

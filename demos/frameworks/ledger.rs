@@ -1,8 +1,8 @@
-//! A stand-in for a database row that checks fencing tokens. A request to it can get stuck, and arrive late.
+//! A stand-in for a database row that checks fencing tokens. A request to it can be slow, get stuck, or panic.
 
 use leasehold::{Fenced, StaleToken, Token};
-use std::sync::atomic::{AtomicBool, Ordering::Relaxed};
-use std::sync::{Arc, OnceLock};
+use std::sync::{Arc, Mutex, OnceLock};
+use tokio::sync::Notify;
 
 /// The balance of one account. Clones share it.
 #[derive(Clone, Default)]
@@ -11,16 +11,37 @@ pub(crate) struct Ledger(Arc<State>);
 #[derive(Default)]
 struct State {
     balance: Fenced<u64>,
-    hangs_next: AtomicBool,
+    next_fault: Mutex<Option<Fault>>,
     stuck: OnceLock<(Token, u64)>,
+    paused: Notify,
+    resumed: Notify,
+}
+
+/// What happens to a request.
+pub(crate) enum Fault {
+    /// It gets stuck on its way, so that its caller hangs.
+    Hang,
+    /// It waits for [`Ledger::resume`].
+    Pause,
+    Panic,
 }
 
 impl Ledger {
     /// Adds to the balance, and returns the new one.
     pub(crate) async fn deposit(&self, token: Token, amount: u64) -> Result<u64, StaleToken> {
-        if self.0.hangs_next.swap(false, Relaxed) {
-            self.0.stuck.set((token, amount)).expect("only one request gets stuck");
-            return std::future::pending().await;
+        let fault = self.0.next_fault.lock().unwrap().take();
+        match fault {
+            Some(Fault::Hang) => {
+                self.0.stuck.set((token, amount)).expect("only one request gets stuck");
+                std::future::pending::<()>().await;
+            }
+            Some(Fault::Pause) => {
+                self.0.paused.notify_one();
+                self.0.resumed.notified().await;
+            }
+            // Unlike `panic!`, this prints nothing.
+            Some(Fault::Panic) => std::panic::resume_unwind(Box::new("the driver crashes")),
+            None => {}
         }
         self.0.balance.write(token, |balance| {
             *balance += amount;
@@ -28,9 +49,19 @@ impl Ledger {
         })
     }
 
-    /// Makes the next request get stuck on its way, so that its caller hangs.
-    pub(crate) fn hang_next(&self) {
-        self.0.hangs_next.store(true, Relaxed);
+    /// Sets the fault of the next request.
+    pub(crate) fn inject(&self, fault: Fault) {
+        *self.0.next_fault.lock().unwrap() = Some(fault);
+    }
+
+    /// Waits until a request has paused.
+    pub(crate) async fn paused(&self) {
+        self.0.paused.notified().await;
+    }
+
+    /// Lets the paused request continue.
+    pub(crate) fn resume(&self) {
+        self.0.resumed.notify_one();
     }
 
     /// Lets the stuck request arrive. Cancelling its caller has not withdrawn it.

@@ -38,26 +38,35 @@ fn no_deposit_is_lost_or_made_twice() {
     assert!(printed.starts_with("10000 deposits in 1000 accounts"), "{printed}");
 }
 
-// These four programs check their own results.
+/// Runs the checks in `frameworks/checks` for one recipe.
+fn check_recipe(program: &str) {
+    assert!(output_of(program, &[]).contains("hung"), "no check has run");
+}
 
 #[test]
 fn the_recipe_for_actix_works() {
-    output_of(env!("CARGO_BIN_EXE_actix"), &[]);
+    check_recipe(env!("CARGO_BIN_EXE_actix"));
 }
 
 #[test]
 fn the_recipe_for_ractor_works() {
-    output_of(env!("CARGO_BIN_EXE_ractor"), &[]);
+    check_recipe(env!("CARGO_BIN_EXE_ractor"));
 }
 
 #[test]
 fn the_recipe_for_kameo_works() {
-    output_of(env!("CARGO_BIN_EXE_kameo"), &[]);
+    check_recipe(env!("CARGO_BIN_EXE_kameo"));
 }
 
 #[test]
 fn the_recipe_for_rayon_works() {
-    output_of(env!("CARGO_BIN_EXE_rayon"), &[]);
+    check_recipe(env!("CARGO_BIN_EXE_rayon"));
+}
+
+/// Returns a program without the methods through which its checks configure an actor.
+fn without_hooks(demo: &str) -> String {
+    let is_hook = |item: &str| item.starts_with("    // Only for the checks.\n");
+    demo.split_inclusive("\n\n").filter(|item| !is_hook(item)).collect()
 }
 
 /// The library does not depend on the frameworks, so its doctests cannot compile these examples.
@@ -70,7 +79,7 @@ fn the_manual_quotes_the_recipes_exactly() {
             let (code, _) = rest.split_once("```").unwrap();
             let path = format!("{}/frameworks/{heading}.rs", env!("CARGO_MANIFEST_DIR"));
             let demo = std::fs::read_to_string(&path).unwrap();
-            assert!(demo.contains(code), "{path} does not contain:{code}");
+            assert!(without_hooks(&demo).contains(code), "{path} does not contain:{code}");
             quoted.push(heading);
         }
     }
