@@ -14,7 +14,7 @@ struct Account {
 
 impl Account {
     async fn run(mut self) -> Result<(), Box<dyn Error + Send + Sync>> {
-        // The lease is renewed while the actor waits. If one message takes longer than a term, the actor loses the lease.
+        // The lease stays valid while the actor waits. If one message takes longer than a term, the actor loses it.
         while let Some(amount) = self.lease.renew_until(self.inbox.recv()).await? {
             self.balance.write(self.lease.token(), |balance| *balance += amount)?;
         }
