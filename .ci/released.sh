@@ -29,7 +29,9 @@ mix_release() {
     git ls-files -z | xargs -0 tar -c | tar -x -C "$1"
     # Today's tests go, as they may have moved. Today's manifests stay, as they must match the lockfile.
     find "$1"/{,grantors/postgres/}tests -type f ! -name Cargo.toml -delete
-    git archive "$release" .ci {,grantors/postgres/}{tests,examples} demos | tar -xm -C "$1" --exclude=Cargo.toml
+    git archive "$release" .ci {,grantors/postgres/}{tests,examples} | tar -xm -C "$1" --exclude=Cargo.toml
+    # The release has its demos in the root. Their test compares them with its own page, which must stay beside them.
+    git archive --prefix=examples/ "$release" demos docs/frameworks.md | tar -xm -C "$1" --exclude=Cargo.toml
     ((${#replaced_files[@]} == 0)) || tar -c "${replaced_files[@]}" | tar -x -C "$1"
     for crate in "" grantors/postgres/; do
         # Today's pages stay, as tests check that they state a limit or a metric. Their examples become plain text.

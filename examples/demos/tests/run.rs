@@ -73,7 +73,7 @@ fn without_hooks(demo: &str) -> String {
 #[test]
 fn the_manual_quotes_the_recipes_exactly() {
     let mut quoted = Vec::new();
-    for section in include_str!("../../docs/frameworks.md").split("\n## ") {
+    for section in include_str!("../../../docs/frameworks.md").split("\n## ") {
         let heading = section.lines().next().unwrap();
         for rest in section.split("```rust,ignore").skip(1) {
             let (code, _) = rest.split_once("```").unwrap();
