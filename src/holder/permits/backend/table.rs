@@ -16,7 +16,13 @@ use crate::sync::wake::weak_waker;
 use crate::sync::{Lock, panics};
 use crate::time::Timebase;
 
-pub(super) const SHARDS: u16 = if cfg!(any(leasehold_loom, leasehold_shuttle)) { 1 } else { 64 };
+pub(super) const SHARDS: u16 = if cfg!(any(leasehold_loom, leasehold_shuttle)) {
+    1
+} else if cfg!(miri) {
+    2
+} else {
+    64
+};
 
 /// Every request reads this, so the alignment keeps other allocations off its cache lines.
 #[repr(align(64))]
