@@ -58,6 +58,27 @@ jobs:
           rustup default "$RUST"
       - run: bash .ci/run "$STEP"
 
+  miri:
+    name: miri with ${{ matrix.borrows }} borrows ${{ matrix.features }}
+    runs-on: ubuntu-24.04
+    timeout-minutes: 90
+    strategy:
+      fail-fast: false
+      matrix:
+        borrows: [stacked, tree]
+        features: ['', 'metrics,serde,tokio,tracing']
+    env:
+      # Pinned, so that a change in Miri does not fail an unrelated pull request.
+      RUSTUP_TOOLCHAIN: nightly-2026-02-20
+      FEATURES: ${{ matrix.features }}
+      MIRIFLAGS: >-
+        -Zmiri-ignore-leaks -Zmiri-permissive-provenance -Zmiri-many-seeds=0..4
+        ${{ matrix.borrows == 'tree' && '-Zmiri-tree-borrows' || '' }}
+    steps:
+      - uses: actions/checkout@v5
+      - run: rustup toolchain install --profile minimal --component miri,rust-src "$RUSTUP_TOOLCHAIN"
+      - run: cargo miri test --locked -p leasehold --test miri --features "$FEATURES"
+
   platforms:
     name: test on ${{ matrix.os }}
     runs-on: ${{ matrix.os }}

@@ -1,0 +1,113 @@
+//! `LeaseTable`: its pages, wait queues, sweeps and events, and the clocks.
+
+use std::pin::pin;
+use std::sync::mpsc;
+use std::thread;
+use std::time::Duration;
+
+use leasehold::Leases;
+use leasehold::clock::{BootClock, Clock, CoarseClock, ManualClock, QuantaClock, StdClock};
+use leasehold::table::{Causes, EndCause, HolderId, LeaseTable};
+
+use crate::{TERM, assert_pending, on_two_threads};
+
+/// A small table begins with one page of 48 slots. Its leases move while the other thread uses them.
+#[test]
+fn leases_survive_the_replacement_of_their_page() {
+    let table = LeaseTable::<String>::builder().small().events(Causes::ALL).build().unwrap();
+    let held = on_two_threads(|number| {
+        let holder = HolderId::mint();
+        let acquire = |key| table.try_acquire(&format!("{number}/{key}"), holder, TERM).unwrap();
+        let first = acquire(0);
+        let rest: Vec<_> = (1..26).map(acquire).collect();
+        first.renew(TERM).unwrap();
+        assert_eq!(first.key(), Some(format!("{number}/0")));
+        (first.into_grant(), rest)
+    });
+    assert_eq!(table.iter().count(), 52);
+    for (grant, _rest) in held {
+        table.release(grant).unwrap();
+    }
+    assert!(table.is_empty());
+}
+
+/// A slot that has run out of stamps gets its page replaced. After a few rounds, the retired pages are reused.
+#[test]
+fn tokens_rise_while_pages_are_reused() {
+    let table = LeaseTable::<String>::builder().small().build().unwrap();
+    on_two_threads(|number| {
+        let key = number.to_string();
+        let resource = table.resource(&key).unwrap();
+        let mut last = None;
+        for _ in 0..12 {
+            let token = resource.try_acquire(HolderId::mint(), TERM).unwrap().token();
+            assert!(last.replace(token) < Some(token));
+            // This fails if the other thread is replacing the page, which serves as well.
+            let _ = table.skip_stamps(&key, 1);
+        }
+    });
+}
+
+/// Integer keys are compared without a hazard pointer.
+#[test]
+fn threads_race_for_integer_keys() {
+    let table = LeaseTable::<u64>::new();
+    let held = on_two_threads(|_| {
+        let holder = HolderId::mint();
+        let try_key = |key| {
+            drop(table.try_acquire(&key, holder, TERM));
+            table.try_acquire(&key, holder, TERM).ok()
+        };
+        (0..4).filter_map(try_key).collect::<Vec<_>>()
+    });
+    assert_eq!(held.iter().flatten().filter(|lease| lease.check().is_ok()).count(), 4);
+}
+
+#[test]
+fn a_sweep_reports_an_expiry_to_a_subscriber() {
+    let clock = ManualClock::new();
+    let builder = LeaseTable::<String>::builder().clock(clock.clone());
+    let table = builder.sweep_by_hand().build().unwrap();
+    let mut ends = table.subscribe(8).unwrap();
+    drop(table.subscribe(8).unwrap());
+    let hung = table.try_acquire("report", HolderId::mint(), TERM).unwrap();
+    let mut next_end = pin!(ends.recv_async());
+    assert_pending(&mut next_end);
+    clock.advance(2 * TERM);
+    thread::scope(|scope| {
+        scope.spawn(|| assert_eq!(table.sweep(8).unwrap().expired, 1));
+        let end = pollster::block_on(next_end).unwrap();
+        assert_eq!((end.token, end.cause), (hung.token(), EndCause::Expired));
+    });
+}
+
+#[test]
+fn a_release_hands_the_key_to_a_waiter_in_the_table() {
+    let (sender, ends) = mpsc::channel();
+    let builder = LeaseTable::<String>::builder();
+    let table = builder.listener(move |end| drop(sender.send(end.key.clone()))).build().unwrap();
+    let lease = table.try_acquire("report", HolderId::mint(), TERM).unwrap();
+    let token = lease.token();
+    let mut next = Leases::from(table.clone()).holder("bob", TERM).acquire("report");
+    assert_pending(&mut next);
+    assert_eq!(table.waiting()[0].key, "report");
+    thread::scope(|scope| {
+        scope.spawn(|| lease.release().unwrap());
+        assert!(next.wait().unwrap().token() > token);
+    });
+    assert_eq!(ends.recv().unwrap(), "report");
+}
+
+#[test]
+fn every_real_clock_advances() {
+    let coarse = CoarseClock::with_period(Duration::from_millis(50)).unwrap();
+    let clocks: [&dyn Clock; 4] =
+        [&QuantaClock::new(), &BootClock::new(), &StdClock::new(), &coarse];
+    for clock in clocks {
+        let start = clock.now();
+        while clock.now() == start {
+            thread::sleep(clock.rate().duration_ceil(1));
+        }
+        assert!(clock.now() > start);
+    }
+}
