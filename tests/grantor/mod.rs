@@ -26,3 +26,7 @@ mod waits;
 mod world;
 
 use world::World;
+
+fn in_each_world(test: fn(&World)) {
+    test(&World::new());
+}

@@ -372,7 +372,7 @@ fn a_healthy_task_is_probed_once_per_term_while_a_request_is_queued() {
 
 #[test]
 fn timers_probe_nothing_on_a_manual_clock() {
-    let world = World::new();
+    let world = World::with_timers();
     let mut actor = Actor::new(Held::Plain(world.acquire("ann", 1)));
     let _waiter = Task::waiting(world.holder("bob").acquire(1));
     assert_eq!(actor.run_for(&world, TERM * 5), 0);

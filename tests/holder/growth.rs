@@ -294,7 +294,8 @@ fn a_lease_is_scanned_again_after_the_clock_has_panicked_for_it() {
 /// A short term must not wait behind a batch of renewals that are not due for seconds.
 #[test]
 fn renewals_are_not_scanned_long_before_they_are_due() {
-    let world = grown();
+    let world = World::with_timers();
+    grow(&world.leases, &|key| key);
     let mut lease = world.acquire("ann", 1);
     lease.renew_for(TERM).unwrap();
     let next = world.table.sweep(1_000).unwrap().next_in.unwrap();

@@ -134,7 +134,7 @@ fn a_table_with_another_handle_or_a_limit_has_every_lease() {
 
 #[test]
 fn keys_with_one_hash_exclude_only_themselves() {
-    let (ann, census) = (World::<Odd>::of(Tier::Fast).holder("ann"), Census::new());
+    let (ann, census) = (World::<Odd>::of(Tier::Distant).holder("ann"), Census::new());
     census.collide();
     let take = |key| ann.acquire(Odd::new(key, &census)).if_free().wait();
     let mut last = [None; 3];
@@ -152,7 +152,7 @@ fn keys_with_one_hash_exclude_only_themselves() {
 
 #[test]
 fn a_lease_stays_in_the_index_however_long_it_lasts() {
-    let world = World::of(Tier::Fast);
+    let world = World::of(Tier::Distant);
     let census = Census::new();
     let mut lease = world.holder("ann").acquire(Odd::new(1, &census)).wait().unwrap();
     census.plan(|op, _| assert_eq!(op, Op::Drop));

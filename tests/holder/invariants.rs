@@ -101,7 +101,7 @@ fn inv_47_a_loss_is_reported_once_and_after_the_lease_shows_it() {
 fn inv_48_a_renewal_in_flight_never_revives_a_lease_that_is_over() {
     // Its races are modelled in `tests/loom/holder.rs`.
     for cause in [Cause::Released, Cause::Revoked, Cause::Expired, Cause::HolderEnded] {
-        let world = World::new();
+        let world = World::with_timers();
         let ann = world.holder("ann");
         let mut lease = ann.acquire(1).wait().unwrap();
         lease.renew_for(TERM * 100).unwrap();
@@ -131,7 +131,7 @@ fn inv_48_a_renewal_in_flight_never_revives_a_lease_that_is_over() {
 
 #[test]
 fn inv_49_a_late_renewal_does_not_lose_a_lease_that_has_time_left() {
-    let world = World::new();
+    let world = World::with_timers();
     let mut lease = world.acquire("ann", 1);
     lease.renew_for(TERM * 100).unwrap();
     for _ in 0..10 {
@@ -210,7 +210,7 @@ fn inv_55_a_waker_that_panics_delays_no_other_holders_renewals() {
             std::panic::resume_unwind(Box::new("a waker's panic"));
         }
     }
-    let world = World::new();
+    let world = World::with_timers();
     let hung: Vec<_> = (2..10).map(|key| world.acquire("ann", key)).collect();
     let mut ended: Vec<_> = hung.iter().map(|lease| Box::pin(lease.ended())).collect();
     let waker = Waker::from(Arc::new(Panics));

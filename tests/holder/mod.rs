@@ -34,3 +34,11 @@ mod waits;
 
 // Modules that import `super::World` also run in `tests/grantor`, against remote leases.
 use support::World;
+
+/// Runs a test in each tier, and so with each way of keeping an idle lease.
+fn in_each_world(test: fn(&World)) {
+    for tier in support::ALL_TIERS {
+        println!("{tier:?}");
+        test(&World::of(tier));
+    }
+}

@@ -130,17 +130,18 @@ fn a_watcher_is_woken_though_a_request_reclaims_its_lease_before_the_scan() {
 
 #[test]
 fn an_inherited_lease_is_watched_and_renewed_on_time() {
-    let world = World::new();
-    let (first, mut bob) = (world.acquire("ann", 1), wait(&world, "bob"));
-    drop(first);
-    let mut lease = granted(&mut bob);
-    let mut ended = Task::waiting(lease.ended());
-    lease.renew_for(TERM).unwrap();
-    // The last renewal is two thirds of a term in.
-    world.pass(2 * TERM / 3 + LIMIT - TICK);
-    assert_eq!(ended.run(), None);
-    world.jump(TICK);
-    assert_eq!(ended.run(), Some(Cause::Expired));
+    for world in [World::new(), World::with_timers()] {
+        let (first, mut bob) = (world.acquire("ann", 1), wait(&world, "bob"));
+        drop(first);
+        let mut lease = granted(&mut bob);
+        let mut ended = Task::waiting(lease.ended());
+        lease.renew_for(TERM).unwrap();
+        // The last renewal is two thirds of a term in.
+        world.pass(2 * TERM / 3 + LIMIT - TICK);
+        assert_eq!(ended.run(), None);
+        world.jump(TICK);
+        assert_eq!(ended.run(), Some(Cause::Expired));
+    }
 }
 
 #[test]

@@ -163,7 +163,11 @@ fn several_leases_are_granted_together_or_not_at_all() {
     let mut two = ann.acquire(2).wait().unwrap();
     two.renew_for(Duration::MAX).unwrap();
     let mut all = Task::waiting(bob.acquire_all([3, 1, 2, 1]));
-    world.pass(TERM * 5); // It keeps what it has.
+    // It keeps what it has, as long as its task runs when it is probed.
+    for _ in 0..10 {
+        world.pass(TERM / 2);
+        assert!(all.run().is_none());
+    }
     assert!(!world.is_free(1) && world.is_free(3));
     drop(two);
     let leases = all.run().unwrap().unwrap();

@@ -26,19 +26,20 @@ fn a_reused_slot_has_its_own_age() {
 
 #[test]
 fn a_leaked_event_does_not_stop_the_renewals_of_the_next_lease_in_its_slot() {
-    let world = World::new();
-    let ann = world.holder("ann");
-    let (mut first, mut event) = (ann.acquire(1).wait().unwrap(), None);
-    std::mem::forget(Task::waiting(first.renew_until(poll_fn(|cx| {
-        event = Some(cx.waker().clone());
-        Poll::<()>::Pending
-    }))));
-    drop(first);
-    let mut second = ann.acquire(2).wait().unwrap();
-    second.renew_for(Duration::MAX).unwrap();
-    event.unwrap().wake();
-    world.pass(TERM * 3);
-    assert!(second.check().is_ok());
+    for world in [World::new(), World::with_timers()] {
+        let ann = world.holder("ann");
+        let (mut first, mut event) = (ann.acquire(1).wait().unwrap(), None);
+        std::mem::forget(Task::waiting(first.renew_until(poll_fn(|cx| {
+            event = Some(cx.waker().clone());
+            Poll::<()>::Pending
+        }))));
+        drop(first);
+        let mut second = ann.acquire(2).wait().unwrap();
+        second.renew_for(Duration::MAX).unwrap();
+        event.unwrap().wake();
+        world.pass(TERM * 3);
+        assert!(second.check().is_ok());
+    }
 }
 
 #[test]

@@ -71,13 +71,14 @@ fn a_second_revocation_shortens_the_grace_and_does_not_lengthen_it() {
 
 #[test]
 fn a_revocation_ends_renewals_in_the_background() {
-    let world = World::new();
-    let mut lease = world.acquire("ann", 1);
-    lease.renew_for(Duration::MAX).unwrap();
-    drop(world.leases.revoke(1, TERM));
-    world.pass(RECLAIMED + TICK);
-    assert!(world.is_free(1));
-    assert_eq!(lease.renew().unwrap_err().cause, Cause::Revoked);
+    for world in [World::new(), World::with_timers()] {
+        let mut lease = world.acquire("ann", 1);
+        lease.renew_for(Duration::MAX).unwrap();
+        drop(world.leases.revoke(1, TERM));
+        world.pass(RECLAIMED + TICK);
+        assert!(world.is_free(1));
+        assert_eq!(lease.renew().unwrap_err().cause, Cause::Revoked);
+    }
 }
 
 #[test]

@@ -199,35 +199,41 @@ fn a_request_that_is_kept_after_its_time_out_gives_back_what_it_has() {
 /// Each grant takes time here, so the first leases would expire before the last is granted.
 #[test]
 fn leases_are_valid_even_if_acquiring_them_takes_several_terms() {
-    let world = World::new();
-    let me = world.holder("ann");
-    let mut blockers: Vec<_> = (0..200).map(|key| world.acquire("bob", key)).collect();
-    blockers.iter_mut().for_each(|lease| drop(lease.renew_for(Duration::MAX)));
-    let mut all = Task::waiting(me.acquire_all((0..200).rev()));
-    for blocker in blockers {
-        assert!(all.run().is_none());
-        world.pass(TERM / 48);
-        drop(blocker);
+    for world in [World::new(), World::with_timers()] {
+        let me = world.holder("ann");
+        let mut blockers: Vec<_> = (0..200).map(|key| world.acquire("bob", key)).collect();
+        blockers.iter_mut().for_each(|lease| drop(lease.renew_for(Duration::MAX)));
+        let mut all = Task::waiting(me.acquire_all((0..200).rev()));
+        for blocker in blockers {
+            assert!(all.run().is_none());
+            world.pass(TERM / 48);
+            drop(blocker);
+        }
+        let leases = all.run().unwrap().unwrap();
+        assert!(leases.iter().all(|lease| lease.remaining() >= TERM));
+        assert_eq!(world.leases.stats().grants, 400, "it never started over");
+        world.pass(RECLAIMED);
+        assert!(
+            leases.iter().all(|lease| lease.check().is_err()),
+            "background renewal has stopped"
+        );
     }
-    let leases = all.run().unwrap().unwrap();
-    assert!(leases.iter().all(|lease| lease.remaining() >= TERM));
-    assert_eq!(world.leases.stats().grants, 400, "it never started over");
-    world.pass(RECLAIMED);
-    assert!(leases.iter().all(|lease| lease.check().is_err()), "background renewal has stopped");
 }
 
 #[test]
 fn a_task_that_is_woken_but_never_runs_loses_what_it_has() {
     for resumes in [false, true] {
-        let world = World::new();
-        let [second, mut third] = [2, 3].map(|key| world.acquire("ann", key));
-        third.renew_for(Duration::MAX).unwrap();
-        let mut all = Task::waiting(world.holder("bob").acquire_all([1, 2, 3]));
-        drop(second);
-        world.pass(TERM / 2);
-        assert!(!resumes || all.run().is_none());
-        world.pass(RECLAIMED * 2);
-        assert_eq!(world.is_free(1), !resumes);
+        for world in [World::new(), World::with_timers()] {
+            let [second, mut third] = [2, 3].map(|key| world.acquire("ann", key));
+            third.renew_for(Duration::MAX).unwrap();
+            let mut all = Task::waiting(world.holder("bob").acquire_all([1, 2, 3]));
+            drop(second);
+            for _ in 0..6 {
+                world.pass(TERM / 2);
+                assert!(!resumes || all.run().is_none());
+            }
+            assert_eq!(world.is_free(1), !resumes);
+        }
     }
 }
 

@@ -168,15 +168,16 @@ fn the_oldest_lease_keeps_its_age_over_renewals() {
 
 #[test]
 fn a_lease_keeps_its_age_when_it_is_revoked_or_renewed_in_the_background() {
-    let world = World::new();
-    let (revoked, mut kept) = (world.acquire("ann", 1), world.acquire("bob", 2));
-    kept.renew_for(Duration::MAX).unwrap();
-    world.pass(TERM / 2);
-    drop(world.leases.revoke(1, TERM * 2));
-    world.pass(TERM);
-    let ages: Vec<_> = world.leases.holdings().iter().map(|it| it.held_for).collect();
-    assert_eq!(ages, [TERM / 2 * 3, TERM / 2 * 3]);
-    drop((revoked, kept));
+    for world in [World::new(), World::with_timers()] {
+        let (revoked, mut kept) = (world.acquire("ann", 1), world.acquire("bob", 2));
+        kept.renew_for(Duration::MAX).unwrap();
+        world.pass(TERM / 2);
+        drop(world.leases.revoke(1, TERM * 2));
+        world.pass(TERM);
+        let ages: Vec<_> = world.leases.holdings().iter().map(|it| it.held_for).collect();
+        assert_eq!(ages, [TERM / 2 * 3, TERM / 2 * 3]);
+        drop((revoked, kept));
+    }
 }
 
 #[test]

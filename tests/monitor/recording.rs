@@ -146,7 +146,7 @@ fn names_and_keys_are_escaped() {
 
 #[test]
 fn no_code_of_a_key_runs_under_the_lock_of_a_recording() {
-    let (world, census) = (World::<Odd>::of(Tier::Fast), Census::new());
+    let (world, census) = (World::<Odd>::of(Tier::Distant), Census::new());
     let recording = Arc::new(world.leases.record(2));
     // This would deadlock under the lock.
     let own = recording.clone();

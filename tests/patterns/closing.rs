@@ -23,7 +23,7 @@ fn a_registry_fails_its_lookups_and_ends_its_changes_with_the_last_entry() {
 
 #[test]
 fn an_election_ends_its_changes() {
-    let leases = World::<()>::of(Tier::Fast).leases;
+    let leases = World::<()>::of(Tier::Distant).leases;
     let election = Election::<u64>::from(leases.clone());
     let mut changes = election.observe();
     let mut observing = Task::waiting(async { while changes.recv_async().await.is_some() {} });

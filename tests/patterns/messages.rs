@@ -10,7 +10,7 @@ use leasehold::registry::Registry;
 use crate::support::{TERM, Task, Tier, World};
 
 fn election() -> Election<u64> {
-    World::<()>::of(Tier::Fast).leases.into()
+    World::<()>::of(Tier::Distant).leases.into()
 }
 
 fn registry() -> Registry<u64, u64> {

@@ -2,7 +2,7 @@
 //!
 //! ```text
 //! for_each_panic(|trial| {
-//!     let world = World::<Odd>::of(Tier::Fast);
+//!     let world = World::<Odd>::of(Tier::Distant);
 //!     let ann = world.holder("ann");
 //!     let lease = trial.run(|| ann.acquire(trial.key(1)).wait()); // `None` if the key panicked.
 //!     trial.run(|| drop(lease));

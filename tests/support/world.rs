@@ -21,11 +21,11 @@ pub const RECLAIMED: Duration = Duration::from_secs(30);
 /// Where uncontended leases are kept.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Tier {
-    /// On the fast path, as users get them. Short leases are not in the table, so tests only sweep that.
+    /// On the fast path, with the timers of a manual clock. Short leases are not in the table, so tests only sweep that.
     Fast,
-    /// In a table that has other callers.
+    /// In a table that has other callers, with timers.
     Shared,
-    /// Like `Fast`, but long calls and waits have distant deadlines and probes, as on a real clock.
+    /// As `Leases::new()` has them: like `Fast`, but long calls and waits have distant deadlines and probes.
     Distant,
     /// The same in the table.
     DistantInTable,
@@ -34,6 +34,7 @@ pub enum Tier {
 /// The tiers in which timers renew leases. Both give the same results.
 pub const TIERS: [Tier; 2] = [Tier::Fast, Tier::Shared];
 pub const DISTANT_TIERS: [Tier; 2] = [Tier::Distant, Tier::DistantInTable];
+pub const ALL_TIERS: [Tier; 4] = [Tier::Distant, Tier::DistantInTable, Tier::Fast, Tier::Shared];
 
 #[derive(Clone)]
 pub struct World<K: Key = u64> {
@@ -44,8 +45,13 @@ pub struct World<K: Key = u64> {
 }
 
 impl World {
-    /// Returns leases with the fast path.
+    /// Returns leases as they are by default: with the fast path, distant deadlines and probes.
     pub fn new() -> Self {
+        Self::of(Tier::Distant)
+    }
+
+    /// Returns leases with the fast path, whose long calls and waits are renewed by timers.
+    pub fn with_timers() -> Self {
         Self::of(Tier::Fast)
     }
 

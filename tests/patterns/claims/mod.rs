@@ -19,7 +19,7 @@ use std::time::Duration;
 
 use leasehold::claims::{Claim, Claims, NextError, Worker};
 
-use support::{TERM, Tier, World};
+use support::{TERM, World};
 
 type Jobs = Claims<u64, u64>;
 
@@ -30,7 +30,7 @@ pub(super) struct Queue {
 }
 
 impl Queue {
-    /// A queue with leases of its own, as `Claims::new()` makes it.
+    /// A queue with leases of its own, as `Claims::new()` makes it. On a manual clock, these have timers.
     pub(super) fn new() -> Self {
         let world = World::new();
         Self { jobs: world.table.clone().into(), world }
@@ -42,9 +42,9 @@ impl Queue {
         Self { jobs: world.leases.clone().into(), world }
     }
 
-    /// A queue whose leases have distant deadlines and probes, as on a real clock.
-    pub(super) fn distant() -> Self {
-        let world = World::of(Tier::Distant);
+    /// The same with timers instead of distant deadlines and probes.
+    pub(super) fn with_timers() -> Self {
+        let world = World::with_timers();
         Self { jobs: world.leases.clone().into(), world }
     }
 

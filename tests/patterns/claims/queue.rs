@@ -284,7 +284,7 @@ fn a_delayed_item_goes_to_the_worker_that_waits_and_not_to_a_newcomer() {
 
 #[test]
 fn keys_with_one_hash_are_distinguished() {
-    let (jobs, census) = (Claims::<Odd, Odd>::from(World::of(Tier::Fast).table), Census::new());
+    let (jobs, census) = (Claims::<Odd, Odd>::from(World::of(Tier::Distant).table), Census::new());
     census.collide();
     let odd = |id| Odd::new(id, &census);
     (1..=4).for_each(|key| jobs.push(odd(key), odd(key)).unwrap());

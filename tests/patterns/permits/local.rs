@@ -42,7 +42,7 @@ fn a_request_during_any_call_of_a_colliding_key_finds_the_same_semaphore() {
     for moment in 0.. {
         let (census, calls) = (Census::new(), Arc::new(AtomicUsize::new(0)));
         census.collide();
-        let (ann, keys) = (World::<Odd>::of(Tier::Fast).holder("ann"), census.clone());
+        let (ann, keys) = (World::<Odd>::of(Tier::Distant).holder("ann"), census.clone());
         let permit = move |id| ann.permit(Odd::new(id, &keys), 1).if_free().wait().ok();
         let _others = [1, 2].map(|id| permit(id).unwrap());
         let rival = Arc::new(Mutex::new(None));

@@ -85,7 +85,7 @@ fn a_waker_that_panics_keeps_no_other_watcher_waiting() {
 
 #[test]
 fn unread_changes_keep_no_value_beyond_the_limit() {
-    let registry = Registry::<Odd, Odd>::from(World::of(Tier::Fast).leases);
+    let registry = Registry::<Odd, Odd>::from(World::of(Tier::Distant).leases);
     let (node, keys, values) = (registry.provider("node", TERM), Census::new(), Census::new());
     let register = || drop(node.register(Odd::new(1, &keys), Odd::new(1, &values)).wait().unwrap());
     let unread = registry.watch().max_unread(3);

@@ -207,7 +207,7 @@ fn ten_thousand_entries_and_their_searches() {
 
 #[test]
 fn an_owner_that_pauses_before_its_value_is_entered_does_not_come_after_a_later_one() {
-    let (world, census) = (World::of(Tier::Fast), Census::new());
+    let (world, census) = (World::of(Tier::Distant), Census::new());
     let registry = Registry::<Odd, Odd>::from(world.leases);
     let mut changes = registry.watch();
     let (next, hashes) = (registry.provider("next", TERM), Arc::new(AtomicUsize::new(0)));
@@ -234,7 +234,7 @@ fn an_owner_that_pauses_before_its_value_is_entered_does_not_come_after_a_later_
 
 #[test]
 fn keys_and_values_may_call_back_and_panic() {
-    let registry = Registry::<Odd, Odd>::from(World::of(Tier::Fast).leases);
+    let registry = Registry::<Odd, Odd>::from(World::of(Tier::Distant).leases);
     let (keys, values, may_look) = (Census::new(), Census::new(), Arc::new(AtomicBool::new(false)));
     let (key, value) = (|id| Odd::new(id, &keys), |id| Odd::new(id, &values));
     keys.collide();

@@ -75,7 +75,7 @@ fn a_bounded_queue_is_worked_off_despite_panics() {
 /// The runner hashes the key for the backoff, which stands in for a pause of the thread just before the handler.
 #[test]
 fn no_handler_starts_after_a_shutdown_has_returned_its_job() {
-    let (jobs, census) = (Claims::from(World::<Odd>::of(Tier::Fast).table), Census::new());
+    let (jobs, census) = (Claims::from(World::<Odd>::of(Tier::Distant).table), Census::new());
     assert!(jobs.push(Odd::new(1, &census), Odd::new(1, &census)).is_ok());
     let pause = Arc::new(Barrier::new(2));
     let (in_hash, (started, starts)) = (pause.clone(), channel());

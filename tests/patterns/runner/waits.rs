@@ -16,7 +16,7 @@ use crate::support::channel::channel;
 use crate::support::schedules::{Draw, for_each_seed};
 use crate::support::{RECLAIMED, TERM, Task};
 
-const QUEUES: [fn() -> Queue; 3] = [Queue::new, Queue::of_leases, Queue::distant];
+const QUEUES: [fn() -> Queue; 3] = [Queue::new, Queue::of_leases, Queue::with_timers];
 
 /// A job whose handler does nothing but lend it to the test.
 struct Lent {
@@ -102,7 +102,7 @@ fn a_limit_outlasts_the_waits_that_begin_and_end_during_it() {
 #[test]
 fn a_job_on_a_blocked_executor_is_delivered_again_within_three_terms() {
     for healthy in (0..12).map(|halves| TERM / 2 * halves) {
-        let queue = Queue::distant().filled(1);
+        let queue = Queue::of_leases().filled(1);
         let mut first = claim(&queue.worker("ann"));
         let mut task = Task::waiting(first.renew_until(pending::<()>()));
         for _ in 0..healthy.as_secs() {
@@ -114,7 +114,7 @@ fn a_job_on_a_blocked_executor_is_delivered_again_within_three_terms() {
         queue.world.pass(TERM * 11 / 4);
         assert_eq!(next.run().unwrap().unwrap().attempt(), 2);
     }
-    let lent = Lent::new(Queue::distant());
+    let lent = Lent::new(Queue::of_leases());
     let _wait = lent.wait();
     lent.queue.world.pass(TERM * 11 / 4);
     assert!(lent.job.check().is_err());

@@ -70,7 +70,7 @@ fn an_operation_of_the_map_takes_effect_completely_or_not_at_all() {
     ];
     for (number, (operation, after)) in operations.into_iter().enumerate() {
         for_each_panic(|trial| {
-            let world = World::of(Tier::Fast);
+            let world = World::of(Tier::Distant);
             let (map, leases) = filled_map(trial, &world);
             let has_returned = trial.run(|| operation(&map, &leases)).is_some();
             let values = drain(trial, &world, &map);
@@ -100,7 +100,7 @@ fn retain_and_late_writes_lose_no_value() {
 #[test]
 fn a_poisoned_or_hung_key_can_still_be_reset() {
     for_each_panic(|trial| {
-        let world = World::of(Tier::Fast);
+        let world = World::of(Tier::Distant);
         let (map, [a, b, _]) = filled_map(trial, &world);
         let map = map.max_wait(Duration::ZERO);
         survive(|| map.update(&a, |_| crash()));
@@ -122,7 +122,7 @@ fn threads_that_wait_for_a_value_get_it() {
     let linger = || thread::sleep(Duration::from_millis(2));
     for is_waiter_armed in [false, true] {
         for_each_panic(|trial| {
-            let world = World::of(Tier::Fast);
+            let world = World::of(Tier::Distant);
             let (map, [lease, ..]) = filled_map(trial, &world);
             let (map, key) = (map.max_wait(Duration::from_secs(60)), lease.key());
             let read = |is_armed, view: &dyn Fn()| {
