@@ -40,14 +40,16 @@ pub fn for_each_seed(schedule: impl Fn(u64)) {
 
 /// Runs a schedule with `count` seeds, at most `LEASEHOLD_SEEDS`, or only with `LEASEHOLD_SEED`. A failure names its seed.
 ///
-/// Without these variables it runs the first [`repeats`] seeds.
+/// Without these variables it runs [`repeats`] seeds. They begin at `LEASEHOLD_FIRST_SEED`, or at 0.
 pub fn for_seeds(count: u64, schedule: impl Fn(u64)) {
     run_seeds(count, &schedule);
 }
 
 fn run_seeds(count: u64, schedule: &dyn Fn(u64)) {
     let count = number("LEASEHOLD_SEEDS").map_or_else(|| repeats(count), |most| count.min(most));
-    for seed in number::<u64>("LEASEHOLD_SEED").map_or(0..count, |seed| seed..seed + 1) {
+    let first = number("LEASEHOLD_FIRST_SEED").unwrap_or(0);
+    for seed in number::<u64>("LEASEHOLD_SEED").map_or(first..first + count, |seed| seed..seed + 1)
+    {
         let run = catch_unwind(AssertUnwindSafe(|| schedule(seed)));
         assert!(run.is_ok(), "run it again with LEASEHOLD_SEED={seed}");
         drop(FORGOTTEN.with(|all| all.take()));

@@ -22,7 +22,7 @@ fn survive<T>(step: impl FnOnce() -> T) -> Option<T> {
 
 /// Takes a resource through a hand-over, an expiry and a revocation. A step that panics is left out.
 fn life(it: &Subject, closes: bool) {
-    let mut workers = Vec::from_iter(["ann", "bob", "cy", "di"].map(|name| Some((it.start)(name))));
+    let mut workers = Vec::from_iter(["ann", "bob", "cy", "di"].map(|name| Some(it.start(name))));
     let mut leases = Vec::new();
     for step in 0..5 {
         for worker in &mut workers {
@@ -64,7 +64,7 @@ fn a_panic_in_any_call_of_a_key_propagates_and_leaves_the_resource_usable() {
                 it.census.unplan();
                 // A lease that was granted during the panic has no guard, and expires.
                 (0..3).for_each(|_| it.jump(TERM * 2));
-                let next = (it.start)("ed").0.poll();
+                let next = it.start("ed").0.poll();
                 assert!(closes || matches!(next, Some(Some(_))), "after a panic in call {fatal}");
                 if calls.load(SeqCst) <= fatal {
                     assert!(fatal > 0, "the key was never called");
@@ -112,7 +112,7 @@ fn a_grant_that_races_with_close_fails_or_is_valid() {
                     close();
                 }
             });
-            let lease = (it.start)("ann").0.poll().flatten();
+            let lease = it.start("ann").0.poll().flatten();
             it.census.unplan();
             assert_eq!(lease.map_or(Ok(()), |lease| lease.check()), Ok(()), "in call {moment}");
         }

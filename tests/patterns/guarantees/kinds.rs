@@ -3,22 +3,25 @@
 use std::cell::Cell;
 use std::fmt::Debug;
 use std::future::Future;
-use std::ops::DerefMut;
 use std::rc::Rc;
 use std::sync::Arc;
 use std::time::Duration;
 
 use leasehold::claims::Claims;
-use leasehold::clock::ManualClock;
+use leasehold::clock::{Clock, ManualClock, TickRate};
+use leasehold::grantor::Timing;
 use leasehold::leadership::Election;
-use leasehold::permits::{Mode, Permit, SharedLease};
+use leasehold::permits::Mode;
 use leasehold::registry::Registry;
 use leasehold::shards::Shards;
-use leasehold::table::{DefaultHashBuilder, LeaseTable};
-use leasehold::{Cause, Key, KeyedLock, KeyedRwLock, Lease, Leases, Lost, Token};
+use leasehold::table::{Sweeper, Sweeping, Swept};
+use leasehold::testing::store::Store;
+use leasehold::{Cause, Key, KeyedLock, KeyedRwLock, Lease, Leases, Token};
 
+use super::held::{Guard, Held, Locked};
+use crate::support::erased::{AnyTable, on_clock};
 use crate::support::keys::{Census, Odd};
-use crate::support::{TERM, Task};
+use crate::support::{TERM, Task, Tier, World};
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Kind {
@@ -38,13 +41,6 @@ pub(super) enum Kind {
     Lock,
     /// Workers read and write in turn, as for `Shared`.
     RwLock,
-}
-
-/// Whether short plain leases stay out of the table.
-#[derive(Clone, Copy, Debug)]
-pub(super) enum Path {
-    Fast,
-    SharedTable,
 }
 
 impl Kind {
@@ -77,87 +73,6 @@ impl Kind {
     }
 }
 
-pub(super) trait Held {
-    fn token(&self) -> Token;
-    fn check(&self) -> Result<(), Cause>;
-    fn renew(&mut self) -> Result<(), Cause>;
-    fn renew_for(&mut self, limit: Duration) -> Result<(), Cause>;
-    fn ended(&self) -> Task<'static, Cause>;
-}
-
-fn cause<T>(result: Result<T, Lost>) -> Result<(), Cause> {
-    result.map(drop).map_err(|lost| lost.cause)
-}
-
-/// Anything that dereferences to a `Lease`.
-struct Guard<T>(T);
-
-impl<K: Key, T: DerefMut<Target = Lease<K>>> Held for Guard<T> {
-    fn token(&self) -> Token {
-        self.0.token()
-    }
-    fn check(&self) -> Result<(), Cause> {
-        cause(self.0.check())
-    }
-    fn renew(&mut self) -> Result<(), Cause> {
-        cause(self.0.renew())
-    }
-    fn renew_for(&mut self, limit: Duration) -> Result<(), Cause> {
-        cause(self.0.renew_for(limit))
-    }
-    fn ended(&self) -> Task<'static, Cause> {
-        Task::new(self.0.ended())
-    }
-}
-
-macro_rules! held {
-    ($($kind:ident),*) => {$(
-        impl Held for $kind<Odd> {
-            fn token(&self) -> Token {
-                self.as_lease().token()
-            }
-            fn check(&self) -> Result<(), Cause> {
-                cause(self.check())
-            }
-            fn renew(&mut self) -> Result<(), Cause> {
-                cause(self.renew())
-            }
-            fn renew_for(&mut self, limit: Duration) -> Result<(), Cause> {
-                cause(self.renew_for(limit))
-            }
-            fn ended(&self) -> Task<'static, Cause> {
-                Task::new(self.ended())
-            }
-        }
-    )*};
-}
-
-held!(Permit, SharedLease);
-
-/// The guard of a lock, with its token.
-struct Locked<G> {
-    token: Token,
-    _guard: G,
-}
-
-impl<G> Held for Locked<G> {
-    fn token(&self) -> Token {
-        self.token
-    }
-    fn check(&self) -> Result<(), Cause> {
-        Ok(())
-    }
-    fn renew(&mut self) -> Result<(), Cause> {
-        unreachable!("a lock has no term")
-    }
-    fn renew_for(&mut self, _: Duration) -> Result<(), Cause> {
-        unreachable!("a lock has no term")
-    }
-    fn ended(&self) -> Task<'static, Cause> {
-        unreachable!("a lock cannot be watched")
-    }
-}
-
 /// Yields `None` if the request fails.
 pub(super) type Request = Task<'static, Option<Box<dyn Held>>>;
 
@@ -173,7 +88,7 @@ fn lease<K: Key>(lease: Lease<K>) -> Guard<Box<Lease<K>>> {
 }
 
 fn locked<G: 'static>(guard: G, token: fn(&G) -> Token) -> Box<dyn Held> {
-    Box::new(Locked { token: token(&guard), _guard: guard })
+    Box::new(Locked::new(token(&guard), guard))
 }
 
 /// What `Leases` reports about the resource.
@@ -186,7 +101,8 @@ pub(super) struct Report {
 
 /// The table and the `Leases` below a subject, without their key type.
 pub(super) trait Base {
-    fn sweep(&self);
+    /// Returns the time until the next sweep is due.
+    fn sweep(&self) -> Option<Duration>;
     fn close_table(&self);
     fn revoke_all(&self, grace: Duration);
     fn stats(&self) -> leasehold::metrics::Stats;
@@ -195,38 +111,65 @@ pub(super) trait Base {
 }
 
 struct Parts<K: Key> {
-    table: LeaseTable<K, DefaultHashBuilder, ManualClock>,
-    leases: Leases<K>,
+    world: World<K>,
     is_ours: fn(&K) -> bool,
+    /// What a sweep runs besides the world's sweeper.
+    background: Option<Box<dyn Fn() -> Option<Duration>>>,
 }
 
 impl<K: Key> Parts<K> {
-    fn new(clock: &ManualClock, path: Path, is_ours: fn(&K) -> bool) -> Self {
-        let builder = LeaseTable::builder().shards(1).clock(clock.clone());
-        let table = builder.sweep_by_hand().build().unwrap();
-        let leases = match path {
-            Path::Fast => Leases::with_private_table(&table),
-            Path::SharedTable => table.clone().into(),
-        };
-        Self { leases, table, is_ours }
+    fn new(tier: Tier, is_ours: fn(&K) -> bool) -> Self {
+        Self { world: World::of(tier), is_ours, background: None }
+    }
+}
+
+/// Sweeps until nothing is due, and returns the time until more is. A sweep fails while another thread makes one.
+fn sweep_all(sweep: impl Fn() -> Result<Swept, Sweeping>) -> Option<Duration> {
+    std::iter::repeat_with(sweep).flatten().find(|swept| !swept.more)?.next_in
+}
+
+/// A manual clock that the library takes for a real one.
+struct Disguised(ManualClock);
+
+impl Clock for Disguised {
+    fn now(&self) -> u64 {
+        self.0.now()
+    }
+    fn rate(&self) -> TickRate {
+        self.0.rate()
+    }
+}
+
+impl Parts<u64> {
+    /// Also returns a table on which a queue's own leases have distant deadlines. Its sweeper sleeps, so the test does the sweeps.
+    fn as_in_production() -> (Self, AnyTable) {
+        let mut parts = Self::new(Tier::Distant, |_| true);
+        let sleepy = Sweeper::new().interval(Duration::from_secs(3_600));
+        let builder = on_clock(Disguised(parts.world.clock.clone())).shards(1);
+        let table = builder.sweeper(sleepy).build().unwrap();
+        let own = table.clone();
+        parts.background = Some(Box::new(move || sweep_all(|| own.sweep(1_000))));
+        (parts, table)
     }
 }
 
 impl<K: Key + Debug> Base for Parts<K> {
-    fn sweep(&self) {
-        while self.table.sweep(1_000).unwrap().more {}
+    fn sweep(&self) -> Option<Duration> {
+        let other = self.background.as_ref().and_then(|run| run());
+        let own = sweep_all(|| self.world.table.sweep(1_000));
+        own.into_iter().chain(other).min()
     }
     fn close_table(&self) {
-        self.table.close();
+        self.world.table.close();
     }
     fn revoke_all(&self, grace: Duration) {
-        drop(self.leases.revoke_all(grace));
+        drop(self.world.leases.revoke_all(grace));
     }
     fn stats(&self) -> leasehold::metrics::Stats {
-        self.leases.stats()
+        self.world.leases.stats()
     }
     fn watch(&self) -> Box<dyn FnMut() -> Report> {
-        let (leases, is_ours) = (self.leases.clone(), self.is_ours);
+        let (leases, is_ours) = (self.world.leases.clone(), self.is_ours);
         let (mut ends, recording) = (leases.ends(), leases.record(100));
         Box::new(move || {
             let holdings = leases.holdings().into_iter().filter(|it| is_ours(&it.key)).map(|it| {
@@ -241,8 +184,27 @@ impl<K: Key + Debug> Base for Parts<K> {
     }
 }
 
+#[derive(Clone, Copy, PartialEq)]
+pub(super) enum Role {
+    Worker,
+    /// Excludes any holder, so it never reads. A shard's rival has no timeout.
+    Rival {
+        timeout: Option<Duration>,
+    },
+}
+
+/// Gives a request the timeout of its role.
+macro_rules! timed {
+    ($request:expr, $role:expr) => {
+        match $role {
+            Role::Rival { timeout: Some(limit) } => $request.timeout(limit),
+            _ => $request,
+        }
+    };
+}
+
 /// Makes a worker of this name, and returns its request and a function that ends the worker.
-type Start = Box<dyn Fn(&str) -> (Request, Box<dyn Fn()>)>;
+type Start = Box<dyn Fn(&str, Role) -> (Request, Box<dyn Fn()>)>;
 
 pub(super) struct Subject {
     pub(super) kind: Kind,
@@ -250,7 +212,7 @@ pub(super) struct Subject {
     /// Has the hook of the keys, for the kinds whose key type the user chooses.
     pub(super) census: Arc<Census>,
     pub(super) base: Box<dyn Base>,
-    pub(super) start: Start,
+    pub(super) start_as: Start,
     /// Revokes the resource's lease by the means that the kind offers.
     pub(super) revoke: Box<dyn Fn(Duration) -> Task<'static, bool>>,
     /// Stops further grants.
@@ -260,15 +222,70 @@ pub(super) struct Subject {
 }
 
 impl Subject {
-    pub(super) fn new((kind, path): (Kind, Path)) -> Self {
-        let (clock, census) = (ManualClock::new(), Census::new());
-        let parts = Parts::<Odd>::new(&clock, path, |_| true);
-        let (table, leases) = (parts.table.clone(), parts.leases.clone());
+    pub(super) fn new((kind, tier): (Kind, Tier)) -> Self {
+        let census = Census::new();
+        let parts = Parts::<Odd>::new(tier, |_| true);
+        let World { table, leases, .. } = parts.world.clone();
         let key = with(&census, |census| move || Odd::new(1, &census));
-        let plain = Self {
+        let plain = Self { census, ..Self::of_holders(kind, parts, key.clone()) };
+        match kind {
+            Kind::Plain | Kind::Permit | Kind::Shared | Kind::Exclusive => plain,
+            Kind::Claim => plain.with_claims(table.into(), key(), value()),
+            Kind::ClaimOnLeases => plain.with_claims(leases.into(), key(), value()),
+            Kind::Registration => plain.with_registry(leases.into(), key),
+            Kind::Leadership => plain.with_election(tier),
+            Kind::Shard => plain.with_shard(tier),
+            Kind::Lock | Kind::RwLock => plain.with_lock(&leases, key),
+        }
+    }
+
+    /// Returns a remote resource of a kind that a `Holder` requests.
+    pub(super) fn remote(kind: Kind) -> Self {
+        let mut parts = Parts::new(Tier::Shared, |_| true);
+        let store = Store::<String>::by_hand(parts.world.clock.clone());
+        let grantor = store.connect(Timing::new(TERM * 4).unwrap());
+        parts.world.leases = Leases::with_table(grantor, parts.world.table.clone());
+        parts.background = Some(Box::new(move || {
+            store.run();
+            None
+        }));
+        Self::of_holders(kind, parts, || "key".to_owned())
+    }
+
+    /// Returns such a resource in a table that has other users. Timers renew it, and every wait is probed.
+    pub(super) fn with_probed_timers(kind: Kind) -> Self {
+        let mut parts = Parts::new(Tier::DistantInTable, |_| true);
+        // Only the first `Leases` of a table can have distant deadlines.
+        parts.world.leases = Leases::with_distant_deadlines(&parts.world.table, false);
+        Self::of_holders(kind, parts, || 1_u64)
+    }
+
+    /// Returns a job and its queue, whose leases have this tier. Without a tier, they are those of `Claims::new()`.
+    pub(super) fn in_queue(tier: Option<Tier>) -> (Self, Claims<u64, u64>) {
+        let (kind, jobs, parts) = if let Some(tier) = tier {
+            let parts = Parts::new(tier, |_| true);
+            (Kind::ClaimOnLeases, Claims::from(parts.world.leases.clone()), parts)
+        } else {
+            let (parts, table) = Parts::as_in_production();
+            (Kind::Claim, Claims::from(table), parts)
+        };
+        (Self::of_holders(kind, parts, || 1).with_claims(jobs.clone(), 1, 1), jobs)
+    }
+
+    pub(super) fn start(&self, name: &str) -> (Request, Box<dyn Fn()>) {
+        (self.start_as)(name, Role::Worker)
+    }
+
+    fn of_holders<K: Key + Debug>(
+        kind: Kind,
+        parts: Parts<K>,
+        key: impl Fn() -> K + Clone + Send + Sync + 'static,
+    ) -> Self {
+        let World { clock, leases, .. } = parts.world.clone();
+        Self {
             kind,
             base: Box::new(parts),
-            start: holders(kind, leases.clone(), key.clone()),
+            start_as: holders(kind, leases.clone(), key.clone()),
             revoke: with(&(leases.clone(), key.clone()), |(leases, key)| {
                 Box::new(move |grace| match kind.mode() {
                     Mode::Plain => succeeds(leases.revoke(key(), grace)),
@@ -287,16 +304,7 @@ impl Subject {
                 })
             }),
             clock,
-            census,
-        };
-        match kind {
-            Kind::Plain | Kind::Permit | Kind::Shared | Kind::Exclusive => plain,
-            Kind::Claim => plain.with_claims(table.into(), key()),
-            Kind::ClaimOnLeases => plain.with_claims(leases.into(), key()),
-            Kind::Registration => plain.with_registry(leases.into(), key),
-            Kind::Leadership => plain.with_election(path),
-            Kind::Shard => plain.with_shard(path),
-            Kind::Lock | Kind::RwLock => plain.with_lock(&leases, key),
+            census: Census::new(),
         }
     }
 
@@ -316,7 +324,7 @@ impl Subject {
                     _ = (locks.1.len(), locks.1.is_locked(key()));
                 })
             }),
-            start: Box::new(move |_| {
+            start_as: Box::new(move |_, _| {
                 let (locks, key, reads) =
                     (locks.clone(), key(), reads_next.replace(!reads_next.get()));
                 let request = Task::new(async move {
@@ -334,17 +342,17 @@ impl Subject {
         }
     }
 
-    fn with_claims(self, jobs: Claims<Odd, Odd>, key: Odd) -> Self {
+    fn with_claims<K: Key>(self, jobs: Claims<K, K>, key: K, item: K) -> Self {
         let jobs = jobs.max_attempts(u32::MAX);
-        assert!(jobs.push(key, value()).is_ok());
+        assert!(jobs.push(key, item).is_ok());
         Self {
             close: with(&jobs, |jobs| Arc::new(move || drop(jobs.drain()))),
             observe: with(&(jobs.clone(), self.observe), |(jobs, observe)| {
                 Arc::new(move || drop((jobs.metrics(), jobs.buried(), observe())))
             }),
-            start: Box::new(move |name| {
+            start_as: Box::new(move |name, role| {
                 let worker = jobs.worker(name, TERM);
-                (request(worker.next(), Guard), Box::new(move || worker.end()))
+                (request(timed!(worker.next(), role), Guard), Box::new(move || worker.end()))
             }),
             ..self
         }
@@ -364,10 +372,10 @@ impl Subject {
             observe: with(&(both, self.observe), |((registry, key), observe)| {
                 Arc::new(move || drop((registry.entries(), registry.get(&key()), observe())))
             }),
-            start: Box::new(move |name| {
+            start_as: Box::new(move |name, role| {
                 let provider = registry.provider(name, TERM);
                 (
-                    request(provider.register(key(), value()), Guard),
+                    request(timed!(provider.register(key(), value()), role), Guard),
                     Box::new(move || provider.end()),
                 )
             }),
@@ -375,30 +383,37 @@ impl Subject {
         }
     }
 
-    fn with_election(self, path: Path) -> Self {
-        let parts = Parts::<()>::new(&self.clock, path, |()| true);
-        let election = Election::<u64>::from(parts.leases.clone());
+    fn with_election(self, tier: Tier) -> Self {
+        let parts = Parts::<()>::new(tier, |()| true);
+        let election = Election::<u64>::from(parts.world.leases.clone());
         Self {
+            clock: parts.world.clock.clone(),
             base: Box::new(parts),
             revoke: with(&election, |it| Box::new(move |grace| succeeds(it.revoke(grace)))),
             close: with(&election, |it| Arc::new(move || drop(it.close()))),
-            start: Box::new(move |name| {
+            start_as: Box::new(move |name, role| {
                 let candidate = election.candidate(name, TERM);
-                (request(candidate.campaign(0), Guard), Box::new(move || candidate.end()))
+                (
+                    request(timed!(candidate.campaign(0), role), Guard),
+                    Box::new(move || candidate.end()),
+                )
             }),
             ..self
         }
     }
 
-    fn with_shard(self, path: Path) -> Self {
-        let parts = Parts::<u64>::new(&self.clock, path, |&key| key == 0);
-        let shards = Shards::with_leases(1, parts.leases.clone());
+    fn with_shard(self, tier: Tier) -> Self {
+        let parts = Parts::<u64>::new(tier, |&key| key == 0);
+        let shards = Shards::with_leases(1, parts.world.leases.clone());
         let member = Rc::new(Cell::new(Some(shards.member("ann", TERM))));
         Self {
-            revoke: with(&parts.leases, |it| Box::new(move |grace| succeeds(it.revoke(0, grace)))),
+            clock: parts.world.clock.clone(),
+            revoke: with(&parts.world.leases, |it| {
+                Box::new(move |grace| succeeds(it.revoke(0, grace)))
+            }),
             base: Box::new(parts),
             close: Arc::new(move || drop(shards.close())),
-            start: Box::new(move |_| {
+            start_as: Box::new(move |_, _| {
                 let receive = with(&member, async |idle| {
                     let mut member = idle.take().expect("a member has one request at a time");
                     let shard = member.recv_async().await;
@@ -413,17 +428,17 @@ impl Subject {
     }
 }
 
-fn holders(kind: Kind, leases: Leases<Odd>, key: impl Fn() -> Odd + 'static) -> Start {
+fn holders<K: Key>(kind: Kind, leases: Leases<K>, key: impl Fn() -> K + 'static) -> Start {
     let reads_next = Cell::new(true);
-    Box::new(move |name| {
+    Box::new(move |name, role| {
         let holder = leases.holder(name, TERM);
         let request = match kind {
-            Kind::Permit => request(holder.permit(key(), 1), |it| it),
-            Kind::Shared if reads_next.replace(!reads_next.get()) => {
+            Kind::Permit => request(timed!(holder.permit(key(), 1), role), |it| it),
+            Kind::Shared if role == Role::Worker && reads_next.replace(!reads_next.get()) => {
                 request(holder.shared(key()), |it| it)
             }
-            Kind::Shared | Kind::Exclusive => request(holder.exclusive(key()), lease),
-            _ => request(holder.acquire(key()), lease),
+            Kind::Shared | Kind::Exclusive => request(timed!(holder.exclusive(key()), role), lease),
+            _ => request(timed!(holder.acquire(key()), role), lease),
         };
         (request, Box::new(move || holder.end()))
     })

@@ -1,9 +1,11 @@
-//! The guarantees of `docs/guide.md`, each checked for every kind of lease.
+//! The guarantees of `docs/guide.md`, each checked for every kind of lease, with distant deadlines and with timers.
 //!
 //! A test skips a kind only for a difference that the guide lists in its table "Differences between kinds".
 
+mod held;
 mod keys;
 mod kinds;
+mod model;
 mod races;
 
 use std::panic::{AssertUnwindSafe, catch_unwind};
@@ -11,15 +13,16 @@ use std::time::Duration;
 
 use leasehold::Cause;
 
-use self::kinds::{Held, Kind, Path, Request, Subject};
-use crate::support::{RECLAIMED, TERM, TICK};
+use self::held::Held;
+use self::kinds::{Kind, Request, Subject};
+use crate::support::{ALL_TIERS, RECLAIMED, TERM, TICK, Tier};
 
 const SECOND: Duration = Duration::from_secs(1);
 
 /// Runs a scenario for each kind, and names all kinds for which it fails.
-fn for_all_but(skipped: &[Kind], scenario: &dyn Fn((Kind, Path))) {
-    let leases = [Path::Fast, Path::SharedTable].map(|path| Kind::LEASES.map(|kind| (kind, path)));
-    let kinds = leases.into_iter().flatten().chain(Kind::LOCKS.map(|kind| (kind, Path::Fast)));
+fn for_all_but(skipped: &[Kind], scenario: &dyn Fn((Kind, Tier))) {
+    let leases = ALL_TIERS.map(|tier| Kind::LEASES.map(|kind| (kind, tier)));
+    let kinds = leases.into_iter().flatten().chain(Kind::LOCKS.map(|kind| (kind, Tier::Distant)));
     let kinds = kinds.filter(|(kind, _)| !skipped.contains(kind));
     let failed: Vec<_> =
         kinds.filter(|&kind| catch_unwind(AssertUnwindSafe(|| scenario(kind))).is_err()).collect();
@@ -41,11 +44,11 @@ fn check_all(scenario: &dyn Fn(&Subject)) {
 
 impl Subject {
     fn acquire(&self, name: &str) -> Box<dyn Held> {
-        (self.start)(name).0.poll().flatten().expect("the resource is free")
+        self.start(name).0.poll().flatten().expect("the resource is free")
     }
 
     fn queue(&self, name: &str) -> Request {
-        let mut request = (self.start)(name).0;
+        let mut request = self.start(name).0;
         assert!(request.poll().is_none(), "the resource is held");
         request
     }
@@ -270,9 +273,9 @@ fn closing_fails_requests_and_lets_the_holder_finish() {
         it.pass(TERM / 2);
         assert_eq!(lease.renew(), Ok(()));
         drop(lease);
-        assert!(matches!((it.start)("cy").0.poll(), Some(None)));
+        assert!(matches!(it.start("cy").0.poll(), Some(None)));
     });
-    let shard = Subject::new((Kind::Shard, Path::Fast));
+    let shard = Subject::new((Kind::Shard, Tier::Distant));
     let (mut lease, mut waiter) = (shard.acquire("ann"), shard.queue("ann"));
     (shard.close)();
     assert!(matches!(waiter.run(), Some(None)));
@@ -292,13 +295,13 @@ fn closing_the_table_fails_waiters_at_once() {
 #[test]
 fn ending_a_worker_ends_its_lease_and_its_request() {
     check_all(&|it| {
-        let (mut request, end) = (it.start)("ann");
+        let (mut request, end) = it.start("ann");
         let lease = request.poll().flatten().unwrap();
         end();
         assert_eq!(lease.check(), Err(Cause::HolderEnded));
     });
     check_all_but(&[Kind::Shard], &|it| {
-        let mut workers = ["ann", "bob", "cy", "di"].map(|name| (it.start)(name));
+        let mut workers = ["ann", "bob", "cy", "di"].map(|name| it.start(name));
         let _leases = workers.each_mut().map(|(request, _)| request.poll());
         (workers[2].1)();
         assert!(matches!(workers[2].0.run(), Some(None)));
