@@ -6,6 +6,9 @@ mod bursts;
 mod distant;
 mod ends;
 mod ends_of_threads;
+// That build has no other crates.
+#[cfg(not(leasehold_tiny))]
+mod executors;
 mod growth;
 mod holders;
 mod index;
