@@ -61,6 +61,7 @@ pub(crate) const GROUPS: &[Group] = &[
     Group::plain("handover.rs", handover::handover),
     Group::plain("convoy.rs", convoy::convoys),
     Group::plain("timers.rs", timers::timers),
+    Group::plain("busy.rs", |report, _| crate::busy::busy(report)),
     Group::plain("growth.rs", growth::growth),
     Group::plain("lapse.rs", lapse::lapses),
     Group::plain("large/pairs.rs", pairs::time_in_pools),

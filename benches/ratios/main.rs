@@ -5,6 +5,7 @@
 //! because of a ratio.
 
 mod actors;
+mod busy;
 mod calls;
 mod cells;
 mod claims;
