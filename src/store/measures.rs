@@ -47,12 +47,47 @@ struct Part {
     counts: [AtomicU64; BUCKETS],
     /// The sum of what was added, in ticks.
     ticks: AtomicU64,
+    /// The bucket that the thread has added to last, the shortest time in it, and the number of times in it.
+    recent_bucket: AtomicU64,
+    recent_start: AtomicU64,
+    recent_width: AtomicU64,
+}
+
+impl Part {
+    /// Adds a time to a bucket, on the thread that owns the part.
+    #[inline(always)]
+    fn add(&self, bucket: usize, ticks: u64) {
+        let count = &self.counts[bucket];
+        // Relaxed, all: no decision depends on these counts, and no other thread writes them.
+        count.store(count.load(Ordering::Relaxed) + 1, Ordering::Relaxed);
+        self.ticks.store(self.ticks.load(Ordering::Relaxed).wrapping_add(ticks), Ordering::Relaxed);
+    }
+}
+
+/// One thread's parts of all histograms. It stays on that thread.
+pub(crate) struct OwnMeasures<'a> {
+    all: &'a Measures,
+    parts: &'a [Part; MEASURES],
+}
+
+impl OwnMeasures<'_> {
+    #[inline(always)]
+    pub(crate) fn add(self, what: Measure, ticks: u64) {
+        let part = &self.parts[what as usize];
+        // Relaxed: only this thread uses these fields.
+        let read = |field: &AtomicU64| field.load(Ordering::Relaxed);
+        // Successive times are mostly alike. Then the address of the count does not have to wait for the clock.
+        if ticks.wrapping_sub(read(&part.recent_start)) >= read(&part.recent_width) {
+            return self.all.add_to_other_bucket(part, ticks);
+        }
+        part.add(read(&part.recent_bucket) as usize, ticks);
+    }
 }
 
 /// The histograms of a table.
 pub(crate) struct Measures {
-    /// [`BOUNDS`] in ticks.
-    bounds: [u64; BOUNDS.len()],
+    /// [`BOUNDS`] in ticks, and `u64::MAX` for the last bucket.
+    bounds: [u64; BUCKETS],
     /// For each number of leading zeros, the bucket of the shortest time that has so many.
     first_buckets: [u8; 65],
     own: PerThread<CachePadded<[Part; MEASURES]>>,
@@ -62,7 +97,8 @@ pub(crate) struct Measures {
 
 impl Measures {
     pub(crate) fn new(rate: TickRate) -> Self {
-        let bounds = BOUNDS.map(|bound| rate.ticks_floor(bound));
+        let bound = |bucket| BOUNDS.get(bucket).map_or(u64::MAX, |it| rate.ticks_floor(*it));
+        let bounds: [u64; BUCKETS] = core::array::from_fn(bound);
         let first_bucket = |zeros: usize| {
             let shortest = (1_u64 << 63).checked_shr(zeros as u32).unwrap_or(0);
             bounds.partition_point(|bound| *bound < shortest) as u8
@@ -83,28 +119,49 @@ impl Measures {
     /// Like [`add`](Self::add), for a hot path of a table that always measures.
     #[inline(always)]
     pub(crate) fn add_inline(&self, what: Measure, ticks: u64) {
-        let own = self.own.get().or_else(|| self.own.get_or_create());
-        let Some(own) = own else { return self.add_shared(what, ticks) };
-        let part = &own[what as usize];
-        let count = &part.counts[self.bucket(ticks)];
-        // Relaxed, all: no decision depends on these counts, and no other thread writes them.
-        count.store(count.load(Ordering::Relaxed) + 1, Ordering::Relaxed);
-        part.ticks.store(part.ticks.load(Ordering::Relaxed).wrapping_add(ticks), Ordering::Relaxed);
+        match self.mine() {
+            Some(own) => own.add(what, ticks),
+            None => self.add_first(what, ticks),
+        }
     }
 
+    /// Returns the calling thread's parts. Returns `None` if the thread has not needed them yet, or is ending.
+    #[inline(always)]
+    pub(crate) fn mine(&self) -> Option<OwnMeasures<'_>> {
+        self.own.get().map(|parts| OwnMeasures { all: self, parts })
+    }
+
+    /// Creates the calling thread's parts and adds to them. A thread that is ending adds to the shared ones.
     #[cold]
-    fn add_shared(&self, what: Measure, ticks: u64) {
+    fn add_first(&self, what: Measure, ticks: u64) {
+        if let Some(parts) = self.own.get_or_create() {
+            return OwnMeasures { all: self, parts }.add(what, ticks);
+        }
         let part = &self.shared[what as usize];
         // Relaxed, both: no decision depends on these counts.
         part.counts[self.bucket(ticks)].fetch_add(1, Ordering::Relaxed);
         part.ticks.fetch_add(ticks, Ordering::Relaxed);
     }
 
+    /// Adds a time to the calling thread's part, and makes its bucket the recent one.
+    #[cold]
+    #[inline(never)]
+    fn add_to_other_bucket(&self, part: &Part, ticks: u64) {
+        let bucket = self.bucket(ticks);
+        let start = bucket.checked_sub(1).map_or(0, |previous| self.bounds[previous] + 1);
+        let width = (self.bounds[bucket] - start).saturating_add(1);
+        // Relaxed, all: only this thread uses these fields.
+        part.recent_bucket.store(bucket as u64, Ordering::Relaxed);
+        part.recent_start.store(start, Ordering::Relaxed);
+        part.recent_width.store(width, Ordering::Relaxed);
+        part.add(bucket, ticks);
+    }
+
     #[inline(always)]
     fn bucket(&self, ticks: u64) -> usize {
         let mut bucket = usize::from(self.first_buckets[ticks.leading_zeros() as usize]);
         // Each bound is about twice the previous one or more, so this rarely takes a second step.
-        while self.bounds.get(bucket).is_some_and(|bound| *bound < ticks) {
+        while self.bounds[bucket] < ticks {
             bucket += 1;
         }
         bucket
@@ -129,5 +186,30 @@ impl Measures {
     /// Returns the memory that the histograms take, in bytes.
     pub(crate) fn bytes(&self) -> usize {
         size_of::<Self>() + self.own.bytes()
+    }
+}
+
+#[cfg(all(test, not(any(leasehold_loom, leasehold_shuttle))))]
+mod tests {
+    use super::*;
+    use crate::clock::{Clock, ManualClock};
+
+    #[test]
+    fn a_time_beside_a_bound_finds_its_bucket_after_any_other() {
+        let rate = ManualClock::new().rate();
+        let bounds = BOUNDS.map(|bound| rate.ticks_floor(bound));
+        let mut times = vec![0, u64::MAX];
+        times.extend(bounds.iter().flat_map(|bound| [*bound, bound + 1]));
+        let measures = Measures::new(rate);
+        let mut expected = [0; BUCKETS];
+        for &first in &times {
+            for &second in &times {
+                for ticks in [first, second] {
+                    measures.add(Measure::WaitDuration, ticks);
+                    expected[bounds.iter().filter(|bound| **bound < ticks).count()] += 1;
+                }
+                assert_eq!(measures.read(Measure::WaitDuration).0, expected, "{first}, {second}");
+            }
+        }
     }
 }
