@@ -193,6 +193,30 @@ fn leases_on_known_integer_keys_need_no_allocation() {
 }
 
 #[test]
+fn dropping_an_expired_lease_needs_no_allocation() {
+    for tier in support::TIERS {
+        for is_swept in [true, false] {
+            let world = World::<u64>::of(tier);
+            let ann = world.holder("ann");
+            let expire_and_drop = || {
+                let lease = ann.acquire(1).wait().unwrap();
+                world.clock.advance(2 * support::TERM);
+                if is_swept {
+                    world.sweep();
+                }
+                let before = ALLOCATIONS.get();
+                drop(lease);
+                ALLOCATIONS.get() - before
+            };
+            // The first drop gives the thread its histograms.
+            expire_and_drop();
+            assert_eq!(expire_and_drop(), 0, "{tier:?}, swept: {is_swept}");
+            assert_eq!(world.leases.stats().overruns, 2);
+        }
+    }
+}
+
+#[test]
 fn a_holder_per_request_needs_no_allocation() {
     let world = support::World::new();
     let allocations = allocations_in(1_000, || {
