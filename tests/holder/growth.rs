@@ -281,14 +281,16 @@ fn a_lease_is_scanned_again_after_the_clock_has_panicked_for_it() {
     grow(&leases, &|key| key);
     let holder = leases.holder("hung", TERM);
     let _hung = Vec::from_iter((0..2).map(|key| holder.acquire(key).wait().unwrap()));
-    // After the sweep's reading and the scan's, that for the first lease.
+    // After the sweep's reading and the scan's, that for the first lease and any other in its group of lines.
     clock.panic_at_reading(3);
-    for (time, expirations) in [(RECLAIMED + TICK, 1), (Duration::from_secs(1), 2)] {
+    let expirations_after = |time| {
         clock.manual.advance(time);
         while table.sweep(1_000).unwrap().more {}
-        assert!(cfg!(leasehold_tiny) || leases.stats().expirations == expirations);
-    }
-    assert_eq!(leases.stats().expirations, 2);
+        leases.stats().expirations
+    };
+    let before_retry = expirations_after(RECLAIMED + TICK);
+    assert!(cfg!(leasehold_tiny) || before_retry < 2);
+    assert_eq!(expirations_after(Duration::from_secs(1)), 2);
 }
 
 /// A short term must not wait behind a batch of renewals that are not due for seconds.

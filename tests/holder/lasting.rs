@@ -12,7 +12,7 @@ use leasehold::clock::{Clock, ManualClock, TickRate};
 use leasehold::{Lease, Leases};
 use support::erased::on_clock;
 use support::threads::spawn_in;
-use support::{LIMIT, TERM, TICK, TIERS, Task, World};
+use support::{LIMIT, RECLAIMED, TERM, TICK, TIERS, Task, World};
 
 type Pause = (u32, Box<dyn FnOnce()>);
 
@@ -55,6 +55,71 @@ fn swept_by_hand(clock: &ManualClock) -> Leases<u64> {
 /// Returns leases that the renewal thread renews, as their table has a second handle.
 fn with_threads(clock: &ManualClock) -> Leases<u64> {
     on_clock(Pausing(clock.clone())).build().unwrap().clone().into()
+}
+
+/// Returns leases in an index, and a function that sweeps them.
+fn indexed(clock: &ManualClock) -> (Leases<u64>, impl Fn()) {
+    let table = on_clock(Pausing(clock.clone())).sweep_by_hand().build().unwrap();
+    let leases = Leases::with_distant_deadlines(&table, true);
+    (leases, move || while table.sweep(1_000).unwrap().more {})
+}
+
+/// The scan resumes with a reading that is older than every deadline.
+#[test]
+#[cfg_attr(leasehold_tiny, ignore = "that index holds 28 keys at most")]
+fn a_scan_that_is_paused_for_longer_than_a_term_misses_no_expiry() {
+    for reading in 0.. {
+        let clock = ManualClock::new();
+        let (leases, sweep) = indexed(&clock);
+        let ann = leases.holder("ann", TERM);
+        let mut held = Vec::from_iter((0..10).map(|key| ann.acquire(key).wait().unwrap()));
+        for _ in 0..3 {
+            clock.advance(TERM / 2);
+            assert!(held.iter_mut().all(|lease| lease.renew().is_ok()));
+        }
+        let during_pause = clock.clone();
+        pause_at(reading, move || during_pause.advance(2 * TERM));
+        sweep();
+        if !has_paused() {
+            assert!(reading > 2, "the scan has visited no lease");
+            break;
+        }
+        sweep();
+        assert_eq!(leases.stats().expirations, 10, "reading {reading}");
+    }
+}
+
+/// The long calls end before, between and after the visits that find their distant deadlines.
+#[test]
+#[cfg_attr(leasehold_tiny, ignore = "that index holds 28 keys at most")]
+fn a_deadline_that_moves_back_during_a_scan_is_kept() {
+    for reading in 0.. {
+        let clock = ManualClock::new();
+        let (leases, sweep) = indexed(&clock);
+        let ann = leases.holder("ann", TERM);
+        let held = Rc::new(RefCell::new(Vec::new()));
+        for key in 0..10 {
+            let mut lease = ann.acquire(key).wait().unwrap();
+            lease.renew_for(100 * TERM).unwrap();
+            held.borrow_mut().push(lease);
+        }
+        clock.advance(2 * TERM);
+        let in_pause = held.clone();
+        pause_at(reading, move || {
+            assert!(in_pause.borrow_mut().iter_mut().all(|lease| lease.renew().is_ok()));
+        });
+        sweep();
+        if !has_paused() {
+            assert!(reading > 2, "the scan has visited no lease");
+            break;
+        }
+        clock.advance(RECLAIMED);
+        sweep();
+        assert_eq!(leases.stats().expirations, 0, "reading {reading}");
+        clock.advance(TICK);
+        sweep();
+        assert_eq!(leases.stats().expirations, 10, "reading {reading}");
+    }
 }
 
 #[test]

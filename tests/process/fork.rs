@@ -124,7 +124,7 @@ impl Clock for Stalling {
     }
 }
 
-/// The scan has reset what was due, and reads the clock once for each lease.
+/// The scan has reset what was due, and reads the clock once for each of over a hundred groups of lines.
 #[test]
 #[cfg_attr(leasehold_tiny, ignore = "that index holds 20 keys at most")]
 fn a_child_that_was_forked_in_a_scan_of_a_grown_index_reclaims_every_lease() {
@@ -144,7 +144,7 @@ fn a_child_that_was_forked_in_a_scan_of_a_grown_index_reclaims_every_lease() {
             std::thread::sleep(Duration::from_millis(1));
         }
     };
-    stalling.readings_left.store(LEASES as i64 / 5, Relaxed);
+    stalling.readings_left.store(25, Relaxed);
     stalling.clock.advance(2 * SHORT);
     wait_until(&|| stalling.readings_left.load(Relaxed) <= 0);
     assert!(succeeds_in_child(|| {

@@ -88,6 +88,12 @@ impl IndexedLease {
         self.status() & ENDED != 0
     }
 
+    /// Returns whether the lease is in the index and has no queue.
+    #[inline(always)]
+    pub(crate) fn is_held_without_queue(&self) -> bool {
+        self.status() == HELD
+    }
+
     #[inline(always)]
     pub(crate) fn is_waited(&self) -> bool {
         // SeqCst: a task that begins to wait finds the mark, or the request that sets it finds the wait.

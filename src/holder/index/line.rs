@@ -71,15 +71,21 @@ impl Line {
         &self.words[..WORDS]
     }
 
-    /// Returns a free cell of a line on a level, as a hint.
+    /// Returns a bit for each taken cell, as a hint.
     #[inline(always)]
-    pub(super) fn free_cell(&self, level: usize) -> Option<&AtomicU64> {
+    pub(super) fn taken(&self) -> u32 {
         // Without branches, which would be unpredictable.
         let mut taken = 0_u32;
         for cell in self.cells().iter().rev() {
             taken = 2 * taken + u32::from(is_taken(peek(cell)));
         }
-        self.words[..capacity(level)].get(taken.trailing_ones() as usize)
+        taken
+    }
+
+    /// Returns a free cell of a line on a level, as a hint.
+    #[inline(always)]
+    pub(super) fn free_cell(&self, level: usize) -> Option<&AtomicU64> {
+        self.words[..capacity(level)].get(self.taken().trailing_ones() as usize)
     }
 
     /// Takes a free cell. Returns `None` if there is none, or if another request for the key has just taken it.
