@@ -1,4 +1,6 @@
 //! Renewals and expiries. Their clock skips the waits, and each side's time includes its sweeps.
+//!
+//! `Leases::stats` visits every held lease, so the checks that call it are outside the timed code.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
@@ -15,6 +17,8 @@ use crate::{Group, in_batches, side};
 
 const HELD: usize = 100_000;
 const TTL: Duration = Duration::from_secs(60);
+/// The heartbeats of each lease per TTL.
+const BEATS: u32 = 3;
 
 /// The real clock plus an offset. A `ManualClock` would leave out the cost of reading the time.
 #[derive(Default)]
@@ -44,24 +48,41 @@ fn holder(clock: &Arc<SkippingClock>) -> Holder<u64> {
     Leases::builder().clock(clock.clone()).sweep_by_hand().build().holder("worker", TTL)
 }
 
-/// Returns a function that times a workload in which each pass covers all held leases.
-fn in_passes(mut pass: impl FnMut()) -> impl FnMut(u64) -> Duration {
-    move |operations| in_batches(operations, HELD, || alone(1, &mut pass))
+/// Returns a function that times a workload of `size` operations per pass. After each sample, it calls `check` with the
+/// number of all operations so far.
+fn in_passes(
+    size: usize,
+    mut pass: impl FnMut(),
+    check: impl Fn(u64),
+) -> impl FnMut(u64) -> Duration {
+    let mut done = 0;
+    move |operations| {
+        let time = in_batches(operations, size, || {
+            done += size as u64;
+            alone(1, &mut pass)
+        });
+        check(done);
+        time
+    }
 }
 
-/// Renews each lease three times per TTL, in random order.
+/// Renews each lease three times per TTL, in random order. A pass is a whole TTL, as a sweep visits a lease once in that time.
 pub(crate) fn renew(mut group: Group<'_>) {
+    const SIZE: usize = BEATS as usize * HELD;
     let clock = &Arc::<SkippingClock>::default();
     side(&mut group, "Leases", || {
         let holder = holder(clock);
-        let leases = holder.leases();
         let mut held = shuffled(HELD, |key| holder.grant(key));
-        in_passes(move || {
-            let before = leases.stats().renewals;
-            clock.skip(TTL / 3);
-            leases.sweep();
-            assert!(held.iter_mut().all(|lease| lease.renew().is_ok()));
-            assert_eq!(leases.stats().renewals - before, HELD as u64, "each deadline moves");
+        let leases = holder.leases();
+        let pass = move || {
+            for _ in 0..BEATS {
+                clock.skip(TTL / BEATS);
+                leases.sweep();
+                assert!(held.iter_mut().all(|lease| lease.renew().is_ok()));
+            }
+        };
+        in_passes(SIZE, pass, move |done| {
+            assert_eq!(holder.leases().stats().renewals, done, "each deadline moves");
         })
     });
     side(&mut group, "heaps", || {
@@ -69,11 +90,15 @@ pub(crate) fn renew(mut group: Group<'_>) {
         let lifetime = TTL * 5 / 4;
         let heaps = Heaps::with_clock(lifetime, clock.clone());
         let held = shuffled(HELD, |key| (key, heaps.insert(key, (), lifetime)));
-        in_passes(move || {
-            clock.skip(TTL / 3);
-            heaps.sweep();
-            assert!(held.iter().all(|(key, token)| heaps.move_deadline(key, *token)));
-        })
+        let pass = move || {
+            for _ in 0..BEATS {
+                clock.skip(TTL / BEATS);
+                heaps.sweep();
+                assert!(held.iter().all(|(key, token)| heaps.move_deadline(key, *token)));
+            }
+        };
+        // Each call checks its own result.
+        in_passes(SIZE, pass, |_| ())
     });
 }
 
@@ -84,23 +109,26 @@ pub(crate) fn expiry(mut group: Group<'_>) {
         let holder = holder(clock);
         let leases = holder.leases();
         let mut hung = Vec::new();
-        in_passes(move || {
-            let before = leases.stats().expirations;
+        let pass = move || {
             hung.extend((0..HELD).map(|_| holder.grant(fastrand::u64(..))));
             clock.skip(2 * TTL);
-            leases.sweep();
-            assert_eq!(leases.stats().expirations - before, HELD as u64, "the sweep ends each");
+            holder.leases().sweep();
             hung.clear();
+        };
+        in_passes(HELD, pass, move |done| {
+            // Dropping an indexed lease counts its expiry too, but only the sweep measures the delay.
+            assert_eq!(leases.stats().expiration_delay.count(), done, "the sweep ends each");
         })
     });
     side(&mut group, "heaps", || {
         let heaps = Heaps::with_clock(TTL, clock.clone());
-        in_passes(move || {
+        let pass = move || {
             for _ in 0..HELD {
                 heaps.insert(fastrand::u64(..), (), TTL);
             }
             clock.skip(2 * TTL);
             assert_eq!(heaps.sweep(), HELD, "the sweep ends each");
-        })
+        };
+        in_passes(HELD, pass, |_| ())
     });
 }
