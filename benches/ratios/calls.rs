@@ -1,4 +1,5 @@
-//! Single calls on `Leases` and on `LeaseTable`, on one thread, each beside a read of the clock.
+//! Single calls on `Leases` and on `LeaseTable`, on one thread. All take turns with a read of the clock in the same rounds,
+//! so that their times are comparable.
 
 use std::hint::black_box;
 
@@ -7,8 +8,8 @@ use bench_support::stores::Store;
 use leasehold::Holder;
 use leasehold::table::LeaseTable;
 
-use crate::cells::{pair, read_clock};
-use crate::measure::Pace;
+use crate::cells::read_clock;
+use crate::measure::{Figure, Pace, Side, rounds};
 use crate::report::Report;
 
 /// The number of keys that are used in turn. With a single lease, most renewals would fall into the same tick of the
@@ -16,59 +17,63 @@ use crate::report::Report;
 const KEYS: usize = 256;
 
 pub(crate) fn calls(report: &Report, pace: Pace) {
-    cells::<Holder<u64>>(report, pace, "leases");
-    cells::<LeaseTable<u64>>(report, pace, "table");
-    renewal_that_only_checks(report, pace);
-    renewal_in_table(report, pace);
+    // Each side has a store of its own, so that none finds the keys of another.
+    let [recurring, new, check, renew] = [(); 4].map(|()| Holder::open());
+    let [table_recurring, table_new, table_check, table_renew] =
+        [(); 4].map(|()| LeaseTable::open());
+    let mut held = hold_all(&renew);
+    let guards = hold_all(&table_renew);
+    let youngest = table_renew.grant(key(KEYS));
+
+    let mut sides = vec![
+        recurring_keys("calls_leases_recurring/clock", &recurring),
+        new_keys("calls_leases_new/clock", &new),
+        checks("calls_leases_check/clock", &check),
+        // A `Lease` with more than a term left keeps its deadline. See `lasting.rs` for real heartbeats.
+        on_each("calls_leases_renew/clock", |index| assert!(held[index].renew().is_ok())),
+        recurring_keys("calls_table_recurring/clock", &table_recurring),
+        new_keys("calls_table_new/clock", &table_new),
+        checks("calls_table_check/clock", &table_check),
+        on_each("calls_table_renew/clock", |index| assert!(guards[index].renew(TERM).is_ok())),
+    ];
+    if !sides.iter().any(|side| report.wants(side.name)) {
+        return;
+    }
+    sides.push(Side::repeat("clock", read_clock()));
+    let mut nanos = rounds(&mut sides, pace);
+    let clock = nanos.pop().expect("it is the last side");
+
+    assert_eq!(renew.leases().stats().renewals, 0, "no deadline has moved");
+    let unrenewed = youngest.remaining();
+    assert!(guards.iter().all(|lease| lease.remaining() > unrenewed), "each deadline has moved");
+    for (side, nanos) in sides.iter().zip(&nanos) {
+        report.times(side.name, Figure::scaled(nanos, &clock));
+    }
 }
 
-/// Returns a function that cycles through the indices of the keys.
-fn in_turn() -> impl FnMut() -> usize {
+/// Returns a side that passes the indices of the keys to `call` in turn.
+fn on_each<'a>(name: &'static str, mut call: impl FnMut(usize) + 'a) -> Side<'a> {
     let mut index = 0;
-    move || {
+    Side::repeat(name, move || {
         index = (index + 1) % KEYS;
-        index
-    }
+        call(index);
+    })
 }
 
 fn hold_all<S: Store<u64>>(store: &S) -> Vec<S::Held<'_>> {
     (0..KEYS).map(|index| store.grant(key(index))).collect()
 }
 
-fn cells<S: Store<u64>>(report: &Report, pace: Pace, name: &str) {
-    let cell = |call| format!("calls_{name}_{call}/clock");
-    let store = S::open();
-    let cycle = |key| store.release(black_box(store.grant(key)));
-    let mut next = in_turn();
-    pair(report, pace, &cell("recurring"), || cycle(key(next())), read_clock());
+fn recurring_keys<'a>(name: &'static str, store: &'a impl Store<u64>) -> Side<'a> {
+    on_each(name, |index| store.release(black_box(store.grant(key(index)))))
+}
 
+fn new_keys<'a>(name: &'static str, store: &'a impl Store<u64>) -> Side<'a> {
     let mut random = fastrand::Rng::with_seed(0);
-    pair(report, pace, &cell("new"), || cycle(random.u64(..)), read_clock());
-
-    let held = hold_all(&store);
-    pair(report, pace, &cell("check"), || store.check(&held[next()]), read_clock());
+    Side::repeat(name, move || store.release(black_box(store.grant(random.u64(..)))))
 }
 
-/// A `Lease` with more than a term left keeps its deadline. See [`lasting`](crate::lasting) for real heartbeats.
-fn renewal_that_only_checks(report: &Report, pace: Pace) {
-    let holder = Holder::open();
-    let mut held = hold_all(&holder);
-    let mut next = in_turn();
-    let renew = || assert!(held[next()].renew().is_ok());
-    pair(report, pace, "calls_leases_renew/clock", renew, read_clock());
-    assert_eq!(holder.leases().stats().renewals, 0, "no deadline has moved");
-}
-
-fn renewal_in_table(report: &Report, pace: Pace) {
-    let name = "calls_table_renew/clock";
-    if !report.wants(name) {
-        return;
-    }
-    let table = LeaseTable::open();
-    let held = hold_all(&table);
-    let youngest = table.grant(key(KEYS));
-    let mut next = in_turn();
-    pair(report, pace, name, || assert!(held[next()].renew(TERM).is_ok()), read_clock());
-    let unrenewed = youngest.remaining();
-    assert!(held.iter().all(|lease| lease.remaining() > unrenewed), "each deadline has moved");
+fn checks<'a>(name: &'static str, store: &'a impl Store<u64>) -> Side<'a> {
+    let held = hold_all(store);
+    on_each(name, move |index| store.check(&held[index]))
 }

@@ -37,7 +37,7 @@ fn point(report: &Report, pace: Pace, count: usize, threads: usize) {
     let nanos = rounds_of(&mut sides, pace.held, Pace { side: pace.side / 10, ..pace });
     let [dashmap, maps] = [2, 3].map(|side| quantile(&mut nanos[side].clone(), 0.5));
     let best = if dashmap < maps { &nanos[2] } else { &nanos[3] };
-    let figures = [0, 1].map(|side| Figure::of(&nanos[side], best));
+    let figures = [0, 1].map(|side| Figure::scaled(&nanos[side], best));
     for (cell, figure) in cells.iter().zip(figures) {
         report.times(cell, figure);
     }

@@ -107,7 +107,7 @@ pub(crate) struct Round {
 
 /// One side of a comparison: its name, and a function that does its part of a round and returns how long that took.
 pub(crate) struct Side<'a> {
-    name: &'static str,
+    pub(crate) name: &'static str,
     part: Box<dyn FnMut(Round) -> Duration + 'a>,
 }
 
@@ -146,6 +146,14 @@ impl Figure {
         let mut rounds = Vec::from_iter(ours.iter().zip(reference).map(round));
         rounds.sort_by(|a, b| a.ratio.total_cmp(&b.ratio));
         rounds[rounds.len() / 2]
+    }
+
+    /// Like [`of`](Self::of), but scales both times so that the reference has its median. So the times of all sides that
+    /// share the rounds and the reference are comparable, even if the machine's speed has varied.
+    pub(crate) fn scaled(ours: &[f64], reference: &[f64]) -> Self {
+        let ratio = Self::of(ours, reference).ratio;
+        let reference = quantile(&mut reference.to_vec(), 0.5);
+        Self { ours: ratio * reference, reference, ratio }
     }
 }
 

@@ -65,7 +65,7 @@ const LOSSES: List = List {
             values: &[("contended_tasks_worst/best", Ratio)],
         },
         Item {
-            text: "Without a TTL, a semaphore beats a permit ({} to {}), `lockmap` a `LeasedMap` ({} to {}), and a channel the job queue ({} to {}).",
+            text: "Without a TTL, a semaphore takes {} against {} for a permit, `lockmap` {} against {} for a `LeasedMap`, and a channel {} against {} for the job queue.",
             values: &[
                 ("permits_0_of_4/semaphore", Baseline),
                 ("permits_0_of_4/semaphore", Ours),
