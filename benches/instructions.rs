@@ -60,6 +60,8 @@ const OPERATIONS: &[(&str, Run)] = &[
     ("lease_check", lease_check),
     ("lease_renew", lease_renew),
     ("lease_heartbeat", lease_heartbeat),
+    ("lease_scan_visit", lease_scan_visit),
+    ("lease_expiry", lease_expiry),
     ("lease_message", lease_message),
     ("lease_acquire_drop", lease_acquire_drop),
     ("lease_acquire_drop_str", lease_acquire_drop_str),
@@ -344,6 +346,55 @@ fn lease_heartbeat(times: u64) {
     assert_eq!(leases.stats().renewals, count + times, "each renewal moves a deadline");
 }
 
+/// The leases that one scan visits. So few do not make the index grow.
+const SCANNED: u64 = 1_000;
+
+/// A scan's visit of a healthy lease, with its share of finding the lines that are due.
+fn lease_scan_visit(times: u64) {
+    let clock = ManualClock::new();
+    let leases = Leases::<u64>::builder().clock(clock.clone()).sweep_by_hand().build();
+    let ann = leases.holder("ann", TERM);
+    let count = times.min(SCANNED);
+    let acquire = |key| ann.acquire(key).wait().expect("it is free");
+    let mut held = Vec::from_iter((0..count).map(acquire));
+    // Passes the deadlines that the previous scan has seen, so that the next one visits each lease.
+    let mut outlive_deadlines = || {
+        for _ in 0..3 {
+            clock.advance(TERM / 2);
+            assert!(held.iter_mut().all(|lease| lease.renew().is_ok()));
+        }
+    };
+    // The first scan may allocate.
+    outlive_deadlines();
+    leases.sweep();
+    for _ in 0..times / count {
+        outlive_deadlines();
+        counted(1, || _ = leases.sweep());
+    }
+    assert_eq!(leases.stats().held, count, "no lease expires");
+}
+
+/// An indexed lease from its grant to its expiry by a scan, and its drop.
+fn lease_expiry(times: u64) {
+    let clock = ManualClock::new();
+    let leases = Leases::<u64>::builder().clock(clock.clone()).sweep_by_hand().build();
+    let ann = leases.holder("ann", TERM);
+    let count = times.min(SCANNED);
+    let mut keys = 0..;
+    let mut hung = Vec::new();
+    let mut round = || {
+        let acquire = |key| ann.acquire(key).wait().expect("it is free");
+        hung.extend(keys.by_ref().take(count as usize).map(acquire));
+        clock.advance(2 * TERM);
+        leases.sweep();
+        hung.clear();
+    };
+    // The first round allocates the slots.
+    round();
+    counted(times / count, round);
+    assert_eq!(leases.stats().expiration_delay.count(), count + times, "a scan ends each");
+}
+
 /// One message through `renew_until`: the task finds its inbox empty, is woken, and receives the message.
 fn lease_message(times: u64) {
     let ann = Leases::<u64>::default().holder("ann", TERM);
@@ -617,6 +668,7 @@ fn compare(compiler: &str, counts: &[(&str, u64)]) -> io::Result<bool> {
 /// Counts an operation, five times if it uses a hash table whose random seed moves the count.
 fn median_count(name: &str) -> io::Result<u64> {
     let is_seeded = matches!(name, "claim_finish" | "lease_heartbeat" | "map_update")
+        || matches!(name, "lease_scan_visit" | "lease_expiry")
         || name.starts_with("session_");
     let runs = if is_seeded { 5 } else { 1 };
     let mut counts = (0..runs).map(|_| count(name)).collect::<io::Result<Vec<_>>>()?;
