@@ -1,7 +1,7 @@
 //! Tells an overdue probe that is queued behind others from one that its executor ignores.
 //!
-//! The overdue probes of a line are numbered. While earlier ones are being answered, the executor is working towards the
-//! later ones, so their strikes start over. Each earlier probe is answered once, which bounds that. Only the sweeper uses this.
+//! The overdue probes of a thread are numbered. While earlier ones are being answered, the executor is working towards the
+//! later ones, so their strikes start over. Each earlier probe is answered once, which bounds that.
 
 use crate::sync::std_arc::Arc;
 use crate::sync::std_atomic::{AtomicU64, Ordering};
@@ -10,11 +10,11 @@ use crate::sync::std_atomic::{AtomicU64, Ordering};
 pub(super) struct Backlog {
     /// The number of the latest overdue probe. The first is 1.
     issued: AtomicU64,
-    /// The number of the probe that a visit has last found answered.
+    /// The number of the probe that was last found answered.
     answered: AtomicU64,
 }
 
-/// One overdue probe.
+/// One overdue probe. Dropping it records the answer. After a lapse, that is the end of the relay.
 pub(super) struct Ticket {
     backlog: Arc<Backlog>,
     number: u64,
@@ -29,11 +29,6 @@ impl Backlog {
         Ticket { backlog: self.clone(), number, seen: self.answered() }
     }
 
-    /// Returns whether any probe is overdue.
-    pub(super) fn has_tickets(self: &Arc<Self>) -> bool {
-        Arc::strong_count(self) > 1
-    }
-
     fn answered(&self) -> u64 {
         // Relaxed: it publishes nothing.
         self.answered.load(Ordering::Relaxed)
@@ -41,15 +36,17 @@ impl Backlog {
 }
 
 impl Ticket {
-    pub(super) fn record_answer(self) {
-        // Relaxed: it publishes nothing.
-        self.backlog.answered.store(self.number, Ordering::Relaxed);
-    }
-
     /// Returns whether an earlier probe was answered since the last call. Strikes come in the order of the tickets, so
     /// such an answer is the one that was found last.
     pub(super) fn has_moved_up(&mut self) -> bool {
         let answered = self.backlog.answered();
         core::mem::replace(&mut self.seen, answered) != answered && answered < self.number
+    }
+}
+
+impl Drop for Ticket {
+    fn drop(&mut self) {
+        // Relaxed: it publishes nothing.
+        self.backlog.answered.store(self.number, Ordering::Relaxed);
     }
 }

@@ -1,8 +1,8 @@
 //! The probes that one task, the *pacer*, passes on to the other tasks of its executor.
 //!
-//! In each *turn*, the pacer wakes one *slice* of the batch and yields. So its next turn comes after those tasks have had
-//! theirs, and *confirms* that slice. One word decides between a turn and the sweeper, which closes a batch that stands
-//! still. Neither waits for the other.
+//! In each *turn*, the pacer wakes one *slice* of the batch and yields. Its next turn *confirms* that slice: the pacer's thread
+//! is not blocked, and on most executors those tasks have run. One word decides between a turn and the sweeper, which closes
+//! a batch that makes no progress. Neither waits for the other.
 
 use crate::sync::atomic::{AtomicU64, Ordering};
 

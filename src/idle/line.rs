@@ -44,6 +44,8 @@ pub(super) struct Line {
     /// Whether the latest scout and its batch are still out. The next ones wait for that.
     is_expecting: bool,
     checked_at: u64,
+    /// The tick of the latest sign of life.
+    answered_at: Option<u64>,
     /// For how long the executor has owed an answer, without any sign of life.
     silent_for: u64,
     /// The time since the latest scout or sign of life.
@@ -98,11 +100,10 @@ fn reply_of(relay: &Weak<Relay>) -> Reply {
 
 /// Marks a member as probed and returns it, if its task waits and its lease is wanted. Otherwise it leaves the line.
 fn mark(member: Weak<Relay>) -> Option<Weak<Relay>> {
+    // Whatever the phase is now: a woken task may poll before the next step, and then does not ask for itself.
     let is_wanted = |relay: &Arc<Relay>| {
-        let state = relay.word.load();
-        state.phase() == Phase::Waiting
-            && !state.is_always_wanted()
-            && relay.subject().is_some_and(|subject| subject.is_wanted(relay))
+        relay.word.load().is_always_wanted()
+            || relay.subject().is_some_and(|subject| subject.is_wanted(relay))
     };
     // If the subject panics, the task is probed.
     let is_wanted = with_relay(&member, is_wanted) != Some(false);
@@ -110,7 +111,7 @@ fn mark(member: Weak<Relay>) -> Option<Weak<Relay>> {
 }
 
 impl Line {
-    pub(super) fn new(thread: u32) -> Self {
+    pub(super) fn new(thread: u32, backlog: Arc<Backlog>) -> Self {
         Self {
             thread,
             term: u64::MAX,
@@ -118,10 +119,11 @@ impl Line {
             scouts: Vec::new(),
             batch: None,
             stranded: Vec::new(),
-            backlog: Arc::default(),
+            backlog,
             migrants: Vec::new(),
             is_expecting: false,
             checked_at: 0,
+            answered_at: None,
             silent_for: 0,
             waited: 0,
             patience: 0,
@@ -166,7 +168,7 @@ impl Line {
             self.flood();
         } else if self.is_owed_an_answer() && self.waited >= self.patience {
             self.settle_batch();
-            if let Some(scout) = self.mark_another_scout() {
+            if let Some(scout) = self.mark_another_scout().or_else(|| self.mark_first()) {
                 self.send(scout);
             }
         } else if !self.is_expecting && (self.has_due_member() || self.is_quiet_for_too_long()) {
@@ -213,11 +215,9 @@ impl Line {
             let batches =
                 if self.has_due_member() { 1 + self.members.len() / BATCH_MAX } else { 1 };
             after(self.term / CHECKS_PER_TERM / batches as u64)
-        } else if let Some(due) = self.members.first_due() {
-            after(due.saturating_sub(now).min(self.quiet_time_left().unwrap_or(self.term)))
         } else {
-            // Later probes would queue behind those of a flood, and need its backlog.
-            after(self.term).filter(|_| self.backlog.has_tickets())
+            let until_due = self.members.first_due()?.saturating_sub(now);
+            after(until_due.min(self.quiet_time_left().unwrap_or(self.term)))
         }
     }
 }
@@ -272,6 +272,14 @@ impl Line {
         let doublings = self.queued_scouts().min(PATIENCE_PER_TERM.ilog2() as usize);
         self.patience = (self.term / PATIENCE_PER_TERM) << doublings;
         self.waited = 0;
+
+        // 4. A short line has sent nothing for up to a term. If it has just grown, a whole term more would delay its flood
+        // for too long.
+        let quiet_for = self.answered_at.map_or(0, |at| self.checked_at.saturating_sub(at));
+        let head_start = quiet_for.min(self.term).saturating_sub(self.term / 2);
+        if !self.is_owed_an_answer() {
+            self.silent_for = head_start;
+        }
         self.is_expecting = true;
         self.scouts.push(Scout { relay: scout, sent_at: self.checked_at, is_overtaken: false });
     }
@@ -297,10 +305,7 @@ impl Line {
     /// Starts the strikes of a task, unless it has answered or has them already.
     fn start_strikes(&self, relay: &Arc<Relay>) {
         if relay.word.make_overdue() {
-            let earlier = relay.extras().strikes.lock().ticket.replace(self.backlog.issue());
-            if let Some(earlier) = earlier {
-                earlier.record_answer();
-            }
+            relay.extras().strikes.lock().ticket = Some(self.backlog.issue());
             relay.visit();
         }
     }
@@ -319,6 +324,7 @@ impl Line {
 
 impl Line {
     fn note_sign_of_life(&mut self) {
+        self.answered_at = Some(self.checked_at);
         self.silent_for = 0;
         self.waited = 0;
         self.is_expecting = self.batch.is_some();

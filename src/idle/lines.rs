@@ -1,10 +1,11 @@
 //! Sorts wanted relays into [lines](super::line), and has the sweeper check each of those when it is due.
 //!
-//! Only sweepers take the lock, and they run no user code under it: a line is taken out of the map for its check.
+//! Only sweepers take the locks, and they run no user code under them: a line is taken out of the map for its check.
 
 use core::time::Duration;
 use std::collections::HashMap;
 
+use super::backlog::Backlog;
 use super::line::Line;
 use super::members::Member;
 use super::relay::Relay;
@@ -22,6 +23,8 @@ static SHARED: PerProcess<Mutex<Weak<Lines>>> = PerProcess::new();
 pub(super) struct Lines {
     time: Arc<dyn Timebase>,
     slots: Lock<HashMap<LineId, Slot>>,
+    /// By the number of the thread. Those are reused, which bounds this.
+    backlogs: Mutex<HashMap<u32, Weak<Backlog>>>,
 }
 
 #[derive(Clone, Copy, PartialEq, Eq, Hash)]
@@ -42,7 +45,9 @@ struct Slot {
 impl Lines {
     /// Returns the lines for relays whose terms pass on a timebase.
     pub(super) fn for_clock(time: &Arc<dyn Timebase>) -> Arc<Self> {
-        let new = |time| Arc::new(Self { time, slots: Lock::new(HashMap::new()) });
+        let new = |time| {
+            Arc::new(Self { time, slots: Lock::new(HashMap::new()), backlogs: Mutex::default() })
+        };
         if !time.driver().is_system_time_on_shared_thread() {
             return new(time.clone());
         }
@@ -54,10 +59,24 @@ impl Lines {
         })
     }
 
+    /// Starts the sweeper for the timers that a parent process has set. The next request for a lease reports a failure.
+    pub(super) fn start_sweeper(&self) {
+        let _ = self.time.clone().start_sweeper();
+    }
+
+    /// Returns the backlog that all lines of a thread share, as their probes wait in one queue.
+    fn backlog_of(&self, thread: u32) -> Arc<Backlog> {
+        let mut backlogs = self.backlogs.lock();
+        let known = backlogs.entry(thread).or_default();
+        known.upgrade().unwrap_or_else(|| {
+            let backlog = Arc::default();
+            *known = Arc::downgrade(&backlog);
+            backlog
+        })
+    }
+
     /// Adds a relay, whose first probe is due at once.
     pub(super) fn join(self: &Arc<Self>, relay: &Arc<Relay>, thread: u32, term: Duration) {
-        // A forked child needs a sweeper for the timers that its parent has set. The next request reports a failure.
-        let _ = self.time.is_swept() || self.time.clone().start_sweeper().is_ok();
         let term = self.time.rate().ticks_floor(term).max(1);
         self.add(thread, Member::due_now(Arc::downgrade(relay)), term);
     }
@@ -66,7 +85,7 @@ impl Lines {
         let id = LineId { thread, term_log: term.ilog2() };
         let mut slots = self.slots.lock();
         let slot = slots.entry(id).or_insert_with(|| Slot {
-            line: Some(Line::new(thread)),
+            line: Some(Line::new(thread, self.backlog_of(thread))),
             arrivals: Vec::new(),
             timer: Timer::default(),
         });

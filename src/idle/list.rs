@@ -1,4 +1,4 @@
-//! Passes relays to the sweeper, so that a message reads no clock and takes no lock.
+//! Passes relays to the sweeper, so that a message sets no timer of its own. Only the first after a quiet time sets one.
 //!
 //! A thread pushes a relay, and makes sure that a *round* is due. The round takes the whole stack, and visits each relay.
 
@@ -6,9 +6,9 @@ use core::task::Waker;
 
 use crate::sync::arc_links::{Chain, Linked, Stack};
 use crate::sync::atomic::{AtomicU64, Ordering};
-use crate::sync::seq_cst;
 use crate::sync::std_arc::{Arc, Weak};
 use crate::sync::wake::waker_on_drop;
+use crate::sync::{panics, seq_cst};
 
 /// The most relays of one list that one turn of the sweeper visits.
 const VISITS_PER_TURN: usize = if cfg!(leasehold_tiny) { 2 } else { 1024 };
@@ -115,7 +115,10 @@ impl<T: Listed> List<T> {
             if let (true, Some(visitor)) = (entry.unlist(), &visitor) {
                 visitor.visit(&entry);
             }
-            entry.patience()
+            let patience = entry.patience();
+            // This may drop a waker. After a panic, the rest of the chain would stay listed.
+            panics::catch(|| drop(entry));
+            patience
         };
         let least = chain.by_ref().take(most).map(visit).min();
         if !chain.is_empty() {

@@ -1,7 +1,7 @@
 //! The waker that stands between an event and its task.
 //!
 //! The event's wake-up marks the relay as woken and lists it, and the task's next poll removes the mark. A probe only sets a
-//! flag, which that poll removes too. The task takes no lock here, so no thread waits for one that is paused.
+//! flag, which that poll removes too. The task never locks a relay or a line, so its pause delays no probe.
 
 use core::mem::ManuallyDrop;
 use core::task::Waker;

@@ -47,6 +47,13 @@ impl Watchdog {
         Relay::new(Word::new(probing, on_wake_up), list.clone(), term, subject, tag)
     }
 
+    /// Resumes the probes in a forked child. Its lines may have another sweeper than its leases.
+    pub(crate) fn resume_after_fork(&self) {
+        if let Some(lines) = self.lines.get() {
+            lines.start_sweeper();
+        }
+    }
+
     fn now(&self) -> u64 {
         panics::catch(|| self.time.now()).unwrap_or(0)
     }
@@ -58,9 +65,8 @@ impl Watchdog {
         let is_due = !strikes.timer.is_set() || strikes.timer.tick() <= now;
 
         // 1. If the task has answered an overdue probe, its executor has moved on to the later ones.
-        let is_answered = !relay.word.load().is_probed();
-        if let Some(ticket) = strikes.ticket.take_if(|_| is_answered) {
-            ticket.record_answer();
+        if !relay.word.load().is_probed() {
+            strikes.ticket = None;
         }
 
         // 2. Count the strike. The word decides between the last one and a poll.
@@ -80,12 +86,9 @@ impl Watchdog {
             Struck::No | Struck::Lapsed => None,
         };
         strikes.timer.clear();
-        match next {
-            Some(tick) => {
-                let on_timer = || weak_waker(Arc::downgrade(relay), Relay::visit);
-                strikes.timer.set(&self.time, tick, on_timer);
-            }
-            None => strikes.ticket = None,
+        if let Some(tick) = next {
+            let on_timer = || weak_waker(Arc::downgrade(relay), Relay::visit);
+            strikes.timer.set(&self.time, tick, on_timer);
         }
         drop(strikes);
 

@@ -427,6 +427,32 @@ fn a_waker_that_outlives_its_wait_lease_or_leases_harms_nothing() {
 }
 
 #[test]
+fn a_waker_that_panics_when_the_sweeper_drops_it_hides_no_other_hang() {
+    struct PanicsOnDrop;
+    impl std::task::Wake for PanicsOnDrop {
+        fn wake(self: std::sync::Arc<Self>) {}
+    }
+    impl Drop for PanicsOnDrop {
+        fn drop(&mut self) {
+            std::panic::resume_unwind(Box::new("a waker's destructor"));
+        }
+    }
+    let world = World::of(Tier::Distant);
+    let hung = Actor::new(Held::Plain(world.acquire("ann", 1)));
+    hung.inbox.send();
+
+    // The request lists this relay, so the sweeper has its last reference.
+    let mut lease = world.acquire("ann", 2);
+    let mut wait = Task::new(lease.renew_until(pending::<()>()));
+    wait.poll_with(&std::sync::Arc::new(PanicsOnDrop).into());
+    drop(Task::waiting(world.holder("bob").acquire(2)));
+    drop(wait);
+    drop(lease);
+    world.pass(TERM * 2);
+    assert!(hung.watch.check().is_err());
+}
+
+#[test]
 fn a_wait_in_the_table_outlasts_the_longest_term() {
     let clock = ManualClock::new();
     let table = LeaseTable::builder().shards(1).clock(clock.clone()).max_term(TERM * 4);

@@ -252,6 +252,27 @@ fn an_executor_that_resumes_after_a_flood_loses_only_its_scouts() {
 }
 
 #[test]
+fn a_flood_of_short_leases_costs_no_long_lease_on_the_same_thread() {
+    let term = |number| if number < 12 { TERM * 4 } else { TERM };
+    let mut service = Service::with_terms(Mode::DistantDeadline, 600, term);
+    service.run(Load::Idle, TERM * 2);
+    service.run(Load::Blocked, TERM * 3 / 2);
+    service.run(Load::Busy(TERM / 2_000), TERM * 16);
+    assert!(service.longest_remote_queue > 500);
+    assert!(service.lost().iter().all(|lost| *lost >= 12), "{:?}", service.lost());
+}
+
+#[test]
+fn a_line_that_grows_after_its_executor_has_blocked_is_still_found_in_time() {
+    let mut service = Service::new(Mode::DistantDeadline, 2);
+    service.run(Load::Idle, TERM / 4);
+    service.run(Load::Blocked, TERM * 3 / 4);
+    (0..50).for_each(|_| service.spawn(TERM));
+    service.run(Load::Blocked, TERM * 2);
+    assert!(service.standbys[..2].iter().all(Task::is_woken));
+}
+
+#[test]
 fn different_terms_share_their_scouts() {
     let mut service = Service::with_terms(Mode::DistantDeadline, 300, |n| TERM + TERM / 100 * n);
     service.run(Load::Busy(TERM / 2_000), TERM * 5);

@@ -79,6 +79,10 @@ impl<'a, K: Key> Acquired<'a, K> {
             for lease in &mut self.leases[self.enrolled.len()..] {
                 lease.renew()?;
             }
+            if self.enrolment.is_some() {
+                // The task is not polled meanwhile, so this answers its probes.
+                self.enrol()?;
+            }
             self.renewed_at = clock.now();
         }
         Ok(())

@@ -40,7 +40,7 @@ pub(crate) unsafe fn try_release<K: Key>(tenure: &Tenure<K>) -> bool {
         // With many keys held, the cell has left the cache. Fetch it while the clock is read.
         indexed.cell.prefetch();
         // A lease that has expired takes the slow path too, and counts as an overrun.
-        // Its deadline has only risen since its grant, so it is later than the margin.
+        // Every deadline was set to a margin from then at least, so the difference cannot overflow.
         let until = indexed.deadline.load();
         let is_valid =
             !until.is_expired() && until.time() - holder.terms.margin > holder.time().now();

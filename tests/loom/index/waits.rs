@@ -223,8 +223,7 @@ fn wait_against_request(has_fast_path: bool, is_exclusive: bool) {
         let task = Task::new(Event::default().under(lease));
         let request = Task::new(ask(world.holder("bob")));
         let (_task, (_, request)) = outcomes.race_two(task.polling(), request.polling());
-        world.pass(2, TERM);
-        world.pass(3, STRIKE);
+        world.pass(12, TERM / 4);
         assert!(request.woken.take());
         outcomes.reach("granted");
     });
@@ -257,8 +256,7 @@ fn a_request_against_the_end_of_the_probes() {
         world.clock.advance(TERM);
         let request = Task::new(world.holder("bob").acquire(1));
         let ((_, request), ()) = outcomes.race_two(request.polling(), world.sweeper());
-        world.pass(2, TERM);
-        world.pass(3, STRIKE);
+        world.pass(12, TERM / 4);
         assert!(request.woken.take());
         outcomes.reach("granted");
     });
@@ -323,6 +321,24 @@ fn an_answer_against_the_start_of_its_strikes() {
         world.pass(11, TERM / 4);
         assert!(request.woken.take());
         outcomes.reach("kept");
+    });
+}
+
+/// The sweeper finds the task woken, and the task then polls without asking for probes. It stays in a line.
+#[test]
+fn a_poll_against_the_marking_of_its_probe() {
+    explore(2, &["granted"], |outcomes| {
+        let (world, event) = (World::distant(true), Event::default());
+        let mut tasks = [Task::waiting(event.clone().under(world.take(1)))];
+        let request = Task::waiting(world.holder("bob").acquire(1));
+        run_tasks(&world, &mut tasks, 3);
+        world.clock.advance(TERM);
+        event.wake_spuriously();
+        let [task] = tasks;
+        let _task = outcomes.race_two(task.polling(), world.sweeper());
+        world.pass(16, TERM / 4);
+        assert!(request.woken.take());
+        outcomes.reach("granted");
     });
 }
 

@@ -3,9 +3,9 @@
 //! `docs/internals/idle.md` has the states and the races. This file moves the deadline, and is where the [`IdleMode`] makes
 //! a difference. [`crate::idle`] finds a task that hangs meanwhile.
 //!
-//! **Short of a revocation, a deadline moves back only in [`set_term`](Tenure::set_term)**, which then reschedules all that
-//! waits for it. Only the work calls that, except to end the lease for good. So no thread that resumes after a pause can
-//! shorten a later call or wait.
+//! **Short of a revocation, a deadline moves back only in two functions**: `set_term` in the index, and `move_by_keeper`
+//! outside it. Each then reschedules all that waits for the deadline. Only the work asks for that, except to end the lease for
+//! good. So no thread that resumes after a pause can shorten a later call or wait.
 
 use super::record;
 use super::storage::weak_callback;
@@ -139,19 +139,23 @@ impl<K: Key> Tenure<K> {
     /// Like [`set_term`](Self::set_term), for a lease outside the index.
     #[inline(never)]
     fn set_term_by_keeper(&self, term: u64) -> bool {
-        let margin = self.holder.terms.margin;
         let now = self.holder.time().now();
-        let deadline = now.saturating_add(term);
         self.keep_began();
         if self.lease().token_in_table().is_some() {
-            self.plan().set_limit(deadline);
+            self.plan().set_limit(now.saturating_add(term));
             self.refresh_if_beyond_table(now, term);
         }
+        self.move_by_keeper(now, term)
+    }
+
+    /// Has the keeper move the deadline, and reschedules the check for the watchers.
+    fn move_by_keeper(&self, now: u64, term: u64) -> bool {
+        let margin = self.holder.terms.margin;
         let is_set = self.holder.keeper().set_term(self.lease(), term, margin);
         // SeqCst: a new watcher finds the deadline, or this finds the watcher.
         fence(Ordering::SeqCst);
         if is_set && term != NO_DEADLINE && self.is_watched(self.state()) {
-            self.schedule_check(deadline - margin);
+            self.schedule_check(now.saturating_add(term) - margin);
         }
         is_set
     }
@@ -175,7 +179,7 @@ impl<K: Key> Tenure<K> {
         while is_needed {
             let term = deadline.saturating_sub(now).max(terms.granted_ticks);
             self.refresh_if_beyond_table(now, term);
-            if !self.holder.keeper().set_term(self.lease(), term, terms.margin) {
+            if !self.move_by_keeper(now, term) {
                 // If the lease has expired, this wakes its task.
                 return drop(self.left());
             }
