@@ -307,15 +307,18 @@ fn a_request_with_a_short_timeout_finds_a_blocked_executor_too() {
 
 #[test]
 fn each_request_that_times_out_gets_its_probe() {
-    for_each_case(|case| {
-        let mut actor = Actor::new(case.hold());
-        drop(Task::waiting(case.request()));
-        assert_eq!(actor.run_for(&case.world, TERM / 2), 1);
-        // The executor is blocked from here on.
-        drop(Task::waiting(case.request()));
-        case.world.pass(TERM * 2);
-        assert!(actor.watch.check().is_err());
-    });
+    for outlasts_its_probe in [false, true] {
+        for_each_case(|case| {
+            let mut actor = Actor::new(case.hold());
+            let first = Some(Task::waiting(case.request())).filter(|_| outlasts_its_probe);
+            assert_eq!(actor.run_for(&case.world, TERM / 2), 1);
+            drop(first);
+            // The executor is blocked from here on.
+            drop(Task::waiting(case.request()));
+            case.world.pass(TERM * 2);
+            assert!(actor.watch.check().is_err());
+        });
+    }
 }
 
 #[test]

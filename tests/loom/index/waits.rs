@@ -347,12 +347,14 @@ fn a_poll_against_the_marking_of_its_probe() {
 fn a_pacer_against_a_task_that_has_moved() {
     explore(2, &["kept"], |outcomes| {
         let world = World::distant(false);
-        let ([scout, mut first, mut second], _, _requests) = line_of_three(&world);
+        let ([scout, mut first, mut second], watches, _requests) = line_of_three(&world);
         first.woken = Arc::default();
         second.woken = Arc::default();
         let moved = move || [first, second].map(|task| task.polling()().1);
         let ((_, scout), [first, second]) = outcomes.race_two(scout.polling(), moved);
-        run_tasks(&world, &mut [scout, first, second], 10);
+        let mut tasks = [scout, first, second];
+        run_tasks(&world, &mut tasks, 16);
+        assert!(watches.iter().all(|watch| watch.check().is_ok()));
         outcomes.reach("kept");
     });
 }
