@@ -4,11 +4,11 @@
 //! difference.
 #![allow(clippy::duplicate_mod, reason = "those modules get another `World` here")]
 
-#[path = "../holder/attacks.rs"]
-mod attacks;
 mod conformance;
 #[path = "../holder/ends.rs"]
 mod ends;
+#[path = "../holder/expiry.rs"]
+mod expiry;
 mod grace;
 mod invariants;
 mod leases;

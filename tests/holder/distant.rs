@@ -15,7 +15,7 @@ use support::erased::on_clock;
 use support::schedules::{Draw, for_each_seed};
 use support::{DISTANT_TIERS, Flag, LIMIT, RECLAIMED, TERM, TICK, Task, Tier, World};
 
-use super::lasting::{Pausing, has_paused, pause_at};
+use super::renewals::{Pausing, has_paused, pause_at};
 use super::script::held::{Asking, Held, ask, block, with_lease};
 use super::script::{Kind, Limit};
 

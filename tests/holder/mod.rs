@@ -1,11 +1,11 @@
 //! The holder's side: each rule of `docs/holding.md`, with a clock that the tests move.
 
-mod attacks;
 mod builder;
 mod bursts;
 mod distant;
 mod ends;
 mod ends_of_threads;
+mod expiry;
 // That build has no other crates.
 #[cfg(not(leasehold_tiny))]
 mod executors;
@@ -15,15 +15,16 @@ mod index;
 mod interleaved;
 mod invariants;
 mod keys;
-mod lasting;
 mod overtaking;
 mod panics;
 mod probes;
 mod queues;
+mod renewals;
 mod requests;
 mod reuse;
 mod revoking;
 // That build has no other crates.
+mod fast_path;
 #[cfg(not(leasehold_tiny))]
 mod runtimes;
 mod script;
@@ -32,7 +33,6 @@ mod shutdown;
 mod simulation;
 mod terms;
 mod threads;
-mod tiers;
 mod waits;
 
 // Modules that import `super::World` also run in `tests/grantor`, against remote leases.

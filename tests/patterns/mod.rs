@@ -2,6 +2,7 @@
 
 mod claims;
 mod closing;
+mod fast_path;
 mod guarantees;
 #[cfg(not(leasehold_tiny))]
 mod large_values;
@@ -14,6 +15,5 @@ mod remote;
 mod runner;
 mod shards;
 mod sizes;
-mod tiers;
 #[cfg(not(leasehold_tiny))]
 mod values;

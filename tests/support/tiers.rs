@@ -1,6 +1,6 @@
 //! Runs a script on the fast path and on a shared table, and compares all that it logs.
 //!
-//! Apart from the rare scripts that `tests/holder/tiers.rs` lists by seed, the tiers may differ only in these ways:
+//! Apart from the rare scripts that `tests/holder/fast_path.rs` lists by seed, the tiers may differ only in these ways:
 //!
 //! - **The values of tokens.** Scripts log the number of a lease instead, and check the order of tokens.
 //! - **The order of reports that promise none**: holdings of one age, and ends that are read together.

@@ -1,4 +1,4 @@
-//! Scripts of calls on `Leases`, for the searching tests in `tiers` and `panics` and for the `leases` fuzz target.
+//! Scripts of calls on `Leases`, for the searching tests in `fast_path` and `panics` and for the `leases` fuzz target.
 //!
 //! A [`Driver`] runs a script through the public API, logs what the calls return, and checks the documented guarantees.
 

@@ -1,5 +1,5 @@
 //! The patterns behave the same on the fast path and on a shared table. `support::tiers` lists how the tiers may differ,
-//! and `tests/holder/tiers.rs` covers the permits.
+//! and `tests/holder/fast_path.rs` covers the permits.
 
 use std::cell::{Cell, RefCell};
 use std::future::poll_fn;

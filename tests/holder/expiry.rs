@@ -1,4 +1,4 @@
-//! Programs that broke earlier designs of the holder's side.
+//! When a lease expires and when it does not, in programs that broke earlier designs.
 
 use std::thread;
 use std::time::Duration;
