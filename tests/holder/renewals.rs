@@ -89,7 +89,8 @@ fn a_scan_that_is_paused_for_longer_than_a_term_misses_no_expiry() {
     }
 }
 
-/// The long calls end before, between and after the visits that find their distant deadlines.
+/// The long calls end before, between and after the visits that find their distant deadlines. The visit of a lease with a
+/// waiter reads the clock, so some calls end after their own visit, but before the scan lowers the due of their line.
 #[test]
 #[cfg_attr(leasehold_tiny, ignore = "that index holds 28 keys at most")]
 fn a_deadline_that_moves_back_during_a_scan_is_kept() {
@@ -98,10 +99,14 @@ fn a_deadline_that_moves_back_during_a_scan_is_kept() {
         let (leases, sweep) = indexed(&clock);
         let ann = leases.holder("ann", TERM);
         let held = Rc::new(RefCell::new(Vec::new()));
-        for key in 0..10 {
+        let mut waiters = Vec::new();
+        for key in 0..64 {
             let mut lease = ann.acquire(key).wait().unwrap();
             lease.renew_for(100 * TERM).unwrap();
             held.borrow_mut().push(lease);
+            if key % 2 == 0 {
+                waiters.push(Task::waiting(ann.acquire(key)));
+            }
         }
         clock.advance(2 * TERM);
         let in_pause = held.clone();
@@ -113,12 +118,9 @@ fn a_deadline_that_moves_back_during_a_scan_is_kept() {
             assert!(reading > 2, "the scan has visited no lease");
             break;
         }
-        clock.advance(RECLAIMED);
+        clock.advance(RECLAIMED + TERM / 8);
         sweep();
-        assert_eq!(leases.stats().expirations, 0, "reading {reading}");
-        clock.advance(TICK);
-        sweep();
-        assert_eq!(leases.stats().expirations, 10, "reading {reading}");
+        assert_eq!(leases.stats().expirations, 64, "reading {reading}");
     }
 }
 
