@@ -8,6 +8,7 @@ replaced_files=()
 
 # Released tests that check internals, or a result that was wrong.
 skipped_tests=(
+    distant::a_waker_that_outlives_its_wait_lease_or_leases_harms_nothing # expects a dropped wait to lose its wake-up
     rolling:: # builds other releases from the Git history
 )
 

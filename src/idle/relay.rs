@@ -155,7 +155,7 @@ impl Relay {
     }
 
     /// Ends a wait, and returns the former phase.
-    #[inline]
+    #[inline(always)]
     pub(crate) fn finish(self: &Arc<Self>) -> Phase {
         let former = self.word.finish();
         // An event may keep its waker, and must then wake the task. A hand-written `poll` relies on that.

@@ -2,13 +2,14 @@
 
 use std::collections::HashSet;
 use std::sync::atomic::{AtomicU64, Ordering::SeqCst};
+use std::sync::{Arc, Mutex};
 use std::time::{Duration, Instant};
 
 use leasehold::clock::{Clock, ManualClock, TickRate};
 use leasehold::table::{LeaseTable, Revoke};
 use leasehold::{AcquireError, Leases};
 
-use crate::support::erased::on_clock;
+use crate::support::erased::{AnyHash, mix, on_clock};
 use crate::support::{RECLAIMED, TERM, TICK, Task, World};
 
 #[test]
@@ -275,6 +276,32 @@ fn the_work_per_key_is_constant_even_if_every_key_is_held() {
     };
     assert!(work(1_000, 0) < 12 * work(100, 0));
     assert!(work(1_000, 1_000) < 12 * work(100, 100));
+}
+
+/// The task is not polled during the run, so the request itself must answer its probes.
+#[test]
+fn a_long_run_of_grants_after_a_wait_keeps_the_first_leases() {
+    let clock = ManualClock::new();
+    let swept = Arc::new(Mutex::new(None::<Leases<u64>>));
+    let (own_clock, own) = (clock.clone(), swept.clone());
+    // Each key takes a while to hash, and the sweeper runs meanwhile.
+    let slow_hash = AnyHash::new(move |key| {
+        if let Ok(Some(leases)) = own.try_lock().as_deref() {
+            own_clock.advance(TERM / 128);
+            leases.sweep();
+        }
+        mix(key)
+    });
+    let table = on_clock(clock).hasher(slow_hash).sweep_by_hand().build().unwrap();
+    let leases = Leases::<u64>::with_distant_deadlines(&table, false);
+    let blocker = leases.holder("bob", TERM).acquire(1).wait().unwrap();
+    let mut all = Task::waiting(leases.holder("ann", TERM).acquire_all(0..400));
+    drop(blocker);
+
+    *swept.lock().unwrap() = Some(leases);
+    let granted = all.run();
+    swept.lock().unwrap().take();
+    assert_eq!(granted.unwrap().unwrap().len(), 400);
 }
 
 #[test]

@@ -79,9 +79,9 @@ impl<'a, K: Key> Acquired<'a, K> {
             for lease in &mut self.leases[self.enrolled.len()..] {
                 lease.renew()?;
             }
-            if self.enrolment.is_some() {
-                // The task is not polled meanwhile, so this answers its probes.
-                self.enrol()?;
+            // The task is not polled meanwhile, so this answers its probes.
+            if self.enrolment.as_ref().is_some_and(|it| it.relay.wait() == Phase::Lapsed) {
+                expire_all(&self.leases);
             }
             self.renewed_at = clock.now();
         }
@@ -124,7 +124,7 @@ impl<'a, K: Key> Acquired<'a, K> {
         enrolment.add(&self.leases[known..]);
         let has_lapsed = former == Phase::Lapsed || enrolment.relay.phase() == Phase::Lapsed;
         if has_lapsed {
-            self.leases.iter().for_each(|lease| lease.tenure().expire());
+            expire_all(&self.leases);
         }
 
         // 2. Keep and watch the new leases. If any other may be lost, do that for all, which finds it.
@@ -144,11 +144,17 @@ impl<'a, K: Key> Acquired<'a, K> {
         for (lease, mut waker_index) in self.leases.iter().zip(self.enrolled.drain(..)) {
             lease.tenure().unwatch(&mut waker_index);
         }
-        // A sweeper that is paused in a lapse must not end the leases after the work has got them.
         if self.enrolment.take().is_some_and(|it| it.relay.finish() == Phase::Lapsed) {
-            self.leases.iter().for_each(|lease| lease.tenure().expire());
+            expire_all(&self.leases);
         }
         mem::take(&mut self.leases)
+    }
+}
+
+/// Ends the leases of a task that has found its wait lapsed, as the sweeper may be paused before it does that.
+fn expire_all<K: Key>(leases: &[Lease<K>]) {
+    for lease in leases {
+        lease.tenure().expire();
     }
 }
 

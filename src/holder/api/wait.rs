@@ -75,13 +75,9 @@ impl<'a, K: Key> Wait<'a, K> {
     #[inline]
     fn keep(&mut self, relay: &Arc<Relay>) -> Result<(), Lost> {
         let former = relay.wait();
-        if former == Phase::Lapsed {
-            // The sweeper may be paused before it expires the lease.
-            self.tenure.expire();
-        }
         match &mut self.timed {
             None => self.tenure.keep_waiting(relay, former)?,
-            Some(timed) => timed.keep(self.tenure)?,
+            Some(timed) => timed.keep(self.tenure, former)?,
         }
         if former == Phase::Early {
             // The event came during its first poll.
@@ -108,7 +104,8 @@ impl<'a, K: Key> Wait<'a, K> {
 
 impl Timed {
     #[inline(never)]
-    fn keep<K: Key>(&mut self, tenure: &Tenure<K>) -> Result<(), Lost> {
+    fn keep<K: Key>(&mut self, tenure: &Tenure<K>, former: Phase) -> Result<(), Lost> {
+        tenure.expire_if_lapsed(former);
         tenure.watch(&mut self.waker_index, &self.task);
         tenure.keep()?;
         if self.relay.phase() == Phase::RunningOut {
@@ -117,29 +114,27 @@ impl Timed {
         }
         Ok(())
     }
+
+    /// Ends the wait. The relay goes first, so that a late event does not stop the renewals of a later call.
+    #[inline(never)]
+    fn end<K: Key>(&mut self, tenure: &Tenure<K>) {
+        let former = self.relay.finish();
+        tenure.unwatch(&mut self.waker_index);
+        drop(tenure.renew());
+        tenure.expire_if_lapsed(former);
+    }
 }
 
 impl<K: Key> Wait<'_, K> {
+    /// Gives the work one more term. If the lease is lost, the work learns of it with its next renewal.
+    #[inline]
     fn end(&mut self) {
-        // One more term for the work. If the lease is lost, the work learns of it with its next renewal.
-        let renew = || drop(self.tenure.renew());
-        let former = match &mut self.timed {
-            // The relay goes first, so that a late event does not stop the renewals of a later call.
-            Some(timed) => {
-                let former = timed.relay.finish();
-                self.tenure.unwatch(&mut timed.waker_index);
-                renew();
-                former
-            }
-            // The relay goes last, so that the task can be probed for as long as its deadline is distant.
-            None => {
-                renew();
-                self.tenure.relay().finish()
-            }
-        };
-        if former == Phase::Lapsed {
-            self.tenure.expire();
+        if let Some(timed) = &mut self.timed {
+            return timed.end(self.tenure);
         }
+        // The relay goes last, so that the task can be probed for as long as its deadline is distant.
+        drop(self.tenure.renew_slow());
+        self.tenure.expire_if_lapsed(self.tenure.relay().finish());
     }
 }
 

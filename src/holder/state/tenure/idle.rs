@@ -3,14 +3,16 @@
 //! `docs/internals/idle.md` has the states and the races. This file moves the deadline, and is where the [`IdleMode`] makes
 //! a difference. [`crate::idle`] finds a task that hangs meanwhile.
 //!
-//! **Short of a revocation, a deadline moves back only in two functions**: `set_term` in the index, and `move_by_keeper`
+//! **Short of a revocation, a deadline moves back only in two functions**: `move_in_index` in the index, and `move_by_keeper`
 //! outside it. Each then reschedules all that waits for the deadline. Only the work asks for that, except to end the lease for
 //! good. So no thread that resumes after a pause can shorten a later call or wait.
 
 use super::record;
 use super::storage::weak_callback;
 use super::word::{Interest, State};
+use crate::holder::common::deadline::Until;
 use crate::holder::common::error::Lost;
+use crate::holder::index::lease::IndexedLease;
 use crate::holder::state::holder::{HolderState, Tenure};
 use crate::id::Token;
 use crate::idle::{IdleMode, OnWakeUp, Phase, Probing, Relay, Subject};
@@ -53,11 +55,29 @@ impl<K: Key> Tenure<K> {
         }
         self.holder.leases.notice_fork();
         let state = self.state.add_interest(Interest::Idle);
-        if !state.is_indexed() {
-            // The step before the call may have been slow. A renewal measures that.
-            self.extend()?;
+        let term = last.saturating_add(terms.granted_ticks).min(NO_DEADLINE - 1);
+
+        // The step before the call may have been slow, so this counts as a heartbeat if one was due.
+        let Some(lease) = self.indexed_in(state).filter(|_| state.is_held()) else {
+            return self.extend_and_set_term(state, term);
+        };
+        let now = self.index_time();
+        let Some(former) = self.move_in_index(lease, now, term) else { return self.extend() };
+        if former.time() < now + terms.enough {
+            self.count_heartbeat_before_call(former.time() - now - terms.margin);
         }
-        self.set_term_or_fail(state, last.saturating_add(terms.granted_ticks).min(NO_DEADLINE - 1))
+        Ok(lease.token)
+    }
+
+    #[inline(never)]
+    fn extend_and_set_term(&self, state: State, term: u64) -> Result<Token, Lost> {
+        self.extend()?;
+        self.set_term_or_fail(state, term)
+    }
+
+    #[cold]
+    fn count_heartbeat_before_call(&self, left: u64) {
+        self.count_heartbeat(left);
     }
 
     /// Keeps the lease for a task that polls its event. The `relay` is lent by [`relay`](Self::relay).
@@ -69,6 +89,7 @@ impl<K: Key> Tenure<K> {
         if matches!(former, Phase::Waiting | Phase::Woken) && state.is_idle_and_unrevoked() {
             return if state.is_indexed() { Ok(()) } else { self.check().map(drop) };
         }
+        self.expire_if_lapsed(former);
         let state = self.state.add_interest(Interest::Idle);
         if self.may_be_wanted(state) {
             relay.want();
@@ -119,21 +140,25 @@ impl<K: Key> Tenure<K> {
 
     /// Moves the deadline to `term` from now, in either direction. Returns `false` if the lease is lost or revoked.
     #[inline(always)]
-    pub(super) fn set_term(&self, state: State, term: u64) -> bool {
+    fn set_term(&self, state: State, term: u64) -> bool {
         let Some(lease) = self.indexed_in(state) else { return self.set_term_by_keeper(term) };
-        let terms = &self.holder.terms;
         // A wait has just renewed its lease, so it reads no clock. If any thread has seen it expired since, it stays lost.
         let now = if term == NO_DEADLINE { 0 } else { self.index_time() };
-        let Some(former) = lease.deadline.set(now, terms.margin, term) else { return false };
+        self.move_in_index(lease, now, term).is_some()
+    }
+
+    /// Moves the deadline of an indexed lease, and reschedules its scan. Returns the former deadline.
+    #[inline(always)]
+    fn move_in_index(&self, lease: &IndexedLease, now: u64, term: u64) -> Option<Until> {
+        let terms = &self.holder.terms;
+        let former = lease.deadline.set(now, terms.margin, term)?;
         let deadline = now.saturating_add(term);
         if deadline < former.time() {
             // The scan also tells the watchers, and sets the timer of the lease's queue.
             let index = self.holder.leases.index();
             index.scan_by(lease.cell, deadline - terms.margin, || terms.granted_ticks);
-        } else if former.time() < now + terms.enough && term > terms.granted_ticks {
-            self.count_heartbeat(former.time() - now - terms.margin);
         }
-        true
+        Some(former)
     }
 
     /// Like [`set_term`](Self::set_term), for a lease outside the index.
@@ -246,6 +271,14 @@ impl<K: Key> Tenure<K> {
         let state = self.state.load_after_queueing();
         if state.is_idle() {
             self.relay_in(state).inspect(|relay| relay.want());
+        }
+    }
+
+    /// Ends the lease if its task has found the wait lapsed, as the sweeper may be paused before it does that.
+    #[inline(always)]
+    pub(crate) fn expire_if_lapsed(&self, found: Phase) {
+        if found == Phase::Lapsed {
+            self.expire();
         }
     }
 
