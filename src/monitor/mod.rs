@@ -4,7 +4,7 @@
 //!   monitoring
 //! - `queue`: the metrics of a job queue
 //! - `recording`: who held what and when, as a picture
-//! - `waiting`, `cycles`: who waits for whom, and deadlocks
+//! - `cycles`: deadlocks
 //! - `pauses`: how long the process did not run, for choosing a term
 
 pub(crate) mod cycles;
@@ -17,4 +17,3 @@ pub(crate) mod recording;
 pub(crate) mod reporter;
 pub(crate) mod stats;
 pub(crate) mod text;
-pub(crate) mod waiting;

@@ -9,7 +9,6 @@ use crossbeam_utils::CachePadded;
 
 use crate::clock::TickRate;
 use crate::store::measures::{Measure, Measures, OwnMeasures};
-use crate::store::page::Page;
 use crate::sync::hazard::{Hazard, Protected, SpareHazards};
 use crate::sync::per_thread::PerThread;
 use crate::sync::pin::{OwnHazards, Pinned};
@@ -93,7 +92,7 @@ pub(crate) struct HazardGuard<'a>(&'a Hazard);
 impl HazardGuard<'_> {
     /// Announces a page, as [`Pinned::protect`] does.
     #[inline(always)]
-    pub(crate) fn protect<K>(&self, page: *const Page<K>) {
+    pub(crate) fn protect<P>(&self, page: *const P) {
         self.0.protect(page.cast());
     }
 }
@@ -181,7 +180,7 @@ impl Stripes {
     /// Returns `None` if the caller must pin instead: the thread has no stripe, or the user's code has called the table
     /// from within a peek.
     #[inline(always)]
-    pub(crate) fn begin_peek<K>(&self, page: &Page<K>) -> Option<Peek<'_>> {
+    pub(crate) fn begin_peek<P>(&self, page: &P) -> Option<Peek<'_>> {
         let stripe = self.mine()?;
         if !stripe.peeking.own_address().is_null() {
             return None;

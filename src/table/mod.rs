@@ -48,13 +48,13 @@ pub use self::queued::Queued;
 pub use self::resource::Resource;
 pub use self::weak::WeakLeaseTable;
 pub use crate::engine::inspect::{LeaseInfo, Revoke};
+#[doc(hidden)]
+pub use crate::engine::waiters::Link;
+pub use crate::engine::waiters::{Waiter, Waiting};
 pub use crate::error::{Held, Lost, NotHeld, RenewError, ResourceError, TryAcquireError};
 pub use crate::events::ended::{Causes, EndCause, EndEvent};
 pub use crate::events::subscription::{SubscribeError, Subscription};
 pub use crate::expiry::swept::{Sweeping, Swept};
 pub use crate::id::{HolderId, InvalidHolder, TableId};
-#[doc(hidden)]
-pub use crate::monitor::waiting::Link;
-pub use crate::monitor::waiting::{Waiter, Waiting};
 pub use crate::store::hasher::{DefaultHashBuilder, DefaultHasher};
 pub use crate::time::sweeper::Sweeper;

@@ -4,7 +4,7 @@ use core::borrow::Borrow;
 use core::hash::{BuildHasher, Hash};
 
 use crate::clock::Clock;
-use crate::monitor::waiting::{Waiter, Waiting};
+use crate::engine::waiters::{Waiter, Waiting};
 use crate::store::key::Key;
 use crate::table::lease_table::LeaseTable;
 
