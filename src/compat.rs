@@ -3,7 +3,7 @@
 use core::hash::BuildHasher;
 use core::time::Duration;
 
-use crate::store::key::Key;
+use crate::key::Key;
 
 // Re-exports, although rustc does not warn about their use. Type aliases would warn, but would make every one of these
 // names ambiguous in code that imports both `leasehold::*` and `leasehold::table::*`.
@@ -27,7 +27,7 @@ pub use crate::table::{
 
 #[doc(hidden)]
 #[deprecated(note = "renamed to `RecvTimeoutError`")]
-pub type RecvError = crate::events::receive::RecvTimeoutError;
+pub type RecvError = crate::sync::receive::RecvTimeoutError;
 
 #[doc(hidden)]
 impl<K: Key, S: BuildHasher, C: Clock> Builder<K, S, C> {

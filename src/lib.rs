@@ -204,6 +204,7 @@
 pub mod clock;
 mod collections;
 mod compat;
+mod counters;
 pub mod docs;
 mod engine;
 mod error;
@@ -217,6 +218,7 @@ pub mod grantor;
 mod holder;
 mod id;
 mod idle;
+mod key;
 pub mod lock;
 mod mem;
 pub mod metrics;
@@ -240,7 +242,6 @@ pub use self::grantor::{ListError, OpenError};
 pub use self::metrics::{Deadlock, Holding, PauseMonitor, Recording};
 #[doc(hidden)]
 pub use compat::*;
-pub use events::receive::RecvTimeoutError;
 pub use fence::{Fence, Fenced, StaleToken};
 pub use holder::permits;
 pub use holder::{
@@ -248,6 +249,8 @@ pub use holder::{
     Leases, LeasesBuilder, Lost, Reply, RevokeError, Unreachable, Watch,
 };
 pub use id::Token;
+pub use key::Key;
+pub use key::into_key::IntoKey;
 pub use lock::{KeyedLock, KeyedRwLock, LockedMap};
 pub use patterns::flights::{self, Flights};
 pub use patterns::map::{self, LeasedMap};
@@ -257,8 +260,6 @@ pub use sessions::Sessions;
 #[cfg(leasehold_loom)]
 #[doc(hidden)]
 pub use store::directory::modelled::ShortcutModel;
-pub use store::into_key::IntoKey;
-pub use store::key::Key;
 #[cfg(leasehold_loom)]
 #[doc(hidden)]
 pub use store::memory::modelled::{ArenaModel, PerThreadModel, Taken};
@@ -273,6 +274,7 @@ pub use sync::lanes::EAGER_LANES as __EAGER_LANES;
 #[cfg(leasehold_loom)]
 #[doc(hidden)]
 pub use sync::number_set::NumberSet;
+pub use sync::receive::RecvTimeoutError;
 #[cfg(leasehold_loom)]
 #[doc(hidden)]
 pub use sync::stall::stall_after_loads;

@@ -7,14 +7,14 @@ use core::hash::BuildHasher;
 use core::time::Duration;
 
 use crate::clock::Clock;
+use crate::counters::stripes::{Counter, Peek};
 use crate::engine::state::Engine;
 use crate::error::{Lost, RenewError};
 use crate::events::ended::EndCause;
+use crate::key::Key;
 use crate::store::handle::GrantId;
-use crate::store::key::Key;
 use crate::store::page::Page;
 use crate::store::slot::Slot;
-use crate::store::stripes::{Counter, Peek};
 use crate::store::word::{DEADLINE_MAX, Word};
 
 /// A lease that appears to be valid. A CAS or a second load of its word must confirm that (invariant P4).

@@ -4,12 +4,12 @@ use core::borrow::Borrow;
 use core::hash::BuildHasher;
 
 use crate::clock::Clock;
+use crate::counters::measures::Measure;
 use crate::engine::state::Engine;
 use crate::error::{Lost, RenewError};
 use crate::id::Token;
+use crate::key::Key;
 use crate::store::hash::Hash;
-use crate::store::key::Key;
-use crate::store::measures::Measure;
 use crate::store::page::Page;
 use crate::store::slot_ref::SlotRef;
 use crate::store::word::{DEADLINE_MAX, RenewStep, Word, token_parts};

@@ -12,6 +12,8 @@
 use core::hash::BuildHasher;
 
 use crate::clock::Clock;
+use crate::counters::measures::Measure;
+use crate::counters::stripes::{Counter, Peek};
 use crate::engine::hand_over::HandOverFrom;
 use crate::engine::shard::{Ctx, Shard};
 use crate::engine::state::Engine;
@@ -19,15 +21,13 @@ use crate::error::{Held, TryAcquireError};
 use crate::events::ended::{EndCause, EndEvent};
 use crate::events::hub::Hub;
 use crate::id::{HolderId, Token};
+use crate::key::Key;
 use crate::store::handle::{GrantId, Handle, NewGrant};
 use crate::store::hash::Hash;
-use crate::store::key::Key;
-use crate::store::measures::Measure;
 use crate::store::memory::grant_times;
 use crate::store::page::Page;
 use crate::store::slot::{self, Slot};
 use crate::store::slot_ref::{SlotPtr, SlotRef};
-use crate::store::stripes::{Counter, Peek};
 use crate::store::word::{AcquireStep, Cause, DEADLINE_MAX, Word, past};
 use crate::sync::pin::Pinned;
 use crate::waiting::waiters::Request;

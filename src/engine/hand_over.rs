@@ -16,16 +16,16 @@
 use core::hash::BuildHasher;
 use core::task::Waker;
 
+use crate::counters::measures::Measure;
+use crate::counters::stripes::Counter;
 use crate::engine::insert::NoSlot;
 use crate::engine::shard::{Ctx, Shard};
 use crate::events::ended::{EndCause, EndEvent};
+use crate::key::Key;
 use crate::store::handle::{GrantId, Handle, NewGrant};
 use crate::store::hash::Hash;
-use crate::store::key::Key;
-use crate::store::measures::Measure;
 use crate::store::memory::grant_times;
 use crate::store::slot_ref::{SlotPtr, SlotRef};
-use crate::store::stripes::Counter;
 use crate::store::word::{Cause, DEADLINE_MAX, STAMP_MAX, past};
 use crate::sync::seq_cst;
 use crate::sync::std_arc::Arc;

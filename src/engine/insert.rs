@@ -16,11 +16,11 @@ use core::borrow::Borrow;
 use core::hash::BuildHasher;
 
 use crate::engine::shard::{Ctx, Shard};
+use crate::key::into_key::IntoKey;
 use crate::store::capacity::Reservation;
 use crate::store::cloning::cloning;
 use crate::store::hash::Hash;
 use crate::store::insertion::InsertionWord;
-use crate::store::into_key::IntoKey;
 use crate::store::page::Page;
 use crate::store::slot_ref::SlotRef;
 use crate::store::word::{DEADLINE_MAX, TICK_SLACK, Word, past};

@@ -6,18 +6,18 @@ use core::ops::ControlFlow;
 use core::time::Duration;
 
 use crate::clock::Clock;
+use crate::counters::stripes::Counter;
 use crate::engine::hand_over::HandOverFrom;
 use crate::engine::state::Engine;
 use crate::error::NotHeld;
 use crate::events::ended::EndCause;
 use crate::id::{HolderId, Token};
+use crate::key::Key;
 use crate::store::handle::GrantId;
 use crate::store::hash::Hash;
-use crate::store::key::Key;
 use crate::store::page::Page;
 use crate::store::slot::{self, Slot};
 use crate::store::slot_ref::SlotRef;
-use crate::store::stripes::Counter;
 use crate::store::word::{Cause, DEADLINE_MAX, RenewStep, State, TICK_MAX, Word};
 use crate::sync::pin::Pinned;
 

@@ -9,17 +9,17 @@ use core::borrow::Borrow;
 use core::hash::BuildHasher;
 
 use crate::clock::Clock;
+use crate::counters::stripes::{Counter, Peek};
 use crate::engine::insert::ClaimedSlot;
 use crate::engine::state::Engine;
+use crate::key::Key;
+use crate::key::into_key::IntoKey;
 use crate::store::cloning::cloning;
 use crate::store::handle::{Handle, NewGrant};
 use crate::store::hash::Hash;
 use crate::store::insertion::InsertionWord;
-use crate::store::into_key::IntoKey;
-use crate::store::key::Key;
 use crate::store::page::{Page, SLOTS};
 use crate::store::slot_ref::SlotRef;
-use crate::store::stripes::{Counter, Peek};
 use crate::waiting::waiters::Request;
 
 /// While one-off keys are being evicted, a page is replaced after this many insertions. Filling the remaining slots

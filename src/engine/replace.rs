@@ -13,17 +13,17 @@
 use core::hash::BuildHasher;
 use core::ptr::NonNull;
 
+use crate::counters::measures::Measure;
+use crate::counters::stripes::Counter;
 use crate::engine::shard::{Ctx, Shard};
 use crate::events::ended::{EndCause, EndEvent};
 use crate::store::cloning::cloning;
 use crate::store::hash::Hash;
 use crate::store::hash_range::HashRange;
-use crate::store::measures::Measure;
 use crate::store::memory::arena::{Blank, TickWindow};
 use crate::store::memory::grant_times;
 use crate::store::page::{Page, SLOTS, Successors};
 use crate::store::slot::Slot;
-use crate::store::stripes::Counter;
 use crate::store::word::{Cause, DEADLINE_MAX, Word, past};
 
 /// A page that would keep more than this many slots is split.

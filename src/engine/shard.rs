@@ -5,6 +5,7 @@ use core::ptr::NonNull;
 use crossbeam_utils::CachePadded;
 
 use crate::clock::Clock;
+use crate::counters::stripes::Stripes;
 use crate::events::ended::{EndCause, EndEvent};
 use crate::events::hub::Hub;
 use crate::store::admission::Admission;
@@ -16,7 +17,6 @@ use crate::store::hash::{Hash, Seeded};
 use crate::store::hash_range::HashRange;
 use crate::store::memory::arena::{Arena, TickWindow};
 use crate::store::page::Page;
-use crate::store::stripes::Stripes;
 use crate::store::word::{INCARNATION_MAX, Word};
 use crate::sync::Lock;
 use crate::sync::atomic::{AtomicU64, Ordering};

@@ -6,8 +6,8 @@ use core::time::Duration;
 
 use crate::clock::Clock;
 use crate::engine::state::Engine;
+use crate::key::Key;
 use crate::monitor::stats::Stats;
-use crate::store::key::Key;
 use crate::store::slot::Slot;
 
 impl<K: Key, S: BuildHasher, C: Clock> Engine<K, S, C> {

@@ -5,7 +5,7 @@ use core::hash::BuildHasher;
 use crate::clock::Clock;
 use crate::engine::state::Engine;
 use crate::events::subscription::{SubscribeError, Subscription};
-use crate::store::key::Key;
+use crate::key::Key;
 use crate::store::page::Page;
 use crate::sync::std_arc::Arc;
 

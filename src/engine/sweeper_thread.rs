@@ -12,7 +12,7 @@ use std::io;
 use crate::clock::Clock;
 use crate::engine::state::Engine;
 use crate::expiry::sweep_state::SweepState;
-use crate::store::key::Key;
+use crate::key::Key;
 use crate::sync::std_arc::Arc;
 use crate::threads::shared_thread::Job;
 use crate::time::{TimeDriver, Timebase};

@@ -2,19 +2,19 @@
 
 use core::hash::BuildHasher;
 
+use crate::counters::measures::Measure;
+use crate::counters::stripes::Counter;
 use crate::engine::hand_over::HandOverFrom;
 use crate::engine::shard::{Ctx, Shard};
 use crate::events::ended::{EndCause, EndEvent};
 use crate::events::hub::Sink;
 use crate::expiry::schedule::NextExpirations;
 use crate::expiry::swept::Swept;
+use crate::key::Key;
 use crate::store::due::NEVER;
-use crate::store::key::Key;
-use crate::store::measures::Measure;
 use crate::store::page::{Page, SLOTS};
 use crate::store::slot::Slot;
 use crate::store::slot_ref::SlotRef;
-use crate::store::stripes::Counter;
 use crate::store::word::{Cause, DEADLINE_MAX, State, Word};
 use crate::sync::panics::catch;
 

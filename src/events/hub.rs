@@ -9,13 +9,13 @@ use core::task::Waker;
 use core::time::Duration;
 
 use crate::clock::TickRate;
+use crate::counters::stripes::Stripes;
 use crate::events::backpressure::{self, Backpressure, Pressure, Progress};
 use crate::events::calling::{self, Calling};
 use crate::events::ended::{Causes, EndCause, EndEvent};
 use crate::events::recipient::Recipient;
 use crate::events::subscription::{Closed, Mailbox, SubscribeError, Subscription};
 use crate::id::HolderId;
-use crate::store::stripes::Stripes;
 use crate::sync::atomic::{AtomicPtr, AtomicU64, Ordering, fence};
 use crate::sync::panics::catch;
 use crate::sync::pin::Pinned;

@@ -8,6 +8,5 @@ pub(crate) mod backpressure;
 pub(crate) mod calling;
 pub(crate) mod ended;
 pub(crate) mod hub;
-pub(crate) mod receive;
 pub(crate) mod recipient;
 pub(crate) mod subscription;

@@ -14,11 +14,11 @@ use core::{fmt, ptr};
 use futures_core::Stream;
 
 use crate::events::ended::EndEvent;
-use crate::events::receive::{self, RecvTimeoutError};
 use crate::sync::UnsafeCell;
 use crate::sync::atomic::{AtomicBool, AtomicPtr, Ordering, fence};
 use crate::sync::panics::catch;
 use crate::sync::queue::ArrayQueue;
+use crate::sync::receive::{self, RecvTimeoutError};
 use crate::sync::std_arc::Arc;
 use crate::sync::std_atomic::AtomicU64 as Count;
 use crate::sync::wake::WakeOnDrop;

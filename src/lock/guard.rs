@@ -12,7 +12,7 @@ use super::time::Time;
 use crate::holder::permits::{AcquireLock, SharedToken};
 use crate::holder::{Acquire, AcquireError, Holder, LockLease};
 use crate::id::Token;
-use crate::store::key::Key;
+use crate::key::Key;
 
 /// The guard of one key. Other crates can neither name nor implement this.
 pub trait Single: Locked<Lock = Inner<<Self as Single>::Key>> {

@@ -11,8 +11,8 @@ use super::several::Several;
 use super::sited::Sited;
 use super::time::Time;
 use crate::holder::Leases;
-use crate::store::into_key::IntoKey;
-use crate::store::key::Key;
+use crate::key::Key;
+use crate::key::into_key::IntoKey;
 use crate::sync::std_arc::Arc;
 
 /// A mutex for each key, for threads and tasks. It never expires, and keys need no cleanup.

@@ -16,8 +16,8 @@ use super::time::Time;
 use super::values::{Loan, Values};
 use crate::holder::{AcquireError, Leases};
 use crate::id::Token;
-use crate::store::into_key::IntoKey;
-use crate::store::key::Key;
+use crate::key::Key;
+use crate::key::into_key::IntoKey;
 use crate::sync::std_arc::Arc;
 use crate::sync::std_once::OnceLock;
 

@@ -16,7 +16,7 @@ use super::ticker::Ticker;
 use super::time::Time;
 use crate::holder::{Leases, Watch};
 use crate::id::{HolderId, Token};
-use crate::store::key::Key;
+use crate::key::Key;
 use crate::sync::std_arc::Arc;
 use crate::sync::wake::{waker_fn, weak_waker};
 use crate::sync::{Lock, panics};

@@ -5,8 +5,8 @@ use core::panic::Location;
 use core::time::Duration;
 
 use crate::id::Token;
-use crate::store::key::Key;
-use crate::store::key_text::text_of;
+use crate::key::Key;
+use crate::key::text::text_of;
 use crate::sync::panics;
 use crate::sync::std_arc::Arc;
 use crate::threads::log;

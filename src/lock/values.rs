@@ -10,9 +10,9 @@ use std::collections::hash_map::{Entry as Slot, HashMap};
 
 use crate::collections::key_index::{Indexed, KeyIndex, Scan, Search};
 use crate::collections::shrink::Shrink;
+use crate::key::hasher::DefaultHashBuilder;
+use crate::key::{Key, is_standard};
 use crate::mem::prefetch::prefetch_for_write;
-use crate::store::hasher::DefaultHashBuilder;
-use crate::store::key::{Key, is_standard};
 use crate::sync::atomic::{AtomicBool, Ordering};
 use crate::sync::std_arc::{Arc, Weak};
 use crate::sync::{Lock, UnsafeCell};

@@ -4,7 +4,7 @@ use core::fmt;
 use core::time::Duration;
 
 use crate::clock::TickRate;
-use crate::store::measures::{BOUNDS, BUCKETS};
+use crate::counters::measures::{BOUNDS, BUCKETS};
 
 /// A histogram of durations. Its bucket bounds are 1, 2 and 5 times each power of ten, from 1 ms to 5000 s.
 ///

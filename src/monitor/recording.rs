@@ -9,9 +9,9 @@ mod trace;
 use core::fmt;
 
 use crate::fence::StaleToken;
+use crate::key::into_key::IntoKey;
 use crate::monitor::recording::log::Log;
 use crate::monitor::recording::timeline::Timeline;
-use crate::store::into_key::IntoKey;
 use crate::sync::std_arc::Arc;
 
 /// A timeline of leases, waits and rejected writes, for debugging. Created by

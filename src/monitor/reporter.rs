@@ -6,11 +6,11 @@ use ::metrics::{
     Label, Unit, counter, describe_counter, describe_gauge, describe_histogram, gauge, histogram,
 };
 
+use crate::counters::measures::{BOUNDS, BUCKETS};
 use crate::monitor::figures::{Figure, Value};
 use crate::monitor::histogram::Histogram;
 use crate::monitor::queue::QueueMetrics;
 use crate::monitor::stats::Stats;
-use crate::store::measures::{BOUNDS, BUCKETS};
 
 /// An exporter for the [`metrics`](https://docs.rs/metrics) crate. It does nothing in the background, so call
 /// [`report`](Self::report) on each scrape or every few seconds.

@@ -3,9 +3,9 @@
 use core::time::Duration;
 
 use crate::clock::TickRate;
+use crate::counters::measures::Measure;
+use crate::counters::stripes::{Counter, Stripes};
 use crate::monitor::histogram::Histogram;
-use crate::store::measures::Measure;
-use crate::store::stripes::{Counter, Stripes};
 
 /// The metrics of a set of leases: counters, gauges and latency histograms. Returned by
 /// [`Leases::stats`](crate::Leases::stats) and [`LeaseTable::stats`](crate::table::LeaseTable::stats).

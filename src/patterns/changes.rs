@@ -19,7 +19,7 @@ use std::collections::{BTreeMap, VecDeque};
 use futures_core::Stream;
 
 use crate::collections::shrink::Shrink;
-use crate::events::receive::{self, RecvTimeoutError};
+use crate::sync::receive::{self, RecvTimeoutError};
 use crate::sync::wake::wake_all;
 
 /// How many changes a watcher may leave unread, if it does not set another number.

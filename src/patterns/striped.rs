@@ -4,7 +4,7 @@ use core::hash::{BuildHasher, Hash};
 
 use crossbeam_utils::CachePadded;
 
-use crate::store::hasher::DefaultHashBuilder;
+use crate::key::hasher::DefaultHashBuilder;
 use crate::sync::Lock;
 
 const STRIPES: usize = if cfg!(any(leasehold_loom, leasehold_shuttle)) { 1 } else { 64 };

@@ -12,7 +12,7 @@ use super::token::Issuer;
 use super::values::Values;
 use crate::clock::QuantaClock;
 use crate::engine::bound::room::Room;
-use crate::store::key::Key;
+use crate::key::Key;
 use crate::sync::std_arc::Arc;
 use crate::table::LeaseTable;
 

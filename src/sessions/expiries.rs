@@ -13,9 +13,9 @@ use super::outbox::{Expired, Outbox};
 use super::shared::Table;
 use crate::engine::bound::room::Room;
 use crate::engine::state::Engine;
-use crate::events::receive::{self, RecvTimeoutError};
-use crate::store::hasher::DefaultHashBuilder;
-use crate::store::key::Key;
+use crate::key::Key;
+use crate::key::hasher::DefaultHashBuilder;
+use crate::sync::receive::{self, RecvTimeoutError};
 use crate::sync::std_arc::{Arc, Weak};
 
 /// Receives the sessions that expire, with their values. Created by [`Sessions::expired`](super::Sessions::expired).

@@ -13,12 +13,12 @@ use super::session::Session;
 use super::shared::Shared;
 use super::start::{self, Upsert};
 use super::token::SessionToken;
+use crate::counters::stripes::Counter;
 use crate::engine::bound::Wanted;
 use crate::engine::bound::fast_path::Found;
+use crate::key::Key;
+use crate::key::into_key::IntoKey;
 use crate::monitor::stats::Stats;
-use crate::store::into_key::IntoKey;
-use crate::store::key::Key;
-use crate::store::stripes::Counter;
 use crate::store::word::Cause;
 use crate::sync::std_arc::Arc;
 

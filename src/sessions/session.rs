@@ -10,7 +10,7 @@ use super::shared::Shared;
 use super::token::SessionToken;
 use crate::engine::bound::Wanted;
 use crate::engine::bound::fast_path::Place;
-use crate::store::key::Key;
+use crate::key::Key;
 use crate::store::word::Cause;
 
 /// Exclusive access to a session, for the closure of [`Sessions::with`](super::Sessions::with) or

@@ -12,7 +12,7 @@
 
 use core::hash::{BuildHasher, Hash as StdHash};
 
-use crate::store::hasher::DefaultHashBuilder;
+use crate::key::hasher::DefaultHashBuilder;
 use crate::store::word::{TAG_MASK, identity_bits};
 use crate::sync::std_atomic::{AtomicU64, Ordering};
 

@@ -12,8 +12,6 @@
 //! - [`memory`]: the memory of pages, and their next lives
 //! - [`directory`]: from a hash to its page
 //! - [`slot_ref`], [`handle`]: pointers to a slot, and what a holder keeps of its lease
-//! - [`stripes`]: what each thread counts, and the pages that it protects
-//! - [`measures`]: how long things took, for tables that measure it
 //! - [`steps`]: how much work a call has done, for tests
 
 pub(crate) mod admission;
@@ -25,17 +23,11 @@ pub(crate) mod due_pages;
 pub(crate) mod handle;
 pub(crate) mod hash;
 pub(crate) mod hash_range;
-pub(crate) mod hasher;
 pub(crate) mod horizon;
 pub(crate) mod insertion;
-pub(crate) mod into_key;
-pub(crate) mod key;
-pub(crate) mod key_text;
-pub(crate) mod measures;
 pub(crate) mod memory;
 pub(crate) mod page;
 pub(crate) mod slot;
 pub(crate) mod slot_ref;
 pub(crate) mod steps;
-pub(crate) mod stripes;
 pub(crate) mod word;

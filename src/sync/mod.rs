@@ -25,6 +25,7 @@ pub(crate) mod parker;
 pub(crate) mod per_thread;
 pub(crate) mod pin;
 pub(crate) mod queue;
+pub(crate) mod receive;
 #[cfg(leasehold_loom)]
 pub(crate) mod stall;
 pub(crate) mod std_lock;

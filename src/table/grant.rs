@@ -7,9 +7,9 @@ use crate::engine::state::Engine;
 use crate::error::Lost;
 use crate::events::ended::EndCause;
 use crate::id::{HolderId, TableId, Token};
+use crate::key::Key;
 use crate::store::handle::{GrantId, Handle, NewGrant};
 use crate::store::hash::Hash;
-use crate::store::key::Key;
 use crate::store::slot_ref::{SlotPtr, SlotRef};
 use crate::store::word::State;
 

@@ -5,7 +5,7 @@ use core::hash::BuildHasher;
 use crate::clock::Clock;
 use crate::engine::inspect::LeaseInfo;
 use crate::engine::state::Engine;
-use crate::store::key::Key;
+use crate::key::Key;
 use crate::sync::std_arc::Arc;
 
 /// An iterator over the valid leases of a table. Returned by [`LeaseTable::iter`](super::LeaseTable::iter).

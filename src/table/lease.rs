@@ -9,9 +9,9 @@ use crate::clock::{Clock, QuantaClock};
 use crate::engine::state::Engine;
 use crate::error::{Lost, RenewError};
 use crate::id::{HolderId, Token};
+use crate::key::Key;
+use crate::key::hasher::DefaultHashBuilder;
 use crate::store::handle::{Handle, Valid};
-use crate::store::hasher::DefaultHashBuilder;
-use crate::store::key::Key;
 use crate::table::grant::Grant;
 
 /// The state of a lease. Returned by [`LeaseGuard::status`].

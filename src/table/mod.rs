@@ -56,5 +56,5 @@ pub use crate::events::ended::{Causes, EndCause, EndEvent};
 pub use crate::events::subscription::{SubscribeError, Subscription};
 pub use crate::expiry::swept::{Sweeping, Swept};
 pub use crate::id::{HolderId, InvalidHolder, TableId};
-pub use crate::store::hasher::{DefaultHashBuilder, DefaultHasher};
+pub use crate::key::hasher::{DefaultHashBuilder, DefaultHasher};
 pub use crate::time::sweeper::Sweeper;

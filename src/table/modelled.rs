@@ -7,8 +7,8 @@ use core::time::Duration;
 
 use crate::expiry::schedule::Schedule;
 use crate::id::HolderId;
+use crate::key::Key;
 use crate::store::hash::{Hash, Seeded};
-use crate::store::key::Key;
 use crate::store::word::{DEADLINE_MAX, TAG_MASK};
 use crate::table::grant::Grant;
 use crate::table::lease_table::LeaseTable;

@@ -3,8 +3,8 @@
 use core::hash::BuildHasher;
 
 use crate::clock::Clock;
+use crate::key::Key;
 use crate::store::hash::Hash;
-use crate::store::key::Key;
 use crate::store::word::{STAMP_MAX, State, Word};
 use crate::table::lease_table::LeaseTable;
 

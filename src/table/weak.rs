@@ -4,7 +4,7 @@ use core::fmt;
 
 use crate::clock::QuantaClock;
 use crate::engine::state::Engine;
-use crate::store::hasher::DefaultHashBuilder;
+use crate::key::hasher::DefaultHashBuilder;
 use crate::sync::std_arc::Weak;
 use crate::table::lease_table::LeaseTable;
 

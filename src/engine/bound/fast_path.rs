@@ -8,14 +8,14 @@ use core::hash::BuildHasher;
 
 use super::{BoundTable, Seen, ValueId, Wanted};
 use crate::clock::Clock;
+use crate::counters::measures::Measure;
+use crate::counters::stripes::{Counter, HazardGuard, Stripe};
 use crate::id::Token;
+use crate::key::Key;
 use crate::store::hash::Hash;
-use crate::store::key::Key;
-use crate::store::measures::Measure;
 use crate::store::page::Page;
 use crate::store::slot::Slot;
 use crate::store::slot_ref::SlotRef;
-use crate::store::stripes::{Counter, HazardGuard, Stripe};
 use crate::store::word::{Cause, DEADLINE_MAX, Word, token_parts};
 
 /// A session that was valid when it was found. Its page is protected until this is dropped.

@@ -11,7 +11,7 @@ use crate::clock::Clock;
 use crate::collections::sort::sort_by_rank;
 use crate::engine::by_key::Known;
 use crate::expiry::swept::{Sweeping, Swept};
-use crate::store::key::Key;
+use crate::key::Key;
 use crate::store::page::SLOTS;
 use crate::store::slot_ref::SlotRef;
 use crate::store::word::{Word, past};

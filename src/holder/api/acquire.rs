@@ -39,7 +39,7 @@ use crate::holder::state::tenure::record;
 #[cfg(feature = "tracing")]
 use crate::holder::state::tenure::trace;
 use crate::holder::state::{HolderState, Tenure};
-use crate::store::key::Key;
+use crate::key::Key;
 use crate::sync::convoy::{Backoff, Spin, block_for_lease, relax};
 use crate::sync::on_drop::OnDrop;
 use crate::sync::panics;

@@ -15,7 +15,7 @@ use super::lease::Lease;
 use crate::collections::sort::sort_by_rank;
 use crate::holder::common::error::{AcquireError, Lost};
 use crate::holder::state::HolderState;
-use crate::store::key::Key;
+use crate::key::Key;
 use crate::sync::std_arc::Arc;
 use crate::waiting::queues::MaxWaiters;
 

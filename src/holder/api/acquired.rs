@@ -12,7 +12,7 @@ use super::lease::Lease;
 use crate::holder::common::error::Lost;
 use crate::holder::state::{HolderState, WeakTenure};
 use crate::idle::{OnWakeUp, Phase, Probing, Relay, Subject};
-use crate::store::key::Key;
+use crate::key::Key;
 use crate::sync::arc_links::{Link, Linked, Stack};
 use crate::sync::atomic::{AtomicBool, Ordering};
 use crate::sync::panics;

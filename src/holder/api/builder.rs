@@ -4,8 +4,8 @@ use core::hash::BuildHasher;
 
 use super::leases::Leases;
 use crate::clock::{Clock, QuantaClock};
-use crate::store::hasher::DefaultHashBuilder;
-use crate::store::key::Key;
+use crate::key::Key;
+use crate::key::hasher::DefaultHashBuilder;
 use crate::table::builder::Builder;
 use crate::table::lease_table::LeaseTable;
 

@@ -8,7 +8,7 @@ use core::time::Duration;
 
 use crate::holder::common::error::{Cause, Lost};
 use crate::holder::state::Tenure;
-use crate::store::key::Key;
+use crate::key::Key;
 use crate::sync::block_on::block_on;
 
 /// A future that completes with the [`Cause`] when a lease ends. Created by [`Lease::ended`](crate::Lease::ended).

@@ -12,7 +12,7 @@ use crate::holder::common::role::Role;
 use crate::holder::common::shutdown::Listener;
 use crate::holder::fast_path::rw_lock;
 use crate::id::HolderId;
-use crate::store::key::Key;
+use crate::key::Key;
 use crate::sync::std_arc::Arc;
 use crate::time::{Sleep, Timebase};
 

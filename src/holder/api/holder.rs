@@ -9,8 +9,8 @@ use super::lease::Lease;
 use crate::holder::common::error::AcquireError;
 use crate::holder::state::{HolderState, Tenure};
 use crate::id::Token;
-use crate::store::into_key::IntoKey;
-use crate::store::key::Key;
+use crate::key::Key;
+use crate::key::into_key::IntoKey;
 use crate::sync::std_arc::Arc;
 
 /// A named worker, node or actor that acquires leases, all with the same term (TTL). Created by

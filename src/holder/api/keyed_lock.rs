@@ -6,7 +6,7 @@ use core::mem::ManuallyDrop;
 use super::lease::Lease;
 use crate::holder::fast_path::release;
 use crate::id::Token;
-use crate::store::key::Key;
+use crate::key::Key;
 
 /// The guard of a keyed lock: a plain lease, a reader or a writer.
 pub(crate) struct LockLease<K: Key>(ManuallyDrop<Lease<K>>);

@@ -9,7 +9,7 @@ use super::ended::key_free;
 use crate::holder::common::error::RevokeError;
 use crate::holder::common::reply::Reply;
 use crate::holder::state::Tenure;
-use crate::store::key::Key;
+use crate::key::Key;
 use crate::sync::std_arc::Arc;
 use crate::time::{Sleep, Timebase};
 

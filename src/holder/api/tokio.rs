@@ -1,7 +1,7 @@
 //! Leases on tokio's clock.
 
 use super::leases::Leases;
-use crate::store::key::Key;
+use crate::key::Key;
 use crate::table::lease_table::LeaseTable;
 
 impl<K: Key> Leases<K> {

@@ -12,8 +12,8 @@ use crate::holder::state::unshared::Unshared;
 use crate::holder::state::{LeasesState, Tenure};
 use crate::id::{HolderId, Token};
 use crate::idle::Storage;
+use crate::key::Key;
 use crate::monitor::stats::Stats;
-use crate::store::key::Key;
 use crate::sync::std_arc::Arc;
 use crate::time::Timebase;
 

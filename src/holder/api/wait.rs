@@ -6,7 +6,7 @@ use core::task::{Context, Poll, Waker};
 use crate::holder::common::error::Lost;
 use crate::holder::state::Tenure;
 use crate::idle::{Phase, Relay, Subject};
-use crate::store::key::Key;
+use crate::key::Key;
 use crate::sync::panics;
 use crate::sync::std_arc::Arc;
 

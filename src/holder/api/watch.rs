@@ -10,7 +10,7 @@ use crate::holder::common::reply::Reply;
 use crate::holder::state::Tenure;
 use crate::id::{HolderId, Token};
 use crate::idle::{Relay, Subject};
-use crate::store::key::Key;
+use crate::key::Key;
 use crate::sync::std_arc::{Arc, Weak};
 use crate::time::Timebase;
 

@@ -11,8 +11,8 @@ use futures_core::Stream;
 use super::end_event::End;
 use super::flags::Flags;
 use super::outboxes::{Readers, Shared};
-use crate::events::receive::{self, RecvTimeoutError};
-use crate::store::key::Key;
+use crate::key::Key;
+use crate::sync::receive::{self, RecvTimeoutError};
 use crate::sync::std_arc::Arc;
 
 /// A receiver with one event for each lease that ends. Created by [`Leases::ends`](crate::Leases::ends).

@@ -24,7 +24,7 @@ use slab::Slab;
 use super::end_event::End;
 use super::flags::Flags;
 use crate::collections::shrink::Shrink;
-use crate::store::key::Key;
+use crate::key::Key;
 use crate::sync::atomic::{AtomicU64, Ordering};
 use crate::sync::lanes::{LANES, Lanes};
 use crate::sync::once_box::OnceBox;

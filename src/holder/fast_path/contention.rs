@@ -26,7 +26,7 @@ use crate::holder::state::roster::IfClaimed;
 use crate::holder::state::seam::{Options, Turn};
 use crate::holder::state::tenure::lease_cell::LeaseCell;
 use crate::holder::state::tenure::word::State;
-use crate::store::key::Key;
+use crate::key::Key;
 use crate::sync::convoy::Spin;
 use crate::sync::panics;
 use crate::sync::std_arc::Arc;

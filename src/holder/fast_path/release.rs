@@ -10,12 +10,12 @@
 
 use core::ptr;
 
+use crate::counters::stripes::Counter;
 use crate::holder::state::Tenure;
 use crate::holder::state::grant::{Apart, Grant};
 use crate::holder::state::holder::TenureData;
+use crate::key::Key;
 use crate::mem::prefetch::prefetch;
-use crate::store::key::Key;
-use crate::store::stripes::Counter;
 
 /// Releases a valid indexed lease that no other thread has looked up, and drops the tenure. Returns `false` if nothing has
 /// changed.

@@ -12,7 +12,7 @@ use crate::holder::state::roster::IfClaimed;
 use crate::holder::state::tenure::lease_cell::LeaseCell;
 use crate::holder::state::tenure::word::{State, Word};
 use crate::holder::state::{HolderState, LeasesState, Tenure};
-use crate::store::key::Key;
+use crate::key::Key;
 use crate::sync::on_drop::OnDrop;
 use crate::sync::std_arc::Arc;
 

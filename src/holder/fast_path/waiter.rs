@@ -15,7 +15,7 @@ use crate::holder::state::grant::{Apart, Grant, Place};
 use crate::holder::state::seam::Turn;
 #[cfg(feature = "tracing")]
 use crate::holder::state::tenure::trace;
-use crate::store::key::Key;
+use crate::key::Key;
 
 /// Returns whether a place of a request, which may have any backend, is in the index.
 pub(crate) fn is_in_index<K: Key>(tenure: &Tenure<K>, place: Place) -> bool {

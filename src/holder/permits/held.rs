@@ -11,7 +11,7 @@ use crate::holder::api::ended::Ended;
 use crate::holder::api::lease::Lease;
 use crate::holder::common::error::Lost;
 use crate::id::Token;
-use crate::store::key::Key;
+use crate::key::Key;
 
 /// One of a limited number of leases on a key. It expires a term after its last renewal, and is released on drop.
 ///

@@ -9,9 +9,9 @@ use crate::holder::common::reply::Reply;
 use crate::holder::common::role::Mode;
 use crate::holder::state::LeasesState;
 use crate::holder::state::seam::{Owners, Source};
+use crate::key::Key;
+use crate::key::into_key::IntoKey;
 use crate::mem::spaced::Spaced;
-use crate::store::into_key::IntoKey;
-use crate::store::key::Key;
 
 /// Returns the source of permits and shared leases, and creates it at its first use.
 pub(super) fn source<K: Key>(leases: &LeasesState<K>) -> Result<&Source<K>, AcquireError> {

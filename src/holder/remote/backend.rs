@@ -20,8 +20,8 @@ use crate::holder::state::seam::{
 use crate::holder::state::{LeasesState, Tenure};
 use crate::id::{HolderId, Token};
 use crate::idle::Storage;
+use crate::key::Key;
 use crate::monitor::stats::Stats;
-use crate::store::key::Key;
 use crate::sync::std_arc::Arc;
 use crate::waiting::queues::MaxWaiters;
 

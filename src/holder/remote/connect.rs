@@ -7,7 +7,7 @@ use super::driver::Remote;
 use crate::clock::{BootClock, Clock};
 use crate::grantor::Grantor;
 use crate::holder::api::leases::Leases;
-use crate::store::key::Key;
+use crate::key::Key;
 use crate::table::lease_table::LeaseTable;
 use crate::time::standalone;
 

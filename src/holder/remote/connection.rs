@@ -8,8 +8,8 @@ use crate::holder::common::error::RevokeError;
 use crate::holder::common::reply::Reply;
 use crate::holder::common::role::Role;
 use crate::id::HolderId;
+use crate::key::Key;
 use crate::monitor::stats::Stats;
-use crate::store::key::Key;
 use crate::sync::Mutex;
 
 /// What a connection knows about one of its [scopes](super::scope).

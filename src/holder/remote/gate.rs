@@ -30,7 +30,7 @@ use crate::holder::common::role::{MAX_REMOTE_HOLDERS, READER_MARK, Role};
 use crate::holder::state::seam::{Composed, Options};
 use crate::holder::state::{HolderState, Tenure};
 use crate::id::Token;
-use crate::store::key::Key;
+use crate::key::Key;
 use crate::sync::std_arc::Arc;
 use crate::waiting::queues::MaxWaiters;
 

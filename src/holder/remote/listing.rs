@@ -6,7 +6,7 @@ use crate::holder::api::lease::Lease;
 use crate::holder::api::leases::Leases;
 use crate::holder::common::error::Unreachable;
 use crate::holder::common::reply::Reply;
-use crate::store::key::Key;
+use crate::key::Key;
 
 impl Leases {
     /// Returns the leases of all processes whose keys start with `prefix`, sorted by key. Pass `""` for all of them.

@@ -14,7 +14,7 @@ use crate::holder::common::error::{RevokeError, Unreachable};
 use crate::holder::common::reply::Reply;
 use crate::holder::common::role::Role;
 use crate::id::{HolderId, Token};
-use crate::store::key::Key;
+use crate::key::Key;
 use crate::sync::std_arc::Arc;
 
 /// The result of a listing.

@@ -15,7 +15,7 @@ use crate::holder::state::remote_grant::RemoteGrant;
 use crate::holder::state::seam::{Options, Turn};
 use crate::holder::state::{LeasesState, Tenure};
 use crate::id::{HolderId, Token};
-use crate::store::key::Key;
+use crate::key::Key;
 use crate::sync::on_drop::OnDrop;
 use crate::sync::panics;
 use crate::sync::std_arc::{Arc, Weak};

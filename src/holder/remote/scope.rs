@@ -19,7 +19,7 @@ use crate::holder::common::role::Role;
 use crate::holder::state::unshared::Unshared;
 use crate::holder::state::{Anchored, Anchors, HolderState, LeasesState, Tenure};
 use crate::id::Token;
-use crate::store::key::Key;
+use crate::key::Key;
 use crate::sync::Mutex;
 use crate::sync::std_arc::Arc;
 

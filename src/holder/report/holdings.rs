@@ -8,8 +8,8 @@ use crate::holder::api::leases::Leases;
 use crate::holder::common::role::{Mode, Role};
 use crate::holder::state::{LeasesState, Tenure};
 use crate::id::Token;
+use crate::key::Key;
 use crate::monitor::stats::Stats;
-use crate::store::key::Key;
 use crate::sync::std_arc::Arc;
 use crate::sync::std_atomic::Ordering;
 

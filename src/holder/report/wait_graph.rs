@@ -10,8 +10,8 @@ use crate::holder::api::leases::Leases;
 use crate::holder::state::LeasesState;
 use crate::holder::state::seam::Queue;
 use crate::id::HolderId;
+use crate::key::Key;
 use crate::monitor::cycles::cycles;
-use crate::store::key::Key;
 use crate::sync::std_arc::Arc;
 
 impl<K: Key> Leases<K> {

@@ -24,8 +24,8 @@ use crate::holder::common::error::{AcquireError, RevokeError, Unreachable};
 use crate::holder::common::reply::Reply;
 use crate::holder::common::role::{Mode, Role};
 use crate::id::{HolderId, Token};
+use crate::key::Key;
 use crate::monitor::stats::Stats;
-use crate::store::key::Key;
 use crate::sync::std_arc::Arc;
 use crate::waiting::queues::MaxWaiters;
 

@@ -7,9 +7,9 @@ use super::claim::Claim;
 use super::entry;
 use super::worker::Worker;
 use crate::holder::{Cause, Lease, Lost, Reply};
+use crate::key::Key;
 use crate::patterns::next_error::NextError;
 use crate::patterns::runner::backend::{Backend, BackendClaim, Delivery, Outcome};
-use crate::store::key::Key;
 
 /// Wraps a worker or a claim, to keep the backend methods off the public types.
 pub(super) struct InProcess<X>(pub(super) X);

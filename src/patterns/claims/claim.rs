@@ -9,8 +9,8 @@ use super::entry::{ClaimId, Failures, Item, Outcome};
 use super::shared::WorkerState;
 use crate::holder::{Cause, Lease, Lost};
 use crate::id::Token;
+use crate::key::Key;
 use crate::patterns::runner::backend::ErrorFormat;
-use crate::store::key::Key;
 use crate::sync::std_arc::Arc;
 
 /// A claimed item and its lease. Returned by [`Worker::next`](super::Worker::next).

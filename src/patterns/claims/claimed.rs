@@ -11,7 +11,7 @@
 //! ```
 
 use crate::holder::Watch;
-use crate::store::key::Key;
+use crate::key::Key;
 
 #[derive(Clone, Copy, PartialEq)]
 enum Phase {

@@ -7,7 +7,7 @@ use super::claimed::Claimed;
 use super::item::PushOptions;
 use crate::holder::Lease;
 use crate::id::Token;
-use crate::store::key::Key;
+use crate::key::Key;
 use crate::sync::std_arc::Arc;
 
 /// How often in a row an item can be dropped before it backs off.

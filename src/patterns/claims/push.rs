@@ -11,7 +11,7 @@ use super::item::PushOptions;
 use super::line::Tickets;
 use super::shared::{Owner, Shared};
 use super::state::Rejected;
-use crate::store::key::Key;
+use crate::key::Key;
 use crate::sync::block_on::block_until;
 use crate::sync::std_arc::Arc;
 use crate::time::Timeout;

@@ -43,8 +43,8 @@ use super::item::Stats;
 use super::line::{GroupLines, ProducerLine, WorkerLine};
 use crate::clock::TickRate;
 use crate::collections::key_index::{Indexed, KeyIndex};
+use crate::key::Key;
 use crate::monitor::queue::QueueMetrics;
-use crate::store::key::Key;
 use crate::sync::std_arc::Arc;
 use crate::time::Timer;
 

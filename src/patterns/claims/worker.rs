@@ -7,7 +7,7 @@ use super::next::{Next, NextBatch};
 use super::shared::{Shared, WorkerState};
 use super::state::State;
 use crate::holder::Watch;
-use crate::store::key::Key;
+use crate::key::Key;
 use crate::sync::std_arc::Arc;
 use crate::sync::std_atomic::{AtomicBool, Ordering};
 

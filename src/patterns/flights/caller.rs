@@ -13,7 +13,7 @@ use super::cycles::{NestedWait, Node};
 use super::flight::{Deferred, Flight, Request};
 use super::shared::{FlightId, Shared};
 use crate::holder::{Acquire, AcquireError, Cause, Lease, Leases, Watch};
-use crate::store::key::Key;
+use crate::key::Key;
 use crate::sync::std_arc::Arc;
 
 /// How a follower's wait ends.

@@ -19,7 +19,7 @@ use core::{iter, mem};
 use slab::Slab;
 
 use crate::holder::{Acquire, Watch};
-use crate::store::key::Key;
+use crate::key::Key;
 use crate::sync::std_arc::Arc;
 use crate::sync::wake::wake_all;
 use crate::time::Timer;

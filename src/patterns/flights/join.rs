@@ -12,7 +12,7 @@ use super::cycles::TimeoutScope;
 use super::fill::complete;
 use super::run::Run;
 use crate::holder::{AcquireError, Lease};
-use crate::store::key::Key;
+use crate::key::Key;
 use crate::sync::block_on::block_until;
 use crate::sync::std_arc::Arc;
 use crate::time::Timeout;

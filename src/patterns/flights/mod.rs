@@ -27,8 +27,8 @@ pub use self::join::{Follower, Join, Leader, Turn};
 pub use self::run::Run;
 use self::shared::Shared;
 use crate::holder::{AcquireError, Lease, Leases};
-use crate::store::into_key::IntoKey;
-use crate::store::key::Key;
+use crate::key::Key;
+use crate::key::into_key::IntoKey;
 use crate::sync::std_arc::Arc;
 
 /// Deduplicates concurrent calls by key. Clones share the flights.

@@ -9,7 +9,7 @@ use std::borrow::Cow;
 
 use super::cycles::TimeoutScope;
 use crate::holder::{AcquireError, Leases};
-use crate::store::key::Key;
+use crate::key::Key;
 use crate::sync::block_on::block_until;
 use crate::time::Timeout;
 

@@ -18,8 +18,8 @@ pub use self::error::{ReadError, UpdateError};
 use self::loan::{Busy, Loan, Patience, Place, Stripe};
 use super::striped::Striped;
 use crate::holder::{AcquireError, Holder, Lease, Leases};
-use crate::store::hasher::DefaultHashBuilder;
-use crate::store::key::Key;
+use crate::key::Key;
+use crate::key::hasher::DefaultHashBuilder;
 use crate::sync::std_arc::Arc;
 
 /// A concurrent map in which only a key's current lease can change its value. Clones share the values.

@@ -40,7 +40,7 @@ use self::owner::RemoteOwner;
 use crate::grantor::OpenError;
 use crate::holder::{Connection, Lease, Leases, Lost, Reply, Unreachable, Watch};
 use crate::id::Token;
-use crate::store::key::Key;
+use crate::key::Key;
 use crate::sync::Lock;
 use crate::sync::lanes::Lanes;
 use crate::sync::std_arc::Arc;

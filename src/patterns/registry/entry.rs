@@ -4,7 +4,7 @@ use core::fmt;
 use core::time::Duration;
 
 use crate::holder::{Cause, Watch};
-use crate::store::key::Key;
+use crate::key::Key;
 use crate::sync::std_arc::Arc;
 
 /// A value that a provider has registered under a key. Cloning is cheap.

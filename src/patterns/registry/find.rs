@@ -10,7 +10,7 @@ use core::time::Duration;
 use super::directory::Directory;
 use super::entry::Entry;
 use crate::collections::key_index::EntryId;
-use crate::store::key::Key;
+use crate::key::Key;
 use crate::sync::block_on::block_until;
 use crate::sync::std_arc::Arc;
 use crate::time::Timeout;

@@ -43,8 +43,8 @@ use mirror::Mirror;
 use super::remote::{self, Value};
 use crate::grantor::OpenError;
 use crate::holder::{Leases, Reply, RevokeError, Unreachable};
-use crate::store::into_key::IntoKey;
-use crate::store::key::Key;
+use crate::key::Key;
+use crate::key::into_key::IntoKey;
 use crate::sync::std_arc::{Arc, Weak};
 
 pub use super::changes::Changes;

@@ -14,8 +14,8 @@ use super::error::SetError;
 use crate::collections::key_index::EntryId;
 use crate::grantor::Payload;
 use crate::holder::{Acquire, AcquireError, Holder, Lease, Lost, Reply};
-use crate::store::into_key::IntoKey;
-use crate::store::key::Key;
+use crate::key::Key;
+use crate::key::into_key::IntoKey;
 use crate::sync::std_arc::Arc;
 
 /// A node or worker that registers values, all with the same term (TTL). Created by

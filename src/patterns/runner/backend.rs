@@ -6,8 +6,8 @@ use core::time::Duration;
 
 pub use super::error_text::ErrorFormat;
 use crate::holder::{Lease, Reply};
+use crate::key::Key;
 use crate::patterns::next_error::NextError;
-use crate::store::key::Key;
 use crate::sync::std_arc::Arc;
 
 /// A source of jobs for [`Runner::new`](super::Runner::new). The runner drops it when it stops claiming.

@@ -17,7 +17,7 @@ use super::running::Running;
 use super::supervisor::Supervisor;
 use super::worker::{Handler, Returned, Worker};
 use crate::holder::{AcquireError, Leases};
-use crate::store::key::Key;
+use crate::key::Key;
 use crate::sync::std_arc::Arc;
 use crate::threads::{MAX_TERM, RunError, ThreadSettings, ThreadSupervisor, thread_setters};
 

@@ -18,7 +18,7 @@ use super::pool::{Pool, Slot, State, Tally};
 use super::report::Failure;
 use super::worker::Worker;
 use crate::holder::{Cause, Reply};
-use crate::store::key::Key;
+use crate::key::Key;
 use crate::sync::std_arc::Arc;
 use crate::sync::{panics, time};
 use crate::threads::{Errand, KEEP_ALIVE, PATIENCE, RunError};

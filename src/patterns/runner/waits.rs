@@ -14,7 +14,7 @@ use core::time::Duration;
 use crate::holder::{Lease, Lost, Watch};
 use crate::id::Token;
 use crate::idle::{Phase, Relay, Subject};
-use crate::store::key::Key;
+use crate::key::Key;
 use crate::sync::Lock;
 use crate::sync::atomic::{AtomicU64, Ordering};
 use crate::sync::std_arc::{Arc, Weak};

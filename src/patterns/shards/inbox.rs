@@ -6,7 +6,7 @@ use std::collections::{HashSet, VecDeque};
 
 use super::error::MemberError;
 use crate::collections::shrink::Shrink;
-use crate::store::hasher::DefaultHashBuilder;
+use crate::key::hasher::DefaultHashBuilder;
 use crate::sync::Lock;
 use crate::sync::std_arc::Arc;
 use crate::sync::wake::wake_all;

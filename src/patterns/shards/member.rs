@@ -13,9 +13,9 @@ use super::error::MemberError;
 use super::group::{Group, Seat};
 use super::inbox::{Inbox, Next, Waiting};
 use super::membership::{Identity, Membership};
-use crate::events::receive::{self, RecvTimeoutError};
 use crate::holder::{Acquire, AcquireError, Ended, Holder, Lease, Reply};
 use crate::sync::Mutex;
+use crate::sync::receive::{self, RecvTimeoutError};
 use crate::sync::std_arc::Arc;
 use crate::sync::wake::waker_fn;
 

@@ -16,12 +16,12 @@
 
 use core::ptr::{self, NonNull};
 
+use crate::counters::stripes::Stripes;
 use crate::store::hash_range::HashRange;
 use crate::store::memory::chunk::{Chunk, ChunkPolicy};
 use crate::store::memory::retired::RetiredPages;
 use crate::store::memory::worn::WornPages;
 use crate::store::page::Page;
-use crate::store::stripes::Stripes;
 use crate::store::word::{TICK_BITS, TICK_MAX, TICK_SLACK};
 use crate::sync::atomic::{AtomicPtr, AtomicU64, Ordering};
 use crate::sync::pin::Pinned;

@@ -2,12 +2,12 @@
 
 use core::ptr::NonNull;
 
+use crate::counters::stripes::Stripes;
 use crate::store::hash_range::HashRange;
 use crate::store::memory::arena::{Arena, TickWindow};
 use crate::store::memory::chunk::ChunkPolicy;
 use crate::store::memory::grant_times::PageLayout;
 use crate::store::page::Page;
-use crate::store::stripes::Stripes;
 use crate::sync::atomic::{AtomicU64, Ordering};
 use crate::sync::per_thread::PerThread;
 

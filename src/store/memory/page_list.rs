@@ -6,7 +6,7 @@
 
 use core::ptr::{self, NonNull};
 
-use crate::store::stripes::Stripes;
+use crate::counters::stripes::Stripes;
 use crate::sync::atomic::{AtomicPtr, Ordering};
 
 /// It is untyped, so that it is compiled once.

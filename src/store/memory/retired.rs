@@ -5,8 +5,8 @@
 
 use core::ptr::NonNull;
 
+use crate::counters::stripes::Stripes;
 use crate::store::memory::page_list::PageList;
-use crate::store::stripes::Stripes;
 use crate::sync::atomic::{AtomicU64, Ordering};
 use crate::sync::std_atomic;
 

@@ -1,6 +1,6 @@
 //! The pages that have used up their range of ticks, until they can restart at tick 0.
 //!
-//! A restart makes words repeat, so no [peek](crate::store::stripes::Peek) may span it. A peek sets its hazard pointer
+//! A restart makes words repeat, so no [peek](crate::counters::stripes::Peek) may span it. A peek sets its hazard pointer
 //! without a fence, so a scan can miss one that is still in a store buffer. A worn page therefore *rests* for far longer
 //! than a store buffer takes to drain, and only a scan after that can free it.
 //!
@@ -9,8 +9,8 @@
 use core::ptr::NonNull;
 use std::time::Instant;
 
+use crate::counters::stripes::Stripes;
 use crate::store::memory::page_list::PageList;
-use crate::store::stripes::Stripes;
 use crate::sync::atomic::{AtomicU64, Ordering, fence};
 
 /// The shortest rest, and the shortest time between two scans. The stress build restarts pages sooner.

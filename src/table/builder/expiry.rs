@@ -5,7 +5,7 @@ use core::hash::BuildHasher;
 use crate::clock::Clock;
 use crate::events::ended::{Causes, EndEvent};
 use crate::events::hub::Listener;
-use crate::store::key::Key;
+use crate::key::Key;
 use crate::sync::std_arc::Arc;
 use crate::table::builder::Builder;
 use crate::time::sweeper::Sweeper;

@@ -9,7 +9,7 @@ use core::time::Duration;
 use ::tokio::time::{Sleep, sleep};
 
 use crate::clock::TokioClock;
-use crate::store::key::Key;
+use crate::key::Key;
 use crate::sync::std_arc::{Arc, Weak};
 use crate::table::builder::Builder;
 use crate::table::builder::error::BuildError;

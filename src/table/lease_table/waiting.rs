@@ -5,7 +5,7 @@ use core::hash::{BuildHasher, Hash};
 
 use crate::clock::Clock;
 use crate::engine::waiters::{Waiter, Waiting};
-use crate::store::key::Key;
+use crate::key::Key;
 use crate::table::lease_table::LeaseTable;
 
 impl<K: Key, S: BuildHasher, C: Clock> LeaseTable<K, S, C> {

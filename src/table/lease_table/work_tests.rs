@@ -5,8 +5,8 @@ use std::time::Duration;
 
 use crate::clock::{Clock, ManualClock};
 use crate::id::HolderId;
+use crate::key::hasher::DefaultHashBuilder;
 use crate::store::hash::Hash;
-use crate::store::hasher::DefaultHashBuilder;
 use crate::store::page::SLOTS;
 use crate::store::steps::steps_of;
 use crate::sync::wake::waker_fn;

@@ -20,7 +20,7 @@ use crate::grantor::{
     Ask, Grantor, List, Listed, Payload, Release, Renew, Request, RequestId, Revoke, Timing,
 };
 use crate::id::Token;
-use crate::store::key::Key;
+use crate::key::Key;
 use crate::sync::Mutex;
 use crate::sync::std_arc::{Arc, Weak};
 use crate::threads::shared_thread::{Job, JobId, SharedThread};

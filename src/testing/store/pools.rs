@@ -4,7 +4,7 @@ use core::any::Any;
 
 use super::{HashMap, Look, Row, Waiting, text};
 use crate::grantor::{Ask, Pool, Request, RequestId, Timing};
-use crate::store::key::Key;
+use crate::key::Key;
 use crate::sync::std_arc::Arc;
 use crate::testing::conformance::Rule;
 

@@ -9,7 +9,7 @@ use crate::holder::index::key_hash::KeyHash;
 use crate::holder::index::lock::IndexedLock;
 use crate::holder::state::Tenure;
 use crate::holder::state::grant::Grant;
-use crate::store::key::Key;
+use crate::key::Key;
 
 impl<K: Key> PermitTable<K> {
     /// Adds a grant to the key's pool for each lock in the index that conflicts with a counted request.

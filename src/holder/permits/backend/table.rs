@@ -9,7 +9,7 @@ use super::pools::{Address, PoolKey};
 use super::shard::{Deferred, Shard};
 use crate::collections::key_index::Search;
 use crate::engine::permit_host::PermitHost;
-use crate::store::key::{Key, is_standard};
+use crate::key::{Key, is_standard};
 use crate::sync::atomic::{AtomicU64, Ordering};
 use crate::sync::std_arc::{Arc, Weak};
 use crate::sync::wake::weak_waker;

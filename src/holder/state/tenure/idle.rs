@@ -10,14 +10,14 @@
 use super::record;
 use super::storage::weak_callback;
 use super::word::{Interest, State};
+use crate::counters::stripes::Counter;
 use crate::holder::common::deadline::Until;
 use crate::holder::common::error::Lost;
 use crate::holder::index::lease::IndexedLease;
 use crate::holder::state::holder::{HolderState, Tenure};
 use crate::id::Token;
 use crate::idle::{IdleMode, OnWakeUp, Phase, Probing, Relay, Subject};
-use crate::store::key::Key;
-use crate::store::stripes::Counter;
+use crate::key::Key;
 use crate::sync::arc_links::Lent;
 use crate::sync::atomic::{Ordering, fence};
 use crate::sync::panics;

@@ -8,8 +8,8 @@ use core::time::Duration;
 use crate::holder::common::error::Cause;
 use crate::holder::common::role::Mode;
 use crate::holder::state::holder::Tenure;
+use crate::key::Key;
 use crate::monitor::recording::log::{EXPIRED, RELEASED, Record, Seat, What};
-use crate::store::key::Key;
 
 /// Reports something to each recording, with a number that no other request has at the same time.
 fn emit<K: Key>(tenure: &Tenure<K>, report: impl Fn(&dyn Record<K>, usize)) {

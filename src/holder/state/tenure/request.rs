@@ -11,7 +11,7 @@ use crate::holder::common::error::{AcquireError, Cause};
 use crate::holder::common::role::Role;
 use crate::holder::state::grant::{Grant, Place};
 use crate::holder::state::holder::{HolderState, Tenure, TenureData};
-use crate::store::key::Key;
+use crate::key::Key;
 use crate::sync::on_drop::OnDrop;
 use crate::sync::std_arc::Arc;
 use crate::sync::wake::wake_all;

@@ -3,10 +3,10 @@
 use core::task::Waker;
 
 use super::{Rejected, State};
+use crate::key::Key;
 use crate::patterns::claims::entry::{Entry, Item, Stage};
 use crate::patterns::claims::groups::Group;
 use crate::patterns::claims::line::Tickets;
-use crate::store::key::Key;
 use crate::sync::std_arc::Arc;
 
 impl<K: Key, T> State<K, T> {

@@ -7,9 +7,9 @@ use core::time::Duration;
 use super::{NoItem, State, ticks_ceil};
 use crate::holder::{Holder, Watch};
 use crate::id::Token;
+use crate::key::Key;
 use crate::patterns::claims::claimed::{Asker, Claimed};
 use crate::patterns::claims::entry::{ClaimId, Reserved, Stage};
-use crate::store::key::Key;
 
 /// At least one in this many async requests yields although an item is ready.
 const YIELD_INTERVAL: u8 = 128;

@@ -2,9 +2,9 @@
 
 use super::State;
 use crate::holder::{Cause, Watch};
+use crate::key::Key;
 use crate::patterns::claims::claimed::Claimed;
 use crate::patterns::claims::entry::{ClaimId, Entry, Failures, Item, Outcome, Stage};
-use crate::store::key::Key;
 use crate::sync::std_arc::Arc;
 
 /// What is left of an item that was finished, for the caller to drop.

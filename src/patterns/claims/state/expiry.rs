@@ -7,9 +7,9 @@ use core::{iter, mem};
 
 use super::State;
 use crate::holder::{Cause, Watch};
+use crate::key::Key;
 use crate::patterns::claims::claimed::TransitionToReleased;
 use crate::patterns::claims::entry::{ClaimId, Outcome, Stage};
-use crate::store::key::Key;
 
 impl<K: Key, T> State<K, T> {
     /// Returns the first claim whose lease may have ended by now, and since when.

@@ -3,9 +3,9 @@
 use core::mem;
 
 use super::State;
+use crate::key::Key;
 use crate::patterns::claims::entry::{ClaimId, Entry, Failures, Item, Stage};
 use crate::patterns::claims::groups::Group;
-use crate::store::key::Key;
 use crate::sync::std_arc::Arc;
 
 impl<K: Key, T> State<K, T> {

@@ -8,7 +8,7 @@ use core::ptr;
 use crossbeam_utils::CachePadded;
 
 use crate::clock::TickRate;
-use crate::store::measures::{Measure, Measures, OwnMeasures};
+use crate::counters::measures::{Measure, Measures, OwnMeasures};
 use crate::sync::hazard::{Hazard, Protected, SpareHazards};
 use crate::sync::per_thread::PerThread;
 use crate::sync::pin::{OwnHazards, Pinned};

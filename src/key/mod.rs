@@ -5,6 +5,10 @@
 //! may be of another life of the page. It is a valid integer in any case, and the caller finds out by the slot's word
 //! whether it counts.
 
+pub(crate) mod hasher;
+pub(crate) mod into_key;
+pub(crate) mod text;
+
 use core::any::TypeId;
 use core::hash::Hash;
 use core::mem::MaybeUninit;

@@ -1,0 +1,4 @@
+//! What the index and the table count and measure, in memory that each thread has for itself.
+
+pub(crate) mod measures;
+pub(crate) mod stripes;
