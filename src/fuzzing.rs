@@ -3,8 +3,8 @@
 //!
 //! The types mirror those of `word`, which stay private; the mirror decides nothing.
 
-use crate::store::page;
-use crate::store::word::{self, Word};
+use crate::table::store::page;
+use crate::table::store::word::{self, Word};
 
 /// Slots of a page.
 pub const SLOTS: usize = page::SLOTS;

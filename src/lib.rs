@@ -174,7 +174,7 @@
 // The layers, top first. A file imports only from its own folder or a lower layer, which `tests/tidy` checks.
 //
 // Start with the path that users run: `start` in `holder/fast_path/acquire.rs`, explained in
-// `docs/internals/index.md`. The table behind it starts at `engine/grant.rs` and `docs/internals/protocol.md`.
+// `docs/internals/index.md`. The table behind it starts at `table/engine/grant.rs` and `docs/internals/protocol.md`.
 //
 //  14  testing/      a simulated cluster, fault injection, an in-memory backend, a history checker
 //  13  patterns/     leased map, single flight, job queue and runner, election, registry, shards, read leases
@@ -206,10 +206,7 @@ mod collections;
 mod compat;
 mod counters;
 pub mod docs;
-mod engine;
 mod error;
-mod events;
-mod expiry;
 mod fence;
 #[cfg(fuzzing)]
 #[doc(hidden)]
@@ -226,15 +223,11 @@ mod monitor;
 mod patterns;
 pub mod pool;
 pub mod sessions;
-mod store;
 mod sync;
 pub mod table;
 pub mod testing;
 mod threads;
 mod time;
-mod waiting;
-#[doc(hidden)]
-pub mod wheel;
 
 #[doc(no_inline)]
 pub use self::grantor::{ListError, OpenError};
@@ -259,15 +252,6 @@ pub use pool::Pool;
 pub use sessions::Sessions;
 #[cfg(leasehold_loom)]
 #[doc(hidden)]
-pub use store::directory::modelled::ShortcutModel;
-#[cfg(leasehold_loom)]
-#[doc(hidden)]
-pub use store::memory::modelled::{ArenaModel, PerThreadModel, Taken};
-#[cfg(leasehold_loom)]
-#[doc(hidden)]
-pub use store::page::modelled::{Look, PageModel, Part};
-#[cfg(leasehold_loom)]
-#[doc(hidden)]
 pub use sync::hazard::modelled::{drain_store_buffers, fence_hazard_pointers};
 #[doc(hidden)]
 pub use sync::lanes::EAGER_LANES as __EAGER_LANES;
@@ -280,7 +264,22 @@ pub use sync::receive::RecvTimeoutError;
 pub use sync::stall::stall_after_loads;
 #[cfg(leasehold_loom)]
 #[doc(hidden)]
+pub use table::store::directory::modelled::ShortcutModel;
+#[cfg(leasehold_loom)]
+#[doc(hidden)]
+pub use table::store::memory::modelled::{ArenaModel, PerThreadModel, Taken};
+#[cfg(leasehold_loom)]
+#[doc(hidden)]
+pub use table::store::page::modelled::{Look, PageModel, Part};
+#[cfg(leasehold_loom)]
+#[doc(hidden)]
 pub use threads::shared_thread::modelled::ModelJob;
+
+/// The table's timer wheel, for the crate's own tests and benchmarks. Not part of the API.
+#[doc(hidden)]
+pub mod wheel {
+    pub use crate::table::wheel::{Due, Key, StaleKey, Wheel};
+}
 
 /// The non-blocking log, for `leasehold-postgres`. Not part of the API.
 #[doc(hidden)]

@@ -13,8 +13,8 @@ use super::error::{LockError, cannot_lock};
 use super::time::Time;
 use crate::holder::AcquireError;
 use crate::sync::block_on::block_until;
+use crate::table::waiting::queues::MaxWaiters;
 use crate::time::Timeout;
-use crate::waiting::queues::MaxWaiters;
 
 /// The limits of a request.
 #[derive(Clone, Copy)]

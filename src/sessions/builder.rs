@@ -11,10 +11,10 @@ use super::shared::{Shared, Table};
 use super::token::Issuer;
 use super::values::Values;
 use crate::clock::QuantaClock;
-use crate::engine::bound::room::Room;
 use crate::key::Key;
 use crate::sync::std_arc::Arc;
 use crate::table::LeaseTable;
+use crate::table::engine::bound::room::Room;
 
 /// How long a small table remembers that a key's session has expired, unless it needs the room.
 const RETENTION: Duration = Duration::from_secs(24 * 3600);

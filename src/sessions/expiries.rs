@@ -11,12 +11,12 @@ use futures_core::Stream;
 use super::clock::SessionClock;
 use super::outbox::{Expired, Outbox};
 use super::shared::Table;
-use crate::engine::bound::room::Room;
-use crate::engine::state::Engine;
 use crate::key::Key;
 use crate::key::hasher::DefaultHashBuilder;
 use crate::sync::receive::{self, RecvTimeoutError};
 use crate::sync::std_arc::{Arc, Weak};
+use crate::table::engine::bound::room::Room;
+use crate::table::engine::state::Engine;
 
 /// Receives the sessions that expire, with their values. Created by [`Sessions::expired`](super::Sessions::expired).
 ///

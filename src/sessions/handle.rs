@@ -14,13 +14,13 @@ use super::shared::Shared;
 use super::start::{self, Upsert};
 use super::token::SessionToken;
 use crate::counters::stripes::Counter;
-use crate::engine::bound::Wanted;
-use crate::engine::bound::fast_path::Found;
 use crate::key::Key;
 use crate::key::into_key::IntoKey;
 use crate::monitor::stats::Stats;
-use crate::store::word::Cause;
 use crate::sync::std_arc::Arc;
+use crate::table::engine::bound::Wanted;
+use crate::table::engine::bound::fast_path::Found;
+use crate::table::store::word::Cause;
 
 /// A concurrent map of leases for clients that come back with a key and a token. Each has a value, and expires exactly
 /// one TTL after its insert or its last renewal. Clones are the same map.

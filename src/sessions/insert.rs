@@ -10,16 +10,16 @@ use super::shared::Shared;
 use super::start::{self, Rejected};
 use super::token::SessionToken;
 use crate::counters::stripes::Counter;
-use crate::engine::bound::Wanted;
-use crate::engine::by_key::Known;
 use crate::id::Token;
 use crate::key::Key;
-use crate::store::hash::Hash;
 use crate::sync::block_on::block_until;
 use crate::sync::panics;
+use crate::table::engine::bound::Wanted;
+use crate::table::engine::by_key::Known;
+use crate::table::store::hash::Hash;
+use crate::table::waiting::queues::Ticket;
+use crate::table::waiting::waiters::NotGranted;
 use crate::time::Timeout;
-use crate::waiting::queues::Ticket;
-use crate::waiting::waiters::NotGranted;
 
 /// How long a key stays reserved at most for an insert that is not polled.
 const TURN_MAX: Duration = Duration::from_secs(10);

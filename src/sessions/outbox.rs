@@ -8,7 +8,7 @@
 //! 3. A receiver takes the value out of its cell. Without a receiver, a [background thread](destructors) drops it: the
 //!    thread that found the expiry is often the shared sweeper, and must not run a destructor that may block.
 //!
-//! While the queue is long, inserters [yield](crate::events::backpressure) to the threads of step 3. But they never wait for
+//! While the queue is long, inserters [yield](crate::table::events::backpressure) to the threads of step 3. But they never wait for
 //! them: those threads take the letters from [`Published`], without the outbox's lock.
 
 use core::mem;
@@ -21,16 +21,16 @@ use super::token::{Issuer, SessionToken};
 use super::values::Values;
 use crate::collections::shrink::Shrink;
 use crate::collections::sort::{rank_of, sort_by_rank};
-use crate::engine::bound::ValueId;
-use crate::engine::bound::room::Room;
-use crate::events::ended::EndEvent;
-use crate::events::hub::Sink;
 use crate::id::HolderId;
 use crate::sync::Lock;
 use crate::sync::panics::catch;
 use crate::sync::std_arc::Arc;
 use crate::sync::wake::wake_all;
 use crate::sync::waker_set::Wakers;
+use crate::table::engine::bound::ValueId;
+use crate::table::engine::bound::room::Room;
+use crate::table::events::ended::EndEvent;
+use crate::table::events::hub::Sink;
 use crate::threads::destructors::{self, Backlog, Turn};
 
 /// Inserters publish once per this many expiries. A wake-up costs as much as dozens of them.
@@ -342,8 +342,10 @@ mod tests {
     use std::sync::mpsc::{Receiver, Sender, channel};
 
     use crate::clock::ManualClock;
-    use crate::events::backpressure::tests::{LONG_PAUSE, has_counted_long_pause, meets_pressure};
     use crate::sessions::Sessions;
+    use crate::table::events::backpressure::tests::{
+        LONG_PAUSE, has_counted_long_pause, meets_pressure,
+    };
 
     /// Reports that its destructor has begun, and blocks there until it is resumed.
     struct Gated(Sender<()>, Receiver<()>);

@@ -9,13 +9,13 @@ use std::{mem, vec};
 use crossbeam_utils::CachePadded;
 
 use super::values::Values;
-use crate::engine::bound::ValueId;
-use crate::events::backpressure::{self, Backpressure, Pressure, Progress};
 use crate::id::Token;
 use crate::sync::Lock;
 use crate::sync::atomic::{AtomicU64, Ordering};
 use crate::sync::queue::SegQueue;
 use crate::sync::std_atomic::AtomicU8;
+use crate::table::engine::bound::ValueId;
+use crate::table::events::backpressure::{self, Backpressure, Pressure, Progress};
 
 /// This many cells in a row go to one free list.
 const FREED_PER_LIST: usize = 256;

@@ -8,10 +8,10 @@ use super::error::SessionError;
 use super::loan::{Loan, Terms};
 use super::shared::Shared;
 use super::token::SessionToken;
-use crate::engine::bound::Wanted;
-use crate::engine::bound::fast_path::Place;
 use crate::key::Key;
-use crate::store::word::Cause;
+use crate::table::engine::bound::Wanted;
+use crate::table::engine::bound::fast_path::Place;
+use crate::table::store::word::Cause;
 
 /// Exclusive access to a session, for the closure of [`Sessions::with`](super::Sessions::with) or
 /// [`list`](super::Sessions::list). It dereferences to the value; write `|mut session|` to change that.

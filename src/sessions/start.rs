@@ -9,16 +9,16 @@ use super::loan::{Borrowed, Loan};
 use super::shared::Shared;
 use super::values::{Cell, Values};
 use crate::counters::stripes::Counter;
-use crate::engine::bound::claim::{self, NotClaimed};
-use crate::engine::bound::patience::Patience;
-use crate::engine::bound::{NotBound, Phase, Wanted};
-use crate::engine::by_key::Known;
 use crate::id::Token;
 use crate::key::Key;
 use crate::key::hasher::DefaultHashBuilder;
 use crate::key::into_key::IntoKey;
-use crate::store::hash::Hash;
 use crate::sync::panics;
+use crate::table::engine::bound::claim::{self, NotClaimed};
+use crate::table::engine::bound::patience::Patience;
+use crate::table::engine::bound::{NotBound, Phase, Wanted};
+use crate::table::engine::by_key::Known;
+use crate::table::store::hash::Hash;
 
 type Claim<'g, K> = claim::Claim<'g, K, DefaultHashBuilder, SessionClock>;
 

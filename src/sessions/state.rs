@@ -21,9 +21,9 @@
 //! borrower. So the sweeper never waits for a closure.
 
 use crate::id::Token;
-use crate::store::word::{STAMP_BITS, token_parts};
 use crate::sync::atomic::{AtomicU64, Ordering};
 use crate::sync::locals;
+use crate::table::store::word::{STAMP_BITS, token_parts};
 
 /// The cell is not idle.
 const BUSY: u64 = 1;

@@ -9,9 +9,9 @@ use core::ptr::NonNull;
 use super::cells::Cells;
 use super::state::CellState;
 use super::waiters::Waiters;
-use crate::engine::bound::ValueId;
 use crate::sync::panics::catch;
 use crate::sync::{Lock, UnsafeCell};
+use crate::table::engine::bound::ValueId;
 
 /// Larger values are boxed. Cells are reused but never freed, so this bounds what stays after a peak.
 const INLINE_MAX: usize = 72;

@@ -10,10 +10,10 @@ use core::time::Duration;
 use std::time::Instant;
 
 use super::state::{CellState, Snapshot};
-use crate::engine::bound::ValueId;
 use crate::id::Token;
 use crate::sync::thread::{self, Thread};
 use crate::sync::{Lock, time};
+use crate::table::engine::bound::ValueId;
 
 /// How long a waiter can be overtaken. It is also the least time between two hand-overs of a cell, as each leaves the value
 /// unused until a thread has woken.

@@ -2,7 +2,7 @@
 //! fails without it: see `tools/orderings`.
 //!
 //! - `LEASEHOLD_REACHED=1` prints where each operation is in the source when the process makes it for the first time.
-//! - `LEASEHOLD_WEAKEN="release src/store/slot.rs:82:14"` leaves out one [`Part`] of the ordering of the operation
+//! - `LEASEHOLD_WEAKEN="release src/table/store/slot.rs:82:14"` leaves out one [`Part`] of the ordering of the operation
 //!   there.
 //!
 //! Loom orders sequentially consistent operations only as if they were AcqRel. So there is a fence between such a store

@@ -3,15 +3,15 @@
 use core::hash::BuildHasher;
 
 use crate::clock::Clock;
-use crate::engine::state::Engine;
 use crate::error::Lost;
-use crate::events::ended::EndCause;
 use crate::id::{HolderId, TableId, Token};
 use crate::key::Key;
-use crate::store::handle::{GrantId, Handle, NewGrant};
-use crate::store::hash::Hash;
-use crate::store::slot_ref::{SlotPtr, SlotRef};
-use crate::store::word::State;
+use crate::table::engine::state::Engine;
+use crate::table::events::ended::EndCause;
+use crate::table::store::handle::{GrantId, Handle, NewGrant};
+use crate::table::store::hash::Hash;
+use crate::table::store::slot_ref::{SlotPtr, SlotRef};
+use crate::table::store::word::State;
 
 /// A lease as a plain value. It is `Copy` and borrows nothing, so it can be sent through a queue or stored in a struct.
 ///

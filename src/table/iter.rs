@@ -3,10 +3,10 @@
 use core::hash::BuildHasher;
 
 use crate::clock::Clock;
-use crate::engine::inspect::LeaseInfo;
-use crate::engine::state::Engine;
 use crate::key::Key;
 use crate::sync::std_arc::Arc;
+use crate::table::engine::inspect::LeaseInfo;
+use crate::table::engine::state::Engine;
 
 /// An iterator over the valid leases of a table. Returned by [`LeaseTable::iter`](super::LeaseTable::iter).
 ///

@@ -6,13 +6,13 @@ use core::time::Duration;
 use core::{fmt, ptr};
 
 use crate::clock::{Clock, QuantaClock};
-use crate::engine::state::Engine;
 use crate::error::{Lost, RenewError};
 use crate::id::{HolderId, Token};
 use crate::key::Key;
 use crate::key::hasher::DefaultHashBuilder;
-use crate::store::handle::{Handle, Valid};
+use crate::table::engine::state::Engine;
 use crate::table::grant::Grant;
+use crate::table::store::handle::{Handle, Valid};
 
 /// The state of a lease. Returned by [`LeaseGuard::status`].
 ///

@@ -9,9 +9,6 @@ use core::hash::{BuildHasher, Hash};
 use core::time::Duration;
 
 use crate::clock::{Clock, QuantaClock};
-use crate::engine::by_key::LaterDeadline;
-use crate::engine::inspect::{LeaseInfo, Revoke};
-use crate::engine::state::Engine;
 use crate::error::{Lost, NotHeld, RenewError, ResourceError, TryAcquireError};
 use crate::id::{HolderId, Token};
 use crate::key::Key;
@@ -19,6 +16,9 @@ use crate::key::hasher::DefaultHashBuilder;
 use crate::key::into_key::IntoKey;
 use crate::monitor::stats::Stats;
 use crate::sync::std_arc::Arc;
+use crate::table::engine::by_key::LaterDeadline;
+use crate::table::engine::inspect::{LeaseInfo, Revoke};
+use crate::table::engine::state::Engine;
 use crate::table::grant::Grant;
 use crate::table::iter::Iter;
 use crate::table::lease::LeaseGuard;
@@ -164,7 +164,7 @@ impl<K: Key, S: BuildHasher, C: Clock> LeaseTable<K, S, C> {
         Q: Hash + Eq + ?Sized,
         for<'k> &'k Q: IntoKey<K>,
     {
-        let hash = crate::store::hash::Hash::of(&self.engine.hasher, key);
+        let hash = crate::table::store::hash::Hash::of(&self.engine.hasher, key);
         let handle = self.engine.reacquire(hash, key, holder, holder, term)?;
         Ok(LeaseGuard::new(&self.engine, handle))
     }

@@ -22,6 +22,21 @@
 //! # Ok::<(), Box<dyn std::error::Error>>(())
 //! ```
 
+// The layers, top first. The files beside this one are the API.
+//
+//   engine/   the operations, one file each: grant, hold, hand over, replace, sweep ...
+//   waiting/  the wait queues
+//   expiry/   when each page is swept
+//   events/   end events
+//   store/    the lock-free store: word, slot, page, directory
+//   wheel/    the timer wheel
+pub(crate) mod engine;
+pub(crate) mod events;
+pub(crate) mod expiry;
+pub(crate) mod store;
+pub(crate) mod waiting;
+pub(crate) mod wheel;
+
 pub(crate) mod builder;
 pub(crate) mod grant;
 pub(crate) mod iter;
@@ -47,14 +62,14 @@ pub use self::modelled::{HashParts, Place};
 pub use self::queued::Queued;
 pub use self::resource::Resource;
 pub use self::weak::WeakLeaseTable;
-pub use crate::engine::inspect::{LeaseInfo, Revoke};
-#[doc(hidden)]
-pub use crate::engine::waiters::Link;
-pub use crate::engine::waiters::{Waiter, Waiting};
 pub use crate::error::{Held, Lost, NotHeld, RenewError, ResourceError, TryAcquireError};
-pub use crate::events::ended::{Causes, EndCause, EndEvent};
-pub use crate::events::subscription::{SubscribeError, Subscription};
-pub use crate::expiry::swept::{Sweeping, Swept};
 pub use crate::id::{HolderId, InvalidHolder, TableId};
 pub use crate::key::hasher::{DefaultHashBuilder, DefaultHasher};
+pub use crate::table::engine::inspect::{LeaseInfo, Revoke};
+#[doc(hidden)]
+pub use crate::table::engine::waiters::Link;
+pub use crate::table::engine::waiters::{Waiter, Waiting};
+pub use crate::table::events::ended::{Causes, EndCause, EndEvent};
+pub use crate::table::events::subscription::{SubscribeError, Subscription};
+pub use crate::table::expiry::swept::{Sweeping, Swept};
 pub use crate::time::sweeper::Sweeper;

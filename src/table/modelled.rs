@@ -5,14 +5,14 @@ use core::hash::BuildHasher;
 use core::ptr;
 use core::time::Duration;
 
-use crate::expiry::schedule::Schedule;
 use crate::id::HolderId;
 use crate::key::Key;
-use crate::store::hash::{Hash, Seeded};
-use crate::store::word::{DEADLINE_MAX, TAG_MASK};
+use crate::table::expiry::schedule::Schedule;
 use crate::table::grant::Grant;
 use crate::table::lease_table::LeaseTable;
-use crate::waiting::waiters::Request;
+use crate::table::store::hash::{Hash, Seeded};
+use crate::table::store::word::{DEADLINE_MAX, TAG_MASK};
+use crate::table::waiting::waiters::Request;
 
 /// The parts of a key's hash.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]

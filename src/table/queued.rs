@@ -10,17 +10,17 @@ use core::task::{Context, Poll};
 use core::time::Duration;
 
 use crate::clock::{Clock, QuantaClock};
-use crate::engine::wait::{GrantedOrQueued, NotQueued};
 use crate::error::TryAcquireError;
 use crate::id::HolderId;
 use crate::key::Key;
 use crate::key::hasher::DefaultHashBuilder;
 use crate::key::into_key::IntoKey;
-use crate::store::hash::Hash;
+use crate::table::engine::wait::{GrantedOrQueued, NotQueued};
 use crate::table::lease::LeaseGuard;
 use crate::table::lease_table::LeaseTable;
-use crate::waiting::queues::{MaxWaiters, Ticket};
-use crate::waiting::waiters::NotGranted;
+use crate::table::store::hash::Hash;
+use crate::table::waiting::queues::{MaxWaiters, Ticket};
+use crate::table::waiting::waiters::NotGranted;
 
 #[derive(Clone, Copy)]
 enum Stage {

@@ -5,17 +5,17 @@ use core::hash::BuildHasher;
 use core::time::Duration;
 
 use crate::clock::{Clock, QuantaClock};
-use crate::engine::inspect::{LeaseInfo, Revoke};
-use crate::engine::state::Engine;
-use crate::engine::waiters::Waiter;
 use crate::error::{NotHeld, ResourceError, TryAcquireError};
 use crate::id::HolderId;
 use crate::key::Key;
 use crate::key::hasher::DefaultHashBuilder;
-use crate::store::slot_ref::{AtomicSlotPtr, CachedSlot};
 use crate::sync::atomic::{AtomicU64, Ordering};
 use crate::sync::std_arc::Arc;
+use crate::table::engine::inspect::{LeaseInfo, Revoke};
+use crate::table::engine::state::Engine;
+use crate::table::engine::waiters::Waiter;
 use crate::table::lease::LeaseGuard;
+use crate::table::store::slot_ref::{AtomicSlotPtr, CachedSlot};
 
 /// A cached lookup of one key. Acquiring through it never hashes the key, and rarely compares it.
 ///

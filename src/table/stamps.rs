@@ -4,9 +4,9 @@ use core::hash::BuildHasher;
 
 use crate::clock::Clock;
 use crate::key::Key;
-use crate::store::hash::Hash;
-use crate::store::word::{STAMP_MAX, State, Word};
 use crate::table::lease_table::LeaseTable;
+use crate::table::store::hash::Hash;
+use crate::table::store::word::{STAMP_MAX, State, Word};
 
 impl<K: Key, S: BuildHasher, C: Clock> LeaseTable<K, S, C> {
     /// Raises the stamp of a resource as grants would, until its slot has at most `left` grants left, and at least one.

@@ -3,9 +3,9 @@
 use core::fmt;
 
 use crate::clock::QuantaClock;
-use crate::engine::state::Engine;
 use crate::key::hasher::DefaultHashBuilder;
 use crate::sync::std_arc::Weak;
+use crate::table::engine::state::Engine;
 use crate::table::lease_table::LeaseTable;
 
 /// A handle that does not keep its table alive. Use it in what the table itself owns, such as its

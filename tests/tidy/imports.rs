@@ -36,7 +36,7 @@ const ABOVE: [&str; 5] =
 
 type Module = Vec<String>;
 
-/// Returns the module of a file: `store::page` for `src/store/page.rs` and for `src/store/page/mod.rs`.
+/// Returns the module of a file: `store::page` for `src/table/store/page.rs` and for `src/table/store/page/mod.rs`.
 fn module_of(path: &str) -> Module {
     let path = path.trim_start_matches("src/").trim_end_matches(".rs");
     let path = path.strip_suffix("/mod").unwrap_or(path);

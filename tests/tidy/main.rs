@@ -45,11 +45,11 @@ fn imports_run_down_the_layers() {
     assert_none(imports::wrong_imports(&LIBRARY));
     let wrong = [
         Source::of(
-            "src/store/a.rs",
-            "use crate::engine::b::B;\npub use crate::events::c;\nuse crate::D;",
+            "src/table/store/a.rs",
+            "use crate::table::engine::b::B;\npub use crate::table::events::c;\nuse crate::D;",
         ),
-        Source::of("src/engine/b.rs", "use crate::store::a;"),
-        Source::of("src/events/c.rs", ""),
+        Source::of("src/table/engine/b.rs", "use crate::table::store::a;"),
+        Source::of("src/table/events/c.rs", ""),
         Source::of("src/lib.rs", "pub use store::a::D;"),
         Source::of("src/nowhere.rs", ""),
     ];
@@ -90,14 +90,14 @@ fn files_do_not_import_each_other() {
     assert!(CYCLES.iter().all(|group| group.len() <= 3));
     // The loop closes through a re-export.
     let wrong = [
-        Source::of("src/store/a.rs", "use super::b::B;"),
-        Source::of("src/store/b.rs", "fn f() { crate::store::c::g() }"),
-        Source::of("src/store/c.rs", "use crate::store::{A, d};"),
-        Source::of("src/store/d.rs", ""),
-        Source::of("src/store/mod.rs", "pub use a::Z as A;"),
+        Source::of("src/table/store/a.rs", "use super::b::B;"),
+        Source::of("src/table/store/b.rs", "fn f() { crate::table::store::c::g() }"),
+        Source::of("src/table/store/c.rs", "use crate::table::store::{A, d};"),
+        Source::of("src/table/store/d.rs", ""),
+        Source::of("src/table/store/mod.rs", "pub use a::Z as A;"),
     ];
     let found = Vec::from_iter(imports::cycles(&wrong));
-    assert_eq!(found, [["src/store/a.rs", "src/store/b.rs", "src/store/c.rs"]]);
+    assert_eq!(found, [["src/table/store/a.rs", "src/table/store/b.rs", "src/table/store/c.rs"]]);
     assert!(imports::cycles(&wrong[1..]).is_empty());
 }
 

@@ -19,7 +19,7 @@ pub(crate) struct Model {
     pub(crate) name: String,
     /// How long it takes if nothing is weakened.
     pub(crate) seconds: f64,
-    /// The operations that it makes, such as `src/store/slot.rs:82:14`.
+    /// The operations that it makes, such as `src/table/store/slot.rs:82:14`.
     pub(crate) reached: BTreeSet<String>,
 }
 
@@ -88,7 +88,7 @@ impl Model {
         self.name.rsplit("::").next().unwrap_or(&self.name)
     }
 
-    /// Runs the model with one operation weakened: `release src/store/slot.rs:82:14`.
+    /// Runs the model with one operation weakened: `release src/table/store/slot.rs:82:14`.
     pub(crate) fn run_weakened(&self, weakening: &str, seconds: u64) -> io::Result<Run> {
         self.run(("LEASEHOLD_WEAKEN", weakening), seconds)
     }

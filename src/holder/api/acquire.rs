@@ -26,7 +26,6 @@ use core::time::Duration;
 
 use super::keyed_lock::LockLease;
 use super::lease::Lease;
-use crate::engine::first_try::FirstTry;
 use crate::grantor::Payload;
 use crate::holder::common::error::{AcquireError, Cause};
 use crate::holder::fast_path::acquire::{self, Blocked, Start};
@@ -44,8 +43,9 @@ use crate::sync::convoy::{Backoff, Spin, block_for_lease, relax};
 use crate::sync::on_drop::OnDrop;
 use crate::sync::panics;
 use crate::sync::std_arc::Arc;
+use crate::table::engine::first_try::FirstTry;
+use crate::table::waiting::queues::MaxWaiters;
 use crate::time::Timeout;
-use crate::waiting::queues::MaxWaiters;
 
 /// A request for a lease: await it in a task, or [wait](Self::wait) for it in a thread. Created by
 /// [`Holder::acquire`](crate::Holder::acquire).

@@ -17,7 +17,7 @@ use crate::holder::common::error::{AcquireError, Lost};
 use crate::holder::state::HolderState;
 use crate::key::Key;
 use crate::sync::std_arc::Arc;
-use crate::waiting::queues::MaxWaiters;
+use crate::table::waiting::queues::MaxWaiters;
 
 type Granted<K> = Result<Vec<Lease<K>>, AcquireError>;
 

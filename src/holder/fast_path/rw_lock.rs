@@ -2,7 +2,6 @@
 //! It relies on the lock's [private leases](crate::holder::api::keyed_lock), which have an index but no plain leases.
 
 use super::acquire::ClaimedSlot;
-use crate::engine::first_try::FirstTry;
 use crate::holder::common::role::Role;
 use crate::holder::index::key_hash::KeyHash;
 use crate::holder::index::lock::IndexedLock;
@@ -15,6 +14,7 @@ use crate::holder::state::{HolderState, LeasesState, Tenure};
 use crate::key::Key;
 use crate::sync::on_drop::OnDrop;
 use crate::sync::std_arc::Arc;
+use crate::table::engine::first_try::FirstTry;
 
 /// Like [`Tenure::start`], for a reader or writer of a lock. The steps are those of
 /// [`acquire::start`](super::acquire::start).

@@ -7,7 +7,7 @@ use slab::Slab;
 
 use super::cell::Cell;
 use super::dues::NEVER;
-use crate::waiting::waiters::to_u32;
+use crate::table::waiting::waiters::to_u32;
 
 /// Queues by their cells, and by the ticks at which their occupants must be checked.
 pub(super) struct Shelf<Q> {

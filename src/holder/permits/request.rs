@@ -11,7 +11,6 @@ use core::time::Duration;
 
 use super::held::{Permit, SharedLease};
 use super::owners;
-use crate::engine::first_try::FirstTry;
 use crate::holder::api::acquire::Acquire;
 use crate::holder::api::acquire_all::{AcquireAll, Next};
 use crate::holder::api::composite::Composite;
@@ -27,8 +26,9 @@ use crate::id::Token;
 use crate::key::Key;
 use crate::key::into_key::IntoKey;
 use crate::sync::std_arc::Arc;
+use crate::table::engine::first_try::FirstTry;
+use crate::table::waiting::queues::MaxWaiters;
 use crate::time::Timebase;
-use crate::waiting::queues::MaxWaiters;
 
 impl<K: Key> Holder<K> {
     /// Returns a request for one of `limit` permits on a key: a FIFO semaphore whose permits expire unless renewed.

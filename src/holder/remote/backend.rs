@@ -23,7 +23,7 @@ use crate::idle::Storage;
 use crate::key::Key;
 use crate::monitor::stats::Stats;
 use crate::sync::std_arc::Arc;
-use crate::waiting::queues::MaxWaiters;
+use crate::table::waiting::queues::MaxWaiters;
 
 /// Returns the state of `Leases` that a connection grants.
 pub(super) fn leases_state<K: Key>(remote: Arc<Remote<K>>) -> Arc<LeasesState<K>> {

@@ -9,7 +9,6 @@ use core::time::Duration;
 use super::call::{RemoteCall, SendContext, TimingTicks};
 use super::state::{Effects, RemoteState};
 use crate::clock::{Clock, TickRate};
-use crate::engine::state::Engine;
 use crate::grantor::Grantor;
 use crate::grantor::message::{Answer, Client, Message};
 use crate::holder::common::error::AcquireError;
@@ -20,6 +19,7 @@ use crate::key::hasher::DefaultHashBuilder;
 use crate::sync::Lock;
 use crate::sync::std_arc::{Arc, Weak};
 use crate::sync::wake::{wake_all, weak_waker};
+use crate::table::engine::state::Engine;
 use crate::time::{Reading, Timebase, Timer};
 
 /// A connection to a grantor.

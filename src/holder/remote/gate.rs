@@ -20,7 +20,6 @@ use core::task::Poll;
 use foldhash::fast::FixedState;
 
 use super::driver::Remote;
-use crate::engine::first_try::FirstTry;
 use crate::grantor::Pool;
 use crate::holder::api::acquire::Acquire;
 use crate::holder::api::acquire_all::{send, yield_once};
@@ -32,7 +31,8 @@ use crate::holder::state::{HolderState, Tenure};
 use crate::id::Token;
 use crate::key::Key;
 use crate::sync::std_arc::Arc;
-use crate::waiting::queues::MaxWaiters;
+use crate::table::engine::first_try::FirstTry;
+use crate::table::waiting::queues::MaxWaiters;
 
 /// How often a request that does not queue tries a gate that readers are passing through. It also stops after
 /// the time of one [attempt](crate::grantor::Timing::attempt).

@@ -9,7 +9,7 @@ use crate::holder::common::error::Cause;
 use crate::holder::state::grant::{Grant, Keeper, NotRenewed};
 use crate::holder::state::remote_grant::RemoteGrant;
 use crate::key::Key;
-use crate::store::handle::Valid;
+use crate::table::store::handle::Valid;
 
 impl<K: Key> Keeper for Remote<K> {
     fn peek(&self, lease: &Grant) -> Valid {

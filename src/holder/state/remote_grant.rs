@@ -2,8 +2,8 @@
 
 use crate::holder::common::deadline::{Deadline, Epoch, Until};
 use crate::id::{HolderId, Token};
-use crate::store::handle::Valid;
 use crate::sync::std_arc::Arc;
+use crate::table::store::handle::Valid;
 
 /// A lease that a grantor has granted. The holder's tenure and the `RemoteTenure` have
 /// a clone each. The methods take ticks of the clock, and no lock.

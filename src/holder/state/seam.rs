@@ -16,9 +16,6 @@ use core::time::Duration;
 use super::grant::{Grant, Keeper, Place};
 use super::holder::Tenure;
 use super::leases::LeasesState;
-use crate::engine::first_try::FirstTry;
-use crate::engine::inspect::LeaseInfo;
-use crate::engine::permit_host::PermitHost;
 use crate::grantor::Payload;
 use crate::holder::common::error::{AcquireError, RevokeError, Unreachable};
 use crate::holder::common::reply::Reply;
@@ -27,7 +24,10 @@ use crate::id::{HolderId, Token};
 use crate::key::Key;
 use crate::monitor::stats::Stats;
 use crate::sync::std_arc::Arc;
-use crate::waiting::queues::MaxWaiters;
+use crate::table::engine::first_try::FirstTry;
+use crate::table::engine::inspect::LeaseInfo;
+use crate::table::engine::permit_host::PermitHost;
+use crate::table::waiting::queues::MaxWaiters;
 
 /// Where one kind of lease comes from.
 #[derive(Clone)]

@@ -14,8 +14,8 @@ use super::grant::{Apart, Grant, Keeper, NotRenewed, UnsharedGrant};
 use crate::holder::common::deadline::{Deadline, Epoch, Until};
 use crate::holder::common::error::Cause;
 use crate::id::Token;
-use crate::store::handle::Valid;
 use crate::sync::std_arc::Arc;
+use crate::table::store::handle::Valid;
 use crate::time::Timebase;
 
 /// The keeper of leases that nothing else can want. They need no request, so there is no backend beside it.

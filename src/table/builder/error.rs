@@ -4,7 +4,7 @@ use core::error::Error;
 use core::fmt;
 use core::time::Duration;
 
-use crate::store::hash_range::RANGE_SHARDS_MAX;
+use crate::table::store::hash_range::RANGE_SHARDS_MAX;
 
 /// The error of [`Builder::build`](crate::table::Builder::build).
 ///

@@ -3,11 +3,11 @@
 use core::hash::BuildHasher;
 
 use crate::clock::Clock;
-use crate::events::ended::{Causes, EndEvent};
-use crate::events::hub::Listener;
 use crate::key::Key;
 use crate::sync::std_arc::Arc;
 use crate::table::builder::Builder;
+use crate::table::events::ended::{Causes, EndEvent};
+use crate::table::events::hub::Listener;
 use crate::time::sweeper::Sweeper;
 
 impl<K: Key, S: BuildHasher, C: Clock> Builder<K, S, C> {

@@ -2,10 +2,10 @@
 
 use core::fmt;
 
-use crate::events::ended::Causes;
-use crate::events::hub::Listener;
-use crate::store::memory::grant_times::PageLayout;
 use crate::table::builder::error::BuildError;
+use crate::table::events::ended::Causes;
+use crate::table::events::hub::Listener;
+use crate::table::store::memory::grant_times::PageLayout;
 use crate::time::sweeper::{Sweeper, SweeperThread};
 
 /// The settings of a builder for sweeps and events.

@@ -6,14 +6,14 @@ use core::time::Duration;
 use std::alloc::{GlobalAlloc, Layout, System};
 
 use crate::clock::{ManualClock, QuantaClock};
-use crate::engine::wait::GrantedOrQueued;
-use crate::events::ended::Causes;
 use crate::id::HolderId;
 use crate::key::hasher::DefaultHashBuilder;
-use crate::store::hash::Hash;
 use crate::table::builder::{Builder, ClockSetting};
+use crate::table::engine::wait::GrantedOrQueued;
+use crate::table::events::ended::Causes;
 use crate::table::lease_table::LeaseTable;
-use crate::waiting::queues::MaxWaiters;
+use crate::table::store::hash::Hash;
+use crate::table::waiting::queues::MaxWaiters;
 
 const TERM: Duration = Duration::from_secs(60);
 /// Bytes of a page whose leases are reported, with the header of its chunk.

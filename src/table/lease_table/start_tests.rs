@@ -9,11 +9,11 @@ use foldhash::fast::FixedState;
 
 use crate::clock::ManualClock;
 use crate::id::HolderId;
-use crate::store::page::SLOTS;
 use crate::sync::std_arc::Arc;
 use crate::table::Revoke;
 use crate::table::lease::LeaseGuard;
 use crate::table::lease_table::LeaseTable;
+use crate::table::store::page::SLOTS;
 
 fn holder(number: u64) -> HolderId {
     HolderId::new(number).unwrap()

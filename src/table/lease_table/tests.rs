@@ -3,20 +3,20 @@
 use std::time::{Duration, Instant};
 
 use crate::clock::{Clock, ManualClock};
-use crate::engine::shard::Shard;
 use crate::error::{Lost, ResourceError, TryAcquireError};
-use crate::events::backpressure::tests::meets_pressure;
-use crate::events::ended::Causes;
 use crate::id::HolderId;
 use crate::key::hasher::DefaultHashBuilder;
-use crate::store::hash::Hash;
-use crate::store::page::{Page, SLOTS};
-use crate::store::word::{DEADLINE_MAX, INCARNATION_MAX, STAMP_MAX};
 use crate::sync::thread;
 use crate::table::builder::Builder;
+use crate::table::engine::shard::Shard;
+use crate::table::events::backpressure::tests::meets_pressure;
+use crate::table::events::ended::Causes;
 use crate::table::lease_table::LeaseTable;
+use crate::table::store::hash::Hash;
+use crate::table::store::page::{Page, SLOTS};
+use crate::table::store::word::{DEADLINE_MAX, INCARNATION_MAX, STAMP_MAX};
+use crate::table::waiting::waiters::Request;
 use crate::threads::alarm::Sleeper;
-use crate::waiting::waiters::Request;
 
 const TERM: Duration = Duration::from_secs(60);
 
@@ -79,7 +79,8 @@ fn inv_11_no_two_keys_of_a_table_have_the_same_incarnation() {
     let table = builder().shards(8).build().unwrap();
     let me = HolderId::new(1).unwrap();
     let incarnation = |key| {
-        table.try_acquire(&key, me, TERM).unwrap().token().get() >> crate::store::word::STAMP_BITS
+        table.try_acquire(&key, me, TERM).unwrap().token().get()
+            >> crate::table::store::word::STAMP_BITS
     };
     let incarnations: std::collections::HashSet<u64> = (0..4000).map(incarnation).collect();
     assert_eq!(incarnations.len(), 4000);
@@ -100,7 +101,7 @@ fn inv_12_the_last_token_of_all_is_a_token() {
     // Every stamp was used; then the resource needs another incarnation, and there is none.
     assert_eq!(error, TryAcquireError::Exhausted);
     assert!(tokens.is_sorted_by(|a, b| a < b));
-    assert_eq!(tokens.len() as u64, crate::store::word::STAMP_MAX - 1);
+    assert_eq!(tokens.len() as u64, crate::table::store::word::STAMP_MAX - 1);
 }
 
 /// What was granted so often that its slots were used up is not searched for among them.
@@ -180,7 +181,7 @@ fn a_table_with_a_capacity_begins_with_a_run_of_pages() {
     let table = builder().shards(2).capacity(200_000).build().unwrap();
     let engine = table.engine();
     let pages: Vec<_> = engine.shards.iter().flat_map(|shard| pages(shard)).collect();
-    assert!(pages.len() * crate::store::page::SLOTS >= 200_000);
+    assert!(pages.len() * crate::table::store::page::SLOTS >= 200_000);
     let size = size_of_val(pages[0]);
     assert!(pages.windows(2).all(|two| {
         core::ptr::from_ref(two[1]).addr() == core::ptr::from_ref(two[0]).addr() + size
@@ -207,7 +208,7 @@ fn a_refusal_stores_nothing_to_the_slot() {
     let table = builder().shards(1).capacity(20_000).build().unwrap();
     let (holds, asks) = (HolderId::new(1).unwrap(), HolderId::new(2).unwrap());
     let (engine, pinned) = (table.engine(), table.engine().pin());
-    let bounds = |page: &crate::store::page::Page<u64>| {
+    let bounds = |page: &crate::table::store::page::Page<u64>| {
         let start = core::ptr::from_ref(page).addr();
         (start, start + size_of_val(page))
     };

@@ -4,8 +4,8 @@ use core::borrow::Borrow;
 use core::hash::{BuildHasher, Hash};
 
 use crate::clock::Clock;
-use crate::engine::waiters::{Waiter, Waiting};
 use crate::key::Key;
+use crate::table::engine::waiters::{Waiter, Waiting};
 use crate::table::lease_table::LeaseTable;
 
 impl<K: Key, S: BuildHasher, C: Clock> LeaseTable<K, S, C> {

@@ -3,14 +3,14 @@
 use core::hash::BuildHasher;
 
 use crate::clock::Clock;
-use crate::events::subscription::{SubscribeError, Subscription};
-use crate::expiry::swept::{Sweeping, Swept};
 use crate::id::TableId;
 use crate::key::Key;
 use crate::monitor::stats::Stats;
-use crate::store::word::Word;
+use crate::table::events::subscription::{SubscribeError, Subscription};
+use crate::table::expiry::swept::{Sweeping, Swept};
 use crate::table::iter::Iter;
 use crate::table::lease_table::LeaseTable;
+use crate::table::store::word::Word;
 
 impl<K: Key, S: BuildHasher, C: Clock> LeaseTable<K, S, C> {
     /// Iterates over the valid leases, with clones of their keys.
@@ -109,7 +109,7 @@ impl<K: Key, S: BuildHasher, C: Clock> LeaseTable<K, S, C> {
     /// ```
     #[must_use]
     pub fn memory_bytes(&self) -> usize {
-        let of_shard = |shard: &crate::engine::shard::Shard<K>| {
+        let of_shard = |shard: &crate::table::engine::shard::Shard<K>| {
             shard.directory.bytes() + shard.queues.bytes() + size_of_val(shard)
         };
         let shards: usize = self.engine.shards.iter().map(|shard| of_shard(shard)).sum();

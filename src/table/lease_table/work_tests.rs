@@ -6,13 +6,13 @@ use std::time::Duration;
 use crate::clock::{Clock, ManualClock};
 use crate::id::HolderId;
 use crate::key::hasher::DefaultHashBuilder;
-use crate::store::hash::Hash;
-use crate::store::page::SLOTS;
-use crate::store::steps::steps_of;
 use crate::sync::wake::waker_fn;
 use crate::table::builder::Builder;
 use crate::table::grant::Grant;
 use crate::table::lease_table::LeaseTable;
+use crate::table::store::hash::Hash;
+use crate::table::store::page::SLOTS;
+use crate::table::store::steps::steps_of;
 
 type Table = LeaseTable<u64, DefaultHashBuilder, ManualClock>;
 

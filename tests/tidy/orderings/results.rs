@@ -1,7 +1,7 @@
 //! The results of `tools/orderings`: the model that fails without each ordering.
 //!
 //! ```text
-//! src/store/slot.rs
+//! src/table/store/slot.rs
 //!   Slot::claim holder.store, release: no model fails in 5 s; the claim would have to be of the same stamp
 //!   Slot::identity identity.load, acquire: refusal_against_reuse
 //! ```

@@ -1,6 +1,6 @@
 //! The in-process backend for permits and for shared and exclusive leases.
 //!
-//! A word of the table has room for one holder, so these leases live [beside it](crate::engine::permit_host).
+//! A word of the table has room for one holder, so these leases live [beside it](crate::table::engine::permit_host).
 //! `docs/internals/permits.md` explains the design.
 //!
 //! | file | job |

@@ -6,8 +6,8 @@ use std::collections::BTreeMap;
 use crate::collections::key_index::KeyIndex;
 use crate::holder::common::role::Role;
 use crate::holder::state::grant::Place;
-use crate::store::hash::Hash;
 use crate::sync::std_arc::Arc;
+use crate::table::store::hash::Hash;
 
 /// Ends a list of grants.
 pub(super) const NONE: usize = usize::MAX;

@@ -9,8 +9,6 @@ use super::pools::{Address, PoolKey};
 use super::shard::{Outcome, PermitEntry, PermitRequest, Shard};
 use super::table::{PermitTable, SHARDS};
 use crate::collections::sort::sort_by_rank;
-use crate::engine::first_try::FirstTry;
-use crate::engine::permit_host::PermitHost;
 use crate::holder::api::revoked::{end_of, end_of_unheld};
 use crate::holder::common::error::{AcquireError, RevokeError, Unreachable};
 use crate::holder::common::reply::Reply;
@@ -21,11 +19,13 @@ use crate::holder::state::seam::{Backend, Options, Owners, Queue, Source, Turn};
 use crate::holder::state::{LeasesState, Tenure};
 use crate::key::Key;
 use crate::monitor::stats::Stats;
-use crate::store::hash::Hash;
 use crate::sync::atomic::AtomicU64;
 use crate::sync::panics;
 use crate::sync::std_arc::Arc;
 use crate::sync::wake::weak_waker;
+use crate::table::engine::first_try::FirstTry;
+use crate::table::engine::permit_host::PermitHost;
+use crate::table::store::hash::Hash;
 use crate::time::{NOT_GRANTING, Timebase};
 
 /// Returns the table's backend for permits, and creates it if no `Leases` has one.

@@ -8,12 +8,12 @@ use crossbeam_utils::CachePadded;
 use super::pools::{Address, PoolKey};
 use super::shard::{Deferred, Shard};
 use crate::collections::key_index::Search;
-use crate::engine::permit_host::PermitHost;
 use crate::key::{Key, is_standard};
 use crate::sync::atomic::{AtomicU64, Ordering};
 use crate::sync::std_arc::{Arc, Weak};
 use crate::sync::wake::weak_waker;
 use crate::sync::{Lock, panics};
+use crate::table::engine::permit_host::PermitHost;
 use crate::time::Timebase;
 
 pub(super) const SHARDS: u16 = if cfg!(any(leasehold_loom, leasehold_shuttle)) {

@@ -6,7 +6,6 @@ use core::task::Waker;
 use super::lease_cell::LeaseCell;
 use super::record;
 use super::word::{Closed, State, Word};
-use crate::engine::first_try::FirstTry;
 use crate::holder::common::error::{AcquireError, Cause};
 use crate::holder::common::role::Role;
 use crate::holder::state::grant::{Grant, Place};
@@ -15,6 +14,7 @@ use crate::key::Key;
 use crate::sync::on_drop::OnDrop;
 use crate::sync::std_arc::Arc;
 use crate::sync::wake::wake_all;
+use crate::table::engine::first_try::FirstTry;
 
 // ---- 1. the request ---------------------------------------------------------------------------------
 //

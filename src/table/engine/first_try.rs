@@ -1,0 +1,135 @@
+//! The first attempt of a request made through `Leases`.
+//!
+//! It decides as [`Engine::acquire`] does, for a caller behind a dynamic call: the term is in ticks already, and a
+//! request that will queue anyway does not pay for the details of a rejection.
+
+use core::hash::BuildHasher;
+
+use crate::clock::Clock;
+use crate::counters::stripes::Peek;
+use crate::id::HolderId;
+use crate::key::Key;
+use crate::table::engine::state::Engine;
+use crate::table::store::handle::Handle;
+use crate::table::store::hash::Hash;
+use crate::table::store::page::Page;
+use crate::table::store::slot::Slot;
+use crate::table::store::slot_ref::SlotRef;
+use crate::table::waiting::waiters::Request;
+
+/// The result of a first attempt.
+#[derive(Clone, Copy)]
+pub(crate) enum FirstTry {
+    /// The lease was passed to the caller.
+    Granted,
+    /// The resource appears to be held. This is a hint, and was not counted as a rejection.
+    Busy,
+    /// The request needs the general path, for example because the sweeper is not running yet or the page is full.
+    Skipped,
+}
+
+impl<K: Key, S: BuildHasher, C: Clock> Engine<K, S, C> {
+    #[inline(always)]
+    pub(crate) fn first_try(
+        &self,
+        key: &K,
+        holder: HolderId,
+        ticks: u64,
+        keep: impl FnOnce(Handle) -> FirstTry,
+    ) -> FirstTry {
+        if !self.time.sweeper.is_started() || !self.time.passes_gate(ticks) {
+            return FirstTry::Skipped;
+        }
+        let hash = Hash::of(&self.hasher, key);
+        let mut read_at = None;
+        if Slot::<K>::can_peek() {
+            let page = self.peek(hash);
+            // Read here, the clock overlaps with the cache miss on the page.
+            let now = *read_at.insert(self.clock.now());
+            'peek: {
+                let Some(peek) = self.stripes.begin_peek(page) else { break 'peek };
+                let Some((index, slot, word)) = page.peek(hash, key) else {
+                    return self.first_try_new(
+                        page,
+                        hash,
+                        key,
+                        Request { holder, ticks, now },
+                        peek,
+                        keep,
+                    );
+                };
+                let found = SlotRef { page, slot, index, word };
+                if slot.is_grantable(word) {
+                    let request = Request { holder, ticks, now };
+                    if let Some(lease) = self.grant_peeked(found, hash, request, &peek) {
+                        drop(peek);
+                        return keep(lease);
+                    }
+                } else if is_busy(found, now) {
+                    return FirstTry::Busy;
+                }
+            }
+        }
+        self.first_try_pinned(hash, key, (holder, ticks), read_at, keep)
+    }
+
+    /// Goes on from a peek that has missed the key.
+    #[inline(never)]
+    fn first_try_new(
+        &self,
+        page: &Page<K>,
+        hash: Hash,
+        key: &K,
+        request: Request,
+        peek: Peek<'_>,
+        keep: impl FnOnce(Handle) -> FirstTry,
+    ) -> FirstTry {
+        let granted = self.grant_new::<K>(page, hash, key, request, &peek);
+        drop(peek);
+        let Request { holder, ticks, now } = request;
+        match granted {
+            Some(lease) => keep(lease),
+            None => self.first_try_pinned(hash, key, (holder, ticks), Some(now), keep),
+        }
+    }
+
+    /// Continues under a pin, if a peek has not decided, or the key cannot be peeked at.
+    #[inline(never)]
+    fn first_try_pinned(
+        &self,
+        hash: Hash,
+        key: &K,
+        (holder, ticks): (HolderId, u64),
+        now: Option<u64>,
+        keep: impl FnOnce(Handle) -> FirstTry,
+    ) -> FirstTry {
+        let pinned = self.pin();
+        let Some((found, now)) = self.find_or_insert_once(hash, key, now, &pinned) else {
+            return FirstTry::Skipped;
+        };
+        let request = Request { holder, ticks, now };
+        match self.grant_pinned(found, hash, request) {
+            Some(lease) => keep(lease),
+            None if is_busy(found, now) => FirstTry::Busy,
+            None => FirstTry::Skipped,
+        }
+    }
+
+    /// Returns `true` only if a lease is still as its handle last saw it, so that its key was not granted again.
+    #[inline]
+    pub(crate) fn is_unchanged(&self, handle: &Handle) -> bool {
+        // SAFETY: handles are used with the table that made them, which `self` keeps.
+        let (page, slot) = unsafe { handle.at::<K>().get() };
+        let word = slot.word();
+        // As in `find_newly_waited`: the second load shows that the word is no draft's.
+        word.unwaited() == handle.word()
+            && handle.is_in(slot)
+            && page.is_open()
+            && slot.is_still(word)
+    }
+}
+
+#[inline(always)]
+fn is_busy<K>(SlotRef { page, word, .. }: SlotRef<'_, K>, now: u64) -> bool {
+    word.is_waited() || word.is_held_at(page.time(now))
+}

@@ -1,0 +1,439 @@
+//! Replacing a page by one or two successors: when it is full, when its slots are out of stamps, when its base is too
+//! old for a deadline or a new key, or to evict idle resources, after their retention or to make room.
+//!
+//! 1. Freeze insertion, then every word. From here on the contents of the page do not change.
+//! 2. Build the successors privately: one page, or one for each half of the hashes. Copy the resources that are held or
+//!    were used within the retention, except those that the [admission policy](crate::table::store::admission) evicts.
+//! 3. Publish the successors by one compare-exchange. A thread that loses gives its own pages back.
+//! 4. Open the successors and move the directory's entries to them. Then the winner of step 3 retires the old page.
+//!
+//! Any thread may take any step, so no thread waits for another. The steps are those of the section "Page replacement"
+//! in `docs/internals/protocol.md`.
+
+use core::hash::BuildHasher;
+use core::ptr::NonNull;
+
+use crate::counters::measures::Measure;
+use crate::counters::stripes::Counter;
+use crate::table::engine::shard::{Ctx, Shard};
+use crate::table::events::ended::{EndCause, EndEvent};
+use crate::table::store::cloning::cloning;
+use crate::table::store::hash::Hash;
+use crate::table::store::hash_range::HashRange;
+use crate::table::store::memory::arena::{Blank, TickWindow};
+use crate::table::store::memory::grant_times;
+use crate::table::store::page::{Page, SLOTS, Successors};
+use crate::table::store::slot::Slot;
+use crate::table::store::word::{Cause, DEADLINE_MAX, Word, past};
+
+/// A page that would keep more than this many slots is split.
+const KEEP_MAX: usize = SLOTS * 3 / 4;
+/// The same limit for a page that evicts keys on probation. One-off keys will fill it again, and this leaves room for
+/// at least one insertion per copied key.
+const KEEP_MAX_UNDER_CHURN: usize = SLOTS / 2;
+/// The limit for a page that evicts expired sessions. Its number of live ones fluctuates, and pages never merge. With the
+/// lower limit, every page would split sooner or later until it is a quarter full.
+const KEEP_MAX_UNDER_EXPIRY: usize = SLOTS * 2 / 3;
+
+/// Which keys a replacement leaves behind.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(super) enum Evict {
+    /// Those that the retention and the admission policy give up.
+    Stale,
+    /// Also overdue sessions, rather than split the page for them. That takes the sink's lock, which a renewal must not.
+    Overdue,
+    /// All that are not held.
+    Idle,
+}
+
+/// The decision which slots of a page are copied to its successors.
+struct ReplacementPlan<K> {
+    /// One bit for each slot that is copied.
+    keep: u64,
+    /// The bits of `keep` whose keys are on probation.
+    on_probation: u64,
+    /// The number of overdue sessions among them.
+    overdue: u64,
+    /// Whether sessions among them have expired.
+    has_expiries: bool,
+    /// The page is split if more slots than this are copied.
+    keep_max: usize,
+    /// The number of slots with a key that are left behind, dead ones included: their resources are evicted.
+    evicted: u64,
+    /// The number of expired leases among them. The replacement ends them.
+    expired: u64,
+    /// How many of those only reserved a key for a session. The metrics do not count them.
+    reservations: u64,
+    /// The reports of the expired leases.
+    ended: Vec<EndEvent<K>>,
+    /// The earliest and the latest deadline that are kept, in ticks of the clock.
+    deadlines: Option<(u64, u64)>,
+}
+
+impl<K: Clone> ReplacementPlan<K> {
+    /// Decides for each slot whether it is copied.
+    fn of<S>(page: &Page<K>, ctx: &Ctx<'_, K, S>, evict: Evict) -> Self {
+        let force = evict == Evict::Idle || ctx.limits.evicts_idle;
+        let mut plan = Self {
+            keep: 0,
+            on_probation: 0,
+            overdue: 0,
+            has_expiries: false,
+            keep_max: KEEP_MAX,
+            evicted: 0,
+            expired: 0,
+            reservations: 0,
+            ended: Vec::new(),
+            deadlines: None,
+        };
+        let time = page.time(ctx.now);
+        let retention = ctx.limits.retention_in(page);
+        for (index, slot) in page.slots().iter().enumerate() {
+            let word = slot.word();
+            if !word.is_published() {
+                // The slot has no key, or one that was not announced.
+            } else if is_kept(word, time, retention, force) || may_have_waiters(word) {
+                plan.keep |= 1 << index;
+                // The retention of bound leases is long, so all their vacant keys make room, even if never granted.
+                if word.is_on_probation() || ctx.limits.binds && !word.is_leased() {
+                    plan.on_probation |= 1 << index;
+                    plan.has_expiries |= word.cause() == Cause::Expired;
+                } else if word.is_leased() && !word.is_far() {
+                    if evict == Evict::Overdue && is_overdue_session(word, time) {
+                        plan.on_probation |= 1 << index;
+                        plan.overdue += 1;
+                        plan.has_expiries = true;
+                    }
+                    let deadline = page.clock_tick_from(word.tick(), ctx.now);
+                    let (first, last) = plan.deadlines.unwrap_or((deadline, deadline));
+                    plan.deadlines = Some((first.min(deadline), last.max(deadline)));
+                }
+            } else {
+                plan.evicted += 1;
+                if word.is_leased() {
+                    plan.expired += 1;
+                    plan.reservations += u64::from(!ctx.limits.counts(word));
+                }
+            }
+        }
+        plan
+    }
+
+    fn kept(&self) -> usize {
+        self.keep.count_ones() as usize
+    }
+
+    fn keeps(&self, index: usize) -> bool {
+        self.keep >> index & 1 != 0
+    }
+
+    fn needs_split(&self) -> bool {
+        self.kept() > self.keep_max
+    }
+
+    fn evict_on_probation(&mut self) {
+        self.keep &= !self.on_probation;
+        self.evicted += u64::from(self.on_probation.count_ones());
+        self.expired += self.overdue;
+        self.keep_max =
+            if self.has_expiries { KEEP_MAX_UNDER_EXPIRY } else { KEEP_MAX_UNDER_CHURN };
+    }
+
+    /// Adds the reports of the expired leases that are left behind. The page must be frozen, so that they are final.
+    fn with_ends<S>(mut self, page: &Page<K>, ctx: &Ctx<'_, K, S>) -> Self {
+        if self.expired > 0 && ctx.events.emits(EndCause::Expired) {
+            self.ended.reserve_exact(self.expired as usize);
+            for (index, word) in page.slots().iter().map(Slot::word).enumerate() {
+                if word.is_leased() && !self.keeps(index) {
+                    if let Some(ended) = ctx.report(page, index, word, EndCause::Expired) {
+                        if let (Some(sink), Some(holder)) = (ctx.events.sink(), ended.holder) {
+                            sink.prefetch(holder);
+                        }
+                        self.ended.push(ended);
+                    }
+                }
+            }
+        }
+        self
+    }
+
+    /// Records how late each session that is left behind was ended.
+    fn measure_delays<S>(&self, page: &Page<K>, ctx: &Ctx<'_, K, S>) {
+        let time = page.time(ctx.now);
+        for index in 0..SLOTS {
+            let word = page.slot(index).word();
+            if word.has_value() && !self.keeps(index) {
+                ctx.stripes.measure(Measure::ExpirationDelay, || time - word.tick());
+            }
+        }
+    }
+}
+
+/// Returns whether a resource is copied because it is in use: it is held, or was within the retention.
+///
+/// An expired lease counts as a use that ended at its deadline. With `force`, a recent use does not count.
+#[inline]
+fn is_kept(word: Word, time: u64, retention: u64, force: bool) -> bool {
+    let recent = time.saturating_sub(retention) <= word.tick();
+    if word.is_leased() {
+        !word.is_reclaimable(time) || recent && !force
+    } else {
+        recent && !force && !word.is_dead()
+    }
+}
+
+/// Returns whether others may wait for a resource. It is copied then, so that the lease ends by a hand-over to the
+/// first waiter and not by being left behind. A vacant resource has no waiters (invariant P14).
+fn may_have_waiters(word: Word) -> bool {
+    word.is_waited() && word.is_leased()
+}
+
+/// Returns whether a session has expired, and ending it takes no hand-over.
+#[inline]
+fn is_overdue_session(word: Word, time: u64) -> bool {
+    word.is_bound() && word.is_reclaimable(time) && !word.is_waited()
+}
+
+/// Returns for how many ticks the most overdue lease of a page has been waiting for the sweeper.
+fn sweeper_lag<K>(page: &Page<K>, now: u64) -> u64 {
+    let time = page.time(now);
+    let mut earliest = time;
+    for slot in page.slots() {
+        let word = slot.word();
+        if word.is_reclaimable(earliest) {
+            earliest = word.tick();
+        }
+    }
+    time - earliest
+}
+
+/// The successors before they are published. Dropped, it gives the pages back.
+struct Draft<'a, K> {
+    low: Blank<'a, K>,
+    /// The page of the upper half of the hashes, if the old page is split.
+    high: Option<Blank<'a, K>>,
+}
+
+impl<K> Draft<'_, K> {
+    fn successors(&self) -> Successors<K> {
+        let low = core::ptr::from_ref(self.low.page());
+        let high = self.high.as_ref().map_or(low, |high| core::ptr::from_ref(high.page()));
+        Successors { low, high }
+    }
+
+    /// Keeps the pages, as they belong to the table now.
+    fn published(self) {
+        self.low.into_page();
+        self.high.map(Blank::into_page);
+    }
+}
+
+impl<K> Shard<K>
+where
+    K: std::hash::Hash + Clone + 'static,
+{
+    /// Returns whether the replacement of a full page makes room: a slot is left behind, or the page can be split.
+    pub(crate) fn can_replace<S>(&self, page: &Page<K>, ctx: &Ctx<'_, K, S>) -> bool {
+        page.hash_range().depth < self.depth_limit()
+            || self.plan(page, ctx, Evict::Stale).kept() < SLOTS
+    }
+
+    /// Decides which slots are copied, by the retention and then by the admission policy.
+    fn plan<S>(&self, page: &Page<K>, ctx: &Ctx<'_, K, S>, evict: Evict) -> ReplacementPlan<K> {
+        let mut plan = ReplacementPlan::of(page, ctx, evict);
+        if plan.needs_split() && plan.on_probation != 0 && !ctx.admission.admits(self.page_count())
+        {
+            plan.evict_on_probation();
+        }
+        plan
+    }
+
+    /// Replaces a page, or finishes a replacement that another thread began. When it returns, the directory leads to
+    /// the successors. With `force`, resources that are not held are left behind even if they were used recently.
+    #[cold]
+    #[inline(never)]
+    pub(crate) fn replace_page<S: BuildHasher>(
+        &self,
+        page: &Page<K>,
+        ctx: &Ctx<'_, K, S>,
+        force: bool,
+    ) {
+        self.replace(page, ctx, if force { Evict::Idle } else { Evict::Stale });
+    }
+
+    /// Replaces a page for a thread that inserts a key. Any number of threads insert, and only one sweeps. So the
+    /// inserter ends the page's overdue sessions itself, or yields to a sweeper that is behind with its reports.
+    #[cold]
+    #[inline(never)]
+    pub(crate) fn make_room<S: BuildHasher>(&self, page: &Page<K>, ctx: &Ctx<'_, K, S>) {
+        self.replace(page, ctx, Evict::Overdue);
+        if ctx.events.has_backpressure() {
+            ctx.events.yield_to_sweeper(sweeper_lag(page, ctx.now), SLOTS as u32);
+        }
+    }
+
+    #[inline(never)]
+    pub(super) fn replace<S: BuildHasher>(
+        &self,
+        page: &Page<K>,
+        ctx: &Ctx<'_, K, S>,
+        evict: Evict,
+    ) {
+        // 1. Freeze the page. A CAS waits for its cache line, so all of them are requested first.
+        page.prefetch();
+        page.freeze();
+        // 2. and 3., unless another thread has published successors already.
+        let won =
+            page.successors(ctx.pinned).is_none() && self.publish_replacement(page, ctx, evict);
+        // 4. Every replacer moves the entries, as the winner may be suspended.
+        self.directory.advance(page.hash_range(), &self.due_pages, ctx.pinned);
+        if won {
+            // No entry leads to the page any more, and none will again (invariant P11).
+            self.arena.retire(NonNull::from(page));
+        }
+    }
+
+    /// Splits a page, as a thread does that is suspended when it has moved the entries of the lower half.
+    #[cfg(all(test, not(any(leasehold_loom, leasehold_shuttle))))]
+    pub(crate) fn split_halfway<S: BuildHasher>(&self, page: &Page<K>, ctx: &Ctx<'_, K, S>) {
+        page.freeze();
+        assert!(self.publish_replacement(page, ctx, Evict::Stale));
+        self.directory.advance(page.hash_range().halves().0, &self.due_pages, ctx.pinned);
+    }
+
+    /// Builds the successors of a frozen page and publishes them. Returns whether this thread won: if not, the page has
+    /// the successors of another thread.
+    fn publish_replacement<S: BuildHasher>(
+        &self,
+        page: &Page<K>,
+        ctx: &Ctx<'_, K, S>,
+        evict: Evict,
+    ) -> bool {
+        // 2. Build the successors privately.
+        let mut plan = self.plan(page, ctx, evict).with_ends(page, ctx);
+        let draft = self.build_draft(page, &plan, ctx);
+        // 3. Publish them. This exchange chooses which resources are left behind, so only its winner counts and
+        //    reports.
+        let mut has_won = false;
+        let mut publish = || {
+            has_won = page.publish_successors(Box::new(draft.successors())).is_ok();
+            has_won
+        };
+        let mut must_wake = false;
+        match ctx.events.sink().filter(|_| plan.expired > 0) {
+            Some(sink) => must_wake = sink.stage_all_if(&mut plan.ended, &mut publish),
+            None => _ = publish(),
+        }
+        if !has_won {
+            return false;
+        }
+        if draft.high.is_some() {
+            self.add_page();
+        }
+        draft.published();
+        ctx.capacity.release(plan.evicted);
+        ctx.stripes.add(Counter::Eviction, plan.evicted);
+        ctx.stripes.add(Counter::Expiration, plan.expired - plan.reservations);
+        if plan.expired > 0 && ctx.limits.binds {
+            plan.measure_delays(page, ctx);
+        }
+        if must_wake {
+            ctx.events.publish_staged(ctx.pinned);
+        }
+        for ended in plan.ended {
+            ctx.events.emit_without_yield(ended, ctx.now, ctx.pinned);
+        }
+        true
+    }
+
+    /// Takes new pages, and copies to them what the plan keeps.
+    fn build_draft<S: BuildHasher>(
+        &self,
+        old: &Page<K>,
+        plan: &ReplacementPlan<K>,
+        ctx: &Ctx<'_, K, S>,
+    ) -> Draft<'_, K> {
+        let range = old.hash_range();
+        let mut window = ctx.window();
+        if let Some((earliest, latest)) = plan.deadlines {
+            window = window.covering_from(earliest).covering_until(latest);
+        }
+        let split = plan.needs_split() && range.depth < self.depth_limit();
+        let draft = self.take_blanks(range, split, window, ctx);
+        let kept = (plan.keep.trailing_zeros() as usize..SLOTS).filter(|&index| plan.keeps(index));
+        // One guard for all keys, not `Slot::clone_key` for each.
+        cloning(|| {
+            for index in kept {
+                // SAFETY: the slot was found published, in a page that the pin of `ctx` protects.
+                let key = unsafe { old.slot(index).with_key(K::clone) };
+                let hash = Hash::of(ctx.hasher, &key);
+                let upper = hash.below_shard(ctx.limits.shard_bits) & range.half_bit() != 0;
+                let half = draft.high.as_ref().filter(|_| upper).unwrap_or(&draft.low);
+                copy_slot(old, index, half.page(), hash, key, ctx);
+            }
+        });
+        draft
+    }
+
+    fn take_blanks<S>(
+        &self,
+        range: HashRange,
+        split: bool,
+        window: TickWindow,
+        ctx: &Ctx<'_, K, S>,
+    ) -> Draft<'_, K> {
+        if !split {
+            let low = self.arena.take(window, range, ctx.stripes, ctx.pinned);
+            return Draft { low, high: None };
+        }
+        let (low, high) = range.halves();
+        let low = self.arena.take(window, low, ctx.stripes, ctx.pinned);
+        let high = Some(self.arena.take(window, high, ctx.stripes, ctx.pinned));
+        Draft { low, high }
+    }
+}
+
+/// Puts a copy of a frozen slot into a private page: the same identity, stamp and state, and a tick of the new page for
+/// the same moment of the clock.
+fn copy_slot<K: 'static, S>(
+    old: &Page<K>,
+    index: usize,
+    new: &Page<K>,
+    hash: Hash,
+    key: K,
+    ctx: &Ctx<'_, K, S>,
+) {
+    let from = old.slot(index);
+    let word = from.word();
+    let mut tick = new.draft_time(old.clock_tick(word.tick()));
+    if !word.is_leased() {
+        // The last use is in the past. If the clock stepped back since, it seems to be in the future, and may be beyond
+        // the range of the page.
+        tick = tick.min(new.draft_time(ctx.now));
+    } else if word.is_far() {
+        // The copy keeps its deadline. This is only when the sweeper next checks it.
+        let left = word.ticks_left(0, ctx.now).min(ctx.limits.max_term);
+        tick = new.draft_time(ctx.now) + left - 1;
+    } else if word.is_valid(old.time(ctx.now)) {
+        // If the clock stepped back below the floor of the new page, the time of that page stands still for a while.
+        // The lease keeps the time that it has left.
+        let left = (word.tick() - old.time(ctx.now)).min(ctx.limits.max_term);
+        tick = tick.max(new.draft_time(ctx.now) + left);
+    }
+    // A later tick is possible only if the clock has jumped by more than a whole range.
+    let tick = tick.min(DEADLINE_MAX);
+    new.raise_top(tick);
+    // The sweeper must look at a lease when its deadline is past, and at an idle resource two retentions after its use.
+    let idle = if word.is_leased() { 0 } else { 2 * ctx.limits.retention };
+    new.due.lower_quietly(past(tick + idle));
+    let copied = from.copied(tick);
+    let (index_in_new, slot) = new.first_never_used(hash);
+    if ctx.events.is_timed() {
+        // SAFETY: the pages of such a table have room for the times; the new page is private.
+        unsafe {
+            grant_times::copy(old, index, copied.recorded_holder.is_some(), new, index_in_new);
+        };
+    }
+    // SAFETY: the new page is private, and the slot never had a key in this life.
+    unsafe { slot.restore(copied, key) };
+}

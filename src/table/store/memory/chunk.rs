@@ -1,0 +1,229 @@
+//! A chunk: the memory of several pages, allocated at once.
+//!
+//! The first chunk has all pages with which a table begins. Later chunks grow with the table, up to the size of one of
+//! the processor's huge pages. For chunks of that size and more, the system is asked for huge pages: then a look-up in
+//! a large table rarely misses the processor's cache of address translations, and a new chunk costs one page fault
+//! instead of five hundred.
+
+use core::alloc::Layout;
+use core::ptr::{self, NonNull};
+use std::alloc;
+
+use crate::sync::atomic::{AtomicU64, Ordering};
+use crate::table::store::memory::grant_times::PageLayout;
+use crate::table::store::page::Page;
+
+/// The size of a huge page on x86-64, and on AArch64 with pages of 4 KiB. Where huge pages have another size, the
+/// system gives none, and nothing else changes.
+const HUGE: usize = 2 << 20;
+
+/// How an arena allocates its chunks.
+#[derive(Clone, Copy)]
+pub(crate) struct ChunkPolicy {
+    pub(crate) layout: PageLayout,
+    /// The number of pages with which the table begins.
+    pub(crate) pages: usize,
+    /// Whether the system is asked for huge pages.
+    pub(crate) huge: bool,
+}
+
+impl ChunkPolicy {
+    /// Returns the number of pages in the next chunk, if there are `pages` in all chunks so far. The first chunk has
+    /// all pages with which the table begins, so that they lie one behind the other. A later one has a quarter of what
+    /// there is, but is no larger than a huge page.
+    fn after<K>(self, pages: usize) -> usize {
+        let size = self.layout.size::<K>();
+        // If the first chunk would be larger than any allocation can be, the table begins with small ones, and fails
+        // when the system has no more memory.
+        if pages == 0 && self.pages <= (isize::MAX as usize - HUGE) / size {
+            return self.pages.max(1);
+        }
+        (pages / 4).clamp(1, (HUGE / size).max(1))
+    }
+
+    /// Returns whether the system is asked for huge pages for a chunk with so many pages.
+    fn asks_for_huge<K>(self, pages: usize) -> bool {
+        self.huge && (pages + 1) * self.layout.size::<K>() > HUGE
+    }
+
+    fn layout<K>(self, pages: usize) -> Layout {
+        let (size, alignment) = (self.layout.size::<K>() * pages, align_of::<Page<K>>());
+        let least = if self.asks_for_huge::<K>(pages) { HUGE } else { 1 };
+        let (size, alignment) = (size.max(least), alignment.max(least));
+        Layout::from_size_align(size, alignment)
+            .expect("a chunk is no larger than an allocation can be")
+    }
+}
+
+/// Asks the system for huge pages. Nothing depends on whether it gives them. Miri has no `madvise`.
+#[cfg(all(any(target_os = "linux", target_os = "android"), not(miri)))]
+fn ask_for_huge_pages(memory: *mut u8, bytes: usize) {
+    // SAFETY: this is advice about memory that was just allocated, and does not change its contents.
+    unsafe { libc::madvise(memory.cast(), bytes, libc::MADV_HUGEPAGE) };
+}
+
+#[cfg(any(not(any(target_os = "linux", target_os = "android")), miri))]
+fn ask_for_huge_pages(_memory: *mut u8, _bytes: usize) {}
+
+/// Pages that lie one behind the other.
+pub(crate) struct Chunk<K> {
+    /// The chunk that was allocated before this one; null if there is none.
+    previous: *mut Chunk<K>,
+    first: NonNull<Page<K>>,
+    pages: usize,
+    /// The number of pages in this chunk and in all previous ones.
+    total: usize,
+    policy: ChunkPolicy,
+    /// The number of pages that were handed out. It goes on rising when there are no more.
+    used: AtomicU64,
+}
+
+impl<K> Chunk<K> {
+    /// Allocates the chunk that comes after `previous`. Its pages are not initialised yet.
+    ///
+    /// # Safety
+    ///
+    /// `previous` is null, or a chunk that is not freed yet.
+    pub(crate) unsafe fn allocate(previous: *mut Self, policy: ChunkPolicy) -> NonNull<Self> {
+        // SAFETY: by the contract the pointer is null, or the chunk is not freed yet.
+        let before = unsafe { previous.as_ref() }.map_or(0, |chunk| chunk.total);
+        let pages = policy.after::<K>(before);
+        let layout = policy.layout::<K>(pages);
+        // SAFETY: the layout is not empty.
+        let raw = unsafe { alloc::alloc(layout) };
+        let Some(first) = NonNull::new(raw.cast::<Page<K>>()) else {
+            alloc::handle_alloc_error(layout)
+        };
+        if policy.asks_for_huge::<K>(pages) {
+            ask_for_huge_pages(raw, layout.size());
+        }
+        // For `grant_times`, which reaches behind a page. A reference to the page has no provenance there.
+        first.as_ptr().expose_provenance();
+        let used = AtomicU64::new(0);
+        let chunk = Self { previous, first, pages, total: before + pages, policy, used };
+        NonNull::from(Box::leak(Box::new(chunk)))
+    }
+
+    /// Frees a chunk, and the memory of its pages.
+    ///
+    /// # Safety
+    ///
+    /// No thread uses the chunk or any of its pages any more.
+    pub(crate) unsafe fn free(chunk: NonNull<Self>) {
+        // SAFETY: it was leaked from a box in `allocate`, and by the contract is not used again.
+        let chunk = unsafe { Box::from_raw(chunk.as_ptr()) };
+        // SAFETY: the memory was allocated with this layout in `allocate`.
+        unsafe { alloc::dealloc(chunk.first.as_ptr().cast(), chunk.layout()) };
+    }
+
+    fn layout(&self) -> Layout {
+        self.policy.layout::<K>(self.pages)
+    }
+
+    /// Returns the size of the chunk's memory.
+    pub(crate) fn bytes(&self) -> u64 {
+        self.layout().size() as u64
+    }
+
+    /// Returns the chunk that was allocated before this one; null if there is none.
+    pub(crate) fn previous(&self) -> *mut Self {
+        self.previous
+    }
+
+    /// Returns a page that has had no life yet; `None` if all pages were handed out.
+    pub(crate) fn fresh(&self) -> Option<NonNull<Page<K>>> {
+        // Relaxed: only the count matters, as no thread has used the page before.
+        let index = self.used.fetch_add(1, Ordering::Relaxed) as usize;
+        let page = (index < self.pages).then(|| self.page(index))?;
+        let layout = self.policy.layout;
+        // SAFETY: the page and what lies behind it are within the chunk, and only this thread has the page. All zero is
+        // a page that has had no life yet.
+        unsafe { ptr::write_bytes(page.as_ptr().cast::<u8>(), 0, layout.size::<K>()) };
+        // An atomic of a model is more than its value, so zeroes are not enough.
+        #[cfg(any(leasehold_loom, leasehold_shuttle))]
+        // SAFETY: the page is within the chunk, and only this thread has it.
+        unsafe {
+            page.write(Page::new());
+        }
+        Some(page)
+    }
+
+    /// Returns the pages that were handed out.
+    pub(crate) fn iter(&self) -> impl Iterator<Item = NonNull<Page<K>>> {
+        // Relaxed: only the last user of the chunk calls this, after everything that other threads did.
+        let used = (self.used.load(Ordering::Relaxed) as usize).min(self.pages);
+        (0..used).map(|index| self.page(index))
+    }
+
+    fn page(&self, index: usize) -> NonNull<Page<K>> {
+        debug_assert!(index < self.pages);
+        // SAFETY: the chunk has more than `index` pages.
+        unsafe { self.policy.layout.nth(self.first, index) }
+    }
+}
+
+#[cfg(all(test, not(any(leasehold_loom, leasehold_shuttle))))]
+mod tests {
+    use super::*;
+
+    fn policy(pages: usize, huge: bool) -> ChunkPolicy {
+        ChunkPolicy { layout: PageLayout::Plain, pages, huge }
+    }
+
+    #[test]
+    fn chunks_grow_by_a_quarter_and_no_further_than_a_huge_page() {
+        let page = PageLayout::Plain.size::<u64>();
+        let policy = policy(0, true);
+        let mut total = 0;
+        while total * page < 100 * HUGE {
+            let next = policy.after::<u64>(total);
+            assert!(next == 1 || next <= total / 4);
+            let layout = policy.layout::<u64>(next);
+            assert!(next * page <= layout.size() && layout.size() <= HUGE);
+            assert_eq!(layout.align() == HUGE, layout.size() == HUGE);
+            total += next;
+        }
+        assert_eq!(policy.layout::<u64>(policy.after::<u64>(total)).size(), HUGE);
+    }
+
+    #[test]
+    fn what_will_be_used_is_allocated_at_once() {
+        let most = HUGE / PageLayout::Plain.size::<u64>();
+        for pages in [1, 16, 10 * most] {
+            let policy = policy(pages, true);
+            assert_eq!(policy.after::<u64>(0), pages);
+            assert_eq!(policy.after::<u64>(pages), (pages / 4).clamp(1, most));
+        }
+        // These pages would take more memory than there are addresses.
+        let beyond = policy(usize::MAX, true);
+        assert_eq!(beyond.after::<u64>(0), 1);
+        assert!(beyond.layout::<u64>(1).size() < HUGE);
+    }
+
+    #[test]
+    fn keys_larger_than_a_huge_page_have_chunks_of_one() {
+        type Large = [u8; HUGE];
+        for huge in [false, true] {
+            let policy = policy(1000, huge);
+            assert_eq!(policy.after::<Large>(500), 1);
+            assert!(policy.layout::<Large>(1).size() >= PageLayout::Plain.size::<Large>());
+        }
+    }
+
+    #[test]
+    fn keys_may_be_aligned_to_more_than_a_huge_page() {
+        #[repr(align(4_194_304))]
+        struct Wide;
+        assert!(align_of::<Wide>() > HUGE);
+        for huge in [false, true] {
+            let layout = policy(1, huge).layout::<Wide>(1);
+            assert_eq!(layout.align(), align_of::<Page<Wide>>());
+        }
+    }
+
+    #[test]
+    fn huge_pages_can_be_declined() {
+        let policy = policy(1 << 20, false);
+        assert_eq!(policy.layout::<u64>(policy.after::<u64>(0)).align(), align_of::<Page<u64>>());
+    }
+}
