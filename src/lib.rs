@@ -173,7 +173,7 @@
 
 // The layers, top first. A file imports only from its own folder or a lower layer, which `tests/tidy` checks.
 //
-// Start with the path that users run: `start` in `holder/fast_path/acquire.rs`, explained in
+// Start with the path that users run: `start` in `leases/fast_path/acquire.rs`, explained in
 // `docs/internals/index.md`. The table behind it starts at `table/engine/grant.rs` and `docs/internals/protocol.md`.
 //
 //  14  testing/      a simulated cluster, fault injection, an in-memory backend, a history checker
@@ -212,10 +212,10 @@ mod fence;
 #[doc(hidden)]
 pub mod fuzzing;
 pub mod grantor;
-mod holder;
 mod id;
 mod idle;
 mod key;
+mod leases;
 pub mod lock;
 mod mem;
 pub mod metrics;
@@ -236,14 +236,14 @@ pub use self::metrics::{Deadlock, Holding, PauseMonitor, Recording};
 #[doc(hidden)]
 pub use compat::*;
 pub use fence::{Fence, Fenced, StaleToken};
-pub use holder::permits;
-pub use holder::{
-    Acquire, AcquireAll, AcquireArray, AcquireError, Cause, End, Ended, Ends, Holder, Lease,
-    Leases, LeasesBuilder, Lost, Reply, RevokeError, Unreachable, Watch,
-};
 pub use id::Token;
 pub use key::Key;
 pub use key::into_key::IntoKey;
+pub use leases::permits;
+pub use leases::{
+    Acquire, AcquireAll, AcquireArray, AcquireError, Cause, End, Ended, Ends, Holder, Lease,
+    Leases, LeasesBuilder, Lost, Reply, RevokeError, Unreachable, Watch,
+};
 pub use lock::{KeyedLock, KeyedRwLock, LockedMap};
 pub use patterns::flights::{self, Flights};
 pub use patterns::map::{self, LeasedMap};

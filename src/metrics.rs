@@ -7,7 +7,7 @@
 //!
 //! [Metrics and tracing](crate::docs::metrics) has queries and alerts.
 
-pub use crate::holder::{Deadlock, Holding};
+pub use crate::leases::{Deadlock, Holding};
 pub use crate::monitor::figures::{Figure, Value};
 pub use crate::monitor::histogram::Histogram;
 pub use crate::monitor::pauses::PauseMonitor;

@@ -1,6 +1,6 @@
 //! Finds the hung tasks behind idle leases: those that were woken and do not run, and those whose executor is blocked.
 //!
-//! Start with `docs/internals/idle.md`. This folder knows no lease: `holder/state/tenure/idle.rs` moves the deadlines.
+//! Start with `docs/internals/idle.md`. This folder knows no lease: `leases/state/tenure/idle.rs` moves the deadlines.
 //!
 //! | file | job | runs on |
 //! |---|---|---|

@@ -4,7 +4,7 @@ use core::error::Error;
 use core::fmt;
 use std::io;
 
-use crate::holder::AcquireError;
+use crate::leases::AcquireError;
 
 /// Why a [`LimitedRequest`](super::LimitedRequest) failed. The caller holds none of its keys, and has left the queue.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]

@@ -9,10 +9,10 @@ use super::inner::Inner;
 use super::request::{Limits, Locked};
 use super::sited::Sited;
 use super::time::Time;
-use crate::holder::permits::{AcquireLock, SharedToken};
-use crate::holder::{Acquire, AcquireError, Holder, LockLease};
 use crate::id::Token;
 use crate::key::Key;
+use crate::leases::permits::{AcquireLock, SharedToken};
+use crate::leases::{Acquire, AcquireError, Holder, LockLease};
 
 /// The guard of one key. Other crates can neither name nor implement this.
 pub trait Single: Locked<Lock = Inner<<Self as Single>::Key>> {

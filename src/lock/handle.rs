@@ -10,9 +10,9 @@ use super::request::Request;
 use super::several::Several;
 use super::sited::Sited;
 use super::time::Time;
-use crate::holder::Leases;
 use crate::key::Key;
 use crate::key::into_key::IntoKey;
+use crate::leases::Leases;
 use crate::sync::std_arc::Arc;
 
 /// A mutex for each key, for threads and tasks. It never expires, and keys need no cleanup.

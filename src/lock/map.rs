@@ -14,10 +14,10 @@ use super::several::Several;
 use super::sited::Sited;
 use super::time::Time;
 use super::values::{Loan, Values};
-use crate::holder::{AcquireError, Leases};
 use crate::id::Token;
 use crate::key::Key;
 use crate::key::into_key::IntoKey;
+use crate::leases::{AcquireError, Leases};
 use crate::sync::std_arc::Arc;
 use crate::sync::std_once::OnceLock;
 

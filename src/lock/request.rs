@@ -11,7 +11,7 @@ use core::{fmt, mem};
 
 use super::error::{LockError, cannot_lock};
 use super::time::Time;
-use crate::holder::AcquireError;
+use crate::leases::AcquireError;
 use crate::sync::block_on::block_until;
 use crate::table::waiting::queues::MaxWaiters;
 use crate::time::Timeout;

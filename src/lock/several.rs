@@ -10,7 +10,7 @@ use super::inner::Inner;
 use super::request::{Limits, Locked};
 use super::sited::{Site, Sited};
 use super::time::Time;
-use crate::holder::AcquireError;
+use crate::leases::AcquireError;
 use crate::sync::time;
 
 /// The state of a request for several keys.

@@ -11,7 +11,7 @@ pub(super) struct StoppedClock;
 impl Clock for StoppedClock {
     #[inline(always)]
     fn now(&self) -> u64 {
-        crate::holder::STOPPED_AT
+        crate::leases::STOPPED_AT
     }
 
     fn rate(&self) -> TickRate {

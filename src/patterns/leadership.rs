@@ -39,10 +39,10 @@ use super::registry::{
 };
 use super::remote::Value;
 use crate::grantor::OpenError;
-use crate::holder::{
+use crate::id::Token;
+use crate::leases::{
     AcquireError, Cause, Lease, Leases, Lost, Reply, RevokeError, Unreachable, Watch,
 };
-use crate::id::Token;
 use crate::sync::std_arc::Arc;
 use crate::table::lease_table::LeaseTable;
 

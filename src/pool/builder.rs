@@ -11,7 +11,7 @@ use super::state::{Phase, Shared, State};
 use super::supervision::supervise;
 use super::worker::hire;
 use crate::clock::StdClock;
-use crate::holder::Leases;
+use crate::leases::Leases;
 use crate::sync::Lock;
 use crate::sync::std_arc::Arc;
 use crate::sync::stop_signal::StopSignal;

@@ -10,7 +10,7 @@ use super::run::{Run, Submitted};
 use super::state::{Duty, Shared};
 use super::task::{Notice, Slot, Task};
 use super::work::Work;
-use crate::holder::Reply;
+use crate::leases::Reply;
 use crate::sync::std_arc::Arc;
 use crate::threads::{OwnSeat, RunError};
 

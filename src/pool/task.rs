@@ -17,7 +17,7 @@ use core::mem;
 use core::task::{Poll, Waker};
 
 use super::error::PoolError;
-use crate::holder::Cause;
+use crate::leases::Cause;
 use crate::sync::std_arc::Arc;
 use crate::sync::stop_signal::StopSignal;
 use crate::sync::wake::wake_all;

@@ -5,8 +5,8 @@ use core::time::Duration;
 
 use super::state::{Phase, Shared};
 use super::task::TaskRef;
-use crate::holder::{Lost, Reply};
 use crate::id::Token;
+use crate::leases::{Lost, Reply};
 use crate::sync::std_arc::Arc;
 
 /// The lease under which a closure runs. Clones refer to the same lease, so a helper thread can renew it.

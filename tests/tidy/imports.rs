@@ -1,6 +1,6 @@
 //! The imports of each file of `src`, and the layer in which the file is.
 //!
-//! The layers are those of the maps in `src/lib.rs` and `src/holder/mod.rs`. Unit tests may import anything.
+//! The layers are those of the maps in `src/lib.rs` and `src/leases/mod.rs`. Unit tests may import anything.
 
 use std::collections::{BTreeMap, BTreeSet};
 

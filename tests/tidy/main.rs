@@ -1,7 +1,7 @@
 //! Style rules that can be checked by reading the files.
 //!
 //! - Imports run down the layers, also through `pub use`, and only the files in `CYCLES` import each other.
-//! - In `src/holder`, method calls run down the layers too, and the methods of `Tenure` are in one folder.
+//! - In `src/leases`, method calls run down the layers too, and the methods of `Tenure` are in one folder.
 //! - In `src`, synchronisation comes through `sync`, so that loom sees it.
 //! - In `src`, each atomic operation has a comment with its orderings and the reason.
 //! - Each ordering has a loom model that fails without it, or a reason, in `tools/orderings/results.txt`.
@@ -58,11 +58,11 @@ fn imports_run_down_the_layers() {
 
 #[test]
 fn method_calls_run_down_the_layers_of_holder() {
-    let holder = LIBRARY.iter().filter(|source| source.path.starts_with("src/holder/"));
+    let holder = LIBRARY.iter().filter(|source| source.path.starts_with("src/leases/"));
     assert_none(imports::upward_calls(&Vec::from_iter(holder)));
-    let state = Source::of("src/holder/state/a.rs", "struct A;\nfn f(a: A) { a.g() }");
-    let above = Source::of("src/holder/fast_path/b.rs", "impl<K: B<K>> A<K> {\n    fn g() {}\n}");
-    let beside = Source::of("src/holder/state/b.rs", &above.text);
+    let state = Source::of("src/leases/state/a.rs", "struct A;\nfn f(a: A) { a.g() }");
+    let above = Source::of("src/leases/fast_path/b.rs", "impl<K: B<K>> A<K> {\n    fn g() {}\n}");
+    let beside = Source::of("src/leases/state/b.rs", &above.text);
     assert_eq!(imports::upward_calls(&[&state, &above]).len(), 1);
     assert_eq!(imports::upward_calls(&[&state, &beside]).len(), 0);
 }
@@ -75,13 +75,13 @@ fn the_methods_of_a_tenure_are_in_one_folder() {
     let folders = LIBRARY.iter().filter(extends).filter_map(|source| source.path.rsplit_once('/'));
     let mut folders = Vec::from_iter(folders.map(|(folder, _)| folder));
     folders.dedup();
-    assert_eq!(folders, ["src/holder/state/tenure"]);
+    assert_eq!(folders, ["src/leases/state/tenure"]);
 }
 
 /// The only files that import each other. No group may have more than three.
 const CYCLES: [&[&str]; 1] = [
     // Leases list their holders' requests, and pass them to the backend that they own.
-    &["src/holder/state/holder.rs", "src/holder/state/leases.rs", "src/holder/state/seam.rs"],
+    &["src/leases/state/holder.rs", "src/leases/state/leases.rs", "src/leases/state/seam.rs"],
 ];
 
 #[test]

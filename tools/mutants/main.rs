@@ -4,7 +4,7 @@
 //! cargo run --release -p tools --bin mutants                          # a hundred, by seed 1
 //! cargo run --release -p tools --bin mutants -- --seed 7 --count 20
 //! cargo run --release -p tools --bin mutants -- --at src/threads/alarm.rs:72
-//! cargo run --release -p tools --bin mutants -- --in src/holder --suites tests
+//! cargo run --release -p tools --bin mutants -- --in src/leases --suites tests
 //! ```
 //!
 //! 1. The seed draws mutants from all places where an operator, a condition or a result can be changed, or a statement

@@ -6,8 +6,8 @@ use core::time::Duration;
 use super::claim::Claim;
 use super::entry;
 use super::worker::Worker;
-use crate::holder::{Cause, Lease, Lost, Reply};
 use crate::key::Key;
+use crate::leases::{Cause, Lease, Lost, Reply};
 use crate::patterns::next_error::NextError;
 use crate::patterns::runner::backend::{Backend, BackendClaim, Delivery, Outcome};
 

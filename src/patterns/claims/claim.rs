@@ -7,9 +7,9 @@ use std::thread;
 
 use super::entry::{ClaimId, Failures, Item, Outcome};
 use super::shared::WorkerState;
-use crate::holder::{Cause, Lease, Lost};
 use crate::id::Token;
 use crate::key::Key;
+use crate::leases::{Cause, Lease, Lost};
 use crate::patterns::runner::backend::ErrorFormat;
 use crate::sync::std_arc::Arc;
 

@@ -10,8 +10,8 @@
 //!   └── `finish_with` ──> Publishing ┘ its closure panics after the lease was lost
 //! ```
 
-use crate::holder::Watch;
 use crate::key::Key;
+use crate::leases::Watch;
 
 #[derive(Clone, Copy, PartialEq)]
 enum Phase {

@@ -5,9 +5,9 @@ use core::time::Duration;
 use super::backlog::Turn;
 use super::claimed::Claimed;
 use super::item::PushOptions;
-use crate::holder::Lease;
 use crate::id::Token;
 use crate::key::Key;
+use crate::leases::Lease;
 use crate::sync::std_arc::Arc;
 
 /// How often in a row an item can be dropped before it backs off.

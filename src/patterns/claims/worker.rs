@@ -6,8 +6,8 @@ use core::time::Duration;
 use super::next::{Next, NextBatch};
 use super::shared::{Shared, WorkerState};
 use super::state::State;
-use crate::holder::Watch;
 use crate::key::Key;
+use crate::leases::Watch;
 use crate::sync::std_arc::Arc;
 use crate::sync::std_atomic::{AtomicBool, Ordering};
 

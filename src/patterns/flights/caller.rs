@@ -12,8 +12,8 @@ use std::borrow::Cow;
 use super::cycles::{NestedWait, Node};
 use super::flight::{Deferred, Flight, Request};
 use super::shared::{FlightId, Shared};
-use crate::holder::{Acquire, AcquireError, Cause, Lease, Leases, Watch};
 use crate::key::Key;
+use crate::leases::{Acquire, AcquireError, Cause, Lease, Leases, Watch};
 use crate::sync::std_arc::Arc;
 
 /// How a follower's wait ends.

@@ -7,8 +7,8 @@ use core::task::{Context, Poll};
 
 use super::caller::{Caller, Late, News, Outcome};
 use super::cycles::{filling, is_filling};
-use crate::holder::{AcquireError, Cause, Ended, Lease, Listener, Phase};
 use crate::key::Key;
+use crate::leases::{AcquireError, Cause, Ended, Lease, Listener, Phase};
 use crate::sync::std_arc::Arc;
 use crate::time::Timer;
 

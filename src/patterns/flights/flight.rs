@@ -18,8 +18,8 @@ use core::{iter, mem};
 
 use slab::Slab;
 
-use crate::holder::{Acquire, Watch};
 use crate::key::Key;
+use crate::leases::{Acquire, Watch};
 use crate::sync::std_arc::Arc;
 use crate::sync::wake::wake_all;
 use crate::time::Timer;

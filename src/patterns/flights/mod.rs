@@ -26,9 +26,9 @@ use self::fill::{complete, complete_in_place};
 pub use self::join::{Follower, Join, Leader, Turn};
 pub use self::run::Run;
 use self::shared::Shared;
-use crate::holder::{AcquireError, Lease, Leases};
 use crate::key::Key;
 use crate::key::into_key::IntoKey;
+use crate::leases::{AcquireError, Lease, Leases};
 use crate::sync::std_arc::Arc;
 
 /// Deduplicates concurrent calls by key. Clones share the flights.

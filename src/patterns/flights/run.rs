@@ -8,8 +8,8 @@ use core::time::Duration;
 use std::borrow::Cow;
 
 use super::cycles::TimeoutScope;
-use crate::holder::{AcquireError, Leases};
 use crate::key::Key;
+use crate::leases::{AcquireError, Leases};
 use crate::sync::block_on::block_until;
 use crate::time::Timeout;
 

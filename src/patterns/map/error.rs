@@ -3,7 +3,7 @@
 use core::error::Error;
 use core::fmt;
 
-use crate::holder::Lost;
+use crate::leases::Lost;
 
 /// The error of [`LeasedMap::read`](super::LeasedMap::read) and [`get`](super::LeasedMap::get).
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]

@@ -17,9 +17,9 @@ use std::collections::HashSet;
 pub use self::error::{ReadError, UpdateError};
 use self::loan::{Busy, Loan, Patience, Place, Stripe};
 use super::striped::Striped;
-use crate::holder::{AcquireError, Holder, Lease, Leases};
 use crate::key::Key;
 use crate::key::hasher::DefaultHashBuilder;
+use crate::leases::{AcquireError, Holder, Lease, Leases};
 use crate::sync::std_arc::Arc;
 
 /// A concurrent map in which only a key's current lease can change its value. Clones share the values.

@@ -1,8 +1,8 @@
 //! Follows which holder has a key in any process, for redirects.
 
 use crate::grantor::Listed;
-use crate::holder::{Connection, Query};
 use crate::id::Token;
+use crate::leases::{Connection, Query};
 use crate::patterns::remote::{Listing, Poller, Sink};
 use crate::sync::Lock;
 use crate::sync::std_arc::{Arc, Weak};

@@ -3,8 +3,8 @@
 use core::fmt;
 use core::time::Duration;
 
-use crate::holder::{Cause, Watch};
 use crate::key::Key;
+use crate::leases::{Cause, Watch};
 use crate::sync::std_arc::Arc;
 
 /// A value that a provider has registered under a key. Cloning is cheap.

@@ -4,7 +4,7 @@ use core::error::Error;
 use core::fmt;
 
 use crate::grantor::Payload;
-use crate::holder::Lost;
+use crate::leases::Lost;
 
 /// Why a value was not replaced. The previous value is unchanged.
 ///

@@ -42,9 +42,9 @@ use mirror::Mirror;
 
 use super::remote::{self, Value};
 use crate::grantor::OpenError;
-use crate::holder::{Leases, Reply, RevokeError, Unreachable};
 use crate::key::Key;
 use crate::key::into_key::IntoKey;
+use crate::leases::{Leases, Reply, RevokeError, Unreachable};
 use crate::sync::std_arc::{Arc, Weak};
 
 pub use super::changes::Changes;

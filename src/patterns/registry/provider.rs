@@ -13,9 +13,9 @@ use super::entry::Entry;
 use super::error::SetError;
 use crate::collections::key_index::EntryId;
 use crate::grantor::Payload;
-use crate::holder::{Acquire, AcquireError, Holder, Lease, Lost, Reply};
 use crate::key::Key;
 use crate::key::into_key::IntoKey;
+use crate::leases::{Acquire, AcquireError, Holder, Lease, Lost, Reply};
 use crate::sync::std_arc::Arc;
 
 /// A node or worker that registers values, all with the same term (TTL). Created by

@@ -1,6 +1,6 @@
 //! What the patterns need to span processes.
 //!
-//! Each pattern has one implementation. Across processes it takes its leases from a [`Scope`](crate::holder::Scope) of
+//! Each pattern has one implementation. Across processes it takes its leases from a [`Scope`](crate::leases::Scope) of
 //! the connection, and a [`Poller`] tells it what the other processes hold. That view is only ever a hint: authority
 //! comes from a lease that the grantor has granted to this process.
 

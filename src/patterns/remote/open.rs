@@ -1,7 +1,7 @@
 //! Opening a pattern on a grantor: its connection, and the key prefix of its name.
 
 use crate::grantor::error::{MAX_NAME_LEN, OpenError};
-use crate::holder::{Connection, Leases, Unreachable};
+use crate::leases::{Connection, Leases, Unreachable};
 
 /// Returns the connection behind `leases`, if its grantor can list.
 #[cfg_attr(not(debug_assertions), inline)] // As `Connection::of`.

@@ -13,7 +13,7 @@ use core::task::{Context, Poll, Waker};
 use core::time::Duration;
 
 use crate::grantor::Listed;
-use crate::holder::{Connection, Grants, Query, Reply, Unreachable};
+use crate::leases::{Connection, Grants, Query, Reply, Unreachable};
 use crate::sync::Lock;
 use crate::sync::panics::catch;
 use crate::sync::std_arc::{Arc, Weak};

@@ -5,8 +5,8 @@ use core::fmt;
 use core::time::Duration;
 
 pub use super::error_text::ErrorFormat;
-use crate::holder::{Lease, Reply};
 use crate::key::Key;
+use crate::leases::{Lease, Reply};
 use crate::patterns::next_error::NextError;
 use crate::sync::std_arc::Arc;
 

@@ -16,8 +16,8 @@ use super::report::Failure;
 use super::running::Running;
 use super::supervisor::Supervisor;
 use super::worker::{Handler, Returned, Worker};
-use crate::holder::{AcquireError, Leases};
 use crate::key::Key;
+use crate::leases::{AcquireError, Leases};
 use crate::sync::std_arc::Arc;
 use crate::threads::{MAX_TERM, RunError, ThreadSettings, ThreadSupervisor, thread_setters};
 

@@ -6,9 +6,9 @@ use core::time::Duration;
 
 use super::backend::{BackendClaim, Outcome};
 use super::waits::Waits;
-use crate::holder::{Cause, Ended, Lost, Reply, Watch};
 use crate::id::Token;
 use crate::idle::Relay;
+use crate::leases::{Cause, Ended, Lost, Reply, Watch};
 use crate::sync::std_arc::Arc;
 use crate::sync::stop_signal::StopSignal;
 use crate::sync::{Lock, panics};

@@ -9,8 +9,8 @@ use core::time::Duration;
 
 use super::backend::Delivery;
 use super::claim_cell::{AnyClaim, Publish};
-use crate::holder::{Lost, Reply};
 use crate::id::Token;
+use crate::leases::{Lost, Reply};
 use crate::sync::std_arc::Arc;
 
 /// One attempt at a job: its item of type `T`, its key, and the lease under which the handler runs.

@@ -7,8 +7,8 @@ use core::{fmt, mem};
 
 use super::pool::Pool;
 use super::report::Summary;
-use crate::holder::Reply;
 use crate::key::Key;
+use crate::leases::Reply;
 use crate::sync::block_on::block_on;
 use crate::sync::panics;
 use crate::sync::std_arc::Arc;

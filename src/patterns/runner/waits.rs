@@ -11,10 +11,10 @@
 
 use core::time::Duration;
 
-use crate::holder::{Lease, Lost, Watch};
 use crate::id::Token;
 use crate::idle::{Phase, Relay, Subject};
 use crate::key::Key;
+use crate::leases::{Lease, Lost, Watch};
 use crate::sync::Lock;
 use crate::sync::atomic::{AtomicU64, Ordering};
 use crate::sync::std_arc::{Arc, Weak};

@@ -13,7 +13,7 @@ use super::error::MemberError;
 use super::group::{Group, Seat};
 use super::inbox::{Inbox, Next, Waiting};
 use super::membership::{Identity, Membership};
-use crate::holder::{Acquire, AcquireError, Ended, Holder, Lease, Reply};
+use crate::leases::{Acquire, AcquireError, Ended, Holder, Lease, Reply};
 use crate::sync::Mutex;
 use crate::sync::receive::{self, RecvTimeoutError};
 use crate::sync::std_arc::Arc;

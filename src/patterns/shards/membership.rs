@@ -14,7 +14,7 @@ use super::error::MemberError;
 use super::group::{Group, Seat};
 use super::inbox::Inbox;
 use super::peers::Peers;
-use crate::holder::{AcquireError, Ended, Holder, Lease};
+use crate::leases::{AcquireError, Ended, Holder, Lease};
 use crate::sync::std_arc::Arc;
 use crate::sync::wake::weak_waker;
 

@@ -49,7 +49,7 @@ use self::hash::StableHasher;
 pub use self::member::Member;
 use super::remote;
 use crate::grantor::OpenError;
-use crate::holder::{Leases, Reply, Unreachable};
+use crate::leases::{Leases, Reply, Unreachable};
 use crate::sync::std_arc::Arc;
 
 /// More shards than any program has members, and a table of their owners still fits into a few megabytes.

@@ -12,7 +12,7 @@ use core::str;
 use super::error::MemberError;
 use super::plan::PlanKind;
 use crate::grantor::{Listed, Payload};
-use crate::holder::{Connection, Grants, Query, Reply, Scope};
+use crate::leases::{Connection, Grants, Query, Reply, Scope};
 use crate::patterns::remote::{Poller, Sink};
 use crate::sync::std_arc::{Arc, Weak};
 

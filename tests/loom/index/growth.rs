@@ -1,4 +1,4 @@
-//! Models of an index that grows. The steps are those of `src/holder/index/levels.rs`.
+//! Models of an index that grows. The steps are those of `src/leases/index/levels.rs`.
 
 use super::queues::Task;
 use super::{LONGEST, RECLAIMED, TERM, TICK, World};

@@ -5,9 +5,9 @@ use core::task::{Poll, Waker};
 use core::time::Duration;
 
 use super::{NoItem, State, ticks_ceil};
-use crate::holder::{Holder, Watch};
 use crate::id::Token;
 use crate::key::Key;
+use crate::leases::{Holder, Watch};
 use crate::patterns::claims::claimed::{Asker, Claimed};
 use crate::patterns::claims::entry::{ClaimId, Reserved, Stage};
 

@@ -1,8 +1,8 @@
 //! How a claim ends, and what becomes of its item.
 
 use super::State;
-use crate::holder::{Cause, Watch};
 use crate::key::Key;
+use crate::leases::{Cause, Watch};
 use crate::patterns::claims::claimed::Claimed;
 use crate::patterns::claims::entry::{ClaimId, Entry, Failures, Item, Outcome, Stage};
 use crate::sync::std_arc::Arc;

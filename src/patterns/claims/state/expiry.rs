@@ -6,8 +6,8 @@
 use core::{iter, mem};
 
 use super::State;
-use crate::holder::{Cause, Watch};
 use crate::key::Key;
+use crate::leases::{Cause, Watch};
 use crate::patterns::claims::claimed::TransitionToReleased;
 use crate::patterns::claims::entry::{ClaimId, Outcome, Stage};
 

@@ -1,0 +1,52 @@
+//! The replies to in-process revocations, which are ready when the lease has ended.
+
+use core::future::{Future, poll_fn};
+use core::pin::{Pin, pin};
+use core::task::Poll;
+use core::time::Duration;
+
+use super::ended::key_free;
+use crate::key::Key;
+use crate::leases::common::error::RevokeError;
+use crate::leases::common::reply::Reply;
+use crate::leases::state::Tenure;
+use crate::sync::std_arc::Arc;
+use crate::time::{Sleep, Timebase};
+
+/// Waits for the end of a lease that a holder has.
+pub(in crate::leases) fn end_of<K: Key>(tenure: Tenure<K>) -> Reply<Result<(), RevokeError>> {
+    Reply::new(async {
+        key_free(tenure).await;
+        Ok(())
+    })
+}
+
+/// Waits for the end of a lease that no holder of these leases has, for example because its request was not polled yet.
+/// Nothing else may notice the end, so this polls the `remaining` time. A release by that `request` is noticed at once.
+pub(in crate::leases) fn end_of_unheld<K: Key>(
+    time: Arc<dyn Timebase>,
+    remaining: impl Fn() -> Option<Duration> + Send + 'static,
+    request: Option<Tenure<K>>,
+) -> Reply<Result<(), RevokeError>> {
+    let request = request.map(|request| Box::pin(key_free(request)) as _);
+    poll_remaining(time, Box::new(remaining), request)
+}
+
+/// The part of [`end_of_unheld`] that is compiled once, and not for each key type and closure.
+fn poll_remaining(
+    time: Arc<dyn Timebase>,
+    remaining: Box<dyn Fn() -> Option<Duration> + Send>,
+    mut request: Option<Pin<Box<dyn Future<Output = ()> + Send>>>,
+) -> Reply<Result<(), RevokeError>> {
+    Reply::new(async move {
+        while let Some(remaining) = remaining() {
+            let mut pause = pin!(Sleep::new(time.clone(), remaining / 8));
+            poll_fn(|cx| match request.take_if(|over| over.as_mut().poll(cx).is_ready()) {
+                Some(_) => Poll::Ready(()),
+                None => pause.as_mut().poll(cx),
+            })
+            .await;
+        }
+        Ok(())
+    })
+}

@@ -1,0 +1,179 @@
+//! The ends of leases, one after the other.
+
+use core::future::poll_fn;
+use core::pin::Pin;
+use core::task::{Context, Poll};
+use core::time::Duration;
+use core::{fmt, iter};
+
+use futures_core::Stream;
+
+use super::end_event::End;
+use super::flags::Flags;
+use super::outboxes::{Readers, Shared};
+use crate::key::Key;
+use crate::sync::receive::{self, RecvTimeoutError};
+use crate::sync::std_arc::Arc;
+
+/// A receiver with one event for each lease that ends. Created by [`Leases::ends`](crate::Leases::ends).
+///
+/// In a thread, call [`recv`](Self::recv) or [`iter`](Self::iter). In a task, call [`recv_async`](Self::recv_async) or
+/// use it as a [`Stream`]. Events are buffered until received, unless the receiver is
+/// [bounded](crate::Leases::ends_bounded).
+///
+/// The stream closes after the last lease has ended, once the leases are [closed](crate::Leases::close) or the `Leases`
+/// and all their holders are dropped. A [`Watch`](crate::Watch), an [`Ended`](crate::Ended) or a
+/// [leaked](core::mem::forget) lease keeps its holder alive, so prefer to close explicitly.
+pub struct Ends<K = String> {
+    shared: Arc<Shared<K>>,
+    /// The index of this reader's outboxes.
+    index: usize,
+}
+
+impl<K: Key> Ends<K> {
+    pub(in crate::leases) fn new(readers: &Readers<K>, capacity: usize, flags: &Flags) -> Self {
+        let (shared, index) = readers.add(capacity, flags);
+        Self { shared, index }
+    }
+}
+
+impl<K> Ends<K> {
+    /// Blocks the thread until the next event. Returns `None` once the stream is closed and empty.
+    ///
+    /// # Example
+    ///
+    /// ```
+    /// use leasehold::{Cause, Leases};
+    /// use std::time::Duration;
+    ///
+    /// let leases = Leases::new();
+    /// let mut ends = leases.ends();
+    /// let me = leases.holder("ann", Duration::from_secs(5));
+    /// let lease = me.acquire("report").wait()?;
+    /// leases.close();
+    /// me.end();
+    /// assert_eq!(ends.recv().unwrap().cause, Cause::HolderEnded);
+    /// assert_eq!(ends.recv(), None);
+    /// # drop(lease);
+    /// # Ok::<(), leasehold::AcquireError>(())
+    /// ```
+    pub fn recv(&mut self) -> Option<End<K>> {
+        receive::recv(self.recv_async())
+    }
+
+    /// Blocks the thread until the next event, or until `timeout` has elapsed on the system clock.
+    ///
+    /// # Errors
+    ///
+    /// - [`RecvTimeoutError::Timeout`] if no lease ended in that time.
+    /// - [`RecvTimeoutError::Closed`] if the stream is closed and empty.
+    ///
+    /// # Example
+    ///
+    /// ```
+    /// use leasehold::{Leases, RecvTimeoutError};
+    /// use std::time::Duration;
+    ///
+    /// let leases = Leases::new();
+    /// let nothing = leases.ends().recv_timeout(Duration::from_millis(1));
+    /// assert_eq!(nothing, Err(RecvTimeoutError::Timeout));
+    /// ```
+    pub fn recv_timeout(&mut self, timeout: Duration) -> Result<End<K>, RecvTimeoutError> {
+        receive::recv_timeout(self.recv_async(), timeout)
+    }
+
+    /// Waits for the next event, on any executor. Returns `None` once the stream is closed and empty.
+    ///
+    /// It never yields while events are buffered, so a loop over a long backlog should yield to the executor itself.
+    ///
+    /// # Cancel safety
+    ///
+    /// This is cancel safe: dropping the future loses no event.
+    ///
+    /// # Example
+    ///
+    /// ```
+    /// use leasehold::{Cause, Leases};
+    /// use std::time::Duration;
+    ///
+    /// # let runtime = tokio::runtime::Builder::new_current_thread().build()?;
+    /// # runtime.block_on(async {
+    /// let leases = Leases::new();
+    /// let mut ends = leases.ends();
+    /// drop(leases.holder("ann", Duration::from_secs(5)).acquire("report").await?);
+    /// assert_eq!(ends.recv_async().await.unwrap().cause, Cause::Released);
+    /// # Ok::<(), leasehold::AcquireError>(())
+    /// # })?;
+    /// # Ok::<(), Box<dyn std::error::Error>>(())
+    /// ```
+    pub async fn recv_async(&mut self) -> Option<End<K>> {
+        poll_fn(|cx| Pin::new(&mut *self).poll_next(cx)).await
+    }
+
+    /// Returns the next buffered event, without waiting.
+    ///
+    /// # Example
+    ///
+    /// ```
+    /// use leasehold::{Cause, Leases};
+    /// use std::time::Duration;
+    ///
+    /// let leases = Leases::new();
+    /// let mut ends = leases.ends();
+    /// drop(leases.holder("ann", Duration::from_secs(5)).acquire("report").wait()?);
+    /// let end = ends.try_recv().unwrap();
+    /// assert_eq!((end.key.as_str(), end.cause), ("report", Cause::Released));
+    /// assert!(ends.try_recv().is_none());
+    /// # Ok::<(), leasehold::AcquireError>(())
+    /// ```
+    pub fn try_recv(&mut self) -> Option<End<K>> {
+        if let Poll::Ready(end) = self.shared.receive(self.index, None) { end } else { None }
+    }
+
+    /// Returns a blocking iterator over the events, which ends when the stream does.
+    ///
+    /// # Example
+    ///
+    /// ```
+    /// use leasehold::Leases;
+    /// use std::time::Duration;
+    ///
+    /// let leases = Leases::<u64>::default();
+    /// let mut ends = leases.ends();
+    /// let held = leases.holder("ann", Duration::from_secs(5)).acquire_all([1, 2]).wait()?;
+    /// leases.close();
+    /// drop(held);
+    /// assert_eq!(ends.iter().count(), 2);
+    /// # Ok::<(), leasehold::AcquireError>(())
+    /// ```
+    pub fn iter(&mut self) -> impl Iterator<Item = End<K>> {
+        iter::from_fn(|| self.recv())
+    }
+
+    /// Returns how many events a [bounded](crate::Leases::ends_bounded) receiver has discarded because it fell behind.
+    #[must_use]
+    pub fn missed(&self) -> u64 {
+        self.shared.backlog(self.index).1
+    }
+}
+
+impl<K> Stream for Ends<K> {
+    type Item = End<K>;
+
+    fn poll_next(self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<Option<End<K>>> {
+        self.shared.receive(self.index, Some(cx.waker().clone()))
+    }
+}
+
+impl<K> Drop for Ends<K> {
+    fn drop(&mut self) {
+        self.shared.remove(self.index);
+    }
+}
+
+impl<K> fmt::Debug for Ends<K> {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        let unread = self.shared.backlog(self.index).0;
+        f.debug_struct("Ends").field("unread", &unread).finish()
+    }
+}

@@ -1,0 +1,70 @@
+//! Grants for the [readers and writers in the index](crate::leases::index::lock), and downgrades.
+
+use super::pools::Address;
+use super::shard::{NEVER, PermitRequest};
+use super::table::PermitTable;
+use crate::key::Key;
+use crate::leases::common::role::Role;
+use crate::leases::fast_path::rw_lock;
+use crate::leases::index::key_hash::KeyHash;
+use crate::leases::index::lock::IndexedLock;
+use crate::leases::state::Tenure;
+use crate::leases::state::grant::Grant;
+
+impl<K: Key> PermitTable<K> {
+    /// Adds a grant to the key's pool for each lock in the index that conflicts with a counted request.
+    #[inline(never)]
+    pub(super) fn adopt_conflicting(&self, own: &Tenure<K>, at: Address) {
+        for occupant in rw_lock::conflicting(own, KeyHash(at.hash.bits() as u32)) {
+            let lock = occupant.lease().lock().expect("a lock's index has no plain leases");
+            if !lock.needs_adoption() {
+                continue;
+            }
+            let (mut lookup, mut shard) = self.find(at, &own.key, true);
+            // Every conflicting request adopts the lock before it is granted, so the pool has room, unless the key's `Hash`
+            // or `Eq` is inconsistent. An adoption without a grant would make the release remove another request's.
+            let pool = lookup.pool.map(|pool| &shard.pools[pool]);
+            let admits =
+                |reads| pool.is_none_or(|it| if reads { !it.has_writer } else { !it.is_held() });
+            let Some(reads) =
+                lock.adopt((at.shard(), shard.grants.next_position() as u32), &admits)
+            else {
+                continue;
+            };
+            let pool = lookup.or_insert(&mut shard, at, &own.key);
+            let role = if reads { Role::Shared(0) } else { Role::Exclusive };
+            let request = PermitRequest { id: occupant.id(), role, term: NEVER, margin: 0 };
+            shard.grant(pool, request, 0).expect("the pool admits it");
+        }
+    }
+
+    /// Releases a lock that another thread has seen, and serves the requests that have queued behind it.
+    pub(super) fn release_lock(&self, lock: &IndexedLock) {
+        // SAFETY: a lease keeps its index alive, and is released once.
+        let clear = || unsafe { lock.cell.clear() };
+        let Some((number, index)) = lock.release() else { return clear() };
+        self.update(number, |shard, now, deferred| {
+            let pool = shard.remove(index as usize);
+            shard.serve(pool, now, deferred);
+            // Before `update` runs wakers and drops keys, which may panic or lock this key again.
+            clear();
+        });
+    }
+
+    /// Makes a writer a reader, and grants the readers at the head of its queue.
+    pub(super) fn downgrade_grant(&self, lease: &Grant) {
+        // SAFETY: the caller has the cell, and a lease keeps its index alive.
+        let share = || lease.lock().inspect(|lock| unsafe { lock.cell.share() });
+        let entry = || Some(lease.permit().entry).map(|it| (it.shard, it.index));
+        let Some((number, index)) = lease.lock().map_or_else(entry, IndexedLock::downgrade) else {
+            share();
+            return;
+        };
+        self.update(number, |shard, now, deferred| {
+            shard.downgrade(index as usize, now, deferred);
+            // After the pool's writer has become a reader. Otherwise a new reader could take the other cell, and the
+            // next writer could not have it adopted.
+            share();
+        });
+    }
+}

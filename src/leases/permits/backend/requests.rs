@@ -1,0 +1,327 @@
+//! Requests for permits and for shared and exclusive leases, and what an operator can do with them by key.
+
+use core::any::Any;
+use core::mem::{self, MaybeUninit};
+use core::task::Waker;
+use core::time::Duration;
+
+use super::pools::{Address, PoolKey};
+use super::shard::{Outcome, PermitEntry, PermitRequest, Shard};
+use super::table::{PermitTable, SHARDS};
+use crate::collections::sort::sort_by_rank;
+use crate::key::Key;
+use crate::leases::api::revoked::{end_of, end_of_unheld};
+use crate::leases::common::error::{AcquireError, RevokeError, Unreachable};
+use crate::leases::common::reply::Reply;
+use crate::leases::common::role::Role;
+use crate::leases::index::key_hash::KeyHash;
+use crate::leases::state::grant::{Apart, Grant, PermitGrant, PermitRef, Place};
+use crate::leases::state::seam::{Backend, Options, Owners, Queue, Source, Turn};
+use crate::leases::state::{LeasesState, Tenure};
+use crate::monitor::stats::Stats;
+use crate::sync::atomic::AtomicU64;
+use crate::sync::panics;
+use crate::sync::std_arc::Arc;
+use crate::sync::wake::weak_waker;
+use crate::table::engine::first_try::FirstTry;
+use crate::table::engine::permit_host::PermitHost;
+use crate::table::store::hash::Hash;
+use crate::time::{NOT_GRANTING, Timebase};
+
+/// Returns the table's backend for permits, and creates it if no `Leases` has one.
+pub(crate) fn source<K: Key>(
+    time: &Arc<dyn Timebase>,
+    table: &Arc<dyn PermitHost<K>>,
+) -> Source<K> {
+    let shared = table.permit_table(&|| {
+        let permits = PermitTable::new(time.clone(), table.clone());
+        let on_close = weak_waker(Arc::downgrade(&permits), |permits| permits.close());
+        (permits as Arc<dyn Any + Send + Sync>, on_close)
+    });
+    let permits = shared.downcast::<PermitTable<K>>().expect("a table has one key type");
+    Source { backend: permits.clone(), keeper: permits }
+}
+
+impl<K: Key> PermitTable<K> {
+    /// Hashes a key. If the leases have an index, the lower half is the key's `KeyHash`.
+    #[inline(always)]
+    fn hash(&self, leases: &LeasesState<K>, key: &K) -> Hash {
+        let Some(index) = &leases.index else { return self.table.hash(key) };
+        let KeyHash(hash) = index.hash(key);
+        // A grant draws its token there.
+        index.prefetch_token(KeyHash(hash));
+        Hash::from_bits(u64::from(hash.wrapping_mul(0x9E37_79B9)) << 32 | u64::from(hash))
+    }
+
+    #[inline(always)]
+    fn address(&self, own: &Tenure<K>) -> Address {
+        let hash = self.hash(&own.holder.leases, &own.key);
+        Address { hash, is_permit: matches!(own.role(), Role::Permit(_)) }
+    }
+
+    /// Gives a grant its token, and returns it for its holder. The caller [announces](Self::announce) it.
+    #[inline(always)]
+    fn collect(&self, own: &Tenure<K>, shard: &mut Shard<K>, at: Address, index: usize) -> Grant {
+        // From the same source as the tokens of plain leases.
+        let token = match &own.holder.leases.index {
+            Some(index) => index.draw_token(KeyHash(at.hash.bits() as u32)),
+            None => self.table.draw_token(at.hash),
+        };
+        let grant = &mut shard.grants[index];
+        grant.token = Some(token);
+        let entry = PermitRef { shard: at.shard(), index: index as u32, slot: grant.slot };
+        let deadline = AtomicU64::new(grant.renewable_until());
+        Grant::Apart(Apart::Permit(PermitGrant { token, id: grant.id, entry, deadline }))
+    }
+
+    /// Orders the key's later plain leases after a grant. Call it without the lock, as it compares keys.
+    #[inline(always)]
+    fn announce(&self, own: &Tenure<K>, at: Address, lease: &Grant) {
+        if own.holder.leases.index.is_none() {
+            self.table.raise_tokens(at.hash, &own.key, lease.token());
+        }
+    }
+
+    /// Returns the valid grants on a key, with their shards and indices.
+    fn grants(&self, leases: &LeasesState<K>, key: &K) -> Vec<(Address, usize, PermitEntry)> {
+        let (hash, mut found) = (self.hash(leases, key), Vec::new());
+        for at in [false, true].map(|is_permit| Address { hash, is_permit }) {
+            let (lookup, shard) = self.find(at, key, false);
+            let now = self.time.now();
+            let grants = lookup.pool.into_iter().flat_map(|pool| shard.grants_of(pool));
+            let valid = grants.filter(|(_, grant)| !grant.is_expired && now < grant.deadline);
+            let start = found.len();
+            found.extend(valid.map(|(index, grant)| (at, index, *grant)));
+            drop(shard);
+            sort_by_rank(&mut found[start..], |(_, _, grant)| grant.serial);
+        }
+        found
+    }
+
+    /// Maps the valid grants on a key. If that yields nothing, they may have been replaced meanwhile, so it tries the new ones.
+    fn map_grants<R>(
+        &self,
+        leases: &LeasesState<K>,
+        key: &K,
+        map: impl Fn(&(Address, usize, PermitEntry)) -> Option<R>,
+    ) -> Vec<R> {
+        let mut last = Vec::new();
+        loop {
+            let grants = self.grants(leases, key);
+            let mapped: Vec<_> = grants.iter().filter_map(&map).collect();
+            let serials: Vec<_> = grants.iter().map(|(_, _, grant)| grant.serial).collect();
+            if !mapped.is_empty() || mem::replace(&mut last, serials.clone()) == serials {
+                return mapped;
+            }
+        }
+    }
+
+    /// Revokes a grant that no holder of these leases has: its request was not polled yet, or is of other `Leases`.
+    fn revoke_unheld(
+        &self,
+        (shard, index, serial): (u16, usize, u64),
+        request: Option<Tenure<K>>,
+        grace: Duration,
+    ) -> Option<Reply<Result<(), RevokeError>>> {
+        let grace = self.time.ticks_at_most(grace);
+        self.update(shard, |shard, now, deferred| {
+            shard.revoke((index, serial), now, grace, deferred)
+        })?;
+        // The request may be about to return the lease: the work is to learn of it at once, too.
+        request.iter().for_each(Tenure::report_end);
+        let permits = self.share();
+        let remaining = move || {
+            let deadline = permits.lock(shard).by_serial(index, serial)?.deadline;
+            Some(permits.time.rate().duration_floor(deadline.checked_sub(permits.time.now())?))
+        };
+        Some(end_of_unheld(self.time.clone(), remaining, request))
+    }
+}
+
+#[inline(always)]
+fn request<K: Key>(own: &Tenure<K>) -> PermitRequest {
+    let terms = &own.holder.terms;
+    PermitRequest {
+        id: own.id(),
+        role: own.role(),
+        term: terms.granted_ticks,
+        margin: terms.margin,
+    }
+}
+
+/// Returns the request or the lease that has a grant. Its id may have been reused since the grant was read.
+fn tenure_of<K: Key>(leases: &LeasesState<K>, key: &K, grant: &PermitEntry) -> Option<Tenure<K>> {
+    leases.tenure(grant.id).filter(|it| {
+        let is_other = |lease: &Grant| grant.token.is_some_and(|token| token != lease.token());
+        it.role() == grant.role && it.key == *key && !it.granted().is_some_and(is_other)
+    })
+}
+
+impl<K: Key> Backend<K> for PermitTable<K> {
+    fn first_try(&self, own: &Tenure<K>, cell: &mut MaybeUninit<Grant>) -> FirstTry {
+        let (at, terms) = (self.address(own), &own.holder.terms);
+        if own.counted().is_some() {
+            self.adopt_conflicting(own, at);
+        }
+        let (mut lookup, mut shard) = self.find(at, &own.key, true);
+        let now = self.time.now_if_granting(terms.granted_ticks);
+        if now == NOT_GRANTING {
+            return FirstTry::Skipped;
+        }
+        let pool = lookup.or_insert(&mut shard, at, &own.key);
+        let Some(index) = shard.try_grant(pool, request(own), now) else {
+            return FirstTry::Skipped;
+        };
+        self.arm(at.shard(), &mut shard);
+        let lease = cell.write(self.collect(own, &mut shard, at, index));
+        drop(shard);
+        self.announce(own, at, lease);
+        FirstTry::Granted
+    }
+
+    fn ask(
+        &self,
+        own: &Tenure<K>,
+        options: Options<'_>,
+        waker: &Waker,
+    ) -> Result<Turn, AcquireError> {
+        let (at, terms) = (self.address(own), &own.holder.terms);
+        let mut waker = options.queues.then(|| waker.clone());
+        loop {
+            let may_have_expired = self.update(at.shard(), Shard::expire_some);
+            let (mut lookup, mut shard) = self.find(at, &own.key, true);
+            // Under the lock, so that closing the table either finds this request queued or is found here.
+            self.time.term_ticks(terms.granted)?;
+            let (pool, now) = (lookup.or_insert(&mut shard, at, &own.key), self.time.now());
+            let request = request(own);
+            if let Some(index) = shard.try_grant(pool, request, now) {
+                self.arm(at.shard(), &mut shard);
+                let lease = self.collect(own, &mut shard, at, index);
+                drop(shard);
+                self.announce(own, at, &lease);
+                return Ok(Turn::Granted(lease));
+            }
+            // An expired grant is no reason to reject or queue the request.
+            if may_have_expired {
+                continue;
+            }
+            shard.stats.refusals += 1;
+            if !options.queues {
+                return Err(AcquireError::Held { by: None });
+            }
+            if options.max_waiters.is_reached(|| shard.pools[pool].waiter_count()) {
+                return Err(AcquireError::QueueFull);
+            }
+            self.time.may_wait()?;
+            let ticket = shard.enqueue(pool, request, waker.take(), now);
+            let listeners = shard.take_listeners(pool);
+            drop(shard);
+            for holder in listeners.into_iter().filter_map(|id| own.holder.leases.tenure(id)) {
+                holder.note_waiter();
+                // This may drop its key. After a panic, the request would lose its place.
+                panics::catch(|| drop(holder));
+            }
+            return Ok(Turn::Waits(Place { queue: at.hash.bits(), ticket }));
+        }
+    }
+
+    fn turn(&self, own: &Tenure<K>, place: Place, waker: &Waker) -> Result<Turn, AcquireError> {
+        // If user code panics here, the caller leaves the queue. So the waiter is removed last.
+        let (at, mut waker) = (Address::of(place, own.role()), Some(waker.clone()));
+        let mut shard = self.lock(at.shard());
+        let turn = match shard.waiters[place.ticket].outcome {
+            Outcome::Waiting => {
+                mem::swap(&mut shard.waiters[place.ticket].waker, &mut waker);
+                return Ok(Turn::Waits(place));
+            }
+            Outcome::Closed => Err(AcquireError::Closed),
+            Outcome::Granted { index, serial } if shard.by_serial(index, serial).is_some() => {
+                Ok(Turn::Served(self.collect(own, &mut shard, at, index)))
+            }
+            // It expired before this poll.
+            Outcome::Granted { .. } => Ok(Turn::Again),
+        };
+        drop((shard, waker));
+        if let Ok(Turn::Served(lease)) = &turn {
+            self.announce(own, at, lease);
+        }
+        self.lock(at.shard()).waiters.remove(place.ticket);
+        turn
+    }
+
+    fn leave(&self, own: &Tenure<K>, place: Place) -> (Option<Grant>, Option<Waker>) {
+        let at = Address::of(place, own.role());
+        let (lease, waker) = self.update(at.shard(), |shard, now, deferred| {
+            let (granted, waker) = shard.dequeue(place.ticket, now, deferred);
+            (granted.map(|index| self.collect(own, shard, at, index)), waker)
+        });
+        // A request that times out at the last moment keeps the lease. All others release it.
+        if let Some(lease) = lease.as_ref().filter(|_| own.is_asking() && !std::thread::panicking())
+        {
+            self.announce(own, at, lease);
+        }
+        (lease, waker)
+    }
+
+    fn queues(&self) -> Vec<Queue<K>> {
+        let queues = (0..SHARDS).flat_map(|number| self.lock(number).queues());
+        let own_key = |Queue { key, needs_one, holders, waiters }: Queue<PoolKey<K>>| Queue {
+            key: K::clone(&key),
+            needs_one,
+            holders,
+            waiters,
+        };
+        queues.map(own_key).collect()
+    }
+
+    fn owners(&self, leases: &LeasesState<K>, key: &K) -> Reply<Result<Owners, Unreachable>> {
+        // The holders of other `Leases` have no names here.
+        let owners = self.map_grants(leases, key, |(_, _, grant)| {
+            Some((tenure_of(leases, key, grant)?.holder.name.to_shared(), grant.mode()))
+        });
+        Reply::new(async { Ok(owners) })
+    }
+
+    fn is_held(&self, leases: &LeasesState<K>, key: &K) -> bool {
+        let at = Address { hash: self.hash(leases, key), is_permit: false };
+        let (lookup, shard) = self.find(at, key, false);
+        lookup.pool.is_some_and(|pool| shard.pools[pool].is_held())
+    }
+
+    fn downgrade(&self, lease: &Grant) {
+        self.downgrade_grant(lease);
+    }
+
+    fn revoke_owners(
+        &self,
+        leases: &LeasesState<K>,
+        key: &K,
+        grace: Duration,
+    ) -> Vec<Reply<Result<(), RevokeError>>> {
+        self.map_grants(leases, key, |(at, index, grant)| match tenure_of(leases, key, grant) {
+            Some(held) if held.granted().is_some() => held.revoke(grace).then(|| end_of(held)),
+            request => self.revoke_unheld((at.shard(), *index, grant.serial), request, grace),
+        })
+    }
+
+    fn revoke_uncollected(
+        &self,
+        leases: &LeasesState<K>,
+        grace: Duration,
+    ) -> Vec<Reply<Result<(), RevokeError>>> {
+        let grants_of = |shard| {
+            let place =
+                |(index, grant): (_, &PermitEntry)| ((shard, index, grant.serial), grant.id);
+            Vec::from_iter(self.lock(shard).grants.iter().map(place))
+        };
+        // If the id was reused, the grant is gone, and its serial matches nothing.
+        let revoke = |(place, id)| {
+            self.revoke_unheld(place, Some(leases.tenure(id).filter(Tenure::is_asking)?), grace)
+        };
+        (0..SHARDS).flat_map(grants_of).filter_map(revoke).collect()
+    }
+
+    fn stats(&self) -> Stats {
+        (0..SHARDS).fold(Stats::default(), |sum, number| sum.plus(&self.lock(number).stats()))
+    }
+}

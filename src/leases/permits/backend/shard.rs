@@ -1,0 +1,497 @@
+//! The grants and waiters of some keys: plain data under one lock. Times are ticks.
+
+use core::cmp::Reverse;
+use core::task::Waker;
+use core::{iter, mem};
+use std::collections::BinaryHeap;
+
+use super::pools::{NONE, Pool, PoolKey, Pools};
+use crate::clock::TickRate;
+use crate::collections::key_index::{Indexed, KeyIndex};
+use crate::collections::shrink::Shrink;
+use crate::collections::slots::{CHUNK, Slots};
+use crate::id::{HolderId, Token};
+use crate::leases::common::role::{Mode, Role};
+use crate::leases::state::grant::PermitGrant;
+use crate::leases::state::seam::Queue;
+use crate::monitor::stats::Stats;
+use crate::sync::wake::WakeOnDrop;
+use crate::time::Timer;
+
+pub(super) const NEVER: u64 = u64::MAX;
+/// The most checks under one hold of the lock. A sweep makes as many in each shard.
+const CHECKS_PER_STEP: usize = 64;
+/// The checks keep room for this many chunks of grants.
+const KEPT_CHECKS: usize = 16;
+
+/// The shard's side of a permit, or of a shared or exclusive lease.
+#[derive(Clone, Copy)]
+pub(super) struct PermitEntry {
+    /// No other grant of the shard has the same.
+    pub(super) serial: u64,
+    /// `None` until its request has collected it.
+    pub(super) token: Option<Token>,
+    pub(super) id: HolderId,
+    pub(super) role: Role,
+    /// The slot can be granted again after this tick.
+    pub(super) deadline: u64,
+    /// For its holder, the lease ends so many ticks earlier.
+    margin: u64,
+    pool: usize,
+    /// Its neighbours in the pool's list of grants.
+    older: usize,
+    newer: usize,
+    pub(super) slot: u16,
+    stage: Stage,
+    /// It was found expired, so it can no longer be renewed.
+    pub(super) is_expired: bool,
+}
+
+#[derive(Clone, Copy, PartialEq)]
+enum Stage {
+    Held,
+    /// Its task has begun to wait for an event, and is to be told of the next request that queues.
+    Listening,
+    Revoked,
+}
+
+impl PermitEntry {
+    #[inline(always)]
+    pub(super) fn is_revoked(&self) -> bool {
+        self.stage == Stage::Revoked
+    }
+
+    /// Returns whether the lease is valid at a tick. If not, it stays expired.
+    pub(super) fn check(&mut self, tick: u64) -> bool {
+        self.is_expired |= self.deadline <= tick;
+        !self.is_expired
+    }
+
+    /// Returns the deadline, or 0 if the lease cannot be renewed.
+    #[inline(always)]
+    pub(super) fn renewable_until(&self) -> u64 {
+        if self.is_revoked() || self.is_expired { 0 } else { self.deadline }
+    }
+
+    /// Stops renewals and moves the deadline. A second revocation can only shorten the lease.
+    pub(super) fn revoke(&mut self, deadline: u64, stats: &mut Stats) {
+        stats.notices += u64::from(!self.is_revoked());
+        self.deadline = if self.is_revoked() { self.deadline.min(deadline) } else { deadline };
+        self.stage = Stage::Revoked;
+    }
+
+    pub(super) fn mode(&self) -> Mode {
+        match self.role {
+            Role::Permit(_) => Mode::Permit { slot: self.slot.into() },
+            Role::Exclusive => Mode::Exclusive,
+            _ => Mode::Shared,
+        }
+    }
+}
+
+/// What a request asks for. Times are in ticks.
+#[derive(Clone, Copy)]
+pub(super) struct PermitRequest {
+    pub(super) id: HolderId,
+    pub(super) role: Role,
+    pub(super) term: u64,
+    pub(super) margin: u64,
+}
+
+#[derive(Clone, Copy)]
+pub(super) enum Outcome {
+    Waiting,
+    /// The grant may expire before the waiter runs.
+    Granted {
+        index: usize,
+        serial: u64,
+    },
+    Closed,
+}
+
+pub(super) struct PermitWaiter {
+    pub(super) waker: Option<Waker>,
+    pub(super) outcome: Outcome,
+    request: PermitRequest,
+    pool: usize,
+    arrival: u64,
+    since: u64,
+}
+
+/// The user's code that must run after the lock is released: tasks to wake, and keys to drop.
+pub(super) struct Deferred<K> {
+    pub(super) wakers: Vec<Waker>,
+    pub(super) keys: Vec<PoolKey<K>>,
+    /// The latest deadline that was cut short without its holder. It is published before the lock is released.
+    pub(super) distrusted_until: u64,
+}
+
+impl<K> Drop for Deferred<K> {
+    fn drop(&mut self) {
+        self.wakers.drain(..).map(WakeOnDrop::new).for_each(drop);
+    }
+}
+
+/// What every grant and release writes comes first, so that it shares a cache line with the lock.
+#[repr(C)]
+pub(super) struct Shard<K> {
+    /// The number of grants so far, and of releases that nobody waited for. `stats` lacks both.
+    granted: u64,
+    released: u64,
+    pub(super) grants: Slots<PermitEntry>,
+    pub(super) pools: Pools<K>,
+    pub(super) waiters: Slots<PermitWaiter>,
+    /// When to check each chunk of `grants` for expiry. A check outlives its grant and serves the next ones in that chunk,
+    /// so that granting, renewing and releasing rarely touch the heap.
+    check_at: Vec<u64>,
+    /// The same by time, plus superseded entries.
+    checks: BinaryHeap<Reverse<(u64, usize)>>,
+    /// Fires one tick after the first check.
+    pub(super) timer: Timer,
+    /// `waits` also numbers the arrivals.
+    pub(super) stats: Stats,
+    rate: TickRate,
+}
+
+impl<K: Clone> Indexed for Shard<K> {
+    type Value = Pool<K>;
+    type Candidate = PoolKey<K>;
+
+    fn index(&self) -> &KeyIndex<Pool<K>> {
+        &self.pools.index
+    }
+
+    fn candidate(pool: &Pool<K>) -> PoolKey<K> {
+        pool.key.clone()
+    }
+}
+
+impl<K: Clone> Shard<K> {
+    pub(super) fn new(rate: TickRate) -> Self {
+        Self {
+            pools: Pools::new(),
+            grants: Slots::default(),
+            granted: 0,
+            released: 0,
+            waiters: Slots::default(),
+            check_at: Vec::new(),
+            checks: BinaryHeap::new(),
+            timer: Timer::default(),
+            stats: Stats::default(),
+            rate,
+        }
+    }
+
+    /// Grants a new request if there is room and nobody waits. Returns the index of the grant.
+    #[inline(always)]
+    pub(super) fn try_grant(
+        &mut self,
+        pool: usize,
+        request: PermitRequest,
+        now: u64,
+    ) -> Option<usize> {
+        if self.pools[pool].has_waiters() { None } else { self.grant(pool, request, now) }
+    }
+
+    /// Grants a request if there is room, even if others are queued.
+    #[inline(always)]
+    pub(super) fn grant(&mut self, pool: usize, request: PermitRequest, now: u64) -> Option<usize> {
+        let (found, PermitRequest { id, role, term, margin }) = (&mut self.pools[pool], request);
+        let (slot, deadline, older) =
+            (found.admit(role)?, now.saturating_add(term), found.newest_grant);
+        self.granted += 1;
+        let index = self.grants.insert(PermitEntry {
+            serial: self.granted,
+            token: None,
+            id,
+            role,
+            deadline,
+            margin,
+            pool,
+            older,
+            newer: NONE,
+            slot,
+            stage: Stage::Held,
+            is_expired: false,
+        });
+        found.newest_grant = index;
+        if older != NONE {
+            self.grants[older].newer = index;
+        }
+        self.check_by(index, deadline);
+        Some(index)
+    }
+
+    /// Returns the grant of a lease, unless it was released or reclaimed.
+    #[inline(always)]
+    pub(super) fn find(&mut self, lease: &PermitGrant) -> Option<(&mut PermitEntry, &mut Stats)> {
+        // The index may have gone to another key, whose tokens can be the same. The id is the lease's own until its drop.
+        let is_it =
+            |grant: &&mut PermitEntry| grant.id == lease.id && grant.token == Some(lease.token);
+        Some((self.grants.get_mut(lease.entry.index as usize).filter(is_it)?, &mut self.stats))
+    }
+
+    pub(super) fn by_serial(&self, index: usize, serial: u64) -> Option<&PermitEntry> {
+        self.grants.get(index).filter(|grant| grant.serial == serial)
+    }
+
+    /// Returns the grants of a pool and their indices, newest first.
+    pub(super) fn grants_of(&self, pool: usize) -> impl Iterator<Item = (usize, &PermitEntry)> {
+        let entry = |index| Some((index, self.grants.get(index)?));
+        iter::successors(entry(self.pools[pool].newest_grant), move |it| entry(it.1.older))
+    }
+
+    /// Releases a live grant for which nobody waits, and returns a key to drop after the lock, if any. Returns `None`
+    /// if nothing has changed.
+    #[inline(always)]
+    pub(super) fn try_release(&mut self, lease: &PermitGrant) -> Option<Option<PoolKey<K>>> {
+        let pool = self.find(lease).filter(|(it, _)| !it.is_expired)?.0.pool;
+        if self.pools[pool].has_waiters() {
+            return None;
+        }
+        self.remove(lease.entry.index as usize);
+        self.released += 1;
+        Some(if self.pools[pool].is_held() { None } else { self.pools.retire(pool) })
+    }
+
+    /// Removes a grant. Returns its pool, which the caller [serves](Self::serve) next.
+    #[inline(always)]
+    pub(super) fn remove(&mut self, index: usize) -> usize {
+        let PermitEntry { pool, slot, older, newer, stage, .. } = self.grants.remove(index);
+        let found = &mut self.pools[pool];
+        if stage == Stage::Listening && found.listeners < u16::MAX {
+            found.listeners -= 1;
+        }
+        found.vacate(slot);
+        match newer {
+            NONE => found.newest_grant = older,
+            _ => self.grants[newer].older = older,
+        }
+        if older != NONE {
+            self.grants[older].newer = newer;
+        }
+        pool
+    }
+
+    /// Makes a writer's grant a reader's, and serves the readers that wait for that.
+    pub(super) fn downgrade(&mut self, index: usize, now: u64, deferred: &mut Deferred<K>) {
+        let grant = &mut self.grants[index];
+        let pool = grant.pool;
+        (grant.role, self.pools[pool].has_writer) = (Role::Shared(0), false);
+        self.serve(pool, now, deferred);
+    }
+
+    /// Revokes a grant without its holder. Returns `None` if it has ended.
+    pub(super) fn revoke(
+        &mut self,
+        (index, serial): (usize, u64),
+        now: u64,
+        grace: u64,
+        deferred: &mut Deferred<K>,
+    ) -> Option<()> {
+        let grant = self.grants.get_mut(index).filter(|grant| grant.serial == serial)?;
+        let now = now.saturating_add(grant.margin);
+        grant.check(now).then_some(())?;
+        if grant.token.is_some() {
+            deferred.distrusted_until = grant.deadline;
+        }
+        grant.revoke(now.saturating_add(grace), &mut self.stats);
+        let deadline = grant.deadline;
+        self.check_by(index, deadline);
+        Some(())
+    }
+
+    /// Returns whether requests are queued behind a lease. If not, makes it one of its pool's listeners.
+    pub(super) fn is_wanted(&mut self, lease: &PermitGrant) -> bool {
+        let Some((&mut PermitEntry { pool, .. }, _)) = self.find(lease) else { return false };
+        let has_waiters = self.pools[pool].has_waiters();
+        if !has_waiters {
+            self.listen(lease);
+        }
+        has_waiters
+    }
+
+    /// Makes a lease one of its pool's listeners, which the next request that queues tells.
+    pub(super) fn listen(&mut self, lease: &PermitGrant) {
+        let Some((grant, _)) = self.find(lease).filter(|it| it.0.stage == Stage::Held) else {
+            return;
+        };
+        grant.stage = Stage::Listening;
+        let pool = grant.pool;
+        self.pools[pool].listeners = self.pools[pool].listeners.saturating_add(1);
+    }
+
+    /// Removes the listeners of a pool, and returns their ids.
+    pub(super) fn take_listeners(&mut self, pool: usize) -> Vec<HolderId> {
+        let mut ids = Vec::new();
+        let count = mem::take(&mut self.pools[pool].listeners);
+        let mut index = self.pools[pool].newest_grant;
+        while index != NONE && (ids.len() < count.into() || count == u16::MAX) {
+            let grant = &mut self.grants[index];
+            if grant.stage == Stage::Listening {
+                grant.stage = Stage::Held;
+                ids.push(grant.id);
+            }
+            index = grant.older;
+        }
+        ids
+    }
+
+    /// Queues a request, and returns its index in `waiters`.
+    pub(super) fn enqueue(
+        &mut self,
+        pool: usize,
+        request: PermitRequest,
+        waker: Option<Waker>,
+        since: u64,
+    ) -> usize {
+        self.stats.waits += 1;
+        self.stats.waiting += 1;
+        let (arrival, outcome) = (self.stats.waits, Outcome::Waiting);
+        let index =
+            self.waiters.insert(PermitWaiter { waker, outcome, request, pool, arrival, since });
+        self.pools[pool].queue().insert(arrival, index);
+        index
+    }
+
+    /// Removes a waiter, and serves those that it held back. Returns the index of its grant, and its waker.
+    pub(super) fn dequeue(
+        &mut self,
+        index: usize,
+        now: u64,
+        deferred: &mut Deferred<K>,
+    ) -> (Option<usize>, Option<Waker>) {
+        let PermitWaiter { waker, outcome, pool, arrival, .. } = self.waiters.remove(index);
+        match outcome {
+            Outcome::Waiting => {
+                self.stats.waiting -= 1;
+                self.pools[pool].queue().remove(&arrival);
+                self.serve(pool, now, deferred);
+                (None, waker)
+            }
+            Outcome::Granted { index, serial } => {
+                (self.by_serial(index, serial).map(|_| index), waker)
+            }
+            Outcome::Closed => (None, waker),
+        }
+    }
+
+    /// Grants the waiters at the front of a queue while there is room. Removes the pool if it is left empty.
+    pub(super) fn serve(&mut self, pool: usize, now: u64, deferred: &mut Deferred<K>) {
+        loop {
+            let Some(first) = self.pools[pool].waiters().next() else { break };
+            let PermitWaiter { request, since, .. } = self.waiters[first];
+            let Some(index) = self.grant(pool, request, now) else { break };
+            self.pools[pool].queue().pop_first();
+            self.waiters[first].outcome = Outcome::Granted { index, serial: self.granted };
+            deferred.wakers.extend(self.waiters[first].waker.take());
+            self.stats.waiting -= 1;
+            self.stats.hand_overs += 1;
+            self.stats.wait_duration.record(self.rate.duration_floor(now.saturating_sub(since)));
+        }
+        if !self.pools[pool].is_held() {
+            deferred.keys.extend(self.pools.remove_unless_pinned(pool));
+        }
+    }
+
+    /// Fails all waiters.
+    pub(super) fn close(&mut self, deferred: &mut Deferred<K>) {
+        for waiter in self.waiters.values_mut() {
+            if let Outcome::Waiting = waiter.outcome {
+                waiter.outcome = Outcome::Closed;
+                deferred.wakers.extend(waiter.waker.take());
+                self.pools[waiter.pool].queue().remove(&waiter.arrival);
+            }
+        }
+        self.stats.waiting = 0;
+    }
+
+    /// Makes sure that a grant is checked no later than just after `deadline`.
+    #[inline(always)]
+    pub(super) fn check_by(&mut self, index: usize, deadline: u64) {
+        let chunk = index / CHUNK;
+        if self.check_at.get(chunk).is_none_or(|at| deadline < *at) {
+            self.add_check(chunk, deadline);
+        }
+    }
+
+    #[cold]
+    fn add_check(&mut self, chunk: usize, deadline: u64) {
+        self.check_at.resize(self.check_at.len().max(chunk + 1), NEVER);
+        self.check_at[chunk] = deadline;
+        self.checks.push(Reverse((deadline, chunk)));
+        // Short and long terms that alternate in one chunk leave superseded entries behind.
+        if self.checks.len() > 2 * self.check_at.len() {
+            let current = self.check_at.iter().copied().zip(0..).filter(|(at, _)| *at != NEVER);
+            self.checks = current.map(Reverse).collect();
+        }
+    }
+
+    #[inline(always)]
+    pub(super) fn first_check(&self) -> u64 {
+        self.checks.peek().map_or(NEVER, |Reverse((at, _))| *at)
+    }
+
+    /// Reclaims some of the grants whose deadlines have passed, earliest first, and hands their slots on. Returns whether
+    /// further checks are due.
+    pub(super) fn expire_some(&mut self, now: u64, deferred: &mut Deferred<K>) -> bool {
+        for _ in 0..CHECKS_PER_STEP {
+            if self.first_check() >= now {
+                return false;
+            }
+            let Some(Reverse((at, chunk))) = self.checks.pop() else { break };
+            if self.check_at.get(chunk) != Some(&at) {
+                continue;
+            }
+            self.check_at[chunk] = NEVER;
+            // A later deadline waits for its own check, even if it has passed, as other chunks may come first.
+            if let Some((deadline, index)) = self.earliest_in(chunk).filter(|it| it.0 <= at) {
+                deferred.distrusted_until = deferred.distrusted_until.max(deadline);
+                self.stats.expirations += 1;
+                self.stats.expiration_delay.record(self.rate.duration_floor(now - deadline - 1));
+                let pool = self.remove(index);
+                self.serve(pool, now, deferred);
+            }
+            if let Some((deadline, index)) = self.earliest_in(chunk) {
+                self.check_by(index, deadline);
+            }
+        }
+        self.first_check() < now
+    }
+
+    /// Returns the earliest deadline in a chunk of `grants`, and the index of its grant.
+    fn earliest_in(&self, chunk: usize) -> Option<(u64, usize)> {
+        let indices = chunk * CHUNK..(chunk + 1) * CHUNK;
+        indices.filter_map(|index| Some((self.grants.get(index)?.deadline, index))).min()
+    }
+
+    /// Clears the timer, which has fired, and frees the memory that the checks and an idle shard no longer need.
+    pub(super) fn reset(&mut self) {
+        self.timer.clear();
+        if self.grants.is_empty() && self.waiters.is_empty() {
+            (self.grants, self.waiters, self.check_at, self.checks) = Default::default();
+            self.pools.clear_inline();
+        }
+        self.check_at.truncate(self.grants.chunk_count());
+        self.check_at.shrink_beyond(KEPT_CHECKS);
+        self.checks.shrink_beyond(KEPT_CHECKS);
+    }
+
+    pub(super) fn stats(&self) -> Stats {
+        let (held, releases) = (self.grants.len() as u64, self.released + self.stats.releases);
+        Stats { grants: self.granted, releases, held, ..self.stats }
+    }
+
+    /// Returns the pools that have waiters.
+    pub(super) fn queues(&self) -> Vec<Queue<PoolKey<K>>> {
+        // Most shards have no waiters, so their pools need no scan.
+        let pools = self.pools.iter().take(if self.stats.waiting == 0 { 0 } else { usize::MAX });
+        let queue = |(index, pool): (usize, &Pool<K>)| Queue {
+            key: pool.key.clone(),
+            needs_one: pool.is_permit,
+            holders: self.grants_of(index).map(|(_, grant)| (grant.id, grant.serial)).collect(),
+            waiters: pool.waiters().map(|index| self.waiters[index].request.id).collect(),
+        };
+        pools.filter(|(_, pool)| pool.has_waiters()).map(queue).collect()
+    }
+}

@@ -1,0 +1,423 @@
+//! Requests for permits and for shared and exclusive leases.
+
+use core::convert::identity;
+use core::fmt;
+use core::future::Future;
+use core::mem;
+use core::ops::ControlFlow;
+use core::pin::Pin;
+use core::task::{Context, Poll};
+use core::time::Duration;
+
+use super::held::{Permit, SharedLease};
+use super::owners;
+use crate::id::Token;
+use crate::key::Key;
+use crate::key::into_key::IntoKey;
+use crate::leases::api::acquire::Acquire;
+use crate::leases::api::acquire_all::{AcquireAll, Next};
+use crate::leases::api::composite::Composite;
+use crate::leases::api::holder::Holder;
+use crate::leases::api::keyed_lock::LockLease;
+use crate::leases::api::lease::Lease;
+use crate::leases::common::error::AcquireError;
+use crate::leases::common::role::Role;
+use crate::leases::fast_path::rw_lock;
+use crate::leases::state::seam::Options;
+use crate::leases::state::{HolderState, Tenure};
+use crate::sync::std_arc::Arc;
+use crate::table::engine::first_try::FirstTry;
+use crate::table::waiting::queues::MaxWaiters;
+use crate::time::Timebase;
+
+impl<K: Key> Holder<K> {
+    /// Returns a request for one of `limit` permits on a key: a FIFO semaphore whose permits expire unless renewed.
+    ///
+    /// Each permit occupies a [slot](Permit::slot) below its own `limit`, so if callers disagree, the largest limit bounds
+    /// the number of holders. Permits do not conflict with other kinds of lease on the same key. The request fails if
+    /// `limit` is 0 or above [`MAX_PERMITS`](super::MAX_PERMITS), or above [`MAX_REMOTE_HOLDERS`](super::MAX_REMOTE_HOLDERS) on a remote backend.
+    ///
+    /// # Example
+    ///
+    /// ```
+    /// use leasehold::{Leases, permits::FencedSlots};
+    /// use std::time::Duration;
+    ///
+    /// let gpus = FencedSlots::new([0, 0]);
+    /// let me = Leases::new().holder("job 7", Duration::from_secs(30));
+    /// let mut first = me.permit("gpu", gpus.limit()).wait()?; // In async code: `.await?`
+    /// let mut second = me.permit("gpu", gpus.limit()).wait()?;
+    /// assert!(me.permit("gpu", gpus.limit()).if_free().wait().is_err());
+    ///
+    /// gpus.write(second.renew()?, |steps| *steps += 1)?;
+    /// gpus.write(first.renew()?, |steps| *steps += 1)?; // Older, but in another slot.
+    /// assert_eq!(gpus.into_inner(), [1, 1]);
+    /// # Ok::<(), Box<dyn std::error::Error>>(())
+    /// ```
+    #[cfg_attr(not(debug_assertions), inline(always))]
+    #[doc(alias("semaphore", "concurrency limit"))]
+    pub fn permit(&self, key: impl IntoKey<K>, limit: usize) -> AcquirePermit<K> {
+        AcquirePermit(match u16::try_from(limit.wrapping_sub(1)) {
+            Ok(last) => PendingPermit::new(self.state(), key.into_key(), Role::Permit(last)),
+            Err(_) => PendingPermit::failed(AcquireError::invalid_limit(limit)),
+        })
+    }
+
+    /// Returns a request for a shared lease: the read side of a FIFO read-write lock. Each reader has its own term.
+    ///
+    /// It waits while an [exclusive](Self::exclusive) lease is held or queued. **It does not conflict with a plain
+    /// [`acquire`](Self::acquire)**, so writers must use `exclusive`. On a remote backend, readers beyond
+    /// [`MAX_REMOTE_HOLDERS`](super::MAX_REMOTE_HOLDERS) wait.
+    ///
+    /// # Example
+    ///
+    /// ```
+    /// use leasehold::{Fenced, Leases};
+    /// use std::time::Duration;
+    ///
+    /// let price = Fenced::new(10);
+    /// let me = Leases::new().holder("shop", Duration::from_secs(30));
+    /// let mut reader = me.shared("price").wait()?; // In async code: `.await?`
+    /// let token = reader.renew()?;
+    /// assert_eq!(price.read_shared(token, |price| *price)?, 10);
+    /// drop(reader); // Or it hangs, and expires.
+    ///
+    /// let mut writer = me.exclusive("price").wait()?;
+    /// price.write(writer.renew()?, |price| *price = 12)?;
+    /// assert!(price.read_shared(token, |price| *price).is_err()); // A later writer has fenced this reader out.
+    /// # Ok::<(), Box<dyn std::error::Error>>(())
+    /// ```
+    #[inline]
+    #[doc(alias("RwLock", "read lock"))]
+    pub fn shared(&self, key: impl IntoKey<K>) -> AcquireShared<K> {
+        AcquireShared(PendingPermit::new(self.state(), key.into_key(), Role::Shared(0)))
+    }
+
+    /// Returns a request for an exclusive lease: the write side of a FIFO read-write lock.
+    ///
+    /// It waits until all earlier [shared](Self::shared) and exclusive leases have ended, including this holder's own:
+    /// there is no upgrade. Later readers queue behind it. **It does not conflict with a plain [`acquire`](Self::acquire).**
+    ///
+    /// # Example
+    ///
+    /// See [`shared`](Self::shared).
+    #[inline]
+    #[doc(alias = "write lock")]
+    pub fn exclusive(&self, key: impl IntoKey<K>) -> AcquireExclusive<K> {
+        AcquireExclusive(PendingPermit::new(self.state(), key.into_key(), Role::Exclusive))
+    }
+
+    /// Returns a request for [exclusive](Self::exclusive) leases on several keys, all or none. Like
+    /// [`acquire_all`](Self::acquire_all), it takes them in the order of `Ord`, so such requests cannot deadlock.
+    ///
+    /// **They do not conflict with plain leases**, including those of `acquire_all`.
+    ///
+    /// # Example
+    ///
+    /// ```
+    /// use leasehold::Leases;
+    /// use std::time::Duration;
+    ///
+    /// let me = Leases::new().holder("teller", Duration::from_secs(5));
+    /// let _both = me.exclusive_all(["to", "from"]).wait()?;
+    /// assert!(me.shared("from").if_free().wait().is_err());
+    /// # Ok::<(), leasehold::AcquireError>(())
+    /// ```
+    pub fn exclusive_all<Q: IntoKey<K>>(&self, keys: impl IntoIterator<Item = Q>) -> AcquireAll<K>
+    where
+        K: Ord,
+    {
+        self.acquire_all(keys).with_requests(next_exclusive)
+    }
+}
+
+// For the private holder of a `KeyedRwLock`.
+impl<K: Key> Holder<K> {
+    #[inline(always)]
+    pub(crate) fn read_lock(&self, key: K) -> AcquireLock<K> {
+        AcquireLock(PendingPermit::new(self.state(), key, Role::Shared(0)))
+    }
+
+    #[inline(always)]
+    pub(crate) fn write_lock(&self, key: K) -> AcquireLock<K> {
+        AcquireLock(PendingPermit::new(self.state(), key, Role::Exclusive))
+    }
+}
+
+fn next_exclusive<K: Key>(
+    holder: &HolderState<K>,
+    key: K,
+    limit: Option<Duration>,
+    max_waiters: MaxWaiters,
+) -> Next<K> {
+    let mut request = PendingPermit::new(holder, key, Role::Exclusive);
+    request.limits = Limits { timeout: limit, max_waiters, queues: true };
+    Box::pin(AcquireExclusive(request))
+}
+
+/// Creates the permit holder, and the backend if this is its first use.
+#[cold]
+fn create_permit_holder<K: Key>(
+    holder: &HolderState<K>,
+) -> Result<&Arc<HolderState<K>>, AcquireError> {
+    owners::source(&holder.leases)?;
+    holder.create_permit_holder().ok_or(AcquireError::HolderEnded)
+}
+
+/// A lease, and the token with which its holder fences.
+type Granted<K> = Result<(Lease<K>, Token), AcquireError>;
+
+/// With `IS_LOCK`, the request is a keyed lock's, and tries the index first.
+struct PendingPermit<K: Key, const IS_LOCK: bool = false> {
+    unsent: Option<(Arc<HolderState<K>>, K, Role)>,
+    sent: Option<Box<Sent<K>>>,
+    limits: Limits,
+}
+
+/// What a request does if its key is held.
+#[derive(Clone, Copy)]
+struct Limits {
+    timeout: Option<Duration>,
+    max_waiters: MaxWaiters,
+    queues: bool,
+}
+
+const UNLIMITED: Limits =
+    Limits { timeout: None, max_waiters: MaxWaiters::UNBOUNDED, queues: true };
+
+/// A request that its first attempt did not complete.
+enum Sent<K: Key> {
+    Single(Acquire<K>),
+    Composed(Arc<dyn Timebase>, Composite<(Lease<K>, Token)>),
+    Failed(AcquireError),
+}
+
+impl<K: Key, const IS_LOCK: bool> PendingPermit<K, IS_LOCK> {
+    #[inline(always)]
+    fn new(holder: &HolderState<K>, key: K, role: Role) -> Self {
+        match holder.permit_holder().map_or_else(|| create_permit_holder(holder), Ok) {
+            Ok(permit_holder) => Self {
+                unsent: Some((permit_holder.lane(), key, role)),
+                sent: None,
+                limits: UNLIMITED,
+            },
+            Err(error) => Self::failed(error),
+        }
+    }
+
+    #[inline(always)]
+    fn failed(error: AcquireError) -> Self {
+        Self { unsent: None, sent: Some(Box::new(Sent::Failed(error))), limits: UNLIMITED }
+    }
+
+    /// Makes the first attempt.
+    #[inline(always)]
+    fn start(
+        (holder, key, role): (Arc<HolderState<K>>, K, Role),
+    ) -> Result<Tenure<K>, (Tenure<K>, FirstTry)> {
+        if IS_LOCK { rw_lock::start(holder, key, role) } else { Tenure::start(holder, key, role) }
+    }
+
+    #[inline(never)]
+    fn send(
+        tenure: Tenure<K>,
+        tried: FirstTry,
+        limits: &Limits,
+    ) -> ControlFlow<Lease<K>, Box<Sent<K>>> {
+        let Limits { timeout, max_waiters, queues } = *limits;
+        let compose = tenure.holder.leases.remote().and_then(|remote| remote.permits());
+        let composed = compose.map(|compose| (compose, tenure.clone()));
+        ControlFlow::Continue(Box::new(match (Acquire::after(tenure, tried), composed) {
+            (ControlFlow::Break(Ok(lease)), _) => return ControlFlow::Break(lease),
+            (ControlFlow::Break(Err(error)), _) => Sent::Failed(error),
+            (ControlFlow::Continue(request), None) => {
+                let request = if queues { request.bounded(max_waiters) } else { request.if_free() };
+                Sent::Single(timeout.into_iter().fold(request, Acquire::timeout))
+            }
+            (ControlFlow::Continue(_), Some((compose, tenure))) => {
+                let may_queue = queues && timeout != Some(Duration::ZERO);
+                let options =
+                    Options { queues: may_queue, max_waiters, takes_over: false, value: None };
+                let request = compose(&tenure, options);
+                Sent::Composed(
+                    tenure.holder.leases.time.clone(),
+                    Composite::new(async move {
+                        match request.await {
+                            Ok((held, token)) => Ok((Lease::new(held), token)),
+                            Err(AcquireError::Held { .. }) if queues => Err(AcquireError::TimedOut),
+                            Err(error) => Err(error),
+                        }
+                    }),
+                )
+            }
+        }))
+    }
+
+    #[inline(always)]
+    fn wait(self, remaining: impl FnOnce(Duration) -> Duration) -> Granted<K> {
+        let Self { unsent, sent, limits } = self;
+        let Some(unsent) = unsent else { return Self::park(sent, limits.timeout) };
+        // It is `None`, which the compiler does not see.
+        mem::forget(sent);
+        match Self::start(unsent) {
+            Ok(held) => Ok(Lease::new(held).with_token()),
+            Err((tenure, tried)) => Self::wait_after(
+                tenure,
+                tried,
+                Limits { timeout: limits.timeout.map(remaining), ..limits },
+            ),
+        }
+    }
+
+    /// Blocks a thread whose first attempt has not completed its request.
+    #[inline(never)]
+    fn wait_after(tenure: Tenure<K>, tried: FirstTry, limits: Limits) -> Granted<K> {
+        match Self::send(tenure, tried, &limits) {
+            ControlFlow::Break(lease) => Ok(lease.with_token()),
+            ControlFlow::Continue(sent) => Self::park(Some(sent), limits.timeout),
+        }
+    }
+
+    #[cold]
+    fn park(sent: Option<Box<Sent<K>>>, limit: Option<Duration>) -> Granted<K> {
+        match *sent.expect("a request was polled after it was ready") {
+            Sent::Single(request) => request.wait().map(Lease::with_token),
+            Sent::Composed(_, mut request) => request.wait(limit),
+            Sent::Failed(error) => Err(error),
+        }
+    }
+
+    #[inline(always)]
+    fn poll(&mut self, cx: &mut Context<'_>) -> Poll<Granted<K>> {
+        if let Some(unsent) = self.unsent.take() {
+            let (tenure, tried) = match Self::start(unsent) {
+                Ok(held) => return Poll::Ready(Ok(Lease::new(held).with_token())),
+                Err(attempt) => attempt,
+            };
+            match Self::send(tenure, tried, &self.limits) {
+                ControlFlow::Break(lease) => return Poll::Ready(Ok(lease.with_token())),
+                ControlFlow::Continue(sent) => self.sent = Some(sent),
+            }
+        }
+        self.poll_sent(cx)
+    }
+
+    #[inline(never)]
+    fn poll_sent(&mut self, cx: &mut Context<'_>) -> Poll<Granted<K>> {
+        match self.sent.as_deref_mut().expect("a request was polled after it was ready") {
+            Sent::Single(request) => Pin::new(request).poll(cx).map_ok(Lease::with_token),
+            Sent::Composed(time, request) => request.poll(self.limits.timeout, time, cx),
+            Sent::Failed(error) => Poll::Ready(Err(error.clone())),
+        }
+    }
+}
+
+macro_rules! request {
+    ($(#[$doc:meta])* $name:ident -> $output:ident, $make:expr) => {
+        $(#[$doc])*
+        ///
+        /// Await it in a task, or [wait](Self::wait) for it in a thread.
+        ///
+        /// # Cancel safety
+        ///
+        /// Dropping the request leaves the queue, and passes on anything that it was granted.
+        ///
+        /// # Panics
+        ///
+        /// May panic if it is polled after it was ready.
+        #[must_use = "a request is sent when it is awaited or waited for"]
+        pub struct $name<K: Key = String>(PendingPermit<K>);
+
+        impl<K: Key> $name<K> {
+            /// Sets the longest time to wait, like [`Acquire::timeout`]. Default: no limit. Call it before the first poll.
+            pub fn timeout(mut self, limit: Duration) -> Self {
+                self.0.limits.timeout = Some(limit);
+                self
+            }
+
+            /// Makes the request fail with [`AcquireError::Held`] instead of queueing, like [`Acquire::if_free`]. The error
+            /// names no holder, as there may be many.
+            pub fn if_free(mut self) -> Self {
+                self.0.limits.queues = false;
+                self
+            }
+
+            /// Makes the request fail with [`AcquireError::QueueFull`] instead of queueing behind `limit` or more waiters,
+            /// like [`Acquire::max_waiters`]. Readers and writers of a key share one queue, and its permits have another.
+            pub fn max_waiters(mut self, limit: usize) -> Self {
+                self.0.limits.max_waiters = MaxWaiters::new(limit);
+                self
+            }
+
+            /// Blocks the thread until the request is granted. In async code, await the request instead.
+            ///
+            /// # Errors
+            ///
+            /// As for [`Acquire::wait`].
+            #[cfg_attr(not(debug_assertions), inline(always))]
+            pub fn wait(self) -> Result<$output<K>, AcquireError> {
+                self.0.wait(identity).map($make)
+            }
+        }
+
+        // The key is never pinned.
+        impl<K: Key> Unpin for $name<K> {}
+
+        impl<K: Key> Future for $name<K> {
+            type Output = Result<$output<K>, AcquireError>;
+
+            fn poll(self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<Self::Output> {
+                self.get_mut().0.poll(cx).map_ok($make)
+            }
+        }
+
+        impl<K: Key> fmt::Debug for $name<K> {
+            fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+                f.debug_struct(stringify!($name)).finish_non_exhaustive()
+            }
+        }
+    };
+}
+
+request! {
+    /// A request for a permit, returned by [`Holder::permit`].
+    AcquirePermit -> Permit, |(lease, _)| Permit { lease }
+}
+
+request! {
+    /// A request for a shared lease, returned by [`Holder::shared`].
+    AcquireShared -> SharedLease, |(lease, token)| SharedLease { lease, token }
+}
+
+request! {
+    /// A request for an exclusive lease, returned by [`Holder::exclusive`].
+    AcquireExclusive -> Lease, |(lease, _)| lease
+}
+
+/// A request of a `KeyedRwLock`. Its methods are those that [`Acquire`] has for a `KeyedLock`.
+#[allow(missing_debug_implementations, reason = "only a sealed trait names it")]
+pub struct AcquireLock<K: Key>(PendingPermit<K, true>);
+
+impl<K: Key> AcquireLock<K> {
+    #[inline(always)]
+    pub(crate) fn set_limits(&mut self, timeout: Option<Duration>, max_waiters: MaxWaiters) {
+        self.0.limits.timeout = timeout;
+        self.0.limits.max_waiters = max_waiters;
+    }
+
+    #[inline(always)]
+    pub(crate) fn wait_for_lock(
+        self,
+        remaining: impl FnOnce(Duration) -> Duration,
+    ) -> Result<LockLease<K>, AcquireError> {
+        self.0.wait(remaining).map(|(lease, _)| LockLease::new(lease))
+    }
+
+    #[inline(always)]
+    pub(crate) fn poll_for_lock(
+        &mut self,
+        cx: &mut Context<'_>,
+    ) -> Poll<Result<LockLease<K>, AcquireError>> {
+        self.0.poll(cx).map_ok(|(lease, _)| LockLease::new(lease))
+    }
+}

@@ -1,0 +1,185 @@
+//! What a pattern uses to span processes: a [`Connection`], a [`Scope`] of it for its own leases, and a [`Shadow`] for
+//! each lease of another process.
+
+use core::task::Waker;
+use core::time::Duration;
+
+use super::backend::RemoteBackend;
+use super::connection::ScopeLink;
+use super::driver::Remote;
+use super::replies::Grants;
+use crate::grantor::message::ScopeId;
+use crate::grantor::{Listed, Payload, Timing};
+use crate::id::Token;
+use crate::key::Key;
+use crate::leases::api::lease::Lease;
+use crate::leases::api::leases::Leases;
+use crate::leases::api::watch::Watch;
+use crate::leases::common::error::{Cause, Lost};
+use crate::leases::common::reply::Reply;
+use crate::leases::common::role::Role;
+use crate::leases::state::unshared::Unshared;
+use crate::leases::state::{Anchored, Anchors, HolderState, LeasesState, Tenure};
+use crate::sync::Mutex;
+use crate::sync::std_arc::Arc;
+
+/// Selects grants.
+#[derive(Clone)]
+pub(crate) enum Query {
+    /// Needs a grantor that lists.
+    Prefix(String),
+    /// Works with every grantor, but returns no id and no value.
+    Key(String),
+}
+
+/// Leases that are known to come from a grantor.
+///
+/// They are behind a trait object, so that non-generic callers do not make the library compile the driver and the
+/// destructor of `Leases<String>` for every program.
+#[derive(Clone)]
+pub(crate) struct Connection(Arc<dyn RemoteLeases>);
+
+trait RemoteLeases: Send + Sync {
+    fn leases(&self) -> &Leases;
+
+    fn query(&self, query: Query, notice: Option<Waker>) -> Reply<Grants>;
+}
+
+impl Connection {
+    /// Returns `None` for in-process leases.
+    #[cfg_attr(not(debug_assertions), inline)] // As `Leases::new`.
+    pub(crate) fn of(leases: &Leases) -> Option<Self> {
+        leases.state().connection().map(|_| Self(Arc::new(leases.clone())))
+    }
+
+    fn remote(&self) -> &Arc<Remote<String>> {
+        remote_of(self.leases())
+    }
+
+    pub(crate) fn leases(&self) -> &Leases {
+        self.0.leases()
+    }
+
+    pub(crate) fn lists(&self) -> bool {
+        self.remote().grantor.lists()
+    }
+
+    pub(crate) fn timing(&self) -> Timing {
+        self.remote().grantor.timing()
+    }
+
+    /// Asks the grantor for its live grants. It may wake `notice` when those under a prefix change.
+    pub(crate) fn query(&self, query: Query, notice: Option<Waker>) -> Reply<Grants> {
+        self.0.query(query, notice)
+    }
+}
+
+fn remote_of(leases: &Leases) -> &Arc<Remote<String>> {
+    leases.state().connection().expect("`Connection::of` has checked it")
+}
+
+impl RemoteLeases for Leases {
+    fn leases(&self) -> &Leases {
+        self
+    }
+
+    #[cfg_attr(not(debug_assertions), inline)] // As `Leases::new`.
+    fn query(&self, query: Query, notice: Option<Waker>) -> Reply<Grants> {
+        match query {
+            Query::Prefix(prefix) => remote_of(self).list(prefix, notice),
+            Query::Key(key) => {
+                let found = remote_of(self).find(key.clone(), Role::Plain);
+                Reply::new(async move {
+                    let grant =
+                        found.await?.map(|(holder, token)| Listed::new(0, key, &holder, token));
+                    Ok(grant.into_iter().collect())
+                })
+            }
+        }
+    }
+}
+
+/// The leases of one pattern on a connection. They have their own key type, and can be closed on their own.
+pub(crate) struct Scope<K: Key> {
+    connection: Connection,
+    id: ScopeId,
+    leases: Leases<K>,
+    shadows: Anchored<LeasesState<K>, Anchors<LeasesState<K>>>,
+    /// The keeper of `shadows`. They expire only if the grantor cannot be reached.
+    unshared: Arc<Unshared>,
+}
+
+impl<K: Key> Scope<K> {
+    /// Creates a scope. `text` returns the key under which the grantor stores a lease.
+    pub(crate) fn new(
+        connection: Connection,
+        text: impl Fn(&K) -> String + Send + Sync + 'static,
+    ) -> Self {
+        let id = ScopeId::mint();
+        let (remote, link) = (connection.remote(), ScopeLink { id, is_closed: Mutex::new(false) });
+        let backend = RemoteBackend::scoped(remote.clone(), Box::new(text), link);
+        let unshared = Unshared::new(remote.time.clone(), Cause::Unreachable);
+        let (state, shadows) = (backend.leases(remote.clone()), backend.leases(unshared.clone()));
+        let shadows = Anchored::new(shadows);
+        Self { connection, id, leases: Leases::from_state(state), shadows, unshared }
+    }
+
+    pub(crate) fn connection(&self) -> &Connection {
+        &self.connection
+    }
+
+    pub(crate) fn leases(&self) -> &Leases<K> {
+        &self.leases
+    }
+
+    /// Returns whether this scope requested a grant, even if it has not heard of the grant yet or has released it.
+    pub(crate) fn owns(&self, grant: &Listed) -> bool {
+        ScopeId::of(grant.id) == self.id
+    }
+
+    /// Sends a new value for a lease in the background.
+    pub(crate) fn publish(&self, lease: &Lease<K>, value: Payload) {
+        self.connection.remote().publish(lease.tenure().id(), lease.token(), value);
+    }
+
+    /// Waits until the grantor has stored the current value of a lease, or a later one.
+    pub(crate) fn published(&self, lease: &Lease<K>) -> Reply<Result<(), Lost>> {
+        let stored = self.connection.remote().published(lease.tenure().id(), lease.token());
+        Reply::new(lease.ended().unless_over(stored))
+    }
+
+    /// Creates a stand-in for another process's grant, valid until a tick.
+    pub(crate) fn shadow(&self, key: K, grant: &Listed, until: u64) -> Shadow<K> {
+        // A term of zero means no margin: the shadow ends exactly at its deadline.
+        let holder = HolderState::new(&self.shadows, grant.holder.clone(), Duration::ZERO, false);
+        let lease = self.unshared.grant(grant.token, until, 0);
+        Shadow(Tenure::unshared(holder, key, lease))
+    }
+}
+
+/// A local stand-in for a lease of another process. It can be watched, but never becomes a [`Lease`].
+#[derive(Clone)]
+pub(crate) struct Shadow<K: Key>(Tenure<K>);
+
+impl<K: Key> Shadow<K> {
+    pub(crate) fn token(&self) -> Token {
+        self.0.lease().token()
+    }
+
+    pub(crate) fn watch(&self) -> Watch<K> {
+        Watch::new(self.0.clone())
+    }
+
+    /// Keeps the shadow valid until a tick. Returns `false` if it has already ended.
+    pub(crate) fn extend(&self, until: u64) -> bool {
+        let term = until.saturating_sub(self.0.holder.time().now());
+        // If this fails, the check ends the shadow.
+        let _ = self.0.holder.keeper().renew(self.0.lease(), term, 0);
+        self.0.check().is_ok()
+    }
+
+    /// Ends the shadow with [`Cause::Gone`], unless it has already ended.
+    pub(crate) fn end(&self) {
+        let _ = self.0.end(Cause::Gone);
+    }
+}

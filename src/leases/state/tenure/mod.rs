@@ -1,0 +1,32 @@
+//! The life of a lease, from its request to its release.
+//!
+//! A *tenure* is one request and the lease that it is granted. Start with [`word`], which has its states and transitions.
+//! The methods of [`Tenure`](super::Tenure) are all in this folder, with one file for each part of its life:
+//!
+//! | file | methods |
+//! |---|---|
+//! | `request` | admission, the place in a queue, and the grant |
+//! | `renewal` | checks, renewals and revocation |
+//! | `watching` | wakers, and finding an expiry for them |
+//! | `idle` | long calls, and waits for an event |
+//! | `background` | the timers that renew a lease during those, where a distant deadline will not do |
+//! | `end` | the cause, the release and the hand-over |
+//! | `accessors` | the state, the lease and the notes |
+//!
+//! `lease_cell` and `storage` have its memory. `record` and `trace` report what happens to it.
+//!
+//! No lock is held while a backend is called or the user's code runs: wakers, and the methods of keys.
+
+mod accessors;
+mod background;
+mod end;
+mod idle;
+pub(in crate::leases) mod lease_cell;
+pub(in crate::leases) mod record;
+mod renewal;
+mod request;
+pub(super) mod storage;
+#[cfg(feature = "tracing")]
+pub(in crate::leases) mod trace;
+mod watching;
+pub(in crate::leases) mod word;
