@@ -227,7 +227,7 @@ mod sync;
 pub mod table;
 pub mod testing;
 mod threads;
-mod time;
+mod timers;
 
 #[doc(no_inline)]
 pub use self::grantor::{ListError, OpenError};

@@ -15,7 +15,7 @@ use crate::sync::std_arc::{Arc, Weak};
 use crate::sync::wake::weak_waker;
 use crate::sync::{Lock, Mutex, panics};
 use crate::threads::fork::PerProcess;
-use crate::time::{Timebase, Timer, standalone};
+use crate::timers::{Timebase, Timer, standalone};
 
 /// The lines of all leases that follow the system's time. An executor has one pace, however many `Leases` it serves.
 static SHARED: PerProcess<Mutex<Weak<Lines>>> = PerProcess::new();

@@ -4,7 +4,7 @@ use core::task::Waker;
 use core::time::Duration;
 
 use super::word::{OnWakeUp, Probing};
-use crate::time::TimeDriver;
+use crate::timers::TimeDriver;
 
 /// A deadline in a table is at most its longest term away. With less than this, an ordinary stall of the sweeper would end
 /// its idle leases.

@@ -17,7 +17,7 @@ use crate::sync::std_arc::{Arc, Weak};
 use crate::sync::wake::wake_all;
 use crate::sync::waker_cell::WakerCell;
 use crate::sync::{Lock, panics, thread_number};
-use crate::time::Timer;
+use crate::timers::Timer;
 
 /// What a wait keeps alive. No method may wait for the task.
 pub(crate) trait Subject: Send + Sync {

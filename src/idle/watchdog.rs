@@ -15,7 +15,7 @@ use crate::sync::once_box::OnceBox;
 use crate::sync::panics;
 use crate::sync::std_arc::{Arc, Weak};
 use crate::sync::wake::weak_waker;
-use crate::time::Timebase;
+use crate::timers::Timebase;
 
 /// A listed relay is visited within an eighth of its term, and within this time. That bounds the lists' memory.
 const PATIENCE_MAX: Duration = Duration::from_millis(100);

@@ -14,7 +14,7 @@ use super::time::Time;
 use crate::leases::AcquireError;
 use crate::sync::block_on::block_until;
 use crate::table::waiting::queues::MaxWaiters;
-use crate::time::Timeout;
+use crate::timers::Timeout;
 
 /// The limits of a request.
 #[derive(Clone, Copy)]

@@ -11,7 +11,7 @@ use crate::sync::Lock;
 use crate::sync::std_arc::Arc;
 use crate::sync::wake::{wake_all, weak_waker};
 use crate::threads::{log, shared_crews};
-use crate::time::{Timebase, Timer};
+use crate::timers::{Timebase, Timer};
 
 const PERIOD_MIN: Duration = Duration::from_millis(1);
 /// How late a tick may be without counting as a pause.

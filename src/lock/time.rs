@@ -3,7 +3,7 @@
 use crate::clock::{Clock, StdClock, TickRate};
 use crate::sync::std_arc::Arc;
 use crate::sync::std_once::OnceLock;
-use crate::time::{Timebase, standalone};
+use crate::timers::{Timebase, standalone};
 
 /// A clock on which no lease expires.
 pub(super) struct StoppedClock;

@@ -5,7 +5,7 @@ use core::time::Duration;
 use crate::clock::{Clock, StdClock, TickRate};
 use crate::sync::std_arc::Arc;
 use crate::threads::MAX_TERM;
-use crate::time::Timebase;
+use crate::timers::Timebase;
 
 #[derive(Clone)]
 pub(super) enum PoolClock {

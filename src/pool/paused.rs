@@ -11,7 +11,7 @@ use tokio::runtime::Handle;
 use super::clock::PoolClock;
 use crate::sync::std_arc::{Arc, Weak};
 use crate::sync::{Mutex, std_channel};
-use crate::time::Timebase;
+use crate::timers::Timebase;
 
 /// Sends the stand-in a later deadline, or `None` to end it.
 type Extend = std_channel::Sender<Option<Instant>>;

@@ -13,7 +13,7 @@ use crate::collections::deadlines::DeadlineKey;
 use crate::sync::block_on::block_until;
 use crate::sync::std_arc::Arc;
 use crate::threads::OwnSeat;
-use crate::time::Timeout;
+use crate::timers::Timeout;
 
 /// The result of a closure that was submitted to a [`Pool`](super::Pool): await it in a task, or [wait](Self::wait) for
 /// it in a thread.

@@ -22,7 +22,7 @@ use super::worker::hire;
 use crate::sync::std_arc::Arc;
 use crate::threads::log;
 use crate::threads::{Errand, KEEP_ALIVE, PATIENCE, Watchdog};
-use crate::time::Timer;
+use crate::timers::Timer;
 
 struct Supervision {
     pool: Arc<Shared>,

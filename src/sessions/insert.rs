@@ -19,7 +19,7 @@ use crate::table::engine::by_key::Known;
 use crate::table::store::hash::Hash;
 use crate::table::waiting::queues::Ticket;
 use crate::table::waiting::waiters::NotGranted;
-use crate::time::Timeout;
+use crate::timers::Timeout;
 
 /// How long a key stays reserved at most for an insert that is not polled.
 const TURN_MAX: Duration = Duration::from_secs(10);

@@ -26,7 +26,7 @@ use crate::table::engine::by_key::{Known, Locate};
 use crate::table::store::hash::Hash;
 use crate::table::store::slot;
 use crate::table::store::word::Cause;
-use crate::time::Timebase;
+use crate::timers::Timebase;
 
 pub(super) type Table<K> = BoundTable<K, DefaultHashBuilder, SessionClock>;
 

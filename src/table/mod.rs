@@ -72,4 +72,4 @@ pub use crate::table::engine::waiters::{Waiter, Waiting};
 pub use crate::table::events::ended::{Causes, EndCause, EndEvent};
 pub use crate::table::events::subscription::{SubscribeError, Subscription};
 pub use crate::table::expiry::swept::{Sweeping, Swept};
-pub use crate::time::sweeper::Sweeper;
+pub use crate::timers::sweeper::Sweeper;

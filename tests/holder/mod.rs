@@ -2,10 +2,10 @@
 
 mod builder;
 mod bursts;
-mod distant;
 mod ends;
 mod ends_of_threads;
 mod expiry;
+mod idle;
 // That build has no other crates.
 #[cfg(not(leasehold_tiny))]
 mod executors;

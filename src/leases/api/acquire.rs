@@ -45,7 +45,7 @@ use crate::sync::panics;
 use crate::sync::std_arc::Arc;
 use crate::table::engine::first_try::FirstTry;
 use crate::table::waiting::queues::MaxWaiters;
-use crate::time::Timeout;
+use crate::timers::Timeout;
 
 /// A request for a lease: await it in a task, or [wait](Self::wait) for it in a thread. Created by
 /// [`Holder::acquire`](crate::Holder::acquire).

@@ -8,7 +8,7 @@ use core::time::Duration;
 use crate::leases::common::error::AcquireError;
 use crate::sync::convoy::block_for_lease;
 use crate::sync::std_arc::Arc;
-use crate::time::{Timebase, Timeout};
+use crate::timers::{Timebase, Timeout};
 
 type BoxedRequest<T> = Pin<Box<dyn Future<Output = Result<T, AcquireError>> + Send>>;
 

@@ -14,7 +14,7 @@ use crate::leases::common::role::Role;
 use crate::leases::common::shutdown::Listener;
 use crate::leases::fast_path::rw_lock;
 use crate::sync::std_arc::Arc;
-use crate::time::{Sleep, Timebase};
+use crate::timers::{Sleep, Timebase};
 
 // ---- the clock --------------------------------------------------------------------------------------
 

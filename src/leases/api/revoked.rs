@@ -11,7 +11,7 @@ use crate::leases::common::error::RevokeError;
 use crate::leases::common::reply::Reply;
 use crate::leases::state::Tenure;
 use crate::sync::std_arc::Arc;
-use crate::time::{Sleep, Timebase};
+use crate::timers::{Sleep, Timebase};
 
 /// Waits for the end of a lease that a holder has.
 pub(in crate::leases) fn end_of<K: Key>(tenure: Tenure<K>) -> Reply<Result<(), RevokeError>> {

@@ -15,7 +15,7 @@ use crate::leases::state::unshared::Unshared;
 use crate::leases::state::{LeasesState, Tenure};
 use crate::monitor::stats::Stats;
 use crate::sync::std_arc::Arc;
-use crate::time::Timebase;
+use crate::timers::Timebase;
 
 impl<K: Key> Leases<K> {
     /// Returns leases on resources that nothing else can want. They need no table, and their holders serve only

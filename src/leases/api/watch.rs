@@ -12,7 +12,7 @@ use crate::leases::common::error::{Cause, Lost};
 use crate::leases::common::reply::Reply;
 use crate::leases::state::Tenure;
 use crate::sync::std_arc::{Arc, Weak};
-use crate::time::Timebase;
+use crate::timers::Timebase;
 
 /// A read-only handle to a lease, for other threads and tasks. Created by [`Lease::watch`](crate::Lease::watch).
 ///

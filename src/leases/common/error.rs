@@ -10,7 +10,7 @@ use crate::error::TryAcquireError;
 use crate::grantor::error::UNREACHABLE;
 use crate::id::Token;
 use crate::sync::std_arc::Arc;
-use crate::time::Timebase;
+use crate::timers::Timebase;
 
 /// The error of a failed request for a lease. The request holds nothing and has left the queue.
 ///

@@ -28,7 +28,7 @@ use crate::sync::once_box::OnceBox;
 use crate::sync::std_atomic::AtomicBool as Hint;
 use crate::sync::{IS_MODEL, seq_cst};
 use crate::table::store::hash::Hash;
-use crate::time::timers::Timers;
+use crate::timers::queue::Timers;
 
 /// One in so many requests that find their line full samples the level.
 const SAMPLE_EVERY: u64 = if cfg!(any(leasehold_tiny, miri)) { 4 } else { 32 };

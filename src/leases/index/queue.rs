@@ -35,7 +35,7 @@ use crate::sync::std_arc::Arc;
 use crate::sync::wake::WakeOnDrop;
 use crate::table::waiting::queues::MaxWaiters;
 use crate::table::waiting::waiters::{NO_WAITER, to_u32};
-use crate::time::{Timebase, Timer};
+use crate::timers::{Timebase, Timer};
 
 const STRIPES: usize = if cfg!(any(leasehold_loom, leasehold_shuttle, leasehold_tiny)) {
     1

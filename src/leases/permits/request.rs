@@ -28,7 +28,7 @@ use crate::leases::state::{HolderState, Tenure};
 use crate::sync::std_arc::Arc;
 use crate::table::engine::first_try::FirstTry;
 use crate::table::waiting::queues::MaxWaiters;
-use crate::time::Timebase;
+use crate::timers::Timebase;
 
 impl<K: Key> Holder<K> {
     /// Returns a request for one of `limit` permits on a key: a FIFO semaphore whose permits expire unless renewed.

@@ -9,7 +9,7 @@ use crate::grantor::Grantor;
 use crate::key::Key;
 use crate::leases::api::leases::Leases;
 use crate::table::lease_table::LeaseTable;
-use crate::time::standalone;
+use crate::timers::standalone;
 
 impl<K: Key> Leases<K> {
     /// Creates distributed leases, which several processes share through a backend such as a database.

@@ -20,7 +20,7 @@ use crate::sync::Lock;
 use crate::sync::std_arc::{Arc, Weak};
 use crate::sync::wake::{wake_all, weak_waker};
 use crate::table::engine::state::Engine;
-use crate::time::{Reading, Timebase, Timer};
+use crate::timers::{Reading, Timebase, Timer};
 
 /// A connection to a grantor.
 pub(crate) struct Remote<K: Key> {

@@ -28,7 +28,7 @@ use crate::sync::lanes::{EAGER_LANES, LANES, Lanes};
 use crate::sync::once_box::OnceBox;
 use crate::sync::std_arc::{Arc, Weak};
 use crate::sync::std_atomic::AtomicU32 as Hint;
-use crate::time::{NOT_GRANTING, Timebase};
+use crate::timers::{NOT_GRANTING, Timebase};
 
 /// The slots that any lane may have. It gets more only while [the others use theirs](HolderState::may_grow).
 const LANE_SLOTS: usize = 256;

@@ -24,7 +24,7 @@ use crate::sync::std_atomic::{AtomicU64 as Count, Ordering};
 use crate::sync::wake::weak_waker;
 use crate::sync::{Lock, panics};
 use crate::threads::fork;
-use crate::time::Timebase;
+use crate::timers::Timebase;
 
 /// What the clones of a `Leases` and all its holders share. The alignment keeps it off the cache line of its reference
 /// count.

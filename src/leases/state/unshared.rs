@@ -16,7 +16,7 @@ use crate::leases::common::deadline::{Deadline, Epoch, Until};
 use crate::leases::common::error::Cause;
 use crate::sync::std_arc::Arc;
 use crate::table::store::handle::Valid;
-use crate::time::Timebase;
+use crate::timers::Timebase;
 
 /// The keeper of leases that nothing else can want. They need no request, so there is no backend beside it.
 pub(crate) struct Unshared {

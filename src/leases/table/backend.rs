@@ -39,8 +39,8 @@ use crate::table::store::handle::{GrantId, Handle};
 use crate::table::store::hash::Hash;
 use crate::table::waiting::queues::Ticket;
 use crate::table::waiting::waiters::NotGranted;
-use crate::time::Timebase;
-use crate::time::driver::RETRY;
+use crate::timers::Timebase;
+use crate::timers::driver::RETRY;
 
 impl<K: Key, S: BuildHasher + Send + Sync + 'static, C: Clock> Engine<K, S, C> {
     /// Returns whether the caller has the only reference to this table.

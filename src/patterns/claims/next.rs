@@ -24,7 +24,7 @@ use crate::patterns::next_error::NextError;
 use crate::sync::block_on::block_until;
 use crate::sync::std_arc::Arc;
 use crate::sync::std_atomic::Ordering;
-use crate::time::Timeout;
+use crate::timers::Timeout;
 
 impl<K: Key, T> WorkerState<K, T> {
     /// Returns what the state needs to know of this worker.

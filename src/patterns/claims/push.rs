@@ -14,7 +14,7 @@ use super::state::Rejected;
 use crate::key::Key;
 use crate::sync::block_on::block_until;
 use crate::sync::std_arc::Arc;
-use crate::time::Timeout;
+use crate::timers::Timeout;
 
 /// Tries to add an item. With a waker, the producer waits if the queue is full. Without one, it stops waiting.
 pub(super) fn try_push<K: Key, T>(

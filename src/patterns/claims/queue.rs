@@ -21,7 +21,7 @@ use crate::monitor::queue::QueueMetrics;
 use crate::patterns::runner::Runner;
 use crate::sync::std_arc::Arc;
 use crate::table::lease_table::LeaseTable;
-use crate::time::standalone;
+use crate::timers::standalone;
 
 /// How many attempts an item has, unless the user says otherwise.
 const MAX_ATTEMPTS: u32 = 5;

@@ -46,7 +46,7 @@ use crate::collections::key_index::{Indexed, KeyIndex};
 use crate::key::Key;
 use crate::monitor::queue::QueueMetrics;
 use crate::sync::std_arc::Arc;
-use crate::time::Timer;
+use crate::timers::Timer;
 
 /// Why an item is not added.
 #[derive(Clone, Copy, PartialEq)]

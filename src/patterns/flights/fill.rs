@@ -10,7 +10,7 @@ use super::cycles::{filling, is_filling};
 use crate::key::Key;
 use crate::leases::{AcquireError, Cause, Ended, Lease, Listener, Phase};
 use crate::sync::std_arc::Arc;
-use crate::time::Timer;
+use crate::timers::Timer;
 
 /// Returns the result of the flight that `join` joins. It also returns the lease if the caller leads already.
 pub(super) async fn complete<'a, K: Key, T: Clone + Send + Sync + 'static>(

@@ -22,7 +22,7 @@ use crate::key::Key;
 use crate::leases::{Acquire, Watch};
 use crate::sync::std_arc::Arc;
 use crate::sync::wake::wake_all;
-use crate::time::Timer;
+use crate::timers::Timer;
 
 /// An idle stripe keeps fewer flights than this, and an idle flight at most this many seats.
 pub(super) const KEPT_CAPACITY: usize = 16;

@@ -15,7 +15,7 @@ use crate::key::Key;
 use crate::leases::{AcquireError, Lease};
 use crate::sync::block_on::block_until;
 use crate::sync::std_arc::Arc;
-use crate::time::Timeout;
+use crate::timers::Timeout;
 
 /// A caller's role in a flight. Returned by [`Flights::join`](super::Flights::join).
 #[must_use = "dropping it leaves the flight"]

@@ -11,7 +11,7 @@ use super::cycles::TimeoutScope;
 use crate::key::Key;
 use crate::leases::{AcquireError, Leases};
 use crate::sync::block_on::block_until;
-use crate::time::Timeout;
+use crate::timers::Timeout;
 
 /// The future of [`Flights::run`](super::Flights::run) and its variants. Await it in a task, or [wait](Self::wait) for it
 /// in a thread.

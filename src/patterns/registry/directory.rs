@@ -27,7 +27,7 @@ use crate::sync::Lock;
 use crate::sync::close_signal::CloseListener;
 use crate::sync::std_arc::Arc;
 use crate::sync::wake::weak_waker;
-use crate::time::Timer;
+use crate::timers::Timer;
 
 /// How long overdue entries stay, if the registry does not set another time.
 const KEEP_OVERDUE: Duration = Duration::from_secs(30);

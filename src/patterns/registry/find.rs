@@ -13,7 +13,7 @@ use crate::collections::key_index::EntryId;
 use crate::key::Key;
 use crate::sync::block_on::block_until;
 use crate::sync::std_arc::Arc;
-use crate::time::Timeout;
+use crate::timers::Timeout;
 
 /// A future that completes with a key's entry once it is registered. Await it in a task, or [wait](Self::wait) for it
 /// in a thread. Created by [`Registry::find`](super::Registry::find).

@@ -19,7 +19,7 @@ use crate::sync::panics::catch;
 use crate::sync::std_arc::{Arc, Weak};
 use crate::sync::wake::{wake_all, weak_waker};
 use crate::sync::waker_set::Wakers;
-use crate::time::Timer;
+use crate::timers::Timer;
 
 /// Notices are coalesced for this long after a listing, plus [`PAUSE_PER_GRANT`] for each of its rows.
 const PAUSE: Duration = Duration::from_millis(10);

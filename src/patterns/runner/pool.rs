@@ -31,7 +31,7 @@ use crate::sync::wake::{wake_all, weak_waker};
 use crate::sync::{Lock, panics};
 use crate::threads::log;
 use crate::threads::{Errand, PATIENCE, RunError, ThreadSupervisor, Watchdog};
-use crate::time::{Sleep, Timebase};
+use crate::timers::{Sleep, Timebase};
 
 /// So many workers keep a distant queue busy. Beyond that, there are twice as many as have a job.
 const PIPELINE_DEPTH: usize = 64;

@@ -22,7 +22,7 @@ use crate::leases::{Cause, Reply};
 use crate::sync::std_arc::Arc;
 use crate::sync::{panics, time};
 use crate::threads::{Errand, KEEP_ALIVE, PATIENCE, RunError};
-use crate::time::Sleep;
+use crate::timers::Sleep;
 
 /// How long a stopping runner waits for the queue's confirmations and for cancelled tasks to be dropped.
 const CLEANUP_LIMIT: Duration = Duration::from_secs(2);

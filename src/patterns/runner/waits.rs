@@ -19,7 +19,7 @@ use crate::sync::Lock;
 use crate::sync::atomic::{AtomicU64, Ordering};
 use crate::sync::std_arc::{Arc, Weak};
 use crate::sync::wake::weak_waker;
-use crate::time::Timer;
+use crate::timers::Timer;
 
 /// The bits of [`Waits::word`] that count the pending waits.
 const PENDING: u64 = (1 << 31) - 1;

@@ -8,7 +8,7 @@ use crate::sync::std_arc::Arc;
 use crate::table::builder::Builder;
 use crate::table::events::ended::{Causes, EndEvent};
 use crate::table::events::hub::Listener;
-use crate::time::sweeper::Sweeper;
+use crate::timers::sweeper::Sweeper;
 
 impl<K: Key, S: BuildHasher, C: Clock> Builder<K, S, C> {
     /// Sets which causes of a lease's end the table reports to its [`listener`](Self::listener) and to

@@ -6,7 +6,7 @@ use crate::table::builder::error::BuildError;
 use crate::table::events::ended::Causes;
 use crate::table::events::hub::Listener;
 use crate::table::store::memory::grant_times::PageLayout;
-use crate::time::sweeper::{Sweeper, SweeperThread};
+use crate::timers::sweeper::{Sweeper, SweeperThread};
 
 /// The settings of a builder for sweeps and events.
 pub(crate) struct Expiry<K> {

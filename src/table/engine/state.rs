@@ -29,7 +29,7 @@ use crate::table::store::due_pages::DuePages;
 use crate::table::store::hash::{Hash, Seeded};
 use crate::table::store::memory::arena::TableArena;
 use crate::table::store::page::{Page, prefetch_home};
-use crate::time::TimeDriver;
+use crate::timers::TimeDriver;
 
 /// A table without its public face. [`LeaseTable`](crate::table::LeaseTable) and [`Leases`](crate::Leases) have shares
 /// of it.

@@ -37,7 +37,7 @@ use crate::table::store::hash_range::HashRange;
 use crate::table::store::memory::grant_times;
 use crate::table::store::page::Page;
 use crate::table::store::steps::count_step;
-use crate::time::driver::RETRY;
+use crate::timers::driver::RETRY;
 
 /// The number of queued reports that a sweep passes to the listener, for each page of its budget.
 const REPORTS_PER_PAGE: usize = 64;

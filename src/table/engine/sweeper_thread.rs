@@ -15,7 +15,7 @@ use crate::sync::std_arc::Arc;
 use crate::table::engine::state::Engine;
 use crate::table::expiry::sweep_state::SweepState;
 use crate::threads::shared_thread::Job;
-use crate::time::{TimeDriver, Timebase};
+use crate::timers::{TimeDriver, Timebase};
 
 impl<K: Key, S: BuildHasher + Send + Sync + 'static, C: Clock> Job for Engine<K, S, C> {
     fn run(&self) -> Option<Duration> {

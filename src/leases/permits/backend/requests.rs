@@ -26,7 +26,7 @@ use crate::sync::wake::weak_waker;
 use crate::table::engine::first_try::FirstTry;
 use crate::table::engine::permit_host::PermitHost;
 use crate::table::store::hash::Hash;
-use crate::time::{NOT_GRANTING, Timebase};
+use crate::timers::{NOT_GRANTING, Timebase};
 
 /// Returns the table's backend for permits, and creates it if no `Leases` has one.
 pub(crate) fn source<K: Key>(

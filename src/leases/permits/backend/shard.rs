@@ -16,7 +16,7 @@ use crate::leases::state::grant::PermitGrant;
 use crate::leases::state::seam::Queue;
 use crate::monitor::stats::Stats;
 use crate::sync::wake::WakeOnDrop;
-use crate::time::Timer;
+use crate::timers::Timer;
 
 pub(super) const NEVER: u64 = u64::MAX;
 /// The most checks under one hold of the lock. A sweep makes as many in each shard.

@@ -14,7 +14,7 @@ use crate::sync::std_arc::{Arc, Weak};
 use crate::sync::wake::weak_waker;
 use crate::sync::{Lock, panics};
 use crate::table::engine::permit_host::PermitHost;
-use crate::time::Timebase;
+use crate::timers::Timebase;
 
 pub(super) const SHARDS: u16 = if cfg!(any(leasehold_loom, leasehold_shuttle)) {
     1

@@ -8,7 +8,7 @@ use super::word::Interest;
 use crate::key::Key;
 use crate::leases::state::holder::Tenure;
 use crate::sync::wake::waker_on_drop;
-use crate::time::Reading;
+use crate::timers::Reading;
 
 impl<K: Key> Tenure<K> {
     /// Renews the lease in the background until `limit` ticks have passed.

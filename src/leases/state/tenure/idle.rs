@@ -22,7 +22,7 @@ use crate::sync::arc_links::Lent;
 use crate::sync::atomic::{Ordering, fence};
 use crate::sync::panics;
 use crate::sync::std_arc::{Arc, Weak};
-use crate::time::driver::RETRY;
+use crate::timers::driver::RETRY;
 
 /// The term of a wait. That of a call is shorter, if only by a tick.
 const NO_DEADLINE: u64 = u64::MAX;

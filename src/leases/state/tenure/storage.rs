@@ -20,7 +20,7 @@ use crate::sync::std_atomic::{AtomicBool as Hint, AtomicU64 as Count};
 use crate::sync::wake::waker_fn;
 use crate::sync::waker_cell::WakerCell;
 use crate::sync::waker_set::Wakers;
-use crate::time::Timer;
+use crate::timers::Timer;
 
 /// The parts of a tenure that most leases never touch.
 #[derive(Default)]

@@ -80,7 +80,7 @@ mod tests {
     use crate::clock::{ManualClock, StdClock};
     use crate::error::TryAcquireError;
     use crate::sync::wake::waker_fn;
-    use crate::time::Timer;
+    use crate::timers::Timer;
 
     const HOUR: Duration = Duration::from_secs(3600);
 

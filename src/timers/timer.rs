@@ -4,7 +4,7 @@ use core::task::Waker;
 use std::time::Instant;
 
 use super::base::Timebase;
-use super::timers::TimerId;
+use super::queue::TimerId;
 use crate::sync::std_arc::Arc;
 use crate::sync::time as system;
 use crate::threads::shared_thread::{RenewalId, SharedThread};

@@ -7,8 +7,8 @@ use core::time::Duration;
 use std::io;
 
 use super::offloaded::Offloaded;
+use super::queue::Timers;
 use super::sweeper::{Sweeper, SweeperThread};
-use super::timers::Timers;
 use crate::clock::TickRate;
 use crate::error::TryAcquireError;
 use crate::sync::atomic::{AtomicBool, AtomicU64, Ordering};

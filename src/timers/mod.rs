@@ -13,12 +13,12 @@
 mod base;
 pub(crate) mod driver;
 mod offloaded;
+pub(crate) mod queue;
 mod sleep;
 mod standalone;
 pub(crate) mod sweeper;
 mod timeout;
 mod timer;
-pub(crate) mod timers;
 
 pub(crate) use base::{NOT_GRANTING, Timebase};
 pub(crate) use driver::TimeDriver;

@@ -5,7 +5,7 @@ use core::time::Duration;
 use std::io;
 
 use super::driver::TimeDriver;
-use super::timers::TimerId;
+use super::queue::TimerId;
 use crate::clock::TickRate;
 use crate::sync::close_signal::CloseSignal;
 use crate::sync::std_arc::Arc;
