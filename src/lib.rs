@@ -176,25 +176,21 @@
 // Start with the path that users run: `start` in `leases/fast_path/acquire.rs`, explained in
 // `docs/internals/index.md`. The table behind it starts at `table/engine/grant.rs` and `docs/internals/protocol.md`.
 //
-//  14  testing/      a simulated cluster, fault injection, an in-memory backend, a history checker
-//  13  patterns/     leased map, single flight, job queue and runner, election, registry, shards, read leases
-//  12  lock/         the keyed locks, which are `Leases` on a stopped clock
+//  11  testing/      a simulated cluster, fault injection, an in-memory backend, a history checker
+//  10  patterns/     leased map, single flight, job queue and runner, election, registry, shards, read leases
+//   9  lock/         the keyed locks, which are `Leases` on a stopped clock
 //      pool/         the thread pool, whose closures have a lease of their own and no table
-//  11  holder/       Leases, Holder, Lease and permits, in layers of its own; the fast path is in `fast_path`
-//      sessions/     leases by key and token, each with a value; they use a table directly, and nothing of `holder`
-//  10  table/        the low-level API: LeaseTable, Builder, LeaseGuard
+//   8  leases/       the first tier: Leases, Holder, Lease and permits, on the index; in layers of its own
+//      sessions/     leases by key and token, each with a value; they use a table directly, and nothing of `leases`
+//   7  table/        the second tier: LeaseTable, the sharded table with its timer wheel; in layers of its own
 //      grantor/      the contract for remote backends
-//   9  monitor/      metrics, recordings, deadlock and pause detection
-//   8  engine/       the operations on leases, one file each: grant, hold, hand over, replace, sweep ...
-//   7  waiting/      the table's wait queues
-//      expiry/       sweep scheduling
-//   6  events/       end events
-//      idle/         finds the hung tasks behind idle leases: wake-ups, strikes and probes
-//   5  store/        the lock-free store: word, slot, page, directory
-//      time/         timers, timeouts and the sweeper's schedule, with or without a table
-//   4  clock/        time sources
-//      wheel/        a timer wheel
+//   6  idle/         finds the hung tasks behind idle leases: wake-ups, strikes and probes
+//      monitor/      metrics, recordings, deadlock and pause detection
+//   5  counters/     what both tiers count and measure
+//      timers/       timers, timeouts and the sweeper's schedule, with or without a table
 //      fence.rs      rejecting stale tokens
+//   4  clock/        time sources
+//      key/          Key, IntoKey and the default hasher
 //      error.rs      the table's errors
 //   3  id.rs         HolderId, Token, TableId
 //      threads/      background threads: the shared scheduler, on-demand threads, the log, the supervisor of workers

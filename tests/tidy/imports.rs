@@ -1,6 +1,6 @@
 //! The imports of each file of `src`, and the layer in which the file is.
 //!
-//! The layers are those of the maps in `src/lib.rs` and `src/leases/mod.rs`. Unit tests may import anything.
+//! The layers are those of the maps in `src/lib.rs`, `src/leases/mod.rs` and `src/table/mod.rs`. Unit tests may import anything.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -12,20 +12,22 @@ const LAYERS: &[&[&str]] = &[
     &["mem"],
     &["collections"],
     &["id", "threads"],
-    &["clock", "wheel", "fence", "error"],
-    &["store", "time"],
-    &["events", "idle"],
-    &["waiting", "expiry"],
-    &["engine"],
-    &["monitor"],
+    &["clock", "key", "error"],
+    &["counters", "timers", "fence"],
+    &["idle", "monitor"],
+    &["table/wheel"],
+    &["table/store"],
+    &["table/events"],
+    &["table/waiting", "table/expiry"],
+    &["table/engine"],
     &["table", "grantor"],
-    &["sessions", "holder/common"],
-    &["holder/index"],
-    &["holder/state"],
-    &["holder/fast_path"],
-    &["holder/api"],
-    &["holder/table", "holder/permits", "holder/remote", "holder/report"],
-    &["holder"],
+    &["sessions", "leases/common"],
+    &["leases/index"],
+    &["leases/state"],
+    &["leases/fast_path"],
+    &["leases/api"],
+    &["leases/table", "leases/permits", "leases/remote", "leases/report"],
+    &["leases"],
     &["lock", "pool"],
     &["patterns"],
     &["testing"],
@@ -36,7 +38,7 @@ const ABOVE: [&str; 5] =
 
 type Module = Vec<String>;
 
-/// Returns the module of a file: `store::page` for `src/table/store/page.rs` and for `src/table/store/page/mod.rs`.
+/// Returns the module of a file: `table::store::page` for `src/table/store/page.rs` and for `src/table/store/page/mod.rs`.
 fn module_of(path: &str) -> Module {
     let path = path.trim_start_matches("src/").trim_end_matches(".rs");
     let path = path.strip_suffix("/mod").unwrap_or(path);

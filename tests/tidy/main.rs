@@ -50,16 +50,16 @@ fn imports_run_down_the_layers() {
         ),
         Source::of("src/table/engine/b.rs", "use crate::table::store::a;"),
         Source::of("src/table/events/c.rs", ""),
-        Source::of("src/lib.rs", "pub use store::a::D;"),
+        Source::of("src/lib.rs", "pub use table::store::a::D;"),
         Source::of("src/nowhere.rs", ""),
     ];
     assert_eq!(imports::wrong_imports(&wrong).len(), 4);
 }
 
 #[test]
-fn method_calls_run_down_the_layers_of_holder() {
-    let holder = LIBRARY.iter().filter(|source| source.path.starts_with("src/leases/"));
-    assert_none(imports::upward_calls(&Vec::from_iter(holder)));
+fn method_calls_run_down_the_layers_of_leases() {
+    let leases = LIBRARY.iter().filter(|source| source.path.starts_with("src/leases/"));
+    assert_none(imports::upward_calls(&Vec::from_iter(leases)));
     let state = Source::of("src/leases/state/a.rs", "struct A;\nfn f(a: A) { a.g() }");
     let above = Source::of("src/leases/fast_path/b.rs", "impl<K: B<K>> A<K> {\n    fn g() {}\n}");
     let beside = Source::of("src/leases/state/b.rs", &above.text);

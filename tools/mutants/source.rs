@@ -22,20 +22,23 @@ use crate::sites::{self, Change, Drawn, Mutant};
 pub(crate) const VARIABLE: &str = "LEASEHOLD_MUTANT";
 
 /// The folders in which mutants are made.
-const CORE: [&str; 13] = [
+const CORE: [&str; 16] = [
     "collections",
-    "engine",
-    "events",
-    "expiry",
-    "holder/fast_path",
-    "holder/index",
-    "holder/state",
+    "counters",
+    "idle",
+    "key",
+    "leases/fast_path",
+    "leases/index",
+    "leases/state",
     "mem",
-    "store",
     "sync",
+    "table/engine",
+    "table/events",
+    "table/expiry",
+    "table/store",
+    "table/waiting",
     "threads",
-    "time",
-    "waiting",
+    "timers",
 ];
 
 /// Parts of the paths of files that only tests and models are built with.
