@@ -284,9 +284,11 @@ fn a_long_run_of_grants_after_a_wait_keeps_the_first_leases() {
     let clock = ManualClock::new();
     let swept = Arc::new(Mutex::new(None::<Leases<u64>>));
     let (own_clock, own) = (clock.clone(), swept.clone());
-    // Each key takes a while to hash, and the sweeper runs meanwhile.
+    // Each new key takes a while to hash, and the sweeper runs meanwhile.
+    let highest = AtomicU64::new(0);
     let slow_hash = AnyHash::new(move |key| {
-        if let Ok(Some(leases)) = own.try_lock().as_deref() {
+        if highest.fetch_max(key, SeqCst) < key && key > 1 {
+            let leases = own.lock().unwrap().clone().unwrap();
             own_clock.advance(TERM / 128);
             leases.sweep();
         }

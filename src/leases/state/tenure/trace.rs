@@ -60,7 +60,7 @@ impl Event {
                     info!(target: TARGET, holder, key, token, ?grace, "a lease is being revoked");
                 }
                 Self::Lost(cause) => {
-                    info!(target: TARGET, holder, key, token, %cause, "a lease was lost")
+                    info!(target: TARGET, holder, key, token, %cause, "a lease was lost");
                 }
             }
         }));
