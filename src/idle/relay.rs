@@ -165,6 +165,11 @@ impl Relay {
         former.phase()
     }
 
+    /// Drops the task's waker, which [`finish`](Self::finish) may have kept.
+    pub(crate) fn forget_task(&self) {
+        drop(self.task.take());
+    }
+
     /// Has the task probed once, and then about once per term for as long as the subject says that it is wanted.
     pub(crate) fn want(self: &Arc<Self>) {
         if self.word.want() {

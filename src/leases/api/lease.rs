@@ -82,6 +82,11 @@ impl<K: Key> Lease<K> {
         self.tenure.probe_always();
     }
 
+    /// Drops the task's waker after a wait whose event will not wake it any more.
+    pub(crate) fn forget_task(&mut self) {
+        self.tenure.forget_task();
+    }
+
     /// Renews the lease and returns its fencing token. The lease is then valid for at least one term, unless it is
     /// revoked or taken over or its holder is ended.
     ///

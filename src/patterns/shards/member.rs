@@ -224,7 +224,10 @@ impl Member {
             let _waiting = Waiting(self.receiver.me.inbox.clone());
             let Self { membership, receiver, .. } = self;
             let Membership { lease, seat, .. } = membership.as_mut()?;
-            match lease.renew_until(poll_fn(|cx| receiver.poll_next(*seat, cx))).await {
+            let receiving = Receiving(lease);
+            let next = receiving.0.renew_until(poll_fn(|cx| receiver.poll_next(*seat, cx))).await;
+            drop(receiving);
+            match next {
                 // The seat has lapsed, so a member with another shard count may have joined before this grant.
                 Ok(Some(_)) if receiver.me.group.peers.is_some() && lease.check().is_err() => {
                     self.leave();
@@ -298,6 +301,16 @@ impl Member {
             // Cancel the pending requests. Keep tracking the shards whose leases the program already has.
             self.receiver.shards.retain(|_, shard| matches!(shard, Shard::Held(_)));
         }
+    }
+}
+
+/// Forgets the task's waker when a receive ends or is cancelled, as the inbox forgets its own.
+struct Receiving<'a>(&'a mut Lease<u64>);
+
+impl Drop for Receiving<'_> {
+    #[inline]
+    fn drop(&mut self) {
+        self.0.forget_task();
     }
 }
 

@@ -240,6 +240,13 @@ impl<K: Key> Tenure<K> {
         }
     }
 
+    /// Drops the waker that the last wait has left for its event. Only the work calls this.
+    pub(crate) fn forget_task(&self) {
+        if let Some(relay) = self.relay_in(self.state()) {
+            relay.forget_task();
+        }
+    }
+
     /// Lends the relay that serves all waits under a lease with distant deadlines. Only the work calls this.
     #[inline(always)]
     pub(crate) fn relay(&self) -> impl core::ops::Deref<Target = Arc<Relay>> + Send + Sync {
