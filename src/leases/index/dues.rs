@@ -128,6 +128,7 @@ pub(super) struct Requests {
 
 impl Requests {
     #[inline(always)]
+    #[allow(clippy::modulo_one, reason = "the models have one due per group")]
     pub(super) fn add(&mut self, line: usize, Revisit { due, tick }: Revisit) {
         let earliest = &mut self.dues[line / LINES_PER_DUE % DUES_PER_GROUP];
         *earliest = due.min(*earliest);

@@ -77,7 +77,7 @@ use self::seats::Seats;
 
 pub use self::seats::{Key, StaleKey};
 
-/// A hierarchical timer wheel with small ids. The [module](self) says how it works, and has an example.
+/// A hierarchical timer wheel with small ids. The head of its file says how it works, and has an example.
 #[derive(Clone)]
 pub struct Wheel<T> {
     /// The latest tick to which the wheel was advanced. Entries up to this tick are due.

@@ -262,10 +262,11 @@ fn a_request_against_the_end_of_the_probes() {
     });
 }
 
+/// A task that waits [under](Event::under) a lease.
+type Waiter = Task<Option<Lease<u64>>>;
+
 /// Returns three waiting tasks with a request behind each. The first is the scout, and the others are in its batch.
-fn line_of_three(
-    world: &World,
-) -> ([Task<Option<Lease<u64>>>; 3], [Watch<u64>; 3], impl Sized + use<>) {
+fn line_of_three(world: &World) -> ([Waiter; 3], [Watch<u64>; 3], impl Sized + use<>) {
     let leases = [1, 2, 3].map(|key| world.take(key));
     let mut watches = leases.each_ref().map(Lease::watch);
     let mut tasks = leases.map(|lease| Task::waiting(Event::default().under(lease)));
@@ -278,7 +279,7 @@ fn line_of_three(
 }
 
 /// Lets time pass, and polls the tasks that are woken.
-fn run_tasks(world: &World, tasks: &mut [Task<Option<Lease<u64>>>], steps: u32) {
+fn run_tasks(world: &World, tasks: &mut [Waiter], steps: u32) {
     for _ in 0..steps {
         world.pass(1, TERM / 4);
         while let Some(task) = tasks.iter_mut().find(|task| task.woken.take()) {
