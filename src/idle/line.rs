@@ -16,7 +16,7 @@ use super::word::Phase;
 use crate::sync::std_arc::{Arc, Weak};
 
 /// The most members that one turn of the sweeper marks, settles or floods.
-const BATCH_MAX: usize = if cfg!(leasehold_tiny) { 64 } else { 1024 };
+const BATCH_MAX: usize = 1024;
 /// A smaller batch is not worth a pacer, and would have no witness for a [stranded](Stranded) probe.
 const BATCH_MIN: usize = 2;
 /// How often per term the sweeper checks a line that has probes out.

@@ -17,6 +17,8 @@ mod invariants;
 mod keys;
 mod overtaking;
 mod panics;
+// It depends on the sizes of batches, which are not tiny in production.
+#[cfg(not(leasehold_tiny))]
 mod probes;
 mod queues;
 mod renewals;
