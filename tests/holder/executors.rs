@@ -8,11 +8,11 @@ use std::sync::{Arc, Mutex, mpsc};
 use std::thread;
 use std::time::{Duration, Instant};
 
-use leasehold::Leases;
 use leasehold::claims::Claims;
 use leasehold::grantor::Timing;
 use leasehold::runner::{Job, Task};
 use leasehold::testing::store::Store;
+use leasehold::{Lease, Leases};
 use support::own_process;
 use tokio::runtime::Builder;
 use tokio::sync::mpsc::unbounded_channel;
@@ -225,11 +225,20 @@ fn start_actors(
     Box::new(move || passed_on.load(SeqCst))
 }
 
-/// The machine has starved the executor for so long that it was right to lose leases.
+/// The machine has starved the executor or the renewal thread for so long that it was right to lose leases.
 struct Starved;
+
+/// Returns a lease that is lost if the renewal thread is ever late by a fifth of `term`. It is never probed.
+fn witness_of_renewals(term: Duration) -> Lease<u64> {
+    let leases = Leases::on(Store::new().connect(Timing::new(PATIENCE).unwrap()));
+    let mut witness = leases.holder("witness", term / 4).acquire(0).wait().unwrap();
+    _ = witness.renew_for(Duration::MAX);
+    witness
+}
 
 fn be_busy_stall_and_block(flavour: Flavour, idle: Idle, term: Duration) -> Result<(), Starved> {
     let executor = Executor::start(flavour);
+    let witness = matches!(idle, Idle::RemoteActors).then(|| witness_of_renewals(term));
     let passed_on = idle.start(&executor, term);
 
     let load = Load::start(executor);
@@ -241,7 +250,9 @@ fn be_busy_stall_and_block(flavour: Flavour, idle: Idle, term: Duration) -> Resu
     let lost_after_stall = passed_on();
 
     load.stop_for(PATIENCE * 10);
-    if lost_after_stall > 0 && *load.slowest_turn.lock().unwrap() > term * 7 / 8 {
+    let was_slow = *load.slowest_turn.lock().unwrap() > term * 7 / 8;
+    let were_renewals_late = witness.is_some_and(|witness| witness.check().is_err());
+    if lost_after_stall > 0 && (was_slow || were_renewals_late) {
         return Err(Starved);
     }
     assert_eq!((lost_while_busy, lost_after_stall), (0, 0), "healthy leases were lost");
