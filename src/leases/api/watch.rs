@@ -161,7 +161,13 @@ impl<K: Key> Watch<K> {
 
     /// Returns whether the lease may end before its deadline, by the lapse of a wait.
     pub(crate) fn may_lapse(&self) -> bool {
-        self.tenure.state().is_idle()
+        let state = self.tenure.state();
+        state.is_held() && state.is_idle()
+    }
+
+    /// Returns whether a pending wait has left the lease a distant deadline, which nothing has taken since.
+    pub(crate) fn keeps_distant_deadline(&self) -> bool {
+        self.tenure.keeps_distant_deadline()
     }
 
     pub(crate) fn new_relay(&self, subject: Weak<dyn Subject>) -> Arc<Relay> {

@@ -77,7 +77,7 @@ impl<K: Key, T> Shared<K, T> {
             }),
             on_end: |shared, id| {
                 weak_waker(shared, move |shared| {
-                    shared.change_now(|state| state.check_after(id, 0));
+                    shared.change_now(|state| state.end_watching(id));
                 })
             },
             own: weak.clone(),
@@ -206,9 +206,14 @@ impl<K: Key, T> Shared<K, T> {
             let left = watch.excludes_for();
             if left > 0 {
                 // The lease was renewed, or still excludes other workers.
-                self.change(|state| state.check_after(id, left));
-                // No deadline tells when a wait lapses.
-                if watch.may_lapse() && self.change(|state| state.begin_watching(id)) {
+                // No deadline tells when a wait lapses, so an idle lease is watched.
+                let is_idle = watch.may_lapse();
+                let is_first = self.change(|state| {
+                    let is_first = is_idle && state.begin_watching(id);
+                    state.check_after(id, left);
+                    is_first
+                });
+                if is_first {
                     let on_end = (self.on_end)(self.own.clone(), id);
                     watch.wake_when_over(&on_end).inspect(|_| on_end.wake_by_ref());
                 }

@@ -7,7 +7,7 @@ use core::time::Duration;
 use super::backend::{BackendClaim, Outcome};
 use super::waits::Waits;
 use crate::id::Token;
-use crate::idle::Relay;
+use crate::idle::{Phase, Relay};
 use crate::leases::{Cause, Ended, Lost, Reply, Watch};
 use crate::sync::std_arc::Arc;
 use crate::sync::stop_signal::StopSignal;
@@ -153,7 +153,8 @@ impl<C: BackendClaim> AnyClaim for ClaimCell<C> {
         let new = || Waits::new(self.watch.clone());
         let waits =
             self.with(|held| held.waits.get_or_insert_with(new).clone()).unwrap_or_else(new);
-        Box::new(CellWait { relay: waits.relay(), waits, ended: self.watch.ended(), cell: self })
+        let ended = self.watch.ended();
+        Box::new(CellWait { relay: waits.relay(), waits, ended, registered: None, cell: self })
     }
 
     fn is_revoked(&self) -> bool {
@@ -211,7 +212,22 @@ struct CellWait<'a, C: BackendClaim> {
     relay: Arc<Relay>,
     waits: Arc<Waits<C::LeaseKey>>,
     ended: Ended<C::LeaseKey>,
+    /// The waker that `ended` has.
+    registered: Option<WakerId>,
     cell: &'a ClaimCell<C>,
+}
+
+/// What [`Waker::will_wake`] compares. It identifies a task for as long as a clone of the waker exists.
+#[derive(Clone, Copy, PartialEq)]
+struct WakerId {
+    data: usize,
+    vtable: usize,
+}
+
+impl WakerId {
+    fn of(waker: &Waker) -> Self {
+        Self { data: waker.data().addr(), vtable: core::ptr::from_ref(waker.vtable()).addr() }
+    }
 }
 
 impl<C: BackendClaim> CellWait<'_, C> {
@@ -223,9 +239,15 @@ impl<C: BackendClaim> CellWait<'_, C> {
 
 impl<C: BackendClaim> Wait for CellWait<'_, C> {
     fn poll(&mut self, task: &Waker, is_ready: &mut dyn FnMut(&Waker) -> bool) -> Result<(), Lost> {
-        self.ended.register(task);
-        self.waits.resume(&self.relay);
-        self.apply()?;
+        // A probe finds everything as the last poll has left it.
+        let is_unchanged = self.waits.resume(&self.relay) == Phase::Waiting
+            && self.registered == Some(WakerId::of(task))
+            && self.cell.watch.keeps_distant_deadline();
+        if !is_unchanged {
+            self.ended.register(task);
+            self.registered = Some(WakerId::of(task));
+            self.apply()?;
+        }
         if !self.relay.lend(is_ready) {
             // SAFETY: the relay is this wait's own.
             unsafe { self.relay.park(task) };

@@ -64,17 +64,19 @@ impl<K: Key> Waits<K> {
         self.word.fetch_add(change, Ordering::AcqRel).wrapping_add(change)
     }
 
-    /// Makes a wait pending. The caller then [applies](Self::apply) the rule.
-    pub(super) fn resume(&self, relay: &Arc<Relay>) {
+    /// Makes a wait pending, and returns its former phase. Unless it was waiting, the caller then [applies](Self::apply) the rule.
+    pub(super) fn resume(&self, relay: &Arc<Relay>) -> Phase {
         // Counted first, as it may lapse at once.
         self.add(1);
-        if is_pending(relay.wait()) && self.count_out() {
+        let former = relay.wait();
+        if is_pending(former) && self.count_out() {
             // It was counted twice, and another thread has counted it out once since.
             match relay.phase() {
                 Phase::RunningOut => self.renew_once_more(relay),
                 _ => self.expire_unless_kept(),
             }
         }
+        former
     }
 
     /// Ends a wait. The caller then [applies](Self::apply) the rule.

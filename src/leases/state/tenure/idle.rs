@@ -97,6 +97,12 @@ impl<K: Key> Tenure<K> {
         self.set_term_or_fail(state, NO_DEADLINE).map(drop)
     }
 
+    /// Returns whether the lease is idle by a distant deadline, and no end, revocation or fork has changed that.
+    pub(crate) fn keeps_distant_deadline(&self) -> bool {
+        self.holder.leases.notice_fork();
+        self.has_distant_deadlines() && self.state().is_idle_and_unrevoked()
+    }
+
     /// Keeps the lease until it is renewed or [expired](Self::expire). The caller's relay finds a hang.
     pub(crate) fn keep(&self) -> Result<(), Lost> {
         if self.has_distant_deadlines() {

@@ -37,8 +37,10 @@ impl<K: Key, T> State<K, T> {
     /// Schedules the next check of a claim, unless it has ended or is publishing.
     pub(crate) fn check_after(&mut self, id: ClaimId, time: u64) {
         let Some(claimed) = self.claimed(id).filter(|it| !it.is_publishing()) else { return };
-        // The queue is not told when a revocation shortens a long grace, so it checks at least every 1.25 terms.
-        let time = time.min(claimed.term.saturating_add(claimed.term.div_ceil(4)));
+        // The queue is not told when a revocation shortens a long grace, so it checks at least every 1.25 terms. A watched
+        // lease reports its end itself.
+        let longest = claimed.term.saturating_add(claimed.term.div_ceil(4));
+        let time = if claimed.is_watched { time } else { time.min(longest) };
         // By the time of the queue, which never goes back: a clock may.
         self.check_at(id, self.now.saturating_add(time));
     }
@@ -46,6 +48,14 @@ impl<K: Key, T> State<K, T> {
     /// Returns whether the caller is the first to watch the lease of a claim.
     pub(crate) fn begin_watching(&mut self, id: ClaimId) -> bool {
         self.claimed(id).is_some_and(|claimed| !mem::replace(&mut claimed.is_watched, true))
+    }
+
+    /// Makes a claim due whose lease has woken its watcher, which it does only once.
+    pub(crate) fn end_watching(&mut self, id: ClaimId) {
+        if let Some(claimed) = self.claimed(id) {
+            claimed.is_watched = false;
+        }
+        self.check_after(id, 0);
     }
 
     /// Acts on a check, due at `checked`, that has found the lease released. Ends the claim if it is the second one.
