@@ -3,10 +3,12 @@
 //! Hand-overs, the ends of expired leases, and renewals under a pin add to them. Each thread writes its own part. A table
 //! that measures nothing has no histograms, and these paths find that by one load.
 
+use core::cell::Cell;
 use core::time::Duration;
 
 use crossbeam_utils::CachePadded;
 
+use super::recent::{Owner, RecentBucket, Totals};
 use crate::clock::TickRate;
 use crate::sync::per_thread::PerThread;
 use crate::sync::std_atomic::{AtomicU64, Ordering};
@@ -20,9 +22,16 @@ pub(crate) enum Measure {
     ExpirationDelay,
     /// How long a lease was still valid when it was renewed.
     RenewalRemaining,
+    /// The same for a lease in the index. Each sample also counts as a renewal, so that a heartbeat updates no counter.
+    Heartbeat,
 }
 
-const MEASURES: usize = Measure::RenewalRemaining as usize + 1;
+const MEASURES: usize = Measure::Heartbeat as usize + 1;
+
+thread_local! {
+    /// The threads of a model share this. Their numbers differ, so none uses the entry of another.
+    static RECENT: [Cell<RecentBucket>; MEASURES] = const { [const { Cell::new(RecentBucket::NONE) }; MEASURES] };
+}
 
 /// The upper bounds of the buckets: 1, 2 and 5 times each power of ten from a millisecond to 5000 seconds. One more
 /// bucket has what is longer.
@@ -47,45 +56,11 @@ struct Part {
     counts: [AtomicU64; BUCKETS],
     /// The sum of what was added, in ticks.
     ticks: AtomicU64,
-    /// The bucket that the thread has added to last, the shortest time in it, and the number of times in it.
-    recent_bucket: AtomicU64,
-    recent_start: AtomicU64,
-    recent_width: AtomicU64,
-}
-
-impl Part {
-    /// Adds a time to a bucket, on the thread that owns the part.
-    #[inline(always)]
-    fn add(&self, bucket: usize, ticks: u64) {
-        let count = &self.counts[bucket];
-        // Relaxed, all: no decision depends on these counts, and no other thread writes them.
-        count.store(count.load(Ordering::Relaxed) + 1, Ordering::Relaxed);
-        self.ticks.store(self.ticks.load(Ordering::Relaxed).wrapping_add(ticks), Ordering::Relaxed);
-    }
-}
-
-/// One thread's parts of all histograms. It stays on that thread.
-pub(crate) struct OwnMeasures<'a> {
-    all: &'a Measures,
-    parts: &'a [Part; MEASURES],
-}
-
-impl OwnMeasures<'_> {
-    #[inline(always)]
-    pub(crate) fn add(self, what: Measure, ticks: u64) {
-        let part = &self.parts[what as usize];
-        // Relaxed: only this thread uses these fields.
-        let read = |field: &AtomicU64| field.load(Ordering::Relaxed);
-        // Successive times are mostly alike. Then the address of the count does not have to wait for the clock.
-        if ticks.wrapping_sub(read(&part.recent_start)) >= read(&part.recent_width) {
-            return self.all.add_to_other_bucket(part, ticks);
-        }
-        part.add(read(&part.recent_bucket) as usize, ticks);
-    }
 }
 
 /// The histograms of a table.
 pub(crate) struct Measures {
+    owner: Owner,
     /// [`BOUNDS`] in ticks, and `u64::MAX` for the last bucket.
     bounds: [u64; BUCKETS],
     /// For each number of leading zeros, the bucket of the shortest time that has so many.
@@ -104,6 +79,7 @@ impl Measures {
             bounds.partition_point(|bound| *bound < shortest) as u8
         };
         Self {
+            owner: Owner::new(),
             bounds,
             first_buckets: core::array::from_fn(first_bucket),
             own: PerThread::new(),
@@ -119,42 +95,40 @@ impl Measures {
     /// Like [`add`](Self::add), for a hot path of a table that always measures.
     #[inline(always)]
     pub(crate) fn add_inline(&self, what: Measure, ticks: u64) {
-        match self.mine() {
-            Some(own) => own.add(what, ticks),
-            None => self.add_first(what, ticks),
+        let recent = RECENT.with(|all| all[what as usize].get());
+        // SAFETY: the totals of this owner are in `self.own`, whose values live as long as `self`.
+        let is_added = unsafe { recent.try_add(self.owner, ticks) };
+        if !is_added {
+            self.add_to_other_bucket(what, ticks);
         }
-    }
-
-    /// Returns the calling thread's parts. Returns `None` if the thread has not needed them yet, or is ending.
-    #[inline(always)]
-    pub(crate) fn mine(&self) -> Option<OwnMeasures<'_>> {
-        self.own.get().map(|parts| OwnMeasures { all: self, parts })
-    }
-
-    /// Creates the calling thread's parts and adds to them. A thread that is ending adds to the shared ones.
-    #[cold]
-    fn add_first(&self, what: Measure, ticks: u64) {
-        if let Some(parts) = self.own.get_or_create() {
-            return OwnMeasures { all: self, parts }.add(what, ticks);
-        }
-        let part = &self.shared[what as usize];
-        // Relaxed, both: no decision depends on these counts.
-        part.counts[self.bucket(ticks)].fetch_add(1, Ordering::Relaxed);
-        part.ticks.fetch_add(ticks, Ordering::Relaxed);
     }
 
     /// Adds a time to the calling thread's part, and makes its bucket the recent one.
     #[cold]
     #[inline(never)]
-    fn add_to_other_bucket(&self, part: &Part, ticks: u64) {
+    fn add_to_other_bucket(&self, what: Measure, ticks: u64) {
+        let Some(parts) = self.own.get() else { return self.add_first(what, ticks) };
+        let part = &parts[what as usize];
         let bucket = self.bucket(ticks);
+        let totals = Totals { count: &part.counts[bucket], sum: &part.ticks };
+        totals.add(ticks);
+
         let start = bucket.checked_sub(1).map_or(0, |previous| self.bounds[previous] + 1);
-        let width = (self.bounds[bucket] - start).saturating_add(1);
-        // Relaxed, all: only this thread uses these fields.
-        part.recent_bucket.store(bucket as u64, Ordering::Relaxed);
-        part.recent_start.store(start, Ordering::Relaxed);
-        part.recent_width.store(width, Ordering::Relaxed);
-        part.add(bucket, ticks);
+        let recent = RecentBucket::new(self.owner, start..=self.bounds[bucket], totals);
+        RECENT.with(|all| all[what as usize].set(recent));
+    }
+
+    /// Creates the calling thread's parts and adds to them. A thread that is ending adds to the shared ones.
+    #[cold]
+    #[inline(never)]
+    fn add_first(&self, what: Measure, ticks: u64) {
+        if self.own.get_or_create().is_some() {
+            return self.add_to_other_bucket(what, ticks);
+        }
+        let part = &self.shared[what as usize];
+        // Relaxed, both: no decision depends on these counts.
+        part.counts[self.bucket(ticks)].fetch_add(1, Ordering::Relaxed);
+        part.ticks.fetch_add(ticks, Ordering::Relaxed);
     }
 
     #[inline(always)]
@@ -172,10 +146,10 @@ impl Measures {
         let (mut counts, mut ticks) = ([0; BUCKETS], 0u64);
         let mut add_up = |part: &Part| {
             for (sum, count) in counts.iter_mut().zip(&part.counts) {
-                // Relaxed: as in `add`.
+                // Relaxed: as in `Totals::add`.
                 *sum += count.load(Ordering::Relaxed);
             }
-            // Relaxed: as in `add`.
+            // Relaxed: as in `Totals::add`.
             ticks = ticks.wrapping_add(part.ticks.load(Ordering::Relaxed));
         };
         add_up(&self.shared[what as usize]);
@@ -193,6 +167,7 @@ impl Measures {
 mod tests {
     use super::*;
     use crate::clock::{Clock, ManualClock};
+    use crate::sync::std_arc::Arc;
 
     #[test]
     fn a_time_beside_a_bound_finds_its_bucket_after_any_other() {
@@ -211,5 +186,54 @@ mod tests {
                 assert_eq!(measures.read(Measure::WaitDuration).0, expected, "{first}, {second}");
             }
         }
+    }
+
+    fn total(measures: &Measures) -> (u64, u64) {
+        let (counts, ticks) = measures.read(Measure::Heartbeat);
+        (counts.iter().sum(), ticks)
+    }
+
+    #[test]
+    fn tables_that_take_turns_on_a_thread_keep_their_own_times() {
+        let rate = ManualClock::new().rate();
+        let lasting = Measures::new(rate);
+        for round in 1..=3 {
+            // It has the address of its predecessor.
+            let brief = Measures::new(rate);
+            brief.add(Measure::Heartbeat, 5);
+            lasting.add(Measure::Heartbeat, 7);
+            brief.add(Measure::Heartbeat, 5);
+            assert_eq!(total(&brief), (2, 10));
+            assert_eq!(total(&lasting), (round, 7 * round));
+        }
+    }
+
+    /// Another thread may own the part by then, and the two would overwrite each other's counts.
+    #[test]
+    #[cfg(target_os = "linux")]
+    fn an_exiting_thread_leaves_its_former_part_alone() {
+        struct AddsWhenDropped(Arc<Measures>);
+
+        impl Drop for AddsWhenDropped {
+            fn drop(&mut self) {
+                self.0.add(Measure::Heartbeat, 5);
+            }
+        }
+
+        thread_local! {
+            static LAST: Cell<Option<AddsWhenDropped>> = const { Cell::new(None) };
+        }
+
+        let measures = Arc::new(Measures::new(ManualClock::new().rate()));
+        let shared = measures.clone();
+        let thread = std::thread::spawn(move || {
+            // Destructors run in reverse order, so this one follows that of the thread's number.
+            LAST.set(Some(AddsWhenDropped(shared.clone())));
+            shared.add(Measure::Heartbeat, 5);
+        });
+        thread.join().unwrap();
+        assert_eq!(total(&measures), (2, 10));
+        // Relaxed: the thread was joined.
+        assert_eq!(measures.shared[Measure::Heartbeat as usize].ticks.load(Ordering::Relaxed), 5);
     }
 }

@@ -8,7 +8,7 @@ use core::ptr;
 use crossbeam_utils::CachePadded;
 
 use crate::clock::TickRate;
-use crate::counters::measures::{Measure, Measures, OwnMeasures};
+use crate::counters::measures::{Measure, Measures};
 use crate::sync::hazard::{Hazard, Protected, SpareHazards};
 use crate::sync::per_thread::PerThread;
 use crate::sync::pin::{OwnHazards, Pinned};
@@ -121,26 +121,6 @@ impl Tally<'_> {
     }
 }
 
-/// Where one thread counts and measures. It stays on that thread.
-pub(crate) struct Meter<'a> {
-    stripes: &'a Stripes,
-    own: Option<(&'a Stripe, OwnMeasures<'a>)>,
-}
-
-impl Meter<'_> {
-    /// Counts an event, and adds its duration to a histogram.
-    #[inline(always)]
-    pub(crate) fn add(self, event: Counter, what: Measure, ticks: u64) {
-        match self.own {
-            Some((stripe, measures)) => {
-                stripe.add(event, 1);
-                measures.add(what, ticks);
-            }
-            None => self.stripes.add_measured_slow(event, what, ticks),
-        }
-    }
-}
-
 /// The stripes of a table.
 pub(crate) struct Stripes {
     own: PerThread<CachePadded<Stripe>>,
@@ -237,9 +217,9 @@ impl Stripes {
         self.own.lines()
     }
 
-    /// Begins to measure how long things take.
-    pub(crate) fn start_measuring(&self, rate: TickRate) {
-        self.measures.get_or_init(|| Box::new(Measures::new(rate)));
+    /// Begins to measure how long things take, and returns the histograms.
+    pub(crate) fn start_measuring(&self, rate: TickRate) -> &Measures {
+        self.measures.get_or_init(|| Box::new(Measures::new(rate)))
     }
 
     /// Adds a duration to a histogram, if the table measures. Otherwise `ticks` is not called.
@@ -248,20 +228,6 @@ impl Stripes {
         if let Some(measures) = self.measures() {
             measures.add(what, ticks());
         }
-    }
-
-    /// Like [`tally`](Self::tally), for an event that also has a duration.
-    #[inline(always)]
-    pub(crate) fn meter(&self) -> Meter<'_> {
-        let own = self.mine().and_then(|stripe| Some((stripe, self.measures()?.mine()?)));
-        Meter { stripes: self, own }
-    }
-
-    #[cold]
-    #[inline(never)]
-    fn add_measured_slow(&self, event: Counter, what: Measure, ticks: u64) {
-        self.add(event, 1);
-        self.measure(what, || ticks);
     }
 
     #[inline(always)]

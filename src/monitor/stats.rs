@@ -124,10 +124,11 @@ impl Stats {
         let (revocations, takeovers) =
             (stripes.sum(Counter::Revocation), stripes.sum(Counter::Taken));
         let grants = stripes.sum(Counter::Grant);
+        let heartbeats = histogram(Measure::Heartbeat);
         Self {
             grants,
             refusals: stripes.sum(Counter::Refusal),
-            renewals: stripes.sum(Counter::Renewal),
+            renewals: stripes.sum(Counter::Renewal) + heartbeats.count(),
             releases,
             expirations,
             revocations,
@@ -140,7 +141,7 @@ impl Stats {
             held: grants.saturating_sub(releases + expirations + revocations + takeovers),
             wait_duration: histogram(Measure::WaitDuration),
             expiration_delay: histogram(Measure::ExpirationDelay),
-            renewal_remaining: histogram(Measure::RenewalRemaining),
+            renewal_remaining: histogram(Measure::RenewalRemaining).plus(&heartbeats),
             ..Self::default()
         }
     }

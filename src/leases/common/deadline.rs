@@ -70,6 +70,12 @@ impl Until {
         if self.is_closing() { 0 } else { self.valid_for(now) }
     }
 
+    /// Like [`renewable_for`](Self::renewable_for), for a hot path that handles `None` out of line.
+    #[inline(always)]
+    pub(crate) fn if_renewable(self, now: u64) -> Option<u64> {
+        if self.is_closing() || self.is_expired() { None } else { self.time().checked_sub(now) }
+    }
+
     /// Returns what is left of the lease at a time.
     #[inline(always)]
     pub(crate) fn left_at(self, time: u64) -> Valid {
@@ -121,6 +127,13 @@ impl Deadline {
                 return Some(seen);
             }
         }
+    }
+
+    /// Extends a lease that was `seen` to be [renewable](Until::if_renewable) until `time`. Returns `false` if its state has
+    /// changed since, or if `time` is earlier than its deadline or would saturate.
+    #[inline(always)]
+    pub(crate) fn try_extend(&self, seen: Until, time: u64) -> bool {
+        (seen.time()..=TIME_MAX).contains(&time) && self.change(seen, time << TIME_SHIFT)
     }
 
     /// Like [`renew`](Self::renew), but also shortens the lease. Returns `None` also if it is being revoked.

@@ -19,6 +19,7 @@ use super::dues::{NEVER, SCANS_PER_TERM, round_down};
 use super::key_hash::{Counted, KeyHash};
 use super::level::{Batch, LINES, Level};
 use super::line::{Classes, Line, capacity};
+use crate::counters::measures::Measures;
 use crate::counters::stripes::Stripes;
 use crate::id::Token;
 use crate::key::hasher::DefaultHashBuilder;
@@ -53,6 +54,7 @@ pub(crate) struct Index {
     newest: AtomicU64,
     /// Parts of the table, which the owner of the index keeps alive.
     stripes: NonNull<Stripes>,
+    measures: NonNull<Measures>,
     timers: NonNull<Timers>,
     first: Level,
     further: [OnceBox<Level>; LINES.len() - 1],
@@ -68,12 +70,13 @@ unsafe impl Sync for Index {}
 impl Index {
     /// # Safety
     ///
-    /// Both arguments outlive every call of a method.
-    pub(crate) unsafe fn new(stripes: &Stripes, timers: &Timers) -> Self {
+    /// The arguments outlive every call of a method.
+    pub(crate) unsafe fn new(stripes: &Stripes, measures: &Measures, timers: &Timers) -> Self {
         Self {
             hasher: DefaultHashBuilder::default(),
             newest: AtomicU64::new(0),
             stripes: stripes.into(),
+            measures: measures.into(),
             timers: timers.into(),
             first: Level::new(0),
             further: Default::default(),
@@ -124,6 +127,12 @@ impl Index {
     pub(crate) fn stripes(&self) -> &Stripes {
         // SAFETY: by the contract of `new`.
         unsafe { self.stripes.as_ref() }
+    }
+
+    #[inline(always)]
+    pub(crate) fn measures(&self) -> &Measures {
+        // SAFETY: by the contract of `new`.
+        unsafe { self.measures.as_ref() }
     }
 
     #[inline(always)]

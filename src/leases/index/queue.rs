@@ -618,7 +618,7 @@ impl<'a> CellQueue<'a> {
         // The metrics count the grant now, even if the heir never collects it.
         counters.add(Counter::Grant, 1);
         counters.add(Counter::HandOver, 1);
-        self.index.stripes().measure(Measure::WaitDuration, || now.saturating_sub(request.now));
+        self.index.measures().add_inline(Measure::WaitDuration, now.saturating_sub(request.now));
         waker.map(WakeOnDrop::new)
     }
 

@@ -229,7 +229,7 @@ impl<K: Key> Occupant<K> {
     /// Returns the lease. `None`: the occupant is an heir, or was one.
     #[inline]
     pub(crate) fn lease(&self) -> Option<&IndexedLease> {
-        self.tenure.granted()?.indexed().filter(|lease| lease.cell == self.cell)
+        self.tenure.indexed_in(self.tenure.state()).filter(|lease| lease.cell == self.cell)
     }
 
     #[inline]
@@ -275,9 +275,9 @@ impl<K: Key> Occupant<K> {
             }
         };
         if let Some(until) = until {
-            let counters = tenure.holder.leases.index().stripes();
-            let delay = now.saturating_sub(until.time());
-            counters.meter().add(Counter::Expiration, Measure::ExpirationDelay, delay);
+            let index = tenure.holder.leases.index();
+            index.stripes().add(Counter::Expiration, 1);
+            index.measures().add_inline(Measure::ExpirationDelay, now.saturating_sub(until.time()));
             #[cfg(feature = "tracing")]
             if !until.is_closing() {
                 trace::emit(tenure, trace::Event::Expired);

@@ -65,12 +65,13 @@ impl<K: Key, S: BuildHasher + Send + Sync + 'static, C: Clock> Engine<K, S, C> {
         is_private: bool,
         storage: Storage,
     ) -> Arc<LeasesState<K>> {
-        self.stripes.start_measuring(self.rate);
+        let measures = self.stripes.start_measuring(self.rate);
         let plain = Source { backend: self.clone(), keeper: self.clone() };
         let locality = Locality::Local(self.clone());
         let mut leases = LeasesState::new(self.clone(), self.clone(), locality, plain);
         // SAFETY: the state that owns the index keeps the table alive.
-        leases.index = is_private.then(|| unsafe { Index::new(&self.stripes, &self.time.timers) });
+        leases.index =
+            is_private.then(|| unsafe { Index::new(&self.stripes, measures, &self.time.timers) });
         let leases = leases.share(storage);
         if is_private {
             let table = Arc::downgrade(self);

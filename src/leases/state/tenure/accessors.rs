@@ -35,7 +35,7 @@ impl<K: Key> Tenure<K> {
 
     /// Like [`granted_in`](Self::granted_in), for a lease that the index has granted.
     #[inline(always)]
-    pub(super) fn indexed_in(&self, state: State) -> Option<&IndexedLease> {
+    pub(in crate::leases) fn indexed_in(&self, state: State) -> Option<&IndexedLease> {
         // SAFETY: the flag is published with such a lease.
         state.is_indexed().then(|| unsafe { self.lease.indexed() })
     }

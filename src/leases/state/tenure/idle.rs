@@ -76,6 +76,7 @@ impl<K: Key> Tenure<K> {
     }
 
     #[cold]
+    #[inline(never)]
     fn count_heartbeat_before_call(&self, left: u64) {
         self.count_heartbeat(left);
     }

@@ -16,10 +16,10 @@ use super::record;
 #[cfg(feature = "tracing")]
 use super::trace;
 use crate::counters::measures::Measure;
-use crate::counters::stripes::{Counter, Meter};
+use crate::counters::stripes::Counter;
 use crate::id::Token;
 use crate::key::Key;
-use crate::leases::common::deadline::{Epoch, Until};
+use crate::leases::common::deadline::Epoch;
 use crate::leases::common::error::{Cause, Lost};
 use crate::leases::index::lease::{Ending, IndexedLease};
 use crate::leases::state::grant::{Apart, Grant, NotRenewed};
@@ -148,11 +148,7 @@ impl<K: Key> Tenure<K> {
             return self.renew_slow();
         }
         if let Some(lease) = self.indexed_in(state) {
-            // A thread that reclaims a lease marks its deadline first, so that word alone decides.
-            let now = self.holder.time().now();
-            if lease.deadline.load().renewable_for(now) >= self.holder.terms.enough
-                || self.try_heartbeat(lease, now)
-            {
+            if self.try_renew_indexed(lease) {
                 return Ok(lease.token);
             }
         } else if let Some(lease) = self.granted_in(state) {
@@ -163,10 +159,32 @@ impl<K: Key> Tenure<K> {
         self.renew_slow()
     }
 
-    /// Leaves the reason of a failure to [`renew_slow`](Self::renew_slow), so that the result fits into a register.
-    #[inline(never)]
-    fn try_heartbeat(&self, lease: &IndexedLease, now: u64) -> bool {
-        self.move_indexed_deadline(lease, now).is_some_and(|former| !former.is_closing())
+    /// Renews a lease in the index, with at most one CAS.
+    ///
+    /// Returns `false` to leave a rare case to [`renew_slow`](Self::renew_slow): a loss, a revocation or a race.
+    #[inline(always)]
+    fn try_renew_indexed(&self, lease: &IndexedLease) -> bool {
+        // 1. Read the clock, and then the deadline. A thread that reclaims a lease marks its deadline first, so that word
+        // alone decides.
+        let now = self.holder.time().now();
+        let seen = lease.deadline.load();
+        let Some(left) = seen.if_renewable(now) else { return false };
+
+        // 2. A lease that has a whole term left needs no write. One that is within its margin has expired for its holder.
+        let holder = &*self.holder;
+        if left >= holder.terms.enough {
+            return true;
+        }
+        if left <= holder.terms.margin {
+            return false;
+        }
+
+        // 3. Move the deadline. This CAS races with a reclaim and with a revocation.
+        if !lease.deadline.try_extend(seen, now + holder.terms.granted_ticks) {
+            return false;
+        }
+        self.count_heartbeat(left - holder.terms.margin);
+        true
     }
 
     /// Like [`renew`](Self::renew), without the shortcuts for a lease that is neither idle nor revoked.
@@ -177,30 +195,10 @@ impl<K: Key> Tenure<K> {
         if state.is_idle() { self.end_idle_time(state) } else { self.extend() }
     }
 
-    /// Moves the deadline of a lease in the index with one CAS, unless it is being revoked. Returns its former state, or
-    /// `None` if it has expired.
-    #[inline(always)]
-    fn move_indexed_deadline(&self, lease: &IndexedLease, now: u64) -> Option<Until> {
-        let holder = &*self.holder;
-        // No load passes a CAS, so look up now what is needed after it.
-        let meter = holder.leases.index().stripes().meter();
-        let now = Epoch::CLOCK.time(now);
-        let former = lease.deadline.renew(now, holder.terms.margin, holder.terms.granted_ticks)?;
-        if !former.is_closing() {
-            self.count_heartbeat_on(meter, former.time() - now - holder.terms.margin);
-        }
-        Some(former)
-    }
-
     /// Counts a renewal that has found an indexed lease valid for `left` more ticks.
-    #[inline(never)]
-    pub(super) fn count_heartbeat(&self, left: u64) {
-        self.count_heartbeat_on(self.holder.leases.index().stripes().meter(), left);
-    }
-
     #[inline(always)]
-    fn count_heartbeat_on(&self, meter: Meter<'_>, left: u64) {
-        meter.add(Counter::Renewal, Measure::RenewalRemaining, left);
+    pub(super) fn count_heartbeat(&self, left: u64) {
+        self.holder.leases.index().measures().add_inline(Measure::Heartbeat, left);
         if self.state().reports_end() {
             record::renewal(self);
         }
@@ -234,20 +232,21 @@ impl<K: Key> Tenure<K> {
 
     /// Moves the deadline to the granted term from now.
     pub(super) fn move_deadline(&self) -> Result<(), NotRenewed> {
+        let terms = &self.holder.terms;
         if let Some(lease) = self.lease().indexed() {
             let now = self.index_time();
-            let Some(former) = self.move_indexed_deadline(lease, now) else {
+            let Some(former) = lease.deadline.renew(now, terms.margin, terms.granted_ticks) else {
                 self.holder.leases.index().stripes().add(Counter::Stale, 1);
                 return Err(NotRenewed::Lost(Cause::Expired));
             };
+            let left = former.time() - now - terms.margin;
             if former.is_closing() {
-                let left = former.time() - now - self.holder.terms.margin;
                 return Err(NotRenewed::Revoked(self.holder.leases.rate.duration_floor(left)));
             }
+            self.count_heartbeat(left);
             return Ok(());
         }
         self.keep_began();
-        let terms = &self.holder.terms;
         self.holder.keeper().renew(self.lease(), terms.granted_ticks, terms.margin)?;
         if self.state().reports_end() {
             record::renewal(self);
