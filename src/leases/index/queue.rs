@@ -323,6 +323,12 @@ impl Stripe {
         }
     }
 
+    /// Returns the queue of a cell, and leaves it on the shelf if it is there.
+    fn peek(&self, cell: Cell) -> Option<&Queue> {
+        let recent = self.queues.iter().find(|queue| queue.cell == cell);
+        recent.or_else(|| self.shelf.as_ref()?.get(cell))
+    }
+
     /// Adds a queue to the recent ones, and returns its position.
     #[inline(always)]
     fn add(&mut self, queue: Queue) -> usize {
@@ -813,6 +819,15 @@ impl<'a> CellQueue<'a> {
         let _wake = self.pass(&mut stripe, queue, now);
         drop(stripe);
         Some(until)
+    }
+
+    /// Returns whether requests wait behind a lease. If all have left, removes its mark, so that the next one sets it anew.
+    pub(crate) fn is_wanted(self, lease: &IndexedLease) -> bool {
+        // Every probe asks this. Moving the queue off the shelf and back would take most of a probe's time.
+        let stripe = self.stripe.lock();
+        let has_waiters = lease.is_waited() && stripe.peek(self.cell).is_some_and(|it| it.len > 0);
+        drop(stripe);
+        has_waiters || self.keep_or_dissolve(lease)
     }
 
     /// Keeps checking a lease that has waiters, and returns `true`. If all have left, removes its mark, and leaves it to

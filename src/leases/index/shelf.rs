@@ -37,6 +37,11 @@ impl<Q> Shelf<Q> {
         self.by_tick.insert((tick, id));
     }
 
+    pub(super) fn get(&self, cell: Cell) -> Option<&Q> {
+        let id = *self.by_cell.get(&cell.address())?;
+        Some(&self.entries[id as usize].queue)
+    }
+
     pub(super) fn remove(&mut self, cell: Cell) -> Option<Q> {
         let id = self.by_cell.remove(&cell.address())?;
         let Shelved { queue, tick, .. } = self.entries.remove(id as usize);

@@ -370,9 +370,7 @@ impl<K: Key> Subject for HolderState<K> {
         let state = tenure.state();
         match tenure.indexed_in(state) {
             _ if !state.is_held() => false,
-            Some(lease) => {
-                lease.is_waited() && self.leases.queue_of(lease.cell).keep_or_dissolve(lease)
-            }
+            Some(lease) => lease.is_waited() && self.leases.queue_of(lease.cell).is_wanted(lease),
             None => {
                 // A request may come and time out before the next probe.
                 self.keeper().listen(tenure.lease());
