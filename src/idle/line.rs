@@ -11,7 +11,7 @@
 use super::backlog::Backlog;
 use super::batch::Delivery;
 use super::members::{Member, Members};
-use super::relay::{Probes, Relay, with_relay};
+use super::relay::{PREFETCH_DISTANCE, Probes, Relay, prefetch_relay, with_relay};
 use super::word::Phase;
 use crate::sync::std_arc::{Arc, Weak};
 
@@ -382,6 +382,9 @@ impl Line {
         // Those that have answered come last, so that `requeue` keeps them as witnesses if a probe is stranded.
         let mut answered = Vec::new();
         for (index, relay) in probes.entries().iter().enumerate() {
+            if let Some(later) = probes.entries().get(index + PREFETCH_DISTANCE) {
+                prefetch_relay(later);
+            }
             match (reply_of(relay), progress.delivery(index)) {
                 (Reply::Answered(thread), _) => answered.push((relay.clone(), thread)),
                 (Reply::Finished | Reply::Moot, _) => answered.push((relay.clone(), self.thread)),

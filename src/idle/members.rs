@@ -2,7 +2,7 @@
 
 use std::collections::VecDeque;
 
-use super::relay::Relay;
+use super::relay::{PREFETCH_DISTANCE, Relay, prefetch_relay};
 use crate::collections::shrink::Shrink;
 use crate::sync::std_arc::Weak;
 
@@ -60,8 +60,16 @@ impl Members {
     }
 
     pub(super) fn pop_front(&mut self) -> Option<Weak<Relay>> {
-        let first = self.before_cursor.pop_front().or_else(|| self.after_cursor.pop_front());
-        first.map(|member| member.relay)
+        let part = if self.before_cursor.is_empty() {
+            &mut self.after_cursor
+        } else {
+            &mut self.before_cursor
+        };
+        // Members mostly leave in batches.
+        if let Some(later) = part.get(PREFETCH_DISTANCE) {
+            prefetch_relay(&later.relay);
+        }
+        part.pop_front().map(|member| member.relay)
     }
 
     /// Removes the relay at an index below [`len`](Self::len). What stays in its place is like a relay that was dropped.

@@ -3,7 +3,7 @@
 //! The event's wake-up marks the relay as woken and lists it, and the task's next poll removes the mark. A probe only sets a
 //! flag, which that poll removes too. The task never locks a relay or a line, so its pause delays no probe.
 
-use core::mem::ManuallyDrop;
+use core::mem::{ManuallyDrop, offset_of};
 use core::task::Waker;
 use std::task::Wake;
 
@@ -11,12 +11,13 @@ use super::backlog::Ticket;
 use super::batch::Batch;
 use super::list::{List, Listed};
 use super::word::{Phase, Woke, Word};
+use crate::mem::prefetch::prefetch_for_write;
 use crate::sync::arc_links::{Link, Linked, SwapArc};
 use crate::sync::once_box::OnceBox;
 use crate::sync::std_arc::{Arc, Weak};
 use crate::sync::wake::wake_all;
 use crate::sync::waker_cell::WakerCell;
-use crate::sync::{Lock, panics, thread_number};
+use crate::sync::{IS_MODEL, Lock, panics, thread_number};
 use crate::timers::Timer;
 
 /// What a wait keeps alive. No method may wait for the task.
@@ -38,6 +39,9 @@ pub(crate) trait Subject: Send + Sync {
 pub(super) type Probes = Batch<Weak<Relay>>;
 
 /// The waker of a task's event. Its *owner* is the one wait that uses it at a time.
+///
+/// The field order keeps what a probe uses beside the reference counts.
+#[repr(C)]
 pub(crate) struct Relay {
     pub(super) word: Word,
     task: WakerCell,
@@ -113,6 +117,16 @@ impl Relay {
         former.phase()
     }
 
+    /// Like [`wait`](Self::wait), but only if the task is still [waiting](Phase::Waiting). Returns whether it is.
+    #[inline]
+    pub(crate) fn wait_again(self: &Arc<Self>) -> bool {
+        let Some(former) = self.word.wait_again(this_thread()) else { return false };
+        if former.must_rejoin() {
+            self.want();
+        }
+        true
+    }
+
     /// Stores the task's waker after its event was pending. Wakes it if the event has come meanwhile.
     ///
     /// # Safety
@@ -143,6 +157,7 @@ impl Relay {
         let slot = &self.extras().batch;
         let Some(batch) = slot.swap(None) else { return };
         while let Some(slice) = batch.take_turn(this_thread()) {
+            prefetch_tasks(slice);
             // Tasks that have polled since the batch began need no wake-up.
             let woken = slice.iter().filter(|it| with_relay(it, Self::send_probe) == Some(true));
             if woken.count() > 0 {
@@ -248,6 +263,32 @@ impl Relay {
             Some(watchdog) => watchdog.visit(self),
             // The leases are gone, and the timer must not keep their clock alive.
             None => *self.extras().strikes.lock() = Strikes::default(),
+        }
+    }
+}
+
+/// A loop over relays prefetches the one that comes so much later.
+pub(super) const PREFETCH_DISTANCE: usize = 8;
+
+/// Starts to fetch what a probe uses of a relay, which has left the cache since its last one.
+pub(super) fn prefetch_relay(relay: &Weak<Relay>) {
+    let start = relay.as_ptr().cast::<u8>();
+    let reference_counts = start.wrapping_sub(2 * size_of::<usize>());
+    prefetch_for_write(reference_counts);
+    prefetch_for_write(start.wrapping_add(offset_of!(Relay, list) - 1));
+}
+
+/// Starts to fetch some relays, and then their tasks, so that the cache misses of their probes overlap.
+fn prefetch_tasks(relays: &[Weak<Relay>]) {
+    if IS_MODEL {
+        return;
+    }
+    relays.iter().for_each(prefetch_relay);
+    for relay in relays {
+        if let Some(task) = with_relay(relay, |relay| relay.task.data_hint()) {
+            // The header of the task, and the start of its future.
+            prefetch_for_write(task);
+            prefetch_for_write(task.wrapping_add(64));
         }
     }
 }

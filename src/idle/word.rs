@@ -141,6 +141,13 @@ impl State {
     fn entering(self, phase: Phase) -> Self {
         self.without(PHASE | STRIKES).with(phase as u64)
     }
+
+    /// Returns this state after a poll of the wait on a thread.
+    #[inline(always)]
+    fn polled_on(self, thread: u32) -> Self {
+        let waiting = self.entering(Phase::Waiting).without(PROBED);
+        waiting.without(u64::MAX << THREAD_SHIFT).with(u64::from(thread) << THREAD_SHIFT)
+    }
 }
 
 /// What the sender of a wake-up does next, besides waking the task.
@@ -198,10 +205,16 @@ impl Word {
     /// Begins or resumes a wait on a thread, which answers any probe.
     #[inline(always)]
     pub(super) fn wait(&self, thread: u32) -> State {
-        self.update(|state| {
-            let waiting = state.entering(Phase::Waiting).without(PROBED);
-            waiting.without(u64::MAX << THREAD_SHIFT).with(u64::from(thread) << THREAD_SHIFT)
-        })
+        self.update(|state| state.polled_on(thread))
+    }
+
+    /// Like [`wait`](Self::wait), but changes nothing and returns `None` unless the task is waiting already.
+    #[inline(always)]
+    pub(super) fn wait_again(&self, thread: u32) -> Option<State> {
+        let is_waiting = |state: State| state.phase() == Phase::Waiting;
+        let former =
+            self.update(|state| if is_waiting(state) { state.polled_on(thread) } else { state });
+        is_waiting(former).then_some(former)
     }
 
     /// Publishes the task's waker. That answers a probe which found none. A pacer must take its turn next.

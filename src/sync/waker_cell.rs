@@ -8,12 +8,14 @@
 //! it waits for. A thread that changes that word calls `take` afterwards. So one of the two finds the other.
 
 use core::mem::MaybeUninit;
+use core::ptr;
 use core::task::Waker;
 
 use crate::sync::atomic::{AtomicU64, Ordering};
 use crate::sync::{IS_MODEL, UnsafeCell, thread};
 
 const EMPTY: u64 = 0;
+/// Beside this bit, a full cell has the address of its waker's data, as a [hint](WakerCell::data_hint).
 const FULL: u64 = 1;
 /// A thread is moving the waker out.
 const TAKING: u64 = 2;
@@ -49,7 +51,7 @@ impl WakerCell {
         // SAFETY: it was written. If another thread takes it now, the bits stay, and `will_wake` compares only those.
         let is_same =
             |kept: *const MaybeUninit<Waker>| unsafe { (*kept).assume_init_ref() }.will_wake(waker);
-        self.state() == FULL && self.waker.with(is_same)
+        self.state() & FULL != 0 && self.waker.with(is_same)
     }
 
     /// Stores a clone of a waker. Returns `false` if another thread is in the middle of taking the former one.
@@ -63,10 +65,11 @@ impl WakerCell {
             return false;
         }
         let waker = waker.clone();
+        let full = waker.data().addr() as u64 | FULL;
         // SAFETY: no other thread uses the waker of an empty cell.
         self.waker.with_mut(|kept| unsafe { kept.write(MaybeUninit::new(waker)) });
         // Release: pairs with the CAS in `take`.
-        self.state.store(FULL, Ordering::Release);
+        self.state.store(full, Ordering::Release);
         true
     }
 
@@ -82,14 +85,20 @@ impl WakerCell {
         is_empty
     }
 
+    /// Returns about where the waker's data are, for a prefetch. Most executors keep the state of the task there.
+    pub(crate) fn data_hint(&self) -> *const u8 {
+        ptr::without_provenance((self.state() & !FULL) as usize)
+    }
+
     /// Removes the waker, unless another thread is first.
     #[inline]
     pub(crate) fn take(&self) -> Option<Waker> {
-        if self.state() != FULL {
+        let state = self.state();
+        if state & FULL == 0 {
             return None;
         }
         // Acquire: pairs with the store in `put`. Relaxed on failure: nothing is read.
-        self.state.compare_exchange(FULL, TAKING, Ordering::Acquire, Ordering::Relaxed).ok()?;
+        self.state.compare_exchange(state, TAKING, Ordering::Acquire, Ordering::Relaxed).ok()?;
         // SAFETY: the cell was full, and the CAS has made this thread the only one to move the waker out.
         let waker = self.waker.with(|kept| unsafe { (*kept).assume_init_read() });
         // Release: pairs with the load in `state`.

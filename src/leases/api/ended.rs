@@ -50,6 +50,11 @@ impl<K: Key> Ended<K> {
         self.tenure.watch(&mut self.waker_index, task);
     }
 
+    /// Returns whether a pending wait has left the lease a distant deadline, which nothing has taken since.
+    pub(crate) fn keeps_distant_deadline(&self) -> bool {
+        self.tenure.keeps_distant_deadline()
+    }
+
     /// Blocks the thread until the lease has ended, and returns the cause.
     pub fn wait(self) -> Cause {
         block_on(pin!(self))

@@ -165,11 +165,6 @@ impl<K: Key> Watch<K> {
         state.is_held() && state.is_idle()
     }
 
-    /// Returns whether a pending wait has left the lease a distant deadline, which nothing has taken since.
-    pub(crate) fn keeps_distant_deadline(&self) -> bool {
-        self.tenure.keeps_distant_deadline()
-    }
-
     pub(crate) fn new_relay(&self, subject: Weak<dyn Subject>) -> Arc<Relay> {
         self.tenure.new_relay(subject)
     }

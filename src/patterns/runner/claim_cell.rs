@@ -242,7 +242,7 @@ impl<C: BackendClaim> Wait for CellWait<'_, C> {
         // A probe finds everything as the last poll has left it.
         let is_unchanged = self.waits.resume(&self.relay) == Phase::Waiting
             && self.registered == Some(WakerId::of(task))
-            && self.cell.watch.keeps_distant_deadline();
+            && self.ended.keeps_distant_deadline();
         if !is_unchanged {
             self.ended.register(task);
             self.registered = Some(WakerId::of(task));

@@ -66,6 +66,10 @@ impl<K: Key> Waits<K> {
 
     /// Makes a wait pending, and returns its former phase. Unless it was waiting, the caller then [applies](Self::apply) the rule.
     pub(super) fn resume(&self, relay: &Arc<Relay>) -> Phase {
+        // A probe finds it pending and counted.
+        if relay.wait_again() {
+            return Phase::Waiting;
+        }
         // Counted first, as it may lapse at once.
         self.add(1);
         let former = relay.wait();

@@ -549,6 +549,34 @@ fn a_jobs_renewal_against_the_lapse_of_its_last_wait() {
     });
 }
 
+/// A wait that is polled again counts once, whether or not it had lapsed: it keeps the job, and its next lapse ends that.
+#[test]
+fn a_jobs_poll_against_the_last_strike() {
+    explore(2, &["kept"], |outcomes| {
+        let (world, event) = (World::distant(true), Event::default());
+        let (job, _runner) = lend_job(&world);
+        // So the job outlives the first lapse.
+        job.renew_for(2 * TERM).unwrap();
+        let (own, waited) = (job.clone(), event.wait());
+        let task = Task::waiting(async move { own.renew_until(waited).await });
+        event.wake_spuriously();
+        world.strike_thrice();
+        let ((polled, mut task), ()) = outcomes.race_two(task.polling(), world.sweeper());
+        assert!(polled.is_pending());
+
+        // The task answers its probes until the limit has passed.
+        for _ in 0..6 {
+            world.pass(1, TERM / 2);
+            assert!(task.poll().is_pending());
+        }
+        event.wake_spuriously();
+        world.strike_thrice();
+        world.pass(2, TERM);
+        assert!(job.check().is_err());
+        outcomes.reach("kept");
+    });
+}
+
 /// With timers, the sender lowers the limit, which the renewal sets.
 #[test]
 fn a_jobs_renewal_against_the_event_of_its_last_wait() {

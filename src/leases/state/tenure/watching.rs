@@ -6,9 +6,8 @@
 //! A lease in the index only marks its state, and asks for a scan by then. A scan that finds it renewed asks again. So it
 //! gets a timer only once it has expired or is revoked. Any other lease sets one at once.
 //!
-//! A deadline can move back. So each new watcher asks for a check by the deadline that it finds, and
-//! the work, when it
-//! [shortens](super::idle) its lease, asks again for those that watch by then.
+//! A deadline can move back. So each new watcher asks for a check by the deadline that it finds. When the work
+//! [shortens](super::idle) its lease, it asks again for those that watch by then.
 //!
 //! The first two futures keep their wakers in cells that take no lock, so no thread waits for their tasks. Further wakers,
 //! and the timers, are under the lock of the extras.
