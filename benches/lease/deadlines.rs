@@ -15,6 +15,7 @@ use leasehold::{Holder, Leases};
 
 use crate::{Group, in_batches, side};
 
+/// The leases that expire in one pass.
 const HELD: usize = 100_000;
 const TTL: Duration = Duration::from_secs(60);
 /// The heartbeats of each lease per TTL.
@@ -67,12 +68,12 @@ fn in_passes(
 }
 
 /// Renews each lease three times per TTL, in random order. A pass is a whole TTL, as a sweep visits a lease once in that time.
-pub(crate) fn renew(mut group: Group<'_>) {
-    const SIZE: usize = BEATS as usize * HELD;
+pub(crate) fn renew(mut group: Group<'_>, count: usize) {
+    let size = BEATS as usize * count;
     let clock = &Arc::<SkippingClock>::default();
     side(&mut group, "Leases", || {
         let holder = holder(clock);
-        let mut held = shuffled(HELD, |key| holder.grant(key));
+        let mut held = shuffled(count, |key| holder.grant(key));
         let leases = holder.leases();
         let pass = move || {
             for _ in 0..BEATS {
@@ -81,7 +82,7 @@ pub(crate) fn renew(mut group: Group<'_>) {
                 assert!(held.iter_mut().all(|lease| lease.renew().is_ok()));
             }
         };
-        in_passes(SIZE, pass, move |done| {
+        in_passes(size, pass, move |done| {
             assert_eq!(holder.leases().stats().renewals, done, "each deadline moves");
         })
     });
@@ -89,7 +90,7 @@ pub(crate) fn renew(mut group: Group<'_>) {
         // As for `Leases`, a key becomes free after 1.25 TTLs.
         let lifetime = TTL * 5 / 4;
         let heaps = Heaps::with_clock(lifetime, clock.clone());
-        let held = shuffled(HELD, |key| (key, heaps.insert(key, (), lifetime)));
+        let held = shuffled(count, |key| (key, heaps.insert(key, (), lifetime)));
         let pass = move || {
             for _ in 0..BEATS {
                 clock.skip(TTL / BEATS);
@@ -98,7 +99,7 @@ pub(crate) fn renew(mut group: Group<'_>) {
             }
         };
         // Each call checks its own result.
-        in_passes(SIZE, pass, |_| ())
+        in_passes(size, pass, |_| ())
     });
 }
 

@@ -40,7 +40,8 @@ fn main() {
     locks::<u64>(group(criterion, "grant_release"), FREE);
     locks::<String>(group(criterion, "grant_release_string"), FREE);
     check(group(criterion, "check"));
-    deadlines::renew(group(criterion, "renew"));
+    deadlines::renew(group(criterion, "renew"), 100_000);
+    deadlines::renew(group(criterion, "renew_cached"), 1_000);
     locks::<u64>(group(criterion, "contended_key"), CONTENDED);
     hand_over(group(criterion, "handover"));
     actor_message(group(criterion, "actor_message"));
