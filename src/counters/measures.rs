@@ -1,7 +1,7 @@
 //! How long things took, in histograms.
 //!
-//! Hand-overs, the ends of expired leases, and renewals under a pin add to them. Each thread writes its own part. A table
-//! that measures nothing has no histograms, and these paths find that by one load.
+//! Hand-overs, the ends of expired leases, heartbeats, and renewals under a pin add to them. Each thread writes its own part.
+//! A table that measures nothing has no histograms, and its paths find that by one load.
 
 use core::cell::Cell;
 use core::time::Duration;

@@ -97,6 +97,7 @@ impl WakerCell {
         if state & FULL == 0 {
             return None;
         }
+        // If the owner has put another waker since, it finds the caller's change itself.
         // Acquire: pairs with the store in `put`. Relaxed on failure: nothing is read.
         self.state.compare_exchange(state, TAKING, Ordering::Acquire, Ordering::Relaxed).ok()?;
         // SAFETY: the cell was full, and the CAS has made this thread the only one to move the waker out.

@@ -70,7 +70,8 @@ impl Until {
         if self.is_closing() { 0 } else { self.valid_for(now) }
     }
 
-    /// Like [`renewable_for`](Self::renewable_for), for a hot path that handles `None` out of line.
+    /// Like [`renewable_for`](Self::renewable_for), for a hot path that handles `None` out of line. At the deadline itself it
+    /// returns `Some(0)`, which is not renewable either.
     #[inline(always)]
     pub(crate) fn if_renewable(self, now: u64) -> Option<u64> {
         if self.is_closing() || self.is_expired() { None } else { self.time().checked_sub(now) }
