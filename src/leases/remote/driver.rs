@@ -108,7 +108,9 @@ impl<K: Key> Remote<K> {
     pub(super) fn call(&self, mut key: K, role: Role, sender: Option<HolderId>) -> RemoteCall<K> {
         let mut derived = self.derived_key(&key, role);
         if let Some(text) = (&mut key as &mut dyn Any).downcast_mut::<String>() {
-            derived.take().into_iter().for_each(|derived| *text = derived);
+            if let Some(derived) = derived.take() {
+                *text = derived;
+            }
         }
         RemoteCall::new(Arc::new(key), derived.map(Arc::from), sender)
     }
