@@ -39,7 +39,7 @@ pub struct Stats {
     /// Acquisitions that were rejected because the key was held or had waiters.
     pub refusals: u64,
     /// Successful renewals. For a [`Lease`](crate::Lease), only those that moved the deadline count; most find enough
-    /// time left and do not.
+    /// time left and do not. The end of each wait or long call counts too, as it moves the deadline back.
     pub renewals: u64,
     /// Leases that their holders released, or that ended with their holder.
     pub releases: u64,

@@ -42,7 +42,7 @@ const CORE: [&str; 16] = [
 ];
 
 /// Parts of the paths of files that only tests and models are built with.
-const FOR_MODELS: [&str; 4] = ["tests.rs", "modelled", "sync/weakened.rs", "sync/epoch.rs"];
+const FOR_MODELS: [&str; 3] = ["tests.rs", "modelled", "sync/weakened.rs"];
 
 /// The environment variable with the file to which a test program writes the mutants that it comes past.
 pub(crate) const REACHED: &str = "LEASEHOLD_REACHED";

@@ -26,8 +26,8 @@ const YIELD_AFTER: u32 = 128;
 /// [`Shards::member`](super::Shards::member).
 ///
 /// Each shard arrives as a [`Lease`] whose [key](Lease::key) is the shard's number. Process it on a separate thread or
-/// task, because the member must call a receive method again within its term or lose its membership. The membership is
-/// renewed while it waits for a shard.
+/// task, because the member must call a receive method again within its term or lose its membership. The membership
+/// stays valid while it waits for a shard.
 ///
 /// Dropping a member leaves the group without ending its leases. The other members then revoke its shards with a grace
 /// period, and take them over.

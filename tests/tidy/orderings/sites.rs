@@ -212,7 +212,7 @@ impl<'a> Scan<'a> {
         Self { source, tokens: tokens_of(source.code()) }
     }
 
-    /// Returns the modules that the file declares for models or tests only, such as `src/sync/epoch`.
+    /// Returns the modules that the file declares for models or tests only, such as `src/sync/weakened`.
     fn hidden_modules(&self) -> Vec<String> {
         let tokens = &self.tokens;
         let folder = self.source.path.trim_end_matches(".rs");
