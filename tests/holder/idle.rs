@@ -12,10 +12,10 @@ use leasehold::clock::ManualClock;
 use leasehold::table::LeaseTable;
 use leasehold::{Cause, Leases, Lost, Watch};
 use support::erased::on_clock;
+use support::pausing::{Pausing, has_paused, pause_at};
 use support::schedules::{Draw, for_each_seed};
 use support::{DISTANT_TIERS, Flag, LIMIT, RECLAIMED, TERM, TICK, Task, Tier, World};
 
-use super::renewals::{Pausing, has_paused, pause_at};
 use super::script::held::{Asking, Held, ask, block, with_lease};
 use super::script::{Kind, Limit};
 

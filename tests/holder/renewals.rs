@@ -8,45 +8,12 @@ use std::task::{Poll, Wake, Waker};
 use std::thread;
 use std::time::{Duration, Instant};
 
-use leasehold::clock::{Clock, ManualClock, TickRate};
+use leasehold::clock::ManualClock;
 use leasehold::{Lease, Leases};
 use support::erased::on_clock;
+use support::pausing::{Pausing, has_paused, pause_at, readings};
 use support::threads::spawn_in;
 use support::{LIMIT, RECLAIMED, TERM, TICK, TIERS, Task, World};
-
-type Pause = (u32, Box<dyn FnOnce()>);
-
-thread_local! {
-    static READINGS: Cell<u32> = const { Cell::new(0) };
-    /// What happens after this thread's reading with that number, before the reading is returned.
-    static PAUSE: RefCell<Option<Pause>> = const { RefCell::new(None) };
-}
-
-pub(super) struct Pausing(pub(super) ManualClock);
-
-impl Clock for Pausing {
-    fn now(&self) -> u64 {
-        let now = self.0.now();
-        let number = READINGS.replace(READINGS.get() + 1);
-        if let Some((_, pause)) = PAUSE.with_borrow_mut(|it| it.take_if(|it| it.0 == number)) {
-            pause();
-        }
-        now
-    }
-
-    fn rate(&self) -> TickRate {
-        self.0.rate()
-    }
-}
-
-/// Cancels the pause, and returns whether it has happened.
-pub(super) fn has_paused() -> bool {
-    PAUSE.take().is_none()
-}
-
-pub(super) fn pause_at(reading: u32, pause: impl FnOnce() + 'static) {
-    PAUSE.set(Some((READINGS.get() + reading, Box::new(pause))));
-}
 
 fn swept_by_hand(clock: &ManualClock) -> Leases<u64> {
     on_clock(Pausing(clock.clone())).sweep_by_hand().build().unwrap().into()
@@ -132,9 +99,9 @@ fn a_heartbeat_reads_the_clock_once() {
     let mut lease = leases.holder("ann", TERM).acquire(1).wait().unwrap();
     for _ in 0..3 {
         clock.advance(TERM / 2);
-        let before = READINGS.get();
+        let before = readings();
         lease.renew().unwrap();
-        assert_eq!(READINGS.get() - before, 1);
+        assert_eq!(readings() - before, 1);
         assert_eq!(lease.remaining(), LIMIT);
     }
 }

@@ -15,6 +15,7 @@ pub mod model;
 #[allow(unsafe_code, reason = "it keeps a guard and its table together")]
 pub mod owned;
 pub mod panics;
+pub mod pausing;
 pub mod process;
 pub mod schedules;
 pub mod table;
