@@ -159,10 +159,9 @@ impl<K: Key> Watch<K> {
         self.tenure.holder.terms.enough
     }
 
-    /// Returns whether the lease may end before its deadline, by the lapse of a wait.
+    /// Returns whether the lease may end before its deadline, by the lapse of a wait. A revoked one has all of its grace.
     pub(crate) fn may_lapse(&self) -> bool {
-        let state = self.tenure.state();
-        state.is_held() && state.is_idle()
+        self.tenure.is_idle()
     }
 
     pub(crate) fn new_relay(&self, subject: Weak<dyn Subject>) -> Arc<Relay> {

@@ -258,8 +258,15 @@ impl<C: BackendClaim> Wait for CellWait<'_, C> {
 
 impl<C: BackendClaim> Drop for CellWait<'_, C> {
     fn drop(&mut self) {
-        self.waits.finish(&self.relay);
-        // One more term for the handler. If the lease is lost, it learns of that with its next renewal.
-        panics::in_drop(|| drop(self.apply()));
+        // 1. Give the handler one more term, unless something else keeps the job.
+        let shorten = |held: &mut Held<C>| {
+            self.waits.apply_without(&self.relay, held.claim.lease(), held.limit)
+        };
+        let applied = panics::catch(|| self.cell.with(shorten)).flatten();
+
+        // 2. Only then end the probes. Another wait may have ended in between, and have relied on this one.
+        if self.waits.finish(&self.relay, applied) {
+            panics::in_drop(|| drop(self.apply()));
+        }
     }
 }

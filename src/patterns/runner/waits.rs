@@ -38,6 +38,10 @@ pub(super) struct Waits<K: Key> {
     own: Weak<Self>,
 }
 
+/// The value of [`Waits::word`] that the deadline of the lease is right for.
+#[derive(PartialEq)]
+pub(super) struct Applied(u64);
+
 /// Returns whether a wait in this phase counts as pending.
 fn is_pending(phase: Phase) -> bool {
     matches!(phase, Phase::Waiting | Phase::Woken)
@@ -83,15 +87,36 @@ impl<K: Key> Waits<K> {
         former
     }
 
-    /// Ends a wait. The caller then [applies](Self::apply) the rule.
-    pub(super) fn finish(&self, relay: &Arc<Relay>) {
-        if is_pending(relay.finish()) {
-            self.count_out();
-        }
+    /// Applies the rule as if a wait had ended. Its task is still probed meanwhile, so a pause here loses the job.
+    ///
+    /// The caller holds the lock of the claim, and [finishes](Self::finish) the wait next.
+    pub(super) fn apply_without(
+        &self,
+        relay: &Relay,
+        lease: &mut Lease<K>,
+        limit: Option<u64>,
+    ) -> Applied {
+        // If the lease is lost, the handler learns of that with its next renewal.
+        self.apply_rule(lease, limit, Some(relay)).1
+    }
+
+    /// Ends a wait. Returns whether the caller must [apply](Self::apply) the rule again, as something else has changed too.
+    pub(super) fn finish(&self, relay: &Arc<Relay>, applied: Option<Applied>) -> bool {
+        let own = u64::from(is_pending(relay.finish()));
+        applied != Some(Applied(self.add(own.wrapping_neg())))
     }
 
     /// Renews the lease, and keeps it for as long as the waits and the limit do. The caller holds the lock of the claim.
     pub(super) fn apply(&self, lease: &mut Lease<K>, limit: Option<u64>) -> Result<Token, Lost> {
+        self.apply_rule(lease, limit, None).0
+    }
+
+    fn apply_rule(
+        &self,
+        lease: &mut Lease<K>,
+        limit: Option<u64>,
+        ending: Option<&Relay>,
+    ) -> (Result<Token, Lost>, Applied) {
         let time = self.watch.timebase();
         let now = time.now();
         let left = limit.map(|limit| limit.saturating_sub(now)).filter(|left| *left > 0);
@@ -102,15 +127,17 @@ impl<K: Key> Waits<K> {
             if word & ENDED != 0 {
                 self.watch.expire();
             }
+            // A wait changes its phase before it is counted out. So if it is pending now, `word` counts it.
+            let staying = word - u64::from(ending.is_some_and(|relay| is_pending(relay.phase())));
             let renewed = match left {
-                _ if word & PENDING > 0 => lease.renew_for(Duration::MAX),
+                _ if staying & PENDING > 0 => lease.renew_for(Duration::MAX),
                 Some(left) => lease.renew_for(time.rate().duration_ceil(left)),
                 None => lease.renew(),
             };
             // If a wait has lapsed meanwhile, this may have undone what that did.
             let latest = self.add(0);
             if latest == word {
-                return renewed;
+                return (renewed, Applied(staying));
             }
             word = latest;
         }

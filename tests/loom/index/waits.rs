@@ -549,6 +549,23 @@ fn a_jobs_renewal_against_the_lapse_of_its_last_wait() {
     });
 }
 
+/// Each wait may find the other still pending. The job has one more term all the same.
+#[test]
+fn the_ends_of_a_jobs_two_waits() {
+    explore(2, &["expired"], |outcomes| {
+        let world = World::distant(true);
+        let (job, _runner) = lend_job(&world);
+        let [first, second] = [job.clone(), job.clone()]
+            .map(|job| Task::waiting(async move { job.renew_until(pending::<()>()).await }));
+        outcomes.race_two(move || drop(first), move || drop(second));
+        world.clock.advance(TERM);
+        assert!(job.check().is_ok());
+        world.clock.advance(LIMIT - TERM);
+        assert!(job.check().is_err());
+        outcomes.reach("expired");
+    });
+}
+
 /// A wait that is polled again counts once, whether or not it had lapsed: it keeps the job, and its next lapse ends that.
 #[test]
 fn a_jobs_poll_against_the_last_strike() {

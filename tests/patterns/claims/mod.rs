@@ -38,13 +38,16 @@ impl Queue {
 
     /// A queue whose leases others see, too.
     pub(super) fn of_leases() -> Self {
-        let world = World::new();
-        Self { jobs: world.leases.clone().into(), world }
+        Self::in_world(World::new())
     }
 
     /// The same with timers instead of distant deadlines and probes.
     pub(super) fn with_timers() -> Self {
-        let world = World::with_timers();
+        Self::in_world(World::with_timers())
+    }
+
+    /// A queue on the leases of a world.
+    pub(super) fn in_world(world: World) -> Self {
         Self { jobs: world.leases.clone().into(), world }
     }
 

@@ -7,14 +7,17 @@ use std::task::{Poll, Waker};
 use std::time::Duration;
 
 use fastrand::Rng;
-use leasehold::Lost;
 use leasehold::runner::Running;
+use leasehold::table::Revoke;
+use leasehold::{Cause, Leases, Lost};
 
 use super::{Executor, Job, hang};
 use crate::patterns::claims::{Queue, claim};
 use crate::support::channel::channel;
+use crate::support::erased::on_clock;
+use crate::support::pausing::{Pausing, has_paused, pause_at};
 use crate::support::schedules::{Draw, for_each_seed};
-use crate::support::{RECLAIMED, TERM, Task};
+use crate::support::{RECLAIMED, TERM, Task, Tier, World};
 
 const QUEUES: [fn() -> Queue; 3] = [Queue::new, Queue::of_leases, Queue::with_timers];
 
@@ -118,6 +121,56 @@ fn a_job_on_a_blocked_executor_is_delivered_again_within_three_terms() {
     let _wait = lent.wait();
     lent.queue.world.pass(TERM * 11 / 4);
     assert!(lent.job.check().is_err());
+}
+
+#[test]
+fn a_handler_that_is_paused_at_any_reading_after_its_event_loses_its_job() {
+    let has_reading = |reading: &u32| {
+        let world = World::new();
+        let clock = world.clock.clone();
+        let table = on_clock(Pausing(clock.clone())).sweep_by_hand().build().unwrap();
+        let leases = Leases::with_distant_deadlines(&table, true);
+        let lent = Lent::new(Queue { jobs: leases.clone().into(), world });
+        let mut wait = lent.wait();
+        wait.send();
+        pause_at(*reading, move || {
+            for _ in 0..3 * 8 {
+                clock.advance(TERM / 8);
+                leases.sweep();
+            }
+        });
+        wait.task.run();
+        let was_paused = has_paused();
+        assert_eq!(lent.job.check().is_err(), was_paused, "reading {reading}");
+        was_paused
+    };
+    assert!((0..).take_while(has_reading).count() > 0);
+}
+
+#[test]
+fn a_job_in_the_table_takes_no_event_after_a_jump_beyond_the_longest_term() {
+    let lent = Lent::new(Queue::in_world(World::of(Tier::DistantInTable)));
+    let mut wait = lent.wait();
+    lent.queue.world.clock.advance(Duration::from_secs(14 * 86_400));
+    // The task is polled before the event's sender has woken it.
+    wait.event.has_come.set(true);
+    assert_eq!(wait.task.poll().unwrap().unwrap_err().cause, Cause::Expired);
+}
+
+#[test]
+fn an_idle_job_is_delivered_again_when_the_table_cuts_its_grace_short() {
+    let queue = Queue::in_world(World::shared()).filled(1);
+    let mut first = claim(&queue.worker("ann"));
+    first.renew_for(Duration::MAX).unwrap();
+    let _reply = queue.world.leases.revoke(1, TERM * 60);
+    let bob = queue.worker("bob");
+    let mut next = Task::waiting(bob.next());
+    queue.world.pass(TERM * 2);
+    assert!(next.run().is_none());
+
+    queue.world.table.revoke(&1, Revoke::Now).unwrap();
+    queue.world.pass(RECLAIMED);
+    assert_eq!(next.run().unwrap().unwrap().attempt(), 2);
 }
 
 /// What keeps a job, as two bounds of the time at which it expires.

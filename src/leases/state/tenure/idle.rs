@@ -35,6 +35,11 @@ impl<K: Key> Tenure<K> {
         self.holder.leases.idle_mode == IdleMode::DistantDeadline
     }
 
+    /// Returns whether a long call or a wait keeps the lease. A revocation ends that.
+    pub(crate) fn is_idle(&self) -> bool {
+        self.state().is_idle_and_unrevoked()
+    }
+
     /// Returns whether a wait that moves to another task needs a new relay. Without probes, tests need not poll a task that
     /// a stale waker has woken. With them, every woken task must run anyway.
     pub(crate) fn has_relay_per_task(&self) -> bool {
@@ -101,7 +106,11 @@ impl<K: Key> Tenure<K> {
     /// Returns whether the lease is idle by a distant deadline, and no end, revocation or fork has changed that.
     pub(crate) fn keeps_distant_deadline(&self) -> bool {
         self.holder.leases.notice_fork();
-        self.has_distant_deadlines() && self.state().is_idle_and_unrevoked()
+        if !self.has_distant_deadlines() || !self.is_idle() {
+            return false;
+        }
+        // In the table, a jump of the clock may have passed even that deadline.
+        self.lease().token_in_table().is_none() || self.loss().is_none()
     }
 
     /// Keeps the lease until it is renewed or [expired](Self::expire). The caller's relay finds a hang.
