@@ -1,12 +1,15 @@
 //! Long calls and waits on the real clock: what they cost, what they survive, and what they do not hide.
 #![cfg(target_os = "linux")]
 
+use std::cell::RefCell;
 use std::future::pending;
 use std::hash::Hash;
+use std::rc::Rc;
 use std::time::{Duration, Instant};
 use std::{fs, thread};
 
 use leasehold::claims::Claims;
+use leasehold::clock::ManualClock;
 use leasehold::grantor::Timing;
 use leasehold::table::LeaseTable;
 use leasehold::testing::store::Store;
@@ -15,6 +18,8 @@ use leasehold::{Cause, Lease, Leases};
 use super::fork::succeeds_in_child;
 use super::pauses::{answer, answer_after, ready};
 use crate::support::channel::channel;
+use crate::support::erased::on_clock;
+use crate::support::pausing::{Pausing, has_paused, pause_at};
 use crate::support::process::is_child;
 use crate::support::{Flag, Task, own_process};
 
@@ -252,6 +257,29 @@ fn a_forked_child_gets_the_jobs_of_its_parents_calls_and_waits() {
         }
     }));
     assert!(calls.iter().all(|job| job.check().is_ok()));
+}
+
+#[test]
+fn a_forked_child_keeps_a_call_that_begins_while_it_shortens_its_parents() {
+    own_process!();
+    // The first real clock begins to count forks.
+    drop(Leases::<u64>::default());
+    let clock = ManualClock::new();
+    let table = on_clock(Pausing(clock.clone())).sweep_by_hand().build().unwrap();
+    let holder = Leases::with_distant_deadlines(&table, true).holder("ann", LONG);
+    let [mut parents, mut first, second] = [1, 2, 3].map(|key| holder.acquire(key).wait().unwrap());
+    parents.renew_for(Duration::MAX).unwrap();
+    let second = Rc::new(RefCell::new(second));
+    assert!(succeeds_in_child(|| {
+        let own = second.clone();
+        pause_at(0, move || assert!(own.borrow_mut().renew_for(Duration::MAX).is_ok()));
+        first.renew_for(Duration::MAX).unwrap();
+        assert!(has_paused());
+        clock.advance(LONG * 2);
+        assert!(parents.check().is_err());
+        assert!(first.check().is_ok());
+        assert!(second.borrow().check().is_ok());
+    }));
 }
 
 fn remote() -> (Store<u64>, Leases<u64>, Timing) {

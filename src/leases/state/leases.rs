@@ -111,26 +111,39 @@ impl<K: Key> LeasesState<K> {
     /// In a forked child, takes the distant deadlines from the leases of the parent's threads, once.
     #[inline(always)]
     pub(super) fn notice_fork(&self) {
-        // Relaxed: the swap decides.
-        if self.generation.load(Ordering::Relaxed) != fork::generation() {
+        // Acquire: pairs with the swap in `disown_parents_leases`.
+        if self.generation.load(Ordering::Acquire) != fork::generation() {
             self.disown_parents_leases();
         }
     }
 
     #[cold]
     fn disown_parents_leases(&self) {
-        // Relaxed: it only picks one thread.
+        // 1. Find the idle leases, also those of jobs, which are in no table. No thread of this process makes a lease idle
+        // before the first swap, so the thread that makes that swap has found only the parent's.
+        let mut idle = Vec::new();
+        if self.idle_mode == IdleMode::DistantDeadline {
+            for tenure in self.rosters.entries(usize::MAX) {
+                // Dropping the last reference to a tenure drops its key.
+                idle.extend(panics::catch(|| tenure.is_idle().then_some(tenure)).flatten());
+            }
+        }
+
+        // 2. Pick one thread. AcqRel: orders its search before the calls of all others.
         let is_first =
-            self.generation.swap(fork::generation(), Ordering::Relaxed) != fork::generation();
+            self.generation.swap(fork::generation(), Ordering::AcqRel) != fork::generation();
         if let Some(watchdog) = self.watchdog.get() {
             watchdog.resume_after_fork();
         }
-        if is_first && self.idle_mode == IdleMode::DistantDeadline {
-            let elapsed = self.rate.ticks_floor(fork::elapsed());
-            // Not only the listed ones, as a job's lease is in no table.
-            for tenure in self.rosters.entries(usize::MAX) {
-                panics::catch(move || tenure.leave_to_parent(elapsed));
-            }
+
+        // 3. That thread shortens them.
+        let elapsed = self.rate.ticks_floor(fork::elapsed());
+        for tenure in idle {
+            panics::catch(move || {
+                if is_first {
+                    tenure.leave_to_parent(elapsed);
+                }
+            });
         }
     }
 
