@@ -410,6 +410,7 @@ impl<K: Key> Lease<K> {
     pub(in crate::leases) unsafe fn drop_slow(&mut self) {
         let release = |tenure: &Tenure<K>| match tenure.try_end_unwatched() {
             Some(at) => tenure.release_at(at),
+            None if tenure.try_end_reclaimed() => count_overrun(tenure),
             None => release_slow(tenure),
         };
         // SAFETY: by the contract.
@@ -456,14 +457,20 @@ fn release_slow<K: Key>(tenure: &Tenure<K>) {
     // Also if the code of a key panics, which a reader of ends is sent.
     let release = OnDrop(|| tenure.release());
     if give_up(tenure) == Cause::Expired && !tenure.is_provisional() {
-        // Relaxed: a metric, on which nothing rests.
-        tenure.holder.leases.overruns.fetch_add(1, Ordering::Relaxed);
-        #[cfg(feature = "tracing")]
-        trace::emit(tenure, trace::Event::Overrun);
+        count_overrun(tenure);
     }
     drop(release);
     #[cfg(feature = "tracing")]
     trace::indexed_expiry(tenure);
+}
+
+/// Records that the work has given up its lease only after that had expired.
+#[inline]
+fn count_overrun<K: Key>(tenure: &Tenure<K>) {
+    // Relaxed: a metric, on which nothing rests.
+    tenure.holder.leases.overruns.fetch_add(1, Ordering::Relaxed);
+    #[cfg(feature = "tracing")]
+    trace::emit(tenure, trace::Event::Overrun);
 }
 
 impl<K: Key> fmt::Debug for Lease<K> {

@@ -185,6 +185,7 @@ impl Deadline {
     }
 
     /// Returns for how long the lease keeps others from its key. After a 0 it cannot be renewed.
+    #[inline]
     pub(crate) fn excludes_for(&self, now: u64) -> u64 {
         loop {
             let seen = self.load();

@@ -10,6 +10,7 @@
 //! |---|---|---|
 //! | is valid and unwatched, was not handed over, and was never looked up | none: `fast_path/release.rs` frees its slot instead | clears the cell |
 //! | is any other valid one that nothing watches | [`try_end_unwatched`](Tenure::try_end_unwatched), one CAS | [`release_at`](Tenure::release_at) |
+//! | was reclaimed by the index, and nothing watches it | [`try_end_reclaimed`](Tenure::try_end_reclaimed), the same CAS | none |
 //! | any other | [`end`](Tenure::end) | [`release`](Tenure::release) |
 
 use super::record;
@@ -50,7 +51,24 @@ impl<K: Key> Tenure<K> {
             None => (self.holder.keeper().peek(lease).remaining, None),
         };
         let is_valid = left > self.holder.terms.margin;
-        (is_valid && self.state.try_release(state)).then_some(EndedAt(at))
+        (is_valid && self.state.try_end(state, Cause::Released)).then_some(EndedAt(at))
+    }
+
+    /// Ends a lease as expired with that same CAS, if the index has reclaimed it and nothing watches it. That leaves nothing
+    /// to release. Returns `false` if nothing has changed.
+    #[inline(always)]
+    pub(crate) fn try_end_reclaimed(&self) -> bool {
+        let state = self.state();
+        if !state.ends_with_one_cas() {
+            return false;
+        }
+        // A revocation or a takeover marks the state first, and so makes the CAS fail.
+        let ending = self.indexed_in(state).and_then(IndexedLease::ending);
+        if ending != Some(Ending::Reclaimed) || !self.state.try_end(state, Cause::Expired) {
+            return false;
+        }
+        self.holder.leases.index().stripes().add(Counter::Stale, 1);
+        true
     }
 
     /// Ends the request or the lease for its holder. The caller releases it. `Err`: it had ended before,
@@ -201,6 +219,7 @@ impl<K: Key> Tenure<K> {
     }
 
     /// Repeats [`try_end_in_index`](Self::try_end_in_index) for as long as the lease is in the index.
+    #[inline]
     pub(in crate::leases) fn end_in_index(&self, lease: &IndexedLease, ending: Ending) -> bool {
         while !lease.has_left() {
             if self.try_end_in_index(lease, ending, || self.now_or_zero()) {

@@ -281,12 +281,18 @@ impl<K: Key> Tenure<K> {
     }
 
     /// Makes an indexed lease that is ending independent of the scans, which will not find it once it is reclaimed.
-    #[cold]
+    #[inline]
     pub(crate) fn use_timers(&self) {
         let state = self.state.add_interest(Interest::Timers);
-        let Some(lease) = self.indexed_in(state).filter(|_| state.is_held()) else { return };
+        if state.is_reported() {
+            self.check_at_end_of_term(state);
+        }
+    }
 
-        // Set the timer for the end of the term, if anything waits for that.
+    /// Sets the timer for the end of an indexed lease's term, if anything waits for that.
+    #[cold]
+    fn check_at_end_of_term(&self, state: State) {
+        let Some(lease) = self.indexed_in(state).filter(|_| state.is_held()) else { return };
         if self.is_watched(state) {
             let deadline = lease.deadline.load().time();
             self.schedule_check(deadline.saturating_sub(self.holder.terms.margin));

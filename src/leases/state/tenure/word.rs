@@ -9,7 +9,7 @@
 //!                    hold, try_hold, inherit
 //!           asking ---------------------------> held
 //!           |  ^  \                              |
-//!   enqueue |  |   '--------- end ---------.     | end, try_release
+//!   enqueue |  |   '--------- end ---------.     | end, try_end
 //!           v  | dequeue                   v     v
 //!      asking, QUEUED ------- end -----> ended, with a cause --- settle ---> SETTLED
 //!           |            (DISMISSED)
@@ -304,7 +304,7 @@ impl State {
         self.0 & (PHASE | INDEXED | TIMED) == HELD | INDEXED
     }
 
-    /// Returns whether the lease is held, and its end has nobody to wake or notify. See [`Word::try_release`].
+    /// Returns whether the lease is held, and its end has nobody to wake or notify. See [`Word::try_end`].
     #[inline(always)]
     pub(super) fn ends_with_one_cas(self) -> bool {
         self.0 & (PHASE | GRANTED | SLOW_END) == HELD | GRANTED
@@ -576,12 +576,12 @@ impl Word {
 
     // ---- the end ----
 
-    /// Ends the lease as released, if the state is still `held`, which [ends with one CAS](State::ends_with_one_cas).
+    /// Ends the lease, if the state is still `held`, which [ends with one CAS](State::ends_with_one_cas).
     #[inline(always)]
-    pub(super) fn try_release(&self, held: State) -> bool {
-        let released = held.ended(Cause::Released);
+    pub(super) fn try_end(&self, held: State, cause: Cause) -> bool {
+        let ended = held.ended(cause);
         // Release: pairs with `load`. Relaxed on failure: the caller uses `end`.
-        self.0.compare_exchange(held.0, released.0, Ordering::Release, Ordering::Relaxed).is_ok()
+        self.0.compare_exchange(held.0, ended.0, Ordering::Release, Ordering::Relaxed).is_ok()
     }
 
     /// Stores the cause of the end, and dismisses a queued request. Returns the former state, and whether the caller must
