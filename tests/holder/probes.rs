@@ -10,7 +10,7 @@ use std::time::Duration;
 
 use fastrand::Rng;
 use leasehold::{Acquire, Leases, Watch};
-use support::schedules::{Draw, for_each_seed};
+use support::schedules::{Draw, for_seeds, rounds};
 use support::{RECLAIMED, TERM, Task, Tier, World};
 
 /// A busy tokio thread takes one task in so many from its queue for wake-ups of other threads.
@@ -349,7 +349,7 @@ fn a_hung_wait_is_found_although_its_pacer_has_gone() {
 
 #[test]
 fn random_loads_stalls_pauses_and_hangs_lose_only_the_hung() {
-    for_each_seed(|seed| {
+    for_seeds(rounds(200, 20_000), |seed| {
         let random = &mut Rng::with_seed(seed);
         let mode = *random.pick(&MODES);
         let mut service = Service::new(mode, random.usize(1..70));
