@@ -132,7 +132,7 @@ impl Line {
 
     pub(super) fn admit(&mut self, member: Member, term: u64) {
         self.term = self.term.min(term);
-        self.members.admit(member);
+        self.members.admit(member, self.checked_at);
     }
 
     pub(super) fn term(&self) -> u64 {
@@ -254,7 +254,7 @@ impl Line {
             others.extend(self.members.pop_front().and_then(mark));
         }
         if others.len() < BATCH_MIN {
-            others.into_iter().for_each(|relay| self.members.push(Member::due_now(relay)));
+            others.into_iter().for_each(|relay| self.members.push_front(relay));
         } else {
             let probes = Arc::new(Probes::new(others));
             with_relay(&scout, |pacer| {
@@ -342,7 +342,7 @@ impl Line {
                     self.take_back(scout, thread);
                 }
                 Reply::Finished => self.take_back(scout, self.thread),
-                Reply::Moot => self.members.push(Member::due_now(scout.relay)),
+                Reply::Moot => self.members.push_front(scout.relay),
             }
         }
     }
@@ -355,7 +355,7 @@ impl Line {
         }
         if self.batch.is_some() && self.has_due_member() {
             // It is known to run, so it takes the next batch too.
-            self.members.push(Member::due_now(scout.relay));
+            self.members.push_front(scout.relay);
         } else {
             self.requeue(scout.relay, thread, scout.sent_at);
         }
@@ -381,6 +381,7 @@ impl Line {
 
         // Those that have answered come last, so that `requeue` keeps them as witnesses if a probe is stranded.
         let mut answered = Vec::new();
+        let mut unsent = Vec::new();
         for (index, relay) in probes.entries().iter().enumerate() {
             if let Some(later) = probes.entries().get(index + PREFETCH_DISTANCE) {
                 prefetch_relay(later);
@@ -394,10 +395,12 @@ impl Line {
                     thread: progress.thread,
                     since: self.checked_at,
                 }),
-                (Reply::Pending, Delivery::Unsent) => {
-                    self.members.push(Member::due_now(relay.clone()));
-                }
+                (Reply::Pending, Delivery::Unsent) => unsent.push(relay.clone()),
             }
+        }
+        // They keep their order, or batches that are always closed early would never reach some of them.
+        while let Some(relay) = unsent.pop() {
+            self.members.push_front(relay);
         }
         for (relay, thread) in answered {
             self.requeue(relay, thread, sent_at);
@@ -433,7 +436,7 @@ impl Line {
         let member = Member { relay, due: probed_at.saturating_add(self.term) };
         // While a probe is stranded, the others stay as witnesses that the executor is not blocked.
         if thread == self.thread || !self.stranded.is_empty() {
-            self.members.push(member);
+            self.members.push_back(member);
         } else {
             self.migrants.push((thread, member));
         }

@@ -347,6 +347,25 @@ fn a_hung_wait_is_found_although_its_pacer_has_gone() {
     assert_eq!(service.lost().len(), 2);
 }
 
+/// A pass through the run queue takes longer than the sweeper waits for a pacer, so every batch is closed early.
+#[test]
+fn a_crowded_executor_gets_every_probe_in_turn() {
+    for (count, busy_tasks) in [(300, 200), (300, 400), (1_500, 200), (1_500, 400)] {
+        println!("{count} waits, {busy_tasks} busy tasks");
+        let busy = Load::Busy(TERM / 1_000);
+        let mut service = Service::new(Mode::DistantDeadline, count);
+        service.queues.lock().unwrap().local.extend(vec![BUSY; busy_tasks]);
+        service.run(busy, TERM * 2);
+        let hung = Vec::from_iter((0..count).step_by(count / 10));
+        service.hang(&hung);
+
+        // Each pass has 32 probes at least.
+        let pass = TERM / 1_000 * busy_tasks as u32;
+        service.run(busy, pass * count.div_ceil(32) as u32 + TERM * 3);
+        assert_eq!(service.lost(), hung);
+    }
+}
+
 #[test]
 fn random_loads_stalls_pauses_and_hangs_lose_only_the_hung() {
     for_seeds(rounds(200, 20_000), |seed| {
