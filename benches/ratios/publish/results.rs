@@ -76,6 +76,8 @@ pub(super) enum Field {
     Max,
     CpuPercent,
     Lost,
+    /// The terms until the last lease of a blocked executor has passed on.
+    BlockedTerms,
     /// The number of requests that took over a millisecond.
     Stalls,
     Requests,
@@ -94,6 +96,7 @@ impl Field {
             Self::Max => "max_ns",
             Self::CpuPercent => "cpu_percent",
             Self::Lost => "lost",
+            Self::BlockedTerms => "blocked_terms",
             Self::Stalls => "over_1ms",
             Self::Requests => "requests",
             Self::Amount => return None,
@@ -107,6 +110,7 @@ impl Field {
             Self::Ratio if value > 1.005 => format!("**{value:.2}**"),
             Self::Ratio => format!("{value:.2}"),
             Self::CpuPercent => format!("{value:.2}% of a core"),
+            Self::BlockedTerms => format!("{value:.1} TTLs"),
             Self::Lost | Self::Stalls | Self::Requests => grouped(value as usize),
             Self::Amount if 0.0 < value && value < 1.0 => format!("{value:.3}"),
             Self::Amount => format!("{value:.0}"),

@@ -7,6 +7,7 @@ pub(super) const PERFORMANCE: &[Table] = &[
     CALLS,
     RENEWALS,
     MILLION,
+    PROBES,
     HELD,
     TAIL,
     FREE,
@@ -76,6 +77,18 @@ const MILLION: Table = Table {
         ("Leases under `renew_for`", "million_renew_for"),
         ("Permits under `renew_for`", "million_permits"),
     ],
+    saved_only: &[],
+};
+
+const PROBES: Table = Table {
+    name: "probes",
+    heading: "50,000 probed leases, TTL 1 s",
+    columns: &[
+        column("CPU time, while idle", &[], Field::CpuPercent),
+        column("Lost, while busy", &[], Field::Lost),
+        column("All are free, once blocked", &[], Field::BlockedTerms),
+    ],
+    rows: &[("Jobs", "busy/jobs_50000"), ("Actors, each with a standby", "busy/actors_50000")],
     saved_only: &[],
 };
 
