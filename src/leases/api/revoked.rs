@@ -1,8 +1,8 @@
 //! The replies to in-process revocations, which are ready when the lease has ended.
 
 use core::future::{Future, poll_fn};
-use core::pin::{Pin, pin};
-use core::task::Poll;
+use core::pin::Pin;
+use core::task::{Poll, ready};
 use core::time::Duration;
 
 use super::ended::key_free;
@@ -28,6 +28,10 @@ pub(in crate::leases) fn end_of_unheld<K: Key>(
     remaining: impl Fn() -> Option<Duration> + Send + 'static,
     request: Option<Tenure<K>>,
 ) -> Reply<Result<(), RevokeError>> {
+    // The reply to an earlier revocation may sleep by a longer grace.
+    if let Some(request) = &request {
+        request.wake_watchers();
+    }
     let request = request.map(|request| Box::pin(key_free(request)) as _);
     poll_remaining(time, Box::new(remaining), request)
 }
@@ -39,14 +43,16 @@ fn poll_remaining(
     mut request: Option<Pin<Box<dyn Future<Output = ()> + Send>>>,
 ) -> Reply<Result<(), RevokeError>> {
     Reply::new(async move {
-        while let Some(remaining) = remaining() {
-            let mut pause = pin!(Sleep::new(time.clone(), remaining / 8));
-            poll_fn(|cx| match request.take_if(|over| over.as_mut().poll(cx).is_ready()) {
-                Some(_) => Poll::Ready(()),
-                None => pause.as_mut().poll(cx),
-            })
-            .await;
-        }
-        Ok(())
+        let mut pause = None;
+        poll_fn(move |cx| {
+            loop {
+                // Watch before reading the time, so that no later revocation is missed.
+                request.take_if(|end| end.as_mut().poll(cx).is_ready());
+                let Some(remaining) = remaining() else { return Poll::Ready(Ok(())) };
+                let pause = pause.insert(Sleep::new(time.clone(), remaining / 8));
+                ready!(Pin::new(pause).poll(cx));
+            }
+        })
+        .await
     })
 }

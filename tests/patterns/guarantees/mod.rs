@@ -264,6 +264,24 @@ fn the_reply_to_such_a_revocation_is_ready_at_the_release() {
 }
 
 #[test]
+fn the_reply_to_such_a_revocation_follows_a_shorter_grace() {
+    let revocations: [fn(&Subject); 2] =
+        [|it| drop((it.revoke)(SECOND)), |it| it.base.revoke_all(SECOND)];
+    for revoke_again in revocations {
+        check_all_but(&GRANTED_ON_POLL, &|it| {
+            let (first, _never_polled) = (it.acquire("ann"), it.queue("bob"));
+            drop(first);
+            let mut reply = (it.revoke)(TERM * 100);
+            assert_eq!(reply.poll(), None);
+            revoke_again(it);
+            assert_eq!(reply.run(), None);
+            it.pass(TERM);
+            assert_eq!(reply.run(), Some(true));
+        });
+    }
+}
+
+#[test]
 fn closing_fails_requests_and_lets_the_holder_finish() {
     // Closing a group also revokes its shards.
     check_all_but(&[Kind::Shard], &|it| {
