@@ -2,6 +2,9 @@
 //!
 //! The overdue probes of a thread are numbered. While earlier ones are being answered, the executor is working towards the
 //! later ones, so their strikes start over. Each earlier probe is answered once, which bounds that.
+//!
+//! A queued task may also end without a poll, as its lease has lapsed meanwhile. That counts as an answer, unless a later
+//! scout has *overtaken* its probe. Then the task was hung and not queued, and its end says nothing about the queue.
 
 use crate::sync::std_arc::Arc;
 use crate::sync::std_atomic::{AtomicU64, Ordering};
@@ -12,9 +15,11 @@ pub(super) struct Backlog {
     issued: AtomicU64,
     /// The number of the probe that was last found answered.
     answered: AtomicU64,
+    /// The number of the latest probe that a scout has overtaken.
+    overtaken: AtomicU64,
 }
 
-/// One overdue probe. Dropping it records the answer. After a lapse, that is the end of the relay.
+/// One overdue probe. Unless it is [answered](Self::answer), it is dropped with its relay.
 pub(super) struct Ticket {
     backlog: Arc<Backlog>,
     number: u64,
@@ -29,6 +34,18 @@ impl Backlog {
         Ticket { backlog: self.clone(), number, seen: self.answered() }
     }
 
+    /// Returns the number of the latest overdue probe.
+    pub(super) fn latest(&self) -> u64 {
+        // Relaxed: it publishes nothing.
+        self.issued.load(Ordering::Relaxed)
+    }
+
+    /// Records that the executor has run a task that was woken after the probe with this number.
+    pub(super) fn overtake(&self, number: u64) {
+        // Relaxed: it publishes nothing.
+        self.overtaken.fetch_max(number, Ordering::Relaxed);
+    }
+
     fn answered(&self) -> u64 {
         // Relaxed: it publishes nothing.
         self.answered.load(Ordering::Relaxed)
@@ -36,6 +53,12 @@ impl Backlog {
 }
 
 impl Ticket {
+    /// Records that the task has run.
+    pub(super) fn answer(&self) {
+        // Relaxed: it publishes nothing.
+        self.backlog.answered.store(self.number, Ordering::Relaxed);
+    }
+
     /// Returns whether an earlier probe was answered since the last call. Strikes come in the order of the tickets, so
     /// such an answer is the one that was found last.
     pub(super) fn has_moved_up(&mut self) -> bool {
@@ -47,6 +70,8 @@ impl Ticket {
 impl Drop for Ticket {
     fn drop(&mut self) {
         // Relaxed: it publishes nothing.
-        self.backlog.answered.store(self.number, Ordering::Relaxed);
+        if self.number > self.backlog.overtaken.load(Ordering::Relaxed) {
+            self.answer();
+        }
     }
 }

@@ -57,6 +57,8 @@ pub(super) struct Line {
 struct Scout {
     relay: Weak<Relay>,
     sent_at: u64,
+    /// The number of the latest overdue probe before it, in the [`Backlog`].
+    behind: u64,
     /// A later scout has answered, so this one is hung and not queued.
     is_overtaken: bool,
 }
@@ -281,7 +283,12 @@ impl Line {
             self.silent_for = head_start;
         }
         self.is_expecting = true;
-        self.scouts.push(Scout { relay: scout, sent_at: self.checked_at, is_overtaken: false });
+        self.scouts.push(Scout {
+            relay: scout,
+            sent_at: self.checked_at,
+            behind: self.backlog.latest(),
+            is_overtaken: false,
+        });
     }
 
     /// Starts the strikes of the next members, which wake their tasks. Those may have another executor, or still get to run.
@@ -338,6 +345,7 @@ impl Line {
                     self.scouts.push(scout);
                 }
                 Reply::Answered(thread) => {
+                    self.backlog.overtake(scout.behind);
                     self.release_stranded(thread);
                     self.take_back(scout, thread);
                 }

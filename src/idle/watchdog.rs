@@ -65,8 +65,8 @@ impl Watchdog {
         let is_due = !strikes.timer.is_set() || strikes.timer.tick() <= now;
 
         // 1. If the task has answered an overdue probe, its executor has moved on to the later ones.
-        if !relay.word.load().is_probed() {
-            strikes.ticket = None;
+        if let Some(ticket) = strikes.ticket.take_if(|_| !relay.word.load().is_probed()) {
+            ticket.answer();
         }
 
         // 2. Count the strike. The word decides between the last one and a poll.

@@ -263,6 +263,42 @@ fn a_flood_of_short_leases_costs_no_long_lease_on_the_same_thread() {
 }
 
 #[test]
+fn a_queue_of_lapsed_short_leases_costs_no_long_lease_on_the_same_thread() {
+    let term = |number| if number < 12 { TERM * 4 } else { TERM };
+    let mut service = Service::with_terms(Mode::DistantDeadline, 900, term);
+    service.run(Load::Idle, TERM * 2);
+    service.run(Load::Blocked, TERM * 3);
+    service.standbys.truncate(12);
+    service.watches.truncate(12);
+    service.run(Load::Busy(TERM / 2_000), TERM * 20);
+    assert!(service.longest_remote_queue > 800);
+    assert_eq!(service.passed_on(), 0);
+}
+
+/// A supervisor or a runner drops the tasks that have hung. That is no progress of a queue.
+#[test]
+fn dropping_hung_waits_does_not_delay_finding_the_next() {
+    const NEXT: usize = 0;
+    for mode in MODES {
+        let mut service = Service::new(mode, 30);
+        service.run(Load::Idle, TERM * 2);
+        service.hang(&Vec::from_iter(10..30));
+        service.run(Load::Idle, TERM * 4);
+        assert_eq!(service.passed_on(), 20);
+        service.standbys.truncate(10);
+        service.watches.truncate(10);
+
+        service.hang(&[NEXT]);
+        for number in 10..20 {
+            service.tasks[number].wait = None;
+            service.run(Load::Idle, TERM / 4);
+        }
+        assert!(service.standbys[NEXT].is_woken(), "{mode:?}");
+        assert_eq!(service.passed_on(), 1);
+    }
+}
+
+#[test]
 fn a_line_that_grows_after_its_executor_has_blocked_is_still_found_in_time() {
     let mut service = Service::new(Mode::DistantDeadline, 2);
     service.run(Load::Idle, TERM / 4);
