@@ -2,6 +2,7 @@
 
 use std::cell::{Cell, RefCell};
 use std::future::{pending, poll_fn};
+use std::pin::pin;
 use std::rc::Rc;
 use std::task::{Poll, Waker};
 use std::time::Duration;
@@ -17,7 +18,7 @@ use crate::support::channel::channel;
 use crate::support::erased::on_clock;
 use crate::support::pausing::{Pausing, has_paused, pause_at};
 use crate::support::schedules::{Draw, for_each_seed};
-use crate::support::{RECLAIMED, TERM, Task, Tier, World};
+use crate::support::{DISTANT_TIERS, LIMIT, RECLAIMED, TERM, Task, Tier, World};
 
 const QUEUES: [fn() -> Queue; 3] = [Queue::new, Queue::of_leases, Queue::with_timers];
 
@@ -45,11 +46,7 @@ impl Lent {
     fn wait(&self) -> Wait {
         let event = Rc::new(Event::default());
         let (job, own) = (self.job.clone(), event.clone());
-        let poll = poll_fn(move |cx| {
-            own.waker.replace(Some(cx.waker().clone()));
-            if own.has_come.get() { Poll::Ready(()) } else { Poll::Pending }
-        });
-        Wait { task: Task::waiting(async move { job.renew_until(poll).await }), event }
+        Wait { task: Task::waiting(async move { job.renew_until(own.wait()).await }), event }
     }
 }
 
@@ -57,6 +54,15 @@ impl Lent {
 struct Event {
     has_come: Cell<bool>,
     waker: RefCell<Option<Waker>>,
+}
+
+impl Event {
+    fn wait(&self) -> impl Future<Output = ()> {
+        poll_fn(|cx| {
+            self.waker.replace(Some(cx.waker().clone()));
+            if self.has_come.get() { Poll::Ready(()) } else { Poll::Pending }
+        })
+    }
 }
 
 /// A pinned `renew_until`.
@@ -99,6 +105,29 @@ fn a_limit_outlasts_the_waits_that_begin_and_end_during_it() {
         assert!(lent.job.check().is_ok());
         lent.queue.world.pass(RECLAIMED);
         assert!(lent.job.check().is_err());
+    }
+}
+
+#[test]
+fn a_slow_step_before_a_wait_is_measured() {
+    for tier in DISTANT_TIERS {
+        let lent = Lent::new(Queue::in_world(World::of(tier)));
+        lent.queue.world.jump(TERM * 3 / 4);
+        let _wait = lent.wait();
+        let samples = lent.queue.world.leases.stats().renewal_remaining;
+        assert_eq!((samples.count(), samples.sum()), (1, LIMIT - TERM * 3 / 4), "{tier:?}");
+    }
+}
+
+#[test]
+fn an_event_wakes_a_handler_that_has_polled_its_wait_once_and_dropped_it() {
+    for lent in QUEUES.map(|queue| Lent::new(queue())) {
+        let event = Rc::new(Event::default());
+        let (job, own) = (lent.job.clone(), event.clone());
+        let poll_once = poll_fn(move |cx| pin!(job.renew_until(own.wait())).poll(cx));
+        let mut wait = Wait { task: Task::waiting(poll_once), event };
+        wait.send();
+        assert_eq!(wait.task.run(), Some(Ok(())));
     }
 }
 
