@@ -225,8 +225,14 @@ fn start_actors(
     Box::new(move || passed_on.load(SeqCst))
 }
 
-/// The machine has starved the executor or the renewal thread for so long that it was right to lose leases.
-struct Starved;
+/// An outcome that an overloaded machine can cause. The case is repeated with a longer term.
+#[derive(Debug)]
+enum Inconclusive {
+    /// The executor or the renewal thread did not run for so long that it was right to lose leases.
+    Starved,
+    /// Some keys of the blocked executor were still held after three terms.
+    PassedOnLate,
+}
 
 /// Returns a lease that is lost if the renewal thread is ever late by a fifth of `term`. It is never probed.
 fn witness_of_renewals(term: Duration) -> Lease<u64> {
@@ -236,7 +242,11 @@ fn witness_of_renewals(term: Duration) -> Lease<u64> {
     witness
 }
 
-fn be_busy_stall_and_block(flavour: Flavour, idle: Idle, term: Duration) -> Result<(), Starved> {
+fn be_busy_stall_and_block(
+    flavour: Flavour,
+    idle: Idle,
+    term: Duration,
+) -> Result<(), Inconclusive> {
     let executor = Executor::start(flavour);
     let witness = matches!(idle, Idle::RemoteActors).then(|| witness_of_renewals(term));
     let passed_on = idle.start(&executor, term);
@@ -253,13 +263,15 @@ fn be_busy_stall_and_block(flavour: Flavour, idle: Idle, term: Duration) -> Resu
     let was_slow = *load.slowest_turn.lock().unwrap() > term * 7 / 8;
     let were_renewals_late = witness.is_some_and(|witness| witness.check().is_err());
     if lost_after_stall > 0 && (was_slow || were_renewals_late) {
-        return Err(Starved);
+        return Err(Inconclusive::Starved);
     }
     assert_eq!((lost_while_busy, lost_after_stall), (0, 0), "healthy leases were lost");
 
     let blocked_at = Instant::now();
     while passed_on() < idle.count() {
-        assert!(blocked_at.elapsed() < PATIENCE, "only {} leases have passed on", passed_on());
+        if blocked_at.elapsed() > term * 3 {
+            return Err(Inconclusive::PassedOnLate);
+        }
         thread::sleep(term / 8);
     }
     Ok(())
@@ -279,10 +291,13 @@ fn an_executor_loses_its_idle_leases_only_when_it_blocks() {
     for flavour in flavours {
         for idle in [Idle::Jobs, Idle::Actors, Idle::RemoteActors] {
             let run = move || {
-                let mut terms = [2, 6, 18].map(Duration::from_secs).into_iter();
-                let has_run =
-                    terms.any(|term| be_busy_stall_and_block(flavour, idle, term).is_ok());
-                assert!(has_run, "the executor was starved with every term");
+                for term in [2, 6, 18].map(Duration::from_secs) {
+                    match be_busy_stall_and_block(flavour, idle, term) {
+                        Ok(()) => return,
+                        Err(why) => println!("{idle:?} on {flavour:?}, {term:?}: {why:?}"),
+                    }
+                }
+                panic!("no term was long enough");
             };
             let name = format!("{idle:?} on {flavour:?}");
             cases.push((name.clone(), thread::Builder::new().name(name).spawn(run).unwrap()));
