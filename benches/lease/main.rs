@@ -70,7 +70,8 @@ fn side<T: FnMut(u64) -> Duration>(group: &mut Group<'_>, name: &str, start: imp
 
 /// Returns the time of `operations`, for a workload that can only run `size` of them at once.
 fn in_batches(operations: u64, size: usize, mut batch: impl FnMut() -> Duration) -> Duration {
-    let batches = operations.div_ceil(size as u64);
+    // With `--profile-time`, criterion may ask for no operations.
+    let batches = operations.div_ceil(size as u64).max(1);
     let total: Duration = (0..batches).map(|_| batch()).sum();
     total.mul_f64(operations as f64 / (batches * size as u64) as f64)
 }
