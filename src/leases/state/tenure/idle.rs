@@ -5,7 +5,10 @@
 //!
 //! **Short of a revocation, a deadline moves back only in two functions**: `move_in_index` in the index, and `move_by_keeper`
 //! outside it. Each then reschedules all that waits for the deadline. Only the work asks for that, except to end the lease for
-//! good. So no thread that resumes after a pause can shorten a later call or wait.
+//! good. So no thread that resumes after a pause can shorten a later call or wait. There are two exceptions:
+//!
+//! - `refresh` restores a deadline that it has overwritten. If the work has moved that again, it is short until the next step.
+//! - `leave_to_parent` runs once in a forked child.
 
 use super::record;
 use super::storage::weak_callback;
