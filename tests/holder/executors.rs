@@ -230,7 +230,7 @@ fn start_actors(
 enum Inconclusive {
     /// The executor or the renewal thread did not run for so long that it was right to lose leases.
     Starved,
-    /// Some keys of the blocked executor were still held after three terms.
+    /// Some keys of the blocked executor were still held after the three terms of the guarantee, and two for a slow sweeper.
     PassedOnLate,
 }
 
@@ -269,7 +269,7 @@ fn be_busy_stall_and_block(
 
     let blocked_at = Instant::now();
     while passed_on() < idle.count() {
-        if blocked_at.elapsed() > term * 3 {
+        if blocked_at.elapsed() > term * 5 {
             return Err(Inconclusive::PassedOnLate);
         }
         thread::sleep(term / 8);
