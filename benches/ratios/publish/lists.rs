@@ -48,11 +48,11 @@ const LOSSES: List = List {
     name: "losses",
     items: &[
         Item {
-            text: "Among 100,000 keys, a heartbeat takes {} and a session's `upsert` {}, against {} and {} in locked maps with heaps of deadlines.",
+            text: "A heartbeat among 3,000 leases takes {} and an `upsert` among 100,000 sessions {}, against {} and {} in locked maps with heaps of deadlines.",
             values: &[
-                ("beats_100000/heaps", Ours),
+                ("beats_3000/heaps", Ours),
                 ("sessions_int_100k_upsert_t1/heaps", Ours),
-                ("beats_100000/heaps", Baseline),
+                ("beats_3000/heaps", Baseline),
                 ("sessions_int_100k_upsert_t1/heaps", Baseline),
             ],
         },

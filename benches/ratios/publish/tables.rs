@@ -58,11 +58,12 @@ const RENEWALS: Table = Table {
     heading: "CPU time",
     columns: TIMES,
     rows: &[
+        ("A heartbeat, 3,000 held", "beats_3000/heaps"),
         ("A heartbeat, 100,000 held", "beats_100000/heaps"),
         ("A message to one of 1,000 actors", "busy_1000/timeouts"),
         ("A message to one of 30,000 actors", "busy_30000/timeouts"),
     ],
-    saved_only: &["beats_3000/heaps"],
+    saved_only: &[],
 };
 
 const MILLION: Table = Table {
