@@ -268,6 +268,7 @@ fn a_queue_of_lapsed_short_leases_costs_no_long_lease_on_the_same_thread() {
     let mut service = Service::with_terms(Mode::DistantDeadline, 900, term);
     service.run(Load::Idle, TERM * 2);
     service.run(Load::Blocked, TERM * 3);
+    // Leave only their tasks to keep the lapsed waits allocated.
     service.standbys.truncate(12);
     service.watches.truncate(12);
     service.run(Load::Busy(TERM / 2_000), TERM * 20);
@@ -285,6 +286,7 @@ fn dropping_hung_waits_does_not_delay_finding_the_next() {
         service.hang(&Vec::from_iter(10..30));
         service.run(Load::Idle, TERM * 4);
         assert_eq!(service.passed_on(), 20);
+        // Leave only their tasks to keep the lapsed waits allocated.
         service.standbys.truncate(10);
         service.watches.truncate(10);
 
